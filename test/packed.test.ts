@@ -77,7 +77,20 @@ async function checkSimulations(app: string): Promise<void> {
   )
 }
 
-test('the packed file is sound and small, starts a node and runs the examples', {
+/** Compiles right and wrong calls with an application's usual settings. */
+async function checkTypes(app: string): Promise<void> {
+  cpSync(join(repository, 'test/support/typed-calls.ts'), join(app, 'typed-calls.mts'))
+  const flags = ['--strict', '--noEmit', '--module', 'nodenext', '--target', 'esnext', '--types', 'node']
+  const typeRoots = ['--typeRoots', join(repository, 'node_modules/@types')]
+  const tsc = join(repository, 'node_modules/.bin/tsc')
+  const complaints = await run(tsc, ['typed-calls.mts', ...flags, ...typeRoots], { cwd: app }).then(
+    ({ stdout }) => stdout,
+    (error) => error.stdout || error.message,
+  )
+  expect(complaints).toBe('')
+}
+
+test('the packed file is sound and small, checks types, starts a node and runs the examples', {
   timeout: 300_000,
 }, async () => {
   const app = scratchDirectory()
@@ -88,6 +101,7 @@ test('the packed file is sound and small, starts a node and runs the examples', 
   expect(readFileSync(join(app, 'node_modules/cordillera/LICENSE'))).toEqual(readFileSync(join(repository, 'LICENSE')))
   expect(readFileSync(join(app, 'node_modules/cordillera/deploy/Dockerfile'), 'utf8')).toContain('FROM node')
   expect(readdirSync(join(app, 'node_modules/cordillera/deploy'))).toContain('build-checked-leveldb.mjs')
+  await checkTypes(app)
 
   const printed = []
   for (const example of await examples()) {

@@ -40,7 +40,8 @@ const code = (text: unknown): string => `\`${text}\``
 
 test(`the reference has every export (${RECORD})`, async () => {
   const intro = `A database also has the methods of [abstract-level](https://github.com/Level/abstract-level), such
-as \`get\`, \`put\`, \`del\`, \`iterator\` and \`clear\`. Cordillera adds options to them:
+as \`get\`, \`put\`, \`del\`, \`iterator\` and \`clear\`. [TypedLevel](#typedlevel) has their
+signatures. Cordillera adds options to them:
 [CallOptions](#calloptions), [KeyPrefix](#keyprefix), [Staleness](#staleness),
 [TimeToLive](#timetolive), [VersionListener](#versionlistener), [WhileLocked](#whilelocked) and
 [WriteCondition](#writecondition).`

@@ -1,5 +1,5 @@
 /** The public API. `exports.test.ts` pins this list. The command starts in `cli/main.ts`. */
-export { CordilleraError, type ErrorCode } from '@cordillera/base'
+export type { ErrorCode } from '@cordillera/base'
 export {
   type AddOptions,
   type BackupInfo,
@@ -33,7 +33,9 @@ export {
   type TimeToLive,
   type TouchOptions,
   type TracedOperation,
+  type Transaction,
   type TransactionOptions,
+  type TransactionSublevel,
   type VersionListener,
   type WatchOptions,
   type WhileLocked,
@@ -64,6 +66,7 @@ export type {
 } from 'classic-level'
 export { ClassicLevel, ClassicLevel as Level } from './library/classic-level.js'
 export { type ConnectOptions, connect } from './library/connect.js'
+export { CordilleraError, type ErrorDetails } from './library/cordillera-error.js'
 export type { ImportOptions, ImportResult } from './library/import-job.js'
 export { importLevel } from './library/import-level.js'
 export { destroy, repair } from './library/maintenance.js'

@@ -9,7 +9,6 @@ import {
 } from '@cordillera/ranges'
 import {
   type AbstractBatchOptions,
-  type AbstractChainedBatch,
   type AbstractDatabaseHooks,
   type AbstractDatabaseOptions,
   type AbstractDeferOptions,
@@ -37,6 +36,7 @@ import {
   type SnapshotOption,
   versionSoFar,
 } from './iterators/database-snapshot.js'
+import type { Encoded, Fixed, KeyEncoded, Operation, Typed, TypedOperation, ValueEncoded } from './level/call-types.js'
 import {
   encodePrefix,
   type Format,
@@ -59,6 +59,7 @@ import {
 } from './level/guarded-level.js'
 import { LevelError, notInTransaction } from './level/level-error.js'
 import { MSGPACK, withMsgpack } from './level/msgpack.js'
+import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
 import { checkOnlyOptions, checkOptions, OPTIONS } from './options/call-options.js'
 import { isEmptySpan, type RangeBounds, spanOf } from './options/key-span.js'
 import { checkOpenOptions } from './options/known-options.js'
@@ -78,7 +79,7 @@ import {
 import type { DatabaseStore, ResultOf, StoredSpans, WriteOperation } from './store/database-store.js'
 import { type ClearOptions, OrderedCalls } from './store/ordered-calls.js'
 import { type BackUp, type BackupInfo, type BackupOptions, runStoreJob, type StoreJob } from './store/store-job.js'
-import { type Operation, Sublevel } from './sublevel.js'
+import { type InTransaction, Sublevel } from './sublevel.js'
 import { noteWrite } from './transactions/outer-writes.js'
 import { checkTransaction, type TransactionDeps, transact } from './transactions/transaction.js'
 import type { TransactionOptions, TransactionScope } from './transactions/transaction-scope.js'
@@ -144,6 +145,12 @@ export function runJob<K, V, Result>(
   return Cordillera.runJob(db, job, signal)
 }
 
+/**
+ * The database that the function of a transaction gets. It fits wherever a database does, but the
+ * compiler refuses a direct call of a method that would fail with `LEVEL_NOT_SUPPORTED`.
+ */
+export type Transaction<K = string, V = string> = InTransaction & Cordillera<K, V>
+
 /** The options of `getEntry`, which are those of `get`. */
 export type EntryOptions<K, V> = AbstractGetOptions<K, V>
 
@@ -195,7 +202,9 @@ function manifestOf(deps: DatabaseDeps | undefined) {
 }
 
 /** `AbstractLevel`, whose methods also take the options that Cordillera adds. */
-const GuardedLevel: typeof AbstractLevel = guarded(AbstractLevel)
+const GuardedLevel: new <K, V>(
+  ...args: ConstructorParameters<typeof AbstractLevel<Formatted, K, V>>
+) => TypedLevel<K, V> = guarded(AbstractLevel)
 
 /**
  * A sorted key-value database with the API of `abstract-level`. See `open()` and `connect()`.
@@ -221,7 +230,7 @@ const GuardedLevel: typeof AbstractLevel = guarded(AbstractLevel)
  * - `UNAUTHENTICATED` or `PERMISSION_DENIED`, with `connect()` and TLS;
  * - `STATE_DAMAGED` for damaged data, or `CLOSED` once a fault has stopped the store.
  */
-export class Cordillera<KDefault = string, VDefault = string> extends GuardedLevel<Formatted, KDefault, VDefault> {
+export class Cordillera<KDefault = string, VDefault = string> extends GuardedLevel<KDefault, VDefault> {
   /** The hooks of `abstract-level`. A transaction shares `prewrite` and `newsub`. */
   // biome-ignore lint/suspicious/noExplicitAny: keeps this class assignable to `AbstractLevel`.
   declare hooks: AbstractDatabaseHooks<any>
@@ -265,8 +274,13 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    */
   getEntry<K = KDefault, V = VDefault>(
     key: K,
-    options?: EntryOptions<K, V> | null,
-  ): Promise<DatabaseEntry<V> | undefined> {
+    options: EntryOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
+  ): Promise<DatabaseEntry<V> | undefined>
+  getEntry<K = KDefault, V = VDefault>(
+    key: Fixed<K>,
+    options?: Typed<EntryOptions<K, V>, K, V> | null,
+  ): Promise<DatabaseEntry<Fixed<V>> | undefined>
+  getEntry<K, V>(key: K, options?: EntryOptions<K, V> | null): Promise<DatabaseEntry<V> | undefined> {
     return reported(this, async () => {
       checkOptions('getEntry()', OPTIONS.get, options)
       let found!: VersionedValue
@@ -289,7 +303,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * It runs no hooks and emits no `write` event. Inside a transaction, it fails with
    * `LEVEL_NOT_SUPPORTED`.
    */
-  add<K = KDefault>(key: K, by = 1, options?: AddOptions<K> | null): Promise<number> {
+  add<K = KDefault>(key: K, by: number | undefined, options: AddOptions<K> & KeyEncoded): Promise<number>
+  add<K = KDefault>(key: Fixed<K>, by?: number, options?: Typed<AddOptions<K>, K, unknown> | null): Promise<number>
+  add<K>(key: K, by = 1, options?: AddOptions<K> | null): Promise<number> {
     return this.#modify('add', key, options ?? {}, () => addStep(by, options?.ttl))
   }
 
@@ -301,7 +317,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * It runs no hooks and emits no `write` event. Inside a transaction, it fails with
    * `LEVEL_NOT_SUPPORTED`.
    */
-  touch<K = KDefault>(key: K, ttl: number, options?: TouchOptions<K> | null): Promise<number> {
+  touch<K = KDefault>(key: K, ttl: number, options: TouchOptions<K> & KeyEncoded): Promise<number>
+  touch<K = KDefault>(key: Fixed<K>, ttl: number, options?: Typed<TouchOptions<K>, K, unknown> | null): Promise<number>
+  touch<K>(key: K, ttl: number, options?: TouchOptions<K> | null): Promise<number> {
     return this.#modify('touch', key, options ?? {}, () => touchStep(ttl))
   }
 
@@ -337,7 +355,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * not keep the process alive. See `docs/coordination.md`. Inside a transaction, its calls fail
    * with `LEVEL_NOT_SUPPORTED`.
    */
-  session<K = KDefault, V = VDefault>(options?: SessionOptions<K, V> | null): Session<K, V> {
+  session<K = KDefault, V = VDefault>(options?: SessionOptions<K, V> | null): Session<Fixed<K>, Fixed<V>>
+  session<K, V>(options?: SessionOptions<K, V> | null): Session<K, V> {
     return new Session(this.#sessionHost(), options)
   }
 
@@ -346,7 +365,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * through outages. A slow reader skips to the present. It ends with `close()` or the database. It
    * fails with `LEVEL_DECODE_ERROR` if the holder's value does not fit the encoding.
    */
-  observe<V = VDefault>(name: string, options?: ObserveOptions<V> | null): Observer<V> {
+  observe<V = VDefault>(name: string, options: ObserveOptions<V> & ValueEncoded): Observer<V>
+  observe<V = VDefault>(name: string, options?: Typed<ObserveOptions<V>, unknown, V> | null): Observer<Fixed<V>>
+  observe<V>(name: string, options?: ObserveOptions<V> | null): Observer<V> {
     return new Observer(this.#sessionHost(), name, options)
   }
 
@@ -366,7 +387,13 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   }
 
   /** Like `iterator`, but yields what `getEntry` returns, together with the key. */
-  entries<K = KDefault, V = VDefault>(options?: AbstractIteratorOptions<K, V> | null): EntryIterator<K, V> {
+  entries<K = KDefault, V = VDefault>(
+    options: AbstractIteratorOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
+  ): EntryIterator<K, V>
+  entries<K = KDefault, V = VDefault>(
+    options?: Typed<AbstractIteratorOptions<K, V>, K, V> | null,
+  ): EntryIterator<Fixed<K>, Fixed<V>>
+  entries<K, V>(options?: AbstractIteratorOptions<K, V> | null): EntryIterator<K, V> {
     checkOnlyOptions('entries()', OPTIONS.iterator, options)
     return new EntryIterator((hook) => this.iterator<K, V>({ ...options, ...hook }))
   }
@@ -390,7 +417,14 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * `BAD_REQUEST` if `since` is newer than the database. It also fails with `LEVEL_ABORTED` or
    * `LEVEL_DECODE_ERROR`. Inside a transaction, it throws `LEVEL_NOT_SUPPORTED`.
    */
-  watch<K = KDefault, V = VDefault>(options?: WatchOptions<K, V> | null): DatabaseWatch<K, V> {
+  watch<K = KDefault>(
+    options: Typed<WatchOptions<K, unknown>, K, unknown> & { values: false },
+  ): DatabaseWatch<Fixed<K>, undefined>
+  watch<K = KDefault, V = VDefault>(
+    options: WatchOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
+  ): DatabaseWatch<K, V>
+  watch<K = KDefault, V = VDefault>(options?: Typed<WatchOptions<K, V>, K, V> | null): DatabaseWatch<Fixed<K>, Fixed<V>>
+  watch<K, V>(options?: WatchOptions<K, V> | null): DatabaseWatch<K, V> {
     checkOnlyOptions('watch()', OPTIONS.watch, options)
     return new DatabaseWatch(...this.#attachWatch<K, V>(options ?? {}))
   }
@@ -399,7 +433,13 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * Loads the selected entries into a map that keeps itself current until it is closed. Rejects
    * with `OVERLOADED` if they exceed `maxBytes`, or with the errors of {@link watch}.
    */
-  async mirror<K = KDefault, V = VDefault>(options?: MirrorOptions<K, V> | null): Promise<Mirror<K, V>> {
+  mirror<K = KDefault, V = VDefault>(
+    options: MirrorOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
+  ): Promise<Mirror<K, V>>
+  mirror<K = KDefault, V = VDefault>(
+    options?: Typed<MirrorOptions<K, V>, K, V> | null,
+  ): Promise<Mirror<Fixed<K>, Fixed<V>>>
+  async mirror<K, V>(options?: MirrorOptions<K, V> | null): Promise<Mirror<K, V>> {
     checkOnlyOptions('mirror()', OPTIONS.mirror, options)
     const bytesMax = checkWholeNumber('maxBytes', options?.maxBytes, 1)
     return Mirror.load(...this.#attachWatch<K, V>({ ...options, initial: true }), bytesMax)
@@ -410,9 +450,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * writes may not be counted. Fails with `UNAVAILABLE` if a range has no leader for 30 seconds,
    * and with `LEVEL_NOT_SUPPORTED` inside a transaction.
    */
-  approximateSize<K = KDefault>(options: PrefixOptions<K>): Promise<number>
-  approximateSize(start: KDefault, end: KDefault): Promise<number>
-  approximateSize<K = KDefault>(start: K, end: K, options: SpanOptions<K>): Promise<number>
+  approximateSize<K = KDefault>(options: PrefixOptions<K> & KeyEncoded): Promise<number>
+  approximateSize<K = KDefault>(options: PrefixOptions<Fixed<K>>): Promise<number>
+  approximateSize<K = KDefault>(start: K, end: K, options: SpanOptions<K> & KeyEncoded): Promise<number>
+  approximateSize<K = KDefault>(start: Fixed<K>, end: Fixed<K>, options?: SpanOptions<K>): Promise<number>
   async approximateSize<K>(...bounds: SpanArguments<K>): Promise<number> {
     return this.#onDisk('approximateSize()', bounds, (spans, span) =>
       isEmptySpan(span) ? 0 : spans.approximateBytes(span),
@@ -426,9 +467,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * with `DISK_FULL` or `UNAVAILABLE` if no node could compact, and with `LEVEL_NOT_SUPPORTED`
    * inside a transaction.
    */
-  compactRange<K = KDefault>(options: PrefixOptions<K>): Promise<void>
-  compactRange(start: KDefault, end: KDefault): Promise<void>
-  compactRange<K = KDefault>(start: K, end: K, options: SpanOptions<K>): Promise<void>
+  compactRange<K = KDefault>(options: PrefixOptions<K> & KeyEncoded): Promise<void>
+  compactRange<K = KDefault>(options: PrefixOptions<Fixed<K>>): Promise<void>
+  compactRange<K = KDefault>(start: K, end: K, options: SpanOptions<K> & KeyEncoded): Promise<void>
+  compactRange<K = KDefault>(start: Fixed<K>, end: Fixed<K>, options?: SpanOptions<K>): Promise<void>
   async compactRange<K>(...bounds: SpanArguments<K>): Promise<void> {
     return this.#onDisk('compactRange()', bounds, (spans, span) =>
       isEmptySpan(span) ? undefined : spans.compact(span),
@@ -440,7 +482,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * spread over the nodes. Ranges that stay small merge again. With TLS, it needs the role `admin`.
    * Fails with `UNAVAILABLE` if a split does not finish in time; it is safe to call again.
    */
-  async presplit<K = KDefault>(keys: readonly K[], options?: SpanOptions<K>): Promise<void> {
+  presplit<K = KDefault>(keys: readonly K[], options: SpanOptions<K> & KeyEncoded): Promise<void>
+  presplit<K = KDefault>(keys: readonly Fixed<K>[], options?: SpanOptions<K>): Promise<void>
+  async presplit<K>(keys: readonly K[], options?: SpanOptions<K>): Promise<void> {
     if (!Array.isArray(keys)) throw new TypeError("The first argument 'keys' must be an array")
     keys.forEach(requireKey)
     checkOnlyOptions('presplit()', OPTIONS.onDisk, options)
@@ -509,12 +553,15 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * above 500,000 operations or 40 MiB. A node without peers takes 1,000,000 operations or 128 MiB,
    * and nodes with little memory take less.
    */
-  override batch(operations: Operation<KDefault, VDefault>[]): Promise<void>
+  override batch(): TypedChainedBatch<this, KDefault, VDefault>
   override batch<K = KDefault, V = VDefault>(
     operations: Operation<K, V>[],
-    options: AbstractBatchOptions<K, V>,
+    options: AbstractBatchOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
   ): Promise<void>
-  override batch(): AbstractChainedBatch<this, KDefault, VDefault>
+  override batch<K = KDefault, V = VDefault, Given = Operation<K, V>>(
+    operations: TypedOperation<Given, Fixed<K>, Fixed<V>>[],
+    options?: Typed<AbstractBatchOptions<K, V>, K, V>,
+  ): Promise<void>
   override batch(...args: unknown[]): unknown {
     return Reflect.apply(super.batch, this, args)
   }
@@ -725,13 +772,13 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * must not wait for `db.close()`, because `close` waits for `run`.
    */
   async transaction<Result>(
-    run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
+    run: (tx: Transaction<KDefault, VDefault>) => Result | Promise<Result>,
     options?: TransactionOptions | null,
   ): Promise<Result> {
     checkTransaction(run, options)
     const signal = options?.signal
     if (this.status === 'opening') return this.deferAsync(() => this.transaction(run, options), signal && { signal })
-    const deps: TransactionDeps<Cordillera<KDefault, VDefault>> = {
+    const deps: TransactionDeps<Transaction<KDefault, VDefault>> = {
       db: this,
       store: this.#opened(),
       prefix: this.#span.start,
@@ -741,7 +788,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
           { keyEncoding: this.keyEncoding(), valueEncoding: this.valueEncoding() },
         )
         view.#store = store
-        return view
+        return view as Transaction<KDefault, VDefault>
       },
       afterEarlierReads: (writes, write) => this.#calls.afterEarlierReads(writes, write),
       track: (call) => {
@@ -803,7 +850,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   }
 }
 
-type SpanArguments<K> = [start: K, end: K, options?: SpanOptions<K>] | [options: PrefixOptions<K>]
+type SpanArguments<K> = [start: K, end: K, options?: SpanOptions<K> | undefined] | [options: PrefixOptions<K>]
 
 interface ReadOptions extends SnapshotOption, WhileLocked {
   readonly valueEncoding: Format

@@ -22,6 +22,7 @@ export {
   runJob,
   type StoreOptions,
   seal,
+  type Transaction,
 } from './database.js'
 export { EntryIterator, type KeyedEntry } from './iterators/database-iterator.js'
 export { AbortError, LevelError, noSyncRead } from './level/level-error.js'
@@ -52,7 +53,7 @@ export {
   writeKey,
 } from './store/database-store.js'
 export type { BackupInfo, BackupOptions, CopyOptions, PartOptions, RestoreResult } from './store/store-job.js'
-export { Sublevel } from './sublevel.js'
+export { Sublevel, type TransactionSublevel } from './sublevel.js'
 export type { TracedOperation } from './tracing.js'
 export type { TransactionOptions } from './transactions/transaction-scope.js'
 export { untilAborted } from './waiting.js'

@@ -1,9 +1,7 @@
 // biome-ignore-all lint/suspicious/noExplicitAny: a parent may have any key and value types.
 import { badRequest } from '@cordillera/base'
 import {
-  type AbstractBatchOperation,
   type AbstractBatchOptions,
-  type AbstractChainedBatch,
   type AbstractDatabaseHooks,
   type AbstractGetOptions,
   type AbstractIteratorOptions,
@@ -12,12 +10,13 @@ import {
 } from 'abstract-level'
 import type { ObserveOptions, Observer, Session, SessionOptions } from './coordination/session.js'
 import type { EntryIterator } from './iterators/database-iterator.js'
-import type { Formatted } from './level/formats.js'
+import type { Encoded, Fixed, KeyEncoded, Operation, Typed, TypedOperation, ValueEncoded } from './level/call-types.js'
 import { guarded, type Level, RESOLVE, SCOPE } from './level/guarded-level.js'
 import { withMsgpack } from './level/msgpack.js'
+import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
 import { checkOptions, OPTIONS } from './options/call-options.js'
 import type { DatabaseEntry } from './options/read-options.js'
-import type { AddOptions, CheckOperation, TouchOptions } from './options/write-options.js'
+import type { AddOptions, TouchOptions } from './options/write-options.js'
 import { openAtOnce, type TransactionOptions, type TransactionScope } from './transactions/transaction-scope.js'
 import type { Mirror } from './watches/mirror.js'
 import type { DatabaseWatch } from './watches/watch.js'
@@ -28,7 +27,7 @@ interface Root extends Level {
   getEntry<K, V>(key: K, options?: object | null): Promise<DatabaseEntry<V> | undefined>
   add(key: unknown, by: number | undefined, options?: object | null): Promise<number>
   touch(key: unknown, ttl: number, options?: object | null): Promise<number>
-  session<K, V>(options?: object | null): Session<K, V>
+  session(options?: object | null): Session<any, any>
   observe<V>(name: string, options?: object | null): Observer<V>
   entries<K, V>(options?: object | null): EntryIterator<K, V>
   watch<K, V>(options?: object | null): DatabaseWatch<K, V>
@@ -36,8 +35,36 @@ interface Root extends Level {
   transaction<Result>(run: (tx: any) => Result | Promise<Result>, options?: TransactionOptions | null): Promise<Result>
 }
 
-// `any` keeps databases and sublevels assignable to `AbstractLevel`.
-export type Operation<K, V> = AbstractBatchOperation<any, K, V> | CheckOperation<K>
+/** A sublevel of a transaction. */
+export type TransactionSublevel<K = string, V = string> = InTransaction & Sublevel<K, V>
+
+/** How a database or a sublevel differs inside a transaction. */
+export interface InTransaction extends Readonly<Record<NotInTransaction, never>> {
+  /** See `Cordillera.sublevel`. */
+  sublevel<K, V>(sublevel: Sublevel<K, V>): TransactionSublevel<K, V>
+  sublevel(name: string | string[]): TransactionSublevel
+  sublevel<K = string, V = string>(
+    name: string | string[],
+    options: AbstractSublevelOptions<K, V>,
+  ): TransactionSublevel<K, V>
+}
+
+/** The methods that a transaction does not support. */
+type NotInTransaction =
+  | 'add'
+  | 'approximateSize'
+  | 'backup'
+  | 'compactRange'
+  | 'getSync'
+  | 'keyspaces'
+  | 'mirror'
+  | 'observe'
+  | 'presplit'
+  | 'session'
+  | 'touch'
+  | 'transaction'
+  | 'watch'
+
 type AnySublevel = Sublevel<any, any>
 type Options = AbstractSublevelOptions<any, any>
 
@@ -57,16 +84,20 @@ const declarations = new WeakMap<object, Map<string, Declared>>()
 /** For each transaction, its views of the database's sublevels. */
 const views = new WeakMap<Root, Map<AnySublevel, AnySublevel>>()
 
+/** A {@link TypedLevel} with the members that `abstract-level` gives a sublevel. */
+interface TypedSublevel<K, V>
+  extends TypedLevel<K, V>,
+    Pick<AbstractSublevel<any, any, K, V>, 'prefix' | 'path' | 'parent' | 'db'> {}
+
 /** `AbstractSublevel`, whose methods also take the options that Cordillera adds. */
-const GuardedSublevel: typeof AbstractSublevel = guarded(AbstractSublevel)
+const GuardedSublevel: new <K, V>(
+  parent: any,
+  name: string,
+  options: AbstractSublevelOptions<K, V>,
+) => TypedSublevel<K, V> = guarded(AbstractSublevel)
 
 /** A sublevel of `abstract-level`, with the methods that Cordillera adds to a database. */
-export class Sublevel<KDefault = string, VDefault = string> extends GuardedSublevel<
-  any,
-  Formatted,
-  KDefault,
-  VDefault
-> {
+export class Sublevel<KDefault = string, VDefault = string> extends GuardedSublevel<KDefault, VDefault> {
   /** Exists only for the compiler, which infers the types of a call from the option `sublevel`. */
   declare readonly entryType?: readonly [KDefault, VDefault]
   /** The hooks of `abstract-level`. */
@@ -99,49 +130,80 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
   /** See `Cordillera.getEntry`. */
   getEntry<K = KDefault, V = VDefault>(
     key: K,
-    options?: AbstractGetOptions<K, V> | null,
-  ): Promise<DatabaseEntry<V> | undefined> {
+    options: AbstractGetOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
+  ): Promise<DatabaseEntry<V> | undefined>
+  getEntry<K = KDefault, V = VDefault>(
+    key: Fixed<K>,
+    options?: Typed<AbstractGetOptions<K, V>, K, V> | null,
+  ): Promise<DatabaseEntry<Fixed<V>> | undefined>
+  getEntry<K, V>(key: K, options?: AbstractGetOptions<K, V> | null): Promise<DatabaseEntry<V> | undefined> {
     return this.#root.getEntry<K, V>(key, this.#within(options))
   }
 
   /** See `Cordillera.add`. */
-  add<K = KDefault>(key: K, by?: number, options?: AddOptions<K> | null): Promise<number> {
+  add<K = KDefault>(key: K, by: number | undefined, options: AddOptions<K> & KeyEncoded): Promise<number>
+  add<K = KDefault>(key: Fixed<K>, by?: number, options?: Typed<AddOptions<K>, K, unknown> | null): Promise<number>
+  add<K>(key: K, by?: number, options?: AddOptions<K> | null): Promise<number> {
     return this.#root.add(key, by, this.#within(options))
   }
 
   /** See `Cordillera.touch`. */
-  touch<K = KDefault>(key: K, ttl: number, options?: TouchOptions<K> | null): Promise<number> {
+  touch<K = KDefault>(key: K, ttl: number, options: TouchOptions<K> & KeyEncoded): Promise<number>
+  touch<K = KDefault>(key: Fixed<K>, ttl: number, options?: Typed<TouchOptions<K>, K, unknown> | null): Promise<number>
+  touch<K>(key: K, ttl: number, options?: TouchOptions<K> | null): Promise<number> {
     return this.#root.touch(key, ttl, this.#within(options))
   }
 
   /** See `Cordillera.session`. The session has this sublevel's keys, lock names and encodings. */
-  session<K = KDefault, V = VDefault>(options?: SessionOptions<K, V> | null): Session<K, V> {
-    return this.#root.session<K, V>(this.#within(options))
+  session<K = KDefault, V = VDefault>(options?: SessionOptions<K, V> | null): Session<Fixed<K>, Fixed<V>>
+  session<K, V>(options?: SessionOptions<K, V> | null): Session<K, V> {
+    return this.#root.session(this.#within(options))
   }
 
   /** See `Cordillera.observe`. */
-  observe<V = VDefault>(name: string, options?: ObserveOptions<V> | null): Observer<V> {
+  observe<V = VDefault>(name: string, options: ObserveOptions<V> & ValueEncoded): Observer<V>
+  observe<V = VDefault>(name: string, options?: Typed<ObserveOptions<V>, unknown, V> | null): Observer<Fixed<V>>
+  observe<V>(name: string, options?: ObserveOptions<V> | null): Observer<V> {
     return this.#root.observe<V>(name, this.#within(options))
   }
 
   /** See `Cordillera.entries`. */
-  entries<K = KDefault, V = VDefault>(options?: AbstractIteratorOptions<K, V> | null): EntryIterator<K, V> {
+  entries<K = KDefault, V = VDefault>(
+    options: AbstractIteratorOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
+  ): EntryIterator<K, V>
+  entries<K = KDefault, V = VDefault>(
+    options?: Typed<AbstractIteratorOptions<K, V>, K, V> | null,
+  ): EntryIterator<Fixed<K>, Fixed<V>>
+  entries<K, V>(options?: AbstractIteratorOptions<K, V> | null): EntryIterator<K, V> {
     return this.#root.entries<K, V>(this.#within(options))
   }
 
   /** See `Cordillera.watch`. */
-  watch<K = KDefault, V = VDefault>(options?: WatchOptions<K, V> | null): DatabaseWatch<K, V> {
+  watch<K = KDefault>(
+    options: Typed<WatchOptions<K, unknown>, K, unknown> & { values: false },
+  ): DatabaseWatch<Fixed<K>, undefined>
+  watch<K = KDefault, V = VDefault>(
+    options: WatchOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
+  ): DatabaseWatch<K, V>
+  watch<K = KDefault, V = VDefault>(options?: Typed<WatchOptions<K, V>, K, V> | null): DatabaseWatch<Fixed<K>, Fixed<V>>
+  watch<K, V>(options?: WatchOptions<K, V> | null): DatabaseWatch<K, V> {
     return this.#root.watch<K, V>(this.#within(options))
   }
 
   /** See `Cordillera.mirror`. */
-  mirror<K = KDefault, V = VDefault>(options?: MirrorOptions<K, V> | null): Promise<Mirror<K, V>> {
+  mirror<K = KDefault, V = VDefault>(
+    options: MirrorOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
+  ): Promise<Mirror<K, V>>
+  mirror<K = KDefault, V = VDefault>(
+    options?: Typed<MirrorOptions<K, V>, K, V> | null,
+  ): Promise<Mirror<Fixed<K>, Fixed<V>>>
+  mirror<K, V>(options?: MirrorOptions<K, V> | null): Promise<Mirror<K, V>> {
     return this.#root.mirror<K, V>(this.#within(options))
   }
 
   /** Like `Cordillera.transaction`, but `tx` is this sublevel. `tx.sublevel(other)` reaches others. */
   transaction<Result>(
-    run: (tx: Sublevel<KDefault, VDefault>) => Result | Promise<Result>,
+    run: (tx: TransactionSublevel<KDefault, VDefault>) => Result | Promise<Result>,
     options?: TransactionOptions | null,
   ): Promise<Result> {
     return this.#root.transaction(async (tx) => {
@@ -169,12 +231,15 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
   }
 
   /** See `Cordillera.batch`. */
-  override batch(operations: Operation<KDefault, VDefault>[]): Promise<void>
+  override batch(): TypedChainedBatch<this, KDefault, VDefault>
   override batch<K = KDefault, V = VDefault>(
     operations: Operation<K, V>[],
-    options: AbstractBatchOptions<K, V>,
+    options: AbstractBatchOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
   ): Promise<void>
-  override batch(): AbstractChainedBatch<this, KDefault, VDefault>
+  override batch<K = KDefault, V = VDefault, Given = Operation<K, V>>(
+    operations: TypedOperation<Given, Fixed<K>, Fixed<V>>[],
+    options?: Typed<AbstractBatchOptions<K, V>, K, V>,
+  ): Promise<void>
   override batch(...args: unknown[]): unknown {
     return Reflect.apply(super.batch, this, args)
   }
@@ -219,7 +284,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
   ): unknown {
     checkOptions('sublevel()', OPTIONS.sublevel, options)
     const root = parent instanceof Sublevel ? parent.#root : parent
-    if (name instanceof AbstractSublevel) {
+    if (isSublevel(name)) {
       if (options) throw badRequest('sublevel() takes options only together with a name')
       return Sublevel.resolve(root, name)
     }
@@ -290,6 +355,10 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
     if (options && typeof options !== 'object') return options
     return { ...options, sublevel: options?.sublevel ?? this }
   }
+}
+
+function isSublevel(value: unknown): value is AnySublevel {
+  return value instanceof AbstractSublevel
 }
 
 function prefixOf(parent: Root | AnySublevel, name: string | string[], separator: string): string {

@@ -42,7 +42,7 @@ it('add and touch refuse what they cannot do', async () => {
     KEY_NOT_FOUND: [db.touch('absent', 1_000)],
     VERSION_MISMATCH: [db.touch('absent', 1_000, { ifVersion: 1 }), db.touch('text', 1_000, { ifVersion: 1 })],
     LEVEL_INVALID_KEY: [db.add(null as never)],
-    LEVEL_NOT_SUPPORTED: [db.transaction((tx) => void tx.add('n'))],
+    LEVEL_NOT_SUPPORTED: [db.transaction((tx: typeof db) => void tx.add('n'))],
     LEVEL_ABORTED: [db.add('n', 1, { signal: AbortSignal.abort() })],
     BAD_REQUEST: [
       db.add('n', 0.5),

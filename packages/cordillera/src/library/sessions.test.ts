@@ -128,7 +128,7 @@ it('refuses bad arguments', async () => {
     ],
     VALUE_TOO_LARGE: [session.put('k', 'v'.repeat(4_097)), session.campaign('l', 'v'.repeat(4_001))],
     LEVEL_INVALID_VALUE: [session.campaign('l', undefined as never)],
-    LEVEL_NOT_SUPPORTED: [db.transaction((tx) => tx.session().lock('l'))],
+    LEVEL_NOT_SUPPORTED: [db.transaction((tx: typeof db) => tx.session().lock('l'))],
   }
   const codes = Object.entries(calls).flatMap(([code, list]) => list.map(async (call) => [await codeOf(call), code]))
   for (const [actual, code] of await Promise.all(codes)) expect(actual).toBe(code)

@@ -118,7 +118,7 @@ describe('a watch', () => {
       expect(() => db.watch(options as object)).toThrow(coded('BAD_REQUEST'))
     }
     await expect(db.watch({ since: 2 ** 53 - 1 }).next()).rejects.toEqual(coded('BAD_REQUEST'))
-    await expect(db.transaction((tx) => tx.watch())).rejects.toEqual(coded('LEVEL_NOT_SUPPORTED'))
+    await expect(db.transaction((tx: typeof db) => tx.watch())).rejects.toEqual(coded('LEVEL_NOT_SUPPORTED'))
     await expect(db.has('a', { maxStalenessMs: -1 })).rejects.toEqual(coded('BAD_REQUEST'))
   })
 })

@@ -8,6 +8,7 @@ import {
   SESSION_TTL_MS,
 } from '@cordillera/coordination'
 import { refuseNativeWrite } from '@cordillera/ranges'
+import type { Encoded, Fixed, Typed, ValueEncoded } from '../level/call-types.js'
 import { boundOf, type Encoding, type Encodings, formatValue, ownBytesOf } from '../level/formats.js'
 import { AbortError, LevelError, notInTransaction } from '../level/level-error.js'
 import { checkOnlyOptions } from '../options/call-options.js'
@@ -112,7 +113,17 @@ export class Session<KDefault = string, VDefault = string> {
    * It fails with `BAD_REQUEST` beyond 10,000 keys, with `VALUE_TOO_LARGE` above 4 KiB, and with
    * `CLOSED` once the session is closed. It runs no hooks and emits no `write` event.
    */
-  async put<K = KDefault, V = VDefault>(key: K, value: V, options?: SessionPutOptions<K, V> | null): Promise<void> {
+  put<K = KDefault, V = VDefault>(
+    key: K,
+    value: V | VDefault,
+    options: SessionPutOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
+  ): Promise<void>
+  put<K = KDefault, V = VDefault>(
+    key: Fixed<K>,
+    value: Fixed<V>,
+    options?: Typed<SessionPutOptions<K, V>, K, V> | null,
+  ): Promise<void>
+  async put<K, V>(key: K, value: V, options?: SessionPutOptions<K, V> | null): Promise<void> {
     checkOnlyOptions('put() of a session', ['sublevel', 'keyEncoding', 'valueEncoding', 'onLost'], options)
     const onLost = options?.onLost
     if (onLost !== undefined && typeof onLost !== 'function') throw badRequest('onLost must be a function')
@@ -140,7 +151,9 @@ export class Session<KDefault = string, VDefault = string> {
    * others already wait, and with `CLOSED` if the session closes. `details.holder` is missing while
    * a lock that was broken runs out.
    */
-  async lock<V = VDefault>(name: string, options?: LockOptions<V> | null): Promise<Lock> {
+  lock<V = VDefault>(name: string, options: LockOptions<V> & ValueEncoded): Promise<Lock>
+  lock<V = VDefault>(name: string, options?: Typed<LockOptions<V>, unknown, V> | null): Promise<Lock>
+  async lock<V>(name: string, options?: LockOptions<V> | null): Promise<Lock> {
     checkOnlyOptions('lock()', [...OBSERVE_OPTIONS, 'wait', 'value'], options)
     const { wait: waitMs = Number.POSITIVE_INFINITY, signal, value } = options ?? {}
     if (typeof waitMs !== 'number' || !(waitMs >= 0)) throw badRequest('wait must be a number of at least 0')
@@ -171,13 +184,23 @@ export class Session<KDefault = string, VDefault = string> {
    * Runs `run` with the lock, releases it, and returns the result. It fails like {@link lock}.
    * Losing the lock does not stop `run`, so pass the lock as `while` to your writes.
    */
-  async withLock<Result, V = VDefault>(
+  withLock<Result, V = VDefault>(
+    name: string,
+    run: (lock: Lock) => Result | Promise<Result>,
+    options: LockOptions<V> & ValueEncoded,
+  ): Promise<Result>
+  withLock<Result, V = VDefault>(
+    name: string,
+    run: (lock: Lock) => Result | Promise<Result>,
+    options?: Typed<LockOptions<V>, unknown, V> | null,
+  ): Promise<Result>
+  async withLock<Result, V>(
     name: string,
     run: (lock: Lock) => Result | Promise<Result>,
     options?: LockOptions<V> | null,
   ): Promise<Result> {
     if (typeof run !== 'function') throw badRequest('the second argument of withLock() must be a function')
-    const lock = await this.lock(name, options)
+    const lock = await this.lock<V>(name, options)
     try {
       return await run(lock)
     } finally {
@@ -186,7 +209,13 @@ export class Session<KDefault = string, VDefault = string> {
   }
 
   /** Resolves when this process leads. It is {@link lock} with a value for `db.observe`. */
-  async campaign<V = VDefault>(name: string, value: V, options?: Omit<LockOptions<V>, 'value'> | null): Promise<Lock> {
+  campaign<V = VDefault>(name: string, value: V, options: Omit<LockOptions<V>, 'value'> & ValueEncoded): Promise<Lock>
+  campaign<V = VDefault>(
+    name: string,
+    value: Fixed<V>,
+    options?: Typed<Omit<LockOptions<V>, 'value'>, unknown, V> | null,
+  ): Promise<Lock>
+  async campaign<V>(name: string, value: V, options?: Omit<LockOptions<V>, 'value'> | null): Promise<Lock> {
     checkOnlyOptions('campaign()', [...OBSERVE_OPTIONS, 'wait'], options)
     return this.lock<V>(name, { ...options, value: value ?? (null as V) })
   }

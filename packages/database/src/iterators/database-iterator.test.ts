@@ -20,6 +20,12 @@ it('entries reads the snapshot of its call, and has the methods of an iterator',
   expect(await entries.all()).toEqual(expected.slice(1))
 })
 
+it('disposing of entries closes the iterator', async () => {
+  const entries = db.entries()
+  await entries[Symbol.asyncDispose]()
+  await expect(entries.next()).rejects.toEqual(coded('LEVEL_ITERATOR_NOT_OPEN'))
+})
+
 it.each([false, true])('an iterator reads across pages, and seeks (reverse: %s)', async (reverse) => {
   const keys = Array.from({ length: 200 }, (_, i) => `${1_000 + i}`)
   await db.batch(puts(...keys))

@@ -1,6 +1,7 @@
 import { keyAfter, type Version } from '@cordillera/base'
 import { type KeySpan, type ScanEntry, type VersionedValue, withExpiryMs } from '@cordillera/ranges'
 import { AbstractIterator, type AbstractSeekOptions } from 'abstract-level'
+import type { Fixed, KeyEncoded } from '../level/call-types.js'
 import { boundOf, type Format, type Formatted, formatKey, formatValue } from '../level/formats.js'
 import type { DatabaseEntry } from '../options/read-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
@@ -147,13 +148,19 @@ export class EntryIterator<K, V> {
   }
 
   /** Continues at `target`, or at the next key in the direction of the iteration. */
-  seek<Target = K>(target: Target, options: AbstractSeekOptions<Target> = {}): void {
+  seek<Target = K>(target: Target, options: AbstractSeekOptions<Target> & KeyEncoded): void
+  seek<Target = K>(target: Fixed<Target>, options?: AbstractSeekOptions<Target>): void
+  seek<Target>(target: Target, options: AbstractSeekOptions<Target> = {}): void {
     this.#iterator.seek(target, options)
   }
 
   /** Releases the snapshot. A `for await` loop does this when it ends. */
   close(): Promise<void> {
     return this.#iterator.close()
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
   }
 
   async *[Symbol.asyncIterator](): AsyncGenerator<KeyedEntry<K, V>, void> {

@@ -88,8 +88,8 @@ it.each([
 )
 
 it.each<[string, (tx: Cordillera) => Promise<unknown>]>([
-  ['getEntry', (tx) => tx.getEntry(null)],
-  ['getEntry of a sublevel', (tx) => tx.sublevel('s').getEntry(null)],
+  ['getEntry', (tx) => tx.getEntry(null as never)],
+  ['getEntry of a sublevel', (tx) => tx.sublevel('s').getEntry(null as never)],
   ['add', (tx) => tx.add('k')],
   ['batch', (tx) => tx.batch([{ type: 'check', key: 'k', ifVersion: 0 }])],
   ['clear', (tx) => tx.clear({ limit: 0.5 })],

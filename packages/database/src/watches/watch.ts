@@ -3,15 +3,26 @@ import type { HeldBy, WatchEvent } from '@cordillera/router'
 import type { AttachedWatch } from './attached-watch.js'
 import type { WatchCodec } from './watch-options.js'
 
-/** The change of one key. */
-export interface Change<K, V> {
-  /** `expire` deletes an entry whose TTL has ended. A `del` may name a key that was absent. */
-  readonly type: 'put' | 'del' | 'expire'
+/** The change of one key. Compare its `type` to learn whether it has a value. */
+export type Change<K, V> = PutChange<K, V> | DeleteChange<K>
+
+/** A key was written. */
+interface PutChange<K, V> {
+  readonly type: 'put'
   readonly key: K
-  /** Only for `put`, and not with `values: false`. */
-  readonly value?: V
-  /** Only for a `put` that expires. Milliseconds since 1970 on the clock of the cluster. */
+  /** Undefined in a watch with `values: false`. */
+  readonly value: V
+  /** Only if the entry expires. Milliseconds since 1970 on the clock of the cluster. */
   readonly expiresAt?: number | undefined
+}
+
+/** A key was deleted. */
+interface DeleteChange<K> {
+  /** `expire` deletes an entry whose TTL has ended. A `del` may name a key that was absent. */
+  readonly type: 'del' | 'expire'
+  readonly key: K
+  readonly value?: undefined
+  readonly expiresAt?: undefined
 }
 
 /** Everything that changed at one version, or a page of the existing entries. */
@@ -82,8 +93,6 @@ export class DatabaseWatch<K, V> implements AsyncIterableIterator<Changes<K, V>>
 
   readonly #decode = (event: WatchEvent): Change<K, V> | [] => {
     const entry = this.#codec.tryDecode(event)
-    return entry === undefined
-      ? []
-      : withExpiryMs({ type: event.type as Change<K, V>['type'], ...entry }, event.expiresAt)
+    return entry === undefined ? [] : (withExpiryMs({ type: event.type, ...entry }, event.expiresAt) as Change<K, V>)
   }
 }

@@ -135,7 +135,9 @@ it('refuses bad options and places', async () => {
   }
   await expect(restore(backups, db.sublevel('a') as never)).rejects.toThrow(TypeError)
   await expect(restore(backups, db)).rejects.toMatchObject({ code: 'NOT_FOUND' })
-  await expect(db.transaction((tx) => tx.backup(backups))).rejects.toMatchObject({ code: 'LEVEL_NOT_SUPPORTED' })
+  await expect(db.transaction((tx: typeof db) => tx.backup(backups))).rejects.toMatchObject({
+    code: 'LEVEL_NOT_SUPPORTED',
+  })
   expect(existsSync(backups)).toBe(false)
   const [file, link] = [scratchPath('file'), scratchPath('link')]
   writeFileSync(file, '')
