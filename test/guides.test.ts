@@ -12,14 +12,18 @@ import { afterTest, scratchDirectory } from './support/scratch.js'
 const repository = fileURLToPath(new URL('..', import.meta.url))
 const run = promisify(execFile)
 
-/** Runs the programs and commands of a page in order, on free ports. Returns what each printed. */
-async function follow(page: string): Promise<string[]> {
+/**
+ * Runs the programs and commands of a page in order, on free ports, and returns what each printed.
+ * With `until`, it stops at that heading.
+ */
+async function follow(page: string, until?: string): Promise<string[]> {
   const cwd = scratchDirectory()
   // This stands in for `npm install`, which `packed.test.ts` covers.
   symlinkSync(join(repository, 'node_modules'), join(cwd, 'node_modules'))
   const shown = ['7070', '7071', '7072', '7100', '7101', '7102']
   const free = await freePorts(shown.length)
-  const original = readFileSync(join(repository, 'packages/cordillera/docs', page), 'utf8')
+  const whole = readFileSync(join(repository, 'packages/cordillera/docs', page), 'utf8')
+  const original = until === undefined ? whole : whole.split(`\n## ${until}\n`)[0]!
   const text = original.replace(/\b7[01]\d\d\b/g, (port) => String(free[shown.indexOf(port)]))
   const options = { cwd, env: { ...process.env, CORDILLERA_ENDPOINT: `127.0.0.1:${free[0]}` } }
   const printed: string[] = []
@@ -47,8 +51,26 @@ async function stop(node: ChildProcess, signal: NodeJS.Signals): Promise<void> {
   if (node.kill(signal)) await once(node, 'exit')
 }
 
-test('"Coming from classic-level" moves the data', async () => {
-  expect((await follow('classic-level.md')).at(-1)).toBe('{ born: 1815 }\n')
+test('"Coming from classic-level" moves the data, and its tests pass', async () => {
+  const [moved, inMemory, inKeyspaces] = (await follow('classic-level.md')).slice(-3)
+  expect(moved).toBe('{ born: 1815 }\n')
+  expect(inMemory).toContain(' pass 1')
+  expect(inKeyspaces).toContain(' pass 2')
+})
+
+test('"Read and write" prints what it says', async () => {
+  expect(await follow('reading-and-writing.md')).toEqual([
+    "cart:ada [ 'tea' ] expires\ncart:grace [ 'coffee' ] stays\n",
+    'true\ntrue\n',
+  ])
+})
+
+test('"Transactions, versions and ordering" prints what it says', async () => {
+  expect(await follow('transactions.md')).toEqual(['[ 30, 70 ]\n', 'VERSION_MISMATCH\nHello!\n'])
+})
+
+test('"The data directory" ships a read-only copy', async () => {
+  expect(await follow('data-directory.md', 'Import from classic-level')).toEqual(['Peru\nLEVEL_READONLY\n'])
 })
 
 test('"Trade durability for speed" runs its example', async () => {
@@ -60,10 +82,11 @@ test('"Backup and restore" undoes a mistake, and restores into a new directory',
   expect([printed[0], printed.at(-1)]).toEqual(['Ada\n', expect.stringContaining('1 entry written')])
 })
 
-test('"From one process to a cluster" survives the first node', async () => {
-  const [throughClient, throughSurvivor] = (await follow('cluster.md')).slice(-2)
+test('"From one process to a cluster" survives the first node, and replaces it', async () => {
+  const [throughClient, throughSurvivor, throughMember] = (await follow('cluster.md')).slice(-3)
   expect(throughClient).toBe('from one process\n')
   expect(throughSurvivor?.trim()).toBe('from a cluster')
+  expect(throughMember).toBe('from a cluster\n')
 })
 
 test('"Counters, locks and elections" prints what it says', async () => {

@@ -19,14 +19,20 @@ import { sized } from './support/sized.js'
 const repository = fileURLToPath(new URL('..', import.meta.url))
 const run = promisify(execFile)
 
-/** Returns the README's examples, with their ports replaced by free ones. */
+/**
+ * Returns the README's examples as programs, with their ports replaced by free ones. An example
+ * without an import goes before the `close()` of the first one, as the README tells its reader.
+ */
 async function examples(): Promise<string[]> {
   const readme = readFileSync(join(repository, 'packages/cordillera/README.md'), 'utf8')
   const port = /\b7[01]\d\d\b/g
   const shown = [...new Set(readme.match(port))]
   const free = await freePorts(shown.length)
   const runnable = readme.replace(port, (one) => String(free[shown.indexOf(one)]))
-  return Array.from(runnable.matchAll(/^```js\n([\s\S]*?)^```$/gm), ([, block]) => block!)
+  const blocks = Array.from(runnable.matchAll(/^```js\n([\s\S]*?)^```$/gm), ([, block]) => block!)
+  return blocks.map((block) =>
+    block.startsWith('import') ? block : blocks[0]!.replace('await db.close()', (close) => block + close),
+  )
 }
 
 function bytesIn(folder: string): number {
@@ -110,11 +116,12 @@ test('the packed file is sound and small, checks types, starts a node and runs t
   }
   expect(printed).toEqual([
     'user:2 Grace\n',
-    "{ name: 'Grace', seen: true }\n",
-    '',
-    '[ 70, 30 ]\n',
-    'written through one\n',
-    'order:2 2\norder:1 1\n',
+    'user:2 Grace\n[ 70, 30 ]\n',
+    'user:2 Grace\nVERSION_MISMATCH\n',
+    'user:2 Grace\n1\n',
+    "user:2 Grace\n[ { type: 'put', key: 'order:1', value: { total: 42 } } ]\n",
+    'user:2 Grace\nwritten\n',
+    'hello\n',
   ])
 
   await checkSimulations(app)
