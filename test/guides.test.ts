@@ -1,12 +1,13 @@
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync, symlinkSync } from 'node:fs'
+import { readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { bin, freePorts } from '../tools/local-cluster.mjs'
 import { demoFlags, startDemo } from './support/demo.js'
+import { guideBlocks } from './support/manifests.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
 const repository = fileURLToPath(new URL('..', import.meta.url))
@@ -56,6 +57,18 @@ test('"Coming from classic-level" moves the data, and its tests pass', async () 
   expect(moved).toBe('{ born: 1815 }\n')
   expect(inMemory).toContain(' pass 1')
   expect(inKeyspaces).toContain(' pass 2')
+})
+
+test('the TypeScript example of "Coming from classic-level" compiles', async () => {
+  const cwd = scratchDirectory()
+  symlinkSync(join(repository, 'node_modules'), join(cwd, 'node_modules'))
+  writeFileSync(join(cwd, 'example.mts'), guideBlocks('classic-level.md', 'TypeScript')[0]!)
+  const flags = ['--strict', '--noEmit', '--skipLibCheck', '--module', 'nodenext', '--types', 'node']
+  const complaints = await run(join(repository, 'node_modules/.bin/tsc'), ['example.mts', ...flags], { cwd }).then(
+    ({ stdout }) => stdout,
+    (error) => error.stdout || error.message,
+  )
+  expect(complaints).toBe('')
 })
 
 test('"Read and write" prints what it says', async () => {
