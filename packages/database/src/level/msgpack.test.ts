@@ -69,6 +69,21 @@ it.each([() => {}, Symbol(), /a/, new Error(), new Float32Array(1), JSON.parse('
   },
 )
 
+it.each<[string, (member: unknown) => unknown]>([
+  ['objects', (member) => ({ member })],
+  ['arrays', (member) => [member]],
+  ['maps', (member) => new Map([[1, member]])],
+  ['sets', (member) => new Set([member])],
+])('stores 256 levels of %s, and refuses more levels or a cycle', (_, wrap) => {
+  let deep: unknown = 1
+  for (let level = 0; level < 256; level++) deep = wrap(deep)
+  expect(encode(copyOf(deep))).toEqual(encode(deep))
+  const cycle: unknown[] = []
+  cycle.push(wrap(cycle))
+  for (const value of [wrap(deep), cycle])
+    expect(() => encode(value)).toThrow(expect.objectContaining({ code: 'BAD_REQUEST' }))
+})
+
 it('lets no stored value change a prototype', () => {
   const value = fromHex(`81 a9${Buffer.from('__proto__').toString('hex')} 81 a161 01`)
   expect(Object.getPrototypeOf(value)).toBe(Object.prototype)

@@ -14,6 +14,8 @@ const SET_TYPE = 0x53
 const ZERO_TIMESTAMP = Uint8Array.of(0xd6, 0xff, 0, 0, 0, 0)
 /** msgpackr never shrinks its output buffer, so we replace the buffer after a larger value. */
 const KEPT_BYTES_MAX = 1024 * 1024
+/** The deepest nesting of a value. The limit stops a cycle before it overflows the stack. */
+const DEPTH_MAX = 256
 
 /** Replaces the name in the options of a constructor, because `abstract-level` does not know it. */
 export function withMsgpack<Options extends object | undefined>(options: Options): Options {
@@ -39,8 +41,8 @@ export function findMsgpack<Found>(level: object, find: (encoding: unknown) => F
 class Packed {
   readonly bytes: Uint8Array
 
-  constructor(entries: Iterable<unknown>) {
-    this.bytes = encode([...entries])
+  constructor(entries: unknown[]) {
+    this.bytes = pack(entries)
   }
 }
 class PackedMap extends Packed {}
@@ -50,17 +52,21 @@ let packr: Packr | undefined
 
 /** Extensions are global. These two match only our own classes, and the wire refuses them all. */
 function createPackr(): Packr {
-  const pack = ({ bytes }: Packed): Uint8Array => bytes
-  addExtension({ Class: PackedMap, type: MAP_TYPE, pack })
-  addExtension({ Class: PackedSet, type: SET_TYPE, pack })
+  const bytesOf = ({ bytes }: Packed): Uint8Array => bytes
+  addExtension({ Class: PackedMap, type: MAP_TYPE, pack: bytesOf })
+  addExtension({ Class: PackedSet, type: SET_TYPE, pack: bytesOf })
   const packing = { useRecords: false, variableMapSize: true, moreTypes: true, useToJSON: false }
   return new Packr({ ...packing, mapsAsObjects: true, copyBuffers: true, structuredClone: false })
 }
 
 function encode(value: unknown): Buffer {
   packr ??= createPackr()
-  const bytes = packr.pack(prepare(value))
-  if (bytes.length > KEPT_BYTES_MAX) packr.useBuffer(Buffer.allocUnsafeSlow(8192))
+  return pack(prepare(value, 0))
+}
+
+function pack(prepared: unknown): Buffer {
+  const bytes = packr!.pack(prepared)
+  if (bytes.length > KEPT_BYTES_MAX) packr!.useBuffer(Buffer.allocUnsafeSlow(8192))
   return bytes
 }
 
@@ -68,23 +74,25 @@ function encode(value: unknown): Buffer {
  * Returns a copy of `value` that msgpackr packs without loss, or throws `BAD_REQUEST`. It compares
  * tags instead of using `instanceof`, because Jest runs its tests with another set of classes.
  */
-function prepare(value: unknown): unknown {
+function prepare(value: unknown, depth: number): unknown {
   if (typeof value === 'function' || typeof value === 'symbol') throw cannotStore(`a ${typeof value}`)
   if (typeof value !== 'object' || value === null || Buffer.isBuffer(value)) return value
-  if (Array.isArray(value)) return value.map(prepare)
+  if (depth >= DEPTH_MAX) throw cannotStore(`a cycle, or more than ${DEPTH_MAX} levels of nesting`)
+  const inner = (member: unknown) => prepare(member, depth + 1)
+  if (Array.isArray(value)) return value.map(inner)
   const type = Object.prototype.toString.call(value).slice('[object '.length, -1)
   if (type === 'Date') return packableDate(Number(value))
   if (type === 'Uint8Array') return new Uint8Array(value as Uint8Array)
-  if (type === 'Map') return new PackedMap(value as Map<unknown, unknown>)
-  if (type === 'Set') return new PackedSet(value as Set<unknown>)
+  if (type === 'Map') return new PackedMap(Array.from(value as Map<unknown, unknown>, (entry) => entry.map(inner)))
+  if (type === 'Set') return new PackedSet(Array.from(value as Set<unknown>, inner))
   const json = 'toJSON' in value && typeof value.toJSON === 'function' ? value.toJSON() : value
-  if (json !== value) return prepare(json)
+  if (json !== value) return inner(json)
   if (type !== 'Object') throw cannotStore(`an object of type ${type}`)
   const copy: Record<string, unknown> = {}
   for (const [name, member] of Object.entries(value)) {
     // msgpackr would read it back under another name.
     if (name === '__proto__') throw cannotStore('a property named __proto__')
-    copy[name] = prepare(member)
+    copy[name] = inner(member)
   }
   return copy
 }
