@@ -69,13 +69,13 @@ async function measureAll(nodes) {
     ['settling', 0.5, 3 * CALM_MS],
     ['after', 0.5, CALM_MS],
   ]
-  for (const [name, share, ms] of phases) {
-    open.begin(name, share * perSec)
+  for (const [name, times, ms] of phases) {
+    open.begin(name, times * perSec)
     console.log(`${name} …`)
     await pause(ms)
   }
   const figures = await open.finish()
-  const measured = phases.map(([name, share]) => [name, { due: share * perSec, ...figures.get(name) }])
+  const measured = phases.map(([name, times]) => [name, { due: times * perSec, ...figures.get(name) }])
   return new Map(Object.entries({ base, ...Object.fromEntries(measured) }))
 }
 

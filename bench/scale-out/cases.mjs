@@ -3,7 +3,7 @@ const GETS = { ...PUTS, operation: 'get' }
 
 /**
  * Every case starts with three nodes, and grows to `nodes`. The link of the last node has
- * `lastLinkShare` of the others' speed.
+ * `lastLinkFraction` of the others' speed.
  */
 export const CASES = {
   put: { ...PUTS, hasEtcd: true },
@@ -18,7 +18,7 @@ export const CASES = {
   'get-zipf': { ...GETS, keys: 'zipf' },
   // These links would need many minutes to fill each range to the default of 64 MiB.
   'new-keys': { ...PUTS, keys: 'new', settings: { rangeSplitBytes: 4 * 2 ** 20, rangeMergeBytes: 2 ** 20 } },
-  'slow-link': { ...PUTS, lastLinkShare: 0.5 },
+  'slow-link': { ...PUTS, lastLinkFraction: 0.5 },
 }
 
 export const FIRST_NODES = 3
@@ -26,7 +26,7 @@ export const IN_FLIGHT_PER_NODE = 8
 
 /** Combines a case with the command line. The plan holds everything that shapes a run. */
 export function planOf(name, flags) {
-  const { hasEtcd = false, lastLinkShare = 1, settings = {}, ...load } = CASES[name]
+  const { hasEtcd = false, lastLinkFraction = 1, settings = {}, ...load } = CASES[name]
   const valueBytes = flags['value-bytes'] || load.valueBytes
   const plan = {
     name,
@@ -35,7 +35,7 @@ export function planOf(name, flags) {
     keyCount: Math.ceil((flags['data-mib'] * 2 ** 20) / valueBytes),
     inFlight: flags['in-flight'] || IN_FLIGHT_PER_NODE * load.nodes,
     settings: { ...settings, ...JSON.parse(flags.settings ?? '{}') },
-    linksMbit: Array.from({ length: load.nodes }, (_, i) => flags.mbit * (i === load.nodes - 1 ? lastLinkShare : 1)),
+    linksMbit: Array.from({ length: load.nodes }, (_, i) => flags.mbit * (i === load.nodes - 1 ? lastLinkFraction : 1)),
     mtu: flags.mtu,
     queueMs: flags['queue-ms'],
     isInMemory: flags['in-memory'],

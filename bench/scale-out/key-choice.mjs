@@ -26,8 +26,8 @@ export function keyChooser({ keys, keyCount }, random = Math.random) {
   }
 }
 
-/** The share of all requests that the most popular key gets. */
-export function hottestShare({ keys, keyCount }) {
+/** The fraction of all requests that the most popular key gets. */
+export function hottestFraction({ keys, keyCount }) {
   if (keys === 'new') return 0
   return 1 / (keys === 'uniform' ? keyCount : zipfTotals(keyCount).at(-1))
 }

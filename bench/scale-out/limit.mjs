@@ -1,4 +1,4 @@
-import { hottestShare } from './key-choice.mjs'
+import { hottestFraction } from './key-choice.mjs'
 
 const REPLICAS = 3
 const ETHERNET_HEADER_BYTES = 14
@@ -21,7 +21,7 @@ export function limitPerSec(plan, nodes) {
   const isPut = plan.operation === 'put'
   const crossings = (isPut ? REPLICAS : 1) + (plan.via === 'http' ? 1 - 1 / nodes : 0)
   const ofAllLinks = valuesPerSec.reduce((sum, each) => sum + each) / crossings
-  const ofHottestKey = Math.max(...valuesPerSec) / (isPut ? REPLICAS - 1 : 1) / hottestShare(plan)
+  const ofHottestKey = Math.max(...valuesPerSec) / (isPut ? REPLICAS - 1 : 1) / hottestFraction(plan)
   return Math.min(ofAllLinks, ofHottestKey)
 }
 

@@ -11,8 +11,8 @@ import { bytesPerSec } from './limit.mjs'
  * @property {number[]} into how full each host's link was, from 0 to 1
  * @property {number[]} out
  * @property {number} cores the CPU time of the whole lab, in cores
- * @property {number} ran the largest share of the time that a thread ran
- * @property {number} waited the largest share of the time that a thread waited for a core
+ * @property {number} ran the largest fraction of the time that a thread ran
+ * @property {number} waited the largest fraction of the time that a thread waited for a core
  */
 
 /** Measures requests, links and cores, one step after another. It must run inside the lab. */

@@ -2,7 +2,7 @@ import { formatRows } from '../support/summary.mjs'
 import { FIRST_NODES } from './cases.mjs'
 import { failuresIn, figuresOf, verdictOf } from './figures.mjs'
 
-export const percent = (share) => Math.round(100 * share)
+export const percent = (fraction) => Math.round(100 * fraction)
 export const formatRate = (perSec) => Math.round(perSec).toLocaleString('en-US')
 const formatBytes = (bytes) => (bytes % 1_024 === 0 ? `${bytes / 1_024} KiB` : `${bytes} bytes`)
 
@@ -32,7 +32,9 @@ export function formatStep(step, limit) {
     step.cores.toFixed(2).padStart(7),
     `${percent(step.waited)}`.padStart(10),
   ].join('')
-  const links = [step.into, step.out].map((shares) => list(shares.map((share) => Math.min(99, percent(share)))))
+  const links = [step.into, step.out].map((fractions) =>
+    list(fractions.map((fraction) => Math.min(99, percent(fraction)))),
+  )
   const { ranges, moving, leaders, replicas } = step.placement ?? {}
   const placement = step.placement === undefined ? [] : [[ranges, moving], leaders, replicas].map(list)
   const failures = Object.entries(step.failures).map(([code, count]) => ` ${count} × ${code}`)
@@ -47,7 +49,7 @@ export function formatSummary(record) {
     ...phase,
     title,
     limit,
-    share: percent(phase.perSec / limit),
+    ofLimit: percent(phase.perSec / limit),
     fullestLink: percent(phase.fullestLink),
     waited: percent(phase.waited),
     verdict: verdictOf([phase]),
@@ -62,7 +64,7 @@ export function formatSummary(record) {
     [name, 'title'],
     ['per second', 'perSec', 1],
     ['limit', 'limit', 1],
-    ['% of it', 'share', 0],
+    ['% of it', 'ofLimit', 0],
     ['fullest link %', 'fullestLink', 0],
     ['cores', 'cores', 2],
     ['waited %', 'waited', 0],

@@ -25,8 +25,8 @@ serveJobs({
 })
 
 function optionsOf(job) {
-  const shares = dealRequests({ ...job, values: job.values.map((value) => Buffer.from(value, 'base64')) })
-  const setupClient = (client) => client.setRequests(shares.shift())
+  const dealt = dealRequests({ ...job, values: job.values.map((value) => Buffer.from(value, 'base64')) })
+  const setupClient = (client) => client.setRequests(dealt.shift())
   return { url: job.urls, connections: job.connections, timeout: 10, sampleInt: 100, setupClient }
 }
 

@@ -4,8 +4,8 @@ import { FIRST_NODES } from '../cases.mjs'
 /**
  * @typedef {object} Turn
  * @property {number} perSec successful requests, per slowed second
- * @property {number} clientBusy the share of the time that the busiest client's event loop worked
- * @property {number[]} quotasUsed the share of its quota that each loaded node used
+ * @property {number} clientBusy the fraction of the time that the busiest client's event loop worked
+ * @property {number[]} quotasUsed the fraction of its quota that each loaded node used
  *
  * @typedef {object} Round
  * @property {Turn} grown the grown cluster, with the whole load
