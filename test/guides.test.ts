@@ -59,10 +59,13 @@ test('"Coming from classic-level" moves the data, and its tests pass', async () 
   expect(inKeyspaces).toContain(' pass 2')
 })
 
-test('the TypeScript example of "Coming from classic-level" compiles', async () => {
+test.each([
+  ['classic-level.md', 'TypeScript'],
+  ['modelling.md', 'In TypeScript'],
+])('the TypeScript example of %s compiles', async (page, heading) => {
   const cwd = scratchDirectory()
   symlinkSync(join(repository, 'node_modules'), join(cwd, 'node_modules'))
-  writeFileSync(join(cwd, 'example.mts'), guideBlocks('classic-level.md', 'TypeScript')[0]!)
+  writeFileSync(join(cwd, 'example.mts'), guideBlocks(page, heading)[0]!)
   const flags = ['--strict', '--noEmit', '--skipLibCheck', '--module', 'nodenext', '--types', 'node']
   const complaints = await run(join(repository, 'node_modules/.bin/tsc'), ['example.mts', ...flags], { cwd }).then(
     ({ stdout }) => stdout,
