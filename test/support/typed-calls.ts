@@ -82,6 +82,11 @@ links.del(42, { ifVersion: 1 })
 links.iterator({ gt: 1 })
 // @ts-expect-error
 links.keys({ prefix: 1 })
+// @ts-expect-error: the keys are not arrays
+links.keys({ prefix: ['a'] })
+const orders = db.sublevel<[customer: string, order: number], Link>('orders', {})
+typeOf(await orders.keys({ prefix: ['ada'] }).all()).is<[customer: string, order: number][]>()
+orders.watch({ prefix: ['ada'] })
 // @ts-expect-error
 links.values({ lt: 1 })
 // @ts-expect-error

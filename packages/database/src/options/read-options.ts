@@ -37,10 +37,13 @@ export interface CallOptions<K, V> {
   readonly sublevel?: SublevelOf<K, V> | null | undefined
 }
 
-/** An option of iterators and `clear`. */
+/** An option of iterators, watches and `clear`. */
 export interface KeyPrefix<K> {
-  /** Only the keys that start with this, compared after encoding. The bounds narrow it further. */
-  readonly prefix?: K | undefined
+  /**
+   * Only the keys that start with this, compared after encoding. The bounds narrow it further. If
+   * the keys are arrays, any array is accepted, because a prefix has only some of their parts.
+   */
+  readonly prefix?: K | (K extends readonly unknown[] ? readonly unknown[] : never) | undefined
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: these calls do not involve values.

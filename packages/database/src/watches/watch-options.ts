@@ -14,7 +14,7 @@ import {
   requireKey,
 } from '../level/formats.js'
 import { LevelError } from '../level/level-error.js'
-import { checkWholeNumber, type SublevelOf } from '../options/read-options.js'
+import { checkWholeNumber, type KeyPrefix, type SublevelOf } from '../options/read-options.js'
 
 type FromIterators = 'gt' | 'gte' | 'lt' | 'lte' | 'values' | 'signal' | 'keyEncoding' | 'valueEncoding'
 
@@ -22,11 +22,9 @@ type FromIterators = 'gt' | 'gte' | 'lt' | 'lte' | 'values' | 'signal' | 'keyEnc
  * Selects one key, a prefix or a range. By default, all keys. `gt`, `gte`, `lt`, `lte`, `values`,
  * `signal` and the encodings work as for iterators.
  */
-interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, FromIterators> {
+interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, FromIterators>, KeyPrefix<K> {
   /** Only this key. With `prefix` or a bound, the call fails with `BAD_REQUEST`. */
   readonly key?: K | undefined
-  /** Only the keys that start with this, compared after encoding. The bounds narrow it further. */
-  readonly prefix?: K | undefined
   /** Use the keys and encodings of this sublevel. */
   readonly sublevel?: SublevelOf<K, V> | null | undefined
   /** Report the version after this many milliseconds without a change. By default never. */
@@ -126,7 +124,7 @@ export class WatchCodec<K, V> {
 
   #spanOf(options: Selection<K, V>): Span {
     const [key, prefix, gt, gte, lt, lte] = (['key', 'prefix', 'gt', 'gte', 'lt', 'lte'] as const).map((name) =>
-      options[name] === undefined ? undefined : this.#encode(options[name], name === 'prefix'),
+      options[name] === undefined ? undefined : this.#encode(options[name] as K, name === 'prefix'),
     )
     if (key !== undefined) {
       if ((prefix ?? gt ?? gte ?? lt ?? lte) === undefined) return { start: key, end: keyAfter(key) }
