@@ -187,7 +187,10 @@ test('machines with the same flags and TLS fail, drain and leave as a whole', LO
 
   rmSync(join(c.dataPath, 'process-1'), { recursive: true })
   await Promise.all([start(c, flags), start(d, flags)])
-  expect(await command(a, 'doctor')).toContain(`node decommission ${siblingId}`)
+  // The node that runs `doctor` may not have heard of the new sibling yet.
+  await eventually('doctor names the successor', async () => {
+    return (await command(a, 'doctor')).includes(`node decommission ${siblingId}`)
+  })
   expect(await command(a, `node decommission ${siblingId}`)).toContain('done')
   expect(await c.isReady()).toBe(true)
   expect(await command(a, `node decommission ${id}`)).toContain('done')
