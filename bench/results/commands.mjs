@@ -23,6 +23,4 @@ export const COMMANDS = [
   'scale-out --cpu --cases put-64',
   'scale-out --cpu --cases put-256',
   'scale-out --cpu --cases get-many',
-  'scale-out --cpu --cases put-http',
-  'scale-out --cpu --cases put-9',
 ]
