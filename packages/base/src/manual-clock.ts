@@ -5,6 +5,9 @@ interface Waiting {
   readonly callback: () => void
 }
 
+/** `run` never yields to the event loop, so a test's timeout could not end an endless retry. */
+const RUN_STEPS_MAX = 200_000
+
 /** A deterministic clock for tests. Time passes only when the test advances it. */
 export class ManualClock implements Clock {
   #now = 0
@@ -53,18 +56,19 @@ export class ManualClock implements Clock {
     this.#now = until
   }
 
-  /** Advances until the promise settles. Throws instead of hanging if no callback is left. */
+  /** Advances until the promise settles. Throws if the callbacks run out, or never end. */
   async run<T>(promise: Promise<T>): Promise<T> {
     let isSettled = false
     const settle = (): void => {
       isSettled = true
     }
     promise.then(settle, settle)
-    for (;;) {
+    for (let steps = 0; steps < RUN_STEPS_MAX; steps++) {
       await microtasks()
       if (isSettled) return promise
       if (!this.step()) throw new Error('the promise is still pending, but no callback is left to run')
     }
+    throw new Error(`the promise is still pending after ${RUN_STEPS_MAX} steps`)
   }
 
   /** Advances until no callback is left, for at most `turnsMax` turns. */
