@@ -39,3 +39,10 @@ it.each(['new', 'opening', 'open', 'closed'])('a quick close gives no warning (%
   clock.advance(10_000)
   expect([db.status, warnOfWait.mock.calls]).toEqual(['closed', []])
 })
+
+it('an empty batch does not report a sync once the database is closing', async () => {
+  const { db } = fakeDatabase()
+  await db.open()
+  void db.close()
+  await expect(db.batch([], { sync: true })).rejects.toMatchObject({ code: 'LEVEL_DATABASE_NOT_OPEN' })
+})

@@ -79,7 +79,7 @@ import {
 import type { DatabaseStore, ResultOf, StoredSpans, WriteOperation } from './store/database-store.js'
 import { type ClearOptions, OrderedCalls } from './store/ordered-calls.js'
 import { type BackUp, type BackupInfo, type BackupOptions, runStoreJob, type StoreJob } from './store/store-job.js'
-import { type InTransaction, Sublevel } from './sublevel.js'
+import { type InTransaction, namesOf, Sublevel } from './sublevel.js'
 import { noteWrite } from './transactions/outer-writes.js'
 import { checkTransaction, type TransactionDeps, transact } from './transactions/transaction.js'
 import type { TransactionOptions, TransactionScope } from './transactions/transaction-scope.js'
@@ -522,8 +522,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
 
   /**
    * Creates a sublevel. In a transaction, pass a sublevel of the database to get the transaction's
-   * view of it, with the same encodings and hooks. A name inherits them from the database's open
-   * sublevels of that name, and fails with `BAD_REQUEST` if their encodings differ.
+   * view of it, with the same encodings and hooks. A name inherits them from the database's
+   * sublevels of that name, even closed ones, and fails with `BAD_REQUEST` if their encodings differ.
    */
   override sublevel<K, V>(sublevel: Sublevel<K, V>): Sublevel<K, V>
   override sublevel(name: string | string[]): Sublevel<string, string>
@@ -675,6 +675,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   async _batch(operations: readonly BatchOperation[], options?: BatchOptions): Promise<void> {
     const { onVersion, [CHECKS]: checks } = options ?? {}
     if (onVersion !== undefined) this.#checkListener(onVersion)
+    const store = this.#opened()
     if (operations.length === 0 && checks === undefined) return this.#syncIf(options?.sync, Promise.resolve())
     const writes = operations.map((operation): WriteOperation => {
       const key = this.#keyOf(this.#prefixed(operation))
@@ -682,7 +683,6 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       if (operation.type !== 'del') throw badRequest('a prewrite hook must not change the type of an operation')
       return { key, value: undefined, ...parseWriteOptions({ ifVersion: operation.ifVersion }) }
     })
-    const store = this.#opened()
     if (this[SCOPE] === undefined) for (const { key } of writes) noteWrite(key)
     const all = checks === undefined ? writes : writes.concat(checks.map((check) => this.#checkOf(check)))
     const sent = this.#calls.send(all, options, (fence) => store.write(all, fence))
@@ -795,6 +795,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
         const onEnd = (): number => this.#runningTransactions--
         this.#runningTransactions++
         call.then(onEnd, onEnd)
+        namesOf(this).keepFor(call)
         return this.#calls.track(call)
       },
     }

@@ -17,6 +17,7 @@ import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
 import { checkOptions, OPTIONS } from './options/call-options.js'
 import type { DatabaseEntry } from './options/read-options.js'
 import type { AddOptions, TouchOptions } from './options/write-options.js'
+import { SublevelNames } from './sublevel-names.js'
 import { openAtOnce, type TransactionOptions, type TransactionScope } from './transactions/transaction-scope.js'
 import type { Mirror } from './watches/mirror.js'
 import type { DatabaseWatch } from './watches/watch.js'
@@ -68,19 +69,9 @@ type NotInTransaction =
 type AnySublevel = Sublevel<any, any>
 type Options = AbstractSublevelOptions<any, any>
 
-const ENCODINGS = ['keyEncoding', 'valueEncoding'] as const
 const NOT_INHERITED = { ifVersion: undefined, ttl: undefined, expiresAt: undefined, sublevel: undefined }
 
-/** The settings of the open sublevels with one prefix, which `tx.sublevel(name)` inherits. */
-interface Declared {
-  open: number
-  /** The latest sublevel that got a `prewrite` hook, or else the first one. */
-  main: AnySublevel
-  readonly keyEncoding: Map<unknown, Options['keyEncoding']>
-  readonly valueEncoding: Map<unknown, Options['valueEncoding']>
-}
-
-const declarations = new WeakMap<object, Map<string, Declared>>()
+const names = new WeakMap<object, SublevelNames<AnySublevel>>()
 /** For each transaction, its views of the database's sublevels. */
 const views = new WeakMap<Root, Map<AnySublevel, AnySublevel>>()
 
@@ -106,7 +97,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
   readonly [SCOPE]: TransactionScope | undefined
   readonly #root: Root
   readonly #options: Options
-  #declared: Declared | undefined
+  #isDeclared = false
 
   /** @internal */
   constructor(parent: Root | AnySublevel, name: string | string[], options: Options) {
@@ -118,12 +109,12 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
       this.#openAtOnce()
       return
     }
-    this.#declare()
+    this.#declare(true)
     const hook = this.hooks.prewrite
     const add = hook.add.bind(hook)
     hook.add = (run) => {
       add(run)
-      if (this.#declared !== undefined) this.#declared.main = this
+      namesOf(this.#root).onHookAdded(this)
     }
   }
 
@@ -258,15 +249,23 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
 
   /** @internal A sublevel waits for its parent to open, and closes with it. */
   async _open(): Promise<void> {
-    await this.parent.open({ passive: true })
+    await this.parent.open({ passive: true }).catch((error: unknown) => {
+      this.#undeclare()
+      throw error
+    })
     this.parent.attachResource(this)
-    if (this[SCOPE] === undefined) this.#declare()
+    if (this[SCOPE] === undefined) this.#declare(false)
+  }
+
+  /** @internal `abstract-level` skips `_close` if the sublevel has not begun to open. */
+  override close(): Promise<void> {
+    this.#undeclare()
+    return super.close()
   }
 
   /** @internal */
   async _close(): Promise<void> {
-    if (this.#declared !== undefined && --this.#declared.open === 0) declarations.get(this.#root)!.delete(this.prefix)
-    this.#declared = undefined
+    this.#undeclare()
     this.parent.detachResource(this)
   }
 
@@ -288,17 +287,11 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
       if (options) throw badRequest('sublevel() takes options only together with a name')
       return Sublevel.resolve(root, name)
     }
-    const byPrefix = root[SCOPE] && declarations.get(root[SCOPE].origin)
-    const declared = byPrefix?.get(prefixOf(parent, name, options?.separator || '!'))
-    if (declared === undefined) return createPlain(name, options!)
-    const inherited = { ...options }
-    for (const option of ENCODINGS) {
-      if (inherited[option]) continue
-      if (declared[option].size > 1)
-        throw badRequest(`the sublevels "${name}" differ in ${option}; pass one of them to tx.sublevel()`)
-      inherited[option] = [...declared[option].values()][0]
-    }
-    return declared.main.#viewIn(parent, name, inherited)
+    const known = root[SCOPE] && names.get(root[SCOPE].origin)
+    const found = known?.find(prefixOf(parent, name, options?.separator || '!'), options)
+    if (found === undefined) return createPlain(name, options!)
+    const [main, inherited] = found
+    return main.#viewIn(parent, name, inherited)
   }
 
   /** @internal Returns `given` as `root` sees it. Throws if it belongs to another database. */
@@ -331,23 +324,14 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
     this.parent.attachResource(this)
   }
 
-  #declare(): void {
-    if (this.#declared !== undefined) return
-    const byPrefix = declarations.get(this.#root) ?? new Map<string, Declared>()
-    declarations.set(this.#root, byPrefix)
-    const declared = byPrefix.get(this.prefix) ?? {
-      open: 0,
-      main: this,
-      keyEncoding: new Map(),
-      valueEncoding: new Map(),
-    }
-    byPrefix.set(this.prefix, declared)
-    declared.open++
-    this.#declared = declared
-    for (const option of ENCODINGS) {
-      const encoding = this.#options[option]
-      if (encoding) declared[option].set((encoding as { name?: string }).name ?? encoding, encoding)
-    }
+  #declare(isNew: boolean): void {
+    if (!this.#isDeclared) namesOf(this.#root).open(this, this.#options, isNew)
+    this.#isDeclared = true
+  }
+
+  #undeclare(): void {
+    if (this.#isDeclared) namesOf(this.#root).close(this)
+    this.#isDeclared = false
   }
 
   /** Leaves options that are not an object as they are, for the database to refuse. */
@@ -355,6 +339,12 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
     if (options && typeof options !== 'object') return options
     return { ...options, sublevel: options?.sublevel ?? this }
   }
+}
+
+/** @internal */
+export function namesOf(db: { readonly status: string }): SublevelNames<AnySublevel> {
+  if (!names.has(db)) names.set(db, new SublevelNames(db))
+  return names.get(db)!
 }
 
 function isSublevel(value: unknown): value is AnySublevel {
