@@ -315,6 +315,14 @@ test('a watch needs a grant for as long as it runs', SLOW, async () => {
   expect(await ends).toEqual(['PERMISSION_DENIED', expect.stringMatching(/put !flags!a 1\n.*PERMISSION_DENIED/)])
 })
 
+test("one user's idempotency key does not answer another's", SLOW, async () => {
+  for (const user of ['gina', 'hugo']) await issueToken(user, 'admin')
+  const add = (user?: string) => client('repeats', user).add('n', 1, { idempotencyKey: 'same' })
+  const sums = []
+  for (const user of ['gina', 'hugo', undefined, 'gina', 'hugo', undefined]) sums.push(await add(user))
+  expect(sums).toEqual([1, 2, 3, 1, 2, 3])
+})
+
 test('an open client survives a new token, and loses access with the last one', SLOW, async () => {
   const tokenId = await issueToken('dave', 'admin')
   const db = client('tokens', 'dave')

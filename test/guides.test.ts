@@ -78,6 +78,9 @@ test('"Read and write" prints what it says', async () => {
   expect(await follow('reading-and-writing.md')).toEqual([
     "cart:ada [ 'tea' ] expires\ncart:grace [ 'coffee' ] stays\n",
     'true\ntrue\n',
+    '10\n10\n',
+    'VERSION_MISMATCH\n7\n',
+    '[ 2, 2 ]\n',
   ])
 })
 

@@ -175,8 +175,8 @@ test(`the reference has every error code (${RECORD})`, async () => {
 error with a [code of Level](../reference.md#error-codes-of-level). The HTTP API and the commands
 report the same codes. Compare the code, never the message.`,
     `\`retry\` says whether the unchanged request may succeed later: on the \`same-node\`, on an
-\`other-node\`, or \`never\` until you remove the cause. After \`OUTCOME_UNKNOWN\`, read the key before
-you write it again.`,
+\`other-node\`, or \`never\` until you remove the cause. After \`OUTCOME_UNKNOWN\`, repeat a write
+only if it is [safe to repeat](../reading-and-writing.md#repeat-a-write-safely).`,
     table(['code', 'HTTP status', 'retry', 'meaning'], rows.sort()),
   )
 })

@@ -106,6 +106,24 @@ db.compactRange(1, 2, { signal })
 // @ts-expect-error
 db.presplit([1, 2])
 
+// An idempotency key belongs to a whole call.
+const idempotencyKey = 'request-1'
+links.put('a', link, { idempotencyKey, ttl })
+links.del('a', { idempotencyKey })
+links.batch().put('a', link).write({ idempotencyKey })
+db.batch([putLink, putName], { idempotencyKey })
+typeOf(await db.add('n', 1, { idempotencyKey })).is<number>()
+// @ts-expect-error
+links.put('a', 42, { idempotencyKey })
+// @ts-expect-error
+links.put('a', link, { idempotencyKey: 1 })
+// @ts-expect-error
+links.batch().put('a', link, { idempotencyKey })
+// @ts-expect-error
+db.touch('a', ttl, { idempotencyKey })
+// @ts-expect-error
+db.transaction(() => {}, { idempotencyKey })
+
 // An encoding frees the type that it encodes, and only that one.
 links.put('a', 42, { valueEncoding: 'json', ttl })
 links.put(bytes, link, { keyEncoding: 'buffer' })

@@ -15,6 +15,7 @@ export {
   type Durability,
   type EntryIterator,
   type EntryOptions,
+  type Idempotent,
   type KeyedEntry,
   type KeyPrefix,
   type Leader,

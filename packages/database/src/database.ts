@@ -61,6 +61,7 @@ import { LevelError, notInTransaction } from './level/level-error.js'
 import { MSGPACK, withMsgpack } from './level/msgpack.js'
 import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
 import { checkOnlyOptions, checkOptions, OPTIONS } from './options/call-options.js'
+import { type Idempotent, idempotencyInTransaction } from './options/idempotency.js'
 import { isEmptySpan, type RangeBounds, spanOf } from './options/key-span.js'
 import { checkOpenOptions } from './options/known-options.js'
 import { checkWholeNumber, type DatabaseEntry } from './options/read-options.js'
@@ -226,7 +227,8 @@ const GuardedLevel: new <K, V>(
  * - `BAD_REQUEST` for an invalid option;
  * - `KEY_TOO_LARGE`, `VALUE_TOO_LARGE` or `BATCH_TOO_LARGE`;
  * - `UNAVAILABLE`, `OVERLOADED` or `DISK_FULL`, after which nothing was written;
- * - `OUTCOME_UNKNOWN`, after which the write may have happened;
+ * - `OUTCOME_UNKNOWN`, after which the write may have happened or may still happen. Repeat it only
+ *   if it has an `idempotencyKey` (see {@link Idempotent}) or an `ifVersion`;
  * - `UNAUTHENTICATED` or `PERMISSION_DENIED`, with `connect()` and TLS;
  * - `STATE_DAMAGED` for damaged data, or `CLOSED` once a fault has stopped the store.
  */
@@ -326,7 +328,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   #modify(
     method: 'add' | 'touch',
     key: unknown,
-    options: TouchOptions<unknown>,
+    options: TouchOptions<unknown> & Idempotent,
     stepOf: () => ModifyStep,
   ): Promise<number> {
     const send = async (step: ModifyStep): Promise<number> => {
@@ -335,7 +337,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       const ifVersion = parseWriteOptions({ ifVersion: options.ifVersion })?.ifVersion
       if (this[SCOPE] === undefined) noteWrite(stored)
       const sent = this.#calls.send([{ key: stored }], options, (fence) =>
-        store.modify(stored, step, { ifVersion, fence }),
+        store.modify(stored, step, { ifVersion, fence, idempotencyKey: options.idempotencyKey }),
       )
       return this.#syncIf(options.sync, sent)
     }
@@ -656,7 +658,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
 
   /** @internal */
   _put(key: Formatted, value: Formatted, options: WriteCondition & TimeToLive & BatchOptions): Promise<void> {
-    if (options.onVersion !== undefined || options.while !== undefined)
+    if (needsBatch(options))
       return this._batch([{ ...options, type: 'put', key, value, keyEncoding: 'utf8', sublevel: null }], options)
     const bytes = ownBytesOf(value)
     return this.#syncIf(options.sync, this.#calls.write(this.#keyOf(key), bytes, parseWriteOptions(options)))
@@ -665,19 +667,23 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   /** @internal */
   _del(key: Formatted, options: WriteCondition & BatchOptions): Promise<void> {
     const { ifVersion } = options
-    if (options.onVersion !== undefined || options.while !== undefined)
-      return this._batch([{ type: 'del', key, keyEncoding: 'utf8', ifVersion }], options)
+    if (needsBatch(options)) return this._batch([{ type: 'del', key, keyEncoding: 'utf8', ifVersion }], options)
     const condition = ifVersion === undefined ? undefined : parseWriteOptions({ ifVersion })
     return this.#syncIf(options.sync, this.#calls.write(this.#keyOf(key), undefined, condition))
   }
 
   /** @internal */
   async _batch(operations: readonly BatchOperation[], options?: BatchOptions): Promise<void> {
-    const { onVersion, [CHECKS]: checks } = options ?? {}
+    const { onVersion, idempotencyKey, [CHECKS]: checks } = options ?? {}
     if (onVersion !== undefined) this.#checkListener(onVersion)
     const store = this.#opened()
+    if (idempotencyKey !== undefined && this[SCOPE] !== undefined) throw idempotencyInTransaction()
     if (operations.length === 0 && checks === undefined) return this.#syncIf(options?.sync, Promise.resolve())
+    if (operations.length === 0 && idempotencyKey !== undefined)
+      throw badRequest('a batch with only checks writes nothing; leave out idempotencyKey')
     const writes = operations.map((operation): WriteOperation => {
+      if (operation.idempotencyKey !== undefined && operation.idempotencyKey !== idempotencyKey)
+        throw badRequest('a prewrite hook must not set idempotencyKey; pass it to the call instead')
       const key = this.#keyOf(this.#prefixed(operation))
       if (operation.type === 'put') return { key, value: ownBytesOf(operation.value), ...parseWriteOptions(operation) }
       if (operation.type !== 'del') throw badRequest('a prewrite hook must not change the type of an operation')
@@ -685,7 +691,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     })
     if (this[SCOPE] === undefined) for (const { key } of writes) noteWrite(key)
     const all = checks === undefined ? writes : writes.concat(checks.map((check) => this.#checkOf(check)))
-    const sent = this.#calls.send(all, options, (fence) => store.write(all, fence))
+    const sent = this.#calls.send(all, options, (fence) => store.write(all, fence, idempotencyKey))
     const version = await this.#syncIf(options?.sync || operations.some(({ sync }) => sync), sent)
     onVersion?.(version)
   }
@@ -858,7 +864,7 @@ interface ReadOptions extends SnapshotOption, WhileLocked {
   readonly [ON_FOUND]?: (found: VersionedValue) => void
 }
 
-interface BatchOptions extends VersionListener, WhileLocked, Durability {
+interface BatchOptions extends Idempotent, VersionListener, WhileLocked, Durability {
   readonly [CHECKS]?: readonly CheckOperation<unknown>[]
 }
 
@@ -868,10 +874,15 @@ type BatchOperation = BatchKey &
     | ({ readonly type: 'del' } & WriteCondition)
   )
 
-interface BatchKey extends Durability {
+interface BatchKey extends Idempotent, Durability {
   readonly key: Formatted
   readonly keyEncoding: Format
   readonly sublevel?: unknown
+}
+
+/** True if a `put` or `del` has an option that only the path of batches implements. */
+function needsBatch(options: BatchOptions): boolean {
+  return options.onVersion !== undefined || options.while !== undefined || options.idempotencyKey !== undefined
 }
 
 const isFound = (found: VersionedValue | undefined): boolean => found !== undefined

@@ -253,7 +253,7 @@ describe('errors', () => {
       expect((await node.run(['kv', 'put', 'a', 'b'], gone)).err).toContain(`UNAVAILABLE: no answer from ${address}`)
     }
     node.answer = (res) => res.destroy()
-    expect((await node.run(['kv', 'put', 'a', 'b'])).err).toMatch(/OUTCOME_UNKNOWN: .*read the key/)
+    expect((await node.run(['kv', 'put', 'a', 'b'])).err).toMatch(/OUTCOME_UNKNOWN: .*may still do so/)
     expect((await node.run(['kv', 'get', 'a'])).err).toContain('UNAVAILABLE')
   })
 

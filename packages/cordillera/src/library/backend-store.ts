@@ -40,6 +40,7 @@ import {
 } from '@cordillera/ranges'
 import type { TransactionChange, TransactionHost, WatchPlan } from '@cordillera/router'
 import { type Backend, keepingAlive } from './backend.js'
+import { idempotencyOfBatch, idempotencyOfStep } from './idempotency.js'
 
 /**
  * Excludes the time that an operation waits in the window's queue. It outlasts several elections,
@@ -186,26 +187,27 @@ export class BackendStore implements DatabaseStore {
     })
   }
 
-  write(operations: readonly WriteOperation[], fence?: Fence): Promise<Version> {
-    return rejectNativeWrites(operations) ?? this.restore(operations, fence)
+  write(operations: readonly WriteOperation[], fence?: Fence, idempotencyKey?: string): Promise<Version> {
+    return rejectNativeWrites(operations) ?? this.restore(operations, fence, idempotencyKey)
   }
 
   /** Like {@link write}, but may also change the keyspaces of the etcd API. */
-  restore(operations: readonly WriteOperation[], fence?: Fence): Promise<Version> {
+  restore(operations: readonly WriteOperation[], fence?: Fence, idempotencyKey?: string): Promise<Version> {
     let bytes = 0
     const mutations = operations.map(({ key, value, ifVersion, ttlMs, expiresAt, isCheck }): Mutation => {
       bytes += key.length + (value?.length ?? 0)
       if (value === undefined) return { kind: isCheck ? 'check' : 'delete', key, ...guardedBy({ ifVersion }) }
       return { kind: 'put', key, value, ...guardedBy({ ifVersion, ttlMs, expiresAt }) }
     })
+    const idempotency = idempotencyKey === undefined ? undefined : idempotencyOfBatch(idempotencyKey, operations)
     return this.#run(mutations, inFlightBytes(bytes), 'write', (deadlineMs) =>
       this.#backend.node.router.transactions
-        .write(mutations, deadlineMs, undefined, fence)
+        .write(mutations, deadlineMs, idempotency, fence)
         .then(this.#durably, rethrowNamingKey),
     )
   }
 
-  modify(key: Key, step: ModifyStep, { ifVersion, fence }: ModifyOptions): Promise<number> {
+  modify(key: Key, step: ModifyStep, { ifVersion, fence, idempotencyKey }: ModifyOptions): Promise<number> {
     const refusal = refuseNativeWrite(key)
     if (refusal !== undefined) return Promise.reject(refusal)
     return new Promise((resolve, reject) => {
@@ -215,7 +217,9 @@ export class BackendStore implements DatabaseStore {
         else reject(new CordilleraError('KEY_NOT_FOUND'))
       }
       this.#begin(key, key.length, 'write', (end, deadlineMs) => {
-        const guard = withFence(guardedBy({ ifVersion }).guard, fence)
+        const condition = guardedBy({ ifVersion }).guard
+        const idempotency = idempotencyKey && idempotencyOfStep(idempotencyKey, key, step)
+        const guard = withFence(idempotency ? { idempotency, ...condition } : condition, fence)
         this.#backend.node.router.modify(key, step, deadlineMs, this.#written(key, done, end), guard)
       })
     })

@@ -29,7 +29,7 @@ export function observeWrites(store: BackendStore, onUnknown: (call: string) => 
   const { put, delete: del, write, modify, transactions } = store
   store.put = (key, value, done, options) => put.call(store, key, value, checking('put', key, done), options)
   store.delete = (key, done, options) => del.call(store, key, checking('del', key, done), options)
-  store.write = (writes, fence) => checked('batch', writes, write.call(store, writes, fence))
+  store.write = (writes, ...rest) => checked('batch', writes, write.call(store, writes, ...rest))
   store.modify = (key, step, options) => checked(step.step, [{ key }], modify.call(store, key, step, options))
   const { commit } = transactions
   transactions.commit = (change) => checked('transaction', change.mutations, commit(change))

@@ -1,4 +1,5 @@
 import { badRequest, nearest } from '@cordillera/base'
+import { IDEMPOTENCY_KEY_CHARS_MAX, isIdempotencyKey } from '@cordillera/ranges'
 
 /** Hints of `classic-level` and `leveldown`, which cannot change a result. */
 const HINTS = ['sync', 'fillCache', 'highWaterMarkBytes', 'highWaterMark']
@@ -21,14 +22,14 @@ export const OPTIONS = {
   has: GET,
   hasMany: GET,
   getSync: [...ENCODINGS, 'sublevel', 'snapshot', 'maxStalenessMs', ...HINTS],
-  put: [...CALL, 'ifVersion', 'ttl', 'expiresAt', 'onVersion', 'while', 'sync'],
-  del: [...CALL, 'ifVersion', 'onVersion', 'while', 'sync'],
-  add: ['keyEncoding', 'sublevel', 'signal', 'ttl', 'while', 'sync'],
+  put: [...CALL, 'ifVersion', 'ttl', 'expiresAt', 'idempotencyKey', 'onVersion', 'while', 'sync'],
+  del: [...CALL, 'ifVersion', 'idempotencyKey', 'onVersion', 'while', 'sync'],
+  add: ['keyEncoding', 'sublevel', 'signal', 'ttl', 'idempotencyKey', 'while', 'sync'],
   touch: ['keyEncoding', 'sublevel', 'signal', 'ifVersion', 'while', 'sync'],
   putOperation: [...OPERATION, 'value', 'ttl', 'expiresAt', 'sync'],
   delOperation: [...OPERATION, 'value', 'sync'],
   checkOperation: OPERATION,
-  write: ['signal', 'onVersion', 'while', 'sync'],
+  write: ['signal', 'idempotencyKey', 'onVersion', 'while', 'sync'],
   iterator: [...RANGE, 'keys', 'values'],
   clear: RANGE,
   seek: ENCODINGS,
@@ -81,6 +82,8 @@ function isGiven(method: string, options: unknown): options is Record<string, un
 
 function checkValue(name: string, value: unknown): void {
   if (name === 'prefix' && value === null) throw badRequest('prefix must be a key, not null')
+  if (name === 'idempotencyKey' && !isIdempotencyKey(value))
+    throw badRequest(`idempotencyKey must be a string of 1 to ${IDEMPOTENCY_KEY_CHARS_MAX} visible ASCII characters`)
   if (value === null) return
   if (name === 'signal' && typeof (value as AbortSignal).addEventListener !== 'function')
     throw badRequest('signal must be an AbortSignal')

@@ -2,6 +2,7 @@ import { badRequest } from '@cordillera/base'
 import { EXPIRES_AT_MS_MAX, isCounter, type ModifyStep, TIMESTAMPS_PER_MS, TTL_MS_MAX } from '@cordillera/ranges'
 import type { WhileLocked } from '../coordination/fencing.js'
 import type { WriteOptions } from '../store/database-store.js'
+import type { Idempotent } from './idempotency.js'
 import type { KeyCallOptions } from './read-options.js'
 
 /** An option of `put`, `del` and batch operations, also on sublevels. */
@@ -46,7 +47,7 @@ export interface Durability {
   sync?: boolean | undefined
 }
 
-export interface AddOptions<K> extends KeyCallOptions<K>, WhileLocked, Durability {
+export interface AddOptions<K> extends KeyCallOptions<K>, Idempotent, WhileLocked, Durability {
   /**
    * If this call creates the counter, it expires after this many milliseconds. By default never.
    */

@@ -34,7 +34,7 @@ export interface DatabaseStore {
    * Writes a non-empty batch atomically. The last operation on a key wins. The values must not
    * change until the promise settles.
    */
-  write(operations: readonly WriteOperation[], fence?: Fence): Promise<Version>
+  write(operations: readonly WriteOperation[], fence?: Fence, idempotencyKey?: string): Promise<Version>
   /** Resolves to the sum of an `add`, or to the version of a `touch`. */
   modify(key: Key, step: ModifyStep, options: ModifyOptions): Promise<number>
   /**
@@ -87,6 +87,7 @@ export interface WriteOptions {
 export interface ModifyOptions {
   readonly ifVersion: Version | undefined
   readonly fence: Fence | undefined
+  readonly idempotencyKey?: string | undefined
 }
 
 export interface WriteOperation extends WriteOptions {

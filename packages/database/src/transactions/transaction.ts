@@ -3,6 +3,7 @@ import { runTransaction, type TransactionHost, type TransactionView } from '@cor
 import { type Fencing, fencingOf } from '../coordination/fencing.js'
 import { AbortError, LevelError } from '../level/level-error.js'
 import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
+import { idempotencyInTransaction } from '../options/idempotency.js'
 import type { DatabaseStore } from '../store/database-store.js'
 import { untilAborted } from '../waiting.js'
 import { LazyView, type LazyViewDeps, type Viewed } from './lazy-view.js'
@@ -18,6 +19,7 @@ export interface TransactionDeps<Tx> extends LazyViewDeps<Tx> {
 
 export function checkTransaction(run: unknown, options: TransactionOptions | null | undefined): void {
   if (typeof run !== 'function') throw badRequest('the first argument of transaction() must be a function')
+  if (options && Reflect.get(Object(options), 'idempotencyKey') !== undefined) throw idempotencyInTransaction()
   checkOnlyOptions('transaction()', OPTIONS.transaction, options)
   const { isolation = 'snapshot', onVersion } = options ?? {}
   if (isolation !== 'snapshot' && isolation !== 'serializable')

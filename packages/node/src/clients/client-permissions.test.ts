@@ -1,10 +1,11 @@
+import { createHash } from 'node:crypto'
 import { CLIENT_IDS_FROM, ManualClock, silentLogger } from '@cordillera/base'
-import { Authenticator, Login, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
+import { Authenticator, decodeWriteBlock, Login, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeRequest } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { authorize } from './client-permissions.js'
 
-const hashToken = (token: string): string => `#${token}`
+const hashToken = (token: string): string => createHash('sha256').update(token).digest('hex')
 const authenticator = new Authenticator({ clock: new ManualClock(), logger: silentLogger, hashToken })
 const grants = [
   { access: 'write', keyspace: 'k', prefix: 'w' },
@@ -14,6 +15,7 @@ const grants = [
 authenticator.load({
   users: [
     { name: 'u', roles: ['r'], tokens: [{ hash: hashToken('t'), createdMs: 0, expiresMs: null }] },
+    { name: 'twin', roles: ['r'], tokens: [{ hash: hashToken('twin'), createdMs: 0, expiresMs: null }] },
     { name: 'reader', roles: ['read'], tokens: [{ hash: hashToken('read'), createdMs: 0, expiresMs: null }] },
   ],
   roles: [
@@ -119,10 +121,23 @@ it('a grant for some etcd keys allows no native write to them', () => {
 })
 
 it("does not let a client recall another user's idempotent request", () => {
-  const recall = writeOf((builder, key) =>
-    builder.transact(1, key, { step: 'recall' }, { idempotency: Buffer.alloc(32) }),
-  )
-  expect(() => authorize(login, recall)).toThrow('idempotency')
+  const idempotency = Buffer.alloc(32, 7)
+  const recall = writeOf((builder) => builder.transact(1, WRITABLE, { step: 'recall' }, { idempotency }))
+  const twin = new Login(authenticator, { address: 'a', authorization: 'Bearer twin', certificate: undefined })
+  const [first, again, other] = [login, login, twin].map((user) => {
+    const request = authorize(user, recall)
+    return request.kind === 'write' && decodeWriteBlock(request.block).commands.map(({ guard }) => guard?.idempotency)
+  })
+  expect(first).toEqual(KEYS.map(() => login.ownIdempotency(idempotency)))
+  expect(again).toEqual(first)
+  expect(other).toEqual(KEYS.map(() => twin.ownIdempotency(idempotency)))
+  expect(other).not.toEqual(first)
+})
+
+it('stores the outcome of an idempotent request only with a key that the user may write', () => {
+  const idempotency = Buffer.alloc(32)
+  const recall = writeOf((builder, key) => builder.transact(1, key, { step: 'recall' }, { idempotency }))
+  expect(deniedIn(recall)).toEqual(DENIED.write)
 })
 
 it('checks every key of a read', () => {

@@ -1,4 +1,5 @@
-import { assertNever, CordilleraError, type Key, keyAfter } from '@cordillera/base'
+import { Buffer } from 'node:buffer'
+import { assertNever, type Key, keyAfter } from '@cordillera/base'
 import {
   type Command,
   decodeWriteBlock,
@@ -33,8 +34,13 @@ export function authorize(login: Login, request: RangeRequest): RangeRequest | R
       const end = grantedEnd(login, { access: 'read', start, end: request.end })
       return login.admits('read', start, end) ? { ...request, end } : forbidden([0])
     }
-    case 'write':
-      return refuseWrites(login, decodeWriteBlock(request.block).commands) ?? request
+    case 'write': {
+      const { commands } = decodeWriteBlock(request.block)
+      const refusal = refuseWrites(login, commands)
+      if (refusal !== undefined) return refusal
+      const hasIds = commands.some(({ guard }) => guard?.idempotency !== undefined)
+      return hasIds ? { ...request, block: withOwnIds(login, request.block) } : request
+    }
     case 'index':
     case 'terms':
     case 'outcome':
@@ -42,6 +48,14 @@ export function authorize(login: Login, request: RangeRequest): RangeRequest | R
     default:
       return assertNever(request)
   }
+}
+
+/** A client chooses its idempotency ids, so it could otherwise read or forge another user's outcome. */
+function withOwnIds(login: Login, block: Uint8Array): Uint8Array {
+  const copy = Buffer.from(block)
+  for (const { guard } of decodeWriteBlock(copy).commands)
+    guard?.idempotency?.set(login.ownIdempotency(guard.idempotency))
+  return copy
 }
 
 function refuseWrites(login: Login, commands: readonly Command[]): RefusedReply | undefined {
@@ -58,10 +72,8 @@ function refuseWrites(login: Login, commands: readonly Command[]): RefusedReply 
 
 /** `ClientRequests` has checked that a step belongs to one of the client's own transactions. */
 function admitsCommand(login: Login, command: Command): boolean {
-  if (command.guard?.idempotency !== undefined) {
-    // A chosen id could read or forge the outcome of another user's HTTP request.
-    throw new CordilleraError('CORRUPT', { detail: 'clients may not use idempotency ids' })
-  }
+  // The outcome is stored with the key, even if the step writes nothing else.
+  if (command.guard?.idempotency !== undefined && !admitsWrite(login, command.key)) return false
   if (command.kind !== 'transaction') return admitsWrite(login, command.key)
   const { key, step } = command
   const mayRead = (named: Key): boolean => login.admits('read', named)

@@ -17,7 +17,7 @@ export interface Credentials {
 }
 
 export interface AuthenticatorOptions extends AuditOptions {
-  /** The function that produced the stored hashes. */
+  /** The function that produced the stored hashes: SHA-256 in hexadecimal. */
   readonly hashToken: (token: string) => string
 }
 

@@ -1,4 +1,5 @@
 import { type CertificateName, CordilleraError, type Key, keyAfter, keyToText, type LogFields } from '@cordillera/base'
+import { idempotencyForUser } from '../commands/idempotency-record.js'
 import type { ModifyStep, Mutation } from '../commands/transaction-command.js'
 import { splitKeyspace } from '../data/keyspace.js'
 import { BUCKET_BYTES } from '../data/spread.js'
@@ -62,6 +63,11 @@ export class Login {
 
   replaceToken(token: string): void {
     this.#credentials = { ...this.#credentials, tokenHash: this.#authenticator.hashToken(token) }
+  }
+
+  /** Replaces the operation id of a request with one that no other user can produce. */
+  ownIdempotency(idempotency: Uint8Array): Uint8Array {
+    return idempotencyForUser(this.#authenticator.hashToken, idempotency, this.requireUser())
   }
 
   /** Returns the user's name. */

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { ByteReader, ByteWriter, type Key, type Version } from '@cordillera/base'
+import { assert, ByteReader, ByteWriter, type Key, type Version } from '@cordillera/base'
 import { type OutcomeCode, readOutcome, writeOutcome } from './outcome.js'
 
 /**
@@ -24,6 +24,42 @@ export interface IdempotencyRecord {
  */
 export const IDEMPOTENCY_MS = 600_000
 const ID_BYTES = 16
+/** Ample for a UUID with a prefix. Only a hash is stored, so the limit just bounds the input. */
+export const IDEMPOTENCY_KEY_CHARS_MAX = 255
+
+export function isIdempotencyKey(key: unknown): key is string {
+  return typeof key === 'string' && key.length <= IDEMPOTENCY_KEY_CHARS_MAX && /^[\x21-\x7e]+$/.test(key)
+}
+
+/**
+ * Returns a 16-byte operation id followed by a 16-byte request fingerprint. Both depend only on the
+ * request, so a retry can go to any node. `key` includes its keyspace prefix, and `request` is a
+ * SHA-256 digest of everything that the request asks for.
+ */
+export function makeIdempotency(
+  sha256: (bytes: Uint8Array) => Uint8Array,
+  key: Key,
+  idempotencyKey: string,
+  request: Uint8Array,
+): Uint8Array {
+  // The separator is unambiguous, because an idempotency key has no zero bytes.
+  const id = sha256(Buffer.from(`${key}\x00${idempotencyKey}`, 'latin1'))
+  return Buffer.concat([id.subarray(0, ID_BYTES), request.subarray(0, ID_BYTES)])
+}
+
+/**
+ * Gives each user their own operation ids, so that nobody gets or blocks another's answer.
+ * `hexSha256` returns the digest of a text in hexadecimal.
+ */
+export function idempotencyForUser(
+  hexSha256: (text: string) => string,
+  idempotency: Uint8Array,
+  user: string,
+): Uint8Array {
+  const id = Buffer.from(hexSha256(splitIdempotency(idempotency).id + user), 'hex')
+  assert(id.length >= ID_BYTES, 'the digest fills an operation id')
+  return Buffer.concat([id.subarray(0, ID_BYTES), idempotency.subarray(ID_BYTES)])
+}
 
 /** Omits `key` and `id`, which form the row's key. */
 export function encodeIdempotencyRecord({ fingerprint, madeAt, outcome }: IdempotencyRecord): Uint8Array {

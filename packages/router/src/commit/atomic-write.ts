@@ -205,6 +205,6 @@ function outOfTime(wasBlocked: boolean): CordilleraError {
 }
 
 function unknownAfterSplit(cause: unknown): CordilleraError {
-  const detail = 'the range was split during the write, and the outcome is unknown; read before you write again'
+  const detail = 'the range was split during the write; repeat it only if it has an idempotency key or a condition'
   return new CordilleraError('OUTCOME_UNKNOWN', { detail, cause })
 }

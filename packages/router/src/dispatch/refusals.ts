@@ -104,7 +104,7 @@ function unavailable(route: BatchRoute): CordilleraError {
 
 function unknownOutcome({ route, node: latest, proposedTo }: AnyBatch): CordilleraError {
   const node = proposedTo || latest
-  const detail = `node ${node} got the write for range ${route.rangeId} but did not answer; read the key before you write it again`
+  const detail = `node ${node} got the write for range ${route.rangeId} but did not answer; repeat it only if it has an idempotency key or a condition`
   return new CordilleraError('OUTCOME_UNKNOWN', { detail, details: { rangeId: route.rangeId, node } })
 }
 

@@ -10,7 +10,6 @@ import {
   type WriteGuard,
 } from '@cordillera/ranges'
 import type { MergedScanPlan, TakeValue, WatchPlan } from '@cordillera/router'
-import { idempotencyForUser } from '../keys/idempotency.js'
 import type { ReadDone, ServedRouter, ServedTransactions, ServedWatch, WriteDone } from '../served-node.js'
 
 /** The router as one user may use it. Methods with a callback throw their refusals. */
@@ -78,7 +77,7 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
     return this.#router.transactions.write(
       mutations,
       deadlineMs,
-      idempotency && this.#ownIdempotency(idempotency),
+      idempotency && this.#login.ownIdempotency(idempotency),
       fence,
     )
   }
@@ -102,10 +101,8 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
   }
 
   #ownGuard(guard: WriteGuard | undefined): WriteGuard | undefined {
-    return guard?.idempotency === undefined ? guard : { ...guard, idempotency: this.#ownIdempotency(guard.idempotency) }
-  }
-
-  #ownIdempotency(idempotency: Uint8Array): Uint8Array {
-    return idempotencyForUser(idempotency, this.#login.requireUser())
+    return guard?.idempotency === undefined
+      ? guard
+      : { ...guard, idempotency: this.#login.ownIdempotency(guard.idempotency) }
   }
 }

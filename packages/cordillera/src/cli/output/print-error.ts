@@ -21,7 +21,7 @@ export function errorLine(error: unknown): string {
 
 function remedy(error: CordilleraError): string {
   if (typeof error.details?.remedy === 'string') return ` (${error.details.remedy})`
-  if (error.code === 'OUTCOME_UNKNOWN') return ' (read the key to see whether it took effect)'
+  if (error.code === 'OUTCOME_UNKNOWN') return ' (it may have taken effect, or may still do so)'
   if (error.retry === 'same-node') return ' (try again in a moment)'
   return error.retry === 'other-node' ? ' (try again, or use another node with --endpoint)' : ''
 }

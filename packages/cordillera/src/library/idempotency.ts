@@ -1,0 +1,31 @@
+import type { Key } from '@cordillera/base'
+import type { WriteOperation } from '@cordillera/database'
+import { type ModifyStep, makeIdempotency } from '@cordillera/ranges'
+
+/**
+ * Identifies a batch by what it would store, after hooks and encodings. The options `while` and
+ * `sync` are left out, so a repeat may differ in them. The batch must write at least one key.
+ */
+export function idempotencyOfBatch(idempotencyKey: string, operations: readonly WriteOperation[]): Uint8Array {
+  const first = operations.find(({ isCheck }) => !isCheck)!
+  const request = sha256()
+  for (const { key, value, isCheck, ifVersion, ttlMs, expiresAt } of operations) {
+    // The lengths keep the end of one operation from passing for the start of the next.
+    request.update(`${[key.length, value?.length, isCheck, ifVersion, ttlMs, expiresAt]}:${key}`, 'latin1')
+    if (value !== undefined) request.update(value)
+  }
+  return makeIdempotency(digestOf, first.key, idempotencyKey, request.digest())
+}
+
+export function idempotencyOfStep(idempotencyKey: string, key: Key, step: ModifyStep): Uint8Array {
+  return makeIdempotency(digestOf, key, idempotencyKey, digestOf(JSON.stringify(step)))
+}
+
+function digestOf(data: Uint8Array | string): Uint8Array {
+  return sha256().update(data).digest()
+}
+
+/** Loads `node:crypto` on first use, which saves `open()` some milliseconds. */
+function sha256() {
+  return process.getBuiltinModule('node:crypto').createHash('sha256')
+}
