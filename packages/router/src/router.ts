@@ -1,6 +1,7 @@
 import {
   assert,
   type Budget,
+  type Cancellation,
   type CordilleraError,
   type CurrentProtocol,
   type Done,
@@ -31,6 +32,7 @@ import { Dispatcher, type DispatcherDeps } from './dispatch/dispatcher.js'
 import { Numbering } from './dispatch/numbering.js'
 import { diskFull, refuseValue, routerClosed } from './dispatch/refusals.js'
 import { StaleReads } from './dispatch/stale-reads.js'
+import { WithdrawablePages, withdrawable, withdrawableWrite } from './dispatch/withdrawal.js'
 import { Reserver } from './interactive/reserver.js'
 import { defaultRouterLimits, type RouterLimits } from './limits.js'
 import { newRouterStats } from './router-stats.js'
@@ -64,6 +66,8 @@ const ENDED_RANGES_MAX = 256
  *
  * Deadlines are absolute times on the router's clock. A `done` callback runs exactly once, and does
  * so synchronously if the operation is refused at once. It may call the router, but must not throw.
+ *
+ * A `cancellation` ends an operation like a deadline that has passed, so it is not sent afterwards.
  *
  * These methods do not limit the load. Before a client's call, ask {@link admission}.
  */
@@ -99,9 +103,11 @@ export class Router {
     this.admission = admission
     this.#dispatcher = dispatcher
     this.#staleReads = new StaleReads({ ...options, limits, stats: this.stats, admission, dispatcher })
-    const send: TransactionsDeps['send'] = ({ sequence, key, step, guard }, deadlineMs, done) => {
-      if (admission.isClosed) done(routerClosed(), 0)
-      else dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, admission.beginPart(done))
+    const send: TransactionsDeps['send'] = ({ sequence, key, step, guard }, deadlineMs, done, cancellation) => {
+      if (admission.isClosed) return done(routerClosed(), 0)
+      const commits = step.step === 'group' || step.step === 'commit'
+      const onAnswer = (commits ? withdrawableWrite : withdrawable)(dispatcher, cancellation, admission.beginPart(done))
+      dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, onAnswer)
     }
     this.transactions = new Transactions({
       clock,
@@ -111,8 +117,8 @@ export class Router {
       admission,
       isLone: () => ranges.cache.get(SYSTEM_RANGE_ID)?.replicas.length === 1,
       rangeOf: (key) => ranges.cache.find(key)?.rangeId ?? 0,
-      get: (key, at, deadlineMs) => this.getAt(key, at, deadlineMs),
-      scan: (plan, deadlineMs) => this.scan({ isLastPage: true, ...plan }, deadlineMs),
+      get: (key, at, deadlineMs, cancellation) => this.getAt(key, at, deadlineMs, cancellation),
+      scan: (plan, deadlineMs, cancellation) => this.scan({ isLastPage: true, ...plan }, deadlineMs, cancellation),
       askOutcome: (query, deadlineMs, done) => {
         if (admission.isClosed) done(routerClosed(), undefined)
         else dispatcher.askOutcome(query, deadlineMs, done)
@@ -165,16 +171,17 @@ export class Router {
     done: Done<Version>,
     guard?: WriteGuard,
     isChained = false,
+    cancellation?: Cancellation,
   ): void {
     const refusal = refuseValue(value.length) ?? this.admission.tryBegin(key)
-    if (refusal === undefined) this.#write(key, value, deadlineMs, done, guard, isChained)
+    if (refusal === undefined) this.#write(key, value, deadlineMs, done, guard, cancellation, isChained)
     else done(refusal, 0)
   }
 
   /** Like {@link put}. Deleting an absent key succeeds. */
-  delete(key: Key, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void {
+  delete(key: Key, deadlineMs: number, done: Done<Version>, guard?: WriteGuard, cancellation?: Cancellation): void {
     const refusal = this.admission.tryBegin(key)
-    if (refusal === undefined) this.#write(key, undefined, deadlineMs, done, guard)
+    if (refusal === undefined) this.#write(key, undefined, deadlineMs, done, guard, cancellation)
     else done(refusal, 0)
   }
 
@@ -182,30 +189,44 @@ export class Router {
    * Like {@link put}, but an `add` reports the sum, and may fail with NOT_AN_INTEGER. A `touch`
    * fails with VERSION_MISMATCH if the key is absent, and with VALUE_TOO_LARGE above 4 KiB.
    */
-  modify(key: Key, step: ModifyStep, deadlineMs: number, done: Done<number>, guard?: WriteGuard): void {
+  modify(
+    key: Key,
+    step: ModifyStep,
+    deadlineMs: number,
+    done: Done<number>,
+    guard?: WriteGuard,
+    cancellation?: Cancellation,
+  ): void {
     const refusal = this.admission.tryBegin(key)
-    if (refusal !== undefined) done(refusal, 0)
-    else if (step.step === 'touch') this.#write(key, step, deadlineMs, done, guard)
-    else this.#write(key, step, deadlineMs, (error, outcome) => done(error, error ? 0 : counterOf(outcome)), guard)
+    const onSum: Done<number> = (error, outcome) => done(error, error ? 0 : counterOf(outcome))
+    if (refusal === undefined)
+      this.#write(key, step, deadlineMs, step.step === 'add' ? onSum : done, guard, cancellation)
+    else done(refusal, 0)
   }
 
   /** A linearizable read. The caller owns the returned bytes. */
-  get(key: Key, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
-    this.#read(key, 0, deadlineMs, done)
+  get(key: Key, deadlineMs: number, done: Done<VersionedValue | undefined>, cancellation?: Cancellation): void {
+    this.#read(key, 0, deadlineMs, done, cancellation)
   }
 
   /** Asks the nearest replica. Sees all writes acknowledged more than `staleMs` before the call. */
-  getStale(key: Key, staleMs: number, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
+  getStale(
+    key: Key,
+    staleMs: number,
+    deadlineMs: number,
+    done: Done<VersionedValue | undefined>,
+    cancellation?: Cancellation,
+  ): void {
     const refusal = this.admission.tryBegin(key)
     if (refusal === undefined) {
       this.stats.reads++
-      this.#staleReads.add({ key, deadlineMs, done }, staleMs)
+      this.#staleReads.add({ key, deadlineMs, done: withdrawable(this.#dispatcher, cancellation, done) }, staleMs)
     } else done(refusal, undefined)
   }
 
   /** Reads at a snapshot that is open in this process. May reject with SNAPSHOT_EXPIRED. */
-  getAt(key: Key, at: Version, deadlineMs: number): Promise<VersionedValue | undefined> {
-    return promised((done) => this.#read(key, at, deadlineMs, done))
+  getAt(key: Key, at: Version, deadlineMs: number, cancellation?: Cancellation): Promise<VersionedValue | undefined> {
+    return promised((done) => this.#read(key, at, deadlineMs, done, cancellation))
   }
 
   /** Reads valid keys at a new snapshot, and resolves to its version. It skips absent keys. */
@@ -221,17 +242,19 @@ export class Router {
    * Reads a span at the snapshot `plan.at`. If that is 0, it opens a snapshot that includes every
    * write acknowledged before the call. May reject with BAD_REQUEST or SNAPSHOT_EXPIRED.
    */
-  scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult> {
+  scan(plan: ScanPlan, deadlineMs: number, cancellation?: Cancellation): Promise<ScanResult> {
     const refusal = refusePage(plan) ?? this.admission.tryBegin('')
     if (refusal !== undefined) return Promise.reject(refusal)
     this.stats.scans++
     return new Promise((resolve, reject) => {
+      const pages = cancellation && new WithdrawablePages(this.#dispatcher, cancellation)
       const onEnd = (outcome: ScanResult | CordilleraError): void => {
+        pages?.close()
         if (outcome instanceof Error) reject(outcome)
         else resolve(outcome)
         this.admission.onAnswered(1)
       }
-      scanAtSnapshot(this.#options.snapshots, { plan, deadlineMs, pages: this.#dispatcher, onEnd })
+      scanAtSnapshot(this.#options.snapshots, { plan, deadlineMs, pages: pages ?? this.#dispatcher, onEnd })
     })
   }
 
@@ -304,7 +327,8 @@ export class Router {
     value: Payload,
     deadlineMs: number,
     done: Done<Version>,
-    guard?: WriteGuard,
+    guard: WriteGuard | undefined,
+    cancellation: Cancellation | undefined,
     isChained = false,
   ): void {
     const route = this.#dispatcher.routeOf(key)
@@ -314,17 +338,25 @@ export class Router {
     } else {
       this.stats.writes++
       const sequence = this.#numbering.outstanding.take()
-      this.#dispatcher.write(route, sequence, key, value, guard, deadlineMs, done, undefined, isChained)
+      const onAnswer = withdrawableWrite(this.#dispatcher, cancellation, done)
+      this.#dispatcher.write(route, sequence, key, value, guard, deadlineMs, onAnswer, undefined, isChained)
     }
   }
 
-  #read(key: Key, at: Version, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
+  #read(
+    key: Key,
+    at: Version,
+    deadlineMs: number,
+    done: Done<VersionedValue | undefined>,
+    cancellation: Cancellation | undefined,
+  ): void {
     const refusal = this.admission.tryBegin(key)
     if (refusal === undefined) {
       this.stats.reads++
-      if (at === 0) this.#dispatcher.get(key, deadlineMs, done)
       // A read at a snapshot is a part of the call that holds the snapshot.
-      else this.#dispatcher.read(key, at, deadlineMs, this.admission.countAsPart(done))
+      const onAnswer = withdrawable(this.#dispatcher, cancellation, at === 0 ? done : this.admission.countAsPart(done))
+      if (at === 0) this.#dispatcher.get(key, deadlineMs, onAnswer)
+      else this.#dispatcher.read(key, at, deadlineMs, onAnswer)
     } else done(refusal, undefined)
   }
 }

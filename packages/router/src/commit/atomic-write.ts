@@ -49,6 +49,7 @@ export class AtomicWrite {
       try {
         const outcome = await (this.isGroup() ? this.#writeGroup() : this.#writeDistributed())
         if (outcome.kind === 'done') return outcome.version
+        if (this.write.cancellation?.isAborted) throw outOfTime(false)
         if (outcome.kind === 'no-memory') {
           // Other transactions free their memory when they end, so a batch that fits alone waits.
           const tooLarge = refuseForMemory(outcome.error, this.write.mutations)
@@ -83,6 +84,7 @@ export class AtomicWrite {
       const outcome = await steps.send(key, step, deadline.atMs, {
         sequence,
         guard: withFence(write.guard, write.fence),
+        cancellation: write.cancellation,
       })
       if (outcome.kind !== 'unknown' && outcome.kind !== 'scattered') return outcome
       // An earlier attempt may have been applied, even before a split. The range of the first key
@@ -102,6 +104,7 @@ export class AtomicWrite {
       // An earlier write with the same idempotency key may have an outcome.
       const earlier = await steps.send(write.mutations[0]!.key, { step: 'recall' }, deadline.atMs, {
         guard: write.guard,
+        cancellation: write.cancellation,
       })
       if (earlier.kind !== 'aborted') return earlier
     }

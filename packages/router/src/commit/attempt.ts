@@ -1,4 +1,4 @@
-import { CordilleraError, every, hasCode, type Key, type Version } from '@cordillera/base'
+import { type Cancellation, CordilleraError, every, hasCode, type Key, type Version } from '@cordillera/base'
 import type { Fence, Mutation, Ticket, TransactionId, TransactionStep, WriteGuard } from '@cordillera/ranges'
 import { withFence } from '@cordillera/ranges'
 import type { Rereader } from '../interactive/read-set.js'
@@ -24,6 +24,8 @@ export interface Write {
   readonly validateReads?: (at: Version, rereader: Rereader) => Promise<boolean>
   /** The mutations check the read set, so a group needs no `validateReads`. */
   readonly hasChecks?: boolean
+  /** Withdraws the steps up to the commit. The cleanup goes on. */
+  readonly cancellation?: Cancellation | undefined
 }
 
 /** One run of the two-phase commit. A retry is a new transaction, with a new id. */
@@ -70,7 +72,11 @@ export class Attempt {
     steps.spent.sendWith(key)
     for (;;) {
       const guard = Number.isFinite(this.#expiresAt) ? { before: this.#expiresAt } : undefined
-      const outcome = await steps.send(key, step, this.deadline.atMs, { sequence, guard })
+      const outcome = await steps.send(key, step, this.deadline.atMs, {
+        sequence,
+        guard,
+        cancellation: write.cancellation,
+      })
       if (outcome.kind === 'expiring') this.#expiresAt = Math.min(this.#expiresAt, outcome.expiresAt)
       else if (outcome.kind === 'locked' && steps.deps.clock.now() < waitsUntilMs) await steps.pause(0)
       else return outcome
@@ -105,7 +111,7 @@ export class Attempt {
   }
 
   sendToRecord(step: TransactionStep, guard?: WriteGuard): Promise<StepOutcome> {
-    return this.steps.send(this.primaryKey, step, this.deadline.atMs, { guard })
+    return this.steps.send(this.primaryKey, step, this.deadline.atMs, { guard, cancellation: this.write.cancellation })
   }
 
   /**
@@ -115,6 +121,7 @@ export class Attempt {
   async #validate(at: Version): Promise<StepFailure | undefined> {
     const { steps, deadline, transaction, primaryKey } = this
     const { clock, get, scan } = steps.deps
+    const { cancellation } = this.write
     let aborted: StepFailure | undefined
     const heartbeat = every(clock, HEARTBEAT_MS, async () => {
       const beat = await steps
@@ -131,8 +138,8 @@ export class Attempt {
     }
     try {
       const isValid = await this.write.validateReads!(at, {
-        get: async (key) => get(key, at, nextDeadline()),
-        scan: async (plan) => scan(plan, nextDeadline()),
+        get: async (key) => get(key, at, nextDeadline(), cancellation),
+        scan: async (plan) => scan(plan, nextDeadline(), cancellation),
       })
       if (!isValid) return { kind: 'refused', error: transactionConflict(undefined) }
       nextDeadline()

@@ -1,4 +1,4 @@
-import type { Clock, Done, Key, Logger, Random, RangeId, Version } from '@cordillera/base'
+import type { Cancellation, Clock, Done, Key, Logger, Random, RangeId, Version } from '@cordillera/base'
 import { sleep } from '@cordillera/base'
 import type { Command, ScanPlan, ScanResult, TransactionId, TransactionStep, WriteGuard } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/rpc'
@@ -22,13 +22,24 @@ export interface StepsDeps {
   readonly numbering: Numbering
   /** Returns 0 if the range is unknown. */
   rangeOf(key: Key): RangeId
-  send(command: StepCommand, deadlineMs: number, done: Done<Version>): void
-  get(key: Key, at: Version, deadlineMs: number): Promise<{ readonly version: Version } | undefined>
-  scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult>
+  send(command: StepCommand, deadlineMs: number, done: Done<Version>, cancellation?: Cancellation): void
+  get(
+    key: Key,
+    at: Version,
+    deadlineMs: number,
+    cancellation?: Cancellation,
+  ): Promise<{ readonly version: Version } | undefined>
+  scan(plan: ScanPlan, deadlineMs: number, cancellation?: Cancellation): Promise<ScanResult>
   askOutcome(asked: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void
 }
 
 type StepCommand = Extract<Command, { kind: 'transaction' }>
+
+interface StepOptions {
+  readonly sequence?: number
+  readonly guard?: WriteGuard | undefined
+  readonly cancellation?: Cancellation | undefined
+}
 
 export interface DecidedTransaction {
   readonly transaction: TransactionId
@@ -53,17 +64,17 @@ export class Steps {
     })
   }
 
-  send(
-    key: Key,
-    step: TransactionStep,
-    deadlineMs: number,
-    options: { readonly sequence?: number; readonly guard?: WriteGuard | undefined } = {},
-  ): Promise<StepOutcome> {
+  send(key: Key, step: TransactionStep, deadlineMs: number, options: StepOptions = {}): Promise<StepOutcome> {
     const { send, numbering } = this.deps
-    const { sequence = numbering.outstanding.take(), guard } = options
+    const { sequence = numbering.outstanding.take(), guard, cancellation } = options
     const command: StepCommand = { kind: 'transaction', sequence, key, step, ...(guard === undefined ? {} : { guard }) }
     return new Promise((resolve) => {
-      send(command, deadlineMs, (error, version) => resolve(error ? failureOf(error) : { kind: 'done', version }))
+      send(
+        command,
+        deadlineMs,
+        (error, version) => resolve(error ? failureOf(error) : { kind: 'done', version }),
+        cancellation,
+      )
     })
   }
 

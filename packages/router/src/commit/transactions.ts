@@ -1,4 +1,4 @@
-import { CordilleraError, hasCode, Semaphore, type Version } from '@cordillera/base'
+import { type Cancellation, CordilleraError, hasCode, Semaphore, type Version } from '@cordillera/base'
 import { BATCH_LIMITS, type Fence, LONE_BATCH_LIMITS, type Mutation, WHOLE_BATCH_LIMITS } from '@cordillera/ranges'
 import type { Admission } from '../dispatch/admission.js'
 import { isUnchanged, tryReadKeys } from '../interactive/read-set.js'
@@ -31,6 +31,8 @@ export class Transactions {
   readonly #deps: TransactionsDeps
   /** Large batches run one at a time, which bounds the intents of one coordinator. */
   readonly #inParts = new Semaphore(1)
+  /** When a large batch last completed a part. The time of those in line counts from then. */
+  #partWrittenAtMs = Number.NEGATIVE_INFINITY
 
   constructor(deps: TransactionsDeps) {
     this.#deps = deps
@@ -57,9 +59,10 @@ export class Transactions {
     deadlineMs: number,
     idempotency?: Uint8Array,
     fence?: Fence,
+    cancellation?: Cancellation,
   ): Promise<Version> {
     const guard = idempotency === undefined ? undefined : { idempotency }
-    const scan: Scan = (plan) => this.#deps.scan(plan, deadlineMs)
+    const scan: Scan = (plan) => this.#deps.scan(plan, deadlineMs, cancellation)
     const ordered = withWriteFirst(mutations)
     if (ordered === undefined) {
       const at = await checkAtSnapshot(checkBatch(mutations), scan)
@@ -67,7 +70,7 @@ export class Transactions {
       return at
     }
     try {
-      return await this.#admit({ mutations: ordered, guard, fence }, new Deadline(deadlineMs, 0))
+      return await this.#admit({ mutations: ordered, guard, fence, cancellation }, new Deadline(deadlineMs, 0))
     } catch (error) {
       throw await explainMismatch(error, () => checkBatch(ordered), scan)
     }
@@ -81,13 +84,14 @@ export class Transactions {
   async commit(
     { at: since, mutations, reads, ticket, fence }: TransactionChange,
     deadlineMs: number,
+    cancellation?: Cancellation,
   ): Promise<Version> {
     const guard = { notAfter: since }
     const writes = mutations.map(
       (mutation): Mutation =>
         'guard' in mutation ? { ...mutation, guard: { ...mutation.guard, ...guard } } : { guard, ...mutation },
     )
-    const write = { mutations: writes, ticket, fence }
+    const write = { mutations: writes, ticket, fence, cancellation }
     const deadline = new Deadline(deadlineMs, CLEANUP_MS)
     try {
       if (reads.length === 0) return await this.#admit(write, deadline)
@@ -134,11 +138,16 @@ export class Transactions {
 
   #writeInParts(write: Write, partMs: number): Promise<Version> {
     const { clock, isLone } = this.#deps
+    const calledAtMs = clock.now()
+    const onPart = (): void => {
+      this.#partWrittenAtMs = clock.now()
+    }
     return this.#inParts.run(async () => {
+      const lostMs = clock.now() - Math.max(calledAtMs, this.#partWrittenAtMs)
       const mutations = await checkLargeBatch(write.mutations, isLone() ? LONE_BATCH_LIMITS : BATCH_LIMITS, clock)
       // An idempotency record stays with the key that the user put first.
       if (write.guard === undefined) moveShortestKeyFirst(mutations)
-      return new WriteInParts(this.steps, { ...write, mutations }, partMs).run()
+      return new WriteInParts(this.steps, { ...write, mutations }, { partMs, lostMs, onPart }).run()
     })
   }
 }

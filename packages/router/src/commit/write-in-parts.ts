@@ -5,15 +5,24 @@ import { Deadline } from './deadline.js'
 import type { StepFailure } from './step-outcome.js'
 import { CLEANUP_MS, type DecidedTransaction, type Steps } from './steps.js'
 
+export interface PartTimes {
+  readonly partMs: number
+  /** How long the batch has waited for others that made no progress. Its first part gets less. */
+  readonly lostMs: number
+  onPart(): void
+}
+
 /** Gives each part of a large batch `partMs`. See `ranges/decisions/0005-large-batches.md`. */
 export class WriteInParts extends AtomicWrite {
   /** Each part may have to wait for a flush. */
   protected override readonly cleanupMs = 10_000
   readonly #partMs: number
+  readonly #onPart: () => void
 
-  constructor(steps: Steps, write: Write, partMs: number) {
-    super(steps, write, new Deadline(steps.deps.clock.now() + partMs, CLEANUP_MS))
+  constructor(steps: Steps, write: Write, { partMs, lostMs, onPart }: PartTimes) {
+    super(steps, write, new Deadline(steps.deps.clock.now() + partMs - lostMs, CLEANUP_MS))
     this.#partMs = partMs
+    this.#onPart = onPart
   }
 
   protected override isGroup(): boolean {
@@ -34,6 +43,7 @@ export class WriteInParts extends AtomicWrite {
       const failures = await attempt.settle(locks)
       if (failures.length > 0) return failures
       this.deadline.atMs = clock.now() + this.#partMs
+      this.#onPart()
     }
     return []
   }

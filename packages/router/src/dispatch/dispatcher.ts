@@ -122,6 +122,10 @@ export class Dispatcher implements PageSource {
   #awake: BatchRoute[] = []
   readonly #largeKeys = new LargeKeys()
   readonly #gets: GetQueues
+  /** The callbacks of the operations that nobody waits for. */
+  readonly #abandoned = new WeakSet<object>()
+  /** True if a batch may hold such an operation. A flush is scheduled meanwhile. */
+  #hasAbandoned = false
   #isFlushScheduled = false
   #nextBatchId = 1
   /** Set while a batch is unfinished, so that every deadline is checked. */
@@ -237,6 +241,8 @@ export class Dispatcher implements PageSource {
       route.open[batch.lane] = batch
     }
     batch.add(key, key.length, deadlineMs, done)
+    // A get may have been abandoned while it waited for a node or for a follower.
+    if (this.#abandoned.has(done)) this.abandon([done])
     this.#deps.stats.operationBytesWaiting += key.length
     this.#wake(route)
   }
@@ -259,10 +265,13 @@ export class Dispatcher implements PageSource {
     this.#enqueue(new OutcomeBatch(route, this.#nextBatchId++)).add(query, 0, deadlineMs, done)
   }
 
-  /** Lets the reads with these callbacks time out now. */
-  abandon(dones: ReadonlySet<unknown>): void {
-    if (dones.size === 0) return
-    for (const batch of this.#unfinished) if (isSlowLane(batch.lane)) batch.abandon(dones)
+  /** They are not sent again. The next flush fails them all in one pass over the batches. */
+  abandon(dones: Iterable<object>): void {
+    for (const done of dones) {
+      this.#abandoned.add(done)
+      this.#hasAbandoned = true
+      this.#scheduleFlush()
+    }
   }
 
   close(): void {
@@ -379,6 +388,7 @@ export class Dispatcher implements PageSource {
   /** Plain gets go first, because the node serves the requests of a frame in order. */
   #flush(): void {
     this.#isFlushScheduled = false
+    if (this.#hasAbandoned) this.#failAbandoned()
     const routes = this.#awake
     this.#awake = []
     this.#gets.flush()
@@ -427,6 +437,7 @@ export class Dispatcher implements PageSource {
     assert(batch.state === 'waiting' && batch.live > 0, 'a queued batch is waiting, and has an unanswered operation')
     assert(!route.isStale(batch), 'a batch is sent in the epoch in which it was routed')
     const nowMs = clock.now()
+    if (this.#hasAbandoned) batch.abandon(this.#abandoned)
     if (batch.deadlineMinMs <= nowMs && this.#failOverdue(batch, nowMs)) return
     if (batch.live < batch.count) batch.dropAnswered()
     route.leader.onSending(node)
@@ -611,14 +622,28 @@ export class Dispatcher implements PageSource {
     else assert(this.#deps.stats.operationBytesWaiting === 0, 'an idle router holds no bytes')
   }
 
+  /**
+   * A request in flight stays there, even if nobody waits for it. Otherwise callers with a short
+   * timeout would never find out that a leader is silent.
+   */
+  #failAbandoned(): void {
+    this.#hasAbandoned = false
+    const nowMs = this.#deps.clock.now()
+    for (const batch of [...this.#unfinished]) {
+      batch.abandon(this.#abandoned)
+      if (batch.live === 0 || batch.deadlineMinMs > nowMs) continue
+      if (batch.state === 'in-flight') this.#timeOutInFlight(batch, nowMs)
+      else this.#expire(batch, nowMs)
+    }
+  }
+
   #expire(batch: AnyBatch, nowMs: number): void {
     const { state, route, lane, live } = batch
     const isAtLeader = state === 'in-flight' && batch.node === route.leader.settledNode
     if (isAtLeader && isSlowLane(lane) && live > 0 && Number.isFinite(nowMs)) {
       // The leader is still at work. A long queue of reads that are about to time out would
       // otherwise pass through the slots at once, and bury it in requests that nobody waits for.
-      this.#onAnswered(batch, this.#timeOut(batch, nowMs))
-      if (batch.live === 0) batch.deadlineMinMs = nowMs + LATE_REPLY_MS
+      this.#timeOutInFlight(batch, nowMs)
       return
     }
     if (state === 'finished' || !this.#failOverdue(batch, nowMs)) return
@@ -628,6 +653,12 @@ export class Dispatcher implements PageSource {
       this.#endAttempt(batch, route.leader.settledNode === 0 ? 'stay' : 'keep')
       this.#wake(route)
     }
+  }
+
+  /** Fails the overdue operations, but lets their request keep its slot. */
+  #timeOutInFlight(batch: AnyBatch, nowMs: number): void {
+    this.#onAnswered(batch, this.#timeOut(batch, nowMs))
+    if (batch.live === 0) batch.deadlineMinMs = nowMs + LATE_REPLY_MS
   }
 
   /** Returns true if no operation is left, in which case the batch is finished. */

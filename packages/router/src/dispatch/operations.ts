@@ -42,9 +42,9 @@ export class Operations<Item, Result> {
   }
 
   /** Makes the operations with these callbacks overdue, so that they are not sent again. */
-  abandon(dones: ReadonlySet<unknown>): void {
+  abandon(dones: WeakSet<object>): void {
     for (const [row, done] of this.#dones.entries()) {
-      if (!dones.has(done)) continue
+      if (done === undefined || !dones.has(done)) continue
       this.#deadlinesMs[row] = Number.NEGATIVE_INFINITY
       this.deadlineMinMs = Number.NEGATIVE_INFINITY
     }

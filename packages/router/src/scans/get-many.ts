@@ -27,7 +27,7 @@ export function getMany(
       onSnapshot()
       if (error !== undefined) return reject(error)
       let left = keys.length
-      const reads = new Set<unknown>()
+      const reads = new Set<object>()
       const end = (failure: CordilleraError | undefined): void => {
         left = 0
         snapshots.close(at, false)

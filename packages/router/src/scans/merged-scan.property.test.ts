@@ -45,7 +45,7 @@ class Pages implements PageSource {
     }
   }
 
-  abandon(dones: ReadonlySet<unknown>): void {
+  abandon(dones: Iterable<object>): void {
     for (const done of dones) this.awaited.delete(done)
   }
 

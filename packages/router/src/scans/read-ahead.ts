@@ -15,7 +15,8 @@ export interface PageSource {
   askPage(span: ScanPlan, deadlineMs: number, done: Done<PageResult>): void
   /** The part of the span that {@link askPage} would read, if its range is known. */
   tryClip(span: ScanPlan): ScanPlan | undefined
-  abandon(dones: ReadonlySet<unknown>): void
+  /** Lets the operations with these callbacks time out at the end of this turn. */
+  abandon(dones: Iterable<object>): void
 }
 
 /**
@@ -81,7 +82,7 @@ export class ReadAhead {
 
   #drop(count: number): void {
     const unanswered = this.#pages.splice(0, count).filter(({ outcome }) => outcome === undefined)
-    this.#source.abandon(new Set(unanswered.map(({ done }) => done)))
+    this.#source.abandon(unanswered.map(({ done }) => done))
   }
 }
 

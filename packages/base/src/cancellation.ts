@@ -1,0 +1,98 @@
+/**
+ * Ends a call whose caller has given up, and finds out whether it wrote anything.
+ *
+ * An `AbortSignal` cannot do the latter, because only the router knows whether a write has left the
+ * process. So {@link abort} first withdraws the call's writes from the router. Once the router has
+ * answered them, everything that waits on behalf of the call ends with the same error.
+ */
+export class Cancellation {
+  /** Set by {@link abort}. */
+  #errorOf: ((mayHaveWritten: boolean) => Error) | undefined
+  #error: Error | undefined
+  #mayHaveWritten = false
+  /** Each function withdraws one unanswered write. */
+  readonly #writes = new Set<() => void>()
+  readonly #listeners = new Set<(error: Error) => void>()
+
+  get isAborted(): boolean {
+    return this.#errorOf !== undefined
+  }
+
+  /** `errorOf` builds the call's error. Only the first abort has an effect. */
+  abort(errorOf: (mayHaveWritten: boolean) => Error): void {
+    if (this.isAborted) return
+    this.#errorOf = errorOf
+    for (const withdraw of this.#writes) withdraw()
+    this.#tryEnd()
+  }
+
+  /**
+   * Registers a write that can make the call take effect. After `withdraw`, the write must not be
+   * sent, and must be answered soon. Report its answer to the returned function.
+   */
+  beginWrite(withdraw: () => void): (mayHaveWritten: boolean) => void {
+    this.#writes.add(withdraw)
+    if (this.isAborted) withdraw()
+    return (mayHaveWritten) => {
+      this.#writes.delete(withdraw)
+      this.#mayHaveWritten ||= mayHaveWritten
+      this.#tryEnd()
+    }
+  }
+
+  /** Notes a write that has taken effect at once. */
+  noteWrite(): void {
+    this.#mayHaveWritten = true
+  }
+
+  /**
+   * Calls `listener` when the call ends because of an abort, or now if it has. The returned function
+   * removes the listener.
+   */
+  onEnd(listener: (error: Error) => void): () => void {
+    if (this.#error === undefined) this.#listeners.add(listener)
+    else listener(this.#error)
+    return () => this.#listeners.delete(listener)
+  }
+
+  /**
+   * Returns a callback that passes its first answer on to `done`, unless the call's error comes
+   * first.
+   */
+  raceCallback<Failure extends Error, Result>(
+    done: (error: Failure | undefined, result?: Result) => void,
+  ): (error: Failure | undefined, result?: Result) => void {
+    const stopListening = this.onEnd((error) => done(error as Failure))
+    return (error, result) => {
+      // The errors of withdrawn operations speak of timeouts, so the call's own error replaces them.
+      if (error !== undefined && this.isAborted) return
+      stopListening()
+      if (this.#error === undefined) done(error, result)
+    }
+  }
+
+  /** Like {@link raceCallback}, for a promise. `discard` gets a result that comes too late. */
+  race<Result>(work: Promise<Result>, discard?: (result: Result) => void): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      const stopListening = this.onEnd(reject)
+      const onResult = (result: Result): void => {
+        stopListening()
+        if (this.#error === undefined) resolve(result)
+        else discard?.(result)
+      }
+      work.then(onResult, (error) => {
+        if (this.isAborted) return
+        stopListening()
+        reject(error)
+      })
+    })
+  }
+
+  #tryEnd(): void {
+    if (this.#errorOf === undefined || this.#error !== undefined || this.#writes.size > 0) return
+    const error = this.#errorOf(this.#mayHaveWritten)
+    this.#error = error
+    for (const listener of this.#listeners) listener(error)
+    this.#listeners.clear()
+  }
+}
