@@ -8,6 +8,9 @@
 export class Cancellation {
   /** Set by {@link abort}. */
   #errorOf: ((mayHaveWritten: boolean) => Error) | undefined
+  /** True once the call is aborted, and none of its writes is unanswered. */
+  #hasEnded = false
+  /** Built on demand, because every iterator is aborted when it closes. */
   #error: Error | undefined
   #mayHaveWritten = false
   /** Each function withdraws one unanswered write. */
@@ -40,7 +43,11 @@ export class Cancellation {
     }
   }
 
-  /** Notes a write that has taken effect at once. */
+  /** For a write that takes effect at once. Call {@link noteWrite} afterwards. */
+  throwIfEnded(): void {
+    if (this.#hasEnded) throw this.#errorOfCall()
+  }
+
   noteWrite(): void {
     this.#mayHaveWritten = true
   }
@@ -50,8 +57,8 @@ export class Cancellation {
    * removes the listener.
    */
   onEnd(listener: (error: Error) => void): () => void {
-    if (this.#error === undefined) this.#listeners.add(listener)
-    else listener(this.#error)
+    if (this.#hasEnded) listener(this.#errorOfCall())
+    else this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
   }
 
@@ -60,14 +67,14 @@ export class Cancellation {
    * first.
    */
   raceCallback<Failure extends Error, Result>(
-    done: (error: Failure | undefined, result?: Result) => void,
+    done: (error: Failure | undefined, result: Result) => void,
   ): (error: Failure | undefined, result?: Result) => void {
-    const stopListening = this.onEnd((error) => done(error as Failure))
+    const stopListening = this.onEnd((error) => done(error as Failure, undefined as Result))
     return (error, result) => {
       // The errors of withdrawn operations speak of timeouts, so the call's own error replaces them.
       if (error !== undefined && this.isAborted) return
       stopListening()
-      if (this.#error === undefined) done(error, result)
+      if (!this.#hasEnded) done(error, result as Result)
     }
   }
 
@@ -77,8 +84,8 @@ export class Cancellation {
       const stopListening = this.onEnd(reject)
       const onResult = (result: Result): void => {
         stopListening()
-        if (this.#error === undefined) resolve(result)
-        else discard?.(result)
+        if (this.#hasEnded) discard?.(result)
+        else resolve(result)
       }
       work.then(onResult, (error) => {
         if (this.isAborted) return
@@ -89,10 +96,14 @@ export class Cancellation {
   }
 
   #tryEnd(): void {
-    if (this.#errorOf === undefined || this.#error !== undefined || this.#writes.size > 0) return
-    const error = this.#errorOf(this.#mayHaveWritten)
-    this.#error = error
-    for (const listener of this.#listeners) listener(error)
+    if (!this.isAborted || this.#hasEnded || this.#writes.size > 0) return
+    this.#hasEnded = true
+    for (const listener of this.#listeners) listener(this.#errorOfCall())
     this.#listeners.clear()
+  }
+
+  #errorOfCall(): Error {
+    this.#error ??= this.#errorOf!(this.#mayHaveWritten)
+    return this.#error
   }
 }

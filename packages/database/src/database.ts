@@ -1,4 +1,4 @@
-import { badRequest, type Clock, type Key } from '@cordillera/base'
+import { badRequest, Cancellation, type Clock, type Key } from '@cordillera/base'
 import {
   type KeySpan,
   type Keyspace,
@@ -77,14 +77,21 @@ import {
   type VersionListener,
   type WriteCondition,
 } from './options/write-options.js'
-import type { DatabaseStore, ResultOf, StoredSpans, WriteOperation } from './store/database-store.js'
+import type { Call, DatabaseStore, ResultOf, StoredSpans, WriteOperation } from './store/database-store.js'
 import { type ClearOptions, OrderedCalls } from './store/ordered-calls.js'
 import { type BackUp, type BackupInfo, type BackupOptions, runStoreJob, type StoreJob } from './store/store-job.js'
 import { type InTransaction, namesOf, Sublevel } from './sublevel.js'
 import { noteWrite } from './transactions/outer-writes.js'
 import { checkTransaction, type TransactionDeps, transact } from './transactions/transaction.js'
 import type { TransactionOptions, TransactionScope } from './transactions/transaction-scope.js'
-import { afterOpening, untilAborted } from './waiting.js'
+import {
+  afterOpening,
+  CANCELLATION,
+  type Cancellable,
+  unlessCancelled,
+  untilAborted,
+  withCancellation,
+} from './waiting.js'
 import { AttachedWatch } from './watches/attached-watch.js'
 import { Mirror } from './watches/mirror.js'
 import { DatabaseWatch } from './watches/watch.js'
@@ -220,9 +227,12 @@ const GuardedLevel: new <K, V>(
  * - A key has up to 4 KiB, and may be empty. A value has up to 12 MiB. See `docs/limits.md`.
  * - Once the database is open, you may reuse a buffer as soon as the call returns. You own the
  *   buffers that reads return.
- * - `close` waits for pending operations and transactions, and closes all iterators.
+ * - `close` waits for pending operations and transactions, unless they were aborted, and closes all
+ *   iterators.
+ * - An aborted `signal` cancels a call. It fails with `LEVEL_ABORTED` and writes nothing, unless a
+ *   write had been sent. Then it fails with `OUTCOME_UNKNOWN`.
  *
- * In a cluster, calls are retried for 30 seconds. These errors come on top of Level's:
+ * In a cluster, a call is retried until 30 seconds after it was made. These errors come on top of Level's:
  *
  * - `BAD_REQUEST` for an invalid option;
  * - `KEY_TOO_LARGE`, `VALUE_TOO_LARGE` or `BATCH_TOO_LARGE`;
@@ -257,7 +267,12 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     this.#deps = deps
     this[SCOPE] = deps.scope
     this.#span = keyspaceSpan(deps.keyspace)
-    this.#calls = new OrderedCalls(() => this.#opened(), this.#span, deps.scope !== undefined)
+    this.#calls = new OrderedCalls(
+      () => this.#opened(),
+      () => (this.#store ?? deps).clock,
+      this.#span,
+      deps.scope !== undefined,
+    )
   }
 
   /** The directory, as it was given to `open()`. Empty for `connect()` and in a transaction. */
@@ -331,13 +346,13 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     options: TouchOptions<unknown> & Idempotent,
     stepOf: () => ModifyStep,
   ): Promise<number> {
-    const send = async (step: ModifyStep): Promise<number> => {
+    const send = async (step: ModifyStep, cancellation: Cancellation | undefined): Promise<number> => {
       const store = this.#opened()
       const stored = this.#storedKeyOf(key, options)
       const ifVersion = parseWriteOptions({ ifVersion: options.ifVersion })?.ifVersion
       if (this[SCOPE] === undefined) noteWrite(stored)
-      const sent = this.#calls.send([{ key: stored }], options, (fence) =>
-        store.modify(stored, step, { ifVersion, fence, idempotencyKey: options.idempotencyKey }),
+      const sent = this.#calls.send([{ key: stored }], withCancellation(options, cancellation), (call, fence) =>
+        store.modify(stored, step, { ifVersion, fence, idempotencyKey: options.idempotencyKey }, call),
       )
       return this.#syncIf(options.sync, sent)
     }
@@ -348,7 +363,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       const level = this.#levelOf(options.sublevel)
       if (method === 'add' && level.valueEncoding().commonName === MSGPACK.name)
         throw badRequest('msgpack cannot read a counter; call add() on a sublevel with the encoding json')
-      return startWrite(this, method, key, options.signal, () => afterOpening(level, () => send(step)))
+      return startWrite(this, method, key, options.signal, (cancellation) =>
+        afterOpening(level, () => send(step, cancellation)),
+      )
     })
   }
 
@@ -383,7 +400,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       storedKeyOf: (key, options) => this.#storedKeyOf(key, options),
       afterEarlierReads: (key, write) => {
         noteWrite(key)
-        return this.#calls.whenFree([key], write)
+        return this.#calls.whenFree([key], undefined, write)
       },
     }
   }
@@ -406,8 +423,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    */
   async keyspaces(options?: { readonly signal?: AbortSignal | undefined } | null): Promise<Keyspace[]> {
     checkOnlyOptions('keyspaces()', ['signal'], options)
-    const list = async () => this.#calls.track(this.#opened().keyspaces())
-    return untilAborted(options?.signal, () => afterOpening(this, list))
+    const list = async (call: Call) => this.#calls.track(this.#opened().keyspaces(call))
+    return this.#whenOpen(options?.signal, list)
   }
 
   /**
@@ -457,8 +474,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   approximateSize<K = KDefault>(start: K, end: K, options: SpanOptions<K> & KeyEncoded): Promise<number>
   approximateSize<K = KDefault>(start: Fixed<K>, end: Fixed<K>, options?: SpanOptions<K>): Promise<number>
   async approximateSize<K>(...bounds: SpanArguments<K>): Promise<number> {
-    return this.#onDisk('approximateSize()', bounds, (spans, span) =>
-      isEmptySpan(span) ? 0 : spans.approximateBytes(span),
+    return this.#onDisk('approximateSize()', bounds, (spans, span, call) =>
+      isEmptySpan(span) ? 0 : spans.approximateBytes(span, call),
     )
   }
 
@@ -474,8 +491,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   compactRange<K = KDefault>(start: K, end: K, options: SpanOptions<K> & KeyEncoded): Promise<void>
   compactRange<K = KDefault>(start: Fixed<K>, end: Fixed<K>, options?: SpanOptions<K>): Promise<void>
   async compactRange<K>(...bounds: SpanArguments<K>): Promise<void> {
-    return this.#onDisk('compactRange()', bounds, (spans, span) =>
-      isEmptySpan(span) ? undefined : spans.compact(span),
+    return this.#onDisk('compactRange()', bounds, (spans, span, call) =>
+      isEmptySpan(span) ? undefined : spans.compact(span, call),
     )
   }
 
@@ -490,8 +507,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     if (!Array.isArray(keys)) throw new TypeError("The first argument 'keys' must be an array")
     keys.forEach(requireKey)
     checkOnlyOptions('presplit()', OPTIONS.onDisk, options)
-    const split = async () => this.#storedSpans().presplit(keys.map((key) => this.#storedKeyOf(key, options ?? {})))
-    return untilAborted(options?.signal, () => afterOpening(this, split))
+    const storedKeys = () => keys.map((key) => this.#storedKeyOf(key, options ?? {}))
+    return this.#whenOpen(options?.signal, async (call) => this.#storedSpans().presplit(storedKeys(), call))
   }
 
   /**
@@ -645,7 +662,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   #whyClosingWaits(): string {
     if (this.status === 'opening') return 'open() to finish'
     if (this.#runningTransactions > 0) return 'a transaction. Its function must return, and must not wait for close()'
-    return 'pending operations, such as compactRange(), or for the disk'
+    if (this.#deps.isRemote) return 'calls that the cluster has not answered. Give them a signal to end them sooner'
+    return this.#deps.isStandalone
+      ? 'pending operations, such as compactRange(), or for the disk'
+      : 'calls that the cluster has not answered, for the other nodes to take over, or for the disk'
   }
 
   /** @internal */
@@ -661,7 +681,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     if (needsBatch(options))
       return this._batch([{ ...options, type: 'put', key, value, keyEncoding: 'utf8', sublevel: null }], options)
     const bytes = ownBytesOf(value)
-    return this.#syncIf(options.sync, this.#calls.write(this.#keyOf(key), bytes, parseWriteOptions(options)))
+    return this.#syncIf(
+      options.sync,
+      this.#calls.write(this.#keyOf(key), bytes, parseWriteOptions(options), options[CANCELLATION]),
+    )
   }
 
   /** @internal */
@@ -669,7 +692,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     const { ifVersion } = options
     if (needsBatch(options)) return this._batch([{ type: 'del', key, keyEncoding: 'utf8', ifVersion }], options)
     const condition = ifVersion === undefined ? undefined : parseWriteOptions({ ifVersion })
-    return this.#syncIf(options.sync, this.#calls.write(this.#keyOf(key), undefined, condition))
+    return this.#syncIf(options.sync, this.#calls.write(this.#keyOf(key), undefined, condition, options[CANCELLATION]))
   }
 
   /** @internal */
@@ -691,7 +714,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     })
     if (this[SCOPE] === undefined) for (const { key } of writes) noteWrite(key)
     const all = checks === undefined ? writes : writes.concat(checks.map((check) => this.#checkOf(check)))
-    const sent = this.#calls.send(all, options, (fence) => store.write(all, fence, idempotencyKey))
+    const sent = this.#calls.send(all, options, (call, fence) => store.write(all, { fence, idempotencyKey }, call))
     const version = await this.#syncIf(options?.sync || operations.some(({ sync }) => sync), sent)
     onVersion?.(version)
   }
@@ -737,23 +760,28 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     const store = this.#opened()
     const span = spanOf(this.#span, options)
     const isEmpty = isEmptySpan(span) || options.limit === 0
-    const snapshot =
-      borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : ownSnapshot(this.#calls.openSnapshot(span, [span])))
+    const cancellation = new Cancellation()
+    const open = () => ownSnapshot(this.#calls.openSnapshot(span, cancellation, [span]))
+    const snapshot = borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : open())
     const scope = this[SCOPE]
+    const read: DatabaseStore['scan'] = (plan) => store.scan(plan, { cancellation })
     const scan: DatabaseStore['scan'] = (plan) =>
-      traced(this, 'scan', undefined, () => (scope ? scope.wait(store.scan(plan)) : store.scan(plan)))
-    const deps = { store: { scan }, prefix: this.#span.start, span, snapshot }
+      traced(this, 'scan', undefined, () => (scope ? scope.wait(read(plan)) : read(plan)))
+    const deps = { store: { scan }, prefix: this.#span.start, span, snapshot, cancellation }
     return new DatabaseIterator(this, options, deps)
   }
 
   /** @internal */
   _snapshot(options: object): DatabaseSnapshot {
-    return new DatabaseSnapshot(options, this.#opened().source, this.#calls.openSnapshot(this.#span))
+    return new DatabaseSnapshot(options, this.#opened().source, (closing) =>
+      this.#calls.openSnapshot(this.#span, closing),
+    )
   }
 
   /** @internal */
   _clear(options: RangeBounds & SnapshotOption & ClearOptions & Durability): Promise<void> {
-    return this.#syncIf(options.sync, this.#calls.track(this.#calls.clear(options)))
+    const cleared = unlessCancelled(options[CANCELLATION], this.#calls.clear(options))
+    return this.#syncIf(options.sync, this.#calls.track(cleared))
   }
 
   /**
@@ -796,7 +824,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
         view.#store = store
         return view as Transaction<KDefault, VDefault>
       },
-      afterEarlierReads: (writes, write) => this.#calls.afterEarlierReads(writes, write),
+      afterEarlierReads: (...write) => this.#calls.afterEarlierReads(...write),
       track: (call) => {
         const onEnd = (): number => this.#runningTransactions--
         this.#runningTransactions++
@@ -811,23 +839,27 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   #onDisk<K, Result>(
     method: string,
     bounds: SpanArguments<K>,
-    act: (spans: StoredSpans, span: KeySpan) => Result | Promise<Result>,
+    act: (spans: StoredSpans, span: KeySpan, call: Call) => Result | Promise<Result>,
   ): Promise<Result> {
     const options: Partial<PrefixOptions<K>> | undefined = bounds.length === 1 ? bounds[0] : bounds[2]
     if (bounds.length > 1) checkOnlyOptions(method, OPTIONS.onDisk, options)
     else if (typeof options === 'object') checkOnlyOptions(method, [...OPTIONS.onDisk, 'prefix'], options)
     const prefix = options?.prefix
     if (bounds.length < 2 && prefix === undefined) throw new TypeError("The arguments 'start' and 'end' are required")
-    const run = async (): Promise<Result> => {
+    const run = async (call: Call): Promise<Result> => {
       const spans = this.#storedSpans()
       const encoding = this.#levelOf(null).keyEncoding(options?.keyEncoding)
       const range =
         bounds.length === 1
           ? { encodedPrefix: encodePrefix('', encoding, prefix) }
           : { gte: encoding.encode(bounds[0]), lt: encoding.encode(bounds[1]) }
-      return act(spans, spanOf(this.#span, range))
+      return act(spans, spanOf(this.#span, range), call)
     }
-    return untilAborted(options?.signal, () => afterOpening(this, run))
+    return this.#whenOpen(options?.signal, run)
+  }
+
+  #whenOpen<Result>(signal: AbortSignal | undefined, run: (call: Call) => Promise<Result>): Promise<Result> {
+    return untilAborted(signal, (cancellation) => afterOpening(this, () => run({ cancellation })))
   }
 
   #storedSpans(): StoredSpans {
@@ -859,12 +891,12 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
 
 type SpanArguments<K> = [start: K, end: K, options?: SpanOptions<K> | undefined] | [options: PrefixOptions<K>]
 
-interface ReadOptions extends SnapshotOption, WhileLocked {
+interface ReadOptions extends Cancellable, SnapshotOption, WhileLocked {
   readonly valueEncoding: Format
   readonly [ON_FOUND]?: (found: VersionedValue) => void
 }
 
-interface BatchOptions extends Idempotent, VersionListener, WhileLocked, Durability {
+interface BatchOptions extends Cancellable, Idempotent, VersionListener, WhileLocked, Durability {
   readonly [CHECKS]?: readonly CheckOperation<unknown>[]
 }
 

@@ -40,6 +40,8 @@ export type {
   WriteCondition,
 } from './options/write-options.js'
 export {
+  type BatchOptions,
+  type Call,
   type DatabaseStore,
   firstKey,
   getAt,
@@ -47,6 +49,7 @@ export {
   type OpenSnapshot,
   type ReadDone,
   type StoredSpans,
+  type StoreTransactions,
   type StoreWatch,
   type WriteDone,
   type WriteOperation,

@@ -1,4 +1,4 @@
-import { CordilleraError } from '@cordillera/base'
+import { Cancellation, CordilleraError } from '@cordillera/base'
 import type { AbstractLevel } from 'abstract-level'
 import { AbortError } from './level/level-error.js'
 
@@ -11,24 +11,52 @@ export function afterOpening<Result>(db: Lifecycle, run: () => Promise<Result>):
 }
 
 /**
- * Starts a call unless `signal` is aborted, and stops waiting for it once it is. The error is
- * `OUTCOME_UNKNOWN` if `mayHaveWritten()` is true at that moment, and `LEVEL_ABORTED` otherwise.
+ * Starts a call unless `signal` is aborted, and cancels it once it is. `start` must pass the
+ * cancellation on to every write. The error is `OUTCOME_UNKNOWN` if one of them may have taken
+ * effect, and `LEVEL_ABORTED` otherwise.
  */
 export function untilAborted<Result>(
   signal: AbortSignal | null | undefined,
-  start: () => Promise<Result>,
-  mayHaveWritten = (): boolean => false,
+  start: (cancellation?: Cancellation) => Promise<Result>,
 ): Promise<Result> {
   if (!signal) return start()
   if (signal.aborted) return Promise.reject(new AbortError(signal.reason))
-  let onAbort: () => void
-  return new Promise<Result>((resolve, reject) => {
-    onAbort = () => reject(mayHaveWritten() ? abortedWrite(signal.reason) : new AbortError(signal.reason))
-    signal.addEventListener('abort', onAbort)
-    start().then(resolve, reject)
-  }).finally(() => signal.removeEventListener('abort', onAbort))
+  const cancellation = new Cancellation()
+  const onAbort = (): void => abort(cancellation, signal.reason)
+  // A hook can abort the signal while the call starts.
+  signal.addEventListener('abort', onAbort)
+  const started = new Promise<Result>((resolve) => resolve(start(cancellation)))
+  return cancellation.race(started).finally(() => signal.removeEventListener('abort', onAbort))
 }
 
-function abortedWrite(cause: unknown): CordilleraError {
-  return new CordilleraError('OUTCOME_UNKNOWN', { detail: 'the write was aborted, but may still happen', cause })
+export function abort(cancellation: Cancellation, cause?: unknown): void {
+  const detail = 'the write was aborted after it had been sent, so it may still take effect'
+  cancellation.abort((mayHaveWritten) =>
+    mayHaveWritten ? new CordilleraError('OUTCOME_UNKNOWN', { detail, cause }) : new AbortError(cause),
+  )
+}
+
+/** Settles like `work`, unless the call is cancelled first. */
+export function unlessCancelled<Result>(
+  cancellation: Cancellation | undefined,
+  work: Promise<Result>,
+): Promise<Result> {
+  return cancellation === undefined ? work : cancellation.race(work)
+}
+
+/**
+ * The internal option that carries a call's cancellation through `abstract-level`, to the private
+ * methods. It is no symbol, because `clear` would drop that.
+ */
+export const CANCELLATION = 'cordillera:cancellation'
+
+export interface Cancellable {
+  readonly [CANCELLATION]?: Cancellation | undefined
+}
+
+export function withCancellation<Options extends object>(
+  options: Options,
+  cancellation: Cancellation | undefined,
+): Options & Cancellable {
+  return cancellation === undefined ? options : { ...options, [CANCELLATION]: cancellation }
 }

@@ -1,5 +1,6 @@
 export type { Admission } from './dispatch/admission.js'
 export { IdAllocator } from './id-allocator.js'
+export type { Reservation, ReservationPlan } from './interactive/reserver.js'
 export { runTransaction, type TransactionHost } from './interactive/run-transaction.js'
 export { SortedMap } from './interactive/sorted-map.js'
 export { type Isolation, type TransactionChange, TransactionView } from './interactive/transaction-view.js'

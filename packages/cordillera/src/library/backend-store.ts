@@ -10,12 +10,15 @@ import {
 } from '@cordillera/base'
 import { Coordinator } from '@cordillera/coordination'
 import {
+  type BatchOptions,
+  type Call,
   type DatabaseStore,
   type ModifyOptions,
   noSyncRead,
   type OpenSnapshot,
   type ReadDone,
   type StoredSpans,
+  type StoreTransactions,
   type StoreWatch,
   type WriteDone,
   type WriteOperation,
@@ -23,7 +26,6 @@ import {
 } from '@cordillera/database'
 import {
   type CallKeys,
-  type Fence,
   guardedBy,
   type KeySpan,
   type Keyspace,
@@ -38,13 +40,14 @@ import {
   WHOLE_BATCH_LIMITS,
   withFence,
 } from '@cordillera/ranges'
-import type { TransactionChange, TransactionHost, WatchPlan } from '@cordillera/router'
+import type { TransactionChange, WatchPlan } from '@cordillera/router'
 import { type Backend, keepingAlive } from './backend.js'
 import { idempotencyOfBatch, idempotencyOfStep } from './idempotency.js'
 
 /**
- * Excludes the time that an operation waits in the window's queue. It outlasts several elections,
- * so that an application rarely sees a failover.
+ * How long a call may take in a cluster. It outlasts several elections, so that an application
+ * rarely sees a failover. The count restarts whenever the window's queue moves because an operation
+ * has succeeded, so a burst of any size gets through a healthy cluster.
  */
 const TIMEOUT_MS = 30_000
 /** Sessions repeat their calls, and `close` waits for them. */
@@ -53,32 +56,36 @@ const COORDINATION_TIMEOUT_MS = 10_000
 /** An operation counts as a request in the node's metrics. An urgent call skips the queue. */
 type CallKind = RequestOperation | 'urgent' | 'other'
 type End = (error?: unknown) => void
+type Start = (end: End, deadlineMs: number) => void
 
 /** Sends a database's operations through the backend's window to its router. */
 export class BackendStore implements DatabaseStore {
   readonly clock: Clock
   readonly source: object
   readonly spans: StoredSpans = {
-    approximateBytes: (span) =>
-      this.#run([], 0, 'other', () =>
-        this.#backend.spans.approximateBytes(span, this.#backend.clock.now() + TIMEOUT_MS),
-      ),
-    compact: (span) => this.#run([], 0, 'other', () => this.#backend.spans.compact(span)),
-    presplit: (keys) => this.#run([], 0, 'other', () => this.#backend.spans.presplit(keys)),
+    approximateBytes: (span, call) => {
+      const deadlineMs = this.#backend.clock.now() + TIMEOUT_MS
+      return this.#run([], 0, 'other', () => this.#backend.spans.approximateBytes(span, deadlineMs), call)
+    },
+    compact: (span, call) => this.#run([], 0, 'other', () => this.#backend.spans.compact(span), call),
+    presplit: (keys, call) => this.#run([], 0, 'other', () => this.#backend.spans.presplit(keys), call),
     resetHistory: (span, before) =>
       this.#run([], 0, 'other', () =>
         this.#backend.spans.resetHistory(span, before, this.#backend.clock.now() + TIMEOUT_MS),
       ),
   }
-  readonly transactions: TransactionHost = {
-    openSnapshot: () => this.openSnapshot('shared'),
-    get: (key, at) => this.#getAt(key, at),
-    scan: (plan) => this.scan(plan),
-    commit: (change) => rejectNativeWrites(change.mutations) ?? this.#commit(change),
+  readonly transactions: StoreTransactions = {
+    openSnapshot: (call) => this.openSnapshot('shared', undefined, call),
+    get: (key, at, call) => this.#getAt(key, at, call),
+    scan: (plan, call) => this.scan(plan, call),
+    commit: (change, call) => rejectNativeWrites(change.mutations) ?? this.#commit(change, call),
     // Counts as an operation, so that the process stays alive between two attempts.
     backOff: (tries, sinceMs) =>
       this.#run([], 0, 'other', () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
-    reserve: (plan) => this.#whileBusy(this.#backend.node.router.reserver.reserve(plan)),
+    reserve: (plan, call) => {
+      const reserving = this.#backend.node.router.reserver.reserve(plan)
+      return this.#whileBusy(call?.cancellation?.race(reserving, (late) => late.release()) ?? reserving)
+    },
     now: () => this.#backend.clock.now(),
   }
   readonly coordinator: Coordinator
@@ -86,6 +93,7 @@ export class BackendStore implements DatabaseStore {
   readonly #release: () => Promise<void>
   readonly #isDurable: boolean
   #hasWritten = false
+  /** The operations that `close` waits for. */
   #pending = 0
   #busy: { waits: number; end: () => void } | undefined
   #onIdle: (() => void) | undefined
@@ -104,7 +112,9 @@ export class BackendStore implements DatabaseStore {
         clock: backend.clock,
         send: (call, isUrgent) =>
           this.#run([], 0, isUrgent ? 'urgent' : 'other', () =>
-            call(backend.node.router, this.#deadlineMs(COORDINATION_TIMEOUT_MS)).then(this.#durably),
+            call(backend.node.router, this.#deadlineMs(backend.clock.now(), COORDINATION_TIMEOUT_MS)).then(
+              this.#durably,
+            ),
           ),
         watch: (plan) => backend.node.router.watch(plan),
       },
@@ -128,29 +138,25 @@ export class BackendStore implements DatabaseStore {
     }
   }
 
-  get(key: Key, at: Version, done: ReadDone): void {
+  get(key: Key, at: Version, done: ReadDone, call?: Call): void {
     if (at > 0) {
-      this.#getAt(key, at).then(
+      this.#getAt(key, at, call).then(
         (found) => done(undefined, found),
         (error) => done(error, undefined),
       )
       return
     }
-    this.#begin(key, key.length, 'read', (end, deadlineMs) => {
-      this.#backend.node.router.get(key, deadlineMs, (error, found) => {
-        done(this.#withReason(error), found)
-        end(error)
-      })
-    })
+    const answer = call?.cancellation?.raceCallback(done) ?? done
+    const start: Start = (end, deadlineMs) =>
+      this.#backend.node.router.get(key, deadlineMs, this.#found(answer, end), call?.cancellation)
+    this.#begin(key, key.length, 'read', start, call)
   }
 
-  getStale(key: Key, staleMs: number, done: ReadDone): void {
-    this.#begin(key, key.length, 'read', (end, deadlineMs) => {
-      this.#backend.node.router.getStale(key, staleMs, deadlineMs, (error, found) => {
-        done(this.#withReason(error), found)
-        end(error)
-      })
-    })
+  getStale(key: Key, staleMs: number, done: ReadDone, call?: Call): void {
+    const answer = call?.cancellation?.raceCallback(done) ?? done
+    const start: Start = (end, deadlineMs) =>
+      this.#backend.node.router.getStale(key, staleMs, deadlineMs, this.#found(answer, end), call?.cancellation)
+    this.#begin(key, key.length, 'read', start, call)
   }
 
   getSync(key: Key, at: Version): VersionedValue | undefined {
@@ -163,36 +169,46 @@ export class BackendStore implements DatabaseStore {
     return found
   }
 
-  put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void {
+  put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions, call?: Call): void {
     const refusal = refuseNativeWrite(key)
     if (refusal !== undefined) {
       done(refusal)
       return
     }
-    this.#begin(key, key.length + value.length, 'write', (end, deadlineMs) => {
-      const onWritten = this.#written(key, done, end)
-      this.#backend.node.router.put(key, value, deadlineMs, onWritten, options && guardedBy(options).guard)
-    })
+    const answer = call?.cancellation?.raceCallback(done) ?? done
+    const start: Start = (end, deadlineMs) => {
+      const onWritten = this.#written(key, answer, end)
+      const guard = options && guardedBy(options).guard
+      this.#backend.node.router.put(key, value, deadlineMs, onWritten, guard, false, call?.cancellation)
+    }
+    this.#begin(key, key.length + value.length, 'write', start, call)
   }
 
-  delete(key: Key, done: WriteDone, options?: WriteOptions): void {
+  delete(key: Key, done: WriteDone, options?: WriteOptions, call?: Call): void {
     const refusal = refuseNativeWrite(key)
     if (refusal !== undefined) {
       done(refusal)
       return
     }
-    this.#begin(key, key.length, 'write', (end, deadlineMs) => {
-      const onWritten = this.#written(key, done, end)
-      this.#backend.node.router.delete(key, deadlineMs, onWritten, options && guardedBy(options).guard)
-    })
+    const answer = call?.cancellation?.raceCallback(done) ?? done
+    const start: Start = (end, deadlineMs) => {
+      const onWritten = this.#written(key, answer, end)
+      const guard = options && guardedBy(options).guard
+      this.#backend.node.router.delete(key, deadlineMs, onWritten, guard, call?.cancellation)
+    }
+    this.#begin(key, key.length, 'write', start, call)
   }
 
-  write(operations: readonly WriteOperation[], fence?: Fence, idempotencyKey?: string): Promise<Version> {
-    return rejectNativeWrites(operations) ?? this.restore(operations, fence, idempotencyKey)
+  write(operations: readonly WriteOperation[], options?: BatchOptions, call?: Call): Promise<Version> {
+    return rejectNativeWrites(operations) ?? this.restore(operations, options, call)
   }
 
   /** Like {@link write}, but may also change the keyspaces of the etcd API. */
-  restore(operations: readonly WriteOperation[], fence?: Fence, idempotencyKey?: string): Promise<Version> {
+  restore(
+    operations: readonly WriteOperation[],
+    { fence, idempotencyKey }: BatchOptions = {},
+    call?: Call,
+  ): Promise<Version> {
     let bytes = 0
     const mutations = operations.map(({ key, value, ifVersion, ttlMs, expiresAt, isCheck }): Mutation => {
       bytes += key.length + (value?.length ?? 0)
@@ -200,14 +216,19 @@ export class BackendStore implements DatabaseStore {
       return { kind: 'put', key, value, ...guardedBy({ ifVersion, ttlMs, expiresAt }) }
     })
     const idempotency = idempotencyKey === undefined ? undefined : idempotencyOfBatch(idempotencyKey, operations)
-    return this.#run(mutations, inFlightBytes(bytes), 'write', (deadlineMs) =>
+    const write = (deadlineMs: number): Promise<Version> =>
       this.#backend.node.router.transactions
-        .write(mutations, deadlineMs, idempotency, fence)
-        .then(this.#durably, rethrowNamingKey),
-    )
+        .write(mutations, deadlineMs, idempotency, fence, call?.cancellation)
+        .then(this.#durably, rethrowNamingKey)
+    return this.#run(mutations, inFlightBytes(bytes), 'write', write, call)
   }
 
-  modify(key: Key, step: ModifyStep, { ifVersion, fence, idempotencyKey }: ModifyOptions): Promise<number> {
+  modify(
+    key: Key,
+    step: ModifyStep,
+    { ifVersion, fence, idempotencyKey }: ModifyOptions,
+    call?: Call,
+  ): Promise<number> {
     const refusal = refuseNativeWrite(key)
     if (refusal !== undefined) return Promise.reject(refusal)
     return new Promise((resolve, reject) => {
@@ -216,12 +237,21 @@ export class BackendStore implements DatabaseStore {
         else if (error.code !== 'VERSION_MISMATCH' || ifVersion !== undefined) reject(error)
         else reject(new CordilleraError('KEY_NOT_FOUND'))
       }
-      this.#begin(key, key.length, 'write', (end, deadlineMs) => {
+      const answer = call?.cancellation?.raceCallback(done) ?? done
+      const start: Start = (end, deadlineMs) => {
         const condition = guardedBy({ ifVersion }).guard
         const idempotency = idempotencyKey && idempotencyOfStep(idempotencyKey, key, step)
         const guard = withFence(idempotency ? { idempotency, ...condition } : condition, fence)
-        this.#backend.node.router.modify(key, step, deadlineMs, this.#written(key, done, end), guard)
-      })
+        this.#backend.node.router.modify(
+          key,
+          step,
+          deadlineMs,
+          this.#written(key, answer, end),
+          guard,
+          call?.cancellation,
+        )
+      }
+      this.#begin(key, key.length, 'write', start, call)
     })
   }
 
@@ -247,15 +277,16 @@ export class BackendStore implements DatabaseStore {
   readonly #durably = <Result>(result: Result): Result | Promise<Result> =>
     this.#noteWrite() ? this.#sync().then(() => result) : result
 
-  async checkWritable(span: KeySpan): Promise<void> {
+  async checkWritable(span: KeySpan, call?: Call): Promise<void> {
     const { grants } = this.#backend
-    if (grants !== undefined) await this.#run([], 0, 'other', (deadlineMs) => grants.checkWritable(span, deadlineMs))
+    if (grants !== undefined)
+      await this.#run([], 0, 'other', (deadlineMs) => grants.checkWritable(span, deadlineMs), call)
   }
 
-  async keyspaces(): Promise<Keyspace[]> {
+  async keyspaces(call?: Call): Promise<Keyspace[]> {
     const { grants } = this.#backend
-    const spans = grants && (await this.#run([], 0, 'other', (deadlineMs) => grants.readableSpans(deadlineMs)))
-    return listKeyspaces((plan) => this.scan(plan), spans)
+    const spans = grants && (await this.#run([], 0, 'other', (deadlineMs) => grants.readableSpans(deadlineMs), call))
+    return listKeyspaces((plan) => this.scan(plan, call), spans)
   }
 
   splitByRange({ start, end }: KeySpan): KeySpan[] {
@@ -265,13 +296,13 @@ export class BackendStore implements DatabaseStore {
   }
 
   /** A caller that reads several pages must hold their snapshot. */
-  scan(plan: ScanPlan): Promise<ScanPage> {
-    return this.#run([plan], 0, 'scan', (deadlineMs) =>
-      this.#backend.node.router.scan({ isLastPage: true, ...plan }, deadlineMs),
-    )
+  scan(plan: ScanPlan, call?: Call): Promise<ScanPage> {
+    const scan = (deadlineMs: number): Promise<ScanPage> =>
+      this.#backend.node.router.scan({ isLastPage: true, ...plan }, deadlineMs, call?.cancellation)
+    return this.#run([plan], 0, 'scan', scan, call)
   }
 
-  openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[]): Promise<OpenSnapshot> {
+  openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[], call?: Call): Promise<OpenSnapshot> {
     const { snapshots } = this.#backend.node
     const open = (deadlineMs: number, done: Done<OpenSnapshot>): void => {
       const onOpen: Done<Version> = (error, version) =>
@@ -279,7 +310,8 @@ export class BackendStore implements DatabaseStore {
       if (sharing === 'shared') snapshots.openShared(deadlineMs, onOpen, spans)
       else snapshots.open(0, deadlineMs, onOpen, spans)
     }
-    return this.#run([], 0, 'other', (deadlineMs) => promised<OpenSnapshot>((done) => open(deadlineMs, done)))
+    const opening = (deadlineMs: number) => promised<OpenSnapshot>((done) => open(deadlineMs, done))
+    return this.#run([], 0, 'other', opening, call, (late) => late.close())
   }
 
   /** A watch takes no room in the window, but keeps the process alive while it is being awaited. */
@@ -315,6 +347,13 @@ export class BackendStore implements DatabaseStore {
     }
   }
 
+  #found(done: ReadDone, end: End): ReadDone {
+    return (error, found) => {
+      done(this.#withReason(error), found)
+      end(error)
+    }
+  }
+
   #written(key: Key, done: WriteDone, end: End): WriteDone {
     return (error, version) => {
       if (error === undefined && this.#noteWrite()) {
@@ -328,14 +367,14 @@ export class BackendStore implements DatabaseStore {
     }
   }
 
-  #commit(change: TransactionChange): Promise<Version> {
+  #commit(change: TransactionChange, call: Call | undefined): Promise<Version> {
     let bytes = 0
     for (const mutation of change.mutations) {
       bytes += mutation.key.length + (mutation.kind === 'put' ? mutation.value.length : 0)
     }
-    return this.#run(change.mutations, inFlightBytes(bytes), 'write', (deadlineMs) =>
-      this.#backend.node.router.transactions.commit(change, deadlineMs).then(this.#durably),
-    )
+    const commit = (deadlineMs: number): Promise<Version> =>
+      this.#backend.node.router.transactions.commit(change, deadlineMs, call?.cancellation).then(this.#durably)
+    return this.#run(change.mutations, inFlightBytes(bytes), 'write', commit, call)
   }
 
   /**
@@ -358,50 +397,65 @@ export class BackendStore implements DatabaseStore {
     })
   }
 
-  #getAt(key: Key, at: Version): Promise<VersionedValue | undefined> {
-    return this.#run(key, key.length, 'read', (deadlineMs) => this.#backend.node.router.getAt(key, at, deadlineMs))
+  #getAt(key: Key, at: Version, call: Call | undefined): Promise<VersionedValue | undefined> {
+    const get = (deadlineMs: number) => this.#backend.node.router.getAt(key, at, deadlineMs, call?.cancellation)
+    return this.#run(key, key.length, 'read', get, call)
   }
 
+  /** `discard` gets a result that arrives after the call was aborted. */
   #run<Result>(
     keys: CallKeys,
     bytes: number,
     kind: CallKind,
     action: (deadlineMs: number) => Promise<Result>,
+    call?: Call,
+    discard?: (result: Result) => void,
   ): Promise<Result> {
     const failure = this.#backend.failure()
     if (failure !== undefined) return Promise.reject(this.#refusal(failure))
-    return new Promise((resolve, reject) => {
-      this.#begin(keys, bytes, kind, (end, deadlineMs) => {
+    const work = new Promise<Result>((resolve, reject) => {
+      const start: Start = (end, deadlineMs) => {
         const onError = (error: CordilleraError): CordilleraError => {
           reject(this.#withReason(error))
           return error
         }
         action(deadlineMs).then(resolve, onError).then(end)
-      })
+      }
+      this.#begin(keys, bytes, kind, start, call)
     })
+    return call?.cancellation?.race(work, discard) ?? work
   }
 
-  #begin(keys: CallKeys, bytes: number, kind: CallKind, start: (end: End, deadlineMs: number) => void): void {
-    const { window } = this.#backend
-    let deadlineMs = 0
-    const end: End = (error) => {
-      // The deadline tells when the call began, which saves a clock reading.
-      if (kind !== 'other' && kind !== 'urgent')
-        this.#backend.requests?.recordEmbedded(kind, deadlineMs - TIMEOUT_MS, error)
-      this.#pending--
-      window.leave(bytes)
-      if (this.#pending === 0) this.#onIdle?.()
-    }
-    const onRoom = (): void => {
-      deadlineMs = this.#deadlineMs()
-      start(end, deadlineMs)
-    }
+  /**
+   * `start` never runs for a call that was aborted first, so the caller must race it against the
+   * cancellation. An operation that has started keeps its room in the window until it has ended.
+   */
+  #begin(keys: CallKeys, bytes: number, kind: CallKind, start: Start, call?: Call): void {
+    const { window, clock } = this.#backend
+    const cancellation = call?.cancellation
+    if (cancellation?.isAborted) return
+    const calledAtMs = call?.sinceMs ?? (this.isStandalone ? 0 : clock.now())
     this.#pending++
+    const stopPending = cancellation === undefined ? this.#stopPending : cancellation.raceCallback(this.#stopPending)
+    const end: End = (error) => {
+      if (kind !== 'other' && kind !== 'urgent') this.#backend.requests?.recordEmbedded(kind, calledAtMs, error)
+      if (error === undefined && window.hasQueue && !this.isStandalone) window.movedAtMs = clock.now()
+      window.leave(bytes)
+      stopPending(undefined)
+    }
+    const onRoom = (movedAtMs: number): void => {
+      if (cancellation?.isAborted) window.leave(bytes)
+      else start(end, this.#deadlineMs(Math.max(calledAtMs, movedAtMs), TIMEOUT_MS))
+    }
     window.enter(bytes, onRoom, keys, kind === 'urgent')
   }
 
-  #deadlineMs(timeoutMs = TIMEOUT_MS): number {
-    return this.#backend.isStandalone ? Number.POSITIVE_INFINITY : this.#backend.clock.now() + timeoutMs
+  readonly #stopPending = (): void => {
+    if (--this.#pending === 0) this.#onIdle?.()
+  }
+
+  #deadlineMs(sinceMs: number, timeoutMs: number): number {
+    return this.isStandalone ? Number.POSITIVE_INFINITY : sinceMs + timeoutMs
   }
 
   /** If the backend has failed, adds the reason to the errors that this causes. */

@@ -5,6 +5,9 @@ import type { Admission } from '@cordillera/router'
 /** Operations that wait for lost ranges may fill this many windows before they delay others. */
 const LOST_WINDOWS_MAX = 4
 
+/** `movedAtMs` is the last time at which the queue moved because an operation had succeeded. */
+type Start = (movedAtMs: number) => void
+
 export interface WindowLimits {
   readonly operationsMax: number
   readonly bytesMax: number
@@ -17,6 +20,8 @@ export interface WindowLimits {
  * memory, because the caller is in the same process and already holds a promise for each.
  */
 export class OperationWindow {
+  /** Its users set this. A wait in a queue that moves does not count against a deadline. */
+  movedAtMs = Number.NEGATIVE_INFINITY
   readonly #limits: WindowLimits
   readonly #waiting = new Line()
   /** Operations that have stepped out of `#waiting` because this range is lost. */
@@ -33,6 +38,10 @@ export class OperationWindow {
     this.#limits = limits
   }
 
+  get hasQueue(): boolean {
+    return this.#queued > 0
+  }
+
   /** From now on, operations on healthy ranges overtake those on lost ones. Idempotent. */
   follow(admission: Admission): void {
     this.#admission = admission
@@ -43,9 +52,9 @@ export class OperationWindow {
    * Starts the operation as soon as there is room. Every operation must call {@link leave}.
    * An urgent one starts at once, so it must be small.
    */
-  enter(bytes: number, start: () => void, keys: CallKeys = [], isUrgent = false): void {
+  enter(bytes: number, start: Start, keys: CallKeys = [], isUrgent = false): void {
     if (this.#operations === 0) this.#limits.onBusy?.()
-    if (isUrgent || (this.#queued === 0 && this.#hasRoom(bytes, 0))) this.#start(bytes, start)
+    if (isUrgent || (this.#queued === 0 && this.#hasRoom(bytes, 0))) this.#start(bytes, start, this.movedAtMs)
     else {
       this.#waiting.push({ bytes, start, keys })
       this.#queued++
@@ -86,16 +95,18 @@ export class OperationWindow {
     const lost = this.#hasRoom(first.bytes, 0) ? undefined : this.#admission?.lostRangeOf(first.keys)
     if (lost === undefined) {
       this.#queued--
-      this.#start(first.bytes, line.take().start)
+      // While a range is lost, the success of others is no progress for the operations on it.
+      const isStuck = line !== this.#waiting && this.#admission!.lost.operations > 0
+      this.#start(first.bytes, line.take().start, isStuck ? line.movedAtMs : this.movedAtMs)
     } else if (this.#aside.get(lost) === line) this.#lines.pop()
-    else (this.#aside.get(lost) ?? this.#aside.set(lost, new Line()).get(lost)!).push(line.take())
+    else (this.#aside.get(lost) ?? this.#aside.set(lost, new Line(this.movedAtMs)).get(lost)!).push(line.take())
     return true
   }
 
-  #start(bytes: number, start: () => void): void {
+  #start(bytes: number, start: Start, movedAtMs: number): void {
     this.#operations++
     this.#bytes += bytes
-    start()
+    start(movedAtMs)
   }
 
   #hasRoom(bytes: number, lostWindows: number): boolean {
@@ -112,13 +123,16 @@ const TRIM_ENTRIES_MIN = 4096
 
 interface Waiting {
   readonly bytes: number
-  readonly start: () => void
+  readonly start: Start
   readonly keys: CallKeys
 }
 
 class Line {
   readonly #entries: Waiting[] = []
   #taken = 0
+
+  /** `movedAtMs` is that of the window, at the time when this line began. */
+  constructor(readonly movedAtMs = Number.NEGATIVE_INFINITY) {}
 
   get first(): Waiting | undefined {
     return this.#taken < this.#entries.length ? this.#entries[this.#taken] : undefined

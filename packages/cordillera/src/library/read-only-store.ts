@@ -1,14 +1,16 @@
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import {
+  type Call,
   LevelError,
   type OpenSnapshot,
   type ReadDone,
   type StoredSpans,
+  type StoreTransactions,
   type StoreWatch,
   type WriteDone,
 } from '@cordillera/database'
 import type { KeySpan, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
-import type { TransactionHost, WatchPlan } from '@cordillera/router'
+import type { WatchPlan } from '@cordillera/router'
 import type { Backend } from './backend.js'
 import { BackendStore } from './backend-store.js'
 
@@ -20,7 +22,7 @@ import { BackendStore } from './backend-store.js'
  */
 export class ReadOnlyStore extends BackendStore {
   declare readonly spans: StoredSpans
-  declare readonly transactions: TransactionHost
+  declare readonly transactions: StoreTransactions
   readonly #backend: Backend
 
   constructor(backend: Backend, release: () => Promise<void>) {
@@ -28,12 +30,12 @@ export class ReadOnlyStore extends BackendStore {
     this.#backend = backend
     const { spans, transactions } = this as BackendStore
     this.spans = {
-      approximateBytes: (span) => this.#checked(spans.approximateBytes(span)),
+      approximateBytes: (...query) => this.#checked(spans.approximateBytes(...query)),
       compact: refuse,
       presplit: refuse,
       resetHistory: refuse,
     }
-    this.transactions = { ...transactions, get: (key, at) => this.#checked(transactions.get(key, at)), commit: refuse }
+    this.transactions = { ...transactions, get: (...read) => this.#checked(transactions.get(...read)), commit: refuse }
   }
 
   override get config(): Backend['node']['config'] {
@@ -46,13 +48,13 @@ export class ReadOnlyStore extends BackendStore {
     }
   }
 
-  override get(key: Key, at: Version, done: ReadDone): void {
-    super.get(key, at, (error, found) => done(this.#changedError() ?? error, found))
+  override get(key: Key, at: Version, done: ReadDone, call?: Call): void {
+    super.get(key, at, (error, found) => done(this.#changedError() ?? error, found), call)
   }
 
   /** There is only one replica, so it is always current. */
-  override getStale(key: Key, _staleMs: number, done: ReadDone): void {
-    this.get(key, 0, done)
+  override getStale(key: Key, _staleMs: number, done: ReadDone, call?: Call): void {
+    this.get(key, 0, done, call)
   }
 
   override getSync(key: Key, at: Version): VersionedValue | undefined {
@@ -63,13 +65,13 @@ export class ReadOnlyStore extends BackendStore {
     }
   }
 
-  override scan(plan: ScanPlan): Promise<ScanPage> {
-    return this.#checked(super.scan(plan))
+  override scan(plan: ScanPlan, call?: Call): Promise<ScanPage> {
+    return this.#checked(super.scan(plan, call))
   }
 
-  override async openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[]): Promise<OpenSnapshot> {
+  override async openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[], call?: Call): Promise<OpenSnapshot> {
     this.#throwIfChanged()
-    return super.openSnapshot(sharing, spans)
+    return super.openSnapshot(sharing, spans, call)
   }
 
   override watch(plan: WatchPlan): StoreWatch {

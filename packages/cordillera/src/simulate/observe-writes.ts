@@ -27,12 +27,12 @@ export function observeWrites(store: BackendStore, onUnknown: (call: string) => 
       done(error, version)
     }
   const { put, delete: del, write, modify, transactions } = store
-  store.put = (key, value, done, options) => put.call(store, key, value, checking('put', key, done), options)
-  store.delete = (key, done, options) => del.call(store, key, checking('del', key, done), options)
+  store.put = (key, value, done, ...rest) => put.call(store, key, value, checking('put', key, done), ...rest)
+  store.delete = (key, done, ...rest) => del.call(store, key, checking('del', key, done), ...rest)
   store.write = (writes, ...rest) => checked('batch', writes, write.call(store, writes, ...rest))
-  store.modify = (key, step, options) => checked(step.step, [{ key }], modify.call(store, key, step, options))
+  store.modify = (key, step, ...rest) => checked(step.step, [{ key }], modify.call(store, key, step, ...rest))
   const { commit } = transactions
-  transactions.commit = (change) => checked('transaction', change.mutations, commit(change))
+  transactions.commit = (change, call) => checked('transaction', change.mutations, commit(change, call))
 }
 
 function showKey(stored: Key): string {

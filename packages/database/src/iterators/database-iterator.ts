@@ -1,11 +1,11 @@
-import { keyAfter, type Version } from '@cordillera/base'
+import { type Cancellation, keyAfter, type Version } from '@cordillera/base'
 import { type KeySpan, type ScanEntry, type VersionedValue, withExpiryMs } from '@cordillera/ranges'
 import { AbstractIterator, type AbstractSeekOptions } from 'abstract-level'
 import type { Fixed, KeyEncoded } from '../level/call-types.js'
 import { boundOf, type Format, type Formatted, formatKey, formatValue } from '../level/formats.js'
 import type { DatabaseEntry } from '../options/read-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
-import { untilAborted } from '../waiting.js'
+import { abort } from '../waiting.js'
 import { PageReader } from './page-reader.js'
 
 /** An internal option of reads, which gives `getEntry` and `entries` the version and the expiry. */
@@ -32,16 +32,18 @@ export interface IteratorDeps {
   readonly prefix: string
   readonly span: KeySpan
   readonly snapshot: IteratorSnapshot
+  /** Ends the waits of `store` and `snapshot`. */
+  readonly cancellation: Cancellation
 }
 
 export interface IteratorSnapshot {
-  version(): Promise<Version>
+  version(cancellation: Cancellation | undefined): Promise<Version>
   close(): Promise<void>
 }
 
 type Entry = [Formatted | undefined, Formatted | undefined]
 
-/** Iterates over a span at one snapshot. An `AbortSignal` interrupts the wait for a page. */
+/** Iterates over a span at one snapshot. Its `signal` and `close()` cancel the reads in flight. */
 export class DatabaseIterator extends AbstractIterator<object, unknown, unknown> {
   readonly #deps: IteratorDeps
   readonly #options: IteratorOptions
@@ -53,11 +55,15 @@ export class DatabaseIterator extends AbstractIterator<object, unknown, unknown>
     super(db, options)
     this.#deps = deps
     this.#options = options
-    const { store, span, snapshot } = deps
-    const { reverse, values } = options
-    const version = (): Promise<Version> => snapshot.version()
+    const { store, span, snapshot, cancellation } = deps
+    const { reverse, values, signal } = options
+    const version = (): Promise<Version> => snapshot.version(cancellation)
     this.#reader = new PageReader({ store, span, reverse, values, limit: this.limit, version })
+    if (signal?.aborted) this.#cancel()
+    else signal?.addEventListener('abort', this.#cancel)
   }
+
+  readonly #cancel = (): void => abort(this.#deps.cancellation, this.#options.signal?.reason)
 
   /** Avoids a promise if the entry is already buffered. */
   _next(): Entry | Promise<Entry | undefined> {
@@ -90,6 +96,8 @@ export class DatabaseIterator extends AbstractIterator<object, unknown, unknown>
   async _close(): Promise<void> {
     this.#page = []
     this.#position = 0
+    this.#options.signal?.removeEventListener('abort', this.#cancel)
+    this.#cancel()
     await this.#reader.close()
     await this.#deps.snapshot.close()
   }
@@ -101,7 +109,7 @@ export class DatabaseIterator extends AbstractIterator<object, unknown, unknown>
 
   /** Returns false at the end of the span. */
   async #loadPage(wanted: number): Promise<boolean> {
-    this.#page = await untilAborted(this.#options.signal, () => this.#reader.next(wanted))
+    this.#page = await this.#reader.next(wanted)
     this.#position = 0
     return this.#page.length > 0
   }

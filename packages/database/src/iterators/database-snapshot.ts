@@ -1,6 +1,7 @@
-import { badRequest, type Version } from '@cordillera/base'
+import { badRequest, Cancellation, type Version } from '@cordillera/base'
 import { AbstractSnapshot } from 'abstract-level'
 import type { DatabaseStore, OpenSnapshot } from '../store/database-store.js'
+import { abort, unlessCancelled } from '../waiting.js'
 import type { IteratorSnapshot } from './database-iterator.js'
 
 /** The published types of `abstract-level` omit the constructor. */
@@ -13,15 +14,20 @@ const Snapshot: new (options: object) => AbstractSnapshot = AbstractSnapshot
 export class DatabaseSnapshot extends Snapshot {
   readonly source: object
   readonly #snapshot: IteratorSnapshot
+  readonly #closing = new Cancellation()
+  /** The reads that wait for the snapshot to open. */
+  #readers: Promise<Version>[] = []
   #outcome: Version | Error = 0
 
-  constructor(options: object, source: object, opening: Promise<OpenSnapshot>) {
+  constructor(options: object, source: object, open: (closing: Cancellation) => Promise<OpenSnapshot>) {
     super(options)
+    const opening = open(this.#closing)
     this.source = source
     this.#snapshot = ownSnapshot(opening)
     opening.then(
       ({ version }) => {
         this.#outcome = version
+        this.#readers = []
       },
       (error) => {
         this.#outcome = error
@@ -35,11 +41,16 @@ export class DatabaseSnapshot extends Snapshot {
     return this.#outcome
   }
 
-  version(): Promise<Version> {
-    return this.#snapshot.version()
+  version(cancellation: Cancellation | undefined): Promise<Version> {
+    const version = this.#snapshot.version(cancellation)
+    if (this.#outcome === 0) this.#readers.push(version)
+    return version
   }
 
-  _close(): Promise<void> {
+  /** In an outage, a snapshot that is still opening must not delay this for nobody's sake. */
+  async _close(): Promise<void> {
+    await Promise.allSettled(this.#readers)
+    abort(this.#closing)
     return this.#snapshot.close()
   }
 }
@@ -53,7 +64,10 @@ export function ownSnapshot(opening: Promise<OpenSnapshot>): IteratorSnapshot {
   const version = opening.then(({ version }) => version)
   // Only readers see a failure, through `version()`.
   version.catch(ignore)
-  return { version: () => version, close: () => opening.then((snapshot) => void snapshot.close(), ignore) }
+  return {
+    version: (cancellation) => unlessCancelled(cancellation, version),
+    close: () => opening.then((snapshot) => void snapshot.close(), ignore),
+  }
 }
 
 function ignore(): void {}
@@ -65,7 +79,10 @@ function ignore(): void {}
 export function borrowSnapshot({ snapshot }: SnapshotOption, { source }: DatabaseStore): IteratorSnapshot | undefined {
   if (snapshot === undefined || snapshot === null) return undefined
   const isOwn = snapshot instanceof DatabaseSnapshot && snapshot.source === source
-  return { version: () => (isOwn ? snapshot.version() : Promise.reject(foreignSnapshot())), close: async () => {} }
+  return {
+    version: (cancellation) => (isOwn ? snapshot.version(cancellation) : Promise.reject(foreignSnapshot())),
+    close: async () => {},
+  }
 }
 
 /** The version for a read that cannot wait, or 0 for the newest state. */

@@ -1,10 +1,10 @@
-import { badRequest } from '@cordillera/base'
+import { badRequest, type Cancellation } from '@cordillera/base'
 import { AbstractChainedBatch } from 'abstract-level'
 import { checkOnlyOptions, checkOptions, hasBound, OPTIONS } from '../options/call-options.js'
 import { isCheck } from '../options/write-options.js'
 import { isTraced, trace } from '../tracing.js'
 import type { TransactionScope } from '../transactions/transaction-scope.js'
-import { afterOpening, type Lifecycle, untilAborted } from '../waiting.js'
+import { afterOpening, type Lifecycle, untilAborted, withCancellation } from '../waiting.js'
 import { type Encoding, type Encodings, encodePrefix } from './formats.js'
 import { findMsgpack, MSGPACK } from './msgpack.js'
 
@@ -135,11 +135,11 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
         const operations = checkOperations(this, given, options)
         if (!options && !operations.some(isCheck) && !isTraced()) return super.batch(operations)
         const { signal, ...rest } = resolved(this, options ?? {})
-        const [writes, own] = splitChecks(this, operations, rest)
-        // `abstract-level` spreads the options into each operation. Unless they are frozen,
-        // Node.js 20 gives every copy a new shape, which costs about 8 µs.
-        Object.freeze(own)
-        return startWrite(this, 'batch', undefined, signal, () => {
+        const [writes, withChecks] = splitChecks(this, operations, rest)
+        return startWrite(this, 'batch', undefined, signal, (cancellation) => {
+          // `abstract-level` spreads the options into each operation. Unless they are frozen,
+          // Node.js 20 gives every copy a new shape, which costs about 8 µs.
+          const own = Object.freeze(withCancellation(withChecks, cancellation))
           if (writes.length > 0 || !(own[CHECKS] || own.sync)) return super.batch(writes, own)
           // `abstract-level` would skip a batch that only checks or syncs.
           return afterOpening(this, () => this._batch([], own))
@@ -160,7 +160,10 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
         const check = takesAnyName ? checkOptions : checkOnlyOptions
         check('clear()', OPTIONS.clear, options)
         const [level, own] = rangeOf(this, options)
-        const start = () => untilAborted(own?.signal, () => super.clear.call(level, own), always)
+        const { signal, ...rest } = own ?? {}
+        const clear = (cancellation?: Cancellation) =>
+          super.clear.call(level, cancellation === undefined ? own : withCancellation(rest, cancellation))
+        const start = () => untilAborted(signal, clear)
         return level.status === 'opening' ? start() : traced(level, 'clear', undefined, start)
       })
     }
@@ -193,8 +196,6 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
 /** The options of calls of `clear` that a sublevel has accepted. */
 const forwarded = new WeakSet<Options>()
 
-const always = (): boolean => true
-
 /** `abstract-level` documents `noop`, but its types leave it out. */
 export function hasFunctions(hook: object): boolean {
   return 'noop' in hook && !hook.noop
@@ -221,7 +222,7 @@ function guard<Result>(
     // With a hook of its own, `abstract-level` makes a write a batch, and its suite checks that.
     const isBatch = effect === 'write' && hasFunctions(level.hooks.prewrite) && level[SCOPE] === undefined
     const [target, own] = isBatch ? [level, rest] : targetOf(level, rest)
-    const start = () => untilAborted(signal, () => run(target, own), effect === 'write' ? always : undefined)
+    const start = () => untilAborted(signal, (cancellation) => run(target, withCancellation(own, cancellation)))
     // `abstract-level` repeats the call once the database is open, and it is traced then.
     return tracked(level, target.status === 'opening' ? start() : traced(target, method, key, start))
   } catch (error) {
@@ -253,15 +254,15 @@ export function traced<Result>(
   return keyspace !== undefined && isTraced() ? trace({ operation, keyspace, key }, run) : run()
 }
 
-/** Traces a write, and stops waiting for it once `signal` is aborted. */
+/** Traces a write, and cancels it once `signal` is aborted. */
 export function startWrite<Result>(
   level: Level,
   operation: string,
   key: unknown,
   signal: Options['signal'],
-  write: () => Promise<Result>,
+  write: (cancellation?: Cancellation) => Promise<Result>,
 ): Promise<Result> {
-  return traced(level, operation, key, () => untilAborted(signal, write, always))
+  return traced(level, operation, key, () => untilAborted(signal, write))
 }
 
 /** Returns the level that a call is meant for, and its options there. */
@@ -287,7 +288,7 @@ function guardIterator(level: Level, method: string, options: Options | undefine
   const { seek, nextv, all, close } = iterator
   const signal = options?.signal
   if (signal) {
-    // `all` and `for await` close the iterator before they throw, and closing waits for the store.
+    // `all` and `for await` close the iterator before they throw, and closing waits for `open`.
     iterator.close = () => {
       const closing = close.call(iterator)
       closing.catch(() => {})
@@ -385,8 +386,10 @@ class ChainedBatch extends BaseBatch {
       const { signal, ...rest } = options ?? {}
       // `abstract-level` skips an empty batch, but the earlier writes still need their sync.
       const onlySyncs = rest.sync && this.length === 0
-      const write = () => (onlySyncs ? super.write().then(() => this.#level.batch([], rest)) : super.write(rest))
-      return untilAborted(signal, write, always)
+      return untilAborted(signal, (cancellation) => {
+        const own = withCancellation(rest, cancellation)
+        return onlySyncs ? super.write().then(() => this.#level.batch([], own)) : super.write(own)
+      })
     })
   }
 

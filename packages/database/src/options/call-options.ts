@@ -1,10 +1,11 @@
 import { badRequest, nearest } from '@cordillera/base'
 import { IDEMPOTENCY_KEY_CHARS_MAX, isIdempotencyKey } from '@cordillera/ranges'
+import { CANCELLATION } from '../waiting.js'
 
 /** Hints of `classic-level` and `leveldown`, which cannot change a result. */
 const HINTS = ['sync', 'fillCache', 'highWaterMarkBytes', 'highWaterMark']
 /** A call adds these for itself, and `abstract-level` passes them to the next public method. */
-const INTERNAL = ['encodedPrefix', 'onFound']
+const INTERNAL = ['encodedPrefix', 'onFound', CANCELLATION]
 const UNLISTED = [...HINTS, ...INTERNAL]
 
 const ENCODINGS = ['keyEncoding', 'valueEncoding']

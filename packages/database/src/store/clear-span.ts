@@ -3,13 +3,13 @@ import { type KeySpan, occupiedParts, type ScanBounds } from '@cordillera/ranges
 import { PageReader } from '../iterators/page-reader.js'
 import type { DatabaseStore } from './database-store.js'
 
+export type ClearedStore = Pick<DatabaseStore, 'checkWritable' | 'splitByRange' | 'scan' | 'write'>
+
 export interface ClearPlan {
   readonly span: KeySpan
   readonly reverse: boolean
   /** Maximum number of keys, or -1 for all. */
   readonly limit: number
-  /** Once it is aborted, no further batch is sent. */
-  readonly signal?: AbortSignal | null | undefined
   readonly version: () => Promise<Version>
   /** The snapshot's spans. They shrink, or flushes would keep every deleted value for it. */
   readonly held?: KeySpan[]
@@ -24,8 +24,8 @@ const CONCURRENCY = 4
  * Deletes the keys that a snapshot sees in a span. Clears several ranges in parallel, unless a
  * limit makes the order matter; see decision 0006. Settles only after all its writes have.
  */
-export async function clearSpan(store: DatabaseStore, plan: ClearPlan): Promise<void> {
-  const { span, reverse, limit, version, signal } = plan
+export async function clearSpan(store: ClearedStore, plan: ClearPlan): Promise<void> {
+  const { span, reverse, limit, version } = plan
   // Nodes check each delete, but a denied call should not delete the allowed part.
   if (store.checkWritable !== undefined) await store.checkWritable(span)
   let left = limit < 0 ? Number.POSITIVE_INFINITY : limit
@@ -38,7 +38,6 @@ export async function clearSpan(store: DatabaseStore, plan: ClearPlan): Promise<
     readers.add(reader)
     try {
       for (let page = await reader.next(1); page.length > 0; page = await reader.next(1)) {
-        signal?.throwIfAborted()
         left -= page.length
         plan.held?.splice(0, plan.held.length, unstarted, ...Array.from(readers, ({ remaining }) => remaining))
         await store.write(page.map(({ key }) => ({ key, value: undefined })))
@@ -49,9 +48,6 @@ export async function clearSpan(store: DatabaseStore, plan: ClearPlan): Promise<
     }
   }
   const parts = reverse ? store.splitByRange(span).reverse() : store.splitByRange(span)
-  const scan = async (bounds: ScanBounds) => {
-    signal?.throwIfAborted()
-    return store.scan({ at: await version(), ...bounds }).catch(ignoreCoded)
-  }
+  const scan = async (bounds: ScanBounds) => store.scan({ at: await version(), ...bounds }).catch(ignoreCoded)
   await mapLimited(await occupiedParts(parts, scan, { reverse, limit: left }), limit < 0 ? CONCURRENCY : 1, clearPart)
 }

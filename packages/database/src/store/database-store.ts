@@ -1,7 +1,14 @@
-import type { Clock, CordilleraError, Key, Version } from '@cordillera/base'
+import type { Cancellation, Clock, CordilleraError, Key, Version } from '@cordillera/base'
 import type { Coordinator } from '@cordillera/coordination'
 import type { Fence, KeySpan, Keyspace, ModifyStep, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
-import type { TransactionHost, Watch, WatchPlan } from '@cordillera/router'
+import type {
+  Reservation,
+  ReservationPlan,
+  TransactionChange,
+  TransactionHost,
+  Watch,
+  WatchPlan,
+} from '@cordillera/router'
 
 /**
  * The storage under a `Cordillera`: a node, a cluster client or a transaction.
@@ -12,7 +19,7 @@ import type { TransactionHost, Watch, WatchPlan } from '@cordillera/router'
 export interface DatabaseStore {
   readonly clock: Clock
   /** Undefined inside a transaction. */
-  readonly transactions: TransactionHost | undefined
+  readonly transactions: StoreTransactions | undefined
   /** Stores with the same source can share snapshots. */
   readonly source: object
   /** Undefined inside a transaction. */
@@ -22,21 +29,21 @@ export interface DatabaseStore {
   /** Keeps the process alive during a wait that involves no operation. */
   keepAlive<Result>(wait: Promise<Result>): Promise<Result>
   /** Reads at an open snapshot, or linearizably if `at` is 0. The value's memory may be shared. */
-  get(key: Key, at: Version, done: ReadDone): void
+  get(key: Key, at: Version, done: ReadDone, call?: Call): void
   /** Like `get` without a snapshot, but may miss the writes of the last `staleMs` milliseconds. */
-  getStale(key: Key, staleMs: number, done: ReadDone): void
+  getStale(key: Key, staleMs: number, done: ReadDone, call?: Call): void
   /** Like `get`, but throws `LEVEL_NOT_SUPPORTED` if it would have to wait. */
   getSync(key: Key, at: Version): VersionedValue | undefined
   /** The store keeps `value`, so the caller must not change it. */
-  put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void
-  delete(key: Key, done: WriteDone, options?: WriteOptions): void
+  put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions, call?: Call): void
+  delete(key: Key, done: WriteDone, options?: WriteOptions, call?: Call): void
   /**
    * Writes a non-empty batch atomically. The last operation on a key wins. The values must not
    * change until the promise settles.
    */
-  write(operations: readonly WriteOperation[], fence?: Fence, idempotencyKey?: string): Promise<Version>
+  write(operations: readonly WriteOperation[], options?: BatchOptions, call?: Call): Promise<Version>
   /** Resolves to the sum of an `add`, or to the version of a `touch`. */
-  modify(key: Key, step: ModifyStep, options: ModifyOptions): Promise<number>
+  modify(key: Key, step: ModifyStep, options: ModifyOptions, call?: Call): Promise<number>
   /**
    * Makes all acknowledged writes durable, or rejects with `OUTCOME_UNKNOWN`. A store may leave
    * this out if they always are.
@@ -45,32 +52,52 @@ export interface DatabaseStore {
   /** Only a read-only store has this. It throws `LEVEL_READONLY`. */
   assertWritable?(): void
   /** Rejects if the user lacks write access to a part of the span. */
-  checkWritable?(span: KeySpan): Promise<void>
+  checkWritable?(span: KeySpan, call?: Call): Promise<void>
   /** Lists the keyspaces in which the user can read an entry. */
-  keyspaces(): Promise<Keyspace[]>
+  keyspaces(call?: Call): Promise<Keyspace[]>
   /** Splits the span at the known range boundaries. */
   splitByRange(span: KeySpan): KeySpan[]
-  scan(plan: ScanPlan): Promise<ScanPage>
+  scan(plan: ScanPlan, call?: Call): Promise<ScanPage>
   /**
    * Sees all writes acknowledged before the call, and none that start after it resolves. Its
    * version is unique, unless it is `shared`. The gets of shared snapshots travel in batches. With
    * `spans`, it keeps old versions only there, and other reads may find it expired. The caller
    * may shrink the spans in that array, which takes effect within a second.
    */
-  openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[]): Promise<OpenSnapshot>
+  openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[], call?: Call): Promise<OpenSnapshot>
   /** The caller must close the watch before the store. */
   watch(plan: WatchPlan): StoreWatch
-  /** Waits for pending operations. */
+  /** Waits for pending operations, except those of aborted calls. */
   close(): Promise<void>
+}
+
+/** The application's call that an operation belongs to. Most operations need neither member. */
+export interface Call {
+  /** When the call was made, on the store's clock. Its deadline counts from then, or else from now. */
+  readonly sinceMs?: number | undefined
+  /**
+   * After an abort, the operation fails with the cancellation's error, and is not sent any more. A
+   * write must tell the cancellation whether it may have taken effect.
+   */
+  readonly cancellation?: Cancellation | undefined
+}
+
+/** A `TransactionHost` whose waits can be aborted. */
+export interface StoreTransactions extends TransactionHost {
+  openSnapshot(call?: Call): Promise<OpenSnapshot>
+  get(key: Key, at: Version, call?: Call): Promise<VersionedValue | undefined>
+  scan(plan: ScanPlan, call?: Call): Promise<ScanPage>
+  commit(change: TransactionChange, call?: Call): Promise<Version>
+  reserve?(plan: ReservationPlan, call?: Call): Promise<Reservation>
 }
 
 export type StoreWatch = Omit<Watch, 'version'>
 
 /** See `approximateSize`, `compactRange` and `presplit` of `Cordillera`. Restores use the last. */
 export interface StoredSpans {
-  approximateBytes(span: KeySpan): Promise<number>
-  compact(span: KeySpan): Promise<void>
-  presplit(keys: readonly Key[]): Promise<void>
+  approximateBytes(span: KeySpan, call?: Call): Promise<number>
+  compact(span: KeySpan, call?: Call): Promise<void>
+  presplit(keys: readonly Key[], call?: Call): Promise<void>
   resetHistory(span: KeySpan, before: Version): Promise<void>
 }
 
@@ -84,10 +111,13 @@ export interface WriteOptions {
   readonly expiresAt?: Version | undefined
 }
 
-export interface ModifyOptions {
-  readonly ifVersion: Version | undefined
-  readonly fence: Fence | undefined
+export interface BatchOptions {
+  readonly fence?: Fence | undefined
   readonly idempotencyKey?: string | undefined
+}
+
+export interface ModifyOptions extends BatchOptions {
+  readonly ifVersion: Version | undefined
 }
 
 export interface WriteOperation extends WriteOptions {
@@ -104,19 +134,25 @@ export interface OpenSnapshot {
 }
 
 /** `put`, or `delete` if the value is undefined, as a promise. */
-export function writeKey(store: DatabaseStore, key: Key, value?: Uint8Array, options?: WriteOptions): Promise<void> {
+export function writeKey(
+  store: DatabaseStore,
+  key: Key,
+  value?: Uint8Array,
+  options?: WriteOptions,
+  call?: Call,
+): Promise<void> {
   return new Promise((resolve, reject) => {
     const done: WriteDone = (error) => (error === undefined ? resolve() : reject(error))
-    if (value === undefined) store.delete(key, done, options)
-    else store.put(key, value, done, options)
+    if (value === undefined) store.delete(key, done, options, call)
+    else store.put(key, value, done, options, call)
   })
 }
 
 export type ResultOf<T> = (found: VersionedValue | undefined) => T
 
-export function getAt<T>(store: DatabaseStore, key: Key, at: Version, resultOf: ResultOf<T>): Promise<T> {
+export function getAt<T>(store: DatabaseStore, key: Key, at: Version, resultOf: ResultOf<T>, call?: Call): Promise<T> {
   return new Promise((resolve, reject) => {
-    store.get(key, at, (error, found) => (error === undefined ? resolve(resultOf(found)) : reject(error)))
+    store.get(key, at, (error, found) => (error === undefined ? resolve(resultOf(found)) : reject(error)), call)
   })
 }
 

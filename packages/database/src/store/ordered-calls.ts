@@ -1,4 +1,4 @@
-import { badRequest, type Key, type Version, waitAtMost } from '@cordillera/base'
+import { badRequest, type Cancellation, type Clock, type Key, type Version, waitAtMost } from '@cordillera/base'
 import type { Fence, KeySpan } from '@cordillera/ranges'
 import type { WatchPlan } from '@cordillera/router'
 import { type Fencing, fencingOf, type WhileLocked } from '../coordination/fencing.js'
@@ -8,9 +8,11 @@ import { type Formatted, keyOf } from '../level/formats.js'
 import { coveringSpan, isEmptySpan, type RangeBounds, spanOf } from '../options/key-span.js'
 import { checkWholeNumber, type Staleness } from '../options/read-options.js'
 import { noteWrite } from '../transactions/outer-writes.js'
+import { CANCELLATION, type Cancellable, unlessCancelled } from '../waiting.js'
 import { CallOrder, type ClearHold } from './call-order.js'
-import { clearSpan } from './clear-span.js'
+import { type ClearedStore, clearSpan } from './clear-span.js'
 import {
+  type Call,
   type DatabaseStore,
   getAt,
   type OpenSnapshot,
@@ -27,24 +29,37 @@ import {
  */
 const WATCH_START_MS = 10_000
 
-export interface ClearOptions {
+export interface ClearOptions extends Cancellable {
   readonly reverse: boolean
   readonly limit: number
-  readonly signal?: AbortSignal | null
 }
 
-/** Takes the calls of one database to its store, in the order that `CallOrder` demands. */
+type ReadOptions = SnapshotOption & Staleness & WhileLocked & Cancellable
+
+/**
+ * Takes the calls of one database to its store, in the order that `CallOrder` demands.
+ *
+ * The time that a call waits here counts against its deadline. The calls that it waits for began
+ * earlier, so they fail first. Only a `clear` can take longer, and its progress restarts the count.
+ */
 export class OrderedCalls {
   readonly #opened: () => DatabaseStore
+  readonly #clockOf: () => Clock
   readonly #span: KeySpan
   readonly #isInTransaction: boolean
   readonly #order = new CallOrder()
   /** Queued and multi-step operations, which `close` must wait for. */
   readonly #pending = new Set<Promise<unknown>>()
+  /** When a `clear` last made progress. */
+  #clearedAtMs = Number.NEGATIVE_INFINITY
 
-  /** `opened` throws unless the database is open. `span` is that of its keyspace. */
-  constructor(opened: () => DatabaseStore, span: KeySpan, isInTransaction: boolean) {
+  /**
+   * `opened` throws unless the database is open. `clockOf` returns the store's clock, also while the
+   * database closes. `span` is that of its keyspace.
+   */
+  constructor(opened: () => DatabaseStore, clockOf: () => Clock, span: KeySpan, isInTransaction: boolean) {
     this.#opened = opened
+    this.#clockOf = clockOf
     this.#span = span
     this.#isInTransaction = isInTransaction
   }
@@ -53,21 +68,28 @@ export class OrderedCalls {
     return Promise.allSettled(this.#pending)
   }
 
-  write(key: Key, value: Uint8Array | undefined, options: WriteOptions | undefined): Promise<void> {
+  write(
+    key: Key,
+    value: Uint8Array | undefined,
+    options: WriteOptions | undefined,
+    cancellation: Cancellation | undefined,
+  ): Promise<void> {
     const store = this.#opened()
     if (!this.#isInTransaction) noteWrite(key)
-    if (this.#order.isFree(key)) return writeKey(store, key, value, options)
-    return this.whenFree([key], () => writeKey(store, key, value, options))
+    if (this.#order.isFree(key)) return writeKey(store, key, value, options, cancellation && { cancellation })
+    return this.whenFree([key], cancellation, (call) => writeKey(store, key, value, options, call))
   }
 
   /** Sends a write after the earlier reads of its keys, and under its `while`. */
   send(
     writes: readonly { readonly key: Key }[],
-    options: WhileLocked | undefined,
-    write: (fence?: Fence) => Promise<Version>,
+    options: (WhileLocked & Cancellable) | undefined,
+    write: (call: Call | undefined, fence?: Fence) => Promise<Version>,
   ): Promise<Version> {
-    if (options?.while === undefined) return this.afterEarlierReads(writes, write)
-    return this.track(this.#fencing(options).write((fence) => this.afterEarlierReads(writes, () => write(fence))))
+    const cancellation = options?.[CANCELLATION]
+    if (options?.while === undefined) return this.afterEarlierReads(writes, cancellation, write)
+    const send = (fence: Fence) => this.afterEarlierReads(writes, cancellation, (call) => write(call, fence))
+    return this.track(unlessCancelled(cancellation, this.#fencing(options).write(send)))
   }
 
   #fencing(options: WhileLocked & SnapshotOption & Staleness): Fencing {
@@ -77,19 +99,30 @@ export class OrderedCalls {
     return fencingOf(options, this.#opened().source)!
   }
 
-  afterEarlierReads(writes: readonly { readonly key: Key }[], write: () => Promise<Version>): Promise<Version> {
-    if (writes.every(({ key }) => this.#order.isFree(key))) return write()
-    return this.whenFree(
-      writes.map(({ key }) => key),
-      write,
-    )
+  afterEarlierReads(
+    writes: readonly { readonly key: Key }[],
+    cancellation: Cancellation | undefined,
+    write: (call?: Call) => Promise<Version>,
+  ): Promise<Version> {
+    if (writes.every(({ key }) => this.#order.isFree(key))) return write(cancellation && { cancellation })
+    const keys = writes.map(({ key }) => key)
+    return this.whenFree(keys, cancellation, write)
   }
 
-  whenFree<Result>(keys: readonly Key[], write: () => Promise<Result>): Promise<Result> {
+  whenFree<Result>(
+    keys: readonly Key[],
+    cancellation: Cancellation | undefined,
+    write: (call: Call) => Promise<Result>,
+  ): Promise<Result> {
+    const calledAtMs = this.#clockOf().now()
     const written = new Promise<Result>((resolve, reject) => {
-      this.#order.whenFree(keys, () => write().then(resolve, reject))
+      this.#order.whenFree(keys, () => write(this.#callSince(calledAtMs, cancellation)).then(resolve, reject))
     })
-    return this.track(written)
+    return this.track(unlessCancelled(cancellation, written))
+  }
+
+  #callSince(calledAtMs: number, cancellation: Cancellation | undefined): Call {
+    return { sinceMs: Math.max(calledAtMs, this.#clearedAtMs), cancellation }
   }
 
   track<Result>(call: Promise<Result>): Promise<Result> {
@@ -99,19 +132,16 @@ export class OrderedCalls {
     return call
   }
 
-  read<Result>(
-    key: Key,
-    options: SnapshotOption & Staleness & WhileLocked,
-    resultOf: ResultOf<Result>,
-  ): Promise<Result> {
+  read<Result>(key: Key, options: ReadOptions, resultOf: ResultOf<Result>): Promise<Result> {
     if (options.while !== undefined) return this.#readFresh(key, options, resultOf)
     const staleMs = checkWholeNumber('maxStalenessMs', options.maxStalenessMs, 0)
     const store = this.#opened()
-    const snapshot = borrowSnapshot(options, store)
-    if (snapshot !== undefined) return snapshot.version().then((at) => getAt(store, key, at, resultOf))
+    const cancellation = options[CANCELLATION]
+    const call = cancellation && { cancellation }
+    if (options.snapshot) return this.#readAtSnapshot([key], options, resultOf).then(([result]) => result!)
     // A transaction reads its own writes at once. A hold would hide the next write from later reads.
-    if (this.#isInTransaction) return getAt(store, key, 0, resultOf)
-    if (!staleMs && holdsLock(store.source)) return this.#readFresh(key, {}, resultOf)
+    if (this.#isInTransaction) return getAt(store, key, 0, resultOf, call)
+    if (!staleMs && holdsLock(store.source)) return this.#readFresh(key, options, resultOf)
     return new Promise((resolve, reject) => {
       const hold = this.#order.beginRead(key)
       const done: ReadDone = (error, found) => {
@@ -119,19 +149,19 @@ export class OrderedCalls {
         if (error === undefined) resolve(resultOf(found))
         else reject(error)
       }
-      if (staleMs) store.getStale(key, staleMs, done)
-      else store.get(key, 0, done)
+      if (staleMs) store.getStale(key, staleMs, done, call)
+      else store.get(key, 0, done, call)
     })
   }
 
   /** Unlike a plain read, one at a fresh snapshot waits for the writes in flight. */
-  async #readFresh<Result>(key: Key, options: WhileLocked, resultOf: ResultOf<Result>): Promise<Result> {
+  async #readFresh<Result>(key: Key, options: ReadOptions, resultOf: ResultOf<Result>): Promise<Result> {
     return (await this.track(this.#readAtSnapshot([key], options, resultOf)))[0]!
   }
 
   async readMany<Result>(
     keys: readonly Formatted[],
-    options: SnapshotOption & WhileLocked,
+    options: ReadOptions,
     resultOf: ResultOf<Result>,
   ): Promise<Result[]> {
     const fullKeys = keys.map((key) => keyOf(this.#span.start, key))
@@ -141,18 +171,19 @@ export class OrderedCalls {
 
   async #readAtSnapshot<Result>(
     fullKeys: readonly Key[],
-    options: SnapshotOption & WhileLocked,
+    options: ReadOptions,
     resultOf: ResultOf<Result>,
   ): Promise<Result[]> {
     const store = this.#opened()
-    const open = () => this.openSnapshot(coveringSpan(fullKeys))
+    const call = { sinceMs: store.clock.now(), cancellation: options[CANCELLATION] }
+    const open = () => this.openSnapshot(coveringSpan(fullKeys), call.cancellation)
     const snapshot =
       options.while === undefined
         ? (borrowSnapshot(options, store) ?? ownSnapshot(open()))
         : ownSnapshot(this.#fencing(options).openSnapshot(open))
     try {
-      const at = await snapshot.version()
-      return await Promise.all(fullKeys.map((key) => getAt(store, key, at, resultOf)))
+      const at = await snapshot.version(call.cancellation)
+      return await Promise.all(fullKeys.map((key) => getAt(store, key, at, resultOf, call)))
     } finally {
       await snapshot.close()
     }
@@ -163,6 +194,9 @@ export class OrderedCalls {
     const store = this.#opened()
     const span = spanOf(this.#span, options)
     if (isEmptySpan(span)) return
+    const { reverse, limit, [CANCELLATION]: cancellation } = options
+    const calledAtMs = store.clock.now()
+    const call = (): Call => this.#callSince(calledAtMs, cancellation)
     let hold!: ClearHold
     const free = new Promise<void>((resolve) => {
       hold = this.#order.beginClear(span.start, span.end, resolve)
@@ -170,13 +204,27 @@ export class OrderedCalls {
     // An earlier snapshot would show the keys that earlier calls of `clear` are deleting.
     await free
     const held = [span]
-    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot(undefined, held))
+    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot(undefined, held, call()))
     try {
-      const { reverse, limit, signal } = options
-      await clearSpan(store, { span, reverse, limit, signal, held, version: () => snapshot.version() })
+      const version = () => snapshot.version(cancellation)
+      await clearSpan(this.#forClear(store, call), { span, reverse, limit, held, version })
     } finally {
       this.#order.endClear(hold)
       await snapshot.close()
+    }
+  }
+
+  /** Each step of a `clear` gets the time that is left since the last one succeeded. */
+  #forClear(store: DatabaseStore, call: () => Call): ClearedStore {
+    const noteProgress = <Result>(result: Result): Result => {
+      this.#clearedAtMs = store.clock.now()
+      return result
+    }
+    return {
+      checkWritable: async (span) => store.checkWritable?.(span, call()),
+      splitByRange: (span) => store.splitByRange(span),
+      scan: (plan) => store.scan(plan, call()).then(noteProgress),
+      write: (operations) => store.write(operations, undefined, call()).then(noteProgress),
     }
   }
 
@@ -193,13 +241,17 @@ export class OrderedCalls {
   }
 
   /** Later writes to the span wait until the snapshot has its version. */
-  openSnapshot({ start, end }: KeySpan, readable?: readonly KeySpan[]): Promise<OpenSnapshot> {
+  openSnapshot(
+    { start, end }: KeySpan,
+    cancellation: Cancellation | undefined,
+    readable?: readonly KeySpan[],
+  ): Promise<OpenSnapshot> {
     const store = this.#opened()
     // A transaction's snapshot exists at once. A hold would only add a check to each later write.
     if (this.#isInTransaction) return store.openSnapshot()
     const hold = this.#order.beginSpan(start, end)
     const release = (): void => this.#order.endSpan(hold)
-    const opening = store.openSnapshot('shared', readable)
+    const opening = store.openSnapshot('shared', readable, { cancellation })
     opening.then(release, release)
     return opening
   }

@@ -7,20 +7,24 @@ import {
   spanContains,
   type VersionedValue,
 } from '@cordillera/ranges'
-import type { TransactionHost, WatchItem, WatchPlan } from '@cordillera/router'
+import type { WatchItem, WatchPlan } from '@cordillera/router'
 import { expect, onTestFinished } from 'vitest'
 import { type Cordillera, createDatabase, type DatabaseDeps, type DatabaseOptions } from '../database.js'
 import type {
+  BatchOptions,
+  Call,
   DatabaseStore,
   ModifyOptions,
   OpenSnapshot,
   ReadDone,
   StoredSpans,
+  StoreTransactions,
   StoreWatch,
   WriteDone,
   WriteOperation,
   WriteOptions,
 } from '../store/database-store.js'
+import { unlessCancelled } from '../waiting.js'
 
 /** A store in memory that keeps every version. Nothing expires, and it has no sessions. */
 export class FakeStore implements DatabaseStore {
@@ -43,15 +47,16 @@ export class FakeStore implements DatabaseStore {
     resetHistory: async (span) => void this.spanCalls.push(span),
   }
 
-  readonly transactions: TransactionHost = {
-    openSnapshot: () => this.openSnapshot(),
+  readonly transactions: StoreTransactions = {
+    openSnapshot: (call) => this.openSnapshot('shared', undefined, call),
     get: async (key, at) => this.getSync(key, at),
-    scan: (plan) => this.scan(plan),
-    commit: async ({ at, mutations, reads }) => {
+    scan: (plan, call) => this.scan(plan, call),
+    commit: async ({ at, mutations, reads }, call) => {
       const conflicts = ({ key }: WriteOperation): boolean =>
         mutations.some((mutation) => mutation.key === key) || reads.some((span) => spanContains(span, key))
       if (this.writes.slice(at).flat().some(conflicts)) throw new CordilleraError('TRANSACTION_CONFLICT')
-      return this.write(mutations.map((one) => ({ key: one.key, value: one.kind === 'put' ? one.value : undefined })))
+      const writes = mutations.map((one) => ({ key: one.key, value: one.kind === 'put' ? one.value : undefined }))
+      return this.write(writes, undefined, call)
     },
     backOff: async (tries) => tries < 20,
     now: () => 0,
@@ -65,16 +70,17 @@ export class FakeStore implements DatabaseStore {
     return undefined
   }
 
-  get(key: Key, at: Version, done: ReadDone): void {
-    void this.readsWaitFor.then(() => done(undefined, this.getSync(key, at)))
+  get(key: Key, at: Version, done: ReadDone, call?: Call): void {
+    const answer = call?.cancellation?.raceCallback(done) ?? done
+    void this.readsWaitFor.then(() => answer(undefined, this.getSync(key, at)))
   }
 
-  getStale(key: Key, _staleMs: number, done: ReadDone): void {
-    this.get(key, 0, done)
+  getStale(key: Key, _staleMs: number, done: ReadDone, call?: Call): void {
+    this.get(key, 0, done, call)
   }
 
-  async scan(plan: ScanPlan): Promise<ScanPage> {
-    await this.readsWaitFor
+  async scan(plan: ScanPlan, call?: Call): Promise<ScanPage> {
+    await unlessCancelled(call?.cancellation, this.readsWaitFor)
     const keys = [...new Set(this.writes.flat().map(({ key }) => key))].filter((key) => spanContains(plan, key)).sort()
     const found = (plan.reverse ? keys.reverse() : keys).flatMap((key) => {
       const entry = this.getSync(key, plan.at)
@@ -83,37 +89,39 @@ export class FakeStore implements DatabaseStore {
     return { entries: found.slice(0, plan.limit), more: found.length > plan.limit }
   }
 
-  async openSnapshot(): Promise<OpenSnapshot> {
-    await this.readsWaitFor
+  async openSnapshot(_sharing?: 'shared', _spans?: readonly KeySpan[], call?: Call): Promise<OpenSnapshot> {
+    await unlessCancelled(call?.cancellation, this.readsWaitFor)
     this.openSnapshots++
     // The version 0 would mean the present.
     if (this.writes.length === 0) this.writes.push([])
     return { version: this.writes.length, close: () => this.openSnapshots-- }
   }
 
-  put(key: Key, value: Uint8Array | undefined, done: WriteDone, options?: WriteOptions): void {
-    this.write([{ key, value, ...options }]).then((version) => done(undefined, version), done)
+  put(key: Key, value: Uint8Array | undefined, done: WriteDone, options?: WriteOptions, call?: Call): void {
+    this.write([{ key, value, ...options }], undefined, call).then((version) => done(undefined, version), done)
   }
 
-  delete(key: Key, done: WriteDone, options?: WriteOptions): void {
-    this.put(key, undefined, done, options)
+  delete(key: Key, done: WriteDone, options?: WriteOptions, call?: Call): void {
+    this.put(key, undefined, done, options, call)
   }
 
-  async write(operations: readonly WriteOperation[]): Promise<Version> {
+  async write(operations: readonly WriteOperation[], _options?: BatchOptions, call?: Call): Promise<Version> {
+    call?.cancellation?.throwIfEnded()
     for (const { key, ifVersion } of operations) {
       const version = this.getSync(key, 0)?.version ?? 0
       if ((ifVersion ?? version) !== version) throw new CordilleraError('VERSION_MISMATCH')
     }
     this.writes.push(operations.filter(({ isCheck }) => !isCheck))
+    call?.cancellation?.noteWrite()
     for (const wake of this.#onWrite.splice(0)) wake()
     return this.writes.length
   }
 
-  async modify(key: Key, step: ModifyStep, { ifVersion }: ModifyOptions): Promise<number> {
+  async modify(key: Key, step: ModifyStep, { ifVersion }: ModifyOptions, call?: Call): Promise<number> {
     const value = this.getSync(key, 0)?.value
-    if (step.step !== 'add') return this.write([{ key, value, ifVersion }])
+    if (step.step !== 'add') return this.write([{ key, value, ifVersion }], undefined, call)
     const sum = Number(`${value ?? 0}`) + step.by
-    await this.write([{ key, value: Buffer.from(`${sum}`) }])
+    await this.write([{ key, value: Buffer.from(`${sum}`) }], undefined, call)
     return sum
   }
 

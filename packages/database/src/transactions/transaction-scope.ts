@@ -13,7 +13,7 @@ export interface TransactionOptions extends VersionListener, WhileLocked, Durabi
   readonly isolation?: Isolation | undefined
   /**
    * Give up once this is aborted. The call fails with `LEVEL_ABORTED` and writes nothing, or with
-   * `OUTCOME_UNKNOWN` if the commit had begun.
+   * `OUTCOME_UNKNOWN` if the commit had been sent.
    */
   readonly signal?: AbortSignal | undefined
 }

@@ -3,6 +3,8 @@ import type { KeySpan, ScanPage, ScanPlan } from '@cordillera/ranges'
 import type { TransactionView, Written } from '@cordillera/router'
 import { LevelError, noSyncRead, notInTransaction } from '../level/level-error.js'
 import type {
+  BatchOptions,
+  Call,
   DatabaseStore,
   OpenSnapshot,
   ReadDone,
@@ -10,6 +12,7 @@ import type {
   WriteOperation,
   WriteOptions,
 } from '../store/database-store.js'
+import { unlessCancelled } from '../waiting.js'
 
 /**
  * The store under `tx`. It buffers copies of all writes until the commit. A snapshot captures the
@@ -30,33 +33,33 @@ export class TransactionStore implements DatabaseStore {
     this.#view = view
   }
 
-  get(key: Key, at: Version, done: ReadDone): void {
-    this.#view.get(key, this.#snapshots.get(at)).then(
+  get(key: Key, at: Version, done: ReadDone, call?: Call): void {
+    unlessCancelled(call?.cancellation, this.#view.get(key, this.#snapshots.get(at))).then(
       (found) => done(undefined, found),
       (error) => done(error, undefined),
     )
   }
 
   /** A transaction always reads its snapshot. */
-  getStale(key: Key, _staleMs: number, done: ReadDone): void {
-    this.get(key, 0, done)
+  getStale(key: Key, _staleMs: number, done: ReadDone, call?: Call): void {
+    this.get(key, 0, done, call)
   }
 
   getSync(): never {
     throw noSyncRead('it runs inside a transaction')
   }
 
-  put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void {
-    done(this.#tryWrite(key, value, options))
+  put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions, call?: Call): void {
+    done(this.#tryWrite([{ key, value, ...options }], call))
   }
 
-  delete(key: Key, done: WriteDone, options?: WriteOptions): void {
-    done(this.#tryWrite(key, undefined, options))
+  delete(key: Key, done: WriteDone, options?: WriteOptions, call?: Call): void {
+    done(this.#tryWrite([{ key, value: undefined, ...options }], call))
   }
 
-  async write(operations: readonly WriteOperation[]): Promise<Version> {
-    operations.forEach(rejectOptions)
-    this.#view.writeAll(operations.map((operation) => [operation.key, operation.value, operation]))
+  async write(operations: readonly WriteOperation[], _options?: BatchOptions, call?: Call): Promise<Version> {
+    const error = this.#tryWrite(operations, call)
+    if (error !== undefined) throw error
     return 0
   }
 
@@ -64,8 +67,8 @@ export class TransactionStore implements DatabaseStore {
     return [span]
   }
 
-  scan({ at, ...plan }: ScanPlan): Promise<ScanPage> {
-    return this.#view.scan(plan, this.#snapshots.get(at)!)
+  scan({ at, ...plan }: ScanPlan, call?: Call): Promise<ScanPage> {
+    return unlessCancelled(call?.cancellation, this.#view.scan(plan, this.#snapshots.get(at)!))
   }
 
   async openSnapshot(): Promise<OpenSnapshot> {
@@ -92,10 +95,12 @@ export class TransactionStore implements DatabaseStore {
 
   async close(): Promise<void> {}
 
-  #tryWrite(key: Key, value: Uint8Array | undefined, options: WriteOptions = {}): CordilleraError | undefined {
+  #tryWrite(operations: readonly WriteOperation[], call: Call | undefined): CordilleraError | undefined {
     try {
-      rejectOptions(options)
-      this.#view.write(key, value, options)
+      call?.cancellation?.throwIfEnded()
+      operations.forEach(rejectOptions)
+      this.#view.writeAll(operations.map((operation) => [operation.key, operation.value, operation]))
+      call?.cancellation?.noteWrite()
       return undefined
     } catch (error) {
       return error as CordilleraError

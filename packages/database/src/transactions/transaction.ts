@@ -1,18 +1,22 @@
-import { assert, badRequest, hasCode, type Key, type Version } from '@cordillera/base'
+import { assert, badRequest, type Cancellation, hasCode, type Key, type Version } from '@cordillera/base'
 import { runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import { type Fencing, fencingOf } from '../coordination/fencing.js'
-import { AbortError, LevelError } from '../level/level-error.js'
+import { LevelError } from '../level/level-error.js'
 import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
 import { idempotencyInTransaction } from '../options/idempotency.js'
-import type { DatabaseStore } from '../store/database-store.js'
-import { untilAborted } from '../waiting.js'
+import type { Call, DatabaseStore, StoreTransactions } from '../store/database-store.js'
+import { unlessCancelled, untilAborted } from '../waiting.js'
 import { LazyView, type LazyViewDeps, type Viewed } from './lazy-view.js'
 import { OuterWrites } from './outer-writes.js'
 import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
 
 export interface TransactionDeps<Tx> extends LazyViewDeps<Tx> {
   readonly store: DatabaseStore
-  afterEarlierReads(writes: readonly { readonly key: Key }[], write: () => Promise<Version>): Promise<Version>
+  afterEarlierReads(
+    writes: readonly { readonly key: Key }[],
+    cancellation: Cancellation | undefined,
+    write: (call?: Call) => Promise<Version>,
+  ): Promise<Version>
   /** Makes `close` wait for the call. */
   track<Result>(call: Promise<Result>): Promise<Result>
 }
@@ -37,48 +41,64 @@ export async function transact<Tx extends Viewed, Result>(
   const { transactions, clock, source } = deps.store
   if (transactions === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Transactions cannot be nested')
   const fencing = fencingOf(options, source)
-  const host = fencing === undefined ? transactions : fenced(transactions, fencing)
   let version = 0
-  let mayHaveCommitted = false
-  const commit: TransactionHost['commit'] = async (change) => {
-    if (signal?.aborted) throw new AbortError(signal.reason)
-    assert(!mayHaveCommitted, 'a transaction that may have committed is not repeated')
-    mayHaveCommitted = true
-    try {
-      // Like any write, a commit waits for earlier reads of its keys.
-      version = await deps.afterEarlierReads(change.mutations, () => host.commit(change))
-      return version
-    } catch (error) {
-      mayHaveCommitted = hasCode(error, 'OUTCOME_UNKNOWN')
-      throw error
+  const retry = async (cancellation: Cancellation | undefined): Promise<Result> => {
+    const host = hostOf(transactions, fencing, cancellation)
+    let mayHaveCommitted = false
+    const commit: TransactionHost['commit'] = async (change) => {
+      assert(!mayHaveCommitted, 'a transaction that may have committed is not repeated')
+      mayHaveCommitted = true
+      try {
+        // Like any write, a commit waits for earlier reads of its keys.
+        version = await deps.afterEarlierReads(change.mutations, cancellation, (call) => host.commit(change, call))
+        return version
+      } catch (error) {
+        mayHaveCommitted = hasCode(error, 'OUTCOME_UNKNOWN')
+        throw error
+      }
     }
-  }
-  const retry = async (): Promise<Result> => {
     let scope!: TransactionScope
     const outerWrites = new OuterWrites({ ...host, commit }, isolation === 'serializable')
     const result = await runTransaction(outerWrites.host, isolation, (view) => {
       scope = new TransactionScope(deps.db, clock)
-      return outerWrites.attempt(() => attempt(deps, view, scope, signal, run))
+      return outerWrites.attempt(() => attempt(deps, view, scope, cancellation, run))
     })
     if (options.sync || scope.wantsSync) await deps.store.sync?.()
     scope.emitEvents()
     return result
   }
-  const result = await untilAborted(
-    signal,
-    () => deps.track(retry()),
-    () => mayHaveCommitted,
-  )
+  const result = await untilAborted(signal, (cancellation) => deps.track(retry(cancellation)))
   if (version > 0) onVersion?.(version)
   return result
 }
 
+function hostOf(
+  store: StoreTransactions,
+  fencing: Fencing | undefined,
+  cancellation: Cancellation | undefined,
+): StoreTransactions {
+  const host = cancellation === undefined ? store : cancellable(store, { cancellation })
+  return fencing === undefined ? host : fenced(host, fencing)
+}
+
+/** A commit brings its own `call`. */
+function cancellable(host: StoreTransactions, call: Call): StoreTransactions {
+  const { reserve } = host
+  return {
+    ...host,
+    openSnapshot: () => host.openSnapshot(call),
+    get: (key, at) => host.get(key, at, call),
+    scan: (plan) => host.scan(plan, call),
+    ...(reserve && { reserve: (plan) => reserve(plan, call) }),
+  }
+}
+
 /** The snapshot is fenced too, because a transaction that only reads has no commit. */
-function fenced(host: TransactionHost, fencing: Fencing): TransactionHost {
+function fenced(host: StoreTransactions, fencing: Fencing): StoreTransactions {
   return {
     ...host,
     openSnapshot: () => fencing.openSnapshot(() => host.openSnapshot()),
-    commit: (change) => fencing.write((fence) => host.commit({ fence, ...change })),
+    commit: (change, call) => fencing.write((fence) => host.commit({ fence, ...change }, call)),
   }
 }
 
@@ -86,17 +106,18 @@ async function attempt<Tx extends Viewed, Result>(
   deps: TransactionDeps<Tx>,
   view: TransactionView,
   scope: TransactionScope,
-  signal: AbortSignal | undefined,
+  cancellation: Cancellation | undefined,
   run: (tx: Tx) => Result | Promise<Result>,
 ): Promise<Result> {
   const lazy = new LazyView(deps, view, scope)
   const { tx } = lazy
+  const runToEnd = async (): Promise<Result> => {
+    const returned = await run(tx)
+    if (tx.status === 'open') await scope.finish()
+    return returned
+  }
   try {
-    const result = await untilAborted(signal, async () => {
-      const returned = await run(tx)
-      if (tx.status === 'open') await scope.finish()
-      return returned
-    })
+    const result = await unlessCancelled(cancellation, runToEnd())
     if (tx.status === 'open') return result
     throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'The transaction was closed before its function ended')
   } finally {

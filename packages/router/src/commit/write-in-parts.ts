@@ -54,8 +54,9 @@ export class WriteInParts extends AtomicWrite {
   }
 
   protected override async afterAttempt(): Promise<void> {
-    // The intents would slow down the caller's next operations.
-    await this.cleanup
-    this.deadline.atMs = this.steps.deps.clock.now() + this.#partMs
+    const { clock } = this.steps.deps
+    // The intents would slow down the caller's next operations, but the deadline comes first.
+    if (clock.now() < this.deadline.atMs) await this.cleanup
+    this.deadline.atMs = clock.now() + this.#partMs
   }
 }

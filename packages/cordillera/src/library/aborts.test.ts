@@ -1,0 +1,167 @@
+// Aborts calls and lets them time out while the cluster is down or frozen, in virtual time.
+import { setTimeout as sleep } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import type { Cordillera } from '../index.js'
+import { type Simulation, simulate } from '../simulate.js'
+
+type Options = { signal?: AbortSignal }
+type Call = (db: Cordillera, options: Options) => Promise<unknown>
+
+const put = (key: string) => ({ type: 'put', key, value: 'new' }) as const
+
+const WRITES: Call[] = [
+  (db, options) => db.put('a', 'new', options),
+  (db, options) => db.del('a', options),
+  (db, options) => db.put('a', 'new', { idempotencyKey: 'once', ...options }),
+  (db, options) => db.sublevel('s').put('a', 'new', options),
+  (db, options) => db.add('n', 1, options),
+  (db, options) => db.touch('a', 1, options),
+  (db, options) => db.batch([put('a'), put('z')], options),
+  (db, options) => db.batch().put('a', 'new').write(options),
+  (db, options) => db.clear(options),
+  (db, options) => db.sublevel('s').clear(options),
+  (db, options) => db.transaction((tx) => tx.put('a', 'new'), options),
+]
+
+const READS: Call[] = [
+  (db, options) => db.get('a', options),
+  (db, options) => db.get('a', { maxStalenessMs: 1_000, ...options }),
+  (db, options) => db.get('a', { snapshot: db.snapshot(), ...options }),
+  (db, options) => db.getMany(['a', 'z'], options),
+  (db, options) => db.iterator(options).all(),
+  (db, options) => db.sublevel('s').keys(options).next(),
+  (db, options) => db.keyspaces(options),
+  (db, options) => db.approximateSize('a', 'z', options),
+  (db, options) => db.transaction((tx) => tx.getMany(['a', 'z']), options),
+]
+
+const soon = (): Options => ({ signal: AbortSignal.timeout(200) })
+
+/** Resolves to the code of the failure, and to the whole seconds that it took. */
+async function outcomeOf(call: Promise<unknown>): Promise<[code: string, seconds: number]> {
+  const startedMs = performance.now()
+  const code = await call.then(() => 'resolved').catch(({ code }) => code)
+  return [code, Math.floor((performance.now() - startedMs) / 1_000)]
+}
+
+function inCluster(nodes: number, scenario: (db: Cordillera, sim: Simulation) => Promise<void>) {
+  return simulate({ seeds: '1', nodes, ranges: 1, faults: [] }, async (sim) => {
+    const db = sim.connect()
+    await db.presplit(['m'])
+    await db.batch(['a', 'z', '!s!a'].map((key) => ({ type: 'put', key, value: 'old' })))
+    await scenario(db, sim)
+  })
+}
+
+/** Returns once the client knows that its connections are closed. */
+async function killAll({ nodes }: Simulation): Promise<void> {
+  for (const node of nodes) node.kill()
+  await sleep(1_000)
+}
+
+async function expectUnchanged(db: Cordillera): Promise<void> {
+  // A forgotten write would be retried for this long.
+  await sleep(30_000)
+  expect(await db.iterator().all()).toEqual(['!s!a', 'a', 'z'].map((key) => [key, 'old']))
+}
+
+it.each(['alone', 'behind a read'])('a write that is aborted in an outage is never sent (%s)', (how) =>
+  inCluster(1, async (db, sim) => {
+    await killAll(sim)
+    const read = how === 'alone' ? undefined : db.getMany(['!', '~'])
+    for (const write of WRITES) expect(await outcomeOf(write(db, soon())), `${write}`).toEqual(['LEVEL_ABORTED', 0])
+    sim.nodes[0]!.start()
+    await read
+    await expectUnchanged(db)
+  }),
+)
+
+it('a write that is aborted in the turn of its call is never sent', () =>
+  inCluster(1, async (db, sim) => {
+    for (const client of [db, sim.nodes[0]!.open()]) {
+      await client.open()
+      for (const write of WRITES) {
+        const controller = new AbortController()
+        const written = write(client, { signal: controller.signal })
+        controller.abort()
+        expect(await outcomeOf(written), `${write}`).toEqual(['LEVEL_ABORTED', 0])
+      }
+    }
+    await expectUnchanged(db)
+  }))
+
+it('a write that was sent has an unknown outcome at once, and is not sent again', () =>
+  inCluster(1, async (db, sim) => {
+    sim.nodes[0]!.pause()
+    const outcomes = [db.put('a', 'new', soon()), db.add('z', 1, soon())].map(outcomeOf)
+    for (const outcome of outcomes) expect(await outcome).toEqual(['OUTCOME_UNKNOWN', 0])
+    sim.nodes[0]!.kill()
+    sim.nodes[0]!.start()
+    await expectUnchanged(db)
+  }))
+
+it('a batch that is aborted while it locks its keys writes nothing, and frees them', () =>
+  inCluster(1, async (db, sim) => {
+    sim.nodes[0]!.pause()
+    expect(await outcomeOf(db.batch([put('a'), put('z')], soon()))).toEqual(['LEVEL_ABORTED', 0])
+    sim.nodes[0]!.resume()
+    await expectUnchanged(db)
+    expect(await outcomeOf(db.batch([put('a'), put('z')]))).toEqual(['resolved', 0])
+  }))
+
+it('aborted calls do not hold back close()', () =>
+  inCluster(1, async (db, sim) => {
+    await killAll(sim)
+    const outcomes = [...READS, ...WRITES].map((call) => outcomeOf(call(db, soon())))
+    for (const outcome of outcomes) expect(await outcome).toEqual(['LEVEL_ABORTED', 0])
+    // Nobody reads from these.
+    db.iterator()
+    db.snapshot()
+    expect(await outcomeOf(db.close())).toEqual(['resolved', 0])
+  }))
+
+it('an aborted read does not hold back a write', () =>
+  inCluster(1, async (db, sim) => {
+    sim.nodes[0]!.pause()
+    // An explicit snapshot outlives its read, so later writes must still wait for it.
+    const reads = READS.filter((read) => !`${read}`.includes('snapshot'))
+    await Promise.allSettled(reads.map((read) => read(db, soon())))
+    // Only a write that was sent has an unknown outcome.
+    expect(await outcomeOf(db.put('a', 'new', soon()))).toEqual(['OUTCOME_UNKNOWN', 0])
+    sim.nodes[0]!.resume()
+  }))
+
+it('in an outage, every call fails 30 s after it was made, whatever it waited for', () =>
+  inCluster(1, async (db, sim) => {
+    await killAll(sim)
+    const large = Array.from({ length: 50_000 }, (_, i) => put(`large/${i}`))
+    const calls = [...READS, ...WRITES, ...READS, ...WRITES].map((call) => call(db, {}))
+    calls.push(db.batch(large), db.batch(large))
+    // Three times as many as may be in flight.
+    for (let i = 0; i < 12_000; i++) calls.push(db.put(`k${i}`, 'new'))
+    const outcomes = await Promise.all(calls.map(outcomeOf))
+    expect(new Set(outcomes.map(String))).toEqual(new Set(['UNAVAILABLE,30']))
+    sim.nodes[0]!.start()
+  }))
+
+it('a queue that keeps moving may take longer than 30 s', () =>
+  inCluster(1, async (db, sim) => {
+    sim.nodes[0]!.slowDisk(1_500)
+    const puts = Array.from({ length: 16_000 }, (_, i) => db.put(`k${i}`, 'new'))
+    const [code, seconds] = await outcomeOf(Promise.all([...puts, db.get('a'), db.put('a', 'new')]))
+    expect(code).toBe('resolved')
+    expect(seconds).toBeGreaterThan(30)
+  }))
+
+it.each(['put', 'get'] as const)('a client whose every %s has a short timeout gets past a frozen leader', (method) =>
+  inCluster(3, async (db, sim) => {
+    for (const node of sim.nodes) {
+      node.pause()
+      const startedMs = performance.now()
+      const call = () => (method === 'get' ? db.get('a', soon()) : db.put('a', 'new', soon()))
+      while ((await outcomeOf(call()))[0] !== 'resolved') expect(performance.now() - startedMs).toBeLessThan(5_000)
+      node.resume()
+      await sleep(5_000)
+    }
+  }),
+)
