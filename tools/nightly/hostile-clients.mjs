@@ -105,8 +105,13 @@ async function rawClient(user) {
   }
   const login = { tlsPath: at('certs/client'), tokenPath: at(user) }
   let node
-  while (node === undefined)
-    node = (await startClient([anyNode().peer], login).catch(() => pause(100, undefined)))?.node
+  while (node === undefined) {
+    const { client } = await startClient([anyNode().peer], login)
+    node = await client.served.then(
+      () => client,
+      () => pause(100, undefined),
+    )
+  }
   PeerLinks.prototype.identify = identify
   const holds = ({ start, end }) => start <= 'default\0x' && (end === null || end > 'default\0x')
   while (![...node.router.descriptors()].some(holds)) await pause(20)

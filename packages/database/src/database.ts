@@ -1,4 +1,4 @@
-import { badRequest, Cancellation, type Clock, type Key } from '@cordillera/base'
+import { badRequest, Cancellation, type Clock, Deferred, type Key } from '@cordillera/base'
 import {
   type KeySpan,
   type Keyspace,
@@ -11,7 +11,6 @@ import {
   type AbstractBatchOptions,
   type AbstractDatabaseHooks,
   type AbstractDatabaseOptions,
-  type AbstractDeferOptions,
   type AbstractGetOptions,
   type AbstractIteratorOptions,
   AbstractLevel,
@@ -59,6 +58,7 @@ import {
 } from './level/guarded-level.js'
 import { LevelError, notInTransaction } from './level/level-error.js'
 import { MSGPACK, withMsgpack } from './level/msgpack.js'
+import { explaining, notOpen, OPEN_FAILURE } from './level/not-open.js'
 import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
 import { checkOnlyOptions, checkOptions, OPTIONS } from './options/call-options.js'
 import { type Idempotent, idempotencyInTransaction } from './options/idempotency.js'
@@ -97,7 +97,8 @@ import { Mirror } from './watches/mirror.js'
 import { DatabaseWatch } from './watches/watch.js'
 import { type MirrorOptions, WatchCodec, type WatchOptions } from './watches/watch-options.js'
 
-export type OpenStore = (options: StoreOptions) => Promise<DatabaseStore>
+/** `closing` resolves if `close()` is called, which has to wait for the store. */
+export type OpenStore = (options: StoreOptions, closing: Promise<void>) => Promise<DatabaseStore>
 
 export interface StoreOptions {
   readonly keyspace: string
@@ -212,7 +213,7 @@ function manifestOf(deps: DatabaseDeps | undefined) {
 /** `AbstractLevel`, whose methods also take the options that Cordillera adds. */
 const GuardedLevel: new <K, V>(
   ...args: ConstructorParameters<typeof AbstractLevel<Formatted, K, V>>
-) => TypedLevel<K, V> = guarded(AbstractLevel)
+) => TypedLevel<K, V> = guarded(explaining(AbstractLevel))
 
 /**
  * A sorted key-value database with the API of `abstract-level`. See `open()` and `connect()`.
@@ -247,12 +248,14 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   // biome-ignore lint/suspicious/noExplicitAny: keeps this class assignable to `AbstractLevel`.
   declare hooks: AbstractDatabaseHooks<any>
   /** @internal */
-  readonly [SCOPE]: TransactionScope | undefined
+  readonly [SCOPE]: TransactionScope | undefined;
+  /** @internal */
+  [OPEN_FAILURE]: unknown
   readonly #deps: DatabaseDeps
   readonly #span: KeySpan
   readonly #calls: OrderedCalls
   #store: DatabaseStore | undefined
-  #openFailure: unknown
+  #closing: Deferred | undefined
   #runningTransactions = 0
 
   /** @internal */
@@ -608,25 +611,13 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     throw badRequest('onVersion must be a function; in a transaction, pass it to transaction() instead')
   }
 
-  /** @internal Tells the operations that waited why the database did not open. */
-  override deferAsync<T>(run: () => Promise<T>, options?: AbstractDeferOptions): Promise<T> {
-    const runOrExplain = (): Promise<T> =>
-      this.#openFailure === undefined
-        ? run()
-        : run().catch((error) => {
-            if (error?.code === 'LEVEL_DATABASE_NOT_OPEN') error.cause ??= this.#openFailure
-            throw error
-          })
-    return super.deferAsync(runOrExplain, options)
-  }
-
   /** @internal */
   async _open(options: AbstractOpenOptions): Promise<void> {
-    this.#openFailure = undefined
     try {
       this.#store = await this.#openStore(options)
+      this[OPEN_FAILURE] = undefined
     } catch (error) {
-      this.#openFailure = error
+      this[OPEN_FAILURE] = error
       throw error
     }
   }
@@ -637,7 +628,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     const { createIfMissing = true, errorIfExists = false, compression } = options
     if (isRemote && (!createIfMissing || errorIfExists))
       throw badRequest('connect() supports neither createIfMissing nor errorIfExists; remove the option')
-    return openStore({ keyspace, createIfMissing, errorIfExists, compression })
+    this.#closing = new Deferred()
+    return openStore({ keyspace, createIfMissing, errorIfExists, compression }, this.#closing.promise)
   }
 
   /**
@@ -646,6 +638,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    */
   override close(): Promise<void> {
     const { clock, warnOfWait } = this.#deps
+    this.#closing?.resolve()
     if (warnOfWait === undefined) return super.close()
     const timer = clock.after(SLOW_CLOSE_MS, () => {
       const name = this.location || 'a Cordillera connection'
@@ -870,7 +863,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
 
   #opened(): DatabaseStore {
     if (this.#store !== undefined && this.status === 'open') return this.#store
-    throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'Database is not open')
+    throw notOpen(this)
   }
 
   /** In a transaction, a hook may name a sublevel of the origin. Its prefix is still missing. */

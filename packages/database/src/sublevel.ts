@@ -13,6 +13,7 @@ import type { EntryIterator } from './iterators/database-iterator.js'
 import type { Encoded, Fixed, KeyEncoded, Operation, Typed, TypedOperation, ValueEncoded } from './level/call-types.js'
 import { guarded, type Level, RESOLVE, SCOPE } from './level/guarded-level.js'
 import { withMsgpack } from './level/msgpack.js'
+import { explaining } from './level/not-open.js'
 import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
 import { checkOptions, OPTIONS } from './options/call-options.js'
 import type { DatabaseEntry } from './options/read-options.js'
@@ -85,7 +86,7 @@ const GuardedSublevel: new <K, V>(
   parent: any,
   name: string,
   options: AbstractSublevelOptions<K, V>,
-) => TypedSublevel<K, V> = guarded(AbstractSublevel)
+) => TypedSublevel<K, V> = guarded(explaining(AbstractSublevel))
 
 /** A sublevel of `abstract-level`, with the methods that Cordillera adds to a database. */
 export class Sublevel<KDefault = string, VDefault = string> extends GuardedSublevel<KDefault, VDefault> {
@@ -249,9 +250,10 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
 
   /** @internal A sublevel waits for its parent to open, and closes with it. */
   async _open(): Promise<void> {
-    await this.parent.open({ passive: true }).catch((error: unknown) => {
+    await this.parent.open({ passive: true }).catch((error: Error) => {
       this.#undeclare()
-      throw error
+      // `abstract-level` wraps this in another LEVEL_DATABASE_NOT_OPEN.
+      throw error.cause ?? error
     })
     this.parent.attachResource(this)
     if (this[SCOPE] === undefined) this.#declare(false)

@@ -153,6 +153,11 @@ export class Router {
     this.#options.ranges.learn(descriptors)
   }
 
+  /** For a client, which has no `latestSeen` at first. It must call this before it learns a range. */
+  learnTimestamp(issued: Version): void {
+    this.#numbering.latestSeen = Math.max(this.#numbering.latestSeen, issued)
+  }
+
   /**
    * Writes a value and reports its version. `value` and `guard` must not change until `done` runs.
    *

@@ -7,6 +7,7 @@ import {
   promised,
   type RequestOperation,
   type Version,
+  waitAtMost,
 } from '@cordillera/base'
 import { Coordinator } from '@cordillera/coordination'
 import {
@@ -20,6 +21,7 @@ import {
   type StoredSpans,
   type StoreTransactions,
   type StoreWatch,
+  untilAborted,
   type WriteDone,
   type WriteOperation,
   type WriteOptions,
@@ -124,6 +126,14 @@ export class BackendStore implements DatabaseStore {
 
   get isStandalone(): boolean {
     return this.#backend.isStandalone === true
+  }
+
+  /** A client has no {@link config} until this resolves. It waits as long as any other call. */
+  async reachCluster(signal: AbortSignal): Promise<void> {
+    const { client, clock } = this.#backend
+    if (client?.unreached === undefined) return
+    await untilAborted(signal, () => waitAtMost(clock, TIMEOUT_MS, client.served))
+    if (client.unreached !== undefined) throw client.unreached
   }
 
   /** The calls that only backups need. */
@@ -458,15 +468,28 @@ export class BackendStore implements DatabaseStore {
     return this.isStandalone ? Number.POSITIVE_INFINITY : sinceMs + timeoutMs
   }
 
-  /** If the backend has failed, adds the reason to the errors that this causes. */
+  /** If the backend has failed or has yet to reach its cluster, explains the errors that this causes. */
   #withReason<Failure extends CordilleraError | undefined>(error: Failure): Failure | CordilleraError {
     const failure = this.#backend.failure()
-    if (error === undefined || failure === undefined) return error
+    if (error === undefined) return error
+    if (failure === undefined) return (error.code === 'UNAVAILABLE' && this.#unreached()) || error
     if (error.code === 'OUTCOME_UNKNOWN') return stopped(failure, error.code)
     return error.code === 'CLOSED' || error.code === 'UNAVAILABLE' ? this.#refusal(failure) : error
   }
 
+  /** Copies the reason why a client has never reached its cluster, because calls must not share it. */
+  #unreached(reason: unknown = this.#backend.client?.unreached): CordilleraError | undefined {
+    if (this.#backend.client?.unreached === undefined || !(reason instanceof CordilleraError)) return undefined
+    return new CordilleraError(reason.code, {
+      detail: reason.message,
+      details: reason.details ?? {},
+      cause: reason.cause,
+    })
+  }
+
   #refusal(failure: Error): CordilleraError {
+    const refusedLogin = this.#unreached(failure)
+    if (refusedLogin !== undefined) return refusedLogin
     if (!this.#backend.isReopening) return stopped(failure)
     const detail = 'a full disk has stopped the store. It opens again by itself once there is room'
     return new CordilleraError('DISK_FULL', { detail, cause: failure })

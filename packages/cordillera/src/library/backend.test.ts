@@ -2,8 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { writeKey } from '@cordillera/database'
-import { ClusterClient } from '@cordillera/node'
-import { expect, it, vi } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { BackendStore } from './backend-store.js'
 import { startClient } from './connect.js'
 import { splitMemberOptions, startMemberNode } from './member-node.js'
@@ -34,12 +33,11 @@ it.each([
 })
 
 it('an error in a timer stops a client, but not the application', async () => {
-  const fail = vi.fn()
-  const connect = vi.spyOn(ClusterClient, 'connect').mockResolvedValue({ fail } as unknown as ClusterClient)
-  const { clock } = await startClient([]).finally(() => connect.mockRestore())
+  const { clock, failure, stop } = await startClient(['127.0.0.1:1'])
+  onTestFinished(stop)
   const cause = new Error('a bug')
   clock.after(0, () => {
     throw cause
   })
-  await expect.poll(() => fail).toHaveBeenCalledWith(cause)
+  await expect.poll(failure).toBe(cause)
 })

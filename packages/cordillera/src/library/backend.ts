@@ -14,6 +14,8 @@ export interface Backend {
   readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact' | 'presplit' | 'resetHistory'>
   /** Only a client with a token has these. */
   readonly grants?: Pick<ClusterClient, 'checkWritable' | 'readableSpans'> | undefined
+  /** Only `connect()` has this, because its databases open even if the cluster is late. */
+  readonly client?: Pick<ClusterClient, 'unreached' | 'served' | 'untilTried'>
   /** Only a member of a cluster counts its own application's calls. */
   readonly requests?: RequestCounter | undefined
   readonly clock: Clock

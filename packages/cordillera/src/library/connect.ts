@@ -1,11 +1,26 @@
 import { resolve } from 'node:path'
-import { badRequest, silentLogger } from '@cordillera/base'
-import { type Cordillera, checkDatabaseOptions, createDatabase, type DatabaseOptions } from '@cordillera/database'
-import { loadClusterClient } from '@cordillera/node'
+import { badRequest, type Clock, silentLogger, waitAtMost } from '@cordillera/base'
+import {
+  type Cordillera,
+  checkDatabaseOptions,
+  createDatabase,
+  type DatabaseDeps,
+  type DatabaseOptions,
+} from '@cordillera/database'
+import { type ClusterClient, loadClusterClient } from '@cordillera/node'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { loadWebSocketTransport } from '@cordillera/rpc'
-import { loadTls, RunningClock, release, systemRandom, TokenFile, tryParseAddress } from '@cordillera/runtime'
-import { type Backend, WINDOW_LIMITS } from './backend.js'
+import {
+  clearInterval,
+  loadTls,
+  RunningClock,
+  release,
+  setInterval,
+  systemRandom,
+  TokenFile,
+  tryParseAddress,
+} from '@cordillera/runtime'
+import { type Backend, keepingAlive, WINDOW_LIMITS } from './backend.js'
 import { BackendPool } from './backend-pool.js'
 import { BackendStore } from './backend-store.js'
 import { checkKeyspace } from './open-keyspace.js'
@@ -31,21 +46,27 @@ export interface ConnectOptions<K, V>
 
 const CONNECT_OPTIONS = ['keyspace', 'tlsDir', 'tokenFile']
 
-/**
- * How long to wait for the first answer from any node. Several greetings fit into it, and a wrong
- * address still fails soon.
- */
-const TIMEOUT_MS = 10_000
+/** Several greetings fit into this time, and a wrong address is still reported soon. */
+const LATE_MS = 10_000
 
 /**
  * Connects to a cluster as a client. Each operation goes straight to the leader of its range.
  *
  * `addresses` are peer addresses (`host:port`). One is enough, because the client discovers the
  * other nodes. If it cannot reach some of them, the others relay its connections. Databases with
- * the same addresses share their connections, which keep the process alive until the last closes.
+ * the same addresses share their connections.
  *
- * The database opens in the background. If that fails, the error is `LEVEL_DATABASE_NOT_OPEN`. Its
- * `cause` is `UNAUTHENTICATED`, `HANDSHAKE_REFUSED`, or `UNAVAILABLE` if no node answered for 10 s.
+ * The database opens in the background, as soon as the cluster has answered or every address has
+ * failed once, and within about 3 s. So `await db.open()` does not prove that the cluster is up. If
+ * it is not, the client keeps dialling, and calls wait as in any other outage. After 30 s they fail
+ * with `UNAVAILABLE`, which says what happened at each address.
+ *
+ * If the cluster refuses the client, opening fails with `LEVEL_DATABASE_NOT_OPEN`, whose `cause` is
+ * `UNAUTHENTICATED` or `HANDSHAKE_REFUSED`. If the database is open by then, the client stops
+ * dialling, and every call fails with that refusal.
+ *
+ * Once the client has reached its cluster, it keeps the process alive until its last database
+ * closes. Before that, only pending calls do.
  *
  * @throws `BAD_REQUEST` for an invalid address or option.
  */
@@ -53,15 +74,40 @@ export function connect<KDefault = string, VDefault = string>(
   addresses: string | readonly string[],
   options: ConnectOptions<KDefault, VDefault> = {},
 ): Cordillera<KDefault, VDefault> {
+  return createClient(addresses, options, (client, closing) => Promise.race([client.untilTried(), closing]))
+}
+
+/** For commands, whose user is waiting. Opening fails unless the cluster answers within 10 s. */
+export function connectOrFail(addresses: readonly string[], options: ConnectOptions<string, string>): Cordillera {
+  return createClient(addresses, options, async (client, _, clock) => {
+    await waitAtMost(clock, LATE_MS, client.served)
+    if (client.unreached !== undefined) throw client.unreached
+  })
+}
+
+type UntilOpen = (client: ClientBackend['client'], closing: Promise<void>, clock: Clock) => Promise<void>
+
+function createClient<K, V>(
+  addresses: string | readonly string[],
+  options: ConnectOptions<K, V>,
+  untilOpen: UntilOpen,
+): Cordillera<K, V> {
   checkDatabaseOptions(options, CONNECT_OPTIONS)
   const { keyspace = DEFAULT_KEYSPACE, tlsDir, tokenFile, ...rest } = options
   const known = checkAddresses(typeof addresses === 'string' ? [addresses] : addresses)
   checkKeyspace(keyspace)
   if (tokenFile !== undefined && tlsDir === undefined) throw badRequest('the option "tokenFile" needs "tlsDir"')
   const paths = { tokenPath: checkPath('tokenFile', tokenFile), tlsPath: checkPath('tlsDir', tlsDir) }
-  const openStore = async (): Promise<BackendStore> => {
+  const openStore: DatabaseDeps['openStore'] = async (_, closing) => {
     const name = JSON.stringify([paths, ...known])
     const { backend, release } = await clients.use(name, () => startClient(known, paths))
+    try {
+      await keepingAlive(untilOpen(backend.client!, closing, backend.clock))
+    } catch (error) {
+      await release()
+      throw error
+    }
+    warnIfLate(backend)
     return new BackendStore(backend, release)
   }
   const clock = new RunningClock()
@@ -71,36 +117,63 @@ export function connect<KDefault = string, VDefault = string>(
   )
 }
 
+const warned = new WeakSet<Backend>()
+
+/** Watches and locks wait without a deadline, so no error would tell them of a wrong address. */
+function warnIfLate(backend: Backend): void {
+  const { client, clock } = backend
+  if (client?.unreached === undefined || warned.has(backend)) return
+  warned.add(backend)
+  const warn = () => client.unreached && warnOfWait(`connect() keeps trying, but ${client.unreached.message}`)
+  waitAtMost(clock, LATE_MS, client.served).then(warn, () => {})
+}
+
 /** Only databases with the same credentials may share connections. */
 interface CredentialPaths {
   readonly tlsPath?: string | undefined
   readonly tokenPath?: string | undefined
 }
 
+type ClientBackend = Backend & Required<Pick<Backend, 'client'>>
+
 const clients = new BackendPool()
 
+/** Does not wait for the cluster. */
 export async function startClient(
   addresses: readonly string[],
   { tlsPath, tokenPath }: CredentialPaths = {},
-): Promise<Backend> {
+): Promise<ClientBackend> {
   const token = tokenPath === undefined ? undefined : new TokenFile(tokenPath)
-  const onError = (error: unknown): void => void connecting.then((node) => node.fail(error)).catch(() => {})
-  const clock = new RunningClock({ onError })
+  const clock = new RunningClock({ holdsProcess: false, onError: (error) => client.fail(error) })
   const random = systemRandom()
   const logger = silentLogger
   const tls = await loadTls(tlsPath, { role: 'client', clock, logger })
   const WebSocketTransport = await loadWebSocketTransport()
   const ClusterClient = await loadClusterClient()
   const transport = new WebSocketTransport({ tls, token, clock, random, logger })
-  const connecting = ClusterClient.connect(addresses, TIMEOUT_MS, { transport, token, clock, random, logger, release })
-  const node = await connecting
+  const client: ClusterClient = ClusterClient.start(addresses, { transport, token, clock, random, logger, release })
   tls?.start()
-  const stop = (): Promise<void> => {
-    tls?.close()
-    return node.close()
+  const keepAlive = setInterval(() => {}, 2 ** 30).unref()
+  const onBusy = (): void => void keepAlive.ref()
+  const onIdle = (): void => {
+    if (client.unreached !== undefined) keepAlive.unref()
   }
-  const window = new OperationWindow(WINDOW_LIMITS)
-  return { node, spans: node.spans, grants: token && node, clock, window, failure: () => node.failure, stop }
+  const letGo = (): void => {
+    tls?.close()
+    clearInterval(keepAlive)
+  }
+  client.served.then(onBusy, () => {})
+  void client.closed.then(letGo)
+  return {
+    node: client,
+    client,
+    spans: client.spans,
+    grants: token && client,
+    clock,
+    window: new OperationWindow({ ...WINDOW_LIMITS, onBusy, onIdle }),
+    failure: () => client.failure,
+    stop: () => keepingAlive(client.close()),
+  }
 }
 
 function checkPath(option: string, path: unknown): string | undefined {

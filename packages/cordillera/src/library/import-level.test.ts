@@ -125,7 +125,9 @@ it('says what an interrupted import has left, and how to continue', async () => 
 })
 
 it('suggests --connect, not --endpoint, if the cluster is unreachable', async () => {
-  const connecting = vi.spyOn(ClusterClient, 'connect').mockRejectedValue(new CordilleraError('UNAVAILABLE'))
+  const connecting = vi
+    .spyOn(ClusterClient.prototype, 'served', 'get')
+    .mockRejectedValue(new CordilleraError('UNAVAILABLE'))
   onTestFinished(() => connecting.mockRestore())
   const err = vi.fn()
   const args = ['import', await classicWith(['01']), '--connect', '127.0.0.1:1']

@@ -13,8 +13,6 @@ import type { SimulatedOptions } from './simulation.js'
 type Options<K, V> = SimulatedOptions<K, V> | undefined
 
 const OPTION_NAMES = ['keyspace']
-/** As long as a call retries. With the real ten seconds, early faults could fail a scenario's setup. */
-const CONNECT_MS = 30_000
 /** Small beside the time that a node is down, without filling the run with timers. */
 const NODE_POLL_MS = 50
 
@@ -47,13 +45,14 @@ export class SimulatedDatabases {
     const cluster = this.#cluster
     const address = `client-${this.#clients.size + 1}`
     const clock = new ProcessClock(cluster.clock)
-    const openStore = async (): Promise<BackendStore> => {
+    const openStore: DatabaseDeps['openStore'] = async (_, closing) => {
       this.#onCall()
       const transport = new VirtualTransport({ host: cluster.network.host(address), clock })
       const addresses = cluster.machines.map((machine) => machine.address)
       const platform = { transport, clock, random: cluster.fork(), logger: silentLogger }
-      const client = await ClusterClient.connect(addresses, CONNECT_MS, platform)
-      const store = new BackendStore(this.#backend(client, client.spans, clock), () => client.close())
+      const client = ClusterClient.start(addresses, platform)
+      await Promise.race([client.untilTried(), closing])
+      const store = new BackendStore({ ...this.#backend(client, client.spans, clock), client }, () => client.close())
       observeWrites(store, (call) => this.#onUnknown(address, call))
       return store
     }

@@ -3,6 +3,7 @@ import {
   CordilleraError,
   hasCode,
   type Incarnation,
+  isTransient,
   type Logger,
   type NodeId,
   type Random,
@@ -33,6 +34,8 @@ export interface ClusterAddressesDeps {
 const GREETING_MS = 2_000
 /** Short, because `connect()` may be waiting for a node that is about to listen. */
 const GREETING_PAUSE_MS = 100
+/** A cluster that is later than this may take hours, so it is greeted only as often as a lost one. */
+const EAGER_MS = 10_000
 /** While all known nodes are connected, a refresh only finds new ones, which is not urgent. */
 const REFRESH_MS = 10_000
 /** A missing node may have a new address, and requests for its ranges wait meanwhile. */
@@ -82,14 +85,27 @@ export class ClusterAddresses {
   /**
    * Resolves to the cluster id once a node answers. Rejects with `HANDSHAKE_REFUSED` for a wrong
    * certificate or TLS setting, with `UNAUTHENTICATED`, or with `UNAVAILABLE` at the deadline.
+   * `onSilence` is told of each round of greetings that got no answer.
    */
-  async find(deadlineMs: number): Promise<string> {
-    await retry(this.#deps, { pauseMs: GREETING_PAUSE_MS, deadlineMs, isStopped: () => this.#isClosed }, async () => {
-      const error = await this.#greet()
-      if (error === undefined) return
-      const detail = `no cluster node answers at ${this.#deps.addresses.join(', ')}: ${messageOf(error)}`
-      throw isPermanent(error) ? error : new CordilleraError('UNAVAILABLE', { detail, cause: error })
-    })
+  async find(deadlineMs: number, onSilence?: (error: CordilleraError) => void): Promise<string> {
+    const { clock, addresses } = this.#deps
+    const greet = async (): Promise<void> => {
+      const errors = await this.#greet()
+      if (errors.length === 0) return
+      if (errors.some(isPermanent)) throw errors.find(isPermanent)
+      const detail = `no cluster node answers at ${addresses.join(', ')}: ${errors.map(messageOf).join('; ')}`
+      const error = new CordilleraError('UNAVAILABLE', { detail, cause: errors[0] })
+      onSilence?.(error)
+      throw error
+    }
+    const greetUntil = (untilMs: number, pauseMs: number): Promise<void> =>
+      retry(this.#deps, { pauseMs, deadlineMs: untilMs, isStopped: () => this.#isClosed }, greet)
+    try {
+      await greetUntil(Math.min(deadlineMs, clock.now() + EAGER_MS), GREETING_PAUSE_MS)
+    } catch (error) {
+      if (!isTransient(error) || this.#isClosed || clock.now() >= deadlineMs) throw error
+      await greetUntil(deadlineMs, REFRESH_IF_MISSING_MS)
+    }
     this.#watch(DIAL_MS)
     return this.#clusterId
   }
@@ -141,8 +157,8 @@ export class ClusterAddresses {
     this.#timer?.cancel()
   }
 
-  /** Greets all known addresses and takes the first answer. Resolves to an error if all fail. */
-  async #greet(cutOff: readonly NodeAddress[] = []): Promise<unknown> {
+  /** Greets all known addresses and takes the first answer. Resolves to the errors if all fail. */
+  async #greet(cutOff: readonly NodeAddress[] = []): Promise<unknown[]> {
     const { addresses, transport } = this.#deps
     const known = new Set([...addresses, ...this.#members.map(({ peerAddress }) => peerAddress)])
     const foreign = new Set<string>()
@@ -157,14 +173,13 @@ export class ClusterAddresses {
     try {
       const { welcome, address } = await Promise.any(asked)
       this.#onWelcome(welcome, address, cutOff)
-      return undefined
+      return []
     } catch (error) {
       // One address may have been reused while the cluster is down.
       if (addresses.every((address) => foreign.has(address)) || 2 * foreign.size > known.size) {
         this.#deps.onReplaced(replaced(`another cluster now answers at ${[...foreign].join(', ')}`))
       }
-      const errors: unknown[] = error instanceof AggregateError ? error.errors : [error]
-      return errors.find(isPermanent) ?? errors[0]
+      return error instanceof AggregateError ? error.errors : [error]
     }
   }
 
@@ -189,8 +204,8 @@ export class ClusterAddresses {
     this.#askedAtMs = clock.now()
     const node = this.nextUp()
     if (node === undefined) {
-      const error = await this.#greet(cutOff)
-      if (error !== undefined) throw error
+      const errors = await this.#greet(cutOff)
+      if (errors.length > 0) throw errors.find(isPermanent) ?? errors[0]
     } else {
       this.#askSeeds(cutOff)
       const address = this.relays.addressOf(this.#members.find(({ nodeId }) => nodeId === node)!)

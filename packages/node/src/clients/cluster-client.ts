@@ -2,6 +2,7 @@ import {
   CLIENT_IDS_FROM,
   type Clock,
   CordilleraError,
+  Deferred,
   type Incarnation,
   isDenial,
   type Key,
@@ -14,6 +15,7 @@ import {
   Rest,
   retry,
   type Timer,
+  unavailable,
   type Version,
   waitAtMost,
 } from '@cordillera/base'
@@ -65,6 +67,8 @@ const ASK_AGAIN_MS = 50
 const RANGES_PAUSE_MS = 50
 /** The release only frees resources early, so an outage must not hold up `close` for long. */
 const RELEASE_MS = 500
+/** Outlasts a round of greetings with a silent address, which may end with another's refusal. */
+const FIRST_TRY_MS = 3_000
 
 /**
  * A cluster client that runs the same router as a node and talks to the leaders of ranges.
@@ -73,9 +77,10 @@ const RELEASE_MS = 500
  * writes share one session, which it ends when it closes.
  */
 export class ClusterClient {
+  readonly router: Router
   readonly snapshots: Snapshots
   readonly spans: StoredSpans
-  /** Set once the client is connected. */
+  /** Set once the cluster has served the client. */
   config!: ConfigCalls
   readonly #platform: ClientPlatform
   /** Follows the cluster's protocol, up to the newest that this release has. */
@@ -89,7 +94,10 @@ export class ClusterClient {
   readonly #feed: RemoteFeed
   readonly #cursors = new Set<WatchCursor>()
   readonly #id: NodeId
-  #router: Router | undefined
+  readonly #served = new Deferred()
+  readonly #closed = new Deferred()
+  readonly #firstTry = new Deferred()
+  #unreached: CordilleraError | undefined
   #beats: Timer | undefined
   #rangesAtMs = Number.NEGATIVE_INFINITY
   #isLeaving = false
@@ -113,6 +121,16 @@ export class ClusterClient {
       await client.close()
       throw error
     }
+  }
+
+  /**
+   * Returns a client that dials until the cluster answers. Its calls wait meanwhile, as in any other
+   * outage. If the cluster refuses the client, the refusal becomes its {@link failure}.
+   */
+  static start(addresses: readonly string[], platform: ClientPlatform): ClusterClient {
+    const client = new ClusterClient(addresses, platform)
+    client.#begin(Number.POSITIVE_INFINITY).catch((error) => client.#isLeaving || client.fail(error))
+    return client
   }
 
   private constructor(addresses: readonly string[], platform: ClientPlatform) {
@@ -145,7 +163,7 @@ export class ClusterClient {
     const links = token === undefined ? this.#links : renewingLinks(this.#id, this.#links, token)
     const calls = new Calls(this.#id, links, this.#links.protocolFor)
     this.#calls = calls
-    calls.handle(RUNNING_TRANSACTIONS, () => runningIn(this.#router))
+    calls.handle(RUNNING_TRANSACTIONS, () => runningIn(this.router))
     this.#addresses = new ClusterAddresses({
       random,
       addresses,
@@ -158,7 +176,12 @@ export class ClusterClient {
       onReplaced: fail,
     })
     const hurrySafePoint = (): void => this.#timestamps.reportNow()
-    this.spans = new StoredSpans({ calls, clock, random, nodes: () => this.#addresses.up(), hurrySafePoint })
+    const nodes = (): NodeId[] => {
+      // The calls on spans would otherwise look for a node until their deadlines.
+      if (this.#isLeaving) throw new CordilleraError('CLOSED')
+      return this.#addresses.up()
+    }
+    this.spans = new StoredSpans({ calls, clock, random, nodes, hurrySafePoint })
     const isBackedUp = (node: NodeId): boolean => this.#links.isBackedUp(node)
     this.#feed = new RemoteFeed({ calls, clock, nodes: () => this.#addresses.up(), isBackedUp })
     this.#ranges = new RangeDirectory({
@@ -181,10 +204,31 @@ export class ClusterClient {
     // While others write, slow reports would hold the safe point back.
     this.#timestamps = new TimestampClient({ ranges: this.#ranges, clock, rest, onBehind: () => rest.wake() })
     this.snapshots = this.#timestamps.snapshots
+    this.router = this.#newRouter()
+    this.#unreached = unavailable(`no cluster node has answered at ${addresses.join(', ')} yet`)
   }
 
-  get router(): Router {
-    return this.#router!
+  /** Says why the cluster has not served this client yet. Undefined once it has. */
+  get unreached(): CordilleraError | undefined {
+    return this.#unreached
+  }
+
+  /** Resolves once the cluster has served this client. Rejects if the client closes first. */
+  get served(): Promise<void> {
+    return this.#served.promise
+  }
+
+  /** Resolves once the client has closed, also after a failure. */
+  get closed(): Promise<void> {
+    return this.#closed.promise
+  }
+
+  /**
+   * Waits until the cluster has served this client, or every address has failed once, but only for a
+   * few seconds. Rejects if the cluster has refused the client.
+   */
+  async untilTried(): Promise<void> {
+    await waitAtMost(this.#platform.clock, FIRST_TRY_MS, Promise.race([this.served, this.#firstTry.promise]))
   }
 
   /** The error that closed the client, if any. */
@@ -226,20 +270,25 @@ export class ClusterClient {
       this.#isLeaving = true
       this.#beats?.cancel()
       this.#rest.wake()
-      for (const cursor of this.#cursors) cursor.fail(this.#failure ?? new CordilleraError('CLOSED'))
+      const reason = this.#failure ?? new CordilleraError('CLOSED')
+      this.#served.reject(reason)
+      for (const cursor of this.#cursors) cursor.fail(reason)
       this.#feed.close()
-      if (this.#router !== undefined) await this.#releaseSession(this.#router)
+      if (this.#unreached === undefined) await this.#releaseSession()
       this.#addresses.close()
       this.#timestamps.close()
-      this.#router?.close()
+      this.router.close()
     }
-    await this.#links.close()
+    await this.#links.close().finally(this.#closed.resolve)
   }
 
   async #begin(deadlineMs: number): Promise<void> {
     const { random, clock } = this.#platform
     await this.#links.start()
-    const clusterId = await this.#addresses.find(deadlineMs)
+    const clusterId = await this.#addresses.find(deadlineMs, (error) => {
+      this.#unreached = error
+      this.#firstTry.resolve()
+    })
     this.config = configCalls(clusterId, this.#ask.bind(this), () => this.#addresses.up().length)
     const identity = { clusterId, nodeId: this.#id, incarnation: INCARNATION }
     this.#links.identify(identity, { recoveredBatch: 0, nonce: random.u32() })
@@ -250,11 +299,15 @@ export class ClusterClient {
         firstTimestamp = await this.#ask(NEW_TIMESTAMP, null)
         break
       } catch (error) {
-        if (clock.now() >= deadlineMs || this.#isLeaving) throw error
+        if (clock.now() >= deadlineMs || this.#isLeaving || isDenial(error)) throw error
+        const nodes = this.#addresses.describe()
+        this.#unreached = unavailable(`the cluster (${nodes}) is not ready: ${(error as Error).message}`, error)
         await this.#pause()
       }
     }
-    this.#router = this.#newRouter(firstTimestamp)
+    this.router.learnTimestamp(firstTimestamp)
+    this.#unreached = undefined
+    this.#served.resolve()
     this.#timestamps.start(firstTimestamp)
     this.#calls.handle(REPORT_SNAPSHOTS, () => void this.#timestamps.reportNow())
     if (this.#platform.restsWhenIdle && !this.#isLeaving) this.#beats = this.#rest.allow(() => this.#links.hasWork)
@@ -271,11 +324,12 @@ export class ClusterClient {
   }
 
   /** Tells ranges and the oracle that they may drop the client's session and snapshots. */
-  #releaseSession(router: Router): Promise<unknown> {
-    return waitAtMost(this.#platform.clock, RELEASE_MS, Promise.all([this.#timestamps.leave(), router.endSession()]))
+  #releaseSession(): Promise<unknown> {
+    const released = Promise.all([this.#timestamps.leave(), this.router.endSession()])
+    return waitAtMost(this.#platform.clock, RELEASE_MS, released)
   }
 
-  #newRouter(latestSeen: Version): Router {
+  #newRouter(): Router {
     const { clock, random, logger } = this.#platform
     const { snapshots } = this
     const watches = { feed: this.#feed, cursors: this.#cursors, cursorsMax: WATCHES_PER_CLIENT_MAX }
@@ -283,7 +337,6 @@ export class ClusterClient {
       ranges: this.#ranges,
       incarnation: INCARNATION,
       protocol: this.#protocol,
-      latestSeen,
       openWatch: (plan) => new WatchCursor({ router: this.router, snapshots, clock, random, ...watches }, plan),
       snapshots,
       clock,
@@ -301,6 +354,8 @@ export class ClusterClient {
 
   #onMissing(key: Key): void {
     const { clock, logger } = this.#platform
+    // Without ranges the router sends nothing, so no write leaves before the first timestamp.
+    if (this.#unreached !== undefined) return
     if (this.#isLeaving || clock.now() - this.#rangesAtMs < RANGES_PAUSE_MS) return
     this.#rangesAtMs = clock.now()
     this.#lookUp(key).catch((error) => logger.debug('ranges-unknown', { error: String(error) }))

@@ -99,15 +99,16 @@ export class AtomicWrite {
 
   async #writeDistributed(): Promise<Attempted> {
     const { steps, write, deadline } = this
-    const { outstanding, session, latestSeen: begunAfter } = steps.deps.numbering
-    if (write.guard !== undefined) {
-      // An earlier write with the same idempotency key may have an outcome.
+    if (write.guard !== undefined || steps.deps.numbering.lacksTimestamp) {
+      // An earlier write with the same idempotency key may have an outcome. A new client waits here
+      // for its first timestamp, because a range that has evicted sessions refuses undated locks.
       const earlier = await steps.send(write.mutations[0]!.key, { step: 'recall' }, deadline.atMs, {
         guard: write.guard,
         cancellation: write.cancellation,
       })
       if (earlier.kind !== 'aborted') return earlier
     }
+    const { outstanding, session, latestSeen: begunAfter } = steps.deps.numbering
     // As in `#writeGroup`: ranges must remember the outcomes of the lock steps and the commit.
     const hold = outstanding.take()
     const attempt = new Attempt(steps, write, deadline, { sequence: outstanding.take(), ...session }, begunAfter)

@@ -1,5 +1,7 @@
 import {
+  CLIENT_IDS_FROM,
   CordilleraError,
+  conflict,
   every,
   type Key,
   keyAfter,
@@ -23,7 +25,7 @@ class World {
   /** `times` counts the attempts of this step on this key, starting at 1. */
   constructor(
     refusal: (step: TransactionStep['step'], key: Key, times: number) => CordilleraError | undefined,
-    reads: Partial<Pick<TransactionsDeps, 'get' | 'scan' | 'send'>> = {},
+    reads: Partial<Pick<TransactionsDeps, 'get' | 'scan' | 'send' | 'numbering'>> = {},
   ) {
     const deps: TransactionsDeps = {
       clock: this.clock,
@@ -66,6 +68,19 @@ const put = (key: Key, guard?: Mutation['guard']): Mutation => {
   return { kind: 'put', key, value: new Uint8Array(1), ...(guard && { guard }) }
 }
 const locked = new CordilleraError('CONFLICT', { detail: 'locked', details: { locked: true } })
+
+it('the locks of a batch that was made before its client reached the cluster have a timestamp', async () => {
+  const numbering = new Numbering({ nodeId: CLIENT_IDS_FROM, incarnation: 1 })
+  const world = new World(
+    (step) => {
+      numbering.latestSeen = 50
+      return step === 'recall' ? conflict('aborted') : undefined
+    },
+    { numbering },
+  )
+  await world.write(put('a'), put('b'))
+  expect(world.sentTo('lock', 'a')).toMatchObject([{ step: { begunAfter: 50 } }])
+})
 
 describe('a lock step that meets an intent', () => {
   it('is retried with the same sequence number, so that late copies are deduplicated', async () => {

@@ -1,4 +1,4 @@
-import { type CurrentProtocol, FIRST_PROTOCOL, type Version } from '@cordillera/base'
+import { type CurrentProtocol, FIRST_PROTOCOL, isClientId, type Version } from '@cordillera/base'
 import type { Session } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import { OutstandingSequences } from './outstanding.js'
@@ -16,6 +16,11 @@ export class Numbering {
     this.protocol = protocol
     this.session = session
     this.latestSeen = latestSeen
+  }
+
+  /** True for a client that has not reached its cluster yet. */
+  get lacksTimestamp(): boolean {
+    return this.latestSeen === 0 && isClientId(this.session.nodeId)
   }
 
   /** Tries to raise `latestSeen` to a fresh timestamp. `done` runs even if that fails. */

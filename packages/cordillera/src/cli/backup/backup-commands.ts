@@ -27,7 +27,7 @@ import { BackendStore } from '../../library/backend-store.js'
 import { backUp, checkBackedUpKeyspace, infoOf, restoreInto, writableLocation } from '../../library/backup/jobs.js'
 import { makeTemporaryFolder, nodeHost } from '../../library/backup/node-host.js'
 import { visitDirectory, visitOwner } from '../../library/backup/visits.js'
-import { connect } from '../../library/connect.js'
+import { connectOrFail } from '../../library/connect.js'
 import { realPath } from '../../library/local-nodes.js'
 import { ReadOnlyStore } from '../../library/read-only-store.js'
 import type { RestoreOptions } from '../../library/restore-options.js'
@@ -308,7 +308,7 @@ function dataPath({ settings: { data, connect }, flags }: Context): string | und
 
 async function withClient<T>({ settings }: Context, use: (db: Cordillera) => Promise<T>): Promise<T> {
   const { tlsDir, tokenFile } = settings
-  const db = connect(settings.connect!.map(formatAddress), { tlsDir, tokenFile })
+  const db = connectOrFail(settings.connect!.map(formatAddress), { tlsDir, tokenFile })
   await db.open().catch((error) => Promise.reject(error.cause ?? error))
   return use(db).finally(() => db.close())
 }

@@ -1,6 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import { formatAddress, type importSettings, invalidConfig, type SettingValues } from '@cordillera/runtime'
-import { connect } from '../../library/connect.js'
+import { connectOrFail } from '../../library/connect.js'
 import type { ImportResult } from '../../library/import-job.js'
 import { importLevel } from '../../library/import-level.js'
 import type { CommandFlags, CommandIo } from '../command-context.js'
@@ -23,7 +23,7 @@ async function copy(source: string, settings: Settings, flags: CommandFlags): Pr
   if (settings.connect === undefined) return importLevel(source, dataPath(source, settings), options)
   if (flags.data !== undefined) throw invalidConfig('give either --data or --connect')
   const { tlsDir, tokenFile } = settings
-  const db = connect(settings.connect.map(formatAddress), { keyspace: options.keyspace, tlsDir, tokenFile })
+  const db = connectOrFail(settings.connect.map(formatAddress), { keyspace: options.keyspace, tlsDir, tokenFile })
   return importLevel(source, db, options).finally(() => db.close())
 }
 

@@ -60,8 +60,8 @@ export async function backUp(
     throw badRequest('keep must be a whole number of at least 1')
   const request = { ...checkCopyOptions(options), part: partOf(options, keyspace), keep }
   const folder = await writableLocation(location)
-  const create = (signal: AbortSignal) =>
-    createBackup(nodeHost(), store as BackendStore, folder, { ...request, signal })
+  const create = async (signal: AbortSignal) =>
+    createBackup(nodeHost(), await reached(store, signal), folder, { ...request, signal })
   return infoOf(await keepingAlive(withEither(options.signal, closing, create)))
 }
 
@@ -92,7 +92,7 @@ export async function restoreInto(
   if (typeof target !== 'string') {
     return runJob(
       target,
-      (store, closing) => withEither(signal, closing, (either) => run(store as BackendStore, either)),
+      (store, closing) => withEither(signal, closing, async (either) => run(await reached(store, either), either)),
       signal,
     )
   }
@@ -106,6 +106,11 @@ export async function restoreInto(
     return result
   }
   return untilAborted(signal, () => visitDirectory(path, compare))
+}
+
+async function reached(store: DatabaseStore, signal: AbortSignal): Promise<BackendStore> {
+  await keepingAlive((store as BackendStore).reachCluster(signal))
+  return store as BackendStore
 }
 
 async function withDirectory<T>(path: string, isDryRun: boolean, use: (store: BackendStore) => Promise<T>): Promise<T> {

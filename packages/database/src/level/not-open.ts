@@ -1,0 +1,174 @@
+import { LevelError } from './level-error.js'
+
+/** Why the latest attempt to open a database failed. A sublevel has none of its own. */
+export const OPEN_FAILURE = Symbol('open failure')
+
+interface Openable {
+  readonly status: string
+  readonly parent?: Openable | null
+  [OPEN_FAILURE]?: unknown
+}
+
+const READS = ['next', 'nextv', 'all'] as const
+type Reader = Record<(typeof READS)[number], (...args: unknown[]) => Promise<unknown>>
+
+/** The members of `abstract-level` that can report a database that is not open. */
+interface Inherited extends Openable {
+  readonly hooks: { readonly postopen: { readonly noop: boolean; run(options: unknown): unknown } }
+  open(options?: { readonly passive?: boolean }): Promise<void>
+  get(key: unknown, options: unknown): Promise<unknown>
+  getMany(keys: unknown, options: unknown): Promise<unknown>
+  has(key: unknown, options: unknown): Promise<unknown>
+  hasMany(keys: unknown, options: unknown): Promise<unknown>
+  put(key: unknown, value: unknown, options: unknown): Promise<unknown>
+  del(key: unknown, options: unknown): Promise<unknown>
+  clear(options: unknown): Promise<unknown>
+  deferAsync(run: () => Promise<unknown>): Promise<unknown>
+  batch(...args: unknown[]): unknown
+  getSync(key: unknown, options: unknown): unknown
+  snapshot(options: unknown): unknown
+  iterator(options: unknown): Reader
+  keys(options: unknown): Reader
+  values(options: unknown): Reader
+}
+
+/** The error for a call on a database or sublevel that is not open. It says why. */
+export function notOpen(level: Openable): LevelError {
+  const cause = level.status === 'opening' ? undefined : failureOf(level)
+  return new LevelError('LEVEL_DATABASE_NOT_OPEN', `Database is not open${hintFor(level, cause)}`, cause)
+}
+
+function hintFor({ status, parent }: Openable, cause: unknown): string {
+  if (cause !== undefined) return `: ${(cause as Error).message ?? cause}`
+  if (status === 'opening') return ' yet. This call cannot wait, so await open() first'
+  return parent?.status === 'open' ? ': this sublevel stays closed until you call its own open()' : ''
+}
+
+function failureOf(level: Openable): unknown {
+  return level.parent ? failureOf(level.parent) : level[OPEN_FAILURE]
+}
+
+/** While a database opens, `abstract-level` defers a call, and then makes it again. */
+function isShut({ status }: Openable): boolean {
+  return status !== 'open' && status !== 'opening'
+}
+
+/**
+ * Replaces the `LEVEL_DATABASE_NOT_OPEN` of `abstract-level`, which has no cause, with
+ * {@link notOpen}. It is a mixin, because databases and sublevels have different base classes.
+ */
+// biome-ignore lint/suspicious/noExplicitAny: TypeScript requires this signature of a mixin.
+export function explaining<Base extends new (...args: any[]) => object>(base: Base): Base {
+  class Explaining extends (base as unknown as new (...args: unknown[]) => Inherited) {
+    override open(options?: { readonly passive?: boolean }): Promise<void> {
+      if (!options?.passive) return notingHookFailure(this, () => super.open(options))
+      const opening = super.open(options)
+      // A derived promise would settle later, when a queued `close()` may have begun.
+      opening.catch((error) => {
+        const cause = failureOf(this)
+        if (cause !== undefined) error.cause ??= cause
+      })
+      return opening
+    }
+
+    override get(key: unknown, options: unknown): Promise<unknown> {
+      return isShut(this) ? Promise.reject(notOpen(this)) : super.get(key, options)
+    }
+
+    override getMany(keys: unknown, options: unknown): Promise<unknown> {
+      return isShut(this) ? Promise.reject(notOpen(this)) : super.getMany(keys, options)
+    }
+
+    override has(key: unknown, options: unknown): Promise<unknown> {
+      return isShut(this) ? Promise.reject(notOpen(this)) : super.has(key, options)
+    }
+
+    override hasMany(keys: unknown, options: unknown): Promise<unknown> {
+      return isShut(this) ? Promise.reject(notOpen(this)) : super.hasMany(keys, options)
+    }
+
+    override put(key: unknown, value: unknown, options: unknown): Promise<unknown> {
+      return isShut(this) ? Promise.reject(notOpen(this)) : super.put(key, value, options)
+    }
+
+    override del(key: unknown, options: unknown): Promise<unknown> {
+      return isShut(this) ? Promise.reject(notOpen(this)) : super.del(key, options)
+    }
+
+    override clear(options: unknown): Promise<unknown> {
+      return isShut(this) ? Promise.reject(notOpen(this)) : super.clear(options)
+    }
+
+    override batch(...args: unknown[]): unknown {
+      if (args.length === 0) requireOpen(this)
+      if (this.status === 'open') return super.batch(...args)
+      // Unlike other deferred calls, a batch would not come through here again.
+      const write = async () => (isShut(this) ? Promise.reject(notOpen(this)) : super.batch(...args))
+      return this.status === 'opening' ? this.deferAsync(write) : write()
+    }
+
+    override getSync(key: unknown, options: unknown): unknown {
+      requireOpen(this)
+      return super.getSync(key, options)
+    }
+
+    override snapshot(options: unknown): unknown {
+      requireOpen(this)
+      return super.snapshot(options)
+    }
+
+    override iterator(options: unknown): Reader {
+      return explainReads(this, () => super.iterator(options))
+    }
+
+    override keys(options: unknown): Reader {
+      return explainReads(this, () => super.keys(options))
+    }
+
+    override values(options: unknown): Reader {
+      return explainReads(this, () => super.values(options))
+    }
+  }
+  return Explaining as unknown as Base
+}
+
+function requireOpen(level: Openable): void {
+  if (level.status !== 'open') throw notOpen(level)
+}
+
+/** If a database fails to open, its waiting iterators would only report that they are closed. */
+function explainReads(level: Openable, create: () => Reader): Reader {
+  if (isShut(level)) throw notOpen(level)
+  const iterator = create()
+  if (level.status === 'open') return iterator
+  const explain = (error: LevelError): never => {
+    const hasFailed = error.code === 'LEVEL_ITERATOR_NOT_OPEN' && failureOf(level) !== undefined
+    throw hasFailed && isShut(level) ? notOpen(level) : error
+  }
+  for (const name of READS) {
+    const read = iterator[name]
+    iterator[name] = (...args) => read.apply(iterator, args).catch(explain)
+  }
+  return iterator
+}
+
+/**
+ * A failed `postopen` hook fails the waiting calls before `open()` rejects, so it must be noted at
+ * once. `open()` takes the hook's `run` before it first waits.
+ */
+function notingHookFailure(level: Inherited, open: () => Promise<void>): Promise<void> {
+  const hook = level.hooks.postopen
+  if (hook.noop || level.parent) return open()
+  const { run } = hook
+  hook.run = async (options) => {
+    try {
+      await run(options)
+    } catch (error) {
+      level[OPEN_FAILURE] = new LevelError('LEVEL_HOOK_ERROR', 'The postopen hook failed on open()', error)
+      throw error
+    }
+  }
+  const opening = open()
+  hook.run = run
+  return opening
+}
