@@ -126,7 +126,11 @@ test('HTTP and connect() allow what a naive model allows, and a denial changes n
   let count = 0
   const property = fc.asyncProperty(drawnGrants, fc.tuple(user, user), async (given, drawnUsers) => {
     const known = new Set(given.map(({ role }) => role))
-    await Promise.all(given.map((grant) => change({ action: 'grant', ...grant })))
+    await Promise.all(
+      given.map(({ prefix, ...grant }) =>
+        change({ action: 'grant', ...grant, ...(prefix ? { prefix } : { all: true }) }),
+      ),
+    )
     for (const [i, { roles, ops }] of drawnUsers.entries()) {
       await change({ action: 'set-user', user: users[i], roles: roles.filter((role) => known.has(role)) })
       const held = given.filter(({ role }) => roles.includes(role))
@@ -232,7 +236,7 @@ test('keyspace lists and deletes by prefix keep to the grants, across ranges and
     prefixes.map((prefix) => change({ action: 'grant', role: 'many', access: 'read', keyspace: 'other', prefix })),
   )
   await change({ action: 'grant', role: 'eu', access: 'write', keyspace: 'logs', prefix: 'eu/' })
-  await change({ action: 'grant', role: 'eu', access: 'read', keyspace: 'zone' })
+  await change({ action: 'grant', role: 'eu', access: 'read', keyspace: 'zone', all: true })
   await Promise.all([issueToken('ida', 'eu', 'many'), issueToken('jon')])
   const zone = { name: 'zone', spread: false }
   const visible = [{ name: 'logs', spread: false }, { name: 'logs', spread: true }, zone]

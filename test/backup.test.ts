@@ -100,7 +100,7 @@ test("a restore without the role admin ends etcd's watches", async () => {
   const node = (await startCluster({ nodes: 1, initialRanges: 1, tls: true, etcd: true })).nodes[0]!
   const change = (body: object) => node.json('/v1/admin/access', { method: 'POST', body: JSON.stringify(body) })
   for (const keyspace of ['cordillera.etcd', 'cordillera.etcd-meta']) {
-    await change({ action: 'grant', role: 'etcd', access: 'write', keyspace })
+    await change({ action: 'grant', role: 'etcd', access: 'write', keyspace, all: true })
   }
   await change({ action: 'set-user', user: 'ada', roles: ['etcd'] })
   writeFileSync(tokenFile, (await change({ action: 'create-token', user: 'ada' })).token)

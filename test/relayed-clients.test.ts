@@ -43,7 +43,7 @@ test('a client that reaches one forwarded port gets everything that its grants a
   await cluster.waitUntilReady()
   const [first, ...others] = cluster.nodes
   const change = (command: object) => first!.json('/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })
-  await change({ action: 'grant', role: 'app', access: 'write', keyspace: 'default', prefix: '' })
+  await change({ action: 'grant', role: 'app', access: 'write', keyspace: 'default', all: true })
   await change({ action: 'set-user', user: 'alice', roles: ['app'] })
   const { token, tokenId } = await change({ action: 'create-token', user: 'alice' })
   const login = { tlsDir: join(directory, 'certs/client'), tokenFile: join(directory, 'token') }

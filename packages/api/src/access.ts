@@ -13,7 +13,8 @@ const expiresInMs = Type.Optional(Type.Integer({ minimum: 1, maximum: CENTURY_MS
 const tokenId = Type.Optional(Type.String({ description: 'By default all tokens of the user.' }))
 const keys = {
   keyspace: Type.Optional(KeyspaceSchema),
-  prefix: Type.Optional(Type.String({ description: 'By default the whole keyspace.' })),
+  prefix: Type.Optional(Type.String({ description: 'Only the keys with this prefix. It must not be empty.' })),
+  all: Type.Optional(Type.Boolean({ description: 'true, instead of `prefix`: the whole keyspace.' })),
   encoding: Type.Optional(EncodingSchema),
 }
 

@@ -34,7 +34,8 @@ export function cordilleraDriver(db: AnyLevel, options: DriverOptions = {}): Dri
       ),
     removeItem: (key) => level().del(key),
     getKeys: (prefix) => level().keys({ prefix }).all(),
-    clear: (prefix) => level().clear({ prefix }),
+    // unstorage passes no prefix when it clears a whole mount.
+    clear: (prefix = '') => level().clear({ prefix }),
     async watch(onChange) {
       const { started, close } = watchWhileOpen(db, level, onChange)
       const unwatch = (): Promise<void> => {

@@ -26,7 +26,7 @@ export {
 } from './database.js'
 export { EntryIterator, type KeyedEntry } from './iterators/database-iterator.js'
 export { AbortError, LevelError, noSyncRead } from './level/level-error.js'
-export { checkOnlyOptions } from './options/call-options.js'
+export { checkOnlyOptions, refuseUnset } from './options/call-options.js'
 export type { Idempotent } from './options/idempotency.js'
 export { asBadRequest, checkDatabaseOptions } from './options/known-options.js'
 export type { CallOptions, DatabaseEntry, KeyPrefix, Staleness } from './options/read-options.js'

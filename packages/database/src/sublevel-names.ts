@@ -10,7 +10,7 @@ interface Named {
   readonly hooks: { readonly prewrite: object; readonly newsub: object }
 }
 
-/** What the sublevels with one prefix have in common. */
+/** The shared settings of the sublevels with one prefix. */
 interface Declared<Sublevel> {
   /** The number of those sublevels that have not closed. */
   open: number

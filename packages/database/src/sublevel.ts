@@ -289,6 +289,8 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
       if (options) throw badRequest('sublevel() takes options only together with a name')
       return Sublevel.resolve(root, name)
     }
+    // Such a sublevel would have no prefix, so its `clear` would reach the keys of its parent.
+    if (Array.isArray(name) && name.length === 0) throw badRequest('the name of a sublevel must not be an empty array')
     const known = root[SCOPE] && names.get(root[SCOPE].origin)
     const found = known?.find(prefixOf(parent, name, options?.separator || '!'), options)
     if (found === undefined) return createPlain(name, options!)

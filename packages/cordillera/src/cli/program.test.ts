@@ -35,6 +35,17 @@ describe('an empty argument', () => {
     expect(err).toContain(`CONFIG_INVALID: ${name} must not be empty`)
   })
 
+  it.each([
+    'user token ada --revoke',
+    'role grant tenant write --prefix',
+    'role grant tenant write --prefix --keyspace shop',
+    'kv clear --prefix',
+    'kv clear --all --keyspace',
+  ])('is refused when the shell drops it from "%s"', async (line) => {
+    const { status } = await node.run(line.split(' '))
+    expect([status, node.received]).toEqual([1, []])
+  })
+
   it('is accepted as a value', async () => {
     node.answer = written
     expect(await node.run(['kv', 'put', 'a', ''])).toMatchObject({ status: 0 })

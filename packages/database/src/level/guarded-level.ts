@@ -1,6 +1,13 @@
 import { badRequest, type Cancellation } from '@cordillera/base'
 import { AbstractChainedBatch } from 'abstract-level'
-import { checkOnlyOptions, checkOptions, hasBound, OPTIONS } from '../options/call-options.js'
+import {
+  checkOnlyOptions,
+  checkOptions,
+  hasBound,
+  NARROW_CLEAR,
+  OPTIONS,
+  refuseUnset,
+} from '../options/call-options.js'
 import { isCheck } from '../options/write-options.js'
 import { isTraced, trace } from '../tracing.js'
 import type { TransactionScope } from '../transactions/transaction-scope.js'
@@ -159,6 +166,7 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
         const takesAnyName = options && (forwarded.has(options) || (isHeard && hasBound(options)))
         const check = takesAnyName ? checkOptions : checkOnlyOptions
         check('clear()', OPTIONS.clear, options)
+        refuseUnset('clear()', NARROW_CLEAR, options)
         const [level, own] = rangeOf(this, options)
         const { signal, ...rest } = own ?? {}
         const clear = (cancellation?: Cancellation) =>

@@ -72,6 +72,35 @@ it('a listener does not let clear mistake an unknown bound for all keys', async 
   expect(await db.has('c')).toBe(true)
 })
 
+it.each(['prefix', 'gt', 'gte', 'lt', 'lte', 'limit', 'sublevel', 'snapshot'])(
+  'clear deletes nothing if %s is present without a value',
+  async (name) => {
+    const sublevel = db.sublevel('s')
+    await db.batch(puts('!s!a', '!s!z', 'a', 'z'))
+    const ways = [
+      (options: object) => db.clear(options),
+      (options: object) => sublevel.clear(options),
+      (options: object) => db.transaction((tx) => tx.clear(options)),
+      (options: object) => sublevel.transaction((tx) => tx.clear(options)),
+    ]
+    for (const clear of ways) {
+      for (const value of [undefined, null])
+        await expect(clear({ gte: 'a', [name]: value })).rejects.toEqual(coded('BAD_REQUEST', name))
+    }
+    expect(await db.keys().all()).toHaveLength(4)
+  },
+)
+
+it('other options may be undefined in clear, and so may the prefix of a read', async () => {
+  await db.batch(puts('a', 'b'))
+  await db.clear({ prefix: 'a', reverse: undefined, signal: undefined })
+  expect(await db.keys({ prefix: undefined }).all()).toEqual(['b'])
+})
+
+it('a sublevel needs a name, or it would clear its parent', () => {
+  expect(() => db.sublevel('s').sublevel([])).toThrow(coded('BAD_REQUEST', 'empty array'))
+})
+
 it('calls accept the hints of classic-level', async () => {
   await db.batch(puts('a'), { sync: true })
   expect(await db.get('a', { fillCache: false })).toBe('a')

@@ -71,6 +71,23 @@ export function checkOnlyOptions(method: string, allowed: readonly string[], opt
   }
 }
 
+/** Without one of these, `clear` deletes more. */
+export const NARROW_CLEAR = [...BOUNDS, 'limit', 'sublevel', 'snapshot']
+
+/**
+ * Throws `BAD_REQUEST` if one of `names` is present without a value. A call that deletes must not
+ * take an unset variable for "everything". Level would even use the text "undefined" as a bound.
+ */
+export function refuseUnset(method: string, names: readonly string[], options: unknown): void {
+  if (!isGiven(method, options)) return
+  for (const name of names) {
+    if (!(name in options) || (options[name] !== undefined && options[name] !== null)) continue
+    throw badRequest(
+      `${name} is ${options[name]}, so ${method} could delete too much; give it a value, or leave it out`,
+    )
+  }
+}
+
 export function hasBound(options: object): boolean {
   return Object.entries(options).some(([name, value]) => value !== undefined && BOUNDS.includes(name))
 }

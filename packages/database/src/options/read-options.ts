@@ -42,6 +42,7 @@ export interface KeyPrefix<K> {
   /**
    * Only the keys that start with this, compared after encoding. The bounds narrow it further. If
    * the keys are arrays, any array is accepted, because a prefix has only some of their parts.
+   * `clear` refuses a prefix that is present but undefined, with `BAD_REQUEST`.
    */
   readonly prefix?: K | (K extends readonly unknown[] ? readonly unknown[] : never) | undefined
 }

@@ -9,7 +9,7 @@ import {
   type Whoami,
   WhoamiSchema,
 } from '@cordillera/api'
-import { hasCode, isoTime } from '@cordillera/base'
+import { badRequest, hasCode, isoTime } from '@cordillera/base'
 import { type AccessChange, DEFAULT_KEYSPACE, type Grant, type StoredToken, tokenIdOf } from '@cordillera/ranges'
 import type { FastifyRequest } from 'fastify'
 import { decodeKey, encodeEntry, utf8Of } from '../keys/key-codec.js'
@@ -127,6 +127,11 @@ function changeOf(command: AccessCommand, nowMs: number): { change: AccessChange
     return { change: { action, user, token: stored }, token, tokenId: tokenIdOf(stored.hash) }
   }
   if (command.action !== 'grant' && command.action !== 'revoke') return { change: command }
-  const { keyspace = DEFAULT_KEYSPACE, prefix = '', encoding } = command
-  return { change: { ...command, keyspace, prefix: decodeKey(utf8Of(prefix).toString('latin1'), encoding ?? 'text') } }
+  const { all = false, ...rest } = command
+  const { keyspace = DEFAULT_KEYSPACE, encoding = 'text' } = rest
+  const prefix = decodeKey(utf8Of(rest.prefix ?? '').toString('latin1'), encoding)
+  // An unset variable in a script must not grant the whole keyspace.
+  if (all ? rest.prefix !== undefined : prefix === '')
+    throw badRequest('give either a prefix that is not empty, or "all": true for every key of the keyspace')
+  return { change: { ...rest, keyspace, prefix } }
 }

@@ -166,6 +166,11 @@ it.each([
 it.each([
   [{ action: 'fly' }, 'one of set-user'],
   [{ action: 'grant', role: 'r' }, 'access is missing'],
+  [{ action: 'grant', role: 'r', access: 'write' }, 'give either a prefix'],
+  [{ action: 'grant', role: 'r', access: 'write', prefix: '' }, 'give either a prefix'],
+  [{ action: 'grant', role: 'r', access: 'write', all: false }, 'give either a prefix'],
+  [{ action: 'grant', role: 'r', access: 'write', prefix: 'p', all: true }, 'give either a prefix'],
+  [{ action: 'revoke', role: 'r' }, 'give either a prefix'],
   [{ action: 'create-token', user: 'u', prefix: 'p' }, 'unknown member'],
 ])('explains the mistake in %j', async (command, text) => {
   const answer = await as('admin', '/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })

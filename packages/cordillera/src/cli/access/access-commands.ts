@@ -17,7 +17,8 @@ export function addUserCommands(add: AddCommand): void {
   )
   add('token <USER>', 'print a new token, or revoke tokens', changeTokens)
     .option('--expires <duration>', 'lifetime of the token, such as 90d (unlimited)')
-    .addOption(new Option('--revoke [ID]', 'revoke this token, or all tokens').conflicts('expires'))
+    .addOption(new Option('--revoke <ID>', 'revoke this token').conflicts('expires'))
+    .addOption(new Option('--revoke-all', 'revoke all tokens of the user').conflicts(['expires', 'revoke']))
   add('rm <USER>', 'remove a user and their tokens', (context) =>
     change(context, { action: 'remove-user', user: context.args[0]! }, `Removed user ${context.args[0]}.`),
   )
@@ -51,7 +52,7 @@ function withKeys(command: Command): Command {
 function keysOf({ flags }: CommandContext) {
   const { keyspace = 'default', prefix = '', encoding } = flags as Partial<Extract<AccessCommand, { action: 'grant' }>>
   const text = `${prefix === '' ? 'all keys' : `the prefix ${JSON.stringify(prefix)}`} in keyspace ${keyspace}`
-  return { keys: { keyspace, prefix, ...(encoding && { encoding }) }, text }
+  return { keys: { keyspace, ...(prefix === '' ? { all: true } : { prefix }), ...(encoding && { encoding }) }, text }
 }
 
 function setUser(context: CommandContext): Promise<void> {
@@ -64,8 +65,8 @@ function setUser(context: CommandContext): Promise<void> {
 
 function changeTokens(context: CommandContext): Promise<void> {
   const user = context.args[0]!
-  const { revoke, expires } = context.flags
-  if (revoke === true) return change(context, { action: 'revoke-tokens', user }, `Revoked all tokens of ${user}.`)
+  const { revoke, revokeAll, expires } = context.flags
+  if (revokeAll === true) return change(context, { action: 'revoke-tokens', user }, `Revoked all tokens of ${user}.`)
   if (typeof revoke === 'string')
     return change(context, { action: 'revoke-tokens', user, tokenId: revoke }, 'Revoked the token.')
   const lifetime = expires === undefined ? {} : { expiresInMs: parseDurationMs('--expires', String(expires)) }

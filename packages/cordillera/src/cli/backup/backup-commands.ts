@@ -162,7 +162,7 @@ async function restore(context: Context): Promise<void> {
   const options = {
     ...copyOptions(context),
     at: parseMoment(flags.at as string | undefined),
-    toKeyspace: flags.toKeyspace,
+    ...(flags.toKeyspace !== undefined && { toKeyspace: flags.toKeyspace }),
     existing: flags.existing,
     config: flags.clusterConfig,
     dryRun,
@@ -293,7 +293,8 @@ function printEvent({ print }: Context, event: FollowEvent): void {
 
 function copyOptions({ flags, settings, signal }: Context) {
   const { keyspace, prefix } = flags as Record<string, string | undefined>
-  return { keyspace, prefix, bytesPerSecMax: settings.bytesPerSecMax, signal }
+  const part = { ...(keyspace !== undefined && { keyspace }), ...(prefix !== undefined && { prefix }) }
+  return { ...part, bytesPerSecMax: settings.bytesPerSecMax, signal }
 }
 
 /** Undefined for a cluster. A flag wins over a variable or a file that names the other kind. */

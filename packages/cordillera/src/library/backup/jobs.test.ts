@@ -72,6 +72,19 @@ it('restores keyspaces, sublevels, binary keys and expiries into a new directory
   expect(await opened(target, { keyspace: 'other' }).get('')).toBe('')
 })
 
+it('a part that is undefined widens neither replace nor keep', async () => {
+  const [db, backups] = [opened(), scratchPath('backups')]
+  await db.put('old', '')
+  const { path } = await db.backup(backups, { prefix: undefined })
+  await db.put('new', '')
+  const refusal = { code: 'BAD_REQUEST', message: expect.stringContaining('could delete too much') }
+  for (const part of [{ prefix: undefined }, { keyspace: undefined }, { keyspace: 'default', toKeyspace: undefined }])
+    await expect(restore(backups, db, { ...part, existing: 'replace' })).rejects.toMatchObject(refusal)
+  for (const part of [{ prefix: undefined }, { keyspace: undefined }])
+    await expect(db.backup(backups, { ...part, keep: 1 })).rejects.toMatchObject(refusal)
+  expect([await db.has('new'), existsSync(path)]).toEqual([true, true])
+})
+
 it('restores a sublevel into an open database, where a mirror sees it', async () => {
   const [db, backups] = [opened(scratchPath(), { keyspace: 'app' }), scratchPath('backups')]
   const users = db.sublevel('users')

@@ -18,6 +18,7 @@ import {
   type DatabaseStore,
   type PartOptions,
   type RestoreResult,
+  refuseUnset,
   runJob,
   untilAborted,
 } from '@cordillera/database'
@@ -58,6 +59,7 @@ export async function backUp(
   const { keep } = options
   if (keep !== undefined && !(Number.isSafeInteger(keep) && keep >= 1))
     throw badRequest('keep must be a whole number of at least 1')
+  if (keep !== undefined) refuseUnset('backup() with keep', ['keyspace', 'prefix'], options)
   const request = { ...checkCopyOptions(options), part: partOf(options, keyspace), keep }
   const folder = await writableLocation(location)
   const create = async (signal: AbortSignal) =>
@@ -153,6 +155,7 @@ function requestOf(options: RestoreOptions, ownKeyspace: string): RestoreRequest
     throw badRequest('config must be missing, replace or skip')
   if (typeof dryRun !== 'boolean') throw badRequest('dryRun must be true or false')
   if (typeof ignoreClock !== 'boolean') throw badRequest('ignoreClock must be true or false')
+  if (existing === 'replace') refuseUnset('restore() with replace', ['keyspace', 'prefix', 'toKeyspace'], options)
   const part = partOf(options, ownKeyspace)
   if (toKeyspace !== undefined) {
     checkBackedUpKeyspace(toKeyspace)
