@@ -16,7 +16,7 @@
  * | `POST /demo/nodes/{id}/start`    | starts a node that is down                               |
  *
  * While the tour runs, all other commands are refused with `CONFLICT`. So is a node beyond
- * `nodesMax`.
+ * `nodesMax`. A command that arrives while the demo is still starting waits until it is ready.
  */
 import { Type } from 'typebox'
 import { Count, type Info, Nullable } from './parameters.js'

@@ -93,6 +93,7 @@ export function DemoBar() {
 
 function captionOf({ tour, check }: DemoState): string {
   if (check?.state === 'running') return 'Reading every acknowledged write back…'
+  if (tour.state === 'waiting') return 'The tour begins as soon as all nodes are ready.'
   if (tour.state === 'failed') return `The tour has stopped: ${tour.error}`
   if (check === null) return 'These are real processes on your machine. Try to break them.'
   if (check.state === 'failed')

@@ -28,6 +28,12 @@ async function fakeNode(kind: 'echo' | 'reset' | 'gone') {
 }
 
 async function serve(...kinds: Parameters<typeof fakeNode>[0][]) {
+  const served = await serveWhileStarting(...kinds)
+  served.server.allowChanges()
+  return served
+}
+
+async function serveWhileStarting(...kinds: Parameters<typeof fakeNode>[0][]) {
   const fakes = await Promise.all(kinds.map(fakeNode))
   const nodes = fakes as unknown as DemoNode[]
   const cluster = { nodes, running: nodes, add: vi.fn(async () => nodes[0]!), send: vi.fn(), json: vi.fn() }
@@ -43,7 +49,7 @@ async function serve(...kinds: Parameters<typeof fakeNode>[0][]) {
     const [answer] = await once(request({ host: '127.0.0.1', port, method, path, headers }).end(body), 'response')
     return { status: answer.statusCode, isDemo: answer.headers['cordillera-demo'] === '1', body: await text(answer) }
   }
-  return { send, node: fakes[0]!, cluster, tour }
+  return { send, node: fakes[0]!, cluster, tour, server }
 }
 
 test('a request goes to the next node if one does not listen', async () => {
@@ -56,6 +62,26 @@ test('after a broken connection, only a read is repeated', async () => {
   const { send } = await serve('reset', 'echo')
   expect((await send('GET', '/v1/kv/a')).body).toBe('GET /v1/kv/a ')
   expect((await send('POST', '/v1/batch', {}, '{}')).body).toContain('OUTCOME_UNKNOWN')
+})
+
+test('while the demo starts, reads are served and changes wait', async () => {
+  const { send, node, tour, server } = await serveWhileStarting('echo')
+  const onAnswer = vi.fn()
+  const changes = [
+    send('POST', '/demo/tour/start'),
+    send('POST', '/demo/nodes/1/kill'),
+    send('PUT', '/v1/admin/settings', {}, '{}'),
+  ]
+  for (const change of changes) change.then(onAnswer, onAnswer)
+  for (const path of ['/console/', '/demo/state']) expect((await send('GET', path)).status).toBe(200)
+  for (const action of [tour.start, node.halt, onAnswer]) expect(action).not.toHaveBeenCalled()
+  server.allowChanges()
+  expect(await Promise.all(changes)).toMatchObject([
+    { status: 200 },
+    { status: 200 },
+    { body: 'PUT /v1/admin/settings {}' },
+  ])
+  for (const action of [tour.start, node.halt]) expect(action).toHaveBeenCalledOnce()
 })
 
 test('no other site and no link can press a button', async () => {

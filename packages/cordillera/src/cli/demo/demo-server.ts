@@ -3,7 +3,7 @@ import { createServer, type IncomingHttpHeaders, type IncomingMessage, request, 
 import type { AddressInfo } from 'node:net'
 import { pipeline } from 'node:stream'
 import type { DemoState } from '@cordillera/api'
-import { CordilleraError, conflict, hasCode } from '@cordillera/base'
+import { CordilleraError, conflict, Deferred, hasCode } from '@cordillera/base'
 import { messageOf } from '@cordillera/runtime'
 import { AllowedHosts, crossSiteRefusal, problemOf, sendProblem } from '@cordillera/server'
 import { type DemoCluster, HOST, NODES_MAX, noNodeRuns, portError } from './demo-cluster.js'
@@ -30,6 +30,7 @@ export class DemoServer {
   // A node limits the size of a head, and the time that a request may take.
   readonly #server = createServer({ maxHeaderSize: 64 * 1024 }, (req, res) => void this.#serve(req, res))
   readonly #closing = new AbortController()
+  readonly #ready = new Deferred<void>()
 
   constructor(deps: DemoServerDeps) {
     this.#deps = deps
@@ -46,6 +47,14 @@ export class DemoServer {
     return (this.#server.address() as AddressInfo).port
   }
 
+  /**
+   * Until this call, only reads are served, and all other requests wait. The start of the demo
+   * restores the settings of an interrupted tour, which would undo an earlier change.
+   */
+  allowChanges(): void {
+    this.#ready.resolve()
+  }
+
   close(): void {
     this.#closing.abort()
     this.#server.close()
@@ -57,6 +66,7 @@ export class DemoServer {
     try {
       const refusal = crossSiteRefusal(req, HOSTS)
       if (refusal !== undefined) throw refusal
+      if (!isRead(req)) await this.#ready.promise
       if (!req.url!.startsWith('/demo/')) return await forward(req, res, this.#deps.cluster.running)
       await this.#command(req, res)
       res.writeHead(200, { 'Content-Type': 'application/json; charset=utf-8', 'Cache-Control': 'no-store' })
@@ -122,7 +132,6 @@ export class DemoServer {
 
 /** Tries the next node only if that cannot repeat a change. */
 async function forward(req: IncomingMessage, res: ServerResponse, nodes: readonly DemoNode[]): Promise<void> {
-  const isRead = req.method === 'GET' || req.method === 'HEAD'
   for (const { http } of nodes) {
     const options = { method: req.method, path: req.url, headers: endToEnd(req.headers), agent: false }
     const sent = request(`http://${http}`, options)
@@ -146,9 +155,13 @@ async function forward(req: IncomingMessage, res: ServerResponse, nodes: readonl
       return
     }
     if (res.destroyed) return
-    if (wasSent && !isRead) throw new CordilleraError('OUTCOME_UNKNOWN', { detail: `no answer from ${http}` })
+    if (wasSent && !isRead(req)) throw new CordilleraError('OUTCOME_UNKNOWN', { detail: `no answer from ${http}` })
   }
   throw noNodeRuns()
+}
+
+function isRead({ method }: IncomingMessage): boolean {
+  return method === 'GET' || method === 'HEAD'
 }
 
 function endToEnd({

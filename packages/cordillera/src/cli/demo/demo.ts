@@ -45,8 +45,10 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
     if (ending.signal.aborted) return
     isReady = true
     await tour.restoreSettings()
+    if (ending.signal.aborted) return
     const url = `http://${HOST}:${port}/console/`
     io.out(welcome(cluster.nodes, root, url, etcdPort))
+    server.allowChanges()
     if (settings.open) openBrowser(url, io)
     await ended
   } finally {
