@@ -30,12 +30,21 @@ test('only a pending call keeps a script alive while its cluster is late', async
     node.peerAddress,
     'await db.put("k", "v"); console.log(await db.get("k")); await db.close()',
   )
+  // A process that lingered until the deadlines of these calls would print the warning.
+  const aborted = runScript(
+    node.peerAddress,
+    `await db.open()
+    const options = { signal: AbortSignal.timeout(100) }
+    const calls = [db.put('k', 'v', options), db.keys(options).all(), db.approximateSize('a', 'z', options)]
+    for (const { reason } of await Promise.allSettled(calls)) console.log(reason.code)`,
+  )
   let warnings = ''
   waiting.child.stderr!.on('data', (text) => {
     warnings += text
   })
   expect((await idle).stdout).toBe('open\n')
   expect((await failed).stdout).toMatch(`UNAVAILABLE no cluster node answers at ${node.peerAddress}: `)
+  expect(await aborted).toEqual({ stdout: 'LEVEL_ABORTED\n'.repeat(3), stderr: '' })
   await expect.poll(() => warnings, { timeout: 25_000 }).toMatch(/CORDILLERA_WAITING.*ECONNREFUSED/)
   node.start()
   expect((await waiting).stdout).toBe('v\n')

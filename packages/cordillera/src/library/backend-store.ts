@@ -445,7 +445,7 @@ export class BackendStore implements DatabaseStore {
     const cancellation = call?.cancellation
     if (cancellation?.isAborted) return
     const calledAtMs = call?.sinceMs ?? (this.isStandalone ? 0 : clock.now())
-    this.#pending++
+    if (this.#pending++ === 0) this.#backend.countBusy?.(1)
     const stopPending = cancellation === undefined ? this.#stopPending : cancellation.raceCallback(this.#stopPending)
     const end: End = (error) => {
       if (kind !== 'other' && kind !== 'urgent') this.#backend.requests?.recordEmbedded(kind, calledAtMs, error)
@@ -461,7 +461,9 @@ export class BackendStore implements DatabaseStore {
   }
 
   readonly #stopPending = (): void => {
-    if (--this.#pending === 0) this.#onIdle?.()
+    if (--this.#pending > 0) return
+    this.#backend.countBusy?.(-1)
+    this.#onIdle?.()
   }
 
   #deadlineMs(sinceMs: number, timeoutMs: number): number {

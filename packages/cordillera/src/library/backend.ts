@@ -24,6 +24,8 @@ export interface Backend {
   readonly isStandalone?: boolean
   /** True in `cordillera/simulate`, where no wait may keep the real process alive. */
   readonly isSimulated?: boolean
+  /** Counts the stores with a pending call. Unlike the window, it leaves out aborted calls. */
+  countBusy?(change: 1 | -1): void
   /** Returns the fault that stopped the backend, if any. */
   failure(): Error | undefined
   /** Resolves with that fault. Only the backends of a directory have it. */

@@ -154,15 +154,21 @@ export async function startClient(
   const client: ClusterClient = ClusterClient.start(addresses, { transport, token, clock, random, logger, release })
   tls?.start()
   const keepAlive = setInterval(() => {}, 2 ** 30).unref()
-  const onBusy = (): void => void keepAlive.ref()
-  const onIdle = (): void => {
-    if (client.unreached !== undefined) keepAlive.unref()
+  let busy = 0
+  const countBusy = (change: number): void => {
+    busy += change
+    if (busy > 0) keepAlive.ref()
+    else keepAlive.unref()
   }
   const letGo = (): void => {
     tls?.close()
     clearInterval(keepAlive)
   }
-  client.served.then(onBusy, () => {})
+  // From then on, the process stays alive even while all sockets are down.
+  client.served.then(
+    () => countBusy(1),
+    () => {},
+  )
   void client.closed.then(letGo)
   return {
     node: client,
@@ -170,7 +176,8 @@ export async function startClient(
     spans: client.spans,
     grants: token && client,
     clock,
-    window: new OperationWindow({ ...WINDOW_LIMITS, onBusy, onIdle }),
+    window: new OperationWindow(WINDOW_LIMITS),
+    countBusy,
     failure: () => client.failure,
     stop: () => keepingAlive(client.close()),
   }
