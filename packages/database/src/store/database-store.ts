@@ -76,7 +76,7 @@ export interface Call {
   /** When the call was made, on the store's clock. Its deadline counts from then, or else from now. */
   readonly sinceMs?: number | undefined
   /**
-   * After an abort, the operation fails with the cancellation's error, and is not sent any more. A
+   * After an abort, the operation fails with the cancellation's error, and is no longer sent. A
    * write must tell the cancellation whether it may have taken effect.
    */
   readonly cancellation?: Cancellation | undefined
