@@ -22,11 +22,34 @@ export function untilAborted<Result>(
   if (!signal) return start()
   if (signal.aborted) return Promise.reject(new AbortError(signal.reason))
   const cancellation = new Cancellation()
-  const onAbort = (): void => abort(cancellation, signal.reason)
   // A hook can abort the signal while the call starts.
-  signal.addEventListener('abort', onAbort)
+  const stopListening = onAbort(signal, () => abort(cancellation, signal.reason))
   const started = new Promise<Result>((resolve) => resolve(start(cancellation)))
-  return cancellation.race(started).finally(() => signal.removeEventListener('abort', onAbort))
+  return cancellation.race(started).finally(stopListening)
+}
+
+class AbortListeners extends Set<() => void> {
+  readonly callAll = (): void => {
+    for (const listener of this) listener()
+  }
+}
+
+const abortListeners = new WeakMap<AbortSignal, AbortListeners>()
+
+/**
+ * Calls `listener` once `signal` is aborted, unless the returned function has removed it. All calls
+ * share one event listener, because Node.js warns about more than ten, and searches them linearly.
+ */
+export function onAbort(signal: AbortSignal, listener: () => void): () => void {
+  const listeners = abortListeners.get(signal) ?? new AbortListeners()
+  if (listeners.size === 0) {
+    abortListeners.set(signal, listeners)
+    signal.addEventListener('abort', listeners.callAll)
+  }
+  listeners.add(listener)
+  return () => {
+    if (listeners.delete(listener) && listeners.size === 0) signal.removeEventListener('abort', listeners.callAll)
+  }
 }
 
 export function abort(cancellation: Cancellation, cause?: unknown): void {
@@ -59,4 +82,11 @@ export function withCancellation<Options extends object>(
   cancellation: Cancellation | undefined,
 ): Options & Cancellable {
   return cancellation === undefined ? options : { ...options, [CANCELLATION]: cancellation }
+}
+
+/** Listeners may pass an event on, even as JSON, so it must not carry the internal option. */
+export function withoutCancellation(options: Cancellable | undefined): object | undefined {
+  if (options?.[CANCELLATION] === undefined) return options
+  const { [CANCELLATION]: _, ...rest } = options
+  return rest
 }

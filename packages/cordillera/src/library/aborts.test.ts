@@ -1,4 +1,5 @@
 // Aborts calls and lets them time out while the cluster is down or frozen, in virtual time.
+import { getEventListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import type { Cordillera } from '../index.js'
@@ -120,6 +121,55 @@ it('aborted calls do not hold back close()', () =>
     expect(await outcomeOf(db.close())).toEqual(['resolved', 0])
   }))
 
+it.each<Call>([(tx, options) => tx.get('a', options), (tx, options) => tx.iterator(options).all()])(
+  'a read in a transaction ends with its own signal or that of the transaction (%#)',
+  (read) =>
+    inCluster(1, async (db, sim) => {
+      const signals = () => [soon(), { signal: new AbortController().signal }]
+      const outcomes = [[soon(), {}], signals(), signals().reverse()].map(([ofRead, ofTransaction]) =>
+        outcomeOf(db.transaction((tx) => sleep(100).then(() => read(tx, ofRead!)), ofTransaction)),
+      )
+      await sleep(90)
+      sim.nodes[0]!.pause()
+      for (const outcome of outcomes) expect(await outcome).toEqual(['LEVEL_ABORTED', 0])
+      expect(await outcomeOf(db.close())).toEqual(['resolved', 0])
+      sim.nodes[0]!.resume()
+    }),
+)
+
+it('calls that share a signal add one listener to it, and the last one removes it', () =>
+  inCluster(1, async (db, sim) => {
+    const controller = new AbortController()
+    const { signal } = controller
+    const start = () => [...READS, ...WRITES].map((call) => outcomeOf(call(db, { signal })))
+    await db.get('a', { signal })
+    expect(getEventListeners(signal, 'abort')).toHaveLength(0)
+    await killAll(sim)
+    const outcomes = [...start(), outcomeOf(db.watch({ signal }).next())]
+    await sleep(100)
+    expect(getEventListeners(signal, 'abort')).toHaveLength(1)
+    controller.abort()
+    for (const outcome of outcomes) expect(await outcome).toEqual(['LEVEL_ABORTED', 0])
+    sim.nodes[0]!.start()
+  }))
+
+it('the events of a call with a signal are the same as without one', () =>
+  inCluster(1, async (db) => {
+    const sublevel = db.sublevel('s')
+    const events: unknown[] = []
+    for (const name of ['write', 'clear']) {
+      db.on(name, (what) => events.push(what))
+      sublevel.on(name, (what) => events.push(what))
+    }
+    const eventsWith = async (options: Options) => {
+      await sublevel.put('a', 'new', options)
+      await sublevel.batch([put('a')], options)
+      await sublevel.clear(options)
+      return events.splice(0)
+    }
+    expect(await eventsWith({ signal: new AbortController().signal })).toEqual(await eventsWith({}))
+  }))
+
 it('an aborted read does not hold back a write', () =>
   inCluster(1, async (db, sim) => {
     sim.nodes[0]!.pause()
@@ -151,6 +201,15 @@ it('a queue that keeps moving may take longer than 30 s', () =>
     const [code, seconds] = await outcomeOf(Promise.all([...puts, db.get('a'), db.put('a', 'new')]))
     expect(code).toBe('resolved')
     expect(seconds).toBeGreaterThan(30)
+  }))
+
+it('a queue of writes whose conditions fail is moving too', () =>
+  inCluster(1, async (db, sim) => {
+    sim.nodes[0]!.slowDisk(1_500)
+    const puts = Array.from({ length: 16_000 }, (_, i) => outcomeOf(db.put(`k${i}`, 'new', { ifVersion: 1 })))
+    const outcomes = await Promise.all(puts)
+    expect(new Set(outcomes.map(([code]) => code))).toEqual(new Set(['VERSION_MISMATCH']))
+    expect(outcomes.at(-1)![1]).toBeGreaterThan(30)
   }))
 
 it.each(['put', 'get'] as const)('a client whose every %s has a short timeout gets past a frozen leader', (method) =>

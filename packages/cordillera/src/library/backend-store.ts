@@ -2,6 +2,8 @@ import {
   type Clock,
   CordilleraError,
   type Done,
+  type ErrorCode,
+  hasCode,
   type Key,
   keyToText,
   promised,
@@ -48,12 +50,22 @@ import { idempotencyOfBatch, idempotencyOfStep } from './idempotency.js'
 
 /**
  * How long a call may take in a cluster. It outlasts several elections, so that an application
- * rarely sees a failover. The count restarts whenever the window's queue moves because an operation
- * has succeeded, so a burst of any size gets through a healthy cluster.
+ * rarely sees a failover. The count restarts whenever the window's queue moves because the cluster
+ * has answered, so a burst of any size gets through a healthy cluster.
  */
 const TIMEOUT_MS = 30_000
 /** Sessions repeat their calls, and `close` waits for them. */
 const COORDINATION_TIMEOUT_MS = 10_000
+
+/** These errors are answers of a healthy cluster, so they count as progress like a success. */
+const VERDICTS: readonly ErrorCode[] = [
+  'VERSION_MISMATCH',
+  'TRANSACTION_CONFLICT',
+  'NOT_AN_INTEGER',
+  'IDEMPOTENCY_KEY_REUSED',
+  'LOCK_LOST',
+  'PERMISSION_DENIED',
+]
 
 /** An operation counts as a request in the node's metrics. An urgent call skips the queue. */
 type CallKind = RequestOperation | 'urgent' | 'other'
@@ -448,8 +460,10 @@ export class BackendStore implements DatabaseStore {
     if (this.#pending++ === 0) this.#backend.countBusy?.(1)
     const stopPending = cancellation === undefined ? this.#stopPending : cancellation.raceCallback(this.#stopPending)
     const end: End = (error) => {
-      if (kind !== 'other' && kind !== 'urgent') this.#backend.requests?.recordEmbedded(kind, calledAtMs, error)
-      if (error === undefined && window.hasQueue && !this.isStandalone) window.movedAtMs = clock.now()
+      // An iterator that closes aborts the page that it was reading ahead. That is not a failure.
+      const isCounted = kind !== 'other' && kind !== 'urgent' && !(kind === 'scan' && cancellation?.isAborted)
+      if (isCounted) this.#backend.requests?.recordEmbedded(kind, calledAtMs, error)
+      if (window.hasQueue && !this.isStandalone && isAnswer(error)) window.movedAtMs = clock.now()
       window.leave(bytes)
       stopPending(undefined)
     }
@@ -496,6 +510,10 @@ export class BackendStore implements DatabaseStore {
     const detail = 'a full disk has stopped the store. It opens again by itself once there is room'
     return new CordilleraError('DISK_FULL', { detail, cause: failure })
   }
+}
+
+function isAnswer(error: unknown): boolean {
+  return error === undefined || VERDICTS.some((code) => hasCode(error, code))
 }
 
 function rejectNativeWrites(writes: readonly { readonly key: Key }[]): Promise<never> | undefined {

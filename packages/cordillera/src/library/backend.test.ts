@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { writeKey } from '@cordillera/database'
+import { createDatabase, writeKey } from '@cordillera/database'
 import { expect, it, onTestFinished } from 'vitest'
 import { BackendStore } from './backend-store.js'
 import { startClient } from './connect.js'
@@ -28,6 +28,25 @@ it.each([
     await store.close()
     await (await start(path)).stop()
   } finally {
+    await rm(path, { recursive: true, force: true })
+  }
+})
+
+it('a member does not count the unread page of a closed iterator as a failed request', async () => {
+  const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
+  const backend = await startMemberNode(splitMemberOptions(path, options).config)
+  const openStore = async () => new BackendStore(backend, backend.stop)
+  const db = createDatabase<string, string>({ keyspace: 'default', openStore, clock: backend.clock })
+  try {
+    await db.batch(Array.from({ length: 200 }, (_, i) => ({ type: 'put', key: `k${i}`, value: 'v' })))
+    const iterator = db.keys()
+    // With its second page, an iterator begins to read ahead.
+    for (let i = 0; i < 20; i++) await iterator.next()
+    await iterator.close()
+    await db.get('k0')
+    expect(backend.requests!.totals().errors).toBe(0)
+  } finally {
+    await db.close()
     await rm(path, { recursive: true, force: true })
   }
 })

@@ -5,7 +5,7 @@ import type { Admission } from '@cordillera/router'
 /** Operations that wait for lost ranges may fill this many windows before they delay others. */
 const LOST_WINDOWS_MAX = 4
 
-/** `movedAtMs` is the last time at which the queue moved because an operation had succeeded. */
+/** `movedAtMs` is the last time at which the queue moved because the cluster had answered. */
 type Start = (movedAtMs: number) => void
 
 export interface WindowLimits {

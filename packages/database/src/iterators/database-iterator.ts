@@ -5,7 +5,7 @@ import type { Fixed, KeyEncoded } from '../level/call-types.js'
 import { boundOf, type Format, type Formatted, formatKey, formatValue } from '../level/formats.js'
 import type { DatabaseEntry } from '../options/read-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
-import { abort } from '../waiting.js'
+import { abort, onAbort } from '../waiting.js'
 import { PageReader } from './page-reader.js'
 
 /** An internal option of reads, which gives `getEntry` and `entries` the version and the expiry. */
@@ -47,6 +47,7 @@ type Entry = [Formatted | undefined, Formatted | undefined]
 export class DatabaseIterator extends AbstractIterator<object, unknown, unknown> {
   readonly #deps: IteratorDeps
   readonly #options: IteratorOptions
+  readonly #stopListening: (() => void) | undefined
   readonly #reader: PageReader
   #page: readonly ScanEntry[] = []
   #position = 0
@@ -60,7 +61,7 @@ export class DatabaseIterator extends AbstractIterator<object, unknown, unknown>
     const version = (): Promise<Version> => snapshot.version(cancellation)
     this.#reader = new PageReader({ store, span, reverse, values, limit: this.limit, version })
     if (signal?.aborted) this.#cancel()
-    else signal?.addEventListener('abort', this.#cancel)
+    else if (signal) this.#stopListening = onAbort(signal, this.#cancel)
   }
 
   readonly #cancel = (): void => abort(this.#deps.cancellation, this.#options.signal?.reason)
@@ -96,7 +97,7 @@ export class DatabaseIterator extends AbstractIterator<object, unknown, unknown>
   async _close(): Promise<void> {
     this.#page = []
     this.#position = 0
-    this.#options.signal?.removeEventListener('abort', this.#cancel)
+    this.#stopListening?.()
     this.#cancel()
     await this.#reader.close()
     await this.#deps.snapshot.close()

@@ -11,7 +11,7 @@ import {
 import { isCheck } from '../options/write-options.js'
 import { isTraced, trace } from '../tracing.js'
 import type { TransactionScope } from '../transactions/transaction-scope.js'
-import { afterOpening, type Lifecycle, untilAborted, withCancellation } from '../waiting.js'
+import { afterOpening, type Lifecycle, untilAborted, withCancellation, withoutCancellation } from '../waiting.js'
 import { type Encoding, type Encodings, encodePrefix } from './formats.js'
 import { findMsgpack, MSGPACK } from './msgpack.js'
 
@@ -45,6 +45,7 @@ interface Iterator {
 interface Inherited extends Encodings, Lifecycle {
   readonly hooks: { readonly prewrite: object }
   listenerCount(event: string): number
+  emit(event: string | symbol, ...args: unknown[]): boolean
   get(key: unknown, options?: Options): Promise<unknown>
   getMany(keys: unknown[], options?: Options): Promise<unknown>
   getSync(key: unknown, options?: Options): unknown
@@ -95,6 +96,13 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
 
     override valueEncoding<V>(encoding?: unknown): Encoding<V> {
       return encoding === MSGPACK.name ? findMsgpack(this, super.valueEncoding<V>) : super.valueEncoding(encoding)
+    }
+
+    override emit(event: string | symbol, ...args: unknown[]): boolean {
+      const [what] = args
+      if (event === 'write' && Array.isArray(what)) args[0] = what.map(withoutCancellation)
+      else if (event === 'clear' && what) args[0] = withoutCancellation(what)
+      return super.emit(event, ...args)
     }
 
     override get(key: unknown, options?: Options): Promise<unknown> {

@@ -38,9 +38,9 @@ export class OuterWrites {
         if (checksReads) this.#trace?.read.push({ start: key, end: keyAfter(key) })
         return host.get(key, ...rest)
       },
-      scan: (plan) => {
+      scan: (plan, call) => {
         if (checksReads) this.#trace?.read.push(plan)
-        return host.scan(plan)
+        return host.scan(plan, call)
       },
       commit: (change) =>
         host.commit(change).then(

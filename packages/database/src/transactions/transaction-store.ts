@@ -34,7 +34,7 @@ export class TransactionStore implements DatabaseStore {
   }
 
   get(key: Key, at: Version, done: ReadDone, call?: Call): void {
-    unlessCancelled(call?.cancellation, this.#view.get(key, this.#snapshots.get(at))).then(
+    unlessCancelled(call?.cancellation, this.#view.get(key, this.#snapshots.get(at), call)).then(
       (found) => done(undefined, found),
       (error) => done(error, undefined),
     )
@@ -68,7 +68,7 @@ export class TransactionStore implements DatabaseStore {
   }
 
   scan({ at, ...plan }: ScanPlan, call?: Call): Promise<ScanPage> {
-    return unlessCancelled(call?.cancellation, this.#view.scan(plan, this.#snapshots.get(at)!))
+    return unlessCancelled(call?.cancellation, this.#view.scan(plan, this.#snapshots.get(at)!, call))
   }
 
   async openSnapshot(): Promise<OpenSnapshot> {

@@ -77,18 +77,26 @@ function hostOf(
   fencing: Fencing | undefined,
   cancellation: Cancellation | undefined,
 ): StoreTransactions {
-  const host = cancellation === undefined ? store : cancellable(store, { cancellation })
+  const host = cancellation === undefined ? store : cancellable(store, cancellation)
   return fencing === undefined ? host : fenced(host, fencing)
 }
 
 /** A commit brings its own `call`. */
-function cancellable(host: StoreTransactions, call: Call): StoreTransactions {
+function cancellable(host: StoreTransactions, cancellation: Cancellation): StoreTransactions {
   const { reserve } = host
+  const call = { cancellation }
+  // A read that has its own cancellation also ends with the transaction.
+  const read = <Result>(ofRead: Call | undefined, start: (call: Call) => Promise<Result>): Promise<Result> => {
+    const own = ofRead?.cancellation
+    if (own === undefined) return start(call)
+    const stopListening = cancellation.onEnd((error) => own.abort(() => error))
+    return start(ofRead!).finally(stopListening)
+  }
   return {
     ...host,
     openSnapshot: () => host.openSnapshot(call),
-    get: (key, at) => host.get(key, at, call),
-    scan: (plan) => host.scan(plan, call),
+    get: (key, at, ofRead) => read(ofRead, (call) => host.get(key, at, call)),
+    scan: (plan, ofRead) => read(ofRead, (call) => host.scan(plan, call)),
     ...(reserve && { reserve: (plan) => reserve(plan, call) }),
   }
 }

@@ -2,7 +2,7 @@ import { CordilleraError, Deferred, type Version } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
 import { AbortError } from '../level/level-error.js'
 import type { StoreWatch } from '../store/database-store.js'
-import type { Lifecycle } from '../waiting.js'
+import { type Lifecycle, onAbort } from '../waiting.js'
 
 /** A store's watch that waits for its database to open, and ends with the database or a signal. */
 export class AttachedWatch {
@@ -13,6 +13,7 @@ export class AttachedWatch {
   readonly #db: Lifecycle
   readonly #signal: AbortSignal | undefined
   readonly #opening: Promise<StoreWatch>
+  readonly #stopListening: (() => void) | undefined
   #watch: StoreWatch | undefined
   #isAborted = false
   #stopWaiting = (): void => {}
@@ -30,7 +31,7 @@ export class AttachedWatch {
     this.started = this.#start.promise
     this.#opening.then((watch) => watch.started).then(this.#start.resolve, this.#start.reject)
     if (signal?.aborted) this.#onAbort()
-    else signal?.addEventListener('abort', this.#onAbort)
+    else if (signal) this.#stopListening = onAbort(signal, this.#onAbort)
   }
 
   /** Returns undefined once the watch is closed. */
@@ -52,7 +53,7 @@ export class AttachedWatch {
 
   async close(): Promise<void> {
     this.isClosed = true
-    this.#signal?.removeEventListener('abort', this.#onAbort)
+    this.#stopListening?.()
     this.#db.detachResource(this)
     if (this.#watch === undefined) this.#start.reject(new CordilleraError('CLOSED', { detail: 'the watch is closed' }))
     else this.#watch.close()

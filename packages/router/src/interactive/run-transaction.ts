@@ -88,8 +88,8 @@ async function runOnce<Result>(
     const view = new TransactionView({
       at: snapshot.version,
       isolation,
-      get: (key, at) => host.get(key, at),
-      scan: (plan) => host.scan(plan),
+      get: (key, at, call) => host.get(key, at, call),
+      scan: (plan, call) => host.scan(plan, call),
     })
     const result = await act(view)
     const change = view.end()

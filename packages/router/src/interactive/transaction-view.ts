@@ -1,4 +1,4 @@
-import { badRequest, type Key, type Version } from '@cordillera/base'
+import { badRequest, type Cancellation, type Key, type Version } from '@cordillera/base'
 import {
   expiryOfPut,
   type Fence,
@@ -39,12 +39,17 @@ export interface Lifetime {
 
 type ViewPlan = Omit<ScanPlan, 'at'>
 
+/** Lets the caller of a single read abort it. */
+export interface ReadCall {
+  readonly cancellation?: Cancellation | undefined
+}
+
 export interface TransactionViewDeps {
   /** A snapshot that stays open until the transaction ends. */
   readonly at: Version
   readonly isolation: Isolation
-  readonly get: (key: Key, at: Version) => Promise<VersionedValue | undefined>
-  readonly scan: (plan: ScanPlan) => Promise<ScanPage>
+  readonly get: (key: Key, at: Version, call?: ReadCall) => Promise<VersionedValue | undefined>
+  readonly scan: (plan: ScanPlan, call?: ReadCall) => Promise<ScanPage>
 }
 
 /**
@@ -72,17 +77,17 @@ export class TransactionView {
     return this.#buffer.snapshot()
   }
 
-  async get(key: Key, written?: Written): Promise<VersionedValue | undefined> {
+  async get(key: Key, written?: Written, call?: ReadCall): Promise<VersionedValue | undefined> {
     if (this.#buffer.has(key, written)) return this.#buffer.get(key, written)
     const { at, isolation, get } = this.#deps
-    const found = await get(key, at)
+    const found = await get(key, at, call)
     if (isolation === 'serializable') this.#reads.addKey(key, found !== undefined)
     return found
   }
 
   /** After a full page, `more` may be true although the transaction has deleted all other keys. */
-  scan(plan: ViewPlan, written: Written = this.written): Promise<ScanPage> {
-    return this.#buffer.scan(plan, written, (part) => this.#read(part))
+  scan(plan: ViewPlan, written: Written = this.written, call?: ReadCall): Promise<ScanPage> {
+    return this.#buffer.scan(plan, written, (part) => this.#read(part, call))
   }
 
   write(key: Key, value: Uint8Array | undefined, lifetime?: Lifetime): void {
@@ -137,9 +142,9 @@ export class TransactionView {
     return { at: this.#deps.at, mutations, reads: this.#reads.spans }
   }
 
-  async #read(plan: ViewPlan): Promise<ScanPage> {
+  async #read(plan: ViewPlan, call: ReadCall | undefined): Promise<ScanPage> {
     const { at, isolation, scan } = this.#deps
-    const page = await scan({ ...plan, at })
+    const page = await scan({ ...plan, at }, call)
     if (isolation === 'serializable') this.#reads.addSpan(coveredBy(plan, page), page.entries)
     return page
   }
