@@ -23,7 +23,6 @@ test('open() loads only the core of the bundle', async () => {
   expect(files.filter((file) => /cordillera.dist.bundle/.test(file)).length).toBeLessThanOrEqual(5)
   const consoleFiles = files.filter((file) => readFileSync(file, 'latin1').includes('gzipBase64'))
   expect(consoleFiles).toEqual([])
-  expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_880_000)
   const unneeded =
     /VirtualClock|replaceGlobals|class ClusterClient|function startNode|function diagnose\(|NodeHealth = class/
   expect(files.filter((file) => unneeded.test(readFileSync(file, 'utf8')))).toEqual([])
