@@ -46,3 +46,46 @@ it('an empty batch does not report a sync once the database is closing', async (
   void db.close()
   await expect(db.batch([], { sync: true })).rejects.toMatchObject({ code: 'LEVEL_DATABASE_NOT_OPEN' })
 })
+
+it('every call on a sublevel ends if the database closes as soon as it has opened', async () => {
+  for (let jobs = 0; jobs < 12; jobs++) {
+    const { db } = fakeDatabase()
+    const users = db.sublevel('users')
+    let ended = 0
+    for (const call of [users.iterator().all(), users.get('ada')]) void call.catch(() => {}).then(() => ended++)
+    await db.open()
+    for (let job = 0; job < jobs; job++) await undefined
+    await db.close()
+    await new Promise(setImmediate)
+    expect(ended).toBe(2)
+  }
+})
+
+it('close() ends while a sublevel closes and opens again', async () => {
+  const { db } = fakeDatabase()
+  const users = db.sublevel('users')
+  await users.open()
+  const ended: string[] = []
+  for (const call of [users.close(), users.open(), db.close()]) {
+    call.then(
+      () => ended.push('done'),
+      (error) => ended.push(error.code),
+    )
+  }
+  await new Promise(setImmediate)
+  expect([ended.sort(), db.status]).toEqual([['LEVEL_DATABASE_NOT_OPEN', 'done', 'done'], 'closed'])
+})
+
+it('close() ends if a sublevel closes and opens again while it waits for its database', async () => {
+  for (let jobs = 0; jobs < 12; jobs++) {
+    const { db } = fakeDatabase()
+    const users = db.sublevel('users')
+    void users.open().catch(() => {})
+    for (const call of [users.close(), users.open()]) void call.catch(() => {})
+    await db.open()
+    for (let job = 0; job < jobs; job++) await undefined
+    void db.close()
+    await new Promise(setImmediate)
+    expect(db.status).toBe('closed')
+  }
+})

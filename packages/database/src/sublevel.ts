@@ -3,6 +3,7 @@ import { badRequest } from '@cordillera/base'
 import {
   type AbstractBatchOptions,
   type AbstractDatabaseHooks,
+  type AbstractDeferOptions,
   type AbstractGetOptions,
   type AbstractIteratorOptions,
   AbstractSublevel,
@@ -99,6 +100,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
   readonly #root: Root
   readonly #options: Options
   #isDeclared = false
+  #pendingCloses = 0
 
   /** @internal */
   constructor(parent: Root | AnySublevel, name: string | string[], options: Options) {
@@ -255,14 +257,41 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
       // `abstract-level` wraps this in another LEVEL_DATABASE_NOT_OPEN.
       throw error.cause ?? error
     })
-    this.parent.attachResource(this)
+    if (this.#pendingCloses === 0) this.parent.attachResource(this)
     if (this[SCOPE] === undefined) this.#declare(false)
   }
 
   /** @internal `abstract-level` skips `_close` if the sublevel has not begun to open. */
   override close(): Promise<void> {
     this.#undeclare()
-    return super.close()
+    if (this[SCOPE] !== undefined) return super.close()
+    // An `open()` that follows waits for the parent, so a closing parent must not wait for it.
+    this.parent.detachResource(this)
+    this.#pendingCloses++
+    const closing = super.close()
+    const onSettled = (): void => {
+      if (--this.#pendingCloses === 0 && this.status === 'open') this.parent.attachResource(this)
+    }
+    // As in `Cordillera.close`, a passive `open()` waits without a handler on `closing`.
+    this.open({ passive: true }).then(onSettled, onSettled)
+    return closing
+  }
+
+  /**
+   * The parent may be closing again by the time that this sublevel has opened. An iterator that
+   * waited then throws, and `abstract-level` would forget all calls that waited after it.
+   *
+   * @internal
+   */
+  override defer(run: () => void, options?: AbstractDeferOptions): void {
+    if (typeof run !== 'function') throw new TypeError('The first argument must be a function')
+    super.defer(() => {
+      try {
+        run()
+      } catch (error) {
+        if ((error as { code?: unknown }).code !== 'LEVEL_DATABASE_NOT_OPEN') throw error
+      }
+    }, options)
   }
 
   /** @internal */
