@@ -4,6 +4,7 @@ import { type Cordillera, connect, open } from 'cordillera'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compareWithModel, programs, type Target } from './support/api-model.js'
+import { inRealTime } from './support/lifecycle-model.js'
 import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
 import { sized } from './support/sized.js'
 
@@ -64,4 +65,23 @@ test('connect() agrees with the model while ranges split and merge', { timeout: 
   await compare({ db: closedAfterTest(connect(gateway.peerAddress)), reshape }, sized(15, 30))
   expect(done.split).toBeGreaterThan(0)
   expect(done.merge).toBeGreaterThan(0)
+})
+
+/** The other databases, and many more outages, are in `api-lifecycle.test.ts`. */
+test('connect() tells the truth while it aborts and closes, and its node restarts', {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  const { nodes } = await startCluster({ nodes: 1 })
+  const node = nodes[0]!
+  const outages = [
+    {
+      name: 'the node is killed',
+      begin: () => node.kill(),
+      end: async () => {
+        await node.start()
+        await node.waitUntilReady()
+      },
+    },
+  ]
+  await inRealTime(2 * SCALE, () => ({ create: () => connect(node.peerAddress), outages, givesUp: 'after an outage' }))
 })

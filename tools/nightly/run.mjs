@@ -13,6 +13,7 @@ const PARTS = {
   properties: 'CORDILLERA_SEED=random npm run unit',
   coverage: 'npm run unit -- --coverage',
   'api-model': 'TEST_FULL_SIZE=1 CORDILLERA_SEED=random npm run process -- test/api-model.test.ts',
+  'api-lifecycle': 'CORDILLERA_SEEDS=1..1000 npm run process -- test/api-lifecycle.test.ts',
   'raft-schedules': 'CORDILLERA_RUNS=10000 npm run unit -- packages/raft-core/src/cluster',
   'gets-model': 'node tools/nightly/gets-model.mjs',
   'placement-model': 'CORDILLERA_RUNS=40000 npm run unit -- --testTimeout 14400000 rules/unsteady.property',

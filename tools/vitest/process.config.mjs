@@ -5,7 +5,7 @@ import { SlowestFirst } from './slowest-first.mjs'
 import { TAGS } from './tags.mjs'
 
 /** `npm test` runs these. */
-const BASIC = ['test/{abstract-level,kills,sim}.test.ts']
+const BASIC = ['test/{abstract-level,api-lifecycle,kills,sim}.test.ts']
 /** `npm run check` adds these, and leaves the other files to `npm run test:full`. */
 const QUICK = ['test/{demo,etcd,reference,start-up}.test.ts']
 
