@@ -124,7 +124,9 @@ function warnIfLate(backend: Backend): void {
   const { client, clock } = backend
   if (client?.unreached === undefined || warned.has(backend)) return
   warned.add(backend)
-  const warn = () => client.unreached && warnOfWait(`connect() keeps trying, but ${client.unreached.message}`)
+  const advice = "Check that the cluster is running, and that you passed its nodes' --peer addresses, not --http"
+  const warn = () =>
+    client.unreached && warnOfWait(`connect() keeps trying, but ${client.unreached.message}. ${advice}`)
   waitAtMost(clock, LATE_MS, client.served).then(warn, () => {})
 }
 
