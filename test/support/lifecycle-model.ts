@@ -295,12 +295,14 @@ class Application {
 
   #close(): void {
     this.#call('close()', { hasSignal: false }, async ({ call }) => {
+      // While it waits for its turn, the database may open and start later calls.
+      const isQueued = this.#db.status !== 'open'
       await this.#closing(this.#db)
       const { atOnceMs, deadlineMs } = this.#target
       if (atOnceMs === undefined || this.#target.givesUp === 'at any time') return
       // A write with an unknown outcome may still be on its way, but an aborted read is over.
       const waitsMs = this.#history.calls
-        .filter((one) => one !== call && (one.start < call.start || (changesStatus(one) && one.outcome)))
+        .filter((one) => one !== call && (one.start < call.start || ((isQueued || changesStatus(one)) && one.outcome)))
         .map((one) => (one.outcome === 'OUTCOME_UNKNOWN' ? Math.max(one.startMs + deadlineMs, one.endMs) : one.endMs))
       const lateMs = performance.now() - Math.max(call.startMs, ...waitsMs)
       if (lateMs > CLOSE_MS) this.#history.fault(`${call.name} waited ${Math.round(lateMs)} ms for no call`)
