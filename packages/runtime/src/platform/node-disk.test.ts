@@ -158,3 +158,11 @@ it('tells a synced write that found no space from one whose sync has failed', as
   await expect(write(async () => {})).rejects.toMatchObject({ syscall: 'write' })
   await expect(write(full('fdatasync'))).rejects.toMatchObject({ syscall: 'fdatasync' })
 })
+
+it('does not continue a short synced write that hides a failed sync', async () => {
+  const datasync = () => Promise.reject(Object.assign(new Error(), { code: 'EIO', syscall: 'fdatasync' }))
+  const handle = { datasync, write: async () => ({ bytesWritten: 1 }) } as unknown as DiskHandle
+  const file = new NodeDiskFile(handle, handle)
+  await file.writeThrough([bytes('a')], 0)
+  await expect(file.writeThrough([bytes('ab')], 0)).rejects.toMatchObject({ syscall: 'fdatasync' })
+})

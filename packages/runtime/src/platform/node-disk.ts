@@ -131,7 +131,7 @@ export class NodeDiskFile implements DiskFile {
 
   async writeThrough(chunks: readonly Uint8Array[], position: number): Promise<void> {
     try {
-      await writeAll(this.#through ?? this.#handle, chunks, position)
+      await writeAll(this.#through ?? this.#handle, chunks, position, this.#through && this.#handle)
     } catch (error) {
       // With `O_DSYNC`, the error may come from the sync. Linux then reports it on each handle.
       if (this.#through !== undefined && isOutOfSpace(error)) await this.#handle.datasync()
@@ -158,13 +158,23 @@ export class NodeDiskFile implements DiskFile {
   }
 }
 
-async function writeAll(handle: DiskHandle, chunks: readonly Uint8Array[], position: number): Promise<void> {
+/**
+ * libuv reports an error that follows a partial write as a short write. With `O_DSYNC`, that error
+ * may be a failed sync, so `witness` is synced to reveal it before the rest is written again.
+ */
+async function writeAll(
+  handle: DiskHandle,
+  chunks: readonly Uint8Array[],
+  position: number,
+  witness?: DiskHandle,
+): Promise<void> {
   let rest = chunks
   let at = position
   while (rest.length > 0) {
     const written = await writeSome(handle, rest, at)
     at += written
     rest = skipBytes(rest, written)
+    if (rest.length > 0) await witness?.datasync()
   }
 }
 

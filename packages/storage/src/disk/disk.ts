@@ -38,7 +38,10 @@ export interface DiskFile {
    * `'write'` only if no sync has failed.
    */
   writeThrough(chunks: readonly Uint8Array[], position: number): Promise<void>
-  /** `fdatasync`: makes all earlier writes durable. */
+  /**
+   * `fdatasync`: makes all earlier writes durable. If it fails, the blocks that the file has gained
+   * since its last sync may never hold data again, until `truncate` frees them (decision 0023).
+   */
   sync(): Promise<void>
   truncate(size: number): Promise<void>
   /** Idempotent. Does not sync. */

@@ -78,6 +78,25 @@ describe('MemoryDisk', () => {
     expect(disk.contents('a').toString()).not.toContain('one')
   })
 
+  it.each([
+    ['new', '\0\0\0'],
+    ['synced', 'two'],
+    ['truncated', 'two'],
+  ])('after a failed sync and a second write, a %s sector holds %j', async (kind, expected) => {
+    await write('old')
+    if (kind === 'synced') await clock.run(file.sync())
+    await write('one')
+    disk.fail({ operation: 'sync', code: 'EIO' })
+    await expect(clock.run(file.sync())).rejects.toMatchObject({ code: 'EIO' })
+    disk.crash({ keep: 'all' })
+    if (kind === 'truncated') await clock.run(file.truncate(0))
+    await write('two')
+    await clock.run(file.sync())
+    expect(disk.contents('a').toString()).toBe('two')
+    disk.crash({ keep: 'none' })
+    expect(disk.contents('a').toString()).toBe(expected)
+  })
+
   it('injects faults and enforces its capacity', async () => {
     disk.fail({ operation: 'write', code: 'ENOSPC', times: 2 })
     await expect(write('x')).rejects.toMatchObject({ code: 'ENOSPC' })

@@ -47,6 +47,8 @@ export interface WrittenAt {
  * A deterministic in-memory disk that can lose power, for tests and the simulator.
  *
  * - As on Linux, bytes stay readable after a failed sync, but no later sync makes them durable.
+ * - As on ext4, a sector whose first sync failed reads as zeros after a power failure, even if later
+ *   writes and syncs succeeded. Only a truncation gives the file a sound one.
  * - Operations in flight at a crash never complete.
  * - A write fails if the caller changes its chunks before it completes.
  */

@@ -19,6 +19,10 @@ export class MemoryFile {
   #durableSize = 0
   /** Sectors in the order in which they were first written. */
   #unsynced = new Set<number>()
+  /** Sectors whose first write failed. They never become durable, unless the file frees them. */
+  readonly #unwritten = new Set<number>()
+  /** The sectors from this offset on have not been synced since the file got them. */
+  #settledSize = 0
   readonly #syncs = new Set<MemorySync>()
 
   get size(): number {
@@ -49,6 +53,8 @@ export class MemoryFile {
   truncate(size: number): void {
     truncatePages(this.#current, size)
     this.#size = size
+    this.#settledSize = Math.min(this.#settledSize, size)
+    for (const sector of this.#unwritten) if (sector * SECTOR_BYTES >= size) this.#unwritten.delete(sector)
   }
 
   /** Starts to sync the sectors that overlap the byte range. */
@@ -65,14 +71,20 @@ export class MemoryFile {
 
   endSync(sync: MemorySync): void {
     if (!this.#syncs.delete(sync)) return
-    for (const [sector, bytes] of sync.sectors) put(this.#durable, bytes, sector * SECTOR_BYTES)
+    for (const [sector, bytes] of sync.sectors) this.#persist(sector, bytes)
+    this.#settledSize = Math.min(sync.size, this.#size)
     this.#durableSize = sync.size
     truncatePages(this.#durable, sync.size)
   }
 
-  /** After a failed sync, the sectors stay readable but are never synced. */
+  /**
+   * After a failed sync, the sectors stay readable but are not synced. Writing them again helps only
+   * if they had been synced before. As on ext4, new ones read as zeros once the machine restarts.
+   */
   dropSync(sync: MemorySync): void {
-    this.#syncs.delete(sync)
+    if (!this.#syncs.delete(sync)) return
+    for (const sector of sync.sectors.keys())
+      if (sector * SECTOR_BYTES >= this.#settledSize) this.#unwritten.add(sector)
   }
 
   /** After a process crash, the sectors of running syncs count as unsynced again. */
@@ -88,6 +100,8 @@ export class MemoryFile {
     if (keep !== 'none') this.#keepSome(pending, keep)
     this.#current = clonePages(this.#durable)
     this.#size = this.#durableSize
+    this.#settledSize = this.#size
+    this.#unwritten.clear()
     this.#unsynced = new Set()
     this.#syncs.clear()
   }
@@ -104,6 +118,7 @@ export class MemoryFile {
     put(this.#durable, bytes, offset)
     this.#size = Math.max(this.#size, offset + bytes.length)
     this.#durableSize = Math.max(this.#durableSize, offset + bytes.length)
+    this.#settledSize = Math.max(this.#settledSize, offset + bytes.length)
   }
 
   truncateDurably(size: number): void {
@@ -118,6 +133,7 @@ export class MemoryFile {
     copy.#durable = clonePages(this.#current)
     copy.#size = this.#size
     copy.#durableSize = this.#size
+    copy.#settledSize = this.#size
     return copy
   }
 
@@ -130,7 +146,7 @@ export class MemoryFile {
       const isKept = mode === 1 || (mode === 2 && position < upTo) || (mode === 3 && random.below(2) === 0)
       position++
       if (!isKept) continue
-      put(this.#durable, bytes, sector * SECTOR_BYTES)
+      this.#persist(sector, bytes)
       end = Math.max(end, (sector + 1) * SECTOR_BYTES)
     }
     this.#durableSize = Math.min(Math.max(this.#durableSize, end), Math.max(this.#size, this.#durableSize))
@@ -138,6 +154,10 @@ export class MemoryFile {
       this.#durableSize = this.#size
       truncatePages(this.#durable, this.#size)
     }
+  }
+
+  #persist(sector: number, bytes: Buffer): void {
+    put(this.#durable, this.#unwritten.has(sector) ? ZEROS.subarray(0, SECTOR_BYTES) : bytes, sector * SECTOR_BYTES)
   }
 
   #sector(sector: number): Buffer {

@@ -15,7 +15,7 @@ import { type Layout, layOut, type PendingRecord, pendingBytes, type RecordOwner
 import type { Recovered } from './recovery.js'
 import type { ResourceWait } from './resource-wait.js'
 import type { Run } from './run-table.js'
-import { roundUpToSector, SEGMENT_HEADER_BYTES } from './segment-format.js'
+import { roundUpToSector, SEGMENT_HEADER_BYTES, writeSyncedSize } from './segment-format.js'
 import type { SegmentPool } from './segment-pool.js'
 import { type Segment, type SegmentTable, truncateSegment } from './segment-table.js'
 
@@ -132,6 +132,17 @@ export class BatchWriter {
     if (pool.smallBytes === segmentBytes || clock.now() - this.#openedAtMs < BUSY_FILL_MS) return
     pool.shrink()
     await truncateSegment(segments.active, this.#position + pool.smallBytes)
+  }
+
+  /**
+   * Spares the next start from renewing the tail of a file that has grown. Call it after the last
+   * sync. The note needs no sync itself, and a disk that has no room for it may refuse it.
+   */
+  async noteSyncedSize(): Promise<void> {
+    const { file, allocatedBytes } = this.#options.segments.active
+    await writeSyncedSize(file, allocatedBytes).catch((error: unknown) => {
+      if (!isRefusedWrite(error)) throw error
+    })
   }
 
   /** False while the run's batch is laid out but not yet on disk. */

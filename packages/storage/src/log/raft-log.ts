@@ -351,6 +351,7 @@ export class RaftLog {
       await this.#carry.stop()
       await this.#commit.close()
       this.#audit()
+      await this.#writer.noteSyncedSize()
       if (isTrimming) await this.#writer.trim()
     } catch (error) {
       // Every flush that has resolved is durable, and the next start drops the unfinished batch.

@@ -6,8 +6,9 @@ import { BatchKind, type BatchSummary, tryReadBatchHeader } from './batch-header
 import type { GroupImage } from './group-image.js'
 import { Replay } from './replay.js'
 import { openSegmentFiles, type SegmentFile, SegmentReader } from './segment-files.js'
-import { SEGMENT_HEADER_BYTES } from './segment-format.js'
+import { SEGMENT_HEADER_BYTES, writeSyncedSize } from './segment-format.js'
 import { newSegment, SegmentTable } from './segment-table.js'
+import { finishRenewal, renewTail } from './segment-tail.js'
 import { earlyHeadersEnd, type WalkEnd, type WalkStep, walkSegment } from './segment-walk.js'
 
 export interface Recovered {
@@ -29,9 +30,21 @@ export interface Recovered {
  * The newest batch names the oldest segment to read. All other files are spares. A bad batch is a
  * torn write unless a later one proves that it was durable. A missing segment is unattributed damage.
  *
- * Recovery writes only to the tail of the log, to make what it has found there durable.
+ * Recovery writes only to the tail of the log, to make what it has found there durable. It also
+ * frees all blocks whose first sync may have failed (decision 0023).
  */
 export async function recover(disk: Disk, logger: Logger): Promise<Recovered> {
+  await finishRenewal(disk)
+  const recovered = await replaySegments(disk, logger)
+  const spares: SegmentFile[] = []
+  for (const spare of recovered.spares) {
+    if (spare.syncedBytes < spare.bytes) await spare.file.truncate(spare.syncedBytes)
+    spares.push({ ...spare, bytes: spare.syncedBytes })
+  }
+  return { ...recovered, spares }
+}
+
+async function replaySegments(disk: Disk, logger: Logger): Promise<Recovered> {
   const reader = new SegmentReader()
   const files = await openSegmentFiles(disk, reader)
   const bySequence = await filesBySequence(files, reader)
@@ -43,7 +56,7 @@ export async function recover(disk: Disk, logger: Logger): Promise<Recovered> {
   const { headSequence, lastSequence } = newest
   const inLog = new Map([...bySequence].filter(([sequence]) => sequence >= headSequence && sequence <= lastSequence))
   const spares = files.filter((file) => inLog.get(file.sequence ?? 0) !== file)
-  const reading = new LogRecovery(inLog, newest, logger)
+  const reading = new LogRecovery(disk, inLog, newest, logger)
   for (let sequence = headSequence; sequence <= lastSequence; sequence++) await reading.read(sequence)
   return reading.finish(lastSequence, spares)
 }
@@ -109,6 +122,7 @@ async function filesBySequence(
 }
 
 class LogRecovery {
+  readonly #disk: Disk
   readonly #files: ReadonlyMap<number, SegmentFile>
   readonly #segments = new SegmentTable()
   readonly #replay = new Replay(this.#segments)
@@ -120,7 +134,8 @@ class LogRecovery {
   /** In the file of `#last`, no batch from this offset on is known to be durable. */
   #unprovenAt = SEGMENT_HEADER_BYTES
 
-  constructor(files: ReadonlyMap<number, SegmentFile>, newest: Newest, logger: Logger) {
+  constructor(disk: Disk, files: ReadonlyMap<number, SegmentFile>, newest: Newest, logger: Logger) {
+    this.#disk = disk
     this.#files = files
     this.#newest = newest
     this.#logger = logger
@@ -161,6 +176,8 @@ class LogRecovery {
     for (const { file } of segments) assert(!spares.some((spare) => spare.file === file), 'no segment is also a spare')
     this.#assertContinuesAfterLast(position, nextSequence)
     await this.#rewriteTail()
+    const active = this.#files.get(nextSequence)
+    if (active && active !== this.#last?.file) await this.#dropUnsyncedBlocks(active, at)
     this.#logger.info('log-recovered', { segments: segments.count, groups: images.size, batch: nextNumber - 1 })
     return { segments, images, position, nextSequence, nextNumber, previous, hasUnattributedDamage, spares }
   }
@@ -211,8 +228,25 @@ class LogRecovery {
     const from = this.#unprovenAt
     const keptEnd = step.at + step.summary.byteLength
     const bytes = file === this.#newest.file ? this.#newest.bytes : await this.#reader.read(file)
-    const zeros = Buffer.alloc(earlyHeadersEnd(bytes, file.sequence!, keptEnd) - keptEnd)
+    if (keptEnd > file.syncedBytes) {
+      await renewTail(this.#disk, file.file, { slot: file.slot, at: from, bytes: bytes.subarray(from, keptEnd) })
+      this.#segments.find(file.sequence!).allocatedBytes = keptEnd
+      return
+    }
+    await this.#dropUnsyncedBlocks(file, keptEnd)
+    const zerosEnd = earlyHeadersEnd(bytes.subarray(0, file.syncedBytes), file.sequence!, keptEnd)
+    const zeros = Buffer.alloc(zerosEnd - keptEnd)
     await file.file.write([Buffer.concat([bytes.subarray(from, keptEnd), zeros])], from)
     await file.file.sync()
+  }
+
+  /** Cuts off the blocks that a torn write may have added. The first `keptBytes` must be durable. */
+  async #dropUnsyncedBlocks({ file, bytes, syncedBytes, sequence }: SegmentFile, keptBytes: number): Promise<void> {
+    const size = Math.max(syncedBytes, keptBytes)
+    if (size >= bytes) return
+    await writeSyncedSize(file, size)
+    await file.truncate(size)
+    await file.sync()
+    this.#segments.find(sequence!).allocatedBytes = size
   }
 }

@@ -1,7 +1,13 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError } from '@cordillera/base'
 import { type Disk, type DiskFile, SECTOR_BYTES } from '../disk/disk.js'
-import { encodeUnusedMark, SEGMENT_HEADER_BYTES, segmentSlot, tryDecodeSegmentHeader } from './segment-format.js'
+import {
+  decodeSyncedSize,
+  encodeUnusedMark,
+  SEGMENT_HEADER_BYTES,
+  segmentSlot,
+  tryDecodeSegmentHeader,
+} from './segment-format.js'
 import { highestSequence } from './segment-walk.js'
 
 export interface SegmentFile {
@@ -11,6 +17,8 @@ export interface SegmentFile {
   /** From the file's header, or else from its batches. Undefined if neither is readable. */
   readonly sequence: number | undefined
   readonly hasUnusedMark: boolean
+  /** The file's synced size. A sync of the blocks beyond it may have failed. */
+  readonly syncedBytes: number
 }
 
 /** Segments are read into memory, so larger files are rejected. */
@@ -31,7 +39,7 @@ export async function openSegmentFiles(disk: Disk, reader: SegmentReader): Promi
     await file.read(header, 0)
     const sequence = tryDecodeSegmentHeader(header) ?? highestSequence(await reader.read(found))
     const hasUnusedMark = header.subarray(SEGMENT_HEADER_BYTES).equals(encodeUnusedMark(sequence ?? 0))
-    files.push({ ...found, sequence, hasUnusedMark })
+    files.push({ ...found, sequence, hasUnusedMark, syncedBytes: decodeSyncedSize(header, bytes) })
   }
   return files
 }

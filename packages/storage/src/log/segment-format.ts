@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import { CordilleraError, Protocol } from '@cordillera/base'
-import { SECTOR_BYTES } from '../disk/disk.js'
+import { type DiskFile, SECTOR_BYTES } from '../disk/disk.js'
 
 /**
  * A segment file starts with two copies of its header, 2 KiB apart. Sector-aligned batches follow.
@@ -16,6 +16,9 @@ const FORMAT_VERSION = Protocol.first
 const SEGMENT_MAGIC = 0x47455343 // "CSEG"
 const HEADER_COPIES_AT = [0, 2048] as const
 const COPY_BYTES = 20
+/** The synced size has a sector of its own, because it changes while the segment is in use. */
+const SYNCED_SIZE_AT = 1024
+const SYNCED_SIZE_BYTES = 8
 const NAME = /^raft-log-(\d{1,9})$/
 
 export function segmentName(slot: number): string {
@@ -28,8 +31,9 @@ export function segmentSlot(name: string): number | undefined {
   return match ? Number(match[1]) : undefined
 }
 
-export function encodeSegmentHeader(sequence: number): Buffer {
+export function encodeSegmentHeader(sequence: number, syncedBytes = 0): Buffer {
   const bytes = Buffer.alloc(SEGMENT_HEADER_BYTES)
+  if (syncedBytes > 0) bytes.set(encodeSyncedSize(syncedBytes), SYNCED_SIZE_AT)
   for (const at of HEADER_COPIES_AT) {
     bytes.writeUInt32LE(SEGMENT_MAGIC, at)
     bytes.writeUInt32LE(FORMAT_VERSION, at + 4)
@@ -65,6 +69,28 @@ export function tryDecodeSegmentHeader(bytes: Buffer): number | undefined {
     sequence = Math.max(sequence ?? 0, tryReadU53(bytes, at + 8) ?? 0)
   }
   return sequence
+}
+
+/**
+ * Notes in the header that every block up to `bytes` has been synced without an error (decision
+ * 0023). A file that is to shrink needs this note first.
+ */
+export function writeSyncedSize(file: DiskFile, bytes: number): Promise<void> {
+  return file.write([encodeSyncedSize(bytes)], SYNCED_SIZE_AT)
+}
+
+function encodeSyncedSize(bytes: number): Buffer {
+  const note = Buffer.alloc(SYNCED_SIZE_BYTES)
+  note.writeUInt32LE(bytes, 0)
+  note.writeUInt32LE(crc32(note.subarray(0, 4)), 4)
+  return note
+}
+
+/** Returns 0 if the note is missing or damaged, or if the file has been cut shorter since. */
+export function decodeSyncedSize(header: Buffer, fileBytes: number): number {
+  const note = header.subarray(SYNCED_SIZE_AT, SYNCED_SIZE_AT + SYNCED_SIZE_BYTES)
+  const bytes = note.length === SYNCED_SIZE_BYTES ? note.readUInt32LE(0) : 0
+  return bytes <= fileBytes && note.equals(encodeSyncedSize(bytes)) ? bytes : 0
 }
 
 export function writeU53(buffer: Buffer, at: number, value: number): void {

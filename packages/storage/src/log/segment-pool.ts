@@ -10,6 +10,7 @@ import {
   waitAtMost,
 } from '@cordillera/base'
 import type { Disk, DiskFile } from '../disk/disk.js'
+import { isRefusedWrite } from './log-failure.js'
 import type { ResourceWait } from './resource-wait.js'
 import { encodeSegmentHeader, encodeUnusedMark, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment, truncateSegment } from './segment-table.js'
@@ -177,7 +178,7 @@ export class SegmentPool {
     const allocatedBytes = await this.#zero(file, from, preparation)
     const { sequence } = preparation
     const segment = await this.#untilDone(preparation, async () => {
-      await file.write([encodeSegmentHeader(sequence), encodeUnusedMark(sequence)], 0)
+      await file.write([encodeSegmentHeader(sequence, allocatedBytes), encodeUnusedMark(sequence)], 0)
       return newSegment(sequence, slot, file, Math.max(allocatedBytes, SEGMENT_HEADER_BYTES))
     })
     // Also covers a recycled file, which needed no new space.
@@ -230,9 +231,9 @@ export class SegmentPool {
         await this.#holdBack(preparation, RETRY_MS)
         continue
       }
+      const end = Math.min(at + zeroChunkBytes, this.targetBytes)
+      let written = at
       try {
-        const end = Math.min(at + zeroChunkBytes, this.targetBytes)
-        let written = at
         while (written < end && !preparation.isUrgent) {
           const piece = zeros.subarray(0, end - written)
           await file.write([piece], written)
@@ -242,6 +243,8 @@ export class SegmentPool {
         at = written
         await nextTurn(clock)
       } catch (error) {
+        // Writing these blocks again would not make them safe, so the next attempt needs new ones.
+        if (!isRefusedWrite(error)) await file.truncate(at)
         await this.#waitInBackground(error, preparation)
       }
     }

@@ -1,5 +1,6 @@
 import { assert } from '@cordillera/base'
 import type { DiskFile } from '../disk/disk.js'
+import { writeSyncedSize } from './segment-format.js'
 
 export interface Segment {
   readonly sequence: number
@@ -96,6 +97,7 @@ export class SegmentTable {
 /** Frees the space after `bytes`, where the segment must have no batch. */
 export async function truncateSegment(segment: Segment, bytes: number): Promise<Segment> {
   segment.allocatedBytes = Math.min(segment.allocatedBytes, bytes)
+  await writeSyncedSize(segment.file, segment.allocatedBytes)
   await segment.file.truncate(segment.allocatedBytes)
   await segment.file.sync()
   return segment

@@ -25,6 +25,8 @@ export class SnapshotFiles {
   append(replicaId: ReplicaId, chunk: Uint8Array, isLast: boolean): Promise<void> {
     return this.#run(async () => {
       const open = await this.#opened(replicaId, true)
+      // If a removal has failed, the file may still have the blocks of a failed sync.
+      if (open.bytes === 0) await open.file.truncate(0)
       const length = Buffer.alloc(LENGTH_BYTES)
       length.writeUInt32LE(chunk.length)
       await open.file.write([length, chunk], open.bytes)
