@@ -113,11 +113,18 @@ export function isOutOfDescriptors(error: unknown): boolean {
   return code === 'EMFILE' || code === 'ENFILE'
 }
 
-/** True for the system's errors about a full disk, or a user's exhausted quota. */
+/** EDQUOT on Linux, and on macOS and the BSDs. Node.js 20 has no name for it. */
+const QUOTA_ERRNOS: readonly unknown[] = [-122, -69]
+/** LevelDB reports only the system's message, whose wording depends on the C library. */
+const NO_SPACE_TEXT = /: (?:No space left on device|(?:Dis[kc] )?quota exceeded|There is not enough space on the disk)/i
+
+/** The advice for a write that the system has refused. `df` shows neither quotas nor inodes. */
+export const MAKE_ROOM = 'Free some space, or check the disk quota and the free inodes'
+
+/** True if the system or LevelDB reports that space, inodes or a quota have run out. */
 export function isOutOfSpace(error: unknown): boolean {
-  const { code, errno } = error as { code?: unknown; errno?: unknown }
-  // Node.js has no name for EDQUOT, which is 122 on Linux.
-  return code === 'ENOSPC' || code === 'EDQUOT' || errno === -122
+  const { code, errno, message } = (error ?? {}) as { code?: unknown; errno?: unknown; message?: unknown }
+  return code === 'ENOSPC' || code === 'EDQUOT' || QUOTA_ERRNOS.includes(errno) || NO_SPACE_TEXT.test(String(message))
 }
 
 export function hasCode(error: unknown, code: ErrorCode): boolean {

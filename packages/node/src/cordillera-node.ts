@@ -6,6 +6,7 @@ import {
   type Diagnosis,
   type Incarnation,
   InvariantViolation,
+  MAKE_ROOM,
   type NodeId,
   OwnProtocol,
   Rest,
@@ -648,7 +649,7 @@ export class CordilleraNode {
   #failBlockedReads(): void {
     const { lacking, writingForMs } = this.#opened.log.stats
     if (!isStandalone(this.#opened.config) || lacking !== 'space' || writingForMs < BLOCKED_READ_MS) return
-    const detail = 'the disk is so full that only plain gets work. Free some space'
+    const detail = `the disk is so full that only plain gets work. ${MAKE_ROOM}`
     // A read that has only just begun may need nothing from the log.
     const beforeMs = this.#opened.platform.clock.now() - SECOND_MS
     this.snapshots.failOpening(new CordilleraError('DISK_FULL', { detail }), beforeMs)

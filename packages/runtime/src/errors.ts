@@ -1,5 +1,12 @@
 import { isNativeError } from 'node:util/types'
-import { CordilleraError, hasCode, isOutOfDescriptors, isOutOfSpace, tooManyOpenFiles } from '@cordillera/base'
+import {
+  CordilleraError,
+  hasCode,
+  isOutOfDescriptors,
+  isOutOfSpace,
+  MAKE_ROOM,
+  tooManyOpenFiles,
+} from '@cordillera/base'
 
 export function invalidConfig(detail: string, cause?: unknown): CordilleraError {
   return new CordilleraError('CONFIG_INVALID', { detail, cause })
@@ -24,15 +31,13 @@ export function explainOpenFailure(error: unknown): unknown {
   const full = lackOfSpaceIn(error)
   // `CONFIG_INVALID` already names the temporary directory.
   if (full === undefined || hasCode(error, 'CONFIG_INVALID')) return error
-  const detail = `the disk is too full to open the database (${full.message}); free some space and try again`
+  const detail = `the disk is too full to open the database (${full.message}). ${MAKE_ROOM}`
   return new CordilleraError('DISK_FULL', { detail, cause: error })
 }
 
 /** The innermost of the error and its causes that reports a full disk, if any. */
 export function lackOfSpaceIn(error: unknown): Error | undefined {
-  return causeChain(error).findLast(
-    (cause) => isOutOfSpace(cause) || cause.code === 'DISK_FULL' || cause.message.includes(': No space left on device'),
-  )
+  return causeChain(error).findLast((cause) => isOutOfSpace(cause) || cause.code === 'DISK_FULL')
 }
 
 /** Under Jest, the errors of Node.js and of native addons have another `Error` class. */

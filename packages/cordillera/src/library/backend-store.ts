@@ -6,6 +6,7 @@ import {
   hasCode,
   type Key,
   keyToText,
+  MAKE_ROOM,
   promised,
   type RequestOperation,
   type Version,
@@ -507,7 +508,7 @@ export class BackendStore implements DatabaseStore {
     const refusedLogin = this.#unreached(failure)
     if (refusedLogin !== undefined) return refusedLogin
     if (!this.#backend.isReopening) return stopped(failure)
-    const detail = 'a full disk has stopped the store. It opens again by itself once there is room'
+    const detail = `a full disk has stopped the store, which opens again by itself once there is room. ${MAKE_ROOM}`
     return new CordilleraError('DISK_FULL', { detail, cause: failure })
   }
 }

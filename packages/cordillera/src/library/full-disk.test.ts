@@ -1,5 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import { ClassicLevelEngine, NodeDisk } from '@cordillera/runtime'
+import { ClassicLevel } from 'classic-level'
 import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
 import { open } from './open.js'
@@ -30,19 +31,27 @@ function failOpens() {
   return vi.spyOn(ClassicLevelEngine, 'open').mockRejectedValue(new CordilleraError('DISK_FULL'))
 }
 
-it('opens again by itself after LevelDB has met a full disk', async () => {
+it.each(['No space left on device', 'Disk quota exceeded'])('opens again by itself after "%s"', async (why) => {
   const db = await opened()
-  failFlushes('No space left on device')
+  failFlushes(why)
   const attempts = failOpens()
   await codeOf(db.compactRange({ prefix: '' }))
   await expect.poll(() => attempts.mock.calls.length).toBeGreaterThan(0)
   expect([await codeOf(db.get('key')), await codeOf(db.put('lost', '1'))]).toEqual(['DISK_FULL', 'DISK_FULL'])
+  await expect(db.get('key')).rejects.toThrow(/quota.*inodes/)
   await expect(open(db.location).open()).rejects.toMatchObject({ cause: { code: 'DISK_FULL' } })
   vi.restoreAllMocks()
   await expect.poll(() => codeOf(db.put('new', '1'))).toBe('ok')
   await db.compactRange({ prefix: '' })
   await db.session().lock('job')
   expect([await db.keys().all(), db.getSync('key')]).toEqual([['key', 'new'], 'value'])
+})
+
+it('reports a full disk if LevelDB meets a quota while it opens', async () => {
+  const cause = new Error('IO error: 000003.log: Disk quota exceeded')
+  vi.spyOn(ClassicLevel.prototype, 'open').mockRejectedValue(new Error('Database failed to open', { cause }))
+  const refusal = { code: 'DISK_FULL', message: expect.stringMatching(/quota.*inodes/) }
+  await expect(open(scratchPath()).open()).rejects.toMatchObject({ cause: refusal })
 })
 
 it('stays stopped after any other failure of the disk', async () => {

@@ -1,4 +1,4 @@
-import { type Logger, silentLogger } from '@cordillera/base'
+import { type Logger, MAKE_ROOM, silentLogger } from '@cordillera/base'
 
 /** Says why the library waits, where giving up would be wrong. See `docs/limits.md`. */
 export function warnOfWait(message: string): void {
@@ -13,7 +13,7 @@ export const waitLogger: Logger = {
     if (event !== 'log-waiting' && event !== 'state-waiting') return
     const reason =
       fields?.lacking === 'space'
-        ? 'its disk is full. Free some space'
+        ? `its disk is full. ${MAKE_ROOM}`
         : 'this process has too many open files. Close some, or raise the limit (ulimit -n)'
     warnOfWait(`Writes to a Cordillera database may have to wait, because ${reason}`)
   },

@@ -1,4 +1,4 @@
-import { CordilleraError, conflict, mebibytes, type NodeId } from '@cordillera/base'
+import { CordilleraError, conflict, MAKE_ROOM, mebibytes, type NodeId } from '@cordillera/base'
 import {
   type BatchLimits,
   expiryOfOutcome,
@@ -63,7 +63,7 @@ export function diskFull({ leader, shortage }: RefusedReply, { rangeId, descript
   const subject = isAlone ? 'the disk is' : `too many disks of range ${rangeId} are`
   const refused = `${subject} nearly full; nothing was written`
   if (shortage === undefined) {
-    const next = isAlone ? 'Free some space' : 'Free some space on the nodes that cordillera doctor names'
+    const next = isAlone ? MAKE_ROOM : `${MAKE_ROOM} on the nodes that cordillera doctor names`
     return new CordilleraError('DISK_FULL', { detail: `${refused}. ${next}`, details: { rangeId } })
   }
   const { freeBytes, neededBytes, reserveBytes, isEmbedded } = shortage

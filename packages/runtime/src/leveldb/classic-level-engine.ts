@@ -1,7 +1,16 @@
 import type { Buffer } from 'node:buffer'
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { CordilleraError, hasCode, isOutOfDescriptors, type Key, type Logger, sleep } from '@cordillera/base'
+import {
+  CordilleraError,
+  hasCode,
+  isOutOfDescriptors,
+  isOutOfSpace,
+  type Key,
+  type Logger,
+  MAKE_ROOM,
+  sleep,
+} from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import {
   type BoundedSpan,
@@ -437,9 +446,8 @@ function openFailure(directory: string, error: unknown): CordilleraError {
     return new CordilleraError('DIRECTORY_IN_USE', { detail, details, cause })
   }
   const why = messageOf(cause)
-  // LevelDB has no error code for this, only a message.
-  if (why.includes('No space left on device')) {
-    const detail = `the disk is too full to open the state database in ${directory}; free some space and start again`
+  if (isOutOfSpace(cause)) {
+    const detail = `the disk is too full to open the state database in ${directory}. ${MAKE_ROOM}`
     return new CordilleraError('DISK_FULL', { detail, details, cause })
   }
   const detail = `the state database in ${directory} cannot be opened: ${why}`

@@ -1,12 +1,12 @@
 import type { Buffer } from 'node:buffer'
 import { constants } from 'node:fs'
 import { copyFile, mkdir, open, readdir, symlink } from 'node:fs/promises'
-import { constants as osConstants, tmpdir } from 'node:os'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, MAKE_ROOM } from '@cordillera/base'
 import { ClassicLevel } from 'classic-level'
 import { isOpenInThisProcess } from '../directory/directory-lock.js'
-import { causeChain, invalidConfig, messageOf } from '../errors.js'
+import { causeChain, invalidConfig, lackOfSpaceIn, messageOf } from '../errors.js'
 import { createTemporaryFolder } from './temporary-folder.js'
 import { verifyForeignFiles } from './verify-foreign-files.js'
 
@@ -33,13 +33,13 @@ export type ReadPages = (span: ForeignSpan, pageBytesMax?: number) => ForeignPag
  */
 export async function withForeignDatabase<T>(source: string, use: (read: ReadPages) => Promise<T>): Promise<T> {
   const scratch = await createTemporaryFolder('import').catch((cause) => {
-    if (isOutOfSpace(cause)) throw noRoomFor(source, cause)
+    if (lackOfSpaceIn(cause)) throw noRoomFor(source, cause)
     const problem = `the temporary directory ${tmpdir()} cannot be used (${cause.code})`
     throw invalidConfig(`${problem}. Set TMPDIR to a writable directory with room for a copy of ${source}`, cause)
   })
   const fail = (cause: unknown): never => {
     if (cause instanceof CordilleraError) throw cause
-    if (isOutOfSpace(cause)) throw noRoomFor(source, cause)
+    if (lackOfSpaceIn(cause)) throw noRoomFor(source, cause)
     const detail = `${source} cannot be read: ${messageOf(causeChain(cause).at(-1) ?? cause)}`
     throw new CordilleraError('DIRECTORY_INVALID', { detail, cause })
   }
@@ -55,20 +55,10 @@ export async function withForeignDatabase<T>(source: string, use: (read: ReadPag
   }
 }
 
-/** LevelDB reports only the system's message, and Node.js may have no code for a full quota. */
-function isOutOfSpace(error: unknown): boolean {
-  return causeChain(error).some(
-    ({ code, errno, message }) =>
-      code === 'ENOSPC' ||
-      errno === -osConstants.errno.EDQUOT ||
-      /No space left on device|quota exceeded/i.test(message),
-  )
-}
-
 function noRoomFor(source: string, cause: unknown): CordilleraError {
   const problem = `the temporary directory ${tmpdir()} has no room for a copy of ${source}`
   return new CordilleraError('DISK_FULL', {
-    detail: `${problem}. Free some space, or set TMPDIR to another disk`,
+    detail: `${problem}. ${MAKE_ROOM}. TMPDIR can name another disk`,
     cause,
   })
 }

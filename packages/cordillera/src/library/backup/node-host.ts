@@ -6,9 +6,10 @@ import { tmpdir } from 'node:os'
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import type { Codec, Files, Host, Scratch } from '@cordillera/backup'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, MAKE_ROOM } from '@cordillera/base'
 import {
   createTemporaryFolder,
+  lackOfSpaceIn,
   makeDirectory,
   measureVolume,
   messageOf,
@@ -149,9 +150,8 @@ const UNUSABLE = [
 function failAt(path: string): (cause: NodeJS.ErrnoException) => never {
   return (cause) => {
     if (cause instanceof CordilleraError) throw cause
-    // LevelDB reports only the system's message.
-    const isFull = /ENOSPC|EDQUOT|No space left|quota exceeded/i.test(messageOf(cause))
-    const code = isFull ? 'DISK_FULL' : UNUSABLE.includes(cause.code ?? '') ? 'CONFIG_INVALID' : 'DISK_FAILED'
-    throw new CordilleraError(code, { detail: `cannot use ${path}: ${messageOf(cause)}`, cause })
+    const detail = `cannot use ${path}: ${messageOf(cause)}`
+    if (lackOfSpaceIn(cause)) throw new CordilleraError('DISK_FULL', { detail: `${detail}. ${MAKE_ROOM}`, cause })
+    throw new CordilleraError(UNUSABLE.includes(cause.code ?? '') ? 'CONFIG_INVALID' : 'DISK_FAILED', { detail, cause })
   }
 }
