@@ -1,9 +1,12 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { deflateSync } from 'node:zlib'
+import { ManualClock, SeededRandom, silentLogger } from '@cordillera/base'
 import { MemoryDisk } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { Ballast, makeRoomToOpen } from './ballast.js'
 
 const MIB = 1 << 20
+
+let seed = 0
 
 class World {
   readonly clock = new ManualClock()
@@ -14,6 +17,7 @@ class World {
   readonly ballast = new Ballast({
     disk: this.disk,
     logger: silentLogger,
+    random: new SeededRandom(++seed),
     storeMonitor: this.storeMonitor,
     cleaner: this.state,
   })
@@ -38,6 +42,20 @@ it('grows to what a compaction needs, and only while there is plenty of room', a
   // It stops when only twice its final size is free.
   w.state.compactionBytes = 40 * MIB
   expect(await w.measure('ample', 30)).toBe(20)
+})
+
+it('consists of blocks that neither compress nor repeat, even in another store', async () => {
+  const blocks: Buffer[] = []
+  for (const w of [new World(), new World()]) {
+    w.state.compactionBytes = MIB / 2
+    await w.measure('ample', 3)
+    const file = await w.clock.run(w.disk.open('reserved-space', { create: false }))
+    const bytes = Buffer.alloc(MIB / 2)
+    await w.clock.run(file.read(bytes, 0))
+    expect(deflateSync(bytes).length).toBeGreaterThanOrEqual(bytes.length)
+    for (let at = 0; at < bytes.length; at += 4096) blocks.push(bytes.subarray(at, at + 4096))
+  }
+  expect(new Set(blocks.map((block) => block.toString('latin1'))).size).toBe(256)
 })
 
 it('gives its space to a log that waits for some', async () => {

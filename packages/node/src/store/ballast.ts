@@ -1,10 +1,11 @@
-import { type Logger, Semaphore } from '@cordillera/base'
+import { type Logger, type Random, Semaphore } from '@cordillera/base'
 import { defaultReserveBytes, type StoreMonitor } from '@cordillera/replicas'
 import type { Disk, StateCleaner } from '@cordillera/storage'
 
 export interface BallastDeps {
   readonly disk: Disk
   readonly logger: Logger
+  readonly random: Random
   readonly storeMonitor: Pick<StoreMonitor, 'freeBytes' | 'isShort' | 'isRoomWanted' | 'isLogBlocked'>
   readonly cleaner: Pick<StateCleaner, 'compactionBytes'>
 }
@@ -80,13 +81,30 @@ export class Ballast {
       }
       if (this.#bytes >= wantedBytes) return
       const stepBytes = Math.min(wantedBytes < STEP_BYTES ? SMALL_STEP_BYTES : STEP_BYTES, bytesMax - this.#bytes)
-      await file.write([new Uint8Array(stepBytes)], this.#bytes)
+      await file.write([noise(stepBytes, this.#deps.random)], this.#bytes)
       await file.sync()
       this.#bytes += stepBytes
     } finally {
       await file.close()
     }
   }
+}
+
+/**
+ * Bytes that a file system can neither compress nor deduplicate. Each call has its own seed, so no
+ * block repeats within a file, or in the file of another store. The generator is xorshift32, because
+ * a call of `random` for each word would hold up the event loop for longer.
+ */
+function noise(bytes: number, random: Random): Uint8Array {
+  const words = new Int32Array(Math.ceil(bytes / 4))
+  let word = random.u32() | 1
+  for (let i = 0; i < words.length; i++) {
+    word ^= word << 13
+    word ^= word >>> 17
+    word ^= word << 5
+    words[i] = word
+  }
+  return new Uint8Array(words.buffer, 0, bytes)
 }
 
 /** Removes the ballast of a closed store if it is larger than the free space. */

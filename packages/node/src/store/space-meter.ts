@@ -5,7 +5,7 @@ import type { NodeConfig, NodePlatform } from '../config.js'
 import { Ballast } from './ballast.js'
 
 export interface SpaceMeterDeps {
-  readonly platform: Pick<NodePlatform, 'logDisk' | 'identityDisk'>
+  readonly platform: Pick<NodePlatform, 'logDisk' | 'identityDisk' | 'random'>
   readonly logger: Logger
   readonly storeMonitor: StoreMonitor
   readonly cleaner: StateCleaner
@@ -30,7 +30,7 @@ export class SpaceMeter {
   constructor(deps: SpaceMeterDeps) {
     this.#deps = deps
     const { platform, logger, storeMonitor, cleaner } = deps
-    this.#ballast = new Ballast({ disk: platform.identityDisk, logger, storeMonitor, cleaner })
+    this.#ballast = new Ballast({ disk: platform.identityDisk, random: platform.random, logger, storeMonitor, cleaner })
   }
 
   get ballastBytes(): number {
