@@ -127,7 +127,7 @@ export class ClusterRole {
       silences,
       onAnswer: (answer) => this.#onHeartbeatAnswer(answer),
     })
-    this.served = new ServedRanges({ nodeId: identity.nodeId, replicas, router, calls, links, finder, clock })
+    this.served = new ServedRanges({ nodeId: identity.nodeId, replicas, router, calls, nodes, links, finder, clock })
   }
 
   /** Samples the node's load, and sends the heartbeat if one is due. Call it once a second. */

@@ -2,7 +2,7 @@ export interface ReadinessState {
   readonly phase: 'running' | 'draining' | 'closed'
   readonly membership: string
   readonly members: { readonly isRegistered: boolean; readonly failedSearch?: string | undefined }
-  readonly served: { isServing(): boolean; isServingSome(): boolean }
+  readonly served: { isServing(): boolean; isServingSome(): boolean; readonly isAnyStuck?: boolean }
   readonly authenticator?: { readonly isLoaded: boolean } | undefined
 }
 
@@ -23,8 +23,9 @@ export function whyUnready(
     return `the node has not been registered yet: ${members.failedSearch ?? 'it joins once a majority of the cluster is up'}`
   }
   if (authenticator?.isLoaded === false) return 'the node has not read the list of users yet'
-  return served.isServing() || (!needsAllRanges && served.isServingSome())
-    ? undefined
+  if (served.isServing() || (!needsAllRanges && served.isServingSome())) return undefined
+  return served.isAnyStuck
+    ? 'a new leader cannot serve its range, because too many disks are full; run cordillera doctor'
     : 'a range has no leader that this node can reach; is a majority of the nodes up?'
 }
 

@@ -13,7 +13,7 @@ async function leaderlessFollower() {
   const served = new ServedRanges({
     nodeId: 1,
     clock,
-    replicas: { replica: () => ({ core: { role: 'follower' }, nodeOf: () => world.local }) },
+    replicas: { replica: () => ({ core: { role: 'follower' }, nodeOf: () => world.local }), storeMonitor: {} },
     router: { descriptors: () => [range], descriptorOf: () => range, leaderOf: () => 2 },
     calls: { handle: () => {}, canReach: isUp, tryAsk: async () => world.reply },
     links: { isUp },

@@ -8,10 +8,11 @@ import * as v from 'valibot'
 
 export interface ServedRangesDeps {
   readonly nodeId: NodeId
-  readonly replicas: Pick<Replicas, 'replica'>
+  readonly replicas: Pick<Replicas, 'replica' | 'awake' | 'storeMonitor'>
   readonly router: Pick<Router, 'descriptors' | 'descriptorOf' | 'leaderOf'>
   readonly clock: Clock
   readonly calls: Calls
+  nodes(): readonly NodeId[]
   readonly links: Pick<PeerLinks, 'isUp'>
   readonly finder: Pick<RangeFinder, 'refresh' | 'findHolder'>
 }
@@ -25,6 +26,8 @@ const REFRESH_MS = 500
 
 /** The leader of each range: 0 if it is unknown, or if the node has no active replica. */
 const LEADERS = defineCall({ name: 'leaders', request: v.array(schema.id), reply: v.array(schema.count) })
+/** The ranges that a node leads, but cannot serve until it has committed an entry of its term. */
+const STUCK_RANGES = defineCall({ name: 'stuck-ranges', request: v.null(), reply: v.array(schema.id) })
 
 /**
  * Tracks whether this node can reach the leader of every range, even without client traffic. A gap
@@ -36,11 +39,16 @@ const LEADERS = defineCall({ name: 'leaders', request: v.array(schema.id), reply
  *
  * A replica that has moved away may hear of that only seconds later, and has no leader until then.
  * So the node also asks about its leaderless replicas, unless it has just started or lost a peer.
+ *
+ * Full disks can keep a new leader from committing, and only that leader knows it. So while any disk
+ * is short of space, the node asks for such ranges, and counts them as having no leader.
  */
 export class ServedRanges {
   readonly #deps: ServedRangesDeps
   /** The last replies to {@link LEADERS}. */
   readonly #reportedLeaders = new Map<RangeId, NodeId>()
+  #stuck: ReadonlySet<RangeId> = new Set()
+  #isAskingForStuck = false
   #rounds = 0
   readonly #sweeps = new SweepSchedule()
   #isAsking = false
@@ -54,6 +62,7 @@ export class ServedRanges {
     this.#startupEndsMs = deps.clock.now() + STARTUP_MS
     this.#deps = deps
     deps.calls.handle(LEADERS, (rangeIds) => this.#leadersOf(rangeIds))
+    deps.calls.handle(STUCK_RANGES, () => this.#stuckHere())
   }
 
   get canReachAllLeaders(): boolean {
@@ -84,6 +93,10 @@ export class ServedRanges {
     return descriptors.filter((descriptor) => !this.#isServed(descriptor)).length + gapsBetween(descriptors).length
   }
 
+  get isAnyStuck(): boolean {
+    return this.#stuck.size > 0
+  }
+
   /** A peer has gone without announcing it, so it has handed nothing over. */
   onPeerLost(): void {
     this.#handoverEndsMs = Number.NEGATIVE_INFINITY
@@ -105,7 +118,8 @@ export class ServedRanges {
   }
 
   onSecond(): void {
-    const { router } = this.#deps
+    const { router, replicas } = this.#deps
+    if (replicas.storeMonitor.isAnyShort || this.#stuck.size > 0) void this.#findStuck()
     const isDue = this.#handoverEndsMs !== undefined || this.#sweeps.isDue(router.descriptors().length)
     if (this.#isAsking || !isDue) return
     this.#trackHandover()
@@ -119,6 +133,22 @@ export class ServedRanges {
       // Otherwise a series of moves would look like one long handover.
       this.#trackHandover()
     })
+  }
+
+  async #findStuck(): Promise<void> {
+    if (this.#isAskingForStuck) return
+    this.#isAskingForStuck = true
+    const { calls, links, nodes } = this.#deps
+    const peers = nodes().filter((node) => node !== calls.self && links.isUp(node))
+    const replies = await Promise.all(peers.map((node) => calls.tryAsk(node, STUCK_RANGES, null)))
+    this.#stuck = new Set([...this.#stuckHere(), ...replies.flatMap((rangeIds) => rangeIds ?? [])])
+    this.#isAskingForStuck = false
+    if (this.#stuck.size > 0) this.#trackHandover()
+  }
+
+  #stuckHere(): RangeId[] {
+    const stuck = [...this.#deps.replicas.awake()].filter(({ core, isUsable }) => core.role === 'leader' && !isUsable)
+    return stuck.map(({ descriptor }) => descriptor.rangeId)
   }
 
   async #findLeaders(): Promise<void> {
@@ -139,6 +169,7 @@ export class ServedRanges {
   }
 
   #isServed(descriptor: Descriptor): boolean {
+    if (this.#stuck.has(descriptor.rangeId)) return false
     const replica = this.#localReplica(descriptor)
     if (replica === undefined) return this.#canReachRemoteLeader(descriptor.rangeId)
     if (this.#deps.calls.canReach(this.#leaderAt(replica))) return true

@@ -1,5 +1,5 @@
 import { type CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
-import { ENTRY_HEADER_BYTES, EntryType, sealEntry } from '@cordillera/raft-core'
+import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordillera/raft-core'
 import { checkWriteBlock, type Descriptor, joinBlocks, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
@@ -24,7 +24,13 @@ const writeOf = (builder: WriteBlockBuilder): RangeRequest => {
 }
 const PUT = writeOf(new WriteBlockBuilder(1).delete(1, 'k').put(2, 'k', Buffer.from('v')))
 const DELETE = writeOf(new WriteBlockBuilder(1).delete(1, 'k', { ifVersion: 3 }).delete(2, 'l'))
+const EMPTY = sealEntry(1, 1, EntryType.empty, new Uint8Array(ENTRY_HEADER_BYTES))
 const READ: RangeRequest = { kind: 'read', rangeId: 2, epochVersion: 1, at: 0, byFollower: false, keys: ['k'] }
+
+function entryOf(request: RangeRequest): Entry {
+  const block = request.kind === 'write' ? request.block : expect.fail('a write')
+  return sealEntry(1, 1, EntryType.command, joinBlocks(ENTRY_HEADER_BYTES, 5, [block]))
+}
 
 /** The cluster as node 1 sees it. */
 class World {
@@ -46,6 +52,7 @@ class World {
         this.probes++
       },
       unpreparedBytes: 0,
+      roomBytes: 1 << 20,
       stats: this.stats as never,
     },
     limits: { ...defaultStoreLimits, diskReserveBytes: RESERVE },
@@ -67,6 +74,11 @@ class World {
   takes(request: RangeRequest, nodes: readonly number[] = [1, 2, 3], role = 'leader'): boolean {
     const replica = { core: { role }, descriptor: descriptorOf(request.rangeId, nodes) } as unknown as Replica
     return this.monitor.hasRoomFor(replica, request)
+  }
+
+  appends(entries: readonly Entry[], rangeId = 2): boolean {
+    const header = { from: 2, to: 1, term: 1, prevIndex: 0, prevTerm: 0, commitIndex: 0 }
+    return this.monitor.accepts(on(rangeId), { kind: 'append-request', ...header, entries })
   }
 
   peer(node: number, space: StoreReport['space'], condition: StoreReport['condition'] = 'healthy'): void {
@@ -134,42 +146,39 @@ describe('disk space', () => {
     expect(w.takes(PUT, [1])).toBe(true)
   })
 
-  it('refuses deletes and drops appends once space has run out', () => {
+  it('refuses deletes once space has run out', () => {
     const w = new World()
     w.monitor.onFreeBytes(0)
     w.peer(3, 'out')
     expect(w.takes(DELETE)).toBe(false)
-    const append = { kind: 'append-request', from: 1, to: 2, term: 1, prevIndex: 0, prevTerm: 0, commitIndex: 0 }
-    const full = { ...append, entries: [{}] } as never
-    expect(w.monitor.accepts(on(2), full)).toBe(false)
-    expect(w.monitor.accepts(on(1), full)).toBe(true)
-    expect(w.monitor.accepts(on(2), { ...append, entries: [] } as never)).toBe(true)
     w.monitor.onFreeBytes(RESERVE / 2)
-    expect(w.monitor.accepts(on(2), full)).toBe(true)
     expect(w.takes(DELETE)).toBe(true)
+  })
+
+  it("drops clients' entries once space has run out, but not those of the protocol", () => {
+    const w = new World()
+    w.monitor.onFreeBytes(0)
+    expect([w.appends([entryOf(DELETE)]), w.appends([entryOf(DELETE), EMPTY])]).toEqual([false, false])
+    expect([w.appends([entryOf(PUT)], 1), w.appends([]), w.appends([EMPTY])]).toEqual([true, true, true])
+    w.monitor.onFreeBytes(RESERVE / 2)
+    expect(w.appends([entryOf(DELETE)])).toBe(true)
   })
 
   it('accepts deletes but no values from other leaders while only the ballast is left', () => {
     const w = new World()
-    const append = (request: RangeRequest): never => {
-      const block = request.kind === 'write' ? request.block : expect.fail('a write')
-      const bytes = joinBlocks(ENTRY_HEADER_BYTES, 5, [block])
-      const entries = [sealEntry(1, 1, EntryType.command, bytes)]
-      const message = {
-        kind: 'append-request',
-        from: 1,
-        to: 2,
-        term: 1,
-        prevIndex: 0,
-        prevTerm: 0,
-        commitIndex: 0,
-      }
-      return { ...message, entries } as never
-    }
     w.monitor.onFreeBytes(0, RESERVE)
-    expect([w.monitor.accepts(on(2), append(PUT)), w.monitor.accepts(on(2), append(DELETE))]).toEqual([false, true])
-    w.monitor.onFreeBytes(0, 0)
-    expect([w.monitor.accepts(on(2), append(PUT)), w.monitor.accepts(on(2), append(DELETE))]).toEqual([false, false])
+    expect([w.appends([entryOf(PUT)]), w.appends([entryOf(DELETE)])]).toEqual([false, true])
+  })
+
+  it('takes the entries that cannot commit without it, as far as its log has room', () => {
+    const w = new World()
+    const large = entryOf(writeOf(new WriteBlockBuilder(1).put(1, 'k', Buffer.alloc(500_000))))
+    w.monitor.onFreeBytes(0)
+    expect(w.appends([large])).toBe(false)
+    w.down.add(3)
+    expect([w.appends([large]), w.appends([large]), w.appends([entryOf(PUT), EMPTY])]).toEqual([true, false, true])
+    w.monitor.onFreeBytes(0)
+    expect(w.appends([large])).toBe(true)
   })
 
   it('counts both halves of a joint configuration', () => {

@@ -36,7 +36,7 @@ interface StoreMonitorDeps {
   readonly clock: Clock
   readonly logger: Logger
   readonly disk: Pick<Disk, 'freeBytesNow'>
-  readonly log: Pick<RaftLog, 'stats' | 'probe' | 'preparedBytes' | 'unpreparedBytes'>
+  readonly log: Pick<RaftLog, 'stats' | 'probe' | 'preparedBytes' | 'unpreparedBytes' | 'roomBytes'>
   readonly flusher: Pick<FlushControl, 'unflushedBytes' | 'intentBytes'>
   readonly cleaner: Pick<StateCleaner, 'compactionBytes'>
   readonly limits: StoreLimits
@@ -66,6 +66,11 @@ const COMPACTION_SLACK_BYTES = 3 << 20
  * allocated its next segment, so this much still fits if another program has just filled the disk.
  */
 const UNCHECKED_FRACTION = 1 / 4
+/**
+ * The room in the log that a full store never gives to clients' entries. Votes, empty entries and
+ * the oracle's records need it, and a log that has to wait would stop the reads of every range.
+ */
+const PROTOCOL_ROOM_BYTES = 64 << 10
 
 /**
  * Tracks the local disk, and the other nodes' disks as they report them (decision 0003).
@@ -87,6 +92,8 @@ export class StoreMonitor {
   #crampedUntilMs = Number.NEGATIVE_INFINITY
   /** The size of the writes that have arrived since free space was last measured or checked. */
   #uncheckedBytes = 0
+  /** The size of the entries that were taken for a quorum's sake since the last measurement. */
+  #neededEntryBytes = 0
   /** Asks for the ballast to be removed, so that deletes can be flushed and compacted. */
   isRoomWanted = false
   readonly counts = { writesRefused: 0, leadershipsShed: 0 }
@@ -122,6 +129,11 @@ export class StoreMonitor {
 
   get isShort(): boolean {
     return this.#report.space !== 'ample'
+  }
+
+  /** Whether this store or any peer is short of space. */
+  get isAnyShort(): boolean {
+    return this.#isAnyShort
   }
 
   /** Whether space is short, or was too short for a recent write. */
@@ -162,6 +174,7 @@ export class StoreMonitor {
   onFreeBytes(freeBytes: number, ballastBytes = 0): void {
     const isLogShort = this.#deps.log.stats.spaceShort || this.isLogBlocked
     this.#uncheckedBytes = 0
+    this.#neededEntryBytes = 0
     this.#space.onMeasured({ freeBytes, ballastBytes, isLogShort }, this.#needs())
     this.#refresh(this.#health.condition)
   }
@@ -271,7 +284,24 @@ export class StoreMonitor {
     if (!this.isUnhealthy) return true
     if (message.kind === 'timeout-now') return !this.canLeave(descriptor)
     if (this.canFlush || message.kind !== 'append-request' || descriptor.rangeId === SYSTEM_RANGE_ID) return true
-    return message.entries.length === 0 || !(this.#report.space === 'out' || message.entries.some(holdsValue))
+    const { entries } = message
+    // A new leader serves no read until its empty entry is committed.
+    if (entries.every(({ type }) => type === EntryType.empty)) return true
+    const hasValue = entries.some(holdsValue)
+    if (!hasValue && this.#report.space !== 'out') return true
+    // Reads also wait for the entries before that one, and scans for all that were proposed. If the
+    // range has no quorum with space, its leader refuses new writes, so the backlog cannot grow.
+    return !this.#hasQuorumWith(descriptor, hasValue ? 'ample' : 'short', false) && this.#tryTakeRoom(entries)
+  }
+
+  #tryTakeRoom(entries: readonly Entry[]): boolean {
+    const { log } = this.#deps
+    // The free space says nothing if the log has met a quota.
+    const freeBytes = log.stats.spaceShort || this.isLogBlocked ? 0 : this.freeBytes
+    const neededBytes = entries.reduce((sum, { bytes }) => sum + bytes.length, this.#neededEntryBytes)
+    if (neededBytes + PROTOCOL_ROOM_BYTES > log.roomBytes + freeBytes) return false
+    this.#neededEntryBytes = neededBytes
+    return true
   }
 
   /** Returns true if no voter lacks space, or if the connected voters with space form a quorum. */

@@ -1,6 +1,10 @@
+import { promised, type Version } from '@cordillera/base'
+import { isFrozen, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import type { Replica } from '@cordillera/replicas'
 import { afterEach, expect, test } from 'vitest'
+import type { SimulatedNode } from '../environment/simulated-node.js'
 import { WatchWorld } from '../testing/watch-world.js'
-import { FULL_SCAN, get, PREFIX, put } from '../workloads/requests.js'
+import { connect, FULL_SCAN, get, PREFIX, put } from '../workloads/requests.js'
 
 /** Another program takes the last byte. The log has the small segments of the library. */
 const SEGMENTS = { segmentBytes: 4 << 20, smallSegmentBytes: 256 << 10 }
@@ -93,4 +97,126 @@ test('a follower whose log waits for room holds nobody up, closes, and catches u
   follower.start()
   const { commitIndex } = world.replicaOf(world.leaderOf('a'), 'a')!.core
   await world.until(() => (world.replicaOf(follower, 'a')?.state.appliedIndex ?? 0) >= commitIndex)
+})
+
+async function fill(machines: readonly SimulatedNode[]): Promise<void> {
+  for (const machine of machines) machine.fillDisk(0)
+  await world.until(() => machines.every((machine) => machine.replicas[0]!.shared.storeMonitor.report.space === 'out'))
+}
+
+/** Puts the keys "0" and "a" into different ranges, and keeps placement from merging them. */
+async function startWithTwoRanges(): Promise<void> {
+  world = await WatchWorld.start({ nodes: 3, ...SEGMENTS })
+  await world.put('a', '1')
+  await world.put('0', '1')
+  await world.operate({ kind: 'split', rangeId: world.rangeOf('a'), key: `${PREFIX}5` })
+  await world.until(() => world.cluster.isReady() && world.leaderOf('a') !== undefined)
+}
+
+function systemLeader(): SimulatedNode {
+  const leads = ({ descriptor, isUsable }: Replica): boolean => descriptor.rangeId === SYSTEM_RANGE_ID && isUsable
+  return world.cluster.machines.find((machine) => machine.node && machine.replicas.some(leads))!
+}
+
+/** Reads in every way, through each running node and through a new client. */
+async function expectReads(expected: Record<string, string>): Promise<void> {
+  const running = world.cluster.machines.filter(({ node }) => node !== undefined)
+  const client = await world.settle(connect(world.cluster, `reader-${world.cluster.clock.now()}:1`, running))
+  for (const gateway of [...world.cluster.nodes(), client]) {
+    for (const [key, value] of Object.entries(expected))
+      expect(await world.settle(get(gateway, PREFIX + key, world.deadlineMs))).toMatchObject({ value })
+    const at = await world.settle(promised<Version>((done) => gateway.snapshots.openShared(world.deadlineMs, done)))
+    const { entries } = await world.settle(gateway.router.scan({ ...FULL_SCAN, at }, world.deadlineMs))
+    gateway.snapshots.close(at, false)
+    expect(entries.map(({ key }) => key.slice(PREFIX.length))).toEqual(Object.keys(expected).sort())
+  }
+  await world.until(() => world.cluster.nodes().every((node) => node.isReady()))
+}
+
+test.each(['a range', 'the system range'])('reads on full disks outlast the leader of %s', async (range) => {
+  await start(3)
+  await world.put('expiring', '2', { ttlMs: 60 * MINUTE_MS })
+  await fill(world.cluster.machines)
+  // Each round elects a leader, and the second one needs the vote of the restarted node.
+  for (let round = 0; round < 2; round++) {
+    const leader = range === 'a range' ? world.leaderOf('a') : systemLeader()
+    leader.crash('killed')
+    await expectReads({ a: '1', expiring: '2' })
+    leader.start()
+    await world.until(() => world.cluster.isReady())
+    await expectReads({ a: '1', expiring: '2' })
+  }
+  await expectRecovery()
+})
+
+test('a key with an intent can be read on full disks after its coordinator has died', async () => {
+  await startWithTwoRanges()
+  const coordinator = world.leaderOf('a')
+  const replicas = world.cluster.machines.flatMap((machine) => ['0', 'a'].map((key) => world.replicaOf(machine, key)!))
+  const hasIntents = ({ state }: Replica): boolean => state.metadata.transactions.hasIntents
+  void world.batch(['0', 'a'], '2', coordinator.node).catch(() => {})
+  await world.until(() => replicas.some(hasIntents))
+  coordinator.crash('killed')
+  await fill(world.cluster.machines.filter((machine) => machine !== coordinator))
+  await world.until(() => world.leaderOf('a') !== undefined && world.leaderOf('0') !== undefined)
+  expect(['0', 'a'].some((key) => hasIntents(world.replicaOf(world.leaderOf(key), key)!))).toBe(true)
+  const { value } = await world.settle(get(world.node, `${PREFIX}a`, world.deadlineMs))
+  await expectReads({ 0: value!, a: value! })
+  await world.pass(MINUTE_MS)
+  await expectReads({ 0: value!, a: value! })
+})
+
+test('a range that a merge has frozen thaws on full disks', async () => {
+  await startWithTwoRanges()
+  const leader = world.leaderOf('0')
+  const right = world.replicaOf(world.leaderOf('a'), 'a')!
+  void leader.node!.placement.startOperator({ kind: 'merge', rangeId: world.rangeOf('0') }).catch(() => {})
+  await world.until(() => isFrozen(right.descriptor))
+  leader.crash('killed')
+  await fill(world.cluster.machines.filter((machine) => machine !== leader))
+  await expectReads({ 0: '1', a: '1' })
+})
+
+/** A follower misses some puts because its disk is full. Then the leader dies, and the rest fill. */
+async function loseLeaderAfterRefusedPuts(count: number, bytes: number): Promise<void> {
+  await startWithTwoRanges()
+  const follower = world.cluster.machines.findLast((machine) => machine !== world.leaderOf('a'))!
+  await fill([follower])
+  for (let i = 0; i < count; i++) await world.put('a', 'v'.repeat(bytes))
+  await world.put('a', 'last')
+  const leader = world.leaderOf('a')
+  const missed = world.replicaOf(leader, 'a')!.core.lastIndex - world.replicaOf(follower, 'a')!.core.lastIndex
+  expect(missed).toBeGreaterThan(count)
+  leader.crash('killed')
+  await fill(world.cluster.machines.filter((machine) => machine !== leader))
+}
+
+test("a full follower takes the puts that it had refused, if a new leader's reads wait for them", async () => {
+  await loseLeaderAfterRefusedPuts(10, 1_000)
+  await expectReads({ 0: '1', a: 'last' })
+  await expect(world.put('c', '3')).rejects.toMatchObject({ code: 'DISK_FULL' })
+})
+
+test('no node is ready while a new leader waits for entries that a full follower cannot hold', async () => {
+  await loseLeaderAfterRefusedPuts(10, 200_000)
+  await world.pass(10_000)
+  for (const node of world.cluster.nodes()) expect(node.whyUnready(true)).toContain('too many disks are full')
+  // The follower has kept room for the protocol, so the other range still serves its reads.
+  expect(await world.settle(get(world.node, `${PREFIX}0`, world.deadlineMs))).toMatchObject({ value: '1' })
+  expect(world.cluster.nodes().map((node) => node.whyUnready())).toEqual([undefined, undefined])
+  await expectRecovery()
+  await expectReads({ 0: '1', a: 'again' })
+})
+
+test('scans go on if the disks fill while a put is on its way to the followers', async () => {
+  await start(3)
+  const leader = world.leaderOf('a')
+  const followers = world.cluster.machines.filter((machine) => machine !== leader)
+  for (const follower of followers) follower.fillDisk(0)
+  // The leader has admitted the put before it can hear of the full disks.
+  const written = put(leader.node!, `${PREFIX}a`, '2', world.deadlineMs, {})
+  await world.until(() => !world.replicaOf(leader, 'a')!.isIdle)
+  for (const follower of followers) follower.replicas[0]!.shared.storeMonitor.checkFreeBytes()
+  await world.settle(written)
+  await expectReads({ a: '2' })
 })

@@ -320,6 +320,11 @@ export class RaftLog {
     return this.#pool.targetBytes
   }
 
+  /** How much more the log can write into the files that it has already allocated. */
+  get roomBytes(): number {
+    return Math.max(0, this.#segments.active.allocatedBytes - this.#writer.position) + this.#pool.spareBytes
+  }
+
   get stats(): RaftLogStats {
     return {
       carriedEntries: this.#carry.carriedEntries,
