@@ -1,10 +1,13 @@
 import { CordilleraError } from '@cordillera/base'
-import type { Disk } from '@cordillera/storage'
+import { type Disk, readAroundBadSectors } from '@cordillera/storage'
 
 /** Far above any valid file. It only keeps a damaged size from exhausting the memory. */
 const BYTES_MAX = 64 << 20
 
-/** Returns undefined if the file is missing. Throws `CORRUPT` if it is too large or truncated. */
+/**
+ * Returns undefined if the file is missing. Throws `CORRUPT` if it is too large or truncated, or if
+ * it has a bad sector.
+ */
 export async function readSmallFile(disk: Disk, name: string): Promise<Uint8Array | undefined> {
   const file = await disk.open(name, { create: false }).catch((error) => {
     if (error.code !== 'ENOENT') throw error
@@ -14,7 +17,10 @@ export async function readSmallFile(disk: Disk, name: string): Promise<Uint8Arra
     const size = await file.size()
     if (size > BYTES_MAX) throw new CordilleraError('CORRUPT', { detail: 'it is too large' })
     const bytes = new Uint8Array(size)
-    if ((await file.read(bytes, 0)) !== size) throw new CordilleraError('CORRUPT', { detail: 'it is truncated' })
+    const { length, badPages } = await readAroundBadSectors(file, bytes, 0)
+    if (badPages.length > 0)
+      throw new CordilleraError('CORRUPT', { detail: 'it has a sector that the disk cannot read' })
+    if (length !== size) throw new CordilleraError('CORRUPT', { detail: 'it is truncated' })
     return bytes
   } finally {
     await file.close()

@@ -1,3 +1,4 @@
+export { readAroundBadSectors } from './disk/bad-sectors.js'
 export type { Disk, DiskFile, OpenFileOptions } from './disk/disk.js'
 export { type CrashKeeps, MemoryDisk, type WrittenAt } from './disk/memory-disk.js'
 export { OverlayDisk } from './disk/overlay-disk.js'

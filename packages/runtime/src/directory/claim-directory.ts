@@ -54,5 +54,5 @@ export async function directoryError(path: string, error: unknown): Promise<Cord
   const isReadOnly = codes.includes('EROFS')
   const remedy = isReadOnly ? '. Make it writable, or read it with open(path, { readOnly: true })' : ''
   const detail = `${path} cannot be used: ${messageOf(error)}${remedy}`
-  return new CordilleraError('DIRECTORY_INVALID', { detail, cause: error })
+  return new CordilleraError(codes.includes('EIO') ? 'DISK_FAILED' : 'DIRECTORY_INVALID', { detail, cause: error })
 }

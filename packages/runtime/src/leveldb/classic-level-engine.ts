@@ -32,9 +32,11 @@ import { SystemClock } from '../platform/system-clock.js'
 import { HeldFiles } from './held-files.js'
 import { type Extent, IteratorMemory, joinExtents, LARGE_ROW_BYTES } from './iterator-memory.js'
 import { type Database, LevelDbReads, readThreads } from './leveldb-reads.js'
+import { OpenMark } from './open-mark.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
 import { VERIFIED } from './table-checks.js'
 import { TableVerifier, type VerifierOptions } from './table-verifier.js'
+import { badSectorIn, findUnreadableLog, isBadSector } from './verify-tables.js'
 import { WriteBuffers } from './write-buffers.js'
 import { WriteGate } from './write-gate.js'
 
@@ -51,6 +53,7 @@ export class ClassicLevelEngine implements StateEngine {
   readonly #db: Database
   readonly #reads: LevelDbReads
   readonly #verifier: TableVerifier
+  readonly #mark: OpenMark
   readonly #gate: WriteGate
   readonly #heldFiles: HeldFiles
   readonly #buffers: WriteBuffers
@@ -69,8 +72,8 @@ export class ClassicLevelEngine implements StateEngine {
    * Verifies and opens the database, and corrects single flipped bits. With `toleratesLoss`, it
    * also opens a database that has lost user keys; see `repair-tables.ts`.
    *
-   * Throws `DIRECTORY_IN_USE`, `DISK_FULL`, `DIRECTORY_INVALID` or `STATE_DAMAGED`. A missing
-   * database counts as damaged unless `mayCreate` is set.
+   * Throws `DIRECTORY_IN_USE`, `DISK_FULL`, `DISK_FAILED`, `DIRECTORY_INVALID` or `STATE_DAMAGED`.
+   * A missing database counts as damaged unless `mayCreate` is set.
    */
   static async open(directory: string, options: EngineOptions = { mayCreate: true }): Promise<ClassicLevelEngine> {
     const { mayCreate, toleratesLoss = false, memory, compression = true, verifiesTables = false, logger } = options
@@ -78,21 +81,28 @@ export class ClassicLevelEngine implements StateEngine {
     if (!toleratesLoss) await assertNothingLost(directory)
     let wasRepaired = false
     const verifier = new TableVerifier(directory, backgroundClock, options)
-    await verifier.beforeOpen(verifiesTables, options.tableSource).catch(async (damage) => {
-      if (isOutOfDescriptors(damage)) throw damage
+    const mark = await OpenMark.read(directory, backgroundClock)
+    await verifier.beforeOpen(verifiesTables, options.tableSource, mark.searchBytes).catch(async (error) => {
+      if (isOutOfDescriptors(error)) throw error
+      const damage = isBadSector(error) && mark.crashes > 0 ? asCauseOfCrash(error) : error
+      if (isBadSector(damage)) logger?.warn('sector-unreadable', { detail: damage.message })
       // Another process may have opened the database meanwhile and compacted a table away.
       await assertUnlocked(directory)
       await repairTables(directory, damage, toleratesLoss).finally(() => assertUnlocked(directory))
       await verifier.beforeOpen(true)
       wasRepaired = true
     })
+    // LevelDB silently drops the rest of such a log. The Raft log replays it, or reports the loss.
+    const unreadableLog = await findUnreadableLog(directory)
+    if (unreadableLog !== undefined) logger?.warn('sector-unreadable', { detail: badSectorIn(unreadableLog).message })
     const lostKeys = await readLostKeys(directory)
     const maxFileSize = Math.min(tableBytes(memory?.writeBufferSize), options.tableBytesMax ?? TABLE_BYTES.max)
     const db = await openDatabase(directory, { createIfMissing: mayCreate, compression, maxFileSize, ...memory })
+    mark.place()
     await makePrivate(directory)
     await verifier.start()
-    const engine = new ClassicLevelEngine(db, verifier, lostKeys, memory?.writeBufferSize, maxFileSize, logger)
-    engine.wasRepaired = wasRepaired
+    const engine = new ClassicLevelEngine(db, verifier, mark, lostKeys, memory?.writeBufferSize, maxFileSize, logger)
+    engine.wasRepaired = wasRepaired || unreadableLog !== undefined
     return engine
   }
 
@@ -111,15 +121,18 @@ export class ClassicLevelEngine implements StateEngine {
       await ClassicLevel.repair(directory)
     }
     for (const name of [LOST, VERIFIED]) await rm(join(directory, name), { force: true })
+    const mark = await OpenMark.read(directory, backgroundClock)
     const db = await openDatabase(directory, { createIfMissing: true, maxFileSize: tableBytes() })
+    mark.place()
     const verifier = new TableVerifier(directory, backgroundClock)
     await verifier.start()
-    return new ClassicLevelEngine(db, verifier, [])
+    return new ClassicLevelEngine(db, verifier, mark, [])
   }
 
   private constructor(
     db: Database,
     verifier: TableVerifier,
+    mark: OpenMark,
     lostKeys: readonly LostKeys[],
     writeBufferBytes = WRITE_BUFFER_BYTES,
     newTableBytes = tableBytes(),
@@ -128,6 +141,7 @@ export class ClassicLevelEngine implements StateEngine {
     this.#gate = new WriteGate(db.location, logger)
     this.#db = db
     this.#verifier = verifier
+    this.#mark = mark
     this.#reads = new LevelDbReads(db)
     this.#reads.onUnreadable = (spans) => verifier.suspect(spans)
     this.#reads.assertReadable = () => this.#assertIntact()
@@ -261,8 +275,10 @@ export class ClassicLevelEngine implements StateEngine {
     this.#spareBatches.push(batch)
   }
 
-  /** Once a compaction has met a damaged block, LevelDB refuses every write. */
+  /** Once a compaction has met a damaged block or a bad sector, LevelDB refuses every write. */
   #onWriteFailed(cause: unknown): never {
+    // The message does not say whether the table was read or written, so the next start finds out.
+    if (TABLE_EIO.test(messageOf(cause))) this.#verifier.suspect([])
     if (!isDamage(messageOf(cause))) throw cause
     this.#verifier.suspect([])
     const detail = `the state database cannot be written, because a table is damaged: ${messageOf(cause)}`
@@ -311,6 +327,7 @@ export class ClassicLevelEngine implements StateEngine {
     await Promise.allSettled(this.#writes)
     await this.#heldFiles.close()
     await this.#verifier.close()
+    await this.#mark.remove()
     await this.#db.close()
   }
 }
@@ -374,6 +391,15 @@ const WRITE_PAUSE = { freeTables: 5, bytes: 32 * MIB, ms: 500 }
 const BACKLOG_TABLES_MAX = 8
 /** A tenth of `WRITE_PAUSE.ms`, so that a pause ends soon after compactions have caught up. */
 const PAUSE_STEP_MS = 50
+
+/** LevelDB gives only the system's text for EIO, which differs between glibc and musl. */
+const EIO = /: (?:Input\/output|I\/O) error/
+const TABLE_EIO = new RegExp(`\\.ldb${EIO.source}`)
+
+function asCauseOfCrash({ message, details }: CordilleraError): CordilleraError {
+  const detail = `${message}, which has probably killed the last process with SIGBUS`
+  return new CordilleraError('STATE_DAMAGED', { detail, ...(details && { details }) })
+}
 
 async function openDatabase(directory: string, options: OpenOptions): Promise<Database> {
   const db: Database = new ClassicLevel<Key, Buffer>(directory, { ...OPTIONS, ...options })
@@ -451,6 +477,7 @@ function openFailure(directory: string, error: unknown): CordilleraError {
     return new CordilleraError('DISK_FULL', { detail, details, cause })
   }
   const detail = `the state database in ${directory} cannot be opened: ${why}`
+  if (EIO.test(why)) return new CordilleraError('DISK_FAILED', { detail, details, cause })
   return new CordilleraError(isDamage(why) ? 'STATE_DAMAGED' : 'DIRECTORY_INVALID', { detail, details, cause })
 }
 

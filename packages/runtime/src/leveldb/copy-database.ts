@@ -1,7 +1,7 @@
-import { constants } from 'node:fs'
-import { copyFile, link, readdir } from 'node:fs/promises'
+import { link, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { makeDirectory } from '../platform/node-disk.js'
+import { copyReadable } from './salvage-file.js'
 
 /** Backs up a closed database before a repair. Tables are immutable, so hard links suffice. */
 export async function copyDatabase(directory: string): Promise<void> {
@@ -10,7 +10,7 @@ export async function copyDatabase(directory: string): Promise<void> {
   for (const entry of await readdir(directory, { withFileTypes: true })) {
     if (!entry.isFile() || entry.name === 'LOCK') continue
     const [source, target] = [join(directory, entry.name), join(copy, entry.name)]
-    const copyIt = (): Promise<void> => copyFile(source, target, constants.COPYFILE_FICLONE)
+    const copyIt = (): Promise<void> => copyReadable(source, target)
     if (entry.name.endsWith('.ldb')) await link(source, target).catch(copyIt)
     else await copyIt()
   }

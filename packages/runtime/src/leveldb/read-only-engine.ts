@@ -1,5 +1,5 @@
 import { constants, rmSync } from 'node:fs'
-import { access, copyFile, mkdir, mkdtemp, readdir, rm, symlink } from 'node:fs/promises'
+import { access, mkdir, mkdtemp, readdir, rm, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
@@ -7,6 +7,7 @@ import { OverlayEngine, type StateEngine } from '@cordillera/storage'
 import { invalidConfig } from '../errors.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { ClassicLevelEngine, type EngineOptions } from './classic-level-engine.js'
+import { copyReadable } from './salvage-file.js'
 import { nameOf } from './verify-tables.js'
 
 /** Tables never change, so links suffice. The other files are small, and are copied. */
@@ -70,7 +71,7 @@ async function linkFiles(source: string, target: string): Promise<void> {
   const names = await readdir(source).catch((error) => (error.code === 'ENOENT' ? [] : Promise.reject(error)))
   for (const name of names) {
     const [from, to] = [join(source, name), join(target, name)]
-    const copy = (): Promise<void> => copyFile(from, to, constants.COPYFILE_FICLONE)
+    const copy = (): Promise<void> => copyReadable(from, to)
     if (OTHER_FILE.test(name)) await copy()
     if (!TABLE.test(name)) continue
     // Later on, a missing permission would look like damage.

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { open, readdir, readFile, rm } from 'node:fs/promises'
+import { open, readdir, rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { LostKeys } from '@cordillera/storage'
@@ -7,13 +7,15 @@ import { rename } from '../platform/held-by-others.js'
 import { syncDirectory } from '../platform/node-disk.js'
 import { copyDatabase } from './copy-database.js'
 import { type FlippedBit, findFlippedBits, repairTable, type TableFile } from './leveldb-files.js'
-import { describeSpan, listTables, nameOf, readTable } from './verify-tables.js'
+import { salvageFile } from './salvage-file.js'
+import { describeSpan, listTables, nameOf, readTable, trySalvageFile } from './verify-tables.js'
 
 /** This file lists the key spans of emptied blocks, so that reads fail there; see decision 0009. */
 export const LOST = 'LOST'
 
 /**
- * Repairs all damaged tables, and keeps a backup. Throws `damage` and changes nothing if:
+ * Repairs all damaged tables, and keeps a backup. A bad sector counts as a page of zeros. Throws
+ * `damage` and changes nothing if:
  * - keys would be lost and `toleratesLoss` is false,
  * - system rows would be lost, or
  * - stale values from an older table could reappear.
@@ -23,11 +25,11 @@ export async function repairTables(directory: string, damage: CordilleraError, t
   const lost = [...(await readLostKeys(directory))]
   const tables = await listTables(directory)
   for (const table of tables) {
-    const file = await readTable(directory, table)
+    const { bytes: file, hasBadSector } = (await trySalvageFile(directory, nameOf(table.number))) ?? {}
     if (file?.length !== table.bytes) throw damage
     const before = Buffer.from(file)
     const spans = repairTable(file)
-    if (!file.equals(before)) repaired.set(nameOf(table.number), file)
+    if (hasBadSector || !file.equals(before)) repaired.set(nameOf(table.number), file)
     for (const { first = table.firstKey, last: end } of spans) {
       if (!toleratesLoss || end === undefined) throw damage
       // The index key of the last block may be greater than the table's last key.
@@ -70,16 +72,17 @@ export async function tryRepairOpenTable(directory: string, table: TableFile, ha
 
 /**
  * Empties damaged blocks, and removes tables without an index. LevelDB's own repair does not verify
- * what it reads, and damaged rows can crash the process.
+ * what it reads, and damaged rows can crash the process. It would also drop all of a log after a
+ * bad sector, so those become zeros.
  */
 export async function clearDamagedBlocks(directory: string): Promise<void> {
   for (const name of await readdir(directory)) {
-    if (!name.endsWith('.ldb')) continue
+    if (!/\.(?:ldb|log)$/.test(name)) continue
     const path = join(directory, name)
-    const file = await readFile(path)
+    const { bytes: file, hasBadSector } = await salvageFile(path)
     const before = Buffer.from(file)
-    if (repairTable(file).some(({ last }) => last === undefined)) await rm(path)
-    else if (!file.equals(before)) await replaceFile(path, file)
+    if (name.endsWith('.ldb') && repairTable(file).some(({ last }) => last === undefined)) await rm(path)
+    else if (hasBadSector || !file.equals(before)) await replaceFile(path, file)
   }
 }
 
@@ -90,12 +93,12 @@ export async function assertNothingLost(directory: string): Promise<void> {
 }
 
 export async function readLostKeys(directory: string): Promise<readonly LostKeys[]> {
-  const text = await readFile(join(directory, LOST), 'utf8').catch((error) => {
-    if (error.code === 'ENOENT' || error.code === 'ENOTDIR') return '[]'
+  const file = await salvageFile(join(directory, LOST)).catch((error) => {
+    if (error.code === 'ENOENT' || error.code === 'ENOTDIR') return undefined
     throw error
   })
   try {
-    return JSON.parse(text)
+    return JSON.parse(file?.bytes.toString() ?? '[]')
   } catch (cause) {
     throw new CordilleraError('STATE_DAMAGED', { detail: 'the list of lost keys is damaged', cause })
   }

@@ -1,10 +1,11 @@
 import { Buffer } from 'node:buffer'
-import { appendFile, readFile, rm, stat } from 'node:fs/promises'
+import { appendFile, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '@cordillera/base'
 import { crc32c } from './crc32c.js'
 import type { TableFile } from './leveldb-files.js'
 import { replaceFile } from './repair-tables.js'
+import { salvageFile } from './salvage-file.js'
 import type { TableSizes } from './table-sizes.js'
 import { nameOf } from './verify-tables.js'
 
@@ -115,8 +116,10 @@ export class TableChecks {
   }
 
   async load(): Promise<void> {
-    const lines = (await readFile(join(this.#directory, VERIFIED), 'utf8').catch(() => '')).split('\n')
-    this.#savedLines = lines.length
+    const file = await salvageFile(join(this.#directory, VERIFIED)).catch(() => undefined)
+    const lines = (file?.bytes.toString() ?? '').split('\n')
+    // Appending to a bad sector would fail, so the next save must replace the file.
+    this.#savedLines = file?.hasBadSector ? Number.POSITIVE_INFINITY : lines.length
     for (const line of lines) {
       const json = line.slice(line.indexOf(' ') + 1)
       if (line === withChecksum(json)) this.#set(fromSaved(JSON.parse(json)))

@@ -1,5 +1,4 @@
 import { Buffer } from 'node:buffer'
-import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type Clock, CordilleraError, hasCode, type Logger, type Timer } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
@@ -9,10 +8,11 @@ import type { VerifiedTables } from './iterator-memory.js'
 import { findFlippedBits, type TableFile } from './leveldb-files.js'
 import { OpenManifest } from './open-manifest.js'
 import { tryRepairOpenTable } from './repair-tables.js'
+import { salvageFile } from './salvage-file.js'
 import { TableChecks } from './table-checks.js'
 import { estimateSize } from './table-sizes.js'
 import { verifyAtStart } from './verify-at-start.js'
-import { damageWasCopied, nameOf, readTable, verifyTable } from './verify-tables.js'
+import { badSectorIn, damageWasCopied, nameOf, readTable, verifyTable } from './verify-tables.js'
 
 /**
  * The pause between two passes. Under load, LevelDB replaces many new tables within this time, so
@@ -92,15 +92,15 @@ export class TableVerifier {
   }
 
   /**
-   * Call before LevelDB opens. Changes nothing if it throws `STATE_DAMAGED`.
+   * Call before LevelDB opens. See {@link verifyAtStart}.
    *
    * `source` is a directory that keeps the same tables, whatever LevelDB does to this one. With it,
    * a table that has passed before and still has its size is verified later, and from there.
    */
-  async beforeOpen(verifiesAll: boolean, source?: string): Promise<void> {
+  async beforeOpen(verifiesAll: boolean, source?: string, searchBytes = 0): Promise<void> {
     await this.#checks.load()
     const mayPostpone = source !== undefined
-    const postponed = await verifyAtStart(this.#directory, this.#checks, { verifiesAll, mayPostpone })
+    const postponed = await verifyAtStart(this.#directory, this.#checks, { verifiesAll, mayPostpone, searchBytes })
     if (mayPostpone) for (const table of postponed) this.#postponed.set(table, { source })
   }
 
@@ -345,15 +345,17 @@ export class TableVerifier {
 }
 
 /**
- * Returns undefined if the file is missing or the disk cannot read it, which counts as damage.
- * Other errors are thrown and only delay the check, because a backup program may have locked the
- * file, for example.
+ * Throws `STATE_DAMAGED` for a bad sector. Returns undefined if the file is missing or the disk
+ * cannot open it, which counts as damage too. Other errors are thrown and only delay the check,
+ * because a backup program may have locked the file, for example.
  */
-function readOpenTable(directory: string, { number }: TableFile): Promise<Buffer | undefined> {
-  return readFile(join(directory, nameOf(number))).catch((error) => {
+async function readOpenTable(directory: string, { number }: TableFile): Promise<Buffer | undefined> {
+  const file = await salvageFile(join(directory, nameOf(number))).catch((error) => {
     if (error.code !== 'ENOENT' && error.code !== 'EIO') throw error
     return undefined
   })
+  if (file?.hasBadSector) throw badSectorIn(nameOf(number))
+  return file?.bytes
 }
 
 /**

@@ -1,11 +1,12 @@
 import type { Buffer } from 'node:buffer'
-import { readdir, readFile } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, hasCode, isOutOfDescriptors } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
 import type { LostKeys } from '@cordillera/storage'
 import { setImmediate } from '../platform/host-timers.js'
 import { readBlocks, type TableFile, tryReadManifest } from './leveldb-files.js'
+import { type SalvagedFile, salvageFile } from './salvage-file.js'
 import type { TableSizes } from './table-sizes.js'
 
 /** The uncompressed size of a part. Each takes one turn of the event loop. */
@@ -54,11 +55,14 @@ function describeKey(engineKey: string): string {
   return found === undefined ? JSON.stringify(engineKey) : `${JSON.stringify(found.key)} of keyspace ${found.keyspace}`
 }
 
-/** Returns no tables if the manifest is unreadable. LevelDB reports that when it opens. */
+/**
+ * Throws `STATE_DAMAGED` if the manifest has a bad sector. If it is missing or malformed, this
+ * returns no tables, and LevelDB reports that when it opens.
+ */
 export async function listTables(directory: string): Promise<readonly TableFile[]> {
-  const name = (await tryReadFile(join(directory, 'CURRENT')))?.toString().trim() ?? ''
+  const name = (await tryReadFile(directory, 'CURRENT'))?.toString().trim() ?? ''
   if (name === '') return []
-  const manifest = await tryReadFile(join(directory, name))
+  const manifest = await tryReadFile(directory, name)
   if (manifest === undefined) return []
   const { logNumber, tables } = tryReadManifest(manifest) ?? { logNumber: 0, tables: [] }
   const files = await readdir(directory)
@@ -71,13 +75,30 @@ export async function listTables(directory: string): Promise<readonly TableFile[
   return tables
 }
 
+/** Throws `STATE_DAMAGED` if the table has a bad sector. */
 export function readTable(directory: string, { number }: TableFile): Promise<Buffer | undefined> {
-  return tryReadFile(join(directory, nameOf(number)))
+  return tryReadFile(directory, nameOf(number))
 }
 
-function tryReadFile(path: string): Promise<Buffer | undefined> {
+/** The first of LevelDB's logs that has a bad sector. */
+export async function findUnreadableLog(directory: string): Promise<string | undefined> {
+  for (const name of await readdir(directory).catch(() => [])) {
+    if (name.endsWith('.log') && (await trySalvageFile(directory, name))?.hasBadSector) return name
+  }
+  return undefined
+}
+
+async function tryReadFile(directory: string, name: string): Promise<Buffer | undefined> {
+  const file = await trySalvageFile(directory, name)
+  if (file?.hasBadSector) throw badSectorIn(name)
+  return file?.bytes
+}
+
+export function trySalvageFile(directory: string, name: string): Promise<SalvagedFile | undefined> {
   // Running out of descriptors is not damage.
-  return readFile(path).catch((error) => (isOutOfDescriptors(error) ? Promise.reject(error) : undefined))
+  return salvageFile(join(directory, name)).catch((error) =>
+    isOutOfDescriptors(error) ? Promise.reject(error) : undefined,
+  )
 }
 
 export function nameOf(number: number, type = 'ldb'): string {
@@ -89,6 +110,15 @@ export function damaged(file: string, what: string): CordilleraError {
     detail: `the file ${file} of the state database ${what}`,
     details: { file },
   })
+}
+
+export function badSectorIn(file: string): CordilleraError {
+  const { message } = damaged(file, 'has a sector that the disk cannot read')
+  return new CordilleraError('STATE_DAMAGED', { detail: message, details: { file, hasBadSector: true } })
+}
+
+export function isBadSector(error: unknown): error is CordilleraError {
+  return error instanceof CordilleraError && error.details?.hasBadSector === true
 }
 
 export function damageWasCopied(tableNumber: number): CordilleraError {

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { Clock, Random } from '@cordillera/base'
+import { PAGE_BYTES } from './bad-sectors.js'
 import type { Disk, DiskFile } from './disk.js'
 import { MemoryFile } from './memory-file.js'
 
@@ -61,6 +62,7 @@ export class MemoryDisk implements Disk {
   #changes: DirectoryChange[] = []
   #stalled: (() => void)[] | undefined
   readonly #inFlightWrites = new Set<InFlightWrite>()
+  readonly #badPages = new Map<MemoryFile, Set<number>>()
   #crashCount = 0
   /** The position of the last {@link DiskFile.writeThrough} that completed. */
   lastSyncedThrough: WrittenAt | undefined
@@ -200,6 +202,15 @@ export class MemoryDisk implements Disk {
     this.#durableNames.set(name, file)
   }
 
+  /**
+   * Gives the page at this offset a bad sector. Reading it fails with EIO. So does writing a part of
+   * it, whereas a write of the whole page heals it. A {@link clone} has no bad sectors.
+   */
+  makeUnreadable(name: string, offset: number): void {
+    const file = this.#existing(name)
+    this.#badPages.set(file, new Set(this.#badPages.get(file)).add(offset - (offset % PAGE_BYTES)))
+  }
+
   contents(name: string): Buffer {
     const file = this.#existing(name)
     const bytes = Buffer.alloc(file.size)
@@ -237,6 +248,7 @@ export class MemoryDisk implements Disk {
       return run('write', bytes.length, () => {
         this.#inFlightWrites.delete(inFlight)
         if (!Buffer.concat(chunks).equals(bytes)) throw diskError('EINVAL', 'a chunk changed while it was written')
+        this.#meetBadPages(file, 'write', position, bytes.length)
         const growth = Math.max(0, position + bytes.length - file.size)
         if (growth > 0 && growth > this.freeBytesNow()) throw diskError('ENOSPC', 'the disk is full')
         file.write(bytes, position)
@@ -251,7 +263,11 @@ export class MemoryDisk implements Disk {
     }
     return {
       size: () => run('size', 0, () => file.size),
-      read: (target, position) => run('read', target.length, () => file.read(target, position)),
+      read: (target, position) =>
+        run('read', target.length, () => {
+          this.#meetBadPages(file, 'read', position, target.length)
+          return file.read(target, position)
+        }),
       write,
       writeThrough: async (chunks, position) => {
         const at = { name, begun: this.#begun.get(name) ?? 0, position }
@@ -266,6 +282,17 @@ export class MemoryDisk implements Disk {
       close: async () => {
         isClosed = true
       },
+    }
+  }
+
+  #meetBadPages(file: MemoryFile, operation: 'read' | 'write', position: number, bytes: number): void {
+    const pages = this.#badPages.get(file)
+    if (pages === undefined) return
+    for (const page of pages) {
+      const end = Math.min(page + PAGE_BYTES, file.size)
+      if (end <= position || page >= position + bytes) continue
+      if (operation === 'read' || page < position || end > position + bytes) throw diskError('EIO', 'a sector is bad')
+      pages.delete(page)
     }
   }
 

@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import { assert, type Clock, CordilleraError, type LogIndex } from '@cordillera/base'
 import { decodeEntry, type Entry } from '@cordillera/raft-core'
+import { readAroundBadSectors } from '../disk/bad-sectors.js'
 import { cachedBytes, type EntryCache } from './entry-cache.js'
 import type { LoggedGroup } from './logged-group.js'
 import { RECORD_HEAD_BYTES } from './record.js'
@@ -96,14 +97,15 @@ export class EntryLoader {
     const bytes = Buffer.allocUnsafeSlow(last.offset + last.byteLength - first.offset)
     segment.readers++
     try {
-      const length = await segment.file.read(bytes, first.offset)
+      const { length, badPages } = await readAroundBadSectors(segment.file, bytes, first.offset)
+      segment.hasBadSector ||= badPages.length > 0
       return groupRuns.map((groupRun) => {
         const start = groupRun.run.offset - first.offset
         const record = bytes.subarray(start, start + groupRun.run.byteLength)
         const isRead = start + record.length <= length
         return isRead && crc32(record, groupRun.run.crcBefore) === groupRun.run.crcAfter
           ? record
-          : damageAt(groupRun, undefined)
+          : damageAt(groupRun, badPages.length > 0 ? new Error('the disk cannot read a sector (EIO)') : undefined)
       })
     } catch (error) {
       return groupRuns.map((groupRun) => damageAt(groupRun, error))

@@ -213,8 +213,9 @@ describe('a failing disk', () => {
 
   it('makes open() fail with DISK_FAILED', async () => {
     const fixture = await openFixture()
-    await expect(openCopy(fixture, (disk) => disk.fail({ operation: 'read', code: 'EIO' }))).rejects.toMatchObject({
-      code: 'DISK_FAILED',
-    })
+    const opening = openCopy(fixture, (disk) =>
+      disk.fail({ operation: 'read', code: 'EIO', times: Number.POSITIVE_INFINITY }),
+    )
+    await expect(opening).rejects.toMatchObject({ code: 'DISK_FAILED' })
   })
 })

@@ -430,7 +430,9 @@ function newPool(
   for (const { slot } of recovered.segments) pool.claimSlot(slot)
   for (const { slot } of recovered.spares) pool.claimSlot(slot)
   const newestLast = [...recovered.spares].sort((a, b) => (a.sequence ?? 0) - (b.sequence ?? 0))
-  for (const { slot, file, bytes } of newestLast) pool.addSpare({ slot, file, allocatedBytes: bytes })
+  for (const { slot, file, bytes, badPages } of newestLast) {
+    pool.addSpare({ slot, file, allocatedBytes: bytes, hasBadSector: badPages.size > 0 })
+  }
   return pool
 }
 

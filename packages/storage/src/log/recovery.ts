@@ -1,12 +1,13 @@
 import { Buffer } from 'node:buffer'
 import { assert, CordilleraError, hasCode, type Logger, type ReplicaId } from '@cordillera/base'
-import type { Disk } from '../disk/disk.js'
+import { PAGE_BYTES } from '../disk/bad-sectors.js'
+import { type Disk, SECTOR_BYTES } from '../disk/disk.js'
 import { auditImages } from './audit.js'
 import { BatchKind, type BatchSummary, tryReadBatchHeader } from './batch-header.js'
 import type { GroupImage } from './group-image.js'
 import { Replay } from './replay.js'
 import { openSegmentFiles, type SegmentFile, SegmentReader } from './segment-files.js'
-import { SEGMENT_HEADER_BYTES, writeSyncedSize } from './segment-format.js'
+import { SEGMENT_HEADER_BYTES, segmentName, writeSyncedSize } from './segment-format.js'
 import { newSegment, SegmentTable } from './segment-table.js'
 import { finishRenewal, renewTail } from './segment-tail.js'
 import { earlyHeadersEnd, type WalkEnd, type WalkStep, walkSegment } from './segment-walk.js'
@@ -62,6 +63,11 @@ async function replaySegments(disk: Disk, logger: Logger): Promise<Recovered> {
 }
 
 function emptyLog(files: readonly SegmentFile[]): Recovered {
+  const hasBadSector = files.some(({ badPages }) => badPages.size > 0)
+  // Such a disk may come back, so its files must not be taken for spares.
+  if (hasBadSector && files.every(({ badPages, bytes }) => badPages.size * PAGE_BYTES >= bytes)) {
+    throw new CordilleraError('DISK_FAILED', { detail: 'the disk cannot read any part of the Raft log (EIO)' })
+  }
   const lastSequence = files.reduce((highest, { sequence }) => Math.max(highest, sequence ?? 0), 0)
   if (lastSequence > 2) {
     throw new CordilleraError('LOG_DAMAGED', {
@@ -75,7 +81,7 @@ function emptyLog(files: readonly SegmentFile[]): Recovered {
     nextSequence: 1,
     nextNumber: 1,
     previous: undefined,
-    hasUnattributedDamage: false,
+    hasUnattributedDamage: hasBadSector,
     spares: files,
   }
 }
@@ -150,6 +156,10 @@ class LogRecovery {
     }
     this.#segments.push(newSegment(sequence, file.slot, file.file, file.bytes))
     const bytes = file === this.#newest.file ? this.#newest.bytes : await this.#reader.read(file)
+    if (file.badPages.size > 0) {
+      this.#segments.active.hasBadSector = true
+      this.#logger.warn('sector-unreadable', { detail: `the disk cannot read a sector of ${segmentName(file.slot)}` })
+    }
     if (!this.#end.isEnded) this.#endPrevious(sequence, bytes)
     const walk = walkSegment(bytes, sequence, this.#end.nextNumber)
     let next = walk.next()
@@ -162,7 +172,12 @@ class LogRecovery {
     this.#end = next.value
   }
 
-  async finish(nextSequence: number, spares: readonly SegmentFile[]): Promise<Recovered> {
+  async finish(lastSequence: number, spares: readonly SegmentFile[]): Promise<Recovered> {
+    // A hidden batch may have been acknowledged, so this is no torn write. The log goes on in a new
+    // segment, and the missing end mark shows the damage to later recoveries too.
+    const isTailHidden = await this.#isNextBatchUnreadable(lastSequence)
+    if (isTailHidden) this.#onDamage(lastSequence, this.#end.at, undefined)
+    const nextSequence = isTailHidden ? lastSequence + 1 : lastSequence
     this.#replay.finish()
     const { nextNumber, at } = this.#end
     if (nextNumber === undefined) {
@@ -175,11 +190,36 @@ class LogRecovery {
     auditImages(images.values(), segments, position)
     for (const { file } of segments) assert(!spares.some((spare) => spare.file === file), 'no segment is also a spare')
     this.#assertContinuesAfterLast(position, nextSequence)
-    await this.#rewriteTail()
+    if (!isTailHidden) {
+      await this.#overwriteBadPages()
+      await this.#rewriteTail()
+    }
     const active = this.#files.get(nextSequence)
     if (active && active !== this.#last?.file) await this.#dropUnsyncedBlocks(active, at)
     this.#logger.info('log-recovered', { segments: segments.count, groups: images.size, batch: nextNumber - 1 })
     return { segments, images, position, nextSequence, nextNumber, previous, hasUnattributedDamage, spares }
+  }
+
+  async #isNextBatchUnreadable(sequence: number): Promise<boolean> {
+    const file = this.#files.get(sequence)
+    if (file === undefined || file.badPages.size === 0) return false
+    const { at, nextNumber } = this.#end
+    const bytes = file === this.#newest.file ? this.#newest.bytes : await this.#reader.read(file)
+    const header = tryReadBatchHeader(bytes, at)
+    const isNext = header?.sequence === sequence && header.number === nextNumber
+    const end = at + (isNext ? header.byteLength : SECTOR_BYTES)
+    return [...file.badPages].some((page) => page < end && page + PAGE_BYTES > at)
+  }
+
+  /**
+   * Writes the zeros that the replay has seen in place of each unreadable page, which makes a drive
+   * replace the sector. Until then, a write to only a part of that page would fail.
+   */
+  async #overwriteBadPages(): Promise<void> {
+    for (const { file, bytes, badPages } of this.#files.values()) {
+      for (const page of badPages) await file.write([Buffer.alloc(Math.min(PAGE_BYTES, bytes - page))], page)
+      if (badPages.size > 0) await file.sync()
+    }
   }
 
   #assertContinuesAfterLast(position: number | undefined, sequence: number): void {

@@ -34,6 +34,7 @@ export interface Spare {
   readonly slot: number
   readonly file: DiskFile
   readonly allocatedBytes: number
+  readonly hasBadSector?: boolean
 }
 
 interface Preparation {
@@ -154,7 +155,7 @@ export class SegmentPool {
     const { sparesMax, segmentBytes } = this.#options
     assert(!this.#spares.some(({ file }) => file === spare.file), 'a file becomes one segment at a time')
     const fits = spare.allocatedBytes <= segmentBytes && !this.isOversized(spare)
-    const isWanted = !this.#closed && this.#spares.length < sparesMax && fits
+    const isWanted = !this.#closed && this.#spares.length < sparesMax && fits && !spare.hasBadSector
     if (isWanted) this.#spares.push(spare)
     else this.#discard(spare)
   }

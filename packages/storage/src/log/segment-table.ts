@@ -15,10 +15,22 @@ export interface Segment {
   /** Running reads. They keep the file from being recycled or closed. */
   readers: number
   onIdle: (() => void) | undefined
+  /** The file must not be recycled, because a write to a part of the bad page would fail. */
+  hasBadSector: boolean
 }
 
 export function newSegment(sequence: number, slot: number, file: DiskFile, allocatedBytes: number): Segment {
-  return { sequence, slot, file, allocatedBytes, references: 0, liveBytes: 0, readers: 0, onIdle: undefined }
+  return {
+    sequence,
+    slot,
+    file,
+    allocatedBytes,
+    references: 0,
+    liveBytes: 0,
+    readers: 0,
+    onIdle: undefined,
+    hasBadSector: false,
+  }
 }
 
 /**

@@ -1,0 +1,36 @@
+import { Buffer } from 'node:buffer'
+import { constants } from 'node:fs'
+import { copyFile, open, readFile, writeFile } from 'node:fs/promises'
+import { readAroundBadSectors } from '@cordillera/storage'
+import { NodeDiskFile } from '../platform/node-disk.js'
+
+export interface SalvagedFile {
+  /** Has zeros in place of the pages that the disk cannot read. */
+  readonly bytes: Buffer
+  readonly hasBadSector: boolean
+}
+
+/** Reads all that the disk can still read of a file. Throws every error but the EIO of a read. */
+export async function salvageFile(path: string): Promise<SalvagedFile> {
+  try {
+    return { bytes: await readFile(path), hasBadSector: false }
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'EIO') throw error
+  }
+  const handle = await open(path)
+  try {
+    const bytes = Buffer.alloc((await handle.stat()).size)
+    const { length, badPages } = await readAroundBadSectors(new NodeDiskFile(handle), bytes, 0)
+    return { bytes: bytes.subarray(0, length), hasBadSector: badPages.length > 0 }
+  } finally {
+    await handle.close()
+  }
+}
+
+/** The copy has zeros in place of the pages that the disk cannot read. */
+export function copyReadable(source: string, target: string): Promise<void> {
+  return copyFile(source, target, constants.COPYFILE_FICLONE).catch(async (error) => {
+    if (error.code !== 'EIO') throw error
+    await writeFile(target, (await salvageFile(source)).bytes)
+  })
+}
