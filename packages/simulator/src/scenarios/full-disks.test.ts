@@ -1,6 +1,6 @@
 import { promised, type Version } from '@cordillera/base'
 import { isFrozen, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { Replica } from '@cordillera/replicas'
+import type { Replica, StoreMonitor } from '@cordillera/replicas'
 import { afterEach, expect, test } from 'vitest'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { WatchWorld } from '../testing/watch-world.js'
@@ -99,9 +99,17 @@ test('a follower whose log waits for room holds nobody up, closes, and catches u
   await world.until(() => (world.replicaOf(follower, 'a')?.state.appliedIndex ?? 0) >= commitIndex)
 })
 
-async function fill(machines: readonly SimulatedNode[]): Promise<void> {
-  for (const machine of machines) machine.fillDisk(0)
-  await world.until(() => machines.every((machine) => machine.replicas[0]!.shared.storeMonitor.report.space === 'out'))
+/** The stores notice at once, so that nothing can commit in between. */
+function fill(machines: readonly SimulatedNode[]): void {
+  for (const machine of machines) {
+    machine.fillDisk(0)
+    monitorOf(machine).onFreeBytes(0)
+    expect(monitorOf(machine).report.space).toBe('out')
+  }
+}
+
+function monitorOf(machine: SimulatedNode): StoreMonitor {
+  return machine.replicas[0]!.shared.storeMonitor
 }
 
 /** Puts the keys "0" and "a" into different ranges, and keeps placement from merging them. */
@@ -136,7 +144,7 @@ async function expectReads(expected: Record<string, string>): Promise<void> {
 test.each(['a range', 'the system range'])('reads on full disks outlast the leader of %s', async (range) => {
   await start(3)
   await world.put('expiring', '2', { ttlMs: 60 * MINUTE_MS })
-  await fill(world.cluster.machines)
+  fill(world.cluster.machines)
   // Each round elects a leader, and the second one needs the vote of the restarted node.
   for (let round = 0; round < 2; round++) {
     const leader = range === 'a range' ? world.leaderOf('a') : systemLeader()
@@ -157,12 +165,12 @@ test('a key with an intent can be read on full disks after its coordinator has d
   void world.batch(['0', 'a'], '2', coordinator.node).catch(() => {})
   await world.until(() => replicas.some(hasIntents))
   coordinator.crash('killed')
-  await fill(world.cluster.machines.filter((machine) => machine !== coordinator))
+  fill(world.cluster.machines.filter((machine) => machine !== coordinator))
   await world.until(() => world.leaderOf('a') !== undefined && world.leaderOf('0') !== undefined)
   expect(['0', 'a'].some((key) => hasIntents(world.replicaOf(world.leaderOf(key), key)!))).toBe(true)
   const { value } = await world.settle(get(world.node, `${PREFIX}a`, world.deadlineMs))
   await expectReads({ 0: value!, a: value! })
-  await world.pass(MINUTE_MS)
+  await world.pass(20_000)
   await expectReads({ 0: value!, a: value! })
 })
 
@@ -173,7 +181,7 @@ test('a range that a merge has frozen thaws on full disks', async () => {
   void leader.node!.placement.startOperator({ kind: 'merge', rangeId: world.rangeOf('0') }).catch(() => {})
   await world.until(() => isFrozen(right.descriptor))
   leader.crash('killed')
-  await fill(world.cluster.machines.filter((machine) => machine !== leader))
+  fill(world.cluster.machines.filter((machine) => machine !== leader))
   await expectReads({ 0: '1', a: '1' })
 })
 
@@ -181,14 +189,14 @@ test('a range that a merge has frozen thaws on full disks', async () => {
 async function loseLeaderAfterRefusedPuts(count: number, bytes: number): Promise<void> {
   await startWithTwoRanges()
   const follower = world.cluster.machines.findLast((machine) => machine !== world.leaderOf('a'))!
-  await fill([follower])
+  fill([follower])
   for (let i = 0; i < count; i++) await world.put('a', 'v'.repeat(bytes))
   await world.put('a', 'last')
   const leader = world.leaderOf('a')
   const missed = world.replicaOf(leader, 'a')!.core.lastIndex - world.replicaOf(follower, 'a')!.core.lastIndex
   expect(missed).toBeGreaterThan(count)
   leader.crash('killed')
-  await fill(world.cluster.machines.filter((machine) => machine !== leader))
+  fill(world.cluster.machines.filter((machine) => machine !== leader))
 }
 
 test("a full follower takes the puts that it had refused, if a new leader's reads wait for them", async () => {
@@ -202,6 +210,7 @@ test('no node is ready while a new leader waits for entries that a full follower
   await world.pass(10_000)
   for (const node of world.cluster.nodes()) expect(node.whyUnready(true)).toContain('too many disks are full')
   // The follower has kept room for the protocol, so the other range still serves its reads.
+  for (const machine of world.cluster.machines) if (machine.node) expect(monitorOf(machine).isLogBlocked).toBe(false)
   expect(await world.settle(get(world.node, `${PREFIX}0`, world.deadlineMs))).toMatchObject({ value: '1' })
   expect(world.cluster.nodes().map((node) => node.whyUnready())).toEqual([undefined, undefined])
   await expectRecovery()
@@ -212,11 +221,10 @@ test('scans go on if the disks fill while a put is on its way to the followers',
   await start(3)
   const leader = world.leaderOf('a')
   const followers = world.cluster.machines.filter((machine) => machine !== leader)
-  for (const follower of followers) follower.fillDisk(0)
   // The leader has admitted the put before it can hear of the full disks.
   const written = put(leader.node!, `${PREFIX}a`, '2', world.deadlineMs, {})
   await world.until(() => !world.replicaOf(leader, 'a')!.isIdle)
-  for (const follower of followers) follower.replicas[0]!.shared.storeMonitor.checkFreeBytes()
+  fill(followers)
   await world.settle(written)
   await expectReads({ a: '2' })
 })
