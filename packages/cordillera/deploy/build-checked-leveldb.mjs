@@ -1,4 +1,5 @@
-// Compiles a copy of the installed `classic-level` in which LevelDB verifies its block checksums.
+// Compiles a copy of the installed `classic-level` in which LevelDB verifies its block checksums,
+// and reports an unreadable sector as an error.
 // Needs npm, Python 3, make and a C++ compiler. See "LevelDB's checksums" in docs/deploying.md.
 import { execFileSync } from 'node:child_process'
 import { cpSync, existsSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
@@ -7,10 +8,14 @@ import { tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 
 const LEVELDB = 'deps/leveldb/leveldb-1.20'
-/** The first edit covers reads, and the second one covers compactions. */
+/**
+ * The first edit verifies reads, and the second one compactions. The third keeps LevelDB from
+ * mapping tables into memory, where an unreadable sector would kill the process with SIGBUS.
+ */
 const EDITS = [
   ['include/leveldb/options.h', 'verify_checksums(false)', 'verify_checksums(true)'],
   ['db/version_set.cc', 'verify_checksums = options_->paranoid_checks', 'verify_checksums = true'],
+  ['util/env_posix.cc', 'static int mmap_limit = -1', 'static int mmap_limit = 0'],
 ]
 /** `classic-level` looks for this file in the directory that `CLASSIC_LEVEL_PREBUILD` names. */
 const ADDON = 'build/Release/classic_level.node'
@@ -23,7 +28,7 @@ function copySources(scratch) {
   cpSync(macros, join(scratch, 'node_modules/napi-macros'), { recursive: true })
 }
 
-function turnChecksumsOn(scratch) {
+function editSources(scratch) {
   for (const [name, before, after] of EDITS) {
     const path = join(scratch, LEVELDB, name)
     const source = readFileSync(path, 'utf8')
@@ -48,7 +53,7 @@ const output = resolve(args[0])
 const scratch = mkdtempSync(join(tmpdir(), 'cordillera-leveldb-'))
 try {
   copySources(scratch)
-  turnChecksumsOn(scratch)
+  editSources(scratch)
   compile(scratch)
   // A running node may have loaded an earlier build, and would crash if that file changed.
   cpSync(join(scratch, ADDON), join(output, `${ADDON}.new`))

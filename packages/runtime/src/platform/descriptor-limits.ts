@@ -11,7 +11,7 @@ export interface DescriptorLimits {
 
 /**
  * Covers Node.js (about 25), two for each of the log's 33 segments, LevelDB and some spare ones.
- * LevelDB needs none for its tables, because it maps them into memory.
+ * The ordinary build of LevelDB needs none for its tables, because it maps them into memory.
  */
 const RESERVED = 160
 /** Assumed if the limit is unknown. Node.js raises its soft limit to the hard one at startup. */
