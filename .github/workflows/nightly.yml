@@ -31,6 +31,10 @@ jobs:
       - uses: actions/setup-node@v4
         with: { node-version: 20, cache: npm }
       - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
+      - if: matrix.part == 'drives'
+        run: |
+          sudo apt-get install --yes btrfs-progs e2fsprogs iproute2 xfsprogs
+          sudo modprobe --all btrfs fuse loop xfs
       - if: matrix.part == 'etcd'
         run: sudo apt-get install --yes etcd-client patroni postgresql python3-etcd python3-etcd3 python3-idna
       - if: matrix.part == 'gets-model'
@@ -62,6 +66,11 @@ jobs:
       - if: failure() && startsWith(matrix.part, 'flips')
         uses: actions/upload-artifact@v4
         with: { name: '${{ matrix.part }}', path: flips.tar.gz }
+      - if: failure() && matrix.part == 'drives'
+        run: sudo sh -c 'tar --create --sparse --gzip --file drives.tar.gz /tmp/cordillera-failed-cut-*'
+      - if: failure() && matrix.part == 'drives'
+        uses: actions/upload-artifact@v4
+        with: { name: drives, path: drives.tar.gz }
 
   # The part of this name above uses Wine. These are the real systems.
   laptops:

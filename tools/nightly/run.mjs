@@ -22,6 +22,7 @@ const PARTS = {
   etcd: 'npm run process:nightly -- test/nightly/etcd-',
   image: 'npm run process:nightly -- test/nightly/image.test.ts',
   disk: 'node tools/nightly/disk.mjs',
+  drives: 'node tools/drives/run.mjs',
   flips: 'node tools/flips/run.mjs --seeds 1..1000',
   'flips-checked': 'node tools/flips/run.mjs --checked --seeds 1..1000',
   network: 'node tools/nightly/network.mjs',
