@@ -1,7 +1,8 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
-import { MemoryDisk, RaftLog, type ReplicaState } from '@cordillera/storage'
-import { expect, it } from 'vitest'
-import { hasLostLog } from './open-state.js'
+import { MemoryDisk, RaftLog, type ReplicaState, type StateEngine, type StateStore } from '@cordillera/storage'
+import { expect, it, vi } from 'vitest'
+import { writeIdentity } from '../joining/identity.js'
+import { hasLostLog, openState, stateDamaged } from './open-state.js'
 
 function replicaAt(appliedIndex: number, version: number): ReplicaState {
   const descriptor = { epoch: { version, confVersion: 1 }, replicas: [{ replicaId: 7, nodeId: 1, type: 'voter' }] }
@@ -18,4 +19,20 @@ it('accepts a log without a term only for the new right half of a split', async 
   expect(hasLostLog(replicaAt(1, 1), log)).toBe(true)
   group.markDamaged()
   expect(hasLostLog(replicaAt(1, 2), log)).toBe(true)
+})
+
+it('reports a broken state database as damage, unless the first start never finished', async () => {
+  const clock = new ManualClock()
+  const identityDisk = new MemoryDisk({ clock })
+  const logger = { ...silentLogger, error: vi.fn() }
+  const openEngine = async ({ replace }: { readonly replace: boolean }) => {
+    if (!replace) throw stateDamaged('the manifest is empty')
+    return {} as StateEngine
+  }
+  const start = () => clock.run(openState({ identityDisk, openEngine, logger }, async () => ({}) as StateStore))
+  await start()
+  expect(logger.error).not.toHaveBeenCalled()
+  await clock.run(writeIdentity(identityDisk, { phase: 'joining', incarnation: 1, token: '0'.repeat(32) }))
+  await start()
+  expect(logger.error).toHaveBeenCalledWith('state-damaged', expect.anything())
 })

@@ -55,7 +55,9 @@ export async function openState(
       await stateStore?.close()
       throw unrepairable(alone, error)
     }
-    logger.error('state-damaged', { detail: error.message, replicas: roster.replicas.length })
+    // A power failure during the first start can leave LevelDB half created, which is no damage.
+    if (identity === undefined) logger.info('state-recreated', { detail: error.message })
+    else logger.error('state-damaged', { detail: error.message, replicas: roster.replicas.length })
     // Reuse the empty database if an earlier start crashed after creating it.
     stateStore ??= await openStore({ replace: true })
     return { stateStore, lost: roster }
