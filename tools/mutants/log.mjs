@@ -170,8 +170,8 @@ export const logMutants = [
     name: 'full-disk-stops-the-log',
     row: 'rule: a write that finds no room waits',
     file: 'packages/storage/src/log/batch-writer.ts',
-    find: 'if (!isRefusedWrite(error)) throw error',
-    put: 'throw error',
+    find: 'if (!isRefusedWrite(error)) throw error\n      // The wait',
+    put: 'throw error\n      // The wait',
     test: 'packages/storage/src/log/resource-wait',
   },
   {
