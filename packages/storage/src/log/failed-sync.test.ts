@@ -34,6 +34,7 @@ async function expectToSurvivePowerFailure(fixture: Fixture, lastIndex: number):
   expect([damaged, compactedIndex + (await readAll(fixture, 1)).length]).toEqual([false, lastIndex])
 }
 
+/** Ends with the microtasks, so that a process that is killed next starts no further operation. */
 async function turn(clock: ManualClock): Promise<void> {
   clock.step()
   for (let i = 0; i < 60; i++) await undefined
