@@ -127,6 +127,19 @@ it.each(['kill', 'power failure', 'failed sync'])('keeps the last batch if a %s 
   expect(interruptedMoves).toBeGreaterThan(3)
 })
 
+it('restores the tail from its copy if only the truncation has reached the disk', async () => {
+  const fixture = await openFixture(GROWING)
+  const { clock, disk } = fixture
+  const lastIndex = await append(fixture, 2)
+  disk.crash({ keep: 'all' })
+  clock.clear()
+  disk.fail({ operation: 'sync', code: 'EIO', name: 'raft-log-1' })
+  await expect(clock.run(RaftLog.open(fixture.options))).rejects.toMatchObject({ code: 'DISK_FAILED' })
+  const copy = disk.names().find((name) => name.startsWith('raft-log-tail-'))!
+  disk.truncateFile('raft-log-1', Number(copy.split('-').at(-1)))
+  await expectToSurvivePowerFailure(fixture, lastIndex)
+})
+
 it('distrusts a file that is shorter than its synced size', async () => {
   const fixture = await openFixture(GROWING)
   await append(fixture, 1)

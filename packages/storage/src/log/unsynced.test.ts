@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { sleep } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { SECTOR_BYTES } from '../disk/disk.js'
-import { SEGMENT_HEADER_BYTES } from './segment-format.js'
+import { encodeSegmentHeader, SEGMENT_HEADER_BYTES } from './segment-format.js'
 import { entry, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /** Each entry gets a batch of one sector. */
@@ -60,8 +60,11 @@ it('takes a hole for a tear, unless a later batch proves that it was durable', a
   expect((await withoutBatch(fixture, 4)).log.groups.get(1)).toMatchObject({ damaged: true })
 })
 
-it('never revives the batches beyond a tear', async () => {
-  const recovered = await withoutBatch(await logOf(9), 4)
+it.each(['growing', 'prepared'])('never revives the batches beyond a tear in a %s file', async (kind) => {
+  const fixture = await logOf(9)
+  const syncedBytes = kind === 'prepared' ? fixture.disk.contents('raft-log-1').length : 0
+  fixture.disk.overwrite('raft-log-1', 0, encodeSegmentHeader(1, syncedBytes))
+  const recovered = await withoutBatch(fixture, 4)
   await append(recovered, 1, 2)
   const again = await openCopy(recovered)
   expect([again.log.groups.get(1)!.damaged, terms(await readAll(again, 1))]).toEqual([false, '1@1 2@1 3@1 4@2'])
