@@ -5,10 +5,17 @@ export function warnOfWait(message: string): void {
   process.emitWarning(message, { code: 'CORDILLERA_WAITING' })
 }
 
-/** For a node without a log. It reports only the waits that cannot end without help. */
+/** Without this, an application would never learn why it died of SIGBUS, or that its drive fails. */
+function warnOfBadSector(detail: string): void {
+  const next = 'Check the drive, and see "Unreadable sectors" in docs/operating.md'
+  process.emitWarning(`A Cordillera database is damaged: ${detail}. ${next}`, { code: 'CORDILLERA_SECTOR_UNREADABLE' })
+}
+
+/** For a node without a log. It reports only bad sectors, and waits that cannot end without help. */
 export const waitLogger: Logger = {
   ...silentLogger,
   warn(event, fields) {
+    if (event === 'sector-unreadable') warnOfBadSector(`${fields?.detail}`)
     if (event === 'waiting-for-cluster') warnOfWait(`open() waits for the cluster: ${fields?.reason}`)
     if (event !== 'log-waiting' && event !== 'state-waiting') return
     const reason =

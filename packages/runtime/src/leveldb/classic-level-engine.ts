@@ -397,7 +397,7 @@ const EIO = /: (?:Input\/output|I\/O) error/
 const TABLE_EIO = new RegExp(`\\.ldb${EIO.source}`)
 
 function asCauseOfCrash({ message, details }: CordilleraError): CordilleraError {
-  const detail = `${message}, which has probably killed the last process with SIGBUS`
+  const detail = `${message}. That is probably why the last process died (SIGBUS)`
   return new CordilleraError('STATE_DAMAGED', { detail, ...(details && { details }) })
 }
 

@@ -1,0 +1,11 @@
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { waitLogger } from './wait-warnings.js'
+
+it('a database without a log reports an unreadable sector as a process warning', () => {
+  const emitWarning = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+  onTestFinished(() => emitWarning.mockRestore())
+  waitLogger.warn('sector-unreadable', { detail: 'the disk cannot read a sector of 000005.ldb' })
+  expect(emitWarning.mock.calls).toEqual([
+    [expect.stringMatching(/000005\.ldb\. Check the drive/), { code: 'CORDILLERA_SECTOR_UNREADABLE' }],
+  ])
+})
