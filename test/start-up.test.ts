@@ -1,4 +1,4 @@
-import { readFileSync, statfsSync, statSync, writeFileSync } from 'node:fs'
+import { readFileSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { runScript } from './support/run-script.js'
