@@ -130,6 +130,13 @@ describe('MemoryDisk', () => {
     await expect(clock.run(pending)).rejects.toMatchObject({ code: 'EINVAL' })
   })
 
+  it('does not complete a failed write at a later crash', async () => {
+    disk.fail({ operation: 'write', code: 'EIO' })
+    await expect(write('one')).rejects.toMatchObject({ code: 'EIO' })
+    disk.crash({ keep: 'all' })
+    expect(disk.contents('a').toString()).toBe('')
+  })
+
   it('applies the configured latency', async () => {
     const slow = new MemoryDisk({ clock, latencyMs: (operation) => (operation === 'sync' ? 8 : 0) })
     const target = await clock.run(slow.open('a', { create: true }))

@@ -238,21 +238,23 @@ export class MemoryDisk implements Disk {
 
   #handle(name: string, file: MemoryFile): DiskFile {
     let isClosed = false
-    const run = <T>(operation: DiskOperation, bytes: number, action: () => T): Promise<T> =>
-      isClosed ? Promise.reject(diskError('EBADF', `${name} is closed`)) : this.#run(operation, name, bytes, action)
+    const run = <T>(operation: DiskOperation, bytes: number, action: () => T, onEnd?: () => void): Promise<T> => {
+      if (isClosed) return Promise.reject(diskError('EBADF', `${name} is closed`))
+      return this.#run(operation, name, bytes, action, onEnd)
+    }
     const write = (chunks: readonly Uint8Array[], position: number): Promise<void> => {
       const bytes = Buffer.concat(chunks)
       if (position === 0) this.#begun.set(name, (this.#begun.get(name) ?? 0) + 1)
       const inFlight = { file, bytes, position }
       if (!isClosed) this.#inFlightWrites.add(inFlight)
-      return run('write', bytes.length, () => {
-        this.#inFlightWrites.delete(inFlight)
+      const apply = (): void => {
         if (!Buffer.concat(chunks).equals(bytes)) throw diskError('EINVAL', 'a chunk changed while it was written')
         this.#meetBadPages(file, 'write', position, bytes.length)
         const growth = Math.max(0, position + bytes.length - file.size)
         if (growth > 0 && growth > this.freeBytesNow()) throw diskError('ENOSPC', 'the disk is full')
         file.write(bytes, position)
-      })
+      }
+      return run('write', bytes.length, apply, () => this.#inFlightWrites.delete(inFlight))
     }
     const sync = (from?: number, to?: number): Promise<void> => {
       const begun = file.beginSync(from, to)
@@ -296,8 +298,11 @@ export class MemoryDisk implements Disk {
     }
   }
 
-  /** Runs the action after the operation's latency, unless the disk crashes first. */
-  #run<T>(operation: DiskOperation, name: string, bytes: number, action: () => T): Promise<T> {
+  /**
+   * Runs the action after the operation's latency, unless the disk crashes first. An injected fault
+   * replaces the action, but not `onEnd`.
+   */
+  #run<T>(operation: DiskOperation, name: string, bytes: number, action: () => T, onEnd?: () => void): Promise<T> {
     this.counts[operation]++
     const crashCount = this.#crashCount
     const code = this.#takeFault(operation, name)
@@ -308,6 +313,7 @@ export class MemoryDisk implements Disk {
           this.#stalled.push(complete)
           return
         }
+        onEnd?.()
         try {
           if (code) throw diskError(code, `${operation} of ${name} failed`)
           resolve(action())
