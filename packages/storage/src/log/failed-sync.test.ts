@@ -140,6 +140,35 @@ it('restores the tail from its copy if only the truncation has reached the disk'
   await expectToSurvivePowerFailure(fixture, lastIndex)
 })
 
+it('gives the space back if the copy of the tail does not fit, and opens once there is room', async () => {
+  const fixture = await openFixture(GROWING)
+  const { clock, disk } = fixture
+  const lastIndex = await append(fixture, 2)
+  disk.crash({ keep: 'all' })
+  clock.clear()
+  const names = disk.names()
+  disk.fail({ operation: 'sync', code: 'ENOSPC', name: 'raft-log-tail.next' })
+  await expect(clock.run(RaftLog.open(fixture.options))).rejects.toMatchObject({ cause: { code: 'ENOSPC' } })
+  expect(disk.names()).toEqual(names)
+  await expectToSurvivePowerFailure(fixture, lastIndex)
+})
+
+it('frees the blocks of a failed sync that follow a damaged batch', async () => {
+  const fixture = await openFixture(GROWING)
+  const { disk } = fixture
+  await append(fixture, 2)
+  const end = disk.contents('raft-log-1').length
+  disk.fail({ operation: 'sync', code: 'EIO' })
+  await expect(append(fixture, 1)).rejects.toMatchObject({ code: 'DISK_FAILED' })
+  for (const offset of [end - 1000, end + 1000]) disk.flipBit('raft-log-1', offset, 0)
+  await restart(fixture, 'all')
+  fixture.log.removeGroup(1)
+  fixture.log.createGroup(2).append([entry(1, 1, 3000)], undefined)
+  await fixture.clock.run(fixture.log.flush())
+  await restart(fixture, 'none')
+  expect(fixture.log.groups.get(2)).toMatchObject({ damaged: false, lastIndex: 1 })
+})
+
 it('distrusts a file that is shorter than its synced size', async () => {
   const fixture = await openFixture(GROWING)
   await append(fixture, 1)

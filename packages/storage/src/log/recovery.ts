@@ -195,7 +195,8 @@ class LogRecovery {
       await this.#rewriteTail()
     }
     const active = this.#files.get(nextSequence)
-    if (active && active !== this.#last?.file) await this.#dropUnsyncedBlocks(active, at)
+    const isRewritten = active === this.#last?.file && this.#last?.step.kind === 'batch'
+    if (active && !isRewritten) await this.#dropUnsyncedBlocks(active, at)
     this.#logger.info('log-recovered', { segments: segments.count, groups: images.size, batch: nextNumber - 1 })
     return { segments, images, position, nextSequence, nextNumber, previous, hasUnattributedDamage, spares }
   }

@@ -23,6 +23,10 @@ export async function renewTail(disk: Disk, file: DiskFile, tail: Tail): Promise
     await draft.truncate(0)
     await draft.write([tail.bytes], 0)
     await draft.sync()
+  }).catch(async (error: unknown) => {
+    // The draft may have taken the last free space, which the next start needs before it gets here.
+    await disk.remove(DRAFT).catch(() => {})
+    throw error
   })
   await disk.rename(DRAFT, copyName(tail))
   await disk.syncDirectory()
