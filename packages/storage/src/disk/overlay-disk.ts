@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { readAroundBadSectors } from './bad-sectors.js'
 import type { Disk, DiskFile } from './disk.js'
 
 /**
@@ -86,8 +87,17 @@ class OverlayFile implements DiskFile {
 
   async read(target: Uint8Array, position: number): Promise<number> {
     const length = Math.max(0, Math.min(target.length, this.#size - position))
-    await this.#readBase(target.subarray(0, length), position)
-    for (let number = Math.floor(position / PAGE_BYTES); number * PAGE_BYTES < position + length; number++) {
+    const first = Math.floor(position / PAGE_BYTES)
+    // A page hides the base file, which may have a bad sector there.
+    let from = 0
+    for (let number = first; number * PAGE_BYTES < position + length; number++) {
+      if (!this.#pages.has(number)) continue
+      const offset = number * PAGE_BYTES - position
+      if (offset > from) await this.#readBase(target.subarray(from, offset), position + from)
+      from = Math.min(offset + PAGE_BYTES, length)
+    }
+    await this.#readBase(target.subarray(from, length), position + from)
+    for (let number = first; number * PAGE_BYTES < position + length; number++) {
       const offset = number * PAGE_BYTES - position
       const to = Math.min(PAGE_BYTES, length - offset)
       this.#pages.get(number)?.copy(target, Math.max(0, offset), Math.max(0, -offset), to)
@@ -131,8 +141,9 @@ class OverlayFile implements DiskFile {
   async close(): Promise<void> {}
 
   async #loadPage(number: number): Promise<Buffer> {
-    const page = Buffer.allocUnsafeSlow(PAGE_BYTES)
-    await this.#readBase(page, number * PAGE_BYTES)
+    const page = Buffer.alloc(PAGE_BYTES)
+    const wanted = this.#baseBytes - number * PAGE_BYTES
+    if (wanted > 0) await readAroundBadSectors(this.#base!, page.subarray(0, wanted), number * PAGE_BYTES)
     // Another write may have loaded the page meanwhile.
     if (!this.#pages.has(number)) this.#pages.set(number, page)
     return this.#pages.get(number)!

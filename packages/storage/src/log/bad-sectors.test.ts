@@ -1,5 +1,7 @@
 import { expect, it } from 'vitest'
 import { PAGE_BYTES } from '../disk/bad-sectors.js'
+import { OverlayDisk } from '../disk/overlay-disk.js'
+import { RaftLog } from './raft-log.js'
 import { entries, type Fixture, openCopy, openFixture, readAll } from './testing/log-fixture.js'
 
 const SEGMENT = 'raft-log-1'
@@ -71,6 +73,18 @@ it('wherever a bad sector lies, no entry vanishes unnoticed, and the log can be 
   expect([...outcomes].sort()).toEqual(['', '1', '1,2', '2'])
 })
 
+it('an unreadable last batch is damage, and no torn write', async () => {
+  // Without a next segment, all batches stay in the first one.
+  const written = await openFixture({ prepareAfterMs: 3_600_000 })
+  const group = written.log.createGroup(1)
+  for (const index of [1, 2]) {
+    group.append(entries(index, index, 1, ENTRY_BYTES), undefined)
+    await written.clock.run(written.log.flush())
+  }
+  const fixture = await openCopy(written, (disk) => disk.makeUnreadable(SEGMENT, pageOf(written, 2)))
+  expect(damagedGroups(fixture)).toEqual([1])
+})
+
 it('a bad sector that a running log meets damages only the group of its record', async () => {
   const fixture = await openCopy(await writeLog())
   fixture.disk.makeUnreadable(SEGMENT, pageOf(fixture, 2))
@@ -86,4 +100,48 @@ it('a read that fails only once is no damage', async () => {
   const fixture = await openCopy(await writeLog(), (disk) => disk.fail({ operation: 'read', code: 'EIO' }))
   expect(damagedGroups(fixture)).toEqual([])
   expect(await readAll(fixture, 1)).toHaveLength(ENTRIES)
+})
+
+it('a read-only open gets past a bad sector', async () => {
+  const fixture = await writeLog()
+  const { clock, disk } = fixture
+  disk.crash({ keep: 'none' })
+  clock.clear()
+  disk.makeUnreadable(SEGMENT, pageOf(fixture, 2))
+  const overlay = await clock.run(OverlayDisk.over(disk))
+  fixture.log = await clock.run(RaftLog.open({ ...fixture.options, disk: overlay }))
+  expect(damagedGroups(fixture)).toEqual([1])
+  expect(await readAll(fixture, 2)).toHaveLength(ENTRIES)
+})
+
+it('a bad sector in a spare stops the log at most once, and no entry vanishes unnoticed', async () => {
+  const written = await openFixture({ segmentBytes: 32 << 10 })
+  // The newest segment needs a batch, or else a start reads the spare and finds the sector.
+  const other = written.log.createGroup(2)
+  for (const index of [1, 2]) {
+    other.append(entries(index, index, 1), undefined)
+    await written.clock.run(written.log.flush())
+    await written.clock.drain()
+  }
+  const spare = written.disk.names().at(-1)!
+  let stops = 0
+  for (let page = 0; page < written.disk.contents(spare).length; page += PAGE_BYTES) {
+    let fixture = await openCopy(written, (disk) => disk.makeUnreadable(spare, page))
+    let acknowledged = 0
+    const group = fixture.log.createGroup(1)
+    await fixture.clock.drain(40)
+    while (acknowledged < 40 && !fixture.log.failure) {
+      group.append(entries(acknowledged + 1, acknowledged + 1, 1, 1_000), undefined)
+      await fixture.clock.run(fixture.log.flush()).catch(() => {})
+      if (!fixture.log.failure) acknowledged++
+    }
+    if (fixture.log.failure) stops++
+    fixture = await restart(fixture)
+    const { damaged, lastIndex } = fixture.log.groups.get(1)!
+    expect(damaged || lastIndex === acknowledged, `a bad page at ${page}`).toBe(true)
+    for (const id of [1, 2]) fixture.log.removeGroup(id)
+    await fill(fixture)
+    expect((await restart(fixture)).log.groups.get(3)).toMatchObject({ damaged: false, lastIndex: 150 })
+  }
+  expect(stops).toBeGreaterThan(0)
 })
