@@ -2,10 +2,10 @@ import type { NodeId, RangeId } from '@cordillera/base'
 import { compareEpochs, type Descriptor, firstEndingAfter, gapsBetween, type Span } from '@cordillera/ranges'
 import { DescriptorCache } from '@cordillera/rpc'
 import { diskBytesOf } from '../rules/cluster-picture.js'
+import { LOAD_MEMORY_MS } from '../rules/limits.js'
 import { activityOf, addRates, IDLE, NO_RATES, scaleRates } from '../rules/resources.js'
 import type { Heartbeat, RangeReport } from './heartbeat-call.js'
 import { InheritedLoads } from './inherited-loads.js'
-import { PEAK_MINUTES } from './load-meter.js'
 
 export interface IndexedRange extends Omit<RangeReport, 'unchangedMs'> {
   readonly leader: NodeId
@@ -143,7 +143,7 @@ export class ClusterIndex {
       // A new leader knows nothing of the range's past. A merge often moves a leader first, and
       // must not wait for another cooldown then.
       learned.lastChangedMs = Math.min(learned.lastChangedMs, known.lastChangedMs)
-      const knowsPeak = unchangedMs >= (PEAK_MINUTES - 1) * 60_000
+      const knowsPeak = unchangedMs >= LOAD_MEMORY_MS
       if (!knowsPeak) learned.loadMaxPerSec = Math.max(learned.loadMaxPerSec, known.loadMaxPerSec)
     } else if (known !== undefined && replaced.length > 1) {
       // A range keeps its age through a merge, or the number of ranges would only halve per cooldown.

@@ -1,11 +1,10 @@
 import type { Random, RangeId } from '@cordillera/base'
 import type { Replica } from '@cordillera/replicas'
 import type { LoadSplit } from '../rules/cluster-picture.js'
+import { PEAK_MINUTES } from '../rules/limits.js'
 import { activityOf, addRates, combineRates, NO_RATES, type Rates } from '../rules/resources.js'
 import { LoadSampler } from './load-sampler.js'
 
-/** Five whole minutes, the default cooldown of a merge, and the minute that has begun. */
-export const PEAK_MINUTES = 6
 /**
  * The window of the moving average in {@link LoadMeter.steadyOf}. It is long enough that a burst
  * moves no leader.

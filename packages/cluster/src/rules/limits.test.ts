@@ -29,10 +29,10 @@ it('a disk that is full half of the time becomes a limit', () => {
   expect(pass(0)).toEqual(['disk'])
 })
 
-it('a limit lasts ten minutes after its relief, and a hiccup does not renew it', () => {
+it('a limit lasts five minutes after its relief, and a hiccup does not renew it', () => {
   const pass = start()
   pass(30, { link: 1 })
-  pass(500)
+  pass(200)
   pass(15, { link: 1 })
   expect(pass(80)).toEqual(['link'])
   expect(pass(10)).toEqual([])

@@ -4,8 +4,14 @@ import { FULL_UTILIZATION, RESOURCES, type Resource, type Utilization } from './
 export const LASTING_SECONDS = 30
 /** The evidence that a second with room takes away. Fullness for over a third of the time adds up. */
 const RELIEF_SECONDS = 1 / 2
-/** How long a resource stays a limit after it was full, so that a lull does not undo its relief. */
-const LIMIT_MS = 600_000
+/**
+ * How long placement remembers a load: a resource stays a limit for this time, and a range keeps its
+ * peak. A limit must not outlast the peaks, because the parts of an overload would then merge, and
+ * the same load would count as a moving hot spot when it returns.
+ */
+export const LOAD_MEMORY_MS = 300_000
+/** A range keeps a peak for each whole minute of that time, and one for the minute that has begun. */
+export const PEAK_MINUTES = LOAD_MEMORY_MS / 60_000 + 1
 
 /**
  * Tells a node's lasting overload from a hiccup. The rules split and move ranges for load only while
@@ -24,7 +30,7 @@ export class Limits {
       const isFull = utilization[resource] >= FULL_UTILIZATION[resource]
       const seconds = this.#fullSeconds[resource] + (isFull ? 1 : -RELIEF_SECONDS)
       this.#fullSeconds[resource] = Math.max(0, Math.min(LASTING_SECONDS, seconds))
-      if (seconds >= LASTING_SECONDS) this.#untilMs[resource] = nowMs + LIMIT_MS
+      if (seconds >= LASTING_SECONDS) this.#untilMs[resource] = nowMs + LOAD_MEMORY_MS
     }
   }
 }

@@ -73,7 +73,7 @@ test('the number of ranges stays bounded in any weather, and the rules come to r
         expect(model.ranges.length - initialRanges).toBeLessThanOrEqual(RANGES_PER_NODE_MAX * model.nodes.length)
       }
       model.observed = (load) => load
-      // A limit outlasts its cause by ten minutes, and merges begin only then.
+      // A limit outlasts its cause by five minutes, and merges begin only then.
       for (let periods = 0; cluster.run(660).length > 0; periods++) expect(periods).toBeLessThan(6)
     }),
     { numRuns: EXAMPLES.length + Math.ceil(numRuns / 20), examples: EXAMPLES },

@@ -145,6 +145,16 @@ it('nodes that have become slower are overloaded by merges only once', () => {
   expect(run(cluster, 3_600, light)).toEqual([])
 })
 
+it.each([7, 8, 10])('a job that returns every %i minutes is relieved each time', (minutes) => {
+  const cluster = Object.assign(founded(), { capacity: { cpu: 30_000 } })
+  const job = [{ ...puts(120_000), writeFraction: 0, valueBytes: 100 }]
+  for (let burst = 0; burst < 3; burst++) {
+    run(cluster, 90, () => job)
+    expect(cluster.serve(job), `burst ${burst}`).toBeGreaterThan(90_000)
+    run(cluster, 60 * minutes - 90, () => [])
+  }
+})
+
 describe('a hot spot among 24 ranges', () => {
   const withSpot = (from: number): Stream[] => [puts(1_000, 0, 24), puts(4_000, from, from + 1)]
 

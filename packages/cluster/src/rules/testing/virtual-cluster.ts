@@ -12,7 +12,7 @@ import {
 import { type Contact, nextContact } from '../contact.js'
 import { decide } from '../decide.js'
 import { afterMove } from '../forecast.js'
-import { LASTING_SECONDS, Limits } from '../limits.js'
+import { LASTING_SECONDS, Limits, PEAK_MINUTES } from '../limits.js'
 import { parseLocality } from '../locality.js'
 import { machineOf } from '../machines.js'
 import type { Decision, Operator } from '../operator.js'
@@ -95,7 +95,6 @@ const SAMPLING_MS = 7_000
  * the second.
  */
 const RELEASE_MS = { real: 60_000, expected: 120_000 }
-const PEAK_MINUTES = 6
 
 /**
  * A model in virtual time. Operators take time, and fail if their nodes go down meanwhile. Nodes
