@@ -111,6 +111,6 @@ export class ReplicaRemovals {
     const { catalog, changes, memtables, writer } = this.#deps
     changes.putHistoryOf(batch, replica)
     await catalog.write(batch, [tombstone(replica.replicaId)], writer)
-    memtables.dropCache()
+    memtables.dropCached(replica.descriptor)
   }
 }

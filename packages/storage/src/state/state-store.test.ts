@@ -506,6 +506,26 @@ describe('the cache of flushed writes', () => {
     expect(fixture.store.stats.engineReads).toBe(0)
   })
 
+  it.each([
+    [1, 'b', 'x'],
+    [2, '\xff\xff', 'b'],
+  ])('loses only the keys of removed replica %i, and caches them again if they return', async (id, lost, kept) => {
+    const fixture = await Fixture.start()
+    fixture.apply(id, { [lost]: 'old', [`${lost}2`]: 'old' })
+    fixture.apply(3 - id, { [kept]: 'kept' })
+    await fixture.flush()
+    const removed = fixture.replica(id)
+    await fixture.clock.run(fixture.store.replicaRecords.remove(removed))
+    expect([fixture.get(kept), fixture.store.stats.engineReads]).toEqual(['kept', 0])
+    expect([fixture.get(lost), fixture.store.stats.engineReads]).toEqual([undefined, 1])
+
+    await fixture.clock.run(fixture.createReplica(removed.descriptor, 3, { index: 10, term: 1 }))
+    fixture.apply(3, { [lost]: 'new' })
+    await fixture.flush()
+    expect([fixture.get(lost), fixture.get(kept), fixture.store.stats.engineReads]).toEqual(['new', 'kept', 1])
+    expect(fixture.get(`${lost}2`)).toBeUndefined()
+  })
+
   it('is bounded and never returns a stale value', async () => {
     const fixture = await Fixture.start()
     await fixture.open(3000)

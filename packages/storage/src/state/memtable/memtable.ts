@@ -1,5 +1,15 @@
 import { assert, type Key, type RangeId, type Version } from '@cordillera/base'
-import { type Descriptor, type SafePoint, type Span, spansOverlap, type Write } from '@cordillera/ranges'
+import {
+  clipSpans,
+  type Descriptor,
+  joinSpans,
+  type KeySpan,
+  type SafePoint,
+  type Span,
+  spanAt,
+  spansOverlap,
+  type Write,
+} from '@cordillera/ranges'
 import { SizeSample } from '../size-sample.js'
 import { SortedRuns } from './sorted-runs.js'
 import { hashOf, NO_SLOT, type Slot, WriteTable } from './write-table.js'
@@ -10,6 +20,10 @@ export const ENTRY_OVERHEAD_BYTES = 96
 const OVERWRITES_PER_PRUNE = 64
 /** A memtable may pin this much of the log without counting it. */
 const PINNED_BYTES_FREE = 4 << 20
+/** Bounds the cost of dropping a span. Further spans are joined, which only causes cache misses. */
+const DROPPED_SPANS_MAX = 256
+/** Above all keys, because each character of a key is a byte. */
+const END_OF_KEYS: Key = '\u0100'
 
 /**
  * The writes between two flushes, including all versions visible at or above the safe point.
@@ -28,6 +42,8 @@ export class Memtable {
   #distinctBytes = 0
   #newestVersion: Version = 0
   #overwrites = 0
+  /** A span list of the keys for which this cache may be stale. */
+  #dropped: readonly KeySpan[] = []
 
   /** Takes ownership of `writes`, which must be empty. */
   constructor(hashSeed: number, writes = new WriteTable()) {
@@ -118,6 +134,21 @@ export class Memtable {
     this.sizes = new SizeSample()
     const { writes } = this
     for (let slot = writes.nextNewest(NO_SLOT); slot !== NO_SLOT; slot = writes.nextNewest(slot)) writes.dropOlder(slot)
+  }
+
+  /** Marks a span of a cache as stale. Its entries stay, because finding them takes too long. */
+  drop({ start, end }: Span): void {
+    this.#dropped = joinSpans([...this.#dropped, { start, end: end ?? END_OF_KEYS }], DROPPED_SPANS_MAX)
+  }
+
+  isDropped(key: Key): boolean {
+    return this.#dropped.length > 0 && spanAt(this.#dropped, key) !== undefined
+  }
+
+  /** True if `later`, which is not a cache yet, has writes of a range that overlaps a dropped span. */
+  wouldHide(later: Memtable): boolean {
+    if (this.#dropped.length === 0) return false
+    return [...later.#orders.keys()].some((descriptor) => clipSpans(this.#dropped, descriptor).length > 0)
   }
 
   /** Copies in the values of a later memtable. Both must already be caches. */

@@ -31,3 +31,13 @@ it('drops cached values that pin too much, even if each flush adds little', () =
   }
   expect([memtables.get('k0'), memtables.get('k29')?.key]).toEqual([undefined, 'k29'])
 })
+
+it('returns no dropped key, and keeps the keys elsewhere, after more drops than it can list', () => {
+  const memtables = new Memtables(8 * MIB, 0)
+  const dropped = Array.from({ length: 300 }, (_, i) => `k${1_000 + i}`)
+  for (const key of [...dropped, 'z']) putTiny(memtables, key, new Uint8Array(1))
+  memtables.freeze()
+  memtables.onFlushed()
+  for (const key of dropped) memtables.dropCached({ start: key, end: `${key}!` })
+  expect([...dropped, 'z'].filter((key) => memtables.get(key) !== undefined)).toEqual(['z'])
+})

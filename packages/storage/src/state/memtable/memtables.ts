@@ -91,7 +91,7 @@ export class Memtables {
   #flushed(key: Key, hash: number): Write | undefined {
     for (const memtable of this.#cached) {
       const write = memtable.find(key, hash)
-      if (write !== undefined) return write
+      if (write !== undefined) return memtable.isDropped(key) ? undefined : write
     }
     return undefined
   }
@@ -118,19 +118,19 @@ export class Memtables {
     // A scout comes before the scans that wait for it.
     for (const scan of this.#scans) scan.copyRest()
     this.#immutable = undefined
-    immutable.convertToCache()
     const newest = this.#cached[0]
-    const small = immutable.writes.keyCount <= ABSORBED_ENTRIES_MAX
-    if (small && newest !== undefined && newest.bytes + immutable.bytes <= this.#memoryBytesMax / 2)
+    const mayAbsorb = immutable.writes.keyCount <= ABSORBED_ENTRIES_MAX && !newest?.wouldHide(immutable)
+    immutable.convertToCache()
+    if (mayAbsorb && newest !== undefined && newest.bytes + immutable.bytes <= this.#memoryBytesMax / 2)
       newest.absorb(immutable)
     else this.#cached.unshift(immutable)
     this.#cachedBytes = this.#cached.reduce((sum, { bytes }) => sum + bytes, 0)
     this.#trim()
   }
 
-  dropCache(): void {
-    this.#cached.length = 0
-    this.#cachedBytes = 0
+  /** Call when the engine loses the span's rows. Writes that are flushed later are cached again. */
+  dropCached(span: Span): void {
+    for (const memtable of this.#cached) memtable.drop(span)
   }
 
   /** Call when the engine has received values that were never in a memtable. */

@@ -203,7 +203,7 @@ export class RaftSnapshots {
       if (before.some((replica) => pending.concerns(replica))) await this.#flusher.flushNow()
       const tombstones = absorbed.map((replica) => tombstone(replica.replicaId))
       await catalog.write(engine.batch(), [installing, ...tombstones], writer)
-      if (before.length > 0) memtables.dropCache()
+      if (before.length > 0) memtables.dropCached(clears)
     })
     return this.#finish(installing, live)
   }
