@@ -17,6 +17,7 @@ import { FAULTS, mendLinks } from './faults.mjs'
 import { judgeFlatness, MEASURES } from './flatness.mjs'
 import { History, hasTtl, textOf } from './history.mjs'
 import { Backup, HttpWatch, OpenConsole } from './observers.mjs'
+import { SKIPPED, Tally } from './tally.mjs'
 import { dataWorkloads, OUTAGE, placementWorkloads } from './workloads.mjs'
 
 /** `npm run soak -- [--minutes 60] [--seed N]`. See "The soak" in `test/CATALOGUE.md`. */
@@ -52,7 +53,7 @@ const history = new History()
 const schedule = new SeededRandom(seed)
 const world = { cluster, history, directory, onViolation, random: new SeededRandom(seed + 1), dbs: [] }
 
-/** The counts of each workload and observer. `recent` counts the successes in this window. */
+/** The counts of each workload and observer. */
 const tallies = new Map()
 const faultCounts = Object.fromEntries(Object.keys(FAULTS).map((name) => [name, 0]))
 const samples = []
@@ -60,10 +61,9 @@ let restores = 0
 
 /** Returns a function that counts a success. */
 function track(name, isRare = false) {
-  const tally = { isRare, successes: 0, failures: 0, recent: 0, fewest: Infinity, lastMs: 0, lastError: undefined }
+  const tally = new Tally(isRare)
   tallies.set(name, tally)
-  return () =>
-    Object.assign(tally, { successes: tally.successes + 1, recent: tally.recent + 1, lastMs: performance.now() })
+  return () => tally.onSuccess()
 }
 
 const backup = new Backup(world, track('backup log files'))
@@ -111,9 +111,8 @@ async function runClient({ name, step, everyMs, refusals = [], onSuccess }, clie
       await step(client)
       onSuccess()
     } catch (error) {
-      tally.failures++
-      tally.lastError = error.message
-      if (![...OUTAGE, ...refusals].includes(error.code)) onViolation(`${name}: ${inspect(error)}`)
+      tally.onError(error)
+      if (![...OUTAGE, SKIPPED, ...refusals].includes(error.code)) onViolation(`${name}: ${inspect(error)}`)
       nextMs = Math.min(nextMs, performance.now() + FAILED_CALL_PAUSE_MS)
     }
     await pause(Math.max(0, nextMs - performance.now()), undefined, { signal }).catch(() => {})
@@ -254,11 +253,7 @@ async function soak() {
 }
 
 function summarize() {
-  const rows = [...tallies].map(([name, { successes, failures, fewest }]) => [
-    name,
-    { successes, failures, 'fewest in a window': Number.isFinite(fewest) ? fewest : 0 },
-  ])
-  console.table(Object.fromEntries(rows))
+  console.table(Object.fromEntries([...tallies].map(([name, tally]) => [name, tally.row()])))
   for (const [fault, count] of Object.entries({ ...faultCounts, 'restore and compare': restores })) {
     console.log(`${`${count}`.padStart(4)} × ${fault}`)
   }

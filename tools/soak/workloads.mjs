@@ -2,6 +2,7 @@ import { randomBytes, randomUUID } from 'node:crypto'
 import { oneOf, sample } from '../../packages/simulator/dist/random-choice.js'
 import { codedError, until } from './cluster.mjs'
 import { keyOf, numbersOf, TTL_MS, textOf } from './history.mjs'
+import { SKIPPED } from './tally.mjs'
 
 const keysOf = (kind, length) => Array.from({ length }, (_, i) => keyOf(kind, i))
 const ACCOUNTS = keysOf('account', 12)
@@ -188,12 +189,12 @@ export function placementWorkloads({ cluster, random }) {
     isRare: true,
     everyMs: 20_000,
     // The list of ranges may be outdated when the command arrives.
-    refusals: ['CONFLICT', 'NOT_FOUND', 'BAD_REQUEST', 'NOT_NOW'],
+    refusals: ['CONFLICT', 'NOT_FOUND', 'BAD_REQUEST'],
     async step() {
       const gateway = any(cluster.nodes)
       const { ranges } = await cluster.admin(gateway, `ranges?keyspace=${any(keyspaces)}`)
       const { range, action, query = '', body } = await choose(ranges, gateway)
-      if (range === undefined) throw codedError('NOT_NOW', 'no range fits')
+      if (range === undefined) throw codedError(SKIPPED, 'no range fits')
       let { operator } = await cluster.admin(gateway, `ranges/${range.rangeId}/${action}?${WAIT}${query}`, body)
       // A merge first moves replicas together, so it can outlast one wait.
       while (operator.state === 'running')
