@@ -7,17 +7,15 @@ import { VirtualCluster } from '../rules/testing/virtual-cluster.js'
 import { commands } from './commands.js'
 import { DriverCommands, type DriverCommandsDeps } from './driver-commands.js'
 
-it.each([
-  ['UNAVAILABLE', 'balance-replicas'],
-  ['CONFLICT', BY_COMMAND],
-])('a split gets %s if its range stays busy with an operator for "%s"', async (code, reason) => {
+it.each(['balance-replicas', BY_COMMAND])('a split may be retried if an operator for "%s" stays', async (reason) => {
   const clock = new ManualClock()
   const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
   const other = { operatorId: 1, reason, task: { kind: 'change-replicas', rangeId: 2, add: 4 } }
   const operators = { of: () => other, start: () => Promise.reject(conflict('busy')), await: async () => other }
   const driver = { term: { operators }, plans: { plan: async (request: object) => request } }
   new DriverCommands({ calls, clock, driver } as unknown as DriverCommandsDeps)
-  await expect(clock.run(calls.ask(1, commands.start, { kind: 'split', rangeId: 2 }))).rejects.toMatchObject({ code })
+  const split = clock.run(calls.ask(1, commands.start, { kind: 'split', rangeId: 2 }))
+  await expect(split).rejects.toMatchObject({ code: 'UNAVAILABLE', message: 'busy' })
 })
 
 function decommissionIn(cluster: VirtualCluster) {

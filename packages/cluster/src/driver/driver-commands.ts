@@ -76,8 +76,8 @@ export class DriverCommands {
   }
 
   /**
-   * A command waits for an automatic operator on its range, but fails if another command runs
-   * there. A command for a node cancels the previous one.
+   * A command waits for another operator on its range, and fails with `UNAVAILABLE` if that takes
+   * too long. A command for a node cancels the previous one.
    */
   async #start(request: OperatorRequest): Promise<OperatorRecord> {
     const { driver, clock } = this.#deps
@@ -92,9 +92,9 @@ export class DriverCommands {
       try {
         return await operators.start(task, BY_COMMAND)
       } catch (error) {
-        const other = subjectsOf(task).flatMap((subject) => operators.of(subject) ?? [])[0]
-        if (!hasCode(error, 'CONFLICT') || (isRangeRequest(request) && other?.reason === BY_COMMAND)) throw error
+        if (!hasCode(error, 'CONFLICT')) throw error
         if (clock.now() >= deadlineMs) rejectAsPassing(error)
+        const other = subjectsOf(task).flatMap((subject) => operators.of(subject) ?? [])[0]
         if (other !== undefined && isNodeTask(other.task)) await operators.cancel(other.operatorId).catch(ignoreCoded)
         if (other !== undefined) await operators.await(other.operatorId, deadlineMs - clock.now()).catch(ignoreCoded)
       }
@@ -178,7 +178,7 @@ export class DriverCommands {
   }
 }
 
-/** An operator that is automatic, or was cancelled, ends by itself. The command can then succeed. */
+/** The other operator ends by itself, and the command can then succeed. */
 function rejectAsPassing(error: unknown): never {
   throw hasCode(error, 'CONFLICT') ? unavailable((error as Error).message, error) : error
 }
