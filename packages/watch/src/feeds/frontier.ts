@@ -45,6 +45,8 @@ export class Frontier {
   readonly spans: readonly KeySpan[]
   /** No replica has the next changes of some piece. */
   isCompacted = false
+  /** The reason is that a range began to record after the position. */
+  hasNewRecording = false
   /** Sorted, disjoint, and together exactly the watched spans. A key's `since` never falls. */
   #pieces: readonly Piece[]
   /** All changes up to here have been released. Invariant: `#position <= since` of every piece. */
@@ -133,7 +135,10 @@ export class Frontier {
       return { ...plainPiece(piece, part.through), rangeId, leader: part.isLeader ? node : 0, isLocked }
     if (part.since !== since) return piece
     let { missing } = piece
-    if (status === 'unrecorded') this.isCompacted = true
+    if (status === 'unrecorded') {
+      this.isCompacted = true
+      this.hasNewRecording = true
+    }
     if (status === 'missing') {
       missing = { nodes: [...new Set(missing?.nodes).add(node)], atMs: missing?.atMs ?? nowMs }
       if (missing.nodes.length >= part.replicas || nowMs - missing.atMs >= MISSING_MS_MAX) this.isCompacted = true

@@ -21,6 +21,7 @@ class FakeRange {
   oldestIntent = Number.POSITIVE_INFINITY
   failure: Error | undefined
   questions = 0
+  answerMs = 1
   readonly #changes: Change[] = []
 
   constructor() {
@@ -29,13 +30,14 @@ class FakeRange {
       clock.after(1, () => done(undefined, ++this.now))
     const ask = async ({ frontier, target }: Round) => {
       this.questions++
-      await sleep(clock, 1)
+      await sleep(clock, this.answerMs)
       if (this.failure !== undefined) throw this.failure
       frontier.add(1, this.answer(frontier.reached(target), target), clock.now())
     }
     const limits = { callsMax: 1, requestsPerCallMax: 1 }
     const slowRounds = new CallQueue(clock, limits, (rounds: (() => unknown)[]) => Promise.all(rounds.map((f) => f())))
-    const context = { clock, memory, timestamps, slowRounds, questioner: { ask }, snapshots: { open, close() {} } }
+    const services = { questioner: { ask }, snapshots: { open, close() {} }, router: { descriptorAt() {} } }
+    const context = { clock, memory, timestamps, slowRounds, ...services }
     this.feed = new SpanFeed(context as unknown as FeedContext, { spans: [SPAN], values: true })
   }
 
@@ -158,6 +160,20 @@ it('fails only the readers before a gap in the history, and starts again after i
   const { through } = (await read(null))!
   range.write('kept')
   expect([keysOf(await read(range.now - 1)), through > range.recordedSince]).toEqual([['kept'], true])
+})
+
+it('counts it as progress of its start when ranges begin to record', async () => {
+  range = new FakeRange()
+  feed = range.feed
+  range.answerMs = 1_500
+  for (let starts = 0; starts < 3; starts++) {
+    const page = feed.read(null)
+    await range.pass(1_200)
+    expect(feed.heldBy).toBeDefined()
+    range.recordedSince = ++range.now
+    expect([await range.within(400, page), feed.heldBy]).toEqual([{ items: [], through: 0 }, undefined])
+  }
+  expect((await range.within(2_000, feed.read(null)))?.through).toBeGreaterThan(range.recordedSince)
 })
 
 it('answers a parked reader without progress, and frees its memory once nobody reads', async () => {

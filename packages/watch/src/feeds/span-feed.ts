@@ -1,7 +1,7 @@
 import { assert, CordilleraError, Deferred, type NodeId, sleep, type Version, waitAtMost } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { HeldBy } from '@cordillera/router'
-import { OUTAGE, type Page, type Watched } from '../messages/page.js'
+import { NO_PROGRESS, OUTAGE, type Page, type Watched } from '../messages/page.js'
 import { type Answer, FORGOTTEN_MS, PAGE_BYTES, PARKED_MS, type StandingQuestion } from '../messages/watch-calls.js'
 import type { CallQueue } from '../questions/call-queue.js'
 import type { Questioner } from '../questions/questioner.js'
@@ -145,8 +145,19 @@ export class SpanFeed {
       if (start === 0) continue
       this.advanceTo(start)
       await this.#follow(start - 1)
+      if (this.#recent === undefined && this.#frontier?.hasNewRecording) this.#onNewRecording()
       this.#dropRecent()
     }
+  }
+
+  /**
+   * Ranges begin to record a few at a time, so a wide span needs many starts. Each is progress, and
+   * readers that have heard of a delay must learn that it has ended, or they would give up.
+   */
+  #onNewRecording(): void {
+    const wasHeld = this.heldBy !== undefined
+    this.#behindSinceMs = this.#context.clock.now()
+    if (wasHeld) for (const since of this.#readers.keys()) this.#takeReader(since)?.resolve(NO_PROGRESS)
   }
 
   /** Publishes pages without a gap, until the feed closes or the history has one. */
