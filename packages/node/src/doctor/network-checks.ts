@@ -115,7 +115,9 @@ function troubleOf(facts: Facts, from: NodeId, link: LinkReport): Trouble | unde
   if (Math.min(link.breaks, breaksThere ?? link.breaks) >= BREAKS_MIN) return 'breaks'
   const busySeconds = facts.view.reports.get(from)!.vitals.busySeconds + (peer?.busySeconds ?? 0)
   if (link.fullSeconds - busySeconds >= BAD_SECONDS_MIN) return 'full'
-  return link.delayedSeconds - busySeconds >= BAD_SECONDS_MIN ? 'delays' : undefined
+  // The reporting node has already left out the seconds in which its own link had a queue.
+  const excusedSeconds = busySeconds + (peer?.queuedSeconds ?? 0)
+  return link.delayedSeconds - excusedSeconds >= BAD_SECONDS_MIN ? 'delays' : undefined
 }
 
 /** One finding for all nodes, because a client behind a load balancer misses most of them. */

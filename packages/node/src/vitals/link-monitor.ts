@@ -33,6 +33,11 @@ export const BAD_SECONDS_MIN = 8
 const DELAYED_MS = 150
 /** `doctor` reports a link that carries data, if even its quickest ping has queued this long. */
 const QUEUED_MS = 30
+/**
+ * From this utilization on, the node's own link explains a late ping. It is below that of a full
+ * link, because the queue often drains between batches, and lets some pings through on time.
+ */
+const DELAYING_UTILIZATION_MIN = 0.25
 /** On a fuller link, the queue of other traffic delays the pings of a quiet peer too. */
 const RENEWING_UTILIZATION_MAX = 0.5
 /** Well within the window of `SAMPLES`, without a message to each such peer every second. */
@@ -41,7 +46,7 @@ const ANNOUNCE_SECONDS = 5
 const LINK_HEALTH = defineCall({
   name: 'link-health',
   request: v.object({ flappingForMs: schema.amount, isOverloaded: v.boolean() }),
-  /** The receiver's busy seconds. */
+  /** The seconds in which the receiver's CPU or its own link may have delayed pings. */
   reply: schema.amount,
 })
 
@@ -61,8 +66,8 @@ class Peer {
   isIdleKnown = false
   flappingUntilMs = Number.NEGATIVE_INFINITY
   overloadedAtMs = Number.NEGATIVE_INFINITY
-  /** Known only while its pings are often late. */
-  busySeconds: number | undefined
+  /** Its reply to `LINK_HEALTH`. Known only while its pings are often late. */
+  excusedSeconds: number | undefined
 
   get delayedSeconds(): number {
     return this.seconds.filter((second) => second === true).length
@@ -85,6 +90,7 @@ export class LinkMonitor {
   readonly #load: () => OwnLoad
   readonly #peers = new Map<NodeId, Peer>()
   readonly #busySeconds: boolean[] = []
+  readonly #queuedSeconds: boolean[] = []
   #flappingUntilMs = Number.NEGATIVE_INFINITY
   #seconds = 0
 
@@ -95,13 +101,22 @@ export class LinkMonitor {
       const peer = this.#peer(from)
       peer.flappingUntilMs = deps.clock.now() + flappingForMs
       if (isOverloaded) peer.overloadedAtMs = deps.clock.now()
-      return this.busySeconds
+      return this.busySeconds + this.queuedSeconds
     })
   }
 
   /** In the last {@link SAMPLES} seconds. */
   get busySeconds(): number {
     return this.#busySeconds.filter(Boolean).length
+  }
+
+  /** In how many of the last {@link SAMPLES} seconds the node's own link may have delayed pings. */
+  get queuedSeconds(): number {
+    return this.#queuedSeconds.filter(Boolean).length
+  }
+
+  get #isOwnLinkDelaying(): boolean {
+    return this.#deps.resources.utilization.link >= DELAYING_UTILIZATION_MIN
   }
 
   onLinkDown(node: NodeId): void {
@@ -129,12 +144,13 @@ export class LinkMonitor {
     const { calls, links, nodes, storeMonitor } = this.#deps
     const { isBusy, lagMs, isOverloaded } = this.#load()
     keep(this.#busySeconds, isBusy)
+    keep(this.#queuedSeconds, this.#isOwnLinkDelaying)
     links.setLag(lagMs)
     const peers = nodes().filter((node) => node !== calls.self)
     this.#judgeLinks(peers, lagMs)
     if (this.#seconds++ % ANNOUNCE_SECONDS === 0) {
       const delayed = nodes().filter((node) => this.#isLossy(this.#peer(node), 0))
-      for (const [node, peer] of this.#peers) if (!delayed.includes(node)) peer.busySeconds = undefined
+      for (const [node, peer] of this.#peers) if (!delayed.includes(node)) peer.excusedSeconds = undefined
       const isFlapping = delayed.length > 0 && this.#renewFlapping(BREAKS_MIN)
       this.#announce(isOverloaded || isFlapping ? nodes() : delayed)
     }
@@ -183,7 +199,7 @@ export class LinkMonitor {
     const isRenewed = isQuiet && this.#deps.resources.utilization.link < RENEWING_UTILIZATION_MAX
     peer.idleMs = Math.min(isRenewed ? Number.POSITIVE_INFINITY : peer.idleMs, this.#deps.links.roundTripMs(node))
     if (!isQuiet && sample.leastMs - peer.idleMs >= QUEUED_MS) return sample.bytes
-    return sample.mostMs - peer.idleMs >= DELAYED_MS
+    return sample.mostMs - peer.idleMs >= DELAYED_MS && !this.#isOwnLinkDelaying
   }
 
   #nodesOnOtherHosts(): Set<NodeId> {
@@ -193,8 +209,8 @@ export class LinkMonitor {
     return new Set(nodes.filter((node) => self !== undefined && !isSameHost(self, node)).map(({ nodeId }) => nodeId))
   }
 
-  #isLossy(peer: Peer, busySecondsThere = peer.busySeconds ?? SAMPLES): boolean {
-    return peer.delayedSeconds - this.busySeconds - busySecondsThere >= BAD_SECONDS_MIN
+  #isLossy(peer: Peer, excusedSecondsThere = peer.excusedSeconds ?? SAMPLES): boolean {
+    return peer.delayedSeconds - this.busySeconds - excusedSecondsThere >= BAD_SECONDS_MIN
   }
 
   /** Starts or extends the hold if most links are bad now, and returns whether they are. */
@@ -232,8 +248,8 @@ export class LinkMonitor {
     const flappingForMs = Math.max(0, this.#flappingUntilMs - clock.now())
     const request = { flappingForMs, isOverloaded: this.#load().isOverloaded }
     for (const node of nodes.filter((other) => other !== calls.self)) {
-      void calls.tryAsk(node, LINK_HEALTH, request)?.then((busySeconds) => {
-        if (busySeconds !== undefined) this.#peer(node).busySeconds = busySeconds
+      void calls.tryAsk(node, LINK_HEALTH, request)?.then((excusedSeconds) => {
+        if (excusedSeconds !== undefined) this.#peer(node).excusedSeconds = excusedSeconds
       })
     }
   }

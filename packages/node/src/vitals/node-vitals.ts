@@ -174,6 +174,7 @@ export class NodeVitals {
       suddenLosses: Array.from(this.#suddenlyLostAtMs, ([nodeId, atMs]) => ({ nodeId, agoMs: nowMs - atMs })),
       links: this.linkMonitor.report(),
       busySeconds: this.linkMonitor.busySeconds,
+      queuedSeconds: this.linkMonitor.queuedSeconds,
       slowLookUp: this.#deps.transport.slowLookUp ?? null,
       relayedClients: this.#relayedHosts(nowMs),
       clockOffsetMs: this.clockMonitor.offsetMs,

@@ -87,6 +87,8 @@ export const vitalsReportSchema = v.object({
   links: v.optional(v.array(link), []),
   /** In how many of the seconds that `links` covers the node's CPU may have caused delays. */
   busySeconds: v.optional(amount, 0),
+  /** In how many of them a queue on the node's own link may have caused delays. */
+  queuedSeconds: v.optional(amount, 0),
   slowLookUp: v.optional(
     v.nullable(v.object({ host: v.string(), tookMs: amount, error: v.nullable(v.string()), agoMs: amount })),
     null,

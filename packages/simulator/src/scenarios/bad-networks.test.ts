@@ -104,6 +104,18 @@ test.each([2, 5])('lost packets that break no link cost a node its leaderships (
   expect(await titles(b)).toEqual([])
 })
 
+test('lost packets also cost a node its leaderships while its links carry data', async () => {
+  const [a, b, c] = await start()
+  for (let i = 0; i < 25; i++) {
+    for (const { address } of [b, c]) cluster.network.block(a.address, address)
+    await write(b, 40_000, 400)
+    cluster.network.heal()
+    await write(b, 40_000, 800)
+  }
+  expect(await titles(b)).toEqual([`Links to node ${idOf(a)} lose or delay packets`])
+  expect(leads(a)).toEqual([])
+})
+
 test('late pongs from busy nodes do not cost an idle node its leaderships', async () => {
   const [a, b, c] = await start()
   for (let i = 0; i < 25; i++) {

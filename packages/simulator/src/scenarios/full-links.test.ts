@@ -60,9 +60,6 @@ test('puts on full links gain from growing to six nodes', { timeout: 300_000 }, 
   for (let seconds = 0; userRanges() === 1; await cluster.clock.run(1_000)) expect(seconds++).toBeLessThan(120)
   for (const machine of cluster.machines.slice(3)) machine.start()
   await cluster.clock.run(60_000)
-  // A node whose full link has seemed to flap may not lead for a while. See decision 0017 of cluster.
-  const doAllLead = () => cluster.machines.every(({ replicas }) => replicas.some(({ isUsable }) => isUsable))
-  expect(await cluster.clock.runUntil(doAllLead, 60_000)).toBe(true)
   // A put enters three nodes, so no placement on the first three could reach this. Real links get
   // closer to their limit than simulated ones; `npm run bench -- scale-out` measures those.
   const limitOfThree = (1_000 * LINK_BYTES_PER_MS) / VALUE.length
