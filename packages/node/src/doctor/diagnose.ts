@@ -3,7 +3,7 @@ import { ELECTIONS_WINDOW_MS } from '@cordillera/replicas'
 import { lastBackupOf } from '../status/cluster-view.js'
 import { checkBackup, checkFollows } from './backup-check.js'
 import { checkBottleneck } from './bottleneck-check.js'
-import { checkDiskSpace, checkDiskSpeed, checkLastExits } from './disk-checks.js'
+import { checkDiskSpace, checkDiskSpeed, checkLaggingDisks, checkLastExits } from './disk-checks.js'
 import type { Facts } from './facts.js'
 import { checkMajorities } from './majority-check.js'
 import { checkMemory } from './memory-checks.js'
@@ -45,6 +45,7 @@ export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkSnapshots,
   checkDiskSpace,
   checkDiskSpeed,
+  checkLaggingDisks,
   checkLastExits,
   checkCertificates,
   checkInsecure,

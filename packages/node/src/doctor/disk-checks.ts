@@ -1,6 +1,7 @@
 import { estimatedDuration, type Finding, finding, mebibytes, type NodeId, roughDuration } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isMajority } from '@cordillera/replicas'
+import { SAMPLES } from '../vitals/link-monitor.js'
 import type { VitalsReport } from '../vitals/vitals-report.js'
 import type { Facts } from './facts.js'
 
@@ -10,6 +11,11 @@ const FILLING_MS = 4 * 3_600_000
 const FAILURE_WARNS_MS = 15 * 60_000
 /** A day, so that an administrator still sees in the morning what failed at night. */
 const FAILURE_SHOWN_MS = 24 * 3_600_000
+/**
+ * A disk lags if its syncs take this many times as long as those of other machines. Below `msMin`,
+ * the difference may just be that between two kinds of sound disks.
+ */
+const LAGGING_SYNC = { factor: 10, msMin: 50 }
 
 export function* checkDiskSpace(facts: Facts): Iterable<Finding> {
   for (const { nodeId, store, vitals } of facts.reports) {
@@ -63,11 +69,39 @@ export function* checkDiskSpeed(facts: Facts): Iterable<Finding> {
       cause: isSlow
         ? `Syncs of its log took up to ${roughDuration(Math.max(syncMs, fsyncP99Ms))}, so its leaders step down where others can take over.`
         : `A sync of its log has not returned for ${roughDuration(syncMs)}. Its leaders step down, and it stops if this lasts.`,
-      next: `cordillera node drain ${facts.machineOf(nodeId)}, then check the disk: iostat -x 1`,
+      next: slowDiskAdvice(facts, nodeId),
       nodes: [nodeId],
       since: unhealthySince(facts, vitals),
     })
   }
+}
+
+/** Finds a disk that is too quick to cost its node the leaderships, and yet delays their writes. */
+export function* checkLaggingDisks(facts: Facts): Iterable<Finding> {
+  for (const { nodeId, store, vitals, fsyncP50Ms } of facts.reports) {
+    // The median is slow to follow a repair, but the last sync shows it at once.
+    const syncMs = Math.min(fsyncP50Ms, vitals.disk.syncMs)
+    // A busy process is late to notice that a sync has ended.
+    if (store.condition !== 'healthy' || syncMs < LAGGING_SYNC.msMin || vitals.busySeconds > SAMPLES / 2) continue
+    const others = facts.reports
+      .filter((other) => facts.machineOf(other.nodeId) !== facts.machineOf(nodeId) && other.fsyncP50Ms > 0)
+      .map((other) => other.fsyncP50Ms)
+      .sort((a, b) => a - b)
+    const usualMs = others[Math.floor((others.length - 1) / 2)]
+    if (usualMs === undefined || syncMs < LAGGING_SYNC.factor * usualMs) continue
+    yield finding({
+      code: 'DISK_SLOW',
+      severity: 'warning',
+      title: `The disk of node ${nodeId} is much slower than the others`,
+      cause: `Syncs of its log typically take ${roughDuration(fsyncP50Ms)}, against ${roughDuration(Math.max(1, usualMs))} on other machines. Its leaders do not step down for this, and their writes wait for the disk.`,
+      next: slowDiskAdvice(facts, nodeId),
+      nodes: [nodeId],
+    })
+  }
+}
+
+function slowDiskAdvice(facts: Facts, nodeId: NodeId): string {
+  return `cordillera node drain ${facts.machineOf(nodeId)}, then check the disk: iostat -x 1`
 }
 
 function unhealthySince(facts: Facts, { disk }: VitalsReport): string {

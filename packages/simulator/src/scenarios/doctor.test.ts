@@ -219,6 +219,19 @@ test('slow and stalled disks are told apart', async () => {
   await world.finds()
 })
 
+test('a disk that is far slower than the others is named, although its node may still lead', async () => {
+  const world = await World.ready()
+  const machine = world.machine(2)
+  // A simulated store counts as slow from 100 ms on.
+  machine.syncExtraMs = 70
+  for (let i = 0; i < 60; i++) await world.write().then(() => world.clock.run(300))
+  expect(await world.finds('DISK_SLOW')).toMatchObject([
+    { nodes: [2], title: expect.stringContaining('slower than'), next: expect.stringContaining('node drain 2') },
+  ])
+  machine.heal()
+  await world.finds()
+})
+
 test('full disks are critical once puts fail', async () => {
   const world = await World.ready()
   world.machine(2).fillDisk(60 << 10)
