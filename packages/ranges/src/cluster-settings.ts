@@ -13,6 +13,7 @@ export const CLUSTER_SETTINGS = {
   },
   replicas: {
     type: 'integer',
+    // The fewest replicas that survive the loss of a node.
     default: 3,
     minimum: 1,
     maximum: 9,
@@ -27,6 +28,7 @@ export const CLUSTER_SETTINGS = {
   },
   rangeSplitBytes: {
     type: 'integer',
+    // A range moves in about two seconds at the default speed. Smaller ones mean more groups.
     default: 64 << 20,
     minimum: 64 * 1024,
     maximum: 16 * GIB,
@@ -34,6 +36,7 @@ export const CLUSTER_SETTINGS = {
   },
   rangeMergeBytes: {
     type: 'integer',
+    // A merged range has at most half of the split size, so it does not split again soon.
     default: 16 << 20,
     minimum: 0,
     maximum: 16 * GIB,
@@ -42,6 +45,7 @@ export const CLUSTER_SETTINGS = {
   },
   rangeMergeCooldownMs: {
     type: 'integer',
+    // A lull of a few minutes must not undo a split for load.
     default: 300_000,
     minimum: 0,
     maximum: WEEK_MS,
@@ -49,6 +53,7 @@ export const CLUSTER_SETTINGS = {
   },
   rangeSplitLoadPerSec: {
     type: 'integer',
+    // One core serves far more, so splitting a quieter range would relieve nothing.
     default: 250,
     minimum: 0,
     maximum: 10_000_000,
@@ -63,6 +68,7 @@ export const CLUSTER_SETTINGS = {
   },
   deadNodeAfterMs: {
     type: 'integer',
+    // Outlasts a restart or a reboot, which must not cause a copy of all of a node's data.
     default: 300_000,
     minimum: 1_000,
     maximum: WEEK_MS,
@@ -70,6 +76,7 @@ export const CLUSTER_SETTINGS = {
   },
   movesPerNodeMax: {
     type: 'integer',
+    // One snapshot can be sent while another is installed. More would share the same bandwidth.
     default: 2,
     minimum: 1,
     maximum: 64,
@@ -77,6 +84,7 @@ export const CLUSTER_SETTINGS = {
   },
   snapshotBytesPerSecMax: {
     type: 'integer',
+    // About a quarter of a link of 1 Gbit/s, which leaves the rest to requests.
     default: 32 << 20,
     minimum: 64 * 1024,
     maximum: 10 * GIB,
@@ -84,6 +92,7 @@ export const CLUSTER_SETTINGS = {
   },
   balanceTolerance: {
     type: 'number',
+    // A tighter band would cause moves for noise, and a wider one would leave capacity unused.
     default: 0.1,
     minimum: 0,
     maximum: 1,

@@ -24,9 +24,9 @@ import { abandonRangeTask, performRangeTask } from '../operators/range-tasks.js'
 import { Alignments } from '../rules/alignments.js'
 import {
   type ClusterPicture,
-  defaultPlacementSettings,
   type Membership,
   type PlacementSettings,
+  placementSettings,
   type RangePicture,
 } from '../rules/cluster-picture.js'
 import { isTrusted, wasDownSince } from '../rules/contact.js'
@@ -529,17 +529,5 @@ export class DriverTerm {
       logger.debug('operators-not-read', { error: String(error) })
       clock.after(RELOAD_PAUSE_MS, () => void this.#load())
     }
-  }
-}
-
-/** Most settings have the same name in both types. */
-function placementSettings(settings: ClusterSettings, rangesMin: number): PlacementSettings {
-  return {
-    ...defaultPlacementSettings,
-    ...settings,
-    mergeCooldownMs: settings.rangeMergeCooldownMs,
-    splitLoadPerSec: settings.rangeSplitLoadPerSec === 0 ? Number.POSITIVE_INFINITY : settings.rangeSplitLoadPerSec,
-    deadAfterMs: settings.deadNodeAfterMs,
-    rangesMin,
   }
 }

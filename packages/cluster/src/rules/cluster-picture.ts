@@ -1,5 +1,5 @@
 import type { Key, NodeId, RangeId } from '@cordillera/base'
-import type { Descriptor } from '@cordillera/ranges'
+import { type ClusterSettings, DEFAULT_SETTINGS, type Descriptor } from '@cordillera/ranges'
 import type { Contact } from './contact.js'
 import type { Locality } from './locality.js'
 import type { OnMachine } from './machines.js'
@@ -147,45 +147,34 @@ export interface PlacementSettings {
   readonly mergesMax: number
 }
 
-export const defaultPlacementSettings: PlacementSettings = {
-  placementEnabled: true,
-  pausedForMs: 0,
-  isScattering: false,
-  isLoadNew: false,
-  /** The fewest replicas that survive the loss of a node. */
-  replicas: 3,
-  leadersIn: '',
-  /** A range moves in about two seconds at the default speed. Smaller ones mean more groups. */
-  rangeSplitBytes: 64 << 20,
-  /** A merged range has at most half of the split size, so it does not split again soon. */
-  rangeMergeBytes: 16 << 20,
-  /** A lull of a few minutes must not undo a split for load. */
-  mergeCooldownMs: 300_000,
-  /** One core serves far more, so splitting a quieter range would relieve nothing. */
-  splitLoadPerSec: 250,
-  rangeSplitEagerly: false,
-  rangesMin: 2,
-  /** Outlasts a restart or a reboot, which must not cause a copy of all of a node's data. */
-  deadAfterMs: 300_000,
-  /** A node that has just started needs time to connect and catch up before it leads. */
-  leaderGraceMs: 5_000,
-  /** A tighter band would cause moves for noise, and a wider one would leave capacity unused. */
-  balanceTolerance: 0.1,
-  /** A node hardly notices this much, so a nearly idle cluster makes no moves for load. */
-  balanceLoadMinPerSec: 100,
-  /** One snapshot can be sent while another is installed. More would share the same bandwidth. */
-  movesPerNodeMax: 2,
-  /** About a quarter of a link of 1 Gbit/s, which leaves the rest to requests. */
-  snapshotBytesPerSecMax: 32 << 20,
-  /** Four ranges of the default size, so it binds only for larger ranges or more moves. */
-  moveBytesPerNodeMax: 256 << 20,
-  /** Transfers copy no data, but each one briefly holds up the writes of its range. */
-  transfersPerNodeMax: 16,
-  /** Splits copy no data, so this can be far higher than the limit on moves. */
-  splitsMax: 16,
-  /** Fewer than splits, because a merge is never urgent and may have to move replicas first. */
-  mergesMax: 4,
+/** Adds the rules' own constants to the cluster's settings, most of which keep their names. */
+export function placementSettings(settings: ClusterSettings, rangesMin: number): PlacementSettings {
+  return {
+    ...settings,
+    mergeCooldownMs: settings.rangeMergeCooldownMs,
+    splitLoadPerSec: settings.rangeSplitLoadPerSec === 0 ? Number.POSITIVE_INFINITY : settings.rangeSplitLoadPerSec,
+    deadAfterMs: settings.deadNodeAfterMs,
+    rangesMin,
+    pausedForMs: 0,
+    isScattering: false,
+    isLoadNew: false,
+    /** A node that has just started needs time to connect and catch up before it leads. */
+    leaderGraceMs: 5_000,
+    /** A node hardly notices this much, so a nearly idle cluster makes no moves for load. */
+    balanceLoadMinPerSec: 100,
+    /** Four ranges of the default size, so it binds only for larger ranges or more moves. */
+    moveBytesPerNodeMax: 256 << 20,
+    /** Transfers copy no data, but each one briefly holds up the writes of its range. */
+    transfersPerNodeMax: 16,
+    /** Splits copy no data, so this can be far higher than the limit on moves. */
+    splitsMax: 16,
+    /** Fewer than splits, because a merge is never urgent and may have to move replicas first. */
+    mergesMax: 4,
+  }
 }
+
+/** For a cluster that was founded with the system range and one other. */
+export const defaultPlacementSettings = placementSettings(DEFAULT_SETTINGS, 2)
 
 /** Raises the limits on concurrent operators with the cluster's size. See decision 0010. */
 export function scaleLimits({ settings, nodes, ranges }: ClusterPicture): PlacementSettings {
