@@ -143,6 +143,14 @@ export const placementMutants = [
     test: 'packages/cluster/src/rules/unsteady.test',
   },
   {
+    name: 'refuted-proof-returns',
+    row: 'rule: placement comes to rest',
+    file: 'packages/cluster/src/rules/proven-usage.ts',
+    find: 'known.length > 0) this.#lastCalm = NO_USAGE',
+    put: 'known.length < 0) this.#lastCalm = NO_USAGE',
+    test: 'packages/cluster/src/rules/unsteady.test',
+  },
+  {
     name: 'stale-proof-of-capacity',
     row: 'rule: placement comes to rest',
     file: 'packages/cluster/src/rules/proven-usage.ts',

@@ -27,6 +27,12 @@ it('decides a split for a full link although the leader is too new for the pictu
   expect(operatorsOf(changes)).toEqual([{ kind: 'split', rangeId: 2, key }])
 })
 
+it('splits for a full link although a follower went down while its CPU was full', () => {
+  const ranges = [ledBy(1, 500, { readBytesPerSec: 1e6 })]
+  const changes = { nodes: ['', '', '', ''], utilizations: [{ link: 1 }, 0, 1], ranges }
+  expect(operatorsOf({ ...changes, states: { 3: 'down' } })).toEqual([{ kind: 'split', rangeId: 2, key }])
+})
+
 it.each<[string, Partial<SmallPicture>]>([
   ['no below-limits', { ranges: [ledBy(1, 100)] }],
   ['no one-machine', { nodes: ['host=a', 'host=a', 'host=a'] }],

@@ -442,7 +442,7 @@ function projectNode(
     rank,
     isUnhealthy,
     utilization: node.utilization,
-    limits: node.limits,
+    limits: isUp ? node.limits : [],
   })
 }
 

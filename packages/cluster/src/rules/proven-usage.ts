@@ -1,5 +1,6 @@
 import type { NodeId } from '@cordillera/base'
 import { type ClusterPicture, type NodePicture, type RangePicture, weightOf } from './cluster-picture.js'
+import { LOAD_MEMORY_MS } from './limits.js'
 import {
   addUsage,
   combineUsage,
@@ -37,9 +38,12 @@ export class ProvenUsage {
   usage = NO_USAGE
   /** The resources that were limits most recently. They are the likeliest to fill again. */
   lastLimits: readonly Resource[] = []
-  /** The usage of the busiest node when all nodes last had room to spare, for each part by itself. */
+  /**
+   * The usage of the busiest node when all nodes last had room to spare, for each part by itself. It
+   * is forgotten when the limits end, because the merges that follow may refute it.
+   */
   #lastCalm = NO_USAGE
-  /** The limits in the last picture, also those of nodes that are down. */
+  /** The limits in the last picture. */
   #limits: readonly Resource[] | undefined
   /** The usage of each node at the last sample. A part without room to spare counts as 0. */
   #carried = new Map<NodeId, Usage>()
@@ -55,7 +59,8 @@ export class ProvenUsage {
 
   observe({ nowMs, nodes, ranges }: ClusterPicture): void {
     const known = this.#limits
-    this.#limits = nodes.flatMap(({ limits }) => limits)
+    this.#limits = nodes.flatMap((node) => currentLimits(node, nowMs))
+    if (this.#limits.length === 0 && known !== undefined && known.length > 0) this.#lastCalm = NO_USAGE
     if (this.#limits.length > 0) this.lastLimits = RESOURCES.filter((resource) => this.#limits!.includes(resource))
     const begun = this.#limits.filter((limit) => known?.includes(limit) === false)
     if (begun.length > 0) {
@@ -88,6 +93,14 @@ export class ProvenUsage {
     const calm = without(most, (resource) => nodes.some((node) => lacksRoom(node, resource)))
     this.#lastCalm = combineUsage(calm, this.#lastCalm, (latest, before) => latest || before)
   }
+}
+
+/**
+ * A node that is down cannot report that its limits have ended. They count for as long as they could
+ * last, so that they are not new if it returns with them.
+ */
+function currentLimits({ contact, limits }: NodePicture, nowMs: number): readonly Resource[] {
+  return contact.kind === 'up' || nowMs - contact.sinceMs < LOAD_MEMORY_MS ? limits : []
 }
 
 function lacksRoom({ utilization, limits }: NodePicture, resource: Resource): boolean {

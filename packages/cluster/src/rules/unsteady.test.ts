@@ -1,11 +1,12 @@
 import { SeededRandom } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { explainRange } from './explain.js'
+import { LASTING_SECONDS } from './limits.js'
 import type { Decision } from './operator.js'
-import { RESOURCES } from './resources.js'
+import { IDLE, RESOURCES } from './resources.js'
 import { RandomCluster } from './testing/random-cluster.js'
 import type { Stream } from './testing/traffic.js'
-import { VirtualCluster } from './testing/virtual-cluster.js'
+import { type Capacity, VirtualCluster } from './testing/virtual-cluster.js'
 
 /** Six nodes with small ranges, which may merge. The keys go from 0 to `ranges`. */
 function founded(ranges = 1): VirtualCluster {
@@ -137,12 +138,37 @@ describe.each([{ link: 7e6 }, { disk: 4e6 }, { cpu: 17_000 }])(
   },
 )
 
-it('nodes that have become slower are overloaded by merges only once', () => {
-  const cluster = founded()
-  run(cluster, 60, light)
-  cluster.capacity = { link: 7e6 }
-  run(cluster, 3_600, light)
-  expect(run(cluster, 3_600, light)).toEqual([])
+describe('nodes that have become slower are overloaded by merges only once', () => {
+  function expectOneRelapse(cluster: VirtualCluster, capacity: Capacity, stream: Stream): void {
+    run(cluster, 60, () => [stream])
+    cluster.capacity = capacity
+    let overloads = 0
+    let wasShort = false
+    for (let second = 0; second < 1_800; second++) {
+      const isShort = cluster.serve([stream]) < 0.99 * stream.perSec
+      cluster.step()
+      if (isShort && !wasShort) overloads++
+      wasShort = isShort
+    }
+    expect(overloads).toBeOneOf([1, 2])
+    expect(run(cluster, 900, () => [stream])).toEqual([])
+  }
+
+  it('if their links are full', () => expectOneRelapse(founded(), { link: 7e6 }, puts(5_000)))
+
+  it('if one split relieves their CPUs, so that one merge overloads them again', () => {
+    const cluster = new VirtualCluster(['', '', ''], { mergeCooldownMs: 300_000 })
+    cluster.addRange([1, 2, 3], { bytes: 4 << 20 })
+    expectOneRelapse(cluster, { cpu: 30_000 }, { ...puts(42_000), writeFraction: 0, valueBytes: 100 })
+  })
+
+  it('if a node was shut down for good while its link was full', () => {
+    const cluster = founded()
+    const lost = Object.assign(cluster.addNode(''), { membership: 'decommissioned' as const })
+    for (let second = 0; second < LASTING_SECONDS; second++) lost.limits.onSecond({ ...IDLE, link: 1 }, cluster.nowMs)
+    cluster.setUp([lost.nodeId], false)
+    expectOneRelapse(cluster, { link: 7e6 }, puts(5_000))
+  })
 })
 
 it.each([7, 8, 10])('a job that returns every %i minutes is relieved each time', (minutes) => {

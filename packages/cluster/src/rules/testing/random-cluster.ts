@@ -5,11 +5,13 @@ import type { Mix, Stream } from './traffic.js'
 import { VirtualCluster } from './virtual-cluster.js'
 
 /** The ways in which production is not steady. */
-export const WEATHERS = ['steady', 'hiccups', 'waves', 'drifting-spot', 'jumping-spot'] as const
+export const WEATHERS = ['steady', 'hiccups', 'waves', 'drifting-spot', 'jumping-spot', 'throttled'] as const
 export type Weather = (typeof WEATHERS)[number]
 
 /** A day passes in this time, so that a test sees several. */
 const WAVE_SECONDS = 1_800
+/** Throttled machines are this much faster at the start of each period, until their credit is spent. */
+const CREDIT = { speed: 3, seconds: 180, periodSeconds: 900 }
 /** A hot spot covers this part of the keys, and gets four times the requests of all others. */
 const SPOT = { part: 1 / 24, factor: 4 }
 const WEIGHTS = [0.25, 0.5, 1, 1, 1, 2, 4]
@@ -57,6 +59,8 @@ export class RandomCluster {
     const decisions: Decision[] = []
     for (const end = this.#seconds + seconds; this.#seconds < end; this.#seconds++) {
       if (weather === 'hiccups') this.#disturb()
+      const hasCredit = weather === 'throttled' && this.#seconds % CREDIT.periodSeconds < CREDIT.seconds
+      this.model.speed = hasCredit ? CREDIT.speed : 1
       this.model.serve(this.#streamsIn(weather))
       decisions.push(...this.model.step())
     }
@@ -116,7 +120,7 @@ export class RandomCluster {
   }
 
   #streamsIn(weather: Weather): readonly Stream[] {
-    if (weather === 'steady' || weather === 'hiccups') return this.#streams
+    if (weather === 'steady' || weather === 'hiccups' || weather === 'throttled') return this.#streams
     if (weather === 'waves') {
       const factor = 1 + 0.9 * Math.sin((2 * Math.PI * this.#seconds) / WAVE_SECONDS)
       return this.#streams.map((stream) => ({ ...stream, perSec: factor * stream.perSec }))

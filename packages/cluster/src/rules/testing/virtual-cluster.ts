@@ -115,6 +115,8 @@ export class VirtualCluster {
   valueBytes = 0
   /** Of each node. See {@link saturate}. */
   capacity: Capacity = {}
+  /** Multiplies every capacity, also those of single nodes. */
+  speed = 1
   /** Returns the fraction of a store's room that its flushes and compactions take right now. */
   diskNoise = (): number => 0
   /** Returns the fraction of the load that the left part of a split gets. */
@@ -297,7 +299,7 @@ export class VirtualCluster {
 
   /** Does what the meters of the nodes do once a second. */
   #measure(): void {
-    for (const { limits, utilization } of this.nodes) limits.onSecond(utilization, this.nowMs)
+    for (const { limits, utilization, isUp } of this.nodes) if (isUp) limits.onSecond(utilization, this.nowMs)
     const isNewMinute = this.nowMs % 60_000 < STEP_MS
     for (const range of this.ranges) {
       if (isNewMinute) range.peaks = [0, ...range.peaks].slice(0, PEAK_MINUTES)
@@ -317,8 +319,9 @@ export class VirtualCluster {
     }
     return usages.map(({ cpu, written, sent }, i) => {
       const capacity = { ...UNLIMITED, ...this.capacity, ...this.nodes[i]!.capacity }
-      const link = (Math.max(written, sent) * BYTES_PER_REQUEST) / capacity.link
-      return { cpu: cpu / capacity.cpu, link, disk: (written * BYTES_PER_REQUEST) / capacity.disk }
+      const fractionOf = (resource: Resource, used: number): number => used / capacity[resource] / this.speed
+      const link = fractionOf('link', Math.max(written, sent) * BYTES_PER_REQUEST)
+      return { cpu: fractionOf('cpu', cpu), link, disk: fractionOf('disk', written * BYTES_PER_REQUEST) }
     })
   }
 
@@ -337,7 +340,8 @@ export class VirtualCluster {
 
   #pictureOfNode(node: VirtualNode): NodePicture {
     const { nodeId, machine, weight, membership, contact, utilization } = node
-    const limits = node.limits.at(this.nowMs)
+    // The driver keeps the last heartbeat of a node that is down.
+    const limits = node.limits.at(node.isUp ? this.nowMs : contact.sinceMs)
     const place = { nodeId, machine, peerAddress: `node-${nodeId}:7100`, locality: parseLocality(node.locality)! }
     const picture = { ...place, weight, membership, contact, utilization, limits, isUnhealthy: false }
     const disk = this.#diskOf(node)
