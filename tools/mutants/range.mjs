@@ -313,6 +313,14 @@ export const rangeMutants = [
     test: 'packages/ranges/src/descriptors/merge',
   },
   {
+    name: 'merge-freezes-unchecked',
+    row: 'rule: a merge freezes a range only if every store keeps up',
+    file: 'packages/range-operations/src/range-merging.ts',
+    find: 'return findLagging(right, flushed) ?? ',
+    put: 'return ',
+    test: 'packages/simulator/src/scenarios/sick-followers',
+  },
+  {
     name: 'merge-counts-quarantined',
     row: 'rule: a merge never absorbs a quarantined replica',
     file: 'packages/range-operations/src/range-merging.ts',

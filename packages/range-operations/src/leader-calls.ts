@@ -10,7 +10,11 @@ import type { ReplicaIds } from './replica-ids.js'
  * `running` means that the leader is still at work, so the caller must ask again. So does
  * `copying`, but the work waits for data that is on its way.
  */
-export type Undecided = 'running' | 'copying' | 'not-leader'
+export const UNDECIDED = ['running', 'copying', 'not-leader'] as const
+export type Undecided = (typeof UNDECIDED)[number]
+
+/** How long a caller waits for the reply to one step. */
+export const STEP_TIMEOUT_MS = 5_000
 
 /**
  * A call that advances an operation on a range by one step, or reports its outcome. All progress
@@ -27,7 +31,7 @@ export function defineStep<Request, const Outcome extends string>(step: {
   readonly outcomes: readonly Outcome[]
   rangeOf(request: NoInfer<Request>): RangeId
 }): Step<Request, Outcome> {
-  return { ...step, reply: v.picklist([...step.outcomes, 'running', 'copying', 'not-leader']), timeoutMs: 5_000 }
+  return { ...step, reply: v.picklist([...step.outcomes, ...UNDECIDED]), timeoutMs: STEP_TIMEOUT_MS }
 }
 
 interface LeaderSearch<Reply> {

@@ -1,17 +1,26 @@
-import { assert, CordilleraError, type RangeId } from '@cordillera/base'
+import { assert, CordilleraError, conflict, type NodeId, type RangeId, sleep, waitAtMost } from '@cordillera/base'
 import {
   type AdminCommand,
   areAligned,
   type Descriptor,
+  describeMergeObstacle,
   encodeDescriptor,
   isFrozenBy,
+  type MergeObstacle,
   spanContains,
 } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
-import { defineCall, type Infer, schema } from '@cordillera/rpc'
+import { type Call, defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { InFlight } from './in-flight.js'
-import { defineStep, type OperationDeps, type Undecided } from './leader-calls.js'
+import {
+  defineStep,
+  type OperationDeps,
+  STEP_TIMEOUT_MS,
+  type Step,
+  UNDECIDED,
+  type Undecided,
+} from './leader-calls.js'
 
 /** `attempt` identifies one merge. Each attempt has a higher number than all earlier ones. */
 const attemptSchema = v.object({ leftId: schema.rangeId, rightId: schema.rangeId, attempt: schema.id })
@@ -24,17 +33,23 @@ type Attempt = Infer<typeof attemptSchema>
  */
 const OUTCOMES = ['done', 'aborted', 'impossible', 'busy', 'unreachable'] as const
 type MergeOutcome = (typeof OUTCOMES)[number]
+type Progress = MergeOutcome | MergeObstacle | Undecided
 const STATES = ['absorbing', 'aborted', 'ended'] as const
 type AttemptState = (typeof STATES)[number]
 
-const MERGE = defineStep({
+/** `key` is the first key of the right range. */
+const goalSchema = v.object({ ...attemptSchema.entries, key: v.string() })
+type MergeGoal = Infer<typeof goalSchema>
+const obstacleSchema = v.object({ kind: v.picklist(['unhealthy', 'lagging']), nodeId: schema.nodeId })
+
+/** Unlike the other steps, it can name a node in its outcome. */
+const MERGE: Step<MergeGoal, MergeOutcome | MergeObstacle> = {
   name: 'merge',
-  // `key` is the first key of the right range.
-  request: v.object({ ...attemptSchema.entries, key: v.string() }),
-  outcomes: OUTCOMES,
+  request: goalSchema,
+  reply: v.union([v.picklist([...OUTCOMES, ...UNDECIDED]), obstacleSchema]),
+  timeoutMs: STEP_TIMEOUT_MS,
   rangeOf: ({ leftId }) => leftId,
-})
-type MergeGoal = Infer<typeof MERGE.request>
+}
 
 const atLeft = { request: attemptSchema, rangeOf: ({ leftId }: Attempt) => leftId }
 const atRight = { request: attemptSchema, rangeOf: ({ rightId }: Attempt) => rightId }
@@ -43,6 +58,16 @@ const ABORT = defineStep({ name: 'abort-merge', ...atLeft, outcomes: STATES })
 const REFUSE = defineStep({ name: 'refuse-merge', ...atLeft, outcomes: STATES })
 const FREEZE = defineStep({ name: 'freeze', ...atRight, outcomes: ['frozen', 'refused'] })
 const THAW = defineStep({ name: 'thaw', ...atRight, outcomes: ['thawed', 'refused'] })
+
+/** How long a store may take for each of the two flushes before a merge. Both fit into one step. */
+const FLUSH_MS = 2_000
+/**
+ * The stores have this long to confirm a freeze, plus twice the time that the same work took just
+ * before it. So a distant or busy cluster gets more time than a quick one.
+ */
+const PATIENCE_MS_MIN = 500
+/** The interval at which a merge looks whether a store has applied an entry. */
+const POLL_MS = 20
 
 /** The right range if the attempt has durably frozen it on the node, or else null. */
 const FROZEN = defineCall({
@@ -53,14 +78,23 @@ const FROZEN = defineCall({
   timeoutMs: 3_000,
 })
 
-const FLUSH = defineCall({ name: 'flush', request: v.null(), reply: schema.nothing })
+/**
+ * Has a store apply a range's log up to `index`, and flush. The reply is the applied index, or null
+ * if the store did not get that far in time.
+ */
+const FLUSH = defineCall({
+  name: 'flush',
+  request: v.object({ rangeId: schema.rangeId, index: schema.count }),
+  reply: v.nullable(schema.count),
+  timeoutMs: FLUSH_MS,
+})
 
 /**
  * Timeout for calls between the two leaders. It is short because the freeze blocks clients, and a
  * later round tries again.
  */
 const STEP_MS = 1_500
-/** The left leader aborts after this many rounds, because the freeze blocks clients. */
+/** The left leader aborts after this many rounds at the latest, even if its caller has gone. */
 const ROUNDS_MAX = 4
 /**
  * After this many rounds, a frozen range checks that the left range knows of the attempt. It is
@@ -72,13 +106,16 @@ const FROZEN_ROUNDS_MAX = 8
  * Merges a range with its right neighbour. `merge.ts` in `ranges` has the protocol and its proof.
  *
  * The left leader freezes the right range, waits until the freeze is durable on every store, and
- * then commits. If that takes too long, it aborts and thaws the right range, even without a caller.
+ * then commits. Because the freeze blocks clients, it first checks that every store is healthy and
+ * keeps up. If a store is late all the same, it aborts and thaws the right range.
  */
 export class RangeMerging {
   readonly #deps: OperationDeps
   readonly #busy = new InFlight<RangeId>()
   /** The age in rounds of the current attempt, for each range that this node leads. */
   readonly #rounds = new Map<RangeId, { readonly attempt: number; count: number }>()
+  /** How long the last check took, for each left range. See {@link PATIENCE_MS_MIN}. */
+  readonly #checkMs = new WeakMap<Replica, number>()
 
   constructor(deps: OperationDeps) {
     this.#deps = deps
@@ -91,14 +128,15 @@ export class RangeMerging {
     leaders.handle(REFUSE, (left, attempt) => this.#refuse(left, attempt))
     leaders.handle(FREEZE, (right, attempt) => this.#freeze(right, attempt))
     leaders.handle(THAW, (right, attempt) => this.#thaw(right, attempt))
-    calls.handle(FLUSH, async () => void (await deps.stateStore.flush()))
+    calls.handle(FLUSH, ({ rangeId, index }) => this.#flushHere(rangeId, index))
     calls.handle(FROZEN, (attempt) => this.#frozenHere(attempt))
   }
 
-  /** Rejects with `CONFLICT` if the merge is impossible or aborted, leaving both ranges intact. */
+  /** Rejects with `CONFLICT` if the merge is refused or aborted, leaving both ranges intact. */
   async merge(goal: MergeGoal, timeoutMs: number): Promise<void> {
     const outcome = await this.#deps.leaders.run(MERGE, goal, timeoutMs)
     if (outcome === 'done') return
+    if (typeof outcome === 'object') throw conflict(describeMergeObstacle(outcome))
     throw new CordilleraError(outcome === 'unreachable' ? 'UNAVAILABLE' : 'CONFLICT', {
       detail: DETAILS[outcome](goal),
     })
@@ -137,7 +175,7 @@ export class RangeMerging {
     if (!(error instanceof CordilleraError)) this.#deps.replicas.onFatal(error)
   }
 
-  async #step(left: Replica, goal: MergeGoal): Promise<MergeOutcome | Undecided> {
+  async #step(left: Replica, goal: MergeGoal): Promise<Progress> {
     const { merge, lastMerge = 0 } = left.descriptor
     if (merge !== undefined && merge.attempt !== goal.attempt) {
       return lastMerge > goal.attempt ? this.#deps.leaders.confirmed(left, finalOutcome(left.descriptor, goal)) : 'busy'
@@ -146,13 +184,13 @@ export class RangeMerging {
       if (lastMerge >= goal.attempt) return this.#deps.leaders.confirmed(left, finalOutcome(left.descriptor, goal))
       return this.#begin(left, goal)
     }
-    if (merge.kind === 'absorbing') await this.#absorb(left, goal)
-    else if (merge.kind === 'aborted') await this.#finishAbort(left)
+    if (merge.kind === 'absorbing') return this.#absorb(left, goal)
+    if (merge.kind === 'aborted') await this.#finishAbort(left)
     return 'running'
   }
 
-  async #begin(left: Replica, { rightId, key, attempt }: MergeGoal): Promise<MergeOutcome | Undecided> {
-    const { calls, finder, stateStore } = this.#deps
+  async #begin(left: Replica, { rightId, key, attempt }: MergeGoal): Promise<Progress> {
+    const { clock, finder, replicas } = this.#deps
     const { descriptor } = left
     if (descriptor.end !== key) return this.#deps.leaders.confirmed(left, 'impossible')
     const right = await finder.find(rightId)
@@ -162,53 +200,121 @@ export class RangeMerging {
     // The local replica may not have applied the move that aligned the ranges yet.
     if (!fits(right)) return fits(await finder.newest(rightId)) ? 'running' : 'impossible'
     if (!this.#areReachable(right)) return 'unreachable'
-    // Flush all stores now to keep the freeze short.
-    const others = right.replicas.filter(({ nodeId }) => nodeId !== calls.self)
-    await Promise.all([stateStore.flush(), ...others.map(({ nodeId }) => calls.tryAsk(nodeId, FLUSH, null))])
+    const checked = this.#findUnhealthy(right) ?? (await this.#rehearse(right))
+    if ('kind' in checked) {
+      if (!this.#areReachable(right)) return 'unreachable'
+      // A later leader may have begun the attempt meanwhile.
+      const isLeading = await replicas.confirm(descriptor.rangeId)
+      return isLeading && (left.descriptor.lastMerge ?? 0) < attempt ? checked : 'running'
+    }
     await propose(left, { kind: 'begin', version: descriptor.epoch.version, rightId, attempt })
+    // This includes a commit, because an idle store has nothing to flush, and so shows no sync time.
+    this.#checkMs.set(left, clock.now() - checked.startedAtMs)
     return 'running'
   }
 
-  async #absorb(left: Replica, { leftId, rightId, attempt }: MergeGoal): Promise<void> {
-    const { leaders, logger } = this.#deps
-    // Both ranges use the same stores, and an unreachable store cannot confirm the freeze.
-    const isReachable = this.#areReachable(left.descriptor)
-    if (!isReachable || (await leaders.run(FREEZE, { leftId, rightId, attempt }, STEP_MS)) === 'refused') {
-      await propose(left, { kind: 'abort', attempt })
-      return
+  /**
+   * Has every store do what a freeze will ask of it, while the range still serves. The first flush
+   * empties the memtables, however long that takes. The second one shows who keeps up.
+   */
+  async #rehearse(right: Descriptor): Promise<MergeObstacle | { readonly startedAtMs: number }> {
+    const { clock, replicas } = this.#deps
+    const { rangeId } = right
+    const applied = await this.#askStores(right, FLUSH, { rangeId, index: 0 }, FLUSH_MS)
+    const startedAtMs = clock.now()
+    const index = Math.max(replicas.replica(rangeId)?.state.appliedIndex ?? 0, ...applied.values())
+    const flushed = await this.#askStores(right, FLUSH, { rangeId, index }, FLUSH_MS)
+    return findLagging(right, flushed) ?? this.#findUnhealthy(right) ?? { startedAtMs }
+  }
+
+  async #flushHere(rangeId: RangeId, index: number): Promise<number | null> {
+    const { clock, replicas, stateStore } = this.#deps
+    const appliedIndex = (): number => replicas.replica(rangeId)?.state.appliedIndex ?? -1
+    const deadlineMs = clock.now() + FLUSH_MS
+    while (appliedIndex() < index) {
+      if (clock.now() >= deadlineMs) return null
+      await sleep(clock, POLL_MS)
     }
-    const right = await this.#frozenEverywhere(rightId, leftId, attempt)
-    if (right === undefined) return
+    await stateStore.flush()
+    return appliedIndex() < index ? null : appliedIndex()
+  }
+
+  async #absorb(left: Replica, { leftId, rightId, attempt }: MergeGoal): Promise<Progress> {
+    const { leaders, logger } = this.#deps
+    const request = { leftId, rightId, attempt }
+    // Both ranges use the same stores, and an unreachable store cannot confirm the freeze.
+    if (!this.#areReachable(left.descriptor)) return this.#giveUp(left, attempt)
+    if ((await leaders.run(FREEZE, request, STEP_MS)) === 'refused') return this.#giveUp(left, attempt)
+    const right = await this.#awaitFrozen(left, request)
+    if (right === undefined) return 'running'
+    if ('kind' in right) {
+      logger.info('merge-replica-late', { leftId, rightId, nodeId: right.nodeId })
+      return this.#giveUp(left, attempt, right)
+    }
     if (stateOf(left.descriptor, attempt) === 'absorbing')
       assert(left.descriptor.end === right.start, 'ranges stay neighbours while they merge')
-    if (areAligned(left.descriptor, right)) {
-      await propose(left, { kind: 'merge', epoch: left.descriptor.epoch, attempt, right })
-    } else {
+    if (!areAligned(left.descriptor, right)) {
       logger.info('merge-replicas-misaligned', { leftId, rightId })
-      await propose(left, { kind: 'abort', attempt })
+      return this.#giveUp(left, attempt)
     }
+    await propose(left, { kind: 'merge', epoch: left.descriptor.epoch, attempt, right })
+    return 'running'
+  }
+
+  /** Aborts and thaws without waiting for the next step. Reports the obstacle once both are done. */
+  async #giveUp(left: Replica, attempt: number, obstacle?: MergeObstacle): Promise<Progress> {
+    await propose(left, { kind: 'abort', attempt })
+    if (stateOf(left.descriptor, attempt) !== 'aborted') return 'running'
+    await this.#finishAbort(left)
+    return obstacle !== undefined && stateOf(left.descriptor, attempt) === 'ended' ? obstacle : 'running'
   }
 
   #areReachable({ replicas }: Descriptor): boolean {
     return replicas.every(({ nodeId }) => this.#deps.calls.canReach(nodeId))
   }
 
-  /** The right range's descriptor, if all of its stores report a durable freeze. */
-  async #frozenEverywhere(rightId: RangeId, leftId: RangeId, attempt: number): Promise<Descriptor | undefined> {
-    const { calls, finder } = this.#deps
-    const known = await finder.find(rightId)
-    if (known === undefined) return undefined
-    const request = { leftId, rightId, attempt }
-    const replies = await Promise.all(known.replicas.map(({ nodeId }) => calls.tryAsk(nodeId, FROZEN, request)))
-    const frozen = replies.flatMap((reply) => reply ?? [])
-    const [right] = frozen
-    if (right === undefined || frozen.length < replies.length) return undefined
-    // A frozen range cannot change its replicas. Check that all of them were asked.
-    const isSame = ({ epoch, replicas }: Descriptor): boolean =>
-      epoch.version === right.epoch.version &&
-      epoch.confVersion === right.epoch.confVersion &&
-      replicas.length === replies.length
-    return frozen.every((one) => isSame(one) && isFrozenBy(one, leftId, attempt)) ? right : undefined
+  #findUnhealthy({ replicas }: Descriptor): MergeObstacle | undefined {
+    const place = replicas.find(({ nodeId }) => !this.#deps.replicas.storeMonitor.isHealthy(nodeId))
+    return place && { kind: 'unhealthy', nodeId: place.nodeId }
+  }
+
+  /** The replies that came in time and are not null. The limit holds for the local store too. */
+  async #askStores<Request, Reply>(
+    { replicas }: Descriptor,
+    call: Call<Request, Reply | null>,
+    request: NoInfer<Request>,
+    waitMs: number,
+  ): Promise<Map<NodeId, Reply>> {
+    const { calls, clock } = this.#deps
+    const replies = new Map<NodeId, Reply>()
+    const asked = replicas.map(async ({ nodeId }) => {
+      const reply = await waitAtMost(clock, waitMs, calls.tryAsk(nodeId, call, request))
+      if (reply !== undefined && reply !== null) replies.set(nodeId, reply)
+    })
+    await Promise.all(asked)
+    return replies
+  }
+
+  /**
+   * Resolves to the right range's descriptor once all of its stores report a durable freeze, or to a
+   * store that is late. Undefined means that the next step must look again.
+   */
+  async #awaitFrozen(left: Replica, request: Attempt): Promise<Descriptor | MergeObstacle | undefined> {
+    const { clock, finder } = this.#deps
+    const { rightId, attempt } = request
+    const deadlineMs = clock.now() + PATIENCE_MS_MIN + 2 * (this.#checkMs.get(left) ?? 0)
+    // The deadline may cut the last pass short, so the earlier ones tell who is to blame.
+    const confirmed = new Set<NodeId>()
+    while (stateOf(left.descriptor, attempt) === 'absorbing') {
+      const known = await finder.find(rightId)
+      if (known === undefined) return undefined
+      const frozen = await this.#askStores(known, FROZEN, request, Math.max(0, deadlineMs - clock.now()))
+      for (const nodeId of frozen.keys()) confirmed.add(nodeId)
+      if (frozen.size === known.replicas.length) return agreedFreeze([...frozen.values()], request)
+      if (clock.now() + POLL_MS >= deadlineMs) return findLagging(known, confirmed) ?? findLagging(known, frozen)
+      await sleep(clock, POLL_MS)
+    }
+    return undefined
   }
 
   async #frozenHere({ leftId, rightId, attempt }: Attempt): Promise<Descriptor | null> {
@@ -277,6 +383,21 @@ export class RangeMerging {
 
 function propose(leader: Replica, command: AdminCommand): Promise<boolean> {
   return new Promise((resolve) => leader.proposeAdmin(command, ({ kind }) => resolve(kind === 'written')))
+}
+
+/** A frozen range cannot change its replicas, so this checks that all of them were asked. */
+function agreedFreeze(frozen: readonly Descriptor[], { leftId, attempt }: Attempt): Descriptor | undefined {
+  const [right] = frozen
+  const isSame = ({ epoch, replicas }: Descriptor): boolean =>
+    epoch.version === right?.epoch.version &&
+    epoch.confVersion === right.epoch.confVersion &&
+    replicas.length === frozen.length
+  return frozen.every((one) => isSame(one) && isFrozenBy(one, leftId, attempt)) ? right : undefined
+}
+
+function findLagging({ replicas }: Descriptor, replied: Pick<Set<NodeId>, 'has'>): MergeObstacle | undefined {
+  const place = replicas.find(({ nodeId }) => !replied.has(nodeId))
+  return place && { kind: 'lagging', nodeId: place.nodeId }
 }
 
 function stateOf({ merge, lastMerged = 0 }: Descriptor, attempt: number): AttemptState {

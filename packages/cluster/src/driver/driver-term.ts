@@ -46,6 +46,7 @@ import { inheritMembership, Memberships } from '../tables/memberships.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import { Contacts } from './contacts.js'
 import { DecisionSchedule, PAUSE_MS_PER_RANGE } from './decision-schedule.js'
+import { FailedMerges } from './failed-merges.js'
 import { hasLearnerOf, isInPicture, operatorOf } from './operators-in-picture.js'
 import type { Outages } from './outages.js'
 
@@ -113,6 +114,7 @@ export class DriverTerm {
   readonly #startedAtMs: number
   readonly #index = new ClusterIndex()
   readonly #schedule = new DecisionSchedule()
+  readonly #failedMerges = new FailedMerges(BACK_OFF_MS)
   readonly #contacts: Contacts
   readonly #steady = new SteadyLoads()
   readonly #proven = new ProvenUsage()
@@ -413,12 +415,17 @@ export class DriverTerm {
     const ranges = hasRanges ? this.#steady.smooth({ ranges: reported, nodes, nowMs }) : []
     const underWay = new Map(this.#planning)
     const copied = new Set<RangeId>()
-    for (const { task, state, isLast } of this.operators.recent(REPORT_DELAY_MS, BACK_OFF_MS)) {
+    for (const record of this.operators.recent(REPORT_DELAY_MS, BACK_OFF_MS)) {
+      const { task, state, isLast } = record
       // A range in recovery has no leader, so the rules leave it alone anyway.
       if (isNodeTask(task) || task.kind === 'recover') continue
+      const isGivenUp = state !== 'running' && state !== 'done'
+      if (isGivenUp && task.kind === 'merge') {
+        this.#failedMerges.onGivenUp(task.rightId, record, nowMs)
+        continue
+      }
       // A transfer that an outage has ended needs no back-off, because the node's grace period is one.
       const target = task.kind === 'transfer-leader' ? contacts[nodeIds.indexOf(task.nodeId)] : undefined
-      const isGivenUp = state !== 'running' && state !== 'done'
       if (isGivenUp && target && wasDownSince(target, nowMs - BACK_OFF_MS)) continue
       // The rules first remove the learner that a move has left behind. Then the back-off applies.
       if (isGivenUp && hasLearnerOf(task, this.#index)) continue
@@ -427,10 +434,11 @@ export class DriverTerm {
       if (!isOver) underWay.set(task.rangeId, operatorOf(task, this.#index))
       if (!isOver && state === 'done') copied.add(task.rangeId)
     }
+    const failedMerges = this.#failedMerges.at(nowMs)
     const settings = { ...placementSettings(this.#settings, founded.length), ...this.#pauses() }
     const { usage: provenUsage, lastLimits } = this.#proven
     const memory = { provenUsage, lastLimits, aligning: this.#alignments.at(nowMs) }
-    return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied, ...memory }
+    return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied, failedMerges, ...memory }
   }
 
   #canShareLoad(): boolean {

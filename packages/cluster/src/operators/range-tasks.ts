@@ -1,6 +1,6 @@
-import { CordilleraError, hasCode, type NodeId } from '@cordillera/base'
+import { CordilleraError, conflict, hasCode, type NodeId } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
-import { areAligned, type Descriptor } from '@cordillera/ranges'
+import { areAligned, type Descriptor, describeMergeObstacle } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import type { BoundaryPins } from '../tables/boundary-pins.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
@@ -86,6 +86,9 @@ async function merge(deps: RangeTaskDeps, task: Task<'merge'>, timeoutMs: number
     await finder.newestOrAbsent(task.rightId)
   const isPending = left?.merge === undefined && right !== undefined && right.merge === undefined
   if (left !== undefined && isPending && left.end === task.key && !areAligned(left, right)) {
+    // The merge would be refused, so the copies would be in vain.
+    const unhealthy = left.replicas.find(({ nodeId }) => !deps.storeMonitor.isHealthy(nodeId))
+    if (unhealthy !== undefined) throw conflict(describeMergeObstacle({ kind: 'unhealthy', nodeId: unhealthy.nodeId }))
     await changeReplicas(deps, nextAlignment(deps.members, left, right), timeoutMs)
     throw new CordilleraError('UNAVAILABLE', { detail: 'moving both ranges to the same nodes' })
   }

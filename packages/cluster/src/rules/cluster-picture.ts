@@ -16,6 +16,8 @@ export interface ClusterPicture {
   readonly ranges: readonly RangePicture[]
   /** At most one per range. Each stays listed until `ranges` shows its effect or it fails. */
   readonly underWay: readonly Operator[]
+  /** The merges that wait after a failure, by their right range. */
+  readonly failedMerges?: ReadonlyMap<RangeId, FailedMerge>
   /** Ranges whose operator is listed although it has succeeded. It sends no more data. */
   readonly copied?: ReadonlySet<RangeId>
   /** The most that a node has carried per unit of weight, with room to spare. See `ProvenUsage`. */
@@ -24,6 +26,11 @@ export interface ClusterPicture {
   readonly lastLimits?: readonly Resource[]
   /** The ranges that have begun to move to the nodes of their left neighbours, for a merge. */
   readonly aligning?: ReadonlySet<RangeId>
+}
+
+export interface FailedMerge {
+  readonly detail: string
+  readonly untilMs: number
 }
 
 /** A `draining` node gives up leaderships; a `decommissioning` node its replicas too. */

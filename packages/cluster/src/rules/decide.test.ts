@@ -355,6 +355,7 @@ describe('merges', () => {
     ['no system-range', { rangeId: 1, start: '' }, { start: '\x01' }, {}],
     ['no few-ranges', {}, {}, { rangesMin: 2 }],
     ['wait no-leader', {}, { leader: 0 }, {}],
+    ['wait replica-unfit', {}, { behind: [3] }, {}],
   ])('%s', (expected, left, right, settings) => {
     const small: SmallPicture = { nodes, settings, ranges: [cold([1, 2, 3], left), cold([1, 2, 3], right)] }
     expect(decided(small).filter((text) => text.includes('merge'))).toEqual([])

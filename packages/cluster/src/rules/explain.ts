@@ -1,5 +1,5 @@
 import { mebibytes, type RangeId, roughDuration } from '@cordillera/base'
-import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { describeMergeObstacle, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { findBottleneck } from './bottleneck.js'
 import { liveCount, whyBlocked, whyNotMovable } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
@@ -26,7 +26,7 @@ import { type ProjectedNode, type ProjectedRange, Projection } from './projectio
 import { REASONS, type RefusalCode, verdictOf } from './reasons.js'
 import { chooseShed } from './replica-balance.js'
 import { FULL_UTILIZATION } from './resources.js'
-import { chooseMerge, chooseSizeSplit } from './split-and-merge.js'
+import { chooseMerge, chooseSizeSplit, findMergeObstacle } from './split-and-merge.js'
 import { chooseSpread } from './spread-replicas.js'
 
 /** Runs the same round as {@link decide}, and reports what each rule says about one range. */
@@ -160,6 +160,12 @@ export function describeRefusal(
       const changedMs = Math.max(range.picture.lastChangedMs, ranges[range.at + 1]?.picture.lastChangedMs ?? 0)
       const agoSec = Math.round((nowMs - changedMs) / 1000)
       return `it or its right neighbour was split off ${agoSec} s ago; merges wait ${settings.mergeCooldownMs / 1000} s`
+    }
+    case 'replica-unfit':
+      return describeMergeObstacle(findMergeObstacle(range, ranges[range.at + 1]!)!)
+    case 'merge-failed': {
+      const { detail, untilMs } = picture.failedMerges!.get(ranges[range.at + 1]!.rangeId)!
+      return `${REASONS[code]}, and the next waits for ${roughDuration(untilMs - nowMs)}: ${detail}`
     }
     case 'few-ranges':
       return `the cluster has ${ranges.length} ranges, and merges stop at ${settings.rangesMin}`

@@ -17,6 +17,8 @@ const WAIT_REASONS = {
   'load-is-new': 'much of the load has only just moved to its ranges; placement follows it if it stays',
   'preferred-unavailable':
     'the nodes that leadersIn prefers are down, draining, unhealthy or lagging, or have only just returned',
+  'replica-unfit': 'a merge needs every replica, but one of them is unhealthy or lags',
+  'merge-failed': 'the last merge with its right neighbour failed',
   'paired-elsewhere': 'this range or its right neighbour is already part of another merge',
 }
 

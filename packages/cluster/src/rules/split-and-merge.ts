@@ -1,4 +1,4 @@
-import { SYSTEM_RANGE_ID, splitKeyspace } from '@cordillera/ranges'
+import { type MergeObstacle, SYSTEM_RANGE_ID, splitKeyspace } from '@cordillera/ranges'
 import {
   hasNoDeputy,
   replacement,
@@ -60,9 +60,20 @@ function whyNotPaired(cluster: Projection, left: ProjectedRange, right: Projecte
     if (state === 'joint' || state === 'local-repair') return state
   }
   if (!right.members.every(({ isUp }) => isUp) || !left.members.every(({ isUp }) => isUp)) return 'node-down'
+  if (findMergeObstacle(left, right) !== undefined) return 'replica-unfit'
+  if (cluster.picture.failedMerges?.has(right.rangeId)) return 'merge-failed'
   if (left.members.some((node) => !node.receives && !right.members.includes(node))) return 'no-target'
   if (bestRank(left.voters) > bestRank(right.voters)) return 'loses-preferred'
   return cluster.diversity(left.voters) < cluster.diversity(right.voters) ? 'loses-spread' : undefined
+}
+
+/** The right range is frozen on the nodes of the left one, so only those matter. */
+export function findMergeObstacle(left: ProjectedRange, right: ProjectedRange): MergeObstacle | undefined {
+  for (const { nodeId, isUnhealthy } of left.members) {
+    if (isUnhealthy) return { kind: 'unhealthy', nodeId }
+    if (right.picture.behind?.includes(nodeId)) return { kind: 'lagging', nodeId }
+  }
+  return undefined
 }
 
 /** A merged range must stay within half the split limits, so that it is not split again. */

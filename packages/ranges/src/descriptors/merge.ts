@@ -83,6 +83,19 @@ export function endMerge(left: Descriptor, attempt: number): Descriptor | undefi
   return state?.kind === 'aborted' && state.attempt === attempt ? rest : undefined
 }
 
+/** A node that is up, but would keep the right range frozen, since a merge needs every replica. */
+export interface MergeObstacle {
+  readonly kind: 'unhealthy' | 'lagging'
+  readonly nodeId: NodeId
+}
+
+/** The reason that `range explain` and a refused merge both give. */
+export function describeMergeObstacle({ kind, nodeId }: MergeObstacle): string {
+  const problem =
+    kind === 'unhealthy' ? 'has a slow or full disk, or unstable links' : 'is too slow to receive or store writes'
+  return `a merge needs every replica, but node ${nodeId} ${problem}; run cordillera doctor`
+}
+
 /** True if both ranges have only voters, on the same nodes. */
 export function areAligned(left: Descriptor, right: Descriptor): boolean {
   if (!isSettled(left) || !isSettled(right) || left.replicas.length !== right.replicas.length) return false
