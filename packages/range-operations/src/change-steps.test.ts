@@ -1,6 +1,6 @@
 import type { Descriptor, ReplicaType } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { decideAddition, decideRemoval, decideReplacement, isSuperseded } from './change-steps.js'
+import { decideAddition, decideRemoval, decideReplacement, isSuperseded, type VoterCondition } from './change-steps.js'
 
 /** Replicas as `id@node type`. */
 function range(...places: readonly string[]): Descriptor {
@@ -118,6 +118,16 @@ describe('removing a replica', () => {
     expect(decideRemoval(three, 2, 1, 1, (nodeId) => nodeId !== 2)).toMatchObject({ kind: 'change' })
     expect(decideRemoval(three, 4, 1, 3)).toMatchObject({ kind: 'change' })
     expect(decideRemoval(range('1@1 outgoing', '2@2 voter'), 1, 2)).toMatchObject({ reason: 'joint' })
+  })
+
+  it('does not make writes depend on a sick voter, unless they already do', () => {
+    const three = range('1@1 voter', '2@2 voter', '3@3 voter')
+    const remove = (replicaId: number, ...conditions: VoterCondition[]) =>
+      decideRemoval(three, replicaId, 1, 1, undefined, ({ nodeId }) => conditions[nodeId - 1]!)
+    expect(remove(2, 'fit', 'fit', 'unhealthy')).toEqual({ kind: 'unsafe' })
+    expect(remove(2, 'fit', 'fit', 'behind')).toEqual({ kind: 'wait', reason: 'behind' })
+    expect(remove(3, 'fit', 'fit', 'unhealthy')).toMatchObject({ kind: 'change' })
+    expect(remove(2, 'unhealthy', 'unhealthy', 'unhealthy')).toMatchObject({ kind: 'change' })
   })
 })
 

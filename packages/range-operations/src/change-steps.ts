@@ -1,9 +1,9 @@
 import type { NodeId, ReplicaId } from '@cordillera/base'
-import type { Descriptor, ReplicaChange } from '@cordillera/ranges'
+import type { Descriptor, ReplicaChange, ReplicaPlace } from '@cordillera/ranges'
 
 /** The next step of a replica change. It follows from the descriptor, so any leader can take it. */
 export type ChangeStep =
-  /** `unsafe` means that the remaining voters would have no reachable majority. */
+  /** `unsafe` means that the remaining voters would have no reachable, healthy majority. */
   | { readonly kind: 'done' | 'impossible' | 'unsafe' }
   /** See {@link isSuperseded}. */
   | { readonly kind: 'superseded' }
@@ -20,6 +20,8 @@ export interface ReplacementGoal {
   /** The node of the new replica. It may be the node of the old one. */
   readonly nodeId: NodeId
 }
+
+export type VoterCondition = 'fit' | 'behind' | 'unhealthy'
 
 const DONE: ChangeStep = { kind: 'done' }
 const JOINT: ChangeStep = { kind: 'wait', reason: 'joint' }
@@ -44,6 +46,7 @@ export function decideRemoval(
   leader: ReplicaId,
   votersLeft = 1,
   isReachable: (nodeId: NodeId) => boolean = () => true,
+  conditionOf: (place: ReplicaPlace) => VoterCondition = () => 'fit',
 ): ChangeStep {
   const leaving = replicas.find((place) => place.replicaId === replicaId)
   if (leaving === undefined) return DONE
@@ -52,6 +55,16 @@ export function decideRemoval(
   if (leaving.type === 'voter' && others.length < Math.max(1, votersLeft)) return { kind: 'impossible' }
   const reached = others.filter(({ nodeId }) => isReachable(nodeId)).length
   if (leaving.type === 'voter' && reached * 2 <= others.length) return { kind: 'unsafe' }
+  if (leaving.type === 'voter') {
+    // Writes that a sick voter does not hold up today must not have to wait for it afterwards.
+    const losesMajority = (holds: (condition: VoterCondition) => boolean): boolean => {
+      const counts = (place: ReplicaPlace): boolean => isReachable(place.nodeId) && holds(conditionOf(place))
+      const left = others.filter(counts).length
+      return left * 2 <= others.length && (left + Number(counts(leaving))) * 2 > others.length + 1
+    }
+    if (losesMajority((condition) => condition !== 'unhealthy')) return { kind: 'unsafe' }
+    if (losesMajority((condition) => condition === 'fit')) return BEHIND
+  }
   if (replicaId === leader) return { kind: 'hand-over' }
   return { kind: 'change', changes: [{ kind: 'remove', replicaId, nodeId: leaving.nodeId }] }
 }

@@ -1,5 +1,5 @@
 import { type CordilleraError, conflict, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
-import type { ReplicaChange } from '@cordillera/ranges'
+import type { ReplicaChange, ReplicaPlace } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -10,6 +10,7 @@ import {
   decideReplacement,
   isSuperseded,
   type ReplacementGoal,
+  type VoterCondition,
 } from './change-steps.js'
 import { InFlight } from './in-flight.js'
 import { defineStep, type OperationDeps } from './leader-calls.js'
@@ -44,6 +45,10 @@ export class ReplicaChanges {
     this.#deps = deps
     const { leaders, calls } = deps
     const canReach = (node: NodeId) => calls.canReach(node)
+    const conditionOf = (leader: Replica, { nodeId, replicaId }: ReplicaPlace): VoterCondition => {
+      if (!deps.replicas.storeMonitor.isHealthy(nodeId)) return 'unhealthy'
+      return leader.isCaughtUp(replicaId) ? 'fit' : 'behind'
+    }
     leaders.handle(ADD, (leader, { nodeId }) =>
       this.#step(leader, () => decideAddition(leader.descriptor, nodeId, (peer) => isCaughtUp(leader, peer))),
     )
@@ -51,7 +56,9 @@ export class ReplicaChanges {
       this.#step(leader, () =>
         isSuperseded(leader.descriptor, replicaId, from)
           ? SUPERSEDED
-          : decideRemoval(leader.descriptor, replicaId, leader.replicaId, votersLeft, canReach),
+          : decideRemoval(leader.descriptor, replicaId, leader.replicaId, votersLeft, canReach, (place) =>
+              conditionOf(leader, place),
+            ),
       ),
     )
     leaders.handle(REPLACE, async (leader, goal) => {
@@ -88,7 +95,7 @@ export class ReplicaChanges {
     if (outcome === 'superseded') throw superseded(rangeId, replicaId)
     const problem =
       outcome === 'unsafe'
-        ? 'no reachable majority; bring its nodes back, or add a replica first'
+        ? 'no reachable majority of healthy nodes; bring its nodes back, or add a replica first'
         : `fewer than ${votersLeft} voters`
     throw conflict(`without replica ${replicaId}, range ${rangeId} would have ${problem}`)
   }

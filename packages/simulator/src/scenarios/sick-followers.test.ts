@@ -161,3 +161,15 @@ test.each(EACH)('a split, a scrub and a transfer hold up no client if a follower
   await world.pass(7_000)
   expect(slowestMs).toBeLessThan(250)
 })
+
+/** A follower with a stalled state database still acknowledges writes. */
+const BAD_VOTERS = EACH.filter((sickness) => sickness !== 'a stalled state database')
+
+test.each(BAD_VOTERS)('the healthy follower is not removed if the other has %s', async (sickness) => {
+  await start()
+  await fallSick(sickness)
+  const healthy = world.cluster.machines.find((machine) => machine !== sick && machine !== world.leaderOf('z'))!
+  expect(await outcomeOf({ kind: 'change-replicas', rangeId: rightId, remove: idOf(healthy) })).not.toBe('done')
+  await world.pass(3_000)
+  expect(slowestMs).toBeLessThan(250)
+})
