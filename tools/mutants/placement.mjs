@@ -164,7 +164,8 @@ export const placementMutants = [
     file: 'packages/cluster/src/rules/split-and-merge.ts',
     find: ' || aligning?.has(right.rangeId)',
     put: '',
-    test: 'packages/cluster/src/rules/decide.test',
+    test: 'packages/cluster/src/rules/unsteady.test',
+    title: 'noise does not call off a merge',
   },
   {
     name: 'counts-undo-load',

@@ -80,6 +80,19 @@ it('noise does not make a cluster near its capacity merge and split again and ag
   expect(cluster.run(3_600).filter(({ code }) => code === 'align-for-merge' || code === 'load').length).toBeLessThan(10)
 })
 
+it('noise does not call off a merge whose replicas have begun to move', () => {
+  const cluster = founded()
+  const random = new SeededRandom(1)
+  cluster.observed = (load) => load * (0.85 + random.below(301) / 1_000)
+  run(cluster, 60, light)
+  cluster.node(1).hiccup = 'cpu'
+  run(cluster, 180, light)
+  cluster.node(1).hiccup = undefined
+  const copies = run(cluster, 1_800, light).filter(({ operator }) => operator.kind === 'replace-replica')
+  expect(copies.length).toBe(3)
+  expect(cluster.ranges).toHaveLength(1)
+})
+
 it('a range is whole again after its link was so slow that it held the requests back', () => {
   const cluster = founded()
   run(cluster, 60, light)
