@@ -168,6 +168,15 @@ export const placementMutants = [
     title: 'noise does not call off a merge',
   },
   {
+    name: 'counts-fill-a-relieved-link',
+    row: 'rule: placement comes to rest',
+    file: 'packages/cluster/src/rules/projection.ts',
+    find: '[this.limits, picture.lastLimits]',
+    put: '[this.limits]',
+    test: 'packages/cluster/src/rules/unsteady.test',
+    title: 'do not fill a relieved link',
+  },
+  {
     name: 'counts-undo-load',
     row: 'rule: placement comes to rest',
     file: 'packages/cluster/src/rules/leader-balance.ts',

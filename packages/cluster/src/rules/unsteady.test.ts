@@ -93,6 +93,19 @@ it('noise does not call off a merge whose replicas have begun to move', () => {
   expect(cluster.ranges).toHaveLength(1)
 })
 
+it('even leader counts do not fill a relieved link again once its limit has ended', () => {
+  const cluster = new VirtualCluster(['', '', ''])
+  cluster.capacity = { link: 1e7 }
+  for (let i = 0; i < 12; i++) cluster.addRange([0, 1, 2].map((at) => 1 + ((i + at) % 3)))
+  // One large value takes most of a link, but little CPU time.
+  const gets = (): Stream[] => [
+    { from: 0.5, to: 0.5, perSec: 80, writeFraction: 0, valueBytes: 100_000 },
+    { from: 1, to: 12, perSec: 10_000, writeFraction: 0, valueBytes: 1_000 },
+  ]
+  expect(run(cluster, 120, gets)).not.toEqual([])
+  expect(run(cluster, 3_600, gets)).toEqual([])
+})
+
 it('a range is whole again after its link was so slow that it held the requests back', () => {
   const cluster = founded()
   run(cluster, 60, light)
