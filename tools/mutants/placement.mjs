@@ -177,6 +177,15 @@ export const placementMutants = [
     title: 'do not fill a relieved link',
   },
   {
+    name: 'preferred-nodes-share-no-load',
+    row: '58: a new node gets nothing',
+    file: 'packages/cluster/src/rules/projection.ts',
+    find: 'this.areLeadersCrowded = ledLoad > evenLoad',
+    put: 'this.areLeadersCrowded = false',
+    test: 'packages/cluster/src/rules/prefer-leaders',
+    title: 'come to share the reads',
+  },
+  {
     name: 'counts-undo-load',
     row: 'rule: placement comes to rest',
     file: 'packages/cluster/src/rules/leader-balance.ts',

@@ -85,6 +85,15 @@ it('load is balanced among the preferred nodes, and that of followers among the 
   expect(nodes[1]!.load / nodes[4]!.load).toBeLessThan(1.5)
 })
 
+it('two preferred nodes come to share the reads of ranges that only one of them held', () => {
+  const cluster = clusterOf('abcabc', [1, 2, 3], 12, 'zone=a', 1_000)
+  for (let left = 12; left > 0; left--) cluster.addRange([4, 5, 6], { bytes: 1 << 10 })
+  cluster.capacity = { cpu: 30_000 }
+  cluster.overload()
+  cluster.settle()
+  expect(cluster.saturate()).toBeGreaterThan(0.9 * 2 * 30_000)
+})
+
 it('preferred nodes within the tolerance make no move, although the others are idle', () => {
   const cluster = new VirtualCluster(zones('aabbcc'), { leadersIn: 'zone=a' }).limit('cpu')
   for (let i = 0; i < 120; i++) {
