@@ -186,6 +186,15 @@ export const placementMutants = [
     title: 'come to share the reads',
   },
   {
+    name: 'hot-key-shares-its-node',
+    row: 'rule: a hot range gets a node for itself',
+    file: 'packages/cluster/src/rules/bands.ts',
+    find: 'isStable = nodes === 0;',
+    put: 'isStable = true;',
+    test: 'packages/cluster/src/rules/scale-out',
+    title: 'a hot key gets a node for itself',
+  },
+  {
     name: 'counts-undo-load',
     row: 'rule: placement comes to rest',
     file: 'packages/cluster/src/rules/leader-balance.ts',

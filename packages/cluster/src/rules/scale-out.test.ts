@@ -79,6 +79,18 @@ test('a busy range splits before it is copied, and each part is copied as rarely
   expect(kinds).toEqual(['split', 'replace-replica', 'replace-replica', 'replace-replica'])
 })
 
+test('a hot key gets a node for itself, however uneven that makes the leader counts', () => {
+  const cluster = new VirtualCluster(['', '', ''])
+  cluster.capacity = { cpu: CAPACITY }
+  for (let i = 0; i < 90; i++) cluster.addRange([0, 1, 2].map((at) => 1 + ((i + at) % 3)))
+  const gets = { writeFraction: 0, valueBytes: 0 }
+  cluster.serve([
+    { from: 0, to: 90, perSec: 600, ...gets },
+    { from: 3.5, to: 3.5, perSec: 400, ...gets },
+  ])
+  expect(run(cluster, 70).rate).toBeGreaterThan((0.95 * CAPACITY) / 0.4)
+})
+
 test('splits stop when the only nodes of two zones limit the writes', () => {
   const cluster = founded(1, 3)
   for (let i = 0; i < 6; i++) cluster.addNode('zone=0')
