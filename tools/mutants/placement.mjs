@@ -195,6 +195,15 @@ export const placementMutants = [
     title: 'a hot key gets a node for itself',
   },
   {
+    name: 'busy-range-is-copied-whole',
+    row: 'rule: a busy range splits before it is copied',
+    file: 'packages/cluster/src/rules/decide.ts',
+    find: "yield* this.#ask('split', chooseEarlyLoadSplit)",
+    put: '',
+    test: 'packages/cluster/src/rules/scale-out',
+    title: 'splits before it is copied',
+  },
+  {
     name: 'counts-undo-load',
     row: 'rule: placement comes to rest',
     file: 'packages/cluster/src/rules/leader-balance.ts',
