@@ -56,8 +56,7 @@ test('puts on full links gain from growing to six nodes', { timeout: 300_000 }, 
   const { cluster, outcomes, startLoad, putsPerSec, userRanges } = await start(6)
   for (const { address } of cluster.machines) cluster.network.narrowHost(address, LINK_BYTES_PER_MS, { queueMs: 250 })
   startLoad()
-  // An election on the full link can start the half minute of evidence again, on another node.
-  for (let seconds = 0; userRanges() === 1; await cluster.clock.run(1_000)) expect(seconds++).toBeLessThan(120)
+  for (let seconds = 0; userRanges() === 1; await cluster.clock.run(1_000)) expect(seconds++).toBeLessThan(60)
   for (const machine of cluster.machines.slice(3)) machine.start()
   await cluster.clock.run(60_000)
   // A put enters three nodes, so no placement on the first three could reach this. Real links get
