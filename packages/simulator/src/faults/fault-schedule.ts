@@ -22,6 +22,10 @@ const IMAGE_WAIT_MS = 6_000
 const GOSSIP_MS = 1_500
 /** Enough for the node to restart and hear from a peer that it has lost data. */
 const DETECTION_MS = 3_000
+/** Faults that leave a node alive, but keep it from confirming a freeze in time. */
+const SICKNESSES = ['disk-full', 'state-stall', 'stall', 'slow-disk', 'narrow'] as const
+/** Most merges begin within this time of their command. */
+const MERGE_WAIT_MS = 1_000
 
 /** `durationMs` is undefined for a fault that is not undone. */
 export type OnFault = (kind: FaultKind, where: string, durationMs: number | undefined) => void
@@ -123,10 +127,33 @@ export class FaultSchedule {
     else if (isOneOf(COMMANDS, kind)) {
       const begun = this.#commands.begin(kind, machine, random)
       if (begun !== undefined) this.#note(kind, begun)
+      if (begun !== undefined && kind === 'merge' && this.#mix.hasSickFollowers && random.below(2) === 0)
+        this.#sickenFollower(random, this.#cluster.clock.now() + MERGE_WAIT_MS)
     } else if (isOneOf(UPGRADE_STEPS, kind)) {
       const target = takeUpgradeStep(this.#cluster, kind, random)
       if (target !== undefined) this.#until(random, kind, target.address, () => this.#restart(target))
     } else this.#injectDisk(random, kind, machine)
+  }
+
+  /** Waits until a merge has passed its check. Independent faults rarely hit those milliseconds. */
+  #sickenFollower(random: Random, deadlineMs: number): void {
+    const { clock, machines } = this.#cluster
+    if (this.#isStopped || this.#isSuspended || clock.now() > deadlineMs) return
+    const merge = machines
+      .flatMap(({ replicas }) => replicas.map(({ descriptor }) => descriptor.merge))
+      .find((state) => state?.kind === 'absorbing')
+    const rightId = merge?.kind === 'absorbing' ? merge.rightId : undefined
+    const followers = machines.filter(({ replicas }) =>
+      replicas.some(({ descriptor, core }) => descriptor.rangeId === rightId && core.role !== 'leader'),
+    )
+    if (followers.length === 0) {
+      clock.after(2, () => this.#sickenFollower(random, deadlineMs))
+      return
+    }
+    const [kind, follower] = [oneOf(random, SICKNESSES), oneOf(random, followers)]
+    this.counts.set('sick-follower', (this.counts.get('sick-follower') ?? 0) + 1)
+    if (kind === 'narrow') this.#narrow(random, follower)
+    else this.#injectDisk(random, kind, follower)
   }
 
   #injectNetwork(random: Random, kind: (typeof NETWORK_FAULTS)[number], { address: from }: SimulatedNode): void {
