@@ -14,7 +14,7 @@ import { isWarm } from './figures.mjs'
  */
 const STEP_SECONDS = 4
 /** The advice that placement gives while it has more to do. */
-const WORKING_REMEDIES = ['relieving', 'no-sample', 'load-is-moving', 'leader-copying']
+const WORKING_REMEDIES = ['relieving', 'no-sample', 'leader-copying']
 /** The start of a turn does not count, because a rested cluster has no flushes to catch up on. */
 const LEAD_IN_SECONDS = 0.6
 const TURN_SECONDS = 1.5

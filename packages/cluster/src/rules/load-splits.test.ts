@@ -107,9 +107,9 @@ it('does not split for a resource that is full, but not yet a limit', () => {
   expect(decide({ ...picture, nodes: picture.nodes.map((node) => ({ ...node, limits: [] })) })).toEqual([])
 })
 
-it('splits one range of a node at a time', () => {
+it('splits ranges that are too busy only together, if neither can move whole', () => {
   const ranges = [ledBy(1, 4_000), ledBy(1, 4_000), ledBy(2, 3_350), ledBy(3, 3_350)]
-  expect(operatorsOf({ ranges })).toEqual([{ kind: 'split', rangeId: 2, key }])
+  expect(operatorsOf({ ranges })).toEqual([2, 3].map((rangeId) => ({ kind: 'split', rangeId, key })))
 })
 
 it('hands a half to another machine rather than to a node on the same one', () => {

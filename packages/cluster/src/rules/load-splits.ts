@@ -5,7 +5,6 @@ import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import type { RefusalCode } from './reasons.js'
 import { FULL_UTILIZATION, isMostlyWrites } from './resources.js'
-import { SETTLING_MS } from './steady-loads.js'
 
 /** A node that copies replicas must be saturated. Waiting for all copies could take hours. */
 const COPYING_UTILIZATION = 0.95
@@ -165,11 +164,7 @@ function whyNoGain(cluster: Projection, range: ProjectedRange, leader: Projected
   const { gain, pays } = splitOutlook(cluster, ledLoad(cluster, leader))
   if (!pays) return gain < GAIN_MIN ? 'load-is-even' : 'would-not-pay'
   const fitsOn = ({ load, size }: ProjectedNode) => load + range.load / size <= leader.load - range.load / leader.size
-  if (cluster.leading.some(fitsOn)) return 'movable-whole'
-  // A range takes one step at a time, so the projection may not show the end of a move yet.
-  const isMoving = ({ state, load, picture }: ProjectedRange): boolean =>
-    load > cluster.meanLoad / 4 && (state !== 'free' || cluster.picture.nowMs - picture.lastChangedMs < SETTLING_MS)
-  return cluster.ranges.some(isMoving) ? 'load-is-moving' : undefined
+  return cluster.leading.some(fitsOn) ? 'movable-whole' : undefined
 }
 
 /** Each busy node on the leader's host takes one core. */

@@ -13,7 +13,6 @@ const WAIT_REASONS = {
   'may-merge': 'the range is about to merge with a neighbour',
   'no-sample': 'no split key has been found yet; if none divides the requests evenly, run cordillera range split RANGE',
   'leader-copying': 'the leader may be busy only because it is copying replicas',
-  'load-is-moving': 'busy ranges are still moving, which may relieve the leader without a split',
   'load-is-new': 'much of the load has only just moved to its ranges; placement follows it if it stays',
   'preferred-unavailable':
     'the nodes that leadersIn prefers are down, draining, unhealthy or lagging, or have only just returned',

@@ -109,7 +109,7 @@ export function dueLoadSplits(picture: ClusterPicture): ProjectedRange[] {
 }
 
 function isAboutToSplit(choice: Choice): boolean {
-  return typeof choice !== 'string' || choice === 'no-sample' || choice === 'load-is-moving'
+  return typeof choice !== 'string' || choice === 'no-sample'
 }
 
 /** Undefined if the rules have nothing left to do for a busy range. */

@@ -36,7 +36,7 @@ test('three nodes keep one range for writes, and spread reads over a few', () =>
   expect(run(founded(1), 120).decisions).toEqual([])
   const reads = founded(0)
   expect(run(reads, 120).rate).toBeGreaterThan(2.6 * CAPACITY)
-  expect(reads.ranges).toHaveLength(1 + 5)
+  expect(reads.ranges).toHaveLength(1 + 6)
 })
 
 const WORKLOADS = [1, 0.5, 0.05].flatMap((writeFraction) => [1, 3].map((zones) => ({ writeFraction, zones })))

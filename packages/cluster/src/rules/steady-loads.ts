@@ -13,7 +13,7 @@ const WINDOW_MS = 60_000
  */
 const JUMP_FACTOR = 2
 /** A leader measures the load of a new range and samples its keys within this time. */
-export const SETTLING_MS = 9_000
+const SETTLING_MS = 9_000
 /**
  * The time over which a load that has moved to other ranges comes to count as lasting. Spreading a
  * hot spot takes about a minute, which is wasted on one that moves on sooner.
