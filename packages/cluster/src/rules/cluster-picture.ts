@@ -50,7 +50,7 @@ export interface NodePicture extends OnMachine {
   /** It is unhealthy only because its disk is slow. That is excused if its load is the cause. */
   readonly isOnlySlow?: boolean
   readonly utilization: Utilization
-  /** The resources that have been full for half a minute, in the last five minutes. See `Limits`. */
+  /** The resources that were full for half a minute in the last five minutes. See `Limits`. */
   readonly limits: readonly Resource[]
   /** Its own router accepts about as many operations as its leaders serve, or more. */
   readonly isGateway?: boolean

@@ -5,12 +5,12 @@ export const LASTING_SECONDS = 30
 /** The evidence that a second with room takes away. Fullness for over a third of the time adds up. */
 const RELIEF_SECONDS = 1 / 2
 /**
- * How long placement remembers a load: a resource stays a limit for this time, and a range keeps its
- * peak. A limit must not outlast the peaks, because the parts of an overload would then merge, and
- * the same load would count as a moving hot spot when it returns.
+ * How long placement remembers a load: a resource stays a limit for this time, and a range keeps
+ * its peak. A limit must not outlast the peaks, because the parts of an overload would then merge,
+ * and the same load would count as a moving hot spot when it returns.
  */
 export const LOAD_MEMORY_MS = 300_000
-/** A range keeps a peak for each whole minute of that time, and one for the minute that has begun. */
+/** A range keeps a peak for each whole minute of that time, and one for the current minute. */
 export const PEAK_MINUTES = LOAD_MEMORY_MS / 60_000 + 1
 
 /**

@@ -39,8 +39,8 @@ export class ProvenUsage {
   /** The resources that were limits most recently. They are the likeliest to fill again. */
   lastLimits: readonly Resource[] = []
   /**
-   * The usage of the busiest node when all nodes last had room to spare, for each part by itself. It
-   * is forgotten when the limits end, because the merges that follow may refute it.
+   * The usage of the busiest node when all nodes last had room to spare, for each part by itself.
+   * It is forgotten when the limits end, because the merges that follow may refute it.
    */
   #lastCalm = NO_USAGE
   /** The limits in the last picture. */
@@ -96,8 +96,8 @@ export class ProvenUsage {
 }
 
 /**
- * A node that is down cannot report that its limits have ended. They count for as long as they could
- * last, so that they are not new if it returns with them.
+ * A node that is down cannot report that its limits have ended. They count for as long as they
+ * could last, so that they are not new if it returns with them.
  */
 function currentLimits({ contact, limits }: NodePicture, nowMs: number): readonly Resource[] {
   return contact.kind === 'up' || nowMs - contact.sinceMs < LOAD_MEMORY_MS ? limits : []

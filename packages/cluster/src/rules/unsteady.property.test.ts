@@ -61,24 +61,62 @@ test('a move for load names a giver that carries more than the taker', () => {
   )
 })
 
-test('the number of ranges stays bounded in any weather, and the rules come to rest after it', () => {
+test('ranges and operators stay bounded in any weather, and the rules come to rest after it', () => {
   fc.assert(
     fc.property(seeds, weathers, (seed, weather) => {
       const cluster = new RandomCluster(seed)
-      const { model, initialRanges } = cluster
-      const noise = new SeededRandom(seed)
-      model.observed = (load) => load * (0.85 + noise.below(301) / 1_000)
-      for (let minute = 0; minute < 20; minute++) {
-        cluster.run(60, weather)
-        expect(model.ranges.length - initialRanges).toBeLessThanOrEqual(RANGES_PER_NODE_MAX * model.nodes.length)
-      }
-      model.observed = (load) => load
+      expect(endure(cluster, seed, weather).costly).toBeLessThanOrEqual(COSTLY_PER_NODE_HOUR_MAX[weather])
+      cluster.model.observed = (load) => load
       // A limit outlasts its cause by five minutes, and merges begin only then.
       for (let periods = 0; cluster.run(660).length > 0; periods++) expect(periods).toBeLessThan(6)
     }),
     { numRuns: EXAMPLES.length + Math.ceil(numRuns / 20), examples: EXAMPLES },
   )
 })
+
+// The bounds above must hold for any seed. These are within 60 % of the figures of clusters that
+// are known to be busy, so they also catch a smaller rise.
+test.each<[Weather, number, number]>([
+  ['steady', 8, 0],
+  ['hiccups', 9, 0],
+  ['waves', 38, 90],
+  ['throttled', 27, 90],
+  ['drifting-spot', 22, 270],
+  ['jumping-spot', 3, 420],
+  ['jumping-spot', 27, 160],
+])('with %s, cluster %i starts at most %i operators per node and hour', (weather, seed, operatorsMax) => {
+  expect(endure(new RandomCluster(seed), seed, weather).all).toBeLessThanOrEqual(operatorsMax)
+})
+
+/**
+ * Runs 20 minutes of a weather with noisy loads, and checks the number of ranges. Returns the
+ * operators per node and hour in the second half, because the first one balances the random start.
+ * All but transfers are costly: they copy data, or freeze or split a range.
+ */
+function endure(cluster: RandomCluster, seed: number, weather: Weather): { all: number; costly: number } {
+  const { model, initialRanges } = cluster
+  const noise = new SeededRandom(seed)
+  model.observed = (load) => load * (0.85 + noise.below(301) / 1_000)
+  const minutes = Array.from({ length: 20 }, () => {
+    const decisions = cluster.run(60, weather)
+    expect(model.ranges.length - initialRanges).toBeLessThanOrEqual(RANGES_PER_NODE_MAX * model.nodes.length)
+    return decisions
+  })
+  const late = minutes.slice(10).flat()
+  const perNodeHour = (count: number): number => (6 * count) / model.nodes.length
+  const costly = late.filter(({ operator }) => operator.kind !== 'transfer-leader')
+  return { all: perNodeHour(late.length), costly: perNodeHour(costly.length) }
+}
+
+/** Decision 0017 has the measured figures. A moving hot spot is the one load that never rests. */
+const COSTLY_PER_NODE_HOUR_MAX: Record<Weather, number> = {
+  steady: 120,
+  hiccups: 120,
+  waves: 300,
+  throttled: 300,
+  'drifting-spot': 1_800,
+  'jumping-spot': 1_800,
+}
 
 /**
  * A steady load needs up to six. A hot spot leaves its parts behind for six minutes, and in 314

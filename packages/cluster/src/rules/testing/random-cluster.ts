@@ -10,7 +10,7 @@ export type Weather = (typeof WEATHERS)[number]
 
 /** A day passes in this time, so that a test sees several. */
 const WAVE_SECONDS = 1_800
-/** Throttled machines are this much faster at the start of each period, until their credit is spent. */
+/** Throttled machines are this much faster until they have spent the credit of each period. */
 const CREDIT = { speed: 3, seconds: 180, periodSeconds: 900 }
 /** A hot spot covers this part of the keys, and gets four times the requests of all others. */
 const SPOT = { part: 1 / 24, factor: 4 }
