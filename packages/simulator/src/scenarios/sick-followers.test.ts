@@ -61,7 +61,7 @@ async function start(options: Partial<SimulatedClusterOptions> = {}): Promise<vo
     const onEnded = (): void => {
       slowestMs = Math.max(slowestMs, clock.now() - sentAtMs)
     }
-    put(gateway.node!, `${PREFIX}z`, 'v'.repeat(1_000), world.deadlineMs).then(onEnded, onEnded)
+    put(gateway.node!, `${PREFIX}z`, 'v'.repeat(1_000), world.deadlineMs, {}).then(onEnded, onEnded)
   })
 }
 
