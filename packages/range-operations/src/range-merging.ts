@@ -215,7 +215,7 @@ export class RangeMerging {
 
   /**
    * Has every store do what a freeze will ask of it, while the range still serves. The first flush
-   * empties the memtables, however long that takes. The second one shows who keeps up.
+   * empties the memtables, however long that takes. The second one shows which keep up.
    */
   async #rehearse(right: Descriptor): Promise<MergeObstacle | { readonly startedAtMs: number }> {
     const { clock, replicas } = this.#deps
@@ -303,7 +303,7 @@ export class RangeMerging {
     const { clock, finder } = this.#deps
     const { rightId, attempt } = request
     const deadlineMs = clock.now() + PATIENCE_MS_MIN + 2 * (this.#checkMs.get(left) ?? 0)
-    // The deadline may cut the last pass short, so the earlier ones tell who is to blame.
+    // The deadline may cut the last pass short, so the earlier ones tell which store is late.
     const confirmed = new Set<NodeId>()
     while (stateOf(left.descriptor, attempt) === 'absorbing') {
       const known = await finder.find(rightId)
