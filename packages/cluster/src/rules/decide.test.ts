@@ -89,6 +89,15 @@ describe('the number of replicas', () => {
     ])
   })
 
+  it('shrinks by a sick replica if writes would otherwise have to wait for one', () => {
+    const small: SmallPicture = { nodes: flat(5), ranges: [[1, 2, 3, 4, 5]] }
+    const picture = smallPicture(small)
+    const nodes = picture.nodes.map((node) => ({ ...node, isUnhealthy: node.nodeId >= 4 }))
+    expect(decide({ ...picture, nodes }).map(({ operator }) => textOf(operator))).toEqual(['remove 2 from 4'])
+    const ranges = [{ on: [1, 2, 3, 4, 5], behind: [4, 5] }]
+    expect(decided({ ...small, ranges })).toEqual(['over-replicated: remove 2 from 4'])
+  })
+
   it('cannot change without a quorum, and the explanation names the remedy', () => {
     const small: SmallPicture = { nodes: flat(5), states: { 2: 'dead', 3: 'dead' }, ranges: [[1, 2, 3]] }
     expect(decided(small)).toEqual([])

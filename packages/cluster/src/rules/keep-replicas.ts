@@ -85,9 +85,19 @@ function chooseRemoval(cluster: Projection, range: ProjectedRange): Choice {
     a.nodeId - b.nodeId
   const others = range.voters.filter((node) => node !== range.leader)
   if (others.length === 0) return 'leads'
-  const [from] = others.filter((node) => hasQuorum(range.voters.filter((voter) => voter !== node))).sort(order)
+  const [from] = others.filter((node) => canSpare(range, node)).sort(order)
   if (from === undefined) return 'would-lose-quorum'
   return { code: 'over-replicated', operator: removal(cluster, range, voterOn(range, from), from.nodeId) }
+}
+
+/** False if the leader would refuse or delay the removal. See `decideRemoval`. */
+function canSpare({ voters, picture }: ProjectedRange, node: ProjectedNode): boolean {
+  const rest = voters.filter((voter) => voter !== node)
+  const isHealthy = ({ isUp, isUnhealthy }: ProjectedNode): boolean => isUp && !isUnhealthy
+  const isFit = (voter: ProjectedNode): boolean => isHealthy(voter) && !picture.behind?.includes(voter.nodeId)
+  const keepsMajority = (holds: typeof isFit): boolean =>
+    rest.filter(holds).length * 2 > rest.length || voters.filter(holds).length * 2 <= voters.length
+  return hasQuorum(rest) && keepsMajority(isHealthy) && keepsMajority(isFit)
 }
 
 function removal(cluster: Projection, range: ProjectedRange, replicaId: ReplicaId, from: NodeId) {
