@@ -182,3 +182,11 @@ it('a range keeps its age through a merge, and starts a new cooldown with a spli
   report(500_000, range(1, '', 'm', 4))
   expect(index.get(1)).toMatchObject({ lastChangedMs: 499_900 })
 })
+
+it('a range keeps its age through a freeze and a thaw', () => {
+  const index = new ClusterIndex()
+  for (const version of [1, 2, 3]) {
+    index.onHeartbeat(1, reported(1, true, [beat(range(2, 'm', null, version))]), version * 400_000)
+  }
+  expect(index.get(2)).toMatchObject({ lastChangedMs: 399_900 })
+})

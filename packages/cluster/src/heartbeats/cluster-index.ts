@@ -145,8 +145,9 @@ export class ClusterIndex {
       learned.lastChangedMs = Math.min(learned.lastChangedMs, known.lastChangedMs)
       const knowsPeak = unchangedMs >= LOAD_MEMORY_MS
       if (!knowsPeak) learned.loadMaxPerSec = Math.max(learned.loadMaxPerSec, known.loadMaxPerSec)
-    } else if (known !== undefined && replaced.length > 1) {
+    } else if (known !== undefined && (replaced.length > 1 || known.descriptor.end === descriptor.end)) {
       // A range keeps its age through a merge, or the number of ranges would only halve per cooldown.
+      // An aborted merge also raises the version, but has a back-off of its own.
       learned.lastChangedMs = known.lastChangedMs
       const peaks = replaced.reduce((sum, { loadMaxPerSec }) => sum + loadMaxPerSec, 0)
       learned.loadMaxPerSec = Math.max(learned.loadMaxPerSec, peaks)
