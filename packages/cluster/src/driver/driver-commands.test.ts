@@ -1,6 +1,6 @@
 import { conflict, ManualClock, type NodeId, unavailable } from '@cordillera/base'
 import { Calls } from '@cordillera/rpc'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { BY_COMMAND } from '../operators/operators.js'
 import { decideDecommission } from '../rules/decommission.js'
 import { VirtualCluster } from '../rules/testing/virtual-cluster.js'
@@ -11,11 +11,23 @@ it.each(['balance-replicas', BY_COMMAND])('a split may be retried if an operator
   const clock = new ManualClock()
   const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
   const other = { operatorId: 1, reason, task: { kind: 'change-replicas', rangeId: 2, add: 4 } }
-  const operators = { of: () => other, start: () => Promise.reject(conflict('busy')), await: async () => other }
+  const start = () => Promise.reject(conflict('busy'))
+  const operators = { of: () => other, taskOf: () => other.task, start, await: async () => other }
   const driver = { term: { operators }, plans: { plan: async (request: object) => request } }
   new DriverCommands({ calls, clock, driver } as unknown as DriverCommandsDeps)
   const split = clock.run(calls.ask(1, commands.start, { kind: 'split', rangeId: 2 }))
   await expect(split).rejects.toMatchObject({ code: 'UNAVAILABLE', message: 'busy' })
+})
+
+it('a merge joins the same merge if that began first, even if it ends meanwhile', async () => {
+  const clock = new ManualClock()
+  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
+  const first = { operatorId: 1, state: 'done', task: { kind: 'merge', rangeId: 2, rightId: 3 } }
+  const start = vi.fn().mockRejectedValueOnce(conflict('busy')).mockResolvedValue({ operatorId: 2 })
+  const operators = { of: () => undefined, taskOf: () => first.task, list: () => [first], start }
+  const driver = { term: { operators }, plans: { plan: async (request: object) => request } }
+  new DriverCommands({ calls, clock, driver } as unknown as DriverCommandsDeps)
+  expect(await clock.run(calls.ask(1, commands.start, { kind: 'merge', rangeId: 2 }))).toBe(first)
 })
 
 function decommissionIn(cluster: VirtualCluster) {

@@ -17,6 +17,7 @@ import {
   type NodeTask,
   type OperatorRecord,
   type OperatorTask,
+  type Subject,
   subjectsOf,
 } from '../operators/operator.js'
 import type { RangeRequest } from '../operators/operator-plans.js'
@@ -83,9 +84,14 @@ export class DriverCommands {
     const { driver, clock } = this.#deps
     const deadlineMs = clock.now() + CONFLICT_WAIT_MS
     const drained = request.kind === 'drain' ? await this.#incarnationOf(request.nodeId) : undefined
+    const target: Subject = isRangeRequest(request) ? `range ${request.rangeId}` : `node ${request.nodeId}`
+    // The same task, if another caller started it first. A second merge would take the next range.
+    let twin: OperatorTask | undefined
     for (;;) {
       const { operators } = driver.term
-      const running = operators.of(isRangeRequest(request) ? `range ${request.rangeId}` : `node ${request.nodeId}`)
+      const joined = twin && operators.list().find(({ task }) => task === twin)
+      if (joined !== undefined) return joined
+      const running = operators.of(target)
       if (running !== undefined && (await this.#isSame(running.task, request))) return running
       const planned = isRangeRequest(request) ? await driver.plans.plan(request) : this.#planNodeTask(request, drained)
       const task: OperatorTask = planned.kind === 'split' ? { ...planned, isPinned: true } : planned
@@ -94,7 +100,9 @@ export class DriverCommands {
       } catch (error) {
         if (!hasCode(error, 'CONFLICT')) throw error
         if (clock.now() >= deadlineMs) rejectAsPassing(error)
-        const other = subjectsOf(task).flatMap((subject) => operators.of(subject) ?? [])[0]
+        const rival = operators.taskOf(target)
+        twin = rival !== undefined && (await this.#isSame(rival, request)) ? rival : undefined
+        const other = twin ? undefined : subjectsOf(task).flatMap((subject) => operators.of(subject) ?? [])[0]
         if (other !== undefined && isNodeTask(other.task)) await operators.cancel(other.operatorId).catch(ignoreCoded)
         if (other !== undefined) await operators.await(other.operatorId, deadlineMs - clock.now()).catch(ignoreCoded)
       }
