@@ -416,6 +416,6 @@ const DETAILS = {
   impossible: ({ leftId, rightId }) =>
     `range ${rightId} is not the right neighbour of range ${leftId}, or their replicas are not on the same nodes`,
   unreachable: ({ rightId }) =>
-    `a node with a replica of range ${rightId} cannot be reached; a merge needs all of them`,
+    `a merge needs every replica, but a node of range ${rightId} cannot be reached; run cordillera doctor`,
   busy: ({ leftId }) => `range ${leftId} is already being merged`,
 } satisfies Record<Exclude<MergeOutcome, 'done'>, (goal: MergeGoal) => string>

@@ -251,7 +251,8 @@ export class DriverTerm {
       const node = (blocksDrain || isRulesTransfer ? down : lost).find(({ nodeId }) => needed.includes(nodeId))
       if (node === undefined) continue
       this.#deps.logger.info('operator-needs-lost-node', { operatorId, nodeId: node.nodeId })
-      this.operators.cancel(operatorId).catch(ignoreCoded)
+      const because = `it needs node ${node.nodeId}, which is down${blocksDrain ? ', and would hold up a drain' : ''}`
+      this.operators.cancel(operatorId, because).catch(ignoreCoded)
     }
   }
 
@@ -266,7 +267,7 @@ export class DriverTerm {
       const range = this.#index.get(task.rangeId)
       if (range === undefined || !storeMonitor.wouldDecline(range.descriptor, task.nodeId)) continue
       logger.info('operator-needs-unhealthy-node', { operatorId, nodeId: task.nodeId })
-      this.operators.cancel(operatorId).catch(ignoreCoded)
+      this.operators.cancel(operatorId, `node ${task.nodeId} has become unhealthy`).catch(ignoreCoded)
     }
   }
 

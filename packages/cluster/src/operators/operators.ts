@@ -113,7 +113,8 @@ export class Operators {
   #adopt(record: OperatorRecord, version: Version): void {
     // A deposed driver may also have stored a cancellation.
     const running = this.#running.get(record.operatorId)
-    if (running !== undefined && record.isCancelled) running.record = { ...running.record, isCancelled: true }
+    if (running !== undefined && record.isCancelled)
+      running.record = { ...running.record, isCancelled: true, step: record.step }
     if (record.state !== 'running' || this.#isClosed || this.#knows(record.operatorId)) return
     if (subjectsOf(record.task).some((subject) => this.taskOf(subject) !== undefined)) return
     this.#deps.logger.info('operator-taken-over', { operatorId: record.operatorId })
@@ -206,14 +207,18 @@ export class Operators {
     return running.record
   }
 
-  /** Resolves once the cancellation is durable. The operator ends after its current attempt. */
-  async cancel(operatorId: number): Promise<OperatorRecord> {
+  /**
+   * Resolves once the cancellation is durable. The operator ends after its current attempt. Its last
+   * step is "cancelled", followed by `because` if placement has decided this by itself.
+   */
+  async cancel(operatorId: number, because?: string): Promise<OperatorRecord> {
     const stored = this.#running.get(operatorId) ?? (await this.#lookUp(operatorId))
     const { state } = stored.record
     if (state !== 'running') {
       throw new CordilleraError('CONFLICT', { detail: `operator ${operatorId} has already ended: ${state}` })
     }
-    stored.record = { ...stored.record, isCancelled: true }
+    const step = because === undefined ? 'cancelled' : `cancelled because ${because}`
+    stored.record = { ...stored.record, isCancelled: true, step }
     try {
       stored.version = await this.#deps.table.put(keyOf(stored.record), stored.record, stored.version)
     } catch (error) {
@@ -288,7 +293,7 @@ export class Operators {
         if (running.isCopying || rangesLeft < fewestLeft) stalledAtMs = clock.now() + stallLimitMs(task)
         fewestLeft = Math.min(fewestLeft, rangesLeft)
         const deadlineMs = clock.wallMs() + stalledAtMs - clock.now()
-        running.record = { ...running.record, step: error.message, deadlineMs }
+        if (!running.record.isCancelled) running.record = { ...running.record, step: error.message, deadlineMs }
         logger.debug('operator-retried', { operatorId: running.record.operatorId, ...failure })
       }
       await sleep(clock, PAUSE_MS)
@@ -298,7 +303,7 @@ export class Operators {
   async #giveUp(running: Running): Promise<void> {
     const { record } = running
     await this.#deps.actions.abandon(record.task).catch(ignoreCoded)
-    if (record.isCancelled) return this.#end(running, { state: 'cancelled', step: 'cancelled' })
+    if (record.isCancelled) return this.#end(running, { state: 'cancelled' })
     const detail = `no progress for ${roughDuration(stallLimitMs(record.task))}: ${record.step}`
     await this.#end(running, { state: 'failed', error: { code: 'UNAVAILABLE', detail } })
   }

@@ -192,6 +192,12 @@ describe('a command', () => {
     expect(body).toEqual({ status: 0, out: `${JSON.stringify({ operator: done })}\n`, err: '' })
   })
 
+  it('asks again soon while its operator has only begun, to say what it waits for', async () => {
+    node.answer = inTurn(...[operator({ step: 'begun' }), operator(), done].map((step) => json({ operator: step })))
+    await node.run(['range', 'merge', '2'])
+    expect(requests().slice(1)).toEqual(['GET /v1/admin/operators/7?wait=true&timeoutMs=1000', WAIT])
+  })
+
   it('returns at once with --no-wait', async () => {
     node.answer = json({ operator: operator() }, 202)
     const { status, out } = await node.run(['node', 'drain', '1', '--no-wait'])
@@ -207,8 +213,10 @@ describe('a command', () => {
       out: '',
       err: 'cordillera: UNAVAILABLE: operator 7 (split) failed: node 4 does not answer (try again, or use another node with --endpoint)\n',
     })
-    node.answer = json({ operator: operator({ state: 'cancelled' }) })
-    expect((await node.run(['range', 'split', '2'])).err).toContain('CONFLICT: operator 7 (split) cancelled')
+    node.answer = json({ operator: operator({ state: 'cancelled', step: 'cancelled because of x' }) })
+    expect((await node.run(['range', 'split', '2'])).err).toContain(
+      'CONFLICT: operator 7 (split) cancelled because of x',
+    )
     node.answer = json({ operator: operator({ state: 'failed', error: { code: 'NEW', detail: 'd' } }) })
     expect((await node.run(['range', 'split', '2'])).err).toContain('CONFLICT: operator 7 (split) failed: NEW: d')
   })

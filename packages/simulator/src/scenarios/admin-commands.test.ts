@@ -112,6 +112,8 @@ describe('an operator that waits for a node that is down', () => {
       const drain = await settle(survivor.startOperator({ kind: 'drain', nodeId: leader! }))
       const ends = [stuck, drain].map(({ operatorId }) => outcomeOf(survivor.awaitOperator(operatorId, 60_000)))
       expect(await cluster.settle(Promise.all(ends), 61_000)).toEqual(['cancelled', 'done'])
+      const { step } = await settle(survivor.awaitOperator(stuck.operatorId, 1_000))
+      expect(step).toBe(`cancelled because it needs node ${nodeId}, which is down, and would hold up a drain`)
     },
   )
 })

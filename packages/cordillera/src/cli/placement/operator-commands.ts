@@ -69,7 +69,6 @@ async function follow(context: CommandContext, initial: OperatorResponse, bar: P
   const { client, isJson } = context
   const { operatorId, kind } = initial.operator
   const hasBar = !isJson && (kind === 'drain' || kind === 'decommission')
-  const target = `/v1/admin/operators/${operatorId}?wait=true&timeoutMs=${hasBar ? REDRAW_MS : WAIT_MS}`
   const host = { clock: new SystemClock(), random: systemRandom() }
   let answer = initial
   while (answer.operator.state === 'running') {
@@ -78,6 +77,9 @@ async function follow(context: CommandContext, initial: OperatorResponse, bar: P
     // Without figures, or without progress, the step says what the operator waits for.
     if (work?.isMoving !== true) bar.note(`operator ${operatorId} (${kind}): ${step}`)
     if (work !== undefined) bar.update(work.text, work.left)
+    // An operator that has only begun does not know yet what it will have to wait for.
+    const waitMs = hasBar || step === 'begun' ? REDRAW_MS : WAIT_MS
+    const target = `/v1/admin/operators/${operatorId}?wait=true&timeoutMs=${waitMs}`
     let failures = 0
     const on = (error: unknown) => ++failures < FAILURES_MAX && isInterruption(error)
     const polled = retry(host, { pauseMs: FAILURE_PAUSE_MS, on }, () => client.json<OperatorResponse>(target))
@@ -107,12 +109,15 @@ function pollingError(operatorId: number, error: unknown): CordilleraError {
   return new CordilleraError(code, { detail, details: { remedy }, cause: error })
 }
 
-function throwIfFailed({ operatorId, kind, state, error }: OperatorInfo): void {
+function throwIfFailed({ operatorId, kind, state, step, error }: OperatorInfo): void {
   if (state === 'running' || state === 'done') return
   const known = error !== undefined && Object.hasOwn(errorKinds, error.code)
   const code = known ? (error.code as ErrorCode) : 'CONFLICT'
   const why = error === undefined ? '' : `: ${known ? '' : `${error.code}: `}${error.detail}`
-  throw new CordilleraError(code, { detail: `operator ${operatorId} (${kind}) ${state}${why}` })
+  // The last step of a cancelled operator says "cancelled", and why if placement did it.
+  throw new CordilleraError(code, {
+    detail: `operator ${operatorId} (${kind}) ${state === 'cancelled' ? step : state}${why}`,
+  })
 }
 
 function formatOperators(operators: readonly OperatorInfo[]): string {
