@@ -34,7 +34,7 @@ const SeedOptionsSchema = closed({
     durationMsMax: count(1, 3_600_000),
     /** Zero-based positions of faults to skip. The others keep their times and random sources. */
     leftOut: Type.Optional(Type.Array(count(0, 1_000_000))),
-    /** During half of the merges, a follower gets a bad disk or a narrow link. */
+    /** During each merge, a follower gets a bad disk or a narrow link. */
     hasSickFollowers: Type.Optional(Type.Boolean()),
     /** Where ranges split. By default, anywhere in the default keyspace. */
     splitKeys: Type.Optional(Type.Array(Type.String())),

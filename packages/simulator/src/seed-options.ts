@@ -82,8 +82,9 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   // Watches make a run almost half as expensive again.
   const watches = random.below(10) >= 3 ? undefined : { clients: between(1, 2) }
   const slowReadMsMax = random.below(3) === 0 ? oneOf(random, [2, 30, 300]) : undefined
-  // At its drawn frequency, a run has about one merge, and that is often impossible.
-  if (frequencies.merge !== undefined && seed % 2 === 1) frequencies.merge *= 4
+  // Otherwise a run has about one merge, which often finds no neighbour.
+  const hasSickFollowers = frequencies.merge !== undefined && seed % 2 === 1
+  if (hasSickFollowers) frequencies.merge = 12
   const changesRanges = ['split', 'merge', 'move', 'decommission'].some((kind) => kind in frequencies)
   const sleepers = changesRanges ? FIRST_REQUESTS.filter(() => random.below(2) === 0) : undefined
   const order = random.below(2) === 0 ? undefined : { clients: between(1, 2) }
@@ -93,7 +94,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     ...options,
     // Only distant nodes send extra requests without waiting for replies.
     ...(seed % 10 === 9 && { delays: { ...options.delays, minMs: 4, maxMs: 4 + 2 * options.delays.maxMs } }),
-    ...('merge' in frequencies && { faults: { ...options.faults, hasSickFollowers: true } }),
+    ...(hasSickFollowers && { ranges: 6, faults: { ...options.faults, hasSickFollowers } }),
     ...(sleepers && { sleepers }),
     ...((profile === 'network' || profile === 'swarm') && seed % 4 === 2 && { hasCutOffClients: true }),
     ...(profile === 'swarm' && seed % 5 === 3 && { hasWeights: true }),

@@ -127,7 +127,7 @@ export class FaultSchedule {
     else if (isOneOf(COMMANDS, kind)) {
       const begun = this.#commands.begin(kind, machine, random)
       if (begun !== undefined) this.#note(kind, begun)
-      if (begun !== undefined && kind === 'merge' && this.#mix.hasSickFollowers && random.below(2) === 0)
+      if (begun !== undefined && kind === 'merge' && this.#mix.hasSickFollowers)
         this.#sickenFollower(random, this.#cluster.clock.now() + MERGE_WAIT_MS)
     } else if (isOneOf(UPGRADE_STEPS, kind)) {
       const target = takeUpgradeStep(this.#cluster, kind, random)
