@@ -103,7 +103,8 @@ export class DriverCommands {
         const rival = operators.taskOf(target)
         twin = rival !== undefined && (await this.#isSame(rival, request)) ? rival : undefined
         const other = twin ? undefined : subjectsOf(task).flatMap((subject) => operators.of(subject) ?? [])[0]
-        if (other !== undefined && isNodeTask(other.task)) await operators.cancel(other.operatorId).catch(ignoreCoded)
+        if (other !== undefined && isNodeTask(other.task))
+          await operators.cancel(other.operatorId, 'a later command for its node replaces it').catch(ignoreCoded)
         if (other !== undefined) await operators.await(other.operatorId, deadlineMs - clock.now()).catch(ignoreCoded)
       }
       await sleep(clock, PAUSE_MS)
@@ -122,7 +123,7 @@ export class DriverCommands {
     if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail })
     const other = operators.of(`range ${rangeId}`)
     if (other !== undefined) {
-      await operators.cancel(other.operatorId).catch(ignoreCoded)
+      await operators.cancel(other.operatorId, 'its range is being recovered').catch(ignoreCoded)
       await operators.await(other.operatorId, CONFLICT_WAIT_MS).catch(ignoreCoded)
     }
     return await operators.start({ kind: 'recover', rangeId, after, fingerprint }, BY_COMMAND).catch(rejectAsPassing)
