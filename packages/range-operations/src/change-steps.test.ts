@@ -131,6 +131,19 @@ describe('removing a replica', () => {
   })
 })
 
+it('refuses a new voter only if it would cost the range its healthy majority', () => {
+  const three = range('1@1 voter', '2@2 voter', '3@3 voter')
+  const without = (sick: readonly number[]) => (nodeId: number) => !sick.includes(nodeId)
+  const add = (sick: readonly number[]) => decideAddition(three, 4, () => true, without(sick)).kind
+  const move = (replicaId: number, nodeId: number, sick: readonly number[], from = three) =>
+    decideReplacement(from, { replicaId, nodeId }, () => true, without(sick)).kind
+  expect([add([3, 4]), move(2, 4, [3, 4])]).toEqual(['unsafe', 'unsafe'])
+  expect(move(2, 4, [3, 4], range('1@1 voter', '2@2 voter', '3@3 voter', '4@4 learner'))).toBe('unsafe')
+  expect([add([3]), add([4]), add([2, 3, 4])]).toEqual(['add', 'add', 'add'])
+  expect([move(2, 4, [3]), move(2, 4, [4]), move(2, 4, [1, 3, 4])]).toEqual(['add', 'add', 'add'])
+  expect([move(3, 4, [3, 4]), move(3, 3, [3]), move(2, 2, [3])]).toEqual(['add', 'add', 'add'])
+})
+
 it('tells a replica that was repaired in place from one that has left its node', () => {
   expect(isSuperseded(range('1@1 voter', '9@2 voter'), 2, 2)).toBe(true)
   expect(isSuperseded(range('1@1 voter', '2@2 voter', '9@2 learner'), 2, 2)).toBe(false)

@@ -3,7 +3,7 @@ import type { Descriptor, ReplicaChange, ReplicaPlace } from '@cordillera/ranges
 
 /** The next step of a replica change. It follows from the descriptor, so any leader can take it. */
 export type ChangeStep =
-  /** `unsafe` means that the remaining voters would have no reachable, healthy majority. */
+  /** `unsafe` means that the voters after the change would have no reachable, healthy majority. */
   | { readonly kind: 'done' | 'impossible' | 'unsafe' }
   /** See {@link isSuperseded}. */
   | { readonly kind: 'superseded' }
@@ -24,6 +24,7 @@ export interface ReplacementGoal {
 export type VoterCondition = 'fit' | 'behind' | 'unhealthy'
 
 const DONE: ChangeStep = { kind: 'done' }
+const UNSAFE: ChangeStep = { kind: 'unsafe' }
 const JOINT: ChangeStep = { kind: 'wait', reason: 'joint' }
 const BEHIND: ChangeStep = { kind: 'wait', reason: 'behind' }
 
@@ -31,10 +32,12 @@ export function decideAddition(
   { replicas }: Descriptor,
   nodeId: NodeId,
   isCaughtUp: (replicaId: ReplicaId) => boolean,
+  isHealthy: (nodeId: NodeId) => boolean = () => true,
 ): ChangeStep {
   const here = replicas.find((place) => place.nodeId === nodeId && place.type !== 'outgoing')
   if (here?.type === 'voter') return DONE
   if (isJoint(replicas)) return JOINT
+  if (losesHealthyMajority(replicas, isHealthy, nodeId)) return UNSAFE
   if (here === undefined) return { kind: 'add', nodeId }
   if (!isCaughtUp(here.replicaId)) return BEHIND
   return { kind: 'change', changes: [{ kind: 'promote', replicaId: here.replicaId, nodeId }] }
@@ -77,6 +80,7 @@ export function decideReplacement(
   { replicas }: Descriptor,
   { replicaId, nodeId }: ReplacementGoal,
   isCaughtUp: (replicaId: ReplicaId) => boolean,
+  isHealthy: (nodeId: NodeId) => boolean = () => true,
 ): ChangeStep {
   if (isJoint(replicas)) return JOINT
   const former = replicas.find((place) => place.replicaId === replicaId)
@@ -89,6 +93,7 @@ export function decideReplacement(
     return isCaughtUp(successor.replicaId) ? { kind: 'swap', changes: [removal] } : BEHIND
   }
   if (others.some(({ type }) => type !== 'learner')) return { kind: 'impossible' }
+  if (losesHealthyMajority(replicas, isHealthy, nodeId, former)) return UNSAFE
   // A move can promote a learner before its damaged predecessor is removed. That never catches up.
   const predecessor = others.find((place) => place.nodeId === former.nodeId && place.replicaId < replicaId)
   if (predecessor !== undefined) {
@@ -105,6 +110,19 @@ export function decideReplacement(
 export function isSuperseded({ replicas }: Descriptor, replicaId: ReplicaId, from: NodeId | undefined): boolean {
   if (replicas.some((place) => place.replicaId === replicaId)) return false
   return replicas.some((place) => place.nodeId === from && place.type === 'voter' && place.replicaId > replicaId)
+}
+
+/** True if most voters are healthy now, but would not be with a new voter on the node `joining`. */
+function losesHealthyMajority(
+  replicas: Descriptor['replicas'],
+  isHealthy: (nodeId: NodeId) => boolean,
+  joining: NodeId,
+  leaving?: ReplicaPlace,
+): boolean {
+  const hasMajority = (nodes: readonly NodeId[]): boolean => nodes.filter(isHealthy).length * 2 > nodes.length
+  const voters = replicas.filter(({ type }) => type === 'voter')
+  const staying = voters.filter((place) => place !== leaving).map(({ nodeId }) => nodeId)
+  return hasMajority(voters.map(({ nodeId }) => nodeId)) && !hasMajority([...staying, joining])
 }
 
 function isJoint(replicas: Descriptor['replicas']): boolean {

@@ -45,12 +45,17 @@ export class ReplicaChanges {
     this.#deps = deps
     const { leaders, calls } = deps
     const canReach = (node: NodeId) => calls.canReach(node)
+    // The target need not be reachable yet, because it gets no vote until it has caught up.
+    const healthFor = (target: NodeId) => (node: NodeId) =>
+      (node === target || canReach(node)) && deps.replicas.storeMonitor.isHealthy(node)
     const conditionOf = (leader: Replica, { nodeId, replicaId }: ReplicaPlace): VoterCondition => {
       if (!deps.replicas.storeMonitor.isHealthy(nodeId)) return 'unhealthy'
       return leader.isCaughtUp(replicaId) ? 'fit' : 'behind'
     }
     leaders.handle(ADD, (leader, { nodeId }) =>
-      this.#step(leader, () => decideAddition(leader.descriptor, nodeId, (peer) => isCaughtUp(leader, peer))),
+      this.#step(leader, () =>
+        decideAddition(leader.descriptor, nodeId, (peer) => isCaughtUp(leader, peer), healthFor(nodeId)),
+      ),
     )
     leaders.handle(REMOVE, (leader, { replicaId, from, votersLeft }) =>
       this.#step(leader, () =>
@@ -70,7 +75,7 @@ export class ReplicaChanges {
       const decide = () =>
         isSuperseded(leader.descriptor, goal.replicaId, goal.from)
           ? SUPERSEDED
-          : decideReplacement(leader.descriptor, goal, (peer) => isCaughtUp(leader, peer))
+          : decideReplacement(leader.descriptor, goal, (peer) => isCaughtUp(leader, peer), healthFor(goal.nodeId))
       return this.#step(leader, decide, 'replica-added')
     })
     leaders.handle(TRANSFER, (leader, { nodeId }) => this.#transfer(leader, nodeId))
@@ -78,7 +83,8 @@ export class ReplicaChanges {
 
   /** Resolves once the range has a voter on the node. */
   async add(rangeId: RangeId, nodeId: NodeId, timeoutMs: number): Promise<void> {
-    await this.#deps.leaders.run(ADD, { rangeId, nodeId }, timeoutMs)
+    const outcome = await this.#deps.leaders.run(ADD, { rangeId, nodeId }, timeoutMs)
+    if (outcome === 'unsafe') throw unhealthyTarget(rangeId, nodeId)
   }
 
   /** Removes the replica if at least `votersLeft` voters remain, and most of them are reachable. */
@@ -111,6 +117,7 @@ export class ReplicaChanges {
     const request = { rangeId, replicaId, nodeId, ...(from !== undefined && { from }) }
     const outcome = await this.#deps.leaders.run(REPLACE, request, timeoutMs)
     if (outcome === 'superseded') throw superseded(rangeId, replicaId)
+    if (outcome === 'unsafe') throw unhealthyTarget(rangeId, nodeId)
     if (outcome !== 'done') throw conflict(`node ${nodeId} already has a voter of range ${rangeId}`)
   }
 
@@ -190,6 +197,12 @@ function isCaughtUp(leader: Replica, peer: ReplicaId): boolean {
   if (progress?.state !== 'replicate') return false
   if (!progress.recentlyActive) leader.wake()
   return progress.recentlyActive && leader.isCaughtUp(peer)
+}
+
+function unhealthyTarget(rangeId: RangeId, nodeId: NodeId): CordilleraError {
+  return conflict(
+    `node ${nodeId} is unhealthy, and range ${rangeId} would lose its healthy majority; choose another node`,
+  )
 }
 
 function superseded(rangeId: RangeId, replicaId: ReplicaId): CordilleraError {
