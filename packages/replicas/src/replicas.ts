@@ -96,6 +96,7 @@ export class Replicas {
     this.storeMonitor = new StoreMonitor({
       ...options,
       flusher: stateStore.flusher,
+      flushes: () => stateStore.stats.flushes,
       cleaner: stateStore.cleaner,
       limits: limits.store,
       onFatal,
@@ -171,6 +172,7 @@ export class Replicas {
   get hasWork(): boolean {
     if (this.storeMonitor.isDiskUnhealthy || this.#shared.log.stats.writingForMs > 0 || this.retention.hasWork)
       return true
+    if (this.storeMonitor.isHoldingWrites) return true
     // The system range never quiesces.
     return [...this.awake()].some(({ descriptor, isUsable }) => descriptor.rangeId !== SYSTEM_RANGE_ID || !isUsable)
   }

@@ -13,9 +13,8 @@ export class WriteThrottle {
     this.#storeMonitor = storeMonitor
   }
 
-  /** If no flush fits on the disk, waiting is pointless and `StoreMonitor` decides instead. */
   get isHoldingWrites(): boolean {
-    return this.#options.stateStore.flusher.isFull && this.#storeMonitor.canFlush
+    return this.#storeMonitor.isHoldingWrites
   }
 
   /** Returns false if the oracle is silent. The waiter then gets no timestamps. */

@@ -67,7 +67,7 @@ export function* checkDiskSpeed(facts: Facts): Iterable<Finding> {
       severity: isSlow ? 'warning' : 'critical',
       title: `The disk of node ${nodeId} ${isSlow ? 'is slow' : 'has stalled'}`,
       cause: isSlow
-        ? `Syncs of its log took up to ${roughDuration(Math.max(syncMs, fsyncP99Ms))}, so its leaders step down where others can take over.`
+        ? `Its log syncs (up to ${roughDuration(Math.max(syncMs, fsyncP99Ms))}) or its flushes to LevelDB took too long, so its leaders step down where others can take over.`
         : `A sync of its log has not returned for ${roughDuration(syncMs)}. Its leaders step down, and it stops if this lasts.`,
       next: slowDiskAdvice(facts, nodeId),
       nodes: [nodeId],

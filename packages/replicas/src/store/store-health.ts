@@ -1,8 +1,9 @@
 /**
- * The condition of a disk, judged by its sync times.
+ * The condition of a disk, judged by its sync times and by its flushes.
  *
  * - `slow`: more than about half of the time goes into slow syncs. A leaky bucket measures this:
- *   every slow sync raises its level, and half of the elapsed time drains from it.
+ *   every slow sync raises its level, and half of the elapsed time drains from it. A store is
+ *   also slow while writes have long been waiting for one flush.
  * - `stalled`: the current sync has taken too long.
  * - `dead`: it has taken so long that the store must stop. This is final.
  *
@@ -20,6 +21,8 @@ export interface StoreHealthLimits {
   readonly stalledSyncMs: number
   /** The age of the current sync at which a store is dead. */
   readonly deadSyncMs: number
+  /** How long writes may wait for one flush before the store is slow. */
+  readonly stuckFlushMs: number
   /** The hold period doubles with every relapse, up to the maximum. */
   readonly holdMsMin: number
   readonly holdMsMax: number
@@ -37,6 +40,8 @@ export const defaultStoreHealthLimits: StoreHealthLimits = {
   stalledSyncMs: 1_000,
   /** Stopping is final, so this is far above the pauses from which a disk usually recovers. */
   deadSyncMs: 30_000,
+  /** Overload and LevelDB's compactions also hold writes back, but their flushes end much sooner. */
+  stuckFlushMs: 10_000,
   /** A single hiccup costs seconds, while a flapping disk stays without leaders for minutes. */
   holdMsMin: 5_000,
   holdMsMax: 300_000,
@@ -59,6 +64,8 @@ export class StoreHealth {
   #checkedAtMs: number
   /** Observed duration of the current sync. */
   #currentSyncMs = 0
+  /** Observed time for which writes have been held back since the last flush ended. */
+  #flushWaitMs = 0
   #levelMs = 0
   #goodSinceMs: number
   #goodSyncs = 0
@@ -88,14 +95,19 @@ export class StoreHealth {
     else this.#raise(seenMs)
   }
 
-  /** `writingForMs` is the age of the current sync, or 0. Call at least every `STEP_MS_MAX`. */
-  check(nowMs: number, writingForMs: number): StoreCondition {
+  /**
+   * `writingForMs` is the age of the current sync, or 0. `isAwaitingFlush` is true if writes are held
+   * back and no flush has ended since the last call. Call at least every `STEP_MS_MAX`.
+   */
+  check(nowMs: number, writingForMs: number, isAwaitingFlush = false): StoreCondition {
     const stepMs = Math.max(0, nowMs - this.#checkedAtMs)
     this.#checkedAtMs = nowMs
     this.#currentSyncMs =
       writingForMs === 0 ? 0 : Math.min(writingForMs, this.#currentSyncMs + Math.min(stepMs, STEP_MS_MAX))
     this.#levelMs = Math.max(0, this.#levelMs - LEAK * stepMs)
-    const { slowSyncMs, slowLevelMs } = this.#limits
+    const { slowSyncMs, slowLevelMs, stuckFlushMs } = this.#limits
+    this.#flushWaitMs = isAwaitingFlush ? this.#flushWaitMs + Math.min(stepMs, STEP_MS_MAX) : 0
+    if (this.#flushWaitMs >= stuckFlushMs) this.#raise(slowLevelMs)
     // The level does not include the current sync yet.
     const currentSyncMs = this.#currentSyncMs >= slowSyncMs ? this.#currentSyncMs : 0
     if (this.#levelMs > 0 || currentSyncMs > 0) {

@@ -40,7 +40,8 @@ class World {
   readonly dead: CordilleraError[] = []
   probes = 0
   readonly stats = { writingForMs: 0, spaceShort: false, lacking: undefined as string | undefined }
-  readonly flusher = { unflushedBytes: 0, intentBytes: 0 }
+  readonly flusher = { unflushedBytes: 0, intentBytes: 0, isFull: false }
+  flushes = 0
   readonly monitor = new StoreMonitor({
     nodeId: 1,
     clock: this.clock,
@@ -58,6 +59,7 @@ class World {
     limits: { ...defaultStoreLimits, diskReserveBytes: RESERVE },
     links: { isUp: (node) => !this.down.has(node) },
     flusher: this.flusher,
+    flushes: () => this.flushes,
     cleaner: { compactionBytes: 0 },
     onChanged: (report) => this.reports.push(report),
     onFatal: (error) => this.dead.push(error),
@@ -238,5 +240,30 @@ describe('store health', () => {
     w.stats.lacking = 'descriptors'
     await w.ticks(1_000, true)
     expect([w.monitor.report.condition, w.dead]).toEqual(['stalled', []])
+  })
+})
+
+describe('a full memtable', () => {
+  it('leaves the store healthy for as long as flushes keep ending', async () => {
+    const w = new World()
+    w.flusher.isFull = true
+    for (; w.flushes < 10; w.flushes++) await w.ticks(90, false)
+    expect(w.reports).toEqual([])
+  })
+
+  it('makes the store slow while one flush is stuck, and for a hold period afterwards', async () => {
+    const w = new World()
+    w.flusher.isFull = true
+    await w.ticks(600, false)
+    expect([w.reports, w.dead]).toEqual([[{ condition: 'slow', space: 'ample' }], []])
+    w.flusher.isFull = false
+    const syncFor = async (seconds: number): Promise<boolean> => {
+      for (let i = 0; i < seconds; i++) {
+        w.monitor.onSync(1)
+        await w.ticks(10, false)
+      }
+      return w.monitor.isUnhealthy
+    }
+    expect([await syncFor(5), await syncFor(5)]).toEqual([true, false])
   })
 })

@@ -37,7 +37,9 @@ interface StoreMonitorDeps {
   readonly logger: Logger
   readonly disk: Pick<Disk, 'freeBytesNow'>
   readonly log: Pick<RaftLog, 'stats' | 'probe' | 'preparedBytes' | 'unpreparedBytes' | 'roomBytes'>
-  readonly flusher: Pick<FlushControl, 'unflushedBytes' | 'intentBytes'>
+  readonly flusher: Pick<FlushControl, 'unflushedBytes' | 'intentBytes' | 'isFull'>
+  /** The number of flushes that have ended. */
+  readonly flushes: () => number
   readonly cleaner: Pick<StateCleaner, 'compactionBytes'>
   readonly limits: StoreLimits
   readonly links: { isUp(node: NodeId): boolean }
@@ -89,6 +91,7 @@ export class StoreMonitor {
   #isFlapping = false
   #isAnyShort = false
   #syncedAtMs: number
+  #flushesSeen = 0
   #crampedUntilMs = Number.NEGATIVE_INFINITY
   /** The size of the writes that have arrived since free space was last measured or checked. */
   #uncheckedBytes = 0
@@ -150,6 +153,11 @@ export class StoreMonitor {
     return this.#space.canFlush
   }
 
+  /** Whether writes must wait for a flush. If none fits on the disk, {@link hasRoomFor} decides. */
+  get isHoldingWrites(): boolean {
+    return this.#deps.flusher.isFull && this.canFlush
+  }
+
   /** Whether a write to the log is waiting for space. */
   get isLogBlocked(): boolean {
     return this.#deps.log.stats.lacking === 'space'
@@ -193,7 +201,9 @@ export class StoreMonitor {
     const { writingForMs: waitingMs, lacking } = log.stats
     // A lack of space or descriptors moves leaderships away, but must not stop the store.
     const writingForMs = lacking ? Math.min(waitingMs, limits.deadSyncMs - 1) : waitingMs
-    const condition = this.#health.check(nowMs, writingForMs)
+    const flushes = this.#deps.flushes()
+    const condition = this.#health.check(nowMs, writingForMs, this.isHoldingWrites && flushes === this.#flushesSeen)
+    this.#flushesSeen = flushes
     this.#space.onAccepted(this.#needs())
     this.#refresh(condition)
     if (condition === 'dead') onFatal(stalledDiskError(writingForMs))
@@ -223,7 +233,7 @@ export class StoreMonitor {
     return node === this.#deps.nodeId ? !this.isUnhealthy : !this.#peers.has(node) && !this.#flapping.includes(node)
   }
 
-  /** Whether slow syncs are all that is wrong with the node. Too many writes can cause those. */
+  /** Whether slow syncs or flushes are all that is wrong with the node. Too many writes can cause those. */
   isOnlySlow(node: NodeId): boolean {
     const { condition, space } = node === this.#deps.nodeId ? this.#report : (this.#peers.get(node) ?? HEALTHY)
     return (condition === 'slow' || condition === 'stalled') && space === 'ample' && !this.#flapping.includes(node)

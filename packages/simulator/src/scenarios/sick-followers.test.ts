@@ -41,7 +41,7 @@ async function startIdle(options: Partial<SimulatedClusterOptions> = {}): Promis
   await world.settle(splitting.split({ rangeId: LEFT_ID, version: epoch.version, key: `${PREFIX}m`, rightId }, 10_000))
   await world.pass(10_000)
   gateway = machines.find(({ replicas }) => replicas.some((one) => one.descriptor.rangeId === 1 && one.isUsable))!
-  sick = machines.findLast((machine) => machine !== gateway)!
+  sick = machines.findLast((machine) => machine.node && machine !== gateway)!
   await world.operate({ kind: 'drain', nodeId: idOf(sick) })
 }
 
@@ -172,4 +172,39 @@ test.each(BAD_VOTERS)('the healthy follower is not removed if the other has %s',
   expect(await outcomeOf({ kind: 'change-replicas', rangeId: rightId, remove: idOf(healthy) })).not.toBe('done')
   await world.pass(3_000)
   expect(slowestMs).toBeLessThan(250)
+})
+
+test('the healthy follower does not move to a slow disk if the other has a full one', async () => {
+  await start({ late: 1 })
+  const fourth = world.cluster.machines[3]!
+  await world.operate({ kind: 'undrain', nodeId: idOf(sick) })
+  fourth.start()
+  await world.until(() => world.cluster.isReady())
+  await world.pass(3_000)
+  // A disk shows that it is slow only once it has writes.
+  await world.operate({ kind: 'change-replicas', rangeId: LEFT_ID, add: idOf(fourth) })
+  fourth.syncExtraMs = 400
+  every(world.cluster.clock, 100, () => {
+    put(gateway.node!, `${PREFIX}a`, 'v', world.deadlineMs, {}).catch(() => {})
+  })
+  await fallSick('a full disk')
+  expect(gateway.replicas[0]!.shared.storeMonitor.isHealthy(idOf(fourth))).toBe(false)
+  const healthy = world.cluster.machines.find((machine) => machine !== sick && machine !== world.leaderOf('z'))!
+  const request = { kind: 'change-replicas', rangeId: rightId, add: idOf(fourth) } as const
+  expect(await outcomeOf({ ...request, remove: idOf(healthy) })).toContain('healthy majority')
+  expect(await outcomeOf(request)).toContain('healthy majority')
+  await world.pass(3_000)
+  expect(slowestMs).toBeLessThan(250)
+})
+
+test('a node whose flush is stuck gives up a leadership, and takes none afterwards', async () => {
+  await startIdle()
+  await world.operate({ kind: 'undrain', nodeId: idOf(sick) })
+  sick.engine.stallWrites()
+  Object.defineProperty(sick.replicas[0]!.shared.stateStore.flusher, 'isFull', { get: () => true })
+  const transfer = () => outcomeOf({ kind: 'transfer-leader', rangeId: rightId, nodeId: idOf(sick) })
+  expect(await transfer()).toBe('done')
+  await world.put('z', 'v', {}, gateway.node!)
+  expect(await transfer()).not.toBe('done')
+  expect(idOf(world.leaderOf('z'))).not.toBe(idOf(sick))
 })
