@@ -39,12 +39,13 @@ function startedHeartbeats(loads: Map<number, Rates>) {
   })
   const clock = new ManualClock()
   const sizeOf = vi.fn(async () => ({ bytes: 0, tableBytes: 0, diskBytes: 0 }))
+  const flusher = { isFlushing: false }
   const heartbeats = new Heartbeats({
     identity: { incarnation: 1 },
     replicas: { replicas: () => replicas.values() } as unknown as Replicas,
     stateStore: {
       sizes: { sizeOf, hasDeadCopy: () => false },
-      flusher: { isFlushing: false },
+      flusher,
       stats: { flushes: 0 },
     } as unknown as StateStore,
     load: load as unknown as LoadMeter,
@@ -67,7 +68,7 @@ function startedHeartbeats(loads: Map<number, Rates>) {
     await new Promise(setImmediate)
     return heartbeat
   }
-  return { beat, replicas, clock, sizeOf }
+  return { beat, replicas, clock, sizeOf, flusher }
 }
 
 it('reports small load changes as drift, and reports a range again once its load is known', async () => {
@@ -134,4 +135,19 @@ it('leaves out a range that splits or loses its leader while it is measured', as
   replicas[1]!.isUsable = false
   expect((await first).ranges).toEqual([])
   expect((await beat()).ranges).toMatchObject([{ descriptor: replicas[0]!.descriptor }])
+})
+
+it('limits measurements during a flush too, and measures once more when it ends', async () => {
+  const { beat, replicas, sizeOf, flusher } = startedHeartbeats(new Map())
+  const measurementsAfter = async (entries: number): Promise<number> => {
+    for (const { core } of replicas) core.appliedIndex += entries
+    sizeOf.mockClear()
+    await beat()
+    return sizeOf.mock.calls.length
+  }
+  flusher.isFlushing = true
+  expect(await measurementsAfter(0)).toBe(2)
+  expect([await measurementsAfter(1), await measurementsAfter(1), await measurementsAfter(100)]).toEqual([0, 0, 2])
+  flusher.isFlushing = false
+  expect([await measurementsAfter(0), await measurementsAfter(1)]).toEqual([2, 0])
 })

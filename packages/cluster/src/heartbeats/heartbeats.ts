@@ -222,9 +222,11 @@ export class Heartbeats {
     const atMs = clock.now()
     const isSameSpan = known?.version === epoch.version
     const isRough = stateStore.flusher.isFlushing || stateStore.sizes.hasDeadCopy(descriptor)
-    const isSameData = isSameSpan && known.appliedIndex === appliedIndex && (isRough || !known.isRough)
+    // A rough size is due for replacement only when the new one would not be rough too.
+    const isReusable = isSameSpan && (isRough || !known.isRough)
+    const isSameData = isReusable && known.appliedIndex === appliedIndex
     if (isSameData && !this.#isOutdatedByFlush(known) && atMs - known.atMs < MEASURE_MS) return known
-    const isSimilar = isSameSpan && !known.isRough && appliedIndex - known.appliedIndex < FEW_ENTRIES
+    const isSimilar = isReusable && appliedIndex - known.appliedIndex < FEW_ENTRIES
     if (isSimilar && atMs - known.atMs < MEASURE_MS_PER_RANGE * this.#measured.size) return known
     const versionSinceMs = isSameSpan ? known.versionSinceMs : atMs
     const { flushes } = stateStore.stats

@@ -1,5 +1,5 @@
 import { SeededRandom } from '@cordillera/base'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { SizeSample } from './size-sample.js'
 
 test('a few rows are counted exactly', () => {
@@ -16,4 +16,19 @@ test('a quarter of many rows gets about a quarter of their bytes', () => {
   for (let i = 0; i < 180_000; i++) sample.add(String(random.below(4)), 100)
   expect(sample.bytesIn({ start: '', end: null }) / 18e6).toBeCloseTo(1, 2)
   expect(sample.bytesIn({ start: '1', end: '2' }) / 18e6).toBeCloseTo(0.25, 1)
+})
+
+test('estimates between writes count every row, and rarely sort', () => {
+  const [sample, random] = [new SizeSample(), new SeededRandom(1)]
+  const sort = vi.spyOn(Array.prototype, 'sort')
+  let [expected, wrong] = [0, 0]
+  for (let i = 0; i < 400; i++) {
+    const key = String(random.below(4))
+    sample.add(key, 100)
+    if (key === '1') expected += 100
+    if (sample.bytesIn({ start: '1', end: '2' }) !== expected) wrong++
+  }
+  const sorts = sort.mock.calls.length
+  sort.mockRestore()
+  expect({ wrong, sorts }).toEqual({ wrong: 0, sorts: 3 })
 })
