@@ -49,7 +49,7 @@ export class ByteWriter {
     const buffer = this.#reserve(8)
     let rest = value
     while (rest > 0x7f) {
-      buffer[this.#length++] = (rest % 128) | 0x80
+      buffer[this.#length++] = (rest & 0x7f) | 0x80
       rest = rest > 0x7fffffff ? Math.floor(rest / 128) : rest >>> 7
     }
     buffer[this.#length++] = rest
@@ -169,11 +169,22 @@ export class ByteReader {
     return high * 0x1_0000_0000 + this.#buffer.readUInt32LE(at)
   }
 
+  /** Small values stay integers, because V8 boxes every field that has once held a float. */
   varint(): number {
     let value = 0
-    let scale = 1
-    for (let i = 0; i < 8; i++) {
-      const byte = this.#buffer[this.#advance(1)]!
+    for (let shift = 0; shift < 28; shift += 7) {
+      const byte = this.u8()
+      value |= (byte & 0x7f) << shift
+      if (byte < 0x80) return value
+    }
+    return this.#finishLongVarint(value)
+  }
+
+  #finishLongVarint(low28Bits: number): number {
+    let value = low28Bits
+    let scale = 2 ** 28
+    for (let i = 4; i < 8; i++) {
+      const byte = this.u8()
       value += (byte & 0x7f) * scale
       if (byte < 0x80) {
         if (value > Number.MAX_SAFE_INTEGER) break

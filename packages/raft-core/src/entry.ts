@@ -95,6 +95,9 @@ export function matchesHeader({ term, index, bytes }: Entry, buffer: Buffer, off
   )
 }
 
+/** Small values stay integers, because V8 boxes every field that has once held a float. */
 function readU48(buffer: Buffer, at: number): number {
-  return buffer.readUInt16LE(at) * 0x1_0000_0000 + buffer.readUInt32LE(at + 2)
+  const high = buffer.readUInt16LE(at)
+  const low = buffer.readInt32LE(at + 2)
+  return high === 0 && low >= 0 ? low : high * 0x1_0000_0000 + (low >>> 0)
 }

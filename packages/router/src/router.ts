@@ -291,15 +291,15 @@ export class Router {
 
   /** Lets the ranges drop this router's session. Call it after the last write. */
   async endSession(): Promise<void> {
-    const { session, outstanding, latestSeen } = this.#numbering
+    const { outstanding, latestSeen } = this.#numbering
     const routes = [...this.#dispatcher.routes.values()].filter(
       (route) => route.writtenKey !== undefined && route.leader.settledNode !== 0,
     )
     const ended = routes.slice(0, ENDED_RANGES_MAX).map((route) => {
       // The command has no effect, because its own block marks all sequence numbers as answered.
       // It names a written key, because a client's grants may not cover any other.
-      const builder = route
-        .builder(session, 0, this.#numbering.protocol.current)
+      const builder = this.#numbering
+        .builder(route.epochVersion, 0)
         .transact(outstanding.take(), route.writtenKey!, { step: 'recall' })
       const block = builder.take(SESSION_ENDED, latestSeen)
       const request = { kind: 'write', rangeId: route.rangeId, count: 1, block } as const

@@ -10,6 +10,7 @@ import {
 } from '@cordillera/base'
 import { malformed } from '../codec.js'
 import { BLOCK_KEYS_MAX, COMMAND_BYTES_MAX, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
+import { allocateEntry } from './allocate-entry.js'
 import { splitIdempotency } from './idempotency-record.js'
 import {
   addsIntents,
@@ -80,7 +81,7 @@ const NO_STEP = -1
 
 /** Builds a block. Keys and values are copied when they are added. */
 export class WriteBlockBuilder {
-  readonly #epochVersion: number
+  #epochVersion: number
   readonly #session: Session
   readonly #commands: ByteWriter
   #count = 0
@@ -121,6 +122,17 @@ export class WriteBlockBuilder {
     return this.#commands.protocol
   }
 
+  /** Drops any commands, and begins a block for another epoch or range. */
+  reset(epochVersion: number): this {
+    this.#epochVersion = epochVersion
+    this.#commands.clear()
+    this.#count = 0
+    this.#needsState = false
+    this.#firstSequence = 0
+    this.#lastSequence = 0
+    return this
+  }
+
   /** Returns the block in a new buffer and resets the builder. */
   take(lowestOutstanding = this.#firstSequence, sentAfter: Version = 0): Uint8Array {
     const { nodeId, incarnation } = this.#session
@@ -135,11 +147,7 @@ export class WriteBlockBuilder {
     let at = 1
     for (const field of header) at = writeVarint(block, at, field)
     block.set(this.#commands.view(), at)
-    this.#commands.clear()
-    this.#count = 0
-    this.#needsState = false
-    this.#firstSequence = 0
-    this.#lastSequence = 0
+    this.reset(this.#epochVersion)
     return block
   }
 
@@ -287,10 +295,7 @@ export function intentMemoryOf(block: Uint8Array): IntentMemory | undefined {
 
 /** True if a command begins or ends a reservation. Allocates nothing for plain writes. */
 export function holdsReservationStep(block: Uint8Array): boolean {
-  // Skips the protocol and the epoch. The lowest bit of the next field is `needsState`.
-  let at = block[0] === PROTOCOL_REHEARSAL ? 2 : 1
-  while (block[at++]! > 0x7f);
-  if (block[at]! % 2 === 0) return false
+  if (!needsStateAt(block, 0)) return false
   const reader = new ByteReader(block)
   const { count } = readWriteBlockHeader(reader)
   for (let i = 0; i < count; i++) {
@@ -298,6 +303,14 @@ export function holdsReservationStep(block: Uint8Array): boolean {
     if (start !== NO_STEP && isReservationTag(reader.source[start]!)) return true
   }
   return false
+}
+
+/** Reads `needsState` from the block at `start`, without the rest of its header. */
+function needsStateAt(bytes: Uint8Array, start: number): boolean {
+  // Skips the protocol and the epoch. The flag is the lowest bit of the next field.
+  let at = start + (bytes[start] === PROTOCOL_REHEARSAL ? 2 : 1)
+  while (bytes[at++]! > 0x7f);
+  return (bytes[at]! & 1) === 1
 }
 
 /** Returns the offset of the command's transaction step, or {@link NO_STEP}. */
@@ -376,7 +389,7 @@ export function conditionsOf(entry: Uint8Array, start: number): EntryConditions 
   while (reader.remaining > 0) {
     const length = reader.u32()
     const blockStart = reader.skip(length)
-    if (!readWriteBlockHeader(new ByteReader(entry, blockStart, blockStart + length)).needsState) continue
+    if (!needsStateAt(entry, blockStart)) continue
     keys ??= []
     for (const command of decodeWriteBlock(entry.subarray(blockStart, blockStart + length)).commands) {
       const { key, guard } = command
@@ -446,7 +459,7 @@ export function joinBlocks(
 ): Uint8Array {
   let length = headerBytes + varintBytes(timestamp) + varintBytes(tenMinutesAgo)
   for (const block of blocks) length += BLOCK_LENGTH_BYTES + block.length
-  const entry = Buffer.allocUnsafeSlow(length)
+  const entry = allocateEntry(length)
   entry.fill(0, 0, headerBytes)
   let at = writeVarint(entry, writeVarint(entry, headerBytes, timestamp), tenMinutesAgo)
   for (const block of blocks) {
@@ -482,7 +495,7 @@ function writeVarint(target: Buffer, offset: number, value: number): number {
   let at = offset
   let rest = value
   while (rest > 0x7f) {
-    target[at++] = (rest % 128) | 0x80
+    target[at++] = (rest & 0x7f) | 0x80
     rest = Math.floor(rest / 128)
   }
   target[at++] = rest

@@ -99,9 +99,9 @@ export class WriteBatch extends Batch<Key, Version> {
   }
 
   toRequest(): RangeRequest {
-    const { session, outstanding, latestSeen, protocol } = this.#numbering
+    const { outstanding, latestSeen } = this.#numbering
     const { route, count, items, sequences, payloads, guards } = this
-    const builder = route.builder(session, this.bytes + count * COMMAND_OVERHEAD_BYTES, protocol.current)
+    const builder = this.#numbering.builder(route.epochVersion, this.bytes + count * COMMAND_OVERHEAD_BYTES)
     for (let row = 0; row < count; row++) {
       const payload = payloads[row]
       if (payload === undefined) builder.delete(sequences[row]!, items[row]!, guards[row])

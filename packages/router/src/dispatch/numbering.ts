@@ -1,7 +1,10 @@
 import { type CurrentProtocol, FIRST_PROTOCOL, isClientId, type Version } from '@cordillera/base'
-import type { Session } from '@cordillera/ranges'
+import { type Session, WriteBlockBuilder } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import { OutstandingSequences } from './outstanding.js'
+
+/** Larger blocks get a builder of their own, so that the kept one stays small. */
+const KEPT_BUILDER_BYTES_MAX = 64 * 1024
 
 /** Identifies a router's writes, so that a range's dedup table recognizes retries. */
 export class Numbering {
@@ -11,6 +14,7 @@ export class Numbering {
   readonly protocol: CurrentProtocol
   /** The newest timestamp known to have been issued. It never falls. */
   latestSeen: Version
+  #builder: WriteBlockBuilder | undefined
 
   constructor(session: Session, latestSeen: Version = 0, protocol = FIRST_PROTOCOL) {
     this.protocol = protocol
@@ -21,6 +25,16 @@ export class Numbering {
   /** True for a client that has not reached its cluster yet. */
   get lacksTimestamp(): boolean {
     return this.latestSeen === 0 && isClientId(this.session.nodeId)
+  }
+
+  /** Returns an empty builder for a block of about `bytes`. It is valid until the next call. */
+  builder(epochVersion: number, bytes: number): WriteBlockBuilder {
+    const protocol = this.protocol.current
+    if (bytes > KEPT_BUILDER_BYTES_MAX) return new WriteBlockBuilder(epochVersion, this.session, bytes, protocol)
+    if (this.#builder?.protocol !== protocol) {
+      this.#builder = new WriteBlockBuilder(epochVersion, this.session, undefined, protocol)
+    }
+    return this.#builder.reset(epochVersion)
   }
 
   /** Tries to raise `latestSeen` to a fresh timestamp. `done` runs even if that fails. */

@@ -1,5 +1,5 @@
 import { assert, type Key, type NodeId, type RangeId } from '@cordillera/base'
-import { type Descriptor, type Session, WriteBlockBuilder } from '@cordillera/ranges'
+import type { Descriptor } from '@cordillera/ranges'
 import type { LeaderTracker, RefusedReply } from '@cordillera/rpc'
 import type { RouterLimits } from '../limits.js'
 import { LaneLoad } from './lane-load.js'
@@ -25,8 +25,6 @@ interface Queued {
   readonly count: number
 }
 
-/** Each range's route keeps its builder, so with thousands of ranges it must be small. */
-const KEPT_BUILDER_BYTES_MAX = 64 * 1024
 /** Other routers' writes to the range wait for a request, so a slower one was too large. */
 const REQUEST_MS_MAX = 500
 /**
@@ -72,7 +70,6 @@ export class Route<Batch extends Queued> {
   /** The size of each lane's recent replies. */
   readonly #replyBytes = { point: 0, large: REPLY_BYTES_IN_FLIGHT_MAX, bulk: 0 }
   readonly #loads: Partial<Record<Lane, LaneLoad>> = {}
-  #builder: WriteBlockBuilder | undefined
 
   /** The route without a descriptor holds operations whose range is unknown, and sends nothing. */
   constructor(
@@ -101,23 +98,12 @@ export class Route<Batch extends Queued> {
     const isSameSpan = descriptor?.epoch.version === this.epochVersion
     if (descriptor === undefined) this.isCurrent = false
     else this.descriptor = descriptor
-    if (isSameSpan) return []
-    this.#builder = undefined
-    return this.takeWaiting()
+    return isSameSpan ? [] : this.takeWaiting()
   }
 
   /** True if the batch's operations must be routed again before they are sent. */
   isStale(batch: Batch): boolean {
     return !this.isCurrent || batch.epochVersion !== this.epochVersion
-  }
-
-  /** Returns an empty builder. Small blocks reuse one, and a large block gets its own. */
-  builder(session: Session, bytes: number, protocol: number): WriteBlockBuilder {
-    if (bytes > KEPT_BUILDER_BYTES_MAX) return new WriteBlockBuilder(this.epochVersion, session, bytes, protocol)
-    if (this.#builder?.protocol !== protocol) {
-      this.#builder = new WriteBlockBuilder(this.epochVersion, session, undefined, protocol)
-    }
-    return this.#builder
   }
 
   /** A retried batch returns to its old position, so that writes keep their order. */

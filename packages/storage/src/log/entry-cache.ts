@@ -17,6 +17,8 @@ export class EntryTail {
   #firstIndex: LogIndex
   /** Entries from this index on are not durable yet, and must not be evicted. */
   pinnedFrom: LogIndex = NOTHING_PINNED
+  /** True if the tail has grown since the cache last considered it for eviction. */
+  isFresh = false
 
   constructor(nextIndex: LogIndex) {
     this.#firstIndex = nextIndex
@@ -99,7 +101,8 @@ export interface LoadedWindow {
 }
 
 /**
- * Limits the memory of all tails and loaded windows. The least recently used tail shrinks first.
+ * Limits the memory of all tails and loaded windows. Tails shrink in turn, but one that has grown
+ * since its last turn is passed over. Unlike a strict order of use, that costs an append nothing.
  *
  * Windows get a quarter of the limit and are evicted oldest first. A new window stays until its
  * reader has had a turn. {@link reserve} delays other loads meanwhile, to prevent thrashing.
@@ -128,11 +131,12 @@ export class EntryCache {
   }
 
   touch(tail: EntryTail): void {
-    this.#tails.delete(tail)
-    this.#tails.add(tail)
+    if (!tail.isFresh) this.#tails.add(tail)
+    tail.isFresh = true
   }
 
   forget(tail: EntryTail): void {
+    tail.isFresh = false
     this.#tails.delete(tail)
   }
 
@@ -142,11 +146,12 @@ export class EntryCache {
     let pinnedTails = 0
     while (this.bytes > this.#bytesMax && pinnedTails < this.#tails.size) {
       const tail: EntryTail = this.#tails.values().next().value!
-      const bytes = tail.evict()
+      const { isFresh } = tail
+      const bytes = isFresh ? 0 : tail.evict()
       this.#tailBytes -= bytes
       assert(tail.firstIndex <= tail.pinnedFrom, 'pinned entries stay in memory')
-      pinnedTails = bytes === 0 ? pinnedTails + 1 : 0
-      this.#tails.delete(tail)
+      pinnedTails = bytes === 0 && !isFresh ? pinnedTails + 1 : 0
+      this.forget(tail)
       if (tail.count > 0) this.#tails.add(tail)
     }
   }
