@@ -249,6 +249,22 @@ export const transactionMutants = [
     test: 'packages/router/src/interactive/run-transaction',
   },
   {
+    name: 'holder-keeps-its-keys-for-ever',
+    row: 'rule: a transaction that awaits another one on its key does not deadlock',
+    file: 'packages/router/src/interactive/run-transaction.ts',
+    find: 'const limit = place?.limitHold()',
+    put: 'const limit = place?.limitHold()\n  limit?.cancel()',
+    test: 'packages/simulator/src/scenarios/contended-transactions',
+  },
+  {
+    name: 'stopped-line-keeps-its-waiters',
+    row: 'rule: the transactions in a line meet an outage together',
+    file: 'packages/router/src/interactive/key-lines.ts',
+    find: 'this.#dismiss(waitersOf(line))',
+    put: 'this.#dismiss([])',
+    test: 'packages/simulator/src/scenarios/contended-transactions',
+  },
+  {
     name: 'resolved-in-the-future',
     row: 'rule: an intent never resolves to a future version',
     file: 'packages/ranges/src/apply/apply-transaction.ts',

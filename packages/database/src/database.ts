@@ -81,6 +81,7 @@ import type { Call, DatabaseStore, ResultOf, StoredSpans, WriteOperation } from 
 import { type ClearOptions, OrderedCalls } from './store/ordered-calls.js'
 import { type BackUp, type BackupInfo, type BackupOptions, runStoreJob, type StoreJob } from './store/store-job.js'
 import { type InTransaction, namesOf, Sublevel } from './sublevel.js'
+import { isTraced, trace } from './tracing.js'
 import { noteWrite } from './transactions/outer-writes.js'
 import { checkTransaction, type TransactionDeps, transact } from './transactions/transaction.js'
 import type { TransactionOptions, TransactionScope } from './transactions/transaction-scope.js'
@@ -784,16 +785,18 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * sees its own writes. When `run` resolves, the writes commit atomically, and then their events
    * are emitted. If `run` throws, nothing is written.
    *
-   * Nothing is locked until three attempts have lost, or one has met a reservation. Each later
-   * attempt reserves the keys of the one before it, so that other writers wait for up to 2 s.
+   * The first attempt locks nothing. After a conflict, the transactions of one client wait in line
+   * for their keys. One that loses three times to other writers, or meets a reservation, also
+   * reserves its keys, so that those writers wait for up to 2 s.
    *
    * The commit waits for calls that `run` did not await. If one of them fails, or a chained batch
    * is left unwritten, nothing is written.
    *
    * After a conflict, `run` is called again with a new snapshot, so its side effects must be safe
-   * to repeat. After 10 s of conflicts, the call rejects with `TRANSACTION_CONFLICT` and has
-   * written nothing. `OUTCOME_UNKNOWN` is never retried. If `run` writes one of its keys through
-   * the database instead of `tx`, the call rejects after the second attempt.
+   * to repeat. After 10 s of lost attempts, not counting the time in line, the call rejects with
+   * `TRANSACTION_CONFLICT` and has written nothing. `OUTCOME_UNKNOWN` is never retried. If `run`
+   * writes one of its keys through the database instead of `tx`, the call rejects after the second
+   * attempt.
    *
    * A transaction has the limits of a batch. A nested one fails with `LEVEL_NOT_SUPPORTED`. `run`
    * must not wait for `db.close()`, because `close` waits for `run`.
@@ -826,7 +829,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
         return this.#calls.track(call)
       },
     }
-    return traced(this, 'transaction', undefined, () => transact(deps, run, options ?? {}))
+    const counts = { attempts: 0, conflicts: 0, waitedMs: 0 }
+    if (!isTraced()) return transact(deps, run, options ?? {}, counts)
+    const message = { operation: 'transaction', keyspace: this.keyspace, ...counts }
+    return trace(message, () => transact(deps, run, options ?? {}, message))
   }
 
   #onDisk<K, Result>(

@@ -7,6 +7,12 @@ export interface TracedOperation {
   readonly keyspace: string
   /** Only for calls on one key. On a sublevel, it may be encoded and have the sublevel's prefix. */
   readonly key?: unknown
+  /** Only for a transaction: the number of attempts that it has begun. */
+  readonly attempts?: number
+  /** Only for a transaction: the attempts that lost to another write, or whose snapshot expired. */
+  readonly conflicts?: number
+  /** Only for a transaction: the milliseconds that it has waited in line for busy keys. */
+  readonly waitedMs?: number
 }
 
 const channel = tracingChannel<unknown, TracedOperation>('cordillera')

@@ -129,7 +129,8 @@ export class Store {
         return revision
       },
       backOff: async (tries, sinceMs) => clock.now() < deadlineMs && router.transactions.backOff(tries, sinceMs),
-      reserve: (plan) => router.reserver.reserve(plan),
+      newPlace: () => router.lines.newPlace({ deadlineMs }),
+      reserve: (plan) => router.reserver.reserve(plan, { deadlineMs }),
       now: () => clock.now(),
     }
     const result = await runTransaction(host, 'serializable', (view) => act(view, limits))

@@ -70,10 +70,10 @@ it("admits only the holder's own commit, which ends the reservation", () => {
 it('serves claims and polling writers in order of arrival', () => {
   reserve(1)
   expect([...send(2, 'k'), ...send(2, 'k')]).toEqual([OUTCOME_RESERVED, OUTCOME_RESERVED])
-  expect([reserve(3), reserve(4)]).toEqual([OUTCOME_LOCKED, OUTCOME_LOCKED])
+  expect([reserve(3), reserve(4)]).toEqual([OUTCOME_RESERVED, OUTCOME_RESERVED])
   release(1)
-  expect([reserve(3), ...send(5, 'k'), ...send(2, 'k')]).toEqual([OUTCOME_LOCKED, OUTCOME_RESERVED, LOGGED])
-  expect([reserve(4), reserve(3)]).toEqual([OUTCOME_LOCKED, HELD])
+  expect([reserve(3), ...send(5, 'k'), ...send(2, 'k')]).toEqual([OUTCOME_RESERVED, OUTCOME_RESERVED, LOGGED])
+  expect([reserve(4), reserve(3)]).toEqual([OUTCOME_RESERVED, HELD])
 })
 
 it('skips a waiter that has fallen silent', () => {
@@ -81,7 +81,7 @@ it('skips a waiter that has fallen silent', () => {
   reserve(2)
   release(1)
   nowMs = 400
-  expect(reserve(3)).toBe(OUTCOME_LOCKED)
+  expect(reserve(3)).toBe(OUTCOME_RESERVED)
   nowMs = 500
   expect(reserve(3)).toBe(HELD)
 })
@@ -89,9 +89,9 @@ it('skips a waiter that has fallen silent', () => {
 it('ends a reservation on time, however often its holder asks again', () => {
   reserve(1)
   nowMs = RESERVATION_MS_MAX - 1
-  expect([reserve(1), reserve(2)]).toEqual([HELD, OUTCOME_LOCKED])
+  expect([reserve(1), reserve(2)]).toEqual([HELD, OUTCOME_RESERVED])
   nowMs++
-  expect([reserve(1), reserve(2)]).toEqual([OUTCOME_LOCKED, HELD])
+  expect([reserve(1), reserve(2)]).toEqual([OUTCOME_RESERVED, HELD])
 })
 
 it('lets a write pass a long line of claims after 2.5 seconds', () => {

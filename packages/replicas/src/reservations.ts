@@ -157,7 +157,8 @@ export class Reservations {
       if (step?.step === 'reserve') {
         const claim = own ?? this.#tryAdd(session, rangeId, step)
         if (typeof claim === 'number') return claim
-        if (!this.#tryHold(claim, step.holdMs)) return OUTCOME_LOCKED
+        // A router waits longer in a line, which always moves, than for intents.
+        if (!this.#tryHold(claim, step.holdMs)) return OUTCOME_RESERVED
         if (claim.spans.some(({ start }) => range.transactions.intentsOf(start).length > 0)) return OUTCOME_LOCKED
         // Writes without a timestamp could land above the holder's snapshot. So follow them.
         return hasUnproposedWrites ? undefined : DONE

@@ -33,6 +33,7 @@ import { Numbering } from './dispatch/numbering.js'
 import { diskFull, refuseValue, routerClosed } from './dispatch/refusals.js'
 import { StaleReads } from './dispatch/stale-reads.js'
 import { WithdrawablePages, withdrawable, withdrawableWrite } from './dispatch/withdrawal.js'
+import { KeyLines } from './interactive/key-lines.js'
 import { Reserver } from './interactive/reserver.js'
 import { defaultRouterLimits, type RouterLimits } from './limits.js'
 import { newRouterStats } from './router-stats.js'
@@ -75,6 +76,7 @@ export class Router {
   readonly stats = newRouterStats()
   readonly admission: Admission
   readonly transactions: Transactions
+  readonly lines: KeyLines
   readonly reserver: Reserver
   readonly #options: RouterOptions
   readonly #numbering: Numbering
@@ -125,6 +127,7 @@ export class Router {
       },
       send,
     })
+    this.lines = new KeyLines(clock)
     this.reserver = new Reserver(this.transactions.steps, (key) => ranges.cache.find(key)?.end)
   }
 
@@ -313,6 +316,7 @@ export class Router {
   /** Fails all waiting operations as if they had timed out, and refuses new ones. Idempotent. */
   close(): void {
     this.admission.close()
+    this.lines.close()
     this.transactions.steps.spent.stopWaiting()
     this.#staleReads.close()
     this.#dispatcher.close()

@@ -97,8 +97,13 @@ export class BackendStore implements DatabaseStore {
     // Counts as an operation, so that the process stays alive between two attempts.
     backOff: (tries, sinceMs) =>
       this.#run([], 0, 'other', () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
+    newPlace: (call) =>
+      this.#backend.node.router.lines.newPlace({
+        cancellation: call?.cancellation,
+        whileWaiting: (wait) => this.#whileBusy(wait),
+      }),
     reserve: (plan, call) => {
-      const reserving = this.#backend.node.router.reserver.reserve(plan)
+      const reserving = this.#backend.node.router.reserver.reserve(plan, call)
       return this.#whileBusy(call?.cancellation?.race(reserving, (late) => late.release()) ?? reserving)
     },
     now: () => this.#backend.clock.now(),

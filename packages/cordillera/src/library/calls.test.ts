@@ -1,7 +1,8 @@
+import { tracingChannel } from 'node:diagnostics_channel'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeEach, expect, it } from 'vitest'
+import { afterAll, beforeEach, expect, it, onTestFinished } from 'vitest'
 import { type Cordillera, destroy, importLevel, open, repair } from '../index.js'
 
 const path = mkdtempSync(join(tmpdir(), 'cordillera-calls-'))
@@ -58,4 +59,23 @@ it('a transaction gets its turn on a key that is written all the time', async ()
   })
   const [outcome] = await Promise.all([loser.finally(() => (isOver = true)), rival()])
   expect(outcome).toBe('committed')
+})
+
+it('transactions on one key wait in line, which tracing shows and close awaits', async () => {
+  const messages: unknown[] = []
+  const onEnd = (message: unknown): void => {
+    if (Reflect.get(Object(message), 'operation') === 'transaction') messages.push(message)
+  }
+  const { asyncEnd } = tracingChannel('cordillera')
+  asyncEnd.subscribe(onEnd)
+  onTestFinished(() => void asyncEnd.unsubscribe(onEnd))
+  await db.open()
+  const raised = Array.from({ length: 20 }, () =>
+    db.transaction(async (tx) => tx.put('n', `${Number((await tx.get('n')) ?? 0) + 1}`)),
+  )
+  await Promise.all([...raised, db.close()])
+  expect(messages[0]).toMatchObject({ attempts: 1, conflicts: 0, waitedMs: 0 })
+  expect(messages[19]).toMatchObject({ attempts: 2, conflicts: 1, waitedMs: expect.toSatisfy((ms) => ms > 0) })
+  await db.open()
+  expect(await db.get('n')).toBe('20')
 })

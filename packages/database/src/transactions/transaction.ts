@@ -1,5 +1,5 @@
 import { assert, badRequest, type Cancellation, hasCode, type Key, type Version } from '@cordillera/base'
-import { runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
+import { runTransaction, type TransactionCounts, type TransactionHost, type TransactionView } from '@cordillera/router'
 import { type Fencing, fencingOf } from '../coordination/fencing.js'
 import { LevelError } from '../level/level-error.js'
 import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
@@ -36,6 +36,7 @@ export async function transact<Tx extends Viewed, Result>(
   deps: TransactionDeps<Tx>,
   run: (tx: Tx) => Result | Promise<Result>,
   options: TransactionOptions,
+  counts: TransactionCounts,
 ): Promise<Result> {
   const { isolation = 'snapshot', signal, onVersion } = options
   const { transactions, clock, source } = deps.store
@@ -59,10 +60,11 @@ export async function transact<Tx extends Viewed, Result>(
     }
     let scope!: TransactionScope
     const outerWrites = new OuterWrites({ ...host, commit }, isolation === 'serializable')
-    const result = await runTransaction(outerWrites.host, isolation, (view) => {
+    const act = (view: TransactionView): Promise<Result> => {
       scope = new TransactionScope(deps.db, clock)
       return outerWrites.attempt(() => attempt(deps, view, scope, cancellation, run))
-    })
+    }
+    const result = await runTransaction(outerWrites.host, isolation, act, counts)
     if (options.sync || scope.wantsSync) await deps.store.sync?.()
     scope.emitEvents()
     return result
@@ -83,7 +85,7 @@ function hostOf(
 
 /** A commit brings its own `call`. */
 function cancellable(host: StoreTransactions, cancellation: Cancellation): StoreTransactions {
-  const { reserve } = host
+  const { newPlace, reserve } = host
   const call = { cancellation }
   // A read that has its own cancellation also ends with the transaction.
   const read = <Result>(ofRead: Call | undefined, start: (call: Call) => Promise<Result>): Promise<Result> => {
@@ -97,6 +99,7 @@ function cancellable(host: StoreTransactions, cancellation: Cancellation): Store
     openSnapshot: () => host.openSnapshot(call),
     get: (key, at, ofRead) => read(ofRead, (call) => host.get(key, at, call)),
     scan: (plan, ofRead) => read(ofRead, (call) => host.scan(plan, call)),
+    ...(newPlace && { newPlace: () => newPlace(call) }),
     ...(reserve && { reserve: (plan) => reserve(plan, call) }),
   }
 }

@@ -5,6 +5,7 @@ import {
   MODIFIED_BYTES_MAX,
   type Mutation,
   memoryOfStep,
+  OUTCOME_RESERVED,
   type OutcomeCode,
   outcomeKind,
   PREFIXED_KEY_BYTES_MAX,
@@ -122,7 +123,7 @@ export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraE
     case 'locked':
       return new CordilleraError('CONFLICT', {
         detail: 'another transaction has locked the key',
-        details: { locked: true },
+        details: outcome === OUTCOME_RESERVED ? { locked: true, reserved: true } : { locked: true },
       })
     case 'expiring':
       return new CordilleraError('CONFLICT', {

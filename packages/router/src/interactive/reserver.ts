@@ -1,4 +1,4 @@
-import { Deferred, hasCode, type Key, keyAfter, sleep } from '@cordillera/base'
+import { CordilleraError, hasCode, type Key, keyAfter, sleep } from '@cordillera/base'
 import {
   clipSpans,
   joinSpans,
@@ -13,18 +13,22 @@ import {
 import type { StepOutcome } from '../commit/step-outcome.js'
 import type { Steps } from '../commit/steps.js'
 import { CONFLICT_TIMEOUT_MS } from '../limits.js'
+import type { WaitLimits } from './key-lines.js'
 import type { TransactionChange } from './transaction-view.js'
 
 /** Ranges are asked one after the other. The keys in any further ones stay unreserved. */
 const RANGES_MAX = 32
 /** Reserved keys lie idle until the next in line asks again, so the pause is short. */
 const POLL_MS = 3
+/**
+ * The longest wait behind other reservations. A leader keeps 256 and ends each in time, so only a
+ * waiter that keeps losing its place gets this far.
+ */
+const QUEUED_MS_MAX = 256 * RESERVATION_MS_MAX
 
 export interface ReservationPlan {
   /** The lost attempt, whose reads and writes are reserved. */
   readonly change: TransactionChange
-  /** The time of the transaction's first conflict. */
-  readonly sinceMs: number
   readonly holdMs: number
 }
 
@@ -41,8 +45,6 @@ export interface Reservation {
 export class Reserver {
   readonly #steps: Steps
   readonly #endOfRange: (key: Key) => Key | null | undefined
-  /** The last in line for each first key. Only the first in a line polls the leader. */
-  readonly #lines = new Map<Key, Promise<void>>()
   #lastTicket = 0
 
   /** `endOfRange` returns undefined if the range is unknown. */
@@ -53,12 +55,11 @@ export class Reserver {
 
   /**
    * Resolves once the keys are reserved, so that a new snapshot includes all earlier writes to
-   * them. Never rejects: after an error, or once the time for retries is up, it reserves less.
+   * them. Never rejects: after an error, at a limit, or if intents stay in the way, it reserves less.
    */
-  async reserve({ change, sinceMs, holdMs }: ReservationPlan): Promise<Reservation> {
+  async reserve({ change, holdMs }: ReservationPlan, limits: WaitLimits = {}): Promise<Reservation> {
     const spans = spansOf(change)
     const ticket = ++this.#lastTicket
-    const leaveLine = await this.#waitInLine(spans[0]!.start)
     const asked: Key[] = []
     // Like lock steps, reservations go in key order so that they cannot deadlock.
     for (let rest = spans; rest.length > 0 && asked.length < RANGES_MAX; ) {
@@ -66,39 +67,37 @@ export class Reserver {
       const end = this.#endOfRange(start)
       if (end === undefined) break
       asked.push(start)
-      await this.#acquire({ step: 'reserve', ticket, spans: clipSpans(rest, { start, end }), holdMs }, sinceMs)
+      const step = { step: 'reserve', ticket, spans: clipSpans(rest, { start, end }), holdMs } as const
+      if (!(await this.#acquire(step, limits))) break
       rest = end === null ? [] : clipSpans(rest, { start: end, end: null })
     }
     const release = (): void => {
       timer.cancel()
       for (const key of asked.splice(0)) void this.#send(key, { step: 'release', ticket })
-      leaveLine()
     }
     const timer = this.#steps.deps.clock.after(holdMs, release)
     return { ticket, release }
   }
 
-  async #waitInLine(key: Key): Promise<() => void> {
-    const before = this.#lines.get(key)
-    const { promise: left, resolve: leave } = new Deferred()
-    this.#lines.set(key, left)
-    await before
-    return () => {
-      if (this.#lines.get(key) === left) this.#lines.delete(key)
-      leave()
-    }
-  }
-
-  async #acquire(step: Extract<TransactionStep, { step: 'reserve' }>, sinceMs: number): Promise<void> {
+  /** Returns false if it gave up waiting. */
+  async #acquire(step: Extract<TransactionStep, { step: 'reserve' }>, limits: WaitLimits): Promise<boolean> {
     const { clock, random } = this.#steps.deps
+    let polledAtMs = clock.now()
+    let blockedMs = 0
+    const untilMs = Math.min(limits.deadlineMs ?? Number.POSITIVE_INFINITY, polledAtMs + QUEUED_MS_MAX)
     for (;;) {
       const outcome = await this.#send(step.spans[0]!.start, step)
       if (outcome.kind === 'refused' && hasCode(outcome.error, 'PERMISSION_DENIED')) {
         // A user may reserve single keys that it can read, but only spans that it can write.
         const spans = step.spans.filter(({ start, end }) => end === keyAfter(start))
-        if (spans.length > 0 && spans.length < step.spans.length) return this.#acquire({ ...step, spans }, sinceMs)
+        if (spans.length > 0 && spans.length < step.spans.length) return this.#acquire({ ...step, spans }, limits)
       }
-      if (outcome.kind !== 'locked' || clock.now() - sinceMs >= CONFLICT_TIMEOUT_MS) return
+      if (outcome.kind !== 'locked') return true
+      // The leader's line always moves, but intents may stay.
+      const isInLine = outcome.error instanceof CordilleraError && outcome.error.details?.reserved === true
+      if (!isInLine) blockedMs += clock.now() - polledAtMs
+      polledAtMs = clock.now()
+      if (blockedMs >= CONFLICT_TIMEOUT_MS || polledAtMs >= untilMs || limits.cancellation?.isAborted) return false
       await sleep(clock, 1 + random.below(POLL_MS))
     }
   }

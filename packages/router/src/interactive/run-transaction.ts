@@ -1,5 +1,7 @@
-import { CordilleraError, needsNewSnapshot, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, needsNewSnapshot, type Version } from '@cordillera/base'
 import { RESERVATION_MS_MAX, type Ticket } from '@cordillera/ranges'
+import { transactionConflict } from '../commit/attempt.js'
+import { LINED_KEYS_MAX, type Place } from './key-lines.js'
 import type { Reservation, ReservationPlan } from './reserver.js'
 import {
   type Isolation,
@@ -15,24 +17,41 @@ const TRIES_UNRESERVED = 3
  * attempt that took only milliseconds.
  */
 const SLACK_MS = 100
+/**
+ * This many waits in line do not count against the time for retries. Most transactions need one or
+ * two, but one that loses whenever its wait is over must end too.
+ */
+const FREE_WAITS = 16
 
-/** See `Snapshots.open`, `Transactions` and `Reserver.reserve` for the contracts. */
+/** See `Snapshots.open`, `Transactions`, `KeyLines` and `Reserver.reserve` for the contracts. */
 export interface TransactionHost {
   openSnapshot(): Promise<{ readonly version: Version; close(): void }>
   readonly get: TransactionViewDeps['get']
   readonly scan: TransactionViewDeps['scan']
   commit(change: TransactionChange): Promise<Version>
   backOff(tries: number, sinceMs: number): Promise<boolean>
+  /** Without it, the transactions of one router race each other through the leaders. */
+  newPlace?(): Place
   /** Without it, a transaction may lose every attempt. */
   reserve?(plan: ReservationPlan): Promise<Reservation>
   now(): number
 }
 
-/** The facts from which the next attempt plans its reservation. */
+/** Shows why a transaction was slow. It is updated while the transaction runs. */
+export interface TransactionCounts {
+  attempts: number
+  conflicts: number
+  waitedMs: number
+}
+
+/** The facts from which the next attempt is planned. */
 interface Attempt {
   readonly ticket: Ticket | undefined
-  /** Set when the commit begins. */
+  readonly place: Place | undefined
+  /** Set when the function has returned, and has written something. */
   ended?: { readonly change: TransactionChange; readonly atMs: number }
+  /** The commit was not sent, because its keys have a line. */
+  hasYielded?: true
 }
 
 /**
@@ -41,39 +60,62 @@ interface Attempt {
  * After a conflict or an expired snapshot, `act` runs again on a new snapshot until the host gives
  * up. Any other error ends the transaction. In particular, OUTCOME_UNKNOWN is never retried.
  *
- * A transaction that keeps losing, or loses to a reservation, reserves the keys of its last attempt
- * before it runs again.
+ * Before it runs again, a transaction waits in its router's lines for the keys that it wrote. If it
+ * keeps losing to other writers, or loses to a reservation, it also reserves its keys at their
+ * leaders. These waits do not count as time spent on retries.
  */
 export async function runTransaction<Result>(
   host: TransactionHost,
   isolation: Isolation,
   act: (view: TransactionView) => Promise<Result>,
+  counts: TransactionCounts = { attempts: 0, conflicts: 0, waitedMs: 0 },
 ): Promise<Result> {
   let sinceMs: number | undefined
-  let plan: ReservationPlan | undefined
-  for (let tries = 0; ; tries++) {
-    const reservation = plan && (await host.reserve?.(plan))
-    const attempt: Attempt = { ticket: reservation?.ticket }
-    const startMs = host.now()
-    try {
-      return await runOnce(host, isolation, act, attempt)
-    } catch (error) {
-      if (!needsNewSnapshot(error)) throw error
-      reservation?.release()
-      sinceMs ??= host.now()
-      // Luck cannot beat a line, and further tries would only take time from the holder.
-      if (metReservation(error)) tries = Math.max(tries, TRIES_UNRESERVED - 1)
-      const { ended } = attempt
-      const reservations = tries + 1 - TRIES_UNRESERVED
-      // If the function outlasts every reservation, one would only delay the other writers.
-      if (host.reserve && ended && reservations >= 0 && ended.atMs - startMs < RESERVATION_MS_MAX) {
-        const holdMs = (2 * (host.now() - startMs) + SLACK_MS) * 2 ** reservations
-        plan = { change: ended.change, sinceMs, holdMs: Math.min(Math.ceil(holdMs), RESERVATION_MS_MAX) }
-      } else plan = undefined
-      if (!(await host.backOff(plan === undefined ? tries : 0, sinceMs))) throw error
-    } finally {
-      reservation?.release()
+  let place = host.newPlace?.()
+  let reservation: Reservation | undefined
+  let tries = 0
+  let waits = 0
+  try {
+    for (;;) {
+      const attempt: Attempt = { ticket: reservation?.ticket, place }
+      const startMs = host.now()
+      let plan: ReservationPlan | undefined
+      counts.attempts++
+      try {
+        const result = await runOnce(host, isolation, act, attempt)
+        place?.noteSuccess()
+        return result
+      } catch (error) {
+        if (!needsNewSnapshot(error)) throw error
+        counts.conflicts++
+        reservation?.release()
+        reservation = undefined
+        sinceMs ??= host.now()
+        // Luck cannot beat a line, and further tries would only take time from the holder.
+        if (metReservation(error)) tries = Math.max(tries, TRIES_UNRESERVED - 1)
+        if (!attempt.hasYielded) tries++
+        plan = host.reserve && planReservation(attempt, tries - TRIES_UNRESERVED, startMs, host.now())
+        if (attempt.hasYielded || attempt.ended === undefined) place?.release()
+        if (!(await host.backOff(plan !== undefined || attempt.hasYielded ? 0 : tries - 1, sinceMs))) throw error
+      }
+      if (attempt.ended === undefined || place?.hasOverrun) {
+        place = undefined
+        continue
+      }
+
+      const waitStartMs = host.now()
+      const keys = keysOf(attempt.ended.change, plan !== undefined)
+      place ??= host.newPlace?.()
+      const mustWait = place !== undefined && !place.tryHold(keys)
+      if (mustWait && !(await place!.wait(keys))) place = undefined
+      else if (plan !== undefined) reservation = await host.reserve?.(plan)
+      const waitedMs = host.now() - waitStartMs
+      counts.waitedMs += waitedMs
+      if ((mustWait || plan !== undefined) && waits++ < FREE_WAITS) sinceMs += waitedMs
     }
+  } finally {
+    reservation?.release()
+    place?.release()
   }
 }
 
@@ -83,7 +125,9 @@ async function runOnce<Result>(
   act: (view: TransactionView) => Promise<Result>,
   attempt: Attempt,
 ): Promise<Result> {
+  const { ticket, place } = attempt
   const snapshot = await host.openSnapshot()
+  const limit = place?.limitHold()
   try {
     const view = new TransactionView({
       at: snapshot.version,
@@ -92,15 +136,42 @@ async function runOnce<Result>(
       scan: (plan, call) => host.scan(plan, call),
     })
     const result = await act(view)
+    limit?.cancel()
     const change = view.end()
     if (change === undefined) return result
-    const { ticket } = attempt
     attempt.ended = { change, atMs: host.now() }
+    // If slow functions yielded to those that got the keys from them, none would ever commit.
+    if (place !== undefined && !place.hasOverrun && !place.tryHold(keysOf(change, false))) {
+      attempt.hasYielded = true
+      throw transactionConflict(undefined)
+    }
     await host.commit(ticket === undefined ? change : { ticket, ...change })
     return result
   } finally {
+    limit?.cancel()
     snapshot.close()
   }
+}
+
+/** `earlier` counts the transaction's reservations, and is negative while it relies on luck. */
+function planReservation(
+  { ended }: Attempt,
+  earlier: number,
+  startMs: number,
+  nowMs: number,
+): ReservationPlan | undefined {
+  // If the function outlasts every reservation, one would only delay the other writers.
+  if (ended === undefined || earlier < 0 || ended.atMs - startMs >= RESERVATION_MS_MAX) return undefined
+  const holdMs = (2 * (nowMs - startMs) + SLACK_MS) * 2 ** earlier
+  return { change: ended.change, holdMs: Math.min(Math.ceil(holdMs), RESERVATION_MS_MAX) }
+}
+
+/** A reservation covers reads too. Lining up for those lets only one waiter poll their leader. */
+function keysOf({ mutations, reads }: TransactionChange, withReads: boolean): Key[] {
+  const keys = mutations.slice(0, LINED_KEYS_MAX).map(({ key }) => key)
+  if (!withReads) return keys
+  for (const { start } of reads.slice(0, LINED_KEYS_MAX)) keys.push(start)
+  return [...new Set(keys)].slice(0, LINED_KEYS_MAX)
 }
 
 function metReservation(error: unknown): boolean {

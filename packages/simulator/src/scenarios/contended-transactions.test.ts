@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Clock, type Key, keyAfter, silentLogger, sleep } from '@cordillera/base'
+import { Cancellation, type Clock, type Key, keyAfter, silentLogger, sleep } from '@cordillera/base'
 import { ClusterClient, type CordilleraNode } from '@cordillera/node'
 import { PREFIXED_KEY_BYTES_MAX, RESERVATION_MS_MAX } from '@cordillera/ranges'
 import { type Isolation, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
@@ -55,6 +55,7 @@ function transact<T>(
   const host: TransactionHost = {
     now: () => clock.now(),
     backOff: (tries, sinceMs) => router.transactions.backOff(tries, sinceMs),
+    newPlace: () => router.lines.newPlace(),
     reserve: (plan) => router.reserver.reserve(plan),
     get: (key, at) => router.getAt(key, at, clock.now() + TIMEOUT_MS),
     scan: (plan) => router.scan(plan, clock.now() + TIMEOUT_MS),
@@ -154,7 +155,7 @@ it.for([[[LEFT]], [[LEFT, RIGHT]]])('a transaction that meets a reservation join
   const change = { at: 1, mutations: [{ kind: 'delete' as const, key: LEFT }], reads: [] }
   const { reserver } = cluster.machines[1]!.node!.router
   await until(increment(cluster.machines[1]!.node!, keys!))
-  await until(reserver.reserve({ change, sinceMs: clock.now(), holdMs: 1_000 }))
+  await until(reserver.reserve({ change, holdMs: 1_000 }))
   let attempts = 0
   const write = async (view: TransactionView): Promise<void> => {
     attempts++
@@ -168,7 +169,7 @@ it('a dead client blocks only its reserved keys, and only until the reservation 
   const { client, kill } = await connectFromAfar()
   await until(increment(client, [LEFT]))
   const change = { at: 1, mutations: [{ kind: 'delete' as const, key: LEFT }], reads: [] }
-  await until(client.router.reserver.reserve({ change, sinceMs: clock.now(), holdMs: 60_000 }))
+  await until(client.router.reserver.reserve({ change, holdMs: 60_000 }))
   kill()
   const diedMs = clock.now()
   const waitedMs = (write: Promise<unknown>): Promise<number> => write.then(() => clock.now() - diedMs)
@@ -177,4 +178,65 @@ it('a dead client blocks only its reserved keys, and only until the reservation 
   expect(beside).toBeLessThan(RESERVATION_MS_MAX / 2)
   expect(Math.min(...blocked)).toBeGreaterThan(RESERVATION_MS_MAX / 2)
   expect(Math.max(...blocked)).toBeLessThan(RESERVATION_MS_MAX + 500)
+})
+
+function all<T>(count: number, start: (i: number) => Promise<T>): Promise<PromiseSettledResult<T>[]> {
+  return cluster.settle(Promise.allSettled(Array.from({ length: count }, (_, i) => start(i))), 10 * TIMEOUT_MS)
+}
+
+const failuresOf = (outcomes: PromiseSettledResult<unknown>[]): unknown[] =>
+  outcomes.flatMap((outcome) => (outcome.status === 'rejected' ? [outcome.reason.code] : []))
+
+it('a long line of one router fails no transaction, and runs each twice', async () => {
+  let attempts = 0
+  const append = async (view: TransactionView): Promise<void> => {
+    const count = Number(Buffer.from((await view.get(LEFT))?.value ?? []).toString())
+    view.write(LEFT, Buffer.from(String(count + 1)))
+    view.write(`${LEFT} ${attempts++}`, Buffer.from('another key in each attempt'))
+    await sleep(clock, 300)
+  }
+  expect(failuresOf(await all(50, () => transact(node, append)))).toEqual([])
+  expect([attempts, await until(increment(node, [LEFT]))]).toEqual([99, 51])
+})
+
+it('long lines of several routers fail no transaction', async () => {
+  const outcomes = await all(30, (i) => increment(cluster.machines[i % 3]!.node!, [LEFT], 500))
+  expect([failuresOf(outcomes), await until(increment(node, [LEFT]))]).toEqual([[], 31])
+})
+
+it('a reservation keeps its place for as long as the line at the leader moves, or until an abort', async () => {
+  const change = { at: 1, mutations: [{ kind: 'delete' as const, key: LEFT }], reads: [] }
+  const clients: Gateway[] = cluster.machines.map((machine) => machine.node!)
+  clients.push((await connectFromAfar()).client)
+  await all(4, (i) => increment(clients[i]!, [LEFT]))
+  const reserve = (i: number, cancellation?: Cancellation): Promise<number> =>
+    clients[i % 4]!.router.reserver.reserve({ change, holdMs: 2_000 }, { cancellation }).then(() => clock.now())
+  const startMs = clock.now()
+  const reservedAtMs = await until(Promise.all(Array.from({ length: 8 }, (_, i) => reserve(i))))
+  expect(Math.max(...reservedAtMs) - startMs).toBeGreaterThan(13_000)
+
+  const cancellation = new Cancellation()
+  cancellation.abort(() => new Error('aborted'))
+  expect((await until(reserve(0, cancellation))) - Math.max(...reservedAtMs)).toBeLessThan(500)
+})
+
+it('a holder may await a transaction on its own key', async () => {
+  let attempts = 0
+  const outer = async (view: TransactionView): Promise<void> => {
+    if (++attempts <= 2) await increment(node, [LEFT])
+    view.write(LEFT, Buffer.from('0'))
+  }
+  await until(transact(node, outer))
+  expect(attempts).toBe(3)
+})
+
+it('in an outage, a line ends after two deadlines', async () => {
+  let stoppedAtMs = 0
+  const outcomes = await all(50, async () => {
+    if ((await increment(node, [LEFT], 20)) !== 3) return
+    stoppedAtMs = clock.now()
+    for (const machine of cluster.machines.slice(1)) cluster.network.host(machine.address).killProcess()
+  })
+  expect(failuresOf(outcomes)).toEqual(new Array(47).fill('UNAVAILABLE'))
+  expect(clock.now() - stoppedAtMs).toBeLessThan(2.5 * TIMEOUT_MS)
 })

@@ -60,7 +60,8 @@ export function transactionHost({ router, snapshots }: CordilleraNode, clock: Cl
   return {
     now: () => clock.now(),
     backOff: async (tries, sinceMs) => clock.now() < deadlineMs && router.transactions.backOff(tries, sinceMs),
-    reserve: (plan) => router.reserver.reserve(plan),
+    newPlace: () => router.lines.newPlace({ deadlineMs }),
+    reserve: (plan) => router.reserver.reserve(plan, { deadlineMs }),
     get: (key, at) => router.getAt(key, at, deadlineMs),
     scan: (plan) => router.scan(plan, deadlineMs),
     openSnapshot: async () => {

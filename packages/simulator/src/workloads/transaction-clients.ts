@@ -90,12 +90,19 @@ export class TransactionClients extends ClientGroup {
       const machine = this.isStopped ? undefined : this.pickGateway()
       if (machine === undefined) continue
       this.busy++
-      await (this.random.below(4) === 0 ? this.#reset(machine) : this.#transact(machine))
+      const choice = this.random.below(8)
+      await (choice < 2 ? this.#reset(machine) : choice === 2 ? this.#contend(machine) : this.#transact(machine))
       this.busy--
     }
   }
 
-  async #transact(machine: SimulatedNode): Promise<void> {
+  /** Any two of three accounts overlap, so these transactions wait in the lines of one router. */
+  async #contend(machine: SimulatedNode): Promise<void> {
+    const accounts = sample(this.random, this.#accounts).slice(0, 3)
+    await Promise.all(Array.from({ length: 3 + this.random.below(4) }, () => this.#transact(machine, accounts)))
+  }
+
+  async #transact(machine: SimulatedNode, accounts = this.#accounts): Promise<void> {
     const node = machine.node!
     const isolation = this.random.below(2) === 0 ? 'snapshot' : 'serializable'
     const deadlineMs = this.cluster.clock.now() + 500 + this.random.below(3_000)
@@ -103,7 +110,7 @@ export class TransactionClients extends ClientGroup {
     const host = this.#host(node, deadlineMs, () => attempt)
     const running = runTransaction(host, isolation, (view) => {
       attempt = this.#begin(view.at, isolation)
-      return this.#act(view, attempt)
+      return this.#act(view, attempt, accounts)
     })
     const error = await this.attempt(() => running, machine)
     if (error === undefined) this.counts.committed++
@@ -179,8 +186,8 @@ export class TransactionClients extends ClientGroup {
     return attempt
   }
 
-  async #act(view: TransactionView, attempt: Attempt): Promise<void> {
-    const balances = this.random.below(3) === 0 ? await this.#audit(view) : await this.#readSome(view)
+  async #act(view: TransactionView, attempt: Attempt, accounts: readonly Key[]): Promise<void> {
+    const balances = this.random.below(3) === 0 ? await this.#audit(view) : await this.#readSome(view, accounts)
     for (const [key, found] of balances) attempt.seen.set(key, found)
     if (this.random.below(3) === 0) await this.sleep(this.randomMs(50))
     const [from, to, ...others] = sample(this.random, [...balances.keys()])
@@ -193,8 +200,8 @@ export class TransactionClients extends ClientGroup {
     for (const [key, value] of attempt.wrote) view.write(key, value === undefined ? undefined : Buffer.from(value))
   }
 
-  async #readSome(view: TransactionView): Promise<Map<Key, string | undefined>> {
-    const keys = sample(this.random, this.#accounts).slice(0, 2 + this.random.below(2))
+  async #readSome(view: TransactionView, accounts: readonly Key[]): Promise<Map<Key, string | undefined>> {
+    const keys = sample(this.random, accounts).slice(0, 2 + this.random.below(2))
     const found = await Promise.all(keys.map((key) => view.get(key)))
     return new Map(keys.map((key, i) => [key, textOf(found[i])]))
   }

@@ -1,0 +1,269 @@
+import type { Cancellation, Clock, Key, Timer } from '@cordillera/base'
+import { RESERVATION_MS_MAX } from '@cordillera/ranges'
+import { CONFLICT_TIMEOUT_MS } from '../limits.js'
+
+/** A transaction lines up for at most this many of its keys, so that a large one stays cheap. */
+export const LINED_KEYS_MAX = 64
+/**
+ * How often the first in a line may be passed while it waits for another key. In strict order, most
+ * keys would lie idle.
+ */
+const PASSES_MAX = 64
+/** A free key is offered to this many waiters, so that the cost does not grow with the line. */
+const OFFERS_MAX = 64
+
+export interface WaitLimits {
+  readonly cancellation?: Cancellation | undefined
+  readonly deadlineMs?: number | undefined
+}
+
+export interface PlaceOptions extends WaitLimits {
+  /** Wraps each wait, for example to keep the process alive. */
+  readonly whileWaiting?: <Result>(wait: Promise<Result>) => Promise<Result>
+}
+
+/** Exists while its key is held or waited for. */
+interface Line {
+  readonly key: Key
+  isHeld: boolean
+  /** A linked list, because a `Set` finds its first item slowly after many deletions. */
+  first: Link | undefined
+  last: Link | undefined
+  /** When the line formed, or a transaction last succeeded on its key. */
+  movedAtMs: number
+}
+
+interface Link {
+  readonly line: Line
+  readonly waiter: Waiter
+  before: Link | undefined
+  after: Link | undefined
+}
+
+interface Waiter {
+  readonly links: Link[]
+  passes: number
+  readonly onEnd: (isHolder: boolean) => void
+}
+
+/**
+ * Lines up the transactions of one router that write the same keys. Of two that overlap, one must
+ * lose, and here it learns that without a round trip.
+ *
+ * - Lines are advisory. The commit checks for conflicts as always.
+ * - A waiter holds nothing, and gets all its keys at once. So waiters cannot deadlock.
+ * - The oldest waiter is first in all its lines, and is passed only so often. So none starves.
+ * - Every hold ends: calls to the cluster have deadlines, and a function has a time limit.
+ * - If a holder fails after its line has stood still for long, all waiters go on without the keys.
+ *   So they meet an outage together, instead of one after the other.
+ */
+export class KeyLines {
+  readonly #lines = new Map<Key, Line>()
+  #isClosed = false
+
+  constructor(readonly clock: Clock) {}
+
+  newPlace(options: PlaceOptions = {}): Place {
+    return new Place(this, options)
+  }
+
+  /** Takes all keys or none. Unless `mayPass` is set, a key that has waiters is not free. */
+  tryTake(keys: readonly Key[], mayPass: boolean): boolean {
+    for (const key of keys) {
+      const line = this.#lines.get(key)
+      if (line !== undefined && !(mayPass && isOpenTo(line, undefined))) return false
+    }
+    for (const key of keys) hold(this.#lineOf(key), undefined)
+    return true
+  }
+
+  /** `keys` are distinct. Returns a function that leaves the lines, for use before `onEnd` only. */
+  join(keys: readonly Key[], onEnd: Waiter['onEnd']): () => void {
+    const waiter: Waiter = { links: [], passes: 0, onEnd }
+    for (const key of keys) {
+      const line = this.#lineOf(key)
+      const link: Link = { line, waiter, before: line.last, after: undefined }
+      if (line.last === undefined) {
+        line.first = link
+        line.movedAtMs = this.clock.now()
+      } else line.last.after = link
+      line.last = link
+      waiter.links.push(link)
+    }
+    if (this.#isClosed) this.#dismiss([waiter])
+    return () => this.#dismiss([waiter])
+  }
+
+  noteSuccess(keys: readonly Key[]): void {
+    for (const key of keys) {
+      const line = this.#lines.get(key)
+      if (line?.first !== undefined) line.movedAtMs = this.clock.now()
+    }
+  }
+
+  release(keys: readonly Key[]): void {
+    const lines = keys.map((key) => this.#lines.get(key)!)
+    for (const line of lines) {
+      if (line.first !== undefined && this.clock.now() - line.movedAtMs >= CONFLICT_TIMEOUT_MS)
+        this.#dismiss(waitersOf(line))
+    }
+    for (const line of lines) line.isHeld = false
+    for (const line of lines) this.#offer(line)
+  }
+
+  /** Ends all waits, now and in future. */
+  close(): void {
+    this.#isClosed = true
+    this.#dismiss(new Set([...this.#lines.values()].flatMap(waitersOf)))
+  }
+
+  #lineOf(key: Key): Line {
+    let line = this.#lines.get(key)
+    if (line === undefined) {
+      line = { key, isHeld: false, first: undefined, last: undefined, movedAtMs: 0 }
+      this.#lines.set(key, line)
+    }
+    return line
+  }
+
+  #offer(line: Line): void {
+    let link = line.first
+    for (let offers = 0; link !== undefined && !line.isHeld && offers < OFFERS_MAX; offers++) {
+      const { waiter, after } = link
+      if (waiter.links.every((own) => isOpenTo(own.line, waiter))) {
+        for (const own of waiter.links) hold(own.line, waiter)
+        for (const own of waiter.links) unlink(own)
+        waiter.onEnd(true)
+      }
+      link = after
+    }
+    if (!line.isHeld && line.first === undefined) this.#lines.delete(line.key)
+  }
+
+  #dismiss(waiters: Iterable<Waiter>): void {
+    const left = new Set<Line>()
+    for (const waiter of waiters) {
+      for (const link of waiter.links) {
+        unlink(link)
+        left.add(link.line)
+      }
+      waiter.onEnd(false)
+    }
+    for (const line of left) this.#offer(line)
+  }
+}
+
+/** One transaction's part in the {@link KeyLines}, across its attempts. */
+export class Place {
+  readonly #lines: KeyLines
+  readonly #options: PlaceOptions
+  /** The keys that it holds, or last held. */
+  #keys: readonly Key[] = []
+  #isHolder = false
+  #hasOverrun = false
+
+  constructor(lines: KeyLines, options: PlaceOptions) {
+    this.#lines = lines
+    this.#options = options
+  }
+
+  /** True once a function has lost the keys to its time limit. */
+  get hasOverrun(): boolean {
+    return this.#hasOverrun
+  }
+
+  /**
+   * Adds distinct keys to those that it holds. A holder may pass waiters, because it would
+   * otherwise lose its place whenever an attempt writes a new key.
+   */
+  tryHold(keys: readonly Key[]): boolean {
+    if (!this.#isHolder) return this.#tryHoldOnly(keys, false)
+    // One that keeps losing with new keys must not collect them without end.
+    if (this.#keys.length >= 2 * LINED_KEYS_MAX) return true
+    const added = keys.filter((key) => !this.#keys.includes(key))
+    if (!this.#lines.tryTake(added, true)) return false
+    this.#keys = [...added, ...this.#keys]
+    return true
+  }
+
+  /**
+   * Gives up its keys, and waits for them together with the new ones. So a transaction that picks
+   * from a few keys ends up with all of them. Resolves to false if it should go on without them.
+   * Rejects only if it is cancelled.
+   */
+  wait(keys: readonly Key[]): Promise<boolean> {
+    const wanted = [...new Set([...keys, ...this.#keys])].slice(0, LINED_KEYS_MAX)
+    this.release()
+    if (this.#tryHoldOnly(wanted, true)) return Promise.resolve(true)
+    const { cancellation, deadlineMs = Number.POSITIVE_INFINITY, whileWaiting } = this.#options
+    const { clock } = this.#lines
+    const waiting = new Promise<boolean>((resolve, reject) => {
+      let hasEnded = false
+      let timer: Timer | undefined
+      let stopListening: (() => void) | undefined
+      const leave = this.#lines.join(wanted, (isHolder) => {
+        hasEnded = true
+        timer?.cancel()
+        stopListening?.()
+        this.#keys = wanted
+        this.#isHolder = isHolder
+        resolve(isHolder)
+      })
+      if (hasEnded) return
+      if (Number.isFinite(deadlineMs)) timer = clock.after(Math.max(0, deadlineMs - clock.now()), leave)
+      stopListening = cancellation?.onEnd((error) => {
+        reject(error)
+        leave()
+      })
+    })
+    return whileWaiting?.(waiting) ?? waiting
+  }
+
+  /** Limits how long a function holds the keys, because it may await one of their waiters. */
+  limitHold(): Timer | undefined {
+    if (!this.#isHolder) return undefined
+    return this.#lines.clock.after(RESERVATION_MS_MAX, () => {
+      this.#hasOverrun = true
+      this.release()
+    })
+  }
+
+  noteSuccess(): void {
+    this.#lines.noteSuccess(this.#keys)
+  }
+
+  /** Idempotent. */
+  release(): void {
+    if (!this.#isHolder) return
+    this.#isHolder = false
+    this.#lines.release(this.#keys)
+  }
+
+  #tryHoldOnly(keys: readonly Key[], mayPass: boolean): boolean {
+    this.#isHolder = this.#lines.tryTake(keys, mayPass)
+    if (this.#isHolder) this.#keys = keys
+    return this.#isHolder
+  }
+}
+
+function isOpenTo({ isHeld, first }: Line, waiter: Waiter | undefined): boolean {
+  return !isHeld && (first === undefined || first.waiter === waiter || first.waiter.passes < PASSES_MAX)
+}
+
+function hold(line: Line, waiter: Waiter | undefined): void {
+  line.isHeld = true
+  if (line.first !== undefined && line.first.waiter !== waiter) line.first.waiter.passes++
+}
+
+function unlink({ line, before, after }: Link): void {
+  if (before === undefined) line.first = after
+  else before.after = after
+  if (after === undefined) line.last = before
+  else after.before = before
+}
+
+function waitersOf(line: Line): Waiter[] {
+  const waiters: Waiter[] = []
+  for (let link = line.first; link !== undefined; link = link.after) waiters.push(link.waiter)
+  return waiters
+}
