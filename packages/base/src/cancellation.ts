@@ -13,19 +13,24 @@ export class Cancellation {
   /** Built on demand, because every iterator is aborted when it closes. */
   #error: Error | undefined
   #mayHaveWritten = false
-  /** Each function withdraws one unanswered write. */
-  readonly #writes = new Set<() => void>()
+  /** The unanswered writes: a function that withdraws each, and one that tells if it was sent. */
+  readonly #writes = new Map<() => void, (() => boolean) | undefined>()
   readonly #listeners = new Set<(error: Error) => void>()
 
   get isAborted(): boolean {
     return this.#errorOf !== undefined
   }
 
+  /** False if an abort at this moment would end the call without any write. */
+  get mayHaveWritten(): boolean {
+    return this.#mayHaveWritten || [...this.#writes.values()].some((wasSent) => wasSent?.() ?? true)
+  }
+
   /** `errorOf` builds the call's error. Only the first abort has an effect. */
   abort(errorOf: (mayHaveWritten: boolean) => Error): void {
     if (this.isAborted) return
     this.#errorOf = errorOf
-    for (const withdraw of this.#writes) withdraw()
+    for (const withdraw of this.#writes.keys()) withdraw()
     this.#tryEnd()
   }
 
@@ -33,8 +38,8 @@ export class Cancellation {
    * Registers a write that can make the call take effect. After `withdraw`, the write must not be
    * sent, and must be answered soon. Report its answer to the returned function.
    */
-  beginWrite(withdraw: () => void): (mayHaveWritten: boolean) => void {
-    this.#writes.add(withdraw)
+  beginWrite(withdraw: () => void, wasSent?: () => boolean): (mayHaveWritten: boolean) => void {
+    this.#writes.set(withdraw, wasSent)
     if (this.isAborted) withdraw()
     return (mayHaveWritten) => {
       this.#writes.delete(withdraw)

@@ -37,6 +37,8 @@ export {
   type Transaction,
   type TransactionOptions,
   type TransactionSublevel,
+  type UpdateOptions,
+  type Updater,
   type VersionListener,
   type WatchOptions,
   type WhileLocked,

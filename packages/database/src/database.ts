@@ -17,7 +17,6 @@ import {
   type AbstractOpenOptions,
   type AbstractSublevelOptions,
 } from 'abstract-level'
-import type { StartEndOptions } from 'classic-level'
 import type { WhileLocked } from './coordination/fencing.js'
 import {
   type ObserveOptions,
@@ -57,6 +56,7 @@ import {
   traced,
 } from './level/guarded-level.js'
 import { LevelError, notInTransaction } from './level/level-error.js'
+import { manifestOf } from './level/manifest.js'
 import { MSGPACK, withMsgpack } from './level/msgpack.js'
 import { explaining, notOpen, OPEN_FAILURE } from './level/not-open.js'
 import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
@@ -65,6 +65,7 @@ import { type Idempotent, idempotencyInTransaction } from './options/idempotency
 import { isEmptySpan, type RangeBounds, spanOf } from './options/key-span.js'
 import { checkOpenOptions } from './options/known-options.js'
 import { checkWholeNumber, type DatabaseEntry } from './options/read-options.js'
+import type { PrefixOptions, SpanArguments, SpanOptions } from './options/span-options.js'
 import {
   type AddOptions,
   addStep,
@@ -85,6 +86,8 @@ import { isTraced, trace } from './tracing.js'
 import { noteWrite } from './transactions/outer-writes.js'
 import { checkTransaction, type TransactionDeps, transact } from './transactions/transaction.js'
 import type { TransactionOptions, TransactionScope } from './transactions/transaction-scope.js'
+import { Updates } from './updates/update.js'
+import type { UpdateOptions, Updater } from './updates/update-call.js'
 import {
   afterOpening,
   CANCELLATION,
@@ -164,16 +167,6 @@ export type Transaction<K = string, V = string> = InTransaction & Cordillera<K, 
 /** The options of `getEntry`, which are those of `get`. */
 export type EntryOptions<K, V> = AbstractGetOptions<K, V>
 
-export interface SpanOptions<K> extends StartEndOptions<K> {
-  /** Stop waiting once this is aborted, with `LEVEL_ABORTED`. The nodes may finish the work. */
-  readonly signal?: AbortSignal | undefined
-}
-
-export interface PrefixOptions<K> extends SpanOptions<K> {
-  /** The keys that start with this, compared after encoding. */
-  readonly prefix: K
-}
-
 /**
  * The options of `classic-level`, except those that tune LevelDB's files. `keyEncoding` and
  * `valueEncoding` default to `'utf8'`. Besides Level's encodings there is `'msgpack'`, for values
@@ -188,27 +181,6 @@ export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V> {
   compression?: boolean | undefined
   /** Threads share a directory, so `false` fails with `BAD_REQUEST`. Use `exclusive` instead. */
   multithreading?: boolean | undefined
-}
-
-/** The features of `classic-level`, except `getSync`. */
-const MANIFEST = {
-  encodings: { buffer: true, utf8: true, view: true },
-  has: true,
-  createIfMissing: true,
-  errorIfExists: true,
-  explicitSnapshots: true,
-  additionalMethods: { approximateSize: true, compactRange: true },
-  signals: { iterators: true },
-} as const
-
-const TRANSACTION_MANIFEST = { ...MANIFEST, additionalMethods: {} } as const
-const REMOTE_MANIFEST = { ...MANIFEST, createIfMissing: false, errorIfExists: false } as const
-const STANDALONE_MANIFEST = { ...MANIFEST, getSync: true } as const
-
-function manifestOf(deps: DatabaseDeps | undefined) {
-  if (deps === undefined) throw new TypeError('Use open(location) or new ClassicLevel(location)')
-  if (deps.scope) return TRANSACTION_MANIFEST
-  return deps.isRemote ? REMOTE_MANIFEST : deps.isStandalone ? STANDALONE_MANIFEST : MANIFEST
 }
 
 /** `AbstractLevel`, whose methods also take the options that Cordillera adds. */
@@ -257,6 +229,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   readonly #calls: OrderedCalls
   #store: DatabaseStore | undefined
   #closing: Deferred | undefined
+  #updates: Updates | undefined
   #runningTransactions = 0
 
   /** @internal */
@@ -312,6 +285,49 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       const value = await this.get<K, V>(key, getOptions)
       return value === undefined ? undefined : withExpiryMs({ value, version: found.version }, found.expiresAt)
     })
+  }
+
+  /**
+   * Passes the value of a key to `change`, stores the result, and resolves with it. No concurrent
+   * write is lost, because `change` runs again if another one came first. So keep it free of side
+   * effects. Calls that wait for the same key share one read and one write, and thus one version.
+   *
+   * `change` gets its own copy of the value, or undefined for an absent key. If it returns
+   * undefined or throws, this call writes nothing. It must not be async (`BAD_REQUEST`) or return
+   * null (`LEVEL_INVALID_VALUE`). The entry keeps its expiry, unless the options set a new one.
+   * Hooks and `write` listeners see each call as a `put` in a transaction.
+   *
+   * Fails like `get` and `put`. A call that keeps losing to other clients goes on as a
+   * {@link transaction}, so it can also fail with `TRANSACTION_CONFLICT`. `OUTCOME_UNKNOWN` is never
+   * retried, and a repeat could apply the change twice. See `docs/reading-and-writing.md`.
+   */
+  update<K = KDefault, V = VDefault>(
+    key: K,
+    change: Updater<V>,
+    options: UpdateOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
+  ): Promise<V | undefined>
+  update<K = KDefault, V = VDefault>(
+    key: Fixed<K>,
+    change: Updater<Fixed<V>, Fixed<V>>,
+    options?: Typed<UpdateOptions<K, V>, K, V> | null,
+  ): Promise<Fixed<V>>
+  update<K = KDefault, V = VDefault>(
+    key: Fixed<K>,
+    change: Updater<Fixed<V>>,
+    options?: Typed<UpdateOptions<K, V>, K, V> | null,
+  ): Promise<Fixed<V> | undefined>
+  update(key: unknown, change: Updater<unknown>, options?: object | null): Promise<unknown> {
+    this.#updates ??= new Updates({
+      db: this,
+      prefix: this.#span.start,
+      calls: this.#calls,
+      opened: () => this.#opened(),
+      levelOf: (sublevel) => this.#levelOf(sublevel),
+      storedKeyOf: (key, options) => this.#storedKeyOf(key, options),
+      syncIf: (sync, write) => this.#syncIf(sync, write),
+      createView: (store, scope) => this.#createView(store, scope),
+    })
+    return this.#updates.update(key, change, options)
   }
 
   /**
@@ -812,15 +828,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       db: this,
       store: this.#opened(),
       prefix: this.#span.start,
-      createView: (store, scope) => {
-        const view = Cordillera.create<KDefault, VDefault>(
-          { keyspace: this.keyspace, openStore: async () => store, clock: store.clock, scope },
-          { keyEncoding: this.keyEncoding(), valueEncoding: this.valueEncoding() },
-        )
-        view.#store = store
-        return view as Transaction<KDefault, VDefault>
-      },
-      afterEarlierReads: (...write) => this.#calls.afterEarlierReads(...write),
+      createView: (store, scope) => this.#createView(store, scope),
+      // An update that waits for this transaction's reservation must not hold up its commit.
+      afterEarlierReads: (...write) => this.#calls.afterEarlierReads(...write, { skipsUpdates: true }),
       track: (call) => {
         const onEnd = (): number => this.#runningTransactions--
         this.#runningTransactions++
@@ -833,6 +843,15 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     if (!isTraced()) return transact(deps, run, options ?? {}, counts)
     const message = { operation: 'transaction', keyspace: this.keyspace, ...counts }
     return trace(message, () => transact(deps, run, options ?? {}, message))
+  }
+
+  #createView(store: DatabaseStore, scope: TransactionScope): Transaction<KDefault, VDefault> {
+    const view = Cordillera.create<KDefault, VDefault>(
+      { keyspace: this.keyspace, openStore: async () => store, clock: store.clock, scope },
+      { keyEncoding: this.keyEncoding(), valueEncoding: this.valueEncoding() },
+    )
+    view.#store = store
+    return view as Transaction<KDefault, VDefault>
   }
 
   #onDisk<K, Result>(
@@ -887,8 +906,6 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     return [new AttachedWatch(this, () => this.#calls.openWatch(codec.plan), options.signal), codec]
   }
 }
-
-type SpanArguments<K> = [start: K, end: K, options?: SpanOptions<K> | undefined] | [options: PrefixOptions<K>]
 
 interface ReadOptions extends Cancellable, SnapshotOption, WhileLocked {
   readonly valueEncoding: Format

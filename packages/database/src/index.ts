@@ -60,6 +60,7 @@ export type { BackupInfo, BackupOptions, CopyOptions, PartOptions, RestoreResult
 export { Sublevel, type TransactionSublevel } from './sublevel.js'
 export type { TracedOperation } from './tracing.js'
 export type { TransactionOptions } from './transactions/transaction-scope.js'
+export type { UpdateOptions, Updater } from './updates/update-call.js'
 export { untilAborted } from './waiting.js'
 export { Mirror } from './watches/mirror.js'
 export { type Change, type Changes, DatabaseWatch } from './watches/watch.js'

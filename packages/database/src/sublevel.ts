@@ -21,6 +21,7 @@ import type { DatabaseEntry } from './options/read-options.js'
 import type { AddOptions, TouchOptions } from './options/write-options.js'
 import { SublevelNames } from './sublevel-names.js'
 import { openAtOnce, type TransactionOptions, type TransactionScope } from './transactions/transaction-scope.js'
+import type { UpdateOptions, Updater } from './updates/update-call.js'
 import type { Mirror } from './watches/mirror.js'
 import type { DatabaseWatch } from './watches/watch.js'
 import type { MirrorOptions, WatchOptions } from './watches/watch-options.js'
@@ -28,6 +29,7 @@ import type { MirrorOptions, WatchOptions } from './watches/watch-options.js'
 /** The database or transaction at the top of a tree of sublevels. */
 interface Root extends Level {
   getEntry<K, V>(key: K, options?: object | null): Promise<DatabaseEntry<V> | undefined>
+  update(key: unknown, change: Updater<any>, options?: object | null): Promise<unknown>
   add(key: unknown, by: number | undefined, options?: object | null): Promise<number>
   touch(key: unknown, ttl: number, options?: object | null): Promise<number>
   session(options?: object | null): Session<any, any>
@@ -132,6 +134,26 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
   ): Promise<DatabaseEntry<Fixed<V>> | undefined>
   getEntry<K, V>(key: K, options?: AbstractGetOptions<K, V> | null): Promise<DatabaseEntry<V> | undefined> {
     return this.#root.getEntry<K, V>(key, this.#within(options))
+  }
+
+  /** See `Cordillera.update`. */
+  update<K = KDefault, V = VDefault>(
+    key: K,
+    change: Updater<V>,
+    options: UpdateOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
+  ): Promise<V | undefined>
+  update<K = KDefault, V = VDefault>(
+    key: Fixed<K>,
+    change: Updater<Fixed<V>, Fixed<V>>,
+    options?: Typed<UpdateOptions<K, V>, K, V> | null,
+  ): Promise<Fixed<V>>
+  update<K = KDefault, V = VDefault>(
+    key: Fixed<K>,
+    change: Updater<Fixed<V>>,
+    options?: Typed<UpdateOptions<K, V>, K, V> | null,
+  ): Promise<Fixed<V> | undefined>
+  update(key: unknown, change: Updater<unknown>, options?: object | null): Promise<unknown> {
+    return this.#root.update(key, change, this.#within(options))
   }
 
   /** See `Cordillera.add`. */

@@ -17,6 +17,8 @@ export interface PageReaderOptions {
 
 /** Many iterators stop after a few entries, or seek, so the first page is small. */
 const FIRST_PAGE_ENTRIES = 16
+/** A caller that gives a limit up to this size most likely wants all of it, in one page. */
+const SMALL_LIMIT_MAX = 128
 /** A long scan reaches the full page size with its fourth request. */
 const PAGE_GROWTH = 8
 /** A page is read and decoded without a pause, and a larger one would save few round trips. */
@@ -44,7 +46,7 @@ export class PageReader {
   constructor(options: PageReaderOptions) {
     this.#options = options
     this.#remaining = options.span
-    this.#pageEntries = options.pageEntries ?? FIRST_PAGE_ENTRIES
+    this.#pageEntries = options.pageEntries ?? firstPageEntries(options.limit)
   }
 
   /** Includes a page that is still being read. */
@@ -66,7 +68,7 @@ export class PageReader {
     this.#remaining = span
     this.#seekCount++
     this.#prefetched = undefined
-    this.#pageEntries = FIRST_PAGE_ENTRIES
+    this.#pageEntries = firstPageEntries(this.#options.limit)
     this.#entriesRead = 0
   }
 
@@ -108,6 +110,10 @@ export class PageReader {
     const { start, end } = this.#remaining
     return this.#options.reverse ? { start, end: key } : { start: keyAfter(key), end }
   }
+}
+
+function firstPageEntries(limit: number): number {
+  return limit <= SMALL_LIMIT_MAX ? SMALL_LIMIT_MAX : FIRST_PAGE_ENTRIES
 }
 
 const NO_SPAN: KeySpan = { start: '', end: '' }

@@ -27,6 +27,7 @@ export const OPTIONS = {
   del: [...CALL, 'ifVersion', 'idempotencyKey', 'onVersion', 'while', 'sync'],
   add: ['keyEncoding', 'sublevel', 'signal', 'ttl', 'idempotencyKey', 'while', 'sync'],
   touch: ['keyEncoding', 'sublevel', 'signal', 'ifVersion', 'while', 'sync'],
+  update: [...CALL, 'ttl', 'expiresAt', 'onVersion', 'while', 'sync'],
   putOperation: [...OPERATION, 'value', 'ttl', 'expiresAt', 'sync'],
   delOperation: [...OPERATION, 'value', 'sync'],
   checkOperation: OPERATION,

@@ -11,39 +11,52 @@ import { SortedMap } from '@cordillera/router'
  * - A read holds its key until it completes.
  * - A snapshot holds its span until it has a version.
  * - A `clear` holds its span until it completes.
+ * - An `update` waits like a write, and holds its key until it completes.
  *
  * Later holds do not delay a write, so reads cannot starve it. Nothing waits for a plain write.
  */
 export class CallOrder {
-  readonly #reads = new Map<Key, KeyHold>()
+  readonly #reads = new KeyHolds()
+  readonly #updates = new KeyHolds()
   readonly #spans = new Set<SpanHold>()
   /**
    * The latest `clear` of each key, as disjoint pieces by their start. It ends after the earlier
    * ones, so waiting for it is enough, and the cost of a call does not grow with their number.
    */
   #clears = new SortedMap<ClearPiece>()
+  #clearsBegun = 0
+
+  /** The number of calls of `clear` so far. */
+  get clearsBegun(): number {
+    return this.#clearsBegun
+  }
 
   beginRead(key: Key): KeyHold {
-    let hold = this.#reads.get(key)
-    if (hold === undefined || hold.waiters !== undefined) {
-      const former = hold
-      hold = { key, open: 1, waiters: undefined }
-      this.#reads.set(key, hold)
-      if (former === undefined) return hold
-      // A later write must wait for both holds.
-      const joined = hold
-      joined.open++
-      former.waiters!.push(() => this.endRead(joined))
-      return hold
-    }
-    hold.open++
-    return hold
+    return this.#reads.begin(key)
   }
 
   endRead(hold: KeyHold): void {
-    if (--hold.open > 0) return
-    if (this.#reads.get(hold.key) === hold) this.#reads.delete(hold.key)
-    if (hold.waiters !== undefined) for (const waiter of hold.waiters) waiter()
+    this.#reads.end(hold)
+  }
+
+  /**
+   * Calls `start` like {@link whenFree}. If `mayShare`, it does not wait for the latest updates of
+   * the key unless a write does, so the caller must keep those in order.
+   */
+  beginUpdate(key: Key, mayShare: boolean, start: () => void): KeyHold {
+    const joins = mayShare && this.#updates.get(key)?.waiters === undefined
+    const wait = this.#waitFor([key], { skipsUpdates: joins }, start)
+    const hold = this.#updates.begin(key)
+    wait.begin()
+    return hold
+  }
+
+  endUpdate(hold: KeyHold): void {
+    this.#updates.end(hold)
+  }
+
+  isUpdating(key: Key): boolean {
+    return this.#updates.has(key)
   }
 
   beginSpan(start: Key, end: Key): SpanHold {
@@ -58,24 +71,30 @@ export class CallOrder {
   }
 
   isFree(key: Key): boolean {
-    if (this.#reads.has(key) || this.#clearOf(key) !== undefined) return false
+    if (this.#reads.has(key) || this.#updates.has(key) || this.#clearOf(key) !== undefined) return false
     for (const { start, end } of this.#spans) if (key >= start && key < end) return false
     return true
   }
 
   /** Calls `start` once the current holds on `keys` have ended, possibly synchronously. */
-  whenFree(keys: Iterable<Key>, start: () => void): void {
+  whenFree(keys: Iterable<Key>, start: () => void, skipped: Skipped = {}): void {
+    this.#waitFor(keys, skipped, start).begin()
+  }
+
+  #waitFor(keys: Iterable<Key>, { skipsUpdates, lastClear = this.#clearsBegun }: Skipped, start: () => void): Wait {
     const wait = newWait(start)
     const spans = new Set<SpanHold | ClearHold>()
     for (const key of keys) {
       const clear = this.#clearOf(key)
-      if (clear !== undefined) spans.add(clear.hold)
+      if (clear !== undefined && clear.hold.number <= lastClear) spans.add(clear.hold)
       const hold = this.#reads.get(key)
       if (hold !== undefined) wait.for(waitersOf(hold))
+      const update = skipsUpdates ? undefined : this.#updates.get(key)
+      if (update !== undefined) wait.for(waitersOf(update))
       for (const span of this.#spans) if (key >= span.start && key < span.end) spans.add(span)
     }
     for (const { waiters } of spans) wait.for(waiters)
-    wait.begin()
+    return wait
   }
 
   /**
@@ -84,7 +103,7 @@ export class CallOrder {
    */
   beginClear(start: Key, end: Key, run: () => void): ClearHold {
     const wait = newWait(run)
-    for (const hold of this.#reads.values()) {
+    for (const hold of [...this.#reads.values(), ...this.#updates.values()]) {
       if (hold.key >= start && hold.key < end) wait.for(waitersOf(hold))
     }
     for (const span of this.#spans) if (span.start < end && start < span.end) wait.for(span.waiters)
@@ -95,7 +114,7 @@ export class CallOrder {
       this.#addPiece(earlier.hold, earlier.start, start)
       this.#addPiece(earlier.hold, end, earlier.end)
     }
-    const hold: ClearHold = { starts: [], waiters: [] }
+    const hold: ClearHold = { number: ++this.#clearsBegun, starts: [], waiters: [] }
     this.#addPiece(hold, start, end)
     wait.begin()
     return hold
@@ -120,7 +139,38 @@ export class CallOrder {
   }
 }
 
-/** Reads of one key share a hold until a write waits for it. Later reads start a new one. */
+/** The holds that a write does not wait for, because their calls may be waiting for it. */
+export interface Skipped {
+  readonly skipsUpdates?: boolean
+  /** Skips every `clear` with a higher number. */
+  readonly lastClear?: number
+}
+
+/** The latest hold of each key. It ends after the earlier ones. */
+class KeyHolds extends Map<Key, KeyHold> {
+  begin(key: Key): KeyHold {
+    const former = this.get(key)
+    if (former !== undefined && former.waiters === undefined) {
+      former.open++
+      return former
+    }
+    const hold: KeyHold = { key, open: 1, waiters: undefined }
+    this.set(key, hold)
+    if (former === undefined) return hold
+    // A later write must wait for both holds.
+    hold.open++
+    former.waiters!.push(() => this.end(hold))
+    return hold
+  }
+
+  end(hold: KeyHold): void {
+    if (--hold.open > 0) return
+    if (this.get(hold.key) === hold) this.delete(hold.key)
+    if (hold.waiters !== undefined) for (const waiter of hold.waiters) waiter()
+  }
+}
+
+/** Calls on one key share a hold until a write waits for it. Later calls start a new one. */
 export interface KeyHold {
   readonly key: Key
   open: number
@@ -132,6 +182,8 @@ export interface SpanHold extends KeySpan {
 }
 
 export interface ClearHold {
+  /** Counts from 1, in the order of the calls. */
+  readonly number: number
   /** The starts of its pieces, including those that later calls have taken over. */
   readonly starts: Key[]
   readonly waiters: (() => void)[]

@@ -9,7 +9,7 @@ import { coveringSpan, isEmptySpan, type RangeBounds, spanOf } from '../options/
 import { checkWholeNumber, type Staleness } from '../options/read-options.js'
 import { noteWrite } from '../transactions/outer-writes.js'
 import { CANCELLATION, type Cancellable, unlessCancelled } from '../waiting.js'
-import { CallOrder, type ClearHold } from './call-order.js'
+import { CallOrder, type ClearHold, type Skipped } from './call-order.js'
 import { type ClearedStore, clearSpan } from './clear-span.js'
 import {
   type Call,
@@ -34,13 +34,24 @@ export interface ClearOptions extends Cancellable {
   readonly limit: number
 }
 
+/** The place of one `update` among the calls of its database. */
+export interface UpdateTurn {
+  /** Waits like a write of other keys that was called together with the update. */
+  afterEarlierReads(keys: readonly Key[]): Promise<void>
+  /** Restarts the deadlines of the writes that wait for the update. */
+  noteProgress(): void
+  /** Lets later writes of the key start. Call it exactly once. */
+  end(): void
+}
+
 type ReadOptions = SnapshotOption & Staleness & WhileLocked & Cancellable
 
 /**
  * Takes the calls of one database to its store, in the order that `CallOrder` demands.
  *
  * The time that a call waits here counts against its deadline. The calls that it waits for began
- * earlier, so they fail first. Only a `clear` can take longer, and its progress restarts the count.
+ * earlier, so they fail first. Only a `clear` or a line of updates can take longer, and their
+ * progress restarts the count.
  */
 export class OrderedCalls {
   readonly #opened: () => DatabaseStore
@@ -50,8 +61,9 @@ export class OrderedCalls {
   readonly #order = new CallOrder()
   /** Queued and multi-step operations, which `close` must wait for. */
   readonly #pending = new Set<Promise<unknown>>()
-  /** When a `clear` last made progress. */
-  #clearedAtMs = Number.NEGATIVE_INFINITY
+  /** When a `clear`, or an update that a write waits for, last made progress. */
+  #movedAtMs = Number.NEGATIVE_INFINITY
+  #isOutOfOrder = false
 
   /**
    * `opened` throws unless the database is open. `clockOf` returns the store's clock, also while the
@@ -76,7 +88,7 @@ export class OrderedCalls {
   ): Promise<void> {
     const store = this.#opened()
     if (!this.#isInTransaction) noteWrite(key)
-    if (this.#order.isFree(key)) return writeKey(store, key, value, options, cancellation && { cancellation })
+    if (this.#isFree(key)) return writeKey(store, key, value, options, cancellation && { cancellation })
     return this.whenFree([key], cancellation, (call) => writeKey(store, key, value, options, call))
   }
 
@@ -103,26 +115,62 @@ export class OrderedCalls {
     writes: readonly { readonly key: Key }[],
     cancellation: Cancellation | undefined,
     write: (call?: Call) => Promise<Version>,
+    skipped?: Skipped,
   ): Promise<Version> {
-    if (writes.every(({ key }) => this.#order.isFree(key))) return write(cancellation && { cancellation })
+    if (writes.every(({ key }) => this.#isFree(key))) return write(cancellation && { cancellation })
     const keys = writes.map(({ key }) => key)
-    return this.whenFree(keys, cancellation, write)
+    return this.whenFree(keys, cancellation, write, skipped)
+  }
+
+  #isFree(key: Key): boolean {
+    return this.#isOutOfOrder || this.#order.isFree(key)
+  }
+
+  /** The writes that `write` starts synchronously do not wait, because their update already has. */
+  outOfOrder<Result>(write: () => Result): Result {
+    this.#isOutOfOrder = true
+    try {
+      return write()
+    } finally {
+      this.#isOutOfOrder = false
+    }
+  }
+
+  /**
+   * Calls `start`, possibly synchronously, once the earlier calls on the key allow it. It gets the
+   * time from which the deadline counts. Outside a transaction, it may not wait for other updates.
+   */
+  beginUpdate(key: Key, start: (sinceMs: number) => void): UpdateTurn {
+    const order = this.#order
+    const clock = this.#clockOf()
+    const calledAtMs = clock.now()
+    const hold = order.beginUpdate(key, !this.#isInTransaction, () => start(Math.max(calledAtMs, this.#movedAtMs)))
+    const lastClear = order.clearsBegun
+    return {
+      afterEarlierReads: (keys) =>
+        new Promise((resolve) => order.whenFree(keys, resolve, { skipsUpdates: true, lastClear })),
+      noteProgress: () => {
+        if (hold.waiters !== undefined) this.#movedAtMs = clock.now()
+      },
+      end: () => order.endUpdate(hold),
+    }
   }
 
   whenFree<Result>(
     keys: readonly Key[],
     cancellation: Cancellation | undefined,
     write: (call: Call) => Promise<Result>,
+    skipped?: Skipped,
   ): Promise<Result> {
     const calledAtMs = this.#clockOf().now()
     const written = new Promise<Result>((resolve, reject) => {
-      this.#order.whenFree(keys, () => write(this.#callSince(calledAtMs, cancellation)).then(resolve, reject))
+      this.#order.whenFree(keys, () => write(this.#callSince(calledAtMs, cancellation)).then(resolve, reject), skipped)
     })
     return this.track(unlessCancelled(cancellation, written))
   }
 
   #callSince(calledAtMs: number, cancellation: Cancellation | undefined): Call {
-    return { sinceMs: Math.max(calledAtMs, this.#clearedAtMs), cancellation }
+    return { sinceMs: Math.max(calledAtMs, this.#movedAtMs), cancellation }
   }
 
   track<Result>(call: Promise<Result>): Promise<Result> {
@@ -139,6 +187,8 @@ export class OrderedCalls {
     const cancellation = options[CANCELLATION]
     const call = cancellation && { cancellation }
     if (options.snapshot) return this.#readAtSnapshot([key], options, resultOf).then(([result]) => result!)
+    if (this.#isInTransaction && this.#order.isUpdating(key))
+      return this.whenFree([key], cancellation, () => getAt(store, key, 0, resultOf, call))
     // A transaction reads its own writes at once. A hold would hide the next write from later reads.
     if (this.#isInTransaction) return getAt(store, key, 0, resultOf, call)
     if (!staleMs && holdsLock(store.source)) return this.#readFresh(key, options, resultOf)
@@ -217,7 +267,7 @@ export class OrderedCalls {
   /** Each step of a `clear` gets the time that is left since the last one succeeded. */
   #forClear(store: DatabaseStore, call: () => Call): ClearedStore {
     const noteProgress = <Result>(result: Result): Result => {
-      this.#clearedAtMs = store.clock.now()
+      this.#movedAtMs = store.clock.now()
       return result
     }
     return {

@@ -123,6 +123,11 @@ export class TransactionScope {
     }
   }
 
+  /** Hands over the events so far, for a caller that emits them itself. */
+  takeEvents(): (() => void)[] {
+    return this.#events.splice(0)
+  }
+
   emitEvents(): void {
     for (const emit of this.#events) emit()
   }

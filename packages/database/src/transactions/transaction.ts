@@ -74,7 +74,7 @@ export async function transact<Tx extends Viewed, Result>(
   return result
 }
 
-function hostOf(
+export function hostOf(
   store: StoreTransactions,
   fencing: Fencing | undefined,
   cancellation: Cancellation | undefined,

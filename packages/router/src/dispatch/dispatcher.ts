@@ -274,6 +274,14 @@ export class Dispatcher implements PageSource {
     }
   }
 
+  /** True if the unanswered write with this callback may take effect even if it is abandoned now. */
+  mayHaveProposed(done: Done<Version>): boolean {
+    for (const batch of this.#unfinished) {
+      if (batch.kind === 'write' && (batch.state === 'in-flight' || batch.mayBeProposed) && batch.has(done)) return true
+    }
+    return false
+  }
+
   close(): void {
     this.#gets.sweep(Number.POSITIVE_INFINITY)
     for (const batch of [...this.#unfinished]) this.#expire(batch, Number.POSITIVE_INFINITY)

@@ -41,6 +41,10 @@ export class Operations<Item, Result> {
     return before - this.live
   }
 
+  has(done: Done<Result>): boolean {
+    return this.#dones.includes(done)
+  }
+
   /** Makes the operations with these callbacks overdue, so that they are not sent again. */
   abandon(dones: WeakSet<object>): void {
     for (const [row, done] of this.#dones.entries()) {

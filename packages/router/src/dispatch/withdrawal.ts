@@ -1,4 +1,4 @@
-import type { Cancellation, CordilleraError, Done } from '@cordillera/base'
+import type { Cancellation, CordilleraError, Done, Version } from '@cordillera/base'
 import type { ScanPlan } from '@cordillera/ranges'
 import type { PageSource } from '../scans/read-ahead.js'
 import type { PageResult } from './batch.js'
@@ -9,17 +9,20 @@ type Dispatcher = Pick<PageSource, 'abandon'>
  * Returns the callback for a write that can make its call take effect. An abort takes the write out
  * of its queue, and the write's answer then tells the caller whether it may have been applied.
  */
-export function withdrawableWrite<Result>(
+export function withdrawableWrite(
   dispatcher: Dispatcher,
   cancellation: Cancellation | undefined,
-  done: Done<Result>,
-): Done<Result> {
+  done: Done<Version>,
+): Done<Version> {
   if (cancellation === undefined) return done
-  const onAnswer: Done<Result> = (error, result) => {
+  const onAnswer: Done<Version> = (error, result) => {
     endWrite(mayHaveWritten(error))
     done(error, result)
   }
-  const endWrite = cancellation.beginWrite(() => dispatcher.abandon([onAnswer]))
+  const endWrite = cancellation.beginWrite(
+    () => dispatcher.abandon([onAnswer]),
+    () => dispatcher.mayHaveProposed(onAnswer),
+  )
   return onAnswer
 }
 

@@ -1,0 +1,83 @@
+import { badRequest, type Cancellation, type Key, type Version } from '@cordillera/base'
+import { expiryMs, type VersionedValue } from '@cordillera/ranges'
+import type { WhileLocked } from '../coordination/fencing.js'
+import { type Encoding, formatValue } from '../level/formats.js'
+import type { Level } from '../level/guarded-level.js'
+import { LevelError } from '../level/level-error.js'
+import type { CallOptions } from '../options/read-options.js'
+import type { Durability, TimeToLive, VersionListener } from '../options/write-options.js'
+
+/**
+ * The function that `update` calls with the current value, or with undefined for an absent key. It
+ * returns the new value, or undefined to write nothing.
+ */
+export type Updater<V, Result = V | undefined> = (value: V | undefined) => Result
+
+/** The options of `update`. It refuses `ifVersion` and `idempotencyKey` with `BAD_REQUEST`. */
+export interface UpdateOptions<K, V> extends CallOptions<K, V>, VersionListener, WhileLocked, Durability {
+  /**
+   * The entry expires this many milliseconds after the write. By default it keeps its expiry, and a
+   * new entry never expires.
+   */
+  readonly ttl?: number | undefined
+  /** Instead of `ttl`: when the entry expires, in milliseconds since 1970 on the cluster's clock. */
+  readonly expiresAt?: number | undefined
+  /** Defaults to the key encoding of the database or sublevel. */
+  readonly keyEncoding?: unknown
+  /** Defaults to the value encoding of the database or sublevel. */
+  readonly valueEncoding?: unknown
+}
+
+/** One call of `update`, with checked options. */
+export interface UpdateCall {
+  /** The database or sublevel that the call is meant for. */
+  readonly level: Level
+  /** The key as the application gave it, for hooks and listeners. */
+  readonly key: unknown
+  readonly storedKey: Key
+  readonly change: Updater<unknown>
+  readonly valueEncoding: Encoding
+  /** The options that hooks and listeners see, as they would for a `put`. */
+  readonly putOptions: TimeToLive
+  readonly while: WhileLocked['while']
+  readonly cancellation: Cancellation | undefined
+}
+
+export interface Updated {
+  /** The result of `change`. */
+  readonly value: unknown
+  /** Only if the call has written, outside a transaction. */
+  readonly version?: Version
+}
+
+/** Runs the call's function on a fresh copy of the value, and returns its result. */
+export function runChange({ change, valueEncoding }: UpdateCall, found: VersionedValue | undefined): unknown {
+  const value = change(found && decode(valueEncoding, found))
+  if (value === null) throw new LevelError('LEVEL_INVALID_VALUE', 'Value cannot be null; use del() to delete a key')
+  if (!isThenable(value)) return value
+  // Nobody else would handle its rejection.
+  if (value instanceof Promise) value.catch(() => {})
+  throw badRequest('the function of update() must not be async; use transaction() if it has to wait')
+}
+
+/** The call's own expiry, or else the one that the entry has. */
+export function lifetimeOf({ putOptions: { ttl, expiresAt } }: UpdateCall, kept: TimeToLive): TimeToLive {
+  if (ttl !== undefined) return { ttl }
+  return expiresAt === undefined ? kept : { expiresAt }
+}
+
+export function expiryOf(found: VersionedValue | undefined): TimeToLive {
+  return found?.expiresAt === undefined ? {} : { expiresAt: expiryMs(found.expiresAt) }
+}
+
+function decode(encoding: Encoding, { value }: VersionedValue): unknown {
+  try {
+    return encoding.decode(formatValue(value, encoding.format))
+  } catch (cause) {
+    throw new LevelError('LEVEL_DECODE_ERROR', 'Could not decode value', cause)
+  }
+}
+
+function isThenable(value: unknown): boolean {
+  return typeof (value as PromiseLike<unknown> | undefined)?.then === 'function'
+}

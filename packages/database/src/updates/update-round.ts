@@ -1,0 +1,203 @@
+import { Cancellation, hasCode, type Key, promised, type Version } from '@cordillera/base'
+import type { Mutation, VersionedValue } from '@cordillera/ranges'
+import { runTransaction, type TransactionChange, TransactionView } from '@cordillera/router'
+import { fencingOf } from '../coordination/fencing.js'
+import { ownBytesOf } from '../level/formats.js'
+import { hasFunctions, type Level } from '../level/guarded-level.js'
+import { AbortError } from '../level/level-error.js'
+import { parseWriteOptions, type TimeToLive } from '../options/write-options.js'
+import { type Call, type DatabaseStore, getAt, type WriteOperation } from '../store/database-store.js'
+import { LazyView, type LazyViewDeps, type Viewed } from '../transactions/lazy-view.js'
+import { hostOf } from '../transactions/transaction.js'
+import { TransactionScope } from '../transactions/transaction-scope.js'
+import { abort } from '../waiting.js'
+import { expiryOf, lifetimeOf, runChange, type UpdateCall } from './update-call.js'
+
+/** The view of a transaction, through which a round runs hooks. */
+export type HookedView = Viewed & Pick<Level, 'put'>
+
+export interface RoundDeps extends LazyViewDeps<HookedView> {
+  readonly store: DatabaseStore
+  /** When the calls were made, which starts their deadline. */
+  readonly sinceMs: number
+  /** Waits for the earlier reads of the keys that hooks have added. */
+  afterEarlierReads(keys: readonly Key[]): Promise<void>
+}
+
+/** What one call came to. It counts only once the round's write has succeeded. */
+export type Outcome =
+  | { readonly kind: 'written'; readonly value: unknown; readonly events: readonly (() => void)[] }
+  | { readonly kind: 'unchanged' }
+  | { readonly kind: 'failed'; readonly error: unknown }
+
+const NO_EVENTS: readonly never[] = []
+
+/**
+ * One read and one write of a key, on behalf of several calls of `update`. Their functions run one
+ * after the other on a buffer, as if each call were a `get` and a `put` in the same transaction.
+ */
+export class UpdateRound {
+  /** The outcomes of the latest attempt. It has skipped the calls that were aborted. */
+  readonly outcomes = new Map<UpdateCall, Outcome>()
+  readonly #deps: RoundDeps
+  readonly #calls: readonly UpdateCall[]
+  readonly #key: Key
+  /** Only if a call has a signal. */
+  readonly #cancellation: Cancellation | undefined
+  readonly #call: Call
+  /** True once the latest attempt has come as far as its write. */
+  hasTriedToWrite = false
+
+  /** The calls have the same key and the same `while`. */
+  constructor(deps: RoundDeps, calls: readonly UpdateCall[]) {
+    this.#deps = deps
+    this.#calls = calls
+    this.#key = calls[0]!.storedKey
+    this.#cancellation = calls.some(({ cancellation }) => cancellation) ? new Cancellation() : undefined
+    this.#call = { sinceMs: deps.sinceMs, cancellation: this.#cancellation }
+  }
+
+  /** Call this once all calls are aborted. */
+  abort(): void {
+    if (this.#cancellation !== undefined) abort(this.#cancellation)
+  }
+
+  /**
+   * Reads the key and writes it on the condition that it still has that version, which takes two
+   * requests. Returns the new version, or undefined if no call wrote anything.
+   */
+  async runConditionally(): Promise<Version | undefined> {
+    const found = await getAt(this.#deps.store, this.#key, 0, (entry) => entry, this.#call)
+    const ifVersion = found?.version ?? 0
+    const get = async () => found
+    const view = new TransactionView({ at: ifVersion, isolation: 'snapshot', get, scan: this.#deps.store.scan })
+    await this.#apply(view)
+    const change = view.end()
+    return change && this.#commit(change, () => this.#writeIf(ifVersion, change.mutations))
+  }
+
+  /** Takes one request more, but a transaction reserves its key if it keeps losing. */
+  async runAsTransaction(): Promise<Version | undefined> {
+    const { store } = this.#deps
+    const transactions = store.transactions!
+    let isFirst = true
+    const openSnapshot = () => {
+      // Later attempts follow an answer of the cluster, so they get a deadline of their own.
+      const call = isFirst ? this.#call : { cancellation: this.#cancellation }
+      isFirst = false
+      return transactions.openSnapshot(call)
+    }
+    const fencing = fencingOf(this.#calls[0]!, store.source)
+    const host = hostOf({ ...transactions, openSnapshot }, fencing, this.#cancellation)
+    let version: Version | undefined
+    const commit = async (change: TransactionChange): Promise<Version> => {
+      version = await this.#commit(change, () => host.commit(change, { cancellation: this.#cancellation }))
+      return version
+    }
+    await runTransaction({ ...host, commit }, 'snapshot', (view) => this.#apply(view))
+    return version
+  }
+
+  async #apply(view: TransactionView): Promise<void> {
+    this.outcomes.clear()
+    this.hasTriedToWrite = false
+    let found: VersionedValue | undefined = await view.get(this.#key)
+    let lifetime = expiryOf(found)
+    let hooked: { readonly lazy: LazyView<HookedView>; readonly scope: TransactionScope } | undefined
+    for (const call of this.#calls) {
+      if (call.cancellation?.isAborted) continue
+      try {
+        const value = runChange(call, found)
+        if (value === undefined) {
+          this.outcomes.set(call, { kind: 'unchanged' })
+          continue
+        }
+        const own = lifetimeOf(call, lifetime)
+        if (isObserved(call.level)) {
+          hooked ??= this.#openView(view)
+          await hooked.lazy.tx.put(call.key, value, { ...call.putOptions, ...own, sublevel: call.level })
+          // A hook may have changed the value.
+          found = await view.get(this.#key)
+        } else found = this.#buffer(view, ownBytesOf(call.valueEncoding.encode(value)), own)
+        lifetime = own
+        this.outcomes.set(call, { kind: 'written', value, events: hooked?.scope.takeEvents() ?? NO_EVENTS })
+      } catch (error) {
+        this.outcomes.set(call, { kind: 'failed', error })
+      }
+    }
+    if (hooked !== undefined) await hooked.lazy.close()
+  }
+
+  #buffer(view: TransactionView, value: Uint8Array, lifetime: TimeToLive): VersionedValue {
+    view.write(this.#key, value, parseWriteOptions(lifetime))
+    return { value, version: 0 }
+  }
+
+  /** Unlike the database itself, a view takes writes while the database closes. */
+  #openView(view: TransactionView) {
+    const scope = new TransactionScope(this.#deps.db, this.#deps.store.clock)
+    return { lazy: new LazyView(this.#deps, view, scope), scope }
+  }
+
+  #writeIf(ifVersion: Version, mutations: readonly Mutation[]): Promise<Version> {
+    const { store } = this.#deps
+    const key = this.#key
+    const writes = mutations.map(
+      (mutation): WriteOperation => ({
+        key: mutation.key,
+        value: mutation.kind === 'put' ? mutation.value : undefined,
+        ttlMs: mutation.guard?.ttlMs,
+        expiresAt: mutation.guard?.expiresAt,
+        ifVersion: mutation.key === key ? ifVersion : undefined,
+      }),
+    )
+    // A hook may have moved the write to another key.
+    if (!writes.some((write) => write.key === key)) writes.push({ key, value: undefined, isCheck: true, ifVersion })
+    const [only] = writes
+    if (writes.length > 1 || only?.value === undefined) return store.write(writes, undefined, this.#call)
+    return promised<Version>((done) =>
+      store.put(key, only.value!, (error, version) => done(error, version ?? 0), only, this.#call),
+    )
+  }
+
+  /**
+   * Sends the write, unless it contains the change of an aborted call. An abort also withdraws a
+   * write that has not left the process, and the other calls then start over. A write that has left
+   * goes on for their sake, and only the aborted call ends with `OUTCOME_UNKNOWN`.
+   */
+  async #commit({ mutations }: TransactionChange, send: () => Promise<Version>): Promise<Version> {
+    const shared = this.#cancellation
+    const added = mutations.map(({ key }) => key).filter((key) => key !== this.#key)
+    if (added.length > 0) {
+      const free = this.#deps.afterEarlierReads(added)
+      await (shared?.race(free) ?? free)
+    }
+    this.hasTriedToWrite = true
+    if (shared === undefined) return send()
+    const writers = this.#calls.filter((call) => this.outcomes.get(call)?.kind === 'written')
+    if (writers.some(({ cancellation }) => cancellation?.isAborted)) throw new AbortError()
+    let waiting = writers.length
+    const answers = writers.map(({ cancellation }) => {
+      const answer = cancellation?.beginWrite(() => {
+        if (--waiting > 0 && shared.mayHaveWritten) answer!(true)
+        else abort(shared)
+      })
+      return answer
+    })
+    let mayHaveWritten = true
+    try {
+      return await shared.race(send())
+    } catch (error) {
+      mayHaveWritten = hasCode(error, 'OUTCOME_UNKNOWN')
+      throw error
+    } finally {
+      for (const answer of answers) answer?.(mayHaveWritten)
+    }
+  }
+}
+
+/** True if a hook or a listener would see a `put` on this level. */
+function isObserved(level: Level | null | undefined): boolean {
+  if (!level) return false
+  return hasFunctions(level.hooks.prewrite) || level.listenerCount('write') > 0 || isObserved(level.parent)
+}

@@ -1,0 +1,109 @@
+import { Buffer } from 'node:buffer'
+import { badRequest, type Cancellation, Deferred, type Key } from '@cordillera/base'
+import { fencingOf } from '../coordination/fencing.js'
+import { type Level, reported, SCOPE, startWrite } from '../level/guarded-level.js'
+import { notOpen } from '../level/not-open.js'
+import { checkOptions, OPTIONS } from '../options/call-options.js'
+import { parseWriteOptions } from '../options/write-options.js'
+import { type DatabaseStore, getAt } from '../store/database-store.js'
+import type { OrderedCalls } from '../store/ordered-calls.js'
+import type { LazyViewDeps } from '../transactions/lazy-view.js'
+import { noteWrite } from '../transactions/outer-writes.js'
+import { afterOpening, withCancellation } from '../waiting.js'
+import { expiryOf, lifetimeOf, runChange, type UpdateCall, type Updated, type UpdateOptions } from './update-call.js'
+import { UpdateLines } from './update-lines.js'
+import type { HookedView } from './update-round.js'
+
+type Options = UpdateOptions<unknown, unknown>
+
+/** The private parts of a database that `update` needs. */
+export interface UpdateHost extends LazyViewDeps<HookedView> {
+  readonly db: Level & LazyViewDeps<HookedView>['db']
+  readonly calls: OrderedCalls
+  opened(): DatabaseStore
+  levelOf(sublevel: unknown): Level
+  storedKeyOf(key: unknown, options: Options): Key
+  syncIf<Result>(sync: boolean | undefined, write: Promise<Result>): Promise<Result>
+}
+
+/** Implements `Cordillera.update` for one database or transaction. */
+export class Updates {
+  readonly #host: UpdateHost
+  readonly #lines: UpdateLines
+
+  constructor(host: UpdateHost) {
+    const { db, prefix, createView } = host
+    this.#host = host
+    this.#lines = new UpdateLines(host.calls, { db, prefix, createView })
+  }
+
+  update(key: unknown, change: UpdateCall['change'], given: Options | null | undefined): Promise<unknown> {
+    const { db, levelOf } = this.#host
+    return reported(db, async () => {
+      if (typeof change !== 'function') throw badRequest('the second argument of update() must be a function')
+      checkOptions('update()', OPTIONS.update, given)
+      // A getter, such as that of an `AbortController`, would not be copied.
+      const options = { ...given, signal: given?.signal }
+      this.#check(options)
+      const level = levelOf(options.sublevel)
+      // A new sublevel defers its other calls, and this one must not overtake them.
+      const start = (cancellation?: Cancellation) =>
+        afterOpening(level, async () => this.#start(level, key, change, options, cancellation))
+      const { value, version } = await startWrite(db, 'update', key, options.signal, start)
+      if (version !== undefined) options.onVersion?.(version)
+      return value
+    })
+  }
+
+  #check({ ttl, expiresAt, onVersion, while: lock }: Options): void {
+    parseWriteOptions({ ttl, expiresAt })
+    if (onVersion !== undefined && typeof onVersion !== 'function') throw badRequest('onVersion must be a function')
+    if (this.#host.db[SCOPE] !== undefined && (onVersion !== undefined || lock !== undefined))
+      throw badRequest('inside a transaction, pass onVersion and while to transaction() instead')
+  }
+
+  #start(
+    level: Level,
+    key: unknown,
+    change: UpdateCall['change'],
+    options: Options,
+    cancellation: Cancellation | undefined,
+  ): Promise<Updated> {
+    const { db, opened, storedKeyOf, syncIf } = this.#host
+    const store = opened()
+    if (level.status !== 'open') throw notOpen(level)
+    const { signal: _signal, sublevel: _sublevel, onVersion: _onVersion, while: lock, sync, ...putOptions } = options
+    const storedKey = storedKeyOf(key, options)
+    const valueEncoding = level.valueEncoding(options.valueEncoding)
+    // The application may reuse its buffer once the call has returned.
+    const own = Buffer.isBuffer(key) ? Buffer.from(key) : key instanceof Uint8Array ? key.slice() : key
+    const call = { level, key: own, storedKey, change, valueEncoding, putOptions, while: lock, cancellation }
+    if (db[SCOPE] !== undefined) return syncIf(sync, this.#inTransaction(store, call))
+    store.assertWritable?.()
+    fencingOf(options, store.source)
+    noteWrite(storedKey)
+    return syncIf(sync, this.#lines.add(store, call))
+  }
+
+  /** A transaction has its own snapshot and buffer, so each call is a `get` and a `put`. */
+  async #inTransaction(store: DatabaseStore, call: UpdateCall): Promise<Updated> {
+    const { storedKey, cancellation } = call
+    const { calls } = this.#host
+    const ready = new Deferred<number>()
+    const turn = calls.beginUpdate(storedKey, ready.resolve)
+    let put: Promise<void>
+    let value: unknown
+    try {
+      await ready.promise
+      const found = await getAt(store, storedKey, 0, (entry) => entry, { cancellation })
+      value = runChange(call, found)
+      if (value === undefined) return { value }
+      const options = { ...call.putOptions, ...lifetimeOf(call, expiryOf(found)) }
+      put = calls.outOfOrder(() => call.level.put(call.key, value, withCancellation(options, cancellation)))
+    } finally {
+      turn.end()
+    }
+    await put
+    return { value }
+  }
+}
