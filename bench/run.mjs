@@ -4,6 +4,7 @@ import { commit } from './support/commit.mjs'
 /** `npm run bench -- [NAME] [options]` runs one benchmark. `--list` shows them all. */
 const BENCHMARKS = {
   etcd: 'puts and gets on three nodes, beside etcd if it is installed (the default)',
+  ycsb: 'YCSB and bank transfers, beside PostgreSQL, MongoDB and etcd if they are installed',
   embedded: 'open() against classic-level',
   latency: 'round trips per operation on a slow network, beside etcd',
   failover: 'how long writes wait when a node is killed or stops',

@@ -34,15 +34,7 @@ serveJobs({
 
   async measure(job, sendEvent) {
     const { run, counts } = OPERATIONS[job.operation]
-    const window = new MeasuringWindow()
-    const chain = async () => {
-      while (!window.hasClosed) {
-        const startedAt = performance.now()
-        await run()
-        window.record(performance.now() - startedAt)
-      }
-    }
-    const [figures] = await Promise.all([window.run(job, sendEvent), ...Array.from({ length: job.inFlight }, chain)])
+    const figures = await new MeasuringWindow().drive(run, job, sendEvent)
     return { ...figures, operations: figures.operations * counts }
   },
 })

@@ -30,6 +30,19 @@ export class MeasuringWindow {
     if (performance.now() < this.#endsAt) this.#latencies.record(ms)
   }
 
+  /** Like {@link run}, while it keeps `job.inFlight` calls going. It waits for the last of them. */
+  async drive(call, job, sendEvent) {
+    const chain = async () => {
+      while (!this.hasClosed) {
+        const startedAt = performance.now()
+        await call()
+        this.record(performance.now() - startedAt)
+      }
+    }
+    const [figures] = await Promise.all([this.run(job, sendEvent), ...Array.from({ length: job.inFlight }, chain)])
+    return figures
+  }
+
   async run({ leadInSeconds, seconds }, sendEvent) {
     await pause(leadInSeconds * 1_000)
     sendEvent('opened')

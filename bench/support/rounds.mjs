@@ -13,7 +13,7 @@ export const ROUND_OPTIONS = {
 export const NOT_STEADY = 'NOT STEADY'
 
 /** A rate is still rising if its last rounds beat all earlier ones by more than this factor. */
-const RISE_MAX = 1.1
+export const RISE_MAX = 1.1
 const EARLIER_ROUNDS_MIN = 2
 
 /**

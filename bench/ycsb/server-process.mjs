@@ -1,0 +1,71 @@
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { closeSync, openSync, readFileSync } from 'node:fs'
+import { setTimeout as pause } from 'node:timers/promises'
+
+const START_TIMEOUT_MS = 60_000
+
+const servers = []
+// This must run before the handler that deletes the data.
+process.prependListener('exit', () => {
+  for (const server of servers) server.kill()
+})
+
+/** Returns the version that a program prints, or undefined if it is not installed. */
+export function versionOf(program) {
+  try {
+    return /\d+(\.\d+)+/.exec(execFileSync(program, ['--version'], { stdio: 'pipe' }).toString())?.[0]
+  } catch {
+    return undefined
+  }
+}
+
+/** A server of another database, which gets `signal` when the benchmark exits. */
+export class ServerProcess {
+  #child
+  #exited
+  #signal
+
+  constructor(program, args, { logPath, signal, ...options }) {
+    this.logPath = logPath
+    const output = openSync(logPath, 'a')
+    this.#child = spawn(program, args, { stdio: ['ignore', output, output], ...options })
+    closeSync(output)
+    this.#exited = once(this.#child, 'exit')
+    this.#signal = signal
+    servers.push(this)
+  }
+
+  /** Polls until `isReady` resolves to true. It may reject while the server starts. */
+  async waitUntil(isReady) {
+    const deadlineMs = performance.now() + START_TIMEOUT_MS
+    while (!(await isReady().catch(() => false))) {
+      if (this.#child.exitCode !== null || performance.now() > deadlineMs) {
+        throw new Error(`${this.#child.spawnfile} did not start\n${readFileSync(this.logPath, 'utf8').slice(-2_000)}`)
+      }
+      await pause(200)
+    }
+  }
+
+  /** Includes the children, running or ended, because PostgreSQL has one for each connection. */
+  cpuSeconds() {
+    const { pid } = this.#child
+    const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []
+    return [pid, ...children].reduce((sum, each) => sum + cpuSecondsWithEndedChildren(each), 0)
+  }
+
+  kill() {
+    this.#child.kill(this.#signal)
+    return this.#exited
+  }
+}
+
+function cpuSecondsWithEndedChildren(pid) {
+  try {
+    const ticks = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ').at(-1).split(' ').slice(11, 15)
+    return ticks.reduce((sum, each) => sum + Number(each), 0) / 100
+  } catch {
+    // The process has just ended.
+    return 0
+  }
+}
