@@ -100,7 +100,14 @@ const scan = fc.record({
   meanwhile: maybe(operation),
 })
 const clear = fc.record({ kind: kind('clear'), ...place, range })
-const simple = fc.oneof(write, write, batch, batch, read, read, scan, scan, clear)
+/** The changes start together, so outside a transaction they share a write. */
+const update = fc.record({
+  kind: kind('update'),
+  ...place,
+  key,
+  changes: fc.array(kind('adds', 'adds', 'renews', 'declines', 'throws'), { minLength: 1, maxLength: 4 }),
+})
+const simple = fc.oneof(write, write, batch, batch, read, read, scan, scan, clear, update)
 const transaction = fc.record({
   kind: kind('transaction'),
   isolation: kind('snapshot', 'serializable'),
@@ -290,6 +297,8 @@ class Run {
         const cleared = select(view.data, call).map(([stored]) => [stored, undefined] as const)
         return this.#apply(view, new Map(cleared), undefined)
       }
+      case 'update':
+        return this.#update(view, call)
       case 'transaction':
         return this.#transact(call)
       case 'add':
@@ -310,6 +319,40 @@ class Run {
       default:
         return call satisfies never
     }
+  }
+
+  async #update(view: View, call: Drawn<typeof update>): Promise<void> {
+    const { level, key } = call
+    const [db, sublevel] = receiverOf(view, call)
+    const stored = storedKeyOf(level, key)
+    const writes: Writes = new Map()
+    let entry = view.data.get(stored)
+    let version: number | undefined
+    const listener = view.attempt ? {} : { onVersion: (given: number) => (version = given) }
+    view.attempt?.reads.add(stored)
+    const checks = call.changes.map((change, i) => {
+      const before = entry && decodeValue(level, entry)
+      const value = JSON.stringify({ n: i, after: entry?.value.length })
+      const isWrite = change === 'adds' || change === 'renews'
+      if (isWrite) {
+        entry = { value, version: undefined, days: change === 'renews' ? EXPIRIES.ttl.days : entry?.days }
+        writes.set(stored, entry)
+        if (level === 'users')
+          writes.set(storedKeyOf('index', key), { value: 'indexed', version: undefined, days: undefined })
+      }
+      const result = isWrite ? decodeValue(level, { value }) : undefined
+      const run = (old: unknown): unknown => {
+        expect(old).toEqual(before)
+        if (change === 'throws') throw new Error(change)
+        return result
+      }
+      const options = { ...sublevel, ...listener, ...(change === 'renews' && EXPIRIES.ttl.options) }
+      const updated = db.update(keyOf(level, key), run, options)
+      return change === 'throws' ? expect(updated).rejects.toThrow(/^throws$/) : expect(updated).resolves.toEqual(result)
+    })
+    await Promise.all(checks)
+    if (writes.size > 0 && view.attempt === undefined) expect(version).toBeGreaterThan(this.#version)
+    this.#apply(view, writes, version)
   }
 
   /** Neither runs a hook. A touch changes the version and the expiry, and watches hear nothing. */

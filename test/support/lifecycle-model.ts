@@ -344,6 +344,7 @@ class Application {
       if (code === 'OUTCOME_UNKNOWN')
         return call.writes.size > 0 && !mustCancel && (controller.signal.aborted || mayGiveUp)
       if (code === 'UNAVAILABLE' || code === 'SNAPSHOT_EXPIRED') return mayGiveUp
+      if (code === 'TRANSACTION_CONFLICT' && what.startsWith('update')) return mayGiveUp
       if (code === 'TRANSACTION_CONFLICT' || code === ROLLED_BACK.code) return what.startsWith('transaction')
       return code === 'ok' && !mustCancel
     }
@@ -450,16 +451,19 @@ class Application {
   }
 
   #write(): void {
-    const kind = this.#oneOf(['single', 'single', 'single', 'batch', 'chained', 'add', 'clear'] as const)
+    const kind = this.#oneOf(['single', 'single', 'single', 'batch', 'chained', 'add', 'clear', 'update'] as const)
     const operations = this.#drawOperations(kind === 'batch' || kind === 'chained' ? 3 : 1)
     if (kind === 'add') operations[0] = { level: 'nested', key: `counter-${this.#writes}`, value: 1 }
     if (kind === 'clear') operations[0] = { level: 'root', key: this.#oldKeys.pop() ?? 'a', value: undefined }
-    const { level, key } = operations[0]!
-    const hasKey = kind !== 'clear' && this.#chance(0.4)
+    if (kind === 'update' && operations[0]!.value === undefined)
+      operations[0] = { level: 'users', key: this.#oneOf(SHARED_KEYS), value: LEVELS.users.valueOf(this.#writes) }
+    const { level, key, value } = operations[0]!
+    const hasKey = kind !== 'clear' && kind !== 'update' && this.#chance(0.4)
     const idempotency = hasKey ? { idempotencyKey: `${this.#seed}-${this.#writes}` } : {}
     const send = ({ options: signal }: Running): Promise<unknown> => {
       const options = { ...signal, ...idempotency }
       if (kind === 'add') return this.#levels[level].add(key, 1, options).then((sum) => assert.equal(sum, 1))
+      if (kind === 'update') return this.#levels[level].update(key, () => value, options)
       if (kind === 'clear') return this.#db.clear({ gte: key, lte: key, ...options })
       return writeTo(this.#levels, kind, operations, options)
     }
@@ -571,7 +575,7 @@ function writesOf(kind: string, operations: readonly Operation[]): Entries {
   const writes: Entries = new Map()
   for (const { level, key, value } of operations) {
     writes.set(LEVELS[level].prefix + key, storedValueOf(level, value))
-    if (level === 'users' && kind === 'single')
+    if (level === 'users' && (kind === 'single' || kind === 'update'))
       writes.set(`!index!${key}`, value === undefined ? value : `of ${(value as { id: number }).id}`)
   }
   return writes

@@ -277,6 +277,15 @@ links.add('a')
 links.add(bytes, 1, { keyEncoding: 'buffer' })
 // @ts-expect-error
 links.add({ a: 1 })
+typeOf(await links.update('a', (old) => old ?? link)).is<Link>()
+typeOf(await links.update('a', (old) => old)).is<Link | undefined>()
+links.update(bytes, (old) => old ?? link, { keyEncoding: 'buffer' })
+// @ts-expect-error
+links.update('a', () => 42)
+// @ts-expect-error
+links.update('a', async () => link)
+// @ts-expect-error
+links.update('a', () => link, { idempotencyKey })
 links.touch(bytes, ttl, { keyEncoding: 'buffer' })
 // @ts-expect-error
 links.touch(42, ttl)

@@ -20,6 +20,7 @@ import { spanHoldMutants } from './span-holds.mjs'
 import { staleReadMutants } from './stale-read.mjs'
 import { stateMutants } from './state.mjs'
 import { transactionMutants } from './transaction.mjs'
+import { updateMutants } from './update.mjs'
 import { upgradeMutants } from './upgrade.mjs'
 import { watchMutants } from './watch.mjs'
 
@@ -62,6 +63,7 @@ export const mutants = [
   ...etcdKvMutants,
   ...backupMutants,
   ...coordinationMutants,
+  ...updateMutants,
   ...etcdMutants,
   {
     name: 'read-without-confirmation',

@@ -15,6 +15,7 @@ import { LockClients } from './workloads/lock-clients.js'
 import { OrderClients } from './workloads/order-clients.js'
 import { SleepingClients } from './workloads/sleeping-clients.js'
 import { TransactionClients } from './workloads/transaction-clients.js'
+import { UpdateClients } from './workloads/update-clients.js'
 import { WatchClients } from './workloads/watch-clients.js'
 import { Workload } from './workloads/workload.js'
 
@@ -108,7 +109,8 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   const etcd = options.etcd && new EtcdClients(cluster, options.etcd, clockRateMax)
   const order = options.order && new OrderClients(cluster, options.order)
   const cutOff = options.hasCutOffClients ? new CutOffClients(cluster) : undefined
-  const groups = [workload, etcd ?? locks ?? invariants, bank, transactions, watches, order, cutOff].filter(
+  const updates = (etcd ?? locks) ? undefined : new UpdateClients(cluster)
+  const groups = [workload, etcd ?? locks ?? invariants, bank, transactions, watches, order, cutOff, updates].filter(
     (group) => group !== undefined,
   )
   const sleepers = new SleepingClients(cluster)
@@ -143,6 +145,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     if (!(await clock.runUntil(isIdle, locks ? LOCKS_MS : 10_000))) violations.push('an operation was never answered')
     if (etcd !== undefined) await cluster.settle(etcd.check(), ETCD_MS)
     else await cluster.settle((locks ?? invariants).check(), locks ? LOCKS_MS : 10_000)
+    if (updates !== undefined) await cluster.settle(updates.check(), 10_000)
     bank?.check()
     if (transactions !== undefined) await cluster.settle(transactions.check(LIVENESS_MS), LIVENESS_MS + 1_000)
     workload.check()
