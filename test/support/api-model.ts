@@ -348,7 +348,9 @@ class Run {
       }
       const options = { ...sublevel, ...listener, ...(change === 'renews' && EXPIRIES.ttl.options) }
       const updated = db.update(keyOf(level, key), run, options)
-      return change === 'throws' ? expect(updated).rejects.toThrow(/^throws$/) : expect(updated).resolves.toEqual(result)
+      return change === 'throws'
+        ? expect(updated).rejects.toThrow(/^throws$/)
+        : expect(updated).resolves.toEqual(result)
     })
     await Promise.all(checks)
     if (writes.size > 0 && view.attempt === undefined) expect(version).toBeGreaterThan(this.#version)

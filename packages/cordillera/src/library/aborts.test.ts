@@ -17,6 +17,7 @@ const WRITES: Call[] = [
   (db, options) => db.sublevel('s').put('a', 'new', options),
   (db, options) => db.add('n', 1, options),
   (db, options) => db.touch('a', 1, options),
+  (db, options) => db.update('a', () => 'new', options),
   (db, options) => db.batch([put('a'), put('z')], options),
   (db, options) => db.batch().put('a', 'new').write(options),
   (db, options) => db.clear(options),

@@ -23,6 +23,7 @@ const CALLS: ((db: Cordillera, options: { signal: AbortSignal }) => Promise<unkn
   (db, options) => db.batch([{ type: 'del', key: 'k' }], options),
   (db, options) => db.add('n', 1, options),
   (db, options) => db.touch('k', 1_000, options),
+  (db, options) => db.update('k', () => 'v', options),
   (db, options) => db.clear(options),
   (db, options) => db.iterator(options).all(),
   (db, options) => db.sublevel('s').values(options).all(),

@@ -12,6 +12,7 @@ const PUT = { type: 'put', key: 'k', value: 'v' } as const
 const WRITES: Record<string, (db: Cordillera, options: Options) => Promise<unknown>> = {
   put: (db, options) => db.put('k', 'v', options),
   touch: (db, options) => db.touch('k', 60_000, options),
+  update: (db, options) => db.update('k', () => 'v', options),
   del: (db, options) => db.del('k', options),
   'del with onVersion': (db, options) => db.del('k', { ...options, onVersion: () => {} }),
   add: (db, options) => db.add('n', 1, options),

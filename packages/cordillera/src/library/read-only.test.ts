@@ -67,6 +67,7 @@ it('refuses every kind of write with LEVEL_READONLY', async () => {
     () => db.sublevel('s').put('a', '2'),
     () => db.add('a'),
     () => db.touch('a', 1_000),
+    () => db.update('a', () => '2'),
     () => db.clear({ prefix: 'absent' }),
     () => db.transaction((tx) => tx.put('a', '2')),
     () => db.compactRange('a', 'z'),

@@ -62,6 +62,7 @@ it.each<[string, (options: object) => Promise<unknown>]>([
   ['del', (options) => db.del('k', options)],
   ['add', (options) => db.add('k', 1, options)],
   ['touch', (options) => db.touch('k', 1, options)],
+  ['update', (options) => db.update('k', () => 'v', options)],
   ['batch', (options) => db.batch(puts('k'), options)],
   ['clear', (options) => db.clear(options)],
 ])('%s rejects, and never throws, for a foreign sublevel or an aborted signal', async (_, call) => {

@@ -25,4 +25,3 @@ export function manifestOf(deps: Kind | undefined) {
   if (deps.scope) return TRANSACTION_MANIFEST
   return deps.isRemote ? REMOTE_MANIFEST : deps.isStandalone ? STANDALONE_MANIFEST : MANIFEST
 }
-

@@ -25,6 +25,7 @@ const DEFERRED: Call[] = [
   (level) => level.clear(),
   (level) => level.add('n'),
   (level) => level.touch('k', 1_000),
+  (level) => level.update('k', () => 'v'),
   (level) => level.iterator().next(),
   (level) => level.keys().nextv(1),
   (level) => level.values().all(),

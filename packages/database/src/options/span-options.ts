@@ -11,4 +11,3 @@ export interface PrefixOptions<K> extends SpanOptions<K> {
 }
 
 export type SpanArguments<K> = [start: K, end: K, options?: SpanOptions<K> | undefined] | [options: PrefixOptions<K>]
-
