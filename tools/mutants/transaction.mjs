@@ -180,8 +180,8 @@ export const transactionMutants = [
     name: 'aborted-write-is-sent',
     row: 'rule: an aborted write that has not left the process is never sent',
     file: 'packages/router/src/dispatch/withdrawal.ts',
-    find: 'cancellation.beginWrite(() => dispatcher.abandon([onAnswer]))',
-    put: 'cancellation.beginWrite(() => endWrite(false))',
+    find: '() => dispatcher.abandon([onAnswer]),',
+    put: '() => endWrite(false),',
     test: 'packages/cordillera/src/library/aborts',
   },
   {

@@ -774,10 +774,11 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     const open = () => ownSnapshot(this.#calls.openSnapshot(span, cancellation, [span]))
     const snapshot = borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : open())
     const scope = this[SCOPE]
-    const read: DatabaseStore['scan'] = (plan) => store.scan(plan, { cancellation })
-    const scan: DatabaseStore['scan'] = (plan) =>
-      traced(this, 'scan', undefined, () => (scope ? scope.wait(read(plan)) : read(plan)))
-    const deps = { store: { scan }, prefix: this.#span.start, span, snapshot, cancellation }
+    const scan: DatabaseStore['scan'] = (plan, call) => {
+      const read = () => store.scan(plan, { sinceMs: call?.sinceMs, cancellation })
+      return traced(this, 'scan', undefined, () => (scope ? scope.wait(read()) : read()))
+    }
+    const deps = { store: { scan, clock: store.clock }, prefix: this.#span.start, span, snapshot, cancellation }
     return new DatabaseIterator(this, options, deps)
   }
 

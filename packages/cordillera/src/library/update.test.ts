@@ -3,7 +3,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { type Simulation, simulate } from '../simulate.js'
 
-const append = (text: string) => (old = '') => old + text
+const append =
+  (text: string) =>
+  (old = '') =>
+    old + text
 const codeOf = (call: Promise<unknown>) => call.catch(({ code }) => code)
 const inCluster = (scenario: (sim: Simulation) => Promise<void>) =>
   simulate({ seeds: '1', nodes: 1, ranges: 1, faults: [] }, scenario)
@@ -30,13 +33,19 @@ it('an abort at any moment tells the truth, and does not affect a call that shar
     await db.put('warm', 'up')
     const codes = new Set<unknown>()
     const triggers = [queueMicrotask, setImmediate, ...[1, 2, 4].map((ms) => (run: () => void) => setTimeout(run, ms))]
-    for (const [i, trigger] of [...triggers, ...triggers.map((one) => (run: () => void) => afterMicrotasks(() => one(run)))].entries()) {
+    for (const [i, trigger] of [
+      ...triggers,
+      ...triggers.map((one) => (run: () => void) => afterMicrotasks(() => one(run))),
+    ].entries()) {
       const controller = new AbortController()
       const change = (old = ''): string => {
         trigger(() => controller.abort())
         return `${old}a`
       }
-      const [code, other] = await Promise.all([codeOf(db.update(`k${i}`, change, controller)), db.update(`k${i}`, append('b'))])
+      const [code, other] = await Promise.all([
+        codeOf(db.update(`k${i}`, change, controller)),
+        db.update(`k${i}`, append('b')),
+      ])
       codes.add(code)
       expect([other, await db.get(`k${i}`)]).toEqual(code === 'LEVEL_ABORTED' ? ['b', 'b'] : ['ab', 'ab'])
     }
@@ -71,7 +80,11 @@ it('an update under a lost lock fails alone', () =>
     const lock = await session.lock('name')
     expect(await db.update('k', append('a'), { while: lock })).toBe('a')
     await lock.release()
-    const calls = [db.update('k', append('b')), db.update('k', append('c'), { while: lock }), db.update('k', append('d'))]
+    const calls = [
+      db.update('k', append('b')),
+      db.update('k', append('c'), { while: lock }),
+      db.update('k', append('d')),
+    ]
     expect(await Promise.all(calls.map(codeOf))).toEqual(['ab', 'LOCK_LOST', 'abd'])
     await session.close()
   }))

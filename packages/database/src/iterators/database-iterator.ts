@@ -27,7 +27,7 @@ export interface IteratorOptions {
 }
 
 export interface IteratorDeps {
-  readonly store: Pick<DatabaseStore, 'scan'>
+  readonly store: Pick<DatabaseStore, 'scan' | 'clock'>
   /** The keyspace prefix, which is stripped from returned keys. */
   readonly prefix: string
   readonly span: KeySpan

@@ -4,7 +4,8 @@ import { isEmptySpan } from '../options/key-span.js'
 import type { DatabaseStore } from '../store/database-store.js'
 
 export interface PageReaderOptions {
-  readonly store: Pick<DatabaseStore, 'scan'>
+  /** With a clock, the wait for the snapshot counts against the deadline of the first page. */
+  readonly store: Pick<DatabaseStore, 'scan'> & Partial<Pick<DatabaseStore, 'clock'>>
   readonly span: KeySpan
   readonly reverse: boolean
   readonly values: boolean
@@ -91,10 +92,11 @@ export class PageReader {
     const { store, reverse, values, pageEntries, version } = this.#options
     const limit = Math.min(this.#options.limit - this.#entriesRead, Math.max(wanted, this.#pageEntries))
     if (limit <= 0) return NOTHING
+    const call = { sinceMs: store.clock?.now() }
     const at = await version()
     const { start, end } = this.#remaining
     const plan: ScanPlan = { start, end, reverse, values, limit, bytesMax: PAGE_BYTES_MAX, at }
-    const { entries, more } = await store.scan(plan)
+    const { entries, more } = await store.scan(plan, call)
     if (seekCount !== this.#seekCount) return NOTHING
     // Otherwise a `clear` would delete foreign keys, or an iterator would never end.
     const isInside =

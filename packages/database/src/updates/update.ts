@@ -98,8 +98,9 @@ export class Updates {
       const found = await getAt(store, storedKey, 0, (entry) => entry, { cancellation })
       value = runChange(call, found)
       if (value === undefined) return { value }
-      const options = { ...call.putOptions, ...lifetimeOf(call, expiryOf(found)) }
-      put = calls.outOfOrder(() => call.level.put(call.key, value, withCancellation(options, cancellation)))
+      const lifetime = lifetimeOf(call, expiryOf(found))
+      const options: object = withCancellation({ ...call.putOptions, ...lifetime }, cancellation)
+      put = calls.outOfOrder(() => call.level.put(call.key, value, options))
     } finally {
       turn.end()
     }

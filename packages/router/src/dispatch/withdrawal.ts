@@ -4,13 +4,14 @@ import type { PageSource } from '../scans/read-ahead.js'
 import type { PageResult } from './batch.js'
 
 type Dispatcher = Pick<PageSource, 'abandon'>
+type WriteDispatcher = Dispatcher & { mayHaveProposed(done: Done<Version>): boolean }
 
 /**
  * Returns the callback for a write that can make its call take effect. An abort takes the write out
  * of its queue, and the write's answer then tells the caller whether it may have been applied.
  */
 export function withdrawableWrite(
-  dispatcher: Dispatcher,
+  dispatcher: WriteDispatcher,
   cancellation: Cancellation | undefined,
   done: Done<Version>,
 ): Done<Version> {
