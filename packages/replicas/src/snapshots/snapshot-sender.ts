@@ -29,6 +29,8 @@ interface Stream {
   /** A lower bound on the snapshot's index, or 0 before it is opened. */
   index: LogIndex
   isPumping?: boolean
+  /** When the sender began to read the next chunk, if it is doing so. */
+  readingSince?: number | undefined
   isOver?: boolean
   /** Time of the last reply or offer. */
   heardAt: number
@@ -46,6 +48,12 @@ interface Follower {
 
 /** A cancelled snapshot starts again from the beginning, so a silent receiver gets a long time. */
 const IDLE_TIMEOUT_MS = 60_000
+/**
+ * How long the sender keeps the receiver waiting while it reads one chunk. The first and the last
+ * verify all tables of the range, and a new attempt would do so again. The limit exists because
+ * a stalled disk must not block the receiver's other snapshots for ever.
+ */
+const READ_MS_MAX = 180_000
 /** An offer is repeated this often, well within {@link IDLE_TIMEOUT_MS}. */
 const OFFER_MS = 5_000
 /**
@@ -71,8 +79,8 @@ export const REPAIR_BYTES_PER_SEC_MIN = 32 << 20
  * Streams snapshots to peers that cannot catch up from the log, one stream per peer.
  *
  * The sender repeats its offer until it may send a chunk, and only then opens the snapshot.
- * While a chunk waits for the rate limit or the link, the offer doubles as a keep-alive. However
- * the stream ends, Raft goes back to probing the peer.
+ * While a chunk waits for the disk, the rate limit or the link, the offer doubles as a keep-alive.
+ * However the stream ends, Raft goes back to probing the peer.
  */
 export class SnapshotSender {
   readonly #shared: StoreContext
@@ -191,8 +199,10 @@ export class SnapshotSender {
     for (const stream of [...this.#streams.values()]) this.#end(stream)
   }
 
-  #isHeldUp({ release, node, id }: Stream): boolean {
-    return release !== undefined || this.#shared.links.isWaiting?.(node, 'chunks', id) === true
+  #isHeldUp({ readingSince, release, node, id }: Stream): boolean {
+    const { clock, links } = this.#shared
+    if (readingSince !== undefined && clock.now() - readingSince < READ_MS_MAX) return true
+    return release !== undefined || links.isWaiting?.(node, 'chunks', id) === true
   }
 
   #mayWait({ replica, peer }: Stream): boolean {
@@ -244,11 +254,12 @@ export class SnapshotSender {
           isBackground: !this.#isRepair(stream),
         })
       }
-      const snapshot = await stream.opening
+      const snapshot = await this.#whileReading(stream, stream.opening)
       stream.index = snapshot.head.index
       while (stream.credits > 0 && !stream.isOver) {
         const priority = this.#isRepair(stream) ? 'repair' : 'normal'
-        const chunk = await this.#shared.stateStore.background.run(priority, () => snapshot.next())
+        const reading = this.#shared.stateStore.background.run(priority, () => snapshot.next())
+        const chunk = await this.#whileReading(stream, reading)
         if (chunk === undefined) return
         await this.#hold(stream, chunk.length)
         await this.#deliver(stream, { kind: 'snapshot-chunk', streamId: stream.id, chunk })
@@ -263,6 +274,13 @@ export class SnapshotSender {
     } finally {
       stream.isPumping = false
     }
+  }
+
+  async #whileReading<T>(stream: Stream, reading: Promise<T>): Promise<T> {
+    stream.readingSince = this.#shared.clock.now()
+    const result = await reading
+    stream.readingSince = undefined
+    return result
   }
 
   async #hold(stream: Stream, bytes: number): Promise<void> {

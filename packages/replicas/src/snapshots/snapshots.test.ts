@@ -247,6 +247,21 @@ describe('a lagging follower', () => {
     await untilEqual(stores, range, leader, laggard)
   })
 
+  it('waits for a sender that needs long to verify its tables, but not for a stalled one', async () => {
+    const { stores, range, leader, laggard } = await withLaggard()
+    const { snapshots } = leader.stateStore
+    const open = snapshots.open.bind(snapshots)
+    let attempts = 0
+    snapshots.open = async (replica) => {
+      await sleep(stores.clock, ++attempts === 1 ? 3_600_000 : 100_000)
+      return open(replica)
+    }
+    stores.rejoin(laggard.nodeId)
+    for (let minutes = 0; minutes < 6; minutes++) await stores.pass(60_000)
+    expect([attempts, laggard.replicas.counts.snapshotsInstalled]).toEqual([2, 1])
+    await untilEqual(stores, range, leader, laggard)
+  })
+
   it('needs only one snapshot if the sender flushes while opening it', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
     const open = leader.stateStore.snapshots.open.bind(leader.stateStore.snapshots)
