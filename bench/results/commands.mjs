@@ -1,5 +1,6 @@
 /** The commands whose figures the documents cite, most important first. */
 export const COMMANDS = [
+  'ycsb',
   'etcd --via client,http',
   'etcd --via grpc',
   'embedded --only put,batch,get,iterate --values random',

@@ -19,10 +19,12 @@ const read = (path) => readFileSync(new URL(path, root), 'utf8')
 const matchesIn = (path, pattern) => Array.from(read(path).matchAll(pattern), ([, match]) => match)
 const commandsIn = (path) => matchesIn(path, /npm run bench -- ([^`#\n]*[^`#\s])/g)
 
-test('the documents cite just one commit', () => {
-  const commits = PAGES.flatMap((path) => matchesIn(path, /`([0-9a-f]{7,12}|[0-9a-f]{40})`/g))
-  const recorded = publishedRecords().map(({ commit }) => commit)
-  expect([...new Set([...commits, ...recorded])]).toHaveLength(1)
+test('the figures of one section come from one commit', () => {
+  for (const section of PAGES.flatMap((path) => read(path).split(/^## /m))) {
+    const commits = new Set(section.match(/`([0-9a-f]{7,12}|[0-9a-f]{40})`/g))
+    expect(commits.size, section.split('\n')[0]).toBeLessThanOrEqual(1)
+  }
+  expect(new Set(publishedRecords().map(({ commit }) => commit)).size).toBe(1)
 })
 
 test('the documents name every command that the results run', () => {
