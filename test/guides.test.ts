@@ -77,6 +77,7 @@ test.each([
 test('"Read and write" prints what it says', async () => {
   expect(await follow('reading-and-writing.md')).toEqual([
     "cart:ada [ 'tea' ] expires\ncart:grace [ 'coffee' ] stays\n",
+    "{ likes: 1000 }\n{ likes: 1000, title: 'Hello' }\nundefined\n",
     'true\ntrue\n',
     '10\n10\n',
     'VERSION_MISMATCH\n7\n',
@@ -85,7 +86,11 @@ test('"Read and write" prints what it says', async () => {
 })
 
 test('"Transactions, versions and ordering" prints what it says', async () => {
-  expect(await follow('transactions.md')).toEqual(['[ 30, 70 ]\n', 'VERSION_MISMATCH\nHello!\n'])
+  expect(await follow('transactions.md')).toEqual([
+    '[ 30, 70 ]\n',
+    expect.stringMatching(/^(\{ attempts: 2, conflicts: 1, waitedMs: [\d.]+ \}\n){2}$/),
+    'VERSION_MISMATCH\nHello!\n',
+  ])
 })
 
 test('"The data directory" ships a read-only copy', async () => {
