@@ -252,9 +252,10 @@ export const transactionMutants = [
     name: 'holder-keeps-its-keys-for-ever',
     row: 'rule: a transaction that awaits another one on its key does not deadlock',
     file: 'packages/router/src/interactive/run-transaction.ts',
-    find: 'const limit = place?.limitHold()',
-    put: 'const limit = place?.limitHold()\n  limit?.cancel()',
+    find: 'let limit = place?.limitHold(expectedMs)',
+    put: 'let limit = place?.limitHold(expectedMs)\n  limit?.cancel()',
     test: 'packages/simulator/src/scenarios/contended-transactions',
+    title: 'a holder may await a transaction on its own key',
   },
   {
     name: 'stopped-line-keeps-its-waiters',
@@ -263,6 +264,7 @@ export const transactionMutants = [
     find: 'this.#dismiss(waitersOf(line))',
     put: 'this.#dismiss([])',
     test: 'packages/simulator/src/scenarios/contended-transactions',
+    title: 'in an outage, a line ends after two deadlines',
   },
   {
     name: 'resolved-in-the-future',

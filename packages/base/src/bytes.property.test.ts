@@ -57,6 +57,12 @@ describe('ByteWriter and ByteReader', () => {
     )
   })
 
+  it('keep the integers around every power of two', () => {
+    const values = Array.from({ length: 53 }, (_, bits) => [2 ** bits - 1, 2 ** bits, 2 ** bits + 1]).flat()
+    for (const value of [...values, Number.MAX_SAFE_INTEGER])
+      expect(new ByteReader(new ByteWriter().varint(value).take()).varint()).toBe(value)
+  })
+
   it('refuse integers above 53 bits', () => {
     expect(() => new ByteReader(Uint8Array.of(255, 255, 255, 255, 255, 255, 255, 255)).u53()).toThrow('53 bits')
     expect(() => new ByteReader(Uint8Array.of(255, 255, 255, 255, 255, 255, 255, 127)).varint()).toThrow('53 bits')

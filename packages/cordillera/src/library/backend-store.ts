@@ -94,9 +94,10 @@ export class BackendStore implements DatabaseStore {
     get: (key, at, call) => this.#getAt(key, at, call),
     scan: (plan, call) => this.scan(plan, call),
     commit: (change, call) => rejectNativeWrites(change.mutations) ?? this.#commit(change, call),
-    // Counts as an operation, so that the process stays alive between two attempts.
+    // Counts as an operation, so that the process stays alive between two attempts. It skips the
+    // window's queue, where a burst could use up the time for retries.
     backOff: (tries, sinceMs) =>
-      this.#run([], 0, 'other', () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
+      this.#run([], 0, 'urgent', () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
     newPlace: (call) =>
       this.#backend.node.router.lines.newPlace({
         cancellation: call?.cancellation,

@@ -51,6 +51,23 @@ it('a member does not count the unread page of a closed iterator as a failed req
   }
 })
 
+it('a transaction spends none of its time for retries in a full window', async () => {
+  const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
+  const backend = await startStandaloneNode(path)
+  const store = new BackendStore(backend, backend.stop)
+  const burstBytes = 2 ** 40
+  backend.window.enter(burstBytes, () => {})
+  try {
+    const pause = store.transactions.backOff(0, backend.clock.now())
+    expect(backend.window.hasQueue).toBe(false)
+    expect(await pause).toBe(true)
+  } finally {
+    backend.window.leave(burstBytes)
+    await store.close()
+    await rm(path, { recursive: true, force: true })
+  }
+})
+
 it('an error in a timer stops a client, but not the application', async () => {
   const { clock, failure, stop } = await startClient(['127.0.0.1:1'])
   onTestFinished(stop)

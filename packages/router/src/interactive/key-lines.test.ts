@@ -34,6 +34,17 @@ it('a waiter for two keys is passed only so often', async () => {
   expect(passes).toBe(66)
 })
 
+it('a waiter that is far back in one line does not keep its other key idle', async () => {
+  holding('busy')
+  waiting(['busy'])
+  waiting(['busy', 'quiet'])
+  for (let i = 0; i < 200; i++) {
+    const next = waiting(['quiet'])
+    expect(await next.outcome()).toBe(true)
+    next.place.release()
+  }
+})
+
 it('a holder keeps its place when it writes a new key', async () => {
   const holder = holding('count', 'item 1')
   const next = waiting(['count', 'item 2'])

@@ -5,12 +5,14 @@ import { CONFLICT_TIMEOUT_MS } from '../limits.js'
 /** A transaction lines up for at most this many of its keys, so that a large one stays cheap. */
 export const LINED_KEYS_MAX = 64
 /**
- * How often the first in a line may be passed while it waits for another key. In strict order, most
+ * How often a waiter may be passed before its free keys stay idle for it. In strict order, most
  * keys would lie idle.
  */
 const PASSES_MAX = 64
 /** A free key is offered to this many waiters, so that the cost does not grow with the line. */
 const OFFERS_MAX = 64
+/** The longest that a function or a commit holds its keys. One hold alone must not stop a line. */
+const HOLD_MS_MAX = CONFLICT_TIMEOUT_MS - RESERVATION_MS_MAX
 
 export interface WaitLimits {
   readonly cancellation?: Cancellation | undefined
@@ -53,7 +55,7 @@ interface Waiter {
  * - Lines are advisory. The commit checks for conflicts as always.
  * - A waiter holds nothing, and gets all its keys at once. So waiters cannot deadlock.
  * - The oldest waiter is first in all its lines, and is passed only so often. So none starves.
- * - Every hold ends: calls to the cluster have deadlines, and a function has a time limit.
+ * - Every hold ends: calls to the cluster have deadlines, and functions and commits have limits.
  * - If a holder fails after its line has stood still for long, all waiters go on without the keys.
  *   So they meet an outage together, instead of one after the other.
  */
@@ -167,7 +169,7 @@ export class Place {
     this.#options = options
   }
 
-  /** True once a function has lost the keys to its time limit. */
+  /** True once an attempt has lost the keys to its time limit. */
   get hasOverrun(): boolean {
     return this.#hasOverrun
   }
@@ -219,10 +221,14 @@ export class Place {
     return whileWaiting?.(waiting) ?? waiting
   }
 
-  /** Limits how long a function holds the keys, because it may await one of their waiters. */
-  limitHold(): Timer | undefined {
+  /**
+   * Limits how long a function or a commit holds the keys, because it may wait for one of their
+   * waiters. A slow one gets twice its expected time, or the maximum if that is unknown.
+   */
+  limitHold(expectedMs = HOLD_MS_MAX): Timer | undefined {
     if (!this.#isHolder) return undefined
-    return this.#lines.clock.after(RESERVATION_MS_MAX, () => {
+    const holdMs = Math.min(Math.max(2 * expectedMs, RESERVATION_MS_MAX), HOLD_MS_MAX)
+    return this.#lines.clock.after(holdMs, () => {
       this.#hasOverrun = true
       this.release()
     })
@@ -247,7 +253,12 @@ export class Place {
 }
 
 function isOpenTo({ isHeld, first }: Line, waiter: Waiter | undefined): boolean {
-  return !isHeld && (first === undefined || first.waiter === waiter || first.waiter.passes < PASSES_MAX)
+  return !isHeld && (first === undefined || first.waiter === waiter || !isDue(first.waiter))
+}
+
+/** While a waiter is far back in one line, it would keep its other keys idle for nothing. */
+function isDue({ passes, links }: Waiter): boolean {
+  return passes >= PASSES_MAX && links.every(({ before }) => before === undefined)
 }
 
 function hold(line: Line, waiter: Waiter | undefined): void {

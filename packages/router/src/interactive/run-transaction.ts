@@ -48,6 +48,8 @@ export interface TransactionCounts {
 interface Attempt {
   readonly ticket: Ticket | undefined
   readonly place: Place | undefined
+  /** How long the previous attempt took, or 0. */
+  readonly expectedMs: number
   /** Set when the function has returned, and has written something. */
   ended?: { readonly change: TransactionChange; readonly atMs: number }
   /** The commit was not sent, because its keys have a line. */
@@ -75,9 +77,10 @@ export async function runTransaction<Result>(
   let reservation: Reservation | undefined
   let tries = 0
   let waits = 0
+  let expectedMs = 0
   try {
     for (;;) {
-      const attempt: Attempt = { ticket: reservation?.ticket, place }
+      const attempt: Attempt = { ticket: reservation?.ticket, place, expectedMs }
       const startMs = host.now()
       let plan: ReservationPlan | undefined
       counts.attempts++
@@ -91,11 +94,13 @@ export async function runTransaction<Result>(
         reservation?.release()
         reservation = undefined
         sinceMs ??= host.now()
+        expectedMs = host.now() - startMs
         // Luck cannot beat a line, and further tries would only take time from the holder.
         if (metReservation(error)) tries = Math.max(tries, TRIES_UNRESERVED - 1)
         if (!attempt.hasYielded) tries++
         plan = host.reserve && planReservation(attempt, tries - TRIES_UNRESERVED, startMs, host.now())
-        if (attempt.hasYielded || attempt.ended === undefined) place?.release()
+        // A slow function cannot reserve its keys and may lose again, so the others go first.
+        if (attempt.hasYielded || !isQuick(attempt, startMs)) place?.release()
         if (!(await host.backOff(plan !== undefined || attempt.hasYielded ? 0 : tries - 1, sinceMs))) throw error
       }
       if (attempt.ended === undefined || place?.hasOverrun) {
@@ -125,9 +130,9 @@ async function runOnce<Result>(
   act: (view: TransactionView) => Promise<Result>,
   attempt: Attempt,
 ): Promise<Result> {
-  const { ticket, place } = attempt
+  const { ticket, place, expectedMs } = attempt
   const snapshot = await host.openSnapshot()
-  const limit = place?.limitHold()
+  let limit = place?.limitHold(expectedMs)
   try {
     const view = new TransactionView({
       at: snapshot.version,
@@ -145,6 +150,8 @@ async function runOnce<Result>(
       attempt.hasYielded = true
       throw transactionConflict(undefined)
     }
+    // A commit may follow earlier calls of its database, and one of those may wait in this line.
+    limit = place?.limitHold()
     await host.commit(ticket === undefined ? change : { ticket, ...change })
     return result
   } finally {
@@ -155,20 +162,29 @@ async function runOnce<Result>(
 
 /** `earlier` counts the transaction's reservations, and is negative while it relies on luck. */
 function planReservation(
-  { ended }: Attempt,
+  attempt: Attempt,
   earlier: number,
   startMs: number,
   nowMs: number,
 ): ReservationPlan | undefined {
+  const { ended } = attempt
   // If the function outlasts every reservation, one would only delay the other writers.
-  if (ended === undefined || earlier < 0 || ended.atMs - startMs >= RESERVATION_MS_MAX) return undefined
+  if (ended === undefined || earlier < 0 || !isQuick(attempt, startMs)) return undefined
   const holdMs = (2 * (nowMs - startMs) + SLACK_MS) * 2 ** earlier
   return { change: ended.change, holdMs: Math.min(Math.ceil(holdMs), RESERVATION_MS_MAX) }
 }
 
+/** True if the function has returned its writes within the time of a reservation. */
+function isQuick({ ended }: Attempt, startMs: number): boolean {
+  return ended !== undefined && ended.atMs - startMs < RESERVATION_MS_MAX
+}
+
 /** A reservation covers reads too. Lining up for those lets only one waiter poll their leader. */
 function keysOf({ mutations, reads }: TransactionChange, withReads: boolean): Key[] {
-  const keys = mutations.slice(0, LINED_KEYS_MAX).map(({ key }) => key)
+  // A large transaction usually writes its busy key first or last, such as the total of new rows.
+  const half = LINED_KEYS_MAX / 2
+  const lined = mutations.length > LINED_KEYS_MAX ? [...mutations.slice(0, half), ...mutations.slice(-half)] : mutations
+  const keys = lined.map(({ key }) => key)
   if (!withReads) return keys
   for (const { start } of reads.slice(0, LINED_KEYS_MAX)) keys.push(start)
   return [...new Set(keys)].slice(0, LINED_KEYS_MAX)

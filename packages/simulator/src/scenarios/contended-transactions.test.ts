@@ -199,6 +199,61 @@ it('a long line of one router fails no transaction, and runs each twice', async 
   expect([attempts, await until(increment(node, [LEFT]))]).toEqual([99, 51])
 })
 
+it.for([1_000, 3_000, 7_000])('a line of functions that take %i ms fails no transaction', async (thinkMs) => {
+  const outcomes = await all(20, () => increment(node, [LEFT], thinkMs))
+  expect([failuresOf(outcomes), await until(increment(node, [LEFT]))]).toEqual([[], 21])
+})
+
+it('a slow holder that loses to other writers lets its line go first', async () => {
+  let quick: Promise<number> | undefined
+  let attempts = 0
+  const slow = async (view: TransactionView): Promise<void> => {
+    if (++attempts === 2) quick = increment(node, [LEFT]).then(() => attempts)
+    view.write(LEFT, Buffer.from('0'))
+    await sleep(clock, 3_000)
+    if (attempts < 4) await put(node, LEFT)
+  }
+  await until(transact(node, slow))
+  expect(await until(quick!)).toBe(2)
+})
+
+it('large transactions line up for a busy key that they write last', async () => {
+  let attempts = 0
+  const outcomes = await all(5, (i) =>
+    transact(node, async (view) => {
+      attempts++
+      for (let row = 0; row < 70; row++) view.write(`${LEFT} ${i} ${row}`, Buffer.from('row'))
+      view.write(LEFT, Buffer.from('total'))
+      await sleep(clock, 100)
+    }),
+  )
+  expect([failuresOf(outcomes), attempts]).toEqual([[], 9])
+})
+
+it('functions that throw in line do not fail the others', async () => {
+  const outcomes = await all(60, (i) => {
+    let attempts = 0
+    return transact(node, async (view) => {
+      view.write(LEFT, Buffer.from('0'))
+      await sleep(clock, 1_000)
+      if (++attempts > 1 && i % 20 > 0) throw Object.assign(new Error('sold out'), { code: 'SOLD_OUT' })
+    })
+  })
+  expect(new Set(failuresOf(outcomes))).toEqual(new Set(['SOLD_OUT']))
+})
+
+it('a line of serializable scans that each insert a key fails no transaction', async () => {
+  const plan = { start: RIGHT, end: `${RIGHT}~`, reverse: false, limit: 10_000, bytesMax: 1 << 20, values: false }
+  const insert = (i: number) => async (view: TransactionView) => {
+    const { entries } = await view.scan(plan)
+    await sleep(clock, 500)
+    view.write(`${RIGHT}${i}`, Buffer.from('0'))
+    return entries.length
+  }
+  const outcomes = await all(40, (i) => transact(node, insert(i), 'serializable'))
+  expect(failuresOf(outcomes)).toEqual([])
+})
+
 it('long lines of several routers fail no transaction', async () => {
   const outcomes = await all(30, (i) => increment(cluster.machines[i % 3]!.node!, [LEFT], 500))
   expect([failuresOf(outcomes), await until(increment(node, [LEFT]))]).toEqual([[], 31])
