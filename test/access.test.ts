@@ -161,6 +161,19 @@ test('a grant of its prefix covers a sublevel', SLOW, async () => {
   expect(await carts.keys({ reverse: true }).all()).toEqual([])
 })
 
+test('an update needs a write grant, and a denied one does not fail those that wait with it', SLOW, async () => {
+  await change({ action: 'grant', role: 'notes', access: 'write', keyspace: 'wiki', prefix: 'note' })
+  await change({ action: 'grant', role: 'notes', access: 'read', keyspace: 'wiki', prefix: 'rules' })
+  await issueToken('nina', 'notes')
+  const [admin, nina] = [client('wiki'), client('wiki', 'nina')]
+  const append = (key: string, text: string) => codeOf(nina.update(key, (old = '') => old + text))
+  const denied = await Promise.all([append('rules', 'a'), append('rules', 'b'), append('secret', 'a')])
+  expect(denied).toEqual(Array(3).fill('PERMISSION_DENIED'))
+  nina.hooks.prewrite.add(({ value }, batch) => value.endsWith('!') && batch.add({ type: 'put', key: 'rules', value }))
+  expect(await Promise.all([...'a!b'].map((text) => append('note', text)))).toEqual(['ok', 'PERMISSION_DENIED', 'ok'])
+  expect(await admin.iterator().all()).toEqual([['note', 'ab']])
+})
+
 /** Without a user, it uses the admin certificate. */
 async function ask(user: string | undefined, method: string, path: string, body?: object, headers = {}) {
   const login = user && { tlsDir, headers: { ...headers, authorization: `Bearer ${tokenOf(user)}` } }

@@ -291,6 +291,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * Passes the value of a key to `change`, stores the result, and resolves with it. No concurrent
    * write is lost, because `change` runs again if another one came first. So keep it free of side
    * effects. Calls that wait for the same key share one read and one write, and thus one version.
+   * That version belongs to the last of their results, so do not use it as `ifVersion`.
    *
    * `change` gets its own copy of the value, or undefined for an absent key. If it returns
    * undefined or throws, this call writes nothing. It must not be async (`BAD_REQUEST`) or return

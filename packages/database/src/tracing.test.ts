@@ -57,3 +57,14 @@ it('reports each operation once, with its error and within its transaction', asy
     'shop transaction',
   ])
 })
+
+it('reports each update that shares a write, and the calls of its function within it', async () => {
+  const { db } = fakeDatabase()
+  await db.open()
+  const ended = listen()
+  const reads: Promise<unknown>[] = []
+  const change = () => `${reads.push(db.get('other'))}`
+  await Promise.allSettled([db.update('k', change), db.update('k', () => null as never)])
+  await Promise.all(reads)
+  expect(ended.sort()).toEqual(['shop update get other', 'shop update k', 'shop update k LEVEL_INVALID_VALUE'])
+})

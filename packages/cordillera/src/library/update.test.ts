@@ -73,6 +73,13 @@ it('an entry that expires before the write counts as absent', () =>
     expect(await db.getEntry('k')).not.toHaveProperty('expiresAt')
   }))
 
+it('a call does not build on a value that the one before it has expired', () =>
+  inCluster(async (sim) => {
+    const db = sim.connect()
+    const calls = [db.update('k', append('a'), { expiresAt: 1 }), db.update('k', append('b'))]
+    expect([await Promise.all(calls), await db.get('k')]).toEqual([['a', 'b'], 'b'])
+  }))
+
 it('an update under a lost lock fails alone', () =>
   inCluster(async (sim) => {
     const db = sim.connect()

@@ -122,3 +122,10 @@ it('keeps one waiter for each of many clears of one span', () => {
   write('last', 'k')
   expect(holds.flatMap(({ waiters }) => waiters)).toHaveLength(1_000)
 })
+
+it('frees a key whose first update ends after a long chain of aborted ones', () => {
+  const [first, ...aborted] = Array.from({ length: 20_000 }, () => order.beginUpdate('k', false, () => {}))
+  for (const hold of aborted) order.endUpdate(hold)
+  order.endUpdate(first!)
+  expect(order.isFree('k')).toBe(true)
+})

@@ -154,19 +154,21 @@ class KeyHolds extends Map<Key, KeyHold> {
       former.open++
       return former
     }
-    const hold: KeyHold = { key, open: 1, waiters: undefined }
+    const hold: KeyHold = { key, open: 1, waiters: undefined, next: undefined }
     this.set(key, hold)
     if (former === undefined) return hold
     // A later write must wait for both holds.
     hold.open++
-    former.waiters!.push(() => this.end(hold))
+    former.next = hold
     return hold
   }
 
-  end(hold: KeyHold): void {
-    if (--hold.open > 0) return
-    if (this.get(hold.key) === hold) this.delete(hold.key)
-    if (hold.waiters !== undefined) for (const waiter of hold.waiters) waiter()
+  /** Uses a loop, because any number of later holds may be waiting only for this one. */
+  end(first: KeyHold): void {
+    for (let hold: KeyHold | undefined = first; hold !== undefined && --hold.open === 0; hold = hold.next) {
+      if (this.get(hold.key) === hold) this.delete(hold.key)
+      if (hold.waiters !== undefined) for (const waiter of hold.waiters) waiter()
+    }
   }
 }
 
@@ -175,6 +177,8 @@ export interface KeyHold {
   readonly key: Key
   open: number
   waiters: (() => void)[] | undefined
+  /** The key's next hold, which counts this one as open. */
+  next: KeyHold | undefined
 }
 
 export interface SpanHold extends KeySpan {

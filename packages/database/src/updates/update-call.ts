@@ -1,5 +1,7 @@
+import type { AsyncResource } from 'node:async_hooks'
 import { badRequest, type Cancellation, type Key, type Version } from '@cordillera/base'
 import { expiryMs, type VersionedValue } from '@cordillera/ranges'
+import type { ViewedValue } from '@cordillera/router'
 import type { WhileLocked } from '../coordination/fencing.js'
 import { type Encoding, formatValue } from '../level/formats.js'
 import type { Level } from '../level/guarded-level.js'
@@ -32,8 +34,8 @@ export interface UpdateOptions<K, V> extends CallOptions<K, V>, VersionListener,
 export interface UpdateCall {
   /** The database or sublevel that the call is meant for. */
   readonly level: Level
-  /** The key as the application gave it, for hooks and listeners. */
-  readonly key: unknown
+  /** Returns the key as the application gave it, for hooks and listeners. */
+  key(): unknown
   readonly storedKey: Key
   readonly change: Updater<unknown>
   readonly valueEncoding: Encoding
@@ -41,6 +43,8 @@ export interface UpdateCall {
   readonly putOptions: TimeToLive
   readonly while: WhileLocked['while']
   readonly cancellation: Cancellation | undefined
+  /** The caller's `AsyncLocalStorage` context, in which its function, hooks and listeners run. */
+  readonly context: AsyncResource
 }
 
 export interface Updated {
@@ -61,12 +65,10 @@ export function runChange({ change, valueEncoding }: UpdateCall, found: Versione
 }
 
 /** The call's own expiry, or else the one that the entry has. */
-export function lifetimeOf({ putOptions: { ttl, expiresAt } }: UpdateCall, kept: TimeToLive): TimeToLive {
+export function lifetimeOf({ putOptions: { ttl, expiresAt } }: UpdateCall, found: ViewedValue | undefined): TimeToLive {
   if (ttl !== undefined) return { ttl }
-  return expiresAt === undefined ? kept : { expiresAt }
-}
-
-export function expiryOf(found: VersionedValue | undefined): TimeToLive {
+  if (expiresAt !== undefined) return { expiresAt }
+  if (found?.ttlMs !== undefined) return { ttl: found.ttlMs }
   return found?.expiresAt === undefined ? {} : { expiresAt: expiryMs(found.expiresAt) }
 }
 

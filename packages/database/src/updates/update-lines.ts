@@ -27,7 +27,8 @@ interface Waiting {
 
 interface Line {
   readonly store: DatabaseStore
-  waiting: Waiting[]
+  /** In call order, including the calls of the running round. */
+  readonly waiting: Waiting[]
   running: { readonly round: UpdateRound; open: Set<Waiting> } | undefined
   isServed: boolean
   losses: number
@@ -73,17 +74,17 @@ export class UpdateLines {
     line.isServed = true
     // Lets the calls of one synchronous run share their first round.
     await undefined
-    for (let calls = takeRound(line); calls.length > 0; calls = takeRound(line)) await this.#run(line, calls)
+    for (let calls = nextRound(line); calls.length > 0; calls = nextRound(line)) await this.#run(line, calls)
     line.isServed = false
     if (line.waiting.length === 0 && this.#lines.get(key) === line) this.#lines.delete(key)
   }
 
   async #run(line: Line, calls: Waiting[]): Promise<void> {
     const { store } = line
-    const first = calls[0]!
+    const [first, last] = [calls[0]!, calls.at(-1)!]
     const startOf = (call: Waiting): number => Math.max(call.sinceMs!, line.movedAtMs)
     const sinceMs = startOf(calls.findLast((call) => startOf(call) <= startOf(first) + SAME_DEADLINE_MS)!)
-    const afterEarlierReads = (keys: readonly Key[]) => first.turn!.afterEarlierReads(keys)
+    const afterEarlierReads = (keys: readonly Key[]) => last.turn!.afterEarlierReads(keys)
     const round = new UpdateRound(
       { store, sinceMs, afterEarlierReads, ...this.#views },
       calls.map(({ update }) => update),
@@ -96,12 +97,11 @@ export class UpdateLines {
       line.losses = 0
       line.callsMax = Math.min(2 * line.callsMax, ROUND_CALLS_MAX)
       line.movedAtMs = store.clock.now()
-      calls.at(-1)!.turn!.noteProgress()
+      last.turn!.noteProgress()
       for (const call of calls) settle(call, round.outcomes.get(call.update), version)
     } catch (error) {
       const isToBlame = judge(line, round, calls, error, (call) => startOf(call) <= sinceMs)
       for (const call of calls) if (isToBlame(call) && !call.update.cancellation?.isAborted) fail(call, error)
-      line.waiting = calls.concat(line.waiting)
     } finally {
       line.running = undefined
     }
@@ -113,19 +113,21 @@ function newLine(store: DatabaseStore): Line {
   return { store, waiting: [], running: undefined, isServed: false, losses: 0, callsMax: ROUND_CALLS_MAX, movedAtMs }
 }
 
-/** Takes the calls at the front of the line that may start, and drops those that have ended. */
-function takeRound({ waiting, callsMax }: Line): Waiting[] {
+/**
+ * Drops the calls that have ended from the front of the line, and returns those that may start. An
+ * aborted call stays until it could have started, because later ones rely on its wait.
+ */
+function nextRound({ waiting, callsMax }: Line): Waiting[] {
   const calls: Waiting[] = []
-  let taken = 0
+  let ended = 0
   for (const call of waiting) {
     if (call.sinceMs === undefined || calls.length === callsMax) break
     if (!call.hasEnded) {
       if (calls.length > 0 && call.update.while !== calls[0]!.update.while) break
       calls.push(call)
-    }
-    taken++
+    } else if (calls.length === 0) ended++
   }
-  waiting.splice(0, taken)
+  waiting.splice(0, ended)
   return calls
 }
 
@@ -157,7 +159,8 @@ function settle(call: Waiting, outcome: Outcome | undefined, version: Version | 
   if (outcome === undefined) return
   try {
     if (outcome.kind === 'failed') throw outcome.error
-    if (outcome.kind === 'written' && !call.hasEnded) for (const emit of outcome.events) emit()
+    if (outcome.kind === 'written' && !call.hasEnded)
+      for (const emit of outcome.events) call.update.context.runInAsyncScope(emit)
     call.result.resolve(outcome.kind === 'written' ? { value: outcome.value, version: version! } : { value: undefined })
     end(call)
   } catch (error) {

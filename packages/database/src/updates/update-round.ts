@@ -1,17 +1,17 @@
 import { Cancellation, hasCode, type Key, promised, type Version } from '@cordillera/base'
-import type { Mutation, VersionedValue } from '@cordillera/ranges'
-import { runTransaction, type TransactionChange, TransactionView } from '@cordillera/router'
+import { type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { runTransaction, type TransactionChange, TransactionView, type ViewedValue } from '@cordillera/router'
 import { fencingOf } from '../coordination/fencing.js'
 import { ownBytesOf } from '../level/formats.js'
 import { hasFunctions, type Level } from '../level/guarded-level.js'
 import { AbortError } from '../level/level-error.js'
-import { parseWriteOptions, type TimeToLive } from '../options/write-options.js'
+import { parseWriteOptions } from '../options/write-options.js'
 import { type Call, type DatabaseStore, getAt, type WriteOperation } from '../store/database-store.js'
 import { LazyView, type LazyViewDeps, type Viewed } from '../transactions/lazy-view.js'
 import { hostOf } from '../transactions/transaction.js'
 import { TransactionScope } from '../transactions/transaction-scope.js'
 import { abort } from '../waiting.js'
-import { expiryOf, lifetimeOf, runChange, type UpdateCall } from './update-call.js'
+import { lifetimeOf, runChange, type UpdateCall } from './update-call.js'
 
 /** The view of a transaction, through which a round runs hooks. */
 export type HookedView = Viewed & Pick<Level, 'put'>
@@ -31,13 +31,18 @@ export type Outcome =
   | { readonly kind: 'failed'; readonly error: unknown }
 
 const NO_EVENTS: readonly never[] = []
+/**
+ * A round ends once its calls have handled this many bytes. Each call decodes and encodes the whole
+ * value without a pause, and its result stays in memory until the write has succeeded.
+ */
+const ROUND_BYTES_MAX = 4 << 20
 
 /**
  * One read and one write of a key, on behalf of several calls of `update`. Their functions run one
  * after the other on a buffer, as if each call were a `get` and a `put` in the same transaction.
  */
 export class UpdateRound {
-  /** The outcomes of the latest attempt. It has skipped the calls that were aborted. */
+  /** The outcomes of the latest attempt. Calls without one were aborted, or must wait another round. */
   readonly outcomes = new Map<UpdateCall, Outcome>()
   readonly #deps: RoundDeps
   readonly #calls: readonly UpdateCall[]
@@ -47,6 +52,8 @@ export class UpdateRound {
   readonly #call: Call
   /** True once the latest attempt has come as far as its write. */
   hasTriedToWrite = false
+  /** A hook has set the option `sync`. */
+  #wantsSync = false
 
   /** The calls have the same key and the same `while`. */
   constructor(deps: RoundDeps, calls: readonly UpdateCall[]) {
@@ -101,36 +108,43 @@ export class UpdateRound {
   async #apply(view: TransactionView): Promise<void> {
     this.outcomes.clear()
     this.hasTriedToWrite = false
-    let found: VersionedValue | undefined = await view.get(this.#key)
-    let lifetime = expiryOf(found)
+    let found = await view.get(this.#key)
     let hooked: { readonly lazy: LazyView<HookedView>; readonly scope: TransactionScope } | undefined
+    let bytes = 0
     for (const call of this.#calls) {
       if (call.cancellation?.isAborted) continue
+      const { context, level } = call
       try {
-        const value = runChange(call, found)
-        if (value === undefined) {
-          this.outcomes.set(call, { kind: 'unchanged' })
-          continue
-        }
-        const own = lifetimeOf(call, lifetime)
-        if (isObserved(call.level)) {
-          hooked ??= this.#openView(view)
-          await hooked.lazy.tx.put(call.key, value, { ...call.putOptions, ...own, sublevel: call.level })
-          // A hook may have changed the value.
+        const value = context.runInAsyncScope(runChange, undefined, call, found)
+        if (value === undefined) this.outcomes.set(call, { kind: 'unchanged' })
+        else {
+          const lifetime = lifetimeOf(call, found)
+          if (isObserved(level)) {
+            hooked ??= this.#openView(view)
+            const { tx } = hooked.lazy
+            const options = { ...call.putOptions, ...lifetime, sublevel: level }
+            await context.runInAsyncScope(() => tx.put(call.key(), value, options))
+          } else view.write(this.#key, ownBytesOf(call.valueEncoding.encode(value)), parseWriteOptions(lifetime))
+          // A hook may have changed the value or its expiry.
           found = await view.get(this.#key)
-        } else found = this.#buffer(view, ownBytesOf(call.valueEncoding.encode(value)), own)
-        lifetime = own
-        this.outcomes.set(call, { kind: 'written', value, events: hooked?.scope.takeEvents() ?? NO_EVENTS })
+          this.outcomes.set(call, { kind: 'written', value, events: hooked?.scope.takeEvents() ?? NO_EVENTS })
+          if (this.#seemsExpired(found, view)) break
+        }
       } catch (error) {
         this.outcomes.set(call, { kind: 'failed', error })
       }
+      bytes += found?.value.length ?? 0
+      if (bytes >= ROUND_BYTES_MAX) break
     }
+    this.#wantsSync = hooked?.scope.wantsSync === true
     if (hooked !== undefined) await hooked.lazy.close()
   }
 
-  #buffer(view: TransactionView, value: Uint8Array, lifetime: TimeToLive): VersionedValue {
-    view.write(this.#key, value, parseWriteOptions(lifetime))
-    return { value, version: 0 }
+  /** A later call must not build on a value that expires at once, so it asks the store again. */
+  #seemsExpired(written: ViewedValue | undefined, { at }: TransactionView): boolean {
+    if (written?.expiresAt === undefined || written.ttlMs !== undefined) return false
+    // The view has moved an earlier expiry to just after its own version.
+    return written.expiresAt <= Math.max(at + 1, this.#deps.store.clock.wallMs() * TIMESTAMPS_PER_MS)
   }
 
   /** Unlike the database itself, a view takes writes while the database closes. */
@@ -165,8 +179,13 @@ export class UpdateRound {
    * write that has not left the process, and the other calls then start over. A write that has left
    * goes on for their sake, and only the aborted call ends with `OUTCOME_UNKNOWN`.
    */
-  async #commit({ mutations }: TransactionChange, send: () => Promise<Version>): Promise<Version> {
+  async #commit({ mutations }: TransactionChange, write: () => Promise<Version>): Promise<Version> {
     const shared = this.#cancellation
+    const send = async (): Promise<Version> => {
+      const version = await write()
+      if (this.#wantsSync) await this.#deps.store.sync?.()
+      return version
+    }
     const added = mutations.map(({ key }) => key).filter((key) => key !== this.#key)
     if (added.length > 0) {
       const free = this.#deps.afterEarlierReads(added)

@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { Cancellation, CordilleraError, Deferred } from '@cordillera/base'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { describe, expect, test, vi } from 'vitest'
@@ -61,6 +62,28 @@ describe('one call', () => {
     expect(store.writes.at(-1)).toMatchObject([{ ttlMs: 70, expiresAt: undefined }])
   })
 
+  test('in a transaction keeps a ttl, which still counts from the commit', async () => {
+    const { db, store } = await opened()
+    const commit = vi.spyOn(store.transactions, 'commit')
+    await db.transaction((tx) => Promise.all([tx.put('k', 'a', { ttl: 70 }), tx.update('k', append('b'))]))
+    expect(commit.mock.calls[0]![0].mutations).toMatchObject([{ guard: { ttlMs: 70 } }])
+  })
+
+  test.each(['a listener', 'a transaction'])('keeps its key if the caller reuses the object, with %s', async (way) => {
+    const { db } = await opened()
+    const cells = db.sublevel<number[], string>('cells', { keyEncoding: 'json' })
+    const updateBoth = (level: typeof cells) => {
+      const key = [0]
+      const first = level.update(key, append('a'))
+      key[0] = 1
+      return Promise.all([first, level.update(key, append('b'))])
+    }
+    await cells.open()
+    if (way === 'a listener') cells.on('write', () => {})
+    await (way === 'a listener' ? updateBoth(cells) : cells.transaction(updateBoth))
+    expect(await cells.getMany([[0], [1]])).toEqual(['a', 'b'])
+  })
+
   test.each([
     { ifVersion: 1 },
     { idempotencyKey: 'a' },
@@ -83,6 +106,27 @@ describe('calls that wait for one key', () => {
     const results = await Promise.all([...'abc'].map((text) => db.update('k', append(text), { onVersion })))
     expect(results).toEqual(['a', 'ab', 'abc'])
     expect([get.mock.calls.length, store.writes.length, onVersion.mock.calls]).toEqual([1, 1, [[1], [1], [1]]])
+  })
+
+  test("run their functions, hooks and listeners in their own caller's context", async () => {
+    const { db } = await opened()
+    const user = new AsyncLocalStorage<string>()
+    const seen: string[] = []
+    db.hooks.prewrite.add(() => seen.push(`hook of ${user.getStore()}`))
+    db.on('write', () => seen.push(`event of ${user.getStore()}`))
+    const sign = (old = '') => old + user.getStore()
+    expect(await Promise.all([...'ab'].map((name) => user.run(name, () => db.update('k', sign))))).toEqual(['a', 'ab'])
+    expect(seen).toEqual(['hook of a', 'hook of b', 'event of a', 'event of b'])
+    user.disable()
+  })
+
+  test('take several rounds if the value is large', async () => {
+    const { db, store } = await opened()
+    const large = 'x'.repeat(1 << 20)
+    await db.put('k', large)
+    await Promise.all([...'0123456789'].map((digit) => db.update('k', append(digit))))
+    const tails = store.writes.map(([write]) => Buffer.from(write!.value!.subarray(large.length)).toString())
+    expect(tails).toEqual(['', '0123', '01234567', '0123456789'])
   })
 
   test('fail alone, and leak no mutation', async () => {
@@ -254,6 +298,20 @@ describe('the order of calls', () => {
     expect(await Promise.all([...reads, ...updates])).toEqual([undefined, undefined, 'a', 'a'])
   })
 
+  test('keeps an earlier clear from deleting the entry that a hook adds', async () => {
+    const { db, store } = await opened()
+    await db.put('index', 'old')
+    db.hooks.prewrite.add(({ value }, batch) => batch.add({ type: 'put', key: 'index', value }))
+    const slow = new Deferred()
+    const scan = store.scan.bind(store)
+    vi.spyOn(store, 'scan').mockImplementation((...args) => slow.promise.then(() => scan(...args)))
+    const calls = [db.update('k', append('a')), db.clear({ prefix: 'index' }), db.update('k', append('b'))]
+    await new Promise(setImmediate)
+    slow.resolve()
+    await Promise.all(calls)
+    expect(await db.get('index')).toBe('ab')
+  })
+
   test('does not make the commit of a transaction wait for an update', async () => {
     const { db, store } = await opened()
     const { held, release } = holdWrite(store, true)
@@ -283,6 +341,21 @@ describe('hooks and listeners', () => {
       ['k', 'AB', 'b', 1],
     ])
     expect(await index.keys().all()).toEqual(['Ab', 'a'])
+  })
+
+  test('may set an expiry, which later calls keep', async () => {
+    const { db, store } = await opened()
+    db.hooks.prewrite.add((operation) => operation.value === 'a' && Object.assign(operation, { ttl: 70 }))
+    await Promise.all([db.update('k', append('a')), db.update('k', append('b'))])
+    expect(store.writes).toMatchObject([[{ ttlMs: 70 }]])
+  })
+
+  test('may ask for a sync', async () => {
+    const { db, store } = await opened()
+    const { sync } = Object.assign(store, { sync: vi.fn(async () => {}) })
+    db.hooks.prewrite.add((operation) => Object.assign(operation, { sync: true }))
+    await db.update('k', append('a'))
+    expect(sync).toHaveBeenCalledTimes(1)
   })
 
   test('hear nothing of an attempt that lost', async () => {

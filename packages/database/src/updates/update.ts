@@ -1,6 +1,7 @@
-import { Buffer } from 'node:buffer'
+import { AsyncResource } from 'node:async_hooks'
 import { badRequest, type Cancellation, Deferred, type Key } from '@cordillera/base'
 import { fencingOf } from '../coordination/fencing.js'
+import { formatKey } from '../level/formats.js'
 import { type Level, reported, SCOPE, startWrite } from '../level/guarded-level.js'
 import { notOpen } from '../level/not-open.js'
 import { checkOptions, OPTIONS } from '../options/call-options.js'
@@ -10,7 +11,7 @@ import type { OrderedCalls } from '../store/ordered-calls.js'
 import type { LazyViewDeps } from '../transactions/lazy-view.js'
 import { noteWrite } from '../transactions/outer-writes.js'
 import { afterOpening, withCancellation } from '../waiting.js'
-import { expiryOf, lifetimeOf, runChange, type UpdateCall, type Updated, type UpdateOptions } from './update-call.js'
+import { lifetimeOf, runChange, type UpdateCall, type Updated, type UpdateOptions } from './update-call.js'
 import { UpdateLines } from './update-lines.js'
 import type { HookedView } from './update-round.js'
 
@@ -46,9 +47,11 @@ export class Updates {
       const options = { ...given, signal: given?.signal }
       this.#check(options)
       const level = levelOf(options.sublevel)
-      // A new sublevel defers its other calls, and this one must not overtake them.
-      const start = (cancellation?: Cancellation) =>
-        afterOpening(level, async () => this.#start(level, key, change, options, cancellation))
+      const start = (cancellation?: Cancellation) => {
+        const context = new AsyncResource('CordilleraUpdate')
+        // A new sublevel defers its other calls, and this one must not overtake them.
+        return afterOpening(level, async () => this.#start(key, options, { level, change, cancellation, context }))
+      }
       const { value, version } = await startWrite(db, 'update', key, options.signal, start)
       if (version !== undefined) options.onVersion?.(version)
       return value
@@ -63,21 +66,23 @@ export class Updates {
   }
 
   #start(
-    level: Level,
-    key: unknown,
-    change: UpdateCall['change'],
+    given: unknown,
     options: Options,
-    cancellation: Cancellation | undefined,
+    { level, change, cancellation, context }: Pick<UpdateCall, 'level' | 'change' | 'cancellation' | 'context'>,
   ): Promise<Updated> {
-    const { db, opened, storedKeyOf, syncIf } = this.#host
+    const { db, prefix, opened, storedKeyOf, syncIf } = this.#host
     const store = opened()
     if (level.status !== 'open') throw notOpen(level)
     const { signal: _signal, sublevel: _sublevel, onVersion: _onVersion, while: lock, sync, ...putOptions } = options
-    const storedKey = storedKeyOf(key, options)
+    const storedKey = storedKeyOf(given, options)
     const valueEncoding = level.valueEncoding(options.valueEncoding)
-    // The application may reuse its buffer once the call has returned.
-    const own = Buffer.isBuffer(key) ? Buffer.from(key) : key instanceof Uint8Array ? key.slice() : key
-    const call = { level, key: own, storedKey, change, valueEncoding, putOptions, while: lock, cancellation }
+    const key = (): unknown => {
+      if (typeof given !== 'object' || storedKeyOf(given, options) === storedKey) return given
+      // The application has reused its buffer or array since the call.
+      const encoding = level.keyEncoding(options.keyEncoding)
+      return encoding.decode(formatKey(storedKey, prefix.length + (level.prefix?.length ?? 0), encoding.format))
+    }
+    const call = { level, key, storedKey, change, valueEncoding, putOptions, while: lock, cancellation, context }
     if (db[SCOPE] !== undefined) return syncIf(sync, this.#inTransaction(store, call))
     store.assertWritable?.()
     fencingOf(options, store.source)
@@ -98,9 +103,8 @@ export class Updates {
       const found = await getAt(store, storedKey, 0, (entry) => entry, { cancellation })
       value = runChange(call, found)
       if (value === undefined) return { value }
-      const lifetime = lifetimeOf(call, expiryOf(found))
-      const options: object = withCancellation({ ...call.putOptions, ...lifetime }, cancellation)
-      put = calls.outOfOrder(() => call.level.put(call.key, value, options))
+      const options: object = withCancellation({ ...call.putOptions, ...lifetimeOf(call, found) }, cancellation)
+      put = calls.outOfOrder(() => call.level.put(call.key(), value, options))
     } finally {
       turn.end()
     }

@@ -14,7 +14,7 @@ import {
 } from '@cordillera/ranges'
 import { refuseBatch } from '../dispatch/refusals.js'
 import { ReadSet, type ReadSpan } from './read-set.js'
-import { coveredBy, WriteBuffer, type Written } from './write-buffer.js'
+import { coveredBy, type ViewedValue, WriteBuffer, type Written } from './write-buffer.js'
 
 export type Isolation = 'snapshot' | 'serializable'
 
@@ -60,7 +60,6 @@ export class TransactionView {
   readonly #deps: TransactionViewDeps
   readonly #reads = new ReadSet()
   readonly #buffer = new WriteBuffer()
-  readonly #lifetimes = new Map<Key, Lifetime>()
   #hasEnded = false
   #bytes = 0
 
@@ -77,7 +76,7 @@ export class TransactionView {
     return this.#buffer.snapshot()
   }
 
-  async get(key: Key, written?: Written, call?: ReadCall): Promise<VersionedValue | undefined> {
+  async get(key: Key, written?: Written, call?: ReadCall): Promise<ViewedValue | undefined> {
     if (this.#buffer.has(key, written)) return this.#buffer.get(key, written)
     const { at, isolation, get } = this.#deps
     const found = await get(key, at, call)
@@ -118,10 +117,8 @@ export class TransactionView {
     if (refusal !== undefined) throw refusal
     for (const [key, value, { ttlMs, expiresAt } = {}] of writes) {
       // A time to live counts from the commit. Until then, reads see it counted from the snapshot.
-      const expiry = expiryOfPut(this.at, ttlMs, expiresAt)
-      this.#buffer.set(key, value && withExpiry({ version: 0, value }, expiry))
-      if (expiry === undefined) this.#lifetimes.delete(key)
-      else this.#lifetimes.set(key, { ttlMs, expiresAt })
+      const written = value && withExpiry({ version: 0, value }, expiryOfPut(this.at, ttlMs, expiresAt))
+      this.#buffer.set(key, written && ttlMs !== undefined ? { ...written, ttlMs } : written)
     }
     this.#bytes = bytes
   }
@@ -134,10 +131,9 @@ export class TransactionView {
     if (this.#buffer.writes.size === 0) return undefined
     const mutations: Mutation[] = []
     for (const [key, { value: written }] of this.#buffer.writes) {
-      const lifetime = this.#lifetimes.get(key)
       if (written === undefined) mutations.push({ kind: 'delete', key })
-      else if (lifetime === undefined) mutations.push({ kind: 'put', key, value: written.value })
-      else mutations.push({ kind: 'put', key, value: written.value, ...guardedBy(lifetime) })
+      else if (written.expiresAt === undefined) mutations.push({ kind: 'put', key, value: written.value })
+      else mutations.push({ kind: 'put', key, value: written.value, ...guardedBy(lifetimeOf(written)) })
     }
     return { at: this.#deps.at, mutations, reads: this.#reads.spans }
   }
@@ -148,6 +144,10 @@ export class TransactionView {
     if (isolation === 'serializable') this.#reads.addSpan(coveredBy(plan, page), page.entries)
     return page
   }
+}
+
+function lifetimeOf({ ttlMs, expiresAt }: ViewedValue): Lifetime {
+  return ttlMs === undefined ? { expiresAt } : { ttlMs }
 }
 
 function bytesOf(key: Key, value: Uint8Array | undefined): number {

@@ -3,6 +3,12 @@ import type { ScanBounds, ScanEntry, ScanPage, Span, VersionedValue } from '@cor
 import { SortedMap } from './sorted-map.js'
 import { SpanSet } from './span-set.js'
 
+/** A value as a transaction sees it. */
+export interface ViewedValue extends VersionedValue {
+  /** Only for the transaction's own write. It counts from the commit, so `expiresAt` is an estimate. */
+  readonly ttlMs?: number
+}
+
 /** A transaction's writes at one moment. Only its `WriteBuffer` can read it. */
 export interface Written {
   /** How many keys had been written. */
@@ -16,7 +22,7 @@ interface BufferedWrite {
   /** How many keys were written before this key was first written. */
   readonly rank: number
   /** Has version 0. Undefined marks a delete. */
-  value: VersionedValue | undefined
+  value: ViewedValue | undefined
 }
 
 /**
@@ -36,11 +42,11 @@ export class WriteBuffer {
   readonly #unsorted = new Set<Key>()
 
   /** In the order of each key's first write. */
-  get writes(): ReadonlyMap<Key, { readonly value: VersionedValue | undefined }> {
+  get writes(): ReadonlyMap<Key, { readonly value: ViewedValue | undefined }> {
     return this.#writes
   }
 
-  set(key: Key, value: VersionedValue | undefined): void {
+  set(key: Key, value: ViewedValue | undefined): void {
     const earlier = this.#writes.get(key)
     if (earlier === undefined) this.#writes.set(key, { rank: this.#writes.size, value })
     else earlier.value = value
@@ -63,7 +69,7 @@ export class WriteBuffer {
     return write !== undefined && (written === undefined || write.rank < written.size)
   }
 
-  get(key: Key, written?: Written): VersionedValue | undefined {
+  get(key: Key, written?: Written): ViewedValue | undefined {
     if (written === undefined) return this.#writes.get(key)?.value
     const put = written.puts.floor(key)
     return put?.key === key ? put.value : undefined
