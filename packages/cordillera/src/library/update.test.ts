@@ -80,6 +80,23 @@ it('a call does not build on a value that the one before it has expired', () =>
     expect([await Promise.all(calls), await db.get('k')]).toEqual([['a', 'b'], 'b'])
   }))
 
+it.each(['a transaction', 'a hook'])('a clear between an update and %s on its key holds up neither', (writer) =>
+  inCluster(async (sim) => {
+    const db = sim.connect()
+    const session = db.session()
+    // While a lock is held, updates run as transactions, and so they line up for their keys.
+    await session.lock('name')
+    db.hooks.prewrite.add(({ key }, batch) => key === 'j' && batch.add({ type: 'put', key: 'k', value: 'later' }))
+    // The puts keep the rounds apart, so that the writer takes the key before the last of them.
+    const first = [...'abcd'].flatMap((text) => [db.put('k', 'P'), db.update('k', append(text))])
+    const cleared = db.clear({ prefix: 'k' })
+    const later = writer === 'a hook' ? db.update('j', append('c')) : db.transaction((tx) => tx.put('k', 'later'))
+    const ended = Promise.all([...first, cleared, later]).then(() => db.get('k'))
+    expect(await Promise.race([ended, sleep(10_000, 'deadlock')])).toBe('later')
+    await session.close()
+  }),
+)
+
 it('an update under a lost lock fails alone', () =>
   inCluster(async (sim) => {
     const db = sim.connect()
