@@ -832,7 +832,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       prefix: this.#span.start,
       createView: (store, scope) => this.#createView(store, scope),
       // An update that waits for this transaction's reservation must not hold up its commit.
-      afterEarlierReads: (...write) => this.#calls.afterEarlierReads(...write, { skipsUpdates: true }),
+      afterEarlierReads: (writes, cancellation, write, onClear) =>
+        this.#calls.afterEarlierReads(writes, cancellation, write, { skipsUpdates: true, onClear }),
       track: (call) => {
         const onEnd = (): number => this.#runningTransactions--
         this.#runningTransactions++

@@ -92,7 +92,7 @@ it.each(['a transaction', 'a hook'])('a clear between an update and %s on its ke
     const cleared = db.clear({ prefix: 'k' })
     const later = writer === 'a hook' ? db.update('j', append('c')) : db.transaction((tx) => tx.put('k', 'later'))
     const ended = Promise.all([...first, cleared, later]).then(() => db.get('k'))
-    expect(await Promise.race([ended, sleep(10_000, 'deadlock')])).toBe('later')
+    expect(await Promise.race([ended, sleep(1_500, 'stalled')])).toBe('later')
     await session.close()
   }),
 )

@@ -81,12 +81,16 @@ export class CallOrder {
     this.#waitFor(keys, skipped, start).begin()
   }
 
-  #waitFor(keys: Iterable<Key>, { skipsUpdates, lastClear = this.#clearsBegun }: Skipped, start: () => void): Wait {
+  #waitFor(keys: Iterable<Key>, skipped: Skipped, start: () => void): Wait {
+    const { skipsUpdates, lastClear = this.#clearsBegun, onClear } = skipped
     const wait = newWait(start)
     const spans = new Set<SpanHold | ClearHold>()
     for (const key of keys) {
       const clear = this.#clearOf(key)
-      if (clear !== undefined && clear.hold.number <= lastClear) spans.add(clear.hold)
+      if (clear !== undefined && clear.hold.number <= lastClear) {
+        spans.add(clear.hold)
+        onClear?.()
+      }
       const hold = this.#reads.get(key)
       if (hold !== undefined) wait.for(waitersOf(hold))
       const update = skipsUpdates ? undefined : this.#updates.get(key)
@@ -144,6 +148,11 @@ export interface Skipped {
   readonly skipsUpdates?: boolean
   /** Skips every `clear` with a higher number. */
   readonly lastClear?: number
+  /**
+   * Runs if the write has to wait for a `clear`. That may be waiting for an update, so a commit must
+   * then give up the keys for which the update could be in line.
+   */
+  readonly onClear?: () => void
 }
 
 /** The latest hold of each key. It ends after the earlier ones. */

@@ -37,7 +37,7 @@ export interface ClearOptions extends Cancellable {
 /** The place of one `update` among the calls of its database. */
 export interface UpdateTurn {
   /** Waits like a write of other keys that was called together with the update. */
-  afterEarlierReads(keys: readonly Key[]): Promise<void>
+  afterEarlierReads(keys: readonly Key[], onClear: () => void): Promise<void>
   /** Restarts the deadlines of the writes that wait for the update. */
   noteProgress(): void
   /** Lets later writes of the key start. Call it exactly once. */
@@ -147,8 +147,8 @@ export class OrderedCalls {
     const hold = order.beginUpdate(key, !this.#isInTransaction, () => start(Math.max(calledAtMs, this.#movedAtMs)))
     const lastClear = order.clearsBegun
     return {
-      afterEarlierReads: (keys) =>
-        new Promise((resolve) => order.whenFree(keys, resolve, { skipsUpdates: true, lastClear })),
+      afterEarlierReads: (keys, onClear) =>
+        new Promise((resolve) => order.whenFree(keys, resolve, { skipsUpdates: true, lastClear, onClear })),
       noteProgress: () => {
         if (hold.waiters !== undefined) this.#movedAtMs = clock.now()
       },

@@ -1,5 +1,12 @@
 import { assert, badRequest, type Cancellation, hasCode, type Key, type Version } from '@cordillera/base'
-import { runTransaction, type TransactionCounts, type TransactionHost, type TransactionView } from '@cordillera/router'
+import {
+  type Place,
+  runTransaction,
+  type TransactionChange,
+  type TransactionCounts,
+  type TransactionHost,
+  type TransactionView,
+} from '@cordillera/router'
 import { type Fencing, fencingOf } from '../coordination/fencing.js'
 import { LevelError } from '../level/level-error.js'
 import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
@@ -16,6 +23,7 @@ export interface TransactionDeps<Tx> extends LazyViewDeps<Tx> {
     writes: readonly { readonly key: Key }[],
     cancellation: Cancellation | undefined,
     write: (call?: Call) => Promise<Version>,
+    onClear: () => void,
   ): Promise<Version>
   /** Makes `close` wait for the call. */
   track<Result>(call: Promise<Result>): Promise<Result>
@@ -51,7 +59,8 @@ export async function transact<Tx extends Viewed, Result>(
       mayHaveCommitted = true
       try {
         // Like any write, a commit waits for earlier reads of its keys.
-        version = await deps.afterEarlierReads(change.mutations, cancellation, (call) => host.commit(change, call))
+        const write = (call?: Call) => host.commit(change, call)
+        version = await deps.afterEarlierReads(change.mutations, cancellation, write, host.leaveLines)
         return version
       } catch (error) {
         mayHaveCommitted = hasCode(error, 'OUTCOME_UNKNOWN')
@@ -74,12 +83,22 @@ export async function transact<Tx extends Viewed, Result>(
   return result
 }
 
+/** The host of one transaction. `leaveLines` gives up the keys that it holds in its router's lines. */
 export function hostOf(
   store: StoreTransactions,
   fencing: Fencing | undefined,
   cancellation: Cancellation | undefined,
-): StoreTransactions {
-  const host = cancellation === undefined ? store : cancellable(store, cancellation)
+): StoreTransactions & { leaveLines(): void } {
+  const own = cancellation === undefined ? store : cancellable(store, cancellation)
+  const { newPlace } = own
+  let place: Place | undefined
+  const host = { ...own, leaveLines: () => place?.release() }
+  if (newPlace !== undefined) {
+    host.newPlace = () => {
+      place = newPlace()
+      return place
+    }
+  }
   return fencing === undefined ? host : fenced(host, fencing)
 }
 
@@ -105,11 +124,12 @@ function cancellable(host: StoreTransactions, cancellation: Cancellation): Store
 }
 
 /** The snapshot is fenced too, because a transaction that only reads has no commit. */
-function fenced(host: StoreTransactions, fencing: Fencing): StoreTransactions {
+function fenced<Host extends StoreTransactions>(host: Host, fencing: Fencing): Host {
   return {
     ...host,
     openSnapshot: () => fencing.openSnapshot(() => host.openSnapshot()),
-    commit: (change, call) => fencing.write((fence) => host.commit({ fence, ...change }, call)),
+    commit: (change: TransactionChange, call?: Call) =>
+      fencing.write((fence) => host.commit({ fence, ...change }, call)),
   }
 }
 

@@ -81,10 +81,10 @@ export class UpdateLines {
 
   async #run(line: Line, calls: Waiting[]): Promise<void> {
     const { store } = line
-    const [first, last] = [calls[0]!, calls.at(-1)!]
+    const first = calls[0]!
+    const { afterEarlierReads, noteProgress } = calls.at(-1)!.turn!
     const startOf = (call: Waiting): number => Math.max(call.sinceMs!, line.movedAtMs)
     const sinceMs = startOf(calls.findLast((call) => startOf(call) <= startOf(first) + SAME_DEADLINE_MS)!)
-    const afterEarlierReads = (keys: readonly Key[]) => last.turn!.afterEarlierReads(keys)
     const round = new UpdateRound(
       { store, sinceMs, afterEarlierReads, ...this.#views },
       calls.map(({ update }) => update),
@@ -97,7 +97,7 @@ export class UpdateLines {
       line.losses = 0
       line.callsMax = Math.min(2 * line.callsMax, ROUND_CALLS_MAX)
       line.movedAtMs = store.clock.now()
-      last.turn!.noteProgress()
+      noteProgress()
       for (const call of calls) settle(call, round.outcomes.get(call.update), version)
     } catch (error) {
       const isToBlame = judge(line, round, calls, error, (call) => startOf(call) <= sinceMs)

@@ -21,7 +21,7 @@ export interface RoundDeps extends LazyViewDeps<HookedView> {
   /** When the calls were made, which starts their deadline. */
   readonly sinceMs: number
   /** Waits for the earlier reads of the keys that hooks have added. */
-  afterEarlierReads(keys: readonly Key[]): Promise<void>
+  afterEarlierReads(keys: readonly Key[], onClear: () => void): Promise<void>
 }
 
 /** What one call came to. It counts only once the round's write has succeeded. */
@@ -98,7 +98,11 @@ export class UpdateRound {
     const host = hostOf({ ...transactions, openSnapshot }, fencing, this.#cancellation)
     let version: Version | undefined
     const commit = async (change: TransactionChange): Promise<Version> => {
-      version = await this.#commit(change, () => host.commit(change, { cancellation: this.#cancellation }))
+      version = await this.#commit(
+        change,
+        () => host.commit(change, { cancellation: this.#cancellation }),
+        host.leaveLines,
+      )
       return version
     }
     await runTransaction({ ...host, commit }, 'snapshot', (view) => this.#apply(view))
@@ -179,7 +183,11 @@ export class UpdateRound {
    * write that has not left the process, and the other calls then start over. A write that has left
    * goes on for their sake, and only the aborted call ends with `OUTCOME_UNKNOWN`.
    */
-  async #commit({ mutations }: TransactionChange, write: () => Promise<Version>): Promise<Version> {
+  async #commit(
+    { mutations }: TransactionChange,
+    write: () => Promise<Version>,
+    onClear = (): void => {},
+  ): Promise<Version> {
     const shared = this.#cancellation
     const send = async (): Promise<Version> => {
       const version = await write()
@@ -188,7 +196,7 @@ export class UpdateRound {
     }
     const added = mutations.map(({ key }) => key).filter((key) => key !== this.#key)
     if (added.length > 0) {
-      const free = this.#deps.afterEarlierReads(added)
+      const free = this.#deps.afterEarlierReads(added, onClear)
       await (shared?.race(free) ?? free)
     }
     this.hasTriedToWrite = true
