@@ -279,6 +279,11 @@ links.add(bytes, 1, { keyEncoding: 'buffer' })
 links.add({ a: 1 })
 typeOf(await links.update('a', (old) => old ?? link)).is<Link>()
 typeOf(await links.update('a', (old) => old)).is<Link | undefined>()
+const invoices = links.sublevel<string, { state: 'new' | 'paid' }>('invoices', { valueEncoding: 'json' })
+invoices.update('a', (old) => old && { ...old, state: 'paid' })
+invoices.update('a', (old = { state: 'new' }) => ({ ...old, state: 'paid' }), { ttl: 1 })
+// @ts-expect-error
+invoices.update('a', () => ({ state: 'lost' }))
 links.update(bytes, (old) => old ?? link, { keyEncoding: 'buffer' })
 // @ts-expect-error
 links.update('a', () => 42)

@@ -87,7 +87,7 @@ import { noteWrite } from './transactions/outer-writes.js'
 import { checkTransaction, type TransactionDeps, transact } from './transactions/transaction.js'
 import type { TransactionOptions, TransactionScope } from './transactions/transaction-scope.js'
 import { Updates } from './updates/update.js'
-import type { UpdateOptions, Updater } from './updates/update-call.js'
+import type { PlainUpdateOptions, UpdateOptions, Updater } from './updates/update-call.js'
 import {
   afterOpening,
   CANCELLATION,
@@ -302,6 +302,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * {@link transaction}, so it can also fail with `TRANSACTION_CONFLICT`. `OUTCOME_UNKNOWN` is never
    * retried, and a repeat could apply the change twice. See `docs/reading-and-writing.md`.
    */
+  update(key: KDefault, change: Updater<VDefault, VDefault>, options?: PlainUpdateOptions | null): Promise<VDefault>
+  update(key: KDefault, change: Updater<VDefault>, options?: PlainUpdateOptions | null): Promise<VDefault | undefined>
   update<K = KDefault, V = VDefault>(
     key: K,
     change: Updater<V>,
@@ -317,7 +319,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     change: Updater<Fixed<V>>,
     options?: Typed<UpdateOptions<K, V>, K, V> | null,
   ): Promise<Fixed<V> | undefined>
-  update(key: unknown, change: Updater<unknown>, options?: object | null): Promise<unknown> {
+  update(key: unknown, change: Updater<never, unknown>, options?: object | null): Promise<unknown> {
     this.#updates ??= new Updates({
       db: this,
       prefix: this.#span.start,
@@ -328,7 +330,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       syncIf: (sync, write) => this.#syncIf(sync, write),
       createView: (store, scope) => this.#createView(store, scope),
     })
-    return this.#updates.update(key, change, options)
+    return this.#updates.update(key, change as Updater<unknown>, options)
   }
 
   /**

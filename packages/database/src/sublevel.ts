@@ -21,7 +21,7 @@ import type { DatabaseEntry } from './options/read-options.js'
 import type { AddOptions, TouchOptions } from './options/write-options.js'
 import { SublevelNames } from './sublevel-names.js'
 import { openAtOnce, type TransactionOptions, type TransactionScope } from './transactions/transaction-scope.js'
-import type { UpdateOptions, Updater } from './updates/update-call.js'
+import type { PlainUpdateOptions, UpdateOptions, Updater } from './updates/update-call.js'
 import type { Mirror } from './watches/mirror.js'
 import type { DatabaseWatch } from './watches/watch.js'
 import type { MirrorOptions, WatchOptions } from './watches/watch-options.js'
@@ -137,6 +137,8 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
   }
 
   /** See `Cordillera.update`. */
+  update(key: KDefault, change: Updater<VDefault, VDefault>, options?: PlainUpdateOptions | null): Promise<VDefault>
+  update(key: KDefault, change: Updater<VDefault>, options?: PlainUpdateOptions | null): Promise<VDefault | undefined>
   update<K = KDefault, V = VDefault>(
     key: K,
     change: Updater<V>,
@@ -152,8 +154,8 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
     change: Updater<Fixed<V>>,
     options?: Typed<UpdateOptions<K, V>, K, V> | null,
   ): Promise<Fixed<V> | undefined>
-  update(key: unknown, change: Updater<unknown>, options?: object | null): Promise<unknown> {
-    return this.#root.update(key, change, this.#within(options))
+  update(key: unknown, change: Updater<never, unknown>, options?: object | null): Promise<unknown> {
+    return this.#root.update(key, change as Updater<unknown>, this.#within(options))
   }
 
   /** See `Cordillera.add`. */

@@ -15,6 +15,14 @@ import type { Durability, TimeToLive, VersionListener } from '../options/write-o
  */
 export type Updater<V, Result = V | undefined> = (value: V | undefined) => Result
 
+/**
+ * Options that leave the types of `update` as they are. Such a call needs no type parameters, with
+ * which the compiler would widen a literal in the function's result, such as `'paid'`, to `string`.
+ */
+export type PlainUpdateOptions = Omit<UpdateOptions<never, never>, Retyping> & { readonly [Name in Retyping]?: never }
+
+type Retyping = 'sublevel' | 'keyEncoding' | 'valueEncoding'
+
 /** The options of `update`. It refuses `ifVersion` and `idempotencyKey` with `BAD_REQUEST`. */
 export interface UpdateOptions<K, V> extends CallOptions<K, V>, VersionListener, WhileLocked, Durability {
   /**
