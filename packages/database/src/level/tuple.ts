@@ -1,0 +1,53 @@
+import { Buffer } from 'node:buffer'
+import { asBuffer, badRequest } from '@cordillera/base'
+import { pack, type TupleItem, unpack } from 'fdb-tuple'
+
+/**
+ * A part of a key in the encoding `'tuple'`. Parts of different types sort in this order: `null`,
+ * buffers, strings, numbers, booleans.
+ */
+export type TuplePart = null | Buffer | string | number | boolean
+
+/**
+ * Returns the bytes of a compound key in the tuple layer of FoundationDB. Throws `BAD_REQUEST` if
+ * `parts` is not an array, or if a part would not come back as it is. Only `-0` is stored as `0`.
+ */
+export function encodeTuple(parts: readonly TuplePart[]): Buffer {
+  if (!Array.isArray(parts)) throw badRequest(`a tuple must be an array of parts, not ${describe(parts)}`)
+  // Unlike `map`, this visits the holes of an array.
+  return pack(Array.from(parts, itemOf))
+}
+
+/** Returns the parts of a compound key. Throws unless `encodeTuple` gives exactly these bytes. */
+export function decodeTuple(bytes: Uint8Array): TuplePart[] {
+  // The library also reads truncated parts, invalid UTF-8, and types that we never write.
+  let cause: unknown
+  try {
+    const parts = unpack(asBuffer(bytes)) as TuplePart[]
+    if (encodeTuple(parts).equals(bytes)) return parts
+  } catch (error) {
+    cause = error
+  }
+  throw new TypeError('The bytes were not written with the tuple encoding', { cause })
+}
+
+function itemOf(part: unknown, index: number): TupleItem {
+  if (part === null || typeof part === 'boolean' || Buffer.isBuffer(part)) return part
+  // The library would store whole numbers as integers, which sort before all fractions.
+  if (typeof part === 'number' && !Number.isNaN(part)) return { type: 'double', value: part === 0 ? 0 : part }
+  if (typeof part !== 'string')
+    throw cannotStore(index, `is ${describe(part)}; use a string, a number, a boolean, a Buffer or null`)
+  // UTF-8 would replace it, so different strings would become the same key.
+  if (/\p{Surrogate}/u.test(part)) throw cannotStore(index, 'has half of a surrogate pair; use toWellFormed()')
+  return part
+}
+
+function cannotStore(index: number, reason: string): Error {
+  return badRequest(`the part at index ${index} of the tuple ${reason}`)
+}
+
+function describe(value: unknown): string {
+  if (value === undefined || value === null || Number.isNaN(value)) return String(value)
+  if (typeof value !== 'object') return `a ${typeof value}`
+  return `an object of type ${Object.prototype.toString.call(value).slice('[object '.length, -1)}`
+}
