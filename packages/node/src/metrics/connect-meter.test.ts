@@ -1,4 +1,10 @@
-import { mismatchOutcome, OUTCOME_LOCKED, OUTCOME_TABLE_FULL, type TransactionStep } from '@cordillera/ranges'
+import {
+  mismatchOutcome,
+  OUTCOME_LOCKED,
+  OUTCOME_REUSED,
+  OUTCOME_TABLE_FULL,
+  type TransactionStep,
+} from '@cordillera/ranges'
 import { DEFERRED, type RangeReply, type RefusedReply } from '@cordillera/rpc'
 import { expect, test, vi } from 'vitest'
 import { ConnectMeter } from './connect-meter.js'
@@ -41,6 +47,7 @@ function count(request: Parameters<ConnectMeter['measure']>[0], answer: RangeRep
 test('a call that the client will send again does not count yet', () => {
   expect(count(gets, { kind: 'values', values: [undefined, DEFERRED] })).toEqual({ 200: 1 })
   expect(count(write, written(5, OUTCOME_LOCKED, 6))).toEqual({ 200: 2, retries: 1 })
+  expect(count(write, written(5, OUTCOME_REUSED, 6))).toEqual({ 200: 2, 422: 1 })
   expect(count(write, refused('not-leader'))).toEqual({ retries: 3 })
   expect(count(write, { kind: 'unknown' })).toEqual({ retries: 3 })
   expect(count(gets, refused('unauthenticated'))).toEqual({ retries: 3 })

@@ -26,8 +26,14 @@ const FINAL_REFUSALS: Partial<Record<RefusedReply['reason'], ErrorCode>> = {
   unauthenticated: 'UNAUTHENTICATED',
   'value-too-large': 'VALUE_TOO_LARGE',
 }
-/** Likewise, the outcomes that end a write without success. */
-const FINAL_OUTCOMES: Partial<Record<ReturnType<typeof outcomeKind>, ErrorCode>> = {
+/** The error with which each outcome ends a write. After the other failures, the client retries. */
+const FINAL_OUTCOMES: Record<ReturnType<typeof outcomeKind>, ErrorCode | undefined> = {
+  written: undefined,
+  locked: undefined,
+  aborted: undefined,
+  forgotten: undefined,
+  expiring: undefined,
+  reused: 'IDEMPOTENCY_KEY_REUSED',
   mismatch: 'VERSION_MISMATCH',
   expired: 'OUTCOME_UNKNOWN',
   'table-full': 'OVERLOADED',

@@ -1,4 +1,4 @@
-import type { ByteReader, ByteWriter, Version } from '@cordillera/base'
+import { assert, type ByteReader, type ByteWriter, type Version } from '@cordillera/base'
 import { COUNTER_BOUND } from '../limits.js'
 
 /**
@@ -8,45 +8,59 @@ import { COUNTER_BOUND } from '../limits.js'
  */
 export type OutcomeCode = number
 
+/**
+ * The failures that have a code of their own. The position gives the code, so only append. The
+ * compiler then asks for the new one's error, in the router and in the metrics of `connect()`.
+ */
+const FAILURES = [
+  'expired',
+  'reused',
+  'table-full',
+  'locked',
+  'aborted',
+  'forgotten',
+  'unreadable',
+  'reserved',
+  'too-late',
+  'not-an-integer',
+  'too-large',
+] as const
+
+function codeOf(failure: (typeof FAILURES)[number]): OutcomeCode {
+  return Number.MIN_SAFE_INTEGER + FAILURES.indexOf(failure)
+}
+
 /** The session has moved on, so the range no longer knows whether the operation ran. */
-export const OUTCOME_EXPIRED: OutcomeCode = Number.MIN_SAFE_INTEGER
+export const OUTCOME_EXPIRED = codeOf('expired')
 /** The idempotency id was used for another request. */
-export const OUTCOME_REUSED: OutcomeCode = Number.MIN_SAFE_INTEGER + 1
+export const OUTCOME_REUSED = codeOf('reused')
 /** The range has no room for more intents. */
-export const OUTCOME_TABLE_FULL: OutcomeCode = Number.MIN_SAFE_INTEGER + 2
+export const OUTCOME_TABLE_FULL = codeOf('table-full')
 /** A key has an intent. This outcome is not recorded, so a retry may succeed. */
-export const OUTCOME_LOCKED: OutcomeCode = Number.MIN_SAFE_INTEGER + 3
-export const OUTCOME_ABORTED: OutcomeCode = Number.MIN_SAFE_INTEGER + 4
+export const OUTCOME_LOCKED = codeOf('locked')
+export const OUTCOME_ABORTED = codeOf('aborted')
 /**
  * The range may have forgotten an earlier copy. If no earlier copy can have reached the log, the
  * operation can safely be sent again with a later `sentAfter`. This outcome is not recorded.
  */
-export const OUTCOME_FORGOTTEN: OutcomeCode = Number.MIN_SAFE_INTEGER + 5
+export const OUTCOME_FORGOTTEN = codeOf('forgotten')
 
 /** A condition could not be checked because the stored value is damaged. */
-export const OUTCOME_UNREADABLE: OutcomeCode = Number.MIN_SAFE_INTEGER + 6
+export const OUTCOME_UNREADABLE = codeOf('unreadable')
 /** Like {@link OUTCOME_LOCKED}, but a key is reserved. Only leaders answer this, without the log. */
-export const OUTCOME_RESERVED: OutcomeCode = Number.MIN_SAFE_INTEGER + 7
+export const OUTCOME_RESERVED = codeOf('reserved')
 /** The command's version was not below the `before` of its guard. */
-export const OUTCOME_TOO_LATE: OutcomeCode = Number.MIN_SAFE_INTEGER + 8
+export const OUTCOME_TOO_LATE = codeOf('too-late')
 /** An `add` found a value that is not a counter, or its sum is out of bounds. */
-export const OUTCOME_NOT_AN_INTEGER: OutcomeCode = Number.MIN_SAFE_INTEGER + 9
+export const OUTCOME_NOT_AN_INTEGER = codeOf('not-an-integer')
 /** A `touch` found a value above `MODIFIED_BYTES_MAX`. */
-export const OUTCOME_TOO_LARGE: OutcomeCode = Number.MIN_SAFE_INTEGER + 10
+export const OUTCOME_TOO_LARGE = codeOf('too-large')
 
 export function outcomeKind(outcome: OutcomeCode) {
   if (outcome > 0) return 'written'
-  if (outcome === OUTCOME_EXPIRED) return 'expired'
-  if (outcome === OUTCOME_REUSED) return 'reused'
-  if (outcome === OUTCOME_TABLE_FULL) return 'table-full'
-  if (outcome === OUTCOME_LOCKED || outcome === OUTCOME_RESERVED) return 'locked'
-  if (outcome === OUTCOME_FORGOTTEN) return 'forgotten'
-  if (outcome === OUTCOME_UNREADABLE) return 'unreadable'
-  if (outcome === OUTCOME_TOO_LATE) return 'too-late'
-  if (outcome === OUTCOME_NOT_AN_INTEGER) return 'not-an-integer'
-  if (outcome === OUTCOME_TOO_LARGE) return 'too-large'
-  if (expiryOfOutcome(outcome) !== undefined) return 'expiring'
-  return outcome === OUTCOME_ABORTED ? 'aborted' : 'mismatch'
+  const failure = outcome < MISMATCH_AT ? FAILURES[outcome - Number.MIN_SAFE_INTEGER] : undefined
+  if (failure !== undefined) return failure === 'reserved' ? 'locked' : failure
+  return expiryOfOutcome(outcome) === undefined ? 'mismatch' : 'expiring'
 }
 
 /** A condition failed against this version of the key; 0 for "absent". */
@@ -93,6 +107,10 @@ export function positionOfMismatch(outcome: OutcomeCode): number | undefined {
 const EXPIRING = MISMATCH_AT + POSITIONS_MAX
 /** About the year 2112, where timestamps end. A later expiry is never reached. */
 export const EXPIRY_REACHABLE_MAX: Version = 2 ** 52 - 2 ** 25
+
+// From the lowest number up, the negative outcomes are failures, positions, expiries and versions.
+assert(Number.MIN_SAFE_INTEGER + FAILURES.length <= MISMATCH_AT, 'the codes of failures stay below the positions')
+assert(EXPIRING + EXPIRY_REACHABLE_MAX <= mismatchOutcome(EXPIRY_REACHABLE_MAX), 'the expiries stay below the versions')
 
 /**
  * A condition of a lock step holds only until this expiry. The coordinator must repeat the step

@@ -21,7 +21,7 @@ describe('replica changes', () => {
       expect(() => decodeReplicaChanges(bytes.subarray(0, length))).toThrow(refused)
     }
     expect(() => decodeReplicaChanges(Buffer.concat([bytes, Buffer.of(0)]))).toThrow(refused)
-    expect(() => decodeReplicaChanges(Buffer.of(2, 0))).toThrow(refused)
+    expect(() => decodeReplicaChanges(Buffer.of(PROTOCOL_NEWEST + 1, 0))).toThrow(refused)
     expect(() => decodeReplicaChanges(Buffer.of(1, 1, 3, 1, 1))).toThrow(refused)
     expect(() => decodeReplicaChanges(Buffer.of(1, 1, 0, 0, 1))).toThrow(refused)
     expect(() => decodeReplicaChanges(Buffer.of(1, 0xff, 0xff, 0xff, 0x7f))).toThrow(refused)

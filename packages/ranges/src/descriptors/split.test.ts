@@ -85,7 +85,9 @@ describe('admin commands', () => {
       expect(() => decodeAdminCommand(bytes.subarray(0, length))).toThrow(refused)
     }
     expect(() => decodeAdminCommand(Buffer.concat([bytes, Buffer.of(0)]))).toThrow(refused)
-    expect(() => decodeAdminCommand(Buffer.concat([Buffer.of(2), bytes.subarray(1)]))).toThrow(refused)
+    expect(() => decodeAdminCommand(Buffer.concat([Buffer.of(PROTOCOL_NEWEST + 1), bytes.subarray(1)]))).toThrow(
+      refused,
+    )
     expect(() => decodeAdminCommand(Buffer.concat([Buffer.of(1, 9), bytes.subarray(2)]))).toThrow(refused)
     expect(() => decodeAdminCommand(encodeAdminCommand({ ...split, rangeId: 0 }, 0, PROTOCOL_NEWEST))).toThrow(refused)
     expect(() => decodeAdminCommand(encodeAdminCommand({ ...split, replicaIds: [0] }, 0, PROTOCOL_NEWEST))).toThrow(

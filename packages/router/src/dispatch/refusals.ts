@@ -1,4 +1,4 @@
-import { CordilleraError, conflict, MAKE_ROOM, mebibytes, type NodeId } from '@cordillera/base'
+import { assert, assertNever, CordilleraError, conflict, MAKE_ROOM, mebibytes, type NodeId } from '@cordillera/base'
 import {
   type BatchLimits,
   expiryOfOutcome,
@@ -112,7 +112,9 @@ function unknownOutcome({ route, node: latest, proposedTo }: AnyBatch): Cordille
 export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraError {
   const { route, mayBeProposed } = batch
   const { rangeId } = route
-  switch (outcomeKind(outcome)) {
+  const kind = outcomeKind(outcome)
+  assert(kind !== 'written', 'only a failed write has an error')
+  switch (kind) {
     case 'mismatch': {
       const position = positionOfMismatch(outcome)
       if (position !== undefined) return new CordilleraError('VERSION_MISMATCH', { details: { position } })
@@ -157,10 +159,12 @@ export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraE
       const detail = `range ${rangeId} holds too many unfinished transactions; nothing was written. Try again later`
       return new CordilleraError('OVERLOADED', { detail, details: { rangeId } })
     }
-    default: {
+    case 'expired': {
       const { message: detail, details } = unknownOutcome(batch)
       return new CordilleraError('OUTCOME_UNKNOWN', { detail, details: { ...details, expired: true } })
     }
+    default:
+      return assertNever(kind)
   }
 }
 
