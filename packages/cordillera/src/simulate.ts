@@ -1,3 +1,6 @@
-/** `cordillera/simulate` tests an application against a simulated cluster. See `docs/simulate.md`. */
+/**
+ * `cordillera/simulate` tests an application against a simulated cluster. It is experimental, so
+ * any release may change it. See `docs/simulate.md`.
+ */
 export { simulate } from './simulate/run-seeds.js'
 export type { FaultGroup, Scenario, SimulatedMachine, SimulateOptions, Simulation } from './simulate/simulation.js'

@@ -28,7 +28,7 @@ export interface MemberOptions extends MemoryOptions {
   readonly http?: string | undefined
   /** DNS names that HTTP clients may use. IP addresses and names without a dot always work. */
   readonly httpHost?: string | readonly string[] | undefined
-  /** Also serve the etcd v3 API, at this address. Off by default. */
+  /** Also serve the experimental etcd v3 API, at this address. Off by default. */
   readonly etcd?: string | undefined
   /** Create a new cluster. Ignored if the directory already has data. */
   readonly init?: boolean | undefined

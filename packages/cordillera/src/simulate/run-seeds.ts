@@ -16,6 +16,7 @@ let current: Run | undefined
 /**
  * Runs the scenario once for each seed, against a new cluster on virtual time. The seed also
  * controls the timers, clocks and randomness of Node.js, so a failure can be replayed.
+ * This function is experimental, so any release may change it.
  *
  * Rejects with the error of the first seed that fails. Its message gains the seed and the faults.
  * Rejects with `BAD_REQUEST` for an invalid option. Rejects with `CONFIG_INVALID` if the timers are

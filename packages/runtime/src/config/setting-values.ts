@@ -13,7 +13,7 @@ export const startSettings = {
   data: optional('DIR', 'data directory; created if it is missing', parsePath),
   http: withDefault('H:P', 'address of the HTTP API (127.0.0.1:7070)', parseAddress, '127.0.0.1:7070'),
   httpHost: optional('NAME,…', 'domain names that HTTP clients may use', listOf(parseHostName)),
-  etcd: optional('H:P', 'also serve the etcd v3 API, at this address', (value) => parseAddress(value, 2379)),
+  etcd: optional('H:P', 'address for the etcd v3 API (experimental)', (value) => parseAddress(value, 2379)),
   peer: withDefault('H:P', 'address for other nodes and clients (127.0.0.1:7100)', parseAddress, '127.0.0.1:7100'),
   advertise: optional('H:P', 'address that other nodes connect to, if not --peer', parseAddress),
   tlsDir: optional('DIR', 'directory with the node certificate; see cert create', parsePath),

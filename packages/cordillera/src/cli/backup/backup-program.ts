@@ -48,9 +48,9 @@ export function addBackupCommands(program: Command, withSettings: WithSettings, 
     .option('--interval <DURATION>', 'longest wait before changes are saved (10s)')
     .option('--base-every <DURATION>', 'time between two full copies (24h)')
 
-  const etcd = program.command('etcd').description('move from etcd to Cordillera')
+  const etcd = program.command('etcd').description('move from etcd to Cordillera (experimental)')
   withAction(etcd.command('import <ENDPOINT>'), 'import', backupSettings)
-    .description('copy the keys and leases of a running etcd')
+    .description('copy the keys and leases of a running etcd (experimental)')
     .option('--cacert <FILE>', "the authority that signed etcd's certificate")
     .option('--cert <FILE>', 'a client certificate for etcd')
     .option('--key <FILE>', 'the private key of that certificate')

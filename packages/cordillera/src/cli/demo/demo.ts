@@ -119,7 +119,7 @@ Try:
   ${curl} ${quoted(`${third}/v1/kv?prefix=h`)}
   ${curl} ${first}/v1/admin/cluster
 
-The nodes also serve the etcd API, from port ${etcdPort} upward:
+The nodes also serve the experimental etcd API, from port ${etcdPort} upward:
   etcdctl --endpoints ${HOST}:${etcdPort} put hello world
 
 Run a load test, and watch it in the console:
