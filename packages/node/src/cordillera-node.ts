@@ -66,7 +66,10 @@ const SPACE_CHECK_MS = 500
 const BLOCKED_READ_MS = 4 * SPACE_CHECK_MS
 /** One tick, because peers act on the last report while large transactions fill the budget. */
 const INTENT_GOSSIP_MS = 100
-/** Placement and the other jobs of each second would be most of the cost of a rest. */
+/**
+ * A resting node runs placement and its other jobs of each second on only one in this many beats,
+ * because they would otherwise be most of what an idle node costs.
+ */
 const RESTING_BEATS_PER_ROUND = 8
 
 /** Asks a peer not to hand leaderships back to the caller. A lost call only costs time. */

@@ -425,7 +425,8 @@ export class DriverTerm {
         this.#failedMerges.onGivenUp(task.rightId, record, nowMs)
         continue
       }
-      // A transfer that an outage has ended needs no back-off, because the node's grace period is one.
+      // A transfer that failed because its target went down needs no back-off. A node that returns
+      // gets no leaderships during its grace period, which serves the same purpose.
       const target = task.kind === 'transfer-leader' ? contacts[nodeIds.indexOf(task.nodeId)] : undefined
       if (isGivenUp && target && wasDownSince(target, nowMs - BACK_OFF_MS)) continue
       // The rules first remove the learner that a move has left behind. Then the back-off applies.

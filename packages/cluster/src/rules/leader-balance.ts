@@ -143,7 +143,10 @@ export class LeaderBalance {
     return load > Math.max(this.#loads.target / 2, this.#cluster.picture.settings.balanceLoadMinPerSec)
   }
 
-  /** Leaves out only the excess that a hot range would have on the largest node too. */
+  /**
+   * The node's load, as far as moves can even it out. A hot range may exceed an even share even on
+   * the largest node. No move helps with that excess, so it is left out.
+   */
   #loadOf(node: ProjectedNode): number {
     return movableLoad(this.#loads, node.load, this.#hotLoadOf(node) / (this.#cluster.sizes[0] ?? 1))
   }
@@ -271,7 +274,8 @@ export class LeaderBalance {
     // The range may split as soon as the new node may lead, and then only a part is copied.
     if (!to.isTrusted && this.#isLarge(range)) return false
     if (range.leader !== from) return isWorthwhile(gain, this.gainOfShift(range.asFollower, from, to))
-    // Machines often join together. With one more, the range would be copied back to `from`.
+    // While `to` may not lead, the leader's replica stays on its machine. Machines often join
+    // together, and as soon as one more machine had joined, the range would be copied back.
     if (!to.mayLead) return from.machine === to.machine
     return isWorthwhile(gain, this.gainOfShift(range.asLeader, from, to))
   }

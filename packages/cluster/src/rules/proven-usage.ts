@@ -17,7 +17,10 @@ import {
 
 /** The time between two samples. A usage is proven once a node has carried it in both. */
 const SAMPLE_MS = 20_000
-/** Below this utilization, a resource has room to spare. A queue at times means that it has little. */
+/**
+ * Below this utilization, a resource has room to spare. The values for a link and a disk are low,
+ * because even an occasional queue means that little room is left.
+ */
 export const ROOMY: Utilization = { cpu: FULL_UTILIZATION.cpu, link: 0.25, disk: 0.25 }
 /**
  * The fraction of an ordinary proof that counts. Otherwise noise would let each merge go a little

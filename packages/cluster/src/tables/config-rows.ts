@@ -179,7 +179,7 @@ export class ConfigRows {
     throw new CordilleraError('CONFLICT', { detail: 'there are too many keyspaces for one backup; back up each one' })
   }
 
-  /** Checks everything before it writes anything. Users come last, as they open the database. */
+  /** Checks everything before it writes anything. Users come last, because they allow logins. */
   async #write({ config, replaces, isDryRun }: ConfigWrite): Promise<string[]> {
     const { table, access } = this.#deps
     const given = parse(configSchema, tryParseJson(Buffer.from(config)), 'CORRUPT', 'configuration')

@@ -1,8 +1,14 @@
 import type { Clock } from '@cordillera/base'
 
-/** The queue is starved if it stays occupied for a window, and gives up few connections. */
+/**
+ * How long the kernel's queue of new connections is watched. It counts as starved if it is never
+ * empty in this time, and the node still accepts fewer than `ACCEPTED_MIN` connections.
+ */
 const WINDOW_MS = 500
-/** With fewer, a turn takes over 2 ms, and a full backlog needs over eight seconds to drain. */
+/**
+ * The fewest connections that a healthy node accepts in a window. With fewer, a turn takes over
+ * 2 ms, and a full backlog needs over eight seconds to drain.
+ */
 const ACCEPTED_MIN = 250
 /** Held requests are delayed by this much, so it stays far below their timeout. */
 const HOLD_MS_MAX = 200
