@@ -121,7 +121,8 @@ test(`the reference has every setting (${RECORD})`, async () => {
     'Settings',
     '## Settings of a cluster',
     `These apply to all nodes, and change while they run: \`cordillera settings set replicas=5\`. Sizes are
-in bytes, and times in milliseconds.`,
+in bytes, and times in milliseconds. A setting follows the default of the running release until you
+set it, and again after \`cordillera settings reset NAME\`.`,
     table(['setting', 'default', 'bounds', 'meaning'], clusterRows),
     '## Settings of a command',
     `A flag overrides a variable, which overrides the JSON file that \`--config\` or \`CORDILLERA_CONFIG\`

@@ -44,6 +44,7 @@ test('the tour ends with more ranges, four live nodes and no lost write', { time
   expect(nodes.map(({ state }) => state)).toEqual(['live', 'live', 'live', 'live'])
   expect(ranges.rangeId.length).toBeGreaterThan(12)
   expect(await settingsAt(url)).toEqual(settings)
+  expect(await ask(url, '/v1/admin/settings/chosen')).toEqual({})
   const heat = await ask<Heat>(url, '/v1/admin/heat')
   expect(heat.readsPerSec.flat().some((rate) => rate !== null && rate > 0)).toBe(true)
   const { series } = await ask<MetricHistory>(url, '/v1/admin/metrics?node=4&names=cordillera_leaders')

@@ -1,12 +1,12 @@
 import { type Static, Type } from 'typebox'
 import { WeightSchema } from './cluster.js'
 import { Count, type Info, Nullable, StrictObject } from './parameters.js'
-import { SettingsPatchSchema } from './settings.js'
+import { ChosenSettingsSchema } from './settings.js'
 
 /** The driver simulates every added node, so a request must not ask for any number of them. */
 const PLAN_NODES_MAX = 100
 const { replicas, leadersIn, balanceTolerance, movesPerNodeMax, snapshotBytesPerSecMax } =
-  SettingsPatchSchema.properties
+  ChosenSettingsSchema.properties
 /** Longer than any maintenance. A pause without an end is asked for by leaving the duration out. */
 const PAUSE_MS_MAX = 30 * 24 * 3_600_000
 

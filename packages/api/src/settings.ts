@@ -1,8 +1,11 @@
 import { CLUSTER_SETTINGS, type ClusterSettings } from '@cordillera/ranges'
-import { type TBoolean, type TNumber, type TString, Type } from 'typebox'
+import { type TBoolean, type TNull, type TNumber, type TString, type TUnion, Type } from 'typebox'
 import { StrictObject } from './parameters.js'
 
 export type { ClusterSettings }
+
+/** Null returns a setting to its default. A setting that is left out stays as it is. */
+export type SettingsPatch = { readonly [Name in keyof ClusterSettings]?: ClusterSettings[Name] | null }
 
 type Properties = {
   -readonly [Name in keyof ClusterSettings]: ClusterSettings[Name] extends boolean
@@ -23,5 +26,12 @@ function properties(withDefaults: boolean): Properties {
 /** Bounds each setting by itself. The node checks syntax, and rules that involve two settings. */
 export const ClusterSettingsSchema = StrictObject(properties(true))
 
-/** Has no defaults, because a setting that is left out keeps its value. */
-export const SettingsPatchSchema = Type.Partial(StrictObject(properties(false)), { additionalProperties: false })
+/** The settings that an administrator has chosen. It has no defaults, which would fill its gaps. */
+export const ChosenSettingsSchema = Type.Partial(StrictObject(properties(false)), { additionalProperties: false })
+
+const resettable = Object.fromEntries(
+  Object.entries(properties(false)).map(([name, schema]) => [name, Type.Union([schema, Type.Null()])]),
+) as { [Name in keyof Properties]: TUnion<[Properties[Name], TNull]> }
+
+/** The schema of a {@link SettingsPatch}. */
+export const SettingsPatchSchema = Type.Partial(StrictObject(resettable), { additionalProperties: false })

@@ -8,6 +8,7 @@ import type {
   RangeExplanation,
   RangeHashes,
   RecoveryOutcome,
+  SettingsPatch,
 } from '@cordillera/api'
 import {
   CordilleraError,
@@ -29,7 +30,7 @@ import { NOT_HERE } from './driver/placement-driver.js'
 import { describeOperator } from './operators/operator-info.js'
 import type { RollCall } from './roll-call.js'
 import type { Scatter } from './rules/scatter.js'
-import { changeSettings, readSettings } from './tables/cluster-settings.js'
+import { changeSettings, readChosenSettings, readSettings } from './tables/cluster-settings.js'
 
 export interface PlacementClientDeps
   extends Pick<ClusterContext, 'calls' | 'router' | 'table' | 'operations' | 'clock'> {
@@ -137,7 +138,11 @@ export class PlacementClient {
     return readSettings(this.#deps.table)
   }
 
-  async setSettings(patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
+  chosenSettings(): Promise<Partial<ClusterSettings>> {
+    return readChosenSettings(this.#deps.table)
+  }
+
+  async setSettings(patch: SettingsPatch): Promise<ClusterSettings> {
     const changed = await changeSettings(this.#deps.table, patch)
     // The driver polls the settings. Make it read them now, so that it stops using the old ones.
     await this.ask(commands.refresh, null).catch(ignoreCoded)

@@ -16,6 +16,7 @@ import type {
   RebalancePlanRequest,
   RebalanceStatus,
   RecoveryOutcome,
+  SettingsPatch,
   Traffic,
   UpgradeInfo,
 } from '@cordillera/api'
@@ -119,8 +120,10 @@ export interface ServedPlacement {
   /** Like {@link stopObstacle}, but if this node may stop, no other machine may for now. */
   takeStopPermit(): Promise<string | undefined>
   settings(): Promise<ClusterSettings>
+  /** Only the settings that an administrator has set, even if to the value of the default. */
+  chosenSettings(): Promise<Partial<ClusterSettings>>
   /** Applies the patch atomically. Rejects with BAD_REQUEST if settings contradict each other. */
-  setSettings(patch: Partial<ClusterSettings>): Promise<ClusterSettings>
+  setSettings(patch: SettingsPatch): Promise<ClusterSettings>
   /** Hashes the replicas of one range, or of all ranges. */
   hashes(rangeId: number | undefined): Promise<readonly RangeHashes[]>
   /**

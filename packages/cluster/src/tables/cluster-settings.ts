@@ -1,30 +1,41 @@
+import type { SettingsPatch } from '@cordillera/api'
 import { badRequest, CordilleraError } from '@cordillera/base'
 import { CLUSTER_SETTINGS, type ClusterSettings, DEFAULT_SETTINGS, systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
 import { checkPreference, tryParsePreference } from '../rules/preference.js'
 import { retryOnConflict } from './retry-on-conflict.js'
 
+/** The row holds only the chosen values, so that a later release can improve the other defaults. */
 export const SETTINGS_KEY = systemKey('settings')
 
-export async function readSettings(table: SystemTable): Promise<ClusterSettings> {
+type SettingsTable = Pick<SystemTable, 'get' | 'put'>
+
+export async function readSettings(table: SettingsTable): Promise<ClusterSettings> {
   return withDefaults((await table.get(SETTINGS_KEY))?.value)
 }
 
-/** Rejects with `BAD_REQUEST` if a new setting is malformed, or contradicts another. */
-export function changeSettings(table: SystemTable, patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
+export async function readChosenSettings(table: SettingsTable): Promise<Partial<ClusterSettings>> {
+  return chosenIn((await table.get(SETTINGS_KEY))?.value)
+}
+
+/**
+ * Rejects with `BAD_REQUEST` if a new setting is malformed, or if a new or reset one contradicts
+ * another. A contradiction that came with the defaults of a release blocks no unrelated change.
+ */
+export function changeSettings(table: SettingsTable, patch: SettingsPatch): Promise<ClusterSettings> {
   return retryOnConflict(async () => {
-    checkPreference(patch.leadersIn)
+    checkPreference(patch.leadersIn ?? undefined)
     const row = await table.get(SETTINGS_KEY)
-    const next = { ...withDefaults(row?.value), ...patch }
-    if (wouldSplitAgain(next)) {
-      throw badRequest('rangeMergeBytes must be at most half of rangeSplitBytes, or merged ranges would split again')
+    // This also keeps the settings that only a later release knows.
+    const stored = patched(row?.value, patch)
+    const next = withDefaults(stored)
+    const changesSizes = patch.rangeMergeBytes !== undefined || patch.rangeSplitBytes !== undefined
+    if (changesSizes && wouldSplitAgain(next)) {
+      throw badRequest(
+        `rangeMergeBytes must be at most half of rangeSplitBytes, but they would be ${next.rangeMergeBytes} and ${next.rangeSplitBytes}; change or reset both together`,
+      )
     }
-    // Keep the settings that only a later release knows.
-    await table.put(
-      SETTINGS_KEY,
-      { ...asRecord(row?.value), ...(isOnlyPause(patch) ? patch : next) },
-      row?.version ?? 0,
-    )
+    await table.put(SETTINGS_KEY, stored, row?.version ?? 0)
     return next
   })
 }
@@ -39,22 +50,39 @@ export function checkSettings(stored: unknown): object {
       value >= setting.minimum && value <= setting.maximum && (setting.type === 'number' || Number.isInteger(value))
     )
   })
-  if (areInBounds && !wouldSplitAgain(settings) && tryParsePreference(settings.leadersIn) !== undefined)
-    return asRecord(stored)
+  // The release that made the backup may have had other defaults, so only chosen sizes must agree.
+  const areSizesValid = !wouldSplitAgain({
+    rangeMergeBytes: 0,
+    rangeSplitBytes: Number.POSITIVE_INFINITY,
+    ...chosenIn(stored),
+  })
+  if (areInBounds && areSizesValid && tryParsePreference(settings.leadersIn) !== undefined) return asRecord(stored)
   throw new CordilleraError('CORRUPT', { detail: 'the settings are not valid' })
 }
 
-/** A pause does not count as a change of settings, or it would keep a restore from writing them. */
-export function isOnlyPause(stored: unknown): boolean {
-  return Object.keys(asRecord(stored)).join() === 'rebalancePausedUntilMs'
+/** A pause does not count as a choice, or it would keep a restore from writing the settings. */
+export function hasChoices(stored: unknown): boolean {
+  return Object.keys(asRecord(stored)).some((name) => name !== 'rebalancePausedUntilMs')
 }
 
 /** A pause belongs to its cluster, so a restore neither brings one along nor ends one. */
 export function withPauseOf(stored: unknown, restored: object): object {
-  return { ...restored, rebalancePausedUntilMs: withDefaults(stored).rebalancePausedUntilMs }
+  return patched(restored, { rebalancePausedUntilMs: chosenIn(stored).rebalancePausedUntilMs ?? null })
 }
 
-function wouldSplitAgain({ rangeMergeBytes, rangeSplitBytes }: ClusterSettings): boolean {
+function patched(stored: unknown, patch: SettingsPatch): object {
+  const next = { ...asRecord(stored) }
+  for (const [name, value] of Object.entries(patch)) {
+    if (value === null) delete next[name]
+    else if (value !== undefined) next[name] = value
+  }
+  return next
+}
+
+function wouldSplitAgain({
+  rangeMergeBytes,
+  rangeSplitBytes,
+}: Pick<ClusterSettings, 'rangeMergeBytes' | 'rangeSplitBytes'>): boolean {
   return rangeMergeBytes > 0 && rangeMergeBytes * 2 > rangeSplitBytes
 }
 
@@ -63,11 +91,12 @@ function asRecord(stored: unknown): Record<string, unknown> {
 }
 
 /** Ignores unknown settings and values of the wrong type. */
-function withDefaults(stored: unknown): ClusterSettings {
+function chosenIn(stored: unknown): Partial<ClusterSettings> {
   const found = asRecord(stored)
-  const settings: Record<string, unknown> = { ...DEFAULT_SETTINGS }
-  for (const [name, value] of Object.entries(DEFAULT_SETTINGS)) {
-    if (typeof found[name] === typeof value) settings[name] = found[name]
-  }
-  return settings as ClusterSettings
+  const chosen = Object.entries(DEFAULT_SETTINGS).filter(([name, value]) => typeof found[name] === typeof value)
+  return Object.fromEntries(chosen.map(([name]) => [name, found[name]]))
+}
+
+function withDefaults(stored: unknown): ClusterSettings {
+  return { ...DEFAULT_SETTINGS, ...chosenIn(stored) }
 }

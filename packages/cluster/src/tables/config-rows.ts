@@ -5,7 +5,7 @@ import { type Call, defineCall, type Infer, parse, schema } from '@cordillera/rp
 import * as v from 'valibot'
 import { ACCESS_KEY, type AccessTable, checkAccessRecord } from '../access/access-table.js'
 import type { ClusterContext } from '../cluster-context.js'
-import { checkSettings, isOnlyPause, SETTINGS_KEY, withPauseOf } from './cluster-settings.js'
+import { checkSettings, hasChoices, SETTINGS_KEY, withPauseOf } from './cluster-settings.js'
 import { retryOnConflict } from './retry-on-conflict.js'
 import type { RowMonitor } from './row-monitor.js'
 
@@ -202,8 +202,10 @@ export class ConfigRows {
       )
       written.push(...names.filter((_, i) => areNew[i]).map((name) => `keyspace ${name}`))
     }
-    const hasSettings = settings !== null && !isOnlyPause(settings)
-    if ((hasSettings || replaces) && (await set(SETTINGS_KEY, settings ?? {}, (old) => replaces || isOnlyPause(old)))) {
+    if (
+      (hasChoices(settings) || replaces) &&
+      (await set(SETTINGS_KEY, settings ?? {}, (old) => replaces || !hasChoices(old)))
+    ) {
       written.push('settings')
     }
     const next = record ?? { users: [], roles: [] }

@@ -12,6 +12,7 @@ import { ActionDialog, dialog } from '../parts/dialog.js'
 import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force.js'
 
 const PATH = '/v1/admin/settings'
+const CHOSEN_PATH = `${PATH}/chosen`
 
 type Value = number | boolean | string
 type Settings = Readonly<Record<string, Value>>
@@ -19,6 +20,7 @@ type Settings = Readonly<Record<string, Value>>
 interface SettingSchema {
   readonly type: 'boolean' | 'integer' | 'number' | 'string'
   readonly description: string
+  readonly default: Value
   readonly minimum?: number
   readonly maximum?: number
 }
@@ -70,6 +72,7 @@ function isValid({ type, minimum = 0, maximum = Infinity }: SettingSchema, value
 
 function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
   const { isAdmin } = useMe()
+  const chosen = usePoll<Settings>(CHOSEN_PATH, { everyMs: SLOW_POLL_MS }).data ?? {}
   const [drafts, setDrafts] = useState<Readonly<Record<string, string | boolean>>>({})
   const parse = (name: string, draft: string | boolean): Value =>
     typeof draft === 'boolean' || schemas[name]!.type === 'string' ? draft : parseSetting(name, draft)
@@ -85,16 +88,21 @@ function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
       }}
     >
       <ul className="list">
-        {Object.entries(schemas).map(([name, { type, description, minimum, maximum }]) => {
+        {Object.entries(schemas).map(([name, { type, description, minimum, maximum, default: byDefault }]) => {
           const control = { id: name, disabled: !isAdmin, 'aria-describedby': `${name}-help` }
           const edit = (draft: string | boolean) => setDrafts({ ...drafts, [name]: draft })
           const isChecked = (drafts[name] ?? settings[name]) === true
+          const askToReset = () => {
+            const onSaved = () => setDrafts(({ [name]: _, ...others }) => others)
+            dialog.set(<SaveDialog before={settings} changes={{ [name]: byDefault }} isReset onSaved={onSaved} />)
+          }
           return (
             <li key={name} className="setting">
               <div className="grow">
                 <label className="mono" htmlFor={name}>
                   {name}
-                </label>
+                </label>{' '}
+                {name in chosen && <Badge tone="neutral" label="Chosen" />}
                 <p id={`${name}-help`} className="muted">
                   {description}{' '}
                   {minimum !== undefined && (
@@ -104,6 +112,11 @@ function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
                   )}
                 </p>
               </div>
+              {name in chosen && isAdmin && (
+                <Button aria-label={`Reset ${name}`} onClick={askToReset}>
+                  Reset
+                </Button>
+              )}
               {type === 'boolean' ? (
                 <input
                   {...control}
@@ -140,20 +153,31 @@ function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
   )
 }
 
-function SaveDialog({ before, changes, onSaved }: { before: Settings; changes: Settings; onSaved(): void }) {
+interface SaveDialogProps {
+  readonly before: Settings
+  readonly changes: Settings
+  /** The changes are the defaults, which the cluster should follow instead of storing them. */
+  readonly isReset?: boolean
+  onSaved(): void
+}
+
+function SaveDialog({ before, changes, isReset = false, onSaved }: SaveDialogProps) {
   const entries = Object.entries(changes)
+  const patch = isReset ? Object.fromEntries(entries.map(([name]) => [name, null])) : changes
+  const args = entries.map(([name, value]) => (isReset ? name : `${name}=${quoted(value)}`))
   const [isForced, setForced] = useState(false)
   const isPlanned = 'replicas' in changes
   return (
     <ActionDialog
-      title={`Change ${plural(entries.length, 'setting')}`}
+      title={`${isReset ? 'Reset' : 'Change'} ${plural(entries.length, 'setting')}`}
       effect="All nodes use the new values at once. Placement may then split, merge or move ranges."
-      command={`settings set ${entries.map(([name, value]) => `${name}=${quoted(value)}`).join(' ')}${isForced ? ' --force' : ''}`}
+      command={`settings ${isReset ? 'reset' : 'set'} ${args.join(' ')}${isForced ? ' --force' : ''}`}
       verb="Save"
       run={async () => {
         const params = isForced ? { force: 'true' } : {}
-        const saved = await sendJson('PUT', PATH, changes, params, isPlanned ? PLANNED_TIMEOUT_MS : undefined)
+        const saved = await sendJson('PUT', PATH, patch, params, isPlanned ? PLANNED_TIMEOUT_MS : undefined)
         queryClient.setQueryData([PATH, {}], saved)
+        void queryClient.invalidateQueries({ queryKey: [CHOSEN_PATH] })
         onSaved()
         return undefined
       }}

@@ -394,26 +394,36 @@ describe('settings', () => {
     node.answer = (res, req) =>
       req.url === '/v1/openapi.json'
         ? json({ components: { schemas: { ClusterSettings: { properties } } } })(res, req)
-        : json(values)(res, req)
+        : json(req.url === '/v1/admin/settings/chosen' ? { replicas: 3 } : values)(res, req)
   })
 
   it('show prints bounds and meanings, or the body', async () => {
     const { out } = await node.run(['settings', 'show'])
-    expect(Buffer.from(out, 'latin1').toString('utf8')).toMatch(/\nreplicas +3 +1 … 9 +how many\n/)
-    expect(out).toMatch(/\nplacementEnabled +true +true, false +splits and moves\n/)
+    expect(Buffer.from(out, 'latin1').toString('utf8')).toMatch(/\nreplicas +3 +chosen +1 … 9 +how many\n/)
+    expect(out).toMatch(/\nplacementEnabled +true +default +true, false +splits and moves\n/)
     expect((await node.run(['settings', 'show', '-o', 'json'])).out).toBe(`${JSON.stringify(values)}\n`)
   })
 
   it.each(['zone=a zone=b', ''])('set sends the text "%s" as it is', async (leadersIn) => {
     await node.run(['settings', 'set', `leadersIn=${leadersIn}`])
-    expect(requests().at(-1)).toBe(`PUT /v1/admin/settings ${JSON.stringify({ leadersIn })}`)
+    expect(requests()).toContain(`PUT /v1/admin/settings ${JSON.stringify({ leadersIn })}`)
+  })
+
+  it('show --chosen leaves out the defaults', async () => {
+    expect((await node.run(['settings', 'show', '--chosen', '-o', 'json'])).out).toBe('{"replicas":3}\n')
+  })
+
+  it('reset sends null for each name, and refuses an unknown one', async () => {
+    await node.run(['settings', 'reset', 'replicas', 'leadersIn', '--force'])
+    expect(requests()).toContain('PUT /v1/admin/settings?force=true {"replicas":null,"leadersIn":null}')
+    expect((await node.run(['settings', 'reset', 'replica'])).err).toContain('did you mean replicas?')
   })
 
   it('set sends all changes in one request', async () => {
     const set = ['settings', 'set', 'placementEnabled=false', 'replicas=5', 'balanceTolerance=0.1']
     expect((await node.run(set)).out).toContain('SETTING')
     const body = { placementEnabled: false, replicas: 5, balanceTolerance: 0.1 }
-    expect(requests().at(-1)).toBe(`PUT /v1/admin/settings ${JSON.stringify(body)}`)
+    expect(requests()).toContain(`PUT /v1/admin/settings ${JSON.stringify(body)}`)
   })
 
   it.each([

@@ -8,7 +8,7 @@ import { kvWatch } from './keys/watch-command.js'
 import { addLockCommands } from './locks/lock-commands.js'
 import { compact } from './maintenance/compact-command.js'
 import { scrub } from './maintenance/scrub-command.js'
-import { settingsSet, settingsShow } from './maintenance/settings-commands.js'
+import { settingsReset, settingsSet, settingsShow } from './maintenance/settings-commands.js'
 import { upgradeCommand, upgradeStatus } from './maintenance/upgrade-commands.js'
 import { nodeCommand, nodeList, nodeShow, nodeWeight } from './placement/node-commands.js'
 import { operatorCancel, operatorList, operatorShow } from './placement/operator-commands.js'
@@ -132,8 +132,12 @@ function addOperators(add: AddCommand): void {
 }
 
 function addSettings(add: AddCommand): void {
-  add('show', 'show all settings', settingsShow)
+  add('show', 'show all settings', settingsShow).option('--chosen', 'show only those that were set')
   add('set <name=value...>', 'change settings', settingsSet).option('--force', 'change replicas even if the plan fails')
+  add('reset <name...>', 'return settings to their defaults', settingsReset).option(
+    '--force',
+    'reset replicas even if the plan fails',
+  )
 }
 
 function addUpgrade(add: AddCommand): void {

@@ -72,7 +72,8 @@ describe('commands', () => {
     expect(requests()).toEqual([{ kind: 'decommission', nodeId: 1, force: true }])
     expect((await put('?force=true', { replicas: 7 })).json()).toMatchObject({ replicas: 7 })
     expect((await post('/nodes/2/drain?force=true')).status).toBe(400)
-    expect(check.mock.calls).toEqual([[{ remove: [1] }], [{ set: { replicas: 7 } }]])
+    expect((await put('', { replicas: null })).status).toBe(409)
+    expect(check.mock.calls).toEqual([[{ remove: [1] }], [{ set: { replicas: 7 } }], [{ set: { replicas: 3 } }]])
     check.mockRestore()
   })
 
@@ -393,7 +394,7 @@ it('a pause takes an optional duration, and refuses an absurd one', async () => 
     expect((await post('pause', body)).json()).toMatchObject({ code: 'BAD_REQUEST' })
   expect(timed).toEqual({ pause: { until: new Date(untilMs()).toISOString() } })
   expect((await post('resume')).json()).toEqual({ pause: null })
-  expect(untilMs()).toBe(0)
+  expect(served.node.placement.chosen).not.toHaveProperty('rebalancePausedUntilMs')
 })
 
 describe('settings', () => {
@@ -407,6 +408,16 @@ describe('settings', () => {
     expect((await put('{}')).json()).toEqual({ ...before, ...changed })
   })
 
+  it('are listed as chosen until null resets them', async () => {
+    const chosen = async () => (await served.get('/v1/admin/settings/chosen')).json<object>()
+    const before = await chosen()
+    expect(before).not.toHaveProperty('movesPerNodeMax')
+    await put('{"movesPerNodeMax":4}')
+    expect(await chosen()).toEqual({ ...before, movesPerNodeMax: 4 })
+    expect((await put('{"movesPerNodeMax":null}')).json()).toMatchObject({ movesPerNodeMax: 2 })
+    expect(await chosen()).toEqual(before)
+  })
+
   it.each([
     ['', 'the body is missing'],
     ['{"replica":3}', 'unknown member "replica"; allowed members: placementEnabled, replicas,'],
@@ -414,7 +425,7 @@ describe('settings', () => {
     ['{"replicas":"3"}', 'replicas must be an integer from 1 to 9, not "3"'],
     ['{"placementEnabled":1}', 'placementEnabled must be true or false, not 1'],
     ['{"balanceTolerance":1.5}', 'balanceTolerance must be a number from 0 to 1, not 1.5'],
-    ['{"replicas":5,"movesPerNodeMax":null}', 'movesPerNodeMax must be an integer from 1 to 64, not null'],
+    ['{"replicas":5,"movesPerNodeMax":0}', 'movesPerNodeMax must be an integer from 1 to 64, not 0'],
     ['{"rangeMergeBytes":33554433}', 'rangeMergeBytes must be at most half of rangeSplitBytes'],
   ])('%s is refused', async (body, detail) => {
     const before = served.node.placement.current

@@ -13,7 +13,8 @@ export function rebalanceRoutes({ entrance, clock }: ServerDeps): ApiRoute[] {
   const answers = { 200: { description: 'The pause that now applies.', schema: PauseStateSchema } }
   const common = { method: 'POST', tag: 'cluster', audience: 'admin', refusals: ['OUTCOME_UNKNOWN'], answers } as const
   const pauseUntil = async (untilMs: number) => {
-    await entrance.node().placement.setSettings({ rebalancePausedUntilMs: Math.min(untilMs, Number.MAX_SAFE_INTEGER) })
+    const rebalancePausedUntilMs = untilMs === 0 ? null : Math.min(untilMs, Number.MAX_SAFE_INTEGER)
+    await entrance.node().placement.setSettings({ rebalancePausedUntilMs })
     return { pause: untilMs === 0 ? null : { until: Number.isFinite(untilMs) ? isoTime(untilMs) : null } }
   }
   return [

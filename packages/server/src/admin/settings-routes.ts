@@ -1,4 +1,5 @@
-import { ClusterSettingsSchema, ForceQuery, SettingsPatchSchema } from '@cordillera/api'
+import { ChosenSettingsSchema, ClusterSettingsSchema, ForceQuery, SettingsPatchSchema } from '@cordillera/api'
+import { DEFAULT_SETTINGS } from '@cordillera/ranges'
 import type { Entrance } from '../entrance.js'
 import { type ApiRoute, route } from '../routing/api-route.js'
 
@@ -14,19 +15,35 @@ export function settingsRoutes(entrance: Entrance): ApiRoute[] {
       summary: 'Show the cluster settings',
       handle: () => entrance.node().placement.settings(),
     },
+    {
+      method: 'GET',
+      path: '/v1/admin/settings/chosen',
+      tag: 'settings',
+      audience: 'viewer',
+      operationId: 'getChosenSettings',
+      summary: 'Show the settings that an administrator has chosen',
+      description: 'The other settings follow the defaults of the running release.',
+      answers: { 200: { description: 'Only the chosen settings.', schema: ChosenSettingsSchema } },
+      handle: () => entrance.node().placement.chosenSettings(),
+    },
     route({
       ...resource,
       method: 'PUT',
       audience: 'admin',
       operationId: 'setSettings',
-      summary: 'Change some settings',
-      description: 'A change of `replicas` gets CONFLICT if its plan is not feasible, unless it is forced.',
+      summary: 'Change or reset some settings',
+      description:
+        'Null returns a setting to its default. A change of `replicas` gets CONFLICT if its plan is not feasible, unless it is forced.',
       query: ForceQuery,
       refusals: ['CONFLICT', 'OUTCOME_UNKNOWN'],
-      body: { schema: SettingsPatchSchema, required: true, examples: { off: { placementEnabled: false } } },
+      body: {
+        schema: SettingsPatchSchema,
+        required: true,
+        examples: { off: { placementEnabled: false }, reset: { placementEnabled: null } },
+      },
       handle: async ({ query, body }) => {
         const { placement, health } = entrance.node()
-        const { replicas } = body
+        const replicas = body.replicas === null ? DEFAULT_SETTINGS.replicas : body.replicas
         if (replicas !== undefined && !query.force && replicas !== (await placement.settings()).replicas) {
           await health.rebalances.check({ set: { replicas } })
         }

@@ -149,6 +149,8 @@ export function refusalOfParameter(
 
 function expectation(member: TSchema): string {
   const { type, minimum, maximum } = member as { type?: string; minimum?: number; maximum?: number }
+  const [schema, alternative] = (member as { anyOf?: { type?: string }[] }).anyOf ?? []
+  if (alternative?.type === 'null') return expectation(schema!)
   if ('enum' in member) return `one of ${(member.enum as string[]).join(', ')}`
   if ('const' in member) return String(member.const)
   if (type === 'object') return 'an object'

@@ -119,6 +119,10 @@ describe('the OpenAPI document', () => {
     const withoutDefaults = JSON.stringify(ClusterSettings!.properties, (name, value) =>
       name === 'default' ? undefined : value,
     )
-    expect(put.properties).toEqual(JSON.parse(withoutDefaults))
+    const orNull = Object.entries(JSON.parse(withoutDefaults)).map(([name, schema]) => [
+      name,
+      { anyOf: [schema, { type: 'null' }] },
+    ])
+    expect(put.properties).toEqual(Object.fromEntries(orNull))
   })
 })

@@ -7,6 +7,7 @@ import type {
   RangeExplanation,
   RangeHashes,
   RecoveryOutcome,
+  SettingsPatch,
 } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { DEFAULT_SETTINGS } from '@cordillera/ranges'
@@ -22,6 +23,7 @@ export class FakePlacement implements ServedPlacement {
   startFailure: Error | undefined
   waitFailure: Error | undefined
   current: ClusterSettings = { ...DEFAULT_SETTINGS }
+  chosen: Partial<ClusterSettings> = {}
   readonly #waiting = new Set<() => void>()
   readonly #rangeIds: () => number[]
 
@@ -114,11 +116,19 @@ export class FakePlacement implements ServedPlacement {
     }
   }
 
-  async setSettings(patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
-    const merged = { ...this.current, ...patch }
+  async chosenSettings(): Promise<Partial<ClusterSettings>> {
+    return this.chosen
+  }
+
+  async setSettings(patch: SettingsPatch): Promise<ClusterSettings> {
+    const chosen = Object.fromEntries(
+      Object.entries({ ...this.chosen, ...patch }).filter(([, value]) => value !== null),
+    )
+    const merged = { ...DEFAULT_SETTINGS, ...chosen }
     if (merged.rangeMergeBytes * 2 > merged.rangeSplitBytes) {
       throw new CordilleraError('BAD_REQUEST', { detail: 'rangeMergeBytes must be at most half of rangeSplitBytes' })
     }
+    this.chosen = chosen
     this.current = merged
     return merged
   }

@@ -156,8 +156,9 @@ export class Tour {
 
   async #changeSettings(signal: AbortSignal): Promise<void> {
     const { cluster } = this.#options
-    const { rangeSplitBytes, rangeMergeBytes } = await persist(signal, () =>
-      cluster.json<ClusterSettings>(SETTINGS_PATH, { signal }),
+    // A setting that the user has not chosen is saved as null, which resets it afterwards.
+    const { rangeSplitBytes = null, rangeMergeBytes = null } = await persist(signal, () =>
+      cluster.json<Partial<ClusterSettings>>(`${SETTINGS_PATH}/chosen`, { signal }),
     )
     // An existing file means that the current settings are those of an earlier tour.
     if ((await readFile(this.#savedPath).catch(() => undefined)) === undefined) {

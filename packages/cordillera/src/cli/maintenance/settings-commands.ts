@@ -6,17 +6,31 @@ import { type ApiClient, jsonBody, withRemedy } from '../http/api-client.js'
 import { type Cell, formatTable } from '../output/table.js'
 
 const TARGET = '/v1/admin/settings'
+const CHOSEN = `${TARGET}/chosen`
 const RETRY_IS_SAFE = 'check with "cordillera settings show"; repeating the command is safe'
 
 export function settingsShow(context: CommandContext): Promise<void> {
-  const format = async (values: ClusterSettings) => formatSettings(values, await fetchSchemas(context.client))
-  return show(context, TARGET, format)
+  const { client, flags } = context
+  const format = async (values: Partial<ClusterSettings>) =>
+    formatSettings(values, flags.chosen ? values : await client.json(CHOSEN), await fetchSchemas(client))
+  return show(context, flags.chosen ? CHOSEN : TARGET, format)
 }
 
 export async function settingsSet(context: CommandContext): Promise<void> {
   const schemas = await fetchSchemas(context.client)
-  const request = { method: 'PUT', ...jsonBody(patchOf(context.args.map(String), schemas)) }
-  const format = (values: ClusterSettings) => formatSettings(values, schemas)
+  await change(context, patchOf(context.args.map(String), schemas), schemas)
+}
+
+export async function settingsReset(context: CommandContext): Promise<void> {
+  const schemas = await fetchSchemas(context.client)
+  const names = context.args.map(String)
+  for (const name of names) checkName(name, schemas)
+  await change(context, Object.fromEntries(names.map((name) => [name, null])), schemas)
+}
+
+async function change(context: CommandContext, patch: object, schemas: SettingSchemas): Promise<void> {
+  const request = { method: 'PUT', ...jsonBody(patch) }
+  const format = async (values: ClusterSettings) => formatSettings(values, await context.client.json(CHOSEN), schemas)
   const target = context.flags.force ? `${TARGET}?force=true` : TARGET
   await withRemedy(RETRY_IS_SAFE, () => show(context, target, format, request))
 }
@@ -41,12 +55,17 @@ interface OpenApiDocument {
   readonly components?: { readonly schemas?: { readonly ClusterSettings?: { readonly properties: SettingSchemas } } }
 }
 
-function formatSettings(values: ClusterSettings, schemas: SettingSchemas): string {
+function formatSettings(
+  values: Partial<ClusterSettings>,
+  chosen: Partial<ClusterSettings>,
+  schemas: SettingSchemas,
+): string {
   const rows = Object.entries(values).map(([name, value]): Cell[] => {
     const setting = schemas[name] ?? {}
-    return [name, value === '' ? '""' : value, boundsOf(setting), setting.description ?? '']
+    const source = Object.hasOwn(chosen, name) ? 'chosen' : 'default'
+    return [name, value === '' ? '""' : value, source, boundsOf(setting), setting.description ?? '']
   })
-  return formatTable(['SETTING', 'VALUE', 'BOUNDS', 'MEANING'], rows)
+  return formatTable(['SETTING', 'VALUE', 'SOURCE', 'BOUNDS', 'MEANING'], rows)
 }
 
 function boundsOf({ type, minimum, maximum }: SettingSchema): string {
@@ -60,7 +79,7 @@ export function patchOf(pairs: readonly string[], schemas: SettingSchemas): Reco
   for (const pair of pairs) {
     const [, name = '', text = ''] = /^(\w+)=(.*)$/s.exec(pair) ?? []
     if (name === '') throw invalidConfig(`expected name=value, not "${pair}"`)
-    if (!Object.hasOwn(schemas, name)) throw invalidConfig(`unknown setting ${name}${hint(name, schemas)}`)
+    checkName(name, schemas)
     if (Object.hasOwn(patch, name)) throw invalidConfig(`${name} is given twice`)
     patch[name] = settingOf(name, text, schemas[name]!)
   }
@@ -75,6 +94,10 @@ function settingOf(name: string, text: string, { type }: SettingSchema): Setting
   }
   if (/^\d+(?:\.\d+)?$/.test(text)) return Number(text)
   throw invalidConfig(`${name} must be a number without a unit, not "${text}"`)
+}
+
+function checkName(name: string, schemas: SettingSchemas): void {
+  if (!Object.hasOwn(schemas, name)) throw invalidConfig(`unknown setting ${name}${hint(name, schemas)}`)
 }
 
 function hint(name: string, schemas: SettingSchemas): string {
