@@ -355,3 +355,22 @@ test('a rebalance can be planned, paused and watched, and lost ranges are recove
   expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(360)
   tab.expectNoFaults()
 })
+
+test('a chosen setting is marked, and can be reset', async () => {
+  const node = await startNode()
+  await node.json('/v1/admin/settings', { method: 'PUT', body: '{"movesPerNodeMax":4}' })
+  const tab = await ConsolePage.open(node.url)
+  const { page } = tab
+  await tab.visit('settings', 'rangeSplitBytes')
+  const mark = page.getByText('Chosen', { exact: true })
+  await mark.waitFor()
+  await tab.expectAccessible()
+  await page.setViewportSize({ width: 360, height: 740 })
+  expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(360)
+
+  await tab.press('Reset movesPerNodeMax')
+  await tab.press('Save', page.getByRole('dialog'))
+  await mark.waitFor({ state: 'detached' })
+  expect(await node.json('/v1/admin/settings/chosen')).toEqual({})
+  tab.expectNoFaults()
+})
