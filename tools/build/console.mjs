@@ -24,6 +24,11 @@ const { output } = await build({
   input: 'src/main.tsx',
   platform: 'browser',
   tsconfig: false,
+  resolve: {
+    // The rest of `base` needs Node.js.
+    alias: { '@cordillera/base': join(root, '../base/src/portable.ts') },
+    extensionAlias: { '.js': ['.ts', '.tsx', '.js'] },
+  },
   transform: { jsx: { runtime: 'automatic' }, define: { 'process.env.NODE_ENV': '"production"' } },
   // "use client" means nothing outside server components.
   onLog: (level, log, report) => log.code === 'MODULE_LEVEL_DIRECTIVE' || report(level, log),

@@ -1,4 +1,4 @@
-import { type CordilleraError, type Key, notFound, prefixEnd } from '@cordillera/base'
+import { type CordilleraError, type Key, notFound, prefixEnd, showKey } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
 import { bucketPrefixes, ETCD_KEYSPACE, ETCD_META_SPAN, keyspacePrefix, LOCKS_KEYSPACE } from '@cordillera/ranges'
 
@@ -52,7 +52,7 @@ export function cutAt({ start, end }: KeySpan, keys: readonly Key[]): KeySpan[] 
 
 export function describePart(part: Part): string {
   if (part === null) return 'everything'
-  return `keyspace ${part.keyspace}${part.prefix === '' ? '' : `, prefix ${JSON.stringify(part.prefix)}`}`
+  return `keyspace ${part.keyspace}${part.prefix === '' ? '' : `, prefix "${showKey(part.prefix)}"`}`
 }
 
 export function emptyPart(holder: string, part: Part, remedy = 'check the spelling'): CordilleraError {

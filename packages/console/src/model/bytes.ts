@@ -1,3 +1,5 @@
+import { showKey } from '@cordillera/base'
+
 /** Keys and values are byte strings here, as in the engine: each character is one byte. */
 export type Bytes = string
 
@@ -46,15 +48,6 @@ export function tryFromHex(text: string): Bytes | undefined {
   return digits.length % 2 === 0 && !/[^\da-f]/i.test(digits) ? digits.replace(/../g, byteOf) : undefined
 }
 
-/** Shows a key with `\xNN` for each byte that cannot be seen. {@link parseKey} reverses it. */
-export function showKey(key: Bytes): string {
-  const unambiguous = key.replace(/\\(?=x[\da-f]{2})/gi, escaped)
-  const text = tryText(unambiguous)
-  return text?.replace(HIDDEN, (char) => escaped(fromText(char))) ?? unambiguous.replace(/[^ -~]/g, escaped)
-}
-
-export const parseKey = (text: string): Bytes => fromText(text).replace(/\\x([\da-f]{2})/gi, (_, hex) => byteOf(hex))
-
 /** Escapes hidden characters, except for line feeds and tabs. */
 export const showText = (text: string): string =>
   text.replace(HIDDEN, (char) => (char === '\n' || char === '\t' ? char : escaped(fromText(char))))
@@ -85,12 +78,8 @@ export function hexDump(bytes: Bytes): string {
 export const shellWord = (word: string): string =>
   /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`
 
-/** A key as a word of the command line, with `--encoding` if it cannot be typed as it is. */
-export function shellKey(key: Bytes): string {
-  const text = tryText(key)
-  const isPlain = text !== undefined && text === showKey(key) && !text.startsWith('-')
-  return isPlain ? shellWord(text) : `${toHex(key).replaceAll(' ', '')} --encoding hex`
-}
+/** A key as a word of the command line. A leading dash is escaped, or it would begin an option. */
+export const shellKey = (key: Bytes): string => shellWord(showKey(key).replace(/^-/, escaped))
 
 export interface JsonToken {
   readonly kind: 'name' | 'string' | 'literal' | 'punctuation'

@@ -1,4 +1,4 @@
-import { parseKey } from './bytes.js'
+import { tryParseKey } from '@cordillera/base'
 import { RANGE_STATES, type Range } from './cluster.js'
 import {
   contains,
@@ -38,7 +38,8 @@ export function selectRanges(ranges: readonly Range[], params: URLSearchParams):
   // The range of a spread key depends on its hash. In a chosen keyspace, `key` begins with a bucket.
   const plain = known.filter(({ spread }) => !spread)
   const keyspaces = name === null ? plain : [known.find((one) => showKeyspace(one) === name) ?? { name, spread: false }]
-  const keys = keyspaces.map((keyspace) => storedKey(keyspace, parseKey(key ?? '')))
+  const parsed = tryParseKey(key ?? '')
+  const keys = parsed === undefined ? [] : keyspaces.map((keyspace) => storedKey(keyspace, parsed))
   const span = keyspaceSpan(keyspaces[0]!)
   const selected = ranges.filter(
     (range) =>

@@ -1,4 +1,5 @@
-import { type Bytes, fromBase64url, showKey, toBase64url } from './bytes.js'
+import { showKey } from '@cordillera/base'
+import { type Bytes, fromBase64url, toBase64url } from './bytes.js'
 
 export interface Keyspace {
   readonly name: string

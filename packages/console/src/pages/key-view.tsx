@@ -1,3 +1,4 @@
+import { showKey, tryParseKey } from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { Download, FileQuestionMark, Pencil, Trash2, Weight } from 'lucide-react'
 import { useMemo, useState } from 'react'
@@ -7,10 +8,8 @@ import {
   type Bytes,
   fromText,
   hexDump,
-  parseKey,
   shellKey,
   shellWord,
-  showKey,
   showText,
   toArray,
   toHex,
@@ -23,6 +22,7 @@ import { formatBytes, formatDate, formatMs } from '../model/format.js'
 import { LOCKS_KEYSPACE, type LockPlace, tryReadLock } from '../model/key-tree.js'
 import { ETCD_KEYSPACES, mayWrite } from '../model/rights.js'
 import type { Keyspace } from '../model/spans.js'
+import { BadEscape } from '../parts/bad-escape.js'
 import { Button, Choice, CopyButton, Empty, Field, Loaded, Notice, Scroll } from '../parts/basics.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
 
@@ -170,7 +170,8 @@ export function EditDialog({ keyspace, entryKey, entry }: KeyProps & { entry?: E
   const [keyText, setKeyText] = useState(showKey(entryKey))
   const [ttlSeconds, setTtlSeconds] = useState('')
   const [draft, setDraft] = useState(() => draftOf(entry?.value ?? '', 'text'))
-  const key = parseKey(keyText)
+  const parsed = tryParseKey(keyText)
+  const key = parsed ?? ''
   const value = useMemo(() => (draft.mode === 'text' ? fromText(draft.text) : tryFromHex(draft.text)), [draft])
   const ttlMs = ttlSeconds === '' ? undefined : 1_000 * Number(ttlSeconds)
   const expiresAt = ttlMs === undefined ? entry?.expiresAt : undefined
@@ -203,11 +204,13 @@ export function EditDialog({ keyspace, entryKey, entry }: KeyProps & { entry?: E
           <input
             className="input mono"
             placeholder="users/42. Write any byte as \xNN."
+            aria-invalid={parsed === undefined}
             value={keyText}
             onChange={({ target }) => setKeyText(target.value)}
           />
         </Field>
       )}
+      {parsed === undefined && <BadEscape />}
       <Field label="Value">
         <textarea
           className="input mono"

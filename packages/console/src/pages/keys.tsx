@@ -1,4 +1,5 @@
 import type { Keyspaces } from '@cordillera/api'
+import { showKey, tryParseKey } from '@cordillera/base'
 import { useInfiniteQuery, useQuery } from '@tanstack/react-query'
 import { ChevronDown, ChevronRight, Ellipsis, Folder, KeyRound, Lock, Plus, Radio, SearchX } from 'lucide-react'
 import { useEffect, useState } from 'react'
@@ -6,10 +7,11 @@ import { route, setParams } from '../data/browser.js'
 import { getJson } from '../data/http.js'
 import { keyParam, keysHref, listKeys, useLiveKeys } from '../data/keys.js'
 import { useMe } from '../data/queries.js'
-import { type Bytes, fromBase64url, parseKey, showKey, toBase64url } from '../model/bytes.js'
+import { type Bytes, fromBase64url, toBase64url } from '../model/bytes.js'
 import { LOCKS_KEYSPACE, type TreeItem } from '../model/key-tree.js'
 import { ETCD_KEYSPACES, grantedPrefixes, mayReadKeys } from '../model/rights.js'
 import { DEFAULT_KEYSPACE, type Keyspace, showKeyspace } from '../model/spans.js'
+import { BadEscape } from '../parts/bad-escape.js'
 import { Button, Empty, Failure, Loaded, PageHead } from '../parts/basics.js'
 import { dialog } from '../parts/dialog.js'
 import { EditDialog, KeyView } from './key-view.js'
@@ -98,7 +100,7 @@ function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchPa
   const [prefix, from] = [bytesOf(params, 'prefix'), bytesOf(params, 'from')]
   const selected = params.has('key') ? bytesOf(params, 'key') : undefined
   const [typed, setTyped] = useState(showKey(prefix))
-  useEffect(() => setTyped((typed) => (parseKey(typed) === prefix ? typed : showKey(prefix))), [prefix])
+  useEffect(() => setTyped((typed) => (tryParseKey(typed) === prefix ? typed : showKey(prefix))), [prefix])
   // A scan must lie within a grant, so a user with narrower grants starts from those.
   const grants = grantedPrefixes(useMe(), 'read', keyspace.name)
   const narrower = grants.filter((granted) => granted !== prefix && granted.startsWith(prefix))
@@ -121,9 +123,11 @@ function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchPa
             value={typed}
             onChange={({ target }) => {
               setTyped(target.value)
-              setParams({ prefix: toBase64url(parseKey(target.value)), from: undefined })
+              const parsed = tryParseKey(target.value)
+              if (parsed !== undefined) setParams({ prefix: toBase64url(parsed), from: undefined })
             }}
           />
+          {tryParseKey(typed) === undefined && <BadEscape />}
           {from !== '' && (
             <p className="muted">
               From <code>{showKey(from)}</code>.{' '}

@@ -1,9 +1,11 @@
+import { tryParseKey } from '@cordillera/base'
 import { useState } from 'react'
 import { sendJson } from '../data/http.js'
-import { parseKey, shellKey, toBase64url } from '../model/bytes.js'
+import { shellKey, shellWord, toBase64url } from '../model/bytes.js'
 import type { Cluster, Range } from '../model/cluster.js'
 import { formatBytes } from '../model/format.js'
 import { DEFAULT_KEYSPACE, tryKeyspaceOf } from '../model/spans.js'
+import { BadEscape } from '../parts/bad-escape.js'
 import { Field } from '../parts/basics.js'
 import { ActionDialog } from '../parts/dialog.js'
 
@@ -14,14 +16,16 @@ export function SplitDialog({ range }: { range: Range }) {
   const own = tryKeyspaceOf(range) ?? DEFAULT_KEYSPACE
   const [text, setText] = useState('')
   const [name, setName] = useState(own.name)
-  const [key, spread] = [parseKey(text), own.spread && name === own.name]
-  const flags = key === '' ? '' : ` --key ${shellKey(key)} --keyspace ${shellKey(name)}${spread ? ' --spread' : ''}`
+  const parsed = tryParseKey(text)
+  const [key, spread] = [parsed ?? '', own.spread && name === own.name]
+  const flags = key === '' ? '' : ` --key ${shellKey(key)} --keyspace ${shellWord(name)}${spread ? ' --spread' : ''}`
   return (
     <ActionDialog
       title={`Split range ${rangeId}`}
       effect="The range becomes two Raft groups on the same nodes. No data is copied."
       command={`range split ${rangeId}${flags} --at-version ${version}`}
       verb="Split"
+      isReady={parsed !== undefined}
       run={() =>
         key === ''
           ? sendJson('POST', pathOf(range, 'split'), { version })
@@ -52,6 +56,7 @@ export function SplitDialog({ range }: { range: Range }) {
           />
         </Field>
       </div>
+      {parsed === undefined && <BadEscape />}
     </ActionDialog>
   )
 }

@@ -1,10 +1,12 @@
 import type { LostRanges, RecoveryOutcome } from '@cordillera/api'
+import { tryParseKey } from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { getJson, sendJson } from '../data/http.js'
-import { parseKey, shellKey, toBase64url, toHex } from '../model/bytes.js'
+import { shellKey, shellWord, toBase64url } from '../model/bytes.js'
 import { capitalize, parseSetting, plural } from '../model/format.js'
 import { DEFAULT_KEYSPACE } from '../model/spans.js'
+import { BadEscape } from '../parts/bad-escape.js'
 import { Field, Loaded, Notice, Scroll } from '../parts/basics.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
 import { REBALANCE_PATH } from '../parts/forecast.js'
@@ -58,12 +60,13 @@ export function ResumeDialog() {
 
 export function ScatterDialog() {
   const [lines, prefix, keyspace] = [useText(), useText(), useText(DEFAULT_KEYSPACE.name)]
-  const keys = lines.value.split('\n').filter(Boolean).map(parseKey)
+  const keys = lines.value.split('\n').filter(Boolean)
   const isPrefix = keys.length === 0
-  const given = isPrefix ? [parseKey(prefix.value)] : keys
-  const isHex = given.some((key) => shellKey(key).endsWith(' --encoding hex'))
-  const words = given.map((key) => (isHex ? toHex(key).replaceAll(' ', '') : shellKey(key)))
-  const flags = `--keyspace ${shellKey(keyspace.value)}${isHex ? ' --encoding hex' : ''}${isPrefix ? ' --prefix' : ''}`
+  const parsed = (isPrefix ? [prefix.value] : keys).map(tryParseKey)
+  const given = parsed.filter((key) => key !== undefined)
+  const isReady = given.length === parsed.length
+  const words = isReady ? given.map(shellKey) : ['KEY']
+  const flags = `--keyspace ${shellWord(keyspace.value)}${isPrefix ? ' --prefix' : ''}`
   async function run() {
     const [opened, encoded] = [dialog.get(), given.map(toBase64url)]
     const body = keys.length > 0 ? { keys: encoded } : { prefix: encoded[0] }
@@ -79,6 +82,7 @@ export function ScatterDialog() {
       effect="A range starts at each key, and those ranges spread over the nodes. Without keys, the ranges of the prefix spread. Keep this dialog open until it is done."
       command={['range scatter', flags, ...words].join(' ')}
       verb="Scatter"
+      isReady={isReady}
       run={run}
     >
       <Field label="Keys, one on each line">
@@ -92,6 +96,7 @@ export function ScatterDialog() {
           <input {...keyspace} required />
         </Field>
       </div>
+      {!isReady && <BadEscape />}
     </ActionDialog>
   )
 }

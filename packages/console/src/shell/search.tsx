@@ -1,9 +1,9 @@
 import type { Whoami } from '@cordillera/api'
+import { tryParseKey } from '@cordillera/base'
 import { CornerDownLeft, KeyRound, Layers, type LucideIcon, Search, Server } from 'lucide-react'
 import { type KeyboardEvent, useState } from 'react'
 import { keysHref } from '../data/keys.js'
 import { useMe } from '../data/queries.js'
-import { parseKey } from '../model/bytes.js'
 import type { Cluster } from '../model/cluster.js'
 import { keyspacesOf } from '../model/range-list.js'
 import { mayReadKeys } from '../model/rights.js'
@@ -39,7 +39,8 @@ function resultsOf(text: string, me: Whoami, cluster: Cluster | undefined): Resu
   for (const { nodeId, httpAddress } of members.filter(({ nodeId }) => matches('node', nodeId)).slice(0, OF_A_KIND_MAX))
     results.push({ icon: Server, label: `Node ${nodeId}`, note: httpAddress, href: `#/nodes/${nodeId}` })
 
-  const key = parseKey(text)
+  const key = tryParseKey(text)
+  if (key === undefined) return results
   const granted = me.grants.map(({ keyspace }) => ({ name: keyspace, spread: false }))
   const keyspaces = new Map(
     [...granted, ...keyspacesOf(ranges), DEFAULT_KEYSPACE].map((one) => [showKeyspace(one), one]),

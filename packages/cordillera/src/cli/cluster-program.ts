@@ -204,5 +204,5 @@ function whileLocked(): Option {
 }
 
 function keyEncoding(): Option {
-  return new Option('--encoding <encoding>', 'encoding of keys on the command line').choices(['hex', 'base64url'])
+  return new Option('--encoding <encoding>', 'instead of text with escapes such as \\x00').choices(['hex', 'base64url'])
 }

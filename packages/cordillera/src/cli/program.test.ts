@@ -222,7 +222,7 @@ describe('kv', () => {
     node.answer = json(body)
     const table = await node.run(['kv', 'scan', '--prefix', 'a b', '--limit', '5', '--reverse', '--no-values'])
     expect(node.received[0]!.url).toBe('/v1/kv?prefix=a+b&limit=5&reverse=true&values=false')
-    expect(table.out).toContain('a\\u000a')
+    expect(table.out).toMatch(/\na\\x0a +7 .*\na +12 /)
     expect(table.out).toContain(`${'x'.repeat(60)}…`.slice(0, 60))
     expect(table.err).toContain('--cursor c1')
     expect(await node.run(['kv', 'scan', '-o', 'json'])).toEqual({

@@ -4,6 +4,7 @@ import { parseDurationMs } from '@cordillera/runtime'
 import { Argument, type Command, Option } from 'commander'
 import { type AddCommand, type CommandContext, show } from '../command-context.js'
 import { jsonBody, withRemedy } from '../http/api-client.js'
+import { keysForApi, showApiKey } from '../keys/key-arguments.js'
 import { formatTable } from '../output/table.js'
 
 const TARGET = '/v1/admin/access'
@@ -50,8 +51,10 @@ function withKeys(command: Command): Command {
 }
 
 function keysOf({ flags }: CommandContext) {
-  const { keyspace = 'default', prefix = '', encoding } = flags as Partial<Extract<AccessCommand, { action: 'grant' }>>
-  const text = `${prefix === '' ? 'all keys' : `the prefix ${JSON.stringify(prefix)}`} in keyspace ${keyspace}`
+  const keyspace = String(flags.keyspace ?? 'default')
+  const given = keysForApi([flags.prefix], flags.encoding)
+  const [prefix, encoding] = [given.keys[0] ?? '', given.encoding as 'hex' | 'base64url' | undefined]
+  const text = `${prefix === '' ? 'all keys' : `the prefix "${showApiKey(prefix, encoding)}"`} in keyspace ${keyspace}`
   return { keys: { keyspace, ...(prefix === '' ? { all: true } : { prefix }), ...(encoding && { encoding }) }, text }
 }
 
@@ -102,7 +105,7 @@ function formatRoles({ roles }: AccessInfo): string {
     const described = grants.map(({ access, keyspace, prefix, encoding }) => [
       access,
       keyspace,
-      encoding === undefined ? JSON.stringify(prefix) : `${prefix} (${encoding})`,
+      `"${showApiKey(prefix, encoding)}"`,
     ])
     return orDashes(described).map((grant) => [name, ...grant])
   })

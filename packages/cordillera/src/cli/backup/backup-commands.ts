@@ -12,7 +12,7 @@ import {
   timeOf,
   verifyBackups,
 } from '@cordillera/backup'
-import { CordilleraError, keyToText, loadLazily, mebibytes, roughDuration } from '@cordillera/base'
+import { CordilleraError, keyToBytes, loadLazily, mebibytes, roughDuration, showKey } from '@cordillera/base'
 import { type BackupInfo, type Cordillera, runJob } from '@cordillera/database'
 import { DEFAULT_KEYSPACE, ETCD_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import {
@@ -40,6 +40,7 @@ import {
   outputOf,
   parseId,
 } from '../command-context.js'
+import { parseKey } from '../keys/key-arguments.js'
 import { progressLines } from '../output/progress-lines.js'
 import { cellText, entriesText, formatTable } from '../output/table.js'
 import { asCommandError } from './import-command.js'
@@ -116,7 +117,7 @@ async function list({ location, print }: Context): Promise<void> {
     until: last < first ? null : timeOf(last),
     clusterId: summary?.clusterId ?? null,
     keyspace: summary?.part?.keyspace ?? null,
-    prefix: summary?.part ? (keyToText(summary.part.prefix) ?? summary.part.prefix) : null,
+    prefix: summary?.part ? showKey(summary.part.prefix) : null,
     entries: summary?.entries ?? null,
     bytes: summary?.bytes ?? null,
     problems,
@@ -293,7 +294,10 @@ function printEvent({ print }: Context, event: FollowEvent): void {
 
 function copyOptions({ flags, settings, signal }: Context) {
   const { keyspace, prefix } = flags as Record<string, string | undefined>
-  const part = { ...(keyspace !== undefined && { keyspace }), ...(prefix !== undefined && { prefix }) }
+  const part = {
+    ...(keyspace !== undefined && { keyspace }),
+    ...(prefix !== undefined && { prefix: keyToBytes(parseKey(prefix)) }),
+  }
   return { ...part, bytesPerSecMax: settings.bytesPerSecMax, signal }
 }
 

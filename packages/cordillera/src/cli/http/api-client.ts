@@ -1,6 +1,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
 import { invalidConfig, loadClientTls, readToken } from '@cordillera/runtime'
+import { keysForApi } from '../keys/key-arguments.js'
 import { type ApiRequest, sendRequest } from './send-request.js'
 
 export type { ApiRequest }
@@ -64,10 +65,12 @@ export function queryOf(parameters: Query): string {
 
 /** A URL normalizes "." and ".." even if they are escaped, so these keys are sent as hex. */
 export function keyTarget(
-  key: string,
-  { encoding, keyspace, spread, ttlMs, expiresAt, maxStalenessMs, add, touch, while: until }: Query,
+  text: string,
+  { encoding: named, keyspace, spread, ttlMs, expiresAt, maxStalenessMs, add, touch, while: until }: Query,
 ): string {
   const options = { keyspace, spread, ttlMs, expiresAt, maxStalenessMs, add, touch, while: until }
+  const { keys, encoding } = keysForApi([text], named)
+  const key = keys[0]!
   if (encoding === undefined && (key === '.' || key === '..')) {
     return `/v1/kv/${Buffer.from(key).toString('hex')}${queryOf({ encoding: 'hex', ...options })}`
   }

@@ -6,6 +6,7 @@ import { invalidConfig } from '@cordillera/runtime'
 import type { CommandContext, CommandFlags, CommandIo } from '../command-context.js'
 import { type ApiRequest, keyTarget, queryOf, withRemedy } from '../http/api-client.js'
 import { formatTable } from '../output/table.js'
+import { keysForApi, parseKey, showApiKey, showApiValue } from './key-arguments.js'
 
 export async function kvGet({ client, isJson, print, io, args: [key], flags }: CommandContext): Promise<void> {
   const { body, headers } = await client.request(keyTarget(key!, flags))
@@ -45,22 +46,42 @@ async function write({ client, print, args: [key], flags }: CommandContext, requ
   print({ version }, `version ${version}\n`)
 }
 
-export async function kvScan({ client, isJson, print, io, flags }: CommandContext): Promise<void> {
-  const { keyspace, spread, prefix, start, end, limit, reverse, values, cursor, encoding } = flags
-  // commander defaults `values` to true. Sending that would contradict the options in a cursor.
-  const skipped = values === false ? false : undefined
-  const query = queryOf({ keyspace, spread, prefix, start, end, limit, reverse, values: skipped, cursor, encoding })
-  const value = await client.json<ScanAnswer>(`/v1/kv${query}`)
-  const rows = value.entries.map((entry) => {
-    const expires = entry.expiresAt === undefined ? null : isoTime(entry.expiresAt)
-    return [entry.key, entry.version, expires, shorten(entry.value), entry.encoding ?? '']
+/**
+ * Begins the cursor of a scan whose bounds had to be sent as base64url. Its later pages come in
+ * that encoding too, and their entries do not say so.
+ */
+const BINARY_CURSOR = 'base64url.'
+
+export async function kvScan(context: CommandContext): Promise<void> {
+  const { isJson, print, io } = context
+  const page = await scanPage(context)
+  const rows = page.entries.map(({ key, version, expiresAt, value = '', encoding }) => {
+    const expires = expiresAt === undefined ? null : isoTime(expiresAt)
+    return [showApiKey(key, encoding), version, expires, shorten(showApiValue(value, encoding, VALUE_CHARS_SHOWN + 1))]
   })
-  print(value, formatTable(['KEY', 'VERSION', 'EXPIRES', 'VALUE', 'ENCODING'], rows))
-  if (value.cursor !== undefined && !isJson) io.err(`To see more, add --cursor ${value.cursor}\n`)
+  print(page, formatTable(['KEY', 'VERSION', 'EXPIRES', 'VALUE'], rows))
+  if (page.cursor !== undefined && !isJson) io.err(`To see more, add --cursor ${page.cursor}\n`)
+}
+
+/** Without `--encoding`, each entry of the result is either text or names its encoding. */
+async function scanPage({ client, flags }: CommandContext): Promise<ScanAnswer> {
+  const { keyspace, spread, limit, reverse } = flags
+  const { keys, encoding } = keysForApi([flags.prefix, flags.start, flags.end], flags.encoding)
+  const [prefix, start, end] = keys
+  const cursor = flags.cursor?.toString().replace(BINARY_CURSOR, '')
+  // commander defaults `values` to true. Sending that would contradict the options in a cursor.
+  const values = flags.values === false ? false : undefined
+  const query = queryOf({ keyspace, spread, prefix, start, end, limit, reverse, values, cursor, encoding })
+  const page = await client.json<ScanAnswer>(`/v1/kv${query}`)
+  if (encoding === flags.encoding && cursor === flags.cursor) return page
+  const entries = page.entries.map((entry) => ({ ...entry, encoding: 'base64url' as const }))
+  return { ...page, entries, ...(page.cursor !== undefined && { cursor: BINARY_CURSOR + page.cursor }) }
 }
 
 export async function kvClear({ client, print, flags }: CommandContext): Promise<void> {
-  const { keyspace, spread, prefix, all, encoding } = flags
+  const { keyspace, spread, all } = flags
+  const { keys, encoding } = keysForApi([flags.prefix], flags.encoding)
+  const [prefix] = keys
   if (all === true ? prefix !== undefined : !prefix) {
     throw invalidConfig('give either a --prefix that is not empty, or --all to delete every key of the keyspace')
   }
@@ -80,8 +101,7 @@ export async function kvKeyspaces({ client, print }: CommandContext): Promise<vo
 /** Leaves room for the key in a line of a terminal. */
 const VALUE_CHARS_SHOWN = 60
 
-function shorten(value: string | undefined): string {
-  if (value === undefined) return ''
+function shorten(value: string): string {
   return value.length <= VALUE_CHARS_SHOWN ? value : `${value.slice(0, VALUE_CHARS_SHOWN)}…`
 }
 
@@ -107,13 +127,13 @@ function versionOf(etag = ''): number {
   return Number(etag.replaceAll('"', ''))
 }
 
-/** As in a scan, both key and value use base64url if the value is not UTF-8. */
+/** As in a scan, both key and value use base64url if either is not UTF-8. */
 function entryOf(key: string, body: Uint8Array, version: number, { encoding }: CommandFlags) {
   const value = Buffer.from(body)
   if (encoding !== undefined) return { key, value: value.toString(encoding as BufferEncoding), version }
-  if (isUtf8(value)) return { key, value: value.toString('utf8'), version }
-  const encoded = Buffer.from(key, 'utf8').toString('base64url')
-  return { key: encoded, value: value.toString('base64url'), version, encoding: 'base64url' }
+  const bytes = Buffer.from(parseKey(key), 'latin1')
+  if (isUtf8(bytes) && isUtf8(value)) return { key: bytes.toString('utf8'), value: value.toString('utf8'), version }
+  return { key: bytes.toString('base64url'), value: value.toString('base64url'), version, encoding: 'base64url' }
 }
 
 async function readInput(io: CommandIo): Promise<Uint8Array> {

@@ -1,9 +1,10 @@
 import type { IncomingMessage } from 'node:http'
-import { CordilleraError, isoTime, isTransient, NO_BYTES } from '@cordillera/base'
+import { CordilleraError, isoTime, isTransient, keyToText, NO_BYTES } from '@cordillera/base'
 import { delay } from '@cordillera/runtime'
 import type { CommandContext } from '../command-context.js'
 import { problemError, queryOf } from '../http/api-client.js'
 import { Failover } from '../http/failover.js'
+import { bytesFromApi, keysForApi, showApiKey } from './key-arguments.js'
 
 /** Keeps the command from spinning while all nodes refuse. It resumes where it stopped. */
 const RECONNECT_MS = 500
@@ -26,7 +27,9 @@ export async function kvWatch(context: CommandContext): Promise<void> {
 }
 
 async function follow({ isJson, io, flags }: CommandContext, failover: Failover): Promise<never> {
-  const { keyspace, spread, key, prefix, start, end, initial, values, encoding } = flags
+  const { keyspace, spread, initial, values } = flags
+  const { keys, encoding } = keysForApi([flags.key, flags.prefix, flags.start, flags.end], flags.encoding)
+  const [key, prefix, start, end] = keys
   let { since } = flags
   let hasStarted = false
   for (;;) {
@@ -41,7 +44,9 @@ async function follow({ isJson, io, flags }: CommandContext, failover: Failover)
       for await (const text of linesOf(response)) {
         const line: Line = JSON.parse(text)
         if (line.error === undefined) {
-          io.out(isJson ? `${text}\n` : format(line))
+          // The user did not ask for this encoding, so each event must name it.
+          if (encoding !== flags.encoding) for (const event of line.events) event.encoding = 'base64url'
+          io.out(isJson ? `${JSON.stringify(line)}\n` : format(line))
           since = line.more ? undefined : String(line.version)
           await io.drained()
         } else failure = problemError(line.error.status, Buffer.from(JSON.stringify(line.error)))
@@ -79,14 +84,17 @@ async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
 
 function format({ version, events, reset }: Line): string {
   const lines = events.map(({ type, key, value, expiresAt, encoding }) => {
-    const entry = value === undefined ? quote(key) : `${quote(key)} ${quote(value)}`
+    const word = showApiKey(key, encoding).replaceAll(' ', '\\x20') || '""'
+    const entry = value === undefined ? word : `${word} ${quote(value, encoding)}`
     const expires = expiresAt === undefined ? '' : ` (expires ${isoTime(expiresAt)})`
-    return `${version} ${type} ${entry}${encoding === undefined ? '' : ` (${encoding})`}${expires}\n`
+    return `${version} ${type} ${entry}${expires}\n`
   })
   return (reset ? `${version} reset\n` : '') + lines.join('')
 }
 
 /** Keeps each event on one line, and its fields apart. */
-function quote(text: string): string {
+function quote(value: string, encoding: string | undefined): string {
+  const text = encoding === undefined ? value : keyToText(bytesFromApi(value, encoding))
+  if (text === undefined) return showApiKey(value, encoding).replaceAll(' ', '\\x20')
   return /^$|^"|[\s\p{Cc}]/u.test(text) ? JSON.stringify(text) : text
 }

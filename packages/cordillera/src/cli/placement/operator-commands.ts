@@ -3,6 +3,7 @@ import { CordilleraError, type ErrorCode, errorKinds, ignoreCoded, isInterruptio
 import { messageOf, SystemClock, systemRandom } from '@cordillera/runtime'
 import { type CommandContext, parseId, show } from '../command-context.js'
 import { jsonBody, withRemedy } from '../http/api-client.js'
+import { showApiKey } from '../keys/key-arguments.js'
 import { type ProgressBar, progressBar } from '../output/progress-lines.js'
 import { type Cell, formatFields, formatTable } from '../output/table.js'
 import { counted, REBALANCE_PATH } from './rebalance-commands.js'
@@ -135,7 +136,10 @@ function outcomeOf({ error, result, step }: OperatorInfo): string {
   return summarize(result) ?? step
 }
 
-function summarize(fields: object = {}): string | null {
-  const all = Object.entries(fields)
-  return all.length === 0 ? null : all.map(([name, value]) => `${name} ${JSON.stringify(value)}`).join(', ')
+function summarize(goal: object = {}): string | null {
+  const { encoding, ...fields } = goal as { encoding?: string }
+  const all = Object.entries(fields).map(([name, value]) =>
+    name === 'key' ? `key "${showApiKey(String(value), encoding)}"` : `${name} ${JSON.stringify(value)}`,
+  )
+  return all.length === 0 ? null : all.join(', ')
 }

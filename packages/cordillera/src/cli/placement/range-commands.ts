@@ -3,13 +3,16 @@ import { conflict, unavailable } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
 import { ask, type CommandContext, parseId, show } from '../command-context.js'
 import { jsonBody, queryOf, withRemedy } from '../http/api-client.js'
+import { keysForApi, showApiKey } from '../keys/key-arguments.js'
 import { progressBar } from '../output/progress-lines.js'
 import { type Cell, formatFields, formatTable } from '../output/table.js'
 import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'
 
 /** A table without `--limit` includes all pages. JSON output is always a single page. */
 export async function rangeList({ client, isJson, print, io, flags }: CommandContext): Promise<void> {
-  const { key, encoding, node, keyspace, spread, limit, cursor } = flags
+  const { node, keyspace, spread, limit, cursor } = flags
+  const { keys, encoding } = keysForApi([flags.key], flags.encoding)
+  const [key] = keys
   const list = (at: string | boolean | undefined) =>
     client.json<RangesPage>(`/v1/admin/ranges${queryOf({ key, encoding, node, keyspace, spread, limit, cursor: at })}`)
   let page = await list(cursor)
@@ -22,7 +25,6 @@ export async function rangeList({ client, isJson, print, io, flags }: CommandCon
     incomplete ||= page.incomplete
   }
   io.out(formatTable(RANGE_HEADINGS, ranges.map(rangeCells)))
-  if (ranges.some((range) => range.encoding !== undefined)) io.err(ENCODING_HINT)
   if (incomplete) io.err('Some ranges are missing, because their nodes do not answer\n')
   if (page.cursor !== undefined) io.err(`To see more, add --cursor ${page.cursor}\n`)
 }
@@ -42,18 +44,16 @@ function rangeCells(range: RangeInfo): Cell[] {
   const { bytes, readsPerSec, writesPerSec, replicas } = range
   const nodes = replicas.map((replica) => replica.nodeId).join(' ')
   const lags = replicas.map((replica) => replica.lag ?? '?').join(' ')
-  const encoded = (bound: string): string => (encoding === undefined || bound === '' ? bound : `${encoding}:${bound}`)
   const name = `${keyspace}${spread ? ' (spread)' : ''}${range.mixed ? ' and others' : ''}`
-  const span = [name, encoded(start), endOf(range, encoded)]
+  const span = [name, showApiKey(start, encoding), endOf(range)]
   return [rangeId, ...span, epochOf(range), leader, term, bytes, readsPerSec, writesPerSec, nodes, lags]
 }
 
-const ENCODING_HINT = 'To use a "base64url:" bound as a key, drop the prefix and add --encoding base64url\n'
-
-function endOf({ end, endKey, endKeyspace, endSpread }: RangeInfo, encoded = (bound: string) => bound): string {
-  if (end !== null) return encoded(end)
+function endOf({ end, endKey, endKeyspace, endSpread, encoding }: RangeInfo): string {
+  if (end !== null) return showApiKey(end, encoding)
   if (endKey === undefined) return '∞'
-  return endKey === '' ? '(end of keyspace)' : `${encoded(endKey)} in ${endKeyspace}${endSpread ? ' (spread)' : ''}`
+  if (endKey === '') return '(end of keyspace)'
+  return `${showApiKey(endKey, encoding)} in ${endKeyspace}${endSpread ? ' (spread)' : ''}`
 }
 
 function epochOf({ epoch }: RangeInfo): string {
@@ -65,8 +65,9 @@ export function rangeShow(context: CommandContext): Promise<void> {
 }
 
 function formatRange(range: RangeInfo): string {
-  const { rangeId, replicas, endKey, endKeyspace, endSpread, ...fields } = range
-  const summary = formatFields(['RANGE', rangeId], { ...fields, end: endOf(range), epoch: epochOf(range) })
+  const { rangeId, replicas, endKey, endKeyspace, endSpread, encoding, ...fields } = range
+  const bounds = { start: showApiKey(range.start, encoding), end: endOf(range) }
+  const summary = formatFields(['RANGE', rangeId], { ...fields, ...bounds, epoch: epochOf(range) })
   const rows = replicas.map(({ replicaId, nodeId, type, commitIndex, appliedIndex, lag }): Cell[] => {
     return [replicaId, nodeId, nodeId === range.leader ? `${type}, leader` : type, commitIndex, appliedIndex, lag]
   })
@@ -81,7 +82,9 @@ export function rangeExplain(context: CommandContext): Promise<void> {
 }
 
 export function rangeSplit(context: CommandContext): Promise<void> {
-  const { key, encoding, keyspace, spread } = context.flags
+  const { keyspace, spread } = context.flags
+  const { keys, encoding } = keysForApi([context.flags.key], context.flags.encoding)
+  const [key] = keys
   const target = `${rangePath(context)}/split${queryOf({ encoding, keyspace, spread })}`
   const body = { key, version: expectedVersion(context) }
   return runOperator(context, { target, body, isRepeatable: key !== undefined || body.version !== undefined })
@@ -90,9 +93,11 @@ export function rangeSplit(context: CommandContext): Promise<void> {
 /** The driver gives a scatter up unless it is asked for again. */
 export async function rangeScatter(context: CommandContext): Promise<void> {
   const { client, print, args, flags } = context
-  const { prefix, encoding, keyspace, spread } = flags
+  const { keyspace, spread } = flags
+  const { keys: given, encoding } = keysForApi([flags.prefix, ...args], flags.encoding)
+  const [prefix, ...keys] = given
   const target = `/v1/admin/ranges/scatter${queryOf({ encoding, keyspace, spread })}`
-  const request = { method: 'POST', ...jsonBody({ prefix, ...(args.length > 0 && { keys: args }) }) }
+  const request = { method: 'POST', ...jsonBody({ prefix, ...(keys.length > 0 && { keys }) }) }
   const { note } = progressBar(context)
   while (!(await client.json<{ done: boolean }>(target, request)).done)
     note('still moving ranges; "cordillera range explain RANGE" says what one waits for')

@@ -1,0 +1,24 @@
+import fc from 'fast-check'
+import { expect, it } from 'vitest'
+import { keyFromBytes, keyFromText } from './key.js'
+import { showKey, tryParseKey } from './key-spelling.js'
+
+const pieces = fc.constantFrom(...'\\x41X% \x00\xff\r/', '\xc3\xa9', '\xc2\xa0', '\xe2\x80\xae', '\xef\xbb\xbf')
+
+it('reads back every key that it shows, and shows no hidden character', () => {
+  fc.assert(
+    fc.property(fc.oneof(fc.string({ unit: pieces }), fc.uint8Array().map(keyFromBytes)), (key) => {
+      expect(tryParseKey(showKey(key))).toBe(key)
+      expect(showKey(key)).not.toMatch(/[\p{Cc}\p{Cf}]|^\s|\s$/u)
+    }),
+  )
+})
+
+it('leaves visible text as it is', () => {
+  expect(showKey(keyFromText('é 5%\n\u202e\\ '))).toBe('é 5%\\x0a\\xe2\\x80\\xae\\x5c\\x20')
+  expect(showKey('!orders!\x02ada\x00\xff')).toBe('!orders!\\x02ada\\x00\\xff')
+})
+
+it.each(['\\', 'a\\0', '\\x0', '\\xzz', '\\X00', '\\u0000', '\\\\x00', 'C:\\dir'])('refuses %s', (text) => {
+  expect(tryParseKey(text)).toBeUndefined()
+})

@@ -1,0 +1,41 @@
+/**
+ * The one spelling of keys that people read and type, in commands and in the console. It is the
+ * key's text, with `\xNN` for each byte that cannot be seen, and for the backslash itself.
+ */
+import type { Key } from './key.js'
+
+/** What to tell a user whose text {@link tryParseKey} refuses. */
+export const KEY_ESCAPE_RULE = 'a backslash in a key must begin an escape such as \\x00; write a backslash as \\x5c'
+
+/** The backslash, characters that are invisible or reorder others, and a space at either end. */
+const ESCAPED_IN_TEXT = /[\\\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|[^\P{Zs} ]|^ | $/gu
+const ESCAPED_IN_BYTES = /[^ -~]|\\|^ | $/g
+
+/** If the key is not UTF-8, all bytes beyond ASCII are escaped. {@link tryParseKey} reverses it. */
+export function showKey(key: Key): string {
+  let text: string
+  try {
+    text = decodeURIComponent(key.replace(/[^ -$&-~]/g, (byte) => `%${hexOf(byte)}`))
+  } catch {
+    return key.replace(ESCAPED_IN_BYTES, escapeBytes)
+  }
+  return text.replace(ESCAPED_IN_TEXT, (char) => escapeBytes(utf8Of(char)))
+}
+
+/** Returns undefined if a backslash is not followed by `x` and two hex digits. */
+export function tryParseKey(text: string): Key | undefined {
+  if (/\\(?!x[\da-fA-F]{2})/.test(text)) return undefined
+  return utf8Of(text).replace(/\\x(..)/g, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)))
+}
+
+function hexOf(byte: string): string {
+  return byte.charCodeAt(0).toString(16).padStart(2, '0')
+}
+
+function escapeBytes(bytes: string): string {
+  return Array.from(bytes, (byte) => `\\x${hexOf(byte)}`).join('')
+}
+
+function utf8Of(text: string): string {
+  return Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join('')
+}

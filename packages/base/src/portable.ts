@@ -1,0 +1,2 @@
+/** The part of this package that the console runs in a browser. It must use nothing of Node.js. */
+export * from './key-spelling.js'

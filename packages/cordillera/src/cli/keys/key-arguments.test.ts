@@ -1,0 +1,75 @@
+import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
+import { FakeNode, json } from '../../testing/fake-node.js'
+
+const node = new FakeNode()
+beforeAll(() => node.listen())
+afterAll(() => node.close())
+beforeEach(() => node.forget())
+
+const base64url = (bytes: string): string => Buffer.from(bytes, 'latin1').toString('base64url')
+
+const COMMANDS = [
+  'kv get',
+  'kv del',
+  'kv add',
+  'kv scan --prefix',
+  'kv scan --start a --end',
+  'kv clear --prefix',
+  'kv watch --key',
+  'range ls --key',
+  'range split 2 --key',
+  'range scatter a',
+  'range scatter --prefix',
+  'role grant tenant write --prefix',
+  'role revoke tenant --prefix',
+]
+
+it.each(COMMANDS)('"%s" sends the bytes that the escapes stand for', async (command) => {
+  node.answer = (res) => res.writeHead(400).end()
+  await node.run([...command.split(' '), 'ada\\x00'])
+  expect(node.received[0]!.url + node.received[0]!.body).toMatch(/ada(%00|\\u0000)/)
+  node.forget()
+  node.answer = (res) => res.writeHead(400).end()
+  await node.run([...command.split(' '), 'ada\\xff'])
+  const sent = node.received[0]!.url + node.received[0]!.body
+  expect([sent.includes(base64url('ada\xff')), sent.includes('base64url')]).toEqual([true, true])
+})
+
+it.each([
+  ...COMMANDS,
+  'backup create /nowhere --data /nowhere/data --prefix',
+  'backup restore /nowhere --data /nowhere/data --prefix',
+])('"%s" refuses a bad escape', async (command) => {
+  const { status, err } = await node.run([...command.split(' '), 'ada\\0'])
+  expect([status, node.received]).toEqual([1, []])
+  expect(err).toMatch(/^cordillera: BAD_ENCODING: .*\\x5c/)
+})
+
+it('a scan shows a text key as text, whatever its value is', async () => {
+  node.answer = json({
+    entries: [{ key: base64url('ada'), value: base64url('\xa4York'), version: 1, encoding: 'base64url' }],
+  })
+  expect((await node.run(['kv', 'scan'])).out).toMatch(/\nada +1 +- +\\xa4York\n/)
+})
+
+it('a scan with a binary bound stays readable on its later pages', async () => {
+  node.answer = json({ entries: [{ key: base64url('a\xff'), value: base64url('v'), version: 1 }], cursor: 'c1' })
+  const first = await node.run(['kv', 'scan', '--prefix', 'a\\xff'])
+  expect(first.out).toMatch(/\na\\xff +1 +- +v\n/)
+  expect(await node.run(['kv', 'scan', '--cursor', /--cursor (\S+)/.exec(first.err)![1]!])).toEqual(first)
+  expect(node.received[1]!.url).toBe('/v1/kv?cursor=c1')
+})
+
+it('a watch prints each key as one word that the other commands accept', async () => {
+  const events = [{ type: 'put', key: base64url('a \xff'), value: base64url('v') }]
+  node.answer = (res) =>
+    res
+      .writeHead(200, { 'content-type': 'application/x-ndjson' })
+      .end(`${JSON.stringify({ version: 7, events })}\n{"error":{"code":"COMPACTED"}}\n`)
+  expect((await node.run(['kv', 'watch', '--prefix', 'a \\xff'])).out).toBe('7 put a\\x20\\xff v\n')
+})
+
+it('role ls prints a prefix as role grant takes it', async () => {
+  node.answer = json({ roles: [{ name: 'r', grants: [{ access: 'read', keyspace: 'k', prefix: 'ada\x00' }] }] })
+  expect((await node.run(['role', 'ls'])).out).toContain('"ada\\x00"')
+})
