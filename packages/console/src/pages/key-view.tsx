@@ -18,6 +18,7 @@ import {
   tryIndentJson,
   tryText,
 } from '../model/bytes.js'
+import { tryMsgpackJson, tryTupleText } from '../model/encodings.js'
 import { formatBytes, formatDate, formatMs } from '../model/format.js'
 import { LOCKS_KEYSPACE, type LockPlace, tryReadLock } from '../model/key-tree.js'
 import { ETCD_KEYSPACES, mayWrite } from '../model/rights.js'
@@ -81,7 +82,12 @@ export function KeyView({ keyspace, entryKey }: KeyProps) {
             </Empty>
           ) : (
             <>
-              <Facts entry={entry} lock={lock} isEtcd={ETCD_KEYSPACES.includes(keyspace.name)} />
+              <Facts
+                entry={entry}
+                tuple={tryTupleText(entryKey)}
+                lock={lock}
+                isEtcd={ETCD_KEYSPACES.includes(keyspace.name)}
+              />
               {entry.value === undefined ? (
                 <Empty
                   icon={Weight}
@@ -101,8 +107,10 @@ export function KeyView({ keyspace, entryKey }: KeyProps) {
   )
 }
 
-function Facts({ entry, lock, isEtcd }: { entry: Entry; lock: LockPlace | undefined; isEtcd: boolean }) {
+function Facts(props: { entry: Entry; tuple: string | undefined; lock: LockPlace | undefined; isEtcd: boolean }) {
+  const { entry, tuple, lock, isEtcd } = props
   const facts = {
+    ...(tuple && { 'Key as a tuple': tuple }),
     ...(lock === undefined
       ? { [isEtcd ? 'Revision' : 'Version']: entry.version, Size: formatBytes(entry.size) }
       : {
@@ -138,17 +146,24 @@ function Value({ value }: { value: Bytes }) {
   const isCut = value.length > SHOWN_BYTES_MAX
   const text = useMemo(() => tryText(value)?.slice(0, SHOWN_BYTES_MAX), [value])
   const tokens = useMemo(() => (text === undefined || isCut ? undefined : tryIndentJson(text)), [text, isCut])
-  const views = [...(tokens ? ['JSON'] : []), ...(text === undefined ? [] : ['text']), 'hex']
+  const unpacked = useMemo(() => (isCut ? undefined : tryMsgpackJson(value)), [value, isCut])
+  const unpackedTokens = useMemo(() => (unpacked === undefined ? undefined : tryIndentJson(unpacked)), [unpacked])
+  // Many short values are valid MessagePack by chance, so only an object or array comes before hex.
+  const binary = unpackedTokens ? ['MessagePack', 'hex'] : ['hex', ...(unpacked ? ['MessagePack'] : [])]
+  const views = [...(tokens ? ['JSON'] : []), ...(text === undefined ? [] : ['text']), ...binary]
   const view = views.find((one) => one === chosen) ?? views[0]!
   const content = useMemo(() => {
-    if (view !== 'JSON') return view === 'text' ? showText(text!) : hexDump(value.slice(0, SHOWN_BYTES_MAX))
-    return tokens!.map(({ kind, text }, i) => (
+    if (view === 'hex') return hexDump(value.slice(0, SHOWN_BYTES_MAX))
+    if (view === 'text') return showText(text!)
+    const shown = view === 'JSON' ? tokens : unpackedTokens
+    if (shown === undefined) return showText(unpacked!)
+    return shown.map(({ kind, text }, i) => (
       // biome-ignore lint/suspicious/noArrayIndexKey: the tokens have no other identity
       <span key={i} className={kind}>
         {text}
       </span>
     ))
-  }, [view, text, tokens, value])
+  }, [view, text, tokens, unpacked, unpackedTokens, value])
   return (
     <>
       <div className="row">
@@ -159,7 +174,9 @@ function Value({ value }: { value: Bytes }) {
         </Button>
       </div>
       <Scroll label="Content" className="value">
-        <pre className={view}>{value === '' ? <span className="muted">The value is empty.</span> : content}</pre>
+        <pre className={view === 'MessagePack' ? 'JSON' : view}>
+          {value === '' ? <span className="muted">The value is empty.</span> : content}
+        </pre>
       </Scroll>
     </>
   )

@@ -1,13 +1,25 @@
 import type { Keyspaces } from '@cordillera/api'
 import { showKey, tryParseKey } from '@cordillera/base'
 import { useInfiniteQuery, useQuery } from '@tanstack/react-query'
-import { ChevronDown, ChevronRight, Ellipsis, Folder, KeyRound, Lock, Plus, Radio, SearchX } from 'lucide-react'
+import {
+  Brackets,
+  ChevronDown,
+  ChevronRight,
+  Ellipsis,
+  Folder,
+  KeyRound,
+  Lock,
+  Plus,
+  Radio,
+  SearchX,
+} from 'lucide-react'
 import { useEffect, useState } from 'react'
 import { route, setParams } from '../data/browser.js'
 import { getJson } from '../data/http.js'
 import { keyParam, keysHref, listKeys, useLiveKeys } from '../data/keys.js'
 import { useMe } from '../data/queries.js'
 import { type Bytes, fromBase64url, toBase64url } from '../model/bytes.js'
+import { tryTupleText } from '../model/encodings.js'
 import { LOCKS_KEYSPACE, type TreeItem } from '../model/key-tree.js'
 import { ETCD_KEYSPACES, grantedPrefixes, mayReadKeys } from '../model/rights.js'
 import { DEFAULT_KEYSPACE, type Keyspace, showKeyspace } from '../model/spans.js'
@@ -72,6 +84,14 @@ export function KeysPage() {
           ))}
         </select>
         <Button
+          icon={Brackets}
+          aria-pressed={params.has('tuples')}
+          title="Decode compound keys"
+          onClick={() => setParams({ tuples: !params.has('tuples') })}
+        >
+          Tuples
+        </Button>
+        <Button
           icon={Radio}
           aria-pressed={params.has('live')}
           title="Watch for changes"
@@ -109,7 +129,7 @@ function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchPa
     narrower.find((granted) => selected?.startsWith(granted)) ?? narrower[0] ?? prefix,
     params.has('live'),
   )
-  const tree = { keyspace, selected, from, nameAt: 0 }
+  const tree = { keyspace, selected, from, nameAt: 0, showsTuples: params.has('tuples') }
   return (
     <>
       {liveFailure && <Failure error={liveFailure} tone="warning" />}
@@ -167,6 +187,7 @@ interface TreeProps {
   readonly from: Bytes
   /** The length of the parent folder, which an item's name omits. */
   readonly nameAt: number
+  readonly showsTuples: boolean
 }
 
 function Children({ prefix, isRoot, ...tree }: TreeProps & { prefix: Bytes; isRoot?: boolean }) {
@@ -224,7 +245,11 @@ function Item({ item: { key, isFolder }, isAlone, ...tree }: TreeProps & { item:
   if (isFolder && isOpen && isToggled === undefined) setToggled(true)
   const isLock = tree.keyspace.name === LOCKS_KEYSPACE
   const own = key.slice(tree.nameAt) || key
-  const shown = showKey(isLock ? own.split('\x00').filter(Boolean).join(' › ') : own)
+  // A folder may end within a part, so a tuple is always shown with all its parts.
+  const tuple = tree.showsTuples && !isFolder ? tryTupleText(key) : undefined
+  const shown =
+    tuple?.replace(/^!\S*! /, (sublevels) => sublevels.slice(tree.nameAt).trimStart()) ??
+    showKey(isLock ? own.split('\x00').filter(Boolean).join(' › ') : own)
   const name = key === '' ? <span className="muted">The empty key</span> : <code className="clip">{shown}</code>
   if (!isFolder) {
     return (

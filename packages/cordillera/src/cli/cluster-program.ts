@@ -160,6 +160,7 @@ function addKv(add: AddCommand): void {
   onKeys('get <key>', 'print the value of a key', kvGet)
     .addOption(whileLocked())
     .option('--max-staleness-ms <ms>', 'ask the nearest replica, which may lag this much')
+    .addOption(new Option('--decode <encoding>', 'decode the value, and print it as JSON').choices(['msgpack']))
   write('put <key> [value]', 'write a key; without a value, read standard input', kvPut)
     .addOption(new Option('--if-none-match', 'only if the key does not exist').conflicts('ifMatch'))
     .option('--ttl-ms <ms>', 'delete the key after this many milliseconds')
@@ -178,6 +179,9 @@ function addKv(add: AddCommand): void {
     .option('--limit <n>', 'maximum number of keys')
     .option('--reverse', 'list in descending order')
     .option('--no-values', 'print only keys and versions')
+    .addOption(
+      new Option('--decode <encodings>', 'tuple for keys, msgpack for values, or tuple,msgpack').conflicts('encoding'),
+    )
     .option('--cursor <cursor>', 'continue a previous list')
   onKeys('clear', 'delete the keys with a prefix', kvClear)
     .option('--prefix <prefix>', 'delete the keys with this prefix')

@@ -1,18 +1,24 @@
 import { isUtf8 } from 'node:buffer'
 import type { Keyspaces, ScanAnswer } from '@cordillera/api'
-import { CordilleraError, isoTime } from '@cordillera/base'
+import { CordilleraError, isoTime, loadLazily } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { invalidConfig } from '@cordillera/runtime'
 import type { CommandContext, CommandFlags, CommandIo } from '../command-context.js'
 import { type ApiRequest, keyTarget, queryOf, withRemedy } from '../http/api-client.js'
-import { formatTable } from '../output/table.js'
-import { keysForApi, parseKey, showApiKey, showApiValue } from './key-arguments.js'
+import { cellText, formatTable } from '../output/table.js'
+import { bytesFromApi, keysForApi, parseKey, showApiKey, showApiValue } from './key-arguments.js'
+
+const loadDecoders = () => loadLazily(() => import('./decoders.js'))
 
 export async function kvGet({ client, isJson, print, io, args: [key], flags }: CommandContext): Promise<void> {
   const { body, headers } = await client.request(keyTarget(key!, flags))
-  if (!isJson) return io.out(body)
+  const decoded = flags.decode === undefined ? undefined : (await loadDecoders()).msgpackJson(Buffer.from(body))
+  if (!isJson) return io.out(decoded === undefined ? body : `${cellText(decoded)}\n`)
   const expiresAt = headers['expires-at'] && Number(headers['expires-at'])
-  print({ ...entryOf(key!, body, versionOf(headers.etag), flags), expiresAt }, '')
+  print(
+    { ...entryOf(key!, body, versionOf(headers.etag), flags), expiresAt, decodedValue: decoded && JSON.parse(decoded) },
+    '',
+  )
 }
 
 export async function kvPut(context: CommandContext): Promise<void> {
@@ -53,14 +59,36 @@ async function write({ client, print, args: [key], flags }: CommandContext, requ
 const BINARY_CURSOR = 'base64url.'
 
 export async function kvScan(context: CommandContext): Promise<void> {
-  const { isJson, print, io } = context
+  const { isJson, print, io, flags } = context
+  const { tuples, msgpack } = await decodersOf(flags)
   const page = await scanPage(context)
-  const rows = page.entries.map(({ key, version, expiresAt, value = '', encoding }) => {
-    const expires = expiresAt === undefined ? null : isoTime(expiresAt)
-    return [showApiKey(key, encoding), version, expires, shorten(showApiValue(value, encoding, VALUE_CHARS_SHOWN + 1))]
+  const entries = page.entries.map((entry) => {
+    const { key, value, encoding } = entry
+    const json = value === undefined ? undefined : msgpack?.(Buffer.from(value, encoding as BufferEncoding | undefined))
+    return { ...entry, decodedKey: tuples?.(bytesFromApi(key, encoding)), decodedValue: json && JSON.parse(json) }
   })
-  print(page, formatTable(['KEY', 'VERSION', 'EXPIRES', 'VALUE'], rows))
-  if (page.cursor !== undefined && !isJson) io.err(`To see more, add --cursor ${page.cursor}\n`)
+  if (isJson) return print({ ...page, entries }, '')
+  const rows = entries.map(({ key, version, expiresAt, value = '', encoding, decodedKey = null, decodedValue }) => {
+    const expires = expiresAt === undefined ? null : isoTime(expiresAt)
+    const shown = JSON.stringify(decodedValue) ?? showApiValue(value, encoding, VALUE_CHARS_SHOWN + 1)
+    return [showApiKey(key, encoding), ...(tuples ? [decodedKey] : []), version, expires, shorten(shown)]
+  })
+  io.out(formatTable(['KEY', ...(tuples ? ['TUPLE'] : []), 'VERSION', 'EXPIRES', 'VALUE'], rows))
+  if (msgpack && entries.some(({ value, decodedValue }) => value !== undefined && decodedValue === undefined))
+    io.err('Some values are not MessagePack, and are shown as they are stored\n')
+  if (page.cursor !== undefined) io.err(`To see more, add --cursor ${page.cursor}\n`)
+}
+
+async function decodersOf({ decode, values }: CommandFlags) {
+  const names = decode?.toString().split(',') ?? []
+  if (names.some((name) => name !== 'tuple' && name !== 'msgpack'))
+    throw invalidConfig(`--decode must be tuple, msgpack or tuple,msgpack, not "${decode}"`)
+  if (names.includes('msgpack') && values === false)
+    throw invalidConfig('--decode msgpack needs the values; leave out --no-values')
+  return {
+    tuples: names.includes('tuple') ? (await loadDecoders()).tryTupleText : undefined,
+    msgpack: names.includes('msgpack') ? (await loadDecoders()).tryMsgpackJson : undefined,
+  }
 }
 
 /** Without `--encoding`, each entry of the result is either text or names its encoding. */
