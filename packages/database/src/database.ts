@@ -35,15 +35,7 @@ import {
   versionSoFar,
 } from './iterators/database-snapshot.js'
 import type { Encoded, Fixed, KeyEncoded, Operation, Typed, TypedOperation, ValueEncoded } from './level/call-types.js'
-import {
-  encodePrefix,
-  type Format,
-  type Formatted,
-  formatValue,
-  keyOf,
-  ownBytesOf,
-  requireKey,
-} from './level/formats.js'
+import { type Format, type Formatted, formatValue, keyOf, ownBytesOf, requireKey } from './level/formats.js'
 import {
   CHECKS,
   guarded,
@@ -65,7 +57,14 @@ import { type Idempotent, idempotencyInTransaction } from './options/idempotency
 import { isEmptySpan, type RangeBounds, spanOf } from './options/key-span.js'
 import { checkOpenOptions } from './options/known-options.js'
 import { checkWholeNumber, type DatabaseEntry } from './options/read-options.js'
-import type { PrefixOptions, SpanArguments, SpanOptions } from './options/span-options.js'
+import {
+  encodeSpan,
+  type PrefixOptions,
+  type SpanArguments,
+  type SpanOptions,
+  spanOptionsOf,
+  type WholeSublevel,
+} from './options/span-options.js'
 import {
   type AddOptions,
   addStep,
@@ -488,12 +487,14 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   }
 
   /**
-   * Estimates the bytes on disk of one copy of the keys with a prefix, or in `[start, end)`. Recent
-   * writes may not be counted. Fails with `UNAVAILABLE` if a range has no leader for 30 seconds,
-   * and with `LEVEL_NOT_SUPPORTED` inside a transaction.
+   * Estimates the bytes on disk of one copy of the keys with a prefix, or in `[start, end)`. The
+   * option `sublevel` alone selects all its keys. Recent writes may not be counted. Fails with
+   * `UNAVAILABLE` if a range has no leader for 30 seconds, and with `LEVEL_NOT_SUPPORTED` inside a
+   * transaction.
    */
+  approximateSize(options: WholeSublevel): Promise<number>
   approximateSize<K = KDefault>(options: PrefixOptions<K> & KeyEncoded): Promise<number>
-  approximateSize<K = KDefault>(options: PrefixOptions<Fixed<K>>): Promise<number>
+  approximateSize<K = KDefault>(options: Typed<PrefixOptions<K>, K, unknown>): Promise<number>
   approximateSize<K = KDefault>(start: K, end: K, options: SpanOptions<K> & KeyEncoded): Promise<number>
   approximateSize<K = KDefault>(start: Fixed<K>, end: Fixed<K>, options?: SpanOptions<K>): Promise<number>
   async approximateSize<K>(...bounds: SpanArguments<K>): Promise<number> {
@@ -507,10 +508,11 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * keys with a prefix or in `[start, end)`. After recent writes, other processes can make it wait
    * about a second. An open snapshot makes it wait five, and keeps the values that it can see. Fails
    * with `DISK_FULL` or `UNAVAILABLE` if no node could compact, and with `LEVEL_NOT_SUPPORTED`
-   * inside a transaction.
+   * inside a transaction. The option `sublevel` alone selects all its keys.
    */
+  compactRange(options: WholeSublevel): Promise<void>
   compactRange<K = KDefault>(options: PrefixOptions<K> & KeyEncoded): Promise<void>
-  compactRange<K = KDefault>(options: PrefixOptions<Fixed<K>>): Promise<void>
+  compactRange<K = KDefault>(options: Typed<PrefixOptions<K>, K, unknown>): Promise<void>
   compactRange<K = KDefault>(start: K, end: K, options: SpanOptions<K> & KeyEncoded): Promise<void>
   compactRange<K = KDefault>(start: Fixed<K>, end: Fixed<K>, options?: SpanOptions<K>): Promise<void>
   async compactRange<K>(...bounds: SpanArguments<K>): Promise<void> {
@@ -864,20 +866,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     bounds: SpanArguments<K>,
     act: (spans: StoredSpans, span: KeySpan, call: Call) => Result | Promise<Result>,
   ): Promise<Result> {
-    const options: Partial<PrefixOptions<K>> | undefined = bounds.length === 1 ? bounds[0] : bounds[2]
-    if (bounds.length > 1) checkOnlyOptions(method, OPTIONS.onDisk, options)
-    else if (typeof options === 'object') checkOnlyOptions(method, [...OPTIONS.onDisk, 'prefix'], options)
-    const prefix = options?.prefix
-    if (bounds.length < 2 && prefix === undefined) throw new TypeError("The arguments 'start' and 'end' are required")
-    const run = async (call: Call): Promise<Result> => {
-      const spans = this.#storedSpans()
-      const encoding = this.#levelOf(null).keyEncoding(options?.keyEncoding)
-      const range =
-        bounds.length === 1
-          ? { encodedPrefix: encodePrefix('', encoding, prefix) }
-          : { gte: encoding.encode(bounds[0]), lt: encoding.encode(bounds[1]) }
-      return act(spans, spanOf(this.#span, range), call)
-    }
+    const options = spanOptionsOf(method, bounds)
+    const run = async (call: Call): Promise<Result> =>
+      act(this.#storedSpans(), spanOf(this.#span, encodeSpan(this.#levelOf(options?.sublevel), bounds, options)), call)
     return this.#whenOpen(options?.signal, run)
   }
 

@@ -108,3 +108,16 @@ it('calls on spans wait for the database to open, and encode their keys', async 
   const span = { start: expect.stringMatching(/shop.?a$/s), end: expect.stringMatching(/shop.?b$/s) }
   expect(store.spanCalls).toEqual([span, span, [span.start]])
 })
+
+it('calls on spans take a sublevel, with its prefix and its encoding', async () => {
+  const sublevel = db.sublevel('a').sublevel<Buffer, string>('b', { keyEncoding: 'buffer' })
+  const [low, high] = [Buffer.of(0xfe), Buffer.of(0xff)]
+  await db.approximateSize({ sublevel })
+  await db.approximateSize({ prefix: low, sublevel })
+  await db.compactRange(low, high, { sublevel })
+  await db.presplit([low], { sublevel })
+  const key = (own: string) => expect.stringMatching(new RegExp(`shop.?!a!!b${own}$`, 's'))
+  const span = { start: key('!\xfe'), end: key('!\xff') }
+  expect(store.spanCalls).toEqual([{ start: key('!'), end: key('"') }, span, span, [span.start]])
+  await expect(db.compactRange({ sublevel: {} as never })).rejects.toEqual(coded('BAD_REQUEST', 'a sublevel of'))
+})

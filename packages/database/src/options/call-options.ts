@@ -39,7 +39,7 @@ export const OPTIONS = {
   transaction: ['isolation', 'signal', 'onVersion', 'while', 'sync'],
   watch: [...SELECTION, 'since', 'initial'],
   mirror: [...SELECTION, 'maxBytes'],
-  onDisk: [...ENCODINGS, 'signal'],
+  onDisk: CALL,
 } satisfies Record<string, string[]>
 
 /** Level once had `start` and `end`. A `clear` that ignored them would delete too much. */
