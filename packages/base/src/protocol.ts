@@ -29,8 +29,11 @@ export function isProtocol(protocol: number): boolean {
 
 /** Throws `UPGRADE_PENDING` if the feature came with a later protocol than the current one. */
 export function needProtocol(current: number, needed: number, feature: string): void {
-  if (current >= needed) return
-  throw new CordilleraError('UPGRADE_PENDING', {
+  if (current < needed) throw upgradePending(current, needed, feature)
+}
+
+export function upgradePending(current: number, needed: number, feature: string): CordilleraError {
+  return new CordilleraError('UPGRADE_PENDING', {
     detail:
       `${feature} is available once the upgrade is finalized, 24 hours after the last node was upgraded. ` +
       'To use it now, run "cordillera upgrade finalize"',

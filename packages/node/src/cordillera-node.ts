@@ -35,7 +35,14 @@ import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
 import { hurrySafePoint, type Snapshots, type SystemRange } from '@cordillera/timestamps'
 import { NodeWatches } from '@cordillera/watch'
 import * as v from 'valibot'
-import { encodeWelcome, isGreeting, REPORT_SNAPSHOTS, SYNC, type Welcome } from './clients/client-messages.js'
+import {
+  encodeWelcome,
+  isGreeting,
+  NEED_PROTOCOL,
+  REPORT_SNAPSHOTS,
+  SYNC,
+  type Welcome,
+} from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
 import { ClusterRole } from './cluster-role.js'
 import { isStandalone, type NodeConfig, type NodePlatform } from './config.js'
@@ -238,6 +245,7 @@ export class CordilleraNode {
       peerClocks: () => this.#health?.vitals.clockMonitor,
       finder: () => this.operations.finder,
       watches: () => this.#watches,
+      seekProtocol: isStandalone(config) ? ({ needed, feature }) => this.upgrades.need(needed, feature) : undefined,
       onSystemLeadership: (range) => this.#onSystemLeadership(range),
       onDescriptors: () => {
         this.operations.finder.changes.isOutdated = true
@@ -577,6 +585,7 @@ export class CordilleraNode {
     const replicas = this.#data.replicas
     const calls = this.#calls
     calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
+    calls.handle(NEED_PROTOCOL, ({ needed, feature }) => this.upgrades.need(needed, feature))
     if (isStandalone(this.#opened.config)) calls.handle(SYNC, () => this.sync())
     const welcome = (): Welcome => {
       const members = this.#members.servingAddresses()

@@ -2,7 +2,7 @@ import type { NodeId } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { Replicas, SyncReads } from '@cordillera/replicas'
-import { Router } from '@cordillera/router'
+import { Router, type RouterOptions } from '@cordillera/router'
 import { RangeDirectory } from '@cordillera/rpc'
 import { Oracle, type SystemRange, TimestampClient } from '@cordillera/timestamps'
 import type { NodeWatches } from '@cordillera/watch'
@@ -25,6 +25,7 @@ export interface DataPathDeps
   peerClocks(): NodeHealth['vitals']['clockMonitor'] | undefined
   finder(): RangeOperations['finder']
   watches(): NodeWatches
+  readonly seekProtocol: RouterOptions['seekProtocol']
   onSystemLeadership(range: SystemRange | undefined): void
   /** Called after the router has learned the new descriptors of this node's replicas. */
   onDescriptors(): void
@@ -80,6 +81,7 @@ export class DataPath {
       ranges,
       distanceTo: deps.distanceTo,
       protocol,
+      seekProtocol: deps.seekProtocol,
       snapshots,
       incarnation: identity.incarnation,
       clock,

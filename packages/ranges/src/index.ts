@@ -65,6 +65,7 @@ export {
   type WriteGuard,
   withFence,
 } from './commands/write-guard.js'
+export * from './commands/write-since.js'
 export { type CallKeys, type CallKind, firstKeyOf } from './data/call-keys.js'
 export * from './data/etcd-value.js'
 export * from './data/expiry.js'

@@ -3,11 +3,11 @@ import {
   type Budget,
   type Cancellation,
   type CordilleraError,
-  type CurrentProtocol,
   type Done,
   type Incarnation,
   type Key,
   type NodeId,
+  OwnProtocol,
   promised,
   type Random,
   type RangeId,
@@ -17,6 +17,7 @@ import {
   counterOf,
   type Descriptor,
   type ModifyStep,
+  type ProtocolNeed,
   type ScanPlan,
   type ScanResult,
   SESSION_ENDED,
@@ -30,6 +31,7 @@ import { Admission } from './dispatch/admission.js'
 import { hasValue, type Payload } from './dispatch/batch.js'
 import { Dispatcher, type DispatcherDeps } from './dispatch/dispatcher.js'
 import { Numbering } from './dispatch/numbering.js'
+import { ProtocolGate, type ProtocolGateDeps } from './dispatch/protocol-gate.js'
 import { diskFull, refuseValue, routerClosed } from './dispatch/refusals.js'
 import { StaleReads } from './dispatch/stale-reads.js'
 import { WithdrawablePages, withdrawable, withdrawableWrite } from './dispatch/withdrawal.js'
@@ -54,7 +56,8 @@ export interface RouterOptions extends Pick<DispatcherDeps, 'ranges' | 'snapshot
   readonly limits?: RouterLimits
   /** The memory of the node's clients. Calls that wait for lost ranges must not use it up. */
   readonly budget?: Budget
-  readonly protocol?: CurrentProtocol
+  readonly protocol?: ProtocolGateDeps['protocol']
+  readonly seekProtocol?: ProtocolGateDeps['seekProtocol']
   /** Nodes and clients get their changes in different ways. */
   readonly openWatch?: (plan: WatchPlan) => Watch
 }
@@ -80,16 +83,15 @@ export class Router {
   readonly reserver: Reserver
   readonly #options: RouterOptions
   readonly #numbering: Numbering
+  readonly #gate: ProtocolGate
   readonly #dispatcher: Dispatcher
   readonly #staleReads: StaleReads
 
   constructor(options: RouterOptions) {
     const { ranges, clock, random, logger, incarnation, limits = defaultRouterLimits } = options
-    const numbering = new Numbering(
-      { nodeId: ranges.rangeCall.self, incarnation },
-      options.latestSeen,
-      options.protocol,
-    )
+    const { protocol = new OwnProtocol(), seekProtocol } = options
+    const numbering = new Numbering({ nodeId: ranges.rangeCall.self, incarnation }, options.latestSeen, protocol)
+    const gate = new ProtocolGate({ clock, protocol, seekProtocol })
     const admission: Admission = new Admission({
       clock,
       limits,
@@ -102,11 +104,21 @@ export class Router {
     const dispatcher = new Dispatcher({ ...options, limits, stats: this.stats, admission, numbering })
     this.#options = options
     this.#numbering = numbering
+    this.#gate = gate
     this.admission = admission
     this.#dispatcher = dispatcher
     this.#staleReads = new StaleReads({ ...options, limits, stats: this.stats, admission, dispatcher })
-    const send: TransactionsDeps['send'] = ({ sequence, key, step, guard }, deadlineMs, done, cancellation) => {
+    const send: TransactionsDeps['send'] = (command, deadlineMs, done, cancellation) => {
+      const { sequence, key, step, guard } = command
       if (admission.isClosed) return done(routerClosed(), 0)
+      const need = gate.needOf(step, guard)
+      if (need !== undefined) {
+        return gate.wait(need, deadlineMs, cancellation, (refusal) => {
+          if (refusal === undefined) return send(command, deadlineMs, done, cancellation)
+          numbering.outstanding.onAnswered(sequence)
+          done(refusal, 0)
+        })
+      }
       const commits = step.step === 'group' || step.step === 'commit'
       const onAnswer = (commits ? withdrawableWrite : withdrawable)(dispatcher, cancellation, admission.beginPart(done))
       dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, onAnswer)
@@ -117,6 +129,7 @@ export class Router {
       logger,
       numbering,
       admission,
+      gate,
       isLone: () => ranges.cache.get(SYSTEM_RANGE_ID)?.replicas.length === 1,
       rangeOf: (key) => ranges.cache.find(key)?.rangeId ?? 0,
       get: (key, at, deadlineMs, cancellation) => this.getAt(key, at, deadlineMs, cancellation),
@@ -166,11 +179,13 @@ export class Router {
    *
    * Fails with KEY_TOO_LARGE, VALUE_TOO_LARGE, OVERLOADED, CLOSED, DISK_FULL, UNAVAILABLE or
    * OUTCOME_UNKNOWN. A guard can also cause IDEMPOTENCY_KEY_REUSED, LOCK_LOST, or VERSION_MISMATCH
-   * with the current version (0 if absent) in `details.version`.
+   * with the current version (0 if absent) in `details.version`. An option that the protocol in use
+   * cannot express causes UPGRADE_PENDING.
    *
    * `isChained` orders the put after the router's previous call, which must be an unanswered put of
    * the same key in the same synchronous run. Both then share every request, so a lock holds back
-   * both or neither. A chain can exceed the limits of a request, so keep it short.
+   * both or neither. A chain can exceed the limits of a request, so keep it short. A router with
+   * `seekProtocol` takes no chains, because one of their puts might have to wait alone.
    */
   put(
     key: Key,
@@ -316,6 +331,7 @@ export class Router {
   /** Fails all waiting operations as if they had timed out, and refuses new ones. Idempotent. */
   close(): void {
     this.admission.close()
+    this.#gate.close()
     this.lines.close()
     this.transactions.steps.spent.stopWaiting()
     this.#staleReads.close()
@@ -340,6 +356,11 @@ export class Router {
     cancellation: Cancellation | undefined,
     isChained = false,
   ): void {
+    const need = this.#gate.needOf(value, guard)
+    if (need !== undefined) {
+      this.#writeOnceMet(need, key, value, deadlineMs, done, guard, cancellation)
+      return
+    }
     const route = this.#dispatcher.routeOf(key)
     if (route.full !== undefined && hasValue(value) && this.#options.clock.now() < route.full.untilMs) {
       this.admission.onAnswered(1)
@@ -350,6 +371,23 @@ export class Router {
       const onAnswer = withdrawableWrite(this.#dispatcher, cancellation, done)
       this.#dispatcher.write(route, sequence, key, value, guard, deadlineMs, onAnswer, undefined, isChained)
     }
+  }
+
+  /** It is a method of its own so that {@link #write} allocates nothing for the closure. */
+  #writeOnceMet(
+    need: ProtocolNeed,
+    key: Key,
+    value: Payload,
+    deadlineMs: number,
+    done: Done<Version>,
+    guard: WriteGuard | undefined,
+    cancellation: Cancellation | undefined,
+  ): void {
+    this.#gate.wait(need, deadlineMs, cancellation, (refusal) => {
+      if (refusal === undefined) return this.#write(key, value, deadlineMs, done, guard, cancellation)
+      this.admission.onAnswered(1)
+      done(refusal, 0)
+    })
   }
 
   #read(

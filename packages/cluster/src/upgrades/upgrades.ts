@@ -1,5 +1,12 @@
 import type { UpgradeInfo } from '@cordillera/api'
-import { needProtocol, type OwnProtocol, type RangeId, Semaphore, type Version } from '@cordillera/base'
+import {
+  CordilleraError,
+  needProtocol,
+  type OwnProtocol,
+  type RangeId,
+  Semaphore,
+  type Version,
+} from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { parse } from '@cordillera/rpc'
 import type { ClusterContext } from '../cluster-context.js'
@@ -83,9 +90,17 @@ export class Upgrades {
     return this.status()
   }
 
-  /** A feature calls this before it writes anything new. Rejects with `UPGRADE_PENDING`. */
+  /**
+   * A feature calls this before it writes anything new; for a write, the router does. A standalone
+   * node raises its protocol. Rejects with `UPGRADE_PENDING`.
+   */
   async need(needed: number, feature: string): Promise<void> {
     const { protocol, isStandalone } = this.#deps
+    if (needed > protocol.release.newest) {
+      const next = isStandalone ? 'the process that owns the database' : 'the cluster'
+      const detail = `${feature} needs a later release than ${protocol.release.name}; upgrade ${next} first`
+      throw new CordilleraError('UPGRADE_PENDING', { detail, details: { protocol: protocol.current, needed } })
+    }
     if (isStandalone) await protocol.raise(needed)
     needProtocol(protocol.current, needed, feature)
   }

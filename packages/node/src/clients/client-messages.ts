@@ -91,5 +91,16 @@ export const RANGES = defineCall({
 /** Asks a client to report its snapshots to the oracle now. A lost call only costs time. */
 export const REPORT_SNAPSHOTS = defineCall({ name: 'report-snapshots', request: v.null(), reply: schema.nothing })
 
+/**
+ * Rejects with `UPGRADE_PENDING` unless the node has reached the protocol. A standalone node raises
+ * it first. The frame of the reply then raises the client's protocol.
+ */
+export const NEED_PROTOCOL = defineCall({
+  name: 'need-protocol',
+  request: v.object({ needed: schema.count, feature: v.pipe(v.string(), v.maxLength(256)) }),
+  reply: schema.nothing,
+  allowed: 'all-clients',
+})
+
 /** Makes the acknowledged writes durable. Only a standalone node handles it. */
 export const SYNC = defineCall({ name: 'sync', request: v.null(), reply: schema.nothing, allowed: 'all-clients' })

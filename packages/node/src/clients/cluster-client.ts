@@ -3,6 +3,7 @@ import {
   type Clock,
   CordilleraError,
   Deferred,
+  hasCode,
   type Incarnation,
   isDenial,
   type Key,
@@ -39,6 +40,7 @@ import { RemoteFeed, WATCHES_PER_CLIENT_MAX, WatchCursor } from '@cordillera/wat
 import type { NodeConfig } from '../config.js'
 import {
   CHECK_WRITABLE,
+  NEED_PROTOCOL,
   NEW_TIMESTAMP,
   RANGES,
   READABLE_SPANS,
@@ -257,11 +259,12 @@ export class ClusterClient {
     await this.#askUntil(SYNC, null, Number.POSITIVE_INFINITY)
   }
 
-  /** Tries the nodes in turn, until one of them answers or denies the call. */
+  /** Tries the nodes in turn, until one of them answers or refuses the call. */
   #askUntil<Request, Reply>(call: Call<Request, Reply>, request: Request, deadlineMs: number): Promise<Reply> {
     const giveUp = () => new CordilleraError('UNAVAILABLE', { detail: 'no node answered in time; nothing was written' })
     const plan = { pauseMs: ASK_AGAIN_MS, deadlineMs, isStopped: () => this.#isLeaving, giveUp }
-    return retry(this.#platform, { on: (error) => !isDenial(error), ...plan }, () => this.#ask(call, request))
+    const on = (error: unknown): boolean => !isDenial(error) && !hasCode(error, 'UPGRADE_PENDING')
+    return retry(this.#platform, { on, ...plan }, () => this.#ask(call, request))
   }
 
   /** Fails pending operations as if they had timed out. Idempotent. */
@@ -337,6 +340,8 @@ export class ClusterClient {
       ranges: this.#ranges,
       incarnation: INCARNATION,
       protocol: this.#protocol,
+      // The client may not have heard from a node yet, or not since the upgrade was finalized.
+      seekProtocol: (need, deadlineMs) => this.#askUntil(NEED_PROTOCOL, need, deadlineMs),
       openWatch: (plan) => new WatchCursor({ router: this.router, snapshots, clock, random, ...watches }, plan),
       snapshots,
       clock,

@@ -35,6 +35,7 @@ class World {
       isLone: () => false,
       rangeOf: (key) => key.charCodeAt(0),
       admission: { tryBegin: () => undefined, onAnswered: () => {} },
+      gate: { needOf: () => undefined, wait: () => {} },
       send: (command, _deadlineMs, done) => {
         this.sent.push(command)
         const refused = refusal(stepOf(command), command.key, this.sentTo(stepOf(command), command.key).length)

@@ -1,6 +1,7 @@
 import { type Cancellation, CordilleraError, hasCode, Semaphore, type Version } from '@cordillera/base'
 import { BATCH_LIMITS, type Fence, LONE_BATCH_LIMITS, type Mutation, WHOLE_BATCH_LIMITS } from '@cordillera/ranges'
 import type { Admission } from '../dispatch/admission.js'
+import type { ProtocolGate } from '../dispatch/protocol-gate.js'
 import { isUnchanged, tryReadKeys } from '../interactive/read-set.js'
 import type { TransactionChange } from '../interactive/transaction-view.js'
 import { CONFLICT_TIMEOUT_MS } from '../limits.js'
@@ -21,6 +22,7 @@ const CHECKS_MAX = 256
 
 export interface TransactionsDeps extends StepsDeps {
   readonly admission: Pick<Admission, 'tryBegin' | 'onAnswered'>
+  readonly gate: Pick<ProtocolGate, 'needOf' | 'wait'>
   /** True if the node has no peers. */
   isLone(): boolean
 }
@@ -129,11 +131,22 @@ export class Transactions {
     const refusal = this.#deps.admission.tryBegin(mutations[0]!.key)
     if (refusal !== undefined) throw refusal
     try {
-      if (!isWhole) return await this.#writeInParts(write, deadline.atMs - this.#deps.clock.now())
-      return await new AtomicWrite(this.steps, { ...write, mutations: checkBatch(mutations) }, deadline).run()
+      // Each step passes the gate too, but by then other steps may have locked their keys.
+      const { gate } = this.#deps
+      const need = gate.needOf({ step: 'group', mutations }, write.guard)
+      if (need === undefined) return await this.#run(write, deadline, isWhole)
+      return await new Promise((resolve, reject) => {
+        const run = async () => this.#run(write, deadline, isWhole)
+        gate.wait(need, deadline.atMs, write.cancellation, (refusal) => (refusal ? reject(refusal) : resolve(run())))
+      })
     } finally {
       this.#deps.admission.onAnswered(1)
     }
+  }
+
+  #run(write: Write, deadline: Deadline, isWhole: boolean): Promise<Version> {
+    if (!isWhole) return this.#writeInParts(write, deadline.atMs - this.#deps.clock.now())
+    return new AtomicWrite(this.steps, { ...write, mutations: checkBatch(write.mutations) }, deadline).run()
   }
 
   #writeInParts(write: Write, partMs: number): Promise<Version> {

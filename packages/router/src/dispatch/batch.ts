@@ -1,4 +1,4 @@
-import { CordilleraError, type Done, type Key, type NodeId, type Version } from '@cordillera/base'
+import { CordilleraError, type Done, hasCode, type Key, type NodeId, type Version } from '@cordillera/base'
 import {
   needsDiskSpace,
   OUTCOME_FORGOTTEN,
@@ -9,6 +9,7 @@ import {
   type TransactionStep,
   type VersionedValue,
   valueLengthOf,
+  type WriteBlockBuilder,
   type WriteGuard,
 } from '@cordillera/ranges'
 import type { DecidedReply, OutcomeRequest, RangeRequest, ScannedReply } from '@cordillera/rpc'
@@ -100,16 +101,38 @@ export class WriteBatch extends Batch<Key, Version> {
 
   toRequest(): RangeRequest {
     const { outstanding, latestSeen } = this.#numbering
-    const { route, count, items, sequences, payloads, guards } = this
+    const { route, count } = this
     const builder = this.#numbering.builder(route.epochVersion, this.bytes + count * COMMAND_OVERHEAD_BYTES)
-    for (let row = 0; row < count; row++) {
+    this.#encode(builder, 0, count)
+    this.sentAfter ??= latestSeen
+    return { kind: 'write', rangeId: route.rangeId, count, block: builder.take(outstanding.lowest, this.sentAfter) }
+  }
+
+  #encode(builder: WriteBlockBuilder, start: number, end: number): void {
+    const { items, sequences, payloads, guards } = this
+    for (let row = start; row < end; row++) {
       const payload = payloads[row]
       if (payload === undefined) builder.delete(sequences[row]!, items[row]!, guards[row])
       else if (isStep(payload)) builder.transact(sequences[row]!, items[row]!, payload, guards[row])
       else builder.put(sequences[row]!, items[row]!, payload, guards[row])
     }
-    this.sentAfter ??= latestSeen
-    return { kind: 'write', rangeId: route.rangeId, count, block: builder.take(outstanding.lowest, this.sentAfter) }
+  }
+
+  /**
+   * Fails the writes that their encoder refuses with UPGRADE_PENDING, and returns their number. They
+   * cannot have been sent before, because the protocol only rises.
+   */
+  failGated(): number {
+    const before = this.live
+    for (let row = 0; row < this.count; row++) {
+      try {
+        this.#encode(this.#numbering.builder(this.epochVersion, 0), row, row + 1)
+      } catch (error) {
+        if (!hasCode(error, 'UPGRADE_PENDING')) throw error
+        this.settle(row)?.(error as CordilleraError, 0)
+      }
+    }
+    return before - this.live
   }
 
   /**

@@ -2,6 +2,7 @@ import {
   assert,
   type Clock,
   type Done,
+  hasCode,
   type Key,
   type Logger,
   type NodeId,
@@ -30,6 +31,7 @@ import {
   type NextStep,
   type RangeDirectory,
   type RangeReply,
+  type RangeRequest,
   REQUEST_GAP_MS,
   type RefusedReply,
   replyBytes,
@@ -447,7 +449,8 @@ export class Dispatcher implements PageSource {
     const nowMs = clock.now()
     if (this.#hasAbandoned) batch.abandon(this.#abandoned)
     if (batch.deadlineMinMs <= nowMs && this.#failOverdue(batch, nowMs)) return
-    if (batch.live < batch.count) batch.dropAnswered()
+    const request = this.#tryEncode(batch)
+    if (request === undefined) return
     route.leader.onSending(node)
     route.onSending(batch.lane)
     batch.state = 'in-flight'
@@ -455,9 +458,26 @@ export class Dispatcher implements PageSource {
     batch.tenure = route.leader.tenure
     batch.sentAtMs = nowMs
     const attempt = ++batch.attempts
-    const isSent = ranges.rangeCall.send(node, batch.toRequest(), (reply) => this.#onReply(batch, attempt, reply))
+    const isSent = ranges.rangeCall.send(node, request, (reply) => this.#onReply(batch, attempt, reply))
     if (isSent) countSent(stats, batch.kind)
     else this.#onOutcome(batch, { kind: 'not-sent' })
+  }
+
+  /**
+   * An encoder's gate fails only its own write, in case `WRITE_SINCE` has let that write through.
+   * Returns undefined if no operation is left, in which case the batch is finished.
+   */
+  #tryEncode(batch: AnyBatch): RangeRequest | undefined {
+    if (batch.live < batch.count) batch.dropAnswered()
+    try {
+      return batch.toRequest()
+    } catch (error) {
+      const failed = batch.kind === 'write' && hasCode(error, 'UPGRADE_PENDING') ? batch.failGated() : 0
+      if (failed === 0) throw error
+      if (batch.live === 0) this.#finish(batch)
+      this.#onAnswered(batch, failed)
+      return batch.live === 0 ? undefined : this.#tryEncode(batch)
+    }
   }
 
   // --- replies ---

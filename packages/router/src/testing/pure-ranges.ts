@@ -73,6 +73,7 @@ export class PureRanges {
       isLone: () => false,
       rangeOf: (key) => (key < this.#border ? 1 : 2),
       admission: { tryBegin: () => undefined, onAnswered: () => {} },
+      gate: { needOf: () => undefined, wait: () => {} },
       send: (command, deadlineMs, done) => {
         const answer: typeof done = (error, version) => {
           if (isDead()) return

@@ -20,7 +20,7 @@ import {
   type WriteRequest,
 } from '@cordillera/rpc'
 import type { SnapshotSource } from '@cordillera/timestamps'
-import { defaultRouterLimits, Router, type RouterLimits } from '../index.js'
+import { defaultRouterLimits, Router, type RouterLimits, type RouterOptions } from '../index.js'
 
 export interface Sent {
   readonly node: NodeId
@@ -80,7 +80,11 @@ export class RecordedSnapshots implements SnapshotSource {
 export type Answer<Result> = CordilleraError | Result
 
 /** A router on node 1 of three, with recorded calls and a manual clock. */
-export function setUp(limits: Partial<RouterLimits> = {}, descriptors: Descriptor[] = [range({ rangeId: 5 })]) {
+export function setUp(
+  limits: Partial<RouterLimits> = {},
+  descriptors: Descriptor[] = [range({ rangeId: 5 })],
+  options: Partial<RouterOptions> = {},
+) {
   const clock = new ManualClock()
   const calls = new RecordedCalls(clock)
   const missing: Key[] = []
@@ -104,6 +108,7 @@ export function setUp(limits: Partial<RouterLimits> = {}, descriptors: Descripto
     random,
     logger: silentLogger,
     limits: { ...defaultRouterLimits, ...limits },
+    ...options,
   })
   router.learn(descriptors)
   const within = (ms = 5000): number => clock.now() + ms

@@ -24,6 +24,7 @@ test('a client can make only a few of the calls that a node handles', async () =
     'check-writable',
     'compact',
     'log-in',
+    'need-protocol',
     'parcel-slice',
     'presplit',
     'ranges',

@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
-import { type Release, silentLogger } from '@cordillera/base'
+import { promised, type Release, silentLogger } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
-import { keyspacePrefix } from '@cordillera/ranges'
-import { afterEach, expect, test } from 'vitest'
+import { keyspacePrefix, WRITE_SINCE } from '@cordillera/ranges'
+import { afterEach, expect, onTestFinished, test } from 'vitest'
 import { NEXT_RELEASE, THIS_RELEASE } from '../environment/releases.js'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
@@ -71,18 +71,21 @@ function get({ router }: Asked): Promise<string> {
   )
 }
 
-function connect(name: string, release: Release): Promise<ClusterClient> {
+function platformOf(name: string, release: Release) {
   const clock = new ProcessClock(cluster.clock)
   const host = cluster.network.host(`${name}:1`)
   host.powerOn()
-  const platform = {
+  return {
     clock,
     release,
     random: cluster.fork(),
     logger: silentLogger,
     transport: new VirtualTransport({ host, clock }),
   }
-  return settle(ClusterClient.connect([machine(1).address], 10_000, platform))
+}
+
+function connect(name: string, release: Release): Promise<ClusterClient> {
+  return settle(ClusterClient.connect([machine(1).address], 10_000, platformOf(name, release)))
 }
 
 test('a new cluster begins with the newest protocol that all of its nodes read', async () => {
@@ -210,4 +213,21 @@ test('clients of both releases work before and after the upgrade, and the status
     { release: '1.0.0', count: 2 },
     { release: '2.0.0', count: 1 },
   ])
+})
+
+test('a client that does not know the protocol yet asks a node before it refuses a gated write', async () => {
+  const before = { ...WRITE_SINCE.guard }
+  Object.assign(WRITE_SINCE.guard, { ttlMs: NEW })
+  onTestFinished(() => void Object.assign(WRITE_SINCE.guard, before))
+  const putAtOnce = (name: string) => {
+    const { router } = ClusterClient.start([machine(1).address], platformOf(name, NEXT_RELEASE))
+    const deadlineMs = cluster.clock.now() + 9_000
+    return settle(promised<number>((done) => router.put(KEY, Buffer.from(name), deadlineMs, done, { ttlMs: 60_000 })))
+  }
+  await found()
+  await restart(NEXT_RELEASE, 1, 2, 3)
+  await expect(putAtOnce('early')).rejects.toMatchObject({ code: 'UPGRADE_PENDING' })
+  await command('finalize')
+  await putAtOnce('late')
+  expect(await get(machine(2).node!)).toBe('late')
 })
