@@ -140,22 +140,21 @@ test('"Model your data" prints what its comments say', async () => {
   expect(await follow('modelling.md')).toEqual(said)
 })
 
-test('the compound keys of "Model your data" sort by their parts, with the listed quirks', () =>
+test('the compound keys of "Model your data" sort by their parts, and a prefix matches whole parts', () =>
   extendRecipe(
-    "under('ada')",
+    "const prefix = ['ada']",
     `const names = ['', '\\0', '!', '"', 'a', 'a\\0', 'a b', 'ab', 'é', '😀']
     const numbers = [-(2 ** 53), -10, -2, -0.5, 0, 0.1, 2, 10, 2 ** 53]
-    const keys = names.flatMap((name) => numbers.flatMap((n) => [[name, n], [name, n, false], [name, n, 'x']]))
-    const [level, sibling] = ['s', 's2'].map((name) => db.sublevel(name, { keyEncoding: tuple }))
+    const keys = names.flatMap((name) => numbers.flatMap((n) => [[name, n], [name, n, 'x'], [name, n, false]]))
+    const [level, sibling] = ['s', 's2'].map((name) => db.sublevel(name, { keyEncoding: 'tuple' }))
     for (const one of [level, sibling]) await one.batch(keys.map((key) => ({ type: 'put', key, value: '' })))
     assert.deepEqual(await level.keys().all(), keys)
     for (const name of names) {
-      assert.deepEqual(await level.keys({ prefix: under(name) }).all(), keys.filter((key) => key[0] === name))
+      assert.deepEqual(await level.keys({ prefix: [name] }).all(), keys.filter((key) => key[0] === name))
       for (const n of numbers)
-        assert.deepEqual(await level.keys({ prefix: under(name, n) }).all(), [[name, n, false], [name, n, 'x']])
+        assert.deepEqual(await level.keys({ prefix: [name, n] }).all(), [[name, n], [name, n, 'x'], [name, n, false]])
     }
 
-    assert.equal((await orders.keys({ prefix: ['ada'] }).all()).length, 4)
     assert.equal((await orders.mirror({ prefix })).size, 3)
     const watch = orders.watch({ prefix })
     await orders.put(['adam', 2], '')
@@ -168,11 +167,7 @@ test('the compound keys of "Model your data" sort by their parts, with the liste
       const plain = db.sublevel(keyEncoding, { keyEncoding })
       for (const n of [2, 10]) await plain.put(['ada', n], '')
       assert.deepEqual((await plain.keys().all())[0], first)
-    }
-    const back = (key) => tuple.decode(tuple.encode(key))
-    const long = 'x'.repeat(62)
-    assert.deepEqual([['a'], ['a', ['b', 1]], long + '\\0y'].map(back), ['a', ['a', 'b', 1], [long, 'y']])
-    assert.notEqual(typeof back(['a', -0])[1], 'number')`,
+    }`,
   ))
 
 test('the index of "Model your data" stays right under concurrent moves and deletes', () =>

@@ -87,6 +87,24 @@ links.keys({ prefix: ['a'] })
 const orders = db.sublevel<[customer: string, order: number], Link>('orders', {})
 typeOf(await orders.keys({ prefix: ['ada'] }).all()).is<[customer: string, order: number][]>()
 orders.watch({ prefix: ['ada'] })
+typeOf(await orders.keys({ gte: ['a'], lt: ['b'] }).all()).is<[customer: string, order: number][]>()
+orders.iterator({ gt: ['ada', 1], lte: ['b'] }).seek(['ada'])
+orders.keys().seek(['ada'])
+orders.values({ gte: ['a'] }).seek(['ada'])
+orders.entries({ gte: ['a'] }).seek(['ada'])
+orders.clear({ lt: ['b'] })
+orders.watch({ gte: ['a'] })
+orders.mirror({ gte: ['a'] })
+db.keys({ sublevel: orders, gte: ['a'] })
+db.approximateSize({ sublevel: orders, prefix: ['ada'] })
+// @ts-expect-error
+orders.keys({ gte: [1] })
+// @ts-expect-error
+orders.keys({ prefix: [1] })
+// @ts-expect-error
+orders.keys().seek([1])
+// @ts-expect-error: only a bound may lack parts
+orders.get(['ada'])
 // @ts-expect-error
 links.values({ lt: 1 })
 // @ts-expect-error
@@ -192,6 +210,10 @@ declare const operations: BatchOperation<typeof db, string, string>[]
 declare const abstractOperations: AbstractBatchOperation<typeof db, string, string>[]
 db.batch([])
 db.batch(operations)
+const linkOperations: BatchOperation<typeof db, string, Link>[] = [putLink]
+db.batch(linkOperations, {})
+// @ts-expect-error
+links.batch<string, number>([{ type: 'put', key: 'a', value: link }], {})
 db.batch([...abstractOperations, putLink], { sync: true })
 db.batch([
   { type: 'put', sublevel: links, key: 'a', value: link, ttl },

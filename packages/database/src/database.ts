@@ -49,8 +49,8 @@ import {
 } from './level/guarded-level.js'
 import { LevelError, notInTransaction } from './level/level-error.js'
 import { manifestOf } from './level/manifest.js'
-import { MSGPACK, withMsgpack } from './level/msgpack.js'
 import { explaining, notOpen, OPEN_FAILURE } from './level/not-open.js'
+import { isMsgpack, withOwnEncodings } from './level/own-encodings.js'
 import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
 import { checkOnlyOptions, checkOptions, OPTIONS } from './options/call-options.js'
 import { type Idempotent, idempotencyInTransaction } from './options/idempotency.js'
@@ -168,8 +168,8 @@ export type EntryOptions<K, V> = AbstractGetOptions<K, V>
 
 /**
  * The options of `classic-level`, except those that tune LevelDB's files. `keyEncoding` and
- * `valueEncoding` default to `'utf8'`. Besides Level's encodings there is `'msgpack'`, for values
- * with dates, maps, sets, big integers or bytes. See `docs/modelling.md`.
+ * `valueEncoding` default to `'utf8'`. Besides Level's encodings there are `'tuple'`, for compound
+ * keys, and `'msgpack'`, for values with dates, maps, sets or bytes. See `docs/modelling.md`.
  */
 export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V> {
   /** Bytes. Only `open()` takes this; see `memoryMiB`. */
@@ -238,7 +238,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
 
   /** Use `open()` or `connect()`. */
   protected constructor(sealed: SealedDeps, options?: DatabaseOptions<KDefault, VDefault>) {
-    super(manifestOf(sealed?.deps), withMsgpack(options))
+    super(manifestOf(sealed?.deps), withOwnEncodings(options))
     const { deps } = sealed
     this.#deps = deps
     this[SCOPE] = deps.scope
@@ -383,7 +383,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       const step = stepOf()
       // A new sublevel defers its other calls, and this one must not overtake them.
       const level = this.#levelOf(options.sublevel)
-      if (method === 'add' && level.valueEncoding().commonName === MSGPACK.name)
+      if (method === 'add' && isMsgpack(level.valueEncoding()))
         throw badRequest('msgpack cannot read a counter; call add() on a sublevel with the encoding json')
       return startWrite(this, method, key, options.signal, (cancellation) =>
         afterOpening(level, () => send(step, cancellation)),

@@ -13,8 +13,8 @@ import type { ObserveOptions, Observer, Session, SessionOptions } from './coordi
 import type { EntryIterator } from './iterators/database-iterator.js'
 import type { Encoded, Fixed, KeyEncoded, Operation, Typed, TypedOperation, ValueEncoded } from './level/call-types.js'
 import { guarded, type Level, RESOLVE, SCOPE } from './level/guarded-level.js'
-import { withMsgpack } from './level/msgpack.js'
 import { explaining } from './level/not-open.js'
+import { withOwnEncodings } from './level/own-encodings.js'
 import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
 import { checkOptions, OPTIONS } from './options/call-options.js'
 import type { DatabaseEntry } from './options/read-options.js'
@@ -106,7 +106,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
 
   /** @internal */
   constructor(parent: Root | AnySublevel, name: string | string[], options: Options) {
-    super(parent, name as string, withMsgpack(options))
+    super(parent, name as string, withOwnEncodings(options))
     this.#root = parent instanceof Sublevel ? parent.#root : parent
     this.#options = options
     this[SCOPE] = this.#root[SCOPE]

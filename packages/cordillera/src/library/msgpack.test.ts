@@ -83,6 +83,42 @@ it('reports values in other encodings, and refuses counters', async () => {
   expect(await db.sublevel('counters', { valueEncoding: 'json' }).add('n')).toBe(1)
 })
 
+it.each(['msgpack', 'json'])('names the key whose value is not in %s', async (valueEncoding) => {
+  const db = await opened(open<unknown, unknown>(':memory:', { keyEncoding: 'tuple', valueEncoding }))
+  const create = () => db.sublevel<unknown, unknown>('s', { keyEncoding: 'tuple', valueEncoding })
+  const bad = ['b', 2]
+  const named = { code: 'LEVEL_DECODE_ERROR', message: expect.stringContaining('["b",2]'), cause: expect.any(Error) }
+  for (const level of [db, create() as unknown as typeof db]) {
+    await level.batch(['a', 'c'].map((name) => ({ type: 'put', key: [name], value: 1 })))
+    await level.put(bad, '{broken', { valueEncoding: 'utf8' })
+    const oneByOne = async () => {
+      for await (const _ of level.values({ gte: ['a'] }));
+    }
+    const reads = [
+      () => level.get(bad),
+      async () => level.getSync(bad),
+      () => level.getEntry(bad),
+      () => level.getMany([['a'], ['absent'], bad, ['c']]),
+      () => level.update(bad, () => 1),
+      () => level.iterator().all(),
+      () => level.values({ reverse: true }).all(),
+      () => level.entries().nextv(3),
+      oneByOne,
+      () => level.mirror(),
+      () => db.transaction((tx) => (level === db ? tx.get(bad) : tx.sublevel<unknown, unknown>('s', {}).get(bad))),
+      () => db.transaction((tx) => (level === db ? tx : tx.sublevel<unknown, unknown>('s', {})).values().all()),
+    ]
+    for (const read of reads) await expect(read()).rejects.toMatchObject(named)
+    // A failed read does not confuse the next one.
+    await using values = level.values()
+    await expect(values.nextv(3)).rejects.toMatchObject(named)
+    values.seek(bad)
+    await expect(values.next()).rejects.toMatchObject(named)
+  }
+  // This sublevel is still opening.
+  await expect(create().values().all()).rejects.toMatchObject(named)
+})
+
 it('finds keys in msgpack, but does not sort them by their value', async () => {
   const db = await opened(open<unknown, string>(':memory:', { keyEncoding: 'msgpack' }))
   for (const key of [-1, 1, 'aa', 'b']) await db.put(key, '')

@@ -3,7 +3,7 @@ import { type KeySpan, type ScanEntry, type VersionedValue, withExpiryMs } from 
 import { AbstractIterator, type AbstractSeekOptions } from 'abstract-level'
 import type { Fixed, KeyEncoded } from '../level/call-types.js'
 import { boundOf, type Format, type Formatted, formatKey, formatValue } from '../level/formats.js'
-import type { DatabaseEntry } from '../options/read-options.js'
+import type { DatabaseEntry, FirstParts } from '../options/read-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
 import { abort, onAbort } from '../waiting.js'
 import { PageReader } from './page-reader.js'
@@ -158,7 +158,7 @@ export class EntryIterator<K, V> {
 
   /** Continues at `target`, or at the next key in the direction of the iteration. */
   seek<Target = K>(target: Target, options: AbstractSeekOptions<Target> & KeyEncoded): void
-  seek<Target = K>(target: Fixed<Target>, options?: AbstractSeekOptions<Target>): void
+  seek<Target = K>(target: Fixed<Target | FirstParts<Target>>, options?: AbstractSeekOptions<Target>): void
   seek<Target>(target: Target, options: AbstractSeekOptions<Target> = {}): void {
     this.#iterator.seek(target, options)
   }

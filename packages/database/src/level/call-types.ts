@@ -10,7 +10,7 @@
  * See `decisions/0009-only-an-encoding-changes-a-type.md`.
  */
 import type { AbstractBatchOperation } from 'abstract-level'
-import type { SublevelOf } from '../options/read-options.js'
+import type { FirstParts, SublevelOf } from '../options/read-options.js'
 import type { CheckOperation } from '../options/write-options.js'
 
 /**
@@ -20,7 +20,17 @@ import type { CheckOperation } from '../options/write-options.js'
 export type Fixed<T> = [T][T extends unknown ? 0 : never]
 
 /** The options of a call whose types only the option `sublevel` can change. */
-export type Typed<Options, K, V> = NoInfer<Options> & { readonly sublevel?: SublevelOf<K, V> | null | undefined }
+export type Typed<Options, K, V> = NoInfer<WithPartialBounds<Options, K>> & {
+  readonly sublevel?: SublevelOf<K, V> | null | undefined
+}
+
+/**
+ * Lets a bound be the first parts of a key, which the encoding `'tuple'` sorts before all keys that
+ * start with them.
+ */
+type WithPartialBounds<Options, K> = {
+  [Name in keyof Options]: Name extends 'gt' | 'gte' | 'lt' | 'lte' ? Options[Name] | FirstParts<K> : Options[Name]
+}
 
 /** Options that name a key encoding, which lets the call use another type of key. */
 export interface KeyEncoded {
@@ -57,11 +67,27 @@ export type TypedOperation<Given, K, V> = 0 extends 1 & Given
     : never
 
 /** The type of key that an operation of a batch takes. */
-type KeyOf<Given, K> = Given extends KeyEncoded ? any : Given extends { sublevel: SublevelOf<infer Own, any> } ? Own : K
+type KeyOf<Given, K> = Given extends KeyEncoded
+  ? any
+  : Given extends { sublevel: SublevelOf<infer Own, any> }
+    ? Own
+    : Declared<Given, 'key', K>
 
 /** The type of value that an operation of a batch takes. */
 type ValueOf<Given, V> = Given extends ValueEncoded
   ? any
   : Given extends { sublevel: SublevelOf<any, infer Own> }
     ? Own
-    : V
+    : Declared<Given, 'value', V>
+
+/**
+ * A type such as `BatchOperation` allows a sublevel without saying which, so it keeps the key or
+ * value that it declares. Any other operation takes the `Default`.
+ */
+type Declared<Given, Name extends string, Default> = [NonNullable<Given[keyof Given & 'sublevel']>] extends [never]
+  ? Default
+  : Given extends { sublevel: unknown }
+    ? Default
+    : Given extends Record<Name, infer Own>
+      ? Own
+      : Default

@@ -1,7 +1,17 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, badRequest, CordilleraError, type Key, keyFromBytes, keyFromText, keyToText } from '@cordillera/base'
-import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
+import {
+  asBuffer,
+  badRequest,
+  CordilleraError,
+  type Key,
+  keyFromBytes,
+  keyFromText,
+  keyToText,
+  prefixEnd,
+} from '@cordillera/base'
+import { KEY_BYTES_MAX, type Span, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { LevelError } from './level-error.js'
+import { TUPLE } from './tuple.js'
 
 /** The formats of `abstract-level`. Internally, keys are byte strings and values are bytes. */
 export type Format = 'utf8' | 'buffer' | 'view'
@@ -15,6 +25,7 @@ export function boundOf(prefix: Key, key: Formatted): Key {
 
 export interface Encoding<T = unknown> {
   readonly format: Format
+  readonly name: string
   readonly commonName: string
   encode(data: T): Formatted
   decode(data: Formatted): T
@@ -33,16 +44,20 @@ export function requireKey(key: unknown): void {
   if (key === null || key === undefined) throw new LevelError('LEVEL_INVALID_KEY', 'Key cannot be null or undefined')
 }
 
-/** Node.js drops characters that it cannot decode. That would widen a prefix, even to all keys. */
-export function encodePrefix<K>(within: Key, encoding: Encoding<K>, prefix: K): Key {
+/** Returns the span of the keys that the option `prefix` selects. They all start with `within`. */
+export function encodePrefix<K>(within: Key, encoding: Encoding<K>, prefix: K): Span {
   const encoded = encoding.encode(prefix)
   const name = encoding.commonName
+  // Node.js drops characters that it cannot decode. That would widen a prefix, even to all keys.
   if (typeof prefix === 'string' && (name === 'hex' || name === 'base64')) {
     const digits = (text: string): number => text.replaceAll('=', '').length
     if (digits(Buffer.from(prefix, name).toString(name)) !== digits(prefix))
       throw badRequest(`prefix must be whole bytes in ${name}`)
   }
-  return boundOf(within, encoded)
+  const start = boundOf(within, encoded)
+  // No part of a tuple starts with 0xff. That byte continues a string after a zero byte instead.
+  if (encoding.name === TUPLE.name) return { start, end: `${start}\xff` }
+  return { start, end: prefixEnd(start) ?? null }
 }
 
 export function keyOf(prefix: Key, key: Formatted): Key {

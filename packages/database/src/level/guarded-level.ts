@@ -1,4 +1,5 @@
 import { badRequest, type Cancellation } from '@cordillera/base'
+import type { Span } from '@cordillera/ranges'
 import { AbstractChainedBatch } from 'abstract-level'
 import {
   checkOnlyOptions,
@@ -12,8 +13,9 @@ import { isCheck } from '../options/write-options.js'
 import { isTraced, trace } from '../tracing.js'
 import type { TransactionScope } from '../transactions/transaction-scope.js'
 import { afterOpening, type Lifecycle, untilAborted, withCancellation, withoutCancellation } from '../waiting.js'
+import { decodeEach, namingKey, namingKeys, withKey } from './decode-errors.js'
 import { type Encoding, type Encodings, encodePrefix } from './formats.js'
-import { findMsgpack, MSGPACK } from './msgpack.js'
+import { findEncoding } from './own-encodings.js'
 
 /** The transaction that a database or sublevel belongs to, if any. */
 export const SCOPE = Symbol('scope')
@@ -29,13 +31,15 @@ interface Options {
   readonly signal?: AbortSignal | null | undefined
   readonly sync?: boolean | undefined
   readonly prefix?: unknown
-  readonly encodedPrefix?: string
+  readonly encodedPrefix?: Span
   readonly keyEncoding?: unknown
+  readonly valueEncoding?: unknown
   readonly [CHECKS]?: readonly Options[]
 }
 
 interface Iterator {
   seek(target: unknown, options?: object): void
+  next(): Promise<unknown>
   nextv(size: number, options?: object): Promise<unknown>
   all(options?: object): Promise<unknown>
   close(): Promise<void>
@@ -91,11 +95,11 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
     declare readonly _batch: Level['_batch']
 
     override keyEncoding<K>(encoding?: unknown): Encoding<K> {
-      return encoding === MSGPACK.name ? findMsgpack(this, super.keyEncoding<K>) : super.keyEncoding(encoding)
+      return findEncoding(this, super.keyEncoding<K>, encoding)
     }
 
     override valueEncoding<V>(encoding?: unknown): Encoding<V> {
-      return encoding === MSGPACK.name ? findMsgpack(this, super.valueEncoding<V>) : super.valueEncoding(encoding)
+      return findEncoding(this, super.valueEncoding<V>, encoding)
     }
 
     override emit(event: string | symbol, ...args: unknown[]): boolean {
@@ -106,12 +110,16 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
     }
 
     override get(key: unknown, options?: Options): Promise<unknown> {
-      if (isPlain(this, options)) return super.get(key)
-      return guard(this, 'read', 'get', key, options, (level, own) => super.get.call(level, key, own))
+      if (isPlain(this, options)) return namingKey(this, key, undefined, super.get(key))
+      return guard(this, 'read', 'get', key, options, (level, own) =>
+        namingKey(level, key, own, super.get.call(level, key, own)),
+      )
     }
 
     override getMany(keys: unknown[], options?: Options): Promise<unknown> {
-      return guard(this, 'read', 'getMany', undefined, options, (level, own) => super.getMany.call(level, keys, own))
+      return guard(this, 'read', 'getMany', undefined, options, (level, own) =>
+        decodeEach(level, keys, own, (raw) => super.getMany.call(level, keys, raw)),
+      )
     }
 
     override has(key: unknown, options?: Options): Promise<unknown> {
@@ -133,9 +141,13 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
 
     override getSync(key: unknown, options?: Options): unknown {
       checkOptions('getSync()', OPTIONS.getSync, options)
-      if (!options?.sublevel) return super.getSync(key, options)
-      const [level, own] = targetOf(this, options)
-      return super.getSync.call(level, key, own)
+      try {
+        if (!options?.sublevel) return super.getSync(key, options)
+        const [level, own] = targetOf(this, options)
+        return super.getSync.call(level, key, own)
+      } catch (error) {
+        throw withKey(key, error)
+      }
     }
 
     override batch(): object
@@ -300,7 +312,9 @@ function rangeOf(level: Level, options: Options | undefined): [Level, Options | 
 /** Wraps each iterator's methods, because `abstract-level` does not export most of the classes. */
 function guardIterator(level: Level, method: string, options: Options | undefined, open: Level['iterator']): Iterator {
   checkOnlyOptions(method, OPTIONS.iterator, options)
-  const iterator = open.call(...rangeOf(level, options))
+  const [target, own] = rangeOf(level, options)
+  const create = (given: Options | undefined) => open.call(target, given)
+  const iterator = method === 'keys()' ? create(own) : namingKeys(target, own, create)
   const { seek, nextv, all, close } = iterator
   const signal = options?.signal
   if (signal) {

@@ -2,7 +2,7 @@
 import type {} from 'abstract-level'
 import type { WhileLocked } from '../coordination/fencing.js'
 import type { Idempotent } from '../options/idempotency.js'
-import type { CallOptions, KeyCallOptions, KeyPrefix, Staleness } from '../options/read-options.js'
+import type { CallOptions, FirstParts, KeyCallOptions, KeyPrefix, Staleness } from '../options/read-options.js'
 import type { Durability, TimeToLive, VersionListener, WriteCondition } from '../options/write-options.js'
 
 interface WriteExtras extends Idempotent, VersionListener, WhileLocked, Durability {}
@@ -35,4 +35,16 @@ declare module 'abstract-level' {
   // biome-ignore lint/suspicious/noExplicitAny: this iterator has no values.
   interface AbstractKeyIteratorOptions<K> extends IteratorExtras<K, any> {}
   interface AbstractValueIteratorOptions<K, V> extends IteratorExtras<K, V> {}
+  interface AbstractIterator<TDatabase, K, V> {
+    /** Continues at the first parts of a key, which sort before all keys that have them. */
+    seek(target: FirstParts<K>): void
+  }
+  interface AbstractKeyIterator<TDatabase, K> {
+    /** Continues at the first parts of a key, which sort before all keys that have them. */
+    seek(target: FirstParts<K>): void
+  }
+  interface AbstractValueIterator<TDatabase, K, V> {
+    /** Continues at the first parts of a key, which sort before all keys that have them. */
+    seek(target: FirstParts<K>): void
+  }
 }

@@ -58,7 +58,27 @@ it('changes only what the guide lists', () => {
   }
   expect(copyOf([new Point(), new URL('http://a/'), -0])).toStrictEqual([{ x: 1 }, 'http://a/', 0])
   expect(copyOf(`\ufeff${'a'.repeat(99)}`)).toBe('a'.repeat(99))
-  expect(copyOf('a\ud800')).toMatch(/^a\ufffd+$/)
+})
+
+it.each<[string, (text: string) => unknown]>([
+  ['a string', (text) => text],
+  ['the name of a property', (text) => ({ [text]: 1 })],
+  ['a Map', (text) => new Map([[text, text]])],
+  ['a Set', (text) => new Set([text])],
+  ['the result of toJSON', (text) => ({ toJSON: () => text })],
+])('replaces half of a surrogate pair in %s, so that it stores valid UTF-8', (_, wrap) => {
+  for (const start of ['', '😀', 'a'.repeat(100)])
+    for (const half of ['\ud83d', '\ude00']) expect(encode(wrap(start + half))).toEqual(encode(wrap(`${start}\ufffd`)))
+})
+
+it.each<[unknown, string]>([
+  [{ ok: [1], users: [{}, { run() {} }] }, 'a function at value.users[1].run;'],
+  [new Map([['a b', new Set([1, /a/])]]), 'RegExp at value["a b"][1];'],
+  [{ a: { '\ud83d': 1, '\ud83e': 2 } }, 'two names that would become the same at value.a;'],
+  [{ '\ud83d': 1, '\ufffd': 2 }, 'two names that would become the same at value;'],
+  [[new Map(Object.entries({ '\ud83d': 1, '\ud83e': 2 }))], 'two keys that would become the same at value[0];'],
+])('names the place of a member that it refuses (%#)', (value, message) => {
+  expect(() => encode(value)).toThrow(message)
 })
 
 it.each([() => {}, Symbol(), /a/, new Error(), new Float32Array(1), JSON.parse('{"__proto__":{}}')])(

@@ -1,3 +1,4 @@
+/// <reference lib="es2024.string" />
 import { Buffer } from 'node:buffer'
 import { badRequest } from '@cordillera/base'
 import { addExtension, Packr } from 'msgpackr/index-no-eval'
@@ -16,26 +17,11 @@ const ZERO_TIMESTAMP = Uint8Array.of(0xd6, 0xff, 0, 0, 0, 0)
 const KEPT_BYTES_MAX = 1024 * 1024
 /** The deepest nesting of a value. The limit stops a cycle before it overflows the stack. */
 const DEPTH_MAX = 256
+/** An error shows at most this many steps of a path, because that of a cycle has hundreds. */
+const SHOWN_STEPS_MAX = 16
 
-/** Replaces the name in the options of a constructor, because `abstract-level` does not know it. */
-export function withMsgpack<Options extends object | undefined>(options: Options): Options {
-  let result = options
-  for (const name of ['keyEncoding', 'valueEncoding'])
-    if (options && Reflect.get(options, name) === MSGPACK.name) result = { ...result, [name]: MSGPACK }
-  return result
-}
-
-/**
- * Resolves the name in the options of a call. `find` is the method of `abstract-level`, which
- * remembers each encoding by its name. So an application's own encoding of that name comes first.
- */
-export function findMsgpack<Found>(level: object, find: (encoding: unknown) => Found): Found {
-  try {
-    return find.call(level, MSGPACK.name)
-  } catch {
-    return find.call(level, MSGPACK)
-  }
-}
+/** The names and indexes that lead from a value to one of its members. */
+type Path = (string | number)[]
 
 /** A collection whose entries are packed already. msgpackr picks an extension by its class. */
 class Packed {
@@ -61,7 +47,7 @@ function createPackr(): Packr {
 
 function encode(value: unknown): Buffer {
   packr ??= createPackr()
-  return pack(prepare(value, 0))
+  return pack(prepare(value, [], 0))
 }
 
 function pack(prepared: unknown): Buffer {
@@ -74,25 +60,42 @@ function pack(prepared: unknown): Buffer {
  * Returns a copy of `value` that msgpackr packs without loss, or throws `BAD_REQUEST`. It compares
  * tags instead of using `instanceof`, because Jest runs its tests with another set of classes.
  */
-function prepare(value: unknown, depth: number): unknown {
-  if (typeof value === 'function' || typeof value === 'symbol') throw cannotStore(`a ${typeof value}`)
+function prepare(value: unknown, path: Path, depth: number): unknown {
+  // msgpackr would write half of a surrogate pair as invalid UTF-8.
+  if (typeof value === 'string') return value.toWellFormed()
+  if (typeof value === 'function' || typeof value === 'symbol') throw cannotStore(`a ${typeof value}`, path)
   if (typeof value !== 'object' || value === null || Buffer.isBuffer(value)) return value
-  if (depth >= DEPTH_MAX) throw cannotStore(`a cycle, or more than ${DEPTH_MAX} levels of nesting`)
-  const inner = (member: unknown) => prepare(member, depth + 1)
+  if (depth >= DEPTH_MAX) throw cannotStore(`a cycle, or more than ${DEPTH_MAX} levels of nesting,`, path)
+  const inner = (member: unknown, step: Path[number]) => {
+    path.push(step)
+    const prepared = prepare(member, path, depth + 1)
+    path.pop()
+    return prepared
+  }
   if (Array.isArray(value)) return value.map(inner)
   const type = Object.prototype.toString.call(value).slice('[object '.length, -1)
   if (type === 'Date') return packableDate(Number(value))
   if (type === 'Uint8Array') return new Uint8Array(value as Uint8Array)
-  if (type === 'Map') return new PackedMap(Array.from(value as Map<unknown, unknown>, (entry) => entry.map(inner)))
   if (type === 'Set') return new PackedSet(Array.from(value as Set<unknown>, inner))
+  if (type === 'Map') {
+    const entries = Array.from(value as Map<unknown, unknown>, ([key, member], index) => {
+      const step = typeof key === 'string' || typeof key === 'number' ? key : index
+      return [inner(key, step), inner(member, step)] as const
+    })
+    if (new Map(entries).size < entries.length) throw cannotStore('two keys that would become the same', path)
+    return new PackedMap(entries)
+  }
   const json = 'toJSON' in value && typeof value.toJSON === 'function' ? value.toJSON() : value
-  if (json !== value) return inner(json)
-  if (type !== 'Object') throw cannotStore(`an object of type ${type}`)
+  if (json !== value) return prepare(json, path, depth + 1)
+  if (type !== 'Object') throw cannotStore(`an object of type ${type}`, path)
   const copy: Record<string, unknown> = {}
   for (const [name, member] of Object.entries(value)) {
     // msgpackr would read it back under another name.
-    if (name === '__proto__') throw cannotStore('a property named __proto__')
-    copy[name] = inner(member)
+    if (name === '__proto__') throw cannotStore('a property named __proto__', path)
+    const stored = name.toWellFormed()
+    if (stored !== name && (stored in value || stored in copy))
+      throw cannotStore('two names that would become the same', path)
+    copy[stored] = inner(member, name)
   }
   return copy
 }
@@ -104,8 +107,12 @@ function packableDate(timeMs: number): object {
   return date
 }
 
-function cannotStore(what: string): Error {
-  return badRequest(`msgpack cannot store ${what}; remove it from the value, or convert it`)
+function cannotStore(what: string, path: Path): Error {
+  const steps = path
+    .slice(0, SHOWN_STEPS_MAX)
+    .map((step) => (/^[a-z_$][\w$]*$/i.test(String(step)) ? `.${step}` : `[${JSON.stringify(step)}]`))
+  const place = `value${steps.join('')}${path.length > SHOWN_STEPS_MAX ? '...' : ''}`
+  return badRequest(`msgpack cannot store ${what} at ${place}; remove it, or convert it`)
 }
 
 /** Fills collections afterwards, because msgpackr copies its whole input for each nested call. */

@@ -9,6 +9,16 @@ import { pack, type TupleItem, unpack } from 'fdb-tuple'
 export type TuplePart = null | Buffer | string | number | boolean
 
 /**
+ * The encoding `'tuple'`. Applications store these bytes, so the format must not change. See
+ * decision 0010. Level also finds an encoding by the part of its name before the `+`, and the rest
+ * tells ours from an application's own `'tuple'`.
+ */
+export const TUPLE = { name: 'tuple+buffer', format: 'buffer', encode: encodeTuple, decode: decodeTuple } as const
+
+/** An error shows at most this many of the bytes that it could not decode. */
+const SHOWN_BYTES_MAX = 128
+
+/**
  * Returns the bytes of a compound key in the tuple layer of FoundationDB. Throws `BAD_REQUEST` if
  * `parts` is not an array, or if a part would not come back as it is. Only `-0` is stored as `0`.
  */
@@ -28,7 +38,8 @@ export function decodeTuple(bytes: Uint8Array): TuplePart[] {
   } catch (error) {
     cause = error
   }
-  throw new TypeError('The bytes were not written with the tuple encoding', { cause })
+  const shown = asBuffer(bytes).toString('hex', 0, SHOWN_BYTES_MAX) + (bytes.length > SHOWN_BYTES_MAX ? '...' : '')
+  throw new TypeError(`The bytes 0x${shown} were not written with the tuple encoding`, { cause })
 }
 
 function itemOf(part: unknown, index: number): TupleItem {

@@ -1,5 +1,5 @@
-import { type Key, keyAfter, prefixEnd } from '@cordillera/base'
-import type { KeySpan } from '@cordillera/ranges'
+import { type Key, keyAfter } from '@cordillera/base'
+import type { KeySpan, Span } from '@cordillera/ranges'
 import { boundOf, type Formatted } from '../level/formats.js'
 
 /** Encoded range options. `gte` and `lte` take precedence over `gt` and `lt`. */
@@ -8,8 +8,8 @@ export interface RangeBounds {
   readonly gte?: Formatted
   readonly lt?: Formatted
   readonly lte?: Formatted
-  /** The option `prefix` as bytes, after the prefix of its sublevel. It narrows the bounds. */
-  readonly encodedPrefix?: Key
+  /** The span of the option `prefix`, with the prefix of its sublevel. It narrows the bounds. */
+  readonly encodedPrefix?: Span
 }
 
 export function spanOf(within: KeySpan, bounds: RangeBounds): KeySpan {
@@ -20,8 +20,8 @@ export function spanOf(within: KeySpan, bounds: RangeBounds): KeySpan {
   if (bounds.lte !== undefined) end = keyAfter(boundOf(prefix, bounds.lte))
   else if (bounds.lt !== undefined) end = boundOf(prefix, bounds.lt)
   if (bounds.encodedPrefix === undefined) return { start, end }
-  const first = prefix + bounds.encodedPrefix
-  const after = prefixEnd(first) ?? end
+  const first = prefix + bounds.encodedPrefix.start
+  const after = bounds.encodedPrefix.end === null ? end : prefix + bounds.encodedPrefix.end
   return { start: first > start ? first : start, end: after < end ? after : end }
 }
 

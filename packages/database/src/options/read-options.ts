@@ -37,14 +37,21 @@ export interface CallOptions<K, V> {
   readonly sublevel?: SublevelOf<K, V> | null | undefined
 }
 
+/** If the keys are arrays, a key or its first parts. Otherwise `never`. */
+export type FirstParts<K> = K extends readonly [...infer Head, unknown]
+  ? Readonly<K> | FirstParts<Head>
+  : K extends readonly unknown[]
+    ? Readonly<K>
+    : never
+
 /** An option of iterators, watches and `clear`. */
 export interface KeyPrefix<K> {
   /**
-   * Only the keys that start with this, compared after encoding. The bounds narrow it further. If
-   * the keys are arrays, any array is accepted, because a prefix has only some of their parts.
+   * Only the keys that start with this, compared after encoding. The bounds narrow it further. With
+   * the encoding `'tuple'` it matches whole parts, so `['u1']` does not select `['u10', 2]`.
    * `clear` refuses a prefix that is present but undefined, with `BAD_REQUEST`.
    */
-  readonly prefix?: K | (K extends readonly unknown[] ? readonly unknown[] : never) | undefined
+  readonly prefix?: K | FirstParts<K> | undefined
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: these calls do not involve values.

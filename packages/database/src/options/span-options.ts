@@ -3,7 +3,7 @@ import { encodePrefix } from '../level/formats.js'
 import type { Level } from '../level/guarded-level.js'
 import { checkOnlyOptions, OPTIONS } from './call-options.js'
 import type { RangeBounds } from './key-span.js'
-import type { KeyCallOptions, SublevelOf } from './read-options.js'
+import type { FirstParts, KeyCallOptions, SublevelOf } from './read-options.js'
 
 export interface SpanOptions<K> extends StartEndOptions<K> {
   /** Stop waiting once this is aborted, with `LEVEL_ABORTED`. The nodes may finish the work. */
@@ -13,8 +13,8 @@ export interface SpanOptions<K> extends StartEndOptions<K> {
 }
 
 export interface PrefixOptions<K> extends SpanOptions<K> {
-  /** The keys that start with this, compared after encoding. */
-  readonly prefix: K
+  /** The keys that start with this, as for iterators. */
+  readonly prefix: K | FirstParts<K>
 }
 
 /** Selects all keys of a sublevel. */

@@ -1,9 +1,9 @@
 import type { Key } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import type { TransactionView } from '@cordillera/router'
+import { decodeError } from '../level/decode-errors.js'
 import { type Encodings, formatValue, keyOf, ownBytesOf } from '../level/formats.js'
 import { hasFunctions } from '../level/guarded-level.js'
-import { LevelError } from '../level/level-error.js'
 import type { DatabaseStore } from '../store/database-store.js'
 import { isTraced } from '../tracing.js'
 import { type Emitter, openAtOnce, type TransactionScope } from './transaction-scope.js'
@@ -112,7 +112,7 @@ export class LazyView<Tx extends Viewed> {
 
   async #read(key: unknown): Promise<unknown> {
     const found = await this.#buffer.get(this.#keyOf(key))
-    return found && this.#decode(found)
+    return found && this.#decode(key, found)
   }
 
   #write(key: unknown, value: unknown): Promise<void> {
@@ -129,12 +129,12 @@ export class LazyView<Tx extends Viewed> {
     return keyOf(this.#deps.prefix, this.#deps.db.keyEncoding().encode(key))
   }
 
-  #decode({ value }: VersionedValue): unknown {
+  #decode(key: unknown, { value }: VersionedValue): unknown {
     const encoding = this.#deps.db.valueEncoding()
     try {
       return encoding.decode(formatValue(value, encoding.format))
     } catch (cause) {
-      throw new LevelError('LEVEL_DECODE_ERROR', 'Could not decode value', cause)
+      throw decodeError(key, cause)
     }
   }
 

@@ -3,6 +3,7 @@ import { badRequest, type Cancellation, type Key, type Version } from '@cordille
 import { expiryMs, type VersionedValue } from '@cordillera/ranges'
 import type { ViewedValue } from '@cordillera/router'
 import type { WhileLocked } from '../coordination/fencing.js'
+import { decodeError } from '../level/decode-errors.js'
 import { type Encoding, formatValue } from '../level/formats.js'
 import type { Level } from '../level/guarded-level.js'
 import { LevelError } from '../level/level-error.js'
@@ -63,8 +64,9 @@ export interface Updated {
 }
 
 /** Runs the call's function on a fresh copy of the value, and returns its result. */
-export function runChange({ change, valueEncoding }: UpdateCall, found: VersionedValue | undefined): unknown {
-  const value = change(found && decode(valueEncoding, found))
+export function runChange(call: UpdateCall, found: VersionedValue | undefined): unknown {
+  const { change } = call
+  const value = change(found && decode(call, found))
   if (value === null) throw new LevelError('LEVEL_INVALID_VALUE', 'Value cannot be null; use del() to delete a key')
   if (!isThenable(value)) return value
   // Nobody else would handle its rejection.
@@ -80,11 +82,11 @@ export function lifetimeOf({ putOptions: { ttl, expiresAt } }: UpdateCall, found
   return found?.expiresAt === undefined ? {} : { expiresAt: expiryMs(found.expiresAt) }
 }
 
-function decode(encoding: Encoding, { value }: VersionedValue): unknown {
+function decode({ key, valueEncoding: encoding }: UpdateCall, { value }: VersionedValue): unknown {
   try {
     return encoding.decode(formatValue(value, encoding.format))
   } catch (cause) {
-    throw new LevelError('LEVEL_DECODE_ERROR', 'Could not decode value', cause)
+    throw decodeError(key(), cause)
   }
 }
 

@@ -2,6 +2,7 @@ import { badRequest, type Key, keyAfter, prefixEnd } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { WatchEvent, WatchPlan } from '@cordillera/router'
 import type { AbstractIteratorOptions } from 'abstract-level'
+import { describeKey, readableKey } from '../level/decode-errors.js'
 import {
   boundOf,
   type Encoding,
@@ -110,28 +111,31 @@ export class WatchCodec<K, V> {
     try {
       return encoding.decode(data)
     } catch (cause) {
-      const key = JSON.stringify(this.#ownKey(stored, 'utf8'))
+      const prefixLength = this.#keyspacePrefix.length + this.#sublevelPrefix.length
+      const key = describeKey(readableKey(stored, prefixLength, this.#keys))
       const message = `Could not decode the entry ${key}. Check the encodings, or skip it with onDecodeError`
       throw new LevelError('LEVEL_DECODE_ERROR', message, cause)
     }
   }
 
-  #encode(key: K, isPrefix = false): Key {
+  #encode(key: K): Key {
     requireKey(key)
-    if (isPrefix) return encodePrefix(this.#sublevelPrefix, this.#keys, key)
     return boundOf(this.#sublevelPrefix, this.#keys.encode(key))
   }
 
   #spanOf(options: Selection<K, V>): Span {
-    const [key, prefix, gt, gte, lt, lte] = (['key', 'prefix', 'gt', 'gte', 'lt', 'lte'] as const).map((name) =>
-      options[name] === undefined ? undefined : this.#encode(options[name] as K, name === 'prefix'),
+    const { prefix } = options
+    const [key, gt, gte, lt, lte] = (['key', 'gt', 'gte', 'lt', 'lte'] as const).map((name) =>
+      options[name] === undefined ? undefined : this.#encode(options[name] as K),
     )
     if (key !== undefined) {
       if ((prefix ?? gt ?? gte ?? lt ?? lte) === undefined) return { start: key, end: keyAfter(key) }
       throw badRequest('key cannot be combined with prefix, gt, gte, lt or lte')
     }
-    const first = prefix ?? this.#sublevelPrefix
-    const after = prefixEnd(first) ?? null
+    const { start: first, end: after } =
+      prefix === undefined
+        ? { start: this.#sublevelPrefix, end: prefixEnd(this.#sublevelPrefix) ?? null }
+        : encodePrefix(this.#sublevelPrefix, this.#keys, prefix as K)
     const start = gte ?? (gt === undefined ? first : keyAfter(gt))
     const end = lte === undefined ? (lt ?? null) : keyAfter(lte)
     return { start: start > first ? start : first, end: end === null || (after !== null && after < end) ? after : end }
