@@ -1,3 +1,4 @@
+import { tryParseKey } from '@cordillera/base'
 import { useVirtualizer } from '@tanstack/react-virtual'
 import { ArrowDown, ArrowUp, SearchX, TriangleAlert } from 'lucide-react'
 import { useMemo, useRef } from 'react'
@@ -7,6 +8,7 @@ import { formatBytes, formatCount, formatRate, plural } from '../model/format.js
 import { heatColor, heatOf, scaleTop } from '../model/load-scale.js'
 import { keyspacesOf, type Order, selectRanges } from '../model/range-list.js'
 import { showKeyspace } from '../model/spans.js'
+import { BadEscape } from '../parts/bad-escape.js'
 import { Badge, Button, Empty, PageHead } from '../parts/basics.js'
 import { Bounds } from '../parts/cluster-parts.js'
 
@@ -70,6 +72,7 @@ export function RangesPage({ cluster }: { cluster: Cluster }) {
           Needs attention
         </Button>
       </div>
+      {tryParseKey(params.get('key') ?? '') === undefined && <BadEscape />}
       <div className="card">
         {shown.length === 0 ? (
           <Empty
