@@ -58,6 +58,7 @@ import { isEmptySpan, type RangeBounds, spanOf } from './options/key-span.js'
 import { checkOpenOptions } from './options/known-options.js'
 import { checkWholeNumber, type DatabaseEntry } from './options/read-options.js'
 import {
+  type Bound,
   encodeSpan,
   type PrefixOptions,
   type SpanArguments,
@@ -496,7 +497,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   approximateSize<K = KDefault>(options: PrefixOptions<K> & KeyEncoded): Promise<number>
   approximateSize<K = KDefault>(options: Typed<PrefixOptions<K>, K, unknown>): Promise<number>
   approximateSize<K = KDefault>(start: K, end: K, options: SpanOptions<K> & KeyEncoded): Promise<number>
-  approximateSize<K = KDefault>(start: Fixed<K>, end: Fixed<K>, options?: SpanOptions<K>): Promise<number>
+  approximateSize<K = KDefault>(start: Bound<K>, end: Bound<K>, options?: SpanOptions<K>): Promise<number>
   async approximateSize<K>(...bounds: SpanArguments<K>): Promise<number> {
     return this.#onDisk('approximateSize()', bounds, (spans, span, call) =>
       isEmptySpan(span) ? 0 : spans.approximateBytes(span, call),
@@ -514,7 +515,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   compactRange<K = KDefault>(options: PrefixOptions<K> & KeyEncoded): Promise<void>
   compactRange<K = KDefault>(options: Typed<PrefixOptions<K>, K, unknown>): Promise<void>
   compactRange<K = KDefault>(start: K, end: K, options: SpanOptions<K> & KeyEncoded): Promise<void>
-  compactRange<K = KDefault>(start: Fixed<K>, end: Fixed<K>, options?: SpanOptions<K>): Promise<void>
+  compactRange<K = KDefault>(start: Bound<K>, end: Bound<K>, options?: SpanOptions<K>): Promise<void>
   async compactRange<K>(...bounds: SpanArguments<K>): Promise<void> {
     return this.#onDisk('compactRange()', bounds, (spans, span, call) =>
       isEmptySpan(span) ? undefined : spans.compact(span, call),
@@ -527,7 +528,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * Fails with `UNAVAILABLE` if a split does not finish in time; it is safe to call again.
    */
   presplit<K = KDefault>(keys: readonly K[], options: SpanOptions<K> & KeyEncoded): Promise<void>
-  presplit<K = KDefault>(keys: readonly Fixed<K>[], options?: SpanOptions<K>): Promise<void>
+  presplit<K = KDefault>(keys: readonly Bound<K>[], options?: SpanOptions<K>): Promise<void>
   async presplit<K>(keys: readonly K[], options?: SpanOptions<K>): Promise<void> {
     if (!Array.isArray(keys)) throw new TypeError("The first argument 'keys' must be an array")
     keys.forEach(requireKey)

@@ -121,3 +121,15 @@ it('calls on spans take a sublevel, with its prefix and its encoding', async () 
   expect(store.spanCalls).toEqual([{ start: key('!'), end: key('"') }, span, span, [span.start]])
   await expect(db.compactRange({ sublevel: {} as never })).rejects.toEqual(coded('BAD_REQUEST', 'a sublevel of'))
 })
+
+it('calls on spans take the first parts of a tuple', async () => {
+  const sublevel = db.sublevel<[string, number], string>('o', { keyEncoding: 'tuple' })
+  await db.approximateSize({ prefix: ['a'], sublevel })
+  await db.compactRange(['a'], ['b'], { sublevel })
+  await db.presplit([['a']], { sublevel })
+  const key = (own: string) => expect.stringMatching(new RegExp(`!o!\x02${own}$`))
+  const start = key('a\x00')
+  expect(store.spanCalls).toEqual([{ start, end: key('a\x00\xff') }, { start, end: key('b\x00') }, [start]])
+  // @ts-expect-error: the first part is a string
+  await db.presplit([[1]], { sublevel })
+})

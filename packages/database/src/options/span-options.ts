@@ -1,9 +1,13 @@
 import type { StartEndOptions } from 'classic-level'
+import type { Fixed } from '../level/call-types.js'
 import { encodePrefix } from '../level/formats.js'
 import type { Level } from '../level/guarded-level.js'
 import { checkOnlyOptions, OPTIONS } from './call-options.js'
 import type { RangeBounds } from './key-span.js'
 import type { FirstParts, KeyCallOptions, SublevelOf } from './read-options.js'
+
+/** A key, or the first parts of a compound key. */
+export type Bound<K> = Fixed<K | FirstParts<K>>
 
 export interface SpanOptions<K> extends StartEndOptions<K> {
   /** Stop waiting once this is aborted, with `LEVEL_ABORTED`. The nodes may finish the work. */
