@@ -29,7 +29,7 @@ interface Stream {
   /** A lower bound on the snapshot's index, or 0 before it is opened. */
   index: LogIndex
   isPumping?: boolean
-  /** When the sender began to read the next chunk, if it is doing so. */
+  /** When the sender began to read the next chunk, if it is doing so in a repeated attempt. */
   readingSince?: number | undefined
   isOver?: boolean
   /** Time of the last reply or offer. */
@@ -49,9 +49,9 @@ interface Follower {
 /** A cancelled snapshot starts again from the beginning, so a silent receiver gets a long time. */
 const IDLE_TIMEOUT_MS = 60_000
 /**
- * How long the sender keeps the receiver waiting while it reads one chunk. The first and the last
- * verify all tables of the range, and a new attempt would do so again. The limit exists because
- * a stalled disk must not block the receiver's other snapshots for ever.
+ * Once an attempt has failed, the sender keeps the receiver waiting this long while it reads one
+ * chunk. The first and the last verify all tables of the range, which can outlast the receiver's
+ * timeout every time. The limit keeps a stalled disk from blocking the receiver's other snapshots.
  */
 const READ_MS_MAX = 180_000
 /** An offer is repeated this often, well within {@link IDLE_TIMEOUT_MS}. */
@@ -277,7 +277,8 @@ export class SnapshotSender {
   }
 
   async #whileReading<T>(stream: Stream, reading: Promise<T>): Promise<T> {
-    stream.readingSince = this.#shared.clock.now()
+    const furthest = this.#furthest.get(stream.replica)
+    if (furthest?.peer === stream.peer && furthest.attempts > 1) stream.readingSince = this.#shared.clock.now()
     const result = await reading
     stream.readingSince = undefined
     return result

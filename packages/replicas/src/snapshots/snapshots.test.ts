@@ -253,12 +253,12 @@ describe('a lagging follower', () => {
     const open = snapshots.open.bind(snapshots)
     let attempts = 0
     snapshots.open = async (replica) => {
-      await sleep(stores.clock, ++attempts === 1 ? 3_600_000 : 100_000)
+      await sleep(stores.clock, ++attempts <= 2 ? 3_600_000 : 100_000)
       return open(replica)
     }
     stores.rejoin(laggard.nodeId)
     for (let minutes = 0; minutes < 6; minutes++) await stores.pass(60_000)
-    expect([attempts, laggard.replicas.counts.snapshotsInstalled]).toEqual([2, 1])
+    expect([attempts, laggard.replicas.counts.snapshotsInstalled]).toEqual([3, 1])
     await untilEqual(stores, range, leader, laggard)
   })
 
