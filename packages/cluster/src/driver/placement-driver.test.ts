@@ -257,5 +257,5 @@ it("cancels the rules' transfer to a node that would decline it, but not an admi
   expect(cancel).not.toHaveBeenCalled()
   store.isHealthy = false
   await roundsIn(2)
-  expect(cancel.mock.calls).toEqual([[0]])
+  expect(cancel.mock.calls).toEqual([[0, 'node 1 has become unhealthy']])
 })
