@@ -24,7 +24,7 @@ export interface RoundDeps extends LazyViewDeps<HookedView> {
   afterEarlierReads(keys: readonly Key[], onClear: () => void): Promise<void>
 }
 
-/** What one call came to. It counts only once the round's write has succeeded. */
+/** The result of one call. It counts only once the round's write has succeeded. */
 export type Outcome =
   | { readonly kind: 'written'; readonly value: unknown; readonly events: readonly (() => void)[] }
   | { readonly kind: 'unchanged' }
