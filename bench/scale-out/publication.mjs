@@ -87,7 +87,7 @@ function describeRuns(records) {
   const idle = namesWhere((record) => figuresOf(record).verdict === VERDICTS.idle)
   const inMemory = namesWhere(({ plan }) => plan.isInMemory)
   const sentences = [
-    `Each row is one run at commit ${each(({ commit }) => commit)}, with`,
+    `Each row is one run at commit ${each(({ commit }) => `\`${commit}\``)}, with`,
     `${each(({ plan }) => plan.beforeSeconds)} s before the join and ${each(({ plan }) => plan.afterSeconds)} s after it.`,
     `The links had ${each(({ plan }) => plan.linksMbit[0])} Mbit/s, and were the limit in every run${idle && ` but ${idle}`}.`,
     `In the last third of a grown cluster's run, a thread waited for a core at most ${percent(waited)} % of the time.`,

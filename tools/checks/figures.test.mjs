@@ -19,12 +19,21 @@ const read = (path) => readFileSync(new URL(path, root), 'utf8')
 const matchesIn = (path, pattern) => Array.from(read(path).matchAll(pattern), ([, match]) => match)
 const commandsIn = (path) => matchesIn(path, /npm run bench -- ([^`#\n]*[^`#\s])/g)
 
+const sectionsOf = (path) => read(path).split(/^###? /m)
+const titleOf = (section) => section.split('\n')[0]
+const commitsOf = (section) => new Set(section.match(/`([0-9a-f]{7,12}|[0-9a-f]{40})`/g))
+
 test('the figures of one section come from one commit', () => {
-  for (const section of PAGES.flatMap((path) => read(path).split(/^## /m))) {
-    const commits = new Set(section.match(/`([0-9a-f]{7,12}|[0-9a-f]{40})`/g))
-    expect(commits.size, section.split('\n')[0]).toBeLessThanOrEqual(1)
-  }
+  for (const section of PAGES.flatMap(sectionsOf))
+    expect(commitsOf(section).size, titleOf(section)).toBeLessThanOrEqual(1)
   expect(new Set(publishedRecords().map(({ commit }) => commit)).size).toBe(1)
+})
+
+test('each table of results names its commit', () => {
+  const hasResults = (section) => /^\|.*\| [*\d]/m.test(section) && /npm run bench|RESULTS\.md/.test(section)
+  const sections = PAGES.flatMap(sectionsOf).filter(hasResults)
+  expect(sections.length).toBeGreaterThan(0)
+  expect(sections.filter((section) => commitsOf(section).size === 0).map(titleOf)).toEqual([])
 })
 
 test('the documents name every command that the results run', () => {
