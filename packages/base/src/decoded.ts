@@ -17,6 +17,8 @@ export function tryShowTuple(key: Key, tryDecode: (bytes: Key) => unknown[] | un
     if (sublevel === null) break
     starts.unshift(starts[0]! + sublevel[0].length)
   }
+  // Nine bytes of text, such as `!users!u1`, would also pass for a number.
+  if (/^[ -~]*$/.test(key)) starts.length = 1
   // The first byte of a number is also "!", so what looks like the last sublevel may be a part.
   for (const start of starts) {
     const parts = tryDecode(key.slice(start))

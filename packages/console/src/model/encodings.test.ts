@@ -6,6 +6,9 @@ it.each([
   ['!\x40\x07\xff\xff\xff\xff\xff\xff', '[-1.5]'],
   ['\x02a\0\xff\xc3\xa9\0\x01\xff\0\0\x26\x27', '["a\\u0000é",{"hex":"ff"},null,false,true]'],
   ['!users!ada', undefined],
+  ['!users!u1', undefined],
+  ['!shop!!users!u1', undefined],
+  ["!flags!'", '!flags! [true]'],
   ['\x02ada', undefined],
   ['\x02\xff\0', undefined],
 ])('the key %j is the tuple %s', (key, text) => {
