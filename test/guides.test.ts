@@ -1,6 +1,8 @@
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
@@ -119,6 +121,19 @@ test('"Counters, locks and elections" prints what it says', async () => {
   expect(election).toBe('10.0.0.5\nno longer leading\nnobody leads\n')
 })
 
+test('the put of "Overload" repeats only requests that wrote nothing, and gives up in the end', async () => {
+  const statuses = [429, 503, 204, 504, ...Array<number>(30).fill(429)]
+  const server = createServer((_, res) => res.writeHead(statuses.shift() ?? 500, { 'Retry-After': '0' }).end())
+  afterTest(() => void server.close())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const page = readFileSync(join(repository, 'packages/cordillera/docs/overload.md'), 'utf8')
+  const [, put] = /^```js\n([\s\S]*?)^```$/m.exec(page)!
+  const code = `${put}for (let i = 0; i < 3; i++) console.log(String((await put('${url}', 'x')).status))`
+  expect((await run(process.execPath, ['--input-type=module', '-e', code])).stdout).toBe('204\n504\n429\n')
+  expect(statuses).toEqual([])
+})
+
 const modelling = readFileSync(join(repository, 'packages/cordillera/docs/modelling.md'), 'utf8')
 const recipes = [...modelling.matchAll(/^```js\n([\s\S]*?)^```$/gm)].map(([, code]) => code!)
 
@@ -136,7 +151,7 @@ async function extendRecipe(marker: string, checks: string): Promise<void> {
 
 test('"Model your data" prints what its comments say', async () => {
   const said = recipes.map((code) => code.match(/(?<=^\/\/ ).*\n/gm)!.join(''))
-  expect(said).toHaveLength(5)
+  expect(said).toHaveLength(6)
   expect(await follow('modelling.md')).toEqual(said)
 })
 
