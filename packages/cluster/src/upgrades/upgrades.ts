@@ -1,6 +1,9 @@
 import type { UpgradeInfo } from '@cordillera/api'
 import {
   CordilleraError,
+  InvariantViolation,
+  isOutOfSpace,
+  MAKE_ROOM,
   needProtocol,
   type OwnProtocol,
   type RangeId,
@@ -92,7 +95,8 @@ export class Upgrades {
 
   /**
    * A feature calls this before it writes anything new; for a write, the router does. A standalone
-   * node raises its protocol. Rejects with `UPGRADE_PENDING`.
+   * node raises its protocol. Rejects with `UPGRADE_PENDING`, or with `DISK_FULL` or `INTERNAL` if the
+   * protocol cannot be stored.
    */
   async need(needed: number, feature: string): Promise<void> {
     const { protocol, isStandalone } = this.#deps
@@ -101,7 +105,7 @@ export class Upgrades {
       const detail = `${feature} needs a later release than ${protocol.release.name}; upgrade ${next} first`
       throw new CordilleraError('UPGRADE_PENDING', { detail, details: { protocol: protocol.current, needed } })
     }
-    if (isStandalone) await protocol.raise(needed)
+    if (isStandalone) await protocol.raise(needed).catch((cause) => Promise.reject(notRaised(feature, cause)))
     needProtocol(protocol.current, needed, feature)
   }
 
@@ -167,4 +171,11 @@ export class Upgrades {
   #withOwnProtocol(row: UpgradeRow): UpgradeRow {
     return { ...row, protocol: Math.max(row.protocol, this.#deps.protocol.current) }
   }
+}
+
+function notRaised(feature: string, cause: unknown): unknown {
+  if (cause instanceof CordilleraError || cause instanceof InvariantViolation) return cause
+  const refused = `${feature} needs newer formats, which could not be enabled; nothing was written`
+  if (isOutOfSpace(cause)) return new CordilleraError('DISK_FULL', { detail: `${refused}. ${MAKE_ROOM}`, cause })
+  return new CordilleraError('INTERNAL', { detail: `${refused}. ${cause}`, cause })
 }

@@ -11,6 +11,7 @@ import { scratchPath } from '../testing/scratch-path.js'
 /** A copy of the package reaches a database of another copy only through a socket. */
 async function loadCopy() {
   vi.resetModules()
+  const { OwnProtocol } = await import('@cordillera/base')
   const { WRITE_SINCE } = await import('@cordillera/ranges')
   const { release } = await import('@cordillera/runtime')
   const { open } = await import('./open.js')
@@ -19,7 +20,7 @@ async function loadCopy() {
     Object.assign(release, { newest })
     for (const since of [WRITE_SINCE.guard, WRITE_SINCE.steps.add]) Object.assign(since, { ttlMs: newest })
   }
-  return { open, connect, install }
+  return { open, connect, install, OwnProtocol }
 }
 
 const [one, other] = [await loadCopy(), await loadCopy()]
@@ -33,6 +34,8 @@ const GATED: Record<string, (db: Cordillera) => Promise<unknown>> = {
       { type: 'del', key: 'j' },
       { type: 'put', key: 'k', value: '1', ttl },
     ]),
+  update: (db) => db.update('k', () => '1', { ttl }),
+  'idempotent put': (db) => db.put('k', '1', { ttl, idempotencyKey: 'once' }),
   transaction: (db) => db.transaction(async (tx) => tx.put('k', '1', { ttl })),
 }
 
@@ -80,6 +83,22 @@ it.each(
   expect(await owner.getMany(['beside', 'k'])).toEqual(['1', name === 'transaction' ? '1' : '2'])
 })
 
+it.each([
+  ['owner', 'ENOSPC', 'DISK_FULL'],
+  ['sharer', 'ENOSPC', 'DISK_FULL'],
+  ['sharer', 'EACCES', 'INTERNAL'],
+])('if the protocol cannot be stored, only the gated write of the %s fails (%s)', async (sender, cause, code) => {
+  const location = await oldDirectory()
+  const owner = await opened(one.open(location))
+  const db = sender === 'owner' ? owner : await opened(other.open(location))
+  const raise = vi.spyOn(one.OwnProtocol.prototype, 'raise')
+  onTestFinished(() => raise.mockRestore())
+  raise.mockRejectedValueOnce(Object.assign(new Error(cause), { code: cause }))
+  await Promise.all([expect(GATED.put!(db)).rejects.toMatchObject({ code }), db.del('beside')])
+  expect(protocolOf(location)).toBe(PROTOCOL_NEWEST)
+  await GATED.put!(db)
+})
+
 it('a read-only database keeps its protocol', async () => {
   const location = await oldDirectory()
   const db = await opened(one.open(location, { readOnly: true }))
@@ -96,11 +115,14 @@ it('a sharer is refused while the owner runs the old release', async () => {
   await expect(GATED.put!(db)).rejects.toThrow('upgrade the process that owns the database')
 })
 
-it('a member and a client of connect() are refused until the upgrade is finalized', async () => {
+it('a member, HTTP and a client of connect() are refused until the upgrade is finalized', async () => {
   const options = { init: true, peer: await freeAddress(), http: await freeAddress() }
   const member = await opened(one.open(await oldDirectory(options), options))
   const client = await opened(other.connect(options.peer))
   for (const db of [member, client]) await expectRefusedAlone(db)
+  const putOverHttp = () => fetch(`http://${options.http}/v1/kv/k?ttlMs=${ttl}`, { method: 'PUT', body: '1' })
+  expect(await (await putOverHttp()).json()).toMatchObject({ status: 409, ...PENDING })
   expect((await fetch(`http://${options.http}/v1/admin/upgrade/finalize`, { method: 'POST' })).status).toBe(200)
+  expect((await putOverHttp()).ok).toBe(true)
   for (const db of [client, member]) for (const write of Object.values(GATED)) await write(db)
 })

@@ -3,9 +3,9 @@ import {
   type Clock,
   CordilleraError,
   Deferred,
-  hasCode,
   type Incarnation,
   isDenial,
+  isInterruption,
   type Key,
   type Logger,
   type NodeId,
@@ -259,11 +259,15 @@ export class ClusterClient {
     await this.#askUntil(SYNC, null, Number.POSITIVE_INFINITY)
   }
 
-  /** Tries the nodes in turn, until one of them answers or refuses the call. */
-  #askUntil<Request, Reply>(call: Call<Request, Reply>, request: Request, deadlineMs: number): Promise<Reply> {
+  /** Tries the nodes in turn, until one of them answers, or fails with an error that `on` rejects. */
+  #askUntil<Request, Reply>(
+    call: Call<Request, Reply>,
+    request: Request,
+    deadlineMs: number,
+    on = (error: unknown) => !isDenial(error),
+  ): Promise<Reply> {
     const giveUp = () => new CordilleraError('UNAVAILABLE', { detail: 'no node answered in time; nothing was written' })
     const plan = { pauseMs: ASK_AGAIN_MS, deadlineMs, isStopped: () => this.#isLeaving, giveUp }
-    const on = (error: unknown): boolean => !isDenial(error) && !hasCode(error, 'UPGRADE_PENDING')
     return retry(this.#platform, { on, ...plan }, () => this.#ask(call, request))
   }
 
@@ -341,7 +345,8 @@ export class ClusterClient {
       incarnation: INCARNATION,
       protocol: this.#protocol,
       // The client may not have heard from a node yet, or not since the upgrade was finalized.
-      seekProtocol: (need, deadlineMs) => this.#askUntil(NEED_PROTOCOL, need, deadlineMs),
+      // Later writes wait for the answer, and a sharer has no deadline, so a lasting error ends the wait.
+      seekProtocol: (need, deadlineMs) => this.#askUntil(NEED_PROTOCOL, need, deadlineMs, isInterruption),
       openWatch: (plan) => new WatchCursor({ router: this.router, snapshots, clock, random, ...watches }, plan),
       snapshots,
       clock,
