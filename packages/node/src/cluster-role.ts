@@ -14,7 +14,7 @@ import {
   Upgrades,
 } from '@cordillera/cluster'
 import type { RangeOperations } from '@cordillera/range-operations'
-import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { SYSTEM_RANGE_ID, WATCH_HISTORY } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import { IdAllocator, type Router, SystemTable } from '@cordillera/router'
 import type { Calls } from '@cordillera/rpc'
@@ -65,6 +65,8 @@ export class ClusterRole {
     const { clock, random, logger, authenticator } = platform
     const { finder } = operations
     this.#deps = deps
+    // No driver sends it the settings, so the stored limits would keep the defaults of an old release.
+    if (isStandalone(config)) stateStore.changes.limits = WATCH_HISTORY
     const table = new SystemTable({ router, clock })
     this.table = table
     const ids = new IdAllocator({ router, clock, name: 'operator', first: 1 })

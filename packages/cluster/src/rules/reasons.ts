@@ -23,7 +23,7 @@ const WAIT_REASONS = {
 
 export const REASONS = {
   ...WAIT_REASONS,
-  'placement-off': 'placementEnabled is off; run cordillera settings set placementEnabled=true',
+  'placement-off': 'placementEnabled is off; run cordillera settings reset placementEnabled',
   'unknown-range': 'the placement driver does not know this range',
   'would-lose-quorum': 'removing a voter would leave no reachable majority',
   'well-spread': 'the replicas are spread over failure domains as widely as possible',

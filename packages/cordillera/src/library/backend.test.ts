@@ -2,7 +2,9 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createDatabase, writeKey } from '@cordillera/database'
+import { WATCH_HISTORY } from '@cordillera/ranges'
 import { expect, it, onTestFinished } from 'vitest'
+import { scratchPath } from '../testing/scratch-path.js'
 import { BackendStore } from './backend-store.js'
 import { startClient } from './connect.js'
 import { splitMemberOptions, startMemberNode } from './member-node.js'
@@ -30,6 +32,24 @@ it.each([
   } finally {
     await rm(path, { recursive: true, force: true })
   }
+})
+
+it('a standalone database keeps changes for as long as the running release says', async () => {
+  const path = scratchPath()
+  const { watchHistoryMs } = WATCH_HISTORY
+  onTestFinished(() => void Object.assign(WATCH_HISTORY, { watchHistoryMs }))
+  const backend = await startStandaloneNode(path)
+  const openStore = async () => new BackendStore(backend, backend.stop)
+  const db = createDatabase<string, string>({ keyspace: 'default', openStore, clock: backend.clock })
+  const watch = db.watch()
+  await watch.started
+  await db.put('k', 'v')
+  await db.close()
+
+  WATCH_HISTORY.watchHistoryMs = 2 * watchHistoryMs
+  const next = await startStandaloneNode(path)
+  onTestFinished(next.stop)
+  expect(next.node).toHaveProperty('watchHistoryMs', 2 * watchHistoryMs)
 })
 
 it('a member does not count the unread page of a closed iterator as a failed request', async () => {

@@ -112,6 +112,6 @@ export function* checkPlacement({ placement }: Facts): Iterable<Finding> {
     severity: 'warning',
     title: 'Automatic placement is off',
     cause: 'The setting placementEnabled is false, so lost replicas are not replaced and ranges do not split.',
-    next: 'cordillera settings set placementEnabled=true',
+    next: 'cordillera settings reset placementEnabled',
   })
 }

@@ -1,6 +1,7 @@
 import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
 import { effectiveReplicas, initialPlacement, systemReplicas } from '@cordillera/cluster'
 import {
+  DEFAULT_SETTINGS,
   type Descriptor,
   initialSpans,
   PREFIXED_KEY_BYTES_MAX,
@@ -46,8 +47,8 @@ export const foundingDocumentSchema: v.GenericSchema<unknown, FoundingDocument> 
   v.check((document) => coverKeySpace(document.descriptors) && hasValidReplicas(document)),
 )
 
-/** The fewest replicas that survive the loss of a node. */
-const REPLICAS = 3
+/** A new cluster has no chosen settings yet. */
+const REPLICAS = DEFAULT_SETTINGS.replicas
 
 /** Deterministic. Range 1 is the system range, and replica ids start at 1. */
 export function foundingDocument(clusterId: string, nodes: readonly FoundingNode[], ranges: number): FoundingDocument {

@@ -22,3 +22,14 @@ test('a bundle asks the placement driver for one explanation at a time', async (
   }).collect()
   expect(concurrency).toEqual([1, 1, 1])
 })
+
+test('a bundle tells chosen settings from defaults', async () => {
+  const json = async (target: string) => {
+    if (target === '/v1/admin/settings/chosen') return { replicas: 5 }
+    throw new Error('no answer')
+  }
+  const options = { withKeys: false, profileMs: undefined, timeoutMs: 60_000 }
+  const bundle = new Bundle({ json } as unknown as ApiClient, options)
+  await bundle.collect()
+  expect(JSON.parse(bundle.files.get('settings-chosen.json')!)).toEqual({ replicas: 5 })
+})

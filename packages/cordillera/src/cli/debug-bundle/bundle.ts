@@ -38,6 +38,7 @@ export class Bundle {
   async collect(): Promise<void> {
     const createdAt = new Date().toISOString()
     const documents = ['cluster', 'operators', 'settings'].map((name) => this.#copy(`${name}.json`, name))
+    documents.push(this.#copy('settings-chosen.json', 'settings/chosen'))
     await Promise.all([...documents, this.#addNodes(), this.#addRanges()])
     if (this.files.size === 0) throw this.#firstError
     // Starting the profiler pauses a node, so it must not happen on a majority at once.
