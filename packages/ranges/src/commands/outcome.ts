@@ -87,7 +87,8 @@ export function readOutcome(reader: ByteReader): OutcomeCode {
   return isNegative ? 0 - magnitude : magnitude
 }
 
-const MISMATCH_AT = Number.MIN_SAFE_INTEGER + 16
+/** Leaves room for the failures of later releases, because stored outcomes fix this number. */
+const MISMATCH_AT = Number.MIN_SAFE_INTEGER + 256
 /** A command has fewer bytes than this, and so fewer mutations. */
 const POSITIONS_MAX = 2 ** 24
 
