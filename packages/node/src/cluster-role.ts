@@ -65,7 +65,7 @@ export class ClusterRole {
     const { clock, random, logger, authenticator } = platform
     const { finder } = operations
     this.#deps = deps
-    // No driver sends it the settings, so the stored limits would keep the defaults of an old release.
+    // Without a driver, the stored limits would stay at the defaults of an old release.
     if (isStandalone(config)) stateStore.changes.limits = WATCH_HISTORY
     const table = new SystemTable({ router, clock })
     this.table = table

@@ -95,8 +95,8 @@ export class Upgrades {
 
   /**
    * A feature calls this before it writes anything new; for a write, the router does. A standalone
-   * node raises its protocol. Rejects with `UPGRADE_PENDING`, or with `DISK_FULL` or `INTERNAL` if the
-   * protocol cannot be stored.
+   * node raises its protocol. Rejects with `UPGRADE_PENDING`, or with `DISK_FULL` or `INTERNAL` if
+   * the protocol cannot be stored.
    */
   async need(needed: number, feature: string): Promise<void> {
     const { protocol, isStandalone } = this.#deps

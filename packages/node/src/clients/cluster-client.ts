@@ -259,7 +259,7 @@ export class ClusterClient {
     await this.#askUntil(SYNC, null, Number.POSITIVE_INFINITY)
   }
 
-  /** Tries the nodes in turn, until one of them answers, or fails with an error that `on` rejects. */
+  /** Tries the nodes in turn, until one of them answers. `on` says which errors are retried. */
   #askUntil<Request, Reply>(
     call: Call<Request, Reply>,
     request: Request,
@@ -345,7 +345,7 @@ export class ClusterClient {
       incarnation: INCARNATION,
       protocol: this.#protocol,
       // The client may not have heard from a node yet, or not since the upgrade was finalized.
-      // Later writes wait for the answer, and a sharer has no deadline, so a lasting error ends the wait.
+      // A lasting error must end the wait, because later writes may be waiting without a deadline.
       seekProtocol: (need, deadlineMs) => this.#askUntil(NEED_PROTOCOL, need, deadlineMs, isInterruption),
       openWatch: (plan) => new WatchCursor({ router: this.router, snapshots, clock, random, ...watches }, plan),
       snapshots,

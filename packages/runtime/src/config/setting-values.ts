@@ -48,7 +48,7 @@ export const demoSettings = {
   data: optional('DIR', 'data directory of all nodes (./data/demo)', parsePath),
   httpPort: withDefault('PORT', 'HTTP port of the first node; others follow (7070)', integer(1, 65_535), '7070'),
   peerPort: withDefault('PORT', 'peer port of the first node; others follow (7100)', integer(1, 65_535), '7100'),
-  etcdPort: optional('PORT', 'etcd port of the first node (2379, if free)', integer(1, 65_535)),
+  etcdPort: optional('PORT', 'first port of the experimental etcd API (2379, if free)', integer(1, 65_535)),
   consolePort: optional('PORT', 'port of the console (the first HTTP port + 10)', integer(1, 65_535)),
   open: toggle('open the console in a browser'),
   logLevel: startSettings.logLevel,
