@@ -16,7 +16,7 @@ it('returns nested values as they went in', () => {
       { maxDepth: 3 },
       fc.constantFrom(null, undefined, true, false),
       fc.oneof(fc.integer(), fc.maxSafeInteger(), fc.double()).filter((n) => !Object.is(n, -0)),
-      fc.oneof(fc.bigInt(), fc.bigInt(-1000n, 1000n), fc.date()),
+      fc.oneof(fc.bigInt(), fc.bigInt(-1000n, 1000n), fc.date({ noInvalidDate: true })),
       fc.string({ unit: 'grapheme', size: 'medium' }).filter((text) => !text.startsWith('\ufeff')),
       fc.uint8Array(),
       fc.uint8Array().map((bytes) => Buffer.from(bytes)),
@@ -77,6 +77,8 @@ it.each<[unknown, string]>([
   [{ a: { '\ud83d': 1, '\ud83e': 2 } }, 'two names that would become the same at value.a;'],
   [{ '\ud83d': 1, '\ufffd': 2 }, 'two names that would become the same at value;'],
   [[new Map(Object.entries({ '\ud83d': 1, '\ud83e': 2 }))], 'two keys that would become the same at value[0];'],
+  [{ tags: new Set(['\ud83d', '\ud83e']) }, 'two members that would become the same at value.tags;'],
+  [{ born: new Date('never') }, 'an invalid Date at value.born;'],
 ])('names the place of a member that it refuses (%#)', (value, message) => {
   expect(() => encode(value)).toThrow(message)
 })

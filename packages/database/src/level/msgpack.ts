@@ -74,9 +74,13 @@ function prepare(value: unknown, path: Path, depth: number): unknown {
   }
   if (Array.isArray(value)) return value.map(inner)
   const type = Object.prototype.toString.call(value).slice('[object '.length, -1)
-  if (type === 'Date') return packableDate(Number(value))
+  if (type === 'Date') return packableDate(Number(value), path)
   if (type === 'Uint8Array') return new Uint8Array(value as Uint8Array)
-  if (type === 'Set') return new PackedSet(Array.from(value as Set<unknown>, inner))
+  if (type === 'Set') {
+    const members = Array.from(value as Set<unknown>, inner)
+    if (new Set(members).size < members.length) throw cannotStore('two members that would become the same', path)
+    return new PackedSet(members)
+  }
   if (type === 'Map') {
     const entries = Array.from(value as Map<unknown, unknown>, ([key, member], index) => {
       const step = typeof key === 'string' || typeof key === 'number' ? key : index
@@ -101,7 +105,9 @@ function prepare(value: unknown, path: Path, depth: number): unknown {
 }
 
 /** msgpackr would pack a date of another class as `{}`, so we let it create the copy. */
-function packableDate(timeMs: number): object {
+function packableDate(timeMs: number, path: Path): object {
+  // msgpackr would write a timestamp of one byte, which the standard does not allow.
+  if (Number.isNaN(timeMs)) throw cannotStore('an invalid Date', path)
   const date = packr!.unpack(ZERO_TIMESTAMP)
   date.setTime(timeMs)
   return date
