@@ -97,3 +97,21 @@ it('takes tuple in a single call, and refuses a part that it cannot store', asyn
   }
   expect(await db.values().all()).toEqual(['x', 'y'])
 })
+
+it('a scan names a key that is not a tuple', async () => {
+  const db = await opened(open(':memory:'))
+  const level = db.sublevel<Key>('s', { ...tuple, valueEncoding: 'json' })
+  await level.put(['a'], 'x')
+  await level.put('stray', 'x', { keyEncoding: 'utf8' })
+  const named = { code: 'LEVEL_DECODE_ERROR', cause: { message: expect.stringContaining('0x7374726179') } }
+  for (const scan of [level.keys(), level.iterator(), level.entries({ reverse: true })])
+    await expect(scan.all()).rejects.toMatchObject(named)
+  expect(await level.keys({ prefix: ['a'] }).all()).toEqual([['a']])
+})
+
+it('an error shows the parts of a key that JSON would misstate', async () => {
+  const db = await opened(open<unknown>(':memory:', tuple))
+  const key = ['a', null, Number.NEGATIVE_INFINITY, Buffer.of(1, 255)]
+  await db.put(key, '{broken')
+  await expect(db.get(key, { valueEncoding: 'json' })).rejects.toThrow('["a",null,-Infinity,0x01ff]')
+})

@@ -128,7 +128,10 @@ export function readableKey<K>(stored: Key, prefixLength: number, encoding: Enco
 
 export function describeKey(key: unknown): string {
   if (key instanceof Uint8Array) return `0x${asBuffer(key).toString('hex')}`
+  // JSON would show `Infinity` as `null`.
+  if (typeof key === 'number') return String(key)
   try {
+    if (Array.isArray(key)) return `[${key.map(describeKey)}]`
     return JSON.stringify(key)
   } catch {
     return String(key)
