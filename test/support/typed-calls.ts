@@ -14,10 +14,14 @@ import {
   connect,
   type GetOptions,
   type IteratorOptions,
+  type KeyIteratorOptions,
+  type MirrorOptions,
   type Observer,
   open,
   type PutOptions,
   type Sublevel,
+  type ValueIteratorOptions,
+  type WatchOptions,
 } from 'cordillera'
 
 interface Link {
@@ -97,6 +101,25 @@ orders.watch({ gte: ['a'] })
 orders.mirror({ gte: ['a'] })
 db.keys({ sublevel: orders, gte: ['a'] })
 db.approximateSize({ sublevel: orders, prefix: ['ada'] })
+type OrderKey = [customer: string, order: number]
+const page: IteratorOptions<OrderKey, Link> = { gte: ['a'], lt: ['b'], highWaterMarkBytes: 1 }
+typeOf(await orders.iterator(page).all()).is<[OrderKey, Link][]>()
+orders.entries(page)
+orders.keys({ gt: ['a'] } as const satisfies KeyIteratorOptions<OrderKey>)
+orders.values({ lte: ['a'] } as const satisfies ValueIteratorOptions<OrderKey, Link>)
+const watched: WatchOptions<OrderKey, Link> & MirrorOptions<OrderKey, Link> = { gte: ['a'], lt: ['b'] }
+orders.watch(watched)
+orders.mirror(watched)
+// @ts-expect-error
+page.gte = [1]
+export const scan = <K, V>(level: Cordillera<K, V>, options: IteratorOptions<K, V>): Promise<[K, V][]> =>
+  level.iterator(options).all()
+const drafts = db.sublevel<[user: string, post: number, revision?: number], Link>('drafts', {})
+drafts.keys({ prefix: ['ada'], gte: ['ada', 1, 2] })
+const files = db.sublevel<[user: string, disk: number, ...path: string[]], Link>('files', {})
+files.keys({ prefix: ['ada'], gte: ['ada', 1, 'a', 'b'] })
+// @ts-expect-error
+files.keys({ prefix: ['ada', 'a'] })
 // @ts-expect-error
 orders.keys({ gte: [1] })
 // @ts-expect-error

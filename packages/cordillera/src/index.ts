@@ -16,7 +16,10 @@ export {
   type EntryIterator,
   type EntryOptions,
   type Idempotent,
+  type IteratorOptions,
+  type KeyBounds,
   type KeyedEntry,
+  type KeyIteratorOptions,
   type KeyPrefix,
   type Leader,
   type Lock,
@@ -39,6 +42,7 @@ export {
   type TransactionSublevel,
   type UpdateOptions,
   type Updater,
+  type ValueIteratorOptions,
   type VersionListener,
   type WatchOptions,
   type WhileLocked,
@@ -58,14 +62,11 @@ export type {
   HasManyOptions,
   HasOptions,
   Iterator,
-  IteratorOptions,
   KeyIterator,
-  KeyIteratorOptions,
   PutOptions,
   Snapshot,
   StartEndOptions,
   ValueIterator,
-  ValueIteratorOptions,
 } from 'classic-level'
 export { ClassicLevel, ClassicLevel as Level } from './library/classic-level.js'
 export { type ConnectOptions, connect } from './library/connect.js'

@@ -31,7 +31,16 @@ export { decodeTuple, encodeTuple, type TuplePart } from './level/tuple.js'
 export { checkOnlyOptions, refuseUnset } from './options/call-options.js'
 export type { Idempotent } from './options/idempotency.js'
 export { asBadRequest, checkDatabaseOptions } from './options/known-options.js'
-export type { CallOptions, DatabaseEntry, KeyPrefix, Staleness } from './options/read-options.js'
+export type {
+  CallOptions,
+  DatabaseEntry,
+  IteratorOptions,
+  KeyBounds,
+  KeyIteratorOptions,
+  KeyPrefix,
+  Staleness,
+  ValueIteratorOptions,
+} from './options/read-options.js'
 export type {
   AddOptions,
   CheckOperation,

@@ -82,7 +82,11 @@ export interface TypedLevel<KDefault, VDefault> extends AbstractLevel<Formatted,
   del<K = KDefault>(key: K, options: AbstractDelOptions<K> & KeyEncoded): Promise<void>
   del<K = KDefault>(key: Fixed<K>, options?: Typed<AbstractDelOptions<K>, K, unknown>): Promise<void>
 
-  /** Reads entries in the order of their keys, from one snapshot. */
+  /**
+   * Reads entries in the order of their keys, from one snapshot. With the encoding `'tuple'`, a
+   * bound may be the first parts of a key, which sort before all longer keys that start with them.
+   * So `gt: [a]` includes `[a, b]`, and `lte: [a]` excludes it.
+   */
   iterator(): AbstractIterator<this, KDefault, VDefault>
   iterator<K = KDefault, V = VDefault>(
     options: AbstractIteratorOptions<K, V> & Encoded<K, V, KDefault, VDefault>,
@@ -105,7 +109,10 @@ export interface TypedLevel<KDefault, VDefault> extends AbstractLevel<Formatted,
     options?: Typed<AbstractValueIteratorOptions<K, V>, K, V>,
   ): AbstractValueIterator<this, Fixed<K>, Fixed<V>>
 
-  /** Deletes all entries, or those in a range. This is not atomic. */
+  /**
+   * Deletes all entries, or those in a range. This is not atomic. The bounds work as in `iterator`,
+   * so with the encoding `'tuple'`, `gt: [a]` also deletes `[a, b]`.
+   */
   clear<K = KDefault>(options: AbstractClearOptions<K> & KeyEncoded): Promise<void>
   clear<K = KDefault>(options?: Typed<AbstractClearOptions<K>, K, unknown>): Promise<void>
 }

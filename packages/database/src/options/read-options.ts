@@ -1,4 +1,5 @@
 import { badRequest } from '@cordillera/base'
+import type * as classic from 'classic-level'
 
 /** An option of `get`, `has` and `getEntry`, also on sublevels. */
 export interface Staleness {
@@ -38,18 +39,48 @@ export interface CallOptions<K, V> {
 }
 
 /** If the keys are arrays, a key or its first parts. Otherwise `never`. */
-export type FirstParts<K> = K extends readonly [...infer Head, unknown]
-  ? Readonly<K> | FirstParts<Head>
-  : K extends readonly unknown[]
-    ? Readonly<K>
-    : never
+export type FirstParts<K> = K extends readonly unknown[] ? Starts<K> : never
+
+type Starts<Parts extends readonly unknown[]> = Parts extends readonly [infer First, ...infer Rest]
+  ? readonly [] | readonly [First, ...Starts<Rest>]
+  : Readonly<Parts>
+
+/**
+ * The bounds of iterators, watches and `clear`. With the encoding `'tuple'`, a bound may be just the
+ * first parts of a key, which sort before all longer keys that start with them.
+ */
+export interface KeyBounds<K> {
+  /** Only greater keys. With `'tuple'`, `gt: [a]` still includes `[a, b]`. */
+  gt?: K | FirstParts<K>
+  /** Only this key and greater ones. It takes precedence over `gt`. */
+  gte?: K | FirstParts<K>
+  /** Only smaller keys. */
+  lt?: K | FirstParts<K>
+  /**
+   * Only this key and smaller ones. It takes precedence over `lt`. With `'tuple'`, `lte: [a]`
+   * excludes `[a, b]`.
+   */
+  lte?: K | FirstParts<K>
+}
+
+type Bounded<Options, K> = Omit<Options, keyof KeyBounds<K>> & KeyBounds<K>
+
+/** The options of `iterator` and `entries`: those of `classic-level`, with {@link KeyBounds}. */
+export type IteratorOptions<K, V> = Bounded<classic.IteratorOptions<K, V>, K>
+
+/** The options of `keys`: those of `classic-level`, with {@link KeyBounds}. */
+export type KeyIteratorOptions<K> = Bounded<classic.KeyIteratorOptions<K>, K>
+
+/** The options of `values`: those of `classic-level`, with {@link KeyBounds}. */
+export type ValueIteratorOptions<K, V> = Bounded<classic.ValueIteratorOptions<K, V>, K>
 
 /** An option of iterators, watches and `clear`. */
 export interface KeyPrefix<K> {
   /**
    * Only the keys that start with this, compared after encoding. The bounds narrow it further. With
-   * the encoding `'tuple'` it matches whole parts, so `['u1']` does not select `['u10', 2]`.
-   * `clear` refuses a prefix that is present but undefined, with `BAD_REQUEST`.
+   * the encoding `'tuple'` it matches whole parts, so `['u1']` does not select `['u10', 2]`, and
+   * `[]` selects every key. `clear` refuses a prefix that is present but undefined, with
+   * `BAD_REQUEST`.
    */
   readonly prefix?: K | FirstParts<K> | undefined
 }

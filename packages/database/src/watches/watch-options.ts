@@ -15,15 +15,15 @@ import {
   requireKey,
 } from '../level/formats.js'
 import { LevelError } from '../level/level-error.js'
-import { checkWholeNumber, type KeyPrefix, type SublevelOf } from '../options/read-options.js'
+import { checkWholeNumber, type KeyBounds, type KeyPrefix, type SublevelOf } from '../options/read-options.js'
 
-type FromIterators = 'gt' | 'gte' | 'lt' | 'lte' | 'values' | 'signal' | 'keyEncoding' | 'valueEncoding'
+type FromIterators = 'values' | 'signal' | 'keyEncoding' | 'valueEncoding'
 
 /**
  * Selects one key, a prefix or a range. By default, all keys. `gt`, `gte`, `lt`, `lte`, `values`,
  * `signal` and the encodings work as for iterators.
  */
-interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, FromIterators>, KeyPrefix<K> {
+interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, FromIterators>, KeyBounds<K>, KeyPrefix<K> {
   /** Only this key. With `prefix` or a bound, the call fails with `BAD_REQUEST`. */
   readonly key?: K | undefined
   /** Use the keys and encodings of this sublevel. */
