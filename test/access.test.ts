@@ -161,6 +161,36 @@ test('a grant of its prefix covers a sublevel', SLOW, async () => {
   expect(await carts.keys({ reverse: true }).all()).toEqual([])
 })
 
+test('the printed bytes of a tuple select whole parts in a grant, a backup and a clear', SLOW, async () => {
+  const prefix = '--keyspace tuples --prefix !orders!\\x02ada\\x00'
+  await cli(`role grant ada write ${prefix}`)
+  expect((await cli('role ls')).stdout).toContain('"!orders!\\x02ada\\x00" (whole parts)')
+  await issueToken('ada', 'ada')
+  const ordersOf = (user?: string) =>
+    client('tuples', user).sublevel<[string, number], string>('orders', { keyEncoding: 'tuple' })
+  const [own, all] = [ordersOf('ada'), ordersOf()]
+  await all.put(['ada\0m', 1], 'secret')
+  await own.put(['ada', 1], 'ink')
+  expect(await codeOf(own.get(['ada\0m', 1]))).toBe('PERMISSION_DENIED')
+  expect(await codeOf(own.put(['ada\0m', 2], 'forged'))).toBe('PERMISSION_DENIED')
+  expect(await own.values({ prefix: ['ada'] }).all()).toEqual(['ink'])
+  expect(await own.values({ prefix: ['ada'], reverse: true }).all()).toEqual(['ink'])
+  for await (const { events } of own.watch({ prefix: ['ada'], initial: true })) {
+    expect(events).toMatchObject([{ key: ['ada', 1] }])
+    break
+  }
+
+  const login = ['--connect', first.peerAddress, '--tls-dir', tlsDir, '--token-file', fileOf('ada')]
+  const backup = (line: string) =>
+    promisify(execFile)(process.execPath, [bin, 'backup', ...line.split(' '), join(directory, 'ada'), ...login])
+  expect((await backup(`create ${prefix}`)).stdout).toContain('1 entry')
+  await own.clear({ prefix: ['ada'] })
+  await backup(`restore ${prefix} --existing replace --yes`)
+  expect(await all.values().all()).toEqual(['ink', 'secret'])
+  expect((await cli(`kv clear ${prefix}`)).stdout).toBe('deleted 1\n')
+  await cli(`role revoke ada ${prefix}`)
+})
+
 test('an update needs a write grant, and a denied one does not fail those that wait with it', SLOW, async () => {
   await change({ action: 'grant', role: 'notes', access: 'write', keyspace: 'wiki', prefix: 'note' })
   await change({ action: 'grant', role: 'notes', access: 'read', keyspace: 'wiki', prefix: 'rules' })

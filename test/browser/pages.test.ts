@@ -157,6 +157,7 @@ test('each user sees only what the roles allow, and a revoked token leads back t
     await tab.visit(address, text)
     expect(await buttons(), address).toBe(0)
   }
+  await tab.visit('ranges?key=a%5C0', 'must begin an escape')
   await tab.visit('settings', 'rangeSplitBytes')
   expect(await page.locator('main input:enabled').count()).toBe(0)
   await tab.visit(`keys?key=${encoded('eu/1')}`, 'You may not read any keys')
@@ -169,6 +170,16 @@ test('each user sees only what the roles allow, and a revoked token leads back t
   expect(await buttons()).toBe(0)
   expect(await page.getByRole('navigation', { name: 'Pages' }).getByRole('link').allInnerTexts()).toEqual(['Keys'])
   await tab.visit(`keys?key=${encoded('us/1')}`, 'PERMISSION_DENIED')
+
+  await access({ action: 'grant', role: 'eu', access: 'read', keyspace: 't', prefix: '\x02ada\0', wholeParts: true })
+  for (const key of ['%02ada%00%02ink%00', '%02ada%00%02pen%00'])
+    await node.fetch(`/v1/kv/${key}?keyspace=t`, { method: 'PUT', body: 'v' })
+  await page.reload()
+  await tab.visit(`keys?keyspace=t&tuples=true&live=true&prefix=${encoded('\x02ada\0')}`, '["ada","ink"]')
+  await tab.press('Tuples')
+  await tab.sees('\\x02ada\\x00\\x02pen\\x00')
+  await page.getByRole('searchbox', { name: 'Prefix' }).fill('ada\\0')
+  await tab.sees('must begin an escape')
   tab.expectNoFaults()
 })
 

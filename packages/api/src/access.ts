@@ -1,5 +1,13 @@
 import { type Static, Type } from 'typebox'
-import { Count, EncodingSchema, type Info, KeyspaceSchema, Nullable, StrictObject } from './parameters.js'
+import {
+  Count,
+  EncodingSchema,
+  type Info,
+  KeyspaceSchema,
+  Nullable,
+  StrictObject,
+  WholePartsSchema,
+} from './parameters.js'
 
 const AccessLevel = Type.Enum(['read', 'write'], { description: '`write` includes `read`.' })
 const Enforced = Type.Boolean({ description: 'False without TLS. Everybody may then do everything.' })
@@ -17,6 +25,7 @@ const keys = {
   all: Type.Optional(Type.Boolean({ description: 'true, instead of `prefix`: the whole keyspace.' })),
   encoding: Type.Optional(EncodingSchema),
 }
+const wholeParts = Type.Optional(WholePartsSchema)
 
 /** The members that each action takes. */
 export const ACCESS_ACTIONS = {
@@ -24,7 +33,7 @@ export const ACCESS_ACTIONS = {
   'remove-user': StrictObject({ user }),
   'create-token': StrictObject({ user, expiresInMs }),
   'revoke-tokens': StrictObject({ user, tokenId }),
-  grant: StrictObject({ role, access: AccessLevel, ...keys }),
+  grant: StrictObject({ role, access: AccessLevel, ...keys, wholeParts }),
   revoke: StrictObject({ role, ...keys }),
   'remove-role': StrictObject({ role }),
 }
@@ -40,6 +49,7 @@ export const AccessCommandSchema = StrictObject({
   role: Type.Optional(role),
   access: Type.Optional(AccessLevel),
   ...keys,
+  wholeParts,
 })
 
 export const AccessChangedSchema = Type.Object({
@@ -55,6 +65,7 @@ const Grant = Type.Object({
   access: AccessLevel,
   keyspace: Type.String(),
   prefix: Type.String(),
+  wholeParts,
   encoding: Type.Optional(Type.String()),
 })
 

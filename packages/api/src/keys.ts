@@ -10,6 +10,7 @@ import {
   SpreadSchema,
   StrictObject,
   TimeoutSchema,
+  WholePartsSchema,
 } from './parameters.js'
 import { ProblemSchema } from './problem.js'
 
@@ -19,6 +20,7 @@ export const ScanQuery = StrictObject({
   prefix: Type.Optional(
     Type.String({ description: 'Only keys with this prefix. Cannot be combined with `start` or `end`.' }),
   ),
+  wholeParts: Type.Optional(WholePartsSchema),
   start: Type.Optional(Type.String({ description: 'First key, inclusive.' })),
   end: Type.Optional(Type.String({ description: 'End of the span, exclusive.' })),
   limit: Type.Optional(LimitSchema),
@@ -56,7 +58,7 @@ export const KeyspacesSchema = Type.Object({
   keyspaces: Type.Array(Type.Object({ name: Type.String(), spread: Type.Boolean() })),
 })
 
-const { keyspace, spread, prefix, start, end, encoding, timeoutMs } = ScanQuery.properties
+const { keyspace, spread, prefix, wholeParts, start, end, encoding, timeoutMs } = ScanQuery.properties
 
 /** As many as a default page of a scan. The answer is not paged, so it needs a bound. */
 export const GET_MANY_KEYS_MAX = 1_000
@@ -72,6 +74,7 @@ export const WatchQuery = StrictObject({
   spread,
   key: Type.Optional(Type.String({ description: 'Only this key.' })),
   prefix,
+  wholeParts,
   start,
   end,
   since: Type.Optional(

@@ -45,3 +45,7 @@ export const StoredKeySchema = Type.String({
   description:
     'A key as it is stored, with one character per byte. It has the name of its keyspace, then U+0000 and the key. A hash-partitioned keyspace has U+0001 and a bucket instead of U+0000. Keys below U+0001 belong to the system range.',
 })
+
+export const WholePartsSchema = Type.Boolean({
+  description: 'true: `prefix` is a tuple, and selects only the keys that begin with its parts.',
+})

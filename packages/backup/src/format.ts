@@ -112,6 +112,7 @@ const manifest = v.pipe(
       v.object({
         keyspace: v.pipe(v.string(), v.check(isKeyspaceName), v.notValue(LOCKS_KEYSPACE)),
         prefix: bytesUpTo(KEY_BYTES_MAX),
+        wholeParts: v.optional(v.boolean()),
       }),
     ),
     /** The chunks were read at these versions or between them. Only a base has two. */

@@ -1,9 +1,9 @@
-import { type CordilleraError, type Key, notFound, prefixEnd, showKey } from '@cordillera/base'
+import { type CordilleraError, type Key, notFound, type PrefixMatch, prefixEnd, showKey } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
 import { bucketPrefixes, ETCD_KEYSPACE, ETCD_META_SPAN, keyspacePrefix, LOCKS_KEYSPACE } from '@cordillera/ranges'
 
 /** The keys with a prefix in the plain and the spread keyspace of a name. Null is everything. */
-export type Part = { readonly keyspace: string; readonly prefix: Key } | null
+export type Part = ({ readonly keyspace: string; readonly prefix: Key } & PrefixMatch) | null
 
 /** Names of keyspaces are ASCII, and system keys begin with `\x00`. */
 const USER_KEYS: KeySpan = { start: '\x01', end: '\xff' }
@@ -28,7 +28,7 @@ export function spansOf(part: Part): KeySpan[] {
   if (prefix === '' && keyspace === ETCD_KEYSPACE) return [spanOfKeyspace(keyspace), ETCD_META_SPAN]
   if (prefix === '') return [spanOfKeyspace(keyspace)]
   const starts = [keyspacePrefix(keyspace), ...bucketPrefixes(keyspace)].map((start) => start + prefix)
-  return starts.map((start) => ({ start, end: prefixEnd(start)! }))
+  return starts.map((start) => ({ start, end: prefixEnd(start, part)! }))
 }
 
 export function isWithin(spans: readonly KeySpan[], key: Key): boolean {
@@ -37,7 +37,10 @@ export function isWithin(spans: readonly KeySpan[], key: Key): boolean {
 }
 
 export function covers(outer: Part, inner: Part): boolean {
-  return outer === null || (inner?.keyspace === outer.keyspace && inner.prefix.startsWith(outer.prefix))
+  if (outer === null) return true
+  if (inner?.keyspace !== outer.keyspace || !inner.prefix.startsWith(outer.prefix)) return false
+  const endOf = (part: NonNullable<Part>): Key => prefixEnd(keyspacePrefix(part.keyspace) + part.prefix, part)!
+  return endOf(inner) <= endOf(outer)
 }
 
 export function isSamePart(a: Part, b: Part): boolean {
@@ -52,7 +55,8 @@ export function cutAt({ start, end }: KeySpan, keys: readonly Key[]): KeySpan[] 
 
 export function describePart(part: Part): string {
   if (part === null) return 'everything'
-  return `keyspace ${part.keyspace}${part.prefix === '' ? '' : `, prefix "${showKey(part.prefix)}"`}`
+  if (part.prefix === '') return `keyspace ${part.keyspace}`
+  return `keyspace ${part.keyspace}, prefix "${showKey(part.prefix)}"${part.wholeParts ? ' (whole parts)' : ''}`
 }
 
 export function emptyPart(holder: string, part: Part, remedy = 'check the spelling'): CordilleraError {

@@ -1,5 +1,6 @@
 /** How the commands and the console show keys and values that they have decoded. */
 import type { Key } from './key.js'
+import { tryUtf8Text } from './key-spelling.js'
 
 /** The prefix of a sublevel with Level's default separator, such as `!orders!`. */
 const SUBLEVEL = /^![#-~]*!/
@@ -7,10 +8,31 @@ const SUBLEVEL = /^![#-~]*!/
 const SUBLEVELS_MAX = 16
 
 /**
- * Shows a compound key after the prefixes of its sublevels, as in `!orders! ["ada",2]`. Returns
- * undefined for any other key. `tryDecode` returns the parts of a tuple, or undefined.
+ * One part of a tuple: null, false or true, a double, or else bytes or a string. Those two end with
+ * a zero byte, and a zero within them is followed by 0xff.
  */
-export function tryShowTuple(key: Key, tryDecode: (bytes: Key) => unknown[] | undefined): string | undefined {
+// biome-ignore lint/suspicious/noControlCharactersInRegex: these are the tuple layer's type codes
+const PART = /[\x00\x26\x27]|\x21.{8}|[\x01\x02](?:[^\x00]|\x00\xff)*\x00/gsy
+
+/**
+ * Shows a compound key after the prefixes of its sublevels, as in `!orders! ["ada",2]`. Returns
+ * undefined for any other key.
+ */
+export function tryShowTuple(key: Key): string | undefined {
+  const tuple = tryFindTuple(key)
+  return tuple && `${tuple.sublevels} ${decodedToJson(tuple.parts)}`.trimStart()
+}
+
+/**
+ * True for a tuple that ends in a string or in bytes. Only such a prefix selects more tuples by its
+ * bytes than by its parts.
+ */
+export function needsWholeParts(prefix: Key): boolean {
+  const last = tryFindTuple(prefix)?.parts.at(-1)
+  return typeof last === 'string' || last instanceof Uint8Array
+}
+
+function tryFindTuple(key: Key): { sublevels: string; parts: unknown[] } | undefined {
   const starts = [0]
   while (starts.length <= SUBLEVELS_MAX) {
     const sublevel = SUBLEVEL.exec(key.slice(starts[0]))
@@ -21,10 +43,36 @@ export function tryShowTuple(key: Key, tryDecode: (bytes: Key) => unknown[] | un
   if (/^[ -~]*$/.test(key)) starts.length = 1
   // The first byte of a number is also "!", so what looks like the last sublevel may be a part.
   for (const start of starts) {
-    const parts = tryDecode(key.slice(start))
-    if (parts !== undefined) return `${key.slice(0, start)} ${decodedToJson(parts)}`.trimStart()
+    const parts = tryDecodeTuple(key.slice(start))
+    if (parts !== undefined) return { sublevels: key.slice(0, start), parts }
   }
   return undefined
+}
+
+/** Reads what the library's `decodeTuple` reads, whose own code needs Node.js. */
+function tryDecodeTuple(bytes: Key): unknown[] | undefined {
+  const encoded: Key[] = bytes.match(PART) ?? []
+  const parts = encoded.map(tryDecodePart)
+  return encoded.join('') === bytes && !parts.includes(undefined) ? parts : undefined
+}
+
+function tryDecodePart(part: Key): unknown {
+  if (part.length === 1) return part === '\x00' ? null : part === '\x27'
+  if (part[0] === '\x21') return tryDecodeDouble(toArray(part.slice(1)))
+  const content = part.slice(1, -1).replaceAll('\x00\xff', '\x00')
+  return part[0] === '\x01' ? toArray(content) : tryUtf8Text(content)
+}
+
+/** To sort by value, a positive number has its sign bit flipped, and a negative one all its bits. */
+function tryDecodeDouble(bytes: Uint8Array): number | undefined {
+  const isNegative = bytes[0]! < 0x80
+  const restored = bytes.map((byte, i) => byte ^ (isNegative ? 0xff : i === 0 ? 0x80 : 0))
+  const number = new DataView(restored.buffer).getFloat64(0)
+  return Number.isNaN(number) || Object.is(number, -0) ? undefined : number
+}
+
+function toArray(bytes: Key): Uint8Array {
+  return Uint8Array.from(bytes, (byte) => byte.charCodeAt(0))
 }
 
 /**

@@ -13,13 +13,18 @@ const ESCAPED_IN_BYTES = /[^ -~]|\\|^ | $/g
 
 /** If the key is not UTF-8, all bytes beyond ASCII are escaped. {@link tryParseKey} reverses it. */
 export function showKey(key: Key): string {
-  let text: string
-  try {
-    text = decodeURIComponent(key.replace(/[^ -$&-~]/g, (byte) => `%${hexOf(byte)}`))
-  } catch {
-    return key.replace(ESCAPED_IN_BYTES, escapeBytes)
-  }
+  const text = tryUtf8Text(key)
+  if (text === undefined) return key.replace(ESCAPED_IN_BYTES, escapeBytes)
   return text.replace(ESCAPED_IN_TEXT, (char) => escapeBytes(utf8Of(char)))
+}
+
+/** Like `keyToText`, but it also works in a browser. */
+export function tryUtf8Text(bytes: Key): string | undefined {
+  try {
+    return decodeURIComponent(bytes.replace(/[^ -$&-~]/g, (byte) => `%${hexOf(byte)}`))
+  } catch {
+    return undefined
+  }
 }
 
 /** Returns undefined if a backslash is not followed by `x` and two hex digits. */

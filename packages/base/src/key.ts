@@ -35,8 +35,18 @@ export function keyAfter(key: Key): Key {
   return `${key}\x00`
 }
 
+export interface PrefixMatch {
+  /**
+   * The prefix is a tuple, and selects only the keys that begin with its parts. Its bytes alone
+   * would select more: a zero within a string is `00 ff`, so `['a\0b']` begins like `['a']`.
+   */
+  readonly wholeParts?: boolean | undefined
+}
+
 /** The smallest key above all keys with this prefix. Undefined for an empty or all-0xff prefix. */
-export function prefixEnd(prefix: Key): Key | undefined {
+export function prefixEnd(prefix: Key, match?: PrefixMatch): Key | undefined {
+  // No part of a tuple starts with 0xff.
+  if (match?.wholeParts) return `${prefix}\xff`
   let last = prefix.length - 1
   while (last >= 0 && prefix.charCodeAt(last) === 0xff) last--
   if (last < 0) return undefined

@@ -81,8 +81,10 @@ function changeRole(record: AccessRecord, change: Extract<AccessChange, { role: 
   if (!isKeyspaceName(keyspace)) throw badRequest('the keyspace name is not valid')
   const grants = role?.grants ?? []
   const others = grants.filter((grant) => grant.keyspace !== keyspace || grant.prefix !== prefix)
-  if (change.action === 'grant')
-    return withRole({ name, grants: [...others, { access: change.access, keyspace, prefix }] })
+  if (change.action === 'grant') {
+    const { access, wholeParts } = change
+    return withRole({ name, grants: [...others, { access, keyspace, prefix, ...(wholeParts && { wholeParts }) }] })
+  }
   if (others.length < grants.length) return withRole({ name, grants: others })
   throw notFound(`the role ${name} has no grant with exactly this keyspace and prefix; see cordillera role ls`)
 }

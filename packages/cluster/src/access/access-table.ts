@@ -23,7 +23,12 @@ export const ACCESS_KEY = systemKey('access')
 const TOPIC = 'access'
 
 const token = v.object({ hash: v.string(), createdMs: v.number(), expiresMs: v.nullable(v.number()) })
-const grant = v.object({ access: v.picklist(['read', 'write']), keyspace: v.string(), prefix: v.string() })
+const grant = v.object({
+  access: v.picklist(['read', 'write']),
+  keyspace: v.string(),
+  prefix: v.string(),
+  wholeParts: v.optional(v.boolean()),
+})
 const recordSchema = v.object({
   users: v.array(v.object({ name: v.string(), roles: v.array(v.string()), tokens: v.array(token) })),
   roles: v.array(v.object({ name: v.string(), grants: v.array(grant) })),

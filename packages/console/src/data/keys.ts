@@ -37,8 +37,8 @@ export function keysHref({ name, spread }: Keyspace, shown: { prefix?: Bytes; ke
 /** An address drops empty parameters, so the empty key is written as bare padding. */
 export const keyParam = (key: Bytes): string => toBase64url(key) || '='
 
-export function listKeys(keyspace: Keyspace, prefix: Bytes, from: Bytes): Promise<Listing> {
-  return listFolder({ keyspace: keyspace.name, prefix, start: from }, async (start, end) => {
+export function listKeys(keyspace: Keyspace, prefix: Bytes, wholeParts: boolean, from: Bytes): Promise<Listing> {
+  return listFolder({ keyspace: keyspace.name, prefix, wholeParts, start: from }, async (start, end) => {
     const span = { start: toBase64url(start), end: end && toBase64url(end) }
     // A cursor would hold the safe point, which slows all writes.
     const page = { limit: KEYS_PER_SCAN, values: 'false', resumable: 'false' }
@@ -96,7 +96,12 @@ export async function deleteEntry(keyspace: Keyspace, key: Bytes, version: strin
  * Watches a prefix, and reloads the keys on the screen after changes. Any line of the stream only
  * triggers a reload, so a new stream needs no version to resume from. Returns the latest failure.
  */
-export function useLiveKeys({ name, spread }: Keyspace, prefix: Bytes, isOn: boolean): Error | undefined {
+export function useLiveKeys(
+  { name, spread }: Keyspace,
+  prefix: Bytes,
+  wholeParts: boolean,
+  isOn: boolean,
+): Error | undefined {
   const [failure, setFailure] = useState<Error>()
   const isActive = ![isPaused.use(), isHidden.use()].includes(true) && isOn
   useEffect(() => {
@@ -105,7 +110,7 @@ export function useLiveKeys({ name, spread }: Keyspace, prefix: Bytes, isOn: boo
     let isWatching = false
     let isChanged = false
     async function watch(): Promise<void> {
-      const params = { ...paramsOf({ name, spread }), prefix: toBase64url(prefix), values: 'false' }
+      const params = { ...paramsOf({ name, spread }), prefix: toBase64url(prefix), wholeParts, values: 'false' }
       // `EventSource` could not send the token.
       const reader = (await send('/v1/watch', { params, signal: stop.signal })).body!.getReader()
       setFailure(undefined)
@@ -128,6 +133,6 @@ export function useLiveKeys({ name, spread }: Keyspace, prefix: Bytes, isOn: boo
       clearInterval(timer)
       stop.abort()
     }
-  }, [name, spread, prefix, isActive])
+  }, [name, spread, prefix, wholeParts, isActive])
   return isActive ? failure : undefined
 }

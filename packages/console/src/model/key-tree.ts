@@ -35,10 +35,11 @@ export function itemOf(keyspace: string, prefix: Bytes, key: Bytes): TreeItem {
  * with a million keys costs one scan. `scan` returns at most {@link KEYS_PER_SCAN} keys.
  */
 export async function listFolder(
-  { keyspace, prefix, start }: { keyspace: string; prefix: Bytes; start: Bytes },
+  { keyspace, prefix, wholeParts, start }: { keyspace: string; prefix: Bytes; wholeParts?: boolean; start: Bytes },
   scan: (start: Bytes, end: Bytes | undefined) => Promise<{ keys: readonly Bytes[]; hasMore: boolean }>,
 ): Promise<Listing> {
-  const end = prefixEnd(prefix)
+  // No part of a tuple starts with 0xff.
+  const end = wholeParts ? `${prefix}\xff` : prefixEnd(prefix)
   const items: TreeItem[] = []
   let next: Bytes | undefined = start
   for (let scans = 0; next !== undefined && items.length < KEYS_PER_SCAN && scans < SCANS_MAX; scans++) {

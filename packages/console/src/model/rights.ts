@@ -7,13 +7,20 @@ import { LOCKS_KEYSPACE } from './key-tree.js'
 /** Only etcd clients may write these. */
 export const ETCD_KEYSPACES = ['cordillera.etcd', 'cordillera.etcd-meta']
 
+export const prefixOf = ({ prefix, encoding }: Whoami['grants'][number]): Bytes =>
+  encoding === undefined ? fromText(prefix) : fromBase64url(prefix)
+
+/** True if the user's grant of this prefix matches whole parts, so that a scan of it must too. */
+export const isGrantedByParts = (me: Whoami, keyspace: string, prefix: Bytes): boolean =>
+  me.grants.some((grant) => grant.wholeParts && grant.keyspace === keyspace && prefixOf(grant) === prefix)
+
 /** The prefixes of a keyspace that the user may read or write, without those that others cover. */
 export function grantedPrefixes(me: Whoami, access: 'read' | 'write', keyspace: string): Bytes[] {
   if (access === 'write' && ETCD_KEYSPACES.includes(keyspace)) return []
   if (access === 'read' ? me.canReadAll : me.canWriteAll) return ['']
   const prefixes = me.grants.flatMap((grant) => {
     if (access === 'write' && grant.access !== 'write') return []
-    const prefix = grant.encoding === undefined ? fromText(grant.prefix) : fromBase64url(grant.prefix)
+    const prefix = prefixOf(grant)
     if (grant.keyspace === keyspace) return [prefix]
     // A grant also covers the locks of its keys.
     return keyspace === LOCKS_KEYSPACE ? [`${grant.keyspace}\x00${prefix}`] : []

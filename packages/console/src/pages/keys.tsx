@@ -1,5 +1,5 @@
 import type { Keyspaces } from '@cordillera/api'
-import { showKey, tryParseKey } from '@cordillera/base'
+import { needsWholeParts, showKey, tryParseKey } from '@cordillera/base'
 import { useInfiniteQuery, useQuery } from '@tanstack/react-query'
 import {
   Brackets,
@@ -21,7 +21,7 @@ import { useMe } from '../data/queries.js'
 import { type Bytes, fromBase64url, toBase64url } from '../model/bytes.js'
 import { tryTupleText } from '../model/encodings.js'
 import { LOCKS_KEYSPACE, type TreeItem } from '../model/key-tree.js'
-import { ETCD_KEYSPACES, grantedPrefixes, mayReadKeys } from '../model/rights.js'
+import { ETCD_KEYSPACES, grantedPrefixes, isGrantedByParts, mayReadKeys } from '../model/rights.js'
 import { DEFAULT_KEYSPACE, type Keyspace, showKeyspace } from '../model/spans.js'
 import { BadEscape } from '../parts/bad-escape.js'
 import { Button, Empty, Failure, Loaded, PageHead } from '../parts/basics.js'
@@ -116,6 +116,10 @@ export function KeysPage() {
   )
 }
 
+function useWholeParts({ name }: Keyspace, prefix: Bytes, showsTuples: boolean): boolean {
+  return isGrantedByParts(useMe(), name, prefix) || (showsTuples && needsWholeParts(prefix))
+}
+
 function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchParams }) {
   const [prefix, from] = [bytesOf(params, 'prefix'), bytesOf(params, 'from')]
   const selected = params.has('key') ? bytesOf(params, 'key') : undefined
@@ -124,12 +128,10 @@ function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchPa
   // A scan must lie within a grant, so a user with narrower grants starts from those.
   const grants = grantedPrefixes(useMe(), 'read', keyspace.name)
   const narrower = grants.filter((granted) => granted !== prefix && granted.startsWith(prefix))
-  const liveFailure = useLiveKeys(
-    keyspace,
-    narrower.find((granted) => selected?.startsWith(granted)) ?? narrower[0] ?? prefix,
-    params.has('live'),
-  )
-  const tree = { keyspace, selected, from, nameAt: 0, showsTuples: params.has('tuples') }
+  const showsTuples = params.has('tuples')
+  const watched = narrower.find((granted) => selected?.startsWith(granted)) ?? narrower[0] ?? prefix
+  const liveFailure = useLiveKeys(keyspace, watched, useWholeParts(keyspace, watched, showsTuples), params.has('live'))
+  const tree = { keyspace, selected, from, nameAt: 0, showsTuples }
   return (
     <>
       {liveFailure && <Failure error={liveFailure} tone="warning" />}
@@ -192,9 +194,10 @@ interface TreeProps {
 
 function Children({ prefix, isRoot, ...tree }: TreeProps & { prefix: Bytes; isRoot?: boolean }) {
   const start = tree.from.startsWith(prefix) ? tree.from : prefix
+  const wholeParts = useWholeParts(tree.keyspace, prefix, tree.showsTuples)
   const query = useInfiniteQuery({
-    queryKey: ['keys', tree.keyspace, 'folder', prefix, start],
-    queryFn: ({ pageParam }) => listKeys(tree.keyspace, prefix, pageParam),
+    queryKey: ['keys', tree.keyspace, 'folder', prefix, wholeParts, start],
+    queryFn: ({ pageParam }) => listKeys(tree.keyspace, prefix, wholeParts, pageParam),
     initialPageParam: start,
     getNextPageParam: ({ next }) => next,
     refetchOnWindowFocus: false,

@@ -1,11 +1,12 @@
 import type { AccessInfo, UpgradeInfo } from '@cordillera/api'
+import { showKey } from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { LockOpen } from 'lucide-react'
 import { useState } from 'react'
 import { getJson, sendJson } from '../data/http.js'
 import { queryClient, SLOW_POLL_MS, useMe, usePoll } from '../data/queries.js'
-import { showText } from '../model/bytes.js'
 import { formatDate, formatSetting, parseSetting, plural } from '../model/format.js'
+import { prefixOf } from '../model/rights.js'
 import { Badge, Button, Card, Command, Empty, Loaded, PageHead } from '../parts/basics.js'
 import { Advice, IdLink } from '../parts/cluster-parts.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
@@ -268,13 +269,13 @@ function Access() {
                 <li key={`role ${name}`}>
                   <div className="grow">
                     {name}
-                    {grants.map(({ access, keyspace, prefix, encoding }) => (
-                      <p key={`${keyspace} ${prefix}`} className="muted">
-                        Role that may {access}{' '}
+                    {grants.map((grant) => (
+                      <p key={`${grant.keyspace} ${prefixOf(grant)}`} className="muted">
+                        Role that may {grant.access}{' '}
                         <code>
-                          {keyspace} › {showText(prefix)}…
+                          {grant.keyspace} › {showKey(prefixOf(grant))}…
                         </code>{' '}
-                        {encoding && `(${encoding})`}
+                        {grant.wholeParts && '(whole parts)'}
                       </p>
                     ))}
                   </div>

@@ -3,6 +3,7 @@ import { type Command, Option } from 'commander'
 import { addRoleCommands, addUserCommands } from './access/access-commands.js'
 import type { AddCommand, ClusterAction } from './command-context.js'
 import { runDoctor, showStatus } from './doctor/health-commands.js'
+import { withWholeParts } from './keys/whole-parts.js'
 import { kvAdd, kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './keys/kv-commands.js'
 import { kvWatch } from './keys/watch-command.js'
 import { addLockCommands } from './locks/lock-commands.js'
@@ -172,7 +173,7 @@ function addKv(add: AddCommand): void {
   count.option('--ttl-ms <ms>', 'time to live, if this creates the counter')
   const touch = write('touch <key>', 'give a key a new time to live', kvTouch)
   touch.requiredOption('--ttl-ms <ms>', 'delete the key after this many milliseconds')
-  onKeys('scan', 'list keys in order', kvScan)
+  withWholeParts(onKeys('scan', 'list keys in order', kvScan))
     .option('--prefix <prefix>', 'only keys with this prefix')
     .option('--start <key>', 'begin at this key')
     .option('--end <key>', 'end before this key')
@@ -183,11 +184,11 @@ function addKv(add: AddCommand): void {
       new Option('--decode <encodings>', 'tuple for keys, msgpack for values, or tuple,msgpack').conflicts('encoding'),
     )
     .option('--cursor <cursor>', 'continue a previous list')
-  onKeys('clear', 'delete the keys with a prefix', kvClear)
+  withWholeParts(onKeys('clear', 'delete the keys with a prefix', kvClear))
     .option('--prefix <prefix>', 'delete the keys with this prefix')
     .option('--all', 'delete every key of the keyspace')
   add('keyspaces', 'list the keyspaces that have entries', kvKeyspaces)
-  onKeys('watch', 'print changes as they happen', kvWatch)
+  withWholeParts(onKeys('watch', 'print changes as they happen', kvWatch))
     .option('--key <key>', 'only this key')
     .option('--prefix <prefix>', 'only keys with this prefix')
     .option('--start <key>', 'begin at this key')

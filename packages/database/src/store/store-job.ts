@@ -8,6 +8,11 @@ export interface PartOptions {
   readonly keyspace?: string | undefined
   /** Only keys that begin with these bytes, or with this text in UTF-8. No key encoding applies. */
   readonly prefix?: string | Uint8Array | undefined
+  /**
+   * Set this if `prefix` holds the bytes of a tuple. It then matches whole parts, so that `['a']`
+   * does not select `['a\0b']`. False by default. Fails with `BAD_REQUEST` without a `prefix`.
+   */
+  readonly wholeParts?: boolean | undefined
 }
 
 export interface CopyOptions {

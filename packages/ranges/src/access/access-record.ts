@@ -36,7 +36,7 @@ export type AccessChange =
   /** Without an id, it revokes all tokens of the user. */
   | { readonly action: 'revoke-tokens'; readonly user: string; readonly tokenId?: string | undefined }
   | ({ readonly action: 'grant'; readonly role: string } & Grant)
-  | ({ readonly action: 'revoke'; readonly role: string } & Omit<Grant, 'access'>)
+  | ({ readonly action: 'revoke'; readonly role: string } & Pick<Grant, 'keyspace' | 'prefix'>)
   | { readonly action: 'remove-role'; readonly role: string }
 
 export interface AccessStore {

@@ -1,4 +1,4 @@
-import { countWhile, type Key, prefixEnd } from '@cordillera/base'
+import { countWhile, type Key, type PrefixMatch, prefixEnd } from '@cordillera/base'
 import { joinSpans, type KeySpan } from '../changes/span-list.js'
 import { keyspacePrefix, locksPrefix, SYSTEM_SPAN } from '../data/keyspace.js'
 import { bucketPrefixes } from '../data/spread.js'
@@ -11,7 +11,7 @@ export type Access = 'read' | 'write'
  * Covers the keys with a prefix, in both the plain and the spread keyspace of that name. It also
  * covers the keyspace's locks whose names have the prefix.
  */
-export interface Grant {
+export interface Grant extends PrefixMatch {
   readonly access: Access
   readonly keyspace: string
   readonly prefix: Key
@@ -65,7 +65,9 @@ export class Grants {
 }
 
 function spansOf(grants: readonly Grant[]): KeySpan[] {
-  return joinSpans(grants.flatMap(storedPrefixes).map((start) => ({ start, end: prefixEnd(start)! })))
+  return joinSpans(
+    grants.flatMap((grant) => storedPrefixes(grant).map((start) => ({ start, end: prefixEnd(start, grant)! }))),
+  )
 }
 
 function storedPrefixes({ keyspace, prefix }: Grant): Key[] {

@@ -103,9 +103,9 @@ function describeToken({ hash, createdMs, expiresMs }: StoredToken) {
   }
 }
 
-function describeGrant({ access, keyspace, prefix }: Grant) {
+function describeGrant({ access, keyspace, prefix, wholeParts }: Grant) {
   const { key, encoding } = encodeEntry(prefix, undefined, 'text')
-  return { access, keyspace, prefix: key, ...(encoding && { encoding }) }
+  return { access, keyspace, prefix: key, ...(wholeParts && { wholeParts }), ...(encoding && { encoding }) }
 }
 
 async function runCommand(request: FastifyRequest, { entrance, logins, clock }: ServerDeps): Promise<AccessChanged> {
@@ -133,5 +133,6 @@ function changeOf(command: AccessCommand, nowMs: number): { change: AccessChange
   // An unset variable in a script must not grant the whole keyspace.
   if (all ? rest.prefix !== undefined : prefix === '')
     throw badRequest('give either a prefix that is not empty, or "all": true for every key of the keyspace')
+  if (all && command.action === 'grant' && command.wholeParts) throw badRequest('wholeParts needs a prefix')
   return { change: { ...rest, keyspace, prefix } }
 }

@@ -168,6 +168,7 @@ it.each([
   [{ action: 'grant', role: 'r' }, 'access is missing'],
   [{ action: 'grant', role: 'r', access: 'write' }, 'give either a prefix'],
   [{ action: 'grant', role: 'r', access: 'write', prefix: '' }, 'give either a prefix'],
+  [{ action: 'grant', role: 'r', access: 'write', all: true, wholeParts: true }, 'needs a prefix'],
   [{ action: 'grant', role: 'r', access: 'write', all: false }, 'give either a prefix'],
   [{ action: 'grant', role: 'r', access: 'write', prefix: 'p', all: true }, 'give either a prefix'],
   [{ action: 'revoke', role: 'r' }, 'give either a prefix'],
@@ -232,4 +233,22 @@ it('lets a grant cover the counters and locks with its prefix, and no others', a
   }
   expect(await statuses('eu/n')).toEqual([200, 204, 200, 200, 412, 404])
   expect(await statuses('us/n')).toEqual(new Array(6).fill(403))
+})
+
+it.each(['', '&spread=true'])('lets a prefix and a grant match whole parts of a tuple %s', async (spread) => {
+  const grant = { access: 'write', keyspace: 'default', prefix: '\x02ada\0', wholeParts: true } as const
+  authenticator.load({ users, roles: [{ name: 'eu', grants: [grant] }] })
+  const [ada, other] = ['0261646100', '0261646100ff6d00']
+  const query = `keyspace=default&encoding=hex${spread}`
+  const put = async (user: string, key: string) => (await as(user, `/v1/kv/${key}?${query}`, { method: 'PUT' })).status
+  expect([await put('eu', ada), await put('eu', `${ada}27`), await put('eu', other)]).toEqual([204, 204, 403])
+  await put('admin', other)
+  const byBytes = `/v1/kv?prefix=${ada}&${query}`
+  const byParts = `${byBytes}&wholeParts=true`
+  expect((await as('eu', byBytes, { method: 'DELETE' })).status).toBe(403)
+  expect((await as('eu', byParts)).json()).toMatchObject({ entries: [{ key: ada }, { key: `${ada}27` }] })
+  expect((await as('eu', byParts, { method: 'DELETE' })).json()).toEqual({ deleted: 2 })
+  expect((await as('admin', byBytes)).json()).toMatchObject({ entries: [{ key: other }] })
+  expect((await as('eu', '/v1/whoami')).json()).toMatchObject({ grants: [grant] })
+  expect((await as('admin', '/v1/kv?all=true&wholeParts=true', { method: 'DELETE' })).status).toBe(400)
 })

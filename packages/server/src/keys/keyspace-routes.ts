@@ -8,12 +8,13 @@ import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 import { PART_BYTES_MAX, restOf, scanOf, scanPart, storedSpanOf } from './scan.js'
 
-const { keyspace, spread, encoding, timeoutMs } = ScanQuery.properties
+const { keyspace, spread, wholeParts, encoding, timeoutMs } = ScanQuery.properties
 
 const DeleteQuery = StrictObject({
   keyspace,
   spread,
   prefix: Type.Optional(Type.String({ description: 'Delete the keys with this prefix. It must not be empty.' })),
+  wholeParts,
   all: Type.Optional(Type.Boolean({ description: 'true, instead of `prefix`: delete every key of the keyspace.' })),
   encoding,
   timeoutMs,
@@ -68,7 +69,7 @@ async function deletePrefix(
   // A denied request must not delete the allowed part.
   const byBucket = scan.spread && !all
   for (const prefix of byBucket ? bucketPrefixes(scan.keyspace) : [keyspacePrefix(scan.keyspace, scan.spread)]) {
-    logins?.of(raw).requireAccess('write', prefix + scan.start, prefixEnd(prefix + scan.start) ?? null)
+    logins?.of(raw).requireAccess('write', prefix + scan.start, prefixEnd(prefix + scan.start, query) ?? null)
   }
   let deleted = 0
   await memory.hold(PART_BYTES_MAX, clock.now() + timeoutMs)

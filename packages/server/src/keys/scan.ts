@@ -33,12 +33,13 @@ export function scanOf(query: ScanQuery): ScanState {
     limit: query.limit ?? DEFAULT_PAGE_ENTRIES,
     encoding,
   }
+  if (query.wholeParts && query.prefix === undefined) throw badRequest('wholeParts needs a prefix')
   if (query.prefix !== undefined) {
     if (query.start !== undefined || query.end !== undefined) {
       throw badRequest('prefix cannot be combined with start or end')
     }
     const prefix = decodeKey(query.prefix, encoding)
-    return { start: prefix, end: prefixEnd(prefix) ?? null, ...options }
+    return { start: prefix, end: prefixEnd(prefix, query) ?? null, ...options }
   }
   return {
     start: query.start === undefined ? '' : decodeKey(query.start, encoding),
@@ -154,7 +155,17 @@ function* largeEntry(text: string, scan: EntryFormat, entry: ScanEntry): Generat
 /** Large enough to need few writes, and small enough that a slow client holds little memory. */
 const PIECE_CHARS = 64 * 1024
 
-const CURSOR_PARAMETERS = ['keyspace', 'spread', 'prefix', 'start', 'end', 'reverse', 'values', 'encoding'] as const
+const CURSOR_PARAMETERS = [
+  'keyspace',
+  'spread',
+  'prefix',
+  'wholeParts',
+  'start',
+  'end',
+  'reverse',
+  'values',
+  'encoding',
+] as const
 
 function continued(query: ScanQuery, cursor: string): ScanState {
   const conflict = CURSOR_PARAMETERS.find((name) => query[name] !== undefined)

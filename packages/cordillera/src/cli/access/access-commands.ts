@@ -5,6 +5,7 @@ import { Argument, type Command, Option } from 'commander'
 import { type AddCommand, type CommandContext, show } from '../command-context.js'
 import { jsonBody, withRemedy } from '../http/api-client.js'
 import { keysForApi, showApiKey } from '../keys/key-arguments.js'
+import { wholePartsOf, withWholeParts } from '../keys/whole-parts.js'
 import { formatTable } from '../output/table.js'
 
 const TARGET = '/v1/admin/access'
@@ -30,9 +31,12 @@ export function addRoleCommands(add: AddCommand): void {
   const grant = add('grant <ROLE>', 'give a new or existing role access to keys', (context) => {
     const [name, access] = context.args as [string, 'read' | 'write']
     const { keys, text } = keysOf(context)
-    return change(context, { action: 'grant', role: name, access, ...keys }, `Role ${name} may ${access} ${text}.`)
+    const grant = { role: name, access, ...keys, ...(wholePartsOf(context) && { wholeParts: true }) }
+    return change(context, { action: 'grant', ...grant }, `Role ${name} may ${access} ${text}.`)
   })
-  withKeys(grant).addArgument(new Argument('<ACCESS>', 'write includes read').choices(['read', 'write']))
+  withWholeParts(withKeys(grant)).addArgument(
+    new Argument('<ACCESS>', 'write includes read').choices(['read', 'write']),
+  )
   const revoke = add('revoke <ROLE>', 'remove one grant of a role', (context) => {
     const { keys, text } = keysOf(context)
     return change(context, { action: 'revoke', role: context.args[0]!, ...keys }, `Revoked the grant for ${text}.`)
@@ -102,10 +106,10 @@ function formatUsers({ users }: AccessInfo): string {
 
 function formatRoles({ roles }: AccessInfo): string {
   const rows = roles.flatMap(({ name, grants }) => {
-    const described = grants.map(({ access, keyspace, prefix, encoding }) => [
+    const described = grants.map(({ access, keyspace, prefix, encoding, wholeParts }) => [
       access,
       keyspace,
-      `"${showApiKey(prefix, encoding)}"`,
+      `"${showApiKey(prefix, encoding)}"${wholeParts ? ' (whole parts)' : ''}`,
     ])
     return orDashes(described).map((grant) => [name, ...grant])
   })

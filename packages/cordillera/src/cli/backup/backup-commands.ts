@@ -41,6 +41,7 @@ import {
   parseId,
 } from '../command-context.js'
 import { parseKey } from '../keys/key-arguments.js'
+import { wholePartsOf } from '../keys/whole-parts.js'
 import { progressLines } from '../output/progress-lines.js'
 import { cellText, entriesText, formatTable } from '../output/table.js'
 import { asCommandError } from './import-command.js'
@@ -118,6 +119,7 @@ async function list({ location, print }: Context): Promise<void> {
     clusterId: summary?.clusterId ?? null,
     keyspace: summary?.part?.keyspace ?? null,
     prefix: summary?.part ? showKey(summary.part.prefix) : null,
+    wholeParts: summary?.part?.wholeParts,
     entries: summary?.entries ?? null,
     bytes: summary?.bytes ?? null,
     problems,
@@ -292,11 +294,12 @@ function printEvent({ print }: Context, event: FollowEvent): void {
   }
 }
 
-function copyOptions({ flags, settings, signal }: Context) {
+function copyOptions({ flags, io, settings, signal }: Context) {
   const { keyspace, prefix } = flags as Record<string, string | undefined>
   const part = {
     ...(keyspace !== undefined && { keyspace }),
     ...(prefix !== undefined && { prefix: keyToBytes(parseKey(prefix)) }),
+    ...(wholePartsOf({ flags, io }) && { wholeParts: true }),
   }
   return { ...part, bytesPerSecMax: settings.bytesPerSecMax, signal }
 }

@@ -2,6 +2,7 @@ import { loadLazily } from '@cordillera/base'
 import { backupSettings, type SettingTable } from '@cordillera/runtime'
 import type { Command } from 'commander'
 import type { CommandFlags, CommandIo } from '../command-context.js'
+import { withWholeParts } from '../keys/whole-parts.js'
 
 type WithSettings = (command: Command, table: SettingTable) => (flags: CommandFlags) => object
 type Action = 'create' | 'list' | 'verify' | 'restore' | 'follow' | 'import'
@@ -24,7 +25,7 @@ export function addBackupCommands(program: Command, withSettings: WithSettings, 
     })
   }
   const withPart = (command: Command): Command =>
-    command
+    withWholeParts(command)
       .option('--keyspace <NAME>', 'only this keyspace')
       .option('--prefix <TEXT>', 'only keys that begin with this')
 

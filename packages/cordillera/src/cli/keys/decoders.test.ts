@@ -1,7 +1,8 @@
-import { MSGPACK } from '@cordillera/database'
+import { decodedToJson, needsWholeParts, tryShowTuple } from '@cordillera/base'
+import { decodeTuple, encodeTuple, MSGPACK } from '@cordillera/database'
+import fc from 'fast-check'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import { FakeNode, json } from '../../testing/fake-node.js'
-import { tryTupleText } from './decoders.js'
 
 const node = new FakeNode()
 beforeAll(() => node.listen())
@@ -17,7 +18,33 @@ it.each([
   ['\x01\xff\0\0\x27', '[{"hex":"ff"},null,true]'],
   ['!users!ada', undefined],
 ])('the key %j is the tuple %s', (key, text) => {
-  expect(tryTupleText(key)).toBe(text)
+  expect(tryShowTuple(key)).toBe(text)
+})
+
+it('the tools show the parts of every tuple that the library writes', () => {
+  const text = fc.string({ unit: fc.constantFrom(...'\0\x01\x02!%a\xff\ufeff😀') })
+  const bytes = fc.array(fc.constantFrom(0, 1, 2, 0x21, 0xff)).map((list) => Buffer.from(list))
+  const part = fc.oneof(fc.constant(null), fc.boolean(), fc.double({ noNaN: true }), text, bytes)
+  // A number begins with the same byte as a sublevel, so some tuples can also be read as one.
+  const tuples = fc.array(part, { minLength: 1 }).filter(([first]) => typeof first !== 'number')
+  const property = fc.property(tuples, (parts) => {
+    const key = `!orders!${encodeTuple(parts).toString('latin1')}`
+    expect(tryShowTuple(key)).toBe(`!orders! ${decodedToJson(parts)}`)
+    expect(needsWholeParts(key)).toBe(typeof parts.at(-1) === 'string' || Buffer.isBuffer(parts.at(-1)))
+  })
+  fc.assert(property, { numRuns: 1_000 })
+})
+
+it('the tools take bytes for a tuple exactly if the library does', () => {
+  const numbers = [TWO, '!\x7f\xff\xff\xff\xff\xff\xff\xff', '!\xff\xf8\0\0\0\0\0\0', '!\0']
+  const pieces = fc.constantFrom(...'\0\x01\x02\x05\x14\x26\x27a\xff', '\xc3\xa9', '\xed\xa0\x80', ...numbers)
+  const property = fc.property(fc.string({ unit: pieces, maxLength: 5 }), (key) => {
+    const decode = () => decodedToJson(decodeTuple(Buffer.from(key, 'latin1')))
+    const shown = tryShowTuple(key)
+    if (shown === undefined) expect(decode).toThrow()
+    else expect(shown).toBe(decode())
+  })
+  fc.assert(property, { numRuns: 3_000 })
 })
 
 it('get decodes MessagePack, and refuses any other value', async () => {

@@ -45,6 +45,25 @@ it.each([
   expect(err).toMatch(/^cordillera: BAD_ENCODING: .*\\x5c/)
 })
 
+it.each(['kv scan', 'kv watch', 'kv clear', 'role grant tenant write'])(
+  '"%s" matches whole parts if the prefix is a tuple, and says so',
+  async (command) => {
+    const run = async (...flags: string[]) => {
+      node.forget()
+      node.answer = (res) => res.writeHead(400).end()
+      const { err } = await node.run([...command.split(' '), ...flags])
+      const sent = node.received[0]!.url + node.received[0]!.body
+      return { isSent: /wholeParts(=|":)true/.test(sent), isSaid: err.includes('--no-whole-parts') }
+    }
+    const ada = ['--prefix', '!orders!\\x02ada\\x00']
+    expect(await run(...ada)).toEqual({ isSent: true, isSaid: true })
+    expect(await run('--prefix', '016100', '--encoding', 'hex')).toEqual({ isSent: true, isSaid: true })
+    expect(await run('--prefix', '#orders#\\x02ada\\x00', '--whole-parts')).toEqual({ isSent: true, isSaid: false })
+    expect(await run(...ada, '--no-whole-parts')).toEqual({ isSent: false, isSaid: false })
+    expect(await run('--prefix', 'ada\\x00')).toEqual({ isSent: false, isSaid: false })
+  },
+)
+
 it('a scan shows a text key as text, whatever its value is', async () => {
   node.answer = json({
     entries: [{ key: base64url('ada'), value: base64url('\xa4York'), version: 1, encoding: 'base64url' }],

@@ -1,12 +1,13 @@
 import { isUtf8 } from 'node:buffer'
 import type { Keyspaces, ScanAnswer } from '@cordillera/api'
-import { CordilleraError, isoTime, loadLazily } from '@cordillera/base'
+import { CordilleraError, isoTime, loadLazily, tryShowTuple } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { invalidConfig } from '@cordillera/runtime'
 import type { CommandContext, CommandFlags, CommandIo } from '../command-context.js'
 import { type ApiRequest, keyTarget, queryOf, withRemedy } from '../http/api-client.js'
 import { cellText, formatTable } from '../output/table.js'
 import { bytesFromApi, keysForApi, parseKey, showApiKey, showApiValue } from './key-arguments.js'
+import { wholePartsOf } from './whole-parts.js'
 
 const loadDecoders = () => loadLazily(() => import('./decoders.js'))
 
@@ -86,34 +87,37 @@ async function decodersOf({ decode, values }: CommandFlags) {
   if (names.includes('msgpack') && values === false)
     throw invalidConfig('--decode msgpack needs the values; leave out --no-values')
   return {
-    tuples: names.includes('tuple') ? (await loadDecoders()).tryTupleText : undefined,
+    tuples: names.includes('tuple') ? tryShowTuple : undefined,
     msgpack: names.includes('msgpack') ? (await loadDecoders()).tryMsgpackJson : undefined,
   }
 }
 
 /** Without `--encoding`, each entry of the result is either text or names its encoding. */
-async function scanPage({ client, flags }: CommandContext): Promise<ScanAnswer> {
+async function scanPage(context: CommandContext): Promise<ScanAnswer> {
+  const { client, flags } = context
   const { keyspace, spread, limit, reverse } = flags
   const { keys, encoding } = keysForApi([flags.prefix, flags.start, flags.end], flags.encoding)
   const [prefix, start, end] = keys
   const cursor = flags.cursor?.toString().replace(BINARY_CURSOR, '')
   // commander defaults `values` to true. Sending that would contradict the options in a cursor.
   const values = flags.values === false ? false : undefined
-  const query = queryOf({ keyspace, spread, prefix, start, end, limit, reverse, values, cursor, encoding })
+  const wholeParts = wholePartsOf(context)
+  const query = queryOf({ keyspace, spread, prefix, wholeParts, start, end, limit, reverse, values, cursor, encoding })
   const page = await client.json<ScanAnswer>(`/v1/kv${query}`)
   if (encoding === flags.encoding && cursor === flags.cursor) return page
   const entries = page.entries.map((entry) => ({ ...entry, encoding: 'base64url' as const }))
   return { ...page, entries, ...(page.cursor !== undefined && { cursor: BINARY_CURSOR + page.cursor }) }
 }
 
-export async function kvClear({ client, print, flags }: CommandContext): Promise<void> {
+export async function kvClear(context: CommandContext): Promise<void> {
+  const { client, print, flags } = context
   const { keyspace, spread, all } = flags
   const { keys, encoding } = keysForApi([flags.prefix], flags.encoding)
   const [prefix] = keys
   if (all === true ? prefix !== undefined : !prefix) {
     throw invalidConfig('give either a --prefix that is not empty, or --all to delete every key of the keyspace')
   }
-  const target = `/v1/kv${queryOf({ keyspace, spread, prefix, all, encoding })}`
+  const target = `/v1/kv${queryOf({ keyspace, spread, prefix, wholeParts: wholePartsOf(context), all, encoding })}`
   const value = await withRemedy('some keys may be left; run the command again', () =>
     client.json<{ deleted: number }>(target, { method: 'DELETE' }),
   )

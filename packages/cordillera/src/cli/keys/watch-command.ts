@@ -5,6 +5,7 @@ import type { CommandContext } from '../command-context.js'
 import { problemError, queryOf } from '../http/api-client.js'
 import { Failover } from '../http/failover.js'
 import { bytesFromApi, keysForApi, showApiKey } from './key-arguments.js'
+import { wholePartsOf } from './whole-parts.js'
 
 /** Keeps the command from spinning while all nodes refuse. It resumes where it stopped. */
 const RECONNECT_MS = 500
@@ -30,6 +31,7 @@ async function follow({ isJson, io, flags }: CommandContext, failover: Failover)
   const { keyspace, spread, initial, values } = flags
   const { keys, encoding } = keysForApi([flags.key, flags.prefix, flags.start, flags.end], flags.encoding)
   const [key, prefix, start, end] = keys
+  const wholeParts = wholePartsOf({ flags, io })
   let { since } = flags
   let hasStarted = false
   for (;;) {
@@ -52,7 +54,7 @@ async function follow({ isJson, io, flags }: CommandContext, failover: Failover)
         } else failure = problemError(line.error.status, Buffer.from(JSON.stringify(line.error)))
       }
     }
-    const query = queryOf({ keyspace, spread, key, prefix, start, end, since, initial, values, encoding })
+    const query = queryOf({ keyspace, spread, key, prefix, wholeParts, start, end, since, initial, values, encoding })
     await failover.client.request(`/v1/watch${query}`, { consume, silenceMs: SILENCE_MS }).catch((error) => {
       failure = error
     })

@@ -43,7 +43,7 @@ import { startStandaloneNode } from '../standalone-node.js'
 import { makeTemporaryFolder, nodeHost } from './node-host.js'
 import { visitDirectory } from './visits.js'
 
-const COPY_OPTIONS = ['keyspace', 'prefix', 'signal', 'bytesPerSecMax', 'onProgress']
+const COPY_OPTIONS = ['keyspace', 'prefix', 'wholeParts', 'signal', 'bytesPerSecMax', 'onProgress']
 const RESTORE_OPTIONS = [...COPY_OPTIONS, 'at', 'toKeyspace', 'existing', 'config', 'dryRun', 'ignoreClock']
 
 /** The work of `db.backup()`. `keyspace` is the database's own. */
@@ -191,7 +191,9 @@ function checkCopyOptions({ signal, bytesPerSecMax, onProgress }: CopyOptions): 
   return { signal: signal ?? undefined, bytesPerSecMax, onProgress }
 }
 
-function partOf({ keyspace, prefix }: PartOptions, ownKeyspace: string): Part {
+function partOf({ keyspace, prefix, wholeParts = false }: PartOptions, ownKeyspace: string): Part {
+  if (typeof wholeParts !== 'boolean') throw badRequest('wholeParts must be true or false')
+  if (wholeParts && prefix === undefined) throw badRequest('wholeParts needs a prefix')
   if (keyspace === undefined && prefix === undefined) return null
   if (prefix !== undefined && typeof prefix !== 'string' && !ArrayBuffer.isView(prefix)) {
     throw badRequest('prefix must be a string or bytes')
@@ -200,7 +202,8 @@ function partOf({ keyspace, prefix }: PartOptions, ownKeyspace: string): Part {
   if (prefix !== undefined && bytes === '')
     throw badRequest('prefix must not be empty; use keyspace to select all its keys')
   if (bytes.length > KEY_BYTES_MAX) throw badRequest(`prefix must have at most ${KEY_BYTES_MAX} bytes`)
-  return { keyspace: checkBackedUpKeyspace(keyspace === undefined ? ownKeyspace : keyspace), prefix: bytes }
+  const name = checkBackedUpKeyspace(keyspace === undefined ? ownKeyspace : keyspace)
+  return { keyspace: name, prefix: bytes, ...(wholeParts && { wholeParts }) }
 }
 
 export function checkBackedUpKeyspace(name: string): string {
