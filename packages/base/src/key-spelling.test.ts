@@ -16,6 +16,7 @@ it('reads back every key that it shows, and shows no hidden character', () => {
 
 it('leaves visible text as it is', () => {
   expect(showKey(keyFromText('é 5%\n\u202e\\ '))).toBe('é 5%\\x0a\\xe2\\x80\\xae\\x5c\\x20')
+  expect(showKey(keyFromText('a\u3164\ufe0f\ufffd'))).toBe('a\\xe3\\x85\\xa4\\xef\\xb8\\x8f\\xef\\xbf\\xbd')
   expect(showKey('!orders!\x02ada\x00\xff')).toBe('!orders!\\x02ada\\x00\\xff')
 })
 

@@ -7,8 +7,11 @@ import type { Key } from './key.js'
 /** What to tell a user whose text {@link tryParseKey} refuses. */
 export const KEY_ESCAPE_RULE = 'a backslash in a key must begin an escape such as \\x00; write a backslash as \\x5c'
 
-/** The backslash, characters that are invisible or reorder others, and a space at either end. */
-const ESCAPED_IN_TEXT = /[\\\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|[^\P{Zs} ]|^ | $/gu
+/**
+ * The backslash, characters that are invisible or reorder others, and a space at either end. U+FFFD
+ * is escaped because the commands refuse it.
+ */
+const ESCAPED_IN_TEXT = /[\\\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}\ufffd]|[^\P{Zs} ]|^ | $/gu
 const ESCAPED_IN_BYTES = /[^ -~]|\\|^ | $/g
 
 /** If the key is not UTF-8, all bytes beyond ASCII are escaped. {@link tryParseKey} reverses it. */
@@ -16,6 +19,11 @@ export function showKey(key: Key): string {
   const text = tryUtf8Text(key)
   if (text === undefined) return key.replace(ESCAPED_IN_BYTES, escapeBytes)
   return text.replace(ESCAPED_IN_TEXT, (char) => escapeBytes(utf8Of(char)))
+}
+
+/** Spells a key within a message. A debug bundle hides it only up to the next quote. */
+export function quoteKey(key: Key): string {
+  return `"${showKey(key).replaceAll('"', escapeBytes)}"`
 }
 
 /** Like `keyToText`, but it also works in a browser. */

@@ -3,9 +3,9 @@ import { type Command, Option } from 'commander'
 import { addRoleCommands, addUserCommands } from './access/access-commands.js'
 import type { AddCommand, ClusterAction } from './command-context.js'
 import { runDoctor, showStatus } from './doctor/health-commands.js'
-import { withWholeParts } from './keys/whole-parts.js'
 import { kvAdd, kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './keys/kv-commands.js'
 import { kvWatch } from './keys/watch-command.js'
+import { withWholeParts } from './keys/whole-parts.js'
 import { addLockCommands } from './locks/lock-commands.js'
 import { compact } from './maintenance/compact-command.js'
 import { scrub } from './maintenance/scrub-command.js'
@@ -180,9 +180,7 @@ function addKv(add: AddCommand): void {
     .option('--limit <n>', 'maximum number of keys')
     .option('--reverse', 'list in descending order')
     .option('--no-values', 'print only keys and versions')
-    .addOption(
-      new Option('--decode <encodings>', 'tuple for keys, msgpack for values, or tuple,msgpack').conflicts('encoding'),
-    )
+    .addOption(decodeEntries())
     .option('--cursor <cursor>', 'continue a previous list')
   withWholeParts(onKeys('clear', 'delete the keys with a prefix', kvClear))
     .option('--prefix <prefix>', 'delete the keys with this prefix')
@@ -196,6 +194,7 @@ function addKv(add: AddCommand): void {
     .option('--since <version>', 'begin after this version')
     .option('--initial', 'begin with the existing entries')
     .option('--no-values', 'print only keys and versions')
+    .addOption(decodeEntries())
 }
 
 function withWait(command: Command): Command {
@@ -206,6 +205,12 @@ function withWait(command: Command): Command {
 
 function whileLocked(): Option {
   return new Option('--while <until>', 'only while the lock with this until lasts')
+}
+
+function decodeEntries(): Option {
+  return new Option('--decode <encodings>', 'tuple for keys, msgpack for values, or tuple,msgpack').conflicts(
+    'encoding',
+  )
 }
 
 function keyEncoding(): Option {

@@ -1,4 +1,12 @@
-import { type CertificateName, CordilleraError, type Key, keyAfter, keyToText, type LogFields } from '@cordillera/base'
+import {
+  type CertificateName,
+  CordilleraError,
+  type Key,
+  keyAfter,
+  type LogFields,
+  quoteKey,
+  showKey,
+} from '@cordillera/base'
 import { idempotencyForUser } from '../commands/idempotency-record.js'
 import type { ModifyStep, Mutation } from '../commands/transaction-command.js'
 import { splitKeyspace } from '../data/keyspace.js'
@@ -90,9 +98,9 @@ export class Login {
   requireAccess(access: Access, start: Key, end: Key | null = keyAfter(start)): void {
     const user = this.requireUser()
     if (this.admits(access, start, end)) return
-    const { keyspace, key } = describeKey(start.slice(0, DENIED_KEY_BYTES_MAX))
+    const { keyspace, key } = locateKey(start.slice(0, DENIED_KEY_BYTES_MAX))
     const what = end === keyAfter(start) ? 'the key' : 'the whole span that starts at'
-    const detail = `user ${user} may not ${access} ${what} ${JSON.stringify(key)} in keyspace ${keyspace}`
+    const detail = `user ${user} may not ${access} ${what} ${quoteKey(key)} in keyspace ${keyspace}`
     throw new CordilleraError('PERMISSION_DENIED', { detail })
   }
 
@@ -131,9 +139,13 @@ export function accessFor({ kind }: Mutation): Access {
 }
 
 function describeKey(stored: Key): { keyspace: string; key: string } {
+  const { keyspace, key } = locateKey(stored)
+  return { keyspace, key: showKey(key) }
+}
+
+function locateKey(stored: Key): { keyspace: string; key: Key } {
   const { keyspace, spread, key } = splitKeyspace(stored) ?? { keyspace: '(none)', spread: false, key: stored }
-  const own = spread ? key.slice(BUCKET_BYTES) : key
-  return { keyspace, key: keyToText(own) ?? own }
+  return { keyspace, key: spread ? key.slice(BUCKET_BYTES) : key }
 }
 
 /**

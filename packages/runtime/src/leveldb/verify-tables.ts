@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { CordilleraError, hasCode, isOutOfDescriptors } from '@cordillera/base'
+import { CordilleraError, hasCode, isOutOfDescriptors, quoteKey } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
 import type { LostKeys } from '@cordillera/storage'
 import { setImmediate } from '../platform/host-timers.js'
@@ -52,7 +52,7 @@ export function describeSpan({ first, last }: LostKeys): string {
 /** See `engine-keys.ts` in `storage` for the key layout. */
 function describeKey(engineKey: string): string {
   const found = engineKey.startsWith('d') ? splitKeyspace(engineKey.slice(1)) : undefined
-  return found === undefined ? JSON.stringify(engineKey) : `${JSON.stringify(found.key)} of keyspace ${found.keyspace}`
+  return found === undefined ? JSON.stringify(engineKey) : `${quoteKey(found.key)} of keyspace ${found.keyspace}`
 }
 
 /**

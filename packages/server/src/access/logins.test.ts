@@ -252,3 +252,8 @@ it.each(['', '&spread=true'])('lets a prefix and a grant match whole parts of a 
   expect((await as('eu', '/v1/whoami')).json()).toMatchObject({ grants: [grant] })
   expect((await as('admin', '/v1/kv?all=true&wholeParts=true', { method: 'DELETE' })).status).toBe(400)
 })
+
+it('spells a denied key as role grant takes it', async () => {
+  const { detail } = (await as('eu', '/v1/kv/0222e900?encoding=hex')).json<{ detail: string }>()
+  expect(detail).toContain('the key "\\x02\\x22\\xe9\\x00"')
+})

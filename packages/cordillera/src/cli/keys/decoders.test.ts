@@ -78,7 +78,56 @@ it('scan decodes what it can, and still prints each key as the commands take it'
   ])
 })
 
+const eventOf = (key: string, value: Buffer) => ({
+  type: 'put',
+  key: Buffer.from(key, 'latin1').toString('base64url'),
+  value: value.toString('base64url'),
+  encoding: 'base64url',
+})
+
+function watch(events: object[], ...flags: string[]) {
+  node.answer = (res) =>
+    res
+      .writeHead(200, { 'content-type': 'application/x-ndjson' })
+      .end(`${JSON.stringify({ version: 7, events })}\n{"error":{"code":"COMPACTED"}}\n`)
+  return node.run(['kv', 'watch', ...flags])
+}
+
+it('watch decodes what it can', async () => {
+  const events = [eventOf('!orders!\x02ada\0', MSGPACK.encode({ city: 'York' })), eventOf('plain', Buffer.from('text'))]
+  const { out, err } = await watch(events, '--decode', 'tuple,msgpack')
+  expect(out).toBe('7 put !orders!\\x02ada\\x00 {"city":"York"} (tuple !orders! ["ada"])\n7 put plain text\n')
+  expect(err).toContain('not MessagePack')
+  expect(JSON.parse((await watch(events, '--decode', 'tuple,msgpack', '--json')).out).events).toEqual([
+    { ...events[0], decodedKey: '!orders! ["ada"]', decodedValue: { city: 'York' } },
+    events[1],
+  ])
+})
+
+it('watch lets no key or value control the terminal, or pose as the empty key', async () => {
+  const events = [eventOf('""', Buffer.from('\x9b2J')), eventOf('', Buffer.from('a\u202eb'))]
+  expect((await watch(events)).out).toBe('7 put \\x22" "\\u009b2J"\n7 put "" a\\u202eb\n')
+})
+
 it.each([
+  ['escapes for the terminal', MSGPACK.encode({ '\x1b[2J': '\x9b2J\u202e' })],
+  ['deep nesting', Buffer.alloc(100_001, 0x91).fill(0, 100_000)],
+  ['nesting near the limit of the stack', Buffer.alloc(2_001, 0x91).fill(0, 2_000)],
+  ['a huge array', Buffer.from('ddffffffff', 'hex')],
+  ['a huge map', Buffer.from('dfffffffff', 'hex')],
+  ['a huge string', Buffer.from('dbffffffff61', 'hex')],
+  ['trailing bytes', Buffer.from('0101', 'hex')],
+])('a value with %s takes one harmless line of a scan or watch', async (_, value) => {
+  const event = eventOf('\x02\xc2\x9b\0', value)
+  const flags = ['--decode', 'tuple,msgpack']
+  expect((await watch([event], ...flags)).out).toMatch(/^7 put [ -~]+\n$/)
+  node.answer = json({ entries: [{ ...event, version: 1 }] })
+  const { out } = await node.run(['kv', 'scan', ...flags])
+  expect(Buffer.from(out, 'latin1').toString()).toMatch(/^KEY.*\n[ -~]+…?\n$/)
+})
+
+it.each([
+  'watch --decode cbor',
   'scan --decode cbor',
   'scan --decode msgpack --no-values',
   'scan --decode tuple --encoding hex',

@@ -45,6 +45,11 @@ it.each([
   expect(err).toMatch(/^cordillera: BAD_ENCODING: .*\\x5c/)
 })
 
+it('refuses an argument whose bytes were not UTF-8', async () => {
+  const { err } = await node.run(['kv', 'clear', '--prefix', Buffer.of(0xff).toString()])
+  expect([err, node.received]).toEqual([expect.stringContaining('BAD_ENCODING'), []])
+})
+
 it.each(['kv scan', 'kv watch', 'kv clear', 'role grant tenant write'])(
   '"%s" matches whole parts if the prefix is a tuple, and says so',
   async (command) => {

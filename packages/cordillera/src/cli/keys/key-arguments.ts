@@ -12,6 +12,11 @@ type Flag = string | boolean | undefined
 
 /** Reads a key or prefix of the command line. Throws BAD_ENCODING for a bad escape. */
 export function parseKey(text: string): Key {
+  // Node.js puts this character in place of the bytes of an argument that are not UTF-8.
+  if (text.includes('\ufffd')) {
+    const detail = `cannot read '${text}': write bytes that are not UTF-8 as escapes such as \\xff`
+    throw new CordilleraError('BAD_ENCODING', { detail })
+  }
   const key = tryParseKey(text)
   if (key !== undefined) return key
   throw new CordilleraError('BAD_ENCODING', { detail: `cannot read '${text}': ${KEY_ESCAPE_RULE}` })

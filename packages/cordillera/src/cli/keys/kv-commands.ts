@@ -1,15 +1,14 @@
 import { isUtf8 } from 'node:buffer'
 import type { Keyspaces, ScanAnswer } from '@cordillera/api'
-import { CordilleraError, isoTime, loadLazily, tryShowTuple } from '@cordillera/base'
+import { CordilleraError, isoTime } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { invalidConfig } from '@cordillera/runtime'
 import type { CommandContext, CommandFlags, CommandIo } from '../command-context.js'
 import { type ApiRequest, keyTarget, queryOf, withRemedy } from '../http/api-client.js'
 import { cellText, formatTable } from '../output/table.js'
-import { bytesFromApi, keysForApi, parseKey, showApiKey, showApiValue } from './key-arguments.js'
+import { entryDecoderOf, loadDecoders, NOT_MSGPACK } from './entry-decoder.js'
+import { keysForApi, parseKey, showApiKey, showApiValue } from './key-arguments.js'
 import { wholePartsOf } from './whole-parts.js'
-
-const loadDecoders = () => loadLazily(() => import('./decoders.js'))
 
 export async function kvGet({ client, isJson, print, io, args: [key], flags }: CommandContext): Promise<void> {
   const { body, headers } = await client.request(keyTarget(key!, flags))
@@ -61,13 +60,9 @@ const BINARY_CURSOR = 'base64url.'
 
 export async function kvScan(context: CommandContext): Promise<void> {
   const { isJson, print, io, flags } = context
-  const { tuples, msgpack } = await decodersOf(flags)
+  const { tuples, decode, hasFailed } = await entryDecoderOf(flags)
   const page = await scanPage(context)
-  const entries = page.entries.map((entry) => {
-    const { key, value, encoding } = entry
-    const json = value === undefined ? undefined : msgpack?.(Buffer.from(value, encoding as BufferEncoding | undefined))
-    return { ...entry, decodedKey: tuples?.(bytesFromApi(key, encoding)), decodedValue: json && JSON.parse(json) }
-  })
+  const entries = page.entries.map(decode)
   if (isJson) return print({ ...page, entries }, '')
   const rows = entries.map(({ key, version, expiresAt, value = '', encoding, decodedKey = null, decodedValue }) => {
     const expires = expiresAt === undefined ? null : isoTime(expiresAt)
@@ -75,21 +70,8 @@ export async function kvScan(context: CommandContext): Promise<void> {
     return [showApiKey(key, encoding), ...(tuples ? [decodedKey] : []), version, expires, shorten(shown)]
   })
   io.out(formatTable(['KEY', ...(tuples ? ['TUPLE'] : []), 'VERSION', 'EXPIRES', 'VALUE'], rows))
-  if (msgpack && entries.some(({ value, decodedValue }) => value !== undefined && decodedValue === undefined))
-    io.err('Some values are not MessagePack, and are shown as they are stored\n')
+  if (entries.some(hasFailed)) io.err(NOT_MSGPACK)
   if (page.cursor !== undefined) io.err(`To see more, add --cursor ${page.cursor}\n`)
-}
-
-async function decodersOf({ decode, values }: CommandFlags) {
-  const names = decode?.toString().split(',') ?? []
-  if (names.some((name) => name !== 'tuple' && name !== 'msgpack'))
-    throw invalidConfig(`--decode must be tuple, msgpack or tuple,msgpack, not "${decode}"`)
-  if (names.includes('msgpack') && values === false)
-    throw invalidConfig('--decode msgpack needs the values; leave out --no-values')
-  return {
-    tuples: names.includes('tuple') ? tryShowTuple : undefined,
-    msgpack: names.includes('msgpack') ? (await loadDecoders()).tryMsgpackJson : undefined,
-  }
 }
 
 /** Without `--encoding`, each entry of the result is either text or names its encoding. */

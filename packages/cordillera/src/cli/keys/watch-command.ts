@@ -4,6 +4,8 @@ import { delay } from '@cordillera/runtime'
 import type { CommandContext } from '../command-context.js'
 import { problemError, queryOf } from '../http/api-client.js'
 import { Failover } from '../http/failover.js'
+import { cellText } from '../output/table.js'
+import { type Decoded, entryDecoderOf, NOT_MSGPACK } from './entry-decoder.js'
 import { bytesFromApi, keysForApi, showApiKey } from './key-arguments.js'
 import { wholePartsOf } from './whole-parts.js'
 
@@ -14,7 +16,13 @@ const SILENCE_MS = 35_000
 
 interface Line {
   readonly version: number
-  readonly events: readonly { type: string; key: string; value?: string; expiresAt?: number; encoding?: string }[]
+  readonly events: readonly ({
+    type: string
+    key: string
+    value?: string
+    expiresAt?: number
+    encoding?: string
+  } & Decoded)[]
   readonly reset?: true
   readonly more?: true
   readonly error?: { readonly status: number }
@@ -32,6 +40,8 @@ async function follow({ isJson, io, flags }: CommandContext, failover: Failover)
   const { keys, encoding } = keysForApi([flags.key, flags.prefix, flags.start, flags.end], flags.encoding)
   const [key, prefix, start, end] = keys
   const wholeParts = wholePartsOf({ flags, io })
+  const { decode, hasFailed } = await entryDecoderOf(flags)
+  let hasWarned = false
   let { since } = flags
   let hasStarted = false
   for (;;) {
@@ -48,7 +58,12 @@ async function follow({ isJson, io, flags }: CommandContext, failover: Failover)
         if (line.error === undefined) {
           // The user did not ask for this encoding, so each event must name it.
           if (encoding !== flags.encoding) for (const event of line.events) event.encoding = 'base64url'
-          io.out(isJson ? `${JSON.stringify(line)}\n` : format(line))
+          const decoded = { ...line, events: line.events.map(decode) }
+          io.out(isJson ? `${JSON.stringify(decoded)}\n` : format(decoded))
+          if (!hasWarned && decoded.events.some(hasFailed)) {
+            hasWarned = true
+            io.err(NOT_MSGPACK)
+          }
           since = line.more ? undefined : String(line.version)
           await io.drained()
         } else failure = problemError(line.error.status, Buffer.from(JSON.stringify(line.error)))
@@ -85,18 +100,24 @@ async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
 }
 
 function format({ version, events, reset }: Line): string {
-  const lines = events.map(({ type, key, value, expiresAt, encoding }) => {
-    const word = showApiKey(key, encoding).replaceAll(' ', '\\x20') || '""'
-    const entry = value === undefined ? word : `${word} ${quote(value, encoding)}`
+  const lines = events.map(({ type, key, value, expiresAt, encoding, decodedKey, decodedValue }) => {
+    const word = wordOf(key, encoding) || '""'
+    const entry = value === undefined ? word : `${word} ${JSON.stringify(decodedValue) ?? quote(value, encoding)}`
+    const tuple = decodedKey === undefined ? '' : ` (tuple ${decodedKey})`
     const expires = expiresAt === undefined ? '' : ` (expires ${isoTime(expiresAt)})`
-    return `${version} ${type} ${entry}${expires}\n`
+    return `${version} ${type} ${cellText(entry + tuple)}${expires}\n`
   })
   return (reset ? `${version} reset\n` : '') + lines.join('')
+}
+
+/** Only quoted values and the empty key begin with a quote. */
+function wordOf(bytes: string, encoding: string | undefined): string {
+  return showApiKey(bytes, encoding).replaceAll(' ', '\\x20').replace(/^"/, '\\x22')
 }
 
 /** Keeps each event on one line, and its fields apart. */
 function quote(value: string, encoding: string | undefined): string {
   const text = encoding === undefined ? value : keyToText(bytesFromApi(value, encoding))
-  if (text === undefined) return showApiKey(value, encoding).replaceAll(' ', '\\x20')
+  if (text === undefined) return wordOf(value, encoding)
   return /^$|^"|[\s\p{Cc}]/u.test(text) ? JSON.stringify(text) : text
 }

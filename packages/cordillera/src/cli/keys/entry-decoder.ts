@@ -1,0 +1,42 @@
+import { loadLazily, tryShowTuple } from '@cordillera/base'
+import { invalidConfig } from '@cordillera/runtime'
+import type { CommandFlags } from '../command-context.js'
+import { bytesFromApi } from './key-arguments.js'
+
+export const loadDecoders = () => loadLazily(() => import('./decoders.js'))
+
+export const NOT_MSGPACK = 'Some values are not MessagePack, and are shown as they are stored\n'
+
+interface ApiEntry {
+  readonly key: string
+  readonly value?: string
+  readonly encoding?: string
+}
+
+/** A member is undefined if the user did not ask for it, or if the bytes have another encoding. */
+export interface Decoded {
+  readonly decodedKey?: string | undefined
+  readonly decodedValue?: unknown
+}
+
+/** Reads `--decode` of a scan or watch. Throws CONFIG_INVALID. */
+export async function entryDecoderOf({ decode, values }: CommandFlags) {
+  const names = decode?.toString().split(',') ?? []
+  if (names.some((name) => name !== 'tuple' && name !== 'msgpack'))
+    throw invalidConfig(`--decode must be tuple, msgpack or tuple,msgpack, not "${decode}"`)
+  if (names.includes('msgpack') && values === false)
+    throw invalidConfig('--decode msgpack needs the values; leave out --no-values')
+  const tuples = names.includes('tuple')
+  const msgpack = names.includes('msgpack') ? (await loadDecoders()).tryMsgpackJson : undefined
+  return {
+    tuples,
+    decode<Entry extends ApiEntry>(entry: Entry): Entry & Decoded {
+      const { key, value, encoding } = entry
+      const json = value === undefined ? undefined : msgpack?.(Buffer.from(value, encoding as BufferEncoding))
+      const decodedKey = tuples ? tryShowTuple(bytesFromApi(key, encoding)) : undefined
+      return { ...entry, decodedKey, decodedValue: json && JSON.parse(json) }
+    },
+    hasFailed: ({ value, decodedValue }: ApiEntry & Decoded): boolean =>
+      msgpack !== undefined && value !== undefined && decodedValue === undefined,
+  }
+}
