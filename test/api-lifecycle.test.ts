@@ -73,6 +73,21 @@ test.runIf(HAS_SEEDS)('connect() tells the truth through random faults', OPTIONS
 
 test.runIf(HAS_SEEDS)('a member tells the truth while it has no quorum', OPTIONS, () => inVirtualTime({}, memberOf))
 
+test('a long line of transactions ends within 70 s of an outage', OPTIONS, () =>
+  simulate({ faults: [], seeds: '1..2' }, async (sim) => {
+    const db = sim.connect()
+    const raise = () => db.transaction(async (tx) => tx.put('total', String(Number((await tx.get('total')) ?? 0) + 1)))
+    const calls = Array.from({ length: 30 }, raise)
+    await Promise.any(calls)
+    await sleep(50)
+    for (const node of sim.nodes.slice(1)) node.kill()
+    const startMs = performance.now()
+    const failures = (await Promise.allSettled(calls)).filter(({ status }) => status === 'rejected')
+    expect(failures.length).toBeGreaterThan(10)
+    expect(performance.now() - startMs).toBeLessThan(70_000)
+  }),
+)
+
 test('open() tells the truth', OPTIONS, async () => {
   const location = scratchDirectory()
   await inRealTime(2, () => ({ create: () => open(location), outages: [] }))

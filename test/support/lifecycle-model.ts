@@ -59,6 +59,8 @@ const STEPS = 40
 const STRIKES = ['close', 'close and open', 'open', 'sublevel', 'abort', 'abort all', 'outage'] as const
 /** How long `close()` may take after the last call. A client also takes leave of its cluster. */
 const CLOSE_MS = 2_000
+/** How long a line stands still in an outage: one holder overruns its 8 s, and the next one fails. */
+const LINE_MS = 8_000 + 30_000
 const CLOSED_CODES = /^LEVEL_(DATABASE|ITERATOR|BATCH|SNAPSHOT)_NOT_OPEN$/
 const ROLLED_BACK = Object.assign(new Error('roll back'), { code: 'ROLLED_BACK' })
 
@@ -232,7 +234,10 @@ class Application {
 
   async #allEnded(): Promise<void> {
     while (this.#pending.size > 0) {
+      const { length } = this.#history.calls
       if (await within(2 * this.#target.deadlineMs, Promise.race(this.#pending))) continue
+      // A repeat makes several calls in a row.
+      if (this.#history.calls.length > length) continue
       const names = this.#history.calls.flatMap(({ name, outcome }) => (outcome ? [] : name))
       this.#history.note(`statuses: ${[this.#db, ...this.#sublevels].map(({ status }) => status).join(', ')}`)
       this.#history.fault(`these calls never ended: ${names.join(', ')}`)
@@ -359,7 +364,7 @@ class Application {
       const sinceMs = changesStatus(call) || !wasOpen ? Math.max(stepMs, this.#statusChangedMs) : stepMs
       if (changesStatus(call)) this.#statusChangedMs = call.endMs
       const [tookMs, lateMs] = [call.endMs - sinceMs, call.endMs - abortedMs].map(Math.round)
-      if (tookMs! > deadlineMs) history.fault(`${call.name} took ${tookMs} ms`)
+      if (tookMs! > deadlineMs + this.#lineMsOf(call)) history.fault(`${call.name} took ${tookMs} ms`)
       if (lateMs! > atOnceMs) history.fault(`${call.name} ended ${lateMs} ms after its abort`)
     }
     if (hasSignal) {
@@ -373,6 +378,13 @@ class Application {
     )
     this.#inBackground(ended)
     return { ...running, ended }
+  }
+
+  /** The time that a transaction may have waited for others that write one of its keys. */
+  #lineMsOf(call: Call): number {
+    const isRival = (other: Call): boolean =>
+      other !== call && other.end > call.start && [...other.writes.keys()].some((key) => call.writes.has(key))
+    return isTransaction(call) && this.#history.calls.filter(isTransaction).some(isRival) ? LINE_MS : 0
   }
 
   #within<Result>(running: Running, run: () => Result): Result {
@@ -582,6 +594,8 @@ function writesOf(kind: string, operations: readonly Operation[]): Entries {
 }
 
 const changesStatus = ({ name }: Call): boolean => /open\(\)|close\(\)/.test(name)
+
+const isTransaction = ({ name }: Call): boolean => /^#\d+ transaction/.test(name)
 
 const storedValueOf = (level: LevelName, value: unknown): string | undefined =>
   value === undefined ? undefined : LEVELS[level].encode(value)
