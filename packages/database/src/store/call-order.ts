@@ -14,6 +14,9 @@ import { SortedMap } from '@cordillera/router'
  * - An `update` waits like a write, and holds its key until it completes.
  *
  * Later holds do not delay a write, so reads cannot starve it. Nothing waits for a plain write.
+ *
+ * A `clear` or a line of updates may outlast any deadline. So each hold passes the time of its
+ * latest progress on to the calls that wait for it, and those pass it on to their own waiters.
  */
 export class CallOrder {
   readonly #reads = new KeyHolds()
@@ -43,9 +46,9 @@ export class CallOrder {
    * Calls `start` like {@link whenFree}. If `mayShare`, it does not wait for the latest updates of
    * the key unless a write does, so the caller must keep those in order.
    */
-  beginUpdate(key: Key, mayShare: boolean, start: () => void): KeyHold {
+  beginUpdate(key: Key, mayShare: boolean, start: Waiter): KeyHold {
     const joins = mayShare && this.#updates.get(key)?.waiters === undefined
-    const wait = this.#waitFor([key], { skipsUpdates: joins }, start)
+    const wait = this.#waitFor([key], { skipsUpdates: joins }, (movedAtMs) => start(noteProgress(hold, movedAtMs)))
     const hold = this.#updates.begin(key)
     wait.begin()
     return hold
@@ -67,7 +70,7 @@ export class CallOrder {
 
   endSpan(hold: SpanHold): void {
     if (!this.#spans.delete(hold)) return
-    for (const waiter of hold.waiters) waiter()
+    for (const waiter of hold.waiters) waiter(NEVER)
   }
 
   isFree(key: Key): boolean {
@@ -77,11 +80,11 @@ export class CallOrder {
   }
 
   /** Calls `start` once the current holds on `keys` have ended, possibly synchronously. */
-  whenFree(keys: Iterable<Key>, start: () => void, skipped: Skipped = {}): void {
+  whenFree(keys: Iterable<Key>, start: Waiter, skipped: Skipped = {}): void {
     this.#waitFor(keys, skipped, start).begin()
   }
 
-  #waitFor(keys: Iterable<Key>, skipped: Skipped, start: () => void): Wait {
+  #waitFor(keys: Iterable<Key>, skipped: Skipped, start: Waiter): Wait {
     const { skipsUpdates, lastClear = this.#clearsBegun, onClear } = skipped
     const wait = newWait(start)
     const spans = new Set<SpanHold | ClearHold>()
@@ -105,8 +108,8 @@ export class CallOrder {
    * Calls `run` once the current holds in `[start, end)` have ended, possibly synchronously. The new
    * hold must not end before that.
    */
-  beginClear(start: Key, end: Key, run: () => void): ClearHold {
-    const wait = newWait(run)
+  beginClear(start: Key, end: Key, run: Waiter): ClearHold {
+    const wait = newWait((movedAtMs) => run(noteProgress(hold, movedAtMs)))
     for (const hold of [...this.#reads.values(), ...this.#updates.values()]) {
       if (hold.key >= start && hold.key < end) wait.for(waitersOf(hold))
     }
@@ -118,7 +121,7 @@ export class CallOrder {
       this.#addPiece(earlier.hold, earlier.start, start)
       this.#addPiece(earlier.hold, end, earlier.end)
     }
-    const hold: ClearHold = { number: ++this.#clearsBegun, starts: [], waiters: [] }
+    const hold: ClearHold = { number: ++this.#clearsBegun, starts: [], waiters: [], movedAtMs: NEVER }
     this.#addPiece(hold, start, end)
     wait.begin()
     return hold
@@ -128,7 +131,7 @@ export class CallOrder {
     for (const start of hold.starts) {
       if (this.#clearOf(start)?.hold === hold) this.#clears = this.#clears.with(start, undefined)
     }
-    for (const waiter of hold.waiters) waiter()
+    for (const waiter of hold.waiters) waiter(hold.movedAtMs)
   }
 
   #clearOf(key: Key): ClearPiece | undefined {
@@ -141,6 +144,21 @@ export class CallOrder {
     hold.starts.push(start)
     this.#clears = this.#clears.with(start, { start, end, hold })
   }
+}
+
+const NEVER = Number.NEGATIVE_INFINITY
+
+/** Gets the time at which a call that it has waited for last made progress. */
+type Waiter = (movedAtMs: number) => void
+
+interface Progress {
+  movedAtMs: number
+}
+
+/** Returns the time of the hold's latest progress. */
+export function noteProgress(hold: Progress, atMs: number): number {
+  hold.movedAtMs = Math.max(hold.movedAtMs, atMs)
+  return hold.movedAtMs
 }
 
 /** The holds that a write does not wait for, because their calls may be waiting for it. */
@@ -163,7 +181,7 @@ class KeyHolds extends Map<Key, KeyHold> {
       former.open++
       return former
     }
-    const hold: KeyHold = { key, open: 1, waiters: undefined, next: undefined }
+    const hold: KeyHold = { key, open: 1, waiters: undefined, next: undefined, movedAtMs: NEVER }
     this.set(key, hold)
     if (former === undefined) return hold
     // A later write must wait for both holds.
@@ -176,51 +194,54 @@ class KeyHolds extends Map<Key, KeyHold> {
   end(first: KeyHold): void {
     for (let hold: KeyHold | undefined = first; hold !== undefined && --hold.open === 0; hold = hold.next) {
       if (this.get(hold.key) === hold) this.delete(hold.key)
-      if (hold.waiters !== undefined) for (const waiter of hold.waiters) waiter()
+      if (hold.next !== undefined) noteProgress(hold.next, hold.movedAtMs)
+      if (hold.waiters !== undefined) for (const waiter of hold.waiters) waiter(hold.movedAtMs)
     }
   }
 }
 
 /** Calls on one key share a hold until a write waits for it. Later calls start a new one. */
-export interface KeyHold {
+export interface KeyHold extends Progress {
   readonly key: Key
   open: number
-  waiters: (() => void)[] | undefined
+  waiters: Waiter[] | undefined
   /** The key's next hold, which counts this one as open. */
   next: KeyHold | undefined
 }
 
 export interface SpanHold extends KeySpan {
-  readonly waiters: (() => void)[]
+  readonly waiters: Waiter[]
 }
 
-export interface ClearHold {
+export interface ClearHold extends Progress {
   /** Counts from 1, in the order of the calls. */
   readonly number: number
   /** The starts of its pieces, including those that later calls have taken over. */
   readonly starts: Key[]
-  readonly waiters: (() => void)[]
+  readonly waiters: Waiter[]
 }
 
 interface ClearPiece extends KeySpan {
   readonly hold: ClearHold
 }
 
-function waitersOf(hold: KeyHold): (() => void)[] {
+function waitersOf(hold: KeyHold): Waiter[] {
   hold.waiters ??= []
   return hold.waiters
 }
 
 interface Wait {
-  for(waiters: (() => void)[]): void
+  for(waiters: Waiter[]): void
   begin(): void
 }
 
 /** Uses callbacks, not promises, so that writes that wait for one hold start in call order. */
-function newWait(start: () => void): Wait {
+function newWait(start: Waiter): Wait {
   let open = 1
-  const begin = (): void => {
-    if (--open === 0) start()
+  let latestMs = NEVER
+  const begin = (movedAtMs = NEVER): void => {
+    latestMs = Math.max(latestMs, movedAtMs)
+    if (--open === 0) start(latestMs)
   }
   return {
     for: (waiters) => {

@@ -9,7 +9,7 @@ import { coveringSpan, isEmptySpan, type RangeBounds, spanOf } from '../options/
 import { checkWholeNumber, type Staleness } from '../options/read-options.js'
 import { noteWrite } from '../transactions/outer-writes.js'
 import { CANCELLATION, type Cancellable, unlessCancelled } from '../waiting.js'
-import { CallOrder, type ClearHold, type Skipped } from './call-order.js'
+import { CallOrder, type ClearHold, noteProgress, type Skipped } from './call-order.js'
 import { type ClearedStore, clearSpan } from './clear-span.js'
 import {
   type Call,
@@ -51,7 +51,7 @@ type ReadOptions = SnapshotOption & Staleness & WhileLocked & Cancellable
  *
  * The time that a call waits here counts against its deadline. The calls that it waits for began
  * earlier, so they fail first. Only a `clear` or a line of updates can take longer, and their
- * progress restarts the count.
+ * progress restarts the count of the calls that wait for them.
  */
 export class OrderedCalls {
   readonly #opened: () => DatabaseStore
@@ -61,8 +61,6 @@ export class OrderedCalls {
   readonly #order = new CallOrder()
   /** Queued and multi-step operations, which `close` must wait for. */
   readonly #pending = new Set<Promise<unknown>>()
-  /** When a `clear`, or an update that a write waits for, last made progress. */
-  #movedAtMs = Number.NEGATIVE_INFINITY
   #isOutOfOrder = false
 
   /**
@@ -144,14 +142,12 @@ export class OrderedCalls {
     const order = this.#order
     const clock = this.#clockOf()
     const calledAtMs = clock.now()
-    const hold = order.beginUpdate(key, !this.#isInTransaction, () => start(Math.max(calledAtMs, this.#movedAtMs)))
+    const hold = order.beginUpdate(key, !this.#isInTransaction, (movedAtMs) => start(Math.max(calledAtMs, movedAtMs)))
     const lastClear = order.clearsBegun
     return {
       afterEarlierReads: (keys, onClear) =>
-        new Promise((resolve) => order.whenFree(keys, resolve, { skipsUpdates: true, lastClear, onClear })),
-      noteProgress: () => {
-        if (hold.waiters !== undefined) this.#movedAtMs = clock.now()
-      },
+        new Promise((resolve) => order.whenFree(keys, () => resolve(), { skipsUpdates: true, lastClear, onClear })),
+      noteProgress: () => noteProgress(hold, clock.now()),
       end: () => order.endUpdate(hold),
     }
   }
@@ -164,13 +160,11 @@ export class OrderedCalls {
   ): Promise<Result> {
     const calledAtMs = this.#clockOf().now()
     const written = new Promise<Result>((resolve, reject) => {
-      this.#order.whenFree(keys, () => write(this.#callSince(calledAtMs, cancellation)).then(resolve, reject), skipped)
+      const start = (movedAtMs: number) =>
+        write({ sinceMs: Math.max(calledAtMs, movedAtMs), cancellation }).then(resolve, reject)
+      this.#order.whenFree(keys, start, skipped)
     })
     return this.track(unlessCancelled(cancellation, written))
-  }
-
-  #callSince(calledAtMs: number, cancellation: Cancellation | undefined): Call {
-    return { sinceMs: Math.max(calledAtMs, this.#movedAtMs), cancellation }
   }
 
   track<Result>(call: Promise<Result>): Promise<Result> {
@@ -246,10 +240,10 @@ export class OrderedCalls {
     if (isEmptySpan(span)) return
     const { reverse, limit, [CANCELLATION]: cancellation } = options
     const calledAtMs = store.clock.now()
-    const call = (): Call => this.#callSince(calledAtMs, cancellation)
     let hold!: ClearHold
+    const call = (): Call => ({ sinceMs: Math.max(calledAtMs, hold.movedAtMs), cancellation })
     const free = new Promise<void>((resolve) => {
-      hold = this.#order.beginClear(span.start, span.end, resolve)
+      hold = this.#order.beginClear(span.start, span.end, () => resolve())
     })
     // An earlier snapshot would show the keys that earlier calls of `clear` are deleting.
     await free
@@ -257,7 +251,7 @@ export class OrderedCalls {
     const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot(undefined, held, call()))
     try {
       const version = () => snapshot.version(cancellation)
-      await clearSpan(this.#forClear(store, call), { span, reverse, limit, held, version })
+      await clearSpan(this.#forClear(store, hold, call), { span, reverse, limit, held, version })
     } finally {
       this.#order.endClear(hold)
       await snapshot.close()
@@ -265,16 +259,16 @@ export class OrderedCalls {
   }
 
   /** Each step of a `clear` gets the time that is left since the last one succeeded. */
-  #forClear(store: DatabaseStore, call: () => Call): ClearedStore {
-    const noteProgress = <Result>(result: Result): Result => {
-      this.#movedAtMs = store.clock.now()
+  #forClear(store: DatabaseStore, hold: ClearHold, call: () => Call): ClearedStore {
+    const onSuccess = <Result>(result: Result): Result => {
+      noteProgress(hold, store.clock.now())
       return result
     }
     return {
       checkWritable: async (span) => store.checkWritable?.(span, call()),
       splitByRange: (span) => store.splitByRange(span),
-      scan: (plan) => store.scan(plan, call()).then(noteProgress),
-      write: (operations) => store.write(operations, undefined, call()).then(noteProgress),
+      scan: (plan) => store.scan(plan, call()).then(onSuccess),
+      write: (operations) => store.write(operations, undefined, call()).then(onSuccess),
     }
   }
 
