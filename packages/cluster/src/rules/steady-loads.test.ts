@@ -26,3 +26,16 @@ it('follows at once when all ranges speed up', () => {
 it('follows at once when a fraction falls to less than half', () => {
   expect(afterCalm(200, 1_800)[0]).toBe(200)
 })
+
+it('leaves a steady load as it is while limits begin and end', () => {
+  const steady = new SteadyLoads()
+  // Writes take more CPU time than reads, so a CPU limit gives the ranges other fractions.
+  const rates = [{ readsPerSec: 1_000 }, { readsPerSec: 1_000, writesPerSec: 200 }]
+  const picture = smallPicture({ nodes: [''], ranges: rates.map((rate) => ({ on: [1], ...rate })) })
+  for (let second = 0; second < 300; second++) {
+    const limits = second >= 100 && second < 200 ? (['cpu'] as const) : []
+    const nodes = picture.nodes.map((node) => ({ ...node, limits }))
+    const smoothed = steady.smooth({ ...picture, nodes, nowMs: NOW_MS + 1_000 * second })
+    expect(smoothed.map(({ readsPerSec }) => Math.round(readsPerSec))).toEqual([1_000, 1_000])
+  }
+})

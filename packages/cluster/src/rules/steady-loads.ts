@@ -50,8 +50,8 @@ export class SteadyLoads {
 
   smooth({ ranges, nodes, nowMs }: Pick<ClusterPicture, 'ranges' | 'nodes' | 'nowMs'>): RangePicture[] {
     const limits = limitsOf(nodes).join()
-    const sizeOf = limits === 'cpu' ? cpuTimeOf : activityOf
-    const total = ranges.reduce((sum, range) => sum + sizeOf(range), 0)
+    const fractionOf = fractionsUnder(limits, ranges)
+    const formerFractionOf = limits === this.#limits ? fractionOf : fractionsUnder(this.#limits, ranges)
     const former = this.#averages
     const elapsedMs = nowMs - this.#atMs
     // A new limit has its own half minute of evidence.
@@ -63,7 +63,7 @@ export class SteadyLoads {
     /** The lasting part of the load of the range that was split last. Its right half comes next. */
     let splitPart = 1
     const smoothed = ranges.map((range) => {
-      const latest = total === 0 ? 0 : sizeOf(range) / total
+      const latest = fractionOf(range)
       if (latest === 0) return range
       const { rangeId, epoch } = range.descriptor
       const { version } = epoch
@@ -71,12 +71,11 @@ export class SteadyLoads {
       const known = former.get(rangeId) ?? { version, sinceMs: nowMs, fraction: 0, lastingFraction: 0 }
       const isReshaped = known.version !== version || (isYoung && known.fraction === 0)
       if (known.version !== version) splitPart = Math.min(1, known.lastingFraction / known.fraction)
-      const restarts =
-        isReshaped || isYoung || latest > known.fraction * JUMP_FACTOR || latest < known.fraction / JUMP_FACTOR
+      // Other limits may measure the same load differently.
+      const average = known.fraction * (latest / (formerFractionOf(range) || latest))
+      const restarts = isReshaped || isYoung || latest > average * JUMP_FACTOR || latest < average / JUMP_FACTOR
       const sinceMs = restarts ? nowMs : known.sinceMs
-      const fraction = restarts
-        ? latest
-        : blend(known.fraction, latest, elapsedMs, Math.min(WINDOW_MS, nowMs - sinceMs))
+      const fraction = restarts ? latest : blend(average, latest, elapsedMs, Math.min(WINDOW_MS, nowMs - sinceMs))
       const lastingBefore = isReshaped ? splitPart * latest : known.lastingFraction
       const lastingFraction = isWatching ? blend(lastingBefore, latest, elapsedMs, LASTING_MS) : latest
       this.#averages.set(rangeId, { version, sinceMs, fraction, lastingFraction })
@@ -86,6 +85,13 @@ export class SteadyLoads {
     this.isLoadNew = newFraction > NEW_FRACTION_MAX
     return smoothed
   }
+}
+
+/** Returns a function that gives a range's fraction of all requests, as these limits measure it. */
+function fractionsUnder(limits: string, ranges: readonly Rates[]): (range: Rates) => number {
+  const sizeOf = limits === 'cpu' ? cpuTimeOf : activityOf
+  const total = ranges.reduce((sum, range) => sum + sizeOf(range), 0)
+  return (range) => (total === 0 ? 0 : sizeOf(range) / total)
 }
 
 /** Large values would hide the many small requests that keep a CPU busy. */

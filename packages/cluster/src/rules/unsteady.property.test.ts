@@ -12,6 +12,8 @@ const weathers = fc.constantFrom(...WEATHERS)
 const EXAMPLES: [number, Weather][] = [
   // Once the limit had ended, transfers for leader counts filled the link again.
   [2113835670, 'steady'],
+  // The end of a CPU limit distorted the averaged loads, and the moves that followed brought it back.
+  [100364592, 'steady'],
 ]
 
 test('every forecast completes, whatever the mix of each range', () => {
