@@ -148,7 +148,7 @@ export class CallOrder {
 
 const NEVER = Number.NEGATIVE_INFINITY
 
-/** Gets the time at which a call that it has waited for last made progress. */
+/** Is told when the calls that held it up last made progress. */
 type Waiter = (movedAtMs: number) => void
 
 interface Progress {

@@ -53,3 +53,22 @@ it('progress reaches a write through a call that makes none itself', async () =>
   }
   expect(await deadlineDelayMs(earlier)).toBe(20_000)
 })
+
+it('an update whose hook adds a key gets the time of the clear that holds that key', async () => {
+  const { db, store } = fakeDatabase()
+  await db.put('b', 'old')
+  db.hooks.prewrite.add((_, batch) => void batch.add({ type: 'put', key: 'b', value: 'added' }))
+  const reads = new Deferred()
+  store.readsWaitFor = reads.promise
+  const cleared = clear(db, 'b')
+  await nextTurn()
+  store.readsWaitFor = Promise.resolve()
+  const write = vi.spyOn(store, 'write')
+  const updated = update(db, 'a')
+  await nextTurn()
+
+  store.clock.advance(40_000)
+  reads.resolve()
+  await Promise.all([cleared, updated])
+  expect(write.mock.lastCall).toMatchObject([{ length: 2 }, undefined, { sinceMs: store.clock.now() }])
+})

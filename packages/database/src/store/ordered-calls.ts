@@ -36,8 +36,11 @@ export interface ClearOptions extends Cancellable {
 
 /** The place of one `update` among the calls of its database. */
 export interface UpdateTurn {
-  /** Waits like a write of other keys that was called together with the update. */
-  afterEarlierReads(keys: readonly Key[], onClear: () => void): Promise<void>
+  /**
+   * Waits like a write of other keys that was called together with the update. Resolves with the
+   * time of the latest progress, which restarts the deadline.
+   */
+  afterEarlierReads(keys: readonly Key[], onClear: () => void): Promise<number>
   /** Restarts the deadlines of the writes that wait for the update. */
   noteProgress(): void
   /** Lets later writes of the key start. Call it exactly once. */
@@ -146,7 +149,10 @@ export class OrderedCalls {
     const lastClear = order.clearsBegun
     return {
       afterEarlierReads: (keys, onClear) =>
-        new Promise((resolve) => order.whenFree(keys, () => resolve(), { skipsUpdates: true, lastClear, onClear })),
+        new Promise((resolve) => {
+          const start = (movedAtMs: number): void => resolve(noteProgress(hold, movedAtMs))
+          order.whenFree(keys, start, { skipsUpdates: true, lastClear, onClear })
+        }),
       noteProgress: () => noteProgress(hold, clock.now()),
       end: () => order.endUpdate(hold),
     }

@@ -20,8 +20,8 @@ export interface RoundDeps extends LazyViewDeps<HookedView> {
   readonly store: DatabaseStore
   /** When the calls were made, which starts their deadline. */
   readonly sinceMs: number
-  /** Waits for the earlier reads of the keys that hooks have added. */
-  afterEarlierReads(keys: readonly Key[], onClear: () => void): Promise<void>
+  /** Waits for the earlier reads of the keys that hooks have added. See `UpdateTurn`. */
+  afterEarlierReads(keys: readonly Key[], onClear: () => void): Promise<number>
 }
 
 /** The result of one call. It counts only once the round's write has succeeded. */
@@ -49,7 +49,7 @@ export class UpdateRound {
   readonly #key: Key
   /** Only if a call has a signal. */
   readonly #cancellation: Cancellation | undefined
-  readonly #call: Call
+  #call: Call
   /** True once the latest attempt has come as far as its write. */
   hasTriedToWrite = false
   /** A hook has set the option `sync`. */
@@ -197,7 +197,8 @@ export class UpdateRound {
     const added = mutations.map(({ key }) => key).filter((key) => key !== this.#key)
     if (added.length > 0) {
       const free = this.#deps.afterEarlierReads(added, onClear)
-      await (shared?.race(free) ?? free)
+      const movedAtMs = await (shared?.race(free) ?? free)
+      this.#call = { ...this.#call, sinceMs: Math.max(this.#deps.sinceMs, movedAtMs) }
     }
     this.hasTriedToWrite = true
     if (shared === undefined) return send()
