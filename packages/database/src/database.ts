@@ -50,8 +50,8 @@ import {
 import { LevelError, notInTransaction } from './level/level-error.js'
 import { manifestOf } from './level/manifest.js'
 import { explaining, notOpen, OPEN_FAILURE } from './level/not-open.js'
+import { OpenAttempts } from './level/open-attempts.js'
 import { isMsgpack, withOwnEncodings } from './level/own-encodings.js'
-import { StatusChanges } from './level/status-changes.js'
 import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
 import { checkOnlyOptions, checkOptions, OPTIONS } from './options/call-options.js'
 import { type Idempotent, idempotencyInTransaction } from './options/idempotency.js'
@@ -232,7 +232,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   readonly #deps: DatabaseDeps
   readonly #span: KeySpan
   readonly #calls: OrderedCalls
-  readonly #statusChanges = new StatusChanges(this)
+  readonly #attempts = new OpenAttempts()
   #store: DatabaseStore | undefined
   #updates: Updates | undefined
   #runningTransactions = 0
@@ -656,12 +656,12 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     const { createIfMissing = true, errorIfExists = false, compression } = options
     if (isRemote && (!createIfMissing || errorIfExists))
       throw badRequest('connect() supports neither createIfMissing nor errorIfExists; remove the option')
-    return openStore({ keyspace, createIfMissing, errorIfExists, compression }, this.#statusChanges.beginAttempt())
+    return this.#attempts.run(options, { keyspace, createIfMissing, errorIfExists, compression }, openStore)
   }
 
   /** @internal */
   override open(options?: AbstractOpenOptions): Promise<void> {
-    return this.#statusChanges.open(options, (chosen) => super.open(chosen))
+    return super.open(this.#attempts.onOpen(options))
   }
 
   /**
@@ -669,15 +669,19 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * @internal
    */
   override close(): Promise<void> {
-    const { clock, warnOfWait, scope } = this.#deps
-    if (scope !== undefined) return super.close()
-    const name = this.location || 'a Cordillera connection'
-    const warning = () => `close() of ${name} has waited ${SLOW_CLOSE_MS / 1_000} s for ${this.#whyClosingWaits()}`
-    const timer = warnOfWait && clock.after(SLOW_CLOSE_MS, () => warnOfWait(warning()))
-    return this.#statusChanges.close(
-      () => super.close(),
-      () => timer?.cancel(),
-    )
+    const { clock, warnOfWait } = this.#deps
+    this.#attempts.onClose()
+    if (warnOfWait === undefined) return super.close()
+    const timer = clock.after(SLOW_CLOSE_MS, () => {
+      const name = this.location || 'a Cordillera connection'
+      warnOfWait(`close() of ${name} has waited ${SLOW_CLOSE_MS / 1_000} s for ${this.#whyClosingWaits()}`)
+    })
+    const closing = super.close()
+    const cancel = (): void => timer.cancel()
+    // A passive `open()` only waits for the status to settle. A handler on `closing` would hide an
+    // unhandled rejection, and a derived promise would settle after a queued `open()` has begun.
+    this.open({ passive: true }).then(cancel, cancel)
+    return closing
   }
 
   #whyClosingWaits(): string {
