@@ -180,7 +180,7 @@ export const placementMutants = [
     name: 'preferred-nodes-share-no-load',
     row: '58: a new node gets nothing',
     file: 'packages/cluster/src/rules/projection.ts',
-    find: 'this.areLeadersCrowded = ledLoad > evenLoad',
+    find: 'this.areLeadersCrowded = ledLoad > evenLoad * (1 + ROUNDING)',
     put: 'this.areLeadersCrowded = false',
     test: 'packages/cluster/src/rules/prefer-leaders',
     title: 'come to share the reads',

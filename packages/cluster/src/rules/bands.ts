@@ -119,4 +119,4 @@ export function isWorthwhile(...gains: readonly number[]): boolean {
 }
 
 /** Smaller differences may be rounding errors. */
-const ROUNDING = 1e-9
+export const ROUNDING = 1e-9

@@ -1,5 +1,6 @@
 import { assert, type NodeId, type RangeId } from '@cordillera/base'
 import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { ROUNDING } from './bands.js'
 import { limitsOf } from './bottleneck.js'
 import { type ClusterPicture, diskBytesOf, type NodePicture, type RangePicture, weightOf } from './cluster-picture.js'
 import { isDead, isTrusted } from './contact.js'
@@ -179,7 +180,8 @@ export class Projection {
     const ledLoad = this.areLeadersConfined
       ? loadOf(this.ranges.reduce((sum, { asLeader }) => addUsage(sum, asLeader), NO_USAGE)) / this.leading.length
       : 0
-    this.areLeadersCrowded = ledLoad > evenLoad
+    // The two are equal if a third of the nodes lead and only writes count. Rounding must not decide.
+    this.areLeadersCrowded = ledLoad > evenLoad * (1 + ROUNDING)
     this.meanLoad = Math.max(evenLoad, ledLoad)
   }
 
