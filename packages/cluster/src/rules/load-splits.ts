@@ -116,7 +116,7 @@ function isShortOfCpu({ limits, utilization }: ProjectedNode): boolean {
  * ranges thus follows from the number of nodes alone, and no slow peer or client can raise it.
  */
 function whySmallEnough(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
-  const { rangeSplitEagerly, balanceTolerance } = cluster.picture.settings
+  const { rangeSplitEagerly, balanceTolerance, balanceLoadMinPerSec } = cluster.picture.settings
   const whyWithin = (part: number) => (range.load > part * cluster.meanLoad ? undefined : 'movable-whole')
   if (rangeSplitEagerly) return whyWithin(1 + balanceTolerance)
   const isBeside = (node: ProjectedNode): boolean => cluster.shareHost(node, leader)
@@ -125,6 +125,8 @@ function whySmallEnough(cluster: Projection, range: ProjectedRange, leader: Proj
   // what the leader sends can be shared.
   const isLinkFull = leader.limits.includes('link') || leader.utilization.link >= FULL_UTILIZATION.link
   if (!isLinkFull && countMachines(cluster.trusted) <= range.voters.length) return 'no-room'
+  // Halves this light count as noise. They would merge again, even if that brought the limit back.
+  if (range.load / 2 <= balanceLoadMinPerSec) return 'movable-whole'
   return whyWithin(bytesPartMax(cluster))
 }
 

@@ -14,6 +14,8 @@ const EXAMPLES: [number, Weather][] = [
   [2113835670, 'steady'],
   // The end of a CPU limit distorted the averaged loads, and the moves that followed brought it back.
   [100364592, 'steady'],
+  // A very slow disk split ranges whose halves were light enough to merge without a proof.
+  [1376738932, 'steady'],
 ]
 
 test('every forecast completes, whatever the mix of each range', () => {
@@ -26,7 +28,8 @@ test('every forecast completes, whatever the mix of each range', () => {
       for (const _ of forecast.run());
       expect(forecast.isComplete).toBe(true)
     }),
-    { numRuns: 5 * numRuns },
+    // In the example, rounding decided whether the leaders were crowded, and each move changed that.
+    { numRuns: 5 * numRuns, examples: [[-1131447611]] },
   )
 })
 
