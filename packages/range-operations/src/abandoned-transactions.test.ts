@@ -28,9 +28,10 @@ function stage(nodeId: number) {
   const abort = vi.fn(async () => 'over')
   const running = [transaction.sequence]
   const calls = { canReach: () => true, handle: () => {}, tryAsk: async () => running }
+  const leaders = [{ isUsable: true, descriptor, state: { metadata } }]
   const cleaner = new AbandonedTransactions({
     ...{ nodeId: 1, identity: { incarnation: 2 }, clock, logger: silentLogger, calls },
-    replicas: { awake: () => [{ isUsable: true, descriptor, state: { metadata } }] },
+    replicas: { awake: () => leaders },
     router: { transactions: { steps: { abort } } },
   } as unknown as NodeContext)
   const runRounds = async (seconds: number, beforeEach = (): void => {}): Promise<void> => {
@@ -45,7 +46,15 @@ function stage(nodeId: number) {
   apply({ step: 'lock', transaction, begunAfter: 1, primaryKey: 'a', mutations, secondaryKeys: [] })
   const heartbeat = () => apply({ step: 'stage', transaction })
   heartbeat()
-  return { cleaner, abort, heartbeat, running, runRounds, record: () => metadata.transactions.recordOf(transaction) }
+  return {
+    cleaner,
+    leaders,
+    abort,
+    heartbeat,
+    running,
+    runRounds,
+    record: () => metadata.transactions.recordOf(transaction),
+  }
 }
 
 it('ends the transactions of its own earlier runs without waiting for a round', async () => {
@@ -74,4 +83,14 @@ it.each([
   expect(abort).not.toHaveBeenCalled()
   await runRounds(1, () => hasHeartbeats && heartbeat())
   expect(abort).toHaveBeenCalled()
+})
+
+it('ends the transactions of a client that gave them one id in two ranges, and left', async () => {
+  const { abort, leaders, running, runRounds } = stage(CLIENT_IDS_FROM)
+  const twin = stage(CLIENT_IDS_FROM)
+  twin.heartbeat()
+  leaders.push(...twin.leaders.map((leader) => ({ ...leader, descriptor: { ...leader.descriptor, rangeId: 3 } })))
+  running.pop()
+  await runRounds(4)
+  expect(abort).toHaveBeenCalledTimes(2)
 })

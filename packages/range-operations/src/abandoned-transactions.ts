@@ -102,9 +102,10 @@ export class AbandonedTransactions {
       const { transactions } = replica.state.metadata
       if (replica.isUsable && !transactions.isEmpty) tables.set(replica.descriptor.rangeId, transactions)
     }
-    for (const table of tables.values())
+    for (const [rangeId, table] of tables)
       for (const record of table.records()) {
-        const name = `${idOf(record.transaction)} record`
+        // A client chooses its ids, and may give the same one to records in several ranges.
+        const name = `${idOf(record.transaction)} record in ${rangeId}`
         const seen = see(name, record.transaction, record.secondaryKeys.length + table.heartbeatsOf(record))
         this.#runIfAbandoned(name, seen, table, () => this.#end(record))
       }
