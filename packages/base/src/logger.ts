@@ -14,3 +14,19 @@ export interface Logger {
 export type LogFields = Readonly<Record<string, unknown>>
 
 export const silentLogger: Logger = { debug() {}, info() {}, warn() {}, error() {} }
+
+const internalErrors = new WeakMap<Logger, number>()
+
+/**
+ * Logs and counts an unexpected exception that has cost only a request or a background task. Like
+ * any logged error, it fails a seed of the simulator.
+ */
+export function logInternalError(logger: Logger, error: unknown, fields: LogFields): void {
+  internalErrors.set(logger, countInternalErrors(logger) + 1)
+  logger.error('internal-error', { ...fields, error: String(error), stack: (error as Error | undefined)?.stack })
+}
+
+/** The calls of {@link logInternalError} with this logger. Each node has a logger of its own. */
+export function countInternalErrors(logger: Logger): number {
+  return internalErrors.get(logger) ?? 0
+}

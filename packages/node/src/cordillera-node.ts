@@ -597,7 +597,7 @@ export class CordilleraNode {
     const handlers: PeerHandlers = {
       onGuest: async (body) => (isGreeting(body) ? encodeWelcome(welcome()) : founding.onGuest(body)),
       onRaft: (from, rangeId, message) => replicas.dispatcher.onRaft(from, rangeId, message),
-      onRangeRequest: (_from, request, reply) => replicas.executeForeign(request, reply),
+      onRangeRequest: (_from, request, reply) => replicas.execute(request, reply),
       onSnapshot: (from, message) => replicas.dispatcher.onSnapshot(from, message),
       onAsk: calls.onAsk,
       onLinkUp: (node, incarnation) => this.#onLinkUp(node, incarnation),

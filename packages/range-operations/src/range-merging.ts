@@ -1,4 +1,13 @@
-import { assert, CordilleraError, conflict, type NodeId, type RangeId, sleep, waitAtMost } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  conflict,
+  logInternalError,
+  type NodeId,
+  type RangeId,
+  sleep,
+  waitAtMost,
+} from '@cordillera/base'
 import {
   type AdminCommand,
   areAligned,
@@ -170,9 +179,9 @@ export class RangeMerging {
     }
   }
 
-  /** Coded errors are retried in a later round. */
+  /** A later round tries again. */
   readonly #onError = (error: unknown): void => {
-    if (!(error instanceof CordilleraError)) this.#deps.replicas.onFatal(error)
+    if (!(error instanceof CordilleraError)) logInternalError(this.#deps.logger, error, { task: 'merge' })
   }
 
   async #step(left: Replica, goal: MergeGoal): Promise<Progress> {

@@ -1,5 +1,6 @@
 import {
   CordilleraError,
+  logInternalError,
   type RangeId,
   type ReplicaId,
   SingleFlight,
@@ -49,7 +50,7 @@ export class ReplicaUpkeep {
 
   onRound(): void {
     for (const state of this.#deps.replicas.quarantine.damaged) {
-      this.#replacing.run(state.replicaId, () => this.#quarantine(state)).catch((error) => this.#onError(error))
+      this.#replacing.run(state.replicaId, () => this.#quarantine(state)).catch((error) => this.#onStoreError(error))
     }
     if (!this.#sweeps.isDue(this.#deps.replicas.size)) return
     for (const [rangeId, replicaId] of this.#dead()) {
@@ -143,7 +144,7 @@ export class ReplicaUpkeep {
     }
     logger.info('replica-removed', { rangeId, replicaId })
     // A slow deletion must not delay the checks of other replicas.
-    replicas.lifecycle.destroy(state).catch((error) => this.#onError(error))
+    replicas.lifecycle.destroy(state).catch((error) => this.#onStoreError(error))
   }
 
   /** All known peers may have left the range. Finds its current nodes for the next round. */
@@ -186,9 +187,15 @@ export class ReplicaUpkeep {
     }
   }
 
-  /** Coded errors are retried in a later round. A disk failure stops the store on its own. */
+  /** A later round tries again. A disk failure stops the store on its own. */
   #onError(error: unknown): void {
     if (error instanceof CordilleraError) this.#deps.logger.debug('upkeep-failed', { detail: String(error) })
+    else logInternalError(this.#deps.logger, error, { task: 'check-replicas' })
+  }
+
+  /** For the steps that change this store, which a bug may leave half changed. */
+  #onStoreError(error: unknown): void {
+    if (error instanceof CordilleraError) this.#onError(error)
     else this.#deps.replicas.onFatal(error)
   }
 }

@@ -10,7 +10,7 @@ import {
   type Timer,
   type Version,
 } from '@cordillera/base'
-import { type KeySpan, PREFIXED_KEY_BYTES_MAX, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
+import { type KeySpan, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
 import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { awaitSafePoint, type SafePointDeps } from './await-safe-point.js'
@@ -22,7 +22,7 @@ type MeasuredPart = readonly [start: Key, end: Key, bytes: number]
 type StoredSpansDeps = Pick<NodeContext, 'calls' | 'clock' | 'random' | 'nodes' | 'hurrySafePoint'>
 
 const keySpan = v.pipe(
-  v.object({ start: v.string(), end: v.string() }),
+  v.object({ start: schema.bound, end: schema.bound }),
   v.check(({ start, end }) => start < end),
 )
 
@@ -64,9 +64,7 @@ export const PRESPLIT_WAIT_MS = 30_000
 /** Even a busy cluster splits at this many keys within that time. */
 const PRESPLIT_KEYS_MAX = 256
 const splitKey = v.pipe(
-  v.string(),
-  v.maxLength(PREFIXED_KEY_BYTES_MAX),
-  v.regex(/^[^\u0100-\uffff]*$/),
+  schema.key,
   // The system range must never split.
   v.check((key) => key >= SYSTEM_SPAN.end),
 )

@@ -50,6 +50,7 @@ export {
   holdsPut,
   holdsReservationStep,
   intentMemoryOf,
+  isStorableKey,
   joinBlocks,
   keyOfCommand,
   needsDiskSpace,

@@ -69,7 +69,11 @@ export function abandonLeader(replica: Replica): void {
 
 /** Makes up for a late election timer, once a request or a candidate needs a leader. */
 export function abandonSilentLeader(replica: Replica): void {
-  if (replica.hasLateTimer && !replica.isConnected(replica.core.leader)) abandonLeader(replica)
+  try {
+    if (replica.hasLateTimer && !replica.isConnected(replica.core.leader)) abandonLeader(replica)
+  } catch (error) {
+    replica.onFailed(error)
+  }
 }
 
 /** The number of connected, healthy voters that precede this node in the descriptor. */

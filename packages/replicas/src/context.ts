@@ -6,7 +6,7 @@ import type { ReplicaState } from '@cordillera/storage'
 import type { AgedTimestamps } from './aged-timestamps.js'
 import type { Elections } from './elections.js'
 import type { PiggybackedTimestamps } from './piggybacked-timestamps.js'
-import type { Proposals } from './proposals.js'
+import type { Proposals, ReplyTo } from './proposals.js'
 import type { Confirmations } from './reads/confirmations.js'
 import type { RecentGets } from './recent-gets.js'
 import type { ReplicasCounts, ReplicasOptions } from './replicas-options.js'
@@ -50,7 +50,10 @@ export interface ReplicaContext {
   onApplied(last: Entry, count: number): void
   onRangeChanged(change: RangeChange): void
   onUnreadable(error: CordilleraError): RefusedReply['reason']
+  /** Stops the replica after an exception that may have left it half changed. */
   onFailed(error: unknown): void
+  /** Fails one request after an exception that has changed no replicated state. */
+  onRequestFailed(error: unknown, reply: ReplyTo): void
 }
 
 /** Why a descriptor has changed. `right` is the local replica that was split off or merged in. */

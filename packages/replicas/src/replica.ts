@@ -2,6 +2,7 @@ import {
   CordilleraError,
   type Key,
   type LogIndex,
+  logInternalError,
   NO_BYTES,
   type NodeId,
   type ReplicaId,
@@ -32,9 +33,18 @@ import {
   type VersionedValue,
   WriteBlockBuilder,
 } from '@cordillera/ranges'
-import type { Asker, GetsRequest, RangeRequest, RefusedReply, TermsRequest, WriteRequest } from '@cordillera/rpc'
+import {
+  type Asker,
+  type GetsRequest,
+  type RangeRequest,
+  REFUSED_INTERNAL,
+  type RefusedReply,
+  type TermsRequest,
+  type WriteRequest,
+} from '@cordillera/rpc'
 import type { GroupLog, ReplicaState } from '@cordillera/storage'
 import { answerTimestamps, type LeadershipCheck, type SystemRange } from '@cordillera/timestamps'
+import { checkProposal } from './check-proposal.js'
 import { CommittedEntries } from './committed-entries.js'
 import type { RangeChange, ReplicaContext, StoreContext } from './context.js'
 import { LeaderWrites } from './leader-writes.js'
@@ -273,8 +283,16 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     return this.#writes.isEmpty && this.proposals.size === 0 && this.#reads.size === 0
   }
 
-  /** Calls `reply` exactly once, possibly before returning. A write's block must be well-formed. */
+  /** Calls `reply` exactly once, possibly before returning. */
   execute(request: ReplicaRequest, reply: ReplyTo): void {
+    try {
+      this.#execute(request, reply)
+    } catch (error) {
+      this.onRequestFailed(error, reply)
+    }
+  }
+
+  #execute(request: ReplicaRequest, reply: ReplyTo): void {
     const refusal = this.#decideRefusal(request)
     if (refusal !== undefined) {
       reply(this.refused(refusal))
@@ -350,14 +368,26 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   #write(request: WriteRequest, reply: ReplyTo): void {
+    checkProposal(request)
     if (this.#meetsOnlyClosedIntents(request)) {
       reply({ kind: 'written', outcomes: new Array<number>(request.count).fill(OUTCOME_LOCKED) })
       return
     }
-    const block: PendingBlock = { block: request.block, count: request.count, reply }
+    let isAnswered = false
+    const done: ReplyTo = (answer) => {
+      isAnswered = true
+      reply(answer)
+    }
+    const block: PendingBlock = { block: request.block, count: request.count, reply: done }
     const first = this.shared.piggybacked.onArrived(request)
-    if (first === 0) this.#writes.add(block)
-    else this.#writes.addWithTimestamps(block, first)
+    try {
+      if (first === 0) this.#writes.add(block)
+      else this.#writes.addWithTimestamps(block, first)
+    } catch (error) {
+      // The block may be in the log already. A replica that fails answers only what it has queued.
+      this.onFailed(error)
+      if (!isAnswered) reply({ kind: 'unknown' })
+    }
   }
 
   /** Blocked writers poll. Answering them here saves a log entry per poll. */
@@ -450,22 +480,24 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     if (this.core.hasReady()) this.markDirty()
   }
 
+  /** Throws like {@link checkProposal}. */
   proposeChanges(changes: readonly ReplicaChange[]): ProposeResult<ChangeRefusal> {
     if (this.#closed || isFrozen(this.descriptor)) return { kind: 'refused', reason: 'not-leader', leader: 0 }
-    const bytes = encodeReplicaChanges(changes, ENTRY_HEADER_BYTES, this.shared.protocol.current)
-    const result = this.core.proposeChange(stepsOf(changes), bytes)
+    const entry = encodeReplicaChanges(changes, ENTRY_HEADER_BYTES, this.shared.protocol.current)
+    checkProposal({ kind: 'change', entry })
+    const result = this.core.proposeChange(stepsOf(changes), entry)
     if (result.kind === 'proposed') this.markDirty()
     return result
   }
 
   /**
    * Replies `written` if the command took effect, `epoch-mismatch` if the range has changed so that
-   * it had none, and otherwise as for a write.
+   * it had none, and otherwise as for a write. Throws like {@link checkProposal}.
    */
   proposeAdmin(command: AdminCommand, reply: ReplyTo): void {
-    const result = this.#closed
-      ? undefined
-      : this.core.propose(encodeAdminCommand(command, ENTRY_HEADER_BYTES, this.shared.protocol.current), 'admin')
+    const entry = encodeAdminCommand(command, ENTRY_HEADER_BYTES, this.shared.protocol.current)
+    checkProposal({ kind: 'admin', entry })
+    const result = this.#closed ? undefined : this.core.propose(entry, 'admin')
     if (result?.kind !== 'proposed') {
       reply(this.refused(result?.reason === 'overloaded' ? 'overloaded' : 'not-leader'))
       return
@@ -561,6 +593,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   propose(version: Version, key: Key, value: Uint8Array, onEnd: (isApplied: boolean) => void): void {
     const block = new WriteBlockBuilder(this.descriptor.epoch.version).put(0, key, value).take()
+    checkProposal({ kind: 'write', block, count: 1 })
     const reply: ReplyTo = ({ kind }) => {
       if (kind !== 'unknown') onEnd(kind === 'written')
     }
@@ -607,6 +640,11 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   onFailed(error: unknown): void {
     this.#host.quarantine.onFailed(this, error)
+  }
+
+  onRequestFailed(error: unknown, reply: ReplyTo): void {
+    logInternalError(this.shared.logger, error, { rangeId: this.descriptor.rangeId })
+    reply(REFUSED_INTERNAL)
   }
 
   /** Once it applies an entry of its own term, a leader has every earlier commit (thesis 6.4). */

@@ -68,21 +68,6 @@ describe('Replicas', () => {
     ])
   })
 
-  it('rejects a malformed block without logging it', async () => {
-    const stores = await Stores.open(1, 1)
-    await stores.untilLed()
-    const descriptor = stores.descriptors[1]!
-    const { replicas, log } = stores.leaderOf(descriptor.rangeId)!
-    await stores.pass(500)
-    const before = log.stats.entries
-    const request = { kind: 'write' as const, rangeId: descriptor.rangeId, count: 1, block: Uint8Array.of(1, 1, 9, 9) }
-    const replies: RangeReply[] = []
-    expect(() => replicas.executeForeign(request, (reply) => replies.push(reply))).toThrow(CordilleraError)
-    await stores.pass(500)
-    expect(replies).toEqual([])
-    expect(log.stats.entries).toBe(before)
-  })
-
   it('quiesces when idle, and wakes on a write or a lost link', async () => {
     const stores = await Stores.open(3, 8)
     await stores.untilLed()

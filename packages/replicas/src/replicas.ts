@@ -1,13 +1,15 @@
-import { type NodeId, type RangeId, type ReplicaId, Rest, sleep, type Timer, TokenBucket } from '@cordillera/base'
 import {
-  checkWriteBlock,
-  type Descriptor,
-  decodeWriteBlock,
-  keyOfCommand,
-  SYSTEM_RANGE_ID,
-  spanContains,
-} from '@cordillera/ranges'
-import type { RangeRequest, WriteRequest } from '@cordillera/rpc'
+  logInternalError,
+  type NodeId,
+  type RangeId,
+  type ReplicaId,
+  Rest,
+  sleep,
+  type Timer,
+  TokenBucket,
+} from '@cordillera/base'
+import { type Descriptor, decodeWriteBlock, keyOfCommand, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
+import { type GetsRequest, type RangeRequest, REFUSED_INTERNAL, type WriteRequest } from '@cordillera/rpc'
 import { AgedTimestamps } from './aged-timestamps.js'
 import { abandonSilentLeader, Campaigns } from './campaigns.js'
 import type { StoreContext } from './context.js'
@@ -182,12 +184,6 @@ export class Replicas {
     for (const { state } of this.registry.quarantined.values()) yield state.descriptor
   }
 
-  /** Executes a request from another process. Throws `CORRUPT` for a malformed block. */
-  executeForeign(request: RangeRequest, reply: ReplyTo): void {
-    if (request.kind === 'write') checkWriteBlock(request.block)
-    this.execute(request, reply)
-  }
-
   /** Calls `reply` exactly once, possibly before returning. Only clients have a `user`. */
   execute(request: RangeRequest, reply: ReplyTo, user?: string): void {
     if (request.kind === 'terms') {
@@ -198,31 +194,40 @@ export class Replicas {
     // The node reads the system range as a routine, and that must not keep it from resting.
     if (request.rangeId !== SYSTEM_RANGE_ID || request.kind === 'write') this.#rest.wake()
     if (this.#shared.phase === 'draining') this.#lastRequestAt = this.#shared.clock.now()
+    let hasFailed = false
+    const done: ReplyTo = (answer) => {
+      try {
+        if (!hasFailed) reply(answer)
+      } catch (error) {
+        // A replica replies in the middle of its work, which the caller's bug must not interrupt.
+        this.#onRequestFailed(request, error)
+      }
+    }
+    try {
+      this.#run(request, done, user)
+    } catch (error) {
+      this.#onRequestFailed(request, error)
+      done(REFUSED_INTERNAL)
+      hasFailed = true
+    }
+  }
+
+  /** If this throws, the request has changed no replicated state. See decision 0008. */
+  #run(request: ReplicaRequest | GetsRequest, reply: ReplyTo, user: string | undefined): void {
     const replica = this.registry.active.get(request.rangeId)
     if (this.#shared.phase === 'closed') reply({ kind: 'refused', reason: 'closing', leader: 0, descriptors: [] })
     else if (request.kind === 'gets') this.#gets.execute(request, reply)
     else if (replica === undefined) reply(this.registry.refusal(request.rangeId))
     else if (!this.storeMonitor.hasRoomFor(replica, request)) reply(this.storeMonitor.fullReply(request))
-    else this.#run(replica, request, reply, user)
+    else {
+      abandonSilentLeader(replica)
+      if (request.kind === 'write' && replica.core.role === 'leader') this.#write(replica, request, reply, user)
+      else replica.execute(request, reply)
+    }
   }
 
-  /** A replica that throws answers only the requests that it has queued. */
-  #run(replica: Replica, request: ReplicaRequest, reply: ReplyTo, user: string | undefined): void {
-    let isAnswered = false
-    let hasFailed = false
-    const done: ReplyTo = (answer) => {
-      isAnswered = true
-      if (!hasFailed) reply(answer)
-    }
-    try {
-      abandonSilentLeader(replica)
-      if (request.kind === 'write' && replica.core.role === 'leader') this.#write(replica, request, done, user)
-      else replica.execute(request, done)
-    } catch (error) {
-      replica.onFailed(error)
-      hasFailed = true
-      if (!isAnswered) reply({ kind: 'unknown' })
-    }
+  #onRequestFailed({ rangeId, kind }: RangeRequest, error: unknown): void {
+    logInternalError(this.#shared.logger, error, { rangeId, request: kind })
   }
 
   /** The requests and Raft messages that have reached this store. */

@@ -854,7 +854,7 @@ describe('limits', () => {
 
   test('keys and values above their limits are refused', () => {
     const s = setUp()
-    expect(codeOf(s.put('k'.repeat(4096 + 66)))).toBeUndefined()
+    expect(codeOf(s.put(`${'k'.repeat(64)}\x010${'k'.repeat(4096)}`))).toBeUndefined()
     expect(codeOf(s.put('k'.repeat(4096 + 67)))).toBe('KEY_TOO_LARGE')
     expect(codeOf(s.get('k'.repeat(4096 + 67)))).toBe('KEY_TOO_LARGE')
     expect(codeOf(s.delete('k'.repeat(4096 + 67)))).toBe('KEY_TOO_LARGE')

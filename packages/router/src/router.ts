@@ -32,7 +32,7 @@ import { hasValue, type Payload } from './dispatch/batch.js'
 import { Dispatcher, type DispatcherDeps } from './dispatch/dispatcher.js'
 import { Numbering } from './dispatch/numbering.js'
 import { ProtocolGate, type ProtocolGateDeps } from './dispatch/protocol-gate.js'
-import { diskFull, refuseValue, routerClosed } from './dispatch/refusals.js'
+import { diskFull, refusePut, routerClosed } from './dispatch/refusals.js'
 import { StaleReads } from './dispatch/stale-reads.js'
 import { WithdrawablePages, withdrawable, withdrawableWrite } from './dispatch/withdrawal.js'
 import { KeyLines } from './interactive/key-lines.js'
@@ -196,7 +196,7 @@ export class Router {
     isChained = false,
     cancellation?: Cancellation,
   ): void {
-    const refusal = refuseValue(value.length) ?? this.admission.tryBegin(key)
+    const refusal = refusePut(key, value.length) ?? this.admission.tryBegin(key)
     if (refusal === undefined) this.#write(key, value, deadlineMs, done, guard, cancellation, isChained)
     else done(refusal, 0)
   }
@@ -220,7 +220,7 @@ export class Router {
     guard?: WriteGuard,
     cancellation?: Cancellation,
   ): void {
-    const refusal = this.admission.tryBegin(key)
+    const refusal = refusePut(key, 0) ?? this.admission.tryBegin(key)
     const onSum: Done<number> = (error, outcome) => done(error, error ? 0 : counterOf(outcome))
     if (refusal === undefined)
       this.#write(key, step, deadlineMs, step.step === 'add' ? onSum : done, guard, cancellation)

@@ -21,6 +21,7 @@ import {
 import type { PeerHandlers } from './peer-handlers.js'
 import { PeerLinks } from './peer-links.js'
 import type { RangeReply } from './range-call.js'
+import { ServedCalls } from './served-calls.js'
 import { MemoryNetwork, type MemoryTransport } from './testing/memory-network.js'
 
 const CLIENT = CLIENT_IDS_FROM + 3
@@ -100,6 +101,15 @@ it.each<[string, (links: PeerLinks) => void]>([
   ],
 ])('a client that sends %s is disconnected before any handler runs', (_what, say) => {
   say(client)
+  clock.turn()
+  expect(events).toEqual(['up 1', 'down 1'])
+})
+
+it("a bug in reading a client's frame ends only its connection", () => {
+  vi.spyOn(ServedCalls.prototype, 'onRequest').mockImplementationOnce(() => {
+    throw new TypeError('a bug')
+  })
+  client.call(1, read, () => {})
   clock.turn()
   expect(events).toEqual(['up 1', 'down 1'])
 })

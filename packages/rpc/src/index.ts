@@ -8,7 +8,7 @@ export { NameCache, type SlowLookUp } from './name-cache.js'
 export { type PeerHandlers, refusingHandlers } from './peer-handlers.js'
 export { PeerLinks, STUCK_LINKS_MIN } from './peer-links.js'
 export type * from './range-call.js'
-export { DEFERRED } from './range-call.js'
+export { DEFERRED, REFUSED_INTERNAL } from './range-call.js'
 export { DescriptorCache } from './routing/descriptor-cache.js'
 export {
   backoffMs,

@@ -7,8 +7,9 @@ import type { SnapshotMessage } from './snapshot-message.js'
  * Receives messages from other nodes, never from within a send. Only those of one `Stream` keep their
  * order.
  *
- * If a handler throws `CORRUPT`, the connection is dropped. Other coded errors are logged, and all
- * remaining errors go to {@link onFatal}. In those two cases the next record is still delivered.
+ * If a handler throws `CORRUPT`, the connection is dropped. Other coded errors are logged. Any other
+ * exception is a bug: in a range request or a typed call it fails only that request, and in the other
+ * handlers it goes to {@link onFatal}.
  */
 export interface PeerHandlers {
   /** Entries may be kept. They pin at most 8 KiB or twice the size of their append. */
@@ -34,7 +35,7 @@ export interface PeerHandlers {
   onPeerOutdated?(node: NodeId): void
   /** A request from a process that has not joined yet. Coded errors reach the caller. */
   onGuest(body: Uint8Array): Promise<Uint8Array>
-  /** A handler hit a bug, or this release is too old for the cluster. The store must stop. */
+  /** The store must stop: a bug may have left it half changed, or its release is too old. */
   onFatal(error: unknown): void
 }
 

@@ -4,6 +4,8 @@ import {
   type Clock,
   CordilleraError,
   type Incarnation,
+  isClientId,
+  logInternalError,
   type NodeId,
   type OwnProtocol,
   type RangeId,
@@ -487,9 +489,14 @@ export class PeerLink implements RecordSink {
   /** Handles an error from a handler or from decoding a frame. */
   onHandlerError(error: unknown): void {
     const { logger, handlers } = this.#deps
-    if (!(error instanceof CordilleraError)) handlers.onFatal(error)
-    else if (error.code === 'CORRUPT') this.#deps.onBroken(this, `garbage: ${error.message}`)
-    else logger.warn('peer-message-failed', { node: this.node, code: error.code, detail: error.message })
+    if (error instanceof CordilleraError) {
+      if (error.code === 'CORRUPT') this.#deps.onBroken(this, `garbage: ${error.message}`)
+      else logger.warn('peer-message-failed', { node: this.node, code: error.code, detail: error.message })
+    } else if (isClientId(this.node)) {
+      // Apart from its requests, which fail one by one, a client's frames change only its link.
+      logInternalError(logger, error, { node: this.node })
+      this.#deps.onBroken(this, 'internal error')
+    } else handlers.onFatal(error)
   }
 
   /** Ends a record that the peer asked for. Without a limit, it could ask until memory runs out. */

@@ -682,7 +682,7 @@ describe('a typed call', () => {
     expect(reasons[0]).toMatchObject({ code: 'NOT_FOUND', message: 'no such thing' })
     expect(reasons.slice(1)).toMatchObject([{ code: 'INTERNAL' }, { code: 'INTERNAL' }])
     expect(reasons[1].message).not.toContain('secret')
-    expect(b.fatal).toEqual([expect.any(InvariantViolation)])
+    expect(b.fatal).toEqual([])
   })
 
   it('rejects on a timeout, a lost or missing link, and above the limit', async () => {

@@ -259,7 +259,10 @@ export const REFUSAL_REASONS = [
   'unauthenticated', // The client's token has expired or was revoked.
   'memory-full', // A node of the range has no memory for more intents.
   'value-too-large', // The leader has too little memory for a value of this size.
+  'internal', // The request has met a bug, which it would meet on the other replicas too.
 ] as const
+
+export const REFUSED_INTERNAL: RefusedReply = { kind: 'refused', reason: 'internal', leader: 0, descriptors: [] }
 
 /** The request was proposed, but its outcome is unknown. */
 interface UnknownReply {

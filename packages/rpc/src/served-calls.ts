@@ -1,12 +1,5 @@
 import { Buffer } from 'node:buffer'
-import {
-  assert,
-  type CallMemory,
-  CordilleraError,
-  InvariantViolation,
-  type Logger,
-  type NodeId,
-} from '@cordillera/base'
+import { assert, type CallMemory, CordilleraError, type Logger, logInternalError, type NodeId } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { Stream } from './backlog.js'
 import { askCost } from './client-costs.js'
@@ -17,7 +10,7 @@ import { replyBytes, writeReply } from './codec/range-reply-codec.js'
 import { RecordKind } from './codec/record.js'
 import type { LinkPolicy, RequestServer } from './link-policy.js'
 import type { PeerHandlers } from './peer-handlers.js'
-import type { RangeReply, RangeRequest } from './range-call.js'
+import { type RangeReply, type RangeRequest, REFUSED_INTERNAL } from './range-call.js'
 
 export interface CallLimits {
   /** Outstanding range requests. A link serves twice as many. */
@@ -95,9 +88,11 @@ export class ServedCalls implements RequestServer {
     try {
       this.#deps.handlers.onRangeRequest(this.#link.node, request, reply)
     } catch (error) {
-      this.#link.onHandlerError(error)
-      // The handler may have begun the work, and a refusal would promise that it has not.
-      if (!isAnswered) reply({ kind: 'unknown' })
+      const isBug = !(error instanceof CordilleraError)
+      if (isBug) logInternalError(this.#deps.logger, error, { node: this.#link.node, request: request.kind })
+      else this.#link.onHandlerError(error)
+      // The handler may have begun a write, and a refusal would promise that it has not.
+      if (!isAnswered) reply(isBug && request.kind !== 'write' ? REFUSED_INTERNAL : { kind: 'unknown' })
       hasFailed = true
     }
   }
@@ -150,9 +145,8 @@ export class ServedCalls implements RequestServer {
       this.#link.endAnswer()
     } catch (error) {
       if (error instanceof CordilleraError) return this.#failAsk(callId, error)
-      logger.error('peer-ask-failed', { node, method, error: String(error) })
+      logInternalError(logger, error, { node, request: method })
       this.#failAsk(callId, new CordilleraError('INTERNAL'))
-      if (error instanceof InvariantViolation) handlers.onFatal(error)
     } finally {
       this.#asks--
       memory?.close()

@@ -22,7 +22,7 @@ export function command<Request, Reply>(
 const operator: v.GenericSchema<unknown, OperatorRecord> = operatorSchema
 const operatorList = v.object({ fingerprint: v.string(), records: v.array(operator) })
 const explanation = v.object({ kind: v.string(), verdict: v.string(), code: v.string(), detail: v.string() })
-const recovery = v.object({ rangeId: v.number(), acceptDataLoss: v.boolean(), fingerprint: v.optional(v.string()) })
+const recovery = v.object({ rangeId: schema.id, acceptDataLoss: v.boolean(), fingerprint: v.optional(v.string()) })
 const scatter = v.object({ keys: v.pipe(v.array(v.string()), v.readonly()), span: v.exactOptional(schema.span) })
 const ids = v.pipe(v.array(schema.id), v.readonly())
 const brokenLinks = v.pipe(v.array(v.object({ from: schema.id, to: schema.id })), v.readonly())
@@ -41,8 +41,8 @@ export const commands = {
   start: command('start-operator', operatorRequestSchema, operator),
   /** Takes the fingerprint of the caller's last list. The reply is null if that is still current. */
   list: command('list-operators', v.nullable(v.string()), v.nullable(operatorList)),
-  await: command('await-operator', v.object({ operatorId: v.number(), timeoutMs: schema.amount }), operator),
-  cancel: command('cancel-operator', v.number(), operator),
+  await: command('await-operator', v.object({ operatorId: schema.id, timeoutMs: schema.amount }), operator),
+  cancel: command('cancel-operator', schema.id, operator),
   explain: command('explain-range', schema.id, v.array(explanation)),
   stopObstacle: command('stop-obstacle', stopCheck, v.object({ obstacle: v.nullable(v.string()) }), STOP_CHECK_MS),
   scatter: command('scatter', scatter, v.boolean()),

@@ -3,6 +3,7 @@ import {
   CordilleraError,
   type Incarnation,
   type Logger,
+  logInternalError,
   mapLimited,
   type NodeId,
   type RangeId,
@@ -103,7 +104,7 @@ export class Heartbeats {
     this.#beating
       .run(() => this.#beat(isSweep))
       .catch((error) => {
-        if (!(error instanceof CordilleraError)) this.#deps.logger.error('heartbeat-failed', { error: String(error) })
+        if (!(error instanceof CordilleraError)) logInternalError(this.#deps.logger, error, { task: 'heartbeat' })
         this.#driver = 0
       })
   }

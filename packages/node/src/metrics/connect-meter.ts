@@ -25,6 +25,7 @@ const FINAL_REFUSALS: Partial<Record<RefusedReply['reason'], ErrorCode>> = {
   forbidden: 'PERMISSION_DENIED',
   unauthenticated: 'UNAUTHENTICATED',
   'value-too-large': 'VALUE_TOO_LARGE',
+  internal: 'INTERNAL',
 }
 /** The error with which each outcome ends a write. After the other failures, the client retries. */
 const FINAL_OUTCOMES: Record<ReturnType<typeof outcomeKind>, ErrorCode | undefined> = {
@@ -92,7 +93,7 @@ export class ConnectMeter {
     // The client repeats refused gets as reads, whatever the reason was.
     if (code === undefined || request.kind === 'gets') this.#requests.recordRetries(calls)
     else {
-      const isFirstKeyOnly = request.kind === 'read' && (reason === 'damaged' || reason === 'unreadable')
+      const isFirstKeyOnly = request.kind === 'read' && ['damaged', 'unreadable', 'internal'].includes(reason)
       const failed = denied?.filter((i) => canFailCall(steps[i])).length ?? (isFirstKeyOnly ? 1 : calls)
       this.#recordFailed(request.kind, code, durationMs, failed)
     }

@@ -1,4 +1,5 @@
 import type { DiskUse, RebalanceStatus } from '@cordillera/api'
+import { countInternalErrors } from '@cordillera/base'
 import { isOnHold, RESOURCES } from '@cordillera/cluster'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { SpaceLevel, StoreCondition } from '@cordillera/replicas'
@@ -62,6 +63,9 @@ const feedStat = fieldOf(({ watches }) => watches.feed)
  */
 export const NODE_METRICS = [
   counter('log_bytes_total', 'Bytes written to the Raft log', logStat('bytes')),
+  counter('internal_errors_total', 'Bugs in the engine that failed a request or a background task', ({ platform }) =>
+    countInternalErrors(platform.logger),
+  ),
 
   gauge(
     'store_health',

@@ -1,4 +1,12 @@
-import { CordilleraError, ignoreCoded, type Key, type NodeId, type ReplicaId, type Version } from '@cordillera/base'
+import {
+  CordilleraError,
+  ignoreCoded,
+  type Key,
+  logInternalError,
+  type NodeId,
+  type ReplicaId,
+  type Version,
+} from '@cordillera/base'
 import {
   abandonedBy,
   type Descriptor,
@@ -81,12 +89,14 @@ export class RecoveryMonitor {
   }
 
   #send(node: NodeId): void {
-    const { calls, replicas } = this.#deps
+    const { calls, logger } = this.#deps
     const latest = latestOf(this.#known)
     const isCurrent = (this.#acknowledged.get(node) ?? 0) >= latest
     if (node === calls.self || isCurrent || !calls.canReach(node)) return
     const send = () => calls.ask(node, RECOVERIES, this.#known).then(() => this.#acknowledged.set(node, latest))
-    this.#sending.run(node, () => send().catch(ignoreCoded)).catch((error) => replicas.onFatal(error))
+    this.#sending
+      .run(node, () => send().catch(ignoreCoded))
+      .catch((error) => logInternalError(logger, error, { task: 'send-recoveries' }))
   }
 
   #applyToReplicas(): void {
@@ -143,7 +153,7 @@ export class RecoveryMonitor {
     return true
   }
 
-  /** Coded errors are retried in a later round. A disk failure stops the store on its own. */
+  /** Coded errors are retried in a later round. A bug may have left a replica half replaced. */
   #onError(error: unknown): void {
     if (error instanceof CordilleraError) this.#deps.logger.debug('recovery-failed', { detail: String(error) })
     else this.#deps.replicas.onFatal(error)

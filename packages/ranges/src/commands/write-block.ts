@@ -3,13 +3,16 @@ import {
   ByteReader,
   ByteWriter,
   type Key,
+  keyFromBytes,
   type NodeId,
   PROTOCOL_REHEARSAL,
   Protocol,
   type Version,
 } from '@cordillera/base'
 import { malformed } from '../codec.js'
-import { BLOCK_KEYS_MAX, COMMAND_BYTES_MAX, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
+import { ETCD_META_SPAN } from '../data/etcd-value.js'
+import { userKeyBytes } from '../data/keyspace.js'
+import { BLOCK_KEYS_MAX, COMMAND_BYTES_MAX, KEY_BYTES_MAX, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
 import { allocateEntry } from './allocate-entry.js'
 import { splitIdempotency } from './idempotency-record.js'
 import {
@@ -78,6 +81,8 @@ const FLAGS = KIND_MASK | GUARDS
 const BLOCK_LENGTH_BYTES = 4
 const COMMAND_BYTES_MIN = 3
 const NO_STEP = -1
+/** The distance between any two sequence numbers has an encoding, so a leader can drop commands. */
+const SEQUENCE_MAX = 2 ** 52 - 1
 
 /** Builds a block. Keys and values are copied when they are added. */
 export class WriteBlockBuilder {
@@ -194,8 +199,8 @@ export function decodeWriteBlock(block: Uint8Array): WriteBlock {
 }
 
 /**
- * Throws `CORRUPT` unless the block is well-formed. A leader must check this before proposing,
- * because no replica could apply the entry. Puts each transaction step at its position in `steps`.
+ * Throws `CORRUPT` unless every replica can apply the block, and its keys are within their limit.
+ * Puts each transaction step at its position in `steps`.
  */
 export function checkWriteBlock(block: Uint8Array, steps?: (TransactionStep | undefined)[]): WriteBlockHeader {
   const reader = new ByteReader(block)
@@ -207,11 +212,15 @@ export function checkWriteBlock(block: Uint8Array, steps?: (TransactionStep | un
     const flags = readFlags(reader)
     needsState ||= (flags & STATE_GUARDS) !== 0
     sequence = readSequence(reader, sequence)
-    reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
+    const longKey = readKeyIfLong(reader)
     skipGuardFields(reader, flags)
-    if ((flags & KIND_MASK) === PUT) reader.skipBytes(VALUE_BYTES_MAX)
-    else if ((flags & KIND_MASK) === TRANSACTION) {
+    if ((flags & KIND_MASK) === PUT) {
+      checkStorable(longKey)
+      reader.skipBytes(VALUE_BYTES_MAX)
+    } else if ((flags & KIND_MASK) === TRANSACTION) {
       const step = readStep(reader)
+      if (isModify(step)) checkStorable(longKey)
+      if ('mutations' in step) for (const { kind, key } of step.mutations) if (kind === 'put') checkStorable(key)
       needsState ||= header.needsState || readsState(step)
       if ('mutations' in step) keys += step.mutations.length
       if ('secondaryKeys' in step) keys += step.secondaryKeys.length
@@ -224,6 +233,21 @@ export function checkWriteBlock(block: Uint8Array, steps?: (TransactionStep | un
   // Replicas read stored values only for blocks that declare their conditions.
   if (needsState && !header.needsState) throw malformed('write block', 'undeclared conditions')
   return header
+}
+
+/** Skips a key that is too short to exceed the limit, so that a usual put allocates nothing. */
+function readKeyIfLong(reader: ByteReader): Key | undefined {
+  const start = reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
+  return reader.offset - start > KEY_BYTES_MAX ? keyFromBytes(reader.source.subarray(start, reader.offset)) : undefined
+}
+
+function checkStorable(key: Key | undefined): void {
+  if (key !== undefined && !isStorableKey(key)) throw malformed('write block', 'a key is too long')
+}
+
+/** True if a value may be stored at the key. The index of etcd's leases has longer keys than users. */
+export function isStorableKey(key: Key): boolean {
+  return key.length <= KEY_BYTES_MAX || userKeyBytes(key) <= KEY_BYTES_MAX || key.startsWith(ETCD_META_SPAN.start)
 }
 
 /** The key of the command with index `at`, which must exist. */
@@ -432,7 +456,7 @@ export function readFlags(reader: ByteReader): number {
 export function readSequence(reader: ByteReader, before: number): number {
   const zigzag = reader.varint()
   const sequence = before + (zigzag % 2 === 0 ? zigzag / 2 : -(zigzag + 1) / 2)
-  if (sequence < 0 || sequence > Number.MAX_SAFE_INTEGER) throw malformed('write block', 'sequence number out of range')
+  if (sequence < 0 || sequence > SEQUENCE_MAX) throw malformed('write block', 'sequence number out of range')
   return sequence
 }
 

@@ -33,12 +33,8 @@ export class CrowdedScans {
     const { shared, isServing, isClosed } = this.replica
     const startMs = shared.clock.now()
     const { read } = this.queue[0]!
-    try {
-      if (isServing) this.answer(read)
-      else read.reply(this.replica.refused(isClosed ? 'closing' : 'not-ready'))
-    } catch (error) {
-      this.replica.onFailed(error)
-    }
+    if (isServing) this.answer(read)
+    else read.reply(this.replica.refused(isClosed ? 'closing' : 'not-ready'))
     this.queue.shift()
     if (this.queue.length > 0) shared.clock.after(shared.clock.now() - startMs, () => this.#answerNext())
   }

@@ -1,6 +1,13 @@
-import type { Key, LogIndex, RangeId, Timer } from '@cordillera/base'
+import { type Key, type LogIndex, logInternalError, type RangeId, type Timer } from '@cordillera/base'
 import { type Descriptor, SYSTEM_RANGE_ID, type VersionedValue } from '@cordillera/ranges'
-import { type Asker, DEFERRED, type GetsRequest, type RangeReply, REQUEST_GAP_MS } from '@cordillera/rpc'
+import {
+  type Asker,
+  DEFERRED,
+  type GetsRequest,
+  type RangeReply,
+  REFUSED_INTERNAL,
+  REQUEST_GAP_MS,
+} from '@cordillera/rpc'
 import { ReadWindow } from '@cordillera/storage'
 import type { StoreContext } from '../context.js'
 import type { ReplyTo } from '../proposals.js'
@@ -200,8 +207,21 @@ export class NodeGets {
     this.#answer(call)
   }
 
-  /** All look-ups begin in this turn, while their checks hold. The router asks again for the rest. */
   #answer(call: Call): void {
+    try {
+      this.#read(call)
+    } catch (error) {
+      this.#fail(call, error)
+    }
+  }
+
+  #fail({ reply }: Call, error: unknown): void {
+    logInternalError(this.#shared.logger, error, { request: 'gets' })
+    reply(REFUSED_INTERNAL)
+  }
+
+  /** All look-ups begin in this turn, while their checks hold. The router asks again for the rest. */
+  #read(call: Call): void {
     const { keys, rangeOfRow } = call
     const lookUps: (Found | Promise<Found>)[] = []
     let bytes = 0
@@ -213,7 +233,7 @@ export class NodeGets {
       lookUps.push(found)
     }
     if (slowReads === 0) this.#reply(call, lookUps as Found[])
-    else this.#replyAfterSlowReads(call, lookUps, slowReads).catch(this.#shared.onFatal)
+    else this.#replyAfterSlowReads(call, lookUps, slowReads).catch((error) => this.#fail(call, error))
   }
 
   /** Never throws or rejects. If a read fails, the range's own path repeats and reports it. */

@@ -254,12 +254,17 @@ export class ReplicaReads {
 
   #answerNow({ request, reply, decisions }: WaitingRead): void {
     const { state } = this.#replica
-    if (request.kind === 'index') reply({ kind: 'indexed', index: state.appliedIndex })
-    else {
+    if (request.kind === 'index') {
+      reply({ kind: 'indexed', index: state.appliedIndex })
+      return
+    }
+    try {
       const refusal = this.#refusalOf(request)
       if (refusal !== undefined) reply(refusal)
       else if (request.kind === 'outcome') reply(this.#outcomeOf(request))
       else this.#readThroughIntents(request, reply, decisions)
+    } catch (error) {
+      this.#replica.onRequestFailed(error, reply)
     }
   }
 
@@ -315,7 +320,7 @@ export class ReplicaReads {
 
   #askDecisions(intents: readonly Intent[], request: ValuesRequest, reply: ReplyTo, decisions: IntentDecisions): void {
     const lookUps = intents.map((intent) => this.#replica.shared.askOutcome(intent, decisions.at))
-    void Promise.allSettled(lookUps).then((outcomes) => {
+    const resumed = Promise.allSettled(lookUps).then((outcomes) => {
       let isStale = false
       for (const [i, outcome] of outcomes.entries())
         if (outcome.status === 'fulfilled') isStale = decisions.add(intents[i]!.transaction, outcome.value) || isStale
@@ -324,6 +329,7 @@ export class ReplicaReads {
       else if (isStale) this.#addAndAsk(request, reply, decisions)
       else this.#answer({ request, reply, indexMin: 0, decisions })
     })
+    resumed.catch((error) => this.#replica.onRequestFailed(error, reply))
   }
 
   #addAndAsk(request: ValuesRequest, reply: ReplyTo, decisions?: IntentDecisions): void {

@@ -1,4 +1,4 @@
-import type { Key, Version } from '@cordillera/base'
+import { hasCode, type Key, type Version } from '@cordillera/base'
 import { type ScanOverrides, type ScanPage, scanThrough, spanContains, type VersionedValue } from '@cordillera/ranges'
 import type { ReadRequest, ScannedReply, ScanRequest } from '@cordillera/rpc'
 import { isReadFailure, ReadWindow, type StateStore } from '@cordillera/storage'
@@ -27,7 +27,7 @@ export class StoredReads {
 
   read(request: ReadRequest | ScanRequest, reply: ReplyTo, seen?: ScanOverrides): void {
     if (request.kind === 'scan') this.#scan(request, reply, seen)
-    else if (request.at > 0) void this.#readValuesAt(request, reply, seen)
+    else if (request.at > 0) this.#readValuesAt(request, reply, seen).catch((error) => this.#onReadFailed(error, reply))
     else this.readNewest(request, reply, seen)
   }
 
@@ -89,7 +89,7 @@ export class StoredReads {
     }
     Promise.all(lookUps)
       .then(onRead)
-      .catch((error) => this.#replica.onFailed(error))
+      .catch((error) => this.#onReadFailed(error, reply))
   }
 
   async #readValuesAt(request: ReadRequest, reply: ReplyTo, seen?: ScanOverrides): Promise<void> {
@@ -146,8 +146,8 @@ export class StoredReads {
     }
     const read = () => (seen === undefined || seen.size === 0 ? scan(request) : scanThrough(scan, request, seen))
     const scanned = request.isBackground ? shared.stateStore.background.serve(read) : read()
-    scanned.then(
-      (page) => {
+    scanned
+      .then((page) => {
         if (!isIntact) return reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
         // Old versions may have been collected while the scan waited for its turn.
         if (isBelowSafePoint(request, shared.stateStore)) return reply(this.#replica.refused('snapshot-expired'))
@@ -155,9 +155,8 @@ export class StoredReads {
         // Backups and scrubs pass, so no range should split or move for them.
         if (!request.isBackground) this.#replica.counts.readBytes += bytesOf(answer.entries)
         reply(answer)
-      },
-      (error) => this.#onReadFailed(error, reply),
-    )
+      })
+      .catch((error) => this.#onReadFailed(error, reply))
   }
 
   /** Returns the values found so far. The reader gets the error when it asks for the rest. */
@@ -165,10 +164,10 @@ export class StoredReads {
     if (this.#replica.isClosed) reply(this.#replica.refused('closing'))
     else if (found.length > 0) reply({ kind: 'values', values: found })
     else if (isReadFailure(error)) reply(this.#replica.refused(this.#replica.onUnreadable(error)))
-    else {
+    else if (this.#replica.shared.stateStore.failure !== undefined || hasCode(error, 'CLOSED')) {
       reply(this.#replica.refused('closing'))
       this.#replica.onFailed(error)
-    }
+    } else this.#replica.onRequestFailed(error, reply)
   }
 }
 

@@ -2,6 +2,7 @@ import {
   CordilleraError,
   Deferred,
   type LogIndex,
+  logInternalError,
   type NodeId,
   type ReplicaId,
   sleep,
@@ -269,7 +270,7 @@ export class SnapshotSender {
       if (stream.isOver) return
       this.#cancel(stream)
       // Ignore a closed state or a replaced replica. A failed state reports itself.
-      if (!(error instanceof CordilleraError)) this.#shared.onFatal(error)
+      if (!(error instanceof CordilleraError)) logInternalError(this.#shared.logger, error, { task: 'send-snapshot' })
       else if (isReadFailure(error)) stream.replica.onUnreadable(error)
     } finally {
       stream.isPumping = false

@@ -1,6 +1,6 @@
 import { badRequest, type Clock, type Key, nextTurn } from '@cordillera/base'
 import { type BatchLimits, isConditional, type Mutation, userKeyBytes, valueLengthOf } from '@cordillera/ranges'
-import { refuseBatch, refuseKey, refuseValue } from '../dispatch/refusals.js'
+import { refuseBatch, refuseKey, refusePut } from '../dispatch/refusals.js'
 import { partsOf, storedBytesOf } from './batch-parts.js'
 
 /** Validates a batch. Keeps the last mutation of each key, in order of first appearance. */
@@ -36,7 +36,8 @@ export async function checkLargeBatch(
 
 function add(distinct: Map<Key, Mutation>, mutation: Mutation): void {
   const { key } = mutation
-  const refusal = refuseKey(key.length) ?? refuseValue(valueLengthOf(mutation))
+  const refusal =
+    refuseKey(key.length) ?? (mutation.kind === 'put' ? refusePut(key, valueLengthOf(mutation)) : undefined)
   if (refusal !== undefined) throw refusal
   if (mutation.kind === 'check' && distinct.has(key)) {
     throw badRequest('a checked key occurs twice in the batch; put ifVersion on its write instead')

@@ -1,4 +1,12 @@
-import { CordilleraError, type Done, hasCode, type Key, type NodeId, type Version } from '@cordillera/base'
+import {
+  CordilleraError,
+  type Done,
+  type Key,
+  type Logger,
+  logInternalError,
+  type NodeId,
+  type Version,
+} from '@cordillera/base'
 import {
   needsDiskSpace,
   OUTCOME_FORGOTTEN,
@@ -119,17 +127,18 @@ export class WriteBatch extends Batch<Key, Version> {
   }
 
   /**
-   * Fails the writes that their encoder refuses with UPGRADE_PENDING, and returns their number. They
-   * cannot have been sent before, because the protocol only rises.
+   * Fails the writes whose encoder throws, and returns their number. They cannot have been sent
+   * before, because the protocol only rises.
    */
-  failGated(): number {
+  failUnencodable(logger: Logger): number {
     const before = this.live
     for (let row = 0; row < this.count; row++) {
       try {
         this.#encode(this.#numbering.builder(this.epochVersion, 0), row, row + 1)
       } catch (error) {
-        if (!hasCode(error, 'UPGRADE_PENDING')) throw error
-        this.settle(row)?.(error as CordilleraError, 0)
+        const isCoded = error instanceof CordilleraError
+        if (!isCoded) logInternalError(logger, error, { rangeId: this.route.rangeId, request: 'write' })
+        this.settle(row)?.(isCoded ? error : new CordilleraError('INTERNAL', { cause: error }), 0)
       }
     }
     return before - this.live

@@ -2,7 +2,6 @@ import {
   assert,
   type Clock,
   type Done,
-  hasCode,
   type Key,
   type Logger,
   type NodeId,
@@ -464,7 +463,7 @@ export class Dispatcher implements PageSource {
   }
 
   /**
-   * An encoder's gate fails only its own write, in case `WRITE_SINCE` has let that write through.
+   * A write that cannot be encoded fails alone, for example at a gate that `WRITE_SINCE` lacks.
    * Returns undefined if no operation is left, in which case the batch is finished.
    */
   #tryEncode(batch: AnyBatch): RangeRequest | undefined {
@@ -472,7 +471,7 @@ export class Dispatcher implements PageSource {
     try {
       return batch.toRequest()
     } catch (error) {
-      const failed = batch.kind === 'write' && hasCode(error, 'UPGRADE_PENDING') ? batch.failGated() : 0
+      const failed = batch.kind === 'write' ? batch.failUnencodable(this.#deps.logger) : 0
       if (failed === 0) throw error
       if (batch.live === 0) this.#finish(batch)
       this.#onAnswered(batch, failed)
@@ -596,8 +595,9 @@ export class Dispatcher implements PageSource {
       batch.route.full = { untilMs: this.#deps.clock.now() + DISK_FULL_MS, refusal }
       return batch.kind === 'write' ? batch.failValues(diskFull(refusal, batch.route)) : 0
     }
-    // A replica reports damage only for the first key of a read. The other keys may be fine.
-    return batch.fail(unreadable(refusal, batch), (row) => row === 0 || batch.kind !== 'read')
+    const error = refusal.reason === 'internal' ? denied(refusal, batch) : unreadable(refusal, batch)
+    // A replica reports damage or a bug only for the first key of a read. The others may be fine.
+    return batch.fail(error, (row) => row === 0 || batch.kind !== 'read')
   }
 
   #retryAfterPause(batch: WriteBatch): void {

@@ -1,7 +1,18 @@
-import { assert, assertNever, CordilleraError, conflict, MAKE_ROOM, mebibytes, type NodeId } from '@cordillera/base'
+import {
+  assert,
+  assertNever,
+  CordilleraError,
+  conflict,
+  type Key,
+  MAKE_ROOM,
+  mebibytes,
+  type NodeId,
+} from '@cordillera/base'
 import {
   type BatchLimits,
   expiryOfOutcome,
+  isStorableKey,
+  KEY_BYTES_MAX,
   MODIFIED_BYTES_MAX,
   type Mutation,
   memoryOfStep,
@@ -10,6 +21,7 @@ import {
   outcomeKind,
   PREFIXED_KEY_BYTES_MAX,
   positionOfMismatch,
+  userKeyBytes,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
 import type { RangeCall, RefusedReply } from '@cordillera/rpc'
@@ -23,7 +35,12 @@ export function refuseKey(keyBytes: number): CordilleraError | undefined {
   return new CordilleraError('KEY_TOO_LARGE', { detail })
 }
 
-export function refuseValue(valueBytes: number): CordilleraError | undefined {
+/** A leader would refuse the whole block of such a put, with the writes of other callers in it. */
+export function refusePut(key: Key, valueBytes: number): CordilleraError | undefined {
+  if (!isStorableKey(key)) {
+    const detail = `the key has ${userKeyBytes(key)} bytes; the limit is ${KEY_BYTES_MAX}`
+    return new CordilleraError('KEY_TOO_LARGE', { detail })
+  }
   if (valueBytes <= VALUE_BYTES_MAX) return undefined
   const detail = `the value has ${valueBytes} bytes; the limit is ${VALUE_BYTES_MAX}`
   return new CordilleraError('VALUE_TOO_LARGE', { detail })
@@ -195,6 +212,10 @@ export function denied({ reason, limitBytes }: RefusedReply, batch: AnyBatch): C
   if (reason === 'value-too-large') {
     const detail = `node ${node} has memory for values of up to ${limitBytes} bytes; split the value, or give the nodes more memory`
     return new CordilleraError('VALUE_TOO_LARGE', { detail, details: { limitBytes } })
+  }
+  if (reason === 'internal') {
+    const detail = `the request has met a bug on node ${node}; nothing was written. Look for internal-error in that node's log`
+    return new CordilleraError('INTERNAL', { detail, details: { rangeId: route.rangeId, node } })
   }
   if (reason === 'unauthenticated') return new CordilleraError('UNAUTHENTICATED')
   const detail = `the user's roles do not cover every key of this ${kind}; see cordillera role ls`

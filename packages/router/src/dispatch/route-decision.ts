@@ -50,7 +50,7 @@ function decideAfterRefusal(refusal: RefusedReply, attempt: Attempt): Decision {
   if (reason === 'forbidden' || reason === 'unauthenticated') return { operations: 'denied', next: 'keep' }
   // Only steps before a commit are refused. The coordinator aborts, even if a copy was proposed.
   if (reason === 'memory-full') return { operations: 'denied', next: 'keep' }
-  if (reason === 'value-too-large') return { operations: 'denied', next: 'keep' }
+  if (reason === 'value-too-large' || reason === 'internal') return { operations: 'denied', next: 'keep' }
   if (reason === 'damaged' || reason === 'unreadable' || reason === 'disk-full') {
     // These errors promise that nothing was written.
     if (attempt.mayBeProposed) return { operations: 'retry', next: 'stay' }

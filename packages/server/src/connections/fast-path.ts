@@ -250,7 +250,13 @@ class FastConnection implements Caller {
       logins?.authorize(this, 'user')
       if (method === 'GET') {
         const router = admitRead(entrance, this, key, options)
-        const done: ReadDone = (error, found) => this.#onRead(exchange, nowMs, error, found)
+        const done: ReadDone = (error, found) => {
+          try {
+            this.#onRead(exchange, nowMs, error, found)
+          } catch (bug) {
+            this.#refuse(exchange, bug)
+          }
+        }
         if (options.staleMs === 0) router.get(key, deadlineMs, done)
         else router.getStale(key, options.staleMs, deadlineMs, done)
       } else {

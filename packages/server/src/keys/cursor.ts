@@ -11,7 +11,7 @@ import {
   Protocol,
   type Version,
 } from '@cordillera/base'
-import { isKeyspaceName, KEY_BYTES_MAX, KEYSPACE_NAME_BYTES_MAX } from '@cordillera/ranges'
+import { BOUND_BYTES_MAX, isKeyspaceName, KEYSPACE_NAME_BYTES_MAX } from '@cordillera/ranges'
 import type { Encoding } from './key-codec.js'
 
 /**
@@ -42,8 +42,6 @@ const REVERSE = 1
 const VALUES = 2
 const BOUNDED = 4
 const SPREAD = 8
-/** A scan resumes at the last key plus a zero byte. */
-const BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
 
 export function encodeCursor(state: ScanState): string {
   assert(state.at > 0, 'a cursor needs a snapshot')

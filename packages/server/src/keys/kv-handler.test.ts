@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError } from '@cordillera/base'
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { type Served, serveFake, testClock } from '../testing/http-client.js'
 
 let served: Served
@@ -206,5 +206,12 @@ describe('a failure of the node', () => {
     expect(answer.json()).toMatchObject({ status: 500, code: 'INTERNAL' })
     expect(answer.text).not.toContain('secret')
     expect(served.logged).toContain('request-failed')
+  })
+
+  it.each(['GET', 'HEAD'])('in building the answer to a %s does not reach the router', async (method) => {
+    vi.spyOn(served.node.router, 'get').mockImplementationOnce((_key, _deadlineMs, done) => {
+      setImmediate(() => done(undefined, { version: 1, value: null as never }))
+    })
+    expect((await served.send({ method, path: '/v1/kv/a' })).status).toBe(500)
   })
 })

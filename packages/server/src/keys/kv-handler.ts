@@ -106,7 +106,7 @@ export class KvHandler {
     const router = admitRead(this.#deps.entrance, res.req, key, options)
     const deadlineMs = startMs + options.timeoutMs
     let memory: CallMemory | undefined
-    const done: ReadDone = (error, found) => {
+    const answer: ReadDone = (error, found) => {
       if (error !== undefined || found === undefined) {
         return this.#refuse(res, error ?? new CordilleraError('KEY_NOT_FOUND'), startMs)
       }
@@ -131,6 +131,14 @@ export class KvHandler {
       this.#answer(res, 200, headers, startMs, body)
     }
     const fail = (error: unknown): void => this.#refuse(res, error, startMs)
+    // An exception must not reach the router, which is in the middle of answering many callers.
+    const done: ReadDone = (error, found) => {
+      try {
+        answer(error, found)
+      } catch (bug) {
+        fail(bug)
+      }
+    }
     const read = (): void => {
       if (options.before !== undefined)
         readBefore(router, key, options.before, deadlineMs).then((found) => done(undefined, found), fail)

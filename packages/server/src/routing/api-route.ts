@@ -129,7 +129,7 @@ function addRoute(app: FastifyInstance, route: ApiRoute, { clock, memoryOf, logi
 }
 
 const BODY_LIMIT: BodyLimit = { bytesMax: COMMAND_BODY_BYTES_MAX, code: 'BAD_REQUEST' }
-const IdParams = Type.Object({ id: Type.Integer({ minimum: 1 }) })
+const IdParams = Type.Object({ id: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }) })
 const Empty = StrictObject({})
 const NO_BODY: RouteBody = { schema: Empty, examples: {} }
 

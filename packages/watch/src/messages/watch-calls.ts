@@ -1,4 +1,4 @@
-import { areInOrder, BOUND_BYTES_MAX, type Change, SYSTEM_SPAN } from '@cordillera/ranges'
+import { areInOrder, type Change, SYSTEM_SPAN } from '@cordillera/ranges'
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
@@ -30,7 +30,7 @@ export const WATCHES_PER_CLIENT_MAX = 16_384
 const SPANS_PER_WATCH_MAX = 16
 
 const version = schema.count
-const bound = v.pipe(v.string(), v.maxLength(BOUND_BYTES_MAX), v.regex(/^[^\u0100-\uffff]*$/))
+const { bound } = schema
 const span = { start: bound, end: bound }
 const userSpans = v.pipe(
   v.array(v.object(span)),
