@@ -16,3 +16,13 @@ it.each(['before', 'after'])('a replica that throws %s it has queued a request a
   await stores.pass(1_000)
   expect(reply).toHaveBeenCalledOnce()
 })
+
+it("an exception in a caller's callback does not stop the replica that is answering", async () => {
+  const stores = await Stores.open(1, 1)
+  const leader = await stores.untilLedBy(1)
+  const range = stores.descriptors[1]!
+  const write = writeOf(range, keyIn(range, 'k'), 'v')
+  leader.execute(write, () => expect.fail('a bug'))
+  expect(await stores.execute(write)).toMatchObject({ kind: 'written' })
+  expect(leader.registry.quarantined.size).toBe(0)
+})
