@@ -10,6 +10,9 @@ export interface CommandIo {
   readonly stdin: AsyncIterable<Uint8Array>
   /** Whether standard input is interactive. */
   readonly isTerminal: boolean
+  /** Whether standard output is a terminal. */
+  readonly isOutTerminal?: boolean
+  /** Takes text, or the bytes of a stored value. See `escapingIo` for what is escaped. */
   out(content: string | Uint8Array): void
   /** Resolves when standard output has room again. */
   drained(): Promise<void>
@@ -18,6 +21,8 @@ export interface CommandIo {
   err(text: string): void
   /** The width of standard error, if that is a terminal. */
   errColumns?(): number | undefined
+  /** Erases the current line of that terminal. */
+  clearErrLine?(): void
 }
 
 export interface Output {

@@ -16,6 +16,7 @@ void runProgram(process.argv.slice(2), {
   environment: process.env,
   stdin: process.stdin,
   isTerminal: process.stdin.isTTY === true,
+  isOutTerminal: process.stdout.isTTY === true,
   out: (content) => void process.stdout.write(content),
   drained: async () => {
     if (process.stdout.writableNeedDrain) await once(process.stdout, 'drain')
@@ -25,6 +26,7 @@ void runProgram(process.argv.slice(2), {
   },
   err: (text) => void process.stderr.write(text),
   errColumns: () => (process.env.TERM === 'dumb' ? undefined : process.stderr.columns),
+  clearErrLine: () => void process.stderr.write('\r\x1b[K'),
 }).then((status) => {
   process.exitCode = status
 })

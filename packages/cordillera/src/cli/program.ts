@@ -30,13 +30,15 @@ import {
 } from './command-context.js'
 import { refuseEmptyArguments } from './empty-arguments.js'
 import { ApiClient } from './http/api-client.js'
+import { escapingIo } from './output/escaping-io.js'
 import { errorLine } from './output/print-error.js'
 
 /**
  * Runs one command and returns its exit status. A failure prints one line to standard error: a
  * code, what happened and what to do. Only `start`, `import` and `backup` load a node's code.
  */
-export async function runProgram(args: readonly string[], io: CommandIo): Promise<number> {
+export async function runProgram(args: readonly string[], rawIo: CommandIo): Promise<number> {
+  const io = escapingIo(rawIo)
   try {
     await buildProgram(io).parseAsync([...args], { from: 'user' })
     return 0

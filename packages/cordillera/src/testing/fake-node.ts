@@ -23,6 +23,7 @@ export interface RunResult {
 export interface RunOptions {
   readonly stdin?: string
   readonly isTerminal?: boolean
+  readonly isOutTerminal?: boolean
   readonly environment?: object
   readonly drained?: () => Promise<void>
 }
@@ -76,6 +77,7 @@ export class FakeNode {
         if (options.stdin !== undefined) yield Buffer.from(options.stdin, 'latin1')
       })(),
       isTerminal: options.isTerminal ?? false,
+      isOutTerminal: options.isOutTerminal ?? false,
       out: (content) => void out.push(Buffer.from(content as string)),
       drained: options.drained ?? (async () => {}),
       err: (text) => {

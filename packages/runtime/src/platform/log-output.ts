@@ -1,4 +1,5 @@
 import { constants, fstatSync, openSync, writeSync } from 'node:fs'
+import { escapeControls } from '@cordillera/base'
 import { setTimeout } from './host-timers.js'
 
 /** Thousands of lines bridge a slow reader, and a stuck one cannot exhaust the memory. */
@@ -30,8 +31,9 @@ export class LogOutput {
     this.#tryWrite = tryWrite
   }
 
+  /** Escapes control characters, because a line may quote what a client has sent. */
   write(line: string): void {
-    const bytes = Buffer.from(line)
+    const bytes = Buffer.from(escapeControls(line))
     this.#queue.push(bytes)
     this.#queuedBytes += bytes.length
     if (this.#queuedBytes > QUEUED_BYTES_MAX) this.flush()

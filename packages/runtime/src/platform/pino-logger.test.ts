@@ -26,3 +26,12 @@ it('writes a line of JSON per event at or above its level, with the event and th
   })
   await rm(directory, { recursive: true })
 })
+
+it('escapes the control characters that JSON allows', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'cordillera-log-'))
+  const path = join(directory, 'log')
+  const logger = await createPinoLogger('info', path)
+  logger.info('refused', { name: '\x9b2J\x7f\u202e' })
+  expect(await readFile(path, 'utf8')).toContain('"name":"\\u009b2J\\u007f\\u202e"')
+  await rm(directory, { recursive: true })
+})

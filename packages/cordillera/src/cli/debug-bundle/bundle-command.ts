@@ -1,6 +1,6 @@
 import { open } from 'node:fs/promises'
 import { gzipSync } from 'node:zlib'
-import { loadLazily } from '@cordillera/base'
+import { escapeControls, loadLazily } from '@cordillera/base'
 import { invalidConfig, messageOf, parseDurationMs } from '@cordillera/runtime'
 import type { CommandContext } from '../command-context.js'
 
@@ -16,7 +16,7 @@ export async function debugBundle({ client, args, flags, print }: CommandContext
 
   const folder = `cordillera-debug-${new Date().toISOString().replace(/[-:]|\.\d+/g, '')}`
   const entries = [...bundle.files.keys()].sort().map((name) => {
-    const body = Buffer.from(bundle.files.get(name)!)
+    const body = Buffer.from(escapeControls(bundle.files.get(name)!))
     return { header: { name: `${folder}/${name}`, size: body.length }, body }
   })
   const file = args[0] ?? `${folder}.tar.gz`

@@ -74,7 +74,7 @@ async function follow({ isJson, io, flags }: CommandContext, failover: Failover)
       failure = error
     })
     if (!hasStarted || !isTemporary(failure, wasConnected)) throw failure
-    if (wasConnected) io.err(`Reconnecting: ${failure.message}\n`)
+    if (wasConnected) io.err(`Reconnecting: ${cellText(failure.message)}\n`)
     await delay(RECONNECT_MS)
     await failover.moveOn()
   }

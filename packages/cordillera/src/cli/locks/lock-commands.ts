@@ -2,7 +2,7 @@ import type { BrokenLock, LockInfo, LockList } from '@cordillera/api'
 import { isoTime, loadLazily } from '@cordillera/base'
 import { type AddCommand, type CommandContext, show } from '../command-context.js'
 import { queryOf } from '../http/api-client.js'
-import { formatTable } from '../output/table.js'
+import { cellText, formatTable } from '../output/table.js'
 
 const RUN_HELP = `
 The command gets LOCK_TOKEN, and LOCK_UNTIL for "kv put --while" within the first time to live.
@@ -53,7 +53,7 @@ function lockShow(context: CommandContext): Promise<void> {
 
 function lockBreak(context: CommandContext): Promise<void> {
   const format = ({ id, freeAt }: BrokenLock): string =>
-    `Took the lock from ${id}. It passes on at ${isoTime(freeAt)}, when that holder can no longer write.\n`
+    `Took the lock from ${cellText(id)}. It passes on at ${isoTime(freeAt)}, when that holder can no longer write.\n`
   return show(context, `${targetOf(context)}&break=true`, format, { method: 'DELETE' })
 }
 

@@ -8,7 +8,6 @@ const FIRST_LINE_MS = 1_000
 /** Lines become rarer, so that a log of several hours stays readable. */
 const PAUSE_MS_MAX = 30_000
 const BAR_WIDTH = 20
-const CLEAR_LINE = '\r\x1b[K'
 
 const pauseAfter = (elapsedMs: number): number => Math.min(PAUSE_MS_MAX, Math.max(FIRST_LINE_MS, elapsedMs / 5))
 
@@ -56,7 +55,7 @@ export function progressBar({ io, isJson }: Output, now = () => performance.now(
   let lastLine = ''
   const printedNotes = new Set<string>()
   function clear(): void {
-    if (isDrawn) io.err(CLEAR_LINE)
+    if (isDrawn) io.clearErrLine?.()
     isDrawn = false
   }
   function note(...notes: readonly string[]): void {

@@ -1,3 +1,5 @@
+import { escapeControls } from '@cordillera/base'
+
 /** Formats columns for a terminal. Right-aligns numbers and escapes control characters. */
 export function formatTable(headings: readonly string[], rows: readonly (readonly Cell[])[]): string {
   const texts = rows.map((row) => row.map(cellText))
@@ -24,13 +26,11 @@ export function formatFields(
 
 export type Cell = string | number | boolean | null
 
+/** Also escapes tabs and line feeds, so that the text cannot pose as another column or line. */
 export function cellText(cell: Cell): string {
   if (cell === null) return '-'
-  return String(cell).replace(CONTROL, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
+  return escapeControls(String(cell)).replaceAll('\t', '\\u0009').replaceAll('\n', '\\u000a')
 }
-
-/** Control characters and bidirectional overrides. */
-const CONTROL = /[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu
 
 function width(text: string): number {
   return [...text].length

@@ -129,7 +129,8 @@ it.each([
 
 it('on a terminal, the bar fits its line, prints a note once, and leaves nothing behind', () => {
   let err = ''
-  const io = { err: (text: string) => (err += text), errColumns: () => 32 } as unknown as CommandIo
+  const clearErrLine = () => (err += '\r\x1b[K')
+  const io = { err: (text: string) => (err += text), errColumns: () => 32, clearErrLine } as unknown as CommandIo
   const bar = progressBar(outputOf(io, false))
   for (const left of [4, 1]) {
     bar.note('slow')
