@@ -1,6 +1,7 @@
 /** How the commands and the console show keys and values that they have decoded. */
 import type { Key } from './key.js'
 import { tryUtf8Text } from './key-spelling.js'
+import { bigintText, hexDigitsOf, readMsgpack } from './msgpack-reader.js'
 
 /** The prefix of a sublevel with Level's default separator, such as `!orders!`. */
 const SUBLEVEL = /^![#-~]*!/
@@ -75,18 +76,38 @@ function toArray(bytes: Key): Uint8Array {
   return Uint8Array.from(bytes, (byte) => byte.charCodeAt(0))
 }
 
+/** The most items of a value that is shown. An item of one byte can decode to a hundred bytes. */
+const SHOWN_ITEMS_MAX = 1_000_000
+
 /**
- * Writes a decoded value as JSON, for reading. A `Map` or `Set` becomes an array of its entries,
- * and bytes become `{"hex":"00ff"}`. Dates, bigints and numbers that JSON lacks become strings.
+ * Returns JSON, in which a `Map` or `Set` is an array of its entries. Returns undefined if the value
+ * is not MessagePack, or has too many items.
+ */
+export function tryShowMsgpack(value: Uint8Array): string | undefined {
+  try {
+    return decodedToJson(
+      readMsgpack(value, { itemsMax: SHOWN_ITEMS_MAX, collectionsAsArrays: true, toBinary: showBytes }),
+    )
+  } catch {
+    return undefined
+  }
+}
+
+function showBytes(bytes: Uint8Array): { hex: string } {
+  return { hex: hexDigitsOf(bytes) }
+}
+
+/**
+ * Writes a decoded value as JSON, for reading. Bytes become `{"hex":"00ff"}`. Dates, bigints and
+ * numbers that JSON lacks become strings.
  */
 export function decodedToJson(value: unknown): string {
   return JSON.stringify(value, function (this: Record<string, unknown>, name, member) {
     // `member` is the result of `toJSON`, which a `Buffer` has.
     const original = this[name]
-    if (original instanceof Uint8Array)
-      return { hex: Array.from(original, (byte) => byte.toString(16).padStart(2, '0')).join('') }
-    if (member instanceof Map || member instanceof Set) return [...member]
-    if (typeof member === 'bigint' || (typeof member === 'number' && !Number.isFinite(member))) return String(member)
+    if (original instanceof Uint8Array) return showBytes(original)
+    if (typeof member === 'bigint') return bigintText(member)
+    if (typeof member === 'number' && !Number.isFinite(member)) return String(member)
     return member ?? null
   })
 }

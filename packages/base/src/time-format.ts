@@ -1,4 +1,4 @@
-// The linter allows `Date` in this file. Use it only to format a given time, never as a clock.
+// The linter allows `Date` in this file. Use it only to convert a given time, never as a clock.
 
 /** Formats a `Clock.wallMs` time as ISO 8601 in UTC. */
 export function isoTime(wallMs: number): string {
@@ -8,4 +8,8 @@ export function isoTime(wallMs: number): string {
 /** Formats a `Clock.wallMs` time for the HTTP `Date` header (RFC 9110, 5.6.7). */
 export function httpDate(wallMs: number): string {
   return new Date(wallMs).toUTCString()
+}
+
+export function dateOf(wallMs: number): Date {
+  return new Date(wallMs)
 }

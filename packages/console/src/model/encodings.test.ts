@@ -19,6 +19,7 @@ it.each([
   ['\x81\xa4city\xa4York', '{"city":"York"}'],
   ['\x92\xd6\x4d\x91\x92\x01\x02\xd5\x53\x91\x03', '[[[1,2]],[3]]'],
   ['\xd6\xff\0\0\0\0', '"1970-01-01T00:00:00.000Z"'],
+  ['\x92\xd4\x72\x40\x91\xa1a\0\x40\0', undefined],
   ['text', undefined],
   ['\x81\xa4ci', undefined],
   ['', undefined],

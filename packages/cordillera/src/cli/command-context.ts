@@ -12,7 +12,7 @@ export interface CommandIo {
   readonly isTerminal: boolean
   /** Whether standard output is a terminal. */
   readonly isOutTerminal?: boolean
-  /** Takes text, or the bytes of a stored value. See `escapingIo` for what is escaped. */
+  /** Takes text, or the bytes of a stored value. `escapingIo` makes both safe for a terminal. */
   out(content: string | Uint8Array): void
   /** Resolves when standard output has room again. */
   drained(): Promise<void>

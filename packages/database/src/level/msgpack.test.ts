@@ -17,7 +17,7 @@ it('returns nested values as they went in', () => {
       fc.constantFrom(null, undefined, true, false),
       fc.oneof(fc.integer(), fc.maxSafeInteger(), fc.double()).filter((n) => !Object.is(n, -0)),
       fc.oneof(fc.bigInt(), fc.bigInt(-1000n, 1000n), fc.date({ noInvalidDate: true })),
-      fc.string({ unit: 'grapheme', size: 'medium' }).filter((text) => !text.startsWith('\ufeff')),
+      fc.string({ unit: 'grapheme', size: 'medium' }),
       fc.uint8Array(),
       fc.uint8Array().map((bytes) => Buffer.from(bytes)),
       fc.array(tie('value')),
@@ -57,7 +57,7 @@ it('changes only what the guide lists', () => {
     x = 1
   }
   expect(copyOf([new Point(), new URL('http://a/'), -0])).toStrictEqual([{ x: 1 }, 'http://a/', 0])
-  expect(copyOf(`\ufeff${'a'.repeat(99)}`)).toBe('a'.repeat(99))
+  expect(copyOf(`\ufeff${'a'.repeat(99)}`)).toBe(`\ufeff${'a'.repeat(99)}`)
 })
 
 it.each<[string, (text: string) => unknown]>([
@@ -118,6 +118,40 @@ it.each(['', '92 01', '01 01', 'dd ffffffff', 'd401 00', 'd44d 01', 'd54d 9101',
     expect(copyOf(new Set([1]))).toEqual(new Set([1]))
   },
 )
+
+it.each([
+  ['records, which repeat a name without its bytes', '92 d47240 91a161 00 40 00'],
+  ['records inside a Set', 'c70a53 92 d47240 91a161 00 40 00'],
+  ['bundled strings', 'd662 00000006 c101 a0 a161'],
+  ['shared references', '92 d669 00000001 90 d670 00000001'],
+  ['a regular expression', 'd47800 92 a161 a0'],
+  ['an error', 'd46500 92 a161 a161'],
+  ['more nesting than a write allows', `${'91'.repeat(513)} 00`],
+  ['a Set that ends after its extension', 'd453 91 01'],
+])('refuses %s', (_, hex) => {
+  expect(() => fromHex(hex)).toThrow('Invalid MessagePack')
+})
+
+it('allocates no arrays for numeric names', () => {
+  const before = process.memoryUsage().heapUsed
+  const value = fromHex(`dc 4000 ${'81 cd03ff 00 81 a431303233 00'.repeat(0x2000)}`) as unknown[]
+  // The arrays would take 200 MB.
+  expect(process.memoryUsage().heapUsed - before).toBeLessThan(40e6)
+  expect(value[0]).toStrictEqual({ 1023: 0 })
+})
+
+it.each<[string, unknown]>([
+  ['ca 3fc00000', 1.5],
+  ['cf ffffffffffffffff', 2n ** 64n - 1n],
+  ['94 d080 d18000 d280000000 ceffffffff', [-128, -32768, -(2 ** 31), 2 ** 32 - 1]],
+  ['dd00000003 d90161 da000161 db0000000161', ['a', 'a', 'a']],
+  ['df00000002 cefffffffe 01 02 de0001 c3 c0', { 4294967294: 1, 2: { true: null } }],
+  ['92 c5000107 c60000000107', [Buffer.of(7), Buffer.of(7)]],
+  ['92 c8000153 90 c90000000153 90', [new Set(), new Set()]],
+  ['d7ff 003d0901 00000000', new Date(2 ** 32 * 1000 + 1)],
+])('reads %s, which another library may write', (hex, value) => {
+  expect(fromHex(hex)).toStrictEqual(value)
+})
 
 it('shares no memory between values', () => {
   const values = [10, 2 << 20, 10, 9000, 10].map((length, i) => Buffer.alloc(length, i))

@@ -1,6 +1,6 @@
 /// <reference lib="es2024.string" />
 import { Buffer } from 'node:buffer'
-import { badRequest } from '@cordillera/base'
+import { badRequest, MSGPACK_DEPTH_MAX, MSGPACK_MAP_TYPE, MSGPACK_SET_TYPE, readMsgpack } from '@cordillera/base'
 import { addExtension, Packr } from 'msgpackr/index-no-eval'
 
 /**
@@ -10,13 +10,9 @@ import { addExtension, Packr } from 'msgpackr/index-no-eval'
  */
 export const MSGPACK = { name: 'msgpack', format: 'buffer', encode, decode } as const
 
-const MAP_TYPE = 0x4d
-const SET_TYPE = 0x53
 const ZERO_TIMESTAMP = Uint8Array.of(0xd6, 0xff, 0, 0, 0, 0)
 /** msgpackr never shrinks its output buffer, so we replace the buffer after a larger value. */
 const KEPT_BYTES_MAX = 1024 * 1024
-/** The deepest nesting of a value. The limit stops a cycle before it overflows the stack. */
-const DEPTH_MAX = 256
 /** An error shows at most this many steps of a path, because that of a cycle has hundreds. */
 const SHOWN_STEPS_MAX = 16
 
@@ -39,10 +35,10 @@ let packr: Packr | undefined
 /** Extensions are global. These two match only our own classes, and the wire refuses them all. */
 function createPackr(): Packr {
   const bytesOf = ({ bytes }: Packed): Uint8Array => bytes
-  addExtension({ Class: PackedMap, type: MAP_TYPE, pack: bytesOf })
-  addExtension({ Class: PackedSet, type: SET_TYPE, pack: bytesOf })
+  addExtension({ Class: PackedMap, type: MSGPACK_MAP_TYPE, pack: bytesOf })
+  addExtension({ Class: PackedSet, type: MSGPACK_SET_TYPE, pack: bytesOf })
   const packing = { useRecords: false, variableMapSize: true, moreTypes: true, useToJSON: false }
-  return new Packr({ ...packing, mapsAsObjects: true, copyBuffers: true, structuredClone: false })
+  return new Packr({ ...packing, mapsAsObjects: true, structuredClone: false })
 }
 
 function encode(value: unknown): Buffer {
@@ -65,7 +61,8 @@ function prepare(value: unknown, path: Path, depth: number): unknown {
   if (typeof value === 'string') return value.toWellFormed()
   if (typeof value === 'function' || typeof value === 'symbol') throw cannotStore(`a ${typeof value}`, path)
   if (typeof value !== 'object' || value === null || Buffer.isBuffer(value)) return value
-  if (depth >= DEPTH_MAX) throw cannotStore(`a cycle, or more than ${DEPTH_MAX} levels of nesting,`, path)
+  if (depth >= MSGPACK_DEPTH_MAX)
+    throw cannotStore(`a cycle, or more than ${MSGPACK_DEPTH_MAX} levels of nesting,`, path)
   const inner = (member: unknown, step: Path[number]) => {
     path.push(step)
     const prepared = prepare(member, path, depth + 1)
@@ -94,7 +91,7 @@ function prepare(value: unknown, path: Path, depth: number): unknown {
   if (type !== 'Object') throw cannotStore(`an object of type ${type}`, path)
   const copy: Record<string, unknown> = {}
   for (const [name, member] of Object.entries(value)) {
-    // msgpackr would read it back under another name.
+    // It would be read back under another name.
     if (name === '__proto__') throw cannotStore('a property named __proto__', path)
     const stored = name.toWellFormed()
     if (stored !== name && (stored in value || stored in copy))
@@ -121,24 +118,9 @@ function cannotStore(what: string, path: Path): Error {
   return badRequest(`msgpack cannot store ${what} at ${place}; remove it, or convert it`)
 }
 
-/** Fills collections afterwards, because msgpackr copies its whole input for each nested call. */
+/** Copies binary data, so that a value shares no memory with the stored bytes. */
+const READING = { toBinary: (view: Uint8Array) => Buffer.from(view) }
+
 function decode(bytes: Buffer): unknown {
-  packr ??= createPackr()
-  const unfilled: [Map<unknown, unknown> | Set<unknown>, Uint8Array][] = []
-  const fillLater = (collection: Map<unknown, unknown> | Set<unknown>, data: Uint8Array) => {
-    unfilled.push([collection, data])
-    return collection
-  }
-  // This replaces the readers of the last call, which may come from another copy of this package.
-  addExtension({ type: MAP_TYPE, unpack: (data) => fillLater(new Map(), data) })
-  addExtension({ type: SET_TYPE, unpack: (data) => fillLater(new Set(), data) })
-  const value = packr.unpack(bytes)
-  // Nested collections join the list while the loop runs.
-  for (const [collection, data] of unfilled) {
-    const entries = packr.unpack(data)
-    if (!Array.isArray(entries)) throw new TypeError('The entries of a Map or Set must be an array')
-    if (collection instanceof Set) for (const entry of entries) collection.add(entry)
-    else for (const [key, member] of entries) collection.set(key, member)
-  }
-  return value
+  return readMsgpack(bytes, READING)
 }

@@ -30,6 +30,7 @@ describe('the body codec', () => {
     fc.assert(
       fc.property(body, (value) => {
         expect(decodeBody(encodeBody(value))).toEqual(value)
+        expect(decodeBody(encodeBody(value), 1_000_000)).toEqual(value)
       }),
       { numRuns: 300 },
     )
@@ -89,6 +90,15 @@ describe('the body codec', () => {
       Buffer.from([]),
     ]
     for (const bytes of bad) expect(() => decodeBody(bytes)).toThrow(corrupt)
+  })
+
+  it("allocates no arrays for the numeric names in a client's body", () => {
+    const bytes = encodeBody(new Array(2_000).fill({ 1023: 0 }))
+    const before = process.memoryUsage().heapUsed
+    const bodies = Array.from({ length: 8 }, () => decodeBody(bytes, 8_192) as unknown[])
+    // The arrays would take 200 MB.
+    expect(process.memoryUsage().heapUsed - before).toBeLessThan(40e6)
+    expect(bodies[0]![0]).toEqual({ 1023: 0 })
   })
 
   it('refuses to encode cycles, dates and oversized bodies', () => {

@@ -1,4 +1,4 @@
-import { asBuffer, CordilleraError } from '@cordillera/base'
+import { asBuffer, CordilleraError, readMsgpack } from '@cordillera/base'
 import { type Options, Packr, Unpackr } from 'msgpackr/index-no-eval'
 import { malformed } from './record.js'
 
@@ -7,7 +7,8 @@ import { malformed } from './record.js'
  * objects, and `undefined` properties are omitted.
  *
  * msgpackr trusts declared lengths and runs extensions, so we validate the bytes first. Decoding
- * then allocates in proportion to the input and builds only plain data.
+ * then builds only plain data. A client's body goes to `readMsgpack`, which is slower, but allocates
+ * in proportion to the input even if the names in its maps are numbers.
  */
 export const BODY_BYTES_MAX = 8 * 1024 * 1024
 /** The decoder is recursive, so a hostile body could otherwise overflow the stack. */
@@ -34,11 +35,11 @@ export function encodeBody(body: unknown): Uint8Array {
   }
 }
 
-/** Throws `CORRUPT`. Byte strings are views of the input. */
-export function decodeBody(bytes: Uint8Array, itemsMax = BODY_BYTES_MAX): unknown {
-  checkBody(bytes, itemsMax)
+/** Throws `CORRUPT`. Byte strings are views of the input. Set `clientItemsMax` for a client. */
+export function decodeBody(bytes: Uint8Array, clientItemsMax?: number): unknown {
+  checkBody(bytes, clientItemsMax)
   try {
-    return unpackr.unpack(bytes)
+    return clientItemsMax === undefined ? unpackr.unpack(bytes) : readMsgpack(bytes, { toInt64: Number })
   } catch (cause) {
     throw new CordilleraError('CORRUPT', { detail: 'malformed body', cause })
   }

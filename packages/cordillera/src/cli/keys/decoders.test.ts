@@ -136,3 +136,15 @@ it.each([
   expect((await node.run(['kv', ...line.split(' ')])).err).toContain('CONFIG_INVALID')
   expect(node.received).toEqual([])
 })
+
+it.each([
+  ['records', Buffer.from('92d4724091a161004000', 'hex')],
+  ['over a million items', Buffer.concat([Buffer.from('dd000f4241', 'hex'), Buffer.alloc(1_000_001)])],
+])('get does not decode a value with %s', async (_, value) => {
+  node.answer = (res) => res.end(value)
+  expect((await node.run(['kv', 'get', 'a', '--decode', 'msgpack'])).err).toContain('BAD_ENCODING')
+})
+
+it('shows a huge integer in hex', () => {
+  expect(decodedToJson([-(16n ** 2_000n), 16n])).toBe(`["-0x1${'0'.repeat(2_000)}","16"]`)
+})

@@ -5,15 +5,15 @@ import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { invalidConfig } from '@cordillera/runtime'
 import type { CommandContext, CommandFlags, CommandIo } from '../command-context.js'
 import { type ApiRequest, keyTarget, queryOf, withRemedy } from '../http/api-client.js'
-import { cellText, formatTable } from '../output/table.js'
-import { entryDecoderOf, loadDecoders, NOT_MSGPACK } from './entry-decoder.js'
+import { formatTable } from '../output/table.js'
+import { entryDecoderOf, msgpackJson, NOT_MSGPACK } from './entry-decoder.js'
 import { keysForApi, parseKey, showApiKey, showApiValue } from './key-arguments.js'
 import { wholePartsOf } from './whole-parts.js'
 
 export async function kvGet({ client, isJson, print, io, args: [key], flags }: CommandContext): Promise<void> {
   const { body, headers } = await client.request(keyTarget(key!, flags))
-  const decoded = flags.decode === undefined ? undefined : (await loadDecoders()).msgpackJson(Buffer.from(body))
-  if (!isJson) return io.out(decoded === undefined ? body : `${cellText(decoded)}\n`)
+  const decoded = flags.decode === undefined ? undefined : msgpackJson(body)
+  if (!isJson) return io.out(decoded === undefined ? body : `${decoded}\n`)
   const expiresAt = headers['expires-at'] && Number(headers['expires-at'])
   print(
     { ...entryOf(key!, body, versionOf(headers.etag), flags), expiresAt, decodedValue: decoded && JSON.parse(decoded) },
@@ -60,7 +60,7 @@ const BINARY_CURSOR = 'base64url.'
 
 export async function kvScan(context: CommandContext): Promise<void> {
   const { isJson, print, io, flags } = context
-  const { tuples, decode, hasFailed } = await entryDecoderOf(flags)
+  const { tuples, decode, hasFailed } = entryDecoderOf(flags)
   const page = await scanPage(context)
   const entries = page.entries.map(decode)
   if (isJson) return print({ ...page, entries }, '')

@@ -40,7 +40,7 @@ async function follow({ isJson, io, flags }: CommandContext, failover: Failover)
   const { keys, encoding } = keysForApi([flags.key, flags.prefix, flags.start, flags.end], flags.encoding)
   const [key, prefix, start, end] = keys
   const wholeParts = wholePartsOf({ flags, io })
-  const { decode, hasFailed } = await entryDecoderOf(flags)
+  const { decode, hasFailed } = entryDecoderOf(flags)
   let hasWarned = false
   let { since } = flags
   let hasStarted = false
