@@ -20,6 +20,8 @@ export interface WatchPlan extends Span {
   readonly progressMs?: number | undefined
   /** Fails with UNAVAILABLE if an outage holds the watch back this long. By default it waits. */
   readonly stallMs?: number | undefined
+  /** The user whose allowance of memory pays for the watch, if a node opens it for a request. */
+  readonly user?: string | undefined
 }
 
 export interface WatchEvent {
@@ -60,9 +62,10 @@ export interface HeldBy {
  * A position in the changes of a span. It buffers nothing, so a slow reader costs no memory.
  *
  * Its promises reject with COMPACTED, with BAD_REQUEST for a `since` in the future, with
- * UNAVAILABLE after `stallMs`, or with CLOSED when the node or client stops. Each error ends the
- * watch. If there is a version to resume from, it is in `details.version`. A client's watch may
- * also end with PERMISSION_DENIED or UNAUTHENTICATED.
+ * UNAVAILABLE after `stallMs`, with OVERLOADED if its user has too many watches, or with CLOSED
+ * when the node or client stops. Each error ends the watch. If there is a version to resume from,
+ * it is in `details.version`. A client's watch may also end with PERMISSION_DENIED or
+ * UNAUTHENTICATED.
  */
 export interface Watch {
   /** Resolves with the version at which the watch begins. It is safe to ignore. */

@@ -158,6 +158,7 @@ export class Watcher {
       since: this.position,
       progressMs: PROGRESS_MS,
       stallMs: this.#context.stallMs,
+      user: this.#context.caller.login?.user,
     })
     if (this.#isProgressWanted) this.requestProgress(this.#askedAtMs)
     this.#pending = eventsOf((await this.#watch.next()) ?? [], startRevision, filters)

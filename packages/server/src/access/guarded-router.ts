@@ -85,7 +85,7 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
   /** Checks again at each delivery, because a watch can outlive a grant or a token. */
   watch(plan: WatchPlan): ServedWatch {
     this.#requireSpans(plan)
-    const watch = this.#router.watch(plan)
+    const watch = this.#router.watch({ ...plan, user: this.#login.user })
     const next = async () => {
       const items = await watch.next()
       if (items !== undefined) this.#requireSpans(plan)

@@ -109,7 +109,8 @@ export class ClientWatches {
     let result: Page | CordilleraError
     try {
       requireReadable(read, login)
-      result = await this.#feed.read(read)
+      const { spans, values, since, wanted, renewals } = read
+      result = await this.#feed.read({ spans, values, since, wanted, renewals, user: login?.user ?? client })
       if (session.endedBytes >= ENDED_BYTES_MAX && result.items.length > 0) result = NO_PROGRESS
       const bytes = result.items.reduce((sum, { events }) => sum + bytesOf(events), 0)
       if (session.memory.tryHold(Math.min(bytes, pageBytesMax(session)))) session.endedBytes += bytes

@@ -67,7 +67,7 @@ export class RemoteFeed implements PageSource {
     this.#deps = deps
   }
 
-  read(request: PageRequest): Promise<Page> {
+  read({ user: _, ...request }: PageRequest): Promise<Page> {
     if (this.#isClosed) return Promise.reject(new CordilleraError('CLOSED'))
     const id = ++this.#lastRead
     const page = new Deferred<Page>()

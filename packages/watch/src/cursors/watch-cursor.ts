@@ -191,8 +191,8 @@ export class WatchCursor implements Watch {
     this.#throwIfEnded()
     const page = await new Promise<Page>((resolve, reject) => {
       this.#interrupt = resolve
-      const { values, renewals = false } = this.#plan
-      this.#deps.feed.read({ spans: this.#spans, values, since, wanted, renewals }).then(resolve, reject)
+      const { values, renewals = false, user } = this.#plan
+      this.#deps.feed.read({ spans: this.#spans, values, since, wanted, renewals, user }).then(resolve, reject)
     })
     // The function would keep the page in memory.
     this.#interrupt = undefined

@@ -1,4 +1,4 @@
-import { CordilleraError, countWhile } from '@cordillera/base'
+import { CordilleraError, countWhile, sleep } from '@cordillera/base'
 import { joinSpans, type KeySpan, subtractSpans } from '@cordillera/ranges'
 import {
   OUTAGE,
@@ -14,6 +14,7 @@ import { CallQueue } from '../questions/call-queue.js'
 import type { Questioner } from '../questions/questioner.js'
 import { tryTimestamp } from '../waiting.js'
 import type { WatchContext } from '../watch-context.js'
+import { FeedMemory } from './feed-memory.js'
 import { ItemMemory } from './recent-items.js'
 import { SkippedVersions } from './skipped-versions.js'
 import { type FeedContext, SpanFeed } from './span-feed.js'
@@ -28,10 +29,8 @@ const REFRESH_MS = 10_000
  * notices.
  */
 const LISTENED_SPANS_MAX = 64
-/**
- * Bounds a node's memory and its questions. It is room for four clients at their limit of watches.
- */
-const SPAN_FEEDS_MAX = 65_536
+/** How long a read pauses if the budget has no room for its feed. The watch then reads again. */
+const NO_ROOM_PAUSE_MS = 250
 /** No peer has this id, so the recent items take nobody's allowance. */
 const CACHE_USER = -1
 /**
@@ -45,6 +44,7 @@ export class ChangeFeed implements PageSource {
   readonly #listener: NoticeListener
   readonly #skipped: SkippedVersions
   readonly #feeds = new Map<string, SpanFeed>()
+  readonly #feedMemory: FeedMemory
   /** Saves a local watch from building its feed's name for every page. */
   readonly #names = new WeakMap<Watched['spans'], string>()
   #listened: readonly KeySpan[] = []
@@ -60,6 +60,7 @@ export class ChangeFeed implements PageSource {
     )
     const memory = new ItemMemory(context.links.clientBudget.openWatch(CACHE_USER), context.memoryBytesMax)
     this.#context = { questioner, slowRounds, memory, ...context }
+    this.#feedMemory = new FeedMemory(context.links.clientBudget.pool.node)
     this.#skipped = new SkippedVersions(context)
     this.#listener = new NoticeListener(context, (notice) => this.#onNotice(notice))
   }
@@ -82,7 +83,11 @@ export class ChangeFeed implements PageSource {
       if (!this.#skipped.isLoaded && !(await this.#skipped.tryLoad())) return { items: [], through: 0, heldBy: OUTAGE }
       this.#skipped.check(since)
     }
-    const feed = this.#feedOf(request)
+    const feed = this.#tryFeedOf(request)
+    if (feed === undefined) {
+      await sleep(this.#context.clock, NO_ROOM_PAUSE_MS)
+      return { items: [], through: 0, heldBy: OUTAGE }
+    }
     feed.advanceTo(wanted)
     const page = await feed.read(since, wanted > 0)
     return request.renewals ? page : withoutRenewals(page)
@@ -95,6 +100,7 @@ export class ChangeFeed implements PageSource {
       feed.onSecond()
       if (!feed.isClosed) continue
       this.#feeds.delete(name)
+      this.#feedMemory.release(name)
       this.#isListenedLoose = true
     }
     if (this.#isListenedLoose) this.#listenSoon([...this.#feeds.values()].flatMap(({ watched }) => watched.spans))
@@ -108,19 +114,21 @@ export class ChangeFeed implements PageSource {
   close(): void {
     this.#isClosed = true
     this.#listener.listenTo([])
-    for (const feed of this.#feeds.values()) feed.close(new CordilleraError('CLOSED'))
+    for (const [name, feed] of this.#feeds) {
+      feed.close(new CordilleraError('CLOSED'))
+      this.#feedMemory.release(name)
+    }
     this.#feeds.clear()
   }
 
-  #feedOf({ spans, values }: Watched): SpanFeed {
+  #tryFeedOf(request: PageRequest): SpanFeed | undefined {
+    const { spans, values } = request
     if (this.#isClosed) throw new CordilleraError('CLOSED')
-    const name = this.#names.get(spans) ?? JSON.stringify([values, spans])
+    const name = this.#names.get(spans) ?? nameOf(request)
     this.#names.set(spans, name)
+    if (!this.#feedMemory.tryHold(name, request)) return undefined
     const known = this.#feeds.get(name)
     if (known !== undefined && !known.isClosed) return known
-    if (this.#feeds.size >= SPAN_FEEDS_MAX) {
-      throw new CordilleraError('OVERLOADED', { detail: 'the node watches too many spans; watch a common prefix' })
-    }
     if (subtractSpans(spans, this.#listened).length > 0) {
       // Going through all feeds for each new one would take quadratic time.
       this.#listenSoon([...this.#listened, ...spans])
@@ -151,4 +159,9 @@ export class ChangeFeed implements PageSource {
     for (const feed of concerned) feed.advanceTo(version)
     return concerned
   }
+}
+
+/** Avoids JSON, whose escapes can make a bound six times as long. */
+function nameOf({ spans, values }: Watched): string {
+  return [values, ...spans.flatMap(({ start, end }) => [start.length, start, end.length, end])].join()
 }

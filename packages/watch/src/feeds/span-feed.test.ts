@@ -194,3 +194,14 @@ it('closes with the error of a round, and passes it to its readers', async () =>
   await expect(read(start)).rejects.toBe(range.failure)
   expect(feed.isClosed).toBe(true)
 })
+
+it('asks nothing for slow readers that left while they waited for their turn', async () => {
+  const versions = Array.from({ length: 100 }, () => range.write('b'))
+  await range.pass(10)
+  for (const recent of range.memory.users) recent.trim(0)
+  range.answerMs = FORGOTTEN_MS
+  range.questions = 0
+  for (const version of versions.toReversed()) void feed.read(version - 1)
+  await range.pass(100 * FORGOTTEN_MS)
+  expect(range.questions).toBe(1)
+})

@@ -234,9 +234,10 @@ export class SpanFeed {
     const round = { frontier, target, values: this.watched.values, bytesMax: PAGE_BYTES }
     this.#catchingUp.set(since, job)
     let page: Page | undefined
-    for (let attempts = 0; !this.isClosed && clock.now() - job.readAtMs < FORGOTTEN_MS; attempts++) {
-      // Another reader may fetch these changes while this one waits for its turn.
-      await slowRounds.ask(async () => this.#recent?.tryRead(since) ?? questioner.ask(round))
+    const isWanted = (): boolean => !this.isClosed && clock.now() - job.readAtMs < FORGOTTEN_MS
+    for (let attempts = 0; isWanted(); attempts++) {
+      // While this reader waits for its turn, it may leave, or another may fetch these changes.
+      await slowRounds.ask(async () => isWanted() && (this.#recent?.tryRead(since) ?? questioner.ask(round)))
       page = frontier.tryTake(target) ?? this.#recent?.tryRead(since)
       if (page !== undefined || frontier.isCompacted) break
       await sleep(clock, backoffMs(attempts))

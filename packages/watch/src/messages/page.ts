@@ -1,4 +1,4 @@
-import type { Version } from '@cordillera/base'
+import type { NodeId, Version } from '@cordillera/base'
 import { type Change, changeBytes, type KeySpan } from '@cordillera/ranges'
 import type { HeldBy, WatchItem } from '@cordillera/router'
 
@@ -15,6 +15,8 @@ export interface PageRequest extends Watched {
   readonly wanted: Version
   /** See `WatchPlan`. */
   readonly renewals?: boolean | undefined
+  /** The user who pays for the feed, or the id of a client without a login. Only nodes set it. */
+  readonly user?: string | NodeId | undefined
 }
 
 export interface Item extends WatchItem {

@@ -24,7 +24,7 @@ export const PAGE_BYTES = 1 << 20
  * message.
  */
 export const READS_PER_CALL_MAX = 32
-/** Each watch takes memory on a node. This is a quarter of the feeds that one node allows. */
+/** Each watch takes memory on a node. A node with 1 GiB has room for one user with this many. */
 export const WATCHES_PER_CLIENT_MAX = 16_384
 /** A watch in a spread keyspace has one span in each of the 16 buckets. */
 const SPANS_PER_WATCH_MAX = 16
