@@ -38,9 +38,9 @@ export class Coordinator {
     let isKnown = (_: LockEntry | undefined): boolean => false
     while (!signal.aborted) {
       try {
-        const { entries } = await this.queues.awaitOtherHolder(prefix, isKnown, Number.POSITIVE_INFINITY, signal)
-        if (signal.aborted) return
-        const known = holderOf(entries[0])
+        const queue = await this.queues.awaitOtherHolder(prefix, isKnown, Number.POSITIVE_INFINITY, signal)
+        if (queue === undefined || signal.aborted) return
+        const known = holderOf(queue.entries[0])
         isKnown = (holder) =>
           holder?.ticket === known?.ticket && (!holder || Buffer.compare(holder.value, known!.value) === 0)
         yield known

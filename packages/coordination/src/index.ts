@@ -21,4 +21,4 @@ export {
 } from './lock-entry.js'
 export { LockLease } from './lock-lease.js'
 export { LockQueues } from './lock-queues.js'
-export { CoordinationStore, mayRepeat } from './store.js'
+export { CoordinationStore, type LockMemory, mayRepeat } from './store.js'

@@ -60,6 +60,7 @@ export function idOf({ key }: Pick<LockEntry, 'key'>): string {
 export function tryDecodeEntry({ key, value, expiresAt }: Omit<ScanEntry, 'version'>): LockEntry | undefined {
   const header = HEADER.exec(asBuffer(value).toString('latin1', 0, HEADER_BYTES_MAX))
   if (header === null || expiresAt === undefined) return undefined
+  if (value.length - header[0].length > LOCK_VALUE_BYTES_MAX) return undefined
   const ttlMs = Number(header[1])
   // The existing entries of a watch come without their versions.
   const version = expiresAt - ttlMs * TIMESTAMPS_PER_MS
@@ -106,14 +107,13 @@ export interface EntriesPage {
   readonly more: boolean
 }
 
-/** Reads the entries under a stored prefix in key order, until it has at least `enough`. */
-export async function readEntries(
+/** Reads the entries under a stored prefix in key order, and stops after `keysMax` keys. */
+export function readEntries(
   store: CoordinationStore,
   prefix: Key,
-  enough = Number.POSITIVE_INFINITY,
+  keysMax = Number.POSITIVE_INFINITY,
 ): Promise<EntriesPage> {
-  const { at, entries, more } = await store.scan(prefix, prefixEnd(prefix)!, enough)
-  return { at, entries: entries.flatMap((entry) => tryDecodeStored(entry) ?? []), more }
+  return store.scan(prefix, prefixEnd(prefix)!, keysMax, tryDecodeStored)
 }
 
 export async function readQueue(store: CoordinationStore, prefix: Key): Promise<Queue> {

@@ -79,23 +79,29 @@ export class LockQueues {
     return turn
   }
 
-  /** Returns the queue as soon as `isKnown` is false for its holder, or at `endMs`. */
+  /**
+   * Returns the queue as soon as `isKnown` is false for its holder, or at `endMs`. Returns undefined
+   * if the signal aborts the wait.
+   */
   async awaitOtherHolder(
     prefix: Key,
     isKnown: (holder: LockEntry | undefined) => boolean,
     endMs: number,
     signal: AbortSignal,
-  ): Promise<Queue> {
+  ): Promise<Queue | undefined> {
     const { clock } = this.#store
     for (;;) {
-      const queue = await this.#scan(prefix)
-      if (!isKnown(holderOf(queue.entries[0])) || clock.now() >= endMs) return queue
+      // A caller that goes on waiting must not keep the queue in memory.
+      const { at, entries } = await this.#scan(prefix).then((queue) =>
+        isKnown(holderOf(queue.entries[0])) && clock.now() < endMs ? { at: queue.at, entries: undefined } : queue,
+      )
+      if (entries !== undefined) return { at, entries }
       // A view may lag, or keep an entry that has ended. So it only says when to scan again.
       await this.#withView(prefix, prefixEnd(prefix)!, async (view) => {
-        const hasChanged = (): boolean => view.version > queue.at && !isKnown(holderOf(view.first))
+        const hasChanged = (): boolean => view.version > at && !isKnown(holderOf(view.first))
         await view.until(hasChanged, Math.min(endMs - clock.now(), 15 * LOOK_MS), signal)
       })
-      if (signal.aborted) return queue
+      if (signal.aborted) return undefined
     }
   }
 

@@ -1,7 +1,15 @@
-import { assert, CordilleraError, type Key, type Timer, type Version } from '@cordillera/base'
+import {
+  assert,
+  type CallMemory,
+  CordilleraError,
+  type Key,
+  outOfMemory,
+  type Timer,
+  type Version,
+} from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
 import { byTicket, type LockEntry, tryDecodeEntry } from './lock-entry.js'
-import type { CoordinationStore, QueueWatch } from './store.js'
+import { type CoordinationStore, entryBytes, type QueueWatch } from './store.js'
 
 /**
  * The entries of a span, as a watch reports them. It has every entry that is alive at `version`. It
@@ -15,11 +23,13 @@ export class QueueView {
   failure: unknown
   readonly #store: CoordinationStore
   readonly #watch: QueueWatch
+  readonly #memory: CallMemory | undefined
   readonly #listeners = new Set<() => void>()
 
   constructor(store: CoordinationStore, start: Key, end: Key) {
     this.#store = store
     this.#watch = store.watch({ prefixes: [''], start, end, values: true, initial: true })
+    this.#memory = store.memory?.openView()
     void this.#follow()
   }
 
@@ -62,18 +72,23 @@ export class QueueView {
       this.failure = new CordilleraError('CLOSED')
     } catch (error) {
       this.failure = error
+      this.close()
     }
+    this.entries.clear()
+    this.#memory?.close()
     for (const listener of this.#listeners) listener()
   }
 
   #apply({ version, events, reset, more }: WatchItem): void {
     if (reset) {
       this.entries.clear()
+      this.#memory?.release()
       this.version = 0
     }
     for (const event of events) {
       const { type, key } = event
       const entry = type === 'put' ? tryDecodeEntry(event) : undefined
+      if (this.#memory?.tryHold(entryBytes(entry) - entryBytes(this.entries.get(key))) === false) throw outOfMemory()
       if (entry?.ticket !== this.entries.get(key)?.ticket) this.entries.delete(key)
       if (entry !== undefined) this.entries.set(key, entry)
     }

@@ -1,4 +1,5 @@
 import {
+  type CallMemory,
   type Clock,
   type CordilleraError,
   type Done,
@@ -7,6 +8,7 @@ import {
   keyAfter,
   needsNewSnapshot,
   promised,
+  SMALL_BYTES,
   type Version,
 } from '@cordillera/base'
 import type { ScanEntry, ScanPlan, ScanResult, WriteGuard } from '@cordillera/ranges'
@@ -17,6 +19,16 @@ export type CoordinationRouter = Pick<Router, 'put' | 'delete' | 'modify' | 'sca
 
 export type QueueWatch = Pick<Watch, 'next' | 'close'>
 
+/** The memory of one user, on a node that reads locks for its clients. */
+export interface LockMemory {
+  /** Like `CallMemory.holdGrowing`, but releases the memory when the read ends. */
+  holdDuring<Result>(read: (count: (more: number) => void) => Promise<Result>): Promise<Result>
+  /** Opens the memory for the entries of a queue that is being watched. */
+  openView(): CallMemory
+}
+
+type Sized = Pick<ScanEntry, 'key' | 'value'>
+
 export interface CoordinationDeps {
   readonly clock: Clock
   /** Makes one call. If the call `isUrgent`, it must not wait for the application's other calls. */
@@ -25,6 +37,8 @@ export interface CoordinationDeps {
     isUrgent: boolean,
   ): Promise<Result>
   watch(plan: WatchPlan): QueueWatch
+  /** By default, memory is not counted. */
+  readonly memory?: LockMemory
 }
 
 /** Twice the most waiters of a lock, so that a queue with small values needs one request. */
@@ -34,11 +48,13 @@ const PAGE = { reverse: false, limit: 2_000, bytesMax: 1 << 20, values: true }
 export class CoordinationStore {
   readonly clock: Clock
   readonly watch: CoordinationDeps['watch']
+  readonly memory: LockMemory | undefined
   readonly #deps: CoordinationDeps
 
   constructor(deps: CoordinationDeps) {
     this.clock = deps.clock
     this.watch = (plan) => deps.watch(plan)
+    this.memory = deps.memory
     this.#deps = deps
   }
 
@@ -56,20 +72,43 @@ export class CoordinationStore {
   }
 
   async get(key: Key): Promise<{ readonly at: Version; readonly found: ScanEntry | undefined }> {
-    const { at, entries } = await this.scan(key, keyAfter(key), 1)
+    const { at, entries } = await this.#readPage({ start: key, end: keyAfter(key), at: 0, ...PAGE })
     return { at, found: entries[0] }
   }
 
-  /** Reads at one snapshot, and stops once it has at least `enough` entries. */
-  async scan(start: Key, end: Key, enough: number): Promise<ScanResult> {
-    const entries: ScanEntry[] = []
-    let plan: ScanPlan = { start, end, at: 0, ...PAGE }
-    for (;;) {
-      const { at, more, ...page } = await this.#deps.send((router, deadlineMs) => router.scan(plan, deadlineMs), true)
-      entries.push(...page.entries)
-      if (!more || entries.length >= enough) return { at, entries, more }
-      plan = { ...plan, start: keyAfter(entries.at(-1)!.key), at }
+  /**
+   * Reads at one snapshot, and stops after `keysMax` keys. It keeps only what `tryDecode` returns.
+   * If memory is counted, the first page is small, so that a short queue never waits for room.
+   */
+  scan<Entry extends Sized>(
+    start: Key,
+    end: Key,
+    keysMax: number,
+    tryDecode: (stored: ScanEntry) => Entry | undefined,
+  ): Promise<{ at: Version; entries: Entry[]; more: boolean }> {
+    const read = async (count?: (more: number) => void) => {
+      const entries: Entry[] = []
+      let plan: ScanPlan = { start, end, at: 0, ...PAGE, bytesMax: count ? SMALL_BYTES : PAGE.bytesMax }
+      let keysLeft = keysMax
+      let pageBytes = 0
+      for (;;) {
+        const { at, more, entries: stored } = await this.#readPage({ ...plan, limit: Math.min(PAGE.limit, keysLeft) })
+        const kept = stored.flatMap((entry) => tryDecode(entry) ?? [])
+        entries.push(...kept)
+        keysLeft -= stored.length
+        if (!more || keysLeft <= 0) return { at, entries, more }
+        // This page stays in memory until the next has arrived. One value can exceed `bytesMax`.
+        const nextPageBytes = bytesOf(stored) + Math.max(PAGE.bytesMax, bytesOf(stored))
+        count?.(bytesOf(kept) + nextPageBytes - pageBytes)
+        pageBytes = nextPageBytes
+        plan = { start: keyAfter(stored.at(-1)!.key), end, at, ...PAGE }
+      }
     }
+    return this.memory?.holdDuring(read) ?? read()
+  }
+
+  #readPage(plan: ScanPlan): Promise<ScanResult> {
+    return this.#deps.send((router, deadlineMs) => router.scan(plan, deadlineMs), true)
   }
 
   #write(write: (router: CoordinationRouter, deadlineMs: number, done: Done<Version>) => void, isUrgent: boolean) {
@@ -78,6 +117,18 @@ export class CoordinationStore {
       isUrgent,
     )
   }
+}
+
+/** An estimate of the objects of one entry. */
+const ENTRY_BYTES = 384
+
+/** Estimates the memory that an entry takes. */
+export function entryBytes(entry: Sized | undefined): number {
+  return entry === undefined ? 0 : ENTRY_BYTES + entry.key.length + entry.value.length
+}
+
+function bytesOf(entries: readonly Sized[]): number {
+  return entries.reduce((sum, entry) => sum + entryBytes(entry), 0)
 }
 
 /** Far below the shortest TTL, so that a session gets many attempts to renew before it expires. */

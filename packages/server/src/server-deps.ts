@@ -105,7 +105,7 @@ export function createServerDeps(options: HttpServerOptions): ServerDeps {
     loadConsole: options.loadConsole,
     balancers: new BalancerMonitor(clock),
     streams: new WatchStreams(clock, budget.pool('watch'), limits.connectionsMax),
-    locks: new ServedLocks(clock, entrance, logins),
+    locks: new ServedLocks(clock, entrance, logins, budget),
     slices: new TimeSlices(clock),
     machine: options.machine,
     tls: options.tls,

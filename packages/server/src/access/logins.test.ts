@@ -257,3 +257,15 @@ it('spells a denied key as role grant takes it', async () => {
   const { detail } = (await as('eu', '/v1/kv/0222e900?encoding=hex')).json<{ detail: string }>()
   expect(detail).toContain('the key "\\x02\\x22\\xe9\\x00"')
 })
+
+it.each(['/v1/watch?prefix=eu/', '/v1/locks?name=eu/a&not=0&waitMs=60000'])(
+  'charges the watch of %s to its user',
+  async (path) => {
+    const openWatch = vi.spyOn(served.node, 'openWatch')
+    openWatch.mockClear()
+    openWatch.mockReturnValue({ started: Promise.resolve(1), next: async () => undefined, close() {} })
+    for (const user of ['eu', 'admin']) await as(user, path)
+    expect(openWatch.mock.calls.map(([{ user }]) => user)).toEqual(['eu', 'admin'])
+    openWatch.mockRestore()
+  },
+)

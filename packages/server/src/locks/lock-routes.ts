@@ -1,4 +1,5 @@
 import { Buffer, isUtf8 } from 'node:buffer'
+import type { IncomingMessage } from 'node:http'
 import {
   AcquireQuery,
   BrokenLockSchema,
@@ -19,6 +20,7 @@ import {
   CordilleraError,
   type Key,
   keyToText,
+  outOfMemory,
   prefixEnd,
   withinWait,
 } from '@cordillera/base'
@@ -37,6 +39,7 @@ import {
   queuePrefix,
   readEntries,
   readEntry,
+  readQueue,
   removeEntry,
   renewEntry,
   SESSION_TTL_MS,
@@ -53,6 +56,10 @@ import type { ServerDeps } from '../server-deps.js'
 const VALUE_LIMIT: BodyLimit = { bytesMax: LOCK_VALUE_BYTES_MAX, code: 'VALUE_TOO_LARGE' }
 /** The list is one answer without pages, so this bounds its memory. A prefix narrows it. */
 const LISTED_ENTRIES_MAX = 2_000
+/** An estimate of one place in an answer, besides its id. */
+const PLACE_BYTES = 128
+/** The most that JSON needs for one byte of a string. */
+const ESCAPED_BYTES_MAX = 6
 
 export function lockRoutes(deps: ServerDeps): ApiRoute[] {
   const common = { path: '/v1/locks', tag: 'locks', audience: 'user' } as const
@@ -84,12 +91,17 @@ export function lockRoutes(deps: ServerDeps): ApiRoute[] {
         const { not, waitMs = 0 } = query
         if (not === undefined && query.waitMs !== undefined) throw badRequest('waitMs requires not')
         const prefix = prefixOf(query)
-        deps.entrance.admit(raw, prefix, 'snapshot')
+        const store = deps.locks.admit(raw, prefix, 'snapshot')
         const isKnown = (holder: LockEntry | undefined): boolean => (holder?.ticket ?? 0) === not
-        const queue = deps.locks.wait(raw, reply.raw, prefix, (queues, signal) =>
-          queues.awaitOtherHolder(prefix, isKnown, deps.clock.now() + waitMs, signal),
-        )
-        return infoOf(query.name, (await inTime(query, queue, lockUnanswered)).entries)
+        const queue = deps.locks.wait(raw, reply.raw, prefix, async (queues, signal) => {
+          const found = await queues.awaitOtherHolder(prefix, isKnown, deps.clock.now() + waitMs, signal)
+          if (raw.socket.destroyed) throw new CordilleraError('UNAVAILABLE', { detail: 'the client has disconnected' })
+          // A server that closes ends the wait early.
+          return found ?? readQueue(store, prefix)
+        })
+        const { entries } = await inTime(query, queue, lockUnanswered)
+        holdAnswer(raw, [entries], deps)
+        return infoOf(query.name, entries)
       },
     }),
     route({
@@ -193,12 +205,12 @@ async function release({ raw, query }: ApiRequest<typeof ReleaseQuery>, reply: F
   return reply.code(204).send()
 }
 
-async function list({ raw, query }: ApiRequest<typeof LockListQuery>, { locks }: ServerDeps): Promise<LockList> {
+async function list({ raw, query }: ApiRequest<typeof LockListQuery>, deps: ServerDeps): Promise<LockList> {
   const { keyspace = DEFAULT_KEYSPACE, prefix = '' } = query
   checkKeyspace(keyspace, false)
   if (prefix !== '') prefixOf({ keyspace, name: prefix })
   const start = locksPrefix(keyspace)
-  const store = locks.admit(raw, [{ start: start + prefix, end: prefixEnd(start + prefix)! }], 'snapshot')
+  const store = deps.locks.admit(raw, [{ start: start + prefix, end: prefixEnd(start + prefix)! }], 'snapshot')
   const { entries, more } = await readEntries(store, start + prefix, LISTED_ENTRIES_MAX)
   const queues = new Map<Key, LockEntry[]>()
   for (const entry of entries) {
@@ -207,7 +219,29 @@ async function list({ raw, query }: ApiRequest<typeof LockListQuery>, { locks }:
   }
   // The last queue may be incomplete, and would then show the wrong holder.
   const complete = [...queues].slice(0, more ? -1 : undefined)
-  return { locks: complete.map(([name, queue]) => infoOf(name, queue.sort(byTicket))), more }
+  for (const [, queue] of complete) queue.sort(byTicket)
+  holdAnswer(raw, queues.values(), deps)
+  return { locks: complete.map(([name, queue]) => infoOf(name, queue)), more }
+}
+
+/**
+ * Holds memory while an answer is built, or throws OVERLOADED. The app counts only finished
+ * answers, and one scan can start those of many requests at once.
+ */
+function holdAnswer(
+  req: IncomingMessage,
+  queues: Iterable<readonly LockEntry[]>,
+  { clock, memoryOf }: ServerDeps,
+): void {
+  let bytes = 0
+  for (const queue of queues) {
+    const [first] = queue
+    if (first !== undefined) bytes += ESCAPED_BYTES_MAX * (first.key.length + first.value.length)
+    for (const { key } of queue) bytes += PLACE_BYTES + ESCAPED_BYTES_MAX * (key.length - key.lastIndexOf('\x00'))
+  }
+  const memory = memoryOf(req.socket, 'admin')
+  if (!memory.tryHold(bytes)) throw outOfMemory()
+  clock.defer(() => memory.close())
 }
 
 function prefixOf({ keyspace = DEFAULT_KEYSPACE, name }: { keyspace?: string; name: Key }): Key {

@@ -1,6 +1,15 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import { type Clock, type Key, prefixEnd } from '@cordillera/base'
-import { CoordinationStore, LockQueues } from '@cordillera/coordination'
+import {
+  type Budget,
+  type Clock,
+  getOrAdd,
+  hasCode,
+  type Key,
+  outOfMemory,
+  prefixEnd,
+  SMALL_BYTES,
+} from '@cordillera/base'
+import { CoordinationStore, type LockMemory, LockQueues } from '@cordillera/coordination'
 import type { Access, CallKeys, CallKind } from '@cordillera/ranges'
 import type { Logins } from '../access/logins.js'
 import type { Entrance } from '../entrance.js'
@@ -11,31 +20,32 @@ import type { ServedRouter } from '../served-node.js'
 const LINGER_MS = 1_000
 /** Waiters need only events, and their requests have deadlines of their own of up to a minute. */
 const WATCH = { progressMs: 60_000, stallMs: 60_000 }
+/** The part of the budget for reads of locks. In their own pool, renewals do not wait for scans. */
+const READS_FRACTION = 1 / 2
 
 /**
- * Gives requests access to locks. All waiting requests share their watches and scans, so their
- * grants are checked here.
+ * Gives requests access to locks. The waiting requests of a user share their watches and scans, so
+ * their grants are checked here.
  */
 export class ServedLocks {
   readonly #clock: Clock
   readonly #entrance: Entrance
   readonly #logins: Logins | undefined
-  readonly #queues: LockQueues
+  readonly #budget: Budget
+  /** By user, because each pays for the memory of its own. */
+  readonly #queues = new Map<string | undefined, LockQueues>()
 
-  constructor(clock: Clock, entrance: Entrance, logins: Logins | undefined) {
+  constructor(clock: Clock, entrance: Entrance, logins: Logins | undefined, budget: Budget) {
     this.#clock = clock
     this.#entrance = entrance
     this.#logins = logins
-    this.#queues = new LockQueues(
-      this.#storeOver(() => entrance.unguardedRouter()),
-      LINGER_MS,
-    )
+    this.#budget = budget
   }
 
   /** Admits the request, and returns the store, limited to the caller's grants. */
   admit(req: IncomingMessage, keys: CallKeys, kind: CallKind): CoordinationStore {
     this.#entrance.admit(req, keys, kind)
-    return this.#storeOver(() => this.#entrance.router(req))
+    return this.#storeOver(() => this.#entrance.router(req), this.#logins?.of(req).user)
   }
 
   requireAccess(req: IncomingMessage, access: Access, prefix: Key): void {
@@ -58,7 +68,7 @@ export class ServedLocks {
     const unsubscribe = this.#entrance.onClosing(abort)
     res.once('close', abort)
     try {
-      const result = await run(this.#queues, stop.signal)
+      const result = await run(this.#queuesOf(this.#logins?.of(req).user), stop.signal)
       // A wait can outlast a grant or a token.
       this.requireAccess(req, 'read', prefix)
       return result
@@ -69,15 +79,39 @@ export class ServedLocks {
   }
 
   close(): void {
-    this.#queues.close()
+    for (const queues of this.#queues.values()) queues.close()
   }
 
-  #storeOver(router: () => ServedRouter): CoordinationStore {
+  #queuesOf(user: string | undefined): LockQueues {
+    const router = (): ServedRouter => this.#entrance.unguardedRouter()
+    return getOrAdd(this.#queues, user, () => new LockQueues(this.#storeOver(router, user), LINGER_MS))
+  }
+
+  #storeOver(router: () => ServedRouter, user: string | undefined): CoordinationStore {
     const clock = this.#clock
     return new CoordinationStore({
       clock,
       send: async (call) => call(router(), clock.now() + DEFAULT_TIMEOUT_MS),
-      watch: (plan) => router().watch({ ...WATCH, ...plan }),
+      watch: (plan) => router().watch({ user, ...WATCH, ...plan }),
+      memory: this.#memoryOf(user),
     })
+  }
+
+  /** Reads and views are shared, and can outlast their request. So they have their own memory. */
+  #memoryOf(user: string | undefined): LockMemory {
+    return {
+      openView: () => this.#budget.pool('watch').open(user, SMALL_BYTES),
+      holdDuring: async (read) => {
+        const memory = this.#budget.pool('locks', READS_FRACTION).open(user)
+        try {
+          return await memory.holdGrowing(this.#clock.now() + DEFAULT_TIMEOUT_MS, read)
+        } catch (error) {
+          // The caller cannot divide this request, but the queue shrinks as its entries expire.
+          throw hasCode(error, 'BATCH_TOO_LARGE') ? outOfMemory() : error
+        } finally {
+          memory.close()
+        }
+      },
+    }
   }
 }

@@ -137,7 +137,8 @@ export class LockClients extends ClientGroup {
       this.violations.push(
         `the counter is ${counter} after ${this.#sums.size} adds and ${this.#unknownAdds} unknown outcomes`,
       )
-    const members = async (): Promise<number> => (await store.scan(MEMBERS, `${MEMBERS}\xff`, 100)).entries.length
+    const members = async (): Promise<number> =>
+      (await store.scan(MEMBERS, `${MEMBERS}\xff`, 100, (entry) => entry)).entries.length
     // The caller's time limit fails the run if a key does not come back.
     while ((await members()) < this.#processes.length) await this.sleep(500)
     for (const { session } of this.#processes) await session.close()
