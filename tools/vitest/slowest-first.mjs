@@ -5,6 +5,7 @@ const FIRST = [
   'test/directory.test.ts',
   'test/abstract-level-cluster.test.ts',
   'test/packed.test.ts',
+  'test/extreme-requests.test.ts',
   'test/many-seeds.test.ts',
   'test/upgrade.test.ts',
   'test/snapshots.test.ts',
