@@ -91,8 +91,12 @@ test('a release installs and runs, and a cluster under load moves to the next on
   const { version } = manifestIn(repository)
   // `npm start` builds no types, so packing must.
   rmSync(join(repository, 'packages/cordillera/dist/types'), { recursive: true, force: true })
-  const { stderr } = await npm(repository, 'run', 'release')
+  const packs = scratchDirectory()
+  await npm(repository, 'pack', '--workspace', 'cordillera', '--pack-destination', packs)
+  // npm reports its corrections only when it publishes a folder.
+  const { stderr } = await npm(repository, 'publish', '--workspace', 'cordillera', '--ignore-scripts', '--dry-run')
   expect(stderr, 'npm has nothing to correct in the manifest').not.toContain('npm warn')
+  await npm(packs, 'publish', `./cordillera-${version}.tgz`, '--ignore-scripts')
 
   const app = scratchDirectory()
   writeFileSync(join(app, 'package.json'), '{ "private": true }')
