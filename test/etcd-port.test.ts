@@ -5,7 +5,7 @@ import { request } from 'node:http'
 import { type ClientHttp2Session, connect, type IncomingHttpHeaders } from 'node:http2'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import type { TLSSocket } from 'node:tls'
+import { connect as connectTls, type TLSSocket } from 'node:tls'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { bin, freePorts, type NodeProcess, tlsOptions } from '../tools/local-cluster.mjs'
@@ -153,6 +153,10 @@ test('with TLS, certificates and tokens log in, grants apply, and new files are 
   await change({ action: 'remove-user', user: 'ada' })
   expect(await read(token)).toMatchObject({ error: 'etcdserver: invalid auth token' })
   expect(await call(openSession(node), RANGE, GET_A, { token }), 'a token overrides a certificate').toMatch(/^16 /)
+
+  const port = Number(new URL(node.etcdUrl).port)
+  const silent = connectTls({ host: '127.0.0.1', port, ALPNProtocols: ['h2'], rejectUnauthorized: false })
+  expect(await silent.take(1).toArray(), 'HTTP/2 begins before the node buffers any calls').toHaveLength(1)
 
   await promisify(execFile)(process.execPath, [bin, 'cert', 'renew', node.certs!])
   const { serialNumber } = new X509Certificate(tlsOptions(join(node.certs!, 'node')).cert!)

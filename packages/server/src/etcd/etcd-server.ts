@@ -1,6 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
+import type { TLSSocket } from 'node:tls'
 import type { TlsAcceptor } from '@cordillera/base'
 import { EtcdError, etcdBudgetOf, etcdError, Status } from '@cordillera/etcd'
 import { createNodeServer, type HttpAddress, listen } from '../connections/node-server.js'
@@ -117,7 +118,7 @@ export class EtcdServer {
     ]
   }
 
-  /** The first bytes tell the protocols apart. */
+  /** The TLS handshake or the first bytes tell the protocols apart. */
   #accept(socket: Socket): void {
     const { clock, limits, logins } = this.#deps
     const drop = (): void => void socket.destroy()
@@ -132,18 +133,25 @@ export class EtcdServer {
       stopWaiting()
       socket.unshift(first)
       if (first.toString('latin1') !== HTTP2_PREFACE) this.#json.accept(socket)
-      // A gRPC client spreads its calls over all nodes that accept it, and does not retry writes.
-      else if (this.#services === undefined) drop()
-      else this.#grpc.accept(socket)
+      else this.#acceptGrpc(socket)
     }
     logins?.slots.add(socket)
     this.#connections.set(socket, new Connection(socket, clock, limits.stalledMs))
-    this.#silent.add(socket)
-    socket.on('error', drop).on('end', drop).on('readable', onReadable)
-    socket.once('close', () => {
+    socket.on('error', drop).once('close', () => {
       stopWaiting()
       this.#connections.delete(socket)
     })
+    // If we read any bytes here, Node.js would create all their streams before we can stop a flood.
+    if ((socket as TLSSocket).alpnProtocol === 'h2') {
+      timer.cancel()
+      this.#acceptGrpc(socket)
+    } else this.#silent.add(socket.on('end', drop).on('readable', onReadable))
+  }
+
+  #acceptGrpc(socket: Socket): void {
+    // A gRPC client spreads its calls over all nodes that accept it, and does not retry writes.
+    if (this.#services === undefined) socket.destroy()
+    else this.#grpc.accept(socket)
   }
 
   /** Lets running calls finish. Clients resume their streams on another connection. */

@@ -1,5 +1,11 @@
 import { Buffer } from 'node:buffer'
-import { createServer, type IncomingHttpHeaders, type ServerHttp2Session, type ServerHttp2Stream } from 'node:http2'
+import {
+  createServer,
+  type Http2Server,
+  type IncomingHttpHeaders,
+  type ServerHttp2Session,
+  type ServerHttp2Stream,
+} from 'node:http2'
 import type { Socket } from 'node:net'
 import { type Clock, SMALL_BYTES } from '@cordillera/base'
 import { decodeRequest, EtcdError, encode, encodeFrame, FrameReader, malformed, Status } from '@cordillera/etcd'
@@ -19,6 +25,10 @@ const CONTENT_TYPE = 'application/grpc'
 const HEADERS = { ':status': 200, 'content-type': CONTENT_TYPE }
 /** A client sends all its calls over one connection. The budget limits their memory. */
 const STREAMS_MAX = 10_000
+/** The limit until a connection's first login. Clients assume it before our settings arrive. */
+const ANONYMOUS_STREAMS_MAX = 100
+/** Calls without a login in one turn of the event loop, besides the first of each connection. */
+const ANONYMOUS_CALLS_PER_TURN_MAX = 200
 /** Requests are read at once and charged to the budget, so a large window costs no memory. */
 const WINDOW_BYTES = 1 << 20
 
@@ -26,14 +36,18 @@ const WINDOW_BYTES = 1 << 20
 export class GrpcConnections {
   readonly #deps: EtcdDeps
   readonly #sessions = new Map<Socket, ServerHttp2Session>()
-  readonly #server = createServer({
-    settings: { maxConcurrentStreams: STREAMS_MAX, initialWindowSize: WINDOW_BYTES },
-    // In MB. The default would reset new calls because of answers that the budget has admitted.
-    maxSessionMemory: 1_000,
-  })
+  readonly #server: Http2Server
+  /** The calls without a login that began in this turn of the event loop. */
+  #anonymous: { calls: number; readonly sessions: Set<ServerHttp2Session> } | undefined
 
   constructor(deps: EtcdDeps) {
     this.#deps = deps
+    const maxConcurrentStreams = deps.logins === undefined ? STREAMS_MAX : ANONYMOUS_STREAMS_MAX
+    this.#server = createServer({
+      settings: { maxConcurrentStreams, initialWindowSize: WINDOW_BYTES },
+      // In MB. The default would reset new calls because of answers that the budget has admitted.
+      maxSessionMemory: 1_000,
+    })
   }
 
   get size(): number {
@@ -47,6 +61,7 @@ export class GrpcConnections {
       socket.once('close', () => this.#sessions.delete(socket))
       session.setLocalWindowSize(WINDOW_BYTES)
       session.on('stream', (stream, headers) => this.#onStream(socket, stream.on('error', ignore), headers))
+      this.#limitAnonymousCalls(socket, session)
     }
     // There is no session if the TLS handshake has not agreed on HTTP/2.
     this.#server.on('session', onSession).emit('connection', socket)
@@ -66,6 +81,36 @@ export class GrpcConnections {
   /** Sends GOAWAY. Running calls go on, and the client sends new ones elsewhere. */
   end(socket: Socket): void {
     this.#sessions.get(socket)?.close()
+  }
+
+  /** Must listen after `#onStream`, which checks the login of the call. */
+  #limitAnonymousCalls(socket: Socket, session: ServerHttp2Session): void {
+    const { logins } = this.#deps
+    if (logins === undefined) return
+    let hasLoggedIn = false
+    session.on('stream', () => {
+      if (logins.userOf(socket) === undefined) this.#countAnonymousCall(session)
+      else if (!hasLoggedIn && !session.destroyed) {
+        hasLoggedIn = true
+        session.settings({ maxConcurrentStreams: STREAMS_MAX })
+      }
+    })
+  }
+
+  /**
+   * A client can evade the limit on streams by resetting them, or by opening more connections.
+   * Node.js cannot pause an HTTP/2 connection, so the only way to stop a flood is to close it.
+   */
+  #countAnonymousCall(session: ServerHttp2Session): void {
+    if (this.#anonymous === undefined) {
+      this.#anonymous = { calls: 0, sessions: new Set() }
+      this.#deps.clock.defer(() => {
+        this.#anonymous = undefined
+      })
+    }
+    const turn = this.#anonymous
+    if (!turn.sessions.has(session)) turn.sessions.add(session)
+    else if (++turn.calls > ANONYMOUS_CALLS_PER_TURN_MAX) session.destroy()
   }
 
   #onStream(socket: Socket, stream: ServerHttp2Stream, headers: IncomingHttpHeaders): void {
