@@ -10,6 +10,7 @@ export const FINDING_CODES = [
   'OUT_OF_MEMORY',
   'NOT_JOINED',
   'LINK_DOWN',
+  'REPLICA_FAILED',
   'SYSTEM_RANGE_DOWN',
   'RANGE_NO_MAJORITY',
   'RANGE_NO_LEADER',
@@ -86,6 +87,17 @@ export interface LeaderChange {
 
 export function finding(fields: Omit<Finding, 'nodes' | 'ranges' | 'since'> & Partial<Finding>): Finding {
   return { ...fields, nodes: fields.nodes ?? [], ranges: fields.ranges ?? [], since: fields.since ?? null }
+}
+
+/** The way out if a bug keeps stopping a range or a node. */
+export const BUG_ADVICE =
+  'keep all data directories, report the bug with the file from cordillera debug bundle, and restart with a release that does not have it. If you cannot wait for one, restore a backup into new directories'
+
+/** The advice for a node that has stopped with this code, or undefined unless a bug stopped it. */
+export function tryAdviceAfterBug(code: string): string | undefined {
+  // Damage on a disk has other codes. `CORRUPT` means that intact bytes could not be decoded.
+  if (code !== 'INTERNAL' && code !== 'CORRUPT') return undefined
+  return `this is probably a bug. If the node stops again after a restart, ${BUG_ADVICE}`
 }
 
 export function worstFirst(findings: readonly Finding[]): Finding[] {

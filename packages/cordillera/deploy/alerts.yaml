@@ -212,7 +212,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Damaged replicas on {{ $labels.instance }} have not been replaced"
+          summary: "Damaged or failed replicas on {{ $labels.instance }} have not been replaced"
           runbook_url: runbook.md#replica_quarantined
 
       - alert: CordilleraDamageFound

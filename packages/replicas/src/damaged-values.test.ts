@@ -136,7 +136,7 @@ it('a defect in one replica stops that replica, not its store', async () => {
   expect(replies).toEqual([{ kind: 'unknown' }])
   expect(replicas.registry.quarantined.get(broken!.rangeId)?.reason).toBe('failed')
   replicas.execute(readOf(broken!, key), (reply) => replies.push(reply))
-  expect(replies[1]).toMatchObject({ reason: 'damaged' })
+  expect(replies[1]).toMatchObject({ reason: 'failed' })
   expect(await stores.execute(writeOf(other!, keyIn(other!, 'k'), 'goes on'))).toMatchObject({ kind: 'written' })
   expect(fatal).toEqual([])
 

@@ -19,6 +19,8 @@ interface QuarantineDeps {
  * damage, and would otherwise log it.
  */
 const LOG_MS = 60_000
+/** The most characters of an exception in a node's report, which may list thousands of them. */
+const EXCEPTION_LENGTH_MAX = 200
 
 /**
  * Contains faults, so that a damaged replica does not stop its store. A quarantined replica neither
@@ -109,7 +111,8 @@ export class Quarantine {
       stateStore.flusher.exclude(replica.state)
       this.#deps.leaderships.resign(replica)
       this.#deps.close(replica)
-      this.#add({ state: replica.state, reason: 'failed', log: replica.log })
+      const exception = isReadFailure(error) ? undefined : describeException(error)
+      this.#add({ state: replica.state, reason: 'failed', log: replica.log, exception })
     } catch (second) {
       onFatal(second)
     }
@@ -142,4 +145,11 @@ export class Quarantine {
     const { replicaId, descriptor } = state
     logger.error('replica-damaged', { rangeId: descriptor.rangeId, replicaId, detail: error.message })
   }
+}
+
+/** Leaves out control characters, because a message may quote a user's bytes. */
+function describeException(error: unknown): string {
+  return String(error)
+    .slice(0, EXCEPTION_LENGTH_MAX)
+    .replace(/\p{Cc}+/gu, ' ')
 }

@@ -71,6 +71,18 @@ describe('a survivor', () => {
     expect(await recover(survivor, recovery)).toBe(false)
   })
 
+  it('waits for a restart if it has failed since it was chosen', async () => {
+    const world = await left('write')
+    const { stores, survivor, recovery } = world
+    survivor.replicas.replica(recovery.rangeId)!.onFailed(new Error('a defect'))
+    expect(await stores.clock.run(recover(survivor, recovery))).toBe(false)
+    await stores.restart(survivor.nodeId)
+    await stores.pass(100)
+    const restarted = stores.stores.get(survivor.nodeId)!
+    expect(await stores.clock.run(recover(restarted, recovery))).toBe(true)
+    expect(await read(world, restarted, await untilUsable(world, restarted), 'b')).toBe('before')
+  })
+
   it.each(['split', 'change'] as const)('skips an uncommitted %s in its log', async (what) => {
     const world = await left('write', what)
     const { stores, survivor, recovery, range: before } = world

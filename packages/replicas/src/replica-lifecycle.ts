@@ -108,8 +108,8 @@ export class ReplicaLifecycle {
 
   /**
    * Turns the survivor of a range that lost its quorum into the only voter of a new group, under a
-   * new id. Returns false if it is not the survivor or is still catching up. Calls must not
-   * overlap.
+   * new id. Returns false if it is not the survivor, is still catching up, or has failed. Calls
+   * must not overlap.
    *
    * The new log becomes durable first, and then the state changes in one write. So a crash leaves
    * either the old replica or the complete new one.
@@ -120,6 +120,8 @@ export class ReplicaLifecycle {
     const { rangeId, successor, version } = recovery
     if (!isSurvivor(replicaId, descriptor, recovery) || store.snapshots.isInstalling(replicaId)) return false
     if (store.replicaRecords.isRemoving(former)) return false
+    // A failed replica may hold half a change, so its recovery has to wait for a restart.
+    if (this.#deps.registry.quarantined.get(rangeId)?.reason === 'failed') return false
     const replica = this.#activeOn(former)
     if (replica !== undefined) {
       if (replica.isRestoring || replica.core.commitIndex > former.appliedIndex) return false

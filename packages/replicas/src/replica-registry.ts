@@ -18,6 +18,8 @@ export interface QuarantinedReplica {
   readonly reason: 'log-damaged' | 'log-missing' | 'state-damaged' | 'diverged' | 'failed' | 'given-up'
   /** Absent if the log is damaged. */
   readonly log?: GroupLog
+  /** The error of a `failed` replica, in one line. Absent if it could not read its disk. */
+  readonly exception?: string | undefined
 }
 
 /**
@@ -56,7 +58,8 @@ export class ReplicaRegistry {
   refusal(rangeId: RangeId): RefusedReply {
     const quarantined = this.quarantined.get(rangeId)
     if (quarantined?.reason === 'failed' && isAlone(quarantined.state)) {
-      return { kind: 'refused', reason: 'damaged', leader: this.#options.nodeId, descriptors: [] }
+      const reason = quarantined.exception === undefined ? 'damaged' : 'failed'
+      return { kind: 'refused', reason, leader: this.#options.nodeId, descriptors: [] }
     }
     for (let id = this.mergedInto.get(rangeId); id !== undefined; id = this.mergedInto.get(id)) {
       const merged = this.active.get(id)

@@ -260,6 +260,7 @@ export const REFUSAL_REASONS = [
   'memory-full', // A node of the range has no memory for more intents.
   'value-too-large', // The leader has too little memory for a value of this size.
   'internal', // The request has met a bug, which it would meet on the other replicas too.
+  'failed', // An exception has stopped the only replica of the range.
 ] as const
 
 export const REFUSED_INTERNAL: RefusedReply = { kind: 'refused', reason: 'internal', leader: 0, descriptors: [] }

@@ -38,6 +38,7 @@ export function RangePage({ cluster, id }: { cluster: Cluster; id: number }) {
       </>
     )
   }
+  const findings = cluster.cluster.findings.filter(({ ranges }) => ranges.includes(id))
   const lead = (
     <span className="row">
       <Badge {...RANGE_STATES[range.state]} /> <Badge tone="neutral" label={range.group} /> <Bounds span={range} />
@@ -48,8 +49,8 @@ export function RangePage({ cluster, id }: { cluster: Cluster; id: number }) {
       <PageHead title={`Range ${id}`} lead={lead}>
         <Actions cluster={cluster} range={range} />
       </PageHead>
-      <Findings findings={cluster.cluster.findings.filter(({ ranges }) => ranges.includes(id))} atMs={cluster.atMs} />
-      {range.state === 'no-majority' && (
+      <Findings findings={findings} atMs={cluster.atMs} />
+      {range.state === 'no-majority' && !findings.some(({ code }) => code === 'REPLICA_FAILED') && (
         <Notice tone="neutral">
           <div className="stack">
             Start the silent nodes. Only if they are lost for good, this command says what a recovery may lose:

@@ -9,3 +9,13 @@ it('a database without a log reports an unreadable sector as a process warning',
     [expect.stringMatching(/000005\.ldb\. Check the drive/), { code: 'CORDILLERA_SECTOR_UNREADABLE' }],
   ])
 })
+
+it('a node without a log warns of a failed replica, with the stack trace', () => {
+  const emitWarning = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+  waitLogger.error('replica-failed', { rangeId: 2, stack: 'TypeError: a bug' })
+  expect(emitWarning).toHaveBeenLastCalledWith(expect.stringContaining('range 2'), {
+    code: 'CORDILLERA_REPLICA_FAILED',
+    detail: 'TypeError: a bug',
+  })
+  emitWarning.mockRestore()
+})

@@ -11,9 +11,17 @@ function warnOfBadSector(detail: string): void {
   process.emitWarning(`A Cordillera database is damaged: ${detail}. ${next}`, { code: 'CORDILLERA_SECTOR_UNREADABLE' })
 }
 
-/** For a node without a log. It reports only bad sectors, and waits that cannot end without help. */
+/** For a node without a log. It reports only bad sectors, bugs, and waits that need help to end. */
 export const waitLogger: Logger = {
   ...silentLogger,
+  error(event, fields) {
+    if (event !== 'replica-failed') return
+    const next = 'Keep the data directory, and see REPLICA_FAILED in deploy/runbook.md'
+    process.emitWarning(`An exception has stopped range ${fields?.rangeId} in this Cordillera node. ${next}`, {
+      code: 'CORDILLERA_REPLICA_FAILED',
+      detail: `${fields?.stack}`,
+    })
+  },
   warn(event, fields) {
     if (event === 'sector-unreadable') warnOfBadSector(`${fields?.detail}`)
     if (event === 'waiting-for-cluster') warnOfWait(`open() waits for the cluster: ${fields?.reason}`)

@@ -17,7 +17,13 @@ import {
   checkSilentNodes,
   checkSnapshots,
 } from './node-checks.js'
-import { checkDamageHistory, checkPlacement, checkQuarantines, checkReplication } from './replica-checks.js'
+import {
+  checkDamageHistory,
+  checkFailures,
+  checkPlacement,
+  checkQuarantines,
+  checkReplication,
+} from './replica-checks.js'
 import { checkCertificates, checkInsecure } from './security-checks.js'
 import { checkStability } from './stability-check.js'
 import { checkUpgrade } from './upgrade-check.js'
@@ -25,6 +31,7 @@ import { checkZones } from './zone-check.js'
 
 /** A new finding needs a check here, a code in `FINDING_CODES`, and a section in the runbook. */
 export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
+  checkFailures,
   checkMajorities,
   checkStability,
   checkReplication,

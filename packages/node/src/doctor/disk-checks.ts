@@ -1,4 +1,12 @@
-import { estimatedDuration, type Finding, finding, mebibytes, type NodeId, roughDuration } from '@cordillera/base'
+import {
+  estimatedDuration,
+  type Finding,
+  finding,
+  mebibytes,
+  type NodeId,
+  roughDuration,
+  tryAdviceAfterBug,
+} from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isMajority } from '@cordillera/replicas'
 import { SAMPLES } from '../vitals/link-monitor.js'
@@ -117,7 +125,9 @@ export function* checkLastExits(facts: Facts): Iterable<Finding> {
       severity: uptimeMs < FAILURE_WARNS_MS ? 'warning' : 'info',
       title: `Node ${nodeId} stopped after a fault, and is running again`,
       cause: `${lastFailure.code}: ${lastFailure.detail}`,
-      next: `check the disk and the log of ${facts.nameOf(nodeId)}; if it stops again, replace the node`,
+      next:
+        tryAdviceAfterBug(lastFailure.code) ??
+        `check the disk and the log of ${facts.nameOf(nodeId)}; if it stops again, replace the node`,
       nodes: [nodeId],
       since: lastFailure.at,
     })

@@ -1,5 +1,6 @@
 import { isoTime, type NodeId, type ReplicaId } from '@cordillera/base'
 import { downForMs, machineOf } from '@cordillera/cluster'
+import type { Descriptor } from '@cordillera/ranges'
 import type { NodeReport } from '../status/admin.js'
 import { type ClusterView, nodesIn } from '../status/cluster-view.js'
 
@@ -15,7 +16,7 @@ export class Facts {
   /** Undefined without a placement driver. */
   readonly placement: NonNullable<NodeReport['placement']> | undefined
   readonly wallMs: number
-  readonly quarantined: ReadonlySet<ReplicaId>
+  readonly quarantined: ReadonlyMap<ReplicaId, NodeReport['quarantined'][number]>
   readonly #running: ReadonlySet<NodeId>
 
   constructor(view: ClusterView, self: NodeId, wallMs: number) {
@@ -25,13 +26,23 @@ export class Facts {
     this.reports = [...view.reports.values()].sort((a, b) => a.nodeId - b.nodeId)
     this.silent = nodesIn(view, 'down')
     this.placement = this.reports.flatMap(({ placement }) => placement ?? [])[0]
-    this.quarantined = new Set(this.reports.flatMap(({ quarantined }) => quarantined.map(({ replicaId }) => replicaId)))
+    this.quarantined = new Map(
+      this.reports.flatMap(({ quarantined }) => quarantined.map((one) => [one.replicaId, one])),
+    )
     this.#running = new Set(this.reports.flatMap(({ nodeId, vitals }) => [nodeId, ...vitals.hears]))
   }
 
   /** True if the node did not report, and no node that did can hear it. */
   isDown(nodeId: NodeId): boolean {
     return !this.#running.has(nodeId)
+  }
+
+  /** The range's replicas that an exception has stopped. */
+  failuresOf({ replicas }: Descriptor): { nodeId: NodeId; exception: string }[] {
+    return replicas.flatMap(({ nodeId, replicaId }) => {
+      const exception = this.quarantined.get(replicaId)?.exception
+      return exception === undefined ? [] : { nodeId, exception }
+    })
   }
 
   /** False if a silent node is still heard. It has then probably just started or just died. */

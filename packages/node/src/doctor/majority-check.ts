@@ -21,6 +21,8 @@ export function* checkMajorities(facts: Facts): Iterable<Finding> {
       if (isAnyLeaderless && leaderlessMs(facts, descriptor) >= LEADERLESS_MS) leaderless.push(descriptor)
       continue
     }
+    // `checkFailures` reports this range, because a recovery would not help it.
+    if (facts.failuresOf(descriptor).length > 0) continue
     const faults = JSON.stringify([descriptor.rangeId === SYSTEM_RANGE_ID, faultsOf(facts, [descriptor])])
     const key = stopped.has(faults) || stopped.size < FINDINGS_MAX - 1 ? faults : 'rest'
     if (!stopped.has(key)) stopped.set(key, [])

@@ -1,5 +1,5 @@
-import { type Finding, finding, listIds, type NodeId, type RangeId } from '@cordillera/base'
-import type { ReplicaPlace } from '@cordillera/ranges'
+import { BUG_ADVICE, type Finding, finding, listIds, type NodeId, type RangeId } from '@cordillera/base'
+import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { DAMAGE_ALERT_MS } from '../vitals/vitals-report.js'
 import type { Facts } from './facts.js'
 import { hasMajority } from './majority-check.js'
@@ -40,19 +40,50 @@ export function* checkReplication(facts: Facts): Iterable<Finding> {
   })
 }
 
+/** The most exceptions that a finding quotes. One bug may give each range a different message. */
+const EXCEPTIONS_MAX = 3
+
+/** Reports replicas that threw: once for the ranges that have stopped, and once for the rest. */
+export function* checkFailures(facts: Facts): Iterable<Finding> {
+  if (facts.quarantined.size === 0) return
+  const affected = facts.view.descriptors.filter((descriptor) => facts.failuresOf(descriptor).length > 0)
+  for (const isServing of [false, true]) {
+    const descriptors = affected.filter((descriptor) => hasMajority(facts, descriptor) === isServing)
+    if (descriptors.length === 0) continue
+    const ranges = descriptors.map(({ rangeId }) => rangeId)
+    const failures = descriptors.flatMap((descriptor) => facts.failuresOf(descriptor))
+    const nodes = [...new Set(failures.map(({ nodeId }) => nodeId))].sort((a, b) => a - b)
+    const exceptions = [...new Set(failures.map(({ exception }) => `"${exception}"`))].slice(0, EXCEPTIONS_MAX)
+    const effect = ranges.includes(SYSTEM_RANGE_ID) ? ', so nothing can be written' : ''
+    yield finding({
+      code: 'REPLICA_FAILED',
+      severity: isServing ? 'warning' : 'critical',
+      title: isServing
+        ? `A bug has stopped a minority of the replicas of ${listIds('range', ranges)}`
+        : `A bug has stopped ${listIds('range', ranges)}${effect}`,
+      cause: `Cordillera threw ${exceptions.join(' and ')} on ${listIds('node', nodes)}. The log event \`replica-failed\` has the stack trace.`,
+      next: isServing
+        ? 'report the bug with the file from cordillera debug bundle. A range with a majority replaces a failed replica by itself'
+        : BUG_ADVICE,
+      nodes,
+      ranges,
+    })
+  }
+}
+
 const QUARANTINE_REASONS: Readonly<Record<string, string>> = {
   'log-damaged': 'The Raft log is damaged.',
   'log-missing': 'A part of the Raft log is missing.',
   'state-damaged': 'The state database is damaged.',
   diverged: 'The data differs from that of the other replicas.',
-  failed: 'An unexpected error occurred; see `replica-failed` in the log.',
+  failed: 'A read from the disk failed; see `replica-failed` in the log.',
 }
 
 export function* checkQuarantines({ reports, view }: Facts): Iterable<Finding> {
   if (reports.every(({ quarantined }) => quarantined.length === 0)) return
   const listed = new Set(view.descriptors.flatMap(({ replicas }) => replicas.map(({ replicaId }) => replicaId)))
   for (const { nodeId, quarantined } of reports) {
-    const replicas = quarantined.filter(({ replicaId }) => listed.has(replicaId))
+    const replicas = quarantined.filter(({ replicaId, exception }) => listed.has(replicaId) && exception === undefined)
     if (replicas.length === 0) continue
     const ranges = replicas.map(({ rangeId }) => rangeId)
     yield finding({
@@ -73,7 +104,8 @@ export function* checkDamageHistory(facts: Facts): Iterable<Finding> {
     const { damage } = vitals
     const last = damage.at(-1)
     // `checkQuarantines` reports a first incident until it is repaired.
-    if (last === undefined || (damage.length === 1 && quarantined.length > 0)) continue
+    if (last === undefined || (damage.length === 1 && quarantined.some(({ exception }) => exception === undefined)))
+      continue
     const isRepeated = damage.length > 1
     yield finding({
       code: 'DAMAGE_FOUND',

@@ -22,6 +22,7 @@ const FINAL_REFUSALS: Partial<Record<RefusedReply['reason'], ErrorCode>> = {
   'disk-full': 'DISK_FULL',
   damaged: 'STATE_DAMAGED',
   unreadable: 'UNAVAILABLE',
+  failed: 'INTERNAL',
   forbidden: 'PERMISSION_DENIED',
   unauthenticated: 'UNAUTHENTICATED',
   'value-too-large': 'VALUE_TOO_LARGE',

@@ -106,7 +106,7 @@ export const NODE_METRICS = [
   gauge('quiescent_replicas', 'Idle replicas that send no heartbeats', censusCount('quiescent')),
   gauge(
     'replicas_quarantined',
-    'Damaged or abandoned replicas, which neither vote nor answer',
+    'Damaged, failed or abandoned replicas, which neither vote nor answer',
     ({ replicas }) => replicas.registry.quarantined.size,
   ),
   gauge(

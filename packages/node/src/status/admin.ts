@@ -24,7 +24,14 @@ export const nodeReportSchema = v.object({
   fsyncP50Ms: v.number(),
   fsyncP99Ms: v.number(),
   ranges: rangeReportsSchema,
-  quarantined: v.array(v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, reason: v.string() })),
+  quarantined: v.array(
+    v.object({
+      rangeId: schema.rangeId,
+      replicaId: schema.replicaId,
+      reason: v.string(),
+      exception: v.optional(v.string()),
+    }),
+  ),
   vitals: vitalsReportSchema,
   upgrade: v.optional(upgradeProgressSchema),
   followLags: v.optional(

@@ -83,8 +83,8 @@ export class NodeReports {
       fsyncP50Ms: fsyncs.percentile(0.5),
       fsyncP99Ms: fsyncs.percentile(0.99),
       ranges,
-      quarantined: [...replicas.registry.quarantined].flatMap(([rangeId, { state, reason }]) => {
-        return reason === 'given-up' ? [] : [{ rangeId, replicaId: state.replicaId, reason }]
+      quarantined: [...replicas.registry.quarantined].flatMap(([rangeId, { state, reason, exception }]) => {
+        return reason === 'given-up' ? [] : [{ rangeId, replicaId: state.replicaId, reason, exception }]
       }),
       vitals: vitals.report(),
       upgrade: purpose === 'health' ? this.#deps.upgrades.progress() : undefined,

@@ -19,7 +19,7 @@ class World {
   /** A node's reply to a survey. Node 9 has no replica. */
   answer(nodeId: number): unknown {
     const ends = { lastTerm: 4, lastIndex: nodeId === 1 ? 21 : 20, commitIndex: 18, appliedIndex: 18 }
-    const flags = { leads: false, isActive: true, isDamaged: false, isDiverged: false }
+    const flags = { leads: false, isActive: true, isDamaged: false, isDiverged: false, isFailed: false }
     const replica = {
       nodeId,
       replicaId: 10 + nodeId,

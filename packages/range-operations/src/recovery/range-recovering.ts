@@ -126,7 +126,7 @@ export class RangeRecovering {
     if (state === undefined || (replica === undefined && state.appliedIndex === 0)) return undefined
     const { replicaId, descriptor, appliedIndex, appliedTerm } = state
     const log = replica?.log ?? replicas.registry.quarantined.get(rangeId)?.log
-    const isDiverged = replica === undefined && replicas.registry.quarantined.get(rangeId)?.reason === 'diverged'
+    const reason = replica === undefined ? replicas.registry.quarantined.get(rangeId)?.reason : undefined
     const lastIndex = log?.lastIndex ?? appliedIndex
     return {
       nodeId,
@@ -135,7 +135,8 @@ export class RangeRecovering {
       leads: replica?.core.role === 'leader',
       isActive: replica !== undefined,
       isDamaged: log === undefined,
-      isDiverged,
+      isDiverged: reason === 'diverged',
+      isFailed: reason === 'failed',
       lastIndex,
       lastTerm: log?.termAt(lastIndex) ?? appliedTerm,
       commitIndex: replica?.core.commitIndex ?? appliedIndex,

@@ -16,6 +16,7 @@ function replicaOn(nodeId: number, some: Partial<SurveyedReplica> = {}): Surveye
     isActive: true,
     isDamaged: false,
     isDiverged: false,
+    isFailed: false,
     ...ends,
     ...some,
   }

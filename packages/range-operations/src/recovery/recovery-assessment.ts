@@ -17,6 +17,8 @@ export const surveyedReplicaSchema = v.object({
   isDamaged: v.boolean(),
   /** Its data differed from that of a majority. */
   isDiverged: v.boolean(),
+  /** An exception has stopped it until its node restarts. */
+  isFailed: v.boolean(),
   lastTerm: schema.count,
   lastIndex: schema.count,
   commitIndex: schema.count,
@@ -109,6 +111,13 @@ function refusalOf(
   const active = members.filter(({ isActive }) => isActive)
   if (isQuorumOf(newest, (voter) => active.some(({ replicaId }) => replicaId === voter))) {
     return no('has most of its replicas and will soon elect a leader')
+  }
+  // The survivor would apply the same entries, and the intact logs of the others would be given up.
+  const failed = members.filter(({ isFailed }) => isFailed).map(({ nodeId }) => nodeId)
+  if (failed.length > 0) {
+    return no(
+      `has failed with an exception on ${listNodes(failed)}, which a recovery cannot repair. Keep the data directories, and run cordillera doctor`,
+    )
   }
   const silent = newest.replicas.find(({ nodeId, type }) => {
     return type !== 'learner' && reachable.has(nodeId) && !answered.has(nodeId)

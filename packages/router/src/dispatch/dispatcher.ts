@@ -586,7 +586,8 @@ export class Dispatcher implements PageSource {
   /** Fails the operations that a final refusal applies to, and returns their number. */
   #failRefused(batch: AnyBatch, refusal: RefusedReply): number {
     if (refusal.reason === 'snapshot-expired') return batch.fail(snapshotExpired(), () => true)
-    if (refusal.reason === 'unauthenticated') return batch.fail(denied(refusal, batch), () => true)
+    if (refusal.reason === 'unauthenticated' || refusal.reason === 'failed')
+      return batch.fail(denied(refusal, batch), () => true)
     if (refusal.reason === 'forbidden' || refusal.reason === 'memory-full' || refusal.reason === 'value-too-large') {
       const rows = new Set(refusal.denied)
       return batch.fail(denied(refusal, batch), (row) => rows.has(row))

@@ -217,6 +217,10 @@ export function denied({ reason, limitBytes }: RefusedReply, batch: AnyBatch): C
     const detail = `the request has met a bug on node ${node}; nothing was written. Look for internal-error in that node's log`
     return new CordilleraError('INTERNAL', { detail, details: { rangeId: route.rangeId, node } })
   }
+  if (reason === 'failed') {
+    const detail = `a bug has stopped range ${route.rangeId} on node ${node}. Keep the data directory, and see REPLICA_FAILED in deploy/runbook.md`
+    return new CordilleraError('INTERNAL', { detail, details: { rangeId: route.rangeId, node } })
+  }
   if (reason === 'unauthenticated') return new CordilleraError('UNAUTHENTICATED')
   const detail = `the user's roles do not cover every key of this ${kind}; see cordillera role ls`
   return new CordilleraError('PERMISSION_DENIED', { detail })

@@ -51,6 +51,8 @@ function decideAfterRefusal(refusal: RefusedReply, attempt: Attempt): Decision {
   // Only steps before a commit are refused. The coordinator aborts, even if a copy was proposed.
   if (reason === 'memory-full') return { operations: 'denied', next: 'keep' }
   if (reason === 'value-too-large' || reason === 'internal') return { operations: 'denied', next: 'keep' }
+  // Only a restart brings the replica back, so a retry could not learn a write's outcome either.
+  if (reason === 'failed') return { operations: 'denied', next: 'keep' }
   if (reason === 'damaged' || reason === 'unreadable' || reason === 'disk-full') {
     // These errors promise that nothing was written.
     if (attempt.mayBeProposed) return { operations: 'retry', next: 'stay' }

@@ -36,7 +36,7 @@ const JOIN_STEPS = Object.entries({
 function whyNoNode(entrance: Entrance): Finding {
   const failure = entrance.whyFailed()
   if (failure !== undefined) {
-    const next = 'check the disk, then restart the node'
+    const next = 'keep its data directory, and restart the node. If it stops again, run cordillera doctor --data DIR'
     return finding({
       code: 'STORE_STOPPED',
       severity: 'critical',

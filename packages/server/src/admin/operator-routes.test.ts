@@ -315,13 +315,15 @@ describe('recovery', () => {
       finding({ ...texts, code: 'RANGE_NO_MAJORITY', ranges: [10, 2] }),
       finding({ ...texts, code: 'SYSTEM_RANGE_DOWN', ranges: [1] }),
       finding({ ...texts, code: 'UNDER_REPLICATED', ranges: [3] }),
+      finding({ ...texts, code: 'REPLICA_FAILED', ranges: [4] }),
+      finding({ ...texts, code: 'REPLICA_FAILED', severity: 'warning', ranges: [5] }),
     ]
     vi.spyOn(served.node, 'doctor').mockResolvedValueOnce({ ...(await new FakeNode().doctor()), findings })
     const list = async (query: string) => {
       const { ranges } = (await served.send({ method: 'GET', path: `/v1/admin/recovery${query}` })).json<LostRanges>()
       return ranges.map(({ rangeId }) => rangeId)
     }
-    expect([await list(''), await list('?range=7')]).toEqual([[1, 2, 10], [7]])
+    expect([await list(''), await list('?range=7')]).toEqual([[1, 2, 4, 10], [7]])
   })
 
   it('recovers only a confirmed list of limited length, with fingerprints', async () => {

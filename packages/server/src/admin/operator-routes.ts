@@ -177,7 +177,8 @@ function recovery({ entrance }: ServerDeps): ApiRoute[] {
       handle: async ({ query }) => {
         if (query.range !== undefined) return entrance.node().placement.assessRanges([query.range])
         const { findings } = await entrance.node().doctor()
-        const lost = findings.filter(({ code }) => code === 'SYSTEM_RANGE_DOWN' || code === 'RANGE_NO_MAJORITY')
+        const codes = ['SYSTEM_RANGE_DOWN', 'RANGE_NO_MAJORITY', 'REPLICA_FAILED']
+        const lost = findings.filter(({ code, severity }) => severity === 'critical' && codes.includes(code))
         return entrance.node().placement.assessRanges(lost.flatMap(({ ranges }) => ranges).sort((a, b) => a - b))
       },
     }),

@@ -10,6 +10,7 @@ import {
   ignoreCoded,
   localDiagnosis,
   mebibytes,
+  tryAdviceAfterBug,
   worstFirst,
 } from '@cordillera/base'
 import { type LastFailure, readIdentity, tryOutOfMemory } from '@cordillera/node'
@@ -161,7 +162,10 @@ function isRunning({ pid, host }: Owner): boolean {
 }
 
 function failed({ at, code, detail }: LastFailure, { event }: LastExit): Finding {
-  const remedy = REMEDIES[code as ErrorCode] ?? 'remove the cause, then start the node again; its log has the details'
+  const remedy =
+    REMEDIES[code as ErrorCode] ??
+    tryAdviceAfterBug(code) ??
+    'remove the cause, then start the node again; its log has the details'
   return finding({
     code: 'STORE_STOPPED',
     severity: 'critical',

@@ -28,18 +28,22 @@ test('doctor does not ask to start a node that is already starting', async () =>
   ])
 })
 
-test('doctor mentions losing data only after a start has failed to repair it', async () => {
+test('doctor mentions losing data only after a start has failed to repair it, and never for a bug', async () => {
   const path = await mkdtemp(join(tmpdir(), 'cordillera-doctor-'))
   onTestFinished(() => rm(path, { recursive: true }))
   await mkdir(join(path, RUN))
   await writeFile(join(path, IDENTITY_FILE), '')
-  async function adviceAfter(event: string): Promise<string> {
-    new LastExitFile(path).onExit(event, new CordilleraError('STATE_DAMAGED', { detail: 'a bad block' }))
+  async function adviceAfter(
+    event: string,
+    error: Error = new CordilleraError('STATE_DAMAGED', { detail: 'a bad block' }),
+  ): Promise<string> {
+    new LastExitFile(path).onExit(event, error)
     const { findings } = await examineDirectory(path, {} as ApiClient)
-    return findings.find(({ cause }) => cause.includes('a bad block'))!.next
+    return findings.find(({ cause }) => cause.includes(error.message))!.next
   }
   expect(await adviceAfter('store-failed')).not.toMatch(/backup|accept-damage/)
   expect(await adviceAfter('start-failed')).toMatch(/replace this node.*--accept-damage/)
+  expect(await adviceAfter('start-failed', new TypeError('a planted bug'))).toContain('keep all data directories')
 })
 
 test('doctor names the store that ran out of memory while it started, and not an earlier exit', async () => {

@@ -1,4 +1,4 @@
-import { CordilleraError, hasCode, type Logger } from '@cordillera/base'
+import { CordilleraError, hasCode, InvariantViolation, type Logger } from '@cordillera/base'
 import type { EngineBatch } from './state-engine.js'
 
 /**
@@ -73,9 +73,7 @@ export class EngineWriter {
   /** Stops the store, and returns the error for all callers. */
   fail(cause: unknown): CordilleraError {
     if (this.#failure === undefined) {
-      this.#failure = hasCode(cause, 'STATE_DAMAGED')
-        ? (cause as CordilleraError)
-        : new CordilleraError('DISK_FAILED', { detail: 'the state database could not be written', cause })
+      this.#failure = stateFailure(cause)
       // Only a closing engine refuses a batch that way, and it is then unharmed.
       if (!hasCode(cause, 'DISK_FULL')) this.#logger.error('state-write-failed', { cause: String(cause) })
     }
@@ -91,4 +89,14 @@ export class EngineWriter {
   async idle(): Promise<void> {
     await this.#last
   }
+}
+
+/** The error with which the store stops. A bug must not send an administrator to check the disk. */
+function stateFailure(cause: unknown): CordilleraError {
+  if (hasCode(cause, 'STATE_DAMAGED')) return cause as CordilleraError
+  if (cause instanceof InvariantViolation) {
+    const detail = `the state store broke its invariant "${cause.message}". Please report this bug with the node's log`
+    return new CordilleraError('INTERNAL', { detail, cause })
+  }
+  return new CordilleraError('DISK_FAILED', { detail: 'the state database could not be written', cause })
 }
