@@ -59,8 +59,9 @@ abstract class Batch<Item, Result> extends Operations<Item, Result> implements B
   constructor(
     readonly route: BatchRoute,
     readonly id: number,
+    logger: Logger,
   ) {
-    super()
+    super(logger)
     this.epochVersion = route.epochVersion
   }
 
@@ -70,7 +71,7 @@ abstract class Batch<Item, Result> extends Operations<Item, Result> implements B
 
   /** Fails the unanswered rows that `isAffected` selects, and returns their number. */
   fail(error: CordilleraError, isAffected: (row: number, deadlineMs: number) => boolean): number {
-    return this.takeWhere(isAffected, (_item, _deadlineMs, done) => done(error, this.absent))
+    return this.takeWhere(isAffected, (_item, _deadlineMs, done) => this.callBack(done, error, this.absent))
   }
 }
 
@@ -95,8 +96,8 @@ export class WriteBatch extends Batch<Key, Version> {
   protected readonly absent = 0
   readonly #numbering: Numbering
 
-  constructor(route: BatchRoute, id: number, numbering: Numbering) {
-    super(route, id)
+  constructor(route: BatchRoute, id: number, logger: Logger, numbering: Numbering) {
+    super(route, id, logger)
     this.#numbering = numbering
   }
 
@@ -130,15 +131,15 @@ export class WriteBatch extends Batch<Key, Version> {
    * Fails the writes whose encoder throws, and returns their number. They cannot have been sent
    * before, because the protocol only rises.
    */
-  failUnencodable(logger: Logger): number {
+  failUnencodable(): number {
     const before = this.live
     for (let row = 0; row < this.count; row++) {
       try {
         this.#encode(this.#numbering.builder(this.epochVersion, 0), row, row + 1)
       } catch (error) {
         const isCoded = error instanceof CordilleraError
-        if (!isCoded) logInternalError(logger, error, { rangeId: this.route.rangeId, request: 'write' })
-        this.settle(row)?.(isCoded ? error : new CordilleraError('INTERNAL', { cause: error }), 0)
+        if (!isCoded) logInternalError(this.logger, error, { rangeId: this.route.rangeId, request: 'write' })
+        this.callBack(this.settle(row), isCoded ? error : new CordilleraError('INTERNAL', { cause: error }), 0)
       }
     }
     return before - this.live
@@ -161,16 +162,20 @@ export class WriteBatch extends Batch<Key, Version> {
       const payload = this.payloads[row]
       if (outcome === OUTCOME_RESERVED && !this.mayBeProposed && isInteractive(payload)) {
         const detail = 'another transaction has reserved a key'
-        this.settle(row)?.(new CordilleraError('VERSION_MISMATCH', { detail, details: { reserved: true } }), 0)
+        this.callBack(
+          this.settle(row),
+          new CordilleraError('VERSION_MISMATCH', { detail, details: { reserved: true } }),
+          0,
+        )
         continue
       }
       const isBlocked = outcome === OUTCOME_LOCKED || outcome === OUTCOME_RESERVED
       const mayRetry = isBlocked || (outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)
       if (mayRetry && !(isStep(payload) && (payload.step === 'lock' || payload.step === 'reserve'))) continue
-      if (outcome > 0) this.settle(row)?.(undefined, outcome)
+      if (outcome > 0) this.callBack(this.settle(row), undefined, outcome)
       else if (isStep(payload) && 'mutations' in payload)
-        this.settle(row)?.(blameKey(errorOf(outcome, this), payload.mutations), 0)
-      else this.settle(row)?.(errorOf(outcome, this), 0)
+        this.callBack(this.settle(row), blameKey(errorOf(outcome, this), payload.mutations), 0)
+      else this.callBack(this.settle(row), errorOf(outcome, this), 0)
     }
   }
 
@@ -214,8 +219,8 @@ export class ReadBatch extends Batch<Key, VersionedValue | undefined> {
   readonly at: Version
   protected readonly absent = undefined
 
-  constructor(route: BatchRoute, id: number, at: Version, lane: ReadBatch['lane']) {
-    super(route, id)
+  constructor(route: BatchRoute, id: number, logger: Logger, at: Version, lane: ReadBatch['lane']) {
+    super(route, id, logger)
     this.at = at
     this.lane = lane
   }

@@ -140,6 +140,7 @@ export class Dispatcher implements PageSource {
     this.#unrouted = new Route(undefined, deps.ranges.tracker(0))
     const { ranges, clock, limits, stats, admission } = deps
     this.#gets = new GetQueues({
+      logger: deps.logger,
       ranges,
       clock,
       limits,
@@ -199,7 +200,7 @@ export class Dispatcher implements PageSource {
     const bytes = key.length + payloadBytes(payload)
     let batch = route.open.write
     if (batch?.kind !== 'write' || batch.sentAfter !== sentAfter || !(isChained || this.#hasRoom(batch, bytes))) {
-      batch = this.#enqueue(new WriteBatch(route, this.#nextBatchId++, numbering))
+      batch = this.#enqueue(new WriteBatch(route, this.#nextBatchId++, this.#deps.logger, numbering))
       batch.sentAfter = sentAfter
       batch.mayBeProposed = sentAfter !== undefined
       route.open.write = batch
@@ -238,7 +239,7 @@ export class Dispatcher implements PageSource {
     const route = this.routeOf(key)
     let batch = route.open[lane]
     if (batch?.kind !== 'read' || batch.at !== at || !this.#hasRoom(batch, key.length)) {
-      batch = this.#enqueue(new ReadBatch(route, this.#nextBatchId++, at, lane))
+      batch = this.#enqueue(new ReadBatch(route, this.#nextBatchId++, this.#deps.logger, at, lane))
       route.open[batch.lane] = batch
     }
     batch.add(key, key.length, deadlineMs, done)
@@ -252,7 +253,7 @@ export class Dispatcher implements PageSource {
     const { start, end, reverse } = span
     const route = reverse ? this.#routeBelow(end) : this.routeOf(start)
     const clipped = route.descriptor === undefined ? span : clip(span, route.descriptor)
-    this.#enqueue(new ScanBatch(route, this.#nextBatchId++)).add(clipped, 0, deadlineMs, done)
+    this.#enqueue(new ScanBatch(route, this.#nextBatchId++, this.#deps.logger)).add(clipped, 0, deadlineMs, done)
   }
 
   tryClip(span: ScanPlan): ScanPlan | undefined {
@@ -263,7 +264,7 @@ export class Dispatcher implements PageSource {
 
   askOutcome(query: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void {
     const route = this.routeOf(query.primaryKey)
-    this.#enqueue(new OutcomeBatch(route, this.#nextBatchId++)).add(query, 0, deadlineMs, done)
+    this.#enqueue(new OutcomeBatch(route, this.#nextBatchId++, this.#deps.logger)).add(query, 0, deadlineMs, done)
   }
 
   /** They are not sent again. The next flush fails them all in one pass over the batches. */
@@ -471,7 +472,7 @@ export class Dispatcher implements PageSource {
     try {
       return batch.toRequest()
     } catch (error) {
-      const failed = batch.kind === 'write' ? batch.failUnencodable(this.#deps.logger) : 0
+      const failed = batch.kind === 'write' ? batch.failUnencodable() : 0
       if (failed === 0) throw error
       if (batch.live === 0) this.#finish(batch)
       this.#onAnswered(batch, failed)

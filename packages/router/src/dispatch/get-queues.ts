@@ -1,4 +1,4 @@
-import type { Clock, Done, Key, NodeId, Timer } from '@cordillera/base'
+import type { Clock, Done, Key, Logger, NodeId, Timer } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import { DEFERRED, type RangeDirectory, type RangeReply, REQUEST_GAP_MS, replyBytes } from '@cordillera/rpc'
 import { joiningCountMin, type RouterLimits } from '../limits.js'
@@ -21,6 +21,7 @@ export const CROWDED_GAP_MS = 10 * REQUEST_GAP_MS
 export interface GetQueuesDeps {
   readonly ranges: RangeDirectory
   readonly clock: Clock
+  readonly logger: Logger
   readonly limits: RouterLimits
   readonly stats: RouterStats
   readonly admission: Pick<Admission, 'onAnswered'>
@@ -64,7 +65,7 @@ export class GetQueues {
       batch.count >= limits.requestOperationsMax ||
       batch.bytes + key.length > limits.requestBytesMax
     ) {
-      batch = new GetBatch(queue, this.#nextBatchId++, clock.now())
+      batch = new GetBatch(queue, this.#nextBatchId++, clock.now(), this.#deps.logger)
       queue.open = batch
       queue.waiting.push(batch)
       this.unfinished.add(batch)
@@ -263,8 +264,9 @@ class GetBatch extends Operations<Key, Found> implements Backlog {
     readonly queue: GetQueue,
     readonly id: number,
     readonly queuedAtMs: number,
+    logger: Logger,
   ) {
-    super()
+    super(logger)
   }
 
   get load(): LaneLoad {

@@ -1,4 +1,4 @@
-import { assert, type Done } from '@cordillera/base'
+import { assert, type CordilleraError, type Done, type Logger, logInternalError } from '@cordillera/base'
 
 /** Takes over an unanswered operation. */
 export type TakeOperation<Item, Result> = (item: Item, deadlineMs: number, done: Done<Result>, row: number) => void
@@ -20,6 +20,8 @@ export class Operations<Item, Result> {
   #dones: (Done<Result> | undefined)[] = []
   #deadlinesMs: number[] = []
 
+  constructor(protected readonly logger: Logger) {}
+
   /** Number of rows, answered or not. */
   get count(): number {
     return this.#dones.length
@@ -37,7 +39,7 @@ export class Operations<Item, Result> {
   /** Answers the first `results.length` rows. Returns how many of them were still unanswered. */
   answer(results: readonly Result[]): number {
     const before = this.live
-    for (let row = 0; row < results.length; row++) this.settle(row)?.(undefined, results[row]!)
+    for (let row = 0; row < results.length; row++) this.callBack(this.settle(row), undefined, results[row]!)
     return before - this.live
   }
 
@@ -95,6 +97,15 @@ export class Operations<Item, Result> {
 
   protected unanswered<T>(column: readonly T[]): T[] {
     return column.filter((_, row) => this.#dones[row] !== undefined)
+  }
+
+  /** A callback that throws must not keep the other rows from their answers. */
+  protected callBack(done: Done<Result> | undefined, error: CordilleraError | undefined, result: Result): void {
+    try {
+      done?.(error, result)
+    } catch (bug) {
+      logInternalError(this.logger, bug, { task: 'callback' })
+    }
   }
 
   /** Marks the row as answered. Returns its callback, unless it was answered before. */

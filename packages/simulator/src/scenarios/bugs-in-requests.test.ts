@@ -68,3 +68,14 @@ it('a put of a key above the limit does not take the puts beside it along', asyn
   expect(await codesOf(put(node, GOOD + 'k'.repeat(KEY_BYTES_MAX)), put(node, GOOD))).toEqual(['KEY_TOO_LARGE', 'ok'])
   expect(cluster.failures).toEqual([])
 })
+
+it('a callback that throws does not keep the calls beside it from their answers', async () => {
+  const bug = (): void => expect.fail('a planted bug')
+  for (const node of cluster.nodes()) {
+    node.router.put(BAD, NO_BYTES, deadlineMs(), bug)
+    expect(await codesOf(put(node, GOOD))).toEqual(['ok'])
+    node.router.get(BAD, deadlineMs(), bug)
+    expect(await codesOf(get(node, GOOD))).toEqual(['ok'])
+  }
+  expect([cluster.nodes().length, total('internal_errors_total')]).toEqual([3, 6])
+})
