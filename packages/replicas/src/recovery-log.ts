@@ -1,7 +1,8 @@
 import { assert, CordilleraError, type CurrentProtocol, type Key, type LogIndex, type Version } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryProtocol, sealEntry } from '@cordillera/raft-core'
-import { decodeCommands, encodeAdminCommand, joinBlocks, type RangeRecovery } from '@cordillera/ranges'
+import { checkWriteBlock, decodeCommands, encodeAdminCommand, joinBlocks, type RangeRecovery } from '@cordillera/ranges'
 import type { GroupLog, RaftLog, ReplicaState } from '@cordillera/storage'
+import { checkProposal } from './check-proposal.js'
 
 /** The commands in the log after the applied index. They may still take effect. */
 export interface LogTail {
@@ -44,11 +45,13 @@ export async function writeRecoveryLog(
   const term = 1 + Math.max(appliedTerm, former?.hardState.term ?? 0, group.hardState.term)
   const protocol = own.current
   const command = encodeAdminCommand({ kind: 'recover', version }, ENTRY_HEADER_BYTES, protocol)
+  checkProposal({ kind: 'admin', entry: command })
   group.append([], { term, vote: 0, commitIndex: 0 })
   group.reset(appliedIndex, appliedTerm)
   const entries = [...tail, sealEntry(term, appliedIndex + 1 + tail.length, EntryType.admin, command, protocol)]
   if (firstWrite !== undefined) {
     const { timestamp, block } = firstWrite
+    checkWriteBlock(block)
     const bytes = joinBlocks(ENTRY_HEADER_BYTES, timestamp, [block])
     entries.push(sealEntry(term, appliedIndex + 1 + entries.length, EntryType.command, bytes, protocol))
   }

@@ -19,3 +19,11 @@ it('a node without a log warns of a failed replica, with the stack trace', () =>
   })
   emitWarning.mockRestore()
 })
+
+it('a node without a log warns once of a bug that fails many requests', () => {
+  const emitWarning = vi.spyOn(process, 'emitWarning').mockReset().mockReturnValue()
+  for (let i = 0; i < 3; i++) waitLogger.error('internal-error', { stack: 'the stack' })
+  expect(emitWarning.mock.calls).toEqual([
+    [expect.any(String), { code: 'CORDILLERA_INTERNAL_ERROR', detail: 'the stack' }],
+  ])
+})

@@ -11,10 +11,21 @@ function warnOfBadSector(detail: string): void {
   process.emitWarning(`A Cordillera database is damaged: ${detail}. ${next}`, { code: 'CORDILLERA_SECTOR_UNREADABLE' })
 }
 
+let lastStack = ''
+
+/** Every request may meet the same bug, so a repeat is not reported. */
+function warnOfInternalError(stack: string): void {
+  if (stack === lastStack) return
+  lastStack = stack
+  const options = { code: 'CORDILLERA_INTERNAL_ERROR', detail: stack }
+  process.emitWarning('A bug in Cordillera has failed a request or a background task. Please report it', options)
+}
+
 /** For a node without a log. It reports only bad sectors, bugs, and waits that need help to end. */
 export const waitLogger: Logger = {
   ...silentLogger,
   error(event, fields) {
+    if (event === 'internal-error') warnOfInternalError(`${fields?.stack}`)
     if (event !== 'replica-failed') return
     const next = 'Keep the data directory, and see REPLICA_FAILED in deploy/runbook.md'
     process.emitWarning(`An exception has stopped range ${fields?.rangeId} in this Cordillera node. ${next}`, {
