@@ -117,7 +117,7 @@ function newBody(values: Values, { requestBody }: Operation): string | Buffer {
   // An example shows which members belong together, which the schema does not.
   const members = Object.entries(values.pick(examples).value).map(([name, value]) => [
     name,
-    values.chance() ? value : newJson(values, json.schema.properties![name]!, name),
+    name === 'action' || values.chance() ? value : newJson(values, json.schema.properties![name]!, name),
   ])
   return JSON.stringify(Object.fromEntries(members))
 }
