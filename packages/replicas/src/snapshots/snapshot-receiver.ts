@@ -60,6 +60,8 @@ export class SnapshotReceiver {
   readonly #requested = new Set<ReplicaId>()
   /** Replies that the link had no room for. */
   #unsent: { readonly node: NodeId; readonly streamId: number; readonly outcome: SnapshotOutcome }[] = []
+  /** Whether the disk had room for the last offer. */
+  #hasRoom = true
 
   constructor(shared: StoreContext, registry: ReplicaRegistry, lifecycle: ReplicaLifecycle) {
     this.#shared = shared
@@ -151,8 +153,11 @@ export class SnapshotReceiver {
     if (earlier !== undefined) this.#refuse(earlier, 'unwanted')
     let offeredBytes = bytes
     for (const stream of this.#streams) offeredBytes += stream.bytes
-    if (!this.#shared.storeMonitor.hasRoomForRanges(offeredBytes)) {
-      this.#answer(node, id, 'failed')
+    const hadRoom = this.#hasRoom
+    this.#hasRoom = this.#shared.storeMonitor.hasRoomForRanges(offeredBytes)
+    if (!this.#hasRoom) {
+      // The sender repeats an unanswered offer every few seconds, but a refused one at once.
+      if (hadRoom) this.#shared.logger.warn('snapshots-wait-for-disk-space', { rangeId, offeredBytes })
       return
     }
     const heardAt = this.#shared.clock.now()

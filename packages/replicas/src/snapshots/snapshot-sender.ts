@@ -157,7 +157,7 @@ export class SnapshotSender {
       const idleMs = now - stream.heardAt
       if (stream.opening === undefined) {
         // A stream that waits for its turn holds no resources, so it never times out.
-        if (idleMs >= OFFER_MS && !this.#offer(stream)) this.#end(stream)
+        if (idleMs >= OFFER_MS) this.#repeatOffer(stream)
       } else if (this.#isHeldUp(stream)) {
         if (idleMs >= OFFER_MS) this.#offer(stream)
       } else if (idleMs >= IDLE_TIMEOUT_MS) this.#cancel(stream)
@@ -220,6 +220,15 @@ export class SnapshotSender {
   async #begin(stream: Stream): Promise<void> {
     stream.bytes = await this.#shared.stateStore.sizes.uncompressedBytes(stream.replica.descriptor).catch(() => 0)
     if (!stream.isOver && !this.#offer(stream)) this.#end(stream)
+  }
+
+  #repeatOffer(stream: Stream): void {
+    const isQueued = stream.advancedAt === stream.heardAt
+    stream.heardAt = this.#shared.clock.now()
+    if (!stream.replica.descriptor.replicas.some(({ replicaId }) => replicaId === stream.peer)) this.#cancel(stream)
+    // A silent receiver may lack the disk space, and the range may have shrunk since its estimate.
+    else if (!isQueued) void this.#begin(stream)
+    else if (!this.#offer(stream)) this.#end(stream)
   }
 
   #offer(stream: Stream): boolean {

@@ -130,9 +130,8 @@ describe('a lagging follower', () => {
     const { diskReserveBytes } = defaultStoreLimits
     laggard.replicas.storeMonitor.onFreeBytes(diskReserveBytes + 100)
     stores.rejoin(laggard.nodeId)
-    const isRefusal = (message: SnapshotMessage): boolean =>
-      message.kind === 'snapshot-ended' && message.outcome === 'failed'
-    await stores.until(() => stores.snapshotMessages.filter(isRefusal).length > 1, 'two refusals')
+    const isOffer = ({ kind }: SnapshotMessage): boolean => kind === 'snapshot-offer'
+    await stores.until(() => stores.snapshotMessages.filter(isOffer).length > 2, 'three offers')
     expect(stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-chunk')).toBe(false)
     expect(laggard.replicas.storeMonitor.report.space).toBe('ample')
     laggard.replicas.storeMonitor.onFreeBytes(2 * diskReserveBytes)
@@ -205,6 +204,20 @@ describe('a lagging follower', () => {
     expect(countChunks()).toBe(2)
     await untilEqual(stores, range, leader, laggard)
     expect(countChunks()).toBeGreaterThan(2)
+  })
+
+  it('gets few offers while its disk is full, and the snapshot once the range fits', async () => {
+    const { stores, range, leader, laggard } = await withLaggard()
+    const size = vi.spyOn(leader.stateStore.sizes, 'uncompressedBytes').mockResolvedValue(1e12)
+    vi.spyOn(laggard.replicas.storeMonitor, 'hasRoomForRanges').mockImplementation((bytes) => bytes < 1e12)
+    const warn = vi.spyOn(laggard.replicas.replica(range.rangeId)!.shared.logger, 'warn')
+    stores.snapshotMessages.length = 0
+    stores.rejoin(laggard.nodeId)
+    await stores.pass(19_000)
+    expect(stores.snapshotMessages.map(({ kind }) => kind)).toEqual(Array(4).fill('snapshot-offer'))
+    expect(warn.mock.calls.filter(([event]) => event === 'snapshots-wait-for-disk-space')).toHaveLength(1)
+    size.mockRestore()
+    await untilEqual(stores, range, leader, laggard)
   })
 
   it('resends credits and the final reply if the link was full', async () => {
