@@ -3,7 +3,7 @@ import type { Span } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { Calls } from '@cordillera/rpc'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { LocalSpans, type LocalSpansDeps, StoredSpans } from './stored-spans.js'
+import { COMPACTION_STEP_BYTES, LocalSpans, type LocalSpansDeps, StoredSpans } from './stored-spans.js'
 
 /** Three nodes hold every range. A span's size is its width in letters times the node id. */
 const RANGES: readonly Span[] = [
@@ -21,6 +21,7 @@ let clock: ManualClock
 let leaders: NodeId[][]
 let down: NodeId[]
 let compacted: string[]
+let letterBytes: number
 let freeBytes: number
 let safePoint: number
 let superseded: number
@@ -31,6 +32,7 @@ beforeEach(() => {
   leaders = [[1], [2], [1]]
   down = []
   compacted = []
+  letterBytes = 1
   freeBytes = 11
   safePoint = NOW
   superseded = NOW
@@ -58,7 +60,7 @@ function storeOf(node: NodeId): Calls {
   const stateStore = {
     expiries: { expiringWrites: 0 },
     safePoint: { lowestIn: () => safePoint },
-    sizes: { approximateBytes: async (span: Span) => node * width(span) },
+    sizes: { approximateBytes: async (span: Span) => node * width(span) * letterBytes },
     cleaner: {
       compactionBytes: 10,
       supersededThrough: async () => superseded,
@@ -109,6 +111,20 @@ describe('approximateBytes', () => {
 })
 
 describe('compact', () => {
+  beforeEach(() => {
+    letterBytes = COMPACTION_STEP_BYTES
+  })
+
+  it.each([
+    [14, ['1 b-p']],
+    [13, ['1 b-n', '1 n-p']],
+  ])('lets small ranges share a step that has room for %i letters', async (letters, steps) => {
+    down = [2, 3]
+    letterBytes = Math.floor(COMPACTION_STEP_BYTES / letters)
+    await spans.compact({ start: 'b', end: 'p' })
+    expect(compacted).toEqual(steps)
+  })
+
   it('compacts range by range, in key order, on every reachable store', async () => {
     down = [2]
     await spans.compact({ start: 'b', end: 'p' })

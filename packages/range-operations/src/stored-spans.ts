@@ -44,7 +44,7 @@ export const RESET_HISTORY = defineCall({
 })
 
 /**
- * Compacts the node's first range in the span, and replies with the start of its next one. A store
+ * Compacts the node's first ranges in the span, and replies with the start of its next one. A store
  * therefore stops compacting soon after the caller stops asking.
  */
 const COMPACT = defineCall({
@@ -55,6 +55,12 @@ const COMPACT = defineCall({
   // Other compactions may be queued before this one.
   timeoutMs: 600_000,
 })
+
+/**
+ * Small ranges share a step of a compaction, up to this size on disk. Each step rewrites whole
+ * tables, so one step per range would rewrite the same ones again and again.
+ */
+export const COMPACTION_STEP_BYTES = 64 << 20
 
 /** Measuring a range takes a turn. One by one, thousands would take a busy node many seconds. */
 export const MEASUREMENTS_MAX = 16
@@ -147,7 +153,7 @@ export class StoredSpans {
     return () => timer?.cancel()
   }
 
-  /** Compacts the node's first range in the span. Returns the start of its next one, if any. */
+  /** Compacts the node's first ranges in the span. Returns the start of its next one, if any. */
   compactStep(node: NodeId, span: KeySpan, isFirst: boolean): Promise<Key | null> {
     return this.#deps.calls.ask(node, COMPACT, { span, isFirst })
   }
@@ -218,10 +224,17 @@ export class LocalSpans {
       .filter((descriptor) => spansOverlap(span, descriptor))
       .map((descriptor) => within(span, descriptor))
       .sort((a, b) => (a.start < b.start ? -1 : 1))
-    const [first, second] = here
-    if (first === undefined) return null
-    await this.#compactions.run(() => stateStore.cleaner.compact(first))
-    return second?.start ?? null
+    if (here.length === 0) return null
+    const firstRanges = (count: number): KeySpan => ({ start: here[0]!.start, end: here[count - 1]!.end })
+    let count = 1
+    // Doubling needs few measurements, even for thousands of ranges.
+    while (count < here.length) {
+      const more = Math.min(2 * count, here.length)
+      if ((await stateStore.sizes.approximateBytes(firstRanges(more))) > COMPACTION_STEP_BYTES) break
+      count = more
+    }
+    await this.#compactions.run(() => stateStore.cleaner.compact(firstRanges(count)))
+    return here[count]?.start ?? null
   }
 
   /** A replaced value stays on disk until the safe point has passed the write that replaced it. */

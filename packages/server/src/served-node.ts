@@ -90,7 +90,7 @@ export interface ServedDiagnostics {
 }
 
 export interface ServedCompaction {
-  /** Compacts the node's first range in the span. Returns the start of its next one, if any. */
+  /** Compacts the node's first ranges in the span. Returns the start of its next one, if any. */
   compactStep(node: NodeId, span: KeySpan, isFirst: boolean): Promise<Key | null>
 }
 

@@ -95,7 +95,7 @@ export function maintenanceRoutes({ entrance, history }: ServerDeps): ApiRoute[]
       audience: 'admin',
       operationId: 'compactNode',
       tag: 'nodes',
-      summary: 'Free the disk space of deleted and overwritten values, one range per request',
+      summary: 'Free the disk space of deleted and overwritten values, one step per request',
       query: CompactQuery,
       answers: { 200: { description: 'Repeat the request while it returns a `cursor`.', schema: CompactedSchema } },
       refusals: ['NOT_FOUND', 'DISK_FULL'],
