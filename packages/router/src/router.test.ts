@@ -733,7 +733,7 @@ describe('outcomes', () => {
     expect(answers).toEqual([{ version: 1, value: Buffer.from('a') }])
   })
 
-  test('a write that times out in flight has an unknown outcome and frees its slot', () => {
+  test('a write that times out in flight has an unknown outcome and keeps its slot', () => {
     const s = setUp({ requestsInFlightMax: 1 })
     settle(s, 'a')
     const early = s.put('a', 'v', s.clock.now() + 300)
@@ -743,8 +743,9 @@ describe('outcomes', () => {
     expect(early).toEqual([])
     s.clock.advance(60)
     expect(codeOf(early)).toBe('OUTCOME_UNKNOWN')
-    expect(s.calls.sent.map(({ request }) => keysOf(request))).toEqual([['a'], ['b']])
+    expect(s.calls.sent.map(({ request }) => keysOf(request))).toEqual([['a']])
     s.calls.sent[0]!.reply(written(s.calls.sent[0]!.request))
+    s.clock.turn()
     s.calls.sent[1]!.reply(written(s.calls.sent[1]!.request))
     expect(late).toEqual([1])
     expect(early).toHaveLength(1)

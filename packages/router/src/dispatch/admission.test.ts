@@ -74,6 +74,26 @@ test.each([700, 2_000])('a pause of %i ms, as for a large write or an election, 
   expect(refused).toEqual([])
 })
 
+test('a queued write that cannot finish in time is not sent', () => {
+  const { clock, calls, put } = setUp({ requestsInFlightMax: 1, requestOperationsMax: 1 })
+  calls.script = (_, request) => {
+    const { reply } = calls.last
+    clock.after(300, () => reply(success(request)))
+    return undefined
+  }
+  const answers = Array.from({ length: 6 }, () => put('a', 'v', clock.now() + 1_300))
+  clock.advance(2_000)
+  const unsent = { code: 'UNAVAILABLE' }
+  expect(answers.flat()).toMatchObject([1, 1, 1, unsent, unsent, unsent])
+})
+
+test('a pause that ends shortly before the deadline fails no queued write', () => {
+  const { clock, slow, counts, run } = gateway()
+  Object.assign(slow, { perSec: 10_000, freeAtMs: clock.now() + 4_000 })
+  run(6_000, 100)
+  expect(counts.failed).toBe(0)
+})
+
 test('a distant range may have thousands of writes on their way', () => {
   const { calls, slow, refused, run } = gateway()
   calls.roundTripMs = () => 300

@@ -89,7 +89,7 @@ const DISK_FULL_MS = 250
  */
 const LOCK_LEADERLESS_MS = 3_000
 /**
- * How long a request keeps its slot after its last reader has timed out. A slow node then gets no
+ * How long a request keeps its slot after its last caller has timed out. A slow node then gets no
  * further work, but a lost reply does not block the lane for ever.
  */
 const LATE_REPLY_MS = 5_000
@@ -448,7 +448,10 @@ export class Dispatcher implements PageSource {
     assert(!route.isStale(batch), 'a batch is sent in the epoch in which it was routed')
     const nowMs = clock.now()
     if (this.#hasAbandoned) batch.abandon(this.#abandoned)
-    if (batch.deadlineMinMs <= nowMs && this.#failOverdue(batch, nowMs)) return
+    // A write that cannot finish in time would only cost work, and leave its outcome unknown.
+    const isNewWrite = batch.kind === 'write' && batch.attempts === 0
+    const dueMs = nowMs + (isNewWrite ? route.writeNeedsMs(nowMs - batch.queuedAtMs) : 0)
+    if (batch.deadlineMinMs <= dueMs && this.#failOverdue(batch, dueMs)) return
     const request = this.#tryEncode(batch)
     if (request === undefined) return
     route.leader.onSending(node)
@@ -563,7 +566,7 @@ export class Dispatcher implements PageSource {
   #answerWrites(batch: WriteBatch, outcomes: readonly OutcomeCode[]): void {
     const { numbering, snapshots, clock, ranges } = this.#deps
     const { live, route } = batch
-    route.onWritten(batch.bytes, clock.now() - batch.sentAtMs, ranges.extraRequests(route.rangeId) * REQUEST_GAP_MS)
+    route.onWritten(batch, clock.now(), ranges.extraRequests(route.rangeId) * REQUEST_GAP_MS)
     numbering.latestSeen = Math.max(numbering.latestSeen, batch.lastVersionOf(outcomes))
     if (!outcomes.some(isTemporary)) {
       this.#finish(batch)
@@ -668,10 +671,10 @@ export class Dispatcher implements PageSource {
   }
 
   #expire(batch: AnyBatch, nowMs: number): void {
-    const { state, route, lane, live } = batch
+    const { state, route, live } = batch
     const isAtLeader = state === 'in-flight' && batch.node === route.leader.settledNode
-    if (isAtLeader && isSlowLane(lane) && live > 0 && Number.isFinite(nowMs)) {
-      // The leader is still at work. A long queue of reads that are about to time out would
+    if (isAtLeader && live > 0 && Number.isFinite(nowMs)) {
+      // The leader is still at work. A long queue of calls that are about to time out would
       // otherwise pass through the slots at once, and bury it in requests that nobody waits for.
       this.#timeOutInFlight(batch, nowMs)
       return

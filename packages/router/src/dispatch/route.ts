@@ -2,7 +2,7 @@ import { assert, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { LeaderTracker, RefusedReply } from '@cordillera/rpc'
 import type { RouterLimits } from '../limits.js'
-import { LaneLoad } from './lane-load.js'
+import { LATE_MS, LaneLoad } from './lane-load.js'
 import type { LeaderCheck } from './leader-check.js'
 
 /**
@@ -25,6 +25,15 @@ interface Queued {
   readonly count: number
 }
 
+interface SentWrite {
+  readonly bytes: number
+  readonly queuedAtMs: number
+  readonly sentAtMs: number
+  readonly attempts: number
+}
+
+/** A late write needs this multiple of the time that the last one took, because those times vary. */
+const WRITE_TIME_FACTOR = 1.5
 /** Other routers' writes to the range wait for a request, so a slower one was too large. */
 const REQUEST_MS_MAX = 500
 /**
@@ -69,6 +78,8 @@ export class Route<Batch extends Queued> {
   #inFlightTenure = 0
   /** The size of each lane's recent replies. */
   readonly #replyBytes = { point: 0, large: REPLY_BYTES_IN_FLIGHT_MAX, bulk: 0 }
+  /** How long the last write was in flight, if it came from a long queue that still exists. */
+  #lateWriteMs = 0
   readonly #loads: Partial<Record<Lane, LaneLoad>> = {}
 
   /** The route without a descriptor holds operations whose range is unknown, and sends nothing. */
@@ -161,10 +172,19 @@ export class Route<Batch extends Queued> {
   }
 
   /** `distanceMs` is for the round trips, which a smaller request would need too. */
-  onWritten(bytes: number, tookMs: number, distanceMs: number): void {
+  onWritten({ bytes, queuedAtMs, sentAtMs, attempts }: SentWrite, nowMs: number, distanceMs: number): void {
+    const tookMs = nowMs - sentAtMs
+    // A write that was sent at once may have met a pause, which says nothing about the next one.
+    const hasQueued = attempts === 1 && sentAtMs - queuedAtMs >= LATE_MS
+    this.#lateWriteMs = hasQueued && this.#waiting.write.length > 0 ? tookMs : 0
     if (2 * bytes < REQUEST_BYTES_MIN) return
     const fittingBytes = (bytes * (REQUEST_MS_MAX + distanceMs)) / Math.max(1, tookMs)
     this.requestBytesMax = Math.max(REQUEST_BYTES_MIN, fittingBytes)
+  }
+
+  /** The time that a write must have left to be sent, after it has waited this long in the queue. */
+  writeNeedsMs(waitedMs: number): number {
+    return waitedMs < LATE_MS ? 0 : Math.min(waitedMs, WRITE_TIME_FACTOR * this.#lateWriteMs)
   }
 
   onReply(lane: SlowLane, bytes: number): void {
