@@ -4,13 +4,13 @@ import { setMaxListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it, onTestFinished } from 'vitest'
 import type { Cordillera } from '../index.js'
-import { simulate } from '../simulate.js'
+import { type Simulation, simulate } from '../simulate.js'
 
-function withClient(run: (db: Cordillera) => Promise<void>): Promise<unknown> {
+function withClient(run: (db: Cordillera, sim: Simulation) => Promise<void>): Promise<unknown> {
   return simulate({ seeds: '1', nodes: 1, ranges: 1, faults: [] }, async (sim) => {
     const db = sim.connect()
     await db.put('n', '0')
-    await run(db)
+    await run(db, sim)
     await db.close()
   })
 }
@@ -46,6 +46,62 @@ it('an abort ends a long line at once, and frees its key', () =>
     // The outcome of the holder's commit may be unknown.
     expect([committed + 1, committed + 2]).toContain(Number(await db.get('n')))
   }))
+
+it.each(['return', 'throw'])('losers that %s without a write do not take turns', (how) =>
+  withClient(async (db) => {
+    const startedMs = performance.now()
+    const claim = () =>
+      db.transaction(async (tx) => {
+        const owner = await tx.get('seat')
+        await sleep(100)
+        if (owner === undefined) await tx.put('seat', 'taken')
+        else if (how === 'throw') throw new Error('taken')
+        return owner === undefined
+      })
+    const wins = await Promise.all(Array.from({ length: 200 }, () => claim().catch(() => false)))
+    expect(wins.filter(Boolean)).toHaveLength(1)
+    expect(performance.now() - startedMs).toBeLessThan(2_000)
+  }),
+)
+
+it.each(['invoice', 'order'])('transactions that take a number for an %s are served in order', (name) =>
+  withClient(async (db, sim) => {
+    sim.nodes[0]!.slowDisk(10)
+    let [commits, passedMax] = [0, 0]
+    const caller = async (): Promise<void> => {
+      while (commits < 100) {
+        const before = commits
+        await db.transaction(async (tx) => {
+          const number = `${Number(await tx.get('n')) + 1}`
+          // The names sort before and after the counter.
+          for (const key of ['n', `${name}:${number}`].sort()) await tx.put(key, number)
+        })
+        passedMax = Math.max(passedMax, commits++ - before)
+      }
+    }
+    await Promise.all(Array.from({ length: 8 }, caller))
+    expect(passedMax).toBeLessThan(16)
+  }),
+)
+
+it.each([1.25, 2, 4])('a key keeps committing at %d times its capacity, while callers time out', (load) =>
+  withClient(async (db) => {
+    const [workMs, turns] = [100, 50]
+    const sell = () =>
+      db.transaction(async (tx) => tx.put('n', await sleep(workMs, `${Number(await tx.get('n')) + 1}`)), {
+        signal: AbortSignal.timeout(1_000),
+      })
+    const offer = async (): Promise<number> => {
+      for (let i = 0; i < turns * load; i++) {
+        sell().catch(() => {})
+        await sleep(workMs / load)
+      }
+      return Number(await db.get('n'))
+    }
+    const before = await offer()
+    expect((await offer()) - before).toBeGreaterThan(0.75 * turns)
+  }),
+)
 
 it('tracing shows the attempts and waits of a client', () =>
   withClient(async (db) => {

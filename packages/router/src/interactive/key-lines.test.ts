@@ -67,6 +67,19 @@ it('a waiter leaves at once when it is cancelled, at its deadline, and on close'
   expect(await outcomes()).toEqual([error, false, false, false])
 })
 
+it('after a timeout, the newest waiter goes first, until the oldest has far outlived it', async () => {
+  const holder = holding('a')
+  const [oldest, , middle] = [waiting(['a']), waiting(['a'], { deadlineMs: 100 }), waiting(['a'])]
+  clock.advance(100)
+  const newest = waiting(['a'])
+  holder.release()
+  expect(await newest.outcome()).toBe(true)
+  waiting(['a'], { deadlineMs: 200 })
+  clock.advance(110)
+  newest.place.release()
+  expect([await oldest.outcome(), await middle.outcome()]).toEqual([true, 'waits'])
+})
+
 it('a line ends only when a holder fails long after the last success', async () => {
   const holder = holding('a')
   const waiters = [waiting(['a']), waiting(['a']), waiting(['a']), waiting(['a'])]

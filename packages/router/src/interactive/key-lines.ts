@@ -13,6 +13,8 @@ const PASSES_MAX = 64
 const OFFERS_MAX = 64
 /** The longest that a function or a commit holds its keys. One hold alone must not stop a line. */
 const HOLD_MS_MAX = CONFLICT_TIMEOUT_MS - RESERVATION_MS_MAX
+/** This many holders in a row may write nothing by chance, as transfers without funds do. */
+const READERS_BY_CHANCE = 3
 
 export interface WaitLimits {
   readonly cancellation?: Cancellation | undefined
@@ -33,6 +35,10 @@ interface Line {
   last: Link | undefined
   /** When the line formed, or a transaction last succeeded on its key. */
   movedAtMs: number
+  /** How many holders in a row have had nothing to write. */
+  readers: number
+  /** When a caller last gave up on this key, and how old its transaction was then. */
+  timeout: { readonly atMs: number; readonly ageMs: number } | undefined
 }
 
 interface Link {
@@ -44,6 +50,8 @@ interface Link {
 
 interface Waiter {
   readonly links: Link[]
+  /** When its transaction began. */
+  readonly sinceMs: number
   passes: number
   readonly onEnd: (isHolder: boolean) => void
 }
@@ -55,6 +63,7 @@ interface Waiter {
  * - Lines are advisory. The commit checks for conflicts as always.
  * - A waiter holds nothing, and gets all its keys at once. So waiters cannot deadlock.
  * - The oldest waiter is first in all its lines, and is passed only so often. So none starves.
+ * - While callers give up, the newest waiter goes first, because it still has the time to commit.
  * - Every hold ends: calls to the cluster have deadlines, and functions and commits have limits.
  * - If a holder fails after its line has stood still for long, all waiters go on without the keys.
  *   So they meet an outage together, instead of one after the other.
@@ -80,8 +89,8 @@ export class KeyLines {
   }
 
   /** `keys` are distinct. Returns a function that leaves the lines, for use before `onEnd` only. */
-  join(keys: readonly Key[], onEnd: Waiter['onEnd']): () => void {
-    const waiter: Waiter = { links: [], passes: 0, onEnd }
+  join(keys: readonly Key[], sinceMs: number, onEnd: Waiter['onEnd']): () => void {
+    const waiter: Waiter = { links: [], sinceMs, passes: 0, onEnd }
     for (const key of keys) {
       const line = this.#lineOf(key)
       const link: Link = { line, waiter, before: line.last, after: undefined }
@@ -103,6 +112,24 @@ export class KeyLines {
     }
   }
 
+  /** The caller of a transaction that still holds or awaits these keys has given up. */
+  noteTimeout(keys: readonly Key[], sinceMs: number): void {
+    const atMs = this.clock.now()
+    for (const key of keys) this.#lines.get(key)!.timeout = { atMs, ageMs: atMs - sinceMs }
+  }
+
+  /**
+   * If holders keep writing nothing, the waiters have probably stopped competing too, for example
+   * because the entry that all wanted to create now exists. So ever more go on without the keys.
+   */
+  noteAttempt(keys: readonly Key[], hasWrites: boolean): void {
+    for (const key of keys) {
+      const line = this.#lines.get(key)!
+      line.readers = hasWrites ? 0 : line.readers + 1
+      if (line.readers > READERS_BY_CHANCE) this.#dismiss(waitersOf(line, 2 ** (line.readers - READERS_BY_CHANCE - 1)))
+    }
+  }
+
   release(keys: readonly Key[]): void {
     const lines = keys.map((key) => this.#lines.get(key)!)
     for (const line of lines) {
@@ -110,36 +137,53 @@ export class KeyLines {
         this.#dismiss(waitersOf(line))
     }
     for (const line of lines) line.isHeld = false
+    // A waiter takes all its keys, so the line that is served first decides for the others too.
+    if (lines.some(({ first }) => first !== undefined)) lines.sort(byOldestWaiter)
     for (const line of lines) this.#offer(line)
   }
 
   /** Ends all waits, now and in future. */
   close(): void {
     this.#isClosed = true
-    this.#dismiss(new Set([...this.#lines.values()].flatMap(waitersOf)))
+    this.#dismiss(new Set([...this.#lines.values()].flatMap((line) => waitersOf(line))))
   }
 
   #lineOf(key: Key): Line {
     let line = this.#lines.get(key)
     if (line === undefined) {
-      line = { key, isHeld: false, first: undefined, last: undefined, movedAtMs: 0 }
+      line = { key, isHeld: false, first: undefined, last: undefined, movedAtMs: 0, readers: 0, timeout: undefined }
       this.#lines.set(key, line)
     }
     return line
   }
 
   #offer(line: Line): void {
-    let link = line.first
+    if (this.#isFirstAboutToLeave(line)) this.#offerFrom(line, 'last')
+    this.#offerFrom(line, 'first')
+    if (!line.isHeld && line.first === undefined) this.#lines.delete(line.key)
+  }
+
+  /**
+   * A signal does not tell when it will abort, so a recent timeout stands for those of the others.
+   * A waiter that has far outlived it evidently has more time.
+   */
+  #isFirstAboutToLeave({ first, timeout }: Line): boolean {
+    if (first === undefined || timeout === undefined) return false
+    const nowMs = this.clock.now()
+    return nowMs - timeout.atMs < timeout.ageMs && nowMs - first.waiter.sinceMs < 2 * timeout.ageMs
+  }
+
+  #offerFrom(line: Line, end: 'first' | 'last'): void {
+    let link: Link | undefined = line[end]
     for (let offers = 0; link !== undefined && !line.isHeld && offers < OFFERS_MAX; offers++) {
-      const { waiter, after } = link
+      const { waiter, before, after }: Link = link
       if (waiter.links.every((own) => isOpenTo(own.line, waiter))) {
         for (const own of waiter.links) hold(own.line, waiter)
         for (const own of waiter.links) unlink(own)
         waiter.onEnd(true)
       }
-      link = after
+      link = end === 'first' ? after : before
     }
-    if (!line.isHeld && line.first === undefined) this.#lines.delete(line.key)
   }
 
   #dismiss(waiters: Iterable<Waiter>): void {
@@ -159,6 +203,7 @@ export class KeyLines {
 export class Place {
   readonly #lines: KeyLines
   readonly #options: PlaceOptions
+  readonly #sinceMs: number
   /** The keys that it holds, or last held. */
   #keys: readonly Key[] = []
   #isHolder = false
@@ -167,6 +212,7 @@ export class Place {
   constructor(lines: KeyLines, options: PlaceOptions) {
     this.#lines = lines
     this.#options = options
+    this.#sinceMs = lines.clock.now()
   }
 
   /** True once an attempt has lost the keys to its time limit. */
@@ -203,7 +249,7 @@ export class Place {
       let hasEnded = false
       let timer: Timer | undefined
       let stopListening: (() => void) | undefined
-      const leave = this.#lines.join(wanted, (isHolder) => {
+      const leave = this.#lines.join(wanted, this.#sinceMs, (isHolder) => {
         hasEnded = true
         timer?.cancel()
         stopListening?.()
@@ -212,10 +258,14 @@ export class Place {
         resolve(isHolder)
       })
       if (hasEnded) return
-      if (Number.isFinite(deadlineMs)) timer = clock.after(Math.max(0, deadlineMs - clock.now()), leave)
+      const giveUp = (): void => {
+        this.#lines.noteTimeout(wanted, this.#sinceMs)
+        leave()
+      }
+      if (Number.isFinite(deadlineMs)) timer = clock.after(Math.max(0, deadlineMs - clock.now()), giveUp)
       stopListening = cancellation?.onEnd((error) => {
         reject(error)
-        leave()
+        giveUp()
       })
     })
     return whileWaiting?.(waiting) ?? waiting
@@ -238,11 +288,21 @@ export class Place {
     this.#lines.noteSuccess(this.#keys)
   }
 
+  noteAttempt(hasWrites: boolean): void {
+    if (this.#isHolder && (hasWrites || !this.#hasGivenUp())) this.#lines.noteAttempt(this.#keys, hasWrites)
+  }
+
   /** Idempotent. */
   release(): void {
     if (!this.#isHolder) return
     this.#isHolder = false
+    if (this.#hasGivenUp()) this.#lines.noteTimeout(this.#keys, this.#sinceMs)
     this.#lines.release(this.#keys)
+  }
+
+  #hasGivenUp(): boolean {
+    const { cancellation, deadlineMs } = this.#options
+    return cancellation?.isAborted === true || (deadlineMs !== undefined && this.#lines.clock.now() >= deadlineMs)
   }
 
   #tryHoldOnly(keys: readonly Key[], mayPass: boolean): boolean {
@@ -273,8 +333,13 @@ function unlink({ line, before, after }: Link): void {
   else after.before = before
 }
 
-function waitersOf(line: Line): Waiter[] {
+function byOldestWaiter(a: Line, b: Line): number {
+  return (a.first?.waiter.sinceMs ?? 0) - (b.first?.waiter.sinceMs ?? 0)
+}
+
+function waitersOf(line: Line, countMax = Number.POSITIVE_INFINITY): Waiter[] {
   const waiters: Waiter[] = []
-  for (let link = line.first; link !== undefined; link = link.after) waiters.push(link.waiter)
+  for (let link = line.first; link !== undefined && waiters.length < countMax; link = link.after)
+    waiters.push(link.waiter)
   return waiters
 }

@@ -156,6 +156,7 @@ async function runOnce<Result>(
     return result
   } finally {
     limit?.cancel()
+    place?.noteAttempt(attempt.ended !== undefined)
     snapshot.close()
   }
 }
