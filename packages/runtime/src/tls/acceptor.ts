@@ -28,7 +28,7 @@ export class Acceptor implements TlsAcceptor<Socket> {
     protocols?: readonly string[],
   ) {
     this.#clock = clock
-    this.#queue = new HandshakeQueue(connectionsMax)
+    this.#queue = new HandshakeQueue(clock, connectionsMax)
     // The port decides what to allow without a valid certificate, and can say why it refuses.
     const policy = { requestCert: true, rejectUnauthorized: false, ALPNProtocols: protocols?.slice() }
     this.#server = createServer({ ...options, ...policy }, (socket) => {
@@ -51,10 +51,20 @@ export class Acceptor implements TlsAcceptor<Socket> {
     const endpoints = endpointsOf(tcp)
     const drop = (): void => void tcp.destroy()
     let timer = this.#clock.after(WAIT_MS, drop)
+    let first: Buffer | undefined
+    let hasStarted = false
+    // A socket reports that its client has left only once its bytes have been taken.
+    tcp.once('data', (bytes: Buffer) => {
+      tcp.pause()
+      if (hasStarted) this.#onFirstBytes(tcp, bytes)
+      else first = bytes
+    })
     const start = (): void => {
+      hasStarted = true
       timer.cancel()
       timer = this.#clock.after(HANDSHAKE_MS, drop)
-      tcp.once('data', (first: Buffer) => this.#onFirstBytes(tcp, first))
+      if (first !== undefined && !tcp.destroyed) this.#onFirstBytes(tcp, first)
+      first = undefined
     }
     const finish = (): void => {
       timer.cancel()
@@ -73,10 +83,10 @@ export class Acceptor implements TlsAcceptor<Socket> {
 
   #onFirstBytes(tcp: Socket, first: Buffer): void {
     if (first[0] === HANDSHAKE_RECORD) {
-      tcp.pause().unshift(first)
+      tcp.unshift(first)
       this.#server.emit('connection', tcp)
     } else {
-      tcp.end(plainRefusal())
+      tcp.resume().end(plainRefusal())
     }
   }
 }

@@ -36,7 +36,10 @@ afterEach(() => {
 })
 
 async function load(path: string) {
-  const clock = Object.assign(new ManualClock(), { wallMs: () => Date.now() })
+  const clock = Object.assign(new ManualClock(), {
+    wallMs: () => Date.now(),
+    defer: (next: () => void) => void setImmediate(next),
+  })
   const warn = vi.fn()
   return {
     clock,
@@ -62,7 +65,7 @@ async function listen(path: string) {
     const socket = owned(connect({ host, port, ...(await readTlsFiles(at(as))), ...options }))
     return { socket, name: String((await once(socket, 'data'))[0]) }
   }
-  return { ...loaded, port, distrusted, visit }
+  return { ...loaded, server, port, distrusted, visit }
 }
 
 function owned<T extends Socket>(socket: T): T {
@@ -170,6 +173,19 @@ it('serves others while one machine stalls its handshakes', async ({ skip }) => 
   expect(pool.map(({ name }) => name)).toEqual(Array(40).fill('node'))
   clock.advance(10_000)
   await Promise.all(stalled.map((socket) => new Promise((resolve) => socket.on('close', resolve))))
+})
+
+it('drops a waiting connection without a handshake once its client has left', async () => {
+  const { server, port } = await listen('certs/node')
+  const accept = async (client: Socket) => [owned(client), (await once(server, 'connection'))[0] as Socket] as const
+  for (let i = 0; i < 16; i++) await accept(connectTcp({ host, port }))
+  // The silent connections start their handshakes after a turn without a new one.
+  for (let i = 0; i < 2; i++) await new Promise(setImmediate)
+  const [client, accepted] = await accept(connect({ host, port }))
+  await vi.waitUntil(() => accepted.bytesRead > 0, 30_000)
+  client.destroy()
+  await once(accepted, 'close')
+  expect(accepted.bytesWritten).toBe(0)
 })
 
 it('dials only nodes of its CA, whatever the environment says', async () => {
