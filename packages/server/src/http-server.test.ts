@@ -1,6 +1,8 @@
 import { Buffer } from 'node:buffer'
 import { getDefaultHighWaterMark, setDefaultHighWaterMark } from 'node:stream'
-import { afterEach, describe, expect, it } from 'vitest'
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { AcceptQueue } from './connections/accept-queue.js'
+import { TimeSlices } from './load/time-slices.js'
 import { RawConnection, type Served, serveFake } from './testing/http-client.js'
 
 let served: Served
@@ -122,6 +124,42 @@ describe('an incomplete or malformed request', () => {
     await connection.until((c) => c.closed)
     expect(connection.received.match(/HTTP\/1\.1 \d+/g)).toEqual(['HTTP/1.1 404', 'HTTP/1.1 400'])
   })
+})
+
+describe.each([
+  ['on the fast path', '/v1/kv/a'],
+  ['in node:http', '/livez'],
+])('a request that waits for new connections %s', (_, firstPath) => {
+  it.each([
+    ['runs afterwards', false, 204, 1],
+    ['does not run if its client has left', true, 429, 0],
+  ])('%s', async (_, leaves, status, written) => {
+    await start()
+    const connection = open().write(head('GET', firstPath))
+    await connection.until((c) => c.statuses.length === 1)
+    const tryHold = vi.spyOn(AcceptQueue.prototype, 'tryHold').mockReturnValueOnce(true)
+    onTestFinished(() => tryHold.mockRestore())
+    connection.write(`${head('PUT', '/v1/kv/a', 'Content-Length: 1')}1`)
+    const [held] = await vi.waitUntil(() => tryHold.mock.calls[0], 30_000)
+    if (leaves) connection.end()
+    await served.get('/livez')
+    expect(served.node.data.size).toBe(0)
+    held.resume()
+    await connection.until((c) => c.statuses.length === 2 && c.closed === leaves)
+    expect([connection.statuses[1], served.node.data.size]).toEqual([status, written])
+  })
+})
+
+it.each([
+  { method: 'POST', path: '/v1/batch', body: '{"ops":[{"op":"del","key":"a"}]}' },
+  { method: 'GET', path: '/v1/kv', headers: { accept: 'application/x-ndjson' } },
+])('a small request does not wait for a time slice: $path', async (request) => {
+  await start()
+  onTestFinished(() => void vi.restoreAllMocks())
+  vi.spyOn(TimeSlices.prototype, 'isOver').mockReturnValue(true)
+  const next = vi.spyOn(TimeSlices.prototype, 'next').mockResolvedValue()
+  expect((await served.send(request)).status).toBe(200)
+  expect(next).not.toHaveBeenCalled()
 })
 
 describe('pipelined requests', () => {

@@ -111,13 +111,13 @@ export class HttpServer {
   }
 
   #accept(socket: Socket): void {
-    this.#fastPath.acceptQueue.onAccepted()
     if (!this.#admit(socket)) socket.destroy()
     else if (this.#tls === undefined) this.#serve(socket)
     else this.#tls.accept(socket)
   }
 
   #admit(socket: Socket): boolean {
+    this.#deps.acceptQueue.onAccepted()
     this.#connectionCount++
     socket.on('close', () => this.#connectionCount--)
     return this.#connectionCount <= this.#deps.limits.connectionsMax || this.#freeSlot()

@@ -3,6 +3,7 @@ import { Budget, type CallMemory, type Clock, type Logger, SMALL_BYTES, type Tls
 import type { Authenticator } from '@cordillera/ranges'
 import { Logins } from './access/logins.js'
 import { BalancerMonitor } from './balancer-monitor.js'
+import { AcceptQueue } from './connections/accept-queue.js'
 import { AllowedHosts } from './connections/cross-site.js'
 import type { BuiltConsole } from './console-files.js'
 import { Entrance } from './entrance.js'
@@ -64,6 +65,7 @@ export interface ServerDeps {
   readonly streams: WatchStreams
   readonly locks: ServedLocks
   readonly slices: TimeSlices
+  readonly acceptQueue: AcceptQueue
   readonly hosts: AllowedHosts
   // The rest are the `HttpServerOptions` of the same names, with their defaults filled in.
   readonly nodeMetrics: readonly MetricInfo[]
@@ -107,6 +109,7 @@ export function createServerDeps(options: HttpServerOptions): ServerDeps {
     streams: new WatchStreams(clock, budget.pool('watch'), limits.connectionsMax),
     locks: new ServedLocks(clock, entrance, logins, budget),
     slices: new TimeSlices(clock),
+    acceptQueue: new AcceptQueue(clock),
     machine: options.machine,
     tls: options.tls,
     hosts: new AllowedHosts(options.tls === undefined ? options.hostNames : 'any'),

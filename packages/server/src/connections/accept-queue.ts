@@ -1,4 +1,6 @@
-import type { Clock } from '@cordillera/base'
+import type { Socket } from 'node:net'
+import { type Clock, CordilleraError } from '@cordillera/base'
+import { closeWithProblem } from '../problem.js'
 
 /**
  * How long the kernel's queue of new connections is watched. It counts as starved if it is never
@@ -16,7 +18,7 @@ const HOLD_MS_MAX = 200
 /**
  * Lets new connections into a busy node. Node.js 20 accepts one per turn, and a busy node may have
  * only thirty turns a second. So while the kernel's queue is starved, new requests are held back
- * for a moment, which makes the turns short.
+ * for a moment, which makes the turns short. The HTTP port and the etcd port share one instance.
  */
 export class AcceptQueue {
   readonly #clock: Clock
@@ -60,4 +62,18 @@ export class AcceptQueue {
     this.#hasAccepted = false
     this.#clock.defer(this.#onTurn)
   }
+}
+
+const CLIENT_LEFT = new CordilleraError('OVERLOADED', {
+  detail: 'the client closed its side of the connection while the request waited; send it again',
+})
+
+/**
+ * Resumes a socket whose next request was held, unless its client has closed it. TCP does not say
+ * whether that client still reads, so it gets a refusal that is safe to retry.
+ */
+export function resumeUnlessLeft(socket: Socket & { readonly _readableState?: { readonly ended: boolean } }): void {
+  // `readableEnded` stays false until the held request has been read.
+  if (socket._readableState?.ended) closeWithProblem(socket, CLIENT_LEFT)
+  else socket.resume()
 }

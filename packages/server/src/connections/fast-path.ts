@@ -21,7 +21,7 @@ import { SocketBytes } from '../load/socket-bytes.js'
 import { clientError, closeWithProblem, problemOf, type RawAnswer, rawProblem } from '../problem.js'
 import type { ReadDone, WriteDone } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
-import { AcceptQueue } from './accept-queue.js'
+import { resumeUnlessLeft } from './accept-queue.js'
 import type { PacedConnections } from './paced-connection.js'
 import { type PlainRequest, readPlainRequest } from './plain-request.js'
 import { ignore, incompleteRequest } from './request-body.js'
@@ -41,7 +41,6 @@ export class FastPath {
   /** Connections that have not sent a request yet, oldest first. */
   readonly unused = new Set<FastConnection>()
   readonly fallback: PacedConnections
-  readonly acceptQueue: AcceptQueue
   readonly #deps: ServerDeps
   #lastRefusal: { readonly error: CordilleraError; readonly answer: RawAnswer } | undefined
   #date = ''
@@ -50,7 +49,6 @@ export class FastPath {
   constructor(deps: ServerDeps, fallback: PacedConnections) {
     this.#deps = deps
     this.fallback = fallback
-    this.acceptQueue = new AcceptQueue(deps.clock)
     deps.entrance.onClosing(() => {
       for (const connection of this.connections) connection.endWhenIdle()
     })
@@ -174,13 +172,15 @@ class FastConnection implements Caller {
   // --- requests ---
 
   resume(): void {
-    if (!this.socket.writableNeedDrain && this.#owner.connections.has(this)) this.socket.resume()
+    if (this.socket.writableNeedDrain || !this.#owner.connections.has(this)) return
+    if (this.#exchanges.length > 0) this.socket.resume()
+    else resumeUnlessLeft(this.socket)
   }
 
   readonly #onData = (received: Buffer): void => {
     if (this.socket.writableEnded) return
     const mayWait = this.#partial === undefined && received.length <= SMALL_BYTES
-    if (mayWait && this.#owner.acceptQueue.tryHold(this)) {
+    if (mayWait && this.#deps.acceptQueue.tryHold(this)) {
       this.socket.pause().unshift(received)
       return
     }

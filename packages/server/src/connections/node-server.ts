@@ -9,7 +9,10 @@ export interface HttpAddress {
   readonly port: number
 }
 
-/** Load testers connect all at once. The kernel drops the attempts beyond this many. */
+/**
+ * The most connections that wait in the kernel, which drops further attempts. It is large, because
+ * load testers connect all at once. `AcceptQueue` keeps their wait short.
+ */
 const BACKLOG = 4_096
 
 export function createNodeServer(limits: HttpLimits): Server {

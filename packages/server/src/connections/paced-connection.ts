@@ -5,6 +5,7 @@ import { badRequest, outOfMemory, SMALL_BYTES } from '@cordillera/base'
 import { SocketBytes } from '../load/socket-bytes.js'
 import { closeWithProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
+import { resumeUnlessLeft } from './accept-queue.js'
 import { lateRequest } from './request-head.js'
 
 /**
@@ -117,8 +118,18 @@ class PacedConnection {
     })
   }
 
+  /** Ends the wait for the `AcceptQueue`. */
+  resume(): void {
+    if (!this.#socket._paused) resumeUnlessLeft(this.#socket)
+  }
+
   readonly #onData = (chunk: Buffer): void => {
     this.#kept.release()
+    const isBetweenRequests = this.response === undefined && this.#request?.complete !== false && this.#headBytes === 0
+    if (isBetweenRequests && chunk.length <= SMALL_BYTES && this.#deps.acceptQueue.tryHold(this)) {
+      this.#putBack(chunk)
+      return
+    }
     let at = 0
     while (at < chunk.length && this.#socket.writable && !this.#isRefused) {
       if (!this.#canParse()) {

@@ -116,7 +116,7 @@ export async function* operationsOf(body: Uint8Array, slices: TimeSlices): Async
       throw count === 0 ? badRequest('ops must have at least one operation') : notJson('trailing comma')
     yield ops
     at = end + 1
-    if (slices.isOver()) await slices.next()
+    if (!isLast && slices.isOver()) await slices.next()
   }
   const rest = bytes.toString('latin1', at, at + MARGIN_BYTES_MAX)
   if (!END.test(rest) || at + MARGIN_BYTES_MAX < bytes.length)

@@ -98,9 +98,11 @@ function streamOf(
   slices: TimeSlices,
 ): Readable {
   async function* sliced(): AsyncGenerator<string> {
+    let length = 0
     for await (const piece of pieces) {
       yield piece
-      if (slices.isOver()) await slices.next()
+      length += piece.length
+      if (length > SMALL_BYTES && slices.isOver()) await slices.next()
     }
   }
   return Readable.from(method === 'HEAD' ? [] : sliced(), { objectMode: true, highWaterMark: 1 })
