@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { setTimeout as pause } from 'node:timers/promises'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { SteadyLoad } from './overload/steady-load.mjs'
+import { WRITE_KINDS } from './overload/write-kinds.mjs'
 import { readFlags } from './support/flags.mjs'
 import { ROUND_OPTIONS, steadyMedians } from './support/rounds.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
@@ -11,23 +12,31 @@ import { formatRows } from './support/summary.mjs'
  * Offers more writes than the cluster can handle. A closed loop first finds a base rate. An open
  * loop then runs at half that rate, at a multiple of it, and at half again. A write counts for the
  * phase in which it was due, however late it ends. So read `succeeded/s` together with the latency.
+ * Only `goodput/s` counts writes where they ended, if they succeeded within ten seconds.
+ *
+ * The writes are small puts, puts of 100 kB, or batches of four keys over 16 ranges.
  *
  * Every write must succeed, or get a 429 or 503 with `Retry-After`. Otherwise it exits with 1.
  */
 const flags = readFlags('overload', {
+  writes: { help: 'kind of write', default: 'put', oneOf: Object.keys(WRITE_KINDS) },
   times: { help: 'offered load, as a multiple of the base rate', default: 5, quick: 1 },
   seconds: { help: 'length of the overload', default: 20, quick: 1 },
+  calm: { help: 'seconds of each other phase', default: 10, quick: 0.5 },
   connections: { help: 'connections in the closed loop', default: 256 },
-  clients: { help: 'connections in the open loop', default: 15_000, quick: 256 },
+  clients: { help: 'most connections in the open loop', default: 15_000, quick: 256 },
   ...ROUND_OPTIONS,
 })
 
 const ROUND_MS = flags.quick ? 500 : 4_000
-const CALM_MS = flags.quick ? 500 : 10_000
+const CALM_MS = flags.calm * 1_000
+/** A node answers every write within this time, so its connection is then free again. */
+const TIMEOUT_SECONDS = 5
 const COLUMNS = [
   ['', 'name'],
   ['due/s', 'due', 0],
   ['succeeded/s', 'perSec', 0],
+  ['goodput/s', 'goodput', 0],
   ['p50 ms', 'p50Ms', 1],
   ['p99 ms', 'p99Ms', 1],
   ['max ms', 'maxMs', 0],
@@ -38,7 +47,7 @@ const COLUMNS = [
 
 async function main() {
   const directory = makeRunDirectory(flags.data)
-  const cluster = await LocalCluster.create({ directory })
+  const cluster = await LocalCluster.create({ directory, ...(flags.writes === 'batch' && { initialRanges: 16 }) })
   try {
     await cluster.start()
     // Pin the nodes to one core, so that the load generator can outrun them on another.
@@ -56,18 +65,18 @@ async function main() {
 
 async function measureAll(nodes) {
   const addresses = nodes.map(({ url }) => new URL(url)).map(({ hostname, port }) => ({ host: hostname, port }))
-  const place = { addresses, connections: flags.connections, keys: 100_000 }
+  const place = { addresses, connections: flags.connections, keys: 100_000, writes: flags.writes }
   // A base rate from cold nodes would make the overload smaller than it claims to be.
   const { note } = await steadyMedians(() => closedLoopRate(place), flags)
   const base = { ...(await runClosedLoop(place, CALM_MS)), note }
   const perSec = base.writes / base.seconds
 
-  const open = await SteadyLoad.open({ ...place, connections: flags.clients })
+  const connections = Math.min(flags.clients, Math.ceil(flags.times * perSec * TIMEOUT_SECONDS) + 1)
+  const open = await SteadyLoad.open({ ...place, connections })
   const phases = [
     ['before', 0.5, CALM_MS],
     ['overload', flags.times, flags.seconds * 1_000],
-    ['settling', 0.5, 3 * CALM_MS],
-    ['after', 0.5, CALM_MS],
+    ...[0, 1, 2, 3].map((i) => [`after ${i * flags.calm} s`, 0.5, CALM_MS]),
   ]
   for (const [name, times, ms] of phases) {
     open.begin(name, times * perSec)
@@ -93,10 +102,22 @@ async function runClosedLoop(place, ms) {
   return (await closed.finish()).get('measured')
 }
 
-function rowOf(name, { due, seconds, writes, p50Ms, p99Ms, maxMs, failures, note }) {
+function rowOf(name, { due, seconds, writes, timely, p50Ms, p99Ms, maxMs, failures, note }) {
   const refused = (failures[429] ?? 0) + (failures[503] ?? 0)
   const failed = Object.values(failures).reduce((sum, count) => sum + count, 0) - refused
-  return { name, due, perSec: writes / seconds, p50Ms, p99Ms, maxMs, refused, failed, failures, note }
+  return {
+    name,
+    due,
+    perSec: writes / seconds,
+    goodput: timely / seconds,
+    p50Ms,
+    p99Ms,
+    maxMs,
+    refused,
+    failed,
+    failures,
+    note,
+  }
 }
 
 process.exitCode = await main()

@@ -1,17 +1,17 @@
-import { anyOf, randomValues, VALUE_BYTES } from '../support/keys.mjs'
 import { Latencies } from '../support/latencies.mjs'
-import { PutConnection } from './put-connection.mjs'
+import { WriteConnection } from './write-connection.mjs'
+import { WRITE_KINDS } from './write-kinds.mjs'
 
 /**
  * An open-loop write generator, controlled by `steady-load.mjs`.
  *
  * Latency counts from the time a write was due, not from the time it was sent. This avoids
  * coordinated omission, but adds up to a millisecond of timer error. A write belongs to the phase
- * in which it was due. A phase without a rate runs as a closed loop.
+ * in which it was due, except that `timely` counts it where it succeeded. A phase without a rate
+ * runs as a closed loop.
  */
 class Generator {
-  #paths
-  #values
+  #nextRequest
   #idle = []
   #connections
   #phases = []
@@ -20,14 +20,12 @@ class Generator {
   #dueMs = 0
   #busy = 0
 
-  constructor({ addresses, connections, keys }, onConnected) {
+  constructor({ addresses, connections, keys, writes = 'put' }, onConnected) {
     let missing = connections
-    this.#paths = keys.map((key) => `/v1/kv/${key}`)
-    this.#values = randomValues()
+    this.#nextRequest = WRITE_KINDS[writes](keys)
     this.#connections = Array.from({ length: connections }, (_, i) => {
-      return new PutConnection({
+      return new WriteConnection({
         ...addresses[i % addresses.length],
-        valueBytes: VALUE_BYTES,
         onConnected: () => --missing === 0 && onConnected(),
         onAnswer: (connection, status, head) => this.#onAnswer(connection, status, head),
       })
@@ -41,7 +39,7 @@ class Generator {
     const periodMs = perSec === undefined ? 0 : 1000 / perSec
     if (this.#phases.length > 0) this.#phases.at(-1).endMs = nowMs
     else this.#dueMs = nowMs
-    this.#phases.push({ beginMs: nowMs, periodMs, latencies: new Latencies(), maxMs: 0, failures: {} })
+    this.#phases.push({ beginMs: nowMs, periodMs, latencies: new Latencies(), maxMs: 0, timely: 0, failures: {} })
     this.pump()
   }
 
@@ -53,7 +51,7 @@ class Generator {
       if (phase === undefined || this.#dueMs > nowMs) return
       const connection = this.#idle.shift()
       connection.tag = { phase, dueMs: this.#dueMs }
-      connection.put(anyOf(this.#paths), anyOf(this.#values))
+      connection.send(this.#nextRequest())
       this.#busy++
       this.#dueMs += phase.periodMs
     }
@@ -98,7 +96,9 @@ class Generator {
     const ms = performance.now() - dueMs
     this.#busy--
     this.#idle.push(connection)
-    if (status === 204) {
+    if (status === 204 || status === 200) {
+      const current = this.#phases.at(-1)
+      if (ms <= TIMELY_MS && current.endMs === undefined) current.timely++
       phase.latencies.record(ms)
       phase.maxMs = Math.max(phase.maxMs, ms)
     } else {
@@ -108,6 +108,8 @@ class Generator {
   }
 }
 
+/** A later success is no longer goodput. This is twice a node's default request timeout. */
+const TIMELY_MS = 10_000
 /** Longer than a node's default request timeout. */
 const FINISH_MS = 15_000
 
@@ -121,10 +123,11 @@ function describe(status, head) {
   return lacksRetryAfter ? `${status} without Retry-After` : `${status}`
 }
 
-function figuresOf({ beginMs, endMs, latencies, maxMs, failures }) {
+function figuresOf({ beginMs, endMs, latencies, maxMs, timely, failures }) {
   return {
     seconds: (endMs - beginMs) / 1000,
     writes: latencies.count,
+    timely,
     p50Ms: latencies.percentile(50),
     p99Ms: latencies.percentile(99),
     maxMs,

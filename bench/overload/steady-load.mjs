@@ -10,7 +10,7 @@ export class SteadyLoad {
   #phases = []
   #finished
 
-  /** @param options `addresses` of the gateways, `connections`, `keys` */
+  /** @param options `addresses` of the gateways, `connections`, `keys`, and the kind of `writes` */
   static async open(options) {
     const load = new SteadyLoad()
     await load.#open(options)

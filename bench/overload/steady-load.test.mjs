@@ -12,7 +12,7 @@ afterEach(() => {
   server?.close()
 })
 
-async function open(onRequest, connections = 2) {
+async function open(onRequest, writes = 'put') {
   server = createServer((request, response) => {
     received++
     request.resume()
@@ -20,7 +20,7 @@ async function open(onRequest, connections = 2) {
   })
   await new Promise((done) => server.listen(0, '127.0.0.1', done))
   const addresses = [{ host: '127.0.0.1', port: server.address().port }]
-  load = await SteadyLoad.open({ addresses, connections, keys: 100 })
+  load = await SteadyLoad.open({ addresses, connections: 2, writes, keys: 100 })
 }
 
 function untilMoreRequests(count) {
@@ -115,4 +115,16 @@ test('sends well-formed requests', async () => {
   expect(seen[0].url).toMatch(/^\/v1\/kv\/[0-9a-z]{32}$/)
   expect(seen[0].headers['content-length']).toBe('256')
   expect(seen[0].headers.host).toBe(`127.0.0.1:${server.address().port}`)
+})
+
+test('a batch counts for the goodput of the phase in which it succeeds', async () => {
+  await open((request, response) => {
+    response.writeHead(request.url === '/v1/batch' ? 200 : 404, { 'content-length': 2 }).end('{}')
+  }, 'batch')
+  load.begin('one')
+  await untilMoreRequests(10)
+  const { writes, timely, failures } = (await load.finish()).get('one')
+  expect(failures).toEqual({})
+  // Each connection has a batch in flight when the phase ends.
+  expect(timely).toBe(writes - 2)
 })

@@ -15,7 +15,7 @@ test.each([
   { args: ['embedded'], row: /^iterate-all \(entries\) cordillera +\d[\s\S]*^on disk \(MB\) +\d/m },
   { args: ['latency'], row: /^put, oracle, 12 clients +\d/m },
   { args: ['failover'], row: /^stop +1 +\d/m },
-  { args: ['overload'], row: /^after +\d/m },
+  { args: ['overload'], row: /^after 0 s +\d/m },
   { args: ['grow'], row: /^0\.02 +\d[\s\S]*^restart +\d/m },
   { args: ['grow', '--stores', 'node,open', '--values', 'random'], row: /^restart +\d[\s\S]*^restart +\d/m },
   { args: ['backup'], row: /^restore, entries\/s +\d/m },

@@ -1,13 +1,13 @@
 import { connect } from 'node:net'
 
 /**
- * A minimal keep-alive client that sends one PUT at a time. It must be cheap, because it shares the
- * CPU with the cluster.
+ * A minimal keep-alive client that sends one write at a time. It must be cheap, because it shares
+ * the CPU with the cluster.
  *
  * It reconnects when the socket closes. A request in flight then ends with status 0 and is not
  * retried.
  */
-export class PutConnection {
+export class WriteConnection {
   /** The caller's data for the request in flight. */
   tag
   #address
@@ -23,21 +23,21 @@ export class PutConnection {
    * `onConnected()` is called once. `onAnswer(connection, status, head)` is called when the
    * connection is free again. `head` is undefined for a 204.
    */
-  constructor({ host, port, valueBytes, onConnected, onAnswer }) {
+  constructor({ host, port, onConnected, onAnswer }) {
     this.#address = { host, port }
     this.#onConnected = onConnected
     this.#onAnswer = onAnswer
-    this.#requestTail = ` HTTP/1.1\r\nhost: ${host}:${port}\r\ncontent-length: ${valueBytes}\r\n\r\n`
+    this.#requestTail = ` HTTP/1.1\r\nhost: ${host}:${port}\r\ncontent-length: `
     this.#connect()
   }
 
-  put(path, value) {
+  send({ method, path, body }) {
     this.#isBusy = true
-    const head = `PUT ${path}${this.#requestTail}`
-    const request = Buffer.allocUnsafe(head.length + value.length)
-    request.write(head, 'latin1')
-    value.copy(request, head.length)
-    this.#socket.write(request)
+    const head = `${method} ${path}${this.#requestTail}${body.length}\r\n\r\n`
+    this.#socket.cork()
+    this.#socket.write(head, 'latin1')
+    this.#socket.write(body)
+    this.#socket.uncork()
   }
 
   close() {
