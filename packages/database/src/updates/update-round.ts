@@ -18,7 +18,7 @@ export type HookedView = Viewed & Pick<Level, 'put'>
 
 export interface RoundDeps extends LazyViewDeps<HookedView> {
   readonly store: DatabaseStore
-  /** When the calls were made, which starts their deadline. */
+  /** When the calls were made, which starts the deadline of their read. */
   readonly sinceMs: number
   /** Waits for the earlier reads of the keys that hooks have added. See `UpdateTurn`. */
   afterEarlierReads(keys: readonly Key[], onClear: () => void): Promise<number>
@@ -195,11 +195,14 @@ export class UpdateRound {
       return version
     }
     const added = mutations.map(({ key }) => key).filter((key) => key !== this.#key)
+    // The read was answered, so the write gets a deadline of its own. The oldest call may have only
+    // a moment left, which would leave the younger ones with an unknown outcome too.
+    let sinceMs = this.#deps.store.clock.now()
     if (added.length > 0) {
       const free = this.#deps.afterEarlierReads(added, onClear)
-      const movedAtMs = await (shared?.race(free) ?? free)
-      this.#call = { ...this.#call, sinceMs: Math.max(this.#deps.sinceMs, movedAtMs) }
+      sinceMs = Math.max(sinceMs, await (shared?.race(free) ?? free))
     }
+    this.#call = { sinceMs, cancellation: shared }
     this.hasTriedToWrite = true
     if (shared === undefined) return send()
     const writers = this.#calls.filter((call) => this.outcomes.get(call)?.kind === 'written')

@@ -216,6 +216,15 @@ describe('calls that wait for one key', () => {
       expect([await call, reads[i]!.sinceMs]).toEqual(['UNAVAILABLE', startMs + i * 5_000])
     }
   })
+
+  test('do not write with the little time that the oldest has left after an outage', async () => {
+    const { db, store } = await opened()
+    const put = vi.spyOn(store, 'put')
+    const oldest = db.update('k', append('a'))
+    store.clock.advance(29_900)
+    expect(await Promise.all([oldest, db.update('k', append('b'))])).toEqual(['a', 'ab'])
+    expect(put.mock.calls.map(([, , , , call]) => call?.sinceMs)).toEqual([store.clock.now()])
+  })
 })
 
 describe('an abort', () => {
