@@ -1,9 +1,12 @@
 // Aborts calls and lets them time out while the cluster is down or frozen, in virtual time.
 import { getEventListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
 import type { Cordillera } from '../index.js'
 import { type Simulation, simulate } from '../simulate.js'
+import { WINDOW_LIMITS } from './backend.js'
 
 type Options = { signal?: AbortSignal }
 type Call = (db: Cordillera, options: Options) => Promise<unknown>
@@ -110,6 +113,36 @@ it('a batch that is aborted while it locks its keys writes nothing, and frees th
     await expectUnchanged(db)
     expect(await outcomeOf(db.batch([put('a'), put('z')]))).toEqual(['resolved', 0])
   }))
+
+it.each<[string, number, Call]>([
+  ['room in the window', WINDOW_LIMITS.operationsMax, (db, options) => db.transaction(() => {}, options)],
+  ['a read of their key', 1, (db) => db.get('a')],
+])('aborted writes that waited for %s free their values during the outage', (_, length, block) =>
+  inCluster(1, async (db, sim) => {
+    setFlagsFromString('--expose-gc')
+    const gc = runInNewContext('gc')
+    const heldMib = (): number => {
+      // The second collection waits until the first has freed its buffers.
+      gc()
+      gc()
+      return process.memoryUsage().arrayBuffers / 2 ** 20
+    }
+    await killAll(sim)
+    const options = soon()
+    const earlier = Array.from({ length }, () => outcomeOf(block(db, options)))
+    await sleep(1_000)
+    const beforeMib = heldMib()
+    const value = 'x'.repeat(2 ** 20)
+    for (let i = 0; i < 10; i++) {
+      const writes = [db.put('a', value, soon()), db.batch([{ type: 'put', key: 'a', value }], soon())]
+      for (const outcome of writes.map(outcomeOf)) expect(await outcome).toEqual(['LEVEL_ABORTED', 0])
+    }
+    await sleep(1_000)
+    expect(heldMib() - beforeMib).toBeLessThan(5)
+    sim.nodes[0]!.start()
+    await Promise.all(earlier)
+  }),
+)
 
 it('aborted calls do not hold back close()', () =>
   inCluster(1, async (db, sim) => {

@@ -48,6 +48,7 @@ import {
 import type { TransactionChange, WatchPlan } from '@cordillera/router'
 import { type Backend, keepingAlive } from './backend.js'
 import { idempotencyOfBatch, idempotencyOfStep } from './idempotency.js'
+import type { Waiting } from './operation-window.js'
 
 /**
  * How long a call may take in a cluster. It outlasts several elections, so that an application
@@ -465,7 +466,12 @@ export class BackendStore implements DatabaseStore {
     if (cancellation?.isAborted) return
     const calledAtMs = call?.sinceMs ?? (this.isStandalone ? 0 : clock.now())
     if (this.#pending++ === 0) this.#backend.countBusy?.(1)
-    const stopPending = cancellation === undefined ? this.#stopPending : cancellation.raceCallback(this.#stopPending)
+    let queued: Waiting | undefined
+    const stopPending =
+      cancellation?.raceCallback(() => {
+        if (queued !== undefined) window.withdraw(queued)
+        this.#stopPending()
+      }) ?? this.#stopPending
     const end: End = (error) => {
       // An iterator that closes aborts the page that it was reading ahead. That is not a failure.
       const isCounted = kind !== 'other' && kind !== 'urgent' && !(kind === 'scan' && cancellation?.isAborted)
@@ -478,7 +484,7 @@ export class BackendStore implements DatabaseStore {
       if (cancellation?.isAborted) window.leave(bytes)
       else start(end, this.#deadlineMs(Math.max(calledAtMs, movedAtMs), TIMEOUT_MS))
     }
-    window.enter(bytes, onRoom, keys, kind === 'urgent')
+    queued = window.enter(bytes, onRoom, keys, kind === 'urgent')
   }
 
   readonly #stopPending = (): void => {

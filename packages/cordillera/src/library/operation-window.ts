@@ -50,17 +50,29 @@ export class OperationWindow {
 
   /**
    * Starts the operation as soon as there is room. Every operation must call {@link leave}.
-   * An urgent one starts at once, so it must be small.
+   * An urgent one starts at once, so it must be small. Returns its entry if it had to queue.
    */
-  enter(bytes: number, start: Start, keys: CallKeys = [], isUrgent = false): void {
+  enter(bytes: number, start: Start, keys: CallKeys = [], isUrgent = false): Waiting | undefined {
     if (this.#operations === 0) this.#limits.onBusy?.()
-    if (isUrgent || (this.#queued === 0 && this.#hasRoom(bytes, 0))) this.#start(bytes, start, this.movedAtMs)
-    else {
-      this.#waiting.push({ bytes, start, keys })
-      this.#queued++
-      this.#startWaiting()
+    if (isUrgent || (this.#queued === 0 && this.#hasRoom(bytes, 0))) {
+      this.#start(bytes, start, this.movedAtMs)
+      return undefined
     }
+    const entry = { bytes, start, keys }
+    this.#waiting.push(entry)
+    this.#queued++
+    this.#startWaiting()
+    return entry
   }
+
+  /** Frees the entry's keys and values. If its operation has not started, it never will. */
+  withdraw(entry: Waiting): void {
+    entry.bytes = 0
+    entry.keys = []
+    entry.start = this.#skip
+  }
+
+  readonly #skip = (): void => this.leave(0)
 
   leave(bytes: number): void {
     this.#operations--
@@ -121,10 +133,10 @@ export class OperationWindow {
 /** Started entries are removed in bulk, because each removal shifts the whole queue. */
 const TRIM_ENTRIES_MIN = 4096
 
-interface Waiting {
-  readonly bytes: number
-  readonly start: Start
-  readonly keys: CallKeys
+export interface Waiting {
+  bytes: number
+  start: Start
+  keys: CallKeys
 }
 
 class Line {

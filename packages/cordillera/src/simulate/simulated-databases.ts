@@ -6,7 +6,7 @@ import { ProcessClock, type SimulatedNode, type VirtualCluster, VirtualTransport
 import { type Backend, WINDOW_LIMITS } from '../library/backend.js'
 import { BackendStore } from '../library/backend-store.js'
 import { checkKeyspace, openKeyspace } from '../library/open-keyspace.js'
-import { OperationWindow } from '../library/operation-window.js'
+import { OperationWindow, type Waiting } from '../library/operation-window.js'
 import { observeWrites } from './observe-writes.js'
 import type { SimulatedOptions } from './simulation.js'
 
@@ -116,9 +116,9 @@ class ProcessWindow extends OperationWindow {
     this.#onCall = onCall
   }
 
-  override enter(...operation: Parameters<OperationWindow['enter']>): void {
-    if (!this.#process.isAlive) return
+  override enter(...operation: Parameters<OperationWindow['enter']>): Waiting | undefined {
+    if (!this.#process.isAlive) return undefined
     this.#onCall()
-    super.enter(...operation)
+    return super.enter(...operation)
   }
 }

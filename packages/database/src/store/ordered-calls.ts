@@ -165,9 +165,16 @@ export class OrderedCalls {
     skipped?: Skipped,
   ): Promise<Result> {
     const calledAtMs = this.#clockOf().now()
+    // In an outage, the holds outlast an aborted write, and must not keep its values in memory.
+    let unsent: typeof write | undefined = write
+    const stopListening = cancellation?.onEnd(() => {
+      unsent = undefined
+    })
     const written = new Promise<Result>((resolve, reject) => {
-      const start = (movedAtMs: number) =>
-        write({ sinceMs: Math.max(calledAtMs, movedAtMs), cancellation }).then(resolve, reject)
+      const start = (movedAtMs: number): void => {
+        stopListening?.()
+        unsent?.({ sinceMs: Math.max(calledAtMs, movedAtMs), cancellation }).then(resolve, reject)
+      }
       this.#order.whenFree(keys, start, skipped)
     })
     return this.track(unlessCancelled(cancellation, written))
