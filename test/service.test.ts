@@ -26,9 +26,9 @@ async function startService(peer: string) {
   await untilPrinted('Listening')
 
   /** `begun` resolves once the service handles the request, which it shows with 100 Continue. */
-  const send = (path: string, idempotencyKey?: string) => {
+  const send = (path: string, idempotencyKey?: string, method = 'GET') => {
     const post = { method: 'POST', headers: { 'idempotency-key': idempotencyKey, expect: '100-continue' } }
-    const sent = request(`http://127.0.0.1:${port}${path}`, idempotencyKey === undefined ? {} : post).end()
+    const sent = request(`http://127.0.0.1:${port}${path}`, idempotencyKey === undefined ? { method } : post).end()
     const answer = once(sent, 'response').then(async ([reply]) => `${reply.statusCode} ${(await text(reply)).trim()}`)
     return Object.assign(answer, { begun: new Promise((resolve) => sent.once('continue', resolve)) })
   }
@@ -56,6 +56,15 @@ test('the service of "Run it in an application" starts, times out and stops as t
   process.kill(node.pid, 'SIGCONT')
   await Promise.all([first.untilReady(), second.untilReady()])
   expect([await second.send('/ada', 'b'), await first.send('/ada')]).toEqual(['200 2', '200 2'])
+
+  // One transaction too many is refused at once, and the others refund the credit only once.
+  await first.send('/grace', 'a')
+  process.kill(node.pid, 'SIGSTOP')
+  const refunds = Array.from({ length: 33 }, () => first.send('/grace', undefined, 'DELETE'))
+  expect(await Promise.race(refunds)).toBe('503 OVERLOADED')
+  process.kill(node.pid, 'SIGCONT')
+  await Promise.all(refunds)
+  expect([await first.send('/grace', undefined, 'DELETE'), await first.send('/grace')]).toEqual(['200 1', '200 0'])
 
   // A request that has begun before SIGTERM still succeeds.
   process.kill(node.pid, 'SIGSTOP')
