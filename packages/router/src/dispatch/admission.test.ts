@@ -10,7 +10,9 @@ function gateway() {
   const refusedAtMs: Record<string, number[]> = { a: [], z: [] }
   const counts = { written: 0, failed: 0, slowestMs: 0 }
   calls.script = (_, request) => {
-    if (request.kind === 'index') return { kind: 'indexed', index: 1 }
+    // A read without keys asks a follower whether the slow node still leads.
+    if (request.kind === 'read' && request.keys.length === 0)
+      return { kind: 'refused', reason: 'not-leader', leader: 1, descriptors: [] }
     if (request.kind !== 'write' || request.rangeId === 6) return success(request)
     if (keysOf(request)[0] === 'locked') return { kind: 'written', outcomes: Array(request.count).fill(OUTCOME_LOCKED) }
     const { reply } = calls.last
@@ -40,7 +42,7 @@ function gateway() {
     expect(refusedAtMs.z).toEqual([])
   }
   run(2_000, 500)
-  return { clock, calls, slow, counts, refused: refusedAtMs.a!, put, run }
+  return { clock, calls, slow, router, counts, refused: refusedAtMs.a!, put, run }
 }
 
 test('five times the sustainable rate is refused from its first second, and nothing times out', () => {
@@ -72,6 +74,43 @@ test.each([700, 2_000])('a pause of %i ms, as for a large write or an election, 
   slow.freeAtMs = clock.now() + pauseMs
   run(4_000, perSec)
   expect(refused).toEqual([])
+})
+
+test('a range that finishes 30 writes a second refuses early too', () => {
+  const { slow, counts, refused, run } = gateway()
+  run(4_000, 0)
+  slow.perSec = 30
+  run(10_000, 100)
+  expect(refused.length).toBeGreaterThan(500)
+  expect(counts.failed).toBe(0)
+})
+
+test('a thousand callers that each wait a second for their answers are not refused', () => {
+  const { clock, router } = gateway()
+  const errors = new Set<string | undefined>()
+  const call = (): void => {
+    errors.add(router.admission.tryAdmit('a', 'write')?.code)
+    router.put('a', Uint8Array.of(1), clock.now() + 5_000, () => void clock.after(10, call))
+  }
+  for (let i = 0; i < 1_000; i++) clock.after(i, call)
+  clock.advance(8_000)
+  expect([...errors]).toEqual([undefined])
+})
+
+test('a slow range that catches up after a pause refuses nothing', () => {
+  const { clock, slow, refused, run } = gateway()
+  Object.assign(slow, { perSec: 200, freeAtMs: clock.now() + 1_500 })
+  run(6_000, 100)
+  expect(refused).toEqual([])
+})
+
+test('a range keeps its throughput when every request takes a second, whatever its size', () => {
+  const { slow, counts, refused, run } = gateway()
+  Object.assign(slow, { perSec: 100_000, delayMs: 1_000 })
+  run(10_000, 200)
+  refused.length = 0
+  run(5_000, 200)
+  expect([refused.length, counts.failed]).toEqual([0, 0])
 })
 
 test('a queued write that cannot finish in time is not sent', () => {
@@ -201,7 +240,7 @@ test('a scan that may reach a lost range is refused only once many scans are stu
   const plan = { start: 'z', end: null, reverse: false, limit: 1, bytesMax: 1, values: false, at: 0 }
   for (let i = 0; i < 60; i++) put('z')
   for (const code of [undefined, 'OVERLOADED']) {
-    for (let i = 0; i < 10; i++) void router.scan(plan, 5_000)
+    for (let i = 0; i < 13; i++) void router.scan(plan, 5_000)
     clock.advance(600)
     expect(admission.tryAdmit([{ start: 'a', end: null }], 'snapshot')?.code).toBe(code)
     expect(admission.tryAdmit([{ start: 'a', end: 'b' }], 'snapshot')).toBeUndefined()

@@ -1,17 +1,32 @@
-import { assert, type Budget, type Clock, CordilleraError, type Done, type Key, type RangeId } from '@cordillera/base'
+import {
+  assert,
+  type Budget,
+  type Clock,
+  CordilleraError,
+  type Done,
+  type Key,
+  type NodeId,
+  type RangeId,
+} from '@cordillera/base'
 import { type CallKeys, type CallKind, firstKeyOf, spansOverlap } from '@cordillera/ranges'
 import { RENEWAL_ROOM_FACTOR, type RouterLimits } from '../limits.js'
 import type { RouterStats } from '../router-stats.js'
+import { AdaptiveLimit, LATE_MS, QUEUE_MS, RECENT_MS } from './adaptive-limit.js'
 import type { AnyBatch, BatchRoute } from './batch.js'
-import { type Backlog, LATE_MS, type LaneLoad, QUEUE_MS, SILENT_FRACTION, SLOW_FRACTION } from './lane-load.js'
+import { type Backlog, type LaneLoad, SLOW_MS } from './lane-load.js'
 import { refuseKey, routerClosed } from './refusals.js'
 
 /**
- * Lost ranges refuse calls once this fraction of the clients' memory is in use. It is well below
- * the fraction that one user may take, or that user's waiting calls would block its other ones
- * first.
+ * The node is *crowded* once this fraction of its room is in use. Lost ranges and lanes that are
+ * behind then refuse calls. Until then, a short pause or an election refuses nothing.
  */
-const MEMORY_FRACTION = 0.25
+const CROWDED_FRACTION = 0.5
+/**
+ * Lost ranges also refuse calls once this fraction of the clients' memory is in use, and scans once
+ * those take this fraction of the room. It is well below the memory that one user may take, or that
+ * user's waiting calls would block its other ones first.
+ */
+const LOST_FRACTION = 0.25
 /**
  * The room for parts, such as the keys of a `getMany`, as a multiple of the room for calls. Parts
  * share requests, so they cost much less than calls.
@@ -20,6 +35,18 @@ const PARTS_PER_CALL = 10
 
 /** The kinds of call that wait in a lane. A `read` is a get, and `bulk` is the scan of a span. */
 export type QueuedKind = 'write' | 'read' | 'snapshot' | 'bulk'
+
+/** The writes or the reads that wait for one leader, in all of its ranges. */
+interface LeaderLoad {
+  readonly limit: AdaptiveLimit
+  operations: number
+  /** The lane that it answered last, which stands in for lanes without a recent reply. */
+  lastLane: LaneLoad
+}
+
+function leaderKey(node: NodeId, kind: QueuedKind | AnyBatch['kind']): number {
+  return 2 * node + Number(kind === 'write')
+}
 
 export interface AdmissionDeps {
   readonly clock: Clock
@@ -33,8 +60,9 @@ export interface AdmissionDeps {
 }
 
 /**
- * Decides whether a client's call may start. It may not if the node is full, or if the node is
- * crowded and one of the call's ranges is behind. See decision 0007.
+ * Decides whether a client's call may start. It may not if the node is full, if the call would join
+ * an overloaded queue, or if the node is crowded and one of the call's ranges is behind.
+ * See decision 0007.
  *
  * A server calls {@link tryAdmit} once per call. The router then only counts, so it never refuses
  * a part of that call, or the node's own work.
@@ -44,10 +72,24 @@ export class Admission {
   readonly onMeasured = new Set<() => void>()
   /** The operations and parts that wait for lost ranges, as of the last {@link measure}. */
   readonly lost = { operations: 0, bytes: 0, scans: 0 }
-  /** When an operation last waited for each lost range. An entry expires after `QUEUE_MS`. */
+  /** When an operation last waited for each lost range. An entry expires after `RECENT_MS`. */
   readonly #lostAtMs = new Map<BatchRoute, number>()
   readonly #deps: AdmissionDeps
   readonly #busyLanes = new Set<LaneLoad>()
+  /** Limits whole calls, which may pass through many lanes without filling any of them. */
+  readonly #limit = new AdaptiveLimit()
+  /** True if any adaptive limit was active at the last {@link measure}. */
+  #hasActiveLimit = false
+  /** The first and the last of a series of slow replies, from any lane. */
+  #slowSinceMs = 0
+  #slowAtMs = Number.NEGATIVE_INFINITY
+  /** By {@link leaderKey}. Without their limits, the slowest leader would get the whole queue. */
+  readonly #leaders = new Map<number, LeaderLoad>()
+  /** What has ended since the last {@link measure}. */
+  #ended = { calls: 0, compoundCalls: 0, timeouts: 0, earlierTimeouts: 0 }
+  /** The requests that leaders still work on although all their callers have timed out. */
+  #expiredRequests = 0
+  #measuredCalls = 0
   /** Shared, because an overload causes thousands of refusals per second. */
   readonly #refusals = new Map<RangeId | undefined, CordilleraError>()
   /** The unanswered operations, including parts. Each is added once and removed once. */
@@ -83,8 +125,8 @@ export class Admission {
     const parts = isWide ? (this.#parts + this.#expectedParts) / partsMax : 0
     const used = Math.max(calls, bytes, parts)
     const lacksMemory =
-      this.#lostAtMs.size > 0 && budget !== undefined && budget.bytes >= MEMORY_FRACTION * budget.bytesMax
-    if (used < SLOW_FRACTION && !lacksMemory) return undefined
+      this.#lostAtMs.size > 0 && budget !== undefined && budget.bytes >= LOST_FRACTION * budget.bytesMax
+    if (used < CROWDED_FRACTION && !lacksMemory && !this.#hasActiveLimit) return undefined
 
     // A range can fill the room before it counts as lost. The others then get as much again.
     const liveCalls = calls - Math.min(1, lost.operations / operationsMax)
@@ -95,11 +137,10 @@ export class Admission {
 
     // A refused renewal may end a lease, and a stale read rarely needs the leader.
     const hasLane = kind !== 'renewal' && kind !== 'stale'
-    const isCrowded = hasLane ? used >= SILENT_FRACTION || lacksMemory : used >= 1
-    const behind =
-      (isCrowded ? this.lostRangeOf(keys, lacksMemory) : undefined) ??
-      (hasLane ? this.#joinLanes(keys, kind, liveCalls) : undefined)
-    return behind === undefined ? undefined : this.#refuse(behind)
+    const isCrowded = hasLane ? used >= CROWDED_FRACTION || lacksMemory : used >= 1
+    const lostRange = isCrowded ? this.lostRangeOf(keys, lacksMemory) : undefined
+    if (lostRange !== undefined) return this.#refuse(lostRange)
+    return hasLane ? this.#joinLanes(keys, kind, liveCalls >= CROWDED_FRACTION) : undefined
   }
 
   /** Only a request can find a new leader, so a range for which nothing waits does not count. */
@@ -108,12 +149,12 @@ export class Admission {
     // A call takes its memory before it joins a queue, so a whole crowd could find the queue empty.
     const refuses = (route: BatchRoute): boolean =>
       this.#isLost(route) &&
-      (!route.isEmpty || (lacksMemory && clock.now() - (this.#lostAtMs.get(route) ?? 0) < QUEUE_MS))
+      (!route.isEmpty || (lacksMemory && clock.now() - (this.#lostAtMs.get(route) ?? 0) < RECENT_MS))
     for (const item of typeof keys === 'string' ? [keys] : keys) {
       if (typeof item === 'string' || 'key' in item) {
         const route = routeOf(firstKeyOf(item))
         if (refuses(route)) return route.rangeId
-      } else if (lacksMemory || this.lost.scans >= SLOW_FRACTION * limits.operationsMax) {
+      } else if (lacksMemory || this.lost.scans >= LOST_FRACTION * limits.operationsMax) {
         // Most scans stop long before the end of their span, so they may try until many are stuck.
         for (const route of this.#lostAtMs.keys())
           if (route.descriptor && spansOverlap(route.descriptor, item) && refuses(route)) return route.rangeId
@@ -122,21 +163,37 @@ export class Admission {
     return undefined
   }
 
-  /** Returns the range of a full lane, or counts the call in each of its lanes. */
-  #joinLanes(keys: CallKeys, kind: QueuedKind, crowding: number): RangeId | undefined {
-    const { routeOf, loadOf, distanceMs, clock, limits } = this.#deps
+  /** Returns a refusal, or counts the call in each of its lanes. */
+  #joinLanes(keys: CallKeys, kind: QueuedKind, isCrowded: boolean): CordilleraError | undefined {
+    const { routeOf, loadOf, clock, limits } = this.#deps
     const nowMs = clock.now()
     const joined: LaneLoad[] = []
     for (const item of typeof keys === 'string' ? [keys] : keys) {
       const key = firstKeyOf(item)
       const route = routeOf(key)
       const lane = loadOf(key, typeof item === 'string' || 'key' in item ? kind : 'bulk')
-      if (!this.#busyLanes.has(lane) || joined.includes(lane)) continue
-      if (lane.isFull(crowding, limits, distanceMs(route.rangeId), nowMs)) return route.rangeId
-      joined.push(lane)
+      if (joined.includes(lane)) continue
+      const distanceMs = this.#deps.distanceMs(route.rangeId)
+      const isBusy = this.#busyLanes.has(lane)
+      const isFull =
+        isBusy &&
+        (lane.limit.refuses(lane.operations, distanceMs, nowMs) ||
+          (isCrowded && lane.isBehind(distanceMs, nowMs)) ||
+          (lane.bytes >= CROWDED_FRACTION * limits.operationBytesMax && lane.isSilent(distanceMs, nowMs)))
+      if (isFull) return this.#refuse(route.rangeId)
+      const leader = this.#leaders.get(leaderKey(route.leader.settledNode, kind))
+      const sample = lane.hasRecentReply(nowMs) ? lane : leader?.lastLane
+      const isSlow = sample?.wasSlow(distanceMs) || (isBusy && nowMs - lane.oldestMs >= SLOW_MS + distanceMs)
+      if (isSlow && leader?.limit.refuses(leader.operations, distanceMs, nowMs)) return this.#refuse(route.rangeId)
+      if (isSlow && this.#limit.refuses(this.#liveCalls, distanceMs, nowMs)) return this.#refuse(undefined)
+      if (isBusy) joined.push(lane)
     }
     for (const lane of joined) lane.operations++
     return undefined
+  }
+
+  get #liveCalls(): number {
+    return Math.max(0, this.#deps.stats.operationsWaiting - this.lost.operations) + this.#expiredRequests
   }
 
   #refuse(rangeId: RangeId | undefined): CordilleraError {
@@ -169,6 +226,8 @@ export class Admission {
     this.#addParts(1)
     return (error, result) => {
       this.#addParts(-1)
+      // `onAnswered` cannot tell a part from a call.
+      this.#ended.calls--
       done(error, result)
     }
   }
@@ -186,7 +245,9 @@ export class Admission {
   async during<Result>(call: Promise<Result>): Promise<Result> {
     this.#addCompoundCalls(1)
     try {
-      return await call
+      const result = await call
+      this.#ended.compoundCalls++
+      return result
     } finally {
       this.#addCompoundCalls(-1)
     }
@@ -194,6 +255,7 @@ export class Admission {
 
   onAnswered(operations: number): void {
     this.#addOperations(-operations)
+    this.#ended.calls += operations
     // A callback may close the router, which then also counts the rest of that callback's batch.
     assert(this.#operations >= 0 || this.isClosed, 'only counted operations are answered')
     if (this.#operations <= 0 && this.#onDrained.length > 0) for (const resolve of this.#onDrained.splice(0)) resolve()
@@ -232,8 +294,37 @@ export class Admission {
   // --- measuring ---
 
   onReply(batch: AnyBatch, answered: number): void {
-    batch.route.leaderlessSinceMs = undefined
-    if (answered > 0) batch.load.onAnswered(batch, answered, this.#deps.clock.now())
+    const { route, load, kind, node } = batch
+    route.leaderlessSinceMs = undefined
+    // All of its operations wait for locks.
+    if (answered === 0 && batch.live > 0) return
+    const nowMs = this.#deps.clock.now()
+    load.onAnswered(batch, answered, nowMs)
+    const leader = this.#leaders.get(leaderKey(node, kind)) ?? {
+      limit: new AdaptiveLimit(),
+      operations: 0,
+      lastLane: load,
+    }
+    this.#leaders.set(leaderKey(node, kind), leader)
+    leader.lastLane = load
+    leader.limit.onFinished(answered, nowMs)
+    if (!load.wasSlow(0)) return
+    if (batch.queuedAtMs > this.#slowAtMs) {
+      this.#slowSinceMs = nowMs
+      this.#limit.resetGrowth(this.#measuredCalls)
+      for (const { limit, operations } of this.#leaders.values()) limit.resetGrowth(operations)
+    }
+    this.#slowAtMs = nowMs
+  }
+
+  onTimedOut({ load, route, kind, queuedAtMs }: AnyBatch, operations: number): void {
+    const nowMs = this.#deps.clock.now()
+    this.#ended.timeouts += operations
+    // A short timeout, or one in an outage, is no sign of an overload.
+    if (nowMs - queuedAtMs < LATE_MS || this.#isLost(route)) return
+    load.limit.onTimedOut(nowMs)
+    this.#leaders.get(leaderKey(route.leader.settledNode, kind))?.limit.onTimedOut(nowMs)
+    this.#limit.onTimedOut(nowMs)
   }
 
   /** Takes the unfinished batches of all ranges and of all nodes' gets, each oldest first. */
@@ -243,9 +334,11 @@ export class Admission {
     lost.bytes = 0
     lost.scans = 0
     const nowMs = this.#deps.clock.now()
+    this.#expiredRequests = 0
+    for (const leader of this.#leaders.values()) leader.operations = 0
     this.#busyLanes.clear()
     this.#refusals.clear()
-    for (const [route, atMs] of this.#lostAtMs) if (nowMs - atMs >= QUEUE_MS) this.#lostAtMs.delete(route)
+    for (const [route, atMs] of this.#lostAtMs) if (nowMs - atMs >= RECENT_MS) this.#lostAtMs.delete(route)
     for (const batch of gets) this.#addToLane(batch)
     for (const batch of batches) {
       const { route } = batch
@@ -253,9 +346,33 @@ export class Admission {
       else route.leaderlessSinceMs = undefined
       if (this.#isLost(route)) this.#addToLost(batch, nowMs)
       else this.#addToLane(batch)
+      const leader = this.#leaders.get(leaderKey(route.leader.settledNode, batch.kind))
+      if (leader !== undefined) leader.operations += batch.state === 'in-flight' ? batch.count : batch.live
+      if (batch.live === 0) this.#expiredRequests++
     }
     this.#deps.stats.operationsLeaderless = lost.operations
+    this.#updateLimits(nowMs)
     for (const listener of this.onMeasured) listener()
+  }
+
+  #updateLimits(nowMs: number): void {
+    const ended = this.#ended
+    // A call that fails is no measure of capacity. It may end just after its step has timed out.
+    const succeeded = ended.calls - ended.timeouts - ended.earlierTimeouts
+    this.#limit.onFinished(Math.max(succeeded, ended.compoundCalls), nowMs)
+    this.#ended = { calls: 0, compoundCalls: 0, timeouts: 0, earlierTimeouts: ended.timeouts }
+    this.#measuredCalls = this.#liveCalls
+    const isSlow = nowMs - this.#slowAtMs < QUEUE_MS && this.#slowAtMs - this.#slowSinceMs >= LATE_MS
+    this.#limit.measure(this.#measuredCalls, isSlow, nowMs)
+    this.#hasActiveLimit = this.#limit.isActive(nowMs)
+    for (const { limit, operations } of this.#leaders.values()) {
+      limit.measure(operations, isSlow, nowMs)
+      this.#hasActiveLimit ||= limit.isActive(nowMs)
+    }
+    for (const lane of this.#busyLanes) {
+      lane.measure(nowMs)
+      this.#hasActiveLimit ||= lane.limit.isActive(nowMs)
+    }
   }
 
   #addToLost({ route, kind, live, bytes }: AnyBatch, nowMs: number): void {

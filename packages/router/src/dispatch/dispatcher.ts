@@ -41,6 +41,7 @@ import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from '../limits.js'
 import { countSent, type RouterStats } from '../router-stats.js'
 import type { PageSource, ReadAhead } from '../scans/read-ahead.js'
 import { clip } from '../scans/scan-walk.js'
+import { RECENT_MS } from './adaptive-limit.js'
 import type { Admission, QueuedKind } from './admission.js'
 import {
   type AnyBatch,
@@ -56,7 +57,7 @@ import {
   WriteBatch,
 } from './batch.js'
 import { GetQueues } from './get-queues.js'
-import { type LaneLoad, QUEUE_MS } from './lane-load.js'
+import type { LaneLoad } from './lane-load.js'
 import { LARGE_REPLY_BYTES, LargeKeys } from './large-keys.js'
 import { LeaderCheck } from './leader-check.js'
 import type { Numbering } from './numbering.js'
@@ -165,7 +166,7 @@ export class Dispatcher implements PageSource {
   loadOf(key: Key, kind: QueuedKind): LaneLoad {
     const route = this.routeOf(key)
     if (kind !== 'read' && kind !== 'snapshot') return route.loadOf(kind)
-    const isDeferring = this.#deps.clock.now() - route.deferredAtMs < QUEUE_MS
+    const isDeferring = this.#deps.clock.now() - route.deferredAtMs < RECENT_MS
     const isForNode = kind === 'read' && !isDeferring && this.#isPlainGet(route, key)
     return isForNode ? this.#gets.loadOf(route) : route.loadOf(this.#readLaneOf(key))
   }
@@ -704,7 +705,9 @@ export class Dispatcher implements PageSource {
 
   /** Fails the overdue operations, and returns their number. */
   #timeOut(batch: AnyBatch, nowMs: number): number {
-    return batch.fail(timedOut(batch), (_row, deadlineMs) => deadlineMs <= nowMs)
+    const failed = batch.fail(timedOut(batch), (_row, deadlineMs) => deadlineMs <= nowMs)
+    if (failed > 0) this.#deps.admission.onTimedOut(batch, failed)
+    return failed
   }
 
   #checkLocks(batch: WriteBatch): void {

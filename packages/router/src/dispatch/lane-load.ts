@@ -1,30 +1,7 @@
-import type { RouterLimits } from '../limits.js'
+import { AdaptiveLimit, BURST_MIN, LATE_MS, QUEUE_MS, RECENT_MS } from './adaptive-limit.js'
 
-/**
- * After this long, a range without a leader is *lost*, and a waiting operation is *late*. A healthy
- * write takes far less, and most of HTTP's default timeout of 5 s is still left.
- */
-export const LATE_MS = 500
-/**
- * A late lane may hold as many operations as it has answered in about this time. Those that it
- * admits are then likely to finish before their timeout.
- */
-export const QUEUE_MS = 1_000
-/**
- * A late lane may always hold this many operations. Otherwise a lane that has answered nothing
- * lately would admit nothing.
- */
-const QUEUED_MIN = 64
-/**
- * A lane that is late but answers refuses calls once this fraction of the node's room is in use. So
- * slow ranges leave most of the room to healthy ones.
- */
-export const SLOW_FRACTION = 0.2
-/**
- * The same for a lane that does not answer, and for a lost range. It is higher, because a short
- * pause or an election should refuse no calls.
- */
-export const SILENT_FRACTION = 0.5
+/** A reply is *slow* after this long, because a call with two such steps is late. */
+export const SLOW_MS = LATE_MS / 2
 
 /** An unfinished request, as admission sees it. */
 export interface Backlog {
@@ -39,37 +16,51 @@ export interface Backlog {
 
 /** The backlog of one lane, and how fast the lane answers. */
 export class LaneLoad {
+  readonly limit = new AdaptiveLimit()
   operations = 0
   bytes = 0
   oldestMs = 0
   newestAnsweredId = 0
-  /** Answered operations. Their weight decays with a time constant of `QUEUE_MS`. */
-  #answered = 0
   #answeredAtMs = Number.NEGATIVE_INFINITY
-  #wasLate = false
+  /** How long the last answered request took, including its time in the queue. */
+  #tookMs = 0
   /** The first answer after a sudden pause. The lane then gets `LATE_MS` to catch up. */
   #resumedAtMs = 0
 
   onAnswered({ id, queuedAtMs }: Backlog, operations: number, nowMs: number): void {
-    if (!this.#wasLate && nowMs - this.#answeredAtMs >= LATE_MS) this.#resumedAtMs = nowMs
-    this.#wasLate = nowMs - queuedAtMs >= LATE_MS
-    this.#answered = this.#answeredLately(nowMs) + operations
+    const wasKeepingUp = this.#tookMs < SLOW_MS || queuedAtMs > this.#answeredAtMs
+    if (wasKeepingUp) this.limit.resetGrowth(this.operations)
+    if (wasKeepingUp && nowMs - this.#answeredAtMs >= LATE_MS) this.#resumedAtMs = nowMs
+    this.#tookMs = nowMs - queuedAtMs
     this.#answeredAtMs = nowMs
     this.newestAnsweredId = Math.max(this.newestAnsweredId, id)
     this.operations -= operations
+    this.limit.onFinished(operations, nowMs)
   }
 
-  /** `crowding` is the fraction of the node's room that is in use. */
-  isFull(crowding: number, limits: RouterLimits, distanceMs: number, nowMs: number): boolean {
+  hasRecentReply(nowMs: number): boolean {
+    return nowMs - this.#answeredAtMs < QUEUE_MS
+  }
+
+  /** True if its last reply was slow. */
+  wasSlow(distanceMs: number): boolean {
+    return this.#tookMs >= SLOW_MS + distanceMs
+  }
+
+  /** Call it once the backlog has been counted. */
+  measure(nowMs: number): void {
+    const isFlowing = this.wasSlow(0) && this.#answeredAtMs > this.oldestMs && this.hasRecentReply(nowMs)
+    const isLate = nowMs - this.oldestMs >= LATE_MS && this.#answeredAtMs - this.#resumedAtMs >= LATE_MS
+    this.limit.measure(this.operations, isFlowing && isLate, nowMs)
+  }
+
+  /** True if it is late, and holds more than it has lately answered. A pause is enough for that. */
+  isBehind(distanceMs: number, nowMs: number): boolean {
     if (nowMs - this.oldestMs < LATE_MS + distanceMs) return false
-    const isSilent = nowMs - this.#answeredAtMs >= QUEUE_MS
-    if (isSilent && this.bytes >= SILENT_FRACTION * limits.operationBytesMax) return true
-    const isFlowing = !isSilent && this.#answeredAtMs > this.oldestMs && nowMs - this.#resumedAtMs >= LATE_MS
-    if (crowding < (isFlowing ? SLOW_FRACTION : SILENT_FRACTION)) return false
-    return this.operations >= Math.max(QUEUED_MIN, this.#answeredLately(nowMs) * (1 + distanceMs / QUEUE_MS))
+    return this.operations >= Math.max(BURST_MIN, this.limit.finishedLately(nowMs) * (1 + distanceMs / RECENT_MS))
   }
 
-  #answeredLately(nowMs: number): number {
-    return this.#answered * Math.exp((this.#answeredAtMs - nowMs) / QUEUE_MS)
+  isSilent(distanceMs: number, nowMs: number): boolean {
+    return nowMs - this.oldestMs >= LATE_MS + distanceMs && nowMs - this.#answeredAtMs >= RECENT_MS
   }
 }

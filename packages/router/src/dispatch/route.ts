@@ -2,7 +2,8 @@ import { assert, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { LeaderTracker, RefusedReply } from '@cordillera/rpc'
 import type { RouterLimits } from '../limits.js'
-import { LATE_MS, LaneLoad } from './lane-load.js'
+import { LATE_MS } from './adaptive-limit.js'
+import { LaneLoad } from './lane-load.js'
 import type { LeaderCheck } from './leader-check.js'
 
 /**
