@@ -93,11 +93,12 @@ spec:
             periodSeconds: 2
             failureThreshold: 900
             terminationGracePeriodSeconds: 30
-          # Passes without a majority, so an outage restarts nothing.
+          # Passes without a majority, so an outage restarts nothing. An overloaded node can miss
+          # probes, and a restart would move its load to the others, so this allows three minutes.
           livenessProbe:
             httpGet: { path: /livez, port: http, scheme: HTTPS }
-            timeoutSeconds: 5
-            failureThreshold: 6
+            timeoutSeconds: 10
+            failureThreshold: 18
             # A frozen node cannot answer the pre-stop hook, so do not wait long for it.
             terminationGracePeriodSeconds: 30
           # Passes while some ranges have no majority, so that the others stay reachable. A rollout
@@ -106,7 +107,7 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: http, scheme: HTTPS }
             periodSeconds: 2
-            timeoutSeconds: 2
+            timeoutSeconds: 5
           lifecycle:
             # Pods that are deleted together stop in turn. If the first does not return, the second
             # waits until its replicas are replaced. That begins after five minutes.

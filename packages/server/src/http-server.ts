@@ -78,7 +78,7 @@ export class HttpServer {
 
   /** Resolves to the bound address. Port 0 picks a free port. */
   listen(address: HttpAddress): Promise<HttpAddress> {
-    return listen(this.#server, address, this.#deps.logger)
+    return listen(this.#server, address, this.#deps)
   }
 
   /** This process's part of a `/readyz` that a sibling answers. */

@@ -1,8 +1,8 @@
 import { once } from 'node:events'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import type { Logger } from '@cordillera/base'
 import { HEADERS_MAX, type HttpLimits } from '../limits.js'
+import type { ServerDeps } from '../server-deps.js'
 
 export interface HttpAddress {
   readonly host: string
@@ -14,6 +14,11 @@ export interface HttpAddress {
  * load testers connect all at once. `AcceptQueue` keeps their wait short.
  */
 const BACKLOG = 4_096
+/**
+ * The backlog of a port with TLS. A small node can empty it in about a second, and so reaches
+ * clients that still have time for a handshake.
+ */
+const TLS_BACKLOG = 256
 
 export function createNodeServer(limits: HttpLimits): Server {
   const server = createServer({
@@ -31,8 +36,12 @@ export function createNodeServer(limits: HttpLimits): Server {
   return server
 }
 
-export async function listen(server: Server, { host, port }: HttpAddress, logger: Logger): Promise<HttpAddress> {
-  await once(server.listen({ host, port, backlog: BACKLOG }), 'listening')
+export async function listen(
+  server: Server,
+  { host, port }: HttpAddress,
+  { logger, tls }: Pick<ServerDeps, 'logger' | 'tls'>,
+): Promise<HttpAddress> {
+  await once(server.listen({ host, port, backlog: tls === undefined ? BACKLOG : TLS_BACKLOG }), 'listening')
   // A failed accept, for example for lack of file descriptors, affects only that client.
   server.on('error', (error) => logger.warn('http-accept-failed', { error: error.message }))
   return { host, port: (server.address() as AddressInfo).port }

@@ -72,7 +72,7 @@ export class EtcdServer {
   }
 
   listen(address: HttpAddress): Promise<HttpAddress> {
-    return listen(this.#server, address, this.#deps.logger)
+    return listen(this.#server, address, this.#deps)
   }
 
   serve(node: ServedEtcdNode): void {
