@@ -6,8 +6,8 @@ import { expect, it, onTestFinished } from 'vitest'
 import type { Cordillera } from '../index.js'
 import { type Simulation, simulate } from '../simulate.js'
 
-function withClient(run: (db: Cordillera, sim: Simulation) => Promise<void>): Promise<unknown> {
-  return simulate({ seeds: '1', nodes: 1, ranges: 1, faults: [] }, async (sim) => {
+async function withClient(run: (db: Cordillera, sim: Simulation) => Promise<void>): Promise<void> {
+  await simulate({ seeds: '1', nodes: 1, ranges: 1, faults: [] }, async (sim) => {
     const db = sim.connect()
     await db.put('n', '0')
     await run(db, sim)
