@@ -155,6 +155,7 @@ it.each([
   { method: 'GET', path: '/v1/kv', headers: { accept: 'application/x-ndjson' } },
 ])('a small request does not wait for a time slice: $path', async (request) => {
   await start()
+  await served.send({ method: 'PUT', path: '/v1/kv/a', body: 'x' })
   onTestFinished(() => void vi.restoreAllMocks())
   vi.spyOn(TimeSlices.prototype, 'isOver').mockReturnValue(true)
   const next = vi.spyOn(TimeSlices.prototype, 'next').mockResolvedValue()
