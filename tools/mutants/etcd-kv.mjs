@@ -89,6 +89,15 @@ export const etcdKvMutants = [
     title: 'a flood for',
   },
   {
+    name: 'overload-is-never-recognized',
+    row: 'rule: an overloaded node serves about its capacity',
+    file: 'packages/router/src/dispatch/adaptive-limit.ts',
+    find: 'return nowMs < this.#activeUntilMs',
+    put: 'return false',
+    test: 'packages/router/src/dispatch/admission',
+    title: 'refuses early too',
+  },
+  {
     name: 'parts-count-as-calls',
     row: 'rule: the reads of a call take no room from other calls',
     file: 'packages/router/src/router.ts',

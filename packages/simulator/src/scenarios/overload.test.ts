@@ -1,0 +1,193 @@
+import { type Clock, type Key, mapLimited, promised, sleep } from '@cordillera/base'
+import type { CordilleraNode } from '@cordillera/node'
+import { type CallKeys, type CallKind, keyAtFraction, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { Replicas } from '@cordillera/replicas'
+import { runTransaction } from '@cordillera/router'
+import { expect, onTestFinished, test } from 'vitest'
+import { VirtualCluster } from '../environment/simulated-cluster.js'
+import { OpenLoop } from '../testing/open-loop.js'
+import { turnsOfNode } from '../testing/turns-of-node.js'
+import { FULL_SCAN, PREFIX, transactionHost } from '../workloads/requests.js'
+
+/** HTTP's default. */
+const TIMEOUT_MS = 5_000
+const STORED_KEYS = Array.from({ length: 64 }, (_, i) => PREFIX + keyAtFraction((i + 0.5) / 64))
+
+interface Call {
+  readonly node: CordilleraNode
+  readonly clock: Clock
+  readonly deadlineMs: number
+  readonly value: Uint8Array
+  storedKey(): Key
+  newKey(): Key
+  /** Throws OVERLOADED, as a server does. */
+  admit(keys: CallKeys, kind: CallKind): void
+}
+
+const WORKLOADS = {
+  puts({ node, deadlineMs, value, storedKey, admit }: Call) {
+    const key = storedKey()
+    admit(key, 'write')
+    return promised((done) => node.router.put(key, value, deadlineMs, done))
+  },
+  gets({ node, deadlineMs, storedKey, admit }: Call) {
+    const key = storedKey()
+    admit(key, 'read')
+    return promised((done) => node.router.get(key, deadlineMs, done))
+  },
+  scans({ node, deadlineMs, storedKey, admit }: Call) {
+    const plan = { ...FULL_SCAN, start: storedKey(), limit: 2 }
+    admit([plan], 'snapshot')
+    return node.router.scan(plan, deadlineMs)
+  },
+  batches({ node, deadlineMs, value, newKey, admit }: Call) {
+    const mutations = Array.from({ length: 4 }, () => ({ kind: 'put' as const, key: newKey(), value }))
+    admit(mutations, 'write')
+    return node.router.transactions.write(mutations, deadlineMs)
+  },
+  transactions: (call: Call) => transact(call, [call.newKey(), call.newKey()]),
+  'transactions on one key': (call: Call) => transact(call, [STORED_KEYS[0]!]),
+}
+
+/** Reads and then writes the keys. It is admitted like a transaction of the etcd API. */
+function transact({ node, clock, deadlineMs, value, admit }: Call, keys: Key[]): Promise<void> {
+  const { admission, transactions } = node.router
+  admit(keys, 'write')
+  const committed = runTransaction(
+    { ...transactionHost(node, clock, deadlineMs), commit: (change) => transactions.commit(change, deadlineMs) },
+    'serializable',
+    async (view) => {
+      await Promise.all(keys.map((key) => view.get(key)))
+      for (const key of keys) view.write(key, value)
+    },
+  )
+  return admission.during(committed)
+}
+
+/** Each makes one resource of every machine scarce, so that a few calls a second use it up. */
+const BOTTLENECKS = {
+  /** A leader takes 20 ms for each operation, whether or not its caller still waits. */
+  CPU({ machines }: VirtualCluster) {
+    const { execute } = Replicas.prototype
+    onTestFinished(() => void Object.assign(Replicas.prototype, { execute }))
+    Replicas.prototype.execute = function (this: Replicas, request, ...rest) {
+      const run = () => execute.call(this, request, ...rest)
+      const reads = 'keys' in request ? request.keys.length : Number(request.kind === 'scan')
+      const operations = request.kind === 'write' ? request.count : reads
+      if (operations === 0 || request.rangeId === SYSTEM_RANGE_ID) return run()
+      const { clock, processor } = machines.find(({ replicas }) => replicas.includes(this.replica(SYSTEM_RANGE_ID)!))!
+      clock.after(processor.charge(20 * operations), run)
+    }
+  },
+  /** A key commits one transaction per sync. */
+  key({ machines }: VirtualCluster) {
+    for (const machine of machines) machine.syncExtraMs = 40
+  },
+  link({ machines, network }: VirtualCluster) {
+    for (const { address } of machines) network.narrowHost(address, 1_250)
+  },
+  disk({ machines }: VirtualCluster) {
+    for (const machine of machines) machine.diskBytesPerMs = 2_500
+  },
+}
+
+interface Row {
+  readonly workload: keyof typeof WORKLOADS
+  readonly bottleneck: keyof typeof BOTTLENECKS
+  readonly bytes: number
+  readonly ranges: number
+  /** The rate of the burst, as a multiple of the capacity. Default: 4. */
+  readonly times?: number
+  /** The least goodput in the second half of the burst, as a fraction of the capacity. Default: 0.5. */
+  readonly goal?: number
+}
+
+async function start({ workload, bottleneck, bytes, ranges }: Row) {
+  // A full-sized memtable would put off its flush until after the capacity has been measured.
+  const limits = bottleneck === 'disk' ? { stateFlushBytes: 256 << 10 } : {}
+  const cluster = new VirtualCluster({ seed: 1, runTurns: turnsOfNode, ranges, limits, segmentBytes: 2 << 20 })
+  const { machines } = cluster
+  cluster.startAll()
+  expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
+  const value = new Uint8Array(bytes)
+  const store = (key: Key) => promised((done) => machines[0]!.node!.router.put(key, value, 60_000, done))
+  await cluster.settle(mapLimited(STORED_KEYS, 4, store), 30_000)
+  BOTTLENECKS[bottleneck](cluster)
+
+  const random = cluster.fork()
+  let serial = 0
+  const storedKey = (): Key => STORED_KEYS[random.below(STORED_KEYS.length)]!
+  const newKey = (): Key => storedKey() + serial++
+  const call = async (): Promise<unknown> => {
+    const { node, clock } = machines[random.below(machines.length)]!
+    // A paused machine gets its calls when it resumes.
+    await sleep(clock, 1)
+    const admit: Call['admit'] = (keys, kind) => {
+      const refusal = node!.router.admission.tryAdmit(keys, kind)
+      if (refusal !== undefined) throw refusal
+    }
+    return WORKLOADS[workload]({
+      node: node!,
+      clock,
+      deadlineMs: clock.now() + TIMEOUT_MS,
+      value,
+      storedKey,
+      newKey,
+      admit,
+    })
+  }
+  const load = new OpenLoop(cluster, call, TIMEOUT_MS)
+  const capacity = await load.measureCapacity(8, 5_000)
+  return { cluster, load, capacity }
+}
+
+/** Offers half of the capacity, a burst, and half again. Ten seconds later, every call must succeed. */
+async function survivesBurst(row: Row): Promise<void> {
+  const { times = 4, goal = 0.5 } = row
+  const { cluster, load, capacity } = await start(row)
+  const before = await load.run(capacity / 2, 3_000)
+  const onset = await load.run(times * capacity, 10_000)
+  const burst = await load.run(times * capacity, 10_000)
+  const recovery = await load.run(capacity / 2, 10_000)
+  const after = await load.run(capacity / 2, 5_000)
+  const goodput = (burst.ok ?? 0) / 10 / capacity
+  const report = JSON.stringify({ capacity, before, onset, burst, recovery, after })
+  expect([Object.keys(before), Object.keys(after)], report).toEqual([['ok'], ['ok']])
+  expect(goodput, report).toBeGreaterThanOrEqual(goal)
+  expect(after.ok! / 5 / capacity, report).toBeCloseTo(0.5, 1)
+  expect(cluster.failures).toEqual([])
+}
+
+const TITLE = '$workload of $bytes bytes in $ranges ranges survive a burst with the $bottleneck as the limit'
+
+test.for<Row>([
+  { workload: 'puts', bottleneck: 'link', bytes: 100_000, ranges: 1, times: 2, goal: 0.8 },
+  { workload: 'gets', bottleneck: 'CPU', bytes: 100, ranges: 1 },
+  { workload: 'scans', bottleneck: 'CPU', bytes: 100, ranges: 1 },
+  { workload: 'batches', bottleneck: 'CPU', bytes: 100, ranges: 16, goal: 0.7 },
+])(TITLE, { timeout: 120_000 }, survivesBurst)
+
+test.for<Row>([
+  { workload: 'puts', bottleneck: 'CPU', bytes: 100, ranges: 1 },
+  { workload: 'puts', bottleneck: 'CPU', bytes: 100, ranges: 64 },
+  { workload: 'puts', bottleneck: 'link', bytes: 100_000, ranges: 16, goal: 0.8 },
+  { workload: 'puts', bottleneck: 'disk', bytes: 100_000, ranges: 4, goal: 0.8 },
+  { workload: 'gets', bottleneck: 'link', bytes: 100_000, ranges: 4 },
+  { workload: 'scans', bottleneck: 'link', bytes: 50_000, ranges: 4 },
+  { workload: 'batches', bottleneck: 'link', bytes: 25_000, ranges: 16 },
+  { workload: 'batches', bottleneck: 'disk', bytes: 25_000, ranges: 16, times: 2 },
+  { workload: 'transactions', bottleneck: 'CPU', bytes: 100, ranges: 16 },
+  { workload: 'transactions', bottleneck: 'disk', bytes: 50_000, ranges: 4 },
+  { workload: 'transactions on one key', bottleneck: 'key', bytes: 100, ranges: 1, goal: 0.6 },
+])(TITLE, { tags: 'nightly', timeout: 300_000 }, survivesBurst)
+
+test.for([
+  ['a short pause', 800],
+  ['an election', 3_000],
+] as const)('%s refuses no call at a third of the capacity', { timeout: 120_000 }, async ([, pauseMs]) => {
+  const { cluster, load, capacity } = await start({ workload: 'puts', bottleneck: 'CPU', bytes: 100, ranges: 4 })
+  const machine = cluster.machines[1]!
+  cluster.clock.after(1_000, () => machine.pause())
+  cluster.clock.after(1_000 + pauseMs, () => machine.resume())
+  expect(await load.run(capacity / 3, 9_000)).toEqual({ ok: expect.any(Number) })
+})
