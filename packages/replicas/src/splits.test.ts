@@ -294,3 +294,18 @@ it('a store that applies a split after asking for the right half declines the sn
   await untilEqual(stores, RIGHT, leader, late)
   expect(stores.snapshotMessages.map(({ kind }) => kind)).not.toContain('snapshot-credit')
 })
+
+it('a store without room for a snapshot of the right half declines it after the split', async () => {
+  const { stores, range, leader } = await open()
+  const late = [...stores.stores.values()].find((store) => store !== leader)!
+  const { replicaId } = replicaAt(late, range.rangeId)!
+  const hasRoom = vi.spyOn(late.replicas.storeMonitor, 'hasRoomForRanges').mockReturnValue(false)
+  // The split arrives after the offer, and before the right half's next heartbeat.
+  stores.loses = ({ to }) => (hasRoom.mock.calls.length === 0 ? to === replicaId : to === REPLICAS[late.nodeId - 1])
+  await split(stores, range)
+  await untilSplit(stores, range)
+  stores.loses = () => false
+  await untilEqual(stores, RIGHT, leader, late)
+  await stores.pass(6_000)
+  expect(stores.snapshotMessages).toMatchObject([{ kind: 'snapshot-offer' }, { outcome: 'unwanted' }])
+})

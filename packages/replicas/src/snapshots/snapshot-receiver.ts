@@ -58,6 +58,8 @@ export class SnapshotReceiver {
   readonly #streams = new Set<Stream>()
   /** Missing replicas that have asked for a snapshot, and have had no offer yet. */
   readonly #requested = new Set<ReplicaId>()
+  /** The offers for missing replicas that got no answer, because the disk had no room. */
+  readonly #ignored = new Map<ReplicaId, Pick<Stream, 'node' | 'id'>>()
   /** Replies that the link had no room for. */
   #unsent: { readonly node: NodeId; readonly streamId: number; readonly outcome: SnapshotOutcome }[] = []
   /** Whether the disk had room for the last offer. */
@@ -126,6 +128,9 @@ export class SnapshotReceiver {
 
   /** A split has created the replica, so a waiting offer is no longer needed. */
   onCreated(replicaId: ReplicaId): void {
+    const ignored = this.#ignored.get(replicaId)
+    this.#ignored.delete(replicaId)
+    if (ignored !== undefined) this.#answer(ignored.node, ignored.id, 'unwanted')
     const stream = this.#of(replicaId)
     if (stream?.phase === 'waiting') this.#refuse(stream, 'unwanted')
     else this.#beginNext()
@@ -143,6 +148,7 @@ export class SnapshotReceiver {
       if (isQueued && !this.#isOccupied(earlier, span)) this.#tryGrant(earlier, 0)
       return
     }
+    this.#ignored.delete(to)
     const isKnown = this.#registry.active.get(rangeId)?.replicaId === to
     // A split has created the replica since it asked. It would get no entries during the snapshot.
     const isOutdated = this.#requested.delete(to) && isKnown
@@ -158,6 +164,7 @@ export class SnapshotReceiver {
     if (!this.#hasRoom) {
       // The sender repeats an unanswered offer every few seconds, but a refused one at once.
       if (hadRoom) this.#shared.logger.warn('snapshots-wait-for-disk-space', { rangeId, offeredBytes })
+      if (!isKnown) this.#ignored.set(to, { node, id })
       return
     }
     const heardAt = this.#shared.clock.now()
