@@ -264,13 +264,13 @@ test('a check in another range needs only a read grant, and reveals nothing with
 })
 
 test('keyspace lists and deletes by prefix keep to the grants, across ranges and buckets', SLOW, async () => {
-  const spread = 'keyspace=logs&spread=true'
+  const hashed = 'keyspace=logs&hashed=true'
   const fill = (query: string, keys: string[]) =>
     ask(undefined, 'POST', `/v1/batch?${query}`, { ops: keys.map((key) => ({ op: 'put', key, value: '' })) })
   const own = Array.from({ length: 40 }, (_, i) => `eu/${i}`)
-  await splitAt('8', spread)
+  await splitAt('8', hashed)
   await splitAt('eu/5', 'keyspace=logs')
-  for (const query of ['keyspace=logs', spread]) await fill(query, ['eu', ...own, 'eu0'])
+  for (const query of ['keyspace=logs', hashed]) await fill(query, ['eu', ...own, 'eu0'])
   await fill('keyspace=other', ['us/1'])
   await fill('keyspace=zone', ['z'])
   // A grant with a prefix has 17 spans, so `connect()` needs more than one page of them.
@@ -281,37 +281,37 @@ test('keyspace lists and deletes by prefix keep to the grants, across ranges and
   await change({ action: 'grant', role: 'eu', access: 'write', keyspace: 'logs', prefix: 'eu/' })
   await change({ action: 'grant', role: 'eu', access: 'read', keyspace: 'zone', all: true })
   await Promise.all([issueToken('ida', 'eu', 'many'), issueToken('jon')])
-  const zone = { name: 'zone', spread: false }
-  const visible = [{ name: 'logs', spread: false }, { name: 'logs', spread: true }, zone]
+  const zone = { name: 'zone', hashed: false }
+  const visible = [{ name: 'logs', hashed: false }, { name: 'logs', hashed: true }, zone]
   const db = client('logs', 'ida')
   expect(await db.keyspaces()).toEqual(visible)
   await change({ action: 'set-user', user: 'ida', roles: ['eu'] })
   expect((await cli('kv keyspaces', 'ida')).stdout).toMatch(
-    /^KEYSPACE +KIND\nlogs +plain\nlogs +spread\nzone +plain\n$/,
+    /^KEYSPACE +KIND\nlogs +plain\nlogs +hashed\nzone +plain\n$/,
   )
   expect(await client('logs', 'jon').keyspaces()).toEqual([])
   expect(await client('logs').keyspaces()).toEqual(
-    expect.arrayContaining([...visible, { name: 'other', spread: false }]),
+    expect.arrayContaining([...visible, { name: 'other', hashed: false }]),
   )
 
   for (const query of [
     'keyspace=logs&prefix=eu',
-    `${spread}&prefix=eu`,
-    `${spread}&all=true`,
+    `${hashed}&prefix=eu`,
+    `${hashed}&all=true`,
     'keyspace=zone&prefix=z',
   ]) {
     expect(await ask('ida', 'DELETE', `/v1/kv?${query}`)).toMatchObject({ status: 403 })
   }
-  expect((await cli('kv clear --keyspace logs --spread --prefix eu/', 'ida')).stdout).toBe('deleted 40\n')
+  expect((await cli('kv clear --keyspace logs --hashed --prefix eu/', 'ida')).stdout).toBe('deleted 40\n')
   expect(await ask('ida', 'DELETE', '/v1/kv?keyspace=logs&prefix=eu/')).toEqual({ status: 200, deleted: 40 })
-  for (const query of ['keyspace=logs', spread]) {
+  for (const query of ['keyspace=logs', hashed]) {
     expect((await ask(undefined, 'GET', `/v1/kv?${query}`)).entries).toMatchObject([{ key: 'eu' }, { key: 'eu0' }])
   }
   expect([await db.keyspaces(), (await ask('ida', 'GET', '/v1/keyspaces')).keyspaces]).toEqual([[zone], [zone]])
 })
 
-test.for(['keyspace=leases', 'keyspace=leases&spread=true'])('HTTP reports expiries in %s', SLOW, async (query) => {
-  const flags = `--keyspace leases${query.includes('spread') ? ' --spread' : ''}`
+test.for(['keyspace=leases', 'keyspace=leases&hashed=true'])('HTTP reports expiries in %s', SLOW, async (query) => {
+  const flags = `--keyspace leases${query.includes('hashed') ? ' --hashed' : ''}`
   await splitAt('8', query)
   const expiresAt = 4_102_444_800_000
   const keys = [...'01239abc']

@@ -113,18 +113,18 @@ test('watches, a mirror and the example of the guide survive the death of any pr
   expect(tooOld).toMatchObject({ code: 1, err: expect.stringContaining('COMPACTED') })
 
   // A graceful stop ends a stream, and another node continues it.
-  const spread = 'keyspace=log&spread=true'
-  const stream = await nodes[1]!.fetch(`/v1/watch?${spread}`)
+  const hashed = 'keyspace=log&hashed=true'
+  const stream = await nodes[1]!.fetch(`/v1/watch?${hashed}`)
   expect(await nodes[1]!.stop()).toMatchObject({ code: 0 })
   const { error } = JSON.parse((await stream.text()).trimEnd().split('\n').at(-1)!)
   expect(error.code).toBe('UNAVAILABLE')
-  for (const key of 'cab') await put(nodes[0]!.url, `${key}?${spread}`, 'two words')
+  for (const key of 'cab') await put(nodes[0]!.url, `${key}?${hashed}`, 'two words')
   const resumed = launch([
     bin,
     'kv',
     'watch',
     '--keyspace=log',
-    '--spread',
+    '--hashed',
     `--since=${error.details.version}`,
     ...endpoint,
   ])

@@ -20,7 +20,7 @@ export const grants = fc.record({
 export const operations = fc.record({
   kind: fc.constantFrom('get', 'put', 'del', 'batch', 'check', 'transaction', 'scan', 'size', 'clear', 'compact'),
   keyspace,
-  spread: fc.boolean(),
+  hashed: fc.boolean(),
   keys: fc.uniqueArray(text(1), { minLength: 2, maxLength: 2 }).map((keys) => keys.sort() as [string, string]),
 })
 
@@ -66,8 +66,8 @@ export function runOnClient(db: Cordillera, { kind, keys: [a, b] }: Operation, v
 }
 
 /** Undefined if HTTP has no such operation. */
-export function asHttpRequest({ kind, keyspace, spread, keys: [a, b] }: Operation, value: string) {
-  const query = `keyspace=${keyspace}&spread=${spread && keyspace !== 'default'}`
+export function asHttpRequest({ kind, keyspace, hashed, keys: [a, b] }: Operation, value: string) {
+  const query = `keyspace=${keyspace}&hashed=${hashed && keyspace !== 'default'}`
   const path = `/v1/kv/${a}${keyspace === 'default' ? '' : `?${query}`}`
   const ops = [a, b].map((key) => ({ op: 'put', key, value }))
   const checked = [{ op: 'check', key: `${a}!`, ifVersion: 0 }, ops[1]]

@@ -6,10 +6,10 @@ import {
   Count,
   CursorSchema,
   EncodingSchema,
+  HashedSchema,
   type Info,
   LimitSchema,
   Nullable,
-  SpreadSchema,
   StrictObject,
 } from './parameters.js'
 
@@ -107,7 +107,7 @@ const RangeReplicaSchema = Type.Object({
 export const RangeSchema = Type.Object({
   rangeId: Count,
   keyspace: Type.String({ description: 'Empty for the system range.' }),
-  spread: Type.Optional(
+  hashed: Type.Optional(
     Type.Boolean({ description: 'true for a hash-partitioned keyspace. Its bounds begin with a bucket, 0 to f.' }),
   ),
   mixed: Type.Optional(Type.Boolean({ description: 'true if the range can also hold keys of other keyspaces.' })),
@@ -120,7 +120,7 @@ export const RangeSchema = Type.Object({
     }),
   ),
   endKeyspace: Type.Optional(Type.String()),
-  endSpread: Type.Optional(Type.Boolean({ description: 'true if `endKeyspace` is hash-partitioned.' })),
+  endHashed: Type.Optional(Type.Boolean({ description: 'true if `endKeyspace` is hash-partitioned.' })),
   encoding: Type.Optional(Type.String({ description: 'base64url if a bound is not UTF-8.' })),
   epoch: Type.Object({ version: Count, confVersion: Count }),
   leader: Type.Union([Count, Type.Null()]),
@@ -151,7 +151,7 @@ export const RangesQuery = StrictObject({
   keyspace: Type.Optional(
     Type.String({ description: 'Only ranges of this keyspace. With `key`: the keyspace of the key.' }),
   ),
-  spread: Type.Optional(SpreadSchema),
+  hashed: Type.Optional(HashedSchema),
   sort: Type.Optional(
     Type.Enum(['key', 'load'], { description: '`load` lists the busiest first, in a single page; by default `key`.' }),
   ),

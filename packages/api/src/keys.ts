@@ -4,10 +4,10 @@ import {
   CursorSchema,
   EncodingSchema,
   ExpiresAtSchema,
+  HashedSchema,
   type Info,
   KeyspaceSchema,
   LimitSchema,
-  SpreadSchema,
   StrictObject,
   TimeoutSchema,
   WholePartsSchema,
@@ -16,7 +16,7 @@ import { ProblemSchema } from './problem.js'
 
 export const ScanQuery = StrictObject({
   keyspace: Type.Optional(KeyspaceSchema),
-  spread: Type.Optional(SpreadSchema),
+  hashed: Type.Optional(HashedSchema),
   prefix: Type.Optional(
     Type.String({ description: 'Only keys with this prefix. Cannot be combined with `start` or `end`.' }),
   ),
@@ -55,14 +55,14 @@ export type ScanAnswer = Static<typeof ScanSchema>
 
 export type Keyspaces = Info<typeof KeyspacesSchema>
 export const KeyspacesSchema = Type.Object({
-  keyspaces: Type.Array(Type.Object({ name: Type.String(), spread: Type.Boolean() })),
+  keyspaces: Type.Array(Type.Object({ name: Type.String(), hashed: Type.Boolean() })),
 })
 
-const { keyspace, spread, prefix, wholeParts, start, end, encoding, timeoutMs } = ScanQuery.properties
+const { keyspace, hashed, prefix, wholeParts, start, end, encoding, timeoutMs } = ScanQuery.properties
 
 /** As many as a default page of a scan. The answer is not paged, so it needs a bound. */
 export const GET_MANY_KEYS_MAX = 1_000
-export const GetManyQuery = StrictObject({ keyspace, spread, encoding, timeoutMs })
+export const GetManyQuery = StrictObject({ keyspace, hashed, encoding, timeoutMs })
 export const GetManyBody = StrictObject({ keys: Type.Array(Type.String(), { maxItems: GET_MANY_KEYS_MAX }) })
 export const GetManySchema = Type.Object({
   entries: Type.Array(Type.Union([EntrySchema, Type.Null()]), { description: 'null for a key that does not exist.' }),
@@ -71,7 +71,7 @@ export const GetManySchema = Type.Object({
 
 export const WatchQuery = StrictObject({
   keyspace,
-  spread,
+  hashed,
   key: Type.Optional(Type.String({ description: 'Only this key.' })),
   prefix,
   wholeParts,

@@ -1,6 +1,6 @@
 import type { Key } from '@cordillera/base'
 import { type Static, Type } from 'typebox'
-import { Count, EncodingSchema, type Info, Nullable, SpreadSchema, StrictObject, TimeoutSchema } from './parameters.js'
+import { Count, EncodingSchema, HashedSchema, type Info, Nullable, StrictObject, TimeoutSchema } from './parameters.js'
 
 const Id = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER })
 
@@ -39,7 +39,7 @@ const GoalSchema = Type.Object(
     key: Type.Optional(Type.String({ description: 'Split: first key of the right half.' })),
     encoding: Type.Optional(Type.String({ description: 'Encoding of `key`; by default text.' })),
     keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`.' })),
-    spread: Type.Optional(Type.Literal(true)),
+    hashed: Type.Optional(Type.Literal(true)),
     right: Type.Optional(Type.Integer({ ...Id, description: 'Split or merge: the id of the right-hand range.' })),
     add: Type.Optional(Type.Integer({ ...Id, description: 'The node that gets a replica.' })),
     remove: Type.Optional(Type.Integer({ ...Id, description: 'The node that loses its replica.' })),
@@ -102,7 +102,7 @@ export const SplitQuery = StrictObject({
   keyspace: Type.Optional(
     Type.String({ description: 'The keyspace of `key`; by default the one in which the range starts.' }),
   ),
-  spread: Type.Optional(SpreadSchema),
+  hashed: Type.Optional(HashedSchema),
   encoding: Type.Optional(EncodingSchema),
 })
 export type SplitQuery = Static<typeof SplitQuery>
@@ -126,7 +126,7 @@ export type SplitBody = Static<typeof SplitBody>
 
 export const ScatterQuery = StrictObject({
   keyspace: Type.Optional(Type.String({ description: 'By default `default`.' })),
-  spread: Type.Optional(SpreadSchema),
+  hashed: Type.Optional(HashedSchema),
   encoding: Type.Optional(EncodingSchema),
 })
 export const ScatterBody = StrictObject({

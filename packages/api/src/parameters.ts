@@ -38,7 +38,7 @@ export const WhileSchema = positiveUpTo(
 export const EncodingSchema = Type.Enum(['hex', 'base64url'], {
   description: 'Encoding of the keys; by default text.',
 })
-export const SpreadSchema = Type.Boolean({
+export const HashedSchema = Type.Boolean({
   description: 'true: use the hash-partitioned keyspace of this name, which is separate from the plain one.',
 })
 export const StoredKeySchema = Type.String({

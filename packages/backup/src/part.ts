@@ -2,13 +2,13 @@ import { type CordilleraError, type Key, notFound, type PrefixMatch, prefixEnd, 
 import type { KeySpan } from '@cordillera/ranges'
 import { bucketPrefixes, ETCD_KEYSPACE, ETCD_META_SPAN, keyspacePrefix, LOCKS_KEYSPACE } from '@cordillera/ranges'
 
-/** The keys with a prefix in the plain and the spread keyspace of a name. Null is everything. */
+/** The keys with a prefix in the plain and the hashed keyspace of a name. Null is everything. */
 export type Part = ({ readonly keyspace: string; readonly prefix: Key } & PrefixMatch) | null
 
 /** Names of keyspaces are ASCII, and system keys begin with `\x00`. */
 const USER_KEYS: KeySpan = { start: '\x01', end: '\xff' }
 
-/** The plain and the spread keyspace of a name are adjacent. */
+/** The plain and the hashed keyspace of a name are adjacent. */
 function spanOfKeyspace(name: string): KeySpan {
   return { start: keyspacePrefix(name), end: prefixEnd(keyspacePrefix(name, true))! }
 }

@@ -1,14 +1,14 @@
 import { Buffer } from 'node:buffer'
 import { crc32, gzipSync } from 'node:zlib'
 import { ByteWriter, CordilleraError } from '@cordillera/base'
-import { spreadKey } from '@cordillera/ranges'
+import { hashedKey } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { verifyBackups } from './catalog.js'
 import { bytesOf, type Row, writeRow } from './format.js'
 import { spansOf } from './part.js'
 import { LOCATION, Rig } from './testing/model-store.js'
 
-const SPREAD = spreadKey('k\x01', 'user:1')
+const HASHED = hashedKey('k\x01', 'user:1')
 
 async function backedUp(): Promise<Rig> {
   const rig = new Rig()
@@ -17,7 +17,7 @@ async function backedUp(): Promise<Rig> {
     'k\0user:1': '1',
     'k\0user:2': '2',
     'k\0user:3': '3',
-    [SPREAD]: 's',
+    [HASHED]: 's',
     'z\0user:1': 'z',
   })
   await rig.backUp()
@@ -28,7 +28,7 @@ describe('a target with keys', () => {
   const part = { keyspace: 'k', prefix: 'user:' }
   const changed = async (): Promise<Rig> => {
     const rig = await backedUp()
-    rig.source.set({ 'k\0other': 'live', 'k\0user:1': null, 'k\0user:2': 'new', 'k\0user:4': 'new', [SPREAD]: null })
+    rig.source.set({ 'k\0other': 'live', 'k\0user:1': null, 'k\0user:2': 'new', 'k\0user:4': 'new', [HASHED]: null })
     return rig
   }
 
@@ -58,7 +58,7 @@ describe('a target with keys', () => {
       'k\0user:1=1',
       'k\0user:2=2',
       'k\0user:3=3',
-      `${SPREAD}=s`,
+      `${HASHED}=s`,
       'z\0user:1=z',
     ])
     expect(await rig.restore(rig.source, { part, existing: 'replace' })).toMatchObject({ written: 0, kept: 4 })
@@ -73,7 +73,7 @@ describe('a target with keys', () => {
       'k\0user:2=new',
       'k\0user:3=3',
       'k\0user:4=new',
-      `${SPREAD}=s`,
+      `${HASHED}=s`,
     ])
   })
 
@@ -124,11 +124,11 @@ it('restores a lost cluster into a new one that has already saved itself, given 
   expect(next.dump()).toEqual(rig.source.dump())
 })
 
-it('renames a keyspace, with its spread keys', async () => {
+it('renames a keyspace, with its hashed keys', async () => {
   const rig = await backedUp()
   const target = rig.newStore()
   await rig.restore(target, { part: { keyspace: 'k', prefix: 'user:1' }, toKeyspace: 'old' })
-  expect(target.dump()).toEqual(['old\0user:1=1', `${spreadKey('old\x01', 'user:1')}=s`])
+  expect(target.dump()).toEqual(['old\0user:1=1', `${hashedKey('old\x01', 'user:1')}=s`])
 })
 
 it('restores the odd keys and expiries that only a crafted client can write', async () => {
@@ -262,7 +262,7 @@ describe('a crafted backup', () => {
   }
 
   it('restores if nothing is wrong with it', async () => {
-    expect(await problemOf([row('k\0a'), row(SPREAD)])).toBeUndefined()
+    expect(await problemOf([row('k\0a'), row(HASHED)])).toBeUndefined()
   })
 
   it.each<[string, Parameters<typeof problemOf>, RegExp]>([

@@ -3,7 +3,7 @@ import type { Span } from '@cordillera/ranges'
 
 /** What to watch. `start` and `end` are relative to each prefix, as in a merged scan. */
 export interface WatchPlan extends Span {
-  /** `[keyspacePrefix(name)]`, or for a spread keyspace `bucketPrefixes(name)` or some of them. */
+  /** `[keyspacePrefix(name)]`, or for a hashed keyspace `bucketPrefixes(name)` or some of them. */
   readonly prefixes: readonly Key[]
   /** If false, values come back empty. */
   readonly values: boolean

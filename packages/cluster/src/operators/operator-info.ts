@@ -62,6 +62,6 @@ function goalOf(task: OperatorTask): OperatorGoal | undefined {
 function describeKey(storedKey: Key): OperatorGoal {
   const place = splitKeyspace(storedKey)
   if (place === undefined) return { key: storedKey }
-  const { keyspace, spread, key } = place
-  return { keyspace, ...(spread && { spread }), key }
+  const { keyspace, hashed, key } = place
+  return { keyspace, ...(hashed && { hashed }), key }
 }

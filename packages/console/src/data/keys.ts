@@ -25,13 +25,13 @@ const LARGE_VALUE_TIMEOUT_MS = 120_000
 const LIVE_REFRESH_MS = 1_000
 
 /** Keys travel as base64url, because a browser would normalize `..` in a path. */
-const paramsOf = ({ name, spread }: Keyspace) => ({ keyspace: name, spread, encoding: 'base64url' })
+const paramsOf = ({ name, hashed }: Keyspace) => ({ keyspace: name, hashed, encoding: 'base64url' })
 const pathOf = (key: Bytes): string => `/v1/kv/${toBase64url(key)}`
 
 /** The address of the key browser. */
-export function keysHref({ name, spread }: Keyspace, shown: { prefix?: Bytes; key?: Bytes; from?: Bytes } = {}) {
+export function keysHref({ name, hashed }: Keyspace, shown: { prefix?: Bytes; key?: Bytes; from?: Bytes } = {}) {
   const encoded = Object.entries(shown).map(([param, bytes]) => [param, toBase64url(bytes)])
-  return withParams('#/keys', { keyspace: name, spread, ...Object.fromEntries(encoded) })
+  return withParams('#/keys', { keyspace: name, hashed, ...Object.fromEntries(encoded) })
 }
 
 /** An address drops empty parameters, so the empty key is written as bare padding. */
@@ -97,7 +97,7 @@ export async function deleteEntry(keyspace: Keyspace, key: Bytes, version: strin
  * triggers a reload, so a new stream needs no version to resume from. Returns the latest failure.
  */
 export function useLiveKeys(
-  { name, spread }: Keyspace,
+  { name, hashed }: Keyspace,
   prefix: Bytes,
   wholeParts: boolean,
   isOn: boolean,
@@ -110,7 +110,7 @@ export function useLiveKeys(
     let isWatching = false
     let isChanged = false
     async function watch(): Promise<void> {
-      const params = { ...paramsOf({ name, spread }), prefix: toBase64url(prefix), wholeParts, values: 'false' }
+      const params = { ...paramsOf({ name, hashed }), prefix: toBase64url(prefix), wholeParts, values: 'false' }
       // `EventSource` could not send the token.
       const reader = (await send('/v1/watch', { params, signal: stop.signal })).body!.getReader()
       setFailure(undefined)
@@ -133,6 +133,6 @@ export function useLiveKeys(
       clearInterval(timer)
       stop.abort()
     }
-  }, [name, spread, prefix, wholeParts, isActive])
+  }, [name, hashed, prefix, wholeParts, isActive])
   return isActive ? failure : undefined
 }

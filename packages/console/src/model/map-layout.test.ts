@@ -38,8 +38,8 @@ describe('columns', () => {
       'system',
       'default, tour and others',
       'tour',
-      'tour, u (spread) and others',
-      'u (spread)',
+      'tour, u (hashed) and others',
+      'u (hashed)',
       'other keyspaces',
     ])
   })

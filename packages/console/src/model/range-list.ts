@@ -35,9 +35,9 @@ export function keyspacesOf(ranges: readonly Range[]): Keyspace[] {
 export function selectRanges(ranges: readonly Range[], params: URLSearchParams): Range[] {
   const [name, key, node] = [params.get('keyspace'), params.get('key'), params.get('node')]
   const known = [...keyspacesOf(ranges), DEFAULT_KEYSPACE]
-  // The range of a spread key depends on its hash. In a chosen keyspace, `key` begins with a bucket.
-  const plain = known.filter(({ spread }) => !spread)
-  const keyspaces = name === null ? plain : [known.find((one) => showKeyspace(one) === name) ?? { name, spread: false }]
+  // The range of a hashed key depends on its hash. In a chosen keyspace, `key` begins with a bucket.
+  const plain = known.filter(({ hashed }) => !hashed)
+  const keyspaces = name === null ? plain : [known.find((one) => showKeyspace(one) === name) ?? { name, hashed: false }]
   const parsed = tryParseKey(key ?? '')
   const keys = parsed === undefined ? [] : keyspaces.map((keyspace) => storedKey(keyspace, parsed))
   const span = keyspaceSpan(keyspaces[0]!)

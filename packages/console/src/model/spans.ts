@@ -3,8 +3,8 @@ import { type Bytes, fromBase64url, toBase64url } from './bytes.js'
 
 export interface Keyspace {
   readonly name: string
-  /** A spread keyspace is separate from the plain one of the same name. */
-  readonly spread: boolean
+  /** A hashed keyspace is separate from the plain one of the same name. */
+  readonly hashed: boolean
 }
 
 /** `[start, end)` in stored keys, which begin with their keyspace. Null means no upper bound. */
@@ -13,17 +13,17 @@ export interface Span {
   readonly end: Bytes | null
 }
 
-export const DEFAULT_KEYSPACE: Keyspace = { name: 'default', spread: false }
+export const DEFAULT_KEYSPACE: Keyspace = { name: 'default', hashed: false }
 /** The first key after the system range. */
 const USER_KEYS_START = '\x01'
 
-export const showKeyspace = ({ name, spread }: Keyspace): string => (spread ? `${name} (spread)` : name)
+export const showKeyspace = ({ name, hashed }: Keyspace): string => (hashed ? `${name} (hashed)` : name)
 
-export const storedKey = ({ name, spread }: Keyspace, key: Bytes): Bytes => name + (spread ? '\x01' : '\x00') + key
+export const storedKey = ({ name, hashed }: Keyspace, key: Bytes): Bytes => name + (hashed ? '\x01' : '\x00') + key
 
 export const keyspaceSpan = (keyspace: Keyspace): Span => ({
   start: storedKey(keyspace, ''),
-  end: keyspace.name + (keyspace.spread ? '\x02' : '\x01'),
+  end: keyspace.name + (keyspace.hashed ? '\x02' : '\x01'),
 })
 
 export const contains = ({ start, end }: Span, key: Bytes): boolean => start <= key && (end === null || key < end)
@@ -47,7 +47,7 @@ export function tryLocate(stored: Bytes): { keyspace: Keyspace; key: Bytes } | u
   const name = /^[A-Za-z\d][\w.-]*/.exec(stored)?.[0]
   const separator = name && stored[name.length]
   if (name === undefined || (separator !== '\x00' && separator !== '\x01')) return undefined
-  return { keyspace: { name, spread: separator === '\x01' }, key: stored.slice(name.length + 1) }
+  return { keyspace: { name, hashed: separator === '\x01' }, key: stored.slice(name.length + 1) }
 }
 
 export const isSystem = ({ start }: Span): boolean => start < USER_KEYS_START

@@ -37,8 +37,8 @@ interface KeyProps {
   readonly entryKey: Bytes
 }
 
-const commandOf = (verb: string, { name, spread }: Keyspace, key: Bytes): string =>
-  `kv ${verb} --keyspace ${shellWord(name)}${spread ? ' --spread' : ''} ${key === '' ? 'KEY' : shellKey(key)}`
+const commandOf = (verb: string, { name, hashed }: Keyspace, key: Bytes): string =>
+  `kv ${verb} --keyspace ${shellWord(name)}${hashed ? ' --hashed' : ''} ${key === '' ? 'KEY' : shellKey(key)}`
 
 export function KeyView({ keyspace, entryKey }: KeyProps) {
   const [wantsLarge, setWantsLarge] = useState(false)

@@ -57,14 +57,14 @@ export function KeysPage() {
       </>
     )
   }
-  const granted = me.grants.map(({ keyspace }) => ({ name: keyspace, spread: false }))
+  const granted = me.grants.map(({ keyspace }) => ({ name: keyspace, hashed: false }))
   const known = [...(data?.keyspaces ?? []), ...granted]
   const name = params.get('keyspace')
   const usual =
     known.find(({ name }) => !name.startsWith('cordillera.')) ??
     known.find(({ name }) => name !== LOCKS_KEYSPACE) ??
     DEFAULT_KEYSPACE
-  const keyspace = name === null ? usual : { name, spread: params.has('spread') }
+  const keyspace = name === null ? usual : { name, hashed: params.has('hashed') }
   const choices = new Map([...known, keyspace].map((one) => [showKeyspace(one), one]))
   const mayCreate = grantedPrefixes(me, 'write', keyspace.name).length > 0 && keyspace.name !== LOCKS_KEYSPACE
   const aboutEdits = ETCD_KEYSPACES.includes(keyspace.name)
@@ -260,7 +260,7 @@ function Item({ item: { key, isFolder }, isAlone, ...tree }: TreeProps & { item:
         <button
           type="button"
           aria-current={key === tree.selected}
-          onClick={() => setParams({ keyspace: tree.keyspace.name, spread: tree.keyspace.spread, key: keyParam(key) })}
+          onClick={() => setParams({ keyspace: tree.keyspace.name, hashed: tree.keyspace.hashed, key: keyParam(key) })}
         >
           {isLock ? <Lock className="leaf" /> : <KeyRound className="leaf" />} {name}
         </button>

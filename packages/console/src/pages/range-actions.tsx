@@ -17,8 +17,8 @@ export function SplitDialog({ range }: { range: Range }) {
   const [text, setText] = useState('')
   const [name, setName] = useState(own.name)
   const parsed = tryParseKey(text)
-  const [key, spread] = [parsed ?? '', own.spread && name === own.name]
-  const flags = key === '' ? '' : ` --key ${shellKey(key)} --keyspace ${shellWord(name)}${spread ? ' --spread' : ''}`
+  const [key, hashed] = [parsed ?? '', own.hashed && name === own.name]
+  const flags = key === '' ? '' : ` --key ${shellKey(key)} --keyspace ${shellWord(name)}${hashed ? ' --hashed' : ''}`
   return (
     <ActionDialog
       title={`Split range ${rangeId}`}
@@ -33,12 +33,12 @@ export function SplitDialog({ range }: { range: Range }) {
               'POST',
               pathOf(range, 'split'),
               { version, key: toBase64url(key) },
-              { keyspace: name, spread, encoding: 'base64url' },
+              { keyspace: name, hashed, encoding: 'base64url' },
             )
       }
     >
       <div className="row">
-        <Field label={spread ? 'Bucket (0–f) and first key on the right' : 'First key on the right'}>
+        <Field label={hashed ? 'Bucket (0–f) and first key on the right' : 'First key on the right'}>
           <input
             className="input mono"
             placeholder="In the middle"

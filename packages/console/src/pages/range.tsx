@@ -83,8 +83,8 @@ function Actions({ cluster, range }: { cluster: Cluster; range: Range }) {
   const me = useMe()
   const right = cluster.ranges[cluster.ranges.indexOf(range) + 1]
   const keyspace = tryKeyspaceOf(range)
-  // The bounds of a spread keyspace begin with a bucket, so they say nothing about its order.
-  const from = keyspace?.spread ? '' : (tryLocate(range.start)?.key ?? '')
+  // The bounds of a hashed keyspace begin with a bucket, so they say nothing about its order.
+  const from = keyspace?.hashed ? '' : (tryLocate(range.start)?.key ?? '')
   return (
     <>
       {mayReadKeys(me) && !isSystem(range) && (

@@ -46,7 +46,7 @@ export function RangesPage({ cluster }: { cluster: Cluster }) {
           type="search"
           aria-label="Key"
           placeholder={
-            params.get('keyspace')?.endsWith('(spread)') ? 'Bucket (0–f), then a key' : 'Find the range of a key'
+            params.get('keyspace')?.endsWith('(hashed)') ? 'Bucket (0–f), then a key' : 'Find the range of a key'
           }
           {...bind('key')}
         />

@@ -41,15 +41,15 @@ function resultsOf(text: string, me: Whoami, cluster: Cluster | undefined): Resu
 
   const key = tryParseKey(text)
   if (key === undefined) return results
-  const granted = me.grants.map(({ keyspace }) => ({ name: keyspace, spread: false }))
+  const granted = me.grants.map(({ keyspace }) => ({ name: keyspace, hashed: false }))
   const keyspaces = new Map(
     [...granted, ...keyspacesOf(ranges), DEFAULT_KEYSPACE].map((one) => [showKeyspace(one), one]),
   )
   for (const [note, keyspace] of [...keyspaces].slice(0, OF_A_KIND_MAX)) {
     if (mayReadKeys(me))
       results.push({ icon: KeyRound, label: `Key ${text}`, note, href: keysHref(keyspace, { prefix: key, key }) })
-    // The range of a spread key depends on its hash.
-    const range = keyspace.spread ? undefined : ranges[indexOfKey(ranges, storedKey(keyspace, key))]
+    // The range of a hashed key depends on its hash.
+    const range = keyspace.hashed ? undefined : ranges[indexOfKey(ranges, storedKey(keyspace, key))]
     if (range)
       results.push({
         icon: Layers,

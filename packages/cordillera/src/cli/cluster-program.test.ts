@@ -155,7 +155,7 @@ describe('a command', () => {
     ['range split 2 --key m', '/ranges/2/split', { key: 'm' }],
     ['range split 2 --key ff --encoding hex', '/ranges/2/split?encoding=hex', { key: 'ff' }],
     ['range split 2 --key m --keyspace a', '/ranges/2/split?keyspace=a', { key: 'm' }],
-    ['range split 2 --key 8 --keyspace a --spread', '/ranges/2/split?keyspace=a&spread=true', { key: '8' }],
+    ['range split 2 --key 8 --keyspace a --hashed', '/ranges/2/split?keyspace=a&hashed=true', { key: '8' }],
     ['range split 2 --at-version 3', '/ranges/2/split', { version: 3 }],
     ['range merge 2', '/ranges/2/merge', {}],
     ['range merge 2 --at-version 3', '/ranges/2/merge', { version: 3 }],

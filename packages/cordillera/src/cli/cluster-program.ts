@@ -56,7 +56,7 @@ function addMaintenance(add: AddCommand): void {
   add('compact', 'free the disk space of deleted and overwritten values', compact)
     .option('--node <id>', 'only on this node')
     .option('--keyspace <name>', 'only this keyspace')
-    .option('--spread', 'use the hash-partitioned keyspace of this name')
+    .option('--hashed', 'use the hash-partitioned keyspace of this name')
   add('scrub', 'verify all replicas, and replace damaged ones', scrub).option('--range <id>', 'only this range')
 }
 
@@ -90,7 +90,7 @@ function addRanges(add: AddCommand): void {
     .addOption(keyEncoding())
     .option('--node <id>', 'only ranges with a replica on this node')
     .option('--keyspace <name>', 'only ranges of this keyspace')
-    .option('--spread', 'use the hash-partitioned keyspace of this name')
+    .option('--hashed', 'use the hash-partitioned keyspace of this name')
     .option('--limit <n>', 'maximum number of ranges')
     .option('--cursor <cursor>', 'continue a previous list')
   add('hot', 'list the busiest ranges', rangeHot)
@@ -102,12 +102,12 @@ function addRanges(add: AddCommand): void {
     .option('--key <key>', 'first key of the right half; by default, in the middle')
     .addOption(keyEncoding())
     .option('--keyspace <name>', "keyspace of the key, if not the range's own")
-    .option('--spread', 'use a hash-partitioned keyspace; --key begins with a bucket, as in range ls')
+    .option('--hashed', 'use a hash-partitioned keyspace; --key begins with a bucket, as in range ls')
   add('scatter [KEY...]', 'split at many keys, and spread ranges over the nodes', rangeScatter)
     .option('--prefix <prefix>', "instead of keys: the ranges of this prefix; '' for all")
     .addOption(keyEncoding())
     .option('--keyspace <name>', 'use this keyspace instead of "default"')
-    .option('--spread', 'use a hash-partitioned keyspace; keys begin with a bucket')
+    .option('--hashed', 'use a hash-partitioned keyspace; keys begin with a bucket')
   const merge = add('merge <RANGE>', 'merge a range with its right neighbour', rangeMerge)
   const transfer = add('transfer-leader <RANGE>', 'make another replica the leader', rangeTransferLeader)
   transfer.requiredOption('--to <NODE>', 'a node with a voting replica')
@@ -151,7 +151,7 @@ function addKv(add: AddCommand): void {
   const onKeys: AddCommand = (...command) =>
     add(...command)
       .option('--keyspace <name>', 'use this keyspace')
-      .option('--spread', 'use the hash-partitioned keyspace of this name')
+      .option('--hashed', 'use the hash-partitioned keyspace of this name')
       .addOption(keyEncoding())
   const write: AddCommand = (...command) =>
     onKeys(...command)

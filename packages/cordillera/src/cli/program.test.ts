@@ -128,7 +128,7 @@ describe('kv', () => {
     ])
   })
 
-  it('takes a spread keyspace', async () => {
+  it('takes a hashed keyspace', async () => {
     node.answer = (res, req) => (req.url!.startsWith('/v1/kv?') ? json({ entries: [] })(res, req) : written(res))
     for (const args of [
       ['get', 'a'],
@@ -136,12 +136,12 @@ describe('kv', () => {
       ['del', '..'],
       ['scan', '--prefix', 'a'],
     ])
-      expect(await node.run(['kv', ...args, '--keyspace', 'orders', '--spread'])).toMatchObject({ status: 0 })
+      expect(await node.run(['kv', ...args, '--keyspace', 'orders', '--hashed'])).toMatchObject({ status: 0 })
     expect(node.received.map(({ url }) => url)).toEqual([
-      '/v1/kv/a?keyspace=orders&spread=true',
-      '/v1/kv/a?keyspace=orders&spread=true',
-      '/v1/kv/2e2e?encoding=hex&keyspace=orders&spread=true',
-      '/v1/kv?keyspace=orders&spread=true&prefix=a',
+      '/v1/kv/a?keyspace=orders&hashed=true',
+      '/v1/kv/a?keyspace=orders&hashed=true',
+      '/v1/kv/2e2e?encoding=hex&keyspace=orders&hashed=true',
+      '/v1/kv?keyspace=orders&hashed=true&prefix=a',
     ])
   })
 

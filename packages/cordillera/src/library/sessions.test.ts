@@ -25,7 +25,7 @@ it('contenders take turns with rising tokens, also while the database opens', as
   await Promise.all(sessions.map((session) => increment(session).then(() => increment(session))))
   expect([await db.get('n'), tokens]).toEqual(['60', tokens.toSorted()])
   await Promise.all(sessions.map((session) => session.close()))
-  expect(await db.keyspaces()).toEqual([{ name: 'default', spread: false }])
+  expect(await db.keyspaces()).toEqual([{ name: 'default', hashed: false }])
 })
 
 it('a waiter can give up, be aborted or be closed, and then leaves the queue', async () => {

@@ -22,7 +22,7 @@ it('a transaction keeps an expiry, and scans and watches report it', async () =>
   const entries = []
   for await (const entry of db.entries()) entries.push(entry)
   expect(entries).toMatchObject([{ key: 't', value: '2', expiresAt }])
-  expect(await db.keyspaces()).toEqual([{ name: 'default', spread: false }])
+  expect(await db.keyspaces()).toEqual([{ name: 'default', hashed: false }])
 })
 
 it('every kind of write reports its version', async () => {

@@ -2,7 +2,7 @@ import { badRequest } from '@cordillera/base'
 import { type Lifecycle, untilAborted } from '../waiting.js'
 import type { DatabaseStore } from './database-store.js'
 
-/** Selects keys by the rules of a grant: in both the plain and the spread keyspace of the name. */
+/** Selects keys by the rules of a grant: in both the plain and the hashed keyspace of the name. */
 export interface PartOptions {
   /** Only this keyspace. With `prefix`, it defaults to that of the database. Otherwise to all. */
   readonly keyspace?: string | undefined

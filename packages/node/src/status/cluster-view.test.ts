@@ -128,8 +128,8 @@ describe('the cluster view', () => {
     ['default\x02', ['', undefined, undefined]],
     [null, [undefined, undefined, undefined]],
   ])('says where a range ends that reaches to %j', (bound, expected) => {
-    const { end, endKey, endKeyspace, endSpread } = describeRange(viewOf(), { ...descriptors[4]!, end: bound })
-    expect([end, endKey, endKeyspace, endSpread]).toEqual([null, ...expected])
+    const { end, endKey, endKeyspace, endHashed } = describeRange(viewOf(), { ...descriptors[4]!, end: bound })
+    expect([end, endKey, endKeyspace, endHashed]).toEqual([null, ...expected])
   })
 
   it('gives each range of the overview its own leader and lags', () => {
@@ -250,8 +250,8 @@ describe('the cluster view', () => {
     const cut = bounds.slice(1).map((end, i) => ({ ...descriptors[1]!, rangeId: i + 1, start: bounds[i]!, end }))
     const view = { ...viewOf(), descriptors: cut }
     const shown = cut.map((descriptor) => {
-      const { keyspace, spread, start, end } = describeRange(view, descriptor)
-      return [keyspace, spread, start, end]
+      const { keyspace, hashed, start, end } = describeRange(view, descriptor)
+      return [keyspace, hashed, start, end]
     })
     expect(shown).toEqual([
       ['orders', undefined, '', 'x'],
@@ -261,8 +261,8 @@ describe('the cluster view', () => {
       ['orders', true, 'forder-7', null],
       ['p', undefined, '', null],
     ])
-    const idsIn = (spread: boolean) =>
-      selectDescriptors(cut, { span: keyspaceSpan('orders', spread) }).map(({ rangeId }) => rangeId)
+    const idsIn = (hashed: boolean) =>
+      selectDescriptors(cut, { span: keyspaceSpan('orders', hashed) }).map(({ rangeId }) => rangeId)
     expect([idsIn(false), idsIn(true)]).toEqual([
       [1, 2],
       [3, 4, 5],

@@ -191,7 +191,7 @@ export function unreportedSpans({ descriptors, reportOf }: ClusterView, span: Sp
 
 type Bounds = Pick<
   RangeInfo,
-  'keyspace' | 'spread' | 'mixed' | 'start' | 'end' | 'endKey' | 'endKeyspace' | 'endSpread'
+  'keyspace' | 'hashed' | 'mixed' | 'start' | 'end' | 'endKey' | 'endKeyspace' | 'endHashed'
 >
 
 /** Strips the keyspace prefix. A range that spans several keyspaces is listed under the first. */
@@ -199,21 +199,21 @@ function displayBounds(descriptor: Descriptor): Bounds {
   const start = splitKeyspace(descriptor.start)
   const end = descriptor.end === null ? undefined : splitKeyspace(descriptor.end)
   const first = start ?? end
-  const endsInFirst = end !== undefined && end.keyspace === first?.keyspace && end.spread === first.spread
+  const endsInFirst = end !== undefined && end.keyspace === first?.keyspace && end.hashed === first.hashed
   return {
     keyspace: first?.keyspace ?? '',
-    ...(first?.spread === true && { spread: true }),
+    ...(first?.hashed === true && { hashed: true }),
     ...(first !== undefined && !isInOneKeyspace(descriptor) && { mixed: true }),
     start: start?.key ?? '',
     end: endsInFirst ? end.key : null,
     ...(!endsInFirst && descriptor.end !== null && { endKey: end?.key ?? '' }),
-    ...(!endsInFirst && end?.key && { endKeyspace: end.keyspace, endSpread: end.spread }),
+    ...(!endsInFirst && end?.key && { endKeyspace: end.keyspace, endHashed: end.hashed }),
   }
 }
 
 function isInOneKeyspace({ start, end }: Descriptor): boolean {
   const own = splitKeyspace(start)
-  return own !== undefined && end !== null && end <= own.keyspace + (own.spread ? '\x02' : '\x01')
+  return own !== undefined && end !== null && end <= own.keyspace + (own.hashed ? '\x02' : '\x01')
 }
 
 export function indexReports(reports: ReadonlyMap<NodeId, NodeReport>): ClusterView['reportOf'] {

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
+import { hashedKey } from '../data/hashed.js'
 import { keyspacePrefix, keyspaceSpan } from '../data/keyspace.js'
-import { spreadKey } from '../data/spread.js'
 import { Grants } from './grants.js'
 
 const key = fc.string({ unit: fc.constantFrom('\x00', 'a', 'b', '\xff'), maxLength: 2 })
@@ -19,7 +19,7 @@ it('allows a span exactly if some grant covers each of its keys', () => {
       given.some((g) => g.keyspace === keyspace && asked.startsWith(g.prefix) && [access, 'write'].includes(g.access))
     const real = new Grants(given)
     const whole = keyspaceSpan(keyspace)
-    for (const stored of [whole.start + start, spreadKey(keyspacePrefix(keyspace, true), start)]) {
+    for (const stored of [whole.start + start, hashedKey(keyspacePrefix(keyspace, true), start)]) {
       expect(real.allows(access, stored, `${stored}\x00`)).toBe(covers(start))
     }
     const inside = KEYS.filter((one) => one >= start && (end === null || one < end))

@@ -1,14 +1,14 @@
 import { countWhile, type Key, type PrefixMatch, prefixEnd } from '@cordillera/base'
 import { joinSpans, type KeySpan } from '../changes/span-list.js'
+import { bucketPrefixes } from '../data/hashed.js'
 import { keyspacePrefix, locksPrefix, SYSTEM_SPAN } from '../data/keyspace.js'
-import { bucketPrefixes } from '../data/spread.js'
 import type { Span } from '../descriptors/descriptor.js'
 
 /** `write` includes `read`. */
 export type Access = 'read' | 'write'
 
 /**
- * Covers the keys with a prefix, in both the plain and the spread keyspace of that name. It also
+ * Covers the keys with a prefix, in both the plain and the hashed keyspace of that name. It also
  * covers the keyspace's locks whose names have the prefix.
  */
 export interface Grant extends PrefixMatch {
@@ -71,8 +71,8 @@ function spansOf(grants: readonly Grant[]): KeySpan[] {
 }
 
 function storedPrefixes({ keyspace, prefix }: Grant): Key[] {
-  const spread = prefix === '' ? [keyspacePrefix(keyspace, true)] : bucketPrefixes(keyspace)
+  const hashed = prefix === '' ? [keyspacePrefix(keyspace, true)] : bucketPrefixes(keyspace)
   // A zero byte ends the name of a lock, so such a prefix would match a shorter name.
   const locks = prefix.includes('\x00') ? [] : [locksPrefix(keyspace)]
-  return [keyspacePrefix(keyspace), ...spread, ...locks].map((start) => start + prefix)
+  return [keyspacePrefix(keyspace), ...hashed, ...locks].map((start) => start + prefix)
 }

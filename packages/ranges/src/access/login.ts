@@ -9,8 +9,8 @@ import {
 } from '@cordillera/base'
 import { idempotencyForUser } from '../commands/idempotency-record.js'
 import type { ModifyStep, Mutation } from '../commands/transaction-command.js'
+import { BUCKET_BYTES } from '../data/hashed.js'
 import { splitKeyspace } from '../data/keyspace.js'
-import { BUCKET_BYTES } from '../data/spread.js'
 import type { Span } from '../descriptors/descriptor.js'
 import type { BuiltInRole } from './access-record.js'
 import type { Authenticator, Credentials, Principal } from './authenticator.js'
@@ -144,8 +144,8 @@ function describeKey(stored: Key): { keyspace: string; key: string } {
 }
 
 function locateKey(stored: Key): { keyspace: string; key: Key } {
-  const { keyspace, spread, key } = splitKeyspace(stored) ?? { keyspace: '(none)', spread: false, key: stored }
-  return { keyspace, key: spread ? key.slice(BUCKET_BYTES) : key }
+  const { keyspace, hashed, key } = splitKeyspace(stored) ?? { keyspace: '(none)', hashed: false, key: stored }
+  return { keyspace, key: hashed ? key.slice(BUCKET_BYTES) : key }
 }
 
 /**

@@ -17,8 +17,8 @@ describe('keyspaces', () => {
   it('add a prefix that splitKeyspace removes', () => {
     const key = `${keyspacePrefix('orders')}\x00a\x00`
     expect(key).toBe('orders\x00\x00a\x00')
-    expect(splitKeyspace(key)).toEqual({ keyspace: 'orders', spread: false, key: '\x00a\x00' })
-    expect(splitKeyspace(keyspacePrefix('orders'))).toEqual({ keyspace: 'orders', spread: false, key: '' })
+    expect(splitKeyspace(key)).toEqual({ keyspace: 'orders', hashed: false, key: '\x00a\x00' })
+    expect(splitKeyspace(keyspacePrefix('orders'))).toEqual({ keyspace: 'orders', hashed: false, key: '' })
   })
 
   it('exclude system keys and the boundaries between keyspaces', () => {
@@ -34,20 +34,20 @@ describe('keyspaces', () => {
   })
 })
 
-describe('spread keyspaces', () => {
+describe('hashed keyspaces', () => {
   it('follow the plain keyspace of the same name without overlapping it', () => {
     expect(keyspacePrefix('orders', true)).toBe('orders\x01')
-    const [plain, spread] = [keyspaceSpan('orders'), keyspaceSpan('orders', true)]
-    expect(spread).toEqual({ start: plain.end, end: 'orders\x02' })
-    for (const key of ['orders\x00', 'orders\x00\x01', 'orders\x00\xff']) expect(spanContains(spread, key)).toBe(false)
-    for (const key of ['orders-2\x01a', 'orders2\x00a']) expect(spanContains(spread, key)).toBe(false)
+    const [plain, hashed] = [keyspaceSpan('orders'), keyspaceSpan('orders', true)]
+    expect(hashed).toEqual({ start: plain.end, end: 'orders\x02' })
+    for (const key of ['orders\x00', 'orders\x00\x01', 'orders\x00\xff']) expect(spanContains(hashed, key)).toBe(false)
+    for (const key of ['orders-2\x01a', 'orders2\x00a']) expect(spanContains(hashed, key)).toBe(false)
   })
 
   it('can be recognized from any of their keys', () => {
     const split = (key: string) => splitKeyspace(key)
-    expect(split('orders\x01fa\x00b')).toEqual({ keyspace: 'orders', spread: true, key: 'fa\x00b' })
-    expect(split('orders\x00fa\x01b')).toEqual({ keyspace: 'orders', spread: false, key: 'fa\x01b' })
-    expect(split('orders\x01')).toEqual({ keyspace: 'orders', spread: true, key: '' })
+    expect(split('orders\x01fa\x00b')).toEqual({ keyspace: 'orders', hashed: true, key: 'fa\x00b' })
+    expect(split('orders\x00fa\x01b')).toEqual({ keyspace: 'orders', hashed: false, key: 'fa\x01b' })
+    expect(split('orders\x01')).toEqual({ keyspace: 'orders', hashed: true, key: '' })
     for (const key of ['\x01', '\x01a', 'a/b\x01c']) expect(split(key)).toBeUndefined()
   })
 })

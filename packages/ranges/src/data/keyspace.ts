@@ -5,7 +5,7 @@ import type { ScanPage, ScanPlan } from './scan.js'
 
 /**
  * System keys begin with `\x00`. User keys begin with their keyspace's name and a separator: `\x00`
- * for a plain keyspace, `\x01` for a hash-partitioned one (see `spread.ts`). Names contain neither
+ * for a plain keyspace, `\x01` for a hash-partitioned one (see `hashed.ts`). Names contain neither
  * byte, so keyspaces are contiguous and disjoint.
  */
 export const SYSTEM_RANGE_ID: RangeId = 1
@@ -13,8 +13,8 @@ export const SYSTEM_SPAN = { start: '', end: '\x01' } as const satisfies Span
 export const DEFAULT_KEYSPACE = 'default'
 
 const SEPARATOR = '\x00'
-const SPREAD_SEPARATOR = '\x01'
-const AFTER_SPREAD_SEPARATOR = '\x02'
+const HASHED_SEPARATOR = '\x01'
+const AFTER_HASHED_SEPARATOR = '\x02'
 const NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]*$/
 
 export function isKeyspaceName(name: string): boolean {
@@ -22,14 +22,14 @@ export function isKeyspaceName(name: string): boolean {
 }
 
 /** Check user input with {@link isKeyspaceName} first. */
-export function keyspacePrefix(name: string, spread = false): Key {
+export function keyspacePrefix(name: string, hashed = false): Key {
   assert(isKeyspaceName(name), 'a keyspace has a valid name')
-  return name + (spread ? SPREAD_SEPARATOR : SEPARATOR)
+  return name + (hashed ? HASHED_SEPARATOR : SEPARATOR)
 }
 
-export function keyspaceSpan(name: string, spread = false): Span & { readonly end: Key } {
-  const start = keyspacePrefix(name, spread)
-  return { start, end: name + (spread ? AFTER_SPREAD_SEPARATOR : SPREAD_SEPARATOR) }
+export function keyspaceSpan(name: string, hashed = false): Span & { readonly end: Key } {
+  const start = keyspacePrefix(name, hashed)
+  return { start, end: name + (hashed ? AFTER_HASHED_SEPARATOR : HASHED_SEPARATOR) }
 }
 
 /** Holds the queues of all locks. An entry's key is `keyspace \x00 name \x00 id`. */
@@ -43,25 +43,25 @@ export function locksPrefix(keyspace: string): Key {
 
 export interface KeyInKeyspace {
   readonly keyspace: string
-  readonly spread: boolean
-  /** The user's key, preceded by its bucket if `spread` is set. */
+  readonly hashed: boolean
+  /** The user's key, preceded by its bucket if `hashed` is set. */
   readonly key: Key
 }
 
 /** Returns undefined for system keys and other keys without a valid keyspace prefix. */
 export function splitKeyspace(key: Key): KeyInKeyspace | undefined {
   let at = 0
-  while (at < key.length && key[at] !== SEPARATOR && key[at] !== SPREAD_SEPARATOR) at++
+  while (at < key.length && key[at] !== SEPARATOR && key[at] !== HASHED_SEPARATOR) at++
   const keyspace = key.slice(0, at)
   if (at === key.length || !isKeyspaceName(keyspace)) return undefined
-  return { keyspace, spread: key[at] === SPREAD_SEPARATOR, key: key.slice(at + 1) }
+  return { keyspace, hashed: key[at] === HASHED_SEPARATOR, key: key.slice(at + 1) }
 }
 
 /** The length of the key that the user gave, without keyspace prefix and bucket. */
 export function userKeyBytes(key: Key): number {
   for (let at = 0; at < key.length; at++) {
     if (key[at] === SEPARATOR) return key.length - at - 1
-    if (key[at] === SPREAD_SEPARATOR) return key.length - at - 2
+    if (key[at] === HASHED_SEPARATOR) return key.length - at - 2
   }
   return key.length
 }
@@ -90,7 +90,7 @@ function textPart(text: string): string {
 export interface Keyspace {
   readonly name: string
   /** True for the hash-partitioned keyspace of this name. */
-  readonly spread: boolean
+  readonly hashed: boolean
 }
 
 type Scan = (plan: ScanPlan) => Promise<ScanPage>
@@ -108,7 +108,7 @@ export async function listKeyspaces(
     const lists = await Promise.all(spans.slice(from, from + CONCURRENT_SPANS).map((span) => keyspacesIn(span, scan)))
     for (const found of lists.flat()) {
       const last = keyspaces.at(-1)
-      if (last?.name !== found.name || last.spread !== found.spread) keyspaces.push(found)
+      if (last?.name !== found.name || last.hashed !== found.hashed) keyspaces.push(found)
     }
   }
   return keyspaces
@@ -122,8 +122,8 @@ async function keyspacesIn({ start, end }: Span, scan: Scan): Promise<Keyspace[]
     const [first] = (await scan({ start, end, ...page })).entries
     if (first === undefined) break
     const found = splitKeyspace(first.key)
-    if (found !== undefined) keyspaces.push({ name: found.keyspace, spread: found.spread })
-    start = found === undefined ? first.key + SEPARATOR : keyspaceSpan(found.keyspace, found.spread).end
+    if (found !== undefined) keyspaces.push({ name: found.keyspace, hashed: found.hashed })
+    start = found === undefined ? first.key + SEPARATOR : keyspaceSpan(found.keyspace, found.hashed).end
   }
   return keyspaces
 }

@@ -3,9 +3,9 @@ import { keyspacePrefix, type Mutation } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { checkLargeBatch } from './check-batch.js'
 
-test.for([false, true])('limits count only what the user gave (spread: %s)', async (spread) => {
+test.for([false, true])('limits count only what the user gave (hashed: %s)', async (hashed) => {
   const clock = new ManualClock()
-  const keyOf = (key: string) => keyspacePrefix('k'.repeat(64), spread) + (spread ? '\x07' : '') + key
+  const keyOf = (key: string) => keyspacePrefix('k'.repeat(64), hashed) + (hashed ? '\x07' : '') + key
   const batch: Mutation[] = [
     { kind: 'put', key: keyOf('a\x00c'), value: new Uint8Array(5) },
     { kind: 'delete', key: keyOf('de') },

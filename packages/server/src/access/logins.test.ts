@@ -235,11 +235,11 @@ it('lets a grant cover the counters and locks with its prefix, and no others', a
   expect(await statuses('us/n')).toEqual(new Array(6).fill(403))
 })
 
-it.each(['', '&spread=true'])('lets a prefix and a grant match whole parts of a tuple %s', async (spread) => {
+it.each(['', '&hashed=true'])('lets a prefix and a grant match whole parts of a tuple %s', async (hashed) => {
   const grant = { access: 'write', keyspace: 'default', prefix: '\x02ada\0', wholeParts: true } as const
   authenticator.load({ users, roles: [{ name: 'eu', grants: [grant] }] })
   const [ada, other] = ['0261646100', '0261646100ff6d00']
-  const query = `keyspace=default&encoding=hex${spread}`
+  const query = `keyspace=default&encoding=hex${hashed}`
   const put = async (user: string, key: string) => (await as(user, `/v1/kv/${key}?${query}`, { method: 'PUT' })).status
   expect([await put('eu', ada), await put('eu', `${ada}27`), await put('eu', other)]).toEqual([204, 204, 403])
   await put('admin', other)

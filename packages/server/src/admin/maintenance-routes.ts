@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer'
 import {
   CursorSchema,
+  HashedSchema,
   HistoryQuery,
   MetricHistorySchema,
   MetricsQuery,
-  SpreadSchema,
   StrictObject,
 } from '@cordillera/api'
 import { hasCode, unavailable } from '@cordillera/base'
@@ -26,7 +26,7 @@ const ProfileQuery = StrictObject({
 })
 const CompactQuery = StrictObject({
   keyspace: Type.Optional(Type.String({ description: 'Only this keyspace; by default all.' })),
-  spread: Type.Optional(SpreadSchema),
+  hashed: Type.Optional(HashedSchema),
   cursor: Type.Optional(CursorSchema),
 })
 const CompactedSchema = Type.Object({ cursor: Type.Optional(CursorSchema) })
@@ -123,7 +123,7 @@ async function askNode<T>(entrance: Entrance, target: number, ask: (gateway: Ser
 
 function spanToCompact({ cursor, ...choice }: Static<typeof CompactQuery>) {
   const chosen = namedKeyspace(choice)
-  const span = chosen === undefined ? ALL_KEYS : keyspaceSpan(chosen.keyspace, chosen.spread)
+  const span = chosen === undefined ? ALL_KEYS : keyspaceSpan(chosen.keyspace, chosen.hashed)
   if (cursor === undefined) return span
   const bytes = Buffer.from(cursor, 'base64url')
   const start = bytes.toString('latin1')

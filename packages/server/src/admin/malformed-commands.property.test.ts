@@ -82,9 +82,9 @@ it.each([
   ['GET', '/ranges', undefined],
   ['POST', '/nodes/1/compact', undefined],
   ['POST', '/ranges/2/split', '{"key":"1"}'],
-])('%s %s does not ignore spread=false without a keyspace', async (method, path, body) => {
-  const answer = await served.send({ method, path: `/v1/admin${path}?spread=false`, ...(body && { body }) })
-  expect(answer.json().detail).toBe('spread requires keyspace')
+])('%s %s does not ignore hashed=false without a keyspace', async (method, path, body) => {
+  const answer = await served.send({ method, path: `/v1/admin${path}?hashed=false`, ...(body && { body }) })
+  expect(answer.json().detail).toBe('hashed requires keyspace')
 })
 
 describe('a command', () => {

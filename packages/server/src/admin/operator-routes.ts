@@ -158,7 +158,7 @@ async function startSplit(
     const whole = await splitKeyOf(node, rangeId, key, query)
     return node.placement.startOperator({ kind: 'split', rangeId, key: whole, ...expected })
   }
-  const stray = (['encoding', 'keyspace', 'spread'] as const).find((name) => query[name] !== undefined)
+  const stray = (['encoding', 'keyspace', 'hashed'] as const).find((name) => query[name] !== undefined)
   if (stray === undefined) return node.placement.startOperator({ kind: 'split', rangeId, ...expected })
   throw badRequest(`${stray} requires key`)
 }

@@ -15,12 +15,12 @@ function rangeFilterOf(query: RangesQuery): RangeFilter {
   const { key, node, encoding } = query
   const chosen = namedKeyspace(query)
   if (key === undefined && encoding !== undefined) throw badRequest('encoding requires key')
-  const { keyspace, spread } = chosen ?? DEFAULT_CHOICE
-  const prefix = keyspacePrefix(keyspace, spread)
+  const { keyspace, hashed } = chosen ?? DEFAULT_CHOICE
+  const prefix = keyspacePrefix(keyspace, hashed)
   return {
-    ...(key === undefined ? {} : { key: storedKey(prefix, spread, decodeKey(key, encoding ?? 'text')) }),
+    ...(key === undefined ? {} : { key: storedKey(prefix, hashed, decodeKey(key, encoding ?? 'text')) }),
     ...(node === undefined ? {} : { node }),
-    ...(chosen === undefined ? {} : { span: keyspaceSpan(keyspace, spread) }),
+    ...(chosen === undefined ? {} : { span: keyspaceSpan(keyspace, hashed) }),
   }
 }
 

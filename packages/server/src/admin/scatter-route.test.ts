@@ -12,9 +12,9 @@ const post = (query: string, body: object) =>
 
 it.for([
   ['', { keys: ['m', 'é'] }, { keys: ['default\0m', 'default\0\xc3\xa9'] }],
-  ['?keyspace=a&spread=true', { keys: ['8'] }, { keys: ['a\x018'] }],
+  ['?keyspace=a&hashed=true', { keys: ['8'] }, { keys: ['a\x018'] }],
   ['?encoding=hex', { prefix: '61ff' }, { keys: [], span: { start: 'default\0a\xff', end: 'default\0b' } }],
-  ['?keyspace=a&spread=true', { prefix: '' }, { keys: [], span: { start: 'a\x01', end: 'a\x02' } }],
+  ['?keyspace=a&hashed=true', { prefix: '' }, { keys: [], span: { start: 'a\x01', end: 'a\x02' } }],
 ] as const)('scatters stored keys for %s %j', async ([query, body, wanted]) => {
   const answer = await post(query, body)
   expect([answer.status, answer.json()]).toEqual([200, { done: true }])
@@ -30,13 +30,13 @@ it('says so while ranges are still moving', async () => {
 it('a refused request changes nothing', async () => {
   const codeOf = async (query: string, body: object) => (await post(query, body)).json().code
   expect(await codeOf('', {})).toBe('BAD_REQUEST')
-  expect(await codeOf('?keyspace=a&spread=true', {})).toBe('BAD_REQUEST')
+  expect(await codeOf('?keyspace=a&hashed=true', {})).toBe('BAD_REQUEST')
   expect(await codeOf('', { keys: [] })).toBe('BAD_REQUEST')
   expect(await codeOf('', { keys: Array(1_001).fill('a') })).toBe('BAD_REQUEST')
   expect(await codeOf('', { keys: ['a'], prefix: 'a' })).toBe('BAD_REQUEST')
   expect(await codeOf('', { keys: ['a', 'b'.repeat(20_000)] })).toBe('KEY_TOO_LARGE')
-  expect(await codeOf('?keyspace=a&spread=true', { keys: ['8', 'm'] })).toBe('BAD_REQUEST')
-  expect(await codeOf('?keyspace=a&spread=true', { prefix: 'a' })).toBe('BAD_REQUEST')
+  expect(await codeOf('?keyspace=a&hashed=true', { keys: ['8', 'm'] })).toBe('BAD_REQUEST')
+  expect(await codeOf('?keyspace=a&hashed=true', { prefix: 'a' })).toBe('BAD_REQUEST')
   await served.node.placement.setSettings({ placementEnabled: false })
   expect(await codeOf('', { keys: ['a'] })).toBe('CONFLICT')
   expect(served.node.scatters).toEqual([])

@@ -59,7 +59,7 @@ describe('a page of another site', () => {
   })
 
   it.each([
-    ...['GET /v1/kv/secret', 'GET /v1/kv/secret?spread=false', 'GET /v1/kv/missing', 'GET /v1/kv', 'GET /v1/watch'],
+    ...['GET /v1/kv/secret', 'GET /v1/kv/secret?hashed=false', 'GET /v1/kv/missing', 'GET /v1/kv', 'GET /v1/watch'],
     ...['GET /v1/admin/nodes', 'GET /metrics', 'GET /nothing'],
   ])('cannot run the answer to %s as a script', async (route) => {
     const connection = new RawConnection(served.port).write(`${route} HTTP/1.1\r\nHost: 10.0.0.7\r\n\r\n`)

@@ -27,7 +27,7 @@ const asked: fc.Arbitrary<Asked> = fc.record({
         'a?',
         '61?encoding=hex',
         'a?keyspace=k',
-        'a?keyspace=k&spread=true',
+        'a?keyspace=k&hashed=true',
         'b?timeoutMs=9',
       ),
     },

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
+import { hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { type Served, serveFake } from '../testing/http-client.js'
 
@@ -35,10 +35,10 @@ describe('a batch', () => {
     const key = Buffer.from([0xff, 0]).toString('base64url')
     await send({ ops: [put(key, Buffer.from([1]).toString('base64url'))] }, '?keyspace=orders&encoding=base64url')
     await send({ ops: [put('ff01', '02')] }, '?keyspace=orders&encoding=hex')
-    await send({ ops: [put(key, '', { encoding: 'base64url' }), put('text', 't')] }, '?keyspace=orders&spread=true')
-    const [plain, spread] = [keyspacePrefix('orders'), keyspacePrefix('orders', true)]
+    await send({ ops: [put(key, '', { encoding: 'base64url' }), put('text', 't')] }, '?keyspace=orders&hashed=true')
+    const [plain, hashed] = [keyspacePrefix('orders'), keyspacePrefix('orders', true)]
     expect([...served.node.data.keys()]).toEqual([
-      ...[`${plain}\xff\0`, `${plain}\xff\x01`, spreadKey(spread, '\xff\0'), spreadKey(spread, 'text')],
+      ...[`${plain}\xff\0`, `${plain}\xff\x01`, hashedKey(hashed, '\xff\0'), hashedKey(hashed, 'text')],
     ])
   })
 

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import { EncodingSchema, KeyspaceSchema, SpreadSchema, StrictObject, TimeoutSchema, WhileSchema } from '@cordillera/api'
+import { EncodingSchema, HashedSchema, KeyspaceSchema, StrictObject, TimeoutSchema, WhileSchema } from '@cordillera/api'
 import { badRequest, type CallMemory, CordilleraError } from '@cordillera/base'
 import {
   BATCH_LIMITS,
@@ -29,7 +29,7 @@ import { KEY_ERRORS, WRITE_ERRORS } from './kv-openapi.js'
 
 const BatchQuery = StrictObject({
   keyspace: Type.Optional(KeyspaceSchema),
-  spread: Type.Optional(SpreadSchema),
+  hashed: Type.Optional(HashedSchema),
   encoding: Type.Optional(EncodingSchema),
   timeoutMs: Type.Optional(TimeoutSchema),
   while: Type.Optional(WhileSchema),
@@ -104,8 +104,8 @@ function namingOperation(
   if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') return error
   const index = mutations.findLastIndex(({ key }) => key === error.details?.storedKey)
   if (index < 0) return error
-  const { key, spread } = splitKeyspace(mutations[index]!.key)!
-  const named = encodeEntry(key.slice(spread ? BUCKET_BYTES : 0), undefined, encoding)
+  const { key, hashed } = splitKeyspace(mutations[index]!.key)!
+  const named = encodeEntry(key.slice(hashed ? BUCKET_BYTES : 0), undefined, encoding)
   const detail = `the condition of ops[${index}] on ${shown(named.key)} failed: ${error.message}`
   return new CordilleraError('VERSION_MISMATCH', {
     detail,
@@ -159,11 +159,11 @@ async function readBatch(
 }
 
 function mutationsIn(query: BatchQuery): (op: BatchOp) => Mutation {
-  const { keyspace, spread } = chosenKeyspace(query.keyspace, query.spread) ?? DEFAULT_CHOICE
-  const prefix = keyspacePrefix(keyspace, spread)
+  const { keyspace, hashed } = chosenKeyspace(query.keyspace, query.hashed) ?? DEFAULT_CHOICE
+  const prefix = keyspacePrefix(keyspace, hashed)
   return (op) => {
     const encoding = op.encoding ?? query.encoding ?? 'text'
-    const key = storedKey(prefix, spread, decodeJsonKey(op.key, encoding))
+    const key = storedKey(prefix, hashed, decodeJsonKey(op.key, encoding))
     if (op.op === 'del') return { kind: 'delete', key, ...guardedBy({ ifVersion: op.ifVersion }) }
     if (op.op === 'check') return { kind: 'check', key, guard: { ifVersion: op.ifVersion } }
     const { ifVersion, ttlMs } = op

@@ -22,7 +22,7 @@ import type { Encoding } from './key-codec.js'
  */
 export interface ScanState {
   readonly keyspace: string
-  readonly spread: boolean
+  readonly hashed: boolean
   /** The snapshot version, or 0 before the first page. */
   readonly at: Version
   /** Inclusive. The bounds have no keyspace prefix and no bucket. */
@@ -41,7 +41,7 @@ const ENCODINGS: readonly Encoding[] = ['text', 'hex', 'base64url']
 const REVERSE = 1
 const VALUES = 2
 const BOUNDED = 4
-const SPREAD = 8
+const HASHED = 8
 
 export function encodeCursor(state: ScanState): string {
   assert(state.at > 0, 'a cursor needs a snapshot')
@@ -77,16 +77,16 @@ function readState(reader: ByteReader): ScanState {
   const start = reader.key(BOUND_BYTES_MAX)
   const end = (flags & BOUNDED) === 0 ? null : reader.key(BOUND_BYTES_MAX)
   reader.end()
-  const known = format === FORMAT && flags <= (REVERSE | VALUES | BOUNDED | SPREAD) && encoding !== undefined
+  const known = format === FORMAT && flags <= (REVERSE | VALUES | BOUNDED | HASHED) && encoding !== undefined
   if (!known || limit < 1 || limit > PAGE_ENTRIES_MAX || at === 0 || !isKeyspaceName(keyspace)) throw invalidCursor()
   const reverse = (flags & REVERSE) !== 0
   const values = (flags & VALUES) !== 0
-  const spread = (flags & SPREAD) !== 0
-  return { keyspace, spread, at, start, end, reverse, values, limit, encoding }
+  const hashed = (flags & HASHED) !== 0
+  return { keyspace, hashed, at, start, end, reverse, values, limit, encoding }
 }
 
-function flagsOf({ reverse, values, end, spread }: ScanState): number {
-  return (reverse ? REVERSE : 0) | (values ? VALUES : 0) | (end === null ? 0 : BOUNDED) | (spread ? SPREAD : 0)
+function flagsOf({ reverse, values, end, hashed }: ScanState): number {
+  return (reverse ? REVERSE : 0) | (values ? VALUES : 0) | (end === null ? 0 : BOUNDED) | (hashed ? HASHED : 0)
 }
 
 export function invalidCursor(): CordilleraError {

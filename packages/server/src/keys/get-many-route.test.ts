@@ -7,7 +7,7 @@ afterEach(() => served.close())
 const getMany = (keys: unknown, query = '') =>
   served.send({ method: 'POST', path: `/v1/get-many${query}`, body: JSON.stringify({ keys }) })
 
-it.each(['?', '?keyspace=k', '?keyspace=k&spread=true'])('answers each key in order: %s', async (query) => {
+it.each(['?', '?keyspace=k', '?keyspace=k&hashed=true'])('answers each key in order: %s', async (query) => {
   served = await serveFake()
   await served.send({ method: 'PUT', path: `/v1/kv/%C3%A9${query}`, body: 'text' })
   await served.send({ method: 'PUT', path: `/v1/kv/b${query}`, body: Uint8Array.of(0xff) })

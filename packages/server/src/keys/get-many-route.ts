@@ -44,8 +44,8 @@ async function getMany(
   deps: ServerDeps,
 ): Promise<unknown> {
   const { entrance, clock, slices } = deps
-  const { keyspace, spread, encoding = 'text', timeoutMs = DEFAULT_TIMEOUT_MS } = request.query
-  const format: EntryFormat = { encoding, values: true, ...(chosenKeyspace(keyspace, spread) ?? DEFAULT_CHOICE) }
+  const { keyspace, hashed, encoding = 'text', timeoutMs = DEFAULT_TIMEOUT_MS } = request.query
+  const format: EntryFormat = { encoding, values: true, ...(chosenKeyspace(keyspace, hashed) ?? DEFAULT_CHOICE) }
   const keys = keysOf(await readBody(request.raw, memory, BODY_LIMIT, clock.now() + timeoutMs), format)
   refuseTrailers(request.raw)
   const router = entrance.admit(request.raw, keys, 'snapshot')
@@ -74,12 +74,12 @@ async function getMany(
   return sendJson(reply, json, memory.bytes, slices)
 }
 
-function keysOf(bytes: Uint8Array, { keyspace, spread, encoding }: EntryFormat): Key[] {
+function keysOf(bytes: Uint8Array, { keyspace, hashed, encoding }: EntryFormat): Key[] {
   const body = parseJsonBody(bytes) as { readonly keys?: unknown } | undefined
   if (Array.isArray(body?.keys) && body.keys.length > GET_MANY_KEYS_MAX) throw tooLarge(`${GET_MANY_KEYS_MAX} keys`)
   const { keys } = checkedBody(BODY, body) as GetManyRequest['body']
-  const prefix = keyspacePrefix(keyspace, spread)
-  return keys.map((key) => storedKey(prefix, spread, decodeJsonKey(key, encoding)))
+  const prefix = keyspacePrefix(keyspace, hashed)
+  return keys.map((key) => storedKey(prefix, hashed, decodeJsonKey(key, encoding)))
 }
 
 function* jsonOf(format: EntryFormat, entries: readonly (ScanEntry | null)[], version: Version): Generator<string> {

@@ -1,31 +1,31 @@
 import { badRequest, type Key } from '@cordillera/base'
-import { DEFAULT_KEYSPACE, isKeyspaceName, spreadKey } from '@cordillera/ranges'
+import { DEFAULT_KEYSPACE, hashedKey, isKeyspaceName } from '@cordillera/ranges'
 
-/** A spread (hash-partitioned) keyspace is separate from the plain keyspace of the same name. */
+/** A hashed keyspace is separate from the plain keyspace of the same name. */
 export interface KeyspaceChoice {
   readonly keyspace: string
-  readonly spread: boolean
+  readonly hashed: boolean
 }
 
-export const DEFAULT_CHOICE: KeyspaceChoice = { keyspace: DEFAULT_KEYSPACE, spread: false }
+export const DEFAULT_CHOICE: KeyspaceChoice = { keyspace: DEFAULT_KEYSPACE, hashed: false }
 
-export function chosenKeyspace(keyspace: string | undefined, spread = false): KeyspaceChoice | undefined {
-  checkKeyspace(keyspace, spread)
-  return keyspace === undefined ? undefined : { keyspace, spread }
+export function chosenKeyspace(keyspace: string | undefined, hashed = false): KeyspaceChoice | undefined {
+  checkKeyspace(keyspace, hashed)
+  return keyspace === undefined ? undefined : { keyspace, hashed }
 }
 
-/** For admin routes. They have no default keyspace, so even `spread=false` needs a name. */
-export function namedKeyspace({ keyspace, spread }: Partial<KeyspaceChoice>): KeyspaceChoice | undefined {
-  if (keyspace === undefined && spread !== undefined) throw badRequest('spread requires keyspace')
-  return chosenKeyspace(keyspace, spread)
+/** For admin routes. They have no default keyspace, so even `hashed=false` needs a name. */
+export function namedKeyspace({ keyspace, hashed }: Partial<KeyspaceChoice>): KeyspaceChoice | undefined {
+  if (keyspace === undefined && hashed !== undefined) throw badRequest('hashed requires keyspace')
+  return chosenKeyspace(keyspace, hashed)
 }
 
-export function checkKeyspace(keyspace: string | undefined, spread: boolean): void {
-  if (keyspace === undefined && spread) throw badRequest('spread requires keyspace')
+export function checkKeyspace(keyspace: string | undefined, hashed: boolean): void {
+  if (keyspace === undefined && hashed) throw badRequest('hashed requires keyspace')
   if (keyspace === undefined || isKeyspaceName(keyspace)) return
   throw badRequest('keyspace must be 1 to 64 letters, digits, ".", "-" or "_", and start with a letter or digit')
 }
 
-export function storedKey(prefix: Key, spread: boolean, userKey: Key): Key {
-  return spread ? spreadKey(prefix, userKey) : prefix + userKey
+export function storedKey(prefix: Key, hashed: boolean, userKey: Key): Key {
+  return hashed ? hashedKey(prefix, userKey) : prefix + userKey
 }

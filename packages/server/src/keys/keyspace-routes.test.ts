@@ -24,11 +24,11 @@ function fill(keys: readonly string[]): void {
 const fillTwoPages = () => fill(Array.from({ length: 1_500 }, (_, i) => `default\x00n${i}`))
 const clear = (query: string) => served.send({ method: 'DELETE', path: `/v1/kv?${query}` })
 
-it('lists plain and spread keyspaces, even if one name begins with another', async () => {
+it('lists plain and hashed keyspaces, even if one name begins with another', async () => {
   const keyspaces = [
-    { name: 'default', spread: false },
-    { name: 'default', spread: true },
-    { name: 'default.2', spread: false },
+    { name: 'default', hashed: false },
+    { name: 'default', hashed: true },
+    { name: 'default.2', hashed: false },
   ]
   expect((await served.get('/v1/keyspaces')).json()).toEqual({ keyspaces })
 })
@@ -36,8 +36,8 @@ it('lists plain and spread keyspaces, even if one name begins with another', asy
 it.each([
   ['prefix=ff&encoding=hex', [1, 2]],
   ['all=true', [0, 1, 2]],
-  ['keyspace=default&spread=true&prefix=a', [3]],
-  ['keyspace=default&spread=true&all=true', [3]],
+  ['keyspace=default&hashed=true&prefix=a', [3]],
+  ['keyspace=default&hashed=true&all=true', [3]],
   ['prefix=b', []],
 ])('a delete with %s stays in its keyspace', async (query, gone: number[]) => {
   expect((await clear(query)).json()).toEqual({ deleted: gone.length })

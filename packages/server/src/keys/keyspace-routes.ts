@@ -8,11 +8,11 @@ import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 import { PART_BYTES_MAX, restOf, scanOf, scanPart, storedSpanOf } from './scan.js'
 
-const { keyspace, spread, wholeParts, encoding, timeoutMs } = ScanQuery.properties
+const { keyspace, hashed, wholeParts, encoding, timeoutMs } = ScanQuery.properties
 
 const DeleteQuery = StrictObject({
   keyspace,
-  spread,
+  hashed,
   prefix: Type.Optional(Type.String({ description: 'Delete the keys with this prefix. It must not be empty.' })),
   wholeParts,
   all: Type.Optional(Type.Boolean({ description: 'true, instead of `prefix`: delete every key of the keyspace.' })),
@@ -67,8 +67,8 @@ async function deletePrefix(
   const span = storedSpanOf(scan)
   const router = entrance.admit(raw, [span, span.start], 'write')
   // A denied request must not delete the allowed part.
-  const byBucket = scan.spread && !all
-  for (const prefix of byBucket ? bucketPrefixes(scan.keyspace) : [keyspacePrefix(scan.keyspace, scan.spread)]) {
+  const byBucket = scan.hashed && !all
+  for (const prefix of byBucket ? bucketPrefixes(scan.keyspace) : [keyspacePrefix(scan.keyspace, scan.hashed)]) {
     logins?.of(raw).requireAccess('write', prefix + scan.start, prefixEnd(prefix + scan.start, query) ?? null)
   }
   let deleted = 0

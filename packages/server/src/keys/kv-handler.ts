@@ -46,7 +46,7 @@ const VALUE_LIMIT: BodyLimit = { bytesMax: VALUE_BYTES_MAX, code: 'VALUE_TOO_LAR
 
 export interface KvOptions {
   readonly prefix: Key
-  readonly spread: boolean
+  readonly hashed: boolean
   readonly encoding: Encoding
   readonly timeoutMs: number
   readonly ttlMs: number | undefined
@@ -60,7 +60,7 @@ export interface KvOptions {
 
 const PLAIN: KvOptions = {
   prefix: keyspacePrefix(DEFAULT_KEYSPACE),
-  spread: false,
+  hashed: false,
   encoding: 'text',
   timeoutMs: DEFAULT_TIMEOUT_MS,
   ttlMs: undefined,
@@ -241,8 +241,8 @@ export class KvHandler {
   }
 }
 
-export function keyOfPath(rawKey: string, { prefix, spread, encoding }: KvOptions): Key {
-  return storedKey(prefix, spread, decodeKeyPath(rawKey, encoding))
+export function keyOfPath(rawKey: string, { prefix, hashed, encoding }: KvOptions): Key {
+  return storedKey(prefix, hashed, decodeKeyPath(rawKey, encoding))
 }
 
 /** A stale read does not queue for the leader, so it is served even if the leader is behind. */
@@ -272,7 +272,7 @@ export function parseKvOptions(query: string, method: string): KvOptions {
   if (query === '') return PLAIN
   const isRead = method === 'GET' || method === 'HEAD'
   const parameters = parseQuery(query)
-  let { prefix, spread, encoding, timeoutMs, ttlMs, expiresAt, staleMs, before, step } = PLAIN
+  let { prefix, hashed, encoding, timeoutMs, ttlMs, expiresAt, staleMs, before, step } = PLAIN
   let by: number | undefined
   let keyspace: string | undefined
   for (const name in parameters) {
@@ -289,24 +289,24 @@ export function parseKvOptions(query: string, method: string): KvOptions {
     else if (name === 'expiresAt' && method === 'PUT')
       expiresAt = parseInteger(name, value, 1, EXPIRES_AT_MS_MAX) * TIMESTAMPS_PER_MS
     else if (name === 'maxStalenessMs' && isRead) staleMs = parseInteger(name, value, 0, Number.MAX_SAFE_INTEGER)
-    else if (name === 'spread') spread = parseSpread(value)
+    else if (name === 'hashed') hashed = parseHashed(value)
     else
       throw badRequest(
-        `unknown parameter ${shown(name)}; use keyspace, spread, encoding, timeoutMs, while, ttlMs (PUT, POST), expiresAt (PUT), add (POST), touch (POST) or maxStalenessMs (GET)`,
+        `unknown parameter ${shown(name)}; use keyspace, hashed, encoding, timeoutMs, while, ttlMs (PUT, POST), expiresAt (PUT), add (POST), touch (POST) or maxStalenessMs (GET)`,
       )
   }
   if (ttlMs !== undefined && expiresAt !== undefined) throw badRequest('ttlMs cannot be combined with expiresAt')
   if (step !== undefined && (by ?? ttlMs) !== undefined) throw badRequest('touch cannot be combined with add or ttlMs')
   if (before !== undefined && staleMs > 0) throw badRequest('while cannot be combined with maxStalenessMs')
   if (by !== undefined) step = { step: 'add', by, ttlMs }
-  checkKeyspace(keyspace, spread)
-  if (keyspace !== undefined) prefix = keyspacePrefix(keyspace, spread)
-  return { prefix, spread, encoding, timeoutMs, ttlMs, expiresAt, staleMs, before, step }
+  checkKeyspace(keyspace, hashed)
+  if (keyspace !== undefined) prefix = keyspacePrefix(keyspace, hashed)
+  return { prefix, hashed, encoding, timeoutMs, ttlMs, expiresAt, staleMs, before, step }
 }
 
-function parseSpread(value: string): boolean {
+function parseHashed(value: string): boolean {
   if (value === 'true' || value === 'false') return value === 'true'
-  throw badRequest('spread must be true or false')
+  throw badRequest('hashed must be true or false')
 }
 
 function parseEncoding(value: string): Encoding {

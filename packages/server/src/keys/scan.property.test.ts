@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import type { ScanAnswer } from '@cordillera/api'
 import { CordilleraError, keyFromBytes } from '@cordillera/base'
-import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
+import { hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { FakeNode } from '../testing/fake-node.js'
@@ -11,7 +11,7 @@ import { jsonOf, scanOf, scanPart } from './scan.js'
 const key = fc.uint8Array({ maxLength: 6 }).map(keyFromBytes)
 const scanState: fc.Arbitrary<ScanState> = fc.record({
   keyspace: fc.stringMatching(/^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/),
-  spread: fc.boolean(),
+  hashed: fc.boolean(),
   at: fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER }),
   start: key,
   end: fc.option(key),
@@ -68,10 +68,10 @@ describe('pages', () => {
         fc.integer({ min: 1, max: 7 }),
         fc.constantFrom('default', 'd', 'orders-2'),
         fc.boolean(),
-        async (keys, span, reverse, limit, keyspace, spread) => {
+        async (keys, span, reverse, limit, keyspace, hashed) => {
           const node = new FakeNode()
-          const [prefix, other] = [keyspacePrefix(keyspace, spread), keyspacePrefix(keyspace, !spread)]
-          const stored = (k: string) => (spread ? spreadKey(prefix, k) : prefix + k)
+          const [prefix, other] = [keyspacePrefix(keyspace, hashed), keyspacePrefix(keyspace, !hashed)]
+          const stored = (k: string) => (hashed ? hashedKey(prefix, k) : prefix + k)
           const ofOther = [`${other}a`, `${other}0a`, `${other}\xff`]
           const others = [
             ...ofOther,
@@ -86,7 +86,7 @@ describe('pages', () => {
             node.data.set(k, { version: 1, value: new Uint8Array() })
           }
           const seen: string[] = []
-          let state = scanOf({ ...span, reverse, limit, encoding: 'hex', keyspace, spread })
+          let state = scanOf({ ...span, reverse, limit, encoding: 'hex', keyspace, hashed })
           for (;;) {
             const answer: ScanAnswer = JSON.parse([...jsonOf(state, await scanPart(node.router, state, 0))].join(''))
             expect(answer.entries.length).toBeLessThanOrEqual(limit)

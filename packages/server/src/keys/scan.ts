@@ -26,7 +26,7 @@ export function scanOf(query: ScanQuery): ScanState {
   if (query.cursor !== undefined) return continued(query, query.cursor)
   const encoding: Encoding = query.encoding ?? 'text'
   const options = {
-    ...(chosenKeyspace(query.keyspace, query.spread) ?? DEFAULT_CHOICE),
+    ...(chosenKeyspace(query.keyspace, query.hashed) ?? DEFAULT_CHOICE),
     at: 0,
     reverse: query.reverse ?? false,
     values: query.values ?? true,
@@ -49,9 +49,9 @@ export function scanOf(query: ScanQuery): ScanState {
 }
 
 /** A span of stored keys that holds every entry of the scan. */
-export function storedSpanOf({ keyspace, spread, start, end }: ScanState): KeySpan {
-  const whole = keyspaceSpan(keyspace, spread)
-  return spread ? whole : { start: whole.start + start, end: end === null ? whole.end : whole.start + end }
+export function storedSpanOf({ keyspace, hashed, start, end }: ScanState): KeySpan {
+  const whole = keyspaceSpan(keyspace, hashed)
+  return hashed ? whole : { start: whole.start + start, end: end === null ? whole.end : whole.start + end }
 }
 
 export async function scanPart(
@@ -63,7 +63,7 @@ export async function scanPart(
   if (scan.end !== null && scan.start >= scan.end) return { entries: [], more: false, at: scan.at }
   const { start, end, reverse, limit, values, at } = scan
   const page = { reverse, limit, values, bytesMax: PART_BYTES_MAX, at, isLastPage }
-  if (scan.spread)
+  if (scan.hashed)
     return router.scanMerged({ prefixes: bucketPrefixes(scan.keyspace), start, end, ...page }, deadlineMs)
   return router.scan({ ...storedSpanOf(scan), ...page }, deadlineMs)
 }
@@ -77,7 +77,7 @@ export function restOf(scan: ScanState, page: ScanResult): ScanState | undefined
   return scan.reverse ? { ...scan, at: page.at, end: key } : { ...scan, at: page.at, start: `${key}\x00` }
 }
 
-export type EntryFormat = Pick<ScanState, 'keyspace' | 'spread' | 'values' | 'encoding'>
+export type EntryFormat = Pick<ScanState, 'keyspace' | 'hashed' | 'values' | 'encoding'>
 
 /** Begins an answer with its entries. Yields full pieces, and returns the remainder. */
 export function* entriesJson(scan: EntryFormat, entries: readonly (ScanEntry | null)[]): Generator<string, string> {
@@ -157,7 +157,7 @@ const PIECE_CHARS = 64 * 1024
 
 const CURSOR_PARAMETERS = [
   'keyspace',
-  'spread',
+  'hashed',
   'prefix',
   'wholeParts',
   'start',
@@ -184,5 +184,5 @@ function answerEntry(scan: EntryFormat, entry: ScanEntry): EncodedEntry & { vers
 }
 
 function userKey(scan: EntryFormat, key: Key): Key {
-  return key.slice(scan.keyspace.length + 1 + (scan.spread ? BUCKET_BYTES : 0))
+  return key.slice(scan.keyspace.length + 1 + (scan.hashed ? BUCKET_BYTES : 0))
 }

@@ -301,8 +301,8 @@ export function range(rangeId: number, keyspace: string, start: Key, end: Key | 
   }
 }
 
-function prefixOf({ keyspace, spread }: RangeInfo): Key {
-  return keyspace === '' ? '' : keyspacePrefix(keyspace, spread)
+function prefixOf({ keyspace, hashed }: RangeInfo): Key {
+  return keyspace === '' ? '' : keyspacePrefix(keyspace, hashed)
 }
 
 function holds(range: RangeInfo, key: Key): boolean {

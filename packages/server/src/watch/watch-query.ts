@@ -1,6 +1,6 @@
 import type { WatchQuery } from '@cordillera/api'
 import { badRequest, keyAfter } from '@cordillera/base'
-import { BUCKET_BYTES, bucketPrefixes, keyspacePrefix, spreadKey } from '@cordillera/ranges'
+import { BUCKET_BYTES, bucketPrefixes, hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import type { WatchPlan } from '@cordillera/router'
 import { decodeKey, nonEmpty } from '../keys/key-codec.js'
 import { scanOf } from '../keys/scan.js'
@@ -12,7 +12,7 @@ const STALL_MS = 30_000
 
 /** `lastEventId` overrides `since`, because an `EventSource` reconnects to its original URL. */
 export function planOf(query: WatchQuery, lastEventId: string): WatchPlan {
-  const { keyspace, spread, start, end, values, encoding } = scanOf(query)
+  const { keyspace, hashed, start, end, values, encoding } = scanOf(query)
   if (!/^\d{0,16}$/.test(lastEventId)) throw badRequest('Last-Event-ID must be a version')
   if (end !== null && start >= end) throw badRequest('start must be below end')
   const options = {
@@ -22,12 +22,12 @@ export function planOf(query: WatchQuery, lastEventId: string): WatchPlan {
     progressMs: query.progressMs ?? DEFAULT_PROGRESS_MS,
     stallMs: STALL_MS,
   }
-  const prefix = keyspacePrefix(keyspace, spread)
-  if (query.key === undefined) return { prefixes: spread ? bucketPrefixes(keyspace) : [prefix], start, end, ...options }
+  const prefix = keyspacePrefix(keyspace, hashed)
+  if (query.key === undefined) return { prefixes: hashed ? bucketPrefixes(keyspace) : [prefix], start, end, ...options }
   if ((query.prefix ?? query.start ?? query.end) !== undefined) {
     throw badRequest('key cannot be combined with prefix, start or end')
   }
   const key = nonEmpty(decodeKey(query.key, encoding))
-  const prefixes = [spread ? spreadKey(prefix, key).slice(0, prefix.length + BUCKET_BYTES) : prefix]
+  const prefixes = [hashed ? hashedKey(prefix, key).slice(0, prefix.length + BUCKET_BYTES) : prefix]
   return { prefixes, start: key, end: keyAfter(key), ...options }
 }

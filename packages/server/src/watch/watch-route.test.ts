@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, sleep } from '@cordillera/base'
-import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
+import { hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import type { WatchItem, WatchPlan } from '@cordillera/router'
 import { afterEach, expect, it, vi } from 'vitest'
 import { RawConnection, type Served, serveFake, type TestLimits, testClock } from '../testing/http-client.js'
@@ -89,11 +89,11 @@ it('refuses with a status, unless an EventSource should try again', async () => 
   expect(refused.text).toMatch(/^event: end\nid: 3\n.*\n.*UNAVAILABLE/)
 })
 
-it('watches all buckets of a spread keyspace, but only one for a key', async () => {
+it('watches all buckets of a hashed keyspace, but only one for a key', async () => {
   const watches = await serve(() => undefined)
-  for (const name of ['prefix', 'key']) await served.get(`/v1/watch?keyspace=s&spread=true&${name}=a`)
+  for (const name of ['prefix', 'key']) await served.get(`/v1/watch?keyspace=s&hashed=true&${name}=a`)
   expect(watches[0]!.plan.prefixes).toHaveLength(16)
-  expect(watches[1]!.plan.prefixes.map((prefix) => `${prefix}a`)).toEqual([spreadKey(keyspacePrefix('s', true), 'a')])
+  expect(watches[1]!.plan.prefixes.map((prefix) => `${prefix}a`)).toEqual([hashedKey(keyspacePrefix('s', true), 'a')])
 })
 
 it('outlives the timeouts, never counts as a slow request, and ends when the server closes', async () => {

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { createBackup, followChanges, MemoryHost, restoreBackup, type Store } from '@cordillera/backup'
 import { ignoreCoded, sleep } from '@cordillera/base'
-import { spreadKey } from '@cordillera/ranges'
+import { hashedKey } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { dump, FOR_LARGE_VALUES, RESTORE, restoreElsewhere, storeOf } from '../testing/backups.js'
 import { WatchWorld } from '../testing/watch-world.js'
@@ -16,7 +16,7 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
   // It reads one entry a second, so that every fault comes between two pages.
   const store: Store = { ...reader, scan: (plan) => sleep(clock, 1_000).then(() => reader.scan({ ...plan, limit: 1 })) }
   const put = (key: string, value: unknown, ttlMs?: number) => ({ key, value: Buffer.from(`${value}`), ttlMs })
-  const others = [put('other\0!sub!a', 1, 3_600_000), put(spreadKey('other\x01', 'a'), 2)]
+  const others = [put('other\0!sub!a', 1, 3_600_000), put(hashedKey('other\x01', 'a'), 2)]
   await world.settle(writer.restore([...ACCOUNTS.map((key) => put(key, 100)), ...others]))
   // This snapshot lets the test read the past.
   await world.settle(writer.openSnapshot())

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { bucketPrefixes, keyspacePrefix, spreadKey } from '@cordillera/ranges'
+import { bucketPrefixes, hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { WatchWorld } from '../testing/watch-world.js'
 import { PREFIX, put } from '../workloads/requests.js'
@@ -66,7 +66,7 @@ describe('a watch', { timeout: 60_000 }, () => {
 
   it('offers no version to resume from until the existing entries are complete', async () => {
     world = await WatchWorld.start({ nodes: 1 })
-    const keyOf = (i: number) => spreadKey(keyspacePrefix('wide', true), `${10_000 + i}`)
+    const keyOf = (i: number) => hashedKey(keyspacePrefix('wide', true), `${10_000 + i}`)
     const keys = Array.from({ length: 1_500 }, (_, i) => keyOf(i))
     const mutations = keys.map((key) => ({ kind: 'put', key, value: Buffer.from('v') }) as const)
     await world.settle(world.node.router.transactions.write(mutations, world.deadlineMs))

@@ -26,7 +26,7 @@ export const PAGE_BYTES = 1 << 20
 export const READS_PER_CALL_MAX = 32
 /** Each watch takes memory on a node. A node with 1 GiB has room for one user with this many. */
 export const WATCHES_PER_CLIENT_MAX = 16_384
-/** A watch in a spread keyspace has one span in each of the 16 buckets. */
+/** A watch in a hashed keyspace has one span in each of the 16 buckets. */
 const SPANS_PER_WATCH_MAX = 16
 
 const version = schema.count

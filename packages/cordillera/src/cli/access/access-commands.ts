@@ -49,7 +49,7 @@ export function addRoleCommands(add: AddCommand): void {
 
 function withKeys(command: Command): Command {
   return command
-    .option('--keyspace <name>', 'keyspace, both plain and spread ("default")')
+    .option('--keyspace <name>', 'keyspace, both plain and hashed ("default")')
     .option('--prefix <key>', 'only keys with this prefix')
     .addOption(new Option('--encoding <name>', 'encoding of the prefix').choices(['hex', 'base64url']))
 }

@@ -77,14 +77,14 @@ export async function kvScan(context: CommandContext): Promise<void> {
 /** Without `--encoding`, each entry of the result is either text or names its encoding. */
 async function scanPage(context: CommandContext): Promise<ScanAnswer> {
   const { client, flags } = context
-  const { keyspace, spread, limit, reverse } = flags
+  const { keyspace, hashed, limit, reverse } = flags
   const { keys, encoding } = keysForApi([flags.prefix, flags.start, flags.end], flags.encoding)
   const [prefix, start, end] = keys
   const cursor = flags.cursor?.toString().replace(BINARY_CURSOR, '')
   // commander defaults `values` to true. Sending that would contradict the options in a cursor.
   const values = flags.values === false ? false : undefined
   const wholeParts = wholePartsOf(context)
-  const query = queryOf({ keyspace, spread, prefix, wholeParts, start, end, limit, reverse, values, cursor, encoding })
+  const query = queryOf({ keyspace, hashed, prefix, wholeParts, start, end, limit, reverse, values, cursor, encoding })
   const page = await client.json<ScanAnswer>(`/v1/kv${query}`)
   if (encoding === flags.encoding && cursor === flags.cursor) return page
   const entries = page.entries.map((entry) => ({ ...entry, encoding: 'base64url' as const }))
@@ -93,13 +93,13 @@ async function scanPage(context: CommandContext): Promise<ScanAnswer> {
 
 export async function kvClear(context: CommandContext): Promise<void> {
   const { client, print, flags } = context
-  const { keyspace, spread, all } = flags
+  const { keyspace, hashed, all } = flags
   const { keys, encoding } = keysForApi([flags.prefix], flags.encoding)
   const [prefix] = keys
   if (all === true ? prefix !== undefined : !prefix) {
     throw invalidConfig('give either a --prefix that is not empty, or --all to delete every key of the keyspace')
   }
-  const target = `/v1/kv${queryOf({ keyspace, spread, prefix, wholeParts: wholePartsOf(context), all, encoding })}`
+  const target = `/v1/kv${queryOf({ keyspace, hashed, prefix, wholeParts: wholePartsOf(context), all, encoding })}`
   const value = await withRemedy('some keys may be left; run the command again', () =>
     client.json<{ deleted: number }>(target, { method: 'DELETE' }),
   )
@@ -108,7 +108,7 @@ export async function kvClear(context: CommandContext): Promise<void> {
 
 export async function kvKeyspaces({ client, print }: CommandContext): Promise<void> {
   const value = await client.json<Keyspaces>('/v1/keyspaces')
-  const rows = value.keyspaces.map(({ name, spread }) => [name, spread ? 'spread' : 'plain'])
+  const rows = value.keyspaces.map(({ name, hashed }) => [name, hashed ? 'hashed' : 'plain'])
   print(value, formatTable(['KEYSPACE', 'KIND'], rows))
 }
 

@@ -36,7 +36,7 @@ export async function kvWatch(context: CommandContext): Promise<void> {
 }
 
 async function follow({ isJson, io, flags }: CommandContext, failover: Failover): Promise<never> {
-  const { keyspace, spread, initial, values } = flags
+  const { keyspace, hashed, initial, values } = flags
   const { keys, encoding } = keysForApi([flags.key, flags.prefix, flags.start, flags.end], flags.encoding)
   const [key, prefix, start, end] = keys
   const wholeParts = wholePartsOf({ flags, io })
@@ -69,7 +69,7 @@ async function follow({ isJson, io, flags }: CommandContext, failover: Failover)
         } else failure = problemError(line.error.status, Buffer.from(JSON.stringify(line.error)))
       }
     }
-    const query = queryOf({ keyspace, spread, key, prefix, wholeParts, start, end, since, initial, values, encoding })
+    const query = queryOf({ keyspace, hashed, key, prefix, wholeParts, start, end, since, initial, values, encoding })
     await failover.client.request(`/v1/watch${query}`, { consume, silenceMs: SILENCE_MS }).catch((error) => {
       failure = error
     })

@@ -35,10 +35,10 @@ export async function compact(context: CommandContext): Promise<void> {
 
 async function compactNode({ client, flags }: CommandContext, { nodeId, state }: NodeInfo): Promise<void> {
   if (state === 'down') throw new CordilleraError('UNAVAILABLE', { detail: 'it does not answer' })
-  const { keyspace, spread } = flags
+  const { keyspace, hashed } = flags
   let cursor: string | undefined
   do {
-    const target: string = `/v1/admin/nodes/${nodeId}/compact${queryOf({ keyspace, spread, cursor })}`
+    const target: string = `/v1/admin/nodes/${nodeId}/compact${queryOf({ keyspace, hashed, cursor })}`
     cursor = (await client.json<{ cursor?: string }>(target, { method: 'POST' })).cursor
   } while (cursor !== undefined)
 }

@@ -10,11 +10,11 @@ import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'
 
 /** A table without `--limit` includes all pages. JSON output is always a single page. */
 export async function rangeList({ client, isJson, print, io, flags }: CommandContext): Promise<void> {
-  const { node, keyspace, spread, limit, cursor } = flags
+  const { node, keyspace, hashed, limit, cursor } = flags
   const { keys, encoding } = keysForApi([flags.key], flags.encoding)
   const [key] = keys
   const list = (at: string | boolean | undefined) =>
-    client.json<RangesPage>(`/v1/admin/ranges${queryOf({ key, encoding, node, keyspace, spread, limit, cursor: at })}`)
+    client.json<RangesPage>(`/v1/admin/ranges${queryOf({ key, encoding, node, keyspace, hashed, limit, cursor: at })}`)
   let page = await list(cursor)
   if (isJson) return print(page, '')
   const ranges = [...page.ranges]
@@ -40,20 +40,20 @@ export function rangeHot(context: CommandContext): Promise<void> {
 const RANGE_HEADINGS = 'RANGE KEYSPACE START END EPOCH LEADER TERM BYTES READS/S WRITES/S NODES LAG'.split(' ')
 
 function rangeCells(range: RangeInfo): Cell[] {
-  const { rangeId, keyspace, spread, start, encoding, leader, term } = range
+  const { rangeId, keyspace, hashed, start, encoding, leader, term } = range
   const { bytes, readsPerSec, writesPerSec, replicas } = range
   const nodes = replicas.map((replica) => replica.nodeId).join(' ')
   const lags = replicas.map((replica) => replica.lag ?? '?').join(' ')
-  const name = `${keyspace}${spread ? ' (spread)' : ''}${range.mixed ? ' and others' : ''}`
+  const name = `${keyspace}${hashed ? ' (hashed)' : ''}${range.mixed ? ' and others' : ''}`
   const span = [name, showApiKey(start, encoding), endOf(range)]
   return [rangeId, ...span, epochOf(range), leader, term, bytes, readsPerSec, writesPerSec, nodes, lags]
 }
 
-function endOf({ end, endKey, endKeyspace, endSpread, encoding }: RangeInfo): string {
+function endOf({ end, endKey, endKeyspace, endHashed, encoding }: RangeInfo): string {
   if (end !== null) return showApiKey(end, encoding)
   if (endKey === undefined) return '∞'
   if (endKey === '') return '(end of keyspace)'
-  return `${showApiKey(endKey, encoding)} in ${endKeyspace}${endSpread ? ' (spread)' : ''}`
+  return `${showApiKey(endKey, encoding)} in ${endKeyspace}${endHashed ? ' (hashed)' : ''}`
 }
 
 function epochOf({ epoch }: RangeInfo): string {
@@ -65,7 +65,7 @@ export function rangeShow(context: CommandContext): Promise<void> {
 }
 
 function formatRange(range: RangeInfo): string {
-  const { rangeId, replicas, endKey, endKeyspace, endSpread, encoding, ...fields } = range
+  const { rangeId, replicas, endKey, endKeyspace, endHashed, encoding, ...fields } = range
   const bounds = { start: showApiKey(range.start, encoding), end: endOf(range) }
   const summary = formatFields(['RANGE', rangeId], { ...fields, ...bounds, epoch: epochOf(range) })
   const rows = replicas.map(({ replicaId, nodeId, type, commitIndex, appliedIndex, lag }): Cell[] => {
@@ -82,10 +82,10 @@ export function rangeExplain(context: CommandContext): Promise<void> {
 }
 
 export function rangeSplit(context: CommandContext): Promise<void> {
-  const { keyspace, spread } = context.flags
+  const { keyspace, hashed } = context.flags
   const { keys, encoding } = keysForApi([context.flags.key], context.flags.encoding)
   const [key] = keys
-  const target = `${rangePath(context)}/split${queryOf({ encoding, keyspace, spread })}`
+  const target = `${rangePath(context)}/split${queryOf({ encoding, keyspace, hashed })}`
   const body = { key, version: expectedVersion(context) }
   return runOperator(context, { target, body, isRepeatable: key !== undefined || body.version !== undefined })
 }
@@ -93,10 +93,10 @@ export function rangeSplit(context: CommandContext): Promise<void> {
 /** The driver gives a scatter up unless it is asked for again. */
 export async function rangeScatter(context: CommandContext): Promise<void> {
   const { client, print, args, flags } = context
-  const { keyspace, spread } = flags
+  const { keyspace, hashed } = flags
   const { keys: given, encoding } = keysForApi([flags.prefix, ...args], flags.encoding)
   const [prefix, ...keys] = given
-  const target = `/v1/admin/ranges/scatter${queryOf({ encoding, keyspace, spread })}`
+  const target = `/v1/admin/ranges/scatter${queryOf({ encoding, keyspace, hashed })}`
   const request = { method: 'POST', ...jsonBody({ prefix, ...(keys.length > 0 && { keys }) }) }
   const { note } = progressBar(context)
   while (!(await client.json<{ done: boolean }>(target, request)).done)

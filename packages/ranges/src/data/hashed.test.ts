@@ -4,8 +4,8 @@ import murmurhash from 'murmurhash'
 import { describe, expect, it } from 'vitest'
 import { spanContains } from '../descriptors/descriptor.js'
 import { KEY_BYTES_MAX, KEYSPACE_NAME_BYTES_MAX, PREFIXED_KEY_BYTES_MAX } from '../limits.js'
+import { BUCKET_BYTES, bucketOf, bucketPrefixes, HASHED_BUCKETS, hashedKey, isHashedBound } from './hashed.js'
 import { keyspacePrefix, keyspaceSpan, splitKeyspace } from './keyspace.js'
-import { BUCKET_BYTES, bucketOf, bucketPrefixes, isSpreadBound, SPREAD_BUCKETS, spreadKey } from './spread.js'
 
 /** A byte-wise port of MurmurHash3_x86_32 from smhasher's MurmurHash3.cpp. */
 function murmurHash3(bytes: Uint8Array, seed: number): number {
@@ -29,7 +29,7 @@ function murmurHash3(bytes: Uint8Array, seed: number): number {
   return (h ^ (h >>> 16)) >>> 0
 }
 
-describe('the hash of spread keyspaces', () => {
+describe('the hash of hashed keyspaces', () => {
   it.each([
     ['', 0, 0],
     ['', 1, 0x514e28b7],
@@ -77,25 +77,25 @@ describe('a bucket', () => {
       const bucket = bucketOf(keyOf(i))
       counts.set(bucket, (counts.get(bucket) ?? 0) + 1)
     }
-    expect(counts.size).toBe(SPREAD_BUCKETS)
+    expect(counts.size).toBe(HASHED_BUCKETS)
     // The mean is 1,000. Allow five standard deviations of 31.
     for (const count of counts.values()) expect(Math.abs(count - 1_000)).toBeLessThan(155)
   })
 })
 
-describe('a spread keyspace', () => {
+describe('a hashed keyspace', () => {
   it('prefixes a key with its bucket, inside its own span', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 12 }).map(keyFromBytes), (key) => {
-        const stored = spreadKey(keyspacePrefix('orders', true), key)
+        const stored = hashedKey(keyspacePrefix('orders', true), key)
         const bucket = bucketPrefixes('orders').filter((prefix) => stored.startsWith(prefix))
         expect(bucket).toHaveLength(1)
         expect(stored.slice(bucket[0]!.length)).toBe(key)
         expect(spanContains(keyspaceSpan('orders', true), stored)).toBe(true)
         const rest = splitKeyspace(stored)
-        expect(rest).toMatchObject({ keyspace: 'orders', spread: true })
+        expect(rest).toMatchObject({ keyspace: 'orders', hashed: true })
         expect(rest?.key.slice(BUCKET_BYTES)).toBe(key)
-        expect(isSpreadBound(rest!.key)).toBe(true)
+        expect(isHashedBound(rest!.key)).toBe(true)
       }),
     )
   })
@@ -107,12 +107,12 @@ describe('a spread keyspace', () => {
   })
 
   it('has room for the largest key under the longest name', () => {
-    const stored = spreadKey(keyspacePrefix('k'.repeat(KEYSPACE_NAME_BYTES_MAX), true), 'x'.repeat(KEY_BYTES_MAX))
+    const stored = hashedKey(keyspacePrefix('k'.repeat(KEYSPACE_NAME_BYTES_MAX), true), 'x'.repeat(KEY_BYTES_MAX))
     expect(stored).toHaveLength(PREFIXED_KEY_BYTES_MAX)
   })
 
   it('allows boundaries at the start of a bucket or inside one', () => {
-    for (const bound of ['', '0', 'f', 'forder-1', '9\x00', 'a\xff']) expect(isSpreadBound(bound)).toBe(true)
-    for (const bound of ['g', 'F', '\x00', 'order', '\xff', '\n0']) expect(isSpreadBound(bound)).toBe(false)
+    for (const bound of ['', '0', 'f', 'forder-1', '9\x00', 'a\xff']) expect(isHashedBound(bound)).toBe(true)
+    for (const bound of ['g', 'F', '\x00', 'order', '\xff', '\n0']) expect(isHashedBound(bound)).toBe(false)
   })
 })

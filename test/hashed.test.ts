@@ -4,12 +4,12 @@ import { startCluster } from './support/scratch.js'
 interface Range {
   readonly rangeId: number
   readonly keyspace: string
-  readonly spread?: boolean
+  readonly hashed?: boolean
   readonly start: string
   readonly end: string | null
 }
 
-const SPREAD = 'keyspace=events&spread=true'
+const HASHED = 'keyspace=events&hashed=true'
 const keyOf = (i: number): string => `2026-01-01T${String(i).padStart(6, '0')}`
 
 async function json<T>(url: string, init?: RequestInit): Promise<T> {
@@ -20,7 +20,7 @@ async function json<T>(url: string, init?: RequestInit): Promise<T> {
 }
 
 async function write(url: string, key: string): Promise<void> {
-  const answer = await fetch(`${url}/v1/kv/${encodeURIComponent(key)}?${SPREAD}`, { method: 'PUT', body: `v ${key}` })
+  const answer = await fetch(`${url}/v1/kv/${encodeURIComponent(key)}?${HASHED}`, { method: 'PUT', body: `v ${key}` })
   expect(answer.status).toBe(204)
 }
 
@@ -39,36 +39,36 @@ async function scan(url: string, query: string, onPage = async () => {}): Promis
 }
 
 async function split(url: string, key: string): Promise<void> {
-  const { ranges } = await json<{ ranges: Range[] }>(`${url}/v1/admin/ranges?${SPREAD}`)
-  const holder = ranges.filter(({ spread, start }) => spread !== true || start <= key).at(-1)!
-  const target = `${url}/v1/admin/ranges/${holder.rangeId}/split?wait=true&timeoutMs=30000&${SPREAD}`
+  const { ranges } = await json<{ ranges: Range[] }>(`${url}/v1/admin/ranges?${HASHED}`)
+  const holder = ranges.filter(({ hashed, start }) => hashed !== true || start <= key).at(-1)!
+  const target = `${url}/v1/admin/ranges/${holder.rangeId}/split?wait=true&timeoutMs=30000&${HASHED}`
   const { operator } = await json<{ operator: object }>(target, { method: 'POST', body: JSON.stringify({ key }) })
   expect(operator).toMatchObject({ state: 'done' })
 }
 
-test('a spread keyspace splits between buckets and still scans in key order', async () => {
+test('a hashed keyspace splits between buckets and still scans in key order', async () => {
   const cluster = await startCluster()
   const urls = cluster.nodes.map(({ url }) => url)
   const keys = Array.from({ length: 600 }, (_, i) => keyOf(i))
   await Promise.all(keys.slice(0, 300).map((key, i) => write(urls[i % 3]!, key)))
   for (const bucket of ['8', '4', 'c']) await split(urls[1]!, bucket)
-  const { ranges } = await json<{ ranges: Range[] }>(`${urls[2]}/v1/admin/ranges?${SPREAD}`)
-  expect(ranges.slice(1).map(({ keyspace, spread, start }) => [keyspace, spread, start])).toEqual([
+  const { ranges } = await json<{ ranges: Range[] }>(`${urls[2]}/v1/admin/ranges?${HASHED}`)
+  expect(ranges.slice(1).map(({ keyspace, hashed, start }) => [keyspace, hashed, start])).toEqual([
     ['events', true, '4'],
     ['events', true, '8'],
     ['events', true, 'c'],
   ])
   await Promise.all(keys.slice(300).map((key, i) => write(urls[i % 3]!, key)))
-  const buckets = await json<{ ranges: Range[] }>(`${urls[0]}/v1/admin/ranges?${SPREAD}&key=${keyOf(0)}`)
+  const buckets = await json<{ ranges: Range[] }>(`${urls[0]}/v1/admin/ranges?${HASHED}&key=${keyOf(0)}`)
   expect(buckets.ranges).toHaveLength(1)
 
-  for (const url of urls) expect(await scan(url, `${SPREAD}&limit=1000`)).toEqual(keys)
-  expect(await scan(urls[0]!, `${SPREAD}&limit=37&reverse=true`)).toEqual(keys.toReversed())
-  expect(await scan(urls[1]!, `${SPREAD}&start=${keyOf(100)}&end=${keyOf(203)}&limit=50`)).toEqual(keys.slice(100, 203))
-  expect(await scan(urls[2]!, `${SPREAD}&prefix=${keyOf(0).slice(0, -2)}`)).toEqual(keys.slice(0, 100))
+  for (const url of urls) expect(await scan(url, `${HASHED}&limit=1000`)).toEqual(keys)
+  expect(await scan(urls[0]!, `${HASHED}&limit=37&reverse=true`)).toEqual(keys.toReversed())
+  expect(await scan(urls[1]!, `${HASHED}&start=${keyOf(100)}&end=${keyOf(203)}&limit=50`)).toEqual(keys.slice(100, 203))
+  expect(await scan(urls[2]!, `${HASHED}&prefix=${keyOf(0).slice(0, -2)}`)).toEqual(keys.slice(0, 100))
   // Later pages do not include keys that were written after the first page.
   let late = 600
-  expect(await scan(urls[0]!, `${SPREAD}&limit=100`, () => write(urls[1]!, keyOf(late++)))).toEqual(keys)
+  expect(await scan(urls[0]!, `${HASHED}&limit=100`, () => write(urls[1]!, keyOf(late++)))).toEqual(keys)
   expect(late).toBeGreaterThan(604)
   expect(await scan(urls[1]!, 'keyspace=events')).toEqual([])
 })

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { ScanAnswer } from '@cordillera/api'
-import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
+import { hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { range } from '../testing/fake-node.js'
 import { type Served, serveFake } from '../testing/http-client.js'
@@ -16,41 +16,41 @@ beforeEach(() => {
   served.node.placement.requests.length = 0
 })
 
-const SPREAD = 'keyspace=orders&spread=true'
-const stored = (key: string) => spreadKey(keyspacePrefix('orders', true), key)
+const HASHED = 'keyspace=orders&hashed=true'
+const stored = (key: string) => hashedKey(keyspacePrefix('orders', true), key)
 const send = (method: string, path: string, body?: string, headers: Record<string, string> = {}) =>
   served.send({ method, path, headers, ...(body !== undefined && { body }) })
 const scan = async (query: string) => (await served.get(`/v1/kv?${query}`)).json<ScanAnswer>()
 const keysOf = (answer: ScanAnswer) => answer.entries.map(({ key }) => key)
 
-describe('a key of a spread keyspace', () => {
+describe('a key of a hashed keyspace', () => {
   it('is stored under its bucket, apart from the plain keyspace', async () => {
-    const written = await send('PUT', `/v1/kv/a?${SPREAD}`, 'v')
+    const written = await send('PUT', `/v1/kv/a?${HASHED}`, 'v')
     expect([...served.node.data.keys()]).toEqual([stored('a')])
-    const read = await served.get(`/v1/kv/a?${SPREAD}`)
+    const read = await served.get(`/v1/kv/a?${HASHED}`)
     expect([read.text, read.headers.etag]).toEqual(['v', written.headers.etag])
     for (const query of [
       'keyspace=orders',
-      'keyspace=orders&spread=false',
+      'keyspace=orders&hashed=false',
       'keyspace=default',
-      'keyspace=other&spread=true',
+      'keyspace=other&hashed=true',
     ])
       expect((await served.get(`/v1/kv/a?${query}`)).json()).toMatchObject({ code: 'KEY_NOT_FOUND' })
-    expect((await send('DELETE', `/v1/kv/a?${SPREAD}`)).status).toBe(204)
+    expect((await send('DELETE', `/v1/kv/a?${HASHED}`)).status).toBe(204)
     expect(served.node.data.size).toBe(0)
   })
 
   it('is the same in every encoding, even if it is not UTF-8', async () => {
-    await send('PUT', `/v1/kv/%C3%A9?${SPREAD}`, '1')
-    expect((await served.get(`/v1/kv/c3a9?encoding=hex&${SPREAD}`)).text).toBe('1')
+    await send('PUT', `/v1/kv/%C3%A9?${HASHED}`, '1')
+    expect((await served.get(`/v1/kv/c3a9?encoding=hex&${HASHED}`)).text).toBe('1')
     // Half a surrogate pair, as bytes.
-    await send('PUT', `/v1/kv/eda080?encoding=hex&${SPREAD}`, '2')
-    expect((await served.get(`/v1/kv/7aCA?encoding=base64url&${SPREAD}`)).text).toBe('2')
-    expect(keysOf(await scan(`${SPREAD}&encoding=hex`))).toEqual(['c3a9', 'eda080'])
+    await send('PUT', `/v1/kv/eda080?encoding=hex&${HASHED}`, '2')
+    expect((await served.get(`/v1/kv/7aCA?encoding=base64url&${HASHED}`)).text).toBe('2')
+    expect(keysOf(await scan(`${HASHED}&encoding=hex`))).toEqual(['c3a9', 'eda080'])
   })
 
   it('supports conditions and idempotency keys', async () => {
-    const path = `/v1/kv/a?${SPREAD}`
+    const path = `/v1/kv/a?${HASHED}`
     const once = { 'idempotency-key': 'k1' }
     const first = await send('PUT', path, 'v', { ...once, 'if-none-match': '*' })
     expect(first.status).toBe(204)
@@ -64,7 +64,7 @@ describe('a key of a spread keyspace', () => {
   })
 
   it('has the usual size limit', async () => {
-    const query = `keyspace=${'k'.repeat(64)}&spread=true`
+    const query = `keyspace=${'k'.repeat(64)}&hashed=true`
     expect((await send('PUT', `/v1/kv/${'x'.repeat(4096)}?${query}`, 'v')).status).toBe(204)
     expect(keysOf(await scan(query))).toEqual(['x'.repeat(4096)])
     const answer = await send('PUT', `/v1/kv/${'x'.repeat(4097)}?${query}`, 'v')
@@ -72,7 +72,7 @@ describe('a key of a spread keyspace', () => {
     expect(answer.json().detail).toContain('at most 4096 bytes, not 4097')
   })
 
-  it.each(['spread=true', 'keyspace=orders&spread=yes', 'keyspace=orders&spread=', 'keyspace=a/b&spread=true'])(
+  it.each(['hashed=true', 'keyspace=orders&hashed=yes', 'keyspace=orders&hashed=', 'keyspace=a/b&hashed=true'])(
     'cannot be addressed with %s',
     async (query) => {
       for (const [method, path] of [
@@ -90,7 +90,7 @@ describe('a key of a spread keyspace', () => {
   )
 })
 
-describe('a scan of a spread keyspace', () => {
+describe('a scan of a hashed keyspace', () => {
   const KEYS = Array.from({ length: 40 }, (_, i) => `order-${String(i).padStart(3, '0')}`)
   beforeEach(() => {
     for (const key of KEYS) served.node.data.set(stored(key), { version: 7, value: Buffer.from(`v-${key}`) })
@@ -98,25 +98,25 @@ describe('a scan of a spread keyspace', () => {
   })
 
   it('returns keys in order, in both directions, with prefixes and bounds', async () => {
-    expect(keysOf(await scan(SPREAD))).toEqual(KEYS)
-    expect(keysOf(await scan(`${SPREAD}&reverse=true&limit=3`))).toEqual(KEYS.slice(-3).reverse())
-    expect(keysOf(await scan(`${SPREAD}&prefix=order-01`))).toEqual(KEYS.slice(10, 20))
-    expect(keysOf(await scan(`${SPREAD}&start=order-005&end=order-008`))).toEqual(KEYS.slice(5, 8))
-    expect((await scan(`${SPREAD}&limit=1&values=false`)).entries).toEqual([{ key: KEYS[0], version: 7 }])
+    expect(keysOf(await scan(HASHED))).toEqual(KEYS)
+    expect(keysOf(await scan(`${HASHED}&reverse=true&limit=3`))).toEqual(KEYS.slice(-3).reverse())
+    expect(keysOf(await scan(`${HASHED}&prefix=order-01`))).toEqual(KEYS.slice(10, 20))
+    expect(keysOf(await scan(`${HASHED}&start=order-005&end=order-008`))).toEqual(KEYS.slice(5, 8))
+    expect((await scan(`${HASHED}&limit=1&values=false`)).entries).toEqual([{ key: KEYS[0], version: 7 }])
     expect(keysOf(await scan('keyspace=orders'))).toEqual(['plain'])
   })
 
   it('continues from a cursor at the same snapshot', async () => {
-    const first = await scan(`${SPREAD}&limit=25`)
-    await send('PUT', `/v1/kv/order-0250?${SPREAD}`, 'later')
+    const first = await scan(`${HASHED}&limit=25`)
+    await send('PUT', `/v1/kv/order-0250?${HASHED}`, 'later')
     expect(keysOf(await scan(`cursor=${first.cursor}`))).toEqual(KEYS.slice(25))
-    const both = await served.get(`/v1/kv?cursor=${first.cursor}&spread=true`)
+    const both = await served.get(`/v1/kv?cursor=${first.cursor}&hashed=true`)
     expect(both.json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
   })
 
   it('streams all entries as NDJSON', async () => {
     const headers = { accept: 'application/x-ndjson' }
-    const { text } = await served.send({ path: `/v1/kv?${SPREAD}&limit=7`, headers })
+    const { text } = await served.send({ path: `/v1/kv?${HASHED}&limit=7`, headers })
     expect(
       text
         .trimEnd()
@@ -126,29 +126,29 @@ describe('a scan of a spread keyspace', () => {
   })
 })
 
-describe('ranges of a spread keyspace', () => {
+describe('ranges of a hashed keyspace', () => {
   const split = (rangeId: number, key: string, query = '') =>
     send('POST', `/v1/admin/ranges/${rangeId}/split${query}`, JSON.stringify({ key }))
   const keysAsked = () => served.node.placement.requests.map((request) => 'key' in request && request.key)
   beforeEach(() => {
-    const spread = { spread: true }
+    const hashed = { hashed: true }
     served.node.rangeList = [
       range(2, 'default', '', '8'),
-      { ...range(4, 'orders', '', '8'), ...spread },
-      { ...range(5, 'orders', '8', null), ...spread },
+      { ...range(4, 'orders', '', '8'), ...hashed },
+      { ...range(5, 'orders', '8', null), ...hashed },
     ]
   })
 
   it('can be filtered by keyspace, and by a key without its bucket', async () => {
-    await served.get(`/v1/admin/ranges?${SPREAD}`)
-    await served.get(`/v1/admin/ranges?${SPREAD}&key=a`)
+    await served.get(`/v1/admin/ranges?${HASHED}`)
+    await served.get(`/v1/admin/ranges?${HASHED}&key=a`)
     const span = { start: 'orders\x01', end: 'orders\x02' }
     expect(served.node.filters).toEqual([{ span }, { key: stored('a'), span }])
   })
 
-  it('are marked as spread, and their bounds include the bucket', async () => {
+  it('are marked as hashed, and their bounds include the bucket', async () => {
     const { ranges } = (await served.get('/v1/admin/ranges')).json<{ ranges: Record<string, unknown>[] }>()
-    expect(ranges.map(({ keyspace, spread, start, end }) => [keyspace, spread, start, end])).toEqual([
+    expect(ranges.map(({ keyspace, hashed, start, end }) => [keyspace, hashed, start, end])).toEqual([
       ['default', undefined, '', '8'],
       ['orders', true, '', '8'],
       ['orders', true, '8', null],
@@ -160,7 +160,7 @@ describe('ranges of a spread keyspace', () => {
     await split(5, 'forder-7')
     await split(5, '66ff', '?encoding=hex')
     await split(5, `f${'x'.repeat(4096)}`)
-    await split(5, 'c', `?${SPREAD}`)
+    await split(5, 'c', `?${HASHED}`)
     expect(keysAsked()).toEqual([
       'orders\x013',
       'orders\x01forder-7',
@@ -177,8 +177,8 @@ describe('ranges of a spread keyspace', () => {
       expect(answer.detail).toContain('split at a bucket')
     }
     expect((await split(5, `f${'x'.repeat(4097)}`)).json()).toMatchObject({ status: 413, code: 'KEY_TOO_LARGE' })
-    expect((await split(5, 'f', '?spread=true')).json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
-    const useless = await send('POST', `/v1/admin/ranges/5/split?${SPREAD}`)
+    expect((await split(5, 'f', '?hashed=true')).json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
+    const useless = await send('POST', `/v1/admin/ranges/5/split?${HASHED}`)
     expect(useless.json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
     expect(keysAsked()).toEqual([])
   })

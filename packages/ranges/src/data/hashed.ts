@@ -3,29 +3,29 @@ import murmurhash from 'murmurhash'
 import { keyspacePrefix } from './keyspace.js'
 
 /**
- * A spread (hash-partitioned) keyspace prefixes each key with a bucket, one hex digit, so that
+ * A hashed keyspace prefixes each key with a bucket, one hex digit, so that
  * ascending keys do not all go to the last range. Scans merge the buckets. The hash and the number
  * of buckets must never change, or stored keys could no longer be found.
  */
-export const SPREAD_BUCKETS = 16
+export const HASHED_BUCKETS = 16
 
 export const BUCKET_BYTES = 1
 
 export function bucketOf(key: Key): Key {
-  return (murmurhash.v3(keyToBytes(key), 0) % SPREAD_BUCKETS).toString(SPREAD_BUCKETS)
+  return (murmurhash.v3(keyToBytes(key), 0) % HASHED_BUCKETS).toString(HASHED_BUCKETS)
 }
 
-/** The stored form of a user's key in the spread keyspace with this prefix. */
-export function spreadKey(prefix: Key, key: Key): Key {
+/** The stored form of a user's key in the hashed keyspace with this prefix. */
+export function hashedKey(prefix: Key, key: Key): Key {
   return prefix + bucketOf(key) + key
 }
 
-/** A range boundary in a spread keyspace is empty or begins with a bucket. */
-export function isSpreadBound(bound: Key): boolean {
+/** A range boundary in a hashed keyspace is empty or begins with a bucket. */
+export function isHashedBound(bound: Key): boolean {
   return bound === '' || /^[0-9a-f]/.test(bound)
 }
 
 export function bucketPrefixes(name: string): Key[] {
   const prefix = keyspacePrefix(name, true)
-  return Array.from({ length: SPREAD_BUCKETS }, (_, bucket) => prefix + bucket.toString(SPREAD_BUCKETS))
+  return Array.from({ length: HASHED_BUCKETS }, (_, bucket) => prefix + bucket.toString(HASHED_BUCKETS))
 }
