@@ -57,6 +57,13 @@ export function KeysPage() {
       </>
     )
   }
+  if (params.has('spread')) {
+    return (
+      <Empty icon={SearchX} title="This address has an unknown parameter">
+        Replace <code>spread</code> with <code>hashed</code>.
+      </Empty>
+    )
+  }
   const granted = me.grants.map(({ keyspace }) => ({ name: keyspace, hashed: false }))
   const known = [...(data?.keyspaces ?? []), ...granted]
   const name = params.get('keyspace')

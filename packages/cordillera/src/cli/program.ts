@@ -158,6 +158,9 @@ function usageError(error: CommanderError, [first = '']: readonly string[]): Cor
   if (['get', 'put', 'del', 'scan', 'watch'].includes(first)) {
     return invalidConfig(`unknown command '${first}' (Did you mean kv ${first}?)`)
   }
+  if (error.message.includes("unknown option '--spread'")) {
+    return invalidConfig("unknown option '--spread' (Did you mean --hashed?)")
+  }
   const detail = error.code === 'commander.help' ? 'a command is missing; see --help' : error.message
   return invalidConfig(detail.replace(/^error: /, ''))
 }

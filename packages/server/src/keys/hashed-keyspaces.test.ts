@@ -183,3 +183,20 @@ describe('ranges of a hashed keyspace', () => {
     expect(keysAsked()).toEqual([])
   })
 })
+
+it.each([
+  ['GET', '/v1/kv/a'],
+  ['PUT', '/v1/kv/a'],
+  ['GET', '/v1/kv'],
+  ['DELETE', '/v1/kv'],
+  ['POST', '/v1/batch'],
+  ['POST', '/v1/get-many'],
+  ['GET', '/v1/watch'],
+  ['GET', '/v1/admin/ranges'],
+  ['POST', '/v1/admin/ranges/2/split'],
+  ['POST', '/v1/admin/ranges/scatter'],
+  ['POST', '/v1/admin/nodes/1/compact'],
+])('%s %s refuses another word for hashed, instead of using the plain keyspace', async (method, path) => {
+  const answer = await send(method, `${path}?keyspace=orders&spread=true`)
+  expect(answer.json().detail).toMatch(/unknown parameter "spread"; use .*hashed/)
+})
