@@ -10,6 +10,7 @@ export function doctorRoute({ entrance, clock }: ServerDeps): ApiRoute {
     path: '/v1/admin/doctor',
     audience: 'viewer',
     operationId: 'diagnose',
+    unstable: true,
     tag: 'cluster',
     summary: 'Say what is wrong and what to do next',
     description: 'Answers within about three seconds, even without a majority or before the node has joined.',

@@ -14,6 +14,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       path: '/v1/admin/overview',
       audience: 'viewer',
       operationId: 'getOverview',
+      unstable: true,
       tag: 'cluster',
       summary: 'Show the health, all nodes and all ranges at once',
       description:
@@ -26,6 +27,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       path: '/v1/admin/heat',
       audience: 'viewer',
       operationId: 'getHeat',
+      unstable: true,
       tag: 'ranges',
       summary: 'Show the load on the keys in the last hour',
       description:
@@ -38,6 +40,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       path: '/v1/admin/traffic',
       audience: 'viewer',
       operationId: 'getTraffic',
+      unstable: true,
       tag: 'cluster',
       summary: 'Show the rate, latency and errors of the last five minutes',
       description:

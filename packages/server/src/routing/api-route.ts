@@ -19,6 +19,8 @@ export interface ApiRoute<Query extends TObject = TObject, Body extends TObject 
   /** In OpenAPI syntax. It can have one numeric parameter, which {@link idOf} returns. */
   readonly path: string
   readonly operationId: string
+  /** Any release may change or remove the route, because it only serves the console or diagnosis. */
+  readonly unstable?: true
   readonly tag: 'keys' | 'locks' | 'cluster' | 'nodes' | 'ranges' | 'operators' | 'settings' | 'access' | 'health'
   /** The allowed callers, if clients must log in. Access to keys also needs a grant. */
   readonly audience: Audience

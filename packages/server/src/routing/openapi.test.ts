@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs'
 import { ClusterSettingsSchema } from '@cordillera/api'
 import { errorKinds, silentLogger } from '@cordillera/base'
 import { Validator } from '@seriousme/openapi-schema-validator'
@@ -10,6 +11,8 @@ import { addApiRoutes } from './app.js'
 
 interface Operation {
   readonly operationId: string
+  readonly description?: string
+  readonly 'x-unstable'?: true
   readonly parameters?: readonly { name: string; in: string }[]
   readonly requestBody?: {
     content: Record<string, { schema: { properties: object }; examples?: Record<string, { value: object }> }>
@@ -61,6 +64,14 @@ describe('the OpenAPI document', () => {
     expect(documented.toSorted()).toEqual(registered.toSorted())
     metrics.close()
     await app.close()
+  })
+
+  it('marks the same routes as unstable as the reference does', () => {
+    const reference = readFileSync(new URL('../../../cordillera/docs/reference.md', import.meta.url), 'utf8')
+    const listed = reference.match(/(?<=^\| `)[A-Z]+ \/v1[^`]+/gm)
+    const unstable = operations().filter(({ operation }) => operation['x-unstable'])
+    expect(unstable.map(({ method, path }) => `${method.toUpperCase()} ${path}`).sort()).toEqual(listed?.sort())
+    expect(operations().filter(({ operation }) => operation.description?.startsWith('**Unstable'))).toEqual(unstable)
   })
 
   it('lists the allowed methods of every path', async () => {

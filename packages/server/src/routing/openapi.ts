@@ -18,7 +18,7 @@ export function openApiDocument(routes: readonly ApiRoute[]): object {
       version: '1',
       summary: 'A sharded, replicated key-value storage engine',
       description:
-        'Any node answers any request. Errors are `application/problem+json` with a `code`. Every GET route also supports HEAD. The `Host` header must be an IP address, a name without a dot, or a name given with `--http-host`. Requests from web pages of other sites are refused.',
+        'Any node answers any request. Errors are `application/problem+json` with a `code`. Every GET route also supports HEAD. The `Host` header must be an IP address, a name without a dot, or a name given with `--http-host`. Requests from web pages of other sites are refused. Later releases stay compatible with every route that is not marked `x-unstable`, although the series of `/metrics` may change.',
       license: { name: 'MIT', identifier: 'MIT' },
     },
     servers: [{ url: '/', description: 'The node that this document came from.' }],
@@ -51,14 +51,17 @@ const COMPONENTS: Readonly<Record<string, TSchema>> = {
 
 const COMMON_ERRORS = ['BAD_REQUEST', 'INTERNAL', 'OVERLOADED', 'UNAVAILABLE'] as const satisfies readonly ErrorCode[]
 
+const UNSTABLE_NOTE = '**Unstable:** any release may change or remove this route.'
+
 function operationOf(route: ApiRoute): object {
-  const { operationId, tag, audience, summary, description, body, rawBody, refusals = [] } = route
+  const { operationId, unstable, tag, audience, summary, description, body, rawBody, refusals = [] } = route
   const answers = Object.entries(route.answers).map(([status, answer]) => [status, answerOf(answer)] as const)
   return {
     operationId,
     tags: [tag],
     summary,
-    description,
+    description: unstable ? `${UNSTABLE_NOTE} ${description ?? ''}`.trim() : description,
+    'x-unstable': unstable,
     security: securityOf(audience),
     parameters: parametersOf(route),
     requestBody: body ? requestBodyOf(body) : rawBody && { description: rawBody, content: { '*/*': {} } },
