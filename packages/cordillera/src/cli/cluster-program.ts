@@ -3,6 +3,7 @@ import { type Command, Option } from 'commander'
 import { addRoleCommands, addUserCommands } from './access/access-commands.js'
 import type { AddCommand, ClusterAction } from './command-context.js'
 import { runDoctor, showStatus } from './doctor/health-commands.js'
+import { addJsonLinesCommands } from './json-lines/commands.js'
 import { kvAdd, kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './keys/kv-commands.js'
 import { kvWatch } from './keys/watch-command.js'
 import { withWholeParts } from './keys/whole-parts.js'
@@ -46,7 +47,7 @@ export function addClusterCommands(program: Command, addTo: (parent: Command) =>
   addUpgrade(group('upgrade', 'follow, hold and finalize a rolling upgrade'))
   addUserCommands(group('user', 'manage users and their tokens'))
   addRoleCommands(group('role', 'grant and revoke access to keys'))
-  addKv(group('kv', 'read and write keys'))
+  addKv(group('kv', 'read, write, import and export keys'))
   addLockCommands(group('lock', 'run a command under a lock; show and break locks'))
   addMaintenance(add)
   addDebug(group('debug', 'collect information about an incident'))
@@ -185,6 +186,7 @@ function addKv(add: AddCommand): void {
   withWholeParts(onKeys('clear', 'delete the keys with a prefix', kvClear))
     .option('--prefix <prefix>', 'delete the keys with this prefix')
     .option('--all', 'delete every key of the keyspace')
+  addJsonLinesCommands(add)
   add('keyspaces', 'list the keyspaces that have entries', kvKeyspaces)
   withWholeParts(onKeys('watch', 'print changes as they happen', kvWatch))
     .option('--key <key>', 'only this key')

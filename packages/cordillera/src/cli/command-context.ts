@@ -16,7 +16,7 @@ export interface CommandIo {
   out(content: string | Uint8Array): void
   /** Resolves when standard output has room again. */
   drained(): Promise<void>
-  /** For an endless command that only prints. Others go on, and their output is dropped. */
+  /** For a command that only prints. Others go on, and their output is dropped. */
   exitWhenOutputCloses?(): void
   err(text: string): void
   /** The width of standard error, if that is a terminal. */

@@ -6,6 +6,7 @@ const MAY_BE_EMPTY: Readonly<Record<string, readonly string[]>> = {
   'kv put': ['value'],
   'kv scan': ['--prefix', '--start', '--end', '--cursor'],
   'kv watch': ['--prefix', '--start', '--end'],
+  'kv export': ['--prefix'],
   'kv clear': ['--prefix'],
   'range ls': ['--key', '--cursor'],
   'lock ls': ['PREFIX'],

@@ -30,6 +30,7 @@ import {
 } from './command-context.js'
 import { refuseEmptyArguments } from './empty-arguments.js'
 import { ApiClient } from './http/api-client.js'
+import { refuseFileSource } from './json-lines/commands.js'
 import { escapingIo } from './output/escaping-io.js'
 import { errorLine } from './output/print-error.js'
 
@@ -40,6 +41,8 @@ import { errorLine } from './output/print-error.js'
 export async function runProgram(args: readonly string[], rawIo: CommandIo): Promise<number> {
   const io = escapingIo(rawIo)
   try {
+    // This comes before parsing, which would stop at a flag of `kv import`.
+    if (args[0] === 'import') refuseFileSource(args[1])
     await buildProgram(io).parseAsync([...args], { from: 'user' })
     return 0
   } catch (error) {
@@ -105,7 +108,9 @@ function addNodeCommands(program: Command, io: CommandIo): void {
   addOptions(importing, importSettings)
     .option('--keyspace <NAME>', 'target keyspace ("default")')
     .option('--overwrite', 'import even if the keyspace has entries')
+    .addHelpText('after', '\nTo load a file of JSON Lines, use "cordillera kv import".')
     .action(async (source: string, flags: CommandFlags) => {
+      refuseFileSource(source)
       const { runImport } = await loadLazily(() => import('./backup/import-command.js'))
       await runImport(source, readSettings(importSettings, flags, io), flags, io)
     })
@@ -155,7 +160,7 @@ function readConfigFile(path: string): Record<string, unknown> {
 
 /** commander suggests the nearest command or flag, but does not look into `kv`. */
 function usageError(error: CommanderError, [first = '']: readonly string[]): CordilleraError {
-  if (['get', 'put', 'del', 'scan', 'watch'].includes(first)) {
+  if (['get', 'put', 'del', 'scan', 'watch', 'export'].includes(first)) {
     return invalidConfig(`unknown command '${first}' (Did you mean kv ${first}?)`)
   }
   if (error.message.includes("unknown option '--spread'")) {

@@ -89,5 +89,8 @@ export function problemError(status: number, body: Uint8Array): CordilleraError 
   // The peer port answers anything but a WebSocket with "Upgrade Required".
   if (status === 426)
     return invalidConfig('this looks like a peer port; give --endpoint the HTTP port (7070 by default)')
-  return new CordilleraError('INTERNAL', { detail: `status ${status} without a code; is this a Cordillera node?` })
+  return new CordilleraError('INTERNAL', {
+    detail: `status ${status} without a code; is this a Cordillera node?`,
+    details: { status },
+  })
 }

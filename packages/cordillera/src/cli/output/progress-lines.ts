@@ -37,8 +37,11 @@ export function progressLines({ io, isJson }: Output, step: string, now = () => 
 }
 
 export interface ProgressBar {
-  /** `left` and `done` have any one unit. `done` may precede the command. The bar never shrinks. */
-  update(text: string, left: number, done?: number): void
+  /**
+   * `left` and `done` have any one unit. `done` may precede the command. The bar never shrinks.
+   * If `left` is unknown, only the text is shown.
+   */
+  update(text: string, left: number | undefined, done?: number): void
   /** Prints each note once, on a line of its own. */
   note(...notes: readonly string[]): void
   /** Call this before any other output. */
@@ -65,18 +68,19 @@ export function progressBar({ io, isJson }: Output, now = () => performance.now(
       printedNotes.add(text)
     }
   }
-  function update(text: string, left: number, done = 0): void {
+  function update(text: string, left: number | undefined, done = 0): void {
     if (isJson) return
     clear()
-    total = Math.max(total, done + left)
-    if (total > 0) percent = Math.max(percent, Math.floor((100 * (total - left)) / total))
-    const line = `${percent} %, ${text}`
+    if (left !== undefined) {
+      total = Math.max(total, done + left)
+      if (total > 0) percent = Math.max(percent, Math.floor((100 * (total - left)) / total))
+    }
+    const line = left === undefined ? text : `${percent} %, ${text}`
     const columns = io.errColumns?.()
     if (columns) {
+      const bar = '#'.repeat(Math.floor((BAR_WIDTH * percent) / 100)).padEnd(BAR_WIDTH, '.')
       // A line that wraps cannot be redrawn.
-      io.err(
-        `[${'#'.repeat(Math.floor((BAR_WIDTH * percent) / 100)).padEnd(BAR_WIDTH, '.')}] ${line}`.slice(0, columns - 1),
-      )
+      io.err((left === undefined ? line : `[${bar}] ${line}`).slice(0, columns - 1))
       isDrawn = true
     } else if (now() >= dueMs && line !== lastLine) {
       lastLine = line

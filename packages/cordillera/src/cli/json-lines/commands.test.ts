@@ -1,0 +1,128 @@
+import { fileURLToPath } from 'node:url'
+import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
+import { type Answer, FakeNode, json, problem } from '../../testing/fake-node.js'
+import { BatchQueue } from './batch-queue.js'
+import { splitLines } from './parse-line.js'
+
+vi.mock('@cordillera/runtime', async (original) => ({ ...(await original<object>()), delay: async () => {} }))
+
+const node = new FakeNode()
+beforeAll(() => node.listen())
+afterAll(() => node.close())
+afterEach(() => void vi.useRealTimers())
+
+const isData = (url = '') => /^\/v1\/(batch|kv)/.test(url)
+const requests = () => node.received.filter(({ url }) => isData(url))
+const sentOps = () => requests().flatMap(({ body }) => JSON.parse(body).ops)
+const lineOf = (key: string) => `{"key":"${key}","value":"v"}\n`
+const page = (key: string, cursor?: string) => json({ entries: [{ key, value: 'v', version: 7 }], cursor })
+
+/** Answers batches and scans in this order, and then repeats the last answer. */
+function answerWith(...answers: Answer[]): void {
+  node.forget()
+  node.answer = (res, req) =>
+    (isData(req.url) ? (answers[requests().length - 1] ?? answers.at(-1)!) : json({}))(res, req)
+}
+
+it('stores documents as they are written, without a byte order mark or line endings', async () => {
+  answerWith(json({}))
+  const values = ['{"a":"\\"1\\\\", "id":12345678901234567891}', '{"id":7,"n":1.10}', '{"id":"x"}']
+  const stdin = `\xef\xbb\xbf${values.join('\r\n\r\n')}`
+  expect((await node.run(['kv', 'import', '--key-field', 'id'], { stdin })).out).toBe('Imported 3 entries.\n')
+  expect(sentOps()).toEqual(['12345678901234567891', '7', 'x'].map((key, i) => ({ op: 'put', key, value: values[i] })))
+})
+
+it.each([
+  ['BAD_REQUEST', 'complete JSON', '{"key":'],
+  ['BAD_REQUEST', 'jq -c', '[1]'],
+  ['BAD_REQUEST', '--key-field', '{"key":"k","value":{}}'],
+  ['BAD_REQUEST', '"ttl"', '{"key":"k","value":"","ttl":1}'],
+  ['BAD_REQUEST', 'expiresAt', '{"key":"k","value":"","expiresAt":0}'],
+  ['BAD_REQUEST', 'encoding', '{"key":"6b","value":"","encoding":"hex"}'],
+  ['BAD_ENCODING', 'base64url', '{"key":"a!","value":"","encoding":"base64url"}'],
+  ['BAD_ENCODING', 'not UTF-8', lineOf('\xff')],
+  ['BAD_ENCODING', 'surrogate', lineOf('\\ud800')],
+  ['KEY_EMPTY', 'empty', lineOf('')],
+  ['KEY_TOO_LARGE', '4097', lineOf('k'.repeat(4_097))],
+])('writes exactly the lines before a bad one: %s, %s', async (code, word, bad) => {
+  answerWith(json({}))
+  const { status, err } = await node.run(['kv', 'import'], { stdin: `${lineOf('a')}\n${bad}\n${lineOf('b')}` })
+  expect(status).toBe(1)
+  expect(err).toMatch(new RegExp(`${code}: line 3: .*${word}.*exactly the lines before line 3 are written`))
+  expect(sentOps()).toMatchObject([{ key: 'a' }])
+})
+
+it('refuses a line that never ends', async () => {
+  const chunk = Buffer.alloc(1 << 20)
+  async function* endless() {
+    for (;;) yield chunk
+  }
+  const read = async () => {
+    for await (const lines of splitLines(endless())) expect(lines).toEqual([])
+  }
+  await expect(read()).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+})
+
+it('repeats a batch with one idempotency key, and uses another in the next import', async () => {
+  const badGateway: Answer = (res) => res.writeHead(502).end()
+  answerWith(problem(429, 'OVERLOADED'), (res) => res.destroy(), badGateway, json({}))
+  for (let i = 0; i < 2; i++) expect((await node.run(['kv', 'import'], { stdin: lineOf('a') })).status).toBe(0)
+  const keys = node.receivedHeaders.flatMap((headers) => headers['idempotency-key'] ?? [])
+  expect(keys.map((key) => key === keys[0])).toEqual([true, true, true, true, false])
+})
+
+it('names the first line that the grants do not cover', async () => {
+  answerWith((res, req) =>
+    (requests().at(-1)!.body.includes('secret') ? problem(403, 'PERMISSION_DENIED') : json({}))(res, req),
+  )
+  const { err } = await node.run(['kv', 'import'], { stdin: ['a', 'b', 'c', 'secret', 'secret2'].map(lineOf).join('') })
+  expect(err).toMatch(/PERMISSION_DENIED: line 4: .*all lines before line 4 are written/)
+})
+
+it('holds a batch back only while an earlier one with the same key is in flight', async () => {
+  const ends: (() => void)[] = []
+  const queue = new BatchQueue(() => new Promise<void>((resolve) => ends.push(resolve)))
+  const send = (key: string, line: number) => {
+    queue.add({ key, line, json: '' })
+    return queue.flush()
+  }
+  await send('a', 1)
+  await send('b', 2)
+  const third = send('a', 3)
+  await new Promise((resolve) => setImmediate(resolve))
+  expect(ends).toHaveLength(2)
+  ends[0]!()
+  await third
+  expect(ends).toHaveLength(3)
+})
+
+it('renews the snapshot of an export while its reader pauses', async () => {
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+  let resume = () => {}
+  const renewal: Answer = (res, req) => {
+    resume()
+    page('b', 'unused')(res, req)
+  }
+  answerWith(page('a', 'one'), page('b', 'two'), renewal, page('c'))
+  const drained = async () => {
+    if (requests().length > 2) return
+    setImmediate(() => vi.advanceTimersByTime(30_000))
+    await new Promise<void>((resolve) => {
+      resume = resolve
+    })
+  }
+  expect((await node.run(['kv', 'export'], { drained })).out).toBe(['a', 'b', 'c'].map(lineOf).join(''))
+  expect(requests()[2]!.url).toMatch(/limit=1&.*cursor=one/)
+})
+
+it('says that an export is incomplete instead of taking a second snapshot', async () => {
+  answerWith(page('a', 'one'), problem(410, 'SNAPSHOT_EXPIRED'))
+  const err = expect.stringContaining('incomplete after 1 entry')
+  expect(await node.run(['kv', 'export'])).toEqual({ status: 1, out: lineOf('a'), err })
+})
+
+it('points from each import command to the other', async () => {
+  for (const rest of [['data.jsonl'], [fileURLToPath(import.meta.url)], ['data.jsonl', '--key-field', 'id']])
+    expect((await node.run(['import', ...rest])).err).toContain(`cordillera kv import ${rest[0]}`)
+  expect((await node.run(['kv', 'import', '.'])).err).toContain('cordillera import .')
+})

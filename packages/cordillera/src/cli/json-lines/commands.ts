@@ -1,0 +1,56 @@
+import { existsSync, statSync } from 'node:fs'
+import { loadLazily } from '@cordillera/base'
+import { invalidConfig } from '@cordillera/runtime'
+import type { AddCommand, ClusterAction } from '../command-context.js'
+import { withWholeParts } from '../keys/whole-parts.js'
+
+const FORMAT_HELP = `
+Each line is one entry, whose key and value are strings:
+  {"key":"user/1","value":"Ada"}
+  {"key":"session/7","value":"x","expiresAt":1893456000000}  in ms since 1970
+  {"key":"_wA","value":"gAE","encoding":"base64url"}         both are binary`
+
+const IMPORT_HELP = `${FORMAT_HELP}
+
+With --key-field, each line is any JSON object, and is stored as it is written.
+The named top-level field, a string or a number, becomes its key.
+
+Existing keys are overwritten, and the last line of a key wins. The import stops
+at a bad line, and says which lines it has written. It is safe to run it again.
+
+Examples:
+  cordillera kv import exported.jsonl
+  cordillera kv import users.jsonl --key-field id --keyspace users
+  jq -c '.[]' array.json | cordillera kv import --key-field name`
+
+const EXPORT_HELP = `${FORMAT_HELP}
+
+The entries come from one snapshot of one keyspace, in key order. "kv import"
+reads them back, and "kv keyspaces" lists the keyspaces.
+
+Examples:
+  cordillera kv export > exported.jsonl
+  cordillera kv export --prefix user/ | head
+  cordillera kv export --keyspace users | jq -r .value > users.jsonl`
+
+const kvImport: ClusterAction = async (context) => (await loadLazily(() => import('./import.js'))).kvImport(context)
+const kvExport: ClusterAction = async (context) => (await loadLazily(() => import('./export.js'))).kvExport(context)
+
+export function addJsonLinesCommands(add: AddCommand): void {
+  const inKeyspace: AddCommand = (...command) =>
+    add(...command)
+      .option('--keyspace <name>', 'use this keyspace instead of "default"')
+      .option('--hashed', 'use the hash-partitioned keyspace of this name')
+  inKeyspace('import [FILE]', 'load JSON Lines from a file or standard input', kvImport)
+    .option('--key-field <name>', 'read plain documents, with this field as the key')
+    .addHelpText('after', IMPORT_HELP)
+  withWholeParts(inKeyspace('export', 'print a keyspace or a prefix as JSON Lines', kvExport))
+    .option('--prefix <prefix>', 'only keys with this prefix')
+    .addHelpText('after', EXPORT_HELP)
+}
+
+/** Points a user who gives `cordillera import` a file to `kv import`. */
+export function refuseFileSource(source = ''): void {
+  if (existsSync(source) ? statSync(source).isDirectory() : !/^-$|^[^-].*\.(jsonl|ndjson)$/.test(source)) return
+  throw invalidConfig(`import takes a classic-level directory; for JSON Lines, run: cordillera kv import ${source}`)
+}

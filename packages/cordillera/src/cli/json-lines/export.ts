@@ -1,0 +1,75 @@
+import { isUtf8 } from 'node:buffer'
+import type { ScanAnswer } from '@cordillera/api'
+import { CordilleraError } from '@cordillera/base'
+import type { CommandContext } from '../command-context.js'
+import { queryOf } from '../http/api-client.js'
+import { ATTEMPT_MS, RetryingClient } from '../http/retrying-client.js'
+import { keysForApi } from '../keys/key-arguments.js'
+import { wholePartsOf } from '../keys/whole-parts.js'
+import { progressBar } from '../output/progress-lines.js'
+import { entriesText } from '../output/table.js'
+import type { Entry } from './parse-line.js'
+import { terminalProgress } from './progress.js'
+
+/** The node ends a page earlier if its values are large. */
+const PAGE_ENTRIES = '5000'
+/** How often a waiting export uses its snapshot. A dead node's snapshots last only a minute. */
+const RENEW_MS = 15_000
+
+export async function kvExport(context: CommandContext): Promise<void> {
+  const { io, flags } = context
+  const { keyspace, hashed } = flags
+  const { keys, encoding } = keysForApi([flags.prefix], undefined)
+  const span = { keyspace, hashed, prefix: keys[0], wholeParts: wholePartsOf(context), encoding }
+  io.exitWhenOutputCloses?.()
+  const bar = progressBar(context)
+  const client = new RetryingClient(context.client, bar.note)
+  await client.open()
+  const showProgress = terminalProgress(io, bar)
+  const scan = (query: Parameters<typeof queryOf>[0]) =>
+    client.json<ScanAnswer>(`/v1/kv${queryOf({ limit: PAGE_ENTRIES, timeoutMs: `${ATTEMPT_MS}`, ...query })}`)
+  let entries = 0
+  let bytes = 0
+  try {
+    let page = await scan(span)
+    for (;;) {
+      const text = page.entries.map((entry) => `${JSON.stringify(entryOf(entry, encoding))}\n`).join('')
+      io.out(text)
+      entries += page.entries.length
+      bytes += Buffer.byteLength(text)
+      if (!io.isOutTerminal) showProgress(entries, bytes)
+      const { cursor } = page
+      if (cursor === undefined) break
+      // Only a scan that leaves entries unread renews the snapshot. So read one page ahead: either
+      // that page is the last, or its first entry is followed by more.
+      page = await scan({ cursor })
+      const drained = io.drained()
+      while (page.cursor !== undefined && !(await endsWithin(drained, RENEW_MS))) await scan({ cursor, limit: '1' })
+      await drained
+    }
+  } catch (cause) {
+    if (entries === 0 || !(cause instanceof CordilleraError)) throw cause
+    const remedy = `the export is incomplete after ${entriesText(entries)}; run it again`
+    throw new CordilleraError(cause.code, { detail: cause.message, details: { remedy }, cause })
+  } finally {
+    bar.clear()
+  }
+  if (entries === 0) bar.note('No entries found. To list the keyspaces, run: cordillera kv keyspaces')
+}
+
+/** Leaves out the version, and uses text where it can, so that equal data gives equal lines. */
+function entryOf(entry: ScanAnswer['entries'][number], pageEncoding: string | undefined): Entry {
+  const { key, value = '', expiresAt } = entry
+  if (pageEncoding === undefined) return { key, value, expiresAt, encoding: entry.encoding as Entry['encoding'] }
+  const keyBytes = Buffer.from(key, 'base64url')
+  const valueBytes = Buffer.from(value, 'base64url')
+  if (!isUtf8(keyBytes) || !isUtf8(valueBytes)) return { key, value, expiresAt, encoding: 'base64url' }
+  return { key: keyBytes.toString(), value: valueBytes.toString(), expiresAt }
+}
+
+function endsWithin(work: Promise<void>, ms: number): Promise<boolean> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(resolve, ms, false)
+    void work.finally(() => clearTimeout(timer)).then(() => resolve(true), reject)
+  })
+}

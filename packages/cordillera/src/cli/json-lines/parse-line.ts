@@ -1,0 +1,151 @@
+import { isUtf8 } from 'node:buffer'
+import { asBuffer, badRequest, CordilleraError, type Key } from '@cordillera/base'
+import { EXPIRES_AT_MS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
+import { messageOf } from '@cordillera/runtime'
+
+/** A line of an export. */
+export interface Entry {
+  readonly key: string
+  readonly value: string
+  readonly expiresAt?: number | undefined
+  readonly encoding?: 'base64url' | undefined
+}
+
+export interface Put {
+  /** The bytes of the key, which are the same however the line spells it. */
+  readonly key: Key
+  /** The operation for `POST /v1/batch`. */
+  readonly json: string
+}
+
+/** Fits the largest entry, even if each of its bytes is written as `\u0000`. */
+const LINE_BYTES_MAX = 6 * VALUE_BYTES_MAX + (1 << 20)
+const LINE_FEED = 0x0a
+const LONE_SURROGATE = /\p{Surrogate}/u
+const ONE_PER_LINE = "each line must be one JSON object; convert an array with jq -c '.[]'"
+
+/** Yields the lines that each chunk completes. `readline` has no limit, and alters invalid UTF-8. */
+export async function* splitLines(input: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer[]> {
+  const pieces: Buffer[] = []
+  let pieceBytes = 0
+  for await (const bytes of input) {
+    const chunk = asBuffer(bytes)
+    const lines: Buffer[] = []
+    let start = 0
+    for (let end = chunk.indexOf(LINE_FEED); end >= 0; end = chunk.indexOf(LINE_FEED, start)) {
+      const last = chunk.subarray(start, end)
+      lines.push(pieces.length === 0 ? last : Buffer.concat([...pieces.splice(0), last]))
+      pieceBytes = 0
+      start = end + 1
+    }
+    yield lines
+    pieces.push(chunk.subarray(start))
+    pieceBytes += chunk.length - start
+    if (pieceBytes > LINE_BYTES_MAX) throw badRequest(`the line has over ${LINE_BYTES_MAX} bytes; ${ONE_PER_LINE}`)
+  }
+  if (pieceBytes > 0) yield [Buffer.concat(pieces)]
+}
+
+/**
+ * Returns undefined for a blank line. It repeats the checks of the server, because the server
+ * refuses a whole batch without naming the entry.
+ */
+export function parseLine(line: Buffer, keyField: string | undefined): Put | undefined {
+  if (!isUtf8(line)) throw badEncoding('the line is not UTF-8; decompress or convert the file first')
+  // This also removes a carriage return and a byte order mark.
+  const text = line.toString().trim()
+  if (text === '') return undefined
+  return putOf(keyField === undefined ? parseEntry(text) : { key: keyOfDocument(text, keyField), value: text })
+}
+
+function parseObject(text: string): Record<string, unknown> {
+  if (!text.startsWith('{')) throw badRequest(ONE_PER_LINE)
+  try {
+    return JSON.parse(text)
+  } catch (cause) {
+    throw badRequest(`the line is not a complete JSON object: ${messageOf(cause)}`, cause)
+  }
+}
+
+function parseEntry(text: string): Entry {
+  // The lines of an HTTP scan have a version, but every write gets a new one.
+  const { key, value, expiresAt, encoding, version: _, ...others } = parseObject(text)
+  const [other] = Object.keys(others)
+  if (other !== undefined || typeof key !== 'string' || typeof value !== 'string') {
+    const fault = other === undefined ? '"key" and "value" must be strings' : `unknown field ${quoted(other)}`
+    throw badRequest(`${fault}; to import plain documents, name their key with --key-field`)
+  }
+  if (encoding != null && encoding !== 'base64url') throw badRequest('"encoding" must be "base64url", or be left out')
+  // jq writes null for a field that its input lacks.
+  return {
+    key,
+    value,
+    expiresAt: expiresAt == null ? undefined : checkedExpiry(expiresAt),
+    encoding: encoding == null ? undefined : 'base64url',
+  }
+}
+
+function checkedExpiry(ms: unknown): number {
+  if (typeof ms === 'number' && Number.isInteger(ms) && ms >= 1 && ms <= EXPIRES_AT_MS_MAX) return ms
+  throw badRequest(`"expiresAt" must be whole milliseconds since 1970, from 1 to ${EXPIRES_AT_MS_MAX}`)
+}
+
+function keyOfDocument(text: string, field: string): string {
+  const document = parseObject(text)
+  if (!Object.hasOwn(document, field)) {
+    const some = Object.keys(document).slice(0, 10).map(quoted).join(', ')
+    throw badRequest(`the document has no field ${quoted(field)}${some && `; its fields include ${some}`}`)
+  }
+  const key = document[field]
+  if (typeof key === 'string' || Number.isSafeInteger(key)) return String(key)
+  // Parsing rounds a 64-bit id, which would give several documents the same key.
+  if (typeof key === 'number') return JSON.parse(quoteNumbers(text))[field]
+  throw badRequest(`the field ${quoted(field)} must be a string or a number`)
+}
+
+/** Turns each number of valid JSON into a string with the same digits. */
+function quoteNumbers(json: string): string {
+  let isInString = false
+  return json.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
+    if (token === '"') isInString = !isInString
+    return isInString || token === '"' ? token : `"${token}"`
+  })
+}
+
+function putOf(entry: Entry): Put {
+  checkField(entry, 'key', KEY_BYTES_MAX)
+  checkField(entry, 'value', VALUE_BYTES_MAX)
+  if (entry.key === '')
+    throw new CordilleraError('KEY_EMPTY', { detail: 'the key is empty, which only the library allows' })
+  const key = Buffer.from(entry.key, entry.encoding)
+  let json = JSON.stringify({ op: 'put', ...entry })
+  // Escapes can make a large text six times longer, which the server would refuse.
+  if (entry.encoding === undefined && json.length > VALUE_BYTES_MAX / 2) {
+    const value = Buffer.from(entry.value).toString('base64url')
+    json = JSON.stringify({ op: 'put', ...entry, key: key.toString('base64url'), value, encoding: 'base64url' })
+  }
+  return { key: key.toString('latin1'), json }
+}
+
+function checkField(entry: Entry, name: 'key' | 'value', bytesMax: number): void {
+  const text = entry[name]
+  if (entry.encoding === undefined) {
+    if (LONE_SURROGATE.test(text)) throw badEncoding(`the ${name} has a lone surrogate, which UTF-8 cannot hold`)
+  } else {
+    const digits = text.length % 4 === 0 ? text.replace(/={1,2}$/, '') : text
+    if (Buffer.from(digits, 'base64url').toString('base64url') !== digits)
+      throw badEncoding(`the ${name} is not valid base64url`)
+  }
+  const bytes = Buffer.byteLength(text, entry.encoding)
+  if (bytes <= bytesMax) return
+  const detail = `a ${name} can have at most ${bytesMax} bytes, not ${bytes}`
+  throw new CordilleraError(name === 'key' ? 'KEY_TOO_LARGE' : 'VALUE_TOO_LARGE', { detail })
+}
+
+function quoted(name: string): string {
+  return JSON.stringify(name.slice(0, 60))
+}
+
+function badEncoding(detail: string): CordilleraError {
+  return new CordilleraError('BAD_ENCODING', { detail })
+}
