@@ -201,8 +201,6 @@ class Run {
 
   constructor(target: Target) {
     const root = target.db as Database
-    const sublevelOf = (parent: Database, name: Exclude<LevelName, 'root'>) =>
-      parent.sublevel(name, { keyEncoding: LEVELS[name].key.name, valueEncoding: LEVELS[name].value.name }) as never
     const [users, index, bytes]: [Database, Database, Database] = [
       sublevelOf(root, 'users'),
       sublevelOf(root, 'index'),
@@ -547,8 +545,11 @@ class Run {
     const rollback = new Error('roll back')
     let version: number | undefined
     const run = async (tx: Database): Promise<string> => {
-      const within = (parent: Database, name: LevelName): Database =>
-        (sublevels === 'byName' ? parent.sublevel(name) : tx.sublevel(main.levels[name] as never)) as never
+      // A sublevel that is made from its name would lack the hook of `users`.
+      const within = (parent: Database, name: Exclude<LevelName, 'root'>): Database =>
+        sublevels === 'byName' && name !== 'users'
+          ? sublevelOf(parent, name)
+          : (tx.sublevel(main.levels[name] as never) as never)
       const [users, index, bytes] = [within(tx, 'users'), within(tx, 'index'), within(tx, 'bytes')]
       const levels = { root: tx, users, index, bytes, nested: within(bytes, 'nested') }
       await opened(levels)
@@ -657,4 +658,8 @@ function describe(level: LevelName, entry: Entry): object {
 
 function inDays<T extends { readonly expiresAt?: number | undefined }>(entry: T | undefined) {
   return entry && { ...entry, expiresAt: daysOf(entry.expiresAt) }
+}
+
+function sublevelOf(parent: Database, name: Exclude<LevelName, 'root'>): Database {
+  return parent.sublevel(name, { keyEncoding: LEVELS[name].key.name, valueEncoding: LEVELS[name].value.name }) as never
 }

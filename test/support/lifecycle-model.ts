@@ -523,8 +523,9 @@ class Application {
       const run = async (tx: Database): Promise<void> => {
         const viewOf = (level: LevelName): Database => {
           if (level === 'root') return tx
-          if (!isByName) return tx.sublevel(this.#levels[level] as never) as never
-          return (level === 'users' ? tx.sublevel('users') : tx.sublevel('outer').sublevel('nested')) as never
+          // A sublevel that is made from its name would lack the hook of `users`.
+          if (!isByName || level === 'users') return tx.sublevel(this.#levels[level] as never) as never
+          return tx.sublevel('outer', {}).sublevel('nested', { valueEncoding: 'json' }) as never
         }
         await between()
         for (const { level, key } of reads ? operations : []) {

@@ -398,7 +398,15 @@ db.transaction(async (tx) => {
   // @ts-expect-error
   tx.transaction(() => {})
   // @ts-expect-error
-  tx.sublevel('a').sublevel('b').watch()
+  tx.sublevel('a', {}).sublevel('b', {}).watch()
+  // A name needs options, because it does not tell the encodings.
+  await tx.sublevel<string, Link>('links', { valueEncoding: 'json' }).put('a', link)
+  // @ts-expect-error
+  tx.sublevel('links').get('a')
+  // @ts-expect-error
+  tx.sublevel(links).sublevel(['a', 'b']).get('a')
+  // @ts-expect-error
+  tx.get('a', { sublevel: tx.sublevel('links') })
 })
 // @ts-expect-error
 links.transaction((tx) => tx.touch('a', ttl))

@@ -13,7 +13,7 @@ it('a sublevel keeps its encoding and hook on every way into a transaction', asy
   const index = db.sublevel('index')
   users.hooks.prewrite.add(({ key }, batch) => batch.add({ type: 'put', sublevel: index, key, value: '' }))
   await db.transaction(async (tx) => {
-    await tx.sublevel<string, object>('users', {}).put('a', {})
+    await tx.sublevel(index).sublevel(users).put('a', {})
     await tx.sublevel(users).put('b', {})
     await tx.put('c', {}, { sublevel: users })
   })
@@ -37,25 +37,25 @@ it('a nested sublevel has checks, onVersion and entries', async () => {
 
 it('calls on new sublevels of a transaction take effect in the order of the calls', async () => {
   const reads = await db.transaction((tx) => {
-    void tx.sublevel('s').sublevel('t').put('a', 'first')
+    void tx.sublevel('s', {}).sublevel('t', {}).put('a', 'first')
     void tx.put('!s!!t!a', 'second')
-    const before = tx.sublevel('s').values().all()
+    const before = tx.sublevel('s', {}).values().all()
     const absent = tx.get('!s!b')
-    void tx.sublevel('s').batch().put('b', 'chained').write()
+    void tx.sublevel('s', {}).batch().put('b', 'chained').write()
     return Promise.all([before, absent, tx.get('!s!b'), tx.values().all()])
   })
   expect(reads).toEqual([['second'], undefined, 'chained', ['second', 'chained']])
   await db.transaction((tx) => {
-    void tx.sublevel('s').put('c', 'cleared')
+    void tx.sublevel('s', {}).put('c', 'cleared')
     void tx.clear()
   })
   expect(await db.keys().all()).toEqual([])
 })
 
 it('the sublevels of a transaction close with it', async () => {
-  const [tx, view] = await db.transaction((tx) => [tx, tx.sublevel('s').sublevel('t')] as const)
+  const [tx, view] = await db.transaction((tx) => [tx, tx.sublevel('s', {}).sublevel('t', {})] as const)
   expect(view.status).toBe('closed')
-  await expect(tx.sublevel('late').put('k', 'v')).rejects.toEqual(coded('LEVEL_DATABASE_NOT_OPEN'))
+  await expect(tx.sublevel('late', {}).put('k', 'v')).rejects.toEqual(coded('LEVEL_DATABASE_NOT_OPEN'))
 })
 
 it('the condition of a call does not apply to the operations that a hook adds', async () => {
@@ -73,10 +73,25 @@ it('a hook of the database reaches its sublevels from inside a transaction', asy
   expect(await db.keys().all()).toEqual(['!index!a', 'a'])
 })
 
-it('a transaction refuses a name whose sublevels differ in their encodings', async () => {
-  db.sublevel('s', { valueEncoding: 'json' })
-  db.sublevel('s', { valueEncoding: 'hex' })
-  await expect(db.transaction((tx) => tx.sublevel('s'))).rejects.toEqual(coded('BAD_REQUEST', 'valueEncoding'))
+it('a transaction refuses a name alone, whether or not the database has such a sublevel', async () => {
+  const known = db.sublevel('known', { valueEncoding: 'json' })
+  const refusal = coded('BAD_REQUEST', 'as in tx.sublevel(users)')
+  for (const name of ['known', 'unknown', ['known', 'nested']]) {
+    await expect(db.transaction((tx) => tx.sublevel(name))).rejects.toEqual(refusal)
+    await expect(db.transaction((tx) => tx.sublevel(name, null as never))).rejects.toEqual(refusal)
+    await expect(known.transaction((tx) => tx.sublevel(name))).rejects.toEqual(refusal)
+  }
+})
+
+it('a name with options means the same in a transaction as on the database', async () => {
+  const other = db.sublevel('s', { keyEncoding: 'json', valueEncoding: 'hex' })
+  other.hooks.prewrite.add(() => expect.unreachable())
+  const created: string[] = []
+  db.hooks.newsub.add(({ prefix }) => created.push(prefix))
+  await db.sublevel('s', { valueEncoding: 'json' }).put('a', 'v')
+  await db.transaction((tx) => tx.sublevel('s', { valueEncoding: 'json' }).put('b', 'v'))
+  expect(Object.fromEntries(await db.iterator().all())).toEqual({ '!s!a': '"v"', '!s!b': '"v"' })
+  expect(created).toEqual(['!s!', '!s!'])
 })
 
 it('add does not overtake the calls that wait for a new sublevel to open', async () => {

@@ -27,7 +27,7 @@ export function adapterLevel(
   if (typeof db?.sublevel !== 'function') throw badRequest('pass a database from open() or connect()')
   const unknown = Object.keys(options).find((option) => option !== 'sublevel' && !known.includes(option))
   if (unknown !== undefined) throw badRequest(`unknown option "${unknown}"; remove it`)
-  const create = (): Sublevel => (db as Cordillera).sublevel(options.sublevel ?? name)
+  const create = (): Sublevel => (db as Cordillera).sublevel(options.sublevel ?? name, { valueEncoding: 'utf8' })
   let level = create()
   return () => {
     if (level.status === 'closed' && (db.status === 'open' || db.status === 'opening')) level = create()

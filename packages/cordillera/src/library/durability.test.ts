@@ -23,7 +23,7 @@ const WRITES: Record<string, (db: Cordillera, options: Options) => Promise<unkno
   'batch of a sublevel': (db, options) => db.sublevel('s').batch([PUT], options),
   transaction: (db, options) => db.transaction((tx) => tx.put('k', 'v'), options),
   'put in a transaction': (db, options) => db.transaction((tx) => tx.put('k', 'v', options)),
-  'del in a transaction': (db, options) => db.transaction((tx) => tx.sublevel('s').del('x', options)),
+  'del in a transaction': (db, options) => db.transaction((tx) => tx.sublevel('s', {}).del('x', options)),
   'clear of a sublevel': (db, options) => db.sublevel('s').clear(options),
   clear: (db, options) => db.clear(options),
 }

@@ -149,7 +149,7 @@ it('refuses an idempotencyKey that it cannot honour', async () => {
     db.session().put('a', '1', once as never),
     db.transaction(() => {}, once as never),
     db.transaction((tx) => tx.put('a', '1', once)),
-    db.transaction((tx) => tx.sublevel('s').del('a', once)),
+    db.transaction((tx) => tx.sublevel('s', {}).del('a', once)),
     db.transaction((tx) => tx.batch([put('a')], once)),
   ]
   const refusal = expect.objectContaining({ code: 'BAD_REQUEST', message: expect.stringContaining('idempotencyKey') })

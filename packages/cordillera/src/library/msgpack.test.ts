@@ -41,7 +41,7 @@ it.each(Object.keys(databases))('%s takes msgpack for itself and for its subleve
     expect(await level.values().all()).toEqual([value, value])
     expect((await level.mirror()).get('c')).toEqual(value)
   }
-  expect(await db.transaction((tx) => tx.sublevel(['outer', 'inner']).get('b'))).toEqual(value)
+  expect(await db.transaction((tx) => tx.sublevel(['outer', 'inner'], msgpack).get('b'))).toEqual(value)
 })
 
 it('takes msgpack in the first call that names it', async () => {
@@ -105,8 +105,8 @@ it.each(['msgpack', 'json'])('names the key whose value is not in %s', async (va
       () => level.entries().nextv(3),
       oneByOne,
       () => level.mirror(),
-      () => db.transaction((tx) => (level === db ? tx.get(bad) : tx.sublevel<unknown, unknown>('s', {}).get(bad))),
-      () => db.transaction((tx) => (level === db ? tx : tx.sublevel<unknown, unknown>('s', {})).values().all()),
+      () => level.transaction((tx) => tx.get(bad)),
+      () => level.transaction((tx) => tx.values().all()),
     ]
     for (const read of reads) await expect(read()).rejects.toMatchObject(named)
     // A failed read does not confuse the next one.

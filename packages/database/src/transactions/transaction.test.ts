@@ -34,7 +34,7 @@ it('close says that it waits for a transaction, and still lets it commit', async
 
 it('a transaction commits all the writes that it did not await, or none', async () => {
   await db.transaction((tx) => {
-    void tx.sublevel('s').put('a', '1')
+    void tx.sublevel('s', {}).put('a', '1')
     void tx.get('a').then(() => tx.put('b', '2'))
   })
   const failing = db.transaction((tx) => {
@@ -89,7 +89,7 @@ it.each([
 
 it.each<[string, (tx: Cordillera) => Promise<unknown>]>([
   ['getEntry', (tx) => tx.getEntry(null as never)],
-  ['getEntry of a sublevel', (tx) => tx.sublevel('s').getEntry(null as never)],
+  ['getEntry of a sublevel', (tx) => tx.sublevel('s', {}).getEntry(null as never)],
   ['add', (tx) => tx.add('k')],
   ['batch', (tx) => tx.batch([{ type: 'check', key: 'k', ifVersion: 0 }])],
   ['clear', (tx) => tx.clear({ limit: 0.5 })],
@@ -102,7 +102,7 @@ it.each<[string, (tx: Cordillera) => Promise<unknown>]>([
 
 it.each<[string, (tx: Cordillera) => unknown]>([
   ['transaction', (tx) => tx.transaction(() => {})],
-  ['watch of a sublevel', (tx) => tx.sublevel('s').watch()],
+  ['watch of a sublevel', (tx) => tx.sublevel('s', {}).watch()],
   ['getSync', (tx) => tx.getSync('k')],
   ['keyspaces', (tx) => tx.keyspaces()],
   ['compactRange', (tx) => tx.compactRange('a', 'b')],
