@@ -2,6 +2,7 @@ import { ignoreMismatch } from '@cordillera/base'
 import type { Sublevel, TimeToLive } from '@cordillera/database'
 import { type SessionData, Store } from 'express-session'
 import { type AdapterOptions, type AnyLevel, adapterLevel, EXPIRED, ttlOf } from './adapters/adapter-level.js'
+import { KeyOrder } from './adapters/key-order.js'
 
 export interface SessionStoreOptions extends AdapterOptions {
   /** Milliseconds that an unused session lives if its cookie has no expiry. Defaults to a day. */
@@ -14,6 +15,8 @@ type Callback<T = void> = (error: unknown, result?: T) => void
 export class SessionStore extends Store {
   readonly #level: () => Sublevel
   readonly #byDefault: TimeToLive
+  /** Keeps a `set` that the application did not wait for from undoing a later logout. */
+  readonly #order = new KeyOrder()
 
   constructor(db: AnyLevel, options: SessionStoreOptions = {}) {
     super()
@@ -23,11 +26,14 @@ export class SessionStore extends Store {
 
   /** Passes null for a session that is absent or has expired. */
   get(id: string, done: Callback<SessionData | null>): void {
-    call(done, async () => JSON.parse((await this.#level().get(id)) ?? 'null'))
+    call(done, async () => JSON.parse((await this.#order.read(id, () => this.#level().get(id))) ?? 'null'))
   }
 
   set(id: string, session: SessionData, done?: Callback): void {
-    call(done, () => this.#level().put(id, JSON.stringify(session), this.#expiryOf(session)))
+    call(done, () => {
+      const [value, expiry] = [JSON.stringify(session), this.#expiryOf(session)]
+      return this.#order.write(id, () => this.#level().put(id, value, expiry))
+    })
   }
 
   /**
@@ -46,7 +52,7 @@ export class SessionStore extends Store {
   }
 
   destroy(id: string, done?: Callback): void {
-    call(done, () => this.#level().del(id))
+    call(done, () => this.#order.write(id, () => this.#level().del(id)))
   }
 
   override all(done: Callback<Record<string, SessionData>>): void {
@@ -61,7 +67,7 @@ export class SessionStore extends Store {
   }
 
   override clear(done?: Callback): void {
-    call(done, () => this.#level().clear())
+    call(done, () => this.#order.clear(() => this.#level().clear()))
   }
 
   #expiryOf({ cookie }: SessionData): TimeToLive {

@@ -142,6 +142,53 @@ describe.each([
   })
 })
 
+describe('if the database delays the first put', () => {
+  /** That put waits for two other writes, so any call that was sent beside it arrives first. */
+  async function delaying() {
+    const db = open(':memory:')
+    vitest.onTestFinished(() => db.close())
+    await db.open()
+    const written: string[] = []
+    db.hooks.newsub.add((sublevel) => {
+      const put = sublevel.put.bind(sublevel) as (key: string, value: string, options: object) => Promise<void>
+      const delayed: typeof put = async (key, value, options) => {
+        if (written.push(value) === 1) for (const other of ['a', 'b']) await db.put(other, '')
+        await sublevel.open()
+        return put(key, value, options)
+      }
+      Object.assign(sublevel, { put: delayed })
+    })
+    return { db, written }
+  }
+
+  it('Keyv keeps the last value of a burst, and skips those in between', async () => {
+    const { db, written } = await delaying()
+    const store = new KeyvCordillera(db)
+    await Promise.all(['1', '2', '3', '4'].flatMap((value) => [store.set('k', value), store.get('k')]))
+    expect(await store.get('k')).toBe('4')
+    expect(written).toEqual(['1', '4'])
+  })
+
+  it('a set of Keyv does not move ahead of a waiting read or delete', async () => {
+    const { db, written } = await delaying()
+    const store = new KeyvCordillera(db)
+    const set = (value: string) => store.set('k', value)
+    await Promise.all([set('1'), set('2'), store.delete('k'), set('3'), store.get('k'), set('4')])
+    expect(await store.get('k')).toBe('4')
+    expect(written).toEqual(['1', '2', '3', '4'])
+  })
+
+  it.each(['destroy', 'clear'])('saving a session does not undo a later %s', async (method) => {
+    const store = new SessionStore((await delaying()).db)
+    const errors = await Promise.all([
+      new Promise((done) => store.set('id', {} as SessionData, done)),
+      new Promise((done) => (method === 'clear' ? store.clear(done) : store.destroy('id', done))),
+    ])
+    expect(errors).toEqual([null, null])
+    expect(await promisify(store.get.bind(store))('id')).toBeNull()
+  })
+})
+
 it('an adapter works after a failed open() was repeated', async () => {
   const db = open(scratchPath(), { createIfMissing: false })
   const store = new KeyvCordillera(db)

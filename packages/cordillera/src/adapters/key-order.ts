@@ -1,29 +1,56 @@
+type Write = (key: string) => Promise<void>
+
 interface Pending {
-  /** Ends with the latest call that runs alone. */
-  readonly barrier: Promise<void> | undefined
+  /** Ends with the latest call that runs alone. Undefined once that call is known to have ended. */
+  barrier: Promise<void> | undefined
   /** Ends when all writes of the key have ended. */
   readonly ended: Promise<void>
+  /** The latest call, if it is a write that has not started and that the next one may replace. */
+  waiting?: { call: Write; readonly result: Promise<void> } | undefined
 }
 
 /**
- * The database keeps the order of single writes. A call that reads and then writes must run alone on
- * its key, or a later write could overtake it. Other calls wait only for such calls and for `clear`.
+ * Runs the writes of each key one at a time, because the database may reorder calls that overlap.
+ * Reads wait only for the calls of `alone` and `clear`.
  */
 export class KeyOrder {
   readonly #pending = new Map<string, Pending>()
   #clearing: Promise<void> | undefined
 
   read<T>(key: string, call: (key: string) => Promise<T>): Promise<T> {
+    const pending = this.#pending.get(key)
+    // This read may start after the waiting write, so that write must not get a later value.
+    if (pending?.barrier !== undefined) pending.waiting = undefined
     return after(this.#barrierOf(key), () => call(key))
   }
 
-  write<T>(key: string, call: (key: string) => Promise<T>): Promise<T> {
-    const barrier = this.#barrierOf(key)
-    const result = after(barrier, () => call(key))
-    this.#track(key, { barrier, ended: endOf([this.#pending.get(key)?.ended, result]) })
+  /**
+   * For a call that overwrites or deletes the entry without reading it. It replaces such a call that
+   * is still waiting, so that a busy key or an outage does not build up a queue.
+   */
+  write(key: string, call: Write): Promise<void> {
+    const earlier = this.#pending.get(key)
+    if (earlier?.waiting !== undefined) {
+      earlier.waiting.call = call
+      return earlier.waiting.result
+    }
+    const turn = earlier?.ended ?? this.#clearing
+    if (turn === undefined) {
+      const result = call(key)
+      this.#track(key, { barrier: undefined, ended: endOf([result]) })
+      return result
+    }
+    const result: Promise<void> = turn.then(() => {
+      pending.waiting = undefined
+      return waiting.call(key)
+    })
+    const waiting = { call, result }
+    const pending: Pending = { barrier: this.#barrierOf(key), ended: endOf([result]), waiting }
+    this.#track(key, pending)
     return result
   }
 
+  /** For a call that reads and then writes. */
   alone<T>(key: string, call: (key: string) => Promise<T>): Promise<T> {
     const result = after(this.#pending.get(key)?.ended ?? this.#clearing, () => call(key))
     const ended = endOf([result])
@@ -49,6 +76,9 @@ export class KeyOrder {
 
   #track(key: string, pending: Pending): void {
     this.#pending.set(key, pending)
+    void pending.barrier?.then(() => {
+      pending.barrier = undefined
+    })
     void pending.ended.then(() => this.#pending.get(key) === pending && this.#pending.delete(key))
   }
 }
