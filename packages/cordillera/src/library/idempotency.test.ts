@@ -157,6 +157,26 @@ it('refuses an idempotencyKey that it cannot honour', async () => {
   expect(await db.keys().all()).toEqual([])
 })
 
+it('another database takes a write event as a batch, whichever options the call had', async () => {
+  const [db, copy] = [await opened(':memory:'), await opened(':memory:')]
+  const lock = await db.session().lock('job')
+  const events: ReturnType<typeof put>[][] = []
+  db.on('write', (operations) => events.push(operations))
+  const options = { ...once, while: lock, onVersion() {}, signal: new AbortController().signal }
+  await db.put('a', 'first', options)
+  await db.put('a', 'second', { ifVersion: (await db.getEntry('a'))!.version })
+  await db.batch([put('b'), put('c'), { type: 'del', key: 'x' }], { ttl: 60_000, ...options })
+  await db.del('c', options)
+  await db.batch().put('d', 'first').write(options)
+  await db.sublevel('s').put('e', 'first', options)
+  await db.batch([{ ...put('f'), sublevel: db.sublevel('s') }], options)
+  await db.update('a', (value) => `${value}!`, { while: lock, onVersion() {} })
+  for (const operations of events) await copy.batch(operations)
+  expect(await copy.keys().all()).toEqual(['!s!e', '!s!f', 'a', 'b', 'd'])
+  expect(await copy.get('a')).toBe('second!')
+  expect(await copy.getEntry('b')).toHaveProperty('expiresAt')
+})
+
 describe('in a cluster', { timeout: 120_000 }, () => {
   const CALM = { seeds: '1', faults: [] } as const
 

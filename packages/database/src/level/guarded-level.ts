@@ -104,7 +104,8 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
 
     override emit(event: string | symbol, ...args: unknown[]): boolean {
       const [what] = args
-      if (event === 'write' && Array.isArray(what)) args[0] = what.map(withoutCancellation)
+      if (event === 'write' && Array.isArray(what))
+        args[0] = what.map((operation) => withoutCancellation(asWritten(operation)))
       else if (event === 'clear' && what) args[0] = withoutCancellation(what)
       return super.emit(event, ...args)
     }
@@ -219,6 +220,21 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
       return super.snapshot(options)
     }
   }
+}
+
+const NOT_IN_PUT_EVENT = ['idempotencyKey', 'ifVersion', 'onVersion', 'while']
+const NOT_IN_DEL_EVENT = [...NOT_IN_PUT_EVENT, 'ttl', 'expiresAt']
+
+/**
+ * `abstract-level` copies all options of a call into its `write` event. This leaves out those that
+ * would make the `batch` of another database fail, so that a listener can pass the event on.
+ */
+function asWritten<Operation extends Options>(operation: Operation): Operation {
+  const names = operation.type === 'del' ? NOT_IN_DEL_EVENT : NOT_IN_PUT_EVENT
+  if (!names.some((name) => name in operation)) return operation
+  const written = { ...operation }
+  for (const name of names) Reflect.deleteProperty(written, name)
+  return written
 }
 
 /** The options of calls of `clear` that a sublevel has accepted. */

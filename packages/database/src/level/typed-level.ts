@@ -111,7 +111,8 @@ export interface TypedLevel<KDefault, VDefault> extends AbstractLevel<Formatted,
 
   /**
    * Deletes all entries, or those in a range. This is not atomic. The bounds work as in `iterator`,
-   * so with the encoding `'tuple'`, `gt: [a]` also deletes `[a, b]`.
+   * so with the encoding `'tuple'`, `gt: [a]` also deletes `[a, b]`. The entries of sublevels count
+   * too. Their keys start with `!`, so as tuples they sort among the negative numbers.
    */
   clear<K = KDefault>(options: AbstractClearOptions<K> & KeyEncoded): Promise<void>
   clear<K = KDefault>(options?: Typed<AbstractClearOptions<K>, K, unknown>): Promise<void>
