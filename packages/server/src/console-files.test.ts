@@ -44,10 +44,10 @@ it('loads the files again after a failure', async () => {
   expect((await send('/console/')).status).toBe(200)
 })
 
-it('leads a browser from / to the console, but no other client', async () => {
+it('leads from / to the console', async () => {
   expect(await send('/', { accept: 'text/html,*/*' })).toMatchObject({ status: 302, headers: { location: 'console/' } })
   expect((await send('/console')).status).toBe(302)
-  expect((await send('/', { accept: '*/*' })).status).toBe(404)
+  expect(await send('/')).toMatchObject({ status: 302, text: expect.stringContaining('/console/') })
 })
 
 it('lets another site link to the console, and do nothing else', async () => {

@@ -20,13 +20,15 @@ const CONSOLE_PATH = '/console/'
 /** Allows no dot segments and no escapes, so that no proxy can read it as another path. */
 const CONSOLE_TARGET = /^\/console(?:\/(?:\w[\w.-]*)?)?(?:\?|$)/
 const ROOT_TARGET = /^\/(?:\?|$)/
+/** For clients that do not follow redirects, such as curl. */
+const REDIRECT_TEXT = `Cordillera's console is at ${CONSOLE_PATH}, and /v1/openapi.json describes its API.\n`
 /** A name with a hash of the content, such as `console.0a1b2c3d4e.js`. */
 const HASHED_NAME = /\.[\da-f]{10}\./
 
-/** Whether the request reads a file of the console, or comes from a browser that asks for `/`. */
-export function isConsoleVisit({ method, url = '', headers }: IncomingMessage): boolean {
+/** Whether the request reads a file of the console, or asks for `/`, which leads there. */
+export function isConsoleVisit({ method, url = '' }: IncomingMessage): boolean {
   if (method !== 'GET' && method !== 'HEAD') return false
-  return CONSOLE_TARGET.test(url) || (ROOT_TARGET.test(url) && headers.accept?.includes('text/html') === true)
+  return CONSOLE_TARGET.test(url) || ROOT_TARGET.test(url)
 }
 
 /** Serves the web console. Its files hold no data, so they need neither a login nor a cluster. */
@@ -47,7 +49,9 @@ export class ConsoleFiles {
       this.#send(res, path).catch((error) => sendProblem(res, problemOf(clientError(error, this.#logger))))
     } else {
       // A relative address also works behind a proxy that adds a prefix.
-      res.writeHead(302, { Location: 'console/', 'Content-Length': 0 }).end()
+      res
+        .writeHead(302, { Location: 'console/', 'Content-Type': 'text/plain', 'Content-Length': REDIRECT_TEXT.length })
+        .end(REDIRECT_TEXT)
     }
   }
 
