@@ -99,9 +99,7 @@ export const DecommissionQuery = StrictObject({ ...waitParameters, ...forceParam
 
 export const SplitQuery = StrictObject({
   ...waitParameters,
-  keyspace: Type.Optional(
-    Type.String({ description: 'The keyspace of `key`; by default the one in which the range starts.' }),
-  ),
+  keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`; `default` if absent.' })),
   hashed: Type.Optional(HashedSchema),
   encoding: Type.Optional(EncodingSchema),
 })

@@ -1,4 +1,4 @@
-import { badRequest, conflict, type Key, type RangeId } from '@cordillera/base'
+import { badRequest, conflict, type Key, keyPhrase, type RangeId } from '@cordillera/base'
 import { type Descriptor, type SplitCommand, splitDescriptor } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
@@ -55,7 +55,7 @@ export class RangeSplitting {
     const { rangeId, version, rightId } = goal
     const outcome = await this.#deps.leaders.run(SPLIT, goal, timeoutMs)
     if (outcome === 'impossible') {
-      throw badRequest(`the key is outside range ${rangeId}, or already its first key`)
+      throw badRequest(`${keyPhrase(goal.key)} is outside range ${rangeId}, or already its first key`)
     }
     if (outcome === 'done' || (await this.#deps.finder.find(rightId)) !== undefined) return
     throw conflict(`range ${rangeId} has changed and no longer has version ${version}`)

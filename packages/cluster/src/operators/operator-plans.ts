@@ -1,5 +1,13 @@
 import type { OperatorRequest } from '@cordillera/api'
-import { CordilleraError, conflict, type Key, type NodeId, type RangeId, unavailable } from '@cordillera/base'
+import {
+  CordilleraError,
+  conflict,
+  type Key,
+  keyPhrase,
+  type NodeId,
+  type RangeId,
+  unavailable,
+} from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
 import type { Membership } from '../rules/cluster-picture.js'
@@ -98,7 +106,7 @@ export class OperatorPlans {
     const { rangeId, epoch, start } = range
     const key = wanted ?? (await this.#deps.operations.splitting.middleKey(rangeId))
     if (key === undefined) throw conflict(`range ${rangeId} has too little data to pick a split key: specify one`)
-    if (key === start) throw conflict(`range ${rangeId} already starts at this key`)
+    if (key === start) throw conflict(`range ${rangeId} already starts at ${keyPhrase(key)}`)
     if (!spanContains(range, key)) throw await this.#keyOutsideError(rangeId, key)
     const rightId = await this.#deps.operations.rangeIds.allocate()
     return { kind: 'split', rangeId, version: epoch.version, key, rightId }
@@ -148,9 +156,10 @@ export class OperatorPlans {
   /** A concurrent, identical command may have just split the range at this key. */
   async #keyOutsideError(rangeId: RangeId, key: Key): Promise<CordilleraError> {
     const holder = await this.#deps.operations.finder.findHolder(key)
-    if (holder?.start === key) return conflict(`the key is already a boundary: range ${holder.rangeId} begins there`)
+    if (holder?.start === key)
+      return conflict(`${keyPhrase(key)} is already a boundary: range ${holder.rangeId} begins there`)
     const elsewhere = holder === undefined ? '' : `; range ${holder.rangeId} holds it`
-    return new CordilleraError('BAD_REQUEST', { detail: `the key is outside range ${rangeId}${elsewhere}` })
+    return new CordilleraError('BAD_REQUEST', { detail: `${keyPhrase(key)} is outside range ${rangeId}${elsewhere}` })
   }
 
   /** The rules would undo any move to a node that is draining or leaving. */

@@ -1,6 +1,6 @@
 import type { Overview, OverviewNode, RangeReplicaInfo, RangeState } from '@cordillera/api'
 import { formatAge } from './format.js'
-import { groupOf, type Span } from './spans.js'
+import { type Span, spanLabel } from './spans.js'
 
 export type Tone = 'neutral' | 'good' | 'warning' | 'critical'
 export type Role = 'leader' | 'follower' | 'learner' | 'silent'
@@ -57,7 +57,7 @@ export function clusterOf(overview: Overview): Cluster {
       rangeId,
       start: bounds.start,
       end: bounds.end,
-      group: groupOf(bounds),
+      group: spanLabel(bounds),
       state: arrays.state[i]!,
       version: arrays.version[i]!,
       confVersion: arrays.confVersion[i]!,

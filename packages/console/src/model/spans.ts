@@ -1,5 +1,7 @@
-import { showKey } from '@cordillera/base'
+import { knownKeyspaces, showKey, showKeyspace, tryLocate } from '@cordillera/base'
 import { type Bytes, fromBase64url, toBase64url } from './bytes.js'
+
+export { isSystem, showKeyspace, spanLabel, tryLocate } from '@cordillera/base'
 
 export interface Keyspace {
   readonly name: string
@@ -14,10 +16,6 @@ export interface Span {
 }
 
 export const DEFAULT_KEYSPACE: Keyspace = { name: 'default', hashed: false }
-/** The first key after the system range. */
-const USER_KEYS_START = '\x01'
-
-export const showKeyspace = ({ name, hashed }: Keyspace): string => (hashed ? `${name} (hashed)` : name)
 
 export const storedKey = ({ name, hashed }: Keyspace, key: Bytes): Bytes => name + (hashed ? '\x01' : '\x00') + key
 
@@ -42,41 +40,15 @@ export function tryParseSpan(param: string | null): Span | undefined {
   }
 }
 
-/** Returns undefined for a bound that lies between keyspaces, or in the system range. */
-export function tryLocate(stored: Bytes): { keyspace: Keyspace; key: Bytes } | undefined {
-  const name = /^[A-Za-z\d][\w.-]*/.exec(stored)?.[0]
-  const separator = name && stored[name.length]
-  if (name === undefined || (separator !== '\x00' && separator !== '\x01')) return undefined
-  return { keyspace: { name, hashed: separator === '\x01' }, key: stored.slice(name.length + 1) }
-}
-
-export const isSystem = ({ start }: Span): boolean => start < USER_KEYS_START
-
 /** The keyspace in which a span begins, or else the one in which it ends. */
 export function tryKeyspaceOf({ start, end }: Span): Keyspace | undefined {
   const [first, last] = [tryLocate(start), tryLocate(end ?? '')]
   return first?.keyspace ?? (last?.key ? last.keyspace : undefined)
 }
 
-/** The keyspaces that a span is known to overlap: those of its bounds, and the default one. */
-function keyspacesIn(span: Span): string[] {
-  const known = [tryLocate(span.start)?.keyspace, DEFAULT_KEYSPACE, tryLocate(span.end ?? '')?.keyspace]
-  return [...new Set(known.flatMap((one) => (one && overlaps(span, keyspaceSpan(one)) ? showKeyspace(one) : [])))]
-}
-
-/** The heading under which a span is listed. It is a bare name only if no other keyspace fits in. */
-export function groupOf(span: Span): string {
-  if (isSystem(span)) return 'system'
-  if (span.start === USER_KEYS_START && span.end === null) return 'all keyspaces'
-  const own = tryLocate(span.start)?.keyspace
-  if (own !== undefined && span.end !== null && span.end <= keyspaceSpan(own).end!) return showKeyspace(own)
-  const names = keyspacesIn(span)
-  return names.length === 0 ? 'other keyspaces' : `${names.join(', ')} and others`
-}
-
 /** Shows both bounds, with their keyspaces if the heading names several. An open one is undefined. */
 export function showBounds(span: Span): [start: string | undefined, end: string | undefined] {
-  const isAmbiguous = keyspacesIn(span).length > 1
+  const isAmbiguous = knownKeyspaces(span).length > 1
   const show = (bound: Bytes | null): string | undefined => {
     const place = tryLocate(bound ?? '')
     if (place === undefined || place.key === '') return undefined

@@ -7,7 +7,7 @@ import type { Cluster, Range } from '../model/cluster.js'
 import { formatClock, formatRate } from '../model/format.js'
 import { gridOf, type HeatGrid, type HeatZoom, hottestRows, type Measure } from '../model/heat-grid.js'
 import { heatColor, heatOf, scaleTop } from '../model/load-scale.js'
-import { groupOf, indexOfKey, type Span, showBounds, spanParam, tryParseSpan } from '../model/spans.js'
+import { indexOfKey, type Span, showBounds, spanLabel, spanParam, tryParseSpan } from '../model/spans.js'
 import { Badge, Button, Card, Choice, Empty, Loaded, Notice, PageHead, Scroll } from '../parts/basics.js'
 import { Bounds, IdLink, LoadScale } from '../parts/cluster-parts.js'
 
@@ -169,7 +169,7 @@ function Picture({ cluster, grid, unit }: { cluster: Cluster; grid: HeatGrid; un
           </div>
           <Bounds span={span} />
           <span className="muted">
-            {groupOf(span)}, now in range {rangeAt(cluster, span)?.rangeId}
+            {spanLabel(span)}, now in range {rangeAt(cluster, span)?.rangeId}
           </span>
         </div>
       </>
@@ -183,7 +183,7 @@ function Picture({ cluster, grid, unit }: { cluster: Cluster; grid: HeatGrid; un
           (span, row) =>
             row % rowStep === 0 && (
               <span key={span.start} className="clip" style={{ top: row * cellHeight }}>
-                {(row === 0 || groupOf(span) !== groupOf(rows[row - rowStep]!)) && <b>{groupOf(span)} </b>}
+                {(row === 0 || spanLabel(span) !== spanLabel(rows[row - rowStep]!)) && <b>{spanLabel(span)} </b>}
                 <code>{showBounds(span)[0]}</code>
               </span>
             ),
@@ -273,7 +273,7 @@ function Hottest({ cluster, grid }: { cluster: Cluster; grid: HeatGrid }) {
               <tr key={span.start}>
                 <td>
                   <div className="keys-cell">
-                    <Badge tone="neutral" label={groupOf(span)} /> <Bounds span={span} />
+                    <Badge tone="neutral" label={spanLabel(span)} /> <Bounds span={span} />
                   </div>
                 </td>
                 <td>

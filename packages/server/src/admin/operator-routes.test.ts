@@ -193,16 +193,16 @@ describe('?wait=true', () => {
 describe('the key of a split', () => {
   const split = (rangeId: number, key: string, query = '') => post(`/ranges/${rangeId}/split${query}`, { key })
 
-  it('is relative to the keyspace of the range', async () => {
+  it('is in the default keyspace unless it names another, whatever the range holds', async () => {
     served.node.rangeList = [range(4, 'orders', '\xff', null)]
     await split(4, 'ffee', '?encoding=hex')
-    await split(4, '__4', '?encoding=base64url')
+    await split(4, '__4', '?encoding=base64url&keyspace=orders')
     served.node.rangeList = [range(5, '', '', null)]
     await split(5, '\u00e9')
     await split(5, 'm', '?keyspace=users')
     await split(5, '', '?keyspace=users')
     expect(requests().map((request) => 'key' in request && request.key)).toEqual([
-      'orders\x00\xff\xee',
+      'default\x00\xff\xee',
       'orders\x00\xff\xfe',
       'default\x00\xc3\xa9',
       'users\x00m',
@@ -210,9 +210,9 @@ describe('the key of a split', () => {
     ])
   })
 
-  it('goes to the driver unchecked, and needs no reports if it names its keyspace', async () => {
+  it('goes to the driver unchecked, and needs no reports', async () => {
     served.node.filters.length = 0
-    await split(2, '9', '?keyspace=default')
+    await split(2, '9')
     expect(requests()).toEqual([{ kind: 'split', rangeId: 2, key: 'default\x009' }])
     expect(served.node.filters).toEqual([])
   })

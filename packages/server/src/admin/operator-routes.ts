@@ -104,7 +104,7 @@ const rangeCommands = [
     operationId: 'splitRange',
     summary: 'Split a range',
     description:
-      '`key` has the same format as the bounds of the range. In a hash-partitioned keyspace, it starts with a bucket. If a range already begins there, the answer is CONFLICT.',
+      '`key` belongs to the keyspace `default`, unless `keyspace` names another. In a hash-partitioned keyspace, it starts with a bucket. If a range already begins there, the answer is CONFLICT.',
     query: SplitQuery,
     body: { schema: SplitBody, examples: { 'at a key': { key: 'm' }, 'in the middle': {} } },
     refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
@@ -155,8 +155,7 @@ async function startSplit(
 ): Promise<OperatorInfo> {
   const { key, ...expected } = body
   if (key !== undefined) {
-    const whole = await splitKeyOf(node, rangeId, key, query)
-    return node.placement.startOperator({ kind: 'split', rangeId, key: whole, ...expected })
+    return node.placement.startOperator({ kind: 'split', rangeId, key: splitKeyOf(key, query), ...expected })
   }
   const stray = (['encoding', 'keyspace', 'hashed'] as const).find((name) => query[name] !== undefined)
   if (stray === undefined) return node.placement.startOperator({ kind: 'split', rangeId, ...expected })

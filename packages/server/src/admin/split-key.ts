@@ -1,14 +1,12 @@
-import type { RangeInfo, SplitQuery } from '@cordillera/api'
+import type { SplitQuery } from '@cordillera/api'
 import { badRequest, type Key, prefixEnd } from '@cordillera/base'
 import { BUCKET_BYTES, isHashedBound, KEY_BYTES_MAX, keyspacePrefix } from '@cordillera/ranges'
 import { decodeKey, type Encoding, utf8Of } from '../keys/key-codec.js'
-import { DEFAULT_CHOICE, type KeyspaceChoice, namedKeyspace } from '../keys/keyspace-parameter.js'
-import type { ServedAdmin } from '../served-node.js'
-import { findRange } from './range-pages.js'
+import { DEFAULT_CHOICE, namedKeyspace } from '../keys/keyspace-parameter.js'
 
 /** Turns the split key of a request into a stored key. The placement driver checks it. */
-export async function splitKeyOf(node: ServedAdmin, rangeId: number, text: string, query: SplitQuery): Promise<Key> {
-  const { keyspace, hashed } = namedKeyspace(query) ?? keyspaceOf(await findRange(node, rangeId))
+export function splitKeyOf(text: string, query: SplitQuery): Key {
+  const { keyspace, hashed } = namedKeyspace(query) ?? DEFAULT_CHOICE
   return keyspacePrefix(keyspace, hashed) + boundOf(text, query, hashed)
 }
 
@@ -23,10 +21,6 @@ export function scatterOf({ keys, prefix }: { keys?: string[]; prefix?: string }
   const stored = (text: string) => keyspacePrefix(keyspace, hashed) + boundOf(text, query, hashed)
   const start = stored(prefix ?? '')
   return keys ? { keys: keys.map(stored) } : { keys: [], span: { start, end: prefixEnd(start)! } }
-}
-
-function keyspaceOf({ keyspace, hashed = false }: RangeInfo): KeyspaceChoice {
-  return keyspace === '' ? DEFAULT_CHOICE : { keyspace, hashed }
 }
 
 function boundOf(text: string, { encoding = 'text' }: { encoding?: Encoding }, hashed: boolean): Key {

@@ -127,7 +127,7 @@ describe('a scan of a hashed keyspace', () => {
 })
 
 describe('ranges of a hashed keyspace', () => {
-  const split = (rangeId: number, key: string, query = '') =>
+  const split = (rangeId: number, key: string, query = `?${HASHED}`) =>
     send('POST', `/v1/admin/ranges/${rangeId}/split${query}`, JSON.stringify({ key }))
   const keysAsked = () => served.node.placement.requests.map((request) => 'key' in request && request.key)
   beforeEach(() => {
@@ -158,15 +158,13 @@ describe('ranges of a hashed keyspace', () => {
   it('can be split at a key that starts with a bucket', async () => {
     await split(4, '3')
     await split(5, 'forder-7')
-    await split(5, '66ff', '?encoding=hex')
+    await split(5, '66ff', `?${HASHED}&encoding=hex`)
     await split(5, `f${'x'.repeat(4096)}`)
-    await split(5, 'c', `?${HASHED}`)
     expect(keysAsked()).toEqual([
       'orders\x013',
       'orders\x01forder-7',
       'orders\x01f\xff',
       `orders\x01f${'x'.repeat(4096)}`,
-      'orders\x01c',
     ])
   })
 

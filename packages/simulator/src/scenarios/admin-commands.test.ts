@@ -249,9 +249,13 @@ describe('a repeated split', () => {
     const cut = () => placement(3).startOperator({ kind: 'split', rangeId: 2, key: 'default\x001' })
     const { operatorId } = await settle(cut())
     await settle(placement().awaitOperator(operatorId, 15_000))
-    expect(await settle(outcomeOf(cut()))).toMatch(/^CONFLICT: the key is already a boundary: range \d+ begins there$/)
+    expect(await settle(outcomeOf(cut()))).toMatch(
+      /^CONFLICT: the key in keyspace default is already a boundary: range \d+ begins there$/,
+    )
     const outside = placement().startOperator({ kind: 'split', rangeId: 2, key: 'default\x002' })
-    expect(await settle(outcomeOf(outside))).toMatch(/^BAD_REQUEST: the key is outside range 2; range \d+ holds it$/)
+    expect(await settle(outcomeOf(outside))).toMatch(
+      /^BAD_REQUEST: the key in keyspace default is outside range 2; range \d+ holds it$/,
+    )
   })
 })
 
