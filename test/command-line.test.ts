@@ -41,7 +41,7 @@ test('commands manage ranges, leaders, nodes, settings and keys', async () => {
 
   const holder = async () => (await json(two, 'range', 'ls', '--key', 'a8')).ranges[0]
   const { rangeId, leader, replicas } = await holder()
-  await done(one, 'range', 'split', `${rangeId}`, '--key', 'a8')
+  await done(one, 'range', 'split', '--key', 'a8')
   const right = await holder()
   expect(right).toMatchObject({ start: 'a8' })
   expect(right.rangeId).not.toBe(rangeId)

@@ -63,10 +63,12 @@ test(`the reference has every command (${RECORD})`, async () => {
         program.createHelp().optionDescription(option) + (option.mandatory ? ' (required)' : ''),
       ]),
     )
+  const isShown = ({ hidden }: Command['options'][number]): boolean => !hidden
   const commands = leavesOf(program)
-  const common = commands.find((command) => command.name() === 'status')!.options
+  const common = commands.find((command) => command.name() === 'status')!.options.filter(isShown)
   const sections = commands.map((command) => {
-    const isClient = common.every(({ flags }) => command.options.some((option) => option.flags === flags))
+    const shown = shown.filter(isShown)
+    const isClient = common.every(({ flags }) => shown.some((option) => option.flags === flags))
     const own = command.options.filter((option) => !isClient || !common.some(({ flags }) => flags === option.flags))
     const described = command.registeredArguments.filter(({ description }) => description !== '')
     command.outputHelp()
@@ -75,6 +77,7 @@ test(`the reference has every command (${RECORD})`, async () => {
       `\`\`\`text\ncordillera ${nameOf(command)} ${command.usage()}\n\`\`\``,
       command.description().replace(/^./, (letter) => letter.toUpperCase()) +
         (isClient ? '. Takes the [common flags](#common-flags).' : '.'),
+      ...(command.aliases().length > 0 ? [`Also called ${command.aliases().map(code).join(' or ')}.`] : []),
       ...described.map((argument) => `${code(argument.name())}: ${program.createHelp().argumentDescription(argument)}`),
       flagTable(own),
       // The text that `--help` prints after the flags.

@@ -106,11 +106,15 @@ const RangeReplicaSchema = Type.Object({
 
 export const RangeSchema = Type.Object({
   rangeId: Count,
-  keyspace: Type.String({ description: 'Empty for the system range.' }),
+  label: Type.String({
+    description: 'Which keyspaces the range holds, for people to read: for example `system` or `default and others`.',
+  }),
+  keyspace: Type.String({
+    description: 'The keyspace of `start` and `end`, or empty if neither has one. The range may hold others too.',
+  }),
   hashed: Type.Optional(
     Type.Boolean({ description: 'true for a hash-partitioned keyspace. Its bounds begin with a bucket, 0 to f.' }),
   ),
-  mixed: Type.Optional(Type.Boolean({ description: 'true if the range can also hold keys of other keyspaces.' })),
   start: Type.String(),
   end: Nullable(Type.String(), 'Null: there is no upper bound within `keyspace`. See `endKey`.'),
   endKey: Type.Optional(

@@ -74,6 +74,7 @@ describe('read-only commands', () => {
   it('range ls shows size and load, and fetches all pages', async () => {
     const range = (rangeId: number) => ({
       rangeId,
+      label: 'default',
       keyspace: 'default',
       start: '',
       end: null,
@@ -89,8 +90,8 @@ describe('read-only commands', () => {
       json(req.url!.includes('cursor') ? { ranges: [range(8)] } : { ranges: [range(7)], cursor: 'next' })(res, req)
     const { out } = await node.run(['range', 'ls', '--node', '1'])
     const lines = out.trimEnd().split('\n')
-    expect(lines[0]).toMatch(/BYTES +READS\/S +WRITES\/S +NODES +LAG$/)
-    expect(lines[1]).toMatch(/ 7 +default .* 4096 +1\.5 +22 +1 +\?$/)
+    expect(lines[0]).toMatch(/SIZE +READS\/S +WRITES\/S +NODES +LAG$/)
+    expect(lines[1]).toMatch(/ 7 +default .* 4 KiB +1\.5 +22 +1 +\?$/)
     expect(lines).toHaveLength(3)
     expect(node.received.map(({ url }) => url)).toEqual([
       '/v1/admin/ranges?node=1',
@@ -105,7 +106,7 @@ describe('read-only commands', () => {
   })
 
   it('range ls spells binary bounds with escapes', async () => {
-    const parts = { keyspace: 'k', epoch: { version: 1, confVersion: 1 }, leader: 1, term: 1, bytes: 0 }
+    const parts = { label: 'k', keyspace: 'k', epoch: { version: 1, confVersion: 1 }, leader: 1, term: 1, bytes: 0 }
     const range = { ...parts, readsPerSec: 0, writesPerSec: 0, replicas: [] }
     const text = { ...range, rangeId: 2, start: '', end: 'b' }
     node.answer = json({ ranges: [text, { ...range, rangeId: 3, start: 'Yg', end: '_w', encoding: 'base64url' }] })
@@ -113,6 +114,13 @@ describe('read-only commands', () => {
     expect(out).toMatch(/\n +2 +k +b +1\.1 /)
     expect(out).toMatch(/\n +3 +k +b +\\xff +1\.1 /)
     expect(err).toBe('')
+  })
+
+  it('range ls and range show print the label, and the keyspace of a bound that could be in several', async () => {
+    const range = { rangeId: 2, label: 'default, tour and others', keyspace: 'tour', start: '', end: '5' }
+    node.answer = json({ ranges: [{ ...range, epoch: {}, bytes: 3 << 20, replicas: [] }] })
+    expect((await node.run(['range', 'ls'])).out).toMatch(/ 2 +default, tour and others +5 in tour .* 3 MiB /)
+    expect((await node.run(['range', 'show', '2'])).out).toMatch(/\nkeyspace +default, tour and others\n/)
   })
 
   it('range explain', async () => {
@@ -167,6 +175,29 @@ describe('a command', () => {
     expect(requests()).toEqual([`POST /v1/admin${target} ${JSON.stringify(body)}`])
     expect(node.receivedHeaders[0]!['content-type']).toBe('application/json')
   })
+
+  it('range split looks up the range of its key', async () => {
+    node.answer = inTurn(json({ ranges: [{ rangeId: 5, start: 'z' }] }), json({ operator: done }))
+    expect(await node.run('range split --key m --keyspace a'.split(' '))).toMatchObject({ status: 0 })
+    expect(requests()).toEqual([
+      'GET /v1/admin/ranges?key=m&keyspace=a',
+      'POST /v1/admin/ranges/5/split?keyspace=a {"key":"m"}',
+    ])
+    node.answer = json({ ranges: [], incomplete: true })
+    expect((await node.run('range split --key m'.split(' '))).err).toContain('UNAVAILABLE')
+  })
+
+  it.each(Object.entries({ 2: 5, 4: 6, '7x': 6, c: 7 }))(
+    'range split finds the bound %s of a hashed keyspace',
+    async (key, rangeId) => {
+      const ranges = ['z', '4', '8'].map((start, i) => ({ rangeId: 5 + i, start }))
+      const pages = inTurn(json({ ranges: ranges.slice(0, 2), cursor: 'next' }), json({ ranges: ranges.slice(2) }))
+      node.answer = (res, req) => (req.method === 'GET' ? pages : json({ operator: done }))(res, req)
+      await node.run(`range split --key ${key} --keyspace a --hashed`.split(' '))
+      expect(requests()[0]).toBe('GET /v1/admin/ranges?keyspace=a&hashed=true')
+      expect(requests().at(-1)).toContain(`POST /v1/admin/ranges/${rangeId}/split`)
+    },
+  )
 
   it('range scatter repeats its request until the ranges are scattered', async () => {
     node.answer = inTurn(json({ done: false }), json({ done: true }))
@@ -251,7 +282,7 @@ describe('a command', () => {
     ['range merge 2 --at-version 1.1', '--at-version'],
     ['operator cancel 7x', 'OPERATOR must be a whole number'],
     ['settings set', 'name=value'],
-    ['settings', '--help'],
+    ['range split', 'give --key'],
   ])('%s is refused, and nothing is sent', async (line, word) => {
     const { status, err } = await node.run(line.split(' '))
     expect(status).toBe(1)
@@ -405,6 +436,12 @@ describe('settings', () => {
   it.each(['zone=a zone=b', ''])('set sends the text "%s" as it is', async (leadersIn) => {
     await node.run(['settings', 'set', `leadersIn=${leadersIn}`])
     expect(requests()).toContain(`PUT /v1/admin/settings ${JSON.stringify({ leadersIn })}`)
+  })
+
+  it('get shows the named settings, and refuses an unknown one', async () => {
+    expect((await node.run(['settings', 'get', 'replicas'])).out).toMatch(/^SETTING.*\nreplicas +3 .*\n$/)
+    expect((await node.run(['settings', 'get', 'replicas', '--json'])).out).toBe('{"replicas":3}\n')
+    expect((await node.run(['settings', 'get', 'replica'])).err).toContain('did you mean replicas?')
   })
 
   it('show --chosen leaves out the defaults', async () => {

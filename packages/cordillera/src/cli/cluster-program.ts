@@ -99,10 +99,10 @@ function addRanges(add: AddCommand): void {
     .option('--limit <n>', 'maximum number of ranges', '10')
   add('show <RANGE>', 'show one range', rangeShow)
   add('explain <RANGE>', 'explain the placement of a range', rangeExplain)
-  const split = add('split <RANGE>', 'split a range in two', rangeSplit)
-    .option('--key <key>', 'first key of the right half; by default, in the middle')
+  const split = add('split [RANGE]', 'split at --key, or split RANGE in the middle', rangeSplit)
+    .option('--key <key>', 'first key of the right half')
     .addOption(keyEncoding())
-    .option('--keyspace <name>', "keyspace of the key, if not the range's own")
+    .option('--keyspace <name>', 'use this keyspace instead of "default"')
     .option('--hashed', 'use a hash-partitioned keyspace; --key begins with a bucket, as in range ls')
   add('scatter [KEY...]', 'split at many keys, and spread ranges over the nodes', rangeScatter)
     .option('--prefix <prefix>', "instead of keys: the ranges of this prefix; '' for all")
@@ -134,7 +134,10 @@ function addOperators(add: AddCommand): void {
 }
 
 function addSettings(add: AddCommand): void {
-  add('show', 'show all settings', settingsShow).option('--chosen', 'show only those that were set')
+  add('show [name...]', 'show all settings, or the named ones', settingsShow).option(
+    '--chosen',
+    'show only those that were set',
+  )
   add('set <name=value...>', 'change settings', settingsSet).option('--force', 'change replicas even if the plan fails')
   add('reset <name...>', 'return settings to their defaults', settingsReset).option(
     '--force',

@@ -27,7 +27,7 @@ it.each(['../../README.md', 'README.md', ...pages])('%s names only commands and 
     let { out: help } = await node.run([first!, '--help'])
     const path = help.includes('Commands:') && second !== undefined ? [first!, second] : [first!]
     if (path.length > 1) help = (await node.run([...path, '--help'])).out
-    expect(help, command).toMatch(new RegExp(`^Usage: cordillera ${path.join(' ')} `))
+    expect(help, command).toMatch(new RegExp(`^Usage: cordillera ${path.join(' ')}[ |]`))
     const flags = [second, ...rest].filter((word) => word?.startsWith('-'))
     expect(help.split(/[\s,]+/), command).toEqual(expect.arrayContaining(flags))
   }

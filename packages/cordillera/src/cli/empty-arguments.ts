@@ -1,7 +1,7 @@
 import { invalidConfig } from '@cordillera/runtime'
 import type { Command } from 'commander'
 
-/** Values, and filters of commands that only read. `kv clear` refuses its prefix with better advice. */
+/** Values, and filters of commands that change no keys. `kv clear` has a better error. */
 const MAY_BE_EMPTY: Readonly<Record<string, readonly string[]>> = {
   'kv put': ['value'],
   'kv scan': ['--prefix', '--start', '--end', '--cursor'],
@@ -9,6 +9,7 @@ const MAY_BE_EMPTY: Readonly<Record<string, readonly string[]>> = {
   'kv export': ['--prefix'],
   'kv clear': ['--prefix'],
   'range ls': ['--key', '--cursor'],
+  'range scatter': ['--prefix'],
   'lock ls': ['PREFIX'],
   'lock run': ['--value', 'COMMAND'],
 }

@@ -46,6 +46,12 @@ describe('an empty argument', () => {
     expect([status, node.received]).toEqual([1, []])
   })
 
+  it('is accepted as the prefix of a scatter, as its help says', async () => {
+    node.answer = json({ done: true })
+    expect(await node.run(['range', 'scatter', '--prefix', ''])).toMatchObject({ status: 0 })
+    expect(node.received[0]!.body).toBe('{"prefix":""}')
+  })
+
   it('is accepted as a value', async () => {
     node.answer = written
     expect(await node.run(['kv', 'put', 'a', ''])).toMatchObject({ status: 0 })
@@ -284,8 +290,7 @@ describe('errors', () => {
     [['status', '-o', 'xml'], '--output'],
     [['start'], '--data is missing'],
     [['start', '--data', '/d', '--init', '--join', 'a:1'], '--init'],
-    [[], '--help'],
-    [['kv'], '--help'],
+    [['status', '--connect', 'a:1'], 'replace --connect with --endpoint'],
   ])('%j is refused with a hint', async (args, word) => {
     const { status, err } = await node.run(args)
     expect(status).toBe(1)

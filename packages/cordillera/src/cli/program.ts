@@ -29,6 +29,7 @@ import {
   outputOf,
 } from './command-context.js'
 import { refuseEmptyArguments } from './empty-arguments.js'
+import { handleGuesses } from './guesses.js'
 import { ApiClient } from './http/api-client.js'
 import { refuseFileSource } from './json-lines/commands.js'
 import { escapingIo } from './output/escaping-io.js'
@@ -48,6 +49,8 @@ export async function runProgram(args: readonly string[], rawIo: CommandIo): Pro
   } catch (error) {
     if (error instanceof ExitStatus) return error.status
     if (error instanceof CommanderError && error.exitCode === 0) return 0
+    // A group without its subcommand has printed its help.
+    if (error instanceof CommanderError && error.code === 'commander.help') return 1
     io.err(`cordillera: ${errorLine(error instanceof CommanderError ? usageError(error, args) : error)}\n`)
     return 1
   }
@@ -58,7 +61,7 @@ export function buildProgram(io: CommandIo): Command {
     .description('A sharded, replicated key-value storage engine')
     .version(version)
     .exitOverride()
-    .configureOutput({ writeOut: (text) => io.out(text), writeErr: () => {} })
+    .configureOutput({ writeOut: (text) => io.out(text), writeErr: (text) => io.err(text), outputError: () => {} })
     .hook('preAction', (_, command) => refuseEmptyArguments(command))
   addNodeCommands(program, io)
   const withSettings = (command: Command, table: SettingTable) => {
@@ -84,6 +87,7 @@ export function buildProgram(io: CommandIo): Command {
   // These come last, so that the help begins with a command's own options.
   const json = new Option('--json', 'print JSON; the same as --output json').conflicts('output')
   for (const command of clusterCommands) addOptions(command, clientSettings).addOption(json)
+  handleGuesses(program, (command) => contextOf(command, io).client)
   return program
 }
 
@@ -160,12 +164,11 @@ function readConfigFile(path: string): Record<string, unknown> {
 
 /** commander suggests the nearest command or flag, but does not look into `kv`. */
 function usageError(error: CommanderError, [first = '']: readonly string[]): CordilleraError {
-  if (['get', 'put', 'del', 'scan', 'watch', 'export'].includes(first)) {
+  if (['get', 'put', 'set', 'del', 'delete', 'scan', 'list', 'watch', 'export'].includes(first)) {
     return invalidConfig(`unknown command '${first}' (Did you mean kv ${first}?)`)
   }
   if (error.message.includes("unknown option '--spread'")) {
     return invalidConfig("unknown option '--spread' (Did you mean --hashed?)")
   }
-  const detail = error.code === 'commander.help' ? 'a command is missing; see --help' : error.message
-  return invalidConfig(detail.replace(/^error: /, ''))
+  return invalidConfig(error.message.replace(/^error: /, ''))
 }

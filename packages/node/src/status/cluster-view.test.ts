@@ -116,9 +116,15 @@ describe('the cluster view', () => {
     expect(describeRange(view, descriptors[4]!)).toMatchObject({ leader: null, start: 'q', end: null })
   })
 
-  it('marks the ranges that reach beyond their keyspace', () => {
-    const mixed = descriptors.filter((descriptor) => describeRange(viewOf(), descriptor).mixed)
-    expect(mixed.map(({ rangeId }) => rangeId)).toEqual([2, 5])
+  it.each([
+    ['', '\x01', 'system'],
+    ['\x01', null, 'all keyspaces'],
+    ['\x01', 'tour\x005', 'default, tour and others'],
+    ['\x01', 'default\x00', 'other keyspaces'],
+    ['default\x00a', 'default\x01', 'default'],
+    ['tour\x015', null, 'tour (hashed) and others'],
+  ])('labels the range from %j to %j as "%s"', (start, end, label) => {
+    expect(describeRange(viewOf(), { ...descriptors[4]!, start, end }).label).toBe(label)
   })
 
   it.each([

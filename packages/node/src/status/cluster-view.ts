@@ -16,6 +16,7 @@ import {
   problemSummary,
   type RangeId,
   type ReplicaId,
+  spanLabel,
 } from '@cordillera/base'
 import { countMachines, type RegisteredNode, weightOf } from '@cordillera/cluster'
 import { type Descriptor, gapsBetween, type Span, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
@@ -134,6 +135,7 @@ export function describeRange(view: ClusterView, descriptor: Descriptor): RangeI
   })
   return {
     rangeId: descriptor.rangeId,
+    label: spanLabel(descriptor),
     ...displayBounds(descriptor),
     epoch: descriptor.epoch,
     leader: leader?.nodeId ?? null,
@@ -189,12 +191,9 @@ export function unreportedSpans({ descriptors, reportOf }: ClusterView, span: Sp
     .map(({ start, end }) => ({ start: start || span.start, end: end ?? span.end }))
 }
 
-type Bounds = Pick<
-  RangeInfo,
-  'keyspace' | 'hashed' | 'mixed' | 'start' | 'end' | 'endKey' | 'endKeyspace' | 'endHashed'
->
+type Bounds = Pick<RangeInfo, 'keyspace' | 'hashed' | 'start' | 'end' | 'endKey' | 'endKeyspace' | 'endHashed'>
 
-/** Strips the keyspace prefix. A range that spans several keyspaces is listed under the first. */
+/** Strips the keyspace prefix. `keyspace` comes from the first bound that has one. */
 function displayBounds(descriptor: Descriptor): Bounds {
   const start = splitKeyspace(descriptor.start)
   const end = descriptor.end === null ? undefined : splitKeyspace(descriptor.end)
@@ -203,17 +202,11 @@ function displayBounds(descriptor: Descriptor): Bounds {
   return {
     keyspace: first?.keyspace ?? '',
     ...(first?.hashed === true && { hashed: true }),
-    ...(first !== undefined && !isInOneKeyspace(descriptor) && { mixed: true }),
     start: start?.key ?? '',
     end: endsInFirst ? end.key : null,
     ...(!endsInFirst && descriptor.end !== null && { endKey: end?.key ?? '' }),
     ...(!endsInFirst && end?.key && { endKeyspace: end.keyspace, endHashed: end.hashed }),
   }
-}
-
-function isInOneKeyspace({ start, end }: Descriptor): boolean {
-  const own = splitKeyspace(start)
-  return own !== undefined && end !== null && end <= own.keyspace + (own.hashed ? '\x02' : '\x01')
 }
 
 export function indexReports(reports: ReadonlyMap<NodeId, NodeReport>): ClusterView['reportOf'] {

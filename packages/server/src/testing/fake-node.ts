@@ -288,6 +288,7 @@ function node(nodeId: number): NodeInfo {
 export function range(rangeId: number, keyspace: string, start: Key, end: Key | null): RangeInfo {
   return {
     rangeId,
+    label: keyspace || 'system',
     keyspace,
     start,
     end,

@@ -9,11 +9,13 @@ const TARGET = '/v1/admin/settings'
 const CHOSEN = `${TARGET}/chosen`
 const RETRY_IS_SAFE = 'check with "cordillera settings show"; repeating the command is safe'
 
-export function settingsShow(context: CommandContext): Promise<void> {
-  const { client, flags } = context
-  const format = async (values: Partial<ClusterSettings>) =>
-    formatSettings(values, flags.chosen ? values : await client.json(CHOSEN), await fetchSchemas(client))
-  return show(context, flags.chosen ? CHOSEN : TARGET, format)
+export async function settingsShow({ client, args, flags, isJson, print }: CommandContext): Promise<void> {
+  const all = await client.json<Partial<ClusterSettings>>(flags.chosen ? CHOSEN : TARGET)
+  if (isJson && args.length === 0) return print(all, '')
+  const schemas = await fetchSchemas(client)
+  for (const name of args) checkName(String(name), schemas)
+  const values = Object.fromEntries(Object.entries(all).filter(([name]) => args.length === 0 || args.includes(name)))
+  print(values, formatSettings(values, flags.chosen ? all : await client.json(CHOSEN), schemas))
 }
 
 export async function settingsSet(context: CommandContext): Promise<void> {
@@ -55,11 +57,7 @@ interface OpenApiDocument {
   readonly components?: { readonly schemas?: { readonly ClusterSettings?: { readonly properties: SettingSchemas } } }
 }
 
-function formatSettings(
-  values: Partial<ClusterSettings>,
-  chosen: Partial<ClusterSettings>,
-  schemas: SettingSchemas,
-): string {
+function formatSettings(values: object, chosen: Partial<ClusterSettings>, schemas: SettingSchemas): string {
   const rows = Object.entries(values).map(([name, value]): Cell[] => {
     const setting = schemas[name] ?? {}
     const source = Object.hasOwn(chosen, name) ? 'chosen' : 'default'

@@ -1,9 +1,9 @@
 import type { LostRanges, RangeExplanation, RangeInfo, RangesPage, RecoveryOutcome } from '@cordillera/api'
-import { conflict, unavailable } from '@cordillera/base'
+import { conflict, mebibytes, showKeyspace, unavailable } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
 import { ask, type CommandContext, parseId, show } from '../command-context.js'
 import { jsonBody, queryOf, withRemedy } from '../http/api-client.js'
-import { keysForApi, showApiKey } from '../keys/key-arguments.js'
+import { bytesFromApi, keysForApi, showApiKey } from '../keys/key-arguments.js'
 import { progressBar } from '../output/progress-lines.js'
 import { type Cell, formatFields, formatTable } from '../output/table.js'
 import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'
@@ -37,23 +37,28 @@ export function rangeHot(context: CommandContext): Promise<void> {
   )
 }
 
-const RANGE_HEADINGS = 'RANGE KEYSPACE START END EPOCH LEADER TERM BYTES READS/S WRITES/S NODES LAG'.split(' ')
+const RANGE_HEADINGS = 'RANGE KEYSPACE START END EPOCH LEADER TERM SIZE READS/S WRITES/S NODES LAG'.split(' ')
 
 function rangeCells(range: RangeInfo): Cell[] {
-  const { rangeId, keyspace, hashed, start, encoding, leader, term } = range
+  const { rangeId, label, start, leader, term } = range
   const { bytes, readsPerSec, writesPerSec, replicas } = range
   const nodes = replicas.map((replica) => replica.nodeId).join(' ')
   const lags = replicas.map((replica) => replica.lag ?? '?').join(' ')
-  const name = `${keyspace}${hashed ? ' (hashed)' : ''}${range.mixed ? ' and others' : ''}`
-  const span = [name, showApiKey(start, encoding), endOf(range)]
-  return [rangeId, ...span, epochOf(range), leader, term, bytes, readsPerSec, writesPerSec, nodes, lags]
+  const span = [label, showBound(range, start), endOf(range)]
+  return [rangeId, ...span, epochOf(range), leader, term, mebibytes(bytes), readsPerSec, writesPerSec, nodes, lags]
 }
 
-function endOf({ end, endKey, endKeyspace, endHashed, encoding }: RangeInfo): string {
-  if (end !== null) return showApiKey(end, encoding)
-  if (endKey === undefined) return '∞'
-  if (endKey === '') return '(end of keyspace)'
-  return `${showApiKey(endKey, encoding)} in ${endKeyspace}${endHashed ? ' (hashed)' : ''}`
+/** Names the keyspace of the bound, unless the range holds no other. */
+function showBound({ label, keyspace, hashed = false, encoding }: RangeInfo, bound: string): string {
+  const name = showKeyspace({ name: keyspace, hashed })
+  return showApiKey(bound, encoding) + (bound === '' || name === label ? '' : ` in ${name}`)
+}
+
+function endOf(range: RangeInfo): string {
+  const { end, endKey, endKeyspace = '', endHashed = false } = range
+  if (end === '' || endKey === '') return '(end of keyspace)'
+  if (end !== null) return showBound(range, end)
+  return endKey === undefined ? '∞' : showBound({ ...range, keyspace: endKeyspace, hashed: endHashed }, endKey)
 }
 
 function epochOf({ epoch }: RangeInfo): string {
@@ -65,8 +70,8 @@ export function rangeShow(context: CommandContext): Promise<void> {
 }
 
 function formatRange(range: RangeInfo): string {
-  const { rangeId, replicas, endKey, endKeyspace, endHashed, encoding, ...fields } = range
-  const bounds = { start: showApiKey(range.start, encoding), end: endOf(range) }
+  const { rangeId, label, hashed, replicas, endKey, endKeyspace, endHashed, encoding, ...fields } = range
+  const bounds = { keyspace: label, start: showBound(range, range.start), end: endOf(range) }
   const summary = formatFields(['RANGE', rangeId], { ...fields, ...bounds, epoch: epochOf(range) })
   const rows = replicas.map(({ replicaId, nodeId, type, commitIndex, appliedIndex, lag }): Cell[] => {
     return [replicaId, nodeId, nodeId === range.leader ? `${type}, leader` : type, commitIndex, appliedIndex, lag]
@@ -81,13 +86,36 @@ export function rangeExplain(context: CommandContext): Promise<void> {
   })
 }
 
-export function rangeSplit(context: CommandContext): Promise<void> {
+export async function rangeSplit(context: CommandContext): Promise<void> {
   const { keyspace, hashed } = context.flags
   const { keys, encoding } = keysForApi([context.flags.key], context.flags.encoding)
   const [key] = keys
-  const target = `${rangePath(context)}/split${queryOf({ encoding, keyspace, hashed })}`
   const body = { key, version: expectedVersion(context) }
+  const [given] = context.args
+  const rangeId = given === undefined ? await findRangeToSplit(context, key, encoding) : parseId('RANGE', given)
+  const target = `/v1/admin/ranges/${rangeId}/split${queryOf({ encoding, keyspace, hashed })}`
   return runOperator(context, { target, body, isRepeatable: key !== undefined || body.version !== undefined })
+}
+
+async function findRangeToSplit({ client, flags }: CommandContext, key?: string, encoding?: string): Promise<number> {
+  if (key === undefined) throw invalidConfig('give --key to split at a key, or a RANGE to split in the middle')
+  const { keyspace, hashed } = flags
+  // In a hashed keyspace the key begins with its bucket. A lookup would hash it, so compare the bounds.
+  const filter = hashed ? { keyspace, hashed } : { key, encoding, keyspace }
+  const bound = bytesFromApi(key, encoding)
+  let rangeId: number | undefined
+  let cursor: string | undefined
+  do {
+    const page: RangesPage = await client.json(`/v1/admin/ranges${queryOf({ ...filter, cursor })}`)
+    for (const range of page.ranges) {
+      // The first range may begin in an earlier keyspace.
+      if (rangeId !== undefined && bytesFromApi(range.start, range.encoding) > bound) return rangeId
+      rangeId = range.rangeId
+    }
+    cursor = page.cursor
+  } while (cursor !== undefined)
+  if (rangeId === undefined) throw unavailable('the nodes that hold this key do not answer')
+  return rangeId
 }
 
 /** The driver gives a scatter up unless it is asked for again. */

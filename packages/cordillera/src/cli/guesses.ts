@@ -1,0 +1,45 @@
+import type { NodeInfo } from '@cordillera/api'
+import { invalidConfig } from '@cordillera/runtime'
+import { type Command, Option } from 'commander'
+import type { ApiClient } from './http/api-client.js'
+
+/** A bare name applies in every group. */
+const ALIASES: Readonly<Record<string, readonly string[]>> = {
+  ls: ['list'],
+  rm: ['delete'],
+  'kv put': ['set'],
+  'kv del': ['delete', 'rm'],
+  'kv scan': ['list', 'ls'],
+  'settings show': ['get', 'list', 'ls'],
+}
+
+/**
+ * Prepares all commands below `parent` for what a new user is likely to type. Common synonyms work,
+ * and a mix-up of `--endpoint` and `--connect` gets an error that says what to type instead.
+ */
+export function handleGuesses(parent: Command, clientOf: (command: Command) => ApiClient): void {
+  for (const command of parent.commands) {
+    command.aliases(ALIASES[`${parent.name()} ${command.name()}`] ?? ALIASES[command.name()] ?? [])
+    const takes = (flag: string) => command.options.some(({ long }) => long === flag)
+    if (takes('--connect') && !takes('--endpoint')) refuse(command, 'endpoint', () => connectAdvice(clientOf(command)))
+    if (takes('--endpoint') && !takes('--connect')) refuse(command, 'connect', async () => ENDPOINT_ADVICE)
+    handleGuesses(command, clientOf)
+  }
+}
+
+function refuse(command: Command, flag: string, advise: () => Promise<string>): void {
+  command.addOption(new Option(`--${flag} <ADDRESS>`).hideHelp()).hook('preAction', async () => {
+    if (command.getOptionValue(flag) !== undefined) throw invalidConfig(await advise())
+  })
+}
+
+const ENDPOINT_ADVICE = 'this command uses the HTTP port; replace --connect with --endpoint HOST:PORT (7070 by default)'
+
+/** Asks the node for a peer address. It may be down, or refuse a user who is not an admin. */
+async function connectAdvice(client: ApiClient): Promise<string> {
+  const address = await client
+    .json<{ nodes: NodeInfo[] }>('/v1/admin/nodes')
+    .then(({ nodes }) => nodes.find(({ state }) => state === 'live')?.peerAddress)
+    .catch(() => undefined)
+  return `this command uses the peer port; replace --endpoint with --connect ${address ?? 'HOST:PORT (7100 by default)'}`
+}
