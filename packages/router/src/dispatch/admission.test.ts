@@ -1,6 +1,6 @@
 import { OUTCOME_LOCKED } from '@cordillera/ranges'
 import type { WriteRequest } from '@cordillera/rpc'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { keysOf, range, setUp, success } from '../testing/recorded-calls.js'
 
 /** A gateway to the ranges 5 (key `a`) and 6 (key `z`). Range 6 and all reads answer at once. */
@@ -245,4 +245,18 @@ test('a scan that may reach a lost range is refused only once many scans are stu
     expect(admission.tryAdmit([{ start: 'a', end: null }], 'snapshot')?.code).toBe(code)
     expect(admission.tryAdmit([{ start: 'a', end: 'b' }], 'snapshot')).toBeUndefined()
   }
+})
+
+test.each([
+  ['forget', 0],
+  ['commit', 1],
+] as const)('the timeout of a %s step counts as %i failed calls', async (step, count) => {
+  const { clock, slow, router } = gateway()
+  const onTimedOut = vi.spyOn(router.admission, 'onTimedOut')
+  slow.delayMs = 3_000
+  const transaction = { nodeId: 1, incarnation: 1, sequence: 1 }
+  const outcome = router.transactions.steps.send('a', { step, transaction }, clock.now() + 2_000)
+  clock.advance(2_500)
+  expect(await outcome).toMatchObject({ kind: 'unknown' })
+  expect(onTimedOut).toHaveBeenCalledTimes(count)
 })

@@ -127,6 +127,15 @@ export class WriteBatch extends Batch<Key, Version> {
     }
   }
 
+  /** Fails the overdue steps that clean up after a decided transaction, and returns their number. */
+  failCleanups(error: CordilleraError, nowMs: number): number {
+    return this.fail(error, (row, deadlineMs) => {
+      const payload = this.payloads[row]
+      if (deadlineMs > nowMs || payload === undefined || !isStep(payload)) return false
+      return payload.step === 'resolve' || payload.step === 'forget'
+    })
+  }
+
   /**
    * Fails the writes whose encoder throws, and returns their number. They cannot have been sent
    * before, because the protocol only rises.

@@ -705,9 +705,12 @@ export class Dispatcher implements PageSource {
 
   /** Fails the overdue operations, and returns their number. */
   #timeOut(batch: AnyBatch, nowMs: number): number {
-    const failed = batch.fail(timedOut(batch), (_row, deadlineMs) => deadlineMs <= nowMs)
+    const error = timedOut(batch)
+    // The cleanup of a transaction has a short deadline, and its timeout does not fail any call.
+    const cleanups = batch.kind === 'write' ? batch.failCleanups(error, nowMs) : 0
+    const failed = batch.fail(error, (_row, deadlineMs) => deadlineMs <= nowMs)
     if (failed > 0) this.#deps.admission.onTimedOut(batch, failed)
-    return failed
+    return cleanups + failed
   }
 
   #checkLocks(batch: WriteBatch): void {
