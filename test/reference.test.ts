@@ -67,9 +67,9 @@ test(`the reference has every command (${RECORD})`, async () => {
   const commands = leavesOf(program)
   const common = commands.find((command) => command.name() === 'status')!.options.filter(isShown)
   const sections = commands.map((command) => {
-    const shown = shown.filter(isShown)
+    const shown = command.options.filter(isShown)
     const isClient = common.every(({ flags }) => shown.some((option) => option.flags === flags))
-    const own = command.options.filter((option) => !isClient || !common.some(({ flags }) => flags === option.flags))
+    const own = shown.filter((option) => !isClient || !common.some(({ flags }) => flags === option.flags))
     const described = command.registeredArguments.filter(({ description }) => description !== '')
     command.outputHelp()
     return paragraphs(
