@@ -212,10 +212,12 @@ async function ask(user: string | undefined, method: string, path: string, body?
   return { status: answer.status, ...((await answer.json()) as any) }
 }
 
+/** In a hashed keyspace, which must still lie in one range, `key` names a bucket. */
 async function splitAt(key: string, keyspace: string): Promise<void> {
   const { ranges } = await ask(undefined, 'GET', `/v1/admin/ranges?${keyspace}&key=${key}`)
   const path = `/v1/admin/ranges/${ranges[0].rangeId}/split?wait=true&timeoutMs=30000&${keyspace}`
-  expect(await ask(undefined, 'POST', path, { key })).toMatchObject({ operator: { state: 'done' } })
+  const body = keyspace.includes('hashed') ? { bucket: key } : { key }
+  expect(await ask(undefined, 'POST', path, body)).toMatchObject({ operator: { state: 'done' } })
 }
 
 test('a check in another range needs only a read grant, and reveals nothing without one', SLOW, async () => {

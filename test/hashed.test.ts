@@ -38,11 +38,11 @@ async function scan(url: string, query: string, onPage = async () => {}): Promis
   }
 }
 
-async function split(url: string, key: string): Promise<void> {
+async function split(url: string, bucket: string): Promise<void> {
   const { ranges } = await json<{ ranges: Range[] }>(`${url}/v1/admin/ranges?${HASHED}`)
-  const holder = ranges.filter(({ hashed, start }) => hashed !== true || start <= key).at(-1)!
+  const holder = ranges.filter(({ hashed, start }) => hashed !== true || start <= bucket).at(-1)!
   const target = `${url}/v1/admin/ranges/${holder.rangeId}/split?wait=true&timeoutMs=30000&${HASHED}`
-  const { operator } = await json<{ operator: object }>(target, { method: 'POST', body: JSON.stringify({ key }) })
+  const { operator } = await json<{ operator: object }>(target, { method: 'POST', body: JSON.stringify({ bucket }) })
   expect(operator).toMatchObject({ state: 'done' })
 }
 

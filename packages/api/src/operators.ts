@@ -36,7 +36,7 @@ const IdOrNull = Type.Union([Id, Type.Null()])
 
 const GoalSchema = Type.Object(
   {
-    key: Type.Optional(Type.String({ description: 'Split: first key of the right half.' })),
+    key: Type.Optional(Type.String({ description: 'Split: start of the right half, with its bucket if `hashed`.' })),
     encoding: Type.Optional(Type.String({ description: 'Encoding of `key`; by default text.' })),
     keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`.' })),
     hashed: Type.Optional(Type.Literal(true)),
@@ -118,6 +118,11 @@ export const SplitBody = StrictObject({
   version: Type.Optional(VersionSchema),
   key: Type.Optional(
     Type.String({ description: 'First key of the right half; by default one that balances both halves.' }),
+  ),
+  bucket: Type.Optional(
+    Type.Enum(['0', '1', '2', '3', '4', '5', '6', '7', '8', '9', 'a', 'b', 'c', 'd', 'e', 'f'], {
+      description: 'Instead of `key`, in a hash-partitioned keyspace: first bucket of the right half.',
+    }),
   ),
 })
 export type SplitBody = Static<typeof SplitBody>

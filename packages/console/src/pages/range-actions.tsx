@@ -38,7 +38,7 @@ export function SplitDialog({ range }: { range: Range }) {
       }
     >
       <div className="row">
-        <Field label={hashed ? 'Bucket (0–f) and first key on the right' : 'First key on the right'}>
+        <Field label="First key on the right">
           <input
             className="input mono"
             placeholder="In the middle"

@@ -187,15 +187,26 @@ describe('a command', () => {
     expect((await node.run('range split --key m'.split(' '))).err).toContain('UNAVAILABLE')
   })
 
-  it.each(Object.entries({ 2: 5, 4: 6, '7x': 6, c: 7 }))(
-    'range split finds the bound %s of a hashed keyspace',
-    async (key, rangeId) => {
+  it('range split looks up a hashed key like any other', async () => {
+    node.answer = inTurn(json({ ranges: [{ rangeId: 5, start: 'c' }] }), json({ operator: done }))
+    await node.run('range split --key apple --keyspace a --hashed'.split(' '))
+    expect(requests()).toEqual([
+      'GET /v1/admin/ranges?key=apple&keyspace=a&hashed=true',
+      'POST /v1/admin/ranges/5/split?keyspace=a&hashed=true {"key":"apple"}',
+    ])
+  })
+
+  it.each(Object.entries({ 2: 5, 4: 6, 7: 6, c: 7 }))(
+    'range split finds bucket %s of a hashed keyspace',
+    async (bucket, rangeId) => {
       const ranges = ['z', '4', '8'].map((start, i) => ({ rangeId: 5 + i, start }))
       const pages = inTurn(json({ ranges: ranges.slice(0, 2), cursor: 'next' }), json({ ranges: ranges.slice(2) }))
       node.answer = (res, req) => (req.method === 'GET' ? pages : json({ operator: done }))(res, req)
-      await node.run(`range split --key ${key} --keyspace a --hashed`.split(' '))
+      await node.run(`range split --bucket ${bucket} --keyspace a --hashed`.split(' '))
       expect(requests()[0]).toBe('GET /v1/admin/ranges?keyspace=a&hashed=true')
-      expect(requests().at(-1)).toContain(`POST /v1/admin/ranges/${rangeId}/split`)
+      expect(requests().at(-1)).toBe(
+        `POST /v1/admin/ranges/${rangeId}/split?keyspace=a&hashed=true {"bucket":"${bucket}"}`,
+      )
     },
   )
 

@@ -4,7 +4,7 @@ import murmurhash from 'murmurhash'
 import { describe, expect, it } from 'vitest'
 import { spanContains } from '../descriptors/descriptor.js'
 import { KEY_BYTES_MAX, KEYSPACE_NAME_BYTES_MAX, PREFIXED_KEY_BYTES_MAX } from '../limits.js'
-import { BUCKET_BYTES, bucketOf, bucketPrefixes, HASHED_BUCKETS, hashedKey, isHashedBound } from './hashed.js'
+import { BUCKET_BYTES, bucketOf, bucketPrefixes, HASHED_BUCKETS, hashedKey } from './hashed.js'
 import { keyspacePrefix, keyspaceSpan, splitKeyspace } from './keyspace.js'
 
 /** A byte-wise port of MurmurHash3_x86_32 from smhasher's MurmurHash3.cpp. */
@@ -95,7 +95,6 @@ describe('a hashed keyspace', () => {
         const rest = splitKeyspace(stored)
         expect(rest).toMatchObject({ keyspace: 'orders', hashed: true })
         expect(rest?.key.slice(BUCKET_BYTES)).toBe(key)
-        expect(isHashedBound(rest!.key)).toBe(true)
       }),
     )
   })
@@ -109,10 +108,5 @@ describe('a hashed keyspace', () => {
   it('has room for the largest key under the longest name', () => {
     const stored = hashedKey(keyspacePrefix('k'.repeat(KEYSPACE_NAME_BYTES_MAX), true), 'x'.repeat(KEY_BYTES_MAX))
     expect(stored).toHaveLength(PREFIXED_KEY_BYTES_MAX)
-  })
-
-  it('allows boundaries at the start of a bucket or inside one', () => {
-    for (const bound of ['', '0', 'f', 'forder-1', '9\x00', 'a\xff']) expect(isHashedBound(bound)).toBe(true)
-    for (const bound of ['g', 'F', '\x00', 'order', '\xff', '\n0']) expect(isHashedBound(bound)).toBe(false)
   })
 })

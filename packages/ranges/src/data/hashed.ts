@@ -20,11 +20,6 @@ export function hashedKey(prefix: Key, key: Key): Key {
   return prefix + bucketOf(key) + key
 }
 
-/** A range boundary in a hashed keyspace is empty or begins with a bucket. */
-export function isHashedBound(bound: Key): boolean {
-  return bound === '' || /^[0-9a-f]/.test(bound)
-}
-
 export function bucketPrefixes(name: string): Key[] {
   const prefix = keyspacePrefix(name, true)
   return Array.from({ length: HASHED_BUCKETS }, (_, bucket) => prefix + bucket.toString(HASHED_BUCKETS))

@@ -34,7 +34,7 @@ import {
   viewOperator,
   waitMsOf,
 } from './operator-answers.js'
-import { scatterOf, splitKeyOf } from './split-key.js'
+import { bucketStartOf, scatterOf, splitKeyOf } from './split-key.js'
 
 /** A route that starts an operator for the node or range in its path. */
 interface Command<Query extends TObject, Body extends TObject>
@@ -104,7 +104,7 @@ const rangeCommands = [
     operationId: 'splitRange',
     summary: 'Split a range',
     description:
-      '`key` belongs to the keyspace `default`, unless `keyspace` names another. In a hash-partitioned keyspace, it starts with a bucket. If a range already begins there, the answer is CONFLICT.',
+      '`key` belongs to the keyspace `default`, unless `keyspace` names another. A hash-partitioned keyspace can also be split at the start of a `bucket`. If a range already begins there, the answer is CONFLICT.',
     query: SplitQuery,
     body: { schema: SplitBody, examples: { 'at a key': { key: 'm' }, 'in the middle': {} } },
     refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
@@ -153,7 +153,11 @@ async function startSplit(
   rangeId: number,
   { query, body }: ApiRequest<typeof SplitQuery, typeof SplitBody>,
 ): Promise<OperatorInfo> {
-  const { key, ...expected } = body
+  const { key, bucket, ...expected } = body
+  if (bucket !== undefined) {
+    if (key !== undefined) throw badRequest('bucket cannot be combined with key')
+    return node.placement.startOperator({ kind: 'split', rangeId, key: bucketStartOf(bucket, query), ...expected })
+  }
   if (key !== undefined) {
     return node.placement.startOperator({ kind: 'split', rangeId, key: splitKeyOf(key, query), ...expected })
   }

@@ -1,3 +1,4 @@
+import { hashedKey } from '@cordillera/ranges'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { type Served, serveFake } from '../testing/http-client.js'
 
@@ -12,7 +13,7 @@ const post = (query: string, body: object) =>
 
 it.for([
   ['', { keys: ['m', 'é'] }, { keys: ['default\0m', 'default\0\xc3\xa9'] }],
-  ['?keyspace=a&hashed=true', { keys: ['8'] }, { keys: ['a\x018'] }],
+  ['?keyspace=a&hashed=true', { keys: ['8'] }, { keys: [hashedKey('a\x01', '8')] }],
   ['?encoding=hex', { prefix: '61ff' }, { keys: [], span: { start: 'default\0a\xff', end: 'default\0b' } }],
   ['?keyspace=a&hashed=true', { prefix: '' }, { keys: [], span: { start: 'a\x01', end: 'a\x02' } }],
 ] as const)('scatters stored keys for %s %j', async ([query, body, wanted]) => {
@@ -35,7 +36,6 @@ it('a refused request changes nothing', async () => {
   expect(await codeOf('', { keys: Array(1_001).fill('a') })).toBe('BAD_REQUEST')
   expect(await codeOf('', { keys: ['a'], prefix: 'a' })).toBe('BAD_REQUEST')
   expect(await codeOf('', { keys: ['a', 'b'.repeat(20_000)] })).toBe('KEY_TOO_LARGE')
-  expect(await codeOf('?keyspace=a&hashed=true', { keys: ['8', 'm'] })).toBe('BAD_REQUEST')
   expect(await codeOf('?keyspace=a&hashed=true', { prefix: 'a' })).toBe('BAD_REQUEST')
   await served.node.placement.setSettings({ placementEnabled: false })
   expect(await codeOf('', { keys: ['a'] })).toBe('CONFLICT')

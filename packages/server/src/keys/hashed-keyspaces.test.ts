@@ -155,26 +155,30 @@ describe('ranges of a hashed keyspace', () => {
     ])
   })
 
-  it('can be split at a key that starts with a bucket', async () => {
-    await split(4, '3')
-    await split(5, 'forder-7')
+  it('are split where a lookup finds the key, even if it begins like a bucket', async () => {
+    const keys = ['3', 'apple', 'm', 'x'.repeat(4096)]
+    for (const key of keys) await split(4, key)
     await split(5, '66ff', `?${HASHED}&encoding=hex`)
-    await split(5, `f${'x'.repeat(4096)}`)
-    expect(keysAsked()).toEqual([
-      'orders\x013',
-      'orders\x01forder-7',
-      'orders\x01f\xff',
-      `orders\x01f${'x'.repeat(4096)}`,
-    ])
+    expect(keysAsked()).toEqual([...keys, 'f\xff'].map(stored))
   })
 
-  it('cannot be split at other keys', async () => {
-    for (const key of ['order-7', 'G', '\u00e9']) {
-      const answer = (await split(4, key)).json()
-      expect(answer).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
-      expect(answer.detail).toContain('split at a bucket')
+  it('can be split at the start of a bucket', async () => {
+    await send('POST', `/v1/admin/ranges/4/split?${HASHED}`, '{"bucket":"3"}')
+    expect(keysAsked()).toEqual(['orders\x013'])
+  })
+
+  it('are not split by a malformed request', async () => {
+    for (const [query, body] of [
+      [HASHED, { bucket: 'g' }],
+      [HASHED, { bucket: '10' }],
+      [HASHED, { bucket: '3', key: 'a' }],
+      [`${HASHED}&encoding=hex`, { bucket: '3' }],
+      ['keyspace=orders', { bucket: '3' }],
+    ] as const) {
+      const answer = await send('POST', `/v1/admin/ranges/4/split?${query}`, JSON.stringify(body))
+      expect(answer.json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
     }
-    expect((await split(5, `f${'x'.repeat(4097)}`)).json()).toMatchObject({ status: 413, code: 'KEY_TOO_LARGE' })
+    expect((await split(5, 'x'.repeat(4097))).json()).toMatchObject({ status: 413, code: 'KEY_TOO_LARGE' })
     expect((await split(5, 'f', '?hashed=true')).json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
     const useless = await send('POST', `/v1/admin/ranges/5/split?${HASHED}`)
     expect(useless.json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })

@@ -87,22 +87,23 @@ export function rangeExplain(context: CommandContext): Promise<void> {
 }
 
 export async function rangeSplit(context: CommandContext): Promise<void> {
-  const { keyspace, hashed } = context.flags
+  const { keyspace, hashed, bucket } = context.flags
   const { keys, encoding } = keysForApi([context.flags.key], context.flags.encoding)
   const [key] = keys
-  const body = { key, version: expectedVersion(context) }
+  const body = { key, bucket, version: expectedVersion(context) }
   const [given] = context.args
   const rangeId = given === undefined ? await findRangeToSplit(context, key, encoding) : parseId('RANGE', given)
   const target = `/v1/admin/ranges/${rangeId}/split${queryOf({ encoding, keyspace, hashed })}`
-  return runOperator(context, { target, body, isRepeatable: key !== undefined || body.version !== undefined })
+  return runOperator(context, { target, body, isRepeatable: (key ?? bucket ?? body.version) !== undefined })
 }
 
 async function findRangeToSplit({ client, flags }: CommandContext, key?: string, encoding?: string): Promise<number> {
-  if (key === undefined) throw invalidConfig('give --key to split at a key, or a RANGE to split in the middle')
-  const { keyspace, hashed } = flags
-  // In a hashed keyspace the key begins with its bucket. A lookup would hash it, so compare the bounds.
-  const filter = hashed ? { keyspace, hashed } : { key, encoding, keyspace }
-  const bound = bytesFromApi(key, encoding)
+  const { keyspace, hashed, bucket } = flags
+  if (key === undefined && bucket === undefined)
+    throw invalidConfig('give --key to split at a key, or a RANGE to split in the middle')
+  // A key selects one range. A bucket cannot be looked up, so it is compared with the bounds.
+  const filter = { key, encoding, keyspace, hashed }
+  const bound = String(bucket ?? '')
   let rangeId: number | undefined
   let cursor: string | undefined
   do {
