@@ -1,11 +1,11 @@
-import { spawn } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
 import { expect, test } from 'vitest'
 import { bin } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
 import { get, put } from './support/http-client.js'
 import { prefixInRange } from './support/range-keys.js'
 import { runScript } from './support/run-script.js'
-import { startCluster } from './support/scratch.js'
+import { scratchDirectory, startCluster } from './support/scratch.js'
 
 /** Runs the admin commands against a real cluster, and checks their output and exit codes. */
 const cordillera = (url: string, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: url })
@@ -151,4 +151,11 @@ test.each([
   })
   const code = await new Promise((resolve) => child.on('close', resolve))
   expect([code, printed]).toEqual([status, ''])
+})
+
+test('a command fails if only a part of its last output fits into the file', () => {
+  // The limit is one block of 512 bytes, and the help is longer.
+  const args = ['-c', 'ulimit -f 1; "$@" > output', 'sh', process.execPath, bin, 'range', 'ls', '--help']
+  const { status, stderr } = spawnSync('sh', args, { cwd: scratchDirectory(), encoding: 'utf8' })
+  expect([status, stderr]).toEqual([1, expect.stringContaining('cannot write to standard output')])
 })

@@ -1,14 +1,30 @@
 import { once } from 'node:events'
+import { fstatSync, writeFileSync } from 'node:fs'
 import { runProgram } from './program.js'
 
 let exitsWithOutput = false
-process.stdout.on('error', (error: NodeJS.ErrnoException) => {
+
+function onOutputError(error: NodeJS.ErrnoException): void {
   // The reader has closed the pipe, as in `cordillera kv scan | head`. The command must still finish
   // its work, and report how that went.
-  if (error.code === 'EPIPE') return exitsWithOutput ? process.exit() : undefined
+  if (error.code === 'EPIPE') {
+    if (exitsWithOutput) process.exit()
+    return
+  }
   process.stderr.write(`cordillera: INTERNAL: cannot write to standard output: ${error.message}\n`)
   process.exit(1)
-})
+}
+
+/** `process.stdout` ignores a partial write to a file, so a full disk would cut the output silently. */
+function writeToFile(content: string | Uint8Array): void {
+  try {
+    writeFileSync(1, content)
+  } catch (error) {
+    onOutputError(error as NodeJS.ErrnoException)
+  }
+}
+
+process.stdout.on('error', onOutputError)
 // There is nowhere left to report this error.
 process.stderr.on('error', () => {})
 
@@ -17,7 +33,7 @@ void runProgram(process.argv.slice(2), {
   stdin: process.stdin,
   isTerminal: process.stdin.isTTY === true,
   isOutTerminal: process.stdout.isTTY === true,
-  out: (content) => void process.stdout.write(content),
+  out: fstatSync(1).isFile() ? writeToFile : (content) => void process.stdout.write(content),
   drained: async () => {
     if (process.stdout.writableNeedDrain) await once(process.stdout, 'drain')
   },
