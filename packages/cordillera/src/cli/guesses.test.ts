@@ -36,3 +36,12 @@ it.each(['backup create', 'backup restore', 'backup follow', 'import', 'etcd imp
     expect((await node.run(args)).err).toContain('--connect HOST:PORT')
   },
 )
+
+it.each([
+  ['rebalance --endpoint a:1', 'Usage: cordillera rebalance'],
+  ['--endpoint a:1 status', 'after the command'],
+  ['kv import --key id', '--key-field'],
+  ['kv export out.jsonl', '> FILE'],
+])('"%s" fails with a hint', async (line, hint) => {
+  expect(await node.run(line.split(' '))).toMatchObject({ status: 1, err: expect.stringContaining(hint) })
+})

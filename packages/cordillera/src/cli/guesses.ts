@@ -1,6 +1,7 @@
 import type { NodeInfo } from '@cordillera/api'
+import { type CordilleraError } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
-import { type Command, Option } from 'commander'
+import { type Command, type CommanderError, Option } from 'commander'
 import type { ApiClient } from './http/api-client.js'
 
 /** A bare name applies in every group. */
@@ -35,11 +36,34 @@ function refuse(command: Command, flag: string, advise: () => Promise<string>): 
 
 const ENDPOINT_ADVICE = 'this command uses the HTTP port; replace --connect with --endpoint HOST:PORT (7070 by default)'
 
-/** Asks the node for a peer address. It may be down, or refuse a user who is not an admin. */
+/** Asks the node for a peer address. It may be down, or refuse a user without the role for it. */
 async function connectAdvice(client: ApiClient): Promise<string> {
   const address = await client
     .json<{ nodes: NodeInfo[] }>('/v1/admin/nodes')
     .then(({ nodes }) => nodes.find(({ state }) => state === 'live')?.peerAddress)
     .catch(() => undefined)
   return `this command uses the peer port; replace --endpoint with --connect ${address ?? 'HOST:PORT (7100 by default)'}`
+}
+
+/** For `rebalance --endpoint …`, commander would blame the flag instead of the missing subcommand. */
+export function showHelpOfBareGroup(program: Command, [name, next = '']: readonly string[]): void {
+  const group = program.commands.find((command) => command.name() === name && command.commands.length > 0)
+  if (next.startsWith('--') && next !== '--help') group?.help({ error: true })
+}
+
+const KV_COMMANDS = ['get', 'put', 'set', 'del', 'delete', 'scan', 'list', 'watch', 'export']
+
+/** Adds a hint where commander has none. It suggests only similar names within one group. */
+export function usageError(
+  { code, message }: CommanderError,
+  [first = '', second]: readonly string[],
+): CordilleraError {
+  if (KV_COMMANDS.includes(first)) return invalidConfig(`unknown command '${first}' (Did you mean kv ${first}?)`)
+  const problem = message.replace(/^error: /, '')
+  const withHint = (hint: string) => invalidConfig(`${problem.split('\n')[0]} (${hint})`)
+  if (problem.includes("unknown option '--spread'")) return withHint('Did you mean --hashed?')
+  if (first === '--endpoint') return withHint('Put it after the command.')
+  if (second === 'import' && problem.includes("'--key'")) return withHint('Did you mean --key-field?')
+  if (second === 'export' && code === 'commander.excessArguments') return withHint('To write a file, add: > FILE')
+  return invalidConfig(problem)
 }

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import { type CordilleraError, loadLazily } from '@cordillera/base'
+import { loadLazily } from '@cordillera/base'
 import {
   CONFIG_SETTING,
   clientSettings,
@@ -29,7 +29,7 @@ import {
   outputOf,
 } from './command-context.js'
 import { refuseEmptyArguments } from './empty-arguments.js'
-import { handleGuesses } from './guesses.js'
+import { handleGuesses, showHelpOfBareGroup, usageError } from './guesses.js'
 import { ApiClient } from './http/api-client.js'
 import { refuseFileSource } from './json-lines/commands.js'
 import { escapingIo } from './output/escaping-io.js'
@@ -41,10 +41,12 @@ import { errorLine } from './output/print-error.js'
  */
 export async function runProgram(args: readonly string[], rawIo: CommandIo): Promise<number> {
   const io = escapingIo(rawIo)
+  const program = buildProgram(io)
   try {
     // This comes before parsing, which would stop at a flag of `kv import`.
     if (args[0] === 'import') refuseFileSource(args[1])
-    await buildProgram(io).parseAsync([...args], { from: 'user' })
+    showHelpOfBareGroup(program, args)
+    await program.parseAsync([...args], { from: 'user' })
     return 0
   } catch (error) {
     if (error instanceof ExitStatus) return error.status
@@ -160,15 +162,4 @@ function readConfigFile(path: string): Record<string, unknown> {
   }
   if (typeof parsed === 'object' && parsed !== null && !Array.isArray(parsed)) return parsed as Record<string, unknown>
   throw invalidConfig(`the configuration file ${path} is not a JSON object`)
-}
-
-/** commander suggests the nearest command or flag, but does not look into `kv`. */
-function usageError(error: CommanderError, [first = '']: readonly string[]): CordilleraError {
-  if (['get', 'put', 'set', 'del', 'delete', 'scan', 'list', 'watch', 'export'].includes(first)) {
-    return invalidConfig(`unknown command '${first}' (Did you mean kv ${first}?)`)
-  }
-  if (error.message.includes("unknown option '--spread'")) {
-    return invalidConfig("unknown option '--spread' (Did you mean --hashed?)")
-  }
-  return invalidConfig(error.message.replace(/^error: /, ''))
 }

@@ -165,7 +165,8 @@ it('another database takes a write event as a batch, whichever options the call 
   const options = { ...once, while: lock, onVersion() {}, signal: new AbortController().signal }
   await db.put('a', 'first', options)
   await db.put('a', 'second', { ifVersion: (await db.getEntry('a'))!.version })
-  await db.batch([put('b'), put('c'), { type: 'del', key: 'x' }], { ttl: 60_000, ...options })
+  const expiring = { ttl: 60_000, ...options }
+  await db.batch([put('b'), put('c'), { type: 'del', key: 'x' }], expiring)
   await db.del('c', options)
   await db.batch().put('d', 'first').write(options)
   await db.sublevel('s').put('e', 'first', options)

@@ -85,7 +85,7 @@ export class Admission {
   #slowAtMs = Number.NEGATIVE_INFINITY
   /** By {@link leaderKey}. Without their limits, the slowest leader would get the whole queue. */
   readonly #leaders = new Map<number, LeaderLoad>()
-  /** What has ended since the last {@link measure}. */
+  /** The calls and timeouts that were counted since the last {@link measure}. */
   #ended = { calls: 0, compoundCalls: 0, timeouts: 0, earlierTimeouts: 0 }
   /** The requests that leaders still work on although all their callers have timed out. */
   #expiredRequests = 0

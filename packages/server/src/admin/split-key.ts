@@ -31,6 +31,6 @@ export function scatterOf({ keys, prefix }: { keys?: string[]; prefix?: string }
   return { keys: [], span: { start, end: prefixEnd(start)! } }
 }
 
-function userKeyOf(text: string, { encoding = 'text' }: SplitQuery): Key {
-  return decodeKey(utf8Of(text).toString('latin1'), encoding)
+function userKeyOf(text: string, { encoding }: SplitQuery): Key {
+  return decodeKey(utf8Of(text).toString('latin1'), encoding ?? 'text')
 }
