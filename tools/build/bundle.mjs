@@ -17,7 +17,7 @@ const dist = join(root, 'dist')
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 
 /** Foreign packages that go into the bundle. `docs/security.md` must name them for users. */
-const COPIED = ['@noble/hashes', 'typebox', 'valibot']
+const COPIED = ['@noble/hashes', 'fdb-tuple', 'modern-tar', 'typebox', 'valibot']
 
 /** Throws for a package that users would not have. */
 function external(id) {
