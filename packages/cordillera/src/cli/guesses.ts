@@ -1,5 +1,5 @@
 import type { NodeInfo } from '@cordillera/api'
-import { type CordilleraError } from '@cordillera/base'
+import type { CordilleraError } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
 import { type Command, type CommanderError, Option } from 'commander'
 import type { ApiClient } from './http/api-client.js'
