@@ -42,10 +42,12 @@ export class AdaptiveLimit {
     this.#floor = Math.max(this.#floor, this.#finished)
   }
 
-  onTimedOut(nowMs: number): void {
+  /** Any timeout is a sign of an overload, but only one that has failed calls lowers the limit. */
+  onTimedOut(failedCalls: number, nowMs: number): void {
+    this.#hasTimedOut = true
+    if (failedCalls === 0) return
     this.#finished = this.finishedLately(nowMs)
     this.#finishedAtMs = nowMs
-    this.#hasTimedOut = true
     this.#floor = 0
   }
 

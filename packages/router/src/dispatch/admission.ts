@@ -322,9 +322,9 @@ export class Admission {
     this.#ended.timeouts += operations
     // A short timeout, or one in an outage, is no sign of an overload.
     if (nowMs - queuedAtMs < LATE_MS || this.#isLost(route)) return
-    load.limit.onTimedOut(nowMs)
-    this.#leaders.get(leaderKey(route.leader.settledNode, kind))?.limit.onTimedOut(nowMs)
-    this.#limit.onTimedOut(nowMs)
+    load.limit.onTimedOut(operations, nowMs)
+    this.#leaders.get(leaderKey(route.leader.settledNode, kind))?.limit.onTimedOut(operations, nowMs)
+    this.#limit.onTimedOut(operations, nowMs)
   }
 
   /** Takes the unfinished batches of all ranges and of all nodes' gets, each oldest first. */

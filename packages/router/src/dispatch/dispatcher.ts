@@ -709,7 +709,7 @@ export class Dispatcher implements PageSource {
     // The cleanup of a transaction has a short deadline, and its timeout does not fail any call.
     const cleanups = batch.kind === 'write' ? batch.failCleanups(error, nowMs) : 0
     const failed = batch.fail(error, (_row, deadlineMs) => deadlineMs <= nowMs)
-    if (failed > 0) this.#deps.admission.onTimedOut(batch, failed)
+    if (cleanups + failed > 0) this.#deps.admission.onTimedOut(batch, failed)
     return cleanups + failed
   }
 
