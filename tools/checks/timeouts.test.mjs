@@ -33,7 +33,7 @@ const electionMsMin = electionTicks * tickMs
 /** Each follower draws its timeout from [n, 2n). */
 const electionMsMax = 2 * electionMsMin
 const requestMs = valueIn('server/limits', 'DEFAULT_TIMEOUT_MS')
-const commandMs = valueIn('cluster/commands', 'COMMAND_MS')
+const commandMs = valueIn('placement/commands', 'COMMAND_MS')
 const stopMs = valueIn('cordillera/start-command', 'STOP_TIMEOUT_MS')
 const balancersMs = valueIn('server/balancer-monitor', 'WAIT_MS_MAX')
 const supervisorMs = valueIn('runtime/supervisor', 'STOP_TIMEOUT_MS')
@@ -44,7 +44,7 @@ const handoverMs = valueIn('node/served-ranges', 'HANDOVER_MS')
 const leaderSearchMs = valueIn('range-operations/range-splitting', 'LEADER_SEARCH = { timeoutMs')
 const snapshotSilenceMs = valueIn('replicas/snapshot-sender', 'IDLE_TIMEOUT_MS')
 const abandonedMs = valueIn('range-operations/abandoned-transactions', 'ABANDONED_MS')
-const conflictWaitMs = valueIn('cluster/driver-commands', 'CONFLICT_WAIT_MS')
+const conflictWaitMs = valueIn('placement/driver-commands', 'CONFLICT_WAIT_MS')
 const reporterSilenceMs = valueIn('timestamps/safe-point-keeper', 'SILENT_EMPTY_MS')
 const watchProgressMs = valueIn('server/watch-query', 'DEFAULT_PROGRESS_MS')
 /** The default of `docker stop`. */
@@ -124,13 +124,13 @@ const ORDERS = {
     ['a proxy closes an idle connection before the node does', PROXY_IDLE_MS, valueIn('server/limits', 'keepAliveMs')],
     [
       'waiting for an operator does not time out its call',
-      valueIn('cluster/placement-client', 'AWAIT_ROUND_MS'),
+      valueIn('placement/placement-client', 'AWAIT_ROUND_MS'),
       commandMs,
     ],
     ['the search for a leader does not time out a split', leaderSearchMs, commandMs],
     [
       'a command waits until a cancelled operator has ended its attempt',
-      valueIn('cluster/operators', 'ATTEMPT_MS'),
+      valueIn('placement/operators', 'ATTEMPT_MS'),
       conflictWaitMs,
     ],
     ['a command reports a conflict before its call times out', conflictWaitMs, commandMs],
@@ -142,7 +142,7 @@ const ORDERS = {
     ],
     [
       'the console waits for both forecasts of a plan',
-      2 * valueIn('cluster/planner', 'FORECAST_MS_MAX'),
+      2 * valueIn('placement/planner', 'FORECAST_MS_MAX'),
       valueIn('console/force', 'PLANNED_TIMEOUT_MS'),
     ],
   ],

@@ -130,10 +130,10 @@ export const rangeMutants = [
   {
     name: 'driver-moves-itself',
     row: '32: successive drivers move the leader of the system range back and forth',
-    file: 'packages/cluster/src/rules/leader-balance.ts',
+    file: 'packages/placement/src/rules/leader-balance.ts',
     find: 'if (range.rangeId === SYSTEM_RANGE_ID) return 0',
     put: '',
-    test: 'packages/cluster/src/rules',
+    test: 'packages/placement/src/rules',
   },
   {
     name: 'minority-condemns',
@@ -227,18 +227,18 @@ export const rangeMutants = [
   {
     name: 'two-operators-a-node',
     row: '33: a repeated command starts a second operator',
-    file: 'packages/cluster/src/operators/operators.ts',
+    file: 'packages/placement/src/operators/operators.ts',
     find: 'other !== undefined || this.#starting.has(subject)',
     put: 'other !== undefined',
-    test: 'packages/cluster/src',
+    test: 'packages/placement/src',
   },
   {
     name: 'decommission-without-room',
     row: '33: a decommission that can never finish is accepted',
-    file: 'packages/cluster/src/rules/decommission.ts',
+    file: 'packages/placement/src/rules/decommission.ts',
     find: 'if (effectiveReplicas(settings.replicas, countMachines(staying)) < before) {',
     put: 'if (staying.length < 0) {',
-    test: 'packages/cluster/src/rules',
+    test: 'packages/placement/src/rules',
   },
   {
     name: 'elections-all-at-once',

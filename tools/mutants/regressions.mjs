@@ -170,10 +170,10 @@ export const regressionMutants = [
   {
     name: 'future-operator-blocks-range',
     row: 'rule: an operator with an end time far in the future does not block its range',
-    file: 'packages/cluster/src/operators/operators.ts',
+    file: 'packages/placement/src/operators/operators.ts',
     find: 'Math.abs(nowMs - (endedAtMs ?? 0))',
     put: 'nowMs - (endedAtMs ?? 0)',
-    test: 'packages/cluster/src/operators/operators.test.ts',
+    test: 'packages/placement/src/operators/operators.test.ts',
     title: 'end time is far in the future',
   },
   {
@@ -188,10 +188,10 @@ export const regressionMutants = [
   {
     name: 'undone-transfer-awaited',
     row: 'rule: placement does not mistake an undone transfer for a pending one',
-    file: 'packages/cluster/src/driver/driver-term.ts',
+    file: 'packages/placement/src/driver/driver-term.ts',
     find: '!isLast || ',
     put: '',
-    test: 'packages/cluster/src/driver/placement-driver.test.ts',
+    test: 'packages/placement/src/driver/placement-driver.test.ts',
     title: 'that a later one has undone',
   },
   {

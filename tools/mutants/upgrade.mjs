@@ -23,10 +23,10 @@ export const upgradeMutants = [
   {
     name: 'finalized-too-early',
     row: 'rule: finalizing waits for every running node',
-    file: 'packages/cluster/src/upgrades/upgrade-rules.ts',
+    file: 'packages/placement/src/upgrades/upgrade-rules.ts',
     find: 'const next = Math.min(',
     put: 'const next = Math.max(',
-    test: 'packages/cluster/src/upgrades/upgrade-rules',
+    test: 'packages/placement/src/upgrades/upgrade-rules',
     profile: 'upgrade',
   },
   {

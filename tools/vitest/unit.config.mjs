@@ -15,7 +15,7 @@ const BASIC = ['packages/{raft-core,storage,rpc,ranges,cluster,router}/src/**/*.
 const SLOW = [
   'packages/*/src/**/*.property.test.ts',
   'packages/backup/src/follow.test.ts',
-  'packages/cluster/src/rules/{bottlenecks,scale-out,unsteady}.test.ts',
+  'packages/placement/src/rules/{bottlenecks,scale-out,unsteady}.test.ts',
   'packages/consensus-lab/src/**/*.test.ts',
   'packages/cordillera/src/adapters/adapters.test.ts',
   'packages/cordillera/src/cli/**/{lock-commands,wait-command}.test.ts',

@@ -12,7 +12,7 @@ import {
   RowMonitor,
   type Silences,
   Upgrades,
-} from '@cordillera/cluster'
+} from '@cordillera/placement'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID, WATCH_HISTORY } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'

@@ -25,7 +25,7 @@ import {
   type Presplitting,
   type Upgrades,
   UtilizationMeter,
-} from '@cordillera/cluster'
+} from '@cordillera/placement'
 import { RangeOperations } from '@cordillera/range-operations'
 import type { KeySpan } from '@cordillera/ranges'
 import type { Replicas, SyncReads } from '@cordillera/replicas'

@@ -7,7 +7,7 @@ import type {
   PlacementDriver,
   Upgrades,
   UtilizationMeter,
-} from '@cordillera/cluster'
+} from '@cordillera/placement'
 import type { StoreMonitor } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'

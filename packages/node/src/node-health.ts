@@ -15,7 +15,7 @@ import {
   effectiveReplicas,
   type HeartbeatAnswer,
   Rebalances,
-} from '@cordillera/cluster'
+} from '@cordillera/placement'
 import { buildRecovery } from '@cordillera/range-operations'
 import { gapsBetween, spansOverlap } from '@cordillera/ranges'
 import { collectFacts } from './doctor/collect-facts.js'

@@ -1,5 +1,5 @@
 import type { OwnProtocol, Rest } from '@cordillera/base'
-import type { UtilizationMeter } from '@cordillera/cluster'
+import type { UtilizationMeter } from '@cordillera/placement'
 import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from './config.js'

@@ -75,7 +75,7 @@ const splitKey = v.pipe(
   v.check((key) => key >= SYSTEM_SPAN.end),
 )
 
-/** Starts a range at each key, and scatters these ranges. The `cluster` package handles it. */
+/** Starts a range at each key, and scatters these ranges. The `placement` package handles it. */
 export const PRESPLIT = defineCall({
   name: 'presplit',
   request: v.pipe(v.array(splitKey), v.maxLength(PRESPLIT_KEYS_MAX)),

@@ -20,7 +20,7 @@ import {
   type Version,
   waitAtMost,
 } from '@cordillera/base'
-import { type ConfigCalls, configCalls } from '@cordillera/cluster'
+import { type ConfigCalls, configCalls } from '@cordillera/placement'
 import { RUNNING_TRANSACTIONS, runningIn, StoredSpans } from '@cordillera/range-operations'
 import { gapsBetween, type Span } from '@cordillera/ranges'
 import { Router } from '@cordillera/router'

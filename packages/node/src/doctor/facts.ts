@@ -1,5 +1,5 @@
 import { isoTime, type NodeId, type ReplicaId } from '@cordillera/base'
-import { downForMs, machineOf } from '@cordillera/cluster'
+import { downForMs, machineOf } from '@cordillera/placement'
 import type { Descriptor } from '@cordillera/ranges'
 import type { NodeReport } from '../status/admin.js'
 import { type ClusterView, nodesIn } from '../status/cluster-view.js'

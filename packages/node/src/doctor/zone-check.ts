@@ -1,5 +1,5 @@
 import { type Finding, finding, listIds, type RangeId } from '@cordillera/base'
-import { parseLocality, Zones } from '@cordillera/cluster'
+import { parseLocality, Zones } from '@cordillera/placement'
 import type { ReplicaPlace } from '@cordillera/ranges'
 import { nodesIn } from '../status/cluster-view.js'
 import type { Facts } from './facts.js'

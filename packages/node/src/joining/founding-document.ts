@@ -1,5 +1,5 @@
 import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
-import { effectiveReplicas, initialPlacement, systemReplicas } from '@cordillera/cluster'
+import { effectiveReplicas, initialPlacement, systemReplicas } from '@cordillera/placement'
 import {
   DEFAULT_SETTINGS,
   type Descriptor,

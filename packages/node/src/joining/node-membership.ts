@@ -8,7 +8,7 @@ import {
   type Rest,
   type Timer,
 } from '@cordillera/base'
-import { machineOf, NodeRegistry, pairDiversity, parseLocality, type RegisteredNode } from '@cordillera/cluster'
+import { machineOf, NodeRegistry, pairDiversity, parseLocality, type RegisteredNode } from '@cordillera/placement'
 import type { Router } from '@cordillera/router'
 import { type Calls, defineCall, type PeerLinks, schema, type Transport } from '@cordillera/rpc'
 import * as v from 'valibot'

@@ -1,6 +1,6 @@
 import type { DiskUse, RebalanceStatus } from '@cordillera/api'
 import { countInternalErrors } from '@cordillera/base'
-import { isOnHold, RESOURCES } from '@cordillera/cluster'
+import { isOnHold, RESOURCES } from '@cordillera/placement'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { SpaceLevel, StoreCondition } from '@cordillera/replicas'
 import type { HealthContext } from '../health-context.js'

@@ -1,4 +1,4 @@
-import { effectiveReplicas } from '@cordillera/cluster'
+import { effectiveReplicas } from '@cordillera/placement'
 import type { Replica } from '@cordillera/replicas'
 import type { HealthContext } from '../health-context.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'

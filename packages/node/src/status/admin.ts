@@ -1,4 +1,4 @@
-import { RESOURCES, upgradeProgressSchema } from '@cordillera/cluster'
+import { RESOURCES, upgradeProgressSchema } from '@cordillera/placement'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { storeReportSchema } from '../store/store-gossip.js'

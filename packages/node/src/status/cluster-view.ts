@@ -18,7 +18,7 @@ import {
   type ReplicaId,
   spanLabel,
 } from '@cordillera/base'
-import { countMachines, type RegisteredNode, weightOf } from '@cordillera/cluster'
+import { countMachines, type RegisteredNode, weightOf } from '@cordillera/placement'
 import { type Descriptor, gapsBetween, type Span, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
 import { locationOf } from '../joining/founding-document.js'
 import type { NodeReport } from './admin.js'

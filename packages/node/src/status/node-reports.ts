@@ -1,5 +1,5 @@
 import { type NodeId, waitAtMost } from '@cordillera/base'
-import type { DriverReports } from '@cordillera/cluster'
+import type { DriverReports } from '@cordillera/placement'
 import { compareEpochs, type Span, spansOverlap } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { defineCall, schema } from '@cordillera/rpc'

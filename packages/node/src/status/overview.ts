@@ -1,6 +1,6 @@
 import type { ClusterInfo, Overview, OverviewNode, OverviewRanges, RangeState } from '@cordillera/api'
 import type { NodeId } from '@cordillera/base'
-import type { RegisteredNode } from '@cordillera/cluster'
+import type { RegisteredNode } from '@cordillera/placement'
 import type { Descriptor } from '@cordillera/ranges'
 import { isMajority } from '@cordillera/replicas'
 import type { Facts } from '../doctor/facts.js'

@@ -1,6 +1,6 @@
 import type { Traffic } from '@cordillera/api'
 import type { Clock, RequestTotals } from '@cordillera/base'
-import type { ClusterMembers } from '@cordillera/cluster'
+import type { ClusterMembers } from '@cordillera/placement'
 import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { roughly, stepOf } from './heat.js'

@@ -1,5 +1,5 @@
 import { getOrAdd, type Incarnation, type NodeId } from '@cordillera/base'
-import { isSameHost, parseLocality } from '@cordillera/cluster'
+import { isSameHost, parseLocality } from '@cordillera/placement'
 import { defineCall, type LinkSample, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'

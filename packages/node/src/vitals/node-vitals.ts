@@ -1,5 +1,5 @@
 import type { NodeId, Rest, Timer } from '@cordillera/base'
-import type { Silences } from '@cordillera/cluster'
+import type { Silences } from '@cordillera/placement'
 import type { HealthContext } from '../health-context.js'
 import { ClockMonitor, type ClockMonitorDeps } from './clock-monitor.js'
 import { LinkMonitor, type LinkMonitorDeps, type OwnLoad } from './link-monitor.js'

@@ -1,4 +1,4 @@
-import { silencesSchema } from '@cordillera/cluster'
+import { silencesSchema } from '@cordillera/placement'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
