@@ -1,3 +1,4 @@
+import { Buffer } from 'node:buffer'
 import { asBuffer, assert, CordilleraError, isProtocol, type LogIndex, Protocol, type Term } from '@cordillera/base'
 
 /**
@@ -34,13 +35,22 @@ export interface Entry {
   readonly term: Term
   readonly index: LogIndex
   readonly type: EntryType
-  /** Header and payload. Immutable from the moment it is proposed or decoded. */
+  /** The header and the payload, which {@link entryPayload} returns. Immutable. */
   readonly bytes: Uint8Array
 }
 
-/** Returns a view, not a copy. */
-export function entryPayload(entry: Entry): Uint8Array {
-  return entry.bytes.subarray(ENTRY_HEADER_BYTES)
+/** The bytes that were proposed. This is a view of the log's entry, so do not modify it. */
+export function entryPayload(entry: Entry): Buffer {
+  return asBuffer(entry.bytes).subarray(ENTRY_HEADER_BYTES)
+}
+
+/** Copies a payload into a new buffer, after room for the header. */
+export function withHeaderRoom(payload: Uint8Array): Buffer {
+  // `set` would silently turn a string into zeros, and truncate the elements of a wider array.
+  assert(payload?.BYTES_PER_ELEMENT === 1, 'a payload must be a Uint8Array or a Buffer')
+  const bytes = Buffer.alloc(ENTRY_HEADER_BYTES + payload.length)
+  bytes.set(payload, ENTRY_HEADER_BYTES)
+  return bytes
 }
 
 /** Every replica applies the entry by the rules of this protocol, whatever its own is. */

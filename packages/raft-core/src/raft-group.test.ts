@@ -202,7 +202,7 @@ describe('RaftGroup', () => {
   it('refuses proposals after the transfer target replies, until the target is unreachable', () => {
     const cluster = leaderOf([1, 2, 3])
     const { group } = cluster.replica(1)
-    const propose = (): string => group.propose(Buffer.alloc(ENTRY_HEADER_BYTES)).kind
+    const propose = (): string => group.propose(Buffer.from('x')).kind
     expect(group.transferLeadership(2)).toBe('started')
     expect(propose()).toBe('proposed')
     const { term, lastIndex: index } = group

@@ -15,7 +15,7 @@ import {
   tickElection,
   tickLeader,
 } from './elections.js'
-import { EntryType, sealEntry } from './entry.js'
+import { EntryType, sealEntry, withHeaderRoom } from './entry.js'
 import { onAppendRequest, onHeartbeat, refuseFormerLeader } from './following.js'
 import { GroupState } from './group-state.js'
 import type { AppendReply, AppendRequest, Message } from './message.js'
@@ -125,13 +125,21 @@ export class RaftGroup {
   }
 
   /**
-   * Appends an entry to the leader's log. `bytes` holds `ENTRY_HEADER_BYTES` of free space followed
-   * by the payload. The group owns `bytes` unless it refuses the proposal.
+   * Appends an entry to the leader's log. The payload is copied, so the caller may reuse it.
    *
    * The proposal takes effect if and only if the entry applied at the returned index has the
-   * returned term.
+   * returned term. Until then its outcome is unknown, even if this replica stops leading.
    */
-  propose(bytes: Uint8Array, type: 'command' | 'admin' = 'command'): ProposeResult {
+  propose(payload: Uint8Array, type: 'command' | 'admin' = 'command'): ProposeResult {
+    return this.proposeInPlace(withHeaderRoom(payload), type)
+  }
+
+  /**
+   * Like {@link propose}, without the copy. The payload starts at `ENTRY_HEADER_BYTES`, because the
+   * header overwrites the bytes before that. The group owns `bytes` unless it refuses the proposal.
+   */
+  proposeInPlace(bytes: Uint8Array, type: 'command' | 'admin' = 'command'): ProposeResult {
+    assert(type === 'command' || type === 'admin', "the type of a proposal must be 'command' or 'admin'")
     const { role, leader } = this.#state
     if (role.kind !== 'leader') return { kind: 'refused', reason: 'not-leader', leader }
     return this.#append(role, EntryType[type], bytes)
@@ -144,16 +152,18 @@ export class RaftGroup {
   }
 
   /**
-   * Like {@link propose}, for a configuration change. The host calls {@link onConfiguration} when
-   * it applies the entry. The leader leaves a joint configuration automatically.
+   * Like {@link propose}, for a configuration change. The group only checks `steps`, so the host
+   * must encode them in `payload`. When it applies the entry, it passes the result of
+   * `changeConfiguration` to {@link onConfiguration}. If that is joint, the leader appends a
+   * `leave` entry, for which the host passes the result of `leaveJoint`.
    */
-  proposeChange(steps: readonly ChangeStep[], bytes: Uint8Array): ProposeResult<ChangeRefusal> {
+  proposeChange(steps: readonly ChangeStep[], payload: Uint8Array): ProposeResult<ChangeRefusal> {
     const state = this.#state
     const { role, leader } = state
     if (role.kind !== 'leader') return { kind: 'refused', reason: 'not-leader', leader }
     const reason = changeRefusal(state, role, steps)
     if (reason !== undefined) return { kind: 'refused', reason, leader }
-    const result = this.#append(role, EntryType.change, bytes)
+    const result = this.#append(role, EntryType.change, withHeaderRoom(payload))
     if (result.kind === 'proposed') role.lastChangeIndex = result.index
     return result
   }

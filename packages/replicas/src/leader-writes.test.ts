@@ -14,7 +14,7 @@ const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, conf
 
 function setUp(entryBytesMax = 1 << 20) {
   const core = { role: 'leader', term: 5, refusal: undefined as string | undefined, proposed: [] as number[][] }
-  const propose = (bytes: Uint8Array): object => {
+  const proposeInPlace = (bytes: Uint8Array): object => {
     if (core.refusal !== undefined) return { kind: 'refused', reason: core.refusal, leader: 0 }
     const metadata = new RangeMetadata()
     const payload = bytes.subarray(ENTRY_HEADER_BYTES)
@@ -39,7 +39,7 @@ function setUp(entryBytesMax = 1 << 20) {
     state,
     core: {
       ...core,
-      propose,
+      proposeInPlace,
       get role() {
         return core.role
       },

@@ -171,7 +171,7 @@ export class LeaderWrites implements TimestampWaiter {
   propose(first: Version, count: number, blocks: readonly PendingBlock[]): void {
     const { core, order, proposals, shared } = this.#replica
     const payloads = blocks.map(({ block }) => block)
-    const result = core.propose(joinBlocks(ENTRY_HEADER_BYTES, first, payloads, shared.aged.note(first)))
+    const result = core.proposeInPlace(joinBlocks(ENTRY_HEADER_BYTES, first, payloads, shared.aged.note(first)))
     if (result.kind === 'proposed') {
       order.onProposed(first, first + count - 1, result.term)
       proposals.add(result.index, result.term, blocks)

@@ -485,7 +485,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     if (this.#closed || isFrozen(this.descriptor)) return { kind: 'refused', reason: 'not-leader', leader: 0 }
     const entry = encodeReplicaChanges(changes, ENTRY_HEADER_BYTES, this.shared.protocol.current)
     checkProposal({ kind: 'change', entry })
-    const result = this.core.proposeChange(stepsOf(changes), entry)
+    const result = this.core.proposeChange(stepsOf(changes), entry.subarray(ENTRY_HEADER_BYTES))
     if (result.kind === 'proposed') this.markDirty()
     return result
   }
@@ -497,7 +497,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   proposeAdmin(command: AdminCommand, reply: ReplyTo): void {
     const entry = encodeAdminCommand(command, ENTRY_HEADER_BYTES, this.shared.protocol.current)
     checkProposal({ kind: 'admin', entry })
-    const result = this.#closed ? undefined : this.core.propose(entry, 'admin')
+    const result = this.#closed ? undefined : this.core.proposeInPlace(entry, 'admin')
     if (result?.kind !== 'proposed') {
       reply(this.refused(result?.reason === 'overloaded' ? 'overloaded' : 'not-leader'))
       return

@@ -2,7 +2,6 @@ import { Buffer } from 'node:buffer'
 import { NONE } from '@cordillera/base'
 import {
   defaultRaftLimits,
-  ENTRY_HEADER_BYTES,
   type Entry,
   entryPayload,
   type HardState,
@@ -59,7 +58,7 @@ export class Raft implements Replica<Message> {
   }
 
   propose(value: Value): void {
-    this.#group.propose(Buffer.concat([Buffer.alloc(ENTRY_HEADER_BYTES), Buffer.from(value)]))
+    this.#group.propose(Buffer.from(value))
     this.#drain()
   }
 
@@ -113,5 +112,5 @@ export class Raft implements Replica<Message> {
 
 /** The empty entry of a new leader yields a no-op. */
 function valueIn(entry: Entry): Value {
-  return Buffer.from(entryPayload(entry)).toString()
+  return entryPayload(entry).toString()
 }

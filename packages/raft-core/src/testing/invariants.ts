@@ -135,7 +135,7 @@ interface Committed {
 }
 
 export function payloadOf(entry: Entry): string {
-  return Buffer.from(entryPayload(entry)).toString('latin1')
+  return entryPayload(entry).toString('latin1')
 }
 
 function fail(property: string, replica: VirtualReplica): never {

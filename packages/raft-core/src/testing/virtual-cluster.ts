@@ -1,7 +1,6 @@
 import { type LogIndex, type Random, type ReplicaId, SeededRandom } from '@cordillera/base'
 import type { ChangeRefusal } from '../changes.js'
 import { type ChangeStep, type Configuration, peersOf } from '../configuration.js'
-import { ENTRY_HEADER_BYTES } from '../entry.js'
 import type { Message } from '../message.js'
 import type { ProposeResult } from '../raft-group.js'
 import type { Ready } from '../ready.js'
@@ -146,11 +145,11 @@ export class VirtualCluster {
   }
 
   propose(replica: VirtualReplica, payload: string): ProposeResult {
-    return replica.group.propose(entryBytes(payload))
+    return replica.group.propose(Buffer.from(payload))
   }
 
   proposeChange(replica: VirtualReplica, steps: readonly ChangeStep[]): ProposeResult<ChangeRefusal> {
-    return replica.group.proposeChange(steps, entryBytes(JSON.stringify(steps)))
+    return replica.group.proposeChange(steps, Buffer.from(JSON.stringify(steps)))
   }
 
   /** Begins a read, unless the replica has no read index. */
@@ -223,10 +222,4 @@ export class VirtualCluster {
     }
     if (!this.cutLinks.has(`${message.from}>${message.to}`)) this.network.push(message)
   }
-}
-
-function entryBytes(payload: string): Buffer {
-  const bytes = Buffer.alloc(ENTRY_HEADER_BYTES + payload.length)
-  bytes.write(payload, ENTRY_HEADER_BYTES, 'latin1')
-  return bytes
 }

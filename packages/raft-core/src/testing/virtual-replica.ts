@@ -198,7 +198,7 @@ export class VirtualReplica {
 function configurationAfter(configuration: Configuration, entry: Entry): Configuration {
   if (entry.type === EntryType.leave) return leaveJoint(configuration)
   if (entry.type !== EntryType.change) return configuration
-  const steps = JSON.parse(Buffer.from(entryPayload(entry)).toString('latin1')) as ChangeStep[]
+  const steps = JSON.parse(entryPayload(entry).toString('latin1')) as ChangeStep[]
   const next = changeConfiguration(configuration, steps)
   assert(typeof next !== 'string', 'a committed change must be valid')
   return next
