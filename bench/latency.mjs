@@ -80,11 +80,15 @@ async function main() {
 async function measureCordillera(directory, links) {
   const cluster = await LocalCluster.create({ directory, initialRanges: 2 })
   const [oracle, leader, other] = cluster.nodes
-  let founder
+  let bootstrapAddress
   for (const node of cluster.nodes) {
     const address = `127.0.0.1:${await links.proxy(Number(node.peerAddress.split(':')[1]))}`
-    node.flags = [...(founder === undefined ? node.flags : ['--join', founder]), '--advertise', address]
-    founder ??= address
+    node.flags = [
+      ...(bootstrapAddress === undefined ? node.flags : ['--join', bootstrapAddress]),
+      '--advertise',
+      address,
+    ]
+    bootstrapAddress ??= address
   }
   try {
     await cluster.start()

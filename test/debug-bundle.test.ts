@@ -21,7 +21,7 @@ async function bundle(node: NodeProcess, ...flags: string[]): Promise<Record<str
   return Object.fromEntries(filesIn(directory).map((name) => [name, readFileSync(join(directory, name), 'utf8')]))
 }
 
-test('debug bundle works from before the founding until the quorum is lost', async () => {
+test('debug bundle works from before the bootstrap until the quorum is lost', async () => {
   const cluster = await newCluster({ initialRanges: 1 })
   const [first, second, third] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
   first.start()

@@ -66,20 +66,20 @@ test('restarting a member with --init does not create a new cluster', { tags: 'n
   expect(await get(joiner!.url, 'a')).toBe('kept')
 })
 
-test('a founder whose disk was replaced joins its former cluster with unchanged flags', async () => {
+test('a bootstrap node whose disk was replaced joins its former cluster with unchanged flags', async () => {
   const cluster = await startCluster()
-  const [founder, second] = cluster.nodes
+  const [bootstrapNode, second] = cluster.nodes
   const { clusterId } = await second!.json('/v1/admin/cluster')
   await put(second!.url, 'a', 'kept')
-  await founder!.kill()
-  rmSync(founder!.dataPath, { recursive: true })
-  founder!.start()
-  await founder!.waitUntilReady()
-  expect(await founder!.json('/v1/admin/cluster')).toMatchObject({ clusterId })
-  expect(await get(founder!.url, 'a')).toBe('kept')
-  await eventually('the founder is registered as a fourth node', async () => {
+  await bootstrapNode!.kill()
+  rmSync(bootstrapNode!.dataPath, { recursive: true })
+  bootstrapNode!.start()
+  await bootstrapNode!.waitUntilReady()
+  expect(await bootstrapNode!.json('/v1/admin/cluster')).toMatchObject({ clusterId })
+  expect(await get(bootstrapNode!.url, 'a')).toBe('kept')
+  await eventually('the bootstrap node is registered as a fourth node', async () => {
     const { nodes } = await second!.json('/v1/admin/nodes')
-    return nodes[3]?.peerAddress === founder!.peerAddress
+    return nodes[3]?.peerAddress === bootstrapNode!.peerAddress
   })
 })
 
@@ -170,12 +170,12 @@ test('a node restored from an older copy of its directory refuses to start', asy
   expect(await get(first!.url, 'key-19')).toBe('after')
 })
 
-test('a joiner may start before the founder', { tags: 'nightly' }, async () => {
-  const founder = await newNode({ name: 'founder', flags: ['--init', '--initial-nodes', '2'] })
-  const joiner = await newNode({ name: 'joiner', flags: ['--join', founder.peerAddress] })
+test('a joiner may start before the bootstrap node', { tags: 'nightly' }, async () => {
+  const bootstrapNode = await newNode({ name: 'first', flags: ['--init', '--initial-nodes', '2'] })
+  const joiner = await newNode({ name: 'joiner', flags: ['--join', bootstrapNode.peerAddress] })
   joiner.start()
-  founder.start()
-  await Promise.all([founder.waitUntilReady(), joiner.waitUntilReady()])
+  bootstrapNode.start()
+  await Promise.all([bootstrapNode.waitUntilReady(), joiner.waitUntilReady()])
   await eventually('both are registered', async () => {
     const { nodes } = await joiner.json('/v1/admin/nodes')
     return nodes.length === 2

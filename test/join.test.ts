@@ -41,7 +41,7 @@ async function joined(name: string, at: NodeProcess): Promise<NodeProcess> {
   return node
 }
 
-test('a cluster grows from one node to four, and outlives its founder', {
+test('a cluster grows from one node to four, and outlives its bootstrap node', {
   timeout: 240_000,
 }, async () => {
   const cluster: LocalCluster = await startCluster({ nodes: 1, initialRanges: sized(6, 16) })

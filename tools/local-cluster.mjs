@@ -259,13 +259,14 @@ export class LocalCluster {
     const ports = await freePorts(2 * count)
     const etcdPorts = await freePorts(etcd ? count : 0)
     const ranges = initialRanges === undefined ? [] : ['--initial-ranges', `${initialRanges}`]
-    const founder = `127.0.0.1:${ports[1]}`
+    const bootstrapAddress = `127.0.0.1:${ports[1]}`
     const nodes = Array.from({ length: count }, (_, i) => {
-      const founding = i === 0 ? ['--init', '--initial-nodes', `${count}`, ...ranges] : ['--join', founder]
+      const bootstrapFlags =
+        i === 0 ? ['--init', '--initial-nodes', `${count}`, ...ranges] : ['--join', bootstrapAddress]
       const [httpPort, peerPort] = ports.slice(2 * i)
       if (httpPort === undefined || peerPort === undefined) throw new Error('too few ports')
       const place = { name: `node-${i + 1}`, directory, httpPort, peerPort, etcdPort: etcdPorts[i] }
-      return new NodeProcess({ ...place, flags: [...founding, ...flags], runtimeFlags, bin, certs })
+      return new NodeProcess({ ...place, flags: [...bootstrapFlags, ...flags], runtimeFlags, bin, certs })
     })
     return new LocalCluster(nodes)
   }

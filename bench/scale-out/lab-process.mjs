@@ -31,11 +31,11 @@ async function growCordillera({ plan, hosts, directory, sendStep }) {
   const nodes = hosts.map(({ name, ip, launcher }) =>
     Object.assign(new NodeProcess({ name, directory, host: ip, httpPort: 7070, peerPort: 7100 }), { launcher }),
   )
-  const founders = nodes.slice(0, FIRST_NODES)
-  const peers = founders.map((node) => node.peerAddress)
+  const initialNodes = nodes.slice(0, FIRST_NODES)
+  const peers = initialNodes.map((node) => node.peerAddress)
   const weightOf = (node) => plan.linksMbit[nodes.indexOf(node)] / plan.linksMbit[0]
   const start = (some) => Promise.all(some.map((node) => startNode(node, peers, weightOf(node))))
-  await start(founders)
+  await start(initialNodes)
   if (Object.keys(plan.settings).length > 0) {
     const headers = { 'content-type': 'application/json' }
     await nodes[0].json('/v1/admin/settings', { method: 'PUT', headers, body: JSON.stringify(plan.settings) })
@@ -52,7 +52,7 @@ async function growCordillera({ plan, hosts, directory, sendStep }) {
       some.map((node) => node.url),
       meter,
     )
-  const stopLoad = plan.via === 'http' ? loadGateways(founders) : startClientLoad(plan, db, meter)
+  const stopLoad = plan.via === 'http' ? loadGateways(initialNodes) : startClientLoad(plan, db, meter)
   const grow = async () => {
     await start(nodes.slice(FIRST_NODES))
     // `connect()` finds new nodes by itself, but autocannon must be told.

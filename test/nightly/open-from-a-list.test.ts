@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { freePorts } from '../../tools/local-cluster.mjs'
 import { afterTest, scratchDirectory } from '../support/scratch.js'
 
-test('open() founds one cluster from a list, and a node with a new directory rejoins it', async () => {
+test('open() bootstraps one cluster from a list, and a node with a new directory rejoins it', async () => {
   const directory = scratchDirectory()
   const addresses = (await freePorts(6)).map((port) => `127.0.0.1:${port}`)
   const member = (name: string, i: number) => {

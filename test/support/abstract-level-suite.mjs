@@ -27,8 +27,8 @@ const kinds = {
     const addresses = (await freePorts(6)).map((port) => `127.0.0.1:${port}`)
     const peers = addresses.slice(3)
     const openers = peers.map((peer, i) => {
-      const founding = i === 0 ? { init: true, initialNodes: 3, initialRanges: 32 } : { join: [peers[0]] }
-      return (options) => open(join(directory, `${i}`), { http: addresses[i], peer, ...founding, ...options })
+      const bootstrap = i === 0 ? { init: true, initialNodes: 3, initialRanges: 32 } : { join: [peers[0]] }
+      return (options) => open(join(directory, `${i}`), { http: addresses[i], peer, ...bootstrap, ...options })
     })
     return { openers, stop: () => {} }
   },

@@ -86,7 +86,8 @@ export class FakeKubelet {
       exec unshare --mount sh -c 'mount --bind hosts /etc/hosts && exec "$@"' - '${process.execPath}' '${bin}' "$@"`
     writeFileSync(join(this.#options.directory, `cordillera-${ordinal}.sh`), script)
     const localArgs = args.map((arg) => arg.replace('0.0.0.0', address).replace(volume, claimId))
-    // With many ranges, any two pods are likely to share one. Only founders accept the flag.
+    // With many ranges, any two pods are likely to share one. Only the initial nodes accept the
+    // flag.
     return this.#exec(ordinal, ordinal < 3 ? [...localArgs, '--initial-ranges=16'] : localArgs)
   }
 

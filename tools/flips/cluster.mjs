@@ -46,7 +46,7 @@ async function withCluster(root, ports, start, use) {
   }
 }
 
-async function found([first, second, third, spare]) {
+async function bootstrap([first, second, third, spare]) {
   const init = { kind: 'init', nodes: 3, ranges: 1, evidence: 'none', listenMs: 0, addresses: [] }
   const joining = { kind: 'join', addresses: [first.peer] }
   await Promise.all([first.start(init), second.start(joining), third.start(joining)])
@@ -61,7 +61,7 @@ async function restart(members) {
 
 export async function prepareCluster(root, { ports }) {
   for (const [i, batch] of BATCHES.entries()) {
-    await withCluster(root, ports, i === 0 ? found : restart, async ([first], db) => {
+    await withCluster(root, ports, i === 0 ? bootstrap : restart, async ([first], db) => {
       await db.batch(batch)
       // A scrub makes every replica apply the batch.
       await until('the replicas agree', async () => areThreeAlike(await scrub(first)))

@@ -40,7 +40,7 @@ export class Member {
     return this.node.identity.nodeId
   }
 
-  async start(founding) {
+  async start(bootstrap) {
     const { clock, peer } = this
     const note = (event, fields) => void (DAMAGE_EVENT.test(event) && this.damageEvents.push({ event, ...fields }))
     const logger = { debug() {}, info() {}, warn: note, error: note }
@@ -56,7 +56,7 @@ export class Member {
     const config = {
       peerAddress: peer,
       httpAddress: '',
-      founding,
+      bootstrap,
       locality: '',
       replicas,
       log: LOG,
@@ -65,7 +65,7 @@ export class Member {
     this.#running = await startInDirectory(directory, config, { clock, random, transport, logger }, NodeHealth)
     void this.node.failed.then((error) => {
       this.failures.push(error)
-      this.#restarting = this.#running.stop().then(() => this.start(founding))
+      this.#restarting = this.#running.stop().then(() => this.start(bootstrap))
     })
   }
 

@@ -127,11 +127,11 @@ export const mutants = [
   },
   {
     name: 'second-cluster-beside-members-that-are-away',
-    row: '34, 42: the first node returns with an empty disk and founds a second cluster',
-    file: 'packages/node/src/joining/founding.ts',
+    row: '34, 42: the first node returns with an empty disk and bootstraps a second cluster',
+    file: 'packages/node/src/joining/cluster-bootstrap.ts',
     find: "if (kind !== 'empty') return",
     put: 'if (kind === undefined) return',
-    test: 'packages/node/src/joining/founding.test.ts',
+    test: 'packages/node/src/joining/cluster-bootstrap.test.ts',
   },
   {
     name: 'cut-links-stay-cut',

@@ -21,7 +21,7 @@ const SLOW = [
   'packages/cordillera/src/cli/**/{lock-commands,wait-command}.test.ts',
   'packages/cordillera/src/library/{backup/jobs,damaged-directory,import-level,read-only,sessions,sharer}.test.ts',
   'packages/cordillera/src/simulate/simulate.test.ts',
-  'packages/node/src/joining/founding.test.ts',
+  'packages/node/src/joining/cluster-bootstrap.test.ts',
   'packages/ranges/src/data/keyspace.test.ts',
   'packages/replicas/src/{replicas,snapshots/snapshots}.test.ts',
   'packages/router/src/**/transaction-view.test.ts',

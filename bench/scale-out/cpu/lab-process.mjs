@@ -108,10 +108,10 @@ class Cluster {
       const name = `${this.#name}-${this.nodes.length + 1}`
       this.nodes.push(new NodeProcess({ name, directory: this.#directory, httpPort, peerPort }))
     }
-    const founders = this.nodes.slice(0, FIRST_NODES).map((node) => node.peerAddress)
+    const initialNodes = this.nodes.slice(0, FIRST_NODES).map((node) => node.peerAddress)
     const added = this.nodes.slice(-count)
     for (const node of added) {
-      node.flags = ['--join', founders.join(), '--locality', `host=${node.name}`]
+      node.flags = ['--join', initialNodes.join(), '--locality', `host=${node.name}`]
       node.start()
     }
     await Promise.all(added.map((node) => node.waitUntilReady()))

@@ -78,7 +78,7 @@ export class ClusterRole {
       members,
       router,
       storeMonitor: replicas.storeMonitor,
-      founded: identity.document.descriptors,
+      initialDescriptors: identity.document.descriptors,
       isStandalone: isStandalone(config),
       clock,
       rest,

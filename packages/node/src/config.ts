@@ -15,7 +15,7 @@ export interface NodeConfig {
   readonly httpAddress: string
   /** `host:port` of the etcd API, if the node serves it. */
   readonly etcdAddress?: string | undefined
-  readonly founding: FoundingConfig
+  readonly bootstrap: BootstrapConfig
   /** Failure domains, outermost first: `region=a,zone=b`. */
   readonly locality: string
   /** Replaces the stored weight of the node's machine. If it is unset, that weight stays. */
@@ -61,13 +61,13 @@ export interface NodeConfig {
 }
 
 /** What to do with an empty directory. Later starts only use `addresses`, to find members. */
-export type FoundingConfig =
+export type BootstrapConfig =
   | {
       readonly kind: 'init'
       readonly nodes: number
       readonly ranges: number
-      readonly evidence: FoundingEvidence
-      /** How long to wait for a probe from a former cluster before founding a new one. */
+      readonly evidence: BootstrapEvidence
+      /** How long to wait for a probe from a former cluster before bootstrapping a new one. */
       readonly listenMs: number
       readonly addresses: readonly string[]
     }
@@ -75,12 +75,13 @@ export type FoundingConfig =
   | { readonly kind: 'none' }
 
 /**
- * A founder cannot tell whether it is new or has lost its disk, so it may require evidence.
+ * A bootstrap node cannot tell whether it is new or has lost its disk, so it may require evidence.
  *
  * - `others`: another node has asked to join, and all addresses known to either are empty nodes.
- * - `list`: the same, for a founder that was chosen as the first entry of a shared `--join` list.
+ * - `list`: the same, for a bootstrap node that was chosen as the first entry of a shared `--join`
+ *   list.
  */
-export type FoundingEvidence = 'none' | 'others' | 'list'
+export type BootstrapEvidence = 'none' | 'others' | 'list'
 
 /** Everything outside the node. The simulator passes in virtual implementations. */
 export interface NodePlatform {

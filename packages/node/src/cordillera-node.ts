@@ -47,10 +47,10 @@ import { ClientRequests } from './clients/client-requests.js'
 import { ClusterRole } from './cluster-role.js'
 import { isStandalone, type NodeConfig, type NodePlatform } from './config.js'
 import { DataPath } from './data-path.js'
-import { type FoundedIdentity, Founding } from './joining/founding.js'
-import { firstFreeIds } from './joining/founding-document.js'
-import { createFoundingReplicas } from './joining/founding-replicas.js'
+import { firstFreeIds } from './joining/bootstrap-document.js'
+import { ClusterBootstrap, type MemberIdentity } from './joining/cluster-bootstrap.js'
 import { readProtocol } from './joining/identity.js'
+import { createInitialReplicas } from './joining/initial-replicas.js'
 import { NodeMembership } from './joining/node-membership.js'
 import { PeerFile } from './joining/peer-file.js'
 import type { NodeMetrics } from './metrics/metric-list.js'
@@ -87,7 +87,7 @@ const DRAINING = defineCall({ name: 'draining', request: v.null(), reply: schema
  * depend on the order in which the parts are built and called.
  */
 export class CordilleraNode {
-  readonly identity: FoundedIdentity
+  readonly identity: MemberIdentity
   readonly protocol: OwnProtocol
   /** For all routine timers of the node and its host. */
   readonly rest: Rest
@@ -128,9 +128,9 @@ export class CordilleraNode {
     const damage = await DamageHistory.open(given.identityDisk, given.clock)
     const platform = { ...given, logger: damage.wrap(given.logger) }
     const { clock, logger, transport } = platform
-    const founding = new Founding(config, platform)
+    const bootstrap = new ClusterBootstrap(config, platform)
     const stored = await readProtocol(platform.identityDisk, config.release)
-    const protocol = new OwnProtocol(config.release, stored, (raised) => founding.storeProtocol(raised))
+    const protocol = new OwnProtocol(config.release, stored, (raised) => bootstrap.storeProtocol(raised))
     const hashSeed = platform.random.u32()
     const budget = transport.clientBudget?.pool.node
     // The state database opens first, because it locks the directory.
@@ -164,7 +164,7 @@ export class CordilleraNode {
       await restoreReplicas(opened, log, config.knownBatch)
       // Until the node has an identity, it has no links and only answers other joining nodes.
       const onGuest = async (body: Uint8Array): Promise<Uint8Array> => {
-        if (!isGreeting(body)) return founding.onGuest(body)
+        if (!isGreeting(body)) return bootstrap.onGuest(body)
         throw new CordilleraError('UNAVAILABLE', { detail: 'the node does not belong to a cluster yet' })
       }
       const handlers = { ...refusingHandlers, onGuest, onFatal: () => {} }
@@ -182,9 +182,9 @@ export class CordilleraNode {
         backlogBytesMax: config.backlogBytesMax,
       })
       await links.start()
-      const identity = await founding.found()
-      await protocol.raise(founding.protocol)
-      await createFoundingReplicas({ records: stateStore.replicaRecords, log, founding }, identity)
+      const identity = await bootstrap.run()
+      await protocol.raise(bootstrap.protocol)
+      await createInitialReplicas({ records: stateStore.replicaRecords, log, bootstrap }, identity)
       const peerFile = new PeerFile(platform.identityDisk, logger)
       const remembered = await peerFile.read()
       const parts = {
@@ -205,7 +205,7 @@ export class CordilleraNode {
       const node = new CordilleraNode(parts, Health)
       replicas = node.#data.replicas
       space = node.#upkeep.space
-      node.#attach(founding, config)
+      node.#attach(bootstrap, config)
       node.#begin(config)
       return node
     } catch (error) {
@@ -578,7 +578,7 @@ export class CordilleraNode {
   }
 
   /** Starts to serve other nodes, clients and joiners. */
-  #attach(founding: Founding, { trustsClients = false }: NodeConfig): void {
+  #attach(bootstrap: ClusterBootstrap, { trustsClients = false }: NodeConfig): void {
     const { router, snapshots, identity, protocol } = this
     const { clock, transport, authenticator } = this.#opened.platform
     const loginOf = authenticator && ((client: NodeId) => transport.loginOf?.(client))
@@ -595,7 +595,7 @@ export class CordilleraNode {
       return { clusterId: identity.clusterId, members, nodeId: identity.nodeId, hears }
     }
     const handlers: PeerHandlers = {
-      onGuest: async (body) => (isGreeting(body) ? encodeWelcome(welcome()) : founding.onGuest(body)),
+      onGuest: async (body) => (isGreeting(body) ? encodeWelcome(welcome()) : bootstrap.onGuest(body)),
       onRaft: (from, rangeId, message) => replicas.dispatcher.onRaft(from, rangeId, message),
       onRangeRequest: (_from, request, reply) => replicas.execute(request, reply),
       onSnapshot: (from, message) => replicas.dispatcher.onSnapshot(from, message),
@@ -623,7 +623,7 @@ export class CordilleraNode {
       }),
     )
     const joinerIds = new JoinerIds({ router, clock, first: firstFreeIds(identity.document).firstNodeId })
-    founding.admitWith((token) => joinerIds.admit(token))
+    bootstrap.admitWith((token) => joinerIds.admit(token))
   }
 
   #hasWork(): boolean {

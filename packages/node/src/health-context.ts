@@ -14,7 +14,7 @@ import type { RaftLog } from '@cordillera/storage'
 import type { Oracle, TimestampClient } from '@cordillera/timestamps'
 import type { NodeWatches } from '@cordillera/watch'
 import type { NodeConfig, NodePlatform } from './config.js'
-import type { FoundedIdentity } from './joining/founding.js'
+import type { MemberIdentity } from './joining/cluster-bootstrap.js'
 import type { NodeMembership } from './joining/node-membership.js'
 import type { LatencyWindow } from './status/latency-window.js'
 import type { ServedRanges } from './status/served-ranges.js'
@@ -25,7 +25,7 @@ import type { DamageHistory } from './vitals/damage-history.js'
  * them. Each class below it picks the ones that it uses.
  */
 export interface HealthContext extends Omit<ClusterContext, 'table'> {
-  readonly identity: FoundedIdentity
+  readonly identity: MemberIdentity
   readonly config: NodeConfig
   readonly platform: NodePlatform
   readonly protocol: OwnProtocol

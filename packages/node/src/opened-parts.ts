@@ -3,7 +3,7 @@ import type { UtilizationMeter } from '@cordillera/placement'
 import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from './config.js'
-import type { FoundedIdentity } from './joining/founding.js'
+import type { MemberIdentity } from './joining/cluster-bootstrap.js'
 import type { NodeAddress } from './joining/join-messages.js'
 import type { PeerFile } from './joining/peer-file.js'
 import type { LatencyWindow } from './status/latency-window.js'
@@ -13,7 +13,7 @@ import type { DamageHistory } from './vitals/damage-history.js'
 export interface OpenedParts {
   readonly config: NodeConfig
   readonly platform: NodePlatform
-  readonly identity: FoundedIdentity
+  readonly identity: MemberIdentity
   readonly protocol: OwnProtocol
   readonly rest: Rest
   readonly stateStore: StateStore

@@ -20,7 +20,7 @@ import type { SnapshotSource } from '@cordillera/timestamps'
 export interface NodeContext {
   readonly nodeId: NodeId
   readonly identity: { readonly incarnation: Incarnation }
-  /** The lowest ids that the founding of the cluster left unused. */
+  /** The lowest ids that the bootstrap of the cluster left unused. */
   readonly firstRangeId: RangeId
   readonly firstReplicaId: ReplicaId
   readonly calls: Calls

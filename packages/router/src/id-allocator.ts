@@ -6,7 +6,7 @@ export interface IdAllocatorDeps {
   readonly router: Pick<Router, 'get' | 'put'>
   readonly clock: Clock
   readonly name: string
-  /** The first id not used when the cluster was founded. It must be the same on every node. */
+  /** The first id not used when the cluster was bootstrapped. It must be the same on every node. */
   readonly first: number
 }
 

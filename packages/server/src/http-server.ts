@@ -20,7 +20,7 @@ import { createServerDeps, type HttpServerOptions, type ServerDeps } from './ser
 
 /**
  * The HTTP API of one node. It can listen before the node exists, so a port conflict shows up
- * before a cluster is founded. Requests reach the node after `entrance.serve(node)`.
+ * before a cluster is bootstrapped. Requests reach the node after `entrance.serve(node)`.
  */
 export class HttpServer {
   readonly entrance: Entrance

@@ -54,8 +54,8 @@ export interface SeedReport {
   readonly virtualMs: number
 }
 
-/** Founding takes a few seconds, so only a cluster that is stuck runs into this. */
-const FOUNDING_TIMEOUT_MS = 30_000
+/** The bootstrap takes a few seconds, so only a cluster that is stuck runs into this. */
+const BOOTSTRAP_TIMEOUT_MS = 30_000
 /** A watch waits 20 seconds for a replica that may have its history. */
 const WATCHES_MS = 60_000
 /** A holder may be paused for 15 seconds, and its entry then lasts another ten. */
@@ -71,7 +71,9 @@ const SCRUB_MS = 4_000
 /** A run with fewer answers per virtual second fails, because it has tested too little. */
 const OPERATIONS_PER_SECOND_MIN = 1
 
-/** Founds a cluster, runs clients while injecting faults, heals it and checks its guarantees. */
+/**
+ * Bootstraps a cluster, runs clients while injecting faults, heals it and checks its guarantees.
+ */
 export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): Promise<SeedReport> {
   const { seed, nodes, ranges, faultsMs, log, state, late = 0 } = options
   const cluster = new SimulatedCluster({
@@ -163,10 +165,11 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     if (options.hasWeights) drawWeights(cluster, faultsMs)
     for (const [at, machine] of cluster.machines.entries()) machine.locality = options.zones?.localities[at] ?? ''
     cluster.startAll()
-    if (!(await clock.runUntil(() => cluster.isReady(), FOUNDING_TIMEOUT_MS))) violations.push('no cluster was founded')
+    if (!(await clock.runUntil(() => cluster.isReady(), BOOTSTRAP_TIMEOUT_MS)))
+      violations.push('no cluster was bootstrapped')
     if (options.zones !== undefined) {
       const { leadersIn } = options.zones
-      await cluster.settle(cluster.nodes()[0]!.placement.setSettings({ leadersIn }), FOUNDING_TIMEOUT_MS)
+      await cluster.settle(cluster.nodes()[0]!.placement.setSettings({ leadersIn }), BOOTSTRAP_TIMEOUT_MS)
     }
     if (options.sleepers !== undefined) await cluster.settle(sleepers.connect(options.sleepers), SLEEPERS_MS)
     if (locks !== undefined) await cluster.settle(locks.connect(), LOCKS_MS)

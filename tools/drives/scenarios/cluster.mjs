@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { connect } from 'cordillera'
-import { foundingFromList } from '../../../packages/node/dist/joining/join-list.js'
+import { bootstrapConfigFromList } from '../../../packages/node/dist/joining/join-list.js'
 import { Member } from '../../flips/member.mjs'
 import { freePorts } from '../../local-cluster.mjs'
 import { until, within } from '../../soak/cluster.mjs'
@@ -15,12 +15,12 @@ import { Journal, LETTERS, Load } from '../load.mjs'
  * The nodes run in this process, because starting four processes would take most of a cut's time.
  */
 
-const FOUNDERS = 3
+const INITIAL_NODES = 3
 const CUTS_PER_RECORD = 25
 /** The operators of one record. A merge undoes the split before it, whose halves are still together. */
 const OPERATORS = ['split', 'move', 'split', 'merge', 'move', 'split', 'move', 'split', 'merge', 'move']
 /** The cuts take these phases in turn. */
-const PHASES = ['move', 'split', 'merge', 'move', 'split', 'founding', 'move', 'split', 'move', 'join']
+const PHASES = ['move', 'split', 'merge', 'move', 'split', 'bootstrap', 'move', 'split', 'move', 'join']
 const LOAD = { lanes: [0, 1, 2, 3], size: 'small', pauseMs: 100 }
 const OPERATOR_TIMEOUT_MS = 60_000
 /** One key for each range that the splits can make. */
@@ -48,8 +48,8 @@ class Nodes {
 
   constructor(roots, ports) {
     this.members = roots.map((root, i) => new Member(join(root, 'data'), ports[i]))
-    this.founders = this.members.slice(0, FOUNDERS)
-    this.addresses = this.founders.map(({ peer }) => peer)
+    this.initialNodes = this.members.slice(0, INITIAL_NODES)
+    this.addresses = this.initialNodes.map(({ peer }) => peer)
   }
 
   get placement() {
@@ -57,7 +57,7 @@ class Nodes {
   }
 
   async start(members) {
-    await Promise.all(members.map((member) => member.start(foundingFromList(this.addresses, member.peer, 1))))
+    await Promise.all(members.map((member) => member.start(bootstrapConfigFromList(this.addresses, member.peer, 1))))
     const reasons = () => members.flatMap(({ node }) => node.whyUnready(true) ?? [])
     await until(
       () => `the nodes to be ready: ${JSON.stringify(reasons())}`,
@@ -86,10 +86,10 @@ async function record(trial, drives, ports) {
   const journal = new Journal()
   const roots = drives.map((drive) => drive.mount())
   const nodes = new Nodes(roots, ports)
-  await journal.phase('founding', () => nodes.start(nodes.founders))
+  await journal.phase('bootstrap', () => nodes.start(nodes.initialNodes))
   await until('placement to be off', () => nodes.placement.setSettings({ placementEnabled: false }))
   const load = new Load(nodes.db, journal, LOAD)
-  await journal.phase('join', () => nodes.start(nodes.members.slice(FOUNDERS)))
+  await journal.phase('join', () => nodes.start(nodes.members.slice(INITIAL_NODES)))
 
   const splitKeys = LETTERS.slice(1)
   let split

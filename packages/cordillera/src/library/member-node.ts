@@ -91,7 +91,7 @@ export async function loggerOf(level: LogLevel): Promise<Logger> {
   return level === 'silent' ? waitLogger : createPinoLogger(level)
 }
 
-/** In a new cluster, resolves only after the other founding nodes have joined. */
+/** In a new cluster, resolves only after the other initial nodes have joined. */
 export async function startMemberNode(config: StartConfig): Promise<Backend> {
   const startNode = await loadStartNode()
   const backend = await embedNode(async (clock) =>

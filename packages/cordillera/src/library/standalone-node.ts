@@ -137,7 +137,7 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
       {
         peerAddress: '',
         httpAddress: '',
-        founding: { kind: 'init', nodes: 1, ranges: 1, evidence: 'none', listenMs: 0, addresses: [] },
+        bootstrap: { kind: 'init', nodes: 1, ranges: 1, evidence: 'none', listenMs: 0, addresses: [] },
         locality: '',
         trustsClients: true,
         patience: STANDALONE_PATIENCE,

@@ -79,7 +79,7 @@ export class Run {
     const cluster = this.#cluster
     const { clock } = cluster
     cluster.startAll()
-    if (!(await clock.runUntil(() => cluster.isReady(), READY_MS))) this.#fail(bug('no cluster was founded'))
+    if (!(await clock.runUntil(() => cluster.isReady(), READY_MS))) this.#fail(bug('no cluster was bootstrapped'))
     this.#startMs = clock.now()
     const sim = this.#simulation()
     clock.defer(() => void this.#play(scenario, sim))

@@ -2,7 +2,7 @@ import { encodeDescriptor } from '@cordillera/ranges'
 import { tryParseJson } from '@cordillera/router'
 import { defineCall, type Infer, parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { hex128 } from '../joining/founding-document.js'
+import { hex128 } from '../joining/bootstrap-document.js'
 import { membersSchema } from '../joining/join-messages.js'
 
 /** A client that knows only an address sends this as a guest, and gets a {@link Welcome}. */

@@ -3,7 +3,7 @@ import { CordilleraError, ManualClock, SeededRandom } from '@cordillera/base'
 import { MemoryDisk } from '@cordillera/storage'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { foundingDocument } from './founding-document.js'
+import { bootstrapDocument } from './bootstrap-document.js'
 import { decodeIdentity, encodeIdentity, type Identity, readIdentity, writeIdentity } from './identity.js'
 
 const node = { nodeId: 1, peerAddress: 'a:1', httpAddress: '', locality: '' }
@@ -14,7 +14,7 @@ function sealed(text: string, format = 1): Uint8Array {
 }
 
 const joining: Identity = { phase: 'joining', incarnation: 1, token: 'a'.repeat(32) }
-const founding: Identity = {
+const bootstrapping: Identity = {
   phase: 'founding',
   incarnation: 2,
   clusterId: 'c'.repeat(32),
@@ -31,8 +31,8 @@ describe('the identity of a directory', () => {
     expect(await clock.run(readIdentity(disk))).toBeUndefined()
     await clock.run(writeIdentity(disk, joining))
     expect(await clock.run(readIdentity(disk))).toEqual(joining)
-    await clock.run(writeIdentity(disk, founding))
-    expect(await clock.run(readIdentity(disk))).toEqual(founding)
+    await clock.run(writeIdentity(disk, bootstrapping))
+    expect(await clock.run(readIdentity(disk))).toEqual(bootstrapping)
   })
 
   it('is replaced atomically and durably', async () => {
@@ -43,7 +43,7 @@ describe('the identity of a directory', () => {
         const disk = new MemoryDisk({ clock })
         await clock.run(writeIdentity(disk, joining))
         let isWritten = false
-        writeIdentity(disk, founding).then(
+        writeIdentity(disk, bootstrapping).then(
           () => {
             isWritten = true
           },
@@ -54,8 +54,8 @@ describe('the identity of a directory', () => {
         clock.clear()
         disk.crash({ keep: new SeededRandom(seed) })
         const found = await clock.run(readIdentity(disk))
-        expect([joining, founding]).toContainEqual(found)
-        if (wasWritten) expect(found).toEqual(founding)
+        expect([joining, bootstrapping]).toContainEqual(found)
+        if (wasWritten) expect(found).toEqual(bootstrapping)
         outcomes.add(`${found?.phase} ${wasWritten}`)
       }
     }
@@ -63,13 +63,13 @@ describe('the identity of a directory', () => {
   })
 
   it('is rejected if any byte is corrupted', () => {
-    const bytes = encodeIdentity(founding)
+    const bytes = encodeIdentity(bootstrapping)
     fc.assert(
       fc.property(fc.nat(bytes.length - 1), fc.integer({ min: 1, max: 255 }), (at, flip) => {
         const damaged = Uint8Array.from(bytes)
         damaged[at]! ^= flip
         try {
-          expect(decodeIdentity(damaged)).toEqual(founding)
+          expect(decodeIdentity(damaged)).toEqual(bootstrapping)
         } catch (error) {
           expect(error).toBeInstanceOf(CordilleraError)
           expect((error as CordilleraError).code).toBe('DIRECTORY_INVALID')
@@ -81,7 +81,7 @@ describe('the identity of a directory', () => {
   })
 
   it('is rejected if its checksum matches but its contents are invalid', () => {
-    const document = foundingDocument('c'.repeat(32), [node], 2)
+    const document = bootstrapDocument('c'.repeat(32), [node], 2)
     const member = { phase: 'founded', incarnation: 1, nodeId: 1, document, places: [], replicasCreated: true }
     const decode = (text: string) => decodeIdentity(sealed(text))
     expect(decode(JSON.stringify(member))).toEqual(member)
@@ -96,8 +96,8 @@ describe('the identity of a directory', () => {
       JSON.stringify({ ...joining, phase: 'leaving' }),
       JSON.stringify({ ...joining, incarnation: 0 }),
       JSON.stringify({ ...joining, token: 'short' }),
-      JSON.stringify({ ...founding, places: [{ token: 'a'.repeat(32) }] }),
-      JSON.stringify({ ...founding, nodes: '3' }),
+      JSON.stringify({ ...bootstrapping, places: [{ token: 'a'.repeat(32) }] }),
+      JSON.stringify({ ...bootstrapping, nodes: '3' }),
       JSON.stringify({ ...member, nodeId: 2, replicasCreated: false }),
       JSON.stringify({ ...member, nodeId: 0 }),
       JSON.stringify({ ...member, replicasCreated: undefined }),

@@ -5,32 +5,35 @@ import { type Infer, schema } from '@cordillera/rpc'
 import type { Disk } from '@cordillera/storage'
 import * as v from 'valibot'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
-import { foundingDocumentSchema, foundingNodeSchema, hex128, isFoundingNode } from './founding-document.js'
+import { bootstrapDocumentSchema, hex128, initialNodeSchema, isInitialNode } from './bootstrap-document.js'
 import { checkMark, markSchema } from './protocol-mark.js'
 
 /**
  * The identity of a data directory. A node stores each change before it tells other nodes. Once the
  * phase is `founded`, the cluster id and the node id never change.
+ *
+ * These names are stored on disk: `founding` is the phase of a node that is bootstrapping a
+ * cluster, `founded` that of a member, and `places` lists the joiners' slots.
  */
 export type Identity = Infer<typeof phases>
-export type FoundingIdentity = Extract<Identity, { phase: 'founding' }>
+export type BootstrappingIdentity = Extract<Identity, { phase: 'founding' }>
 
-/** A joiner's place in a cluster that is being founded. */
-export type Place = Infer<typeof place>
-const place = v.object({ token: hex128, node: foundingNodeSchema, newest: v.optional(schema.id) })
+/** The node id that is reserved for a joiner, in a cluster that is being bootstrapped. */
+export type JoinerSlot = Infer<typeof slot>
+const slot = v.object({ token: hex128, node: initialNodeSchema, newest: v.optional(schema.id) })
 
 /** Incremented at each start, before the node sends anything. */
 const incarnation = schema.id
-/** The founder keeps the places of all joiners. A joiner keeps only its own. */
-const places = v.array(place)
-/** `Founding` adds it to every identity that it writes. */
+/** The bootstrap node keeps the slots of all joiners. A joiner keeps only its own. */
+const places = v.array(slot)
+/** `ClusterBootstrap` adds it to every identity that it writes. */
 const mark = v.optional(markSchema)
-const member = { incarnation, mark, nodeId: schema.nodeId, document: foundingDocumentSchema, places }
+const member = { incarnation, mark, nodeId: schema.nodeId, document: bootstrapDocumentSchema, places }
 
 const phases = v.variant('phase', [
-  // The node asks for a place. The token makes that request idempotent.
+  // The node asks for a slot. The token makes that request idempotent.
   v.object({ phase: v.literal('joining'), incarnation, mark, token: hex128 }),
-  // The founder waits until every place is taken.
+  // The bootstrap node waits until every slot is taken.
   v.object({
     phase: v.literal('founding'),
     incarnation,
@@ -41,7 +44,7 @@ const phases = v.variant('phase', [
     evidence: v.picklist(['none', 'others', 'list']),
     places,
   }),
-  // The node has the document. No election may start until all founding nodes have it.
+  // The node has the document. No election may start until all initial nodes have it.
   v.object({ phase: v.literal('prepared'), ...member }),
   // Once `replicasCreated` is set, missing replicas mean that the state database was lost.
   v.object({ phase: v.literal('founded'), ...member, replicasCreated: v.boolean() }),
@@ -52,7 +55,7 @@ const identitySchema = v.pipe(
   v.check((identity) => {
     if (identity.phase === 'joining' || identity.phase === 'founding') return true
     const mayHaveJoinedLater = identity.phase === 'founded' && identity.replicasCreated
-    return mayHaveJoinedLater || isFoundingNode(identity.document, identity.nodeId)
+    return mayHaveJoinedLater || isInitialNode(identity.document, identity.nodeId)
   }),
 )
 

@@ -1,6 +1,6 @@
 import { spanContains } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
-import { foundingDocument } from './founding-document.js'
+import { bootstrapDocument } from './bootstrap-document.js'
 
 const NODES = [1, 2, 3].map((nodeId) => ({ nodeId, peerAddress: '', httpAddress: '', locality: '' }))
 
@@ -10,7 +10,7 @@ test.each([
   ['hashes', [...'0123456789abcdef']],
 ])('no initial leader gets more than 80 percent of %s', (_, keys) => {
   for (const ranges of [4, 8, 16, 32, 64]) {
-    const { descriptors } = foundingDocument('', NODES, ranges)
+    const { descriptors } = bootstrapDocument('', NODES, ranges)
     const holders = keys.map((key) => descriptors.find((range) => spanContains(range, `default\x00${key}:1`))!)
     for (const { nodeId } of NODES) {
       const led = holders.filter(({ replicas }) => replicas[0]!.nodeId === nodeId)

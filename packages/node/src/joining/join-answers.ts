@@ -21,7 +21,7 @@ const MEANINGS = {
   'other-release': 'runs an incompatible release',
   refused: 'refused this node',
   empty: 'does not belong to a cluster yet',
-  waiting: 'cannot admit this node yet: its cluster is still being founded, or has no majority',
+  waiting: 'cannot admit this node yet: its cluster is still being bootstrapped, or has no majority',
 } as const
 
 export function joinAnswer(address: string, kind: JoinAnswer['kind'], cause?: string): JoinAnswer {

@@ -1,14 +1,14 @@
 import { CordilleraError } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { foundingDocument } from './founding-document.js'
+import { bootstrapDocument } from './bootstrap-document.js'
 import { decodeJoinReply, decodeJoinRequest, encodeJoinMessage, type JoinReply } from './join-messages.js'
 
 const hex = fc.uint8Array({ minLength: 16, maxLength: 16 }).map((bytes) => Buffer.from(bytes).toString('hex'))
 const question = fc.record({
   token: hex,
   clusterId: fc.option(hex, { nil: undefined }),
-  founds: fc.constantFrom('init', 'list'),
+  bootstraps: fc.constantFrom('init', 'list'),
   peerAddress: fc.string({ maxLength: 100 }),
   httpAddress: fc.string({ maxLength: 100 }),
   locality: fc.string({ maxLength: 100 }),
@@ -16,14 +16,14 @@ const question = fc.record({
 const node = { nodeId: 1, peerAddress: 'a:1', httpAddress: '', locality: '' }
 const answers: JoinReply[] = [
   { kind: 'wait' },
-  { kind: 'not-founder' },
+  { kind: 'not-bootstrap-node' },
   { kind: 'empty', addresses: ['b:2'] },
   { kind: 'begin', member: { nodeId: 3, incarnation: 2, peerAddress: 'c:3' } },
-  { kind: 'document', nodeId: 1, document: foundingDocument('0'.repeat(32), [node], 4) },
+  { kind: 'document', nodeId: 1, document: bootstrapDocument('0'.repeat(32), [node], 4) },
   {
     kind: 'member',
     nodeId: 4,
-    document: foundingDocument('0'.repeat(32), [node], 4),
+    document: bootstrapDocument('0'.repeat(32), [node], 4),
     member: { nodeId: 1, incarnation: 2, peerAddress: 'a:1' },
   },
 ]
@@ -78,10 +78,10 @@ describe('join messages', () => {
   })
 })
 
-describe('a founding document', () => {
+describe('a bootstrap document', () => {
   it('covers the key space exactly once and uses unique ids', () => {
     const nodes = [1, 2, 3, 4, 5].map((nodeId) => ({ ...node, nodeId }))
-    const { descriptors } = foundingDocument('0'.repeat(32), nodes, 100)
+    const { descriptors } = bootstrapDocument('0'.repeat(32), nodes, 100)
     expect(descriptors[0]!.start).toBe('')
     for (let i = 1; i < descriptors.length; i++) expect(descriptors[i]!.start).toBe(descriptors[i - 1]!.end)
     expect(descriptors.at(-1)!.end).toBeNull()

@@ -1,7 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
 import { type Infer, parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { foundingDocumentSchema, hex128, isFoundingNode, locationSchema, shortText } from './founding-document.js'
+import { bootstrapDocumentSchema, hex128, isInitialNode, locationSchema, shortText } from './bootstrap-document.js'
 
 // The JSON messages between a joining node and the cluster. Anyone can send them, so they are
 // bounded and validated.
@@ -24,12 +24,15 @@ export type JoinRequest = Infer<typeof requestSchema>
 const requestSchema = v.object({
   /** The joiner stores its token durably. The same token always gets the same node id. */
   token: hex128,
-  /** Set once the sender has stored the founding document of this cluster. */
+  /** Set once the sender has stored the bootstrap document of this cluster. */
   clusterId: v.optional(hex128),
   /** Set by a member that expects this node at the address. */
   seeks: v.optional(schema.id),
-  /** Set if the sender will found a cluster unless it finds one. Says how it became a founder. */
-  founds: v.optional(v.picklist(['init', 'list'])),
+  /**
+   * Set if the sender will bootstrap a cluster unless it finds one. Says how it became a bootstrap
+   * node.
+   */
+  bootstraps: v.optional(v.picklist(['init', 'list'])),
   /** The newest protocol that the sender reads. Probes omit it. */
   newest: v.optional(schema.id),
   ...locationSchema.entries,
@@ -40,19 +43,19 @@ const replySchema = v.pipe(
   v.variant('kind', [
     // Ask again later.
     v.object({ kind: v.literal('wait') }),
-    // Ask another node. This one belongs to a cluster that is being founded.
-    v.object({ kind: v.literal('not-founder') }),
+    // Ask another node. This one belongs to a cluster that is being bootstrapped.
+    v.object({ kind: v.literal('not-bootstrap-node') }),
     // Ask another node. This one has never had a cluster, and looks for one at these addresses.
     v.object({ kind: v.literal('empty'), addresses: v.array(shortText) }),
     // Store the document, which lists you as `nodeId`.
-    v.object({ kind: v.literal('document'), nodeId: schema.nodeId, document: foundingDocumentSchema }),
-    // All founding nodes have stored the document, so start. `member` is the answering node.
+    v.object({ kind: v.literal('document'), nodeId: schema.nodeId, document: bootstrapDocumentSchema }),
+    // All initial nodes have stored the document, so start. `member` is the answering node.
     v.object({ kind: v.literal('begin'), member }),
     // The cluster already exists. Join it as `nodeId`, which the document does not list.
-    v.object({ kind: v.literal('member'), nodeId: schema.nodeId, document: foundingDocumentSchema, member }),
+    v.object({ kind: v.literal('member'), nodeId: schema.nodeId, document: bootstrapDocumentSchema, member }),
   ]),
-  v.check((reply) => reply.kind !== 'document' || isFoundingNode(reply.document, reply.nodeId)),
-  v.check((reply) => reply.kind !== 'member' || !isFoundingNode(reply.document, reply.nodeId)),
+  v.check((reply) => reply.kind !== 'document' || isInitialNode(reply.document, reply.nodeId)),
+  v.check((reply) => reply.kind !== 'member' || !isInitialNode(reply.document, reply.nodeId)),
 )
 
 const envelope = v.looseObject({ join: v.literal(FORMAT) })

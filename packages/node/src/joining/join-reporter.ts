@@ -3,9 +3,9 @@ import type { JoinAnswer } from './join-answers.js'
 
 type ReporterPlatform = Pick<NodePlatform, 'clock' | 'logger' | 'observer'>
 
-/** Nodes that start together reach each other and found their cluster within these times. */
+/** Nodes that start together reach each other and bootstrap their cluster within these times. */
 const REACH_MS = 4_000
-const FOUND_MS = 8_000
+const BOOTSTRAP_MS = 8_000
 /** A node may wait for hours. The warning stays near the end of its log without flooding it. */
 const REPEAT_MS = 60_000
 
@@ -28,7 +28,7 @@ export class JoinReporter {
     const nowMs = clock.now()
     const reason = [summary, ...answers.map(({ detail }) => detail)].join('; ')
     const hasReachedAll = answers.every(({ kind }) => kind === 'empty' || kind === 'waiting')
-    const isLong = nowMs - this.#startedAtMs >= (hasReachedAll ? FOUND_MS : REACH_MS)
+    const isLong = nowMs - this.#startedAtMs >= (hasReachedAll ? BOOTSTRAP_MS : REACH_MS)
     const isWarningDue = isLong && nowMs - this.#warnedAtMs >= REPEAT_MS
     if (reason === this.#reason && !isWarningDue) return
     this.#reason = reason

@@ -4,13 +4,13 @@ import { defaultReplicasLimits } from '@cordillera/replicas'
 import { Calls, type PeerLinks } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { expect, it } from 'vitest'
-import { foundingDocument } from './founding-document.js'
+import { bootstrapDocument } from './bootstrap-document.js'
 import { membersSchema } from './join-messages.js'
 import { NodeMembership } from './node-membership.js'
 
 const clusterId = 'c'.repeat(32)
 const nodes = [1, 2, 3].map((nodeId) => ({ nodeId, peerAddress: `old-${nodeId}:1`, httpAddress: '', locality: '' }))
-const document = foundingDocument(clusterId, nodes, 4)
+const document = bootstrapDocument(clusterId, nodes, 4)
 
 /** Nodes that have all moved to new addresses. */
 class Network {
@@ -43,7 +43,7 @@ class Network {
     const node = new NodeMembership({
       config: {
         ...at,
-        founding: { kind: 'join', addresses },
+        bootstrap: { kind: 'join', addresses },
         replicas: limits,
         scrubMs: 1_000,
         log,

@@ -13,15 +13,15 @@ import type { Router } from '@cordillera/router'
 import { type Calls, defineCall, type PeerLinks, schema, type Transport } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { isStandalone, type NodeConfig } from '../config.js'
-import { addressesOf, type FoundedIdentity } from './founding.js'
-import { locationOf } from './founding-document.js'
+import { locationOf } from './bootstrap-document.js'
+import { addressesOf, type MemberIdentity } from './cluster-bootstrap.js'
 import { membersSchema, type NodeAddress } from './join-messages.js'
 import type { PeerFile } from './peer-file.js'
 import { PeerFinder } from './peer-finder.js'
 
 export interface NodeMembershipDeps {
   readonly config: NodeConfig
-  readonly identity: FoundedIdentity
+  readonly identity: MemberIdentity
   readonly router: Pick<Router, 'put' | 'scan'>
   readonly calls: Calls
   readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
@@ -38,7 +38,9 @@ export interface NodeMembershipDeps {
 
 /** Every node scans the system range for this, and addresses rarely change. */
 const REGISTRY_MS = 10_000
-/** `FOUNDER_LISTEN_MS` must span two of these probes, or a founder could miss its cluster. */
+/**
+ * `BOOTSTRAP_LISTEN_MS` must span two of these probes, or a bootstrap node could miss its cluster.
+ */
 const FIND_MS = 2_000
 /** Nodes that start together need a few seconds to find each other. */
 const FIRST_WARNING_MS = 5_000
@@ -53,7 +55,7 @@ const EXCHANGE_ADDRESSES = defineCall({ name: 'exchange-addresses', request: mem
 const RELOAD_REGISTRY = defineCall({ name: 'reload-registry', request: v.null(), reply: schema.nothing })
 
 /**
- * Tracks the cluster's nodes and their addresses, from the founding document, the registry and
+ * Tracks the cluster's nodes and their addresses, from the bootstrap document, the registry and
  * gossip.
  *
  * The registry alone is not enough: it needs a quorum, and nodes that have moved cannot form one
@@ -150,7 +152,7 @@ export class NodeMembership {
     return `it found no peer at ${failures.join(', ')}. Start those nodes. If they have moved, restart this node with their new peer addresses in --join`
   }
 
-  /** The founding nodes and the known registry entries, sorted by id. */
+  /** The initial nodes and the known registry entries, sorted by id. */
   registered(): RegisteredNode[] {
     const byId = new Map<NodeId, RegisteredNode>()
     for (const node of this.#deps.identity.document.nodes) byId.set(node.nodeId, node)

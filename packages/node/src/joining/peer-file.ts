@@ -8,7 +8,7 @@ const FILE = 'peers'
 
 /**
  * Stores the last known peer addresses, so a node finds its cluster without `--join` even if all
- * founding nodes are gone. The file is only a hint, so errors are logged and ignored.
+ * initial nodes are gone. The file is only a hint, so errors are logged and ignored.
  */
 export class PeerFile {
   readonly #disk: Disk

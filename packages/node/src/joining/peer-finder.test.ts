@@ -1,15 +1,15 @@
 import { CordilleraError, silentLogger } from '@cordillera/base'
 import * as v from 'valibot'
 import { expect, it } from 'vitest'
-import type { FoundedIdentity } from './founding.js'
-import { foundingDocument } from './founding-document.js'
+import { bootstrapDocument } from './bootstrap-document.js'
+import type { MemberIdentity } from './cluster-bootstrap.js'
 import { decodeJoinRequest, encodeJoinMessage, type JoinReply, membersSchema } from './join-messages.js'
 import { PeerFinder } from './peer-finder.js'
 
 const clusterId = 'c'.repeat(32)
 const nodes = [1, 2, 3].map((nodeId) => ({ nodeId, peerAddress: `old-${nodeId}:1`, httpAddress: '', locality: '' }))
-const document = foundingDocument(clusterId, nodes, 4)
-const identity: FoundedIdentity = { clusterId, nodeId: 1, incarnation: 5, document, replicasCreated: true }
+const document = bootstrapDocument(clusterId, nodes, 4)
+const identity: MemberIdentity = { clusterId, nodeId: 1, incarnation: 5, document, replicasCreated: true }
 
 /** The finder of node 1, started with `--join a,b`. */
 function finder(): {

@@ -1,7 +1,7 @@
 import type { Logger, NodeId } from '@cordillera/base'
 import type { Transport } from '@cordillera/rpc'
-import type { FoundedIdentity } from './founding.js'
-import type { NodeLocation } from './founding-document.js'
+import type { NodeLocation } from './bootstrap-document.js'
+import type { MemberIdentity } from './cluster-bootstrap.js'
 import { decodeJoinReply, encodeJoinMessage, type NodeAddress } from './join-messages.js'
 
 /**
@@ -20,7 +20,9 @@ export class PeerFinder {
     this.#deps = deps
   }
 
-  /** True if `--join` names an address where no member is known. A founder may start there. */
+  /**
+   * True if `--join` names an address where no member is known. A bootstrap node may start there.
+   */
   hasVacantAddress(known: readonly string[]): boolean {
     return this.#deps.addresses.some((address) => !known.includes(address) && !this.#answered.has(address))
   }
@@ -85,7 +87,7 @@ export class PeerFinder {
 export interface PeerFinderDeps {
   readonly transport: Pick<Transport, 'ask'>
   readonly logger: Logger
-  readonly identity: FoundedIdentity
+  readonly identity: MemberIdentity
   /** From `--join`. */
   readonly addresses: readonly string[]
   readonly own: NodeLocation

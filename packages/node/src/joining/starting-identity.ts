@@ -1,14 +1,14 @@
 import { CordilleraError, type Random } from '@cordillera/base'
-import type { FoundingConfig } from '../config.js'
+import type { BootstrapConfig } from '../config.js'
 import type { Identity } from './identity.js'
 
 /**
  * The identity with which a process starts, given the stored one and the flags.
  *
- * A node without a founding document follows new flags, so that a wrong list can be corrected.
+ * A node without a bootstrap document follows new flags, so that a wrong list can be corrected.
  * It has promised nothing, so this is as safe as starting with an empty directory.
  */
-export function startingIdentity(former: Identity | undefined, flags: FoundingConfig, random: Random): Identity {
+export function startingIdentity(former: Identity | undefined, flags: BootstrapConfig, random: Random): Identity {
   const incarnation = (former?.incarnation ?? 0) + 1
   if (former !== undefined && !followsFlags(former, flags)) return { ...former, incarnation }
   if (flags.kind === 'none') {
@@ -31,14 +31,20 @@ export function startingIdentity(former: Identity | undefined, flags: FoundingCo
   }
 }
 
-/** A founder's token is the id of the cluster it would found. A node with a document needs none. */
+/**
+ * A bootstrap node's token is the id of the cluster it would bootstrap. A node with a document
+ * needs none.
+ */
 export function tokenOf(identity: Identity): string | undefined {
   if (identity.phase === 'joining') return identity.token
   return identity.phase === 'founding' ? identity.clusterId : undefined
 }
 
-/** A joiner never becomes a founder without evidence, and such a founder keeps its plan. */
-export function followsFlags(identity: Identity, flags: FoundingConfig): boolean {
+/**
+ * A joiner never becomes a bootstrap node without evidence, and such a bootstrap node keeps its
+ * plan.
+ */
+export function followsFlags(identity: Identity, flags: BootstrapConfig): boolean {
   if (flags.kind === 'none') return false
   if (identity.phase === 'joining') return flags.kind === 'join' || flags.evidence !== 'none'
   return identity.phase === 'founding' && identity.evidence !== 'none'

@@ -4,7 +4,7 @@ import * as v from 'valibot'
 import { describe, expect, it } from 'vitest'
 import { diagnose } from '../doctor/diagnose.js'
 import { Facts } from '../doctor/facts.js'
-import { foundingDocument } from '../joining/founding-document.js'
+import { bootstrapDocument } from '../joining/bootstrap-document.js'
 import { vitalsReportSchema } from '../vitals/vitals-report.js'
 import type { NodeReport } from './admin.js'
 import {
@@ -23,7 +23,7 @@ import { describeOverview } from './overview.js'
 import { rangeReportsSchema } from './range-reports.js'
 
 const nodes = [1, 2, 3].map((nodeId) => ({ nodeId, peerAddress: `h:${nodeId}`, httpAddress: '', locality: '' }))
-const { descriptors } = foundingDocument('0'.repeat(32), nodes, 4)
+const { descriptors } = bootstrapDocument('0'.repeat(32), nodes, 4)
 
 function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
   const all = (value: number): number[] => descriptors.map(() => value)
@@ -205,8 +205,8 @@ describe('the cluster view', () => {
   it.each([
     ['is current', descriptors],
     ['has gaps', [descriptors[1]!, descriptors[4]!]],
-    ['has missed splits', foundingDocument('', nodes, 1).descriptors],
-    ['has missed merges', foundingDocument('', nodes, 13).descriptors],
+    ['has missed splits', bootstrapDocument('', nodes, 1).descriptors],
+    ['has missed merges', bootstrapDocument('', nodes, 13).descriptors],
   ])('lists each range on exactly one page if the cache %s', (_, cached) => {
     const listed: number[] = []
     for (let from: string | undefined = ''; from !== undefined; ) {
@@ -235,7 +235,7 @@ describe('the cluster view', () => {
     const view = {
       ...viewOf(reportOf(1, [])),
       registered,
-      descriptors: foundingDocument('', registered, 60).descriptors,
+      descriptors: bootstrapDocument('', registered, 60).descriptors,
     }
     const critical = clusterOf(view).findings.filter(({ severity }) => severity === 'critical')
     expect(critical).toHaveLength(10)

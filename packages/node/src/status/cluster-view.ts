@@ -20,7 +20,7 @@ import {
 } from '@cordillera/base'
 import { countMachines, type RegisteredNode, weightOf } from '@cordillera/placement'
 import { type Descriptor, gapsBetween, type Span, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
-import { locationOf } from '../joining/founding-document.js'
+import { locationOf } from '../joining/bootstrap-document.js'
 import type { NodeReport } from './admin.js'
 import { type NodeRangeReport, type RangeReports, rangeReportAt } from './range-reports.js'
 

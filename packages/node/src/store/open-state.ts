@@ -2,8 +2,8 @@ import { CordilleraError } from '@cordillera/base'
 import { isAlone, isOutdated, isPartialSplitLog, isRightHalf } from '@cordillera/replicas'
 import type { Disk, RaftLog, ReplicaState, StateEngine, StateStore } from '@cordillera/storage'
 import type { NodePlatform } from '../config.js'
-import { initialReplicasOn } from '../joining/founding-replicas.js'
 import { IDENTITY_FILE, type Identity, readIdentity } from '../joining/identity.js'
+import { initialReplicasOn } from '../joining/initial-replicas.js'
 import { type Roster, readRoster } from './replica-roster.js'
 
 export interface OpenedState {

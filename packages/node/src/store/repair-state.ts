@@ -3,8 +3,8 @@ import { systemKey } from '@cordillera/ranges'
 import { isAlone } from '@cordillera/replicas'
 import { RaftLog, type RepairedRows, repairEngine, type StateEngine } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from '../config.js'
-import { initialReplicasOn } from '../joining/founding-replicas.js'
 import { readIdentity } from '../joining/identity.js'
+import { initialReplicasOn } from '../joining/initial-replicas.js'
 import { readExpectedReplicas, stateDamaged } from './open-state.js'
 
 /**
@@ -31,11 +31,11 @@ export async function repairState(
       [systemKey('next', 'operator'), 1],
       [systemKey('next', 'node'), 2],
     ])
-    // A replica whose log was never compacted can replay it from the founding, splits included.
+    // A replica whose log was never compacted can replay it from the bootstrap, splits included.
     // Those replicas come first, because `repairEngine` skips later ones that overlap.
-    const founded =
+    const initial =
       identity?.phase === 'founded' ? initialReplicasOn(identity.nodeId, identity.document.descriptors) : []
-    const whole = founded.filter(({ replicaId }) => log.groups.get(replicaId)?.compactedIndex === 0)
+    const whole = initial.filter(({ replicaId }) => log.groups.get(replicaId)?.compactedIndex === 0)
     return await repairEngine(engine, {
       replicas: [...whole, ...roster.replicas],
       removed: roster.removed,

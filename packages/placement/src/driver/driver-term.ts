@@ -59,7 +59,7 @@ export interface PlacementDriverDeps {
   readonly router: Pick<Router, 'descriptors'>
   readonly storeMonitor: Pick<Replicas['storeMonitor'], 'isHealthy' | 'isOnlySlow' | 'wouldDecline'>
   /** The initial ranges of the cluster. Automatic merges keep their boundaries. */
-  readonly founded: readonly Descriptor[]
+  readonly initialDescriptors: readonly Descriptor[]
   /** A standalone node takes no commands, so its term can wait for the first heartbeat. */
   readonly isStandalone?: boolean
   readonly clock: Clock
@@ -136,11 +136,11 @@ export class DriverTerm {
   #isClosed = false
 
   constructor(deps: PlacementDriverDeps, plans: OperatorPlans, outages: Outages, report: OnDone) {
-    const { table, clock, operations, members, founded } = deps
+    const { table, clock, operations, members, initialDescriptors } = deps
     this.#deps = deps
     this.#plans = plans
     this.#pins = new BoundaryPins(table)
-    this.#initialStarts = new Set(founded.map(({ start }) => start))
+    this.#initialStarts = new Set(initialDescriptors.map(({ start }) => start))
     this.#startedAtMs = clock.now()
     this.#surveyAtMs = this.#startedAtMs + SURVEY_MS
     this.memberships = new Memberships(table)
@@ -372,7 +372,7 @@ export class DriverTerm {
 
   /** Undefined while the driver is still collecting heartbeats. */
   tryPicture({ hasRanges } = { hasRanges: true }): ClusterPicture | undefined {
-    const { clock, members, storeMonitor, founded } = this.#deps
+    const { clock, members, storeMonitor, initialDescriptors } = this.#deps
     const nowMs = clock.now()
     if (this.#settings === undefined || !this.#hasAllReports(nowMs)) return undefined
     const reported = (hasRanges ? this.#index.ranges() : []).map((range, i, all): RangePicture => {
@@ -437,7 +437,7 @@ export class DriverTerm {
       if (!isOver && state === 'done') copied.add(task.rangeId)
     }
     const failedMerges = this.#failedMerges.at(nowMs)
-    const settings = { ...placementSettings(this.#settings, founded.length), ...this.#pauses() }
+    const settings = { ...placementSettings(this.#settings, initialDescriptors.length), ...this.#pauses() }
     const { usage: provenUsage, lastLimits } = this.#proven
     const memory = { provenUsage, lastLimits, aligning: this.#alignments.at(nowMs) }
     return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied, failedMerges, ...memory }

@@ -46,7 +46,7 @@ function startDriver({ isStandalone = false } = {}): {
   const rows: TableRow[] = []
   const counts = { pictures: 0, surveys: 0 }
   const store = { isHealthy: true }
-  // Only the first range is not in `founded`, so each picture rounds up exactly one pin.
+  // Only the first range is not in `initialDescriptors`, so each picture rounds up exactly one pin.
   const has = vi.spyOn(BoundaryPins.prototype, 'has').mockImplementation(() => ++counts.pictures > 0)
   onTestFinished(() => has.mockRestore())
   const driver = new PlacementDriver({
@@ -66,7 +66,7 @@ function startDriver({ isStandalone = false } = {}): {
     storeMonitor: { isHealthy: () => store.isHealthy, isOnlySlow: () => false, wouldDecline: () => !store.isHealthy },
     router: { descriptors: () => [] },
     operations: { finder: { survey: async () => counts.surveys++ } } as unknown as RangeOperations,
-    founded: Array.from({ length: RANGES - 1 }, (_, at) => beat(at + 1).descriptor),
+    initialDescriptors: Array.from({ length: RANGES - 1 }, (_, at) => beat(at + 1).descriptor),
     isStandalone,
   })
   let sequence = 0

@@ -9,7 +9,7 @@ const bytesPerSecOf = (megabits: number): number => (megabits * 1e6) / 8
 /**
  * Three nodes with one range. Splits miss their aim by up to a tenth, and loads have some noise.
  */
-function founded(capacity: Capacity, writeFraction: number, valueBytes: number, seed = 1): VirtualCluster {
+function newCluster(capacity: Capacity, writeFraction: number, valueBytes: number, seed = 1): VirtualCluster {
   const random = new SeededRandom(seed)
   const off = (percent: number): number => 1 + (random.below(2 * percent + 1) - percent) / 100
   const cluster = new VirtualCluster(['', '', ''])
@@ -56,7 +56,7 @@ test.each(LIMITS.flatMap((limit) => [4, 6, 9].map((nodes) => ({ nodes, ...limit 
   '$name come near the limit of $nodes nodes, and then rest',
   ({ capacity, writeFraction, valueBytes, nodes }) => {
     for (let seed = 1; seed <= 5; seed++) {
-      const cluster = founded(capacity, writeFraction, valueBytes, seed)
+      const cluster = newCluster(capacity, writeFraction, valueBytes, seed)
       run(cluster, 30)
       grow(cluster, nodes)
       run(cluster, 180)
@@ -70,7 +70,7 @@ test.each(LIMITS.flatMap((limit) => [4, 6, 9].map((nodes) => ({ nodes, ...limit 
 )
 
 test('a node whose link always looks full does not cause splits without end', () => {
-  const cluster = founded({ link: bytesPerSecOf(1_000) }, 0.5, 16 << 10)
+  const cluster = newCluster({ link: bytesPerSecOf(1_000) }, 0.5, 16 << 10)
   grow(cluster, 6)
   cluster.node(2).capacity = { link: bytesPerSecOf(50) }
   run(cluster, 600)
@@ -79,14 +79,14 @@ test('a node whose link always looks full does not cause splits without end', ()
 })
 
 test('full disks make no splits while every node holds every range', () => {
-  const cluster = founded({ disk: 125e6 }, 1, 16 << 10)
+  const cluster = newCluster({ disk: 125e6 }, 1, 16 << 10)
   expect(splitsIn(run(cluster, 120))).toBe(0)
   const { detail } = explainRange(cluster.picture(), 3).find(({ kind }) => kind === 'split')!
   expect(detail).toMatch(/^the disk of node \d is saturated with writes, but .* add a machine$/)
 })
 
 test('a split for a full link names that link', () => {
-  const cluster = founded({ link: bytesPerSecOf(8) }, 1, 16 << 10)
+  const cluster = newCluster({ link: bytesPerSecOf(8) }, 1, 16 << 10)
   expect(run(cluster, 31)[0]!.detail).toMatch(
     /^serves \d+ requests\/s with \d+ kB\/s, and the network link of node 2 is full/,
   )
@@ -94,7 +94,7 @@ test('a split for a full link names that link', () => {
 
 test('a move for a full link names a direction in which the giver carries more', () => {
   const moves = [1, 2, 3].flatMap((seed) => {
-    const cluster = founded({ link: bytesPerSecOf(8) }, 1, 16 << 10, seed)
+    const cluster = newCluster({ link: bytesPerSecOf(8) }, 1, 16 << 10, seed)
     grow(cluster, 6)
     return run(cluster, 120).filter(({ kind, code }) => kind !== 'split' && code === 'load')
   })

@@ -180,7 +180,7 @@ export function placementSettings(settings: ClusterSettings, rangesMin: number):
   }
 }
 
-/** For a cluster that was founded with the system range and one other. */
+/** For a cluster that was bootstrapped with the system range and one other. */
 export const defaultPlacementSettings = placementSettings(DEFAULT_SETTINGS, 2)
 
 /** Raises the limits on concurrent operators with the cluster's size. See decision 0010. */

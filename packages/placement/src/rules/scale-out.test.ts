@@ -8,7 +8,7 @@ import { VirtualCluster } from './testing/virtual-cluster.js'
 const CAPACITY = 30_000
 
 /** Three nodes with one range. Node 1 runs the oracle. */
-function founded(writeFraction: number, zones = 1): VirtualCluster {
+function newCluster(writeFraction: number, zones = 1): VirtualCluster {
   const cluster = new VirtualCluster([0, 1, 2].map((i) => `zone=${i % zones}`))
   const system = cluster.addRange([1, 2, 3], { bytes: 1 << 10 })
   system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
@@ -33,8 +33,8 @@ function grow(cluster: VirtualCluster, size: number, zones = 1): void {
 }
 
 test('three nodes keep one range for writes, and spread reads over a few', () => {
-  expect(run(founded(1), 120).decisions).toEqual([])
-  const reads = founded(0)
+  expect(run(newCluster(1), 120).decisions).toEqual([])
+  const reads = newCluster(0)
   expect(run(reads, 120).rate).toBeGreaterThan(2.6 * CAPACITY)
   expect(reads.ranges).toHaveLength(1 + 6)
 })
@@ -45,7 +45,7 @@ const GROWTHS = [[6, 9], [9], [4, 5, 6, 7, 8, 9, 12], [24], [48]]
 test.each(WORKLOADS.flatMap((workload) => GROWTHS.map((sizes) => ({ sizes, ...workload }))))(
   'growing to $sizes nodes in $zones zones pays at a write fraction of $writeFraction, and then nothing moves',
   ({ sizes, writeFraction, zones }) => {
-    const cluster = founded(writeFraction, zones)
+    const cluster = newCluster(writeFraction, zones)
     const first = run(cluster, 60).rate
     let before = first
     for (const size of sizes) {
@@ -70,7 +70,7 @@ test.each(WORKLOADS.flatMap((workload) => GROWTHS.map((sizes) => ({ sizes, ...wo
 )
 
 test('a busy range splits before it is copied, and each part is copied as rarely as possible', () => {
-  const cluster = founded(1)
+  const cluster = newCluster(1)
   run(cluster, 10)
   grow(cluster, 6)
   const kinds = run(cluster, 120).decisions.flatMap(({ operator: { kind, rangeId } }) =>
@@ -92,7 +92,7 @@ test('a hot key gets a node for itself, however uneven that makes the leader cou
 })
 
 test('splits stop when the only nodes of two zones limit the writes', () => {
-  const cluster = founded(1, 3)
+  const cluster = newCluster(1, 3)
   for (let i = 0; i < 6; i++) cluster.addNode('zone=0')
   run(cluster, 120)
   expect(run(cluster, 60).decisions).toEqual([])
@@ -111,7 +111,7 @@ test('followers of busy ranges spread out, although leaders and replica counts a
 })
 
 test.each([0, 16])('eager splits give each added node a share of the writes, beside %i idle ranges', (idle) => {
-  const cluster = founded(1)
+  const cluster = newCluster(1)
   Object.assign(cluster.settings, { rangeSplitEagerly: true })
   for (let i = 0; i < idle; i++) cluster.addRange([1, 2, 3], { bytes: 1 << 20 })
   for (const size of [3, 4, 5]) {

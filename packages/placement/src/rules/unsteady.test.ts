@@ -9,7 +9,7 @@ import type { Stream } from './testing/traffic.js'
 import { type Capacity, VirtualCluster } from './testing/virtual-cluster.js'
 
 /** Six nodes with small ranges, which may merge. The keys go from 0 to `ranges`. */
-function founded(ranges = 1): VirtualCluster {
+function newCluster(ranges = 1): VirtualCluster {
   const cluster = new VirtualCluster(Array(6).fill(''), { mergeCooldownMs: 300_000 })
   for (let i = 0; i < ranges; i++)
     cluster.addRange(
@@ -34,7 +34,7 @@ const light = (): Stream[] => [puts(5_000)]
 
 describe.each(RESOURCES)('when another program fills the %s of a leader', (resource) => {
   function disturbed(seconds: number): VirtualCluster {
-    const cluster = founded()
+    const cluster = newCluster()
     run(cluster, 60, light)
     cluster.node(1).hiccup = resource
     run(cluster, seconds, light)
@@ -60,7 +60,7 @@ it.each<[string, (cluster: VirtualCluster) => void]>([
   ['a disk is full next', (cluster) => Object.assign(cluster.node(2), { hiccup: 'disk' })],
   ['the disturbed node is down for a while', (cluster) => cluster.setUp([1], false)],
 ])('a range that a full link has split is whole again, although %s', (_, disturb) => {
-  const cluster = founded()
+  const cluster = newCluster()
   run(cluster, 60, light)
   cluster.node(1).hiccup = 'link'
   run(cluster, 120, light)
@@ -81,7 +81,7 @@ it('noise does not make a cluster near its capacity merge and split again and ag
 })
 
 it('noise does not call off a merge whose replicas have begun to move', () => {
-  const cluster = founded()
+  const cluster = newCluster()
   const random = new SeededRandom(1)
   cluster.observed = (load) => load * (0.85 + random.below(301) / 1_000)
   run(cluster, 60, light)
@@ -107,7 +107,7 @@ it('even leader counts do not fill a relieved link again once its limit has ende
 })
 
 it('a range is whole again after its link was so slow that it held the requests back', () => {
-  const cluster = founded()
+  const cluster = newCluster()
   run(cluster, 60, light)
   cluster.capacity = { link: 3e6 }
   run(cluster, 180, light)
@@ -124,7 +124,7 @@ it('splits do not make a drifting hot spot look like a lasting one', () => {
 })
 
 it('busy ranges keep a boundary that an administrator made', () => {
-  const cluster = founded(2)
+  const cluster = newCluster(2)
   cluster.ranges[1]!.isPinned = true
   cluster.node(1).hiccup = 'disk'
   run(cluster, 180, () => [puts(5_000, 0, 2)])
@@ -137,7 +137,7 @@ describe.each([{ link: 7e6 }, { disk: 4e6 }, { cpu: 17_000 }])(
   'under a load that one node of %o cannot carry',
   (capacity) => {
     function relieved(): VirtualCluster {
-      const cluster = Object.assign(founded(), { capacity })
+      const cluster = Object.assign(newCluster(), { capacity })
       run(cluster, 1_800, light)
       expect(cluster.picture().nodes.flatMap(({ limits }) => limits)).toEqual([])
       return cluster
@@ -180,7 +180,7 @@ describe('nodes that have become slower are overloaded by merges only once', () 
     expect(run(cluster, 900, () => [stream])).toEqual([])
   }
 
-  it('if their links are full', () => expectOneRelapse(founded(), { link: 7e6 }, puts(5_000)))
+  it('if their links are full', () => expectOneRelapse(newCluster(), { link: 7e6 }, puts(5_000)))
 
   it('if one split relieves their CPUs, so that one merge overloads them again', () => {
     const cluster = new VirtualCluster(['', '', ''], { mergeCooldownMs: 300_000 })
@@ -189,7 +189,7 @@ describe('nodes that have become slower are overloaded by merges only once', () 
   })
 
   it('if a node was shut down for good while its link was full', () => {
-    const cluster = founded()
+    const cluster = newCluster()
     const lost = Object.assign(cluster.addNode(''), { membership: 'decommissioned' as const })
     for (let second = 0; second < LASTING_SECONDS; second++) lost.limits.onSecond({ ...IDLE, link: 1 }, cluster.nowMs)
     cluster.setUp([lost.nodeId], false)
@@ -199,7 +199,7 @@ describe('nodes that have become slower are overloaded by merges only once', () 
 })
 
 it.each([7, 8, 10])('a job that returns every %i minutes is relieved each time', (minutes) => {
-  const cluster = Object.assign(founded(), { capacity: { cpu: 30_000 } })
+  const cluster = Object.assign(newCluster(), { capacity: { cpu: 30_000 } })
   const job = [{ ...puts(120_000), writeFraction: 0, valueBytes: 100 }]
   for (let burst = 0; burst < 3; burst++) {
     run(cluster, 90, () => job)
@@ -212,13 +212,13 @@ describe('a hot spot among 24 ranges', () => {
   const withSpot = (from: number): Stream[] => [puts(1_000, 0, 24), puts(4_000, from, from + 1)]
 
   it('moves no leader while nothing is full', () => {
-    const cluster = founded(24)
+    const cluster = newCluster(24)
     for (const range of cluster.ranges) range.isPinned = true
     expect(run(cluster, 600, (second) => withSpot((second / 5) % 23))).toEqual([])
   })
 
   it('leaves a bounded number of ranges on full links, although it jumps every minute', () => {
-    const cluster = Object.assign(founded(24), { capacity: { link: 1e6 } })
+    const cluster = Object.assign(newCluster(24), { capacity: { link: 1e6 } })
     for (let minute = 0; minute < 45; minute++) {
       run(cluster, 60, () => withSpot((7 * minute) % 24))
       expect(cluster.ranges.length, `minute ${minute}`).toBeLessThanOrEqual(60)
@@ -226,7 +226,7 @@ describe('a hot spot among 24 ranges', () => {
   })
 
   it('leaves no busy parts behind on full links', () => {
-    const cluster = Object.assign(founded(24), { capacity: { link: 1e8 } })
+    const cluster = Object.assign(newCluster(24), { capacity: { link: 1e8 } })
     const saturate = (seconds: number, from: number) =>
       run(cluster, seconds, () => withSpot(from).map((stream) => ({ ...stream, perSec: 100 * stream.perSec })))
     const parts = () => cluster.ranges.filter(({ stretch }) => stretch.from > 3 && stretch.from < 4).length
@@ -237,7 +237,7 @@ describe('a hot spot among 24 ranges', () => {
   })
 
   it('is followed on full links only if it stays', () => {
-    const cluster = Object.assign(founded(24), { capacity: { link: 1e6 } })
+    const cluster = Object.assign(newCluster(24), { capacity: { link: 1e6 } })
     const forLoad = (seconds: number, from: number) =>
       run(cluster, seconds, () => withSpot(from)).filter(({ code }) => code === 'load')
     forLoad(280, 3)
@@ -249,7 +249,7 @@ describe('a hot spot among 24 ranges', () => {
 })
 
 it('leaders come to rest with full links, one hot key that is read, and ranges that are written', () => {
-  const cluster = founded(37).limit('link')
+  const cluster = newCluster(37).limit('link')
   const stream = (at: number, perSec: number, writeFraction: number) => ({
     ...puts(perSec, at, at + 1),
     writeFraction,

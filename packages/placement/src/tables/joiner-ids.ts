@@ -12,7 +12,7 @@ export class JoinerIds {
   readonly #table: SystemTable
   readonly #ids: IdAllocator
 
-  /** `first` is the lowest id that no founding node has. */
+  /** `first` is the lowest id that no initial node has. */
   constructor({ first, ...deps }: SystemTableDeps & { readonly first: NodeId }) {
     this.#table = new SystemTable(deps)
     this.#ids = new IdAllocator({ ...deps, name: 'node', first })

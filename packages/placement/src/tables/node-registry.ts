@@ -26,7 +26,7 @@ const registrationSchema = v.object({
   /** Only for the later processes of a machine: the id of its first node, and its cores. */
   machine: v.optional(schema.nodeId),
   cores: v.optional(schema.id),
-  /** Unknown for a founding node that has not registered yet. */
+  /** Unknown for an initial node that has not registered yet. */
   release: v.optional(v.object({ name: v.string(), newest: schema.id })),
 })
 

@@ -305,10 +305,10 @@ describe('a guest', () => {
     await expect(refused).rejects.toMatchObject({ code: 'HANDSHAKE_REFUSED', details: { reason: 'overloaded' } })
     const c = await member(3)
     c.onGuest = async () => {
-      throw new CordilleraError('JOIN_REFUSED', { detail: 'the cluster is founded' })
+      throw new CordilleraError('JOIN_REFUSED', { detail: 'the cluster is bootstrapped' })
     }
     const coded = a.transport.ask(c.address, Buffer.alloc(0), 5_000)
-    await expect(coded).rejects.toMatchObject({ code: 'JOIN_REFUSED', message: 'the cluster is founded' })
+    await expect(coded).rejects.toMatchObject({ code: 'JOIN_REFUSED', message: 'the cluster is bootstrapped' })
     c.onGuest = () => new Promise(() => {})
     await expect(a.transport.ask(c.address, Buffer.alloc(0), 50)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
     const tooLarge = a.transport.ask(c.address, Buffer.alloc(1 << 20), 5_000)

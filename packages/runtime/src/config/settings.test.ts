@@ -161,8 +161,8 @@ describe('validation', () => {
 describe('start', () => {
   const config = (flags: SettingSources['flags']) => startConfigOf(resolve(startSettings, { flags }))
 
-  it('founds a cluster, joins one, or does neither', () => {
-    expect(config({ data: '/d', init: true }).founding).toEqual({
+  it('bootstraps a cluster, joins one, or does neither', () => {
+    expect(config({ data: '/d', init: true }).bootstrap).toEqual({
       kind: 'init',
       nodes: 1,
       ranges: 1,
@@ -170,21 +170,21 @@ describe('start', () => {
       listenMs: 0,
       addresses: [],
     })
-    expect(config({ data: '/d', join: '[::1]:7100,b:2' }).founding).toEqual({
+    expect(config({ data: '/d', join: '[::1]:7100,b:2' }).bootstrap).toEqual({
       kind: 'join',
       addresses: ['[::1]:7100', 'b:2'],
     })
-    expect(config({ data: '/d' })).toMatchObject({ founding: { kind: 'none' }, advertise: { port: 7100 } })
+    expect(config({ data: '/d' })).toMatchObject({ bootstrap: { kind: 'none' }, advertise: { port: 7100 } })
     const named = config({ data: '/d', http: 'a.example:7070', httpHost: 'b.example', insecure: true })
     expect(named.httpHostNames).toEqual(['b.example', 'a.example', '127.0.0.1'])
     expect(config({ data: 'd' }).dataPath).toMatch(/^\/.*\/d$/)
     expect(config({ data: '/d', advertise: '10.0.0.1:7100', tlsDir: '/s' }).tlsPath).toBe('/s')
   })
 
-  it('chooses the founder from a list that names this node too', () => {
+  it('chooses the bootstrap node from a list that names this node too', () => {
     const join = 'n2:7100,n1:7100,n3:7100'
     const at = (host: string) =>
-      config({ data: '/d', join, advertise: `${host}:7100`, tlsDir: '/s', initialRanges: '4' }).founding
+      config({ data: '/d', join, advertise: `${host}:7100`, tlsDir: '/s', initialRanges: '4' }).bootstrap
     expect(at('n1')).toEqual({
       kind: 'init',
       nodes: 3,
@@ -204,9 +204,9 @@ describe('start', () => {
 
   it('requires evidence beyond loopback, except with --initial-nodes 1', () => {
     const flags = { data: '/d', init: true, advertise: 'n1:7100', tlsDir: '/s' }
-    expect(config(flags).founding).toMatchObject({ nodes: 1, evidence: 'others' })
-    expect(config({ ...flags, initialNodes: '3' }).founding).toMatchObject({ nodes: 3, evidence: 'others' })
-    expect(config({ ...flags, initialNodes: '1' }).founding).toMatchObject({ nodes: 1, evidence: 'none' })
+    expect(config(flags).bootstrap).toMatchObject({ nodes: 1, evidence: 'others' })
+    expect(config({ ...flags, initialNodes: '3' }).bootstrap).toMatchObject({ nodes: 3, evidence: 'others' })
+    expect(config({ ...flags, initialNodes: '1' }).bootstrap).toMatchObject({ nodes: 1, evidence: 'none' })
   })
 
   it.each([

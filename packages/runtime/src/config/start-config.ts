@@ -1,5 +1,5 @@
 import { resolve } from 'node:path'
-import { FOUNDER_LISTEN_MS, type FoundingConfig, foundingFromList, type NodeConfig } from '@cordillera/node'
+import { BOOTSTRAP_LISTEN_MS, type BootstrapConfig, bootstrapConfigFromList, type NodeConfig } from '@cordillera/node'
 import { type Address, formatAddress, isLoopback } from '@cordillera/rpc'
 import { invalidConfig } from '../errors.js'
 import type { LogLevel } from './log-level.js'
@@ -24,8 +24,8 @@ export interface StartConfig {
   readonly auditsWrites?: boolean
   /** True if other machines can reach the node without TLS. */
   readonly isInsecure: boolean
-  /** Whether a node with an empty directory founds a cluster or joins one. */
-  readonly founding: FoundingConfig
+  /** Whether a node with an empty directory bootstraps a cluster or joins one. */
+  readonly bootstrap: BootstrapConfig
   readonly locality: string
   /** If unset, the node keeps the weight that it has. */
   readonly weight?: number
@@ -70,7 +70,7 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     tlsPath: tlsDir === undefined ? undefined : resolve(tlsDir),
     ...(settings.auditWrites && { auditsWrites: true }),
     isInsecure: insecure && exposed !== undefined,
-    founding: foundingOf(settings, advertise),
+    bootstrap: bootstrapConfigOf(settings, advertise),
     locality: settings.locality,
     ...(settings.weight !== undefined && { weight: settings.weight }),
     diskReserveBytes: settings.diskReserveMiB === undefined ? undefined : settings.diskReserveMiB * 2 ** 20,
@@ -100,7 +100,7 @@ function isUnspecified(host: string): boolean {
   return host === '0.0.0.0' || host === '::' || host === '[::]'
 }
 
-function foundingOf(settings: SettingValues<typeof startSettings>, advertise: Address): FoundingConfig {
+function bootstrapConfigOf(settings: SettingValues<typeof startSettings>, advertise: Address): BootstrapConfig {
   const { init, join, initialNodes, initialRanges } = settings
   if (init && join !== undefined) throw invalidConfig('use --init to create a cluster or --join to join one, not both')
   if (!init && initialNodes !== undefined) throw invalidConfig('--initial-nodes needs --init')
@@ -113,7 +113,7 @@ function foundingOf(settings: SettingValues<typeof startSettings>, advertise: Ad
   const ranges = initialRanges ?? INITIAL_RANGES
   if (init) {
     // On loopback, no other machine can have been a member.
-    const listenMs = isLocal ? 0 : FOUNDER_LISTEN_MS
+    const listenMs = isLocal ? 0 : BOOTSTRAP_LISTEN_MS
     // A single-node cluster may have grown since. Only an administrator can rule that out.
     const evidence = isLocal || initialNodes === 1 ? 'none' : 'others'
     return { kind: 'init', nodes: initialNodes ?? INITIAL_NODES, ranges, evidence, listenMs, addresses: [] }
@@ -121,5 +121,5 @@ function foundingOf(settings: SettingValues<typeof startSettings>, advertise: Ad
   if (join === undefined) return { kind: 'none' }
   if (named.size === 1 && named.has(own))
     throw invalidConfig('--join names only this node; use --init for a cluster of one node')
-  return foundingFromList([...named], own, ranges)
+  return bootstrapConfigFromList([...named], own, ranges)
 }

@@ -59,13 +59,13 @@ export function siblingConfig({ first, surplus, cores }: MachinePlan, index: num
     dataPath: storePath(first.dataPath, index),
     peer: shifted(first.peer, index),
     advertise: shifted(first.advertise, index),
-    founding: { kind: 'join', addresses: [formatAddress(first.advertise)] },
+    bootstrap: { kind: 'join', addresses: [formatAddress(first.advertise)] },
     memoryMiB: surplus.includes(index) ? MEMORY_MIB_MIN : first.memoryMiB,
     sibling: { machine, cores },
   }
 }
 
-function checkPorts({ http, etcd, peer, advertise, founding }: StartConfig, lastIndex: number): void {
+function checkPorts({ http, etcd, peer, advertise, bootstrap }: StartConfig, lastIndex: number): void {
   const needs = ({ port }: Address): string => `the processes need the peer ports ${port} to ${port + lastIndex}`
   for (const [flag, address] of [
     ['--peer', peer],
@@ -79,7 +79,8 @@ function checkPorts({ http, etcd, peer, advertise, founding }: StartConfig, last
       throw invalidConfig(`${needs(peer)}; choose another --${flag}`)
   }
   const siblings = Array.from({ length: lastIndex }, (_, i) => formatAddress(shifted(advertise, i + 1)))
-  const listed = founding.kind === 'none' ? undefined : founding.addresses.find((address) => siblings.includes(address))
+  const listed =
+    bootstrap.kind === 'none' ? undefined : bootstrap.addresses.find((address) => siblings.includes(address))
   if (listed !== undefined) {
     throw invalidConfig(`${needs(advertise)}, but --join names ${listed}; list only the first port of each machine`)
   }

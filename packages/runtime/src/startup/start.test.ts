@@ -29,7 +29,7 @@ async function config(changes: Partial<StartConfig> = {}): Promise<StartConfig> 
     httpHostNames: [],
     peer,
     advertise: peer,
-    founding: { kind: 'init', nodes: 1, ranges: 4, evidence: 'none', listenMs: 0, addresses: [] },
+    bootstrap: { kind: 'init', nodes: 1, ranges: 4, evidence: 'none', listenMs: 0, addresses: [] },
     locality: '',
     diskReserveBytes: 0,
     memoryMiB: 32,
@@ -59,7 +59,7 @@ async function freePort(): Promise<number> {
   return port
 }
 
-it('keeps its data across a restart, and ignores the founding flags then', async () => {
+it('keeps its data across a restart, and ignores the bootstrap flags then', async () => {
   const url = await start(await config())
   const put = await fetch(`${url}/v1/kv/a`, { method: 'PUT', body: 'kept' })
   expect(put.status).toBe(204)
@@ -68,11 +68,11 @@ it('keeps its data across a restart, and ignores the founding flags then', async
   expect(metrics, 'a metric without a help text').not.toMatch(/^# HELP \S+ \S+$/m)
   const before = await (await fetch(`${url}/v1/admin/cluster`)).json()
   await started.pop()!.stop()
-  for (const founding of [
+  for (const bootstrap of [
     { kind: 'none' },
     { kind: 'init', nodes: 3, ranges: 9, evidence: 'none', listenMs: 0, addresses: [] },
   ] as const) {
-    const again = await start(await config({ founding }))
+    const again = await start(await config({ bootstrap }))
     const read = await fetch(`${again}/v1/kv/a`)
     expect(await read.text()).toBe('kept')
     expect(read.headers.get('etag')).toBe(put.headers.get('etag'))
@@ -110,7 +110,7 @@ it('releases the directory and ports if it cannot start, and reports no disk fai
   await expect(startNode(httpTaken, silentLogger)).rejects.toThrow('choose another --http')
   const peerTaken = await config({ dataPath: other, peer: given.peer })
   await expect(startNode(peerTaken, logger)).rejects.toThrow('choose another --peer')
-  const neither = await config({ dataPath: other, founding: { kind: 'none' } })
+  const neither = await config({ dataPath: other, bootstrap: { kind: 'none' } })
   await expect(startNode(neither, logger)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
   expect((await fetch(`${await start(await config({ dataPath: other }))}/v1/kv/a`)).status).toBe(404)
   expect(logger.error).not.toHaveBeenCalled()

@@ -140,7 +140,7 @@ async function startOnce(
     const listensNow = siblings === undefined || siblings.plan.role === 'opening'
     const httpAddress = listensNow ? await listen(server, 'http', config.http, logger) : config.http
     if (listensNow && config.etcd !== undefined) await listen(server.etcd!, 'etcd', config.etcd, logger)
-    const { founding, locality, isEmbedded = false } = config
+    const { bootstrap, locality, isEmbedded = false } = config
     // Each store sees the same free space, and all of them may flush at once.
     const diskReserveBytes = disk.reserveBytes * processes
     const log = { ...LOG, ...disk.log, cacheBytesMax: memory.logCacheBytes }
@@ -160,7 +160,7 @@ async function startOnce(
         peerAddress: advertise,
         httpAddress: advertised(config.http, config),
         etcdAddress: config.etcd && advertised(config.etcd, config),
-        founding,
+        bootstrap,
         locality,
         weight: config.weight,
         sibling: config.sibling,

@@ -1,5 +1,5 @@
 import { type LogFields, SeededRandom } from '@cordillera/base'
-import type { CordilleraNode, FoundingConfig } from '@cordillera/node'
+import type { BootstrapConfig, CordilleraNode } from '@cordillera/node'
 import { defaultReplicasLimits, defaultStoreLimits, type ReplicasLimits } from '@cordillera/replicas'
 import { RaftChecker } from '../checkers/raft-checker.js'
 import { UpgradeChecker } from '../checkers/upgrade-checker.js'
@@ -13,7 +13,7 @@ import { type Delays, VirtualNetwork } from './virtual-network.js'
 export interface SimulatedClusterOptions {
   readonly seed: number
   readonly runTurns: RunTurns
-  /** Number of founding nodes. Default: 3. */
+  /** Number of initial nodes. Default: 3. */
   readonly nodes?: number
   /** Number of extra machines that can join later. Default: 0. */
   readonly late?: number
@@ -68,7 +68,7 @@ const TOO_OLD_ERRORS = /^error (?:store-stopped|process-failed) .*(?:Start|Insta
 const DAY_MS = 24 * 3_600_000
 
 /**
- * Machines, network and time, all driven by one seed. The first machine founds the cluster.
+ * Machines, network and time, all driven by one seed. The first machine bootstraps the cluster.
  *
  * Without `checks`, it serves the tests of applications. Nodes then have the limits of production,
  * and only their errors are reported.
@@ -78,7 +78,7 @@ export class VirtualCluster {
   readonly network: VirtualNetwork
   readonly machines: readonly SimulatedNode[]
   readonly #random: SeededRandom
-  readonly #founders: number
+  readonly #initialNodeCount: number
   readonly #trace: Trace | undefined
   readonly #onEvent: SimulatedClusterOptions['onEvent']
   /** Unexpected errors. Each one is a bug. */
@@ -88,7 +88,7 @@ export class VirtualCluster {
     const { seed, nodes = 3, late = 0, ranges = 4, segmentBytes = 32 << 10, delays, scrubMs = DAY_MS } = options
     this.#random = new SeededRandom(seed)
     this.#onEvent = options.onEvent
-    this.#founders = nodes
+    this.#initialNodeCount = nodes
     this.#trace = checks?.trace
     this.clock = new VirtualClock({ runTurns: options.runTurns })
     this.network = new VirtualNetwork({ clock: this.clock, random: this.fork(), trace: this.#trace, delays })
@@ -98,12 +98,12 @@ export class VirtualCluster {
     const sharedProcessor = options.isOneHost ? new Processor(this.clock) : undefined
     const limits = { ...defaultReplicasLimits, ...(checks && smallLimits), ...options.limits }
     this.machines = addresses.map((address, i) => {
-      const founding: FoundingConfig =
+      const bootstrap: BootstrapConfig =
         i === 0
           ? { kind: 'init', nodes, ranges, evidence: 'none', listenMs: 0, addresses: [] }
           : { kind: 'join', addresses: i < nodes ? [addresses[0]!] : addresses.slice(0, nodes) }
       const others = addresses.slice(0, nodes).filter((one) => one !== address)
-      const refounding: FoundingConfig = i === 0 ? { kind: 'join', addresses: others } : founding
+      const bootstrapAfterWipe: BootstrapConfig = i === 0 ? { kind: 'join', addresses: others } : bootstrap
       const onEvent = (level: string, event: string, fields?: LogFields): void => {
         if (checks === undefined && level !== 'error') return
         const text = `${level} ${event}${fields === undefined ? '' : ` ${JSON.stringify(fields)}`}`
@@ -123,8 +123,8 @@ export class VirtualCluster {
         host: this.network.host(address),
         processor: sharedProcessor ?? new Processor(this.clock),
         random: this.fork(),
-        founding,
-        refounding,
+        bootstrap,
+        bootstrapAfterWipe,
         limits,
         segmentBytes,
         smallSegmentBytes: options.smallSegmentBytes ?? segmentBytes,
@@ -157,9 +157,9 @@ export class VirtualCluster {
     return this.machines.flatMap(({ node }) => node ?? [])
   }
 
-  /** Starts the founding nodes, but not the late ones. */
+  /** Starts the initial nodes, but not the late ones. */
   startAll(): void {
-    for (const machine of this.machines.slice(0, this.#founders)) machine.start()
+    for (const machine of this.machines.slice(0, this.#initialNodeCount)) machine.start()
   }
 
   /** True if all machines that were ever started are up and connected to each other. */

@@ -1,5 +1,5 @@
 import { Budget, CordilleraError, type LogFields, type Logger, type Random, SeededRandom } from '@cordillera/base'
-import { CordilleraNode, type FoundingConfig, IDENTITY_FILE, NodeHealth } from '@cordillera/node'
+import { type BootstrapConfig, CordilleraNode, IDENTITY_FILE, NodeHealth } from '@cordillera/node'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import { MemoryDisk, MemoryEngine, type WrittenAt } from '@cordillera/storage'
@@ -33,9 +33,9 @@ interface SimulatedNodeOptions {
   readonly host: VirtualHost
   readonly processor: Processor
   readonly random: Random
-  readonly founding: FoundingConfig
-  /** Replaces `founding` after a wipe, so that the node does not found a second cluster. */
-  readonly refounding: FoundingConfig
+  readonly bootstrap: BootstrapConfig
+  /** Replaces `bootstrap` after a wipe, so that the node does not bootstrap a second cluster. */
+  readonly bootstrapAfterWipe: BootstrapConfig
   readonly limits: ReplicasLimits
   readonly segmentBytes: number
   readonly smallSegmentBytes: number
@@ -156,13 +156,13 @@ export class SimulatedNode {
   }
 
   /** Starts the process. The node is up once it has an identity, which may never happen. */
-  start(founding: FoundingConfig = this.#founding): void {
+  start(bootstrap: BootstrapConfig = this.#bootstrap): void {
     if (this.#status.kind !== 'down' && this.#status.kind !== 'failed') return
     this.wasStarted = true
-    if (!this.isOutdated) this.#launch(founding)
+    if (!this.isOutdated) this.#launch(bootstrap)
   }
 
-  #launch(founding: FoundingConfig): void {
+  #launch(bootstrap: BootstrapConfig): void {
     const { host, limits, random, segmentBytes, smallSegmentBytes, skipsSyncs, scrubMs, checks } = this.#options
     host.powerOn()
     this.release = this.installed
@@ -174,7 +174,7 @@ export class SimulatedNode {
       {
         peerAddress: this.address,
         httpAddress: '',
-        founding,
+        bootstrap,
         weight: this.weight,
         locality: this.locality,
         replicas: limits,
@@ -387,11 +387,11 @@ export class SimulatedNode {
     this.hasBadDisk = true
     this.isDamaged = true
     this.isOutdated = true
-    this.#launch(this.#founding)
+    this.#launch(this.#bootstrap)
   }
 
-  get #founding(): FoundingConfig {
-    return this.isWiped ? this.#options.refounding : this.#options.founding
+  get #bootstrap(): BootstrapConfig {
+    return this.isWiped ? this.#options.bootstrapAfterWipe : this.#options.bootstrap
   }
 
   /** The engine keeps changing between slow and fast. A few reads outlast several flushes. */

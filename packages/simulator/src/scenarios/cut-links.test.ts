@@ -14,7 +14,7 @@ const KEYS = Array.from({ length: RANGES }, (_, i) => `${keyspacePrefix('default
 /** Time to notice a silent link and find another route. */
 const FOUND_MS = 4_000
 
-async function founded(seed: number, nodes: number): Promise<SimulatedCluster> {
+async function bootstrap(seed: number, nodes: number): Promise<SimulatedCluster> {
   const cluster = new SimulatedCluster({ seed, runTurns: turnsOfNode, ranges: RANGES, nodes })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
@@ -69,7 +69,7 @@ test.each([
 ] as const)(
   'all ranges stay available with the link from machine %i to %i cut (directions: %s)',
   async (a, b, ways) => {
-    const cluster = await founded(a + 3 * b, 3)
+    const cluster = await bootstrap(a + 3 * b, 3)
     cut(cluster, a, b, ways)
     await cluster.clock.run(FOUND_MS)
     const leaderChanges = (): number =>
@@ -88,7 +88,7 @@ test.each([
 )
 
 test('five nodes connected only in a chain stay available', async () => {
-  const cluster = await founded(20, 5)
+  const cluster = await bootstrap(20, 5)
   for (let a = 0; a < 5; a++) for (let b = a + 2; b < 5; b++) cut(cluster, a, b)
   await cluster.clock.run(2 * FOUND_MS)
   for (let round = 0; round < 3; round++) {
@@ -99,7 +99,7 @@ test('five nodes connected only in a chain stay available', async () => {
 })
 
 test('a flapping link causes only brief interruptions', async () => {
-  const cluster = await founded(21, 3)
+  const cluster = await bootstrap(21, 3)
   let failed = 0
   for (let second = 0; second < 60; second++) {
     if (second % 10 === 0) cut(cluster, 0, 1)

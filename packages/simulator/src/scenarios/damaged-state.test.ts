@@ -11,7 +11,7 @@ import { turnsOfNode } from '../testing/turns-of-node.js'
  */
 const KEYS = Array.from({ length: 40 }, (_, i) => `${keyspacePrefix('default')}${keyAtFraction(i / 40)}row`)
 
-async function founded(nodes: number): Promise<SimulatedCluster> {
+async function bootstrap(nodes: number): Promise<SimulatedCluster> {
   const cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, ranges: 3, nodes })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
@@ -46,7 +46,7 @@ async function expectValues(cluster: SimulatedCluster): Promise<void> {
 const kinds = ['lost batch', 'lost'] as const
 
 test.each(kinds)('a node with damaged state (%s) has its replicas replaced', async (kind) => {
-  const cluster = await founded(3)
+  const cluster = await bootstrap(3)
   const machine = cluster.machines[1]!
   const { nodeId } = machine.node!.identity
   const former = machine.replicas.map(({ replicaId }) => replicaId)
@@ -72,7 +72,7 @@ test.each(kinds)('a node with damaged state (%s) has its replicas replaced', asy
 })
 
 test('a replica that the roster does not list yet returns after the state is lost', async () => {
-  const cluster = await founded(3)
+  const cluster = await bootstrap(3)
   const machine = cluster.machines[1]!
   const { operations, identity } = cluster.nodes()[0]!
   const before = machine.replicas.length
@@ -97,7 +97,7 @@ test('a replica that the roster does not list yet returns after the state is los
 })
 
 test('a replica whose staged snapshot is unreadable is replaced', async () => {
-  const cluster = await founded(3)
+  const cluster = await bootstrap(3)
   const machine = cluster.machines[1]!
   const { nodeId } = machine.node!.identity
   const before = machine.replicas.length
@@ -122,7 +122,7 @@ test('a replica whose staged snapshot is unreadable is replaced', async () => {
 })
 
 test.each(kinds)('a lone node with damaged state (%s) always refuses to start', async (kind) => {
-  const cluster = await founded(1)
+  const cluster = await bootstrap(1)
   const machine = cluster.machines[0]!
   expect(machine.rotState(cluster.fork(), kind)).toContain(kind)
   for (let i = 0; i < 2; i++) {

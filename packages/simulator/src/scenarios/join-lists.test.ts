@@ -1,4 +1,4 @@
-import { foundingFromList } from '@cordillera/node'
+import { bootstrapConfigFromList } from '@cordillera/node'
 import { afterEach, expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
@@ -16,7 +16,7 @@ function create(seed: number, nodes: number): readonly SimulatedNode[] {
 
 function start(machines: readonly SimulatedNode[], list: readonly { readonly address: string }[]): void {
   const addresses = list.map(({ address }) => address)
-  for (const machine of machines) machine.start(foundingFromList(addresses, machine.address, 1))
+  for (const machine of machines) machine.start(bootstrapConfigFromList(addresses, machine.address, 1))
 }
 
 async function untilReady(machines: readonly SimulatedNode[]): Promise<void> {
@@ -28,7 +28,7 @@ const clusterCount = () =>
   new Set(events.flatMap((text) => /node-started.*"clusterId":"(\w+)/.exec(text)?.[1] ?? [])).size
 const seeds = Array.from({ length: 8 }, (_, i) => i + 1)
 
-test.each(seeds)('seed %i: a random list founds one cluster, through crashes and lost disks', async (seed) => {
+test.each(seeds)('seed %i: a random list bootstraps one cluster, through crashes and lost disks', async (seed) => {
   const machines = create(seed, 5)
   const random = cluster.fork()
   const pool = [...machines]
@@ -114,7 +114,7 @@ test.each(['a-typo:7000', 'z-typo:7000'])('nodes warn about %s, and follow a cor
   await untilReady(machines)
 })
 
-test('a founder that waits for evidence can be told that it is alone', async () => {
+test('a bootstrap node that waits for evidence can be told that it is alone', async () => {
   const machine = create(1, 1)[0]!
   const flags = { kind: 'init', nodes: 1, ranges: 1, listenMs: 0, addresses: [] } as const
   machine.start({ ...flags, evidence: 'others' })

@@ -10,8 +10,8 @@ import { put } from '../workloads/requests.js'
 
 /** Several nodes are lost at once, and all ranges without a majority are recovered together. */
 class World extends SimulatedCluster {
-  /** The ranges of users, as they were founded. */
-  founded: Descriptor[] = []
+  /** The ranges of users, as the bootstrap created them. */
+  initialRanges: Descriptor[] = []
   #lost: SimulatedNode[] = []
 
   static async ready(seed: number, nodes: number, ranges: number): Promise<World> {
@@ -19,7 +19,7 @@ class World extends SimulatedCluster {
     world.startAll()
     expect(await world.clock.runUntil(() => world.isReady(), 60_000)).toBe(true)
     await world.settle(world.gateway.placement.setSettings({ placementEnabled: false }), 10_000)
-    world.founded = world.gateway.router.descriptors().filter(({ rangeId }) => rangeId !== SYSTEM_RANGE_ID)
+    world.initialRanges = world.gateway.router.descriptors().filter(({ rangeId }) => rangeId !== SYSTEM_RANGE_ID)
     return world
   }
 
@@ -64,9 +64,9 @@ class World extends SimulatedCluster {
     return this.settle(value, 10_000)
   }
 
-  /** The founded ranges with exactly `count` replicas on these nodes. */
+  /** The initial ranges with exactly `count` replicas on these nodes. */
   rangesOn(nodeIds: readonly number[], count: number): Descriptor[] {
-    return this.founded.filter((range) => nodesOf(range).filter((id) => nodeIds.includes(id)).length === count)
+    return this.initialRanges.filter((range) => nodesOf(range).filter((id) => nodeIds.includes(id)).length === count)
   }
 
   expectSound(): void {
@@ -81,7 +81,7 @@ const statesOf = (outcomes: readonly RecoveryOutcome[]): string[] => [...new Set
 
 test('two of nine nodes are lost, and one request recovers all their ranges', async () => {
   const world = await World.ready(1, 9, 72)
-  const dead = nodesOf(world.founded[0]!).slice(0, 2)
+  const dead = nodesOf(world.initialRanges[0]!).slice(0, 2)
   const stopped = world.rangesOn(dead, 2)
   expect(stopped.length).toBeGreaterThan(3)
   for (const range of stopped) await world.write(range)
@@ -107,7 +107,7 @@ test('two of nine nodes are lost, and one request recovers all their ranges', as
 
 test('the system range goes first, and a range without any replica does not stop the others', async () => {
   const world = await World.ready(2, 5, 10)
-  const dead = nodesOf(world.founded[0]!)
+  const dead = nodesOf(world.initialRanges[0]!)
   await world.lose(dead)
   const listed = await world.list()
   const gone = listed.filter(({ fingerprint }) => fingerprint === undefined)
@@ -123,7 +123,7 @@ test('the system range goes first, and a range without any replica does not stop
 
 test('a list is void for ranges whose nodes have returned, or that were written or split since', async () => {
   const world = await World.ready(3, 5, 20)
-  const dead = nodesOf(world.founded[0]!).slice(0, 2)
+  const dead = nodesOf(world.initialRanges[0]!).slice(0, 2)
   const [written, split] = world.rangesOn(dead, 2) as [Descriptor, Descriptor]
   await world.lose(dead)
   const listed = await world.list()
@@ -152,7 +152,7 @@ test('repeating the request finishes the recovery after the driver was killed', 
   const system = nodesOf(world.gateway.router.descriptorOf(SYSTEM_RANGE_ID)!)
   // The system range must keep its majority when the driver dies too.
   const outside = (range: Descriptor): number[] => nodesOf(range).filter((id) => !system.includes(id))
-  const range = world.founded.find((one) => outside(one).length > 0)!
+  const range = world.initialRanges.find((one) => outside(one).length > 0)!
   const dead = [...new Set([...outside(range), ...nodesOf(range)])].slice(0, 2)
   await world.lose(dead)
   const listed = await world.list()

@@ -7,7 +7,7 @@ import { PREFIX, put } from '../workloads/requests.js'
 const RANGES = 5
 
 class World extends SimulatedCluster {
-  /** Each letter is a machine in that zone. The first one founds the cluster. */
+  /** Each letter is a machine in that zone. The first one bootstraps the cluster. */
   static async ready(zones: string): Promise<World> {
     const world = new World({ seed: 1, runTurns: turnsOfNode, nodes: zones.length, ranges: RANGES - 1 })
     for (const [at, machine] of world.machines.entries()) machine.locality = `zone=${zones[at]}`

@@ -27,7 +27,7 @@ class World {
     this.machines = this.cluster.machines
   }
 
-  static async founded(seed: number): Promise<World> {
+  static async bootstrap(seed: number): Promise<World> {
     const world = new World(seed)
     const { cluster } = world
     cluster.startAll()
@@ -161,7 +161,7 @@ class World {
 }
 
 test.each([1, 2, 3])('seed %i: a range recovers from its last replica and rejects the lost ones', async (seed) => {
-  const world = await World.founded(seed)
+  const world = await World.bootstrap(seed)
   const { cluster } = world
   expect(await world.recover(1, true)).toMatchObject({ code: 'CONFLICT', message: expect.stringContaining('leader') })
   await world.loseMajority()
@@ -208,7 +208,7 @@ test.each([1, 2, 3])('seed %i: a range recovers from its last replica and reject
 })
 
 test.each([4, 5, 6, 7])('seed %i: writes acknowledged by returning nodes are in the recovered range', async (seed) => {
-  const world = await World.founded(seed)
+  const world = await World.bootstrap(seed)
   const { cluster } = world
   await world.loseMajority()
   await cluster.clock.run(3_000)
@@ -235,7 +235,7 @@ test.each([4, 5, 6, 7])('seed %i: writes acknowledged by returning nodes are in 
 })
 
 test.each(Array.from({ length: 12 }, (_, i) => i))('case %i: recovery survives node crashes', async (i) => {
-  const world = await World.founded(100 + i)
+  const world = await World.bootstrap(100 + i)
   const { cluster } = world
   await world.loseMajority()
   await cluster.clock.run(3_000)

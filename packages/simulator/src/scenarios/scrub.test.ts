@@ -18,10 +18,10 @@ const [LOST, OTHER] = [KEYS[7]!, KEYS[8]!]
 let cluster: SimulatedCluster
 
 beforeEach(async () => {
-  await founded({})
+  await bootstrap({})
 })
 
-async function founded(options: { readonly scrubMs?: number; readonly finalizeAfterMs?: number }): Promise<void> {
+async function bootstrap(options: { readonly scrubMs?: number; readonly finalizeAfterMs?: number }): Promise<void> {
   cluster = new SimulatedCluster({ seed: 11, runTurns: turnsOfNode, ranges: RANGES, ...options })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
@@ -152,7 +152,7 @@ test('divergence without a majority is logged, and no replica is quarantined', a
 })
 
 test('during an upgrade, two replicas with the same bug do not outvote the good one', async () => {
-  await founded({ finalizeAfterMs: 20_000 })
+  await bootstrap({ finalizeAfterMs: 20_000 })
   const [first, second, good] = cluster.machines
   for (const machine of cluster.machines) machine.installed = NEXT_RELEASE
   await lose(first!, LOST)
@@ -173,7 +173,7 @@ test('during an upgrade, two replicas with the same bug do not outvote the good 
 })
 
 test('the periodic scrub finds a lost row', async () => {
-  await founded({ scrubMs: 20_000 })
+  await bootstrap({ scrubMs: 20_000 })
   const follower = cluster.machines.find((machine) => rangeOf(machine).core.role !== 'leader')!
   const { replicaId } = rangeOf(follower)
   await lose(follower, LOST)

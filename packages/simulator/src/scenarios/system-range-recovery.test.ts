@@ -19,7 +19,7 @@ class World {
     this.cluster = new SimulatedCluster({ seed, runTurns: turnsOfNode, ranges: 4, nodes })
   }
 
-  async found(): Promise<void> {
+  async bootstrap(): Promise<void> {
     this.cluster.startAll()
     await this.until(() => this.cluster.isReady(), 30_000)
   }
@@ -138,7 +138,7 @@ test.each([
   const { machines, clock } = cluster
   // The lost oracle's clock was an hour ahead, and so are all its versions.
   for (const machine of machines.slice(0, lost)) machine.clock.jump(3_600_000)
-  await world.found()
+  await world.bootstrap()
   const { nodeId } = machines[0]!.node!.identity
   await cluster.settle(machines[0]!.node!.operations.replicaChanges.transfer(SYSTEM_RANGE_ID, nodeId, 20_000), 30_000)
   await clock.run(5_000)
@@ -171,7 +171,7 @@ test.each([
 test('the most advanced replica survives', async () => {
   const world = new World(3, 5)
   const { machines, network, clock } = world.cluster
-  await world.found()
+  await world.bootstrap()
   const [behind, ahead] = [machines[3]!, machines[4]!]
   world.cutOff([behind])
   await clock.run(5_000)
@@ -192,7 +192,7 @@ test('the most advanced replica survives', async () => {
 test('the survivor is lost too, and returns after a second recovery', async () => {
   const world = new World(4, 5)
   const { machines, clock } = world.cluster
-  await world.found()
+  await world.bootstrap()
   for (const machine of machines.slice(0, 3)) machine.crash('power-lost')
   await clock.run(5_000)
   expect(await world.recover(machines[3]!, SYSTEM_RANGE_ID)).toBe('done')
@@ -213,7 +213,7 @@ test('the survivor is lost too, and returns after a second recovery', async () =
 test('an old majority that returns in isolation gives way as soon as it hears of the recovery', async () => {
   const world = new World(5, 5)
   const { machines, network, clock } = world.cluster
-  await world.found()
+  await world.bootstrap()
   const gone = machines.slice(0, 3)
   for (const machine of gone) machine.crash('power-lost')
   await clock.run(5_000)

@@ -28,7 +28,10 @@ async function until(isDone: () => boolean): Promise<void> {
   expect(await cluster.clock.runUntil(isDone, 90_000)).toBe(true)
 }
 
-async function found(options: Partial<SimulatedClusterOptions> = {}, releases: readonly Release[] = []): Promise<void> {
+async function bootstrap(
+  options: Partial<SimulatedClusterOptions> = {},
+  releases: readonly Release[] = [],
+): Promise<void> {
   cluster = new SimulatedCluster({ seed: 3, runTurns: turnsOfNode, ranges: 2, ...options })
   for (const [i, release] of releases.entries()) machine(i + 1).installed = release
   cluster.startAll()
@@ -89,15 +92,15 @@ function connect(name: string, release: Release): Promise<ClusterClient> {
 }
 
 test('a new cluster begins with the newest protocol that all of its nodes read', async () => {
-  await found({}, [NEXT_RELEASE, THIS_RELEASE, NEXT_RELEASE])
+  await bootstrap({}, [NEXT_RELEASE, THIS_RELEASE, NEXT_RELEASE])
   expect(protocols()).toEqual([OLD, OLD, OLD])
-  await found({}, [NEXT_RELEASE, NEXT_RELEASE, NEXT_RELEASE])
+  await bootstrap({}, [NEXT_RELEASE, NEXT_RELEASE, NEXT_RELEASE])
   expect(protocols()).toEqual([NEW, NEW, NEW])
   expect(await command('status')).toMatchObject({ protocol: NEW, next: null, waitingFor: [] })
 })
 
 test('nodes can go back until the upgrade is finalized', async () => {
-  await found()
+  await bootstrap()
   await restart(NEXT_RELEASE, 1, 2, 3)
   await put(machine(3).node!, 'by the new release')
   expect((await command('status')).finalizesAt).not.toBeNull()
@@ -116,7 +119,7 @@ test('nodes can go back until the upgrade is finalized', async () => {
 })
 
 test('frequent restarts do not postpone finalizing', async () => {
-  await found({ finalizeAfterMs: 15_000 })
+  await bootstrap({ finalizeAfterMs: 15_000 })
   await restart(NEXT_RELEASE, 1, 2, 3, 1, 2)
   expect(protocols()).toEqual([OLD, OLD, OLD])
   await restart(NEXT_RELEASE, 3, 1, 2, 3)
@@ -124,7 +127,7 @@ test('frequent restarts do not postpone finalizing', async () => {
 })
 
 test('a hold from before the upgrade lasts, and finalizing writes to no idle range', async () => {
-  await found({ finalizeAfterMs: 0 })
+  await bootstrap({ finalizeAfterMs: 0 })
   await command('hold')
   await restart(NEXT_RELEASE, 1, 2, 3)
   await settle(machine(1).node!.placement.setSettings({ placementEnabled: false }))
@@ -144,7 +147,7 @@ test('a hold from before the upgrade lasts, and finalizing writes to no idle ran
 })
 
 test('a dead node does not block the command, and returns only with the new release', async () => {
-  await found({ finalizeAfterMs: 0 })
+  await bootstrap({ finalizeAfterMs: 0 })
   await restart(NEXT_RELEASE, 1, 2)
   const { nodeId } = machine(3).node!.identity
   machine(3).crash('power-lost')
@@ -160,7 +163,7 @@ test('a dead node does not block the command, and returns only with the new rele
 })
 
 test('a decommissioned node that missed finalizing raises its protocol before it gets replicas', async () => {
-  await found({ nodes: 4 })
+  await bootstrap({ nodes: 4 })
   await restart(NEXT_RELEASE, 1, 2, 3, 4)
   const { nodeId } = machine(4).node!.identity
   const { placement } = machine(1).node!
@@ -176,7 +179,7 @@ test('a decommissioned node that missed finalizing raises its protocol before it
 })
 
 test('a joiner adopts the protocol of the cluster, or is told which release to install', async () => {
-  await found({ late: 2 })
+  await bootstrap({ late: 2 })
   await restart(NEXT_RELEASE, 4)
   expect(protocols()).toEqual([OLD, OLD, OLD, OLD])
   await restart(NEXT_RELEASE, 1, 2, 3)
@@ -188,7 +191,7 @@ test('a joiner adopts the protocol of the cluster, or is told which release to i
 })
 
 test('a node whose disk fails while it raises its protocol tries again', async () => {
-  await found()
+  await bootstrap()
   await restart(NEXT_RELEASE, 1, 2, 3)
   machine(3).failDisk(machine(3).identityDisk, 'sync')
   await command('finalize')
@@ -196,7 +199,7 @@ test('a node whose disk fails while it raises its protocol tries again', async (
 })
 
 test('clients of both releases work before and after the upgrade, and the status lists them', async () => {
-  await found()
+  await bootstrap()
   const [old, next] = [await connect('old', THIS_RELEASE), await connect('next', NEXT_RELEASE)]
   await put(next, 'before')
   expect(await get(old)).toBe('before')
@@ -224,7 +227,7 @@ test('a client that does not know the protocol yet asks a node before it refuses
     const deadlineMs = cluster.clock.now() + 9_000
     return settle(promised<number>((done) => router.put(KEY, Buffer.from(name), deadlineMs, done, { ttlMs: 60_000 })))
   }
-  await found()
+  await bootstrap()
   await restart(NEXT_RELEASE, 1, 2, 3)
   await expect(putAtOnce('early')).rejects.toMatchObject({ code: 'UPGRADE_PENDING' })
   await command('finalize')

@@ -31,7 +31,7 @@ async function live(nodes: number, rangesBeforeJoins: number, ranges: number): P
   const { cluster, workload } = world
   const { clock, machines } = cluster
   cluster.startAll()
-  await world.until('founded', () => cluster.isReady())
+  await world.until('bootstrapped', () => cluster.isReady())
   await world.settle(world.placement.setSettings({ rangeMergeBytes: 0, deadNodeAfterMs: 12_000 }))
   for (const machine of machines.slice(3)) world.out.add(machine)
   world.startLoad()

@@ -127,7 +127,7 @@ export class DemoCluster {
 
   #hasPlace(node: DemoNode): Promise<boolean> {
     const { failure } = this.nodes[0]!
-    return failure === undefined ? node.hasReachedFounder() : Promise.reject(failure)
+    return failure === undefined ? node.hasReachedBootstrapNode() : Promise.reject(failure)
   }
 
   async #isInStatus({ nodeId }: DemoNode, signal: AbortSignal): Promise<boolean> {
@@ -144,11 +144,11 @@ export class DemoCluster {
     return this.#create(['--join', this.nodes.map((_, i) => `${HOST}:${this.#options.peerPort + i}`).join()])
   }
 
-  #create(founding: readonly string[]): DemoNode {
+  #create(bootstrapFlags: readonly string[]): DemoNode {
     const { httpPort, peerPort, etcdPort, logLevel } = this.#options
     const i = this.nodes.length
     const addresses = ['--peer', `${HOST}:${peerPort + i}`, '--etcd', `${HOST}:${etcdPort + i}`]
-    const args = [...addresses, '--log-level', logLevel, ...founding]
+    const args = [...addresses, '--log-level', logLevel, ...bootstrapFlags]
     const node = new DemoNode({ ...this.#options, number: i + 1, http: `${HOST}:${httpPort + i}`, args })
     this.nodes.push(node)
     return node

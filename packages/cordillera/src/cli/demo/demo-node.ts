@@ -34,7 +34,7 @@ const START_TIMEOUT_MS = 60_000
 /** Longer than the 15 s after which a stopping node gives up by itself. */
 const STOP_TIMEOUT_MS = 20_000
 /** From the reason that `/readyz` gives. A node that has not joined reports nothing else. */
-const FOUNDER_HAS_ANSWERED = 'cannot admit this node yet'
+const BOOTSTRAP_NODE_HAS_ANSWERED = 'cannot admit this node yet'
 
 /** A child process that runs `cordillera start`, and restarts if killed; see decision 0002. */
 export class DemoNode {
@@ -113,9 +113,12 @@ export class DemoNode {
     this.#child?.kill('SIGKILL')
   }
 
-  /** True once the founder of a new cluster has answered this node, which fixes the node's id. */
-  async hasReachedFounder(): Promise<boolean> {
-    return this.isReady || String((await this.#get('/readyz'))?.body).includes(FOUNDER_HAS_ANSWERED)
+  /**
+   * True once the bootstrap node of a new cluster has answered this node, which fixes the node's
+   * id.
+   */
+  async hasReachedBootstrapNode(): Promise<boolean> {
+    return this.isReady || String((await this.#get('/readyz'))?.body).includes(BOOTSTRAP_NODE_HAS_ANSWERED)
   }
 
   /** Rejects if the node fails, or if `holds` stays false for a minute. An abort ends the wait. */

@@ -13,13 +13,13 @@ import {
 import * as v from 'valibot'
 import { isStandalone, type NodeConfig, type NodePlatform } from '../config.js'
 import {
-  type FoundingDocument,
-  foundingDocument,
+  type BootstrapDocument,
+  bootstrapDocument,
   locationOf,
   locationSchema,
   SHORT_TEXT_CHARS_MAX,
-} from './founding-document.js'
-import { type FoundingIdentity, type Identity, type Place, readIdentity, writeIdentity } from './identity.js'
+} from './bootstrap-document.js'
+import { type BootstrappingIdentity, type Identity, type JoinerSlot, readIdentity, writeIdentity } from './identity.js'
 import { answerOfError, answerOfReply, type JoinAnswer, joinAnswer } from './join-answers.js'
 import {
   decodeJoinReply,
@@ -32,52 +32,55 @@ import { JoinReporter } from './join-reporter.js'
 import type { ProtocolMark } from './protocol-mark.js'
 import { followsFlags, startingIdentity, tokenOf } from './starting-identity.js'
 
-export interface FoundedIdentity {
+export interface MemberIdentity {
   readonly clusterId: string
   readonly nodeId: NodeId
   readonly incarnation: Incarnation
-  readonly document: FoundingDocument
+  readonly document: BootstrapDocument
   /** False until the node's initial replicas are durable. */
   readonly replicasCreated: boolean
 }
 
 /** Durably assigns a node id to a join token. The caller retries after a coded error. */
-export type Admit = (token: string) => Promise<NodeId>
+export type AdmitNode = (token: string) => Promise<NodeId>
 
-type FoundingOptions = Pick<NodeConfig, 'founding' | 'peerAddress' | 'httpAddress' | 'locality' | 'release'>
-type FoundingPlatform = Omit<NodePlatform, 'busyMs' | 'sha256' | 'logDisk' | 'openEngine'>
+type BootstrapOptions = Pick<NodeConfig, 'bootstrap' | 'peerAddress' | 'httpAddress' | 'locality' | 'release'>
+type BootstrapPlatform = Omit<NodePlatform, 'busyMs' | 'sha256' | 'logDisk' | 'openEngine'>
 
-const FOUNDER: NodeId = 1
+const BOOTSTRAP_NODE_ID: NodeId = 1
 /** Each round opens a connection to every address, but a longer pause would delay the start. */
 const ASK_MS = 500
-/** Covers a new connection and a synced write of the founder. A silent address costs as much. */
+/**
+ * Covers a new connection and a synced write of the bootstrap node. A silent address costs as much.
+ */
 const ASK_TIMEOUT_MS = 2_000
-const UNFINISHED = 'every founding node must confirm the new cluster'
+const UNFINISHED = 'every initial node must confirm the new cluster'
 
 /**
- * Founds or joins a cluster, and answers other nodes that try to. The README shows the protocol.
+ * Bootstraps or joins a cluster, and answers other nodes that try to. The README shows the
+ * protocol.
  *
  * Joiners poll, and each reply follows from durable state, so a retry recovers from any crash. The
- * founder replies `begin` only after every joiner has stored the founding document. No replica
- * exists before that, so no election can start.
+ * bootstrap node replies `begin` only after every joiner has stored the bootstrap document. No
+ * replica exists before that, so no election can start.
  *
- * A founder with a replaced disk must not found a second cluster. Until it has its
- * `FoundingEvidence`, it searches like a joiner, and joins any cluster that probes for it.
+ * A bootstrap node with a replaced disk must not bootstrap a second cluster. Until it has its
+ * `BootstrapEvidence`, it searches like a joiner, and joins any cluster that probes for it.
  */
-export class Founding {
-  readonly #config: FoundingOptions
-  readonly #platform: FoundingPlatform
+export class ClusterBootstrap {
+  readonly #config: BootstrapOptions
+  readonly #platform: BootstrapPlatform
   #identity: Identity | undefined
   #mark: ProtocolMark
   /** Serializes requests, and holds them until the identity is loaded. */
   readonly #turns = new Semaphore(1)
   readonly #loaded = new Deferred()
-  /** Only the founder waits for this. Rejects with `#failure`. */
-  readonly #founded = new Deferred()
+  /** Only the bootstrap node waits for this. Rejects with `#failure`. */
+  readonly #bootstrapped = new Deferred()
   #failure: unknown
   /** Tokens of the joiners that have stored the document. */
   readonly #prepared = new Set<string>()
-  #admit: Admit | undefined
+  #admit: AdmitNode | undefined
   #isListening = true
   /** Every address that this node asks, with its last answer. */
   readonly #answers = new Map<string, JoinAnswer>()
@@ -87,7 +90,7 @@ export class Founding {
   readonly #probedBy = new Set<string>()
   readonly #reporter: JoinReporter
 
-  constructor(config: FoundingOptions, platform: FoundingPlatform) {
+  constructor(config: BootstrapOptions, platform: BootstrapPlatform) {
     this.#config = config
     this.#mark = { protocol: Protocol.first, release: config.release.name }
     this.#platform = platform
@@ -99,24 +102,24 @@ export class Founding {
    * Resolves once this node is a member of a cluster. Has no timeout. Rejects with `JOIN_REFUSED`,
    * `DIRECTORY_INVALID`, `CONFIG_INVALID` or a disk error.
    */
-  async found(): Promise<FoundedIdentity> {
+  async run(): Promise<MemberIdentity> {
     checkLocation(this.#config)
     const former = await readIdentity(this.#platform.identityDisk)
     this.#mark = former?.mark ?? this.#mark
-    const starting = startingIdentity(former, this.#config.founding, this.#platform.random)
-    // No other node can hear of a new standalone node before it has stored its founding document.
+    const starting = startingIdentity(former, this.#config.bootstrap, this.#platform.random)
+    // No other node can hear of a new standalone node before it has stored its bootstrap document.
     if (former === undefined && isStandalone(this.#config)) this.#identity = starting
     else await this.#write(starting)
-    if (former !== undefined && !followsFlags(former, this.#config.founding)) this.#logIgnoredFlags()
+    if (former !== undefined && !followsFlags(former, this.#config.bootstrap)) this.#logIgnoredFlags()
     this.#loaded.resolve()
-    if (this.#identity!.phase === 'founding') await this.#foundOrJoin()
-    else if (this.#isFounder()) await this.#turns.run(() => this.#tryFound())
+    if (this.#identity!.phase === 'founding') await this.#bootstrapOrJoin()
+    else if (this.#isBootstrapNode()) await this.#turns.run(() => this.#tryFinishBootstrap())
     while (this.#identity!.phase !== 'founded') {
-      if (this.#isFounder()) await this.#awaitJoiners()
-      else await this.#askForPlace()
+      if (this.#isBootstrapNode()) await this.#awaitJoiners()
+      else await this.#requestSlot()
     }
     const identity = this.#identity!
-    assert(identity.phase === 'founded', 'the node is a member after founding')
+    assert(identity.phase === 'founded', 'the node is a member after bootstrap')
     const { nodeId, incarnation, document, replicasCreated } = identity
     return { clusterId: document.clusterId, nodeId, incarnation, document, replicasCreated }
   }
@@ -141,7 +144,7 @@ export class Founding {
   }
 
   /** Starts to admit new nodes. Until this call they are told to wait. */
-  admitWith(admit: Admit): void {
+  admitWith(admit: AdmitNode): void {
     this.#admit = admit
   }
 
@@ -152,13 +155,13 @@ export class Founding {
     return encodeJoinMessage(reply ?? (await this.#admitNode(request)))
   }
 
-  // --- the founder ---
+  // --- the bootstrap node ---
 
-  /** Resolves once this node has created a founding document or discovered a cluster. */
-  async #foundOrJoin(): Promise<void> {
-    const { founding } = this.#config
+  /** Resolves once this node has created a bootstrap document or discovered a cluster. */
+  async #bootstrapOrJoin(): Promise<void> {
+    const { bootstrap } = this.#config
     const { clock } = this.#platform
-    const listenUntilMs = clock.now() + (founding.kind === 'init' ? founding.listenMs : 0)
+    const listenUntilMs = clock.now() + (bootstrap.kind === 'init' ? bootstrap.listenMs : 0)
     this.#addAddresses(addressesOf(this.#config))
     if (this.#identity?.phase === 'founding' && this.#identity.evidence !== 'none') {
       this.#addAddresses(this.#identity.places.map(({ node }) => node.peerAddress))
@@ -174,13 +177,15 @@ export class Founding {
       })
       const identity = this.#identity!
       if (identity.phase !== 'founding') return
-      this.#report(this.#whyFounderWaits(identity) ?? 'listening for an existing cluster before founding a new one')
-      await waitAtMost(clock, leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS, this.#founded.promise)
+      this.#report(
+        this.#whyBootstrapWaits(identity) ?? 'listening for an existing cluster before bootstrapping a new one',
+      )
+      await waitAtMost(clock, leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS, this.#bootstrapped.promise)
     }
   }
 
   /** Stops waiting for an address that was only in the flags of a node that has corrected them. */
-  #forgetUnlisted({ places }: FoundingIdentity): void {
+  #forgetUnlisted({ places }: BootstrappingIdentity): void {
     const joiners = places.map(({ node }) => node.peerAddress)
     const listed = new Set([...addressesOf(this.#config), ...this.#probedBy, ...joiners])
     for (const address of listed) for (const other of this.#listsOf.get(address) ?? []) listed.add(other)
@@ -197,7 +202,7 @@ export class Founding {
 
   /** Waits a moment for the joiners to confirm the document. */
   async #awaitJoiners(): Promise<void> {
-    await waitAtMost(this.#platform.clock, ASK_TIMEOUT_MS, this.#founded.promise)
+    await waitAtMost(this.#platform.clock, ASK_TIMEOUT_MS, this.#bootstrapped.promise)
     const identity = this.#identity!
     if (identity.phase !== 'prepared') return
     const missing = identity.places.filter(({ token }) => !this.#prepared.has(token))
@@ -207,11 +212,11 @@ export class Founding {
     )
   }
 
-  /** Undefined if the node may found a cluster now. */
-  #whyFounderWaits({ nodes, places, evidence }: FoundingIdentity): string | undefined {
+  /** Undefined if the node may bootstrap a cluster now. */
+  #whyBootstrapWaits({ nodes, places, evidence }: BootstrappingIdentity): string | undefined {
     for (const address of this.#probedBy) return `${address} is looking for this node but has not admitted it yet`
     for (const { kind } of evidence === 'none' ? [] : this.#answers.values()) {
-      if (kind !== 'empty') return 'this node founds a cluster once all others are up and empty, or joins theirs'
+      if (kind !== 'empty') return 'this node bootstraps a cluster once all others are up and empty, or joins theirs'
     }
     if (places.length < nodes - 1) return `waiting for nodes to join: ${nodes - 1 - places.length}`
     if (evidence !== 'none' && places.length === 0) {
@@ -220,12 +225,12 @@ export class Founding {
     return undefined
   }
 
-  /** Handles a probe by a former cluster. A founded node ignores it, as addresses get reused. */
+  /** Handles a probe by a former cluster. A member ignores it, as addresses get reused. */
   #onProbe({ clusterId, seeks, peerAddress }: JoinRequest): boolean {
     const identity = this.#identity!
     // Members also probe the addresses on their list, whether or not they miss a node there.
     const isListed = identity.phase === 'founding' && identity.evidence === 'list'
-    if ((seeks === undefined && !isListed) || clusterId === undefined || !this.#isFounder()) return false
+    if ((seeks === undefined && !isListed) || clusterId === undefined || !this.#isBootstrapNode()) return false
     if (identity.phase === 'founding' && clusterId !== identity.clusterId) {
       if (!this.#probedBy.has(peerAddress))
         this.#platform.logger.warn('former-cluster-found', { clusterId, peerAddress })
@@ -236,36 +241,36 @@ export class Founding {
     if (identity.phase !== 'prepared' || clusterId === identity.document.clusterId) return false
     this.#failure ??= new CordilleraError('CONFIG_INVALID', {
       detail:
-        `refusing to found a second cluster: ${peerAddress} in cluster ${clusterId} expects node ${seeks} here. ` +
+        `refusing to bootstrap a second cluster: ${peerAddress} in cluster ${clusterId} expects node ${seeks} here. ` +
         `If this node's disk was replaced, empty the directory and start with --join ${peerAddress}. ` +
-        'To found a separate cluster, choose another --peer',
+        'To bootstrap a separate cluster, choose another --peer',
     })
-    this.#founded.reject(this.#failure)
+    this.#bootstrapped.reject(this.#failure)
     throw this.#failure
   }
 
-  /** Returns undefined if the cluster is already founded and the sender needs admission. */
+  /** Returns undefined if the cluster is already bootstrapped and the sender needs admission. */
   async #reply(request: JoinRequest): Promise<JoinReply | undefined> {
     if (this.#onProbe(request)) return { kind: 'wait' }
     const identity = this.#identity!
     if (identity.phase === 'joining') return this.#empty()
-    if (identity.phase === 'founding') return this.#assignPlace(request)
+    if (identity.phase === 'founding') return this.#assignSlot(request)
     const { clusterId } = identity.document
     const begin: JoinReply = { kind: 'begin', member: this.#ownAddress(identity) }
     if (identity.phase === 'founded' && request.clusterId === clusterId) return begin
     if (request.clusterId !== undefined && request.clusterId !== clusterId) throw wrongCluster()
-    if (identity.phase === 'prepared' && !this.#isFounder()) return { kind: 'not-founder' }
-    const place = this.#isFounder() ? identity.places.find(({ token }) => token === request.token) : undefined
-    if (place === undefined) return identity.phase === 'founded' ? undefined : { kind: 'wait' }
+    if (identity.phase === 'prepared' && !this.#isBootstrapNode()) return { kind: 'not-bootstrap-node' }
+    const slot = this.#isBootstrapNode() ? identity.places.find(({ token }) => token === request.token) : undefined
+    if (slot === undefined) return identity.phase === 'founded' ? undefined : { kind: 'wait' }
     if (request.clusterId === undefined) {
-      return { kind: 'document', nodeId: place.node.nodeId, document: identity.document }
+      return { kind: 'document', nodeId: slot.node.nodeId, document: identity.document }
     }
     this.#prepared.add(request.token)
-    await this.#tryFound()
+    await this.#tryFinishBootstrap()
     return this.#identity!.phase === 'founded' ? begin : { kind: 'wait' }
   }
 
-  #ownAddress({ nodeId, incarnation }: Pick<FoundedIdentity, 'nodeId' | 'incarnation'>) {
+  #ownAddress({ nodeId, incarnation }: Pick<MemberIdentity, 'nodeId' | 'incarnation'>) {
     return { nodeId, incarnation, peerAddress: this.#config.peerAddress }
   }
 
@@ -286,28 +291,28 @@ export class Founding {
     }
   }
 
-  async #assignPlace(request: JoinRequest): Promise<JoinReply> {
+  async #assignSlot(request: JoinRequest): Promise<JoinReply> {
     const identity = this.#identity!
-    assert(identity.phase === 'founding', 'places are only assigned during founding')
+    assert(identity.phase === 'founding', 'slots are only assigned during bootstrap')
     if (request.clusterId !== undefined) throw wrongCluster()
     const { places, evidence } = identity
     // The node has asked itself through another address.
     if (request.token === identity.clusterId) return this.#empty()
-    // A founder started with `--init` takes precedence over one chosen from a list.
-    if (request.founds === 'init') return evidence === 'list' ? this.#empty() : { kind: 'wait' }
-    if (request.founds === 'list' && evidence === 'list') return { kind: 'wait' }
+    // A bootstrap node started with `--init` takes precedence over one chosen from a list.
+    if (request.bootstraps === 'init') return evidence === 'list' ? this.#empty() : { kind: 'wait' }
+    if (request.bootstraps === 'list' && evidence === 'list') return { kind: 'wait' }
     if (evidence !== 'none') this.#addAddresses([request.peerAddress])
-    // A joiner keeps its place if it has moved (same token) or lost its directory (same address).
+    // A joiner keeps its slot if it has moved (same token) or lost its directory (same address).
     // This is safe because no document has been sent yet.
     const former =
       places.find(({ token }) => token === request.token) ??
       places.find(({ node }) => node.peerAddress === request.peerAddress)
     const nodeId = former?.node.nodeId ?? places.length + 2
     const { token, peerAddress, newest } = request
-    const place: Place = { token, newest, node: { nodeId, ...locationOf(request) } }
-    if (former?.token === token && former.newest === newest && isSamePlace(former, place)) return { kind: 'wait' }
+    const slot: JoinerSlot = { token, newest, node: { nodeId, ...locationOf(request) } }
+    if (former?.token === token && former.newest === newest && isSameLocation(former, slot)) return { kind: 'wait' }
     const others = places.filter((other) => other !== former)
-    await this.#write({ ...identity, places: [...others, place].sort((a, b) => a.node.nodeId - b.node.nodeId) })
+    await this.#write({ ...identity, places: [...others, slot].sort((a, b) => a.node.nodeId - b.node.nodeId) })
     this.#platform.logger.info('node-id-assigned', { nodeId, peerAddress })
     await this.#tryPrepare()
     return { kind: 'wait' }
@@ -324,44 +329,44 @@ export class Founding {
     }
   }
 
-  /** Creates the founding document as soon as the cluster may be founded. */
+  /** Creates the bootstrap document as soon as the cluster may be bootstrapped. */
   async #tryPrepare(): Promise<void> {
     const identity = this.#identity!
-    assert(identity.phase === 'founding', 'only the founder creates the document')
+    assert(identity.phase === 'founding', 'only the bootstrap node creates the document')
     const { clusterId, incarnation, places, ranges } = identity
-    if (this.#isListening || this.#whyFounderWaits(identity) !== undefined) return
-    const self = { nodeId: FOUNDER, ...locationOf(this.#config) }
-    const document = foundingDocument(clusterId, [self, ...places.map(({ node }) => node)], ranges)
+    if (this.#isListening || this.#whyBootstrapWaits(identity) !== undefined) return
+    const self = { nodeId: BOOTSTRAP_NODE_ID, ...locationOf(this.#config) }
+    const document = bootstrapDocument(clusterId, [self, ...places.map(({ node }) => node)], ranges)
     // A new cluster begins with the newest protocol that all of its nodes read. Until now, this
     // node might have joined an existing cluster, whose protocol it must not raise.
     const { name, newest } = this.#config.release
-    this.#mark = { protocol: Math.min(newest, ...places.map((place) => place.newest ?? Protocol.first)), release: name }
-    const prepared: Identity = { phase: 'prepared', incarnation, nodeId: FOUNDER, document, places }
+    this.#mark = { protocol: Math.min(newest, ...places.map((slot) => slot.newest ?? Protocol.first)), release: name }
+    const prepared: Identity = { phase: 'prepared', incarnation, nodeId: BOOTSTRAP_NODE_ID, document, places }
     // Without joiners, nobody has to confirm the document, and one write stores both steps.
     if (places.length === 0) this.#identity = prepared
     else await this.#write(prepared)
-    await this.#tryFound()
+    await this.#tryFinishBootstrap()
   }
 
-  async #tryFound(): Promise<void> {
+  async #tryFinishBootstrap(): Promise<void> {
     const identity = this.#identity!
     if (identity.phase !== 'prepared') return
     if (!identity.places.every(({ token }) => this.#prepared.has(token))) return
     await this.#write({ ...identity, phase: 'founded', replicasCreated: false })
-    this.#platform.logger.info('cluster-founded', { clusterId: identity.document.clusterId })
-    this.#founded.resolve()
+    this.#platform.logger.info('cluster-bootstrapped', { clusterId: identity.document.clusterId })
+    this.#bootstrapped.resolve()
   }
 
-  #isFounder(): boolean {
+  #isBootstrapNode(): boolean {
     const identity = this.#identity!
     if (identity.phase === 'joining') return false
-    return identity.phase === 'founding' || identity.nodeId === FOUNDER
+    return identity.phase === 'founding' || identity.nodeId === BOOTSTRAP_NODE_ID
   }
 
   // --- the joiner ---
 
   /** Asks every known address once, then waits. */
-  async #askForPlace(): Promise<void> {
+  async #requestSlot(): Promise<void> {
     const addresses = this.#addresses()
     this.#addAddresses(addresses)
     for (const address of addresses) {
@@ -375,7 +380,7 @@ export class Founding {
   #whyJoinerWaits(): string {
     if (this.#identity!.phase === 'prepared') return UNFINISHED
     if ([...this.#answers.values()].some(({ kind }) => kind !== 'empty')) return 'no node has admitted this one'
-    return `no cluster was found and no node founds one: start one with --init, or list all nodes in --join exactly as they advertise themselves (this one as ${this.#config.peerAddress})`
+    return `no cluster was found and no node bootstraps one: start one with --init, or list all nodes in --join exactly as they advertise themselves (this one as ${this.#config.peerAddress})`
   }
 
   #report(summary: string): void {
@@ -389,7 +394,7 @@ export class Founding {
       const reply = decodeJoinReply(await this.#platform.transport.ask(address, request, ASK_TIMEOUT_MS))
       this.#answers.set(address, answerOfReply(address, reply))
       // One of these addresses may belong to a member of a former cluster.
-      if (reply.kind === 'empty' && this.#isFounder()) {
+      if (reply.kind === 'empty' && this.#isBootstrapNode()) {
         this.#listsOf.set(address, reply.addresses)
         this.#addAddresses(reply.addresses)
       }
@@ -425,8 +430,8 @@ export class Founding {
     const at = { newest: this.#config.release.newest, ...locationOf(this.#config) }
     if (identity.phase === 'joining') return { token: identity.token, clusterId: undefined, ...at }
     if (identity.phase === 'founding') {
-      const founds = identity.evidence === 'list' ? 'list' : 'init'
-      return { token: identity.clusterId, clusterId: undefined, founds, ...at }
+      const bootstraps = identity.evidence === 'list' ? 'list' : 'init'
+      return { token: identity.clusterId, clusterId: undefined, bootstraps, ...at }
     }
     assert(identity.phase === 'prepared', 'members do not ask to join')
     return { token: identity.places[0]!.token, clusterId: identity.document.clusterId, ...at }
@@ -450,7 +455,7 @@ export class Founding {
   // --- both ---
 
   #logIgnoredFlags(): void {
-    const { kind } = this.#config.founding
+    const { kind } = this.#config.bootstrap
     const details = { reason: 'the directory has an identity' }
     if (kind === 'init') this.#platform.logger.info('init-ignored', details)
     if (kind === 'join') this.#platform.logger.info('join-ignored', details)
@@ -463,26 +468,26 @@ export class Founding {
       await writeIdentity(this.#platform.identityDisk, { ...identity, mark: this.#mark })
     } catch (error) {
       this.#failure = error
-      this.#founded.reject(error)
+      this.#bootstrapped.reject(error)
       throw error
     }
     this.#identity = identity
   }
 }
 
-export function addressesOf({ founding }: Pick<NodeConfig, 'founding'>): readonly string[] {
-  return founding.kind === 'none' ? [] : founding.addresses
+export function addressesOf({ bootstrap }: Pick<NodeConfig, 'bootstrap'>): readonly string[] {
+  return bootstrap.kind === 'none' ? [] : bootstrap.addresses
 }
 
 /** Peers would reject longer values, and so would this node when it reads its identity. */
-function checkLocation(config: FoundingOptions): void {
+function checkLocation(config: BootstrapOptions): void {
   if (v.is(locationSchema, config)) return
   throw new CordilleraError('CONFIG_INVALID', {
     detail: `addresses and the locality can have at most ${SHORT_TEXT_CHARS_MAX} characters`,
   })
 }
 
-function isSamePlace(a: Place, b: Place): boolean {
+function isSameLocation(a: JoinerSlot, b: JoinerSlot): boolean {
   const { peerAddress, httpAddress, locality } = b.node
   return a.node.peerAddress === peerAddress && a.node.httpAddress === httpAddress && a.node.locality === locality
 }

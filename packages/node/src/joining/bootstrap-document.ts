@@ -12,15 +12,17 @@ import {
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
-/** The initial nodes and ranges of a cluster. The founder creates it, and it never changes. */
-export interface FoundingDocument {
+/**
+ * The initial nodes and ranges of a cluster. The bootstrap node creates it, and it never changes.
+ */
+export interface BootstrapDocument {
   readonly clusterId: string
-  readonly nodes: readonly FoundingNode[]
+  readonly nodes: readonly InitialNode[]
   /** Every range, the system range included, in key order. */
   readonly descriptors: readonly Descriptor[]
 }
 
-export type FoundingNode = Infer<typeof foundingNodeSchema>
+export type InitialNode = Infer<typeof initialNodeSchema>
 
 /** A cluster id or a join token. */
 export const hex128 = v.pipe(v.string(), v.regex(/^[0-9a-f]{32}$/))
@@ -30,7 +32,7 @@ export const SHORT_TEXT_CHARS_MAX = 1024
 export const shortText = v.pipe(v.string(), v.maxLength(SHORT_TEXT_CHARS_MAX))
 export type NodeLocation = Infer<typeof locationSchema>
 export const locationSchema = v.object({ peerAddress: shortText, httpAddress: shortText, locality: shortText })
-export const foundingNodeSchema = v.object({ nodeId: schema.nodeId, ...locationSchema.entries })
+export const initialNodeSchema = v.object({ nodeId: schema.nodeId, ...locationSchema.entries })
 
 const key = v.pipe(v.string(), v.maxLength(PREFIXED_KEY_BYTES_MAX), v.regex(/^[^\u0100-\uffff]*$/))
 const voter = v.object({ replicaId: schema.replicaId, nodeId: schema.nodeId, type: v.literal('voter') })
@@ -42,8 +44,8 @@ const initialDescriptor = v.object({
   replicas: v.pipe(v.array(voter), v.nonEmpty()),
 })
 
-export const foundingDocumentSchema: v.GenericSchema<unknown, FoundingDocument> = v.pipe(
-  v.object({ clusterId: hex128, nodes: v.array(foundingNodeSchema), descriptors: v.array(initialDescriptor) }),
+export const bootstrapDocumentSchema: v.GenericSchema<unknown, BootstrapDocument> = v.pipe(
+  v.object({ clusterId: hex128, nodes: v.array(initialNodeSchema), descriptors: v.array(initialDescriptor) }),
   v.check((document) => coverKeySpace(document.descriptors) && hasValidReplicas(document)),
 )
 
@@ -51,17 +53,17 @@ export const foundingDocumentSchema: v.GenericSchema<unknown, FoundingDocument> 
 const REPLICAS = DEFAULT_SETTINGS.replicas
 
 /** Deterministic. Range 1 is the system range, and replica ids start at 1. */
-export function foundingDocument(clusterId: string, nodes: readonly FoundingNode[], ranges: number): FoundingDocument {
+export function bootstrapDocument(clusterId: string, nodes: readonly InitialNode[], ranges: number): BootstrapDocument {
   const spans: readonly Span[] = [SYSTEM_SPAN, ...initialSpans(ranges)]
   const rangeIds = spans.map((_, i) => SYSTEM_RANGE_ID + i)
   const nodeIds = nodes.map(({ nodeId }) => nodeId)
   const placement = initialPlacement({ rangeIds, nodes: nodeIds, replicas: effectiveReplicas(REPLICAS, nodes.length) })
   placement.get(SYSTEM_RANGE_ID)!.push(...extraSystemNodes(nodeIds, placement.get(SYSTEM_RANGE_ID)!))
-  const places = alternateLeaders([...placement.values()])
+  const nodeLists = alternateLeaders([...placement.values()])
   let replicaId: ReplicaId = 0
   const descriptors = spans.map(({ start, end }, i): Descriptor => {
     const rangeId = rangeIds[i]!
-    const replicas = places[i]!.map((nodeId) => ({ replicaId: ++replicaId, nodeId, type: 'voter' as const }))
+    const replicas = nodeLists[i]!.map((nodeId) => ({ replicaId: ++replicaId, nodeId, type: 'voter' as const }))
     return { rangeId, start, end, epoch: { version: 1, confVersion: 1 }, replicas }
   })
   return { clusterId, nodes, descriptors }
@@ -71,10 +73,10 @@ export function foundingDocument(clusterId: string, nodes: readonly FoundingNode
  * Reorders lists of nodes so that their leaders take turns, and keeps the first list in place. An
  * application's keys often fill only a few neighbouring ranges.
  */
-function alternateLeaders(places: readonly NodeId[][]): NodeId[][] {
-  const leaders = [...new Set(places.map(([leader]) => leader))]
-  const byLeader = leaders.map((leader) => places.filter(([first]) => first === leader))
-  return places.flatMap((_, turn) => byLeader.flatMap((led) => led.slice(turn, turn + 1)))
+function alternateLeaders(nodeLists: readonly NodeId[][]): NodeId[][] {
+  const leaders = [...new Set(nodeLists.map(([leader]) => leader))]
+  const byLeader = leaders.map((leader) => nodeLists.filter(([first]) => first === leader))
+  return nodeLists.flatMap((_, turn) => byLeader.flatMap((led) => led.slice(turn, turn + 1)))
 }
 
 /** The system range may have more replicas than the others. */
@@ -89,7 +91,7 @@ export function locationOf({ peerAddress, httpAddress, locality }: NodeLocation)
   return { peerAddress, httpAddress, locality }
 }
 
-export function isFoundingNode({ nodes }: FoundingDocument, nodeId: NodeId): boolean {
+export function isInitialNode({ nodes }: BootstrapDocument, nodeId: NodeId): boolean {
   return nodes.some((node) => node.nodeId === nodeId)
 }
 
@@ -101,13 +103,13 @@ function coverKeySpace(descriptors: readonly Descriptor[]): boolean {
   })
 }
 
-function hasValidReplicas(document: FoundingDocument): boolean {
+function hasValidReplicas(document: BootstrapDocument): boolean {
   const areUnique = (ids: readonly number[]): boolean => new Set(ids).size === ids.length
   const all = document.descriptors.flatMap(({ replicas }) => replicas)
   return (
     areUnique(document.nodes.map(({ nodeId }) => nodeId)) &&
     areUnique(all.map(({ replicaId }) => replicaId)) &&
-    all.every(({ nodeId }) => isFoundingNode(document, nodeId)) &&
+    all.every(({ nodeId }) => isInitialNode(document, nodeId)) &&
     document.descriptors.every(({ replicas }) => areUnique(replicas.map(({ nodeId }) => nodeId)))
   )
 }
@@ -119,7 +121,7 @@ interface FreeIds {
 }
 
 /** The lowest ids that the document leaves unused. */
-export function firstFreeIds({ nodes, descriptors }: FoundingDocument): FreeIds {
+export function firstFreeIds({ nodes, descriptors }: BootstrapDocument): FreeIds {
   const after = (ids: readonly number[]): number => 1 + Math.max(...ids)
   return {
     firstNodeId: after(nodes.map(({ nodeId }) => nodeId)),

@@ -1,18 +1,18 @@
 import fc from 'fast-check'
 import * as v from 'valibot'
 import { describe, expect, it } from 'vitest'
-import { type FoundingDocument, foundingDocument, foundingDocumentSchema } from './founding-document.js'
+import { type BootstrapDocument, bootstrapDocument, bootstrapDocumentSchema } from './bootstrap-document.js'
 
 const nodesOf = (count: number) =>
   Array.from({ length: count }, (_, i) => ({ nodeId: i + 1, peerAddress: `n${i}:1`, httpAddress: '', locality: '' }))
 const documents = fc
   .tuple(fc.integer({ min: 1, max: 7 }), fc.integer({ min: 1, max: 40 }))
-  .map(([nodes, ranges]) => foundingDocument('0'.repeat(32), nodesOf(nodes), ranges))
+  .map(([nodes, ranges]) => bootstrapDocument('0'.repeat(32), nodesOf(nodes), ranges))
 
 /** A mutable document, as parsed from JSON. */
 type Loose = { clusterId: unknown; nodes: Record<string, unknown>[]; descriptors: Record<string, unknown>[] }
 
-function copyOf(document: FoundingDocument): Loose {
+function copyOf(document: BootstrapDocument): Loose {
   return JSON.parse(JSON.stringify(document)) as Loose
 }
 
@@ -71,9 +71,9 @@ const corruptions: Record<string, (document: Loose) => void> = {
   },
 }
 
-describe('a founding document', () => {
+describe('a bootstrap document', () => {
   it('survives a JSON round trip with any number of nodes and ranges', () => {
-    fc.assert(fc.property(documents, (document) => v.is(foundingDocumentSchema, copyOf(document))))
+    fc.assert(fc.property(documents, (document) => v.is(bootstrapDocumentSchema, copyOf(document))))
   })
 
   it.each(Object.entries(corruptions))('is invalid with %s', (_what, change) => {
@@ -81,13 +81,13 @@ describe('a founding document', () => {
       fc.property(documents, (document) => {
         const corrupted = copyOf(document)
         change(corrupted)
-        expect(v.is(foundingDocumentSchema, corrupted)).toBe(false)
+        expect(v.is(bootstrapDocumentSchema, corrupted)).toBe(false)
       }),
       { numRuns: 20 },
     )
   })
 
   it('cannot be arbitrary JSON', () => {
-    fc.assert(fc.property(fc.jsonValue(), (value) => !v.is(foundingDocumentSchema, value)))
+    fc.assert(fc.property(fc.jsonValue(), (value) => !v.is(bootstrapDocumentSchema, value)))
   })
 })

@@ -1,15 +1,19 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { NewReplica, RaftLog, ReplicaRecords } from '@cordillera/storage'
-import type { FoundedIdentity, Founding } from './founding.js'
+import type { ClusterBootstrap, MemberIdentity } from './cluster-bootstrap.js'
 
 /**
  * Durably creates this node's initial replicas, once. A node that has lost them has also forgotten
  * its votes, and must not start again under the same id.
  */
-export async function createFoundingReplicas(
-  { records, log, founding }: { readonly records: ReplicaRecords; readonly log: RaftLog; readonly founding: Founding },
-  { nodeId, document, replicasCreated }: FoundedIdentity,
+export async function createInitialReplicas(
+  {
+    records,
+    log,
+    bootstrap,
+  }: { readonly records: ReplicaRecords; readonly log: RaftLog; readonly bootstrap: ClusterBootstrap },
+  { nodeId, document, replicasCreated }: MemberIdentity,
 ): Promise<void> {
   const initial = initialReplicasOn(nodeId, document.descriptors)
   if (replicasCreated) {
@@ -28,7 +32,7 @@ export async function createFoundingReplicas(
     if (!log.groups.has(replicaId)) log.createGroup(replicaId).append([], { term: 0, vote: 0, commitIndex: 0 })
   }
   await log.flush()
-  await founding.markReplicasCreated()
+  await bootstrap.markReplicasCreated()
 }
 
 export function initialReplicasOn(nodeId: NodeId, descriptors: readonly Descriptor[]): NewReplica[] {

@@ -6,7 +6,7 @@ function cluster(options: { seed: number; late?: number }): SimulatedCluster {
   return new SimulatedCluster({ runTurns: turnsOfNode, ranges: 3, ...options })
 }
 
-/** The distinct founding documents of the running nodes. */
+/** The distinct bootstrap documents of the running nodes. */
 function documents(simulated: SimulatedCluster): Set<string> {
   return new Set(simulated.nodes().map((node) => JSON.stringify(node.identity.document)))
 }
@@ -26,7 +26,7 @@ test('three machines found one cluster, and every range gets a leader', async ()
   expect(simulated.failures).toEqual([])
 })
 
-test('joining nodes wait for a founder that starts late', async () => {
+test('joining nodes wait for a bootstrap node that starts late', async () => {
   const simulated = cluster({ seed: 2 })
   simulated.machines[2]!.start()
   simulated.machines[1]!.start()
@@ -37,7 +37,7 @@ test('joining nodes wait for a founder that starts late', async () => {
 })
 
 test.each(Array.from({ length: 30 }, (_, i) => i + 1))(
-  'seed %i: crashes during founding still produce exactly one cluster',
+  'seed %i: crashes during bootstrap still produce exactly one cluster',
   async (seed) => {
     const simulated = cluster({ seed })
     const random = simulated.fork()
@@ -57,7 +57,7 @@ test.each(Array.from({ length: 30 }, (_, i) => i + 1))(
   },
 )
 
-test('a fourth machine joins while the founder is down, and receives replicas', async () => {
+test('a fourth machine joins while the bootstrap node is down, and receives replicas', async () => {
   const simulated = cluster({ seed: 3, late: 1 })
   const [first, , , fourth] = simulated.machines
   simulated.startAll()

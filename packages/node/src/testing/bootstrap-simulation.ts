@@ -9,25 +9,28 @@ import {
 } from '@cordillera/base'
 import type { Transport } from '@cordillera/rpc'
 import { type CrashKeeps, MemoryDisk } from '@cordillera/storage'
-import type { FoundingConfig } from '../config.js'
-import { type FoundedIdentity, Founding } from '../joining/founding.js'
+import type { BootstrapConfig } from '../config.js'
+import { ClusterBootstrap, type MemberIdentity } from '../joining/cluster-bootstrap.js'
 import { decodeIdentity, type Identity } from '../joining/identity.js'
 
 /**
- * A seeded simulation of machines that only run {@link Founding}. A process can crash at any
- * moment, and its pending operations then never complete.
+ * A seeded simulation of machines that only run {@link ClusterBootstrap}. A process can crash at
+ * any moment, and its pending operations then never complete.
  */
-export class FoundingWorld {
+export class BootstrapSimulation {
   readonly clock = new ManualClock()
   readonly random: SeededRandom
-  readonly machines: FoundingMachine[]
+  readonly machines: SimulatedBootstrapMachine[]
   /** Drops one in this many messages, or none if 0. */
   lossOneIn = 0
   localityOf = (address: string): string => `rack=${address}`
 
   constructor(options: { readonly seed: number; readonly machines: number }) {
     this.random = new SeededRandom(options.seed)
-    this.machines = Array.from({ length: options.machines }, (_, i) => new FoundingMachine(this, `node-${i + 1}:7100`))
+    this.machines = Array.from(
+      { length: options.machines },
+      (_, i) => new SimulatedBootstrapMachine(this, `node-${i + 1}:7100`),
+    )
   }
 
   async until(condition: () => boolean, what: string, eventsMax = 20_000): Promise<void> {
@@ -48,10 +51,10 @@ export class FoundingWorld {
     return this.machines.map((machine) => machine.identity())
   }
 
-  deliver(from: FoundingProcess, address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
+  deliver(from: SimulatedBootstrapProcess, address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       const isLost = (): boolean => this.lossOneIn > 0 && this.random.below(this.lossOneIn) === 0
-      const whenAlive = (process: FoundingProcess, action: () => void): void => {
+      const whenAlive = (process: SimulatedBootstrapProcess, action: () => void): void => {
         this.clock.after(1 + this.random.below(20), () => {
           if (process.isAlive) action()
         })
@@ -64,7 +67,7 @@ export class FoundingWorld {
         if (asked.isAlive && !isLost()) whenAlive(from, settle)
       }
       whenAlive(asked, () => {
-        asked.founding.onGuest(Uint8Array.from(body)).then(
+        asked.bootstrap.onGuest(Uint8Array.from(body)).then(
           (bytes) => answer(() => resolve(Uint8Array.from(bytes))),
           (error) => answer(() => reject(error)),
         )
@@ -73,13 +76,13 @@ export class FoundingWorld {
   }
 }
 
-export class FoundingMachine {
+export class SimulatedBootstrapMachine {
   readonly address: string
   disk: MemoryDisk
-  readonly #world: FoundingWorld
-  process: FoundingProcess | undefined
+  readonly #world: BootstrapSimulation
+  process: SimulatedBootstrapProcess | undefined
 
-  constructor(world: FoundingWorld, address: string) {
+  constructor(world: BootstrapSimulation, address: string) {
     this.#world = world
     this.address = address
     this.disk = new MemoryDisk({ clock: world.clock })
@@ -90,9 +93,9 @@ export class FoundingMachine {
     return Object.values(this.disk.counts).reduce((sum, count) => sum + count, 0)
   }
 
-  start(founding: FoundingConfig): FoundingProcess {
+  start(bootstrap: BootstrapConfig): SimulatedBootstrapProcess {
     if (this.process !== undefined) throw new Error('a process is already running')
-    this.process = new FoundingProcess(this.#world, this, founding)
+    this.process = new SimulatedBootstrapProcess(this.#world, this, bootstrap)
     return this.process
   }
 
@@ -114,14 +117,14 @@ export class FoundingMachine {
   }
 }
 
-export class FoundingProcess {
-  readonly founding: Founding
+export class SimulatedBootstrapProcess {
+  readonly bootstrap: ClusterBootstrap
   readonly events: string[] = []
   isAlive = true
-  founded: FoundedIdentity | undefined
+  member: MemberIdentity | undefined
   error: unknown
 
-  constructor(world: FoundingWorld, machine: FoundingMachine, founding: FoundingConfig) {
+  constructor(world: BootstrapSimulation, machine: SimulatedBootstrapMachine, bootstrap: BootstrapConfig) {
     const note = (event: string): number => this.events.push(event)
     const logger: Logger = { ...silentLogger, info: note, warn: note, error: note }
     const transport = {
@@ -129,12 +132,12 @@ export class FoundingProcess {
     } as Transport
     const { address } = machine
     const config = {
-      founding,
+      bootstrap,
       peerAddress: address,
       httpAddress: `http.${address}`,
       locality: world.localityOf(address),
     }
-    this.founding = new Founding(
+    this.bootstrap = new ClusterBootstrap(
       { release: { name: 'test', newest: PROTOCOL_NEWEST }, ...config },
       {
         clock: this.#processClock(world.clock),
@@ -144,9 +147,9 @@ export class FoundingProcess {
         logger,
       },
     )
-    this.founding.found().then(
-      (founded) => {
-        this.founded = founded
+    this.bootstrap.run().then(
+      (member) => {
+        this.member = member
       },
       (error) => {
         this.error = error
