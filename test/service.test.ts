@@ -9,7 +9,7 @@ import { guideBlocks } from './support/manifests.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
 const repository = fileURLToPath(new URL('..', import.meta.url))
-const PATIENT = { timeout: 60_000 }
+const LONG_TIMEOUT = { timeout: 60_000 }
 
 async function startService(peer: string) {
   const [port] = await freePorts(1)
@@ -22,7 +22,7 @@ async function startService(peer: string) {
   afterTest(async () => void (child.kill('SIGKILL') && (await exited)))
   let printed = ''
   for (const stream of [child.stdout, child.stderr]) stream.on('data', (data) => (printed += data))
-  const untilPrinted = (line: string) => expect.poll(() => printed, PATIENT).toContain(line)
+  const untilPrinted = (line: string) => expect.poll(() => printed, LONG_TIMEOUT).toContain(line)
   await untilPrinted('Listening')
 
   /** `begun` resolves once the service handles the request, which it shows with 100 Continue. */
@@ -32,7 +32,7 @@ async function startService(peer: string) {
     const answer = once(sent, 'response').then(async ([reply]) => `${reply.statusCode} ${(await text(reply)).trim()}`)
     return Object.assign(answer, { begun: new Promise((resolve) => sent.once('continue', resolve)) })
   }
-  const untilReady = () => expect.poll(() => send('/ready'), PATIENT).toBe('200 ready')
+  const untilReady = () => expect.poll(() => send('/ready'), LONG_TIMEOUT).toBe('200 ready')
   const terminate = () => child.kill('SIGTERM') && untilPrinted('Stopping')
   return { send, untilReady, terminate, exited, printed: () => printed }
 }

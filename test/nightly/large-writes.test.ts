@@ -41,7 +41,7 @@ test('a cluster takes large values and batches without an election', async () =>
   expect(after).toEqual(before)
 })
 
-test('a lone node takes larger batches, and passes its data on when it gets peers', async () => {
+test('a single-node cluster takes larger batches, and passes its data on when it gets peers', async () => {
   const first = await newNode({ name: 'first', flags: [] })
   const db = open<string, Buffer>(first.dataPath, options)
   await db.batch(largeBatch(5))
@@ -65,7 +65,7 @@ test('a lone node takes larger batches, and passes its data on when it gets peer
   expect((await client.values().all()).map((found) => found.equals(value))).toEqual(Array(5).fill(true))
 })
 
-test('a lone node serves other writes during a batch of many operations', async () => {
+test('a standalone node serves other writes during a batch of many operations', async () => {
   const db = open(scratchDirectory(), { keyspace: 'k'.repeat(64) })
   afterTest(() => db.close())
   await db.open()

@@ -32,7 +32,10 @@ function run(command: string, args: readonly string[], cwd = app): string {
 
 const NAMES = '{ ClassicLevel, connect, open }'
 
-/** A function that uses a lone node, a cluster member and a client. It is valid TypeScript too. */
+/**
+ * A function that uses a standalone node, a cluster member and a client. It is valid TypeScript
+ * too.
+ */
 async function mainFunction(): Promise<string> {
   const [peer, http] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`)
   return `async function main() {

@@ -8,7 +8,7 @@ import { createMemoryGroup } from '../memory-group.mjs'
 
 const LIMIT_BYTES = 2 ** 30
 /** Nothing has to be fast. The soak only gives up on something that takes this long. */
-const PATIENCE_MS = 180_000
+const WAIT_TIMEOUT_MS = 180_000
 /** Each node runs with its own group id, so that the firewall can tell whose packet it sees. */
 export const gidOf = (index) => 61_000 + index
 
@@ -17,7 +17,7 @@ export const codedError = (code, message) => Object.assign(new Error(message), {
 /** Polls until `check` returns something true. On a timeout, its last error is the cause. */
 export async function until(what, check) {
   let cause
-  for (const endMs = performance.now() + PATIENCE_MS; performance.now() < endMs; await pause(250)) {
+  for (const endMs = performance.now() + WAIT_TIMEOUT_MS; performance.now() < endMs; await pause(250)) {
     try {
       const found = await check()
       if (found) return found
@@ -25,7 +25,9 @@ export async function until(what, check) {
       cause = error
     }
   }
-  throw new Error(`Waited ${PATIENCE_MS / 1_000} s in vain for ${typeof what === 'string' ? what : what()}.`, { cause })
+  throw new Error(`Waited ${WAIT_TIMEOUT_MS / 1_000} s in vain for ${typeof what === 'string' ? what : what()}.`, {
+    cause,
+  })
 }
 
 /** Like `promise`, but fails if it hangs. */

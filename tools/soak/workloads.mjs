@@ -16,7 +16,7 @@ const PADDING = randomBytes(2 ** 20).toString('base64')
 const BLOB_BYTES = 256 * 1024
 const RANGES = { min: 4, max: 8 }
 /** An HTTP client gives up early, which leaves writes with an unknown outcome. */
-const IMPATIENT = { timeoutMs: 3_000 }
+const SHORT_TIMEOUT = { timeoutMs: 3_000 }
 export const WAIT = 'wait=true&timeoutMs=12000'
 
 /** A call may fail with these during a fault. Any other error is a violation. */
@@ -96,7 +96,7 @@ export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
     await put(db, key, `${number + 1} ${token}`, { while: fence })
   }
 
-  const overHttp = (path, options) => cluster.ask(any(cluster.nodes), path, { ...IMPATIENT, ...options })
+  const overHttp = (path, options) => cluster.ask(any(cluster.nodes), path, { ...SHORT_TIMEOUT, ...options })
 
   return {
     transfers: {

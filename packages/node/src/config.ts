@@ -25,10 +25,10 @@ export interface NodeConfig {
   /** Lets clients use the system range. Only for clients that can write the node's files. */
   readonly trustsClients?: boolean
   /** Replaces the time after which a silent link is dropped and a request is sent again. */
-  readonly patience?: { readonly silentMs: number }
+  readonly timeouts?: { readonly silentMs: number }
   /**
    * Slows the routine timers down while there is nothing to do (see `Rest`). Only for a node that
-   * never has peers, and whose clients have a `patience` of many seconds.
+   * never has peers, and whose clients have `timeouts` of many seconds.
    */
   readonly restsWhenIdle?: boolean | undefined
   /**

@@ -178,7 +178,7 @@ export class CordilleraNode {
         handlers,
         protocol,
         durableBatch,
-        limits: config.patience,
+        limits: config.timeouts,
         backlogBytesMax: config.backlogBytesMax,
       })
       await links.start()

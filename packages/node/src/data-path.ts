@@ -58,7 +58,7 @@ export class DataPath {
     })
     const ranges = new RangeDirectory({
       rangeCall: nodeRangeCall(nodeId, () => this.replicas, links),
-      silentMs: config.patience?.silentMs,
+      silentMs: config.timeouts?.silentMs,
       clock,
       random,
       onLost: (rangeId) => deps.finder().onLost(rangeId),

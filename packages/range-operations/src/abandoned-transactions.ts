@@ -125,7 +125,7 @@ export class AbandonedTransactions {
     await Promise.all([...earlier, ...this.#started])
   }
 
-  #patienceMs({ nodeId, incarnation }: TransactionId, table: TransactionTable): number {
+  #graceMs({ nodeId, incarnation }: TransactionId, table: TransactionTable): number {
     // An earlier run of this node is certainly dead.
     if (nodeId === this.#deps.nodeId && incarnation < this.#deps.identity.incarnation) return 0
     // A coordinator without a connection is not slow, but gone.
@@ -138,10 +138,10 @@ export class AbandonedTransactions {
     const nowMs = clock.now()
     const { transaction, firstAtMs, progressAtMs, runningAtMs } = seen
     const isOverdue = nowMs - progressAtMs >= CLIENT_STALL_MS_MAX || nowMs - firstAtMs >= CLIENT_AGE_MS_MAX
-    const patienceMs = isOverdue && isClientId(transaction.nodeId) ? 0 : this.#patienceMs(transaction, table)
-    if (nowMs - Math.max(progressAtMs, runningAtMs) < patienceMs || this.#busy.size >= IN_FLIGHT_MAX) return
+    const graceMs = isOverdue && isClientId(transaction.nodeId) ? 0 : this.#graceMs(transaction, table)
+    if (nowMs - Math.max(progressAtMs, runningAtMs) < graceMs || this.#busy.size >= IN_FLIGHT_MAX) return
     const actUnlessRunning = async (): Promise<void> => {
-      if (patienceMs > 0 && (await this.#isRunning(transaction))) seen.runningAtMs = clock.now()
+      if (graceMs > 0 && (await this.#isRunning(transaction))) seen.runningAtMs = clock.now()
       else await act()
     }
     const acting = this.#busy

@@ -4,7 +4,7 @@ import type { NodeContext } from './node-context.js'
 
 export type SafePointDeps = Pick<NodeContext, 'clock' | 'snapshots' | 'stateStore' | 'hurrySafePoint'>
 
-/** A lone node needs only a few turns and one sync, so the first pauses are short. */
+/** A single-node cluster needs only a few turns and one sync, so the first pauses are short. */
 const PAUSE_MS = { min: 1, max: 50 }
 
 /**

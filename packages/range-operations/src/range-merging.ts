@@ -74,7 +74,7 @@ const FLUSH_MS = 2_000
  * The stores have this long to confirm a freeze, plus twice the time that the same work took just
  * before it. So a distant or busy cluster gets more time than a quick one.
  */
-const PATIENCE_MS_MIN = 500
+const FREEZE_TIMEOUT_MS_MIN = 500
 /** The interval at which a merge looks whether a store has applied an entry. */
 const POLL_MS = 20
 
@@ -123,7 +123,7 @@ export class RangeMerging {
   readonly #busy = new InFlight<RangeId>()
   /** The age in rounds of the current attempt, for each range that this node leads. */
   readonly #rounds = new Map<RangeId, { readonly attempt: number; count: number }>()
-  /** How long the last check took, for each left range. See {@link PATIENCE_MS_MIN}. */
+  /** How long the last check took, for each left range. See {@link FREEZE_TIMEOUT_MS_MIN}. */
   readonly #checkMs = new WeakMap<Replica, number>()
 
   constructor(deps: OperationDeps) {
@@ -311,7 +311,7 @@ export class RangeMerging {
   async #awaitFrozen(left: Replica, request: Attempt): Promise<Descriptor | MergeObstacle | undefined> {
     const { clock, finder } = this.#deps
     const { rightId, attempt } = request
-    const deadlineMs = clock.now() + PATIENCE_MS_MIN + 2 * (this.#checkMs.get(left) ?? 0)
+    const deadlineMs = clock.now() + FREEZE_TIMEOUT_MS_MIN + 2 * (this.#checkMs.get(left) ?? 0)
     // The deadline may cut the last pass short, so the earlier ones tell which store is late.
     const confirmed = new Set<NodeId>()
     while (stateOf(left.descriptor, attempt) === 'absorbing') {

@@ -24,8 +24,9 @@ const WORTHWHILE_BYTES = { writes: MIB, deletes: 16 << 10, history: MIB }
 const START_MS_MIN = 1_000
 
 /**
- * Cleans a lone node's store at the end of a run, because the background jobs need seconds to begin
- * (decision 0005). It runs the same jobs, without their pauses and for a limited time.
+ * Cleans the store of a standalone node at the end of a run, because the background jobs need
+ * seconds to begin (decision 0005). It runs the same jobs, without their pauses and for a limited
+ * time.
  */
 export class RunCleaning {
   readonly #deps: RunCleaningDeps

@@ -9,7 +9,7 @@ export const KEY_BYTES_MAX = 4096
 export const KEYSPACE_NAME_BYTES_MAX = 64
 /** Keyspace name, separator, bucket and user's key. */
 export const PREFIXED_KEY_BYTES_MAX = KEYSPACE_NAME_BYTES_MAX + 2 + KEY_BYTES_MAX
-/** A value must fit in a frame and a log segment. Even a lone node may get peers later. */
+/** A value must fit in a frame and a log segment. Even a single-node cluster may grow later. */
 export const VALUE_BYTES_MAX = 12 << 20
 /** The largest value, with room for keys and headers. */
 export const COMMAND_BYTES_MAX = VALUE_BYTES_MAX + (1 << 20)

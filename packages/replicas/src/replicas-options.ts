@@ -79,7 +79,7 @@ export interface ReplicasLimits {
   readonly stateFlushBytes: number
   readonly stateFlushMs: number
   /** How long a flush may wait for the safe point, unless the memtables grow too large. */
-  readonly stateFlushPatienceMs: number
+  readonly stateFlushWaitMsMax: number
   /** How much log a range keeps for lagging replicas. Beyond that they need a snapshot. */
   readonly laggardEntriesMax: number
   readonly laggardBytesMax: number
@@ -119,7 +119,7 @@ export const defaultReplicasLimits: ReplicasLimits = {
   stateFlushBytes: 32 << 20,
   stateFlushMs: 30_000,
   /** Covers several of the reports that move the safe point. */
-  stateFlushPatienceMs: 5_000,
+  stateFlushWaitMsMax: 5_000,
   laggardEntriesMax: 10_000,
   /**
    * Small, because a node that is down may never return, and its log pins segments that all ranges

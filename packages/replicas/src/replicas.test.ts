@@ -235,7 +235,7 @@ describe('Replicas', () => {
   })
 
   it('flushes later if the same keys are overwritten', async () => {
-    const stores = await Stores.open(3, 1, { stateFlushBytes: 2_000, stateFlushMs: 1e9, stateFlushPatienceMs: 0 })
+    const stores = await Stores.open(3, 1, { stateFlushBytes: 2_000, stateFlushMs: 1e9, stateFlushWaitMsMax: 0 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const { stateStore } = stores.leaderOf(descriptor.rangeId)!
@@ -303,7 +303,7 @@ describe('Replicas', () => {
   })
 
   it('staggers the flushes of stores that receive the same writes', async () => {
-    const stores = await Stores.open(3, 1, { stateFlushBytes: 10_000, stateFlushMs: 1e9, stateFlushPatienceMs: 0 })
+    const stores = await Stores.open(3, 1, { stateFlushBytes: 10_000, stateFlushMs: 1e9, stateFlushWaitMsMax: 0 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const all = [...stores.stores.values()].map(({ stateStore }) => stateStore)
@@ -323,7 +323,7 @@ describe('Replicas', () => {
   })
 
   it('delays a flush for the safe point, until the memtable has tripled', async () => {
-    const stores = await Stores.open(3, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushPatienceMs: 1e9 })
+    const stores = await Stores.open(3, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushWaitMsMax: 1e9 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const { stateStore } = stores.leaderOf(descriptor.rangeId)!
@@ -337,7 +337,7 @@ describe('Replicas', () => {
   })
 
   it.each(['memtable', 'log'])('hurries no flush of deletes on a tight disk, even for a full %s', async (full) => {
-    const stores = await Stores.open(3, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushPatienceMs: 1e9 })
+    const stores = await Stores.open(3, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushWaitMsMax: 1e9 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const { rangeId, start, epoch } = descriptor
@@ -380,7 +380,7 @@ describe('Replicas', () => {
   })
 
   it('asks for the safe point at every tick while a flush waits for it', async () => {
-    const stores = await Stores.open(3, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushPatienceMs: 1e9 })
+    const stores = await Stores.open(3, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushWaitMsMax: 1e9 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     await stores.execute(writeOf(descriptor, descriptor.start, 'x'.repeat(1_500)))
@@ -397,7 +397,7 @@ describe('Replicas', () => {
   })
 
   it('hurries the oracle while a flush waits for the safe point', async () => {
-    const stores = await Stores.open(1, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushPatienceMs: 1e9 })
+    const stores = await Stores.open(1, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushWaitMsMax: 1e9 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const { issuer } = stores.leaderOf(descriptor.rangeId)!

@@ -31,7 +31,7 @@ const SILENCE_MS = 500
  * A write that has waited this long ignores all reservations. It outlasts one reservation, and
  * leaves half of HTTP's default timeout of 5 s.
  */
-const PATIENCE_MS = RESERVATION_MS_MAX + 500
+const WRITE_WAIT_MS_MAX = RESERVATION_MS_MAX + 500
 /** Claims are searched one by one, so there must be few. A transaction can go on without one. */
 const CLAIMS_MAX = 256
 /** One claim with long keys can take 2 MiB, so the number of claims alone would allow too much. */
@@ -142,7 +142,7 @@ export class Reservations {
     this.#writers.delete(writerId)
     const { place, sinceMs } = waited ?? { place: ++this.#lastPlace, sinceMs: nowMs }
     // Without a place, a write could wait forever.
-    const mayWait = nowMs - sinceMs < PATIENCE_MS && this.#writers.size < WRITERS_MAX
+    const mayWait = nowMs - sinceMs < WRITE_WAIT_MS_MAX && this.#writers.size < WRITERS_MAX
     let isWaiting = false
     let { hasUnproposedWrites } = range
     return commands.map((command) => {

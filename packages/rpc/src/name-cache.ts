@@ -29,7 +29,7 @@ interface Name<Answer> {
  * A dial waits this long for a fresh answer before it tries the last known one. A healthy name
  * server answers sooner, and most of the time for connecting is left.
  */
-const PATIENCE_MS = 250
+const FRESH_ANSWER_WAIT_MS = 250
 /**
  * A look-up that takes this long is reported. A healthy name server needs milliseconds, and a
  * resolver's retry takes seconds.
@@ -70,7 +70,7 @@ export class NameCache<Answer> {
       cancel()
       onResult(result)
     }
-    const timer = name.known && this.#deps.clock.after(PATIENCE_MS, () => name.known && waiter(name.known))
+    const timer = name.known && this.#deps.clock.after(FRESH_ANSWER_WAIT_MS, () => name.known && waiter(name.known))
     name.waiters.add(waiter)
     if (this.#running?.name !== name && !this.#queue.includes(name)) {
       // A new name need not wait for names that keep failing.

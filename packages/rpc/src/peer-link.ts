@@ -280,7 +280,7 @@ export class PeerLink implements RecordSink {
     frames.tick()
     this.#sendBacklog()
     if (frames.isBlocked) this.retry()
-    else if (policy.pausedFor !== undefined) this.#askForPatience()
+    else if (policy.pausedFor !== undefined) this.#announcePause()
     if (!liveness.needsOwnFrame(this.#pendingPong > 0)) return
     if (this.#pendingPong > 0) this.#pong(this.#pendingPong)
     // The ping may be early. That way, the next ping and the next pong are due in the same tick.
@@ -289,7 +289,7 @@ export class PeerLink implements RecordSink {
   }
 
   /** The pings of a paused client are not read, so it would soon give up on this node. */
-  #askForPatience(): void {
+  #announcePause(): void {
     this.frames.out.u8(RecordKind.paused).varint(0)
     this.#endRecord()
   }

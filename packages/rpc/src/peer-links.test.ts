@@ -200,7 +200,7 @@ describe('a link', () => {
     }
   })
 
-  it('is more patient for a while with a peer that was back soon after its silence', async () => {
+  it('extends the timeout for a while for a peer that was back soon after its silence', async () => {
     const [a, b] = [await peer(1), await peer(2, { silentMs: 60_000 })]
     network.connect(1, 2)
     clock.turn()

@@ -79,7 +79,7 @@ const SeedOptionsSchema = closed({
     smallSegmentBytes: Type.Optional(count(8 << 10, 1 << 30)),
     laggardEntriesMax: count(1, 1_000_000),
   }),
-  state: closed({ flushBytes: count(1, 1 << 30), flushMs: ms(1), patienceMs: Type.Optional(ms(0)) }),
+  state: closed({ flushBytes: count(1, 1 << 30), flushMs: ms(1), flushWaitMsMax: Type.Optional(ms(0)) }),
 })
 
 /** Parses and validates the JSON of `--options`. Throws an error that names the bad field. */

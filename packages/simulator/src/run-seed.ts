@@ -92,7 +92,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     limits: {
       stateFlushBytes: state.flushBytes,
       stateFlushMs: state.flushMs,
-      stateFlushPatienceMs: state.patienceMs ?? 0,
+      stateFlushWaitMsMax: state.flushWaitMsMax ?? 0,
       laggardEntriesMax: log.laggardEntriesMax,
       ...(options.seed % 2 === 0 && { narrowWatchRangesMax: 0 }),
     },

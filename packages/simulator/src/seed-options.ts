@@ -77,7 +77,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     for (const kind of DRAWN_FOR_SWARM) if (random.below(2) === 0) frequencies[kind] = between(1, 3)
   }
   const transactions = random.below(2) === 0 ? undefined : { clients: between(1, 4), accounts: between(3, 8) }
-  const state = { ...options.state, patienceMs: oneOf(random, [0, 500, 5_000]) }
+  const state = { ...options.state, flushWaitMsMax: oneOf(random, [0, 500, 5_000]) }
   if ((profile === 'disk' || profile === 'swarm') && random.below(3) === 0) frequencies['state-rot'] = between(1, 2)
   // Watches make a run almost half as expensive again.
   const watches = random.below(10) >= 3 ? undefined : { clients: between(1, 2) }
@@ -101,7 +101,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     ...(seed % 7 < 3 && { log: { ...options.log, smallSegmentBytes: 8 << 10 } }),
     ...(seed % 8 === 2 && { budgetBytes: 96 << 10 }),
     // Only flushed keys are read from the engine.
-    state: slowReadMsMax === undefined ? state : { ...state, flushMs: 100, patienceMs: 0 },
+    state: slowReadMsMax === undefined ? state : { ...state, flushMs: 100, flushWaitMsMax: 0 },
     ...(slowReadMsMax && { slowReadMsMax }),
     ...(watches && { watches }),
     ...(bank && { bank }),

@@ -4,7 +4,7 @@ import { encodeFrame, METHODS, type MessageType, type Method, toJson } from '@co
 import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.mjs'
 import { afterTest } from '../scratch.js'
 import { newAgent, outcomeOf } from './http-targets.js'
-import { patienceMs, type Target, type Values } from './values.js'
+import { answerTimeoutMs, type Target, type Values } from './values.js'
 
 /** The gRPC statuses `OK`, `UNKNOWN` and `INTERNAL`. */
 const OUTCOMES: Readonly<Record<string, string>> = { 0: 'ok', 2: 'UNKNOWN', 13: 'INTERNAL' }
@@ -43,7 +43,7 @@ export function etcdTargets(nodes: NodeProcess[]): Target[] {
 
 function callGrpc(session: ClientHttp2Session, path: string, frames: Buffer): Promise<string> {
   const stream = session.request({ ':method': 'POST', ':path': path, 'content-type': 'application/grpc' })
-  const timer = setTimeout(() => stream.close(constants.NGHTTP2_CANCEL), patienceMs(path))
+  const timer = setTimeout(() => stream.close(constants.NGHTTP2_CANCEL), answerTimeoutMs(path))
   let outcome = 'unanswered'
   const onHeaders = ({ 'grpc-status': status = '0' }: IncomingHttpHeaders): void => {
     outcome = OUTCOMES[`${status}`] ?? `status ${status}`

@@ -4,7 +4,7 @@ import { createSecureContext } from 'node:tls'
 import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.mjs'
 import { type SendOptions, send } from '../http-client.js'
 import { afterTest } from '../scratch.js'
-import { OWN_KEYS, patienceMs, type Target, type Values } from './values.js'
+import { answerTimeoutMs, OWN_KEYS, type Target, type Values } from './values.js'
 
 interface JsonSchema {
   readonly type?: string
@@ -77,7 +77,7 @@ export function newAgent({ certs }: NodeProcess, role: 'admin' | 'client'): Agen
 }
 
 export async function outcomeOf(url: string, target: string, options: SendOptions): Promise<string> {
-  const answer = await send(url, target, { signal: AbortSignal.timeout(patienceMs(target)), ...options }).catch(
+  const answer = await send(url, target, { signal: AbortSignal.timeout(answerTimeoutMs(target)), ...options }).catch(
     () => {},
   )
   if (answer === undefined) return 'unanswered'

@@ -8,7 +8,15 @@ import type { NodeProcess } from '../../../tools/local-cluster.mjs'
 import { eventually } from '../eventually.js'
 import { afterTest } from '../scratch.js'
 import { COMMANDS, type Context, FOR_NODES, newWrite, READS } from './range-requests.js'
-import { OWN_KEYS, PATIENCE_MS, patienceMs, type Sent, STORED_PREFIX, type Target, type Values } from './values.js'
+import {
+  ANSWER_TIMEOUT_MS,
+  answerTimeoutMs,
+  OWN_KEYS,
+  type Sent,
+  STORED_PREFIX,
+  type Target,
+  type Values,
+} from './values.js'
 
 /** A valibot schema, as the node's probe prints it. */
 interface CallSchema {
@@ -59,7 +67,7 @@ export class ModifiedClients {
   async watchOwnKeys(): Promise<void> {
     const spans = [{ start: `${STORED_PREFIX}a/`, end: `${STORED_PREFIX}a0` }]
     const reads = [{ id: 1, spans, values: true, since: null, wanted: 0 }]
-    await eventually('a watch', () => this.user.links.ask(1, 'watch', { session: 0, reads }, PATIENCE_MS))
+    await eventually('a watch', () => this.user.links.ask(1, 'watch', { session: 0, reads }, ANSWER_TIMEOUT_MS))
   }
 
   /** Makes a target of each call that the node serves to clients. */
@@ -85,7 +93,9 @@ export class ModifiedClients {
   async #ask(values: Values, name: string, schema: CallSchema): Promise<Sent> {
     const { links } = name === 'log-in' ? this.spare : values.pick([this.admin, this.user])
     const request = newBody(values, schema, name)
-    const asked = NODE_IDS.filter((to) => links.isUp(to)).map((to) => links.ask(to, name, request, patienceMs(name)))
+    const asked = NODE_IDS.filter((to) => links.isUp(to)).map((to) =>
+      links.ask(to, name, request, answerTimeoutMs(name)),
+    )
     const codes = (await Promise.allSettled(asked)).map((one) => (one.status === 'rejected' ? one.reason.code : 'ok'))
     return { request, outcome: codes.includes('INTERNAL') ? 'INTERNAL' : (codes[0] ?? 'unsent') }
   }
@@ -102,7 +112,7 @@ export class ModifiedClients {
     let timer: NodeJS.Timeout | undefined
     const reply = await new Promise<RangeReply | string>((resolve) => {
       if (!client.links.call(to, request, (answer) => resolve(answer ?? 'disconnected'))) resolve('unsent')
-      timer = setTimeout(resolve, PATIENCE_MS, 'unanswered')
+      timer = setTimeout(resolve, ANSWER_TIMEOUT_MS, 'unanswered')
     })
     clearTimeout(timer)
     if (reply === 'unsent') await pause(REDIAL_MS)
@@ -118,7 +128,7 @@ export class ModifiedClients {
   async #refresh(from: number): Promise<void> {
     if (this.#isRefreshing) return
     this.#isRefreshing = true
-    const page = await this.admin.links.ask(from, 'ranges', STORED_PREFIX, PATIENCE_MS).catch(() => {})
+    const page = await this.admin.links.ask(from, 'ranges', STORED_PREFIX, ANSWER_TIMEOUT_MS).catch(() => {})
     if (Array.isArray(page)) this.ranges = page.map(({ descriptor }) => decodeDescriptor(descriptor))
     this.#isRefreshing = false
   }

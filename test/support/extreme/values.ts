@@ -16,11 +16,11 @@ export interface Sent {
 }
 
 /** How long a sender waits for an answer. Giving up is no failure, but may cost a new connection. */
-export const PATIENCE_MS = 8_000
+export const ANSWER_TIMEOUT_MS = 8_000
 
 /** A watch never ends, so its sender gives up sooner. */
-export function patienceMs(name: string): number {
-  return /watch/i.test(name) ? 1_000 : PATIENCE_MS
+export function answerTimeoutMs(name: string): number {
+  return /watch/i.test(name) ? 1_000 : ANSWER_TIMEOUT_MS
 }
 
 /** The sender may write the keys below `a/`, and only read another user's below `b/`. */

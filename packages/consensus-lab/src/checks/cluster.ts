@@ -7,7 +7,7 @@ import { Checker } from './checker.js'
 /** A client retries after the first time, and gives up after the second. */
 const RESUBMIT_AFTER_MS = 5_000
 /** Many elections and several retries, so that only a protocol that is stuck runs into it. */
-export const PATIENCE_MS = 20_000
+export const PROGRESS_TIMEOUT_MS = 20_000
 
 export type ClusterOptions = WorldOptions & Partial<Tuning>
 
@@ -48,7 +48,7 @@ export class Cluster extends World<Server> {
 
   /** Runs the world until one of these nodes acknowledges the write. Returns false if none does. */
   async write(id: string, among = this.ids): Promise<boolean> {
-    const endMs = this.clock.now() + PATIENCE_MS
+    const endMs = this.clock.now() + PROGRESS_TIMEOUT_MS
     let isDone = false
     while (!isDone && this.clock.now() < endMs) {
       const leader = this.leader(among)
@@ -64,7 +64,7 @@ export class Cluster extends World<Server> {
     this.heal()
     await clock.run(3_000)
     if (!(await this.write('last'))) checker.fail('progress', 'no write succeeded after healing')
-    const endMs = clock.now() + PATIENCE_MS
+    const endMs = clock.now() + PROGRESS_TIMEOUT_MS
     while (clock.now() < endMs && this.programs.some(({ applied }) => checker.findMissing(applied)))
       await clock.run(500)
     for (const id of this.ids) checker.checkFinalState(id, this.machine(id).program!.applied)

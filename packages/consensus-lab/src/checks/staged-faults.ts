@@ -1,7 +1,7 @@
 import { assert } from '@cordillera/base'
 import type { Protocol } from '../protocols/replica.js'
 import type { Message } from '../world/host.js'
-import { Cluster, PATIENCE_MS } from './cluster.js'
+import { Cluster, PROGRESS_TIMEOUT_MS } from './cluster.js'
 
 /** A script of faults that puts one rule to the test. Its outcome is the same with every seed. */
 export interface StagedFault {
@@ -89,5 +89,5 @@ export const RESTART_AFTER_PROMISE: StagedFault = {
 }
 
 async function until({ clock }: Cluster, condition: () => boolean): Promise<void> {
-  assert(await clock.runUntil(condition, PATIENCE_MS), 'a staged fault must reach each of its steps')
+  assert(await clock.runUntil(condition, PROGRESS_TIMEOUT_MS), 'a staged fault must reach each of its steps')
 }

@@ -1,7 +1,7 @@
 import { Counter } from '../alternatives/counter.js'
 import { LEASE_MS, Storage, Worker } from '../alternatives/lease.js'
 import { Swim } from '../alternatives/swim.js'
-import { Cluster, PATIENCE_MS } from '../checks/cluster.js'
+import { Cluster, PROGRESS_TIMEOUT_MS } from '../checks/cluster.js'
 import { RAFT } from '../protocols/protocols.js'
 import type { Program } from '../world/host.js'
 import { World, type WorldOptions } from '../world/world.js'
@@ -33,7 +33,7 @@ export const ALTERNATIVE_ROWS: Record<string, Experiment> = {
     }
     world.heal()
     const healedAtMs = clock.now()
-    await clock.runUntil(() => world.programs.every(({ total }) => total === sold), PATIENCE_MS)
+    await clock.runUntil(() => world.programs.every(({ total }) => total === sold), PROGRESS_TIMEOUT_MS)
     const agreeing = world.programs.filter(({ total }) => total === sold).length
     return {
       name: 'CRDT counter',
@@ -109,10 +109,10 @@ async function pauseLeaseHolder(options: WorldOptions, checksTokens: boolean) {
   }
 
   new Worker('B', locks, storage)
-  await clock.runUntil(() => a.isWorking, PATIENCE_MS)
+  await clock.runUntil(() => a.isWorking, PROGRESS_TIMEOUT_MS)
   a.clock.pause()
   const pausedAtMs = clock.now()
-  await clock.runUntil(() => accepted.at(-1)?.holder === 'B', PATIENCE_MS)
+  await clock.runUntil(() => accepted.at(-1)?.holder === 'B', PROGRESS_TIMEOUT_MS)
   const gapMs = clock.now() - pausedAtMs
   const takeover = accepted.length
   a.clock.resume()

@@ -1,6 +1,6 @@
 import { assert } from '@cordillera/base'
 import type { Property } from '../checks/checker.js'
-import { Cluster, type ClusterOptions, PATIENCE_MS } from '../checks/cluster.js'
+import { Cluster, type ClusterOptions, PROGRESS_TIMEOUT_MS } from '../checks/cluster.js'
 import { runStorm } from '../checks/random-faults.js'
 import type { Protocol } from '../protocols/replica.js'
 import { DELAY_MS, type WorldOptions } from '../world/world.js'
@@ -45,7 +45,7 @@ export const PROTOCOL_ROWS: Record<string, Experiment> = {
     const fast = cluster.ids.find((id) => id !== leader)!
     cluster.note(fast, 'clock runs at 4x')
     cluster.machine(fast).clock.drift(4)
-    await cluster.clock.runUntil(() => cluster.leader([fast]) === fast, PATIENCE_MS)
+    await cluster.clock.runUntil(() => cluster.leader([fast]) === fast, PROGRESS_TIMEOUT_MS)
     submitBoth(cluster, leader, fast)
     await cluster.clock.run(1_000)
     const isSplit = cluster.checker.violations.has('agreement')
@@ -138,7 +138,7 @@ async function splitOffLeader(protocol: Protocol, options: WorldOptions): Promis
   cluster.split([leader, follower!])
   cluster.submit('x', leader)
   const restWrites = await cluster.write('y', rest)
-  await cluster.clock.run(PATIENCE_MS)
+  await cluster.clock.run(PROGRESS_TIMEOUT_MS)
   const twoWrite = cluster.checker.acknowledged.has('x')
   const outcome =
     twoWrite && restWrites ? 'BOTH write' : twoWrite ? '2 go on' : restWrites ? `${rest.length} go on` : 'both stop'
@@ -152,7 +152,7 @@ async function dieAtOk(protocol: Protocol, options: WorldOptions): Promise<Clust
   const leader = cluster.leader()!
   cluster.submit('x', leader, () => cluster.crash(leader))
   assert(
-    await cluster.clock.runUntil(() => cluster.checker.acknowledged.has('x'), PATIENCE_MS),
+    await cluster.clock.runUntil(() => cluster.checker.acknowledged.has('x'), PROGRESS_TIMEOUT_MS),
     'the write must succeed',
   )
   return cluster

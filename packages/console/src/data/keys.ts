@@ -52,8 +52,8 @@ export function listKeys(keyspace: Keyspace, prefix: Bytes, wholeParts: boolean,
 export async function readEntry(keyspace: Keyspace, key: Bytes, wantsLarge: boolean): Promise<Entry | null> {
   if (key === '') return readEmptyKey(keyspace)
   try {
-    const patience = wantsLarge && { signal: AbortSignal.timeout(LARGE_VALUE_TIMEOUT_MS) }
-    const response = await send(pathOf(key), { params: paramsOf(keyspace), ...patience })
+    const longTimeout = wantsLarge && { signal: AbortSignal.timeout(LARGE_VALUE_TIMEOUT_MS) }
+    const response = await send(pathOf(key), { params: paramsOf(keyspace), ...longTimeout })
     const { headers } = response
     const length = Number(headers.get('Content-Length'))
     const isSkipped = length > UNASKED_BYTES_MAX && !wantsLarge

@@ -94,4 +94,4 @@ export const WINDOW_LIMITS = { operationsMax: 4_096, bytesMax: 48 << 20 }
  * A standalone node has no other replica to turn to, and the kernel reports a dead process. Giving
  * up early would only discard every reply of a busy application or a slow disk.
  */
-export const STANDALONE_PATIENCE = { silentMs: 60_000 }
+export const STANDALONE_TIMEOUTS = { silentMs: 60_000 }

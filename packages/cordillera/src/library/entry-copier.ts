@@ -52,7 +52,7 @@ export class EntryCopier {
     this.#brake = new Brake(new SystemClock(), limits.bytesPerSecMax)
   }
 
-  /** For a lone node, which has nowhere to spread ranges to. */
+  /** For a single-node cluster, which has nowhere to spread ranges to. */
   copyInOrder(): Promise<void> {
     return this.#copyAll([{ gte: Buffer.alloc(0) }])
   }

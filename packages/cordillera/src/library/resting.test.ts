@@ -4,7 +4,7 @@ import { beforeEach, expect, onTestFinished, test, vi } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
 
 const SPEED = 20
-const PATIENCE = { timeout: 30_000, interval: 5 }
+const POLL_OPTIONS = { timeout: 30_000, interval: 5 }
 
 beforeEach(() => () => vi.restoreAllMocks())
 
@@ -30,7 +30,7 @@ async function openFast(location: string, options: { readOnly?: boolean } = {}) 
   await db.open()
   const rest = allow.mock.contexts.at(-1) as Rest
   const beats = allow.mock.results.at(-1)!.value
-  const until = (isResting: boolean) => vi.waitUntil(() => rest.isResting === isResting, PATIENCE)
+  const until = (isResting: boolean) => vi.waitUntil(() => rest.isResting === isResting, POLL_OPTIONS)
   return { db, rest, beats, untilResting: () => until(true), untilAwake: () => until(false) }
 }
 
@@ -61,7 +61,7 @@ test('a resting sharer keeps its snapshot and its watch, and takes over', async 
   const watch = sharer.db.watch()
   const item = watch.next()
   await watch.started
-  await vi.waitUntil(() => owner.rest.isResting && sharer.rest.isResting, PATIENCE)
+  await vi.waitUntil(() => owner.rest.isResting && sharer.rest.isResting, POLL_OPTIONS)
   await owner.db.put('a', 'new')
   expect((await item).value).toMatchObject({ events: [{ key: 'a', value: 'new' }] })
   await sharer.untilResting()
@@ -73,7 +73,7 @@ test('a resting sharer keeps its snapshot and its watch, and takes over', async 
 test('a sharer stops resting while others write, so that its reports do not hold the safe point back', async () => {
   const owner = await openFast(scratchPath())
   const sharer = await openFast(owner.db.location)
-  await vi.waitUntil(() => owner.rest.isResting && sharer.rest.isResting, PATIENCE)
+  await vi.waitUntil(() => owner.rest.isResting && sharer.rest.isResting, POLL_OPTIONS)
   await owner.db.put('a', '1')
   await sharer.untilAwake()
 })
@@ -87,7 +87,7 @@ test('compactRange makes a resting sharer report without waiting for its beat', 
   await sharer.untilResting()
   await owner.db.put('a', '1')
   await owner.db.compactRange({ prefix: '' })
-  await vi.waitUntil(() => reports.mock.calls.length > 0, PATIENCE)
+  await vi.waitUntil(() => reports.mock.calls.length > 0, POLL_OPTIONS)
 })
 
 test.for([false, true])('an iterator goes on after a rest (readOnly: %s)', async (readOnly) => {
@@ -108,6 +108,6 @@ test('a resting database notices that its directory was deleted', async () => {
   await untilResting()
   rmSync(db.location, { recursive: true })
   // A node that has failed closes, and that ends its rest.
-  await vi.waitUntil(() => !rest.isResting, PATIENCE)
+  await vi.waitUntil(() => !rest.isResting, POLL_OPTIONS)
   await expect(db.put('a', '2')).rejects.toThrow()
 })

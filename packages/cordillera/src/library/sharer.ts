@@ -11,7 +11,7 @@ import {
   systemRandom,
   tryReadOwner,
 } from '@cordillera/runtime'
-import { type Backend, keepingAlive, STANDALONE_PATIENCE, WINDOW_LIMITS } from './backend.js'
+import { type Backend, keepingAlive, STANDALONE_TIMEOUTS, WINDOW_LIMITS } from './backend.js'
 import { OperationWindow } from './operation-window.js'
 import { tryConnect } from './sharing/local-socket.js'
 import { REDIAL_MS, SharerTransport } from './sharing/sharer-transport.js'
@@ -118,7 +118,7 @@ export class Sharer implements Backend {
       onHeard: () => this.#restartSilence(),
       onFatal,
     })
-    const platform = { transport, clock, random, logger: silentLogger, release, patience: STANDALONE_PATIENCE }
+    const platform = { transport, clock, random, logger: silentLogger, release, timeouts: STANDALONE_TIMEOUTS }
     this.#client = await new Promise<ClusterClient>((resolve, reject) => {
       void this.failed.then(reject)
       ClusterClient.connect([this.#path], timeoutMs, { restsWhenIdle: true, ...platform }).then(resolve, reject)

@@ -20,7 +20,7 @@ import {
   UNLIMITED_DISK,
   volumeBytesAt,
 } from '@cordillera/runtime'
-import { type Backend, embedNode, keepingAlive, STANDALONE_PATIENCE } from './backend.js'
+import { type Backend, embedNode, keepingAlive, STANDALONE_TIMEOUTS } from './backend.js'
 import { loggerOf } from './member-node.js'
 import { OwnerTransport } from './sharing/owner-transport.js'
 
@@ -140,7 +140,7 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
         bootstrap: { kind: 'init', nodes: 1, ranges: 1, evidence: 'none', listenMs: 0, addresses: [] },
         locality: '',
         trustsClients: true,
-        patience: STANDALONE_PATIENCE,
+        timeouts: STANDALONE_TIMEOUTS,
         restsWhenIdle: true,
         skipsSyncs,
         replicas: {

@@ -51,7 +51,7 @@ import {
 import { ClusterAddresses } from './cluster-addresses.js'
 import { renewingLinks } from './renewing-links.js'
 
-export interface ClientPlatform extends Pick<NodeConfig, 'patience' | 'restsWhenIdle'> {
+export interface ClientPlatform extends Pick<NodeConfig, 'timeouts' | 'restsWhenIdle'> {
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -136,7 +136,7 @@ export class ClusterClient {
   }
 
   private constructor(addresses: readonly string[], platform: ClientPlatform) {
-    const { transport, clock, random, logger, token, patience } = platform
+    const { transport, clock, random, logger, token, timeouts } = platform
     this.#platform = platform
     const rest = new Rest(clock)
     this.#rest = rest
@@ -160,7 +160,7 @@ export class ClusterClient {
       handlers,
       protocol: this.#protocol,
       durableBatch: () => 0,
-      limits: patience,
+      limits: timeouts,
     })
     const links = token === undefined ? this.#links : renewingLinks(this.#id, this.#links, token)
     const calls = new Calls(this.#id, links, this.#links.protocolFor)
@@ -199,7 +199,7 @@ export class ClusterClient {
       },
       clock,
       random,
-      silentMs: patience?.silentMs,
+      silentMs: timeouts?.silentMs,
       onMissing: (key) => this.#onMissing(key),
       onLost: (rangeId) => this.#onLost(rangeId),
     })

@@ -10,7 +10,7 @@ import type { Planner } from './planner.js'
 /** An outlook is kept this many times as long as it took, so polling costs 5 % of a core at most. */
 const KEPT_FACTOR = 10
 /** While work is left, a status waits this long for a new outlook, and then uses the old one. */
-const PATIENCE_MS = 1_000
+const REFRESH_WAIT_MS = 1_000
 /**
  * The metrics rely this long on an outlook that found the cluster balanced. That is short beside
  * the 20 minutes after which a stalled rebalance raises an alert.
@@ -85,7 +85,7 @@ export class Outlooks {
     }
     // Old figures are better than a long wait. That is safe only because they do not say "balanced".
     if (this.#planner.isBusy) return kept
-    return (await waitAtMost(this.#clock, PATIENCE_MS, this.#renew(nodesOnly, premises))) ?? kept
+    return (await waitAtMost(this.#clock, REFRESH_WAIT_MS, this.#renew(nodesOnly, premises))) ?? kept
   }
 
   async #renew(nodesOnly: ClusterPicture, premises: Premises): Promise<Outlook> {

@@ -5,7 +5,7 @@ import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
 import type { SnapshotSender } from '../snapshots/snapshot-sender.js'
 import { isFlushDue, WAITING_FLUSHES_MAX } from './flush-schedule.js'
-import { SHORT_PATIENCE_MS, SpaceReclaimer } from './space-reclaimer.js'
+import { LOW_SPACE_FLUSH_WAIT_MS, SpaceReclaimer } from './space-reclaimer.js'
 
 /** Room for the records that the oracle writes during and after a flush. */
 const IDLE_BYTES_MAX = 4 << 10
@@ -67,7 +67,7 @@ export class LogRetention {
     if (!isOverfull && flusher.isFlushWasteful) return
     if (!(isOverfull || flusher.isFull || isFlushDue(nodeId, limits, unflushed))) return
     if (!isOverfull && this.#isIdle()) this.compactFlushed()
-    else this.#flush(isUrgent ? 0 : isShort ? SHORT_PATIENCE_MS : limits.stateFlushPatienceMs)
+    else this.#flush(isUrgent ? 0 : isShort ? LOW_SPACE_FLUSH_WAIT_MS : limits.stateFlushWaitMsMax)
   }
 
   /** A flush that does not wait for the safe point copies each deleted value to the history. */
@@ -161,15 +161,15 @@ export class LogRetention {
     return least
   }
 
-  #flush(patienceMs: number): void {
+  #flush(waitMsMax: number): void {
     const { stateStore, clock, oracle, timestamps, onFatal } = this.#shared
     this.#flushing = true
     this.#lastFlushAt = clock.now()
     stateStore
-      .flush(patienceMs)
+      .flush(waitMsMax)
       .then((flushed) => this.#onFlushed(flushed))
       .catch(onFatal)
-    if (patienceMs > 0) hurrySafePoint(oracle, timestamps)
+    if (waitMsMax > 0) hurrySafePoint(oracle, timestamps)
   }
 
   #onFlushed(flushed: ReadonlyMap<ReplicaId, LogIndex>): void {

@@ -46,8 +46,8 @@ class World {
     background: new BackgroundBudget(this.clock),
     flusher: this.flusher,
     cleaner: this.cleaner,
-    flush: async (patienceMs: number) => {
-      this.jobs.push(`flush ${patienceMs}`)
+    flush: async (waitMsMax: number) => {
+      this.jobs.push(`flush ${waitMsMax}`)
       this.flusher.hasUnflushedDeletes = false
     },
     sizes: { diskBytes: async () => ({ history: this.historyBytes }) },

@@ -14,7 +14,7 @@ interface SpaceReclaimerDeps {
  * How long a flush waits for the safe point when space is short. Without the wait it would rewrite
  * old versions, and deletes would use space instead of freeing it.
  */
-export const SHORT_PATIENCE_MS = 60_000
+export const LOW_SPACE_FLUSH_WAIT_MS = 60_000
 /** A disk with less free space counts as full, and less history than this is not worth freeing. */
 const FULL_BYTES = 1 << 20
 /** Damage lasts until it is repaired, and every new job would report it again. */
@@ -97,7 +97,7 @@ export class SpaceReclaimer {
     const { stateStore, storeMonitor } = this.#deps
     if (!storeMonitor.isCramped || !stateStore.flusher.hasUnflushedDeletes || !this.#hasRoom) return undefined
     // A flush that is already under way for the log keeps its own timeout.
-    return stateStore.flush(2 * SHORT_PATIENCE_MS)
+    return stateStore.flush(2 * LOW_SPACE_FLUSH_WAIT_MS)
   }
 
   #tryPlan(): Promise<void> | undefined {

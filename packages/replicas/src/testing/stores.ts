@@ -182,7 +182,7 @@ export class Stores {
           sendSnapshot: (to, message) => this.#sendSnapshot(nodeId, to, message),
           call: (to, request, onReply) => this.#call(nodeId, to, request, onReply),
         },
-        limits: { ...defaultReplicasLimits, stateFlushPatienceMs: 0, ...limits },
+        limits: { ...defaultReplicasLimits, stateFlushWaitMsMax: 0, ...limits },
         timestamps: this.oracle.source(),
         oracle: issuer,
         onSystemLeadership: (range) => {

@@ -20,8 +20,8 @@ const FAULTS: Partial<Record<Status, ErrorCode>> = {
   [Status.INTERNAL]: 'INTERNAL',
   [Status.UNAVAILABLE]: 'UNAVAILABLE',
 }
-/** A client that gives up sooner than this is impatient, and that is no fault of the cluster. */
-const PATIENCE_MS_MIN = 1_000
+/** If a client gives up sooner than this, that is no fault of the cluster. */
+const FAIR_DEADLINE_MS_MIN = 1_000
 
 /** Adds the etcd port's calls for keys to the node's requests. */
 export class CallMeter {
@@ -35,8 +35,8 @@ export class CallMeter {
   record(method: string, error: EtcdError | undefined, durationMs: number): void {
     const operation = OPERATIONS.get(method)
     if (operation === undefined) return
-    const isImpatient = error?.code === Status.DEADLINE_EXCEEDED && durationMs < PATIENCE_MS_MIN
-    this.#requests.record('etcd', operation, error && !isImpatient ? statusOf(error) : 200, durationMs)
+    const hadShortDeadline = error?.code === Status.DEADLINE_EXCEEDED && durationMs < FAIR_DEADLINE_MS_MIN
+    this.#requests.record('etcd', operation, error && !hadShortDeadline ? statusOf(error) : 200, durationMs)
   }
 }
 

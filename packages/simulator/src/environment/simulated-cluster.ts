@@ -47,7 +47,7 @@ interface Checks extends NodeChecks {
 const smallLimits = {
   stateFlushBytes: 8 << 10,
   stateFlushMs: 3_000,
-  stateFlushPatienceMs: 0,
+  stateFlushWaitMsMax: 0,
   store: {
     ...defaultStoreLimits,
     slowSyncMs: 100,

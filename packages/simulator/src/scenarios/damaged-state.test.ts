@@ -121,7 +121,7 @@ test('a replica whose staged snapshot is unreadable is replaced', async () => {
   await expectValues(cluster)
 })
 
-test.each(kinds)('a lone node with damaged state (%s) always refuses to start', async (kind) => {
+test.each(kinds)('a single-node cluster with damaged state (%s) always refuses to start', async (kind) => {
   const cluster = await bootstrap(1)
   const machine = cluster.machines[0]!
   expect(machine.rotState(cluster.fork(), kind)).toContain(kind)

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { ALL, EtcdWorld, RecordedStream } from '../testing/etcd-world.js'
 
-const LONE = { nodes: 1, segmentBytes: 4 << 20 }
+const SINGLE_NODE = { nodes: 1, segmentBytes: 4 << 20 }
 const KEY = storedKey(Uint8Array.of(97))
 
 function descriptorOn({ replicas }: SimulatedNode) {
@@ -87,7 +87,7 @@ test('a quiet watch resumes after all former nodes of its range are gone', async
 })
 
 test('a quiet watch resumes after other keys have filled the history, and no other skips an event', async () => {
-  const etcd = await EtcdWorld.start(LONE, { watchHistoryBytesMax: 64 << 10 })
+  const etcd = await EtcdWorld.start(SINGLE_NODE, { watchHistoryBytesMax: 64 << 10 })
   const client = new RecordedStream(etcd)
   const { revision } = (await client.create({ key: 'absent' })).header
   const first = await etcd.put('a', '1')
@@ -108,7 +108,7 @@ test('a quiet watch resumes after other keys have filled the history, and no oth
 })
 
 test('a watch whose bounds are too long for a bookmark resumes from the history', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   const key = 'k'.repeat(4_000)
   const startRevision = await etcd.put(key, '1')
   await new RecordedStream(etcd).create({ key }, { startRevision })

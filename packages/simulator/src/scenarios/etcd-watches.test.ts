@@ -3,10 +3,10 @@ import { expect, test } from 'vitest'
 import { ALL, EtcdWorld, loginWith, RecordedStream } from '../testing/etcd-world.js'
 import { rangeRequest, sendTxn } from '../workloads/etcd-requests.js'
 
-const LONE = { nodes: 1, segmentBytes: 4 << 20 }
+const SINGLE_NODE = { nodes: 1, segmentBytes: 4 << 20 }
 
 test('watches get their ids as in etcd, and a refusal leaves the others running', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   const client = new RecordedStream(etcd)
   for (const watchId of [1n, 0n, 0n]) await client.create(ALL, { watchId })
   expect(client.messages.map(({ watchId }) => watchId)).toEqual([1n, 0n, 2n])
@@ -23,7 +23,7 @@ test('watches get their ids as in etcd, and a refusal leaves the others running'
 })
 
 test('a watch from an old revision has previous values, also those that a filter hides', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   await etcd.put('a', '1')
   const startRevision = await etcd.put('a', '2')
   await etcd.delete(ALL)
@@ -39,7 +39,7 @@ test('a watch from an old revision has previous values, also those that a filter
 })
 
 test('a watch from a future revision is silent until then', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   const client = new RecordedStream(etcd)
   await client.create(ALL, { startRevision: (await etcd.put('a', '1')) + 2_000_000, prevKv: true })
   await etcd.put('a', '2')
@@ -51,7 +51,7 @@ test('a watch from a future revision is silent until then', async () => {
 })
 
 test('a revision of another cluster counts as compacted, although nobody has compacted', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   const revision = await etcd.put('a', '1')
   const client = new RecordedStream(etcd)
   // An etcd that counts its revisions, an earlier cluster, and one whose clock was ahead.
@@ -98,7 +98,7 @@ test('a recovery that loses a write ends the watches that have seen it', async (
 })
 
 test.for(['Compact', 'age'])('a watch of history that is lost to %s names a start that works', async (cause) => {
-  const etcd = await EtcdWorld.start(LONE, { watchHistoryMs: 10_000 })
+  const etcd = await EtcdWorld.start(SINGLE_NODE, { watchHistoryMs: 10_000 })
   await etcd.put('a', '0')
   const startRevision = await etcd.put('a', '1')
   const revision = await etcd.put('a', '2')
@@ -114,7 +114,7 @@ test.for(['Compact', 'age'])('a watch of history that is lost to %s names a star
 })
 
 test('progress passes writes to other keys, and filtered events do not delay it', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   const client = new RecordedStream(etcd)
   await client.create({ key: 'a' })
   await client.create({ key: 'a' }, { progressNotify: true })
@@ -145,7 +145,7 @@ test('progress keeps coming until Kubernetes may ask again, for the watches that
 })
 
 test('a large revision is divided only on request, and nothing comes between its fragments', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   for (const key of 'abc') await etcd.put(key, 'x'.repeat(400_000))
   const client = new RecordedStream(etcd)
   for (const fragment of [true, true, false]) await client.create(ALL, { prevKv: true, fragment })
@@ -158,7 +158,7 @@ test('a large revision is divided only on request, and nothing comes between its
 })
 
 test('every watch gets a revision whose previous values only one of them may hold at a time', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   for (const key of 'abcde') await etcd.put(key, 'x'.repeat(800_000))
   const client = new RecordedStream(etcd)
   for (let i = 0; i < 3; i++) await client.create(ALL, { prevKv: true })
@@ -169,7 +169,7 @@ test('every watch gets a revision whose previous values only one of them may hol
 })
 
 test('a revision whose previous values can never fit cancels its watch', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   for (let i = 0; i < 3; i++) await etcd.put(`k${i}`, 'x'.repeat(3 << 20))
   const client = new RecordedStream(etcd)
   await client.create(ALL, { prevKv: true })
@@ -180,7 +180,7 @@ test('a revision whose previous values can never fit cancels its watch', async (
 })
 
 test('a watch waits for memory without holding its events, and then misses nothing', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   const client = new RecordedStream(etcd)
   await client.create(ALL)
   const budget = etcd.gateways.budgetOf(etcd.up[0]!)
@@ -199,7 +199,7 @@ test('a watch waits for memory without holding its events, and then misses nothi
 })
 
 test('a stalled stream holds little, delays nobody, and misses nothing', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   const [slow, fast] = [new RecordedStream(etcd), new RecordedStream(etcd)]
   for (let i = 0; i < 100; i++) await slow.create(ALL)
   await fast.create(ALL)
@@ -230,7 +230,7 @@ test('a node that is cut off ends only the streams that require a leader', async
 })
 
 test('a watch needs its grant at the start and for every event', async () => {
-  const etcd = await EtcdWorld.start(LONE)
+  const etcd = await EtcdWorld.start(SINGLE_NODE)
   let granted = 'abc'
   const client = new RecordedStream(etcd, { login: loginWith((key) => granted.includes(key.at(-1)!)) })
   const denied = { canceled: true, events: [], cancelReason: expect.stringContaining('permission denied') }

@@ -5,7 +5,7 @@ import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
 
 /** A flush that cannot get its safe point would wait for longer than any of these tests. */
-const LIMITS = { stateFlushMs: 10_000, stateFlushPatienceMs: 600_000, stateFlushBytes: 1 << 20 }
+const LIMITS = { stateFlushMs: 10_000, stateFlushWaitMsMax: 600_000, stateFlushBytes: 1 << 20 }
 
 async function start(nodes: number, limits = LIMITS) {
   const cluster = new SimulatedCluster({ seed: 1, runTurns: turnsOfNode, nodes, ranges: 1, limits })

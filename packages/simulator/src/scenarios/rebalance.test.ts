@@ -18,7 +18,7 @@ async function joinAndLeave(nodes: number, ranges: number): Promise<void> {
     nodes,
     late: 1,
     ranges,
-    limits: { ...defaultReplicasLimits, stateFlushMs: 3_000, stateFlushPatienceMs: 0 },
+    limits: { ...defaultReplicasLimits, stateFlushMs: 3_000, stateFlushWaitMsMax: 0 },
     segmentBytes: 1 << 20,
   }
   const cluster = new SimulatedCluster({ seed: nodes, runTurns: turnsOfNode, ...sizes })

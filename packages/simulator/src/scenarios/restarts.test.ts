@@ -151,7 +151,7 @@ test('a node may not stop while it relays all traffic between the other two', as
   expect(await obstacle(c)).toBeUndefined()
 })
 
-test('a lone node that was killed leads again without waiting for an election timeout', async () => {
+test('a node without peers that was killed leads again without waiting for an election timeout', async () => {
   cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, nodes: 1, ranges: 1 })
   const machine = cluster.machines[0]!
   cluster.startAll()

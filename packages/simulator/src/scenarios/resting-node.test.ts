@@ -8,7 +8,7 @@ import { get, PREFIX } from '../workloads/requests.js'
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
 /** As in production, the flush of a small memtable falls into the rest. */
-const limits = { stateFlushMs: 30_000, stateFlushPatienceMs: 5_000, stateFlushBytes: 32 << 20 }
+const limits = { stateFlushMs: 30_000, stateFlushWaitMsMax: 5_000, stateFlushBytes: 32 << 20 }
 const KEYS = Array.from({ length: 64 }, (_, i) => `key ${i}`)
 
 let world: WatchWorld

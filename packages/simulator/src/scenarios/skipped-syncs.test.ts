@@ -10,9 +10,9 @@ import { turnsOfNode } from '../testing/turns-of-node.js'
 import { FULL_SCAN, PREFIX, put } from '../workloads/requests.js'
 
 /**
- * A lone node skips its syncs, and loses power again and again while it writes, flushes and splits.
- * Each write stores its number under up to three keys, which may be in different ranges. After a
- * crash, the data must be exactly what some prefix of the writes has left.
+ * A node without peers skips its syncs, and loses power again and again while it writes, flushes
+ * and splits. Each write stores its number under up to three keys, which may be in different
+ * ranges. After a crash, the data must be exactly what some prefix of the writes has left.
  */
 const KEYS = [...'159AMZahpuz'].map((key) => PREFIX + key)
 const SEEDS = Number(process.env.SKIPPED_SYNC_SEEDS ?? 8)
@@ -25,7 +25,7 @@ interface Write {
 }
 
 async function start(seed: number) {
-  const limits = { stateFlushBytes: (seed % 2 === 0 ? 16 : 256) << 10, stateFlushPatienceMs: 0 }
+  const limits = { stateFlushBytes: (seed % 2 === 0 ? 16 : 256) << 10, stateFlushWaitMsMax: 0 }
   const sizes = { nodes: 1, ranges: 3, limits, segmentBytes: 256 << 10, smallSegmentBytes: 32 << 10 }
   const cluster = new VirtualCluster({ seed, runTurns: turnsOfNode, skipsSyncs: true, ...sizes })
   const machine = cluster.machines[0]!

@@ -8,7 +8,7 @@ import { PREFIX } from '../workloads/requests.js'
 
 /** The least bandwidth that `docs/limits.md` promises, in bytes per millisecond. */
 const ONE_MBIT = 125
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 /** These lie in different ranges. */
 const [LOW, HIGH] = ['!', '\xf0']
 
@@ -27,9 +27,9 @@ async function start(limits: SimulatedClusterOptions['limits'] = {}, late = 0) {
   const put = ({ router }: Gateway, key: Key, bytes: number) =>
     new Promise<void>((resolve, reject) => {
       const done = (error: unknown) => (error ? reject(error) : resolve())
-      router.put(PREFIX + key, Buffer.alloc(bytes, 'v'), clock.now() + PATIENCE_MS, done)
+      router.put(PREFIX + key, Buffer.alloc(bytes, 'v'), clock.now() + TIMEOUT_MS, done)
     })
-  const settle = <T>(promise: Promise<T>) => world.settle(promise, PATIENCE_MS)
+  const settle = <T>(promise: Promise<T>) => world.settle(promise, TIMEOUT_MS)
   const terms = () => machines.map(({ replicas }) => replicas.map(({ core }) => core.term))
   /** Returns a check that no link was dropped, and that no election was held. */
   const expectCalm = () => {
@@ -141,7 +141,7 @@ describe('a follower on a slow link', () => {
     const { commitIndex } = world.replicaOf(leader, LOW)!.core
     follower.start()
     const beganMs = world.cluster.clock.now()
-    await world.until(() => (world.replicaOf(follower, LOW)?.state.appliedIndex ?? 0) >= commitIndex, PATIENCE_MS)
+    await world.until(() => (world.replicaOf(follower, LOW)?.state.appliedIndex ?? 0) >= commitIndex, TIMEOUT_MS)
     // A second copy would still be on its way, and hold up this write.
     machines.find((machine) => machine !== leader && machine !== follower)!.crash('killed')
     await timeOf(put(leader.node!, LOW, 1))
@@ -188,7 +188,7 @@ it('a leader ends a transaction whose keys take many seconds to resolve', async 
   const mutations = keys.map((key) => ({ kind: 'delete', key: PREFIX + key }) as const)
   await settle(world.node.router.transactions.write(mutations, clock.now() + 30_000))
   const leader = world.replicaOf(world.leaderOf(LOW), LOW)!
-  await world.until(() => leader.state.metadata.transactions.isEmpty, PATIENCE_MS)
+  await world.until(() => leader.state.metadata.transactions.isEmpty, TIMEOUT_MS)
 })
 
 describe('a client on a slow link', () => {
@@ -233,8 +233,8 @@ describe('a client on a slow link', () => {
     for (const staleMs of [undefined, 1_000]) {
       const read = new Promise((resolve) => {
         const done = (_: unknown, found?: { value: Uint8Array }) => resolve(found?.value.length)
-        if (staleMs === undefined) client.router.get(PREFIX + LOW, clock.now() + PATIENCE_MS, done)
-        else client.router.getStale(PREFIX + LOW, staleMs, clock.now() + PATIENCE_MS, done)
+        if (staleMs === undefined) client.router.get(PREFIX + LOW, clock.now() + TIMEOUT_MS, done)
+        else client.router.getStale(PREFIX + LOW, staleMs, clock.now() + TIMEOUT_MS, done)
       })
       expect(await timeOf(read)).toBeLessThan(onceMs)
       expect(await read).toBe(bytes)
