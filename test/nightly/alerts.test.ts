@@ -41,7 +41,7 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
   },
   CordilleraLeadersUnstable: { metric: 'cordillera_ranges_unstable', firing: ['1x30'], quiet: ['1x2 0x30'] },
   CordilleraLinkDown: { metric: 'cordillera_peer_links_relayed', firing: ['1x30'], quiet: ['1x2 0x30'] },
-  CordilleraOverloaded: { metric: 'cordillera_event_loop_lateness_seconds', firing: ['0.3x30'], quiet: ['0.05x30'] },
+  CordilleraOverloaded: { metric: 'cordillera_event_loop_lag_seconds', firing: ['0.3x30'], quiet: ['0.05x30'] },
   CordilleraMemoryLow: { metric: 'cordillera_memory_used_bytes', firing: ['950x30'], quiet: ['850x30', '990 0x29'] },
   CordilleraHeapFilling: { metric: 'cordillera_heap_used_bytes', firing: ['850x30'], quiet: ['750x30', '990 0x29'] },
   CordilleraOutOfMemory: { metric: 'cordillera_out_of_memory_kills', firing: ['0x10 _x5 1 _x14'], quiet: ['0x30'] },

@@ -40,7 +40,7 @@ const supervisorMs = valueIn('runtime/supervisor', 'STOP_TIMEOUT_MS')
 const followStopMs = valueIn('cordillera/backup-commands', 'STOP_MS')
 const silentLeaderMs = valueIn('rpc/leader-tracker', 'SILENT_LEADER_MS')
 const slowSyncMs = valueIn('replicas/store-health', 'slowSyncMs')
-const handoverMs = valueIn('node/served-ranges', 'HANDOVER_MS')
+const handoverMs = valueIn('node/leader-reachability', 'HANDOVER_MS')
 const leaderSearchMs = valueIn('range-operations/range-splitting', 'LEADER_SEARCH = { timeoutMs')
 const snapshotSilenceMs = valueIn('replicas/snapshot-sender', 'IDLE_TIMEOUT_MS')
 const abandonedMs = valueIn('range-operations/abandoned-transactions', 'ABANDONED_MS')
@@ -93,7 +93,7 @@ const ORDERS = {
     [
       'an election does not show in the metrics as a range without a leader',
       electionMsMax,
-      valueIn('node/replica-census', 'LEADERLESS_MS'),
+      valueIn('node/replica-status-counter', 'LEADERLESS_MS'),
     ],
     ['a node stays ready during an election', electionMsMax, handoverMs],
     ['a split waits out an election', electionMsMax, leaderSearchMs],
@@ -136,8 +136,8 @@ const ORDERS = {
     ['a command reports a conflict before its call times out', conflictWaitMs, commandMs],
     ["a request outlasts a dead transaction's hold on its key", abandonedMs, requestMs],
     [
-      '`doctor` waits until a node has collected its facts',
-      valueIn('node/collect-facts', 'COLLECT_MS'),
+      '`doctor` waits until a node has collected the reports',
+      valueIn('node/collect-doctor-input', 'COLLECT_MS'),
       valueIn('cordillera/examine-cluster', 'ANSWER_MS'),
     ],
     [

@@ -73,7 +73,7 @@ export const containmentMutants = [
   {
     name: 'stuck-leader-counts-as-ready',
     row: 'rule: a leader that cannot commit in its term does not make a node ready',
-    file: 'packages/node/src/status/served-ranges.ts',
+    file: 'packages/node/src/status/leader-reachability.ts',
     find: 'if (this.#stuck.has(descriptor.rangeId)) return false',
     put: '',
     test: 'packages/simulator/src/scenarios/full-disks.test.ts',

@@ -371,7 +371,7 @@ export const mutants = [
     file: 'packages/node/src/clients/relay-chooser.ts',
     find: 'if (isProbeOutdated || ',
     put: 'if (',
-    test: 'packages/node/src/clients/cluster-addresses',
+    test: 'packages/node/src/clients/node-address-tracker',
   },
   {
     name: 'large-write-unmarked',

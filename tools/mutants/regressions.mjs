@@ -225,7 +225,7 @@ export const regressionMutants = [
     name: 'state-without-replica-trusted',
     row: 'rule: a state database that has lost a whole replica is replaced',
     file: 'packages/node/src/store/open-state.ts',
-    find: '!stateStore.replicaRecords.isEmpty && hasLostReplicas(stateStore, roster)',
+    find: '!stateStore.replicaRecords.isEmpty && hasLostReplicas(stateStore, replicaList)',
     put: 'false',
     test: 'packages/simulator/src/scenarios/unnoticed-damage.test.ts',
     title: 'older than its first snapshot',

@@ -130,8 +130,8 @@ export const stateMutants = [
     name: 'lost-state-made-anew',
     row: 'rule: a lost state database is never silently replaced by an empty one',
     file: 'packages/node/src/store/open-state.ts',
-    find: 'if (!stateStore.replicaRecords.isEmpty || roster.replicas.length === 0)',
-    put: 'if (!stateStore.replicaRecords.isEmpty || roster.replicas.length >= 0)',
+    find: 'if (!stateStore.replicaRecords.isEmpty || replicaList.replicas.length === 0)',
+    put: 'if (!stateStore.replicaRecords.isEmpty || replicaList.replicas.length >= 0)',
     test: 'packages/simulator/src/scenarios/damaged-state.test.ts',
   },
   {

@@ -131,7 +131,7 @@ groups:
           runbook_url: runbook.md#link_down
 
       - alert: CordilleraOverloaded
-        expr: cordillera_event_loop_lateness_seconds >= 0.2
+        expr: cordillera_event_loop_lag_seconds >= 0.2
         for: 5m
         labels:
           severity: warning

@@ -6,7 +6,7 @@ import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import type { RouterOptions } from '@cordillera/router'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
-import type { LastFailure, MemoryReport, SecurityReport } from './vitals/vitals-report.js'
+import type { LastFailure, MemoryReport, SecurityReport } from './health-stats/health-stats-report.js'
 
 export interface NodeConfig {
   /** `host:port` at which other nodes reach this one. */

@@ -43,26 +43,26 @@ import {
   SYNC,
   type Welcome,
 } from './clients/client-messages.js'
-import { ClientRequests } from './clients/client-requests.js'
-import { ClusterRole } from './cluster-role.js'
+import { ClientRequestHandler } from './clients/client-request-handler.js'
 import { isStandalone, type NodeConfig, type NodePlatform } from './config.js'
+import { ControlPlane } from './control-plane.js'
 import { DataPath } from './data-path.js'
+import { DamageHistory } from './health-stats/damage-history.js'
 import { firstFreeIds } from './joining/bootstrap-document.js'
 import { ClusterBootstrap, type MemberIdentity } from './joining/cluster-bootstrap.js'
 import { readProtocol } from './joining/identity.js'
 import { createInitialReplicas } from './joining/initial-replicas.js'
 import { NodeMembership } from './joining/node-membership.js'
-import { PeerFile } from './joining/peer-file.js'
+import { PeerAddressFile } from './joining/peer-address-file.js'
 import type { NodeMetrics } from './metrics/metric-list.js'
 import type { NodeHealth } from './node-health.js'
 import type { OpenedParts } from './opened-parts.js'
 import { LatencyWindow } from './status/latency-window.js'
 import { whyUnready } from './status/readiness.js'
+import type { DiskSpaceMeter } from './store/disk-space-meter.js'
 import { openState, restoreReplicas } from './store/open-state.js'
-import { RosterFile } from './store/replica-roster.js'
-import type { SpaceMeter } from './store/space-meter.js'
-import { StoreUpkeep } from './store-upkeep.js'
-import { DamageHistory } from './vitals/damage-history.js'
+import { ReplicaListFile } from './store/replica-list-file.js'
+import { StoreMaintenance } from './store-maintenance.js'
 
 const SECOND_MS = 1_000
 /** How long a closing node waits for the oracle's last record. It may still commit after a restart. */
@@ -112,8 +112,8 @@ export class CordilleraNode {
   readonly #members: NodeMembership
   readonly #watches: NodeWatches
   readonly #leaderPlacement: LeaderPlacement
-  readonly #upkeep: StoreUpkeep
-  readonly #role: ClusterRole
+  readonly #maintenance: StoreMaintenance
+  readonly #controlPlane: ControlPlane
   #closing: Promise<void> | undefined
   #timers: Timer[] = []
   #restingBeats = 0
@@ -142,7 +142,7 @@ export class CordilleraNode {
     const resources = new UtilizationMeter({ clock, busyMs: platform.busyMs })
     // The log opens before the replicas exist.
     let replicas: Replicas | undefined
-    let space: SpaceMeter | undefined
+    let space: DiskSpaceMeter | undefined
     const log = await RaftLog.open({
       disk: platform.logDisk,
       clock,
@@ -185,7 +185,7 @@ export class CordilleraNode {
       const identity = await bootstrap.run()
       await protocol.raise(bootstrap.protocol)
       await createInitialReplicas({ records: stateStore.replicaRecords, log, bootstrap }, identity)
-      const peerFile = new PeerFile(platform.identityDisk, logger)
+      const peerFile = new PeerAddressFile(platform.identityDisk, logger)
       const remembered = await peerFile.read()
       const parts = {
         config,
@@ -204,7 +204,7 @@ export class CordilleraNode {
       }
       const node = new CordilleraNode(parts, Health)
       replicas = node.#data.replicas
-      space = node.#upkeep.space
+      space = node.#maintenance.space
       node.#attach(bootstrap, config)
       node.#begin(config)
       return node
@@ -222,14 +222,14 @@ export class CordilleraNode {
     this.protocol = protocol
     this.rest = rest
     this.#opened = deps
-    const roster = new RosterFile(platform.identityDisk, logger, protocol)
+    const replicaList = new ReplicaListFile(platform.identityDisk, logger, protocol)
     const load = new LoadMeter(random)
     this.failed = this.#failed.promise
     const { nodeId, document } = identity
     const calls = new Calls(nodeId, links, links.protocolFor)
     this.#calls = calls
     const nodes = () => this.#members.nodeIds()
-    const decommissioned = () => this.#health?.vitals.decommissioned ?? []
+    const decommissioned = () => this.#health?.stats.decommissioned ?? []
 
     this.#data = new DataPath({
       config,
@@ -242,7 +242,7 @@ export class CordilleraNode {
       links,
       nodes,
       distanceTo: (node) => this.#members.distanceTo(node),
-      peerClocks: () => this.#health?.vitals.clockMonitor,
+      peerClocks: () => this.#health?.stats.clockMonitor,
       finder: () => this.operations.finder,
       watches: () => this.#watches,
       seekProtocol: isStandalone(config) ? ({ needed, feature }) => this.upgrades.need(needed, feature) : undefined,
@@ -250,9 +250,9 @@ export class CordilleraNode {
       onDescriptors: () => {
         this.operations.finder.changes.isOutdated = true
         this.#watches.index.invalidate()
-        roster.write(stateStore.replicaRecords)
+        replicaList.write(stateStore.replicaRecords)
       },
-      onStoreChanged: () => this.#upkeep.storeGossip.broadcast(),
+      onStoreChanged: () => this.#maintenance.storeGossip.broadcast(),
       onFatal: (error) => this.fail(error),
     })
     const { timestamps, router, replicas, syncReads } = this.#data
@@ -293,8 +293,18 @@ export class CordilleraNode {
     })
     this.#leaderPlacement = new LeaderPlacement({ nodeId, replicas, links, clock })
     const isClosed = () => this.#phase === 'closed'
-    this.#upkeep = new StoreUpkeep({ config, platform, stateStore, log, roster, calls, replicas, nodes, isClosed })
-    const { space } = this.#upkeep
+    this.#maintenance = new StoreMaintenance({
+      config,
+      platform,
+      stateStore,
+      log,
+      replicaList,
+      calls,
+      replicas,
+      nodes,
+      isClosed,
+    })
+    const { space } = this.#maintenance
     const operations = new RangeOperations({
       ...firstFreeIds(document),
       nodeId,
@@ -317,7 +327,7 @@ export class CordilleraNode {
     })
     this.operations = operations
 
-    this.#role = new ClusterRole({
+    this.#controlPlane = new ControlPlane({
       config,
       platform,
       identity,
@@ -334,10 +344,10 @@ export class CordilleraNode {
       load,
       space,
       nodes,
-      silences: () => this.#health?.vitals.silences() ?? [],
+      silences: () => this.#health?.stats.silences() ?? [],
       onHeartbeatAnswer: (answer) => this.#health?.onHeartbeatAnswer(answer),
     })
-    const { driver, placement, presplitting, access, upgrades } = this.#role
+    const { driver, placement, presplitting, access, upgrades } = this.#controlPlane
     this.driver = driver
     this.placement = placement
     this.presplitting = presplitting
@@ -352,8 +362,8 @@ export class CordilleraNode {
     const { identity, config, platform, protocol, links, log, stateStore, fsyncs, damage, resources } = this.#opened
     const { clock, logger, transport } = platform
     const { oracle, timestamps, router, replicas } = this.#data
-    const { driver, placement, backups, upgrades, heartbeats, served } = this.#role
-    const { space } = this.#upkeep
+    const { driver, placement, backups, upgrades, heartbeats, served } = this.#controlPlane
+    const { space } = this.#maintenance
     const { operations } = this
     const calls = this.#calls
     return new Health({
@@ -389,7 +399,7 @@ export class CordilleraNode {
       upgrades,
       heartbeats,
       served,
-      membership: () => (this.#phase === 'draining' ? 'draining' : this.#role.membership),
+      membership: () => (this.#phase === 'draining' ? 'draining' : this.#controlPlane.membership),
     })
   }
 
@@ -464,16 +474,16 @@ export class CordilleraNode {
 
   /** Stricter than {@link whyUnready}: it is also false while a leadership is handed over. */
   isReady(): boolean {
-    return this.whyUnready() === undefined && this.#role.served.canReachAllLeaders
+    return this.whyUnready() === undefined && this.#controlPlane.served.canReachAllLeaders
   }
 
   whyUnready(needsAllRanges = false): string | undefined {
     return whyUnready(
       {
         phase: this.#phase,
-        membership: this.#role.membership,
+        membership: this.#controlPlane.membership,
         members: this.#members,
-        served: this.#role.served,
+        served: this.#controlPlane.served,
         authenticator: this.#opened.platform.authenticator,
       },
       needsAllRanges,
@@ -482,7 +492,7 @@ export class CordilleraNode {
 
   /** From now on, other nodes do not count on this one when they decide whether they may stop. */
   prepareToStop(): void {
-    this.#role.rollCall.isStopping = true
+    this.#controlPlane.rollCall.isStopping = true
   }
 
   /** Refuses new work, finishes pending requests and transfers all leaderships, or times out. */
@@ -531,14 +541,14 @@ export class CordilleraNode {
     this.router.learn(this.#data.replicas.descriptors())
     const { recoveredBatch } = this.#opened.log
     this.#opened.links.identify({ clusterId, nodeId, incarnation }, { recoveredBatch, nonce: random.u32() })
-    this.#upkeep.space.measure()
+    this.#maintenance.space.measure()
     this.#timers = [
       rest.everyTick(SECOND_MS, () => this.#onSecond()),
-      rest.everyTick(SPACE_CHECK_MS, () => this.#upkeep.space.measure()),
+      rest.everyTick(SPACE_CHECK_MS, () => this.#maintenance.space.measure()),
     ]
-    if (this.#health !== undefined) this.#timers.push(this.#health.vitals.start(rest))
+    if (this.#health !== undefined) this.#timers.push(this.#health.stats.start(rest))
     if (Number.isFinite(this.#data.replicas.intents.bytesMax))
-      this.#timers.push(rest.everyTick(INTENT_GOSSIP_MS, () => this.#upkeep.intentGossip.broadcast()))
+      this.#timers.push(rest.everyTick(INTENT_GOSSIP_MS, () => this.#maintenance.intentGossip.broadcast()))
     if (restsWhenIdle) this.#timers.push(rest.allow(() => this.#hasWork()))
     this.#members.start()
     this.#data.timestamps.start()
@@ -563,7 +573,7 @@ export class CordilleraNode {
     this.driver.onLeadingEnded()
     this.router.close()
     this.#data.replicas.close()
-    this.#upkeep.close()
+    this.#maintenance.close()
   }
 
   /** Stops the node at once. It acknowledges nothing afterwards. */
@@ -608,7 +618,7 @@ export class CordilleraNode {
     }
     this.#opened.links.attach(
       handlers,
-      new ClientRequests({
+      new ClientRequestHandler({
         calls,
         replicas,
         router,
@@ -619,7 +629,7 @@ export class CordilleraNode {
         lookUp: (key) => this.operations.finder.lookUp(key),
         trustsClients,
         loginOf,
-        meter: this.#health?.connectMeter,
+        meter: this.#health?.clientCallMeter,
       }),
     )
     const joinerIds = new JoinerIds({ router, clock, first: firstFreeIds(identity.document).firstNodeId })
@@ -644,17 +654,17 @@ export class CordilleraNode {
       return
     }
     this.#failBlockedReads()
-    this.#upkeep.onSecond()
-    this.#role.reportLoad(this.#health?.vitals.linkMonitor.isQueued === true)
-    this.#upkeep.replicatedIndexes.onSecond()
-    this.#role.served.onSecond()
+    this.#maintenance.onSecond()
+    this.#controlPlane.reportLoad(this.#health?.stats.linkMonitor.isQueued === true)
+    this.#maintenance.replicatedIndexes.onSecond()
+    this.#controlPlane.served.onSecond()
     this.#health?.onSecond()
     void this.#opened.damage.save()
-    this.#role.onSecond()
+    this.#controlPlane.onSecond()
     this.operations.onRound()
     this.#watches.onSecond()
     if (this.#phase === 'running') this.#leaderPlacement.onSecond()
-    this.#upkeep.storeGossip.broadcast()
+    this.#maintenance.storeGossip.broadcast()
   }
 
   /** The calls of a standalone node have no deadline. They would pile up, and hold up all others. */
@@ -679,22 +689,22 @@ export class CordilleraNode {
   #onLinkUp(node: NodeId, incarnation: Incarnation): void {
     // Recoveries must be the first thing that the peer hears.
     this.operations.recoveryMonitor.onLinkUp(node)
-    this.#health?.vitals.clockMonitor.onLinkUp(node)
-    this.#health?.vitals.linkMonitor.onLinkUp(node, incarnation)
+    this.#health?.stats.clockMonitor.onLinkUp(node)
+    this.#health?.stats.linkMonitor.onLinkUp(node, incarnation)
     this.#data.replicas.dispatcher.onLinkUp(node)
     this.#members.onLinkUp(node)
     this.access.onLinkUp()
-    this.#upkeep.onLinkUp(node)
+    this.#maintenance.onLinkUp(node)
     if (this.#phase === 'running') this.#leaderPlacement.onNodeUp()
     else this.#announceDraining(node)
   }
 
   #onLinkDown(node: NodeId): void {
     this.#data.replicas.dispatcher.onLinkDown(node)
-    this.#upkeep.intentGossip.onLinkDown(node)
+    this.#maintenance.intentGossip.onLinkDown(node)
     const isAnnounced = this.#data.replicas.leaderships.drainingNodes.has(node)
-    this.#health?.vitals.onLinkDown(node, isAnnounced)
-    if (!isAnnounced) this.#role.served.onPeerLost()
+    this.#health?.stats.onLinkDown(node, isAnnounced)
+    if (!isAnnounced) this.#controlPlane.served.onPeerLost()
   }
 
   #announceDraining(node: NodeId): void {

@@ -22,7 +22,7 @@ export interface DataPathDeps
   extends Pick<OpenedParts, 'config' | 'platform' | 'identity' | 'protocol' | 'rest' | 'stateStore' | 'log' | 'links'> {
   nodes(): readonly NodeId[]
   readonly distanceTo: NodeMembership['distanceTo']
-  peerClocks(): NodeHealth['vitals']['clockMonitor'] | undefined
+  peerClocks(): NodeHealth['stats']['clockMonitor'] | undefined
   finder(): RangeOperations['finder']
   watches(): NodeWatches
   readonly seekProtocol: RouterOptions['seekProtocol']

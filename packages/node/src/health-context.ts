@@ -14,15 +14,15 @@ import type { RaftLog } from '@cordillera/storage'
 import type { Oracle, TimestampClient } from '@cordillera/timestamps'
 import type { NodeWatches } from '@cordillera/watch'
 import type { NodeConfig, NodePlatform } from './config.js'
+import type { DamageHistory } from './health-stats/damage-history.js'
 import type { MemberIdentity } from './joining/cluster-bootstrap.js'
 import type { NodeMembership } from './joining/node-membership.js'
 import type { LatencyWindow } from './status/latency-window.js'
-import type { ServedRanges } from './status/served-ranges.js'
-import type { DamageHistory } from './vitals/damage-history.js'
+import type { LeaderReachability } from './status/leader-reachability.js'
 
 /**
- * The parts of a node that its vitals, metrics and reports look at. Only `NodeHealth` gets all of
- * them. Each class below it picks the ones that it uses.
+ * The parts of a node that its health stats, metrics and reports look at. Only `NodeHealth` gets
+ * all of them. Each class below it picks the ones that it uses.
  */
 export interface HealthContext extends Omit<ClusterContext, 'table'> {
   readonly identity: MemberIdentity
@@ -44,7 +44,7 @@ export interface HealthContext extends Omit<ClusterContext, 'table'> {
   readonly driver: PlacementDriver
   readonly placement: PlacementClient
   readonly heartbeats: Heartbeats
-  readonly served: ServedRanges
+  readonly served: LeaderReachability
   readonly upgrades: Upgrades
   readonly watches: NodeWatches
   /** Knows how far the backups that follow the cluster lag behind. */

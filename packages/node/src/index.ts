@@ -4,6 +4,14 @@ export { loadClusterClient } from './clients/load-client.js'
 export * from './config.js'
 export { CordilleraNode } from './cordillera-node.js'
 export { describeShortage, tryOutOfMemory } from './doctor/memory-checks.js'
+export { DamageHistory } from './health-stats/damage-history.js'
+export type {
+  CertificateReport,
+  LastFailure,
+  MemoryKills,
+  MemoryReport,
+  MemoryUse,
+} from './health-stats/health-stats-report.js'
 export { decodeIdentity, IDENTITY_FILE, readIdentity, readProtocol, writeIdentity } from './joining/identity.js'
 export { BOOTSTRAP_LISTEN_MS, bootstrapConfigFromList } from './joining/join-list.js'
 export { NODE_METRICS } from './metrics/metric-list.js'
@@ -12,5 +20,3 @@ export { readSmallFile, replaceSmallFile } from './small-file.js'
 export { makeRoomToOpen } from './store/ballast.js'
 export { repairLogs } from './store/repair-logs.js'
 export { repairState } from './store/repair-state.js'
-export { DamageHistory } from './vitals/damage-history.js'
-export type { CertificateReport, LastFailure, MemoryKills, MemoryReport, MemoryUse } from './vitals/vitals-report.js'

@@ -18,21 +18,21 @@ import {
 } from '@cordillera/placement'
 import { buildRecovery } from '@cordillera/range-operations'
 import { gapsBetween, spansOverlap } from '@cordillera/ranges'
-import { collectFacts } from './doctor/collect-facts.js'
+import { collectDoctorInput } from './doctor/collect-doctor-input.js'
 import { diagnose } from './doctor/diagnose.js'
-import { Facts } from './doctor/facts.js'
+import { DoctorInput } from './doctor/doctor-input.js'
 import type { HealthContext } from './health-context.js'
-import { ConnectMeter } from './metrics/connect-meter.js'
+import { NodeHealthStats } from './health-stats/node-health-stats.js'
+import { ClientCallMeter } from './metrics/client-call-meter.js'
 import { type NodeMetrics, readMetrics } from './metrics/metric-list.js'
-import { ReplicaCensus } from './metrics/replica-census.js'
-import { StoreSizes } from './metrics/store-sizes.js'
+import { ReplicaStatusCounter } from './metrics/replica-status-counter.js'
+import { StoreSizeCache } from './metrics/store-size-cache.js'
 import { ClusterDiagnostics } from './status/cluster-diagnostics.js'
 import { ALL_KEYS, describeCluster, describeNode, describePage, pageSpan } from './status/cluster-view.js'
-import { HeatLog } from './status/heat-log.js'
-import { NodeReports } from './status/node-reports.js'
+import { NodeReportCollector } from './status/node-report-collector.js'
 import { describeOverview } from './status/overview.js'
-import { TrafficLog } from './status/traffic-log.js'
-import { NodeVitals } from './vitals/node-vitals.js'
+import { RangeLoadHistory } from './status/range-load-history.js'
+import { TrafficHistory } from './status/traffic-history.js'
 
 /** How long an overview may repeat findings while it is unclear whether a node is down. */
 const FINDINGS_KEPT_MS = 5_000
@@ -40,34 +40,34 @@ const FINDINGS_KEPT_MS = 5_000
 const REGISTRY_READ_MS = 3_000
 
 /**
- * The entry to the folders `vitals`, `metrics`, `status` and `doctor`: everything that a node can
- * tell about itself and its cluster. None of it needs a quorum. It also lets the placement
+ * The entry to the folders `health-stats`, `metrics`, `status` and `doctor`: everything that a node
+ * can tell about itself and its cluster. None of it needs a quorum. It also lets the placement
  * driver answer commands, such as a recovery. A standalone database needs none of that, and does not
  * load this file.
  */
 export class NodeHealth {
-  readonly vitals: NodeVitals
+  readonly stats: NodeHealthStats
   readonly diagnostics: ClusterDiagnostics
   readonly rebalances: Rebalances
   readonly requests: RequestCounter | undefined
-  readonly connectMeter: ConnectMeter | undefined
+  readonly clientCallMeter: ClientCallMeter | undefined
   readonly #deps: HealthContext
-  readonly #census: ReplicaCensus
-  readonly #sizes: StoreSizes
-  readonly #reports: NodeReports
-  readonly #heat: HeatLog
-  readonly #traffic: TrafficLog
+  readonly #statusCounter: ReplicaStatusCounter
+  readonly #sizes: StoreSizeCache
+  readonly #reports: NodeReportCollector
+  readonly #heat: RangeLoadHistory
+  readonly #traffic: TrafficHistory
   #lastFindings: { readonly findings: readonly Finding[]; readonly atMs: number } | undefined
 
   constructor(deps: HealthContext) {
     const { identity, config, platform, clock, logger, calls, members, membership } = deps
     const { log, stateStore, fsyncs, space, replicas, router, oracle, operations, finder } = deps
     const { load, driver, placement, heartbeats, upgrades, backups } = deps
-    const vitals = new NodeVitals(deps)
+    const healthStats = new NodeHealthStats(deps)
     this.#deps = deps
-    this.vitals = vitals
+    this.stats = healthStats
     this.requests = platform.requests
-    this.connectMeter = platform.requests && new ConnectMeter(clock, platform.requests)
+    this.clientCallMeter = platform.requests && new ClientCallMeter(clock, platform.requests)
     this.diagnostics = new ClusterDiagnostics(
       { calls, clock: platform.clock, random: platform.random },
       platform.diagnostics,
@@ -77,9 +77,9 @@ export class NodeHealth {
     new DriverCommands({ clock, calls, members, operations, driver })
     operations.enableRecovery(buildRecovery)
     this.rebalances = new Rebalances({ clock, calls, replicas, driver, driverReports, placement })
-    this.#census = new ReplicaCensus({ clock, calls, members, replicas, vitals })
-    this.#sizes = new StoreSizes({ platform, logger, log, stateStore, space, replicas })
-    this.#reports = new NodeReports({
+    this.#statusCounter = new ReplicaStatusCounter({ clock, calls, members, replicas, healthStats })
+    this.#sizes = new StoreSizeCache({ platform, logger, log, stateStore, space, replicas })
+    this.#reports = new NodeReportCollector({
       identity,
       config,
       clock,
@@ -97,29 +97,29 @@ export class NodeHealth {
       upgrades,
       backups,
       membership,
-      vitals,
+      healthStats,
       driverReports,
-      census: this.#census,
+      statusCounter: this.#statusCounter,
       sizes: this.#sizes,
       requestRates: () => this.#traffic.latest,
     })
-    this.#heat = new HeatLog({ identity, clock, calls, members, replicas, router, vitals })
-    this.#traffic = new TrafficLog({ clock, calls, members, requests: () => platform.requests?.totals() })
+    this.#heat = new RangeLoadHistory({ identity, clock, calls, members, replicas, router, healthStats })
+    this.#traffic = new TrafficHistory({ clock, calls, members, requests: () => platform.requests?.totals() })
   }
 
   onSecond(): void {
-    this.#census.onSecond()
-    this.vitals.onSecond()
+    this.#statusCounter.onSecond()
+    this.stats.onSecond()
     this.#heat.onSecond()
     this.#traffic.onSecond()
   }
 
   onHeartbeatAnswer({ decommissioned, settings }: HeartbeatAnswer): void {
-    if (decommissioned !== undefined) this.vitals.decommissioned = decommissioned
+    if (decommissioned !== undefined) this.stats.decommissioned = decommissioned
     if (settings === undefined) return
-    this.#census.replicasSetting = settings.replicas
+    this.#statusCounter.replicasSetting = settings.replicas
     const { members, replicas } = this.#deps
-    const staying = members.registered().filter(({ nodeId }) => !this.vitals.decommissioned.includes(nodeId))
+    const staying = members.registered().filter(({ nodeId }) => !this.stats.decommissioned.includes(nodeId))
     replicas.limitSnapshots(
       settings.snapshotBytesPerSecMax,
       effectiveReplicas(settings.replicas, countMachines(staying)),
@@ -146,27 +146,27 @@ export class NodeHealth {
       served,
       upgrades,
       backups,
-      census: this.#census.count(),
-      vitals: this.vitals,
+      replicaCounts: this.#statusCounter.count(),
+      healthStats: this.stats,
       sizes: this.#sizes,
       rebalance: this.rebalances.sample(),
     })
   }
 
   async cluster(): Promise<ClusterInfo> {
-    const facts = await this.#facts()
-    return describeCluster(facts.view, diagnose(facts).findings)
+    const input = await this.#doctorInput()
+    return describeCluster(input.view, diagnose(input).findings)
   }
 
   async doctor(): Promise<Diagnosis> {
-    return diagnose(await this.#facts())
+    return diagnose(await this.#doctorInput())
   }
 
   async nodes(): Promise<NodeInfo[]> {
     const view = await this.#reports.view(ALL_KEYS)
-    const facts = new Facts(view, this.#deps.calls.self, this.#deps.clock.wallMs())
+    const input = new DoctorInput(view, this.#deps.calls.self, this.#deps.clock.wallMs())
     return view.registered.map((node) => {
-      const silentSince = facts.silentSince(node.nodeId)
+      const silentSince = input.silentSince(node.nodeId)
       return { ...describeNode(view, node), ...(silentSince !== null && { silentSince }) }
     })
   }
@@ -216,14 +216,14 @@ export class NodeHealth {
    */
   async overview(): Promise<Overview> {
     const { clock, calls } = this.#deps
-    let facts = new Facts(await this.#reports.view('health'), calls.self, clock.wallMs())
+    let input = new DoctorInput(await this.#reports.view('health'), calls.self, clock.wallMs())
     let last = this.#lastFindings
-    if (facts.isClear || last === undefined || clock.now() - last.atMs > FINDINGS_KEPT_MS) {
-      if (!facts.isClear) facts = await this.#facts()
-      last = { findings: diagnose(facts).findings, atMs: clock.now() }
+    if (input.isClear || last === undefined || clock.now() - last.atMs > FINDINGS_KEPT_MS) {
+      if (!input.isClear) input = await this.#doctorInput()
+      last = { findings: diagnose(input).findings, atMs: clock.now() }
       this.#lastFindings = last
     }
-    return describeOverview(facts, describeCluster(facts.view, last.findings))
+    return describeOverview(input, describeCluster(input.view, last.findings))
   }
 
   heat(): Promise<Heat> {
@@ -234,7 +234,7 @@ export class NodeHealth {
     return this.#traffic.collect()
   }
 
-  #facts(): Promise<Facts> {
-    return collectFacts(this.#reports, this.#deps.clock, this.#deps.calls.self)
+  #doctorInput(): Promise<DoctorInput> {
+    return collectDoctorInput(this.#reports, this.#deps.clock, this.#deps.calls.self)
   }
 }

@@ -3,11 +3,11 @@ import type { UtilizationMeter } from '@cordillera/placement'
 import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from './config.js'
+import type { DamageHistory } from './health-stats/damage-history.js'
 import type { MemberIdentity } from './joining/cluster-bootstrap.js'
 import type { NodeAddress } from './joining/join-messages.js'
-import type { PeerFile } from './joining/peer-file.js'
+import type { PeerAddressFile } from './joining/peer-address-file.js'
 import type { LatencyWindow } from './status/latency-window.js'
-import type { DamageHistory } from './vitals/damage-history.js'
 
 /** The parts of a node whose store is open, and that belongs to a cluster. */
 export interface OpenedParts {
@@ -21,7 +21,7 @@ export interface OpenedParts {
   readonly links: PeerLinks
   readonly fsyncs: LatencyWindow
   readonly resources: UtilizationMeter
-  readonly peerFile: PeerFile
+  readonly peerFile: PeerAddressFile
   readonly remembered: readonly NodeAddress[]
   readonly damage: DamageHistory
 }

@@ -7,7 +7,7 @@ import type { Clock, LeaderChange, RangeId } from '@cordillera/base'
 export const ELECTIONS_WINDOW_MS = 15 * 60_000
 /** Bounds the memory of a flapping range. Far fewer elections already mark it as unstable. */
 const KEPT_PER_RANGE_MAX = 100
-/** The node's vitals carry this list, so it keeps only the last few. */
+/** The node's health stats carry this list, so it keeps only the last few. */
 const WON_MAX = 10
 
 /**

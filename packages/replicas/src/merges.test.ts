@@ -190,7 +190,8 @@ describe('a merge', () => {
     await untilMerged(stores)
     const { flushedIndex, appliedIndex } = replicaAt(store, LEFT)!.state
     expect(flushedIndex).toBeLessThan(appliedIndex)
-    // The roster copies this list. Without the id, a node that lost its state now would not start.
+    // `ReplicaListFile` copies this list. Without the id, a node that lost its state now would not
+    // start.
     expect([...store.stateStore.replicaRecords.removed]).toEqual([replicaId])
   })
 

@@ -121,7 +121,8 @@ export class MessageDispatcher {
     if (!(isRepeated || kind === 'heartbeat' || kind === 'append-request') || receiver.expects(to)) return
     receiver.onRequested(to)
     const { log, links } = this.#shared
-    // The log may have outlived a lost state database, before the roster listed its replica.
+    // The log may have outlived a lost state database, before the replica list file had its
+    // replica.
     const lastIndex = log.groups.get(to)?.lastIndex ?? 0
     links.sendRaft(from, rangeId, { kind: 'snapshot-request', from: to, to: message.from, term, lastIndex })
   }

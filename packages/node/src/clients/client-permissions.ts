@@ -70,7 +70,9 @@ function refuseWrites(login: Login, commands: readonly Command[]): RefusedReply 
   return undefined
 }
 
-/** `ClientRequests` has checked that a step belongs to one of the client's own transactions. */
+/**
+ * `ClientRequestHandler` has checked that a step belongs to one of the client's own transactions.
+ */
 function admitsCommand(login: Login, command: Command): boolean {
   // The outcome is stored with the key, even if the step writes nothing else.
   if (command.guard?.idempotency !== undefined && !admitsWrite(login, command.key)) return false

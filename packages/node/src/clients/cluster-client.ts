@@ -48,7 +48,7 @@ import {
   SPANS_MAX,
   SYNC,
 } from './client-messages.js'
-import { ClusterAddresses } from './cluster-addresses.js'
+import { NodeAddressTracker } from './node-address-tracker.js'
 import { renewingLinks } from './renewing-links.js'
 
 export interface ClientPlatform extends Pick<NodeConfig, 'timeouts' | 'restsWhenIdle'> {
@@ -90,7 +90,7 @@ export class ClusterClient {
   readonly #rest: Rest
   readonly #links: PeerLinks
   readonly #calls: Calls
-  readonly #addresses: ClusterAddresses
+  readonly #addresses: NodeAddressTracker
   readonly #timestamps: TimestampClient
   readonly #ranges: RangeDirectory
   readonly #feed: RemoteFeed
@@ -166,7 +166,7 @@ export class ClusterClient {
     const calls = new Calls(this.#id, links, this.#links.protocolFor)
     this.#calls = calls
     calls.handle(RUNNING_TRANSACTIONS, () => runningIn(this.router))
-    this.#addresses = new ClusterAddresses({
+    this.#addresses = new NodeAddressTracker({
       random,
       addresses,
       transport,

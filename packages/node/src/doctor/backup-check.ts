@@ -1,5 +1,5 @@
 import { type Finding, finding, isoTime, roughDuration } from '@cordillera/base'
-import type { Facts } from './facts.js'
+import type { DoctorInput } from './doctor-input.js'
 
 /** A daily backup, and two hours to spare. The alert `CordilleraBackupOld` has the same limit. */
 const AGE_MS_MAX = 26 * 3_600_000
@@ -7,7 +7,7 @@ const AGE_MS_MAX = 26 * 3_600_000
 const LAG_FRACTION_MAX = 0.5
 
 /** Requests are not at risk, so the cluster stays healthy and rolling restarts go on. */
-export function* checkBackup({ view, wallMs }: Facts): Iterable<Finding> {
+export function* checkBackup({ view, wallMs }: DoctorInput): Iterable<Finding> {
   const atMs = view.lastBackupMs
   if (!atMs || wallMs - atMs <= AGE_MS_MAX) return
   yield finding({
@@ -21,7 +21,7 @@ export function* checkBackup({ view, wallMs }: Facts): Iterable<Finding> {
 }
 
 /** The cluster stays healthy here too. The store that is closest to a gap counts. */
-export function* checkFollows({ reports, wallMs }: Facts): Iterable<Finding> {
+export function* checkFollows({ reports, wallMs }: DoctorInput): Iterable<Finding> {
   const lags = reports.flatMap(({ followLags = [] }) => followLags).sort((a, b) => a.fraction - b.fraction)
   for (const { keyspace, savedAtMs, fraction } of new Map(lags.map((lag) => [lag.keyspace, lag])).values()) {
     if (fraction <= LAG_FRACTION_MAX) continue

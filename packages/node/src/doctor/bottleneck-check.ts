@@ -1,11 +1,11 @@
 import { type Finding, finding, listIds } from '@cordillera/base'
-import type { Facts } from './facts.js'
+import type { DoctorInput } from './doctor-input.js'
 
 /**
  * Only a note: clients that send as fast as they can always fill something, in a healthy cluster
  * too.
  */
-export function* checkBottleneck({ placement }: Facts): Iterable<Finding> {
+export function* checkBottleneck({ placement }: DoctorInput): Iterable<Finding> {
   if (!placement?.bottleneck) return
   const { nodeId, otherNodes, utilization, detail, advice } = placement.bottleneck
   const others = otherNodes.length === 0 ? '' : ` It has lately been a limit on ${listIds('node', otherNodes)} too.`

@@ -4,7 +4,7 @@ import { lastBackupOf } from '../status/cluster-view.js'
 import { checkBackup, checkFollows } from './backup-check.js'
 import { checkBottleneck } from './bottleneck-check.js'
 import { checkDiskSpace, checkDiskSpeed, checkLaggingDisks, checkLastExits } from './disk-checks.js'
-import type { Facts } from './facts.js'
+import type { DoctorInput } from './doctor-input.js'
 import { checkMajorities } from './majority-check.js'
 import { checkMemory } from './memory-checks.js'
 import { mergeSiblings } from './merge-siblings.js'
@@ -30,7 +30,7 @@ import { checkUpgrade } from './upgrade-check.js'
 import { checkZones } from './zone-check.js'
 
 /** A new finding needs a check here, a code in `FINDING_CODES`, and a section in the runbook. */
-export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
+export const CHECKS: readonly ((input: DoctorInput) => Iterable<Finding>)[] = [
   checkFailures,
   checkMajorities,
   checkStability,
@@ -64,29 +64,29 @@ export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
 /** Enough to show a pattern. One restart can change the leaders of thousands of ranges. */
 const LEADER_CHANGES_MAX = 10
 
-export function diagnose(facts: Facts): Diagnosis {
+export function diagnose(input: DoctorInput): Diagnosis {
   return {
-    checkedAt: facts.timeAgo(0),
-    checkedBy: { clusterId: facts.view.clusterId, nodeId: facts.self },
-    silent: facts.silent,
-    silentAddresses: facts.silent.map((nodeId) => httpAddressOf(facts, nodeId)),
-    findings: mergeSiblings(facts, worstFirst(CHECKS.flatMap((check) => [...check(facts)]))),
-    leaderChanges: leaderChanges(facts),
-    ...lastBackupOf(facts.view),
+    checkedAt: input.timeAgo(0),
+    checkedBy: { clusterId: input.view.clusterId, nodeId: input.self },
+    silent: input.silent,
+    silentAddresses: input.silent.map((nodeId) => httpAddressOf(input, nodeId)),
+    findings: mergeSiblings(input, worstFirst(CHECKS.flatMap((check) => [...check(input)]))),
+    leaderChanges: leaderChanges(input),
+    ...lastBackupOf(input.view),
   }
 }
 
-function leaderChanges(facts: Facts): LeaderChange[] {
-  return facts.reports
-    .flatMap(({ nodeId, vitals }) => vitals.leadershipsWon.map((won) => ({ leader: nodeId, ...won })))
+function leaderChanges(input: DoctorInput): LeaderChange[] {
+  return input.reports
+    .flatMap(({ nodeId, healthStats }) => healthStats.leadershipsWon.map((won) => ({ leader: nodeId, ...won })))
     .filter(({ agoMs }) => agoMs < ELECTIONS_WINDOW_MS)
     .sort((a, b) => a.agoMs - b.agoMs)
     .slice(0, LEADER_CHANGES_MAX)
-    .map(({ agoMs, ...change }) => ({ at: facts.timeAgo(agoMs), ...change }))
+    .map(({ agoMs, ...change }) => ({ at: input.timeAgo(agoMs), ...change }))
 }
 
 /** A node that listens on all interfaces is reached at the host that it advertises to peers. */
-function httpAddressOf({ view }: Facts, nodeId: NodeId): string {
+function httpAddressOf({ view }: DoctorInput, nodeId: NodeId): string {
   const { httpAddress, peerAddress } = view.registered.find((node) => node.nodeId === nodeId)!
   return httpAddress.replace(/^(?:0\.0\.0\.0|\[::\])(?=:)/, () => peerAddress.replace(/:\d+$/, ''))
 }

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { checkDiskSpeed, checkLaggingDisks } from './disk-checks.js'
-import type { Facts } from './facts.js'
+import type { DoctorInput } from './doctor-input.js'
 
 test('the advice for a stalled process names its machine, because only that can be drained', () => {
-  const report = { nodeId: 4, store: { condition: 'stalled' }, vitals: { disk: { syncMs: 5_000 } } }
-  const facts = { reports: [report], machineOf: () => 1, timeAgo: () => '' } as unknown as Facts
-  expect([...checkDiskSpeed(facts)]).toMatchObject([{ nodes: [4], next: expect.stringContaining('node drain 1,') }])
+  const report = { nodeId: 4, store: { condition: 'stalled' }, healthStats: { disk: { syncMs: 5_000 } } }
+  const input = { reports: [report], machineOf: () => 1, timeAgo: () => '' } as unknown as DoctorInput
+  expect([...checkDiskSpeed(input)]).toMatchObject([{ nodes: [4], next: expect.stringContaining('node drain 1,') }])
 })
 
 test.each([
@@ -17,13 +17,13 @@ test.each([
   ['the node is alone', [200], {}, []],
   ['the last sync was quick', [200, 2, 2], { disk: { syncMs: 2 } }, []],
   ['the process is busy', [200, 2, 2], { busySeconds: 30 }, []],
-])('if %s, with syncs of %j ms and %j, the lagging nodes are %j', (_, medians, vitals, lagging) => {
+])('if %s, with syncs of %j ms and %j, the lagging nodes are %j', (_, medians, healthStats, lagging) => {
   const reports = medians.map((syncMs, at) => ({
     nodeId: at + 1,
     store: { condition: 'healthy' },
     fsyncP50Ms: syncMs,
-    vitals: { busySeconds: 0, disk: { syncMs }, ...vitals },
+    healthStats: { busySeconds: 0, disk: { syncMs }, ...healthStats },
   }))
-  const facts = { reports, machineOf: (nodeId: number) => nodeId } as unknown as Facts
-  expect([...checkLaggingDisks(facts)].flatMap(({ nodes }) => nodes)).toEqual(lagging)
+  const input = { reports, machineOf: (nodeId: number) => nodeId } as unknown as DoctorInput
+  expect([...checkLaggingDisks(input)].flatMap(({ nodes }) => nodes)).toEqual(lagging)
 })

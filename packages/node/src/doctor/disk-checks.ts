@@ -9,9 +9,9 @@ import {
 } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isMajority } from '@cordillera/replicas'
-import { SAMPLES } from '../vitals/link-monitor.js'
-import type { VitalsReport } from '../vitals/vitals-report.js'
-import type { Facts } from './facts.js'
+import type { HealthStatsReport } from '../health-stats/health-stats-report.js'
+import { SAMPLES } from '../health-stats/link-monitor.js'
+import type { DoctorInput } from './doctor-input.js'
 
 /** Leaves time to add space. The alert `CordilleraDiskFilling` looks equally far ahead. */
 const FILLING_MS = 4 * 3_600_000
@@ -25,17 +25,17 @@ const FAILURE_SHOWN_MS = 24 * 3_600_000
  */
 const LAGGING_SYNC = { factor: 10, msMin: 50 }
 
-export function* checkDiskSpace(facts: Facts): Iterable<Finding> {
-  for (const { nodeId, store, vitals } of facts.reports) {
-    const { freeBytes, neededBytes, fillBytesPerSec } = vitals.disk
+export function* checkDiskSpace(input: DoctorInput): Iterable<Finding> {
+  for (const { nodeId, store, healthStats } of input.reports) {
+    const { freeBytes, neededBytes, fillBytesPerSec } = healthStats.disk
     if (freeBytes === null) continue
     const nodes = [nodeId]
     // A full disk refuses deletes too.
     const otherwise = store.space === 'out' ? '' : '; or delete keys, or add a node'
-    const next = `free space on the disk of ${facts.nameOf(nodeId)} or enlarge it${otherwise}`
+    const next = `free space on the disk of ${input.nameOf(nodeId)} or enlarge it${otherwise}`
     const leftMs = (Math.max(0, freeBytes - neededBytes) / fillBytesPerSec) * 1_000
     if (store.space !== 'ample') {
-      const ranges = rangesWithoutRoom(facts, nodeId)
+      const ranges = rangesWithoutRoom(input, nodeId)
       const effect = ranges.length > 0 ? 'Puts fail with DISK_FULL.' : 'The other nodes still accept puts.'
       yield finding({
         code: 'DISK_FULL',
@@ -45,7 +45,7 @@ export function* checkDiskSpace(facts: Facts): Iterable<Finding> {
         next,
         nodes,
         ranges,
-        since: unhealthySince(facts, vitals),
+        since: unhealthySince(input, healthStats),
       })
     } else if (leftMs < FILLING_MS) {
       const title = `The disk of node ${nodeId} will be full in ${estimatedDuration(leftMs)}`
@@ -56,20 +56,20 @@ export function* checkDiskSpace(facts: Facts): Iterable<Finding> {
 }
 
 /** The node's ranges that refuse puts. The system range never does. */
-function rangesWithoutRoom(facts: Facts, nodeId: NodeId): number[] {
-  const { descriptors, reports } = facts.view
-  const hasRoom = (id: NodeId): boolean => !facts.isDown(id) && (reports.get(id)?.store.space ?? 'ample') === 'ample'
+function rangesWithoutRoom(input: DoctorInput, nodeId: NodeId): number[] {
+  const { descriptors, reports } = input.view
+  const hasRoom = (id: NodeId): boolean => !input.isDown(id) && (reports.get(id)?.store.space ?? 'ample') === 'ample'
   return descriptors
     .filter(({ rangeId, replicas }) => rangeId !== SYSTEM_RANGE_ID && replicas.some((place) => place.nodeId === nodeId))
     .filter((descriptor) => !isMajority(descriptor, (place) => hasRoom(place.nodeId)))
     .map(({ rangeId }) => rangeId)
 }
 
-export function* checkDiskSpeed(facts: Facts): Iterable<Finding> {
-  for (const { nodeId, store, vitals, fsyncP99Ms } of facts.reports) {
+export function* checkDiskSpeed(input: DoctorInput): Iterable<Finding> {
+  for (const { nodeId, store, healthStats, fsyncP99Ms } of input.reports) {
     if (store.condition === 'healthy') continue
     const isSlow = store.condition === 'slow'
-    const { syncMs } = vitals.disk
+    const { syncMs } = healthStats.disk
     yield finding({
       code: isSlow ? 'DISK_SLOW' : 'DISK_STALLED',
       severity: isSlow ? 'warning' : 'critical',
@@ -77,22 +77,22 @@ export function* checkDiskSpeed(facts: Facts): Iterable<Finding> {
       cause: isSlow
         ? `Its log syncs (up to ${roughDuration(Math.max(syncMs, fsyncP99Ms))}) or its flushes to LevelDB took too long, so its leaders step down where others can take over.`
         : `A sync of its log has not returned for ${roughDuration(syncMs)}. Its leaders step down, and it stops if this lasts.`,
-      next: slowDiskAdvice(facts, nodeId),
+      next: slowDiskAdvice(input, nodeId),
       nodes: [nodeId],
-      since: unhealthySince(facts, vitals),
+      since: unhealthySince(input, healthStats),
     })
   }
 }
 
 /** Finds a disk that is too quick to cost its node the leaderships, and yet delays their writes. */
-export function* checkLaggingDisks(facts: Facts): Iterable<Finding> {
-  for (const { nodeId, store, vitals, fsyncP50Ms } of facts.reports) {
+export function* checkLaggingDisks(input: DoctorInput): Iterable<Finding> {
+  for (const { nodeId, store, healthStats, fsyncP50Ms } of input.reports) {
     // The median is slow to follow a repair, but the last sync shows it at once.
-    const syncMs = Math.min(fsyncP50Ms, vitals.disk.syncMs)
+    const syncMs = Math.min(fsyncP50Ms, healthStats.disk.syncMs)
     // A busy process is late to notice that a sync has ended.
-    if (store.condition !== 'healthy' || syncMs < LAGGING_SYNC.msMin || vitals.busySeconds > SAMPLES / 2) continue
-    const others = facts.reports
-      .filter((other) => facts.machineOf(other.nodeId) !== facts.machineOf(nodeId) && other.fsyncP50Ms > 0)
+    if (store.condition !== 'healthy' || syncMs < LAGGING_SYNC.msMin || healthStats.busySeconds > SAMPLES / 2) continue
+    const others = input.reports
+      .filter((other) => input.machineOf(other.nodeId) !== input.machineOf(nodeId) && other.fsyncP50Ms > 0)
       .map((other) => other.fsyncP50Ms)
       .sort((a, b) => a - b)
     const usualMs = others[Math.floor((others.length - 1) / 2)]
@@ -102,23 +102,23 @@ export function* checkLaggingDisks(facts: Facts): Iterable<Finding> {
       severity: 'warning',
       title: `The disk of node ${nodeId} is much slower than the others`,
       cause: `Syncs of its log typically take ${roughDuration(fsyncP50Ms)}, against ${roughDuration(Math.max(1, usualMs))} on other machines. Its leaders do not step down for this, and their writes wait for the disk.`,
-      next: slowDiskAdvice(facts, nodeId),
+      next: slowDiskAdvice(input, nodeId),
       nodes: [nodeId],
     })
   }
 }
 
-function slowDiskAdvice(facts: Facts, nodeId: NodeId): string {
-  return `cordillera node drain ${facts.machineOf(nodeId)}, then check the disk: iostat -x 1`
+function slowDiskAdvice(input: DoctorInput, nodeId: NodeId): string {
+  return `cordillera node drain ${input.machineOf(nodeId)}, then check the disk: iostat -x 1`
 }
 
-function unhealthySince(facts: Facts, { disk }: VitalsReport): string {
-  return facts.timeAgo(disk.unhealthyForMs ?? 0)
+function unhealthySince(input: DoctorInput, { disk }: HealthStatsReport): string {
+  return input.timeAgo(disk.unhealthyForMs ?? 0)
 }
 
-export function* checkLastExits(facts: Facts): Iterable<Finding> {
-  for (const { nodeId, vitals } of facts.reports) {
-    const { lastFailure, uptimeMs } = vitals
+export function* checkLastExits(input: DoctorInput): Iterable<Finding> {
+  for (const { nodeId, healthStats } of input.reports) {
+    const { lastFailure, uptimeMs } = healthStats
     if (lastFailure === null || uptimeMs >= FAILURE_SHOWN_MS) continue
     yield finding({
       code: 'STORE_STOPPED',
@@ -127,7 +127,7 @@ export function* checkLastExits(facts: Facts): Iterable<Finding> {
       cause: `${lastFailure.code}: ${lastFailure.detail}`,
       next:
         tryAdviceAfterBug(lastFailure.code) ??
-        `check the disk and the log of ${facts.nameOf(nodeId)}; if it stops again, replace the node`,
+        `check the disk and the log of ${input.nameOf(nodeId)}; if it stops again, replace the node`,
       nodes: [nodeId],
       since: lastFailure.at,
     })

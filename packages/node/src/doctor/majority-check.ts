@@ -1,7 +1,7 @@
 import { type Finding, finding, listIds, type NodeId, roughDuration } from '@cordillera/base'
 import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isMajority } from '@cordillera/replicas'
-import type { Facts } from './facts.js'
+import type { DoctorInput } from './doctor-input.js'
 
 /** Several election timeouts. A range that has just started or split needs far less. */
 const LEADERLESS_MS = 5_000
@@ -12,48 +12,48 @@ const FINDINGS_MAX = 10
 type Faults = Record<'down' | 'damaged' | 'stalled', NodeId[]>
 
 /** Ranges that are stopped by the same faults share a finding. The last one takes all the rest. */
-export function* checkMajorities(facts: Facts): Iterable<Finding> {
+export function* checkMajorities(input: DoctorInput): Iterable<Finding> {
   const stopped = new Map<string, Descriptor[]>()
   const leaderless: Descriptor[] = []
-  const isAnyLeaderless = facts.reports.some(({ ranges }) => ranges.leaderlessMs.some((ms) => ms >= LEADERLESS_MS))
-  for (const descriptor of facts.view.descriptors) {
-    if (hasMajority(facts, descriptor)) {
-      if (isAnyLeaderless && leaderlessMs(facts, descriptor) >= LEADERLESS_MS) leaderless.push(descriptor)
+  const isAnyLeaderless = input.reports.some(({ ranges }) => ranges.leaderlessMs.some((ms) => ms >= LEADERLESS_MS))
+  for (const descriptor of input.view.descriptors) {
+    if (hasMajority(input, descriptor)) {
+      if (isAnyLeaderless && leaderlessMs(input, descriptor) >= LEADERLESS_MS) leaderless.push(descriptor)
       continue
     }
     // `checkFailures` reports this range, because a recovery would not help it.
-    if (facts.failuresOf(descriptor).length > 0) continue
-    const faults = JSON.stringify([descriptor.rangeId === SYSTEM_RANGE_ID, faultsOf(facts, [descriptor])])
+    if (input.failuresOf(descriptor).length > 0) continue
+    const faults = JSON.stringify([descriptor.rangeId === SYSTEM_RANGE_ID, faultsOf(input, [descriptor])])
     const key = stopped.has(faults) || stopped.size < FINDINGS_MAX - 1 ? faults : 'rest'
     if (!stopped.has(key)) stopped.set(key, [])
     stopped.get(key)!.push(descriptor)
   }
-  for (const descriptors of stopped.values()) yield noMajority(facts, descriptors)
-  if (leaderless.length > 0) yield noLeader(facts, leaderless)
+  for (const descriptors of stopped.values()) yield noMajority(input, descriptors)
+  if (leaderless.length > 0) yield noLeader(input, leaderless)
 }
 
-export function hasMajority(facts: Facts, descriptor: Descriptor): boolean {
-  const isSound = (place: ReplicaPlace): boolean => faultOf(facts, place) === undefined
+export function hasMajority(input: DoctorInput, descriptor: Descriptor): boolean {
+  const isSound = (place: ReplicaPlace): boolean => faultOf(input, place) === undefined
   return descriptor.replicas.every(isSound) || isMajority(descriptor, isSound)
 }
 
-function faultOf(facts: Facts, { nodeId, replicaId }: ReplicaPlace): keyof Faults | undefined {
-  if (facts.isDown(nodeId)) return 'down'
-  if (facts.quarantined.has(replicaId)) return 'damaged'
-  return facts.view.reports.get(nodeId)?.store.condition === 'stalled' ? 'stalled' : undefined
+function faultOf(input: DoctorInput, { nodeId, replicaId }: ReplicaPlace): keyof Faults | undefined {
+  if (input.isDown(nodeId)) return 'down'
+  if (input.quarantined.has(replicaId)) return 'damaged'
+  return input.view.reports.get(nodeId)?.store.condition === 'stalled' ? 'stalled' : undefined
 }
 
-function faultsOf(facts: Facts, descriptors: readonly Descriptor[]): Faults {
+function faultsOf(input: DoctorInput, descriptors: readonly Descriptor[]): Faults {
   const faults: Faults = { down: [], damaged: [], stalled: [] }
   for (const place of descriptors.flatMap(({ replicas }) => replicas).sort((a, b) => a.nodeId - b.nodeId)) {
-    const fault = place.type === 'learner' ? undefined : faultOf(facts, place)
+    const fault = place.type === 'learner' ? undefined : faultOf(input, place)
     if (fault !== undefined && !faults[fault].includes(place.nodeId)) faults[fault].push(place.nodeId)
   }
   return faults
 }
 
-function noMajority(facts: Facts, descriptors: readonly Descriptor[]): Finding {
-  const { down, damaged, stalled } = faultsOf(facts, descriptors)
+function noMajority(input: DoctorInput, descriptors: readonly Descriptor[]): Finding {
+  const { down, damaged, stalled } = faultsOf(input, descriptors)
   const ranges = descriptors.map(({ rangeId }) => rangeId)
   const isSystem = ranges[0] === SYSTEM_RANGE_ID
   const about = (nodes: NodeId[], text: string) => (nodes.length === 0 ? [] : [`${text} ${listIds('node', nodes)}`])
@@ -63,13 +63,13 @@ function noMajority(facts: Facts, descriptors: readonly Descriptor[]): Finding {
     ...about(stalled, 'the disk has stalled on'),
   ]
   const steps = [
-    ...down.map((nodeId) => `start ${facts.nameOf(nodeId)}`),
+    ...down.map((nodeId) => `start ${input.nameOf(nodeId)}`),
     ...about(stalled, 'check the disk of'),
     ...about(damaged, 'check the disk and then restart'),
   ]
   const lastResort = '. Only if their data is lost for good: cordillera range recover --all --unsafe'
-  const search = isSystem ? facts.view.reports.get(facts.self)?.vitals.failedSearch : undefined
-  const moved = search ? `. Since node ${facts.self} started, ${search}` : ''
+  const search = isSystem ? input.view.reports.get(input.self)?.healthStats.failedSearch : undefined
+  const moved = search ? `. Since node ${input.self} started, ${search}` : ''
   return finding({
     code: isSystem ? 'SYSTEM_RANGE_DOWN' : 'RANGE_NO_MAJORITY',
     severity: 'critical',
@@ -81,19 +81,19 @@ function noMajority(facts: Facts, descriptors: readonly Descriptor[]): Finding {
     nodes: [...new Set([...down, ...damaged, ...stalled])],
     ranges,
     since:
-      damaged.length + stalled.length > 0 ? null : facts.timeAgo(Math.min(...down.map((id) => facts.downForMs(id)))),
+      damaged.length + stalled.length > 0 ? null : input.timeAgo(Math.min(...down.map((id) => input.downForMs(id)))),
   })
 }
 
 /** 0 if any replica knows a leader. */
-function leaderlessMs({ view }: Facts, { rangeId, replicas }: Descriptor): number {
+function leaderlessMs({ view }: DoctorInput, { rangeId, replicas }: Descriptor): number {
   const times = replicas.flatMap(({ nodeId }) => view.reportOf(nodeId, rangeId)?.leaderlessMs ?? [])
   return times.length === 0 ? 0 : Math.min(...times)
 }
 
-function noLeader(facts: Facts, descriptors: readonly Descriptor[]): Finding {
+function noLeader(input: DoctorInput, descriptors: readonly Descriptor[]): Finding {
   const ranges = descriptors.map(({ rangeId }) => rangeId)
-  const forMs = descriptors.reduce((most, descriptor) => Math.max(most, leaderlessMs(facts, descriptor)), 0)
+  const forMs = descriptors.reduce((most, descriptor) => Math.max(most, leaderlessMs(input, descriptor)), 0)
   return finding({
     code: 'RANGE_NO_LEADER',
     severity: 'critical',
@@ -102,6 +102,6 @@ function noLeader(facts: Facts, descriptors: readonly Descriptor[]): Finding {
     next: `repair slow disks, overload and links first; then look at cordillera range show ${ranges[0]}`,
     nodes: [...new Set(descriptors.flatMap(({ replicas }) => replicas.map(({ nodeId }) => nodeId)))],
     ranges,
-    since: facts.timeAgo(forMs),
+    since: input.timeAgo(forMs),
   })
 }

@@ -1,14 +1,18 @@
 import { expect, test } from 'vitest'
-import type { MemoryReport } from '../vitals/vitals-report.js'
-import type { Facts } from './facts.js'
+import type { MemoryReport } from '../health-stats/health-stats-report.js'
+import type { DoctorInput } from './doctor-input.js'
 import { checkMemory } from './memory-checks.js'
 
 const HEALTHY = { usedBytes: 89, limitBytes: 100, heapUsedBytes: 39, heapLimitBytes: 50 }
 
 function findingsOf(changes: Partial<MemoryReport>): string[] {
   const memory = { ...HEALTHY, kills: { agoMs: [], cause: '' }, ...changes }
-  const facts = { reports: [{ nodeId: 2, vitals: { memory } }], nameOf: () => '', wallMs: 1e12 } as unknown as Facts
-  return Array.from(checkMemory(facts), ({ severity, title }) => `${severity}: ${title}`)
+  const input = {
+    reports: [{ nodeId: 2, healthStats: { memory } }],
+    nameOf: () => '',
+    wallMs: 1e12,
+  } as unknown as DoctorInput
+  return Array.from(checkMemory(input), ({ severity, title }) => `${severity}: ${title}`)
 }
 
 test('a node near either memory limit gets a warning', () => {

@@ -1,6 +1,6 @@
 import { type Finding, finding, isoTime, mebibytes } from '@cordillera/base'
-import { KILL_ALERT_MS, type MemoryKills, type MemoryUse } from '../vitals/vitals-report.js'
-import type { Facts } from './facts.js'
+import { KILL_ALERT_MS, type MemoryKills, type MemoryUse } from '../health-stats/health-stats-report.js'
+import type { DoctorInput } from './doctor-input.js'
 
 /** `deploy/alerts.yaml` has the same thresholds. */
 const MEMORY_FRACTION_MAX = 0.9
@@ -9,20 +9,20 @@ const HEAP_FRACTION_MAX = 0.8
 
 const REMEDY = 'raise its memory limit and any --max-old-space-size, or lower --memory-mib or --processes'
 
-export function* checkMemory(facts: Facts): Iterable<Finding> {
-  for (const { nodeId, vitals } of facts.reports) {
-    if (vitals.memory === null) continue
+export function* checkMemory(input: DoctorInput): Iterable<Finding> {
+  for (const { nodeId, healthStats } of input.reports) {
+    if (healthStats.memory === null) continue
     const nodes = [nodeId]
-    const killed = tryOutOfMemory(`Node ${nodeId}`, vitals.memory.kills, facts.wallMs)
+    const killed = tryOutOfMemory(`Node ${nodeId}`, healthStats.memory.kills, input.wallMs)
     if (killed !== undefined) yield { ...killed, nodes }
-    const shortage = describeShortage(vitals.memory)
+    const shortage = describeShortage(healthStats.memory)
     if (shortage === undefined) continue
     yield finding({
       code: 'MEMORY_LOW',
       severity: 'warning',
       title: `Node ${nodeId} is nearly out of memory`,
       cause: `The process ends if it reaches its limit, and ${shortage}.`,
-      next: `for ${facts.nameOf(nodeId)}, ${REMEDY}`,
+      next: `for ${input.nameOf(nodeId)}, ${REMEDY}`,
       nodes,
     })
   }

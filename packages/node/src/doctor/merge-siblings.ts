@@ -1,5 +1,5 @@
 import { type Finding, listIds } from '@cordillera/base'
-import type { Facts } from './facts.js'
+import type { DoctorInput } from './doctor-input.js'
 
 /** Faults of things that siblings share: their network, disk, memory, clock and certificate. */
 const SHARED: readonly Finding['code'][] = [
@@ -15,11 +15,11 @@ const SHARED: readonly Finding['code'][] = [
 ]
 
 /** Reports a fault of a machine once, instead of once for each process. Keeps the order. */
-export function mergeSiblings(facts: Facts, findings: readonly Finding[]): Finding[] {
+export function mergeSiblings(input: DoctorInput, findings: readonly Finding[]): Finding[] {
   const groups = new Map<unknown, Finding[]>()
   for (const one of findings) {
-    const isShared = one.code === 'NODE_DOWN' ? !facts.isMachineUp(one.nodes[0]!) : SHARED.includes(one.code)
-    const key = isShared ? `${one.code} ${one.nodes.map((nodeId) => facts.machineOf(nodeId)).sort()}` : one
+    const isShared = one.code === 'NODE_DOWN' ? !input.isMachineUp(one.nodes[0]!) : SHARED.includes(one.code)
+    const key = isShared ? `${one.code} ${one.nodes.map((nodeId) => input.machineOf(nodeId)).sort()}` : one
     groups.set(key, [...(groups.get(key) ?? []), one])
   }
   return Array.from(groups.values(), merge)

@@ -1,8 +1,8 @@
 import { type Finding, finding, listIds, type NodeId, roughDuration } from '@cordillera/base'
 import { STUCK_LINKS_MIN } from '@cordillera/rpc'
-import { BAD_SECONDS_MIN, BREAKS_MIN, SAMPLES } from '../vitals/link-monitor.js'
-import type { LinkReport } from '../vitals/vitals-report.js'
-import type { Facts } from './facts.js'
+import type { LinkReport } from '../health-stats/health-stats-report.js'
+import { BAD_SECONDS_MIN, BREAKS_MIN, SAMPLES } from '../health-stats/link-monitor.js'
+import type { DoctorInput } from './doctor-input.js'
 
 /** A few examples show where to look, and keep the finding to one sentence. */
 const HOSTS_NAMED_MAX = 3
@@ -45,20 +45,20 @@ const TEXTS: Record<Trouble, { verb: string; next: string; cause(link: BadLink):
 }
 
 /** Gives one finding for each kind of trouble. */
-export function* checkNetwork(facts: Facts): Iterable<Finding> {
-  const bad = badLinks(facts)
+export function* checkNetwork(input: DoctorInput): Iterable<Finding> {
+  const bad = badLinks(input)
   for (const [trouble, { verb, cause, next }] of Object.entries(TEXTS)) {
     const links = bad.filter((link) => link.trouble === trouble)
     if (links.length === 0) continue
     const ends = [...new Set(links.flatMap(({ from, nodeId }) => [from, nodeId]))].sort((a, b) => a - b)
     const isOn = (link: BadLink, end: NodeId): boolean =>
-      [link.from, link.nodeId].some((node) => facts.machineOf(node) === facts.machineOf(end))
+      [link.from, link.nodeId].some((node) => input.machineOf(node) === input.machineOf(end))
     const common = ends.filter((end) => links.every((link) => isOn(link, end)))
-    const isOneMachine = new Set(common.map((node) => facts.machineOf(node))).size === 1
+    const isOneMachine = new Set(common.map((node) => input.machineOf(node))).size === 1
     const nodes = isOneMachine ? common : ends
     // Placement knows better if requests fill a node's own link. It does not see copies, or a slow
     // path.
-    const bottleneck = facts.placement?.bottleneck
+    const bottleneck = input.placement?.bottleneck
     const isOfRequests = trouble === 'full' && bottleneck?.resource === 'link' && bottleneck.isFull
     yield finding({
       code: trouble === 'full' ? 'LINK_FULL' : 'LINK_UNSTABLE',
@@ -72,31 +72,33 @@ export function* checkNetwork(facts: Facts): Iterable<Finding> {
 }
 
 /** True if the network explains why the node's report is missing. */
-export function hasBadLink(facts: Facts, nodeId: NodeId): boolean {
-  return badLinks(facts).some((link) => link.nodeId === nodeId)
+export function hasBadLink(input: DoctorInput, nodeId: NodeId): boolean {
+  return badLinks(input).some((link) => link.nodeId === nodeId)
 }
 
-export function* checkLookUps(facts: Facts): Iterable<Finding> {
-  const affected = facts.reports.filter(({ vitals }) => (vitals.slowLookUp?.agoMs ?? Infinity) < LOOK_UP_SHOWN_MS)
+export function* checkLookUps(input: DoctorInput): Iterable<Finding> {
+  const affected = input.reports.filter(
+    ({ healthStats }) => (healthStats.slowLookUp?.agoMs ?? Infinity) < LOOK_UP_SHOWN_MS,
+  )
   if (affected.length === 0) return
   const nodes = affected.map(({ nodeId }) => nodeId)
-  const { host, tookMs, error } = affected[0]!.vitals.slowLookUp!
+  const { host, tookMs, error } = affected[0]!.healthStats.slowLookUp!
   const outcome = error === null ? `took ${roughDuration(tookMs)}` : `failed with ${error}`
   yield finding({
     code: 'DNS_SLOW',
     severity: 'warning',
     title: `Name look-ups ${error === null ? 'are slow' : 'fail'} on ${listIds('node', nodes)}`,
     cause: `Looking up ${host} ${outcome}. A node that starts or changes its address is found late.`,
-    next: `on ${facts.nameOf(nodes[0]!)}, test each name server in /etc/resolv.conf: dig @SERVER ${host}`,
+    next: `on ${input.nameOf(nodes[0]!)}, test each name server in /etc/resolv.conf: dig @SERVER ${host}`,
     nodes,
   })
 }
 
 /** Lists each pair of nodes once, with the most specific trouble that either end has seen. */
-function badLinks(facts: Facts): BadLink[] {
-  const all = facts.reports.flatMap(({ nodeId: from, vitals }) =>
-    vitals.links.flatMap((link) => {
-      const trouble = troubleOf(facts, from, link)
+function badLinks(input: DoctorInput): BadLink[] {
+  const all = input.reports.flatMap(({ nodeId: from, healthStats }) =>
+    healthStats.links.flatMap((link) => {
+      const trouble = troubleOf(input, from, link)
       return trouble === undefined ? [] : { ...link, from, trouble }
     }),
   )
@@ -106,14 +108,14 @@ function badLinks(facts: Facts): BadLink[] {
   return [...new Map(all.sort((a, b) => rank(b) - rank(a)).map((link) => [pairOf(link), link])).values()]
 }
 
-function troubleOf(facts: Facts, from: NodeId, link: LinkReport): Trouble | undefined {
+function troubleOf(input: DoctorInput, from: NodeId, link: LinkReport): Trouble | undefined {
   if (link.isPeerOverloaded) return undefined
   if (link.stuck >= STUCK_LINKS_MIN) return 'black-hole'
-  const peer = facts.view.reports.get(link.nodeId)?.vitals
+  const peer = input.view.reports.get(link.nodeId)?.healthStats
   // The other end does not count the breaks that its own stalls have caused.
   const breaksThere = peer && (peer.links.find(({ nodeId }) => nodeId === from)?.breaks ?? 0)
   if (Math.min(link.breaks, breaksThere ?? link.breaks) >= BREAKS_MIN) return 'breaks'
-  const busySeconds = facts.view.reports.get(from)!.vitals.busySeconds + (peer?.busySeconds ?? 0)
+  const busySeconds = input.view.reports.get(from)!.healthStats.busySeconds + (peer?.busySeconds ?? 0)
   if (link.fullSeconds - busySeconds >= BAD_SECONDS_MIN) return 'full'
   // The reporting node has already left out the seconds in which its own link had a queue.
   const excusedSeconds = busySeconds + (peer?.queuedSeconds ?? 0)
@@ -121,9 +123,9 @@ function troubleOf(facts: Facts, from: NodeId, link: LinkReport): Trouble | unde
 }
 
 /** One finding for all nodes, because a client behind a load balancer misses most of them. */
-export function* checkRelayedClients(facts: Facts): Iterable<Finding> {
-  const relayed = facts.reports.flatMap(({ nodeId, vitals }) =>
-    vitals.relayedClients.map((client) => ({ nodeId, ...client })),
+export function* checkRelayedClients(input: DoctorInput): Iterable<Finding> {
+  const relayed = input.reports.flatMap(({ nodeId, healthStats }) =>
+    healthStats.relayedClients.map((client) => ({ nodeId, ...client })),
   )
   if (relayed.length === 0) return
   const nodes = [...new Set(relayed.map(({ nodeId }) => nodeId))]
@@ -134,8 +136,8 @@ export function* checkRelayedClients(facts: Facts): Iterable<Finding> {
     severity: 'info',
     title: `Clients cannot reach ${listIds('node', nodes)} directly`,
     cause: `Other nodes relay the connections of connect() from ${named}. Calls work, but take an extra hop.`,
-    next: `nothing, if they use a forwarded port or a load balancer. Otherwise check the route, the firewall and DNS from ${relayed[0]!.address} to ${facts.nameOf(nodes[0]!)}`,
+    next: `nothing, if they use a forwarded port or a load balancer. Otherwise check the route, the firewall and DNS from ${relayed[0]!.address} to ${input.nameOf(nodes[0]!)}`,
     nodes,
-    since: facts.timeAgo(Math.max(...relayed.map(({ forMs }) => forMs))),
+    since: input.timeAgo(Math.max(...relayed.map(({ forMs }) => forMs))),
   })
 }

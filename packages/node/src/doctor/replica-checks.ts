@@ -1,22 +1,22 @@
 import { BUG_ADVICE, type Finding, finding, listIds, type NodeId, type RangeId } from '@cordillera/base'
 import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { DAMAGE_ALERT_MS } from '../vitals/vitals-report.js'
-import type { Facts } from './facts.js'
+import { DAMAGE_ALERT_MS } from '../health-stats/health-stats-report.js'
+import type { DoctorInput } from './doctor-input.js'
 import { hasMajority } from './majority-check.js'
 
 /** Leaves out ranges without a majority, and damaged replicas. They have their own findings. */
-export function* checkReplication(facts: Facts): Iterable<Finding> {
-  const { placement, view } = facts
+export function* checkReplication(input: DoctorInput): Iterable<Finding> {
+  const { placement, view } = input
   const ranges: RangeId[] = []
   const down = new Set<NodeId>()
-  const isLiveVoter = ({ type, nodeId }: ReplicaPlace): boolean => type === 'voter' && !facts.isDown(nodeId)
+  const isLiveVoter = ({ type, nodeId }: ReplicaPlace): boolean => type === 'voter' && !input.isDown(nodeId)
   for (const descriptor of view.descriptors) {
     // Every overview runs this check, so a complete range must allocate nothing.
     if (descriptor.replicas.length >= (placement?.replicas ?? 0) && descriptor.replicas.every(isLiveVoter)) continue
     const voters = descriptor.replicas.filter(({ type }) => type === 'voter' || type === 'incoming')
-    const missing = voters.filter(({ nodeId }) => facts.isDown(nodeId))
+    const missing = voters.filter(({ nodeId }) => input.isDown(nodeId))
     const isShort = missing.length > 0 || voters.length < (placement?.replicas ?? 0)
-    if (!isShort || !hasMajority(facts, descriptor)) continue
+    if (!isShort || !hasMajority(input, descriptor)) continue
     ranges.push(descriptor.rangeId)
     for (const { nodeId } of missing) down.add(nodeId)
   }
@@ -36,7 +36,7 @@ export function* checkReplication(facts: Facts): Iterable<Finding> {
     next: shortage?.code === 'no-target' ? `start a new node with --join; ${explain}` : explain,
     nodes,
     ranges,
-    since: nodes.length === 0 ? null : facts.timeAgo(Math.max(...nodes.map((nodeId) => facts.downForMs(nodeId)))),
+    since: nodes.length === 0 ? null : input.timeAgo(Math.max(...nodes.map((nodeId) => input.downForMs(nodeId)))),
   })
 }
 
@@ -44,14 +44,14 @@ export function* checkReplication(facts: Facts): Iterable<Finding> {
 const EXCEPTIONS_MAX = 3
 
 /** Reports replicas that threw: once for the ranges that have stopped, and once for the rest. */
-export function* checkFailures(facts: Facts): Iterable<Finding> {
-  if (facts.quarantined.size === 0) return
-  const affected = facts.view.descriptors.filter((descriptor) => facts.failuresOf(descriptor).length > 0)
+export function* checkFailures(input: DoctorInput): Iterable<Finding> {
+  if (input.quarantined.size === 0) return
+  const affected = input.view.descriptors.filter((descriptor) => input.failuresOf(descriptor).length > 0)
   for (const isServing of [false, true]) {
-    const descriptors = affected.filter((descriptor) => hasMajority(facts, descriptor) === isServing)
+    const descriptors = affected.filter((descriptor) => hasMajority(input, descriptor) === isServing)
     if (descriptors.length === 0) continue
     const ranges = descriptors.map(({ rangeId }) => rangeId)
-    const failures = descriptors.flatMap((descriptor) => facts.failuresOf(descriptor))
+    const failures = descriptors.flatMap((descriptor) => input.failuresOf(descriptor))
     const nodes = [...new Set(failures.map(({ nodeId }) => nodeId))].sort((a, b) => a - b)
     const exceptions = [...new Set(failures.map(({ exception }) => `"${exception}"`))].slice(0, EXCEPTIONS_MAX)
     const effect = ranges.includes(SYSTEM_RANGE_ID) ? ', so nothing can be written' : ''
@@ -79,7 +79,7 @@ const QUARANTINE_REASONS: Readonly<Record<string, string>> = {
   failed: 'A read from the disk failed; see `replica-failed` in the log.',
 }
 
-export function* checkQuarantines({ reports, view }: Facts): Iterable<Finding> {
+export function* checkQuarantines({ reports, view }: DoctorInput): Iterable<Finding> {
   if (reports.every(({ quarantined }) => quarantined.length === 0)) return
   const listed = new Set(view.descriptors.flatMap(({ replicas }) => replicas.map(({ replicaId }) => replicaId)))
   for (const { nodeId, quarantined } of reports) {
@@ -99,9 +99,9 @@ export function* checkQuarantines({ reports, view }: Facts): Iterable<Finding> {
 }
 
 /** One incident is a note. A repeated one is a warning for a day. */
-export function* checkDamageHistory(facts: Facts): Iterable<Finding> {
-  for (const { nodeId, vitals, quarantined } of facts.reports) {
-    const { damage } = vitals
+export function* checkDamageHistory(input: DoctorInput): Iterable<Finding> {
+  for (const { nodeId, healthStats, quarantined } of input.reports) {
+    const { damage } = healthStats
     const last = damage.at(-1)
     // `checkQuarantines` reports a first incident until it is repaired.
     if (last === undefined || (damage.length === 1 && quarantined.some(({ exception }) => exception === undefined)))
@@ -111,15 +111,15 @@ export function* checkDamageHistory(facts: Facts): Iterable<Finding> {
       code: 'DAMAGE_FOUND',
       severity: isRepeated && last.agoMs < DAMAGE_ALERT_MS ? 'warning' : 'info',
       title: `Node ${nodeId} found damaged data ${isRepeated ? `${damage.length} times` : 'once'} in the last seven days`,
-      cause: `It last logged ${last.event} at ${facts.timeAgo(last.agoMs)}. Its disk or memory may be failing.`,
+      cause: `It last logged ${last.event} at ${input.timeAgo(last.agoMs)}. Its disk or memory may be failing.`,
       next: `run cordillera scrub, and ${isRepeated ? 'replace' : 'check (dmesg, smartctl)'} the disk of node ${nodeId}`,
       nodes: [nodeId],
-      since: facts.timeAgo(damage[0]!.agoMs),
+      since: input.timeAgo(damage[0]!.agoMs),
     })
   }
 }
 
-export function* checkPlacement({ placement }: Facts): Iterable<Finding> {
+export function* checkPlacement({ placement }: DoctorInput): Iterable<Finding> {
   if (placement?.unmatched !== undefined) {
     yield finding({
       code: 'LEADERS_IN_UNMATCHED',

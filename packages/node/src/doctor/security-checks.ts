@@ -1,9 +1,9 @@
 import { EXPIRY_WARNING_MS, type Finding, finding, isoTime, listIds } from '@cordillera/base'
-import type { Facts } from './facts.js'
+import type { DoctorInput } from './doctor-input.js'
 
-export function* checkCertificates({ reports, wallMs }: Facts): Iterable<Finding> {
-  for (const { nodeId, vitals } of reports) {
-    const { certificate } = vitals.security
+export function* checkCertificates({ reports, wallMs }: DoctorInput): Iterable<Finding> {
+  for (const { nodeId, healthStats } of reports) {
+    const { certificate } = healthStats.security
     if (certificate === null) continue
     const leftMs = certificate.expiresAtMs - wallMs
     if (leftMs <= EXPIRY_WARNING_MS) {
@@ -30,8 +30,8 @@ export function* checkCertificates({ reports, wallMs }: Facts): Iterable<Finding
 }
 
 /** An administrator chose this, so the cluster still counts as healthy. */
-export function* checkInsecure({ reports }: Facts): Iterable<Finding> {
-  const nodes = reports.filter(({ vitals }) => vitals.security.isInsecure).map(({ nodeId }) => nodeId)
+export function* checkInsecure({ reports }: DoctorInput): Iterable<Finding> {
+  const nodes = reports.filter(({ healthStats }) => healthStats.security.isInsecure).map(({ nodeId }) => nodeId)
   if (nodes.length === 0) return
   yield finding({
     code: 'INSECURE',

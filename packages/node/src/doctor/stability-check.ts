@@ -1,6 +1,6 @@
 import { type Finding, finding, listIds, type NodeId, roughDuration } from '@cordillera/base'
-import type { NodeReport } from '../status/admin.js'
-import type { Facts } from './facts.js'
+import type { NodeReport } from '../status/node-report.js'
+import type { DoctorInput } from './doctor-input.js'
 
 interface Suspect {
   readonly nodes: readonly NodeId[]
@@ -9,17 +9,17 @@ interface Suspect {
 }
 
 /** Blames only trouble that was measured on the ranges' nodes since the first of the elections. */
-export function* checkStability(facts: Facts): Iterable<Finding> {
-  const unstable = facts.reports.flatMap(({ vitals }) => vitals.unstable)
+export function* checkStability(input: DoctorInput): Iterable<Finding> {
+  const unstable = input.reports.flatMap(({ healthStats }) => healthStats.unstable)
   const ids = new Set(unstable.map(({ rangeId }) => rangeId))
-  const descriptors = facts.view.descriptors.filter(({ rangeId }) => ids.has(rangeId))
+  const descriptors = input.view.descriptors.filter(({ rangeId }) => ids.has(rangeId))
   if (descriptors.length === 0) return
   const ranges = descriptors.map(({ rangeId }) => rangeId)
   const elections = unstable.reduce((most, range) => Math.max(most, range.elections), 0)
   const windowMs = unstable.reduce((most, range) => Math.max(most, range.firstAgoMs), 0)
   const holders = new Set(descriptors.flatMap(({ replicas }) => replicas.map(({ nodeId }) => nodeId)))
-  const reports = facts.reports.filter(({ nodeId }) => holders.has(nodeId))
-  const suspects = reports.flatMap((report) => nodeSuspect(facts, report, reports, windowMs) ?? [])
+  const reports = input.reports.filter(({ nodeId }) => holders.has(nodeId))
+  const suspects = reports.flatMap((report) => nodeSuspect(input, report, reports, windowMs) ?? [])
   // A restart or a pause breaks links too, so the network is the last suspect.
   if (suspects.length === 0) suspects.push(linkSuspect(reports, windowMs))
   yield finding({
@@ -30,20 +30,20 @@ export function* checkStability(facts: Facts): Iterable<Finding> {
     next: suspects[0]!.next,
     nodes: suspects.flatMap(({ nodes }) => nodes),
     ranges,
-    since: facts.timeAgo(windowMs),
+    since: input.timeAgo(windowMs),
   })
 }
 
 function nodeSuspect(
-  facts: Facts,
+  input: DoctorInput,
   report: NodeReport,
   peers: readonly NodeReport[],
   windowMs: number,
 ): Suspect | undefined {
-  const { nodeId, vitals } = report
-  const { disk, pause, uptimeMs } = vitals
+  const { nodeId, healthStats } = report
+  const { disk, pause, uptimeMs } = healthStats
   const nodes = [nodeId]
-  const drain = `until then: cordillera node drain ${facts.machineOf(nodeId)}`
+  const drain = `until then: cordillera node drain ${input.machineOf(nodeId)}`
   if (disk.slowAgoMs !== null && disk.slowAgoMs < windowMs) {
     return { nodes, cause: `The disk of node ${nodeId} was slow.`, next: `check that disk; ${drain}` }
   }
@@ -58,9 +58,9 @@ function nodeSuspect(
 
 /** False for a node that is new or that stopped cleanly, if a peer was running to see that. */
 function mayHaveCrashed({ nodeId }: NodeReport, peers: readonly NodeReport[], windowMs: number): boolean {
-  const witnesses = peers.filter(({ vitals }) => vitals.uptimeMs >= windowMs)
-  return witnesses.every(({ vitals }) =>
-    vitals.suddenLosses.some((loss) => loss.nodeId === nodeId && loss.agoMs < windowMs),
+  const witnesses = peers.filter(({ healthStats }) => healthStats.uptimeMs >= windowMs)
+  return witnesses.every(({ healthStats }) =>
+    healthStats.suddenLosses.some((loss) => loss.nodeId === nodeId && loss.agoMs < windowMs),
   )
 }
 
@@ -68,8 +68,8 @@ function mayHaveCrashed({ nodeId }: NodeReport, peers: readonly NodeReport[], wi
 function linkSuspect(reports: readonly NodeReport[], windowMs: number): Suspect {
   const lost = new Map<NodeId, Set<NodeId>>()
   const add = (from: NodeId, to: NodeId) => lost.set(from, (lost.get(from) ?? new Set<NodeId>()).add(to))
-  for (const { nodeId, vitals } of reports) {
-    for (const loss of vitals.suddenLosses.filter(({ agoMs }) => agoMs < windowMs)) {
+  for (const { nodeId, healthStats } of reports) {
+    for (const loss of healthStats.suddenLosses.filter(({ agoMs }) => agoMs < windowMs)) {
       add(nodeId, loss.nodeId)
       add(loss.nodeId, nodeId)
     }

@@ -1,8 +1,8 @@
 import { type Finding, finding } from '@cordillera/base'
-import type { Facts } from './facts.js'
+import type { DoctorInput } from './doctor-input.js'
 
 /** An upgrade is routine and leaves the cluster healthy, unless replicas differed. */
-export function* checkUpgrade({ view, self }: Facts): Iterable<Finding> {
+export function* checkUpgrade({ view, self }: DoctorInput): Iterable<Finding> {
   const upgrade = view.reports.get(self)?.upgrade
   if (upgrade === undefined || (upgrade.next === null && !upgrade.held)) return
   const { next, release, divergedRange, waitingFor } = upgrade

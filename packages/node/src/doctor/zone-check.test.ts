@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { Facts } from './facts.js'
+import type { DoctorInput } from './doctor-input.js'
 import { checkZones } from './zone-check.js'
 
 /** Node ids start at 1, and so do range ids. */
@@ -12,7 +12,7 @@ function findingsOf(localities: string[], ranges: number[][], decommissioned: nu
     })),
     reports: new Map([[1, { membership: 'member', decommissioned }]]),
   }
-  return [...checkZones({ view } as unknown as Facts)]
+  return [...checkZones({ view } as unknown as DoctorInput)]
 }
 
 const inZones = (names: string): string[] => [...names].map((name) => `region=eu,zone=${name}`)

@@ -2,7 +2,7 @@ import { type Finding, finding, listIds, type RangeId } from '@cordillera/base'
 import { parseLocality, Zones } from '@cordillera/placement'
 import type { ReplicaPlace } from '@cordillera/ranges'
 import { nodesIn } from '../status/cluster-view.js'
-import type { Facts } from './facts.js'
+import type { DoctorInput } from './doctor-input.js'
 
 /** With fewer voters, a range does not even survive the loss of a node. */
 const VOTERS_MIN = 3
@@ -10,7 +10,7 @@ const VOTERS_MIN = 3
 const isVoter = ({ type }: ReplicaPlace): boolean => type === 'voter' || type === 'incoming'
 
 /** Finds the ranges that would lose their majority with one zone. */
-export function* checkZones({ view }: Facts): Iterable<Finding> {
+export function* checkZones({ view }: DoctorInput): Iterable<Finding> {
   const gone = nodesIn(view, 'decommissioned')
   const nodes = view.registered
     .filter(({ nodeId }) => !gone.includes(nodeId))

@@ -28,7 +28,7 @@ import {
   type JoinReply,
   type JoinRequest,
 } from './join-messages.js'
-import { JoinReporter } from './join-reporter.js'
+import { JoinProgressReporter } from './join-progress-reporter.js'
 import type { ProtocolMark } from './protocol-mark.js'
 import { followsFlags, startingIdentity, tokenOf } from './starting-identity.js'
 
@@ -88,13 +88,13 @@ export class ClusterBootstrap {
   readonly #listsOf = new Map<string, readonly string[]>()
   /** Addresses of members of a former cluster that have probed for this node. */
   readonly #probedBy = new Set<string>()
-  readonly #reporter: JoinReporter
+  readonly #reporter: JoinProgressReporter
 
   constructor(config: BootstrapOptions, platform: BootstrapPlatform) {
     this.#config = config
     this.#mark = { protocol: Protocol.first, release: config.release.name }
     this.#platform = platform
-    this.#reporter = new JoinReporter(platform)
+    this.#reporter = new JoinProgressReporter(platform)
     void this.#turns.run(() => this.#loaded.promise)
   }
 

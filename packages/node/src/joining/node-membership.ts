@@ -16,7 +16,7 @@ import { isStandalone, type NodeConfig } from '../config.js'
 import { locationOf } from './bootstrap-document.js'
 import { addressesOf, type MemberIdentity } from './cluster-bootstrap.js'
 import { membersSchema, type NodeAddress } from './join-messages.js'
-import type { PeerFile } from './peer-file.js'
+import type { PeerAddressFile } from './peer-address-file.js'
 import { PeerFinder } from './peer-finder.js'
 
 export interface NodeMembershipDeps {
@@ -26,7 +26,7 @@ export interface NodeMembershipDeps {
   readonly calls: Calls
   readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
   readonly transport: Pick<Transport, 'ask'>
-  readonly peerFile: Pick<PeerFile, 'save'>
+  readonly peerFile: Pick<PeerAddressFile, 'save'>
   /** The contents of the peer file at startup. */
   readonly remembered: readonly NodeAddress[]
   /** From the placement driver. It is empty until the first heartbeat is answered. */

@@ -4,9 +4,9 @@ import { isOnHold, RESOURCES } from '@cordillera/placement'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { SpaceLevel, StoreCondition } from '@cordillera/replicas'
 import type { HealthContext } from '../health-context.js'
-import type { NodeVitals } from '../vitals/node-vitals.js'
-import type { ReplicaCounts } from './replica-census.js'
-import type { StoreSizes } from './store-sizes.js'
+import type { NodeHealthStats } from '../health-stats/node-health-stats.js'
+import type { ReplicaCounts } from './replica-status-counter.js'
+import type { StoreSizeCache } from './store-size-cache.js'
 
 export interface MetricSources
   extends Pick<
@@ -27,9 +27,9 @@ export interface MetricSources
     | 'upgrades'
     | 'backups'
   > {
-  readonly census: ReplicaCounts
-  readonly vitals: NodeVitals
-  readonly sizes: StoreSizes
+  readonly replicaCounts: ReplicaCounts
+  readonly healthStats: NodeHealthStats
+  readonly sizes: StoreSizeCache
   /** Only on the node of the placement driver. */
   readonly rebalance: Pick<RebalanceStatus, 'moves' | 'bytes' | 'stalledMs'> | undefined
 }
@@ -52,8 +52,8 @@ const stateStat = fieldOf(({ stateStore }) => stateStore.stats)
 const replicaCount = fieldOf(({ replicas }) => replicas.counts)
 const linkStat = fieldOf(({ links }) => links.stats)
 const routerStat = fieldOf(({ router }) => router.stats)
-const censusCount = fieldOf(({ census }) => census)
-const vital = fieldOf(({ vitals }) => vitals)
+const statusCount = fieldOf(({ replicaCounts }) => replicaCounts)
+const healthStat = fieldOf(({ healthStats }) => healthStats)
 const rebalanceStat = fieldOf(({ rebalance }) => rebalance ?? { moves: 0, bytes: 0, stalledMs: 0 })
 const feedStat = fieldOf(({ watches }) => watches.feed)
 
@@ -102,8 +102,8 @@ export const NODE_METRICS = [
   gauge('safe_point_age_seconds', 'Time from the oldest readable version to the newest one', safePointAgeSeconds),
 
   gauge('replicas', 'Active replicas on this node', ({ replicas }) => replicas.size),
-  gauge('leaders', 'Replicas that lead their ranges', censusCount('leaders')),
-  gauge('quiescent_replicas', 'Idle replicas that send no heartbeats', censusCount('quiescent')),
+  gauge('leaders', 'Replicas that lead their ranges', statusCount('leaders')),
+  gauge('quiescent_replicas', 'Idle replicas that send no heartbeats', statusCount('quiescent')),
   gauge(
     'replicas_quarantined',
     'Damaged, failed or abandoned replicas, which neither vote nor answer',
@@ -112,25 +112,29 @@ export const NODE_METRICS = [
   gauge(
     'replicas_without_leader',
     'Replicas that have had no reachable leader for 10 seconds',
-    censusCount('withoutLeader'),
+    statusCount('withoutLeader'),
   ),
   gauge('ranges_unreachable', 'Ranges whose leader this node cannot reach', ({ served }) => served.countUnreachable()),
   gauge(
     'ranges_under_replicated',
     'Ranges led by this node that have too few reachable voters',
-    censusCount('underReplicated'),
+    statusCount('underReplicated'),
   ),
   gauge(
     'replica_lag_entries',
     'Largest lag of a follower in the ranges that this node leads',
-    censusCount('lagEntriesMax'),
+    statusCount('lagEntriesMax'),
   ),
   counter(
     'replicas_diverged_total',
     'Scrubs by this node that found replicas with different data',
     ({ operations }) => operations.scrub.counts.diverged,
   ),
-  gauge('damage_incidents', 'Times that this node found damaged data in the last 24 hours', vital('damageIncidents')),
+  gauge(
+    'damage_incidents',
+    'Times that this node found damaged data in the last 24 hours',
+    healthStat('damageIncidents'),
+  ),
   counter(
     'output_lines_dropped_total',
     'Log and audit lines that could not be written',
@@ -143,16 +147,16 @@ export const NODE_METRICS = [
   counter('snapshots_installed_total', 'Raft snapshots installed', replicaCount('snapshotsInstalled')),
   counter('snapshot_bytes_sent_total', 'Bytes of Raft snapshots sent', replicaCount('snapshotBytesSent')),
 
-  gauge('ranges_unstable', 'Ranges on this node with 4 or more elections in 15 minutes', vital('rangesUnstable')),
+  gauge('ranges_unstable', 'Ranges on this node with 4 or more elections in 15 minutes', healthStat('rangesUnstable')),
   gauge(
     'clock_offset_seconds',
     'How far the clock is ahead of the median of the cluster',
-    ({ vitals }) => vitals.clockMonitor.offsetMs / 1_000,
+    ({ healthStats }) => healthStats.clockMonitor.offsetMs / 1_000,
   ),
   gauge(
-    'event_loop_lateness_seconds',
+    'event_loop_lag_seconds',
     'Timers were at least this late in 5 of the last 10 seconds',
-    ({ vitals }) => vitals.loopLateMs / 1_000,
+    ({ healthStats }) => healthStats.eventLoopLagMs / 1_000,
   ),
   ...RESOURCES.map((resource) =>
     gauge(
@@ -165,36 +169,40 @@ export const NODE_METRICS = [
   gauge(
     'memory_used_bytes',
     'Memory used by the control group, without the file cache',
-    ({ vitals }) => vitals.memory?.usedBytes ?? 0,
+    ({ healthStats }) => healthStats.memory?.usedBytes ?? 0,
   ),
   gauge(
     'memory_limit_bytes',
     'Memory limit of the control group, or else the memory of the machine',
-    ({ vitals }) => vitals.memory?.limitBytes ?? 0,
+    ({ healthStats }) => healthStats.memory?.limitBytes ?? 0,
   ),
   gauge(
     'heap_used_bytes',
     'Lowest size of the JavaScript heap in the last 10 seconds',
-    ({ vitals }) => vitals.memory?.heapUsedBytes ?? 0,
+    ({ healthStats }) => healthStats.memory?.heapUsedBytes ?? 0,
   ),
-  gauge('heap_limit_bytes', "V8's limit for the JavaScript heap", ({ vitals }) => vitals.memory?.heapLimitBytes ?? 0),
-  gauge('out_of_memory_kills', 'Times that this node ran out of memory in the last hour', vital('memoryKills')),
+  gauge(
+    'heap_limit_bytes',
+    "V8's limit for the JavaScript heap",
+    ({ healthStats }) => healthStats.memory?.heapLimitBytes ?? 0,
+  ),
+  gauge('out_of_memory_kills', 'Times that this node ran out of memory in the last hour', healthStat('memoryKills')),
 
-  gauge('insecure', '1 if other machines can reach this node without TLS', ({ vitals }) =>
-    Number(vitals.security.isInsecure),
+  gauge('insecure', '1 if other machines can reach this node without TLS', ({ healthStats }) =>
+    Number(healthStats.security.isInsecure),
   ),
   gauge(
     'certificate_expiry_timestamp_seconds',
     "When this node's certificate or its CA expires; 0 without TLS",
-    ({ vitals }) => (vitals.security.certificate?.expiresAtMs ?? 0) / 1_000,
+    ({ healthStats }) => (healthStats.security.certificate?.expiresAtMs ?? 0) / 1_000,
   ),
-  gauge('certificate_rejected', '1 if this node cannot use the files in its TLS directory', ({ vitals }) =>
-    vitals.security.certificate?.reloadError ? 1 : 0,
+  gauge('certificate_rejected', '1 if this node cannot use the files in its TLS directory', ({ healthStats }) =>
+    healthStats.security.certificate?.reloadError ? 1 : 0,
   ),
-  gauge('links_down', 'Members that this node cannot reach directly', vital('linksDown')),
+  gauge('links_down', 'Members that this node cannot reach directly', healthStat('linksDown')),
   gauge('peer_links_up', 'Nodes that this node is connected to', linkStat('linksUp')),
   gauge('peer_links_relayed', 'Nodes that are reached only through other nodes', linkStat('linksRelayed')),
-  gauge('clients_relayed', 'Clients that reach this node only through other nodes', vital('clientsRelayed')),
+  gauge('clients_relayed', 'Clients that reach this node only through other nodes', healthStat('clientsRelayed')),
   gauge('peer_backlog_bytes', 'Bytes that wait for the links to other nodes', linkStat('backlogBytes')),
   counter('peer_frames_sent_total', 'Frames sent to other nodes', linkStat('framesSent')),
   counter('peer_bytes_sent_total', 'Bytes sent to other nodes', linkStat('bytesSent')),

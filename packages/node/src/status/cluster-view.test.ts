@@ -3,10 +3,9 @@ import { keyspaceSpan, spansOverlap } from '@cordillera/ranges'
 import * as v from 'valibot'
 import { describe, expect, it } from 'vitest'
 import { diagnose } from '../doctor/diagnose.js'
-import { Facts } from '../doctor/facts.js'
+import { DoctorInput } from '../doctor/doctor-input.js'
+import { healthStatsReportSchema } from '../health-stats/health-stats-report.js'
 import { bootstrapDocument } from '../joining/bootstrap-document.js'
-import { vitalsReportSchema } from '../vitals/vitals-report.js'
-import type { NodeReport } from './admin.js'
 import {
   ALL_KEYS,
   type ClusterView,
@@ -19,6 +18,7 @@ import {
   selectDescriptors,
   unreportedSpans,
 } from './cluster-view.js'
+import type { NodeReport } from './node-report.js'
 import { describeOverview } from './overview.js'
 import { rangeReportsSchema } from './range-reports.js'
 
@@ -57,7 +57,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
     quarantined: [],
     oldestSnapshot: null,
     placement: null,
-    vitals: v.parse(vitalsReportSchema, {
+    healthStats: v.parse(healthStatsReportSchema, {
       uptimeMs: 0,
       security: { isInsecure: false, certificate: null },
       lastFailure: null,
@@ -66,7 +66,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
       silences: [],
       clockOffsetMs: 0,
       clockJump: null,
-      loopLateMs: 0,
+      eventLoopLagMs: 0,
       pause: null,
       disk: { freeBytes: 1, neededBytes: 2, fillBytesPerSec: 0, syncMs: 1, unhealthyForMs: null, slowAgoMs: null },
       unstable: [],
@@ -87,7 +87,7 @@ function viewOf(...reports: NodeReport[]): ClusterView {
   }
 }
 
-const clusterOf = (view: ClusterView) => describeCluster(view, diagnose(new Facts(view, 1, 0)).findings)
+const clusterOf = (view: ClusterView) => describeCluster(view, diagnose(new DoctorInput(view, 1, 0)).findings)
 
 describe('the cluster view', () => {
   it('is healthy when every node answers and every range has a leader', () => {
@@ -144,7 +144,7 @@ describe('the cluster view', () => {
       ...third,
       ranges: { ...third.ranges, appliedIndex: [7, 7, 10, 7, 7] },
     })
-    expect(describeOverview(new Facts(view, 1, 0), clusterOf(view)).ranges).toMatchObject({
+    expect(describeOverview(new DoctorInput(view, 1, 0), clusterOf(view)).ranges).toMatchObject({
       leader: [1, 1, 2, 2, null],
       state: ['ok', 'ok', 'ok', 'ok', 'no-leader'],
       replicaNodes: Array(5).fill([1, 2, 3]),
@@ -175,8 +175,8 @@ describe('the cluster view', () => {
   it('advises starting a node, unless a recovery gave it up and no range needs it', () => {
     function adviceOf(recoveredAgoMs: number, ...others: NodeReport[]) {
       const view = viewOf({ ...reportOf(1, []), driver: { decommissioned: [], recoveredAgoMs } }, ...others)
-      const facts = Object.assign(new Facts(view, 1, 0), { downForMs: () => 60_000 })
-      return diagnose(facts).findings.find(({ code }) => code === 'NODE_DOWN')!.next
+      const input = Object.assign(new DoctorInput(view, 1, 0), { downForMs: () => 60_000 })
+      return diagnose(input).findings.find(({ code }) => code === 'NODE_DOWN')!.next
     }
     expect(adviceOf(1_000, reportOf(2, []))).toMatch(/^replace/)
     expect(adviceOf(90_000, reportOf(2, []))).toMatch(/^start it/)

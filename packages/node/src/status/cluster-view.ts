@@ -21,7 +21,7 @@ import {
 import { countMachines, type RegisteredNode, weightOf } from '@cordillera/placement'
 import { type Descriptor, gapsBetween, type Span, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
 import { locationOf } from '../joining/bootstrap-document.js'
-import type { NodeReport } from './admin.js'
+import type { NodeReport } from './node-report.js'
 import { type NodeRangeReport, type RangeReports, rangeReportAt } from './range-reports.js'
 
 export const ALL_KEYS: Span = { start: '', end: null }
@@ -81,7 +81,7 @@ function nodesByState(view: ClusterView): string[] {
 export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo {
   const report = view.reports.get(node.nodeId)
   const placed = () => view.descriptors.filter((d) => d.replicas.some((place) => place.nodeId === node.nodeId))
-  const certificate = report?.vitals.security.certificate
+  const certificate = report?.healthStats.security.certificate
   return {
     nodeId: node.nodeId,
     ...(node.machine !== undefined && { machine: node.machine }),

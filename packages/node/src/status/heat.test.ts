@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { type HeatReport, joinHeat, NO_END } from './heat.js'
-import { HeatLog, type HeatLogDeps } from './heat-log.js'
+import { RangeLoadHistory, type RangeLoadHistoryDeps } from './range-load-history.js'
 
 const sample = (timeMs: number, ...cells: number[]) => ({
   timeMs,
@@ -33,14 +33,14 @@ const replicaOf = (...range: Parameters<typeof descriptorOf>) => ({
 function nodeWith(replicas: ReturnType<typeof replicaOf>[], nodes = 1) {
   let nowMs = 9_000
   const handlers: (() => HeatReport)[] = []
-  const log = new HeatLog({
+  const log = new RangeLoadHistory({
     identity: { incarnation: 1 },
     clock: { now: () => nowMs, wallMs: () => nowMs },
     calls: { handle: (_: unknown, handler: () => HeatReport) => handlers.push(handler) },
     replicas: { replicas: () => replicas, awake: () => replicas, replica: (id: number) => replicas[id] },
     members: { nodeIds: () => Array(nodes) },
-    vitals: { decommissioned: [] },
-  } as unknown as HeatLogDeps)
+    healthStats: { decommissioned: [] },
+  } as unknown as RangeLoadHistoryDeps)
   const write = (seconds: number, perReplica: number): void => {
     for (let i = 0; i < seconds; i++) {
       for (const { counts } of replicas) counts.writes += perReplica

@@ -3,7 +3,7 @@ import type { ClusterInfo } from '@cordillera/api'
 import { SeededRandom } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
-import { Facts } from '../doctor/facts.js'
+import { DoctorInput } from '../doctor/doctor-input.js'
 import type { ClusterView } from './cluster-view.js'
 import { describeOverview } from './overview.js'
 import type { NodeRangeReport } from './range-reports.js'
@@ -34,7 +34,7 @@ test('5,000 busy ranges on nine nodes, with random keys, fit into 150 KB', () =>
     reports: new Map(),
     reportOf: (nodeId, rangeId) => reports.get(`${nodeId}/${rangeId}`),
   }
-  const overview = describeOverview(new Facts(view, 1, 0), {} as ClusterInfo)
+  const overview = describeOverview(new DoctorInput(view, 1, 0), {} as ClusterInfo)
   expect(new Set(overview.ranges.state)).toEqual(new Set(['ok']))
   expect(gzipSync(JSON.stringify(overview)).length).toBeLessThan(150_000)
 })

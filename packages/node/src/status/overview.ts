@@ -3,7 +3,7 @@ import type { NodeId } from '@cordillera/base'
 import type { RegisteredNode } from '@cordillera/placement'
 import type { Descriptor } from '@cordillera/ranges'
 import { isMajority } from '@cordillera/replicas'
-import type { Facts } from '../doctor/facts.js'
+import type { DoctorInput } from '../doctor/doctor-input.js'
 import { type ClusterView, describeNode } from './cluster-view.js'
 import { roughly } from './heat.js'
 import type { NodeRangeReport } from './range-reports.js'
@@ -13,8 +13,8 @@ const REFRESH_MS_MIN = 1_000
 /** Keeps the fraction of a core that overviews take independent of the number of ranges. */
 const REFRESH_MS_PER_RANGE = 1
 
-export function describeOverview(facts: Facts, cluster: ClusterInfo): Overview {
-  const { view } = facts
+export function describeOverview(input: DoctorInput, cluster: ClusterInfo): Overview {
+  const { view } = input
   const ranges = describeRanges(view)
   // Only leaders measure sizes.
   const bytesOf = new Map<NodeId, number>()
@@ -22,29 +22,29 @@ export function describeOverview(facts: Facts, cluster: ClusterInfo): Overview {
     if (bytes !== null) for (const id of ranges.replicaNodes[i]!) bytesOf.set(id, (bytesOf.get(id) ?? 0) + bytes)
   })
   return {
-    at: facts.timeAgo(0),
-    nodeId: facts.self,
+    at: input.timeAgo(0),
+    nodeId: input.self,
     refreshMs: Math.max(REFRESH_MS_MIN, REFRESH_MS_PER_RANGE * view.descriptors.length),
     cluster,
-    nodes: view.registered.map((node) => overviewOf(facts, node, bytesOf.get(node.nodeId) ?? 0)),
+    nodes: view.registered.map((node) => overviewOf(input, node, bytesOf.get(node.nodeId) ?? 0)),
     ranges,
   }
 }
 
-function overviewOf(facts: Facts, node: RegisteredNode, bytes: number): OverviewNode {
-  const info = describeNode(facts.view, node)
-  const report = facts.view.reports.get(node.nodeId)
+function overviewOf(input: DoctorInput, node: RegisteredNode, bytes: number): OverviewNode {
+  const info = describeNode(input.view, node)
+  const report = input.view.reports.get(node.nodeId)
   if (report === undefined) {
-    const silentSince = facts.silentSince(node.nodeId)
+    const silentSince = input.silentSince(node.nodeId)
     return { ...info, isSilent: true, silentSince, startedAt: null, release: null, disk: null, memory: null }
   }
-  const { uptimeMs, disk, memory } = report.vitals
+  const { uptimeMs, disk, memory } = report.healthStats
   return {
     ...info,
     bytes,
     isSilent: false,
     silentSince: null,
-    startedAt: facts.timeAgo(uptimeMs),
+    startedAt: input.timeAgo(uptimeMs),
     release: report.release,
     disk: { condition: report.store.condition, space: report.store.space, freeBytes: disk.freeBytes },
     memory: memory && { usedBytes: memory.usedBytes, limitBytes: memory.limitBytes },

@@ -4,12 +4,12 @@ import type { Disk, RaftLog, ReplicaState, StateEngine, StateStore } from '@cord
 import type { NodePlatform } from '../config.js'
 import { IDENTITY_FILE, type Identity, readIdentity } from '../joining/identity.js'
 import { initialReplicasOn } from '../joining/initial-replicas.js'
-import { type Roster, readRoster } from './replica-roster.js'
+import { type ReplicaList, readReplicaList } from './replica-list-file.js'
 
 export interface OpenedState {
   readonly stateStore: StateStore
   /** The replicas to recreate, or undefined if the database was intact. */
-  readonly lost: Roster | undefined
+  readonly lost: ReplicaList | undefined
 }
 
 /**
@@ -21,7 +21,7 @@ export async function openState(
   open: (engine: StateEngine) => Promise<StateStore>,
 ): Promise<OpenedState> {
   const identity = await readIdentity(identityDisk)
-  const roster = await readExpectedReplicas(identityDisk, identity)
+  const replicaList = await readExpectedReplicas(identityDisk, identity)
   let stateStore: StateStore | undefined
   const openStore = async ({ replace }: { readonly replace: boolean }): Promise<StateStore> => {
     const engine = await openEngine({ replace })
@@ -41,26 +41,26 @@ export async function openState(
         detail: `the directory has data, but its file "${IDENTITY_FILE}" is missing. Restore the file, or restore a backup (see docs/backup.md)`,
       })
     }
-    if (!stateStore.replicaRecords.isEmpty && hasLostReplicas(stateStore, roster)) {
+    if (!stateStore.replicaRecords.isEmpty && hasLostReplicas(stateStore, replicaList)) {
       await stateStore.close()
       stateStore = undefined
       throw stateDamaged('the state database is older than some of its replicas')
     }
-    if (!stateStore.replicaRecords.isEmpty || roster.replicas.length === 0) return { stateStore, lost: undefined }
+    if (!stateStore.replicaRecords.isEmpty || replicaList.replicas.length === 0) return { stateStore, lost: undefined }
     throw stateDamaged('the state database is empty')
   } catch (error) {
     if (!(error instanceof CordilleraError) || error.code !== 'STATE_DAMAGED') throw error
-    const alone = roster.replicas.filter(isAlone)
+    const alone = replicaList.replicas.filter(isAlone)
     if (alone.length > 0) {
       await stateStore?.close()
       throw unrepairable(alone, error)
     }
     // A power failure during the first start can leave LevelDB half created, which is no damage.
     if (identity === undefined) logger.info('state-recreated', { detail: error.message })
-    else logger.error('state-damaged', { detail: error.message, replicas: roster.replicas.length })
+    else logger.error('state-damaged', { detail: error.message, replicas: replicaList.replicas.length })
     // Reuse the empty database if an earlier start crashed after creating it.
     stateStore ??= await openStore({ replace: true })
-    return { stateStore, lost: roster }
+    return { stateStore, lost: replicaList }
   }
 }
 
@@ -109,7 +109,7 @@ export async function restoreReplicas({ stateStore, lost }: OpenedState, log: Ra
  * Leaders still count on a replica that an older database lacks, and would never send it again.
  * Replicas without peers are checked against their logs instead.
  */
-function hasLostReplicas(stateStore: StateStore, { replicas }: Roster): boolean {
+function hasLostReplicas(stateStore: StateStore, { replicas }: ReplicaList): boolean {
   return (
     !replicas.some(isAlone) &&
     replicas.some(({ replicaId, isDurable }) => isDurable && stateStore.replicaRecords.mayCreate(replicaId))
@@ -126,17 +126,17 @@ export function hasLostLog(replica: ReplicaState, log: RaftLog): boolean {
 }
 
 /** The replicas that the state database had, according to the files beside it. */
-export async function readExpectedReplicas(disk: Disk, identity: Identity | undefined): Promise<Roster> {
+export async function readExpectedReplicas(disk: Disk, identity: Identity | undefined): Promise<ReplicaList> {
   if (identity?.phase !== 'founded' || !identity.replicasCreated) return { replicas: [], removed: [] }
   const { nodeId, document } = identity
-  return (await readRoster(disk)) ?? { replicas: initialReplicasOn(nodeId, document.descriptors), removed: [] }
+  return (await readReplicaList(disk)) ?? { replicas: initialReplicasOn(nodeId, document.descriptors), removed: [] }
 }
 
 export function stateDamaged(detail: string): CordilleraError {
   return new CordilleraError('STATE_DAMAGED', { detail })
 }
 
-function unrepairable(alone: Roster['replicas'], cause: CordilleraError): CordilleraError {
+function unrepairable(alone: ReplicaList['replicas'], cause: CordilleraError): CordilleraError {
   const rangeIds = alone.map(({ descriptor }) => descriptor.rangeId)
   const ranges = rangeIds.length === 1 ? `range ${rangeIds[0]}` : `ranges ${rangeIds.join(', ')}`
   const detail =

@@ -17,13 +17,17 @@ export async function repairState(
   { identityDisk, logDisk, clock, logger }: Pick<NodePlatform, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
 ): Promise<RepairedRows> {
   const identity = await readIdentity(identityDisk)
-  const roster = await readExpectedReplicas(identityDisk, identity)
-  if (!roster.replicas.every(isAlone)) throw stateDamaged('this node has replicas that their peers can repair')
+  const replicaList = await readExpectedReplicas(identityDisk, identity)
+  if (!replicaList.replicas.every(isAlone)) throw stateDamaged('this node has replicas that their peers can repair')
   const log = await RaftLog.open({ disk: logDisk, clock, logger, ...options })
   try {
-    const known = [...roster.replicas.map(({ replicaId }) => replicaId), ...roster.removed, ...log.groups.keys()]
-    const rangeIds = roster.replicas.map(({ descriptor }) => descriptor.rangeId)
-    const attempts = roster.replicas.map(({ descriptor }) => descriptor.lastMerge ?? 0)
+    const known = [
+      ...replicaList.replicas.map(({ replicaId }) => replicaId),
+      ...replicaList.removed,
+      ...log.groups.keys(),
+    ]
+    const rangeIds = replicaList.replicas.map(({ descriptor }) => descriptor.rangeId)
+    const attempts = replicaList.replicas.map(({ descriptor }) => descriptor.lastMerge ?? 0)
     const counters = new Map<Key, number>([
       [systemKey('next', 'replica'), 1 + Math.max(...known)],
       [systemKey('next', 'range'), 1 + Math.max(...rangeIds)],
@@ -37,8 +41,8 @@ export async function repairState(
       identity?.phase === 'founded' ? initialReplicasOn(identity.nodeId, identity.document.descriptors) : []
     const whole = initial.filter(({ replicaId }) => log.groups.get(replicaId)?.compactedIndex === 0)
     return await repairEngine(engine, {
-      replicas: [...whole, ...roster.replicas],
-      removed: roster.removed,
+      replicas: [...whole, ...replicaList.replicas],
+      removed: replicaList.removed,
       counters,
       protocol: { current: identity?.mark?.protocol ?? Protocol.first },
       compacted: (replicaId) => {

@@ -86,7 +86,7 @@ test('a link that loses its large packets is relayed', async () => {
   expect(await write(b, 4_000, 30_000)).toBe(0)
   expect((await findings(a)).map(({ code }) => code)).toContain('LINK_DOWN')
   cluster.network.heal()
-  await until(() => a.node!.health.vitals.linksDown === 0, 130_000)
+  await until(() => a.node!.health.stats.linksDown === 0, 130_000)
 })
 
 test.each([2, 5])('lost packets that break no link cost a node its leaderships (seed %i)', async (seed) => {

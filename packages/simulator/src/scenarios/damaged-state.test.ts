@@ -71,12 +71,12 @@ test.each(kinds)('a node with damaged state (%s) has its replicas replaced', asy
   await expectValues(cluster)
 })
 
-test('a replica that the roster does not list yet returns after the state is lost', async () => {
+test('a replica that is not yet in the replica list file returns after the state is lost', async () => {
   const cluster = await bootstrap(3)
   const machine = cluster.machines[1]!
   const { operations, identity } = cluster.nodes()[0]!
   const before = machine.replicas.length
-  const roster = await cluster.settle(readSmallFile(machine.identityDisk, 'replicas'), 1_000)
+  const replicaList = await cluster.settle(readSmallFile(machine.identityDisk, 'replicas'), 1_000)
   const key = KEYS.at(-3)!
   const left = machine.descriptors.find((descriptor) => spanContains(descriptor, key))!
   const rangeId = await cluster.settle(operations.rangeIds.allocate(), 10_000)
@@ -88,7 +88,7 @@ test('a replica that the roster does not list yet returns after the state is los
   await cluster.settle(operations.replicaChanges.transfer(rangeId, identity.nodeId, 10_000), 20_000)
   await cluster.clock.run(1_000)
   machine.rotState(cluster.fork(), 'lost')
-  await cluster.settle(replaceSmallFile(machine.identityDisk, 'replicas', roster!), 1_000)
+  await cluster.settle(replaceSmallFile(machine.identityDisk, 'replicas', replicaList!), 1_000)
   machine.start()
   const isBack = (): boolean => machine.node !== undefined && machine.replicas.length === before + 1
   expect(await cluster.clock.runUntil(isBack, 60_000)).toBe(true)

@@ -112,7 +112,7 @@ test('a lost node is named, counts as missing, and is replaced', async () => {
   await world.join(world.machines[3]!)
   await world.command({ kind: 'decommission', nodeId: 3 })
   await world.staysHealthy(3, 1_000)
-  for (const node of world.nodes()) expect(node.health.vitals.linksDown).toBe(0)
+  for (const node of world.nodes()) expect(node.health.stats.linksDown).toBe(0)
 })
 
 test('a lost majority is found without the system range, and recovered', async () => {
@@ -148,7 +148,7 @@ test('a broken link is found although another node relays it', async () => {
   const world = await World.ready()
   world.cut(world.machine(2), world.machine(3))
   expect(await world.finds('LINK_DOWN')).toMatchObject([{ nodes: [2, 3] }])
-  expect([1, 2, 3].map((nodeId) => world.machine(nodeId).node!.health.vitals.linksDown)).toEqual([0, 1, 1])
+  expect([1, 2, 3].map((nodeId) => world.machine(nodeId).node!.health.stats.linksDown)).toEqual([0, 1, 1])
   world.network.heal()
   await world.finds()
 })

@@ -54,7 +54,7 @@ test('after a long rest, the node is healthy, and its versions follow the clock 
   const { findings } = await world.settle(world.node.doctor())
   await rest(12 * MINUTE_MS)
   expect(world.node.isReady()).toBe(true)
-  expect(world.node.health.vitals.report()).toMatchObject({ pause: null, loopLateMs: 0, clockJump: null })
+  expect(world.node.health.stats.report()).toMatchObject({ pause: null, eventLoopLagMs: 0, clockJump: null })
   for (let beat = 0; beat < 8; beat++) {
     await world.pass(BEAT_MS)
     expect(world.node.driver.term.picture().nodes[0]!.contact.kind).toBe('up')

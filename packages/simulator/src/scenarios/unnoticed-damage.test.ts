@@ -46,7 +46,7 @@ test('a replica is replaced if the state database is older than its first snapsh
   const older = machine.engine.clone()
   await world.settle(world.node.operations.replicaChanges.add(rangeId, nodeId, 20_000))
   const { replicaId: lost } = world.replicaOf(machine, 'a')!
-  // The node updates its roster at least once a second.
+  // The node updates its replica list file at least once a second.
   await world.pass(3_000)
 
   machine.crash('killed')

@@ -1,0 +1,176 @@
+import { type NodeId, SweepSchedule } from '@cordillera/base'
+import {
+  AccessTable,
+  ConfigRows,
+  type HeartbeatAnswer,
+  Heartbeats,
+  type LoadMeter,
+  PlacementClient,
+  PlacementDriver,
+  Presplitting,
+  RollCall,
+  RowMonitor,
+  type Silences,
+  Upgrades,
+} from '@cordillera/placement'
+import type { RangeOperations } from '@cordillera/range-operations'
+import { SYSTEM_RANGE_ID, WATCH_HISTORY } from '@cordillera/ranges'
+import type { Replicas } from '@cordillera/replicas'
+import { IdAllocator, type Router, SystemTable } from '@cordillera/router'
+import type { Calls } from '@cordillera/rpc'
+import { isStandalone } from './config.js'
+import type { NodeMembership } from './joining/node-membership.js'
+import type { OpenedParts } from './opened-parts.js'
+import { LeaderReachability } from './status/leader-reachability.js'
+import type { DiskSpaceMeter } from './store/disk-space-meter.js'
+
+export interface ControlPlaneDeps
+  extends Pick<
+    OpenedParts,
+    'config' | 'platform' | 'identity' | 'protocol' | 'rest' | 'stateStore' | 'links' | 'resources'
+  > {
+  readonly calls: Calls
+  readonly router: Router
+  readonly replicas: Replicas
+  readonly operations: RangeOperations
+  readonly members: NodeMembership
+  readonly load: LoadMeter
+  readonly space: Pick<DiskSpaceMeter, 'disk'>
+  nodes(): readonly NodeId[]
+  silences(): Silences
+  onHeartbeatAnswer(answer: HeartbeatAnswer): void
+}
+
+/** The node's part in running the cluster: heartbeats, placement, and the system range's tables. */
+export class ControlPlane {
+  readonly table: SystemTable
+  readonly driver: PlacementDriver
+  readonly rollCall: RollCall
+  readonly placement: PlacementClient
+  readonly presplitting: Presplitting
+  readonly access: AccessTable
+  readonly backups: ConfigRows
+  readonly upgrades: Upgrades
+  readonly heartbeats: Heartbeats
+  readonly served: LeaderReachability
+  /** From the placement driver's last heartbeat reply. */
+  membership = 'member'
+  readonly #deps: ControlPlaneDeps
+  readonly #rows: RowMonitor
+  readonly #sweeps = new SweepSchedule()
+
+  constructor(deps: ControlPlaneDeps) {
+    const { config, platform, identity, protocol, rest, stateStore, links, resources } = deps
+    const { calls, router, replicas, operations, members, load, space, nodes, silences } = deps
+    const { clock, random, logger, authenticator } = platform
+    const { finder } = operations
+    this.#deps = deps
+    // Without a driver, the stored limits would stay at the defaults of an old release.
+    if (isStandalone(config)) stateStore.changes.limits = WATCH_HISTORY
+    const table = new SystemTable({ router, clock })
+    this.table = table
+    const ids = new IdAllocator({ router, clock, name: 'operator', first: 1 })
+    this.driver = new PlacementDriver({
+      table,
+      ids,
+      calls,
+      operations,
+      members,
+      router,
+      storeMonitor: replicas.storeMonitor,
+      initialDescriptors: identity.document.descriptors,
+      isStandalone: isStandalone(config),
+      clock,
+      rest,
+      logger,
+    })
+    this.rollCall = new RollCall({ calls, links, members, replicas, clock })
+    const placement = new PlacementClient({ calls, router, table, operations, rollCall: this.rollCall, clock })
+    this.placement = placement
+    this.presplitting = new Presplitting({ calls, operations, finder, members, placement, clock, random })
+    const rows = new RowMonitor({ calls, logger, nodes })
+    this.#rows = rows
+    this.access = new AccessTable({ table, rows, authenticator })
+    this.backups = new ConfigRows({
+      calls,
+      router,
+      table,
+      rows,
+      stateStore,
+      access: this.access,
+      isStandalone: isStandalone(config),
+      clock,
+    })
+    this.upgrades = new Upgrades({
+      calls,
+      links,
+      router,
+      members,
+      table,
+      rows,
+      protocol,
+      placement,
+      finalizeAfterMs: config.finalizeAfterMs,
+      isStandalone: isStandalone(config),
+      clock,
+      logger,
+    })
+    this.heartbeats = new Heartbeats({
+      identity,
+      replicas,
+      stateStore,
+      load,
+      resources,
+      space,
+      calls,
+      finder,
+      clock,
+      logger,
+      silences,
+      onAnswer: (answer) => this.#onHeartbeatAnswer(answer),
+    })
+    this.served = new LeaderReachability({
+      nodeId: identity.nodeId,
+      replicas,
+      router,
+      calls,
+      nodes,
+      links,
+      finder,
+      clock,
+    })
+  }
+
+  /** Samples the node's load, and sends the heartbeat if one is due. Call it once a second. */
+  reportLoad(isLinkQueued: boolean): void {
+    const { replicas, router, load, resources } = this.#deps
+    const isSweep = this.#sweeps.isDue(replicas.size)
+    load.sample(isSweep ? replicas.replicas() : replicas.awake(), isSweep)
+    load.sampleGateway(router.stats)
+    const { snapshotBytesSent, snapshotBytesReceived } = replicas.counts
+    resources.onSecond({
+      isLinkQueued,
+      readBytesPerSec: load.total.readBytesPerSec,
+      copiedBytes: snapshotBytesSent + snapshotBytesReceived,
+    })
+    this.heartbeats.onSecond(isSweep)
+  }
+
+  onSecond(): void {
+    this.driver.onRound()
+    this.#rows.onSecond()
+    this.upgrades.onSecond(this.#deps.replicas.replica(SYSTEM_RANGE_ID)?.core.role === 'leader')
+  }
+
+  #onHeartbeatAnswer(answer: HeartbeatAnswer): void {
+    const { membership, settings, wantsSplitKeys, isLoadShifting } = answer
+    const { load, stateStore } = this.#deps
+    this.#deps.onHeartbeatAnswer(answer)
+    this.membership = membership
+    load.isLoadShifting = isLoadShifting === true
+    if (settings !== undefined) {
+      load.splitLoadPerSec = wantsSplitKeys ? settings.rangeSplitLoadPerSec : 0
+      stateStore.changes.limits = settings
+    }
+  }
+}

@@ -1,0 +1,56 @@
+import type { NodeId } from '@cordillera/base'
+import type { Replicas } from '@cordillera/replicas'
+import type { Calls } from '@cordillera/rpc'
+import type { OpenedParts } from './opened-parts.js'
+import { ReplicatedIndexGossip } from './replicated-index-gossip.js'
+import { DiskSpaceMeter } from './store/disk-space-meter.js'
+import { IntentMemoryGossip } from './store/intent-memory-gossip.js'
+import type { ReplicaListFile } from './store/replica-list-file.js'
+import { StoreHealthGossip } from './store/store-health-gossip.js'
+
+export interface StoreMaintenanceDeps extends Pick<OpenedParts, 'config' | 'platform' | 'stateStore' | 'log'> {
+  readonly replicaList: ReplicaListFile
+  readonly calls: Calls
+  readonly replicas: Replicas
+  nodes(): readonly NodeId[]
+  isClosed(): boolean
+}
+
+/** Looks after the open store: measures its space, trims its log, and tells peers how it is doing. */
+export class StoreMaintenance {
+  readonly storeGossip: StoreHealthGossip
+  readonly intentGossip: IntentMemoryGossip
+  readonly replicatedIndexes: ReplicatedIndexGossip
+  readonly space: DiskSpaceMeter
+  readonly #deps: StoreMaintenanceDeps
+
+  constructor(deps: StoreMaintenanceDeps) {
+    const { config, platform, stateStore, calls, replicas, nodes, isClosed } = deps
+    const { storeMonitor } = replicas
+    this.#deps = deps
+    this.storeGossip = new StoreHealthGossip({ calls, nodes, storeMonitor })
+    this.intentGossip = new IntentMemoryGossip({ calls, nodes, replicas })
+    this.replicatedIndexes = new ReplicatedIndexGossip(calls, replicas)
+    const { cleaner } = stateStore
+    this.space = new DiskSpaceMeter({ config, platform, logger: platform.logger, storeMonitor, cleaner, isClosed })
+  }
+
+  onSecond(): void {
+    const { replicaList, stateStore, log, replicas } = this.#deps
+    const { storeMonitor } = replicas
+    replicaList.onSecond(stateStore.replicaRecords)
+    // On a full disk, the log could not get its space back.
+    if (!storeMonitor.isShort) log.shrinkIfQuiet()
+    if (storeMonitor.isCramped && storeMonitor.canFlush) log.freeUnneeded()
+  }
+
+  onLinkUp(node: NodeId): void {
+    this.#deps.replicas.storeMonitor.forgetPeer(node)
+    this.storeGossip.onLinkUp(node)
+    this.intentGossip.onLinkUp(node)
+  }
+
+  close(): void {
+    this.#deps.replicaList.close()
+  }
+}

@@ -1,0 +1,42 @@
+import { ManualClock, Protocol, silentLogger, sleep } from '@cordillera/base'
+import { MemoryDisk, type ReplicaRecords } from '@cordillera/storage'
+import { expect, it } from 'vitest'
+import { ReplicaListFile, readReplicaList } from './replica-list-file.js'
+
+function store() {
+  const clock = new ManualClock()
+  const disk = new MemoryDisk({ clock })
+  const replicas = new Map<number, object>()
+  const records = { live: replicas, removed: new Set(), isDurable: () => true } as unknown as ReplicaRecords
+  const replicaList = new ReplicaListFile(disk, silentLogger, { current: Protocol.first })
+  const add = (id: number): void => {
+    const places = [{ replicaId: id, nodeId: 1, type: 'voter' }]
+    const epoch = { version: 1, confVersion: 1 }
+    replicas.set(id, { descriptor: { rangeId: id, start: `${id}`, end: `${id + 1}`, epoch, replicas: places } })
+  }
+  const listed = async () => {
+    await clock.run(sleep(clock, 100))
+    return (await clock.run(readReplicaList(disk)))!.replicas.map(({ replicaId }) => replicaId)
+  }
+  return { records, replicaList, add, listed }
+}
+
+it('lists a replica that was created during a write, without waiting for another call', async () => {
+  const { records, replicaList, add, listed } = store()
+  for (const id of [2, 3]) {
+    add(id)
+    replicaList.write(records)
+  }
+  expect(await listed()).toEqual([2, 3])
+})
+
+it('puts off a burst of changes in a large store until the next second', async () => {
+  const { records, replicaList, add, listed } = store()
+  for (let id = 10_000; id < 20_000; id++) add(id)
+  replicaList.write(records)
+  add(2)
+  replicaList.write(records)
+  expect((await listed()).length).toBe(10_000)
+  replicaList.onSecond(records)
+  expect((await listed()).length).toBe(10_001)
+})
