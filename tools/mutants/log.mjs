@@ -162,7 +162,7 @@ export const logMutants = [
     name: 'crash-starts-no-search',
     row: 'rule: the start after a crash searches the tables for a bad sector',
     file: 'packages/runtime/src/leveldb/classic-level-engine.ts',
-    find: 'options.tableSource, mark.searchBytes)',
+    find: 'options.tableSource, crashMarker.searchBytes)',
     put: 'options.tableSource, 0)',
     test: 'packages/runtime/src/leveldb/salvage-file',
     title: 'the start after a crash finds the bad sector',

@@ -1,4 +1,4 @@
-import { PLAN_VARIABLE, Siblings } from '@cordillera/runtime'
+import { PLAN_VARIABLE, SupervisorLink } from '@cordillera/runtime'
 import { runStart } from './start/start-command.js'
 
 // Terminals and systemd signal all processes at once. The supervisor decides what follows.
@@ -6,5 +6,5 @@ for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => {})
 // There is nowhere left to report this error.
 process.stderr.on('error', () => {})
 
-const siblings = new Siblings(JSON.parse(process.env[PLAN_VARIABLE]!))
-void runStart(siblings.plan.config, siblings)
+const supervisor = new SupervisorLink(JSON.parse(process.env[PLAN_VARIABLE]!))
+void runStart(supervisor.plan.config, supervisor)

@@ -1,7 +1,7 @@
 import { type Clock, Deferred, type RequestCounter } from '@cordillera/base'
 import type { ClusterClient, CordilleraNode } from '@cordillera/node'
 import type { StoredSpans } from '@cordillera/range-operations'
-import { clearInterval, RunningClock, type RunningNode, type SystemClock, setInterval } from '@cordillera/runtime'
+import { clearInterval, PauseAwareClock, type RunningNode, type SystemClock, setInterval } from '@cordillera/runtime'
 import { OperationWindow } from './operation-window.js'
 
 /** A node in this process, or a client of a cluster. Several databases can share one. */
@@ -47,7 +47,7 @@ export async function embedNode(
   start: (clock: SystemClock) => Promise<RunningNode>,
 ): Promise<Backend & Pick<RunningNode, 'node'>> {
   const uncaught = new Deferred<unknown>()
-  const clock = new RunningClock({ holdsProcess: false, onError: uncaught.resolve })
+  const clock = new PauseAwareClock({ holdsProcess: false, onError: uncaught.resolve })
   const keepAlive = setInterval(() => {}, 2 ** 30)
   const {
     node,

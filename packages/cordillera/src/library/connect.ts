@@ -13,7 +13,7 @@ import { loadWebSocketTransport } from '@cordillera/rpc'
 import {
   clearInterval,
   loadTls,
-  RunningClock,
+  PauseAwareClock,
   release,
   setInterval,
   systemRandom,
@@ -110,7 +110,7 @@ function createClient<K, V>(
     warnIfLate(backend)
     return new BackendStore(backend, release)
   }
-  const clock = new RunningClock()
+  const clock = new PauseAwareClock()
   return createDatabase(
     { keyspace, openStore, clock, backUp, warnOfWait, optionNames: CONNECT_OPTIONS, isRemote: true },
     rest,
@@ -146,7 +146,7 @@ export async function startClient(
   { tlsPath, tokenPath }: CredentialPaths = {},
 ): Promise<ClientBackend> {
   const token = tokenPath === undefined ? undefined : new TokenFile(tokenPath)
-  const clock = new RunningClock({ holdsProcess: false, onError: (error) => client.fail(error) })
+  const clock = new PauseAwareClock({ holdsProcess: false, onError: (error) => client.fail(error) })
   const random = systemRandom()
   const logger = silentLogger
   const tls = await loadTls(tlsPath, { role: 'client', clock, logger })

@@ -7,7 +7,7 @@ import {
   describeOwner,
   holdsDatabase,
   messageOf,
-  RunningClock,
+  PauseAwareClock,
   refuseForeignContents,
   tryReadOwner,
 } from '@cordillera/runtime'
@@ -68,7 +68,7 @@ export async function ownOrShare(
   { sharedWith, start }: Omit<NodeRequest, 'createIfMissing'>,
   ifOwnerless: IfOwnerless = () => start(path),
 ): Promise<Backend> {
-  const clock = new RunningClock()
+  const clock = new PauseAwareClock()
   const deadlineMs = clock.now() + OWNER_WAIT_MS
   for (let attempts = 0; clock.now() < deadlineMs; attempts++) {
     try {

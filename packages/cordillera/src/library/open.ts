@@ -10,7 +10,7 @@ import {
   type OpenStore,
 } from '@cordillera/database'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
-import { explainOpenFailure, RunningClock } from '@cordillera/runtime'
+import { explainOpenFailure, PauseAwareClock } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import type { BackendHandle } from './backend-pool.js'
 import { BackendStore } from './backend-store.js'
@@ -142,7 +142,7 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
       throw explainOpenFailure(error)
     }
   }
-  const clock = new RunningClock()
+  const clock = new PauseAwareClock()
   return [
     { keyspace, location, openStore, clock, backUp, warnOfWait, optionNames: OPEN_OPTIONS, isStandalone: !isMember },
     database,

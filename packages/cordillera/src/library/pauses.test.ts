@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { ManualClock, sleep } from '@cordillera/base'
-import { RunningClock, SystemClock } from '@cordillera/runtime'
+import { PauseAwareClock, SystemClock } from '@cordillera/runtime'
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 import { open } from './open.js'
 
@@ -13,7 +13,7 @@ test('idle time counts, but a pause does not', async () => {
   let pausedMs = 0
   vi.spyOn(SystemClock.prototype, 'now').mockImplementation(() => real.now() + pausedMs)
   vi.spyOn(SystemClock.prototype, 'after').mockImplementation((ms, callback) => real.after(ms, callback))
-  const clock = new RunningClock()
+  const clock = new PauseAwareClock()
   const startMs = clock.now()
   const timeout = sleep(clock, 5_000)
   pausedMs = 35_000

@@ -3,9 +3,9 @@ import { CordilleraError, Deferred, isInterruption, retry, StallTimer, silentLog
 import { ClusterClient } from '@cordillera/node'
 import {
   clearInterval,
-  DirectoryPin,
+  DirectoryLossDetector,
   describeOwner,
-  RunningClock,
+  PauseAwareClock,
   release,
   setInterval,
   systemRandom,
@@ -36,7 +36,7 @@ export type IfOwnerless = StartNode | { readonly waitMs: number }
 export class Sharer implements Backend {
   node!: Backend['node']
   readonly isStandalone = true
-  readonly clock = new RunningClock({ holdsProcess: false, onError: (error) => this.#fail(error) })
+  readonly clock = new PauseAwareClock({ holdsProcess: false, onError: (error) => this.#fail(error) })
   readonly random = systemRandom()
   readonly window = new OperationWindow({
     ...WINDOW_LIMITS,
@@ -51,7 +51,7 @@ export class Sharer implements Backend {
   }
   readonly #path: string
   readonly #ifOwnerless: IfOwnerless
-  readonly #pin: DirectoryPin
+  readonly #pin: DirectoryLossDetector
   readonly #keepAlive: NodeJS.Timeout
   readonly #silence = new StallTimer(this.clock, () => void this.#onSilence(), SILENCE_MS)
   #client: ClusterClient | undefined
@@ -79,7 +79,7 @@ export class Sharer implements Backend {
   private constructor(path: string, ifOwnerless: IfOwnerless) {
     this.#path = path
     this.#ifOwnerless = ifOwnerless
-    this.#pin = new DirectoryPin(path)
+    this.#pin = new DirectoryLossDetector(path)
     this.#keepAlive = setInterval(() => {}, 2 ** 30)
   }
 

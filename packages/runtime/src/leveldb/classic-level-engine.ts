@@ -29,16 +29,21 @@ import { retryWhileHeld } from '../platform/held-by-others.js'
 import { makeDirectory } from '../platform/node-disk.js'
 import { makePrivate } from '../platform/private-directory.js'
 import { SystemClock } from '../platform/system-clock.js'
-import { HeldFiles } from './held-files.js'
-import { type Extent, IteratorMemory, joinExtents, LARGE_ROW_BYTES } from './iterator-memory.js'
-import { type Database, LevelDbReads, readThreads } from './leveldb-reads.js'
-import { OpenMark } from './open-mark.js'
+import { CrashMarker } from './crash-marker.js'
+import { DeferredFileReclaimer } from './deferred-file-reclaimer.js'
+import {
+  IteratorMemoryEstimator,
+  joinExtents,
+  LARGE_ROW_BYTES,
+  type LargeRowExtent,
+} from './iterator-memory-estimator.js'
+import { type Database, LevelDbReader, readThreads } from './leveldb-reader.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
-import { VERIFIED } from './table-checks.js'
+import { VERIFIED } from './table-verification-log.js'
 import { TableVerifier, type VerifierOptions } from './table-verifier.js'
 import { badSectorIn, findUnreadableLog, isBadSector } from './verify-tables.js'
-import { WriteBuffers } from './write-buffers.js'
-import { WriteGate } from './write-gate.js'
+import { WriteBufferEstimator } from './write-buffer-estimator.js'
+import { WriteResourceGate } from './write-resource-gate.js'
 
 /**
  * The state database on a real disk: LevelDB through `classic-level`. Every batch is synced.
@@ -51,13 +56,13 @@ export class ClassicLevelEngine implements StateEngine {
   readonly keepsGarbage = true
   readonly lostKeys: readonly LostKeys[]
   readonly #db: Database
-  readonly #reads: LevelDbReads
+  readonly #reader: LevelDbReader
   readonly #verifier: TableVerifier
-  readonly #mark: OpenMark
-  readonly #gate: WriteGate
-  readonly #heldFiles: HeldFiles
-  readonly #buffers: WriteBuffers
-  readonly #iteratorMemory: IteratorMemory
+  readonly #crashMarker: CrashMarker
+  readonly #gate: WriteResourceGate
+  readonly #fileReclaimer: DeferredFileReclaimer
+  readonly #buffers: WriteBufferEstimator
+  readonly #iteratorMemory: IteratorMemoryEstimator
   readonly #writeBufferBytes: number
   readonly #tableBytes: number
   readonly #writes = new Set<Promise<void>>()
@@ -81,10 +86,10 @@ export class ClassicLevelEngine implements StateEngine {
     if (!toleratesLoss) await assertNothingLost(directory)
     let wasRepaired = false
     const verifier = new TableVerifier(directory, backgroundClock, options)
-    const mark = await OpenMark.read(directory, backgroundClock)
-    await verifier.beforeOpen(verifiesTables, options.tableSource, mark.searchBytes).catch(async (error) => {
+    const crashMarker = await CrashMarker.read(directory, backgroundClock)
+    await verifier.beforeOpen(verifiesTables, options.tableSource, crashMarker.searchBytes).catch(async (error) => {
       if (isOutOfDescriptors(error)) throw error
-      const damage = isBadSector(error) && mark.crashes > 0 ? asCauseOfCrash(error) : error
+      const damage = isBadSector(error) && crashMarker.crashes > 0 ? asCauseOfCrash(error) : error
       if (isBadSector(damage)) logger?.warn('sector-unreadable', { detail: damage.message })
       // Another process may have opened the database meanwhile and compacted a table away.
       await assertUnlocked(directory)
@@ -98,10 +103,18 @@ export class ClassicLevelEngine implements StateEngine {
     const lostKeys = await readLostKeys(directory)
     const maxFileSize = Math.min(tableBytes(memory?.writeBufferSize), options.tableBytesMax ?? TABLE_BYTES.max)
     const db = await openDatabase(directory, { createIfMissing: mayCreate, compression, maxFileSize, ...memory })
-    mark.place()
+    crashMarker.create()
     await makePrivate(directory)
     await verifier.start()
-    const engine = new ClassicLevelEngine(db, verifier, mark, lostKeys, memory?.writeBufferSize, maxFileSize, logger)
+    const engine = new ClassicLevelEngine(
+      db,
+      verifier,
+      crashMarker,
+      lostKeys,
+      memory?.writeBufferSize,
+      maxFileSize,
+      logger,
+    )
     engine.wasRepaired = wasRepaired || unreadableLog !== undefined
     return engine
   }
@@ -121,33 +134,33 @@ export class ClassicLevelEngine implements StateEngine {
       await ClassicLevel.repair(directory)
     }
     for (const name of [LOST, VERIFIED]) await rm(join(directory, name), { force: true })
-    const mark = await OpenMark.read(directory, backgroundClock)
+    const crashMarker = await CrashMarker.read(directory, backgroundClock)
     const db = await openDatabase(directory, { createIfMissing: true, maxFileSize: tableBytes() })
-    mark.place()
+    crashMarker.create()
     const verifier = new TableVerifier(directory, backgroundClock)
     await verifier.start()
-    return new ClassicLevelEngine(db, verifier, mark, [])
+    return new ClassicLevelEngine(db, verifier, crashMarker, [])
   }
 
   private constructor(
     db: Database,
     verifier: TableVerifier,
-    mark: OpenMark,
+    crashMarker: CrashMarker,
     lostKeys: readonly LostKeys[],
     writeBufferBytes = WRITE_BUFFER_BYTES,
     newTableBytes = tableBytes(),
     logger?: Logger,
   ) {
-    this.#gate = new WriteGate(db.location, logger)
+    this.#gate = new WriteResourceGate(db.location, logger)
     this.#db = db
     this.#verifier = verifier
-    this.#mark = mark
-    this.#reads = new LevelDbReads(db)
-    this.#reads.onUnreadable = (spans) => verifier.suspect(spans)
-    this.#reads.assertReadable = () => this.#assertIntact()
-    this.#buffers = new WriteBuffers(db.location)
-    this.#iteratorMemory = new IteratorMemory(verifier)
-    this.#heldFiles = new HeldFiles({
+    this.#crashMarker = crashMarker
+    this.#reader = new LevelDbReader(db)
+    this.#reader.onUnreadable = (spans) => verifier.suspect(spans)
+    this.#reader.assertReadable = () => this.#assertIntact()
+    this.#buffers = new WriteBufferEstimator(db.location)
+    this.#iteratorMemory = new IteratorMemoryEstimator(verifier)
+    this.#fileReclaimer = new DeferredFileReclaimer({
       directory: db.location,
       clock: backgroundClock,
       inPool: (call) => readThreads.run(call),
@@ -158,7 +171,7 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   get isSlow(): boolean {
-    return this.#reads.isSlow
+    return this.#reader.isSlow
   }
 
   get failure(): CordilleraError | undefined {
@@ -191,11 +204,11 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   get(key: Key): Uint8Array | undefined {
-    return this.#reads.get(key)
+    return this.#reader.get(key)
   }
 
   snapshot(): EngineSnapshot {
-    return this.#reads.snapshot()
+    return this.#reader.snapshot()
   }
 
   iteratorBytes(span: DirectedSpan): number {
@@ -207,7 +220,7 @@ export class ClassicLevelEngine implements StateEngine {
     let batch: Batch | undefined
     let bytes = 0
     const sizes = new SizeSample()
-    let largeRows: Extent | undefined
+    let largeRows: LargeRowExtent | undefined
     return {
       put: (key, value) => {
         this.#writtenBytes += value.length
@@ -252,7 +265,7 @@ export class ClassicLevelEngine implements StateEngine {
   async #yieldToCompactions(bytes: number): Promise<void> {
     const clock = new SystemClock()
     const startMs = clock.now()
-    while (!this.#isClosing && clock.now() - startMs < writePauseMs(this.#reads.stats(), bytes)) {
+    while (!this.#isClosing && clock.now() - startMs < writePauseMs(this.#reader.stats(), bytes)) {
       await sleep(clock, PAUSE_STEP_MS)
     }
   }
@@ -262,7 +275,7 @@ export class ClassicLevelEngine implements StateEngine {
     if (this.#isClosing) throw new CordilleraError('CLOSED')
     this.#assertIntact()
     this.#verifier.onWrite()
-    if (bytes >= LARGE_BATCH_BYTES) this.#heldFiles.expectCompactions()
+    if (bytes >= LARGE_BATCH_BYTES) this.#fileReclaimer.expectCompactions()
     // A manual compaction of level 0 repeats for ever if new tables keep reaching the old tables' last
     // key. So each batch deletes an impossible key: above all real keys, and below the previous one.
     if (this.#compactions > 0) batch._del(`\u0100${this.#countdown--}`)
@@ -286,7 +299,7 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   approximateBytes({ start, end }: { readonly start: Key; readonly end: Key }): Promise<number> {
-    return this.#reads.approximateBytes(start, end)
+    return this.#reader.approximateBytes(start, end)
   }
 
   async uncompressedBytes(span: BoundedSpan): Promise<number> {
@@ -318,16 +331,16 @@ export class ClassicLevelEngine implements StateEngine {
   compactionBytes(): number {
     const batchBytes = Math.min(BATCH_BYTES, FLUSHED_BUFFERS_MAX * this.#writeBufferBytes)
     const memtableBytes = Math.min(this.#writtenBytes, this.#writeBufferBytes + batchBytes)
-    return mergedBytes(this.#reads.stats(), this.#tableBytes) + memtableBytes
+    return mergedBytes(this.#reader.stats(), this.#tableBytes) + memtableBytes
   }
 
   async close(): Promise<void> {
     this.#isClosing = true
     this.#gate.mayWait = false
     await Promise.allSettled(this.#writes)
-    await this.#heldFiles.close()
+    await this.#fileReclaimer.close()
     await this.#verifier.close()
-    await this.#mark.remove()
+    await this.#crashMarker.remove()
     await this.#db.close()
   }
 }

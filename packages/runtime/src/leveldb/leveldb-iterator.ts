@@ -23,7 +23,7 @@ export interface NativeIteratorOptions {
   readonly keyEncoding: 'utf8'
   readonly valueEncoding: 'buffer'
   readonly snapshot: object
-  readonly signal: CheapSignal
+  readonly signal: MinimalAbortSignal
 }
 
 /** The calls that an iterator makes to its database. */
@@ -64,7 +64,7 @@ export class LevelDbIterator implements EngineIterator {
   readonly #host: IteratorHost
   readonly #snapshot: object
   readonly #span: DirectedSpan
-  readonly #signal = new CheapSignal()
+  readonly #signal = new MinimalAbortSignal()
   #native: NativeIterator | undefined
   /** How many more rows the native iterator may return. */
   #rowsLeft = 0
@@ -145,7 +145,7 @@ export class LevelDbIterator implements EngineIterator {
 }
 
 /** As much of an `AbortSignal` as `classic-level` uses. A real one costs more than a short read. */
-class CheapSignal {
+class MinimalAbortSignal {
   readonly aborted = false
   #onAbort: (() => void) | undefined
 

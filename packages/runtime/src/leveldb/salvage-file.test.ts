@@ -10,7 +10,7 @@ import { SystemClock } from '../platform/system-clock.js'
 import { scratchPath } from '../testing/scratch-path.js'
 import { ClassicLevelEngine } from './classic-level-engine.js'
 import { copyDatabase } from './copy-database.js'
-import { BYTES_AFTER_CRASH, OPEN_MARK, OpenMark } from './open-mark.js'
+import { BYTES_AFTER_CRASH, CRASH_MARKER, CrashMarker } from './crash-marker.js'
 
 vi.mock('node:fs/promises', { spy: true })
 const real = await vi.importActual<typeof fs>('node:fs/promises')
@@ -126,10 +126,10 @@ it('the start after a crash finds the bad sector, and says that it was the cause
   const logger = { ...silentLogger, warn: vi.fn() }
   const open = () => ClassicLevelEngine.open(directory, { mayCreate: false, toleratesLoss: true, logger })
   const trusting = await open()
-  const mark = readFileSync(join(directory, OPEN_MARK))
+  const crashMarker = readFileSync(join(directory, CRASH_MARKER))
   await trusting.close()
-  expect([trusting.wasRepaired, existsSync(join(directory, OPEN_MARK))]).toEqual([false, false])
-  writeFileSync(join(directory, OPEN_MARK), mark)
+  expect([trusting.wasRepaired, existsSync(join(directory, CRASH_MARKER))]).toEqual([false, false])
+  writeFileSync(join(directory, CRASH_MARKER), crashMarker)
   expect(await countRows(await open())).toBe(KEYS.length - 5)
   expect(logger.warn).toHaveBeenCalledWith('sector-unreadable', { detail: expect.stringMatching(/\.ldb .*SIGBUS/) })
 })
@@ -137,16 +137,16 @@ it('the start after a crash finds the bad sector, and says that it was the cause
 it('only repeated crashes make a start read all tables, and ever more rarely', async () => {
   const directory = await writeRows()
   const crash = async (): Promise<number> => {
-    const mark = await OpenMark.read(directory, new SystemClock())
-    mark.place()
-    return mark.searchBytes
+    const crashMarker = await CrashMarker.read(directory, new SystemClock())
+    crashMarker.create()
+    return crashMarker.searchBytes
   }
   const searched: number[] = []
   for (let i = 0; i < 8; i++) searched.push(await crash())
   const [some, all] = [BYTES_AFTER_CRASH, Number.POSITIVE_INFINITY]
   expect(searched).toEqual([0, some, all, some, all, some, some, some])
   const anHourAgo = new Date(Date.now() - 3_600_000)
-  utimesSync(join(directory, OPEN_MARK), anHourAgo, anHourAgo)
+  utimesSync(join(directory, CRASH_MARKER), anHourAgo, anHourAgo)
   expect(await crash()).toBe(some)
 })
 

@@ -11,7 +11,7 @@ import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { SystemClock } from '../platform/system-clock.js'
 import { ClassicLevelEngine, type EngineOptions } from './classic-level-engine.js'
 import { openReadOnlyEngine } from './read-only-engine.js'
-import { VERIFIED } from './table-checks.js'
+import { VERIFIED } from './table-verification-log.js'
 import { TableVerifier } from './table-verifier.js'
 
 vi.mock('node:fs/promises', { spy: true })

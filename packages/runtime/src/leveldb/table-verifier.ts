@@ -3,14 +3,14 @@ import { join } from 'node:path'
 import { type Clock, CordilleraError, hasCode, type Logger, type Timer } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { BoundedSpan, EngineOwner } from '@cordillera/storage'
-import { CompactionInputs } from './compaction-inputs.js'
-import type { VerifiedTables } from './iterator-memory.js'
+import type { VerifiedTables } from './iterator-memory-estimator.js'
 import { findFlippedBits, type TableFile } from './leveldb-files.js'
-import { OpenManifest } from './open-manifest.js'
+import { ManifestTailer } from './manifest-tailer.js'
+import { PinnedCompactionInputs } from './pinned-compaction-inputs.js'
 import { tryRepairOpenTable } from './repair-tables.js'
 import { salvageFile } from './salvage-file.js'
-import { TableChecks } from './table-checks.js'
 import { estimateSize } from './table-sizes.js'
+import { TableVerificationLog } from './table-verification-log.js'
 import { verifyAtStart } from './verify-at-start.js'
 import { badSectorIn, damageWasCopied, nameOf, readTable, verifyTable } from './verify-tables.js'
 
@@ -61,9 +61,9 @@ export class TableVerifier {
   readonly #clock: Clock
   readonly #logger: Logger | undefined
   readonly #stopSignal: AbortSignal | undefined
-  readonly #checks: TableChecks
-  readonly #manifest: OpenManifest
-  readonly #inputs: CompactionInputs
+  readonly #checks: TableVerificationLog
+  readonly #manifest: ManifestTailer
+  readonly #inputs: PinnedCompactionInputs
   /**
    * The postponed tables, each with the directory to read it from (see {@link beforeOpen}). A table
    * stays here even if a compaction replaces it.
@@ -86,9 +86,9 @@ export class TableVerifier {
     this.#clock = clock
     this.#logger = logger
     this.#stopSignal = stopSignal
-    this.#checks = new TableChecks(directory, clock)
-    this.#manifest = new OpenManifest(directory)
-    this.#inputs = new CompactionInputs(directory)
+    this.#checks = new TableVerificationLog(directory, clock)
+    this.#manifest = new ManifestTailer(directory)
+    this.#inputs = new PinnedCompactionInputs(directory)
   }
 
   /**

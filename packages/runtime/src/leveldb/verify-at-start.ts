@@ -1,6 +1,6 @@
 import { mapLimited } from '@cordillera/base'
 import type { TableFile } from './leveldb-files.js'
-import { DUE_MS, type TableChecks } from './table-checks.js'
+import { DUE_MS, type TableVerificationLog } from './table-verification-log.js'
 import { damageWasCopied, isBadSector, listTables, readTable, verifyTable } from './verify-tables.js'
 
 /** The age at which a start repeats a check whatever that costs, so this must be rare. */
@@ -29,7 +29,7 @@ export interface StartChecks {
  */
 export async function verifyAtStart(
   directory: string,
-  checks: TableChecks,
+  checks: TableVerificationLog,
   { verifiesAll, mayPostpone, searchBytes }: StartChecks,
 ): Promise<TableFile[]> {
   const tables = await listTables(directory)

@@ -1,10 +1,10 @@
-import type { Answers } from './messages.js'
+import type { SiblingAnswers } from './messages.js'
 
 /**
  * Joins the Prometheus texts of all processes, and labels each series with its process. If one of
  * the first `count` processes is silent, it appears as not ready.
  */
-export function mergeMetrics(texts: Answers, count: number): string {
+export function mergeMetrics(texts: SiblingAnswers, count: number): string {
   // All series of a family must follow its one header.
   const families = new Map<string, { readonly header: Set<string>; readonly series: string[] }>()
   for (const [index, text] of texts.entries()) {

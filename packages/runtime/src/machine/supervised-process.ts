@@ -1,10 +1,10 @@
 import cluster, { type Worker } from 'node:cluster'
 import { Deferred, type NodeId } from '@cordillera/base'
 import {
-  type Answers,
   PLAN_VARIABLE,
   type ProcessPlan,
-  type Question,
+  type SiblingAnswers,
+  type SiblingQuestion,
   type ToProcess,
   type ToSupervisor,
 } from './messages.js'
@@ -12,7 +12,7 @@ import {
 /** Leaves time for a connection that the process has declined to reach a sibling. */
 const LOST_CONNECTION_MS = 1_000
 
-type AskAll = (question: Question, timeoutMs: number) => Promise<Answers>
+type AskAll = (question: SiblingQuestion, timeoutMs: number) => Promise<SiblingAnswers>
 
 /** The supervisor's end of one run of a process. */
 export class SupervisedProcess {
@@ -51,7 +51,7 @@ export class SupervisedProcess {
   }
 
   /** Resolves to null if there is no answer in time. */
-  async ask(question: Question, timeoutMs: number): Promise<string | null> {
+  async ask(question: SiblingQuestion, timeoutMs: number): Promise<string | null> {
     if (this.phase === 'loading' || this.#isOverdue) return null
     const id = ++this.#lastId
     const answer = new Promise<string | null>((resolve) => this.#pending.set(id, resolve))

@@ -3,7 +3,7 @@ import type { Logger, NodeId } from '@cordillera/base'
 import type { StartConfig } from '../config/start-config.js'
 import { directoryError } from '../directory/claim-directory.js'
 import { type MachinePlan, siblingConfig } from './machine-plan.js'
-import { type Answers, type ProcessPlan, type Question, RETIRED_STATUS } from './messages.js'
+import { type ProcessPlan, RETIRED_STATUS, type SiblingAnswers, type SiblingQuestion } from './messages.js'
 import {
   assertFirstStore,
   assertStoresMatch,
@@ -135,7 +135,7 @@ export class Supervisor {
     return exit
   }
 
-  #askAll(question: Question, timeoutMs: number): Promise<Answers> {
+  #askAll(question: SiblingQuestion, timeoutMs: number): Promise<SiblingAnswers> {
     return Promise.all(Array.from(this.#running, (child) => child?.ask(question, timeoutMs)))
   }
 }

@@ -5,7 +5,9 @@ export interface DescriptorLimits {
   readonly openFilesMax: number
   readonly httpConnectionsMax: number
   readonly peerConnectionsMax: number
-  /** The tables that `CompactionInputs` may keep open. HTTP gets that many descriptors fewer. */
+  /**
+   * The tables that `PinnedCompactionInputs` may keep open. HTTP gets that many descriptors fewer.
+   */
   readonly keptTablesMax: number
 }
 

@@ -1,7 +1,7 @@
 import { openSync } from 'node:fs'
 import { type Logger, loadLazily } from '@cordillera/base'
 import type { LogLevel } from '../config/log-level.js'
-import { logOutputTo } from './log-output.js'
+import { logWriterTo } from './non-blocking-log-writer.js'
 
 /**
  * Logs one line of JSON per event to a file or descriptor. It never waits for the reader of a
@@ -10,7 +10,7 @@ import { logOutputTo } from './log-output.js'
 export async function createPinoLogger(level: LogLevel, target: number | string = 1): Promise<Logger> {
   // Most users of the library log nothing, and should not wait for pino to load.
   const { pino, stdSerializers, stdTimeFunctions } = (await loadLazily(() => import('pino'))).default
-  const sink = logOutputTo(typeof target === 'number' ? target : openSync(target, 'a', 0o600))
+  const sink = logWriterTo(typeof target === 'number' ? target : openSync(target, 'a', 0o600))
   const log = pino(
     {
       level,

@@ -5,7 +5,7 @@ import type { Disk, StateEngine } from '@cordillera/storage'
 import { claimDirectory, directoryError } from '../directory/claim-directory.js'
 import { LOG, protectOwnDirectories, RUN, refuseSiblingStores, STATE } from '../directory/directory-contents.js'
 import type { Unlock } from '../directory/directory-lock.js'
-import { DirectoryPin } from '../directory/directory-pin.js'
+import { DirectoryLossDetector } from '../directory/directory-loss-detector.js'
 import { type OwnerAddresses, removeOwner, writeOwner } from '../directory/owner-file.js'
 import { backupPath } from '../leveldb/copy-database.js'
 import { rename } from '../platform/held-by-others.js'
@@ -17,7 +17,7 @@ export interface NodeDirectory {
   readonly identityDisk: Disk
   readonly logDisk: Disk
   /** The node must stop once this is gone. */
-  readonly pin: Pick<DirectoryPin, 'isGone' | 'goneError'>
+  readonly pin: Pick<DirectoryLossDetector, 'isGone' | 'goneError'>
   openEngine(how: { readonly replace: boolean }): Promise<StateEngine>
   /** See `StateEngine.waitForResources`. Only a directory whose node writes files has it. */
   waitForResources?(isAllowed: boolean): void
@@ -29,7 +29,7 @@ export interface NodeDirectory {
 export class DataDirectory implements NodeDirectory {
   readonly identityDisk: NodeDisk
   readonly logDisk: NodeDisk
-  readonly pin: DirectoryPin
+  readonly pin: DirectoryLossDetector
   readonly #path: string
   readonly #openEngine: OpenEngine
   readonly #unlock: Unlock
@@ -47,7 +47,7 @@ export class DataDirectory implements NodeDirectory {
     this.#path = parts.path
     this.identityDisk = parts.identityDisk
     this.logDisk = parts.logDisk
-    this.pin = new DirectoryPin(parts.path)
+    this.pin = new DirectoryLossDetector(parts.path)
     this.#openEngine = parts.openEngine
     this.#engine = parts.engine
     this.#unlock = parts.unlock

@@ -7,7 +7,7 @@ import { silentLogger } from '@cordillera/base'
 import { ClassicLevel } from 'classic-level'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import type { StartConfig } from '../config/start-config.js'
-import { TableChecks } from '../leveldb/table-checks.js'
+import { TableVerificationLog } from '../leveldb/table-verification-log.js'
 import { type StartedNode, startNode } from './start.js'
 
 /** Runs a node in this process, with a real disk and sockets. `test/` covers crashes. */
@@ -83,7 +83,7 @@ it('keeps its data across a restart, and ignores the bootstrap flags then', asyn
 
 it('a stop leaves a new table to the next start', async () => {
   const open = vi.spyOn(ClassicLevel.prototype, 'open')
-  const markPassed = vi.spyOn(TableChecks.prototype, 'markPassed')
+  const markPassed = vi.spyOn(TableVerificationLog.prototype, 'markPassed')
   onTestFinished(() => {
     for (const spy of [open, markPassed]) spy.mockRestore()
   })

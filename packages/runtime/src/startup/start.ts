@@ -15,7 +15,7 @@ import { planMemory, processMemory } from '../config/memory-plan.js'
 import { advertised, type StartConfig } from '../config/start-config.js'
 import { causeChain } from '../errors.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
-import type { Siblings } from '../machine/siblings.js'
+import type { SupervisorLink } from '../machine/supervisor-link.js'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
 import { processMetrics } from '../platform/process-metrics.js'
 import { SystemClock } from '../platform/system-clock.js'
@@ -25,9 +25,9 @@ import { loadTls } from '../tls/load-tls.js'
 import { version } from '../version.js'
 import { startWithRepair } from './accept-damage.js'
 import { DataDirectory } from './data-directory.js'
+import { DiagnosticsRecorder } from './diagnostics-recorder.js'
 import { LastExitFile } from './last-exit.js'
 import { MemoryMonitor } from './memory-monitor.js'
-import { Recorder } from './recorder.js'
 import { DRAIN_TIMEOUT_MS, type RunningNode, startInDirectory } from './start-in-directory.js'
 
 export interface StartedNode extends RunningNode {
@@ -55,13 +55,13 @@ export function startNode(
   config: StartConfig,
   output: Logger,
   clock = new SystemClock(),
-  siblings?: Siblings,
+  supervisor?: SupervisorLink,
 ): Promise<StartedNode> {
   const { dataPath: path, acceptsDamage } = config
-  const recorder = new Recorder(clock)
+  const recorder = new DiagnosticsRecorder(clock)
   const logger = recorder.wrap(output)
-  return startWithRepair({ path, acceptsDamage, log: LOG, supervisorPid: siblings?.supervisorPid }, logger, () =>
-    startOnce(config, logger, clock, recorder, siblings),
+  return startWithRepair({ path, acceptsDamage, log: LOG, supervisorPid: supervisor?.supervisorPid }, logger, () =>
+    startOnce(config, logger, clock, recorder, supervisor),
   )
 }
 
@@ -69,20 +69,20 @@ async function startOnce(
   config: StartConfig,
   logger: Logger,
   clock: SystemClock,
-  recorder: Recorder,
-  siblings: Siblings | undefined,
+  recorder: DiagnosticsRecorder,
+  supervisor: SupervisorLink | undefined,
 ): Promise<StartedNode> {
   // The server takes as long to load as everything else, and most library users never need it.
   const { HttpServer, hashToken } = await loadLazily(() => import('@cordillera/server'))
   const WebSocketTransport = await loadWebSocketTransport()
   logger.info('starting', { version, data: config.dataPath, node: process.version, memoryMiB: config.memoryMiB })
-  const processes = siblings?.plan.count ?? 1
+  const processes = supervisor?.plan.count ?? 1
   const disk = planDisk((await volumeBytesAt(config.dataPath)) / processes, config.diskReserveBytes)
   const memory = planMemory(config.memoryMiB, processMemory(processes), disk)
   const budget = new Budget(clock, memory.budgetBytes)
   const random = systemRandom()
   const advertise = formatAddress(config.advertise)
-  const addresses = { http: formatAddress(config.http), peer: advertise, supervisorPid: siblings?.supervisorPid }
+  const addresses = { http: formatAddress(config.http), peer: advertise, supervisorPid: supervisor?.supervisorPid }
   const tls = await loadTls(config.tlsPath, { role: 'node', clock, logger })
   const authenticator = tls && new Authenticator({ clock, logger, hashToken, auditsWrites: config.auditsWrites })
   if (config.isInsecure)
@@ -105,7 +105,7 @@ async function startOnce(
     version,
     nodeMetrics: NODE_METRICS,
     processMetrics,
-    machine: siblings,
+    machine: supervisor,
     servesEtcd: config.etcd !== undefined,
     history: () => recorder.history(),
     loadConsole: () => loadLazily(() => import('@cordillera/console')),
@@ -116,7 +116,7 @@ async function startOnce(
     await directory.close()
     throw error
   })
-  if (siblings !== undefined) siblings.server = server
+  if (supervisor !== undefined) supervisor.server = server
   const sampling = recorder.startSampling(() => server.metrics.sample())
   server.entrance.onClosing(() => sampling.cancel())
   tls?.start()
@@ -137,7 +137,7 @@ async function startOnce(
   })
   const memoryMonitor = await MemoryMonitor.start(config.dataPath, clock, logger)
   try {
-    const listensNow = siblings === undefined || siblings.plan.role === 'opening'
+    const listensNow = supervisor === undefined || supervisor.plan.role === 'opening'
     const httpAddress = listensNow ? await listen(server, 'http', config.http, logger) : config.http
     if (listensNow && config.etcd !== undefined) await listen(server.etcd!, 'etcd', config.etcd, logger)
     const { bootstrap, locality, isEmbedded = false } = config
@@ -204,11 +204,11 @@ async function startOnce(
     const stop = async (): Promise<void> => {
       await leaveBalancers(0)
       stopping.abort()
-      if (siblings === undefined) await server.close(HTTP_GRACE_MS)
+      if (supervisor === undefined) await server.close(HTTP_GRACE_MS)
       else {
         // The last requests of a sibling may need a range that only this process has.
-        await siblings.together('http-closed', server.close(HTTP_GRACE_MS), HTTP_GRACE_MS)
-        await siblings.together('drained', node.drain(DRAIN_TIMEOUT_MS), DRAIN_TIMEOUT_MS)
+        await supervisor.awaitBarrier('http-closed', server.close(HTTP_GRACE_MS), HTTP_GRACE_MS)
+        await supervisor.awaitBarrier('drained', node.drain(DRAIN_TIMEOUT_MS), DRAIN_TIMEOUT_MS)
       }
       // A stalled disk must not hold up the stop.
       void memoryMonitor.close()

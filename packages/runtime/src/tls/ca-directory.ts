@@ -7,7 +7,7 @@ import { EXPIRY_WARNING_MS, isoTime } from '@cordillera/base'
 import { invalidConfig, messageOf } from '../errors.js'
 import { rename } from '../platform/held-by-others.js'
 import { makeDirectory, syncDirectory } from '../platform/node-disk.js'
-import { type CertifiedKey, createCa, crossSign, issue } from './authority.js'
+import { type CertifiedKey, createCa, crossSign, issue } from './certificate-authority.js'
 import { expiryMs, hostsOf, isSignedBy } from './certificates.js'
 import { parseFile, readCertificates, tryRead } from './tls-directory.js'
 

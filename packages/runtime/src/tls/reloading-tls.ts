@@ -12,10 +12,10 @@ import {
 } from '@cordillera/base'
 import type { CertificateReport } from '@cordillera/node'
 import { messageOf } from '../errors.js'
-import { Acceptor } from './acceptor.js'
+import { AuthenticatedConnections } from './authenticated-connections.js'
 import { commonName, expiryMs } from './certificates.js'
-import { CertifiedConnections } from './certified-connections.js'
 import { type Credentials, checkTlsFiles, dialOptions, readTlsFiles, type TlsRole } from './tls-directory.js'
+import { TlsPortAcceptor } from './tls-port-acceptor.js'
 
 /** Polling also notices the symbolic links that Kubernetes swaps. A watcher would miss them. */
 const RELOAD_MS = 2_000
@@ -31,8 +31,8 @@ export interface ReloadingTlsDeps {
 /** TLS with the latest valid files of a directory. */
 export class ReloadingTls implements Tls<Socket> {
   readonly #deps: ReloadingTlsDeps
-  readonly #acceptors: Acceptor[] = []
-  readonly #connections: CertifiedConnections
+  readonly #acceptors: TlsPortAcceptor[] = []
+  readonly #connections: AuthenticatedConnections
   #credentials: Credentials
   #reloadError: string | null = null
   #warnedAtMs = Number.NEGATIVE_INFINITY
@@ -47,7 +47,7 @@ export class ReloadingTls implements Tls<Socket> {
   private constructor(credentials: Credentials, deps: ReloadingTlsDeps) {
     this.#credentials = credentials
     this.#deps = deps
-    this.#connections = new CertifiedConnections(deps.clock)
+    this.#connections = new AuthenticatedConnections(deps.clock)
   }
 
   /** Keeps reloading the directory until {@link close}. */
@@ -74,13 +74,13 @@ export class ReloadingTls implements Tls<Socket> {
     return socket.once('secureConnect', () => this.#connections.add(socket, () => socket.destroy()))
   }
 
-  createAcceptor(options: TlsAcceptorOptions<Socket>): Acceptor {
+  createAcceptor(options: TlsAcceptorOptions<Socket>): TlsPortAcceptor {
     const onSecure = (socket: TLSSocket): void => {
       this.#connections.add(socket, () => options.onDistrusted(socket))
       options.onSecure(socket)
     }
     const { connectionsMax, protocols } = options
-    const acceptor = new Acceptor(this.#credentials, this.#deps.clock, connectionsMax, onSecure, protocols)
+    const acceptor = new TlsPortAcceptor(this.#credentials, this.#deps.clock, connectionsMax, onSecure, protocols)
     this.#acceptors.push(acceptor)
     return acceptor
   }

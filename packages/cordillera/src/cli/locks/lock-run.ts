@@ -4,7 +4,7 @@ import type { GrantedLock } from '@cordillera/api'
 import { CordilleraError, every, hasCode, roughDuration, withinWait } from '@cordillera/base'
 import { lockUnanswered, mayRepeat, renewalMs, safeMs } from '@cordillera/coordination'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import { delay, invalidConfig, RunningClock, SystemClock } from '@cordillera/runtime'
+import { delay, invalidConfig, PauseAwareClock, SystemClock } from '@cordillera/runtime'
 import { type CommandContext, ExitStatus } from '../command-context.js'
 import { queryOf } from '../http/api-client.js'
 import { Failover } from '../http/failover.js'
@@ -143,12 +143,17 @@ class HttpLock {
 
   acquire(waitMs: number, signal: AbortSignal): Promise<GrantedLock> {
     const late = new AbortController()
-    return withinWait(new RunningClock(), waitMs, this.#acquire(waitMs, AbortSignal.any([signal, late.signal])), () => {
-      late.abort()
-      // A release would get no answer either.
-      this.abandon()
-      return lockUnanswered()
-    })
+    return withinWait(
+      new PauseAwareClock(),
+      waitMs,
+      this.#acquire(waitMs, AbortSignal.any([signal, late.signal])),
+      () => {
+        late.abort()
+        // A release would get no answer either.
+        this.abandon()
+        return lockUnanswered()
+      },
+    )
   }
 
   async #acquire(waitMs: number, signal: AbortSignal): Promise<GrantedLock> {

@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import { logOutputTo, messageOf } from '@cordillera/runtime'
+import { logWriterTo, messageOf } from '@cordillera/runtime'
 
 /** Advice that the library gives to programs, and the same advice for the command line. */
 const ADVICE: readonly (readonly [RegExp, string])[] = [
@@ -10,7 +10,7 @@ const ADVICE: readonly (readonly [RegExp, string])[] = [
 ]
 
 export function printError(error: unknown): void {
-  logOutputTo(2).write(`cordillera: ${errorLine(error)}\n`)
+  logWriterTo(2).write(`cordillera: ${errorLine(error)}\n`)
 }
 
 export function errorLine(error: unknown): string {

@@ -3,9 +3,9 @@ import {
   createPinoLogger,
   LastExitFile,
   reportFatalErrors,
-  type Siblings,
   type StartConfig,
   type StartedNode,
+  type SupervisorLink,
   SystemClock,
   startNode,
 } from '@cordillera/runtime'
@@ -20,8 +20,8 @@ import { allocatorVariables, onStopRequest, relaunch } from './relaunch.js'
  * second signal, a slow drain, a failed store or an unexpected error exits with 1. A node with
  * siblings leaves the signals to its supervisor.
  */
-export async function runStart(config: StartConfig, siblings?: Siblings): Promise<void> {
-  const variables = siblings === undefined ? allocatorVariables() : undefined
+export async function runStart(config: StartConfig, supervisor?: SupervisorLink): Promise<void> {
+  const variables = supervisor === undefined ? allocatorVariables() : undefined
   if (variables !== undefined) return relaunch(variables)
 
   const logger = await createPinoLogger(config.logLevel)
@@ -59,15 +59,15 @@ export async function runStart(config: StartConfig, siblings?: Siblings): Promis
     process.exit(0)
   }
 
-  if (siblings !== undefined) void siblings.stopRequested.then(stop)
+  if (supervisor !== undefined) void supervisor.stopRequested.then(stop)
   else onStopRequest(stop)
   process.on('uncaughtException', (error) => fail('uncaught-exception', error))
   process.on('unhandledRejection', (error) => fail('unhandled-rejection', error))
   reportFatalErrors(config.dataPath)
-  tuneHeapGrowth(siblings?.plan.count)
-  releaseBuffersEarly(siblings?.plan.count)
+  tuneHeapGrowth(supervisor?.plan.count)
+  releaseBuffersEarly(supervisor?.plan.count)
   try {
-    started = await startNode(config, logger, new SystemClock(), siblings)
+    started = await startNode(config, logger, new SystemClock(), supervisor)
     await lastExit.onStarted()
   } catch (error) {
     lastExit.onExit('start-failed', error)
@@ -77,7 +77,7 @@ export async function runStart(config: StartConfig, siblings?: Siblings): Promis
     process.exit(1)
   }
 
-  void siblings?.onStarted(started.node, logger)
+  void supervisor?.onStarted(started.node, logger)
   const error = await started.node.failed
   const isDiskStalled = error instanceof CordilleraError && error.details?.isStalled === true
   if (!isDiskStalled) fail('store-failed', error)

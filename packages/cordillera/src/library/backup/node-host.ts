@@ -13,7 +13,7 @@ import {
   makeDirectory,
   measureVolume,
   messageOf,
-  RunningClock,
+  PauseAwareClock,
   rename,
   syncDirectory,
   systemRandom,
@@ -31,7 +31,7 @@ const SAMPLES = 4
 
 /** The real disk. Its clock keeps the process alive while a job waits. */
 export function nodeHost(): Host {
-  return { clock: new RunningClock(), random: systemRandom(), files, codec, openScratch }
+  return { clock: new PauseAwareClock(), random: systemRandom(), files, codec, openScratch }
 }
 
 const plainFiles: Files = {

@@ -12,7 +12,7 @@ const COUNTED_PAUSE_MS = 100
  * A clock that stands still while the application does not let it run: at a breakpoint, during long
  * synchronous work, or while the process is suspended. See `decisions/0017-pauses.md`.
  */
-export class RunningClock extends SystemClock {
+export class PauseAwareClock extends SystemClock {
   #readAtMs = super.now()
   #pausedMs = 0
 

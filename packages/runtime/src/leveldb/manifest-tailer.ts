@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { LOG_BLOCK_BYTES, type TableFile, tryReadManifest } from './leveldb-files.js'
 
 /** Follows the manifest of an open database, in which LevelDB lists its live tables. */
-export class OpenManifest {
+export class ManifestTailer {
   /** The live tables at the last refresh. The array stays the same until the manifest grows. */
   tables: readonly TableFile[] = []
   /** The rows of all earlier logs are in {@link tables}. */

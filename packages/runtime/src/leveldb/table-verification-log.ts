@@ -31,7 +31,7 @@ interface TableStat {
 }
 
 /** Remembers the last check of each table, in memory and in the file {@link VERIFIED}. */
-export class TableChecks {
+export class TableVerificationLog {
   readonly #directory: string
   readonly #clock: Clock
   readonly #checks = new Map<number, Check>()

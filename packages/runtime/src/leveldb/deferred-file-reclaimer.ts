@@ -14,7 +14,7 @@ const FREE_BYTES_MIN = 8 * 2 ** 30
 /** LevelDB fails for good if it cannot open a file, so held files must leave plenty. */
 const FREE_DESCRIPTORS_MIN = 1_024
 
-export interface HeldFilesOptions {
+export interface DeferredFileReclaimerOptions {
   readonly directory: string
   readonly clock: Clock
   /** Runs a call that may keep a thread of the pool busy. */
@@ -29,15 +29,15 @@ export interface HeldFilesOptions {
  * 100 ms or more per compaction. Deleting an open file only removes its name. The blocks are freed
  * when this class closes the file, outside the mutex. If anything fails here, only speed suffers.
  */
-export class HeldFiles {
-  readonly #options: HeldFilesOptions
+export class DeferredFileReclaimer {
+  readonly #options: DeferredFileReclaimerOptions
   readonly #held = new Map<string, FileHandle>()
   #changedAtMs = 0
   #timer: Timer | undefined
   #scanning: Promise<void> | undefined
   #isClosed = false
 
-  constructor(options: HeldFilesOptions) {
+  constructor(options: DeferredFileReclaimerOptions) {
     this.#options = options
   }
 

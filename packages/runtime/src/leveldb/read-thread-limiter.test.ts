@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
-import { ReadThreads } from './read-threads.js'
+import { ReadThreadLimiter } from './read-thread-limiter.js'
 
 it.each([
   [undefined, 2],
@@ -9,7 +9,7 @@ it.each([
   ['1', 1],
   ['many', 1],
 ])('with a pool size of %s, stuck reads hold %i threads', async (poolSize, held) => {
-  const threads = new ReadThreads(poolSize)
+  const threads = new ReadThreadLimiter(poolSize)
   const stuck = vi.fn(() => new Promise<never>(() => {}))
   for (let i = 0; i < 10; i++) {
     void threads.run(stuck)
@@ -21,7 +21,7 @@ it.each([
 })
 
 it('shares trips within a snapshot, and fails only the unreadable key', async () => {
-  const threads = new ReadThreads()
+  const threads = new ReadThreadLimiter()
   const snapshot = (name: string) =>
     vi.fn(async (keys: string[]) => {
       if (keys.includes('bad')) throw new Error('unreadable')
@@ -35,7 +35,7 @@ it('shares trips within a snapshot, and fails only the unreadable key', async ()
 })
 
 it('fetches large rows one at a time', async () => {
-  const threads = new ReadThreads('2')
+  const threads = new ReadThreadLimiter('2')
   const large = Buffer.alloc(3 << 20)
   const getMany = vi.fn(async (keys: string[]) => keys.map(() => large))
   await Promise.all(Array.from({ length: 11 }, (_, i) => threads.lookUp(getMany, [`${i}`])))

@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest'
-import { LogOutput } from './log-output.js'
+import { NonBlockingLogWriter } from './non-blocking-log-writer.js'
 
 function slowReader() {
   const reader = { text: '', room: 0, code: 'EAGAIN' }
-  const output = new LogOutput((bytes) => {
+  const output = new NonBlockingLogWriter((bytes) => {
     if (reader.room === 0) throw Object.assign(new Error(), { code: reader.code })
     const taken = Buffer.from(bytes.subarray(0, reader.room))
     reader.room -= taken.length

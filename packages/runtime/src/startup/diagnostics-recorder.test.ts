@@ -1,12 +1,12 @@
 import type { NodeHistory } from '@cordillera/api'
 import { ManualClock, silentLogger } from '@cordillera/base'
 import { expect, test, vi } from 'vitest'
-import { Recorder } from './recorder.js'
+import { DiagnosticsRecorder } from './diagnostics-recorder.js'
 
-const historyOf = (recorder: Recorder): NodeHistory => JSON.parse(recorder.history())
+const historyOf = (recorder: DiagnosticsRecorder): NodeHistory => JSON.parse(recorder.history())
 
 test('the last 2,000 events are kept, and all are passed on', () => {
-  const recorder = new Recorder(new ManualClock())
+  const recorder = new DiagnosticsRecorder(new ManualClock())
   const info = vi.fn()
   const logger = recorder.wrap({ ...silentLogger, info })
   for (let i = 0; i < 2_005; i++) logger.info('counted', { i })
@@ -17,7 +17,7 @@ test('the last 2,000 events are kept, and all are passed on', () => {
 })
 
 test('buffers are left out, and huge or circular fields do no harm', () => {
-  const recorder = new Recorder(new ManualClock())
+  const recorder = new DiagnosticsRecorder(new ManualClock())
   const logger = recorder.wrap(silentLogger)
   const circle: unknown[] = []
   circle.push(circle)
@@ -33,7 +33,7 @@ test('buffers are left out, and huge or circular fields do no harm', () => {
 
 test('samples cover six hours, and a new series does not shift the others', async () => {
   const clock = new ManualClock()
-  const recorder = new Recorder(clock)
+  const recorder = new DiagnosticsRecorder(clock)
   const series: [string, number][] = [['old', 1]]
   recorder.startSampling(() => series)
   for (let i = 0; i < 2_200; i++) await clock.next()
@@ -47,13 +47,13 @@ test('sampling survives a lack of file descriptors', () => {
   const rss = vi.spyOn(process.memoryUsage, 'rss').mockImplementation(() => {
     throw new Error('EMFILE')
   })
-  expect(historyOf(new Recorder(new ManualClock())).metrics.samples[0]![2]).toBeNull()
+  expect(historyOf(new DiagnosticsRecorder(new ManualClock())).metrics.samples[0]![2]).toBeNull()
   rss.mockRestore()
 })
 
 test('metrics are selected by name and time, and a later series starts with nulls', () => {
   const clock = new ManualClock()
-  const recorder = new Recorder(clock)
+  const recorder = new DiagnosticsRecorder(clock)
   const series: [string, number][] = [['errors{code="A"}', 1]]
   recorder.startSampling(() => series).cancel()
   recorder.sample()

@@ -12,8 +12,8 @@ import {
   type NativeIteratorOptions,
 } from './leveldb-iterator.js'
 import { ReadAheadIterator } from './read-ahead.js'
-import { ReadStalls, systemEvidence } from './read-stalls.js'
-import { ReadThreads } from './read-threads.js'
+import { ReadStallDetector, systemEvidence } from './read-stall-detector.js'
+import { ReadThreadLimiter } from './read-thread-limiter.js'
 
 export type Database = ClassicLevel<Key, Buffer>
 /** Part of the interface that `abstract-level` documents for implementers. */
@@ -27,16 +27,16 @@ const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 const CHUNK_STALL_MS = 2
 
 /** All databases share the thread pool, so they share this limit too. */
-export const readThreads = new ReadThreads(process.env.UV_THREADPOOL_SIZE)
+export const readThreads = new ReadThreadLimiter(process.env.UV_THREADPOOL_SIZE)
 
 /** The reading half of `ClassicLevelEngine`. It times its calls to notice when LevelDB is slow. */
-export class LevelDbReads {
+export class LevelDbReader {
   /** Learns which keys a read was looking for, if it failed with `STATE_DAMAGED`. */
   onUnreadable = (_spans: readonly Span[]): void => {}
   /** Throws if the database must no longer be read. */
   assertReadable = (): void => {}
   readonly #db: Database
-  readonly #stalls: ReadStalls
+  readonly #stalls: ReadStallDetector
   readonly #iteratorHost = this.#hostOfIterators()
   readonly #keyBytes = Buffer.allocUnsafeSlow(512)
   /** Views of `#keyBytes`, by length. */
@@ -46,7 +46,7 @@ export class LevelDbReads {
 
   constructor(db: Database, evidence = systemEvidence(db.location)) {
     this.#db = db
-    this.#stalls = new ReadStalls(new SystemClock({ holdsProcess: false }), evidence)
+    this.#stalls = new ReadStallDetector(new SystemClock({ holdsProcess: false }), evidence)
   }
 
   get isSlow(): boolean {

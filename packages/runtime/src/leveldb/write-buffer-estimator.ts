@@ -6,7 +6,7 @@ import { SizeSample } from '@cordillera/storage'
  * Estimates the contents of LevelDB's write buffers, which its own sizes leave out. Each buffer has
  * a log file, which LevelDB deletes when the buffer has become a table.
  */
-export class WriteBuffers {
+export class WriteBufferEstimator {
   readonly #directory: string
   /** By the number of the log file. */
   readonly #samples = new Map<number, SizeSample>()

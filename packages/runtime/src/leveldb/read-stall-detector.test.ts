@@ -1,11 +1,14 @@
 import { ManualClock } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { ReadStalls } from './read-stalls.js'
+import { ReadStallDetector } from './read-stall-detector.js'
 
 function open() {
   const clock = new ManualClock()
   const system = { reads: 7, changedAtMs: -500 }
-  const stalls = new ReadStalls(clock, { diskReads: () => system.reads, filesChangedAtMs: () => system.changedAtMs })
+  const stalls = new ReadStallDetector(clock, {
+    diskReads: () => system.reads,
+    filesChangedAtMs: () => system.changedAtMs,
+  })
   stalls.onRead(1)
   return { clock, system, stalls }
 }

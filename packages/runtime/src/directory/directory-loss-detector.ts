@@ -7,7 +7,7 @@ import { LOG } from './directory-contents.js'
  * Notices that a data directory was deleted, emptied, moved or replaced. It keeps `log/` open, so
  * that a replacement cannot get the same inode number.
  */
-export class DirectoryPin {
+export class DirectoryLossDetector {
   readonly #path: string
   readonly #log: string
   readonly #fd: number

@@ -17,7 +17,7 @@ type TryWrite = (bytes: Uint8Array) => number
  * that a crash does not lose it. Otherwise it joins a bounded queue, which drops its oldest lines:
  * the last ones say why a process ended.
  */
-export class LogOutput {
+export class NonBlockingLogWriter {
   linesDropped = 0
   readonly #tryWrite: TryWrite
   readonly #queue: Buffer[] = []
@@ -97,16 +97,16 @@ export class LogOutput {
   }
 }
 
-const outputs = new Map<number, LogOutput>()
+const outputs = new Map<number, NonBlockingLogWriter>()
 
 /** All loggers of a descriptor share one output, so that their lines never mix. */
-export function logOutputTo(fd: number): LogOutput {
+export function logWriterTo(fd: number): NonBlockingLogWriter {
   if (outputs.size === 0) {
     process.once('exit', () => {
       for (const output of outputs.values()) output.flushBeforeExit()
     })
   }
-  if (!outputs.has(fd)) outputs.set(fd, new LogOutput(nonBlockingWriter(fd)))
+  if (!outputs.has(fd)) outputs.set(fd, new NonBlockingLogWriter(nonBlockingWriter(fd)))
   return outputs.get(fd)!
 }
 

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { ClassicLevelEngine } from './classic-level-engine.js'
-import { IteratorMemory, type VerifiedTables } from './iterator-memory.js'
+import { IteratorMemoryEstimator, type VerifiedTables } from './iterator-memory-estimator.js'
 
 const MIB = 1 << 20
 const spanOf = (start: string, end: string, reverse = false) => ({ start, end, reverse })
@@ -18,13 +18,13 @@ function tablesOf(...tables: [level: number, first: string, last: string, mib: n
 
 it('counts a block of each level and of each table on level 0, and four copies of the largest', () => {
   const tables = tablesOf([0, 'a', 'z', 1], [0, 'a', 'z', 1], [1, 'a', 'c', 2], [1, 'd', 'f', 4], [2, 'a', 'z', 0])
-  const memory = new IteratorMemory({ verified: { tables, logNumber: 1 } })
+  const memory = new IteratorMemoryEstimator({ verified: { tables, logNumber: 1 } })
   expect(memory.bytesOf(spanOf('a', 'z')) / MIB).toBe(1 + 1 + 4 + 4 * 4)
 })
 
 it('counts the table next to the span, but none further away', () => {
   const tables = tablesOf([1, 'a', 'b', 0], [1, 'c', 'd', 0], [1, 'e', 'f', 1], [1, 'g', 'h', 0], [1, 'i', 'j', 0])
-  const memory = new IteratorMemory({ verified: { tables, logNumber: 1 } })
+  const memory = new IteratorMemoryEstimator({ verified: { tables, logNumber: 1 } })
   const mibs = (reverse: boolean) => [...'acegi'].map((key) => memory.bytesOf(spanOf(key, `${key}z`, reverse)) / MIB)
   expect(mibs(false)).toEqual([0, 5, 5, 0, 0])
   expect(mibs(true)).toEqual([0, 5, 5, 5, 0])
@@ -32,7 +32,7 @@ it('counts the table next to the span, but none further away', () => {
 
 it('counts a written row until the table of its log is verified', () => {
   const source = { verified: { tables: [], logNumber: 7 } }
-  const memory = new IteratorMemory(source)
+  const memory = new IteratorMemoryEstimator(source)
   memory.onWritten(7, { first: 'k', last: 'k', bytes: MIB })
   source.verified = { tables: [], logNumber: 7 }
   expect([memory.bytesOf(spanOf('a', 'z')), memory.bytesOf(spanOf('a', 'b'))]).toEqual([5 * MIB, 0])

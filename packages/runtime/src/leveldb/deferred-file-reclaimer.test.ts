@@ -5,13 +5,13 @@ import { join } from 'node:path'
 import { ManualClock } from '@cordillera/base'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
-import { HELD_FILES_MAX, HeldFiles, hasSpaceAndDescriptors } from './held-files.js'
+import { DeferredFileReclaimer, HELD_FILES_MAX, hasSpaceAndDescriptors } from './deferred-file-reclaimer.js'
 
 vi.mock('node:fs/promises', { spy: true })
 
 let directory: string
 let clock: ManualClock
-let files: HeldFiles
+let files: DeferredFileReclaimer
 let isAffordable: boolean
 let scans: number
 
@@ -24,7 +24,7 @@ beforeEach(({ skip }) => {
     scans++
     return isAffordable
   }
-  files = new HeldFiles({ directory, clock, canAfford, inPool: (call) => call() })
+  files = new DeferredFileReclaimer({ directory, clock, canAfford, inPool: (call) => call() })
   skip(process.platform !== 'linux', 'only Linux names the open files of a process')
 })
 

@@ -22,7 +22,7 @@ export interface StallEvidence {
  * Decides whether reads of LevelDB are likely to wait. A long read alone proves nothing, because
  * the thread may have lost its processor. See `storage/decisions/0002-point-reads.md`.
  */
-export class ReadStalls {
+export class ReadStallDetector {
   /** Reads have waited for the disk. */
   isCold = false
   /** Reads have waited for the mutex, which LevelDB holds while it deletes files. */

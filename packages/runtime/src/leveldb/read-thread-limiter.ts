@@ -16,7 +16,7 @@ interface LookUp {
 const TRIP_KEYS_MAX = 32
 
 /** Runs slow reads in order of arrival, on a limited number of the thread pool's threads. */
-export class ReadThreads {
+export class ReadThreadLimiter {
   #free: number
   readonly #queue: (LookUp | (() => Promise<void>))[] = []
   readonly #window = new ReadWindow()

@@ -27,7 +27,7 @@ let descriptorsLeft: number | undefined
  * LevelDB compacts whenever it likes, even after mere reads, and verifies nothing that it copies.
  * The new tables have valid checksums, so only the old ones can show that a row was damaged.
  */
-export class CompactionInputs {
+export class PinnedCompactionInputs {
   readonly #directory: string
   readonly #kept = new Map<number, KeptTable>()
 

@@ -15,13 +15,13 @@ export interface VerifiedTables {
 }
 
 /** Keys from `first` to `last`, and the uncompressed size of their largest block or row. */
-export interface Extent {
+export interface LargeRowExtent {
   readonly first: Key
   readonly last: Key
   readonly bytes: number
 }
 
-export function joinExtents(a: Extent | undefined, b: Extent): Extent {
+export function joinExtents(a: LargeRowExtent | undefined, b: LargeRowExtent): LargeRowExtent {
   if (a === undefined) return b
   const [first, last] = [a.first < b.first ? a.first : b.first, a.last > b.last ? a.last : b.last]
   return { first, last, bytes: Math.max(a.bytes, b.bytes) }
@@ -33,19 +33,19 @@ export function joinExtents(a: Extent | undefined, b: Extent): Extent {
  * An iterator merges *runs*: each table of level 0, and each other level. It holds one decompressed
  * block of every run. That block can lie outside its span, in the next table of the run.
  */
-export class IteratorMemory {
+export class IteratorMemoryEstimator {
   readonly #source: { readonly verified: VerifiedTables }
   #verified: VerifiedTables | undefined
   /** Only the runs that have a large block, each in key order. */
-  #runs: Extent[][] = []
+  #runs: LargeRowExtent[][] = []
   /** The large rows that no verified table has yet, by the number of their log. */
-  readonly #recent = new Map<number, Extent>()
+  readonly #recent = new Map<number, LargeRowExtent>()
 
   constructor(source: { readonly verified: VerifiedTables }) {
     this.#source = source
   }
 
-  onWritten(logNumber: number, largeRows: Extent): void {
+  onWritten(logNumber: number, largeRows: LargeRowExtent): void {
     this.#refresh()
     this.#recent.set(logNumber, joinExtents(this.#recent.get(logNumber), largeRows))
   }
@@ -70,7 +70,7 @@ export class IteratorMemory {
     if (verified === this.#verified) return
     this.#verified = verified
     for (const log of this.#recent.keys()) if (log < verified.logNumber) this.#recent.delete(log)
-    const runs = new Map<string, Extent[]>()
+    const runs = new Map<string, LargeRowExtent[]>()
     for (const table of verified.tables.toSorted((a, b) => a.firstKey.compare(b.firstKey))) {
       const name = table.level === 0 ? `table ${table.number}` : `level ${table.level}`
       const bytes = table.blockBytes < LARGE_ROW_BYTES ? 0 : table.blockBytes

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { ClassicLevel } from 'classic-level'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { LevelDbReads } from './leveldb-reads.js'
+import { LevelDbReader } from './leveldb-reader.js'
 
 async function openDatabase(): Promise<ClassicLevel<string, Buffer>> {
   const directory = await mkdtemp(join(tmpdir(), 'cordillera-reads-'))
@@ -16,7 +16,7 @@ async function openDatabase(): Promise<ClassicLevel<string, Buffer>> {
 it('returns several large rows per chunk only to a bulk reader', async () => {
   const db = await openDatabase()
   for (let i = 0; i < 8; i++) await db.put(`${i}`, Buffer.alloc(1 << 20))
-  const snapshot = new LevelDbReads(db).snapshot()
+  const snapshot = new LevelDbReader(db).snapshot()
   for (const isBulk of [false, true]) {
     const iterator = snapshot.iterate({ start: '', end: null, reverse: false, isBulk })
     expect((await iterator.next(100)).length).toBe(isBulk ? 4 : 1)
@@ -28,7 +28,7 @@ it('returns several large rows per chunk only to a bulk reader', async () => {
 it('takes the mutex in the thread pool first, once a read has waited for it', async () => {
   const db = await openDatabase()
   for (const key of ['a', 'b']) await db.put(key, Buffer.alloc(40_000))
-  const reads = new LevelDbReads(db, {
+  const reads = new LevelDbReader(db, {
     diskReads: () => 0,
     filesChangedAtMs: () => (db.status === 'open' ? Date.now() : 0),
   })

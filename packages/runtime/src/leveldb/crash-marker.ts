@@ -4,7 +4,7 @@ import { resolve } from 'node:path'
 import type { Clock } from '@cordillera/base'
 
 /** This file exists while the database is open. It holds the number of crashes before that run. */
-export const OPEN_MARK = 'OPEN'
+export const CRASH_MARKER = 'OPEN'
 /** How many bytes of tables a start reads after a crash, so that it stays quick. */
 export const BYTES_AFTER_CRASH = 256 << 20
 /**
@@ -23,18 +23,18 @@ const placed = new Set<string>()
  * no more trace than SIGKILL does, so every such end counts as a crash. No method fails, because
  * the database must also open on a full disk.
  */
-export class OpenMark {
+export class CrashMarker {
   /** The length of the current series of crashes, or 0 if the last process ended in order. */
   readonly crashes: number
   readonly #path: string
 
-  static async read(directory: string, clock: Clock): Promise<OpenMark> {
-    const path = resolve(directory, OPEN_MARK)
+  static async read(directory: string, clock: Clock): Promise<CrashMarker> {
+    const path = resolve(directory, CRASH_MARKER)
     const found = await stat(path).catch(() => undefined)
-    if (found === undefined) return new OpenMark(path, 0)
+    if (found === undefined) return new CrashMarker(path, 0)
     const isSeries = Math.abs(clock.wallMs() - found.mtimeMs) < SERIES_MS
     const earlier = isSeries ? Number(await readFile(path, 'utf8').catch(() => '')) : 0
-    return new OpenMark(path, 1 + (Number.isSafeInteger(earlier) && earlier > 0 ? earlier : 0))
+    return new CrashMarker(path, 1 + (Number.isSafeInteger(earlier) && earlier > 0 ? earlier : 0))
   }
 
   private constructor(path: string, crashes: number) {
@@ -56,7 +56,7 @@ export class OpenMark {
    * Call as soon as LevelDB is open, and so holds the directory's lock. It blocks, because a
    * compaction may already be on its way to a bad sector.
    */
-  place(): void {
+  create(): void {
     if (placed.size === 0) process.on('exit', removeMarks)
     placed.add(this.#path)
     try {

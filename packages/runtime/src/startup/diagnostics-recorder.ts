@@ -25,7 +25,7 @@ const SAMPLE_MS = 10_000
 const SAMPLES_MAX = (6 * 3_600_000) / SAMPLE_MS
 
 /** Keeps the recent log events and metrics of a server in memory, a few MiB when full. */
-export class Recorder implements Diagnostics {
+export class DiagnosticsRecorder implements Diagnostics {
   readonly #clock: Clock
   /** Serialized at once, so that an event keeps no other object alive. */
   readonly #events: string[] = []

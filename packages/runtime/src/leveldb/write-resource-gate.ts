@@ -14,7 +14,7 @@ const MARGIN_BYTES = 32 << 10
  * Holds a write back until LevelDB has the space and the file descriptors for it, because LevelDB
  * refuses all writes once one has failed. Waiting is safe, since the Raft log already has the data.
  */
-export class WriteGate {
+export class WriteResourceGate {
   /** False while the database opens or closes, because a wait might never end. */
   mayWait = false
   readonly #directory: string

@@ -4,10 +4,10 @@ import type { CordilleraNode } from '@cordillera/node'
 import type { HttpServer } from '@cordillera/server'
 import { mergeMetrics } from './merge-metrics.js'
 import {
-  type Answers,
   type ProcessPlan,
-  type Question,
   RETIRED_STATUS,
+  type SiblingAnswers,
+  type SiblingQuestion,
   type StopStage,
   type ToProcess,
   type ToSupervisor,
@@ -25,14 +25,14 @@ const POLL_MS = 50
 const SILENT = 'it is starting or does not answer'
 
 /** A process's link to its supervisor, and through it to the other processes of its machine. */
-export class Siblings {
+export class SupervisorLink {
   readonly plan: ProcessPlan
   readonly supervisorPid = process.ppid
   /** Resolves with the cause. */
   readonly stopRequested: Promise<string>
   /** Set as soon as it exists. */
   server: HttpServer | undefined
-  readonly #pending = new Map<number, (answers: Answers) => void>()
+  readonly #pending = new Map<number, (answers: SiblingAnswers) => void>()
   readonly #stages = { 'http-closed': new Deferred(), drained: new Deferred() }
   #lastId = 0
   #isListening: boolean
@@ -80,17 +80,19 @@ export class Siblings {
   }
 
   /** Waits for `work`, and at most `timeoutMs` for the same work of all siblings. */
-  async together(stage: StopStage, work: Promise<void>, timeoutMs: number): Promise<void> {
+  async awaitBarrier(stage: StopStage, work: Promise<void>, timeoutMs: number): Promise<void> {
     await Promise.all([work.finally(this.#stages[stage].resolve), this.#ask({ kind: stage }, timeoutMs)])
   }
 
-  #ask(question: Question, timeoutMs: number): Promise<Answers> {
+  #ask(question: SiblingQuestion, timeoutMs: number): Promise<SiblingAnswers> {
     const id = ++this.#lastId
     send({ kind: 'ask', id, question, timeoutMs })
-    return new Promise<Answers>((resolve) => this.#pending.set(id, resolve)).finally(() => this.#pending.delete(id))
+    return new Promise<SiblingAnswers>((resolve) => this.#pending.set(id, resolve)).finally(() =>
+      this.#pending.delete(id),
+    )
   }
 
-  async #answer(question: Question): Promise<string | null> {
+  async #answer(question: SiblingQuestion): Promise<string | null> {
     if (this.server === undefined) return null
     switch (question.kind) {
       case 'metrics':

@@ -12,7 +12,7 @@ const WAIT_MS = 10_000
 const HANDSHAKE_RECORD = 22
 
 /** Runs the TLS handshakes for the connections of one port. */
-export class Acceptor implements TlsAcceptor<Socket> {
+export class TlsPortAcceptor implements TlsAcceptor<Socket> {
   /** It never listens. The port hands it each connection. */
   readonly #server: Server
   readonly #clock: Clock

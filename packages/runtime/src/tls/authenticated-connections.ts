@@ -1,8 +1,8 @@
 import { X509Certificate } from 'node:crypto'
 import type { TLSSocket } from 'node:tls'
 import type { Clock, Timer } from '@cordillera/base'
-import { HANDSHAKE_MS } from './acceptor.js'
 import { isSignedBy } from './certificates.js'
+import { HANDSHAKE_MS } from './tls-port-acceptor.js'
 
 /** Gives a peer time to dial again before the node ends its next connection. */
 const PAUSE_MS = 500
@@ -12,7 +12,7 @@ const SWEEP_MS_MAX = 8 * 60_000
 const GRACE_MS = 60_000
 
 /** The open connections whose other side showed a valid certificate. */
-export class CertifiedConnections {
+export class AuthenticatedConnections {
   readonly #clock: Clock
   readonly #open = new Map<TLSSocket, { readonly certificate: Buffer; end(): void }>()
   #timer: Timer | undefined
