@@ -34,7 +34,7 @@ describe('allowances', () => {
   })
 
   it('follow the limit of their pool', () => {
-    expect(fill(setUp().budget.pool('strangers', 1 / 10), 'a')).toHaveLength(6)
+    expect(fill(setUp().budget.pool('unauthenticated', 1 / 10), 'a')).toHaveLength(6)
   })
 
   it('do not hold back an exempt call while it is small', () => {

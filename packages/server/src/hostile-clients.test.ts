@@ -96,13 +96,13 @@ it('the body of a GET is not buffered while it waits for its answer', async () =
 
 it('tiny chunks are parsed in time slices', async () => {
   let nowMs = 0
-  const slices: (() => void)[] = []
-  served = await serveFake({}, { ...testClock, now: () => 10 * nowMs++, defer: (next) => void slices.push(next) })
+  const slicer: (() => void)[] = []
+  served = await serveFake({}, { ...testClock, now: () => 10 * nowMs++, defer: (next) => void slicer.push(next) })
   const connection = send(`${head('PUT /v1/kv/a', CHUNKED)}${'1\r\nx\r\n'.repeat(60_000)}0\r\n\r\n`).end()
   for (let i = 0; i < 10; i++) await served.get('/livez')
   expect(connection.received).toBe('')
   await until(() => {
-    slices.shift()?.()
+    slicer.shift()?.()
     return connection.closed
   })
   expect(await statusOf(connection)).toBe(204)

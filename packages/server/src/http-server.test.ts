@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
 import { getDefaultHighWaterMark, setDefaultHighWaterMark } from 'node:stream'
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { AcceptQueue } from './connections/accept-queue.js'
-import { TimeSlices } from './load/time-slices.js'
+import { AcceptStarvationGuard } from './connections/accept-starvation-guard.js'
+import { TimeSlicer } from './load/time-slicer.js'
 import { RawConnection, type Served, serveFake } from './testing/http-client.js'
 
 let served: Served
@@ -137,7 +137,7 @@ describe.each([
     await start()
     const connection = open().write(head('GET', firstPath))
     await connection.until((c) => c.statuses.length === 1)
-    const tryHold = vi.spyOn(AcceptQueue.prototype, 'tryHold').mockReturnValueOnce(true)
+    const tryHold = vi.spyOn(AcceptStarvationGuard.prototype, 'tryHold').mockReturnValueOnce(true)
     onTestFinished(() => tryHold.mockRestore())
     connection.write(`${head('PUT', '/v1/kv/a', 'Content-Length: 1')}1`)
     const [held] = await vi.waitUntil(() => tryHold.mock.calls[0], 30_000)
@@ -157,8 +157,8 @@ it.each([
   await start()
   await served.send({ method: 'PUT', path: '/v1/kv/a', body: 'x' })
   onTestFinished(() => void vi.restoreAllMocks())
-  vi.spyOn(TimeSlices.prototype, 'isOver').mockReturnValue(true)
-  const next = vi.spyOn(TimeSlices.prototype, 'next').mockResolvedValue()
+  vi.spyOn(TimeSlicer.prototype, 'isOver').mockReturnValue(true)
+  const next = vi.spyOn(TimeSlicer.prototype, 'next').mockResolvedValue()
   expect((await served.send(request)).status).toBe(200)
   expect(next).not.toHaveBeenCalled()
 })
@@ -426,10 +426,10 @@ describe('health', () => {
     expect(unready.json()).toMatchObject({ status: 503, code: 'UNAVAILABLE', detail: served.node.unready })
     expect(unready.headers['retry-after']).toBe('1')
     served.node.unready = undefined
-    served.server.entrance.drain()
+    served.server.requestGate.drain()
     expect((await served.get('/readyz')).json().detail).toContain('draining')
     expect((await served.get('/v1/kv/a')).status).toBe(404)
-    served.server.entrance.fail('EIO')
+    served.server.requestGate.fail('EIO')
     expect((await served.get('/livez')).json()).toMatchObject({ status: 503, detail: 'EIO' })
     expect((await served.send({ method: 'PUT', path: '/v1/kv/a', body: 'x' })).status).toBe(503)
     expect((await served.get('/v1/admin/cluster')).status).toBe(503)

@@ -3,27 +3,27 @@ import type { Socket } from 'node:net'
 import { badRequest, loadLazily, sleep, type TlsAcceptor } from '@cordillera/base'
 import type { FastifyInstance } from 'fastify'
 import { checkReadiness } from './admin/health-routes.js'
-import { FastPath } from './connections/fast-path.js'
+import { HttpFastPath } from './connections/http-fast-path.js'
 import { createNodeServer, type HttpAddress, listen } from './connections/node-server.js'
-import { PacedConnections } from './connections/paced-connection.js'
 import { splitTarget } from './connections/query.js'
 import { discardBody } from './connections/request-body.js'
 import { headRefusal } from './connections/request-head.js'
-import { ConsoleFiles, isConsoleVisit } from './console-files.js'
-import type { Entrance } from './entrance.js'
+import { SerialHttpConnections } from './connections/serial-http-connection.js'
+import { ConsoleFileServer, isConsoleVisit } from './console-file-server.js'
 import type { EtcdServer } from './etcd/etcd-server.js'
 import { KV_PATH, KvHandler } from './keys/kv-handler.js'
 import { ServerMetrics } from './metrics/server-metrics.js'
 import { problemOf, sendProblem } from './problem.js'
+import type { RequestGate } from './request-gate.js'
 import { addApiRoutes, createApp } from './routing/app.js'
 import { createServerDeps, type HttpServerOptions, type ServerDeps } from './server-deps.js'
 
 /**
  * The HTTP API of one node. It can listen before the node exists, so a port conflict shows up
- * before a cluster is bootstrapped. Requests reach the node after `entrance.serve(node)`.
+ * before a cluster is bootstrapped. Requests reach the node after `requestGate.serve(node)`.
  */
 export class HttpServer {
-  readonly entrance: Entrance
+  readonly requestGate: RequestGate
   readonly metrics: ServerMetrics
   /** Only with `servesEtcd`. It closes together with this server. */
   readonly etcd: EtcdServer | undefined
@@ -31,9 +31,9 @@ export class HttpServer {
   readonly #server: Server
   readonly #app: FastifyInstance
   readonly #kv: KvHandler
-  readonly #console: ConsoleFiles | undefined
-  readonly #fastPath: FastPath
-  readonly #paced: PacedConnections
+  readonly #console: ConsoleFileServer | undefined
+  readonly #fastPath: HttpFastPath
+  readonly #paced: SerialHttpConnections
   readonly #tls: TlsAcceptor<Socket> | undefined
   #connectionCount = 0
 
@@ -46,7 +46,7 @@ export class HttpServer {
 
   private constructor(deps: ServerDeps, Etcd: typeof EtcdServer | undefined) {
     this.#deps = deps
-    this.entrance = deps.entrance
+    this.requestGate = deps.requestGate
     this.etcd = Etcd && new Etcd(deps, (socket) => this.#admit(socket))
     this.metrics = new ServerMetrics(deps, () => this.etcd?.metrics() ?? [])
     // A client may close its sending side and still wait for its answer.
@@ -54,10 +54,10 @@ export class HttpServer {
     this.#app = createApp(this.#server, deps)
     addApiRoutes(this.#app, deps, this.metrics)
     this.#kv = new KvHandler(deps)
-    this.#console = deps.loadConsole && new ConsoleFiles(deps.loadConsole, deps.logger)
-    this.#paced = new PacedConnections(this.#server, deps)
-    this.#fastPath = new FastPath(deps, this.#paced)
-    if (deps.logins !== undefined) deps.logins.slots.dropIdle = (among) => this.#dropIdle(among)
+    this.#console = deps.loadConsole && new ConsoleFileServer(deps.loadConsole, deps.logger)
+    this.#paced = new SerialHttpConnections(this.#server, deps)
+    this.#fastPath = new HttpFastPath(deps, this.#paced)
+    if (deps.logins !== undefined) deps.logins.quotas.dropIdle = (among) => this.#dropIdle(among)
     this.#tls = deps.tls?.createAcceptor({
       connectionsMax: deps.limits.connectionsMax,
       onSecure: (socket) => this.#serve(socket),
@@ -88,14 +88,14 @@ export class HttpServer {
 
   /** Fails `/readyz`, and keeps serving for `waitMs`, or for as long as balancers seem to need. */
   async drain(waitMs: number | 'auto'): Promise<void> {
-    this.entrance.drain()
+    this.requestGate.drain()
     if (waitMs === 'auto') await this.#deps.balancers.untilDropped()
     else if (waitMs > 0) await sleep(this.#deps.clock, waitMs)
   }
 
   /** Stops accepting connections, and gives running requests `graceMs` to finish. Idempotent. */
   async close(graceMs: number): Promise<void> {
-    this.entrance.close()
+    this.requestGate.close()
     this.#tls?.close()
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
     const timer = this.#deps.clock.after(graceMs, () => {
@@ -117,21 +117,21 @@ export class HttpServer {
   }
 
   #admit(socket: Socket): boolean {
-    this.#deps.acceptQueue.onAccepted()
+    this.#deps.acceptGuard.onAccepted()
     this.#connectionCount++
     socket.on('close', () => this.#connectionCount--)
     return this.#connectionCount <= this.#deps.limits.connectionsMax || this.#freeSlot()
   }
 
   #serve(socket: Socket): void {
-    this.#deps.logins?.slots.add(socket)
+    this.#deps.logins?.quotas.add(socket)
     this.#fastPath.accept(socket)
   }
 
   #freeSlot(): boolean {
-    const slots = this.#deps.logins?.slots
-    if (slots?.hasManyStrangers) return slots.dropStranger()
-    return this.#dropIdle() || slots?.dropStranger() === true
+    const quotas = this.#deps.logins?.quotas
+    if (quotas?.hasManyUnauthenticated) return quotas.dropUnauthenticated()
+    return this.#dropIdle() || quotas?.dropUnauthenticated() === true
   }
 
   /** Tries the path with more connections first, so a flood on one path spares the others. */

@@ -31,7 +31,7 @@ export const defaultHttpLimits: HttpLimits = {
 }
 
 /** The part of the memory and of the connections that is meant for clients without a login. */
-export const STRANGERS_FRACTION = 1 / 16
+export const UNAUTHENTICATED_FRACTION = 1 / 16
 
 /** Far more than clients and proxies send. `node:http` would drop an excess silently. */
 export const HEADERS_MAX = 1_000

@@ -11,7 +11,7 @@ import { RETRY_AFTER_MS } from './limits.js'
 export const PROBLEM_TYPE = 'application/problem+json'
 
 /** Quotes a client's input for an error message, and truncates it. */
-export function shown(value: unknown): string {
+export function quoteInput(value: unknown): string {
   const json = JSON.stringify(value)
   return json.length <= SHOWN_CHARS_MAX ? json : `${json.slice(0, SHOWN_CHARS_MAX)}…`
 }

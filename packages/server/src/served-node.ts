@@ -32,7 +32,7 @@ export interface ServedNode extends ServedAdmin {
   readonly router: ServedRouter & RouterLoad
 }
 
-/** The part that needs no grant. Handlers reach keys only through `Entrance.router`. */
+/** The part that needs no grant. Handlers reach keys only through `RequestGate.router`. */
 export interface ServedAdmin {
   readonly access: AccessStore
   readonly health: ServedHealth

@@ -1,18 +1,18 @@
 import type { Socket } from 'node:net'
 import { Budget, type CallMemory, type Clock, type Logger, SMALL_BYTES, type Tls } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
-import { Logins } from './access/logins.js'
-import { BalancerMonitor } from './balancer-monitor.js'
-import { AcceptQueue } from './connections/accept-queue.js'
+import { LoginCache } from './access/login-cache.js'
+import { AcceptStarvationGuard } from './connections/accept-starvation-guard.js'
 import { AllowedHosts } from './connections/cross-site.js'
-import type { BuiltConsole } from './console-files.js'
-import { Entrance } from './entrance.js'
-import { defaultHttpLimits, type HttpLimits, STRANGERS_FRACTION } from './limits.js'
-import { TimeSlices } from './load/time-slices.js'
-import { ServedLocks } from './locks/served-locks.js'
+import type { BuiltConsole } from './console-file-server.js'
+import { defaultHttpLimits, type HttpLimits, UNAUTHENTICATED_FRACTION } from './limits.js'
+import { TimeSlicer } from './load/time-slicer.js'
+import { LoadBalancerMonitor } from './load-balancer-monitor.js'
+import { LockService } from './locks/lock-service.js'
 import { RequestMeter } from './metrics/request-meter.js'
+import { RequestGate } from './request-gate.js'
 import type { MetricInfo } from './served-node.js'
-import { WatchStreams } from './watch/watch-streams.js'
+import { WatchStreamRegistry } from './watch/watch-stream-registry.js'
 
 export interface HttpServerOptions {
   readonly clock: Clock
@@ -55,17 +55,17 @@ export interface ServerDeps {
   readonly logger: Logger
   readonly limits: HttpLimits
   readonly meter: RequestMeter
-  readonly entrance: Entrance
+  readonly requestGate: RequestGate
   /** Undefined if the cluster has no access control. */
-  readonly logins: Logins | undefined
+  readonly logins: LoginCache | undefined
   readonly budget: Budget
   /** Opens the memory of a call. Before a valid login, the client's address stands for its user. */
   readonly memoryOf: (socket: Socket, pool?: string, exemptBytes?: number) => CallMemory
-  readonly balancers: BalancerMonitor
-  readonly streams: WatchStreams
-  readonly locks: ServedLocks
-  readonly slices: TimeSlices
-  readonly acceptQueue: AcceptQueue
+  readonly balancers: LoadBalancerMonitor
+  readonly streams: WatchStreamRegistry
+  readonly locks: LockService
+  readonly slicer: TimeSlicer
+  readonly acceptGuard: AcceptStarvationGuard
   readonly hosts: AllowedHosts
   // The rest are the `HttpServerOptions` of the same names, with their defaults filled in.
   readonly nodeMetrics: readonly MetricInfo[]
@@ -81,14 +81,14 @@ export function createServerDeps(options: HttpServerOptions): ServerDeps {
   const { clock, logger } = options
   const limits: HttpLimits = { ...defaultHttpLimits, ...options.limits }
   const meter = new RequestMeter(clock)
-  const logins = options.authenticator && new Logins(options.authenticator, limits.connectionsMax)
-  const entrance = new Entrance(logins)
+  const logins = options.authenticator && new LoginCache(options.authenticator, limits.connectionsMax)
+  const requestGate = new RequestGate(logins)
   const budget = options.budget ?? new Budget(clock, 512 << 20)
-  const strangers = budget.pool('strangers', STRANGERS_FRACTION)
+  const unauthenticated = budget.pool('unauthenticated', UNAUTHENTICATED_FRACTION)
   for (const name of ['http', 'admin']) budget.pool(name)
   const memoryOf = (socket: Socket, pool = 'http', exemptBytes = SMALL_BYTES): CallMemory => {
     const user = logins?.userOf(socket)
-    if (logins !== undefined && user === undefined) return strangers.open(socket.remoteAddress, exemptBytes)
+    if (logins !== undefined && user === undefined) return unauthenticated.open(socket.remoteAddress, exemptBytes)
     return budget.pool(pool).open(user, exemptBytes)
   }
   return {
@@ -96,7 +96,7 @@ export function createServerDeps(options: HttpServerOptions): ServerDeps {
     logger,
     limits,
     meter,
-    entrance,
+    requestGate,
     logins,
     budget,
     memoryOf,
@@ -105,11 +105,11 @@ export function createServerDeps(options: HttpServerOptions): ServerDeps {
     version: options.version ?? 'unknown',
     history: options.history ?? (() => '{}'),
     loadConsole: options.loadConsole,
-    balancers: new BalancerMonitor(clock),
-    streams: new WatchStreams(clock, budget.pool('watch'), limits.connectionsMax),
-    locks: new ServedLocks(clock, entrance, logins, budget),
-    slices: new TimeSlices(clock),
-    acceptQueue: new AcceptQueue(clock),
+    balancers: new LoadBalancerMonitor(clock),
+    streams: new WatchStreamRegistry(clock, budget.pool('watch'), limits.connectionsMax),
+    locks: new LockService(clock, requestGate, logins, budget),
+    slicer: new TimeSlicer(clock),
+    acceptGuard: new AcceptStarvationGuard(clock),
     machine: options.machine,
     tls: options.tls,
     hosts: new AllowedHosts(options.tls === undefined ? options.hostNames : 'any'),

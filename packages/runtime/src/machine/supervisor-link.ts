@@ -59,7 +59,7 @@ export class SupervisorLink {
     }
     if (this.#isListening) return
     for (let ms = 0; ms < READY_WAIT_MS && node.whyUnready() !== undefined; ms += POLL_MS) await pause(POLL_MS)
-    if (this.server!.entrance.endsConnections) return
+    if (this.server!.requestGate.endsConnections) return
     const { http, etcd } = this.plan.config
     await Promise.all([this.server!.listen(http), etcd && this.server!.etcd?.listen(etcd)])
     this.#isListening = true
@@ -70,7 +70,7 @@ export class SupervisorLink {
     const answers = await this.#ask({ kind: 'readiness', balancer, needsAllRanges }, READINESS_TIMEOUT_MS)
     const reasons = Array.from({ length: this.plan.count }, (_, index) => answers[index] ?? SILENT)
     // A silent process may be why the others are not ready. But none starts before the first.
-    const isBlamed = this.server?.entrance.tryNode() !== undefined && reasons.includes(SILENT)
+    const isBlamed = this.server?.requestGate.tryNode() !== undefined && reasons.includes(SILENT)
     const index = isBlamed ? reasons.indexOf(SILENT) : reasons.findIndex((reason) => reason !== '')
     return index < 0 ? undefined : `process ${index}: ${reasons[index]}`
   }

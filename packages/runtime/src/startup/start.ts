@@ -118,10 +118,10 @@ async function startOnce(
   })
   if (supervisor !== undefined) supervisor.server = server
   const sampling = recorder.startSampling(() => server.metrics.sample())
-  server.entrance.onClosing(() => sampling.cancel())
+  server.requestGate.onClosing(() => sampling.cancel())
   tls?.start()
-  server.entrance.onClosing(() => tls?.close())
-  server.entrance.onClosing(() => authenticator?.audit.close())
+  server.requestGate.onClosing(() => tls?.close())
+  server.requestGate.onClosing(() => authenticator?.audit.close())
   const limits = peerPortLimits(Math.min(peerConnectionsMax, memory.peerConnectionsMax), memory.backlogBytesMax)
   const transport = new WebSocketTransport({
     listen: config.peer,
@@ -152,8 +152,8 @@ async function startOnce(
     }
     const lastFailure = await new LastExitFile(config.dataPath).lastingFailure()
     const security = () => ({ isInsecure: config.isInsecure === true, certificate: tls?.report() ?? null })
-    const { metrics, entrance } = server
-    const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: entrance.wait.bind(entrance) }
+    const { metrics, requestGate } = server
+    const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: requestGate.wait.bind(requestGate) }
     const running = await startInDirectory(
       directory,
       {
@@ -186,11 +186,11 @@ async function startOnce(
       NodeHealth,
     )
     const { node, pin } = running
-    server.entrance.serve(node)
+    server.requestGate.serve(node)
     server.etcd?.serve(node)
     recorder.sample()
     void node.failed.then((error) => {
-      server.entrance.fail(error.message)
+      server.requestGate.fail(error.message)
       void memoryMonitor.close()
       // With a stalled disk the process may be slow to exit, so disconnect the clients now.
       void server.close(0)

@@ -86,8 +86,8 @@ function whoami({ raw }: FastifyRequest, { logins }: ServerDeps): Whoami {
   }
 }
 
-async function listAccess({ entrance, logins }: ServerDeps): Promise<AccessInfo> {
-  const { users, roles } = await entrance.node().access.read()
+async function listAccess({ requestGate, logins }: ServerDeps): Promise<AccessInfo> {
+  const { users, roles } = await requestGate.node().access.read()
   return {
     enforced: logins !== undefined,
     users: users.map((user) => ({ name: user.name, roles: [...user.roles], tokens: user.tokens.map(describeToken) })),
@@ -108,13 +108,13 @@ function describeGrant({ access, keyspace, prefix, wholeParts }: Grant) {
   return { access, keyspace, prefix: key, ...(wholeParts && { wholeParts }), ...(encoding && { encoding }) }
 }
 
-async function runCommand(request: FastifyRequest, { entrance, logins, clock }: ServerDeps): Promise<AccessChanged> {
+async function runCommand(request: FastifyRequest, { requestGate, logins, clock }: ServerDeps): Promise<AccessChanged> {
   // The route's schema allows the members of all actions, and this check only those of one.
   const command = request.body as AccessCommand
   const { action, ...members } = command
   checkedBody({ schema: ACCESS_ACTIONS[action], examples: {} }, members)
   const { change, ...issued } = changeOf(command, Math.floor(clock.wallMs()))
-  const unconfirmedNodes = [...(await entrance.node().access.change(change))]
+  const unconfirmedNodes = [...(await requestGate.node().access.change(change))]
   logins?.of(request.raw).audit('access-changed', { change: command, tokenId: issued.tokenId, unconfirmedNodes })
   return { enforced: logins !== undefined, unconfirmedNodes, ...issued }
 }

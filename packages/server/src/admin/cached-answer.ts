@@ -13,7 +13,7 @@ const JSON_TYPE = 'application/json; charset=utf-8'
  * garbage collection after living that long.
  */
 export function cachedAnswer<T>(
-  { clock, entrance }: ServerDeps,
+  { clock, requestGate }: ServerDeps,
   collect: () => Promise<T>,
   keptMs: (value: T) => number,
 ): (request: unknown, reply: FastifyReply) => Promise<FastifyReply> {
@@ -26,7 +26,7 @@ export function cachedAnswer<T>(
       forget()
       unsubscribe()
     })
-    const unsubscribe = entrance.onClosing(() => timer.cancel())
+    const unsubscribe = requestGate.onClosing(() => timer.cancel())
   }
   const compress = (value: T): Promise<Uint8Array> => {
     const ms = keptMs(value)

@@ -13,11 +13,11 @@ import {
   WeightBody,
 } from '@cordillera/api'
 import { unavailable } from '@cordillera/base'
-import type { Entrance } from '../entrance.js'
+import type { RequestGate } from '../request-gate.js'
 import { type ApiRoute, idOf, route } from '../routing/api-route.js'
 import { findRange, rangesPage, viewRange } from './range-pages.js'
 
-export function clusterRoutes(entrance: Entrance): ApiRoute[] {
+export function clusterRoutes(requestGate: RequestGate): ApiRoute[] {
   return [
     {
       method: 'GET',
@@ -27,7 +27,7 @@ export function clusterRoutes(entrance: Entrance): ApiRoute[] {
       tag: 'cluster',
       summary: 'Show the cluster and its health',
       answers: { 200: { description: 'The cluster.', schema: ClusterSchema } },
-      handle: () => entrance.node().cluster(),
+      handle: () => requestGate.node().cluster(),
     },
     {
       method: 'GET',
@@ -37,7 +37,7 @@ export function clusterRoutes(entrance: Entrance): ApiRoute[] {
       tag: 'nodes',
       summary: 'List nodes',
       answers: { 200: { description: 'The nodes.', schema: NodesSchema } },
-      handle: async () => ({ nodes: await entrance.node().nodes() }),
+      handle: async () => ({ nodes: await requestGate.node().nodes() }),
     },
     {
       method: 'GET',
@@ -48,7 +48,7 @@ export function clusterRoutes(entrance: Entrance): ApiRoute[] {
       summary: 'Show a node',
       answers: { 200: { description: 'A list with only this node.', schema: NodesSchema } },
       refusals: ['NOT_FOUND'],
-      handle: async (request) => ({ nodes: [await findNode(entrance, idOf(request))] }),
+      handle: async (request) => ({ nodes: [await findNode(requestGate, idOf(request))] }),
     },
     route({
       method: 'PUT',
@@ -63,7 +63,7 @@ export function clusterRoutes(entrance: Entrance): ApiRoute[] {
       answers: { 200: { description: 'The weight is stored. Repeating is safe.', schema: WeightBody } },
       refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
       handle: async (request) => {
-        await entrance.node().health.setWeight(idOf(request), request.body.weight)
+        await requestGate.node().health.setWeight(idOf(request), request.body.weight)
         return request.body
       },
     }),
@@ -79,8 +79,8 @@ export function clusterRoutes(entrance: Entrance): ApiRoute[] {
       refusals: ['NOT_FOUND', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
       handle: async (request) => {
         const query = request.query
-        if (query.node !== undefined) await entrance.node().health.requireNode(query.node)
-        return rangesPage(entrance.node(), query)
+        if (query.node !== undefined) await requestGate.node().health.requireNode(query.node)
+        return rangesPage(requestGate.node(), query)
       },
     }),
     {
@@ -92,7 +92,7 @@ export function clusterRoutes(entrance: Entrance): ApiRoute[] {
       summary: 'Show a range',
       answers: { 200: { description: 'A list with only this range.', schema: RangesSchema } },
       refusals: ['NOT_FOUND'],
-      handle: async (request) => ({ ranges: [viewRange(await findRange(entrance.node(), idOf(request)))] }),
+      handle: async (request) => ({ ranges: [viewRange(await findRange(requestGate.node(), idOf(request)))] }),
     },
     {
       method: 'GET',
@@ -104,7 +104,7 @@ export function clusterRoutes(entrance: Entrance): ApiRoute[] {
       summary: 'Explain the placement of a range',
       answers: { 200: { description: 'Decisions, newest first.', schema: ExplanationSchema } },
       refusals: ['NOT_FOUND'],
-      handle: (request) => entrance.node().placement.explain(idOf(request)),
+      handle: (request) => requestGate.node().placement.explain(idOf(request)),
     },
     route({
       method: 'POST',
@@ -117,7 +117,7 @@ export function clusterRoutes(entrance: Entrance): ApiRoute[] {
       query: HashQuery,
       answers: { 200: { description: 'The hashes of all ranges, or of one.', schema: HashesSchema } },
       refusals: ['NOT_FOUND'],
-      handle: async (request) => ({ ranges: await entrance.node().placement.hashes(request.query.range) }),
+      handle: async (request) => ({ ranges: await requestGate.node().placement.hashes(request.query.range) }),
     }),
     {
       method: 'POST',
@@ -128,7 +128,7 @@ export function clusterRoutes(entrance: Entrance): ApiRoute[] {
       summary: 'Read and compare all replicas of a range, and replace damaged ones',
       answers: { 200: { description: 'The scrub has finished.', schema: ScrubSchema } },
       refusals: ['NOT_FOUND'],
-      handle: async (request) => describeScrub((await entrance.node().placement.hashes(idOf(request)))[0]!),
+      handle: async (request) => describeScrub((await requestGate.node().placement.hashes(idOf(request)))[0]!),
     },
   ]
 }
@@ -140,9 +140,9 @@ function describeScrub({ rangeId, replicas }: RangeHashes): ScrubInfo {
   return { rangeId, result, replicas: [...replicas] }
 }
 
-async function findNode(entrance: Entrance, id: number): Promise<NodeInfo> {
-  await entrance.node().health.requireNode(id)
-  const node = (await entrance.node().nodes()).find(({ nodeId }) => nodeId === id)
+async function findNode(requestGate: RequestGate, id: number): Promise<NodeInfo> {
+  await requestGate.node().health.requireNode(id)
+  const node = (await requestGate.node().nodes()).find(({ nodeId }) => nodeId === id)
   if (node === undefined) throw unavailable(`node ${id} has not finished joining`)
   return node
 }

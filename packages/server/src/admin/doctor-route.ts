@@ -1,10 +1,10 @@
 import { DiagnosisSchema } from '@cordillera/api'
 import { type Finding, finding, isoTime, localDiagnosis } from '@cordillera/base'
-import type { Entrance } from '../entrance.js'
+import type { RequestGate } from '../request-gate.js'
 import type { ApiRoute } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 
-export function doctorRoute({ entrance, clock }: ServerDeps): ApiRoute {
+export function doctorRoute({ requestGate, clock }: ServerDeps): ApiRoute {
   return {
     method: 'GET',
     path: '/v1/admin/doctor',
@@ -15,7 +15,7 @@ export function doctorRoute({ entrance, clock }: ServerDeps): ApiRoute {
     summary: 'Say what is wrong and what to do next',
     description: 'Answers within about three seconds, even without a majority or before the node has joined.',
     answers: { 200: { description: 'The findings. A healthy cluster has none.', schema: DiagnosisSchema } },
-    handle: async () => entrance.tryNode()?.doctor() ?? localDiagnosis(clock.wallMs(), [whyNoNode(entrance)]),
+    handle: async () => requestGate.tryNode()?.doctor() ?? localDiagnosis(clock.wallMs(), [whyNoNode(requestGate)]),
   }
 }
 
@@ -34,8 +34,8 @@ const JOIN_STEPS = Object.entries({
   empty: 'use the same --join list on all nodes, or --init on one of them; no cluster exists yet at',
 })
 
-function whyNoNode(entrance: Entrance): Finding {
-  const failure = entrance.whyFailed()
+function whyNoNode(requestGate: RequestGate): Finding {
+  const failure = requestGate.whyFailed()
   if (failure !== undefined) {
     const next = 'keep its data directory, and restart the node. If it stops again, run cordillera doctor --data DIR'
     return finding({
@@ -46,7 +46,7 @@ function whyNoNode(entrance: Entrance): Finding {
       next,
     })
   }
-  const join = entrance.joinStatus
+  const join = requestGate.joinStatus
   if (join === undefined) {
     const cause = 'It is opening its data directory.'
     const next = 'wait; its log shows the progress'

@@ -12,17 +12,17 @@ const ReadyQuery = StrictObject({
 
 /** Returns why this process is not ready, and notes that the balancer has checked. */
 export function checkReadiness(
-  { entrance, balancers }: ServerDeps,
+  { requestGate, balancers }: ServerDeps,
   balancer: string,
   needsAllRanges: boolean,
 ): string | undefined {
-  const reason = entrance.whyUnready(needsAllRanges)
+  const reason = requestGate.whyUnready(needsAllRanges)
   balancers.onCheck(balancer, reason === undefined)
   return reason
 }
 
 export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute[] {
-  const { entrance, machine } = deps
+  const { requestGate, machine } = deps
   // Concurrent requests share a check, because it involves every node.
   const stopCheck = new SingleFlight<string | undefined>()
   const health = {
@@ -37,7 +37,7 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
       audience: 'anybody',
       operationId: 'isAlive',
       summary: 'Check that the process runs and its store has not failed',
-      handle: (_, reply) => sendHealth(reply, entrance.whyFailed()),
+      handle: (_, reply) => sendHealth(reply, requestGate.whyFailed()),
     },
     route({
       ...health,
@@ -63,8 +63,8 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
       description: 'This reserves nothing. Before you stop the node, use `POST /v1/admin/stop-permit`.',
       handle: async (_, reply) => {
         // A node that has not joined holds no replica, and may need a restart to correct its flags.
-        if (entrance.joinStatus !== undefined) return sendHealth(reply, undefined)
-        const { placement } = entrance.node()
+        if (requestGate.joinStatus !== undefined) return sendHealth(reply, undefined)
+        const { placement } = requestGate.node()
         return sendHealth(reply, await stopCheck.run(() => placement.stopObstacle()))
       },
     },
@@ -80,7 +80,7 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
       handle: async (_, reply) =>
         sendHealth(
           reply,
-          entrance.joinStatus === undefined ? await entrance.node().placement.takeStopPermit() : undefined,
+          requestGate.joinStatus === undefined ? await requestGate.node().placement.takeStopPermit() : undefined,
         ),
     },
     {

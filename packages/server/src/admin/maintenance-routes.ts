@@ -10,9 +10,9 @@ import {
 import { hasCode, unavailable } from '@cordillera/base'
 import { keyspaceSpan, spanContains } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
-import type { Entrance } from '../entrance.js'
 import { invalidCursor } from '../keys/cursor.js'
 import { namedKeyspace } from '../keys/keyspace-parameter.js'
+import type { RequestGate } from '../request-gate.js'
 import { type ApiRoute, idOf, route } from '../routing/api-route.js'
 import type { ServedAdmin } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
@@ -32,7 +32,7 @@ const CompactQuery = StrictObject({
 const CompactedSchema = Type.Object({ cursor: Type.Optional(CursorSchema) })
 
 /** The routes behind `debug bundle`, charts and `compact`. None of them needs a quorum. */
-export function maintenanceRoutes({ entrance, history }: ServerDeps): ApiRoute[] {
+export function maintenanceRoutes({ requestGate, history }: ServerDeps): ApiRoute[] {
   return [
     route({
       method: 'GET',
@@ -51,7 +51,7 @@ export function maintenanceRoutes({ entrance, history }: ServerDeps): ApiRoute[]
         const text =
           node === undefined
             ? history()
-            : await askNode(entrance, node, ({ health }) => health.diagnostics.history(node))
+            : await askNode(requestGate, node, ({ health }) => health.diagnostics.history(node))
         return reply.type(JSON_TYPE).send(text)
       },
     }),
@@ -71,7 +71,7 @@ export function maintenanceRoutes({ entrance, history }: ServerDeps): ApiRoute[]
         const read = ({ health }: ServedAdmin) => health.diagnostics.metrics(node, names?.split(',') ?? null, sinceMs)
         return reply
           .type(JSON_TYPE)
-          .send(await (node === undefined ? read(entrance.node()) : askNode(entrance, node, read)))
+          .send(await (node === undefined ? read(requestGate.node()) : askNode(requestGate, node, read)))
       },
     }),
     route({
@@ -88,7 +88,7 @@ export function maintenanceRoutes({ entrance, history }: ServerDeps): ApiRoute[]
       handle: async (request, reply) => {
         const { durationMs = 10_000 } = request.query
         const node = idOf(request)
-        const text = await askNode(entrance, node, ({ health }) => health.diagnostics.profile(node, durationMs))
+        const text = await askNode(requestGate, node, ({ health }) => health.diagnostics.profile(node, durationMs))
         return reply.type(JSON_TYPE).send(text)
       },
     }),
@@ -104,7 +104,7 @@ export function maintenanceRoutes({ entrance, history }: ServerDeps): ApiRoute[]
       refusals: ['NOT_FOUND', 'DISK_FULL'],
       handle: async (request) => {
         const [node, query] = [idOf(request), request.query]
-        const next = await askNode(entrance, node, ({ operations }) =>
+        const next = await askNode(requestGate, node, ({ operations }) =>
           operations.spans.compactStep(node, spanToCompact(query), query.cursor === undefined),
         )
         return next === null ? {} : { cursor: Buffer.from(next, 'latin1').toString('base64url') }
@@ -114,8 +114,12 @@ export function maintenanceRoutes({ entrance, history }: ServerDeps): ApiRoute[]
 }
 
 /** These calls change no data, so a client may repeat one that the target has not answered. */
-async function askNode<T>(entrance: Entrance, target: number, ask: (gateway: ServedAdmin) => Promise<T>): Promise<T> {
-  const gateway = entrance.node()
+async function askNode<T>(
+  requestGate: RequestGate,
+  target: number,
+  ask: (gateway: ServedAdmin) => Promise<T>,
+): Promise<T> {
+  const gateway = requestGate.node()
   await gateway.health.requireNode(target)
   return ask(gateway).catch((error) => {
     throw hasCode(error, 'OUTCOME_UNKNOWN')

@@ -28,14 +28,14 @@ export function waitMsOf({ wait, timeoutMs }: WaitQuery): number {
 
 /** Resolves when the operator finishes, `waitMs` has passed, or the server closes. */
 export function awaitOperator(
-  { entrance, clock }: ServerDeps,
+  { requestGate, clock }: ServerDeps,
   operatorId: number,
   waitMs: number,
 ): Promise<OperatorInfo> {
-  const node = entrance.node()
+  const node = requestGate.node()
   if (waitMs === 0) return node.placement.awaitOperator(operatorId, 0)
   const awaited = new Promise<OperatorInfo>((resolve, reject) => {
-    const unsubscribe = entrance.onClosing(() => node.placement.awaitOperator(operatorId, 0).then(resolve, reject))
+    const unsubscribe = requestGate.onClosing(() => node.placement.awaitOperator(operatorId, 0).then(resolve, reject))
     node.placement.awaitOperator(operatorId, waitMs).finally(unsubscribe).then(resolve, reject)
   })
   return withinWait(clock, waitMs, awaited, () => new CordilleraError('UNAVAILABLE', { detail: UNANSWERED }))
@@ -52,7 +52,7 @@ export async function startAndWait(
   const started = await withinWait(
     deps.clock,
     query.timeoutMs ?? Number.POSITIVE_INFINITY,
-    start(deps.entrance.node()),
+    start(deps.requestGate.node()),
     () => {
       return new CordilleraError('OUTCOME_UNKNOWN', { detail: `${UNANSWERED}, and may still start the operator` })
     },

@@ -166,7 +166,7 @@ async function startSplit(
   throw badRequest(`${stray} requires key`)
 }
 
-function recovery({ entrance }: ServerDeps): ApiRoute[] {
+function recovery({ requestGate }: ServerDeps): ApiRoute[] {
   const both = { path: '/v1/admin/recovery', tag: 'ranges' } as const
   return [
     route({
@@ -178,11 +178,11 @@ function recovery({ entrance }: ServerDeps): ApiRoute[] {
       query: LostRangesQuery,
       answers: { 200: { description: 'The ranges by id, so the system range is first.', schema: LostRangesSchema } },
       handle: async ({ query }) => {
-        if (query.range !== undefined) return entrance.node().placement.assessRanges([query.range])
-        const { findings } = await entrance.node().doctor()
+        if (query.range !== undefined) return requestGate.node().placement.assessRanges([query.range])
+        const { findings } = await requestGate.node().doctor()
         const codes = ['SYSTEM_RANGE_DOWN', 'RANGE_NO_MAJORITY', 'REPLICA_FAILED']
         const lost = findings.filter(({ code, severity }) => severity === 'critical' && codes.includes(code))
-        return entrance.node().placement.assessRanges(lost.flatMap(({ ranges }) => ranges).sort((a, b) => a - b))
+        return requestGate.node().placement.assessRanges(lost.flatMap(({ ranges }) => ranges).sort((a, b) => a - b))
       },
     }),
     route({
@@ -193,12 +193,12 @@ function recovery({ entrance }: ServerDeps): ApiRoute[] {
       summary: 'Recover listed ranges, unless they have changed since',
       body: { schema: RecoveryBody, examples: { nothing: { acceptDataLoss: true, ranges: [] } } },
       answers: { 200: { description: 'The outcome for each range. Repeating is safe.', schema: RecoveriesSchema } },
-      handle: async ({ body }) => ({ ranges: await entrance.node().placement.recoverRanges(body.ranges) }),
+      handle: async ({ body }) => ({ ranges: await requestGate.node().placement.recoverRanges(body.ranges) }),
     }),
   ]
 }
 
-function scatter({ entrance }: ServerDeps): ApiRoute {
+function scatter({ requestGate }: ServerDeps): ApiRoute {
   return route({
     method: 'POST',
     path: '/v1/admin/ranges/scatter',
@@ -211,7 +211,7 @@ function scatter({ entrance }: ServerDeps): ApiRoute {
     answers: { 200: { description: 'Moves run for 30 s. Repeat the request until `done`.', schema: ScatterSchema } },
     refusals: ['CONFLICT', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
     handle: async ({ query, body }) => {
-      const [wanted, node] = [scatterOf(body, query), entrance.node()]
+      const [wanted, node] = [scatterOf(body, query), requestGate.node()]
       if ((await node.placement.settings()).placementEnabled) return { done: await node.presplitting.scatter(wanted) }
       throw conflict('placementEnabled is off; turn it on, and pause rebalancing instead')
     },
@@ -232,7 +232,7 @@ function operators(deps: ServerDeps): ApiRoute[] {
       answers: { 200: { description: 'The operators.', schema: OperatorsSchema } },
       // Consoles poll this, so an unchanged list is serialized only once.
       handle: async (_, reply) => {
-        const list = await deps.entrance.node().placement.operators()
+        const list = await deps.requestGate.node().placement.operators()
         if (!texts.has(list)) texts.set(list, JSON.stringify({ operators: list.map(viewOperator) }))
         return reply.type('application/json; charset=utf-8').send(texts.get(list))
       },

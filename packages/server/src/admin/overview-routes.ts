@@ -5,7 +5,7 @@ import { cachedAnswer } from './cached-answer.js'
 
 /** The routes that consoles poll. None needs a quorum. */
 export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
-  const { entrance } = deps
+  const { requestGate } = deps
   const untilRefresh = ({ refreshMs }: { refreshMs: number }): number => refreshMs
   const forOneStep = ({ stepMs }: { stepMs: number }): number => stepMs
   return [
@@ -20,7 +20,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       description:
         'Works without a majority. All callers share one answer for `refreshMs`. Send `Accept-Encoding: gzip`.',
       answers: { 200: { description: 'The cluster, as this node sees it.', schema: OverviewSchema } },
-      handle: cachedAnswer(deps, () => entrance.node().health.overview(), untilRefresh),
+      handle: cachedAnswer(deps, () => requestGate.node().health.overview(), untilRefresh),
     },
     {
       method: 'GET',
@@ -33,7 +33,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       description:
         'Every ten seconds, each node notes the 256 busiest ranges that it has served. More than four nodes share a limit of 1,024. A node forgets them when it restarts. All callers share one answer for `stepMs`.',
       answers: { 200: { description: 'A grid of keys and times.', schema: HeatSchema } },
-      handle: cachedAnswer(deps, () => entrance.node().health.heat(), forOneStep),
+      handle: cachedAnswer(deps, () => requestGate.node().health.heat(), forOneStep),
     },
     {
       method: 'GET',
@@ -46,7 +46,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       description:
         'Adds up all nodes. They keep copies of each other’s samples, so the past includes nodes that have stopped. All callers share one answer for `stepMs`.',
       answers: { 200: { description: 'A sample for every two seconds.', schema: TrafficSchema } },
-      handle: cachedAnswer(deps, () => entrance.node().health.traffic(), forOneStep),
+      handle: cachedAnswer(deps, () => requestGate.node().health.traffic(), forOneStep),
     },
   ]
 }

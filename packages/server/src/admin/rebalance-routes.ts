@@ -9,12 +9,12 @@ import { isoTime } from '@cordillera/base'
 import { type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 
-export function rebalanceRoutes({ entrance, clock }: ServerDeps): ApiRoute[] {
+export function rebalanceRoutes({ requestGate, clock }: ServerDeps): ApiRoute[] {
   const answers = { 200: { description: 'The pause that now applies.', schema: PauseStateSchema } }
   const common = { method: 'POST', tag: 'cluster', audience: 'admin', refusals: ['OUTCOME_UNKNOWN'], answers } as const
   const pauseUntil = async (untilMs: number) => {
     const rebalancePausedUntilMs = untilMs === 0 ? null : Math.min(untilMs, Number.MAX_SAFE_INTEGER)
-    await entrance.node().placement.setSettings({ rebalancePausedUntilMs })
+    await requestGate.node().placement.setSettings({ rebalancePausedUntilMs })
     return { pause: untilMs === 0 ? null : { until: Number.isFinite(untilMs) ? isoTime(untilMs) : null } }
   }
   return [
@@ -27,7 +27,7 @@ export function rebalanceRoutes({ entrance, clock }: ServerDeps): ApiRoute[] {
       summary: 'Show whether the cluster is balanced, and what is left to move',
       description: 'With thousands of ranges, the figures of work that is left can be a minute old.',
       answers: { 200: { description: 'A forecast by the placement rules.', schema: RebalanceStatusSchema } },
-      handle: () => entrance.node().health.rebalances.status(),
+      handle: () => requestGate.node().health.rebalances.status(),
     },
     route({
       ...common,
@@ -38,7 +38,7 @@ export function rebalanceRoutes({ entrance, clock }: ServerDeps): ApiRoute[] {
       refusals: ['NOT_FOUND'],
       body: { schema: RebalancePlanRequestSchema, examples: { join: { add: 1 }, replicas: { set: { replicas: 5 } } } },
       answers: { 200: { description: 'The plan, even if it cannot work.', schema: RebalancePlanSchema } },
-      handle: (request) => entrance.node().health.rebalances.plan(request.body),
+      handle: (request) => requestGate.node().health.rebalances.plan(request.body),
     }),
     route({
       ...common,

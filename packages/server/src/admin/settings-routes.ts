@@ -1,9 +1,9 @@
 import { ChosenSettingsSchema, ClusterSettingsSchema, ForceQuery, SettingsPatchSchema } from '@cordillera/api'
 import { DEFAULT_SETTINGS } from '@cordillera/ranges'
-import type { Entrance } from '../entrance.js'
+import type { RequestGate } from '../request-gate.js'
 import { type ApiRoute, route } from '../routing/api-route.js'
 
-export function settingsRoutes(entrance: Entrance): ApiRoute[] {
+export function settingsRoutes(requestGate: RequestGate): ApiRoute[] {
   const answers = { 200: { description: 'All settings.', schema: ClusterSettingsSchema } }
   const resource = { path: '/v1/admin/settings', tag: 'settings', answers } as const
   return [
@@ -13,7 +13,7 @@ export function settingsRoutes(entrance: Entrance): ApiRoute[] {
       audience: 'viewer',
       operationId: 'getSettings',
       summary: 'Show the cluster settings',
-      handle: () => entrance.node().placement.settings(),
+      handle: () => requestGate.node().placement.settings(),
     },
     {
       method: 'GET',
@@ -24,7 +24,7 @@ export function settingsRoutes(entrance: Entrance): ApiRoute[] {
       summary: 'Show the settings that an administrator has chosen',
       description: 'The other settings follow the defaults of the running release.',
       answers: { 200: { description: 'Only the chosen settings.', schema: ChosenSettingsSchema } },
-      handle: () => entrance.node().placement.chosenSettings(),
+      handle: () => requestGate.node().placement.chosenSettings(),
     },
     route({
       ...resource,
@@ -42,7 +42,7 @@ export function settingsRoutes(entrance: Entrance): ApiRoute[] {
         examples: { off: { placementEnabled: false }, reset: { placementEnabled: null } },
       },
       handle: async ({ query, body }) => {
-        const { placement, health } = entrance.node()
+        const { placement, health } = requestGate.node()
         const replicas = body.replicas === null ? DEFAULT_SETTINGS.replicas : body.replicas
         if (replicas !== undefined && !query.force && replicas !== (await placement.settings()).replicas) {
           await health.rebalances.check({ set: { replicas } })

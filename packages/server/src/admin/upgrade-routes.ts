@@ -1,8 +1,8 @@
 import { UpgradeSchema } from '@cordillera/api'
-import type { Entrance } from '../entrance.js'
+import type { RequestGate } from '../request-gate.js'
 import type { ApiRoute } from '../routing/api-route.js'
 
-export function upgradeRoutes(entrance: Entrance): ApiRoute[] {
+export function upgradeRoutes(requestGate: RequestGate): ApiRoute[] {
   const common = {
     tag: 'cluster',
     answers: { 200: { description: 'The state of the upgrade.', schema: UpgradeSchema } },
@@ -15,7 +15,7 @@ export function upgradeRoutes(entrance: Entrance): ApiRoute[] {
       audience: 'viewer',
       operationId: 'getUpgrade',
       summary: 'Show the releases in use and the next step of an upgrade',
-      handle: () => entrance.node().upgrades.status(),
+      handle: () => requestGate.node().upgrades.status(),
     },
     {
       ...common,
@@ -25,7 +25,7 @@ export function upgradeRoutes(entrance: Entrance): ApiRoute[] {
       operationId: 'holdUpgrade',
       summary: 'Keep the way back open until the upgrade is finalized by hand',
       refusals: ['OUTCOME_UNKNOWN'],
-      handle: () => entrance.node().upgrades.hold(),
+      handle: () => requestGate.node().upgrades.hold(),
     },
     {
       ...common,
@@ -36,7 +36,7 @@ export function upgradeRoutes(entrance: Entrance): ApiRoute[] {
       summary: 'Finalize the upgrade now',
       description: 'Ends all holds. Afterwards, no node can go back to an older release. Safe to repeat.',
       refusals: ['CONFLICT', 'OUTCOME_UNKNOWN'],
-      handle: () => entrance.node().upgrades.finalize(),
+      handle: () => requestGate.node().upgrades.finalize(),
     },
   ]
 }

@@ -1,8 +1,8 @@
 import type { IncomingMessage } from 'node:http'
 import { isIP, isIPv6 } from 'node:net'
 import { badRequest, type CordilleraError } from '@cordillera/base'
-import { isConsoleVisit } from '../console-files.js'
-import { shown } from '../problem.js'
+import { isConsoleVisit } from '../console-file-server.js'
+import { quoteInput } from '../problem.js'
 
 /**
  * Keeps a malicious web page from using a visitor's browser to reach a node.
@@ -38,7 +38,7 @@ export function crossSiteRefusal(req: IncomingMessage, hosts: AllowedHosts): Cor
   const { host, origin, 'sec-fetch-site': site } = req.headers
   for (const named of [host, authorityOf(req.url ?? '')]) {
     if (named === undefined || hosts.includes(named)) continue
-    return badRequest(`unknown host ${shown(named)}; if that is this node, name it with --http-host`)
+    return badRequest(`unknown host ${quoteInput(named)}; if that is this node, name it with --http-host`)
   }
   // An alert or another node may link to the console, whose files hold no data.
   if (isConsoleVisit(req)) return undefined
@@ -46,7 +46,7 @@ export function crossSiteRefusal(req: IncomingMessage, hosts: AllowedHosts): Cor
   if (site === 'same-origin') return undefined
   if (site !== undefined && site !== 'none') return badRequest(REFUSED)
   if (origin === undefined || isOwnOrigin(origin, host)) return undefined
-  const mismatch = `Origin ${shown(origin)} does not match Host ${shown(host ?? '')}`
+  const mismatch = `Origin ${quoteInput(origin)} does not match Host ${quoteInput(host ?? '')}`
   return badRequest(`${REFUSED}: ${mismatch}. A proxy must pass Host on, with its port`)
 }
 

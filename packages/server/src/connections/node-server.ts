@@ -11,7 +11,7 @@ export interface HttpAddress {
 
 /**
  * The most connections that wait in the kernel, which drops further attempts. It is large, because
- * load testers connect all at once. `AcceptQueue` keeps their wait short.
+ * load testers connect all at once. `AcceptStarvationGuard` keeps their wait short.
  */
 const BACKLOG = 4_096
 /**

@@ -1,6 +1,6 @@
 import { badRequest, type Key } from '@cordillera/base'
 import { decodePercent } from '../keys/key-codec.js'
-import { shown } from '../problem.js'
+import { quoteInput } from '../problem.js'
 
 /** Parses a query into byte strings, and refuses repeated names. As in forms, `+` is a space. */
 export function parseQuery(query: string): Record<string, Key> {
@@ -10,7 +10,7 @@ export function parseQuery(query: string): Record<string, Key> {
     if (pair === '') continue
     const equals = pair.indexOf('=')
     const name = decodeForm(equals < 0 ? pair : pair.slice(0, equals))
-    if (name in values) throw badRequest(`the parameter ${shown(name)} is given twice`)
+    if (name in values) throw badRequest(`the parameter ${quoteInput(name)} is given twice`)
     values[name] = equals < 0 ? '' : decodeForm(pair.slice(equals + 1))
   }
   return values

@@ -9,8 +9,8 @@ export function closingWith(res: ServerResponse, memory: CallMemory): CallMemory
 }
 
 /** Like `res.end`, but the socket's timeout sees the progress of a slow client, even with TLS. */
-export function endInPieces(res: ServerResponse, body: Uint8Array | undefined): void {
+export function endInChunks(res: ServerResponse, body: Uint8Array | undefined): void {
   if (body === undefined || body.length <= WRITE_BYTES_MAX) res.end(body)
   else
-    res.write(body.subarray(0, WRITE_BYTES_MAX), (error) => error ?? endInPieces(res, body.subarray(WRITE_BYTES_MAX)))
+    res.write(body.subarray(0, WRITE_BYTES_MAX), (error) => error ?? endInChunks(res, body.subarray(WRITE_BYTES_MAX)))
 }

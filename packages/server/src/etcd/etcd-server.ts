@@ -5,15 +5,15 @@ import type { TLSSocket } from 'node:tls'
 import type { TlsAcceptor } from '@cordillera/base'
 import { EtcdError, etcdBudgetOf, etcdError, Status } from '@cordillera/etcd'
 import { createNodeServer, type HttpAddress, listen } from '../connections/node-server.js'
-import { PacedConnections } from '../connections/paced-connection.js'
+import { SerialHttpConnections } from '../connections/serial-http-connection.js'
 import type { Metric } from '../metrics/server-metrics.js'
 import type { ServerDeps } from '../server-deps.js'
-import { CallMeter } from './call-meter.js'
-import { Connection } from './connection.js'
-import type { EtcdDeps } from './exchange.js'
+import { EtcdCallMeter } from './etcd-call-meter.js'
+import { EtcdConnection } from './etcd-connection.js'
+import type { EtcdDeps } from './etcd-server-call.js'
+import { EtcdServices, type ServedEtcdNode } from './etcd-services.js'
 import { GrpcConnections } from './grpc-connections.js'
 import { serveJson } from './json-gateway.js'
-import { type ServedEtcdNode, Services } from './services.js'
 
 /** After this much silence, TCP checks whether a client has vanished with its watches. */
 const KEEPALIVE_MS = 60_000
@@ -28,31 +28,31 @@ const HTTP2_PREFACE = 'PRI'
 export class EtcdServer {
   readonly #deps: EtcdDeps
   readonly #server: Server
-  readonly #json: PacedConnections
+  readonly #json: SerialHttpConnections
   readonly #grpc: GrpcConnections
   readonly #tls: TlsAcceptor<Socket> | undefined
-  readonly #connections = new Map<Socket, Connection>()
+  readonly #connections = new Map<Socket, EtcdConnection>()
   /** Connections that have not shown their protocol yet, oldest first. */
   readonly #silent = new Set<Socket>()
-  #services: Services | undefined
+  #services: EtcdServices | undefined
 
   /** `admit` counts a connection, and returns false if there is no room for it. */
   constructor(shared: ServerDeps, admit: (socket: Socket) => boolean) {
-    const { limits, entrance } = shared
+    const { limits, requestGate } = shared
     const deps: EtcdDeps = {
       ...shared,
-      calls: new CallMeter(shared.meter),
+      calls: new EtcdCallMeter(shared.meter),
       etcdBudget: etcdBudgetOf(shared.budget),
       connections: this.#connections,
       findRoute: (path) => {
         if (this.#services === undefined)
-          throw new EtcdError(Status.UNAVAILABLE, `cordillera: ${entrance.whyUnready()}`)
+          throw new EtcdError(Status.UNAVAILABLE, `cordillera: ${requestGate.whyUnready()}`)
         return this.#services.findRoute(path)
       },
     }
     this.#deps = deps
     this.#server = createNodeServer(limits)
-    this.#json = new PacedConnections(this.#server, deps)
+    this.#json = new SerialHttpConnections(this.#server, deps)
     this.#grpc = new GrpcConnections(deps)
     this.#tls = deps.tls?.createAcceptor({
       connectionsMax: limits.connectionsMax,
@@ -76,7 +76,7 @@ export class EtcdServer {
   }
 
   serve(node: ServedEtcdNode): void {
-    this.#services = new Services(this.#deps, node)
+    this.#services = new EtcdServices(this.#deps, node)
   }
 
   get size(): number {
@@ -135,8 +135,8 @@ export class EtcdServer {
       if (first.toString('latin1') !== HTTP2_PREFACE) this.#json.accept(socket)
       else this.#acceptGrpc(socket)
     }
-    logins?.slots.add(socket)
-    this.#connections.set(socket, new Connection(socket, clock, limits.stalledMs))
+    logins?.quotas.add(socket)
+    this.#connections.set(socket, new EtcdConnection(socket, clock, limits.stalledMs))
     socket.on('error', drop).once('close', () => {
       stopWaiting()
       this.#connections.delete(socket)

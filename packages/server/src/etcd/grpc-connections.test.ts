@@ -7,9 +7,9 @@ import { Authenticator } from '@cordillera/ranges'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { ignore } from '../connections/request-body.js'
 import { createServerDeps } from '../server-deps.js'
-import { CallMeter } from './call-meter.js'
-import { Connection } from './connection.js'
-import type { EtcdDeps } from './exchange.js'
+import { EtcdCallMeter } from './etcd-call-meter.js'
+import { EtcdConnection } from './etcd-connection.js'
+import type { EtcdDeps } from './etcd-server-call.js'
 import { GrpcConnections } from './grpc-connections.js'
 
 const [OK, NO_LOGIN, BAD_TOKEN] = ['0', '3', '16']
@@ -24,14 +24,14 @@ async function serve() {
   const shared = createServerDeps({ clock, logger, authenticator })
   const deps: EtcdDeps = {
     ...shared,
-    calls: new CallMeter(shared.meter),
+    calls: new EtcdCallMeter(shared.meter),
     etcdBudget: etcdBudgetOf(shared.budget),
     connections: new Map(),
     findRoute: () => ({ ...METHODS.range, name: 'Range', audience: 'user', isStream: false, answer: async () => ({}) }),
   }
   const grpc = new GrpcConnections(deps)
   const server = createServer({ noDelay: true }, (socket) => {
-    deps.connections.set(socket, new Connection(socket, clock, STALLED_CLIENT_MS))
+    deps.connections.set(socket, new EtcdConnection(socket, clock, STALLED_CLIENT_MS))
     grpc.accept(socket)
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')

@@ -11,15 +11,15 @@ import { type Clock, SMALL_BYTES } from '@cordillera/base'
 import { decodeRequest, EtcdError, encode, encodeFrame, FrameReader, malformed, Status } from '@cordillera/etcd'
 import { ignore } from '../connections/request-body.js'
 import {
+  type CallFraming,
   type CallHead,
   type EtcdDeps,
-  Exchange,
+  type EtcdRoute,
+  EtcdServerCall,
   parseTimeout,
   REQUEST_BYTES_MAX,
-  type Route,
   refusalOf,
-  type Transport,
-} from './exchange.js'
+} from './etcd-server-call.js'
 
 const CONTENT_TYPE = 'application/grpc'
 const HEADERS = { ':status': 200, 'content-type': CONTENT_TYPE }
@@ -114,7 +114,7 @@ export class GrpcConnections {
   }
 
   #onStream(socket: Socket, stream: ServerHttp2Stream, headers: IncomingHttpHeaders): void {
-    let route: Route | undefined
+    let route: EtcdRoute | undefined
     const isGrpc = headers[':method'] === 'POST' && headers['content-type']?.startsWith(CONTENT_TYPE)
     try {
       if (!isGrpc) throw malformed('HTTP/2 is only for gRPC; send JSON over HTTP/1.1')
@@ -122,7 +122,7 @@ export class GrpcConnections {
       if ((headers['grpc-encoding'] ?? 'identity') !== 'identity') {
         throw new EtcdError(Status.UNIMPLEMENTED, 'cordillera: compressed requests are not supported')
       }
-      new GrpcCall(this.#deps, route, stream, {
+      new GrpcCallFraming(this.#deps, route, stream, {
         socket,
         token: firstValue(headers.token) ?? headers.authorization,
         timeoutMs: parseTimeout(headers['grpc-timeout'] as string | undefined),
@@ -135,29 +135,29 @@ export class GrpcConnections {
   }
 }
 
-/** Translates between an HTTP/2 stream and its {@link Exchange}. */
-class GrpcCall implements Transport {
+/** Translates between an HTTP/2 stream and its {@link EtcdServerCall}. */
+class GrpcCallFraming implements CallFraming {
   readonly expansion = 2
   readonly #clock: Clock
-  readonly #route: Route
+  readonly #route: EtcdRoute
   readonly #stream: ServerHttp2Stream
-  readonly #exchange: Exchange
+  readonly #call: EtcdServerCall
   readonly #reader: FrameReader
   /** A unary call runs once the client has finished sending. */
   #request: Buffer | undefined
 
-  constructor(deps: EtcdDeps, route: Route, stream: ServerHttp2Stream, head: CallHead) {
+  constructor(deps: EtcdDeps, route: EtcdRoute, stream: ServerHttp2Stream, head: CallHead) {
     this.#clock = deps.clock
     this.#route = route
     this.#stream = stream
     // A prefix alone reserves memory, so a client without a login must not announce much.
     this.#reader = new FrameReader(route.audience === 'anybody' ? SMALL_BYTES : REQUEST_BYTES_MAX, this)
-    this.#exchange = new Exchange(deps, route, head, this)
-    this.#exchange.onReceived(!route.isStream)
+    this.#call = new EtcdServerCall(deps, route, head, this)
+    this.#call.onReceived(!route.isStream)
     // A paused stream would buffer chunks that nobody counts.
     stream.on('data', (chunk: Buffer) => this.#onChunk(chunk))
     stream.on('end', () => this.#onEnd())
-    stream.on('close', () => this.#exchange.onClosed())
+    stream.on('close', () => this.#call.onClosed())
   }
 
   encode(response: object): Buffer {
@@ -183,7 +183,7 @@ class GrpcCall implements Transport {
 
   onLength(bytes: number): void {
     if (this.#request !== undefined) throw malformed('this method takes one request')
-    this.#exchange.reserve(bytes)
+    this.#call.reserve(bytes)
   }
 
   onMessage(message: Buffer): void {
@@ -192,12 +192,12 @@ class GrpcCall implements Transport {
   }
 
   #onChunk(chunk: Buffer): void {
-    if (this.#exchange.isEnded) return
+    if (this.#call.isEnded) return
     try {
       this.#reader.push(chunk)
-      this.#exchange.onReceived(this.#reader.isInMessage || !this.#route.isStream)
+      this.#call.onReceived(this.#reader.isInMessage || !this.#route.isStream)
     } catch (error) {
-      this.#exchange.end(error)
+      this.#call.end(error)
     }
   }
 
@@ -205,15 +205,15 @@ class GrpcCall implements Transport {
     // A reset also ends the input. If its code is 0, Node.js would wait for our writes for ever.
     if (this.#stream.closed && !this.#stream.writableFinished) this.#stream.destroy()
     if (this.#stream.closed) return
-    if (this.#reader.isInMessage) this.#exchange.end(malformed('the request is cut short'))
+    if (this.#reader.isInMessage) this.#call.end(malformed('the request is cut short'))
     else if (this.#request !== undefined) this.#run(this.#request)
-    else if (!this.#route.isStream) this.#exchange.end(malformed('the request is missing'))
-    this.#exchange.onHalfClose()
+    else if (!this.#route.isStream) this.#call.end(malformed('the request is missing'))
+    this.#call.onHalfClose()
   }
 
   #run(message: Buffer): void {
     this.#request = undefined
-    void this.#exchange.receive(message.length, (count) => [decodeRequest(this.#route.request, message, count)])
+    void this.#call.receive(message.length, (count) => [decodeRequest(this.#route.request, message, count)])
   }
 }
 

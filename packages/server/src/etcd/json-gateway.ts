@@ -8,13 +8,13 @@ import { headRefusal } from '../connections/request-head.js'
 import {
   type CallHead,
   type EtcdDeps,
-  Exchange,
+  type EtcdRoute,
+  EtcdServerCall,
   parseTimeout,
   REQUEST_BYTES_MAX,
-  type Route,
   refusalOf,
-} from './exchange.js'
-import { ETCD_VERSION } from './services.js'
+} from './etcd-server-call.js'
+import { ETCD_VERSION } from './etcd-services.js'
 
 const HEADERS = { 'Content-Type': 'application/json', 'X-Content-Type-Options': 'nosniff' }
 /** Fits the largest request in base64. */
@@ -42,7 +42,7 @@ export function serveJson(deps: EtcdDeps, req: IncomingMessage, res: ServerRespo
   const { socket, method } = req
   const headers = req.headers as Record<string, string | undefined>
   const { path } = splitTarget(req.url ?? '')
-  let route: Route | undefined
+  let route: EtcdRoute | undefined
   try {
     const refusal = headRefusal(req, deps.hosts)
     if (refusal !== undefined) throw refusal
@@ -71,8 +71,8 @@ export function serveJson(deps: EtcdDeps, req: IncomingMessage, res: ServerRespo
 const NO_SUCH_PATH = 'cordillera: the etcd port serves POST /v3/..., /version and /health; the rest is on the HTTP port'
 
 /** A stream has all its requests in the body, and gets one line for each response. */
-function startCall(deps: EtcdDeps, route: Route, head: CallHead, res: ServerResponse): void {
-  const exchange = new Exchange(deps, route, head, {
+function startCall(deps: EtcdDeps, route: EtcdRoute, head: CallHead, res: ServerResponse): void {
+  const call = new EtcdServerCall(deps, route, head, {
     expansion: 4,
     encode(response) {
       const result = toJson(route.response, response)
@@ -90,20 +90,20 @@ function startCall(deps: EtcdDeps, route: Route, head: CallHead, res: ServerResp
     write: (piece, onSent) => res.write(piece, onSent),
     finish: (error) => (error === undefined ? res.end() : sendError(res, error, route)),
   })
-  res.once('close', () => exchange.onClosed())
-  collectBody(res.req, exchange.requests, BODY_LIMIT, exchange.deadlineMs, (error, body) => {
-    if (error !== undefined) return exchange.end(error)
-    void exchange.receive(body.length, (count) => {
+  res.once('close', () => call.onClosed())
+  collectBody(res.req, call.requests, BODY_LIMIT, call.deadlineMs, (error, body) => {
+    if (error !== undefined) return call.end(error)
+    void call.receive(body.length, (count) => {
       const requests = parseRequests(route.request, body, count)
       if (requests.length > 1 && !route.isStream) throw malformed('this method takes one request')
       if (requests.length === 0 && route.isStream) throw malformed('the request is missing')
       return requests.length === 0 ? [route.request.empty] : requests
     })
-    exchange.onHalfClose()
+    call.onHalfClose()
   })
 }
 
-function sendError(res: ServerResponse, { code, message }: EtcdError, route: Route | undefined): void {
+function sendError(res: ServerResponse, { code, message }: EtcdError, route: EtcdRoute | undefined): void {
   // A list has begun with status 200. Only a broken connection tells the client that it failed.
   if (res.headersSent && !route?.isStream) {
     res.destroy()
@@ -111,7 +111,7 @@ function sendError(res: ServerResponse, { code, message }: EtcdError, route: Rou
   }
   const status = HTTP_STATUSES[code]
   if (code === Status.DEADLINE_EXCEEDED) res.shouldKeepAlive = false
-  // A stream can no longer send `Connection: close`, and a stopping node must not wait for it.
+  // A stream can no longer send `EtcdConnection: close`, and a stopping node must not wait for it.
   if (res.headersSent) res.once('finish', () => res.req.socket.destroySoon())
   const inStream = { grpc_code: code, http_code: status, message, http_status: STATUS_CODES[status] }
   sendJson(res, status, route?.isStream ? { error: inStream } : { error: message, code, message })

@@ -1,13 +1,13 @@
 import { Buffer } from 'node:buffer'
 import { SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { TimeSlices } from '../load/time-slices.js'
+import { TimeSlicer } from '../load/time-slicer.js'
 import { testClock } from '../testing/http-client.js'
 import { type BatchOp, operationLimit, operationsOf } from './batch-body.js'
 
-const slices = new TimeSlices(testClock)
+const slicer = new TimeSlicer(testClock)
 
-async function read(text: string | Uint8Array, shared = slices): Promise<BatchOp[]> {
+async function read(text: string | Uint8Array, shared = slicer): Promise<BatchOp[]> {
   const all: BatchOp[] = []
   for await (const ops of operationsOf(Buffer.from(text as string), shared)) all.push(...ops)
   return all
@@ -73,6 +73,6 @@ it('parses a few operations at a time', async () => {
     },
   }
   const op = '{"op":"del","key":"a"}'
-  expect(await read(`{"ops":[${op}${`,${op}`.repeat(9_999)}]}`, new TimeSlices(clock))).toHaveLength(10_000)
+  expect(await read(`{"ops":[${op}${`,${op}`.repeat(9_999)}]}`, new TimeSlicer(clock))).toHaveLength(10_000)
   expect(rounds).toBeGreaterThan(3)
 })

@@ -5,7 +5,7 @@ import { BATCH_LIMITS, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
 import { Compile } from 'typebox/compile'
 import { COMMAND_BODY_BYTES_MAX } from '../limits.js'
-import type { TimeSlices } from '../load/time-slices.js'
+import type { TimeSlicer } from '../load/time-slicer.js'
 import {
   BACKSLASH,
   CLOSING_BRACE,
@@ -99,7 +99,7 @@ export function operationLimit(operationsMax: number): (chunk: Uint8Array) => Co
 const LIST_DEPTH = 2
 
 /** Parses a complete body. Throws BAD_REQUEST. */
-export async function* operationsOf(body: Uint8Array, slices: TimeSlices): AsyncGenerator<readonly BatchOp[]> {
+export async function* operationsOf(body: Uint8Array, slicer: TimeSlicer): AsyncGenerator<readonly BatchOp[]> {
   const bytes = asBuffer(body)
   let at = START.exec(bytes.toString('latin1', 0, MARGIN_BYTES_MAX))?.[0].length
   if (at === undefined) {
@@ -116,7 +116,7 @@ export async function* operationsOf(body: Uint8Array, slices: TimeSlices): Async
       throw count === 0 ? badRequest('ops must have at least one operation') : notJson('trailing comma')
     yield ops
     at = end + 1
-    if (!isLast && slices.isOver()) await slices.next()
+    if (!isLast && slicer.isOver()) await slicer.next()
   }
   const rest = bytes.toString('latin1', at, at + MARGIN_BYTES_MAX)
   if (!END.test(rest) || at + MARGIN_BYTES_MAX < bytes.length)

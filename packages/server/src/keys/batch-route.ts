@@ -16,8 +16,8 @@ import {
 import { Type } from 'typebox'
 import { type BodyLimit, readBody } from '../connections/request-body.js'
 import { BATCH_BODY_BYTES_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
-import type { TimeSlices } from '../load/time-slices.js'
-import { shown } from '../problem.js'
+import type { TimeSlicer } from '../load/time-slicer.js'
+import { quoteInput } from '../problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 import { BatchBody, type BatchOp, operationLimit, operationsOf } from './batch-body.js'
@@ -76,19 +76,19 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
 }
 
 async function writeBatch(request: BatchRequest, memory: CallMemory, deps: ServerDeps): Promise<object> {
-  const { entrance, clock, slices } = deps
+  const { requestGate, clock, slicer } = deps
   const { timeoutMs = DEFAULT_TIMEOUT_MS, while: until } = request.query
   // A node that is not serving refuses before the body arrives.
-  entrance.node()
+  requestGate.node()
   const inspect = operationLimit(BATCH_LIMITS.operationsMax)
   const limit: BodyLimit = { bytesMax: BATCH_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE', expansion: EXPANSION, inspect }
   const body = await readBody(request.raw, memory, limit, clock.now() + timeoutMs)
   refuseTrailers(request.raw)
   const deadlineMs = clock.now() + timeoutMs
   const hold = (bytes: number) => memory.hold(Math.max(0, bytes - memory.bytes), deadlineMs)
-  const { mutations, idempotency } = await readBatch(request, body, slices, hold)
+  const { mutations, idempotency } = await readBatch(request, body, slicer, hold)
   const fence = until === undefined ? undefined : { until }
-  const router = entrance.admit(request.raw, mutations, 'write')
+  const router = requestGate.admit(request.raw, mutations, 'write')
   const written = router.transactions.write(mutations, clock.now() + timeoutMs, idempotency, fence)
   return {
     version: await written.catch((error) => Promise.reject(namingOperation(error, mutations, request.query))),
@@ -106,7 +106,7 @@ function namingOperation(
   if (index < 0) return error
   const { key, hashed } = splitKeyspace(mutations[index]!.key)!
   const named = encodeEntry(key.slice(hashed ? BUCKET_BYTES : 0), undefined, encoding)
-  const detail = `the condition of ops[${index}] on ${shown(named.key)} failed: ${error.message}`
+  const detail = `the condition of ops[${index}] on ${quoteInput(named.key)} failed: ${error.message}`
   return new CordilleraError('VERSION_MISMATCH', {
     detail,
     details: { mismatch: { index, ...named, version: error.details?.version } },
@@ -127,7 +127,7 @@ interface Batch {
 async function readBatch(
   { headers, query }: BatchRequest,
   body: Uint8Array,
-  slices: TimeSlices,
+  slicer: TimeSlicer,
   hold: (bytes: number) => Promise<void>,
 ): Promise<Batch> {
   const { timeoutMs: _, while: __, ...options } = query
@@ -137,7 +137,7 @@ async function readBatch(
   const fingerprint = idempotencyKey === undefined ? undefined : createHash('sha256')
   const mutations: Mutation[] = []
   let bytes = 0
-  for await (const ops of operationsOf(body, slices)) {
+  for await (const ops of operationsOf(body, slicer)) {
     for (const op of ops) {
       const mutation = toMutation(op)
       bytes += userKeyBytes(mutation.key) + valueLengthOf(mutation)
@@ -169,7 +169,7 @@ function mutationsIn(query: BatchQuery): (op: BatchOp) => Mutation {
     const { ifVersion, ttlMs } = op
     const expiresAt = op.expiresAt && op.expiresAt * TIMESTAMPS_PER_MS
     if (ttlMs !== undefined && expiresAt !== undefined)
-      throw badRequest(`ttlMs cannot be combined with expiresAt, as for ${shown(op.key)}`)
+      throw badRequest(`ttlMs cannot be combined with expiresAt, as for ${quoteInput(op.key)}`)
     return { kind: 'put', key, value: bytesOf(op.value, encoding), ...guardedBy({ ifVersion, ttlMs, expiresAt }) }
   }
 }

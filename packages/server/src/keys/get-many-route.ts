@@ -43,12 +43,12 @@ async function getMany(
   memory: CallMemory,
   deps: ServerDeps,
 ): Promise<unknown> {
-  const { entrance, clock, slices } = deps
+  const { requestGate, clock, slicer } = deps
   const { keyspace, hashed, encoding = 'text', timeoutMs = DEFAULT_TIMEOUT_MS } = request.query
   const format: EntryFormat = { encoding, values: true, ...(chosenKeyspace(keyspace, hashed) ?? DEFAULT_CHOICE) }
   const keys = keysOf(await readBody(request.raw, memory, BODY_LIMIT, clock.now() + timeoutMs), format)
   refuseTrailers(request.raw)
-  const router = entrance.admit(request.raw, keys, 'snapshot')
+  const router = requestGate.admit(request.raw, keys, 'snapshot')
   const deadlineMs = clock.now() + timeoutMs
   await memory.hold(keys.length * ENTRY_BYTES, deadlineMs)
   const json = await memory.holdGrowing(deadlineMs, async (count) => {
@@ -71,7 +71,7 @@ async function getMany(
     })
     return jsonOf(format, entries, version)
   })
-  return sendJson(reply, json, memory.bytes, slices)
+  return sendJson(reply, json, memory.bytes, slicer)
 }
 
 function keysOf(bytes: Uint8Array, { keyspace, hashed, encoding }: EntryFormat): Key[] {

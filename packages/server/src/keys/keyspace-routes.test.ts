@@ -1,6 +1,6 @@
 import { ETCD_KEYSPACE, ETCD_META_KEYSPACE, encodeEtcdValue } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest'
-import { FastPath } from '../connections/fast-path.js'
+import { HttpFastPath } from '../connections/http-fast-path.js'
 import { RawConnection, type Served, serveFake } from '../testing/http-client.js'
 
 const KEYS = ['default\x00a', 'default\x00\xff', 'default\x00\xff\xff', 'default\x013a', 'default.2\x00a']
@@ -73,7 +73,7 @@ it('a delete that fails midway does not claim that nothing was written', async (
 
 it('a delete stops when its caller disconnects, and holds its memory until then', async () => {
   fillTwoPages()
-  const accept = vi.spyOn(FastPath.prototype, 'accept')
+  const accept = vi.spyOn(HttpFastPath.prototype, 'accept')
   let heldBytes = 0
   vi.spyOn(served.node.router.transactions, 'write').mockImplementation(async () => {
     await new Promise((resolve) => accept.mock.lastCall![0].destroy().once('close', resolve))

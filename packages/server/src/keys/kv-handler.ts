@@ -24,13 +24,13 @@ import {
   VALUE_BYTES_MAX,
   withoutEtcdHeader,
 } from '@cordillera/ranges'
-import type { Caller } from '../access/logins.js'
+import type { Caller } from '../access/login-cache.js'
 import { parseQuery } from '../connections/query.js'
 import { type BodyLimit, collectBody, discardBody, hasBody, refusalOfLength } from '../connections/request-body.js'
-import { closingWith, endInPieces } from '../connections/response.js'
-import type { Entrance } from '../entrance.js'
+import { closingWith, endInChunks } from '../connections/response.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
-import { clientError, problemOf, sendProblem, shown } from '../problem.js'
+import { clientError, problemOf, quoteInput, sendProblem } from '../problem.js'
+import type { RequestGate } from '../request-gate.js'
 import type { ReadDone, ServedRouter, WriteDone } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import { decideRead, guardOf, readConditionsOf, refuseTrailers, writeConditionsOf } from './conditions.js'
@@ -103,7 +103,7 @@ export class KvHandler {
 
   #get(res: ServerResponse, key: Key, options: KvOptions, startMs: number): void {
     const conditions = readConditionsOf(res.req.headers)
-    const router = admitRead(this.#deps.entrance, res.req, key, options)
+    const router = admitRead(this.#deps.requestGate, res.req, key, options)
     const deadlineMs = startMs + options.timeoutMs
     let memory: CallMemory | undefined
     const answer: ReadDone = (error, found) => {
@@ -149,13 +149,13 @@ export class KvHandler {
   }
 
   #put(res: ServerResponse, key: Key, options: KvOptions, startMs: number, expectsContinue: boolean): void {
-    const { entrance, memoryOf, clock } = this.#deps
+    const { requestGate, memoryOf, clock } = this.#deps
     const { req } = res
     const conditions = writeConditionsOf(req.headers, options)
     const tooLarge = refusalOfLength(req, VALUE_LIMIT)
     if (tooLarge !== undefined) throw tooLarge
     // This only spares the client a useless upload. Thousands of bodies may end at the same moment.
-    entrance.admit(req, key, 'write')
+    requestGate.admit(req, key, 'write')
     if (expectsContinue) res.writeContinue()
     const memory = memoryOf(req.socket)
     collectBody(req, memory, VALUE_LIMIT, startMs + options.timeoutMs, (refusal, body) => {
@@ -165,7 +165,7 @@ export class KvHandler {
       try {
         refuseTrailers(req)
         const guard = conditions === undefined ? undefined : guardOf(conditions, 'PUT', key, body)
-        entrance
+        requestGate
           .admit(req, key, 'write')
           .put(key, body, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
       } catch (error) {
@@ -177,9 +177,9 @@ export class KvHandler {
   #delete(res: ServerResponse, key: Key, options: KvOptions, startMs: number, expectsContinue: boolean): void {
     const conditions = writeConditionsOf(res.req.headers, options)
     const guard = conditions === undefined ? undefined : guardOf(conditions, 'DELETE', key, NO_BYTES)
-    const { entrance, clock } = this.#deps
+    const { requestGate, clock } = this.#deps
     const serve = (): void =>
-      entrance
+      requestGate
         .admit(res.req, key, 'write')
         .delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
     if (hasBody(res.req)) this.#afterBody(res, startMs, expectsContinue, serve)
@@ -206,10 +206,10 @@ export class KvHandler {
     if (hasBody(req)) throw badRequest('POST takes no body; use PUT to write a value')
     const conditions = writeConditionsOf(req.headers, { before })
     const guard = conditions && guardOf(conditions, `POST ${JSON.stringify(step)}`, key, NO_BYTES)
-    const { entrance } = this.#deps
+    const { requestGate } = this.#deps
     const refusal = refuseNativeWrite(key)
     if (refusal !== undefined) throw refusal
-    const router = entrance.admit(req, key, step.step === 'touch' ? 'renewal' : 'write')
+    const router = requestGate.admit(req, key, step.step === 'touch' ? 'renewal' : 'write')
     const isConditional = guard?.ifVersion !== undefined || guard?.ifPresent !== undefined
     const done: WriteDone = (error, result) => {
       if (error?.code === 'VERSION_MISMATCH' && !isConditional)
@@ -229,7 +229,7 @@ export class KvHandler {
   }
 
   #answer(res: ServerResponse, status: number, headers: string[], startMs: number, body?: Uint8Array): void {
-    if (!res.destroyed) endInPieces(res.writeHead(status, headers), body)
+    if (!res.destroyed) endInChunks(res.writeHead(status, headers), body)
     this.#deps.meter.recordKey(res.req.method, status, this.#deps.clock.now() - startMs)
   }
 
@@ -246,8 +246,13 @@ export function keyOfPath(rawKey: string, { prefix, hashed, encoding }: KvOption
 }
 
 /** A stale read does not queue for the leader, so it is served even if the leader is behind. */
-export function admitRead(entrance: Entrance, caller: Caller, key: Key, { staleMs, before }: KvOptions): ServedRouter {
-  return entrance.admit(caller, key, staleMs > 0 ? 'stale' : before === undefined ? 'read' : 'snapshot')
+export function admitRead(
+  requestGate: RequestGate,
+  caller: Caller,
+  key: Key,
+  { staleMs, before }: KvOptions,
+): ServedRouter {
+  return requestGate.admit(caller, key, staleMs > 0 ? 'stale' : before === undefined ? 'read' : 'snapshot')
 }
 
 /** Unlike a plain read, one at a fresh snapshot waits for the writes of the lock's last holder. */
@@ -292,7 +297,7 @@ export function parseKvOptions(query: string, method: string): KvOptions {
     else if (name === 'hashed') hashed = parseHashed(value)
     else
       throw badRequest(
-        `unknown parameter ${shown(name)}; use keyspace, hashed, encoding, timeoutMs, while, ttlMs (PUT, POST), expiresAt (PUT), add (POST), touch (POST) or maxStalenessMs (GET)`,
+        `unknown parameter ${quoteInput(name)}; use keyspace, hashed, encoding, timeoutMs, while, ttlMs (PUT, POST), expiresAt (PUT), add (POST), touch (POST) or maxStalenessMs (GET)`,
       )
   }
   if (ttlMs !== undefined && expiresAt !== undefined) throw badRequest('ttlMs cannot be combined with expiresAt')

@@ -6,7 +6,7 @@ import type { ScanResult } from '@cordillera/ranges'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { Type } from 'typebox'
 import { DEFAULT_TIMEOUT_MS, PAGE_BYTES_MAX } from '../limits.js'
-import type { TimeSlices } from '../load/time-slices.js'
+import type { TimeSlicer } from '../load/time-slicer.js'
 import { clientError, problemOf } from '../problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
@@ -44,10 +44,10 @@ async function scan(
   memory: CallMemory,
   deps: ServerDeps,
 ): Promise<unknown> {
-  const { entrance, clock, slices } = deps
+  const { requestGate, clock, slicer } = deps
   const query = request.query
   const state = scanOf(query)
-  const router = entrance.admit(request.raw, [storedSpanOf(state)], 'snapshot')
+  const router = requestGate.admit(request.raw, [storedSpanOf(state)], 'snapshot')
   const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
   const isStream = request.headers.accept?.includes(NDJSON)
   const isResumable = query.resumable ?? true
@@ -67,7 +67,7 @@ async function scan(
   let part = await readPart(state)
   if (isStream) {
     const lines = endWithProblem(linesOf(state, part, readPart), deps.logger)
-    return reply.type(NDJSON).send(streamOf(request, lines, slices))
+    return reply.type(NDJSON).send(streamOf(request, lines, slicer))
   }
   const entries = [...part.entries]
   let pageBytes = bytesOf(part)
@@ -83,11 +83,11 @@ async function scan(
     for (const entry of part.entries) entries.push(entry)
   }
   memory.release(Math.max(0, memory.bytes - pageBytes - excessOf(part)))
-  return sendJson(reply, jsonOf(state, { entries, more: part.more, at: part.at }, isResumable), pageBytes, slices)
+  return sendJson(reply, jsonOf(state, { entries, more: part.more, at: part.at }, isResumable), pageBytes, slicer)
 }
 
-export function sendJson(reply: FastifyReply, json: Iterable<string>, bytes: number, slices: TimeSlices): FastifyReply {
-  const body = bytes <= SMALL_BYTES ? Buffer.from([...json].join('')) : streamOf(reply.request, json, slices)
+export function sendJson(reply: FastifyReply, json: Iterable<string>, bytes: number, slicer: TimeSlicer): FastifyReply {
+  const body = bytes <= SMALL_BYTES ? Buffer.from([...json].join('')) : streamOf(reply.request, json, slicer)
   return reply.type('application/json; charset=utf-8').send(body)
 }
 
@@ -95,14 +95,14 @@ export function sendJson(reply: FastifyReply, json: Iterable<string>, bytes: num
 function streamOf(
   { method }: FastifyRequest,
   pieces: Iterable<string> | AsyncIterable<string>,
-  slices: TimeSlices,
+  slicer: TimeSlicer,
 ): Readable {
   async function* sliced(): AsyncGenerator<string> {
     let length = 0
     for await (const piece of pieces) {
       yield piece
       length += piece.length
-      if (length > SMALL_BYTES && slices.isOver()) await slices.next()
+      if (length > SMALL_BYTES && slicer.isOver()) await slicer.next()
     }
   }
   return Readable.from(method === 'HEAD' ? [] : sliced(), { objectMode: true, highWaterMark: 1 })

@@ -1,7 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
 import { etcdError, toEtcdError } from '@cordillera/etcd'
 import { expect, test, vi } from 'vitest'
-import { CallMeter } from '../etcd/call-meter.js'
+import { EtcdCallMeter } from '../etcd/etcd-call-meter.js'
 import { RequestMeter } from './request-meter.js'
 
 test('the totals cover all protocols, and only faults of the cluster are errors', () => {
@@ -16,7 +16,7 @@ test('the totals cover all protocols, and only faults of the cluster are errors'
 
 test('an error has the same code in every protocol', () => {
   const meter = new RequestMeter({ now: () => 0 })
-  const calls = new CallMeter(meter)
+  const calls = new EtcdCallMeter(meter)
   meter.recordKey('PUT', 507, 1)
   meter.recordEmbedded('write', 0, new CordilleraError('DISK_FULL'))
   calls.record('Put', toEtcdError(new CordilleraError('DISK_FULL')), 1)

@@ -29,7 +29,7 @@ it('the metrics of the node are 0 until it has started', async () => {
 cordillera_errors_total{code="A"} 0
 cordillera_errors_total{code="B"} 0
 `)
-  deps.entrance.serve(new FakeNode())
+  deps.requestGate.serve(new FakeNode())
   expect(metrics.text()).toContain('cordillera_ready 1\n')
   expect(metrics.sample()).toContainEqual(['cordillera_errors_total{code="A"}', 7])
 })

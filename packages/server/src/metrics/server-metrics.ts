@@ -59,8 +59,8 @@ export class ServerMetrics {
   }
 
   #list(): Metric[] {
-    const { entrance, meter, budget, nodeMetrics, version } = this.#deps
-    const values = entrance.tryNode()?.metrics()
+    const { requestGate, meter, budget, nodeMetrics, version } = this.#deps
+    const values = requestGate.tryNode()?.metrics()
     const byPool =
       (read: (pool: BudgetPool) => number): Metric['read'] =>
       (name) =>
@@ -70,7 +70,7 @@ export class ServerMetrics {
         name: 'ready',
         type: 'gauge',
         help: '1 if /readyz reports that the node is ready, otherwise 0',
-        read: (name) => [[name, entrance.whyUnready() === undefined ? 1 : 0]],
+        read: (name) => [[name, requestGate.whyUnready() === undefined ? 1 : 0]],
       },
       {
         name: 'build_info',

@@ -3,7 +3,7 @@ import { badRequest, type CallMemory, CordilleraError, type ErrorCode } from '@c
 import { withoutTokens } from '@cordillera/ranges'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { type Static, type TObject, type TSchema, Type } from 'typebox'
-import type { Audience } from '../access/logins.js'
+import type { Audience } from '../access/login-cache.js'
 import { parseQuery, splitTarget } from '../connections/query.js'
 import { type BodyLimit, hasBody, readBody } from '../connections/request-body.js'
 import { closingWith } from '../connections/response.js'

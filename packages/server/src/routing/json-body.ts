@@ -2,7 +2,7 @@ import { isUtf8 } from 'node:buffer'
 import { asBuffer, badRequest, type CordilleraError } from '@cordillera/base'
 import type { TObject, TSchema } from 'typebox'
 import { Value } from 'typebox/value'
-import { shown } from '../problem.js'
+import { quoteInput } from '../problem.js'
 
 export interface RouteBody<Schema extends TObject = TObject> {
   readonly schema: Schema
@@ -64,7 +64,7 @@ export function checkedBody({ schema, required }: RouteBody, body: unknown): obj
     throw badRequest(`the body is missing; send a JSON object with ${Object.keys(schema.properties).join(', ')}`)
   }
   if (typeof body !== 'object' || body === null || Array.isArray(body)) {
-    throw badRequest(`the body must be a JSON object, not ${shown(body)}`)
+    throw badRequest(`the body must be a JSON object, not ${quoteInput(body)}`)
   }
   refuseUnknownMembers(schema, body)
   const missing = requiredMembers.find((name) => !Object.hasOwn(body, name))
@@ -97,28 +97,29 @@ function refuseUnknownMembers({ properties }: TObject, body: object): void {
   const unknown = Object.keys(body).find((name) => !known.includes(name))
   if (unknown === undefined) return
   const takes = known.length === 0 ? 'this command takes no members' : `allowed members: ${known.join(', ')}`
-  throw badRequest(`unknown member ${shown(unknown)}; ${takes}`)
+  throw badRequest(`unknown member ${quoteInput(unknown)}; ${takes}`)
 }
 
 function refusalOf(name: string, member: TSchema, value: unknown): CordilleraError {
   const { items, minItems = 0 } = member as { items?: TSchema; minItems?: number }
-  if (items === undefined) return badRequest(`${name} must be ${expectation(member)}, not ${shown(value)}`)
-  if (!Array.isArray(value)) return badRequest(`${name} must be a list, not ${shown(value)}`)
+  if (items === undefined) return badRequest(`${name} must be ${expectation(member)}, not ${quoteInput(value)}`)
+  if (!Array.isArray(value)) return badRequest(`${name} must be a list, not ${quoteInput(value)}`)
   if (value.length < minItems) return badRequest(`${name} must have at least ${minItems} item(s)`)
   const at = value.findIndex((item) => !Value.Check(items, item))
   return at < 0 ? badRequest(`${name} has too many or repeated items`) : refusalOfItem(name, at, items, value[at])
 }
 
 export function refusalOfItem(name: string, at: number, schema: TSchema, value: unknown): CordilleraError {
-  return badRequest(`${name}[${at}] is not valid: ${faultOfItem(schema, value) ?? shown(value)}`)
+  return badRequest(`${name}[${at}] is not valid: ${faultOfItem(schema, value) ?? quoteInput(value)}`)
 }
 
 /** The variants of a union must be objects that differ in their member `op`. */
 function faultOfItem(schema: TSchema, value: unknown): string | undefined {
   const { anyOf, properties } = schema as { anyOf?: TObject[]; properties?: object }
-  if (anyOf === undefined && properties === undefined) return `it must be ${expectation(schema)}, not ${shown(value)}`
+  if (anyOf === undefined && properties === undefined)
+    return `it must be ${expectation(schema)}, not ${quoteInput(value)}`
   if (typeof value !== 'object' || value === null || Array.isArray(value))
-    return `it must be an object, not ${shown(value)}`
+    return `it must be an object, not ${quoteInput(value)}`
   const ops = anyOf?.map((variant) => (variant.properties.op as { const?: unknown }).const) ?? []
   const variant = anyOf === undefined ? (schema as TObject) : anyOf[ops.indexOf((value as { op?: unknown }).op)]
   if (variant === undefined) return `op must be one of ${ops.join(', ')}`
@@ -140,7 +141,7 @@ export function refusalOfParameter(
   if (additionalProperty !== undefined) {
     const known = Object.keys(properties).join(', ')
     return badRequest(
-      `unknown parameter ${shown(additionalProperty)}; ${known === '' ? 'this route takes none' : `use ${known}`}`,
+      `unknown parameter ${quoteInput(additionalProperty)}; ${known === '' ? 'this route takes none' : `use ${known}`}`,
     )
   }
   const name = error?.instancePath.slice(1) ?? ''

@@ -63,7 +63,7 @@ export async function serveFake(
   const server = await HttpServer.create({ budget, clock, logger, limits, hostNames, authenticator })
   const node = new FakeNode()
   const { port } = await server.listen({ host: '127.0.0.1', port: 0 })
-  server.entrance.serve(node)
+  server.requestGate.serve(node)
   const agent = new Agent({ keepAlive: true })
   const send = (options: SendOptions): Promise<Answer> => sendRequest(port, agent, options)
   return {

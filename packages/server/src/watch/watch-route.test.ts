@@ -4,8 +4,8 @@ import { hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import type { WatchItem, WatchPlan } from '@cordillera/router'
 import { afterEach, expect, it, vi } from 'vitest'
 import { RawConnection, type Served, serveFake, type TestLimits, testClock } from '../testing/http-client.js'
-import { ItemEncoder } from './item-encoder.js'
-import { WatchStreams } from './watch-streams.js'
+import { WatchItemEncoder } from './watch-item-encoder.js'
+import { WatchStreamRegistry } from './watch-stream-registry.js'
 
 const SSE = { accept: 'text/event-stream' }
 const PREFIX = keyspacePrefix('default')
@@ -83,7 +83,7 @@ it('refuses with a status, unless an EventSource should try again', async () => 
   }
   expect((await served.send({ path: '/v1/watch?since=1', headers: SSE })).status).toBe(410)
   expect((await served.send({ path: '/v1/watch', method: 'HEAD' })).status).toBe(200)
-  served.server.entrance.fail('broken')
+  served.server.requestGate.fail('broken')
   expect((await served.get('/v1/watch')).status).toBe(503)
   const refused = await served.send({ path: '/v1/watch', headers: { ...SSE, 'last-event-id': '3' } })
   expect(refused.text).toMatch(/^event: end\nid: 3\n.*\n.*UNAVAILABLE/)
@@ -152,8 +152,8 @@ it('takes a turn for each page of existing entries, and releases each page once 
     { version: 5, events: [put('b')] },
     { version: 6, events: [put('c')] },
   ]
-  const list = vi.spyOn(WatchStreams.prototype, 'list')
-  const release = vi.spyOn(WatchStreams.prototype, 'release')
+  const list = vi.spyOn(WatchStreamRegistry.prototype, 'list')
+  const release = vi.spyOn(WatchStreamRegistry.prototype, 'release')
   let releasedAtEnd = 0
   await serve((n) => {
     releasedAtEnd = release.mock.calls.length
@@ -168,7 +168,7 @@ it('takes a turn for each page of existing entries, and releases each page once 
 
 it('encodes an item once per format', async () => {
   await serve(() => undefined)
-  const encoder = new ItemEncoder()
+  const encoder = new WatchItemEncoder()
   const items = [{ version: 1, events: [put('a')] }]
   const format = { isEventStream: false, restartId: '', values: true, prefixLength: PREFIX.length }
   const encode = (encoding: 'text' | 'hex') => [...encoder.chunksOf(items, { encoding, ...format })][0]

@@ -1,8 +1,8 @@
 import { WatchLineSchema, WatchQuery } from '@cordillera/api'
 import { type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
+import { EVENT_STREAM, HttpWatchStream, JSON_LINES } from './http-watch-stream.js'
 import { planOf } from './watch-query.js'
-import { EVENT_STREAM, JSON_LINES, WatchStream } from './watch-stream.js'
 
 const DESCRIPTION = [
   'Each line is an item: `{"version": 1, "events": [{"type": "put", "key": "a", "value": "b"}]}`.',
@@ -33,7 +33,7 @@ export function watchRoute(deps: ServerDeps): ApiRoute {
     handle: (request, reply) => {
       const query = request.query
       const plan = planOf(query, String(request.headers['last-event-id'] ?? ''))
-      const stream = new WatchStream(deps, reply.hijack().raw, {
+      const stream = new HttpWatchStream(deps, reply.hijack().raw, {
         isEventStream: request.headers.accept?.includes(EVENT_STREAM) === true,
         // An empty id would bring back `since`, whose history another node may still have.
         restartId: plan.since === undefined ? '' : '0',

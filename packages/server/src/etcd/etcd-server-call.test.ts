@@ -21,9 +21,9 @@ import {
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createServerDeps } from '../server-deps.js'
 import { testClock } from '../testing/http-client.js'
-import { CallMeter } from './call-meter.js'
-import { Connection } from './connection.js'
-import type { EtcdDeps, Exchange, Route } from './exchange.js'
+import { EtcdCallMeter } from './etcd-call-meter.js'
+import { EtcdConnection } from './etcd-connection.js'
+import type { EtcdDeps, EtcdRoute, EtcdServerCall } from './etcd-server-call.js'
 import { GrpcConnections } from './grpc-connections.js'
 import { serveJson } from './json-gateway.js'
 
@@ -34,12 +34,12 @@ const ignore = () => {}
 const until = (condition: () => unknown) => vi.waitUntil(condition, { interval: 2, timeout: 20_000 })
 
 /** The `limit` of a request is the size of its answer. */
-async function answer({ limit }: RangeRequest, call: Exchange) {
+async function answer({ limit }: RangeRequest, call: EtcdServerCall) {
   if (!call.route.isStream) await call.withMemory(async (count) => count(limit))
   return { kvs: [{ value: Buffer.alloc(limit) }] }
 }
 
-function open(call: Exchange) {
+function open(call: EtcdServerCall) {
   const receive = async (asked: RangeRequest) => void call.send(await answer(asked, call))
   return { receive, onDrain: () => call.end(), close: ignore }
 }
@@ -53,7 +53,7 @@ async function serve(protocol: string) {
   const unary = vi.fn(answer)
   const deps: EtcdDeps = {
     ...shared,
-    calls: new CallMeter(shared.meter),
+    calls: new EtcdCallMeter(shared.meter),
     etcdBudget: etcdBudgetOf(budget),
     connections: new Map(),
     findRoute: (name) =>
@@ -64,13 +64,13 @@ async function serve(protocol: string) {
         isStream: name.endsWith('stream'),
         answer: unary,
         open,
-      }) as Route,
+      }) as EtcdRoute,
   }
   const grpc = new GrpcConnections(deps)
   const isGrpc = protocol === 'gRPC'
   const server = isGrpc ? createServer((socket) => grpc.accept(socket)) : createHttpServer(serveJson.bind(null, deps))
   server.prependListener('connection', (socket) =>
-    deps.connections.set(socket, new Connection(socket, clock, STALLED_CLIENT_MS)),
+    deps.connections.set(socket, new EtcdConnection(socket, clock, STALLED_CLIENT_MS)),
   )
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
@@ -188,13 +188,13 @@ describe.each(['gRPC', 'JSON'])('over %s', (protocol) => {
     const { state, response } = largeList(200)
     unary.mockResolvedValueOnce(response)
     const { body } = await call('unary', {})
-    const exchange = unary.mock.lastCall![1]
+    const serverCall = unary.mock.lastCall![1]
     clock.advance(10_000)
-    expect(exchange.pageDeadlineMs()).toBe(clock.now() + 7_000)
+    expect(serverCall.pageDeadlineMs()).toBe(clock.now() + 7_000)
     body.on('error', ignore).destroy()
     await until(() => state.isDone && budget.bytes === 0)
     expect(state.pagesRead).toBeLessThan(LARGE / MIB)
-    expect(() => exchange.pageDeadlineMs()).toThrow('timed out')
+    expect(() => serverCall.pageDeadlineMs()).toThrow('timed out')
   })
 
   it('a list that fails in the middle of its message fails for the client, and is logged', async () => {
@@ -231,7 +231,7 @@ describe.each(['gRPC', 'JSON'])('over %s', (protocol) => {
     expect(unary.mock.lastCall![1].deadlineMs).toBe(clock.now() + 7_000)
   })
 
-  // Over HTTP/1.1, `PacedConnections` ends such a request.
+  // Over HTTP/1.1, `SerialHttpConnections` ends such a request.
   it.runIf(protocol === 'gRPC')('a request that stops arriving fails, and gives its memory back', async () => {
     const { clock, budget, begin, bytesOf, write } = await serve(protocol)
     const { sent, response } = begin('unary')

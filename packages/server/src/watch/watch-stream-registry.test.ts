@@ -3,12 +3,12 @@ import { setImmediate as settled } from 'node:timers/promises'
 import { Budget, ManualClock } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
 import { expect, test } from 'vitest'
-import { type OpenStream, WatchStreams } from './watch-streams.js'
+import { type OpenStream, WatchStreamRegistry } from './watch-stream-registry.js'
 
 function setUp(connectionsMax = 16) {
   const clock = new ManualClock()
   const budget = new Budget(clock, 3_000_000)
-  const streams = new WatchStreams(clock, budget.pool('watch'), connectionsMax)
+  const streams = new WatchStreamRegistry(clock, budget.pool('watch'), connectionsMax)
   const open = (user: string): OpenStream => {
     const stream = { socket: new Socket(), user, stop: () => {} }
     streams.add(stream)

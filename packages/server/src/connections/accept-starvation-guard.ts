@@ -20,7 +20,7 @@ const HOLD_MS_MAX = 200
  * only thirty turns a second. So while the kernel's queue is starved, new requests are held back
  * for a moment, which makes the turns short. The HTTP port and the etcd port share one instance.
  */
-export class AcceptQueue {
+export class AcceptStarvationGuard {
   readonly #clock: Clock
   /** Set while every turn accepts a connection. */
   #window: { readonly startMs: number; accepted: number } | undefined

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { TimeSlices } from './time-slices.js'
+import { TimeSlicer } from './time-slicer.js'
 
 test('all long work shares one time slice per event loop iteration', async () => {
   let nowMs = 0
   const rounds: (() => void)[] = []
   const defer = (callback: () => void): void => void rounds.push(callback)
-  const slices = new TimeSlices({
+  const slicer = new TimeSlicer({
     now: () => nowMs,
     upMs: () => nowMs,
     wallMs: () => nowMs,
@@ -17,7 +17,7 @@ test('all long work shares one time slice per event loop iteration', async () =>
     for (let step = 0; step < 3; step++) {
       nowMs += 4
       done.push(name)
-      if (slices.isOver()) await slices.next()
+      if (slicer.isOver()) await slicer.next()
     }
   }
   const all = [work('a'), work('b')]

@@ -1,26 +1,26 @@
 import type { JoinStatus } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { type CallKeys, type CallKind, firstKeyOf, refuseNativeWrite } from '@cordillera/ranges'
-import { GuardedRouter } from './access/guarded-router.js'
-import type { Caller, Logins } from './access/logins.js'
+import { AuthorizingRouter } from './access/authorizing-router.js'
+import type { Caller, LoginCache } from './access/login-cache.js'
 import type { ServedAdmin, ServedNode, ServedRouter } from './served-node.js'
 
 /** A draining node still serves requests, but reports that it is not ready. `failed` is final. */
-type EntranceState =
+type GateState =
   | { readonly kind: 'starting'; readonly join: JoinStatus | undefined }
   | { readonly kind: 'serving'; readonly node: ServedNode }
   | { readonly kind: 'draining'; readonly node: ServedNode | undefined }
   | { readonly kind: 'failed'; readonly reason: string }
 
-/** Decides whether requests may reach the node. */
-export class Entrance {
-  #state: EntranceState = { kind: 'starting', join: undefined }
+/** Decides whether a request may reach the node, by the node's state and its admission control. */
+export class RequestGate {
+  #state: GateState = { kind: 'starting', join: undefined }
   #closing = false
   #endsConnections = false
   readonly #closers = new Set<() => void>()
-  readonly #logins: Logins | undefined
+  readonly #logins: LoginCache | undefined
 
-  constructor(logins: Logins | undefined) {
+  constructor(logins: LoginCache | undefined) {
     this.#logins = logins
   }
 
@@ -95,11 +95,11 @@ export class Entrance {
   /** The router, limited to the caller's grants. Without logins, it is the node's own. */
   router(caller: Caller): ServedRouter {
     const { router } = this.#node()
-    return this.#logins === undefined ? router : new GuardedRouter(router, this.#logins.of(caller))
+    return this.#logins === undefined ? router : new AuthorizingRouter(router, this.#logins.of(caller))
   }
 
   /** Only for work that several callers share. Check the grants of each of them. */
-  unguardedRouter(): ServedRouter {
+  unrestrictedRouter(): ServedRouter {
     return this.#node().router
   }
 

@@ -13,18 +13,18 @@ import {
   WRITE_BYTES_MAX,
 } from '@cordillera/base'
 import { expiryMs, type VersionedValue, withoutEtcdHeader } from '@cordillera/ranges'
-import type { Caller } from '../access/logins.js'
+import type { Caller } from '../access/login-cache.js'
 import { etagOf } from '../keys/entity-tags.js'
 import { admitRead } from '../keys/kv-handler.js'
 import { PIPELINE_DEPTH_MAX, PIPELINED_OPERATIONS_MAX, RETRY_AFTER_MS } from '../limits.js'
-import { SocketBytes } from '../load/socket-bytes.js'
+import { SocketMemoryAccount } from '../load/socket-memory-account.js'
 import { clientError, closeWithProblem, problemOf, type RawAnswer, rawProblem } from '../problem.js'
 import type { ReadDone, WriteDone } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
-import { resumeUnlessLeft } from './accept-queue.js'
-import type { PacedConnections } from './paced-connection.js'
+import { resumeUnlessLeft } from './accept-starvation-guard.js'
 import { type PlainRequest, readPlainRequest } from './plain-request.js'
 import { ignore, incompleteRequest } from './request-body.js'
+import type { SerialHttpConnections } from './serial-http-connection.js'
 
 /** A request that stays incomplete for longer goes to `node:http`, which has the timeouts. */
 const INCOMPLETE_MS = 250
@@ -36,20 +36,20 @@ const NOT_FOUND = rawProblem(problemOf(new CordilleraError('KEY_NOT_FOUND')))
  * Serves plain requests directly on the socket, with the same answers as `KvHandler`. Every
  * connection starts here, and moves to `node:http` at its first request that is not plain.
  */
-export class FastPath {
-  readonly connections = new Set<FastConnection>()
+export class HttpFastPath {
+  readonly connections = new Set<FastPathConnection>()
   /** Connections that have not sent a request yet, oldest first. */
-  readonly unused = new Set<FastConnection>()
-  readonly fallback: PacedConnections
+  readonly unused = new Set<FastPathConnection>()
+  readonly fallback: SerialHttpConnections
   readonly #deps: ServerDeps
   #lastRefusal: { readonly error: CordilleraError; readonly answer: RawAnswer } | undefined
   #date = ''
   #dateExpiresMs = Number.NEGATIVE_INFINITY
 
-  constructor(deps: ServerDeps, fallback: PacedConnections) {
+  constructor(deps: ServerDeps, fallback: SerialHttpConnections) {
     this.#deps = deps
     this.fallback = fallback
-    deps.entrance.onClosing(() => {
+    deps.requestGate.onClosing(() => {
       for (const connection of this.connections) connection.endWhenIdle()
     })
   }
@@ -59,7 +59,7 @@ export class FastPath {
   }
 
   accept(socket: Socket): void {
-    const connection = new FastConnection(this.#deps, this, socket)
+    const connection = new FastPathConnection(this.#deps, this, socket)
     this.connections.add(connection)
     this.unused.add(connection)
   }
@@ -114,12 +114,12 @@ interface Exchange {
 }
 
 /** Runs pipelined requests together, and answers them in order. See decision 0007. */
-class FastConnection implements Caller {
+class FastPathConnection implements Caller {
   readonly socket: Socket
   /** All exchanges have the same login. */
   headers: Caller['headers'] = {}
   readonly #deps: ServerDeps
-  readonly #owner: FastPath
+  readonly #owner: HttpFastPath
   readonly #keepAliveHeaders: string
   /** Oldest first. */
   readonly #exchanges: Exchange[] = []
@@ -130,7 +130,7 @@ class FastConnection implements Caller {
   /** The part of `#memory` for answers that the client has not read yet. */
   #unsentBytes = 0
   /** Bytes of requests that have not started. They are in the socket's buffer, or in `#partial`. */
-  readonly #early: SocketBytes
+  readonly #early: SocketMemoryAccount
   /** The beginning of a request. Set only while there is no exchange. */
   #partial: Buffer | undefined
   #partialTimer: Timer | undefined
@@ -142,11 +142,11 @@ class FastConnection implements Caller {
   #refusalTimer: Timer | undefined
   #known: PlainRequest | undefined
 
-  constructor(deps: ServerDeps, owner: FastPath, socket: Socket) {
+  constructor(deps: ServerDeps, owner: HttpFastPath, socket: Socket) {
     this.#deps = deps
     this.#owner = owner
     this.socket = socket
-    this.#early = new SocketBytes(deps, socket)
+    this.#early = new SocketMemoryAccount(deps, socket)
     this.#keepAliveHeaders = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(deps.limits.keepAliveMs / 1000)}\r\n\r\n`
     socket.setTimeout(deps.limits.headTimeoutMs)
     socket.on('data', this.#onData).on('end', this.#onEnd).on('timeout', this.#onTimeout)
@@ -180,7 +180,7 @@ class FastConnection implements Caller {
   readonly #onData = (received: Buffer): void => {
     if (this.socket.writableEnded) return
     const mayWait = this.#partial === undefined && received.length <= SMALL_BYTES
-    if (mayWait && this.#deps.acceptQueue.tryHold(this)) {
+    if (mayWait && this.#deps.acceptGuard.tryHold(this)) {
       this.socket.pause().unshift(received)
       return
     }
@@ -234,7 +234,7 @@ class FastConnection implements Caller {
   #mayJoin({ method, key, headers }: PlainRequest, isChained: boolean): boolean {
     if (this.#isEnding || this.#exchanges.length >= this.#depth) return false
     if (headers.authorization !== this.headers.authorization) return false
-    if (this.#deps.entrance.operationsWaiting >= PIPELINED_OPERATIONS_MAX) return false
+    if (this.#deps.requestGate.operationsWaiting >= PIPELINED_OPERATIONS_MAX) return false
     return (
       isChained ||
       !this.#exchanges.some(({ request }) => request.key === key && (method !== 'GET' || request.method !== 'GET'))
@@ -242,14 +242,14 @@ class FastConnection implements Caller {
   }
 
   #run(exchange: Exchange, nowMs: number, body: Uint8Array = NO_BYTES, isChained = false): void {
-    const { entrance, logins } = this.#deps
+    const { requestGate, logins } = this.#deps
     const { method, key } = exchange.request
     const { options, guard } = exchange.request.query
     const deadlineMs = nowMs + options.timeoutMs
     try {
       logins?.authorize(this, 'user')
       if (method === 'GET') {
-        const router = admitRead(entrance, this, key, options)
+        const router = admitRead(requestGate, this, key, options)
         const done: ReadDone = (error, found) => {
           try {
             this.#onRead(exchange, nowMs, error, found)
@@ -260,7 +260,7 @@ class FastConnection implements Caller {
         if (options.staleMs === 0) router.get(key, deadlineMs, done)
         else router.getStale(key, options.staleMs, deadlineMs, done)
       } else {
-        const router = entrance.admit(this, key, 'write')
+        const router = requestGate.admit(this, key, 'write')
         const done: WriteDone = (error, version) => this.#onWritten(exchange, error, version)
         if (method === 'PUT') router.put(key, body, deadlineMs, done, guard, isChained)
         else router.delete(key, deadlineMs, done, guard)
@@ -360,7 +360,7 @@ class FastConnection implements Caller {
     const exchanges = this.#exchanges
     this.#isFlushDue = false
     if (!socket.writable || exchanges.length === 0) return
-    if (this.#deps.entrance.endsConnections) this.#isEnding = true
+    if (this.#deps.requestGate.endsConnections) this.#isEnding = true
     let text = ''
     while (exchanges.length > 0) {
       const exchange = exchanges[0]!

@@ -6,8 +6,8 @@ import { RETRY_AFTER_MS } from '../limits.js'
 import { clientError, problemOf, sendProblem } from '../problem.js'
 import type { ServedWatch } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
-import type { StreamFormat } from './item-encoder.js'
-import type { OpenStream } from './watch-streams.js'
+import type { StreamFormat } from './watch-item-encoder.js'
+import type { OpenStream } from './watch-stream-registry.js'
 
 export const JSON_LINES = 'application/x-ndjson'
 export const EVENT_STREAM = 'text/event-stream'
@@ -23,7 +23,7 @@ const STOP_GRACE_MS = 500
  * A watch has no last item, so a stream always ends with an error. Before the head is sent, that is
  * an ordinary error response. Afterwards it is a last item, with the version to resume from.
  */
-export class WatchStream implements OpenStream {
+export class HttpWatchStream implements OpenStream {
   readonly socket: Socket
   readonly user: string | undefined
   readonly #deps: ServerDeps
@@ -85,12 +85,12 @@ export class WatchStream implements OpenStream {
   }
 
   #open(plan: WatchPlan): ServedWatch {
-    const { entrance, streams } = this.#deps
+    const { requestGate, streams } = this.#deps
     const { socket } = this
     streams.add(this)
-    const watch = entrance.router(this.#res.req).watch(plan)
+    const watch = requestGate.router(this.#res.req).watch(plan)
     this.#watch = watch
-    const unsubscribe = entrance.onClosing(() => this.stop())
+    const unsubscribe = requestGate.onClosing(() => this.stop())
     this.#res.shouldKeepAlive = false
     this.#res.on('drain', () => this.#onWritable())
     // The server allows half-open connections, so only a later write would notice a lost client.

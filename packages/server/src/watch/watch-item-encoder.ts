@@ -45,7 +45,7 @@ const START: Position = { event: 0, slice: undefined }
  * Encodes each item once for all streams of the same format. Escaping can make a value six times
  * larger, so a stream holds only the piece that it is sending. Only the cache holds more.
  */
-export class ItemEncoder {
+export class WatchItemEncoder {
   readonly #caches = new Map<string, WeakMap<WatchItem, Piece[]>>()
   #cachedBytes = 0;
 
@@ -96,12 +96,12 @@ function pieceOf(item: WatchItem, format: StreamFormat, at: Position): Piece {
     const { type, key, value: stored, expiresAt } = item.events[event]!
     const value = withoutEtcdHeader(key, stored)
     if (slice === undefined) {
-      const shown = type === 'put' && format.values ? value : undefined
-      const isLarge = shown !== undefined && shown.length > SLICE_BYTES
+      const quoteInput = type === 'put' && format.values ? value : undefined
+      const isLarge = quoteInput !== undefined && quoteInput.length > SLICE_BYTES
       const userKey = key.slice(format.prefixLength)
       const entry = isLarge
-        ? encodeKeyOf(userKey, shown, format.encoding)
-        : encodeEntry(userKey, shown, format.encoding)
+        ? encodeKeyOf(userKey, quoteInput, format.encoding)
+        : encodeEntry(userKey, quoteInput, format.encoding)
       text += `${event === 0 ? '' : ','}{"type":"${type}",${JSON.stringify(withExpiryMs(entry, expiresAt)).slice(1, -1)}`
       text += isLarge ? ',"value":"' : '}'
       if (isLarge) slice = { offset: 0, encoding: entry.encoding ?? format.encoding }

@@ -2,8 +2,8 @@ import type { Socket } from 'node:net'
 import { type CallMemory, SMALL_BYTES } from '@cordillera/base'
 import type { ServerDeps } from '../server-deps.js'
 
-/** Received bytes that belong to no call yet. The connection's user pays for more than a few. */
-export class SocketBytes {
+/** Charges the memory budget for received bytes that belong to no call yet. A few are free. */
+export class SocketMemoryAccount {
   readonly #deps: ServerDeps
   readonly #socket: Socket
   #memory: CallMemory | undefined

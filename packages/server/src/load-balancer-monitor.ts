@@ -18,10 +18,10 @@ const WAIT_MS_MAX = 10_000
 const BALANCERS_MAX = 64
 
 /** Tells balancers apart by address. Together, their checks would look like one fast balancer. */
-export class BalancerMonitor {
+export class LoadBalancerMonitor {
   readonly #clock: Clock
   /** The one that checked last comes last. */
-  readonly #byAddress = new Map<string, Balancer>()
+  readonly #byAddress = new Map<string, ReadinessProbeTracker>()
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -29,7 +29,7 @@ export class BalancerMonitor {
 
   onCheck(address: string, isReady: boolean): void {
     const all = this.#byAddress
-    const balancer = all.get(address) ?? new Balancer(this.#clock)
+    const balancer = all.get(address) ?? new ReadinessProbeTracker(this.#clock)
     all.delete(address)
     all.set(address, balancer)
     if (all.size > BALANCERS_MAX) all.delete(all.keys().next().value!)
@@ -43,7 +43,7 @@ export class BalancerMonitor {
 }
 
 /** Infers from the checks of `/readyz` whether a balancer sends traffic, and how fast it reacts. */
-class Balancer {
+class ReadinessProbeTracker {
   readonly #clock: Clock
   /** When the latest checks passed, oldest first. */
   #passedAtMs: number[] = []

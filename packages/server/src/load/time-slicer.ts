@@ -5,13 +5,13 @@ const SLICE_MS = 5
 
 /**
  * Splits long synchronous work, such as parsing a batch, into time slices. All such work shares one
- * slice per event loop iteration, so Raft keeps ticking. Call `if (slices.isOver()) await
- * slices.next()` between small steps.
+ * slice per event loop iteration, so Raft keeps ticking. Call `if (slicer.isOver()) await
+ * slicer.next()` between small steps.
  *
  * A small request must never wait here. Only one waiter continues per iteration, and admission does
  * not see the others.
  */
-export class TimeSlices {
+export class TimeSlicer {
   readonly #clock: Clock
   readonly #waiting: (() => void)[] = []
   #hasBegun = false

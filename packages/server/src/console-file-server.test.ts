@@ -1,6 +1,6 @@
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
-import type { BuiltConsole } from './console-files.js'
+import type { BuiltConsole } from './console-file-server.js'
 import { HttpServer } from './http-server.js'
 import { type SendOptions, sendRequest, testClock } from './testing/http-client.js'
 

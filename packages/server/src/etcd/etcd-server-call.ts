@@ -13,10 +13,10 @@ import {
   Status,
   toEtcdError,
 } from '@cordillera/etcd'
-import type { Audience } from '../access/logins.js'
+import type { Audience } from '../access/login-cache.js'
 import type { ServerDeps } from '../server-deps.js'
-import type { CallMeter } from './call-meter.js'
-import { type Connection, type Output, Sender } from './connection.js'
+import type { EtcdCallMeter } from './etcd-call-meter.js'
+import { type EtcdConnection, type ResponseOutput, ResponseWriter } from './etcd-connection.js'
 
 /** The default of gRPC. etcd allows 1.5 MiB. */
 export const REQUEST_BYTES_MAX = 4 << 20
@@ -33,9 +33,9 @@ const UNITS_MS: Readonly<Record<string, number>> = { H: 3_600_000, M: 60_000, S:
 const TIMER_MS_MAX = 2 ** 31 - 1
 
 /** A method with its handler. */
-export type Route = Method & { readonly name: string; readonly audience: Audience } & (
-    | { readonly isStream: false; answer(request: unknown, exchange: Exchange): Promise<object> }
-    | { readonly isStream: true; open(exchange: Exchange): StreamHandler }
+export type EtcdRoute = Method & { readonly name: string; readonly audience: Audience } & (
+    | { readonly isStream: false; answer(request: unknown, call: EtcdServerCall): Promise<object> }
+    | { readonly isStream: true; open(call: EtcdServerCall): StreamHandler }
   )
 
 export interface StreamHandler {
@@ -49,11 +49,11 @@ export interface StreamHandler {
 
 /** The state that all calls of the etcd port share. */
 export interface EtcdDeps extends ServerDeps {
-  readonly calls: CallMeter
+  readonly calls: EtcdCallMeter
   readonly etcdBudget: EtcdBudget
-  readonly connections: Map<Socket, Connection>
+  readonly connections: Map<Socket, EtcdConnection>
   /** Throws UNIMPLEMENTED. */
-  findRoute(path: string): Route
+  findRoute(path: string): EtcdRoute
 }
 
 export interface CallHead {
@@ -66,7 +66,7 @@ export interface CallHead {
 }
 
 /** The framing of one call, in gRPC or in JSON. */
-export interface Transport extends Output {
+export interface CallFraming extends ResponseOutput {
   /** The peak memory for encoding a response, as a multiple of its size in protobuf. */
   readonly expansion: number
   encode(response: object): Buffer
@@ -81,8 +81,8 @@ export interface Transport extends Output {
  * have finished. So a client gains nothing by cancelling. Small messages of streams, and one small
  * call per connection, work even when the budget is used up.
  */
-export class Exchange implements Call {
-  readonly route: Route
+export class EtcdServerCall implements Call {
+  readonly route: EtcdRoute
   readonly head: CallHead
   readonly login: Call['login']
   readonly requests: CallMemory
@@ -92,9 +92,9 @@ export class Exchange implements Call {
   /** Renewed once the request has arrived, so that a slow upload does not use up the default. */
   deadlineMs: number
   readonly #deps: EtcdDeps
-  readonly #transport: Transport
-  readonly #connection: Connection
-  readonly #sender: Sender
+  readonly #framing: CallFraming
+  readonly #connection: EtcdConnection
+  readonly #writer: ResponseWriter
   readonly #startMs: number
   readonly #timer: Timer | undefined
   readonly #stream: StreamHandler | undefined
@@ -106,15 +106,15 @@ export class Exchange implements Call {
   #onPageSent: (() => void) | undefined
 
   /** Throws if the call is refused. Otherwise the transport must call {@link onClosed} once. */
-  constructor(deps: EtcdDeps, route: Route, head: CallHead, transport: Transport) {
+  constructor(deps: EtcdDeps, route: EtcdRoute, head: CallHead, framing: CallFraming) {
     const { clock, memoryOf } = deps
     const connection = deps.connections.get(head.socket)!
     this.#deps = deps
     this.route = route
     this.head = head
-    this.#transport = transport
+    this.#framing = framing
     this.#connection = connection
-    this.#sender = new Sender(transport, connection)
+    this.#writer = new ResponseWriter(framing, connection)
     this.#startMs = clock.now()
     this.deadlineMs = this.#deadlineFrom(this.#startMs)
     this.login = logIn(deps, route, head)
@@ -159,7 +159,7 @@ export class Exchange implements Call {
       if (this.isEnded) throw etcdError('timeout')
       return read((bytes) => {
         if (this.isEnded) throw etcdError('timeout')
-        count(bytes * this.#transport.expansion)
+        count(bytes * this.#framing.expansion)
       })
     })
   }
@@ -170,10 +170,10 @@ export class Exchange implements Call {
    */
   send(response: object): boolean {
     if (this.isEnded) return false
-    const encoded = this.#transport.encode(response)
+    const encoded = this.#framing.encode(response)
     const bytes = encoded.length + (this.route.isStream ? MESSAGE_BYTES : 0)
     this.#answers.charge(bytes)
-    this.#sender.send(encoded, () => {
+    this.#writer.send(encoded, () => {
       this.#answers.release(bytes)
       if (this.#answers.bytes === 0) this.#stream?.onDrain()
     })
@@ -186,7 +186,7 @@ export class Exchange implements Call {
     const error = failure === undefined ? undefined : clientErrorOf(failure, this.#deps)
     if (error && (this.#onPageSent || hasCode(error.cause, 'BATCH_TOO_LARGE'))) this.#logFailure(error)
     this.#stop(error)
-    this.#sender.end(error)
+    this.#writer.end(error)
   }
 
   /** Reports that bytes have arrived, and whether the call needs further ones. */
@@ -232,7 +232,7 @@ export class Exchange implements Call {
   onClosed(): void {
     // A client's own deadline usually arrives as a cancellation.
     if (!this.isEnded) this.#stop(deadlineExceeded())
-    this.#sender.close()
+    this.#writer.close()
     this.#connection.calls.delete(this)
     this.#release()
   }
@@ -240,7 +240,7 @@ export class Exchange implements Call {
   /** The list has reserved the memory for one page. */
   async #sendPage(kvs: object[], restBytes: number, response: object): Promise<void> {
     if (this.isEnded) throw etcdError('timeout')
-    const page = this.#transport.encodePage(kvs, restBytes, this.#onPageSent ? undefined : response)
+    const page = this.#framing.encodePage(kvs, restBytes, this.#onPageSent ? undefined : response)
     const timer = this.#deps.clock.after(PAGE_UNREAD_MS_MAX, () =>
       this.end(
         new EtcdError(
@@ -252,7 +252,7 @@ export class Exchange implements Call {
     )
     await new Promise<void>((resolve) => {
       this.#onPageSent = resolve
-      this.#sender.send(page, resolve)
+      this.#writer.send(page, resolve)
     })
     timer.cancel()
     // An unsent page must stay charged until the transport closes.
@@ -304,8 +304,8 @@ export function parseTimeout(header: string | undefined): number | undefined {
   return Number.parseInt(header, 10) * UNITS_MS[header.at(-1)!]!
 }
 
-/** Counts and translates the failure of a call that got no {@link Exchange}. */
-export function refusalOf(failure: unknown, route: Route | undefined, deps: EtcdDeps): EtcdError {
+/** Counts and translates the failure of a call that got no {@link EtcdServerCall}. */
+export function refusalOf(failure: unknown, route: EtcdRoute | undefined, deps: EtcdDeps): EtcdError {
   const error = clientErrorOf(failure, deps)
   if (route !== undefined) deps.calls.record(route.name, error, 0)
   return error
@@ -317,7 +317,7 @@ function clientErrorOf(failure: unknown, { logger }: ServerDeps): EtcdError {
   return error
 }
 
-function logIn({ logins }: ServerDeps, { audience, name }: Route, { socket, token }: CallHead) {
+function logIn({ logins }: ServerDeps, { audience, name }: EtcdRoute, { socket, token }: CallHead) {
   if (logins === undefined) return undefined
   const authorization = token ? (token.includes(' ') ? token : `Bearer ${token}`) : undefined
   const caller = { socket, headers: { authorization } }

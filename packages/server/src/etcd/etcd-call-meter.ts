@@ -24,7 +24,7 @@ const FAULTS: Partial<Record<Status, ErrorCode>> = {
 const FAIR_DEADLINE_MS_MIN = 1_000
 
 /** Adds the etcd port's calls for keys to the node's requests. */
-export class CallMeter {
+export class EtcdCallMeter {
   loggedAtMs = Number.NEGATIVE_INFINITY
   readonly #requests: RequestCounter
 

@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net'
 import { certificateName } from '@cordillera/base'
 import { type Authenticator, type BuiltInRole, Login } from '@cordillera/ranges'
-import { ConnectionSlots } from '../connections/connection-slots.js'
+import { ConnectionQuotas } from '../connections/connection-quotas.js'
 
 /** The sender of a request. An `IncomingMessage` fits. */
 export interface Caller {
@@ -19,13 +19,13 @@ interface LastLogin {
 }
 
 /** Remembers each connection's last login, because most repeat their `Authorization` header. */
-export class Logins {
-  readonly slots: ConnectionSlots
+export class LoginCache {
+  readonly quotas: ConnectionQuotas
   readonly #authenticator: Authenticator
   readonly #last = new WeakMap<Socket, LastLogin>()
 
   constructor(authenticator: Authenticator, connectionsMax: number) {
-    this.slots = new ConnectionSlots(connectionsMax)
+    this.quotas = new ConnectionQuotas(connectionsMax)
     this.#authenticator = authenticator
   }
 
@@ -56,7 +56,7 @@ export class Logins {
     if (audience === 'user') last.login.requireUser()
     else last.login.requireRole(audience, operation)
     if (last.hasSlot) return
-    this.slots.claim(caller.socket, last.login.user!)
+    this.quotas.claim(caller.socket, last.login.user!)
     last.hasSlot = true
   }
 }

@@ -1,19 +1,20 @@
 import type { Socket } from 'node:net'
 import { CordilleraError, isWithinAllowance } from '@cordillera/base'
-import { STRANGERS_FRACTION } from '../limits.js'
+import { UNAUTHENTICATED_FRACTION } from '../limits.js'
 
 /**
  * Shares the connections of a port with logins. Requests can keep a connection busy for long, so
  * closing idle ones would not stop one user or an outsider from taking every slot.
  *
- * A connection is a *stranger* until a request on it has a valid login and its user gets a slot.
+ * A connection counts as unauthenticated until a request on it has a valid login and its user gets
+ * a slot.
  */
-export class ConnectionSlots {
+export class ConnectionQuotas {
   /** Closes one idle connection of the set, if there is one. */
   dropIdle: (among: ReadonlySet<Socket>) => boolean = () => false
   readonly #slotsMax: number
   /** Oldest first. */
-  readonly #strangers = new Set<Socket>()
+  readonly #unauthenticated = new Set<Socket>()
   readonly #byUser = new Map<string, Set<Socket>>()
   readonly #users = new Map<Socket, string>()
 
@@ -21,13 +22,13 @@ export class ConnectionSlots {
     this.#slotsMax = slotsMax
   }
 
-  /** A few strangers are probably just new. */
-  get hasManyStrangers(): boolean {
-    return this.#strangers.size > this.#slotsMax * STRANGERS_FRACTION
+  /** A few unauthenticated connections are probably just new. */
+  get hasManyUnauthenticated(): boolean {
+    return this.#unauthenticated.size > this.#slotsMax * UNAUTHENTICATED_FRACTION
   }
 
   add(socket: Socket): void {
-    this.#strangers.add(socket)
+    this.#unauthenticated.add(socket)
     socket.once('close', () => this.#remove(socket))
   }
 
@@ -45,15 +46,15 @@ export class ConnectionSlots {
     this.#byUser.set(user, own.add(socket))
   }
 
-  /** Closes the oldest stranger, even if it is busy. */
-  dropStranger(): boolean {
-    const [oldest] = this.#strangers
+  /** Closes the oldest unauthenticated connection, even if it is busy. */
+  dropUnauthenticated(): boolean {
+    const [oldest] = this.#unauthenticated
     if (oldest !== undefined) this.#remove(oldest.destroy())
     return oldest !== undefined
   }
 
   #remove(socket: Socket): void {
-    this.#strangers.delete(socket)
+    this.#unauthenticated.delete(socket)
     const user = this.#users.get(socket)
     if (user === undefined) return
     this.#users.delete(socket)

@@ -2,10 +2,10 @@ import type { Buffer } from 'node:buffer'
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { badRequest, outOfMemory, SMALL_BYTES } from '@cordillera/base'
-import { SocketBytes } from '../load/socket-bytes.js'
+import { SocketMemoryAccount } from '../load/socket-memory-account.js'
 import { closeWithProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
-import { resumeUnlessLeft } from './accept-queue.js'
+import { resumeUnlessLeft } from './accept-starvation-guard.js'
 import { lateRequest } from './request-head.js'
 
 /**
@@ -16,9 +16,9 @@ import { lateRequest } from './request-head.js'
  * one is answered. This class looks for the ends of requests only to decide how much to pass on.
  * Every byte reaches `node:http` unchanged and in order.
  */
-export class PacedConnections {
+export class SerialHttpConnections {
   readonly #deps: ServerDeps
-  readonly #bySocket = new Map<Socket, PacedConnection>()
+  readonly #bySocket = new Map<Socket, SerialHttpConnection>()
   readonly #attachParser: (socket: Socket) => void
 
   /** From now on, `server` parses only the connections that are passed to {@link accept}. */
@@ -38,14 +38,14 @@ export class PacedConnections {
       // A client that is waiting for us has not stalled.
       else if (!response.req.complete && !response.req.isPaused()) closeWithProblem(socket, lateRequest())
     })
-    deps.entrance.onClosing(() => {
+    deps.requestGate.onClosing(() => {
       for (const { response } of this.#bySocket.values()) if (response !== undefined) response.shouldKeepAlive = false
     })
   }
 
   accept(socket: Socket): void {
     this.#attachParser(socket)
-    this.#bySocket.set(socket, new PacedConnection(socket, this.#deps))
+    this.#bySocket.set(socket, new SerialHttpConnection(socket, this.#deps))
     socket.on('close', () => this.#bySocket.delete(socket))
   }
 
@@ -71,7 +71,7 @@ export class PacedConnections {
 
 const HEAD_END = '\r\n\r\n'
 
-class PacedConnection {
+class SerialHttpConnection {
   /** Set from the start of a request until its answer is sent. */
   response: ServerResponse | undefined
   isEnding = false
@@ -85,16 +85,16 @@ class PacedConnection {
   #tail = ''
   #headBytes = 0
   /** Counts a head until its request is answered. */
-  readonly #head: SocketBytes
-  readonly #kept: SocketBytes
+  readonly #head: SocketMemoryAccount
+  readonly #kept: SocketMemoryAccount
   #isRefused = false
   #isYielding = false
 
   constructor(socket: Socket, deps: ServerDeps) {
     this.#socket = socket
     this.#deps = deps
-    this.#head = new SocketBytes(deps, socket)
-    this.#kept = new SocketBytes(deps, socket)
+    this.#head = new SocketMemoryAccount(deps, socket)
+    this.#kept = new SocketMemoryAccount(deps, socket)
     socket.once('close', () => {
       this.#head.release()
       this.#kept.release()
@@ -109,7 +109,7 @@ class PacedConnection {
   onRequest(req: IncomingMessage, res: ServerResponse): void {
     this.#request = req
     this.response = res
-    if (this.isEnding || this.#deps.entrance.endsConnections) res.shouldKeepAlive = false
+    if (this.isEnding || this.#deps.requestGate.endsConnections) res.shouldKeepAlive = false
     this.#bodyBytesLeft = Number(req.headers['content-length'] ?? 0)
     this.#headBytes = 0
     res.once('close', () => {
@@ -118,7 +118,7 @@ class PacedConnection {
     })
   }
 
-  /** Ends the wait for the `AcceptQueue`. */
+  /** Ends the wait for the `AcceptStarvationGuard`. */
   resume(): void {
     if (!this.#socket._paused) resumeUnlessLeft(this.#socket)
   }
@@ -126,7 +126,7 @@ class PacedConnection {
   readonly #onData = (chunk: Buffer): void => {
     this.#kept.release()
     const isBetweenRequests = this.response === undefined && this.#request?.complete !== false && this.#headBytes === 0
-    if (isBetweenRequests && chunk.length <= SMALL_BYTES && this.#deps.acceptQueue.tryHold(this)) {
+    if (isBetweenRequests && chunk.length <= SMALL_BYTES && this.#deps.acceptGuard.tryHold(this)) {
       this.#putBack(chunk)
       return
     }
@@ -145,13 +145,13 @@ class PacedConnection {
       this.#parse(piece)
       // Tiny chunks and empty lines take far longer to parse than their size suggests.
       const isCostly = chunk.length > SMALL_BYTES && (isChunked || this.#headBytes > 0)
-      if (isCostly && this.#deps.slices.isOver()) void this.#yield()
+      if (isCostly && this.#deps.slicer.isOver()) void this.#yield()
     }
   }
 
   async #yield(): Promise<void> {
     this.#isYielding = true
-    await this.#deps.slices.next()
+    await this.#deps.slicer.next()
     this.#isYielding = false
     if (!this.#socket._paused) this.#socket.resume()
   }

@@ -11,9 +11,9 @@ import {
 } from '@cordillera/base'
 import { CoordinationStore, type LockMemory, LockQueues } from '@cordillera/coordination'
 import type { Access, CallKeys, CallKind } from '@cordillera/ranges'
-import type { Logins } from '../access/logins.js'
-import type { Entrance } from '../entrance.js'
+import type { LoginCache } from '../access/login-cache.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
+import type { RequestGate } from '../request-gate.js'
 import type { ServedRouter } from '../served-node.js'
 
 /** The next waiter of a contended lock usually comes within this time, and reuses the watch. */
@@ -27,25 +27,25 @@ const READS_FRACTION = 1 / 2
  * Gives requests access to locks. The waiting requests of a user share their watches and scans, so
  * their grants are checked here.
  */
-export class ServedLocks {
+export class LockService {
   readonly #clock: Clock
-  readonly #entrance: Entrance
-  readonly #logins: Logins | undefined
+  readonly #requestGate: RequestGate
+  readonly #logins: LoginCache | undefined
   readonly #budget: Budget
   /** By user, because each pays for the memory of its own. */
   readonly #queues = new Map<string | undefined, LockQueues>()
 
-  constructor(clock: Clock, entrance: Entrance, logins: Logins | undefined, budget: Budget) {
+  constructor(clock: Clock, requestGate: RequestGate, logins: LoginCache | undefined, budget: Budget) {
     this.#clock = clock
-    this.#entrance = entrance
+    this.#requestGate = requestGate
     this.#logins = logins
     this.#budget = budget
   }
 
   /** Admits the request, and returns the store, limited to the caller's grants. */
   admit(req: IncomingMessage, keys: CallKeys, kind: CallKind): CoordinationStore {
-    this.#entrance.admit(req, keys, kind)
-    return this.#storeOver(() => this.#entrance.router(req), this.#logins?.of(req).user)
+    this.#requestGate.admit(req, keys, kind)
+    return this.#storeOver(() => this.#requestGate.router(req), this.#logins?.of(req).user)
   }
 
   requireAccess(req: IncomingMessage, access: Access, prefix: Key): void {
@@ -65,7 +65,7 @@ export class ServedLocks {
     this.requireAccess(req, 'read', prefix)
     const stop = new AbortController()
     const abort = (): void => stop.abort()
-    const unsubscribe = this.#entrance.onClosing(abort)
+    const unsubscribe = this.#requestGate.onClosing(abort)
     res.once('close', abort)
     try {
       const result = await run(this.#queuesOf(this.#logins?.of(req).user), stop.signal)
@@ -83,7 +83,7 @@ export class ServedLocks {
   }
 
   #queuesOf(user: string | undefined): LockQueues {
-    const router = (): ServedRouter => this.#entrance.unguardedRouter()
+    const router = (): ServedRouter => this.#requestGate.unrestrictedRouter()
     return getOrAdd(this.#queues, user, () => new LockQueues(this.#storeOver(router, user), LINGER_MS))
   }
 

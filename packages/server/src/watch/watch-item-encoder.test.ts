@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import type { WatchItem } from '@cordillera/router'
 import { expect, test } from 'vitest'
 import { encodeEntry } from '../keys/key-codec.js'
-import { ItemEncoder, type StreamFormat } from './item-encoder.js'
+import { type StreamFormat, WatchItemEncoder } from './watch-item-encoder.js'
 
 const FORMAT: StreamFormat = { isEventStream: false, restartId: '', encoding: 'text', values: true, prefixLength: 0 }
 
@@ -13,7 +13,7 @@ test('streams share the bytes of large values instead of copying them', () => {
       events: [{ type: 'put', key: 'k', value: Buffer.alloc(bytes, 'v') }],
     }),
   )
-  const encoder = new ItemEncoder()
+  const encoder = new WatchItemEncoder()
   const [first, second] = [[...encoder.chunksOf(items, FORMAT)], [...encoder.chunksOf(items, FORMAT)]]
   const lines = Buffer.concat(second).toString().trim().split('\n')
   expect(lines.map((line) => JSON.parse(line).version)).toEqual([0, 1, 2, 3, 4, 5])
@@ -34,7 +34,7 @@ test.each(Object.entries(LARGE_VALUES))('a large value with %s arrives whole, in
   ]
   const items: WatchItem[] = [{ version: 1, events: entries.map((entry) => ({ type: 'put', ...entry })) }]
   for (const encoding of ['text', 'hex', 'base64url'] as const) {
-    const encoder = new ItemEncoder()
+    const encoder = new WatchItemEncoder()
     const encode = () => encoder.chunksOf(items, { ...FORMAT, encoding })
     // The second stream overtakes the first, which may then find its pieces gone from the cache.
     const slow = encode()

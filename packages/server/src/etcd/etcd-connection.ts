@@ -17,24 +17,24 @@ interface OpenCall {
  * The calls of one connection, and the rule for slow clients. Progress counts for the whole
  * connection, because a call may wait long for its turn among thousands on a slow link.
  */
-export class Connection {
+export class EtcdConnection {
   readonly calls = new Set<OpenCall>()
-  readonly receiving: Waits<OpenCall>
-  readonly sending: Waits<Sender>
+  readonly receiving: StalledClientDetector<OpenCall>
+  readonly sending: StalledClientDetector<ResponseWriter>
   /** The call that is not charged while it is small. */
   exempt: OpenCall | undefined
 
   constructor(socket: Socket, clock: Clock, stalledMs: number) {
-    this.receiving = new Waits(clock, stalledMs, (call) =>
+    this.receiving = new StalledClientDetector(clock, stalledMs, (call) =>
       call.end(new EtcdError(Status.DEADLINE_EXCEEDED, 'cordillera: the request did not arrive in time')),
     )
     // Bytes that wait in the socket are freed only with the connection.
-    this.sending = new Waits(clock, stalledMs, () => socket.destroy())
+    this.sending = new StalledClientDetector(clock, stalledMs, () => socket.destroy())
   }
 }
 
-/** Everything that waits for the client in one direction. */
-class Waits<Waiter> {
+/** Fails everything that waits for the client in one direction, once the client has stalled. */
+class StalledClientDetector<Waiter> {
   readonly waiters = new Set<Waiter>()
   readonly timer: StallTimer
 
@@ -50,7 +50,7 @@ class Waits<Waiter> {
   }
 }
 
-export interface Output {
+export interface ResponseOutput {
   write(piece: Buffer, onSent: () => void): void
   /** Ends the response after the pieces that were written. */
   finish(error: EtcdError | undefined): void
@@ -60,17 +60,17 @@ export interface Output {
  * Writes the response of one call in pieces, so that a slow reader shows its progress. It knows
  * nothing of messages. So a caller can send one in parts, each after the `onSent` of the last.
  */
-export class Sender {
-  readonly #output: Output
-  readonly #waits: Waits<Sender>
+export class ResponseWriter {
+  readonly #output: ResponseOutput
+  readonly #stallDetector: StalledClientDetector<ResponseWriter>
   readonly #queue: { rest: Buffer; readonly onSent: () => void }[] = []
   #writingBytes = 0
   #state: 'open' | 'ending' | 'ended' | 'closed' = 'open'
   #error: EtcdError | undefined
 
-  constructor(output: Output, { sending }: Connection) {
+  constructor(output: ResponseOutput, { sending }: EtcdConnection) {
     this.#output = output
-    this.#waits = sending
+    this.#stallDetector = sending
   }
 
   send(bytes: Buffer, onSent: () => void): void {
@@ -87,14 +87,14 @@ export class Sender {
 
   close(): void {
     this.#state = 'closed'
-    this.#waits.set(this, false)
+    this.#stallDetector.set(this, false)
   }
 
   #write(): void {
     if (this.#state === 'closed') return
-    const waits = this.#waits
-    waits.set(this, this.#state !== 'open' || this.#queue.length + this.#writingBytes > 0)
-    const bytesMax = Math.max(FRAME_BYTES, Math.floor(WRITING_BYTES_MAX / waits.waiters.size))
+    const stallDetector = this.#stallDetector
+    stallDetector.set(this, this.#state !== 'open' || this.#queue.length + this.#writingBytes > 0)
+    const bytesMax = Math.max(FRAME_BYTES, Math.floor(WRITING_BYTES_MAX / stallDetector.waiters.size))
     while (this.#queue.length > 0 && this.#writingBytes < bytesMax) {
       const first = this.#queue[0]!
       const piece = first.rest.subarray(0, bytesMax - this.#writingBytes)
@@ -105,7 +105,7 @@ export class Sender {
       this.#output.write(piece, () => {
         if (this.#state === 'closed') return
         this.#writingBytes -= piece.length
-        waits.timer.onProgress()
+        stallDetector.timer.onProgress()
         if (isLast) first.onSent()
         this.#write()
       })

@@ -32,7 +32,7 @@ export function isConsoleVisit({ method, url = '' }: IncomingMessage): boolean {
 }
 
 /** Serves the web console. Its files hold no data, so they need neither a login nor a cluster. */
-export class ConsoleFiles {
+export class ConsoleFileServer {
   readonly #load: () => Promise<BuiltConsole>
   readonly #logger: Logger
   /** By path. All answers share these buffers, so they need no room in the memory budget. */

@@ -13,7 +13,7 @@ import type { MergedScanPlan, TakeValue, WatchPlan } from '@cordillera/router'
 import type { ReadDone, ServedRouter, ServedTransactions, ServedWatch, WriteDone } from '../served-node.js'
 
 /** The router as one user may use it. Methods with a callback throw their refusals. */
-export class GuardedRouter implements ServedRouter, ServedTransactions {
+export class AuthorizingRouter implements ServedRouter, ServedTransactions {
   readonly transactions: ServedTransactions = this
   readonly #router: ServedRouter
   readonly #login: Login

@@ -10,7 +10,7 @@ import {
   waitAtMost,
 } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
-import { ItemEncoder } from './item-encoder.js'
+import { WatchItemEncoder } from './watch-item-encoder.js'
 
 /** One change can wake thousands of streams. Raft and other requests must run in between. */
 const WRITES_PER_TURN = 64
@@ -38,8 +38,8 @@ interface UnsentItem {
 }
 
 /** The state that all watch streams of one server share. See decision 0008. */
-export class WatchStreams {
-  readonly encoder = new ItemEncoder()
+export class WatchStreamRegistry {
+  readonly encoder = new WatchItemEncoder()
   readonly open = new Map<Socket, OpenStream>()
   readonly #clock: Clock
   readonly #budget: BudgetPool

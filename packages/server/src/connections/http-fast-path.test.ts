@@ -4,10 +4,10 @@ import type { IncomingMessage } from 'node:http'
 import { afterEach, expect, it, vi } from 'vitest'
 import { PIPELINE_DEPTH_MAX, PIPELINED_OPERATIONS_MAX } from '../limits.js'
 import { RawConnection, type Served, serveFake, type TestLimits, testClock } from '../testing/http-client.js'
-import { AcceptQueue } from './accept-queue.js'
+import { AcceptStarvationGuard } from './accept-starvation-guard.js'
 import { AllowedHosts } from './cross-site.js'
-import { PacedConnections } from './paced-connection.js'
 import { readPlainRequest } from './plain-request.js'
+import { SerialHttpConnections } from './serial-http-connection.js'
 
 let served: Served
 let connection: RawConnection
@@ -107,7 +107,7 @@ it('closes without waiting for a client that left pipelined requests behind', as
 it('answers a request that waited for new connections, even if the server closes', async () => {
   await start()
   served.node.holding = false
-  const tryHold = vi.spyOn(AcceptQueue.prototype, 'tryHold').mockReturnValueOnce(true)
+  const tryHold = vi.spyOn(AcceptStarvationGuard.prototype, 'tryHold').mockReturnValueOnce(true)
   connection.write(put('a'))
   const [held] = await vi.waitUntil(() => tryHold.mock.calls[0], 30_000)
   const closing = served.server.close(60_000)
@@ -144,7 +144,7 @@ it('keeps a connection whose requests arrive in pieces', async () => {
   await start()
   served.node.holding = false
   await served.get('/livez')
-  const handOver = vi.spyOn(PacedConnections.prototype, 'accept')
+  const handOver = vi.spyOn(SerialHttpConnections.prototype, 'accept')
   for (const piece of put('a')
     .repeat(3)
     .match(/.{1,19}/gs)!) {

@@ -17,9 +17,15 @@ import {
   type WatchSink,
 } from '@cordillera/etcd'
 import { ETCD_SPAN, type KeySpan, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { Audience } from '../access/logins.js'
-import { shown } from '../problem.js'
-import { CALL_TIMEOUT_MS, type EtcdDeps, type Exchange, type Route, type StreamHandler } from './exchange.js'
+import type { Audience } from '../access/login-cache.js'
+import { quoteInput } from '../problem.js'
+import {
+  CALL_TIMEOUT_MS,
+  type EtcdDeps,
+  type EtcdRoute,
+  type EtcdServerCall,
+  type StreamHandler,
+} from './etcd-server-call.js'
 
 /**
  * The release of etcd whose KV, Watch and Lease services we follow. `kubeadm` accepts no older one.
@@ -67,12 +73,12 @@ const ALTERNATIVES: readonly (readonly [RegExp, string])[] = [
 ]
 
 /** The handlers of all methods. The processes of a machine share an address, and are one member. */
-export class Services {
+export class EtcdServices {
   readonly gateway: EtcdGateway
   readonly #deps: EtcdDeps
   readonly #node: ServedEtcdNode
   readonly #clusterId: bigint
-  readonly #routes = new Map<string | undefined, Route>()
+  readonly #routes = new Map<string | undefined, EtcdRoute>()
   /** Callers share one read, because anybody may ask. */
   readonly #reloading = new SingleFlight()
 
@@ -82,7 +88,7 @@ export class Services {
     this.#deps = deps
     this.#node = node
     this.#clusterId = BigInt(`0x${node.identity.clusterId.slice(0, 16)}`)
-    const headerOnly = async (call: Exchange) => ({ header: { revision: await etcd.revision(call) } })
+    const headerOnly = async (call: EtcdServerCall) => ({ header: { revision: await etcd.revision(call) } })
 
     // A list that begins in a lost range would only waste its turn. Admission limits such lists.
     const isList = (range: KeyRange | undefined): boolean =>
@@ -128,24 +134,24 @@ export class Services {
     })
     const answer = async ({ service }: { service: string }) => {
       if (service !== '') throw new EtcdError(Status.NOT_FOUND, 'unknown service')
-      return { status: deps.entrance.whyUnready() === undefined ? SERVING : NOT_SERVING }
+      return { status: deps.requestGate.whyUnready() === undefined ? SERVING : NOT_SERVING }
     }
     this.#add({ ...METHODS.healthCheck, name: 'HealthCheck', audience: 'anybody', isStream: false, answer })
   }
 
   /** Takes a path of gRPC, or of JSON without its version. Throws UNIMPLEMENTED. */
-  findRoute(path: string): Route {
+  findRoute(path: string): EtcdRoute {
     const route = this.#routes.get(path)
     if (route !== undefined) return route
-    throw unimplemented(shown(path), ALTERNATIVES.find(([pattern]) => pattern.test(path))?.[1])
+    throw unimplemented(quoteInput(path), ALTERNATIVES.find(([pattern]) => pattern.test(path))?.[1])
   }
 
   #unary<Request, Answer extends Response>(
     method: Method<Request, Answer>,
     audience: Audience,
-    handle: (request: Request, call: Exchange) => Promise<Answer>,
+    handle: (request: Request, call: EtcdServerCall) => Promise<Answer>,
   ): void {
-    const answer = (request: Request, call: Exchange) => handle(request, call).then(this.#withIds)
+    const answer = (request: Request, call: EtcdServerCall) => handle(request, call).then(this.#withIds)
     this.#add({ ...method, name: nameOf(method), audience, isStream: false, answer })
   }
 
@@ -153,7 +159,7 @@ export class Services {
   #listing<Request, Answer extends Response>(
     method: Method<Request, Answer>,
     lists: (request: NoInfer<Request>) => boolean,
-    handle: (request: Request, call: Exchange) => Promise<Answer>,
+    handle: (request: Request, call: EtcdServerCall) => Promise<Answer>,
   ): void {
     // Each method has its own queues. A lock is a `Txn` with a list, and must not wait for scans.
     const turnsByUser = new Map<string | undefined, Semaphore>()
@@ -164,11 +170,11 @@ export class Services {
     })
   }
 
-  #stream(method: Method, open: (call: Exchange) => StreamHandler): void {
+  #stream(method: Method, open: (call: EtcdServerCall) => StreamHandler): void {
     this.#add({ ...method, name: nameOf(method), audience: 'user', isStream: true, open })
   }
 
-  #add(route: Route): void {
+  #add(route: EtcdRoute): void {
     this.#routes.set(route.path, route).set(route.jsonPath, route)
   }
 
@@ -182,7 +188,7 @@ export class Services {
   }
 
   /** Thousands of lists would fill the queue of their range, and hold up everybody's reads. */
-  async #inTurn<Result>(turns: Semaphore, call: Exchange, list: () => Promise<Result>): Promise<Result> {
+  async #inTurn<Result>(turns: Semaphore, call: EtcdServerCall, list: () => Promise<Result>): Promise<Result> {
     const { clock } = this.#deps
     let listed!: Promise<Result>
     await turns.run(() => {
@@ -193,7 +199,7 @@ export class Services {
     return listed
   }
 
-  async #memberList(isLinearizable: boolean, { login, deadlineMs }: Exchange) {
+  async #memberList(isLinearizable: boolean, { login, deadlineMs }: EtcdServerCall) {
     const { clock, tls } = this.#deps
     const { members } = this.#node
     const isTrusted = login === undefined || login.user !== undefined
@@ -215,13 +221,13 @@ export class Services {
     }
   }
 
-  #watch(call: Exchange): StreamHandler {
+  #watch(call: EtcdServerCall): StreamHandler {
     const sink: WatchSink = { send: (response) => call.send(this.#withIds(response)), fail: (error) => call.end(error) }
     return this.gateway.watch(sink, call, call.head.requiresLeader)
   }
 
   /** Renews several leases at once, and answers in the order of the requests. */
-  #keepAlive(call: Exchange): StreamHandler {
+  #keepAlive(call: EtcdServerCall): StreamHandler {
     const turns = new Semaphore(RENEWALS_AT_ONCE)
     let answered = Promise.resolve()
     let resume = (): void => {}

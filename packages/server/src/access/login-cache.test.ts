@@ -1,7 +1,7 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
 import { Authenticator } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest'
-import { PacedConnections } from '../connections/paced-connection.js'
+import { SerialHttpConnections } from '../connections/serial-http-connection.js'
 import { RawConnection, type SendOptions, type Served, serveFake, testClock } from '../testing/http-client.js'
 import { hashToken } from './token-secrets.js'
 
@@ -79,7 +79,7 @@ it('tells each caller their own rights, and audits a wrong token', async () => {
 })
 
 it('serves tokens on the fast path, and checks each request of a connection', async () => {
-  const handOver = vi.spyOn(PacedConnections.prototype, 'accept')
+  const handOver = vi.spyOn(SerialHttpConnections.prototype, 'accept')
   const connection = new RawConnection(served.port)
   const put = async (key: string, user?: string): Promise<string> => {
     connection.received = ''

@@ -1,12 +1,16 @@
 import { expect, it } from 'vitest'
 import { testClock } from '../testing/http-client.js'
-import { AcceptQueue } from './accept-queue.js'
+import { AcceptStarvationGuard } from './accept-starvation-guard.js'
 
 /** Accepts one connection per turn. A turn takes `busyMs` if it serves requests, or else 0.5 ms. */
 function accept(connections: number, busyMs: number) {
   const result = { nowMs: 0, heldMs: 0, isPaused: false }
   const deferred: (() => void)[] = []
-  const queue = new AcceptQueue({ ...testClock, now: () => result.nowMs, defer: (next) => void deferred.push(next) })
+  const queue = new AcceptStarvationGuard({
+    ...testClock,
+    now: () => result.nowMs,
+    defer: (next) => void deferred.push(next),
+  })
   const socket = { resume: () => (result.isPaused = false) }
   for (let left = connections; left >= 0; left--) {
     if (left > 0) queue.onAccepted()
