@@ -23,7 +23,7 @@ export const etcdKvMutants = [
   {
     name: 'etcd-lease-of-a-lock-unchecked',
     row: 'rule: a delete without a read requires that the key still has the guessed lease',
-    file: 'packages/etcd/src/kv/kv.ts',
+    file: 'packages/etcd/src/kv/kv-service.ts',
     find: 'key: row, guard: { ifPresent: true }',
     put: 'key: row',
     test: 'packages/simulator/src/scenarios/etcd-leases',
@@ -40,7 +40,7 @@ export const etcdKvMutants = [
   {
     name: 'etcd-committed-write-refused',
     row: 'rule: a refusal means that nothing was written',
-    file: 'packages/etcd/src/kv/kv.ts',
+    file: 'packages/etcd/src/kv/kv-service.ts',
     find: 'call.withMemory(outcome).catch(failAfterCommit)',
     put: 'call.withMemory(outcome)',
     test: SCENARIOS,
@@ -48,7 +48,7 @@ export const etcdKvMutants = [
   {
     name: 'etcd-list-admitted-as-a-get',
     row: 'rule: the queue of scans admits a Txn that lists keys',
-    file: 'packages/etcd/src/kv/kv.ts',
+    file: 'packages/etcd/src/kv/kv-service.ts',
     find: 'storedKey(range.key) : spanOf(range)',
     put: 'storedKey(range.key) : storedKey(range.key)',
     test: SCENARIOS,
@@ -56,8 +56,8 @@ export const etcdKvMutants = [
   {
     name: 'etcd-large-list-unheld',
     row: 'rule: a large list holds its revision until it has left',
-    file: 'packages/etcd/src/kv/kv.ts',
-    find: 'await this.#store.open(at, deadlineMs)',
+    file: 'packages/etcd/src/kv/kv-service.ts',
+    find: 'await this.#backend.open(at, deadlineMs)',
     put: '',
     test: SCENARIOS,
     title: 'through a compaction',
@@ -74,7 +74,7 @@ export const etcdKvMutants = [
   {
     name: 'etcd-history-never-advances',
     row: 'rule: old revisions expire in a slow cluster',
-    file: 'packages/etcd/src/history.ts',
+    file: 'packages/etcd/src/revision-retention.ts',
     find: 'ADVANCE_MS = 30_000',
     put: 'ADVANCE_MS = 2_000',
     test: 'packages/simulator/src/scenarios/etcd-leases',
@@ -109,7 +109,7 @@ export const etcdKvMutants = [
   {
     name: 'lost-range-stops-the-reaper',
     row: 'rule: a revocation that waits for a lost range gives up its turn',
-    file: 'packages/etcd/src/lease/reaper.ts',
+    file: 'packages/etcd/src/lease/lease-reaper.ts',
     find: 'router.stats.operationsLeaderless > 0',
     put: 'false',
     test: 'packages/simulator/src/scenarios/etcd-leases',

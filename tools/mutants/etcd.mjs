@@ -5,7 +5,7 @@ export const etcdMutants = [
   {
     name: 'renewal-keeps-countdown',
     row: 'rule: the reaper restarts the countdown of a lease at each renewal',
-    file: 'packages/etcd/src/lease/reaper.ts',
+    file: 'packages/etcd/src/lease/lease-reaper.ts',
     find: 'if (known?.renewedAt === row.version) return known',
     put: 'if (known !== undefined) return { ...known, renewedAt: row.version, ttl: 0 }',
     test: 'packages/simulator/src/scenarios/etcd-leases',
@@ -33,7 +33,7 @@ export const etcdMutants = [
   {
     name: 'etcd-txn-not-serializable',
     row: 'rule: the comparisons and leases of an etcd transaction still hold at its commit',
-    file: 'packages/etcd/src/store.ts',
+    file: 'packages/etcd/src/etcd-backend.ts',
     find: "runTransaction(host, 'serializable',",
     put: "runTransaction(host, 'snapshot',",
     test: 'packages/simulator/src/scenarios/etcd-leases',
@@ -43,7 +43,7 @@ export const etcdMutants = [
   {
     name: 'reaper-overrides-renewal',
     row: 'rule: a renewal that the reaper has not seen yet saves its lease',
-    file: 'packages/etcd/src/lease/reaper.ts',
+    file: 'packages/etcd/src/lease/lease-reaper.ts',
     find: 'renewedAt === seenAt',
     put: 'renewedAt >= seenAt',
     test: 'packages/simulator/src/scenarios/etcd-leases',

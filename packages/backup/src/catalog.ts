@@ -1,30 +1,30 @@
 import { type CordilleraError, conflict, notFound, type Version } from '@cordillera/base'
 import type { CopyOptions } from '@cordillera/database'
+import { BackupJobContext } from './backup-job-context.js'
 import { FOLDER_NAME, MANIFEST, type Manifest, timeOf, totalOf } from './format.js'
-import type { Host } from './host.js'
-import { Job } from './job.js'
-import { checkChunk, damaged, isProblem, type Problem, tryFile, tryReadManifest } from './location.js'
-import { holesIn, type Log, type LogFile, listLog, readLogFile, unbrokenFrom } from './log.js'
-import { covers, describePart, isSamePart, type Part } from './part.js'
+import type { BackupHost } from './host.js'
+import { checkChunk, damaged, type FileProblem, isProblem, tryFile, tryReadManifest } from './location.js'
+import { type BackupLog, holesIn, type LogFile, listLog, readLogFile, unbrokenFrom } from './log.js'
+import { covers, describePart, isSamePart, type KeyspacePart } from './part.js'
 
 /** One folder of a location, and the versions that it restores. */
 export interface Backup {
   readonly path: string
   readonly name: string
   /** Undefined if the manifest cannot be read. */
-  readonly summary: Summary | undefined
-  readonly log: Log | undefined
+  readonly summary: BackupSummary | undefined
+  readonly log: BackupLog | undefined
   /** It restores every version from `first` to `last`, and nothing if `last` is lower. */
   readonly first: Version
   readonly last: Version
   /** What `last` would be without the problems. */
   readonly promised: Version
   /** Only those that a listing shows. A check of the contents may find more. */
-  readonly problems: readonly Problem[]
+  readonly problems: readonly FileProblem[]
 }
 
 /** A listing keeps no chunks, so that its memory does not grow with the data. */
-export interface Summary extends Omit<Manifest, 'chunks' | 'config'> {
+export interface BackupSummary extends Omit<Manifest, 'chunks' | 'config'> {
   readonly entries: number
   readonly bytes: number
 }
@@ -33,13 +33,13 @@ export interface Summary extends Omit<Manifest, 'chunks' | 'config'> {
 const NAMED_TIMES_MAX = 8
 
 /** Lists the finished backups, oldest first. The location may also be the folder of one backup. */
-export async function listBackups(job: Job, location: string): Promise<Backup[]> {
+export async function listBackups(job: BackupJobContext, location: string): Promise<Backup[]> {
   const names = await job.files.list(location)
   const [, parent = '', own = ''] = /^(.*)[\\/]([^\\/]+)$/.exec(location) ?? []
   const isOne = names.some((name) => name === MANIFEST || /^[0-9a-f]{64}\.gz$/.test(name))
   const isFinished = (name: string): boolean => FOLDER_NAME.test(name) && !name.includes('.')
   const root = isOne || (isFinished(own) && (await job.files.list(parent)).includes(own)) ? parent : location
-  const logs = new Map<string, Log>()
+  const logs = new Map<string, BackupLog>()
   const backups: Backup[] = []
   for (const name of root === location ? names.filter(isFinished) : [own]) {
     const path = `${root}/${name}`
@@ -69,23 +69,23 @@ export async function listBackups(job: Job, location: string): Promise<Backup[]>
   return backups.sort((a, b) => a.first - b.first)
 }
 
-function summarize({ chunks, config: _, ...rest }: Manifest): Summary {
+function summarize({ chunks, config: _, ...rest }: Manifest): BackupSummary {
   return { ...rest, ...totalOf(chunks) }
 }
 
-function reachOf({ from, to }: Manifest, log: Log | undefined): Pick<Backup, 'last' | 'promised' | 'problems'> {
+function reachOf({ from, to }: Manifest, log: BackupLog | undefined): Pick<Backup, 'last' | 'promised' | 'problems'> {
   if (log === undefined) return { last: to, promised: to, problems: [] }
   const promised = log.segments.reduce((highest, { upTo }) => Math.max(highest, upTo), Math.max(to, log.end))
   return { last: unbrokenFrom(log, from).reached, promised, problems: holesIn(log, from, promised) }
 }
 
 /** Backups of one cluster and one part form a series. Retention and links stay within it. */
-export function inSeries(backups: readonly Backup[], clusterId: string, part: Part): Backup[] {
+export function inSeries(backups: readonly Backup[], clusterId: string, part: KeyspacePart): Backup[] {
   return backups.filter(({ summary }) => summary?.clusterId === clusterId && isSamePart(summary.part, part))
 }
 
 /** The versions that a caller accepts. A time stands for a thousand of them. */
-export interface Moment {
+export interface PointInTime {
   readonly earliest: Version
   readonly latest: Version
 }
@@ -93,7 +93,7 @@ export interface Moment {
 /** The source of a restore. */
 interface ChosenBackup {
   readonly backup: Backup
-  readonly part: Part
+  readonly part: KeyspacePart
   /** The version to restore. */
   readonly at: Version
   /** The clusters of all fitting backups that had begun by the wanted moment. */
@@ -104,8 +104,8 @@ interface ChosenBackup {
 export function chooseBackup(
   backups: readonly Backup[],
   location: string,
-  wanted: Part,
-  moment: Moment | undefined,
+  wanted: KeyspacePart,
+  moment: PointInTime | undefined,
 ): ChosenBackup {
   if (backups.length === 0) throw noBackups(location)
   const parts = backups.flatMap(({ summary }) => (summary === undefined ? [] : [summary.part]))
@@ -169,17 +169,17 @@ export interface Verification {
   /** The number of manifests, chunks and log files that were checked. */
   readonly files: number
   /** At most one for each file. */
-  readonly problems: Problem[]
+  readonly problems: FileProblem[]
 }
 
 /** Reads every file of every backup and log in full. Rejects only if there is no backup. */
-export function verifyBackups(host: Host, location: string, options: CopyOptions): Promise<Verification> {
-  return Job.run(host, options, async (job) => {
+export function verifyBackups(host: BackupHost, location: string, options: CopyOptions): Promise<Verification> {
+  return BackupJobContext.run(host, options, async (job) => {
     const backups = await listBackups(job, location)
     if (backups.length === 0) throw noBackups(location)
     job.totalBytes = backups.reduce((sum, { summary }) => sum + (summary?.bytes ?? 0), 0)
     const problems = backups.flatMap((backup) => backup.problems)
-    const logFiles = new Map<LogFile, Part>()
+    const logFiles = new Map<LogFile, KeyspacePart>()
     let files = 0
     for (const { path, summary, log } of backups) {
       if (summary === undefined) continue
@@ -187,8 +187,8 @@ export function verifyBackups(host: Host, location: string, options: CopyOptions
       if (isProblem(manifest)) problems.push(manifest)
       else {
         files += 1 + manifest.chunks.length
-        await job.inLanes(2, manifest.chunks, async (chunk) => {
-          await job.brake(chunk.bytes)
+        await job.inParallel(2, manifest.chunks, async (chunk) => {
+          await job.throttle(chunk.bytes)
           const problem = await checkChunk(job, path, manifest, chunk)
           if (problem !== undefined) problems.push(problem)
           job.advance(chunk.entries, chunk.bytes)

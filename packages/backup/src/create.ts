@@ -19,6 +19,14 @@ import {
   SYSTEM_SPAN,
   TIMESTAMPS_PER_MS,
 } from '@cordillera/ranges'
+import {
+  BackupJobContext,
+  freshVersion,
+  inBackground,
+  type ScanOptions,
+  scanPage,
+  scanSpan,
+} from './backup-job-context.js'
 import { inSeries, listBackups } from './catalog.js'
 import {
   bytesOf,
@@ -31,8 +39,7 @@ import {
   totalOf,
   writeRow,
 } from './format.js'
-import type { Host, SourceStore } from './host.js'
-import { freshVersion, inBackground, Job, type ScanOptions, scanPage, scanSpan } from './job.js'
+import type { BackupHost, SourceStore } from './host.js'
 import {
   chunkPath,
   deleteFolder,
@@ -42,10 +49,10 @@ import {
   tryFile,
   tryReadManifest,
 } from './location.js'
-import { cutAt, emptyPart, type Part, spansOf } from './part.js'
+import { cutAt, emptyPart, type KeyspacePart, spansOf } from './part.js'
 
 export interface CreateOptions extends CopyOptions {
-  readonly part: Part
+  readonly part: KeyspacePart
   /** How many backups of this series remain. Bases do not count, and are never deleted. */
   readonly keep?: number | undefined
   /** Makes it a base: each page has its own snapshot, and a log makes up for the differences. */
@@ -58,10 +65,10 @@ export interface CreateOptions extends CopyOptions {
   }
 }
 
-export type Created = Omit<BackupInfo, 'time'>
+export type CreatedBackup = Omit<BackupInfo, 'time'>
 
-/** Lets a cluster read from several leaders at once. Each lane buffers a file in memory. */
-const LANES = 4
+/** Lets a cluster read from several leaders at once. Each worker buffers a file in memory. */
+const WORKERS = 4
 /** A span that outgrows a file is cut into chunks of this size, which leaves them room to grow. */
 const CHUNK_BYTES = FILE_BYTES / 2
 /** The bounds of smaller chunks are dropped, so that neighbours merge. */
@@ -73,12 +80,12 @@ const LAST_AHEAD_MS_MAX = 60_000
 
 /** Writes one backup into a new folder. After a failure, the location has no new backup. */
 export function createBackup(
-  host: Host,
+  host: BackupHost,
   store: SourceStore,
   location: string,
   options: CreateOptions,
-): Promise<Created> {
-  return Job.run(host, options, async (job) => {
+): Promise<CreatedBackup> {
+  return BackupJobContext.run(host, options, async (job) => {
     const { part, keep, base } = options
     const { clusterId } = store.config
     await job.files.makeFolder(location)
@@ -93,10 +100,10 @@ export function createBackup(
       chunks: manifest === undefined || isProblem(manifest) ? [] : manifest.chunks,
     }
     const partial = `${location}/${folderName(now)}.partial`
-    let created: Created
+    let created: CreatedBackup
     try {
       await job.files.makeFolder(partial)
-      const writer = new ChunkWriter(job, store, partial, previous)
+      const writer = new BackupChunkWriter(job, store, partial, previous)
       const { config, to } = await writer.copy(part, base !== undefined)
       const { chunks } = writer
       // A part that has had entries may become empty. Otherwise its name is probably mistyped.
@@ -137,7 +144,7 @@ export function createBackup(
  * Backups are ordered by version. A read-only database cannot record the versions that it issues,
  * so after a crash its backup may be some seconds ahead of the next writer.
  */
-async function waitUntilAfter(job: Job, store: SourceStore, last: Version, known: Version): Promise<void> {
+async function waitUntilAfter(job: BackupJobContext, store: SourceStore, last: Version, known: Version): Promise<void> {
   for (let now = known; now <= last; now = await freshVersion(job, store)) {
     const aheadMs = (last + 1 - now) / TIMESTAMPS_PER_MS
     if (aheadMs > LAST_AHEAD_MS_MAX) return
@@ -145,7 +152,7 @@ async function waitUntilAfter(job: Job, store: SourceStore, last: Version, known
   }
 }
 
-async function deleteLeftovers(job: Job, location: string, now: Version): Promise<void> {
+async function deleteLeftovers(job: BackupJobContext, location: string, now: Version): Promise<void> {
   const names = await job.files.list(location)
   if (names.includes(MANIFEST)) {
     throw new CordilleraError('CONFIG_INVALID', { detail: `${location} is a backup; choose the folder that holds it` })
@@ -159,9 +166,9 @@ async function deleteLeftovers(job: Job, location: string, now: Version): Promis
 
 /** Deletes only older backups. Two that end together would otherwise delete each other. */
 async function applyKeep(
-  job: Job,
+  job: BackupJobContext,
   location: string,
-  rule: { clusterId: string; part: Part; keep: number; at: Version },
+  rule: { clusterId: string; part: KeyspacePart; keep: number; at: Version },
 ) {
   const series = inSeries(await listBackups(job, location), rule.clusterId, rule.part)
   const older = series.filter(({ log, first }) => log === undefined && first < rule.at)
@@ -184,28 +191,33 @@ interface Page {
 }
 
 /** Scans a part, and puts its chunks into a folder. */
-class ChunkWriter {
+class BackupChunkWriter {
   readonly chunks: Chunk[] = []
   writtenBytes = 0
-  readonly #job: Job
+  readonly #job: BackupJobContext
   readonly #store: SourceStore
   readonly #folder: string
   readonly #previous: { readonly folder: string; readonly chunks: readonly Chunk[] }
   readonly #previousByHash: ReadonlyMap<string, Chunk>
   readonly #rows = new ByteWriter()
-  readonly #estimate: SizeEstimate
+  readonly #estimate: BackupSizeEstimator
 
-  constructor(job: Job, store: SourceStore, folder: string, previous: { folder: string; chunks: readonly Chunk[] }) {
+  constructor(
+    job: BackupJobContext,
+    store: SourceStore,
+    folder: string,
+    previous: { folder: string; chunks: readonly Chunk[] },
+  ) {
     this.#job = job
     this.#store = store
     this.#folder = folder
     this.#previous = previous
     this.#previousByHash = new Map(previous.chunks.map((chunk) => [chunk.sha256, chunk]))
-    this.#estimate = new SizeEstimate(job, store)
+    this.#estimate = new BackupSizeEstimator(job, store)
   }
 
   /** Resolves to the configuration, and to the newest snapshot that was read. */
-  async copy(part: Part, isBase: boolean): Promise<{ config: string | null; to: Version }> {
+  async copy(part: KeyspacePart, isBase: boolean): Promise<{ config: string | null; to: Version }> {
     const [job, store] = [this.#job, this.#store]
     const spans = part === null ? [SYSTEM_SPAN, ...spansOf(part)] : spansOf(part)
     let snapshot = await job.retry(() => store.openSnapshot(undefined, spans))
@@ -223,7 +235,7 @@ class ChunkWriter {
       }
       this.#estimate.begin(spansOf(part))
       const scan = { at: isBase ? undefined : version, values: true, isBackground: true, isVerified: true, onSnapshot }
-      await job.inLanes(store.isStandalone ? 1 : LANES, await this.#plan(part, scan), (span) =>
+      await job.inParallel(store.isStandalone ? 1 : WORKERS, await this.#plan(part, scan), (span) =>
         this.#copySpan(span, scanSpan(job, store, span, scan)),
       )
       this.chunks.sort((a, b) => (a.start < b.start ? -1 : 1))
@@ -234,7 +246,7 @@ class ChunkWriter {
   }
 
   /** Keeps the bounds of the last backup, so that unchanged spans give the same files again. */
-  async #plan(part: Part, options: ScanOptions): Promise<KeySpan[]> {
+  async #plan(part: KeyspacePart, options: ScanOptions): Promise<KeySpan[]> {
     const large = this.#previous.chunks.filter(({ rowsBytes }) => rowsBytes >= KEPT_CHUNK_BYTES_MIN)
     const bounds = large.flatMap(({ start, end }) => [start, end])
     const starts = new Set(large.map(({ start }) => start))
@@ -260,7 +272,7 @@ class ChunkWriter {
       pages.push(page)
       buffered += page.rows.length
       this.#job.advance(page.entries, page.bytes)
-      await this.#job.brake(page.bytes)
+      await this.#job.throttle(page.bytes)
       while (buffered > FILE_BYTES && pages.length > 1) {
         const taken: Page[] = []
         for (const before = buffered; before - buffered < CHUNK_BYTES && pages.length > 1; ) {
@@ -328,13 +340,13 @@ function shortestBetween(a: Key, b: Key): Key {
 }
 
 /** Stores know only compressed sizes, so finished chunks show how these relate to the data. */
-class SizeEstimate {
-  readonly #job: Job
+class BackupSizeEstimator {
+  readonly #job: BackupJobContext
   readonly #store: SourceStore
   #total: Promise<number> | undefined
   readonly #sampled = { stored: 0, bytes: 0 }
 
-  constructor(job: Job, store: SourceStore) {
+  constructor(job: BackupJobContext, store: SourceStore) {
     this.#job = job
     this.#store = store
   }

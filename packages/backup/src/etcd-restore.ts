@@ -18,9 +18,9 @@ import {
   spanContains,
   tryEtcdHeader,
 } from '@cordillera/ranges'
+import { type BackupJobContext, freshVersion, scanSpan } from './backup-job-context.js'
 import type { Row } from './format.js'
-import type { Store } from './host.js'
-import { freshVersion, type Job, scanSpan } from './job.js'
+import type { BackupStore } from './host.js'
 
 /** The rows of leases and their renewals. */
 export const ETCD_LEASES: KeySpan = { start: LEASE_ROWS.start, end: ETCD_META_SPAN.end }
@@ -36,13 +36,13 @@ export function withCreateRevision(row: Row): Row {
   return { ...row, value: encodeEtcdValue(decodeEtcdValue(row.value!, row.version)) }
 }
 
-export async function compactEtcd(job: Job, store: Store): Promise<void> {
+export async function compactEtcd(job: BackupJobContext, store: BackupStore): Promise<void> {
   const value = encodeNumber(await freshVersion(job, store))
   await job.retry(() => store.restore([{ key: COMPACTED_ROW, value }]), needsNewSnapshot)
 }
 
 /** The leases of one batch of rows, as the target has them. */
-export class TargetLeases {
+export class RestoreLeaseLookup {
   /** The row of each lease, or undefined if it is absent. */
   readonly #rows = new Map<bigint, Row | undefined>()
   /** The leases of the entries that the batch may replace. */
@@ -56,8 +56,8 @@ export class TargetLeases {
     }
   }
 
-  async read(job: Job, store: Store): Promise<void> {
-    await job.inLanes(LOOK_UPS_AT_ONCE, [...this.#rows.keys()], async (id) => {
+  async read(job: BackupJobContext, store: BackupStore): Promise<void> {
+    await job.inParallel(LOOK_UPS_AT_ONCE, [...this.#rows.keys()], async (id) => {
       const span = { start: leaseRow(id), end: keyAfter(leaseRow(id)) }
       for await (const [row] of scanSpan(job, store, span, { values: true })) this.#rows.set(id, row)
     })

@@ -23,7 +23,7 @@ import type { SourceStore } from './host.js'
 type Methods = typeof METHODS
 
 /** Makes one call to an etcd. It rejects with VALUE_TOO_LARGE if the response is too large. */
-export type AskEtcd = <Name extends keyof Methods>(
+export type CallEtcd = <Name extends keyof Methods>(
   name: Name,
   request: Partial<Methods[Name]['request']['empty']>,
 ) => Promise<Methods[Name]['response']['empty']>
@@ -39,12 +39,12 @@ const LEASES_AT_ONCE = 64
 
 /** A running etcd at its current revision, as a store that `createBackup` can read once. */
 export async function openEtcdSource(
-  ask: AskEtcd,
+  callEtcd: CallEtcd,
 ): Promise<{ store: SourceStore; keyCount: number; leaseCount: number }> {
-  const { header, count } = await ask('range', { key: ZERO, rangeEnd: ZERO, countOnly: true })
+  const { header, count } = await callEtcd('range', { key: ZERO, rangeEnd: ZERO, countOnly: true })
   const { revision } = header
-  const leaseRows = await readLeaseRows(ask, revision)
-  const keys = new KeyReader(ask, revision)
+  const leaseRows = await readLeaseRows(callEtcd, revision)
+  const keys = new EtcdKeyScanner(callEtcd, revision)
   const refuse = () => Promise.reject(new CordilleraError('NOT_FOUND', { detail: 'etcd has only keys and leases' }))
   const store: SourceStore = {
     isStandalone: true,
@@ -59,11 +59,11 @@ export async function openEtcdSource(
 }
 
 /** Leases have no revisions, so they are read right after the revision was chosen. */
-async function readLeaseRows(ask: AskEtcd, version: number): Promise<ScanEntry[]> {
-  const { leases } = await ask('leaseLeases', {})
+async function readLeaseRows(callEtcd: CallEtcd, version: number): Promise<ScanEntry[]> {
+  const { leases } = await callEtcd('leaseLeases', {})
   const rows: ScanEntry[] = []
   for (let from = 0; from < leases.length; from += LEASES_AT_ONCE) {
-    const asked = leases.slice(from, from + LEASES_AT_ONCE).map(({ id }) => ask('leaseTimeToLive', { id }))
+    const asked = leases.slice(from, from + LEASES_AT_ONCE).map(({ id }) => callEtcd('leaseTimeToLive', { id }))
     for (const { id, grantedTtl } of await Promise.all(asked)) {
       if (grantedTtl <= 0) continue
       for (const key of [leaseRow(id), renewedRow(id)]) rows.push({ key, version, value: encodeNumber(grantedTtl) })
@@ -73,14 +73,14 @@ async function readLeaseRows(ask: AskEtcd, version: number): Promise<ScanEntry[]
 }
 
 /** Serves scans in key order. etcd limits a page only by its keys, so that limit must adapt. */
-class KeyReader {
-  readonly #ask: AskEtcd
+class EtcdKeyScanner {
+  readonly #callEtcd: CallEtcd
   readonly #revision: number
   #fetched: ScanPage = { entries: [], more: true }
   #limit = 16
 
-  constructor(ask: AskEtcd, revision: number) {
-    this.#ask = ask
+  constructor(callEtcd: CallEtcd, revision: number) {
+    this.#callEtcd = callEtcd
     this.#revision = revision
   }
 
@@ -98,7 +98,7 @@ class KeyReader {
   async #fetch(start: Key): Promise<RangeResponse> {
     const key = start === ETCD_SPAN.start ? ZERO : clientKey(start)
     try {
-      return await this.#ask('range', { key, rangeEnd: ZERO, limit: this.#limit, revision: this.#revision })
+      return await this.#callEtcd('range', { key, rangeEnd: ZERO, limit: this.#limit, revision: this.#revision })
     } catch (error) {
       if (!hasCode(error, 'VALUE_TOO_LARGE') || this.#limit === 1) throw error
       this.#limit = 1

@@ -2,41 +2,42 @@ import { Buffer } from 'node:buffer'
 import { CordilleraError, SeededRandom, type Version } from '@cordillera/base'
 import { ELECTED_ROW } from '@cordillera/etcd'
 import { expect, it } from 'vitest'
+import { BackupJobContext } from './backup-job-context.js'
 import { listBackups, periodsOf, verifyBackups } from './catalog.js'
 import { type FollowEvent, type FollowOptions, followChanges } from './follow.js'
-import { Job } from './job.js'
-import { LOCATION, Rig } from './testing/model-store.js'
+import { BackupFixture, LOCATION } from './testing/fake-mvcc-store.js'
 
-function follow(rig: Rig, options: Partial<FollowOptions> = {}) {
+function follow(fixture: BackupFixture, options: Partial<FollowOptions> = {}) {
   const stopping = new AbortController()
   const events: FollowEvent[] = []
   const onEvent = (event: FollowEvent) => events.push(event)
   const all = { intervalMs: 100, baseEveryMs: 1e9, signal: stopping.signal, onEvent, ...options }
-  const ended = followChanges(rig.host, rig.source, LOCATION, all)
+  const ended = followChanges(fixture.host, fixture.source, LOCATION, all)
   ended.catch(() => {})
   const stop = (): Promise<void> => {
     stopping.abort()
-    return rig.settle(ended)
+    return fixture.settle(ended)
   }
   return { stop, events, count: (kind: FollowEvent['kind']) => events.filter((event) => event.kind === kind).length }
 }
 
 /** Writes a new value every 50 ms. */
-async function count(rig: Rig, times: number): Promise<Version[]> {
+async function count(fixture: BackupFixture, times: number): Promise<Version[]> {
   const versions: Version[] = []
   for (let i = 0; i < times; i++) {
-    versions.push(rig.source.set({ 'k\0counter': `${rig.source.items.length}` }))
-    await rig.pass(50)
+    versions.push(fixture.source.set({ 'k\0counter': `${fixture.source.items.length}` }))
+    await fixture.pass(50)
   }
   return versions
 }
 
-const list = (rig: Rig) => rig.settle(Job.run(rig.host, {}, (job) => listBackups(job, LOCATION)))
-const verify = (rig: Rig) => rig.settle(verifyBackups(rig.host, LOCATION, {}))
+const list = (fixture: BackupFixture) =>
+  fixture.settle(BackupJobContext.run(fixture.host, {}, (job) => listBackups(job, LOCATION)))
+const verify = (fixture: BackupFixture) => fixture.settle(verifyBackups(fixture.host, LOCATION, {}))
 
 it.each([1, 2, 3, 4])('a base and its log equal the model at every version (seed %i)', async (seed) => {
-  const rig = new Rig()
-  const { source } = rig
+  const fixture = new BackupFixture()
+  const { source } = fixture
   const random = new SeededRandom(seed)
   const key = (): string => `${['a', 'cordillera.locks', 'k'][random.below(3)]}\0${random.below(12)}`
   const change = (): void => {
@@ -53,93 +54,93 @@ it.each([1, 2, 3, 4])('a base and its log equal the model at every version (seed
   }
   for (let i = 0; i < 30; i++) change()
   // The base reads one entry at a time, and keys change between its pages.
-  const following = follow(rig, { bytesPerSecMax: 200, baseEveryMs: 300 })
-  for (let i = 0; i < 150; i++) await rig.pass(random.below(25)).then(change)
+  const following = follow(fixture, { bytesPerSecMax: 200, baseEveryMs: 300 })
+  for (let i = 0; i < 150; i++) await fixture.pass(random.below(25)).then(change)
   await following.stop()
   expect(following.count('base')).toBeGreaterThan(1)
-  await rig.pass(1_000)
-  const [{ first, last }, ...others] = periodsOf(await list(rig)) as [{ first: Version; last: Version }]
+  await fixture.pass(1_000)
+  const [{ first, last }, ...others] = periodsOf(await list(fixture)) as [{ first: Version; last: Version }]
   expect([others, last > source.items.at(-1)!.version, source.openSnapshots]).toEqual([[], true, 0])
   for (const at of source.items
     .flatMap(({ version }) => [version - 1, version])
     .filter((version) => version >= first)) {
     const expected = source.dump(at, source.now()).filter((entry) => !entry.startsWith('cordillera.locks'))
-    expect(await rig.restored(at)).toEqual(expected)
+    expect(await fixture.restored(at)).toEqual(expected)
   }
-  await expect(rig.restored(first - 1)).rejects.toMatchObject({ code: 'NOT_FOUND' })
-  await expect(rig.restored(last + 1)).rejects.toMatchObject({ code: 'NOT_FOUND' })
-  expect(rig.host.openScratches).toBe(0)
+  await expect(fixture.restored(first - 1)).rejects.toMatchObject({ code: 'NOT_FOUND' })
+  await expect(fixture.restored(last + 1)).rejects.toMatchObject({ code: 'NOT_FOUND' })
+  expect(fixture.host.openScratches).toBe(0)
 })
 
 it('goes on at its last file, and after a gap with a new base', async () => {
-  const rig = new Rig()
+  const fixture = new BackupFixture()
   const run = async () => {
-    const following = follow(rig)
-    await count(rig, 5)
+    const following = follow(fixture)
+    await count(fixture, 5)
     await following.stop()
     return [following.count('base'), following.count('gap')]
   }
   expect(await run()).toEqual([1, 0])
-  const [whileDown] = await count(rig, 1)
+  const [whileDown] = await count(fixture, 1)
   expect(await run()).toEqual([0, 0])
-  const [lost] = await count(rig, 1)
-  rig.source.compacted = lost!
+  const [lost] = await count(fixture, 1)
+  fixture.source.compacted = lost!
   expect(await run()).toEqual([1, 1])
-  expect(periodsOf(await list(rig))).toHaveLength(2)
-  expect((await verify(rig)).problems).toEqual([])
-  expect(await rig.restored(whileDown)).toEqual(rig.source.dump(whileDown))
-  await expect(rig.restored(lost)).rejects.toMatchObject({
+  expect(periodsOf(await list(fixture))).toHaveLength(2)
+  expect((await verify(fixture)).problems).toEqual([])
+  expect(await fixture.restored(whileDown)).toEqual(fixture.source.dump(whileDown))
+  await expect(fixture.restored(lost)).rejects.toMatchObject({
     code: 'NOT_FOUND',
     message: expect.stringMatching(/restored: \S+ to \S+, \S+ to/),
   })
-  expect(await rig.restored()).toEqual(rig.source.dump())
+  expect(await fixture.restored()).toEqual(fixture.source.dump())
 })
 
 it('takes a time as the moment before its millisecond', async () => {
-  const rig = new Rig()
-  const following = follow(rig)
-  await count(rig, 3)
-  const [before, earliest] = [rig.source.dump(), 1_800_000_000_000_000 + rig.clock.now() * 1_000]
-  await count(rig, 1)
+  const fixture = new BackupFixture()
+  const following = follow(fixture)
+  await count(fixture, 3)
+  const [before, earliest] = [fixture.source.dump(), 1_800_000_000_000_000 + fixture.clock.now() * 1_000]
+  await count(fixture, 1)
   await following.stop()
-  const target = rig.newStore()
-  await rig.restore(target, { moment: { earliest, latest: earliest + 999 } })
+  const target = fixture.newStore()
+  await fixture.restore(target, { moment: { earliest, latest: earliest + 999 } })
   expect(target.dump()).toEqual(before)
 })
 
 it('restores a moment before the clock of the source jumped ahead', async () => {
-  const rig = new Rig()
-  const following = follow(rig, { baseEveryMs: 1e12 })
-  const before = (await count(rig, 3)).at(-1)!
-  rig.source.clockOffsetMs = 365 * 86_400_000
-  await count(rig, 3)
+  const fixture = new BackupFixture()
+  const following = follow(fixture, { baseEveryMs: 1e12 })
+  const before = (await count(fixture, 3)).at(-1)!
+  fixture.source.clockOffsetMs = 365 * 86_400_000
+  await count(fixture, 3)
   await following.stop()
-  expect(await rig.restored(before)).toEqual(rig.source.dump(before))
-  await expect(rig.restored()).rejects.toMatchObject({ code: 'CONFLICT' })
+  expect(await fixture.restored(before)).toEqual(fixture.source.dump(before))
+  await expect(fixture.restored()).rejects.toMatchObject({ code: 'CONFLICT' })
 })
 
 it('says that the configuration is that of the base', async () => {
-  const rig = new Rig()
-  const following = follow(rig)
-  const versions = await count(rig, 3)
+  const fixture = new BackupFixture()
+  const following = follow(fixture)
+  const versions = await count(fixture, 3)
   await following.stop()
-  expect((await rig.restore(rig.newStore())).configAt).toBeLessThan(versions[1]!)
-  expect(await rig.restore(rig.newStore(), { config: 'skip' })).not.toHaveProperty('configAt')
+  expect((await fixture.restore(fixture.newStore())).configAt).toBeLessThan(versions[1]!)
+  expect(await fixture.restore(fixture.newStore(), { config: 'skip' })).not.toHaveProperty('configAt')
 })
 
 it("logs no heartbeats of etcd's reaper", async () => {
-  const rig = new Rig()
-  const following = follow(rig)
-  await rig.pass(1_000)
-  rig.source.set({ [ELECTED_ROW]: '1', 'k\0counter': '1' })
+  const fixture = new BackupFixture()
+  const following = follow(fixture)
+  await fixture.pass(1_000)
+  fixture.source.set({ [ELECTED_ROW]: '1', 'k\0counter': '1' })
   await following.stop()
   expect(following.events.filter((event) => event.kind === 'log' && event.changes > 0)).toMatchObject([{ changes: 1 }])
 })
 
 it('ends if its keyspace is mistyped', async () => {
-  const rig = new Rig()
-  const following = follow(rig, { keyspace: 'typo' })
-  await count(rig, 3)
+  const fixture = new BackupFixture()
+  const following = follow(fixture, { keyspace: 'typo' })
+  await count(fixture, 3)
   await expect(following.stop()).rejects.toMatchObject({
     code: 'NOT_FOUND',
     message: expect.stringContaining('check the spelling, or write an entry'),
@@ -147,67 +148,67 @@ it('ends if its keyspace is mistyped', async () => {
 })
 
 it('refuses a moment that the backups of two databases reach', async () => {
-  const rig = new Rig()
-  const following = follow(rig)
-  await count(rig, 3)
-  const { at } = await rig.backUp({}, rig.newStore())
-  await count(rig, 1)
+  const fixture = new BackupFixture()
+  const following = follow(fixture)
+  await count(fixture, 3)
+  const { at } = await fixture.backUp({}, fixture.newStore())
+  await count(fixture, 1)
   await following.stop()
-  await expect(rig.restored(at)).rejects.toMatchObject({ code: 'CONFLICT' })
-  const [base] = await list(rig)
-  expect(await rig.restored(at, base!.path)).toEqual(rig.source.dump(at))
+  await expect(fixture.restored(at)).rejects.toMatchObject({ code: 'CONFLICT' })
+  const [base] = await list(fixture)
+  expect(await fixture.restored(at, base!.path)).toEqual(fixture.source.dump(at))
 })
 
 it('spreads a large batch over several files', async () => {
-  const rig = new Rig()
-  const following = follow(rig)
-  await count(rig, 3)
-  rig.source.set(Object.fromEntries([...'abc'].map((key) => [`k\0${key}`, Buffer.alloc(9 << 20, key)])))
+  const fixture = new BackupFixture()
+  const following = follow(fixture)
+  await count(fixture, 3)
+  fixture.source.set(Object.fromEntries([...'abc'].map((key) => [`k\0${key}`, Buffer.alloc(9 << 20, key)])))
   await following.stop()
-  expect((await rig.restored()).join() === rig.source.dump().join()).toBe(true)
-  rig.host.paths.delete(rig.files().find((path) => path.includes('2of3'))!)
-  await expect(rig.restored()).rejects.toMatchObject({ code: 'CORRUPT' })
+  expect((await fixture.restored()).join() === fixture.source.dump().join()).toBe(true)
+  fixture.host.paths.delete(fixture.files().find((path) => path.includes('2of3'))!)
+  await expect(fixture.restored()).rejects.toMatchObject({ code: 'CORRUPT' })
 })
 
 it('keeps every moment of its window, and deletes what is older', async () => {
-  const rig = new Rig()
-  const plain = await rig.backUp()
-  const following = follow(rig, { baseEveryMs: 500, keepMs: 1_200 })
-  const versions = await count(rig, 80)
+  const fixture = new BackupFixture()
+  const plain = await fixture.backUp()
+  const following = follow(fixture, { baseEveryMs: 500, keepMs: 1_200 })
+  const versions = await count(fixture, 80)
   await following.stop()
-  for (const at of versions.slice(-24)) expect(await rig.restored(at)).toEqual(rig.source.dump(at))
-  await expect(rig.restored(versions[20])).rejects.toMatchObject({ code: 'NOT_FOUND' })
-  expect(rig.files().filter((path) => /\/log\/.*\.gz$/.test(path)).length).toBeLessThan(35)
-  expect(rig.files().filter((path) => path.endsWith('.end')).length).toBeLessThan(35)
-  await rig.backUp({ keep: 2 })
-  expect((await list(rig)).map(({ path }) => path)).toContain(plain.path)
-  expect((await verify(rig)).problems).toEqual([])
-  expect(rig.source.recorded.at(-2)).toBeGreaterThan(versions.at(-24)!)
+  for (const at of versions.slice(-24)) expect(await fixture.restored(at)).toEqual(fixture.source.dump(at))
+  await expect(fixture.restored(versions[20])).rejects.toMatchObject({ code: 'NOT_FOUND' })
+  expect(fixture.files().filter((path) => /\/log\/.*\.gz$/.test(path)).length).toBeLessThan(35)
+  expect(fixture.files().filter((path) => path.endsWith('.end')).length).toBeLessThan(35)
+  await fixture.backUp({ keep: 2 })
+  expect((await list(fixture)).map(({ path }) => path)).toContain(plain.path)
+  expect((await verify(fixture)).problems).toEqual([])
+  expect(fixture.source.recorded.at(-2)).toBeGreaterThan(versions.at(-24)!)
 })
 
 it('makes room in a full location before it writes', async () => {
-  const rig = new Rig()
-  let following = follow(rig, { baseEveryMs: 300 })
-  await count(rig, 30)
+  const fixture = new BackupFixture()
+  let following = follow(fixture, { baseEveryMs: 300 })
+  await count(fixture, 30)
   await following.stop()
-  const full = rig.files().length
-  Object.defineProperty(rig.host, 'freeBytes', { get: () => (rig.files().length < full ? 2 ** 40 : 0) })
-  following = follow(rig, { keepMs: 300 })
-  await count(rig, 3)
+  const full = fixture.files().length
+  Object.defineProperty(fixture.host, 'freeBytes', { get: () => (fixture.files().length < full ? 2 ** 40 : 0) })
+  following = follow(fixture, { keepMs: 300 })
+  await count(fixture, 3)
   await following.stop()
-  expect([following.count('gap'), await rig.restored()]).toEqual([0, rig.source.dump()])
+  expect([following.count('gap'), await fixture.restored()]).toEqual([0, fixture.source.dump()])
 })
 
 it('names every file that is damaged or missing, and writes nothing', async () => {
-  const rig = new Rig()
-  rig.source.boundaries = ['k\0b']
-  rig.source.set({ 'k\0a': '1', 'k\0b': '2' })
-  await rig.backUp().then(({ path }) => rig.host.files.rename(path, '/elsewhere'))
-  const following = follow(rig)
-  await count(rig, 6)
+  const fixture = new BackupFixture()
+  fixture.source.boundaries = ['k\0b']
+  fixture.source.set({ 'k\0a': '1', 'k\0b': '2' })
+  await fixture.backUp().then(({ path }) => fixture.host.files.rename(path, '/elsewhere'))
+  const following = follow(fixture)
+  await count(fixture, 6)
   await following.stop()
-  const { paths } = rig.host
-  for (const path of rig.files().filter((path) => !path.endsWith('.end'))) {
+  const { paths } = fixture.host
+  for (const path of fixture.files().filter((path) => !path.endsWith('.end'))) {
     const location = path.startsWith(LOCATION) ? LOCATION : '/elsewhere'
     const intact = paths.get(path)!
     const flipped = [0, 4, intact.length >> 1, intact.length - 1].map((at) =>
@@ -224,10 +225,10 @@ it('names every file that is damaged or missing, and writes nothing', async () =
       else paths.set(path, bytes)
       // Only the beginning of a missing log file's name is known.
       const named = bytes === undefined ? path.replace(/-\d+-1of1-.*/, '-*.gz') : path
-      const { problems } = await rig.settle(verifyBackups(rig.host, location, {}))
+      const { problems } = await fixture.settle(verifyBackups(fixture.host, location, {}))
       expect(problems.map((problem) => problem.path)).toEqual([named])
-      const target = rig.newStore()
-      await expect(rig.restore(target, {}, location), path).rejects.toMatchObject({
+      const target = fixture.newStore()
+      await expect(fixture.restore(target, {}, location), path).rejects.toMatchObject({
         code: 'CORRUPT',
         details: { files: [named] },
       })
@@ -238,63 +239,65 @@ it('names every file that is damaged or missing, and writes nothing', async () =
 })
 
 it('can be listed, and copied later, while it runs', async () => {
-  const rig = new Rig()
-  const following = follow(rig)
-  const versions = await count(rig, 6)
-  const { paths } = rig.host
+  const fixture = new BackupFixture()
+  const following = follow(fixture)
+  const versions = await count(fixture, 6)
+  const { paths } = fixture.host
   const listed = [...paths.keys()]
-  await count(rig, 6)
+  await count(fixture, 6)
   await following.stop()
   for (const path of listed) paths.set(path.replace(LOCATION, '/copy'), paths.get(path) ?? null)
-  expect((await rig.settle(verifyBackups(rig.host, '/copy', {}))).problems).toEqual([])
-  expect(versions.map((version) => rig.source.dump(version))).toContainEqual(await rig.restored(undefined, '/copy'))
+  expect((await fixture.settle(verifyBackups(fixture.host, '/copy', {}))).problems).toEqual([])
+  expect(versions.map((version) => fixture.source.dump(version))).toContainEqual(
+    await fixture.restored(undefined, '/copy'),
+  )
 })
 
 it('begins anew if its log has a hole, and leaves the moments before the hole', async () => {
-  const rig = new Rig()
-  let following = follow(rig)
-  const versions = await count(rig, 12)
+  const fixture = new BackupFixture()
+  let following = follow(fixture)
+  const versions = await count(fixture, 12)
   await following.stop()
-  rig.host.paths.delete(
-    rig
+  fixture.host.paths.delete(
+    fixture
       .files()
       .filter((path) => path.includes('1of1'))
       .at(-2)!,
   )
-  following = follow(rig)
-  await count(rig, 3)
+  following = follow(fixture)
+  await count(fixture, 3)
   await following.stop()
-  expect([following.count('gap'), await rig.restored()]).toEqual([1, rig.source.dump()])
-  expect(await rig.restored(versions[3])).toEqual(rig.source.dump(versions[3]))
-  await expect(rig.restored(versions[11])).rejects.toMatchObject({ code: 'CORRUPT' })
+  expect([following.count('gap'), await fixture.restored()]).toEqual([1, fixture.source.dump()])
+  expect(await fixture.restored(versions[3])).toEqual(fixture.source.dump(versions[3]))
+  await expect(fixture.restored(versions[11])).rejects.toMatchObject({ code: 'CORRUPT' })
 })
 
 it.each(['once', 'for good'])('promises only what it has if a file operation fails %s', async (how) => {
   for (let failAt = 1, calls = 1; calls >= failAt - 1; failAt += how === 'once' ? 3 : 1) {
-    const rig = new Rig()
+    const fixture = new BackupFixture()
     calls = 0
-    rig.host.onCall = () =>
+    fixture.host.onCall = () =>
       (++calls === failAt || (how !== 'once' && calls > failAt)) &&
       Promise.reject(new CordilleraError('CONFIG_INVALID'))
     const options = { baseEveryMs: 120, keepMs: 10 }
-    const killed = follow(rig, options)
-    const versions = await count(rig, 6)
+    const killed = follow(fixture, options)
+    const versions = await count(fixture, 6)
     await killed.stop().catch(() => {})
-    rig.host.onCall = () => {}
-    const following = follow(rig)
-    versions.push(...(await count(rig, 3)))
+    fixture.host.onCall = () => {}
+    const following = follow(fixture)
+    versions.push(...(await count(fixture, 3)))
     await following.stop()
-    expect((await verify(rig)).problems, `operation ${failAt}`).toEqual([])
-    const [{ first }] = periodsOf(await list(rig)) as [{ first: Version; last: Version }]
+    expect((await verify(fixture)).problems, `operation ${failAt}`).toEqual([])
+    const [{ first }] = periodsOf(await list(fixture)) as [{ first: Version; last: Version }]
     for (const at of versions.filter((version) => version >= first))
-      expect(await rig.restored(at)).toEqual(rig.source.dump(at))
+      expect(await fixture.restored(at)).toEqual(fixture.source.dump(at))
   }
 })
 
 it('a quiet log grows every minute, so that a restart resumes within the watch history', async () => {
-  const rig = new Rig()
-  const following = follow(rig, { intervalMs: 60_000 })
-  await rig.pass(65_000)
+  const fixture = new BackupFixture()
+  const following = follow(fixture, { intervalMs: 60_000 })
+  await fixture.pass(65_000)
   expect(following.count('log')).toBe(2)
   await following.stop()
 })

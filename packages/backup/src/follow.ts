@@ -11,14 +11,14 @@ import type { CopyOptions, StoreWatch } from '@cordillera/database'
 import { ELECTED_ROW } from '@cordillera/etcd'
 import { type KeySpan, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { HeldBy, WatchItem } from '@cordillera/router'
+import { BackupJobContext, inBackground } from './backup-job-context.js'
 import { type Backup, inSeries, listBackups } from './catalog.js'
-import { type Created, createBackup } from './create.js'
+import { type CreatedBackup, createBackup } from './create.js'
 import { LOG_NAME } from './format.js'
-import type { Host, Store } from './host.js'
-import { inBackground, Job } from './job.js'
+import type { BackupHost, BackupStore } from './host.js'
 import { deleteFolder } from './location.js'
-import { LogWriter, trimLog } from './log.js'
-import { isWithin, type Part, spansOf } from './part.js'
+import { BackupLogWriter, trimLog } from './log.js'
+import { isWithin, type KeyspacePart, spansOf } from './part.js'
 
 /** `bytesPerSecMax` and `onProgress` apply to bases. `signal` ends it after a last log file. */
 export interface FollowOptions extends CopyOptions {
@@ -35,7 +35,7 @@ export interface FollowOptions extends CopyOptions {
 export type FollowEvent =
   /** The log is durable up to `upTo`. It can be restored only once there is a base. */
   | { readonly kind: 'log'; readonly upTo: Version; readonly changes: number; readonly hasBase: boolean }
-  | { readonly kind: 'base'; readonly backup: Created }
+  | { readonly kind: 'base'; readonly backup: CreatedBackup }
   /** The changes after `after` are lost, so a new log and base begin. */
   | { readonly kind: 'gap'; readonly after: Version; readonly detail: string }
   | { readonly kind: 'held'; readonly upTo: Version; readonly heldBy: HeldBy }
@@ -57,8 +57,13 @@ const TICK_MS_MAX = 1_000
 const STOP_MS = 5_000
 
 /** Writes every change to a log, and takes bases. Resolves once the signal has stopped it. */
-export function followChanges(host: Host, store: Store, location: string, options: FollowOptions): Promise<void> {
-  return Job.run(host, {}, async (job) => {
+export function followChanges(
+  host: BackupHost,
+  store: BackupStore,
+  location: string,
+  options: FollowOptions,
+): Promise<void> {
+  return BackupJobContext.run(host, {}, async (job) => {
     const part = options.keyspace === undefined ? null : { keyspace: options.keyspace, prefix: '' }
     const { clusterId } = store.config
     const series = (await host.codec.sha256(new TextEncoder().encode(JSON.stringify([clusterId, part])))).slice(0, 16)
@@ -70,39 +75,43 @@ export function followChanges(host: Host, store: Store, location: string, option
       base = undefined
     }
     for (; !options.signal?.aborted; base = undefined) {
-      const follower = new Follower({ job, store, location, part, series, options }, base)
+      const continuous = new ContinuousBackup({ job, store, location, part, series, options }, base)
       try {
-        await follower.run()
+        await continuous.run()
       } catch (error) {
         // A log that is ahead of the database comes from a history that was undone.
         const isGap = hasCode(error, 'COMPACTED') || (base !== undefined && hasCode(error, 'BAD_REQUEST'))
         if (!isGap) throw error
-        options.onEvent({ kind: 'gap', after: follower.reached, detail: 'the database no longer has the next changes' })
+        options.onEvent({
+          kind: 'gap',
+          after: continuous.reached,
+          detail: 'the database no longer has the next changes',
+        })
       }
     }
   })
 }
 
-interface FollowerDeps {
-  readonly job: Job
-  readonly store: Store
+interface ContinuousBackupDeps {
+  readonly job: BackupJobContext
+  readonly store: BackupStore
   readonly location: string
-  readonly part: Part
+  readonly part: KeyspacePart
   /** Begins the names of this cluster's logs of this part. */
   readonly series: string
   readonly options: FollowOptions
 }
 
 /** One unbroken watch and its log. */
-class Follower {
+class ContinuousBackup {
   /** The watch has delivered every change up to here. */
   reached: Version
-  readonly #deps: FollowerDeps
+  readonly #deps: ContinuousBackupDeps
   readonly #spans: readonly KeySpan[]
   readonly #watch: StoreWatch
   readonly #endBase = new AbortController()
   #logName: string | undefined
-  #log!: LogWriter
+  #log!: BackupLogWriter
   /** The version of the newest base of this log, or 0. */
   #baseAt: Version
   #takingBase: Promise<void> | undefined
@@ -115,7 +124,7 @@ class Follower {
   #mayRecord = true
   readonly #lastMs = { sync: 0, flush: 0, held: 0, record: Number.NEGATIVE_INFINITY }
 
-  constructor(deps: FollowerDeps, base: Backup | undefined) {
+  constructor(deps: ContinuousBackupDeps, base: Backup | undefined) {
     const { store, part, options } = deps
     this.#deps = deps
     this.#spans = spansOf(part)
@@ -135,7 +144,7 @@ class Follower {
     try {
       this.reached = await this.#watch.started
       this.#logName ??= `${series}-${this.reached}`
-      this.#log = new LogWriter(job, `${location}/log/${this.#logName}`, this.reached)
+      this.#log = new BackupLogWriter(job, `${location}/log/${this.#logName}`, this.reached)
       this.#lastMs.flush = job.host.clock.now()
       // A full location has no room for the next base, so a shorter `keepMs` must apply before it.
       if (options.keepMs !== undefined) await this.#prune(this.reached)

@@ -12,7 +12,7 @@ export interface SourceStore extends Pick<DatabaseStore, 'openSnapshot' | 'scan'
 }
 
 /** A database that can also be followed and restored. */
-export interface Store extends SourceStore, Pick<DatabaseStore, 'checkWritable' | 'watch'> {
+export interface BackupStore extends SourceStore, Pick<DatabaseStore, 'checkWritable' | 'watch'> {
   readonly spans: Pick<StoredSpans, 'approximateBytes' | 'presplit' | 'resetHistory'>
   readonly config: ClusterConfig
   /** Writes a batch, even to the keyspaces of the etcd API. */
@@ -33,16 +33,16 @@ export interface ClusterConfig {
 }
 
 /** The machine that holds the backups. */
-export interface Host {
+export interface BackupHost {
   readonly clock: Clock
   readonly random: Random
-  readonly files: Files
-  readonly codec: Codec
-  openScratch(): Promise<Scratch>
+  readonly files: BackupFiles
+  readonly codec: BackupCodec
+  openScratch(): Promise<ScratchMap>
 }
 
 /** All calls reject with coded errors. Changed names are durable only after `syncFolder`. */
-export interface Files {
+export interface BackupFiles {
   /** Empty if the folder is missing. */
   list(folder: string): Promise<string[]>
   /** Undefined if the file is missing. Refuses a larger file, and anything but a regular one. */
@@ -62,7 +62,7 @@ export interface Files {
 }
 
 /** These are asynchronous, so that a backup does not block the application's thread. */
-export interface Codec {
+export interface BackupCodec {
   gzip(bytes: Uint8Array): Promise<Buffer>
   /** Rejects as soon as the output exceeds `bytesMax`. */
   gunzip(bytes: Uint8Array, bytesMax: number): Promise<Buffer>
@@ -71,7 +71,7 @@ export interface Codec {
 }
 
 /** A temporary sorted map on disk. */
-export interface Scratch {
+export interface ScratchMap {
   write(entries: readonly (readonly [Key, Uint8Array])[]): Promise<void>
   /** Yields the values of a span in key order, in pages of about `pageBytes`. */
   read(span: KeySpan, pageBytes: number): AsyncIterable<readonly Uint8Array[]>

@@ -1,6 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import { CordilleraError, mebibytes, nextTurn } from '@cordillera/base'
+import type { BackupJobContext } from './backup-job-context.js'
 import {
   bytesOf,
   type Chunk,
@@ -12,10 +13,9 @@ import {
   type Manifest,
   pagesOf,
 } from './format.js'
-import type { Job } from './job.js'
 
 /** A file that is missing, unreadable or not what was written. */
-export interface Problem {
+export interface FileProblem {
   readonly path: string
   readonly detail: string
 }
@@ -27,12 +27,16 @@ const NAMED_PROBLEMS_MAX = 10
 /** Bounds the rows that exist as objects at once, as the pages of a job do. */
 const CHECK_PAGE_BYTES = 256 << 10
 
-export function isProblem(outcome: unknown): outcome is Problem {
+export function isProblem(outcome: unknown): outcome is FileProblem {
   return typeof outcome === 'object' && outcome !== null && 'detail' in outcome
 }
 
 /** Turns any failure of `read` into a problem of that file, unless the whole job has failed. */
-export async function tryFile<T>(job: Job, path: string, read: (path: string) => Promise<T>): Promise<T | Problem> {
+export async function tryFile<T>(
+  job: BackupJobContext,
+  path: string,
+  read: (path: string) => Promise<T>,
+): Promise<T | FileProblem> {
   try {
     return await read(path)
   } catch (error) {
@@ -41,20 +45,20 @@ export async function tryFile<T>(job: Job, path: string, read: (path: string) =>
   }
 }
 
-export function damaged(problems: readonly Problem[], remedy: string): CordilleraError {
+export function damaged(problems: readonly FileProblem[], remedy: string): CordilleraError {
   const named = problems.slice(0, NAMED_PROBLEMS_MAX).map(({ path, detail }) => `${path}: ${detail}`)
   if (problems.length > named.length) named.push(`and ${problems.length - named.length} more files`)
   const details = { files: problems.map(({ path }) => path) }
   return new CordilleraError('CORRUPT', { detail: `${named.join('; ')}. ${remedy}`, details })
 }
 
-export async function readFile(job: Job, path: string, bytesMax: number): Promise<Buffer> {
+export async function readFile(job: BackupJobContext, path: string, bytesMax: number): Promise<Buffer> {
   const bytes = await job.files.read(path, bytesMax)
   if (bytes === undefined) throw corrupt('it is missing')
   return bytes
 }
 
-export function tryReadManifest(job: Job, folder: string): Promise<Manifest | Problem> {
+export function tryReadManifest(job: BackupJobContext, folder: string): Promise<Manifest | FileProblem> {
   return tryFile(job, `${folder}/${MANIFEST}`, async (path) =>
     decodeManifest(await readFile(job, path, MANIFEST_BYTES_MAX)),
   )
@@ -65,14 +69,14 @@ export function chunkPath(folder: string, { sha256 }: Pick<Chunk, 'sha256'>): st
 }
 
 /** Returns the compressed bytes. Throws if they are not those that were written. */
-export async function readChunkFile(job: Job, folder: string, chunk: Chunk): Promise<Buffer> {
+export async function readChunkFile(job: BackupJobContext, folder: string, chunk: Chunk): Promise<Buffer> {
   const compressed = await readFile(job, chunkPath(folder, chunk), FILE_BYTES_MAX)
   if (crc32(compressed) !== chunk.crc32) throw corrupt('its checksum does not match')
   return compressed
 }
 
 /** Returns the rows that the manifest names. */
-export async function readChunk(job: Job, folder: string, chunk: Chunk): Promise<Buffer> {
+export async function readChunk(job: BackupJobContext, folder: string, chunk: Chunk): Promise<Buffer> {
   const { codec } = job.host
   const rows = await codec.gunzip(await readChunkFile(job, folder, chunk), chunk.rowsBytes)
   if (rows.length === chunk.rowsBytes && (await codec.sha256(rows)) === chunk.sha256) return rows
@@ -80,7 +84,12 @@ export async function readChunk(job: Job, folder: string, chunk: Chunk): Promise
 }
 
 /** Also checks each row, because anybody can give a crafted file the right checksums. */
-export function checkChunk(job: Job, folder: string, { to }: Manifest, chunk: Chunk): Promise<Problem | undefined> {
+export function checkChunk(
+  job: BackupJobContext,
+  folder: string,
+  { to }: Manifest,
+  chunk: Chunk,
+): Promise<FileProblem | undefined> {
   return tryFile(job, chunkPath(folder, chunk), async () => {
     let last = ''
     let entries = 0
@@ -101,7 +110,7 @@ export function checkChunk(job: Job, folder: string, { to }: Manifest, chunk: Ch
   })
 }
 
-export async function requireSpace(job: Job, folder: string): Promise<void> {
+export async function requireSpace(job: BackupJobContext, folder: string): Promise<void> {
   const { sizeBytes, freeBytes } = await job.files.measureVolume(folder)
   const leftBytes = Math.min(LEFT_FREE.bytesMax, sizeBytes * LEFT_FREE.fraction)
   if (freeBytes >= leftBytes) return
@@ -110,7 +119,7 @@ export async function requireSpace(job: Job, folder: string): Promise<void> {
 }
 
 /** The folder loses its name first, so that a kill cannot leave half a backup. */
-export async function deleteFolder(job: Job, location: string, name: string): Promise<void> {
+export async function deleteFolder(job: BackupJobContext, location: string, name: string): Promise<void> {
   const doomed = `${location}/${name.replace(/\.\w+$/, '')}.deleting`
   try {
     if (!name.endsWith('.deleting')) await job.files.rename(`${location}/${name}`, doomed)

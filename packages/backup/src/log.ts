@@ -1,12 +1,12 @@
 import type { Buffer } from 'node:buffer'
 import { assert, ByteReader, ByteWriter, getOrAdd, type Version } from '@cordillera/base'
+import type { BackupJobContext } from './backup-job-context.js'
 import { corrupt, FILE_BYTES, FILE_BYTES_MAX, pagesOf, ROWS_BYTES_MAX, type Row, writeRow } from './format.js'
-import type { Job } from './job.js'
-import { type Problem, readFile, requireSpace } from './location.js'
-import { isWithin, type Part, spansOf } from './part.js'
+import { type FileProblem, readFile, requireSpace } from './location.js'
+import { isWithin, type KeyspacePart, spansOf } from './part.js'
 
 /** All changes after one version and up to another. A large batch makes it take several files. */
-export interface Segment {
+export interface BackupLogSegment {
   readonly after: Version
   readonly upTo: Version
   readonly files: readonly LogFile[]
@@ -23,10 +23,10 @@ export interface LogFile {
 }
 
 /** The changes of one unbroken watch. */
-export interface Log {
+export interface BackupLog {
   readonly folder: string
   /** Sorted by `after`. A segment that lacks one of its files is left out. */
-  readonly segments: readonly Segment[]
+  readonly segments: readonly BackupLogSegment[]
   /** How far the log was written, so that the loss of its last files shows. 0 if unknown. */
   readonly end: Version
 }
@@ -39,7 +39,7 @@ const FILE_NAME = /^(\d{1,16})-(\d{1,16})-([1-9]\d?)of([1-9]\d?)-([0-9a-f]{64})\
 const END_NAME = /^(\d{1,16})\.end$/
 const NEXT = 'next.partial'
 
-export async function listLog(job: Job, folder: string): Promise<Log> {
+export async function listLog(job: BackupJobContext, folder: string): Promise<BackupLog> {
   // A running `follow` writes the end after the files, so it is read before them.
   let end = 0
   for (const name of await job.files.list(folder)) end = Math.max(end, Number(END_NAME.exec(name)?.[1] ?? 0))
@@ -60,8 +60,11 @@ export async function listLog(job: Job, folder: string): Promise<Log> {
 }
 
 /** The segments that continue `from` without a hole, and the version that they reach. */
-export function unbrokenFrom({ segments }: Log, from: Version): { segments: Segment[]; reached: Version } {
-  const chain = { segments: [] as Segment[], reached: from }
+export function unbrokenFrom(
+  { segments }: BackupLog,
+  from: Version,
+): { segments: BackupLogSegment[]; reached: Version } {
+  const chain = { segments: [] as BackupLogSegment[], reached: from }
   for (const segment of segments) {
     if (segment.after > chain.reached) break
     if (segment.upTo <= chain.reached) continue
@@ -72,8 +75,8 @@ export function unbrokenFrom({ segments }: Log, from: Version): { segments: Segm
 }
 
 /** Names each hole between `from` and the version that the log should reach. */
-export function holesIn(log: Log, from: Version, wanted: Version): Problem[] {
-  const holes: Problem[] = []
+export function holesIn(log: BackupLog, from: Version, wanted: Version): FileProblem[] {
+  const holes: FileProblem[] = []
   let reached = from
   for (const { after, upTo } of [...log.segments, { after: wanted, upTo: wanted }]) {
     if (after > reached)
@@ -84,7 +87,7 @@ export function holesIn(log: Log, from: Version, wanted: Version): Problem[] {
 }
 
 /** Yields the changes of a file in order. Throws if anything about the file is wrong. */
-export async function* readLogFile(job: Job, file: LogFile, part: Part): AsyncGenerator<Row[]> {
+export async function* readLogFile(job: BackupJobContext, file: LogFile, part: KeyspacePart): AsyncGenerator<Row[]> {
   const { codec } = job.host
   const compressed = await readFile(job, file.path, FILE_BYTES_MAX)
   if ((await codec.sha256(compressed)) !== file.sha256) throw corrupt('its checksum does not match')
@@ -104,17 +107,17 @@ export async function* readLogFile(job: Job, file: LogFile, part: Part): AsyncGe
 }
 
 /** Collects changes, and writes them as the next segment of a log. */
-export class LogWriter {
+export class BackupLogWriter {
   readonly folder: string
   /** The log is durable up to here. */
   upTo: Version
   changes = 0
-  readonly #job: Job
+  readonly #job: BackupJobContext
   readonly #rows = new ByteWriter()
   #full: Buffer[] = []
   #lastAdded: Version = 0
 
-  constructor(job: Job, folder: string, upTo: Version) {
+  constructor(job: BackupJobContext, folder: string, upTo: Version) {
     this.#job = job
     this.folder = folder
     this.upTo = upTo
@@ -164,7 +167,7 @@ export class LogWriter {
 }
 
 /** Deletes the files with nothing after `version`, also those that a kill left unfinished. */
-export async function trimLog(job: Job, folder: string, version: Version): Promise<void> {
+export async function trimLog(job: BackupJobContext, folder: string, version: Version): Promise<void> {
   for (const name of await job.files.list(folder)) {
     const upTo = FILE_NAME.exec(name)?.[2] ?? END_NAME.exec(name)?.[1]
     const isOld = name.endsWith(NEXT) ? Number.parseInt(name, 10) < version : Number(upTo) <= version

@@ -3,7 +3,7 @@ import type { KeySpan } from '@cordillera/ranges'
 import { bucketPrefixes, ETCD_KEYSPACE, ETCD_META_SPAN, keyspacePrefix, LOCKS_KEYSPACE } from '@cordillera/ranges'
 
 /** The keys with a prefix in the plain and the hashed keyspace of a name. Null is everything. */
-export type Part = ({ readonly keyspace: string; readonly prefix: Key } & PrefixMatch) | null
+export type KeyspacePart = ({ readonly keyspace: string; readonly prefix: Key } & PrefixMatch) | null
 
 /** Names of keyspaces are ASCII, and system keys begin with `\x00`. */
 const USER_KEYS: KeySpan = { start: '\x01', end: '\xff' }
@@ -14,7 +14,7 @@ function spanOfKeyspace(name: string): KeySpan {
 }
 
 /** The stored keys of a part, in order. */
-export function spansOf(part: Part): KeySpan[] {
+export function spansOf(part: KeyspacePart): KeySpan[] {
   if (part === null) {
     // A restored lock would belong to a process that no longer holds it.
     const { start, end } = spanOfKeyspace(LOCKS_KEYSPACE)
@@ -36,14 +36,14 @@ export function isWithin(spans: readonly KeySpan[], key: Key): boolean {
   return false
 }
 
-export function covers(outer: Part, inner: Part): boolean {
+export function covers(outer: KeyspacePart, inner: KeyspacePart): boolean {
   if (outer === null) return true
   if (inner?.keyspace !== outer.keyspace || !inner.prefix.startsWith(outer.prefix)) return false
-  const endOf = (part: NonNullable<Part>): Key => prefixEnd(keyspacePrefix(part.keyspace) + part.prefix, part)!
+  const endOf = (part: NonNullable<KeyspacePart>): Key => prefixEnd(keyspacePrefix(part.keyspace) + part.prefix, part)!
   return endOf(inner) <= endOf(outer)
 }
 
-export function isSamePart(a: Part, b: Part): boolean {
+export function isSamePart(a: KeyspacePart, b: KeyspacePart): boolean {
   return covers(a, b) && covers(b, a)
 }
 
@@ -53,12 +53,12 @@ export function cutAt({ start, end }: KeySpan, keys: readonly Key[]): KeySpan[] 
   return starts.map((from, i) => ({ start: from, end: starts[i + 1] ?? end }))
 }
 
-export function describePart(part: Part): string {
+export function describePart(part: KeyspacePart): string {
   if (part === null) return 'everything'
   if (part.prefix === '') return `keyspace ${part.keyspace}`
   return `keyspace ${part.keyspace}, prefix "${showKey(part.prefix)}"${part.wholeParts ? ' (whole parts)' : ''}`
 }
 
-export function emptyPart(holder: string, part: Part, remedy = 'check the spelling'): CordilleraError {
+export function emptyPart(holder: string, part: KeyspacePart, remedy = 'check the spelling'): CordilleraError {
   return notFound(`${holder} has no entries in ${describePart(part)}; ${remedy}`)
 }

@@ -6,13 +6,13 @@ import { describe, expect, it } from 'vitest'
 import { verifyBackups } from './catalog.js'
 import { bytesOf, type Row, writeRow } from './format.js'
 import { spansOf } from './part.js'
-import { LOCATION, Rig } from './testing/model-store.js'
+import { BackupFixture, LOCATION } from './testing/fake-mvcc-store.js'
 
 const HASHED = hashedKey('k\x01', 'user:1')
 
-async function backedUp(): Promise<Rig> {
-  const rig = new Rig()
-  rig.source.set({
+async function backedUp(): Promise<BackupFixture> {
+  const fixture = new BackupFixture()
+  fixture.source.set({
     'k\0other': 'o',
     'k\0user:1': '1',
     'k\0user:2': '2',
@@ -20,40 +20,46 @@ async function backedUp(): Promise<Rig> {
     [HASHED]: 's',
     'z\0user:1': 'z',
   })
-  await rig.backUp()
-  return rig
+  await fixture.backUp()
+  return fixture
 }
 
 describe('a target with keys', () => {
   const part = { keyspace: 'k', prefix: 'user:' }
-  const changed = async (): Promise<Rig> => {
-    const rig = await backedUp()
-    rig.source.set({ 'k\0other': 'live', 'k\0user:1': null, 'k\0user:2': 'new', 'k\0user:4': 'new', [HASHED]: null })
-    return rig
+  const changed = async (): Promise<BackupFixture> => {
+    const fixture = await backedUp()
+    fixture.source.set({
+      'k\0other': 'live',
+      'k\0user:1': null,
+      'k\0user:2': 'new',
+      'k\0user:4': 'new',
+      [HASHED]: null,
+    })
+    return fixture
   }
 
   it('is refused before anything is written', async () => {
-    const rig = await changed()
-    const before = rig.source.items.length
-    await expect(rig.restore(rig.source, { part })).rejects.toMatchObject({ code: 'CONFLICT' })
-    expect(await rig.restore(rig.source, { part, existing: 'replace', isDryRun: true })).toMatchObject({
+    const fixture = await changed()
+    const before = fixture.source.items.length
+    await expect(fixture.restore(fixture.source, { part })).rejects.toMatchObject({ code: 'CONFLICT' })
+    expect(await fixture.restore(fixture.source, { part, existing: 'replace', isDryRun: true })).toMatchObject({
       written: 3,
       deleted: 1,
       kept: 1,
     })
-    expect([rig.source.items.length, rig.source.configWrites]).toEqual([before, []])
+    expect([fixture.source.items.length, fixture.source.configWrites]).toEqual([before, []])
   })
 
   it('becomes exactly what it was with replace, but only within the part', async () => {
-    const rig = await changed()
-    rig.source.set({ 'k\0user:3': '3' }, rig.source.now() + 1e9)
-    expect(await rig.restore(rig.source, { part, existing: 'replace' })).toMatchObject({
+    const fixture = await changed()
+    fixture.source.set({ 'k\0user:3': '3' }, fixture.source.now() + 1e9)
+    expect(await fixture.restore(fixture.source, { part, existing: 'replace' })).toMatchObject({
       written: 4,
       deleted: 1,
       kept: 0,
       config: [],
     })
-    expect(rig.source.dump()).toEqual([
+    expect(fixture.source.dump()).toEqual([
       'k\0other=live',
       'k\0user:1=1',
       'k\0user:2=2',
@@ -61,14 +67,18 @@ describe('a target with keys', () => {
       `${HASHED}=s`,
       'z\0user:1=z',
     ])
-    expect(await rig.restore(rig.source, { part, existing: 'replace' })).toMatchObject({ written: 0, kept: 4 })
+    expect(await fixture.restore(fixture.source, { part, existing: 'replace' })).toMatchObject({ written: 0, kept: 4 })
   })
 
   it('keeps its keys with keep, even one that appears during the restore', async () => {
-    const rig = await changed()
-    rig.source.onCall = (name) => name === 'write' && rig.source.set({ 'k\0user:1': 'just now' })
-    expect(await rig.restore(rig.source, { part, existing: 'keep' })).toMatchObject({ written: 1, deleted: 0, kept: 3 })
-    expect(rig.source.dump().slice(1, 6)).toEqual([
+    const fixture = await changed()
+    fixture.source.onCall = (name) => name === 'write' && fixture.source.set({ 'k\0user:1': 'just now' })
+    expect(await fixture.restore(fixture.source, { part, existing: 'keep' })).toMatchObject({
+      written: 1,
+      deleted: 0,
+      kept: 3,
+    })
+    expect(fixture.source.dump().slice(1, 6)).toEqual([
       'k\0user:1=just now',
       'k\0user:2=new',
       'k\0user:3=3',
@@ -78,27 +88,31 @@ describe('a target with keys', () => {
   })
 
   it('is not emptied by a mistyped part', async () => {
-    const rig = await changed()
-    const [before, typo] = [rig.source.dump(), { keyspace: 'm', prefix: '' }]
+    const fixture = await changed()
+    const [before, typo] = [fixture.source.dump(), { keyspace: 'm', prefix: '' }]
     for (const request of [{}, { existing: 'replace', toKeyspace: 'k' }] as const) {
-      await expect(rig.restore(rig.source, { part: typo, ...request })).rejects.toMatchObject({ code: 'NOT_FOUND' })
+      await expect(fixture.restore(fixture.source, { part: typo, ...request })).rejects.toMatchObject({
+        code: 'NOT_FOUND',
+      })
     }
-    expect(rig.source.dump()).toEqual(before)
+    expect(fixture.source.dump()).toEqual(before)
     const added = { keyspace: 'k', prefix: 'user:4' }
-    expect(await rig.restore(rig.source, { part: added, existing: 'replace' })).toMatchObject({ deleted: 1 })
+    expect(await fixture.restore(fixture.source, { part: added, existing: 'replace' })).toMatchObject({ deleted: 1 })
   })
 
   it('loses nothing outside a backup that has only a part', async () => {
-    const rig = new Rig()
-    rig.source.set({ 'k\0other': 'o', 'k\0user:1': '1' })
-    await rig.backUp({ part })
-    expect(await rig.restore(rig.source, { existing: 'replace' })).toMatchObject({ deleted: 0, kept: 1 })
-    await expect(rig.restore(rig.source, { part: { keyspace: 'z', prefix: '' } })).rejects.toMatchObject({
+    const fixture = new BackupFixture()
+    fixture.source.set({ 'k\0other': 'o', 'k\0user:1': '1' })
+    await fixture.backUp({ part })
+    expect(await fixture.restore(fixture.source, { existing: 'replace' })).toMatchObject({ deleted: 0, kept: 1 })
+    await expect(fixture.restore(fixture.source, { part: { keyspace: 'z', prefix: '' } })).rejects.toMatchObject({
       code: 'NOT_FOUND',
     })
-    await expect(rig.restore(rig.newStore(), { config: 'missing' })).rejects.toMatchObject({ code: 'NOT_FOUND' })
-    await rig.backUp({ part: { keyspace: 'k', prefix: 'other' } })
-    await expect(rig.restore(rig.newStore())).rejects.toMatchObject({
+    await expect(fixture.restore(fixture.newStore(), { config: 'missing' })).rejects.toMatchObject({
+      code: 'NOT_FOUND',
+    })
+    await fixture.backUp({ part: { keyspace: 'k', prefix: 'other' } })
+    await expect(fixture.restore(fixture.newStore())).rejects.toMatchObject({
       code: 'NOT_FOUND',
       message: expect.stringMatching(/prefix "user:"/),
     })
@@ -106,76 +120,79 @@ describe('a target with keys', () => {
 })
 
 it('does not take the backup of another database that shares the location, unless it is named', async () => {
-  const rig = await backedUp()
-  const [before, other] = [rig.source.dump(), rig.newStore()]
+  const fixture = await backedUp()
+  const [before, other] = [fixture.source.dump(), fixture.newStore()]
   other.set({ 'k\0a': 'of the other' })
-  const { path } = await rig.backUp({}, other)
-  await expect(rig.restore(rig.source, { existing: 'replace' })).rejects.toMatchObject({ code: 'CONFLICT' })
-  expect(rig.source.dump()).toEqual(before)
-  await rig.restore(rig.source, { existing: 'replace' }, path)
-  expect(rig.source.dump()).toEqual(other.dump())
+  const { path } = await fixture.backUp({}, other)
+  await expect(fixture.restore(fixture.source, { existing: 'replace' })).rejects.toMatchObject({ code: 'CONFLICT' })
+  expect(fixture.source.dump()).toEqual(before)
+  await fixture.restore(fixture.source, { existing: 'replace' }, path)
+  expect(fixture.source.dump()).toEqual(other.dump())
 })
 
 it('restores a lost cluster into a new one that has already saved itself, given the moment', async () => {
-  const rig = await backedUp()
-  const [{ at }, next] = [await rig.backUp(), rig.newStore()]
-  await rig.backUp({}, next)
-  await rig.restore(next, { moment: { earliest: at, latest: at } })
-  expect(next.dump()).toEqual(rig.source.dump())
+  const fixture = await backedUp()
+  const [{ at }, next] = [await fixture.backUp(), fixture.newStore()]
+  await fixture.backUp({}, next)
+  await fixture.restore(next, { moment: { earliest: at, latest: at } })
+  expect(next.dump()).toEqual(fixture.source.dump())
 })
 
 it('renames a keyspace, with its hashed keys', async () => {
-  const rig = await backedUp()
-  const target = rig.newStore()
-  await rig.restore(target, { part: { keyspace: 'k', prefix: 'user:1' }, toKeyspace: 'old' })
+  const fixture = await backedUp()
+  const target = fixture.newStore()
+  await fixture.restore(target, { part: { keyspace: 'k', prefix: 'user:1' }, toKeyspace: 'old' })
   expect(target.dump()).toEqual(['old\0user:1=1', `${hashedKey('old\x01', 'user:1')}=s`])
 })
 
 it('restores the odd keys and expiries that only a crafted client can write', async () => {
-  const rig = new Rig()
-  rig.source.set({ 'k\x01': '' }, Number.MAX_SAFE_INTEGER)
-  await rig.backUp()
-  expect(await rig.restore(rig.newStore())).toMatchObject({ written: 1 })
-  rig.source.set({ 'k\x01': null, 'k\x01gwrong bucket': '', 'no keyspace': '' })
-  await rig.backUp()
-  expect(await rig.restored()).toEqual(rig.source.dump())
+  const fixture = new BackupFixture()
+  fixture.source.set({ 'k\x01': '' }, Number.MAX_SAFE_INTEGER)
+  await fixture.backUp()
+  expect(await fixture.restore(fixture.newStore())).toMatchObject({ written: 1 })
+  fixture.source.set({ 'k\x01': null, 'k\x01gwrong bucket': '', 'no keyspace': '' })
+  await fixture.backUp()
+  expect(await fixture.restored()).toEqual(fixture.source.dump())
 })
 
 it('keeps each expiry, and leaves out the entries that have ended', async () => {
-  const rig = new Rig()
-  const now = rig.source.now()
-  rig.source.set({ 'k\0soon': '' }, now + 1_000_000)
-  rig.source.set({ 'k\0later': '' }, now + 9_000_001)
-  await rig.backUp()
-  await rig.pass(2_000)
-  const target = rig.newStore()
-  expect(await rig.restore(target)).toMatchObject({ written: 1 })
+  const fixture = new BackupFixture()
+  const now = fixture.source.now()
+  fixture.source.set({ 'k\0soon': '' }, now + 1_000_000)
+  fixture.source.set({ 'k\0later': '' }, now + 9_000_001)
+  await fixture.backUp()
+  await fixture.pass(2_000)
+  const target = fixture.newStore()
+  expect(await fixture.restore(target)).toMatchObject({ written: 1 })
   expect(target.dump()).toEqual([`k\0later=@${now + 9_000_001}`])
 })
 
 it('waits until versions rise, and refuses a clock that is far behind', async () => {
-  const rig = await backedUp()
-  const [near, far] = [rig.newStore(), rig.newStore()]
+  const fixture = await backedUp()
+  const [near, far] = [fixture.newStore(), fixture.newStore()]
   near.clockOffsetMs = -50_000
   far.clockOffsetMs = -70_000
-  await expect(rig.restore(far)).rejects.toMatchObject({ code: 'CONFLICT', message: expect.stringMatching(/clock/) })
-  const { at } = await rig.restore(near)
+  await expect(fixture.restore(far)).rejects.toMatchObject({
+    code: 'CONFLICT',
+    message: expect.stringMatching(/clock/),
+  })
+  const { at } = await fixture.restore(near)
   expect(near.items[0]!.version).toBeGreaterThan(at)
-  await rig.restore(far, { ignoresClock: true })
-  expect(far.dump()).toEqual(rig.source.dump())
+  await fixture.restore(far, { ignoresClock: true })
+  expect(far.dump()).toEqual(fixture.source.dump())
 })
 
 it('presplits wave by wave, writes the configuration last, and says how to go on after a failure', async () => {
-  const rig = new Rig()
-  rig.source.boundaries = [...'bcde'].map((key) => `k\0${key}`)
-  for (const key of 'abcde') rig.source.set({ [`k\0${key}`]: key.repeat(100) })
-  await rig.backUp()
-  const target = rig.newStore()
+  const fixture = new BackupFixture()
+  fixture.source.boundaries = [...'bcde'].map((key) => `k\0${key}`)
+  for (const key of 'abcde') fixture.source.set({ [`k\0${key}`]: key.repeat(100) })
+  await fixture.backUp()
+  const target = fixture.newStore()
   const limits = { rangeBytes: 150, rangesPerWave: 2 }
   target.onCall = (name) =>
     name === 'write' && target.items.length === 4 && Promise.reject(new CordilleraError('OUTCOME_UNKNOWN'))
   const remedy = expect.stringContaining('--existing replace')
-  await expect(rig.restore(target, { limits })).rejects.toMatchObject({
+  await expect(fixture.restore(target, { limits })).rejects.toMatchObject({
     code: 'OUTCOME_UNKNOWN',
     details: { written: 4, remedy },
   })
@@ -188,33 +205,33 @@ it('presplits wave by wave, writes the configuration last, and says how to go on
   ])
   expect(target.resets, 'watches end although the restore failed').toEqual(spansOf(null))
   target.onCall = () => {}
-  expect(await rig.restore(target, { limits, existing: 'replace' })).toMatchObject({
+  expect(await fixture.restore(target, { limits, existing: 'replace' })).toMatchObject({
     written: 1,
     kept: 4,
     config: ['settings'],
   })
-  expect([target.dump(), target.configWrites]).toEqual([rig.source.dump(), ['config of a']])
+  expect([target.dump(), target.configWrites]).toEqual([fixture.source.dump(), ['config of a']])
 })
 
 it('fails if it may not end the watches', async () => {
-  const rig = await backedUp()
-  const target = rig.newStore()
+  const fixture = await backedUp()
+  const target = fixture.newStore()
   target.spans.resetHistory = () => Promise.reject(new CordilleraError('PERMISSION_DENIED'))
-  await expect(rig.restore(target)).rejects.toMatchObject({ code: 'PERMISSION_DENIED' })
+  await expect(fixture.restore(target)).rejects.toMatchObject({ code: 'PERMISSION_DENIED' })
 })
 
 it('restores the moment that was asked for, or names those that it has', async () => {
-  const rig = new Rig()
-  rig.source.set({ 'k\0a': 'first' })
-  const first = await rig.backUp()
-  await rig.pass(1_000)
-  rig.source.set({ 'k\0a': 'second' })
-  await rig.backUp()
-  expect([await rig.restored(), await rig.restored(first.at)]).toEqual([['k\0a=second'], ['k\0a=first']])
-  expect(await rig.restored(undefined, first.path)).toEqual(['k\0a=first'])
+  const fixture = new BackupFixture()
+  fixture.source.set({ 'k\0a': 'first' })
+  const first = await fixture.backUp()
+  await fixture.pass(1_000)
+  fixture.source.set({ 'k\0a': 'second' })
+  await fixture.backUp()
+  expect([await fixture.restored(), await fixture.restored(first.at)]).toEqual([['k\0a=second'], ['k\0a=first']])
+  expect(await fixture.restored(undefined, first.path)).toEqual(['k\0a=first'])
   const message = expect.stringMatching(/can be restored: 2027-01-15T08:00:00.000Z, 2027-01-15T08:00:01/)
-  await expect(rig.restored(first.at + 5_000)).rejects.toMatchObject({ code: 'NOT_FOUND', message })
-  await expect(rig.restored(undefined, '/nowhere')).rejects.toMatchObject({ code: 'NOT_FOUND' })
+  await expect(fixture.restored(first.at + 5_000)).rejects.toMatchObject({ code: 'NOT_FOUND', message })
+  await expect(fixture.restored(undefined, '/nowhere')).rejects.toMatchObject({ code: 'NOT_FOUND' })
 })
 
 describe('a crafted backup', () => {
@@ -222,12 +239,12 @@ describe('a crafted backup', () => {
 
   /** Writes files with the right checksums, and expects that they change nothing. */
   async function problemOf(rows: readonly Row[] | Buffer, inChunk: object = {}, inManifest: object = {}) {
-    const rig = new Rig()
+    const fixture = new BackupFixture()
     const writer = new ByteWriter()
     const list = Buffer.isBuffer(rows) ? [row('')] : rows
     for (const one of list) writeRow(writer, one)
     const bytes = Buffer.isBuffer(rows) ? rows : writer.view()
-    const [file, sha256] = [gzipSync(bytes), await rig.host.codec.sha256(bytes)]
+    const [file, sha256] = [gzipSync(bytes), await fixture.host.codec.sha256(bytes)]
     const sizes = {
       rowsBytes: bytes.length,
       entries: list.length,
@@ -244,18 +261,18 @@ describe('a crafted backup', () => {
       chunks,
       ...inManifest,
     })
-    await rig.host.files.makeFolder(LOCATION)
-    rig.host.paths.set(`${LOCATION}/${sha256}.gz`, file)
-    rig.host.paths.set(
+    await fixture.host.files.makeFolder(LOCATION)
+    fixture.host.paths.set(`${LOCATION}/${sha256}.gz`, file)
+    fixture.host.paths.set(
       `${LOCATION}/manifest.json`,
       Buffer.from(`{"format":1,"crc32":${crc32(text)},"backup":${text}}\n`),
     )
-    const target = rig.newStore()
-    const error = await rig.restore(target).then(
+    const target = fixture.newStore()
+    const error = await fixture.restore(target).then(
       () => undefined,
       (failure) => failure,
     )
-    const { problems } = await rig.settle(verifyBackups(rig.host, LOCATION, {}))
+    const { problems } = await fixture.settle(verifyBackups(fixture.host, LOCATION, {}))
     if (error !== undefined)
       expect([error.code, error.details.files, target.items]).toEqual(['CORRUPT', [problems[0]!.path], []])
     return problems[0]?.detail

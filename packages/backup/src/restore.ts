@@ -27,28 +27,28 @@ import {
   subtractSpans,
   TIMESTAMPS_PER_MS,
 } from '@cordillera/ranges'
-import { ambiguous, type Backup, chooseBackup, listBackups, type Moment } from './catalog.js'
-import { compactEtcd, ETCD_DERIVED, ETCD_LEASES, TargetLeases, withCreateRevision } from './etcd-restore.js'
+import { BackupJobContext, freshVersion, inBackground, type JobProgress, scanSpan } from './backup-job-context.js'
+import { ambiguous, type Backup, chooseBackup, listBackups, type PointInTime } from './catalog.js'
+import { compactEtcd, ETCD_DERIVED, ETCD_LEASES, RestoreLeaseLookup, withCreateRevision } from './etcd-restore.js'
 import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, timeOf, writeRow } from './format.js'
-import type { Host, Scratch, Store } from './host.js'
-import { freshVersion, inBackground, Job, type Progress, scanSpan } from './job.js'
+import type { BackupHost, BackupStore, ScratchMap } from './host.js'
 import {
   checkChunk,
   chunkPath,
   damaged,
+  type FileProblem,
   isProblem,
-  type Problem,
   readChunk,
   tryFile,
   tryReadManifest,
 } from './location.js'
 import { readLogFile, unbrokenFrom } from './log.js'
-import { cutAt, describePart, emptyPart, isSamePart, isWithin, type Part, spansOf } from './part.js'
+import { cutAt, describePart, emptyPart, isSamePart, isWithin, type KeyspacePart, spansOf } from './part.js'
 
 export interface RestoreRequest extends CopyOptions {
-  readonly part: Part
+  readonly part: KeyspacePart
   /** By default the newest moment. */
-  readonly moment?: Moment | undefined
+  readonly moment?: PointInTime | undefined
   /** Needs a `part`. */
   readonly toKeyspace?: string | undefined
   readonly existing: 'refuse' | 'keep' | 'replace'
@@ -58,13 +58,15 @@ export interface RestoreRequest extends CopyOptions {
   /** Restores a moment that is far in the target's future, although versions then go back. */
   readonly ignoresClock?: boolean | undefined
   /** Reports on the check of all files, which comes before the first write. */
-  readonly onVerifyProgress?: ((progress: Progress) => void) | undefined
+  readonly onVerifyProgress?: ((progress: JobProgress) => void) | undefined
   /** For tests. */
   readonly limits?: RestoreLimits
 }
 
 /** An open store is checked first. A function opens its store only after the files have passed. */
-export type Target = Store | ((use: (store: Store) => Promise<RestoreResult>) => Promise<RestoreResult>)
+export type RestoreTarget =
+  | BackupStore
+  | ((use: (store: BackupStore) => Promise<RestoreResult>) => Promise<RestoreResult>)
 
 /** How a restore divides its target into ranges. */
 interface RestoreLimits {
@@ -79,10 +81,10 @@ const LIMITS: RestoreLimits = {
   rangeBytes: 48 << 20,
   rangesPerWave: 48,
 }
-/** Even on one node, several ranges at once share syncs. Larger clusters get a lane per node. */
-const LANES_MIN = 4
+/** Even on one node, several ranges at once share syncs. Larger clusters get a worker per node. */
+const WORKERS_MIN = 4
 /** The next batch is prepared and sent while the previous one commits. */
-const BATCHES_PER_LANE = 2
+const BATCHES_PER_WORKER = 2
 /** A restore waits out a smaller difference. A larger one means that a clock is wrong. */
 const CLOCK_BEHIND_MS_MAX = 60_000
 /**
@@ -93,25 +95,25 @@ const UNTOUCHED = 'Nothing was restored; choose another backup'
 
 /** Checks every file that it needs, and only then writes to the target. */
 export function restoreBackup(
-  host: Host,
+  host: BackupHost,
   location: string,
-  target: Target,
+  target: RestoreTarget,
   request: RestoreRequest,
 ): Promise<RestoreResult> {
-  return Job.run(host, request, async (job) => {
+  return BackupJobContext.run(host, request, async (job) => {
     const chosen = chooseBackup(await listBackups(job, location), location, request.part, request.moment)
     const manifest = await tryReadManifest(job, chosen.backup.path)
     if (isProblem(manifest)) throw damaged([manifest], UNTOUCHED)
-    const source = new Source(job, { ...chosen, manifest }, request.toKeyspace)
+    const source = new RestoreSource(job, { ...chosen, manifest }, request.toKeyspace)
     try {
-      if (typeof target !== 'function') await new Copy(job, source, target, request).checkTarget()
+      if (typeof target !== 'function') await new RestoreWriter(job, source, target, request).checkTarget()
       await source.prepare(request.onVerifyProgress)
       // Only a `replace` in place has a use for an empty part. Otherwise its name is mistyped.
       const mayBeEmpty = request.existing === 'replace' && request.toKeyspace === undefined
       if (!mayBeEmpty && !isSamePart(chosen.part, manifest.part) && (await source.isEmpty())) {
         throw emptyPart(`the backup of ${timeOf(chosen.at)}`, chosen.part)
       }
-      const copy = (store: Store) => new Copy(job, source, store, request).run()
+      const copy = (store: BackupStore) => new RestoreWriter(job, source, store, request).run()
       return await (typeof target === 'function' ? target(copy) : copy(target))
     } finally {
       await source.close()
@@ -122,51 +124,51 @@ export function restoreBackup(
 interface Chosen {
   readonly backup: Backup
   readonly manifest: Manifest
-  readonly part: Part
+  readonly part: KeyspacePart
   readonly at: Version
   /** The clusters that had written backups to the location by then. */
   readonly clusterIds: ReadonlySet<string>
 }
 
 /** A span of the backup's keys, and the one chunk that has rows in it, if any. */
-interface Piece extends KeySpan {
+interface ChunkSpan extends KeySpan {
   readonly chunk: Chunk | undefined
 }
 
 type Pages<T> = AsyncIterable<readonly T[]> | Iterable<readonly T[]>
 
 /** The entries at the chosen version: those of the chunks, and the log's last changes over them. */
-class Source {
+class RestoreSource {
   readonly chosen: Chosen
   /** They cover the part, in order. */
-  readonly pieces: readonly Piece[]
+  readonly chunkSpans: readonly ChunkSpan[]
   /** Maps a key or a bound of the backup to the target. */
   readonly toTarget: (key: Key) => Key
-  readonly #job: Job
-  #changes: Scratch | undefined
+  readonly #job: BackupJobContext
+  #changes: ScratchMap | undefined
 
-  constructor(job: Job, chosen: Chosen, toKeyspace: string | undefined) {
+  constructor(job: BackupJobContext, chosen: Chosen, toKeyspace: string | undefined) {
     const { manifest, part } = chosen
     this.#job = job
     this.chosen = chosen
     this.toTarget = toKeyspace === undefined ? (key) => key : (key) => toKeyspace + key.slice(part!.keyspace.length)
-    this.pieces = spansOf(part).flatMap((span) => {
+    this.chunkSpans = spansOf(part).flatMap((span) => {
       const chunks = manifest.chunks.filter((chunk) => spansOverlap(chunk, span))
       const starts = chunks.slice(1).map(({ start }) => start)
-      return cutAt(span, starts).map((piece, i) => ({ ...piece, chunk: chunks[i] }))
+      return cutAt(span, starts).map((chunkSpan, i) => ({ ...chunkSpan, chunk: chunks[i] }))
     })
   }
 
   /** Rejects with `CORRUPT`, and names all files that are wrong. */
   async prepare(onProgress: RestoreRequest['onVerifyProgress']): Promise<void> {
     const [job, { backup, manifest }] = [this.#job, this.chosen]
-    const chunks = [...new Set(this.pieces.flatMap(({ chunk }) => chunk ?? []))]
-    const problems: Problem[] = []
+    const chunks = [...new Set(this.chunkSpans.flatMap(({ chunk }) => chunk ?? []))]
+    const problems: FileProblem[] = []
     const totalBytes = chunks.reduce((sum, { bytes }) => sum + bytes, 0)
     let entries = 0
     let bytes = 0
     job.totalBytes = totalBytes
-    await job.inLanes(2, chunks, async (chunk) => {
+    await job.inParallel(2, chunks, async (chunk) => {
       const problem = await checkChunk(job, backup.path, manifest, chunk)
       if (problem !== undefined) problems.push(problem)
       entries += chunk.entries
@@ -178,7 +180,7 @@ class Source {
   }
 
   /** Keeps the last change of each key on disk, because a log can be larger than the memory. */
-  async #foldLog(): Promise<Problem[]> {
+  async #foldLog(): Promise<FileProblem[]> {
     const [job, { backup, manifest, part, at }] = [this.#job, this.chosen]
     if (backup.log === undefined) return []
     const changes = await job.host.openScratch()
@@ -188,7 +190,7 @@ class Source {
       writeRow(writer, row)
       return [row.key, writer.take()]
     }
-    const problems: Problem[] = []
+    const problems: FileProblem[] = []
     const segments = unbrokenFrom(backup.log, manifest.from).segments.filter(({ after }) => after < at)
     for (const file of segments.flatMap(({ files }) => files)) {
       const problem = await tryFile(job, file.path, async () => {
@@ -204,8 +206,8 @@ class Source {
     return problems
   }
 
-  /** The rows of the piece's chunk. The file may have changed since it was checked. */
-  async load({ chunk }: Piece): Promise<Uint8Array> {
+  /** The rows of the span's chunk. The file may have changed since it was checked. */
+  async load({ chunk }: ChunkSpan): Promise<Uint8Array> {
     if (chunk === undefined) return Buffer.alloc(0)
     const [job, { path }] = [this.#job, this.chosen.backup]
     const rows = await tryFile(job, chunkPath(path, chunk), () => readChunk(job, path, chunk))
@@ -213,14 +215,14 @@ class Source {
     return rows
   }
 
-  /** Yields the piece's entries that are alive at `now`, with the keys of the target. */
-  async *entries(piece: Piece, rows: Uint8Array, now: Version): AsyncGenerator<Row[]> {
-    for await (const pairs of zip(pagesOf(rows, this.#job.pageBytes), this.#changed(piece))) {
+  /** Yields the span's entries that are alive at `now`, with the keys of the target. */
+  async *entries(chunkSpan: ChunkSpan, rows: Uint8Array, now: Version): AsyncGenerator<Row[]> {
+    for await (const pairs of zip(pagesOf(rows, this.#job.pageBytes), this.#changed(chunkSpan))) {
       const page: Row[] = []
       for (const [stored, changed] of pairs) {
         const row = (changed ?? stored)!
         const { key, version, expiresAt, value } = row
-        if (key < piece.start || key >= piece.end || value === undefined || isExpired(row, now)) continue
+        if (key < chunkSpan.start || key >= chunkSpan.end || value === undefined || isExpired(row, now)) continue
         page.push(withCreateRevision({ key: this.toTarget(key), version, expiresAt, value }))
       }
       yield page
@@ -228,14 +230,14 @@ class Source {
   }
 
   async isEmpty(): Promise<boolean> {
-    for (const piece of this.pieces) {
-      for await (const page of this.entries(piece, await this.load(piece), 0)) if (page.length > 0) return false
+    for (const chunkSpan of this.chunkSpans) {
+      for await (const page of this.entries(chunkSpan, await this.load(chunkSpan), 0)) if (page.length > 0) return false
     }
     return true
   }
 
-  async *#changed(piece: Piece): AsyncGenerator<Row[]> {
-    for await (const page of this.#changes?.read(piece, this.#job.pageBytes) ?? []) {
+  async *#changed(chunkSpan: ChunkSpan): AsyncGenerator<Row[]> {
+    for await (const page of this.#changes?.read(chunkSpan, this.#job.pageBytes) ?? []) {
       yield page.map((bytes) => readRow(new ByteReader(bytes)))
     }
   }
@@ -246,17 +248,17 @@ class Source {
 }
 
 /** Writes a source into one store, as ordinary batches. */
-class Copy {
-  readonly #job: Job
-  readonly #source: Source
-  readonly #store: Store
+class RestoreWriter {
+  readonly #job: BackupJobContext
+  readonly #source: RestoreSource
+  readonly #store: BackupStore
   readonly #request: RestoreRequest
   readonly #counts = { written: 0, deleted: 0, kept: 0 }
   #hasWritten = false
   #hasEtcdKeys = false
   #now: Version = 0
 
-  constructor(job: Job, source: Source, store: Store, request: RestoreRequest) {
+  constructor(job: BackupJobContext, source: RestoreSource, store: BackupStore, request: RestoreRequest) {
     this.#job = job
     this.#source = source
     this.#store = store
@@ -299,15 +301,15 @@ class Copy {
     for (let behindMs = await this.checkTarget(); behindMs > 0 && !isDryRun; behindMs = await this.checkTarget()) {
       await job.sleep(behindMs)
     }
-    const { pieces } = this.#source
-    const ranges = store.isStandalone ? [pieces] : groupPieces(pieces, limits.rangeBytes)
+    const { chunkSpans } = this.#source
+    const ranges = store.isStandalone ? [chunkSpans] : groupIntoRanges(chunkSpans, limits.rangeBytes)
     try {
-      await this.#fill(clipSpans(pieces, ETCD_LEASES))
+      await this.#fill(clipSpans(chunkSpans, ETCD_LEASES))
       for (let from = 0; from < ranges.length; from += limits.rangesPerWave) {
         const wave = ranges.slice(from, from + limits.rangesPerWave)
         // The next wave's first bound ends this wave's last range.
         if (!isDryRun) await this.#presplit(ranges.slice(from + 1, from + 1 + limits.rangesPerWave))
-        await job.inLanes(Math.max(LANES_MIN, store.config.nodeCount()), wave, (range) =>
+        await job.inParallel(Math.max(WORKERS_MIN, store.config.nodeCount()), wave, (range) =>
           this.#fill(subtractSpans(range, [ETCD_META_SPAN])),
         )
       }
@@ -370,7 +372,7 @@ class Copy {
   }
 
   /** Splits only where the target is empty. Elsewhere its ranges already fit its data. */
-  async #presplit(ranges: readonly (readonly Piece[])[]): Promise<void> {
+  async #presplit(ranges: readonly (readonly ChunkSpan[])[]): Promise<void> {
     const keys: Key[] = []
     for (const range of ranges) {
       const span = this.#inTarget(range[0]!)
@@ -383,24 +385,24 @@ class Copy {
     })
   }
 
-  async #fill(pieces: readonly Piece[]): Promise<void> {
-    if (pieces.length === 0) return
+  async #fill(chunkSpans: readonly ChunkSpan[]): Promise<void> {
+    if (chunkSpans.length === 0) return
     const [job, source, { existing }] = [this.#job, this.#source, this.#request]
     const writes: Promise<void>[] = []
-    let loading = inBackground(source.load(pieces[0]!))
+    let loading = inBackground(source.load(chunkSpans[0]!))
     try {
-      for (const [i, piece] of pieces.entries()) {
-        const wanted = source.entries(piece, await loading, this.#now)
-        if (i + 1 < pieces.length) loading = inBackground(source.load(pieces[i + 1]!))
+      for (const [i, chunkSpan] of chunkSpans.entries()) {
+        const wanted = source.entries(chunkSpan, await loading, this.#now)
+        if (i + 1 < chunkSpans.length) loading = inBackground(source.load(chunkSpans[i + 1]!))
         // The scan stays ahead of the writes, so it never sees them.
         const found =
           existing === 'refuse'
             ? []
-            : scanSpan(job, this.#store, this.#inTarget(piece), { values: existing === 'replace' })
+            : scanSpan(job, this.#store, this.#inTarget(chunkSpan), { values: existing === 'replace' })
         for await (const pairs of zip<Row, Row>(wanted, found)) {
-          await job.brake(pairs.reduce((sum, [row, stored]) => sum + bytesOf((row ?? stored)!), 0))
+          await job.throttle(pairs.reduce((sum, [row, stored]) => sum + bytesOf((row ?? stored)!), 0))
           writes.push(this.#apply(pairs).catch((error) => job.fail(error)))
-          if (writes.length >= BATCHES_PER_LANE) await writes.shift()
+          if (writes.length >= BATCHES_PER_WORKER) await writes.shift()
         }
       }
     } finally {
@@ -412,7 +414,7 @@ class Copy {
     const { existing, isDryRun } = this.#request
     this.#hasEtcdKeys ||= pairs.some(([row, stored]) => spanContains(ETCD_SPAN, (row ?? stored)!.key))
     // A dry run has not written the leases that come with a whole keyspace.
-    const leases = new TargetLeases(isDryRun && !this.#source.chosen.part?.prefix ? [] : pairs)
+    const leases = new RestoreLeaseLookup(isDryRun && !this.#source.chosen.part?.prefix ? [] : pairs)
     await leases.read(this.#job, this.#store)
     const ifVersion = existing === 'keep' ? 0 : undefined
     const operations: WriteOperation[] = []
@@ -440,7 +442,7 @@ class Copy {
   /** Resolves to the operations that were written. `keep` drops keys that have just appeared. */
   async #write(
     operations: readonly WriteOperation[],
-    leases: TargetLeases,
+    leases: RestoreLeaseLookup,
   ): Promise<readonly WriteOperation[] | 'again'> {
     if (operations.length === 0) return operations
     try {
@@ -505,16 +507,16 @@ function isSameEntry(a: Row, b: Row): boolean {
 }
 
 /** Each group becomes one range. */
-function groupPieces(pieces: readonly Piece[], rangeBytes: number): Piece[][] {
-  const groups: Piece[][] = [[]]
+function groupIntoRanges(chunkSpans: readonly ChunkSpan[], rangeBytes: number): ChunkSpan[][] {
+  const groups: ChunkSpan[][] = [[]]
   let bytes = 0
-  for (const piece of pieces) {
-    const size = piece.chunk?.rowsBytes ?? 0
+  for (const chunkSpan of chunkSpans) {
+    const size = chunkSpan.chunk?.rowsBytes ?? 0
     if (bytes > 0 && size > 0 && bytes + size > rangeBytes) {
       groups.push([])
       bytes = 0
     }
-    groups.at(-1)!.push(piece)
+    groups.at(-1)!.push(chunkSpan)
     bytes += size
   }
   return groups
@@ -524,7 +526,7 @@ type Pair<A, B> = readonly [A | undefined, B | undefined]
 
 /** Pairs two sorted streams by key. Each result ends where a page of either stream does. */
 async function* zip<A extends { key: Key }, B extends { key: Key }>(a: Pages<A>, b: Pages<B>) {
-  const [left, right] = [new Cursor(a), new Cursor(b)]
+  const [left, right] = [new PageCursor(a), new PageCursor(b)]
   try {
     for (;;) {
       await left.fill()
@@ -544,7 +546,7 @@ async function* zip<A extends { key: Key }, B extends { key: Key }>(a: Pages<A>,
   }
 }
 
-class Cursor<T> {
+class PageCursor<T> {
   isDone = false
   readonly #pages: AsyncGenerator<readonly T[]>
   #page: readonly T[] = []

@@ -1,13 +1,13 @@
 import type { Clock, Logger } from '@cordillera/base'
 import type { Call, Caller, EtcdBudget } from './call.js'
-import { History } from './history.js'
-import { Kv } from './kv/kv.js'
-import { Leases } from './lease/leases.js'
-import { Reaper } from './lease/reaper.js'
-import { type EtcdNode, Store } from './store.js'
-import type { WatchSink } from './watch/outbox.js'
+import { EtcdBackend, type EtcdNode } from './etcd-backend.js'
+import { KvService } from './kv/kv-service.js'
+import { LeaseReaper } from './lease/lease-reaper.js'
+import { LeaseService } from './lease/lease-service.js'
+import { RevisionRetention } from './revision-retention.js'
+import type { WatchSink } from './watch/watch-response-sender.js'
 import { WatchStream } from './watch/watch-stream.js'
-import { WatchHub } from './watch/watcher.js'
+import { SharedWatchState } from './watch/watcher.js'
 
 export interface EtcdGatewayOptions {
   readonly node: EtcdNode
@@ -18,20 +18,20 @@ export interface EtcdGatewayOptions {
 
 /** The etcd API of one node. Pass every failure of a call through `toEtcdError`. */
 export class EtcdGateway {
-  readonly kv: Kv
-  readonly leases: Leases
-  readonly #store: Store
-  readonly #history: History
-  readonly #reaper: Reaper
-  readonly #watches: WatchHub
+  readonly kv: KvService
+  readonly leases: LeaseService
+  readonly #backend: EtcdBackend
+  readonly #retention: RevisionRetention
+  readonly #reaper: LeaseReaper
+  readonly #watches: SharedWatchState
 
   constructor({ node, clock, logger, budget }: EtcdGatewayOptions) {
-    this.#store = new Store(node, clock)
-    this.#reaper = new Reaper(this.#store, logger)
-    this.#history = new History(this.#store, node, () => void this.#reaper.run())
-    this.#watches = new WatchHub(this.#store, this.#history, budget)
-    this.leases = new Leases(this.#store, this.#history)
-    this.kv = new Kv(this.#store, this.#history)
+    this.#backend = new EtcdBackend(node, clock)
+    this.#reaper = new LeaseReaper(this.#backend, logger)
+    this.#retention = new RevisionRetention(this.#backend, node, () => void this.#reaper.run())
+    this.#watches = new SharedWatchState(this.#backend, this.#retention, budget)
+    this.leases = new LeaseService(this.#backend, this.#retention)
+    this.kv = new KvService(this.#backend, this.#retention)
   }
 
   /** `leasesExpired` is a total. Only the elected reaper counts `leases`. */
@@ -48,13 +48,13 @@ export class EtcdGateway {
 
   /** The current revision, for the headers of other services. A watch can start from it. */
   async revision({ deadlineMs }: Call): Promise<number> {
-    await this.#history.begin(deadlineMs)
-    return this.#store.now(deadlineMs)
+    await this.#retention.begin(deadlineMs)
+    return this.#backend.now(deadlineMs)
   }
 
   /** Stops the background work. Call it before the node closes. */
   async close(): Promise<void> {
-    this.#history.close()
+    this.#retention.close()
     await this.#reaper.close()
   }
 }

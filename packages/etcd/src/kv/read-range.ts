@@ -2,13 +2,13 @@ import { Buffer } from 'node:buffer'
 import { keyAfter, NO_BYTES } from '@cordillera/base'
 import type { KeySpan, ScanEntry } from '@cordillera/ranges'
 import type { CountBytes } from '../call.js'
+import { pagesOf, type SnapshotReader } from '../etcd-backend.js'
 import { type KeyValue, type RangeRequest, type RangeResponse, SortOrder, SortTarget } from '../messages.js'
 import { spanOf, toKeyValue } from '../rows.js'
-import { pagesOf, type Reader } from '../store.js'
 import { bytesOf } from './call-memory.js'
 
 export interface RangeSource {
-  readonly reader: Reader
+  readonly reader: SnapshotReader
   /** Counts the keys that `reader` sees in the rest of a list. */
   count(span: KeySpan, reverse: boolean): Promise<number>
 }
@@ -25,25 +25,25 @@ export async function readRange(
   onPage?: OnPage,
 ): Promise<RangeResponse> {
   const span = spanOf(request)
-  const selection = new Selection(request, countBytes)
+  const builder = new RangeResponseBuilder(request, countBytes)
   if (request.rangeEnd.length === 0) {
     const found = await reader.get(span.start)
-    if (found && !request.countOnly) selection.add([{ key: span.start, version: found.version, value: found.value }])
-    return selection.respond(revision, found ? 1 : 0)
+    if (found && !request.countOnly) builder.add([{ key: span.start, version: found.version, value: found.value }])
+    return builder.respond(revision, found ? 1 : 0)
   }
-  if (request.countOnly) return selection.respond(revision, await count(span, false))
+  if (request.countOnly) return builder.respond(revision, await count(span, false))
   const reverse = request.sortTarget === SortTarget.KEY && request.sortOrder === SortOrder.DESCEND
   let scanned = 0
-  for await (const entries of pagesOf(reader, span, { reverse, limit: selection.entriesNeeded })) {
-    selection.add(entries)
-    if (onPage) await selection.handOver(onPage)
+  for await (const entries of pagesOf(reader, span, { reverse, limit: builder.entriesNeeded })) {
+    builder.add(entries)
+    if (onPage) await builder.handOver(onPage)
     scanned += entries.length
-    if (!selection.isComplete) continue
+    if (!builder.isComplete) continue
     const { key } = entries.at(-1)!
     const rest = reverse ? { start: span.start, end: key } : { start: keyAfter(key), end: span.end }
-    return selection.respond(revision, scanned + (await count(rest, reverse)))
+    return builder.respond(revision, scanned + (await count(rest, reverse)))
   }
-  return selection.respond(revision, scanned)
+  return builder.respond(revision, scanned)
 }
 
 const ASCENDING: Readonly<Record<number, (a: KeyValue, b: KeyValue) => number>> = {
@@ -54,7 +54,7 @@ const ASCENDING: Readonly<Record<number, (a: KeyValue, b: KeyValue) => number>> 
 }
 
 /** Filters, sorts and limits the entries of a scan. It holds at most twice the limit, and a page. */
-class Selection {
+class RangeResponseBuilder {
   readonly #request: RangeRequest
   readonly #countBytes: CountBytes
   readonly #limit: number

@@ -13,7 +13,7 @@ import {
 import { TransactionView, type Written } from '@cordillera/router'
 import type { Caller, CountBytes } from '../call.js'
 import { etcdError } from '../errors.js'
-import { boundsAt, snapshotFor } from '../history.js'
+import { pagesOf, type SnapshotReader } from '../etcd-backend.js'
 import { expiryOf, ttlOf } from '../lease/revocation.js'
 import {
   type Compare,
@@ -29,6 +29,7 @@ import {
   type TxnRequest,
   type TxnResponse,
 } from '../messages.js'
+import { boundsAt, snapshotFor } from '../revision-retention.js'
 import {
   attachedRow,
   attachedRows,
@@ -39,7 +40,6 @@ import {
   storedKey,
   toKeyValue,
 } from '../rows.js'
-import { pagesOf, type Reader } from '../store.js'
 import { bytesOf, ENTRY_OVERHEAD_BYTES, readEach } from './call-memory.js'
 import { type RangeSource, readRange } from './read-range.js'
 
@@ -60,11 +60,11 @@ interface Branch {
 }
 
 /** The rows that an attempt has read. It may begin with guesses, because `guard` checks them all. */
-export type Gets = Map<Key, Promise<VersionedValue | undefined>>
+export type ReadSet = Map<Key, Promise<VersionedValue | undefined>>
 
 export interface TxnAttemptDeps extends Caller {
   /** Reads the transaction's snapshot. The commit fails if any of these reads has changed. */
-  readonly view: Reader
+  readonly view: SnapshotReader
   /** Reads that the commit does not validate. */
   sourceAt(at: Version): RangeSource
   readonly countBytes: CountBytes
@@ -82,13 +82,13 @@ export class TxnAttempt {
   /** The commit must be below this: the first expiry among the leases that get a new key. */
   fence: Fence | undefined
   readonly #deps: TxnAttemptDeps
-  readonly #gets: Gets
+  readonly #gets: ReadSet
   readonly #steps: Step[] = []
   readonly #deleted = new Set<Key>()
   readonly #checkedLeases = new Set<bigint>()
   #root!: Branch
 
-  constructor(deps: TxnAttemptDeps, gets: Gets = new Map()) {
+  constructor(deps: TxnAttemptDeps, gets: ReadSet = new Map()) {
     this.#deps = deps
     this.#gets = gets
   }
@@ -298,7 +298,7 @@ function differenceOf(kv: KeyValue, compare: Compare): number {
 function overlaySource(overlay: TransactionView, written: Written, revision: Version): RangeSource {
   const stamp = <Entry extends VersionedValue>(entry: Entry): Entry =>
     entry.version === 0 ? { ...entry, version: revision } : entry
-  const reader: Reader = {
+  const reader: SnapshotReader = {
     at: revision,
     get: (key) => overlay.get(key, written).then((found) => found && stamp(found)),
     scan: (plan) => overlay.scan(plan, written).then(({ entries, more }) => ({ entries: entries.map(stamp), more })),

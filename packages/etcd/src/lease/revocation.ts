@@ -1,8 +1,8 @@
 import { ignoreMismatch, type Version } from '@cordillera/base'
 import { type Mutation, type ScanPage, TIMESTAMPS_PER_MS, type VersionedValue } from '@cordillera/ranges'
 import { etcdError } from '../errors.js'
+import type { EtcdBackend, SnapshotReader } from '../etcd-backend.js'
 import { attachedRows, decodeNumber, encodeNumber, keyOfAttachedRow, leaseRow, renewedRow } from '../rows.js'
-import type { Reader, Store } from '../store.js'
 
 /** One revision deletes at most this many keys of a lease, and about this many bytes of keys. */
 const KEYS_MAX = 1_000
@@ -32,14 +32,14 @@ export function expiryOf(renewedAt: Version, ttl: number): Version {
  * take two more writes.
  */
 export async function tryRevoke(
-  store: Store,
+  backend: EtcdBackend,
   id: bigint,
   deadlineMs: number,
   shouldEnd: (renewedAt: Version, at: Version) => Promise<boolean>,
   reason: 'expired' | 'revoked' = 'revoked',
 ): Promise<Version | undefined> {
-  const { result, revision } = await store.transact(deadlineMs, async (view) => {
-    const reader = reason === 'expired' ? store.readerAt(view.at, deadlineMs) : view
+  const { result, revision } = await backend.transact(deadlineMs, async (view) => {
+    const reader = reason === 'expired' ? backend.readerAt(view.at, deadlineMs) : view
     const [row, { entries, more }] = await readLease(reader, id, KEYS_MAX)
     if (row === undefined || !(await shouldEnd(row.version, view.at))) return 'unchanged'
     if (ttlOf(row) === 0) return 'has-keys'
@@ -53,25 +53,25 @@ export async function tryRevoke(
     return 'gone'
   })
   if (result === 'unchanged') return undefined
-  return result === 'gone' ? revision : deleteKeys(store, id, deadlineMs)
+  return result === 'gone' ? revision : deleteKeys(backend, id, deadlineMs)
 }
 
 /** Deletes the keys of a lease that has ended. Several gateways may do so at once. */
-async function deleteKeys(store: Store, id: bigint, deadlineMs: number): Promise<Version> {
+async function deleteKeys(backend: EtcdBackend, id: bigint, deadlineMs: number): Promise<Version> {
   let { start } = attachedRows(id)
   let endedAt: Version | undefined
-  for (let limit = KEYS_MAX; store.clock.now() < deadlineMs; ) {
-    const [row, { entries, more }] = await store.read(0, deadlineMs, (reader) => readLease(reader, id, limit, start))
+  for (let limit = KEYS_MAX; backend.clock.now() < deadlineMs; ) {
+    const [row, { entries, more }] = await backend.read(0, deadlineMs, (reader) => readLease(reader, id, limit, start))
     endedAt ??= row?.version
     // Another gateway has finished, and the id may belong to a new lease by now.
-    if (row === undefined || ttlOf(row) > 0 || row.version !== endedAt) return store.now(deadlineMs)
+    if (row === undefined || ttlOf(row) > 0 || row.version !== endedAt) return backend.now(deadlineMs)
     // An unchanged index row proves that its key still has the lease, whatever its value is by now.
     const mutations = entries.flatMap(({ key, version }): Mutation[] => [
       { kind: 'delete', key, guard: { ifVersion: version } },
       { kind: 'delete', key: keyOfAttachedRow(key) },
     ])
     if (!more) mutations.push({ kind: 'delete', key: renewedRow(id), guard: { ifVersion: endedAt } })
-    const revision = await store.router.transactions.write(mutations, deadlineMs).catch(ignoreMismatch)
+    const revision = await backend.router.transactions.write(mutations, deadlineMs).catch(ignoreMismatch)
     if (revision === undefined) limit = Math.ceil(limit / 2)
     else if (!more) return revision
     else {
@@ -84,7 +84,7 @@ async function deleteKeys(store: Store, id: bigint, deadlineMs: number): Promise
 }
 
 function readLease(
-  reader: Reader,
+  reader: SnapshotReader,
   id: bigint,
   limit: number,
   start = attachedRows(id).start,

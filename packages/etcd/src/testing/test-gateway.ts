@@ -3,15 +3,15 @@ import type { Login } from '@cordillera/ranges'
 import { type Call, etcdBudgetOf } from '../call.js'
 import { EtcdGateway } from '../gateway.js'
 import type { KeyValue, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnResponse } from '../messages.js'
-import { MemoryNode } from './memory-node.js'
+import { InMemoryCluster } from './in-memory-cluster.js'
 import { get, pairs, put, text, txn } from './requests.js'
 
-/** A gateway on a {@link MemoryNode}, with short forms of its calls. */
+/** A gateway on a {@link InMemoryCluster}, with short forms of its calls. */
 export class TestGateway extends EtcdGateway {
-  readonly cluster: MemoryNode
+  readonly cluster: InMemoryCluster
   readonly budget: Budget
 
-  constructor(cluster = new MemoryNode()) {
+  constructor(cluster = new InMemoryCluster()) {
     const budget = new Budget(cluster.clock, 64 << 20)
     super({ node: cluster.node, clock: cluster.clock, logger: silentLogger, budget: etcdBudgetOf(budget) })
     this.cluster = cluster

@@ -1,9 +1,9 @@
 import { type Key, NO_BYTES, type Version } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
 import type { CountBytes } from '../call.js'
+import type { SnapshotReader } from '../etcd-backend.js'
 import { type Event, EventType, type KeyValue, WatchFilter } from '../messages.js'
 import { clientKey, storedKey, toKeyValue } from '../rows.js'
-import type { Reader } from '../store.js'
 
 /** The usual size of a message. Most clients refuse more than 4 MiB. */
 const MESSAGE_BYTES = 1 << 20
@@ -42,7 +42,7 @@ export function firstMessage(events: readonly Event[]): readonly Event[] {
 export async function firstMessageWithPrevious(
   events: readonly Event[],
   isComplete: boolean,
-  readerAt: (at: Version) => Pick<Reader, 'get'>,
+  readerAt: (at: Version) => Pick<SnapshotReader, 'get'>,
   count: CountBytes,
 ): Promise<readonly Event[]> {
   const earlier = isComplete ? earlierEntries(events) : undefined

@@ -2,20 +2,20 @@ import { Budget, ManualClock, NO_BYTES } from '@cordillera/base'
 import { ETCD_SPAN, encodeEtcdValue } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { etcdBudgetOf } from '../call.js'
-import type { History } from '../history.js'
+import type { EtcdBackend } from '../etcd-backend.js'
 import type { WatchResponse } from '../messages.js'
-import type { Store } from '../store.js'
+import type { RevisionRetention } from '../revision-retention.js'
 import { eventsOf, firstMessageWithPrevious } from './events.js'
 import { WATCHES_MAX, WatchStream } from './watch-stream.js'
-import { WatchHub } from './watcher.js'
+import { SharedWatchState } from './watcher.js'
 
 test('a stream and a node refuse watches beyond their limits', async () => {
   const watch = () => ({ next: () => new Promise(() => {}), close() {} })
-  const history = { begin() {}, bounds: () => ({ first: 1, compacted: 0, now: 2 }) }
+  const retention = { begin() {}, bounds: () => ({ first: 1, compacted: 0, now: 2 }) }
   const budget = new Budget(new ManualClock(), 512 << 20)
-  const hub = new WatchHub(
-    { clock: new ManualClock(), router: { watch } } as unknown as Store,
-    history as unknown as History,
+  const shared = new SharedWatchState(
+    { clock: new ManualClock(), router: { watch } } as unknown as EtcdBackend,
+    retention as unknown as RevisionRetention,
     etcdBudgetOf(budget),
   )
   const flags = { progressNotify: false, prevKv: false, fragment: false }
@@ -23,13 +23,13 @@ test('a stream and a node refuse watches beyond their limits', async () => {
   const refusalsOf = async (count: number): Promise<string[]> => {
     const reasons: string[] = []
     const send = ({ cancelReason }: WatchResponse) => reasons.push(cancelReason) > 0
-    const stream = new WatchStream(hub, { send, fail() {} }, { login: undefined }, false)
+    const stream = new WatchStream(shared, { send, fail() {} }, { login: undefined }, false)
     for (let i = 0; i < count; i++) await stream.receive({ createRequest })
     stream.close()
     return reasons.filter((reason) => reason !== '')
   }
   expect(await refusalsOf(WATCHES_MAX.stream + 1)).toEqual([expect.stringContaining('the stream already has')])
-  hub.watches += WATCHES_MAX.node - 1
+  shared.watches += WATCHES_MAX.node - 1
   expect(await refusalsOf(2)).toEqual([expect.stringContaining('the node already has')])
   expect(budget.bytes).toBe(0)
 })
@@ -41,14 +41,14 @@ test('watches that are due together save their bookmarks a few at a time', async
   }
   const writes: (() => void)[] = []
   const write = () => new Promise<void>((resolve) => writes.push(resolve))
-  const hub = new WatchHub(
-    { clock: new ManualClock(), router: { watch }, write } as unknown as Store,
-    { begin() {}, bounds: () => ({ first: 1, compacted: 0, now: 2 }) } as unknown as History,
+  const shared = new SharedWatchState(
+    { clock: new ManualClock(), router: { watch }, write } as unknown as EtcdBackend,
+    { begin() {}, bounds: () => ({ first: 1, compacted: 0, now: 2 }) } as unknown as RevisionRetention,
     etcdBudgetOf(new Budget(new ManualClock(), 512 << 20)),
   )
   const flags = { progressNotify: false, prevKv: false, fragment: false }
   const createRequest = { key: NO_BYTES, rangeEnd: NO_BYTES, startRevision: 0, filters: [], watchId: 0n, ...flags }
-  const stream = new WatchStream(hub, { send: () => true, fail() {} }, { login: undefined }, false)
+  const stream = new WatchStream(shared, { send: () => true, fail() {} }, { login: undefined }, false)
   for (let i = 0; i < 100; i++) await stream.receive({ createRequest })
   const finishWrites = async (): Promise<number> => {
     await new Promise(setImmediate)

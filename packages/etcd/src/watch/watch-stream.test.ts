@@ -15,7 +15,7 @@ beforeEach(() => {
 })
 
 /** The client's side of a `Watch` call. */
-class Client {
+class TestWatchClient {
   hasRoom = true
   error: string | undefined
   readonly stream
@@ -66,7 +66,7 @@ test.each<[string, string, Options, string]>([
   ['previous values', 'a..c', { prevKv: true }, 'a=1(0) a=2(1) b=3 -a(2) -b(3)'],
   ['previous values that a filter hides', 'a', { prevKv: true, filters: [WatchFilter.NOPUT] }, '-a(2)'],
 ])('a watch gets the same events live and from the history: %s', async (_, range, options, expected) => {
-  const [live, late] = [new Client(), new Client()]
+  const [live, late] = [new TestWatchClient(), new TestWatchClient()]
   await etcd.put('a', '0')
   await live.create(range, options)
   const startRevision = await etcd.put('a', '1')
@@ -77,19 +77,19 @@ test.each<[string, string, Options, string]>([
 })
 
 test('a client that resumes after any header gets exactly the remaining events', async () => {
-  const client = new Client()
+  const client = new TestWatchClient()
   const messages = await client.create('a', { startRevision: await etcd.put('a', '1') })
   await etcd.put('a', '2')
   messages.push(...(await client.take()))
   expect(messages.map((message) => eventsIn([message]))).toEqual(['', 'a=1', 'a=2'])
   for (const [i, { header }] of messages.entries()) {
-    const resumed = await new Client().create('a', { startRevision: header.revision + 1 })
+    const resumed = await new TestWatchClient().create('a', { startRevision: header.revision + 1 })
     expect(eventsIn(resumed)).toBe(eventsIn(messages.slice(i + 1)))
   }
 })
 
 test('automatic ids count from 0, and skip those that the client chose', async () => {
-  const client = new Client()
+  const client = new TestWatchClient()
   const ids: bigint[] = []
   for (const watchId of [1n, 0n, 0n]) ids.push((await client.create('a', { watchId }))[0]!.watchId)
   expect(ids).toEqual([1n, 0n, 2n])
@@ -103,7 +103,7 @@ test.each<[string, string, Options, string]>([
   ['the id -1', 'a', { watchId: -1n }, 'reserved'],
   ['an unknown filter', 'a', { filters: [2] }, 'unknown filter'],
 ])('a watch with %s is refused, and the others go on', async (_, range, options, reason) => {
-  const client = new Client({ login: userWith({ read: 'a' }) })
+  const client = new TestWatchClient({ login: userWith({ read: 'a' }) })
   await client.create('a', { watchId: 7n })
   const refusal = { watchId: -1n, created: true, canceled: true, cancelReason: expect.stringContaining(reason) }
   expect(await client.create(range, options)).toMatchObject([refusal])
@@ -112,7 +112,7 @@ test.each<[string, string, Options, string]>([
 })
 
 test('a cancelled watch is confirmed once, and then silent', async () => {
-  const client = new Client()
+  const client = new TestWatchClient()
   await client.create('a', { watchId: 7n })
   expect(await client.send({ cancelRequest: { watchId: 7n } })).toMatchObject([{ watchId: 7n, canceled: true }])
   await etcd.put('a')
@@ -123,25 +123,25 @@ test('a watch may start at the revision of a compaction, but not before it', asy
   const first = await etcd.put('a', '1')
   const { revision } = (await etcd.run(del('a'))).header
   await etcd.compact(revision)
-  expect(await new Client().create('a', { startRevision: first })).toMatchObject([
+  expect(await new TestWatchClient().create('a', { startRevision: first })).toMatchObject([
     { created: true, canceled: false },
     { canceled: true, compactRevision: revision },
   ])
-  expect(eventsIn(await new Client().create('a', { startRevision: revision, prevKv: true }))).toBe('-a(1)')
+  expect(eventsIn(await new TestWatchClient().create('a', { startRevision: revision, prevKv: true }))).toBe('-a(1)')
 })
 
 test('a watch whose changes are gone names a revision that works', async () => {
   const startRevision = await etcd.put('a', '1')
   etcd.cluster.changesFrom = await etcd.put('a', '2')
-  const { canceled, compactRevision } = (await new Client().create('a', { startRevision })).at(-1)!
+  const { canceled, compactRevision } = (await new TestWatchClient().create('a', { startRevision })).at(-1)!
   expect(canceled).toBe(true)
   await etcd.put('a', '3')
-  expect(eventsIn(await new Client().create('a', { startRevision: compactRevision }))).toBe('a=3')
+  expect(eventsIn(await new TestWatchClient().create('a', { startRevision: compactRevision }))).toBe('a=3')
 })
 
 // Kubernetes serves consistent lists from its cache because of this.
 test('the answer to a progress request follows all earlier events, and covers other keys', async () => {
-  const client = new Client()
+  const client = new TestWatchClient()
   await client.create('a')
   client.hasRoom = false
   await etcd.put('a', '1')
@@ -157,14 +157,14 @@ test('the answer to a progress request follows all earlier events, and covers ot
 })
 
 test('an idle watch reports progress every five seconds, if the client wants that', async () => {
-  const client = new Client()
+  const client = new TestWatchClient()
   await client.create('a', { watchId: 1n })
   await client.create('a', { watchId: 2n, progressNotify: true })
   expect(await client.take(11_000)).toMatchObject(Array(2).fill({ watchId: 2n, events: [] }))
 })
 
 test('a watch from a future revision gets neither events nor progress before it', async () => {
-  const client = new Client()
+  const client = new TestWatchClient()
   await client.create('a', { startRevision: (await etcd.put('a', '1')) + 8_000_000, progressNotify: true })
   await etcd.put('a', '2')
   expect(await client.send({ progressRequest: {} })).toEqual([])
@@ -184,7 +184,7 @@ test.each([
     ],
   ],
 ])('a large revision is divided only if `fragment` is set: %s', async (fragment, expected) => {
-  const client = new Client()
+  const client = new TestWatchClient()
   await client.create('..', { fragment })
   await etcd.run(...['a', 'b', 'c'].map((key) => put(key, 'v'.repeat(400_000))))
   expect((await client.take()).map(({ events, fragment }) => [events.length, fragment])).toEqual(expected)
@@ -192,7 +192,7 @@ test.each([
 
 test('a watch ends without a further event when its grant is withdrawn', async () => {
   const grants = { read: 'a' }
-  const client = new Client({ login: userWith(grants) })
+  const client = new TestWatchClient({ login: userWith(grants) })
   await client.create('a')
   grants.read = 'b'
   await etcd.put('a', 'secret')
@@ -200,7 +200,7 @@ test('a watch ends without a further event when its grant is withdrawn', async (
 })
 
 test('an outage ends only the streams that require a leader', async () => {
-  const [patient, strict] = [new Client(), new Client({ requiresLeader: true })]
+  const [patient, strict] = [new TestWatchClient(), new TestWatchClient({ requiresLeader: true })]
   etcd.cluster.isDown = true
   await patient.create('a')
   await strict.create('a')
@@ -213,7 +213,7 @@ test('an outage ends only the streams that require a leader', async () => {
 })
 
 test('closing a full stream frees its watches and their memory', async () => {
-  const client = new Client()
+  const client = new TestWatchClient()
   await client.create('a')
   await client.create('a')
   client.hasRoom = false

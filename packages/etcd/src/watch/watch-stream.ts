@@ -2,11 +2,11 @@ import { type CallMemory, hasCode, keyFromBytes, keyToBytes, Semaphore } from '@
 import { type KeySpan, shortenBound } from '@cordillera/ranges'
 import type { Caller } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
-import { canWatchFrom } from '../history.js'
 import { type WatchCreateRequest, WatchFilter, type WatchRequest, type WatchResponse } from '../messages.js'
+import { canWatchFrom } from '../revision-retention.js'
 import { spanOf } from '../rows.js'
-import { Outbox, type WatchSink } from './outbox.js'
-import { type StreamContext, throughOutages, Watcher, type WatchHub } from './watcher.js'
+import { WatchResponseSender, type WatchSink } from './watch-response-sender.js'
+import { type SharedWatchState, type StreamContext, throughOutages, Watcher } from './watcher.js'
 
 /** At `WATCH_BYTES` each, idle watches take about 60 MiB per stream and 300 MiB per node. */
 export const WATCHES_MAX = { stream: 10_000, node: 50_000 } as const
@@ -29,11 +29,11 @@ export class WatchStream {
   readonly #requests = new Semaphore(1)
 
   /** If it `requiresLeader`, a long outage ends the stream. Otherwise the stream waits. */
-  constructor(hub: WatchHub, sink: WatchSink, caller: Caller, requiresLeader: boolean) {
+  constructor(shared: SharedWatchState, sink: WatchSink, caller: Caller, requiresLeader: boolean) {
     const stallMs = requiresLeader ? NO_LEADER_MS : Number.POSITIVE_INFINITY
-    this.#context = { hub, outbox: new Outbox(sink), caller, stallMs }
+    this.#context = { shared, sender: new WatchResponseSender(sink), caller, stallMs }
     this.#sink = sink
-    this.#memory = hub.budget.streams.open(caller.login?.user)
+    this.#memory = shared.budget.streams.open(caller.login?.user)
   }
 
   /**
@@ -41,17 +41,17 @@ export class WatchStream {
    * client until the promise resolves. It never rejects.
    */
   receive(request: WatchRequest): Promise<void> {
-    const { outbox } = this.#context
-    return this.#requests.run(() => outbox.inTurn(() => this.#handle(request)).catch((error) => this.#fail(error)))
+    const { sender } = this.#context
+    return this.#requests.run(() => sender.inTurn(() => this.#handle(request)).catch((error) => this.#fail(error)))
   }
 
   onDrain(): void {
-    this.#context.outbox.onDrain()
+    this.#context.sender.onDrain()
   }
 
   /** Idempotent. A client that has only finished sending still wants its events. */
   close(): void {
-    this.#context.outbox.close()
+    this.#context.sender.close()
     for (const id of this.#watchers.keys()) this.#cancel(id)
   }
 
@@ -62,33 +62,33 @@ export class WatchStream {
   }
 
   async #create(request: WatchCreateRequest): Promise<void> {
-    const { hub, outbox, caller } = this.#context
+    const { shared, sender, caller } = this.#context
     const { startRevision, prevKv, progressNotify, fragment } = request
     caller.login?.requireUser()
     const { first, compacted, now } = await throughOutages(this.#context, async (deadlineMs) => {
-      await hub.history.begin(deadlineMs)
-      return hub.history.bounds(deadlineMs)
+      await shared.retention.begin(deadlineMs)
+      return shared.retention.bounds(deadlineMs)
     })
-    if (outbox.isClosed) return
+    if (sender.isClosed) return
     const span = watchedSpan(request)
     const cancelReason =
       this.#refusalOf(request, span) ?? (this.#memory.tryHold(memoryOf(span)) ? undefined : NO_MEMORY)
-    if (cancelReason !== undefined) return outbox.send(NO_WATCH, now, { created: true, canceled: true, cancelReason })
+    if (cancelReason !== undefined) return sender.send(NO_WATCH, now, { created: true, canceled: true, cancelReason })
 
     const id = request.watchId === 0n ? this.#takeId() : request.watchId
     const plan = { id, span, startRevision, filters: new Set(request.filters), prevKv, progressNotify, fragment }
     const position = startRevision === 0 ? now : Math.min(now, Math.max(first, startRevision - 1))
     const watcher = new Watcher(this.#context, plan, position)
     this.#watchers.set(id, watcher)
-    hub.watches++
-    outbox.send(id, position, { created: true })
+    shared.watches++
+    sender.send(id, position, { created: true })
     const isKnown = startRevision === 0 || canWatchFrom(startRevision, { first, compacted, now })
     if (isKnown) this.#serve(id, watcher, now).catch((error) => this.#fail(error))
     else this.#cancel(id, { compactRevision: Math.max(compacted, first) })
   }
 
   #refusalOf({ watchId, filters, startRevision }: WatchCreateRequest, { start, end }: KeySpan): string | undefined {
-    const { hub, caller } = this.#context
+    const { shared, caller } = this.#context
     if (startRevision < 0) return etcdError('compacted').message
     if (start >= end) return 'mvcc: watcher range is empty'
     try {
@@ -102,7 +102,7 @@ export class WatchStream {
     if (filters.some((filter) => filter !== WatchFilter.NOPUT && filter !== WatchFilter.NODELETE)) {
       return 'cordillera: unknown filter; use NOPUT or NODELETE'
     }
-    const full = this.#watchers.size >= WATCHES_MAX.stream ? 'stream' : hub.watches >= WATCHES_MAX.node && 'node'
+    const full = this.#watchers.size >= WATCHES_MAX.stream ? 'stream' : shared.watches >= WATCHES_MAX.node && 'node'
     return full ? `cordillera: the ${full} already has ${WATCHES_MAX[full]} watches; watch a common prefix` : undefined
   }
 
@@ -125,8 +125,8 @@ export class WatchStream {
     if (code === Status.RESOURCE_EXHAUSTED) return { cancelReason: message }
     if (code !== Status.OUT_OF_RANGE) throw error
     // Each replica drops its history on its own, so only the present is sure to work as a start.
-    const { store } = this.#context.hub
-    return { compactRevision: await throughOutages(this.#context, (deadlineMs) => store.now(deadlineMs)) }
+    const { backend } = this.#context.shared
+    return { compactRevision: await throughOutages(this.#context, (deadlineMs) => backend.now(deadlineMs)) }
   }
 
   /** Like etcd, it does not answer for an unknown id. That watch may have just ended by itself. */
@@ -136,13 +136,13 @@ export class WatchStream {
     watcher.close()
     this.#memory.release(memoryOf(watcher.span))
     this.#watchers.delete(id)
-    this.#context.hub.watches--
-    this.#context.outbox.send(id, watcher.position, { canceled: true, ...reason })
+    this.#context.shared.watches--
+    this.#context.sender.send(id, watcher.position, { canceled: true, ...reason })
   }
 
   #fail(error: unknown): void {
-    const { outbox, stallMs } = this.#context
-    if (outbox.isClosed) return
+    const { sender, stallMs } = this.#context
+    if (sender.isClosed) return
     this.close()
     this.#sink.fail(stallMs === NO_LEADER_MS && hasCode(error, 'UNAVAILABLE') ? etcdError('noLeader', error) : error)
   }

@@ -13,12 +13,12 @@ import {
 import { ETCD_SPAN, type KeySpan, PREFIXED_KEY_BYTES_MAX, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { Watch } from '@cordillera/router'
 import type { Caller, CountBytes, EtcdBudget } from '../call.js'
-import type { History } from '../history.js'
+import type { EtcdBackend } from '../etcd-backend.js'
 import type { Event } from '../messages.js'
+import type { RevisionRetention } from '../revision-retention.js'
 import { bookmarkRow, decodeNumber, encodeNumber } from '../rows.js'
-import type { Store } from '../store.js'
 import { eventBytes, eventsOf, firstMessage, firstMessageWithPrevious, fragmentsOf } from './events.js'
-import type { Outbox } from './outbox.js'
+import type { WatchResponseSender } from './watch-response-sender.js'
 
 /** An idle watch checks its grants this often, and reports its position if the client wants that. */
 const PROGRESS_MS = 5_000
@@ -36,22 +36,22 @@ const BOOKMARK = { quietMs: 5_000, quietMsPerWatch: 10, ttlMs: 3_600_000 }
 const BOOKMARK_WRITERS_MAX = 16
 
 /** The state that all watches of a node share. */
-export class WatchHub {
+export class SharedWatchState {
   readonly readers = new Semaphore(READERS_MAX)
   readonly bookmarkWriters = new Semaphore(BOOKMARK_WRITERS_MAX)
   watches = 0
 
   constructor(
-    readonly store: Store,
-    readonly history: History,
+    readonly backend: EtcdBackend,
+    readonly retention: RevisionRetention,
     readonly budget: EtcdBudget,
   ) {}
 }
 
 /** The state that the watches of one stream share. */
 export interface StreamContext {
-  readonly hub: WatchHub
-  readonly outbox: Outbox
+  readonly shared: SharedWatchState
+  readonly sender: WatchResponseSender
   readonly caller: Caller
   /** An outage of this length ends the stream. May be infinite. */
   readonly stallMs: number
@@ -101,11 +101,11 @@ export class Watcher {
   constructor(context: StreamContext, plan: WatcherPlan, position: Version) {
     this.#context = context
     this.#plan = plan
-    this.#memory = context.hub.budget.answers.open(context.caller.login?.user, SMALL_BYTES)
+    this.#memory = context.shared.budget.answers.open(context.caller.login?.user, SMALL_BYTES)
     this.position = position
     // Without a start, the position is the timestamp of a read. No event has that revision.
     this.#quietSince = plan.startRevision === 0 ? position - 1 : Math.max(position, plan.startRevision - 1)
-    this.#sentAtMs = context.hub.store.clock.now()
+    this.#sentAtMs = context.shared.backend.clock.now()
   }
 
   get span(): KeySpan {
@@ -126,7 +126,7 @@ export class Watcher {
   }
 
   /** Reports a position that includes every write acknowledged before this call. */
-  requestProgress(askedAtMs = this.#context.hub.store.clock.now()): void {
+  requestProgress(askedAtMs = this.#context.shared.backend.clock.now()): void {
     this.#askedAtMs = askedAtMs
     const watch = this.#watch
     this.#isProgressWanted = true
@@ -150,7 +150,7 @@ export class Watcher {
   async #read(): Promise<void> {
     const { span, startRevision, filters } = this.#plan
     this.#requireAccess()
-    this.#watch ??= this.#context.hub.store.router.watch({
+    this.#watch ??= this.#context.shared.backend.router.watch({
       prefixes: [ETCD_SPAN.start],
       start: span.start.slice(ETCD_SPAN.start.length),
       end: span.end === ETCD_SPAN.end ? null : span.end.slice(ETCD_SPAN.start.length),
@@ -166,7 +166,7 @@ export class Watcher {
 
   /** Lets the client resume without older history (decision 0005). A failed write does no harm. */
   #saveBookmark(): void {
-    const { store, watches, bookmarkWriters } = this.#context.hub
+    const { backend, watches, bookmarkWriters } = this.#context.shared
     const quietMs = (this.position - Math.max(this.#quietSince, this.#bookmarked)) / TIMESTAMPS_PER_MS
     if (quietMs < Math.max(BOOKMARK.quietMs, watches * BOOKMARK.quietMsPerWatch)) return
     this.#bookmarked = Number.POSITIVE_INFINITY
@@ -175,7 +175,7 @@ export class Watcher {
       this.#bookmarked = this.position
       const row = bookmarkRow(this.span, this.#plan.filters, this.#quietSince)
       const guard = { ttlMs: BOOKMARK.ttlMs }
-      await store.write(row, encodeNumber(this.position), store.clock.now() + READ_MS, guard).catch(ignoreCoded)
+      await backend.write(row, encodeNumber(this.position), backend.clock.now() + READ_MS, guard).catch(ignoreCoded)
     })
   }
 
@@ -184,7 +184,9 @@ export class Watcher {
     for (const since of [this.position, this.position - 1]) {
       const row = bookmarkRow(this.span, this.#plan.filters, since)
       if (row.length > PREFIXED_KEY_BYTES_MAX) return
-      const saved = await throughOutages(this.#context, (deadlineMs) => this.#context.hub.store.get(row, deadlineMs))
+      const saved = await throughOutages(this.#context, (deadlineMs) =>
+        this.#context.shared.backend.get(row, deadlineMs),
+      )
       if (saved !== undefined) this.position = Math.max(this.position, decodeNumber(saved.value))
     }
   }
@@ -198,10 +200,10 @@ export class Watcher {
   }
 
   #sendInTurn(): Promise<void> {
-    const { hub, outbox, caller } = this.#context
-    const backlog = outbox.isReady ? undefined : hub.budget.backlog.open(caller.login?.user)
+    const { shared, sender, caller } = this.#context
+    const backlog = sender.isReady ? undefined : shared.budget.backlog.open(caller.login?.user)
     if (backlog?.tryHold(bytesOf(this.#pending)) === false) this.#dropWatch()
-    return outbox.inTurn(() => {
+    return sender.inTurn(() => {
       backlog?.close()
       return throughOutages(this.#context, (deadlineMs) =>
         this.#memory.holdGrowing(deadlineMs, (count) => this.#sendNext(count)).finally(() => this.#memory.release()),
@@ -224,8 +226,8 @@ export class Watcher {
   }
 
   #readPrevious(count: CountBytes): Promise<readonly Event[]> {
-    const { store, readers } = this.#context.hub
-    const readerAt = (at: Version) => store.readerAt(at, store.clock.now() + READ_MS)
+    const { backend, readers } = this.#context.shared
+    const readerAt = (at: Version) => backend.readerAt(at, backend.clock.now() + READ_MS)
     return readers.run(() => {
       this.#requireAccess()
       return firstMessageWithPrevious(this.#pending, this.#plan.filters.size === 0, readerAt, count)
@@ -233,7 +235,7 @@ export class Watcher {
   }
 
   #send(message: readonly Event[]): void {
-    const { hub, outbox } = this.#context
+    const { shared, sender } = this.#context
     this.#requireAccess()
     this.#pending = this.#pending.slice(message.length)
     const last = message.at(-1)!.kv.modRevision
@@ -241,31 +243,34 @@ export class Watcher {
     assert(this.#pending[0]?.kv.modRevision !== last, 'a message does not divide a revision')
     this.position = last
     this.#quietSince = last
-    this.#sentAtMs = hub.store.clock.now()
+    this.#sentAtMs = shared.backend.clock.now()
     // The Go client loses events if another message comes between two fragments.
     const fragments = this.#plan.fragment ? fragmentsOf(message) : [message]
     for (const events of fragments) {
-      outbox.send(this.#plan.id, this.position, { events, fragment: events !== fragments.at(-1) })
+      sender.send(this.#plan.id, this.position, { events, fragment: events !== fragments.at(-1) })
     }
   }
 
   /** Progress needs its own message, because Kubernetes ignores the header of one with events. */
   #reportProgress(): void {
-    const { hub, outbox } = this.#context
+    const { shared, sender } = this.#context
     const { id, progressNotify, startRevision } = this.#plan
-    const nowMs = hub.store.clock.now()
+    const nowMs = shared.backend.clock.now()
     // Filtered events restart the router's timer, so its ticks alone would not be enough.
-    const isIdle = progressNotify && outbox.isReady && nowMs - this.#sentAtMs >= PROGRESS_MS / 2
+    const isIdle = progressNotify && sender.isReady && nowMs - this.#sentAtMs >= PROGRESS_MS / 2
     if (this.#progressAt !== undefined && this.position >= this.#progressAt) this.#progressAt = undefined
     else if (!isIdle) return
     this.#sentAtMs = nowMs
     // A client would resume from this position, and get events from before its start.
-    if (this.position >= startRevision - 1) outbox.send(id, this.position)
+    if (this.position >= startRevision - 1) sender.send(id, this.position)
     this.#quietSince = Math.max(this.#quietSince, this.position - 1)
     const askedAtMs = this.#askedAtMs
     if (this.#isProgressWanted) this.requestProgress(askedAtMs)
-    else if (progressNotify && outbox.isReady && nowMs - askedAtMs < FOLLOW_UP.forMs)
-      hub.store.clock.after(FOLLOW_UP.pauseMs, () => askedAtMs === this.#askedAtMs && this.requestProgress(askedAtMs))
+    else if (progressNotify && sender.isReady && nowMs - askedAtMs < FOLLOW_UP.forMs)
+      shared.backend.clock.after(
+        FOLLOW_UP.pauseMs,
+        () => askedAtMs === this.#askedAtMs && this.requestProgress(askedAtMs),
+      )
   }
 
   /** Also throws CLOSED, which ends `run` after any wait. */
@@ -281,11 +286,11 @@ function bytesOf(events: readonly Event[]): number {
 
 /** Repeats a read while the stream is open. After `stallMs`, it fails with UNAVAILABLE. */
 export function throughOutages<Result>(
-  { hub, outbox, stallMs }: StreamContext,
+  { shared, sender, stallMs }: StreamContext,
   read: (deadlineMs: number) => Promise<Result>,
 ): Promise<Result> {
-  const { clock, router } = hub.store
-  const stop = { deadlineMs: clock.now() + stallMs, isStopped: () => outbox.isClosed }
+  const { clock, router } = shared.backend
+  const stop = { deadlineMs: clock.now() + stallMs, isStopped: () => sender.isClosed }
   const plan = { pauseMs: READ_PAUSE_MS, on: isTransientOrUnknown, giveUp: () => new CordilleraError('UNAVAILABLE') }
   return retry({ clock, random: router.random }, { ...plan, ...stop }, () => read(clock.now() + READ_MS))
 }

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { encodeFrame, FrameReader } from './grpc-frames.js'
+import { encodeFrame, GrpcFrameReader } from './grpc-frames.js'
 import { METHODS } from './methods.js'
 import { encode } from './protobuf.js'
 
@@ -13,7 +13,7 @@ test('the reader finds the same messages, however the bytes are cut', () => {
     fc.property(puts, fc.integer({ min: 1, max: 700 }), (sent, step) => {
       const bytes = Buffer.concat(sent.map((put) => encodeFrame(request, put)))
       const messages: Buffer[] = []
-      const reader = new FrameReader(1_000, { onMessage: (message) => messages.push(message) })
+      const reader = new GrpcFrameReader(1_000, { onMessage: (message) => messages.push(message) })
       for (let at = 0; at < bytes.length; at += step) reader.push(bytes.subarray(at, at + step))
       expect(messages).toEqual(sent.map((put) => encode(request, put)))
       expect(reader.isInMessage).toBe(false)
@@ -26,6 +26,6 @@ test.each([
   ['0000000009', 'larger than max (9 vs. 8)'],
   ['00ffffffff', 'larger than max (4294967295 vs. 8)'],
 ])('the prefix %s is refused before it takes memory', (hex, text) => {
-  const reader = new FrameReader(8, { onLength: () => expect.unreachable(), onMessage() {} })
+  const reader = new GrpcFrameReader(8, { onLength: () => expect.unreachable(), onMessage() {} })
   expect(() => reader.push(Buffer.from(hex, 'hex'))).toThrow(text)
 })

@@ -28,7 +28,7 @@ export interface FrameListener {
 }
 
 /** Splits a gRPC stream into messages. It copies them, because a view would pin a whole read. */
-export class FrameReader {
+export class GrpcFrameReader {
   readonly #bytesMax: number
   readonly #listener: FrameListener
   #prefixBytes = 0

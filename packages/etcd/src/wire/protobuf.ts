@@ -32,12 +32,12 @@ export function encode<Message>(type: MessageType<Message>, message: Partial<Mes
  * are views of the input. Throws INVALID_ARGUMENT.
  */
 export function decode<Message>(type: MessageType<Message>, bytes: Uint8Array): Message {
-  return new Decoder(bytes, { isRequest: false }).message(type, bytes.length, 0) as Message
+  return new ProtobufDecoder(bytes, { isRequest: false }).message(type, bytes.length, 0) as Message
 }
 
 /** Like {@link decode}, but refuses unknown fields, and bounds and reserves the result's memory. */
 export function decodeRequest<Message>(type: MessageType<Message>, bytes: Uint8Array, count: CountBytes): Message {
-  const decoder = new Decoder(bytes, { isRequest: true })
+  const decoder = new ProtobufDecoder(bytes, { isRequest: true })
   const request = decoder.message(type, bytes.length, 0)
   count(decoder.fieldCount * FIELD_BYTES)
   return request as Message
@@ -126,7 +126,7 @@ function isDelimited({ kind }: Field): boolean {
 }
 
 /** No method reads beyond its `end`. */
-class Decoder {
+class ProtobufDecoder {
   fieldCount = 0
   readonly #buffer: Buffer
   readonly #isRequest: boolean

@@ -8,7 +8,7 @@ import {
 } from 'node:http2'
 import type { Socket } from 'node:net'
 import { type Clock, SMALL_BYTES } from '@cordillera/base'
-import { decodeRequest, EtcdError, encode, encodeFrame, FrameReader, malformed, Status } from '@cordillera/etcd'
+import { decodeRequest, EtcdError, encode, encodeFrame, GrpcFrameReader, malformed, Status } from '@cordillera/etcd'
 import { ignore } from '../connections/request-body.js'
 import {
   type CallFraming,
@@ -142,7 +142,7 @@ class GrpcCallFraming implements CallFraming {
   readonly #route: EtcdRoute
   readonly #stream: ServerHttp2Stream
   readonly #call: EtcdServerCall
-  readonly #reader: FrameReader
+  readonly #reader: GrpcFrameReader
   /** A unary call runs once the client has finished sending. */
   #request: Buffer | undefined
 
@@ -151,7 +151,7 @@ class GrpcCallFraming implements CallFraming {
     this.#route = route
     this.#stream = stream
     // A prefix alone reserves memory, so a client without a login must not announce much.
-    this.#reader = new FrameReader(route.audience === 'anybody' ? SMALL_BYTES : REQUEST_BYTES_MAX, this)
+    this.#reader = new GrpcFrameReader(route.audience === 'anybody' ? SMALL_BYTES : REQUEST_BYTES_MAX, this)
     this.#call = new EtcdServerCall(deps, route, head, this)
     this.#call.onReceived(!route.isStream)
     // A paused stream would buffer chunks that nobody counts.

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { createBackup, followChanges, MemoryHost, restoreBackup, type Store } from '@cordillera/backup'
+import { type BackupStore, createBackup, followChanges, MemoryBackupHost, restoreBackup } from '@cordillera/backup'
 import { ignoreCoded, sleep } from '@cordillera/base'
 import { hashedKey } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
@@ -14,13 +14,16 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
   const { clock, machines } = world.cluster
   const [reader, writer] = [storeOf(world, await world.connect()), storeOf(world, await world.connect())]
   // It reads one entry a second, so that every fault comes between two pages.
-  const store: Store = { ...reader, scan: (plan) => sleep(clock, 1_000).then(() => reader.scan({ ...plan, limit: 1 })) }
+  const store: BackupStore = {
+    ...reader,
+    scan: (plan) => sleep(clock, 1_000).then(() => reader.scan({ ...plan, limit: 1 })),
+  }
   const put = (key: string, value: unknown, ttlMs?: number) => ({ key, value: Buffer.from(`${value}`), ttlMs })
   const others = [put('other\0!sub!a', 1, 3_600_000), put(hashedKey('other\x01', 'a'), 2)]
   await world.settle(writer.restore([...ACCOUNTS.map((key) => put(key, 100)), ...others]))
   // This snapshot lets the test read the past.
   await world.settle(writer.openSnapshot())
-  const host = new MemoryHost(clock)
+  const host = new MemoryBackupHost(clock)
   const stop = new AbortController()
   let bases = 0
   const onEvent = ({ kind }: { kind: string }) => (bases += Number(kind === 'base'))
@@ -82,7 +85,7 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
 
 it("a restore of another cluster's backup ends the watches of its keys, and one of its own does not", async () => {
   const [old, world] = [await WatchWorld.start({ nodes: 1 }), await WatchWorld.start({ seed: 9 })]
-  const [oldHost, host] = [new MemoryHost(old.cluster.clock), new MemoryHost(world.cluster.clock)]
+  const [oldHost, host] = [new MemoryBackupHost(old.cluster.clock), new MemoryBackupHost(world.cluster.clock)]
   const client = await world.connect()
   const store = storeOf(world, client)
   // This watch makes the new cluster record, so a version of the old one seems to be its own.
@@ -126,7 +129,7 @@ it("a restore of another cluster's backup ends the watches of its keys, and one 
 it('a backup that garbage collection overtakes fails, and leaves nothing', async () => {
   const world = await WatchWorld.start({ nodes: 1 })
   await world.settle(world.batch([...'123456'], 'old'))
-  const host = new MemoryHost(world.cluster.clock)
+  const host = new MemoryBackupHost(world.cluster.clock)
   const store = storeOf(world, await world.connect())
   // The oracle forgets the snapshot of a process that it no longer hears.
   const forgotten = async () => {
@@ -138,7 +141,7 @@ it('a backup that garbage collection overtakes fails, and leaves nothing', async
     ...store,
     openSnapshot: forgotten,
     scan: (plan) => sleep(host.clock, 20_000).then(() => store.scan(plan)),
-  } satisfies Store
+  } satisfies BackupStore
   const backup = createBackup(host, pausing, '/b', { part: { keyspace: 'default', prefix: '' } })
   backup.catch(() => {})
   for (let i = 0; i < 10; i++) await world.pass(1_000).then(() => world.put('6', 'new'))
@@ -152,7 +155,7 @@ it('carries settings and users, merges nothing, and tells every node when it was
     world.node.access.change({ action: 'grant', role: 'r', access: 'read', keyspace: 'k', prefix: '\xe9' }),
   )
   await world.settle(world.node.access.change({ action: 'set-user', user: 'ada', roles: ['r'] }))
-  const host = new MemoryHost(world.cluster.clock)
+  const host = new MemoryBackupHost(world.cluster.clock)
   expect(await world.settle(world.node.doctor())).not.toHaveProperty('lastBackupAt')
   const { at } = await world.settle(createBackup(host, storeOf(world, await world.connect()), '/b', { part: null }))
   const atMs = Math.floor(at / 1_000)
@@ -210,7 +213,7 @@ it.each([
   ['space', 'default'],
 ])('doctor reports a stopped follow before the history runs out of %s', async (limit, keyspace) => {
   const world = await WatchWorld.start({}, { watchHistoryMs: 60_000, watchHistoryBytesMax: 200_000 })
-  const [host, store] = [new MemoryHost(world.cluster.clock), storeOf(world, await world.connect())]
+  const [host, store] = [new MemoryBackupHost(world.cluster.clock), storeOf(world, await world.connect())]
   const findings = async () =>
     (await world.settle(world.node.doctor())).findings.filter(({ code }) => code === 'FOLLOW_BEHIND')
   const kinds = new Set<string>()

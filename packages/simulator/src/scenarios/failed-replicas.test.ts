@@ -1,4 +1,4 @@
-import { followChanges, MemoryHost } from '@cordillera/backup'
+import { followChanges, MemoryBackupHost } from '@cordillera/backup'
 import { BUG_ADVICE, type Finding, ignoreCoded } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { StateStore } from '@cordillera/storage'
@@ -108,7 +108,7 @@ test('a bug right after a split stops the store, and is not blamed on the disk',
 test('the release with the bug restores a moment before the entry that it cannot apply', async () => {
   const world = await WatchWorld.start()
   await world.put('2', 'in the base')
-  const host = new MemoryHost(world.cluster.clock)
+  const host = new MemoryBackupHost(world.cluster.clock)
   const stop = new AbortController()
   const options = { intervalMs: 1_000, baseEveryMs: 1e9, signal: stop.signal, onEvent() {} }
   const following = followChanges(host, storeOf(world, await world.connect()), '/b', options).catch(ignoreCoded)

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { MemoryHost, restoreBackup, type Store } from '@cordillera/backup'
+import { type BackupStore, MemoryBackupHost, restoreBackup } from '@cordillera/backup'
 import type { Version } from '@cordillera/base'
 import type { ClusterClient } from '@cordillera/node'
 import { guardedBy, type Mutation } from '@cordillera/ranges'
@@ -9,8 +9,8 @@ import { WatchWorld } from './watch-world.js'
 export const FOR_LARGE_VALUES = { segmentBytes: 4 << 20, limits: { stateFlushBytes: 2 << 20 } }
 export const RESTORE = { part: null, existing: 'refuse', isDryRun: false } as const
 
-export function storeOf(world: WatchWorld, { router, snapshots, spans, config }: ClusterClient): Store {
-  const toMutation = ({ key, value, ...guard }: Parameters<Store['restore']>[0][number]): Mutation =>
+export function storeOf(world: WatchWorld, { router, snapshots, spans, config }: ClusterClient): BackupStore {
+  const toMutation = ({ key, value, ...guard }: Parameters<BackupStore['restore']>[0][number]): Mutation =>
     value === undefined ? { kind: 'delete', key } : { kind: 'put', key, value, ...guardedBy(guard) }
   return {
     isStandalone: false,
@@ -42,10 +42,10 @@ export async function dump(world: WatchWorld, at: Version = 0): Promise<string[]
 }
 
 /** Restores into a new cluster of another size, whose clock has passed that of the old one. */
-export async function restoreElsewhere(from: MemoryHost, nodes: number, at?: Version) {
+export async function restoreElsewhere(from: MemoryBackupHost, nodes: number, at?: Version) {
   const world = await WatchWorld.start({ nodes, seed: 9, ...FOR_LARGE_VALUES })
   await world.pass(Math.max(0, from.clock.now() - world.cluster.clock.now()))
-  const host = new MemoryHost(world.cluster.clock)
+  const host = new MemoryBackupHost(world.cluster.clock)
   for (const [path, bytes] of from.paths) host.paths.set(path, bytes)
   const store = storeOf(world, await world.connect())
   const moment = at === undefined ? undefined : { earliest: at, latest: at }

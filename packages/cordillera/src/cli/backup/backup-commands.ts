@@ -1,10 +1,10 @@
 import { resolve } from 'node:path'
 import {
+  BackupJobContext,
   createBackup,
   describePart,
   type FollowEvent,
   followChanges,
-  Job,
   listBackups,
   noBackups,
   openEtcdSource,
@@ -107,7 +107,7 @@ function describeBackup({ entries, bytes, path, writtenBytes }: BackupInfo): str
 }
 
 async function list({ location, print }: Context): Promise<void> {
-  const found = await Job.run(nodeHost(), {}, (job) => listBackups(job, realPath(resolve(location))))
+  const found = await BackupJobContext.run(nodeHost(), {}, (job) => listBackups(job, realPath(resolve(location))))
   if (found.length === 0) throw noBackups(location)
   const backups = found.map(({ path, name, summary, log, first, last, problems }) => ({
     path,
@@ -209,8 +209,8 @@ async function importEtcd(context: Context): Promise<void> {
   const { withEtcd } = await loadLazily(() => import('./etcd-client.js'))
   const options = { ...copyOptions(context), keyspace: ETCD_KEYSPACE }
   const copy = async (target: string | Cordillera) => {
-    const found = await withEtcd(endpoint, flags, async (askEtcd) => {
-      const { store, keyCount: keys, leaseCount: leases } = await openEtcdSource(askEtcd)
+    const found = await withEtcd(endpoint, flags, async (callEtcd) => {
+      const { store, keyCount: keys, leaseCount: leases } = await openEtcdSource(callEtcd)
       if (keys + leases === 0) throw invalidConfig(`${endpoint} is empty, so there is nothing to import`)
       const print = progressLines(context, 'reading')
       const { at } = await createBackup(nodeHost(), store, folder.path, {
@@ -330,7 +330,7 @@ function withStore<T>(
   const path = dataPath(context)
   if (path === undefined) return withClient(context, (db) => runJob(db, (store) => use(store as BackendStore)))
   return visit(path, (backend) => {
-    const Store = backend.checkDirectory === undefined ? BackendStore : ReadOnlyStore
-    return use(new Store(backend, () => backend.stop()))
+    const BackupStore = backend.checkDirectory === undefined ? BackendStore : ReadOnlyStore
+    return use(new BackupStore(backend, () => backend.stop()))
   })
 }

@@ -3,9 +3,9 @@ import { type ClientHttp2Session, connect, type IncomingHttpHeaders } from 'node
 import { isIP } from 'node:net'
 import { unescape as percentDecode } from 'node:querystring'
 import { connect as connectTls, createSecureContext } from 'node:tls'
-import type { AskEtcd } from '@cordillera/backup'
+import type { CallEtcd } from '@cordillera/backup'
 import { CordilleraError } from '@cordillera/base'
-import { decode, EtcdError, encodeFrame, FrameReader, METHODS, type Method, Status } from '@cordillera/etcd'
+import { decode, EtcdError, encodeFrame, GrpcFrameReader, METHODS, type Method, Status } from '@cordillera/etcd'
 import { invalidConfig, messageOf } from '@cordillera/runtime'
 
 /** The flags of `etcd import` that describe its source. All but `user` name files. */
@@ -18,7 +18,11 @@ const HEADERS = { ':method': 'POST', 'content-type': 'application/grpc', te: 'tr
 const RESPONSE_BYTES_MAX = 128 << 20
 
 /** Connects to another etcd for the time of `use`. Calls reject with coded errors. */
-export async function withEtcd<T>(endpoint: string, access: EtcdAccess, use: (ask: AskEtcd) => Promise<T>): Promise<T> {
+export async function withEtcd<T>(
+  endpoint: string,
+  access: EtcdAccess,
+  use: (callEtcd: CallEtcd) => Promise<T>,
+): Promise<T> {
   const [, scheme, address, host = '', port] = /^(?:(https?):\/\/)?(\[?([^/,@\s\]]+)\]?:(\d+))\/?$/.exec(endpoint) ?? []
   if (address === undefined) throw invalidConfig('the endpoint must look like HOST:2379 or https://HOST:2379')
   const { user: name, passwordFile } = access
@@ -44,7 +48,7 @@ export async function withEtcd<T>(endpoint: string, access: EtcdAccess, use: (as
   const logIn = async (): Promise<void> => {
     token = (await call(METHODS.authenticate, { name, password })).token
   }
-  const ask = (method: keyof typeof METHODS, message: object) =>
+  const callEtcd = (method: keyof typeof METHODS, message: object) =>
     call<unknown>(METHODS[method], message, token).catch(async (error) => {
       if (name === undefined || error.code !== 'UNAUTHENTICATED') throw error
       // Tokens expire after some minutes.
@@ -53,7 +57,7 @@ export async function withEtcd<T>(endpoint: string, access: EtcdAccess, use: (as
     })
   try {
     if (name !== undefined) await logIn()
-    return await use(ask as AskEtcd)
+    return await use(callEtcd as CallEtcd)
   } finally {
     session?.destroy()
   }
@@ -65,7 +69,7 @@ async function callOnce(session: ClientHttp2Session, method: Method, message: ob
   const headers: IncomingHttpHeaders = {}
   for (const event of ['response', 'trailers']) stream.on(event, (more) => Object.assign(headers, more))
   let answer: Buffer | undefined
-  const reader = new FrameReader(RESPONSE_BYTES_MAX, { onMessage: (bytes) => (answer = bytes) })
+  const reader = new GrpcFrameReader(RESPONSE_BYTES_MAX, { onMessage: (bytes) => (answer = bytes) })
   for await (const chunk of stream.end(encodeFrame(method.request, message))) {
     if (headers['content-type']?.startsWith(HEADERS['content-type'])) reader.push(chunk)
   }

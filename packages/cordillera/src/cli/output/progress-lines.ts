@@ -1,4 +1,4 @@
-import type { Progress } from '@cordillera/backup'
+import type { JobProgress } from '@cordillera/backup'
 import { estimatedDuration, mebibytes } from '@cordillera/base'
 import type { Output } from '../command-context.js'
 import { cellText, entriesText } from './table.js'
@@ -16,7 +16,7 @@ export function progressLines({ io, isJson }: Output, step: string, now = () => 
   let first: { readonly atMs: number; readonly bytes: number } | undefined
   let dueMs = 0
   let lastLine = ''
-  return ({ entries, bytes, totalBytes }: Progress): void => {
+  return ({ entries, bytes, totalBytes }: JobProgress): void => {
     const nowMs = now()
     if (first === undefined) {
       first = { atMs: nowMs, bytes }

@@ -1,12 +1,12 @@
 import { dirname, join, resolve } from 'node:path'
 import {
-  type Created,
+  type CreatedBackup,
   createBackup,
-  type Moment,
-  type Part,
+  type KeyspacePart,
+  type PointInTime,
   type RestoreRequest,
+  type RestoreTarget,
   restoreBackup,
-  type Target,
 } from '@cordillera/backup'
 import { badRequest, keyFromBytes, keyFromText } from '@cordillera/base'
 import {
@@ -67,7 +67,7 @@ export async function backUp(
   return infoOf(await keepingAlive(withEither(options.signal, closing, create)))
 }
 
-export function infoOf({ path, at, ...sizes }: Created): BackupInfo {
+export function infoOf({ path, at, ...sizes }: CreatedBackup): BackupInfo {
   return { path: join(path), at, time: new Date(Math.floor(at / TIMESTAMPS_PER_MS)), ...sizes }
 }
 
@@ -88,7 +88,7 @@ export async function restoreInto(
     ...requestOf(given ?? {}, typeof target === 'string' ? DEFAULT_KEYSPACE : target.keyspace),
     onVerifyProgress,
   }
-  const run = (into: Target, signal: AbortSignal | undefined) =>
+  const run = (into: RestoreTarget, signal: AbortSignal | undefined) =>
     keepingAlive(restoreBackup(nodeHost(), realPath(resolve(location)), into, { ...request, signal }))
   const { signal, isDryRun } = request
   if (typeof target !== 'string') {
@@ -175,7 +175,7 @@ function requestOf(options: RestoreOptions, ownKeyspace: string): RestoreRequest
   }
 }
 
-function momentOf(at: unknown): Moment | undefined {
+function momentOf(at: unknown): PointInTime | undefined {
   if (at === undefined) return undefined
   // Test frameworks may replace the class `Date`.
   const isDate = typeof (at as Date | null)?.getTime === 'function'
@@ -191,7 +191,7 @@ function checkCopyOptions({ signal, bytesPerSecMax, onProgress }: CopyOptions): 
   return { signal: signal ?? undefined, bytesPerSecMax, onProgress }
 }
 
-function partOf({ keyspace, prefix, wholeParts = false }: PartOptions, ownKeyspace: string): Part {
+function partOf({ keyspace, prefix, wholeParts = false }: PartOptions, ownKeyspace: string): KeyspacePart {
   if (typeof wholeParts !== 'boolean') throw badRequest('wholeParts must be true or false')
   if (wholeParts && prefix === undefined) throw badRequest('wholeParts needs a prefix')
   if (keyspace === undefined && prefix === undefined) return null

@@ -5,7 +5,7 @@ import { link, open, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
-import type { Codec, Files, Host, Scratch } from '@cordillera/backup'
+import type { BackupCodec, BackupFiles, BackupHost, ScratchMap } from '@cordillera/backup'
 import { CordilleraError, MAKE_ROOM } from '@cordillera/base'
 import {
   createTemporaryFolder,
@@ -30,11 +30,11 @@ const SAMPLE_BYTES = 8 << 10
 const SAMPLES = 4
 
 /** The real disk. Its clock keeps the process alive while a job waits. */
-export function nodeHost(): Host {
+export function nodeHost(): BackupHost {
   return { clock: new PauseAwareClock(), random: systemRandom(), files, codec, openScratch }
 }
 
-const plainFiles: Files = {
+const plainFiles: BackupFiles = {
   list: (folder) => readdir(folder).catch(ifMissing([])),
 
   async read(path, bytesMax) {
@@ -85,11 +85,11 @@ const files = Object.fromEntries(
     name,
     (path: string, ...rest: unknown[]) => call(path, ...rest).catch(failAt(path)),
   ]),
-) as unknown as Files
+) as unknown as BackupFiles
 
 const [gzip, gunzip] = [promisify(zlib.gzip), promisify(zlib.gunzip)]
 
-const codec: Codec = {
+const codec: BackupCodec = {
   async gzip(bytes) {
     // Compressing encrypted or compressed values would cost more than the scan, and save nothing.
     const starts = Array.from({ length: SAMPLES }, (_, i) => Math.floor((i * bytes.length) / SAMPLES))
@@ -106,7 +106,7 @@ export function makeTemporaryFolder(): Promise<TemporaryFolder> {
   return createTemporaryFolder('restore').catch(failAt(`${tmpdir()} (TMPDIR)`))
 }
 
-async function openScratch(): Promise<Scratch> {
+async function openScratch(): Promise<ScratchMap> {
   const { path: folder, remove } = await makeTemporaryFolder()
   const fail = failAt(`${folder} (TMPDIR)`)
   const db = new ClassicLevel<Buffer, Uint8Array>(folder, { keyEncoding: 'buffer', valueEncoding: 'view' })

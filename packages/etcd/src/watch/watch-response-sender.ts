@@ -14,7 +14,7 @@ export interface WatchSink {
 const TURNS = 8
 
 /** Shares one sink among the watches of a stream. */
-export class Outbox {
+export class WatchResponseSender {
   readonly #turns = new Semaphore(TURNS)
   readonly #waiting: (() => void)[] = []
   /** Undefined once closed. */

@@ -1,6 +1,6 @@
 import { ignoreCoded, ignoreMismatch, sleep } from '@cordillera/base'
+import type { EtcdBackend } from '../etcd-backend.js'
 import { decodeNumber, ELECTED_ROW, encodeNumber } from '../rows.js'
-import type { Store } from '../store.js'
 
 /** Each heartbeat is a write, even in an idle cluster. Three fit into `SILENCE.ms`. */
 const HEARTBEAT_MS = 2_000
@@ -18,9 +18,9 @@ const RESIGN_MS = 2_000
  * Two gateways may both count as elected for a while. A lock would rule that out, but then a slow
  * cluster could elect none at all (decision 0003).
  */
-export class Election {
+export class LeaseReaperElection {
   isWon = false
-  readonly #store: Store
+  readonly #backend: EtcdBackend
   readonly #onChange: () => void
   readonly #id: number
   #seen = { version: 0, atMs: 0 }
@@ -28,10 +28,10 @@ export class Election {
   #restsUntilMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
-  constructor(store: Store, onChange: () => void) {
-    this.#store = store
+  constructor(backend: EtcdBackend, onChange: () => void) {
+    this.#backend = backend
     this.#onChange = onChange
-    this.#id = store.router.random.u32()
+    this.#id = backend.router.random.u32()
   }
 
   async run(): Promise<void> {
@@ -39,19 +39,19 @@ export class Election {
       const isWon = await this.#campaign().catch(ignoreCoded)
       if (this.#isClosed) return
       this.#setWon(isWon === true && this.#isCandidate)
-      await sleep(this.#store.clock, HEARTBEAT_MS)
+      await sleep(this.#backend.clock, HEARTBEAT_MS)
     }
   }
 
   /** Lets another gateway take over at its next heartbeat. */
   async resign(): Promise<void> {
-    const nowMs = this.#store.clock.now()
+    const nowMs = this.#backend.clock.now()
     this.#restsUntilMs = nowMs + 2 * HEARTBEAT_MS
     this.#setWon(false)
     if (!this.#mayOwnRow) return
-    const row = await this.#store.get(ELECTED_ROW, nowMs + RESIGN_MS).catch(ignoreCoded)
+    const row = await this.#backend.get(ELECTED_ROW, nowMs + RESIGN_MS).catch(ignoreCoded)
     if (row === undefined || decodeNumber(row.value) !== this.#id) return
-    await this.#store.write(ELECTED_ROW, undefined, nowMs + RESIGN_MS, { ifVersion: row.version }).catch(ignoreCoded)
+    await this.#backend.write(ELECTED_ROW, undefined, nowMs + RESIGN_MS, { ifVersion: row.version }).catch(ignoreCoded)
   }
 
   close(): Promise<void> {
@@ -60,20 +60,20 @@ export class Election {
   }
 
   get #isCandidate(): boolean {
-    return !this.#isClosed && this.#store.clock.now() >= this.#restsUntilMs
+    return !this.#isClosed && this.#backend.clock.now() >= this.#restsUntilMs
   }
 
   async #campaign(): Promise<boolean> {
-    const { clock } = this.#store
+    const { clock } = this.#backend
     const askedMs = clock.now()
-    const row = await this.#store.get(ELECTED_ROW, askedMs + CALL_MS)
+    const row = await this.#backend.get(ELECTED_ROW, askedMs + CALL_MS)
     const [version, nowMs] = [row?.version ?? 0, clock.now()]
     if (version !== this.#seen.version) this.#seen = { version, atMs: nowMs }
     const isSilent = nowMs - this.#seen.atMs >= SILENCE.ms + SILENCE.reads * (nowMs - askedMs)
     const isTaken = row !== undefined && decodeNumber(row.value) !== this.#id && !isSilent
     this.#mayOwnRow = !isTaken
     if (isTaken || !this.#isCandidate) return false
-    const claim = this.#store.write(ELECTED_ROW, encodeNumber(this.#id), nowMs + CALL_MS, { ifVersion: version })
+    const claim = this.#backend.write(ELECTED_ROW, encodeNumber(this.#id), nowMs + CALL_MS, { ifVersion: version })
     return (await claim.catch(ignoreMismatch)) !== undefined
   }
 

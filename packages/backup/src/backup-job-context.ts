@@ -11,9 +11,9 @@ import {
 } from '@cordillera/base'
 import { AbortError, type CopyOptions } from '@cordillera/database'
 import type { KeySpan, ScanBounds, ScanEntry, ScanPage } from '@cordillera/ranges'
-import type { Files, Host, SourceStore } from './host.js'
+import type { BackupFiles, BackupHost, SourceStore } from './host.js'
 
-export interface Progress {
+export interface JobProgress {
   readonly entries: number
   /** The size of their keys and values. */
   readonly bytes: number
@@ -50,10 +50,10 @@ const PAGE_ENTRIES = 4_096
  * One backup, restore or check. Its first failure ends all its waits for files and timers. It
  * awaits the calls of the store, so that it can close its snapshots and clean up.
  */
-export class Job {
-  readonly host: Host
+export class BackupJobContext {
+  readonly host: BackupHost
   /** The host's files. Each call rejects if it hangs, or once the job fails. */
-  readonly files: Files
+  readonly files: BackupFiles
   /** How much to read or write at once. */
   readonly pageBytes: number
   totalBytes: number | undefined
@@ -66,9 +66,9 @@ export class Job {
   #entries = 0
   #bytes = 0
 
-  static async run<T>(host: Host, options: CopyOptions, work: (job: Job) => Promise<T>): Promise<T> {
+  static async run<T>(host: BackupHost, options: CopyOptions, work: (job: BackupJobContext) => Promise<T>): Promise<T> {
     const { signal } = options
-    const job = new Job(host, options)
+    const job = new BackupJobContext(host, options)
     const onAbort = (): void => job.fail(new AbortError(signal?.reason))
     let windDown: Timer | undefined
     if (signal?.aborted) onAbort()
@@ -89,7 +89,7 @@ export class Job {
     }
   }
 
-  private constructor(host: Host, options: CopyOptions) {
+  private constructor(host: BackupHost, options: CopyOptions) {
     this.host = host
     this.#options = options
     this.#brake = new Brake(host.clock, options.bytesPerSecMax)
@@ -126,7 +126,7 @@ export class Job {
   }
 
   /** Waits until the rate allows these bytes. */
-  async brake(bytes: number): Promise<void> {
+  async throttle(bytes: number): Promise<void> {
     const delayMs = this.#brake.delayMs(bytes)
     if (delayMs > 0) await this.sleep(delayMs)
     this.check()
@@ -167,9 +167,9 @@ export class Job {
     return retry(this.host, { pauseMs: FAILED_CALL_PAUSE_MS, on, ...stop }, call).finally(() => stall.cancel())
   }
 
-  /** Works through the items in order, some at once. Settles only when all lanes have ended. */
-  async inLanes<Item>(lanes: number, items: readonly Item[], work: (item: Item) => Promise<void>): Promise<void> {
-    await mapLimited(items, lanes, async (item) => {
+  /** Works through the items in order, some at once. Settles only when all workers have ended. */
+  async inParallel<Item>(workers: number, items: readonly Item[], work: (item: Item) => Promise<void>): Promise<void> {
+    await mapLimited(items, workers, async (item) => {
       if (this.#failure === undefined) await work(item).catch((error) => this.fail(error))
     })
     this.check()
@@ -196,7 +196,7 @@ export class Job {
 }
 
 /** Returns a version above that of every acknowledged write. */
-export async function freshVersion(job: Job, store: SourceStore): Promise<Version> {
+export async function freshVersion(job: BackupJobContext, store: SourceStore): Promise<Version> {
   const snapshot = await job.retry(() => store.openSnapshot())
   snapshot.close()
   return snapshot.version
@@ -221,7 +221,7 @@ export async function scanPage(store: SourceStore, bounds: ScanBounds, options: 
 }
 
 /** Yields the entries of a span in pages that are not empty. It reads one page ahead. */
-export async function* scanSpan(job: Job, store: SourceStore, span: KeySpan, options: ScanOptions) {
+export async function* scanSpan(job: BackupJobContext, store: SourceStore, span: KeySpan, options: ScanOptions) {
   const page = { end: span.end, reverse: false, limit: PAGE_ENTRIES, bytesMax: job.pageBytes, values: options.values }
   const alsoOn = options.at === undefined ? needsNewSnapshot : undefined
   const read = (start: string) => inBackground(job.retry(() => scanPage(store, { start, ...page }, options), alsoOn))

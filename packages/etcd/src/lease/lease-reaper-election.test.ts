@@ -1,15 +1,15 @@
 import { ManualClock } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import { Store } from '../store.js'
-import { MemoryNode } from '../testing/memory-node.js'
-import { Election } from './election.js'
+import { EtcdBackend } from '../etcd-backend.js'
+import { InMemoryCluster } from '../testing/in-memory-cluster.js'
+import { LeaseReaperElection } from './lease-reaper-election.js'
 
 /** Three candidates that start together. The first one wins. */
 async function startElections(clockOfFirst?: ManualClock) {
-  const cluster = new MemoryNode()
+  const cluster = new InMemoryCluster()
   const changes: string[] = []
   const elections = [clockOfFirst ?? cluster.clock, cluster.clock, cluster.clock].map((clock, i) => {
-    const election: Election = new Election(new Store(cluster.node, clock), () =>
+    const election: LeaseReaperElection = new LeaseReaperElection(new EtcdBackend(cluster.node, clock), () =>
       changes.push(`${i} ${election.isWon ? 'wins' : 'loses'}`),
     )
     void election.run()

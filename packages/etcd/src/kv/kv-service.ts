@@ -2,7 +2,7 @@ import { hasCode, ignoreMismatch, type Key, type Version } from '@cordillera/bas
 import { ETCD_SPAN, type Fence, type KeySpan, type Mutation, spanContains } from '@cordillera/ranges'
 import type { Call, CountBytes } from '../call.js'
 import { EtcdError, etcdError, Status, toEtcdError } from '../errors.js'
-import { boundsAt, type History, snapshotFor } from '../history.js'
+import type { EtcdBackend } from '../etcd-backend.js'
 import {
   type CompactionRequest,
   type DeleteRangeRequest,
@@ -18,38 +18,38 @@ import {
   type TxnRequest,
   type TxnResponse,
 } from '../messages.js'
+import { boundsAt, type RevisionRetention, snapshotFor } from '../revision-retention.js'
 import { attachedRow, leaseRow, spanOf, storedKey, toKeyValue } from '../rows.js'
-import type { Store } from '../store.js'
 import { bytesOf, CONCURRENT_READS, readEach } from './call-memory.js'
 import { checkRange, checkTxn } from './check-request.js'
 import { takesLock, tryDirectWrite } from './direct-write.js'
-import { KeyCounter } from './key-counter.js'
+import { KeyCountCache } from './key-count-cache.js'
 import { type HeldSource, type ListResponse, measureList } from './large-list.js'
 import { type RangeSource, readRange } from './read-range.js'
-import { type Gets, TxnAttempt, type TxnAttemptDeps } from './txn-attempt.js'
+import { type ReadSet, TxnAttempt, type TxnAttemptDeps } from './txn-attempt.js'
 
 /**
  * etcd's KV service. Each call takes effect at the revision in its header. After an error that
  * translates to UNAVAILABLE or INTERNAL, the outcome is unknown. After others, nothing was written.
  */
-export class Kv {
-  readonly #store: Store
-  readonly #history: History
-  readonly #counter: KeyCounter
+export class KvService {
+  readonly #backend: EtcdBackend
+  readonly #retention: RevisionRetention
+  readonly #counter: KeyCountCache
   /** The locks that were taken through this gateway. They are guesses, which each commit checks. */
-  readonly #locks = new Map<Key, { lease: bigint; gets: Gets; readAtMs: number }>()
+  readonly #locks = new Map<Key, { lease: bigint; gets: ReadSet; readAtMs: number }>()
 
-  constructor(store: Store, history: History) {
-    this.#store = store
-    this.#history = history
-    this.#counter = new KeyCounter(store.router)
+  constructor(backend: EtcdBackend, retention: RevisionRetention) {
+    this.#backend = backend
+    this.#retention = retention
+    this.#counter = new KeyCountCache(backend.router)
   }
 
   /** A `serializable` read is linearizable too. */
   async range(request: RangeRequest, call: Call): Promise<ListResponse> {
     checkRange(request, call)
     const read = await call.withMemory((count) =>
-      this.#store.admit([keyOrSpanOf(request)], 'snapshot', () => this.#range(request, call, count)),
+      this.#backend.admit([keyOrSpanOf(request)], 'snapshot', () => this.#range(request, call, count)),
     )
     if (!('reader' in read)) return read
     const measured = call.withMemory((count) => measureList(request, read, call, count))
@@ -60,8 +60,8 @@ export class Kv {
   /** Gives up on a large list, and returns a source that holds its revision. */
   async #range(request: RangeRequest, call: Call, count: CountBytes): Promise<RangeResponse | HeldSource> {
     const { deadlineMs, listBytesMax = Number.POSITIVE_INFINITY } = call
-    if (!this.#history.hasBegun) await this.#history.begin(deadlineMs)
-    return this.#store.read(0, deadlineMs, async (now) => {
+    if (!this.#retention.hasBegun) await this.#retention.begin(deadlineMs)
+    return this.#backend.read(0, deadlineMs, async (now) => {
       const at = request.revision > 0 ? snapshotFor(request.revision, await boundsAt(now)) : now.at
       const source = this.#sourceAt(at, call)
       const hasPages = request.rangeEnd.length > 0 && request.sortTarget === SortTarget.KEY
@@ -76,8 +76,8 @@ export class Kv {
       } catch (error) {
         if (error !== TOO_LARGE) throw error
         count(-held)
-        await this.#store.open(at, deadlineMs)
-        return { ...source, revision: now.at, close: () => this.#store.close(at) }
+        await this.#backend.open(at, deadlineMs)
+        return { ...source, revision: now.at, close: () => this.#backend.close(at) }
       }
     })
   }
@@ -98,17 +98,17 @@ export class Kv {
     const keys = keysOf(request)
     // Only reads before the commit use `count`, so running again for memory writes nothing twice.
     const outcome = await call.withMemory((count) =>
-      this.#store.admit(keys, kind, () => this.#txn(request, call, count, keys.length)),
+      this.#backend.admit(keys, kind, () => this.#txn(request, call, count, keys.length)),
     )
     return typeof outcome === 'function' ? call.withMemory(outcome).catch(failAfterCommit) : outcome
   }
 
   async #txn(request: TxnRequest, call: Call, count: CountBytes, keyCount: number): Promise<Outcome> {
-    if (!this.#history.hasBegun) await this.#history.begin(call.deadlineMs)
+    if (!this.#retention.hasBegun) await this.#retention.begin(call.deadlineMs)
     const mutations = tryDirectWrite(request, 0n)
     const outcome = await (mutations ? this.#tryDirect(request, mutations, call) : this.#tryUnlock(request, call))
     if (outcome !== undefined) return outcome
-    const onSnapshot = this.#store.router.admission.expectParts(Math.min(keyCount, CONCURRENT_READS))
+    const onSnapshot = this.#backend.router.admission.expectParts(Math.min(keyCount, CONCURRENT_READS))
     return this.#transact(request, call, count, onSnapshot).finally(onSnapshot)
   }
 
@@ -145,9 +145,9 @@ export class Kv {
    */
   async compact({ revision, physical }: CompactionRequest, { login, deadlineMs }: Call): Promise<Response> {
     login?.requireAccess('write', ETCD_SPAN.start, ETCD_SPAN.end)
-    await this.#history.begin(deadlineMs)
-    const header = { revision: await this.#history.compact(revision, deadlineMs) }
-    if (physical) await this.#history.advance(deadlineMs).catch(failAfterCommit)
+    await this.#retention.begin(deadlineMs)
+    const header = { revision: await this.#retention.compact(revision, deadlineMs) }
+    if (physical) await this.#retention.advance(deadlineMs).catch(failAfterCommit)
     return { header }
   }
 
@@ -166,7 +166,7 @@ export class Kv {
     if (direct) return this.#tryDirect(request, direct, call)
     const mutations = await attempt.guard(writes)
     // Across ranges, a check locks its row. All puts with one lease would take turns.
-    const { steps } = this.#store.router.transactions
+    const { steps } = this.#backend.router.transactions
     if (mutations.some(({ kind }) => kind === 'check') && !steps.isLocal(mutations)) return undefined
     const written = this.#write(mutations, call, attempt.fence)
     const revision = await written.catch((error) => (hasCode(error, 'LOCK_LOST') ? undefined : ignoreMismatch(error)))
@@ -176,7 +176,7 @@ export class Kv {
 
   /** Only a commit puts the guess back, so a wrong one fails once. */
   #takeGuess({ key, lease }: PutRequest) {
-    const [last, nowMs] = [this.#locks.get(storedKey(key)), this.#store.clock.now()]
+    const [last, nowMs] = [this.#locks.get(storedKey(key)), this.#backend.clock.now()]
     if (!this.#locks.delete(storedKey(key)) && this.#locks.size >= LOCKS.max) this.#locks.clear()
     const isFresh = last?.lease === lease && nowMs - last.readAtMs < LOCKS.freshMs
     return isFresh ? last : { lease, gets: new Map(), readAtMs: nowMs }
@@ -186,12 +186,12 @@ export class Kv {
     for (const { kind, key } of mutations) if (spanContains(ETCD_SPAN, key)) login?.auditWrite(kind, key)
     const first = mutations[0]!
     return mutations.length === 1 && first.kind === 'put'
-      ? this.#store.write(first.key, first.value, deadlineMs, first.guard)
-      : this.#store.router.transactions.write(mutations, deadlineMs, undefined, fence)
+      ? this.#backend.write(first.key, first.value, deadlineMs, first.guard)
+      : this.#backend.router.transactions.write(mutations, deadlineMs, undefined, fence)
   }
 
   #readPrevious({ success }: TxnRequest, revision: Version, call: Call, count: CountBytes): Promise<ResponseOp[]> {
-    const before = this.#store.readerAt(revision - 1, call.deadlineMs)
+    const before = this.#backend.readerAt(revision - 1, call.deadlineMs)
     return readEach(success, async ({ requestPut }) => {
       const key = storedKey(requestPut!.key)
       const found = requestPut!.prevKv ? await before.get(key) : undefined
@@ -213,7 +213,7 @@ export class Kv {
     const isPromising = request.success.some((op) => !op.requestRange) && !tryDirectWrite(request, 0n)
     const outcome = isPromising && (await this.#tryWithoutSnapshot(request, call, { login, sourceAt, countBytes }))
     if (outcome) return outcome
-    const { result, revision } = await this.#store.transact(deadlineMs, async (view, limits) => {
+    const { result, revision } = await this.#backend.transact(deadlineMs, async (view, limits) => {
       onSnapshot()
       countBytes(-attemptBytes)
       const attempt = new TxnAttempt({ login, view, sourceAt, countBytes })
@@ -233,7 +233,7 @@ export class Kv {
   #sourceAt(at: Version, call: Call): RangeSource {
     const deadlineMs = (): number => call.pageDeadlineMs?.() ?? call.deadlineMs
     return {
-      reader: this.#store.readerAt(at, call.deadlineMs, deadlineMs),
+      reader: this.#backend.readerAt(at, call.deadlineMs, deadlineMs),
       count: (span, reverse) => this.#counter.count(span, at, reverse, deadlineMs),
     }
   }

@@ -11,7 +11,7 @@ const LISTS_MAX = 1_024
  * since. That also works if other gateways served the pages in between. A snapshot never changes,
  * so no count becomes stale.
  */
-export class KeyCounter {
+export class KeyCountCache {
   readonly #router: Pick<Router, 'count'>
   /** By snapshot and the bound at which the list ends. The least recently used comes first. */
   readonly #lists = new Map<string, KeySpan & { readonly count: number }>()

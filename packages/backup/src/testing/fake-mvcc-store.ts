@@ -6,8 +6,8 @@ import type { KeySpan } from '@cordillera/ranges'
 import { isExpired, type ScanEntry, type ScanPlan } from '@cordillera/ranges'
 import type { WatchEvent, WatchItem, WatchPlan } from '@cordillera/router'
 import { type CreateOptions, createBackup } from '../create.js'
-import type { Store } from '../host.js'
-import { MemoryHost } from '../memory-host.js'
+import type { BackupStore } from '../host.js'
+import { MemoryBackupHost } from '../memory-backup-host.js'
 import { cutAt } from '../part.js'
 import { type RestoreRequest, restoreBackup } from '../restore.js'
 
@@ -15,7 +15,7 @@ const EPOCH = 1_800_000_000_000_000
 export const LOCATION = '/backups'
 
 /** A database that keeps every version. Each call takes a millisecond of the test's clock. */
-export class ModelStore implements Store {
+export class FakeMvccStore implements BackupStore {
   isStandalone = false
   openSnapshots = 0
   /** Watches fail at or below this version. */
@@ -35,7 +35,7 @@ export class ModelStore implements Store {
     presplit: async (keys: readonly Key[]) => void this.presplits.push(keys),
     resetHistory: async (span: KeySpan) => void this.resets.push(span),
   }
-  readonly config: Store['config']
+  readonly config: BackupStore['config']
   readonly #clock: ManualClock
   readonly #versions = new Map<Key, (WatchEvent & { version: Version })[]>()
   #last = 0
@@ -160,13 +160,13 @@ export class ModelStore implements Store {
 }
 
 /** A source database and a machine with backups, on one clock. */
-export class Rig {
+export class BackupFixture {
   readonly clock = new ManualClock()
-  readonly host = new MemoryHost(this.clock)
-  readonly source = new ModelStore(this.clock, 'a')
+  readonly host = new MemoryBackupHost(this.clock)
+  readonly source = new FakeMvccStore(this.clock, 'a')
 
-  newStore(): ModelStore {
-    return new ModelStore(this.clock, 'b')
+  newStore(): FakeMvccStore {
+    return new FakeMvccStore(this.clock, 'b')
   }
 
   /** Advances the clock only when no promise can make progress. */
@@ -190,7 +190,7 @@ export class Rig {
     return this.settle(createBackup(this.host, store, LOCATION, { part: null, ...options }))
   }
 
-  restore(target: ModelStore, request: Partial<RestoreRequest> = {}, location = LOCATION) {
+  restore(target: FakeMvccStore, request: Partial<RestoreRequest> = {}, location = LOCATION) {
     return this.settle(
       restoreBackup(this.host, location, target, { part: null, existing: 'refuse', isDryRun: false, ...request }),
     )

@@ -14,7 +14,7 @@ import {
   type WriteGuard,
 } from '@cordillera/ranges'
 import type { TransactionChange, Watch, WatchEvent, WatchItem, WatchPlan } from '@cordillera/router'
-import type { EtcdNode } from '../store.js'
+import type { EtcdNode } from '../etcd-backend.js'
 
 const FIRST_TIMESTAMP = 1_800_000_000_000_000
 
@@ -24,7 +24,7 @@ type Done = (error: unknown, version?: Version) => void
  * A cluster as the gateway sees it: one map that keeps all versions, and answers at once. Several
  * gateways may share it. Ranges, leaders and networks are left to the simulator's scenarios.
  */
-export class MemoryNode {
+export class InMemoryCluster {
   readonly clock = new ManualClock()
   /** Every commit, oldest first. */
   readonly log: WatchItem[] = []

@@ -2,7 +2,7 @@ import { ignoreMismatch, type Key, type Version } from '@cordillera/base'
 import { type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { Call, CountBytes } from '../call.js'
 import { etcdError } from '../errors.js'
-import type { History } from '../history.js'
+import { type EtcdBackend, pagesOf, type SnapshotReader } from '../etcd-backend.js'
 import type {
   LeaseGrantRequest,
   LeaseLeasesResponse,
@@ -12,6 +12,7 @@ import type {
   LeaseTimeToLiveResponse,
   Response,
 } from '../messages.js'
+import type { RevisionRetention } from '../revision-retention.js'
 import {
   attachedRows,
   clientKey,
@@ -22,7 +23,6 @@ import {
   leaseRow,
   renewedRow,
 } from '../rows.js'
-import { pagesOf, type Reader, type Store } from '../store.js'
 import { tryRevoke, ttlOf } from './revocation.js'
 
 /** The limits of etcd with its default settings. A shorter TTL is raised, and the answer says so. */
@@ -36,19 +36,19 @@ const ELEMENT_BYTES = 128
  * A live lease has two rows with its TTL. Attaching a key validates `lease/ID`, and a renewal rewrites
  * `renewed/ID`, so the two never conflict.
  */
-export class Leases {
-  readonly #store: Store
-  readonly #history: History
+export class LeaseService {
+  readonly #backend: EtcdBackend
+  readonly #retention: RevisionRetention
 
-  constructor(store: Store, history: History) {
-    this.#store = store
-    this.#history = history
+  constructor(backend: EtcdBackend, retention: RevisionRetention) {
+    this.#backend = backend
+    this.#retention = retention
   }
 
   /** Fails with `leaseExists` or `leaseTtlTooLarge`. */
   async grant(request: LeaseGrantRequest, call: Call): Promise<LeaseResponse> {
     if (request.ttl > TTL_SECONDS.max) throw etcdError('leaseTtlTooLarge')
-    const { random, transactions } = this.#store.router
+    const { random, transactions } = this.#backend.router
     const id = request.id || (BigInt(1 + random.below(2 ** 31 - 1)) << 32n) | BigInt(random.u32())
     await this.#beginWrite(id, call)
     const ttl = Math.max(request.ttl, TTL_SECONDS.min)
@@ -56,7 +56,7 @@ export class Leases {
       (key): Mutation => ({ kind: 'put', key, value: encodeNumber(ttl), guard: { ifVersion: 0 } }),
     )
     call.login?.auditWrite('put', leaseRow(id))
-    const revision = await this.#store.admit(rows, 'write', () =>
+    const revision = await this.#backend.admit(rows, 'write', () =>
       transactions.write(rows, call.deadlineMs).catch(ignoreMismatch),
     )
     if (revision === undefined) throw etcdError('leaseExists')
@@ -69,12 +69,12 @@ export class Leases {
     await this.#beginWrite(id, call)
     const mayEnd = async (_: Version, at: Version): Promise<boolean> => {
       if (login === undefined) return true
-      await forEachKey(this.#store.readerAt(at, deadlineMs), id, (key) => login.requireAccess('write', key))
+      await forEachKey(this.#backend.readerAt(at, deadlineMs), id, (key) => login.requireAccess('write', key))
       login.auditWrite('delete', leaseRow(id))
       return true
     }
-    const revision = await this.#store.admit(renewedRow(id), 'write', () =>
-      tryRevoke(this.#store, id, deadlineMs, mayEnd),
+    const revision = await this.#backend.admit(renewedRow(id), 'write', () =>
+      tryRevoke(this.#backend, id, deadlineMs, mayEnd),
     )
     if (revision === undefined) throw etcdError('leaseNotFound')
     return { header: { revision } }
@@ -82,21 +82,21 @@ export class Leases {
 
   /** Answers one message of the stream. The TTL is 0 if the lease is unknown. */
   keepAlive({ id }: LeaseRequest, call: Call): Promise<LeaseResponse> {
-    return this.#store.admit(renewedRow(id), 'renewal', () => this.#renew(id, call))
+    return this.#backend.admit(renewedRow(id), 'renewal', () => this.#renew(id, call))
   }
 
   async #renew(id: bigint, call: Call): Promise<LeaseResponse> {
     const { deadlineMs } = call
-    const store = this.#store
+    const backend = this.#backend
     const key = renewedRow(id)
     await this.#beginWrite(id, call)
-    const row = await store.get(key, deadlineMs)
+    const row = await backend.get(key, deadlineMs)
     if (row !== undefined && ttlOf(row) > 0) {
-      const revision = await store.write(key, row.value, deadlineMs, { ifVersion: row.version }).catch(ignoreMismatch)
+      const revision = await backend.write(key, row.value, deadlineMs, { ifVersion: row.version }).catch(ignoreMismatch)
       if (revision !== undefined) return { header: { revision }, id, ttl: ttlOf(row) }
     }
     // If the lease is alive now, another call has renewed it during this one, which is just as good.
-    return store.read(0, deadlineMs, async (reader) => ({
+    return backend.read(0, deadlineMs, async (reader) => ({
       header: { revision: reader.at },
       id,
       ttl: ttlOf(await reader.get(key)),
@@ -137,13 +137,13 @@ export class Leases {
   async #read<Result>(
     row: Key,
     call: Call,
-    act: (reader: Reader, count: CountBytes) => Promise<Result>,
+    act: (reader: SnapshotReader, count: CountBytes) => Promise<Result>,
   ): Promise<Result> {
     const { login, deadlineMs } = call
     login?.requireUser()
-    await this.#history.begin(deadlineMs)
+    await this.#retention.begin(deadlineMs)
     return call.withMemory((count) =>
-      this.#store.admit(row, 'snapshot', () => this.#store.read(0, deadlineMs, (reader) => act(reader, count))),
+      this.#backend.admit(row, 'snapshot', () => this.#backend.read(0, deadlineMs, (reader) => act(reader, count))),
     )
   }
 
@@ -151,11 +151,11 @@ export class Leases {
   #beginWrite(id: bigint, { login, deadlineMs }: Call): Promise<void> {
     // This check fails, with the right error and an entry in the audit log.
     if (login?.isWriter === false) login.requireAccess('write', leaseRow(id))
-    return this.#history.begin(deadlineMs)
+    return this.#retention.begin(deadlineMs)
   }
 }
 
-async function forEachKey(reader: Reader, id: bigint, visit: (key: Key) => void): Promise<void> {
+async function forEachKey(reader: SnapshotReader, id: bigint, visit: (key: Key) => void): Promise<void> {
   for await (const page of pagesOf(reader, attachedRows(id), { values: false })) {
     for (const { key } of page) visit(keyOfAttachedRow(key))
   }

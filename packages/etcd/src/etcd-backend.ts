@@ -24,7 +24,7 @@ export interface EtcdNode {
 }
 
 /** Reads one snapshot. A `TransactionView` is a reader too. */
-export interface Reader {
+export interface SnapshotReader {
   readonly at: Version
   get(key: Key): Promise<VersionedValue | undefined>
   scan(plan: Omit<ScanPlan, 'at'>): Promise<ScanPage>
@@ -36,7 +36,7 @@ const PAGE_ENTRIES = 4_096
 const PAGE_BYTES = 1 << 20
 
 /** The engine's calls as promises. They fail like those of the router, and check no grants. */
-export class Store {
+export class EtcdBackend {
   readonly router: Router
   readonly #snapshots: Snapshots
   readonly clock: Clock
@@ -60,7 +60,11 @@ export class Store {
   }
 
   /** Holds the snapshot `at` while `act` runs. For 0, it opens a new one. */
-  async read<Result>(at: Version, deadlineMs: number, act: (reader: Reader) => Promise<Result>): Promise<Result> {
+  async read<Result>(
+    at: Version,
+    deadlineMs: number,
+    act: (reader: SnapshotReader) => Promise<Result>,
+  ): Promise<Result> {
     const opened = await this.open(at, deadlineMs)
     try {
       return await act(this.readerAt(opened, deadlineMs))
@@ -82,7 +86,7 @@ export class Store {
   }
 
   /** `at` must have been issued. Unless an older snapshot is open, reads may find it expired. */
-  readerAt(at: Version, deadlineMs: number, pageDeadlineMs = () => deadlineMs): Reader {
+  readerAt(at: Version, deadlineMs: number, pageDeadlineMs = () => deadlineMs): SnapshotReader {
     return {
       at,
       get: (key) => this.router.getAt(key, at, deadlineMs),
@@ -140,7 +144,7 @@ export class Store {
 
 /** Yields the first `limit` entries of a span, in pages of at most about 1 MiB. */
 export async function* pagesOf(
-  reader: Reader,
+  reader: SnapshotReader,
   { start, end }: KeySpan,
   { values = true, reverse = false, limit = Number.POSITIVE_INFINITY } = {},
 ): AsyncGenerator<readonly ScanEntry[]> {

@@ -9,8 +9,8 @@ import {
 } from '@cordillera/base'
 import { ETCD_SPAN, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { etcdError } from './errors.js'
+import type { EtcdBackend, EtcdNode, SnapshotReader } from './etcd-backend.js'
 import { COMPACTED_ROW, decodeNumber, encodeNumber, FIRST_ROW } from './rows.js'
-import type { EtcdNode, Reader, Store } from './store.js'
 
 /** How often a gateway advances its snapshot, or asks whether the history has begun. */
 const REFRESH_MS = 2_000
@@ -23,7 +23,7 @@ const EMPTY_REVISION = 1
 const AHEAD_MAX = 10_000 * TIMESTAMPS_PER_MS
 
 /** The revisions that a request may name. */
-export interface Bounds {
+export interface RevisionBounds {
   /** The history begins here. Older revisions are those of another cluster, or `EMPTY_REVISION`. */
   readonly first: Version
   /** Older revisions are refused. 0 before the first compaction. */
@@ -37,8 +37,8 @@ export interface Bounds {
  * The cluster's first etcd request makes the keyspace record its changes, and then stores the row
  * `first`. From then on, every gateway holds a snapshot at the oldest revision that clients need.
  */
-export class History {
-  readonly #store: Store
+export class RevisionRetention {
+  readonly #backend: EtcdBackend
   readonly #node: EtcdNode
   readonly #onBegun: () => void
   /** This gateway's snapshot. Older revisions may have been collected. */
@@ -48,11 +48,11 @@ export class History {
   #isClosed = false
 
   /** `onBegun` runs once, when this gateway learns that the cluster has had an etcd request. */
-  constructor(store: Store, node: EtcdNode, onBegun: () => void) {
-    this.#store = store
+  constructor(backend: EtcdBackend, node: EtcdNode, onBegun: () => void) {
+    this.#backend = backend
     this.#node = node
     this.#onBegun = onBegun
-    this.#timer = store.clock.after(0, () => void this.#refresh())
+    this.#timer = backend.clock.after(0, () => void this.#refresh())
   }
 
   get hasBegun(): boolean {
@@ -65,13 +65,13 @@ export class History {
   }
 
   /** The bounds at a new snapshot. */
-  bounds(deadlineMs: number): Promise<Bounds> {
-    return this.#store.read(0, deadlineMs, boundsAt)
+  bounds(deadlineMs: number): Promise<RevisionBounds> {
+    return this.#backend.read(0, deadlineMs, boundsAt)
   }
 
   /** Refuses older revisions from now on, and resolves to the current one. */
   async compact(revision: number, deadlineMs: number): Promise<Version> {
-    const done = await this.#store.transact(deadlineMs, async (view) => {
+    const done = await this.#backend.transact(deadlineMs, async (view) => {
       const row = await view.get(COMPACTED_ROW)
       if (revision <= (row === undefined ? -1 : decodeNumber(row.value))) throw etcdError('compacted')
       if (revision > view.at) throw etcdError('futureRevision')
@@ -81,29 +81,29 @@ export class History {
   }
 
   close(): void {
-    if (this.hasBegun && !this.#isClosed) this.#store.close(this.#held)
+    if (this.hasBegun && !this.#isClosed) this.#backend.close(this.#held)
     this.#isClosed = true
     this.#timer.cancel()
   }
 
   async #begin(deadlineMs: number): Promise<void> {
-    const store = this.#store
-    if ((await store.get(FIRST_ROW, deadlineMs)) !== undefined) return this.advance(deadlineMs)
+    const backend = this.#backend
+    if ((await backend.get(FIRST_ROW, deadlineMs)) !== undefined) return this.advance(deadlineMs)
     // Once a watch has started, the ranges of this keyspace record for good.
-    const watch = store.router.watch({ prefixes: [ETCD_SPAN.start], start: '', end: null, values: false })
-    const waitMs = deadlineMs - store.clock.now()
-    await withinWait(store.clock, waitMs, watch.started, () => new CordilleraError('UNAVAILABLE')).finally(() =>
+    const watch = backend.router.watch({ prefixes: [ETCD_SPAN.start], start: '', end: null, values: false })
+    const waitMs = deadlineMs - backend.clock.now()
+    await withinWait(backend.clock, waitMs, watch.started, () => new CordilleraError('UNAVAILABLE')).finally(() =>
       watch.close(),
     )
-    await store.read(0, deadlineMs, async ({ at }) => {
-      await store.write(FIRST_ROW, encodeNumber(at), deadlineMs, { ifVersion: 0 }).catch(ignoreMismatch)
+    await backend.read(0, deadlineMs, async ({ at }) => {
+      await backend.write(FIRST_ROW, encodeNumber(at), deadlineMs, { ifVersion: 0 }).catch(ignoreMismatch)
       await this.advance(deadlineMs)
     })
   }
 
   async #refresh(): Promise<void> {
-    const { clock } = this.#store
-    if (this.hasBegun || (await this.#store.get(FIRST_ROW, clock.now() + REFRESH_MS).catch(ignoreCoded))) {
+    const { clock } = this.#backend
+    if (this.hasBegun || (await this.#backend.get(FIRST_ROW, clock.now() + REFRESH_MS).catch(ignoreCoded))) {
       await this.advance(clock.now() + ADVANCE_MS).catch(ignoreCoded)
     }
     if (!this.#isClosed) this.#timer = clock.after(REFRESH_MS, () => void this.#refresh())
@@ -116,28 +116,28 @@ export class History {
     const floor = Math.max(first, compacted - 1)
     this.#node.keepChangesAfter(floor)
     const oldest = Math.max(floor, now - this.#node.watchHistoryMs * TIMESTAMPS_PER_MS)
-    await this.#store.open(oldest, deadlineMs)
+    await this.#backend.open(oldest, deadlineMs)
     const before = this.#held
-    if (this.#isClosed || oldest <= before) return this.#store.close(oldest)
+    if (this.#isClosed || oldest <= before) return this.#backend.close(oldest)
     this.#held = oldest
-    if (before > 0) this.#store.close(before)
+    if (before > 0) this.#backend.close(before)
     else this.#onBegun()
   }
 }
 
 /** The snapshot that a read of `revision` uses. Throws if it is compacted or in the future. */
-export function snapshotFor(revision: number, { first, compacted, now }: Bounds): Version {
+export function snapshotFor(revision: number, { first, compacted, now }: RevisionBounds): Version {
   if (revision > now) throw etcdError('futureRevision')
   if (revision < compacted || (revision > EMPTY_REVISION && revision < first)) throw etcdError('compacted')
   return Math.max(revision, first)
 }
 
 /** False if the start is compacted, or if the client can have it only from another cluster. */
-export function canWatchFrom(start: number, { first, compacted, now }: Bounds): boolean {
+export function canWatchFrom(start: number, { first, compacted, now }: RevisionBounds): boolean {
   return start >= compacted && (start >= first || start <= EMPTY_REVISION + 1) && start <= now + AHEAD_MAX
 }
 
-export async function boundsAt(reader: Reader): Promise<Bounds> {
+export async function boundsAt(reader: SnapshotReader): Promise<RevisionBounds> {
   const rows = await Promise.all([reader.get(FIRST_ROW), reader.get(COMPACTED_ROW)])
   const [first = 0, compacted = 0] = rows.map((row) => row && decodeNumber(row.value))
   return { first, compacted, now: reader.at }

@@ -3,9 +3,9 @@ import { CordilleraError, every, ignoreCoded, Semaphore, sleep, waitAtMost } fro
 import type { ScanEntry } from '@cordillera/ranges'
 import type { Watch } from '@cordillera/router'
 import { EtcdError } from '../errors.js'
+import { type EtcdBackend, pagesOf } from '../etcd-backend.js'
 import { leaseOfRow, RENEWED_ROWS } from '../rows.js'
-import { pagesOf, type Store } from '../store.js'
-import { Election } from './election.js'
+import { LeaseReaperElection } from './lease-reaper-election.js'
 import { expiryOf, tryRevoke, ttlOf } from './revocation.js'
 
 /** A lease may end this late, which is small beside the shortest TTL of two seconds. */
@@ -40,11 +40,11 @@ interface Countdown {
  * - The oracle's time has passed the TTL too, so `TimeToLive` has reached 0.
  * - The revoking transaction finds no newer renewal.
  */
-export class Reaper {
+export class LeaseReaper {
   expired = 0
-  readonly #store: Store
+  readonly #backend: EtcdBackend
   readonly #logger: Logger
-  readonly #election: Election
+  readonly #election: LeaseReaperElection
   readonly #revocations = new Semaphore(REVOCATIONS_MAX)
   #watch: Watch | undefined
   /** By row. They outlive a term, so that a re-elected reaper does not start them again. */
@@ -56,10 +56,10 @@ export class Reaper {
   #heardAtMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
-  constructor(store: Store, logger: Logger) {
-    this.#store = store
+  constructor(backend: EtcdBackend, logger: Logger) {
+    this.#backend = backend
     this.#logger = logger
-    this.#election = new Election(store, () => {
+    this.#election = new LeaseReaperElection(backend, () => {
       if (this.isElected) logger.info('etcd-reaper-elected')
       else this.#watch?.close()
     })
@@ -81,7 +81,7 @@ export class Reaper {
       if (this.isElected) await this.#serveTerm().catch((error) => this.#report(error))
       // The term has failed, and another gateway may do better.
       if (this.isElected) await this.#election.resign()
-      if (!this.#isClosed) await sleep(this.#store.clock, ROUND_MS)
+      if (!this.#isClosed) await sleep(this.#backend.clock, ROUND_MS)
     }
   }
 
@@ -91,7 +91,7 @@ export class Reaper {
   }
 
   async #serveTerm(): Promise<void> {
-    const { router, clock } = this.#store
+    const { router, clock } = this.#backend
     const watch = router.watch({ prefixes: [RENEWED_ROWS.start], start: '', end: null, values: true })
     this.#watch = watch
     let rounds: Timer | undefined
@@ -122,7 +122,7 @@ export class Reaper {
   }
 
   #countTime(): void {
-    const nowMs = this.#store.clock.now()
+    const nowMs = this.#backend.clock.now()
     this.#countedMs += Math.max(0, Math.min(nowMs, this.#heardAtMs + SILENCE_MS) - this.#countedAtMs)
     this.#countedAtMs = nowMs
   }
@@ -130,7 +130,7 @@ export class Reaper {
   /** The `initial` entries of a watch would lack their versions. */
   async #readAll(): Promise<void> {
     const countdowns = new Map<Key, Countdown>()
-    await this.#store.read(0, this.#store.clock.now() + READ_ALL_MS, async (reader) => {
+    await this.#backend.read(0, this.#backend.clock.now() + READ_ALL_MS, async (reader) => {
       for await (const page of pagesOf(reader, RENEWED_ROWS)) {
         for (const row of page) countdowns.set(row.key, this.#countdownOf(row))
       }
@@ -163,7 +163,7 @@ export class Reaper {
       if (isRevoking || this.#countedMs < countdown.dueMs || now < expiryOf(renewedAt, ttl)) continue
       countdown.isRevoking = true
       void this.#revocations.run(async () => {
-        const { clock, router } = this.#store
+        const { clock, router } = this.#backend
         const revoked = this.#revoke(row, renewedAt).catch((error) => {
           countdown.isRevoking = false
           this.#report(error)
@@ -178,9 +178,9 @@ export class Reaper {
   /** In every case, the watch then removes or replaces the countdown. */
   async #revoke(row: Key, seenAt: Version): Promise<void> {
     if (!this.isElected) throw new CordilleraError('CLOSED')
-    const deadlineMs = this.#store.clock.now() + REVOKE_MS
+    const deadlineMs = this.#backend.clock.now() + REVOKE_MS
     const isUnrenewed = async (renewedAt: Version): Promise<boolean> => renewedAt === seenAt
-    const revision = await tryRevoke(this.#store, leaseOfRow(row), deadlineMs, isUnrenewed, 'expired')
+    const revision = await tryRevoke(this.#backend, leaseOfRow(row), deadlineMs, isUnrenewed, 'expired')
     if (revision !== undefined) this.expired++
   }
 

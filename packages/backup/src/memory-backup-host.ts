@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer'
 import { crc32, gunzipSync, gzipSync } from 'node:zlib'
 import { type Clock, CordilleraError, type Key, SeededRandom } from '@cordillera/base'
-import type { Codec, Files, Host, Scratch } from './host.js'
+import type { BackupCodec, BackupFiles, BackupHost, ScratchMap } from './host.js'
 
 /** A host for tests and the simulator. Every call ends within the turn, unless `onCall` waits. */
-export class MemoryHost implements Host {
+export class MemoryBackupHost implements BackupHost {
   readonly clock: Clock
   /** Null is a folder. Linked files share their buffer. */
   readonly paths = new Map<string, Buffer | null>()
@@ -13,9 +13,9 @@ export class MemoryHost implements Host {
   readonly random = new SeededRandom(1)
   openScratches = 0
   /** Runs before each call of `files`, and may fail or delay it. */
-  onCall: (name: keyof Files, path: string) => unknown = () => {}
-  readonly files: Files
-  readonly codec: Codec = {
+  onCall: (name: keyof BackupFiles, path: string) => unknown = () => {}
+  readonly files: BackupFiles
+  readonly codec: BackupCodec = {
     gzip: async (bytes) => gzipSync(bytes, { level: 1 }),
     gunzip: async (bytes, maxOutputLength) => gunzipSync(bytes, { maxOutputLength }),
     // Enough to tell the files of a test apart.
@@ -27,14 +27,14 @@ export class MemoryHost implements Host {
     const calls = Object.entries(this.#calls()).map(([name, call]) => [
       name,
       async (path: string, ...rest: unknown[]) => {
-        await this.onCall(name as keyof Files, path)
+        await this.onCall(name as keyof BackupFiles, path)
         return call(path, ...rest)
       },
     ])
     this.files = Object.fromEntries(calls)
   }
 
-  async openScratch(): Promise<Scratch> {
+  async openScratch(): Promise<ScratchMap> {
     const values = new Map<Key, Uint8Array>()
     this.openScratches++
     return {
@@ -51,7 +51,7 @@ export class MemoryHost implements Host {
     }
   }
 
-  #calls(): Files {
+  #calls(): BackupFiles {
     const { paths } = this
     const under = (folder: string) => [...paths].filter(([path]) => `${path}/`.startsWith(`${folder}/`))
     const need = (path: string): void => {

@@ -1,13 +1,13 @@
 import { sleep } from '@cordillera/base'
 import { beforeEach, expect, test, vi } from 'vitest'
+import { EtcdBackend } from '../etcd-backend.js'
 import { leaseRow, renewedRow } from '../rows.js'
-import { Store } from '../store.js'
-import type { MemoryNode } from '../testing/memory-node.js'
+import type { InMemoryCluster } from '../testing/in-memory-cluster.js'
 import { bytes } from '../testing/requests.js'
 import { TestGateway } from '../testing/test-gateway.js'
 
 let etcd: TestGateway
-let cluster: MemoryNode
+let cluster: InMemoryCluster
 /** A lease of five seconds, with the key `a`. */
 let lease: bigint
 
@@ -117,8 +117,8 @@ test('the next reaper counts the TTL from its start', async () => {
 })
 
 test('the reaper deletes the keys that an interrupted revocation has left', async () => {
-  const store = new Store(cluster.node, cluster.clock)
-  await store.transact(Number.POSITIVE_INFINITY, async (view) => {
+  const backend = new EtcdBackend(cluster.node, cluster.clock)
+  await backend.transact(Number.POSITIVE_INFINITY, async (view) => {
     view.write(leaseRow(lease), undefined)
     view.write(renewedRow(lease), bytes('0'))
   })
