@@ -97,9 +97,9 @@ export const coordinationMutants = [
   {
     name: 'renewals-wait-in-the-window',
     row: 'rule: renewals overtake the calls of the application',
-    file: 'packages/cordillera/src/library/operation-window.ts',
+    file: 'packages/cordillera/src/library/in-flight-limiter.ts',
     find: 'if (isUrgent || (this.#queued',
     put: 'if ((this.#queued',
-    test: 'packages/cordillera/src/library/operation-window',
+    test: 'packages/cordillera/src/library/in-flight-limiter',
   },
 ]

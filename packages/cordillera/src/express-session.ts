@@ -2,7 +2,7 @@ import { ignoreMismatch } from '@cordillera/base'
 import type { Sublevel, TimeToLive } from '@cordillera/database'
 import { type SessionData, Store } from 'express-session'
 import { type AdapterOptions, type AnyLevel, adapterLevel, EXPIRED, ttlOf } from './adapters/adapter-level.js'
-import { KeyOrder } from './adapters/key-order.js'
+import { PerKeyWriteQueue } from './adapters/per-key-write-queue.js'
 
 export interface SessionStoreOptions extends AdapterOptions {
   /** Milliseconds that an unused session lives if its cookie has no expiry. Defaults to a day. */
@@ -16,7 +16,7 @@ export class SessionStore extends Store {
   readonly #level: () => Sublevel
   readonly #byDefault: TimeToLive
   /** Keeps a `set` that the application did not wait for from undoing a later logout. */
-  readonly #order = new KeyOrder()
+  readonly #order = new PerKeyWriteQueue()
 
   constructor(db: AnyLevel, options: SessionStoreOptions = {}) {
     super()

@@ -3,7 +3,7 @@ import { EventEmitter } from 'node:events'
 import { badRequest, hasCode } from '@cordillera/base'
 import type { Sublevel } from '@cordillera/database'
 import { type AdapterOptions, type AnyLevel, adapterLevel, EXPIRED, ttlOf } from './adapters/adapter-level.js'
-import { KeyOrder } from './adapters/key-order.js'
+import { PerKeyWriteQueue } from './adapters/per-key-write-queue.js'
 
 /**
  * A store for Keyv, in the sublevel `keyv`. Give each `Keyv` a store of its own, because it sets the
@@ -15,7 +15,7 @@ export class KeyvCordillera extends EventEmitter {
   /** Keyv sets this. `clear` and `iterator` cover only this namespace. */
   namespace: string | undefined = undefined
   readonly #level: () => Sublevel
-  readonly #order = new KeyOrder()
+  readonly #order = new PerKeyWriteQueue()
   #isKeyv6 = false
 
   constructor(db: AnyLevel, options: AdapterOptions = {}) {

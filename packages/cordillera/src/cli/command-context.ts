@@ -86,7 +86,7 @@ export function parseWeight(name: string, text: string | boolean | undefined): n
 }
 
 /** Prints the question, and reads one line. Standard input is closed afterwards. */
-export async function ask(io: CommandIo, question: string, signal?: AbortSignal): Promise<string | undefined> {
+export async function prompt(io: CommandIo, question: string, signal?: AbortSignal): Promise<string | undefined> {
   io.err(question)
   const lines = createInterface({ input: Readable.from(io.stdin), signal })
   const [answer] = await Promise.race([once(lines, 'line'), once(lines, 'close')])

@@ -29,11 +29,11 @@ import {
   outputOf,
 } from './command-context.js'
 import { refuseEmptyArguments } from './empty-arguments.js'
-import { handleGuesses, showHelpOfBareGroup, usageError } from './guesses.js'
 import { ApiClient } from './http/api-client.js'
 import { refuseFileSource } from './json-lines/commands.js'
 import { escapingIo } from './output/escaping-io.js'
 import { errorLine } from './output/print-error.js'
+import { addUsageHints, showHelpOfBareGroup, usageError } from './usage-hints.js'
 
 /**
  * Runs one command and returns its exit status. A failure prints one line to standard error: a
@@ -89,7 +89,7 @@ export function buildProgram(io: CommandIo): Command {
   // These come last, so that the help begins with a command's own options.
   const json = new Option('--json', 'print JSON; the same as --output json').conflicts('output')
   for (const command of clusterCommands) addOptions(command, clientSettings).addOption(json)
-  handleGuesses(program, (command) => contextOf(command, io).client)
+  addUsageHints(program, (command) => contextOf(command, io).client)
   return program
 }
 

@@ -6,7 +6,7 @@ import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
 import type { Cordillera } from '../index.js'
 import { type Simulation, simulate } from '../simulate.js'
-import { WINDOW_LIMITS } from './backend.js'
+import { IN_FLIGHT_LIMITS } from './backend.js'
 
 type Options = { signal?: AbortSignal }
 type Call = (db: Cordillera, options: Options) => Promise<unknown>
@@ -115,7 +115,7 @@ it('a batch that is aborted while it locks its keys writes nothing, and frees th
   }))
 
 it.each<[string, number, Call]>([
-  ['room in the window', WINDOW_LIMITS.operationsMax, (db, options) => db.transaction(() => {}, options)],
+  ['room in the limiter', IN_FLIGHT_LIMITS.operationsMax, (db, options) => db.transaction(() => {}, options)],
   ['a read of their key', 1, (db) => db.get('a')],
 ])('aborted writes that waited for %s free their values during the outage', (_, length, block) =>
   inCluster(1, async (db, sim) => {

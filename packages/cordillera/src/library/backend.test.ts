@@ -5,9 +5,9 @@ import { createDatabase, writeKey } from '@cordillera/database'
 import { WATCH_HISTORY } from '@cordillera/ranges'
 import { expect, it, onTestFinished } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
-import { BackendStore } from './backend-store.js'
 import { startClient } from './connect.js'
 import { splitMemberOptions, startMemberNode } from './member-node.js'
+import { RouterBackedStore } from './router-backed-store.js'
 import { startStandaloneNode } from './standalone-node.js'
 
 const options = { init: true, initialRanges: 1, peer: '127.0.0.1:0', http: '127.0.0.1:0' }
@@ -18,7 +18,7 @@ it.each([
 ])('an error in a timer stops a %s node, and the application can reopen it', async (_, start) => {
   const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
   const backend = await start(path)
-  const store = new BackendStore(backend, backend.stop)
+  const store = new RouterBackedStore(backend, backend.stop)
   try {
     await writeKey(store, 'a\x00k', Uint8Array.of(1))
     const cause = new Error('a bug')
@@ -39,7 +39,7 @@ it('a standalone database keeps changes for as long as the running release says'
   const { watchHistoryMs } = WATCH_HISTORY
   onTestFinished(() => void Object.assign(WATCH_HISTORY, { watchHistoryMs }))
   const backend = await startStandaloneNode(path)
-  const openStore = async () => new BackendStore(backend, backend.stop)
+  const openStore = async () => new RouterBackedStore(backend, backend.stop)
   const db = createDatabase<string, string>({ keyspace: 'default', openStore, clock: backend.clock })
   const watch = db.watch()
   await watch.started
@@ -55,7 +55,7 @@ it('a standalone database keeps changes for as long as the running release says'
 it('a member does not count the unread page of a closed iterator as a failed request', async () => {
   const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
   const backend = await startMemberNode(splitMemberOptions(path, options).config)
-  const openStore = async () => new BackendStore(backend, backend.stop)
+  const openStore = async () => new RouterBackedStore(backend, backend.stop)
   const db = createDatabase<string, string>({ keyspace: 'default', openStore, clock: backend.clock })
   try {
     await db.batch(Array.from({ length: 200 }, (_, i) => ({ type: 'put', key: `k${i}`, value: 'v' })))
@@ -71,18 +71,18 @@ it('a member does not count the unread page of a closed iterator as a failed req
   }
 })
 
-it('a transaction spends none of its time for retries in a full window', async () => {
+it('a transaction spends none of its time for retries in a full limiter', async () => {
   const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
   const backend = await startStandaloneNode(path)
-  const store = new BackendStore(backend, backend.stop)
+  const store = new RouterBackedStore(backend, backend.stop)
   const burstBytes = 2 ** 40
-  backend.window.enter(burstBytes, () => {})
+  backend.limiter.enter(burstBytes, () => {})
   try {
     const pause = store.transactions.backOff(0, backend.clock.now())
-    expect(backend.window.hasQueue).toBe(false)
+    expect(backend.limiter.hasQueue).toBe(false)
     expect(await pause).toBe(true)
   } finally {
-    backend.window.leave(burstBytes)
+    backend.limiter.leave(burstBytes)
     await store.close()
     await rm(path, { recursive: true, force: true })
   }

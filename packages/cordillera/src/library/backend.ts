@@ -2,7 +2,7 @@ import { type Clock, Deferred, type RequestCounter } from '@cordillera/base'
 import type { ClusterClient, CordilleraNode } from '@cordillera/node'
 import type { StoredSpans } from '@cordillera/range-operations'
 import { clearInterval, PauseAwareClock, type RunningNode, type SystemClock, setInterval } from '@cordillera/runtime'
-import { OperationWindow } from './operation-window.js'
+import { InFlightLimiter } from './in-flight-limiter.js'
 
 /** A node in this process, or a client of a cluster. Several databases can share one. */
 export interface Backend {
@@ -19,12 +19,12 @@ export interface Backend {
   /** Only a member of a cluster counts its own application's calls. */
   readonly requests?: RequestCounter | undefined
   readonly clock: Clock
-  readonly window: OperationWindow
+  readonly limiter: InFlightLimiter
   /** True if there is only one node. Operations then have no deadline: it answers or it stops. */
   readonly isStandalone?: boolean
   /** True in `cordillera/simulate`, where no wait may keep the real process alive. */
   readonly isSimulated?: boolean
-  /** Counts the stores with a pending call. Unlike the window, it leaves out aborted calls. */
+  /** Counts the stores with a pending call. Unlike the limiter, it leaves out aborted calls. */
   countBusy?(change: 1 | -1): void
   /** Returns the fault that stopped the backend, if any. */
   failure(): Error | undefined
@@ -72,7 +72,11 @@ export async function embedNode(
     node,
     spans: node.operations.spans,
     clock,
-    window: new OperationWindow({ ...WINDOW_LIMITS, onBusy: () => keepAlive.ref(), onIdle: () => keepAlive.unref() }),
+    limiter: new InFlightLimiter({
+      ...IN_FLIGHT_LIMITS,
+      onBusy: () => keepAlive.ref(),
+      onIdle: () => keepAlive.unref(),
+    }),
     // A deleted directory may first show as a failed write.
     failure: () => (node.failure && pin.isGone() ? pin.goneError() : node.failure),
     failed: node.failed,
@@ -88,7 +92,7 @@ export function keepingAlive<T>(work: Promise<T>): Promise<T> {
 }
 
 /** Below the router's limits, so that a member still admits the calls on its ports. */
-export const WINDOW_LIMITS = { operationsMax: 4_096, bytesMax: 48 << 20 }
+export const IN_FLIGHT_LIMITS = { operationsMax: 4_096, bytesMax: 48 << 20 }
 
 /**
  * A standalone node has no other replica to turn to, and the kernel reports a dead process. Giving

@@ -20,12 +20,12 @@ import {
   TokenFile,
   tryParseAddress,
 } from '@cordillera/runtime'
-import { type Backend, keepingAlive, WINDOW_LIMITS } from './backend.js'
+import { type Backend, IN_FLIGHT_LIMITS, keepingAlive } from './backend.js'
 import { BackendPool } from './backend-pool.js'
-import { BackendStore } from './backend-store.js'
+import { InFlightLimiter } from './in-flight-limiter.js'
 import { checkKeyspace } from './open-keyspace.js'
-import { OperationWindow } from './operation-window.js'
 import { backUp } from './restore.js'
+import { RouterBackedStore } from './router-backed-store.js'
 import { warnOfWait } from './wait-warnings.js'
 
 export interface ConnectOptions<K, V>
@@ -108,7 +108,7 @@ function createClient<K, V>(
       throw error
     }
     warnIfLate(backend)
-    return new BackendStore(backend, release)
+    return new RouterBackedStore(backend, release)
   }
   const clock = new PauseAwareClock()
   return createDatabase(
@@ -178,7 +178,7 @@ export async function startClient(
     spans: client.spans,
     grants: token && client,
     clock,
-    window: new OperationWindow(WINDOW_LIMITS),
+    limiter: new InFlightLimiter(IN_FLIGHT_LIMITS),
     countBusy,
     failure: () => client.failure,
     stop: () => keepingAlive(client.close()),

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { SafePoint } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { simulate } from '../simulate.js'
-import { BackendStore } from './backend-store.js'
+import { RouterBackedStore } from './router-backed-store.js'
 
 it("a client's slow iterator keeps its snapshot, and holds only its own sublevel", () =>
   simulate({ seeds: '1', faults: [] }, async (sim) => {
@@ -33,8 +33,11 @@ it('a slow clear holds only the keys that it has yet to read', () =>
     const db = sim.connect()
     const keys = Array.from({ length: 4_100 }, (_, i) => `${i}`.padStart(4, '0'))
     await db.batch(keys.map((key) => ({ type: 'put', key, value: '' })))
-    const { restore } = BackendStore.prototype
-    const slow = vi.spyOn(BackendStore.prototype, 'restore').mockImplementation(function (this: BackendStore, ...args) {
+    const { restore } = RouterBackedStore.prototype
+    const slow = vi.spyOn(RouterBackedStore.prototype, 'restore').mockImplementation(function (
+      this: RouterBackedStore,
+      ...args
+    ) {
       return sleep(4_000).then(() => restore.apply(this, args))
     })
     const max = vi.spyOn(SafePoint.prototype, 'max')

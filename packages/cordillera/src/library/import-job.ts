@@ -2,7 +2,7 @@ import { join, resolve, sep } from 'node:path'
 import { badRequest, CordilleraError, conflict } from '@cordillera/base'
 import { type Cordillera, checkOnlyOptions } from '@cordillera/database'
 import { invalidConfig, isLevelDb, listEntries, withForeignDatabase } from '@cordillera/runtime'
-import { BYTES, checkBytesPerSec, EntryCopier } from './entry-copier.js'
+import { BulkImporter, BYTES, checkBytesPerSec } from './bulk-importer.js'
 import { checkLocation, realPath, refuseInMemory } from './local-nodes.js'
 import { fillNewDirectory, pathExists } from './new-directory.js'
 import { open } from './open.js'
@@ -65,11 +65,13 @@ async function copyEntries<K, V>(
     throw conflict('the target already has entries; choose an empty one, or use the option "overwrite"')
   }
   return withForeignDatabase(from, async (read) => {
-    const copier = new EntryCopier(read, db as Cordillera<unknown, unknown>, { bytesPerSecMax: options.bytesPerSecMax })
-    await (presplits ? copier.copyInWaves() : copier.copyInOrder()).catch((error) => {
-      throw isStaged ? error : partlyImported(error, copier.copied.entries)
+    const importer = new BulkImporter(read, db as Cordillera<unknown, unknown>, {
+      bytesPerSecMax: options.bytesPerSecMax,
     })
-    return copier.copied
+    await (presplits ? importer.copyInWaves() : importer.copyInOrder()).catch((error) => {
+      throw isStaged ? error : partlyImported(error, importer.copied.entries)
+    })
+    return importer.copied
   })
 }
 

@@ -11,7 +11,7 @@ import type { CommandIo } from '../cli/command-context.js'
 import { errorLine } from '../cli/output/print-error.js'
 import { runProgram } from '../cli/program.js'
 import { scratchPath } from '../testing/scratch-path.js'
-import { EntryCopier } from './entry-copier.js'
+import { BulkImporter } from './bulk-importer.js'
 import { importLevel } from './import-level.js'
 import { open } from './open.js'
 
@@ -57,7 +57,7 @@ it('splits each wave before it fills it, and carries on if it may not split', as
     await presplit(boundaries, options)
   })
   const limits = { rangeBytes: 260, rangesPerWave: 2, lanes: 2 }
-  await withForeignDatabase(await classicWith(keys), (read) => new EntryCopier(read, db, limits).copyInWaves())
+  await withForeignDatabase(await classicWith(keys), (read) => new BulkImporter(read, db, limits).copyInWaves())
   expect(waves).toEqual([
     [0, '20,30'],
     [20, '40,50'],

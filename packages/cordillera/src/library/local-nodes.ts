@@ -14,9 +14,9 @@ import {
 import type { Backend } from './backend.js'
 import { type BackendHandle, BackendPool } from './backend-pool.js'
 import { ReopeningBackend } from './reopening-backend.js'
-import type { IfOwnerless, Sharer } from './sharer.js'
+import type { IfOwnerless, SharedDirectoryClient } from './shared-directory-client.js'
+import { REDIAL_MS } from './sharing/ipc-client-transport.js'
 import { hasFailedToListen, tryConnect } from './sharing/local-socket.js'
-import { REDIAL_MS } from './sharing/sharer-transport.js'
 
 export interface NodeRequest {
   readonly createIfMissing: boolean
@@ -88,13 +88,13 @@ export async function ownOrShare(
   throw await unreachable(path, hasFailedToListen(path) ? NO_SOCKET : NO_ANSWER)
 }
 
-export async function tryShare(path: string, ifOwnerless: IfOwnerless): Promise<Sharer | undefined> {
+export async function tryShare(path: string, ifOwnerless: IfOwnerless): Promise<SharedDirectoryClient | undefined> {
   try {
     const socket = await tryConnect(path)
     if (socket === undefined) return undefined
     socket.destroy()
-    const { Sharer } = await loadLazily(() => import('./sharer.js'))
-    return await Sharer.connect(path, ifOwnerless, OWNER_WAIT_MS)
+    const { SharedDirectoryClient } = await loadLazily(() => import('./shared-directory-client.js'))
+    return await SharedDirectoryClient.connect(path, ifOwnerless, OWNER_WAIT_MS)
   } catch (error) {
     if (hasCode(error, 'UNAVAILABLE')) throw await unreachable(path, NO_ANSWER)
     throw error instanceof CordilleraError ? error : await unreachable(path, messageOf(error))

@@ -13,13 +13,13 @@ import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { explainOpenFailure, PauseAwareClock } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import type { BackendHandle } from './backend-pool.js'
-import { BackendStore } from './backend-store.js'
 import { checkLocation, IN_MEMORY, useNode } from './local-nodes.js'
 import { MEMBER_OPTIONS, type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
 import { memoryMiBOf } from './memory-options.js'
 import { checkKeyspace, openKeyspace } from './open-keyspace.js'
 import { ReadOnlyStore } from './read-only-store.js'
 import { backUp } from './restore.js'
+import { RouterBackedStore } from './router-backed-store.js'
 import { startStandaloneNode } from './standalone-node.js'
 import { warnOfWait } from './wait-warnings.js'
 
@@ -131,7 +131,7 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
     })
     const store = readOnly
       ? new ReadOnlyStore(backend, release)
-      : new BackendStore(backend, release, { isDurable: sync })
+      : new RouterBackedStore(backend, release, { isDurable: sync })
     try {
       if (config.verifiesTables && backend.node !== started?.node)
         throw new LevelError('LEVEL_LOCKED', `${location} is open; close it first, or remove the option "verifyTables"`)

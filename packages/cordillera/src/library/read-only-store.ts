@@ -12,7 +12,7 @@ import {
 import type { KeySpan, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import type { WatchPlan } from '@cordillera/router'
 import type { Backend } from './backend.js'
-import { BackendStore } from './backend-store.js'
+import { RouterBackedStore } from './router-backed-store.js'
 
 /**
  * The store of `open(path, { readOnly: true })`. It refuses all writes.
@@ -20,7 +20,7 @@ import { BackendStore } from './backend-store.js'
  * A writer may take the directory at any time, and delete the files under a read. So each read
  * checks for a writer after it has its result. Without one, the result is whole and current.
  */
-export class ReadOnlyStore extends BackendStore {
+export class ReadOnlyStore extends RouterBackedStore {
   declare readonly spans: StoredSpans
   declare readonly transactions: StoreTransactions
   readonly #backend: Backend
@@ -28,7 +28,7 @@ export class ReadOnlyStore extends BackendStore {
   constructor(backend: Backend, release: () => Promise<void>) {
     super(backend, release)
     this.#backend = backend
-    const { spans, transactions } = this as BackendStore
+    const { spans, transactions } = this as RouterBackedStore
     this.spans = {
       approximateBytes: (...query) => this.#checked(spans.approximateBytes(...query)),
       compact: refuse,

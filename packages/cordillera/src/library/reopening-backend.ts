@@ -44,8 +44,8 @@ export class ReopeningBackend implements Backend {
     return this.#current.clock
   }
 
-  get window(): Backend['window'] {
-    return this.#current.window
+  get limiter(): Backend['limiter'] {
+    return this.#current.limiter
   }
 
   failure(): Error | undefined {

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, expect, it, vi } from 'vitest'
 import { open } from '../index.js'
-import { BackendStore } from './backend-store.js'
+import { RouterBackedStore } from './router-backed-store.js'
 
 const path = mkdtempSync(join(tmpdir(), 'cordillera-sessions-'))
 const db = open(path)
@@ -65,7 +65,7 @@ it('release waits for fenced writes, and refuses later ones', async () => {
 it('every keyspace of a holder reads at a fresh snapshot, which waits for writes in flight', async () => {
   const other = open(path, { keyspace: 'other' })
   await other.open()
-  const get = vi.spyOn(BackendStore.prototype, 'get')
+  const get = vi.spyOn(RouterBackedStore.prototype, 'get')
   const isAtSnapshot = () => other.get('k').then(() => get.mock.lastCall![1] > 0)
   const session = db.session()
   expect([await isAtSnapshot(), await session.withLock('f', isAtSnapshot), await isAtSnapshot()]).toEqual([

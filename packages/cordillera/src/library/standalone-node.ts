@@ -22,7 +22,7 @@ import {
 } from '@cordillera/runtime'
 import { type Backend, embedNode, keepingAlive, STANDALONE_TIMEOUTS } from './backend.js'
 import { loggerOf } from './member-node.js'
-import { OwnerTransport } from './sharing/owner-transport.js'
+import { IpcServerTransport } from './sharing/ipc-server-transport.js'
 
 /** Smaller than a server's, so that a small database stays small. A segment fits any value. */
 const LOG = { segmentBytes: 16 << 20, smallSegmentBytes: 256 << 10, prepareAfterMs: 250 }
@@ -125,7 +125,7 @@ interface StartPlan {
 export async function startOnce(directory: NodeDirectory, clock: SystemClock, plan: StartPlan): Promise<RunningNode> {
   const { store } = defaultReplicasLimits
   const { path, memory, isShared, skipsSyncs, disk = UNLIMITED_DISK, logger = silentLogger } = plan
-  const transport = new OwnerTransport(clock, memory.budgetBytes, skipsSyncs)
+  const transport = new IpcServerTransport(clock, memory.budgetBytes, skipsSyncs)
   let running: RunningNode | undefined
   // There is no other copy, so a write into a deleted file must not be acknowledged.
   const onLogSync = (): void => {

@@ -7,7 +7,7 @@ import { inspect } from 'node:util'
 import type { WatchItem } from '@cordillera/router'
 import { afterAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { type Cordillera, type DatabaseWatch, open } from '../index.js'
-import { BackendStore } from './backend-store.js'
+import { RouterBackedStore } from './router-backed-store.js'
 
 const path = mkdtempSync(join(tmpdir(), 'cordillera-watch-'))
 const opened: Cordillera[] = []
@@ -167,7 +167,7 @@ describe('a mirror', () => {
 
   it('keeps its entries during a reset, and then reports the differences', async () => {
     const asked: ((items: WatchItem[] | undefined) => void)[] = []
-    const spy = vi.spyOn(BackendStore.prototype, 'watch').mockReturnValue({
+    const spy = vi.spyOn(RouterBackedStore.prototype, 'watch').mockReturnValue({
       started: Promise.resolve(1),
       next: () => new Promise((resolve) => asked.push(resolve)),
       sync: async () => 1,

@@ -1,6 +1,6 @@
 import { hasCode, type Key, keyToText } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
-import type { BackendStore } from '../library/backend-store.js'
+import type { RouterBackedStore } from '../library/router-backed-store.js'
 
 /** Enough to recognize a batch in one line of the report. */
 const KEYS_SHOWN_MAX = 3
@@ -8,7 +8,7 @@ const KEYS_SHOWN_MAX = 3
 const KEY_LENGTH_MAX = 60
 
 /** Makes the store describe each write that ends with `OUTCOME_UNKNOWN` to `onUnknown`. */
-export function observeWrites(store: BackendStore, onUnknown: (call: string) => void): void {
+export function observeWrites(store: RouterBackedStore, onUnknown: (call: string) => void): void {
   const check = (call: string, writes: readonly { readonly key: Key }[], error: unknown): void => {
     if (!hasCode(error, 'OUTCOME_UNKNOWN')) return
     const shown = writes.slice(0, KEYS_SHOWN_MAX).map(({ key }) => showKey(key))
@@ -19,7 +19,7 @@ export function observeWrites(store: BackendStore, onUnknown: (call: string) => 
     result.catch((error) => check(call, writes, error))
     return result
   }
-  type Done = Parameters<BackendStore['delete']>[1]
+  type Done = Parameters<RouterBackedStore['delete']>[1]
   const checking =
     (call: string, key: Key, done: Done): Done =>
     (error, version) => {

@@ -2,16 +2,16 @@ import { inspect } from 'node:util'
 import { badRequest } from '@cordillera/base'
 import { checkOnlyOptions } from '@cordillera/database'
 import { setTimeout as hostSetTimeout, invalidConfig, isError, messageOf } from '@cordillera/runtime'
-import { FAULT_GROUPS } from './random-faults.js'
-import { type Failure, Run, type RunOptions } from './run.js'
+import { FAULT_GROUPS } from './random-fault-injector.js'
 import type { Scenario, SimulateOptions } from './simulation.js'
+import { type Failure, type RunOptions, SimulationRun } from './simulation-run.js'
 
 /** About one screen. The lines just before a failure matter most. */
 const LINES_SHOWN_MAX = 40
 /** With fewer nodes, a lost disk may hold the only durable copy of a write. */
 const LOSS_NODES_MIN = 3
 
-let current: Run | undefined
+let current: SimulationRun | undefined
 
 /**
  * Runs the scenario once for each seed, against a new cluster on virtual time. The seed also
@@ -44,7 +44,7 @@ async function runAlone(options: RunOptions, scenario: Scenario): Promise<Failur
   if (current !== undefined && !current.isOutside) throw invalidConfig(overlap)
   if (globalThis.setTimeout !== hostSetTimeout)
     throw invalidConfig('setTimeout is already replaced; turn fake timers off, because simulate() has its own')
-  const run = new Run(options)
+  const run = new SimulationRun(options)
   current = run
   try {
     return await run.execute(scenario, () => {

@@ -3,10 +3,10 @@ import { type Cordillera, checkDatabaseOptions, createDatabase, type DatabaseDep
 import { ClusterClient } from '@cordillera/node'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { ProcessClock, type SimulatedNode, type VirtualCluster, VirtualTransport } from '@cordillera/simulator'
-import { type Backend, WINDOW_LIMITS } from '../library/backend.js'
-import { BackendStore } from '../library/backend-store.js'
+import { type Backend, IN_FLIGHT_LIMITS } from '../library/backend.js'
+import { InFlightLimiter, type QueuedOperation } from '../library/in-flight-limiter.js'
 import { checkKeyspace, openKeyspace } from '../library/open-keyspace.js'
-import { OperationWindow, type Waiting } from '../library/operation-window.js'
+import { RouterBackedStore } from '../library/router-backed-store.js'
 import { observeWrites } from './observe-writes.js'
 import type { SimulatedOptions } from './simulation.js'
 
@@ -52,7 +52,9 @@ export class SimulatedDatabases {
       const platform = { transport, clock, random: cluster.fork(), logger: silentLogger }
       const client = ClusterClient.start(addresses, platform)
       await Promise.race([client.untilTried(), closing])
-      const store = new BackendStore({ ...this.#backend(client, client.spans, clock), client }, () => client.close())
+      const store = new RouterBackedStore({ ...this.#backend(client, client.spans, clock), client }, () =>
+        client.close(),
+      )
       observeWrites(store, (call) => this.#onUnknown(address, call))
       return store
     }
@@ -79,7 +81,7 @@ export class SimulatedDatabases {
       const { node, process } = machine
       const backend = this.#members.get(process) ?? this.#backend(node, node.operations.spans, process)
       this.#members.set(process, backend)
-      const store = new BackendStore(backend, backend.stop)
+      const store = new RouterBackedStore(backend, backend.stop)
       observeWrites(store, (call) => this.#onUnknown(machine.address, call))
       await openKeyspace(store, storeOptions)
       return store
@@ -92,9 +94,9 @@ export class SimulatedDatabases {
     spans: Backend['spans'],
     clock: ProcessClock,
   ): Backend {
-    const window = new ProcessWindow(clock, this.#onCall)
+    const limiter = new KillableInFlightLimiter(clock, this.#onCall)
     const failure = () => (clock.isAlive ? node.failure : undefined)
-    return { node, spans, clock, window, isSimulated: true, failure, stop: async () => {} }
+    return { node, spans, clock, limiter, isSimulated: true, failure, stop: async () => {} }
   }
 }
 
@@ -106,17 +108,17 @@ function newDatabase<K, V>(deps: Omit<DatabaseDeps, 'keyspace'>, options: Option
 }
 
 /** Starts no operation once its process is dead. The application's own code cannot be stopped. */
-class ProcessWindow extends OperationWindow {
+class KillableInFlightLimiter extends InFlightLimiter {
   readonly #process: ProcessClock
   readonly #onCall: () => void
 
   constructor(process: ProcessClock, onCall: () => void) {
-    super(WINDOW_LIMITS)
+    super(IN_FLIGHT_LIMITS)
     this.#process = process
     this.#onCall = onCall
   }
 
-  override enter(...operation: Parameters<OperationWindow['enter']>): Waiting | undefined {
+  override enter(...operation: Parameters<InFlightLimiter['enter']>): QueuedOperation | undefined {
     if (!this.#process.isAlive) return undefined
     this.#onCall()
     return super.enter(...operation)

@@ -6,7 +6,7 @@ import promises from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { Clock, Random, Timer } from '@cordillera/base'
 
-export interface World {
+export interface VirtualEnvironment {
   readonly clock: Clock
   readonly random: Random
   /** Gets the errors that would end a real process. */
@@ -23,7 +23,7 @@ const DELAY_MS_MAX = 2 ** 31 - 1
 const FIRST_TIMER_ID = 2 ** 40
 
 /** Set while the globals are replaced. */
-let world: World | undefined
+let world: VirtualEnvironment | undefined
 const timersById = new Map<number, VirtualTimer>()
 let nextTimerId = FIRST_TIMER_ID
 
@@ -32,7 +32,7 @@ let nextTimerId = FIRST_TIMER_ID
  * them. A module that loads during a run may keep a replacement. So each one uses the world of the
  * moment, or the real function between runs.
  */
-export function replaceGlobals(given: World): () => void {
+export function replaceGlobals(given: VirtualEnvironment): () => void {
   const undo: (() => void)[] = []
   const set = (host: object, name: string, value: unknown): void => {
     const before = Object.getOwnPropertyDescriptor(host, name)

@@ -23,22 +23,22 @@ import {
   type SettingValues,
 } from '@cordillera/runtime'
 import { keepingAlive } from '../../library/backend.js'
-import { BackendStore } from '../../library/backend-store.js'
 import { backUp, checkBackedUpKeyspace, infoOf, restoreInto, writableLocation } from '../../library/backup/jobs.js'
 import { makeTemporaryFolder, nodeHost } from '../../library/backup/node-host.js'
-import { visitDirectory, visitOwner } from '../../library/backup/visits.js'
+import { readThroughOwner, readWithoutOwning } from '../../library/backup/read-without-owning.js'
 import { connectOrFail } from '../../library/connect.js'
 import { realPath } from '../../library/local-nodes.js'
 import { ReadOnlyStore } from '../../library/read-only-store.js'
 import type { RestoreOptions } from '../../library/restore-options.js'
+import { RouterBackedStore } from '../../library/router-backed-store.js'
 import {
-  ask,
   type CommandFlags,
   type CommandIo,
   ExitStatus,
   type Output,
   outputOf,
   parseId,
+  prompt,
 } from '../command-context.js'
 import { parseKey } from '../keys/key-arguments.js'
 import { wholePartsOf } from '../keys/whole-parts.js'
@@ -96,7 +96,7 @@ async function create(context: Context): Promise<void> {
   const keep = flags.keep === undefined ? undefined : parseId('--keep', flags.keep)
   const options = { ...copyOptions(context), keep, onProgress: progressLines(context, 'backing up') }
   const startedMs = performance.now()
-  const info = await withStore(context, visitDirectory, (store) =>
+  const info = await withStore(context, readWithoutOwning, (store) =>
     backUp(store, location, options, { keyspace: DEFAULT_KEYSPACE, closing: signal }),
   )
   context.print(info, `${describeBackup(info)}, in ${roughDuration(performance.now() - startedMs)}.\n`)
@@ -236,7 +236,7 @@ async function importEtcd(context: Context): Promise<void> {
 async function confirm({ io, signal }: Context): Promise<void> {
   const warning = 'replace overwrites and deletes what the target has, and writes of running clients may be lost'
   if (!io.isTerminal) throw invalidConfig(`${warning}. Try --dry-run first, and add --yes to go on`)
-  const answer = await ask(io, `Careful: ${warning}. Type "yes" to go on: `, signal)
+  const answer = await prompt(io, `Careful: ${warning}. Type "yes" to go on: `, signal)
   if (answer !== 'yes') throw invalidConfig('nothing was restored, because the answer was not "yes"')
 }
 
@@ -273,7 +273,7 @@ async function follow(context: Context): Promise<void> {
     },
   }
   const location = await writableLocation(context.location)
-  await withStore(context, visitOwner, (store) => followChanges(nodeHost(), store, location, options))
+  await withStore(context, readThroughOwner, (store) => followChanges(nodeHost(), store, location, options))
 }
 
 function printEvent({ print }: Context, event: FollowEvent): void {
@@ -324,13 +324,13 @@ async function withClient<T>({ settings }: Context, use: (db: Cordillera) => Pro
 /** Never creates a database, so that a typo in `--data` cannot produce empty backups. */
 function withStore<T>(
   context: Context,
-  visit: typeof visitOwner,
-  use: (store: BackendStore) => Promise<T>,
+  readDirectory: typeof readThroughOwner,
+  use: (store: RouterBackedStore) => Promise<T>,
 ): Promise<T> {
   const path = dataPath(context)
-  if (path === undefined) return withClient(context, (db) => runJob(db, (store) => use(store as BackendStore)))
-  return visit(path, (backend) => {
-    const BackupStore = backend.checkDirectory === undefined ? BackendStore : ReadOnlyStore
+  if (path === undefined) return withClient(context, (db) => runJob(db, (store) => use(store as RouterBackedStore)))
+  return readDirectory(path, (backend) => {
+    const BackupStore = backend.checkDirectory === undefined ? RouterBackedStore : ReadOnlyStore
     return use(new BackupStore(backend, () => backend.stop()))
   })
 }

@@ -7,11 +7,11 @@ import type { CommandContext } from '../command-context.js'
 export async function debugBundle({ client, args, flags, print }: CommandContext): Promise<void> {
   const profileMs = flags.profile === undefined ? undefined : shortDuration('--profile', flags.profile)
   const timeoutMs = shortDuration('--timeout', flags.timeout)
-  const [{ Bundle }, { packTar }] = await Promise.all([
-    loadLazily(() => import('./bundle.js')),
+  const [{ DebugBundle }, { packTar }] = await Promise.all([
+    loadLazily(() => import('./debug-bundle.js')),
     loadLazily(() => import('modern-tar')),
   ])
-  const bundle = new Bundle(client, { withKeys: flags.withKeys === true, profileMs, timeoutMs })
+  const bundle = new DebugBundle(client, { withKeys: flags.withKeys === true, profileMs, timeoutMs })
   await bundle.collect()
 
   const folder = `cordillera-debug-${new Date().toISOString().replace(/[-:]|\.\d+/g, '')}`

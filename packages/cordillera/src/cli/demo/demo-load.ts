@@ -94,7 +94,7 @@ export class DemoLoad {
       const fresh = ops.filter(({ key }) => !this.#acknowledged.has(key))
       if (fresh.length === 0) continue
       const request = { method: 'POST', body: { ops: fresh }, signal }
-      await persist(signal, () => this.#cluster.send(`/v1/batch?keyspace=${KEYSPACE}`, request))
+      await retryRequest(signal, () => this.#cluster.send(`/v1/batch?keyspace=${KEYSPACE}`, request))
       for (const { key, value } of fresh) this.#acknowledged.set(key, digest(value))
     }
   }
@@ -105,7 +105,7 @@ export class DemoLoad {
     const checkedWrites = missing.size
     this.check = { state: 'running', checkedWrites, lostWrites: 0 }
     try {
-      await persist(signal, async () => {
+      await retryRequest(signal, async () => {
         for (let query: string | undefined = `keyspace=${KEYSPACE}`; query !== undefined; ) {
           const page: ScanAnswer = await this.#cluster.json(`/v1/kv?${query}`, { signal })
           for (const { key, value = '' } of page.entries) if (missing.get(key) === digest(value)) missing.delete(key)
@@ -150,7 +150,7 @@ export class DemoLoad {
 }
 
 /** Repeats a request that is safe to repeat, until it succeeds or a minute has passed. */
-export async function persist<T>(signal: AbortSignal, attempt: () => Promise<T>): Promise<T> {
+export async function retryRequest<T>(signal: AbortSignal, attempt: () => Promise<T>): Promise<T> {
   const deadlineMs = performance.now() + RETRIES_MS
   for (;;) {
     try {

@@ -9,12 +9,12 @@ import { AllowedHosts, crossSiteRefusal, problemOf, sendProblem } from '@cordill
 import { type DemoCluster, HOST, NODES_MAX, noNodeRuns, portError } from './demo-cluster.js'
 import type { DemoLoad } from './demo-load.js'
 import type { DemoNode } from './demo-node.js'
-import type { Tour } from './tour.js'
+import type { DemoTour } from './demo-tour.js'
 
 export interface DemoServerDeps {
   readonly cluster: Pick<DemoCluster, 'nodes' | 'running' | 'add'>
   readonly load: Pick<DemoLoad, 'state' | 'check' | 'start' | 'stop' | 'verify'>
-  readonly tour: Pick<Tour, 'state' | 'start' | 'stop'>
+  readonly tour: Pick<DemoTour, 'state' | 'start' | 'stop'>
 }
 
 const HOSTS = new AllowedHosts()

@@ -9,7 +9,7 @@ import { chooseEtcdPort, DemoCluster, HOST, NODES_MAX } from './demo-cluster.js'
 import { DemoLoad } from './demo-load.js'
 import type { DemoNode } from './demo-node.js'
 import { DemoServer } from './demo-server.js'
-import { Tour } from './tour.js'
+import { DemoTour } from './demo-tour.js'
 
 /** The smallest cluster that survives the loss of a node. */
 const NODES = 3
@@ -31,7 +31,7 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
   const { environment } = io
   const cluster = new DemoCluster({ ...settings, etcdPort, bin: COMMAND_SCRIPT, root, environment, print, onFailure })
   const load = new DemoLoad(cluster)
-  const tour = new Tour({ cluster, load, root, print, isWaiting: found === 0 && count === NODES })
+  const tour = new DemoTour({ cluster, load, root, print, isWaiting: found === 0 && count === NODES })
   const server = new DemoServer({ cluster, load, tour })
   await cluster.create(count)
   await makeDirectory(root, 0o777)

@@ -8,11 +8,11 @@ const SILENT_ANSWER_MS = 900
 
 /** Asks one node, and then asks the nodes that it cannot hear over HTTP. */
 export async function examineCluster(client: ApiClient): Promise<Diagnosis> {
-  const first = await ask(client, ANSWER_MS)
+  const first = await fetchDiagnosis(client, ANSWER_MS)
   // Siblings share an address, and any of them may answer there.
   const addresses = [...new Set(first.silentAddresses)].filter((address) => address !== '')
   const answers = await Promise.all(
-    addresses.map((address) => ask(client.at(address), SILENT_ANSWER_MS).catch(() => undefined)),
+    addresses.map((address) => fetchDiagnosis(client.at(address), SILENT_ANSWER_MS).catch(() => undefined)),
   )
   const others = first.silentAddresses.map((address) => answers[addresses.indexOf(address)])
   const cutOff = first.silent.flatMap((nodeId, i) => {
@@ -35,7 +35,7 @@ function withOwnFinding(down: Finding, { title, next }: Finding, address: string
   return { ...down, cause: `The process at its address, ${address}, reports: ${title}.`, next: `on that node: ${next}` }
 }
 
-function ask(client: ApiClient, timeoutMs: number): Promise<Diagnosis> {
+function fetchDiagnosis(client: ApiClient, timeoutMs: number): Promise<Diagnosis> {
   return client.json('/v1/admin/doctor', { signal: AbortSignal.timeout(timeoutMs) })
 }
 

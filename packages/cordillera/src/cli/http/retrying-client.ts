@@ -2,7 +2,7 @@ import { CordilleraError, isInterruption } from '@cordillera/base'
 import { IDEMPOTENCY_MS } from '@cordillera/ranges'
 import { delay } from '@cordillera/runtime'
 import type { ApiClient, ApiRequest } from './api-client.js'
-import { Failover } from './failover.js'
+import { EndpointFailover } from './endpoint-failover.js'
 
 /** The `timeoutMs` of each attempt. The default is too short for bulk data on a busy cluster. */
 export const ATTEMPT_MS = 20_000
@@ -17,12 +17,12 @@ const PROXY_FAILURES: readonly unknown[] = [502, 503, 504]
 
 /** Repeats requests during an overload or an outage, on another node if necessary. */
 export class RetryingClient {
-  readonly #failover: Failover
+  readonly #failover: EndpointFailover
   readonly #note: (text: string) => void
   #moving: Promise<void> | undefined
 
   constructor(endpoint: ApiClient, note: (text: string) => void) {
-    this.#failover = new Failover(endpoint)
+    this.#failover = new EndpointFailover(endpoint)
     this.#note = note
   }
 

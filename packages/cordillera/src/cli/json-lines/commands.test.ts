@@ -1,7 +1,7 @@
 import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { type Answer, FakeNode, json, problem } from '../../testing/fake-node.js'
-import { BatchQueue } from './batch-queue.js'
+import { ImportBatchQueue } from './import-batch-queue.js'
 import { splitLines } from './parse-line.js'
 
 vi.mock('@cordillera/runtime', async (original) => ({ ...(await original<object>()), delay: async () => {} }))
@@ -81,7 +81,7 @@ it('names the first line that the grants do not cover', async () => {
 
 it('holds a batch back only while an earlier one with the same key is in flight', async () => {
   const ends: (() => void)[] = []
-  const queue = new BatchQueue(() => new Promise<void>((resolve) => ends.push(resolve)))
+  const queue = new ImportBatchQueue(() => new Promise<void>((resolve) => ends.push(resolve)))
   const send = (key: string, line: number) => {
     queue.add({ key, line, json: '' })
     return queue.flush()

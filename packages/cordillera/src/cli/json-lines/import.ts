@@ -8,7 +8,7 @@ import { queryOf } from '../http/api-client.js'
 import { ATTEMPT_MS, RetryingClient } from '../http/retrying-client.js'
 import { progressBar } from '../output/progress-lines.js'
 import { entriesText } from '../output/table.js'
-import { BatchQueue } from './batch-queue.js'
+import { ImportBatchQueue } from './import-batch-queue.js'
 import { parseLine, splitLines } from './parse-line.js'
 import { terminalProgress } from './progress.js'
 
@@ -23,7 +23,7 @@ export async function kvImport(context: CommandContext): Promise<void> {
   const target = `/v1/batch${queryOf({ keyspace, hashed, timeoutMs: `${ATTEMPT_MS}` })}`
   let entries = 0
   let bytesRead = 0
-  const queue = new BatchQueue(async (puts) => {
+  const queue = new ImportBatchQueue(async (puts) => {
     const body = Buffer.from(`{"ops":[${puts.map(({ json }) => json).join()}]}`)
     // Without this key, an attempt that timed out could still overwrite a later line.
     const headers = { 'content-type': 'application/json', 'idempotency-key': randomUUID() }

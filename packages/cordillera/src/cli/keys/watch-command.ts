@@ -3,7 +3,7 @@ import { CordilleraError, isoTime, isTransient, keyToText, NO_BYTES } from '@cor
 import { delay } from '@cordillera/runtime'
 import type { CommandContext } from '../command-context.js'
 import { problemError, queryOf } from '../http/api-client.js'
-import { Failover } from '../http/failover.js'
+import { EndpointFailover } from '../http/endpoint-failover.js'
 import { cellText } from '../output/table.js'
 import { type Decoded, entryDecoderOf, NOT_MSGPACK } from './entry-decoder.js'
 import { bytesFromApi, keysForApi, showApiKey } from './key-arguments.js'
@@ -31,11 +31,11 @@ interface Line {
 /** Once the watch has started, this reconnects until an error is final. */
 export async function kvWatch(context: CommandContext): Promise<void> {
   context.io.exitWhenOutputCloses?.()
-  const failover = new Failover(context.client)
+  const failover = new EndpointFailover(context.client)
   await follow(context, failover).finally(() => failover.close())
 }
 
-async function follow({ isJson, io, flags }: CommandContext, failover: Failover): Promise<never> {
+async function follow({ isJson, io, flags }: CommandContext, failover: EndpointFailover): Promise<never> {
   const { keyspace, hashed, initial, values } = flags
   const { keys, encoding } = keysForApi([flags.key, flags.prefix, flags.start, flags.end], flags.encoding)
   const [key, prefix, start, end] = keys

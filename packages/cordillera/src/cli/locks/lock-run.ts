@@ -7,9 +7,9 @@ import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { delay, invalidConfig, PauseAwareClock, SystemClock } from '@cordillera/runtime'
 import { type CommandContext, ExitStatus } from '../command-context.js'
 import { queryOf } from '../http/api-client.js'
-import { Failover } from '../http/failover.js'
+import { EndpointFailover } from '../http/endpoint-failover.js'
 import { errorLine } from '../output/print-error.js'
-import { Job, statusOf } from './job.js'
+import { ProcessTree, statusOf } from './process-tree.js'
 
 /** `EX_TEMPFAIL` of sysexits.h. */
 const TRY_AGAIN = 75
@@ -72,13 +72,13 @@ export async function lockRun(context: CommandContext): Promise<void> {
   }
 }
 
-function start({ args, io }: CommandContext, { token, until }: GrantedLock): Job {
+function start({ args, io }: CommandContext, { token, until }: GrantedLock): ProcessTree {
   const environment = { ...io.environment, LOCK_TOKEN: String(token), LOCK_UNTIL: String(until) }
-  return new Job(args.slice(1) as string[], { environment, marker: 'LOCK_TOKEN', isTerminal: io.isTerminal })
+  return new ProcessTree(args.slice(1) as string[], { environment, marker: 'LOCK_TOKEN', isTerminal: io.isTerminal })
 }
 
 /** Renews the lock until the whole job has ended, and stops the job before the lock can pass on. */
-async function supervise(lock: HttpLock, job: Job, { io }: CommandContext): Promise<number> {
+async function supervise(lock: HttpLock, job: ProcessTree, { io }: CommandContext): Promise<number> {
   let loss: unknown
   const stop = (error: unknown): void => {
     if (loss !== undefined) return
@@ -118,7 +118,7 @@ async function supervise(lock: HttpLock, job: Job, { io }: CommandContext): Prom
 class HttpLock {
   readonly clock = new SystemClock()
   readonly ttlMs: number
-  readonly #failover: Failover
+  readonly #failover: EndpointFailover
   readonly #query: Readonly<Record<string, string | boolean | undefined>>
   readonly #value: Uint8Array
   #token: number | undefined
@@ -129,7 +129,7 @@ class HttpLock {
 
   constructor({ client, args: [name], flags }: CommandContext) {
     this.ttlMs = parseMs('--ttl-ms', flags.ttlMs)
-    this.#failover = new Failover(client)
+    this.#failover = new EndpointFailover(client)
     const id = `${hostname()
       .replace(/[^!-~]/g, '')
       .slice(0, 64)}:${process.pid}:${randomBytes(4).toString('hex')}`

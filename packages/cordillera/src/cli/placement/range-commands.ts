@@ -1,7 +1,7 @@
 import type { LostRanges, RangeExplanation, RangeInfo, RangesPage, RecoveryOutcome } from '@cordillera/api'
 import { conflict, mebibytes, showKeyspace, unavailable } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
-import { ask, type CommandContext, parseId, show } from '../command-context.js'
+import { type CommandContext, parseId, prompt, show } from '../command-context.js'
 import { jsonBody, queryOf, withRemedy } from '../http/api-client.js'
 import { bytesFromApi, keysForApi, showApiKey } from '../keys/key-arguments.js'
 import { progressBar } from '../output/progress-lines.js'
@@ -211,6 +211,6 @@ async function confirm({ io, flags }: CommandContext, name: string, expected: nu
   if (flags.yes === true) return
   if (!io.isTerminal)
     throw invalidConfig('nothing was done; confirm with --yes, because standard input is not a terminal')
-  const answer = await ask(io, `Type ${name} (${expected}) to accept the loss: `)
+  const answer = await prompt(io, `Type ${name} (${expected}) to accept the loss: `)
   if (answer !== String(expected)) throw invalidConfig('nothing was done; the answer does not match')
 }

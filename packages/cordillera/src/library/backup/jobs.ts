@@ -33,15 +33,15 @@ import {
 } from '@cordillera/ranges'
 import { holdsDatabase, invalidConfig, listEntries, RUN } from '@cordillera/runtime'
 import { type Backend, keepingAlive } from '../backend.js'
-import { BackendStore } from '../backend-store.js'
-import { checkBytesPerSec } from '../entry-copier.js'
+import { checkBytesPerSec } from '../bulk-importer.js'
 import { checkLocation, realPath, refuseInMemory, useNode } from '../local-nodes.js'
 import { fillNewDirectory, pathExists } from '../new-directory.js'
 import { checkKeyspace } from '../open-keyspace.js'
 import type { RestoreOptions } from '../restore-options.js'
+import { RouterBackedStore } from '../router-backed-store.js'
 import { startStandaloneNode } from '../standalone-node.js'
 import { makeTemporaryFolder, nodeHost } from './node-host.js'
-import { visitDirectory } from './visits.js'
+import { readWithoutOwning } from './read-without-owning.js'
 
 const COPY_OPTIONS = ['keyspace', 'prefix', 'wholeParts', 'signal', 'bytesPerSecMax', 'onProgress']
 const RESTORE_OPTIONS = [...COPY_OPTIONS, 'at', 'toKeyspace', 'existing', 'config', 'dryRun', 'ignoreClock']
@@ -102,20 +102,24 @@ export async function restoreInto(
   if (!isDryRun || !(await holdsDatabase(path))) return run((use) => withDirectory(path, isDryRun, use), signal)
   // A `ReadOnlyStore` would fail the dry run's checks of what it may write.
   const compare = async (backend: Backend): Promise<RestoreResult> => {
-    const result = await run(new BackendStore(backend, () => backend.stop()), signal)
+    const result = await run(new RouterBackedStore(backend, () => backend.stop()), signal)
     const changed = backend.checkDirectory?.()
     if (changed !== undefined) throw changed
     return result
   }
-  return untilAborted(signal, () => visitDirectory(path, compare))
+  return untilAborted(signal, () => readWithoutOwning(path, compare))
 }
 
-async function reached(store: DatabaseStore, signal: AbortSignal): Promise<BackendStore> {
-  await keepingAlive((store as BackendStore).reachCluster(signal))
-  return store as BackendStore
+async function reached(store: DatabaseStore, signal: AbortSignal): Promise<RouterBackedStore> {
+  await keepingAlive((store as RouterBackedStore).reachCluster(signal))
+  return store as RouterBackedStore
 }
 
-async function withDirectory<T>(path: string, isDryRun: boolean, use: (store: BackendStore) => Promise<T>): Promise<T> {
+async function withDirectory<T>(
+  path: string,
+  isDryRun: boolean,
+  use: (store: RouterBackedStore) => Promise<T>,
+): Promise<T> {
   const fill = (staging: string) => withLocalStore(staging, 'nobody', use)
   if (isDryRun) {
     const folder = await makeTemporaryFolder()
@@ -128,11 +132,11 @@ async function withDirectory<T>(path: string, isDryRun: boolean, use: (store: Ba
 async function withLocalStore<T>(
   path: string,
   sharedWith: 'nobody' | 'processes',
-  use: (store: BackendStore) => Promise<T>,
+  use: (store: RouterBackedStore) => Promise<T>,
 ): Promise<T> {
   const start = (real: string) => startStandaloneNode(real, { isShared: sharedWith === 'processes' })
   const { backend, release } = await useNode(path, { createIfMissing: true, sharedWith, start })
-  const store = new BackendStore(backend, release)
+  const store = new RouterBackedStore(backend, release)
   return use(store).finally(() => store.close())
 }
 

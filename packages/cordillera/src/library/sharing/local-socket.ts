@@ -8,41 +8,42 @@ import { RUN, SHARING, systemRandom } from '@cordillera/runtime'
  * A process creates this file to ask the owner for a socket. The owner waits for that, because
  * `fs.cp` and other backup tools fail on a directory that contains a socket.
  */
-const KNOCK = join(RUN, 'knock')
+/** Another process creates this file to ask the owner for a socket. */
+const SOCKET_REQUEST = join(RUN, 'knock')
 /** The lowest limit of all platforms. Node.js may silently truncate a longer path. */
 const SOCKET_PATH_BYTES_MAX = 103
 const IS_WINDOWS = process.platform === 'win32'
 
 /** The owner's end of the socket in a data directory. It never keeps the process alive. */
-export class LocalListener {
+export class IpcListener {
   readonly #path: string
-  readonly #knock: string
+  readonly #requestPath: string
   readonly #onSocket: (socket: Socket) => void
   #watcher: fs.FSWatcher | undefined
   #listening: { readonly server: Server; readonly file: string } | undefined
 
   constructor(path: string, onSocket: (socket: Socket) => void) {
     this.#path = path
-    this.#knock = join(path, KNOCK)
+    this.#requestPath = join(path, SOCKET_REQUEST)
     this.#onSocket = onSocket
   }
 
-  answerKnock(): void {
-    if (!fs.existsSync(this.#knock)) return
+  answerSocketRequest(): void {
+    if (!fs.existsSync(this.#requestPath)) return
     try {
-      fs.unlinkSync(this.#knock)
+      fs.unlinkSync(this.#requestPath)
       if (!this.#listening?.server.listening || !fs.existsSync(this.#listening.file)) this.#listen()
     } catch {
-      // This must not stop the owner. The other process knocks again, and eventually gives up.
+      // This must not stop the owner. The other process asks again, and eventually gives up.
     }
   }
 
   /**
-   * Answers knocks as soon as the file system reports them. Some file systems report nothing, so the
-   * owner must still call {@link answerKnock} now and then.
+   * Answers socket requests as soon as the file system reports them. Some file systems report
+   * nothing, so the owner must still call {@link answerSocketRequest} now and then.
    */
-  watchForKnocks(isWanted: boolean): void {
-    if (isWanted) this.#watcher ??= tryWatch(join(this.#path, RUN), () => this.answerKnock())
+  watchForSocketRequests(isWanted: boolean): void {
+    if (isWanted) this.#watcher ??= tryWatch(join(this.#path, RUN), () => this.answerSocketRequest())
     else {
       this.#watcher?.close()
       this.#watcher = undefined
@@ -50,7 +51,7 @@ export class LocalListener {
   }
 
   close(): void {
-    this.watchForKnocks(false)
+    this.watchForSocketRequests(false)
     this.#stopListening()
   }
 
@@ -77,7 +78,10 @@ export class LocalListener {
   }
 }
 
-/** Connects to the directory's owner, or knocks. Throws only if this user lacks the permission. */
+/**
+ * Connects to the directory's owner, or requests a socket. Throws only if this user lacks the
+ * permission.
+ */
 export async function tryConnect(path: string): Promise<Socket | undefined> {
   const directory = join(path, SHARING)
   try {
@@ -90,11 +94,14 @@ export async function tryConnect(path: string): Promise<Socket | undefined> {
   } catch (error) {
     throwIfForbidden(error)
   }
-  await fs.promises.writeFile(join(path, KNOCK), '', { flag: 'wx' }).catch(throwIfForbidden)
+  await fs.promises.writeFile(join(path, SOCKET_REQUEST), '', { flag: 'wx' }).catch(throwIfForbidden)
   return undefined
 }
 
-/** True if the owner has answered a knock, but has no socket. FAT and exFAT cannot hold one. */
+/**
+ * True if the owner has answered a socket request, but has no socket. FAT and exFAT cannot hold
+ * one.
+ */
 export function hasFailedToListen(path: string): boolean {
   try {
     const entries = fs.readdirSync(join(path, SHARING), { withFileTypes: true })

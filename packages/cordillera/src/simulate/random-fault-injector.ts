@@ -35,7 +35,7 @@ const CLIENT_PAUSE_MS_MAX = 10_000
 const FULL_PAUSE_MS_MAX = 120_000
 const REPLICAS = 3
 
-export interface RandomFaultsDeps {
+export interface RandomFaultInjectorDeps {
   readonly cluster: VirtualCluster
   readonly groups: readonly FaultGroup[]
   /** The addresses of the live clients. */
@@ -44,15 +44,15 @@ export interface RandomFaultsDeps {
 }
 
 /** Strikes nodes and clients, from its construction until {@link heal}. */
-export class RandomFaults {
-  readonly #deps: RandomFaultsDeps
+export class RandomFaultInjector {
+  readonly #deps: RandomFaultInjectorDeps
   readonly #random: Random
   readonly #harshAtMs: number
   readonly #schedules: FaultSchedule[] = []
   readonly #cutClients = new Set<string>()
   #isHealed = false
 
-  constructor(deps: RandomFaultsDeps) {
+  constructor(deps: RandomFaultInjectorDeps) {
     const { cluster, groups } = deps
     const random = cluster.fork()
     this.#deps = deps

@@ -33,7 +33,7 @@ const COPY_LIMITS: CopyLimits = {
 type Target = Pick<Cordillera<unknown, unknown>, 'batch' | 'presplit'>
 
 /** Copies a source wave by wave: it splits off empty ranges, lets them spread, and fills them. */
-export class EntryCopier {
+export class BulkImporter {
   readonly copied = { entries: 0, bytes: 0 }
   readonly #read: ReadPages
   readonly #target: Target

@@ -19,7 +19,7 @@ const TIMER_SLACK_MS = 50
 const LAG_ENTRIES_MAX = 1_024
 
 /** Collects the files of a debug bundle. A part that fails is listed in `missing.txt`. */
-export class Bundle {
+export class DebugBundle {
   readonly files = new Map<string, string>()
   readonly missing: string[] = []
   readonly #client: ApiClient

@@ -5,7 +5,7 @@ import type { ApiClient } from './api-client.js'
 const SILENCE_MS = 5_000
 
 /** Finds other nodes for a command that outlives its endpoint. It needs the role `viewer`. */
-export class Failover {
+export class EndpointFailover {
   /** The node to ask now. */
   client: ApiClient
   readonly #endpoint: ApiClient

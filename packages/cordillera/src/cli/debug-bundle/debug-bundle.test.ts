@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import type { ApiClient } from '../http/api-client.js'
-import { Bundle } from './bundle.js'
+import { DebugBundle } from './debug-bundle.js'
 
 test('a bundle asks the placement driver for one explanation at a time', async () => {
   let running = 0
@@ -15,7 +15,7 @@ test('a bundle asks the placement driver for one explanation at a time', async (
     const history = { events: [], metrics: { names: [], samples: [] } }
     return { nodes: [], ranges: [], findings: [{ ranges: [2, 3, 4] }], ...history }
   }
-  await new Bundle({ json } as unknown as ApiClient, {
+  await new DebugBundle({ json } as unknown as ApiClient, {
     withKeys: false,
     profileMs: undefined,
     timeoutMs: 60_000,
@@ -29,7 +29,7 @@ test('a bundle tells chosen settings from defaults', async () => {
     throw new Error('no answer')
   }
   const options = { withKeys: false, profileMs: undefined, timeoutMs: 60_000 }
-  const bundle = new Bundle({ json } as unknown as ApiClient, options)
+  const bundle = new DebugBundle({ json } as unknown as ApiClient, options)
   await bundle.collect()
   expect(JSON.parse(bundle.files.get('settings-chosen.json')!)).toEqual({ replicas: 5 })
 })

@@ -2,13 +2,16 @@ import type { RangeId } from '@cordillera/base'
 import type { CallKeys } from '@cordillera/ranges'
 import type { Admission } from '@cordillera/router'
 
-/** Operations that wait for lost ranges may fill this many windows before they delay others. */
-const LOST_WINDOWS_MAX = 4
+/**
+ * Operations that wait for lost ranges may take this multiple of the limits before they delay
+ * others.
+ */
+const LOST_RANGE_FACTOR = 4
 
 /** `movedAtMs` is the last time at which the queue moved because the cluster had answered. */
 type Start = (movedAtMs: number) => void
 
-export interface WindowLimits {
+export interface InFlightLimits {
   readonly operationsMax: number
   readonly bytesMax: number
   readonly onBusy?: () => void
@@ -19,22 +22,24 @@ export interface WindowLimits {
  * Limits the operations in flight, and queues the others in order. Refusing them would save no
  * memory, because the caller is in the same process and already holds a promise for each.
  */
-export class OperationWindow {
+export class InFlightLimiter {
   /** Its users set this. A wait in a queue that moves does not count against a deadline. */
   movedAtMs = Number.NEGATIVE_INFINITY
-  readonly #limits: WindowLimits
-  readonly #waiting = new Line()
+  readonly #limits: InFlightLimits
+  readonly #waiting = new OperationQueue()
   /** Operations that have stepped out of `#waiting` because this range is lost. */
-  readonly #aside = new Map<RangeId, Line>()
-  /** The lines that may be able to move. The last one goes first, and `#waiting` is always there. */
-  #lines = [this.#waiting]
+  readonly #byLostRange = new Map<RangeId, OperationQueue>()
+  /**
+   * The queues that may be able to move. The last one goes first, and `#waiting` is always there.
+   */
+  #queues = [this.#waiting]
   #admission: Admission | undefined
   #queued = 0
   #operations = 0
   #bytes = 0
   #isStarting = false
 
-  constructor(limits: WindowLimits) {
+  constructor(limits: InFlightLimits) {
     this.#limits = limits
   }
 
@@ -52,7 +57,7 @@ export class OperationWindow {
    * Starts the operation as soon as there is room. Every operation must call {@link leave}.
    * An urgent one starts at once, so it must be small. Returns its entry if it had to queue.
    */
-  enter(bytes: number, start: Start, keys: CallKeys = [], isUrgent = false): Waiting | undefined {
+  enter(bytes: number, start: Start, keys: CallKeys = [], isUrgent = false): QueuedOperation | undefined {
     if (this.#operations === 0) this.#limits.onBusy?.()
     if (isUrgent || (this.#queued === 0 && this.#hasRoom(bytes, 0))) {
       this.#start(bytes, start, this.movedAtMs)
@@ -66,7 +71,7 @@ export class OperationWindow {
   }
 
   /** Frees the entry's keys and values. If its operation has not started, it never will. */
-  withdraw(entry: Waiting): void {
+  withdraw(entry: QueuedOperation): void {
     entry.bytes = 0
     entry.keys = []
     entry.start = this.#skip
@@ -81,8 +86,8 @@ export class OperationWindow {
   }
 
   readonly #onMeasured = (): void => {
-    for (const [rangeId, line] of this.#aside) if (line.first === undefined) this.#aside.delete(rangeId)
-    this.#lines = [this.#waiting, ...this.#aside.values()]
+    for (const [rangeId, queue] of this.#byLostRange) if (queue.first === undefined) this.#byLostRange.delete(rangeId)
+    this.#queues = [this.#waiting, ...this.#byLostRange.values()]
     if (this.#queued > 0) this.#startWaiting()
   }
 
@@ -99,19 +104,22 @@ export class OperationWindow {
   }
 
   #tryMoveFirst(): boolean {
-    const line = this.#lines.at(-1)!
-    const { first } = line
-    if (first === undefined) return line !== this.#waiting && this.#lines.pop() === line
-    if (!this.#hasRoom(first.bytes, LOST_WINDOWS_MAX)) return false
-    // Only healthy ranges may use the room beyond the window.
+    const queue = this.#queues.at(-1)!
+    const { first } = queue
+    if (first === undefined) return queue !== this.#waiting && this.#queues.pop() === queue
+    if (!this.#hasRoom(first.bytes, LOST_RANGE_FACTOR)) return false
+    // Only healthy ranges may use the room beyond the limits.
     const lost = this.#hasRoom(first.bytes, 0) ? undefined : this.#admission?.lostRangeOf(first.keys)
     if (lost === undefined) {
       this.#queued--
       // While a range is lost, the success of others is no progress for the operations on it.
-      const isStuck = line !== this.#waiting && this.#admission!.lost.operations > 0
-      this.#start(first.bytes, line.take().start, isStuck ? line.movedAtMs : this.movedAtMs)
-    } else if (this.#aside.get(lost) === line) this.#lines.pop()
-    else (this.#aside.get(lost) ?? this.#aside.set(lost, new Line(this.movedAtMs)).get(lost)!).push(line.take())
+      const isStuck = queue !== this.#waiting && this.#admission!.lost.operations > 0
+      this.#start(first.bytes, queue.take().start, isStuck ? queue.movedAtMs : this.movedAtMs)
+    } else if (this.#byLostRange.get(lost) === queue) this.#queues.pop()
+    else
+      (this.#byLostRange.get(lost) ?? this.#byLostRange.set(lost, new OperationQueue(this.movedAtMs)).get(lost)!).push(
+        queue.take(),
+      )
     return true
   }
 
@@ -121,11 +129,11 @@ export class OperationWindow {
     start(movedAtMs)
   }
 
-  #hasRoom(bytes: number, lostWindows: number): boolean {
+  #hasRoom(bytes: number, lostFactor: number): boolean {
     const { operationsMax, bytesMax } = this.#limits
     const lost = this.#admission?.lost
-    const operations = this.#operations - Math.min(lost?.operations ?? 0, lostWindows * operationsMax)
-    const heldBytes = this.#bytes - Math.min(lost?.bytes ?? 0, lostWindows * bytesMax)
+    const operations = this.#operations - Math.min(lost?.operations ?? 0, lostFactor * operationsMax)
+    const heldBytes = this.#bytes - Math.min(lost?.bytes ?? 0, lostFactor * bytesMax)
     return this.#operations === 0 || (operations < operationsMax && heldBytes + bytes <= bytesMax)
   }
 }
@@ -133,28 +141,28 @@ export class OperationWindow {
 /** Started entries are removed in bulk, because each removal shifts the whole queue. */
 const TRIM_ENTRIES_MIN = 4096
 
-export interface Waiting {
+export interface QueuedOperation {
   bytes: number
   start: Start
   keys: CallKeys
 }
 
-class Line {
-  readonly #entries: Waiting[] = []
+class OperationQueue {
+  readonly #entries: QueuedOperation[] = []
   #taken = 0
 
-  /** `movedAtMs` is that of the window, at the time when this line began. */
+  /** `movedAtMs` is that of the limiter, at the time when this queue began. */
   constructor(readonly movedAtMs = Number.NEGATIVE_INFINITY) {}
 
-  get first(): Waiting | undefined {
+  get first(): QueuedOperation | undefined {
     return this.#taken < this.#entries.length ? this.#entries[this.#taken] : undefined
   }
 
-  push(entry: Waiting): void {
+  push(entry: QueuedOperation): void {
     this.#entries.push(entry)
   }
 
-  take(): Waiting {
+  take(): QueuedOperation {
     const entry = this.#entries[this.#taken++]!
     if (this.#taken >= Math.min(this.#entries.length, TRIM_ENTRIES_MIN)) {
       this.#entries.splice(0, this.#taken)

@@ -48,11 +48,11 @@ import {
 import type { TransactionChange, WatchPlan } from '@cordillera/router'
 import { type Backend, keepingAlive } from './backend.js'
 import { idempotencyOfBatch, idempotencyOfStep } from './idempotency.js'
-import type { Waiting } from './operation-window.js'
+import type { QueuedOperation } from './in-flight-limiter.js'
 
 /**
  * How long a call may take in a cluster. It outlasts several elections, so that an application
- * rarely sees a failover. The count restarts whenever the window's queue moves because the cluster
+ * rarely sees a failover. The count restarts whenever the limiter's queue moves because the cluster
  * has answered, so a burst of any size gets through a healthy cluster.
  */
 const TIMEOUT_MS = 30_000
@@ -74,8 +74,8 @@ type CallKind = RequestOperation | 'urgent' | 'other'
 type End = (error?: unknown) => void
 type Start = (end: End, deadlineMs: number) => void
 
-/** Sends a database's operations through the backend's window to its router. */
-export class BackendStore implements DatabaseStore {
+/** Sends a database's operations through the backend's limiter to its router. */
+export class RouterBackedStore implements DatabaseStore {
   readonly clock: Clock
   readonly source: object
   readonly spans: StoredSpans = {
@@ -96,7 +96,7 @@ export class BackendStore implements DatabaseStore {
     scan: (plan, call) => this.scan(plan, call),
     commit: (change, call) => rejectNativeWrites(change.mutations) ?? this.#commit(change, call),
     // Counts as an operation, so that the process stays alive between two attempts. It skips the
-    // window's queue, where a burst could use up the time for retries.
+    // limiter's queue, where a burst could use up the time for retries.
     backOff: (tries, sinceMs) =>
       this.#run([], 0, 'urgent', () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
     newPlace: (call) =>
@@ -128,7 +128,7 @@ export class BackendStore implements DatabaseStore {
     this.source = backend
     this.#release = release
     // The ranges of a single node are never lost one by one.
-    if (!backend.isStandalone) backend.window.follow(backend.node.router.admission)
+    if (!backend.isStandalone) backend.limiter.follow(backend.node.router.admission)
     this.coordinator = new Coordinator(
       {
         clock: backend.clock,
@@ -344,7 +344,9 @@ export class BackendStore implements DatabaseStore {
     return this.#run([], 0, 'other', opening, call, (late) => late.close())
   }
 
-  /** A watch takes no room in the window, but keeps the process alive while it is being awaited. */
+  /**
+   * A watch takes no room in the limiter, but keeps the process alive while it is being awaited.
+   */
   watch(plan: WatchPlan): StoreWatch {
     const watch = this.#backend.node.router.watch(plan)
     const awaited = <T>(work: Promise<T>): Promise<T> =>
@@ -408,7 +410,7 @@ export class BackendStore implements DatabaseStore {
   }
 
   /**
-   * Keeps the process alive during a wait. All waits share one place in the window, because they
+   * Keeps the process alive during a wait. All waits share one place in the limiter, because they
    * would otherwise crowd out the operations that they are waiting for.
    */
   #whileBusy<Result>(wait: Promise<Result>): Promise<Result> {
@@ -458,33 +460,33 @@ export class BackendStore implements DatabaseStore {
 
   /**
    * `start` never runs for a call that was aborted first, so the caller must race it against the
-   * cancellation. An operation that has started keeps its room in the window until it has ended.
+   * cancellation. An operation that has started keeps its room in the limiter until it has ended.
    */
   #begin(keys: CallKeys, bytes: number, kind: CallKind, start: Start, call?: Call): void {
-    const { window, clock } = this.#backend
+    const { limiter, clock } = this.#backend
     const cancellation = call?.cancellation
     if (cancellation?.isAborted) return
     const calledAtMs = call?.sinceMs ?? (this.isStandalone ? 0 : clock.now())
     if (this.#pending++ === 0) this.#backend.countBusy?.(1)
-    let queued: Waiting | undefined
+    let queued: QueuedOperation | undefined
     const stopPending =
       cancellation?.raceCallback(() => {
-        if (queued !== undefined) window.withdraw(queued)
+        if (queued !== undefined) limiter.withdraw(queued)
         this.#stopPending()
       }) ?? this.#stopPending
     const end: End = (error) => {
       // An iterator that closes aborts the page that it was reading ahead. That is not a failure.
       const isCounted = kind !== 'other' && kind !== 'urgent' && !(kind === 'scan' && cancellation?.isAborted)
       if (isCounted) this.#backend.requests?.recordEmbedded(kind, calledAtMs, error)
-      if (window.hasQueue && !this.isStandalone && isAnswer(error)) window.movedAtMs = clock.now()
-      window.leave(bytes)
+      if (limiter.hasQueue && !this.isStandalone && isAnswer(error)) limiter.movedAtMs = clock.now()
+      limiter.leave(bytes)
       stopPending(undefined)
     }
     const onRoom = (movedAtMs: number): void => {
-      if (cancellation?.isAborted) window.leave(bytes)
+      if (cancellation?.isAborted) limiter.leave(bytes)
       else start(end, this.#deadlineMs(Math.max(calledAtMs, movedAtMs), TIMEOUT_MS))
     }
-    queued = window.enter(bytes, onRoom, keys, kind === 'urgent')
+    queued = limiter.enter(bytes, onRoom, keys, kind === 'urgent')
   }
 
   readonly #stopPending = (): void => {
@@ -537,7 +539,7 @@ function rejectNativeWrites(writes: readonly { readonly key: Key }[]): Promise<n
   return undefined
 }
 
-/** A large batch is sent in parts, so it leaves room in the window for other operations. */
+/** A large batch is sent in parts, so it leaves room in the limiter for other operations. */
 function inFlightBytes(batchBytes: number): number {
   return Math.min(batchBytes, WHOLE_BATCH_LIMITS.bytesMax)
 }

@@ -4,15 +4,15 @@ import { ClientBudget, type NodeIdentity, type Transport, type TransportHandlers
 import { allowExit } from './allow-exit.js'
 import { FrameSocket } from './frame-socket.js'
 import { encodeHello, GUEST, tryDecodeHello } from './local-hello.js'
-import { LocalListener } from './local-socket.js'
+import { IpcListener } from './local-socket.js'
 
 /** The node wakes at this interval anyway. */
-const KNOCK_CHECK_MS = 100
+const SOCKET_REQUEST_CHECK_MS = 100
 /** Each check may pause the sharers, but a rarer one would delay the owner's exit. */
 const EXIT_CHECK_MS = 1_000
 
 /** The transport of a standalone node. It has no peers, only clients that share its directory. */
-export class OwnerTransport implements Transport {
+export class IpcServerTransport implements Transport {
   readonly clientBudget: ClientBudget
   readonly #clock: Clock
   readonly #skipsSyncs: boolean
@@ -20,7 +20,7 @@ export class OwnerTransport implements Transport {
   readonly #clients = new Map<NodeId, FrameSocket>()
   #handlers!: TransportHandlers
   #identity = GUEST
-  #listener: LocalListener | undefined
+  #listener: IpcListener | undefined
   #timers: Timer[] = []
 
   constructor(clock: Clock, budgetBytes: number, skipsSyncs = false) {
@@ -31,16 +31,16 @@ export class OwnerTransport implements Transport {
 
   /** Starts to serve the other processes that open the directory. */
   share(path: string, rest: Rest): void {
-    const listener = new LocalListener(path, (socket) => this.#accept(socket))
+    const listener = new IpcListener(path, (socket) => this.#accept(socket))
     this.#listener = listener
     this.#timers = [
-      rest.everyTick(KNOCK_CHECK_MS, () => {
-        listener.watchForKnocks(rest.isResting)
-        listener.answerKnock()
+      rest.everyTick(SOCKET_REQUEST_CHECK_MS, () => {
+        listener.watchForSocketRequests(rest.isResting)
+        listener.answerSocketRequest()
       }),
       rest.everyTick(EXIT_CHECK_MS, () => void allowExit(this.#sockets, this.#clock)),
     ]
-    listener.answerKnock()
+    listener.answerSocketRequest()
   }
 
   async start(handlers: TransportHandlers): Promise<void> {

@@ -13,7 +13,7 @@ interface Pending {
  * Runs the writes of each key one at a time, because the database may reorder calls that overlap.
  * Reads wait only for the calls of `alone` and `clear`.
  */
-export class KeyOrder {
+export class PerKeyWriteQueue {
   readonly #pending = new Map<string, Pending>()
   #clearing: Promise<void> | undefined
 

@@ -5,7 +5,7 @@ import type { ClusterSettings, Overview, OverviewNode, TourState } from '@cordil
 import { ignoreCoded } from '@cordillera/base'
 import { messageOf, rename } from '@cordillera/runtime'
 import type { DemoCluster } from './demo-cluster.js'
-import { type DemoLoad, KEYSPACE, persist } from './demo-load.js'
+import { type DemoLoad, KEYSPACE, retryRequest } from './demo-load.js'
 import { type DemoNode, isSetAside } from './demo-node.js'
 
 export interface TourOptions {
@@ -60,7 +60,7 @@ const RESTORE_MS = 5_000
  * Shows splits, growth and a failure on real processes. It only changes settings, writes data, and
  * starts and kills nodes. Placement makes every split and move.
  */
-export class Tour {
+export class DemoTour {
   state: TourState
   readonly #options: TourOptions
   /** Holds the user's settings while the tour has changed them, so that they survive a crash. */
@@ -94,7 +94,7 @@ export class Tour {
     if (body === undefined) return
     const signal = AbortSignal.timeout(RESTORE_MS)
     try {
-      await persist(signal, () => this.#options.cluster.send(SETTINGS_PATH, { method: 'PUT', body, signal }))
+      await retryRequest(signal, () => this.#options.cluster.send(SETTINGS_PATH, { method: 'PUT', body, signal }))
       await rm(this.#savedPath, { force: true })
     } catch {
       this.#options.print(`The tour could not restore the settings ${body}. The next start will try again.`)
@@ -144,7 +144,9 @@ export class Tour {
       live.map(async ({ nodeId }) => {
         for (let cursor: string | undefined = ''; cursor !== undefined; ) {
           const path = `/v1/admin/nodes/${nodeId}/compact?keyspace=${KEYSPACE}${cursor && `&cursor=${cursor}`}`
-          const step: { cursor?: string } = await persist(signal, () => cluster.json(path, { method: 'POST', signal }))
+          const step: { cursor?: string } = await retryRequest(signal, () =>
+            cluster.json(path, { method: 'POST', signal }),
+          )
           cursor = step.cursor
         }
       }),
@@ -157,7 +159,7 @@ export class Tour {
   async #changeSettings(signal: AbortSignal): Promise<void> {
     const { cluster } = this.#options
     // A setting that the user has not chosen is saved as null, which resets it afterwards.
-    const { rangeSplitBytes = null, rangeMergeBytes = null } = await persist(signal, () =>
+    const { rangeSplitBytes = null, rangeMergeBytes = null } = await retryRequest(signal, () =>
       cluster.json<Partial<ClusterSettings>>(`${SETTINGS_PATH}/chosen`, { signal }),
     )
     // An existing file means that the current settings are those of an earlier tour.
@@ -166,7 +168,7 @@ export class Tour {
       await rename(`${this.#savedPath}.new`, this.#savedPath)
     }
     // An aborted request could take effect after the settings were restored.
-    await persist(signal, () => cluster.send(SETTINGS_PATH, { method: 'PUT', body: SETTINGS }))
+    await retryRequest(signal, () => cluster.send(SETTINGS_PATH, { method: 'PUT', body: SETTINGS }))
   }
 
   async #grow(signal: AbortSignal): Promise<void> {

@@ -4,7 +4,7 @@ import type { NodeIdentity, Transport, TransportHandlers } from '@cordillera/rpc
 import { FrameSocket } from './frame-socket.js'
 import { encodeHello, GUEST, type Hello, tryDecodeHello } from './local-hello.js'
 
-export interface SharerTransportDeps {
+export interface IpcClientTransportDeps {
   readonly clock: Clock
   /** How long a busy owner may take to answer the first greeting. */
   readonly greetingMs: number
@@ -20,14 +20,14 @@ export interface SharerTransportDeps {
 export const REDIAL_MS = 20
 
 /** Keeps one connection to whichever process owns the directory. It ignores all addresses. */
-export class SharerTransport implements Transport {
-  readonly #deps: SharerTransportDeps
+export class IpcClientTransport implements Transport {
+  readonly #deps: IpcClientTransportDeps
   #handlers!: TransportHandlers
   #frames: FrameSocket | undefined
   #isUp = false
   #isClosed = false
 
-  constructor(deps: SharerTransportDeps) {
+  constructor(deps: IpcClientTransportDeps) {
     this.#deps = deps
   }
 

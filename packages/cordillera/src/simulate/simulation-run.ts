@@ -1,7 +1,7 @@
 import { badRequest, CordilleraError, nextTurn, sleep, unavailable } from '@cordillera/base'
 import { setImmediate as hostSetImmediate, invalidConfig, messageOf } from '@cordillera/runtime'
 import { type SimulatedNode, turnsBy, VirtualCluster } from '@cordillera/simulator'
-import { RandomFaults } from './random-faults.js'
+import { RandomFaultInjector } from './random-fault-injector.js'
 import { SimulatedDatabases } from './simulated-databases.js'
 import type { FaultGroup, Scenario, SimulatedMachine, Simulation } from './simulation.js'
 import { replaceGlobals } from './virtual-globals.js'
@@ -39,7 +39,7 @@ const READY_MS = 120_000
 const READY_POLL_MS = 100
 
 /** One seed: a cluster, its faults, and the scenario that runs against it. */
-export class Run {
+export class SimulationRun {
   readonly #options: RunOptions
   readonly #cluster: VirtualCluster
   readonly #databases: SimulatedDatabases
@@ -160,7 +160,7 @@ export class Run {
   }
 
   #simulation(): Simulation {
-    const faults = new RandomFaults({
+    const faults = new RandomFaultInjector({
       cluster: this.#cluster,
       groups: this.#options.faults,
       clients: () => this.#databases.liveClients(),
@@ -184,7 +184,7 @@ export class Run {
     }
   }
 
-  async #heal(faults: RandomFaults): Promise<void> {
+  async #heal(faults: RandomFaultInjector): Promise<void> {
     const cluster = this.#cluster
     const { clock } = cluster
     this.#act('heal', '', () => faults.heal())

@@ -11,10 +11,10 @@ import {
   systemRandom,
   tryReadOwner,
 } from '@cordillera/runtime'
-import { type Backend, keepingAlive, STANDALONE_TIMEOUTS, WINDOW_LIMITS } from './backend.js'
-import { OperationWindow } from './operation-window.js'
+import { type Backend, IN_FLIGHT_LIMITS, keepingAlive, STANDALONE_TIMEOUTS } from './backend.js'
+import { InFlightLimiter } from './in-flight-limiter.js'
+import { IpcClientTransport, REDIAL_MS } from './sharing/ipc-client-transport.js'
 import { tryConnect } from './sharing/local-socket.js'
-import { REDIAL_MS, SharerTransport } from './sharing/sharer-transport.js'
 import { warnOfWait } from './wait-warnings.js'
 
 /** An owner that does not share may slip in during a takeover. Sharers wait about 10 s for it. */
@@ -24,7 +24,10 @@ const SILENCE_MS = 10_000
 
 /** Must reject with `DIRECTORY_IN_USE` while the directory has an owner. */
 type StartNode = () => Promise<Backend>
-/** A sharer takes over. A visitor waits for the next owner instead, and then fails with `CLOSED`. */
+/**
+ * A sharer takes over. A backup tool waits for the next owner instead, and then fails with
+ * `CLOSED`.
+ */
 export type IfOwnerless = StartNode | { readonly waitMs: number }
 
 /**
@@ -33,13 +36,13 @@ export type IfOwnerless = StartNode | { readonly waitMs: number }
  * It is a client of a cluster with one node, and a takeover is a restart of that node. The client
  * lives on even if the node restarts here, because it holds the session and the snapshots.
  */
-export class Sharer implements Backend {
+export class SharedDirectoryClient implements Backend {
   node!: Backend['node']
   readonly isStandalone = true
   readonly clock = new PauseAwareClock({ holdsProcess: false, onError: (error) => this.#fail(error) })
   readonly random = systemRandom()
-  readonly window = new OperationWindow({
-    ...WINDOW_LIMITS,
+  readonly limiter = new InFlightLimiter({
+    ...IN_FLIGHT_LIMITS,
     onBusy: () => this.#onBusy(),
     onIdle: () => this.#keepAlive.unref(),
   })
@@ -65,8 +68,8 @@ export class Sharer implements Backend {
   readonly #failed = new Deferred<unknown>()
   readonly failed = this.#failed.promise
 
-  static async connect(path: string, ifOwnerless: IfOwnerless, timeoutMs: number): Promise<Sharer> {
-    const sharer = new Sharer(path, ifOwnerless)
+  static async connect(path: string, ifOwnerless: IfOwnerless, timeoutMs: number): Promise<SharedDirectoryClient> {
+    const sharer = new SharedDirectoryClient(path, ifOwnerless)
     try {
       await sharer.#connect(timeoutMs)
       return sharer
@@ -108,7 +111,7 @@ export class Sharer implements Backend {
   async #connect(timeoutMs: number): Promise<void> {
     const { clock, random } = this
     const onFatal = (error: unknown): void => this.#fail(error)
-    const transport = new SharerTransport({
+    const transport = new IpcClientTransport({
       clock,
       greetingMs: timeoutMs,
       tryReachOwner: () => this.#tryReachOwner(),
@@ -164,7 +167,7 @@ export class Sharer implements Backend {
   async #tryReachOwner(): Promise<Socket | undefined> {
     const failure = this.#pin.isGone() ? this.#pin.goneError() : this.failure()
     if (failure !== undefined) throw failure
-    if (typeof this.#ifOwnerless !== 'function') return this.#tryVisit(this.#ifOwnerless.waitMs)
+    if (typeof this.#ifOwnerless !== 'function') return this.#tryAwaitOwner(this.#ifOwnerless.waitMs)
     const socket = await tryConnect(this.#path)
     // A takeover must not create a deleted directory again.
     if (socket !== undefined || this.#owned || this.#stopping || this.#pin.isGone()) return socket
@@ -173,7 +176,7 @@ export class Sharer implements Backend {
     return undefined
   }
 
-  async #tryVisit(waitMs: number): Promise<Socket | undefined> {
+  async #tryAwaitOwner(waitMs: number): Promise<Socket | undefined> {
     // Asking for a socket creates a file, which does not belong in a closed directory.
     const socket = (await tryReadOwner(this.#path))?.isShared ? await tryConnect(this.#path) : undefined
     const nowMs = this.clock.now()

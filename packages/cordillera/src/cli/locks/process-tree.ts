@@ -6,7 +6,7 @@ import { delay, invalidConfig, messageOf, readText } from '@cordillera/runtime'
 /** Only children report their exit. The lock stays held for up to this long after the rest. */
 const POLL_MS = 50
 
-export interface JobOptions {
+export interface ProcessTreeOptions {
   readonly environment: Readonly<Record<string, string | undefined>>
   /** A variable of `environment` whose value only this job has. */
   readonly marker: string
@@ -20,7 +20,7 @@ export interface JobOptions {
  * and the marker tells its processes from the others. Without Linux's `/proc`, the job is the
  * command's process group, or on a terminal and on Windows only the command.
  */
-export class Job {
+export class ProcessTree {
   /** Resolves to the status of the command, which other processes of the job may outlive. */
   readonly exited: Promise<number>
   readonly #child: ChildProcess
@@ -28,7 +28,7 @@ export class Job {
   readonly #marker: string
   readonly #hasProc = process.platform === 'linux' && existsSync('/proc/self/stat')
 
-  constructor([command, ...args]: readonly string[], { environment, marker, isTerminal }: JobOptions) {
+  constructor([command, ...args]: readonly string[], { environment, marker, isTerminal }: ProcessTreeOptions) {
     this.#hasSession = !isTerminal && process.platform !== 'win32'
     this.#marker = `${marker}=${environment[marker]}`
     this.#child = spawn(command!, args, { stdio: 'inherit', env: environment, detached: this.#hasSession })

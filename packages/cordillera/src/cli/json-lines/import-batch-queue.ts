@@ -22,7 +22,7 @@ interface SentBatch {
  * Cuts puts into batches, and keeps a few of them in flight. A batch waits for earlier ones that
  * share a key with it, so the last put of each key wins. No batch starts after one has failed.
  */
-export class BatchQueue {
+export class ImportBatchQueue {
   /** The earliest batch that has failed. After {@link finish}, all lines before it are written. */
   failure: { readonly cause: unknown; readonly firstLine: number; readonly lastLine: number } | undefined
   readonly #send: (puts: readonly NumberedPut[]) => Promise<void>

@@ -18,13 +18,13 @@ const ALIASES: Readonly<Record<string, readonly string[]>> = {
  * Prepares all commands below `parent` for what a new user is likely to type. Common synonyms work,
  * and a mix-up of `--endpoint` and `--connect` gets an error that says what to type instead.
  */
-export function handleGuesses(parent: Command, clientOf: (command: Command) => ApiClient): void {
+export function addUsageHints(parent: Command, clientOf: (command: Command) => ApiClient): void {
   for (const command of parent.commands) {
     command.aliases(ALIASES[`${parent.name()} ${command.name()}`] ?? ALIASES[command.name()] ?? [])
     const takes = (flag: string) => command.options.some(({ long }) => long === flag)
     if (takes('--connect') && !takes('--endpoint')) refuse(command, 'endpoint', () => connectAdvice(clientOf(command)))
     if (takes('--endpoint') && !takes('--connect')) refuse(command, 'connect', async () => ENDPOINT_ADVICE)
-    handleGuesses(command, clientOf)
+    addUsageHints(command, clientOf)
   }
 }
 
