@@ -2,13 +2,13 @@ import { randomBytes } from 'node:crypto'
 import { connect } from 'node:net'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { exchange, get, put, type SendOptions, send } from './support/http-client.js'
-import { UnharmedNode } from './support/unharmed-node.js'
+import { NodeUnderAttack } from './support/node-under-attack.js'
 
 /** A bad HTTP request gets an error code, writes nothing, and does not harm the node. */
 const KEY_BYTES_MAX = 4096
 const VALUE_BYTES_MAX = 12 << 20
 
-const node = new UnharmedNode()
+const node = new NodeUnderAttack()
 beforeAll(() => node.start())
 afterAll(() => node.close())
 

@@ -2,7 +2,7 @@ import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import type { LocalCluster } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
-import { exchange, NotSent, send } from './support/http-client.js'
+import { exchange, NotSentError, send } from './support/http-client.js'
 import { startCluster } from './support/scratch.js'
 import { sized } from './support/sized.js'
 
@@ -23,7 +23,7 @@ interface Entry {
 
 const keyOf = (i: number): string => `${keyAtFraction(i / ACCOUNTS)}-account`
 
-class Bank {
+class BankWorkload {
   readonly counts = { transfers: 0, conflicts: 0, unknown: 0, refused: 0, audits: 0, unread: 0, pipelined: 0 }
   /** The marker keys that acknowledged transfers wrote. */
   readonly marks: string[] = []
@@ -86,7 +86,7 @@ class Bank {
     const ops = [write(from, -amount), write(to, amount), { op: 'put', key: mark, value: '' }]
     const sending = { method: 'POST', body: JSON.stringify({ ops }) }
     const answer = await send(url, '/v1/batch?timeoutMs=3000', sending).catch((error) => error)
-    if (answer instanceof NotSent) this.counts.refused++
+    if (answer instanceof NotSentError) this.counts.refused++
     else if (answer instanceof Error || answer.status === 504) this.counts.unknown++
     else if (answer.status === 200) {
       this.counts.transfers++
@@ -99,7 +99,7 @@ class Bank {
 test('the total balance survives kills, splits, merges and leader transfers', async () => {
   const cluster = await startCluster({ initialRanges: 4 })
   const [one, two, three] = cluster.nodes
-  const bank = new Bank(cluster)
+  const bank = new BankWorkload(cluster)
   const opening = Array.from({ length: ACCOUNTS }, (_, i) => ({
     op: 'put',
     key: keyOf(i),

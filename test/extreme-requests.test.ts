@@ -7,8 +7,8 @@ import { LocalCluster, type NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
 import { etcdTargets } from './support/extreme/etcd-targets.js'
 import { httpTargets } from './support/extreme/http-targets.js'
-import { ModifiedClients } from './support/extreme/peer-targets.js'
-import { OTHERS_KEYS, OWN_KEYS, type Target, Values } from './support/extreme/values.js'
+import { MaliciousClients } from './support/extreme/peer-targets.js'
+import { ExtremeValueGenerator, OTHERS_KEYS, OWN_KEYS, type Target } from './support/extreme/values.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 import { sized } from './support/sized.js'
 
@@ -45,7 +45,7 @@ test.for(SEEDS)('extreme requests stop no node and no range (seed %i)', { timeou
   const first = nodes[0]!
   const token = await createUser(first)
   writeFileSync(join(directory, 'token'), token)
-  const clients = await ModifiedClients.start(first, join(directory, 'token'))
+  const clients = await MaliciousClients.start(first, join(directory, 'token'))
   const routes = await httpTargets(nodes, token, () => clients.ranges.map(({ rangeId }) => rangeId))
   const others = [...routes, ...clients.callTargets(first), ...etcdTargets(nodes)]
   // Ranges record changes, and have a history to reset, only in spans that were watched.
@@ -84,7 +84,7 @@ async function sendAll(seed: number, all: Target[], load: typeof RANGE_LOAD, nod
   let [drawn, sent] = [0, 0]
   const sendInTurn = async (): Promise<void> => {
     while (sent < load.requests && nodes.every(({ isRunning }) => isRunning)) {
-      const values = new Values(seed * 2 ** 32 + drawn)
+      const values = new ExtremeValueGenerator(seed * 2 ** 32 + drawn)
       // Every target gets a request before chance takes over.
       const { name, send } = targets[drawn++] ?? values.pick(weighted)
       const { request, outcome } = await send(values)

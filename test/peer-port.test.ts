@@ -9,13 +9,13 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { eventually } from './support/eventually.js'
 import { exchange } from './support/http-client.js'
+import { NodeUnderAttack } from './support/node-under-attack.js'
 import { afterTest } from './support/scratch.js'
-import { UnharmedNode } from './support/unharmed-node.js'
 
 const WebSocketTransport = await loadWebSocketTransport()
 
 /** Bad input on the peer port closes the connection, writes nothing, and does not harm the node. */
-const node = new UnharmedNode()
+const node = new NodeUnderAttack()
 beforeAll(() => node.start())
 afterAll(() => node.close())
 

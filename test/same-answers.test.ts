@@ -19,7 +19,7 @@ function rowsOf(text: string): string[][] {
 }
 
 /** Puts questions to a cluster, through a node that stays up. */
-class Questions {
+class StatusAgreementChecker {
   readonly #gateway: NodeProcess
   readonly #processes: ReadonlyMap<number, NodeProcess>
 
@@ -107,7 +107,7 @@ test('the command line, the admin API and the metrics give the same answers', as
   const processes = new Map<number, NodeProcess>()
   for (const node of cluster.nodes) processes.set(await node.nodeId(), node)
   const gateway = processes.get(1)!
-  const ask = new Questions(gateway, processes)
+  const ask = new StatusAgreementChecker(gateway, processes)
   await ask.admin('rebalance/pause', {})
 
   // A split shows in the very next plan.

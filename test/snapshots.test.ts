@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
-import { InvariantClients } from './support/invariant-clients.js'
+import { InvariantWorkload } from './support/invariant-workload.js'
 import { afterTest, startCluster } from './support/scratch.js'
 import { sized } from './support/sized.js'
 
@@ -11,7 +11,7 @@ test('kill -9 of the oracle causes no torn snapshot and no lost or double increm
   timeout: 300_000,
 }, async () => {
   const cluster = await startCluster()
-  const clients = new InvariantClients(cluster)
+  const clients = new InvariantWorkload(cluster)
   afterTest(() => clients.stop().catch(() => {}))
   clients.start()
   await untilProgress(clients)
@@ -35,7 +35,7 @@ test('kill -9 of the oracle causes no torn snapshot and no lost or double increm
   expect(clients.counts.mismatches).toBeGreaterThan(0)
 })
 
-async function untilProgress({ counts, violations }: InvariantClients): Promise<void> {
+async function untilProgress({ counts, violations }: InvariantWorkload): Promise<void> {
   const { rounds, snapshots, increments } = counts
   await eventually(
     'progress of every client',

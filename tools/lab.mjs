@@ -88,7 +88,7 @@ async function checkSeeds(from, to, protocols) {
     const failures = []
     let writes = 0
     for (let seed = from; seed <= to; seed++) {
-      const { violations, acknowledged } = await lab.runStorm(protocol, { seed })
+      const { violations, acknowledged } = await lab.runRandomFaults(protocol, { seed })
       writes += acknowledged
       if (violations.length > 0) failures.push({ seed, violations })
     }

@@ -2,7 +2,7 @@
 
 import { parseArgs } from 'node:util'
 import { drawOptions, PROFILES, runSeed, shrink } from '@cordillera/simulator'
-import { turnsOfNode } from '../packages/simulator/dist/testing/turns-of-node.js'
+import { eventLoopTurns } from '../packages/simulator/dist/testing/event-loop-turns.js'
 
 /**
  * `npm run sim` runs simulator seeds. It prints one line per seed to stdout and progress to stderr.
@@ -69,7 +69,7 @@ async function main({
   'until-failure': untilFailure,
 }) {
   const count = options === undefined ? seeds.to - seeds.from + 1 : 1
-  const all = new Tally(count)
+  const all = new SeedStatistics(count)
   for (let i = 0; i < count; i++) {
     const drawn = options ?? drawOptions(seeds.from + i, profile)
     const chosen = watches ? { watches: { clients: 2 }, ...drawn } : drawn
@@ -91,7 +91,7 @@ async function main({
 /** @param {import('@cordillera/simulator').SeedOptions} options */
 async function runOnce(options, events = false) {
   const onEvent = events ? { onEvent: (/** @type {string} */ text) => console.error(text) } : {}
-  const ended = await runSeed({ options, runTurns: turnsOfNode, ...onEvent })
+  const ended = await runSeed({ options, runTurns: eventLoopTurns, ...onEvent })
   const rejections = unhandled.splice(0).map((error) => `unhandled rejection: ${error}`)
   return { ...ended, violations: [...ended.violations, ...rejections] }
 }
@@ -150,7 +150,7 @@ function explain({ options, violations }, isGiven) {
 }
 
 /** Collects statistics for the progress line and the summary. */
-class Tally {
+class SeedStatistics {
   failed = 0
   #done = 0
   #operations = 0

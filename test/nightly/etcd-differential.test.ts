@@ -5,7 +5,7 @@ import { Client, credentials, type ServiceError } from '@grpc/grpc-js'
 import { expect, it } from 'vitest'
 import { freePorts } from '../../tools/local-cluster.mjs'
 import { splitMoveAndKill, startEtcdNodes } from '../support/etcd-faults.js'
-import { EtcdRequests, KEYS } from '../support/etcd-requests.js'
+import { EtcdRequestGenerator, KEYS } from '../support/etcd-requests.js'
 import { eventually } from '../support/eventually.js'
 import { startProgram } from '../support/programs.js'
 import { afterTest, scratchDirectory } from '../support/scratch.js'
@@ -96,7 +96,7 @@ function comparable(answer: unknown): unknown {
 }
 
 /** Pairs each revision of etcd with the one at which Cordillera made the same change. */
-class Revisions {
+class RevisionMapping {
   readonly ours = [0]
 
   toOurs(request: object): object {
@@ -126,8 +126,8 @@ async function startEtcd(): Promise<Client> {
 it(`answers like etcd during splits, moves and kills (CORDILLERA_SEED=${SEED})`, async () => {
   // With a fourth node, some gateways have no replica of a range.
   const [etcd, nodes] = await Promise.all([startEtcd(), startEtcdNodes({ nodes: 4 })])
-  const requests = new EtcdRequests(new SeededRandom(SEED))
-  const revisions = new Revisions()
+  const requests = new EtcdRequestGenerator(new SeededRandom(SEED))
+  const revisions = new RevisionMapping()
   const outcomes: Record<string, number> = {}
   let gateways: Client[] = []
   let compacted = 0

@@ -20,7 +20,7 @@ const BULK_VALUE = 'x'.repeat(64 << 10)
 const GROWTH_BYTES_MAX = 512 << 20
 
 /** Checks that the events of the nth item all have the value n. */
-class Reader {
+class WatchStreamChecker {
   count = 0
   version = 0
   readonly faults: string[] = []
@@ -56,10 +56,13 @@ class Reader {
   }
 }
 
-async function openReaders(count: number, ...args: Parameters<Reader['open']>): Promise<Reader[]> {
-  const readers: Reader[] = []
+async function openReaders(
+  count: number,
+  ...args: Parameters<WatchStreamChecker['open']>
+): Promise<WatchStreamChecker[]> {
+  const readers: WatchStreamChecker[] = []
   while (readers.length < count)
-    readers.push(...(await Promise.all(Array.from({ length: 50 }, () => new Reader().open(...args)))))
+    readers.push(...(await Promise.all(Array.from({ length: 50 }, () => new WatchStreamChecker().open(...args)))))
   return readers
 }
 
@@ -101,7 +104,7 @@ test(`${STREAMS} streams miss nothing while nodes die, ranges move and ${STALLED
     }
   })()
   const reach = (goal: number) => {
-    const hasReached = ({ count, faults }: Reader): boolean => count >= goal || faults.length > 0
+    const hasReached = ({ count, faults }: WatchStreamChecker): boolean => count >= goal || faults.length > 0
     return eventually(`all readers have ${goal} items`, () => readers.every(hasReached), 60_000)
   }
   for (let n = 0; n < BULK_WRITES; n++) await db.put('z', `${n} ${BULK_VALUE}`)
@@ -142,7 +145,7 @@ test(`${RANGES} watched ranges stay quiescent`, { timeout: 900_000 }, async () =
   }
   const untilQuiescent = () => eventually('the ranges rest', async () => (await quiescent()) >= RANGES, 200_000)
   await untilQuiescent()
-  const reader = await new Reader().open(nodes[0]!, 'progressMs=1000', 1)
+  const reader = await new WatchStreamChecker().open(nodes[0]!, 'progressMs=1000', 1)
   await untilQuiescent()
   // Each event needs an answer for every range. The pauses include the feed's periodic questions.
   for (let n = 0; n < 3; n++) {

@@ -26,7 +26,7 @@ interface Range {
   readonly replicas: readonly { readonly replicaId: number; readonly nodeId: number }[]
 }
 
-class Admin {
+class AdminClient {
   readonly #node: NodeProcess
 
   constructor(node: NodeProcess) {
@@ -89,7 +89,7 @@ test('clients are unaffected by splits, transfers, moves, a decommission and mer
   const [first] = cluster.nodes
   const clients = new RecordedClients(cluster, { count: CLIENTS })
   afterTest(() => clients.stop().catch(() => {}))
-  const admin = new Admin(cluster.nodes[1]!)
+  const admin = new AdminClient(cluster.nodes[1]!)
   clients.start()
   const steps: string[] = []
   let beganAt = performance.now()

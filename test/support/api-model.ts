@@ -6,7 +6,7 @@ import { expect } from 'vitest'
  * Draws calls from the whole public API, makes them on a database, and compares each result with a
  * naive model: one map from stored keys to stored values. Bytes are `latin1` strings in the model.
  *
- * A new feature joins as a member of {@link calls} and a case of {@link Run.#perform}.
+ * A new feature joins as a member of {@link calls} and a case of {@link ModelTestRun.#perform}.
  */
 
 type Database = Cordillera<unknown, unknown>
@@ -178,7 +178,7 @@ export interface Target {
 /** Empties the database and runs a program on it. Throws at the first difference. */
 export async function compareWithModel(target: Target, program: Drawn<typeof programs>): Promise<void> {
   await target.db.clear()
-  const run = new Run(target)
+  const run = new ModelTestRun(target)
   try {
     await run.compare(program)
   } finally {
@@ -186,7 +186,7 @@ export async function compareWithModel(target: Target, program: Drawn<typeof pro
   }
 }
 
-class Run {
+class ModelTestRun {
   readonly #target: Target
   readonly #main: View
   /** Every committed write in order, for the watch. */

@@ -9,7 +9,7 @@ const NO_END = bytes('\x00')
 export const FUTURE = 2 ** 52
 
 /** Random requests over a few keys, some of them invalid. Revisions are in etcd's numbers. */
-export class EtcdRequests {
+export class EtcdRequestGenerator {
   readonly #random: Random
   /** The test keeps these up to date. */
   revision = 1

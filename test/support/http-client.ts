@@ -23,7 +23,7 @@ export interface SendOptions {
 }
 
 /** The connection was refused, so the request had no effect. */
-export class NotSent extends Error {}
+export class NotSentError extends Error {}
 
 /** `base` is `http://host:port`, or `https:` with an agent. `target` is the path and query. */
 export function send(
@@ -46,7 +46,7 @@ export function send(
       })
     })
     outgoing.on('error', (error: NodeJS.ErrnoException) => {
-      reject(error.code === 'ECONNREFUSED' ? new NotSent(error.message) : error)
+      reject(error.code === 'ECONNREFUSED' ? new NotSentError(error.message) : error)
     })
     outgoing.end(body)
   })

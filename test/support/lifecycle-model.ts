@@ -84,7 +84,7 @@ interface Running {
 
 /** Runs the application of this seed, and returns its calls. Throws with a log if one was wrong. */
 export function runLifecycle(target: Target, seed: number): Promise<readonly Call[]> {
-  return new Application(target, seed).run()
+  return new RandomLifecycleTest(target, seed).run()
 }
 
 /**
@@ -102,7 +102,7 @@ export async function inRealTime(count: number, targetOf: () => RealTarget | Pro
 
 type RealTarget = Omit<Target, 'pausesMs' | 'deadlineMs' | 'atOnceMs'>
 
-class Application {
+class RandomLifecycleTest {
   readonly #target: Target
   readonly #seed: number
   readonly #random: SeededRandom

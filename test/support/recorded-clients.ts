@@ -2,7 +2,7 @@ import { Agent } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Operation } from '@cordillera/simulator'
 import type { LocalCluster } from '../../tools/local-cluster.mjs'
-import { type Answer, NotSent, send } from './http-client.js'
+import { type Answer, NotSentError, send } from './http-client.js'
 import { prefixInRange } from './range-keys.js'
 
 /**
@@ -140,7 +140,7 @@ export class RecordedClients {
     try {
       answer = await send(url, `/v1/kv/${key}${this.#query}`, { ...sending, agent: this.#agent })
     } catch (error) {
-      if (!(error instanceof NotSent)) return { kind: 'unknown' }
+      if (!(error instanceof NotSentError)) return { kind: 'unknown' }
       return this.#onUnserved(key, String(error))
     }
     if (answer.status === 503 || answer.status === 429) {

@@ -24,7 +24,7 @@ export const SYSTEMS = ['ext4', 'xfs', 'btrfs', 'ext4-writeback']
 export const run = (program, ...args) => execFileSync(program, args, { encoding: 'utf8', stdio: 'pipe' })
 
 /** Formats drives, and talks to fuse-server.mjs, which holds their contents. */
-export class DriveBay {
+export class FuseDriveController {
   #controlFd
   /** One freshly formatted drive for each file system, because copying is faster than `mkfs`. */
   #blanks = new Map()

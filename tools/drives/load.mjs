@@ -53,7 +53,7 @@ export function planOf({ lane, number, size = 'small' }) {
 }
 
 /** The events of a run. With a path, they also go to a file, which outlives a killed process. */
-export class Journal {
+export class EventJournal {
   events = []
   #fd
 
@@ -94,7 +94,7 @@ function write(db, { kind, changes }, number, options) {
 }
 
 /** Lanes that write until they are stopped. No two loads in a journal may share a lane. */
-export class Load {
+export class WriteLoad {
   acknowledged = 0
   /** The errors of the writes that have failed. */
   errors = []
@@ -103,7 +103,7 @@ export class Load {
 
   /**
    * @param {any} db
-   * @param {Journal} journal
+   * @param {EventJournal} journal
    * @param {{ lanes: number[], size: string, pauseMs: number, isDurable?: boolean, syncEvery?: number }} options
    *   `isDurable` says that the database syncs every write, and `syncEvery` makes some ask for it.
    */

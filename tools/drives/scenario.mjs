@@ -1,12 +1,12 @@
 import { inspect } from 'node:util'
 import { run } from './drive.mjs'
-import { Trial } from './trial.mjs'
+import { DriveFaultTrial } from './trial.mjs'
 
 /** The process that run.mjs starts in new namespaces. It runs one scenario to its first failure. */
 
 const { name, ...options } = JSON.parse(process.argv[2])
 run('ip', 'link', 'set', 'lo', 'up')
-const trial = new Trial(options)
+const trial = new DriveFaultTrial(options)
 process.on('uncaughtException', (error) => {
   trial.printSummary()
   console.log(inspect(error, { depth: 5 }))

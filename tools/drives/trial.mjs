@@ -5,14 +5,14 @@ import { inspect } from 'node:util'
 import { SeededRandom } from '@cordillera/base'
 import { oneOf } from '../../packages/simulator/dist/random-choice.js'
 import { within } from '../soak/cluster.mjs'
-import { DriveBay } from './drive.mjs'
+import { FuseDriveController } from './drive.mjs'
 
 /** How much of a drive's cache survives a cut. A part of it is the hardest case. */
 const KEPT_PERCENTS = [0, 50, 50, 90, 100]
 const [SECTOR_BYTES, PAGE_BYTES] = [512, 4096]
 
 /** The tools that a scenario works with. */
-export class Trial {
+export class DriveFaultTrial {
   /** The drives that are being examined, and their history. */
   #evidence
   #tallies = new Map()
@@ -21,7 +21,7 @@ export class Trial {
     this.count = count
     this.scratch = scratch
     this.random = new SeededRandom(seed)
-    this.bay = new DriveBay(scratch)
+    this.bay = new FuseDriveController(scratch)
   }
 
   /** @template T @param {readonly T[]} items @returns {T} */

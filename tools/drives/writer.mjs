@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { open } from 'cordillera'
-import { Journal, LETTERS, Load } from './load.mjs'
+import { EventJournal, LETTERS, WriteLoad } from './load.mjs'
 import { nowMs } from './recording-drive.mjs'
 
 /** An application that opens a database, writes, and then closes it or is killed. */
@@ -13,7 +13,7 @@ const PAUSE_DURING_CHORES_MS = 150
 const BACKUPS = 2
 
 const { root, journalPath, lanes, sync, loadMs, syncEvery, hasChores, isKilled } = JSON.parse(process.argv[2])
-const journal = new Journal(journalPath)
+const journal = new EventJournal(journalPath)
 
 /** Runs a phase that promises to make all earlier writes durable. */
 async function durably(name, work) {
@@ -24,7 +24,7 @@ async function durably(name, work) {
 
 const db = open(join(root, 'data'), { valueEncoding: 'buffer', sync })
 await durably('opening', () => db.open())
-const load = new Load(db, journal, { lanes, size: 'mixed', pauseMs: PAUSE_MS, isDurable: sync, syncEvery })
+const load = new WriteLoad(db, journal, { lanes, size: 'mixed', pauseMs: PAUSE_MS, isDurable: sync, syncEvery })
 const lock = await db.session().lock(`lock-${lanes[0]}`)
 journal.note('locked', { version: lock.token })
 await journal.phase('load', () => pause(loadMs))

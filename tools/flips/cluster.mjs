@@ -3,10 +3,10 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { CordilleraError } from '@cordillera/base'
 import { connect } from 'cordillera'
-import { Member } from './member.mjs'
+import { InProcessNode } from './in-process-node.mjs'
 import { BATCHES } from './model.mjs'
 import { writeTable } from './tables.mjs'
-import { Trial } from './trial.mjs'
+import { BitFlipTrial } from './trial.mjs'
 
 /**
  * Flips a bit under one of four nodes, the *victim*. The first three nodes hold the range with the
@@ -34,7 +34,7 @@ async function until(what, check) {
 }
 
 async function withCluster(root, ports, start, use) {
-  const members = ports.map((port, index) => new Member(directoryOf(root, index), port))
+  const members = ports.map((port, index) => new InProcessNode(directoryOf(root, index), port))
   try {
     await start(members)
     await until('all nodes are ready', async () => members.every(({ node }) => node.whyUnready(true) === undefined))
@@ -73,7 +73,13 @@ export async function prepareCluster(root, { ports }) {
 export async function flipInCluster({ prepared, scratch, random, report, ports }) {
   const victimIndex = random.below(3)
   const isLeader = random.below(4) > 0
-  const trial = new Trial({ random, intact: directoryOf(prepared, victimIndex), scratch, report, hasPeers: true })
+  const trial = new BitFlipTrial({
+    random,
+    intact: directoryOf(prepared, victimIndex),
+    scratch,
+    report,
+    hasPeers: true,
+  })
   const root = join(scratch, 'cluster')
   cpSync(prepared, root, { recursive: true })
   await withCluster(root, ports, restart, async (members, db) => {

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { open } from 'cordillera'
 import { BATCHES } from './model.mjs'
 import { tablesOf, writeTable } from './tables.mjs'
-import { Trial } from './trial.mjs'
+import { BitFlipTrial } from './trial.mjs'
 
 /** Flips a bit under a standalone database, which has no other copy of its data. */
 
@@ -17,7 +17,7 @@ export async function prepareDatabase(directory, { compression }) {
 }
 
 export async function flipInDatabase({ prepared, scratch, random, report }, { compression }) {
-  const trial = new Trial({ random, intact: prepared, scratch, report, hasPeers: false })
+  const trial = new BitFlipTrial({ random, intact: prepared, scratch, report, hasPeers: false })
   const directory = join(scratch, 'data')
   cpSync(prepared, directory, { recursive: true })
   const db = open(directory, { compression })

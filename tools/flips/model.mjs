@@ -41,7 +41,7 @@ function contains({ gte = '', lt, lte }, key) {
   return key >= gte && (lt === undefined || key < lt) && (lte === undefined || key <= lte)
 }
 
-export class Model {
+export class ExpectedDataModel {
   /** Keys that a clear may or may not have deleted. */
   #doubtful = new Set()
 

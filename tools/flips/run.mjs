@@ -26,7 +26,7 @@ const CRASHES = ['SIGABRT', 'SIGSEGV', 'SIGBUS']
 const JOB_TIMEOUT_MS = 240_000
 
 /** A child process that is replaced after a failure, which may have left nodes running. */
-class Worker {
+class TrialProcess {
   #child
 
   constructor(scratch, ports) {
@@ -139,7 +139,7 @@ const jobOf = (kind, seed) => ({ kind, seed, prepared: join(preparedRoot, kind) 
 const workers = []
 // Each worker loads the engine, so a short run takes few.
 while (workers.length < Math.min(WORKERS_PER_CORE * availableParallelism(), flags.seeds.length / 20)) {
-  workers.push(new Worker(join(root, `worker-${workers.length}`), await freePorts(NODES_PER_CLUSTER)))
+  workers.push(new TrialProcess(join(root, `worker-${workers.length}`), await freePorts(NODES_PER_CLUSTER)))
 }
 const results = []
 try {

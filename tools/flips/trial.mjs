@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { open, restore } from 'cordillera'
 import { verifyBackups } from '../../packages/backup/dist/index.js'
 import { nodeHost } from '../../packages/cordillera/dist/library/backup/node-host.js'
-import { BATCHES, KEY_COUNT, keyOf, Model, wasWritten } from './model.mjs'
+import { BATCHES, ExpectedDataModel, KEY_COUNT, keyOf, wasWritten } from './model.mjs'
 import { applyFlip, askLevelDb, chooseFlip, effectOf, spanAround } from './tables.mjs'
 
 /**
@@ -20,10 +20,10 @@ const GETS_MAX = 40
 const SCANS = 4
 
 /** One flipped bit: the calls that a database and a cluster have in common, and their verdicts. */
-export class Trial {
+export class BitFlipTrial {
   /** @type {Outcome} */
   outcome = { failures: [], hidden: [], noticed: [], hasStopped: false, isLost: false }
-  model = new Model()
+  model = new ExpectedDataModel()
   /** The span of a clear that has succeeded. */
   #cleared
 

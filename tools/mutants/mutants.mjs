@@ -9,7 +9,6 @@ import { etcdMutants } from './etcd.mjs'
 import { etcdKvMutants } from './etcd-kv.mjs'
 import { logMutants } from './log.mjs'
 import { nodeGetsMutants } from './node-gets.mjs'
-import { oneOrderMutants } from './one-order.mjs'
 import { placementMutants } from './placement.mjs'
 import { raftCoreMutants } from './raft-core.mjs'
 import { rangeMutants } from './range.mjs'
@@ -19,6 +18,7 @@ import { slowReadMutants } from './slow-read.mjs'
 import { spanHoldMutants } from './span-holds.mjs'
 import { staleReadMutants } from './stale-read.mjs'
 import { stateMutants } from './state.mjs'
+import { strictSerializabilityMutants } from './strict-serializability.mjs'
 import { transactionMutants } from './transaction.mjs'
 import { updateMutants } from './update.mjs'
 import { upgradeMutants } from './upgrade.mjs'
@@ -46,7 +46,7 @@ export const mutants = [
   ...placementMutants,
   ...transactionMutants,
   ...dedupMutants,
-  ...oneOrderMutants,
+  ...strictSerializabilityMutants,
   ...nodeGetsMutants,
   ...spanHoldMutants,
   ...regressionMutants,

@@ -179,10 +179,10 @@ export const regressionMutants = [
   {
     name: 'simulated-move-never-ends',
     row: 'rule: the simulator abandons a move that the placement driver keeps undoing',
-    file: 'packages/simulator/src/faults/commands.ts',
+    file: 'packages/simulator/src/faults/admin-command-injector.ts',
     find: 'if (clock.now() < untilMs) await',
     put: 'await',
-    test: 'packages/simulator/src/faults/commands.test.ts',
+    test: 'packages/simulator/src/faults/admin-command-injector.test.ts',
     title: 'a move that never finishes',
   },
   {

@@ -31,7 +31,7 @@ const rows = process.argv.slice(2).filter((argument) => /^\d+$/.test(argument))
 const scratch = mkdtempSync(join(tmpdir(), 'cordillera-disk-'))
 
 /** A cluster, and a client that remembers its acknowledged writes. */
-class Trial {
+class DiskFaultTrial {
   /** @param {LocalCluster} cluster @param {readonly SmallDisk[]} disks */
   constructor(cluster, disks) {
     this.cluster = cluster
@@ -51,7 +51,7 @@ class Trial {
     const disks = sizes.map((size, i) => new SmallDisk(join(directory, `node-${i + 1}`), size))
     const flags = ['--disk-reserve-mib', String(!small ? 1 : nodes === 3 ? RESERVE_MIB : DEFAULT_RESERVE_MIB)]
     const cluster = await LocalCluster.create({ directory, nodes, initialRanges: 12, flags })
-    const trial = new Trial(cluster, disks)
+    const trial = new DiskFaultTrial(cluster, disks)
     try {
       await cluster.start()
       await trial.until(async () => (await trial.leaders()).every((count) => count > 0), 30_000, 'leaders on all nodes')
@@ -166,7 +166,7 @@ function expectAll({ statuses, slowestMs }, status, ms) {
   expect(slowestMs < ms, `a request took ${Math.round(slowestMs)} ms; the limit is ${ms} ms`)
 }
 
-/** @param {Trial} trial */
+/** @param {DiskFaultTrial} trial */
 async function failedSync(trial) {
   expectAll(await trial.put(0), 204, 3_000)
   const victim = trial.nodes[1]
@@ -183,7 +183,7 @@ async function failedSync(trial) {
   return trial.checkAcknowledged()
 }
 
-/** @param {Trial} trial */
+/** @param {DiskFaultTrial} trial */
 async function stalledSync(trial) {
   const victim = trial.nodes[2]
   if (victim === undefined) throw new Error('expected three nodes')
@@ -213,7 +213,7 @@ async function stalledSync(trial) {
   return `slowest write ${Math.round(first.slowestMs)} ms at first, ${Math.round(slowestMs)} ms later; gave up its leaderships after ${Math.round(gaveUpMs)} ms, stopped after ${Math.round(stoppedMs)} ms`
 }
 
-/** @param {Trial} trial */
+/** @param {DiskFaultTrial} trial */
 async function slowSyncs(trial) {
   const victim = trial.nodes[1]
   if (victim === undefined) throw new Error('expected three nodes')
@@ -233,7 +233,7 @@ async function slowSyncs(trial) {
   return `gave up its leaderships after ${Math.round(gaveUpMs)} ms; slowest write then ${Math.round(result.slowestMs)} ms`
 }
 
-/** @param {Trial} trial */
+/** @param {DiskFaultTrial} trial */
 async function fullDisks(trial) {
   const [first, second, third] = trial.disks
   if (first === undefined || second === undefined || third === undefined) throw new Error('expected three disks')
@@ -271,7 +271,7 @@ async function fullDisks(trial) {
 /**
  * Another program takes most of one disk. The node sheds replicas, and they stay away.
  *
- * @param {Trial} trial
+ * @param {DiskFaultTrial} trial
  */
 async function oneSmallDisk(trial) {
   const [[disk], [node]] = [trial.disks, trial.nodes]
@@ -306,7 +306,7 @@ async function oneSmallDisk(trial) {
 /**
  * Fills the disks with values, restarts all nodes, and frees space by deleting.
  *
- * @param {Trial} trial
+ * @param {DiskFaultTrial} trial
  */
 async function disksFullOfValues(trial) {
   const value = randomBytes(512 << 10).toString('latin1')
@@ -345,7 +345,7 @@ async function disksFullOfValues(trial) {
 /**
  * Fills every disk to the last byte under load. Then frees space and restarts any stopped nodes.
  *
- * @param {Trial} trial
+ * @param {DiskFaultTrial} trial
  */
 async function completelyFullDisks(trial) {
   expectAll(await trial.put(0), 204, 3_000)
@@ -389,10 +389,10 @@ async function row(row, name, why, run) {
 /**
  * @param {string} name
  * @param {{ small?: boolean, nodes?: number }} options
- * @param {(trial: Trial) => Promise<string>} act
+ * @param {(trial: DiskFaultTrial) => Promise<string>} act
  */
 async function withCluster(name, options, act) {
-  const trial = await Trial.begin(name, options)
+  const trial = await DiskFaultTrial.begin(name, options)
   try {
     return await act(trial)
   } catch (error) {

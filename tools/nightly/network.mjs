@@ -11,7 +11,7 @@ import { connect } from '../../packages/cordillera/dist/index.js'
 import { keyAtFraction } from '../../packages/ranges/dist/index.js'
 import { sample } from '../../packages/simulator/dist/random-choice.js'
 import { until, within } from '../soak/cluster.mjs'
-import { History } from '../soak/history.mjs'
+import { History } from '../soak/history-checker.mjs'
 import { dataWorkloads, OUTAGE, placementWorkloads } from '../soak/workloads.mjs'
 import { CLIENTS, createHosts, LabCluster, sentBytes } from './network-lab.mjs'
 

@@ -2,8 +2,8 @@
 export const PREFIXES = { queue: 'w-job-', cache: 'w-cache-', series: 'w-point-' }
 
 /**
- * The rules of the queue, the cache and the time series. `History` applies them while it replays
- * the feed. It has already checked that the feed has exactly the puts that took effect.
+ * The rules of the queue, the cache and the time series. `HistoryChecker` applies them while it
+ * replays the feed. It has already checked that the feed has exactly the puts that took effect.
  */
 export class AgeingChecker {
   /** The jobs that a worker has tried to delete, until the feed shows them deleted. */

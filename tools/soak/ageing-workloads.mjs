@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto'
 import { oneOf } from '../../packages/simulator/dist/random-choice.js'
 import { PREFIXES } from './ageing-checker.mjs'
 import { until } from './cluster.mjs'
-import { TTL_MS } from './history.mjs'
+import { TTL_MS } from './history-checker.mjs'
 import { paddingOf, versionOf, WAIT } from './workloads.mjs'
 
 /**

@@ -10,7 +10,7 @@ import { oneOf } from '../../packages/simulator/dist/random-choice.js'
 import { launchChromium } from '../chromium.mjs'
 import { bin } from '../local-cluster.mjs'
 import { until, within } from './cluster.mjs'
-import { hasTtl, textOf } from './history.mjs'
+import { hasTtl, textOf } from './history-checker.mjs'
 
 const linesOf = ({ version, events }) => events.map(({ type, key }) => `${version} ${type} ${key}`)
 
@@ -54,7 +54,7 @@ export class HttpWatch {
 }
 
 /** The command `backup follow`. */
-export class Backup {
+export class BackupFollowProcess {
   #world
   #onSaved
   #child
@@ -117,7 +117,7 @@ export class Backup {
 const PAGES = Object.entries({ '': 'Ranges on nodes', ranges: 'Leader, replicas', nodes: 'Sync p99' })
 
 /** The console in Chromium. It logs in once, and is never reloaded. */
-export class OpenConsole {
+export class ConsoleObserver {
   #browser
   #page
   #visits = 0

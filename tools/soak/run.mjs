@@ -15,9 +15,9 @@ import { SoakCluster, until, within } from './cluster.mjs'
 import { etcdWorkloads } from './etcd-clients.mjs'
 import { FAULTS, mendLinks } from './faults.mjs'
 import { judgeFlatness, MEASURES } from './flatness.mjs'
-import { History, hasTtl, textOf } from './history.mjs'
-import { Backup, HttpWatch, OpenConsole } from './observers.mjs'
-import { SKIPPED, Tally } from './tally.mjs'
+import { HistoryChecker, hasTtl, textOf } from './history-checker.mjs'
+import { BackupFollowProcess, ConsoleObserver, HttpWatch } from './observers.mjs'
+import { OutcomeCounter, SKIPPED } from './outcome-counter.mjs'
 import { dataWorkloads, OUTAGE, placementWorkloads } from './workloads.mjs'
 
 /** `npm run soak -- [--minutes 60] [--seed N]`. See "The soak" in `test/CATALOGUE.md`. */
@@ -48,7 +48,7 @@ function onViolation(text) {
 
 const directory = mkdtempSync(join(tmpdir(), 'cordillera-soak-'))
 const cluster = new SoakCluster(onViolation)
-const history = new History()
+const history = new HistoryChecker()
 // The clients draw in an order that depends on timing, so the faults have their own sequence.
 const schedule = new SeededRandom(seed)
 const world = { cluster, history, directory, onViolation, random: new SeededRandom(seed + 1), dbs: [] }
@@ -61,14 +61,14 @@ let restores = 0
 
 /** Returns a function that counts a success. */
 function track(name, isRare = false) {
-  const tally = new Tally(isRare)
+  const tally = new OutcomeCounter(isRare)
   tallies.set(name, tally)
   return () => tally.onSuccess()
 }
 
-const backup = new Backup(world, track('backup log files'))
+const backup = new BackupFollowProcess(world, track('backup log files'))
 const httpWatch = new HttpWatch()
-const openConsole = new OpenConsole()
+const openConsole = new ConsoleObserver()
 /** A restart would hide a leak. So after the first pass, no fault ends this node's process. */
 const witness = () => cluster.nodes[0]
 

@@ -1,8 +1,8 @@
 import { randomBytes, randomUUID } from 'node:crypto'
 import { oneOf, sample } from '../../packages/simulator/dist/random-choice.js'
 import { codedError, until } from './cluster.mjs'
-import { keyOf, numbersOf, TTL_MS, textOf } from './history.mjs'
-import { SKIPPED } from './tally.mjs'
+import { keyOf, numbersOf, TTL_MS, textOf } from './history-checker.mjs'
+import { SKIPPED } from './outcome-counter.mjs'
 
 const keysOf = (kind, length) => Array.from({ length }, (_, i) => keyOf(kind, i))
 const ACCOUNTS = keysOf('account', 12)

@@ -1,7 +1,7 @@
 import { availableParallelism } from 'node:os'
 import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vitest/config'
-import { SlowestFirst } from './slowest-first.mjs'
+import { SlowestFirstSequencer } from './slowest-first.mjs'
 import { TAGS } from './tags.mjs'
 
 /** `npm test` runs these. */
@@ -19,7 +19,7 @@ export default defineConfig({
     setupFiles: ['tools/vitest/setup.mjs'],
     // A test waits for about a third of its time. `freePorts` has ports for four workers.
     maxWorkers: Math.min(4, availableParallelism() + 1),
-    sequence: { sequencer: SlowestFirst },
+    sequence: { sequencer: SlowestFirstSequencer },
     experimental: { fsModuleCache: true },
     testTimeout: 180_000,
     hookTimeout: 60_000,

@@ -18,7 +18,7 @@ const FIRST = [
  * Starts long files first, so that no worker idles at the end. In a fresh clone, vitest knows no
  * times and starts the largest files first, but several long files are small.
  */
-export class SlowestFirst extends BaseSequencer {
+export class SlowestFirstSequencer extends BaseSequencer {
   /** @param {import('vitest/node').TestSpecification[]} files */
   async sort(files) {
     const sorted = await super.sort(files)

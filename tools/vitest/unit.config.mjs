@@ -1,7 +1,7 @@
 import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vitest/config'
 import { plainExports } from './plain-exports.mjs'
-import { SlowestFirst } from './slowest-first.mjs'
+import { SlowestFirstSequencer } from './slowest-first.mjs'
 import { sourceAliases } from './source-aliases.mjs'
 import { TAGS } from './tags.mjs'
 
@@ -49,7 +49,7 @@ export default defineConfig({
     setupFiles: ['tools/vitest/setup.mjs'],
     // The default leaves one core idle, which doubles the time on two cores.
     maxWorkers: '100%',
-    sequence: { sequencer: SlowestFirst },
+    sequence: { sequencer: SlowestFirstSequencer },
     experimental: { fsModuleCache: true },
     testTimeout: 120_000,
     hookTimeout: 60_000,

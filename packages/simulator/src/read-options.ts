@@ -1,7 +1,7 @@
 import { type Static, type TProperties, Type } from 'typebox'
 import { Value } from 'typebox/value'
 import { FAULT_KINDS, type FaultKind, PROFILES } from './faults/fault-kinds.js'
-import { FIRST_REQUESTS } from './workloads/sleeping-clients.js'
+import { FIRST_REQUESTS } from './workloads/stale-routing-workload.js'
 
 const count = (minimum: number, maximum: number) => Type.Integer({ minimum, maximum })
 const ms = (minimum: number) => Type.Number({ minimum, maximum: 3_600_000 })

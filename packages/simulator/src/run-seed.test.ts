@@ -6,13 +6,13 @@ import type { Profile } from './faults/fault-kinds.js'
 import type { SeedOptions } from './read-options.js'
 import { runSeed } from './run-seed.js'
 import { drawOptions } from './seed-options.js'
-import { turnsOfNode } from './testing/turns-of-node.js'
-import { TransactionClients } from './workloads/transaction-clients.js'
+import { eventLoopTurns } from './testing/event-loop-turns.js'
+import { TransactionWorkload } from './workloads/transaction-workload.js'
 
 /** Aborts the run when its test ends, so that a livelock cannot starve later tests. */
 const runOf = (options: SeedOptions, signal: AbortSignal) => {
   const runTurns: RunTurns = (turn) =>
-    turnsOfNode(() => {
+    eventLoopTurns(() => {
       signal.throwIfAborted()
       return turn()
     })
@@ -34,7 +34,7 @@ test('equal seeds give identical runs, and different seeds do not', async ({ sig
 })
 
 test('a failed assertion fails the run, even if it is caught', async () => {
-  const report = runSeed({ options: drawOptions(1, 'calm'), runTurns: turnsOfNode })
+  const report = runSeed({ options: drawOptions(1, 'calm'), runTurns: eventLoopTurns })
   expect(() => assert(false, 'planted')).toThrow()
   expect((await report).violations).toEqual([expect.stringContaining('planted')])
 })
@@ -42,11 +42,11 @@ test('a failed assertion fails the run, even if it is caught', async () => {
 test('the final check of transactions waits for keys that stay blocked for a while', async ({ signal }) => {
   const blockedMs = LIVENESS_MS / 2
   let waitedMs = 0
-  const { check } = TransactionClients.prototype
-  const spy = vi.spyOn(TransactionClients.prototype, 'check')
+  const { check } = TransactionWorkload.prototype
+  const spy = vi.spyOn(TransactionWorkload.prototype, 'check')
   onTestFinished(() => spy.mockRestore())
   // A paused majority stands in for the intent of a dead coordinator, whose lifetime varies.
-  spy.mockImplementation(async function (this: TransactionClients, timeoutMs) {
+  spy.mockImplementation(async function (this: TransactionWorkload, timeoutMs) {
     const { clock, machines } = this.cluster
     const startMs = clock.now()
     for (const machine of machines.slice(1)) {

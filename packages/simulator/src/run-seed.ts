@@ -7,17 +7,17 @@ import { FaultSchedule } from './faults/fault-schedule.js'
 import { drawWeights } from './faults/random-weights.js'
 import { finishUpgrade, installEverywhere } from './faults/rollout.js'
 import type { SeedOptions } from './read-options.js'
-import { Bank } from './workloads/bank.js'
-import { CutOffClients } from './workloads/cut-off-clients.js'
-import { EtcdClients } from './workloads/etcd-clients.js'
-import { InvariantClients } from './workloads/invariant-clients.js'
-import { LockClients } from './workloads/lock-clients.js'
-import { OrderClients } from './workloads/order-clients.js'
-import { SleepingClients } from './workloads/sleeping-clients.js'
-import { TransactionClients } from './workloads/transaction-clients.js'
-import { UpdateClients } from './workloads/update-clients.js'
-import { WatchClients } from './workloads/watch-clients.js'
-import { Workload } from './workloads/workload.js'
+import { BankWorkload } from './workloads/bank-workload.js'
+import { EtcdWorkload } from './workloads/etcd-workload.js'
+import { InvariantWorkload } from './workloads/invariant-workload.js'
+import { LockWorkload } from './workloads/lock-workload.js'
+import { PartitionedClientWorkload } from './workloads/partitioned-client-workload.js'
+import { RegisterWorkload } from './workloads/register-workload.js'
+import { StaleRoutingWorkload } from './workloads/stale-routing-workload.js'
+import { StrictSerializabilityWorkload } from './workloads/strict-serializability-workload.js'
+import { TransactionWorkload } from './workloads/transaction-workload.js'
+import { UpdateWorkload } from './workloads/update-workload.js'
+import { WatchWorkload } from './workloads/watch-workload.js'
 
 interface RunSeedOptions {
   readonly options: SeedOptions
@@ -30,13 +30,13 @@ export interface SeedReport {
   readonly options: SeedOptions
   /** Empty if the run passed. */
   readonly violations: readonly string[]
-  readonly history: Workload['history']
-  readonly bank: Bank['counts'] | undefined
-  readonly transactions: TransactionClients['counts'] | undefined
-  readonly watches: WatchClients['counts'] | undefined
-  readonly order: OrderClients['counts'] | undefined
-  readonly locks: LockClients['counts'] | undefined
-  readonly etcd: EtcdClients['counts'] | undefined
+  readonly history: RegisterWorkload['history']
+  readonly bank: BankWorkload['counts'] | undefined
+  readonly transactions: TransactionWorkload['counts'] | undefined
+  readonly watches: WatchWorkload['counts'] | undefined
+  readonly order: StrictSerializabilityWorkload['counts'] | undefined
+  readonly locks: LockWorkload['counts'] | undefined
+  readonly etcd: EtcdWorkload['counts'] | undefined
   /** Number of answered operations, not counting interactive transactions. */
   readonly operations: number
   /** Number of injected faults, by kind. */
@@ -99,23 +99,23 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     onEvent,
   })
   const { clock } = cluster
-  const workload = new Workload(cluster, options.workload)
-  const invariants = new InvariantClients(cluster, ranges)
-  const bank = options.bank === undefined ? undefined : new Bank(cluster, options.bank)
+  const workload = new RegisterWorkload(cluster, options.workload)
+  const invariants = new InvariantWorkload(cluster, ranges)
+  const bank = options.bank === undefined ? undefined : new BankWorkload(cluster, options.bank)
   const faults = new FaultSchedule(cluster, options.faults)
-  const transactions = options.transactions && new TransactionClients(cluster, options.transactions)
-  const watches = options.watches && new WatchClients(cluster, options.watches)
+  const transactions = options.transactions && new TransactionWorkload(cluster, options.transactions)
+  const watches = options.watches && new WatchWorkload(cluster, options.watches)
   const trustsTime = !(['clock-jump', 'pause', 'stall'] as const).some((kind) => kind in options.faults.frequencies)
-  const locks = options.locks && new LockClients(cluster, options.locks, trustsTime)
+  const locks = options.locks && new LockWorkload(cluster, options.locks, trustsTime)
   const clockRateMax = 'drift' in options.faults.frequencies ? CLOCK_RATE_MAX : 1
-  const etcd = options.etcd && new EtcdClients(cluster, options.etcd, clockRateMax)
-  const order = options.order && new OrderClients(cluster, options.order)
-  const cutOff = options.hasCutOffClients ? new CutOffClients(cluster) : undefined
-  const updates = (etcd ?? locks) ? undefined : new UpdateClients(cluster)
+  const etcd = options.etcd && new EtcdWorkload(cluster, options.etcd, clockRateMax)
+  const order = options.order && new StrictSerializabilityWorkload(cluster, options.order)
+  const cutOff = options.hasCutOffClients ? new PartitionedClientWorkload(cluster) : undefined
+  const updates = (etcd ?? locks) ? undefined : new UpdateWorkload(cluster)
   const groups = [workload, etcd ?? locks ?? invariants, bank, transactions, watches, order, cutOff, updates].filter(
     (group) => group !== undefined,
   )
-  const sleepers = new SleepingClients(cluster)
+  const sleepers = new StaleRoutingWorkload(cluster)
   const violations: string[] = []
   /** These arrays grow during the run. */
   const found = [

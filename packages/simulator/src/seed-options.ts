@@ -12,7 +12,7 @@ import {
 } from './faults/fault-kinds.js'
 import { oneOf } from './random-choice.js'
 import type { OptionsOf, SeedOptions } from './read-options.js'
-import { FIRST_REQUESTS } from './workloads/sleeping-clients.js'
+import { FIRST_REQUESTS } from './workloads/stale-routing-workload.js'
 
 const FAULTS_BY_PROFILE = {
   calm: [],

@@ -4,7 +4,7 @@ import { encodeFrame, METHODS, type MessageType, type Method, toJson } from '@co
 import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.mjs'
 import { afterTest } from '../scratch.js'
 import { newAgent, outcomeOf } from './http-targets.js'
-import { answerTimeoutMs, type Target, type Values } from './values.js'
+import { answerTimeoutMs, type ExtremeValueGenerator, type Target } from './values.js'
 
 /** The gRPC statuses `OK`, `UNKNOWN` and `INTERNAL`. */
 const OUTCOMES: Readonly<Record<string, string>> = { 0: 'ok', 2: 'UNKNOWN', 13: 'INTERNAL' }
@@ -54,7 +54,7 @@ function callGrpc(session: ClientHttp2Session, path: string, frames: Buffer): Pr
   return new Promise<string>((resolve) => stream.on('close', () => resolve(outcome))).finally(() => clearTimeout(timer))
 }
 
-function newMessage(values: Values, { fields }: MessageType, depth: number): object {
+function newMessage(values: ExtremeValueGenerator, { fields }: MessageType, depth: number): object {
   const alternative = values.pick(fields.filter(({ isOneof }) => isOneof))
   const message: Record<string, unknown> = {}
   for (const field of depth > NESTING_MAX ? [] : fields) {
@@ -66,7 +66,11 @@ function newMessage(values: Values, { fields }: MessageType, depth: number): obj
   return message
 }
 
-function newField(values: Values, field: MessageType['fields'][number], depth: number): NonNullable<unknown> {
+function newField(
+  values: ExtremeValueGenerator,
+  field: MessageType['fields'][number],
+  depth: number,
+): NonNullable<unknown> {
   const { kind, property, names } = field
   switch (kind) {
     case 'message':

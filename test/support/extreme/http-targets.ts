@@ -4,7 +4,7 @@ import { createSecureContext } from 'node:tls'
 import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.mjs'
 import { type SendOptions, send } from '../http-client.js'
 import { afterTest } from '../scratch.js'
-import { answerTimeoutMs, OWN_KEYS, type Target, type Values } from './values.js'
+import { answerTimeoutMs, type ExtremeValueGenerator, OWN_KEYS, type Target } from './values.js'
 
 interface JsonSchema {
   readonly type?: string
@@ -90,7 +90,12 @@ function removesMember(target: string, body: string | Buffer): boolean {
   return lowersReplicas || /\/[123]\/decommission.*force=true/.test(target)
 }
 
-function newHead(values: Values, path: string, parameters: Operation['parameters'] & {}, rangeIds: number[]) {
+function newHead(
+  values: ExtremeValueGenerator,
+  path: string,
+  parameters: Operation['parameters'] & {},
+  rangeIds: number[],
+) {
   const headers: Record<string, string> = {}
   const query: string[] = []
   let target = path
@@ -108,7 +113,7 @@ function newHead(values: Values, path: string, parameters: Operation['parameters
   return { target: query.length === 0 ? target : `${target}?${query.join('&')}`, headers }
 }
 
-function newBody(values: Values, { requestBody }: Operation): string | Buffer {
+function newBody(values: ExtremeValueGenerator, { requestBody }: Operation): string | Buffer {
   if (requestBody === undefined) return ''
   const json = requestBody.content['application/json']
   if (json === undefined) return values.value()
@@ -122,7 +127,7 @@ function newBody(values: Values, { requestBody }: Operation): string | Buffer {
   return JSON.stringify(Object.fromEntries(members))
 }
 
-function newJson(values: Values, schema: JsonSchema, name: string): unknown {
+function newJson(values: ExtremeValueGenerator, schema: JsonSchema, name: string): unknown {
   if ('const' in schema) return schema.const
   if (schema.enum) return values.pick(schema.enum)
   if (schema.anyOf) return newJson(values, values.pick(schema.anyOf), name)

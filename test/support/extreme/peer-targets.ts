@@ -11,11 +11,11 @@ import { COMMANDS, type Context, FOR_NODES, newWrite, READS } from './range-requ
 import {
   ANSWER_TIMEOUT_MS,
   answerTimeoutMs,
+  type ExtremeValueGenerator,
   OWN_KEYS,
   type Sent,
   STORED_PREFIX,
   type Target,
-  type Values,
 } from './values.js'
 
 /** A valibot schema, as the node's probe prints it. */
@@ -42,7 +42,7 @@ const NODE_IDS = [1, 2, 3]
 const COMMANDS_PER_SESSION = 40
 
 /** Clients that log in as `connect()` does, and then send requests that no router would. */
-export class ModifiedClients {
+export class MaliciousClients {
   ranges: Descriptor[] = []
   readonly #leaders = new Map<number, number>()
   #isRefreshing = false
@@ -54,8 +54,8 @@ export class ModifiedClients {
     readonly spare: Client,
   ) {}
 
-  static async start(node: NodeProcess, tokenPath: string): Promise<ModifiedClients> {
-    const clients = new ModifiedClients(await logIn(node), await logIn(node, tokenPath), await logIn(node, tokenPath))
+  static async start(node: NodeProcess, tokenPath: string): Promise<MaliciousClients> {
+    const clients = new MaliciousClients(await logIn(node), await logIn(node, tokenPath), await logIn(node, tokenPath))
     await eventually('the list of ranges', () => clients.#refresh(1).then(() => clients.ranges.length > 1))
     return clients
   }
@@ -90,7 +90,7 @@ export class ModifiedClients {
   }
 
   /** Asks all nodes, because most calls do their work only on a leader. */
-  async #ask(values: Values, name: string, schema: CallSchema): Promise<Sent> {
+  async #ask(values: ExtremeValueGenerator, name: string, schema: CallSchema): Promise<Sent> {
     const { links } = name === 'log-in' ? this.spare : values.pick([this.admin, this.user])
     const request = newBody(values, schema, name)
     const asked = NODE_IDS.filter((to) => links.isUp(to)).map((to) =>
@@ -100,7 +100,11 @@ export class ModifiedClients {
     return { request, outcome: codes.includes('INTERNAL') ? 'INTERNAL' : (codes[0] ?? 'unsent') }
   }
 
-  async #call(values: Values, client: Client, generate: (context: Context) => RangeRequest): Promise<Sent> {
+  async #call(
+    values: ExtremeValueGenerator,
+    client: Client,
+    generate: (context: Context) => RangeRequest,
+  ): Promise<Sent> {
     const key = STORED_PREFIX + values.pick(OWN_KEYS)
     const range = this.ranges.find((one) => spanContains(one, key)) ?? this.ranges.at(-1)!
     const session = { nodeId: client.id, incarnation: 2 + Math.floor(client.sequence / COMMANDS_PER_SESSION) }
@@ -156,7 +160,7 @@ function isWellFormed(block: Uint8Array): boolean {
   }
 }
 
-function newBody(values: Values, schema: CallSchema, name: string): unknown {
+function newBody(values: ExtremeValueGenerator, schema: CallSchema, name: string): unknown {
   const limit = (type: string) => schema.pipe?.find((action) => action.type === type)?.requirement
   switch (schema.type) {
     case 'null':
@@ -188,7 +192,7 @@ function newBody(values: Values, schema: CallSchema, name: string): unknown {
   }
 }
 
-function newText(values: Values, name: string): string {
+function newText(values: ExtremeValueGenerator, name: string): string {
   if (name === 'keyspace') return values.text('other')
   if (name === 'config') {
     const settings = { [values.text('watchHistoryMs')]: values.number(60_000) }

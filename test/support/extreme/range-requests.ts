@@ -16,11 +16,11 @@ import {
 } from '@cordillera/ranges'
 import type { RangeRequest, WriteRequest } from '@cordillera/rpc'
 import { CLIENT_TIMESTAMPS_MAX } from '@cordillera/timestamps'
-import { OTHERS_KEYS, OWN_KEYS, STORED_PREFIX, type Values } from './values.js'
+import { type ExtremeValueGenerator, OTHERS_KEYS, OWN_KEYS, STORED_PREFIX } from './values.js'
 
 /** The inputs from which a request to one range is generated. */
 export interface Context {
-  readonly values: Values
+  readonly values: ExtremeValueGenerator
   readonly range: Descriptor
   readonly session: Session
   /** Names the transaction that the request's steps usually belong to. */

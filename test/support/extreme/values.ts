@@ -6,7 +6,7 @@ export interface Target {
   readonly name: string
   /** How often it is chosen, relative to the others. */
   readonly weight: number
-  send(values: Values): Promise<Sent>
+  send(values: ExtremeValueGenerator): Promise<Sent>
 }
 
 export interface Sent {
@@ -39,7 +39,7 @@ const WORDS = ['', '\0', '\0\0', '\x01', '\xff', '*', '-1', '1e999', '{}', 'null
  * Chooses the values of one request. Most values are ordinary, because a request with only extreme
  * ones would seldom get past the first check.
  */
-export class Values {
+export class ExtremeValueGenerator {
   readonly #random: SeededRandom
   #extremeFraction: number
 

@@ -27,7 +27,7 @@ const STARTS = [
 const READER = fileURLToPath(new URL('../reader.mjs', import.meta.url))
 const READER_TIMEOUT_MS = 180_000
 
-/** @param {import('../trial.mjs').Trial} trial */
+/** @param {import('../trial.mjs').DriveFaultTrial} trial */
 export default async function badSector(trial) {
   for (let round = 0; round < trial.count; round++) {
     const drive = trial.bay.format(SYSTEMS[round % SYSTEMS.length])

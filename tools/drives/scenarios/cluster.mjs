@@ -1,12 +1,12 @@
 import { join } from 'node:path'
 import { connect } from 'cordillera'
 import { bootstrapConfigFromList } from '../../../packages/node/dist/joining/join-list.js'
-import { Member } from '../../flips/member.mjs'
+import { Member } from '../../flips/in-process-node.mjs'
 import { freePorts } from '../../local-cluster.mjs'
 import { until, within } from '../../soak/cluster.mjs'
 import { SYSTEMS } from '../drive.mjs'
 import { expectNewVersion, judgeDatabase } from '../judge.mjs'
-import { Journal, LETTERS, Load } from '../load.mjs'
+import { EventJournal, LETTERS, WriteLoad } from '../load.mjs'
 
 /**
  * Records four nodes, each on another file system, while ranges split, merge and move under load.
@@ -26,7 +26,7 @@ const OPERATOR_TIMEOUT_MS = 60_000
 /** One key for each range that the splits can make. */
 const PROBE_KEYS = LETTERS.map((letter) => `${letter}/probe`)
 
-/** @param {import('../trial.mjs').Trial} trial */
+/** @param {import('../trial.mjs').DriveFaultTrial} trial */
 export default async function cluster(trial) {
   const ports = await freePorts(SYSTEMS.length)
   for (let cuts = 0; cuts < trial.count; ) {
@@ -42,7 +42,7 @@ export default async function cluster(trial) {
 }
 
 /** The nodes and a client. */
-class Nodes {
+class DriveTestCluster {
   /** @type {any} */
   db
 
@@ -83,12 +83,12 @@ class Nodes {
 }
 
 async function record(trial, drives, ports) {
-  const journal = new Journal()
+  const journal = new EventJournal()
   const roots = drives.map((drive) => drive.mount())
-  const nodes = new Nodes(roots, ports)
+  const nodes = new DriveTestCluster(roots, ports)
   await journal.phase('bootstrap', () => nodes.start(nodes.initialNodes))
   await until('placement to be off', () => nodes.placement.setSettings({ placementEnabled: false }))
-  const load = new Load(nodes.db, journal, LOAD)
+  const load = new WriteLoad(nodes.db, journal, LOAD)
   await journal.phase('join', () => nodes.start(nodes.members.slice(INITIAL_NODES)))
 
   const splitKeys = LETTERS.slice(1)
@@ -130,7 +130,7 @@ async function cutDuring(trial, { drives, ports, events }, name) {
   const afters = drives.map((drive) => trial.cut(drive, atMs))
   const what = `a cut of the nodes on ports ${ports.join(', ')}, in the phase "${name}"`
   await trial.examine({ what, drives: afters, events, atMs }, async (roots) => {
-    const nodes = new Nodes(roots, ports)
+    const nodes = new DriveTestCluster(roots, ports)
     await nodes.start(nodes.members)
     const { version } = await judgeDatabase(nodes.db, events, atMs)
     await expectNewVersion(nodes.db, PROBE_KEYS, version)

@@ -12,7 +12,7 @@ const PUTS_PER_CUT = 50
 const VALUE = 'x'.repeat(300)
 const WITHOUT_FLUSHES = 'ext4-nobarrier'
 
-/** @param {import('../trial.mjs').Trial} trial */
+/** @param {import('../trial.mjs').DriveFaultTrial} trial */
 export default async function controls(trial) {
   for (const system of [...SYSTEMS, WITHOUT_FLUSHES]) {
     for (const sync of [false, true]) {

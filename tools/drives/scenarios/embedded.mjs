@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { open, restore } from 'cordillera'
 import { SYSTEMS } from '../drive.mjs'
 import { expectNewVersion, judgeDatabase } from '../judge.mjs'
-import { Journal } from '../load.mjs'
+import { EventJournal } from '../load.mjs'
 import { nowMs } from '../recording-drive.mjs'
 
 /**
@@ -31,7 +31,7 @@ const SECOND_CUT_PERCENT = 40
 /** The most that `sync: false` may lose, according to the guide. */
 const LOSS_MS_MAX = 1_000
 
-/** @param {import('../trial.mjs').Trial} trial */
+/** @param {import('../trial.mjs').DriveFaultTrial} trial */
 export default async function embedded(trial, { sync } = { sync: true }) {
   let cuts = 0
   for (const [i, system] of SYSTEMS.entries()) {
@@ -57,7 +57,7 @@ function recordLife(drive, journalPath, sync) {
     if (end !== (plan.isKilled ? 'SIGKILL' : 0)) throw new Error(`Writer ${i + 1} ended with ${end}.`)
   }
   drive.unmount()
-  return Journal.read(journalPath)
+  return EventJournal.read(journalPath)
 }
 
 /** Mostly picks the end of a flush, when the cache is fullest, and else an acknowledgement. */

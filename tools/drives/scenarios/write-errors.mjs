@@ -6,7 +6,7 @@ import { open } from 'cordillera'
 import { within } from '../../soak/cluster.mjs'
 import { run } from '../drive.mjs'
 import { judgeDatabase } from '../judge.mjs'
-import { Journal, Load } from '../load.mjs'
+import { EventJournal, WriteLoad } from '../load.mjs'
 import { nowMs } from '../recording-drive.mjs'
 
 /**
@@ -43,7 +43,7 @@ const MISSED_ROUNDS_MAX = 5
 const LANES = 2
 const POLL_MS = 20
 
-/** @param {import('../trial.mjs').Trial} trial */
+/** @param {import('../trial.mjs').DriveFaultTrial} trial */
 export default async function writeErrors(trial) {
   for (let round = 0, errors = 0, missedRounds = 0; errors < trial.count; round++) {
     const drive = trial.bay.format(SYSTEMS[round % SYSTEMS.length])
@@ -63,8 +63,8 @@ export default async function writeErrors(trial) {
 }
 
 /** Writes all the time, and opens its database again whenever a write has failed. */
-class Application {
-  journal = new Journal()
+class ReopeningWriter {
+  journal = new EventJournal()
   /** True once the file system has given up, which only a remount mends. */
   hasLostFileSystem = false
   #loads = []
@@ -116,7 +116,7 @@ class Application {
     }
     this.#isOpen = true
     const lanes = Array.from({ length: LANES }, (_, i) => LANES * this.#loads.length + i)
-    this.#loads.push(new Load(this.db, this.journal, { lanes, size: 'medium', pauseMs: 4 }))
+    this.#loads.push(new WriteLoad(this.db, this.journal, { lanes, size: 'medium', pauseMs: 4 }))
   }
 
   #noteError(call, { code, message }) {
@@ -149,7 +149,7 @@ function canWriteIn(root) {
 
 /** Returns the journal, and for each error that has struck, the time until the next fault. */
 async function record(trial, drive, targets, losesCache) {
-  const application = new Application(drive.mount(), losesCache)
+  const application = new ReopeningWriter(drive.mount(), losesCache)
   const strikes = []
   await application.write(1)
   for (const target of targets) {

@@ -1,6 +1,6 @@
 import { every } from '@cordillera/base'
 import { MachineClock } from '@cordillera/simulator'
-import type { Cluster } from '../checks/cluster.js'
+import type { ClusterUnderTest } from '../checks/cluster-under-test.js'
 
 /**
  * A lease lets one worker at a time use a storage service, with consensus only for the lease.
@@ -35,7 +35,7 @@ function leaseAfter(log: readonly string[]): Lease {
   return lease
 }
 
-export class Storage {
+export class FencedStorage {
   readonly accepted: { readonly holder: string; readonly token: number; readonly atMs: number }[] = []
   refusedCount = 0
   readonly #checksTokens: boolean
@@ -53,13 +53,13 @@ export class Storage {
 }
 
 /** Writes to the storage whenever its own clock says that it holds the lease. */
-export class Worker {
+export class LeaseHolder {
   readonly clock: MachineClock
   /** True between the check of the lease and the write. */
   isWorking = false
   #lease: Lease | undefined
 
-  constructor(name: string, locks: Cluster, storage: Storage) {
+  constructor(name: string, locks: ClusterUnderTest, storage: FencedStorage) {
     const clock = new MachineClock(locks.clock, locks.clock.now())
     this.clock = clock
     const askForLease = (): void => {

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { World } from '../world/world.js'
-import { Swim } from './swim.js'
+import { SimulatedWorld } from '../world/simulated-world.js'
+import { SwimMember } from './swim.js'
 
-const start = () => new World({ seed: 1, nodes: 10 }, (host) => new Swim(host))
+const start = () => new SimulatedWorld({ seed: 1, nodes: 10 }, (host) => new SwimMember(host))
 
 test('indirect pings keep one broken link from raising a suspicion', async () => {
   const world = start()

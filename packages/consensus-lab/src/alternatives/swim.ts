@@ -38,7 +38,7 @@ const RUMOURS_PER_MESSAGE_MAX = 6
  * It tells which nodes are alive, never what was written. Death is final: nodes do not rejoin.
  * Source: Das, Gupta and Motivala, "SWIM" (2002), sections 3 and 4.
  */
-export class Swim implements Program<SwimMessage> {
+export class SwimMember implements Program<SwimMessage> {
   readonly #host: Host<SwimMessage>
   readonly #members = new Map<number, Rumour>()
   /** How often each recent rumour has been passed on. */

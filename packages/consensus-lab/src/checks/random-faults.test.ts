@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { MULTI_PAXOS, PAXOS, PRIMARY_BACKUP, PROTOCOLS, RAFT } from '../protocols/protocols.js'
 import type { Protocol } from '../protocols/replica.js'
-import type { TraceEvent } from '../world/world.js'
-import { runStorm } from './random-faults.js'
+import type { TraceEvent } from '../world/simulated-world.js'
+import { runRandomFaults } from './random-faults.js'
 
 const runSeeds = (protocol: Protocol) =>
-  Promise.all(Array.from({ length: 6 }, (_, at) => runStorm(protocol, { seed: at + 1 })))
+  Promise.all(Array.from({ length: 6 }, (_, at) => runRandomFaults(protocol, { seed: at + 1 })))
 
 test.each([PAXOS, MULTI_PAXOS, RAFT])('$name holds under random faults, and gets writes done', async (protocol) => {
   const reports = await runSeeds(protocol)
@@ -21,10 +21,10 @@ test('primary-backup fails under the same faults', async () => {
 test.each(PROTOCOLS)('a seed of $name replays exactly, with or without a trace', async (protocol) => {
   const trace = async () => {
     const events: TraceEvent[] = []
-    const report = await runStorm(protocol, { seed: 3, onEvent: (event) => events.push(event) })
+    const report = await runRandomFaults(protocol, { seed: 3, onEvent: (event) => events.push(event) })
     return { report, events: JSON.stringify(events) }
   }
   const first = await trace()
   expect(await trace()).toEqual(first)
-  expect(await runStorm(protocol, { seed: 3 })).toEqual(first.report)
+  expect(await runRandomFaults(protocol, { seed: 3 })).toEqual(first.report)
 })

@@ -1,15 +1,15 @@
 import { assert, InvariantViolation } from '@cordillera/base'
 import { oneOf, sample } from '@cordillera/simulator'
 import type { Protocol } from '../protocols/replica.js'
-import type { WorldOptions } from '../world/world.js'
-import { Cluster } from './cluster.js'
+import type { WorldOptions } from '../world/simulated-world.js'
+import { ClusterUnderTest } from './cluster-under-test.js'
 
 /** Long enough for many elections, and short enough to run thousands of seeds. */
-const STORM_MS = 30_000
+const FAULTS_MS = 30_000
 /** Broken code can answer itself for ever, and repeated messages then multiply. */
 const MESSAGES_MAX = 100_000
 
-export interface StormReport {
+export interface RandomFaultsReport {
   /** Empty if all properties held. */
   readonly violations: readonly string[]
   /** The writes that were acknowledged during the faults. A run without any shows little. */
@@ -17,12 +17,12 @@ export interface StormReport {
 }
 
 /** Runs clients under random faults on 3 to 5 nodes, then heals. A violation ends the run. */
-export async function runStorm(protocol: Protocol, options: WorldOptions): Promise<StormReport> {
-  const cluster = new Cluster(protocol, { ...options, nodes: 3 + (options.seed % 3) })
+export async function runRandomFaults(protocol: Protocol, options: WorldOptions): Promise<RandomFaultsReport> {
+  const cluster = new ClusterUnderTest(protocol, { ...options, nodes: 3 + (options.seed % 3) })
   const { clock, random, ids, checker } = cluster
   const chance = (percent: number) => random.below(100) < percent
   const soon = (msMax: number, action: () => void) =>
-    clock.after(random.below(msMax), () => clock.now() < STORM_MS && action())
+    clock.after(random.below(msMax), () => clock.now() < FAULTS_MS && action())
   const repeat = (pauseMsMax: number, action: () => void): void => {
     action()
     soon(pauseMsMax, () => repeat(pauseMsMax, action))
@@ -102,7 +102,7 @@ export async function runStorm(protocol: Protocol, options: WorldOptions): Promi
   let acknowledged = 0
   const assertions: string[] = []
   try {
-    const hasFailed = await clock.runUntil(() => checker.violations.size > 0, STORM_MS)
+    const hasFailed = await clock.runUntil(() => checker.violations.size > 0, FAULTS_MS)
     acknowledged = checker.acknowledged.size
     if (!hasFailed) await cluster.check()
   } catch (error) {

@@ -1,18 +1,18 @@
 import { assert } from '@cordillera/base'
 import type { Protocol } from '../protocols/replica.js'
 import type { Message } from '../world/host.js'
-import { Cluster, PROGRESS_TIMEOUT_MS } from './cluster.js'
+import { ClusterUnderTest, PROGRESS_TIMEOUT_MS } from './cluster-under-test.js'
 
 /** A script of faults that puts one rule to the test. Its outcome is the same with every seed. */
 export interface StagedFault {
   readonly name: string
   readonly nodes: number
-  run(cluster: Cluster, leader: number, others: readonly number[]): Promise<void>
+  run(cluster: ClusterUnderTest, leader: number, others: readonly number[]): Promise<void>
 }
 
 /** Returns true if two values were chosen for one slot. */
 export async function breaksAgreement(protocol: Protocol, { nodes, run }: StagedFault, seed: number): Promise<boolean> {
-  const cluster = await Cluster.warm(protocol, { seed, nodes })
+  const cluster = await ClusterUnderTest.warm(protocol, { seed, nodes })
   const leader = cluster.leader()!
   await run(
     cluster,
@@ -88,6 +88,6 @@ export const RESTART_AFTER_PROMISE: StagedFault = {
   },
 }
 
-async function until({ clock }: Cluster, condition: () => boolean): Promise<void> {
+async function until({ clock }: ClusterUnderTest, condition: () => boolean): Promise<void> {
   assert(await clock.runUntil(condition, PROGRESS_TIMEOUT_MS), 'a staged fault must reach each of its steps')
 }

@@ -1,10 +1,10 @@
-import { Counter } from '../alternatives/counter.js'
-import { LEASE_MS, Storage, Worker } from '../alternatives/lease.js'
-import { Swim } from '../alternatives/swim.js'
-import { Cluster, PROGRESS_TIMEOUT_MS } from '../checks/cluster.js'
+import { GrowOnlyCounter } from '../alternatives/grow-only-counter.js'
+import { FencedStorage, LEASE_MS, LeaseHolder } from '../alternatives/lease.js'
+import { SwimMember } from '../alternatives/swim.js'
+import { ClusterUnderTest, PROGRESS_TIMEOUT_MS } from '../checks/cluster-under-test.js'
 import { RAFT } from '../protocols/protocols.js'
 import type { Program } from '../world/host.js'
-import { World, type WorldOptions } from '../world/world.js'
+import { SimulatedWorld, type WorldOptions } from '../world/simulated-world.js'
 import { figure } from './protocol-rows.js'
 
 type Experiment = (options: WorldOptions) => Promise<{ name: string; gains: string[]; prices: string[] }>
@@ -14,7 +14,7 @@ export const ALTERNATIVE_ROWS: Record<string, Experiment> = {
   /** A node sells a ticket if its counter shows that one is left. */
   async counter(options) {
     const TICKETS = 10
-    const world = new World(options, (host) => new Counter(host))
+    const world = new SimulatedWorld(options, (host) => new GrowOnlyCounter(host))
     const { clock } = world
     let sold = 0
     const sellAll = (id: number): void => {
@@ -63,8 +63,8 @@ export const ALTERNATIVE_ROWS: Record<string, Experiment> = {
   },
 
   async gossip(options) {
-    const swim = (nodes: number) => new World({ ...options, nodes }, (host) => new Swim(host))
-    const raft = (nodes: number) => Cluster.warm(RAFT, { ...options, nodes })
+    const swim = (nodes: number) => new SimulatedWorld({ ...options, nodes }, (host) => new SwimMember(host))
+    const raft = (nodes: number) => ClusterUnderTest.warm(RAFT, { ...options, nodes })
     const world = swim(50)
     const loads = [await busiestLoad(swim(5)), await busiestLoad(world)]
     const raftLoads = [await busiestLoad(await raft(5)), await busiestLoad(await raft(50))]
@@ -97,18 +97,18 @@ export const ALTERNATIVE_ROWS: Record<string, Experiment> = {
 
 /** Worker A pauses between checking its lease and writing. It wakes up after B has taken over. */
 async function pauseLeaseHolder(options: WorldOptions, checksTokens: boolean) {
-  const locks = await Cluster.warm(RAFT, options)
+  const locks = await ClusterUnderTest.warm(RAFT, options)
   const { clock } = locks
-  const storage = new Storage(checksTokens)
+  const storage = new FencedStorage(checksTokens)
   const { accepted } = storage
-  const a = new Worker('A', locks, storage)
+  const a = new LeaseHolder('A', locks, storage)
   await clock.run(10_000)
   const calm = {
     writes: accepted.length,
     leaseRequests: [...locks.checker.acknowledged].filter((id) => id.includes('@')).length,
   }
 
-  new Worker('B', locks, storage)
+  new LeaseHolder('B', locks, storage)
   await clock.runUntil(() => a.isWorking, PROGRESS_TIMEOUT_MS)
   a.clock.pause()
   const pausedAtMs = clock.now()
@@ -126,7 +126,7 @@ async function pauseLeaseHolder(options: WorldOptions, checksTokens: boolean) {
 }
 
 /** Messages per second of the node that sends the most. */
-async function busiestLoad(world: World<Program>): Promise<string> {
+async function busiestLoad(world: SimulatedWorld<Program>): Promise<string> {
   const SECONDS = 30
   const sent = world.ids.map(() => 0)
   world.onSend = (from) => sent[from - 1]!++

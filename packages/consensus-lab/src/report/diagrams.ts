@@ -1,6 +1,6 @@
-import { Cluster } from '../checks/cluster.js'
+import { ClusterUnderTest } from '../checks/cluster-under-test.js'
 import { PAXOS, PRIMARY_BACKUP, RAFT } from '../protocols/protocols.js'
-import type { TraceEvent, WorldOptions } from '../world/world.js'
+import type { TraceEvent, WorldOptions } from '../world/simulated-world.js'
 import { submitBoth } from './protocol-rows.js'
 
 /** Each scene runs on three nodes, and calls `record` where its diagram begins. */
@@ -8,21 +8,21 @@ type Scene = (options: WorldOptions, record: () => void) => Promise<void>
 
 const SCENES = {
   async election(options, record) {
-    const cluster = await Cluster.warm(RAFT, options)
+    const cluster = await ClusterUnderTest.warm(RAFT, options)
     record()
     cluster.crash(cluster.leader()!)
     await cluster.write('x')
   },
 
   async duel(options, record) {
-    const cluster = await Cluster.warm(PAXOS, { ...options, hasRandomness: false })
+    const cluster = await ClusterUnderTest.warm(PAXOS, { ...options, hasRandomness: false })
     record()
     submitBoth(cluster, 1, 3)
     await cluster.clock.run(30)
   },
 
   async 'split-brain'(options, record) {
-    const cluster = await Cluster.warm(PRIMARY_BACKUP, options)
+    const cluster = await ClusterUnderTest.warm(PRIMARY_BACKUP, options)
     const primary = cluster.leader()!
     record()
     cluster.split([primary])

@@ -1,9 +1,9 @@
 import { assert } from '@cordillera/base'
-import type { Property } from '../checks/checker.js'
-import { Cluster, type ClusterOptions, PROGRESS_TIMEOUT_MS } from '../checks/cluster.js'
-import { runStorm } from '../checks/random-faults.js'
+import { type ClusterOptions, ClusterUnderTest, PROGRESS_TIMEOUT_MS } from '../checks/cluster-under-test.js'
+import type { Property } from '../checks/consensus-checker.js'
+import { runRandomFaults } from '../checks/random-faults.js'
 import type { Protocol } from '../protocols/replica.js'
-import { DELAY_MS, type WorldOptions } from '../world/world.js'
+import { DELAY_MS, type WorldOptions } from '../world/simulated-world.js'
 
 /** One experiment, which is the same for every protocol. It returns its cells by their labels. */
 type Experiment = (protocol: Protocol, options: WorldOptions) => Promise<Record<string, string>>
@@ -40,7 +40,7 @@ export const PROTOCOL_ROWS: Record<string, Experiment> = {
 
   /** Two clients write at the worst moment: when the fast node takes over, if it ever does. */
   async clock(protocol, options) {
-    const cluster = await Cluster.warm(protocol, options)
+    const cluster = await ClusterUnderTest.warm(protocol, options)
     const leader = cluster.leader()!
     const fast = cluster.ids.find((id) => id !== leader)!
     cluster.note(fast, 'clock runs at 4x')
@@ -63,7 +63,7 @@ export const PROTOCOL_ROWS: Record<string, Experiment> = {
   async failover(protocol, options) {
     const timesMs: number[] = []
     for (let run = 0; run < 51; run++) {
-      const cluster = await Cluster.warm(protocol, { ...options, seed: options.seed * 100 + run })
+      const cluster = await ClusterUnderTest.warm(protocol, { ...options, seed: options.seed * 100 + run })
       await cluster.clock.run(cluster.random.below(1_000))
       const crashedAtMs = cluster.clock.now()
       cluster.crash(cluster.leader()!)
@@ -79,7 +79,7 @@ export const PROTOCOL_ROWS: Record<string, Experiment> = {
   async sizes(protocol, options) {
     const cells: Record<string, string> = {}
     for (const nodes of [2, 3, 4, 5]) {
-      const cluster = await Cluster.warm(protocol, { ...options, nodes })
+      const cluster = await ClusterUnderTest.warm(protocol, { ...options, nodes })
       let crashes = 0
       do cluster.crash(cluster.leader()!)
       while (await cluster.write(`w${++crashes}`))
@@ -101,7 +101,7 @@ export const PROTOCOL_ROWS: Record<string, Experiment> = {
   },
 
   async faults(protocol, options) {
-    const { violations } = await runStorm(protocol, options)
+    const { violations } = await runRandomFaults(protocol, options)
     for (const text of violations) options.onEvent?.({ text })
     return { 'random faults, 3 to 5 nodes, one seed': violations.length === 0 ? 'held' : 'VIOLATED' }
   },
@@ -112,7 +112,7 @@ const BACKGROUND = ['heartbeat', 'heartbeat-reply', 'chosen']
 
 /** The median of several writes. Disks are instant, so the latency is all round trips. */
 async function measureCost(protocol: Protocol, options: WorldOptions) {
-  const cluster = await Cluster.warm(protocol, options)
+  const cluster = await ClusterUnderTest.warm(protocol, options)
   const { clock, ids } = cluster
   const countSyncs = () => ids.reduce((sum, id) => sum + cluster.machine(id).disk.syncedCount, 0)
   const [messages, syncs, roundTrips]: [number[], number[], number[]] = [[], [], []]
@@ -132,7 +132,7 @@ async function measureCost(protocol: Protocol, options: WorldOptions) {
 
 /** Cuts off the leader and one follower. A client on each side writes. */
 async function splitOffLeader(protocol: Protocol, options: WorldOptions): Promise<string> {
-  const cluster = await Cluster.warm(protocol, options)
+  const cluster = await ClusterUnderTest.warm(protocol, options)
   const leader = cluster.leader()!
   const [follower, ...rest] = cluster.ids.filter((id) => id !== leader)
   cluster.split([leader, follower!])
@@ -147,8 +147,8 @@ async function splitOffLeader(protocol: Protocol, options: WorldOptions): Promis
 }
 
 /** The leader loses power in the instant of its "ok" to the write `x`. */
-async function dieAtOk(protocol: Protocol, options: WorldOptions): Promise<Cluster> {
-  const cluster = await Cluster.warm(protocol, options)
+async function dieAtOk(protocol: Protocol, options: WorldOptions): Promise<ClusterUnderTest> {
+  const cluster = await ClusterUnderTest.warm(protocol, options)
   const leader = cluster.leader()!
   cluster.submit('x', leader, () => cluster.crash(leader))
   assert(
@@ -159,7 +159,7 @@ async function dieAtOk(protocol: Protocol, options: WorldOptions): Promise<Clust
 }
 
 async function duel(protocol: Protocol, options: WorldOptions): Promise<string> {
-  const cluster = await Cluster.warm(protocol, options)
+  const cluster = await ClusterUnderTest.warm(protocol, options)
   const { clock, checker } = cluster
   const startMs = clock.now()
   submitBoth(cluster, 1, cluster.ids.length)
@@ -170,14 +170,14 @@ async function duel(protocol: Protocol, options: WorldOptions): Promise<string> 
 }
 
 /** Each client uses its own node if that takes writes, and otherwise the leader. */
-export function submitBoth(cluster: Cluster, nodeOfX: number, nodeOfY: number): void {
+export function submitBoth(cluster: ClusterUnderTest, nodeOfX: number, nodeOfY: number): void {
   cluster.submit('x', cluster.leader([nodeOfX, ...cluster.ids])!)
   cluster.submit('y', cluster.leader([nodeOfY, ...cluster.ids])!)
 }
 
 /** 128 clients each send the next write to the leader as soon as the last one is acknowledged. */
 async function writesPerSecond(protocol: Protocol, options: ClusterOptions): Promise<string> {
-  const cluster = await Cluster.warm(protocol, options)
+  const cluster = await ClusterUnderTest.warm(protocol, options)
   const { clock, checker } = cluster
   const leader = cluster.leader()!
   let count = 0
@@ -199,7 +199,7 @@ const FAILURES: Record<Property, string> = {
 }
 
 /** Heals the cluster. Returns `good` if the checker found nothing, or else the worst failure. */
-async function verdict(cluster: Cluster, good: string): Promise<string> {
+async function verdict(cluster: ClusterUnderTest, good: string): Promise<string> {
   const violations = await cluster.check()
   return Object.entries(FAILURES).find(([property]) => violations.has(property as Property))?.[1] ?? good
 }

@@ -1,10 +1,10 @@
 import { explore } from '../checks/explore.js'
 import { BROKEN_PROTOCOLS, BROKEN_RULES } from '../checks/planted-bugs.js'
-import { runStorm } from '../checks/random-faults.js'
+import { runRandomFaults } from '../checks/random-faults.js'
 import { breaksAgreement } from '../checks/staged-faults.js'
 import { PROTOCOLS } from '../protocols/protocols.js'
 import type { Protocol } from '../protocols/replica.js'
-import type { WorldOptions } from '../world/world.js'
+import type { WorldOptions } from '../world/simulated-world.js'
 import { ALTERNATIVE_ROWS } from './alternative-rows.js'
 import { PROTOCOL_ROWS } from './protocol-rows.js'
 
@@ -75,7 +75,7 @@ export async function huntTable(): Promise<Table> {
 /** Only the checker counts here. Some seeds trip an assertion before it can see anything. */
 async function hunt(protocol: Protocol): Promise<string> {
   for (let seed = 1; seed <= BUG_SEEDS_MAX; seed++) {
-    const [violation] = (await runStorm(protocol, { seed })).violations
+    const [violation] = (await runRandomFaults(protocol, { seed })).violations
     const property = violation?.split(':')[0] ?? 'assertion'
     if (property !== 'assertion') return `caught in seed ${seed}: ${property} violated`
   }

@@ -4,7 +4,7 @@ import { type Descriptor, isNewerDescriptor, keyspacePrefix, SYSTEM_SPAN, spanCo
 import type { Replica } from '@cordillera/replicas'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import type { Workload } from '../workloads/workload.js'
+import type { RegisterWorkload } from '../workloads/register-workload.js'
 import { checkDrained, checkRepaired, differences, type ReplicaData, type ReplicaQueues } from './invariants.js'
 import { readData } from './replica-data.js'
 
@@ -21,7 +21,11 @@ const REPAIR_MS = 30_000
 const SETTINGS_READ_MS = 6_000
 
 /** Writes and reads a key of every range through every node. */
-export async function probe(cluster: SimulatedCluster, workload: Workload, deadlineMs: number): Promise<string[]> {
+export async function probe(
+  cluster: SimulatedCluster,
+  workload: RegisterWorkload,
+  deadlineMs: number,
+): Promise<string[]> {
   const { clock } = cluster
   const leftMs = (): number => Math.max(0, deadlineMs - clock.now())
   if (!(await clock.runUntil(() => cluster.isReady(), leftMs()))) {

@@ -1,12 +1,13 @@
 import { getOrAdd } from '@cordillera/base'
+import { LinearizabilitySearch } from './linearizability-search.js'
 import type { Operation } from './operation.js'
-import { RegisterSearch } from './register-search.js'
 
 export type Verdict = { readonly ok: true } | { readonly ok: false; readonly key: string; readonly detail: string }
 
 /**
- * Checks that each operation could have taken effect atomically between its invocation and its
- * return. Every key is a separate, initially empty register.
+ * Checks linearizability (Herlihy and Wing, 1990): each operation could have taken effect
+ * atomically between its invocation and its return. Every key is a separate, initially empty
+ * register.
  *
  * The check is exact. Its cost is exponential only in the number of concurrent writes of equal
  * values to one key.
@@ -15,7 +16,7 @@ export function checkLinearizable(history: readonly Operation[]): Verdict {
   const byKey = new Map<string, Operation[]>()
   for (const operation of history) getOrAdd(byKey, operation.key, () => []).push(operation)
   for (const [key, operations] of byKey) {
-    const detail = new RegisterSearch(operations).run()
+    const detail = new LinearizabilitySearch(operations).run()
     if (detail !== undefined) return { ok: false, key, detail }
   }
   return { ok: true }

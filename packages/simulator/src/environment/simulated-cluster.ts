@@ -3,11 +3,11 @@ import type { BootstrapConfig, CordilleraNode } from '@cordillera/node'
 import { defaultReplicasLimits, defaultStoreLimits, type ReplicasLimits } from '@cordillera/replicas'
 import { RaftChecker } from '../checkers/raft-checker.js'
 import { UpgradeChecker } from '../checkers/upgrade-checker.js'
-import { Processor } from './processor.js'
 import { THIS_RELEASE } from './releases.js'
 import { type NodeChecks, SimulatedNode } from './simulated-node.js'
-import { Trace } from './trace.js'
+import { TraceHasher } from './trace-hasher.js'
 import { type RunTurns, VirtualClock } from './virtual-clock.js'
+import { VirtualCpu } from './virtual-cpu.js'
 import { type Delays, VirtualNetwork } from './virtual-network.js'
 
 export interface SimulatedClusterOptions {
@@ -19,7 +19,7 @@ export interface SimulatedClusterOptions {
   readonly late?: number
   /** Initial ranges besides the system range. Default: 4. */
   readonly ranges?: number
-  /** All nodes share one host name and one processor. */
+  /** All nodes share one host name and one CPU. */
   readonly isOneHost?: boolean
   readonly limits?: Partial<ReplicasLimits>
   readonly segmentBytes?: number
@@ -40,7 +40,7 @@ export interface SimulatedClusterOptions {
 }
 
 interface Checks extends NodeChecks {
-  readonly trace: Trace
+  readonly trace: TraceHasher
 }
 
 /** Small enough that a short run sees flushes, compactions and changes of disk health. */
@@ -79,7 +79,7 @@ export class VirtualCluster {
   readonly machines: readonly SimulatedNode[]
   readonly #random: SeededRandom
   readonly #initialNodeCount: number
-  readonly #trace: Trace | undefined
+  readonly #trace: TraceHasher | undefined
   readonly #onEvent: SimulatedClusterOptions['onEvent']
   /** Unexpected errors. Each one is a bug. */
   readonly failures: string[] = []
@@ -95,7 +95,7 @@ export class VirtualCluster {
     const addresses = Array.from({ length: nodes + late }, (_, i) =>
       options.isOneHost ? `machine:${7000 + i}` : `machine-${i + 1}:7000`,
     )
-    const sharedProcessor = options.isOneHost ? new Processor(this.clock) : undefined
+    const sharedCpu = options.isOneHost ? new VirtualCpu(this.clock) : undefined
     const limits = { ...defaultReplicasLimits, ...(checks && smallLimits), ...options.limits }
     this.machines = addresses.map((address, i) => {
       const bootstrap: BootstrapConfig =
@@ -121,7 +121,7 @@ export class VirtualCluster {
       const machine: SimulatedNode = new SimulatedNode({
         clock: this.clock,
         host: this.network.host(address),
-        processor: sharedProcessor ?? new Processor(this.clock),
+        cpu: sharedCpu ?? new VirtualCpu(this.clock),
         random: this.fork(),
         bootstrap,
         bootstrapAfterWipe,
@@ -187,12 +187,12 @@ export class VirtualCluster {
 
 /** A cluster that tests the engine: its limits are small, and every step is checked and traced. */
 export class SimulatedCluster extends VirtualCluster {
-  readonly trace: Trace
+  readonly trace: TraceHasher
   readonly checker: RaftChecker
   readonly upgradeChecker: UpgradeChecker
 
   constructor(options: SimulatedClusterOptions) {
-    const checks = { trace: new Trace(), checker: new RaftChecker(), upgradeChecker: new UpgradeChecker() }
+    const checks = { trace: new TraceHasher(), checker: new RaftChecker(), upgradeChecker: new UpgradeChecker() }
     super(options, checks)
     this.trace = checks.trace
     this.checker = checks.checker

@@ -7,9 +7,9 @@ import { sha256 } from '@noble/hashes/sha2.js'
 import type { RaftChecker } from '../checkers/raft-checker.js'
 import type { UpgradeChecker } from '../checkers/upgrade-checker.js'
 import { MachineClock } from './machine-clock.js'
-import type { Processor } from './processor.js'
 import { THIS_RELEASE } from './releases.js'
 import { ProcessClock, type VirtualClock } from './virtual-clock.js'
+import type { VirtualCpu } from './virtual-cpu.js'
 import type { VirtualHost } from './virtual-network.js'
 import { VirtualTransport } from './virtual-transport.js'
 
@@ -31,7 +31,7 @@ type NodeStatus =
 interface SimulatedNodeOptions {
   readonly clock: VirtualClock
   readonly host: VirtualHost
-  readonly processor: Processor
+  readonly cpu: VirtualCpu
   readonly random: Random
   readonly bootstrap: BootstrapConfig
   /** Replaces `bootstrap` after a wipe, so that the node does not bootstrap a second cluster. */
@@ -79,7 +79,7 @@ export class SimulatedNode {
   logDisk: MemoryDisk
   engine: MemoryEngine
   readonly clock: MachineClock
-  readonly processor: Processor
+  readonly cpu: VirtualCpu
   syncExtraMs = 0
   /** The log and the engine share this bandwidth, and wait for it in one queue. */
   diskBytesPerMs = Number.POSITIVE_INFINITY
@@ -114,7 +114,7 @@ export class SimulatedNode {
     const { clock, host, random } = options
     this.#options = options
     this.address = host.address
-    this.processor = options.processor
+    this.cpu = options.cpu
     this.clock = new MachineClock(clock, random.below(100_000) / 1_000)
     const latencyMs = (operation: string, bytes: number): number => {
       if (operation === 'write') return random.below(100) / 1_000 + this.#queueForDisk(bytes)
@@ -195,7 +195,7 @@ export class SimulatedNode {
       },
       {
         clock: process,
-        busyMs: () => this.processor.busyMs,
+        busyMs: () => this.cpu.busyMs,
         sha256: () => sha256.create(),
         random: new SeededRandom(random.u32()),
         identityDisk: this.identityDisk,

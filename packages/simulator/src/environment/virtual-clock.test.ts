@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { ProcessClock, VirtualClock } from './virtual-clock.js'
 
-const clockAt = () => new VirtualClock({ runTurns: turnsOfNode })
+const clockAt = () => new VirtualClock({ runTurns: eventLoopTurns })
 
 test('events run in order of time, then of registration', async () => {
   const clock = clockAt()

@@ -182,7 +182,7 @@ export class ProcessClock implements Clock {
   }
 }
 
-class Event implements Timer {
+class ScheduledEvent implements Timer {
   readonly atMs: number
   readonly order: number
   callback: (() => void) | undefined
@@ -197,18 +197,18 @@ class Event implements Timer {
     this.callback = undefined
   }
 
-  isBefore(other: Event): boolean {
+  isBefore(other: ScheduledEvent): boolean {
     return this.atMs < other.atMs || (this.atMs === other.atMs && this.order < other.order)
   }
 }
 
 /** A binary heap. Cancelled events are removed when they reach the top. */
 class EventQueue {
-  readonly #heap: Event[] = []
+  readonly #heap: ScheduledEvent[] = []
   #order = 0
 
-  add(atMs: number, callback: () => void): Event {
-    const event = new Event(atMs, this.#order++, callback)
+  add(atMs: number, callback: () => void): ScheduledEvent {
+    const event = new ScheduledEvent(atMs, this.#order++, callback)
     const heap = this.#heap
     let at = heap.length
     heap.push(event)

@@ -1,6 +1,6 @@
 import { SeededRandom } from '@cordillera/base'
 import { beforeEach, expect, test } from 'vitest'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { VirtualClock } from './virtual-clock.js'
 import { VirtualNetwork, type VirtualSocket } from './virtual-network.js'
 
@@ -8,7 +8,7 @@ let clock: VirtualClock
 let network: VirtualNetwork
 
 beforeEach(() => {
-  clock = new VirtualClock({ runTurns: turnsOfNode })
+  clock = new VirtualClock({ runTurns: eventLoopTurns })
   const delays = { minMs: 0, maxMs: 0, rareEvery: 1, rareMs: 0 }
   network = new VirtualNetwork({ clock, random: new SeededRandom(1), trace: undefined, delays })
 })

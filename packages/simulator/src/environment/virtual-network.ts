@@ -1,11 +1,11 @@
 import { Buffer } from 'node:buffer'
 import { assert, type Clock, getOrAdd, type Random } from '@cordillera/base'
-import type { Trace } from './trace.js'
+import type { TraceHasher } from './trace-hasher.js'
 
 interface VirtualNetworkOptions {
   readonly clock: Clock
   readonly random: Random
-  readonly trace: Trace | undefined
+  readonly trace: TraceHasher | undefined
   readonly delays?: Delays | undefined
 }
 
@@ -26,7 +26,7 @@ export type Payload = Uint8Array | object
 type Accept = (socket: VirtualSocket) => void
 
 /** A wire of limited bandwidth. All connections that cross it take turns. */
-class Bottleneck {
+class BandwidthLimiter {
   readonly bytesPerMs: number
   readonly queueMs: number
   readonly sendBufferBytes: number
@@ -55,7 +55,7 @@ export interface Queues {
 
 /** Linux grows the send buffer of a fast connection to this size. */
 const SEND_BUFFER_BYTES_MAX = 4 << 20
-/** A bottleneck carries a message in segments that take this long, but at least a full packet. */
+/** A limiter carries a message in segments that take this long, but at least a full packet. */
 const SEGMENT_MS = 5
 const PACKET_BYTES = 1_448
 
@@ -67,11 +67,11 @@ interface Link {
   blocked: boolean
   dropsLarge: boolean
   extraMs: number
-  bottleneck: Bottleneck | undefined
+  limiter: BandwidthLimiter | undefined
 }
 
-const HEALTHY = { blocked: false, dropsLarge: false, extraMs: 0, bottleneck: undefined }
-const NO_BOTTLENECKS: readonly Bottleneck[] = []
+const HEALTHY = { blocked: false, dropsLarge: false, extraMs: 0, limiter: undefined }
+const NO_LIMITERS: readonly BandwidthLimiter[] = []
 
 /**
  * Connects hosts as TCP does: messages arrive in order and at most once. A blocked link delays
@@ -83,11 +83,11 @@ const NO_BOTTLENECKS: readonly Bottleneck[] = []
 export class VirtualNetwork {
   readonly clock: Clock
   readonly #random: Random
-  readonly #trace: Trace | undefined
+  readonly #trace: TraceHasher | undefined
   readonly #delays: Delays
   readonly #hosts = new Map<string, VirtualHost>()
   readonly #links = new Map<string, Link>()
-  readonly #pipes = new Set<Pipe>()
+  readonly #pipes = new Set<OneWayPipe>()
 
   constructor(options: VirtualNetworkOptions) {
     this.clock = options.clock
@@ -122,14 +122,14 @@ export class VirtualNetwork {
 
   /** Limits the bandwidth in one direction. 125 bytes per ms are 1 Mbit/s. Infinity lifts it. */
   narrow(from: string, to: string, bytesPerMs: number, queues: Queues = {}): void {
-    this.#link(from, to).bottleneck = bottleneckOf(bytesPerMs, queues)
+    this.#link(from, to).limiter = limiterOf(bytesPerMs, queues)
   }
 
   /** Limits all that a host sends, and separately all that it receives. */
   narrowHost(address: string, bytesPerMs: number, queues: Queues = {}): void {
     const host = this.host(address)
-    host.egress = bottleneckOf(bytesPerMs, queues)
-    host.ingress = bottleneckOf(bytesPerMs, queues)
+    host.egress = limiterOf(bytesPerMs, queues)
+    host.ingress = limiterOf(bytesPerMs, queues)
   }
 
   /** Drops full packets both ways, as a wrong MTU does. A connection stalls at its first one. */
@@ -166,13 +166,13 @@ export class VirtualNetwork {
     return this.#random.below(2) === 0
   }
 
-  pipe(from: string, to: string): Pipe {
-    const pipe = new Pipe(this, this.#link(from, to))
+  pipe(from: string, to: string): OneWayPipe {
+    const pipe = new OneWayPipe(this, this.#link(from, to))
     this.#pipes.add(pipe)
     return pipe
   }
 
-  forget(pipe: Pipe): void {
+  forget(pipe: OneWayPipe): void {
     this.#pipes.delete(pipe)
   }
 
@@ -199,8 +199,8 @@ export class VirtualHost {
   isPaused = false
   /** How long this host's name server takes to answer. */
   lookUpMs = 0
-  egress: Bottleneck | undefined
-  ingress: Bottleneck | undefined
+  egress: BandwidthLimiter | undefined
+  ingress: BandwidthLimiter | undefined
   #accept: Accept | undefined
 
   constructor(network: VirtualNetwork, address: string) {
@@ -255,7 +255,7 @@ export class VirtualHost {
     this.isPowered = true
   }
 
-  onDial(inward: Pipe, outward: Pipe): void {
+  onDial(inward: OneWayPipe, outward: OneWayPipe): void {
     if (!this.isPowered) return
     if (this.#accept === undefined) {
       outward.push({ kind: 'refused' })
@@ -271,8 +271,8 @@ export class VirtualHost {
 /** One end of a connection. It makes no callbacks once it is closed. */
 export class VirtualSocket {
   readonly #host: VirtualHost
-  readonly #outward: Pipe
-  readonly #inward: Pipe
+  readonly #outward: OneWayPipe
+  readonly #inward: OneWayPipe
   #state: 'open' | 'closed' | 'forgotten' = 'open'
   onConnected: () => void = () => {}
   onMessage: (payload: Payload) => void = () => {}
@@ -280,7 +280,7 @@ export class VirtualSocket {
   /** The kernel has taken a message that had to wait, so {@link bufferedAmount} has fallen. */
   onSent: () => void = () => {}
 
-  constructor(host: VirtualHost, outward: Pipe, inward: Pipe) {
+  constructor(host: VirtualHost, outward: OneWayPipe, inward: OneWayPipe) {
     this.#host = host
     this.#outward = outward
     this.#inward = inward
@@ -372,14 +372,14 @@ interface Segment {
 }
 
 /** One direction of one connection. Bytes count as acknowledged as soon as they arrive. */
-class Pipe {
+class OneWayPipe {
   readonly link: Link
   onArrival: (item: Item) => void = () => {}
   onSent: () => void = () => {}
   arrivedBytes = 0
   bufferedAmount = 0
   readonly #network: VirtualNetwork
-  /** Items that wait for a bottleneck. `#departedBytes` of the first one have left. */
+  /** Items that wait for a limiter. `#departedBytes` of the first one have left. */
   #unsent: Item[] = []
   #departedBytes = 0
   #isPacing = false
@@ -424,9 +424,9 @@ class Pipe {
 
   resume(): void {
     while (this.#unsent.length > 0 && !this.#isPacing) {
-      const bottlenecks = bottlenecksOf(this.link)
-      if (bottlenecks.length > 0 && isBlocked(this.link)) break
-      this.#depart(bottlenecks)
+      const limiters = limitersOf(this.link)
+      if (limiters.length > 0 && isBlocked(this.link)) break
+      this.#depart(limiters)
     }
     const first = this.#inFlight[0]
     if (first === undefined || this.#isScheduled || isBlocked(this.link, first.bytes)) return
@@ -436,19 +436,19 @@ class Pipe {
   }
 
   /** Sends one segment, and pauses if that has filled a queue. */
-  #depart(bottlenecks: readonly Bottleneck[]): void {
+  #depart(limiters: readonly BandwidthLimiter[]): void {
     const { clock } = this.#network
     const nowMs = clock.now()
     const restBytes = sizeOf(this.#unsent[0]!) - this.#departedBytes
     let bytes = restBytes
-    for (const { bytesPerMs } of bottlenecks)
+    for (const { bytesPerMs } of limiters)
       bytes = Math.min(bytes, Math.max(PACKET_BYTES, Math.ceil(bytesPerMs * SEGMENT_MS)))
     let crossedAtMs = nowMs
     let pauseMs = 0
-    for (const bottleneck of bottlenecks) {
-      const atMs = bottleneck.take(bytes, nowMs)
+    for (const limiter of limiters) {
+      const atMs = limiter.take(bytes, nowMs)
       crossedAtMs = Math.max(crossedAtMs, atMs)
-      pauseMs = Math.max(pauseMs, atMs - nowMs - bottleneck.queueMs)
+      pauseMs = Math.max(pauseMs, atMs - nowMs - limiter.queueMs)
     }
     const item = bytes === restBytes ? this.#unsent.shift() : undefined
     this.#departedBytes = item === undefined ? this.#departedBytes + bytes : 0
@@ -497,7 +497,7 @@ class Pipe {
 
   #sendBufferBytes(): number {
     let bytes = SEND_BUFFER_BYTES_MAX
-    for (const { sendBufferBytes } of bottlenecksOf(this.link)) bytes = Math.min(bytes, sendBufferBytes)
+    for (const { sendBufferBytes } of limitersOf(this.link)) bytes = Math.min(bytes, sendBufferBytes)
     return bytes
   }
 }
@@ -506,13 +506,13 @@ function isBlocked(link: Link, bytes = 0): boolean {
   return link.blocked || link.to.isPaused || (link.dropsLarge && bytes >= PACKET_BYTES)
 }
 
-function bottleneckOf(bytesPerMs: number, queues: Queues): Bottleneck | undefined {
-  return Number.isFinite(bytesPerMs) ? new Bottleneck(bytesPerMs, queues) : undefined
+function limiterOf(bytesPerMs: number, queues: Queues): BandwidthLimiter | undefined {
+  return Number.isFinite(bytesPerMs) ? new BandwidthLimiter(bytesPerMs, queues) : undefined
 }
 
-function bottlenecksOf({ from, bottleneck, to }: Link): readonly Bottleneck[] {
-  if ((from.egress ?? bottleneck ?? to.ingress) === undefined) return NO_BOTTLENECKS
-  return [from.egress, bottleneck, to.ingress].filter((one) => one !== undefined)
+function limitersOf({ from, limiter, to }: Link): readonly BandwidthLimiter[] {
+  if ((from.egress ?? limiter ?? to.ingress) === undefined) return NO_LIMITERS
+  return [from.egress, limiter, to.ingress].filter((one) => one !== undefined)
 }
 
 function sizeOf(item: Item): number {

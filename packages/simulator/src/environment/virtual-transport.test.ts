@@ -1,7 +1,7 @@
 import { CordilleraError, SeededRandom } from '@cordillera/base'
 import { beforeEach, expect, test } from 'vitest'
-import { turnsOfNode } from '../testing/turns-of-node.js'
-import { Trace } from './trace.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
+import { TraceHasher } from './trace-hasher.js'
 import { VirtualClock } from './virtual-clock.js'
 import { VirtualNetwork } from './virtual-network.js'
 import { VirtualTransport } from './virtual-transport.js'
@@ -11,8 +11,8 @@ let network: VirtualNetwork
 let events: string[]
 
 beforeEach(() => {
-  clock = new VirtualClock({ runTurns: turnsOfNode })
-  network = new VirtualNetwork({ clock, random: new SeededRandom(1), trace: new Trace() })
+  clock = new VirtualClock({ runTurns: eventLoopTurns })
+  network = new VirtualNetwork({ clock, random: new SeededRandom(1), trace: new TraceHasher() })
   events = []
 })
 

@@ -3,7 +3,7 @@ import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { Crash, DiskImage, SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
 import type { OptionsOf } from '../read-options.js'
-import { Commands } from './commands.js'
+import { AdminCommandInjector } from './admin-command-injector.js'
 import {
   COMMANDS,
   type DISK_FAULTS,
@@ -49,7 +49,7 @@ export class FaultSchedule {
   #isSuspended = false
   #activeFaults = 0
   readonly counts = new Map<string, number>()
-  readonly #commands: Commands
+  readonly #commands: AdminCommandInjector
   readonly #onFault: OnFault | undefined
 
   constructor(cluster: VirtualCluster, mix: OptionsOf<'faults'>, onFault?: OnFault) {
@@ -61,7 +61,7 @@ export class FaultSchedule {
       new Array<FaultKind>(frequency).fill(kind as FaultKind),
     )
     this.#victim = oneOf(this.#random, cluster.machines)
-    this.#commands = new Commands(cluster, this.#victim, mix.splitKeys)
+    this.#commands = new AdminCommandInjector(cluster, this.#victim, mix.splitKeys)
   }
 
   /** The first fault comes within `pauseMsMax`. */

@@ -2,7 +2,7 @@ import { keyspacePrefix } from '@cordillera/ranges'
 import { Calls } from '@cordillera/rpc'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 let cluster: SimulatedCluster
 
@@ -27,7 +27,7 @@ async function outcomeOf(command: Promise<{ readonly state: string }>): Promise<
 }
 
 beforeEach(async () => {
-  cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, nodes: 3, late: 1, ranges: 3 })
+  cluster = new SimulatedCluster({ seed: 5, runTurns: eventLoopTurns, nodes: 3, late: 1, ranges: 3 })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   cluster.machines[3]!.start()

@@ -4,7 +4,7 @@ import { keyspacePrefix, keyspaceSpan } from '@cordillera/ranges'
 import type { StateStore } from '@cordillera/storage'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 const rangeId = 2
 let cluster: SimulatedCluster
@@ -40,7 +40,7 @@ let move: () => Promise<void>
 
 beforeEach(async () => {
   const limits = { stateFlushMs: 600_000, stateFlushBytes: 1 << 20 }
-  cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes: 4, ranges: 1, limits })
+  cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, nodes: 4, ranges: 1, limits })
   const { clock } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)

@@ -4,13 +4,13 @@ import { ignoreCoded, sleep } from '@cordillera/base'
 import { hashedKey } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { dump, FOR_LARGE_VALUES, RESTORE, restoreElsewhere, storeOf } from '../testing/backups.js'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { PREFIX } from '../workloads/requests.js'
 
 const ACCOUNTS = [...'0123456789xyz'].map((name) => PREFIX + name)
 
 it('a backup and a log restore exactly, through transfers, a large batch, a split, a move and kills', async () => {
-  const world = await WatchWorld.start({ nodes: 4, ...FOR_LARGE_VALUES })
+  const world = await WatchFixture.start({ nodes: 4, ...FOR_LARGE_VALUES })
   const { clock, machines } = world.cluster
   const [reader, writer] = [storeOf(world, await world.connect()), storeOf(world, await world.connect())]
   // It reads one entry a second, so that every fault comes between two pages.
@@ -84,7 +84,7 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
 })
 
 it("a restore of another cluster's backup ends the watches of its keys, and one of its own does not", async () => {
-  const [old, world] = [await WatchWorld.start({ nodes: 1 }), await WatchWorld.start({ seed: 9 })]
+  const [old, world] = [await WatchFixture.start({ nodes: 1 }), await WatchFixture.start({ seed: 9 })]
   const [oldHost, host] = [new MemoryBackupHost(old.cluster.clock), new MemoryBackupHost(world.cluster.clock)]
   const client = await world.connect()
   const store = storeOf(world, client)
@@ -127,7 +127,7 @@ it("a restore of another cluster's backup ends the watches of its keys, and one 
 })
 
 it('a backup that garbage collection overtakes fails, and leaves nothing', async () => {
-  const world = await WatchWorld.start({ nodes: 1 })
+  const world = await WatchFixture.start({ nodes: 1 })
   await world.settle(world.batch([...'123456'], 'old'))
   const host = new MemoryBackupHost(world.cluster.clock)
   const store = storeOf(world, await world.connect())
@@ -150,7 +150,7 @@ it('a backup that garbage collection overtakes fails, and leaves nothing', async
 })
 
 it('carries settings and users, merges nothing, and tells every node when it was taken', async () => {
-  const world = await WatchWorld.start({}, { watchHistoryMs: 3_600_000 })
+  const world = await WatchFixture.start({}, { watchHistoryMs: 3_600_000 })
   await world.settle(
     world.node.access.change({ action: 'grant', role: 'r', access: 'read', keyspace: 'k', prefix: '\xe9' }),
   )
@@ -212,7 +212,7 @@ it.each([
   ['time', undefined],
   ['space', 'default'],
 ])('doctor reports a stopped follow before the history runs out of %s', async (limit, keyspace) => {
-  const world = await WatchWorld.start({}, { watchHistoryMs: 60_000, watchHistoryBytesMax: 200_000 })
+  const world = await WatchFixture.start({}, { watchHistoryMs: 60_000, watchHistoryBytesMax: 200_000 })
   const [host, store] = [new MemoryBackupHost(world.cluster.clock), storeOf(world, await world.connect())]
   const findings = async () =>
     (await world.settle(world.node.doctor())).findings.filter(({ code }) => code === 'FOLLOW_BEHIND')

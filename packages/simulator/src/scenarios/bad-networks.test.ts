@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { afterEach, expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 let cluster: SimulatedCluster
 afterEach(() => expect([...cluster.failures, ...cluster.checker.violations]).toEqual([]))
@@ -17,7 +17,7 @@ const titles = async (machine: SimulatedNode) => (await findings(machine)).map((
 /** The leader of the system range comes first. */
 async function start(seed = 5) {
   const limits = { stateFlushBytes: 1 << 20 }
-  cluster = new SimulatedCluster({ seed, runTurns: turnsOfNode, ranges: 5, segmentBytes: 1 << 20, limits })
+  cluster = new SimulatedCluster({ seed, runTurns: eventLoopTurns, ranges: 5, segmentBytes: 1 << 20, limits })
   cluster.startAll()
   await until(() => cluster.isReady())
   await cluster.clock.run(8_000)

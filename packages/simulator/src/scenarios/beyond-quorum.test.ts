@@ -4,7 +4,7 @@ import { keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /** A range with a damaged majority may have lost acknowledged writes, so it must stop. */
 const RANGES = 3
@@ -44,7 +44,7 @@ test.each([1, 2, 3, 4, 5])(
   async (seed) => {
     const simulated = new SimulatedCluster({
       seed,
-      runTurns: turnsOfNode,
+      runTurns: eventLoopTurns,
       ranges: RANGES,
     })
     const { clock, machines } = simulated

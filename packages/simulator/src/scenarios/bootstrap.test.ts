@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 function cluster(options: { seed: number; late?: number }): SimulatedCluster {
-  return new SimulatedCluster({ runTurns: turnsOfNode, ranges: 3, ...options })
+  return new SimulatedCluster({ runTurns: eventLoopTurns, ranges: 3, ...options })
 }
 
 /** The distinct bootstrap documents of the running nodes. */

@@ -5,7 +5,7 @@ import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { connect, PREFIX } from '../workloads/requests.js'
 
 const VALUE = Buffer.alloc(64 << 10)
@@ -17,7 +17,7 @@ const IN_FLIGHT = 48
  * gets.
  */
 async function start() {
-  const cluster = new VirtualCluster({ seed: 1, runTurns: turnsOfNode, nodes: 3, ranges: 1, segmentBytes: 1 << 20 })
+  const cluster = new VirtualCluster({ seed: 1, runTurns: eventLoopTurns, nodes: 3, ranges: 1, segmentBytes: 1 << 20 })
   const { clock } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
@@ -80,7 +80,7 @@ test.each([
   const throttle = async (machine: SimulatedNode): Promise<never> => {
     await sleep(clock, 100 - (machine.clock.now() % 100) + runMs / 2)
     for (;;) {
-      if (isCpuFull) machine.processor.charge(periodMs)
+      if (isCpuFull) machine.cpu.charge(periodMs)
       machine.pause()
       await sleep(clock, periodMs - runMs)
       machine.resume()

@@ -3,7 +3,7 @@ import { keyAtFraction } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { PREFIX } from '../workloads/requests.js'
 
 const RANGES = 4
@@ -16,7 +16,7 @@ const COPY_MS = (1_000 * RANGE_BYTES) / CAP
 async function startCapped(settings: object = {}) {
   const limits = { ...defaultReplicasLimits, stateFlushMs: 3_000, stateFlushWaitMsMax: 0 }
   const sizes = { nodes: 3, late: 1, ranges: RANGES, limits, segmentBytes: 1 << 20 }
-  const cluster = new SimulatedCluster({ seed: 1, runTurns: turnsOfNode, ...sizes })
+  const cluster = new SimulatedCluster({ seed: 1, runTurns: eventLoopTurns, ...sizes })
   const { clock, machines } = cluster
   const settle = <T>(promise: Promise<T>) => cluster.settle(promise, 120_000)
   cluster.startAll()

@@ -5,14 +5,14 @@ import { Replicas } from '@cordillera/replicas'
 import { StateStore } from '@cordillera/storage'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 const [GOOD, BAD] = ['default\x00good', 'default\x00poison']
 const TIMEOUT_MS = 5_000
 
 let cluster: SimulatedCluster
 beforeEach(async () => {
-  cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, ranges: 1 })
+  cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, ranges: 1 })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
 })

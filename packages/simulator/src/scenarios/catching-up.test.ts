@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { afterEach, expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /** A node lacks few entries, but they are large and its link is slow. */
 const VALUES = 100
@@ -18,7 +18,7 @@ const replicaOf = ({ replicas }: SimulatedNode) => replicas.find(({ descriptor }
 async function start(nodes: number) {
   cluster = new SimulatedCluster({
     seed: 3,
-    runTurns: turnsOfNode,
+    runTurns: eventLoopTurns,
     nodes,
     ranges: 1,
     segmentBytes: 1 << 20,

@@ -2,12 +2,12 @@ import { CLIENT_IDS_FROM, hasCode } from '@cordillera/base'
 import { Calls } from '@cordillera/rpc'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 test('a client can make only a few of the calls that a node handles', async () => {
   const handle = vi.spyOn(Calls.prototype, 'handle')
   onTestFinished(() => handle.mockRestore())
-  const cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes: 1, ranges: 1 })
+  const cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, nodes: 1, ranges: 1 })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
 

@@ -6,18 +6,18 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { ProcessClock } from '../environment/virtual-clock.js'
 import { VirtualTransport } from '../environment/virtual-transport.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 let cluster: SimulatedCluster
 let clients: number
 beforeEach(async () => {
   clients = 0
-  cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, ranges: 4 })
+  cluster = new SimulatedCluster({ seed: 5, runTurns: eventLoopTurns, ranges: 4 })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
 })
 
-class Client {
+class SimulatedClient {
   readonly clock = new ProcessClock(cluster.clock)
   readonly host = cluster.network.host(`client-${++clients}:1`)
   #client: ClusterClient | undefined
@@ -102,7 +102,7 @@ async function took(promise: Promise<unknown>): Promise<number> {
 
 describe('a client', () => {
   it('reads and writes every range in one round trip, and opens snapshots', async () => {
-    const client = await new Client().connect()
+    const client = await new SimulatedClient().connect()
     await until(Promise.all(KEYS.map((key) => client.put(key, 'first'))))
     expect(await took(client.put(KEYS[0]!, 'second'))).toBeLessThan(30)
     expect(await took(client.get(KEYS[0]!))).toBeLessThan(20)
@@ -117,11 +117,11 @@ describe('a client', () => {
   })
 
   it('gets UNAVAILABLE if no node is listening', async () => {
-    await expect(new Client().connect('nobody:1')).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+    await expect(new SimulatedClient().connect('nobody:1')).rejects.toMatchObject({ code: 'UNAVAILABLE' })
   })
 
   it('survives the death of a leader and a restart of the whole cluster', async () => {
-    const client = await new Client().connect()
+    const client = await new SimulatedClient().connect()
     await until(Promise.all(KEYS.map((key) => client.put(key, 'before'))))
     for (const machine of cluster.machines) {
       machine.crash('killed')
@@ -139,7 +139,7 @@ describe('a client', () => {
   })
 
   it('keeps its snapshot through an oracle failover, and for a minute after it dies', async () => {
-    const [client, other] = [await new Client().connect(), await new Client().connect()]
+    const [client, other] = [await new SimulatedClient().connect(), await new SimulatedClient().connect()]
     await until(client.put(KEYS[0]!, 'old'))
     const at = await until(client.snapshot())
     await until(other.put(KEYS[0]!, 'new'))
@@ -160,7 +160,7 @@ describe('a client', () => {
   })
 
   it('shares a counter with another client without losing increments, using one session', async () => {
-    const pair = [await new Client().connect(), await new Client().connect()]
+    const pair = [await new SimulatedClient().connect(), await new SimulatedClient().connect()]
     let increments = 0
     for (let round = 0; round < 50; round++) {
       const counted = await until(Promise.all(pair.map((client) => client.increment(KEYS[1]!))))
@@ -184,12 +184,12 @@ function sessionsIn(metadata: RangeMetadata): number {
 }
 
 it('a presplit spreads empty ranges over the nodes, and they merge again if they stay empty', async () => {
-  cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, nodes: 5, ranges: 1 })
+  cluster = new SimulatedCluster({ seed: 5, runTurns: eventLoopTurns, nodes: 5, ranges: 1 })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   const node = cluster.machines[0]!.node!
   const listRanges = async () => (await until(node.ranges({}))).ranges.slice(1)
-  const { spans } = (await new Client().connect()).core
+  const { spans } = (await new SimulatedClient().connect()).core
   const keys = Array.from({ length: 19 }, (_, i) => `${keyspacePrefix('default')}${10 + i}`)
   await until(Promise.all([spans.presplit(keys), spans.presplit(keys.slice(15))]))
   const ranges = await listRanges()
@@ -206,14 +206,14 @@ it('a presplit spreads empty ranges over the nodes, and they merge again if they
 })
 
 it('a presplit refuses a key of the system range', async () => {
-  const { spans } = (await new Client().connect()).core
+  const { spans } = (await new SimulatedClient().connect()).core
   const refusal = spans.presplit(['\x00m']).catch((error) => error)
   await cluster.clock.run(35_000)
   expect(await refusal).toMatchObject({ cause: { code: 'BAD_REQUEST' } })
 })
 
 it('a scatter goes on under the next driver, and moves no other range', async () => {
-  cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, nodes: 5, ranges: 10 })
+  cluster = new SimulatedCluster({ seed: 5, runTurns: eventLoopTurns, nodes: 5, ranges: 10 })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   await cluster.clock.run(10_000)

@@ -7,7 +7,7 @@ import { beforeEach, expect, it, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { ProcessClock } from '../environment/virtual-clock.js'
 import { VirtualTransport } from '../environment/virtual-transport.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 vi.setConfig({ testTimeout: 120_000 })
 
@@ -21,7 +21,7 @@ let cluster: SimulatedCluster
 let clock: Clock
 let node: Gateway
 beforeEach(async () => {
-  cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, ranges: 2 })
+  cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, ranges: 2 })
   clock = cluster.clock
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), TIMEOUT_MS)).toBe(true)

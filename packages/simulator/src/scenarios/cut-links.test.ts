@@ -3,7 +3,7 @@ import { keyAtFraction, keyspacePrefix, type Mutation } from '@cordillera/ranges
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /**
  * Partial partitions in which all nodes stay connected through others (failures 7 and 41 in
@@ -15,7 +15,7 @@ const KEYS = Array.from({ length: RANGES }, (_, i) => `${keyspacePrefix('default
 const FOUND_MS = 4_000
 
 async function bootstrap(seed: number, nodes: number): Promise<SimulatedCluster> {
-  const cluster = new SimulatedCluster({ seed, runTurns: turnsOfNode, ranges: RANGES, nodes })
+  const cluster = new SimulatedCluster({ seed, runTurns: eventLoopTurns, ranges: RANGES, nodes })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   await cluster.clock.run(10_000)

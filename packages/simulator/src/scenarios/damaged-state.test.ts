@@ -3,7 +3,7 @@ import { readSmallFile, replaceSmallFile } from '@cordillera/node'
 import { keyAtFraction, keyspacePrefix, spanContains } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /**
  * A state database is damaged while its node is down. The node keeps its id, its replicas are
@@ -12,7 +12,7 @@ import { turnsOfNode } from '../testing/turns-of-node.js'
 const KEYS = Array.from({ length: 40 }, (_, i) => `${keyspacePrefix('default')}${keyAtFraction(i / 40)}row`)
 
 async function bootstrap(nodes: number): Promise<SimulatedCluster> {
-  const cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, ranges: 3, nodes })
+  const cluster = new SimulatedCluster({ seed: 5, runTurns: eventLoopTurns, ranges: 3, nodes })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   for (const key of KEYS) {

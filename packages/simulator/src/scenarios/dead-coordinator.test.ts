@@ -3,7 +3,7 @@ import { keyAfter } from '@cordillera/base'
 import { keyspacePrefix, type TransactionRecord } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /** Three seconds to count as abandoned, one until the next sweep, and one for the cleanup. */
 const BOUND_MS = 5_000
@@ -19,7 +19,7 @@ test.for([
   { timeout: 120_000 },
   async ([state, ...names]) => {
     const keys = names.map((name) => `${keyspacePrefix('default')}${name}`)
-    const cluster = new SimulatedCluster({ seed: 11, runTurns: turnsOfNode, nodes: 4, ranges: 2 })
+    const cluster = new SimulatedCluster({ seed: 11, runTurns: eventLoopTurns, nodes: 4, ranges: 2 })
     const { clock, machines } = cluster
     cluster.startAll()
     expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)

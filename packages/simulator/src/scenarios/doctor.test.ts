@@ -3,13 +3,13 @@ import type { CordilleraNode } from '@cordillera/node'
 import { expect, test } from 'vitest'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { PREFIX, put } from '../workloads/requests.js'
 
 /** Each test causes an incident and reads the diagnosis. Repairs follow the runbook. */
-class World extends SimulatedCluster {
-  static async ready(options: Partial<SimulatedClusterOptions> = {}): Promise<World> {
-    const world = new World({ seed: 1, runTurns: turnsOfNode, ranges: 1, ...options })
+class DoctorFixture extends SimulatedCluster {
+  static async ready(options: Partial<SimulatedClusterOptions> = {}): Promise<DoctorFixture> {
+    const world = new DoctorFixture({ seed: 1, runTurns: eventLoopTurns, ranges: 1, ...options })
     world.startAll()
     expect(await world.clock.runUntil(() => world.isReady(), 30_000)).toBe(true)
     return world
@@ -70,7 +70,7 @@ class World extends SimulatedCluster {
 }
 
 test.each([1, 3, 5])('%i nodes have no findings after a start, a split or a merge', async (nodes) => {
-  const world = await World.ready({ seed: nodes, nodes })
+  const world = await DoctorFixture.ready({ seed: nodes, nodes })
   await world.staysHealthy(16, 500)
   await world.settle(world.first.placement.startOperator({ kind: 'split', rangeId: 2, key: `${PREFIX}m` }), 9_000)
   await world.staysHealthy(10, 5)
@@ -81,7 +81,7 @@ test.each([1, 3, 5])('%i nodes have no findings after a start, a split or a merg
 })
 
 test('leader transfers and a rolling restart are listed, but are not findings', async () => {
-  const world = await World.ready()
+  const world = await DoctorFixture.ready()
   for (const nodeId of [1, 2, 3, 1, 2, 3]) await world.command({ kind: 'transfer-leader', rangeId: 2, nodeId })
   const { findings, leaderChanges } = await world.doctor()
   expect(findings).toEqual([])
@@ -95,7 +95,7 @@ test('leader transfers and a rolling restart are listed, but are not findings', 
 })
 
 test('a lost node is named, counts as missing, and is replaced', async () => {
-  const world = await World.ready({ late: 1 })
+  const world = await DoctorFixture.ready({ late: 1 })
   await world.clock.run(5_000)
   const lostAtMs = world.clock.wallMs()
   world.machine(3).crash('power-lost')
@@ -116,7 +116,7 @@ test('a lost node is named, counts as missing, and is replaced', async () => {
 })
 
 test('a lost majority is found without the system range, and recovered', async () => {
-  const world = await World.ready({ late: 2 })
+  const world = await DoctorFixture.ready({ late: 2 })
   await world.write()
   for (const nodeId of [2, 3]) world.machine(nodeId).crash('killed')
   const [system, range] = await world.finds('SYSTEM_RANGE_DOWN', 'RANGE_NO_MAJORITY', 'NODE_DOWN', 'NODE_DOWN')
@@ -133,7 +133,7 @@ test('a lost majority is found without the system range, and recovered', async (
 })
 
 test('a range whose elections time out has no leader', async () => {
-  const world = await World.ready({ limits: { electionTimeoutTicks: 4, heartbeatIntervalTicks: 1 } })
+  const world = await DoctorFixture.ready({ limits: { electionTimeoutTicks: 4, heartbeatIntervalTicks: 1 } })
   for (const machine of world.machines) machine.syncExtraMs = 900
   await world.clock.run(5_000)
   world.machines
@@ -145,7 +145,7 @@ test('a range whose elections time out has no leader', async () => {
 })
 
 test('a broken link is found although another node relays it', async () => {
-  const world = await World.ready()
+  const world = await DoctorFixture.ready()
   world.cut(world.machine(2), world.machine(3))
   expect(await world.finds('LINK_DOWN')).toMatchObject([{ nodes: [2, 3] }])
   expect([1, 2, 3].map((nodeId) => world.machine(nodeId).node!.health.stats.linksDown)).toEqual([0, 1, 1])
@@ -153,7 +153,7 @@ test('a broken link is found although another node relays it', async () => {
   await world.finds()
 })
 
-test.each<[string, RegExp, (world: World, machine: SimulatedNode) => void]>([
+test.each<[string, RegExp, (world: DoctorFixture, machine: SimulatedNode) => void]>([
   ['pauses', /^The process of node 3 stood still for \d s\.$/, (_, machine) => machine.pause()],
   ['crashes', /^Node 3 restarted \d+ s ago\.$/, (_, machine) => machine.crash('killed')],
   [
@@ -162,7 +162,7 @@ test.each<[string, RegExp, (world: World, machine: SimulatedNode) => void]>([
     (world, machine) => [1, 2].map((id) => world.cut(machine, world.machine(id))),
   ],
 ])('leaders that flap because of %s are blamed on that', async (name, cause, hit) => {
-  const world = await World.ready()
+  const world = await DoctorFixture.ready()
   const machine = world.machine(3)
   for (let round = 0; round < 4; round++) {
     await world.finds()
@@ -191,7 +191,7 @@ test.each<[string, RegExp, (world: World, machine: SimulatedNode) => void]>([
 })
 
 test('a node whose event loop keeps running late is overloaded, but one pause is harmless', async () => {
-  const world = await World.ready()
+  const world = await DoctorFixture.ready()
   for (let round = 0; round < 20; round++) {
     if (round === 1) await world.staysHealthy(1, 0)
     world.machine(2).pause()
@@ -206,7 +206,7 @@ test('a node whose event loop keeps running late is overloaded, but one pause is
 })
 
 test('slow and stalled disks are told apart', async () => {
-  const world = await World.ready()
+  const world = await DoctorFixture.ready()
   const machine = world.machine(2)
   machine.syncExtraMs = 840
   for (let i = 0; i < 10; i++) await world.write().then(() => world.clock.run(300))
@@ -220,7 +220,7 @@ test('slow and stalled disks are told apart', async () => {
 })
 
 test('a disk that is far slower than the others is named, although its node may still lead', async () => {
-  const world = await World.ready()
+  const world = await DoctorFixture.ready()
   const machine = world.machine(2)
   // A simulated store counts as slow from 100 ms on.
   machine.syncExtraMs = 70
@@ -233,7 +233,7 @@ test('a disk that is far slower than the others is named, although its node may 
 })
 
 test('full disks are critical once puts fail', async () => {
-  const world = await World.ready()
+  const world = await DoctorFixture.ready()
   world.machine(2).fillDisk(60 << 10)
   expect(await world.finds('DISK_FULL')).toMatchObject([{ severity: 'warning', nodes: [2], ranges: [] }])
   await world.write()
@@ -250,7 +250,7 @@ test('full disks are critical once puts fail', async () => {
 })
 
 test('a disk that fills steadily is found hours ahead', async () => {
-  const world = await World.ready({ nodes: 1 })
+  const world = await DoctorFixture.ready({ nodes: 1 })
   for (let minute = 0; minute < 12; minute++) {
     world.machine(1).fillDisk((191 - minute) * 2 ** 30)
     await world.clock.run(60_000)
@@ -259,7 +259,7 @@ test('a disk that fills steadily is found hours ahead', async () => {
 })
 
 test('only the node with the wrong clock is blamed, even if it is the one that is asked', async () => {
-  const world = await World.ready()
+  const world = await DoctorFixture.ready()
   world.machine(1).clock.jump(-30_000)
   await world.clock.run(7_000)
   const title = 'The clock of node 1 is 30 s behind its peers'
@@ -270,7 +270,7 @@ test('only the node with the wrong clock is blamed, even if it is the one that i
 })
 
 test('a damaged replica is reported until it is replaced, and remembered after a restart', async () => {
-  const world = await World.ready()
+  const world = await DoctorFixture.ready()
   await world.clock.run(5_000)
   const machine = world.machine(2)
   machine.rotState(world.fork(), 'lost')
@@ -285,7 +285,7 @@ test('a damaged replica is reported until it is replaced, and remembered after a
 })
 
 test('a snapshot that stays open for an hour is traced to its node', async () => {
-  const world = await World.ready({ nodes: 1 })
+  const world = await DoctorFixture.ready({ nodes: 1 })
   const { snapshots } = world.first
   const opened = new Promise<number>((resolve) => snapshots.open(0, world.clock.now() + 5_000, (_, at) => resolve(at)))
   const at = await world.settle(opened, 5_000)
@@ -300,13 +300,13 @@ test('a snapshot that stays open for an hour is traced to its node', async () =>
 })
 
 test('a preferred locality without a node is found', async () => {
-  const world = await World.ready()
+  const world = await DoctorFixture.ready()
   await world.settle(world.first.placement.setSettings({ leadersIn: 'zone=x' }), 9_000)
   expect(await world.finds('LEADERS_IN_UNMATCHED')).toMatchObject([{ cause: expect.stringContaining('zone=x') }])
 })
 
 test('a pause of rebalancing, and placement that is switched off, are found', async () => {
-  const world = await World.ready()
+  const world = await DoctorFixture.ready()
   await world.settle(world.first.placement.setSettings({ rebalancePausedUntilMs: Number.MAX_SAFE_INTEGER }), 9_000)
   await world.finds('REBALANCE_PAUSED')
   await world.settle(world.first.placement.setSettings({ rebalancePausedUntilMs: 0 }), 9_000)

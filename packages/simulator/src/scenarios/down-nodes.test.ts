@@ -5,12 +5,12 @@ import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
-class World extends SimulatedCluster {
+class DownNodesFixture extends SimulatedCluster {
   /** `late` more nodes wait for {@link join}. */
-  static async ready(nodes: number, late = 0, settings: object = {}): Promise<World> {
-    const world = new World({ seed: nodes, runTurns: turnsOfNode, nodes, late, ranges: 8 })
+  static async ready(nodes: number, late = 0, settings: object = {}): Promise<DownNodesFixture> {
+    const world = new DownNodesFixture({ seed: nodes, runTurns: eventLoopTurns, nodes, late, ranges: 8 })
     world.startAll()
     expect(await world.clock.runUntil(() => world.isReady(), 60_000)).toBe(true)
     await world.ask(({ placement }) => placement.setSettings({ rangeMergeBytes: 0, ...settings }))
@@ -79,7 +79,7 @@ class World extends SimulatedCluster {
 const idOf = ({ node }: SimulatedNode): NodeId => node!.identity.nodeId
 
 test('a new driver counts from the same moment as the list of nodes, even after its own restart', async () => {
-  const world = await World.ready(5, 0, { deadNodeAfterMs: 60_000 })
+  const world = await DownNodesFixture.ready(5, 0, { deadNodeAfterMs: 60_000 })
   const [lost, next] = world.deputies as [SimulatedNode, SimulatedNode]
   const dead = world.kill(lost)
   await world.clock.run(30_000)
@@ -106,7 +106,7 @@ test('a new driver counts from the same moment as the list of nodes, even after 
 })
 
 test('a driver that was cut off does not take its own silence for that of another node', async () => {
-  const world = await World.ready(5, 0, { deadNodeAfterMs: 25_000, placementEnabled: false })
+  const world = await DownNodesFixture.ready(5, 0, { deadNodeAfterMs: 25_000, placementEnabled: false })
   const [cutOff, other] = world.deputies as [SimulatedNode, SimulatedNode]
   world.isolate(cutOff)
   await world.clock.run(40_000)
@@ -122,7 +122,7 @@ test('a driver that was cut off does not take its own silence for that of anothe
 })
 
 test('after an outage of the whole cluster, a late node gets the full time to return', async () => {
-  const world = await World.ready(5, 0, { deadNodeAfterMs: 40_000 })
+  const world = await DownNodesFixture.ready(5, 0, { deadNodeAfterMs: 40_000 })
   const late = idOf(world.machines[0]!)
   const before = await world.replicasOn(late)
   for (const machine of world.machines) world.isolate(machine)
@@ -140,7 +140,7 @@ test.for([
   ['keeps', 1],
   ['loses', 2],
 ] as const)('nothing is planned onto nodes that a recovery gave up, if range 1 %s its majority', async ([, voters]) => {
-  const world = await World.ready(4, 2)
+  const world = await DownNodesFixture.ready(4, 2)
   const { deputies, driver } = world
   const outsider = world.machines.slice(0, 4).find((machine) => machine !== driver && !deputies.includes(machine))!
   const lost = [...deputies.slice(0, voters), outsider].slice(0, 2).map((machine) => world.kill(machine))
@@ -169,7 +169,7 @@ test.for([
 })
 
 test('the decommission of a lost node does not wait for another node that is down', async () => {
-  const world = await World.ready(6)
+  const world = await DownNodesFixture.ready(6)
   const { deputies, driver } = world
   const outsider = world.machines.find((machine) => machine !== driver && !deputies.includes(machine))!
   const rangesOf = ({ replicas }: SimulatedNode) => replicas.map(({ descriptor }) => descriptor.rangeId)
@@ -192,7 +192,7 @@ test('the decommission of a lost node does not wait for another node that is dow
 })
 
 test('an empty node that is down keeps neither replicas from moving nor the cluster from being balanced', async () => {
-  const world = await World.ready(3, 2, { placementEnabled: false })
+  const world = await DownNodesFixture.ready(3, 2, { placementEnabled: false })
   const [empty, added] = world.machines.slice(3) as [SimulatedNode, SimulatedNode]
   for (const machine of [empty, added]) await world.join(machine)
   world.kill(empty)

@@ -2,14 +2,14 @@ import { promised } from '@cordillera/base'
 import { keyAtFraction, type ScanPlan } from '@cordillera/ranges'
 import { beforeAll, expect, test, vi } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { FULL_SCAN, PREFIX } from '../workloads/requests.js'
 
 const RANGES = 200
 /** Too short for a round trip to each of 100 ranges. */
 const TIMEOUT_MS = 80
 const delays = { minMs: 1, maxMs: 1.1, rareEvery: 1_000, rareMs: 1 }
-const cluster = new VirtualCluster({ seed: 1, runTurns: turnsOfNode, ranges: RANGES, delays, segmentBytes: 4 << 20 })
+const cluster = new VirtualCluster({ seed: 1, runTurns: eventLoopTurns, ranges: RANGES, delays, segmentBytes: 4 << 20 })
 
 const router = () => cluster.nodes()[0]!.router
 const keyIn = (range: number) => PREFIX + keyAtFraction((range + 0.5) / RANGES)

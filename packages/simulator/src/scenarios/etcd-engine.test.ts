@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { decodeEtcdValue, ETCD_SPAN, encodeEtcdValue, joinSpans, type Mutation } from '@cordillera/ranges'
 import { beforeEach, expect, it } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 const PREFIX = ETCD_SPAN.start
 const NEVER = Number.POSITIVE_INFINITY
@@ -29,7 +29,7 @@ const put = (i: number, key: string) =>
   )
 
 beforeEach(async () => {
-  cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes: 3, ranges: 1, segmentBytes: 4 << 20 })
+  cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, nodes: 3, ranges: 1, segmentBytes: 4 << 20 })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   const { placement } = nodeOf(0)

@@ -2,7 +2,7 @@ import { storedKey, WatchFilter } from '@cordillera/etcd'
 import { spanContains } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { ALL, EtcdWorld, RecordedStream } from '../testing/etcd-world.js'
+import { ALL, EtcdFixture, RecordedWatchStream } from '../testing/etcd-fixture.js'
 
 const SINGLE_NODE = { nodes: 1, segmentBytes: 4 << 20 }
 const KEY = storedKey(Uint8Array.of(97))
@@ -11,12 +11,12 @@ function descriptorOn({ replicas }: SimulatedNode) {
   return replicas.find(({ descriptor }) => spanContains(descriptor, KEY))?.descriptor
 }
 
-function rangeIdOf(etcd: EtcdWorld): number {
+function rangeIdOf(etcd: EtcdFixture): number {
   return etcd.up.flatMap((machine) => descriptorOn(machine) ?? [])[0]!.rangeId
 }
 
 /** Resolves to the three nodes that held `KEY`. They keep only a minority of the system range. */
-async function replaceReplicas({ world, up }: EtcdWorld): Promise<SimulatedNode[]> {
+async function replaceReplicas({ world, up }: EtcdFixture): Promise<SimulatedNode[]> {
   const former = up.filter((machine) => descriptorOn(machine) !== undefined)
   const idOf = ({ node }: SimulatedNode) => node!.identity.nodeId
   for (const machine of former) {
@@ -31,15 +31,18 @@ async function replaceReplicas({ world, up }: EtcdWorld): Promise<SimulatedNode[
   return former
 }
 
-async function restartAll({ world, up }: EtcdWorld): Promise<void> {
+async function restartAll({ world, up }: EtcdFixture): Promise<void> {
   for (const machine of up) machine.crash('killed')
   for (const machine of up) machine.start()
   await world.until(() => up.every(({ node }) => node !== undefined))
 }
 
 /** The events of a new watch, or `compacted`. */
-async function resume(etcd: EtcdWorld, ...request: Parameters<RecordedStream['create']>): Promise<string[] | string> {
-  const client = new RecordedStream(etcd)
+async function resume(
+  etcd: EtcdFixture,
+  ...request: Parameters<RecordedWatchStream['create']>
+): Promise<string[] | string> {
+  const client = new RecordedWatchStream(etcd)
   await client.create(...request)
   await client.send({ progressRequest: {} })
   await etcd.world.until(() => client.of(0n).some(({ events }) => events.length === 0))
@@ -49,7 +52,7 @@ async function resume(etcd: EtcdWorld, ...request: Parameters<RecordedStream['cr
 }
 
 test('events outlast their age, splits, merges, moves and restarts, and go after a Compact', async () => {
-  const etcd = await EtcdWorld.start(
+  const etcd = await EtcdFixture.start(
     { nodes: 6, ranges: 1, limits: { stateFlushMs: 2_000 } },
     { watchHistoryMs: 2_000 },
   )
@@ -70,10 +73,10 @@ test('events outlast their age, splits, merges, moves and restarts, and go after
 })
 
 test('a quiet watch resumes after all former nodes of its range are gone', async () => {
-  const etcd = await EtcdWorld.start({ nodes: 6, ranges: 1 })
+  const etcd = await EtcdFixture.start({ nodes: 6, ranges: 1 })
   const { world } = etcd
   await etcd.put('a', '1')
-  const client = new RecordedStream(etcd)
+  const client = new RecordedWatchStream(etcd)
   const { revision } = (await client.create({ key: 'a' })).header
   await etcd.put('b', '')
   const former = await replaceReplicas(etcd)
@@ -87,8 +90,8 @@ test('a quiet watch resumes after all former nodes of its range are gone', async
 })
 
 test('a quiet watch resumes after other keys have filled the history, and no other skips an event', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE, { watchHistoryBytesMax: 64 << 10 })
-  const client = new RecordedStream(etcd)
+  const etcd = await EtcdFixture.start(SINGLE_NODE, { watchHistoryBytesMax: 64 << 10 })
+  const client = new RecordedWatchStream(etcd)
   const { revision } = (await client.create({ key: 'absent' })).header
   const first = await etcd.put('a', '1')
   await client.create({ key: 'a' }, { startRevision: first })
@@ -108,10 +111,10 @@ test('a quiet watch resumes after other keys have filled the history, and no oth
 })
 
 test('a watch whose bounds are too long for a bookmark resumes from the history', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
   const key = 'k'.repeat(4_000)
   const startRevision = await etcd.put(key, '1')
-  await new RecordedStream(etcd).create({ key }, { startRevision })
+  await new RecordedWatchStream(etcd).create({ key }, { startRevision })
   await etcd.world.pass(20_000)
   expect(await resume(etcd, { key }, { startRevision })).toEqual([`${key}:>1`])
 })

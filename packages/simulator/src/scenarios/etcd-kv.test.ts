@@ -23,8 +23,8 @@ import {
 } from '@cordillera/etcd'
 import { Authenticator, ETCD_KEYSPACE, ETCD_SPANS, Login, spanContains } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
-import { loginWith } from '../testing/etcd-world.js'
-import { WatchWorld } from '../testing/watch-world.js'
+import { loginWith } from '../testing/etcd-fixture.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 
 const bytes = (text: string) => Buffer.from(text, 'latin1')
 /** `a-c` is the range from `a` to `c`. */
@@ -60,7 +60,7 @@ const modIs = (range: string, modRevision: number): Compare => ({
 
 /** Three gateways. The keys from `m` on are in a range of their own. */
 async function start(options: { segmentBytes?: number } = {}) {
-  const world = await WatchWorld.start(options, { watchHistoryMs: 60_000 })
+  const world = await WatchFixture.start(options, { watchHistoryMs: 60_000 })
   const key = storedKey(bytes('m'))
   const { rangeId } = world.cluster.machines[0]!.replicas.find(({ descriptor }) =>
     spanContains(descriptor, key),

@@ -3,7 +3,7 @@ import { ETCD_META_SPAN, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Router } from '@cordillera/router'
 import { expect, test, vi } from 'vitest'
 import type { Step } from '../checkers/etcd-model.js'
-import { ALL, EtcdWorld, loginWith, RecordedStream } from '../testing/etcd-world.js'
+import { ALL, EtcdFixture, loginWith, RecordedWatchStream } from '../testing/etcd-fixture.js'
 import { sendTxn } from '../workloads/etcd-requests.js'
 import { FULL_SCAN } from '../workloads/requests.js'
 
@@ -12,15 +12,15 @@ const LARGE = { segmentBytes: 1 << 20, limits: { stateFlushBytes: 4 << 20 } }
 const attach = (key: string): Step => ({ kind: 'put', key, value: '', lease: 7, prevKv: false })
 
 /** Lease 7 holds the key `a`, and a reaper is elected. */
-async function withLease(ttl: number, nodes = 3): Promise<EtcdWorld> {
-  const etcd = await EtcdWorld.start({ nodes, ...LARGE })
+async function withLease(ttl: number, nodes = 3): Promise<EtcdFixture> {
+  const etcd = await EtcdFixture.start({ nodes, ...LARGE })
   await etcd.ask(({ leases }, call) => leases.grant({ ttl, ...LEASE }, call))
   await etcd.run(attach('a'))
   await etcd.world.until(() => etcd.reaper !== undefined)
   return etcd
 }
 
-function untilExpired(etcd: EtcdWorld, timeoutMs: number): Promise<void> {
+function untilExpired(etcd: EtcdFixture, timeoutMs: number): Promise<void> {
   return etcd.world.until(
     () => etcd.up.some((machine) => etcd.gateways.of(machine).streamStats.leasesExpired > 0),
     timeoutMs,
@@ -43,12 +43,12 @@ function runBefore(transactions: Router['transactions'], method: Method, act: ()
   })
 }
 
-async function countRows({ world }: EtcdWorld): Promise<number> {
+async function countRows({ world }: EtcdFixture): Promise<number> {
   return (await world.settle(world.node.router.scan({ ...FULL_SCAN, ...ETCD_META_SPAN }, world.deadlineMs))).entries
     .length
 }
 
-async function expectHistoryToExpire(etcd: EtcdWorld): Promise<void> {
+async function expectHistoryToExpire(etcd: EtcdFixture): Promise<void> {
   const { world } = etcd
   const revision = await etcd.ask((gateway, call) => gateway.revision(call))
   await etcd.ask(({ kv }, call) => kv.compact({ revision, physical: false }, call))
@@ -58,7 +58,7 @@ async function expectHistoryToExpire(etcd: EtcdWorld): Promise<void> {
 }
 
 test('before the first etcd request, no gateway watches, writes or holds a snapshot', async () => {
-  const etcd = await EtcdWorld.start()
+  const etcd = await EtcdFixture.start()
   await etcd.world.pass(10_000)
   expect(etcd.up.map(({ node }) => node!.snapshots.size)).toEqual([0, 0, 0])
   expect([etcd.world.sum('watches'), await countRows(etcd)]).toEqual([0, 0])
@@ -298,7 +298,7 @@ test('the reaper finishes the revocation of many keys, and spares one that was d
   const etcd = await withLease(3_600)
   for (let i = 0; i < 32; i++) await etcd.run(...Array.from({ length: 100 }, (_, j) => attach(`k${i}/${j}`)))
   await etcd.run(attach('z'))
-  const client = new RecordedStream(etcd)
+  const client = new RecordedWatchStream(etcd)
   await client.create(ALL)
   const victim = etcd.up[2]!
   void etcd.gateways.call(victim, 20_000, ({ leases }, call) => leases.revoke(LEASE, call))

@@ -1,13 +1,13 @@
 import { etcdBudgetOf, WatchFilter } from '@cordillera/etcd'
 import { expect, test } from 'vitest'
-import { ALL, EtcdWorld, loginWith, RecordedStream } from '../testing/etcd-world.js'
+import { ALL, EtcdFixture, loginWith, RecordedWatchStream } from '../testing/etcd-fixture.js'
 import { rangeRequest, sendTxn } from '../workloads/etcd-requests.js'
 
 const SINGLE_NODE = { nodes: 1, segmentBytes: 4 << 20 }
 
 test('watches get their ids as in etcd, and a refusal leaves the others running', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
-  const client = new RecordedStream(etcd)
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
+  const client = new RecordedWatchStream(etcd)
   for (const watchId of [1n, 0n, 0n]) await client.create(ALL, { watchId })
   expect(client.messages.map(({ watchId }) => watchId)).toEqual([1n, 0n, 2n])
   const refused = (reason: RegExp) => ({ watchId: -1n, canceled: true, cancelReason: expect.stringMatching(reason) })
@@ -23,13 +23,13 @@ test('watches get their ids as in etcd, and a refusal leaves the others running'
 })
 
 test('a watch from an old revision has previous values, also those that a filter hides', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
   await etcd.put('a', '1')
   const startRevision = await etcd.put('a', '2')
   await etcd.delete(ALL)
   await etcd.put('a', '3')
   await etcd.delete(ALL)
-  const client = new RecordedStream(etcd)
+  const client = new RecordedWatchStream(etcd)
   await client.create(ALL, { startRevision, prevKv: true })
   await client.create(ALL, { startRevision, prevKv: true, filters: [WatchFilter.NOPUT] })
   await client.create({ key: 'a' }, { startRevision: 1, filters: [WatchFilter.NODELETE] })
@@ -39,8 +39,8 @@ test('a watch from an old revision has previous values, also those that a filter
 })
 
 test('a watch from a future revision is silent until then', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
-  const client = new RecordedStream(etcd)
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
+  const client = new RecordedWatchStream(etcd)
   await client.create(ALL, { startRevision: (await etcd.put('a', '1')) + 2_000_000, prevKv: true })
   await etcd.put('a', '2')
   await client.send({ progressRequest: {} })
@@ -51,9 +51,9 @@ test('a watch from a future revision is silent until then', async () => {
 })
 
 test('a revision of another cluster counts as compacted, although nobody has compacted', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
   const revision = await etcd.put('a', '1')
-  const client = new RecordedStream(etcd)
+  const client = new RecordedWatchStream(etcd)
   // An etcd that counts its revisions, an earlier cluster, and one whose clock was ahead.
   const foreign = [3, revision - 60_000_000, revision + 60_000_000]
   for (const [id, startRevision] of foreign.entries()) {
@@ -68,11 +68,11 @@ test('a revision of another cluster counts as compacted, although nobody has com
 })
 
 test('a recovery that loses a write ends the watches that have seen it', async () => {
-  const etcd = await EtcdWorld.start()
+  const etcd = await EtcdFixture.start()
   const { world } = etcd
   const [survivor, ...lost] = world.cluster.machines
   await etcd.put('a', 'kept')
-  const open = new RecordedStream(etcd)
+  const open = new RecordedWatchStream(etcd)
   await open.create(ALL)
   await world.pass(2_000)
   // The survivor misses the write, and later the timestamps that a client has seen.
@@ -88,7 +88,7 @@ test('a recovery that loses a write ends the watches that have seen it', async (
     const { operatorId } = await world.settle(world.node.placement.recoverRange(rangeId, true))
     await world.settle(world.node.placement.awaitOperator(operatorId, 30_000))
   }
-  const resumed = new RecordedStream(etcd)
+  const resumed = new RecordedWatchStream(etcd)
   await resumed.create(ALL, { startRevision: revision + 1 })
   for (const client of [open, resumed]) {
     await world.until(() => client.of(0n).length > 0)
@@ -98,13 +98,13 @@ test('a recovery that loses a write ends the watches that have seen it', async (
 })
 
 test.for(['Compact', 'age'])('a watch of history that is lost to %s names a start that works', async (cause) => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE, { watchHistoryMs: 10_000 })
+  const etcd = await EtcdFixture.start(SINGLE_NODE, { watchHistoryMs: 10_000 })
   await etcd.put('a', '0')
   const startRevision = await etcd.put('a', '1')
   const revision = await etcd.put('a', '2')
   if (cause === 'age') await etcd.world.pass(60_000)
   else await etcd.ask(({ kv }, call) => kv.compact({ revision, physical: true }, call))
-  const client = new RecordedStream(etcd)
+  const client = new RecordedWatchStream(etcd)
   await client.create(ALL, { startRevision, prevKv: true })
   await etcd.world.until(() => client.of(0n).length > 0)
   expect(client.of(0n)).toMatchObject([{ canceled: true, events: [] }])
@@ -114,8 +114,8 @@ test.for(['Compact', 'age'])('a watch of history that is lost to %s names a star
 })
 
 test('progress passes writes to other keys, and filtered events do not delay it', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
-  const client = new RecordedStream(etcd)
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
+  const client = new RecordedWatchStream(etcd)
   await client.create({ key: 'a' })
   await client.create({ key: 'a' }, { progressNotify: true })
   await client.create(ALL, { progressNotify: true, filters: [WatchFilter.NOPUT] })
@@ -129,8 +129,8 @@ test('progress passes writes to other keys, and filtered events do not delay it'
 })
 
 test('progress keeps coming until Kubernetes may ask again, for the watches that want it', async () => {
-  const etcd = await EtcdWorld.start()
-  const client = new RecordedStream(etcd)
+  const etcd = await EtcdFixture.start()
+  const client = new RecordedWatchStream(etcd)
   for (const progressNotify of [true, false]) await client.create({ key: 'a' }, { progressNotify })
   await etcd.world.pass(500)
   await client.synced(0n)
@@ -145,9 +145,9 @@ test('progress keeps coming until Kubernetes may ask again, for the watches that
 })
 
 test('a large revision is divided only on request, and nothing comes between its fragments', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
   for (const key of 'abc') await etcd.put(key, 'x'.repeat(400_000))
-  const client = new RecordedStream(etcd)
+  const client = new RecordedWatchStream(etcd)
   for (const fragment of [true, true, false]) await client.create(ALL, { prevKv: true, fragment })
   await etcd.delete(ALL)
   await etcd.world.until(() => client.messages.length === 8)
@@ -158,9 +158,9 @@ test('a large revision is divided only on request, and nothing comes between its
 })
 
 test('every watch gets a revision whose previous values only one of them may hold at a time', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
   for (const key of 'abcde') await etcd.put(key, 'x'.repeat(800_000))
-  const client = new RecordedStream(etcd)
+  const client = new RecordedWatchStream(etcd)
   for (let i = 0; i < 3; i++) await client.create(ALL, { prevKv: true })
   await etcd.delete(ALL)
   await etcd.world.until(() => client.messages.length === 6)
@@ -169,9 +169,9 @@ test('every watch gets a revision whose previous values only one of them may hol
 })
 
 test('a revision whose previous values can never fit cancels its watch', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
   for (let i = 0; i < 3; i++) await etcd.put(`k${i}`, 'x'.repeat(3 << 20))
-  const client = new RecordedStream(etcd)
+  const client = new RecordedWatchStream(etcd)
   await client.create(ALL, { prevKv: true })
   await etcd.delete(ALL)
   await etcd.world.until(() => client.messages.length === 2)
@@ -180,8 +180,8 @@ test('a revision whose previous values can never fit cancels its watch', async (
 })
 
 test('a watch waits for memory without holding its events, and then misses nothing', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
-  const client = new RecordedStream(etcd)
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
+  const client = new RecordedWatchStream(etcd)
   await client.create(ALL)
   const budget = etcd.gateways.budgetOf(etcd.up[0]!)
   const { answers } = etcdBudgetOf(budget)
@@ -199,8 +199,8 @@ test('a watch waits for memory without holding its events, and then misses nothi
 })
 
 test('a stalled stream holds little, delays nobody, and misses nothing', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
-  const [slow, fast] = [new RecordedStream(etcd), new RecordedStream(etcd)]
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
+  const [slow, fast] = [new RecordedWatchStream(etcd), new RecordedWatchStream(etcd)]
   for (let i = 0; i < 100; i++) await slow.create(ALL)
   await fast.create(ALL)
   slow.hasRoom = false
@@ -218,8 +218,8 @@ test('a stalled stream holds little, delays nobody, and misses nothing', async (
 })
 
 test('a node that is cut off ends only the streams that require a leader', async () => {
-  const etcd = await EtcdWorld.start()
-  const [strict, patient] = [new RecordedStream(etcd, { requiresLeader: true }), new RecordedStream(etcd)]
+  const etcd = await EtcdFixture.start()
+  const [strict, patient] = [new RecordedWatchStream(etcd, { requiresLeader: true }), new RecordedWatchStream(etcd)]
   for (const client of [strict, patient]) await client.create(ALL)
   for (const machine of etcd.up.slice(1)) machine.pause()
   await etcd.world.until(() => strict.error !== undefined, 20_000)
@@ -230,9 +230,9 @@ test('a node that is cut off ends only the streams that require a leader', async
 })
 
 test('a watch needs its grant at the start and for every event', async () => {
-  const etcd = await EtcdWorld.start(SINGLE_NODE)
+  const etcd = await EtcdFixture.start(SINGLE_NODE)
   let granted = 'abc'
-  const client = new RecordedStream(etcd, { login: loginWith((key) => granted.includes(key.at(-1)!)) })
+  const client = new RecordedWatchStream(etcd, { login: loginWith((key) => granted.includes(key.at(-1)!)) })
   const denied = { canceled: true, events: [], cancelReason: expect.stringContaining('permission denied') }
   for (const key of granted) await client.create({ key })
   expect(await client.create({ key: 'd' })).toMatchObject(denied)

@@ -3,7 +3,7 @@ import type { Version } from '@cordillera/base'
 import { keyAtFraction, keyspacePrefix, SYSTEM_RANGE_ID, type WriteGuard } from '@cordillera/ranges'
 import { beforeEach, expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 const KEYS = Array.from({ length: 24 }, (_, i) => `${keyspacePrefix('default')}${keyAtFraction((i + 0.5) / 24)}`)
 const SPAN = { start: KEYS[0]!, end: keyspacePrefix('default').replace('\0', '\x01') }
@@ -11,7 +11,7 @@ const SPAN = { start: KEYS[0]!, end: keyspacePrefix('default').replace('\0', '\x
 let cluster: SimulatedCluster
 
 beforeEach(async () => {
-  cluster = new SimulatedCluster({ seed: 23, runTurns: turnsOfNode, ranges: 3 })
+  cluster = new SimulatedCluster({ seed: 23, runTurns: eventLoopTurns, ranges: 3 })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
 })

@@ -4,7 +4,7 @@ import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { StateStore } from '@cordillera/storage'
 import { beforeEach, expect, test } from 'vitest'
 import { dump, restoreElsewhere, storeOf } from '../testing/backups.js'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { PREFIX, put } from '../workloads/requests.js'
 
 const release = { hasBug: true }
@@ -22,27 +22,27 @@ beforeEach(() => {
   }
 })
 
-async function restart(world: WatchWorld, { hasBug }: typeof release): Promise<void> {
+async function restart(world: WatchFixture, { hasBug }: typeof release): Promise<void> {
   for (const machine of world.cluster.machines) machine.crash('power-lost')
   release.hasBug = hasBug
   world.cluster.startAll()
   await world.pass(8_000)
 }
 
-async function putPoison(world: WatchWorld): Promise<void> {
+async function putPoison(world: WatchFixture): Promise<void> {
   // A sole replica must end the write without the help of a deadline.
   const timeoutMs = world.cluster.machines.length === 1 ? 3_600_000 : 5_000
   const written = put(world.node, `${PREFIX}4-poison`, 'x', world.cluster.clock.now() + timeoutMs, {})
   await expect(world.settle(written)).rejects.toMatchObject({ code: 'OUTCOME_UNKNOWN' })
 }
 
-async function findingsOf(world: WatchWorld): Promise<Finding[]> {
+async function findingsOf(world: WatchFixture): Promise<Finding[]> {
   const { findings } = await world.settle(world.node.doctor())
   return findings.filter(({ code }) => code !== 'PLACEMENT_OFF')
 }
 
 /** Checks that the bug is the only finding, and that a recovery is refused. */
-async function expectStopped(world: WatchWorld, rangeId: number): Promise<void> {
+async function expectStopped(world: WatchFixture, rangeId: number): Promise<void> {
   const cause = expect.stringContaining('"TypeError: a planted bug"')
   expect(await findingsOf(world)).toMatchObject([
     { code: 'REPLICA_FAILED', severity: 'critical', ranges: [rangeId], cause, next: BUG_ADVICE },
@@ -54,7 +54,7 @@ async function expectStopped(world: WatchWorld, rangeId: number): Promise<void> 
   expect(world.cluster.failures.filter((line) => !line.includes('replica-failed'))).toEqual([])
 }
 
-async function expectMended(world: WatchWorld, ...entries: string[]): Promise<void> {
+async function expectMended(world: WatchFixture, ...entries: string[]): Promise<void> {
   await restart(world, { hasBug: false })
   await world.put('1', 'afterwards')
   const stored = (await dump(world)).map((entry) => entry.slice(PREFIX.length).split('@')[0])
@@ -62,7 +62,7 @@ async function expectMended(world: WatchWorld, ...entries: string[]): Promise<vo
 }
 
 test.each([1, 4])('a release without the bug serves every key of a stopped range on %i nodes', async (nodes) => {
-  const world = await WatchWorld.start({ nodes }, { placementEnabled: true, deadNodeAfterMs: 10_000 })
+  const world = await WatchFixture.start({ nodes }, { placementEnabled: true, deadNodeAfterMs: 10_000 })
   const rangeId = world.rangeOf('1')
   await world.put('2', 'flushed')
   await world.pass(10_000)
@@ -83,7 +83,7 @@ test.each([1, 4])('a release without the bug serves every key of a stopped range
 })
 
 test.each([1, 3])('a release without the bug revives the system range of %i nodes', async (nodes) => {
-  const world = await WatchWorld.start({ nodes })
+  const world = await WatchFixture.start({ nodes })
   await world.put('2', 'before')
   put(world.node, '\0poison', 'x', world.deadlineMs, {}).catch(ignoreCoded)
   await world.pass(8_000)
@@ -96,7 +96,7 @@ test.each([1, 3])('a release without the bug revives the system range of %i node
 })
 
 test('a bug right after a split stops the store, and is not blamed on the disk', async () => {
-  const world = await WatchWorld.start({ nodes: 1 })
+  const world = await WatchFixture.start({ nodes: 1 })
   await world.put('2', 'before')
   await world.operate({ kind: 'split', rangeId: world.rangeOf('1'), key: `${PREFIX}5` })
   world.batch(['4-poison'], 'x').catch(ignoreCoded)
@@ -106,7 +106,7 @@ test('a bug right after a split stops the store, and is not blamed on the disk',
 })
 
 test('the release with the bug restores a moment before the entry that it cannot apply', async () => {
-  const world = await WatchWorld.start()
+  const world = await WatchFixture.start()
   await world.put('2', 'in the base')
   const host = new MemoryBackupHost(world.cluster.clock)
   const stop = new AbortController()
@@ -129,7 +129,7 @@ test('the release with the bug restores a moment before the entry that it cannot
 })
 
 test('one failed replica of three is a warning until it is replaced', async () => {
-  const world = await WatchWorld.start()
+  const world = await WatchFixture.start()
   const leader = world.leaderOf('1')
   world.replicaOf(leader, '1')!.onFailed(new RangeError('a rare bug'))
   const [nodes, cause] = [[leader.node!.identity.nodeId], expect.stringContaining('RangeError: a rare bug')]

@@ -2,13 +2,13 @@ import { promised } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { PREFIX } from '../workloads/requests.js'
 
 const KEYS = [...'zyxwvutsrqponmlk']
 
 test('a node finds all ranges after it joins or restarts, even without the system range', async () => {
-  const world = await WatchWorld.start({ nodes: 5, late: 1, ranges: 1 })
+  const world = await WatchFixture.start({ nodes: 5, late: 1, ranges: 1 })
   const { machines, clock, failures } = world.cluster
   const gateway = machines.at(-1)!
   for (const key of KEYS) await world.operate({ kind: 'split', rangeId: world.rangeOf(key), key: PREFIX + key })

@@ -3,17 +3,17 @@ import { isFrozen, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, StoreMonitor } from '@cordillera/replicas'
 import { afterEach, expect, test } from 'vitest'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { connect, FULL_SCAN, get, PREFIX, put } from '../workloads/requests.js'
 
 /** Another program takes the last byte. The log has the small segments of the library. */
 const SEGMENTS = { segmentBytes: 4 << 20, smallSegmentBytes: 256 << 10 }
 const MINUTE_MS = 60_000
 
-let world: WatchWorld
+let world: WatchFixture
 
 async function start(nodes: number): Promise<void> {
-  world = await WatchWorld.start({ nodes, restsWhenIdle: nodes === 1, ...SEGMENTS }, { placementEnabled: true })
+  world = await WatchFixture.start({ nodes, restsWhenIdle: nodes === 1, ...SEGMENTS }, { placementEnabled: true })
   await world.put('a', '1')
 }
 
@@ -114,7 +114,7 @@ function monitorOf(machine: SimulatedNode): StoreMonitor {
 
 /** Puts the keys "0" and "a" into different ranges, and keeps placement from merging them. */
 async function startWithTwoRanges(): Promise<void> {
-  world = await WatchWorld.start({ nodes: 3, ...SEGMENTS })
+  world = await WatchFixture.start({ nodes: 3, ...SEGMENTS })
   await world.put('a', '1')
   await world.put('0', '1')
   await world.operate({ kind: 'split', rangeId: world.rangeOf('a'), key: `${PREFIX}5` })

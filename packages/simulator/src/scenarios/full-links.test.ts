@@ -3,7 +3,7 @@ import { type Key, mapLimited, promised, SeededRandom } from '@cordillera/base'
 import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { connect, PREFIX } from '../workloads/requests.js'
 
 /** 8 Mbit/s in each direction. */
@@ -18,7 +18,7 @@ const IN_FLIGHT = 48
  */
 async function start(nodes: number) {
   const sizes = { nodes: 3, late: nodes - 3, ranges: 1, segmentBytes: 1 << 20 }
-  const cluster = new VirtualCluster({ seed: 1, runTurns: turnsOfNode, ...sizes })
+  const cluster = new VirtualCluster({ seed: 1, runTurns: eventLoopTurns, ...sizes })
   const { clock } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)

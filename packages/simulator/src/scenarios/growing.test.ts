@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 const RANGES = 8
 
 test('one node grows into three without a needless copy, or a pause between copies', async () => {
-  const cluster = new SimulatedCluster({ seed: 11, runTurns: turnsOfNode, nodes: 1, late: 2, ranges: RANGES })
+  const cluster = new SimulatedCluster({ seed: 11, runTurns: eventLoopTurns, nodes: 1, late: 2, ranges: RANGES })
   const { clock, machines } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)

@@ -3,7 +3,7 @@ import { every, SeededRandom } from '@cordillera/base'
 import { keyAtFraction, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { connect, PREFIX } from '../workloads/requests.js'
 
 const VALUE = Buffer.alloc(8 << 10)
@@ -11,7 +11,7 @@ const KEYS = Array.from({ length: 64 }, (_, i) => PREFIX + keyAtFraction(i / 64)
 
 /** One range has served a light, steady load for a minute. It is busy, but nothing is full. */
 async function start(nodes: number, putsPerSec: number) {
-  const cluster = new VirtualCluster({ seed: 1, runTurns: turnsOfNode, nodes, ranges: 1, segmentBytes: 1 << 20 })
+  const cluster = new VirtualCluster({ seed: 1, runTurns: eventLoopTurns, nodes, ranges: 1, segmentBytes: 1 << 20 })
   const { clock, machines } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)

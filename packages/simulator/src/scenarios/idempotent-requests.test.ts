@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import type { Key, Version } from '@cordillera/base'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 const KEYS = ['default\x000a', 'default\x001a']
 const MINUTE_MS = 60_000
@@ -42,7 +42,7 @@ async function recordsLeft(): Promise<number> {
 
 /** Returns the versions of the first answers. */
 async function repeatThroughChanges(): Promise<Version[]> {
-  cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes: 3, ranges: 3 })
+  cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, nodes: 3, ranges: 3 })
   cluster.startAll()
   await until(() => cluster.isReady())
   const first = [await request(0, KEYS[0]!), await request(0, KEYS[1]!)]

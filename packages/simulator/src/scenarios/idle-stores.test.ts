@@ -2,13 +2,13 @@ import { promised } from '@cordillera/base'
 import { keyspacePrefix, SYSTEM_RANGE_ID, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /** A flush that cannot get its safe point would wait for longer than any of these tests. */
 const LIMITS = { stateFlushMs: 10_000, stateFlushWaitMsMax: 600_000, stateFlushBytes: 1 << 20 }
 
 async function start(nodes: number, limits = LIMITS) {
-  const cluster = new SimulatedCluster({ seed: 1, runTurns: turnsOfNode, nodes, ranges: 1, limits })
+  const cluster = new SimulatedCluster({ seed: 1, runTurns: eventLoopTurns, nodes, ranges: 1, limits })
   const { clock } = cluster
   const boot = async (): Promise<void> => {
     cluster.startAll()

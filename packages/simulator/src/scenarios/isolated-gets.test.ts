@@ -1,6 +1,6 @@
 import { sleep } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { get, PREFIX } from '../workloads/requests.js'
 
 /** A healthy get crosses the network four times. */
@@ -10,8 +10,8 @@ const TROUBLED = '1'
 const HEALTHY = 'z'
 
 /** The first of five machines leads two ranges, which have no follower's machine in common. */
-async function start(): Promise<WatchWorld> {
-  const world = await WatchWorld.start({ nodes: 5, delays })
+async function start(): Promise<WatchFixture> {
+  const world = await WatchFixture.start({ nodes: 5, delays })
   const ids = world.cluster.nodes().map(({ identity }) => identity.nodeId)
   const place = async (key: string, wanted: readonly number[]): Promise<void> => {
     const rangeId = world.rangeOf(key)

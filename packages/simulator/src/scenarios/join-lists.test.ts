@@ -2,7 +2,7 @@ import { bootstrapConfigFromList } from '@cordillera/node'
 import { afterEach, expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 let cluster: SimulatedCluster
 let events: string[]
@@ -10,7 +10,7 @@ afterEach(() => expect(cluster.failures).toEqual([]))
 
 function create(seed: number, nodes: number): readonly SimulatedNode[] {
   events = []
-  cluster = new SimulatedCluster({ seed, nodes, runTurns: turnsOfNode, onEvent: (text) => events.push(text) })
+  cluster = new SimulatedCluster({ seed, nodes, runTurns: eventLoopTurns, onEvent: (text) => events.push(text) })
   return cluster.machines
 }
 

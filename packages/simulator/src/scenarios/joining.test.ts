@@ -2,10 +2,10 @@ import { Buffer } from 'node:buffer'
 import { keyspacePrefix } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 test('a node can join a grown cluster through a follower of the system range', async () => {
-  const cluster = new SimulatedCluster({ seed: 3, runTurns: turnsOfNode, nodes: 1, late: 3, ranges: 2 })
+  const cluster = new SimulatedCluster({ seed: 3, runTurns: eventLoopTurns, nodes: 1, late: 3, ranges: 2 })
   const { clock, machines } = cluster
   const until = async (condition: () => boolean, ms = 60_000) => expect(await clock.runUntil(condition, ms)).toBe(true)
   cluster.startAll()
@@ -43,7 +43,7 @@ test('a node can join a grown cluster through a follower of the system range', a
 })
 
 test('a node that has just joined counts when another one is decommissioned', async () => {
-  const cluster = new SimulatedCluster({ seed: 4, runTurns: turnsOfNode, nodes: 3, late: 1, ranges: 2 })
+  const cluster = new SimulatedCluster({ seed: 4, runTurns: eventLoopTurns, nodes: 3, late: 1, ranges: 2 })
   const { clock, machines } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)

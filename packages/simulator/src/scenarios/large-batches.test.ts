@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { keyspaceSpan, type Mutation, type TransactionTable, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { put } from '../workloads/requests.js'
 
 const span = keyspaceSpan('default')
@@ -19,7 +19,7 @@ async function start(nodes = 3, valueBytesMax = Number.POSITIVE_INFINITY) {
   const cluster = new SimulatedCluster({
     seed: 5,
     nodes,
-    runTurns: turnsOfNode,
+    runTurns: eventLoopTurns,
     ranges: 2,
     segmentBytes: 16 << 20,
     limits,

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 test('a leaderless range does not keep a new placement driver from repairing other ranges', async () => {
-  const cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes: 5, ranges: 8 })
+  const cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, nodes: 5, ranges: 8 })
   const { clock, machines } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
@@ -52,7 +52,7 @@ test('a leaderless range does not keep a new placement driver from repairing oth
 })
 
 test('a new placement driver is ready within five seconds if every range has a leader', async () => {
-  const cluster = new SimulatedCluster({ seed: 8, runTurns: turnsOfNode, nodes: 5, ranges: 8 })
+  const cluster = new SimulatedCluster({ seed: 8, runTurns: eventLoopTurns, nodes: 5, ranges: 8 })
   const { clock, machines } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
@@ -63,7 +63,7 @@ test('a new placement driver is ready within five seconds if every range has a l
 })
 
 test('a new placement driver is ready within ten seconds despite many unknown, leaderless ranges', async () => {
-  const cluster = new SimulatedCluster({ seed: 9, runTurns: turnsOfNode, nodes: 5, ranges: 10 })
+  const cluster = new SimulatedCluster({ seed: 9, runTurns: eventLoopTurns, nodes: 5, ranges: 10 })
   const { clock, machines } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)

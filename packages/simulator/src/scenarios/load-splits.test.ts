@@ -1,7 +1,7 @@
 import { afterEach, expect, test } from 'vitest'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../environment/simulated-cluster.js'
 import { CpuBoundClients, type CpuBoundOptions } from '../testing/cpu-bound-clients.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { PREFIX } from '../workloads/requests.js'
 
 let cluster: SimulatedCluster
@@ -18,7 +18,7 @@ const userRanges = async () => (await settle(cluster.nodes()[0]!.ranges({}))).ra
 const isSampling = () => cluster.machines.some(({ replicas }) => replicas.some(({ sampler }) => sampler !== undefined))
 
 async function start(options: Partial<SimulatedClusterOptions>, load: Partial<CpuBoundOptions> = {}): Promise<void> {
-  cluster = new SimulatedCluster({ seed: 1, runTurns: turnsOfNode, ranges: 1, ...options })
+  cluster = new SimulatedCluster({ seed: 1, runTurns: eventLoopTurns, ranges: 1, ...options })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   await cluster.clock.run(15_000)

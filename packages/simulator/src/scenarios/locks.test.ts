@@ -3,22 +3,22 @@ import { CordilleraError, NO_BYTES } from '@cordillera/base'
 import { type LockLease, queuePrefix, readQueue } from '@cordillera/coordination'
 import { LOCKS_SPAN, type ModifyStep } from '@cordillera/ranges'
 import { afterEach, beforeAll, expect, it, vi } from 'vitest'
-import { WatchWorld } from '../testing/watch-world.js'
-import { LockProcess } from '../workloads/lock-clients.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
+import { LockClientProcess } from '../workloads/lock-workload.js'
 import { get, PREFIX, put } from '../workloads/requests.js'
 
 // The sessions have a time to live of 10 s. So they renew every 2.5 s, and their safe time is 5 s.
 
-let world: WatchWorld
-let a: LockProcess
-let b: LockProcess
+let world: WatchFixture
+let a: LockClientProcess
+let b: LockClientProcess
 let queue = ''
 let locks = 0
 
-async function start(options: Parameters<typeof WatchWorld.start>[0]): Promise<void> {
-  world = await WatchWorld.start(options)
+async function start(options: Parameters<typeof WatchFixture.start>[0]): Promise<void> {
+  world = await WatchFixture.start(options)
   ;[a, b] = await world.settle(
-    Promise.all([LockProcess.start(world.cluster, 'a:1'), LockProcess.start(world.cluster, 'b:1')]),
+    Promise.all([LockClientProcess.start(world.cluster, 'a:1'), LockClientProcess.start(world.cluster, 'b:1')]),
   )
   queue = queuePrefix('default', 'first')
 }
@@ -30,12 +30,12 @@ afterEach(() => {
   queue = queuePrefix('default', `lock ${++locks}`)
 })
 
-const waitFor = ({ session }: LockProcess, waitMs = Number.POSITIVE_INFINITY) =>
+const waitFor = ({ session }: LockClientProcess, waitMs = Number.POSITIVE_INFINITY) =>
   session.lock(queue, { value: NO_BYTES, waitMs })
-const take = (process: LockProcess, waitMs?: number) => world.settle(waitFor(process, waitMs))
+const take = (process: LockClientProcess, waitMs?: number) => world.settle(waitFor(process, waitMs))
 const codeOf = (call: Promise<unknown>) => world.settle(call.then(() => 'resolved').catch(({ code }) => code))
 const entries = async () => (await world.settle(readQueue(b.coordinator.store, queue))).entries
-const write = (lock: LockLease, { client, deadlineMs }: LockProcess) =>
+const write = (lock: LockLease, { client, deadlineMs }: LockClientProcess) =>
   put(client, `${PREFIX}k`, 'v', deadlineMs, { before: lock.until })
 const textOf = async (key: string) => (await world.settle(get(world.node, PREFIX + key, world.deadlineMs))).value
 
@@ -47,7 +47,7 @@ function jump(ms: number): void {
 }
 
 /** Lets the next call of a method take effect, but loses its answer. */
-function loseAnswer(process: LockProcess, method: 'put' | 'touch'): void {
+function loseAnswer(process: LockClientProcess, method: 'put' | 'touch'): void {
   const { store } = process.coordinator
   const real = store[method].bind(store) as (...args: unknown[]) => Promise<number>
   vi.spyOn(store, method).mockImplementationOnce(async (...args: unknown[]) => {
@@ -149,7 +149,7 @@ it('a write that is slower than the time to live succeeds while its lock is rene
 it('a long queue is served in order, and the range records no user data for it', async () => {
   const first = await take(a)
   const others = await world.settle(
-    Promise.all(Array.from({ length: 22 }, (_, i) => LockProcess.start(world.cluster, `w${i}:1`))),
+    Promise.all(Array.from({ length: 22 }, (_, i) => LockClientProcess.start(world.cluster, `w${i}:1`))),
   )
   const served: number[] = []
   const all = []

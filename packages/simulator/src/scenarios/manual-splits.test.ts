@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 let cluster: SimulatedCluster
 
@@ -23,7 +23,7 @@ async function whyNotMerged(rangeId: number): Promise<string | undefined> {
 }
 
 beforeEach(async () => {
-  cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes: 3, ranges: 3 })
+  cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, nodes: 3, ranges: 3 })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   await settle(placement().setSettings({ rangeMergeCooldownMs: 0 }))

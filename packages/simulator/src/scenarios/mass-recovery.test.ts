@@ -5,17 +5,17 @@ import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { put } from '../workloads/requests.js'
 
 /** Several nodes are lost at once, and all ranges without a majority are recovered together. */
-class World extends SimulatedCluster {
+class MassRecoveryFixture extends SimulatedCluster {
   /** The ranges of users, as the bootstrap created them. */
   initialRanges: Descriptor[] = []
   #lost: SimulatedNode[] = []
 
-  static async ready(seed: number, nodes: number, ranges: number): Promise<World> {
-    const world = new World({ seed, runTurns: turnsOfNode, nodes, ranges })
+  static async ready(seed: number, nodes: number, ranges: number): Promise<MassRecoveryFixture> {
+    const world = new MassRecoveryFixture({ seed, runTurns: eventLoopTurns, nodes, ranges })
     world.startAll()
     expect(await world.clock.runUntil(() => world.isReady(), 60_000)).toBe(true)
     await world.settle(world.gateway.placement.setSettings({ placementEnabled: false }), 10_000)
@@ -80,7 +80,7 @@ const idsOf = (ranges: readonly { rangeId: number }[]): number[] =>
 const statesOf = (outcomes: readonly RecoveryOutcome[]): string[] => [...new Set(outcomes.map(({ state }) => state))]
 
 test('two of nine nodes are lost, and one request recovers all their ranges', async () => {
-  const world = await World.ready(1, 9, 72)
+  const world = await MassRecoveryFixture.ready(1, 9, 72)
   const dead = nodesOf(world.initialRanges[0]!).slice(0, 2)
   const stopped = world.rangesOn(dead, 2)
   expect(stopped.length).toBeGreaterThan(3)
@@ -106,7 +106,7 @@ test('two of nine nodes are lost, and one request recovers all their ranges', as
 })
 
 test('the system range goes first, and a range without any replica does not stop the others', async () => {
-  const world = await World.ready(2, 5, 10)
+  const world = await MassRecoveryFixture.ready(2, 5, 10)
   const dead = nodesOf(world.initialRanges[0]!)
   await world.lose(dead)
   const listed = await world.list()
@@ -122,7 +122,7 @@ test('the system range goes first, and a range without any replica does not stop
 })
 
 test('a list is void for ranges whose nodes have returned, or that were written or split since', async () => {
-  const world = await World.ready(3, 5, 20)
+  const world = await MassRecoveryFixture.ready(3, 5, 20)
   const dead = nodesOf(world.initialRanges[0]!).slice(0, 2)
   const [written, split] = world.rangesOn(dead, 2) as [Descriptor, Descriptor]
   await world.lose(dead)
@@ -148,7 +148,7 @@ test('a list is void for ranges whose nodes have returned, or that were written 
 })
 
 test('repeating the request finishes the recovery after the driver was killed', async () => {
-  const world = await World.ready(4, 7, 28)
+  const world = await MassRecoveryFixture.ready(4, 7, 28)
   const system = nodesOf(world.gateway.router.descriptorOf(SYSTEM_RANGE_ID)!)
   // The system range must keep its majority when the driver dies too.
   const outside = (range: Descriptor): number[] => nodesOf(range).filter((id) => !system.includes(id))

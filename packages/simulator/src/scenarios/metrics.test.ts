@@ -3,13 +3,13 @@ import type { CordilleraNode } from '@cordillera/node'
 import { keyspacePrefix } from '@cordillera/ranges'
 import { beforeEach, expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /** The gauges behind the alerts rise during an incident, and return to 0 after it. */
 let cluster: SimulatedCluster
 
 beforeEach(async () => {
-  cluster = new SimulatedCluster({ seed: 3, runTurns: turnsOfNode, ranges: 2 })
+  cluster = new SimulatedCluster({ seed: 3, runTurns: eventLoopTurns, ranges: 2 })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   await cluster.clock.run(10_000)

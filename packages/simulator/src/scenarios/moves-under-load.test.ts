@@ -4,7 +4,7 @@ import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { connect, PREFIX } from '../workloads/requests.js'
 
 const VALUE = Buffer.alloc(16 << 10)
@@ -13,7 +13,14 @@ const BYTES_PER_MS = 500
 /** Three nodes hold one range. The other nodes have not started. */
 async function start(late: number, keyCount: number) {
   const seed = Number(process.env.SEED ?? 1)
-  const cluster = new VirtualCluster({ seed, runTurns: turnsOfNode, nodes: 3, late, ranges: 1, segmentBytes: 4 << 20 })
+  const cluster = new VirtualCluster({
+    seed,
+    runTurns: eventLoopTurns,
+    nodes: 3,
+    late,
+    ranges: 1,
+    segmentBytes: 4 << 20,
+  })
   const { clock } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)

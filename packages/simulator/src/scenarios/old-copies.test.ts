@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 
-async function restartAll(world: WatchWorld, restart: (index: number) => void): Promise<void> {
+async function restartAll(world: WatchFixture, restart: (index: number) => void): Promise<void> {
   for (const machine of world.cluster.machines) machine.crash('killed')
   await world.pass(5_000)
   for (const index of world.cluster.machines.keys()) restart(index)
@@ -9,7 +9,7 @@ async function restartAll(world: WatchWorld, restart: (index: number) => void): 
 }
 
 it.each([1, 3])('notices that old copies have replaced all %i data directories', async (nodes) => {
-  const world = await WatchWorld.start({ nodes })
+  const world = await WatchFixture.start({ nodes })
   const { machines } = world.cluster
   const client = await world.connect()
   const mirror = await world.watch({ initial: true }, client)
@@ -34,7 +34,7 @@ it.each([1, 3])('notices that old copies have replaced all %i data directories',
 })
 
 it('a client outlives one node that goes back in time', async () => {
-  const world = await WatchWorld.start()
+  const world = await WatchFixture.start()
   const watcher = await world.watch({}, await world.connect())
   const machine = world.cluster.machines[2]!
   const image = machine.image()

@@ -5,8 +5,8 @@ import { Replicas } from '@cordillera/replicas'
 import { runTransaction } from '@cordillera/router'
 import { expect, onTestFinished, test } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
-import { OpenLoop } from '../testing/open-loop.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
+import { OpenLoopLoad } from '../testing/open-loop-load.js'
 import { FULL_SCAN, PREFIX, transactionHost } from '../workloads/requests.js'
 
 /** HTTP's default. */
@@ -75,8 +75,8 @@ const BOTTLENECKS = {
       const reads = 'keys' in request ? request.keys.length : Number(request.kind === 'scan')
       const operations = request.kind === 'write' ? request.count : reads
       if (operations === 0 || request.rangeId === SYSTEM_RANGE_ID) return run()
-      const { clock, processor } = machines.find(({ replicas }) => replicas.includes(this.replica(SYSTEM_RANGE_ID)!))!
-      clock.after(processor.charge(20 * operations), run)
+      const { clock, cpu } = machines.find(({ replicas }) => replicas.includes(this.replica(SYSTEM_RANGE_ID)!))!
+      clock.after(cpu.charge(20 * operations), run)
     }
   },
   /** A key commits one transaction per sync. */
@@ -105,7 +105,7 @@ interface Row {
 async function start({ workload, bottleneck, bytes, ranges }: Row) {
   // A full-sized memtable would put off its flush until after the capacity has been measured.
   const limits = bottleneck === 'disk' ? { stateFlushBytes: 256 << 10 } : {}
-  const cluster = new VirtualCluster({ seed: 1, runTurns: turnsOfNode, ranges, limits, segmentBytes: 2 << 20 })
+  const cluster = new VirtualCluster({ seed: 1, runTurns: eventLoopTurns, ranges, limits, segmentBytes: 2 << 20 })
   const { machines } = cluster
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
@@ -136,7 +136,7 @@ async function start({ workload, bottleneck, bytes, ranges }: Row) {
       admit,
     })
   }
-  const load = new OpenLoop(cluster, call, TIMEOUT_MS)
+  const load = new OpenLoopLoad(cluster, call, TIMEOUT_MS)
   const capacity = await load.measureCapacity(8, 5_000)
   return { cluster, load, capacity }
 }

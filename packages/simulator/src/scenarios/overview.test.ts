@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { PREFIX, put } from '../workloads/requests.js'
 
 async function ready() {
-  const world = new SimulatedCluster({ seed: 1, runTurns: turnsOfNode, ranges: 1 })
+  const world = new SimulatedCluster({ seed: 1, runTurns: eventLoopTurns, ranges: 1 })
   world.startAll()
   expect(await world.clock.runUntil(() => world.isReady(), 30_000)).toBe(true)
   await world.clock.run(3_000)

@@ -1,6 +1,6 @@
 import { beforeEach, expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 let cluster: SimulatedCluster
 
@@ -12,7 +12,7 @@ const operators = () => settle(placement().operators())
 const ranges = async () => (await settle(cluster.nodes()[0]!.ranges({}))).ranges
 
 beforeEach(async () => {
-  cluster = new SimulatedCluster({ seed: 11, runTurns: turnsOfNode, nodes: 3, late: 1, ranges: 8 })
+  cluster = new SimulatedCluster({ seed: 11, runTurns: eventLoopTurns, nodes: 3, late: 1, ranges: 8 })
   cluster.startAll()
   await until(() => cluster.isReady(), 30_000)
   cluster.machines[3]!.start()

@@ -1,15 +1,20 @@
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { PREFIX, put } from '../workloads/requests.js'
 
 const RANGES = 5
 
-class World extends SimulatedCluster {
+class PreferredLeadersFixture extends SimulatedCluster {
   /** Each letter is a machine in that zone. The first one bootstraps the cluster. */
-  static async ready(zones: string): Promise<World> {
-    const world = new World({ seed: 1, runTurns: turnsOfNode, nodes: zones.length, ranges: RANGES - 1 })
+  static async ready(zones: string): Promise<PreferredLeadersFixture> {
+    const world = new PreferredLeadersFixture({
+      seed: 1,
+      runTurns: eventLoopTurns,
+      nodes: zones.length,
+      ranges: RANGES - 1,
+    })
     for (const [at, machine] of world.machines.entries()) machine.locality = `zone=${zones[at]}`
     world.startAll()
     expect(await world.clock.runUntil(() => world.isReady(), 60_000)).toBe(true)
@@ -40,7 +45,7 @@ class World extends SimulatedCluster {
 }
 
 test('leaders leave a preferred zone that is killed, return to it, and then rest', async () => {
-  const world = await World.ready('cbacba')
+  const world = await PreferredLeadersFixture.ready('cbacba')
   await world.ask(world.admin.placement.setSettings({ leadersIn: 'zone=a zone=b' }))
   await world.expectAllIn('a', 15_000)
 
@@ -58,7 +63,7 @@ test('leaders leave a preferred zone that is killed, return to it, and then rest
 })
 
 test('a preferred node in a crash loop gets no leaders, although its crashes end the driver', async () => {
-  const world = await World.ready('cba')
+  const world = await PreferredLeadersFixture.ready('cba')
   await world.ask(world.admin.placement.setSettings({ leadersIn: 'zone=a' }))
   await world.expectAllIn('a', 15_000)
   const [near] = world.zone('a')
@@ -75,7 +80,7 @@ test('a preferred node in a crash loop gets no leaders, although its crashes end
 })
 
 test('a malformed value is refused, and a plan reports one that matches no node', async () => {
-  const world = await World.ready('cba')
+  const world = await PreferredLeadersFixture.ready('cba')
   const { placement, health } = world.admin
   const plan = (leadersIn: string) => world.ask(health.rebalances.plan({ set: { leadersIn } }))
   const refusal = { code: 'BAD_REQUEST', message: expect.stringContaining('zone=a zone=b') }

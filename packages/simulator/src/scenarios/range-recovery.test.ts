@@ -5,7 +5,7 @@ import { keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /**
  * A range that loses its majority is unavailable until an operator recovers it from a surviving
@@ -16,19 +16,19 @@ import { turnsOfNode } from '../testing/turns-of-node.js'
 const KEPT = `${keyspacePrefix('default')}kept`
 const TORN = `${keyspacePrefix('default')}torn`
 
-class World {
+class RangeRecoveryFixture {
   readonly cluster: SimulatedCluster
   readonly machines: readonly SimulatedNode[]
   readonly #byNode = new Map<number, SimulatedNode>()
   rangeId = 0
 
   private constructor(seed: number) {
-    this.cluster = new SimulatedCluster({ seed, runTurns: turnsOfNode, ranges: 1, nodes: 3, late: 2 })
+    this.cluster = new SimulatedCluster({ seed, runTurns: eventLoopTurns, ranges: 1, nodes: 3, late: 2 })
     this.machines = this.cluster.machines
   }
 
-  static async bootstrap(seed: number): Promise<World> {
-    const world = new World(seed)
+  static async bootstrap(seed: number): Promise<RangeRecoveryFixture> {
+    const world = new RangeRecoveryFixture(seed)
     const { cluster } = world
     cluster.startAll()
     await world.until(() => cluster.isReady(), 30_000)
@@ -161,7 +161,7 @@ class World {
 }
 
 test.each([1, 2, 3])('seed %i: a range recovers from its last replica and rejects the lost ones', async (seed) => {
-  const world = await World.bootstrap(seed)
+  const world = await RangeRecoveryFixture.bootstrap(seed)
   const { cluster } = world
   expect(await world.recover(1, true)).toMatchObject({ code: 'CONFLICT', message: expect.stringContaining('leader') })
   await world.loseMajority()
@@ -208,7 +208,7 @@ test.each([1, 2, 3])('seed %i: a range recovers from its last replica and reject
 })
 
 test.each([4, 5, 6, 7])('seed %i: writes acknowledged by returning nodes are in the recovered range', async (seed) => {
-  const world = await World.bootstrap(seed)
+  const world = await RangeRecoveryFixture.bootstrap(seed)
   const { cluster } = world
   await world.loseMajority()
   await cluster.clock.run(3_000)
@@ -235,7 +235,7 @@ test.each([4, 5, 6, 7])('seed %i: writes acknowledged by returning nodes are in 
 })
 
 test.each(Array.from({ length: 12 }, (_, i) => i))('case %i: recovery survives node crashes', async (i) => {
-  const world = await World.bootstrap(100 + i)
+  const world = await RangeRecoveryFixture.bootstrap(100 + i)
   const { cluster } = world
   await world.loseMajority()
   await cluster.clock.run(3_000)

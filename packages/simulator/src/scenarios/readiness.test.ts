@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /** The gateway holds no replica of the range. */
 let cluster: SimulatedCluster
@@ -28,7 +28,7 @@ async function write(): Promise<void> {
 }
 
 beforeEach(async () => {
-  cluster = new SimulatedCluster({ seed: 11, runTurns: turnsOfNode, nodes: 4, ranges: 4 })
+  cluster = new SimulatedCluster({ seed: 11, runTurns: eventLoopTurns, nodes: 4, ranges: 4 })
   cluster.startAll()
   await until(() => cluster.isReady(), 30_000)
   await cluster.clock.run(10_000)

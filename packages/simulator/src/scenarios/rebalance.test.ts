@@ -4,7 +4,7 @@ import { keyAtFraction } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { PREFIX } from '../workloads/requests.js'
 
 const PHASE_MS = 600_000
@@ -21,7 +21,7 @@ async function joinAndLeave(nodes: number, ranges: number): Promise<void> {
     limits: { ...defaultReplicasLimits, stateFlushMs: 3_000, stateFlushWaitMsMax: 0 },
     segmentBytes: 1 << 20,
   }
-  const cluster = new SimulatedCluster({ seed: nodes, runTurns: turnsOfNode, ...sizes })
+  const cluster = new SimulatedCluster({ seed: nodes, runTurns: eventLoopTurns, ...sizes })
   const { clock, machines } = cluster
   const settle = <T>(promise: Promise<T>) => cluster.settle(promise, PHASE_MS)
   cluster.startAll()

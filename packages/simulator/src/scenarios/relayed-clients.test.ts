@@ -7,7 +7,7 @@ import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { ProcessClock } from '../environment/virtual-clock.js'
 import { VirtualTransport } from '../environment/virtual-transport.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { FULL_SCAN, get, PREFIX, put } from '../workloads/requests.js'
 
 const APP = 'app:1'
@@ -18,7 +18,7 @@ const TIMEOUT_MS = 5_000
 let cluster: SimulatedCluster
 let machines: [SimulatedNode, SimulatedNode, SimulatedNode]
 beforeEach(async () => {
-  cluster = new SimulatedCluster({ seed: 3, runTurns: turnsOfNode, ranges: RANGES })
+  cluster = new SimulatedCluster({ seed: 3, runTurns: eventLoopTurns, ranges: RANGES })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   machines = [...cluster.machines] as typeof machines

@@ -1,7 +1,7 @@
 import { afterEach, expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 let cluster: SimulatedCluster
 afterEach(() => expect(cluster.failures).toEqual([]))
@@ -14,7 +14,7 @@ const leads = ({ replicas }: SimulatedNode) => replicas.filter(({ core }) => cor
 
 /** The leader of the system range comes first. */
 async function start(nodes: number, ranges: number) {
-  cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes, ranges })
+  cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, nodes, ranges })
   cluster.startAll()
   await until(() => cluster.isReady())
   await cluster.clock.run(10_000)
@@ -152,7 +152,7 @@ test('a node may not stop while it relays all traffic between the other two', as
 })
 
 test('a node without peers that was killed leads again without waiting for an election timeout', async () => {
-  cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, nodes: 1, ranges: 1 })
+  cluster = new SimulatedCluster({ seed: 5, runTurns: eventLoopTurns, nodes: 1, ranges: 1 })
   const machine = cluster.machines[0]!
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { BEAT_MS, keyAfter, promised, type Version } from '@cordillera/base'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { afterEach, expect, test, vi } from 'vitest'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { get, PREFIX } from '../workloads/requests.js'
 
 const MINUTE_MS = 60_000
@@ -11,11 +11,11 @@ const HOUR_MS = 60 * MINUTE_MS
 const limits = { stateFlushMs: 30_000, stateFlushWaitMsMax: 5_000, stateFlushBytes: 32 << 20 }
 const KEYS = Array.from({ length: 64 }, (_, i) => `key ${i}`)
 
-let world: WatchWorld
+let world: WatchFixture
 
-async function start(settings: Parameters<typeof WatchWorld.start>[1] = {}, ranges = 1) {
+async function start(settings: Parameters<typeof WatchFixture.start>[1] = {}, ranges = 1) {
   const options = { nodes: 1, ranges, limits, restsWhenIdle: true }
-  world = await WatchWorld.start(options, { placementEnabled: true, ...settings })
+  world = await WatchFixture.start(options, { placementEnabled: true, ...settings })
   return world.cluster.machines[0]!
 }
 

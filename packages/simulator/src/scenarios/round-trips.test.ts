@@ -3,7 +3,7 @@ import { sleep } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { get, PREFIX, put } from '../workloads/requests.js'
 
 const ROUND_TRIP_MS = 200
@@ -12,13 +12,13 @@ const CALLS = 8
 type Gateway = Pick<CordilleraNode, 'router'>
 type Call = (gateway: Gateway, name: string) => Promise<unknown>
 
-let world: WatchWorld
+let world: WatchFixture
 /** The first node runs the oracle, the second leads the keys `1…`, and the third leads `z…`. */
 let gateways: Record<'leader' | 'client', Gateway>
 
 beforeAll(async () => {
   const delays = { minMs: ROUND_TRIP_MS / 2, maxMs: ROUND_TRIP_MS / 2, rareEvery: 1, rareMs: 0 }
-  world = await WatchWorld.start({ delays, limits: { stateFlushBytes: 1 << 20 } })
+  world = await WatchFixture.start({ delays, limits: { stateFlushBytes: 1 << 20 } })
   const nodes = world.cluster.nodes()
   for (const [i, rangeId] of [SYSTEM_RANGE_ID, world.rangeOf('1'), world.rangeOf('z')].entries()) {
     const { replicas } = world.cluster.machines[i]!

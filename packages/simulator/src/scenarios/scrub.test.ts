@@ -4,7 +4,7 @@ import { beforeEach, expect, test } from 'vitest'
 import { NEXT_RELEASE } from '../environment/releases.js'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /**
  * A state database silently loses rows (failure 28 in test/CATALOGUE.md). The scrub quarantines the
@@ -22,7 +22,7 @@ beforeEach(async () => {
 })
 
 async function bootstrap(options: { readonly scrubMs?: number; readonly finalizeAfterMs?: number }): Promise<void> {
-  cluster = new SimulatedCluster({ seed: 11, runTurns: turnsOfNode, ranges: RANGES, ...options })
+  cluster = new SimulatedCluster({ seed: 11, runTurns: eventLoopTurns, ranges: RANGES, ...options })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   for (const key of KEYS) await put(key, `first ${key}`)

@@ -3,14 +3,14 @@ import { isFrozen } from '@cordillera/ranges'
 import { afterEach, describe, expect, test } from 'vitest'
 import type { SimulatedClusterOptions } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { PREFIX, put } from '../workloads/requests.js'
 
 /**
  * One follower is alive, but sick. The other two replicas are a healthy quorum, so no background
  * work may make clients wait for the third. Clients write to the right one of two small ranges.
  */
-let world: WatchWorld
+let world: WatchFixture
 let sick: SimulatedNode
 let gateway: SimulatedNode
 let rightId: number
@@ -32,7 +32,7 @@ const isMerged = (): boolean => world.replicaOf(gateway, 'z')?.descriptor.rangeI
 const merge = () => outcomeOf({ kind: 'merge', rangeId: LEFT_ID })
 
 async function startIdle(options: Partial<SimulatedClusterOptions> = {}): Promise<void> {
-  world = await WatchWorld.start({ ranges: 1, segmentBytes: 1 << 20, ...options }, { rangeMergeCooldownMs: 10_000 })
+  world = await WatchFixture.start({ ranges: 1, segmentBytes: 1 << 20, ...options }, { rangeMergeCooldownMs: 10_000 })
   const { machines } = world.cluster
   // Unlike the command, this leaves the boundary free to merge.
   const { finder, rangeIds, splitting } = world.node.operations
@@ -72,7 +72,7 @@ async function fallSick(sickness: keyof typeof SICKNESSES): Promise<void> {
 }
 
 /** The error of the operator, or else its state after ten seconds at most. */
-async function outcomeOf(request: Parameters<WatchWorld['operate']>[0]): Promise<string> {
+async function outcomeOf(request: Parameters<WatchFixture['operate']>[0]): Promise<string> {
   const { operatorId } = await world.settle(placement().startOperator(request))
   const { state, error } = await world.settle(placement().awaitOperator(operatorId, 10_000))
   return error?.detail ?? state

@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { put } from '../workloads/requests.js'
 
 /** An admin command must not say "no" when the truth is that nobody answered. */
 
 async function started(nodes: number, ranges: number) {
-  const cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes, ranges })
+  const cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, nodes, ranges })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   const settle = <T>(promise: Promise<T>) => cluster.settle(promise, 60_000)

@@ -6,7 +6,7 @@ import { RaftLog } from '@cordillera/storage'
 import { expect, test } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
 import { oneOf } from '../random-choice.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { FULL_SCAN, PREFIX, put } from '../workloads/requests.js'
 
 /**
@@ -27,7 +27,7 @@ interface Write {
 async function start(seed: number) {
   const limits = { stateFlushBytes: (seed % 2 === 0 ? 16 : 256) << 10, stateFlushWaitMsMax: 0 }
   const sizes = { nodes: 1, ranges: 3, limits, segmentBytes: 256 << 10, smallSegmentBytes: 32 << 10 }
-  const cluster = new VirtualCluster({ seed, runTurns: turnsOfNode, skipsSyncs: true, ...sizes })
+  const cluster = new VirtualCluster({ seed, runTurns: eventLoopTurns, skipsSyncs: true, ...sizes })
   const machine = cluster.machines[0]!
   const restart = async (): Promise<CordilleraNode> => {
     machine.start()
@@ -38,7 +38,7 @@ async function start(seed: number) {
   return { cluster, machine, restart }
 }
 
-class History {
+class WriteHistory {
   readonly writes: Write[] = []
   readonly versions: Version[] = []
   /** This many writes were synced on request, or have been seen after a restart. */
@@ -82,7 +82,7 @@ test(
     for (let seed = 1; seed <= SEEDS; seed++) {
       const { cluster, machine, restart } = await start(seed)
       const random = cluster.fork()
-      const history = new History()
+      const history = new WriteHistory()
       let node = await restart()
       for (let crashes = 1; crashes <= 8; crashes++) {
         void history.writeUntilCrash(node, cluster, random)

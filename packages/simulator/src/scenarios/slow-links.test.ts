@@ -3,7 +3,7 @@ import type { Key } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { describe, expect, it, vi } from 'vitest'
 import type { SimulatedClusterOptions } from '../environment/simulated-cluster.js'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { PREFIX } from '../workloads/requests.js'
 
 /** The least bandwidth that `docs/limits.md` promises, in bytes per millisecond. */
@@ -17,7 +17,7 @@ type Gateway = Pick<CordilleraNode, 'router'>
 async function start(limits: SimulatedClusterOptions['limits'] = {}, late = 0) {
   const events: string[] = []
   const onEvent = (text: string) => events.push(text)
-  const world = await WatchWorld.start({
+  const world = await WatchFixture.start({
     late,
     segmentBytes: 4 << 20,
     limits: { stateFlushBytes: 1 << 20, ...limits },

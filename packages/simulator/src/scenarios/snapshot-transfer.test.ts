@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /** Heartbeats must never wait for a whole snapshot (failure 31 in test/CATALOGUE.md). */
 const RANGES = 4
@@ -15,7 +15,7 @@ test('snapshots over a slow link cause no elections or disconnects', async () =>
   const events: string[] = []
   const cluster = new SimulatedCluster({
     seed: 31,
-    runTurns: turnsOfNode,
+    runTurns: eventLoopTurns,
     ranges: RANGES,
     segmentBytes: 1 << 20,
     limits: { laggardEntriesMax: 5, stateFlushBytes: 1 << 20 },

@@ -1,14 +1,14 @@
 import { keyspaceSpan, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { put } from '../workloads/requests.js'
 
 const [HELD, OTHER] = [keyspaceSpan('held'), keyspaceSpan('other')]
 const PAGE = { reverse: false, limit: 1, bytesMax: 1 << 20, values: true }
 
 test('an idle cursor holds only its span, also after restarts of the oracle and of the stores', async () => {
-  const cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, ranges: 1 })
+  const cluster = new SimulatedCluster({ seed: 5, runTurns: eventLoopTurns, ranges: 1 })
   const { clock, machines } = cluster
   const untilReady = async () => expect(await clock.runUntil(() => cluster.isReady(), 60_000)).toBe(true)
   cluster.startAll()

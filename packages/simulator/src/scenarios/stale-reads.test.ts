@@ -2,14 +2,14 @@ import { Buffer } from 'node:buffer'
 import { spanContains } from '@cordillera/ranges'
 import { expect, test, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { PREFIX, put, seenOf } from '../workloads/requests.js'
 
 const KEY = `${PREFIX}u`
 
 /** Returns a follower that has just served a stale read. */
 async function start() {
-  const cluster = new SimulatedCluster({ seed: 3, runTurns: turnsOfNode, ranges: 2 })
+  const cluster = new SimulatedCluster({ seed: 3, runTurns: eventLoopTurns, ranges: 2 })
   const { clock, machines } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)

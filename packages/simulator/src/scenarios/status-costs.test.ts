@@ -2,10 +2,10 @@ import type { CordilleraNode } from '@cordillera/node'
 import { StateSizes } from '@cordillera/storage'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 async function ready(nodes: number, ranges: number) {
-  const world = new VirtualCluster({ seed: 1, runTurns: turnsOfNode, nodes, ranges })
+  const world = new VirtualCluster({ seed: 1, runTurns: eventLoopTurns, nodes, ranges })
   world.startAll()
   while (!world.isReady()) await world.clock.run(500)
   await world.clock.run(2_100)

@@ -4,19 +4,19 @@ import { keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /**
  * The system range loses its majority. Nothing can be written until an operator recovers it from
  * its last replicas. After that, the cluster works as before, and nodes that return with old disks
  * join it.
  */
-class World {
+class SystemRangeRecoveryFixture {
   readonly cluster: SimulatedCluster
   key = `${keyspacePrefix('default')}key`
 
   constructor(seed: number, nodes: number) {
-    this.cluster = new SimulatedCluster({ seed, runTurns: turnsOfNode, ranges: 4, nodes })
+    this.cluster = new SimulatedCluster({ seed, runTurns: eventLoopTurns, ranges: 4, nodes })
   }
 
   async bootstrap(): Promise<void> {
@@ -133,7 +133,7 @@ test.each([
   [2, 3, 2, 'keep running'],
   [6, 5, 3, 'lose power too'],
 ])('seed %i: a cluster of %i nodes recovers after %i are lost and the others %s', async (seed, nodes, lost, fate) => {
-  const world = new World(seed, nodes)
+  const world = new SystemRangeRecoveryFixture(seed, nodes)
   const { cluster } = world
   const { machines, clock } = cluster
   // The lost oracle's clock was an hour ahead, and so are all its versions.
@@ -169,7 +169,7 @@ test.each([
 })
 
 test('the most advanced replica survives', async () => {
-  const world = new World(3, 5)
+  const world = new SystemRangeRecoveryFixture(3, 5)
   const { machines, network, clock } = world.cluster
   await world.bootstrap()
   const [behind, ahead] = [machines[3]!, machines[4]!]
@@ -190,7 +190,7 @@ test('the most advanced replica survives', async () => {
 })
 
 test('the survivor is lost too, and returns after a second recovery', async () => {
-  const world = new World(4, 5)
+  const world = new SystemRangeRecoveryFixture(4, 5)
   const { machines, clock } = world.cluster
   await world.bootstrap()
   for (const machine of machines.slice(0, 3)) machine.crash('power-lost')
@@ -211,7 +211,7 @@ test('the survivor is lost too, and returns after a second recovery', async () =
 })
 
 test('an old majority that returns in isolation gives way as soon as it hears of the recovery', async () => {
-  const world = new World(5, 5)
+  const world = new SystemRangeRecoveryFixture(5, 5)
   const { machines, network, clock } = world.cluster
   await world.bootstrap()
   const gone = machines.slice(0, 3)

@@ -3,7 +3,7 @@ import { keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 /**
  * Slow, stalled and full disks (failures 23 and 24 in test/CATALOGUE.md). Writes continue while a
@@ -12,19 +12,19 @@ import { turnsOfNode } from '../testing/turns-of-node.js'
 const RANGES = 6
 const KEYS = Array.from({ length: RANGES }, (_, i) => `${keyspacePrefix('default')}${keyAtFraction(i / RANGES)}key`)
 
-class World {
+class UnhealthyStoresFixture {
   readonly cluster: SimulatedCluster
   readonly machines: readonly SimulatedNode[]
   #values = 0
 
   private constructor(seed: number, nodes: number) {
-    this.cluster = new SimulatedCluster({ seed, runTurns: turnsOfNode, ranges: RANGES, nodes })
+    this.cluster = new SimulatedCluster({ seed, runTurns: eventLoopTurns, ranges: RANGES, nodes })
     this.machines = this.cluster.machines
   }
 
   /** Bootstraps a cluster and waits until its leaders are balanced. */
-  static async bootstrap(seed: number, nodes = 3): Promise<World> {
-    const world = new World(seed, nodes)
+  static async bootstrap(seed: number, nodes = 3): Promise<UnhealthyStoresFixture> {
+    const world = new UnhealthyStoresFixture(seed, nodes)
     world.cluster.startAll()
     expect(await world.cluster.clock.runUntil(() => world.cluster.isReady(), 30_000)).toBe(true)
     await world.pass(10_000)
@@ -94,7 +94,7 @@ const OK = new Set(['ok'])
 test.each([1, 2, 3])(
   'seed %i: a stalled store gives up its leaderships and regains them when it recovers',
   async (seed) => {
-    const world = await World.bootstrap(seed)
+    const world = await UnhealthyStoresFixture.bootstrap(seed)
     const victim = world.machines[seed % 3]!
     const before = world.leaderChanges()
     victim.stallSyncs()
@@ -125,7 +125,7 @@ test.each([1, 2, 3])(
 )
 
 test('a store whose sync hangs stops itself, and rejoins after a restart', async () => {
-  const world = await World.bootstrap(4)
+  const world = await UnhealthyStoresFixture.bootstrap(4)
   const victim = world.machines[1]!
   victim.hasBadDisk = true
   victim.stallSyncs()
@@ -146,7 +146,7 @@ test('a store whose sync hangs stops itself, and rejoins after a restart', async
 })
 
 test('a store that is repeatedly slow regains leaderships less and less often', async () => {
-  const world = await World.bootstrap(5)
+  const world = await UnhealthyStoresFixture.bootstrap(5)
   const victim = world.machines[2]!
   let isLeading = true
   let returns = 0
@@ -166,7 +166,7 @@ test('a store that is repeatedly slow regains leaderships less and less often', 
 })
 
 test('if all stores are slow, no leadership moves and all writes succeed', async () => {
-  const world = await World.bootstrap(6)
+  const world = await UnhealthyStoresFixture.bootstrap(6)
   for (const machine of world.machines) machine.syncExtraMs = 400
   await world.attemptAll('put')
   await world.until(() => world.machines.every(({ node }) => node!.metrics().store_health === 1), 20_000)
@@ -189,7 +189,7 @@ test('if all stores are slow, no leadership moves and all writes succeed', async
 })
 
 test.each([7, 8])('seed %i: full disks refuse only puts, and accept them again when space is freed', async (seed) => {
-  const world = await World.bootstrap(seed)
+  const world = await UnhealthyStoresFixture.bootstrap(seed)
   expect((await world.attemptAll('put')).outcomes).toEqual(OK)
   const incarnations = world.machines.map(({ node }) => node)
   // Free space stays between 25 % and 100 % of the reserve, even after one more log segment.
@@ -208,7 +208,7 @@ test.each([7, 8])('seed %i: full disks refuse only puts, and accept them again w
 })
 
 test('one full disk fails no writes, and its node leads again when space is freed', async () => {
-  const world = await World.bootstrap(9)
+  const world = await UnhealthyStoresFixture.bootstrap(9)
   const victim = world.machines[1]!
   victim.fillDisk(8 << 10)
   await world.until(() => leadersOf(victim) === 0, 3_000)
@@ -227,7 +227,7 @@ test('one full disk fails no writes, and its node leads again when space is free
 })
 
 test('full disks accept deletes that are batched with a refused put', async () => {
-  const world = await World.bootstrap(10)
+  const world = await UnhealthyStoresFixture.bootstrap(10)
   for (const machine of world.machines) machine.fillDisk(40 << 10)
   await world.pass(2_000)
   const { clock } = world.cluster

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { PREFIX } from '../workloads/requests.js'
 
 // No replica runs into these disk faults, so the node itself must notice them.
 
 const UNUSED_ID = 1_000_000
 
-async function removeReplica(world: WatchWorld, machine: SimulatedNode, rangeId: number): Promise<void> {
+async function removeReplica(world: WatchFixture, machine: SimulatedNode, rangeId: number): Promise<void> {
   const { replicaId, shared } = machine.replicas.find(({ descriptor }) => descriptor.rangeId === rangeId)!
   await world.settle(world.node.operations.replicaChanges.remove(rangeId, replicaId, 1, 20_000))
   await world.until(() => shared.stateStore.replicaRecords.removed.has(replicaId) && !shared.log.groups.has(replicaId))
@@ -16,7 +16,7 @@ async function removeReplica(world: WatchWorld, machine: SimulatedNode, rangeId:
 
 test.for(['log', 'stateStore'] as const)('a node without replicas stops if its %s fails', async (part) => {
   // A scheduled flush would report the failure.
-  const world = await WatchWorld.start({ ranges: 1, limits: { stateFlushMs: 1e9 } })
+  const world = await WatchFixture.start({ ranges: 1, limits: { stateFlushMs: 1e9 } })
   const machine = world.cluster.machines[2]!
   const { shared } = machine.replicas[0]!
   for (const { rangeId } of machine.descriptors) await removeReplica(world, machine, rangeId)
@@ -37,7 +37,7 @@ test.for(['log', 'stateStore'] as const)('a node without replicas stops if its %
 })
 
 test('a replica is replaced if the state database is older than its first snapshot', async () => {
-  const world = await WatchWorld.start({ ranges: 1 })
+  const world = await WatchFixture.start({ ranges: 1 })
   const machine = world.cluster.machines[2]!
   const { nodeId } = machine.node!.identity
   const rangeId = world.rangeOf('a')

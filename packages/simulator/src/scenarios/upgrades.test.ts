@@ -8,7 +8,7 @@ import { SimulatedCluster, type SimulatedClusterOptions } from '../environment/s
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { ProcessClock } from '../environment/virtual-clock.js'
 import { VirtualTransport } from '../environment/virtual-transport.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 const [OLD, NEW] = [THIS_RELEASE.newest, NEXT_RELEASE.newest]
 const KEY = `${keyspacePrefix('default')}key`
@@ -32,7 +32,7 @@ async function bootstrap(
   options: Partial<SimulatedClusterOptions> = {},
   releases: readonly Release[] = [],
 ): Promise<void> {
-  cluster = new SimulatedCluster({ seed: 3, runTurns: turnsOfNode, ranges: 2, ...options })
+  cluster = new SimulatedCluster({ seed: 3, runTurns: eventLoopTurns, ranges: 2, ...options })
   for (const [i, release] of releases.entries()) machine(i + 1).installed = release
   cluster.startAll()
   await until(() => cluster.isReady() && cluster.isWhole())

@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { PREFIX } from '../workloads/requests.js'
 
 // With two ranges, keys that begin with a digit are in the first, and `x` to `z` in the second.
-let world: WatchWorld
+let world: WatchFixture
 afterEach(() => expect(world.cluster.failures).toEqual([]))
 
 describe.each([
@@ -12,7 +12,7 @@ describe.each([
   ['wide', { narrowWatchRangesMax: 0 }],
 ])('a %s watch under faults', { timeout: 60_000 }, (_, limits) => {
   it('yields every write once while its ranges split and merge', async () => {
-    world = await WatchWorld.start({ limits })
+    world = await WatchFixture.start({ limits })
     const watcher = await world.watch()
     const since = watcher.watch.version
     const versions: number[] = []
@@ -35,7 +35,7 @@ describe.each([
   })
 
   it('waits for the intents of a dead coordinator, and reads no other change twice', async () => {
-    world = await WatchWorld.start({ limits })
+    world = await WatchFixture.start({ limits })
     const [all, other] = [await world.watch({ progressMs: 500 }), await world.watch({ end: '5' })]
     const client = await world.connect()
     const mutations = ['7', 'z'].map((key) => ({ kind: 'put', key: PREFIX + key, value: Buffer.from('t') }) as const)
@@ -53,7 +53,7 @@ describe.each([
   })
 
   it('does not pass a write whose timestamp is still on its way to the leader', async () => {
-    world = await WatchWorld.start({ nodes: 1, limits })
+    world = await WatchFixture.start({ nodes: 1, limits })
     const watcher = await world.watch()
     const { throttle } = world.replicaOf(world.leaderOf('1'), '1')!.shared
     let arrive: (() => void) | undefined
@@ -73,7 +73,7 @@ describe.each([
   })
 
   it('does not pass a write that waits for the disk', async () => {
-    world = await WatchWorld.start({ nodes: 1, limits })
+    world = await WatchFixture.start({ nodes: 1, limits })
     const watcher = await world.watch()
     const machine = world.leaderOf('1')
     machine.stallSyncs()
@@ -84,7 +84,7 @@ describe.each([
   })
 
   it('is not misled by a deposed leader, even after its peer has restarted', async () => {
-    world = await WatchWorld.start({ ranges: 1, limits })
+    world = await WatchFixture.start({ ranges: 1, limits })
     const deposed = world.leaderOf('1')
     const [peer, third] = world.cluster.machines.filter((machine) => machine !== deposed)
     const watcher = await world.watch({}, deposed.node)
@@ -104,7 +104,7 @@ describe.each([
   })
 
   it('names an idle range that has lost its quorum', async () => {
-    world = await WatchWorld.start({ limits })
+    world = await WatchFixture.start({ limits })
     const [leader, rangeId] = [world.leaderOf('z'), world.rangeOf('z')]
     const watcher = await world.watch({ progressMs: 500 })
     await world.pass(3_000)
@@ -121,7 +121,7 @@ describe.each([
 
 describe('a watch under faults', { timeout: 60_000 }, () => {
   it('gets the history from other replicas when a new one leads', async () => {
-    world = await WatchWorld.start({ ranges: 1, nodes: 4 })
+    world = await WatchFixture.start({ ranges: 1, nodes: 4 })
     const since = (await world.watch()).watch.version
     await world.put('1', 'old')
     const rangeId = world.rangeOf('1')
@@ -136,7 +136,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('gets the history from former nodes when the only copy moves away and back', async () => {
-    world = await WatchWorld.start({ ranges: 1 })
+    world = await WatchFixture.start({ ranges: 1 })
     const rangeId = world.rangeOf('1')
     const [home, ...others] = world.cluster.nodes().map(({ identity }) => identity.nodeId)
     const holders = () => world.cluster.machines.filter((machine) => world.replicaOf(machine, '1') !== undefined)
@@ -163,7 +163,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('waits no longer for a disconnected coordinator if its batch is large', async () => {
-    world = await WatchWorld.start({ nodes: 1, ranges: 1, segmentBytes: 32 << 20 })
+    world = await WatchFixture.start({ nodes: 1, ranges: 1, segmentBytes: 32 << 20 })
     const watcher = await world.watch()
     const client = await world.connect()
     const value = Buffer.alloc(1 << 19)
@@ -180,7 +180,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('starts over with initial if its version is in the future', async () => {
-    world = await WatchWorld.start({ nodes: 1 })
+    world = await WatchFixture.start({ nodes: 1 })
     const since = (await world.put('1', 'a')) + 60_000_000
     for (const gateway of [world.node, await world.connect()]) {
       const watcher = await world.watch({ since, initial: true }, gateway)
@@ -191,7 +191,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('pieces the history together after every replica has needed a snapshot', async () => {
-    world = await WatchWorld.start({ ranges: 1, limits: { laggardEntriesMax: 2, stateFlushMs: 300 } })
+    world = await WatchFixture.start({ ranges: 1, limits: { laggardEntriesMax: 2, stateFlushMs: 300 } })
     const since = (await world.watch()).watch.version
     await world.pass(1_000)
     for (const machine of world.cluster.machines) {
@@ -208,7 +208,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('finds changes within eleven seconds if their notices are lost', async () => {
-    world = await WatchWorld.start({ nodes: 1 })
+    world = await WatchFixture.start({ nodes: 1 })
     const watcher = await world.watch()
     await world.pass(1_500)
     Object.assign(world.replicaOf(world.leaderOf('1'), '1')!.shared, { onRecorded: undefined })
@@ -219,7 +219,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('asks at once when a node that may owe it a notice dies', async () => {
-    world = await WatchWorld.start({ ranges: 1 })
+    world = await WatchFixture.start({ ranges: 1 })
     const leader = world.leaderOf('1')
     const watcher = await world.watch({}, leader.node)
     await world.pass(1_500)
@@ -234,7 +234,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('of a client moves on from a frozen node, and waits through a full outage', async () => {
-    world = await WatchWorld.start()
+    world = await WatchFixture.start()
     const { machines } = world.cluster
     const client = await world.connect()
     const watcher = await world.watch({}, client)
@@ -255,7 +255,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('ends when its range is recovered without a majority', async () => {
-    world = await WatchWorld.start({ nodes: 1 })
+    world = await WatchFixture.start({ nodes: 1 })
     const watcher = await world.watch()
     const replica = world.replicaOf(world.leaderOf('1'), '1')!
     await world.settle(new Promise((resolve) => replica.proposeAdmin({ kind: 'recover', version: 2 ** 20 }, resolve)))

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 
 async function start() {
-  const world = await WatchWorld.start({ nodes: 1, budgetBytes: 2 << 20 })
+  const world = await WatchFixture.start({ nodes: 1, budgetBytes: 2 << 20 })
   const budget = world.cluster.machines[0]!.budget!
   return { world, budget, pool: budget.pool('watch-feeds') }
 }

@@ -1,18 +1,18 @@
 import { Buffer } from 'node:buffer'
 import { bucketPrefixes, hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 import { PREFIX, put } from '../workloads/requests.js'
 
 // With two ranges, keys that begin with a digit are in the first, and `x` to `z` in the second.
-let world: WatchWorld
+let world: WatchFixture
 afterEach(() => expect(world.cluster.failures).toEqual([]))
 
 const COMPACTED = { code: 'COMPACTED' }
 
 describe('a watch', { timeout: 60_000 }, () => {
   it('yields whole transactions at once, and resumes after any version at any node', async () => {
-    world = await WatchWorld.start()
+    world = await WatchFixture.start()
     const early = await world.put('1', 'early')
     const watcher = await world.watch()
     const first = await world.put('1', 'a')
@@ -34,7 +34,7 @@ describe('a watch', { timeout: 60_000 }, () => {
   })
 
   it('gets the changes of spans within one range without asking for them', async () => {
-    world = await WatchWorld.start()
+    world = await WatchFixture.start()
     const gateway = world.cluster.nodes().find((node) => node !== world.leaderOf('1').node)
     const low = await world.watch({ end: '2' }, gateway)
     const high = await world.watch({ start: '2', end: '3', values: false }, gateway)
@@ -51,7 +51,7 @@ describe('a watch', { timeout: 60_000 }, () => {
   })
 
   it('lets the leader of an idle range close it without asking its peers', async () => {
-    world = await WatchWorld.start()
+    world = await WatchFixture.start()
     const leader = world.leaderOf('z')
     const watcher = await world.watch(
       {},
@@ -65,7 +65,7 @@ describe('a watch', { timeout: 60_000 }, () => {
   })
 
   it('offers no version to resume from until the existing entries are complete', async () => {
-    world = await WatchWorld.start({ nodes: 1 })
+    world = await WatchFixture.start({ nodes: 1 })
     const keyOf = (i: number) => hashedKey(keyspacePrefix('wide', true), `${10_000 + i}`)
     const keys = Array.from({ length: 1_500 }, (_, i) => keyOf(i))
     const mutations = keys.map((key) => ({ kind: 'put', key, value: Buffer.from('v') }) as const)
@@ -82,7 +82,7 @@ describe('a watch', { timeout: 60_000 }, () => {
   })
 
   it('syncs at once on a quiet span', async () => {
-    world = await WatchWorld.start()
+    world = await WatchFixture.start()
     for (const gateway of [world.node, await world.connect()]) {
       const watcher = await world.watch({}, gateway)
       await world.pass(500)
@@ -94,7 +94,7 @@ describe('a watch', { timeout: 60_000 }, () => {
 
   it('of a client keeps up while sync is called without a pause', async () => {
     // The default network delays a rare message by 15 ms, and two of those exceed the limit below.
-    world = await WatchWorld.start({ delays: { minMs: 0.1, maxMs: 1, rareEvery: 1, rareMs: 0 } })
+    world = await WatchFixture.start({ delays: { minMs: 0.1, maxMs: 1, rareEvery: 1, rareMs: 0 } })
     const watcher = await world.watch({}, await world.connect())
     const { clock } = world.cluster
     const sync = (): void => {
@@ -109,7 +109,7 @@ describe('a watch', { timeout: 60_000 }, () => {
   })
 
   it('of a client accepts bounds that are longer than any key, as a scan does', async () => {
-    world = await WatchWorld.start({ nodes: 1 })
+    world = await WatchFixture.start({ nodes: 1 })
     await world.settle(world.batch(['a', 'b', 'c', 'd'], 'v'))
     const client = await world.connect()
     const [start, end] = ['a'.repeat(9_000), 'c'.repeat(9_000)]
@@ -120,7 +120,7 @@ describe('a watch', { timeout: 60_000 }, () => {
   })
 
   it('is refused if its client has too many', async () => {
-    world = await WatchWorld.start({ nodes: 1 })
+    world = await WatchFixture.start({ nodes: 1 })
     const { router } = await world.connect()
     const plan = { prefixes: [PREFIX], start: '', end: null, values: true }
     for (let i = 0; i < 16_384; i++) router.watch(plan)
@@ -128,7 +128,7 @@ describe('a watch', { timeout: 60_000 }, () => {
   })
 
   it('yields one expire for each entry within two seconds, and none for a renewed one', async () => {
-    world = await WatchWorld.start({ limits: { stateFlushMs: 60_000 } })
+    world = await WatchFixture.start({ limits: { stateFlushMs: 60_000 } })
     await world.put('flushed', 'v', { ttlMs: 3_000 })
     await world.put('renewed', 'v'.repeat(9_000), { ttlMs: 3_000 })
     await world.pass(500)
@@ -144,7 +144,7 @@ describe('a watch', { timeout: 60_000 }, () => {
   })
 
   it('carries a batch that is larger than any message as one item', async () => {
-    world = await WatchWorld.start({ segmentBytes: 32 << 20 })
+    world = await WatchFixture.start({ segmentBytes: 32 << 20 })
     const watcher = await world.watch({}, await world.connect())
     await world.settle(world.batch(['1', 'z'], 'v'.repeat(9 << 20)))
     await world.until(() => watcher.items.length > 0)
@@ -152,7 +152,7 @@ describe('a watch', { timeout: 60_000 }, () => {
   })
 
   it('serves a slow reader from the history, and tells one that is too slow', async () => {
-    world = await WatchWorld.start({ nodes: 1, segmentBytes: 4 << 20 }, { watchHistoryMs: 4_000 })
+    world = await WatchFixture.start({ nodes: 1, segmentBytes: 4 << 20 }, { watchHistoryMs: 4_000 })
     const [fast, slow, late] = [await world.watch(), await world.open(), await world.open()]
     const anew = await world.open({ since: late.watch.version, initial: true })
     for (let i = 0; i < 24; i++) await world.put('1', `${i}`.padEnd(256 << 10))
@@ -173,7 +173,7 @@ describe('a watch', { timeout: 60_000 }, () => {
 
 describe('the cost of watches', { timeout: 60_000 }, () => {
   it('only watched spans are recorded, and only while they are watched', async () => {
-    world = await WatchWorld.start({ nodes: 1 }, { watchHistoryMs: 1_000 })
+    world = await WatchFixture.start({ nodes: 1 }, { watchHistoryMs: 1_000 })
     const [kept, ended] = [await world.watch({ start: '1', end: '2' }), await world.watch({ start: '3', end: '4' })]
     await world.settle(world.batch(['1', '2', '3', 'z'], 'a'))
     await world.synced(ended)
@@ -186,7 +186,7 @@ describe('the cost of watches', { timeout: 60_000 }, () => {
   })
 
   it('a write costs its leader one question per node, however many clients watch', async () => {
-    world = await WatchWorld.start({ ranges: 1 })
+    world = await WatchFixture.start({ ranges: 1 })
     const watchers = [await world.watch()]
     for (let i = 0; i < 12; i++) watchers.push(await world.watch({}, await world.connect()))
     await world.pass(100)
@@ -197,7 +197,7 @@ describe('the cost of watches', { timeout: 60_000 }, () => {
   })
 
   it('a client watches many keys over one parked call', async () => {
-    world = await WatchWorld.start({ nodes: 1 })
+    world = await WatchFixture.start({ nodes: 1 })
     const { router } = await world.connect()
     const keys = Array.from({ length: 200 }, (_, i) => `${i}`)
     const watches = keys.map((key) => router.watch({ prefixes: [PREFIX], start: key, end: `${key}\0`, values: true }))
@@ -208,7 +208,7 @@ describe('the cost of watches', { timeout: 60_000 }, () => {
   })
 
   it('watched ranges stay quiescent, and a wide watch does not visit them', async () => {
-    world = await WatchWorld.start({ ranges: 40 })
+    world = await WatchFixture.start({ ranges: 40 })
     const watcher = await world.watch()
     const busy = [1, world.rangeOf('1')]
     const idle = world.cluster.machines.flatMap(({ replicas }) =>
@@ -226,7 +226,7 @@ describe('the cost of watches', { timeout: 60_000 }, () => {
   })
 
   it('closes a quiescent range without waking it', async () => {
-    world = await WatchWorld.start()
+    world = await WatchFixture.start()
     const watcher = await world.watch({ start: 'x', end: 'z' })
     const idle = world.cluster.machines.flatMap(({ replicas }) =>
       replicas.filter((one) => one.descriptor.rangeId === world.rangeOf('x')),

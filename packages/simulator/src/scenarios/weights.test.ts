@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 test('the weight that was set last counts, whether by a flag or by a command', async () => {
-  const cluster = new SimulatedCluster({ seed: 1, runTurns: turnsOfNode, nodes: 3, late: 1, ranges: 24 })
+  const cluster = new SimulatedCluster({ seed: 1, runTurns: eventLoopTurns, nodes: 3, late: 1, ranges: 24 })
   const { clock, machines } = cluster
   const settle = <T>(promise: Promise<T>) => cluster.settle(promise, 30_000)
   const until = async (condition: () => boolean) => expect(await clock.runUntil(condition, 120_000)).toBe(true)

@@ -7,9 +7,9 @@ import { checkSpans, compareReplicas, endBalancing, repair } from '../checkers/a
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
-import { turnsOfNode } from '../testing/turns-of-node.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
+import { RegisterWorkload } from '../workloads/register-workload.js'
 import { FULL_SCAN, PREFIX } from '../workloads/requests.js'
-import { Workload } from '../workloads/workload.js'
 
 /**
  * The life of a cluster that grows by splits and joins, with the limits of production.
@@ -27,7 +27,7 @@ test('a cluster of 7 nodes and 64 ranges serves every call while it changes', ()
 test('so does one of 50 nodes and 4,096 ranges', { tags: 'nightly', timeout: 3_600_000 }, () => live(50, 128, 4_096))
 
 async function live(nodes: number, rangesBeforeJoins: number, ranges: number): Promise<void> {
-  const world = new World(nodes)
+  const world = new WideClusterFixture(nodes)
   const { cluster, workload } = world
   const { clock, machines } = cluster
   cluster.startAll()
@@ -82,9 +82,9 @@ const idOf = ({ node }: SimulatedNode) => node!.identity.nodeId
 const leadersOf = ({ node, replicas }: SimulatedNode) =>
   node ? replicas.filter(({ core }) => core.role === 'leader') : []
 
-class World {
+class WideClusterFixture {
   readonly cluster: SimulatedCluster
-  readonly workload: Workload
+  readonly workload: RegisterWorkload
   /** The machines that a load balancer would avoid. */
   readonly out = new Set<SimulatedNode>()
   readonly #random
@@ -95,8 +95,14 @@ class World {
 
   constructor(nodes: number) {
     const sizes = { late: nodes - 3, ranges: 1, limits: defaultReplicasLimits, segmentBytes: 1 << 20 }
-    this.cluster = new SimulatedCluster({ seed: nodes, runTurns: turnsOfNode, ...sizes })
-    this.workload = new Workload(this.cluster, { clients: 0, keys: 0, hotFraction: 0, thinkMsMax: 0, timeoutMsMax: 0 })
+    this.cluster = new SimulatedCluster({ seed: nodes, runTurns: eventLoopTurns, ...sizes })
+    this.workload = new RegisterWorkload(this.cluster, {
+      clients: 0,
+      keys: 0,
+      hotFraction: 0,
+      thinkMsMax: 0,
+      timeoutMsMax: 0,
+    })
     this.#random = this.cluster.fork()
   }
 

@@ -1,12 +1,12 @@
 import { SYSTEM_RANGE_ID, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { WatchWorld } from '../testing/watch-world.js'
+import { WatchFixture } from '../testing/watch-fixture.js'
 
 const DAY_MS = 86_400_000
 
 /** How far the version of a new write is from the true time, in whole days. */
-async function daysAhead(world: WatchWorld): Promise<number> {
+async function daysAhead(world: WatchFixture): Promise<number> {
   const aheadMs = (await world.put('k', 'v')) / TIMESTAMPS_PER_MS - world.cluster.clock.wallMs()
   return Math.abs(Math.round(aheadMs / DAY_MS))
 }
@@ -16,7 +16,7 @@ function runsOracle({ node, replicas }: SimulatedNode): boolean {
 }
 
 it("a jump of the oracle's clock alone does not move the cluster's time", async () => {
-  const world = await WatchWorld.start()
+  const world = await WatchFixture.start()
   world.cluster.machines.find(runsOracle)!.clock.jump(365 * DAY_MS)
   expect(await daysAhead(world)).toBe(0)
   await world.pass(30_000)
@@ -25,7 +25,7 @@ it("a jump of the oracle's clock alone does not move the cluster's time", async 
 })
 
 it("a node that starts with a wrong clock and wins the election does not move the cluster's time", async () => {
-  const world = await WatchWorld.start()
+  const world = await WatchFixture.start()
   const { machines } = world.cluster
   let wins = 0
   for (let round = 0; round < 9; round++) {
@@ -44,7 +44,7 @@ it("a node that starts with a wrong clock and wins the election does not move th
 })
 
 it('time follows two machines that agree, and doctor says when it has stayed ahead', async () => {
-  const world = await WatchWorld.start()
+  const world = await WatchFixture.start()
   const { machines } = world.cluster
   const right = machines.find((machine) => !runsOracle(machine))
   for (const machine of machines) if (machine !== right) machine.clock.jump(10 * DAY_MS)
@@ -57,7 +57,7 @@ it('time follows two machines that agree, and doctor says when it has stayed ahe
 })
 
 it('peers whose clocks are far behind do not hold time back', async () => {
-  const world = await WatchWorld.start()
+  const world = await WatchFixture.start()
   for (const machine of world.cluster.machines) if (!runsOracle(machine)) machine.clock.jump(-DAY_MS)
   await world.pass(6_000)
   world.cluster.machines.find(runsOracle)!.clock.jump(DAY_MS)
@@ -65,7 +65,7 @@ it('peers whose clocks are far behind do not hold time back', async () => {
 })
 
 /** The oracle's time must be right, or the next oracle would leap, and end new TTLs early. */
-async function expectRightTime(world: WatchWorld): Promise<void> {
+async function expectRightTime(world: WatchFixture): Promise<void> {
   const { clock, failures } = world.cluster
   const beforeMs = clock.wallMs()
   const versionMs = (await world.put('k', 'v')) / TIMESTAMPS_PER_MS
@@ -74,27 +74,27 @@ async function expectRightTime(world: WatchWorld): Promise<void> {
   expect(failures).toEqual([])
 }
 
-async function moveOracle(world: WatchWorld, to: SimulatedNode): Promise<void> {
+async function moveOracle(world: WatchFixture, to: SimulatedNode): Promise<void> {
   if (runsOracle(to)) return
   const { operations, identity } = to.node!
   await world.settle(operations.replicaChanges.transfer(SYSTEM_RANGE_ID, identity.nodeId, 10_000))
   await world.until(() => runsOracle(to))
 }
 
-async function kill(world: WatchWorld, machines: readonly SimulatedNode[]): Promise<void> {
+async function kill(world: WatchFixture, machines: readonly SimulatedNode[]): Promise<void> {
   for (const machine of machines) machine.crash('killed')
   await world.until(() => machines.every(({ status }) => status.kind === 'down'))
 }
 
 /** Returns the machine that runs the oracle, and then the others. */
-function byRole({ cluster }: WatchWorld) {
+function byRole({ cluster }: WatchFixture) {
   const others = cluster.machines.filter((machine) => !runsOracle(machine))
   return [cluster.machines.find(runsOracle)!, ...others] as [SimulatedNode, SimulatedNode, ...SimulatedNode[]]
 }
 
 /** Every node has a replica of range 1, so that any of them can run the oracle. */
-async function startVoters(nodes: number): Promise<WatchWorld> {
-  const world = await WatchWorld.start({ nodes, ranges: 1 })
+async function startVoters(nodes: number): Promise<WatchFixture> {
+  const world = await WatchFixture.start({ nodes, ranges: 1 })
   for (const { node, replicas } of world.cluster.machines) {
     if (replicas.some(({ descriptor }) => descriptor.rangeId === SYSTEM_RANGE_ID)) continue
     await world.settle(world.node.operations.replicaChanges.add(SYSTEM_RANGE_ID, node!.identity.nodeId, 20_000))
@@ -135,7 +135,7 @@ describe.each([2, 3, 4])('among %i nodes', (nodes) => {
 })
 
 it('the only voter of two nodes restarts with a slow clock, and learns the time from the other', async () => {
-  const world = await WatchWorld.start({ nodes: 2, ranges: 1 })
+  const world = await WatchFixture.start({ nodes: 2, ranges: 1 })
   const [slow] = byRole(world)
   await world.pass(150_000)
   await kill(world, [slow])
@@ -146,7 +146,7 @@ it('the only voter of two nodes restarts with a slow clock, and learns the time 
 })
 
 it.each(['slow', 'right'])('a %s clock keeps the time if the third node has long been silent', async (winner) => {
-  const world = await WatchWorld.start({ ranges: 1 })
+  const world = await WatchFixture.start({ ranges: 1 })
   const [first, second, silent] = byRole(world)
   await kill(world, [silent!])
   ;(winner === 'slow' ? second : first).clock.jump(-120_000)
@@ -156,7 +156,7 @@ it.each(['slow', 'right'])('a %s clock keeps the time if the third node has long
 })
 
 it('a slow clock that wins the election after a restart of all nodes keeps the time', async () => {
-  const world = await WatchWorld.start({ ranges: 1 })
+  const world = await WatchFixture.start({ ranges: 1 })
   const { machines } = world.cluster
   let wins = 0
   for (let round = 0; round < 9; round++) {
@@ -175,7 +175,7 @@ it('a slow clock that wins the election after a restart of all nodes keeps the t
 })
 
 it('two nodes that restart together ignore a clock that is far behind the stored time', async () => {
-  const world = await WatchWorld.start({ nodes: 2, ranges: 1 })
+  const world = await WatchFixture.start({ nodes: 2, ranges: 1 })
   const { machines } = world.cluster
   for (const slow of machines) {
     await kill(world, machines)

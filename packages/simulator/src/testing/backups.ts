@@ -4,12 +4,12 @@ import { type BackupStore, MemoryBackupHost, restoreBackup } from '@cordillera/b
 import type { Version } from '@cordillera/base'
 import type { ClusterClient } from '@cordillera/node'
 import { guardedBy, type Mutation } from '@cordillera/ranges'
-import { WatchWorld } from './watch-world.js'
+import { WatchFixture } from './watch-fixture.js'
 
 export const FOR_LARGE_VALUES = { segmentBytes: 4 << 20, limits: { stateFlushBytes: 2 << 20 } }
 export const RESTORE = { part: null, existing: 'refuse', isDryRun: false } as const
 
-export function storeOf(world: WatchWorld, { router, snapshots, spans, config }: ClusterClient): BackupStore {
+export function storeOf(world: WatchFixture, { router, snapshots, spans, config }: ClusterClient): BackupStore {
   const toMutation = ({ key, value, ...guard }: Parameters<BackupStore['restore']>[0][number]): Mutation =>
     value === undefined ? { kind: 'delete', key } : { kind: 'put', key, value, ...guardedBy(guard) }
   return {
@@ -33,7 +33,7 @@ export function storeOf(world: WatchWorld, { router, snapshots, spans, config }:
   }
 }
 
-export async function dump(world: WatchWorld, at: Version = 0): Promise<string[]> {
+export async function dump(world: WatchFixture, at: Version = 0): Promise<string[]> {
   const plan = { start: '\x01', end: null, reverse: false, limit: 100_000, bytesMax: 1 << 24, values: true, at }
   const { entries } = await world.settle(world.node.router.scan(plan, world.deadlineMs))
   return entries.map(
@@ -43,7 +43,7 @@ export async function dump(world: WatchWorld, at: Version = 0): Promise<string[]
 
 /** Restores into a new cluster of another size, whose clock has passed that of the old one. */
 export async function restoreElsewhere(from: MemoryBackupHost, nodes: number, at?: Version) {
-  const world = await WatchWorld.start({ nodes, seed: 9, ...FOR_LARGE_VALUES })
+  const world = await WatchFixture.start({ nodes, seed: 9, ...FOR_LARGE_VALUES })
   await world.pass(Math.max(0, from.clock.now() - world.cluster.clock.now()))
   const host = new MemoryBackupHost(world.cluster.clock)
   for (const [path, bytes] of from.paths) host.paths.set(path, bytes)

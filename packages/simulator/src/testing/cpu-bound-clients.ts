@@ -40,7 +40,7 @@ const TICK_MS = 100
 /**
  * A client in a closed loop, whose operations cost CPU time on the machines that hold their range.
  *
- * It forms batches as a router does, and waits while each batch passes through the processors of
+ * It forms batches as a router does, and waits while each batch passes through the CPUs of
  * the leader, the oracle and the followers. Only the first operation of a batch is really sent. The
  * leader counts and samples the others, so placement sees the whole load.
  */
@@ -82,7 +82,7 @@ export class CpuBoundClients {
     const following = new Map<string, SimulatedNode>()
     const led: [Replica, SimulatedNode][] = []
     for (const machine of machines) {
-      machine.processor.charge(((COSTS.idle + COSTS.peer * (machines.length - 1)) * TICK_MS) / 1_000 / CORES)
+      machine.cpu.charge(((COSTS.idle + COSTS.peer * (machines.length - 1)) * TICK_MS) / 1_000 / CORES)
       for (const replica of machine.replicas) {
         const { rangeId } = replica.descriptor
         if (replica.core.role === 'leader') led.push([replica, machine])
@@ -187,7 +187,7 @@ export class CpuBoundClients {
 
   /** A round asks just enough followers for a quorum, and prefers those that answer quickly. */
   async #confirm({ followers }: Group): Promise<void> {
-    const quickest = [...followers].sort((a, b) => a.processor.charge(0) - b.processor.charge(0))
+    const quickest = [...followers].sort((a, b) => a.cpu.charge(0) - b.cpu.charge(0))
     const asked = quickest.slice(0, Math.ceil(followers.length / 2))
     await sleep(this.#cluster.clock, Math.max(0, ...asked.map((follower) => waitOf(follower, COSTS.exchange))))
   }
@@ -198,8 +198,8 @@ export class CpuBoundClients {
 }
 
 /** Charges the work, and returns the time until it is done. */
-function waitOf({ processor }: SimulatedNode, workMs: number): number {
-  return Math.max(workMs, processor.charge(workMs / CORES) - BURST_MS)
+function waitOf({ cpu }: SimulatedNode, workMs: number): number {
+  return Math.max(workMs, cpu.charge(workMs / CORES) - BURST_MS)
 }
 
 /** Runs one `action` at a time. All callers that arrive during a run share the next one. */

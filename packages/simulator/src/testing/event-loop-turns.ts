@@ -1,0 +1,3 @@
+import { turnsBy } from '../environment/virtual-clock.js'
+
+export const eventLoopTurns = turnsBy(setImmediate)

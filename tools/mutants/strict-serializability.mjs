@@ -1,0 +1,106 @@
+// @ts-check
+
+const waits = {
+  row: 'rule: a get waits for the writes of its key (timestamp rule 6)',
+  file: 'packages/replicas/src/leader-writes.ts',
+  test: 'packages/replicas/src/reads/ordered-gets',
+}
+const piggybacked = {
+  row: 'rule: a write that a get has missed takes a new timestamp (timestamp rule 7)',
+  file: 'packages/replicas/src/leader-writes.ts',
+  test: 'packages/replicas/src/piggybacked-timestamps',
+}
+const expiry = {
+  row: 'rule: a transaction commits before the values in its conditions expire',
+  test: 'packages/simulator/src/scenarios/strict-serializability',
+}
+const reads = 'packages/replicas/src/reads/replica-reads.ts'
+
+/** @type {readonly import('./mutants.mjs').Mutant[]} */
+export const strictSerializabilityMutants = [
+  {
+    name: 'snapshot-joins-a-sent-request',
+    row: 'rule: snapshots share only a timestamp that was requested after they began',
+    file: 'packages/timestamps/src/snapshots.ts',
+    find: 'if (this.#sharing === answers) this.#sharing = undefined',
+    put: 'answers.push(() => (this.#sharing = undefined))',
+    test: 'packages/timestamps/src/timestamp-client',
+  },
+  {
+    name: 'get-ignores-writes-in-flight',
+    row: waits.row,
+    file: reads,
+    find: 'if (!keys.some((key) => writes.isWriting(key)))',
+    put: 'if (keys.length > 0)',
+    test: 'packages/replicas/src/reads/ordered-gets',
+    profile: 'calm',
+  },
+  {
+    name: 'get-ignores-claimed-writes',
+    find: 'if (claim.mayWrite(key)) return true',
+    put: 'if (claim.mayWrite(key)) break',
+    ...waits,
+  },
+  {
+    name: 'get-ignores-proposed-writes',
+    find: 'return this.#replica.proposals.mayWrite(key)',
+    put: 'return false',
+    ...waits,
+  },
+  {
+    name: 'get-ignores-lock-steps',
+    ...waits,
+    file: 'packages/ranges/src/commands/write-block.ts',
+    find: "else if ('mutations' in step)",
+    put: "else if (step.step === 'group')",
+  },
+  {
+    name: 'get-waits-only-for-the-timestamp',
+    ...waits,
+    file: reads,
+    find: 'indexMin: this.#replica.core.lastIndex',
+    put: 'indexMin: 0',
+  },
+  {
+    name: 'get-waits-beside-a-hot-key',
+    row: 'rule: a get of a key that nobody is writing does not wait',
+    file: 'packages/router/src/dispatch/dispatcher.ts',
+    find: 'if (this.#isPlainGet(route, key)) {',
+    put: 'if (deadlineMs < 0) {',
+    test: 'packages/simulator/src/scenarios/round-trips',
+  },
+  {
+    name: 'piggybacked-write-ignores-gets',
+    find: ' && !this.#mayBeMissed(block)',
+    put: '',
+    ...piggybacked,
+  },
+  {
+    name: 'gets-forgotten-at-the-reply',
+    find: 'this.#passedGets = claim.madeAt',
+    put: 'this.#passedGets = this.#lastGet',
+    ...piggybacked,
+  },
+  {
+    name: 'get-judges-the-expiry-of-an-intent',
+    row: 'rule: only a read at a timestamp finds a value expired',
+    file: reads,
+    find: 'seenThrough(relevant, decisions, request.at)',
+    put: 'seenThrough(relevant, decisions, decisions.at)',
+    test: 'packages/replicas/src/reads/locked-reads',
+  },
+  {
+    name: 'lock-ignores-expiry',
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
+    find: 'if (holdsUntil < before) return',
+    put: 'if (holdsUntil < 0) return',
+    ...expiry,
+  },
+  {
+    name: 'commit-after-expiry',
+    file: 'packages/router/src/commit/attempt.ts',
+    find: '? { until: this.#expiresAt } : write.fence',
+    put: '? undefined : write.fence',
+    ...expiry,
+  },
+]
