@@ -52,7 +52,7 @@ export class ControlPlane {
   readonly backups: ConfigRows
   readonly upgrades: Upgrades
   readonly heartbeats: Heartbeats
-  readonly served: LeaderReachability
+  readonly reachability: LeaderReachability
   /** From the placement driver's last heartbeat reply. */
   membership = 'member'
   readonly #deps: ControlPlaneDeps
@@ -129,7 +129,7 @@ export class ControlPlane {
       silences,
       onAnswer: (answer) => this.#onHeartbeatAnswer(answer),
     })
-    this.served = new LeaderReachability({
+    this.reachability = new LeaderReachability({
       nodeId: identity.nodeId,
       replicas,
       router,

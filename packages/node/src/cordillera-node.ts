@@ -362,7 +362,7 @@ export class CordilleraNode {
     const { identity, config, platform, protocol, links, log, stateStore, fsyncs, damage, resources } = this.#opened
     const { clock, logger, transport } = platform
     const { oracle, timestamps, router, replicas } = this.#data
-    const { driver, placement, backups, upgrades, heartbeats, served } = this.#controlPlane
+    const { driver, placement, backups, upgrades, heartbeats, reachability } = this.#controlPlane
     const { space } = this.#maintenance
     const { operations } = this
     const calls = this.#calls
@@ -398,7 +398,7 @@ export class CordilleraNode {
       backups,
       upgrades,
       heartbeats,
-      served,
+      reachability,
       membership: () => (this.#phase === 'draining' ? 'draining' : this.#controlPlane.membership),
     })
   }
@@ -474,7 +474,7 @@ export class CordilleraNode {
 
   /** Stricter than {@link whyUnready}: it is also false while a leadership is handed over. */
   isReady(): boolean {
-    return this.whyUnready() === undefined && this.#controlPlane.served.canReachAllLeaders
+    return this.whyUnready() === undefined && this.#controlPlane.reachability.canReachAllLeaders
   }
 
   whyUnready(needsAllRanges = false): string | undefined {
@@ -483,7 +483,7 @@ export class CordilleraNode {
         phase: this.#phase,
         membership: this.#controlPlane.membership,
         members: this.#members,
-        served: this.#controlPlane.served,
+        reachability: this.#controlPlane.reachability,
         authenticator: this.#opened.platform.authenticator,
       },
       needsAllRanges,
@@ -656,8 +656,8 @@ export class CordilleraNode {
     this.#failBlockedReads()
     this.#maintenance.onSecond()
     this.#controlPlane.reportLoad(this.#health?.stats.linkMonitor.isQueued === true)
-    this.#maintenance.replicatedIndexes.onSecond()
-    this.#controlPlane.served.onSecond()
+    this.#maintenance.indexGossip.onSecond()
+    this.#controlPlane.reachability.onSecond()
     this.#health?.onSecond()
     void this.#opened.damage.save()
     this.#controlPlane.onSecond()
@@ -704,7 +704,7 @@ export class CordilleraNode {
     this.#maintenance.intentGossip.onLinkDown(node)
     const isAnnounced = this.#data.replicas.leaderships.drainingNodes.has(node)
     this.#health?.stats.onLinkDown(node, isAnnounced)
-    if (!isAnnounced) this.#controlPlane.served.onPeerLost()
+    if (!isAnnounced) this.#controlPlane.reachability.onPeerLost()
   }
 
   #announceDraining(node: NodeId): void {

@@ -44,7 +44,7 @@ export interface HealthContext extends Omit<ClusterContext, 'table'> {
   readonly driver: PlacementDriver
   readonly placement: PlacementClient
   readonly heartbeats: Heartbeats
-  readonly served: LeaderReachability
+  readonly reachability: LeaderReachability
   readonly upgrades: Upgrades
   readonly watches: NodeWatches
   /** Knows how far the backups that follow the cluster lag behind. */

@@ -129,7 +129,7 @@ export class NodeHealth {
   metrics(): NodeMetrics {
     void this.#sizes.refresh()
     const { platform, protocol, links, log, stateStore, storeMonitor, resources, replicas } = this.#deps
-    const { router, timestamps, operations, watches, served, upgrades, backups } = this.#deps
+    const { router, timestamps, operations, watches, reachability, upgrades, backups } = this.#deps
     return readMetrics({
       platform,
       protocol,
@@ -143,7 +143,7 @@ export class NodeHealth {
       timestamps,
       operations,
       watches,
-      served,
+      reachability,
       upgrades,
       backups,
       replicaCounts: this.#statusCounter.count(),

@@ -20,7 +20,7 @@ export interface StoreMaintenanceDeps extends Pick<OpenedParts, 'config' | 'plat
 export class StoreMaintenance {
   readonly storeGossip: StoreHealthGossip
   readonly intentGossip: IntentMemoryGossip
-  readonly replicatedIndexes: ReplicatedIndexGossip
+  readonly indexGossip: ReplicatedIndexGossip
   readonly space: DiskSpaceMeter
   readonly #deps: StoreMaintenanceDeps
 
@@ -30,7 +30,7 @@ export class StoreMaintenance {
     this.#deps = deps
     this.storeGossip = new StoreHealthGossip({ calls, nodes, storeMonitor })
     this.intentGossip = new IntentMemoryGossip({ calls, nodes, replicas })
-    this.replicatedIndexes = new ReplicatedIndexGossip(calls, replicas)
+    this.indexGossip = new ReplicatedIndexGossip(calls, replicas)
     const { cleaner } = stateStore
     this.space = new DiskSpaceMeter({ config, platform, logger: platform.logger, storeMonitor, cleaner, isClosed })
   }

@@ -51,7 +51,7 @@ export async function embedNode(
   const keepAlive = setInterval(() => {}, 2 ** 30)
   const {
     node,
-    pin,
+    lossDetector,
     stop: stopNode,
   } = await start(clock).catch((error) => {
     clearInterval(keepAlive)
@@ -78,10 +78,10 @@ export async function embedNode(
       onIdle: () => keepAlive.unref(),
     }),
     // A deleted directory may first show as a failed write.
-    failure: () => (node.failure && pin.isGone() ? pin.goneError() : node.failure),
+    failure: () => (node.failure && lossDetector.isGone() ? lossDetector.goneError() : node.failure),
     failed: node.failed,
-    isDirectoryGone: () => pin.isGone(),
-    checkDirectory: () => (pin.isGone() ? pin.goneError() : undefined),
+    isDirectoryGone: () => lossDetector.isGone(),
+    checkDirectory: () => (lossDetector.isGone() ? lossDetector.goneError() : undefined),
     stop,
   }
 }

@@ -54,7 +54,7 @@ export class SharedDirectoryClient implements Backend {
   }
   readonly #path: string
   readonly #ifOwnerless: IfOwnerless
-  readonly #pin: DirectoryLossDetector
+  readonly #lossDetector: DirectoryLossDetector
   readonly #keepAlive: NodeJS.Timeout
   readonly #silence = new StallTimer(this.clock, () => void this.#onSilence(), SILENCE_MS)
   #client: ClusterClient | undefined
@@ -82,7 +82,7 @@ export class SharedDirectoryClient implements Backend {
   private constructor(path: string, ifOwnerless: IfOwnerless) {
     this.#path = path
     this.#ifOwnerless = ifOwnerless
-    this.#pin = new DirectoryLossDetector(path)
+    this.#lossDetector = new DirectoryLossDetector(path)
     this.#keepAlive = setInterval(() => {}, 2 ** 30)
   }
 
@@ -100,7 +100,7 @@ export class SharedDirectoryClient implements Backend {
   }
 
   isDirectoryGone(): boolean {
-    return this.#pin.isGone()
+    return this.#lossDetector.isGone()
   }
 
   stop(): Promise<void> {
@@ -165,12 +165,12 @@ export class SharedDirectoryClient implements Backend {
   }
 
   async #tryReachOwner(): Promise<Socket | undefined> {
-    const failure = this.#pin.isGone() ? this.#pin.goneError() : this.failure()
+    const failure = this.#lossDetector.isGone() ? this.#lossDetector.goneError() : this.failure()
     if (failure !== undefined) throw failure
     if (typeof this.#ifOwnerless !== 'function') return this.#tryAwaitOwner(this.#ifOwnerless.waitMs)
     const socket = await tryConnect(this.#path)
     // A takeover must not create a deleted directory again.
-    if (socket !== undefined || this.#owned || this.#stopping || this.#pin.isGone()) return socket
+    if (socket !== undefined || this.#owned || this.#stopping || this.#lossDetector.isGone()) return socket
     this.#takingOver ??= this.#tryTakeOver(this.#ifOwnerless)
     await this.#takingOver
     return undefined
@@ -203,7 +203,7 @@ export class SharedDirectoryClient implements Backend {
   }
 
   async #stop(): Promise<void> {
-    if (this.#pin.isGone()) this.#failure ??= this.#pin.goneError()
+    if (this.#lossDetector.isGone()) this.#failure ??= this.#lossDetector.goneError()
     clearInterval(this.#keepAlive)
     this.#silence.stop()
     try {
@@ -211,7 +211,7 @@ export class SharedDirectoryClient implements Backend {
       await this.#takingOver
       await this.#owned?.stop()
     } finally {
-      this.#pin.close()
+      this.#lossDetector.close()
     }
   }
 }

@@ -87,14 +87,14 @@ function syncAll(): void {
 
 /** Commands and scheduled jobs end before any background job begins. */
 function cleaningAtStop(running: RunningNode, clock: Clock): RunningNode {
-  const { node, pin } = running
+  const { node, lossDetector } = running
   const stop = async (): Promise<void> => {
     syncedAtExit.delete(node)
     if (syncedAtExit.size === 0) process.off('beforeExit', syncAll)
-    if (!pin.isGone()) await clean(node, clock, 'beforeClose')
+    if (!lossDetector.isGone()) await clean(node, clock, 'beforeClose')
     await running.stop()
   }
-  return { node, pin, stop }
+  return { node, lossDetector, stop }
 }
 
 async function clean(node: RunningNode['node'], clock: Clock, when: 'afterStart' | 'beforeClose'): Promise<void> {
@@ -129,7 +129,7 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
   let running: RunningNode | undefined
   // There is no other copy, so a write into a deleted file must not be acknowledged.
   const onLogSync = (): void => {
-    if (directory.pin.isGone()) running?.node.fail(directory.pin.goneError())
+    if (directory.lossDetector.isGone()) running?.node.fail(directory.lossDetector.goneError())
   }
   try {
     running = await startInDirectory(

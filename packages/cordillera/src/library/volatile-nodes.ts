@@ -24,12 +24,12 @@ async function startReader(path: string, memoryMiB: number, verifiesTables: bool
   const directory = await openReadOnlyDirectory(path, { memory: memory.engine, verifiesTables })
   try {
     const backend = await embedStandalone((clock) => startOnce(directory, clock, { path, memory, isShared: false }))
-    if (!directory.pin.isGone()) return backend
+    if (!directory.lossDetector.isGone()) return backend
     await backend.stop()
-    throw directory.pin.goneError()
+    throw directory.lossDetector.goneError()
   } catch (error) {
     // Files that change while they are read look damaged.
-    throw directory.pin.isGone() ? await directoryError(path, directory.pin.goneError()) : error
+    throw directory.lossDetector.isGone() ? await directoryError(path, directory.lossDetector.goneError()) : error
   }
 }
 

@@ -64,7 +64,7 @@ export interface ClientPlatform extends Pick<NodeConfig, 'timeouts' | 'restsWhen
 /** Clients do not restart. Each one has a new id. */
 const INCARNATION = 1
 /** A caller is waiting, so the pause only keeps calls that fail at once from spinning. */
-const ASK_AGAIN_MS = 50
+const RETRY_MS = 50
 /** The minimum interval between two range lookups. Many requests may miss at once. */
 const RANGES_PAUSE_MS = 50
 /** The release only frees resources early, so an outage must not hold up `close` for long. */
@@ -240,14 +240,14 @@ export class ClusterClient {
 
   /** Rejects unless the client may write every key of the span. */
   async checkWritable({ start, end }: { readonly start: Key; readonly end: Key }, deadlineMs: number): Promise<void> {
-    await this.#askUntil(CHECK_WRITABLE, { start, end }, deadlineMs)
+    await this.#callUntil(CHECK_WRITABLE, { start, end }, deadlineMs)
   }
 
   /** The spans that the client may read, in order. */
   async readableSpans(deadlineMs: number): Promise<Span[]> {
     const spans: Span[] = []
     for (let from: Key | null = ''; from !== null; ) {
-      const page: readonly Span[] = await this.#askUntil(READABLE_SPANS, from, deadlineMs)
+      const page: readonly Span[] = await this.#callUntil(READABLE_SPANS, from, deadlineMs)
       spans.push(...page)
       from = page.length < SPANS_MAX ? null : page.at(-1)!.end
     }
@@ -256,19 +256,19 @@ export class ClusterClient {
 
   /** See `CordilleraNode.sync`. It waits through restarts of the only node. */
   async sync(): Promise<void> {
-    await this.#askUntil(SYNC, null, Number.POSITIVE_INFINITY)
+    await this.#callUntil(SYNC, null, Number.POSITIVE_INFINITY)
   }
 
   /** Tries the nodes in turn, until one of them answers. `on` says which errors are retried. */
-  #askUntil<Request, Reply>(
+  #callUntil<Request, Reply>(
     call: Call<Request, Reply>,
     request: Request,
     deadlineMs: number,
     on = (error: unknown) => !isDenial(error),
   ): Promise<Reply> {
     const giveUp = () => new CordilleraError('UNAVAILABLE', { detail: 'no node answered in time; nothing was written' })
-    const plan = { pauseMs: ASK_AGAIN_MS, deadlineMs, isStopped: () => this.#isLeaving, giveUp }
-    return retry(this.#platform, { on, ...plan }, () => this.#ask(call, request))
+    const plan = { pauseMs: RETRY_MS, deadlineMs, isStopped: () => this.#isLeaving, giveUp }
+    return retry(this.#platform, { on, ...plan }, () => this.#call(call, request))
   }
 
   /** Fails pending operations as if they had timed out. Idempotent. */
@@ -296,14 +296,14 @@ export class ClusterClient {
       this.#unreached = error
       this.#firstTry.resolve()
     })
-    this.config = configCalls(clusterId, this.#ask.bind(this), () => this.#addresses.up().length)
+    this.config = configCalls(clusterId, this.#call.bind(this), () => this.#addresses.up().length)
     const identity = { clusterId, nodeId: this.#id, incarnation: INCARNATION }
     this.#links.identify(identity, { recoveredBatch: 0, nonce: random.u32() })
     this.#addresses.dial()
     let firstTimestamp: Version
     for (;;) {
       try {
-        firstTimestamp = await this.#ask(NEW_TIMESTAMP, null)
+        firstTimestamp = await this.#call(NEW_TIMESTAMP, null)
         break
       } catch (error) {
         if (clock.now() >= deadlineMs || this.#isLeaving || isDenial(error)) throw error
@@ -326,7 +326,7 @@ export class ClusterClient {
   #pause(): Promise<void> {
     return new Promise((resolve) => {
       this.#onUp = resolve
-      this.#platform.clock.after(ASK_AGAIN_MS, resolve)
+      this.#platform.clock.after(RETRY_MS, resolve)
     })
   }
 
@@ -346,7 +346,7 @@ export class ClusterClient {
       protocol: this.#protocol,
       // The client may not have heard from a node yet, or not since the upgrade was finalized.
       // A lasting error must end the wait, because later writes may be waiting without a deadline.
-      seekProtocol: (need, deadlineMs) => this.#askUntil(NEED_PROTOCOL, need, deadlineMs, isInterruption),
+      seekProtocol: (need, deadlineMs) => this.#callUntil(NEED_PROTOCOL, need, deadlineMs, isInterruption),
       openWatch: (plan) => new WatchCursor({ router: this.router, snapshots, clock, random, ...watches }, plan),
       snapshots,
       clock,
@@ -381,7 +381,7 @@ export class ClusterClient {
   }
 
   async #learnRanges(key: Key): Promise<void> {
-    const ranges = await this.#ask(RANGES, key)
+    const ranges = await this.#call(RANGES, key)
     const { router } = this
     router.learn(ranges.map(({ descriptor }) => descriptor))
     for (const { descriptor, leader } of ranges) {
@@ -390,7 +390,7 @@ export class ClusterClient {
     }
   }
 
-  async #ask<Request, Reply>(call: Call<Request, Reply>, request: Request): Promise<Reply> {
+  async #call<Request, Reply>(call: Call<Request, Reply>, request: Request): Promise<Reply> {
     const node = this.#addresses.nextUp()
     if (node !== undefined) return this.#calls.ask(node, call, request)
     throw new CordilleraError('UNAVAILABLE', { detail: `no node is connected; trying ${this.#addresses.describe()}` })

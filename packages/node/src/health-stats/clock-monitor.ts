@@ -8,7 +8,7 @@ import { agreedTime } from './agreed-time.js'
 /** A smaller offset or jump is not worth reporting. */
 export const CLOCK_OFF_MS = 500
 /** Each round asks every peer, and clocks drift far too slowly to need more. */
-const ASK_EVERY_SECONDS = 5
+const POLL_EVERY_SECONDS = 5
 /** A reading can be wrong by half of its round trip, so slower ones are discarded. */
 const ROUND_TRIP_MS_MAX = 400
 /** Three rounds, so that one lost or slow answer does not drop a peer from the median. */
@@ -116,7 +116,7 @@ export class ClockMonitor {
 
   /** Asks at once, because a node that starts with a wrong clock may soon run the oracle. */
   onLinkUp(node: NodeId): void {
-    void this.#ask(node)
+    void this.#readPeerClock(node)
   }
 
   onSecond(): void {
@@ -126,8 +126,8 @@ export class ClockMonitor {
     this.#originMs += byMs
     if (Math.abs(byMs) >= CLOCK_OFF_MS) this.lastJump = { byMs, atMs }
     this.#hearTimestamp()
-    if (this.#seconds++ % ASK_EVERY_SECONDS !== 0) return
-    for (const node of nodes()) if (node !== calls.self) void this.#ask(node)
+    if (this.#seconds++ % POLL_EVERY_SECONDS !== 0) return
+    for (const node of nodes()) if (node !== calls.self) void this.#readPeerClock(node)
   }
 
   #hearTimestamp(): void {
@@ -155,7 +155,7 @@ export class ClockMonitor {
     }
   }
 
-  async #ask(node: NodeId): Promise<void> {
+  async #readPeerClock(node: NodeId): Promise<void> {
     const { clock, calls } = this.#deps
     const [askedMs, askedUpMs] = [clock.now(), clock.upMs()]
     const reply = await calls.tryAsk(node, WALL_CLOCK, null)

@@ -4,7 +4,7 @@ import { defineCall, type LinkSample, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'
 import type { LinkReport } from './health-stats-report.js'
-import { DATA_BYTES_MIN, isLinkQueued, type LinkSample } from './link-queue.js'
+import { DATA_BYTES_MIN, isLinkQueued, type PeerPingSample } from './link-queue.js'
 
 /** The state of this node's CPU. A slow process looks like a slow network to its peers. */
 export interface OwnLoad {
@@ -180,7 +180,7 @@ export class LinkMonitor {
     const remote = this.#nodesOnOtherHosts()
     // Writes queue on the links to peers themselves, but replies to clients show only in pings.
     links.probed = load.total.readBytesPerSec >= DATA_BYTES_MIN ? remote : new Set()
-    const witnesses: LinkSample[] = []
+    const witnesses: PeerPingSample[] = []
     for (const node of nodes) {
       const peer = this.#peer(node)
       const sample = links.takeSample(node)

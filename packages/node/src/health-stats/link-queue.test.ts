@@ -1,16 +1,16 @@
 import { expect, it } from 'vitest'
-import { isLinkQueued, type LinkSample } from './link-queue.js'
+import { isLinkQueued, type PeerPingSample } from './link-queue.js'
 
-const peer = (bytes: number, queueMs: number, idleMs = 0.2): LinkSample => ({
+const peer = (bytes: number, queueMs: number, idleMs = 0.2): PeerPingSample => ({
   bytes,
   idleMs,
   leastMs: idleMs + queueMs,
   peerLagMs: 0,
 })
-const lagging = (peerLagMs: number, queueMs: number): LinkSample => ({ ...peer(5e5, queueMs), peerLagMs })
+const lagging = (peerLagMs: number, queueMs: number): PeerPingSample => ({ ...peer(5e5, queueMs), peerLagMs })
 const NO_PONG = Number.POSITIVE_INFINITY
 
-it.each<[string, LinkSample[], boolean]>([
+it.each<[string, PeerPingSample[], boolean]>([
   ['writes queue for both followers', [peer(5e5, 40), peer(5e5, 60)], true],
   ['a fast link has a short queue', [peer(6e7, 3), peer(6e7, 3)], true],
   ["clients' traffic delays the pings of idle peers", [peer(500, 40), peer(500, 40)], true],

@@ -1,5 +1,5 @@
 /** One second of the link to a node on another host. */
-export interface LinkSample {
+export interface PeerPingSample {
   /** Sent and received. */
   readonly bytes: number
   /** The quickest ping of the second. Infinity if no pong has come. */
@@ -30,11 +30,11 @@ const WAIT_PER_LAG = 2
  * A ping also waits for the processes at both ends, for example under a container's CPU limit. If
  * their lag explains the wait, the path says nothing about the link, and is left out too.
  */
-export function isLinkQueued(peers: readonly LinkSample[], ownLagMs: number): boolean {
-  const waitMs = ({ leastMs, idleMs }: LinkSample): number => Math.min(WAIT_MS_MAX, leastMs - idleMs)
-  const isQueued = (peer: LinkSample): boolean =>
+export function isLinkQueued(peers: readonly PeerPingSample[], ownLagMs: number): boolean {
+  const waitMs = ({ leastMs, idleMs }: PeerPingSample): number => Math.min(WAIT_MS_MAX, leastMs - idleMs)
+  const isQueued = (peer: PeerPingSample): boolean =>
     waitMs(peer) >= Math.max(QUEUE_MS_MIN, QUEUE_FRACTION_MIN * peer.idleMs)
-  const isDueToLag = (peer: LinkSample): boolean =>
+  const isDueToLag = (peer: PeerPingSample): boolean =>
     isQueued(peer) && waitMs(peer) <= WAIT_PER_LAG * Math.max(ownLagMs, peer.peerLagMs)
   const telling = peers.filter((peer) => !isDueToLag(peer))
   const busy = telling.filter(({ bytes }) => bytes >= DATA_BYTES_MIN)

@@ -25,7 +25,7 @@ function startAll(world: BootstrapSimulation): void {
 }
 
 function untilAllAreMembers(world: BootstrapSimulation): Promise<void> {
-  return world.until(() => world.machines.every(({ process }) => process?.founded !== undefined), 'all are members')
+  return world.until(() => world.machines.every(({ process }) => process?.member !== undefined), 'all are members')
 }
 
 /** All nodes have the same document and distinct ids. */
@@ -86,9 +86,9 @@ describe('bootstrap', () => {
   it('needs no peers for a single node', async () => {
     const world = new BootstrapSimulation({ seed: 1, machines: 1 })
     const process = world.machines[0]!.start(init(1))
-    await world.until(() => process.founded !== undefined, 'it is a member')
-    expect(process.founded).toMatchObject({ nodeId: 1, incarnation: 1, replicasCreated: false })
-    expect(process.founded!.document.descriptors.every(({ replicas }) => replicas.length === 1)).toBe(true)
+    await world.until(() => process.member !== undefined, 'it is a member')
+    expect(process.member).toMatchObject({ nodeId: 1, incarnation: 1, replicasCreated: false })
+    expect(process.member!.document.descriptors.every(({ replicas }) => replicas.length === 1)).toBe(true)
   })
 
   it('waits for the bootstrap node and all expected joiners', async () => {
@@ -238,7 +238,7 @@ describe('bootstrap with crashes', () => {
       await world.until(() => machine.operations >= at, `operation ${at}`)
       machine.crash('all')
       const process = machine.start(init(1))
-      await world.until(() => process.founded !== undefined, `it is a member after a crash at operation ${at}`)
+      await world.until(() => process.member !== undefined, `it is a member after a crash at operation ${at}`)
     }
   })
 
@@ -283,8 +283,8 @@ describe('bootstrap with crashes', () => {
     const before = machine.process!.member!
     for (const other of world.machines) other.crash('none')
     const process = machine.start(none)
-    await world.until(() => process.founded !== undefined, 'it is a member')
-    expect(process.founded).toEqual({ ...before, incarnation: before.incarnation + 1 })
+    await world.until(() => process.member !== undefined, 'it is a member')
+    expect(process.member).toEqual({ ...before, incarnation: before.incarnation + 1 })
   })
 
   it('rejects if the disk of the bootstrap node fails', async () => {
@@ -383,7 +383,7 @@ describe('a shared --join list', () => {
       const { clusterId } = world.machines[(victim + 1) % 3]!.process!.member!
       const machine = world.machines[victim]!
       machine.replaceDisk()
-      for (const { process } of world.machines) process?.founding.admitWith(() => Promise.resolve(4))
+      for (const { process } of world.machines) process?.bootstrap.admitWith(() => Promise.resolve(4))
       machine.start(listed(victim))
       await untilAllAreMembers(world)
       expect(machine.process!.member).toMatchObject({ clusterId, nodeId: 4 })
@@ -421,7 +421,7 @@ it('there is only one cluster as long as one member keeps its disk', async () =>
     const members = (): SimulatedBootstrapMachine[] =>
       world.machines.filter((machine) => machine.identity()?.phase === 'founded')
     for (let event = 0; event < 1_500; event++) {
-      for (const { process } of world.machines) if (process?.founded !== undefined) process.founding.admitWith(admit)
+      for (const { process } of world.machines) if (process?.member !== undefined) process.bootstrap.admitWith(admit)
       const at = world.random.below(machines)
       const machine = world.machines[at]!
       const chance = world.random.below(200)
@@ -437,7 +437,7 @@ it('there is only one cluster as long as one member keeps its disk', async () =>
     // A bootstrap node without addresses relies on probes, which this simulation does not send.
     const expected = seed % 2 === 0 ? machines - 1 : machines
     for (let event = 0; event < 3_000 && members().length < expected; event++) {
-      for (const { process } of world.machines) if (process?.founded !== undefined) process.founding.admitWith(admit)
+      for (const { process } of world.machines) if (process?.member !== undefined) process.bootstrap.admitWith(admit)
       await world.next()
     }
     expect(members().length, `seed ${seed}`).toBeGreaterThanOrEqual(expected)
@@ -482,8 +482,8 @@ describe('wrong flags', () => {
       for (const flags of wrong) {
         machine.crash('all')
         const process = machine.start(flags)
-        await world.until(() => process.founded !== undefined, 'it is a member')
-        expect(process.founded!.clusterId).toBe(clusterId)
+        await world.until(() => process.member !== undefined, 'it is a member')
+        expect(process.member!.clusterId).toBe(clusterId)
         expect(process.events.includes('init-ignored')).toBe(flags.kind === 'init')
       }
     }
@@ -526,7 +526,7 @@ describe('wrong flags', () => {
       for (const stranger of strangers) stranger.start(join(bootstrapNode!.address))
       const seek = (clusterId: string | undefined, seeks?: number) => {
         const question = { token: '0'.repeat(32), clusterId, ...(seeks && { seeks }), peerAddress: member!.address }
-        return process.founding.onGuest(encodeJoinMessage({ ...question, httpAddress: '', locality: '' }))
+        return process.bootstrap.onGuest(encodeJoinMessage({ ...question, httpAddress: '', locality: '' }))
       }
       // A node that merely has a wrong address does not set `seeks`.
       await expect(world.clock.run(seek('b'.repeat(32)))).rejects.toMatchObject({ code: 'JOIN_REFUSED' })
@@ -541,20 +541,20 @@ describe('wrong flags', () => {
         'joining',
       ])
       member!.process!.bootstrap.admitWith(() => Promise.resolve(3))
-      await world.until(() => process.founded !== undefined, 'it joins')
-      expect(process.founded).toMatchObject({ clusterId, nodeId: 3, replicasCreated: true })
+      await world.until(() => process.member !== undefined, 'it joins')
+      expect(process.member).toMatchObject({ clusterId, nodeId: 3, replicasCreated: true })
     }
   })
 
   it('in another cluster do not stop a member that gets its probes', async () => {
     const world = new BootstrapSimulation({ seed: 1, machines: 1 })
     const process = world.machines[0]!.start(init(1, 4_000))
-    await world.until(() => process.founded !== undefined, 'it is a member')
+    await world.until(() => process.member !== undefined, 'it is a member')
     expect(world.clock.now()).toBeGreaterThanOrEqual(4_000)
     const question = { token: '0'.repeat(32), clusterId: 'a'.repeat(32), seeks: 1, peerAddress: 'member:1' }
-    const asked = process.founding.onGuest(encodeJoinMessage({ ...question, httpAddress: '', locality: '' }))
+    const asked = process.bootstrap.onGuest(encodeJoinMessage({ ...question, httpAddress: '', locality: '' }))
     await expect(world.clock.run(asked)).rejects.toMatchObject({ code: 'JOIN_REFUSED' })
-    await world.clock.run(process.founding.markReplicasCreated())
+    await world.clock.run(process.bootstrap.markReplicasCreated())
   })
 
   it('with overlong values are rejected before anything is written', async () => {

@@ -49,11 +49,11 @@ type BootstrapPlatform = Omit<NodePlatform, 'busyMs' | 'sha256' | 'logDisk' | 'o
 
 const BOOTSTRAP_NODE_ID: NodeId = 1
 /** Each round opens a connection to every address, but a longer pause would delay the start. */
-const ASK_MS = 500
+const POLL_MS = 500
 /**
  * Covers a new connection and a synced write of the bootstrap node. A silent address costs as much.
  */
-const ASK_TIMEOUT_MS = 2_000
+const REQUEST_TIMEOUT_MS = 2_000
 const UNFINISHED = 'every initial node must confirm the new cluster'
 
 /**
@@ -64,7 +64,7 @@ const UNFINISHED = 'every initial node must confirm the new cluster'
  * bootstrap node replies `begin` only after every joiner has stored the bootstrap document. No
  * replica exists before that, so no election can start.
  *
- * A bootstrap node with a replaced disk must not bootstrap a second cluster. Until it has its
+ * A bootstrap node with a replaced disk must not create a second cluster. Until it has its
  * `BootstrapEvidence`, it searches like a joiner, and joins any cluster that probes for it.
  */
 export class ClusterBootstrap {
@@ -167,7 +167,7 @@ export class ClusterBootstrap {
       this.#addAddresses(this.#identity.places.map(({ node }) => node.peerAddress))
     }
     while (this.#identity!.phase === 'founding') {
-      await Promise.all([...this.#answers.keys()].map((address) => this.#askOther(address)))
+      await Promise.all([...this.#answers.keys()].map((address) => this.#poll(address)))
       const leftMs = listenUntilMs - clock.now()
       this.#isListening = leftMs > 0
       await this.#turns.run(async () => {
@@ -180,7 +180,7 @@ export class ClusterBootstrap {
       this.#report(
         this.#whyBootstrapWaits(identity) ?? 'listening for an existing cluster before bootstrapping a new one',
       )
-      await waitAtMost(clock, leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS, this.#bootstrapped.promise)
+      await waitAtMost(clock, leftMs > 0 ? Math.min(leftMs, POLL_MS) : POLL_MS, this.#bootstrapped.promise)
     }
   }
 
@@ -195,14 +195,14 @@ export class ClusterBootstrap {
     }
   }
 
-  async #askOther(address: string): Promise<void> {
-    const reply = await this.#ask(address)
+  async #poll(address: string): Promise<void> {
+    const reply = await this.#sendJoinRequest(address)
     if (reply !== undefined && reply.kind !== 'empty') await this.#turns.run(() => this.#onReply(reply))
   }
 
   /** Waits a moment for the joiners to confirm the document. */
   async #awaitJoiners(): Promise<void> {
-    await waitAtMost(this.#platform.clock, ASK_TIMEOUT_MS, this.#bootstrapped.promise)
+    await waitAtMost(this.#platform.clock, REQUEST_TIMEOUT_MS, this.#bootstrapped.promise)
     const identity = this.#identity!
     if (identity.phase !== 'prepared') return
     const missing = identity.places.filter(({ token }) => !this.#prepared.has(token))
@@ -370,11 +370,11 @@ export class ClusterBootstrap {
     const addresses = this.#addresses()
     this.#addAddresses(addresses)
     for (const address of addresses) {
-      await this.#askOther(address)
+      await this.#poll(address)
       if (this.#identity!.phase === 'founded') return
       this.#report(this.#whyJoinerWaits())
     }
-    await sleep(this.#platform.clock, ASK_MS)
+    await sleep(this.#platform.clock, POLL_MS)
   }
 
   #whyJoinerWaits(): string {
@@ -388,10 +388,10 @@ export class ClusterBootstrap {
   }
 
   /** Records the answer. Resolves to undefined if there is no reply. */
-  async #ask(address: string): Promise<JoinReply | undefined> {
+  async #sendJoinRequest(address: string): Promise<JoinReply | undefined> {
     const request = encodeJoinMessage(this.#request())
     try {
-      const reply = decodeJoinReply(await this.#platform.transport.ask(address, request, ASK_TIMEOUT_MS))
+      const reply = decodeJoinReply(await this.#platform.transport.ask(address, request, REQUEST_TIMEOUT_MS))
       this.#answers.set(address, answerOfReply(address, reply))
       // One of these addresses may belong to a member of a former cluster.
       if (reply.kind === 'empty' && this.#isBootstrapNode()) {

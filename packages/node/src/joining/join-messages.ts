@@ -29,8 +29,7 @@ const requestSchema = v.object({
   /** Set by a member that expects this node at the address. */
   seeks: v.optional(schema.id),
   /**
-   * Set if the sender will bootstrap a cluster unless it finds one. Says how it became a bootstrap
-   * node.
+   * Set if the sender will bootstrap a cluster unless it finds one. Says what gave it that role.
    */
   bootstraps: v.optional(v.picklist(['init', 'list'])),
   /** The newest protocol that the sender reads. Probes omit it. */

@@ -44,7 +44,7 @@ export class PeerFinder {
       Array.from(sought, async ([address, seeks]) => {
         const request = encodeJoinMessage({ token: PROBE_TOKEN, clusterId, ...(seeks && { seeks }), ...own })
         try {
-          const reply = decodeJoinReply(await transport.ask(address, request, ASK_TIMEOUT_MS))
+          const reply = decodeJoinReply(await transport.ask(address, request, REQUEST_TIMEOUT_MS))
           if (reply.kind !== 'begin') return [`${address} (not a running member of this cluster)`]
           this.#answered.add(address)
           this.learn([reply.member], onFound)
@@ -94,6 +94,6 @@ export interface PeerFinderDeps {
 }
 
 /** Shorter than the two seconds between searches, so that a silent address delays none. */
-const ASK_TIMEOUT_MS = 1_000
+const REQUEST_TIMEOUT_MS = 1_000
 /** A placeholder, because a probe does not ask to join. */
 const PROBE_TOKEN = '0'.repeat(32)

@@ -32,7 +32,7 @@ export function startingIdentity(former: Identity | undefined, flags: BootstrapC
 }
 
 /**
- * A bootstrap node's token is the id of the cluster it would bootstrap. A node with a document
+ * A bootstrap node's token is the id of the cluster it would create. A node with a document
  * needs none.
  */
 export function tokenOf(identity: Identity): string | undefined {
@@ -41,8 +41,7 @@ export function tokenOf(identity: Identity): string | undefined {
 }
 
 /**
- * A joiner never becomes a bootstrap node without evidence, and such a bootstrap node keeps its
- * plan.
+ * A joiner never starts to bootstrap without evidence, and a node that needs none keeps its plan.
  */
 export function followsFlags(identity: Identity, flags: BootstrapConfig): boolean {
   if (flags.kind === 'none') return false

@@ -23,7 +23,7 @@ export interface MetricSources
     | 'timestamps'
     | 'operations'
     | 'watches'
-    | 'served'
+    | 'reachability'
     | 'upgrades'
     | 'backups'
   > {
@@ -114,7 +114,9 @@ export const NODE_METRICS = [
     'Replicas that have had no reachable leader for 10 seconds',
     statusCount('withoutLeader'),
   ),
-  gauge('ranges_unreachable', 'Ranges whose leader this node cannot reach', ({ served }) => served.countUnreachable()),
+  gauge('ranges_unreachable', 'Ranges whose leader this node cannot reach', ({ reachability }) =>
+    reachability.countUnreachable(),
+  ),
   gauge(
     'ranges_under_replicated',
     'Ranges led by this node that have too few reachable voters',

@@ -10,7 +10,7 @@ async function leaderlessFollower() {
   const range = { rangeId: 2, start: '', end: null as string | null, replicas }
   const isUp = (node: number): boolean => node > 1
   const findHolder = vi.fn()
-  const served = new LeaderReachability({
+  const reachability = new LeaderReachability({
     nodeId: 1,
     clock,
     replicas: { replica: () => ({ core: { role: 'follower' }, nodeOf: () => world.local }), storeMonitor: {} },
@@ -21,14 +21,14 @@ async function leaderlessFollower() {
   } as unknown as LeaderReachabilityDeps)
   const isServingAfter = async (seconds: number): Promise<boolean> => {
     for (let second = 0; second < seconds; second++) {
-      served.onSecond()
+      reachability.onSecond()
       await clock.run(sleep(clock, 1_000))
     }
-    return served.isServing()
+    return reachability.isServing()
   }
   expect(await isServingAfter(1)).toBe(true)
   world.local = 0
-  return { served, world, range, findHolder, isServingAfter }
+  return { reachability, world, range, findHolder, isServingAfter }
 }
 
 it.each([[[0]], [undefined]])('stays ready after a move, until the peers reply %j', async (reply) => {
@@ -39,23 +39,23 @@ it.each([[[0]], [undefined]])('stays ready after a move, until the peers reply %
 })
 
 it('counts a range as unreachable only once a handover would have ended', async () => {
-  const { served, world, isServingAfter } = await leaderlessFollower()
+  const { reachability, world, isServingAfter } = await leaderlessFollower()
   world.reply = undefined
-  expect(served.countUnreachable()).toBe(0)
+  expect(reachability.countUnreachable()).toBe(0)
   await isServingAfter(5)
-  expect(served.countUnreachable()).toBe(1)
+  expect(reachability.countUnreachable()).toBe(1)
 })
 
 it('counts a gap in the routing cache as an unreachable range, and looks for its holder', async () => {
-  const { served, range, findHolder, isServingAfter } = await leaderlessFollower()
+  const { reachability, range, findHolder, isServingAfter } = await leaderlessFollower()
   range.end = 'm'
-  expect([await isServingAfter(5), served.countUnreachable()]).toEqual([false, 1])
+  expect([await isServingAfter(5), reachability.countUnreachable()]).toEqual([false, 1])
   expect(findHolder).toHaveBeenCalledWith('m')
 })
 
 it('trusts only its own replica once a peer is lost', async () => {
-  const { served, isServingAfter } = await leaderlessFollower()
+  const { reachability, isServingAfter } = await leaderlessFollower()
   await isServingAfter(2)
-  served.onPeerLost()
-  expect([served.isServing(), await isServingAfter(2)]).toEqual([false, false])
+  reachability.onPeerLost()
+  expect([reachability.isServing(), await isServingAfter(2)]).toEqual([false, false])
 })

@@ -158,7 +158,7 @@ export class LeaderReachability {
     // A recovery can open a gap whose range has not changed, so no refresh would fill it.
     const gaps = gapsBetween(router.descriptors())
     if (gaps.length > 0) void finder.findHolder(gaps[this.#rounds % gaps.length]!.start)
-    await Promise.all(Array.from(this.#planLookups(), ([node, rangeIds]) => this.#ask(node, rangeIds)))
+    await Promise.all(Array.from(this.#planLookups(), ([node, rangeIds]) => this.#lookUpLeaders(node, rangeIds)))
   }
 
   #leadersOf(rangeIds: readonly RangeId[]): NodeId[] {
@@ -214,7 +214,7 @@ export class LeaderReachability {
     return lookups
   }
 
-  async #ask(node: NodeId, rangeIds: readonly RangeId[]): Promise<void> {
+  async #lookUpLeaders(node: NodeId, rangeIds: readonly RangeId[]): Promise<void> {
     const leaders = await this.#deps.calls.tryAsk(node, LEADERS, rangeIds)
     for (const [i, rangeId] of rangeIds.entries()) this.#reportedLeaders.set(rangeId, leaders?.[i] ?? 0)
   }

@@ -56,8 +56,8 @@ export class PeerTrafficCache {
     const oldestMs = Math.min(...startsMs)
     // Nodes drop their oldest sample at different moments, and that is not worth a large reply.
     const lacksPast = (startsMs[nodes.indexOf(self)] ?? Infinity) > oldestMs + this.#stepMs
-    const keepers = lacksPast ? [self, nodes[startsMs.indexOf(oldestMs)]!] : [self]
-    const copies = await Promise.all(keepers.map((node) => this.#calls.tryAsk(node, COPIES, null)))
+    const cachingNodes = lacksPast ? [self, nodes[startsMs.indexOf(oldestMs)]!] : [self]
+    const copies = await Promise.all(cachingNodes.map((node) => this.#calls.tryAsk(node, COPIES, null)))
     const originals = nodes.map((nodeId, i) => replies[i]?.map((sample) => ({ nodeId, sample })))
     const all = [...copies, ...originals].flatMap((list) => list ?? [])
     const unique = new Map(all.map(({ nodeId, sample }) => [`${nodeId} ${sample.timeMs}`, sample]))

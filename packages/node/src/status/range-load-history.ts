@@ -41,7 +41,7 @@ interface Sample {
 
 /**
  * Remembers the load of the busiest ranges that this node has served in the last hour, in at most
- * 3 MiB. Samples follow the wall clock, so a wrong clock only shifts a node's part of the picture.
+ * 3 MiB. Samples follow the wall clock, so a wrong clock only shifts a node's part of the chart.
  */
 export class RangeLoadHistory {
   readonly #deps: RangeLoadHistoryDeps

@@ -5,9 +5,9 @@ const ready: ReadinessState = {
   phase: 'running',
   membership: 'member',
   members: { isRegistered: true },
-  served: { isServing: () => true, isServingSome: () => true },
+  reachability: { isServing: () => true, isServingSome: () => true },
 }
-const unserved = { served: { isServing: () => false, isServingSome: () => false } }
+const unserved = { reachability: { isServing: () => false, isServingSome: () => false } }
 const unregistered = { members: { isRegistered: false } }
 const why = (facts: Partial<ReadinessState> = {}) => whyUnready({ ...ready, ...facts })
 

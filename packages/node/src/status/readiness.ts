@@ -2,7 +2,7 @@ export interface ReadinessState {
   readonly phase: 'running' | 'draining' | 'closed'
   readonly membership: string
   readonly members: { readonly isRegistered: boolean; readonly failedSearch?: string | undefined }
-  readonly served: { isServing(): boolean; isServingSome(): boolean; readonly isAnyStuck?: boolean }
+  readonly reachability: { isServing(): boolean; isServingSome(): boolean; readonly isAnyStuck?: boolean }
   readonly authenticator?: { readonly isLoaded: boolean } | undefined
 }
 
@@ -14,7 +14,7 @@ export interface ReadinessState {
  * rest either. A rolling restart sets `needsAllRanges`.
  */
 export function whyUnready(
-  { phase, membership, members, served, authenticator }: ReadinessState,
+  { phase, membership, members, reachability, authenticator }: ReadinessState,
   needsAllRanges = false,
 ): string | undefined {
   if (phase !== 'running') return phase === 'draining' ? 'the node is about to stop' : 'the node has stopped'
@@ -23,8 +23,8 @@ export function whyUnready(
     return `the node has not been registered yet: ${members.failedSearch ?? 'it joins once a majority of the cluster is up'}`
   }
   if (authenticator?.isLoaded === false) return 'the node has not read the list of users yet'
-  if (served.isServing() || (!needsAllRanges && served.isServingSome())) return undefined
-  return served.isAnyStuck
+  if (reachability.isServing() || (!needsAllRanges && reachability.isServingSome())) return undefined
+  return reachability.isAnyStuck
     ? 'a new leader cannot serve its range, because too many disks are full; run cordillera doctor'
     : 'a range has no leader that this node can reach; is a majority of the nodes up?'
 }

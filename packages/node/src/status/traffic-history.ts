@@ -26,13 +26,13 @@ const TRAFFIC = defineCall({ name: 'traffic', request: v.null(), reply: v.array(
 
 /**
  * Remembers the node's requests of the last five minutes. Samples follow the wall clock, so a wrong
- * clock only shifts a node's part of the picture.
+ * clock only shifts a node's part of the chart.
  */
 export class TrafficHistory {
   /** This node's requests in the last step. */
   latest = { readsPerSec: 0, writesPerSec: 0 }
   readonly #deps: TrafficHistoryDeps
-  readonly #copies: PeerTrafficCache
+  readonly #peerCache: PeerTrafficCache
   #samples: { readonly timeMs: number; readonly rates: readonly number[] }[] = []
   #last: { readonly atMs: number; readonly totals: readonly number[] }
 
@@ -40,7 +40,7 @@ export class TrafficHistory {
     this.#deps = deps
     this.#last = { atMs: deps.clock.now(), totals: [] }
     deps.calls.handle(TRAFFIC, () => this.#samples)
-    this.#copies = new PeerTrafficCache(deps.calls, { stepMs: STEP_MS, keptMs: KEPT_MS })
+    this.#peerCache = new PeerTrafficCache(deps.calls, { stepMs: STEP_MS, keptMs: KEPT_MS })
   }
 
   onSecond(): void {
@@ -61,7 +61,7 @@ export class TrafficHistory {
     for (let back = steps - 1; back >= 0; back--) {
       const sample = { timeMs: timeMs - back * STEP_MS, rates }
       this.#samples.push(sample)
-      this.#copies.share(sample, this.#deps.members.nodeIds())
+      this.#peerCache.share(sample, this.#deps.members.nodeIds())
     }
   }
 
@@ -74,7 +74,7 @@ export class TrafficHistory {
     // The running nodes may have dropped older samples, which would leave only a part of the sum.
     const expiredMs = stepOf(clock.wallMs(), STEP_MS) - KEPT_MS
     const sums = new Map<number, number[]>()
-    for (const { timeMs, rates } of await this.#copies.complete(nodes, replies)) {
+    for (const { timeMs, rates } of await this.#peerCache.complete(nodes, replies)) {
       if (timeMs > lastMs || timeMs <= expiredMs) continue
       const sum = sums.get(timeMs) ?? []
       for (const [i, rate] of rates.entries()) sum[i] = (sum[i] ?? 0) + rate

@@ -42,7 +42,7 @@ export async function openReadOnlyEngine(source: string, options: ReadOptions): 
       ...options,
     })
     await blockCompactions(state)
-    return new ScratchEngine(base, scratch)
+    return new TemporaryCopyEngine(base, scratch)
   } catch (error) {
     await base?.close()
     await removeScratch(scratch)
@@ -53,7 +53,7 @@ export async function openReadOnlyEngine(source: string, options: ReadOptions): 
   }
 }
 
-class ScratchEngine extends OverlayEngine {
+class TemporaryCopyEngine extends OverlayEngine {
   readonly #scratch: string
 
   constructor(base: StateEngine, scratch: string) {

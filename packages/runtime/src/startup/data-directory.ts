@@ -17,7 +17,7 @@ export interface NodeDirectory {
   readonly identityDisk: Disk
   readonly logDisk: Disk
   /** The node must stop once this is gone. */
-  readonly pin: Pick<DirectoryLossDetector, 'isGone' | 'goneError'>
+  readonly lossDetector: Pick<DirectoryLossDetector, 'isGone' | 'goneError'>
   openEngine(how: { readonly replace: boolean }): Promise<StateEngine>
   /** See `StateEngine.waitForResources`. Only a directory whose node writes files has it. */
   waitForResources?(isAllowed: boolean): void
@@ -29,7 +29,7 @@ export interface NodeDirectory {
 export class DataDirectory implements NodeDirectory {
   readonly identityDisk: NodeDisk
   readonly logDisk: NodeDisk
-  readonly pin: DirectoryLossDetector
+  readonly lossDetector: DirectoryLossDetector
   readonly #path: string
   readonly #openEngine: OpenEngine
   readonly #unlock: Unlock
@@ -47,7 +47,7 @@ export class DataDirectory implements NodeDirectory {
     this.#path = parts.path
     this.identityDisk = parts.identityDisk
     this.logDisk = parts.logDisk
-    this.pin = new DirectoryLossDetector(parts.path)
+    this.lossDetector = new DirectoryLossDetector(parts.path)
     this.#openEngine = parts.openEngine
     this.#engine = parts.engine
     this.#unlock = parts.unlock
@@ -101,8 +101,8 @@ export class DataDirectory implements NodeDirectory {
   async #close(): Promise<void> {
     await this.logDisk.closeFiles()
     await this.identityDisk.closeFiles()
-    if (!this.pin.isGone()) await removeOwner(this.#path)
-    this.pin.close()
+    if (!this.lossDetector.isGone()) await removeOwner(this.#path)
+    this.lossDetector.close()
     await closeEngine(this.#engine)
   }
 

@@ -7,7 +7,7 @@ import type { NodeDirectory } from './data-directory.js'
 export class MemoryDirectory implements NodeDirectory {
   readonly identityDisk = new OverlayDisk()
   readonly logDisk = new OverlayDisk()
-  readonly pin = { isGone: () => false, goneError: () => new CordilleraError('DIRECTORY_INVALID') }
+  readonly lossDetector = { isGone: () => false, goneError: () => new CordilleraError('DIRECTORY_INVALID') }
   #engine: MemoryEngine | undefined
 
   async openEngine(): Promise<StateEngine> {

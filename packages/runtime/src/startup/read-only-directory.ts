@@ -14,15 +14,15 @@ import type { NodeDirectory } from './data-directory.js'
 
 /**
  * Gives a node the contents of a data directory, and keeps the node's writes in memory. It holds no
- * lock. Instead, its pin is gone once a writer has touched the directory, and nothing that the node
- * reads after that may be trusted. See decision 0031.
+ * lock. Instead, the directory counts as gone once a writer has touched it, and nothing that the
+ * node reads after that may be trusted. See decision 0031.
  *
  * `path` must be absolute. Throws `DIRECTORY_IN_USE` while the directory has an owner.
  */
 export async function openReadOnlyDirectory(path: string, options: ReadOptions): Promise<NodeDirectory> {
   const identityFiles = NodeDisk.forReading(path)
   const logFiles = NodeDisk.forReading(join(path, LOG))
-  let pin: NodeDirectory['pin'] | undefined
+  let lossDetector: NodeDirectory['lossDetector'] | undefined
   let engine: Promise<StateEngine> | undefined
   const close = async (): Promise<void> => {
     await Promise.all([identityFiles.closeFiles(), logFiles.closeFiles()])
@@ -32,7 +32,7 @@ export async function openReadOnlyDirectory(path: string, options: ReadOptions):
     )
   }
   try {
-    pin = await pinWithoutOwner(path)
+    lossDetector = await detectWriter(path)
     await refuseForeignContents(path)
     await refuseSiblingStores(path)
     const identityDisk = await OverlayDisk.over(identityFiles, isOwnEntry)
@@ -42,14 +42,14 @@ export async function openReadOnlyDirectory(path: string, options: ReadOptions):
     engine = opening
     // The node explains damage, and never replaces the database of a range without other replicas.
     await opening.catch((error) => (hasCode(error, 'STATE_DAMAGED') ? undefined : Promise.reject(error)))
-    return { identityDisk, logDisk, pin, openEngine: () => opening, close }
+    return { identityDisk, logDisk, lossDetector, openEngine: () => opening, close }
   } catch (error) {
     await close()
-    throw await directoryError(path, pin?.isGone() ? pin.goneError() : error)
+    throw await directoryError(path, lossDetector?.isGone() ? lossDetector.goneError() : error)
   }
 }
 
-async function pinWithoutOwner(path: string): Promise<NodeDirectory['pin']> {
+async function detectWriter(path: string): Promise<NodeDirectory['lossDetector']> {
   // An owner replaces the first before it deletes a table. It replaces the second after it has
   // written the owner file, and before it accepts a write.
   const files = [join(path, STATE, 'CURRENT'), join(path, IDENTITY_FILE)]

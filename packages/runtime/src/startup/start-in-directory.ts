@@ -11,7 +11,7 @@ import { restoreProgress, trackProgress } from './progress-file.js'
 export interface RunningNode {
   readonly node: CordilleraNode
   /** The node fails if its data directory is deleted, moved or replaced. */
-  readonly pin: NodeDirectory['pin']
+  readonly lossDetector: NodeDirectory['lossDetector']
   /** Finishes pending requests, transfers leaderships, flushes and closes everything. */
   stop(): Promise<void>
 }
@@ -33,7 +33,7 @@ export async function startInDirectory(
   platform: Omit<NodePlatform, 'busyMs' | 'sha256' | 'identityDisk' | 'logDisk' | 'openEngine'>,
   Health?: typeof NodeHealth,
 ): Promise<RunningNode> {
-  const { identityDisk, logDisk, pin } = directory
+  const { identityDisk, logDisk, lossDetector } = directory
   const knownBatch = await restoreProgress(identityDisk)
   let onProgress: (() => void) | undefined
   const onLogSync = (sample: SyncSample): void => {
@@ -62,7 +62,7 @@ export async function startInDirectory(
   )
   onProgress = await trackProgress(identityDisk, node, platform.clock)
   const checkDirectory = (): void => {
-    if (pin.isGone()) node.fail(pin.goneError())
+    if (lossDetector.isGone()) node.fail(lossDetector.goneError())
   }
   const checks = node.rest.everyTick(DIRECTORY_CHECK_MS, checkDirectory)
   void node.failed.then(() => checks.cancel())
@@ -79,5 +79,5 @@ export async function startInDirectory(
     throw tooManyOpenFiles('the database cannot be opened')
   }
   directory.waitForResources?.(true)
-  return { node, pin, stop }
+  return { node, lossDetector, stop }
 }

@@ -185,7 +185,7 @@ async function startOnce(
       },
       NodeHealth,
     )
-    const { node, pin } = running
+    const { node, lossDetector } = running
     server.requestGate.serve(node)
     server.etcd?.serve(node)
     recorder.sample()
@@ -214,7 +214,7 @@ async function startOnce(
       void memoryMonitor.close()
       await running.stop()
     }
-    return { httpAddress, node, leaveBalancers, pin, stop }
+    return { httpAddress, node, leaveBalancers, lossDetector, stop }
   } catch (error) {
     await Promise.allSettled([server.close(0), transport.close(), memoryMonitor.close(), directory.close()])
     throw listenError(error, formatAddress(config.peer), '--peer')
