@@ -45,6 +45,16 @@ import { badSectorIn, findUnreadableLog, isBadSector } from './verify-tables.js'
 import { WriteBufferEstimator } from './write-buffer-estimator.js'
 import { WriteResourceGate } from './write-resource-gate.js'
 
+interface EngineParts {
+  readonly db: Database
+  readonly verifier: TableVerifier
+  readonly crashMarker: CrashMarker
+  readonly lostKeys: readonly LostKeys[]
+  readonly writeBufferBytes?: number | undefined
+  readonly newTableBytes?: number
+  readonly logger?: Logger | undefined
+}
+
 /**
  * The state database on a real disk: LevelDB through `classic-level`. Every batch is synced.
  *
@@ -106,15 +116,15 @@ export class ClassicLevelEngine implements StateEngine {
     crashMarker.create()
     await makePrivate(directory)
     await verifier.start()
-    const engine = new ClassicLevelEngine(
+    const engine = new ClassicLevelEngine({
       db,
       verifier,
       crashMarker,
       lostKeys,
-      memory?.writeBufferSize,
-      maxFileSize,
+      writeBufferBytes: memory?.writeBufferSize,
+      newTableBytes: maxFileSize,
       logger,
-    )
+    })
     engine.wasRepaired = wasRepaired || unreadableLog !== undefined
     return engine
   }
@@ -139,18 +149,12 @@ export class ClassicLevelEngine implements StateEngine {
     crashMarker.create()
     const verifier = new TableVerifier(directory, backgroundClock)
     await verifier.start()
-    return new ClassicLevelEngine(db, verifier, crashMarker, [])
+    return new ClassicLevelEngine({ db, verifier, crashMarker, lostKeys: [] })
   }
 
-  private constructor(
-    db: Database,
-    verifier: TableVerifier,
-    crashMarker: CrashMarker,
-    lostKeys: readonly LostKeys[],
-    writeBufferBytes = WRITE_BUFFER_BYTES,
-    newTableBytes = tableBytes(),
-    logger?: Logger,
-  ) {
+  private constructor(parts: EngineParts) {
+    const { db, verifier, crashMarker, lostKeys, logger } = parts
+    const { writeBufferBytes = WRITE_BUFFER_BYTES, newTableBytes = tableBytes() } = parts
     this.#gate = new WriteResourceGate(db.location, logger)
     this.#db = db
     this.#verifier = verifier
