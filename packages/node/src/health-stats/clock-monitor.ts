@@ -45,6 +45,9 @@ export type ClockMonitorDeps = Pick<HealthContext, 'clock' | 'calls' | 'members'
 /**
  * Compares this node's wall clock with those of its peers, and notices jumps. The *origin* of a
  * wall clock is its reading minus this node's monotonic time. It only changes if that clock is set.
+ *
+ * Offsets follow Cristian's algorithm ("Probabilistic clock synchronization", 1989): a reading
+ * counts for the middle of its round trip, and a slow one is ignored. No clock is adjusted.
  */
 export class ClockMonitor {
   lastJump: { readonly byMs: number; readonly atMs: number } | undefined

@@ -62,7 +62,8 @@ const UNFINISHED = 'every initial node must confirm the new cluster'
  *
  * Joiners poll, and each reply follows from durable state, so a retry recovers from any crash. The
  * bootstrap node replies `begin` only after every joiner has stored the bootstrap document. No
- * replica exists before that, so no election can start.
+ * replica exists before that, so no election can start. This resembles two-phase commit, but never
+ * aborts.
  *
  * A bootstrap node with a replaced disk must not create a second cluster. Until it has its
  * `BootstrapEvidence`, it searches like a joiner, and joins any cluster that probes for it.
