@@ -44,9 +44,9 @@ describe('garbage', () => {
     await node.expectUnharmed()
   })
 
-  test('a malformed guest request', async () => {
+  test('a malformed one-shot request', async () => {
     const transport = new WebSocketTransport({ listen: ANY_PORT, clock: platformClock, logger: recordTo([]) })
-    const asked = transport.ask(node.process.peerAddress, randomBytes(1000), 5_000)
+    const asked = transport.sendOneShot(node.process.peerAddress, randomBytes(1000), 5_000)
     await expect(asked).rejects.toMatchObject({ code: expect.stringMatching(/^[A-Z_]+$/) })
     await node.expectUnharmed()
   })
@@ -101,7 +101,7 @@ async function joinMesh(identity: NodeIdentity) {
     },
     onRefused: () => {},
     onFrame: () => {},
-    onGuest: () => Promise.reject(new Error('unexpected guest request')),
+    onOneShot: () => Promise.reject(new Error('unexpected one-shot request')),
   })
   transport.identify(identity)
   // A transport never dials its own node id.
@@ -117,7 +117,7 @@ async function pathThatNodesDial(): Promise<string> {
   const { port } = server.address() as AddressInfo
   const upgrade = once(server, 'upgrade')
   const transport = new WebSocketTransport({ listen: ANY_PORT, clock: platformClock, logger: recordTo([]) })
-  const asked = transport.ask(`127.0.0.1:${port}`, Buffer.alloc(0), 5_000).catch(() => {})
+  const asked = transport.sendOneShot(`127.0.0.1:${port}`, Buffer.alloc(0), 5_000).catch(() => {})
   const [request, socket] = await upgrade
   socket.destroy()
   await asked

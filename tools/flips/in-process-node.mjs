@@ -47,7 +47,7 @@ export class InProcessNode {
     const random = systemRandom()
     const memory = planMemory(EMBEDDED_MEMORY_MIB)
     const WebSocketTransport = await loadWebSocketTransport()
-    const sockets = { listen: this.address, advertise: peer, isClientQuestion: isGreeting }
+    const sockets = { listen: this.address, advertise: peer, isAllowedForClients: isGreeting }
     const transport = new WebSocketTransport({ ...sockets, clock, random, logger })
     const directory = await DataDirectory.take(this.directory, { http: '', peer }, (state, { mayCreate }) =>
       ClassicLevelEngine.open(state, { mayCreate, memory: memory.engine, logger }),

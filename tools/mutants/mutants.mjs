@@ -351,7 +351,7 @@ export const mutants = [
   {
     name: 'request-keeps-its-memory',
     row: 'rule: the budget ends at zero',
-    file: 'packages/rpc/src/served-calls.ts',
+    file: 'packages/rpc/src/peer-request-server.ts',
     find: 'answer, memory, isUrgent)\n      memory?.close()',
     put: 'answer, memory, isUrgent)\n      memory?.release(memory.bytes - 1)',
     test: 'packages/simulator/src/scenarios/small-budget',

@@ -118,7 +118,7 @@ async function rawClient(user) {
   const { rangeId, epoch } = [...node.router.descriptors()].find(holds)
   const range = { rangeId, epochVersion: epoch.version }
   const call = async (sent, to, request) => {
-    const reply = await new Promise((done) => (links.call(to, request, done) ? count(sent) : done(null)))
+    const reply = await new Promise((done) => (links.sendRequest(to, request, done) ? count(sent) : done(null)))
     if (reply !== null) count(sent, reply?.reason ?? reply?.kind ?? 'disconnected')
     const newer = reply?.descriptors?.find(holds)
     if (newer !== undefined) Object.assign(range, { rangeId: newer.rangeId, epochVersion: newer.epoch.version })
@@ -126,7 +126,7 @@ async function rawClient(user) {
   const toAll = (sent, request) => Promise.all(NODE_IDS.map((to) => call(sent, to, request)))
   const ask = async (sent, to, method, body) => {
     if (!links.isUp(to)) return
-    const answer = links.ask(to, method, body, 30_000).catch((error) => {
+    const answer = links.callRpc(to, method, body, 30_000).catch((error) => {
       throw error.code === 'OUTCOME_UNKNOWN' && !links.isUp(to) ? new Error('disconnected') : error
     })
     await counted(sent, answer)

@@ -17,7 +17,7 @@ import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID, WATCH_HISTORY } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import { IdAllocator, type Router, SystemTable } from '@cordillera/router'
-import type { Calls } from '@cordillera/rpc'
+import type { RpcEndpoint } from '@cordillera/rpc'
 import { isStandalone } from './config.js'
 import type { NodeMembership } from './joining/node-membership.js'
 import type { OpenedParts } from './opened-parts.js'
@@ -29,7 +29,7 @@ export interface ControlPlaneDeps
     OpenedParts,
     'config' | 'platform' | 'identity' | 'protocol' | 'rest' | 'stateStore' | 'links' | 'resources'
   > {
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly router: Router
   readonly replicas: Replicas
   readonly operations: RangeOperations
@@ -61,7 +61,7 @@ export class ControlPlane {
 
   constructor(deps: ControlPlaneDeps) {
     const { config, platform, identity, protocol, rest, stateStore, links, resources } = deps
-    const { calls, router, replicas, operations, members, load, space, nodes, silences } = deps
+    const { rpc, router, replicas, operations, members, load, space, nodes, silences } = deps
     const { clock, random, logger, authenticator } = platform
     const { finder } = operations
     this.#deps = deps
@@ -73,7 +73,7 @@ export class ControlPlane {
     this.driver = new PlacementDriver({
       table,
       ids,
-      calls,
+      rpc,
       operations,
       members,
       router,
@@ -84,15 +84,15 @@ export class ControlPlane {
       rest,
       logger,
     })
-    this.rollCall = new RollCall({ calls, links, members, replicas, clock })
-    const placement = new PlacementClient({ calls, router, table, operations, rollCall: this.rollCall, clock })
+    this.rollCall = new RollCall({ rpc, links, members, replicas, clock })
+    const placement = new PlacementClient({ rpc, router, table, operations, rollCall: this.rollCall, clock })
     this.placement = placement
-    this.presplitting = new Presplitting({ calls, operations, finder, members, placement, clock, random })
-    const rows = new RowMonitor({ calls, logger, nodes })
+    this.presplitting = new Presplitting({ rpc, operations, finder, members, placement, clock, random })
+    const rows = new RowMonitor({ rpc, logger, nodes })
     this.#rows = rows
     this.access = new AccessTable({ table, rows, authenticator })
     this.backups = new ConfigRows({
-      calls,
+      rpc,
       router,
       table,
       rows,
@@ -102,7 +102,7 @@ export class ControlPlane {
       clock,
     })
     this.upgrades = new Upgrades({
-      calls,
+      rpc,
       links,
       router,
       members,
@@ -122,7 +122,7 @@ export class ControlPlane {
       load,
       resources,
       space,
-      calls,
+      rpc,
       finder,
       clock,
       logger,
@@ -133,7 +133,7 @@ export class ControlPlane {
       nodeId: identity.nodeId,
       replicas,
       router,
-      calls,
+      rpc,
       nodes,
       links,
       finder,

@@ -30,7 +30,7 @@ import { RangeOperations } from '@cordillera/range-operations'
 import type { KeySpan } from '@cordillera/ranges'
 import type { Replicas, SyncReads } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
-import { Calls, defineCall, type PeerHandlers, PeerLinks, refusingHandlers, schema } from '@cordillera/rpc'
+import { defineRpc, type PeerHandlers, PeerLinks, RpcEndpoint, refusingHandlers, schema } from '@cordillera/rpc'
 import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
 import { hurrySafePoint, type Snapshots, type SystemRange } from '@cordillera/timestamps'
 import { NodeWatches } from '@cordillera/watch'
@@ -80,7 +80,7 @@ const INTENT_GOSSIP_MS = 100
 const RESTING_BEATS_PER_ROUND = 8
 
 /** Asks a peer not to hand leaderships back to the caller. A lost call only costs time. */
-const DRAINING = defineCall({ name: 'draining', request: v.null(), reply: schema.nothing })
+const DRAINING = defineRpc({ name: 'draining', request: v.null(), reply: schema.nothing })
 
 /**
  * Builds a node on its platform, and owns its timers and lifecycle. The simulator's recorded seeds
@@ -107,7 +107,7 @@ export class CordilleraNode {
   failure: Error | undefined
   readonly #health: NodeHealth | undefined
   readonly #opened: OpenedParts
-  readonly #calls: Calls
+  readonly #rpc: RpcEndpoint
   readonly #data: DataPath
   readonly #members: NodeMembership
   readonly #watches: NodeWatches
@@ -163,11 +163,11 @@ export class CordilleraNode {
     try {
       await restoreReplicas(opened, log, config.knownBatch)
       // Until the node has an identity, it has no links and only answers other joining nodes.
-      const onGuest = async (body: Uint8Array): Promise<Uint8Array> => {
-        if (!isGreeting(body)) return bootstrap.onGuest(body)
+      const onOneShot = async (body: Uint8Array): Promise<Uint8Array> => {
+        if (!isGreeting(body)) return bootstrap.onOneShot(body)
         throw new CordilleraError('UNAVAILABLE', { detail: 'the node does not belong to a cluster yet' })
       }
-      const handlers = { ...refusingHandlers, onGuest, onFatal: () => {} }
+      const handlers = { ...refusingHandlers, onOneShot, onFatal: () => {} }
       const durableBatch = () => log.durableBatch
       const rest = new Rest(clock)
       const links = new PeerLinks({
@@ -226,8 +226,8 @@ export class CordilleraNode {
     const load = new LoadMeter(random)
     this.failed = this.#failed.promise
     const { nodeId, document } = identity
-    const calls = new Calls(nodeId, links, links.protocolFor)
-    this.#calls = calls
+    const rpc = new RpcEndpoint(nodeId, links, links.protocolFor)
+    this.#rpc = rpc
     const nodes = () => this.#members.nodeIds()
     const decommissioned = () => this.#health?.stats.decommissioned ?? []
 
@@ -265,7 +265,7 @@ export class CordilleraNode {
       config,
       identity,
       router,
-      calls,
+      rpc,
       links,
       transport,
       peerFile,
@@ -277,7 +277,7 @@ export class CordilleraNode {
     })
     this.#members = members
     this.#watches = new NodeWatches({
-      calls,
+      rpc,
       links,
       replicas,
       stateStore,
@@ -299,7 +299,7 @@ export class CordilleraNode {
       stateStore,
       log,
       replicaList,
-      calls,
+      rpc,
       replicas,
       nodes,
       isClosed,
@@ -309,7 +309,7 @@ export class CordilleraNode {
       ...firstFreeIds(document),
       nodeId,
       identity,
-      calls,
+      rpc,
       replicas,
       stateStore,
       router,
@@ -336,7 +336,7 @@ export class CordilleraNode {
       stateStore,
       links,
       resources,
-      calls,
+      rpc,
       router,
       replicas,
       operations,
@@ -365,7 +365,7 @@ export class CordilleraNode {
     const { driver, placement, backups, upgrades, heartbeats, reachability } = this.#controlPlane
     const { space } = this.#maintenance
     const { operations } = this
-    const calls = this.#calls
+    const rpc = this.#rpc
     return new Health({
       identity,
       config,
@@ -375,7 +375,7 @@ export class CordilleraNode {
       logger,
       transport,
       links,
-      calls,
+      rpc,
       log,
       stateStore,
       fsyncs,
@@ -440,7 +440,7 @@ export class CordilleraNode {
   get config(): ConfigCalls {
     const { clusterId, nodeId } = this.identity
     const nodeCount = (): number => this.#members.nodeIds().length
-    return configCalls(clusterId, (call, request) => this.#calls.ask(nodeId, call, request), nodeCount)
+    return configCalls(clusterId, (call, request) => this.#rpc.call(nodeId, call, request), nodeCount)
   }
 
   get watchHistoryMs(): number {
@@ -593,10 +593,10 @@ export class CordilleraNode {
     const { clock, transport, authenticator } = this.#opened.platform
     const loginOf = authenticator && ((client: NodeId) => transport.loginOf?.(client))
     const replicas = this.#data.replicas
-    const calls = this.#calls
-    calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
-    calls.handle(NEED_PROTOCOL, ({ needed, feature }) => this.upgrades.need(needed, feature))
-    if (isStandalone(this.#opened.config)) calls.handle(SYNC, () => this.sync())
+    const rpc = this.#rpc
+    rpc.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
+    rpc.handle(NEED_PROTOCOL, ({ needed, feature }) => this.upgrades.need(needed, feature))
+    if (isStandalone(this.#opened.config)) rpc.handle(SYNC, () => this.sync())
     const welcome = (): Welcome => {
       const members = this.#members.servingAddresses()
       const hears = members
@@ -605,11 +605,11 @@ export class CordilleraNode {
       return { clusterId: identity.clusterId, members, nodeId: identity.nodeId, hears }
     }
     const handlers: PeerHandlers = {
-      onGuest: async (body) => (isGreeting(body) ? encodeWelcome(welcome()) : bootstrap.onGuest(body)),
+      onOneShot: async (body) => (isGreeting(body) ? encodeWelcome(welcome()) : bootstrap.onOneShot(body)),
       onRaft: (from, rangeId, message) => replicas.dispatcher.onRaft(from, rangeId, message),
       onRangeRequest: (_from, request, reply) => replicas.execute(request, reply),
       onSnapshot: (from, message) => replicas.dispatcher.onSnapshot(from, message),
-      onAsk: calls.onAsk,
+      onRpc: rpc.onRpc,
       onLinkUp: (node, incarnation) => this.#onLinkUp(node, incarnation),
       onLinkDown: (node) => this.#onLinkDown(node),
       onNodeGone: (node) => replicas.dispatcher.onNodeGone(node),
@@ -619,7 +619,7 @@ export class CordilleraNode {
     this.#opened.links.attach(
       handlers,
       new ClientRequestHandler({
-        calls,
+        rpc,
         replicas,
         router,
         snapshots,
@@ -681,7 +681,7 @@ export class CordilleraNode {
   #hurrySafePoint({ restsWhenIdle }: NodeConfig): void {
     // The clients of such a node rest too, and would report only at their next beat.
     if (restsWhenIdle)
-      for (const client of this.#opened.links.clients()) void this.#calls.tryAsk(client, REPORT_SNAPSHOTS, null)
+      for (const client of this.#opened.links.clients()) void this.#rpc.tryCall(client, REPORT_SNAPSHOTS, null)
     this.snapshots.recountSoon()
     hurrySafePoint(this.#data.oracle, this.#data.timestamps)
   }
@@ -708,7 +708,7 @@ export class CordilleraNode {
   }
 
   #announceDraining(node: NodeId): void {
-    if (node !== this.identity.nodeId) void this.#calls.tryAsk(node, DRAINING, null)
+    if (node !== this.identity.nodeId) void this.#rpc.tryCall(node, DRAINING, null)
   }
 
   /** The oracle and the placement driver run on the leader of the system range. */

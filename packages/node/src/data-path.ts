@@ -8,7 +8,7 @@ import { Oracle, type SystemRange, TimestampClient } from '@cordillera/timestamp
 import type { NodeWatches } from '@cordillera/watch'
 import type { NodeMembership } from './joining/node-membership.js'
 import type { NodeHealth } from './node-health.js'
-import { nodeRangeCall } from './node-range-call.js'
+import { nodeRangeSender } from './node-range-sender.js'
 import type { OpenedParts } from './opened-parts.js'
 
 /**
@@ -57,7 +57,7 @@ export class DataPath {
       returnMs,
     })
     const ranges = new RangeDirectory({
-      rangeCall: nodeRangeCall(nodeId, () => this.replicas, links),
+      rangeSender: nodeRangeSender(nodeId, () => this.replicas, links),
       silentMs: config.timeouts?.silentMs,
       clock,
       random,

@@ -60,7 +60,7 @@ export class NodeHealth {
   #lastFindings: { readonly findings: readonly Finding[]; readonly atMs: number } | undefined
 
   constructor(deps: HealthContext) {
-    const { identity, config, platform, clock, logger, calls, members, membership } = deps
+    const { identity, config, platform, clock, logger, rpc, members, membership } = deps
     const { log, stateStore, fsyncs, space, replicas, router, oracle, operations, finder } = deps
     const { load, driver, placement, heartbeats, upgrades, backups } = deps
     const healthStats = new NodeHealthStats(deps)
@@ -69,22 +69,22 @@ export class NodeHealth {
     this.requests = platform.requests
     this.clientCallMeter = platform.requests && new ClientCallMeter(clock, platform.requests)
     this.diagnostics = new ClusterDiagnostics(
-      { calls, clock: platform.clock, random: platform.random },
+      { rpc, clock: platform.clock, random: platform.random },
       platform.diagnostics,
     )
     const driverReports = new DriverReports(clock, driver)
     // The constructor registers the handlers of the commands, so nothing needs the object.
-    new DriverCommands({ clock, calls, members, operations, driver })
+    new DriverCommands({ clock, rpc, members, operations, driver })
     operations.enableRecovery(buildRecovery)
-    this.rebalances = new Rebalances({ clock, calls, replicas, driver, driverReports, placement })
-    this.#statusCounter = new ReplicaStatusCounter({ clock, calls, members, replicas, healthStats })
+    this.rebalances = new Rebalances({ clock, rpc, replicas, driver, driverReports, placement })
+    this.#statusCounter = new ReplicaStatusCounter({ clock, rpc, members, replicas, healthStats })
     this.#sizes = new StoreSizeCache({ platform, logger, log, stateStore, space, replicas })
     this.#reports = new NodeReportCollector({
       identity,
       config,
       clock,
       logger,
-      calls,
+      rpc,
       members,
       stateStore,
       fsyncs,
@@ -103,8 +103,8 @@ export class NodeHealth {
       sizes: this.#sizes,
       requestRates: () => this.#traffic.latest,
     })
-    this.#heat = new RangeLoadHistory({ identity, clock, calls, members, replicas, router, healthStats })
-    this.#traffic = new TrafficHistory({ clock, calls, members, requests: () => platform.requests?.totals() })
+    this.#heat = new RangeLoadHistory({ identity, clock, rpc, members, replicas, router, healthStats })
+    this.#traffic = new TrafficHistory({ clock, rpc, members, requests: () => platform.requests?.totals() })
   }
 
   onSecond(): void {
@@ -164,7 +164,7 @@ export class NodeHealth {
 
   async nodes(): Promise<NodeInfo[]> {
     const view = await this.#reports.view(ALL_KEYS)
-    const input = new DoctorInput(view, this.#deps.calls.self, this.#deps.clock.wallMs())
+    const input = new DoctorInput(view, this.#deps.rpc.self, this.#deps.clock.wallMs())
     return view.registered.map((node) => {
       const silentSince = input.silentSince(node.nodeId)
       return { ...describeNode(view, node), ...(silentSince !== null && { silentSince }) }
@@ -215,8 +215,8 @@ export class NodeHealth {
    * findings stay until then. Without recent findings, it waits like {@link doctor}.
    */
   async overview(): Promise<Overview> {
-    const { clock, calls } = this.#deps
-    let input = new DoctorInput(await this.#reports.view('health'), calls.self, clock.wallMs())
+    const { clock, rpc } = this.#deps
+    let input = new DoctorInput(await this.#reports.view('health'), rpc.self, clock.wallMs())
     let last = this.#lastFindings
     if (input.isClear || last === undefined || clock.now() - last.atMs > FINDINGS_KEPT_MS) {
       if (!input.isClear) input = await this.#doctorInput()
@@ -235,6 +235,6 @@ export class NodeHealth {
   }
 
   #doctorInput(): Promise<DoctorInput> {
-    return collectDoctorInput(this.#reports, this.#deps.clock, this.#deps.calls.self)
+    return collectDoctorInput(this.#reports, this.#deps.clock, this.#deps.rpc.self)
   }
 }

@@ -1,6 +1,6 @@
 import type { NodeId } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
-import type { Calls } from '@cordillera/rpc'
+import type { RpcEndpoint } from '@cordillera/rpc'
 import type { OpenedParts } from './opened-parts.js'
 import { ReplicatedIndexGossip } from './replicated-index-gossip.js'
 import { DiskSpaceMeter } from './store/disk-space-meter.js'
@@ -10,7 +10,7 @@ import { StoreHealthGossip } from './store/store-health-gossip.js'
 
 export interface StoreMaintenanceDeps extends Pick<OpenedParts, 'config' | 'platform' | 'stateStore' | 'log'> {
   readonly replicaList: ReplicaListFile
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly replicas: Replicas
   nodes(): readonly NodeId[]
   isClosed(): boolean
@@ -25,12 +25,12 @@ export class StoreMaintenance {
   readonly #deps: StoreMaintenanceDeps
 
   constructor(deps: StoreMaintenanceDeps) {
-    const { config, platform, stateStore, calls, replicas, nodes, isClosed } = deps
+    const { config, platform, stateStore, rpc, replicas, nodes, isClosed } = deps
     const { storeMonitor } = replicas
     this.#deps = deps
-    this.storeGossip = new StoreHealthGossip({ calls, nodes, storeMonitor })
-    this.intentGossip = new IntentMemoryGossip({ calls, nodes, replicas })
-    this.indexGossip = new ReplicatedIndexGossip(calls, replicas)
+    this.storeGossip = new StoreHealthGossip({ rpc, nodes, storeMonitor })
+    this.intentGossip = new IntentMemoryGossip({ rpc, nodes, replicas })
+    this.indexGossip = new ReplicatedIndexGossip(rpc, replicas)
     const { cleaner } = stateStore
     this.space = new DiskSpaceMeter({ config, platform, logger: platform.logger, storeMonitor, cleaner, isClosed })
   }

@@ -2,7 +2,7 @@ import type { Clock, Logger, NodeId } from '@cordillera/base'
 import type { RangeFinder, RangeOperations } from '@cordillera/range-operations'
 import type { Replicas } from '@cordillera/replicas'
 import type { Router, SystemTable } from '@cordillera/router'
-import type { Calls, PeerLinks } from '@cordillera/rpc'
+import type { PeerLinks, RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import type { LoadMeter } from './heartbeats/load-meter.js'
 import type { ClusterMembers } from './tables/node-registry.js'
@@ -11,7 +11,7 @@ import type { ClusterMembers } from './tables/node-registry.js'
 export interface ClusterContext {
   readonly clock: Clock
   readonly logger: Logger
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly links: PeerLinks
   readonly stateStore: StateStore
   readonly replicas: Replicas

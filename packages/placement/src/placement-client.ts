@@ -23,7 +23,7 @@ import {
   unavailable,
 } from '@cordillera/base'
 import { gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { Call } from '@cordillera/rpc'
+import type { RpcMethod } from '@cordillera/rpc'
 import type { ClusterContext } from './cluster-context.js'
 import { COMMAND_MS, commands } from './driver/commands.js'
 import { NOT_HERE } from './driver/placement-driver.js'
@@ -32,8 +32,7 @@ import type { RollCall } from './roll-call.js'
 import type { Scatter } from './rules/scatter.js'
 import { changeSettings, readChosenSettings, readSettings } from './tables/cluster-settings.js'
 
-export interface PlacementClientDeps
-  extends Pick<ClusterContext, 'calls' | 'router' | 'table' | 'operations' | 'clock'> {
+export interface PlacementClientDeps extends Pick<ClusterContext, 'rpc' | 'router' | 'table' | 'operations' | 'clock'> {
   readonly rollCall: RollCall
 }
 
@@ -119,7 +118,7 @@ export class PlacementClient {
   }
 
   /** Explains why a node, by default this one, should not stop now. Undefined if it may. */
-  async stopObstacle(nodeId: NodeId = this.#deps.calls.self): Promise<string | undefined> {
+  async stopObstacle(nodeId: NodeId = this.#deps.rpc.self): Promise<string | undefined> {
     const absences = await this.#deps.rollCall.absences()
     try {
       return (await this.ask(commands.stopObstacle, { nodeId, ...absences })).obstacle ?? undefined
@@ -217,15 +216,15 @@ export class PlacementClient {
     return [...first, ...(await Promise.all(ranges.filter(({ rangeId }) => rangeId !== SYSTEM_RANGE_ID).map(recover)))]
   }
 
-  ask<Request, Reply>(call: Call<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {
-    const { calls, operations } = this.#deps
+  ask<Request, Reply>(call: RpcMethod<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {
+    const { rpc, operations } = this.#deps
     let detail = 'the placement driver could not be reached in time'
     return operations.leaders.search<Reply>({
       rangeId: SYSTEM_RANGE_ID,
       timeoutMs: call.timeoutMs ?? COMMAND_MS,
       pauseMs: PAUSE_MS,
       ask: (node) =>
-        calls.ask(node, call, request).catch((error) => {
+        rpc.call(node, call, request).catch((error) => {
           if (!isRetryable(error, call)) throw error
           if (error.message !== NOT_HERE) detail = error.message
           return 'not-leader'
@@ -235,7 +234,7 @@ export class PlacementClient {
   }
 }
 
-function isRetryable(error: unknown, call: Call<unknown, unknown>): boolean {
+function isRetryable(error: unknown, call: RpcMethod<unknown, unknown>): boolean {
   // Never repeat a command that may already have started an operator.
   if (hasCode(error, 'OUTCOME_UNKNOWN')) return call !== commands.start && call !== commands.recover
   return isInterruption(error)

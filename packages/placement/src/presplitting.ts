@@ -4,8 +4,7 @@ import type { ClusterContext } from './cluster-context.js'
 import type { PlacementClient } from './placement-client.js'
 import type { Scatter } from './rules/scatter.js'
 
-export interface PresplittingDeps
-  extends Pick<ClusterContext, 'calls' | 'operations' | 'finder' | 'members' | 'clock'> {
+export interface PresplittingDeps extends Pick<ClusterContext, 'rpc' | 'operations' | 'finder' | 'members' | 'clock'> {
   readonly placement: PlacementClient
   readonly random: Random
 }
@@ -22,7 +21,7 @@ export class Presplitting {
 
   constructor(deps: PresplittingDeps) {
     this.#deps = deps
-    deps.calls.handle(PRESPLIT, async (keys, _, login) => {
+    deps.rpc.handle(PRESPLIT, async (keys, _, login) => {
       login?.requireRole('admin', 'presplit')
       login?.audit('admin-command', { command: 'presplit' })
       await this.scatter({ keys })

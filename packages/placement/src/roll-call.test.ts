@@ -14,10 +14,10 @@ async function lagging(catchUpMs: number): Promise<readonly number[]> {
   }))
   const handlers = new Map<unknown, () => unknown>()
   const deps = {
-    calls: {
+    rpc: {
       self: 1,
       handle: handlers.set.bind(handlers),
-      tryAsk: (_: number, call: unknown) => handlers.get(call)!(),
+      tryCall: (_: number, call: unknown) => handlers.get(call)!(),
     },
     clock,
     links: { isUp: () => true },
@@ -36,15 +36,15 @@ it('all processes of a machine keep its permit, so that it outlives one of them'
   const clock = new ManualClock()
   const handlers = new Map<string, () => unknown>()
   const [first, , other] = [1, 2, 3].map((self) => {
-    const calls = {
+    const rpc = {
       self,
       handle: ({ name }: { name: string }, handler: () => unknown) => handlers.set(`${self} ${name}`, handler),
-      tryAsk: (node: number, { name }: { name: string }) => handlers.get(`${node} ${name}`)!(),
+      tryCall: (node: number, { name }: { name: string }) => handlers.get(`${node} ${name}`)!(),
     }
     const members = { nodeIds: () => [1, 2, 3], machineOf: (node: number) => (node === 2 ? 1 : node) }
     const replicas = { replicas: () => [], registry: { quarantined: new Map() } }
     const links = { isUp: () => true, isRelayed: () => false }
-    return new RollCall({ calls, clock, members, replicas, links } as unknown as ClusterContext)
+    return new RollCall({ rpc, clock, members, replicas, links } as unknown as ClusterContext)
   })
   await first!.takePermit(async () => undefined)
   expect((await other!.absences()).permitted).toEqual([1, 2])

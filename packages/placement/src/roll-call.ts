@@ -1,10 +1,10 @@
 import { type NodeId, type ReplicaId, sleep } from '@cordillera/base'
-import { defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { ClusterContext } from './cluster-context.js'
 import type { Absences } from './rules/stop-obstacle.js'
 
-type RollCallDeps = Pick<ClusterContext, 'calls' | 'links' | 'members' | 'replicas' | 'clock'>
+type RollCallDeps = Pick<ClusterContext, 'rpc' | 'links' | 'members' | 'replicas' | 'clock'>
 
 /** A follower that needs longer for its backlog would make writes wait for as long. */
 const CATCH_UP_MS = 1_000
@@ -17,14 +17,14 @@ const POLL_MS = 25
 const PERMIT_MS = 60_000
 
 const ids = v.array(schema.id)
-const ROLL_CALL = defineCall({
+const ROLL_CALL = defineRpc({
   name: 'roll-call',
   request: v.null(),
   reply: v.object({ isStopping: v.boolean(), hasPermit: v.boolean(), quarantined: ids, lagging: ids, unlinked: ids }),
   timeoutMs: CATCH_UP_MS + 1_000,
 })
 /** Tells a sibling that its machine has the stop permit. */
-const SHARE_PERMIT = defineCall({
+const SHARE_PERMIT = defineRpc({
   name: 'share-stop-permit',
   request: v.null(),
   reply: schema.nothing,
@@ -42,14 +42,14 @@ export class RollCall {
 
   constructor(deps: RollCallDeps) {
     this.#deps = deps
-    deps.calls.handle(ROLL_CALL, async () => ({
+    deps.rpc.handle(ROLL_CALL, async () => ({
       lagging: await this.#lagging(),
       isStopping: this.isStopping,
       hasPermit: this.#claims > 0 || deps.clock.now() < this.#permitEndsMs,
       quarantined: Array.from(deps.replicas.registry.quarantined.values(), ({ state }) => state.replicaId),
       unlinked: this.#unlinked(),
     }))
-    deps.calls.handle(SHARE_PERMIT, () => this.#keepPermit())
+    deps.rpc.handle(SHARE_PERMIT, () => this.#keepPermit())
   }
 
   /**
@@ -62,14 +62,14 @@ export class RollCall {
     // A node that has to wait anyway must not keep the others waiting with its claims.
     const obstacle = await check()
     if (obstacle !== undefined) return obstacle
-    const { calls, members } = this.#deps
+    const { rpc, members } = this.#deps
     this.#claims++
     try {
       const lateObstacle = await check()
       if (lateObstacle !== undefined) return lateObstacle
-      const machine = members.machineOf(calls.self)
-      const siblings = members.nodeIds().filter((id) => id !== calls.self && members.machineOf(id) === machine)
-      await Promise.all(siblings.map((id) => calls.tryAsk(id, SHARE_PERMIT, null)))
+      const machine = members.machineOf(rpc.self)
+      const siblings = members.nodeIds().filter((id) => id !== rpc.self && members.machineOf(id) === machine)
+      await Promise.all(siblings.map((id) => rpc.tryCall(id, SHARE_PERMIT, null)))
       return this.#keepPermit()
     } finally {
       this.#claims--
@@ -81,9 +81,9 @@ export class RollCall {
   }
 
   async absences(): Promise<Absences> {
-    const { calls, members } = this.#deps
+    const { rpc, members } = this.#deps
     const nodeIds = members.nodeIds()
-    const replies = await Promise.all(nodeIds.map((nodeId) => calls.tryAsk(nodeId, ROLL_CALL, null)))
+    const replies = await Promise.all(nodeIds.map((nodeId) => rpc.tryCall(nodeId, ROLL_CALL, null)))
     return {
       silent: nodeIds.filter((_, i) => replies[i] === undefined),
       stopping: nodeIds.filter((_, i) => replies[i]?.isStopping),
@@ -95,8 +95,8 @@ export class RollCall {
   }
 
   #unlinked(): NodeId[] {
-    const { calls, links, members } = this.#deps
-    return members.nodeIds().filter((node) => node !== calls.self && (!links.isUp(node) || links.isRelayed(node)))
+    const { rpc, links, members } = this.#deps
+    return members.nodeIds().filter((node) => node !== rpc.self && (!links.isUp(node) || links.isRelayed(node)))
   }
 
   /**
@@ -104,10 +104,10 @@ export class RollCall {
    * entries or bytes cannot: the speed of the link and the disk, which all ranges of a node share.
    */
   async #lagging(): Promise<ReplicaId[]> {
-    const { calls, clock, links, replicas } = this.#deps
+    const { rpc, clock, links, replicas } = this.#deps
     let backlogs = [...replicas.replicas()].flatMap(({ core, descriptor }) =>
       descriptor.replicas
-        .filter(({ nodeId, type }) => core.role === 'leader' && type !== 'learner' && nodeId !== calls.self)
+        .filter(({ nodeId, type }) => core.role === 'leader' && type !== 'learner' && nodeId !== rpc.self)
         .map(({ nodeId, replicaId }) => ({ core, nodeId, replicaId, index: core.commitIndex })),
     )
     const deadlineMs = clock.now() + CATCH_UP_MS

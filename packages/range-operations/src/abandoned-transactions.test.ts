@@ -27,10 +27,10 @@ function stage(nodeId: number) {
   }
   const abort = vi.fn(async () => 'over')
   const running = [transaction.sequence]
-  const calls = { canReach: () => true, handle: () => {}, tryAsk: async () => running }
+  const rpc = { canReach: () => true, handle: () => {}, tryCall: async () => running }
   const leaders = [{ isUsable: true, descriptor, state: { metadata } }]
   const cleaner = new AbandonedTransactions({
-    ...{ nodeId: 1, identity: { incarnation: 2 }, clock, logger: silentLogger, calls },
+    ...{ nodeId: 1, identity: { incarnation: 2 }, clock, logger: silentLogger, rpc },
     replicas: { awake: () => leaders },
     router: { transactions: { steps: { abort } } },
   } as unknown as NodeContext)

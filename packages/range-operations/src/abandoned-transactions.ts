@@ -8,7 +8,7 @@ import {
   type TransactionTable,
 } from '@cordillera/ranges'
 import type { Router } from '@cordillera/router'
-import { defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { InFlight } from './in-flight.js'
 import type { NodeContext } from './node-context.js'
@@ -48,7 +48,7 @@ interface Sighting {
 }
 
 /** Asks a node or a client for the sequence numbers of the transactions that it still works on. */
-export const RUNNING_TRANSACTIONS = defineCall({
+export const RUNNING_TRANSACTIONS = defineRpc({
   name: 'running-transactions',
   request: v.null(),
   reply: v.array(schema.count),
@@ -80,7 +80,7 @@ export class AbandonedTransactions {
 
   constructor(deps: NodeContext) {
     this.#deps = deps
-    deps.calls.handle(RUNNING_TRANSACTIONS, () => runningIn(deps.router))
+    deps.rpc.handle(RUNNING_TRANSACTIONS, () => runningIn(deps.router))
   }
 
   /** Handles records first, because one record frees all intents of its transaction. */
@@ -129,7 +129,7 @@ export class AbandonedTransactions {
     // An earlier run of this node is certainly dead.
     if (nodeId === this.#deps.nodeId && incarnation < this.#deps.identity.incarnation) return 0
     // A coordinator without a connection is not slow, but gone.
-    if (!this.#deps.calls.canReach(nodeId)) return ABANDONED_MS
+    if (!this.#deps.rpc.canReach(nodeId)) return ABANDONED_MS
     return ABANDONED_MS + Math.min(Math.floor(table.bytes / BYTES_PER_EXTRA_MS), EXTRA_MS_MAX)
   }
 
@@ -152,7 +152,7 @@ export class AbandonedTransactions {
 
   /** After a restart, a node may run another transaction with this number. That only delays the abort. */
   async #isRunning({ nodeId, sequence }: TransactionId): Promise<boolean> {
-    const running = getOrAdd(this.#running, nodeId, () => this.#deps.calls.tryAsk(nodeId, RUNNING_TRANSACTIONS, null))
+    const running = getOrAdd(this.#running, nodeId, () => this.#deps.rpc.tryCall(nodeId, RUNNING_TRANSACTIONS, null))
     return (await running)?.includes(sequence) === true
   }
 

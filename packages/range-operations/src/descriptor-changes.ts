@@ -1,6 +1,6 @@
 import { countWhile, getOrAdd, type NodeId, sleep } from '@cordillera/base'
 import { type Descriptor, encodeDescriptor } from '@cordillera/ranges'
-import { defineCall, type Infer, schema } from '@cordillera/rpc'
+import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
 
@@ -14,7 +14,7 @@ const cursorSchema = v.object({ incarnation: schema.count, sequence: schema.coun
 type Cursor = Infer<typeof cursorSchema>
 
 /** A page of the descriptors of the node's own replicas that changed after the cursor. */
-const CHANGED_RANGES = defineCall({
+const CHANGED_RANGES = defineRpc({
   name: 'changed-ranges',
   request: cursorSchema,
   reply: v.nullable(v.object({ cursor: cursorSchema, descriptors: v.array(schema.descriptor) })),
@@ -42,7 +42,7 @@ export class DescriptorChanges {
 
   constructor(deps: NodeContext) {
     this.#deps = deps
-    deps.calls.handle(CHANGED_RANGES, (cursor) => this.#pageAfter(cursor))
+    deps.rpc.handle(CHANGED_RANGES, (cursor) => this.#pageAfter(cursor))
   }
 
   /** Resolves once the router knows all that the node holds now, or the node has not answered. */
@@ -53,14 +53,14 @@ export class DescriptorChanges {
   }
 
   async #fetchNext(node: NodeId, source: Source): Promise<void> {
-    const { calls, clock, router } = this.#deps
+    const { rpc, clock, router } = this.#deps
     await Promise.allSettled([source.running])
     if (clock.now() < source.dueMs) await sleep(clock, source.dueMs - clock.now())
     source.running = source.next
     source.next = undefined
     source.dueMs = clock.now() + FETCH_INTERVAL_MS
     for (;;) {
-      const page = await calls.tryAsk(node, CHANGED_RANGES, source.cursor)
+      const page = await rpc.tryCall(node, CHANGED_RANGES, source.cursor)
       if (!page) return
       router.learn(page.descriptors)
       source.cursor = page.cursor

@@ -1,6 +1,6 @@
 import { CordilleraError, type NodeId, type RangeId, sleep } from '@cordillera/base'
 import type { Replica } from '@cordillera/replicas'
-import type { Call } from '@cordillera/rpc'
+import type { RpcMethod } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
 import type { RangeFinder } from './range-finder.js'
@@ -20,7 +20,7 @@ export const STEP_TIMEOUT_MS = 5_000
  * A call that advances an operation on a range by one step, or reports its outcome. All progress
  * is stored in the range, so both the caller and the leader may change between two steps.
  */
-export interface Step<Request, Outcome> extends Call<Request, Outcome | Undecided> {
+export interface Step<Request, Outcome> extends RpcMethod<Request, Outcome | Undecided> {
   /** The range whose leader handles the request. */
   rangeOf(request: Request): RangeId
 }
@@ -72,7 +72,7 @@ export class LeaderCalls {
     step: Step<Request, Outcome>,
     handler: NoInfer<(leader: Replica, request: Request) => Promise<Outcome | Undecided>>,
   ): void {
-    this.#deps.calls.handle(step, (request) => {
+    this.#deps.rpc.handle(step, (request) => {
       const replica = this.#deps.replicas.replica(step.rangeOf(request))
       if (replica?.core.role !== 'leader') return 'not-leader'
       return replica.isUsable ? handler(replica, request) : 'running'
@@ -91,7 +91,7 @@ export class LeaderCalls {
       rangeId,
       timeoutMs,
       pauseMs: STEP_PAUSE_MS,
-      ask: async (node) => (await this.#deps.calls.tryAsk(node, step, request)) ?? 'not-leader',
+      ask: async (node) => (await this.#deps.rpc.tryCall(node, step, request)) ?? 'not-leader',
       timeoutDetail: (last) => {
         if (last === 'copying') return `range ${rangeId} is being copied to its new replica`
         return last === 'running' ? `range ${rangeId} has not finished "${step.name}" yet` : noLeaderAnswers(rangeId)
@@ -105,12 +105,12 @@ export class LeaderCalls {
    * `details.isCopying` if that was the leader's last reply.
    */
   async search<Reply>({ rangeId, timeoutMs, pauseMs, ask, timeoutDetail }: LeaderSearch<Reply>): Promise<Reply> {
-    const { calls, finder, clock } = this.#deps
+    const { rpc, finder, clock } = this.#deps
     const deadlineMs = clock.now() + timeoutMs
     for (;;) {
       let status: Undecided = 'not-leader'
       for (const node of finder.nodesOf(rangeId)) {
-        if (!calls.canReach(node)) continue
+        if (!rpc.canReach(node)) continue
         const reply = await ask(node)
         if (reply !== 'running' && reply !== 'copying' && reply !== 'not-leader') return reply
         status = reply as Undecided

@@ -12,7 +12,7 @@ import {
 import type { Span } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
-import type { Calls } from '@cordillera/rpc'
+import type { RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import type { SnapshotSource } from '@cordillera/timestamps'
 
@@ -23,7 +23,7 @@ export interface NodeContext {
   /** The lowest ids that the bootstrap of the cluster left unused. */
   readonly firstRangeId: RangeId
   readonly firstReplicaId: ReplicaId
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly replicas: Replicas
   readonly stateStore: StateStore
   readonly router: Router

@@ -1,7 +1,7 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { ManualClock } from '@cordillera/base'
 import { type Descriptor, decodeDescriptor } from '@cordillera/ranges'
-import { Calls, DescriptorCache } from '@cordillera/rpc'
+import { DescriptorCache, RpcEndpoint } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import type { NodeContext } from './node-context.js'
 import { RangeFinder } from './range-finder.js'
@@ -11,16 +11,16 @@ it('reports cached ranges that overlap the spans, and rejects malformed or unsor
   const cached = bounds.map((start, i): Descriptor => {
     return { rangeId: i + 1, start, end: bounds[i + 1] ?? null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
   })
-  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
-  new RangeFinder({ calls, router: { descriptors: () => cached } } as unknown as NodeContext)
+  const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
+  new RangeFinder({ rpc, router: { descriptors: () => cached } } as unknown as NodeContext)
   const spans = [
     { start: 'b', end: 'c' },
     { start: 'l', end: 'n' },
   ]
-  const reported = (await calls.onAsk(2, 'cached-ranges', spans)) as Uint8Array[]
+  const reported = (await rpc.onRpc(2, 'cached-ranges', spans)) as Uint8Array[]
   expect(reported.map((bytes) => decodeDescriptor(bytes).rangeId)).toEqual([1, 3, 4])
   for (const bad of [[...spans].reverse(), [{ start: 'b', end: 'a' }], 'b', [{ end: null }]]) {
-    await expect(calls.onAsk(2, 'cached-ranges', bad)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+    await expect(rpc.onRpc(2, 'cached-ranges', bad)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
   }
 })
 
@@ -37,20 +37,20 @@ function tenNodes() {
   const ids = Array.from({ length: 10 }, (_, i) => i + 1)
   const cost = { calls: 0, descriptors: 0 }
   const hung = new Set<number>()
-  const ask = (to: number, name: string, body: unknown): Promise<unknown> => {
+  const callRpc = (to: number, name: string, body: unknown): Promise<unknown> => {
     cost.calls++
-    return hung.has(to) ? new Promise(() => {}) : nodes[to - 1]!.calls.onAsk(1, name, body)
+    return hung.has(to) ? new Promise(() => {}) : nodes[to - 1]!.rpc.onRpc(1, name, body)
   }
   function start(nodeId: number, incarnation = 1) {
     const cache = new DescriptorCache()
     const held = new Map<number, { descriptor: Descriptor }>()
-    const calls = new Calls(nodeId, { isUp: () => true, ask })
+    const rpc = new RpcEndpoint(nodeId, { isUp: () => true, callRpc })
     const learn = (descriptors: Descriptor[]): void => {
       cost.descriptors += descriptors.length
       for (const descriptor of descriptors) cache.tryLearn(descriptor)
     }
     const finder = new RangeFinder({
-      calls,
+      rpc,
       clock,
       identity: { incarnation },
       nodes: () => ids,
@@ -61,7 +61,7 @@ function tenNodes() {
       },
       router: { descriptors: () => cache.all(), descriptorOf: (id: number) => cache.get(id), leaderOf: () => 0, learn },
     } as unknown as NodeContext)
-    return { calls, cache, held, finder }
+    return { rpc, cache, held, finder }
   }
   const nodes = ids.map((nodeId) => start(nodeId))
   const place = (descriptor: Descriptor, on = descriptor.replicas.map(({ nodeId }) => nodeId), leader = on[0]) => {
@@ -114,7 +114,7 @@ it("asks only a range's known nodes while one of them leads it", async () => {
   cache.tryLearn(rangeOn(7, [2, 3, 4]))
   place(moved)
   for (const work of [() => finder.lookUp(keyOf(7)), () => finder.newest(7), () => finder.findHolder(keyOf(7))]) {
-    expect((await costOf(work)).calls).toBe(3)
+    expect((await costOf(work)).rpc).toBe(3)
     expect(cache.get(7)).toEqual(moved)
   }
 })

@@ -12,12 +12,12 @@ import {
   spansOverlap,
 } from '@cordillera/ranges'
 import { isQuorumOf, type KnownDescriptor, newestOf, type Replica } from '@cordillera/replicas'
-import { type Call, defineCall, type Infer, schema } from '@cordillera/rpc'
+import { defineRpc, type Infer, type RpcMethod, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { DescriptorChanges } from './descriptor-changes.js'
 import type { NodeContext } from './node-context.js'
 
-type Lookup<Request> = Call<Request, Described | null>
+type Lookup<Request> = RpcMethod<Request, Described | null>
 type Described = Infer<typeof describedSchema>
 const describedSchema = v.object({
   replicaId: schema.replicaId,
@@ -27,7 +27,7 @@ const describedSchema = v.object({
 })
 
 /** Describes the node's active replica. A restart may take it back to an older descriptor. */
-const RANGE = defineCall({
+const RANGE = defineRpc({
   name: 'range',
   request: schema.id,
   reply: v.nullable(describedSchema),
@@ -41,7 +41,7 @@ const DURABLE_RANGE = { ...RANGE, name: 'durable-range' }
 const HOLDER = { name: 'route', request: v.string(), reply: RANGE.reply, encodeReply: RANGE.encodeReply! }
 
 /** The descriptors in the node's routing cache that overlap any of the spans. */
-const CACHED_RANGES = defineCall({
+const CACHED_RANGES = defineRpc({
   name: 'cached-ranges',
   request: v.pipe(
     v.array(schema.span),
@@ -51,7 +51,7 @@ const CACHED_RANGES = defineCall({
   encodeReply: (descriptors, protocol) => descriptors.map((one) => encodeDescriptor(one, protocol)),
 })
 
-const ABSORBED_BY = defineCall({ name: 'absorbed', request: schema.id, reply: v.nullish(schema.id) })
+const ABSORBED_BY = defineRpc({ name: 'absorbed', request: schema.id, reply: v.nullish(schema.id) })
 
 /**
  * Requests that miss the same range within this time share a lookup. A retry waits no longer for a
@@ -72,16 +72,16 @@ export class RangeFinder {
   constructor(deps: NodeContext) {
     this.#deps = deps
     this.changes = new DescriptorChanges(deps)
-    const { calls, replicas } = deps
-    calls.handle(RANGE, (rangeId) => this.#describeMember(rangeId))
-    calls.handle(DURABLE_RANGE, async (rangeId) => {
+    const { rpc, replicas } = deps
+    rpc.handle(RANGE, (rangeId) => this.#describeMember(rangeId))
+    rpc.handle(DURABLE_RANGE, async (rangeId) => {
       const known = this.#describeMember(rangeId)
       if (known !== null) await replicas.replica(rangeId)!.persistDescriptor()
       return known
     })
-    calls.handle(HOLDER, (key) => this.#describeHolder(key))
-    calls.handle(CACHED_RANGES, (spans) => this.#cachedRanges(spans))
-    calls.handle(ABSORBED_BY, (rangeId) => replicas.registry.mergedInto.get(rangeId))
+    rpc.handle(HOLDER, (key) => this.#describeHolder(key))
+    rpc.handle(CACHED_RANGES, (spans) => this.#cachedRanges(spans))
+    rpc.handle(ABSORBED_BY, (rangeId) => replicas.registry.mergedInto.get(rangeId))
   }
 
   /** The nodes that may lead the range, most likely first. Empty if the range is unknown. */
@@ -155,12 +155,12 @@ export class RangeFinder {
   async newestOrAbsent(rangeId: RangeId): Promise<Descriptor | undefined> {
     const range = await this.newest(rangeId)
     if (range !== undefined) return range
-    const { calls, router } = this.#deps
+    const { rpc, router } = this.#deps
     await this.refresh()
     const cached = router.descriptors()
     // A range that no node answers for may have split since it was cached.
     const mayHideIt = (one: Descriptor): boolean =>
-      one.rangeId === rangeId || !one.replicas.some(({ nodeId }) => calls.canReach(nodeId))
+      one.rangeId === rangeId || !one.replicas.some(({ nodeId }) => rpc.canReach(nodeId))
     if (gapsBetween(cached).length === 0 && !cached.some(mayHideIt)) return undefined
     throw unavailable(`no node that answers has range ${rangeId}; it may be on nodes that are down`)
   }
@@ -174,8 +174,8 @@ export class RangeFinder {
 
   /** The range that this one was merged into, if any node remembers the merge. */
   async absorbedBy(rangeId: RangeId): Promise<RangeId | undefined> {
-    const { calls, nodes } = this.#deps
-    const replies = await Promise.all(Array.from(nodes(), (node) => calls.tryAsk(node, ABSORBED_BY, rangeId)))
+    const { rpc, nodes } = this.#deps
+    const replies = await Promise.all(Array.from(nodes(), (node) => rpc.tryCall(node, ABSORBED_BY, rangeId)))
     return replies.find((by) => typeof by === 'number')
   }
 
@@ -183,8 +183,8 @@ export class RangeFinder {
    * Updates the router with what other nodes know about the spans, which are sorted and disjoint.
    */
   async survey(spans: readonly Span[], nodes: Iterable<NodeId> = this.#deps.nodes()): Promise<void> {
-    const { calls, router } = this.#deps
-    const ask = async (node: NodeId) => router.learn((await calls.tryAsk(node, CACHED_RANGES, spans)) ?? [])
+    const { rpc, router } = this.#deps
+    const ask = async (node: NodeId) => router.learn((await rpc.tryCall(node, CACHED_RANGES, spans)) ?? [])
     await Promise.all(this.#others(nodes).map(ask))
   }
 
@@ -248,9 +248,9 @@ export class RangeFinder {
 
   /** The router learns each reply as it arrives, so that a slow node does not delay routing. */
   async #ask<Request>(call: Lookup<Request>, request: Request, nodes: readonly NodeId[]): Promise<Described[]> {
-    const { calls, router } = this.#deps
+    const { rpc, router } = this.#deps
     const asked = nodes.map(async (node) => {
-      const reply = await calls.tryAsk(node, call, request)
+      const reply = await rpc.tryCall(node, call, request)
       if (reply) router.learn([reply.descriptor])
       return reply ?? []
     })
@@ -258,7 +258,7 @@ export class RangeFinder {
   }
 
   #others(nodes: Iterable<NodeId>): NodeId[] {
-    const { calls } = this.#deps
-    return [...nodes].filter((node) => node !== calls.self && calls.canReach(node))
+    const { rpc } = this.#deps
+    return [...nodes].filter((node) => node !== rpc.self && rpc.canReach(node))
   }
 }

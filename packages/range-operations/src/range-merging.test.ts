@@ -1,6 +1,6 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
 import type { AdminCommand, Descriptor } from '@cordillera/ranges'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { LeaderCalls, type OperationDeps } from './leader-calls.js'
 import { RangeMerging } from './range-merging.js'
@@ -101,16 +101,16 @@ describe('a right range that runs its own merge', () => {
         reply({ kind: 'written' })
       },
     }
-    const links = { isUp: () => true, ask: async () => 'aborted' }
-    const calls = new Calls(1, links)
+    const links = { isUp: () => true, callRpc: async () => 'aborted' }
+    const rpc = new RpcEndpoint(1, links)
     const replicas = { replica: () => replica, confirm: async () => true }
-    const deps = { nodeId: 1, replicas, state: {}, calls, finder: {}, logger: silentLogger }
+    const deps = { nodeId: 1, replicas, state: {}, rpc, finder: {}, logger: silentLogger }
     mergingOf(deps)
-    expect(await calls.onAsk(2, 'thaw', { leftId: 7, rightId: 8, attempt: 1 })).toBe('running')
+    expect(await rpc.onRpc(2, 'thaw', { leftId: 7, rightId: 8, attempt: 1 })).toBe('running')
     expect(proposed).toEqual([])
     const { merge: _, ...idle } = replica.descriptor
     Object.assign(replica, { descriptor: idle })
-    expect(await calls.onAsk(2, 'thaw', { leftId: 7, rightId: 8, attempt: 1 })).toBe('thawed')
+    expect(await rpc.onRpc(2, 'thaw', { leftId: 7, rightId: 8, attempt: 1 })).toBe('thawed')
     expect(proposed).toEqual([{ kind: 'thaw', version: 4, leftId: 7, attempt: 1 }])
   })
 })
@@ -125,9 +125,9 @@ describe('a merge whose right range looks misaligned to the left leader', () => 
   ])('%s', async (_name, newest, outcome) => {
     const descriptor = { ...aligned, rangeId: 60, start: 'a', end: 'm' }
     const replicas = { replica: () => ({ descriptor, core: { role: 'leader' }, isUsable: true }) }
-    const calls = new Calls(1, { isUp: () => true, ask: () => expect.unreachable() })
-    mergingOf({ replicas, calls, finder: { find: async () => misaligned, newest: async () => newest } })
-    expect(await calls.onAsk(2, 'merge', { ...ATTEMPT, key: 'm' })).toBe(outcome)
+    const rpc = new RpcEndpoint(1, { isUp: () => true, callRpc: () => expect.unreachable() })
+    mergingOf({ replicas, rpc, finder: { find: async () => misaligned, newest: async () => newest } })
+    expect(await rpc.onRpc(2, 'merge', { ...ATTEMPT, key: 'm' })).toBe(outcome)
   })
 })
 
@@ -149,12 +149,12 @@ describe('a merge attempt that the left range lost in a recovery', () => {
     const asked: unknown[] = []
     const links = {
       isUp: () => true,
-      ask: async (_node: number, method: string, body: unknown) => {
+      callRpc: async (_node: number, method: string, body: unknown) => {
         asked.push([method, body])
         return 'aborted'
       },
     }
-    const calls = new Calls(1, links)
+    const rpc = new RpcEndpoint(1, links)
     const replicas = {
       replica: (id: number) => (id === descriptor.rangeId ? replica : undefined),
       replicas: () => [replica],
@@ -164,19 +164,19 @@ describe('a merge attempt that the left range lost in a recovery', () => {
       quarantine: { damaged: new Set() },
       confirm: async () => true,
     }
-    const deps = { nodeId: 1, replicas, state: {}, calls, finder: {}, logger: silentLogger, ...others }
-    return { calls, merging: mergingOf(deps), replica, proposed, asked }
+    const deps = { nodeId: 1, replicas, state: {}, rpc, finder: {}, logger: silentLogger, ...others }
+    return { rpc, merging: mergingOf(deps), replica, proposed, asked }
   }
 
   it('is refused once in the log of the left range', async () => {
-    const { calls, replica, proposed } = at(left)
-    expect(await calls.onAsk(2, 'refuse-merge', ATTEMPT)).toBe('running')
+    const { rpc, replica, proposed } = at(left)
+    expect(await rpc.onRpc(2, 'refuse-merge', ATTEMPT)).toBe('running')
     expect(proposed).toEqual([{ kind: 'refuse', rightId: 50, attempt: 1 }])
     const merge = { kind: 'aborted' as const, rightId: 50, attempt: 1 }
     Object.assign(replica, { descriptor: { ...left, merge, lastMerge: 1 } })
-    expect(await calls.onAsk(2, 'refuse-merge', ATTEMPT)).toBe('aborted')
+    expect(await rpc.onRpc(2, 'refuse-merge', ATTEMPT)).toBe('aborted')
     Object.assign(replica, { descriptor: { ...left, merge: undefined, lastMerge: 1 } })
-    expect(await calls.onAsk(2, 'refuse-merge', ATTEMPT)).toBe('ended')
+    expect(await rpc.onRpc(2, 'refuse-merge', ATTEMPT)).toBe('ended')
     expect(proposed.length).toBe(1)
   })
 
@@ -195,8 +195,8 @@ describe('a merge attempt that the left range lost in a recovery', () => {
       [50, { reason: 'diverged', state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }],
     ])
     const replicas = { replica: () => undefined, registry: { quarantined } }
-    const { calls } = at(frozen, { replicas } as unknown as Partial<OperationDeps>)
-    expect(await calls.onAsk(2, 'frozen', ATTEMPT)).toBe(null)
+    const { rpc } = at(frozen, { replicas } as unknown as Partial<OperationDeps>)
+    expect(await rpc.onRpc(2, 'frozen', ATTEMPT)).toBe(null)
     const whole = {
       replica: () => ({ state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }),
       size: 1,
@@ -204,6 +204,6 @@ describe('a merge attempt that the left range lost in a recovery', () => {
       quarantine: { damaged: new Set() },
     }
     const sound = at(frozen, { replicas: whole } as unknown as Partial<OperationDeps>)
-    expect(await sound.calls.onAsk(2, 'frozen', ATTEMPT)).toBeInstanceOf(Uint8Array)
+    expect(await sound.rpc.onRpc(2, 'frozen', ATTEMPT)).toBeInstanceOf(Uint8Array)
   })
 })

@@ -19,7 +19,7 @@ import {
   spanContains,
 } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
-import { type Call, defineCall, type Infer, schema } from '@cordillera/rpc'
+import { defineRpc, type Infer, type RpcMethod, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { InFlight } from './in-flight.js'
 import {
@@ -79,7 +79,7 @@ const FREEZE_TIMEOUT_MS_MIN = 500
 const POLL_MS = 20
 
 /** The right range if the attempt has durably frozen it on the node, or else null. */
-const FROZEN = defineCall({
+const FROZEN = defineRpc({
   name: 'frozen',
   request: attemptSchema,
   reply: v.nullable(schema.descriptor),
@@ -91,7 +91,7 @@ const FROZEN = defineCall({
  * Has a store apply a range's log up to `index`, and flush. The reply is the applied index, or null
  * if the store did not get that far in time.
  */
-const FLUSH = defineCall({
+const FLUSH = defineRpc({
   name: 'flush',
   request: v.object({ rangeId: schema.rangeId, index: schema.count }),
   reply: v.nullable(schema.count),
@@ -128,7 +128,7 @@ export class RangeMerging {
 
   constructor(deps: OperationDeps) {
     this.#deps = deps
-    const { leaders, calls, replicas } = deps
+    const { leaders, rpc, replicas } = deps
     leaders.handle(MERGE, (left, goal) => this.#busy.run(goal.leftId, () => this.#step(left, goal)))
     leaders.handle(STATE, async (left, { leftId, attempt }) =>
       (await replicas.confirm(leftId)) ? stateOf(left.descriptor, attempt) : 'running',
@@ -137,8 +137,8 @@ export class RangeMerging {
     leaders.handle(REFUSE, (left, attempt) => this.#refuse(left, attempt))
     leaders.handle(FREEZE, (right, attempt) => this.#freeze(right, attempt))
     leaders.handle(THAW, (right, attempt) => this.#thaw(right, attempt))
-    calls.handle(FLUSH, ({ rangeId, index }) => this.#flushHere(rangeId, index))
-    calls.handle(FROZEN, (attempt) => this.#frozenHere(attempt))
+    rpc.handle(FLUSH, ({ rangeId, index }) => this.#flushHere(rangeId, index))
+    rpc.handle(FROZEN, (attempt) => this.#frozenHere(attempt))
   }
 
   /** Rejects with `CONFLICT` if the merge is refused or aborted, leaving both ranges intact. */
@@ -279,7 +279,7 @@ export class RangeMerging {
   }
 
   #areReachable({ replicas }: Descriptor): boolean {
-    return replicas.every(({ nodeId }) => this.#deps.calls.canReach(nodeId))
+    return replicas.every(({ nodeId }) => this.#deps.rpc.canReach(nodeId))
   }
 
   #findUnhealthy({ replicas }: Descriptor): MergeObstacle | undefined {
@@ -290,14 +290,14 @@ export class RangeMerging {
   /** The replies that came in time and are not null. The limit holds for the local store too. */
   async #askStores<Request, Reply>(
     { replicas }: Descriptor,
-    call: Call<Request, Reply | null>,
+    call: RpcMethod<Request, Reply | null>,
     request: NoInfer<Request>,
     waitMs: number,
   ): Promise<Map<NodeId, Reply>> {
-    const { calls, clock } = this.#deps
+    const { rpc, clock } = this.#deps
     const replies = new Map<NodeId, Reply>()
     const asked = replicas.map(async ({ nodeId }) => {
-      const reply = await waitAtMost(clock, waitMs, calls.tryAsk(nodeId, call, request))
+      const reply = await waitAtMost(clock, waitMs, rpc.tryCall(nodeId, call, request))
       if (reply !== undefined && reply !== null) replies.set(nodeId, reply)
     })
     await Promise.all(asked)

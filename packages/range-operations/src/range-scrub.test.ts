@@ -47,7 +47,7 @@ it('scrubs the most overdue range first', async () => {
   const scrubbed: RangeId[] = []
   const scrub = new RangeScrub({
     clock,
-    calls: { handle: () => {} },
+    rpc: { handle: () => {} },
     scrubMs: 10_000,
     replicas: { size: 3, replicas: () => replicas, replica: (rangeId: RangeId) => replicas[rangeId - 1] },
     random: { below: () => firstMs.shift()! },
@@ -72,7 +72,7 @@ it('replaces no replica on the word of a voter whose tables are damaged', async 
   }
   const scrub = new RangeScrub({
     clock: new ManualClock(),
-    calls: { handle: () => {}, ask },
+    rpc: { handle: () => {}, call: ask },
     finder: { require: async () => ({ rangeId: 2, start: 'a', end: null, epoch: { version: 1 }, replicas: places }) },
     snapshots: {
       open: (_at: number, _deadlineMs: number, done: (error: undefined, at: number) => void) => done(undefined, 5),

@@ -1,13 +1,13 @@
 import type { RangeHashes } from '@cordillera/api'
 import { CordilleraError, type RangeId, SingleFlight, SweepSchedule } from '@cordillera/base'
 import type { Descriptor, ReplicaPlace } from '@cordillera/ranges'
-import { defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { OperationDeps } from './leader-calls.js'
 import { openSnapshot } from './node-context.js'
 import { type HashRequest, type ReplicaHash, ReplicaHasher } from './replica-hash.js'
 
-const HASH = defineCall({
+const HASH = defineRpc({
   name: 'hash',
   request: v.object({
     rangeId: schema.rangeId,
@@ -21,7 +21,7 @@ const HASH = defineCall({
   timeoutMs: 120_000,
 })
 
-const QUARANTINE = defineCall({
+const QUARANTINE = defineRpc({
   name: 'quarantine',
   request: v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId }),
   reply: schema.nothing,
@@ -51,10 +51,10 @@ export class RangeScrub {
 
   constructor(deps: OperationDeps) {
     this.#deps = deps
-    const { calls, replicas } = deps
+    const { rpc, replicas } = deps
     const hasher = new ReplicaHasher(deps)
-    calls.handle(HASH, (request) => hasher.hash(request))
-    calls.handle(QUARANTINE, ({ rangeId, replicaId }) => replicas.quarantine.add(rangeId, replicaId, 'diverged'))
+    rpc.handle(HASH, (request) => hasher.hash(request))
+    rpc.handle(QUARANTINE, ({ rangeId, replicaId }) => replicas.quarantine.add(rangeId, replicaId, 'diverged'))
   }
 
   onRound(): void {
@@ -135,10 +135,10 @@ export class RangeScrub {
     place: ReplicaPlace,
     read: Pick<HashRequest, 'at' | 'isVerified'>,
   ): Promise<ReplicaHash | undefined> {
-    const { calls, logger } = this.#deps
+    const { rpc, logger } = this.#deps
     const { nodeId, replicaId } = place
     try {
-      return await calls.ask(nodeId, HASH, { rangeId, replicaId, version: epoch.version, ...read })
+      return await rpc.call(nodeId, HASH, { rangeId, replicaId, version: epoch.version, ...read })
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       logger.debug('replica-not-hashed', { rangeId, replicaId, nodeId, detail: error.message })
@@ -148,7 +148,7 @@ export class RangeScrub {
 
   async #quarantine(rangeId: RangeId, { replicaId, nodeId }: ReplicaPlace): Promise<void> {
     try {
-      await this.#deps.calls.ask(nodeId, QUARANTINE, { rangeId, replicaId })
+      await this.#deps.rpc.call(nodeId, QUARANTINE, { rangeId, replicaId })
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       this.#deps.logger.error('replica-not-quarantined', { rangeId, replicaId, nodeId, detail: error.message })

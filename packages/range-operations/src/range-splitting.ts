@@ -1,7 +1,7 @@
 import { badRequest, conflict, type Key, keyPhrase, type RangeId } from '@cordillera/base'
 import { type Descriptor, type SplitCommand, splitDescriptor } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
-import { defineCall, type Infer, schema } from '@cordillera/rpc'
+import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { InFlight } from './in-flight.js'
 import { defineStep, noLeaderAnswers, type OperationDeps, type Undecided } from './leader-calls.js'
@@ -19,7 +19,7 @@ const SPLIT = defineStep({
 })
 
 /** Only the leader replies with an object. Its `key` is null if the range has too little data. */
-const MIDDLE_KEY = defineCall({
+const MIDDLE_KEY = defineRpc({
   name: 'middle',
   request: schema.id,
   reply: v.nullable(v.object({ key: v.nullable(v.string()) })),
@@ -40,7 +40,7 @@ export class RangeSplitting {
   constructor(deps: OperationDeps) {
     this.#deps = deps
     deps.leaders.handle(SPLIT, (leader, goal) => this.#step(leader, goal))
-    deps.calls.handle(MIDDLE_KEY, async (rangeId) => {
+    deps.rpc.handle(MIDDLE_KEY, async (rangeId) => {
       const replica = deps.replicas.replica(rangeId)
       // A new leader may not have applied the range's data yet.
       if (replica?.core.role !== 'leader' || !replica.isUsable) return null
@@ -66,11 +66,11 @@ export class RangeSplitting {
    * Rejects with `UNAVAILABLE` if no leader answers.
    */
   async middleKey(rangeId: RangeId): Promise<Key | undefined> {
-    const { calls, leaders } = this.#deps
+    const { rpc, leaders } = this.#deps
     const { key } = await leaders.search<{ key: Key | null }>({
       rangeId,
       ...LEADER_SEARCH,
-      ask: async (node) => (await calls.tryAsk(node, MIDDLE_KEY, rangeId)) ?? 'not-leader',
+      ask: async (node) => (await rpc.tryCall(node, MIDDLE_KEY, rangeId)) ?? 'not-leader',
       timeoutDetail: () => noLeaderAnswers(rangeId),
     })
     return key ?? undefined

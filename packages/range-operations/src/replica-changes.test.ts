@@ -1,5 +1,5 @@
 import { silentLogger } from '@cordillera/base'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
 import { LeaderCalls, type OperationDeps } from './leader-calls.js'
 import { ReplicaChanges } from './replica-changes.js'
@@ -19,15 +19,15 @@ function leading(places: typeof voters) {
     proposeChanges: vi.fn(() => ({ kind: 'proposed', index: 1 })),
   }
   const confirm = vi.fn(async () => true)
-  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
+  const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
   const deps = {
-    calls,
+    rpc,
     replicas: { replica: () => leader, confirm },
     replicaIds: { allocate: async () => 10 },
     logger: silentLogger,
   } as unknown as OperationDeps
   new ReplicaChanges({ ...deps, leaders: new LeaderCalls(deps) })
-  return { leader, confirm, step: () => calls.onAsk(2, 'replace', { rangeId: 7, replicaId: 9, nodeId: 2 }) }
+  return { leader, confirm, step: () => rpc.onRpc(2, 'replace', { rangeId: 7, replicaId: 9, nodeId: 2 }) }
 }
 
 it('only a confirmed leader reports a replacement as done', async () => {

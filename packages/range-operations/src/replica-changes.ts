@@ -43,8 +43,8 @@ export class ReplicaChanges {
 
   constructor(deps: OperationDeps) {
     this.#deps = deps
-    const { leaders, calls } = deps
-    const canReach = (node: NodeId) => calls.canReach(node)
+    const { leaders, rpc } = deps
+    const canReach = (node: NodeId) => rpc.canReach(node)
     // The target need not be reachable yet, because it gets no vote until it has caught up.
     const healthFor = (target: NodeId) => (node: NodeId) =>
       (node === target || canReach(node)) && deps.replicas.storeMonitor.isHealthy(node)

@@ -1,7 +1,7 @@
 import { CLIENT_IDS_FROM, CordilleraError, type Key, ManualClock, type NodeId, SeededRandom } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { COMPACTION_STEP_BYTES, LocalSpans, type LocalSpansDeps, StoredSpans } from './stored-spans.js'
 
@@ -43,17 +43,17 @@ beforeEach(() => {
     clock,
     nodes: () => NODES,
     hurrySafePoint() {},
-    calls: new Calls(CLIENT_IDS_FROM, {
+    rpc: new RpcEndpoint(CLIENT_IDS_FROM, {
       isUp: () => true,
-      ask: async (node, name, body) => {
+      callRpc: async (node, name, body) => {
         if (down.includes(node)) throw new CordilleraError('UNAVAILABLE')
-        return stores.get(node)!.onAsk(CLIENT_IDS_FROM, name, body)
+        return stores.get(node)!.onRpc(CLIENT_IDS_FROM, name, body)
       },
     }),
   })
 })
 
-function storeOf(node: NodeId): Calls {
+function storeOf(node: NodeId): RpcEndpoint {
   const replicas = (): Replica[] =>
     RANGES.map((descriptor, i) => ({ descriptor, isUsable: leaders[i]!.includes(node) }) as Replica).reverse()
   const width = ({ start, end }: Span): number => end!.charCodeAt(0) - start.charCodeAt(0)
@@ -67,7 +67,7 @@ function storeOf(node: NodeId): Calls {
       compact: async ({ start, end }: Span) => void compacted.push(`${node} ${start}-${end}`),
     },
   }
-  const calls = new Calls(node, { isUp: () => false, ask: () => expect.unreachable() })
+  const rpc = new RpcEndpoint(node, { isUp: () => false, callRpc: () => expect.unreachable() })
   const storeMonitor = {
     canFlush: true,
     get freeBytes() {
@@ -78,9 +78,9 @@ function storeOf(node: NodeId): Calls {
     open: (_at: 0, _ms: 0, done: (_: unknown, at: number) => void) => done(undefined, NOW),
     close() {},
   }
-  const deps = { calls, clock, replicas: { replicas, storeMonitor }, snapshots, stateStore }
+  const deps = { rpc, clock, replicas: { replicas, storeMonitor }, snapshots, stateStore }
   new LocalSpans({ ...deps, expired: { isDue: false }, hurrySafePoint: () => onHurry() } as unknown as LocalSpansDeps)
-  return calls
+  return rpc
 }
 
 function bytesOf(start: Key, end: Key, deadlineMs = 5_000): Promise<number> {
@@ -174,8 +174,8 @@ describe('compact', () => {
 it.each(['bytes', 'compact'])('"%s" refuses malformed spans, and system keys from a client', async (name) => {
   const system = { start: '', end: 'b' }
   const request = (span: unknown) => (name === 'bytes' ? span : { span, isFirst: true })
-  await storeOf(1).onAsk(2, name, request(system))
+  await storeOf(1).onRpc(2, name, request(system))
   for (const span of [system, { start: 'b', end: 'a' }, { start: 'a', end: null }, 'a', null]) {
-    await expect(storeOf(1).onAsk(CLIENT_IDS_FROM, name, request(span))).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+    await expect(storeOf(1).onRpc(CLIENT_IDS_FROM, name, request(span))).rejects.toMatchObject({ code: 'BAD_REQUEST' })
   }
 })

@@ -11,7 +11,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import { type KeySpan, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
-import { defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { awaitSafePoint, type SafePointDeps } from './await-safe-point.js'
 import type { ExpiredEntries } from './expired-entries.js'
@@ -19,7 +19,7 @@ import type { NodeContext } from './node-context.js'
 
 type MeasuredPart = readonly [start: Key, end: Key, bytes: number]
 
-type StoredSpansDeps = Pick<NodeContext, 'calls' | 'clock' | 'random' | 'nodes' | 'hurrySafePoint'>
+type StoredSpansDeps = Pick<NodeContext, 'rpc' | 'clock' | 'random' | 'nodes' | 'hurrySafePoint'>
 
 const keySpan = v.pipe(
   v.object({ start: schema.bound, end: schema.bound }),
@@ -27,7 +27,7 @@ const keySpan = v.pipe(
 )
 
 /** For each range that the node leads: its part of the span, and that part's estimated size. */
-const MEASURE = defineCall({
+const MEASURE = defineRpc({
   name: 'bytes',
   request: keySpan,
   reply: v.array(v.tuple([v.string(), v.string(), schema.amount])),
@@ -36,7 +36,7 @@ const MEASURE = defineCall({
 })
 
 /** Replies like `MEASURE`, but only for the ranges that are done. The `watch` package handles it. */
-export const RESET_HISTORY = defineCall({
+export const RESET_HISTORY = defineRpc({
   name: 'reset-history',
   request: v.object({ span: keySpan, before: schema.count }),
   reply: MEASURE.reply,
@@ -47,7 +47,7 @@ export const RESET_HISTORY = defineCall({
  * Compacts the node's first ranges in the span, and replies with the start of its next one. A store
  * therefore stops compacting soon after the caller stops asking.
  */
-const COMPACT = defineCall({
+const COMPACT = defineRpc({
   name: 'compact',
   request: v.object({ span: keySpan, isFirst: v.boolean() }),
   reply: v.nullable(v.string()),
@@ -76,7 +76,7 @@ const splitKey = v.pipe(
 )
 
 /** Starts a range at each key, and scatters these ranges. The `placement` package handles it. */
-export const PRESPLIT = defineCall({
+export const PRESPLIT = defineRpc({
   name: 'presplit',
   request: v.pipe(v.array(splitKey), v.maxLength(PRESPLIT_KEYS_MAX)),
   reply: schema.nothing,
@@ -105,21 +105,21 @@ export class StoredSpans {
    * `UNAVAILABLE` unless all leaders reply by the deadline.
    */
   approximateBytes({ start, end }: KeySpan, deadlineMs: number): Promise<number> {
-    return this.#askLeaders({ start, end }, deadlineMs, (node) => this.#deps.calls.ask(node, MEASURE, { start, end }))
+    return this.#askLeaders({ start, end }, deadlineMs, (node) => this.#deps.rpc.call(node, MEASURE, { start, end }))
   }
 
   /**
    * Ends the span's watches from before an issued version with `COMPACTED`. Needs a write grant.
    */
   async resetHistory(span: KeySpan, before: Version, deadlineMs: number): Promise<void> {
-    await this.#askLeaders(span, deadlineMs, (node) => this.#deps.calls.ask(node, RESET_HISTORY, { span, before }))
+    await this.#askLeaders(span, deadlineMs, (node) => this.#deps.rpc.call(node, RESET_HISTORY, { span, before }))
   }
 
   /** Asks all nodes until their parts cover the span, and adds up the sizes. */
   #askLeaders(span: KeySpan, deadlineMs: number, ask: (node: NodeId) => Promise<readonly MeasuredPart[]>) {
-    const tryAsk = (node: NodeId) => ask(node).catch((error) => (isDenial(error) ? Promise.reject(error) : []))
+    const tryCall = (node: NodeId) => ask(node).catch((error) => (isDenial(error) ? Promise.reject(error) : []))
     return retry(this.#deps, { pauseMs: PAUSE_MS, deadlineMs }, async () => {
-      const measured = await Promise.all(Array.from(this.#deps.nodes(), tryAsk))
+      const measured = await Promise.all(Array.from(this.#deps.nodes(), tryCall))
       const bytes = sumOf(measured.flat(), span)
       if (bytes !== undefined) return bytes
       throw new CordilleraError('UNAVAILABLE', { detail: 'a range in the span has no reachable leader' })
@@ -155,7 +155,7 @@ export class StoredSpans {
 
   /** Compacts the node's first ranges in the span. Returns the start of its next one, if any. */
   compactStep(node: NodeId, span: KeySpan, isFirst: boolean): Promise<Key | null> {
-    return this.#deps.calls.ask(node, COMPACT, { span, isFirst })
+    return this.#deps.rpc.call(node, COMPACT, { span, isFirst })
   }
 
   /** Starts a range at each key, and waits for the ranges to spread. Rejects with `UNAVAILABLE`. */
@@ -165,13 +165,13 @@ export class StoredSpans {
   }
 
   async #presplitOnAny(keys: Key[]): Promise<void> {
-    const { calls, clock, nodes } = this.#deps
+    const { rpc, clock, nodes } = this.#deps
     const deadlineMs = clock.now() + PRESPLIT_WAIT_MS
     let cause: unknown
     return retry(this.#deps, { pauseMs: PAUSE_MS, deadlineMs }, async () => {
       for (const node of nodes()) {
         try {
-          return await calls.ask(node, PRESPLIT, keys)
+          return await rpc.call(node, PRESPLIT, keys)
         } catch (error) {
           if (isDenial(error)) throw error
           cause = error
@@ -190,7 +190,7 @@ export class StoredSpans {
   }
 }
 
-export interface LocalSpansDeps extends SafePointDeps, Pick<NodeContext, 'calls' | 'replicas'> {
+export interface LocalSpansDeps extends SafePointDeps, Pick<NodeContext, 'rpc' | 'replicas'> {
   readonly expired: Pick<ExpiredEntries, 'isDue' | 'deleteNow'>
 }
 
@@ -201,8 +201,8 @@ export class LocalSpans {
 
   constructor(deps: LocalSpansDeps) {
     this.#deps = deps
-    deps.calls.handle(MEASURE, (span, from) => this.#measure(authorize(span, from)))
-    deps.calls.handle(COMPACT, ({ span, isFirst }, from) => this.#compact(authorize(span, from), isFirst))
+    deps.rpc.handle(MEASURE, (span, from) => this.#measure(authorize(span, from)))
+    deps.rpc.handle(COMPACT, ({ span, isFirst }, from) => this.#compact(authorize(span, from), isFirst))
   }
 
   async #measure(span: KeySpan): Promise<MeasuredPart[]> {

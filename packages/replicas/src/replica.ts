@@ -34,11 +34,11 @@ import {
   WriteBlockBuilder,
 } from '@cordillera/ranges'
 import {
-  type Asker,
   type GetsRequest,
   type RangeRequest,
   REFUSED_INTERNAL,
   type RefusedReply,
+  type ReplicaTerm,
   type TermsRequest,
   type WriteRequest,
 } from '@cordillera/rpc'
@@ -600,11 +600,11 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.#writes.propose(version, 1, [{ block, count: 1, reply }])
   }
 
-  isConfirmedBy({ replicaId, term }: Asker): boolean {
+  isConfirmedBy({ replicaId, term }: ReplicaTerm): boolean {
     return this.core.isConfirmedBy(replicaId, term)
   }
 
-  tryConfirmWith({ replicaId, term }: Asker, onEnded: (isConfirmed: boolean) => void): boolean {
+  tryConfirmWith({ replicaId, term }: ReplicaTerm, onEnded: (isConfirmed: boolean) => void): boolean {
     const isVoter = this.descriptor.replicas.some((place) => place.replicaId === replicaId && place.type === 'voter')
     if (!isVoter || replicaId === this.replicaId || term !== this.core.term || !this.isUsable) return false
     this.shared.confirmations.begin(this, onEnded, [replicaId])

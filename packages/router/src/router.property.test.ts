@@ -41,7 +41,7 @@ function setUp(seed: number, chosen: Faults) {
   const cluster = new UnreliableCluster(clock, random, chosen, halves)
   const limits = { ...defaultRouterLimits, requestOperationsMax: 5, requestsInFlightMax: 3, operationsMax: 200 }
   const snapshots = new RecordedSnapshots()
-  const ranges = new RangeDirectory({ rangeCall: cluster, clock, random, onMissing: () => {}, onLost: () => {} })
+  const ranges = new RangeDirectory({ rangeSender: cluster, clock, random, onMissing: () => {}, onLost: () => {} })
   const router = new Router({
     ranges,
     incarnation: 1,

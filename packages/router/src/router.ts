@@ -90,7 +90,7 @@ export class Router {
   constructor(options: RouterOptions) {
     const { ranges, clock, random, logger, incarnation, limits = defaultRouterLimits } = options
     const { protocol = new OwnProtocol(), seekProtocol } = options
-    const numbering = new Numbering({ nodeId: ranges.rangeCall.self, incarnation }, options.latestSeen, protocol)
+    const numbering = new Numbering({ nodeId: ranges.rangeSender.self, incarnation }, options.latestSeen, protocol)
     const gate = new ProtocolGate({ clock, protocol, seekProtocol })
     const admission: Admission = new Admission({
       clock,
@@ -322,7 +322,7 @@ export class Router {
       const block = builder.take(SESSION_ENDED, latestSeen)
       const request = { kind: 'write', rangeId: route.rangeId, count: 1, block } as const
       return new Promise<void>((resolve) => {
-        if (!this.#options.ranges.rangeCall.send(route.leader.settledNode, request, () => resolve())) resolve()
+        if (!this.#options.ranges.rangeSender.send(route.leader.settledNode, request, () => resolve())) resolve()
       })
     })
     await Promise.all(ended)

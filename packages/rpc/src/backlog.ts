@@ -11,8 +11,8 @@ export const Stream = {
   reads: (rangeId: RangeId): StreamId => rangeId * KINDS + 2,
   chunks: (snapshotId: number): StreamId => snapshotId * KINDS + 3,
   replies: (bytes: number): StreamId => sizeClassOf(bytes) * KINDS + 4,
-  answers: (bytes: number): StreamId => sizeClassOf(bytes) * KINDS + 5,
-  asks: (method: string): StreamId => method,
+  rpcReplies: (bytes: number): StreamId => sizeClassOf(bytes) * KINDS + 5,
+  rpcRequests: (method: string): StreamId => method,
 }
 
 /** The streams of all ranges, or of all snapshots, form a group. It has the id of stream 0. */

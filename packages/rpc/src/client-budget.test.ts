@@ -1,8 +1,8 @@
 import { Budget, type CallMemory, ManualClock, sleep } from '@cordillera/base'
 import { expect, test } from 'vitest'
 import { ClientBudget } from './client-budget.js'
-import { decodeBody, encodeBody } from './codec/call-body.js'
-import type { RangeRequest } from './range-call.js'
+import { decodeBody, encodeBody } from './codec/rpc-body.js'
+import type { RangeRequest } from './range-request.js'
 
 const MIB = 1 << 20
 const READ: RangeRequest = { kind: 'read', rangeId: 4, epochVersion: 1, at: 0, byFollower: false, keys: ['k'] }

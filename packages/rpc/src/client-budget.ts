@@ -12,7 +12,7 @@ import {
 import type { StreamId } from './backlog.js'
 import { requestCost, waitingCost } from './client-costs.js'
 import type { LinkPolicy, RequestServer } from './link-policy.js'
-import type { RangeRequest } from './range-call.js'
+import type { RangeRequest } from './range-request.js'
 
 /**
  * The least that a read reserves for its reply. A usual reply fits, and needs no second

@@ -1,6 +1,6 @@
 import { requestBytes } from './codec/range-request-codec.js'
 import { CLIENT_BODY_ITEMS_MAX } from './codec/record.js'
-import type { RangeRequest } from './range-call.js'
+import type { RangeRequest } from './range-request.js'
 
 /** The objects and closures of one request. */
 const REQUEST_BYTES = 1024
@@ -23,6 +23,6 @@ export function waitingCost(request: RangeRequest): number {
 }
 
 /** The body is held as bytes and as strings. Each of its bytes may be an item. */
-export function askCost({ length }: Uint8Array): number {
+export function rpcCost({ length }: Uint8Array): number {
   return REQUEST_BYTES + 2 * length + ITEM_BYTES * Math.min(length, CLIENT_BODY_ITEMS_MAX)
 }

@@ -20,8 +20,8 @@ import {
 } from './codec/record.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { PeerLinks } from './peer-links.js'
-import type { RangeReply } from './range-call.js'
-import { ServedCalls } from './served-calls.js'
+import { PeerRequestServer } from './peer-request-server.js'
+import type { RangeReply } from './range-request.js'
 import { MemoryNetwork, type MemoryTransport } from './testing/memory-network.js'
 
 const CLIENT = CLIENT_IDS_FROM + 3
@@ -45,12 +45,12 @@ beforeEach(async () => {
     onRaft: () => events.push('raft'),
     onRangeRequest: () => events.push('node request'),
     onSnapshot: () => events.push('snapshot'),
-    onAsk: async () => events.push('ask'),
+    onRpc: async () => events.push('rpc'),
     onLinkUp: (node) => events.push(`up ${node}`),
     onLinkDown: (node) => events.push(`down ${node}`),
     onNodeGone: () => {},
     onOutdated: () => events.push('outdated'),
-    onGuest: async (body) => body,
+    onOneShot: async (body) => body,
     onFatal: (error) => events.push(error),
   }
   const clients: ClientHandlers = {
@@ -58,7 +58,7 @@ beforeEach(async () => {
       events.push(from === CLIENT ? 'client request' : from)
       reply(values)
     },
-    onAsk: async (_from, method) => (method === 'large' ? new Uint8Array(4 << 20) : `${method} for a client`),
+    onRpc: async (_from, method) => (method === 'large' ? new Uint8Array(4 << 20) : `${method} for a client`),
   }
   const linksOf = (id: number, own = network.transport(id, 1)): PeerLinks =>
     new PeerLinks({ transport: own, clock, logger: silentLogger, durableBatch: () => 0, handlers })
@@ -78,8 +78,8 @@ beforeEach(async () => {
 
 it('a client reaches only the client handlers and causes no link events', async () => {
   const replies: unknown[] = []
-  expect(client.call(1, read, (reply) => replies.push(reply))).toBe(true)
-  const asked = client.ask(1, 'session', null, 100)
+  expect(client.sendRequest(1, read, (reply) => replies.push(reply))).toBe(true)
+  const asked = client.callRpc(1, 'session', null, 100)
   clock.turn()
   await Promise.resolve()
   clock.turn()
@@ -90,7 +90,7 @@ it('a client reaches only the client handlers and causes no link events', async 
 
 it.each<[string, (links: PeerLinks) => void]>([
   ['a Raft message', (links) => links.sendRaft(1, 4, { kind: 'timeout-now', from: 1, to: 2, term: 9 })],
-  ['a request for terms', (links) => links.call(1, { kind: 'terms', rangeId: 4, rangeIds: [4] }, () => {})],
+  ['a request for terms', (links) => links.sendRequest(1, { kind: 'terms', rangeId: 4, rangeIds: [4] }, () => {})],
   ['a snapshot message', (links) => links.sendSnapshot(1, { kind: 'snapshot-cancelled', streamId: 1 })],
   [
     'an outdated notice',
@@ -106,10 +106,10 @@ it.each<[string, (links: PeerLinks) => void]>([
 })
 
 it("a bug in reading a client's frame ends only its connection", () => {
-  vi.spyOn(ServedCalls.prototype, 'onRequest').mockImplementationOnce(() => {
+  vi.spyOn(PeerRequestServer.prototype, 'onRequest').mockImplementationOnce(() => {
     throw new TypeError('a bug')
   })
-  client.call(1, read, () => {})
+  client.sendRequest(1, read, () => {})
   clock.turn()
   expect(events).toEqual(['up 1', 'down 1'])
 })
@@ -117,7 +117,7 @@ it("a bug in reading a client's frame ends only its connection", () => {
 it('a client that keeps calling without reading the answers is disconnected', async () => {
   network.nodes.get(1)!.mode = 'full'
   budget.accountOf(CLIENT)!.addUnsent(80 << 20)
-  client.ask(1, 'small', null, 100).catch(() => {})
+  client.callRpc(1, 'small', null, 100).catch(() => {})
   clock.turn()
   await Promise.resolve()
   clock.turn()
@@ -136,8 +136,10 @@ const tooManyItems = new Array(CLIENT_BODY_ITEMS_MAX + 1).fill({})
 it("a removed user's large call is refused before it is decoded", async () => {
   isRemoved = true
   // Decoding this body would close the connection.
-  await expect(clock.run(client.ask(1, 'any', tooManyItems, 100))).rejects.toMatchObject({ code: 'UNAUTHENTICATED' })
-  expect(await clock.run(client.ask(1, 'log-in', 'token', 100))).toBe('log-in for a client')
+  await expect(clock.run(client.callRpc(1, 'any', tooManyItems, 100))).rejects.toMatchObject({
+    code: 'UNAUTHENTICATED',
+  })
+  expect(await clock.run(client.callRpc(1, 'log-in', 'token', 100))).toBe('log-in for a client')
 })
 
 function sendPings(count: number): void {
@@ -147,8 +149,16 @@ function sendPings(count: number): void {
 }
 
 it.each<[string, number, (count: number) => unknown]>([
-  ['items in a call', CLIENT_BODY_ITEMS_MAX, (n) => client.ask(1, 'any', new Array(n).fill({}), 100).catch(() => {})],
-  ['keys in a read', CLIENT_KEYS_MAX, (n) => client.call(1, { ...read, keys: new Array(n).fill('k') }, () => {})],
+  [
+    'items in a call',
+    CLIENT_BODY_ITEMS_MAX,
+    (n) => client.callRpc(1, 'any', new Array(n).fill({}), 100).catch(() => {}),
+  ],
+  [
+    'keys in a read',
+    CLIENT_KEYS_MAX,
+    (n) => client.sendRequest(1, { ...read, keys: new Array(n).fill('k') }, () => {}),
+  ],
   ['records in a frame', CLIENT_RECORDS_MAX, sendPings],
 ])('a client is disconnected for too many %s', async (_what, countMax, send) => {
   for (const count of [countMax, countMax + 1]) {
@@ -183,7 +193,7 @@ it('the pieces of a record count against the budget until the client is gone', (
 })
 
 it('a paused client gets its replies, although its echoes are not read', async () => {
-  const answer = client.ask(1, 'large', null, 100)
+  const answer = client.callRpc(1, 'large', null, 100)
   clock.turn()
   transport.mode = 'dropping'
   await Promise.resolve()
@@ -195,29 +205,29 @@ it('a paused client gets its replies, although its echoes are not read', async (
 
 it('a paused client gets no more than its socket takes, so each write shows progress', async () => {
   const account = budget.accountOf(CLIENT)!
-  const onAnswer = vi.fn()
-  void client.ask(1, 'large', null, 60_000).then(onAnswer)
+  const onRpcReply = vi.fn()
+  void client.callRpc(1, 'large', null, 60_000).then(onRpcReply)
   clock.turn()
   transport.mode = 'dropping'
   await clock.run(sleep(clock, 1))
   account.openCall().charge(48 << 20)
   account.addUnsent(1 << 20)
   await clock.run(sleep(clock, 15_010))
-  expect(onAnswer).not.toHaveBeenCalled()
+  expect(onRpcReply).not.toHaveBeenCalled()
   account.onSent(1 << 20)
   await clock.run(sleep(clock, 1))
-  expect(onAnswer).toHaveBeenCalled()
+  expect(onRpcReply).toHaveBeenCalled()
 })
 
 it('tiny replies that wait for an echo are charged for their objects too', () => {
   const calls = 1_500
   // This fills the window, and the client never hears of it.
   network.nodes.get(1)!.mode = 'dropping'
-  node.ask(CLIENT, 'any', new Uint8Array(100_000), 100).catch(() => {})
+  node.callRpc(CLIENT, 'any', new Uint8Array(100_000), 100).catch(() => {})
   clock.turn()
   const before = budget.pool.bytes
   for (let i = 0; i < calls; i++) {
-    client.call(1, read, () => {})
+    client.sendRequest(1, read, () => {})
     clock.turn()
   }
   const served = events.filter((event) => event === 'client request').length
@@ -227,14 +237,16 @@ it('tiny replies that wait for an echo are charged for their objects too', () =>
 
 it('a client cannot keep a call open by withholding its echoes', async () => {
   transport.mode = 'dropping'
-  node.ask(CLIENT, 'any', new Uint8Array(100_000), 100).catch(() => {})
-  await expect(clock.run(node.ask(CLIENT, 'any', null, 100))).rejects.toThrow('no answer within 100 ms')
+  node.callRpc(CLIENT, 'any', new Uint8Array(100_000), 100).catch(() => {})
+  await expect(clock.run(node.callRpc(CLIENT, 'any', null, 100))).rejects.toThrow('no answer within 100 ms')
 })
 
 it('a call without room is refused unread, and one whose answer has no room has an unknown outcome', async () => {
   budget.accountOf(CLIENT)!.addUnsent(48 << 20)
-  await expect(clock.run(client.ask(1, 'any', 'x'.repeat(2_000), 100))).rejects.toMatchObject({ code: 'OVERLOADED' })
-  await expect(clock.run(client.ask(1, 'large', null, 100))).rejects.toThrow(
+  await expect(clock.run(client.callRpc(1, 'any', 'x'.repeat(2_000), 100))).rejects.toMatchObject({
+    code: 'OVERLOADED',
+  })
+  await expect(clock.run(client.callRpc(1, 'large', null, 100))).rejects.toThrow(
     expect.objectContaining({ code: 'OUTCOME_UNKNOWN', message: expect.stringContaining('too much memory') }),
   )
 })

@@ -3,7 +3,7 @@ import { type PeerHandlers, refusingHandlers } from './peer-handlers.js'
 import type { PeerLinkDeps, PeerLinkLimits } from './peer-link.js'
 
 /** Clients are untrusted. Any other kind of message ends a client's connection. */
-export type ClientHandlers = Pick<PeerHandlers, 'onRangeRequest' | 'onAsk'>
+export type ClientHandlers = Pick<PeerHandlers, 'onRangeRequest' | 'onRpc'>
 
 /** A client may stall for longer than a node, but gets less of this node's memory. */
 const clientLinkLimits: PeerLinkLimits = {
@@ -13,13 +13,13 @@ const clientLinkLimits: PeerLinkLimits = {
   /** The application shares its event loop with the client, and may block it for seconds. */
   silentMs: 10_000,
   /** A quarter of a peer's limits, here and for the bytes. The largest command still fits. */
-  callsMax: 4_096,
-  callBytesMax: 16 * 1024 * 1024,
+  requestsMax: 4_096,
+  requestBytesMax: 16 * 1024 * 1024,
   /**
    * Each may carry a large body, and a node serves many clients, so each gets far fewer than a
    * peer.
    */
-  asksMax: 16,
+  rpcsMax: 16,
   bodyItemsMax: CLIENT_BODY_ITEMS_MAX,
   frameBytesMax: CLIENT_FRAME_BYTES_MAX,
   /** A thousand idle clients then keep at most 32 MiB of buffers. */
@@ -30,7 +30,7 @@ export function clientLinkDeps(deps: PeerLinkDeps, clients: ClientHandlers): Pee
   const handlers: PeerHandlers = {
     ...refusingHandlers,
     onRangeRequest: (client, request, reply) => clients.onRangeRequest(client, request, reply),
-    onAsk: (client, method, body) => clients.onAsk(client, method, body),
+    onRpc: (client, method, body) => clients.onRpc(client, method, body),
     onFatal: deps.handlers.onFatal,
   }
   return { ...deps, handlers, limits: clientLinkLimits, history: NO_HISTORY }

@@ -1,4 +1,3 @@
-export { type Call, Calls, defineCall, type Infer, parse } from './calls.js'
 export { ClientBudget } from './client-budget.js'
 export type { ClientHandlers } from './client-handlers.js'
 export { replyBytes } from './codec/range-reply-codec.js'
@@ -7,8 +6,8 @@ export type { LinkSample } from './link-sampler.js'
 export { NameCache, type SlowLookUp } from './name-cache.js'
 export { type PeerHandlers, refusingHandlers } from './peer-handlers.js'
 export { PeerLinks, STUCK_LINKS_MIN } from './peer-links.js'
-export type * from './range-call.js'
-export { DEFERRED, REFUSED_INTERNAL } from './range-call.js'
+export type * from './range-request.js'
+export { DEFERRED, REFUSED_INTERNAL } from './range-request.js'
 export { DescriptorCache } from './routing/descriptor-cache.js'
 export {
   backoffMs,
@@ -17,7 +16,8 @@ export {
   SILENT_LEADER_MS,
   stepAfterRefusal,
 } from './routing/leader-tracker.js'
-export { type RangeCall, RangeDirectory, REQUEST_GAP_MS } from './routing/range-directory.js'
+export { RangeDirectory, type RangeSender, REQUEST_GAP_MS } from './routing/range-directory.js'
+export { defineRpc, type Infer, parse, RpcEndpoint, type RpcMethod } from './rpc-endpoint.js'
 export * as schema from './schema.js'
 export type * from './snapshot-message.js'
 export { type Address, formatAddress, isLoopback, tryParseAddress } from './sockets/address.js'

@@ -1,6 +1,6 @@
 import type { CallMemory } from '@cordillera/base'
 import type { StreamId } from './backlog.js'
-import type { RangeRequest } from './range-call.js'
+import type { RangeRequest } from './range-request.js'
 
 export interface RequestServer {
   readonly isIdle: boolean

@@ -2,7 +2,7 @@ import { isWithinAllowance } from '@cordillera/base'
 import { groupOf, SMALL_RECORD_BYTES, Stream, type StreamId } from './backlog.js'
 import type { OutgoingFrames } from './codec/outgoing-frames.js'
 import type { LinkPolicy, RequestServer } from './link-policy.js'
-import type { RangeRequest } from './range-call.js'
+import type { RangeRequest } from './range-request.js'
 
 /** The backlogs of all links to nodes. Calls get at most half, so clients cannot starve Raft. */
 export interface Backlogs {
@@ -19,7 +19,7 @@ const GROUP_BYTES_MIN = 128 * 1024
 /** More would only add delay. */
 const GROUP_BYTES_MAX = 32 * 1024 * 1024
 /** These streams are never refused, because the cluster's own work needs them. */
-const MODEST_ANSWERS = [Stream.answers(0), Stream.answers(SMALL_RECORD_BYTES)]
+const SMALL_RPC_REPLIES = [Stream.rpcReplies(0), Stream.rpcReplies(SMALL_RECORD_BYTES)]
 
 /**
  * One link's part of the {@link Backlogs}. Each group of its streams has an allowance (decision
@@ -49,7 +49,7 @@ export class NodeAccount implements LinkPolicy {
 
   /** The allowance ignores the size of the new record, or smaller ones could starve it. */
   maySend(stream: StreamId, bytes: number): boolean {
-    if (this.#frames.fitsWindow(bytes) || MODEST_ANSWERS.includes(stream)) return true
+    if (this.#frames.fitsWindow(bytes) || SMALL_RPC_REPLIES.includes(stream)) return true
     const group = groupOf(stream)
     const held = this.#held.get(group) ?? 0
     if (bytes <= SMALL_RECORD_BYTES && (held < GROUP_BYTES_MIN || !this.#frames.isWaiting(stream))) return true

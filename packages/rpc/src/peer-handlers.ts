@@ -1,6 +1,6 @@
 import { CordilleraError, type Incarnation, type NodeId, type RangeId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
-import type { RangeReply, RangeRequest } from './range-call.js'
+import type { RangeReply, RangeRequest } from './range-request.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
 /**
@@ -8,7 +8,7 @@ import type { SnapshotMessage } from './snapshot-message.js'
  * order.
  *
  * If a handler throws `CORRUPT`, the connection is dropped. Other coded errors are logged. Any other
- * exception is a bug: in a range request or a typed call it fails only that request, and in the other
+ * exception is a bug: in a range request or an RPC it fails only that request, and in the other
  * handlers it goes to {@link onFatal}.
  */
 export interface PeerHandlers {
@@ -21,8 +21,8 @@ export interface PeerHandlers {
   onRangeRequest(from: NodeId, request: RangeRequest, reply: (reply: RangeReply) => void): void
   /** A chunk is a view of the frame. */
   onSnapshot(from: NodeId, message: SnapshotMessage): void
-  /** A typed call. Coded errors reach the caller unchanged, and others become `INTERNAL`. */
-  onAsk(from: NodeId, method: string, body: unknown): Promise<unknown>
+  /** An RPC. Coded errors reach the caller unchanged, and others become `INTERNAL`. */
+  onRpc(from: NodeId, method: string, body: unknown): Promise<unknown>
   /** The link works in both directions. The peer's first messages may arrive before this. */
   onLinkUp(node: NodeId, incarnation: Incarnation): void
   /** Called once for every `onLinkUp`, when the connection is lost or pings time out. */
@@ -34,7 +34,7 @@ export interface PeerHandlers {
   /** The peer has lost durable state, so its link never comes up. See `PeerHistory`. */
   onPeerOutdated?(node: NodeId): void
   /** A request from a process that has not joined yet. Coded errors reach the caller. */
-  onGuest(body: Uint8Array): Promise<Uint8Array>
+  onOneShot(body: Uint8Array): Promise<Uint8Array>
   /** The store must stop: a bug may have left it half changed, or its release is too old. */
   onFatal(error: unknown): void
 }
@@ -45,8 +45,8 @@ export const refusingHandlers: Omit<PeerHandlers, 'onFatal'> = {
   onRangeRequest: refuse,
   onSnapshot: refuse,
   onOutdated: refuse,
-  onAsk: async () => refuse(),
-  onGuest: async () => refuse(),
+  onRpc: async () => refuse(),
+  onOneShot: async () => refuse(),
   onLinkUp: () => {},
   onLinkDown: () => {},
   onNodeGone: () => {},

@@ -14,8 +14,6 @@ import {
 import type { AppendRequest, Message } from '@cordillera/raft-core'
 import { Stream, type StreamId, type WaitingRecord } from './backlog.js'
 import type { ClientAccount } from './client-budget.js'
-import { writeAsk } from './codec/ask-codec.js'
-import { encodeBody } from './codec/call-body.js'
 import { OutgoingFrames } from './codec/outgoing-frames.js'
 import { Pieces } from './codec/pieces.js'
 import { writeMessage } from './codec/raft-codec.js'
@@ -23,34 +21,36 @@ import type { ReplyShape } from './codec/range-reply-codec.js'
 import { requestBytes, writeRequest } from './codec/range-request-codec.js'
 import { type RecordSink, readFrame } from './codec/read-frame.js'
 import { FRAME_HEAD_BYTES, PROTOCOL_AT, RECORD_BYTES_MAX, RecordKind } from './codec/record.js'
+import { encodeBody } from './codec/rpc-body.js'
+import { writeRpcRequest } from './codec/rpc-codec.js'
 import { writeSnapshotMessage } from './codec/snapshot-codec.js'
 import type { LinkPolicy } from './link-policy.js'
 import { LinkProtocol } from './link-protocol.js'
 import { Liveness, type LivenessLimits } from './liveness.js'
 import { type Backlogs, NodeAccount } from './node-account.js'
 import type { Boot, PeerHistory } from './peer-history.js'
-import { PendingAsks } from './pending-asks.js'
-import { type OnReply, PendingCalls } from './pending-calls.js'
-import type { RangeReply, RangeRequest } from './range-call.js'
-import { RoundTripMeter } from './round-trip-meter.js'
 import {
-  type CallLimits,
   isForTimestamps,
+  PeerRequestServer,
+  type PeerRequestServerDeps,
   REFUSED_OVERLOADED,
-  ServedCalls,
-  type ServedCallsDeps,
-} from './served-calls.js'
+  type RequestLimits,
+} from './peer-request-server.js'
+import { type OnReply, PendingRangeRequests } from './pending-range-requests.js'
+import { PendingRpcs } from './pending-rpcs.js'
+import type { RangeReply, RangeRequest } from './range-request.js'
+import { RoundTripMeter } from './round-trip-meter.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
-export interface PeerLinkLimits extends LivenessLimits, CallLimits {
+export interface PeerLinkLimits extends LivenessLimits, RequestLimits {
   /** The size of the outstanding range requests. */
-  readonly callBytesMax: number
+  readonly requestBytesMax: number
   readonly frameBytesMax: number
   /** The buffer that a link keeps between frames. */
   readonly writerBytesMax?: number
 }
 
-export interface PeerLinkDeps extends ServedCallsDeps {
+export interface PeerLinkDeps extends PeerRequestServerDeps {
   readonly clock: Clock
   readonly limits: PeerLinkLimits
   readonly backlogs: Backlogs
@@ -82,12 +82,12 @@ export class PeerLink implements RecordSink {
   readonly policy: LinkPolicy
   readonly liveness: Liveness
   readonly meter = new RoundTripMeter()
-  readonly #served: ServedCalls
+  readonly #served: PeerRequestServer
   readonly #protocol: LinkProtocol
   /** Frames that wait until this process has raised its protocol. */
   #held: Uint8Array[] | undefined
-  readonly #calls: PendingCalls
-  readonly #asks: PendingAsks
+  readonly #requests: PendingRangeRequests
+  readonly #rpcs: PendingRpcs
   readonly #pieces: Pieces
   readonly #deps: PeerLinkDeps
   #state: 'probing' | 'up' | 'refused' | 'closed' = 'probing'
@@ -118,10 +118,10 @@ export class PeerLink implements RecordSink {
     const account = deps.accountOf(node)
     if (account !== undefined) account.onDrained = () => this.#sendBacklog()
     this.policy = account ?? new NodeAccount(deps.backlogs, this.frames)
-    this.#served = new ServedCalls(deps, this)
+    this.#served = new PeerRequestServer(deps, this)
     this.#pieces = new Pieces(limits.frameBytesMax)
-    this.#calls = new PendingCalls(limits.callsMax, limits.callBytesMax)
-    this.#asks = new PendingAsks(clock, limits.isTrusted)
+    this.#requests = new PendingRangeRequests(limits.requestsMax, limits.requestBytesMax)
+    this.#rpcs = new PendingRpcs(clock, limits.isTrusted)
     this.#protocol = new LinkProtocol(deps.protocol, deps.own.nodeId, node)
     const { recoveredBatch, nonce } = deps.own.boot
     const { newest, name } = deps.protocol.release
@@ -220,11 +220,11 @@ export class PeerLink implements RecordSink {
   }
 
   /** Returns false, and sends nothing, if too many requests are outstanding. */
-  call(request: RangeRequest, onReply: OnReply): boolean {
+  sendRequest(request: RangeRequest, onReply: OnReply): boolean {
     const items = 'keys' in request ? request.keys.length : 0
     const bytes = requestBytes(request) + items * KEY_OVERHEAD_BYTES
     assert(bytes <= RECORD_BYTES_MAX, 'a request fits in a frame')
-    const id = this.#calls.tryAdd(request, onReply)
+    const id = this.#requests.tryAdd(request, onReply)
     if (id === undefined) return false
     if (request.kind === 'write' && !this.policy.maySend(Stream.writes(request.rangeId), bytes)) {
       // After `false`, the router would look for another leader.
@@ -239,20 +239,20 @@ export class PeerLink implements RecordSink {
     return true
   }
 
-  ask(method: string, body: unknown, timeoutMs: number): Promise<Uint8Array> {
-    if (this.#asks.size >= this.#deps.limits.asksMax) {
+  callRpc(method: string, body: unknown, timeoutMs: number): Promise<Uint8Array> {
+    if (this.#rpcs.size >= this.#deps.limits.rpcsMax) {
       throw new CordilleraError('OVERLOADED', { detail: 'too many outstanding calls' })
     }
     const bytes = encodeBody(body)
     let waiting: WaitingRecord | undefined
     const send = (id: number): void => {
       const start = this.frames.out.length
-      writeAsk(this.frames.out, id, method, bytes)
-      waiting = this.frames.endData(Stream.asks(method), start)
+      writeRpcRequest(this.frames.out, id, method, bytes)
+      waiting = this.frames.endData(Stream.rpcRequests(method), start)
       this.#endRecord()
     }
     const isUnsent = (): boolean => waiting !== undefined && waiting.sentBytes < waiting.frame.length
-    return this.#asks.add(timeoutMs, send, isUnsent)
+    return this.#rpcs.add(timeoutMs, send, isUnsent)
   }
 
   flush(): void {
@@ -304,8 +304,8 @@ export class PeerLink implements RecordSink {
     this.#state = 'closed'
     this.#held = undefined
     this.frames.clear()
-    this.#asks.failAll()
-    for (const onReply of this.#calls.takeAll()) this.#settle(onReply, undefined)
+    this.#rpcs.failAll()
+    for (const onReply of this.#requests.takeAll()) this.#settle(onReply, undefined)
   }
 
   #ping(): void {
@@ -462,28 +462,28 @@ export class PeerLink implements RecordSink {
   }
 
   shapeOf(callId: number): ReplyShape | undefined {
-    return this.#calls.shapeOf(callId)
+    return this.#requests.shapeOf(callId)
   }
 
   onReply(callId: number, reply: RangeReply): void {
-    const onReply = this.#calls.tryTake(callId)
+    const onReply = this.#requests.tryTake(callId)
     if (onReply !== undefined) this.#settle(onReply, reply)
   }
 
-  onAsk(callId: number, method: string, body: Uint8Array): void {
-    this.#served.onAsk(callId, method, body)
+  onRpc(callId: number, method: string, body: Uint8Array): void {
+    this.#served.onRpc(callId, method, body)
   }
 
-  onAnswer(callId: number, body: Uint8Array): void {
-    this.#asks.answer(callId, body)
+  onRpcReply(callId: number, body: Uint8Array): void {
+    this.#rpcs.answer(callId, body)
   }
 
-  onAnswering(callId: number): void {
-    this.#asks.stopTimer(callId)
+  onRpcReplyQueued(callId: number): void {
+    this.#rpcs.stopTimer(callId)
   }
 
-  onAskFailed(callId: number, error: Error): void {
-    this.#asks.fail(callId, error)
+  onRpcError(callId: number, error: Error): void {
+    this.#rpcs.fail(callId, error)
   }
 
   /** Handles an error from a handler or from decoding a frame. */

@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { PeerHandlers } from './peer-handlers.js'
 import { PeerLinks } from './peer-links.js'
-import type { RangeReply } from './range-call.js'
+import type { RangeReply } from './range-request.js'
 import { MemoryNetwork, type MemoryTransport } from './testing/memory-network.js'
 
 /**
@@ -69,12 +69,12 @@ class Model {
         this.#waiting.push(() => reply({ kind: 'written', outcomes: [Number(request.rangeId)] }))
       },
       onSnapshot: () => {},
-      onAsk: async () => null,
+      onRpc: async () => null,
       onLinkUp: () => this.#events.get(node)!.push('up'),
       onLinkDown: () => this.#events.get(node)!.push('down'),
       onNodeGone: () => {},
       onOutdated: (_by, detail) => this.fatal.push(detail),
-      onGuest: async (body) => body,
+      onOneShot: async (body) => body,
       onFatal: (error) => this.fatal.push(error),
     }
     const links = new PeerLinks({ transport, clock: this.clock, logger: silentLogger, handlers, durableBatch: () => 0 })
@@ -130,7 +130,7 @@ class Model {
     const outcome: Outcome = { call: this.outcomes.length + 1, replies: [] }
     const request = { kind: 'write', rangeId: outcome.call, count: 1, block: Buffer.from('block') } as const
     const wasUp = this.#links.isUp(2)
-    const isSent = this.#links.call(2, request, (reply) => outcome.replies.push(reply))
+    const isSent = this.#links.sendRequest(2, request, (reply) => outcome.replies.push(reply))
     expect(outcome.replies).toEqual([])
     expect(isSent && !wasUp).toBe(false)
     this.outcomes.push(isSent ? outcome : { call: outcome.call, replies: [undefined] })

@@ -5,7 +5,7 @@ import { EMPTY_HEAD, FRAME_FLUSH_BYTES, RecordKind } from './codec/record.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import type { PeerLinkLimits } from './peer-link.js'
 import { PeerLinks } from './peer-links.js'
-import type { RangeReply, RangeRequest } from './range-call.js'
+import type { RangeReply, RangeRequest } from './range-request.js'
 import { MemoryNetwork, type MemoryTransport } from './testing/memory-network.js'
 
 const head = EMPTY_HEAD
@@ -55,12 +55,12 @@ async function peer(node: NodeId, limits: Limits = {}, incarnation = 1): Promise
     onRaft: (from, rangeId, message) => events.push(['raft', from, rangeId, message.term]),
     onRangeRequest: (_from, request, reply) => requests.push({ request, reply }),
     onSnapshot: (from, message) => events.push(['snapshot', from, message.streamId]),
-    onAsk: async (from, method, body) => ({ from, method, body }),
+    onRpc: async (from, method, body) => ({ from, method, body }),
     onLinkUp: (other, incarnation) => events.push(['up', other, incarnation]),
     onLinkDown: (other) => events.push(['down', other]),
     onNodeGone: (other) => events.push(['gone', other]),
     onOutdated: (by, detail) => events.push(['outdated', by, detail]),
-    onGuest: async (body) => body,
+    onOneShot: async (body) => body,
     onFatal: (error) => fatal.push(error),
   }
   const peer = { durableBatch: 0 }
@@ -95,7 +95,7 @@ describe('a link', () => {
     network.connect(1, 2)
     expect(a.links.isUp(2)).toBe(false)
     expect(a.links.sendRaft(2, 1, heartbeat(1))).toBe(false)
-    expect(a.links.call(2, write, () => {})).toBe(false)
+    expect(a.links.sendRequest(2, write, () => {})).toBe(false)
     clock.turn()
     expect(a.links.isUp(2)).toBe(true)
     clock.advance(5_000)
@@ -130,7 +130,7 @@ describe('a link', () => {
   it('goes down and settles its calls before a newer incarnation replaces it', async () => {
     const [a] = await pair()
     const replies: unknown[] = []
-    a.links.call(2, write, (reply) => replies.push(reply))
+    a.links.sendRequest(2, write, (reply) => replies.push(reply))
     a.transport.handlers.onUp(2, 7)
     expect(replies).toEqual([undefined])
     clock.turn()
@@ -186,7 +186,7 @@ describe('a link', () => {
       const [a, b] = [await peer(1), await peer(2, { pingIntervalMs: 1_000, silentMs: 10_000 })]
       network.connect(1, 2)
       clock.advance(250)
-      a.links.call(2, write, () => {})
+      a.links.sendRequest(2, write, () => {})
       clock.turn()
       b.requests[0]!.reply(written)
       clock.advance(quietMs)
@@ -316,10 +316,10 @@ describe('frames', () => {
     const [a, b] = await pair()
     const large = { ...write, block: Buffer.alloc(FRAME_FLUSH_BYTES) } as RangeRequest
     // Open the window first.
-    for (let i = 0; i < 2; i++) a.links.call(2, large, () => {})
+    for (let i = 0; i < 2; i++) a.links.sendRequest(2, large, () => {})
     clock.turn()
     a.transport.sent.length = b.requests.length = 0
-    for (let i = 0; i < 3; i++) a.links.call(2, large, () => {})
+    for (let i = 0; i < 3; i++) a.links.sendRequest(2, large, () => {})
     expect(a.transport.sent.length).toBe(3)
     a.links.sendRaft(2, 1, heartbeat(1))
     a.links.flush()
@@ -355,10 +355,10 @@ describe('frames', () => {
       oldestSnapshot: 0,
       hasSnapshots: false,
     }
-    const usual = await turnsOf((links) => links.call(2, terms(7), () => {}))
+    const usual = await turnsOf((links) => links.sendRequest(2, terms(7), () => {}))
     expect(usual).toBeGreaterThan(2)
-    expect(await turnsOf((links) => links.call(2, ask, () => {}))).toBe(0)
-    expect(await turnsOf((links) => links.call(2, terms(1), () => {}))).toBe(0)
+    expect(await turnsOf((links) => links.sendRequest(2, ask, () => {}))).toBe(0)
+    expect(await turnsOf((links) => links.sendRequest(2, terms(1), () => {}))).toBe(0)
     expect(await turnsOf((links) => links.sendRaft(2, 1, heartbeat(1)))).toBe(usual)
   })
 
@@ -374,7 +374,7 @@ describe('frames', () => {
       if (perTurn.length < 6) clock.defer(count)
     }
     a.links.sendRaft(3, 7, heartbeat(1))
-    a.links.call(2, terms(1), () => {})
+    a.links.sendRequest(2, terms(1), () => {})
     count()
     clock.turn()
     expect(perTurn).toEqual([1, 1, 1, 2, 2, 2])
@@ -413,8 +413,8 @@ describe('frames', () => {
     expect(a.links.sendRaft(2, 1, heartbeat(1))).toBe(true)
     a.links.flush()
     expect(a.links.sendRaft(2, 2, heartbeat(2))).toBe(false)
-    expect(a.links.call(2, write, () => {})).toBe(false)
-    await expect(a.links.ask(2, 'm', null, 10)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+    expect(a.links.sendRequest(2, write, () => {})).toBe(false)
+    await expect(a.links.callRpc(2, 'm', null, 10)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
     a.transport.mode = 'open'
     clock.advance(100)
     expect(a.links.sendRaft(2, 3, heartbeat(3))).toBe(true)
@@ -436,7 +436,7 @@ describe('a full link', () => {
 
   it('lets small records pass large ones, except those of the same range', async () => {
     const [a, b] = await pair()
-    for (const request of [large(200_000), large(2), large(3, 5)]) a.links.call(2, request, () => {})
+    for (const request of [large(200_000), large(2), large(3, 5)]) a.links.sendRequest(2, request, () => {})
     clock.turn()
     expect(b.requests.map(({ request }) => request.kind === 'write' && request.block.length)).toEqual([3, 200_000, 2])
   })
@@ -464,7 +464,8 @@ describe('a full link', () => {
     for (const node of nodes) network.connect(1, (await peer(node)).node)
     clock.turn()
     const replies: unknown[] = []
-    for (const node of nodes) for (let i = 0; i < 3; i++) links.call(node, large(bytes), (reply) => replies.push(reply))
+    for (const node of nodes)
+      for (let i = 0; i < 3; i++) links.sendRequest(node, large(bytes), (reply) => replies.push(reply))
     expect(links.stats.backlogBytes).toBeLessThan(backlogBytesMax / 2 + bytes)
     // A link that takes all it can still leaves room for the next ones.
     const sent = nodes.map((node) => nodes.findIndex(() => !links.sendRaft(node, 4, append(1, bytes))))
@@ -477,11 +478,11 @@ describe('a full link', () => {
     expect(links.stats.backlogBytes).toBe(0)
   })
 
-  it.each(['request', 'answer'])('does not time out a typed call whose %s is on its way', async (slow) => {
+  it.each(['request', 'answer'])('does not time out an RPC whose %s is on its way', async (slow) => {
     const [a, b] = await pair({ silentMs: 60_000 })
     const body = new Uint8Array(200_000)
-    b.handlers.onAsk = async () => (slow === 'answer' ? body : 'ok')
-    const answer = a.links.ask(2, 'm', slow === 'request' ? body : null, 100)
+    b.handlers.onRpc = async () => (slow === 'answer' ? body : 'ok')
+    const answer = a.links.callRpc(2, 'm', slow === 'request' ? body : null, 100)
     a.links.flush()
     // Without echoes, the data stays in the backlog.
     const receiver = slow === 'request' ? b : a
@@ -492,11 +493,11 @@ describe('a full link', () => {
     await expect(clock.run(answer)).resolves.toBeDefined()
   })
 
-  it('times out a typed call that has left, although a later one still waits', async () => {
+  it('times out an RPC that has left, although a later one still waits', async () => {
     const [a, b] = await pair({ silentMs: 60_000 })
-    b.handlers.onAsk = () => new Promise(() => {})
+    b.handlers.onRpc = () => new Promise(() => {})
     const failed: number[] = []
-    const ask = (id: number) => a.links.ask(2, 'm', new Uint8Array(200_000), 100).catch(() => failed.push(id))
+    const ask = (id: number) => a.links.callRpc(2, 'm', new Uint8Array(200_000), 100).catch(() => failed.push(id))
     void ask(1)
     clock.turn()
     b.transport.mode = 'full'
@@ -511,8 +512,8 @@ describe('a range request', () => {
   it('gets its own reply when replies are reordered', async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
-    a.links.call(2, write, (reply) => replies.push(reply))
-    a.links.call(2, read(1), (reply) => replies.push(reply))
+    a.links.sendRequest(2, write, (reply) => replies.push(reply))
+    a.links.sendRequest(2, read(1), (reply) => replies.push(reply))
     clock.turn()
     expect(b.requests.map(({ request }) => request.kind)).toEqual(['write', 'read'])
     b.requests[1]!.reply({ kind: 'values', values: [undefined] })
@@ -524,13 +525,13 @@ describe('a range request', () => {
   it('gets undefined once if the connection is lost, and never a late reply', async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
-    a.links.call(2, write, (reply) => replies.push(['lost', reply, a.links.isUp(2)]))
+    a.links.sendRequest(2, write, (reply) => replies.push(['lost', reply, a.links.isUp(2)]))
     clock.turn()
     network.cut(1, 2)
     expect(replies).toEqual([['lost', undefined, false]])
     network.connect(1, 2)
     clock.turn()
-    a.links.call(2, write, (reply) => replies.push(['new', reply]))
+    a.links.sendRequest(2, write, (reply) => replies.push(['new', reply]))
     clock.turn()
     b.requests[0]!.reply({ kind: 'unknown' })
     clock.turn()
@@ -543,32 +544,36 @@ describe('a range request', () => {
   it('can be retried from its own callback', async () => {
     const [a] = await pair()
     const results: boolean[] = []
-    a.links.call(2, write, () => results.push(a.links.call(2, write, () => {})))
+    a.links.sendRequest(2, write, () => results.push(a.links.sendRequest(2, write, () => {})))
     network.cut(1, 2)
     expect(results).toEqual([false])
   })
 
   it('is refused above the count and byte limits', async () => {
-    const [a, b] = await pair({ callsMax: 3, callBytesMax: 100 })
-    for (let i = 0; i < 3; i++) expect(a.links.call(2, write, () => {})).toBe(true)
-    expect(a.links.call(2, write, () => {})).toBe(false)
+    const [a, b] = await pair({ requestsMax: 3, requestBytesMax: 100 })
+    for (let i = 0; i < 3; i++) expect(a.links.sendRequest(2, write, () => {})).toBe(true)
+    expect(a.links.sendRequest(2, write, () => {})).toBe(false)
     clock.turn()
     for (const { reply } of b.requests) reply(written)
     clock.turn()
     const large = { ...write, block: Buffer.alloc(200) } as RangeRequest
-    expect(a.links.call(2, large, () => {})).toBe(true)
-    expect(a.links.call(2, write, () => {})).toBe(false)
+    expect(a.links.sendRequest(2, large, () => {})).toBe(true)
+    expect(a.links.sendRequest(2, write, () => {})).toBe(false)
   })
 
   it('for terms is sent although the link has no room for other requests', async () => {
-    const [a] = await pair({ callsMax: 1 })
-    expect([write, write, terms(4)].map((request) => a.links.call(2, request, () => {}))).toEqual([true, false, true])
+    const [a] = await pair({ requestsMax: 1 })
+    expect([write, write, terms(4)].map((request) => a.links.sendRequest(2, request, () => {}))).toEqual([
+      true,
+      false,
+      true,
+    ])
   })
 
   it('drops the connection if the reply does not match', async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
-    a.links.call(2, read(2), (reply) => replies.push(reply))
+    a.links.sendRequest(2, read(2), (reply) => replies.push(reply))
     clock.turn()
     b.requests[0]!.reply({ kind: 'values', values: [undefined, undefined, undefined] })
     clock.turn()
@@ -579,7 +584,7 @@ describe('a range request', () => {
   it('accepts a partial read reply, but not an empty one', async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
-    for (let i = 0; i < 2; i++) a.links.call(2, read(2), (reply) => replies.push(reply))
+    for (let i = 0; i < 2; i++) a.links.sendRequest(2, read(2), (reply) => replies.push(reply))
     clock.turn()
     b.requests[0]!.reply({ kind: 'values', values: [undefined] })
     clock.turn()
@@ -592,14 +597,14 @@ describe('a range request', () => {
   })
 
   it('has an unknown outcome if its handler throws, and frees its slot', async () => {
-    const [a, b] = await pair({ callsMax: 1 })
+    const [a, b] = await pair({ requestsMax: 1 })
     b.handlers.onRangeRequest = (_from, request, reply) => {
       b.requests.push({ request, reply })
       throw new CordilleraError('CLOSED')
     }
     const replies: unknown[] = []
     for (let i = 0; i < 3; i++) {
-      a.links.call(2, write, (reply) => replies.push(reply))
+      a.links.sendRequest(2, write, (reply) => replies.push(reply))
       clock.turn()
     }
     b.requests[0]!.reply(written)
@@ -609,7 +614,7 @@ describe('a range request', () => {
 
   it('must not be answered twice', async () => {
     const [a, b] = await pair()
-    a.links.call(2, write, () => {})
+    a.links.sendRequest(2, write, () => {})
     clock.turn()
     b.requests[0]!.reply(written)
     expect(() => b.requests[0]!.reply(written)).toThrow(InvariantViolation)
@@ -618,7 +623,7 @@ describe('a range request', () => {
   it('is refused if its values would overflow the send buffer', async () => {
     const [a, b] = await pair({ backlogBytesMax: 6 << 20 })
     const replies: (RangeReply | undefined)[] = []
-    for (let i = 0; i < 3; i++) a.links.call(2, read(1), (reply) => replies.push(reply))
+    for (let i = 0; i < 3; i++) a.links.sendRequest(2, read(1), (reply) => replies.push(reply))
     clock.turn()
     b.transport.mode = 'full'
     const values = [{ version: 1, value: Buffer.alloc(1 << 20) }]
@@ -632,7 +637,7 @@ describe('a range request', () => {
     const [a, b] = await pair({ backlogBytesMax: 10 << 20 })
     const sizes = [1 << 20, 1 << 20, 1 << 20, 1 << 20, 200_000]
     const ended: string[] = []
-    for (const i of sizes.keys()) a.links.call(2, read(1), (reply) => ended.push(`${i} ${reply?.kind}`))
+    for (const i of sizes.keys()) a.links.sendRequest(2, read(1), (reply) => ended.push(`${i} ${reply?.kind}`))
     clock.turn()
     for (const [i, { reply }] of b.requests.entries())
       reply({ kind: 'values', values: [{ version: 1, value: Buffer.alloc(sizes[i]!) }] })
@@ -643,7 +648,7 @@ describe('a range request', () => {
   it('is settled by close, after which no handler runs', async () => {
     const [a] = await pair()
     const replies: unknown[] = []
-    a.links.call(2, write, (reply) => replies.push(reply))
+    a.links.sendRequest(2, write, (reply) => replies.push(reply))
     await a.links.close()
     network.cut(1, 2)
     clock.advance(1_000)
@@ -654,7 +659,7 @@ describe('a range request', () => {
   })
 })
 
-describe('a typed call', () => {
+describe('an RPC', () => {
   const settled = async (): Promise<void> => {
     for (let i = 0; i < 10; i++) {
       await undefined
@@ -664,18 +669,18 @@ describe('a typed call', () => {
 
   it('is answered', async () => {
     const [a] = await pair()
-    const answer = a.links.ask(2, 'report', { x: [1, 'two'] }, 100)
+    const answer = a.links.callRpc(2, 'report', { x: [1, 'two'] }, 100)
     await settled()
     expect(await answer).toEqual({ from: 1, method: 'report', body: { x: [1, 'two'] } })
   })
 
   it("rejects with the peer's error code, or INTERNAL", async () => {
     const [a, b] = await pair()
-    b.handlers.onAsk = async (_from, method) => {
+    b.handlers.onRpc = async (_from, method) => {
       if (method === 'coded') throw new CordilleraError('NOT_FOUND', { detail: 'no such thing' })
       throw method === 'broken' ? new InvariantViolation('broken') : new TypeError('secret')
     }
-    const asked = ['coded', 'defect', 'broken'].map((method) => a.links.ask(2, method, null, 100))
+    const asked = ['coded', 'defect', 'broken'].map((method) => a.links.callRpc(2, method, null, 100))
     const results = Promise.allSettled(asked)
     await settled()
     const reasons = (await results).map((result) => (result as PromiseRejectedResult).reason)
@@ -686,11 +691,11 @@ describe('a typed call', () => {
   })
 
   it('rejects on a timeout, a lost or missing link, and above the limit', async () => {
-    const [a, b] = await pair({ asksMax: 2 })
-    b.handlers.onAsk = () => new Promise(() => {})
-    const late = a.links.ask(2, 'm', null, 50)
-    const lost = a.links.ask(2, 'm', null, 5_000)
-    await expect(a.links.ask(2, 'm', null, 50)).rejects.toMatchObject({ code: 'OVERLOADED' })
+    const [a, b] = await pair({ rpcsMax: 2 })
+    b.handlers.onRpc = () => new Promise(() => {})
+    const late = a.links.callRpc(2, 'm', null, 50)
+    const lost = a.links.callRpc(2, 'm', null, 5_000)
+    await expect(a.links.callRpc(2, 'm', null, 50)).rejects.toMatchObject({ code: 'OVERLOADED' })
     const expected = Promise.all([
       expect(late).rejects.toMatchObject({ code: 'OUTCOME_UNKNOWN' }),
       expect(lost).rejects.toMatchObject({ code: 'OUTCOME_UNKNOWN' }),
@@ -698,8 +703,8 @@ describe('a typed call', () => {
     clock.advance(60)
     network.cut(1, 2)
     await expected
-    await expect(a.links.ask(2, 'm', null, 50)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
-    await expect(a.links.ask(2, 'm'.repeat(100), null, 50)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+    await expect(a.links.callRpc(2, 'm', null, 50)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+    await expect(a.links.callRpc(2, 'm'.repeat(100), null, 50)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
   })
 })
 

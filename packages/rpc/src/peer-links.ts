@@ -17,15 +17,15 @@ import type { Message } from '@cordillera/raft-core'
 import { Stream } from './backlog.js'
 import { ClientBudget } from './client-budget.js'
 import { type ClientHandlers, clientLinkDeps } from './client-handlers.js'
-import { METHOD_BYTES_MAX } from './codec/ask-codec.js'
-import { decodeBody } from './codec/call-body.js'
 import { CLIENT_BODY_ITEMS_MAX, FRAME_BYTES_MAX } from './codec/record.js'
+import { decodeBody } from './codec/rpc-body.js'
+import { METHOD_BYTES_MAX } from './codec/rpc-codec.js'
 import type { LinkSample } from './link-sampler.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { type Boot, PeerHistory } from './peer-history.js'
 import { PeerLink, type PeerLinkDeps, type PeerLinkLimits } from './peer-link.js'
-import type { OnReply } from './pending-calls.js'
-import type { RangeRequest } from './range-call.js'
+import type { OnReply } from './pending-range-requests.js'
+import type { RangeRequest } from './range-request.js'
 import { Connections } from './relay/connections.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 import type { NodeIdentity, Transport } from './transport.js'
@@ -43,11 +43,11 @@ const defaultPeerLinkLimits: PeerLinkLimits = {
    * Over three times the unanswered calls that a router allows by default, so it rarely refuses
    * one.
    */
-  callsMax: 16_384,
+  requestsMax: 16_384,
   /** Matches a router's default limit on the bytes of its unanswered calls. */
-  callBytesMax: 64 * 1024 * 1024,
+  requestBytesMax: 64 * 1024 * 1024,
   /** Bounds the handlers that a peer can keep running. Reads and writes do not count towards it. */
-  asksMax: 256,
+  rpcsMax: 256,
   frameBytesMax: FRAME_BYTES_MAX,
 }
 
@@ -155,7 +155,7 @@ export class PeerLinks {
     this.#connections = new Connections({ transport, logger, handlers: events, isUp: (node) => this.isUp(node) })
   }
 
-  /** Starts listening. Only guests are served until {@link identify} is called. */
+  /** Starts listening. Only one-shot requests are served until {@link identify} is called. */
   async start(): Promise<void> {
     await this.#transport.start({
       onUp: (peer, incarnation) => this.#connections.onUp(peer, incarnation),
@@ -163,7 +163,7 @@ export class PeerLinks {
       onRefused: (peer) => this.#onRefused(peer),
       onFrame: (from, frame) => this.#onArrival(from, frame),
       nextHop: (node) => (this.isUp(node) ? this.#connections.nextHop(node) : undefined),
-      onGuest: (body) => this.#deps.handlers.onGuest(body),
+      onOneShot: (body) => this.#deps.handlers.onOneShot(body),
     })
     if (this.#isClosed) return
     this.#ticks = this.#rest.everyTick(TICK_MS, (lateMs) => {
@@ -211,24 +211,24 @@ export class PeerLinks {
   }
 
   /** If this returns true, `onReply` runs exactly once, on a later turn. */
-  call(to: NodeId, request: RangeRequest, onReply: OnReply): boolean {
+  sendRequest(to: NodeId, request: RangeRequest, onReply: OnReply): boolean {
     const link = this.#links.get(to)
-    return link?.isWritable === true && link.call(request, onReply)
+    return link?.isWritable === true && link.sendRequest(request, onReply)
   }
 
   /**
-   * Sends a typed call. Rejects with the peer's error, or with:
+   * Sends an RPC. Rejects with the peer's error, or with:
    * - `UNAVAILABLE` or `OVERLOADED` if the call was not sent,
    * - `BAD_REQUEST` if it cannot be encoded,
    * - `OUTCOME_UNKNOWN` after a timeout or a lost connection, or if the peer dropped its answer.
    */
-  async ask(to: NodeId, method: string, body: unknown, timeoutMs: number): Promise<unknown> {
+  async callRpc(to: NodeId, method: string, body: unknown, timeoutMs: number): Promise<unknown> {
     if (method.length * 4 > METHOD_BYTES_MAX) throw new CordilleraError('BAD_REQUEST', { detail: 'call name too long' })
     const link = this.#links.get(to)
     if (link === undefined || !link.isWritable) {
       throw new CordilleraError('UNAVAILABLE', { detail: `node ${to} is not reachable from here` })
     }
-    return decodeBody(await link.ask(method, body, timeoutMs), link.isClient ? CLIENT_BODY_ITEMS_MAX : undefined)
+    return decodeBody(await link.callRpc(method, body, timeoutMs), link.isClient ? CLIENT_BODY_ITEMS_MAX : undefined)
   }
 
   /** True while the peer answers pings. */

@@ -8,7 +8,7 @@ import type { SlowLookUp } from './name-cache.js'
  * earlier connection never arrive after the `onUp` of a later one.
  */
 export interface Transport {
-  /** Starts listening. Only guests are served until {@link identify} is called. */
+  /** Starts listening. Only one-shot requests are served until {@link identify} is called. */
   start(handlers: TransportHandlers): Promise<void>
   /** Starts dialling and accepting peers. Call it once, after `start`. */
   identify(identity: NodeIdentity): void
@@ -26,8 +26,11 @@ export interface Transport {
   bytesRead?(peer: NodeId): number
   /** Drops the connection and redials with backoff. Clients are sent the reason instead. */
   disconnect(peer: NodeId, reason?: string): void
-  /** Sends one request as a guest, which needs no identity. Rejects with a coded error. */
-  ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array>
+  /**
+   * Sends one request over a connection of its own, which needs no identity. Rejects with a coded
+   * error.
+   */
+  sendOneShot(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array>
   /** The login of a connected client, if the transport requires logins. */
   loginOf?(client: NodeId): Login | undefined
   /** The clients whose connections have come through other nodes. Oldest first. */
@@ -63,6 +66,6 @@ export interface TransportHandlers {
   onFrame(from: NodeId, frame: Uint8Array): void
   /** Where to relay a client that wants the node. Undefined if the node is out of reach. */
   nextHop?(node: NodeId): NodeId | undefined
-  /** Serves {@link Transport.ask}. Coded errors reach the caller. */
-  onGuest(body: Uint8Array): Promise<Uint8Array>
+  /** Serves {@link Transport.sendOneShot}. Coded errors reach the caller. */
+  onOneShot(body: Uint8Array): Promise<Uint8Array>
 }

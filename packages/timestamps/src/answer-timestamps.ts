@@ -1,15 +1,15 @@
-import type { Asker, RangeReply, TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
+import type { RangeReply, ReplicaTerm, TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
 import type { TimestampIssuer } from './oracle.js'
 
 /** How the leader of the system range proves that it has not been deposed. */
 export interface LeadershipCheck {
-  /** True if the asker is in this leader's term and the two form a quorum. */
-  isConfirmedBy(asker: Asker): boolean
+  /** True if the sender is in this leader's term and the two form a quorum. */
+  isConfirmedBy(senderTerm: ReplicaTerm): boolean
   /**
-   * If the asker is a voter in this leader's term, starts a round that asks only the rest of a
-   * quorum, and returns true. The asker is often the busiest node, and need not be asked back.
+   * If the sender is a voter in this leader's term, starts a round that asks only the rest of a
+   * quorum, and returns true. The sender is often the busiest node, and need not be asked back.
    */
-  tryConfirmWith(asker: Asker, onEnded: (isConfirmed: boolean) => void): boolean
+  tryConfirmWith(senderTerm: ReplicaTerm, onEnded: (isConfirmed: boolean) => void): boolean
   /**
    * Starts a confirmation round, and waits until all entries committed (or proposed) so far are
    * applied. Replies `indexed` on success, and with a refusal otherwise.
@@ -21,8 +21,9 @@ export interface LeadershipCheck {
 /**
  * Answers with timestamps above all that any oracle had issued when the request was sent.
  *
- * Leadership must be confirmed after the request was sent, by the asker's term, a new round or both.
- * The oracle must issue in the same turn as the confirmation, so that both belong to one term.
+ * Leadership must be confirmed after the request was sent, by the sender's term, a new round or
+ * both. The oracle must issue in the same turn as the confirmation, so that both belong to one
+ * term.
  */
 export function answerTimestamps(
   request: TimestampsRequest,

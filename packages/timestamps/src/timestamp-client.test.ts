@@ -1,10 +1,10 @@
 import { CLIENT_IDS_FROM, ManualClock, type NodeId, SeededRandom, type Version } from '@cordillera/base'
 import { type Descriptor, SafePoint, SYSTEM_SPAN } from '@cordillera/ranges'
 import {
-  type RangeCall,
   RangeDirectory,
   type RangeReply,
   type RangeRequest,
+  type RangeSender,
   type RefusedReply,
   SILENT_LEADER_MS,
 } from '@cordillera/rpc'
@@ -36,7 +36,7 @@ function setUp(descriptors = [systemRange([1, 2, 3])], { self = 1, roundTripMs =
   const silences: number[] = []
   const lookups = new Set<string>()
   const down = new Set<NodeId>()
-  const rangeCall: RangeCall = {
+  const rangeSender: RangeSender = {
     self,
     roundTripMs: () => roundTripMs,
     isUp: (node) => !down.has(node),
@@ -52,7 +52,7 @@ function setUp(descriptors = [systemRange([1, 2, 3])], { self = 1, roundTripMs =
     },
   }
   const ranges = new RangeDirectory({
-    rangeCall,
+    rangeSender,
     clock,
     random: new SeededRandom(1),
     onMissing: () => lookups.add('missing'),

@@ -9,12 +9,12 @@ import {
 } from '@cordillera/base'
 import { type SafePoint, SYSTEM_RANGE_ID, SYSTEM_SPAN } from '@cordillera/ranges'
 import {
-  type Asker,
   type LeaderTracker,
   type NextStep,
   type RangeDirectory,
   type RangeReply,
   REQUEST_GAP_MS,
+  type ReplicaTerm,
   stepAfterRefusal,
   type TimestampsReply,
   type TimestampsRequest,
@@ -29,7 +29,7 @@ export interface TimestampClientDeps {
   readonly clock: Clock
   readonly rest?: Rest
   /** This node's replica of the system range, if it has one. */
-  readonly systemReplica?: () => Asker | undefined
+  readonly systemReplica?: () => ReplicaTerm | undefined
   /** Counts the work that has reached this node. Without it, no request is put off. */
   readonly arrivals?: () => number
   readonly onSafePoint?: (safePoint: SafePoint) => void
@@ -54,7 +54,7 @@ export const BUSY_INTERVAL_MS = 15
  * Every write waits for the request, so a steady stream of arrivals must not put it off for long.
  */
 export const BUSY_TURNS_MAX = 4
-const NO_REPLICA: Asker = { replicaId: 0, term: 0 }
+const NO_REPLICA: ReplicaTerm = { replicaId: 0, term: 0 }
 const LEAVING = { oldestSnapshot: Number.MAX_SAFE_INTEGER, holds: undefined, hasSnapshots: false }
 
 interface Claimed {
@@ -229,7 +229,7 @@ export class TimestampClient implements TimestampSource {
     }
     this.#lastSentAtMs = attempt.sentAtMs
     if (this.#inFlight.push(attempt) > 1) this.#beginGap()
-    if (!ranges.rangeCall.send(node, this.#takeRequest(attempt), (reply) => this.#onReply(attempt, reply))) {
+    if (!ranges.rangeSender.send(node, this.#takeRequest(attempt), (reply) => this.#onReply(attempt, reply))) {
       ranges.onLost(SYSTEM_RANGE_ID)
       this.#retry(attempt, 'rotate')
     }
@@ -247,7 +247,7 @@ export class TimestampClient implements TimestampSource {
     const earlier = this.#abandoned.splice(0)
     for (const { claim } of earlier) claim.release()
     const waiters = earlier.length === 0 ? this.#queued : earlier.map(({ waiter }) => waiter).concat(this.#queued)
-    const nodeId = this.#deps.ranges.rangeCall.self
+    const nodeId = this.#deps.ranges.rangeSender.self
     // A client's waiters are snapshots, which take one timestamp each.
     this.#queued = isClientId(nodeId) ? waiters.splice(CLIENT_TIMESTAMPS_MAX) : []
     this.#needsRequest = this.#queued.length > 0

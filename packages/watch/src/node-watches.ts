@@ -50,16 +50,16 @@ export class NodeWatches {
       this.#expiry,
       new ReplicaReports(context),
     ]
-    context.calls.handle(CHANGES, async ({ questions, terms }, from) =>
+    context.rpc.handle(CHANGES, async ({ questions, terms }, from) =>
       parcels.packAnswers(await source.answer(questions, terms), from),
     )
-    context.calls.handle(CHANGED, async ({ spans, isFirst, standing }, from) => {
+    context.rpc.handle(CHANGED, async ({ spans, isFirst, standing }, from) => {
       recorder.onWatched(spans)
       const notice = await this.notices.park(from, spans, isFirst)
       const answers = await source.tryAnswerStanding(standing, notice)
       return { version: notice.version, keys: notice.keys, answers: answers && parcels.packAnswers(answers, from) }
     })
-    context.calls.handle(RESET_HISTORY, ({ span, before }, _, login) => {
+    context.rpc.handle(RESET_HISTORY, ({ span, before }, _, login) => {
       const granted = login && (login.principal?.grants.spanAround('write', span.start) ?? span)
       const isReset = (one: Replica) => one.isUsable && recorder.tryReset(one, span, before, granted)
       const done = this.index.within([span]).filter(isReset)

@@ -1,13 +1,13 @@
 import type { Clock, Logger, NodeId, Random } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
-import type { Calls, PeerLinks } from '@cordillera/rpc'
+import type { PeerLinks, RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import type { SnapshotSource, TimestampClient } from '@cordillera/timestamps'
 
 /** The parts of a node that watches use. */
 export interface WatchContext {
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly links: Pick<PeerLinks, 'protocolFor' | 'clientBudget'> & Partial<Pick<PeerLinks, 'isBackedUp'>>
   readonly replicas: Replicas
   readonly stateStore: StateStore

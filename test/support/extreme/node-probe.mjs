@@ -7,7 +7,7 @@ const bundle = new URL('../../../packages/cordillera/dist/bundle/', import.meta.
 const chunks = readdirSync(bundle).filter((name) => /^(core|engine)-.*\.cjs$/.test(name))
 const exported = chunks.flatMap((name) => Object.values(createRequire(bundle)(`./${name}`)))
 const InvariantViolation = exported.find((value) => value?.name === 'InvariantViolation')
-const Calls = exported.find((value) => value?.name === 'Calls')
+const RpcEndpoint = exported.find((value) => value?.name === 'RpcEndpoint')
 
 const print = (line) => writeSync(1, `${JSON.stringify(line)}\n`)
 
@@ -15,8 +15,8 @@ const print = (line) => writeSync(1, `${JSON.stringify(line)}\n`)
 InvariantViolation.observers.add(({ stack }) => print({ level: 'error', event: 'assertion-broken', stack }))
 
 // The name and the request schema of every call that is open to clients.
-const { handle } = Calls.prototype
-Calls.prototype.handle = function (call, handler) {
+const { handle } = RpcEndpoint.prototype
+RpcEndpoint.prototype.handle = function (call, handler) {
   const { name, request, allowed, needs } = call
   if (allowed === 'all-clients' || needs !== undefined) print({ event: 'client-call', name, request })
   handle.call(this, call, handler)

@@ -67,7 +67,7 @@ export class MaliciousClients {
   async watchOwnKeys(): Promise<void> {
     const spans = [{ start: `${STORED_PREFIX}a/`, end: `${STORED_PREFIX}a0` }]
     const reads = [{ id: 1, spans, values: true, since: null, wanted: 0 }]
-    await eventually('a watch', () => this.user.links.ask(1, 'watch', { session: 0, reads }, ANSWER_TIMEOUT_MS))
+    await eventually('a watch', () => this.user.links.callRpc(1, 'watch', { session: 0, reads }, ANSWER_TIMEOUT_MS))
   }
 
   /** Makes a target of each call that the node serves to clients. */
@@ -94,7 +94,7 @@ export class MaliciousClients {
     const { links } = name === 'log-in' ? this.spare : values.pick([this.admin, this.user])
     const request = newBody(values, schema, name)
     const asked = NODE_IDS.filter((to) => links.isUp(to)).map((to) =>
-      links.ask(to, name, request, answerTimeoutMs(name)),
+      links.callRpc(to, name, request, answerTimeoutMs(name)),
     )
     const codes = (await Promise.allSettled(asked)).map((one) => (one.status === 'rejected' ? one.reason.code : 'ok'))
     return { request, outcome: codes.includes('INTERNAL') ? 'INTERNAL' : (codes[0] ?? 'unsent') }
@@ -115,7 +115,7 @@ export class MaliciousClients {
     const to = (values.chance(0.8) && this.#leaders.get(request.rangeId)) || values.pick(NODE_IDS)
     let timer: NodeJS.Timeout | undefined
     const reply = await new Promise<RangeReply | string>((resolve) => {
-      if (!client.links.call(to, request, (answer) => resolve(answer ?? 'disconnected'))) resolve('unsent')
+      if (!client.links.sendRequest(to, request, (answer) => resolve(answer ?? 'disconnected'))) resolve('unsent')
       timer = setTimeout(resolve, ANSWER_TIMEOUT_MS, 'unanswered')
     })
     clearTimeout(timer)
@@ -132,7 +132,7 @@ export class MaliciousClients {
   async #refresh(from: number): Promise<void> {
     if (this.#isRefreshing) return
     this.#isRefreshing = true
-    const page = await this.admin.links.ask(from, 'ranges', STORED_PREFIX, ANSWER_TIMEOUT_MS).catch(() => {})
+    const page = await this.admin.links.callRpc(from, 'ranges', STORED_PREFIX, ANSWER_TIMEOUT_MS).catch(() => {})
     if (Array.isArray(page)) this.ranges = page.map(({ descriptor }) => decodeDescriptor(descriptor))
     this.#isRefreshing = false
   }

@@ -1,11 +1,13 @@
 import { encodeDescriptor } from '@cordillera/ranges'
 import { tryParseJson } from '@cordillera/router'
-import { defineCall, type Infer, parse, schema } from '@cordillera/rpc'
+import { defineRpc, type Infer, parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { hex128 } from '../joining/bootstrap-document.js'
 import { membersSchema } from '../joining/join-messages.js'
 
-/** A client that knows only an address sends this as a guest, and gets a {@link Welcome}. */
+/**
+ * A client that knows only an address sends this as a one-shot request, and gets a {@link Welcome}.
+ */
 export const GREETING = new TextEncoder().encode('{"client":1}')
 
 export type Welcome = Infer<typeof welcomeSchema>
@@ -30,14 +32,14 @@ export function decodeWelcome(bytes: Uint8Array): Welcome {
   return parse(welcomeSchema, tryParseJson(bytes), 'CORRUPT', 'welcome message')
 }
 
-export const NEW_TIMESTAMP = defineCall({
+export const NEW_TIMESTAMP = defineRpc({
   name: 'timestamp',
   request: v.null(),
   reply: schema.count,
   allowed: 'all-clients',
 })
 
-export const WELCOME = defineCall({
+export const WELCOME = defineRpc({
   name: 'welcome',
   request: v.null(),
   reply: welcomeSchema,
@@ -45,7 +47,7 @@ export const WELCOME = defineCall({
 })
 
 /** Replaces the token of a connection. It is the only call that needs no valid login. */
-export const LOG_IN = defineCall({
+export const LOG_IN = defineRpc({
   name: 'log-in',
   request: v.pipe(v.string(), v.maxLength(256)),
   reply: schema.nothing,
@@ -53,7 +55,7 @@ export const LOG_IN = defineCall({
 })
 
 /** Rejects unless the client may write the whole span. */
-export const CHECK_WRITABLE = defineCall({
+export const CHECK_WRITABLE = defineRpc({
   name: 'check-writable',
   request: v.object({ start: v.string(), end: v.string() }),
   reply: schema.nothing,
@@ -64,7 +66,7 @@ export const CHECK_WRITABLE = defineCall({
 export const SPANS_MAX = 256
 
 /** A page of the spans that the client may read, starting with the first that ends after the key. */
-export const READABLE_SPANS = defineCall({
+export const READABLE_SPANS = defineRpc({
   name: 'readable-spans',
   request: v.string(),
   reply: v.pipe(v.array(v.object({ start: v.string(), end: v.nullable(v.string()) })), v.maxLength(SPANS_MAX)),
@@ -79,7 +81,7 @@ const rangeWithLeader = v.object({ descriptor: schema.descriptor, leader: schema
 export const RANGES_MAX = 1_000
 
 /** The page of the node's routing cache that has the key. It serves scans in both directions. */
-export const RANGES = defineCall({
+export const RANGES = defineRpc({
   name: 'ranges',
   request: v.string(),
   reply: v.pipe(v.array(rangeWithLeader), v.maxLength(RANGES_MAX)),
@@ -89,13 +91,13 @@ export const RANGES = defineCall({
 })
 
 /** Asks a client to report its snapshots to the oracle now. A lost call only costs time. */
-export const REPORT_SNAPSHOTS = defineCall({ name: 'report-snapshots', request: v.null(), reply: schema.nothing })
+export const REPORT_SNAPSHOTS = defineRpc({ name: 'report-snapshots', request: v.null(), reply: schema.nothing })
 
 /**
  * Rejects with `UPGRADE_PENDING` unless the node has reached the protocol. A standalone node raises
  * it first. The frame of the reply then raises the client's protocol.
  */
-export const NEED_PROTOCOL = defineCall({
+export const NEED_PROTOCOL = defineRpc({
   name: 'need-protocol',
   request: v.object({ needed: schema.count, feature: v.pipe(v.string(), v.maxLength(256)) }),
   reply: schema.nothing,
@@ -103,4 +105,4 @@ export const NEED_PROTOCOL = defineCall({
 })
 
 /** Makes the acknowledged writes durable. Only a standalone node handles it. */
-export const SYNC = defineCall({ name: 'sync', request: v.null(), reply: schema.nothing, allowed: 'all-clients' })
+export const SYNC = defineRpc({ name: 'sync', request: v.null(), reply: schema.nothing, allowed: 'all-clients' })

@@ -7,7 +7,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import { type Descriptor, type Session, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
-import { Calls, type RangeReply, type RangeRequest, type TimestampsRequest } from '@cordillera/rpc'
+import { type RangeReply, type RangeRequest, RpcEndpoint, type TimestampsRequest } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { RANGES } from './client-messages.js'
@@ -59,7 +59,7 @@ beforeEach(() => {
       },
       close: () => held.pop(),
     },
-    calls: new Calls(1, { isUp: () => false, ask: () => expect.unreachable() }),
+    rpc: new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() }),
     welcome: () => ({
       clusterId: 'a',
       members: [{ nodeId: 1, incarnation: 1, peerAddress: 'a:1' }],
@@ -173,15 +173,15 @@ describe('a client', () => {
   })
 
   it('can fetch ranges, addresses and a timestamp, but cannot make node calls', async () => {
-    const ranges = v.parse(RANGES.reply, await requests.onAsk(CLIENT, 'ranges', 'c'))
+    const ranges = v.parse(RANGES.reply, await requests.onRpc(CLIENT, 'ranges', 'c'))
     expect(ranges.map(({ descriptor, leader }) => [descriptor.rangeId, leader])).toEqual([
       [1, 0],
       [2, 3],
       [3, 0],
     ])
-    expect(await requests.onAsk(CLIENT, 'timestamp', null)).toBe(NEWEST)
-    expect(await requests.onAsk(CLIENT, 'welcome', null)).toMatchObject({ members: [{ nodeId: 1 }] })
-    await expect(requests.onAsk(CLIENT, 'ranges', 7)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
-    await expect(requests.onAsk(CLIENT, 'driver', null)).rejects.toMatchObject({ code: 'NOT_FOUND' })
+    expect(await requests.onRpc(CLIENT, 'timestamp', null)).toBe(NEWEST)
+    expect(await requests.onRpc(CLIENT, 'welcome', null)).toMatchObject({ members: [{ nodeId: 1 }] })
+    await expect(requests.onRpc(CLIENT, 'ranges', 7)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+    await expect(requests.onRpc(CLIENT, 'driver', null)).rejects.toMatchObject({ code: 'NOT_FOUND' })
   })
 })

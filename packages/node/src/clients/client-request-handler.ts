@@ -23,7 +23,14 @@ import {
 } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import { defaultRouterLimits, type Router } from '@cordillera/router'
-import type { Calls, ClientHandlers, RangeReply, RangeRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
+import type {
+  ClientHandlers,
+  RangeReply,
+  RangeRequest,
+  RpcEndpoint,
+  TimestampsRequest,
+  WriteRequest,
+} from '@cordillera/rpc'
 import { CLIENT_TIMESTAMPS_MAX, NO_KEYS, type Snapshots } from '@cordillera/timestamps'
 import type { ClientCallMeter } from '../metrics/client-call-meter.js'
 import {
@@ -44,7 +51,7 @@ export interface ClientRequestHandlerDeps {
   readonly replicas: Pick<Replicas, 'execute'>
   readonly router: Pick<Router, 'descriptors' | 'leaderOf'>
   readonly snapshots: Pick<Snapshots, 'open' | 'close'>
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly clock: Clock
   readonly protocol: CurrentProtocol
   readonly trustsClients?: boolean
@@ -81,29 +88,29 @@ export class ClientRequestHandler implements ClientHandlers {
 
   constructor(deps: ClientRequestHandlerDeps) {
     this.#deps = deps
-    const { calls, welcome } = deps
-    calls.handle(NEW_TIMESTAMP, () => this.#newTimestamp())
-    calls.handle(WELCOME, welcome)
-    calls.handle(RANGES, (key) => this.#rangesAround(key))
-    calls.handle(LOG_IN, (token, client) => {
+    const { rpc, welcome } = deps
+    rpc.handle(NEW_TIMESTAMP, () => this.#newTimestamp())
+    rpc.handle(WELCOME, welcome)
+    rpc.handle(RANGES, (key) => this.#rangesAround(key))
+    rpc.handle(LOG_IN, (token, client) => {
       const login = this.#loginOf(client)
       login?.replaceToken(token)
       login?.requireUser()
     })
-    calls.handle(CHECK_WRITABLE, (span, client) => {
+    rpc.handle(CHECK_WRITABLE, (span, client) => {
       const login = this.#loginOf(client)
       login?.requireAccess('write', span.start, grantedEnd(login, { access: 'write', ...span }))
     })
-    calls.handle(READABLE_SPANS, (key, client) => {
+    rpc.handle(READABLE_SPANS, (key, client) => {
       const spans = this.#loginOf(client)?.readableSpans() ?? [{ start: SYSTEM_SPAN.end, end: null }]
       return spans.filter(({ end }) => end === null || end > key).slice(0, SPANS_MAX)
     })
   }
 
-  async onAsk(client: NodeId, name: string, body: unknown): Promise<unknown> {
+  async onRpc(client: NodeId, name: string, body: unknown): Promise<unknown> {
     const login = this.#loginOf(client)
     if (name !== LOG_IN.name) login?.requireUser()
-    return this.#deps.calls.onAsk(client, name, body, login)
+    return this.#deps.rpc.onRpc(client, name, body, login)
   }
 
   onRangeRequest(client: NodeId, request: RangeRequest, reply: Reply): void {

@@ -25,13 +25,13 @@ import { RUNNING_TRANSACTIONS, runningIn, StoredSpans } from '@cordillera/range-
 import { gapsBetween, type Span } from '@cordillera/ranges'
 import { Router } from '@cordillera/router'
 import {
-  type Call,
-  Calls,
   type ClientToken,
   clientIdOf,
   type PeerHandlers,
   PeerLinks,
   RangeDirectory,
+  RpcEndpoint,
+  type RpcMethod,
   refusingHandlers,
   type Transport,
 } from '@cordillera/rpc'
@@ -89,7 +89,7 @@ export class ClusterClient {
   readonly #protocol: OwnProtocol
   readonly #rest: Rest
   readonly #links: PeerLinks
-  readonly #calls: Calls
+  readonly #rpc: RpcEndpoint
   readonly #addresses: NodeAddressTracker
   readonly #timestamps: TimestampClient
   readonly #ranges: RangeDirectory
@@ -150,8 +150,8 @@ export class ClusterClient {
     const fail = (error: unknown): void => this.fail(error)
     const onPeerOutdated = (node: NodeId): void => this.#addresses.onOutdated(node)
     const onLinkDown = (node: NodeId): void => this.#addresses.onDown(node)
-    const onAsk: PeerHandlers['onAsk'] = (from, method, body) => this.#calls.onAsk(from, method, body)
-    const handlers = { ...refusingHandlers, onAsk, onLinkUp, onLinkDown, onPeerOutdated, onFatal: fail }
+    const onRpc: PeerHandlers['onRpc'] = (from, method, body) => this.#rpc.onRpc(from, method, body)
+    const handlers = { ...refusingHandlers, onRpc, onLinkUp, onLinkDown, onPeerOutdated, onFatal: fail }
     this.#links = new PeerLinks({
       transport,
       clock,
@@ -163,15 +163,15 @@ export class ClusterClient {
       limits: timeouts,
     })
     const links = token === undefined ? this.#links : renewingLinks(this.#id, this.#links, token)
-    const calls = new Calls(this.#id, links, this.#links.protocolFor)
-    this.#calls = calls
-    calls.handle(RUNNING_TRANSACTIONS, () => runningIn(this.router))
+    const rpc = new RpcEndpoint(this.#id, links, this.#links.protocolFor)
+    this.#rpc = rpc
+    rpc.handle(RUNNING_TRANSACTIONS, () => runningIn(this.router))
     this.#addresses = new NodeAddressTracker({
       random,
       addresses,
       transport,
       links: this.#links,
-      calls,
+      rpc,
       clock,
       rest,
       logger,
@@ -183,18 +183,18 @@ export class ClusterClient {
       if (this.#isLeaving) throw new CordilleraError('CLOSED')
       return this.#addresses.up()
     }
-    this.spans = new StoredSpans({ calls, clock, random, nodes, hurrySafePoint })
+    this.spans = new StoredSpans({ rpc, clock, random, nodes, hurrySafePoint })
     const isBackedUp = (node: NodeId): boolean => this.#links.isBackedUp(node)
-    this.#feed = new RemoteFeed({ calls, clock, nodes: () => this.#addresses.up(), isBackedUp })
+    this.#feed = new RemoteFeed({ rpc, clock, nodes: () => this.#addresses.up(), isBackedUp })
     this.#ranges = new RangeDirectory({
-      rangeCall: {
+      rangeSender: {
         self: this.#id,
         isUp: (node) => this.#links.isUp(node),
         roundTripMs: (node) => this.#links.roundTripMs(node),
         isBackedUp,
         send: this.#addresses.relays.track((node, request, onReply) => {
           if (request.kind !== 'timestamps') rest.wake()
-          return links.call(node, request, onReply)
+          return links.sendRequest(node, request, onReply)
         }),
       },
       clock,
@@ -261,7 +261,7 @@ export class ClusterClient {
 
   /** Tries the nodes in turn, until one of them answers. `on` says which errors are retried. */
   #callUntil<Request, Reply>(
-    call: Call<Request, Reply>,
+    call: RpcMethod<Request, Reply>,
     request: Request,
     deadlineMs: number,
     on = (error: unknown) => !isDenial(error),
@@ -316,7 +316,7 @@ export class ClusterClient {
     this.#unreached = undefined
     this.#served.resolve()
     this.#timestamps.start(firstTimestamp)
-    this.#calls.handle(REPORT_SNAPSHOTS, () => void this.#timestamps.reportNow())
+    this.#rpc.handle(REPORT_SNAPSHOTS, () => void this.#timestamps.reportNow())
     if (this.#platform.restsWhenIdle && !this.#isLeaving) this.#beats = this.#rest.allow(() => this.#links.hasWork)
     // Warm the routing cache. If this fails, the first cache miss tries again.
     this.#onMissing('')
@@ -390,9 +390,9 @@ export class ClusterClient {
     }
   }
 
-  async #call<Request, Reply>(call: Call<Request, Reply>, request: Request): Promise<Reply> {
+  async #call<Request, Reply>(call: RpcMethod<Request, Reply>, request: Request): Promise<Reply> {
     const node = this.#addresses.nextUp()
-    if (node !== undefined) return this.#calls.ask(node, call, request)
+    if (node !== undefined) return this.#rpc.call(node, call, request)
     throw new CordilleraError('UNAVAILABLE', { detail: `no node is connected; trying ${this.#addresses.describe()}` })
   }
 

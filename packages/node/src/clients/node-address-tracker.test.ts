@@ -1,5 +1,5 @@
 import { CordilleraError, ManualClock, SeededRandom, silentLogger, sleep } from '@cordillera/base'
-import type { Calls } from '@cordillera/rpc'
+import type { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { encodeWelcome } from './client-messages.js'
 import { NodeAddressTracker } from './node-address-tracker.js'
@@ -15,7 +15,7 @@ it.each([
   const clock = new ManualClock()
   const addressesOf = (ids: readonly number[]) => ids.map((id) => `node-${id}:7100`)
   let isDown = false
-  const ask = async (address: string): Promise<Uint8Array> => {
+  const sendOneShot = async (address: string): Promise<Uint8Array> => {
     if (isDown && !addressesOf(foreign).includes(address)) throw new CordilleraError('UNAVAILABLE')
     return encodeWelcome({ clusterId: (isDown ? 'b' : 'a').repeat(32), members, nodeId: 1, hears: [] })
   }
@@ -23,8 +23,8 @@ it.each([
   const addresses: NodeAddressTracker = new NodeAddressTracker({
     random: new SeededRandom(1),
     addresses: addressesOf(seeds),
-    transport: { ask, disconnect: () => {} },
-    calls: {} as Calls,
+    transport: { sendOneShot, disconnect: () => {} },
+    rpc: {} as RpcEndpoint,
     links: { isUp: () => false, setPeers: () => {} },
     clock,
     logger: silentLogger,
@@ -47,7 +47,7 @@ it.each([
   const clock = new ManualClock()
   const welcome = (nodeId: number) => ({ clusterId: 'a'.repeat(32), members, nodeId, hears: [] })
   let probes = 0
-  const ask = async (address: string): Promise<Uint8Array> => {
+  const sendOneShot = async (address: string): Promise<Uint8Array> => {
     if (address === 'node-1:7100') return encodeWelcome(welcome(1))
     if (++probes === 1 || outcome !== 'answers') throw new CordilleraError('UNAVAILABLE')
     return encodeWelcome(welcome(2))
@@ -55,11 +55,11 @@ it.each([
   const dialed = new Set<string | undefined>()
   const addresses = new NodeAddressTracker({
     addresses: ['node-1:7100'],
-    transport: { ask, disconnect: () => {} },
-    calls: {
+    transport: { sendOneShot, disconnect: () => {} },
+    rpc: {
       self: 0,
-      ask: async () => ({ ...welcome(1), hears: [{ nodeId: 2, incarnation: 2 }] }),
-    } as unknown as Calls,
+      call: async () => ({ ...welcome(1), hears: [{ nodeId: 2, incarnation: 2 }] }),
+    } as unknown as RpcEndpoint,
     links: { isUp: (node) => node !== 2, setPeers: (peers) => dialed.add(peers.get(2)) },
     clock,
     logger: silentLogger,

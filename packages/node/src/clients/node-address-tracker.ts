@@ -11,7 +11,7 @@ import {
   retry,
   type Timer,
 } from '@cordillera/base'
-import type { Calls, PeerLinks, Transport } from '@cordillera/rpc'
+import type { PeerLinks, RpcEndpoint, Transport } from '@cordillera/rpc'
 import type { NodeAddress } from '../joining/join-messages.js'
 import { decodeWelcome, GREETING, WELCOME, type Welcome } from './client-messages.js'
 import { RelayChooser } from './relay-chooser.js'
@@ -19,8 +19,8 @@ import { RelayChooser } from './relay-chooser.js'
 export interface NodeAddressTrackerDeps {
   /** At least one seed, as `host:port`. */
   readonly addresses: readonly string[]
-  readonly transport: Pick<Transport, 'ask' | 'disconnect'>
-  readonly calls: Calls
+  readonly transport: Pick<Transport, 'sendOneShot' | 'disconnect'>
+  readonly rpc: RpcEndpoint
   readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
   readonly clock: Clock
   readonly rest?: Rest
@@ -66,10 +66,10 @@ export class NodeAddressTracker {
   #isClosed = false
 
   constructor(deps: NodeAddressTrackerDeps) {
-    const { clock, logger, links, transport, calls } = deps
+    const { clock, logger, links, transport, rpc } = deps
     this.#deps = deps
     // Client ids are random, so they spread the clients over the relays.
-    this.#turn = calls.self % 2 ** 32
+    this.#turn = rpc.self % 2 ** 32
     this.relays = new RelayChooser({
       clock,
       logger,
@@ -163,7 +163,7 @@ export class NodeAddressTracker {
     const known = new Set([...addresses, ...this.#members.map(({ peerAddress }) => peerAddress)])
     const foreign = new Set<string>()
     const asked = Array.from(known, async (address) => {
-      const welcome = decodeWelcome(await transport.ask(address, GREETING, GREETING_MS))
+      const welcome = decodeWelcome(await transport.sendOneShot(address, GREETING, GREETING_MS))
       if (this.#clusterId !== '' && welcome.clusterId !== this.#clusterId) {
         foreign.add(address)
         throw new CordilleraError('UNAVAILABLE', { detail: `${address} now belongs to another cluster` })
@@ -197,7 +197,7 @@ export class NodeAddressTracker {
   }
 
   async #check(): Promise<void> {
-    const { clock, links, calls } = this.#deps
+    const { clock, links, rpc } = this.#deps
     const cutOff = await this.relays.check(this.#members)
     const isMissing = this.#members.some(({ nodeId }) => !links.isUp(nodeId))
     if (this.#isClosed || (cutOff.length === 0 && !isMissing && clock.now() - this.#askedAtMs < REFRESH_MS)) return
@@ -209,7 +209,7 @@ export class NodeAddressTracker {
     } else {
       this.#askSeeds(cutOff)
       const address = this.relays.addressOf(this.#members.find(({ nodeId }) => nodeId === node)!)
-      this.#onWelcome(await calls.ask(node, WELCOME, null), address, cutOff)
+      this.#onWelcome(await rpc.call(node, WELCOME, null), address, cutOff)
     }
     this.dial()
   }
@@ -245,7 +245,7 @@ export class NodeAddressTracker {
   /** Undefined unless a node of this cluster answers. */
   async #tryGreet(address: string): Promise<Welcome | undefined> {
     try {
-      const welcome = decodeWelcome(await this.#deps.transport.ask(address, GREETING, GREETING_MS))
+      const welcome = decodeWelcome(await this.#deps.transport.sendOneShot(address, GREETING, GREETING_MS))
       return welcome.clusterId === this.#clusterId ? welcome : undefined
     } catch {
       return undefined

@@ -1,5 +1,5 @@
 import { type Clock, getOrAdd, type Incarnation, type Logger, type NodeId, waitAtMost } from '@cordillera/base'
-import type { RangeCall } from '@cordillera/rpc'
+import type { RangeSender } from '@cordillera/rpc'
 import type { NodeAddress } from '../joining/join-messages.js'
 
 export interface RelayChooserDeps {
@@ -81,7 +81,7 @@ export class RelayChooser {
   }
 
   /** Notes which requests are under way on a relay, so that leaving it loses little work. */
-  track(send: RangeCall['send']): RangeCall['send'] {
+  track(send: RangeSender['send']): RangeSender['send'] {
     return (node, request, onReply) => {
       const requests = this.#targets.get(node)?.relay?.requests
       if (requests === undefined) return send(node, request, onReply)

@@ -15,18 +15,18 @@ it.each([
   const logins: unknown[] = []
   const node: Parameters<typeof renewingLinks>[1] = {
     isUp: () => true,
-    call(_node, _request, onReply) {
+    sendRequest(_node, _request, onReply) {
       onReply(REFUSAL)
       return true
     },
-    async ask(_node, _name, body) {
+    async callRpc(_node, _name, body) {
       logins.push(body)
       token = replacement
       if (body !== 'valid') throw new CordilleraError('UNAUTHENTICATED')
     },
   }
   const links = renewingLinks(CLIENT, node, { sessionSecret: '', read: () => token })
-  const reply = await new Promise((resolve) => links.call(NODE, {} as RangeRequest, resolve))
+  const reply = await new Promise((resolve) => links.sendRequest(NODE, {} as RangeRequest, resolve))
   expect(reply).toMatchObject({ reason })
   expect(logins).toEqual(shown)
 })

@@ -1,6 +1,6 @@
 import type { NodeId } from '@cordillera/base'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import { defineCall } from '@cordillera/rpc'
+import { defineRpc } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'
 import { agreedTime } from './agreed-time.js'
@@ -17,7 +17,7 @@ const READING_AGE_MS_MAX = 15_000
 const LOST_MS_MAX = 500
 
 const finite = v.pipe(v.number(), v.finite())
-const WALL_CLOCK = defineCall({
+const WALL_CLOCK = defineRpc({
   name: 'wall-clock',
   request: v.null(),
   reply: v.object({ wallMs: finite, clusterMs: finite }),
@@ -40,7 +40,7 @@ interface OtherMachines {
   readonly clusterOriginMs: number
 }
 
-export type ClockMonitorDeps = Pick<HealthContext, 'clock' | 'calls' | 'members' | 'nodes' | 'timestamps'>
+export type ClockMonitorDeps = Pick<HealthContext, 'clock' | 'rpc' | 'members' | 'nodes' | 'timestamps'>
 
 /**
  * Compares this node's wall clock with those of its peers, and notices jumps. The *origin* of a
@@ -69,10 +69,10 @@ export class ClockMonitor {
   #seconds = 0
 
   constructor(deps: ClockMonitorDeps) {
-    const { clock, calls } = deps
+    const { clock, rpc } = deps
     this.#deps = deps
     this.#originMs = clock.wallMs() - clock.now()
-    calls.handle(WALL_CLOCK, () => ({
+    rpc.handle(WALL_CLOCK, () => ({
       wallMs: clock.wallMs(),
       clusterMs: Math.max(0, clock.upMs() + this.#heard.originMs),
     }))
@@ -93,8 +93,8 @@ export class ClockMonitor {
    * is cut off keeps its last readings.
    */
   peerWallMs(): number | undefined {
-    const { clock, calls, members } = this.#deps
-    const own = members.machineOf(calls.self)
+    const { clock, rpc, members } = this.#deps
+    const own = members.machineOf(rpc.self)
     const others = [...this.#roughReadings].flatMap(([node, reading]) =>
       members.machineOf(node) === own ? [] : reading,
     )
@@ -123,14 +123,14 @@ export class ClockMonitor {
   }
 
   onSecond(): void {
-    const { clock, calls, nodes } = this.#deps
+    const { clock, rpc, nodes } = this.#deps
     const atMs = clock.now()
     const byMs = clock.wallMs() - atMs - this.#originMs
     this.#originMs += byMs
     if (Math.abs(byMs) >= CLOCK_OFF_MS) this.lastJump = { byMs, atMs }
     this.#hearTimestamp()
     if (this.#seconds++ % POLL_EVERY_SECONDS !== 0) return
-    for (const node of nodes()) if (node !== calls.self) void this.#readPeerClock(node)
+    for (const node of nodes()) if (node !== rpc.self) void this.#readPeerClock(node)
   }
 
   #hearTimestamp(): void {
@@ -144,11 +144,11 @@ export class ClockMonitor {
 
   /** Each machine counts once, with its newest reading. */
   #otherMachines(): OtherMachines {
-    const { calls, members, nodes } = this.#deps
+    const { rpc, members, nodes } = this.#deps
     const newest = new Map<NodeId, RoughReading>()
     for (const node of nodes()) {
       const [machine, reading] = [members.machineOf(node), this.#roughReadings.get(node)]
-      if (reading === undefined || machine === members.machineOf(calls.self)) continue
+      if (reading === undefined || machine === members.machineOf(rpc.self)) continue
       if (reading.atMs >= (newest.get(machine) ?? reading).atMs) newest.set(machine, reading)
     }
     const readings = [...newest.values()]
@@ -159,9 +159,9 @@ export class ClockMonitor {
   }
 
   async #readPeerClock(node: NodeId): Promise<void> {
-    const { clock, calls } = this.#deps
+    const { clock, rpc } = this.#deps
     const [askedMs, askedUpMs] = [clock.now(), clock.upMs()]
-    const reply = await calls.tryAsk(node, WALL_CLOCK, null)
+    const reply = await rpc.tryCall(node, WALL_CLOCK, null)
     const [atMs, upMs] = [clock.now(), clock.upMs()]
     if (reply === undefined || upMs - askedUpMs > READING_AGE_MS_MAX) return
     const { wallMs, clusterMs } = reply

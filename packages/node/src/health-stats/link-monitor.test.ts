@@ -14,10 +14,10 @@ async function judge(utilizations: readonly number[]) {
   const handlers = new Map<NodeId, (request: unknown, from: NodeId) => unknown>()
   const blamed = new Set<NodeId>()
   const monitors = NODES.map((self) => {
-    const calls = {
+    const rpc = {
       self,
       handle: (_call: unknown, handler: (request: unknown, from: NodeId) => unknown) => handlers.set(self, handler),
-      tryAsk: async (node: NodeId, _call: unknown, request: unknown) => handlers.get(node)!(request, self),
+      tryCall: async (node: NodeId, _call: unknown, request: unknown) => handlers.get(node)!(request, self),
     }
     const links = {
       takeSample: (node: NodeId) => ({ bytes: 1e6, leastMs: 1, mostMs: node === 1 || self === 1 ? 250 : 1 }),
@@ -30,7 +30,7 @@ async function judge(utilizations: readonly number[]) {
       for (const node of nodes) blamed.add(node)
     }
     const deps = {
-      calls,
+      rpc,
       links,
       clock: new ManualClock(),
       logger: silentLogger,

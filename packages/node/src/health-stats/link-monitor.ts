@@ -1,6 +1,6 @@
 import { getOrAdd, type Incarnation, type NodeId } from '@cordillera/base'
 import { isSameHost, parseLocality } from '@cordillera/placement'
-import { defineCall, type LinkSample, schema } from '@cordillera/rpc'
+import { defineRpc, type LinkSample, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'
 import type { LinkReport } from './health-stats-report.js'
@@ -43,7 +43,7 @@ const RENEWING_UTILIZATION_MAX = 0.5
 /** Well within the window of `SAMPLES`, without a message to each such peer every second. */
 const ANNOUNCE_SECONDS = 5
 
-const LINK_HEALTH = defineCall({
+const LINK_HEALTH = defineRpc({
   name: 'link-health',
   request: v.object({ flappingForMs: schema.amount, isOverloaded: v.boolean() }),
   /** The seconds in which the receiver's CPU or its own link may have delayed pings. */
@@ -76,7 +76,7 @@ class PeerLinkHistory {
 
 export type LinkMonitorDeps = Pick<
   HealthContext,
-  'clock' | 'logger' | 'calls' | 'links' | 'members' | 'nodes' | 'load' | 'resources' | 'storeMonitor'
+  'clock' | 'logger' | 'rpc' | 'links' | 'members' | 'nodes' | 'load' | 'resources' | 'storeMonitor'
 >
 
 /**
@@ -97,7 +97,7 @@ export class LinkMonitor {
   constructor(deps: LinkMonitorDeps, load: () => OwnLoad) {
     this.#deps = deps
     this.#load = load
-    deps.calls.handle(LINK_HEALTH, ({ flappingForMs, isOverloaded }, from) => {
+    deps.rpc.handle(LINK_HEALTH, ({ flappingForMs, isOverloaded }, from) => {
       const peer = this.#peer(from)
       peer.flappingUntilMs = deps.clock.now() + flappingForMs
       if (isOverloaded) peer.overloadedAtMs = deps.clock.now()
@@ -141,12 +141,12 @@ export class LinkMonitor {
   }
 
   onSecond(): void {
-    const { calls, links, nodes, storeMonitor } = this.#deps
+    const { rpc, links, nodes, storeMonitor } = this.#deps
     const { isBusy, lagMs, isOverloaded } = this.#load()
     keep(this.#busySeconds, isBusy)
     keep(this.#queuedSeconds, this.#isOwnLinkDelaying)
     links.setLag(lagMs)
-    const peers = nodes().filter((node) => node !== calls.self)
+    const peers = nodes().filter((node) => node !== rpc.self)
     this.#judgeLinks(peers, lagMs)
     if (this.#seconds++ % ANNOUNCE_SECONDS === 0) {
       const delayed = nodes().filter((node) => this.#isLossy(this.#peer(node), 0))
@@ -203,9 +203,9 @@ export class LinkMonitor {
   }
 
   #nodesOnOtherHosts(): Set<NodeId> {
-    const { calls, members } = this.#deps
+    const { rpc, members } = this.#deps
     const nodes = members.registered().map((node) => ({ ...node, locality: parseLocality(node.locality) ?? [] }))
-    const self = nodes.find(({ nodeId }) => nodeId === calls.self)
+    const self = nodes.find(({ nodeId }) => nodeId === rpc.self)
     return new Set(nodes.filter((node) => self !== undefined && !isSameHost(self, node)).map(({ nodeId }) => nodeId))
   }
 
@@ -224,8 +224,8 @@ export class LinkMonitor {
 
   /** One bad link could be the fault of either end, so it takes two machines. */
   #hasLostMostLinks(breaksMin: number): boolean {
-    const { calls, members, nodes } = this.#deps
-    const others = nodes().filter((node) => members.machineOf(node) !== members.machineOf(calls.self))
+    const { rpc, members, nodes } = this.#deps
+    const others = nodes().filter((node) => members.machineOf(node) !== members.machineOf(rpc.self))
     const isBad = (peer: PeerLinkHistory): boolean => this.#breaksOf(peer).length >= breaksMin || this.#isLossy(peer)
     const lost = this.#countMachines(others.filter((node) => isBad(this.#peer(node))))
     return lost >= 2 && 2 * lost > this.#countMachines(others)
@@ -233,8 +233,8 @@ export class LinkMonitor {
 
   /** If half of the machines flap, the whole network is bad, and no node is a better leader. */
   #blamed(): NodeId[] {
-    const { calls, clock, nodes } = this.#deps
-    const untilMs = (node: NodeId) => (node === calls.self ? this.#flappingUntilMs : this.#peer(node).flappingUntilMs)
+    const { rpc, clock, nodes } = this.#deps
+    const untilMs = (node: NodeId) => (node === rpc.self ? this.#flappingUntilMs : this.#peer(node).flappingUntilMs)
     const flapping = nodes().filter((node) => untilMs(node) > clock.now())
     return flapping.length > 0 && 2 * this.#countMachines(flapping) < this.#countMachines(nodes()) ? flapping : []
   }
@@ -244,11 +244,11 @@ export class LinkMonitor {
   }
 
   #announce(nodes: readonly NodeId[]): void {
-    const { calls, clock } = this.#deps
+    const { rpc, clock } = this.#deps
     const flappingForMs = Math.max(0, this.#flappingUntilMs - clock.now())
     const request = { flappingForMs, isOverloaded: this.#load().isOverloaded }
-    for (const node of nodes.filter((other) => other !== calls.self)) {
-      void calls.tryAsk(node, LINK_HEALTH, request)?.then((excusedSeconds) => {
+    for (const node of nodes.filter((other) => other !== rpc.self)) {
+      void rpc.tryCall(node, LINK_HEALTH, request)?.then((excusedSeconds) => {
         if (excusedSeconds !== undefined) this.#peer(node).excusedSeconds = excusedSeconds
       })
     }

@@ -42,7 +42,7 @@ type NodeHealthStatsDeps = ClockMonitorDeps &
     | 'platform'
     | 'clock'
     | 'transport'
-    | 'calls'
+    | 'rpc'
     | 'links'
     | 'members'
     | 'nodes'
@@ -72,11 +72,11 @@ export class NodeHealthStats {
 
   constructor(deps: NodeHealthStatsDeps) {
     this.#deps = deps
-    const { clock, logger, calls, links, members, load, resources, storeMonitor, timestamps } = deps
-    this.clockMonitor = new ClockMonitor({ clock, calls, members, nodes: deps.nodes, timestamps })
+    const { clock, logger, rpc, links, members, load, resources, storeMonitor, timestamps } = deps
+    this.clockMonitor = new ClockMonitor({ clock, rpc, members, nodes: deps.nodes, timestamps })
     const nodes = () => deps.nodes().filter((node) => !this.decommissioned.includes(node))
     this.linkMonitor = new LinkMonitor(
-      { clock, logger, calls, links, members, nodes, load, resources, storeMonitor },
+      { clock, logger, rpc, links, members, nodes, load, resources, storeMonitor },
       () => this.#load(),
     )
     this.#startedAtMs = clock.now()
@@ -223,8 +223,8 @@ export class NodeHealthStats {
   }
 
   #unlinked(): NodeId[] {
-    const { calls, links, nodes } = this.#deps
-    const peers = nodes().filter((node) => node !== calls.self && !this.decommissioned.includes(node))
+    const { rpc, links, nodes } = this.#deps
+    const peers = nodes().filter((node) => node !== rpc.self && !this.decommissioned.includes(node))
     return peers.filter((node) => !links.isUp(node) || links.isRelayed(node))
   }
 }

@@ -75,7 +75,7 @@ describe('bootstrap', () => {
     const { bootstrap } = machine.start(init(4))
     const asked = ['a', 'b'].map((digit) => {
       const at = { clusterId: undefined, peerAddress: `${digit}:1`, httpAddress: '', locality: '' }
-      return bootstrap.onGuest(encodeJoinMessage({ token: digit.repeat(32), ...at }))
+      return bootstrap.onOneShot(encodeJoinMessage({ token: digit.repeat(32), ...at }))
     })
     await world.clock.run(Promise.all(asked))
     const identity = machine.identity()
@@ -171,7 +171,9 @@ describe('bootstrap', () => {
     const ask = (peerAddress: string) => {
       const at = { peerAddress, httpAddress: '', locality: '' }
       const token = 'a'.repeat(32)
-      return world.clock.run(bootstrapNode.bootstrap.onGuest(encodeJoinMessage({ token, clusterId: undefined, ...at })))
+      return world.clock.run(
+        bootstrapNode.bootstrap.onOneShot(encodeJoinMessage({ token, clusterId: undefined, ...at })),
+      )
     }
     await ask('old:1')
     await ask('new:1')
@@ -185,7 +187,7 @@ describe('bootstrap', () => {
     const bootstrapNode = world.machines[0]!.start(init(4))
     const ask = (digit: string, peerAddress: string) => {
       const question = { token: digit.repeat(32), clusterId: undefined, peerAddress, httpAddress: '', locality: '' }
-      return world.clock.run(bootstrapNode.bootstrap.onGuest(encodeJoinMessage(question)))
+      return world.clock.run(bootstrapNode.bootstrap.onOneShot(encodeJoinMessage(question)))
     }
     await ask('a', 'here:1')
     await ask('b', 'there:1')
@@ -526,7 +528,7 @@ describe('wrong flags', () => {
       for (const stranger of strangers) stranger.start(join(bootstrapNode!.address))
       const seek = (clusterId: string | undefined, seeks?: number) => {
         const question = { token: '0'.repeat(32), clusterId, ...(seeks && { seeks }), peerAddress: member!.address }
-        return process.bootstrap.onGuest(encodeJoinMessage({ ...question, httpAddress: '', locality: '' }))
+        return process.bootstrap.onOneShot(encodeJoinMessage({ ...question, httpAddress: '', locality: '' }))
       }
       // A node that merely has a wrong address does not set `seeks`.
       await expect(world.clock.run(seek('b'.repeat(32)))).rejects.toMatchObject({ code: 'JOIN_REFUSED' })
@@ -552,7 +554,7 @@ describe('wrong flags', () => {
     await world.until(() => process.member !== undefined, 'it is a member')
     expect(world.clock.now()).toBeGreaterThanOrEqual(4_000)
     const question = { token: '0'.repeat(32), clusterId: 'a'.repeat(32), seeks: 1, peerAddress: 'member:1' }
-    const asked = process.bootstrap.onGuest(encodeJoinMessage({ ...question, httpAddress: '', locality: '' }))
+    const asked = process.bootstrap.onOneShot(encodeJoinMessage({ ...question, httpAddress: '', locality: '' }))
     await expect(world.clock.run(asked)).rejects.toMatchObject({ code: 'JOIN_REFUSED' })
     await world.clock.run(process.bootstrap.markReplicasCreated())
   })

@@ -150,7 +150,7 @@ export class ClusterBootstrap {
   }
 
   /** Answers a join request. The transport passes coded errors on to the sender. */
-  async onGuest(body: Uint8Array): Promise<Uint8Array> {
+  async onOneShot(body: Uint8Array): Promise<Uint8Array> {
     const request = decodeJoinRequest(body)
     const reply = await this.#turns.run(() => this.#reply(request))
     return encodeJoinMessage(reply ?? (await this.#admitNode(request)))
@@ -392,7 +392,7 @@ export class ClusterBootstrap {
   async #sendJoinRequest(address: string): Promise<JoinReply | undefined> {
     const request = encodeJoinMessage(this.#request())
     try {
-      const reply = decodeJoinReply(await this.#platform.transport.ask(address, request, REQUEST_TIMEOUT_MS))
+      const reply = decodeJoinReply(await this.#platform.transport.sendOneShot(address, request, REQUEST_TIMEOUT_MS))
       this.#answers.set(address, answerOfReply(address, reply))
       // One of these addresses may belong to a member of a former cluster.
       if (reply.kind === 'empty' && this.#isBootstrapNode()) {

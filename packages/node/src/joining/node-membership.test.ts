@@ -1,7 +1,7 @@
 import { CordilleraError, ManualClock, Rest, silentLogger, sleep } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
-import { Calls, type PeerLinks } from '@cordillera/rpc'
+import { type PeerLinks, RpcEndpoint } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { expect, it } from 'vitest'
 import { bootstrapDocument } from './bootstrap-document.js'
@@ -31,8 +31,8 @@ class Network {
     const log = { segmentBytes: 1 << 20, cacheBytesMax: 1 << 20 }
     const at = { peerAddress: `new-${nodeId}:1`, httpAddress: '', locality: '' }
     const unreachable = new CordilleraError('UNAVAILABLE')
-    const links: Pick<PeerLinks, 'ask' | 'isUp' | 'setPeers'> = {
-      ask: async (to, method, body) => {
+    const links: Pick<PeerLinks, 'callRpc' | 'isUp' | 'setPeers'> = {
+      callRpc: async (to, method, body) => {
         expect(method).toBe('exchange-addresses')
         this.asks++
         return this.nodes.get(to)!.onGossip(v.parse(membersSchema, body))
@@ -66,9 +66,9 @@ class Network {
         },
       },
       links,
-      calls: new Calls(nodeId, links),
+      rpc: new RpcEndpoint(nodeId, links),
       transport: {
-        ask: (_address, body) => {
+        sendOneShot: (_address, body) => {
           this.probes.push(JSON.parse(new TextDecoder().decode(body)))
           return Promise.reject(unreachable)
         },

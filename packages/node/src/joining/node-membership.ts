@@ -10,7 +10,7 @@ import {
 } from '@cordillera/base'
 import { machineOf, NodeRegistry, pairDiversity, parseLocality, type RegisteredNode } from '@cordillera/placement'
 import type { Router } from '@cordillera/router'
-import { type Calls, defineCall, type PeerLinks, schema, type Transport } from '@cordillera/rpc'
+import { defineRpc, type PeerLinks, type RpcEndpoint, schema, type Transport } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { isStandalone, type NodeConfig } from '../config.js'
 import { locationOf } from './bootstrap-document.js'
@@ -23,9 +23,9 @@ export interface NodeMembershipDeps {
   readonly config: NodeConfig
   readonly identity: MemberIdentity
   readonly router: Pick<Router, 'put' | 'scan'>
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
-  readonly transport: Pick<Transport, 'ask'>
+  readonly transport: Pick<Transport, 'sendOneShot'>
   readonly peerFile: Pick<PeerAddressFile, 'save'>
   /** The contents of the peer file at startup. */
   readonly remembered: readonly NodeAddress[]
@@ -50,9 +50,9 @@ const WARNING_MS = 60_000
 const RELOAD_MS = 1_500
 const SIBLING_DISTANCE = -1
 
-const EXCHANGE_ADDRESSES = defineCall({ name: 'exchange-addresses', request: membersSchema, reply: membersSchema })
+const EXCHANGE_ADDRESSES = defineRpc({ name: 'exchange-addresses', request: membersSchema, reply: membersSchema })
 /** A node that misses this call reads the registry within `REGISTRY_MS` anyway. */
-const RELOAD_REGISTRY = defineCall({ name: 'reload-registry', request: v.null(), reply: schema.nothing })
+const RELOAD_REGISTRY = defineRpc({ name: 'reload-registry', request: v.null(), reply: schema.nothing })
 
 /**
  * Tracks the cluster's nodes and their addresses, from the bootstrap document, the registry and
@@ -82,8 +82,8 @@ export class NodeMembership {
     this.#finder = new PeerFinder({ transport, logger, identity, addresses, own: locationOf(config) })
     this.#finder.learn(remembered, () => {})
     this.#registry = new NodeRegistry(deps)
-    deps.calls.handle(EXCHANGE_ADDRESSES, (memberAddresses) => this.onGossip(memberAddresses))
-    deps.calls.handle(RELOAD_REGISTRY, () => this.reload(deps.clock.now() + RELOAD_MS))
+    deps.rpc.handle(EXCHANGE_ADDRESSES, (memberAddresses) => this.onGossip(memberAddresses))
+    deps.rpc.handle(RELOAD_REGISTRY, () => this.reload(deps.clock.now() + RELOAD_MS))
   }
 
   /** Registers this node and starts to search for peers. Call `links.identify` first. */
@@ -135,9 +135,9 @@ export class NodeMembership {
   }
 
   async #reloadEverywhere(): Promise<void> {
-    const { calls } = this.#deps
-    const reachable = this.nodeIds().filter((node) => calls.canReach(node))
-    await Promise.all(reachable.map((node) => calls.ask(node, RELOAD_REGISTRY, null).catch(ignoreCoded)))
+    const { rpc } = this.#deps
+    const reachable = this.nodeIds().filter((node) => rpc.canReach(node))
+    await Promise.all(reachable.map((node) => rpc.call(node, RELOAD_REGISTRY, null).catch(ignoreCoded)))
   }
 
   /** True once this incarnation is durable in the registry, or if the node is standalone. */
@@ -252,9 +252,9 @@ export class NodeMembership {
   }
 
   #exchange(peer: NodeId): void {
-    const { calls, logger } = this.#deps
-    calls
-      .ask(peer, EXCHANGE_ADDRESSES, this.memberAddresses())
+    const { rpc, logger } = this.#deps
+    rpc
+      .call(peer, EXCHANGE_ADDRESSES, this.memberAddresses())
       .then((answer) => this.#finder.learn(answer, () => this.#setPeers()))
       .catch((error) => logger.debug('addresses-not-sent', { node: peer, error: String(error) }))
   }

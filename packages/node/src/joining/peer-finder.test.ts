@@ -23,7 +23,7 @@ function finder(): {
   const sought = new Map<string, number | undefined>()
   const it = new PeerFinder({
     transport: {
-      ask: async (address, body) => {
+      sendOneShot: async (address, body) => {
         const question = decodeJoinRequest(body)
         expect(question.clusterId).toBe(clusterId)
         sought.set(address, question.seeks)

@@ -44,7 +44,7 @@ export class PeerFinder {
       Array.from(sought, async ([address, seeks]) => {
         const request = encodeJoinMessage({ token: PROBE_TOKEN, clusterId, ...(seeks && { seeks }), ...own })
         try {
-          const reply = decodeJoinReply(await transport.ask(address, request, REQUEST_TIMEOUT_MS))
+          const reply = decodeJoinReply(await transport.sendOneShot(address, request, REQUEST_TIMEOUT_MS))
           if (reply.kind !== 'begin') return [`${address} (not a running member of this cluster)`]
           this.#answered.add(address)
           this.learn([reply.member], onFound)
@@ -85,7 +85,7 @@ export class PeerFinder {
 }
 
 export interface PeerFinderDeps {
-  readonly transport: Pick<Transport, 'ask'>
+  readonly transport: Pick<Transport, 'sendOneShot'>
   readonly logger: Logger
   readonly identity: MemberIdentity
   /** From `--join`. */

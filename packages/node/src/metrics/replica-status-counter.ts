@@ -3,7 +3,7 @@ import type { Replica } from '@cordillera/replicas'
 import type { HealthContext } from '../health-context.js'
 import type { NodeHealthStats } from '../health-stats/node-health-stats.js'
 
-interface ReplicaStatusCounterDeps extends Pick<HealthContext, 'clock' | 'calls' | 'members' | 'replicas'> {
+interface ReplicaStatusCounterDeps extends Pick<HealthContext, 'clock' | 'rpc' | 'members' | 'replicas'> {
   readonly healthStats: NodeHealthStats
 }
 
@@ -68,12 +68,12 @@ export class ReplicaStatusCounter {
 
   #lacksLeader(replica: Replica): boolean {
     if (replica.isClosed || !replica.isMember || replica.core.role === 'leader') return false
-    return !this.#deps.calls.canReach(replica.nodeOf(replica.core.leader))
+    return !this.#deps.rpc.canReach(replica.nodeOf(replica.core.leader))
   }
 
   #isUnderReplicated({ descriptor }: Replica, votersWanted: number): boolean {
     const voters = descriptor.replicas.filter(({ type }) => type !== 'learner')
-    return voters.length < votersWanted || voters.some(({ nodeId }) => !this.#deps.calls.canReach(nodeId))
+    return voters.length < votersWanted || voters.some(({ nodeId }) => !this.#deps.rpc.canReach(nodeId))
   }
 }
 

@@ -1,5 +1,5 @@
 import { CordilleraError, ManualClock, SeededRandom, sleep } from '@cordillera/base'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, test, vi } from 'vitest'
 import type { Diagnostics } from '../config.js'
 import { ClusterDiagnostics } from './cluster-diagnostics.js'
@@ -10,16 +10,16 @@ function twoNodes({ downAtMs, upAtMs }: { downAtMs: number; upAtMs: number }) {
   const random = new SeededRandom(1)
   const isUp = () => clock.now() < downAtMs || clock.now() >= upAtMs
   const profile = vi.fn((durationMs: number) => sleep(clock, durationMs).then(() => 'the profile'))
-  const target = new Calls(2, { isUp, ask: () => expect.unreachable() })
-  new ClusterDiagnostics({ calls: target, clock, random }, { profile } as unknown as Diagnostics)
-  const ask = async (_to: number, name: string, body: unknown) => {
+  const target = new RpcEndpoint(2, { isUp, callRpc: () => expect.unreachable() })
+  new ClusterDiagnostics({ rpc: target, clock, random }, { profile } as unknown as Diagnostics)
+  const callRpc = async (_to: number, name: string, body: unknown) => {
     if (!isUp()) throw new CordilleraError('UNAVAILABLE')
-    const answer = target.onAsk(1, name, body)
+    const answer = target.onRpc(1, name, body)
     if (clock.now() >= upAtMs) return answer
     await sleep(clock, downAtMs - clock.now())
     throw new CordilleraError('OUTCOME_UNKNOWN')
   }
-  const gateway = new ClusterDiagnostics({ calls: new Calls(1, { isUp, ask }), clock, random }, undefined)
+  const gateway = new ClusterDiagnostics({ rpc: new RpcEndpoint(1, { isUp, callRpc }), clock, random }, undefined)
   return { clock, gateway, profile }
 }
 

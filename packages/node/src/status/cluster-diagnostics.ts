@@ -1,18 +1,18 @@
 import { type Clock, isTransientOrUnknown, type NodeId, type Random, retry } from '@cordillera/base'
-import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { Diagnostics } from '../config.js'
 
 /** A little longer than for other calls, because a history can have megabytes. */
 const TIMEOUT_MS = 3_000
-const HISTORY = defineCall({ name: 'history', request: v.null(), reply: v.string(), timeoutMs: TIMEOUT_MS })
-const METRICS = defineCall({
+const HISTORY = defineRpc({ name: 'history', request: v.null(), reply: v.string(), timeoutMs: TIMEOUT_MS })
+const METRICS = defineRpc({
   name: 'metric-history',
   request: v.object({ names: v.nullable(v.array(v.string())), sinceMs: schema.amount }),
   reply: v.string(),
 })
 /** A repeated call with the same `id` gets the same profile. */
-const PROFILE = defineCall({
+const PROFILE = defineRpc({
   name: 'profile',
   request: v.object({ id: schema.count, durationMs: v.pipe(schema.count, v.maxValue(60_000)) }),
   reply: v.string(),
@@ -23,7 +23,7 @@ const PROFILE_SLACK_MS = 15_000
 const PROFILE_RETRY_MS = 200
 
 export interface ClusterDiagnosticsDeps {
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly clock: Clock
   readonly random: Random
 }
@@ -35,21 +35,21 @@ export class ClusterDiagnostics {
   readonly #profiles = new Map<number, Promise<string>>()
 
   constructor(deps: ClusterDiagnosticsDeps, own: Diagnostics | undefined) {
-    const { calls } = deps
+    const { rpc } = deps
     this.#deps = deps
     if (own === undefined) return
-    calls.handle(HISTORY, () => own.history())
-    calls.handle(METRICS, ({ names, sinceMs }) => own.metrics(names, sinceMs))
-    calls.handle(PROFILE, ({ id, durationMs }) => this.#profiles.get(id) ?? this.#startProfile(own, id, durationMs))
+    rpc.handle(HISTORY, () => own.history())
+    rpc.handle(METRICS, ({ names, sinceMs }) => own.metrics(names, sinceMs))
+    rpc.handle(PROFILE, ({ id, durationMs }) => this.#profiles.get(id) ?? this.#startProfile(own, id, durationMs))
   }
 
   history(node: NodeId): Promise<string> {
-    return this.#deps.calls.ask(node, HISTORY, null)
+    return this.#deps.rpc.call(node, HISTORY, null)
   }
 
   metrics(node: NodeId | undefined, names: readonly string[] | null, sinceMs: number): Promise<string> {
-    const { calls } = this.#deps
-    return calls.ask(node ?? calls.self, METRICS, { names, sinceMs })
+    const { rpc } = this.#deps
+    return rpc.call(node ?? rpc.self, METRICS, { names, sinceMs })
   }
 
   /**
@@ -57,11 +57,11 @@ export class ClusterDiagnostics {
    * a profile of its own. So the call is repeated until the link is back.
    */
   profile(node: NodeId, durationMs: number): Promise<string> {
-    const { calls, clock, random } = this.#deps
+    const { rpc, clock, random } = this.#deps
     const request = { id: random.below(2 ** 31), durationMs }
     const deadlineMs = clock.now() + durationMs + PROFILE_SLACK_MS
     return retry(this.#deps, { pauseMs: PROFILE_RETRY_MS, deadlineMs, on: isTransientOrUnknown }, () =>
-      calls.ask(node, { ...PROFILE, timeoutMs: Math.ceil(deadlineMs - clock.now()) }, request),
+      rpc.call(node, { ...PROFILE, timeoutMs: Math.ceil(deadlineMs - clock.now()) }, request),
     )
   }
 

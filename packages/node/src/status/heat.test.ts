@@ -36,7 +36,7 @@ function nodeWith(replicas: ReturnType<typeof replicaOf>[], nodes = 1) {
   const log = new RangeLoadHistory({
     identity: { incarnation: 1 },
     clock: { now: () => nowMs, wallMs: () => nowMs },
-    calls: { handle: (_: unknown, handler: () => HeatReport) => handlers.push(handler) },
+    rpc: { handle: (_: unknown, handler: () => HeatReport) => handlers.push(handler) },
     replicas: { replicas: () => replicas, awake: () => replicas, replica: (id: number) => replicas[id] },
     members: { nodeIds: () => Array(nodes) },
     healthStats: { decommissioned: [] },

@@ -15,7 +15,7 @@ async function leaderlessFollower() {
     clock,
     replicas: { replica: () => ({ core: { role: 'follower' }, nodeOf: () => world.local }), storeMonitor: {} },
     router: { descriptors: () => [range], descriptorOf: () => range, leaderOf: () => 2 },
-    calls: { handle: () => {}, canReach: isUp, tryAsk: async () => world.reply },
+    rpc: { handle: () => {}, canReach: isUp, tryCall: async () => world.reply },
     links: { isUp },
     finder: { refresh: async () => {}, findHolder },
   } as unknown as LeaderReachabilityDeps)

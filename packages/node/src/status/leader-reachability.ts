@@ -3,7 +3,7 @@ import type { RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
-import { type Calls, defineCall, type PeerLinks, schema } from '@cordillera/rpc'
+import { defineRpc, type PeerLinks, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 export interface LeaderReachabilityDeps {
@@ -11,7 +11,7 @@ export interface LeaderReachabilityDeps {
   readonly replicas: Pick<Replicas, 'replica' | 'awake' | 'storeMonitor'>
   readonly router: Pick<Router, 'descriptors' | 'descriptorOf' | 'leaderOf'>
   readonly clock: Clock
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   nodes(): readonly NodeId[]
   readonly links: Pick<PeerLinks, 'isUp'>
   readonly finder: Pick<RangeFinder, 'refresh' | 'findHolder'>
@@ -25,9 +25,9 @@ const STARTUP_MS = 30_000
 const REFRESH_MS = 500
 
 /** The leader of each range: 0 if it is unknown, or if the node has no active replica. */
-const LEADERS = defineCall({ name: 'leaders', request: v.array(schema.id), reply: v.array(schema.count) })
+const LEADERS = defineRpc({ name: 'leaders', request: v.array(schema.id), reply: v.array(schema.count) })
 /** The ranges that a node leads, but cannot serve until it has committed an entry of its term. */
-const STUCK_RANGES = defineCall({ name: 'stuck-ranges', request: v.null(), reply: v.array(schema.id) })
+const STUCK_RANGES = defineRpc({ name: 'stuck-ranges', request: v.null(), reply: v.array(schema.id) })
 
 /**
  * Tracks whether this node can reach the leader of every range, even without client traffic. A gap
@@ -61,8 +61,8 @@ export class LeaderReachability {
   constructor(deps: LeaderReachabilityDeps) {
     this.#startupEndsMs = deps.clock.now() + STARTUP_MS
     this.#deps = deps
-    deps.calls.handle(LEADERS, (rangeIds) => this.#leadersOf(rangeIds))
-    deps.calls.handle(STUCK_RANGES, () => this.#stuckHere())
+    deps.rpc.handle(LEADERS, (rangeIds) => this.#leadersOf(rangeIds))
+    deps.rpc.handle(STUCK_RANGES, () => this.#stuckHere())
   }
 
   get canReachAllLeaders(): boolean {
@@ -138,9 +138,9 @@ export class LeaderReachability {
   async #findStuck(): Promise<void> {
     if (this.#isAskingForStuck) return
     this.#isAskingForStuck = true
-    const { calls, links, nodes } = this.#deps
-    const peers = nodes().filter((node) => node !== calls.self && links.isUp(node))
-    const replies = await Promise.all(peers.map((node) => calls.tryAsk(node, STUCK_RANGES, null)))
+    const { rpc, links, nodes } = this.#deps
+    const peers = nodes().filter((node) => node !== rpc.self && links.isUp(node))
+    const replies = await Promise.all(peers.map((node) => rpc.tryCall(node, STUCK_RANGES, null)))
     this.#stuck = new Set([...this.#stuckHere(), ...replies.flatMap((rangeIds) => rangeIds ?? [])])
     this.#isAskingForStuck = false
     if (this.#stuck.size > 0) this.#trackHandover()
@@ -172,7 +172,7 @@ export class LeaderReachability {
     if (this.#stuck.has(descriptor.rangeId)) return false
     const replica = this.#localReplica(descriptor)
     if (replica === undefined) return this.#canReachRemoteLeader(descriptor.rangeId)
-    if (this.#deps.calls.canReach(this.#leaderAt(replica))) return true
+    if (this.#deps.rpc.canReach(this.#leaderAt(replica))) return true
     return this.#expectsMoves && this.#deps.links.isUp(this.#reportedLeaders.get(descriptor.rangeId) ?? 0)
   }
 
@@ -197,12 +197,12 @@ export class LeaderReachability {
 
   /** Picks a node to ask about each range whose leader is unreachable, or 0 if none is up. */
   #planLookups(): Map<NodeId, RangeId[]> {
-    const { calls, links, router } = this.#deps
+    const { rpc, links, router } = this.#deps
     const lookups = new Map<NodeId, RangeId[]>()
     for (const descriptor of router.descriptors()) {
       const { rangeId, replicas } = descriptor
       const local = this.#localReplica(descriptor)
-      if (local !== undefined && (!this.#expectsMoves || calls.canReach(this.#leaderAt(local)))) {
+      if (local !== undefined && (!this.#expectsMoves || rpc.canReach(this.#leaderAt(local)))) {
         this.#reportedLeaders.delete(rangeId)
         continue
       }
@@ -215,7 +215,7 @@ export class LeaderReachability {
   }
 
   async #lookUpLeaders(node: NodeId, rangeIds: readonly RangeId[]): Promise<void> {
-    const leaders = await this.#deps.calls.tryAsk(node, LEADERS, rangeIds)
+    const leaders = await this.#deps.rpc.tryCall(node, LEADERS, rangeIds)
     for (const [i, rangeId] of rangeIds.entries()) this.#reportedLeaders.set(rangeId, leaders?.[i] ?? 0)
   }
 }

@@ -2,7 +2,7 @@ import { type NodeId, waitAtMost } from '@cordillera/base'
 import type { DriverReports } from '@cordillera/placement'
 import { compareEpochs, type Span, spansOverlap } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
-import { defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'
 import type { NodeHealthStats } from '../health-stats/node-health-stats.js'
@@ -19,7 +19,7 @@ export interface NodeReportCollectorDeps
     | 'config'
     | 'clock'
     | 'logger'
-    | 'calls'
+    | 'rpc'
     | 'members'
     | 'stateStore'
     | 'fsyncs'
@@ -46,7 +46,7 @@ export interface NodeReportCollectorDeps
  */
 type Purpose = Span | 'health'
 
-const REPORT = defineCall({
+const REPORT = defineRpc({
   name: 'report',
   request: v.union([v.literal('health'), schema.span]),
   reply: nodeReportSchema,
@@ -58,7 +58,7 @@ export class NodeReportCollector {
 
   constructor(deps: NodeReportCollectorDeps) {
     this.#deps = deps
-    deps.calls.handle(REPORT, (purpose) => this.#own(purpose))
+    deps.rpc.handle(REPORT, (purpose) => this.#own(purpose))
   }
 
   async #own(purpose: Purpose): Promise<NodeReport> {
@@ -162,12 +162,12 @@ export class NodeReportCollector {
   }
 
   async #collect(purpose: Purpose, reports: Map<NodeId, NodeReport>): Promise<void> {
-    const { calls, logger, members, finder } = this.#deps
-    reports.set(calls.self, await this.#own(purpose))
+    const { rpc, logger, members, finder } = this.#deps
+    reports.set(rpc.self, await this.#own(purpose))
     const asked = members.nodeIds().map(async (node) => {
-      if (node === calls.self || !calls.canReach(node)) return
+      if (node === rpc.self || !rpc.canReach(node)) return
       try {
-        const report = await calls.ask(node, REPORT, purpose)
+        const report = await rpc.call(node, REPORT, purpose)
         reports.set(node, report)
         if (this.#hasNewerEpoch(report)) await finder.refresh([node])
       } catch (error) {

@@ -1,5 +1,5 @@
 import type { NodeId } from '@cordillera/base'
-import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
+import { defineRpc, type Infer, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 const sampleSchema = v.object({ timeMs: schema.amount, rates: v.array(schema.amount) })
@@ -8,30 +8,30 @@ type Sample = Infer<typeof sampleSchema>
 
 const isBusy = ({ rates }: Sample): boolean => rates.some((rate) => rate > 0)
 
-const KEEP_COPY = defineCall({ name: 'keep-traffic', request: sampleSchema, reply: schema.nothing })
-const COPIES = defineCall({ name: 'traffic-copies', request: v.null(), reply: v.array(copySchema) })
+const KEEP_COPY = defineRpc({ name: 'keep-traffic', request: sampleSchema, reply: schema.nothing })
+const COPIES = defineRpc({ name: 'traffic-copies', request: v.null(), reply: v.array(copySchema) })
 
 /**
  * Keeps copies of the other nodes' traffic samples, so that the past does not change when a node
  * dies or restarts. See decision 0006.
  */
 export class PeerTrafficCache {
-  readonly #calls: Calls
+  readonly #rpc: RpcEndpoint
   readonly #byNode = new Map<NodeId, Sample[]>()
   readonly #stepMs: number
   readonly #keptMs: number
   #wasBusy = false
 
-  constructor(calls: Calls, { stepMs, keptMs }: { stepMs: number; keptMs: number }) {
+  constructor(rpc: RpcEndpoint, { stepMs, keptMs }: { stepMs: number; keptMs: number }) {
     this.#stepMs = stepMs
     this.#keptMs = keptMs
-    this.#calls = calls
-    calls.handle(KEEP_COPY, (sample, from) => {
+    this.#rpc = rpc
+    rpc.handle(KEEP_COPY, (sample, from) => {
       const samples = this.#byNode.get(from) ?? []
       if (samples.push(sample) > keptMs / stepMs) samples.shift()
       this.#byNode.set(from, samples)
     })
-    calls.handle(COPIES, () =>
+    rpc.handle(COPIES, () =>
       [...this.#byNode].flatMap(([nodeId, samples]) => samples.map((sample) => ({ nodeId, sample }))),
     )
   }
@@ -42,7 +42,7 @@ export class PeerTrafficCache {
       if (samples.at(-1)!.timeMs < sample.timeMs - this.#keptMs) this.#byNode.delete(node)
     if (!isBusy(sample) && !this.#wasBusy) return
     this.#wasBusy = isBusy(sample)
-    for (const node of nodes) if (node !== this.#calls.self) void this.#calls.tryAsk(node, KEEP_COPY, sample)
+    for (const node of nodes) if (node !== this.#rpc.self) void this.#rpc.tryCall(node, KEEP_COPY, sample)
   }
 
   /**
@@ -52,12 +52,12 @@ export class PeerTrafficCache {
    */
   async complete(nodes: readonly NodeId[], replies: readonly (readonly Sample[] | undefined)[]): Promise<Sample[]> {
     const startsMs = replies.map((samples) => samples?.[0]?.timeMs ?? Infinity)
-    const { self } = this.#calls
+    const { self } = this.#rpc
     const oldestMs = Math.min(...startsMs)
     // Nodes drop their oldest sample at different moments, and that is not worth a large reply.
     const lacksPast = (startsMs[nodes.indexOf(self)] ?? Infinity) > oldestMs + this.#stepMs
     const cachingNodes = lacksPast ? [self, nodes[startsMs.indexOf(oldestMs)]!] : [self]
-    const copies = await Promise.all(cachingNodes.map((node) => this.#calls.tryAsk(node, COPIES, null)))
+    const copies = await Promise.all(cachingNodes.map((node) => this.#rpc.tryCall(node, COPIES, null)))
     const originals = nodes.map((nodeId, i) => replies[i]?.map((sample) => ({ nodeId, sample })))
     const all = [...copies, ...originals].flatMap((list) => list ?? [])
     const unique = new Map(all.map(({ nodeId, sample }) => [`${nodeId} ${sample.timeMs}`, sample]))

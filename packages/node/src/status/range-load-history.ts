@@ -1,6 +1,6 @@
 import type { Heat } from '@cordillera/api'
 import type { Key } from '@cordillera/base'
-import { defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'
 import type { NodeHealthStats } from '../health-stats/node-health-stats.js'
@@ -8,7 +8,7 @@ import { HEAT_COLUMNS_MAX, HEAT_STEP_MS, type HeatReport, joinHeat, NO_END, step
 import { SpanRequestCounter } from './span-request-counter.js'
 
 export interface RangeLoadHistoryDeps
-  extends Pick<HealthContext, 'identity' | 'clock' | 'calls' | 'members' | 'replicas' | 'router'> {
+  extends Pick<HealthContext, 'identity' | 'clock' | 'rpc' | 'members' | 'replicas' | 'router'> {
   readonly healthStats: NodeHealthStats
 }
 
@@ -21,7 +21,7 @@ const KEY_BYTES_MAX = 256
 /** By then, every node has taken its sample of a step. */
 const SETTLE_MS = 2_000
 
-const HEAT = defineCall<null, HeatReport>({
+const HEAT = defineRpc<null, HeatReport>({
   name: 'heat',
   request: v.null(),
   reply: v.object({
@@ -53,7 +53,7 @@ export class RangeLoadHistory {
     this.#deps = deps
     this.#counter = new SpanRequestCounter(deps.replicas)
     this.#sampledAtMs = deps.clock.now()
-    deps.calls.handle(HEAT, () => this.#report())
+    deps.rpc.handle(HEAT, () => this.#report())
   }
 
   onSecond(): void {
@@ -74,10 +74,10 @@ export class RangeLoadHistory {
 
   /** Needs no quorum. */
   async collect(): Promise<Heat> {
-    const { calls, members, healthStats, router, clock } = this.#deps
-    const nodes = [...new Set([calls.self, ...members.nodeIds()])]
+    const { rpc, members, healthStats, router, clock } = this.#deps
+    const nodes = [...new Set([rpc.self, ...members.nodeIds()])]
     const lastMs = stepOf(clock.wallMs() - SETTLE_MS, HEAT_STEP_MS)
-    const replies = await Promise.all(nodes.map((node) => calls.tryAsk(node, HEAT, null)))
+    const replies = await Promise.all(nodes.map((node) => rpc.tryCall(node, HEAT, null)))
     const heat = joinHeat(
       replies.filter((reply): reply is HeatReport => reply !== undefined),
       {

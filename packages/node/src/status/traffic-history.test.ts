@@ -1,21 +1,21 @@
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, test } from 'vitest'
 import { TrafficHistory } from './traffic-history.js'
 
 /** Node 1 is fast, node 2 is slow and has errors, and node 3 does not answer. */
 function threeNodes() {
   const time = { seconds: 0, offsetMs: 1e9 }
-  const running = new Map<number, { calls: Calls; log: TrafficHistory }>()
+  const running = new Map<number, { rpc: RpcEndpoint; log: TrafficHistory }>()
   const start = (id: 1 | 2): void => {
-    const calls = new Calls(id, {
+    const rpc = new RpcEndpoint(id, {
       isUp: (to) => running.has(to),
-      ask: (to, name, body) => running.get(to)!.calls.onAsk(id, name, body),
+      callRpc: (to, name, body) => running.get(to)!.rpc.onRpc(id, name, body),
     })
     const startSeconds = time.seconds
     const total = (perSec: number): number => perSec * (time.seconds - startSeconds)
     const log = new TrafficHistory({
       clock: { now: () => 1_000 * time.seconds, wallMs: () => 1_000 * time.seconds + time.offsetMs },
-      calls,
+      rpc,
       members: { nodeIds: () => [1, 2, 3] },
       requests: () => ({
         reads: total(30),
@@ -25,7 +25,7 @@ function threeNodes() {
         counts: (id === 1 ? [96, 0, 0] : [0, 4, 0]).map(total),
       }),
     })
-    running.set(id, { calls, log })
+    running.set(id, { rpc, log })
   }
   start(1)
   start(2)

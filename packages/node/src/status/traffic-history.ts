@@ -1,14 +1,14 @@
 import type { Traffic } from '@cordillera/api'
 import type { Clock, RequestTotals } from '@cordillera/base'
 import type { ClusterMembers } from '@cordillera/placement'
-import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { roughly, stepOf } from './heat.js'
 import { PeerTrafficCache } from './peer-traffic-cache.js'
 
 export interface TrafficHistoryDeps {
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly members: Pick<ClusterMembers, 'nodeIds'>
   requests(): RequestTotals | undefined
 }
@@ -22,7 +22,7 @@ const SETTLE_MS = 1_500
 
 /** `rates` has the reads, writes and errors per second, and then the requests of each bucket. */
 const sampleSchema = v.object({ timeMs: schema.amount, rates: v.array(schema.amount) })
-const TRAFFIC = defineCall({ name: 'traffic', request: v.null(), reply: v.array(sampleSchema) })
+const TRAFFIC = defineRpc({ name: 'traffic', request: v.null(), reply: v.array(sampleSchema) })
 
 /**
  * Remembers the node's requests of the last five minutes. Samples follow the wall clock, so a wrong
@@ -39,8 +39,8 @@ export class TrafficHistory {
   constructor(deps: TrafficHistoryDeps) {
     this.#deps = deps
     this.#last = { atMs: deps.clock.now(), totals: [] }
-    deps.calls.handle(TRAFFIC, () => this.#samples)
-    this.#peerCache = new PeerTrafficCache(deps.calls, { stepMs: STEP_MS, keptMs: KEPT_MS })
+    deps.rpc.handle(TRAFFIC, () => this.#samples)
+    this.#peerCache = new PeerTrafficCache(deps.rpc, { stepMs: STEP_MS, keptMs: KEPT_MS })
   }
 
   onSecond(): void {
@@ -67,10 +67,10 @@ export class TrafficHistory {
 
   /** Adds up the samples of all nodes, including those that have stopped. Needs no quorum. */
   async collect(): Promise<Traffic> {
-    const { calls, members, clock, requests } = this.#deps
+    const { rpc, members, clock, requests } = this.#deps
     const lastMs = stepOf(clock.wallMs() - SETTLE_MS, STEP_MS)
-    const nodes = [...new Set([calls.self, ...members.nodeIds()])]
-    const replies = await Promise.all(nodes.map((node) => calls.tryAsk(node, TRAFFIC, null)))
+    const nodes = [...new Set([rpc.self, ...members.nodeIds()])]
+    const replies = await Promise.all(nodes.map((node) => rpc.tryCall(node, TRAFFIC, null)))
     // The running nodes may have dropped older samples, which would leave only a part of the sum.
     const expiredMs = stepOf(clock.wallMs(), STEP_MS) - KEPT_MS
     const sums = new Map<number, number[]>()

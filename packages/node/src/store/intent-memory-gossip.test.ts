@@ -1,6 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import type { IntentReport } from '@cordillera/replicas'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { IntentMemoryGossip, type IntentMemoryGossipDeps } from './intent-memory-gossip.js'
 
@@ -14,9 +14,9 @@ function setUp() {
     descriptor: { replicas: [{ nodeId: 1 }, { nodeId: 2 }] },
     state: { metadata: { transactions: { isEmpty: false, memory } } },
   }
-  const calls = new Calls(1, {
+  const rpc = new RpcEndpoint(1, {
     isUp: () => true,
-    ask: async (node: number, _name: string, body: unknown) => {
+    callRpc: async (node: number, _name: string, body: unknown) => {
       sent.push(`${node}: ${(body as IntentReport).unsharedBytes}`)
       if (failing.has(node)) throw new CordilleraError('UNAVAILABLE')
       return null
@@ -26,13 +26,13 @@ function setUp() {
     intents: { bytesMax: 3_200, peers },
     awake: () => [replica],
   } as unknown as IntentMemoryGossipDeps['replicas']
-  const gossip = new IntentMemoryGossip({ calls, replicas, nodes: () => [1, 2, 3] })
+  const gossip = new IntentMemoryGossip({ rpc, replicas, nodes: () => [1, 2, 3] })
   const broadcast = async (): Promise<string[]> => {
     gossip.broadcast()
     await new Promise(setImmediate)
     return sent.splice(0)
   }
-  return { gossip, calls, memory, peers, failing, broadcast }
+  return { gossip, rpc, memory, peers, failing, broadcast }
 }
 
 it('tells each peer about the intents that it cannot see, until it has heard', async () => {
@@ -50,8 +50,8 @@ it('tells each peer about the intents that it cannot see, until it has heard', a
 })
 
 it('keeps the budget of a lost peer, but not its usage', async () => {
-  const { gossip, calls, peers } = setUp()
-  await calls.onAsk(2, 'intent-budget', { bytesMax: 900, unsharedBytes: 800 })
+  const { gossip, rpc, peers } = setUp()
+  await rpc.onRpc(2, 'intent-budget', { bytesMax: 900, unsharedBytes: 800 })
   expect(peers.get(2)).toEqual({ bytesMax: 900, unsharedBytes: 800 })
   gossip.onLinkDown(2)
   expect(peers.get(2)).toEqual({ bytesMax: 900, unsharedBytes: 0 })

@@ -1,15 +1,15 @@
 import type { NodeId } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
-import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 export interface IntentMemoryGossipDeps {
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   nodes(): readonly NodeId[]
   readonly replicas: Pick<Replicas, 'intents' | 'awake'>
 }
 
-const INTENT_BUDGET = defineCall({
+const INTENT_BUDGET = defineRpc({
   name: 'intent-budget',
   request: v.object({ bytesMax: schema.amount, unsharedBytes: schema.amount }),
   reply: schema.nothing,
@@ -29,18 +29,18 @@ export class IntentMemoryGossip {
 
   constructor(deps: IntentMemoryGossipDeps) {
     this.#deps = deps
-    deps.calls.handle(INTENT_BUDGET, (report, from) => void deps.replicas.intents.peers.set(from, report))
+    deps.rpc.handle(INTENT_BUDGET, (report, from) => void deps.replicas.intents.peers.set(from, report))
   }
 
   /** Call this often. Until a report arrives, the peer may admit too much. */
   broadcast(): void {
-    const { calls, replicas } = this.#deps
+    const { rpc, replicas } = this.#deps
     const { bytesMax } = replicas.intents
     // A range with unfinished transactions does not quiesce.
     const holders = [...replicas.awake()].filter(({ state }) => !state.metadata.transactions.isEmpty)
     const stepBytes = Math.ceil(bytesMax * STEP_FRACTION)
     for (const node of this.#deps.nodes()) {
-      if (node === calls.self || !calls.canReach(node)) continue
+      if (node === rpc.self || !rpc.canReach(node)) continue
       let bytes = 0
       for (const { descriptor, state } of holders) {
         if (descriptor.replicas.some(({ nodeId }) => nodeId === node)) continue
@@ -49,7 +49,7 @@ export class IntentMemoryGossip {
       const unsharedBytes = Math.round(bytes / stepBytes) * stepBytes
       if (this.#sent.get(node) === unsharedBytes) continue
       this.#sent.set(node, unsharedBytes)
-      calls.ask(node, INTENT_BUDGET, { bytesMax, unsharedBytes }).catch(() => this.#sent.delete(node))
+      rpc.call(node, INTENT_BUDGET, { bytesMax, unsharedBytes }).catch(() => this.#sent.delete(node))
     }
   }
 

@@ -1,6 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import type { StoreReport } from '@cordillera/replicas'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { expect, it } from 'vitest'
 import { StoreHealthGossip, storeReportSchema } from './store-health-gossip.js'
@@ -22,9 +22,9 @@ function gossipOf(): {
   const gossip = new StoreHealthGossip({
     nodes: () => [1, 2, 3],
     storeMonitor: state,
-    calls: new Calls(1, {
+    rpc: new RpcEndpoint(1, {
       isUp: () => true,
-      ask: async (node: number, _method: string, body: unknown) => {
+      callRpc: async (node: number, _method: string, body: unknown) => {
         sent.push(`${node} ${(body as StoreReport).condition}`)
         if (failing.has(node)) throw new CordilleraError('UNAVAILABLE')
         return null

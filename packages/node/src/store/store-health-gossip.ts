@@ -1,10 +1,10 @@
 import type { NodeId } from '@cordillera/base'
 import type { Replicas, StoreReport } from '@cordillera/replicas'
-import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 export interface StoreHealthGossipDeps {
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   nodes(): readonly NodeId[]
   readonly storeMonitor: Pick<Replicas['storeMonitor'], 'report' | 'onPeer'>
 }
@@ -14,7 +14,7 @@ export const storeReportSchema = v.object({
   space: v.picklist(['ample', 'short', 'out']),
 })
 
-const STORE_HEALTH = defineCall({ name: 'store', request: storeReportSchema, reply: schema.nothing })
+const STORE_HEALTH = defineRpc({ name: 'store', request: storeReportSchema, reply: schema.nothing })
 
 /**
  * Reports this store's disk health to its peers, so they can keep leaderships off a bad disk. Peers
@@ -28,7 +28,7 @@ export class StoreHealthGossip {
 
   constructor(deps: StoreHealthGossipDeps) {
     this.#deps = deps
-    deps.calls.handle(STORE_HEALTH, (report, from) => deps.storeMonitor.onPeer(from, report))
+    deps.rpc.handle(STORE_HEALTH, (report, from) => deps.storeMonitor.onPeer(from, report))
   }
 
   /** Call this after every change, and periodically to retry lost reports. */
@@ -42,13 +42,13 @@ export class StoreHealthGossip {
   }
 
   #send(node: NodeId): void {
-    const { calls, storeMonitor } = this.#deps
+    const { rpc, storeMonitor } = this.#deps
     const { report } = storeMonitor
     const known = this.#known.get(node) ?? HEALTHY
     const hasChanged = known.condition !== report.condition || known.space !== report.space
-    if (!hasChanged || node === calls.self || this.#asking.has(node) || !calls.canReach(node)) return
+    if (!hasChanged || node === rpc.self || this.#asking.has(node) || !rpc.canReach(node)) return
     this.#asking.add(node)
-    calls.ask(node, STORE_HEALTH, report).then(
+    rpc.call(node, STORE_HEALTH, report).then(
       () => {
         this.#asking.delete(node)
         this.#known.set(node, report)

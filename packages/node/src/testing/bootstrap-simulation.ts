@@ -67,7 +67,7 @@ export class BootstrapSimulation {
         if (asked.isAlive && !isLost()) whenAlive(from, settle)
       }
       whenAlive(asked, () => {
-        asked.bootstrap.onGuest(Uint8Array.from(body)).then(
+        asked.bootstrap.onOneShot(Uint8Array.from(body)).then(
           (bytes) => answer(() => resolve(Uint8Array.from(bytes))),
           (error) => answer(() => reject(error)),
         )
@@ -128,7 +128,8 @@ export class SimulatedBootstrapProcess {
     const note = (event: string): number => this.events.push(event)
     const logger: Logger = { ...silentLogger, info: note, warn: note, error: note }
     const transport = {
-      ask: (address: string, body: Uint8Array, timeoutMs: number) => world.deliver(this, address, body, timeoutMs),
+      sendOneShot: (address: string, body: Uint8Array, timeoutMs: number) =>
+        world.deliver(this, address, body, timeoutMs),
     } as Transport
     const { address } = machine
     const config = {

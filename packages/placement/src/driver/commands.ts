@@ -1,4 +1,4 @@
-import { type Call, schema } from '@cordillera/rpc'
+import { type RpcMethod, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { type OperatorRecord, operatorSchema } from '../operators/operator.js'
 import { operatorRequestSchema } from '../operators/operator-info.js'
@@ -15,7 +15,7 @@ export function command<Request, Reply>(
   request: v.GenericSchema<unknown, Request>,
   reply: v.GenericSchema<unknown, Reply>,
   timeoutMs = COMMAND_MS,
-): Call<Request, Reply> {
+): RpcMethod<Request, Reply> {
   return { name, request, reply, timeoutMs }
 }
 

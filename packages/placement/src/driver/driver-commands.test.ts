@@ -1,5 +1,5 @@
 import { conflict, ManualClock, type NodeId, unavailable } from '@cordillera/base'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
 import { BY_COMMAND } from '../operators/operators.js'
 import { decideDecommission } from '../rules/decommission.js'
@@ -9,30 +9,30 @@ import { DriverCommands, type DriverCommandsDeps } from './driver-commands.js'
 
 it.each(['balance-replicas', BY_COMMAND])('a split may be retried if an operator for "%s" stays', async (reason) => {
   const clock = new ManualClock()
-  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
+  const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
   const other = { operatorId: 1, reason, task: { kind: 'change-replicas', rangeId: 2, add: 4 } }
   const start = () => Promise.reject(conflict('busy'))
   const operators = { of: () => other, taskOf: () => other.task, start, await: async () => other }
   const driver = { term: { operators }, plans: { plan: async (request: object) => request } }
-  new DriverCommands({ calls, clock, driver } as unknown as DriverCommandsDeps)
-  const split = clock.run(calls.ask(1, commands.start, { kind: 'split', rangeId: 2 }))
+  new DriverCommands({ rpc, clock, driver } as unknown as DriverCommandsDeps)
+  const split = clock.run(rpc.call(1, commands.start, { kind: 'split', rangeId: 2 }))
   await expect(split).rejects.toMatchObject({ code: 'UNAVAILABLE', message: 'busy' })
 })
 
 it('a merge joins the same merge if that began first, even if it ends meanwhile', async () => {
   const clock = new ManualClock()
-  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
+  const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
   const first = { operatorId: 1, state: 'done', task: { kind: 'merge', rangeId: 2, rightId: 3 } }
   const start = vi.fn().mockRejectedValueOnce(conflict('busy')).mockResolvedValue({ operatorId: 2 })
   const operators = { of: () => undefined, taskOf: () => first.task, list: () => [first], start }
   const driver = { term: { operators }, plans: { plan: async (request: object) => request } }
-  new DriverCommands({ calls, clock, driver } as unknown as DriverCommandsDeps)
-  expect(await clock.run(calls.ask(1, commands.start, { kind: 'merge', rangeId: 2 }))).toBe(first)
+  new DriverCommands({ rpc, clock, driver } as unknown as DriverCommandsDeps)
+  expect(await clock.run(rpc.call(1, commands.start, { kind: 'merge', rangeId: 2 }))).toBe(first)
 })
 
 function decommissionIn(cluster: VirtualCluster) {
   const clock = new ManualClock()
-  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
+  const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
   const term = {
     operators: { of: () => undefined, start: () => Promise.reject(unavailable('accepted')) },
     picture: () => cluster.picture(),
@@ -42,9 +42,9 @@ function decommissionIn(cluster: VirtualCluster) {
   }
   const members = { machineOf: (nodeId: NodeId) => nodeId }
   const driver = { term, plans: { assertNode: () => {} } }
-  new DriverCommands({ calls, clock, members, driver } as unknown as DriverCommandsDeps)
+  new DriverCommands({ rpc, clock, members, driver } as unknown as DriverCommandsDeps)
   return (nodeId: NodeId, force = false) =>
-    clock.run(calls.ask(1, commands.start, { kind: 'decommission', nodeId, force }))
+    clock.run(rpc.call(1, commands.start, { kind: 'decommission', nodeId, force }))
 }
 
 it('a decommission is refused for good only once the node that it needs counts as dead', async () => {

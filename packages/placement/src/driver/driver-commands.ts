@@ -41,7 +41,7 @@ const CONFLICT_WAIT_MS = 6_000
 
 type NodeRequest = Exclude<OperatorRequest, RangeRequest>
 
-export interface DriverCommandsDeps extends Pick<ClusterContext, 'clock' | 'calls' | 'members' | 'operations'> {
+export interface DriverCommandsDeps extends Pick<ClusterContext, 'clock' | 'rpc' | 'members' | 'operations'> {
   readonly driver: PlacementDriver
 }
 
@@ -51,26 +51,26 @@ export class DriverCommands {
 
   constructor(deps: DriverCommandsDeps) {
     this.#deps = deps
-    const { calls, clock, driver } = deps
-    calls.handle(commands.start, (request) => this.#start(request))
-    calls.handle(commands.list, (known) => {
+    const { rpc, clock, driver } = deps
+    rpc.handle(commands.start, (request) => this.#start(request))
+    rpc.handle(commands.list, (known) => {
       const records = driver.term.operators.list()
       const fingerprint = fingerprintOf(records)
       return fingerprint === known ? null : { fingerprint, records }
     })
-    calls.handle(commands.await, ({ operatorId, timeoutMs }) => driver.term.operators.await(operatorId, timeoutMs))
-    calls.handle(commands.cancel, (operatorId) => driver.term.operators.cancel(operatorId))
-    calls.handle(commands.explain, async (rangeId) => {
+    rpc.handle(commands.await, ({ operatorId, timeoutMs }) => driver.term.operators.await(operatorId, timeoutMs))
+    rpc.handle(commands.cancel, (operatorId) => driver.term.operators.cancel(operatorId))
+    rpc.handle(commands.explain, async (rangeId) => {
       await commandsReported(clock, driver)
       return explainRange(driver.term.picture(), rangeId)
     })
-    calls.handle(commands.stopObstacle, ({ nodeId, ...absences }) => ({
+    rpc.handle(commands.stopObstacle, ({ nodeId, ...absences }) => ({
       obstacle: stopObstacle(driver.term.picture(), nodeId, absences) ?? null,
     }))
-    calls.handle(commands.scatter, (request) => driver.term.scatter(request))
-    calls.handle(commands.refresh, () => driver.term.refresh())
-    calls.handle(commands.recover, (request) => this.#recover(request))
-    calls.handle(commands.systemRecovered, ({ version }) => {
+    rpc.handle(commands.scatter, (request) => driver.term.scatter(request))
+    rpc.handle(commands.refresh, () => driver.term.refresh())
+    rpc.handle(commands.recover, (request) => this.#recover(request))
+    rpc.handle(commands.systemRecovered, ({ version }) => {
       const task = { kind: 'recover', rangeId: SYSTEM_RANGE_ID, after: version - 1 } as const
       return driver.term.operators.start(task, BY_COMMAND)
     })

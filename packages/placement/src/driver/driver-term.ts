@@ -13,7 +13,7 @@ import type { RangeOperations } from '@cordillera/range-operations'
 import type { Descriptor, Span } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import type { IdAllocator, Router, SystemTable } from '@cordillera/router'
-import type { Calls } from '@cordillera/rpc'
+import type { RpcEndpoint } from '@cordillera/rpc'
 import { ClusterIndex, type IndexedRange } from '../heartbeats/cluster-index.js'
 import type { Heartbeat, HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
 import { NodeTasks } from '../operators/node-tasks.js'
@@ -53,7 +53,7 @@ import type { Outages } from './outages.js'
 export interface PlacementDriverDeps {
   readonly table: SystemTable
   readonly ids: Pick<IdAllocator, 'allocate'>
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly operations: RangeOperations
   readonly members: ClusterMembers
   readonly router: Pick<Router, 'descriptors'>
@@ -168,7 +168,7 @@ export class DriverTerm {
       if (record.task.kind === 'change-replicas' && clock.now() >= this.#extraRoundFromMs) this.onRound()
     }
     this.operators = new Operators({ ...deps, actions, onDone })
-    const canReach = (nodeId: NodeId): boolean => deps.calls.canReach(nodeId)
+    const canReach = (nodeId: NodeId): boolean => deps.rpc.canReach(nodeId)
     this.#contacts = new Contacts({ clock, index: this.#index, operators: this.operators, outages, canReach })
     void this.#load()
   }
@@ -334,10 +334,10 @@ export class DriverTerm {
 
   /** A node that can be reached, but has not registered or reported yet. */
   newcomer(): NodeId | undefined {
-    const { members, calls } = this.#deps
+    const { members, rpc } = this.#deps
     const registered = new Set(members.registered().map((node) => node.nodeId))
     const isNew = (id: NodeId): boolean => !registered.has(id) || this.#index.lastHeartbeatMs(id) === undefined
-    return members.nodeIds().find((id) => calls.canReach(id) && isNew(id))
+    return members.nodeIds().find((id) => rpc.canReach(id) && isNew(id))
   }
 
   /** Changes whenever a range, a node or a setting does. */
@@ -452,10 +452,10 @@ export class DriverTerm {
   }
 
   #hasAllReports(nowMs: number): boolean {
-    const { members, calls } = this.#deps
+    const { members, rpc } = this.#deps
     if (!this.#index.isComplete(this.#missing)) return false
     if (nowMs - this.#startedAtMs >= SILENT_MS) return true
-    const reachable = members.registered().filter(({ nodeId }) => calls.canReach(nodeId))
+    const reachable = members.registered().filter(({ nodeId }) => rpc.canReach(nodeId))
     return reachable.every(({ nodeId }) => this.#index.lastHeartbeatMs(nodeId) !== undefined)
   }
 
@@ -489,11 +489,11 @@ export class DriverTerm {
 
   /** A new driver has not heard from any node yet, which does not mean that they are down. */
   #mayBeLive(nodeId: NodeId, nowMs: number): boolean {
-    const { calls, rest } = this.#deps
+    const { rpc, rest } = this.#deps
     const heardAtMs = this.#index.lastHeartbeatMs(nodeId) ?? this.#startedAtMs
     // A resting node rarely sends heartbeats. It has no peers, so it is also the driver.
     const silentSinceMs = Math.max(heardAtMs, rest?.restedUntilMs ?? heardAtMs)
-    return calls.canReach(nodeId) && nowMs - silentSinceMs < SILENT_MS
+    return rpc.canReach(nodeId) && nowMs - silentSinceMs < SILENT_MS
   }
 
   async #startOperator({ operator, code, detail }: Decision): Promise<void> {

@@ -2,7 +2,7 @@ import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, systemKey } from '@cordillera/ranges'
 import type { SystemTable, TableRow } from '@cordillera/router'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { RangeReport } from '../heartbeats/heartbeat-call.js'
 import type { OperatorRecord } from '../operators/operator.js'
@@ -57,7 +57,7 @@ function startDriver({ isStandalone = false } = {}): {
     ids: { allocate: unexpected },
     clock,
     logger: silentLogger,
-    calls: new Calls(1, { isUp: () => false, ask: () => expect.unreachable() }),
+    rpc: new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() }),
     members: {
       registered: () => [{ nodeId: 1, peerAddress: '', httpAddress: '', locality: '' }],
       machineOf: (nodeId: number) => nodeId,

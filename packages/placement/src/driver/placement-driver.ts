@@ -18,7 +18,7 @@ export class PlacementDriver {
   constructor(deps: PlacementDriverDeps) {
     this.#deps = deps
     this.plans = new OperatorPlans({ ...deps, membershipOf: (nodeId) => this.term.membershipOf(nodeId) })
-    deps.calls.handle(HEARTBEAT, (heartbeat, from) => this.onHeartbeat(from, heartbeat))
+    deps.rpc.handle(HEARTBEAT, (heartbeat, from) => this.onHeartbeat(from, heartbeat))
   }
 
   /** Throws `UNAVAILABLE` unless this node leads and has loaded the operators. */
@@ -51,8 +51,8 @@ export class PlacementDriver {
 
   /** Call about once a second. */
   onRound(): void {
-    const { members, calls, clock } = this.#deps
-    this.#outages.observe(members.nodeIds(), (nodeId) => calls.canReach(nodeId), clock.now())
+    const { members, rpc, clock } = this.#deps
+    this.#outages.observe(members.nodeIds(), (nodeId) => rpc.canReach(nodeId), clock.now())
     if (this.#term?.isLoaded) this.#term.onRound()
   }
 

@@ -1,6 +1,6 @@
 import type { Incarnation, NodeId, Term } from '@cordillera/base'
 import { type Descriptor, encodeDescriptor, spanContains } from '@cordillera/ranges'
-import { defineCall, type Infer, schema } from '@cordillera/rpc'
+import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { DiskPicture, LoadSplit } from '../rules/cluster-picture.js'
 import type { Proven } from '../rules/proven-usage.js'
@@ -91,7 +91,7 @@ function hasValidSplit({ descriptor, loadSplit }: RangeReport): boolean {
 }
 
 /** A node reports to the placement driver, and learns its membership and settings in return. */
-export const HEARTBEAT = defineCall({
+export const HEARTBEAT = defineRpc({
   name: 'heartbeat',
   request: v.object({
     incarnation: schema.id,

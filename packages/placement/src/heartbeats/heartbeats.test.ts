@@ -1,6 +1,6 @@
 import { ManualClock, silentLogger, sleep } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import { expect, it, vi } from 'vitest'
 import { IDLE, NO_RATES, type Rates } from '../rules/resources.js'
@@ -32,8 +32,8 @@ function startedHeartbeats(loads: Map<number, Rates>) {
   })
   const load = { steadyOf: (rangeId: number) => loads.get(rangeId), splitOf: () => undefined, maxOf: () => 0 }
   let onHeartbeat: (heartbeat: Heartbeat) => void = () => {}
-  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
-  calls.handle(HEARTBEAT, (heartbeat) => {
+  const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
+  rpc.handle(HEARTBEAT, (heartbeat) => {
     onHeartbeat(heartbeat)
     return { resync: false, membership: 'member' }
   })
@@ -51,7 +51,7 @@ function startedHeartbeats(loads: Map<number, Rates>) {
     load: load as unknown as LoadMeter,
     resources: { utilization: IDLE, limits: [] },
     space: {},
-    calls,
+    rpc,
     clock,
     logger: silentLogger,
     finder: { nodesOf: () => [1] },

@@ -13,7 +13,7 @@ import {
 import { MEASUREMENTS_MAX, type RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
-import type { Calls } from '@cordillera/rpc'
+import type { RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import { activityOf, NO_RATES } from '../rules/resources.js'
 import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer, type RangeReport } from './heartbeat-call.js'
@@ -28,7 +28,7 @@ export interface HeartbeatsDeps {
   readonly load: LoadMeter
   readonly resources: Pick<UtilizationMeter, 'utilization' | 'limits'>
   readonly space: Pick<Heartbeat, 'disk'>
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly finder: Pick<RangeFinder, 'nodesOf'>
   readonly clock: Clock
   readonly logger: Logger
@@ -116,8 +116,8 @@ export class Heartbeats {
   }
 
   async #beat(isSweep: boolean): Promise<void> {
-    const { calls, clock, finder, silences, onAnswer } = this.#deps
-    const driver = finder.nodesOf(SYSTEM_RANGE_ID).find((node) => calls.canReach(node)) ?? 0
+    const { rpc, clock, finder, silences, onAnswer } = this.#deps
+    const driver = finder.nodesOf(SYSTEM_RANGE_ID).find((node) => rpc.canReach(node)) ?? 0
     if (driver === 0) return
     if (driver !== this.#driver || this.#beatsToFull-- <= 0) this.#resync(driver)
     const isFull = this.#reported.size === 0
@@ -140,7 +140,7 @@ export class Heartbeats {
       witness: { silences: silences(), inTouchMs: nowMs - this.#inTouchSinceMs },
       proven: this.#proven,
     }
-    const answer = await calls.ask(driver, HEARTBEAT, heartbeat)
+    const answer = await rpc.call(driver, HEARTBEAT, heartbeat)
     this.#answeredAtMs = nowMs
     this.#proven = answer.proven
     if (answer.resync) this.#driver = 0

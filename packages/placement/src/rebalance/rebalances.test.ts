@@ -48,10 +48,10 @@ function setUp(localities: number | string[], ranges: number) {
   }
   const plans = new OperatorPlans({ members } as unknown as OperatorPlansDeps)
   const placementDriver = { term: driver, plans, onDone: (() => {}) as OnDone }
-  const calls = { handle: handlers.set.bind(handlers) }
+  const rpc = { handle: handlers.set.bind(handlers) }
   const placement = { ask: (call: unknown, request: unknown) => handlers.get(call)!(request) }
   const driverReports = { bottleneck: () => reportBottleneck(cluster.picture()) }
-  const deps = { clock, calls, placement, driver: placementDriver, driverReports }
+  const deps = { clock, rpc, placement, driver: placementDriver, driverReports }
   const rebalances = new Rebalances(deps as unknown as RebalancesDeps)
   /** Reports a finished copy to node 4. */
   const copy = (bytes: number): void => {

@@ -15,7 +15,7 @@ import { FORECAST_MS_MAX, Planner } from './planner.js'
 import { Progress } from './progress.js'
 import { RunningCopies } from './running-copies.js'
 
-export interface RebalancesDeps extends Pick<ClusterContext, 'clock' | 'calls' | 'replicas'> {
+export interface RebalancesDeps extends Pick<ClusterContext, 'clock' | 'rpc' | 'replicas'> {
   readonly driver: PlacementDriver
   readonly driverReports: Pick<DriverReports, 'bottleneck'>
   readonly placement: PlacementClient
@@ -46,15 +46,15 @@ export class Rebalances {
   #nextSampleAtMs = 0
 
   constructor(deps: RebalancesDeps) {
-    const { calls, clock, driver } = deps
+    const { rpc, clock, driver } = deps
     this.#deps = deps
     this.#planner = new Planner(clock, driver)
     this.#outlooks = new Outlooks(clock, driver, this.#planner)
     this.#progress = new Progress(clock)
     this.#copies = new RunningCopies(deps)
-    calls.handle(STATUS, () => this.#answerStatus())
-    calls.handle(PLAN, (request) => commandsReported(clock, driver).then(() => this.#planner.plan(request)))
-    calls.handle(CHECK, (request) => commandsReported(clock, driver).then(() => this.#answerCheck(request)))
+    rpc.handle(STATUS, () => this.#answerStatus())
+    rpc.handle(PLAN, (request) => commandsReported(clock, driver).then(() => this.#planner.plan(request)))
+    rpc.handle(CHECK, (request) => commandsReported(clock, driver).then(() => this.#answerCheck(request)))
     driver.onDone = ({ task }, range) => this.#progress.onDone(task, range, this.#outlooks.latest?.plan)
   }
 

@@ -18,9 +18,9 @@ interface Sample {
 async function list(samples: readonly Sample[]) {
   const asked: number[] = []
   let answer: (request: unknown) => unknown
-  const calls = {
+  const rpc = {
     handle: (_: unknown, handler: typeof answer) => (answer = handler),
-    async tryAsk(node: number, _: unknown, request: unknown) {
+    async tryCall(node: number, _: unknown, request: unknown) {
       asked.push(node)
       return node === SILENT ? undefined : answer(request)
     },
@@ -39,7 +39,7 @@ async function list(samples: readonly Sample[]) {
     return { operatorId: rangeId, state, task, startedAtMs: 0 }
   })
   const term = { operators: { list: () => records }, reportedRanges: () => ranges }
-  return { copies: await new RunningCopies({ calls, replicas } as never).list(term as never), asked }
+  return { copies: await new RunningCopies({ rpc, replicas } as never).list(term as never), asked }
 }
 
 it('each running copy has the progress that its leader reports, from one call to each leader', async () => {

@@ -25,11 +25,11 @@ const PROGRESS = command(
  * is, so the driver asks the leaders when somebody wants to know. Heartbeats carry none of it.
  */
 export class RunningCopies {
-  readonly #deps: Pick<ClusterContext, 'calls' | 'replicas'>
+  readonly #deps: Pick<ClusterContext, 'rpc' | 'replicas'>
 
-  constructor(deps: Pick<ClusterContext, 'calls' | 'replicas'>) {
+  constructor(deps: Pick<ClusterContext, 'rpc' | 'replicas'>) {
     this.#deps = deps
-    deps.calls.handle(PROGRESS, (copies) => copies.map(({ rangeId, to }) => this.#progressOf(rangeId, to)))
+    deps.rpc.handle(PROGRESS, (copies) => copies.map(({ rangeId, to }) => this.#progressOf(rangeId, to)))
   }
 
   /** Oldest first. Makes one call to each node that sends a copy. */
@@ -54,7 +54,7 @@ export class RunningCopies {
 
   async #withProgress(leader: NodeId, copies: readonly RebalanceCopy[]): Promise<RebalanceCopy[]> {
     const request = copies.map(({ rangeId, to }) => ({ rangeId, to }))
-    const progress = await this.#deps.calls.tryAsk(leader, PROGRESS, request)
+    const progress = await this.#deps.rpc.tryCall(leader, PROGRESS, request)
     return copies.map((copy, i) => ({ ...copy, ...progress?.[i] }))
   }
 

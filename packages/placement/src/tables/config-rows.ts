@@ -1,7 +1,7 @@
 import { CordilleraError, type Key, keyAfter, prefixEnd, type Version } from '@cordillera/base'
 import { type AccessRecord, isKeyspaceName, systemKey, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { tryParseJson } from '@cordillera/router'
-import { type Call, defineCall, type Infer, parse, schema } from '@cordillera/rpc'
+import { defineRpc, type Infer, parse, type RpcMethod, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { ACCESS_KEY, type AccessTable, checkAccessRecord } from '../access/access-table.js'
 import type { ClusterContext } from '../cluster-context.js'
@@ -36,20 +36,20 @@ const configSchema = v.object({
   keyspaces: v.pipe(v.array(v.pipe(v.string(), v.check(isKeyspaceName))), v.maxLength(KEYSPACES_MAX)),
 })
 
-const READ_CONFIG = defineCall({ name: 'read-config', request: schema.id, reply: configText, ...forAdministrators })
+const READ_CONFIG = defineRpc({ name: 'read-config', request: schema.id, reply: configText, ...forAdministrators })
 
 type ConfigWrite = Infer<typeof configWrite>
 const configWrite = v.object({ config: configText, replaces: v.boolean(), isDryRun: v.boolean() })
 
 /** Replies with what it wrote: `settings`, `keyspace NAME`, `role NAME` and `user NAME`. */
-const WRITE_CONFIG = defineCall({
+const WRITE_CONFIG = defineRpc({
   name: 'write-config',
   request: configWrite,
   reply: v.array(v.string()),
   ...forAdministrators,
 })
 
-const RECORD_BACKUP = defineCall({
+const RECORD_BACKUP = defineRpc({
   name: 'record-backup',
   request: schema.id,
   reply: schema.nothing,
@@ -60,7 +60,7 @@ const RECORD_BACKUP = defineCall({
 type FollowMark = Infer<typeof followMark>
 const followMark = v.object({ keyspace: v.nullable(v.pipe(v.string(), v.check(isKeyspaceName))), upTo: schema.id })
 
-const RECORD_FOLLOW = defineCall({
+const RECORD_FOLLOW = defineRpc({
   name: 'record-follow',
   request: followMark,
   reply: schema.nothing,
@@ -70,7 +70,7 @@ const RECORD_FOLLOW = defineCall({
 type BackupRow = Infer<typeof backupRow>
 const backupRow = v.object({ at: v.number(), follows: v.array(followMark) })
 
-type Ask = <Request, Reply>(call: Call<Request, Reply>, request: Request) => Promise<Reply>
+type Ask = <Request, Reply>(call: RpcMethod<Request, Reply>, request: Request) => Promise<Reply>
 
 /** The calls of {@link ConfigRows}, for a node or a client. Each makes one attempt. */
 export interface ConfigCalls {
@@ -97,7 +97,7 @@ export function configCalls(clusterId: string, ask: Ask, nodeCount: () => number
   }
 }
 
-export interface ConfigRowsDeps extends Pick<ClusterContext, 'calls' | 'router' | 'table' | 'stateStore' | 'clock'> {
+export interface ConfigRowsDeps extends Pick<ClusterContext, 'rpc' | 'router' | 'table' | 'stateStore' | 'clock'> {
   readonly rows: RowMonitor
   readonly access: AccessTable
   /** A standalone node has no findings or metrics, and should not wake up to poll for them. */
@@ -113,22 +113,22 @@ export class ConfigRows {
 
   constructor(deps: ConfigRowsDeps) {
     this.#deps = deps
-    const { calls, rows, table } = deps
-    calls.handle(READ_CONFIG, (at, _, login) => {
+    const { rpc, rows, table } = deps
+    rpc.handle(READ_CONFIG, (at, _, login) => {
       login?.requireRole('admin', 'a backup of everything')
       login?.audit('admin-command', { command: 'read-config' })
       return this.#read(at)
     })
-    calls.handle(WRITE_CONFIG, (write, _, login) => {
+    rpc.handle(WRITE_CONFIG, (write, _, login) => {
       login?.requireRole('admin', 'restoring users and settings')
       if (!write.isDryRun) login?.audit('admin-command', { command: 'write-config', replaces: write.replaces })
       return this.#write(write)
     })
-    calls.handle(RECORD_BACKUP, (at, _, login) => {
+    rpc.handle(RECORD_BACKUP, (at, _, login) => {
       login?.requireRole('admin', 'a backup of everything')
       return this.#record(at)
     })
-    calls.handle(RECORD_FOLLOW, (mark, _, login) => {
+    rpc.handle(RECORD_FOLLOW, (mark, _, login) => {
       login?.requireRole('admin', 'reporting the progress of backup follow')
       return this.#record(mark.keyspace === null ? mark.upTo : 0, mark)
     })

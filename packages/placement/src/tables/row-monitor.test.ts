@@ -1,11 +1,11 @@
 import { silentLogger } from '@cordillera/base'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
 import { RowMonitor } from './row-monitor.js'
 
 function watched(reload: () => Promise<void>): RowMonitor {
-  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
-  const rows = new RowMonitor({ calls, logger: silentLogger, nodes: () => [1, 2] })
+  const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
+  const rows = new RowMonitor({ rpc, logger: silentLogger, nodes: () => [1, 2] })
   rows.watch('topic', reload)
   return rows
 }

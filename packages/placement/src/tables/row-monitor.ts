@@ -1,9 +1,9 @@
 import { type Logger, type NodeId, Semaphore } from '@cordillera/base'
-import { type Calls, defineCall } from '@cordillera/rpc'
+import { defineRpc, type RpcEndpoint } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 export interface RowMonitorDeps {
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly logger: Logger
   nodes(): Iterable<NodeId>
 }
@@ -18,7 +18,7 @@ interface Watcher {
 /** Bounds how long a node that missed a change uses the old row. Each poll is a read per node. */
 const POLL_SECONDS = 10
 
-const ROWS_CHANGED = defineCall({ name: 'rows-changed', request: v.string(), reply: v.boolean() })
+const ROWS_CHANGED = defineRpc({ name: 'rows-changed', request: v.string(), reply: v.boolean() })
 
 /**
  * Keeps each node's copy of some system rows fresh. The writer tells all nodes that it reaches.
@@ -30,7 +30,7 @@ export class RowMonitor {
 
   constructor(deps: RowMonitorDeps) {
     this.#deps = deps
-    deps.calls.handle(ROWS_CHANGED, (topic) => this.#reload(topic))
+    deps.rpc.handle(ROWS_CHANGED, (topic) => this.#reload(topic))
   }
 
   /** `reload` reads the topic's rows. Its calls never overlap, so the copy never goes back. */
@@ -41,7 +41,7 @@ export class RowMonitor {
   /** Call this after a write. Resolves to the nodes that have not confirmed a reload. */
   async announce(topic: string): Promise<NodeId[]> {
     const nodes = [...this.#deps.nodes()]
-    const confirmed = await Promise.all(nodes.map((node) => this.#deps.calls.tryAsk(node, ROWS_CHANGED, topic)))
+    const confirmed = await Promise.all(nodes.map((node) => this.#deps.rpc.tryCall(node, ROWS_CHANGED, topic)))
     return nodes.filter((_, i) => !confirmed[i])
   }
 

@@ -1,12 +1,12 @@
 import { isClientId, type NodeId, type OwnProtocol, type Release } from '@cordillera/base'
 import type { Router } from '@cordillera/router'
-import { type Calls, defineCall, type PeerLinks, schema } from '@cordillera/rpc'
+import { defineRpc, type PeerLinks, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import type { NodeRelease } from './upgrade-rules.js'
 
 export interface ReleaseSurveyDeps {
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly links: Pick<PeerLinks, 'releases'>
   readonly router: Pick<Router, 'descriptors'>
   readonly members: ClusterMembers
@@ -16,7 +16,7 @@ export interface ReleaseSurveyDeps {
 /** The releases of running nodes and clients, by id. */
 export type RunningReleases = ReadonlyMap<NodeId, Release>
 
-const RELEASES = defineCall({
+const RELEASES = defineRpc({
   name: 'releases',
   request: v.null(),
   reply: v.array(v.tuple([schema.id, v.object({ name: v.string(), newest: schema.id })])),
@@ -28,13 +28,13 @@ export class ReleaseSurvey {
 
   constructor(deps: ReleaseSurveyDeps) {
     this.#deps = deps
-    deps.calls.handle(RELEASES, () => [...this.#linked()])
+    deps.rpc.handle(RELEASES, () => [...this.#linked()])
   }
 
   /** Asks the other nodes, because this one may lack a link that they have. */
   async askAround(): Promise<RunningReleases> {
-    const { calls, members } = this.#deps
-    const answers = await Promise.all(members.nodeIds().map((node) => calls.tryAsk(node, RELEASES, null)))
+    const { rpc, members } = this.#deps
+    const answers = await Promise.all(members.nodeIds().map((node) => rpc.tryCall(node, RELEASES, null)))
     return new Map(answers.flatMap((answer) => answer ?? []))
   }
 
@@ -56,8 +56,8 @@ export class ReleaseSurvey {
   }
 
   #linked(): RunningReleases {
-    const { links, calls, protocol } = this.#deps
-    return links.releases().set(calls.self, protocol.release)
+    const { links, rpc, protocol } = this.#deps
+    return links.releases().set(rpc.self, protocol.release)
   }
 }
 

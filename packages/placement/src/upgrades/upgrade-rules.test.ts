@@ -1,5 +1,5 @@
 import { OwnProtocol } from '@cordillera/base'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { ReleaseSurvey } from './release-survey.js'
 import { describeUpgrade } from './upgrade-info.js'
@@ -48,7 +48,7 @@ it('counts only nodes that run or hold a replica, and trusts a link over the reg
   }))
   const replicas = [{ replicaId: 1, nodeId: 3, type: 'voter' as const }]
   const survey = new ReleaseSurvey({
-    calls: new Calls(1, { isUp: () => false, ask: () => expect.unreachable() }),
+    rpc: new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() }),
     links: { releases: () => new Map([[2, old]]) },
     router: {
       descriptors: () => [{ rangeId: 1, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas }],

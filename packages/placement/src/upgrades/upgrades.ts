@@ -29,7 +29,7 @@ import {
 } from './upgrade-rules.js'
 
 export interface UpgradesDeps
-  extends Pick<ClusterContext, 'calls' | 'links' | 'router' | 'members' | 'table' | 'clock' | 'logger'> {
+  extends Pick<ClusterContext, 'rpc' | 'links' | 'router' | 'members' | 'table' | 'clock' | 'logger'> {
   readonly protocol: OwnProtocol
   readonly rows: RowMonitor
   readonly placement: Pick<PlacementClient, 'stopObstacle'>

@@ -1,6 +1,6 @@
 import { CordilleraError, ManualClock, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
 import { type Descriptor, encodeDescriptor, type RangeRecovery } from '@cordillera/ranges'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { RangeRecovering, type RangeRecoveringDeps } from './range-recovering.js'
 import type { RecoveryMonitor } from './recovery-monitor.js'
@@ -52,9 +52,9 @@ class World {
       table,
       replicas: { replica: () => undefined, registry: { quarantined: new Map() }, descriptors: () => [] },
       stateStore: { replicas: new Map() },
-      calls: new Calls(9, {
+      rpc: new RpcEndpoint(9, {
         isUp: (node: number) => node !== 9 && !this.lost.has(node),
-        ask: async (node: number) => this.answer(node),
+        callRpc: async (node: number) => this.answer(node),
       }),
       monitor: { learn: () => {} } as unknown as RecoveryMonitor,
       nodes: () => [1, 2, 3, 4, 5, 9],

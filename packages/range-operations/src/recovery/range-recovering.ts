@@ -2,7 +2,7 @@ import { CordilleraError, type RangeId, type ReplicaId, Semaphore, sleep, unavai
 import { encodeDescriptor, isSurvivor, type RangeRecovery, recoveredVersion, spansOverlap } from '@cordillera/ranges'
 import { newestOf } from '@cordillera/replicas'
 import type { SystemTable } from '@cordillera/router'
-import { defineCall, type Infer, schema } from '@cordillera/rpc'
+import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { OperationDeps } from '../leader-calls.js'
 import { decideRecovery, RECOVERIES_KEY, readRecoveries } from './recoveries.js'
@@ -20,7 +20,7 @@ export interface RangeRecoveringDeps extends OperationDeps {
   readonly monitor: RecoveryMonitor
 }
 
-const SURVEY = defineCall({
+const SURVEY = defineRpc({
   name: 'survey',
   request: v.object({ rangeId: schema.rangeId, span: v.optional(schema.span) }),
   reply: v.object({
@@ -57,7 +57,7 @@ export class RangeRecovering {
 
   constructor(deps: RangeRecoveringDeps) {
     this.#deps = deps
-    deps.calls.handle(SURVEY, (request) => this.#onSurvey(request))
+    deps.rpc.handle(SURVEY, (request) => this.#onSurvey(request))
   }
 
   /**
@@ -106,12 +106,12 @@ export class RangeRecovering {
   }
 
   #onSurvey({ rangeId, span }: SurveyRequest): SurveyReply {
-    const { nodeId, replicas, calls, nodes } = this.#deps
+    const { nodeId, replicas, rpc, nodes } = this.#deps
     const others = [...replicas.descriptors()].filter((other) => {
       const isFrozenByIt = other.merge?.kind === 'frozen' && other.merge.leftId === rangeId
       return other.rangeId !== rangeId && (isFrozenByIt || (span !== undefined && spansOverlap(other, span)))
     })
-    const reachable = [...nodes()].filter((node) => calls.canReach(node))
+    const reachable = [...nodes()].filter((node) => rpc.canReach(node))
     return { nodeId, replica: this.#replicaHere(rangeId), reachable, others }
   }
 
@@ -160,8 +160,8 @@ export class RangeRecovering {
   }
 
   async #ask(request: SurveyRequest): Promise<SurveyReply[]> {
-    const { calls, nodes } = this.#deps
-    const asked = Array.from(new Set([calls.self, ...nodes()]), (node) => calls.tryAsk(node, SURVEY, request))
+    const { rpc, nodes } = this.#deps
+    const asked = Array.from(new Set([rpc.self, ...nodes()]), (node) => rpc.tryCall(node, SURVEY, request))
     return (await Promise.all(asked)).filter((reply) => reply !== undefined)
   }
 

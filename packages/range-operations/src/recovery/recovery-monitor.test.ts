@@ -44,7 +44,7 @@ async function fateOf(replicaId: number, descriptor: Descriptor, holders: Descri
   }
   const findHolder = async (key: string) =>
     holders.find(({ start, end }) => start <= key && (end === null || key < end))
-  const deps = { replicas, calls: { handle: () => {} }, finder: { findHolder }, logger: silentLogger, nodes: () => [] }
+  const deps = { replicas, rpc: { handle: () => {} }, finder: { findHolder }, logger: silentLogger, nodes: () => [] }
   const monitor = new RecoveryMonitor(deps as unknown as OperationDeps)
   monitor.learn(recoveries)
   for (let i = 0; i < 20; i++) await turn()

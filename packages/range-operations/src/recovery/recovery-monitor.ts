@@ -15,13 +15,13 @@ import {
   recoveredVersion,
   SYSTEM_RANGE_ID,
 } from '@cordillera/ranges'
-import { defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, schema } from '@cordillera/rpc'
 import type { ReplicaState } from '@cordillera/storage'
 import { InFlight } from '../in-flight.js'
 import type { OperationDeps } from '../leader-calls.js'
 import { decodeRecoveries, RECOVERIES_KEY, recoveriesSchema } from './recoveries.js'
 
-const RECOVERIES = defineCall({ name: 'recoveries', request: recoveriesSchema, reply: schema.nothing })
+const RECOVERIES = defineRpc({ name: 'recoveries', request: recoveriesSchema, reply: schema.nothing })
 
 /**
  * Spreads recovery decisions and applies them to local replicas. The survivor takes over. Abandoned
@@ -44,7 +44,7 @@ export class RecoveryMonitor {
 
   constructor(deps: OperationDeps) {
     this.#deps = deps
-    deps.calls.handle(RECOVERIES, (recoveries) => this.learn(recoveries))
+    deps.rpc.handle(RECOVERIES, (recoveries) => this.learn(recoveries))
   }
 
   get known(): readonly RangeRecovery[] {
@@ -89,11 +89,11 @@ export class RecoveryMonitor {
   }
 
   #send(node: NodeId): void {
-    const { calls, logger } = this.#deps
+    const { rpc, logger } = this.#deps
     const latest = latestOf(this.#known)
     const isCurrent = (this.#acknowledged.get(node) ?? 0) >= latest
-    if (node === calls.self || isCurrent || !calls.canReach(node)) return
-    const send = () => calls.ask(node, RECOVERIES, this.#known).then(() => this.#acknowledged.set(node, latest))
+    if (node === rpc.self || isCurrent || !rpc.canReach(node)) return
+    const send = () => rpc.call(node, RECOVERIES, this.#known).then(() => this.#acknowledged.set(node, latest))
     this.#sending
       .run(node, () => send().catch(ignoreCoded))
       .catch((error) => logInternalError(logger, error, { task: 'send-recoveries' }))

@@ -1,5 +1,5 @@
 import { RangeMetadata, SafePoint } from '@cordillera/ranges'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { SystemRecovering, type SystemRecoveringDeps } from './system-recovering.js'
 
@@ -12,10 +12,10 @@ it('reports timestamps of writes from before the restart', async () => {
     stateStore: { replicas: new Map([[12, { metadata }]]), safePoint: SafePoint.of(5_000) },
     nodes: () => [4, 5],
     router: { descriptors: () => [] },
-    calls: new Calls(4, { isUp: () => false, ask: () => expect.unreachable() }),
+    rpc: new RpcEndpoint(4, { isUp: () => false, callRpc: () => expect.unreachable() }),
     newestTimestamp: () => 0,
     monitor: { known: [] },
   }
   new SystemRecovering(deps as unknown as SystemRecoveringDeps)
-  expect(await deps.calls.onAsk(5, 'seen', null)).toMatchObject({ timestamp: 9_000, replicaId: 12, nodeId: 5 })
+  expect(await deps.rpc.onRpc(5, 'seen', null)).toMatchObject({ timestamp: 9_000, replicaId: 12, nodeId: 5 })
 })

@@ -7,7 +7,7 @@ import {
   WriteBlockBuilder,
 } from '@cordillera/ranges'
 import type { FirstWrite, LogTail } from '@cordillera/replicas'
-import { defineCall, schema } from '@cordillera/rpc'
+import { defineRpc, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import * as v from 'valibot'
 import type { NodeContext } from '../node-context.js'
@@ -25,14 +25,14 @@ export interface SystemRecoveringDeps extends NodeContext {
 const GRACE_MS = 10_000
 
 /** Takes the survivor's fingerprint to its node. The reply is the new version of the range. */
-const RECOVER = defineCall({
+const RECOVER = defineRpc({
   name: 'recover-system',
   request: v.string(),
   reply: schema.id,
   timeoutMs: GRACE_MS + 20_000,
 })
 
-const SEEN = defineCall({
+const SEEN = defineRpc({
   name: 'seen',
   request: v.null(),
   reply: v.object({
@@ -56,8 +56,8 @@ export class SystemRecovering {
 
   constructor(deps: SystemRecoveringDeps) {
     this.#deps = deps
-    deps.calls.handle(RECOVER, (fingerprint) => this.#recovering.run(() => this.#recoverHere(fingerprint)))
-    deps.calls.handle(SEEN, () => this.#seenHere())
+    deps.rpc.handle(RECOVER, (fingerprint) => this.#recovering.run(() => this.#recoverHere(fingerprint)))
+    deps.rpc.handle(SEEN, () => this.#seenHere())
   }
 
   /**
@@ -66,7 +66,7 @@ export class SystemRecovering {
    */
   async recover(confirmed?: string): Promise<number> {
     const { survivor, fingerprint } = await this.assess(confirmed)
-    return this.#deps.calls.ask(survivor.nodeId, RECOVER, fingerprint)
+    return this.#deps.rpc.call(survivor.nodeId, RECOVER, fingerprint)
   }
 
   /** Describes the possible loss. Rejects like {@link RangeRecovering.assess}. */
@@ -110,9 +110,9 @@ export class SystemRecovering {
 
   /** Asks every reachable store for the highest timestamp and ids that it has seen. */
   async #seen(): Promise<SeenByStore[]> {
-    const { calls, nodes } = this.#deps
-    const reachable = [...new Set([calls.self, ...nodes()])].filter((node) => calls.canReach(node))
-    return Promise.all(reachable.map((node) => calls.ask(node, SEEN, null)))
+    const { rpc, nodes } = this.#deps
+    const reachable = [...new Set([rpc.self, ...nodes()])].filter((node) => rpc.canReach(node))
+    return Promise.all(reachable.map((node) => rpc.call(node, SEEN, null)))
   }
 
   #seenHere(): SeenByStore {

@@ -1,11 +1,11 @@
 import type { NodeId, ReplicaId, Term } from '@cordillera/base'
 import type { RaftGroup } from '@cordillera/raft-core'
 import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { type Asker, REQUEST_GAP_MS } from '@cordillera/rpc'
+import { REQUEST_GAP_MS, type ReplicaTerm } from '@cordillera/rpc'
 import type { ReplicasCounts, ReplicasOptions } from '../replicas-options.js'
 
 /** Only a sole voter is confirmed by this. */
-export const NO_ASKER: Asker = { replicaId: 0, term: 0 }
+export const NO_SENDER_TERM: ReplicaTerm = { replicaId: 0, term: 0 }
 
 interface Leader {
   readonly core: RaftGroup
@@ -145,7 +145,7 @@ export class Confirmations {
     const node = this.#nodeOf(nodeId)
     const rangeIds = rounds.map(({ leader }) => leader.state.descriptor.rangeId)
     const rangeId = rangeIds.includes(SYSTEM_RANGE_ID) ? SYSTEM_RANGE_ID : rangeIds[0]!
-    const isSent = links.call(nodeId, { kind: 'terms', rangeId, rangeIds }, (reply) => {
+    const isSent = links.sendRequest(nodeId, { kind: 'terms', rangeId, rangeIds }, (reply) => {
       node.lastDelayMs = clock.now() - node.sentAtMs.shift()!
       const peers = reply?.kind === 'terms' ? reply.peers : undefined
       if (peers !== undefined) this.#counts.raftMessagesReceived++
@@ -158,7 +158,7 @@ export class Confirmations {
     } else for (const round of rounds) this.#onAnswer(round, undefined)
   }
 
-  #onAnswer(round: Round, peer: Asker | undefined): void {
+  #onAnswer(round: Round, peer: ReplicaTerm | undefined): void {
     if (!this.#pending.has(round)) return
     const agrees = peer?.term === round.term
     if (agrees) round.agreeing.push(peer.replicaId)

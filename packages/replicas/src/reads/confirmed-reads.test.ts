@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { Descriptor } from '@cordillera/ranges'
-import type { Asker, RangeReply, ReadRequest } from '@cordillera/rpc'
+import type { RangeReply, ReadRequest, ReplicaTerm } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { keyIn, readOf, type Store, Stores, writeOf } from '../testing/stores.js'
 
@@ -15,15 +15,15 @@ async function open(): Promise<{ stores: Stores; range: Descriptor; key: string;
   return { stores, range, key, leader, other }
 }
 
-function askerOf({ replicas }: Store, { rangeId }: Descriptor): Asker {
+function senderTermOf({ replicas }: Store, { rangeId }: Descriptor): ReplicaTerm {
   const { replicaId, core } = replicas.replica(rangeId)!
   return { replicaId, term: core.term }
 }
 
 /** Returns an array that collects the replies. */
-function ask({ replicas }: Store, range: Descriptor, key: string, asker: Asker): string[] {
+function ask({ replicas }: Store, range: Descriptor, key: string, senderTerm: ReplicaTerm): string[] {
   const answers: string[] = []
-  replicas.execute({ ...(readOf(range, key) as ReadRequest), asker }, (reply) => answers.push(textOf(reply)))
+  replicas.execute({ ...(readOf(range, key) as ReadRequest), senderTerm }, (reply) => answers.push(textOf(reply)))
   return answers
 }
 
@@ -35,7 +35,7 @@ describe('a read that carries the term of another voter', () => {
   it('is answered at once, without a message', async () => {
     const { stores, range, key, leader, other } = await open()
     const { messages } = stores
-    expect(ask(leader, range, key, askerOf(other, range))).toEqual(['old'])
+    expect(ask(leader, range, key, senderTermOf(other, range))).toEqual(['old'])
     expect(stores.messages).toBe(messages)
   })
 
@@ -45,15 +45,19 @@ describe('a read that carries the term of another voter', () => {
     stores.cutOff.add(leader.nodeId)
     await stores.until(() => stores.leaderOf(range.rangeId) !== undefined, 'another leader')
     await stores.execute(writeOf(range, key, 'new'))
-    const answers = ask(leader, range, key, askerOf(other, range))
+    const answers = ask(leader, range, key, senderTermOf(other, range))
     await stores.pass(10_000)
     expect(answers).toEqual(['refused'])
   })
 
   it('needs a round if the term differs or the sender is not another voter', async () => {
     const { stores, range, key, leader, other } = await open()
-    const asker = askerOf(other, range)
-    for (const stranger of [{ ...asker, term: asker.term - 1 }, { ...asker, replicaId: 99 }, askerOf(leader, range)]) {
+    const senderTerm = senderTermOf(other, range)
+    for (const stranger of [
+      { ...senderTerm, term: senderTerm.term - 1 },
+      { ...senderTerm, replicaId: 99 },
+      senderTermOf(leader, range),
+    ]) {
       const answers = ask(leader, range, key, stranger)
       expect(answers).toEqual([])
       await stores.until(() => answers.length > 0, 'an answer')

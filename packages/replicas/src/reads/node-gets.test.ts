@@ -1,5 +1,5 @@
 import { type Descriptor, type Mutation, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { type Asker, DEFERRED, type RangeReply, type RangeRequest } from '@cordillera/rpc'
+import { DEFERRED, type RangeReply, type RangeRequest, type ReplicaTerm } from '@cordillera/rpc'
 import { expect, test, vi } from 'vitest'
 import { keyIn, Stores, stepOf, writeOf } from '../testing/stores.js'
 import { STRAGGLER_MS } from './node-gets.js'
@@ -28,7 +28,7 @@ async function open(nodes = 3) {
     await stores.pass(waitMs)
     return replies
   }
-  const askerOn = (node: number, [{ rangeId }]: Get): Asker => {
+  const senderTermOn = (node: number, [{ rangeId }]: Get): ReplicaTerm => {
     const { replicaId, term } = stores.stores.get(node)!.replicas.replica(rangeId)!
     return { replicaId, term }
   }
@@ -36,12 +36,12 @@ async function open(nodes = 3) {
   const losePeersOf = ([{ rangeId }]: Get): void => {
     for (const store of stores.stores.values()) if (store.nodeId !== 1) store.replicas.replica(rangeId)!.close()
   }
-  return { stores, replicas, a, b, start, get, askerOn, losePeersOf }
+  return { stores, replicas, a, b, start, get, senderTermOn, losePeersOf }
 }
 
-function getsOf(gets: readonly Get[], askers?: Asker[]): RangeRequest {
+function getsOf(gets: readonly Get[], senderTerms?: ReplicaTerm[]): RangeRequest {
   const rangeIds = gets.map(([{ rangeId }]) => rangeId)
-  return { kind: 'gets', rangeId: rangeIds[0]!, rangeIds, keys: gets.map(([, key]) => key), askers }
+  return { kind: 'gets', rangeId: rangeIds[0]!, rangeIds, keys: gets.map(([, key]) => key), senderTerms }
 }
 
 function textOf(reply: RangeReply): string {
@@ -64,11 +64,11 @@ test.each([
 
 test("the gateway's replica confirms a leader only if the two form a quorum in its term", async () => {
   const three = await open(3)
-  const asker = three.askerOn(2, three.a)
-  expect(three.start(getsOf([three.a], [asker]))).toEqual(['a'])
-  expect(three.start(getsOf([three.a], [{ ...asker, term: asker.term + 1 }]))).toEqual([])
+  const senderTerm = three.senderTermOn(2, three.a)
+  expect(three.start(getsOf([three.a], [senderTerm]))).toEqual(['a'])
+  expect(three.start(getsOf([three.a], [{ ...senderTerm, term: senderTerm.term + 1 }]))).toEqual([])
   const five = await open(5)
-  expect(five.start(getsOf([five.a], [five.askerOn(2, five.a)]))).toEqual([])
+  expect(five.start(getsOf([five.a], [five.senderTermOn(2, five.a)]))).toEqual([])
 })
 
 test('a deposed leader defers instead of returning its old value', async () => {
@@ -91,17 +91,17 @@ test('a range without a quorum delays another one briefly, and only once', async
 })
 
 test('a range whose round was late is served again once that has ended', async () => {
-  const { stores, a, b, start, get, askerOn } = await open()
+  const { stores, a, b, start, get, senderTermOn } = await open()
   stores.replyDelaysMs.set(2, 50).set(3, 50)
-  const replies = start(getsOf([a, b], [{ replicaId: 0, term: 0 }, askerOn(2, b)]))
+  const replies = start(getsOf([a, b], [{ replicaId: 0, term: 0 }, senderTermOn(2, b)]))
   await stores.pass(60)
   expect(replies).toEqual(['deferred,b'])
   expect(await get([a, b], 60)).toEqual(['a,b'])
 })
 
 test('a call does not wait for a quorum that is known to be slow, until it is fast again', async () => {
-  const { stores, a, b, start, get, askerOn } = await open()
-  const getBoth = () => start(getsOf([a, b], [{ replicaId: 0, term: 0 }, askerOn(2, b)]))
+  const { stores, a, b, start, get, senderTermOn } = await open()
+  const getBoth = () => start(getsOf([a, b], [{ replicaId: 0, term: 0 }, senderTermOn(2, b)]))
   stores.replyDelaysMs.set(2, 50).set(3, 50)
   // Each of the two peers must have been slow once.
   for (let peer = 0; peer < 2; peer++) expect(await get([a], 60)).toEqual(['a'])

@@ -1,18 +1,18 @@
 import { type Key, type LogIndex, logInternalError, type RangeId, type Timer } from '@cordillera/base'
 import { type Descriptor, SYSTEM_RANGE_ID, type VersionedValue } from '@cordillera/ranges'
 import {
-  type Asker,
   DEFERRED,
   type GetsRequest,
   type RangeReply,
   REFUSED_INTERNAL,
   REQUEST_GAP_MS,
+  type ReplicaTerm,
 } from '@cordillera/rpc'
 import { ReadWindow } from '@cordillera/storage'
 import type { StoreContext } from '../context.js'
 import type { ReplyTo } from '../proposals.js'
 import type { Replica } from '../replica.js'
-import { NO_ASKER } from './confirmations.js'
+import { NO_SENDER_TERM } from './confirmations.js'
 import { isChanging } from './intent-decisions.js'
 import { VALUES_BYTES_MAX } from './stored-reads.js'
 
@@ -75,7 +75,7 @@ export class NodeGets {
   }
 
   /** Calls `reply` exactly once, possibly before returning. */
-  execute({ keys, rangeIds, askers }: GetsRequest, reply: ReplyTo): void {
+  execute({ keys, rangeIds, senderTerms }: GetsRequest, reply: ReplyTo): void {
     this.#shared.stateStore.background.onUserWork()
     const call: Call = {
       keys,
@@ -89,7 +89,7 @@ export class NodeGets {
     }
     for (let row = 0; row < keys.length; row++) {
       const leader = this.#tryBegin(rangeIds[row]!, keys[row]!)
-      call.rangeOfRow.push(leader && (call.ranges.get(leader) ?? this.#addRange(call, leader, askers?.[row])))
+      call.rangeOfRow.push(leader && (call.ranges.get(leader) ?? this.#addRange(call, leader, senderTerms?.[row])))
     }
     this.#planWait(call)
     if (call.rounds === 0) this.#answerOnceApplied(call)
@@ -121,9 +121,9 @@ export class NodeGets {
 
   // --- confirming (rule 5) ---
 
-  #addRange(call: Call, leader: Replica, asker: Asker = NO_ASKER): RangeInCall {
+  #addRange(call: Call, leader: Replica, senderTerm: ReplicaTerm = NO_SENDER_TERM): RangeInCall {
     const { descriptor, core } = leader
-    const isConfirmed = core.isConfirmedBy(asker.replicaId, asker.term)
+    const isConfirmed = core.isConfirmedBy(senderTerm.replicaId, senderTerm.term)
     const status = isConfirmed ? 'confirmed' : 'confirming'
     const readIndex = core.commitIndex
     const range: RangeInCall = { leader, descriptor, readIndex, status, expectedMs: 0, isAwaited: false }

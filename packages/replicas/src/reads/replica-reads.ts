@@ -2,10 +2,10 @@ import type { Key, LogIndex, Version } from '@cordillera/base'
 import { type Intent, isFrozen, SYSTEM_RANGE_ID, type VersionedValue } from '@cordillera/ranges'
 import {
   DEFERRED,
-  type IndexRequest,
   type OutcomeRequest,
   type RangeReply,
   REQUEST_GAP_MS,
+  type ReadIndexRequest,
   type ReadRequest,
   type RefusedReply,
   type ScanRequest,
@@ -13,7 +13,7 @@ import {
 import type { ReplicaContext } from '../context.js'
 import type { LeaderWrites } from '../leader-writes.js'
 import type { ReplyTo } from '../proposals.js'
-import { NO_ASKER } from './confirmations.js'
+import { NO_SENDER_TERM } from './confirmations.js'
 import { CrowdedScans } from './crowded-scans.js'
 import {
   IntentDecisions,
@@ -86,7 +86,7 @@ export class ReplicaReads {
   tryAnswerAlone(request: ValuesRequest | OutcomeRequest, reply: ReplyTo): boolean {
     const { core, order, state, isUsable, isServing } = this.#replica
     const isCaughtUp = isUsable && isServing && state.appliedIndex >= core.lastIndex
-    if (!isCaughtUp || !core.isConfirmedBy(NO_ASKER.replicaId, NO_ASKER.term)) return false
+    if (!isCaughtUp || !core.isConfirmedBy(NO_SENDER_TERM.replicaId, NO_SENDER_TERM.term)) return false
     order.raiseFloor(request.at)
     this.#answer({ request, reply, indexMin: 0, decisions: undefined })
     return true
@@ -96,7 +96,7 @@ export class ReplicaReads {
    * Gives a follower its read index, and announces that commit, or the follower would wait for the
    * next heartbeat. A quiescent leader has already announced it.
    */
-  addIndex(request: IndexRequest, reply: ReplyTo): void {
+  addIndex(request: ReadIndexRequest, reply: ReplyTo): void {
     const { core } = this.#replica
     this.add(request, (answer) => {
       if (answer.kind === 'indexed' && answer.index > this.#announcedIndex && !core.quiescent) {
@@ -123,7 +123,7 @@ export class ReplicaReads {
    */
   #getCommitted(request: ReadRequest, reply: ReplyTo): void {
     const { core, state, isUsable, isServing } = this.#replica
-    const { replicaId, term } = request.asker ?? NO_ASKER
+    const { replicaId, term } = request.senderTerm ?? NO_SENDER_TERM
     const read: WaitingRead = { request, reply, indexMin: 0, decisions: undefined }
     if (!isUsable || !isServing || !core.isConfirmedBy(replicaId, term)) {
       this.#waiting.add(read)
@@ -237,7 +237,7 @@ export class ReplicaReads {
     }
     this.#followerReadsInFlight += reads.length
     const request = { kind: 'index', rangeId: state.descriptor.rangeId, at } as const
-    if (core.role === 'leader' || leaderNode === 0 || !shared.links.call(leaderNode, request, onReply)) onReply()
+    if (core.role === 'leader' || leaderNode === 0 || !shared.links.sendRequest(leaderNode, request, onReply)) onReply()
   }
 
   #refuse(reads: readonly WaitingRead[], reason: RefusedReply['reason']): void {

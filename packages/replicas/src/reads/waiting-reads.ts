@@ -1,10 +1,10 @@
 import { assert, type LogIndex } from '@cordillera/base'
-import type { IndexRequest, OutcomeRequest, ReadRequest, ScanRequest } from '@cordillera/rpc'
+import type { OutcomeRequest, ReadIndexRequest, ReadRequest, ScanRequest } from '@cordillera/rpc'
 import type { ReplyTo } from '../proposals.js'
 import type { IntentDecisions } from './intent-decisions.js'
 
 export interface WaitingRead {
-  readonly request: ReadRequest | ScanRequest | IndexRequest | OutcomeRequest
+  readonly request: ReadRequest | ScanRequest | ReadIndexRequest | OutcomeRequest
   readonly reply: ReplyTo
   /** The read also waits until this index is applied. 0 if the confirmed index is enough. */
   readonly indexMin: LogIndex

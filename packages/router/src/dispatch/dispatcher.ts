@@ -462,7 +462,7 @@ export class Dispatcher implements PageSource {
     batch.tenure = route.leader.tenure
     batch.sentAtMs = nowMs
     const attempt = ++batch.attempts
-    const isSent = ranges.rangeCall.send(node, request, (reply) => this.#onReply(batch, attempt, reply))
+    const isSent = ranges.rangeSender.send(node, request, (reply) => this.#onReply(batch, attempt, reply))
     if (isSent) countSent(stats, batch.kind)
     else this.#onOutcome(batch, { kind: 'not-sent' })
   }
@@ -523,7 +523,7 @@ export class Dispatcher implements PageSource {
         batch.mayBeProposed = true
         batch.proposedTo = node
       }
-      route.lastError = describeFailure(outcome, node, ranges.rangeCall)
+      route.lastError = describeFailure(outcome, node, ranges.rangeSender)
       this.#retry(batch)
     } else {
       this.#onAnswered(batch, this.#failRefused(batch, outcome as RefusedReply))
@@ -746,7 +746,7 @@ export class Dispatcher implements PageSource {
     route.checks ??= new Map()
     let check = route.checks.get(node)
     if (check === undefined || check.isOutdated) {
-      check = new LeaderCheck(ranges.rangeCall, clock, route.descriptor!, node)
+      check = new LeaderCheck(ranges.rangeSender, clock, route.descriptor!, node)
       route.checks.set(node, check)
     }
     return check.verdict

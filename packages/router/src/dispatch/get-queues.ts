@@ -159,7 +159,7 @@ export class GetQueues {
     batch.requestNumber = ++queue.lastSent
     const rangeIds = batch.routes.map(({ rangeId }) => rangeId)
     const request = { kind: 'gets', rangeId: rangeIds[0]!, rangeIds, keys: batch.items } as const
-    const isSent = ranges.rangeCall.send(queue.node, request, (reply) => this.#onReply(batch, reply))
+    const isSent = ranges.rangeSender.send(queue.node, request, (reply) => this.#onReply(batch, reply))
     if (isSent) countSent(stats, 'read')
     else this.#onReply(batch, undefined)
   }

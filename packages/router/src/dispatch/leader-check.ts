@@ -1,6 +1,6 @@
 import type { Clock, NodeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
-import type { RangeCall, RangeReply } from '@cordillera/rpc'
+import type { RangeReply, RangeSender } from '@cordillera/rpc'
 
 /**
  * How long a verdict holds. It is well below an election timeout, so a new leader is noticed soon,
@@ -21,7 +21,7 @@ export class LeaderCheck {
   #unanswered: number
   #decidedAtMs = Number.POSITIVE_INFINITY
 
-  constructor(rangeCall: RangeCall, clock: Clock, { rangeId, replicas }: Descriptor, node: NodeId) {
+  constructor(rangeSender: RangeSender, clock: Clock, { rangeId, replicas }: Descriptor, node: NodeId) {
     this.#clock = clock
     this.#node = node
     const others = replicas.filter(({ nodeId }) => nodeId !== node)
@@ -29,7 +29,7 @@ export class LeaderCheck {
     if (others.length === 0) this.#decide('leads')
     const request = { kind: 'read', rangeId, epochVersion: NO_EPOCH, at: 0, byFollower: false, keys: [] } as const
     for (const { nodeId } of others) {
-      if (!rangeCall.send(nodeId, request, (reply) => this.#onReply(reply))) this.#onReply(undefined)
+      if (!rangeSender.send(nodeId, request, (reply) => this.#onReply(reply))) this.#onReply(undefined)
     }
   }
 

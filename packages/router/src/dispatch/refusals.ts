@@ -24,7 +24,7 @@ import {
   userKeyBytes,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
-import type { RangeCall, RefusedReply } from '@cordillera/rpc'
+import type { RangeSender, RefusedReply } from '@cordillera/rpc'
 import type { AnyBatch, BatchRoute } from './batch.js'
 import type { Outcome } from './route-decision.js'
 
@@ -94,10 +94,11 @@ export function diskFull({ leader, shortage }: RefusedReply, { rangeId, descript
 }
 
 /** A follower that names an unreachable leader is not the one to blame. */
-export function describeFailure(outcome: Outcome, node: NodeId, rangeCall: RangeCall): string {
+export function describeFailure(outcome: Outcome, node: NodeId, rangeSender: RangeSender): string {
   if (outcome.kind !== 'refused') return `node ${node}: ${outcome.kind}`
   const { reason, leader } = outcome
-  const isOutOfReach = reason === 'not-leader' && leader !== 0 && leader !== rangeCall.self && !rangeCall.isUp(leader)
+  const isOutOfReach =
+    reason === 'not-leader' && leader !== 0 && leader !== rangeSender.self && !rangeSender.isUp(leader)
   return isOutOfReach ? `node ${leader}: leads, but is not reachable from here` : `node ${node}: ${reason}`
 }
 

@@ -8,7 +8,7 @@ type Serve = (node: number, request: ReadRequest, onReply: (reply: RangeReply) =
 function open(self: number, distances: readonly number[], serve: Serve) {
   const [clock, random] = [new ManualClock(), new SeededRandom(1)]
   const ranges = new RangeDirectory({
-    rangeCall: {
+    rangeSender: {
       self,
       isUp: () => true,
       send: (node, request, onReply) => {

@@ -93,7 +93,7 @@ export class StaleReads {
       byFollower: true,
       keys,
     } as const
-    if (node !== 0 && ranges.rangeCall.send(node, request, (reply) => this.#finish(batch, reply))) {
+    if (node !== 0 && ranges.rangeSender.send(node, request, (reply) => this.#finish(batch, reply))) {
       countSent(stats, 'read')
     } else this.#finish(batch)
     if (!this.#unfinished.has(batch)) return
@@ -106,7 +106,8 @@ export class StaleReads {
   #awaitReply(batch: StaleBatch, waitMs: number, leftMs: number): void {
     const { ranges, clock } = this.#deps
     batch.timer = clock.after(Math.min(waitMs, leftMs), () => {
-      if (leftMs > waitMs && ranges.rangeCall.isBackedUp?.(batch.node)) this.#awaitReply(batch, waitMs, leftMs - waitMs)
+      if (leftMs > waitMs && ranges.rangeSender.isBackedUp?.(batch.node))
+        this.#awaitReply(batch, waitMs, leftMs - waitMs)
       else this.#finish(batch)
     })
   }
@@ -118,8 +119,8 @@ export class StaleReads {
     let bestDistance = Number.POSITIVE_INFINITY
     for (const { nodeId, type } of replicas) {
       if (type === 'learner') continue
-      if (nodeId === ranges.rangeCall.self) return nodeId
-      if (!ranges.rangeCall.isUp(nodeId)) continue
+      if (nodeId === ranges.rangeSender.self) return nodeId
+      if (!ranges.rangeSender.isUp(nodeId)) continue
       const distance = distanceTo?.(nodeId) ?? 0
       if (distance < bestDistance || (distance === bestDistance && nodeId === ranges.leaderOf(rangeId))) {
         best = nodeId
@@ -133,7 +134,7 @@ export class StaleReads {
     if (!this.#unfinished.delete(batch)) return
     batch.timer?.cancel()
     const values = reply?.kind === 'values' ? reply.values : []
-    const mayRetry = values.length === 0 && batch.reads.length > 1 && batch.node === this.#deps.ranges.rangeCall.self
+    const mayRetry = values.length === 0 && batch.reads.length > 1 && batch.node === this.#deps.ranges.rangeSender.self
     for (const read of batch.reads.slice(values.length)) {
       if (values.length > 0) this.add(read, batch.staleMs)
       else if (mayRetry) this.#retryAlone(batch, read)

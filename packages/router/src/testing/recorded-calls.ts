@@ -11,10 +11,10 @@ import {
 } from '@cordillera/base'
 import { type Command, type Descriptor, decodeWriteBlock, type VersionedValue } from '@cordillera/ranges'
 import {
-  type RangeCall,
   RangeDirectory,
   type RangeReply,
   type RangeRequest,
+  type RangeSender,
   type ReadRequest,
   type ScanRequest,
   type WriteRequest,
@@ -30,7 +30,7 @@ export interface Sent {
 }
 
 /** Holds requests until the test answers them. */
-export class RecordedCalls implements RangeCall {
+export class RecordedCalls implements RangeSender {
   readonly self = 1
   readonly down = new Set<NodeId>()
   readonly refusesToSend = new Set<NodeId>()
@@ -92,7 +92,7 @@ export function setUp(
   const snapshots = new RecordedSnapshots()
   const random = new SeededRandom(7)
   const ranges = new RangeDirectory({
-    rangeCall: calls,
+    rangeSender: calls,
     clock,
     random,
     onMissing: (key) => missing.push(key),

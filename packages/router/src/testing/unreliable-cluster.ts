@@ -12,9 +12,9 @@ import {
 import {
   DEFERRED,
   type GetsRequest,
-  type RangeCall,
   type RangeReply,
   type RangeRequest,
+  type RangeSender,
   type ReadRequest,
   type ScanRequest,
   type WriteRequest,
@@ -36,7 +36,7 @@ export interface Faults {
  * Three nodes that execute, refuse, drop or ignore requests at random, while ranges split and
  * leaders move. Records which writes were executed.
  */
-export class UnreliableCluster implements RangeCall {
+export class UnreliableCluster implements RangeSender {
   readonly self = 1
   /** How often each write was executed. Values are unique. */
   readonly executed = new Map<string, number>()

@@ -2,15 +2,15 @@ import { CordilleraError } from '@cordillera/base'
 import { type AppendRequest, sealEntry } from '@cordillera/raft-core'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import type { RangeReply, RangeRequest } from '../range-call.js'
+import type { RangeReply, RangeRequest } from '../range-request.js'
 import { framesOf, RecordedSink, recordsOf } from '../testing/frames.js'
 import { calls, messages, requests, snapshotMessages } from '../testing/samples.js'
-import { writeAnswer, writeAsk, writeAskFailed } from './ask-codec.js'
 import { writeMessage } from './raft-codec.js'
 import { PART_BYTES, replyShape, writeReply } from './range-reply-codec.js'
 import { writeRequest } from './range-request-codec.js'
 import { readFrame } from './read-frame.js'
 import { EMPTY_HEAD, FRAME_FLUSH_BYTES, FRAME_HEAD_BYTES, RecordKind } from './record.js'
+import { writeRpcError, writeRpcReply, writeRpcRequest } from './rpc-codec.js'
 import { writeSnapshotMessage } from './snapshot-codec.js'
 
 const corrupt = expect.objectContaining({ code: 'CORRUPT' })
@@ -68,13 +68,13 @@ describe('the codec', () => {
     )
   })
 
-  it('round-trips typed calls, pings and pongs', () => {
+  it('round-trips RPCs, pings and pongs', () => {
     const body = Buffer.from([0xc0])
     const frames = framesOf(({ out }) => {
       out.u8(RecordKind.ping).varint(300).u8(RecordKind.pong).varint(1).varint(40).varint(7)
-      writeAsk(out, 7, 'report', body)
-      writeAnswer(out, 7, body)
-      writeAskFailed(out, 8, new CordilleraError('JOIN_REFUSED', { detail: 'no: ü' }))
+      writeRpcRequest(out, 7, 'report', body)
+      writeRpcReply(out, 7, body)
+      writeRpcError(out, 8, new CordilleraError('JOIN_REFUSED', { detail: 'no: ü' }))
     })
     const error = expect.objectContaining({ code: 'JOIN_REFUSED', message: 'no: ü' })
     const expected = [{ ping: 300 }, { pong: 1 }, { callId: 7, method: 'report', body }, { callId: 7, body }]
@@ -206,8 +206,8 @@ describe('readFrame', () => {
           writeRequest(frames.out, i + 1, request)
           writeReply(frames, i + 1, reply)
         })
-        writeAsk(frames.out, 1, 'm', Buffer.from([0xc0]))
-        writeAskFailed(frames.out, 1, new CordilleraError('CLOSED'))
+        writeRpcRequest(frames.out, 1, 'm', Buffer.from([0xc0]))
+        writeRpcError(frames.out, 1, new CordilleraError('CLOSED'))
       })
       return { frame: frame!, requests: all.map(({ request }) => request) }
     })
@@ -269,7 +269,7 @@ describe('readFrame', () => {
       [RecordKind.values, 1, 1, 9, 0, 0, 0, ...huge],
       [RecordKind.scanned, 1, 1, 10, 0, 0, 0, 0, ...huge],
       [RecordKind.refused, 1, 1, 10, 0, 0, 0, 0, 0, ...huge],
-      [RecordKind.ask, 1, 1, 65, ...huge],
+      [RecordKind.rpcRequest, 1, 1, 65, ...huge],
     ]
     for (const body of bodies) {
       const sink = new RecordedSink()

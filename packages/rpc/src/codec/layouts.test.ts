@@ -2,16 +2,16 @@ import { CordilleraError, PROTOCOL_REHEARSAL, PROTOCOLS, Protocol } from '@cordi
 import { type Message, sealEntry } from '@cordillera/raft-core'
 import { type Descriptor, SafePoint } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
-import { DEFERRED, type RangeReply, type RangeRequest } from '../range-call.js'
+import { DEFERRED, type RangeReply, type RangeRequest } from '../range-request.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 import { framesOf, RecordedSink, recordsOf } from '../testing/frames.js'
-import { writeAnswer, writeAsk, writeAskFailed } from './ask-codec.js'
-import { encodeBody } from './call-body.js'
 import type { OutgoingFrames } from './outgoing-frames.js'
 import { writeMessage } from './raft-codec.js'
 import { type ReplyShape, writeReply } from './range-reply-codec.js'
 import { writeRequest } from './range-request-codec.js'
 import { EMPTY_HEAD, RecordKind } from './record.js'
+import { encodeBody } from './rpc-body.js'
+import { writeRpcError, writeRpcReply, writeRpcRequest } from './rpc-codec.js'
 import { writeSnapshotMessage } from './snapshot-codec.js'
 
 // Encodes samples in every protocol, and compares them with the bytes in `layouts/`. A difference
@@ -50,7 +50,7 @@ const requests: RangeRequest[] = [
   { kind: 'read', rangeId: 7, epochVersion: 3, at: 2 ** 40, byFollower: true, keys: ['', 'key\xff'] },
   { kind: 'read', rangeId: 7, epochVersion: 3, at: 0, byFollower: true, keys: ['key'], staleMs: 5_000 },
   { kind: 'gets', rangeId: 7, keys: ['key', ''], rangeIds: [7, 300] },
-  { kind: 'gets', rangeId: 7, keys: ['key'], rangeIds: [7], askers: [{ replicaId: 9, term: 70_000 }] },
+  { kind: 'gets', rangeId: 7, keys: ['key'], rangeIds: [7], senderTerms: [{ replicaId: 9, term: 70_000 }] },
   {
     kind: 'read',
     rangeId: 7,
@@ -58,7 +58,7 @@ const requests: RangeRequest[] = [
     at: 0,
     byFollower: false,
     keys: ['key'],
-    asker: { replicaId: 300, term: 70_000 },
+    senderTerm: { replicaId: 300, term: 70_000 },
   },
   {
     kind: 'scan',
@@ -223,16 +223,16 @@ const samples: Sample[] = [
         .bytes(Uint8Array.of(...EMPTY_HEAD, RecordKind.ping, 1)),
   ],
   ['paused', ({ out }) => out.u8(RecordKind.paused).varint(0)],
-  ['answering', ({ out }) => out.u8(RecordKind.answering).varint(1)],
+  ['rpc-reply-queued', ({ out }) => out.u8(RecordKind.rpcReplyQueued).varint(1)],
   ['boot', ({ out }) => out.u8(RecordKind.boot).varint(70_000).varint(3).varint(1).text('0.1.0')],
   ['outdated', ({ out }) => out.u8(RecordKind.outdated).varint(0).text('no')],
   ...messages.map((message): Sample => [message.kind, ({ out }) => writeMessage(out, 7, message)]),
   ...requests.map((request): Sample => [request.kind, ({ out }) => writeRequest(out, 1, request)]),
   ...replies.map(replySample),
   ...snapshotMessages.map((message): Sample => [message.kind, ({ out }) => writeSnapshotMessage(out, message)]),
-  ['ask', ({ out }) => writeAsk(out, 1, 'report', encodeBody({ a: [1, 'b', null, 1.5] }))],
-  ['answer', ({ out }) => writeAnswer(out, 1, encodeBody(null))],
-  ['ask-failed', ({ out }) => writeAskFailed(out, 1, new CordilleraError('CLOSED', { detail: 'no' }))],
+  ['rpc-request', ({ out }) => writeRpcRequest(out, 1, 'report', encodeBody({ a: [1, 'b', null, 1.5] }))],
+  ['rpc-reply', ({ out }) => writeRpcReply(out, 1, encodeBody(null))],
+  ['rpc-error', ({ out }) => writeRpcError(out, 1, new CordilleraError('CLOSED', { detail: 'no' }))],
 ]
 
 function frameOf([, write]: Sample, protocol: number): Uint8Array {

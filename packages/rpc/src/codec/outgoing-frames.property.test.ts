@@ -2,8 +2,8 @@ import { Buffer } from 'node:buffer'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { RecordedSink, recordsOf } from '../testing/frames.js'
-import { writeAnswer } from './ask-codec.js'
 import { OutgoingFrames } from './outgoing-frames.js'
+import { writeRpcReply } from './rpc-codec.js'
 
 const STREAMS = 3
 const step = fc.oneof(
@@ -33,7 +33,7 @@ it('delivers every record once and in the order of its stream, however the echoe
         else {
           const record = { callId: i * STREAMS + one.stream, body: Buffer.alloc(one.bytes, `${i}abcdef`) }
           const start = frames.out.length
-          writeAnswer(frames.out, record.callId, record.body)
+          writeRpcReply(frames.out, record.callId, record.body)
           frames.endData(one.stream, start)
           sent.push(record)
         }

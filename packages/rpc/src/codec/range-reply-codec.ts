@@ -12,14 +12,14 @@ import {
 } from '@cordillera/ranges'
 import { Stream, type StreamId } from '../backlog.js'
 import {
-  type Asker,
   DEFERRED,
   type RangeReply,
   type RangeRequest,
   REFUSAL_REASONS,
   type RefusedReply,
+  type ReplicaTerm,
   type ScannedReply,
-} from '../range-call.js'
+} from '../range-request.js'
 import type { OutgoingFrames } from './outgoing-frames.js'
 import { writeKey } from './range-request-codec.js'
 import { malformed, RecordKind, readFlags } from './record.js'
@@ -270,7 +270,7 @@ export function readReply(reader: ByteReader, kind: number, last: boolean, shape
     }
     case RecordKind.termsReply: {
       if (shape.kind !== 'terms') throw malformed('reply does not match request')
-      const peers: Asker[] = []
+      const peers: ReplicaTerm[] = []
       while (peers.length < shape.count) peers.push({ replicaId: reader.varint(), term: reader.varint() })
       return { kind: 'terms', peers }
     }

@@ -2,10 +2,8 @@ import type { Buffer } from 'node:buffer'
 import { ByteReader, type RangeId, type Release } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import { onlyBetweenNodes } from '../peer-handlers.js'
-import type { RangeReply, RangeRequest } from '../range-call.js'
+import type { RangeReply, RangeRequest } from '../range-request.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
-import { readAsk, readError } from './ask-codec.js'
-import { BODY_BYTES_MAX } from './call-body.js'
 import { readMessage } from './raft-codec.js'
 import { LAST, type ReplyShape, readReply } from './range-reply-codec.js'
 import { readRequest } from './range-request-codec.js'
@@ -21,6 +19,8 @@ import {
   readFlags,
   readId,
 } from './record.js'
+import { BODY_BYTES_MAX } from './rpc-body.js'
+import { readError, readRpcRequest } from './rpc-codec.js'
 import { readSnapshotMessage } from './snapshot-codec.js'
 
 /** Receives the records of a frame. Its methods may throw only `CORRUPT`. */
@@ -47,11 +47,11 @@ export interface RecordSink {
   /** Returns undefined if the call is not outstanding, in which case its reply is skipped. */
   shapeOf(callId: number): ReplyShape | undefined
   onReply(callId: number, reply: RangeReply): void
-  onAsk(callId: number, method: string, body: Uint8Array): void
-  onAnswer(callId: number, body: Uint8Array): void
-  onAskFailed(callId: number, error: Error): void
+  onRpc(callId: number, method: string, body: Uint8Array): void
+  onRpcReply(callId: number, body: Uint8Array): void
+  onRpcError(callId: number, error: Error): void
   /** The answer is ready, and waits for room on the link. */
-  onAnswering(callId: number): void
+  onRpcReplyQueued(callId: number): void
   onSnapshot(message: SnapshotMessage): void
 }
 
@@ -144,8 +144,8 @@ function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
     case RecordKind.paused:
       sink.onPaused()
       break
-    case RecordKind.answering:
-      sink.onAnswering(id)
+    case RecordKind.rpcReplyQueued:
+      sink.onRpcReplyQueued(id)
       break
     case RecordKind.boot:
       sink.onBoot(id, reader.varint(), readRelease(reader))
@@ -153,16 +153,16 @@ function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
     case RecordKind.outdated:
       sink.onOutdated(reader.text(OUTDATED_DETAIL_BYTES_MAX))
       break
-    case RecordKind.ask: {
-      const { method, body } = readAsk(reader)
-      sink.onAsk(id, method, body)
+    case RecordKind.rpcRequest: {
+      const { method, body } = readRpcRequest(reader)
+      sink.onRpc(id, method, body)
       break
     }
-    case RecordKind.answer:
-      sink.onAnswer(id, reader.bytes(BODY_BYTES_MAX))
+    case RecordKind.rpcReply:
+      sink.onRpcReply(id, reader.bytes(BODY_BYTES_MAX))
       break
-    case RecordKind.askFailed:
-      sink.onAskFailed(id, readError(reader))
+    case RecordKind.rpcError:
+      sink.onRpcError(id, readError(reader))
       break
     default:
       throw malformed('unknown kind')

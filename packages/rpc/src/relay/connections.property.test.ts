@@ -3,7 +3,7 @@ import { ManualClock, type NodeId, silentLogger } from '@cordillera/base'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { PeerLinks } from '../peer-links.js'
-import type { RangeReply, RangeRequest } from '../range-call.js'
+import type { RangeReply, RangeRequest } from '../range-request.js'
 import { MemoryNetwork } from '../testing/memory-network.js'
 
 const NODES: readonly NodeId[] = [1, 2, 3, 4, 5]
@@ -37,12 +37,12 @@ class World {
           reply({ kind: 'written', outcomes: [1] })
         },
         onSnapshot: () => {},
-        onAsk: async () => self,
+        onRpc: async () => self,
         onLinkUp: (other: NodeId) => this.#check(!this.#up.has(`${self} ${other}`), 'up twice').add(`${self} ${other}`),
         onLinkDown: (other: NodeId) => this.#check(this.#up.delete(`${self} ${other}`), 'down twice'),
         onNodeGone: () => {},
         onOutdated: () => this.#check(false, 'outdated'),
-        onGuest: async (body: Uint8Array) => body,
+        onOneShot: async (body: Uint8Array) => body,
         onFatal: (error: unknown) => this.#check(false, String(error)),
       }
       const transport = this.network.transport(self)
@@ -86,7 +86,7 @@ class World {
 
   call(from: NodeId, to: NodeId): void {
     const block = Buffer.from(String(++this.#calls))
-    const isSent = this.links.get(from)!.call(to, { kind: 'write', rangeId: 4, count: 1, block }, () => {
+    const isSent = this.links.get(from)!.sendRequest(to, { kind: 'write', rangeId: 4, count: 1, block }, () => {
       this.unanswered--
     })
     if (isSent) this.unanswered++

@@ -1,7 +1,7 @@
 import { ManualClock, type NodeId, silentLogger } from '@cordillera/base'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { PeerLinks } from '../peer-links.js'
-import type { RangeReply, RangeRequest } from '../range-call.js'
+import type { RangeReply, RangeRequest } from '../range-request.js'
 import { MemoryNetwork } from '../testing/memory-network.js'
 
 const write: RangeRequest = { kind: 'write', rangeId: 4, count: 1, block: Buffer.from('block') }
@@ -20,12 +20,12 @@ async function start(count: number, pairs: readonly (readonly [NodeId, NodeId])[
       onRaft: () => {},
       onRangeRequest: (_from: NodeId, _request: RangeRequest, reply: (reply: RangeReply) => void) => reply(written),
       onSnapshot: () => {},
-      onAsk: async () => node,
+      onRpc: async () => node,
       onLinkUp: (other: NodeId) => events.push(`${node} up ${other}`),
       onLinkDown: (other: NodeId) => events.push(`${node} down ${other}`),
       onNodeGone: (other: NodeId) => events.push(`${node} gone ${other}`),
       onOutdated: () => {},
-      onGuest: async (body: Uint8Array) => body,
+      onOneShot: async (body: Uint8Array) => body,
       onFatal: (error: unknown) => events.push(`fatal ${error}`),
     }
     const transport = network.transport(node)
@@ -41,7 +41,7 @@ async function start(count: number, pairs: readonly (readonly [NodeId, NodeId])[
 
 function canCall(from: NodeId, to: NodeId): boolean {
   const replies: unknown[] = []
-  links.get(from)!.call(to, write, (reply) => replies.push(reply))
+  links.get(from)!.sendRequest(to, write, (reply) => replies.push(reply))
   clock.advance(100)
   return replies.length === 1 && replies[0] !== undefined
 }
@@ -110,7 +110,7 @@ describe('two nodes without a direct connection', () => {
     const replies: unknown[] = []
     const between = network.nodes.get(3)!
     between.mode = 'full'
-    links.get(1)!.call(2, write, (reply) => replies.push(reply))
+    links.get(1)!.sendRequest(2, write, (reply) => replies.push(reply))
     clock.advance(100)
     between.mode = 'open'
     clock.advance(3_000)

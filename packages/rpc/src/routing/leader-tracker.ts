@@ -1,6 +1,6 @@
 import type { Clock, NodeId, Random, Timer } from '@cordillera/base'
 import type { ReplicaPlace } from '@cordillera/ranges'
-import type { RefusedReply } from '../range-call.js'
+import type { RefusedReply } from '../range-request.js'
 
 /**
  * After this long without a reply, a sender looks for another leader. It is longer than a

@@ -1,6 +1,6 @@
 import type { Clock, Key, NodeId, Random, RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest } from '../range-call.js'
+import type { RangeReply, RangeRequest } from '../range-request.js'
 import { DescriptorCache } from './descriptor-cache.js'
 import { LeaderTracker, type LeaderTrackerDeps, SILENT_LEADER_MS } from './leader-tracker.js'
 
@@ -10,7 +10,7 @@ import { LeaderTracker, type LeaderTrackerDeps, SILENT_LEADER_MS } from './leade
 const DOUBLINGS_MAX = 2
 
 /** Sends requests to replicas, in this process or over the links. */
-export interface RangeCall {
+export interface RangeSender {
   readonly self: NodeId
   /**
    * Sends `request` at most once. The caller must not change it until the reply.
@@ -41,7 +41,7 @@ const ROUND_TRIPS_MAX = 3
 const EXTRA_REQUESTS_MAX = 128
 
 export interface RangeDirectoryDeps {
-  readonly rangeCall: RangeCall
+  readonly rangeSender: RangeSender
   readonly clock: Clock
   readonly random: Random
   /** Replaces {@link SILENT_LEADER_MS}. */
@@ -66,7 +66,7 @@ export interface RangeListener {
 export class RangeDirectory {
   /** For lookups only. Add descriptors with {@link learn}. */
   readonly cache = new DescriptorCache()
-  readonly rangeCall: RangeCall
+  readonly rangeSender: RangeSender
   readonly #silentMs: number
   readonly onMissing: (key: Key) => void
   readonly onLost: (rangeId: RangeId) => void
@@ -74,13 +74,13 @@ export class RangeDirectory {
   readonly #trackers = new Map<RangeId, LeaderTracker>()
   readonly #listeners: RangeListener[] = []
 
-  constructor({ rangeCall, clock, random, onMissing, onLost, silentMs = SILENT_LEADER_MS }: RangeDirectoryDeps) {
+  constructor({ rangeSender, clock, random, onMissing, onLost, silentMs = SILENT_LEADER_MS }: RangeDirectoryDeps) {
     this.#silentMs = silentMs
-    this.rangeCall = rangeCall
+    this.rangeSender = rangeSender
     this.onMissing = onMissing
     this.onLost = onLost
-    const { self } = rangeCall
-    this.#trackerDeps = { self, clock, random, isUp: (node) => node === self || rangeCall.isUp(node) }
+    const { self } = rangeSender
+    this.#trackerDeps = { self, clock, random, isUp: (node) => node === self || rangeSender.isUp(node) }
   }
 
   /**
@@ -125,7 +125,7 @@ export class RangeDirectory {
     let near = 0
     let isLeaderNear = false
     for (const { nodeId } of replicas) {
-      const roundTripMs = this.rangeCall.roundTripMs?.(nodeId) ?? 0
+      const roundTripMs = this.rangeSender.roundTripMs?.(nodeId) ?? 0
       farthestMs = Math.max(farthestMs, roundTripMs)
       if (roundTripMs >= REQUEST_GAP_MS) continue
       near++

@@ -28,7 +28,7 @@ describe('addresses', () => {
     for (const address of good) expect(() => dial(address, deps, 1_000, events)(), address).not.toThrow()
   })
 
-  it('that are invalid make ask reject', async () => {
+  it('that are invalid make a one-shot request reject', async () => {
     const listen = { host: '127.0.0.1', port: 0 }
     const transport = new WebSocketTransport({
       listen,
@@ -36,7 +36,7 @@ describe('addresses', () => {
       logger: silentLogger,
     })
     for (const address of [...bad, ...undialable]) {
-      await expect(transport.ask(address, Buffer.of(1), 10), address).rejects.toEqual(invalid)
+      await expect(transport.sendOneShot(address, Buffer.of(1), 10), address).rejects.toEqual(invalid)
     }
     await transport.close()
   })

@@ -33,9 +33,11 @@ test('a dial outwaits a slow look-up, and a redial needs no answer', async () =>
   expect(answers).toHaveLength(1)
 })
 
-test('a guest names the look-up as the cause of a timeout, and then uses its late answer', async () => {
+test('an one-shot request names the look-up as the cause of a timeout, and then uses its late answer', async () => {
   const { a, answers, address } = await withSilentNameServer()
-  await expect(a.transport.ask(address, Uint8Array.of(1), 20)).rejects.toThrow('the DNS look-up takes more than')
+  await expect(a.transport.sendOneShot(address, Uint8Array.of(1), 20)).rejects.toThrow(
+    'the DNS look-up takes more than',
+  )
   answers.shift()!()
-  expect([...(await a.transport.ask(address, Uint8Array.of(1), 5_000))]).toEqual([1])
+  expect([...(await a.transport.sendOneShot(address, Uint8Array.of(1), 5_000))]).toEqual([1])
 })

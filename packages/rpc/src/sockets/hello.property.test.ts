@@ -5,11 +5,11 @@ import {
   decodeAnswer,
   decodeConfirm,
   decodeHello,
-  decodeQuestion,
+  decodeOneShot,
   encodeAnswer,
   encodeFailure,
   encodeHello,
-  encodeQuestion,
+  encodeOneShot,
   encodeRefusal,
   HANDSHAKE_BYTES_MAX,
   type Hello,
@@ -17,7 +17,7 @@ import {
 } from './hello.js'
 
 const hellos: fc.Arbitrary<Hello> = fc.record({
-  role: fc.constantFrom('node', 'guest', 'client'),
+  role: fc.constantFrom('node', 'one-shot', 'client'),
   clusterId: fc.string({ maxLength: 64 }),
   nodeId: fc.maxSafeNat(),
   incarnation: fc.maxSafeNat(),
@@ -40,7 +40,7 @@ describe('the handshake codec', () => {
     )
     expect(encodeRefusal({ reason: 'cluster', detail: '€'.repeat(5000) }).length).toBeLessThan(HANDSHAKE_BYTES_MAX)
     const body = Buffer.alloc(32, 7)
-    expect(Buffer.compare(decodeQuestion(encodeQuestion(body)), body)).toBe(0)
+    expect(Buffer.compare(decodeOneShot(encodeOneShot(body)), body)).toBe(0)
     expect(Buffer.compare(decodeAnswer(encodeAnswer(body)), body)).toBe(0)
     const failure = encodeFailure(new CordilleraError('CLOSED', { detail: 'gone' }))
     expect(() => decodeAnswer(failure)).toThrow(expect.objectContaining({ code: 'CLOSED', message: 'gone' }))
@@ -54,7 +54,7 @@ describe('the handshake codec', () => {
       (bytes) => decodeHello(bytes),
       decodeConfirm,
       tryDecodeRefusal,
-      decodeQuestion,
+      decodeOneShot,
     ]
     const decode = (bytes: Uint8Array): void => {
       for (const decoder of decoders) {

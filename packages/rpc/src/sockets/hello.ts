@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { ByteReader, ByteWriter, CordilleraError, type Incarnation, type NodeId } from '@cordillera/base'
-import { readError, writeError } from '../codec/ask-codec.js'
+import { readError, writeError } from '../codec/rpc-codec.js'
 
 /**
  * Handshake messages. Each is one WebSocket message that starts with `u8 type`.
@@ -10,9 +10,9 @@ import { readError, writeError } from '../codec/ask-codec.js'
  * - refusal: `u32 magic, text reason, text detail`
  *
  * Any two releases can shake hands, because new fields go to the end and readers ignore them.
- * After the handshake, a guest sends one question and gets an answer or a failure.
+ * After the handshake, a one-shot connection carries one request, and then an answer or a failure.
  */
-const MessageType = { hello: 1, confirm: 2, refusal: 3, question: 4, answer: 5, failure: 6 } as const
+const MessageType = { hello: 1, confirm: 2, refusal: 3, request: 4, answer: 5, failure: 6 } as const
 
 const MAGIC = 0x4c_44_52_43
 /** Fits the longest refusal. The sender is still unknown, so it gets no more memory than that. */
@@ -23,11 +23,11 @@ const CLUSTER_ID_BYTES_MAX = 64
 const DETAIL_CHARS_MAX = 200
 const DETAIL_BYTES_MAX = 4 * DETAIL_CHARS_MAX
 
-const roles = ['node', 'guest', 'client'] as const
+const roles = ['node', 'one-shot', 'client'] as const
 
 export interface Hello {
   readonly role: (typeof roles)[number]
-  /** Empty for a guest and for a node that has not joined yet. Their ids are 0. */
+  /** Empty for an one-shot request and for a node that has not joined yet. Their ids are 0. */
   readonly clusterId: string
   readonly nodeId: NodeId
   readonly incarnation: Incarnation
@@ -37,7 +37,14 @@ export interface Hello {
   readonly losses: number
 }
 
-export const GUEST = { role: 'guest', clusterId: '', nodeId: 0, incarnation: 0, expectedNodeId: 0, losses: 0 } as const
+export const ANONYMOUS_HELLO = {
+  role: 'one-shot',
+  clusterId: '',
+  nodeId: 0,
+  incarnation: 0,
+  expectedNodeId: 0,
+  losses: 0,
+} as const
 
 export interface Refusal {
   /** A short code such as `certificate` or `duplicate`. Other releases may send unknown ones. */
@@ -93,12 +100,12 @@ export function tryDecodeRefusal(bytes: Uint8Array): Refusal | undefined {
   return { reason: reader.text(64), detail: reader.text(DETAIL_BYTES_MAX) }
 }
 
-export function encodeQuestion(body: Uint8Array): Buffer {
-  return new ByteWriter(body.length + 1).u8(MessageType.question).raw(body).take()
+export function encodeOneShot(body: Uint8Array): Buffer {
+  return new ByteWriter(body.length + 1).u8(MessageType.request).raw(body).take()
 }
 
-export function decodeQuestion(bytes: Uint8Array): Uint8Array {
-  return begin(bytes, MessageType.question).raw(bytes.length - 1)
+export function decodeOneShot(bytes: Uint8Array): Uint8Array {
+  return begin(bytes, MessageType.request).raw(bytes.length - 1)
 }
 
 export function encodeAnswer(body: Uint8Array): Buffer {

@@ -31,7 +31,7 @@ describe('decideHello', () => {
     expect(reasonOf({ nodeId: 0 })).toBe('wrong-node')
     expect(reasonOf({ expectedNodeId: 3 })).toBe('wrong-node')
     expect(reasonOf({}, 3)).toBe('wrong-node')
-    expect(reasonOf({ role: 'guest', clusterId: '' })).toBe('not-ready')
+    expect(reasonOf({ role: 'one-shot', clusterId: '' })).toBe('not-ready')
   })
 })
 

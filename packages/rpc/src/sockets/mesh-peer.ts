@@ -38,7 +38,7 @@ export class MeshPeer {
 
 /** Checks the peer's identity. `expected` is the dialled node, or 0 for an incoming connection. */
 export function decideHello(own: NodeIdentity, hello: Hello, expected: NodeId): Refusal | undefined {
-  if (hello.role === 'guest' || hello.clusterId === '') {
+  if (hello.role === 'one-shot' || hello.clusterId === '') {
     return { reason: 'not-ready', detail: 'the node does not belong to a cluster yet' }
   }
   if (hello.clusterId !== own.clusterId) {

@@ -12,7 +12,10 @@ export interface TransportLimits {
   readonly queueBytesMax: number
   /** Timeout for connecting, and again for the handshake. */
   readonly handshakeMs: number
-  /** Concurrent incoming handshakes. The same limit applies to guests that await an answer. */
+  /**
+   * Concurrent incoming handshakes. The same limit applies to one-shot requests that await an
+   * answer.
+   */
   readonly handshakesMax: number
   /** Incoming connections of all kinds. */
   readonly connectionsMax: number
@@ -54,8 +57,8 @@ export interface WebSocketTransportOptions {
   readonly advertise?: string
   /** Encrypts all connections. Nodes must then show a `node` certificate. */
   readonly tls?: Tls<Socket> | undefined
-  /** With TLS, a guest without a `node` certificate may ask only these questions. */
-  readonly isClientQuestion?: (body: Uint8Array) => boolean
+  /** With TLS, a sender without a `node` certificate may make only these one-shot requests. */
+  readonly isAllowedForClients?: (body: Uint8Array) => boolean
   /** Makes clients log in. */
   readonly authenticator?: Authenticator | undefined
   /** A client's own login. It needs `tls`. */

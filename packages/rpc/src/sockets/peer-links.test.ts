@@ -2,7 +2,7 @@ import { type NodeId, SeededRandom, silentLogger } from '@cordillera/base'
 import { afterEach, expect, it } from 'vitest'
 import type { PeerHandlers } from '../peer-handlers.js'
 import { PeerLinks } from '../peer-links.js'
-import type { RangeReply } from '../range-call.js'
+import type { RangeReply } from '../range-request.js'
 import { formatAddress } from './address.js'
 import { RealClock, until } from './testing/real-clock.js'
 import { WebSocketTransport } from './web-socket-transport.js'
@@ -24,12 +24,12 @@ async function open(nodeId: NodeId, incarnation: number, port = 0) {
     onRaft: (from, rangeId, { term }) => events.push(`raft ${from} ${rangeId} ${term}`),
     onRangeRequest: (_from, _request, reply) => replies.push(reply),
     onSnapshot: (from, { streamId }) => events.push(`snapshot ${from} ${streamId}`),
-    onAsk: async (_from, method, body) => [method, body],
+    onRpc: async (_from, method, body) => [method, body],
     onLinkUp: (node, its) => events.push(`up ${node}/${its}`),
     onLinkDown: (node) => events.push(`down ${node}`),
     onNodeGone: (node) => events.push(`gone ${node}`),
     onOutdated: (by, detail) => events.push(`outdated ${by} ${detail}`),
-    onGuest: async (body) => body,
+    onOneShot: async (body) => body,
     onFatal: (error) => events.push(`fatal ${error}`),
   }
   const links = new PeerLinks({ transport, clock, logger: silentLogger, handlers, durableBatch: () => 0 })
@@ -45,7 +45,7 @@ it('links carry Raft messages, calls and 40 MiB replies, and settle calls when a
   b.links.setPeers(new Map([[1, a.address]]))
   await until(() => a.links.isUp(2) && b.links.isUp(1), 'the link is up')
   a.links.sendRaft(2, 9, { kind: 'timeout-now', from: 1, to: 2, term: 3 })
-  expect(await a.links.ask(2, 'report', { x: 1 }, 5_000)).toEqual(['report', { x: 1 }])
+  expect(await a.links.callRpc(2, 'report', { x: 1 }, 5_000)).toEqual(['report', { x: 1 }])
   expect(b.events).toEqual(['up 1/1', 'raft 1 9 3'])
 
   const answers: (RangeReply | undefined)[] = []
@@ -57,7 +57,7 @@ it('links carry Raft messages, calls and 40 MiB replies, and settle calls when a
     byFollower: false,
     keys: new Array<string>(40).fill('k'),
   } as const
-  const call = (): boolean => a.links.call(2, read, (reply) => answers.push(reply))
+  const call = (): boolean => a.links.sendRequest(2, read, (reply) => answers.push(reply))
   expect(call()).toBe(true)
   await until(() => b.replies.length === 1, 'the call has arrived')
   b.replies[0]!({ kind: 'values', values: new Array(40).fill({ version: 1, value: Buffer.alloc(1 << 20, 7) }) })

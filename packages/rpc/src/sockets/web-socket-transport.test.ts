@@ -282,11 +282,11 @@ describe('a handshake', () => {
   })
 })
 
-describe('a guest', () => {
+describe('an one-shot request', () => {
   it('gets its answer, before and after the node has an identity', async () => {
     const [a, b] = [await member(1), await member(2)]
-    b.onGuest = async (body) => Buffer.concat([Buffer.from('answer to '), body])
-    const ask = (): Promise<Uint8Array> => a.transport.ask(b.address, Buffer.from('question'), 5_000)
+    b.onOneShot = async (body) => Buffer.concat([Buffer.from('answer to '), body])
+    const ask = (): Promise<Uint8Array> => a.transport.sendOneShot(b.address, Buffer.from('question'), 5_000)
     expect(Buffer.from(await ask()).toString()).toBe('answer to question')
     b.identify()
     expect(Buffer.from(await ask()).toString()).toBe('answer to question')
@@ -297,34 +297,40 @@ describe('a guest', () => {
   it('gets a coded error on failure', async () => {
     const [a, b] = [await member(1), await member(2, { limits: { handshakesMax: 1 } })]
     const asked = new Promise<void>((resolve) => {
-      b.onGuest = () => new Promise(() => resolve())
+      b.onOneShot = () => new Promise(() => resolve())
     })
-    a.transport.ask(b.address, Buffer.alloc(0), 5_000).catch(() => {})
+    a.transport.sendOneShot(b.address, Buffer.alloc(0), 5_000).catch(() => {})
     await asked
-    const refused = a.transport.ask(b.address, Buffer.alloc(0), 5_000)
+    const refused = a.transport.sendOneShot(b.address, Buffer.alloc(0), 5_000)
     await expect(refused).rejects.toMatchObject({ code: 'HANDSHAKE_REFUSED', details: { reason: 'overloaded' } })
     const c = await member(3)
-    c.onGuest = async () => {
+    c.onOneShot = async () => {
       throw new CordilleraError('JOIN_REFUSED', { detail: 'the cluster is bootstrapped' })
     }
-    const coded = a.transport.ask(c.address, Buffer.alloc(0), 5_000)
+    const coded = a.transport.sendOneShot(c.address, Buffer.alloc(0), 5_000)
     await expect(coded).rejects.toMatchObject({ code: 'JOIN_REFUSED', message: 'the cluster is bootstrapped' })
-    c.onGuest = () => new Promise(() => {})
-    await expect(a.transport.ask(c.address, Buffer.alloc(0), 50)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
-    const tooLarge = a.transport.ask(c.address, Buffer.alloc(1 << 20), 5_000)
+    c.onOneShot = () => new Promise(() => {})
+    await expect(a.transport.sendOneShot(c.address, Buffer.alloc(0), 50)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+    const tooLarge = a.transport.sendOneShot(c.address, Buffer.alloc(1 << 20), 5_000)
     await expect(tooLarge).rejects.toMatchObject({ code: 'UNAVAILABLE' })
     await c.transport.close()
-    await expect(a.transport.ask(c.address, Buffer.alloc(0), 500)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
-    await expect(a.transport.ask('nonsense', Buffer.alloc(0), 500)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+    await expect(a.transport.sendOneShot(c.address, Buffer.alloc(0), 500)).rejects.toMatchObject({
+      code: 'UNAVAILABLE',
+    })
+    await expect(a.transport.sendOneShot('nonsense', Buffer.alloc(0), 500)).rejects.toMatchObject({
+      code: 'CONFIG_INVALID',
+    })
   })
 
   it('gets CLOSED when its transport closes', async () => {
     const [a, b] = [await member(1), await member(2)]
-    b.onGuest = () => new Promise(() => {})
-    const asked = expect(a.transport.ask(b.address, Buffer.alloc(0), 5_000)).rejects.toMatchObject({ code: 'CLOSED' })
+    b.onOneShot = () => new Promise(() => {})
+    const asked = expect(a.transport.sendOneShot(b.address, Buffer.alloc(0), 5_000)).rejects.toMatchObject({
+      code: 'CLOSED',
+    })
     await a.transport.close()
     await asked
-    await expect(a.transport.ask(b.address, Buffer.alloc(0), 5_000)).rejects.toMatchObject({ code: 'CLOSED' })
+    await expect(a.transport.sendOneShot(b.address, Buffer.alloc(0), 5_000)).rejects.toMatchObject({ code: 'CLOSED' })
   })
 })
 

@@ -12,10 +12,8 @@ import { decideLogin, refuseUser } from './client-login.js'
 import { type Origin, originOf, refuseUpgrade, relayClient, type Upgrade } from './client-relay.js'
 import { ClientSockets, type StartRelay } from './client-sockets.js'
 import { lookUpInSystem } from './dial.js'
-import { answerGuest } from './guest-answer.js'
-import { askAsGuest } from './guest-ask.js'
 import { Handshake } from './handshake.js'
-import { GUEST, type Hello, type Refusal } from './hello.js'
+import { ANONYMOUS_HELLO, type Hello, type Refusal } from './hello.js'
 import { Listener } from './listener.js'
 import { logFailure, Mesh } from './mesh.js'
 import type { MessageSocket } from './message-socket.js'
@@ -25,6 +23,8 @@ import {
   type TransportLimits,
   type WebSocketTransportOptions,
 } from './options.js'
+import { sendOneShot } from './send-one-shot.js'
+import { serveOneShot } from './serve-one-shot.js'
 import { ThrottledLog } from './throttled-log.js'
 
 /** Implements {@link Transport}. Each frame is one uncompressed binary WebSocket message. */
@@ -36,7 +36,7 @@ export class WebSocketTransport implements Transport {
   readonly #names: NameCache<LookupAddress[]>
   readonly #listener: Listener
   readonly #handshakes = new Set<Handshake>()
-  readonly #guestAborts = new Set<() => void>()
+  readonly #oneShotAborts = new Set<() => void>()
   #deps: SocketDeps | undefined
   #nodeId: NodeId = NONE
   #mesh: Mesh | undefined
@@ -44,7 +44,7 @@ export class WebSocketTransport implements Transport {
   #peers: ReadonlyMap<NodeId, string> = new Map()
   #address: Address | undefined
   #closed: Promise<void> | undefined
-  #guests = 0
+  #oneShots = 0
 
   /** Throws `CONFIG_INVALID` for an invalid address. */
   constructor(options: WebSocketTransportOptions) {
@@ -114,11 +114,11 @@ export class WebSocketTransport implements Transport {
     else this.#mesh?.disconnect(peer)
   }
 
-  async ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
+  async sendOneShot(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     if (this.#closed !== undefined) throw new CordilleraError('CLOSED')
     parseAddress(address)
     const { clock, tls, token } = this.#options
-    return askAsGuest({ address, body, timeoutMs, clock, names: this.#names, tls, token, aborts: this.#guestAborts })
+    return sendOneShot({ address, body, timeoutMs, clock, names: this.#names, tls, token, aborts: this.#oneShotAborts })
   }
 
   loginOf(client: NodeId): Login | undefined {
@@ -137,7 +137,7 @@ export class WebSocketTransport implements Transport {
   async #close(): Promise<void> {
     const { clock } = this.#options
     this.#names.close()
-    for (const abort of [...this.#guestAborts]) abort()
+    for (const abort of [...this.#oneShotAborts]) abort()
     for (const handshake of this.#handshakes) handshake.cancel()
     const listenerClosed = this.#address === undefined ? undefined : this.#listener.close(clock, this.#limits.closeMs)
     this.#clients?.close()
@@ -158,7 +158,7 @@ export class WebSocketTransport implements Transport {
     const handshake: Handshake = new Handshake('acceptor', socket, {
       clock,
       handshakeMs: this.#limits.handshakeMs,
-      ownHello: (peer) => this.#mesh?.ownHello(peer?.nodeId ?? 0) ?? GUEST,
+      ownHello: (peer) => this.#mesh?.ownHello(peer?.nodeId ?? 0) ?? ANONYMOUS_HELLO,
       decideHello: (hello) =>
         (hello.role === 'node' ? this.#decideCertificate(socket) : undefined) ??
         this.#decideHello(hello, isClient) ??
@@ -166,7 +166,7 @@ export class WebSocketTransport implements Transport {
       decideAdmission: (hello) => this.#decideAdmission(hello, room, login),
       onEstablished: (hello) => {
         this.#handshakes.delete(handshake)
-        if (hello.role === 'guest') this.#onGuest(socket, login)
+        if (hello.role === 'one-shot') this.#onOneShot(socket, login)
         else if (hello.role === 'client') this.#clients!.onEstablished(socket, hello, login, origin)
         else this.#mesh!.onEstablished(socket, hello, 'acceptor')
       },
@@ -202,7 +202,10 @@ export class WebSocketTransport implements Transport {
     return true
   }
 
-  /** The limit for handshakes and for guests. Strangers leave room for users, and both for nodes. */
+  /**
+   * The limit for handshakes and for one-shot requests. Strangers leave room for users, and both
+   * for nodes.
+   */
   #roomFor({ certificate }: Origin, login: Login | undefined): number {
     if (certificate === 'node') return Number.POSITIVE_INFINITY
     const { handshakesMax } = this.#limits
@@ -220,7 +223,7 @@ export class WebSocketTransport implements Transport {
     if ((hello.role === 'client') !== isClient || isClient !== isClientId(hello.nodeId)) {
       return { reason: 'role', detail: 'the role does not match the path or the id' }
     }
-    if (hello.role === 'guest') return undefined
+    if (hello.role === 'one-shot') return undefined
     if (this.#mesh === undefined) return { reason: 'not-ready', detail: 'the node does not belong to a cluster yet' }
     return this.#mesh.decideHello(hello, 0)
   }
@@ -228,21 +231,21 @@ export class WebSocketTransport implements Transport {
   #decideAdmission(hello: Hello, room: number, login: Login | undefined): Refusal | undefined {
     if (hello.role === 'node') return this.#mesh!.decideAdmission(hello, 'acceptor')
     if (hello.role === 'client') return this.#clients!.decideAdmission(login)
-    if (this.#guests < room) return undefined
-    return { reason: 'overloaded', detail: 'too many guests are connected' }
+    if (this.#oneShots < room) return undefined
+    return { reason: 'overloaded', detail: 'too many one-shot requests are running' }
   }
 
-  #onGuest(socket: MessageSocket, login: Login | undefined): void {
-    this.#guests++
-    const onGuest = async (body: Uint8Array): Promise<Uint8Array> => {
-      const refusal = this.#options.isClientQuestion?.(body) ? undefined : this.#decideCertificate(socket)
+  #onOneShot(socket: MessageSocket, login: Login | undefined): void {
+    this.#oneShots++
+    const onOneShot = async (body: Uint8Array): Promise<Uint8Array> => {
+      const refusal = this.#options.isAllowedForClients?.(body) ? undefined : this.#decideCertificate(socket)
       if (refusal === undefined) {
         login?.requireUser()
-        return this.#deps!.handlers.onGuest(body)
+        return this.#deps!.handlers.onOneShot(body)
       }
       logFailure(this.#log, { kind: 'refused-by-us', refusal }, { remote: socket.remoteHost })
       throw new CordilleraError('HANDSHAKE_REFUSED', { detail: refusal.detail })
     }
-    answerGuest(socket, this.#deps!, onGuest, () => this.#guests--)
+    serveOneShot(socket, this.#deps!, onOneShot, () => this.#oneShots--)
   }
 }

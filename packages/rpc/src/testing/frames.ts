@@ -5,7 +5,7 @@ import { Pieces } from '../codec/pieces.js'
 import type { ReplyShape } from '../codec/range-reply-codec.js'
 import { type RecordSink, readFrame } from '../codec/read-frame.js'
 import { FRAME_BYTES_MAX } from '../codec/record.js'
-import type { RangeReply, RangeRequest } from '../range-call.js'
+import type { RangeReply, RangeRequest } from '../range-request.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 
 /** Collects all records as plain data. */
@@ -45,7 +45,7 @@ export class RecordedSink implements RecordSink {
   onPaused(): void {
     this.records.push('paused')
   }
-  onAnswering(callId: number): void {
+  onRpcReplyQueued(callId: number): void {
     this.records.push({ answering: callId })
   }
   onRaft(rangeId: RangeId, message: Message): void {
@@ -60,13 +60,13 @@ export class RecordedSink implements RecordSink {
   onReply(callId: number, reply: RangeReply): void {
     this.records.push({ callId, reply })
   }
-  onAsk(callId: number, method: string, body: Uint8Array): void {
+  onRpc(callId: number, method: string, body: Uint8Array): void {
     this.records.push({ callId, method, body: Buffer.from(body) })
   }
-  onAnswer(callId: number, body: Uint8Array): void {
+  onRpcReply(callId: number, body: Uint8Array): void {
     this.records.push({ callId, body: Buffer.from(body) })
   }
-  onAskFailed(callId: number, error: Error): void {
+  onRpcError(callId: number, error: Error): void {
     this.records.push({ callId, error })
   }
   onSnapshot(message: SnapshotMessage): void {

@@ -80,7 +80,7 @@ export class MemoryTransport implements Transport {
     if (this.peers.delete(peer)) this.handlers.onDown(peer)
   }
 
-  ask(): Promise<Uint8Array> {
+  sendOneShot(): Promise<Uint8Array> {
     return Promise.reject(new Error('not in this test'))
   }
 

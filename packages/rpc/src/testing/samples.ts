@@ -1,7 +1,7 @@
 import { EntryType, type Message, sealEntry } from '@cordillera/raft-core'
 import { type Descriptor, SafePoint } from '@cordillera/ranges'
 import fc from 'fast-check'
-import { type RangeReply, type RangeRequest, REFUSAL_REASONS } from '../range-call.js'
+import { type RangeReply, type RangeRequest, REFUSAL_REASONS } from '../range-request.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 
 /** Generators of well-formed messages. */
@@ -80,12 +80,12 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
   }),
   fc.nat(10).chain((count) => {
     const each = { minLength: count, maxLength: count }
-    const askers = fc.array(fc.record({ replicaId: number, term }, { noNullPrototype: true }), each)
+    const senderTerms = fc.array(fc.record({ replicaId: number, term }, { noNullPrototype: true }), each)
     return ofKind('gets', {
       rangeId: id,
       keys: fc.array(key, each),
       rangeIds: fc.array(id, each),
-      askers: fc.option(askers, { nil: undefined }),
+      senderTerms: fc.option(senderTerms, { nil: undefined }),
     })
   }),
   ofKind('outcome', {

@@ -16,7 +16,7 @@ export interface ProcessPlan {
 
 export type StopStage = 'http-closed' | 'drained'
 
-/** One process asks, and the supervisor collects an answer from each, including the asker. */
+/** One process asks, and the supervisor collects an answer from each, including the sender. */
 export type SiblingQuestion =
   /** Why is the process not ready? The answer is empty if it is. */
   | { readonly kind: 'readiness'; readonly balancer: string; readonly needsAllRanges: boolean }

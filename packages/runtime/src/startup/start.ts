@@ -128,7 +128,7 @@ async function startOnce(
     advertise,
     tls,
     authenticator,
-    isClientQuestion: isGreeting,
+    isAllowedForClients: isGreeting,
     clock,
     random,
     logger,

@@ -205,12 +205,12 @@ it('lets only holders of a node certificate join or act as a node', async () => 
     const transport = new WebSocketTransport({
       listen: { host, port: 0 },
       tls: (await load(path)).tls,
-      isClientQuestion: (body) => body[0] === 1,
+      isAllowedForClients: (body) => body[0] === 1,
       clock: new SystemClock(),
       logger: { ...silentLogger, warn },
     })
     onTestFinished(() => transport.close())
-    await transport.start({ onUp, onDown() {}, onRefused() {}, onFrame() {}, onGuest: async (body) => body })
+    await transport.start({ onUp, onDown() {}, onRefused() {}, onFrame() {}, onOneShot: async (body) => body })
     transport.identify({ clusterId: 'a', nodeId, incarnation: 1 })
     return { transport, warn, onUp }
   }
@@ -218,8 +218,10 @@ it('lets only holders of a node certificate join or act as a node', async () => 
   const address = `${host}:${node.transport.address!.port}`
   for (const path of ['certs/admin', 'certs/client']) {
     const { transport, warn } = await start(path, 2)
-    expect(await transport.ask(address, Buffer.of(1), 10_000)).toHaveLength(1)
-    await expect(transport.ask(address, Buffer.of(2), 10_000)).rejects.toMatchObject({ code: 'HANDSHAKE_REFUSED' })
+    expect(await transport.sendOneShot(address, Buffer.of(1), 10_000)).toHaveLength(1)
+    await expect(transport.sendOneShot(address, Buffer.of(2), 10_000)).rejects.toMatchObject({
+      code: 'HANDSHAKE_REFUSED',
+    })
     transport.setPeers(new Map([[1, address]]))
     await vi.waitFor(
       () => expect(warn.mock.calls[0]).toMatchObject(['handshake-refused', { reason: 'certificate' }]),

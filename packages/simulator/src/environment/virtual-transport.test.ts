@@ -26,7 +26,7 @@ async function startNode(nodeId: number, incarnation = 1) {
     onDown: (peer) => note(`down ${peer}`),
     onRefused: (peer) => note(`refused ${peer}`),
     onFrame: (from, frame) => note(`frame ${from} ${frame.join()}`),
-    onGuest: async (body) => {
+    onOneShot: async (body) => {
       if (body[0] === 0) throw new CordilleraError('JOIN_REFUSED', { detail: 'no' })
       return body
     },
@@ -115,10 +115,10 @@ test('a machine without power is silent', async () => {
   expect(await clock.runUntil(heard('1: down 2'), 100)).toBe(true)
 })
 
-test('a guest gets an answer, an error code or a timeout', async () => {
+test('an one-shot request gets an answer, an error code or a timeout', async () => {
   const { one } = await startPair()
   const ask = async (address: string, byte: number) => {
-    const asked = one.ask(address, Uint8Array.of(byte), 500).then(
+    const asked = one.sendOneShot(address, Uint8Array.of(byte), 500).then(
       (answer) => answer.join(),
       (error) => (error as CordilleraError).code,
     )

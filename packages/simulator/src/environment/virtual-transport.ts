@@ -49,7 +49,7 @@ interface DiallerHello extends NodeIdentity {
 
 type Hello =
   | DiallerHello
-  | { readonly kind: 'guest'; readonly body: Uint8Array }
+  | { readonly kind: 'one-shot'; readonly body: Uint8Array }
   | { readonly kind: 'answer'; readonly body: Uint8Array }
   | { readonly kind: 'failure'; readonly error: unknown }
   | { readonly kind: 'no'; readonly reason: string }
@@ -157,7 +157,7 @@ export class VirtualTransport implements Transport {
     this.#clock.defer(() => this.#onClosed(peer, connection))
   }
 
-  ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
+  sendOneShot(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       let socket: VirtualSocket | undefined
       const fail = (why: string): void => {
@@ -169,14 +169,14 @@ export class VirtualTransport implements Transport {
       const cancelLookUp = this.#names.resolve(hostOf(address), () => {
         const dialled = this.#host.dial(address)
         socket = dialled
-        dialled.onConnected = () => dialled.send({ kind: 'guest', body: body.slice() } satisfies Hello)
+        dialled.onConnected = () => dialled.send({ kind: 'one-shot', body: body.slice() } satisfies Hello)
         dialled.onClose = (why) => fail(why)
         dialled.onMessage = (payload) => {
           const hello = payload as Hello
           timer.cancel()
           dialled.close()
           if (hello.kind === 'answer') resolve(hello.body)
-          else reject(hello.kind === 'failure' ? hello.error : new Error('unexpected reply to a guest request'))
+          else reject(hello.kind === 'failure' ? hello.error : new Error('unexpected reply to an one-shot request'))
         }
       })
       const timer = this.#clock.after(timeoutMs, () => fail('it did not answer in time'))
@@ -216,15 +216,15 @@ export class VirtualTransport implements Transport {
       timer.cancel()
       this.#handshaking.delete(socket)
       const hello = payload as Hello
-      if (hello.kind === 'guest') this.#serveGuest(socket, hello.body)
+      if (hello.kind === 'one-shot') this.#serveOneShot(socket, hello.body)
       else if (hello.kind === 'hello') this.#onHello(socket, hello)
       else socket.close()
     }
   }
 
-  #serveGuest(socket: VirtualSocket, body: Uint8Array): void {
+  #serveOneShot(socket: VirtualSocket, body: Uint8Array): void {
     socket.onClose = () => {}
-    this.#handlers!.onGuest(body.slice()).then(
+    this.#handlers!.onOneShot(body.slice()).then(
       (answer) => socket.send({ kind: 'answer', body: answer.slice() } satisfies Hello),
       (error) => {
         const { code, message } = error instanceof CordilleraError ? error : { code: 'INTERNAL' as const, message: '' }

@@ -1,5 +1,5 @@
 import { keyspacePrefix } from '@cordillera/ranges'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { eventLoopTurns } from '../testing/event-loop-turns.js'
@@ -146,15 +146,15 @@ describe('a move', () => {
     const source = cluster.nodes().find(({ identity }) => identity.nodeId === remove)!
     const target = cluster.machines.find(({ descriptors }) => descriptors.every((one) => one.rangeId !== rangeId))!
     const add = target.node!.identity.nodeId
-    const canReach = vi.spyOn(Calls.prototype, 'canReach')
+    const canReach = vi.spyOn(RpcEndpoint.prototype, 'canReach')
     onTestFinished(() => canReach.mockRestore())
     target.crash('killed')
     await cluster.clock.run(10_000)
     const { operatorId } = await settle(
       source.placement.startOperator({ kind: 'change-replicas', rangeId, add, remove }),
     )
-    const calls = (canReach.mock.contexts as Calls[]).find(({ self }) => self === remove)!
-    await settle(calls.onAsk(leader!, 'quarantine', { rangeId, replicaId }))
+    const rpc = (canReach.mock.contexts as RpcEndpoint[]).find(({ self }) => self === remove)!
+    await settle(rpc.onRpc(leader!, 'quarantine', { rangeId, replicaId }))
     const { state, error } = await settle(source.placement.awaitOperator(operatorId, 15_000))
     expect([state, error?.detail]).toEqual(['failed', expect.stringContaining('a repair has replaced')])
   })

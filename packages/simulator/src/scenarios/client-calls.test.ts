@@ -1,22 +1,22 @@
 import { CLIENT_IDS_FROM, hasCode } from '@cordillera/base'
-import { Calls } from '@cordillera/rpc'
+import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { eventLoopTurns } from '../testing/event-loop-turns.js'
 
 test('a client can make only a few of the calls that a node handles', async () => {
-  const handle = vi.spyOn(Calls.prototype, 'handle')
+  const handle = vi.spyOn(RpcEndpoint.prototype, 'handle')
   onTestFinished(() => handle.mockRestore())
   const cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, nodes: 1, ranges: 1 })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
 
-  const calls = handle.mock.contexts[0] as Calls
+  const rpc = handle.mock.contexts[0] as RpcEndpoint
   const allowed: string[] = []
   for (const [{ name }] of handle.mock.calls) {
     // No call accepts `true`, so a permitted caller gets BAD_REQUEST and no handler runs.
-    await expect(calls.onAsk(2, name, true), name).rejects.toMatchObject({ code: 'BAD_REQUEST' })
-    const error = await calls.onAsk(CLIENT_IDS_FROM, name, true).catch((error) => error)
+    await expect(rpc.onRpc(2, name, true), name).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+    const error = await rpc.onRpc(CLIENT_IDS_FROM, name, true).catch((error) => error)
     if (!hasCode(error, 'NOT_FOUND')) allowed.push(name)
   }
   expect(allowed.sort()).toEqual([

@@ -173,10 +173,10 @@ export class CpuBoundClients {
   }
 
   /** A voter of a system range with three voters confirms the oracle by asking it. */
-  async #askOracle(asker: SimulatedNode): Promise<void> {
+  async #askOracle(sender: SimulatedNode): Promise<void> {
     const { leader, followers } = this.#groups.get(SYSTEM_RANGE_ID)!
-    if (leader !== asker) await this.#work(leader, COSTS.exchange)
-    if (followers.length > 2 || !followers.includes(asker)) await this.#oracleRound()
+    if (leader !== sender) await this.#work(leader, COSTS.exchange)
+    if (followers.length > 2 || !followers.includes(sender)) await this.#oracleRound()
   }
 
   async #confirmOracle(): Promise<void> {

@@ -18,7 +18,7 @@ export class ReplicaReports {
 
   constructor(context: WatchContext) {
     this.#context = context
-    context.calls.handle(INVENTORY, ({ through, ticket }, from) => this.#answer(from, through, ticket))
+    context.rpc.handle(INVENTORY, ({ through, ticket }, from) => this.#answer(from, through, ticket))
   }
 
   /** Bounds the memory for callers that stay away. */

@@ -1,6 +1,6 @@
 import { Budget, CLIENT_IDS_FROM, ManualClock, NO_BYTES, SeededRandom, silentLogger, sleep } from '@cordillera/base'
 import { Authenticator, Login } from '@cordillera/ranges'
-import { Calls, ClientBudget } from '@cordillera/rpc'
+import { ClientBudget, RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
 import { itemsOf, type Page, type PageRequest } from '../messages/page.js'
 import { Parcels } from '../messages/parcels.js'
@@ -24,17 +24,17 @@ function connect(bytesMax = 64 << 20, isBackedUp = () => false) {
   }
   grant('!a!')
   const login = new Login(authenticator, { address: 'a', authorization: 'Bearer t', certificate: undefined })
-  const ask = async (_: number, name: string, body: unknown): Promise<unknown> => {
+  const callRpc = async (_: number, name: string, body: unknown): Promise<unknown> => {
     login.requireUser()
-    return calls.onAsk(CLIENT_IDS_FROM, name, body, login)
+    return rpc.onRpc(CLIENT_IDS_FROM, name, body, login)
   }
   const clientBudget = new ClientBudget(clock, new Budget(clock, bytesMax))
   clientBudget.open(CLIENT_IDS_FROM, 'u', () => {})
-  const links = { ask, clientBudget, isUp: () => true, isBackedUp, protocolFor: () => 1 }
-  const calls = new Calls(1, links)
+  const links = { callRpc, clientBudget, isUp: () => true, isBackedUp, protocolFor: () => 1 }
+  const rpc = new RpcEndpoint(1, links)
   const random = new SeededRandom(1)
   const context = {
-    calls,
+    rpc,
     clock,
     links,
     random,
@@ -43,7 +43,7 @@ function connect(bytesMax = 64 << 20, isBackedUp = () => false) {
   const feed = { read: vi.fn(async (_: PageRequest) => PAGE) }
   const parcels = new Parcels(context)
   const watches = new ClientWatches(context, feed, parcels)
-  const remote = new RemoteFeed({ calls: new Calls(CLIENT_IDS_FROM, links), clock, nodes: () => [1], isBackedUp })
+  const remote = new RemoteFeed({ rpc: new RpcEndpoint(CLIENT_IDS_FROM, links), clock, nodes: () => [1], isBackedUp })
   const read = (end = 'k\0!a"', start = 'k\0!a!') =>
     clock.run(remote.read({ spans: [{ start, end }], values: true, since: 1, wanted: 0 }))
   const whileReading = (act: () => void) =>
@@ -53,7 +53,7 @@ function connect(bytesMax = 64 << 20, isBackedUp = () => false) {
     })
   /** The client waits after a failed call. */
   const pause = () => clock.run(sleep(clock, 200))
-  return { calls, clock, clientBudget, parcels, remote, watches, pause, grant, login, feed, read, whileReading }
+  return { rpc, clock, clientBudget, parcels, remote, watches, pause, grant, login, feed, read, whileReading }
 }
 
 it('reads nothing beyond the grants, and no system keys', async () => {
@@ -99,10 +99,10 @@ it('lets 5,000 watches take turns if the allowance of their user has no room for
 })
 
 it('charges running reads and unsent pages, and releases both after the client has gone', async () => {
-  const { calls, clock, clientBudget, feed, login, watches } = connect()
+  const { rpc, clock, clientBudget, feed, login, watches } = connect()
   for (const ms of [1, 10, 2 * FORGOTTEN_MS]) feed.read.mockReturnValueOnce(sleep(clock, ms).then(() => PAGE))
   const reads = [1, 2, 3].map((id) => ({ id, ...REQUEST }))
-  await clock.run(calls.onAsk(CLIENT_IDS_FROM, WATCH.name, { session: 1, reads }, login))
+  await clock.run(rpc.onRpc(CLIENT_IDS_FROM, WATCH.name, { session: 1, reads }, login))
   const twoReads = clientBudget.pool.node.bytes
   await clock.run(sleep(clock, FORGOTTEN_MS))
   expect(clientBudget.pool.node.bytes).toBeGreaterThan(twoReads)
@@ -113,7 +113,7 @@ it('charges running reads and unsent pages, and releases both after the client h
 })
 
 it('keeps room for the large parcels of nodes and other users, and sends each slice once', async () => {
-  const { calls, clientBudget, login, parcels } = connect(14 << 20)
+  const { rpc, clientBudget, login, parcels } = connect(14 << 20)
   const [first, second, other] = [CLIENT_IDS_FROM, CLIENT_IDS_FROM + 1, CLIENT_IDS_FROM + 2]
   clientBudget.open(second, 'u', () => {})
   clientBudget.open(other, 'other', () => {})
@@ -122,7 +122,7 @@ it('keeps room for the large parcels of nodes and other users, and sends each sl
   expect(() => parcels.pack(lists, second)).toThrow(expect.objectContaining({ code: 'OVERLOADED' }))
   const smaller = [[{ ...lists[0][0], value: new Uint8Array(3 << 20) }]]
   for (const to of [2, other]) expect(parcels.pack(smaller, to).ticket).toBeGreaterThan(0)
-  const slice = async () => calls.onAsk(first, SLICE.name, { ticket, offset: bytes.length }, login)
+  const slice = async () => rpc.onRpc(first, SLICE.name, { ticket, offset: bytes.length }, login)
   await slice()
   await expect(slice()).rejects.toMatchObject({ code: 'NOT_FOUND' })
 })

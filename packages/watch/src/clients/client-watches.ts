@@ -45,7 +45,7 @@ export class ClientWatches {
     this.#context = context
     this.#feed = feed
     this.#parcels = parcels
-    context.calls.handle(WATCH, (request, client, login) => this.#onCall(request, client, login))
+    context.rpc.handle(WATCH, (request, client, login) => this.#onCall(request, client, login))
   }
 
   get size(): number {

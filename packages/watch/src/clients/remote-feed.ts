@@ -8,13 +8,13 @@ import {
   type NodeId,
   type Timer,
 } from '@cordillera/base'
-import type { Calls } from '@cordillera/rpc'
+import type { RpcEndpoint } from '@cordillera/rpc'
 import { itemsOf, OUTAGE, type Page, type PageRequest, type PageSource } from '../messages/page.js'
 import { unpack } from '../messages/parcels.js'
 import { BACKED_UP_MS_MAX, FORGOTTEN_MS, READS_PER_CALL_MAX, WATCH } from '../messages/watch-calls.js'
 
 interface RemoteFeedDeps {
-  readonly calls: Calls
+  readonly rpc: RpcEndpoint
   readonly clock: Clock
   /** The connected nodes. */
   nodes(): readonly NodeId[]
@@ -115,7 +115,7 @@ export class RemoteFeed implements PageSource {
   #tryNewSession(): Session | undefined {
     const nodes = this.#deps.nodes()
     const id = ++this.#lastSession
-    const node = nodes[(this.#deps.calls.self + id) % nodes.length]
+    const node = nodes[(this.#deps.rpc.self + id) % nodes.length]
     return node === undefined ? undefined : { id, node, calls: 0, isFull: false, outageSinceMs: undefined }
   }
 
@@ -129,14 +129,14 @@ export class RemoteFeed implements PageSource {
   }
 
   async #call(session: Session): Promise<void> {
-    const { calls, clock } = this.#deps
+    const { rpc, clock } = this.#deps
     const reads = this.#unsent.splice(0, session.isFull ? 0 : READS_PER_CALL_MAX)
-    const reply = await calls.ask(session.node, WATCH, { session: session.id, reads }).catch((error) => {
+    const reply = await rpc.call(session.node, WATCH, { session: session.id, reads }).catch((error) => {
       if (!hasCode(error, 'OVERLOADED') || reads.length === 0 || this.#session !== session) throw error
     })
     if (reply === undefined) return this.#putBack(session, reads)
     const { results, parcel } = reply
-    const lists = await unpack(calls, session.node, parcel)
+    const lists = await unpack(rpc, session.node, parcel)
     for (const [i, { id, through, heldBy, error }] of results.entries()) {
       const page = this.#reads.get(id)?.page
       if (error === undefined) page?.resolve({ items: itemsOf(lists[i]!), through, heldBy })

@@ -10,7 +10,7 @@ import {
   outOfMemory,
 } from '@cordillera/base'
 import { type Change, readChanges, writeChanges } from '@cordillera/ranges'
-import type { Calls } from '@cordillera/rpc'
+import type { RpcEndpoint } from '@cordillera/rpc'
 import type { WatchContext } from '../watch-context.js'
 import { type Answer, BACKED_UP_MS_MAX, PARKED_MS, type PackedAnswers, type Parcel, SLICE } from './watch-calls.js'
 
@@ -46,7 +46,7 @@ export class Parcels {
 
   constructor(context: WatchContext) {
     this.#context = context
-    context.calls.handle(SLICE, ({ ticket, offset }, from) => this.#slice(ticket, offset, from))
+    context.rpc.handle(SLICE, ({ ticket, offset }, from) => this.#slice(ticket, offset, from))
   }
 
   /** Throws OVERLOADED for a large parcel while others use up the memory. */
@@ -100,19 +100,23 @@ export class Parcels {
   }
 }
 
-export async function unpackAnswers(calls: Calls, from: NodeId, { parts, parcel }: PackedAnswers): Promise<Answer[]> {
-  return (await unpack(calls, from, parcel)).map((changes, i) => ({ parts: parts[i]!, changes }))
+export async function unpackAnswers(
+  rpc: RpcEndpoint,
+  from: NodeId,
+  { parts, parcel }: PackedAnswers,
+): Promise<Answer[]> {
+  return (await unpack(rpc, from, parcel)).map((changes, i) => ({ parts: parts[i]!, changes }))
 }
 
 export async function unpack(
-  calls: Calls,
+  rpc: RpcEndpoint,
   from: NodeId,
   { bytes, length, ticket }: PackedAnswers['parcel'],
 ): Promise<ChangeLists> {
   const whole = Buffer.allocUnsafe(length)
   whole.set(bytes)
   for (let offset = bytes.length; offset < length; ) {
-    const slice = await calls.ask(from, SLICE, { ticket, offset })
+    const slice = await rpc.call(from, SLICE, { ticket, offset })
     whole.set(slice, offset)
     offset += slice.length
   }

@@ -1,5 +1,5 @@
 import { areInOrder, type Change, SYSTEM_SPAN } from '@cordillera/ranges'
-import { defineCall, type Infer, schema } from '@cordillera/rpc'
+import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 /**
@@ -42,7 +42,7 @@ export type Parcel = v.InferOutput<typeof parcel>
 const bytes = v.custom<Uint8Array>((value) => value instanceof Uint8Array)
 const parcel = v.object({ bytes, length: schema.count, ticket: schema.count })
 
-export const SLICE = defineCall({
+export const SLICE = defineRpc({
   name: 'parcel-slice',
   request: v.object({ ticket: schema.id, offset: schema.count }),
   reply: bytes,
@@ -94,7 +94,7 @@ const answers = v.object({ parts: v.array(v.array(part)), parcel })
 export type CallerTerm = Infer<typeof callerTerm>
 const callerTerm = v.tuple([schema.rangeId, schema.count, schema.count])
 
-export const CHANGES = defineCall({
+export const CHANGES = defineRpc({
   name: 'changes',
   request: v.object({ questions: v.array(question), terms: v.array(callerTerm) }),
   reply: answers,
@@ -113,7 +113,7 @@ const report = v.object({
  * Raises the floor of all idle leaders to an issued timestamp. Returns the reports that have
  * changed since the reply with `ticket`. With `isFirst`, all earlier reports are void instead.
  */
-export const INVENTORY = defineCall({
+export const INVENTORY = defineRpc({
   name: 'inventory',
   request: v.object({ through: version, ticket: schema.count }),
   reply: v.object({
@@ -136,7 +136,7 @@ const standingQuestion = v.pick(question, ['spans', 'values'])
  * Waits for changes in ranges that the callee leads. It replaces the caller's parked call. With
  * `isFirst`, the caller may have missed notices. The reply may answer the standing questions.
  */
-export const CHANGED = defineCall({
+export const CHANGED = defineRpc({
   name: 'changed',
   request: v.object({ spans: userSpans, isFirst: v.boolean(), standing: v.array(standingQuestion) }),
   reply: v.object({ version, keys: v.nullable(v.array(v.string())), answers: v.optional(answers) }),
@@ -147,7 +147,7 @@ export const CHANGED = defineCall({
  * Starts a client's reads, and waits until any of its reads has ended. It replaces the client's
  * parked call. A new `session` abandons the earlier reads.
  */
-export const WATCH = defineCall({
+export const WATCH = defineRpc({
   name: 'watch',
   request: v.object({
     session: schema.count,

@@ -47,14 +47,14 @@ export class NoticeListener {
   }
 
   async #listen(node: NodeId, spans: readonly KeySpan[]): Promise<void> {
-    const { calls, clock, timestamps } = this.#context
+    const { rpc, clock, timestamps } = this.#context
     this.#listening.add(node)
     let dueMs = 0
     let feeds: readonly SpanFeed[] = []
     while (this.#spans === spans) {
       dueMs = Math.max(dueMs, clock.now() - BURST_MS) + CALL_INTERVAL_MS
       const isFirst = !this.#unbroken.has(node)
-      if (calls.canReach(node)) this.#unbroken.add(node)
+      if (rpc.canReach(node)) this.#unbroken.add(node)
       const notice = await this.#tryCall(node, spans, isFirst, feeds)
       if (notice !== undefined) feeds = this.#pickStanding(node, [...this.#onNotice(notice), ...feeds])
       else if (this.#unbroken.delete(node)) this.#onNotice({ version: timestamps.newestKnown, keys: null })
@@ -69,17 +69,17 @@ export class NoticeListener {
     isFirst: boolean,
     feeds: readonly SpanFeed[],
   ): Promise<Notice | undefined> {
-    const { calls } = this.#context
+    const { rpc } = this.#context
     const standing = feeds.map((feed) => feed.standingQuestion())
-    const reply = await calls.tryAsk(node, CHANGED, { spans, isFirst, standing })
-    const answers = reply?.answers && (await unpackAnswers(calls, node, reply.answers).catch(ignoreCoded))
+    const reply = await rpc.tryCall(node, CHANGED, { spans, isFirst, standing })
+    const answers = reply?.answers && (await unpackAnswers(rpc, node, reply.answers).catch(ignoreCoded))
     for (const [i, answer] of answers?.entries() ?? []) feeds[i]?.onStandingAnswer(node, answer)
     return reply
   }
 
   /** Asking the local node takes no round trip, and a span over several ranges needs one anyway. */
   #pickStanding(node: NodeId, feeds: readonly SpanFeed[]): SpanFeed[] {
-    if (node === this.#context.calls.self) return []
+    if (node === this.#context.rpc.self) return []
     return [...new Set(feeds)].filter((feed) => feed.isInOneRange && !feed.isClosed).slice(0, STANDING_MAX)
   }
 }

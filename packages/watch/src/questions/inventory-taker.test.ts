@@ -44,7 +44,7 @@ class FakeNode {
     const handle = (_: unknown, answer: () => unknown): void => {
       this.#answer = answer
     }
-    new ReplicaReports({ random, replicas, calls: { handle } } as unknown as WatchContext)
+    new ReplicaReports({ random, replicas, rpc: { handle } } as unknown as WatchContext)
   }
 
   touch(rangeId: RangeId) {
@@ -76,8 +76,8 @@ async function start(ranges: number): Promise<void> {
   leader = new FakeNode(1, ranges)
   peer = new FakeNode(2, ranges)
   third = new FakeNode(3, ranges)
-  const tryAsk = (node: NodeId, _: unknown, request: unknown) => [leader, peer, third][node - 1]!.ask(request)
-  caller = new InventoryTaker({ clock, nodes: () => NODES, calls: { tryAsk } } as unknown as WatchContext)
+  const tryCall = (node: NodeId, _: unknown, request: unknown) => [leader, peer, third][node - 1]!.ask(request)
+  caller = new InventoryTaker({ clock, nodes: () => NODES, rpc: { tryCall } } as unknown as WatchContext)
   // Only the peer can confirm the leader.
   third.link = 'down'
   expect(await call()).toMatchObject([{ start: keyOf(1), end: keyOf(ranges + 1) }])

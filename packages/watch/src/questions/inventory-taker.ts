@@ -70,7 +70,7 @@ export class InventoryTaker {
     copy.isAsked = true
     const lateAtMs = this.#context.clock.now() + ABSENT_MS
     while (copy.through < through) {
-      const reply = await this.#context.calls.tryAsk(node, INVENTORY, { through, ticket: copy.ticket })
+      const reply = await this.#context.rpc.tryCall(node, INVENTORY, { through, ticket: copy.ticket })
       if (reply === undefined) break
       if (reply.isFirst) for (const rangeId of copy.reports.keys()) this.#note(copy, rangeId, null)
       for (const [rangeId, report] of reply.reports) this.#note(copy, rangeId, report)

@@ -49,14 +49,14 @@ export class Questioner {
   async ask({ frontier, target, values, bytesMax }: Round): Promise<unknown> {
     if (this.#wide.has(frontier.spans))
       frontier.passIdle(await this.#inventory.idleSpans(frontier.reached(target), target), target)
-    const { clock, calls, nodes } = this.#context
+    const { clock, rpc, nodes } = this.#context
     const owing = this.#owing.get(frontier) ?? new Set()
     this.#owing.set(frontier, owing)
     const pieces = frontier.behind(target, bytesMax)
     const end = new Deferred<unknown>()
     const askNode = async (node: NodeId): Promise<void> => {
       const asked = pieces.filter(({ leader }) => leader === node || leader === 0)
-      if (asked.length === 0 || owing.has(node) || !calls.canReach(node)) return
+      if (asked.length === 0 || owing.has(node) || !rpc.canReach(node)) return
       owing.add(node)
       this.questions++
       const answer = (await this.#queueOf(node).ask(questionOf(asked, target, values))) ?? NO_ANSWER
@@ -81,12 +81,12 @@ export class Questioner {
   }
 
   async #call(node: NodeId, questions: readonly Question[]): Promise<Answer[]> {
-    const { calls } = this.#context
-    if (node === calls.self) return this.#source.answer(questions, [])
+    const { rpc } = this.#context
+    if (node === rpc.self) return this.#source.answer(questions, [])
     const terms = this.#index
       .within(joinSpans(questions.flatMap(({ spans }) => spans)))
       .map(({ descriptor, replicaId, term }) => [descriptor.rangeId, replicaId, term] as const)
-    return unpackAnswers(calls, node, await calls.ask(node, CHANGES, { questions, terms }))
+    return unpackAnswers(rpc, node, await rpc.call(node, CHANGES, { questions, terms }))
   }
 }
 

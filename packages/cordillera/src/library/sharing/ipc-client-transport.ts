@@ -2,7 +2,7 @@ import type { Socket } from 'node:net'
 import { type Clock, CordilleraError, type NodeId, sleep } from '@cordillera/base'
 import type { NodeIdentity, Transport, TransportHandlers } from '@cordillera/rpc'
 import { FrameSocket } from './frame-socket.js'
-import { encodeHello, GUEST, type Hello, tryDecodeHello } from './local-hello.js'
+import { encodeHello, type Hello, NO_IDENTITY, tryDecodeHello } from './local-hello.js'
 
 export interface IpcClientTransportDeps {
   readonly clock: Clock
@@ -50,12 +50,12 @@ export class IpcClientTransport implements Transport {
   }
 
   /** Only serves the client's first greeting. Later ones would look for an address that moved. */
-  async ask(_address: string, question: Uint8Array): Promise<Uint8Array> {
+  async sendOneShot(_address: string, question: Uint8Array): Promise<Uint8Array> {
     let answer: Uint8Array | undefined
     const frames = this.#frames === undefined ? await this.#tryDial() : undefined
     if (frames !== undefined) {
       const timer = this.#deps.clock.after(this.#deps.greetingMs, () => frames.close())
-      await this.#converse(frames, GUEST, () => {
+      await this.#converse(frames, NO_IDENTITY, () => {
         frames.onFrame = (frame) => {
           answer = frame
           frames.close()
@@ -105,7 +105,7 @@ export class IpcClientTransport implements Transport {
   #converse(frames: FrameSocket, identity: NodeIdentity, onHello: (owner: Hello) => void): Promise<unknown> {
     frames.onFrame = (frame) => {
       const owner = tryDecodeHello(frame)
-      if (owner !== undefined && (identity === GUEST || owner.clusterId === identity.clusterId)) onHello(owner)
+      if (owner !== undefined && (identity === NO_IDENTITY || owner.clusterId === identity.clusterId)) onHello(owner)
       else frames.close()
     }
     frames.send(encodeHello(identity))

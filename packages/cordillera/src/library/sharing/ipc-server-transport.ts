@@ -3,7 +3,7 @@ import { Budget, type Clock, CordilleraError, isClientId, type NodeId, type Rest
 import { ClientBudget, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/rpc'
 import { allowExit } from './allow-exit.js'
 import { FrameSocket } from './frame-socket.js'
-import { encodeHello, GUEST, tryDecodeHello } from './local-hello.js'
+import { encodeHello, NO_IDENTITY, tryDecodeHello } from './local-hello.js'
 import { IpcListener } from './local-socket.js'
 
 /** The node wakes at this interval anyway. */
@@ -19,7 +19,7 @@ export class IpcServerTransport implements Transport {
   readonly #sockets = new Set<FrameSocket>()
   readonly #clients = new Map<NodeId, FrameSocket>()
   #handlers!: TransportHandlers
-  #identity = GUEST
+  #identity = NO_IDENTITY
   #listener: IpcListener | undefined
   #timers: Timer[] = []
 
@@ -65,7 +65,7 @@ export class IpcServerTransport implements Transport {
     this.#clients.get(client)?.close()
   }
 
-  async ask(address: string): Promise<Uint8Array> {
+  async sendOneShot(address: string): Promise<Uint8Array> {
     throw new CordilleraError('UNAVAILABLE', { detail: `a standalone node cannot connect to ${address}` })
   }
 
@@ -84,13 +84,13 @@ export class IpcServerTransport implements Transport {
       frames.send(encodeHello({ ...this.#identity, skipsSyncs: this.#skipsSyncs }))
       if (hello === undefined) frames.close()
       else if (isClientId(hello.nodeId)) this.#serveClient(frames, hello)
-      else this.#serveGuest(frames)
+      else this.#serveOneShot(frames)
     }
   }
 
-  #serveGuest(frames: FrameSocket): void {
+  #serveOneShot(frames: FrameSocket): void {
     frames.onFrame = (question) => {
-      this.#handlers.onGuest(question).then(
+      this.#handlers.onOneShot(question).then(
         (answer) => frames.send(answer),
         () => frames.close(),
       )

@@ -2,8 +2,8 @@ import { Buffer } from 'node:buffer'
 import { tryParseJson } from '@cordillera/router'
 import type { NodeIdentity } from '@cordillera/rpc'
 
-/** A guest sends one question after its hello, and gets one answer. */
-export const GUEST: NodeIdentity = { clusterId: '', nodeId: 0, incarnation: 0 }
+/** For a one-shot connection, which carries one request after its hello, and one answer. */
+export const NO_IDENTITY: NodeIdentity = { clusterId: '', nodeId: 0, incarnation: 0 }
 
 export interface Hello extends NodeIdentity {
   /** Set by an owner that was opened with `sync: false`. */

@@ -12,7 +12,7 @@ export class Member {
   readonly events: string[] = []
   readonly frames: Buffer[] = []
   readonly lines: { level: string; event: string; fields: LogFields }[] = []
-  onGuest: (body: Uint8Array) => Promise<Uint8Array> = async (body) => body
+  onOneShot: (body: Uint8Array) => Promise<Uint8Array> = async (body) => body
   nextHop = (node: NodeId): NodeId | undefined => (this.up.has(node) ? node : undefined)
   readonly up = new Set<NodeId>()
   readonly violations: string[] = []
@@ -68,7 +68,7 @@ export class Member {
         this.frames.push(frame as Buffer)
       },
       nextHop: (node) => this.nextHop(node),
-      onGuest: (body) => this.onGuest(body),
+      onOneShot: (body) => this.onOneShot(body),
     }
   }
 

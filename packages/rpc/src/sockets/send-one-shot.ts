@@ -1,10 +1,10 @@
 import { CordilleraError, unavailable } from '@cordillera/base'
 import { type DialDeps, dial } from './dial.js'
 import { Handshake, type HandshakeFailure } from './handshake.js'
-import { decodeAnswer, encodeQuestion, GUEST } from './hello.js'
+import { ANONYMOUS_HELLO, decodeAnswer, encodeOneShot } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 
-interface GuestQuestion extends DialDeps {
+interface OneShotRequest extends DialDeps {
   /** A valid `host:port`. */
   readonly address: string
   readonly body: Uint8Array
@@ -18,8 +18,8 @@ interface GuestQuestion extends DialDeps {
  * `HANDSHAKE_REFUSED`, with `UNAVAILABLE` if there is no answer in time, or with `CLOSED`.
  * The time includes the look-up. If that is too slow, a later request gets its answer.
  */
-export function askAsGuest(question: GuestQuestion): Promise<Uint8Array> {
-  const { address, body, timeoutMs, clock, aborts } = question
+export function sendOneShot(request: OneShotRequest): Promise<Uint8Array> {
+  const { address, body, timeoutMs, clock, aborts } = request
   return new Promise((resolve, reject) => {
     let isResolved = false
     const timer = clock.after(timeoutMs, () =>
@@ -28,7 +28,7 @@ export function askAsGuest(question: GuestQuestion): Promise<Uint8Array> {
     const abort = (): void => fail(new CordilleraError('CLOSED'))
     aborts.add(abort)
     // Cancels the current phase: dial, handshake or request.
-    let cancel = dial(address, question, timeoutMs, {
+    let cancel = dial(address, request, timeoutMs, {
       onResolved: () => {
         isResolved = true
       },
@@ -43,16 +43,16 @@ export function askAsGuest(question: GuestQuestion): Promise<Uint8Array> {
       const handshake = new Handshake('dialler', socket, {
         clock,
         handshakeMs: timeoutMs,
-        ownHello: () => GUEST,
+        ownHello: () => ANONYMOUS_HELLO,
         decideHello: () => undefined,
         decideAdmission: () => undefined,
-        onEstablished: () => ask(socket),
+        onEstablished: () => send(socket),
         onFailed: (failure) => fail(handshakeError(address, failure)),
       })
       cancel = () => handshake.cancel()
     }
 
-    function ask(socket: MessageSocket): void {
+    function send(socket: MessageSocket): void {
       cancel = () => socket.terminate()
       socket.allow(Number.POSITIVE_INFINITY)
       socket.listen({
@@ -68,7 +68,7 @@ export function askAsGuest(question: GuestQuestion): Promise<Uint8Array> {
         },
         onClose: () => fail(unavailable(`${address} closed the connection without an answer`)),
       })
-      socket.send(encodeQuestion(body))
+      socket.send(encodeOneShot(body))
     }
 
     function fail(error: unknown): void {

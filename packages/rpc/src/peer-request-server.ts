@@ -2,29 +2,29 @@ import { Buffer } from 'node:buffer'
 import { assert, type CallMemory, CordilleraError, type Logger, logInternalError, type NodeId } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { Stream } from './backlog.js'
-import { askCost } from './client-costs.js'
-import { writeAnswer, writeAskFailed } from './codec/ask-codec.js'
-import { decodeBody, encodeBody } from './codec/call-body.js'
+import { rpcCost } from './client-costs.js'
 import type { OutgoingFrames } from './codec/outgoing-frames.js'
 import { replyBytes, writeReply } from './codec/range-reply-codec.js'
 import { RecordKind } from './codec/record.js'
+import { decodeBody, encodeBody } from './codec/rpc-body.js'
+import { writeRpcError, writeRpcReply } from './codec/rpc-codec.js'
 import type { LinkPolicy, RequestServer } from './link-policy.js'
 import type { PeerHandlers } from './peer-handlers.js'
-import { type RangeReply, type RangeRequest, REFUSED_INTERNAL } from './range-call.js'
+import { type RangeReply, type RangeRequest, REFUSED_INTERNAL } from './range-request.js'
 
-export interface CallLimits {
+export interface RequestLimits {
   /** Outstanding range requests. A link serves twice as many. */
-  readonly callsMax: number
-  /** The same for typed calls. */
-  readonly asksMax: number
-  /** The items in the body of a typed call or of its answer. */
+  readonly requestsMax: number
+  /** The same for RPCs. */
+  readonly rpcsMax: number
+  /** The items in the body of an RPC or of its answer. */
   readonly bodyItemsMax?: number
 }
 
-export interface ServedCallsDeps {
+export interface PeerRequestServerDeps {
   readonly logger: Logger
   readonly handlers: PeerHandlers
-  readonly limits: CallLimits
+  readonly limits: RequestLimits
   /** Set for clients. Throws a coded error unless the client's login is valid. */
   readonly requireLogin?: (client: NodeId) => void
 }
@@ -47,14 +47,14 @@ export function isForTimestamps({ kind, rangeId }: RangeRequest): boolean {
   return kind === 'timestamps' || (kind === 'terms' && rangeId === SYSTEM_RANGE_ID)
 }
 
-/** Serves the range requests and typed calls of one link. Each gets one answer while the link lasts. */
-export class ServedCalls implements RequestServer {
-  readonly #deps: ServedCallsDeps
+/** Serves the range requests and RPCs of one link. Each gets one answer while the link lasts. */
+export class PeerRequestServer implements RequestServer {
+  readonly #deps: PeerRequestServerDeps
   readonly #link: Link
   #requests = 0
-  #asks = 0
+  #rpcs = 0
 
-  constructor(deps: ServedCallsDeps, link: Link) {
+  constructor(deps: PeerRequestServerDeps, link: Link) {
     this.#deps = deps
     this.#link = link
   }
@@ -64,7 +64,7 @@ export class ServedCalls implements RequestServer {
   }
 
   onRequest(callId: number, request: RangeRequest): void {
-    if (this.#requests >= this.#deps.limits.callsMax * 2) this.refuse(callId)
+    if (this.#requests >= this.#deps.limits.requestsMax * 2) this.refuse(callId)
     else this.#link.policy.admit(callId, request, this)
   }
 
@@ -108,54 +108,54 @@ export class ServedCalls implements RequestServer {
   }
 
   /** Checks the login and the budget before it decodes the body. Throws `CORRUPT`. */
-  onAsk(callId: number, method: string, body: Uint8Array): void {
+  onRpc(callId: number, method: string, body: Uint8Array): void {
     const { limits, requireLogin } = this.#deps
     const { node, policy } = this.#link
     const memory = policy.openCall?.()
     try {
-      if (this.#asks >= limits.asksMax * 2)
+      if (this.#rpcs >= limits.rpcsMax * 2)
         throw new CordilleraError('OVERLOADED', { detail: 'the node is serving too many calls' })
       if (body.length > ANONYMOUS_BODY_BYTES_MAX) {
         requireLogin?.(node)
-        if (memory?.tryHold(askCost(body)) === false) throw noRoom('OVERLOADED')
+        if (memory?.tryHold(rpcCost(body)) === false) throw noRoom('OVERLOADED')
       }
       // Byte strings are views, which would keep the whole frame in memory.
-      void this.#serveAsk(callId, method, decodeBody(Buffer.from(body), limits.bodyItemsMax), memory)
+      void this.#serveRpc(callId, method, decodeBody(Buffer.from(body), limits.bodyItemsMax), memory)
     } catch (error) {
       memory?.close()
       if (!(error instanceof CordilleraError) || error.code === 'CORRUPT') throw error
-      this.#failAsk(callId, error)
+      this.#failRpc(callId, error)
     }
   }
 
-  async #serveAsk(callId: number, method: string, body: unknown, memory?: CallMemory): Promise<void> {
+  async #serveRpc(callId: number, method: string, body: unknown, memory?: CallMemory): Promise<void> {
     const { handlers, logger } = this.#deps
     const { node, frames, policy } = this.#link
-    this.#asks++
+    this.#rpcs++
     try {
-      const answer = encodeBody(await handlers.onAsk(node, method, body))
+      const answer = encodeBody(await handlers.onRpc(node, method, body))
       if (this.#link.isClosed) return
-      const stream = Stream.answers(answer.length)
+      const stream = Stream.rpcReplies(answer.length)
       // The call has run, and OVERLOADED would promise that it has not.
       if (!policy.maySend(stream, answer.length)) throw noRoom('OUTCOME_UNKNOWN')
       const start = frames.out.length
-      writeAnswer(frames.out, callId, answer)
+      writeRpcReply(frames.out, callId, answer)
       frames.endData(stream, start)
-      if (frames.isWaiting(stream)) frames.out.u8(RecordKind.answering).varint(callId)
+      if (frames.isWaiting(stream)) frames.out.u8(RecordKind.rpcReplyQueued).varint(callId)
       this.#link.endAnswer()
     } catch (error) {
-      if (error instanceof CordilleraError) return this.#failAsk(callId, error)
+      if (error instanceof CordilleraError) return this.#failRpc(callId, error)
       logInternalError(logger, error, { node, request: method })
-      this.#failAsk(callId, new CordilleraError('INTERNAL'))
+      this.#failRpc(callId, new CordilleraError('INTERNAL'))
     } finally {
-      this.#asks--
+      this.#rpcs--
       memory?.close()
     }
   }
 
-  #failAsk(callId: number, error: CordilleraError): void {
+  #failRpc(callId: number, error: CordilleraError): void {
     if (this.#link.isClosed) return
-    writeAskFailed(this.#link.frames.out, callId, error)
+    writeRpcError(this.#link.frames.out, callId, error)
     this.#link.endAnswer()
   }
 }

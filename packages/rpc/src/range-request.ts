@@ -15,7 +15,7 @@ export type RangeRequest =
   | ReadRequest
   | ScanRequest
   | TimestampsRequest
-  | IndexRequest
+  | ReadIndexRequest
   | OutcomeRequest
   | TermsRequest
 
@@ -35,9 +35,9 @@ export interface WriteRequest {
  *
  * If the sender hosts the oracle, the write's timestamps start at `first`. They were issued in
  * `term` at send time, and are valid only if the receiver's system replica is `replicaId` and is
- * still in that term. If `first` is 0, this is an {@link Asker} for the receiver's oracle.
+ * still in that term. If `first` is 0, this is a {@link ReplicaTerm} for the receiver's oracle.
  */
-export interface TimestampPiggyback extends Asker {
+export interface TimestampPiggyback extends ReplicaTerm {
   readonly first: Version
 }
 
@@ -53,7 +53,7 @@ export interface GetsRequest {
   /** The range of each key, as far as the sender knows. */
   readonly rangeIds: readonly RangeId[]
   /** From a node: its replica of each key's range. Both fields are 0 if it has none. */
-  readonly askers?: readonly Asker[] | undefined
+  readonly senderTerms?: readonly ReplicaTerm[] | undefined
 }
 
 /** Reads one range at timestamp `at`. If `at` is 0, reads the latest values linearizably. */
@@ -62,11 +62,11 @@ export interface ReadRequest {
   readonly rangeId: RangeId
   readonly epochVersion: number
   readonly at: Version
-  /** Allows a follower to serve the read, after an {@link IndexRequest} to the leader. */
+  /** Allows a follower to serve the read, after an {@link ReadIndexRequest} to the leader. */
   readonly byFollower: boolean
   readonly keys: readonly Key[]
   /** Present if the sender has a replica of the range. */
-  readonly asker?: Asker
+  readonly senderTerm?: ReplicaTerm
   /** If `at` is 0, the reply may miss the writes of the last `staleMs` milliseconds. */
   readonly staleMs?: number
 }
@@ -75,7 +75,7 @@ export interface ReadRequest {
  * The sender's own replica of the range, and its term at send time. A voter in the leader's term
  * counts towards confirming the leadership, which can save a {@link TermsRequest}.
  */
-export interface Asker {
+export interface ReplicaTerm {
   readonly replicaId: ReplicaId
   readonly term: Term
 }
@@ -107,9 +107,9 @@ export interface ScanRequest {
 
 /**
  * Asks the oracle for `count` consecutive timestamps, possibly 0, and reports the sender's
- * snapshots. The {@link Asker} fields are 0 if the sender has no replica of the system range.
+ * snapshots. The {@link ReplicaTerm} fields are 0 if the sender has no replica of the system range.
  */
-export interface TimestampsRequest extends Asker {
+export interface TimestampsRequest extends ReplicaTerm {
   readonly kind: 'timestamps'
   readonly rangeId: RangeId
   readonly nodeId: NodeId
@@ -126,7 +126,7 @@ export interface TimestampsRequest extends Asker {
  * Asks how far a follower must apply before it serves the reads it has already received (Raft
  * thesis, 6.4). The leader confirms its term and raises its timestamp floor to `at`.
  */
-export interface IndexRequest {
+export interface ReadIndexRequest {
   readonly kind: 'index'
   readonly rangeId: RangeId
   readonly at: Version
@@ -158,7 +158,7 @@ export type RangeReply =
   | ValuesReply
   | ScannedReply
   | TimestampsReply
-  | IndexedReply
+  | ReadIndexReply
   | DecidedReply
   | TermsReply
   | RefusedReply
@@ -181,10 +181,10 @@ export interface TimestampsReply {
 /** One entry per range. Both fields are 0 if the node has no active replica of it. */
 interface TermsReply {
   readonly kind: 'terms'
-  readonly peers: readonly Asker[]
+  readonly peers: readonly ReplicaTerm[]
 }
 
-interface IndexedReply {
+interface ReadIndexReply {
   readonly kind: 'indexed'
   readonly index: LogIndex
 }

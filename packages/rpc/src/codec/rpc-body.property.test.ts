@@ -1,7 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { BODY_DEPTH_MAX, decodeBody, encodeBody } from './call-body.js'
+import { BODY_DEPTH_MAX, decodeBody, encodeBody } from './rpc-body.js'
 
 const corrupt = expect.objectContaining({ code: 'CORRUPT' })
 const scalar = fc.oneof(

@@ -1,20 +1,20 @@
 import { type Clock, CordilleraError, NONE, type Timer } from '@cordillera/base'
 
-interface PendingAsk {
+interface PendingRpc {
   readonly resolve: (body: Uint8Array) => void
   readonly reject: (error: Error) => void
   timer: Timer | undefined
 }
 
 /**
- * A connection's outstanding typed calls. Each is answered, times out, or fails with the link. The
+ * A connection's outstanding RPCs. Each is answered, times out, or fails with the link. The
  * timeout is for the peer's handler, so a call does not time out while it waits for a slow link.
  */
-export class PendingAsks {
+export class PendingRpcs {
   readonly #clock: Clock
   /** A client could withhold its echoes or its answer, and so keep a call waiting for ever. */
   readonly #isTrusted: boolean
-  readonly #asks = new Map<number, PendingAsk>()
+  readonly #rpcs = new Map<number, PendingRpc>()
   #lastId = NONE
 
   constructor(clock: Clock, isTrusted: boolean) {
@@ -23,21 +23,21 @@ export class PendingAsks {
   }
 
   get size(): number {
-    return this.#asks.size
+    return this.#rpcs.size
   }
 
   add(timeoutMs: number, send: (id: number) => void, isUnsent: () => boolean): Promise<Uint8Array> {
     const id = ++this.#lastId
     return new Promise((resolve, reject) => {
-      const ask: PendingAsk = { resolve, reject, timer: undefined }
+      const rpc: PendingRpc = { resolve, reject, timer: undefined }
       const startTimer = (): void => {
         const wasUnsent = this.#isTrusted && isUnsent()
-        ask.timer = this.#clock.after(timeoutMs, () => {
+        rpc.timer = this.#clock.after(timeoutMs, () => {
           if (wasUnsent) startTimer()
           else this.fail(id, outcomeUnknown(`no answer within ${timeoutMs} ms`))
         })
       }
-      this.#asks.set(id, ask)
+      this.#rpcs.set(id, rpc)
       send(id)
       startTimer()
     })
@@ -45,7 +45,7 @@ export class PendingAsks {
 
   /** The answer is on its way, so it will arrive unless the link fails. */
   stopTimer(id: number): void {
-    if (this.#isTrusted) this.#asks.get(id)?.timer?.cancel()
+    if (this.#isTrusted) this.#rpcs.get(id)?.timer?.cancel()
   }
 
   answer(id: number, body: Uint8Array): void {
@@ -57,16 +57,16 @@ export class PendingAsks {
   }
 
   failAll(): void {
-    for (const id of [...this.#asks.keys()])
+    for (const id of [...this.#rpcs.keys()])
       this.fail(id, outcomeUnknown('the connection was lost before the reply arrived'))
   }
 
-  #take(id: number): PendingAsk | undefined {
-    const ask = this.#asks.get(id)
-    if (ask === undefined) return undefined
-    this.#asks.delete(id)
-    ask.timer?.cancel()
-    return ask
+  #take(id: number): PendingRpc | undefined {
+    const rpc = this.#rpcs.get(id)
+    if (rpc === undefined) return undefined
+    this.#rpcs.delete(id)
+    rpc.timer?.cancel()
+    return rpc
   }
 }
 

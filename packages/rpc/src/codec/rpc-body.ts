@@ -3,7 +3,7 @@ import { type Options, Packr, Unpackr } from 'msgpackr/index-no-eval'
 import { malformed } from './record.js'
 
 /**
- * The bodies of typed calls, as MessagePack. They hold JSON values and bytes. Maps decode to plain
+ * The bodies of RPCs, as MessagePack. They hold JSON values and bytes. Maps decode to plain
  * objects, and `undefined` properties are omitted.
  *
  * msgpackr trusts declared lengths and runs extensions, so we validate the bytes first. Decoding

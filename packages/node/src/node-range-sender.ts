@@ -1,6 +1,6 @@
 import type { NodeId, RangeId } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
-import type { Asker, PeerLinks, RangeCall, RangeRequest } from '@cordillera/rpc'
+import type { PeerLinks, RangeRequest, RangeSender, ReplicaTerm } from '@cordillera/rpc'
 
 /**
  * Sends range requests to local replicas directly, and to remote ones over the links.
@@ -9,12 +9,12 @@ import type { Asker, PeerLinks, RangeCall, RangeRequest } from '@cordillera/rpc'
  * all the confirmation its leader needs. An outgoing write may carry a timestamp, or a confirmation
  * for the oracle (`replicas/src/piggybacked-timestamps.ts`).
  */
-export function nodeRangeCall(
+export function nodeRangeSender(
   self: NodeId,
   replicas: () => Pick<Replicas, 'execute' | 'replica' | 'piggybacked'>,
-  links: Pick<PeerLinks, 'call' | 'isUp' | 'roundTripMs' | 'isBackedUp'>,
-): RangeCall {
-  const askerFor = (rangeId: RangeId): Asker => {
+  links: Pick<PeerLinks, 'sendRequest' | 'isUp' | 'roundTripMs' | 'isBackedUp'>,
+): RangeSender {
+  const senderTermFor = (rangeId: RangeId): ReplicaTerm => {
     const replica = replicas().replica(rangeId)
     return { replicaId: replica?.replicaId ?? 0, term: replica?.core.term ?? 0 }
   }
@@ -25,10 +25,10 @@ export function nodeRangeCall(
       const { kind, rangeId, count, block } = request
       return { kind, rangeId, count, block, piggyback }
     }
-    if (request.kind === 'gets') return { askers: request.rangeIds.map(askerFor), ...request }
+    if (request.kind === 'gets') return { senderTerms: request.rangeIds.map(senderTermFor), ...request }
     if (request.kind !== 'read' || request.at > 0) return request
-    const asker = askerFor(request.rangeId)
-    return asker.replicaId === 0 ? request : { asker, ...request }
+    const senderTerm = senderTermFor(request.rangeId)
+    return senderTerm.replicaId === 0 ? request : { senderTerm, ...request }
   }
   return {
     self,
@@ -36,7 +36,7 @@ export function nodeRangeCall(
     roundTripMs: (node) => links.roundTripMs(node),
     isBackedUp: (node) => links.isBackedUp(node),
     send: (node, request, onReply) => {
-      if (node !== self) return links.call(node, annotate(node, request), onReply)
+      if (node !== self) return links.sendRequest(node, annotate(node, request), onReply)
       replicas().execute(request, onReply)
       return true
     },

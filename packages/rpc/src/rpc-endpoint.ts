@@ -21,7 +21,7 @@ export type Infer<Schema extends v.GenericSchema> = Immutable<v.InferOutput<Sche
  * unknown members, so a newer release can add some. An older release answers a new call with
  * `NOT_FOUND`.
  */
-export interface Call<Request, Reply> {
+export interface RpcMethod<Request, Reply> {
   readonly name: string
   readonly request: v.GenericSchema<unknown, Request>
   readonly reply: v.GenericSchema<unknown, Reply>
@@ -36,14 +36,16 @@ export interface Call<Request, Reply> {
   encodeReply?(reply: NoInfer<Immutable<Reply>>, protocol: number): unknown
 }
 
-export function defineCall<Request, Reply>(call: Call<Request, Reply>): Call<Immutable<Request>, Immutable<Reply>> {
-  return call as Call<Immutable<Request>, Immutable<Reply>>
+export function defineRpc<Request, Reply>(
+  method: RpcMethod<Request, Reply>,
+): RpcMethod<Immutable<Request>, Immutable<Reply>> {
+  return method as RpcMethod<Immutable<Request>, Immutable<Reply>>
 }
 
 type Handler<Request, Reply> = (request: Request, from: NodeId, login?: Login) => Reply | Promise<Reply>
 
 interface Entry {
-  readonly call: Call<unknown, unknown>
+  readonly method: RpcMethod<unknown, unknown>
   readonly handler: Handler<unknown, unknown>
 }
 
@@ -54,20 +56,20 @@ interface Entry {
 const TIMEOUT_MS = 2_000
 
 /**
- * The table of calls that this process handles, and the way to call other nodes.
+ * The RPC server and client of one process: it holds the handlers, and calls other nodes.
  *
  * Every request and reply that crosses the network is validated. A call to the local node runs its
  * handler directly, without encoding, validation or timeout.
  */
-export class Calls {
+export class RpcEndpoint {
   readonly self: NodeId
-  readonly #links: Pick<PeerLinks, 'ask' | 'isUp'>
+  readonly #links: Pick<PeerLinks, 'callRpc' | 'isUp'>
   readonly #protocolFor: (peer: NodeId) => number
   readonly #table = new Map<string, Entry>()
 
   constructor(
     self: NodeId,
-    links: Pick<PeerLinks, 'ask' | 'isUp'>,
+    links: Pick<PeerLinks, 'callRpc' | 'isUp'>,
     protocolFor: (peer: NodeId) => number = () => Protocol.first,
   ) {
     this.#protocolFor = protocolFor
@@ -75,9 +77,9 @@ export class Calls {
     this.#links = links
   }
 
-  handle<Request, Reply>(call: Call<Request, Reply>, handler: NoInfer<Handler<Request, Reply>>): void {
-    assert(!this.#table.has(call.name), 'a call has only one handler')
-    this.#table.set(call.name, { call, handler } as Entry)
+  handle<Request, Reply>(method: RpcMethod<Request, Reply>, handler: NoInfer<Handler<Request, Reply>>): void {
+    assert(!this.#table.has(method.name), 'a call has only one handler')
+    this.#table.set(method.name, { method, handler } as Entry)
   }
 
   /** True for the local node and for every connected node. */
@@ -85,37 +87,39 @@ export class Calls {
     return node === this.self || this.#links.isUp(node)
   }
 
-  /** Rejects like {@link PeerLinks.ask}, or with `CORRUPT` if the reply is malformed. */
-  async ask<Request, Reply>(to: NodeId, call: Call<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {
-    if (to === this.self) return this.#lookUp(to, call.name).handler(request, to) as Reply
-    const body = call.encodeRequest ? call.encodeRequest(request as Immutable<Request>, this.#protocolFor(to)) : request
-    const reply = await this.#links.ask(to, call.name, body, call.timeoutMs ?? TIMEOUT_MS)
-    return parse(call.reply, reply, 'CORRUPT', `reply to "${call.name}"`)
+  /** Rejects like {@link PeerLinks.callRpc}, or with `CORRUPT` if the reply is malformed. */
+  async call<Request, Reply>(to: NodeId, method: RpcMethod<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {
+    if (to === this.self) return this.#lookUp(to, method.name).handler(request, to) as Reply
+    const body = method.encodeRequest
+      ? method.encodeRequest(request as Immutable<Request>, this.#protocolFor(to))
+      : request
+    const reply = await this.#links.callRpc(to, method.name, body, method.timeoutMs ?? TIMEOUT_MS)
+    return parse(method.reply, reply, 'CORRUPT', `reply to "${method.name}"`)
   }
 
-  /** Like {@link ask}, but resolves to undefined if the node is unreachable or the call fails. */
-  async tryAsk<Request, Reply>(
+  /** Like {@link call}, but resolves to undefined if the node is unreachable or the call fails. */
+  async tryCall<Request, Reply>(
     to: NodeId,
-    call: Call<Request, Reply>,
+    method: RpcMethod<Request, Reply>,
     request: NoInfer<Request>,
   ): Promise<Reply | undefined> {
-    return this.canReach(to) ? this.ask(to, call, request).catch(ignoreCoded) : undefined
+    return this.canReach(to) ? this.call(to, method, request).catch(ignoreCoded) : undefined
   }
 
   /** Serves a call from the network. The handler starts in this turn, so calls keep their order. */
-  readonly onAsk = async (from: NodeId, name: string, body: unknown, login?: Login): Promise<unknown> => {
-    const { call, handler } = this.#lookUp(from, name)
-    const request = parse(call.request, body, 'BAD_REQUEST', `"${name}" request`)
-    const needed = call.needs?.(request as Immutable<unknown>)
+  readonly onRpc = async (from: NodeId, name: string, body: unknown, login?: Login): Promise<unknown> => {
+    const { method, handler } = this.#lookUp(from, name)
+    const request = parse(method.request, body, 'BAD_REQUEST', `"${name}" request`)
+    const needed = method.needs?.(request as Immutable<unknown>)
     if (needed !== undefined) login?.requireAccess(needed.access, needed.start, needed.end)
     const reply = await handler(request, from, login)
-    return call.encodeReply ? call.encodeReply(reply as Immutable<unknown>, this.#protocolFor(from)) : reply
+    return method.encodeReply ? method.encodeReply(reply as Immutable<unknown>, this.#protocolFor(from)) : reply
   }
 
   /** To a client, a call that is reserved for nodes does not exist. */
   #lookUp(from: NodeId, name: string): Entry {
     const entry = this.#table.get(name)
-    const isForClients = entry?.call.allowed === 'all-clients' || entry?.call.needs !== undefined
+    const isForClients = entry?.method.allowed === 'all-clients' || entry?.method.needs !== undefined
     if (entry !== undefined && (isForClients || !isClientId(from))) return entry
     throw new CordilleraError('NOT_FOUND', { detail: `unknown call "${name}"` })
   }
