@@ -93,7 +93,7 @@ export const mutants = [
   {
     name: 'append-acknowledged-before-durable',
     row: '9, 10: a follower acknowledges before its fsync',
-    file: 'packages/raft-core/src/following.ts',
+    file: 'packages/raft-core/src/follower.ts',
     find: 'state.sendAfterSync(appendReply(state, to, true, index, 0, 0))',
     put: 'state.send(appendReply(state, to, true, index, 0, 0))',
     test: 'packages/raft-core/src/scripts',
@@ -111,7 +111,7 @@ export const mutants = [
   {
     name: 'append-without-comparing-terms',
     row: 'rule: log matching (paper 5.3)',
-    file: 'packages/raft-core/src/following.ts',
+    file: 'packages/raft-core/src/follower.ts',
     find: 'if (log.termAt(prevIndex) !== prevTerm) {',
     put: 'if (log.termAt(prevIndex) === undefined) {',
     test: 'packages/raft-core/src/scripts',

@@ -49,7 +49,7 @@ export const raftCoreMutants = [
   {
     name: 'new-leader-stays-joint',
     row: '4: a new leader stays in a joint configuration',
-    file: 'packages/raft-core/src/changes.ts',
+    file: 'packages/raft-core/src/conf-change.ts',
     find: 'state.appliedIndex < leader.lastChangeIndex) return',
     put: 'state.appliedIndex < leader.lastChangeIndex || leader.lastChangeIndex === leader.termStartIndex) return',
     test: 'packages/raft-core',
@@ -155,7 +155,7 @@ export const raftCoreMutants = [
   {
     name: 'removed-leader-goes-on',
     row: 'rule: a removed leader steps down (thesis 4.2.2)',
-    file: 'packages/raft-core/src/changes.ts',
+    file: 'packages/raft-core/src/conf-change.ts',
     find: 'if (isVoter(configuration, state.id)) updatePeers(state, role)',
     put: 'if (isVoter(configuration, state.id) || state.quiescent === false) updatePeers(state, role)',
     test: 'packages/raft-core',
@@ -163,7 +163,7 @@ export const raftCoreMutants = [
   {
     name: 'promoted-before-caught-up',
     row: 'rule: a learner is promoted only once it replicates (thesis 4.2.1)',
-    file: 'packages/raft-core/src/changes.ts',
+    file: 'packages/raft-core/src/conf-change.ts',
     find: "return steps.some(lags) ? 'not-caught-up' : undefined",
     put: "return steps.every(lags) && steps.length > 9 ? 'not-caught-up' : undefined",
     test: 'packages/raft-core',
@@ -171,7 +171,7 @@ export const raftCoreMutants = [
   {
     name: 'stale-snapshot-installed',
     row: '12: a stale snapshot lowers the applied index',
-    file: 'packages/raft-core/src/restoring.ts',
+    file: 'packages/raft-core/src/snapshot-restore.ts',
     find: 'index <= state.commitIndex) return false',
     put: 'index === state.commitIndex) return false',
     test: 'packages/raft-core',
@@ -179,7 +179,7 @@ export const raftCoreMutants = [
   {
     name: 'snapshot-keeps-a-log-that-differs',
     row: 'rule: a log that conflicts with a snapshot is discarded (paper, figure 13)',
-    file: 'packages/raft-core/src/restoring.ts',
+    file: 'packages/raft-core/src/snapshot-restore.ts',
     find: 'const isKept = log.termAt(index) === term',
     put: 'const isKept = index <= log.lastIndex && term > 0',
     test: 'packages/raft-core',
@@ -187,7 +187,7 @@ export const raftCoreMutants = [
   {
     name: 'snapshot-drops-matching-tail',
     row: 'rule: a matching log keeps its entries after the snapshot (paper, figure 13)',
-    file: 'packages/raft-core/src/restoring.ts',
+    file: 'packages/raft-core/src/snapshot-restore.ts',
     find: 'const isKept = log.termAt(index) === term',
     put: 'const isKept = log.termAt(index) === term && log.lastIndex === index',
     test: 'packages/raft-core',
@@ -203,7 +203,7 @@ export const raftCoreMutants = [
   {
     name: 'snapshot-of-a-later-term',
     row: '26: a replica installs a snapshot without adopting its term',
-    file: 'packages/raft-core/src/restoring.ts',
+    file: 'packages/raft-core/src/snapshot-restore.ts',
     find: '  if (term > state.term) becomeFollower(state, term, NONE)\n',
     put: '',
     test: 'packages/raft-core',
@@ -332,7 +332,7 @@ export const raftCoreMutants = [
   {
     name: 'candidate-that-does-not-follow',
     row: 'rule: a candidate follows the leader of its term (paper 5.2)',
-    file: 'packages/raft-core/src/following.ts',
+    file: 'packages/raft-core/src/follower.ts',
     find: '    becomeFollower(state, state.term, leader)\n    return',
     put: "    if (role.kind === 'pre-candidate') becomeFollower(state, state.term, leader)\n    return",
     test: 'packages/raft-core',

@@ -243,7 +243,7 @@ export const rangeMutants = [
   {
     name: 'elections-all-at-once',
     row: '30: election timeouts are not randomized',
-    file: 'packages/raft-core/src/group-state.ts',
+    file: 'packages/raft-core/src/raft-state.ts',
     find: 'electionTimeoutTicks + random.below(electionTimeoutTicks)',
     put: 'electionTimeoutTicks + (random.below(electionTimeoutTicks) >= 0 ? 0 : 1)',
     test: 'packages/raft-core',

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
-  type ChangeStep,
+  type ConfChangeStep,
   type Configuration,
   changeConfiguration,
   isJoint,
@@ -14,10 +14,10 @@ const ids = [1, 2, 3, 4, 5, 6]
 const step = fc.record({
   kind: fc.constantFrom('add-learner', 'promote', 'remove'),
   replicaId: fc.constantFrom(...ids),
-}) satisfies fc.Arbitrary<ChangeStep>
+}) satisfies fc.Arbitrary<ConfChangeStep>
 
 /** A reference implementation that keeps each replica's role in a table. */
-function naive(configuration: Configuration, steps: readonly ChangeStep[]): Configuration | string {
+function naive(configuration: Configuration, steps: readonly ConfChangeStep[]): Configuration | string {
   const table = new Map<number, string>()
   for (const id of configuration.voters) table.set(id, 'voter')
   for (const id of configuration.learners) table.set(id, 'learner')
@@ -91,7 +91,7 @@ describe('a configuration change', () => {
   it('matches the reference implementation for all changes of up to two steps among three replicas', () => {
     const three = [1, 2, 3]
     const steps = (['add-learner', 'promote', 'remove'] as const).flatMap((kind) =>
-      three.map((replicaId): ChangeStep => ({ kind, replicaId })),
+      three.map((replicaId): ConfChangeStep => ({ kind, replicaId })),
     )
     const changes = [[], ...steps.flatMap((first) => [[first], ...steps.map((second) => [first, second])])]
     // One base-4 digit per replica: absent, learner, voter or outgoing voter.

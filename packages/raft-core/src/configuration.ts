@@ -13,13 +13,13 @@ export interface Configuration {
 }
 
 /** Removal is permanent: replica ids are never reused. */
-export interface ChangeStep {
+export interface ConfChangeStep {
   readonly kind: 'add-learner' | 'promote' | 'remove'
   readonly replicaId: ReplicaId
 }
 
 /** Why {@link changeConfiguration} found a change invalid. */
-export type ChangeError = 'empty' | 'joint' | 'repeated' | 'present' | 'absent' | 'no-learner' | 'no-voters'
+export type ConfChangeError = 'empty' | 'joint' | 'repeated' | 'present' | 'absent' | 'no-learner' | 'no-voters'
 
 /**
  * Applies all `steps` at once. Any change of voters yields a joint configuration, even for a single
@@ -27,8 +27,8 @@ export type ChangeError = 'empty' | 'joint' | 'repeated' | 'present' | 'absent' 
  */
 export function changeConfiguration(
   configuration: Configuration,
-  steps: readonly ChangeStep[],
-): Configuration | ChangeError {
+  steps: readonly ConfChangeStep[],
+): Configuration | ConfChangeError {
   const { voters, learners } = configuration
   if (steps.length === 0) return 'empty'
   if (isJoint(configuration)) return 'joint'

@@ -1,10 +1,10 @@
 import { assert, type LogIndex, NONE, type ReplicaId, type Term } from '@cordillera/base'
 import { isVoter, peersOf } from './configuration.js'
 import { ENTRY_HEADER_BYTES, EntryType, sealEntry } from './entry.js'
-import type { GroupState } from './group-state.js'
 import type { TimeoutNow, VoteReply, VoteRequest } from './message.js'
 import { PeerProgress } from './progress.js'
 import { isQuorum, voteResult } from './quorum.js'
+import type { RaftState } from './raft-state.js'
 import { advanceCommit, continueTransfer } from './replication.js'
 import { type Candidate, type Leader, type PreCandidate, peerOf } from './role.js'
 
@@ -18,7 +18,7 @@ import { type Candidate, type Leader, type PreCandidate, peerOf } from './role.j
  */
 
 /** `leader` is `NONE` if the term has no known leader. */
-export function becomeFollower(state: GroupState, term: Term, leader: ReplicaId): void {
+export function becomeFollower(state: RaftState, term: Term, leader: ReplicaId): void {
   assert(term >= state.term, 'the term must not decrease')
   if (term > state.term) {
     state.term = term
@@ -30,7 +30,7 @@ export function becomeFollower(state: GroupState, term: Term, leader: ReplicaId)
 }
 
 /** Starts with a pre-vote, unless the leader asked for this election. */
-export function startElection(state: GroupState, isTransfer: boolean): void {
+export function startElection(state: RaftState, isTransfer: boolean): void {
   assert(state.role.kind !== 'leader', 'a leader must not campaign')
   if (!mayCampaign(state)) return
   state.quiescent = false
@@ -49,13 +49,13 @@ export function startElection(state: GroupState, isTransfer: boolean): void {
  * A replica must first apply every configuration change that it knows to be committed. Otherwise an
  * obsolete set of voters could elect it. It tries again on the next tick.
  */
-function mayCampaign(state: GroupState): boolean {
+function mayCampaign(state: RaftState): boolean {
   const { configuration, id, isRestoring, log, appliedIndex, commitIndex } = state
   if (!isVoter(configuration, id) || isRestoring) return false
   return appliedIndex === commitIndex || !log.mayChangeBetween(appliedIndex, commitIndex)
 }
 
-function becomeCandidate(state: GroupState, isTransfer: boolean): void {
+function becomeCandidate(state: RaftState, isTransfer: boolean): void {
   state.term++
   state.vote = state.id
   state.role = { kind: 'candidate', votes: new Map(), voteSyncToken: 0 }
@@ -63,7 +63,7 @@ function becomeCandidate(state: GroupState, isTransfer: boolean): void {
   requestVotes(state, state.term, false, isTransfer)
 }
 
-function requestVotes(state: GroupState, term: Term, pre: boolean, transfer: boolean): void {
+function requestVotes(state: RaftState, term: Term, pre: boolean, transfer: boolean): void {
   const { lastIndex, lastTerm } = state.log
   for (const to of peersOf(state.configuration, state.id)) {
     const request: VoteRequest = {
@@ -82,7 +82,7 @@ function requestVotes(state: GroupState, term: Term, pre: boolean, transfer: boo
   }
 }
 
-function becomeLeader(state: GroupState): void {
+function becomeLeader(state: RaftState): void {
   const { id, log } = state
   const termStartIndex = log.lastIndex + 1
   const leader: Leader = {
@@ -111,12 +111,12 @@ function becomeLeader(state: GroupState): void {
 }
 
 /** Whether to ignore vote requests because the leader was heard recently (thesis 4.2.3). */
-export function isLeaderSticky(state: GroupState): boolean {
+export function isLeaderSticky(state: RaftState): boolean {
   return state.leader !== NONE && state.electionElapsedTicks < state.options.electionTimeoutTicks
 }
 
 /** The request has the current term, or is a pre-vote for a later one. */
-export function onVoteRequest(state: GroupState, request: VoteRequest): void {
+export function onVoteRequest(state: RaftState, request: VoteRequest): void {
   const { from, pre, term, lastIndex, lastTerm } = request
   const { log } = state
   const isUpToDate = lastTerm > log.lastTerm || (lastTerm === log.lastTerm && lastIndex >= log.lastIndex)
@@ -142,7 +142,7 @@ export function onVoteRequest(state: GroupState, request: VoteRequest): void {
  * logs, the lower id therefore refuses its rival. It does so only once per rival and only for a few
  * ticks, so a pre-candidate that cannot win, or has stopped ticking, does not block the others.
  */
-function winsTieBreak({ role, log, id, term, electionElapsedTicks }: GroupState, rival: VoteRequest): boolean {
+function winsTieBreak({ role, log, id, term, electionElapsedTicks }: RaftState, rival: VoteRequest): boolean {
   const { from, lastIndex, lastTerm } = rival
   if (role.kind !== 'pre-candidate' || id > from || electionElapsedTicks >= TIE_BREAK_TICKS) return false
   const isEqual = rival.term === term + 1 && lastTerm === log.lastTerm && lastIndex === log.lastIndex
@@ -159,7 +159,7 @@ const TIE_BREAK_TICKS = 4
  * With three voters and one down, only this replica can win. In larger groups several replicas get
  * the same request at once, so jitter keeps them apart.
  */
-function campaignSoon(state: GroupState): void {
+function campaignSoon(state: RaftState): void {
   const { role, leader, electionElapsedTicks, electionDueTicks, configuration, options } = state
   if (role.kind !== 'follower' || leader !== NONE) return
   const rivals = Math.max(0, configuration.voters.length - 3)
@@ -168,16 +168,16 @@ function campaignSoon(state: GroupState): void {
 }
 
 /** The refusal carries our term, so that a candidate in an old term can catch up. */
-export function refuseVote(state: GroupState, request: VoteRequest): void {
+export function refuseVote(state: RaftState, request: VoteRequest): void {
   const { pre, from } = request
   state.send(voteReply(state, from, state.term, pre, false))
 }
 
-function voteReply(state: GroupState, to: ReplicaId, term: Term, pre: boolean, granted: boolean): VoteReply {
+function voteReply(state: RaftState, to: ReplicaId, term: Term, pre: boolean, granted: boolean): VoteReply {
   return { kind: 'vote-reply', from: state.id, to, term, pre, granted, ...committedOf(state) }
 }
 
-function committedOf({ log, commitIndex }: GroupState): { commitIndex: LogIndex; commitTerm: Term } {
+function committedOf({ log, commitIndex }: RaftState): { commitIndex: LogIndex; commitTerm: Term } {
   return { commitIndex, commitTerm: log.termAt(commitIndex)! }
 }
 
@@ -185,12 +185,12 @@ function committedOf({ log, commitIndex }: GroupState): { commitIndex: LogIndex;
  * Adopts the sender's commit index if our log has that entry. By Log Matching, we then have all
  * earlier entries too. This holds whatever term the sender is in.
  */
-export function learnCommit(state: GroupState, { commitIndex, commitTerm }: VoteRequest | VoteReply): void {
+export function learnCommit(state: RaftState, { commitIndex, commitTerm }: VoteRequest | VoteReply): void {
   if (state.role.kind === 'leader' || commitIndex <= state.commitIndex) return
   if (state.log.termAt(commitIndex) === commitTerm) state.commitIndex = commitIndex
 }
 
-export function onVoteReply(state: GroupState, reply: VoteReply): void {
+export function onVoteReply(state: RaftState, reply: VoteReply): void {
   const { role } = state
   if (role.kind !== 'pre-candidate' && role.kind !== 'candidate') return
   const isPreVote = role.kind === 'pre-candidate'
@@ -200,7 +200,7 @@ export function onVoteReply(state: GroupState, reply: VoteReply): void {
   countVote(state, role, reply.from, reply.granted)
 }
 
-function countVote(state: GroupState, role: PreCandidate | Candidate, from: ReplicaId, granted: boolean): void {
+function countVote(state: RaftState, role: PreCandidate | Candidate, from: ReplicaId, granted: boolean): void {
   role.votes.set(from, granted)
   const result = voteResult(state.configuration, role.votes)
   if (result === 'lost') becomeFollower(state, state.term, NONE)
@@ -211,7 +211,7 @@ function countVote(state: GroupState, role: PreCandidate | Candidate, from: Repl
 }
 
 /** The leader asks us to take over. This election bypasses pre-vote and leader stickiness. */
-export function onTimeoutNow(state: GroupState, message: TimeoutNow): void {
+export function onTimeoutNow(state: RaftState, message: TimeoutNow): void {
   if (state.role.kind === 'follower' && state.role.leader === message.from) startElection(state, true)
 }
 
@@ -219,7 +219,7 @@ export function onTimeoutNow(state: GroupState, message: TimeoutNow): void {
  * On an election timeout a voter campaigns, and a learner forgets its leader. The learner's host
  * then checks whether it is still a member: it may have been removed during a partition.
  */
-export function tickElection(state: GroupState): void {
+export function tickElection(state: RaftState): void {
   state.electionElapsedTicks++
   if (state.electionElapsedTicks < state.electionDueTicks + state.campaignDelayTicks) return
   if (isVoter(state.configuration, state.id)) startElection(state, false)
@@ -227,7 +227,7 @@ export function tickElection(state: GroupState): void {
 }
 
 /** Drives the transfer timeout (thesis 3.10), CheckQuorum (6.2) and heartbeats. */
-export function tickLeader(state: GroupState, leader: Leader): void {
+export function tickLeader(state: RaftState, leader: Leader): void {
   const { electionTimeoutTicks, heartbeatIntervalTicks } = state.options
   if (leader.transfer !== undefined && ++leader.transfer.elapsedTicks >= electionTimeoutTicks) {
     leader.transfer = undefined
@@ -245,12 +245,12 @@ export function tickLeader(state: GroupState, leader: Leader): void {
   if (++leader.heartbeatElapsedTicks >= heartbeatIntervalTicks) leader.heartbeatDue = true
 }
 
-export function isQuorumActive({ configuration, id }: GroupState, leader: Leader): boolean {
+export function isQuorumActive({ configuration, id }: RaftState, leader: Leader): boolean {
   return isQuorum(configuration, (voter) => voter === id || peerOf(leader, voter)?.recentlyActive === true)
 }
 
 /** Writes up to `token` are durable, so our own vote or entries now count towards a quorum. */
-export function onSynced(state: GroupState, token: number): void {
+export function onSynced(state: RaftState, token: number): void {
   const hasAdvanced = state.log.onSynced(token)
   const { role } = state
   if (role.kind === 'leader') {

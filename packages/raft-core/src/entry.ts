@@ -27,7 +27,7 @@ export const EntryType = { command: 0, empty: 1, change: 2, leave: 3, admin: 4 }
 export type EntryType = (typeof EntryType)[keyof typeof EntryType]
 
 /** Whether applying the entry may change the configuration. */
-export function isChange(type: EntryType): boolean {
+export function isConfChange(type: EntryType): boolean {
   return type === EntryType.change || type === EntryType.leave
 }
 

@@ -83,7 +83,7 @@ export class PeerProgress {
 
 type ProgressState = 'probe' | 'replicate' | 'snapshot'
 
-export interface ProgressView {
+export interface ProgressStatus {
   readonly matchIndex: LogIndex
   readonly nextIndex: LogIndex
   readonly state: ProgressState

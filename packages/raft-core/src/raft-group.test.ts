@@ -4,7 +4,7 @@ import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from './entry.js
 import { defaultRaftLimits } from './options.js'
 import { PeerProgress } from './progress.js'
 import { RaftGroup } from './raft-group.js'
-import { MemoryLog } from './testing/memory-log.js'
+import { CrashableLog } from './testing/crashable-log.js'
 import { VirtualCluster } from './testing/virtual-cluster.js'
 
 function leaderOf(voters: readonly number[], limits = {}): VirtualCluster {
@@ -19,7 +19,7 @@ function entryOf(index: number, term: number): Entry {
 }
 
 /** Replica 1, following replica 2 in term 1. */
-function follower(seed = 1, voters = [1, 2, 3], log = new MemoryLog()): RaftGroup {
+function follower(seed = 1, voters = [1, 2, 3], log = new CrashableLog()): RaftGroup {
   const group = new RaftGroup({
     ...defaultRaftLimits,
     replicaId: 1,
@@ -191,7 +191,11 @@ describe('RaftGroup', () => {
   it('adds jitter after refusing an outdated candidate among more than three voters', () => {
     const request = { kind: 'vote-request', from: 3, to: 1, pre: true, transfer: false, term: 9 } as const
     const ticksOf = (seed: number): number => {
-      const group = follower(seed, [1, 2, 3, 4, 5], MemoryLog.of([entryOf(1, 1)], { term: 1, vote: 0, commitIndex: 0 }))
+      const group = follower(
+        seed,
+        [1, 2, 3, 4, 5],
+        CrashableLog.of([entryOf(1, 1)], { term: 1, vote: 0, commitIndex: 0 }),
+      )
       group.onLeaderUnreachable(9)
       group.step({ ...request, lastIndex: 0, lastTerm: 0, commitIndex: 0, commitTerm: 0 })
       return ticksToCampaign(group)
@@ -278,7 +282,7 @@ describe('RaftGroup', () => {
   })
 
   it('commits no further than the last entry of an append (figure 2, receiver rule 5)', () => {
-    const log = MemoryLog.of([entryOf(1, 1), entryOf(2, 1), entryOf(3, 2)], { term: 2, vote: 0, commitIndex: 0 })
+    const log = CrashableLog.of([entryOf(1, 1), entryOf(2, 1), entryOf(3, 2)], { term: 2, vote: 0, commitIndex: 0 })
     const group = new RaftGroup({
       ...defaultRaftLimits,
       replicaId: 1,

@@ -1,6 +1,6 @@
 import { assert, assertNever, type LogIndex, NONE, type ReplicaId, type Term } from '@cordillera/base'
-import { type ChangeRefusal, changeRefusal, leaveWhenJoint, onConfiguration } from './changes.js'
-import { type ChangeStep, type Configuration, isJoint, isVoter } from './configuration.js'
+import { autoLeaveJoint, type ConfChangeRefusal, confChangeRefusal, onConfiguration } from './conf-change.js'
+import { type ConfChangeStep, type Configuration, isJoint, isVoter } from './configuration.js'
 import {
   becomeFollower,
   isLeaderSticky,
@@ -16,16 +16,16 @@ import {
   tickLeader,
 } from './elections.js'
 import { EntryType, sealEntry, withHeaderRoom } from './entry.js'
-import { onAppendRequest, onHeartbeat, refuseFormerLeader } from './following.js'
-import { GroupState } from './group-state.js'
+import { onAppendRequest, onHeartbeat, refuseFormerLeader } from './follower.js'
 import type { AppendReply, AppendRequest, Message } from './message.js'
 import { checkOptions, type RaftOptions } from './options.js'
-import type { PeerProgress, ProgressView } from './progress.js'
+import type { PeerProgress, ProgressStatus } from './progress.js'
 import { isQuorum } from './quorum.js'
-import type { Ready, RoleView } from './ready.js'
+import { RaftState } from './raft-state.js'
+import type { Ready, RoleStatus } from './ready.js'
 import { onAppendReply, onHeartbeatReply, onSnapshotRequest, sendHeartbeat } from './replication.js'
-import { finishRestore, type Snapshot, tryBeginRestore } from './restoring.js'
 import { type Leader, peerOf } from './role.js'
+import { finishRestore, type SnapshotMetadata, tryBeginRestore } from './snapshot-restore.js'
 import { hasReady, takeReady } from './take-ready.js'
 
 /**
@@ -36,11 +36,11 @@ import { hasReady, takeReady } from './take-ready.js'
  * after that.
  */
 export class RaftGroup {
-  readonly #state: GroupState
+  readonly #state: RaftState
 
   constructor(options: RaftOptions) {
     checkOptions(options)
-    this.#state = new GroupState(options)
+    this.#state = new RaftState(options)
   }
 
   /** Handles a message. Stale, duplicate and misaddressed messages are harmless. */
@@ -157,11 +157,11 @@ export class RaftGroup {
    * `changeConfiguration` to {@link onConfiguration}. If that is joint, the leader appends a
    * `leave` entry, for which the host passes the result of `leaveJoint`.
    */
-  proposeChange(steps: readonly ChangeStep[], payload: Uint8Array): ProposeResult<ChangeRefusal> {
+  proposeChange(steps: readonly ConfChangeStep[], payload: Uint8Array): ProposeResult<ConfChangeRefusal> {
     const state = this.#state
     const { role, leader } = state
     if (role.kind !== 'leader') return { kind: 'refused', reason: 'not-leader', leader }
-    const reason = changeRefusal(state, role, steps)
+    const reason = confChangeRefusal(state, role, steps)
     if (reason !== undefined) return { kind: 'refused', reason, leader }
     const result = this.#append(role, EntryType.change, withHeaderRoom(payload))
     if (result.kind === 'proposed') role.lastChangeIndex = result.index
@@ -249,7 +249,7 @@ export class RaftGroup {
    * Call once the snapshot is durably installed. If this returns true, the host must reset its log
    * to the snapshot's index and term before it uses the group again.
    */
-  finishRestore(snapshot: Snapshot): boolean {
+  finishRestore(snapshot: SnapshotMetadata): boolean {
     return finishRestore(this.#state, snapshot)
   }
 
@@ -344,7 +344,7 @@ export class RaftGroup {
     if (index > state.appliedIndex) state.appliedIndex = index
     if (index === state.deliveredIndex) state.applyingBytes = 0
     state.log.onApplied(index)
-    if (state.role.kind === 'leader') leaveWhenJoint(state, state.role)
+    if (state.role.kind === 'leader') autoLeaveJoint(state, state.role)
   }
 
   /** Call once `Ready.load` is in memory. The entries must stay there until `takeReady()`. */
@@ -409,7 +409,7 @@ export class RaftGroup {
     return this.#state.quiescent
   }
 
-  get role(): RoleView['role'] {
+  get role(): RoleStatus['role'] {
     return this.#state.role.kind
   }
 
@@ -458,7 +458,7 @@ export class RaftGroup {
   }
 
   /** Undefined unless this replica is the leader and `peer` is another member. */
-  progressOf(peer: ReplicaId): ProgressView | undefined {
+  progressOf(peer: ReplicaId): ProgressStatus | undefined {
     const { role } = this.#state
     const progress = role.kind === 'leader' ? peerOf(role, peer) : undefined
     if (progress === undefined) return undefined

@@ -36,10 +36,10 @@ export interface Ready {
   /** Peers that need a snapshot. The host sends one to each, then calls `onSnapshotEnded`. */
   readonly snapshots: readonly ReplicaId[]
   /** Set if the term, role or leader changed since the last `Ready`. */
-  readonly roleChange: RoleView | undefined
+  readonly roleChange: RoleStatus | undefined
 }
 
-export interface RoleView {
+export interface RoleStatus {
   readonly role: 'follower' | 'pre-candidate' | 'candidate' | 'leader'
   readonly term: Term
   /** `NONE` if the leader is unknown. */

@@ -1,9 +1,9 @@
 import { assert, type LogIndex, NONE } from '@cordillera/base'
 import type { Entry } from './entry.js'
-import { EMPTY, type GroupState, pushed } from './group-state.js'
 import type { AppendReply, HeartbeatReply, SnapshotRequest } from './message.js'
 import type { PeerProgress } from './progress.js'
 import { committedIndex } from './quorum.js'
+import { EMPTY, pushed, type RaftState } from './raft-state.js'
 import { type Leader, peerOf } from './role.js'
 
 /**
@@ -15,7 +15,7 @@ import { type Leader, peerOf } from './role.js'
  */
 
 /** Sends each peer as many appends as its window allows. */
-export function sendAppends(state: GroupState, leader: Leader): void {
+export function sendAppends(state: RaftState, leader: Leader): void {
   const batch: SharedBatch = { from: 0, entries: EMPTY, bytes: 0 }
   for (const peer of leader.peers) while (trySendAppend(state, peer, batch));
 }
@@ -28,7 +28,7 @@ interface SharedBatch {
 }
 
 /** Returns whether another message may follow at once. */
-function trySendAppend(state: GroupState, peer: PeerProgress, batch: SharedBatch): boolean {
+function trySendAppend(state: RaftState, peer: PeerProgress, batch: SharedBatch): boolean {
   const { inflightMessagesMax, inflightBytesMax } = state.options
   if (peer.state === 'snapshot') return false
   const isProbe = peer.state === 'probe'
@@ -69,7 +69,7 @@ function trySendAppend(state: GroupState, peer: PeerProgress, batch: SharedBatch
 }
 
 /** Fills `batch` with entries starting at `from`. Returns false if they must be loaded first. */
-function readBatch(state: GroupState, peer: PeerProgress, batch: SharedBatch, from: LogIndex): boolean {
+function readBatch(state: RaftState, peer: PeerProgress, batch: SharedBatch, from: LogIndex): boolean {
   if (batch.from === from) return true
   const { log, outbox } = state
   const { appendBytesMax } = state.options
@@ -90,7 +90,7 @@ function readBatch(state: GroupState, peer: PeerProgress, batch: SharedBatch, fr
   return true
 }
 
-export function onAppendReply(state: GroupState, leader: Leader, reply: AppendReply): void {
+export function onAppendReply(state: RaftState, leader: Leader, reply: AppendReply): void {
   const peer = peerOf(leader, reply.from)
   if (peer === undefined) return
   peer.recentlyActive = true
@@ -115,21 +115,21 @@ export function onAppendReply(state: GroupState, leader: Leader, reply: AppendRe
 }
 
 /** Asks the host to send a snapshot. Until it ends, the peer gets only heartbeats. */
-export function wantSnapshot(state: GroupState, peer: PeerProgress): void {
+export function wantSnapshot(state: RaftState, peer: PeerProgress): void {
   if (peer.state === 'snapshot') return
   peer.become('snapshot')
   state.outbox.snapshots = pushed(state.outbox.snapshots, peer.id)
 }
 
 /** Ignores a request whose log lacks acknowledged entries. It is stale, or the peer has lost them. */
-export function onSnapshotRequest(state: GroupState, leader: Leader, request: SnapshotRequest): void {
+export function onSnapshotRequest(state: RaftState, leader: Leader, request: SnapshotRequest): void {
   const peer = peerOf(leader, request.from)
   if (peer === undefined) return
   peer.recentlyActive = true
   if (peer.matchIndex <= request.lastIndex) wantSnapshot(state, peer)
 }
 
-export function onHeartbeatReply(state: GroupState, leader: Leader, reply: HeartbeatReply): void {
+export function onHeartbeatReply(state: RaftState, leader: Leader, reply: HeartbeatReply): void {
   const peer = peerOf(leader, reply.from)
   if (peer === undefined) return
   peer.recentlyActive = true
@@ -142,18 +142,18 @@ export function onHeartbeatReply(state: GroupState, leader: Leader, reply: Heart
 }
 
 /** Only entries of the current term commit by counting replicas (paper, 5.4.2 and figure 8). */
-export function advanceCommit(state: GroupState, leader: Leader): void {
+export function advanceCommit(state: RaftState, leader: Leader): void {
   const index = committedIndex(state.configuration, leader.matchOf)
   if (index > state.commitIndex && index >= leader.termStartIndex) state.commitIndex = index
 }
 
-export function sendHeartbeats(state: GroupState, leader: Leader): void {
+export function sendHeartbeats(state: RaftState, leader: Leader): void {
   leader.heartbeatDue = false
   leader.heartbeatElapsedTicks = 0
   for (const peer of leader.peers) sendHeartbeat(state, peer, false)
 }
 
-export function sendHeartbeat(state: GroupState, peer: PeerProgress, quiesce: boolean): void {
+export function sendHeartbeat(state: RaftState, peer: PeerProgress, quiesce: boolean): void {
   state.send({
     kind: 'heartbeat',
     from: state.id,
@@ -173,7 +173,7 @@ function noteTransferReply({ transfer }: Leader, { id }: PeerProgress): boolean 
 }
 
 /** Tells the transfer target to campaign once it has the whole log (thesis 3.10). */
-export function continueTransfer(state: GroupState, leader: Leader, peer: PeerProgress): void {
+export function continueTransfer(state: RaftState, leader: Leader, peer: PeerProgress): void {
   if (leader.transfer?.to !== peer.id || peer.matchIndex < state.log.lastIndex) return
   state.send({ kind: 'timeout-now', from: state.id, to: peer.id, term: state.term })
 }

@@ -45,11 +45,11 @@ export interface Leader {
   heartbeatDue: boolean
   /** The next `Ready` checks every peer for appends to send. */
   replicationDue: boolean
-  transfer: Transfer | undefined
+  transfer: LeaderTransfer | undefined
 }
 
 /** A leader transfer in progress (thesis 3.10). */
-interface Transfer {
+interface LeaderTransfer {
   readonly to: ReplicaId
   /** Proposals are refused only after the target replies, so a dead target blocks no writes. */
   hasReplied: boolean

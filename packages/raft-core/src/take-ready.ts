@@ -1,20 +1,20 @@
 import { assert, type LogIndex, NONE } from '@cordillera/base'
 import type { Entry } from './entry.js'
-import { EMPTY, type GroupState } from './group-state.js'
 import type { Message } from './message.js'
-import type { HardState, Ready, RoleView } from './ready.js'
+import { EMPTY, type RaftState } from './raft-state.js'
+import type { HardState, Ready, RoleStatus } from './ready.js'
 import { sendAppends, sendHeartbeats } from './replication.js'
 
-export function hasReady(state: GroupState): boolean {
+export function hasReady(state: RaftState): boolean {
   const { outbox, role, log } = state
   if (log.hasPending || isHardStateDue(state)) return true
   if (outbox.messages.length > 0 || outbox.messagesAfterSync.length > 0) return true
   if (outbox.snapshots.length > 0) return true
   if (role.kind === 'leader' && (role.replicationDue || role.heartbeatDue)) return true
-  return isDeliveryDue(state) || isRoleViewDue(state)
+  return isDeliveryDue(state) || isRoleChangeDue(state)
 }
 
-export function takeReady(state: GroupState): Ready {
+export function takeReady(state: RaftState): Ready {
   const { outbox, role, log } = state
   const committed = takeCommitted(state)
   if (role.kind === 'leader') {
@@ -51,7 +51,7 @@ export function takeReady(state: GroupState): Ready {
 }
 
 /** The next committed, locally durable entries. Requests a load if they are not in memory. */
-function takeCommitted(state: GroupState): readonly Entry[] {
+function takeCommitted(state: RaftState): readonly Entry[] {
   if (!isDeliveryDue(state)) return EMPTY
   const { log, outbox, role } = state
   const { committedBytesMax } = state.options
@@ -74,11 +74,11 @@ function takeCommitted(state: GroupState): readonly Entry[] {
   return entries
 }
 
-function deliverableIndex(state: GroupState): LogIndex {
+function deliverableIndex(state: RaftState): LogIndex {
   return Math.min(state.commitIndex, state.log.durableIndex)
 }
 
-function isDeliveryDue(state: GroupState): boolean {
+function isDeliveryDue(state: RaftState): boolean {
   return (
     state.deliveredIndex < deliverableIndex(state) &&
     state.applyingBytes < state.options.committedBytesMax &&
@@ -87,7 +87,7 @@ function isDeliveryDue(state: GroupState): boolean {
   )
 }
 
-function isHardStateDue({ outbox, term, vote }: GroupState): boolean {
+function isHardStateDue({ outbox, term, vote }: RaftState): boolean {
   return outbox.writtenTerm !== term || outbox.writtenVote !== vote
 }
 
@@ -96,13 +96,13 @@ function isHardStateDue({ outbox, term, vote }: GroupState): boolean {
  * the next leader commits again. It must not lag over other entries, because a replica needs its
  * configuration before there is a leader. See decision 0006.
  */
-function isCommitDue({ outbox, log, commitIndex, options }: GroupState): boolean {
+function isCommitDue({ outbox, log, commitIndex, options }: RaftState): boolean {
   const mayLag = outbox.writtenCommit >= log.onlyCommandsAfter
   return commitIndex - outbox.writtenCommit > (mayLag ? options.unwrittenCommitsMax : 0)
 }
 
 /** A new commit index alone causes no write. It waits for entries, a term or a vote. */
-function takeHardState(state: GroupState): HardState | undefined {
+function takeHardState(state: RaftState): HardState | undefined {
   const { outbox, log, term, vote, commitIndex } = state
   if (!isHardStateDue(state) && !(log.hasPending && isCommitDue(state))) return undefined
   outbox.writtenTerm = term
@@ -111,7 +111,7 @@ function takeHardState(state: GroupState): HardState | undefined {
   return { term, vote, commitIndex }
 }
 
-function takeLoad({ outbox }: GroupState): Ready['load'] {
+function takeLoad({ outbox }: RaftState): Ready['load'] {
   const { load } = outbox
   if (load === undefined) return undefined
   outbox.load = undefined
@@ -122,13 +122,13 @@ function takeLoad({ outbox }: GroupState): Ready['load'] {
   return load
 }
 
-function isRoleViewDue(state: GroupState): boolean {
+function isRoleChangeDue(state: RaftState): boolean {
   const { outbox, role, term, leader } = state
   return outbox.reportedRole !== role.kind || outbox.reportedTerm !== term || outbox.reportedLeader !== leader
 }
 
-function takeRoleChange(state: GroupState): RoleView | undefined {
-  if (!isRoleViewDue(state)) return undefined
+function takeRoleChange(state: RaftState): RoleStatus | undefined {
+  if (!isRoleChangeDue(state)) return undefined
   const { outbox, role, term, leader } = state
   outbox.reportedRole = role.kind
   outbox.reportedTerm = term

@@ -1,5 +1,5 @@
 import { assert, type LogIndex, type Term } from '@cordillera/base'
-import { type Entry, EntryType, isChange } from './entry.js'
+import { type Entry, EntryType, isConfChange } from './entry.js'
 import type { LogReader } from './log-reader.js'
 
 /**
@@ -150,7 +150,7 @@ export class UnstableLog {
     this.lastIndex = entry.index
     this.lastTerm = entry.term
     if (entry.type !== EntryType.command) this.onlyCommandsAfter = Math.max(this.onlyCommandsAfter, entry.index)
-    if (isChange(entry.type)) this.#changes = [...this.#changes, entry.index]
+    if (isConfChange(entry.type)) this.#changes = [...this.#changes, entry.index]
   }
 
   #truncateFrom(from: LogIndex): void {

@@ -1,5 +1,5 @@
 import { assert, assertNever, CordilleraError } from '@cordillera/base'
-import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryPayload, isChange } from '@cordillera/raft-core'
+import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryPayload, isConfChange } from '@cordillera/raft-core'
 import {
   type AdminCommand,
   abortMerge,
@@ -65,7 +65,7 @@ export class EntryApplier {
       this.#unfinished = obstacle === undefined ? undefined : view
       if (obstacle !== undefined) return obstacle
       this.#applyCommands(entry, view)
-    } else if (isChange(entry.type)) this.#applyChange(entry)
+    } else if (isConfChange(entry.type)) this.#applyChange(entry)
     else if (entry.type === EntryType.admin) {
       const command = decodeAdminCommand(entryPayload(entry))
       if (command.kind === 'merge' && this.#hasLostFreeze(command)) {

@@ -1,4 +1,4 @@
-import { type ChangeStep, changeConfiguration, isJoint, leaveJoint } from '@cordillera/raft-core'
+import { type ConfChangeStep, changeConfiguration, isJoint, leaveJoint } from '@cordillera/raft-core'
 import type { Descriptor, ReplicaChange } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -13,7 +13,7 @@ const first: Descriptor = {
 }
 
 const step = fc.record({
-  kind: fc.constantFrom<ChangeStep['kind'][]>('add-learner', 'promote', 'remove'),
+  kind: fc.constantFrom<ConfChangeStep['kind'][]>('add-learner', 'promote', 'remove'),
   replicaId: fc.integer({ min: 1, max: 6 }),
 })
 

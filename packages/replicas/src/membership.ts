@@ -1,6 +1,6 @@
 import { assert, type ReplicaId } from '@cordillera/base'
 import {
-  type ChangeStep,
+  type ConfChangeStep,
   type Configuration,
   changeConfiguration,
   isJoint,
@@ -47,7 +47,7 @@ export function leaveDescriptor(descriptor: Descriptor): Descriptor {
   return isJoint(configuration) ? withConfiguration(descriptor, leaveJoint(configuration)) : descriptor
 }
 
-export function stepsOf(changes: readonly ReplicaChange[]): ChangeStep[] {
+export function stepsOf(changes: readonly ReplicaChange[]): ConfChangeStep[] {
   return changes.map(({ kind, replicaId }) => ({ kind, replicaId }))
 }
 
@@ -92,7 +92,7 @@ export interface KnownDescriptor {
  *
  * The newest reported configuration must exclude the replica, must not be joint, and must be
  * durable on a quorum. Any future leader then belongs to that quorum or learns the configuration
- * from its votes (see `changes.ts` in raft-core).
+ * from its votes (see `conf-change.ts` in raft-core).
  *
  * `known` must include the replica's own descriptor, if it has one. Otherwise reports from before
  * it joined would look like a removal.

@@ -10,7 +10,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import {
-  type ChangeRefusal,
+  type ConfChangeRefusal,
   ENTRY_HEADER_BYTES,
   type Entry,
   type Message,
@@ -481,7 +481,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   /** Throws like {@link checkProposal}. */
-  proposeChanges(changes: readonly ReplicaChange[]): ProposeResult<ChangeRefusal> {
+  proposeChanges(changes: readonly ReplicaChange[]): ProposeResult<ConfChangeRefusal> {
     if (this.#closed || isFrozen(this.descriptor)) return { kind: 'refused', reason: 'not-leader', leader: 0 }
     const entry = encodeReplicaChanges(changes, ENTRY_HEADER_BYTES, this.shared.protocol.current)
     checkProposal({ kind: 'change', entry })

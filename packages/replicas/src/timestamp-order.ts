@@ -54,8 +54,8 @@ import { assert, type Term, type Version } from '@cordillera/base'
  *   has another id, and only the ids in the leader's configuration count.
  * - *Membership.* The leader has committed in term t, and proposes a change only after it has
  *   applied the previous one. So the first later leader is elected in the same or an adjacent
- *   configuration, and the quorums intersect (`raft-core/src/changes.ts`). A joint configuration
- *   needs both majorities, and learners never count.
+ *   configuration, and the quorums intersect (`raft-core/src/conf-change.ts`). A joint
+ *   configuration needs both majorities, and learners never count.
  * - *Transfers.* The target needs votes in a later term, like any other candidate.
  * - *Splits and merges.* Another range takes over keys only after a split or a freeze has committed
  *   here. If that was before the round began, the read index covers it, and the read is refused.

@@ -1,5 +1,5 @@
 import type { LogIndex, ReplicaId, Term } from '@cordillera/base'
-import { type Entry, entryPayload, isChange } from '../entry.js'
+import { type Entry, entryPayload, isConfChange } from '../entry.js'
 import type { Message } from '../message.js'
 import { isQuorum } from '../quorum.js'
 import type { Ready } from '../ready.js'
@@ -108,12 +108,14 @@ export class Invariants {
     })
   }
 
-  /** Step 1 of the proof in `changes.ts`: a restart leaves at most the last change undecided. */
+  /**
+   * Step 1 of the proof in `conf-change.ts`: a restart leaves at most the last change undecided.
+   */
   #changesAreStored(replica: VirtualReplica): void {
     const { log, flushedIndex } = replica
     let undecided = 0
     for (let index = Math.max(log.hardState.commitIndex, flushedIndex) + 1; index <= log.lastIndex; index++) {
-      if (isChange(log.entryAt(index)!.type)) undecided++
+      if (isConfChange(log.entryAt(index)!.type)) undecided++
     }
     if (undecided > 1) fail('the stored commit index covers every change but the last', replica)
   }

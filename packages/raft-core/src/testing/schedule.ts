@@ -1,5 +1,5 @@
 import fc from 'fast-check'
-import { type ChangeStep, isJoint, peersOf } from '../configuration.js'
+import { type ConfChangeStep, isJoint, peersOf } from '../configuration.js'
 import type { VirtualCluster } from './virtual-cluster.js'
 import type { VirtualReplica } from './virtual-replica.js'
 
@@ -183,7 +183,7 @@ function cutOff(cluster: VirtualCluster, replica: VirtualReplica): void {
 function change(cluster: VirtualCluster, leader: VirtualReplica, a: number, b: number): void {
   const { voters, learners } = leader.group.configuration
   const ids = cluster.replicas.map(({ id }) => id)
-  const steps = [a, b].slice(0, 1 + (a % 2)).map((at): ChangeStep => {
+  const steps = [a, b].slice(0, 1 + (a % 2)).map((at): ConfChangeStep => {
     const replicaId = ids[at % ids.length]!
     if (learners.includes(replicaId)) return { kind: at % 5 === 0 ? 'remove' : 'promote', replicaId }
     if (voters.includes(replicaId)) return { kind: 'remove', replicaId }

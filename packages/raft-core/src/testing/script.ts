@@ -1,10 +1,10 @@
 import { type ReplicaId, SeededRandom } from '@cordillera/base'
-import type { ChangeStep, Configuration } from '../configuration.js'
+import type { ConfChangeStep, Configuration } from '../configuration.js'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '../entry.js'
 import type { Message } from '../message.js'
 import type { HardState, Ready } from '../ready.js'
+import { CrashableLog } from './crashable-log.js'
 import { payloadOf } from './invariants.js'
-import { MemoryLog } from './memory-log.js'
 import { VirtualCluster } from './virtual-cluster.js'
 import type { Limits, VirtualReplica, VirtualSnapshot } from './virtual-replica.js'
 
@@ -14,7 +14,7 @@ import type { Limits, VirtualReplica, VirtualSnapshot } from './virtual-replica.
  */
 export class Script {
   #cluster: VirtualCluster | undefined
-  readonly #logs = new Map<ReplicaId, MemoryLog>()
+  readonly #logs = new Map<ReplicaId, CrashableLog>()
   readonly #lines: string[] = []
 
   /** Runs one command and returns its output. */
@@ -41,7 +41,7 @@ export class Script {
     const entries = terms.map((each, at): Entry => {
       return sealEntry(each, at + 1, EntryType.command, Buffer.alloc(ENTRY_HEADER_BYTES + 1, String(each)))
     })
-    this.#logs.set(id, MemoryLog.of(entries, { term, vote: 0, commitIndex }))
+    this.#logs.set(id, CrashableLog.of(entries, { term, vote: 0, commitIndex }))
   }
 
   createCluster(configuration: Configuration, empty: readonly ReplicaId[], limits: Partial<Limits>): void {
@@ -164,9 +164,9 @@ const commands: Readonly<Record<string, Command>> = {
     }
   }),
   change: onOne((script, replica, { words }) => {
-    const steps = words.slice(1).map((word): ChangeStep => {
+    const steps = words.slice(1).map((word): ConfChangeStep => {
       const [kind, id] = word.split(':')
-      return { kind: kind as ChangeStep['kind'], replicaId: Number(id) }
+      return { kind: kind as ConfChangeStep['kind'], replicaId: Number(id) }
     })
     const result = script.cluster.proposeChange(replica, steps)
     if (result.kind === 'proposed') script.print(`${replica.id}: change proposed at ${result.index}/${result.term}`)

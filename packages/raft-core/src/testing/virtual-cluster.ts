@@ -1,11 +1,11 @@
 import { type LogIndex, type Random, type ReplicaId, SeededRandom } from '@cordillera/base'
-import type { ChangeRefusal } from '../changes.js'
-import { type ChangeStep, type Configuration, peersOf } from '../configuration.js'
+import type { ConfChangeRefusal } from '../conf-change.js'
+import { type ConfChangeStep, type Configuration, peersOf } from '../configuration.js'
 import type { Message } from '../message.js'
 import type { ProposeResult } from '../raft-group.js'
 import type { Ready } from '../ready.js'
+import { CrashableLog } from './crashable-log.js'
 import { Invariants } from './invariants.js'
-import { MemoryLog } from './memory-log.js'
 import { type Limits, VirtualReplica, type VirtualSnapshot } from './virtual-replica.js'
 
 interface VirtualRead {
@@ -40,14 +40,14 @@ export class VirtualCluster {
     readonly limits?: Partial<Limits>
     readonly configuration: Configuration
     readonly random?: Random
-    readonly logs?: ReadonlyMap<ReplicaId, MemoryLog>
+    readonly logs?: ReadonlyMap<ReplicaId, CrashableLog>
     /** Replicas outside the initial configuration. */
     readonly empty?: readonly ReplicaId[]
   }) {
     const { configuration, random = new SeededRandom(1), logs, empty = [] } = options
     const ids = [...peersOf(configuration, 0), ...empty]
     this.replicas = ids.map(
-      (id) => new VirtualReplica(id, configuration, logs?.get(id) ?? new MemoryLog(), random, options.limits),
+      (id) => new VirtualReplica(id, configuration, logs?.get(id) ?? new CrashableLog(), random, options.limits),
     )
   }
 
@@ -148,7 +148,7 @@ export class VirtualCluster {
     return replica.group.propose(Buffer.from(payload))
   }
 
-  proposeChange(replica: VirtualReplica, steps: readonly ChangeStep[]): ProposeResult<ChangeRefusal> {
+  proposeChange(replica: VirtualReplica, steps: readonly ConfChangeStep[]): ProposeResult<ConfChangeRefusal> {
     return replica.group.proposeChange(steps, Buffer.from(JSON.stringify(steps)))
   }
 

@@ -1,11 +1,11 @@
 import { assert, type LogIndex, type Random, type ReplicaId, type Term } from '@cordillera/base'
-import { type ChangeStep, type Configuration, changeConfiguration, leaveJoint } from '../configuration.js'
+import { type ConfChangeStep, type Configuration, changeConfiguration, leaveJoint } from '../configuration.js'
 import { type Entry, EntryType, entryPayload } from '../entry.js'
 import type { Message } from '../message.js'
 import { defaultRaftLimits, type RaftOptions } from '../options.js'
 import { RaftGroup } from '../raft-group.js'
 import type { Ready } from '../ready.js'
-import type { MemoryLog } from './memory-log.js'
+import type { CrashableLog } from './crashable-log.js'
 
 export type Limits = { -readonly [Name in keyof typeof defaultRaftLimits]: number }
 
@@ -24,7 +24,7 @@ export interface VirtualSnapshot {
  */
 export class VirtualReplica {
   readonly id: ReplicaId
-  readonly log: MemoryLog
+  readonly log: CrashableLog
   readonly #first: Configuration
   readonly #options: Omit<RaftOptions, 'hardState' | 'appliedIndex' | 'configuration'>
   #group: RaftGroup | undefined
@@ -41,7 +41,7 @@ export class VirtualReplica {
   constructor(
     id: ReplicaId,
     configuration: Configuration,
-    log: MemoryLog,
+    log: CrashableLog,
     random: Random,
     limits: Partial<Limits> = {},
   ) {
@@ -198,7 +198,7 @@ export class VirtualReplica {
 function configurationAfter(configuration: Configuration, entry: Entry): Configuration {
   if (entry.type === EntryType.leave) return leaveJoint(configuration)
   if (entry.type !== EntryType.change) return configuration
-  const steps = JSON.parse(entryPayload(entry).toString('latin1')) as ChangeStep[]
+  const steps = JSON.parse(entryPayload(entry).toString('latin1')) as ConfChangeStep[]
   const next = changeConfiguration(configuration, steps)
   assert(typeof next !== 'string', 'a committed change must be valid')
   return next

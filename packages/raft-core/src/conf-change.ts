@@ -1,7 +1,7 @@
 import { assert, NONE, type ReplicaId } from '@cordillera/base'
 import {
-  type ChangeError,
-  type ChangeStep,
+  type ConfChangeError,
+  type ConfChangeStep,
   type Configuration,
   changeConfiguration,
   isJoint,
@@ -10,8 +10,8 @@ import {
 } from './configuration.js'
 import { becomeFollower } from './elections.js'
 import { ENTRY_HEADER_BYTES, EntryType, sealEntry } from './entry.js'
-import type { GroupState } from './group-state.js'
 import { PeerProgress } from './progress.js'
+import type { RaftState } from './raft-state.js'
 import { advanceCommit, wantSnapshot } from './replication.js'
 import { type Leader, peerOf } from './role.js'
 
@@ -34,7 +34,7 @@ import { type Leader, peerOf } from './role.js'
  * Two winners of a term would thus be in equal or adjacent configurations, and share a voter.
  */
 
-export type ChangeRefusal = ChangeError | 'change-pending' | 'not-ready' | 'not-caught-up'
+export type ConfChangeRefusal = ConfChangeError | 'change-pending' | 'not-ready' | 'not-caught-up'
 
 /**
  * Returns the reason why `steps` cannot be proposed now, if there is one.
@@ -42,23 +42,23 @@ export type ChangeRefusal = ChangeError | 'change-pending' | 'not-ready' | 'not-
  * - `not-ready`: the leader has not applied an entry of its own term (Ongaro, raft-dev 2015).
  * - `not-caught-up`: a learner to be promoted is not replicating yet.
  */
-export function changeRefusal(
-  state: GroupState,
+export function confChangeRefusal(
+  state: RaftState,
   leader: Leader,
-  steps: readonly ChangeStep[],
-): ChangeRefusal | undefined {
+  steps: readonly ConfChangeStep[],
+): ConfChangeRefusal | undefined {
   const { configuration, appliedIndex } = state
   if (appliedIndex < leader.lastChangeIndex)
     return appliedIndex < leader.termStartIndex ? 'not-ready' : 'change-pending'
   if (isJoint(configuration)) return 'change-pending'
   const next = changeConfiguration(configuration, steps)
   if (typeof next === 'string') return next
-  const lags = ({ kind, replicaId }: ChangeStep) =>
+  const lags = ({ kind, replicaId }: ConfChangeStep) =>
     kind === 'promote' && peerOf(leader, replicaId)?.state !== 'replicate'
   return steps.some(lags) ? 'not-caught-up' : undefined
 }
 
-export function onConfiguration(state: GroupState, configuration: Configuration): void {
+export function onConfiguration(state: RaftState, configuration: Configuration): void {
   const { role } = state
   state.configuration = configuration
   if (role.kind === 'leader') {
@@ -68,7 +68,7 @@ export function onConfiguration(state: GroupState, configuration: Configuration)
 }
 
 /** Proposes to leave a joint configuration, even if an earlier leader entered it (thesis 4.3). */
-export function leaveWhenJoint(state: GroupState, leader: Leader): void {
+export function autoLeaveJoint(state: RaftState, leader: Leader): void {
   if (!isJoint(state.configuration) || state.appliedIndex < leader.lastChangeIndex) return
   const index = state.log.lastIndex + 1
   state.log.append(
@@ -80,7 +80,7 @@ export function leaveWhenJoint(state: GroupState, leader: Leader): void {
 }
 
 /** Existing peers keep their progress. New peers are empty, so they start with a snapshot. */
-function updatePeers(state: GroupState, leader: Leader): void {
+function updatePeers(state: RaftState, leader: Leader): void {
   const { configuration, id, log } = state
   const before = leader.peers
   leader.peers = peersOf(configuration, id).map((peer) => peerOf(leader, peer) ?? newPeer(peer, log.lastIndex + 1))
@@ -99,7 +99,7 @@ function newPeer(id: ReplicaId, nextIndex: number): PeerProgress {
 }
 
 /** A removed leader asks the most up-to-date voter to campaign at once (thesis 4.2.2). */
-function resign(state: GroupState, leader: Leader): void {
+function resign(state: RaftState, leader: Leader): void {
   const { id: from, term, configuration } = state
   let successor: PeerProgress | undefined
   for (const peer of leader.peers) {

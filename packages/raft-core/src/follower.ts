@@ -1,8 +1,8 @@
 import { assert, type LogIndex, type ReplicaId } from '@cordillera/base'
 import { becomeFollower } from './elections.js'
 import type { Entry } from './entry.js'
-import type { GroupState } from './group-state.js'
 import type { AppendReply, AppendRequest, Heartbeat } from './message.js'
+import type { RaftState } from './raft-state.js'
 
 /**
  * The follower's side of AppendEntries (paper, figure 2 and 5.3). An acknowledgement waits until
@@ -10,7 +10,7 @@ import type { AppendReply, AppendRequest, Heartbeat } from './message.js'
  */
 
 /** The caller has checked that the request has the current term. */
-export function onAppendRequest(state: GroupState, request: AppendRequest): void {
+export function onAppendRequest(state: RaftState, request: AppendRequest): void {
   follow(state, request.from)
   const { log } = state
   const { from, prevIndex, prevTerm, entries } = request
@@ -36,7 +36,7 @@ export function onAppendRequest(state: GroupState, request: AppendRequest): void
 }
 
 /** The caller has checked that the heartbeat has the current term. */
-export function onHeartbeat(state: GroupState, heartbeat: Heartbeat): void {
+export function onHeartbeat(state: RaftState, heartbeat: Heartbeat): void {
   follow(state, heartbeat.from)
   raiseCommit(state, heartbeat.commitIndex)
   const { log } = state
@@ -51,11 +51,11 @@ export function onHeartbeat(state: GroupState, heartbeat: Heartbeat): void {
  * Sends our term to a leader of an earlier term, which makes it step down. With pre-vote and
  * CheckQuorum, this is the only way for a replica whose term is ahead to rejoin the group.
  */
-export function refuseFormerLeader(state: GroupState, from: ReplicaId): void {
+export function refuseFormerLeader(state: RaftState, from: ReplicaId): void {
   state.send(appendReply(state, from, false, 0, 0, 0))
 }
 
-function follow(state: GroupState, leader: ReplicaId): void {
+function follow(state: RaftState, leader: ReplicaId): void {
   const { role } = state
   assert(role.kind !== 'leader', 'a term must have only one leader')
   // Finding a leader also resets a shortened or postponed election timeout.
@@ -66,14 +66,14 @@ function follow(state: GroupState, leader: ReplicaId): void {
   state.electionElapsedTicks = 0
 }
 
-function raiseCommit(state: GroupState, index: LogIndex): void {
+function raiseCommit(state: RaftState, index: LogIndex): void {
   if (index <= state.commitIndex) return
   assert(index <= state.log.lastIndex, 'the log must still have the entries it acknowledged')
   state.commitIndex = index
 }
 
 /** The position in `entries` of the first one that our log lacks or conflicts with. */
-function firstMissing(state: GroupState, prevIndex: LogIndex, entries: readonly Entry[]): number {
+function firstMissing(state: RaftState, prevIndex: LogIndex, entries: readonly Entry[]): number {
   const { log } = state
   let at = 0
   for (; at < entries.length; at++) {
@@ -85,7 +85,7 @@ function firstMissing(state: GroupState, prevIndex: LogIndex, entries: readonly 
 }
 
 /** Queues an acknowledgement. Consecutive ones collapse into the one with the highest index. */
-export function acceptAfterSync(state: GroupState, to: ReplicaId, index: LogIndex): void {
+export function acceptAfterSync(state: RaftState, to: ReplicaId, index: LogIndex): void {
   const waiting = state.outbox.messagesAfterSync
   // Reading index -1 would take a slow path in V8.
   const last = waiting.length === 0 ? undefined : waiting[waiting.length - 1]
@@ -97,7 +97,7 @@ export function acceptAfterSync(state: GroupState, to: ReplicaId, index: LogInde
 }
 
 function appendReply(
-  state: GroupState,
+  state: RaftState,
   to: ReplicaId,
   accepted: boolean,
   index: LogIndex,

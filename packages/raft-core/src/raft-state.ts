@@ -7,7 +7,7 @@ import type { Role } from './role.js'
 import { UnstableLog } from './unstable-log.js'
 
 /** The private state of a `RaftGroup`. The rules of Raft are functions that operate on it. */
-export class GroupState {
+export class RaftState {
   readonly options: RaftOptions
   readonly id: ReplicaId
   readonly log: UnstableLog
@@ -33,7 +33,7 @@ export class GroupState {
   /** While the host installs a snapshot, the group neither delivers entries nor campaigns. */
   isRestoring = false
 
-  readonly outbox = new Outbox()
+  readonly outbox = new ReadyOutbox()
 
   constructor(options: RaftOptions) {
     this.options = options
@@ -75,7 +75,7 @@ export class GroupState {
 }
 
 /** Work queued for the next `Ready`, and a record of what the host already knows. */
-class Outbox {
+class ReadyOutbox {
   messages: Message[] = EMPTY
   messagesAfterSync: Message[] = EMPTY
   /** Peers that need a snapshot. */

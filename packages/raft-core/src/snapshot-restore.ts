@@ -1,16 +1,16 @@
 import { assert, type LogIndex, NONE, type Term } from '@cordillera/base'
-import { onConfiguration } from './changes.js'
+import { onConfiguration } from './conf-change.js'
 import type { Configuration } from './configuration.js'
 import { becomeFollower } from './elections.js'
-import { acceptAfterSync } from './following.js'
-import type { GroupState } from './group-state.js'
+import { acceptAfterSync } from './follower.js'
+import type { RaftState } from './raft-state.js'
 
 /**
  * A snapshot replaces the log up to its index (paper, figure 13). The host transfers it and
  * installs it atomically. It contains only committed state, so the sender and the sender's term do
  * not matter. Later log entries are kept only if the log has the snapshot's last entry.
  */
-export interface Snapshot {
+export interface SnapshotMetadata {
   /** The last entry that the snapshot covers. */
   readonly index: LogIndex
   readonly term: Term
@@ -18,7 +18,7 @@ export interface Snapshot {
   readonly configuration: Configuration
 }
 
-export function tryBeginRestore(state: GroupState, index: LogIndex, term: Term): boolean {
+export function tryBeginRestore(state: RaftState, index: LogIndex, term: Term): boolean {
   if (state.isRestoring || state.role.kind !== 'follower' || index <= state.commitIndex) return false
   assert(state.appliedIndex === state.deliveredIndex, 'delivered entries must be applied before a restore')
   state.isRestoring = true
@@ -26,7 +26,7 @@ export function tryBeginRestore(state: GroupState, index: LogIndex, term: Term):
   return true
 }
 
-export function finishRestore(state: GroupState, { index, term, configuration }: Snapshot): boolean {
+export function finishRestore(state: RaftState, { index, term, configuration }: SnapshotMetadata): boolean {
   assert(state.isRestoring && state.role.kind !== 'leader', 'a restore must be in progress')
   const { log } = state
   assert(term <= state.outbox.writtenTerm, 'the term must be written before the snapshot is installed')

@@ -7,7 +7,7 @@ import type { HardState } from '../ready.js'
  * An in-memory log that can crash. Writes are visible at once, but survive `crash` only after
  * `syncNext`. Entries up to `evictedIndex` must be loaded before they can be read.
  */
-export class MemoryLog implements LogReader {
+export class CrashableLog implements LogReader {
   compactedIndex: LogIndex = 0
   hardState: HardState = { term: 0, vote: 0, commitIndex: 0 }
   durableHardState: HardState = this.hardState
@@ -19,8 +19,8 @@ export class MemoryLog implements LogReader {
   #loaded: { from: LogIndex; to: LogIndex } = { from: 0, to: -1 }
 
   /** A log that is durable from the start. */
-  static of(entries: readonly Entry[], hardState: HardState): MemoryLog {
-    const log = new MemoryLog()
+  static of(entries: readonly Entry[], hardState: HardState): CrashableLog {
+    const log = new CrashableLog()
     log.#entries = [...entries]
     log.#durable = [...entries]
     log.hardState = hardState
