@@ -281,7 +281,8 @@ class RestoreWriter {
       const key = this.#request.existing === 'refuse' ? await this.#firstKey(span) : undefined
       if (key === undefined) continue
       const detail = `the target already has entries in keyspace ${splitKeyspace(key)?.keyspace}. Choose an empty target, or set "existing" to keep or replace`
-      throw new CordilleraError('CONFLICT', { detail })
+      const remedy = 'add --existing keep or --existing replace'
+      throw new CordilleraError('CONFLICT', { detail, details: { remedy } })
     }
     this.#now = await freshVersion(job, store)
     // The log may end far in the future, if the source's clock jumped after the chosen moment.

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { locked } from '../library/local-nodes.js'
+import { locked, MissingDatabaseError } from '../library/local-nodes.js'
 import { FakeNode, json, problem } from '../testing/fake-node.js'
 import { asCommandError } from './backup/import-command.js'
 import { errorLine } from './output/print-error.js'
@@ -263,11 +263,15 @@ describe('errors', () => {
     expect((await node.run(['status'])).err).toMatch(/CONFIG_INVALID: .*peer port.*--endpoint/)
   })
 
-  it("name flags instead of the library's options and calls", async () => {
-    node.answer = problem(410, 'COMPACTED', 'too old; start over with "initial"')
-    expect((await node.run(['kv', 'watch', '--since', '7'])).err).toContain('start over with --initial')
+  it('name the flag that helps, whatever the message says', async () => {
+    for (const answer of [problem(410, 'COMPACTED', 'too old'), problem(400, 'BAD_REQUEST', 'too new')]) {
+      node.answer = answer
+      expect((await node.run(['kv', 'watch', '--since', '7'])).err).toContain('add --initial)')
+    }
+    expect((await node.run(['kv', 'watch'])).err).not.toContain('--initial')
     const inUse = new CordilleraError('DIRECTORY_IN_USE', { details: { peer: 'a:1' } })
-    expect(errorLine(asCommandError(locked(inUse)))).toMatch(/replace --data with --connect a:1$/)
+    expect(errorLine(asCommandError(locked(inUse)))).toMatch(/replace --data with --connect a:1\)$/)
+    expect(errorLine(asCommandError(new MissingDatabaseError('data')))).toBe('NOT_FOUND: data holds no database')
   })
 
   it('distinguish an unreachable node from an unknown outcome', async () => {

@@ -54,16 +54,15 @@ export function showHelpOfBareGroup(program: Command, [name, next = '']: readonl
 const KV_COMMANDS = ['get', 'put', 'set', 'del', 'delete', 'scan', 'list', 'watch', 'export']
 
 /** Adds a hint where commander has none. It suggests only similar names within one group. */
-export function usageError(
-  { code, message }: CommanderError,
-  [first = '', second]: readonly string[],
-): CordilleraError {
+export function usageError({ code, message }: CommanderError, args: readonly string[]): CordilleraError {
+  const [first = '', second] = args
+  const isUnknown = (flag: string) => code === 'commander.unknownOption' && args.includes(flag)
   if (KV_COMMANDS.includes(first)) return invalidConfig(`unknown command '${first}' (Did you mean kv ${first}?)`)
   const problem = message.replace(/^error: /, '')
   const withHint = (hint: string) => invalidConfig(`${problem.split('\n')[0]} (${hint})`)
-  if (problem.includes("unknown option '--spread'")) return withHint('Did you mean --hashed?')
+  if (isUnknown('--spread')) return withHint('Did you mean --hashed?')
   if (first === '--endpoint') return withHint('Put it after the command.')
-  if (second === 'import' && problem.includes("'--key'")) return withHint('Did you mean --key-field?')
+  if (first === 'kv' && second === 'import' && isUnknown('--key')) return withHint('Did you mean --key-field?')
   if (second === 'export' && code === 'commander.excessArguments') return withHint('To write a file, add: > FILE')
   return invalidConfig(problem)
 }

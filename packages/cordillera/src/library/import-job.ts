@@ -1,5 +1,5 @@
 import { join, resolve, sep } from 'node:path'
-import { badRequest, CordilleraError, conflict } from '@cordillera/base'
+import { badRequest, CordilleraError } from '@cordillera/base'
 import { type Cordillera, checkOnlyOptions } from '@cordillera/database'
 import { invalidConfig, isLevelDb, listEntries, withForeignDatabase } from '@cordillera/runtime'
 import { BulkImporter, BYTES, checkBytesPerSec } from './bulk-importer.js'
@@ -62,7 +62,8 @@ async function copyEntries<K, V>(
 ): Promise<ImportResult> {
   await db.open().catch((error) => Promise.reject(error.cause ?? error))
   if (!options.overwrite && (await db.keys({ limit: 1, ...BYTES }).all()).length > 0) {
-    throw conflict('the target already has entries; choose an empty one, or use the option "overwrite"')
+    const detail = 'the target already has entries; choose an empty one, or use the option "overwrite"'
+    throw new CordilleraError('CONFLICT', { detail, details: { remedy: 'add --overwrite' } })
   }
   return withForeignDatabase(from, async (read) => {
     const importer = new BulkImporter(read, db as Cordillera<unknown, unknown>, {

@@ -38,7 +38,7 @@ it('copies every entry, and changes no byte of the source', async () => {
   await runProgram(['import', source, '--keyspace', 'k'], { environment: {}, out: print, err: print } as CommandIo)
   expect(printed).toContain(`Imported 4501 entries (18000 bytes) into ${source}-cordillera`)
   await runProgram(['import', source, '--keyspace', 'k'], { environment: {}, out: print, err: print } as CommandIo)
-  expect(printed).toMatch(/CONFLICT: .*add --overwrite\n$/)
+  expect(printed).toMatch(/CONFLICT: .*\(add --overwrite\)\n$/)
   const db = open(`${source}-cordillera`, { keyspace: 'k', ...HEX })
   expect(await db.iterator().all()).toEqual(keys.map((key) => [key, key]))
   await db.close()

@@ -59,7 +59,7 @@ export async function useNode(location: string, request: NodeRequest): Promise<B
 export async function requireDatabase(path: string, location: string): Promise<void> {
   if (await holdsDatabase(path)) return
   await refuseForeignContents(path)
-  throw missing(location)
+  throw new MissingDatabaseError(location)
 }
 
 /** By default, a sharer takes over with `start` when the owner is gone. */
@@ -113,8 +113,11 @@ export function locked(error: CordilleraError): LevelError {
   return new LevelError('LEVEL_LOCKED', error.message + hint, error)
 }
 
-export function missing(what: string): LevelError {
-  return new LevelError('LEVEL_MISSING', `${what} does not exist (createIfMissing is false)`)
+export class MissingDatabaseError extends LevelError {
+  /** `subject` names the directory or the keyspace. */
+  constructor(readonly subject: string) {
+    super('LEVEL_MISSING', `${subject} does not exist (createIfMissing is false)`)
+  }
 }
 
 /** Resolves symbolic links in an absolute path that may not exist yet. */

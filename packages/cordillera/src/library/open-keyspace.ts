@@ -1,7 +1,7 @@
 import { badRequest } from '@cordillera/base'
 import { type DatabaseStore, firstKey, getAt, LevelError, type StoreOptions, writeKey } from '@cordillera/database'
 import { isKeyspaceName, keyspaceSpan, systemKey } from '@cordillera/ranges'
-import { missing } from './local-nodes.js'
+import { MissingDatabaseError } from './local-nodes.js'
 
 /**
  * Applies `createIfMissing` and `errorIfExists`. Opening a keyspace records it in the system range.
@@ -20,7 +20,7 @@ export async function openKeyspace(
     if (exists && errorIfExists) {
       throw new LevelError('LEVEL_EXISTS', `keyspace ${keyspace} exists (errorIfExists is true)`)
     }
-    if (!exists && !createIfMissing) throw missing(`keyspace ${keyspace}`)
+    if (!exists && !createIfMissing) throw new MissingDatabaseError(`keyspace ${keyspace}`)
   }
   if (!isReadOnly) await writeKey(store, recordKey, new TextEncoder().encode(JSON.stringify({ keyspace })))
 }

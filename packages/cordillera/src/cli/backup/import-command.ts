@@ -1,8 +1,10 @@
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, notFound } from '@cordillera/base'
+import { LevelError } from '@cordillera/database'
 import { formatAddress, type importSettings, invalidConfig, type SettingValues } from '@cordillera/runtime'
 import { connectOrFail } from '../../library/connect.js'
 import type { ImportResult } from '../../library/import-job.js'
 import { importLevel } from '../../library/import-level.js'
+import { MissingDatabaseError } from '../../library/local-nodes.js'
 import type { CommandFlags, CommandIo } from '../command-context.js'
 import { entriesText } from '../output/table.js'
 
@@ -29,17 +31,23 @@ async function copy(source: string, settings: Settings, flags: CommandFlags): Pr
 
 /** The library has Level's codes, and the usual remedy names `--endpoint`, which is absent here. */
 export function asCommandError(cause: unknown): unknown {
-  const { code, message } = cause as { code?: string; message: string }
-  if (code === 'LEVEL_LOCKED') return new CordilleraError('DIRECTORY_IN_USE', { detail: message })
-  if (code === 'LEVEL_MISSING')
-    return new CordilleraError('NOT_FOUND', { detail: message.replace(/ does not exist.*/, ' holds no database') })
+  if (cause instanceof MissingDatabaseError) return notFound(`${cause.subject} holds no database`)
+  if (cause instanceof LevelError && cause.code === 'LEVEL_LOCKED') return directoryInUse(cause)
   if (!(cause instanceof CordilleraError) || cause.retry !== 'other-node') return cause
   const remedy =
-    code === 'UNAVAILABLE'
+    cause.code === 'UNAVAILABLE'
       ? 'try again, or give --connect the peer address of a running node'
       : 'remove the cause, and try again'
   const details = { remedy, ...cause.details }
   return new CordilleraError(cause.code, { detail: cause.message, details, cause })
+}
+
+/** If a server has the directory, the cause names its peer address. */
+function directoryInUse({ message, cause }: LevelError): CordilleraError {
+  if (!(cause instanceof CordilleraError && cause.details?.peer))
+    return new CordilleraError('DIRECTORY_IN_USE', { detail: message })
+  const remedy = `replace --data with --connect ${cause.details.peer}`
+  return new CordilleraError('DIRECTORY_IN_USE', { detail: cause.message, details: { remedy } })
 }
 
 function dataPath(source: string, { data }: Settings): string {

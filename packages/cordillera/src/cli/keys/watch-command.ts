@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http'
-import { CordilleraError, isoTime, isTransient, keyToText, NO_BYTES } from '@cordillera/base'
+import { CordilleraError, type ErrorCode, isoTime, isTransient, keyToText, NO_BYTES } from '@cordillera/base'
 import { delay } from '@cordillera/runtime'
 import type { CommandContext } from '../command-context.js'
 import { problemError, queryOf } from '../http/api-client.js'
@@ -13,6 +13,11 @@ import { wholePartsOf } from './whole-parts.js'
 const RECONNECT_MS = 500
 /** A node reports progress every 10 s. This allows for three missed reports. */
 const SILENCE_MS = 35_000
+/** Advice for a watch that could not continue from its version. */
+const RESUME_REMEDIES: Partial<Record<ErrorCode, string>> = {
+  COMPACTED: 'add --initial',
+  BAD_REQUEST: 'if --since is from another database, add --initial',
+}
 
 interface Line {
   readonly version: number
@@ -73,11 +78,18 @@ async function follow({ isJson, io, flags }: CommandContext, failover: EndpointF
     await failover.client.request(`/v1/watch${query}`, { consume, silenceMs: SILENCE_MS }).catch((error) => {
       failure = error
     })
-    if (!hasStarted || !isTemporary(failure, wasConnected)) throw failure
+    if (!hasStarted || !isTemporary(failure, wasConnected))
+      throw initial || since === undefined ? failure : withResumeRemedy(failure)
     if (wasConnected) io.err(`Reconnecting: ${cellText(failure.message)}\n`)
     await delay(RECONNECT_MS)
     await failover.moveOn()
   }
+}
+
+function withResumeRemedy(cause: unknown): unknown {
+  if (!(cause instanceof CordilleraError)) return cause
+  const remedy = RESUME_REMEDIES[cause.code]
+  return remedy ? new CordilleraError(cause.code, { detail: cause.message, details: { remedy }, cause }) : cause
 }
 
 function isTemporary(error: unknown, wasConnected: boolean): error is CordilleraError {
