@@ -11,7 +11,7 @@ import { anonymousMiB } from './support/usage.mjs'
 
 /**
  * Loads, scans and backs up a cluster, and restores the backup into a new one. Each of these runs
- * in a new process, and another process measures the gets and puts beside it. The brake
+ * in a new process, and another process measures the gets and puts beside it. The rate limiter
  * allows a quarter of the full rate.
  */
 const flags = readFlags('backup', {
@@ -99,7 +99,7 @@ async function measureBackups(cluster, directory) {
     const copy = { what: 'backup', location: scratch }
     note('p99 of gets at rest, ms', await atRest(cluster, other, gets))
     note(
-      '  beside a braked backup',
+      '  beside a rate-limited backup',
       await beside(cluster, { ...copy, bytesPerSecMax: first.bytesPerSec / 4 }, other, gets),
     )
     note('  beside a backup', await beside(cluster, copy, other, gets))
@@ -119,7 +119,7 @@ async function measureRestores(cluster, { location, bytes }) {
     const copy = { what: 'restore', location, prefix }
     const bytesPerSecMax = (whole.perSec * bytes) / entries / 4
     note('p99 of gets at rest, ms', await atRest(cluster, other, gets))
-    note('  beside a braked restore', await beside(cluster, { ...copy, bytesPerSecMax }, other, gets))
+    note('  beside a rate-limited restore', await beside(cluster, { ...copy, bytesPerSecMax }, other, gets))
     note('  beside a restore', await beside(cluster, copy, other, gets))
   })
 }

@@ -152,7 +152,7 @@ const ORDERS = {
       2 * valueIn('router/attempt', 'HEARTBEAT_MS'),
       abandonedMs,
     ],
-    ['the oracle does not forget a resting node', valueIn('base/rest', 'BEAT_MS'), reporterSilenceMs],
+    ['the oracle does not forget an idle node', valueIn('base/idle-timers', 'IDLE_INTERVAL_MS'), reporterSilenceMs],
     [
       'the oracle does not forget an idle node',
       valueIn('timestamps/timestamp-client', 'REFRESH_MS'),

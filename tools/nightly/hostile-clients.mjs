@@ -556,7 +556,7 @@ async function run(attackers) {
   // Each pass over the list shifts by one, so that attacks meet different partners.
   const nameAt = (n) => names[(n + Math.floor(n / names.length)) % names.length]
   const teamOf = (_, round) => Array.from({ length: ATTACKERS }, (_, i) => nameAt(round * ATTACKERS + i))
-  // These first run alone, because a partner can use up the whole allowance of their common user.
+  // These first run alone, because a partner can use up the whole quota of their common user.
   const solos = names.filter((name) => name.startsWith('etcd')).map((name) => [name])
   for (const chosen of [...solos, ...Array.from({ length: rounds }, teamOf)]) {
     if (NODES.some(hasEnded)) break

@@ -10,7 +10,7 @@ const ALL = ['packages/*/src/**/*.test.{ts,tsx}', '{tools,bench}/**/*.test.mjs']
  * `npm test` runs the tests of the five parts in `packages/README.md`, unless they are slow.
  * `npm run check` adds the other files that are not slow.
  */
-const BASIC = ['packages/{raft-core,storage,rpc,ranges,cluster,router}/src/**/*.test.ts']
+const BASIC = ['packages/{raft-core,storage,rpc,ranges,placement,router}/src/**/*.test.ts']
 /** `npm run test:full` adds these long files. They are picked by hand, not by a limit on time. */
 const SLOW = [
   'packages/*/src/**/*.property.test.ts',
@@ -34,7 +34,7 @@ const SLOW = [
 ]
 /** These mock modules or change the state of the process, so each file needs a process of its own. */
 const ISOLATED = [
-  'packages/*/src/**/{backend,fingerprints,foreign-database,gated-writes,deferred-file-reclaimer,heap-growth,new-directories,pauses,resting,salvage-file,table-verifier,write-resource-gate}.test.ts',
+  'packages/*/src/**/{backend,fingerprints,foreign-database,gated-writes,deferred-file-reclaimer,heap-growth,new-directories,pauses,idle-mode,salvage-file,table-verifier,write-resource-gate}.test.ts',
 ]
 
 /** Unit tests run against the sources, so they need no build. */

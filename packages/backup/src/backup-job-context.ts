@@ -1,5 +1,5 @@
 import {
-  Brake,
+  CopyRateLimiter,
   CordilleraError,
   isTransient,
   keyAfter,
@@ -58,7 +58,7 @@ export class BackupJobContext {
   readonly pageBytes: number
   totalBytes: number | undefined
   readonly #options: CopyOptions
-  readonly #brake: Brake
+  readonly #rateLimiter: CopyRateLimiter
   readonly #waits = new Set<(error: unknown) => void>()
   readonly #fileCalls = new Set<Promise<unknown>>()
   #failure: { readonly error: unknown } | undefined
@@ -92,8 +92,8 @@ export class BackupJobContext {
   private constructor(host: BackupHost, options: CopyOptions) {
     this.host = host
     this.#options = options
-    this.#brake = new Brake(host.clock, options.bytesPerSecMax)
-    this.pageBytes = Math.min(PAGE_BYTES, this.#brake.stepBytes)
+    this.#rateLimiter = new CopyRateLimiter(host.clock, options.bytesPerSecMax)
+    this.pageBytes = Math.min(PAGE_BYTES, this.#rateLimiter.stepBytes)
     const guarded = Object.entries(host.files).map(([name, call]) => {
       return [name, (path: string, ...rest: unknown[]) => this.#guard(path, () => call(path, ...rest))]
     })
@@ -127,7 +127,7 @@ export class BackupJobContext {
 
   /** Waits until the rate allows these bytes. */
   async throttle(bytes: number): Promise<void> {
-    const delayMs = this.#brake.delayMs(bytes)
+    const delayMs = this.#rateLimiter.delayMs(bytes)
     if (delayMs > 0) await this.sleep(delayMs)
     this.check()
   }

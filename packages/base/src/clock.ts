@@ -17,7 +17,7 @@ export interface Timer {
   cancel(): void
 }
 
-/** A clock, or a `Rest`. */
+/** A clock, or `IdleTimers`. */
 type TimerSource = Pick<Clock, 'now' | 'after'>
 
 /** Waits `periodMs`, runs `action`, and repeats until it is cancelled or `action` throws. */

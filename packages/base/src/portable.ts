@@ -1,4 +1,5 @@
 /** The part of this package that the console runs in a browser. It must use nothing of Node.js. */
-export * from './decoded.js'
+
 export * from './key-spelling.js'
 export * from './keyspace-labels.js'
+export * from './show-decoded.js'

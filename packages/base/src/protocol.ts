@@ -56,7 +56,7 @@ export interface CurrentProtocol {
 export const FIRST_PROTOCOL: CurrentProtocol = { current: Protocol.first }
 
 /** The protocol that one node or client writes. It only rises, and is durable before it does. */
-export class OwnProtocol implements CurrentProtocol {
+export class LocalProtocolVersion implements CurrentProtocol {
   readonly release: Release
   readonly #store: (protocol: number) => Promise<void>
   readonly #listeners: (() => void)[] = []

@@ -32,7 +32,7 @@ const STEPS_PER_SEC_MIN = 20
 const STEPS_PER_SEC_MAX = 1_000
 
 /** Slows a bulk copy down to a rate. Without a rate, it never delays and allows any step. */
-export class Brake {
+export class CopyRateLimiter {
   /** How much the copy should read or write at once. */
   readonly stepBytes: number
   readonly #clock: Pick<Clock, 'now'>

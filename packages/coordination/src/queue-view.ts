@@ -1,8 +1,8 @@
 import {
   assert,
-  type CallMemory,
   CordilleraError,
   type Key,
+  type MemoryReservation,
   outOfMemory,
   type Timer,
   type Version,
@@ -23,7 +23,7 @@ export class QueueView {
   failure: unknown
   readonly #store: CoordinationStore
   readonly #watch: QueueWatch
-  readonly #memory: CallMemory | undefined
+  readonly #memory: MemoryReservation | undefined
   readonly #listeners = new Set<() => void>()
 
   constructor(store: CoordinationStore, start: Key, end: Key) {

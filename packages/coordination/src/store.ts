@@ -1,14 +1,14 @@
 import {
-  type CallMemory,
   type Clock,
   type CordilleraError,
   type Done,
   isTransientOrUnknown,
   type Key,
   keyAfter,
+  type MemoryReservation,
   needsNewSnapshot,
   promised,
-  SMALL_BYTES,
+  SMALL_CALL_BYTES,
   type Version,
 } from '@cordillera/base'
 import type { ScanEntry, ScanPlan, ScanResult, WriteGuard } from '@cordillera/ranges'
@@ -21,10 +21,10 @@ export type QueueWatch = Pick<Watch, 'next' | 'close'>
 
 /** The memory of one user, on a node that reads locks for its clients. */
 export interface LockMemory {
-  /** Like `CallMemory.holdGrowing`, but releases the memory when the read ends. */
+  /** Like `MemoryReservation.holdGrowing`, but releases the memory when the read ends. */
   holdDuring<Result>(read: (count: (more: number) => void) => Promise<Result>): Promise<Result>
   /** Opens the memory for the entries of a queue that is being watched. */
-  openView(): CallMemory
+  openView(): MemoryReservation
 }
 
 type Sized = Pick<ScanEntry, 'key' | 'value'>
@@ -88,7 +88,7 @@ export class CoordinationStore {
   ): Promise<{ at: Version; entries: Entry[]; more: boolean }> {
     const read = async (count?: (more: number) => void) => {
       const entries: Entry[] = []
-      let plan: ScanPlan = { start, end, at: 0, ...PAGE, bytesMax: count ? SMALL_BYTES : PAGE.bytesMax }
+      let plan: ScanPlan = { start, end, at: 0, ...PAGE, bytesMax: count ? SMALL_CALL_BYTES : PAGE.bytesMax }
       let keysLeft = keysMax
       let pageBytes = 0
       for (;;) {

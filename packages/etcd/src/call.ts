@@ -1,4 +1,4 @@
-import type { Budget, BudgetPool } from '@cordillera/base'
+import type { MemoryBudget, MemoryPool } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
 
 /** The client behind a request or a stream. */
@@ -17,7 +17,7 @@ export interface Call extends Caller {
   pageDeadlineMs?(): number
   /**
    * Runs `read`, which counts the bytes that it keeps for the answer. If they do not fit, it runs
-   * again once there is room, as in `CallMemory.holdGrowing`. The server releases them.
+   * again once there is room, as in `MemoryReservation.holdGrowing`. The server releases them.
    * Ask for admission inside `read`, or the waiting calls of one user could fill the router.
    */
   withMemory<Result>(read: (count: CountBytes) => Promise<Result>): Promise<Result>
@@ -29,16 +29,16 @@ export type CountBytes = (bytes: number) => void
 /** The pools of the node's budget. They are separate, so that none can starve the others. */
 export interface EtcdBudget {
   /** A request that is arriving cannot wait behind large answers. */
-  readonly requests: BudgetPool
-  readonly renewals: BudgetPool
-  readonly answers: BudgetPool
+  readonly requests: MemoryPool
+  readonly renewals: MemoryPool
+  readonly answers: MemoryPool
   /** Open streams and watches may last for ever. */
-  readonly streams: BudgetPool
+  readonly streams: MemoryPool
   /** Events that wait for a full stream. They can be dropped, and read again. */
-  readonly backlog: BudgetPool
+  readonly backlog: MemoryPool
 }
 
-export function etcdBudgetOf(budget: Budget): EtcdBudget {
+export function etcdBudgetOf(budget: MemoryBudget): EtcdBudget {
   return {
     requests: budget.pool('etcd-requests', 1 / 2),
     renewals: budget.pool('etcd-renewals', 1 / 8),

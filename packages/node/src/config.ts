@@ -27,10 +27,10 @@ export interface NodeConfig {
   /** Replaces the time after which a silent link is dropped and a request is sent again. */
   readonly timeouts?: { readonly silentMs: number }
   /**
-   * Slows the routine timers down while there is nothing to do (see `Rest`). Only for a node that
-   * never has peers, and whose clients have `timeouts` of many seconds.
+   * Slows the routine timers down while there is nothing to do (see `IdleTimers`). Only for a node
+   * that never has peers, and whose clients have `timeouts` of many seconds.
    */
-  readonly restsWhenIdle?: boolean | undefined
+  readonly hasIdleMode?: boolean | undefined
   /**
    * Acknowledges users' writes once the operating system has them, and syncs them a little later.
    * Only for a node that never has peers.

@@ -27,7 +27,7 @@ import type { DiskSpaceMeter } from './store/disk-space-meter.js'
 export interface ControlPlaneDeps
   extends Pick<
     OpenedParts,
-    'config' | 'platform' | 'identity' | 'protocol' | 'rest' | 'stateStore' | 'links' | 'resources'
+    'config' | 'platform' | 'identity' | 'protocol' | 'idleTimers' | 'stateStore' | 'links' | 'resources'
   > {
   readonly rpc: RpcEndpoint
   readonly router: Router
@@ -60,7 +60,7 @@ export class ControlPlane {
   readonly #sweeps = new SweepSchedule()
 
   constructor(deps: ControlPlaneDeps) {
-    const { config, platform, identity, protocol, rest, stateStore, links, resources } = deps
+    const { config, platform, identity, protocol, idleTimers, stateStore, links, resources } = deps
     const { rpc, router, replicas, operations, members, load, space, nodes, silences } = deps
     const { clock, random, logger, authenticator } = platform
     const { finder } = operations
@@ -81,7 +81,7 @@ export class ControlPlane {
       initialDescriptors: identity.document.descriptors,
       isStandalone: isStandalone(config),
       clock,
-      rest,
+      idleTimers,
       logger,
     })
     this.rollCall = new RollCall({ rpc, links, members, replicas, clock })

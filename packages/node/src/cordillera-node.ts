@@ -4,12 +4,12 @@ import {
   CordilleraError,
   Deferred,
   type Diagnosis,
+  IdleTimers,
   type Incarnation,
   InvariantViolation,
+  LocalProtocolVersion,
   MAKE_ROOM,
   type NodeId,
-  OwnProtocol,
-  Rest,
   type Timer,
   waitAtMost,
 } from '@cordillera/base'
@@ -74,10 +74,10 @@ const BLOCKED_READ_MS = 4 * SPACE_CHECK_MS
 /** One tick, because peers act on the last report while large transactions fill the budget. */
 const INTENT_GOSSIP_MS = 100
 /**
- * A resting node runs placement and its other jobs of each second on only one in this many beats,
- * because they would otherwise be most of what an idle node costs.
+ * An idle node runs placement and its other jobs of each second in only one of this many idle
+ * intervals, because they would otherwise be most of what an idle node costs.
  */
-const RESTING_BEATS_PER_ROUND = 8
+const IDLE_INTERVALS_PER_ROUND = 8
 
 /** Asks a peer not to hand leaderships back to the caller. A lost call only costs time. */
 const DRAINING = defineRpc({ name: 'draining', request: v.null(), reply: schema.nothing })
@@ -88,9 +88,9 @@ const DRAINING = defineRpc({ name: 'draining', request: v.null(), reply: schema.
  */
 export class CordilleraNode {
   readonly identity: MemberIdentity
-  readonly protocol: OwnProtocol
+  readonly protocol: LocalProtocolVersion
   /** For all routine timers of the node and its host. */
-  readonly rest: Rest
+  readonly idleTimers: IdleTimers
   readonly router: Router
   readonly snapshots: Snapshots
   readonly syncReads: SyncReads
@@ -116,7 +116,7 @@ export class CordilleraNode {
   readonly #controlPlane: ControlPlane
   #closing: Promise<void> | undefined
   #timers: Timer[] = []
-  #restingBeats = 0
+  #idleIntervals = 0
   #phase: 'running' | 'draining' | 'closed' = 'running'
   readonly #failed = new Deferred<Error>()
 
@@ -130,7 +130,7 @@ export class CordilleraNode {
     const { clock, logger, transport } = platform
     const bootstrap = new ClusterBootstrap(config, platform)
     const stored = await readProtocol(platform.identityDisk, config.release)
-    const protocol = new OwnProtocol(config.release, stored, (raised) => bootstrap.storeProtocol(raised))
+    const protocol = new LocalProtocolVersion(config.release, stored, (raised) => bootstrap.storeProtocol(raised))
     const hashSeed = platform.random.u32()
     const budget = transport.clientBudget?.pool.node
     // The state database opens first, because it locks the directory.
@@ -169,11 +169,11 @@ export class CordilleraNode {
       }
       const handlers = { ...refusingHandlers, onOneShot, onFatal: () => {} }
       const durableBatch = () => log.durableBatch
-      const rest = new Rest(clock)
+      const idleTimers = new IdleTimers(clock)
       const links = new PeerLinks({
         transport,
         clock,
-        rest,
+        idleTimers,
         logger,
         handlers,
         protocol,
@@ -192,7 +192,7 @@ export class CordilleraNode {
         platform,
         identity,
         protocol,
-        rest,
+        idleTimers,
         stateStore,
         log,
         links,
@@ -216,11 +216,23 @@ export class CordilleraNode {
   }
 
   private constructor(deps: OpenedParts, Health: typeof NodeHealth | undefined) {
-    const { config, platform, identity, protocol, rest, stateStore, log, links, resources, peerFile, remembered } = deps
+    const {
+      config,
+      platform,
+      identity,
+      protocol,
+      idleTimers,
+      stateStore,
+      log,
+      links,
+      resources,
+      peerFile,
+      remembered,
+    } = deps
     const { clock, random, logger, transport } = platform
     this.identity = identity
     this.protocol = protocol
-    this.rest = rest
+    this.idleTimers = idleTimers
     this.#opened = deps
     const replicaList = new ReplicaListFile(platform.identityDisk, logger, protocol)
     const load = new LoadMeter(random)
@@ -236,7 +248,7 @@ export class CordilleraNode {
       platform,
       identity,
       protocol,
-      rest,
+      idleTimers,
       stateStore,
       log,
       links,
@@ -271,7 +283,7 @@ export class CordilleraNode {
       peerFile,
       remembered,
       clock,
-      rest,
+      idleTimers,
       logger,
       decommissioned,
     })
@@ -332,7 +344,7 @@ export class CordilleraNode {
       platform,
       identity,
       protocol,
-      rest,
+      idleTimers,
       stateStore,
       links,
       resources,
@@ -499,7 +511,7 @@ export class CordilleraNode {
   async drain(timeoutMs: number): Promise<void> {
     if (this.#phase !== 'running') return
     this.#phase = 'draining'
-    this.rest.wake()
+    this.idleTimers.wake()
     this.prepareToStop()
     const { clock, logger } = this.#opened.platform
     logger.info('draining')
@@ -518,7 +530,7 @@ export class CordilleraNode {
   }
 
   async #close(): Promise<void> {
-    this.rest.wake()
+    this.idleTimers.wake()
     await waitAtMost(this.#opened.platform.clock, RESIGN_MS, this.#data.oracle.resign())
     if (this.#phase === 'closed') return
     this.#data.replicas.storeMonitor.checkFreeBytes()
@@ -533,23 +545,23 @@ export class CordilleraNode {
     this.#opened.platform.logger.info('closed')
   }
 
-  #begin({ restsWhenIdle }: NodeConfig): void {
+  #begin({ hasIdleMode }: NodeConfig): void {
     const { nodeId, document, clusterId, incarnation } = this.identity
     const { random, logger } = this.#opened.platform
-    const { rest } = this
+    const { idleTimers } = this
     this.router.learn(document.descriptors)
     this.router.learn(this.#data.replicas.descriptors())
     const { recoveredBatch } = this.#opened.log
     this.#opened.links.identify({ clusterId, nodeId, incarnation }, { recoveredBatch, nonce: random.u32() })
     this.#maintenance.space.measure()
     this.#timers = [
-      rest.everyTick(SECOND_MS, () => this.#onSecond()),
-      rest.everyTick(SPACE_CHECK_MS, () => this.#maintenance.space.measure()),
+      idleTimers.everyTick(SECOND_MS, () => this.#onSecond()),
+      idleTimers.everyTick(SPACE_CHECK_MS, () => this.#maintenance.space.measure()),
     ]
-    if (this.#health !== undefined) this.#timers.push(this.#health.stats.start(rest))
+    if (this.#health !== undefined) this.#timers.push(this.#health.stats.start(idleTimers))
     if (Number.isFinite(this.#data.replicas.intents.bytesMax))
-      this.#timers.push(rest.everyTick(INTENT_GOSSIP_MS, () => this.#maintenance.intentGossip.broadcast()))
-    if (restsWhenIdle) this.#timers.push(rest.allow(() => this.#hasWork()))
+      this.#timers.push(idleTimers.everyTick(INTENT_GOSSIP_MS, () => this.#maintenance.intentGossip.broadcast()))
+    if (hasIdleMode) this.#timers.push(idleTimers.allow(() => this.#hasWork()))
     this.#members.start()
     this.#data.timestamps.start()
     this.#leaderPlacement.onNodeUp()
@@ -648,7 +660,7 @@ export class CordilleraNode {
     const failure = log.failure ?? stateStore.failure
     if (failure !== undefined) this.fail(failure)
     if (this.#phase === 'closed') return
-    if (this.rest.isResting && ++this.#restingBeats % RESTING_BEATS_PER_ROUND !== 0) {
+    if (this.idleTimers.isIdle && ++this.#idleIntervals % IDLE_INTERVALS_PER_ROUND !== 0) {
       // Watches must answer their parked calls before those time out.
       this.#watches.onSecond()
       return
@@ -678,9 +690,9 @@ export class CordilleraNode {
     this.router.timeOutReads(beforeMs)
   }
 
-  #hurrySafePoint({ restsWhenIdle }: NodeConfig): void {
-    // The clients of such a node rest too, and would report only at their next beat.
-    if (restsWhenIdle)
+  #hurrySafePoint({ hasIdleMode }: NodeConfig): void {
+    // The clients of such a node go idle too, and would report only after the idle interval.
+    if (hasIdleMode)
       for (const client of this.#opened.links.clients()) void this.#rpc.tryCall(client, REPORT_SNAPSHOTS, null)
     this.snapshots.recountSoon()
     hurrySafePoint(this.#data.oracle, this.#data.timestamps)

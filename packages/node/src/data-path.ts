@@ -19,7 +19,10 @@ const CURSORS_RETURN_MS = 5_000
 
 /** The functions reach parts that are built later, so the constructor must not call them. */
 export interface DataPathDeps
-  extends Pick<OpenedParts, 'config' | 'platform' | 'identity' | 'protocol' | 'rest' | 'stateStore' | 'log' | 'links'> {
+  extends Pick<
+    OpenedParts,
+    'config' | 'platform' | 'identity' | 'protocol' | 'idleTimers' | 'stateStore' | 'log' | 'links'
+  > {
   nodes(): readonly NodeId[]
   readonly distanceTo: NodeMembership['distanceTo']
   peerClocks(): NodeHealth['stats']['clockMonitor'] | undefined
@@ -42,14 +45,14 @@ export class DataPath {
   readonly syncReads: SyncReads
 
   constructor(deps: DataPathDeps) {
-    const { config, platform, identity, protocol, rest, stateStore, log, links } = deps
+    const { config, platform, identity, protocol, idleTimers, stateStore, log, links } = deps
     const { clock, random, logger } = platform
     const { nodeId } = identity
     // Without HTTP there are no cursors that could outlive this process.
     const returnMs = config.httpAddress === '' ? 0 : CURSORS_RETURN_MS
     this.oracle = new Oracle({
       clock,
-      rest,
+      idleTimers,
       logger,
       onFatal: deps.onFatal,
       knownNodes: deps.nodes,
@@ -67,7 +70,7 @@ export class DataPath {
     this.timestamps = new TimestampClient({
       ranges,
       clock,
-      rest,
+      idleTimers,
       systemReplica: () => this.replicas.replica(SYSTEM_RANGE_ID),
       arrivals: () => this.replicas.arrivals,
       onSafePoint: (safePoint) => stateStore.advanceSafePoint(safePoint),
@@ -92,7 +95,7 @@ export class DataPath {
     this.replicas = new Replicas({
       nodeId,
       clock,
-      rest,
+      idleTimers,
       random,
       logger,
       protocol,

@@ -1,4 +1,4 @@
-import type { OwnProtocol } from '@cordillera/base'
+import type { LocalProtocolVersion } from '@cordillera/base'
 import type {
   ClusterContext,
   ConfigRows,
@@ -28,7 +28,7 @@ export interface HealthContext extends Omit<ClusterContext, 'table'> {
   readonly identity: MemberIdentity
   readonly config: NodeConfig
   readonly platform: NodePlatform
-  readonly protocol: OwnProtocol
+  readonly protocol: LocalProtocolVersion
   readonly transport: Transport
   readonly members: NodeMembership
   readonly log: RaftLog

@@ -1,4 +1,4 @@
-import type { OwnProtocol, Rest } from '@cordillera/base'
+import type { IdleTimers, LocalProtocolVersion } from '@cordillera/base'
 import type { UtilizationMeter } from '@cordillera/placement'
 import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
@@ -14,8 +14,8 @@ export interface OpenedParts {
   readonly config: NodeConfig
   readonly platform: NodePlatform
   readonly identity: MemberIdentity
-  readonly protocol: OwnProtocol
-  readonly rest: Rest
+  readonly protocol: LocalProtocolVersion
+  readonly idleTimers: IdleTimers
   readonly stateStore: StateStore
   readonly log: RaftLog
   readonly links: PeerLinks

@@ -1,4 +1,4 @@
-import { BackgroundBudget, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { BackgroundTimeBudget, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { ExpiredEntries } from './expired-entries.js'
 import type { NodeContext } from './node-context.js'
@@ -19,7 +19,7 @@ async function rowsChecked(writesPerMs: number): Promise<number> {
     },
   }
   const idempotency = { earliest: Number.POSITIVE_INFINITY }
-  const stateStore = { background: new BackgroundBudget(clock), expiries, idempotency }
+  const stateStore = { background: new BackgroundTimeBudget(clock), expiries, idempotency }
   const snapshots = {
     open: (_at: number, _deadlineMs: number, done: (error: undefined, at: number) => void) => done(undefined, 1),
     close() {},

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { BackgroundBudget, ManualClock, SeededRandom } from '@cordillera/base'
+import { BackgroundTimeBudget, ManualClock, SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import type { NodeContext } from './node-context.js'
 import { ReplicaHasher } from './replica-hash.js'
@@ -14,7 +14,7 @@ function hashWhileBusy(busyMs: number) {
     clock,
     sha256: () => createHash('sha256'),
     replicas: { replica: () => replica, execute },
-    stateStore: { background: new BackgroundBudget(clock) },
+    stateStore: { background: new BackgroundTimeBudget(clock) },
   } as unknown as NodeContext)
   return clock.run(hasher.hash({ rangeId: 2, replicaId: 1, version: 1, at: 5, isVerified: false }))
 }

@@ -1,4 +1,4 @@
-import type { Clock, CurrentProtocol, Logger, NodeId, Random, RangeId, Rest, Version } from '@cordillera/base'
+import type { Clock, CurrentProtocol, IdleTimers, Logger, NodeId, Random, RangeId, Version } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import type { Change, Descriptor, Intent, Recording } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
@@ -22,7 +22,7 @@ export interface ReplicaLinks {
 export interface ReplicasOptions {
   readonly nodeId: NodeId
   readonly clock: Clock
-  readonly rest?: Rest
+  readonly idleTimers?: IdleTimers
   readonly random: Random
   readonly logger: Logger
   readonly protocol: CurrentProtocol

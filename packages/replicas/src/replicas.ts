@@ -1,9 +1,9 @@
 import {
+  IdleTimers,
   logInternalError,
   type NodeId,
   type RangeId,
   type ReplicaId,
-  Rest,
   sleep,
   type Timer,
   TokenBucket,
@@ -74,7 +74,7 @@ export class Replicas {
   readonly #gets: NodeGets
   readonly #sender: SnapshotSender
   readonly #receiver: SnapshotReceiver
-  readonly #rest: Rest
+  readonly #idleTimers: IdleTimers
   readonly #ticks: Timer | undefined
   readonly #reportFatal: (error: unknown) => void
   #requests = 0
@@ -90,7 +90,7 @@ export class Replicas {
     const { clock, log, stateStore, limits, observer } = options
     const onFatal = (error: unknown): void => this.onFatal(error)
     this.#reportFatal = options.onFatal
-    this.#rest = options.rest ?? new Rest(clock)
+    this.#idleTimers = options.idleTimers ?? new IdleTimers(clock)
     this.registry = new ReplicaRegistry(options)
     this.elections = new Elections(clock)
     this.aged = new AgedTimestamps(clock)
@@ -145,7 +145,7 @@ export class Replicas {
     // A short run never flushes until it closes. The only segment could not be freed anyway.
     if (log.stats.segments > 1) this.retention.compactFlushed()
     this.campaigns.onOpened(this.replicas())
-    this.#ticks = this.#rest.everyTick(limits.tickMs, (lateMs) => this.#tick(lateMs))
+    this.#ticks = this.#idleTimers.everyTick(limits.tickMs, (lateMs) => this.#tick(lateMs))
   }
 
   replica(rangeId: RangeId): Replica | undefined {
@@ -191,8 +191,8 @@ export class Replicas {
       return
     }
     this.#requests++
-    // The node reads the system range as a routine, and that must not keep it from resting.
-    if (request.rangeId !== SYSTEM_RANGE_ID || request.kind === 'write') this.#rest.wake()
+    // The node reads the system range as a routine, and that must not keep it from going idle.
+    if (request.rangeId !== SYSTEM_RANGE_ID || request.kind === 'write') this.#idleTimers.wake()
     if (this.#shared.phase === 'draining') this.#lastRequestAt = this.#shared.clock.now()
     let hasFailed = false
     const done: ReplyTo = (answer) => {

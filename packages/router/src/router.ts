@@ -1,13 +1,13 @@
 import {
   assert,
-  type Budget,
   type Cancellation,
   type CordilleraError,
   type Done,
   type Incarnation,
   type Key,
+  LocalProtocolVersion,
+  type MemoryBudget,
   type NodeId,
-  OwnProtocol,
   promised,
   type Random,
   type RangeId,
@@ -55,7 +55,7 @@ export interface RouterOptions extends Pick<DispatcherDeps, 'ranges' | 'snapshot
   readonly distanceTo?: (node: NodeId) => number
   readonly limits?: RouterLimits
   /** The memory of the node's clients. Calls that wait for lost ranges must not use it up. */
-  readonly budget?: Budget
+  readonly budget?: MemoryBudget
   readonly protocol?: ProtocolGateDeps['protocol']
   readonly seekProtocol?: ProtocolGateDeps['seekProtocol']
   /** Nodes and clients get their changes in different ways. */
@@ -89,7 +89,7 @@ export class Router {
 
   constructor(options: RouterOptions) {
     const { ranges, clock, random, logger, incarnation, limits = defaultRouterLimits } = options
-    const { protocol = new OwnProtocol(), seekProtocol } = options
+    const { protocol = new LocalProtocolVersion(), seekProtocol } = options
     const numbering = new Numbering({ nodeId: ranges.rangeSender.self, incarnation }, options.latestSeen, protocol)
     const gate = new ProtocolGate({ clock, protocol, seekProtocol })
     const admission: Admission = new Admission({

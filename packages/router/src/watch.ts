@@ -20,7 +20,7 @@ export interface WatchPlan extends Span {
   readonly progressMs?: number | undefined
   /** Fails with UNAVAILABLE if an outage holds the watch back this long. By default it waits. */
   readonly stallMs?: number | undefined
-  /** The user whose allowance of memory pays for the watch, if a node opens it for a request. */
+  /** The user whose quota of memory pays for the watch, if a node opens it for a request. */
   readonly user?: string | undefined
 }
 

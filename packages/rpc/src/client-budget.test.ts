@@ -1,4 +1,4 @@
-import { Budget, type CallMemory, ManualClock, sleep } from '@cordillera/base'
+import { ManualClock, MemoryBudget, type MemoryReservation, sleep } from '@cordillera/base'
 import { expect, test } from 'vitest'
 import { ClientBudget } from './client-budget.js'
 import { decodeBody, encodeBody } from './codec/rpc-body.js'
@@ -10,19 +10,19 @@ const write = (bytes: number): RangeRequest => ({ kind: 'write', rangeId: 4, cou
 
 function setUp() {
   const clock = new ManualClock()
-  const budget = new ClientBudget(clock, new Budget(clock, 128 * MIB))
+  const budget = new ClientBudget(clock, new MemoryBudget(clock, 128 * MIB))
   const paused = new Set<number>()
   const open = (client: number, user: string) =>
     budget.open(client, user, (isPaused) => (isPaused ? paused.add(client) : paused.delete(client)))
-  const running = new Map<number, CallMemory | undefined>()
+  const running = new Map<number, MemoryReservation | undefined>()
   const refused: number[] = []
   const server = {
     isIdle: false,
-    serve: (id: number, _: RangeRequest, memory?: CallMemory) => running.set(id, memory),
+    serve: (id: number, _: RangeRequest, memory?: MemoryReservation) => running.set(id, memory),
     refuse: (id: number) => refused.push(id),
   }
-  /** Fills the user's allowance. */
-  const fill = (user: string): CallMemory => {
+  /** Fills the user's quota. */
+  const fill = (user: string): MemoryReservation => {
     const memory = budget.pool.open(user)
     memory.charge(86 * MIB)
     return memory
@@ -54,7 +54,7 @@ test('requests wait for room and start in order, unless too many wait or they wa
   await wait()
   expect([...running.keys()]).toEqual([2, 3])
   for (const memory of running.values()) memory!.close()
-  expect(budget.pool.holdings.size).toBe(0)
+  expect(budget.pool.users.size).toBe(0)
 })
 
 test('a request that gets its room just before its connection closes is not served', async () => {
@@ -64,7 +64,7 @@ test('a request that gets its room just before its connection closes is not serv
   full.close()
   budget.close(1)
   await wait()
-  expect([running.size, budget.pool.holdings.size]).toEqual([0, 0])
+  expect([running.size, budget.pool.users.size]).toEqual([0, 0])
 })
 
 test('waiting reads reserve more if the replies have grown meanwhile', async () => {

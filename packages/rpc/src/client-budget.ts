@@ -1,11 +1,11 @@
 import { Buffer } from 'node:buffer'
 import {
-  Budget,
-  type BudgetPool,
-  type CallMemory,
   type Clock,
+  MemoryBudget,
+  type MemoryPool,
+  type MemoryReservation,
   type NodeId,
-  SMALL_BYTES,
+  SMALL_CALL_BYTES,
   STALLED_CLIENT_MS,
   WRITE_BYTES_MAX,
 } from '@cordillera/base'
@@ -31,14 +31,14 @@ interface User {
   readonly receivers: Set<ClientAccount>
 }
 
-/** The accounts of the peer port's clients in the node's `Budget`. See decision 0011. */
+/** The accounts of the peer port's clients in the node's `MemoryBudget`. See decision 0011. */
 export class ClientBudget {
-  readonly pool: BudgetPool
+  readonly pool: MemoryPool
   readonly #users = new Map<string | undefined, User>()
   readonly #accounts = new Map<NodeId, ClientAccount>()
 
   /** The default is for tests, and for processes that serve no clients. */
-  constructor(clock: Clock, budget = new Budget(clock, 256 << 20)) {
+  constructor(clock: Clock, budget = new MemoryBudget(clock, 256 << 20)) {
     this.pool = budget.pool('peer')
   }
 
@@ -57,7 +57,7 @@ export class ClientBudget {
   }
 
   /** Memory for the watches of a client or a node. It outlasts their connection. */
-  openWatch(peer: NodeId): CallMemory {
+  openWatch(peer: NodeId): MemoryReservation {
     return this.pool.node.pool('watch').open(this.accountOf(peer)?.user.name ?? peer)
   }
 
@@ -73,38 +73,38 @@ export class ClientAccount implements LinkPolicy {
   pausedFor: LinkPolicy['pausedFor']
   /** Runs when {@link bypassesWindow} may have become true. */
   onDrained = (): void => {}
-  readonly #pool: BudgetPool
+  readonly #pool: MemoryPool
   /** Nothing waits for more room than this, so the largest request can start on a busy node. */
   readonly #waitBytesMax: number
   readonly #setPaused: (isPaused: boolean) => void
-  readonly #waiting = new Set<CallMemory>()
-  readonly #arriving: CallMemory
+  readonly #waiting = new Set<MemoryReservation>()
+  readonly #arriving: MemoryReservation
   /** The part of `#arriving` that came in earlier frames, as pieces of one record. */
   #pieceBytes = 0
-  readonly #unsent: CallMemory
+  readonly #unsent: MemoryReservation
   /** The part of `#unsent` that the socket has. */
   #socketBytes = 0
   #stalledMs = 0
 
-  constructor(pool: BudgetPool, user: User, setPaused: (isPaused: boolean) => void) {
+  constructor(pool: MemoryPool, user: User, setPaused: (isPaused: boolean) => void) {
     this.user = user
     this.#pool = pool
     this.#waitBytesMax = Math.floor(pool.bytesMax / 4)
     this.#setPaused = setPaused
-    this.#arriving = pool.open(user.name, SMALL_BYTES)
-    this.#unsent = pool.open(user.name, SMALL_BYTES)
+    this.#arriving = pool.open(user.name, SMALL_CALL_BYTES)
+    this.#unsent = pool.open(user.name, SMALL_CALL_BYTES)
   }
 
   /** Small replies cannot be refused. True if clients let them pile up far beyond the budget. */
   get isOverflowing(): boolean {
-    return this.#unsent.bytes > SMALL_BYTES && this.#pool.bytes > 1.25 * this.#pool.bytesMax
+    return this.#unsent.bytes > SMALL_CALL_BYTES && this.#pool.bytes > 1.25 * this.#pool.bytesMax
   }
 
   get bypassesWindow(): boolean {
     return this.pausedFor !== undefined && this.#socketBytes < WRITE_BYTES_MAX
   }
 
-  openCall(): CallMemory {
+  openCall(): MemoryReservation {
     return this.#pool.open(this.user.name)
   }
 
@@ -152,7 +152,8 @@ export class ClientAccount implements LinkPolicy {
     const memory = this.openCall()
     const bytes = this.#costOf(request)
     // A connection can always run one modest request, such as the renewal of a lease.
-    const isAlone = server.isIdle && bytes <= REPLY_BYTES_MIN + SMALL_BYTES && this.#unsent.bytes <= SMALL_BYTES
+    const isAlone =
+      server.isIdle && bytes <= REPLY_BYTES_MIN + SMALL_CALL_BYTES && this.#unsent.bytes <= SMALL_CALL_BYTES
     if (isAlone || memory.tryHold(Math.min(bytes, this.#waitBytesMax))) {
       memory.charge(bytes - memory.bytes)
       server.serve(callId, request, memory)
@@ -163,7 +164,12 @@ export class ClientAccount implements LinkPolicy {
     void this.#serveLater(callId, copy, server, memory)
   }
 
-  async #serveLater(callId: number, request: RangeRequest, server: RequestServer, memory: CallMemory): Promise<void> {
+  async #serveLater(
+    callId: number,
+    request: RangeRequest,
+    server: RequestServer,
+    memory: MemoryReservation,
+  ): Promise<void> {
     const deadlineMs = this.#pool.node.clock.now() + WAIT_MS
     const missingBytes = (): number => Math.min(this.#costOf(request), this.#waitBytesMax) - memory.bytes
     this.#waiting.add(memory)
@@ -186,7 +192,7 @@ export class ClientAccount implements LinkPolicy {
     const { user } = this
     user.replyBytes = Math.max(REPLY_BYTES_MIN, bytes, Math.floor(user.replyBytes * 0.95))
     const missingBytes = Math.min(bytes, this.#waitBytesMax) - memory.bytes
-    if (bytes <= SMALL_BYTES || missingBytes <= 0 || memory.fits(missingBytes)) return true
+    if (bytes <= SMALL_CALL_BYTES || missingBytes <= 0 || memory.fits(missingBytes)) return true
     this.#pool.stats.refused++
     return false
   }
@@ -206,13 +212,13 @@ export class ClientAccount implements LinkPolicy {
   #setArriving(bytes: number): void {
     const { receivers } = this.user
     this.#arriving.charge(bytes - this.#arriving.bytes)
-    if (this.#arriving.bytes > SMALL_BYTES) receivers.add(this)
+    if (this.#arriving.bytes > SMALL_CALL_BYTES) receivers.add(this)
     else if (receivers.delete(this)) for (const other of receivers) other.#updatePause()
   }
 
   #updatePause(): void {
     const wasPaused = this.pausedFor !== undefined
-    const isInTheWay = this.#unsent.bytes > SMALL_BYTES && !this.openCall().fits(1)
+    const isInTheWay = this.#unsent.bytes > SMALL_CALL_BYTES && !this.openCall().fits(1)
     this.pausedFor = isInTheWay ? 'replies' : this.#mayContinueFrame() ? undefined : 'frame'
     if (wasPaused !== (this.pausedFor !== undefined)) this.#setPaused(!wasPaused)
   }
@@ -222,7 +228,7 @@ export class ClientAccount implements LinkPolicy {
    * arrive before a pause. A user's oldest frame continues, or frames could wait for each other.
    */
   #mayContinueFrame(): boolean {
-    if (this.#arriving.bytes <= SMALL_BYTES || this.openCall().fits(this.#pool.bytesMax / 3)) return true
+    if (this.#arriving.bytes <= SMALL_CALL_BYTES || this.openCall().fits(this.#pool.bytesMax / 3)) return true
     const [oldest] = this.user.receivers
     return oldest === this && this.#pool.node.bytes < this.#pool.node.bytesMax
   }

@@ -1,9 +1,9 @@
 import {
-  Budget,
   ByteWriter,
   CLIENT_IDS_FROM,
   CordilleraError,
   ManualClock,
+  MemoryBudget,
   silentLogger,
   sleep,
 } from '@cordillera/base'
@@ -63,7 +63,7 @@ beforeEach(async () => {
   const linksOf = (id: number, own = network.transport(id, 1)): PeerLinks =>
     new PeerLinks({ transport: own, clock, logger: silentLogger, durableBatch: () => 0, handlers })
   client = linksOf(CLIENT, transport)
-  budget = new ClientBudget(clock, new Budget(clock, 64 << 20))
+  budget = new ClientBudget(clock, new MemoryBudget(clock, 64 << 20))
   budget.open(CLIENT, 'user', () => {})
   isRemoved = false
   const requireUser = (): void => {
@@ -251,7 +251,7 @@ it('a call without room is refused unread, and one whose answer has no room has 
   )
 })
 
-it('a client with a full allowance that answers pings stays only while it takes replies', async () => {
+it('a client with a full quota that answers pings stays only while it takes replies', async () => {
   const account = budget.accountOf(CLIENT)!
   account.addUnsent(48 << 20)
   for (let i = 0; i < 4; i++) {

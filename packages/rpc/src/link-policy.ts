@@ -1,11 +1,11 @@
-import type { CallMemory } from '@cordillera/base'
+import type { MemoryReservation } from '@cordillera/base'
 import type { StreamId } from './backlog.js'
 import type { RangeRequest } from './range-request.js'
 
 export interface RequestServer {
   readonly isIdle: boolean
   /** Closes `memory` after the reply. */
-  serve(callId: number, request: RangeRequest, memory?: CallMemory): void
+  serve(callId: number, request: RangeRequest, memory?: MemoryReservation): void
   refuse(callId: number): void
 }
 
@@ -19,12 +19,12 @@ export interface LinkPolicy {
   /** Serves or refuses the request, now or later. It is never served after the connection has closed. */
   admit(callId: number, request: RangeRequest, server: RequestServer): void
   /** Whether a record has room. If it is a reply, `memory` belongs to its request. */
-  maySend(stream: StreamId, bytes: number, memory?: CallMemory): boolean
+  maySend(stream: StreamId, bytes: number, memory?: MemoryReservation): boolean
   /** Takes the size of all that the link has not passed to the transport. */
   onQueued(bytes: number): void
   /** Takes the size of an arriving record's pieces so far. */
   onPieces?(bytes: number): void
-  openCall?(): CallMemory
+  openCall?(): MemoryReservation
   /** Why the peer's socket is not read: a large `frame` has no room, or its `replies` are in the way. */
   readonly pausedFor?: 'frame' | 'replies' | undefined
   /** The peer's echoes are not read, and its socket has room. */

@@ -1,4 +1,4 @@
-import { CLIENT_IDS_FROM, OwnProtocol, PROTOCOL_REHEARSAL, Protocol } from '@cordillera/base'
+import { CLIENT_IDS_FROM, LocalProtocolVersion, PROTOCOL_REHEARSAL, Protocol } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { LinkProtocol } from './link-protocol.js'
 
@@ -6,7 +6,7 @@ const [OLD, NEW, CLIENT] = [Protocol.first, PROTOCOL_REHEARSAL, CLIENT_IDS_FROM 
 const corrupt = expect.objectContaining({ code: 'CORRUPT' })
 
 function link({ self = 1, peer = 2, current = OLD as number, newest = NEW, peerNewest = NEW }): LinkProtocol {
-  const protocol = new LinkProtocol(new OwnProtocol({ name: 'own', newest }, current), self, peer)
+  const protocol = new LinkProtocol(new LocalProtocolVersion({ name: 'own', newest }, current), self, peer)
   expect(protocol.written).toBe(OLD)
   protocol.peerRelease = { name: 'peer', newest: peerNewest }
   return protocol

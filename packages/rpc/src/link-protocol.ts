@@ -2,8 +2,8 @@ import {
   CordilleraError,
   isClientId,
   isProtocol,
+  type LocalProtocolVersion,
   type NodeId,
-  type OwnProtocol,
   Protocol,
   type Release,
 } from '@cordillera/base'
@@ -19,12 +19,12 @@ import { malformed } from './codec/record.js'
 export class LinkProtocol {
   /** Undefined until the peer's first record has arrived. */
   peerRelease: Release | undefined
-  readonly #own: OwnProtocol
+  readonly #own: LocalProtocolVersion
   readonly #self: NodeId
   readonly #peer: NodeId
   #received: number = Protocol.first
 
-  constructor(own: OwnProtocol, self: NodeId, peer: NodeId) {
+  constructor(own: LocalProtocolVersion, self: NodeId, peer: NodeId) {
     this.#own = own
     this.#self = self
     this.#peer = peer

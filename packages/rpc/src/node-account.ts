@@ -1,4 +1,4 @@
-import { isWithinAllowance } from '@cordillera/base'
+import { isWithinQuota } from '@cordillera/base'
 import { groupOf, SMALL_RECORD_BYTES, Stream, type StreamId } from './backlog.js'
 import type { OutgoingFrames } from './codec/outgoing-frames.js'
 import type { LinkPolicy, RequestServer } from './link-policy.js'
@@ -22,7 +22,7 @@ const GROUP_BYTES_MAX = 32 * 1024 * 1024
 const SMALL_RPC_REPLIES = [Stream.rpcReplies(0), Stream.rpcReplies(SMALL_RECORD_BYTES)]
 
 /**
- * One link's part of the {@link Backlogs}. Each group of its streams has an allowance (decision
+ * One link's part of the {@link Backlogs}. Each group of its streams has a quota (decision
  * 0003).
  */
 export class NodeAccount implements LinkPolicy {
@@ -47,7 +47,7 @@ export class NodeAccount implements LinkPolicy {
     server.serve(callId, request)
   }
 
-  /** The allowance ignores the size of the new record, or smaller ones could starve it. */
+  /** The quota ignores the size of the new record, or smaller ones could starve it. */
   maySend(stream: StreamId, bytes: number): boolean {
     if (this.#frames.fitsWindow(bytes) || SMALL_RPC_REPLIES.includes(stream)) return true
     const group = groupOf(stream)
@@ -58,7 +58,7 @@ export class NodeAccount implements LinkPolicy {
     const room = isAppend ? bytesMax - Math.min(callBytes, bytesMax / 2) : bytesMax / 2
     const free = room - (isAppend ? appendBytes : callBytes)
     // Slow links leave a quarter to those that keep up.
-    return held === 0 ? free > 0 : held < GROUP_BYTES_MAX && isWithinAllowance(held, free - room / 4)
+    return held === 0 ? free > 0 : held < GROUP_BYTES_MAX && isWithinQuota(held, free - room / 4)
   }
 
   onQueued(bytes: number): void {

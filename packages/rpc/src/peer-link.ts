@@ -5,9 +5,9 @@ import {
   CordilleraError,
   type Incarnation,
   isClientId,
+  type LocalProtocolVersion,
   logInternalError,
   type NodeId,
-  type OwnProtocol,
   type RangeId,
   type Release,
 } from '@cordillera/base'
@@ -56,7 +56,7 @@ export interface PeerLinkDeps extends PeerRequestServerDeps {
   readonly backlogs: Backlogs
   /** The link has unsent records. Flush it within a few turns. */
   onDirty(link: PeerLink): void
-  readonly protocol: OwnProtocol
+  readonly protocol: LocalProtocolVersion
   readonly own: { nodeId: NodeId; boot: Boot; lagMs: number; readonly durableBatch: () => number }
   readonly history: Pick<PeerHistory, 'begin' | 'onDurable'>
   accountOf(client: NodeId): ClientAccount | undefined

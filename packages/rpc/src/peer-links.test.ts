@@ -633,7 +633,7 @@ describe('a range request', () => {
     expect(replies.map((reply) => reply?.kind)).toEqual(['refused', 'values', 'values'])
   })
 
-  it('is neither refused nor held up by larger replies that have filled their allowance', async () => {
+  it('is neither refused nor held up by larger replies that have filled their quota', async () => {
     const [a, b] = await pair({ backlogBytesMax: 10 << 20 })
     const sizes = [1 << 20, 1 << 20, 1 << 20, 1 << 20, 200_000]
     const ended: string[] = []

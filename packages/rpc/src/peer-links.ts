@@ -2,15 +2,15 @@ import {
   assert,
   type Clock,
   CordilleraError,
+  IdleTimers,
   type Incarnation,
   isClientId,
+  LocalProtocolVersion,
   type Logger,
   type NodeId,
-  OwnProtocol,
   Protocol,
   type RangeId,
   type Release,
-  Rest,
   type Timer,
 } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
@@ -54,12 +54,12 @@ const defaultPeerLinkLimits: PeerLinkLimits = {
 interface PeerLinksOptions {
   readonly transport: Transport
   readonly clock: Clock
-  readonly rest?: Rest
+  readonly idleTimers?: IdleTimers
   readonly logger: Logger
   readonly handlers: PeerHandlers
   /** The last durable batch of this node's log. See {@link PeerHistory}. */
   readonly durableBatch: () => number
-  readonly protocol?: OwnProtocol
+  readonly protocol?: LocalProtocolVersion
   readonly limits?: Partial<PeerLinkLimits> | undefined
   /** For the links to all nodes together. */
   readonly backlogBytesMax?: number | undefined
@@ -110,7 +110,7 @@ export class PeerLinks {
   probed: ReadonlySet<NodeId> = new Set()
   readonly clientBudget: ClientBudget
   readonly #transport: Transport
-  readonly #rest: Rest
+  readonly #idleTimers: IdleTimers
   readonly #connections: Connections
   #deps: PeerLinkDeps
   #clientDeps: PeerLinkDeps | undefined
@@ -127,12 +127,12 @@ export class PeerLinks {
   readonly #traffic = { framesSent: 0, bytesSent: 0, bytesReceived: 0 }
 
   constructor(options: PeerLinksOptions) {
-    const { transport, clock, logger, handlers, durableBatch, protocol = new OwnProtocol() } = options
+    const { transport, clock, logger, handlers, durableBatch, protocol = new LocalProtocolVersion() } = options
     protocol.onRaised(() => {
       for (const link of this.#links.values()) link.updateProtocol()
     })
     this.#transport = transport
-    this.#rest = options.rest ?? new Rest(clock)
+    this.#idleTimers = options.idleTimers ?? new IdleTimers(clock)
     this.clientBudget = transport.clientBudget ?? new ClientBudget(clock)
     this.#deps = {
       clock,
@@ -166,7 +166,7 @@ export class PeerLinks {
       onOneShot: (body) => this.#deps.handlers.onOneShot(body),
     })
     if (this.#isClosed) return
-    this.#ticks = this.#rest.everyTick(TICK_MS, (lateMs) => {
+    this.#ticks = this.#idleTimers.everyTick(TICK_MS, (lateMs) => {
       for (const link of [...this.#links.values()]) {
         if (!this.isRelayed(link.node)) link.liveness.onBytesRead(this.#transport.bytesRead?.(link.node) ?? 0)
         link.tick(TICK_MS, lateMs)
@@ -349,7 +349,7 @@ export class PeerLinks {
     }
     const link: PeerLink = new PeerLink(deps, peer, incarnation, (frame) => {
       if (!this.#connections.send(peer, frame)) return false
-      if (frame.length > ROUTINE_BYTES_MAX) this.#rest.wake()
+      if (frame.length > ROUTINE_BYTES_MAX) this.#idleTimers.wake()
       link.meter.sampler.onSent(frame.length)
       this.#traffic.framesSent++
       this.#traffic.bytesSent += frame.length
@@ -359,7 +359,7 @@ export class PeerLinks {
     if (silence?.incarnation === incarnation && deps.clock.now() - silence.atMs < RETURN_MS)
       link.liveness.expectSlowPeer()
     this.#links.set(peer, link)
-    this.#rest.wake()
+    this.#idleTimers.wake()
     this.#onDirty(link)
   }
 
@@ -388,7 +388,7 @@ export class PeerLinks {
   #onFrame(from: NodeId, frame: Uint8Array): void {
     const link = this.#links.get(from)
     if (link === undefined) return
-    if (frame.length > ROUTINE_BYTES_MAX) this.#rest.wake()
+    if (frame.length > ROUTINE_BYTES_MAX) this.#idleTimers.wake()
     link.meter.sampler.onReceived(frame.length)
     this.#traffic.bytesReceived += frame.length
     link.onFrame(frame)
@@ -427,7 +427,7 @@ export class PeerLinks {
   /** Removes the link first, so that the callbacks of failed calls cannot use it again. */
   #forget(link: PeerLink): void {
     this.#links.delete(link.node)
-    this.#rest.wake()
+    this.#idleTimers.wake()
     link.close()
   }
 

@@ -1,5 +1,12 @@
 import { Buffer } from 'node:buffer'
-import { assert, type CallMemory, CordilleraError, type Logger, logInternalError, type NodeId } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  type Logger,
+  logInternalError,
+  type MemoryReservation,
+  type NodeId,
+} from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { Stream } from './backlog.js'
 import { rpcCost } from './client-costs.js'
@@ -72,7 +79,7 @@ export class PeerRequestServer implements RequestServer {
     this.#reply(callId, REFUSED_OVERLOADED)
   }
 
-  serve(callId: number, request: RangeRequest, memory?: CallMemory): void {
+  serve(callId: number, request: RangeRequest, memory?: MemoryReservation): void {
     this.#requests++
     const isUrgent = isForTimestamps(request)
     let isAnswered = false
@@ -98,7 +105,7 @@ export class PeerRequestServer implements RequestServer {
   }
 
   /** Queues the reply even if the transport is full, or the peer would wait forever. */
-  #reply(callId: number, reply: RangeReply, memory?: CallMemory, isUrgent = false): void {
+  #reply(callId: number, reply: RangeReply, memory?: MemoryReservation, isUrgent = false): void {
     const link = this.#link
     if (link.isClosed) return
     const bytes = reply.kind === 'values' || reply.kind === 'scanned' ? replyBytes(reply) : 0
@@ -128,7 +135,7 @@ export class PeerRequestServer implements RequestServer {
     }
   }
 
-  async #serveRpc(callId: number, method: string, body: unknown, memory?: CallMemory): Promise<void> {
+  async #serveRpc(callId: number, method: string, body: unknown, memory?: MemoryReservation): Promise<void> {
     const { handlers, logger } = this.#deps
     const { node, frames, policy } = this.#link
     this.#rpcs++

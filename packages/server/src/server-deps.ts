@@ -1,5 +1,12 @@
 import type { Socket } from 'node:net'
-import { Budget, type CallMemory, type Clock, type Logger, SMALL_BYTES, type Tls } from '@cordillera/base'
+import {
+  type Clock,
+  type Logger,
+  MemoryBudget,
+  type MemoryReservation,
+  SMALL_CALL_BYTES,
+  type Tls,
+} from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import { LoginCache } from './access/login-cache.js'
 import { AcceptStarvationGuard } from './connections/accept-starvation-guard.js'
@@ -18,7 +25,7 @@ export interface HttpServerOptions {
   readonly clock: Clock
   readonly logger: Logger
   /** The memory that the clients of all ports may hold. Default: 512 MiB. */
-  readonly budget?: Budget
+  readonly budget?: MemoryBudget
   readonly limits?: Partial<HttpLimits>
   /** Host names that clients may use. IP addresses and names without a dot always work. */
   readonly hostNames?: readonly string[]
@@ -58,9 +65,9 @@ export interface ServerDeps {
   readonly requestGate: RequestGate
   /** Undefined if the cluster has no access control. */
   readonly logins: LoginCache | undefined
-  readonly budget: Budget
+  readonly budget: MemoryBudget
   /** Opens the memory of a call. Before a valid login, the client's address stands for its user. */
-  readonly memoryOf: (socket: Socket, pool?: string, exemptBytes?: number) => CallMemory
+  readonly memoryOf: (socket: Socket, pool?: string, exemptBytes?: number) => MemoryReservation
   readonly balancers: LoadBalancerMonitor
   readonly streams: WatchStreamRegistry
   readonly locks: LockService
@@ -83,10 +90,10 @@ export function createServerDeps(options: HttpServerOptions): ServerDeps {
   const meter = new RequestMeter(clock)
   const logins = options.authenticator && new LoginCache(options.authenticator, limits.connectionsMax)
   const requestGate = new RequestGate(logins)
-  const budget = options.budget ?? new Budget(clock, 512 << 20)
+  const budget = options.budget ?? new MemoryBudget(clock, 512 << 20)
   const unauthenticated = budget.pool('unauthenticated', UNAUTHENTICATED_FRACTION)
   for (const name of ['http', 'admin']) budget.pool(name)
-  const memoryOf = (socket: Socket, pool = 'http', exemptBytes = SMALL_BYTES): CallMemory => {
+  const memoryOf = (socket: Socket, pool = 'http', exemptBytes = SMALL_CALL_BYTES): MemoryReservation => {
     const user = logins?.userOf(socket)
     if (logins !== undefined && user === undefined) return unauthenticated.open(socket.remoteAddress, exemptBytes)
     return budget.pool(pool).open(user, exemptBytes)

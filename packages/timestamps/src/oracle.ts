@@ -1,11 +1,11 @@
 import {
   assert,
   type Clock,
+  type IdleTimers,
   isClientId,
   type Key,
   type Logger,
   type NodeId,
-  type Rest,
   type Term,
   type Timer,
   type Version,
@@ -44,7 +44,7 @@ interface PeerClocks {
 
 export interface OracleDeps {
   readonly clock: Clock
-  readonly rest?: Rest
+  readonly idleTimers?: IdleTimers
   readonly logger: Logger
   /** Gets the errors of timers, which have no caller. It must stop the node. */
   readonly onFatal: (error: unknown) => void
@@ -425,12 +425,12 @@ export class Oracle {
       this.advanceSafePoint()
       this.#scheduleTick(state)
     }
-    state.timer = this.#after(SAFE_POINT_MS, state, tick, this.#deps.rest)
+    state.timer = this.#after(SAFE_POINT_MS, state, tick, this.#deps.idleTimers)
   }
 
   /** Runs `action` only if the oracle still leads in the same term. */
-  #after(delayMs: number, state: LeaderState, action: () => void, rest?: Rest): Timer {
-    return (rest ?? this.#deps.clock).after(delayMs, () => {
+  #after(delayMs: number, state: LeaderState, action: () => void, idleTimers?: IdleTimers): Timer {
+    return (idleTimers ?? this.#deps.clock).after(delayMs, () => {
       try {
         if (this.#state === state) action()
       } catch (error) {

@@ -1,9 +1,9 @@
 import {
   type Clock,
   CordilleraError,
+  type IdleTimers,
   isClientId,
   type NodeId,
-  type Rest,
   type Timer,
   type Version,
 } from '@cordillera/base'
@@ -27,7 +27,7 @@ import type { TimestampClaim, TimestampSource, TimestampWaiter } from './timesta
 export interface TimestampClientDeps {
   readonly ranges: RangeDirectory
   readonly clock: Clock
-  readonly rest?: Rest
+  readonly idleTimers?: IdleTimers
   /** This node's replica of the system range, if it has one. */
   readonly systemReplica?: () => ReplicaTerm | undefined
   /** Counts the work that has reached this node. Without it, no request is put off. */
@@ -120,12 +120,12 @@ export class TimestampClient implements TimestampSource {
    */
   start(known: Version = 0): void {
     if (this.#isClosed) return
-    const { clock, rest = clock, onSilent } = this.#deps
+    const { clock, idleTimers = clock, onSilent } = this.#deps
     this.newestKnown = Math.max(this.newestKnown, known)
     this.isSilent = this.#waitingSinceMs !== undefined && clock.now() - this.#waitingSinceMs >= SILENT_MS
     if (this.isSilent) onSilent?.()
     if (!this.#isRefreshing) this.#refresh()
-    this.#refreshTimer = rest.after(REFRESH_MS, () => this.start())
+    this.#refreshTimer = idleTimers.after(REFRESH_MS, () => this.start())
   }
 
   /**

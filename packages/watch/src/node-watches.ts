@@ -1,4 +1,4 @@
-import { BEAT_MS, CordilleraError } from '@cordillera/base'
+import { CordilleraError, IDLE_INTERVAL_MS } from '@cordillera/base'
 import { RESET_HISTORY } from '@cordillera/range-operations'
 import { clipSpans } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
@@ -71,9 +71,9 @@ export class NodeWatches {
     return new WatchCursor(this.#context, plan)
   }
 
-  /** True if an `expire` event is due so soon that a rest would delay it. */
+  /** True if an `expire` event is due so soon that idle mode would delay it. */
   get hasWork(): boolean {
-    return this.#expiry.isDueWithin(BEAT_MS)
+    return this.#expiry.isDueWithin(IDLE_INTERVAL_MS)
   }
 
   onSecond(): void {

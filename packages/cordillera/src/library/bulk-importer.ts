@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { Brake, badRequest, CordilleraError, type ErrorCode, hasCode, mapLimited } from '@cordillera/base'
+import { badRequest, CopyRateLimiter, CordilleraError, type ErrorCode, hasCode, mapLimited } from '@cordillera/base'
 import type { Cordillera } from '@cordillera/database'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { delay, type ForeignPages, type ForeignSpan, type ReadPages, SystemClock } from '@cordillera/runtime'
@@ -38,7 +38,7 @@ export class BulkImporter {
   readonly #read: ReadPages
   readonly #target: Target
   readonly #limits: CopyLimits
-  readonly #brake: Brake
+  readonly #rateLimiter: CopyRateLimiter
   #failure: unknown
 
   constructor(
@@ -49,7 +49,7 @@ export class BulkImporter {
     this.#read = read
     this.#target = target
     this.#limits = { ...COPY_LIMITS, ...limits }
-    this.#brake = new Brake(new SystemClock(), limits.bytesPerSecMax)
+    this.#rateLimiter = new CopyRateLimiter(new SystemClock(), limits.bytesPerSecMax)
   }
 
   /** For a single-node cluster, which has nowhere to spread ranges to. */
@@ -92,7 +92,7 @@ export class BulkImporter {
   /** Even after a failure, no batch is in flight once this settles. */
   async #copyAll(spans: readonly ForeignSpan[]): Promise<void> {
     await mapLimited(spans, this.#limits.lanes, async (span) => {
-      const pages = this.#read(span, this.#brake.stepBytes)
+      const pages = this.#read(span, this.#rateLimiter.stepBytes)
       await Promise.all(Array.from({ length: BATCHES_PER_LANE }, () => this.#write(pages)))
       if (this.#failure !== undefined) throw this.#failure
     })
@@ -104,7 +104,7 @@ export class BulkImporter {
         if (this.#failure !== undefined) return
         for (const [key, value] of page) checkEntry(key, value)
         const bytes = page.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
-        const delayMs = this.#brake.delayMs(bytes)
+        const delayMs = this.#rateLimiter.delayMs(bytes)
         if (delayMs > 0) await delay(delayMs)
         const puts = page.map(([key, value]) => ({ type: 'put' as const, key, value }))
         await this.#target.batch<Buffer, Buffer>(puts, BYTES)

@@ -11,7 +11,7 @@ import { scratchPath } from '../testing/scratch-path.js'
 /** A copy of the package reaches a database of another copy only through a socket. */
 async function loadCopy() {
   vi.resetModules()
-  const { OwnProtocol } = await import('@cordillera/base')
+  const { LocalProtocolVersion } = await import('@cordillera/base')
   const { WRITE_SINCE } = await import('@cordillera/ranges')
   const { release } = await import('@cordillera/runtime')
   const { open } = await import('./open.js')
@@ -20,7 +20,7 @@ async function loadCopy() {
     Object.assign(release, { newest })
     for (const since of [WRITE_SINCE.guard, WRITE_SINCE.steps.add]) Object.assign(since, { ttlMs: newest })
   }
-  return { open, connect, install, OwnProtocol }
+  return { open, connect, install, LocalProtocolVersion }
 }
 
 const [one, other] = [await loadCopy(), await loadCopy()]
@@ -91,7 +91,7 @@ it.each([
   const location = await oldDirectory()
   const owner = await opened(one.open(location))
   const db = sender === 'owner' ? owner : await opened(other.open(location))
-  const raise = vi.spyOn(one.OwnProtocol.prototype, 'raise')
+  const raise = vi.spyOn(one.LocalProtocolVersion.prototype, 'raise')
   onTestFinished(() => raise.mockRestore())
   raise.mockRejectedValueOnce(Object.assign(new Error(cause), { code: cause }))
   await Promise.all([expect(GATED.put!(db)).rejects.toMatchObject({ code }), db.del('beside')])

@@ -75,7 +75,7 @@ it('writes small batches at bytesPerSecMax', async () => {
   const [batch, startedMs] = [vi.spyOn(db, 'batch'), performance.now()]
   expect(await importLevel(source, db, { bytesPerSecMax: 800 })).toEqual({ entries: 100, bytes: 400 })
   expect(batch.mock.calls.length).toBeGreaterThanOrEqual(9)
-  expect(performance.now() - startedMs, 'a brake can only make it slower').toBeGreaterThan(300)
+  expect(performance.now() - startedMs, 'a rate limit can only make it slower').toBeGreaterThan(300)
 })
 
 it('copies into a sublevel', async () => {

@@ -124,7 +124,7 @@ export class SharedDirectoryClient implements Backend {
     const platform = { transport, clock, random, logger: silentLogger, release, timeouts: STANDALONE_TIMEOUTS }
     this.#client = await new Promise<ClusterClient>((resolve, reject) => {
       void this.failed.then(reject)
-      ClusterClient.connect([this.#path], timeoutMs, { restsWhenIdle: true, ...platform }).then(resolve, reject)
+      ClusterClient.connect([this.#path], timeoutMs, { hasIdleMode: true, ...platform }).then(resolve, reject)
     })
     this.node = this.#client
     this.#keepAlive.unref()

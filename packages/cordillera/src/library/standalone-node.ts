@@ -141,7 +141,7 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
         locality: '',
         trustsClients: true,
         timeouts: STANDALONE_TIMEOUTS,
-        restsWhenIdle: true,
+        hasIdleMode: true,
         skipsSyncs,
         replicas: {
           ...defaultReplicasLimits,
@@ -154,7 +154,7 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
       { clock, random: systemRandom(), transport, logger, observer: { onLogSync } },
     )
     if ([...running.node.router.descriptors()].every(({ replicas }) => replicas.length <= 1)) {
-      if (isShared) transport.share(path, running.node.rest)
+      if (isShared) transport.share(path, running.node.idleTimers)
       return running
     }
     await running.stop()

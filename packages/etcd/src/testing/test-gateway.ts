@@ -1,4 +1,4 @@
-import { Budget, silentLogger, type Version } from '@cordillera/base'
+import { MemoryBudget, silentLogger, type Version } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
 import { type Call, etcdBudgetOf } from '../call.js'
 import { EtcdGateway } from '../gateway.js'
@@ -9,10 +9,10 @@ import { get, pairs, put, text, txn } from './requests.js'
 /** A gateway on a {@link InMemoryCluster}, with short forms of its calls. */
 export class TestGateway extends EtcdGateway {
   readonly cluster: InMemoryCluster
-  readonly budget: Budget
+  readonly budget: MemoryBudget
 
   constructor(cluster = new InMemoryCluster()) {
-    const budget = new Budget(cluster.clock, 64 << 20)
+    const budget = new MemoryBudget(cluster.clock, 64 << 20)
     super({ node: cluster.node, clock: cluster.clock, logger: silentLogger, budget: etcdBudgetOf(budget) })
     this.cluster = cluster
     this.budget = budget

@@ -1,4 +1,4 @@
-import { Budget, ManualClock, NO_BYTES } from '@cordillera/base'
+import { ManualClock, MemoryBudget, NO_BYTES } from '@cordillera/base'
 import { ETCD_SPAN, encodeEtcdValue } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { etcdBudgetOf } from '../call.js'
@@ -12,7 +12,7 @@ import { SharedWatchState } from './watcher.js'
 test('a stream and a node refuse watches beyond their limits', async () => {
   const watch = () => ({ next: () => new Promise(() => {}), close() {} })
   const retention = { begin() {}, bounds: () => ({ first: 1, compacted: 0, now: 2 }) }
-  const budget = new Budget(new ManualClock(), 512 << 20)
+  const budget = new MemoryBudget(new ManualClock(), 512 << 20)
   const shared = new SharedWatchState(
     { clock: new ManualClock(), router: { watch } } as unknown as EtcdBackend,
     retention as unknown as RevisionRetention,
@@ -44,7 +44,7 @@ test('watches that are due together save their bookmarks a few at a time', async
   const shared = new SharedWatchState(
     { clock: new ManualClock(), router: { watch }, write } as unknown as EtcdBackend,
     { begin() {}, bounds: () => ({ first: 1, compacted: 0, now: 2 }) } as unknown as RevisionRetention,
-    etcdBudgetOf(new Budget(new ManualClock(), 512 << 20)),
+    etcdBudgetOf(new MemoryBudget(new ManualClock(), 512 << 20)),
   )
   const flags = { progressNotify: false, prevKv: false, fragment: false }
   const createRequest = { key: NO_BYTES, rangeEnd: NO_BYTES, startRevision: 0, filters: [], watchId: 0n, ...flags }

@@ -1,4 +1,4 @@
-import { type CallMemory, hasCode, keyFromBytes, keyToBytes, Semaphore } from '@cordillera/base'
+import { hasCode, keyFromBytes, keyToBytes, type MemoryReservation, Semaphore } from '@cordillera/base'
 import { type KeySpan, shortenBound } from '@cordillera/ranges'
 import type { Caller } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
@@ -24,7 +24,7 @@ export class WatchStream {
   readonly #context: StreamContext
   readonly #sink: WatchSink
   readonly #watchers = new Map<bigint, Watcher>()
-  readonly #memory: CallMemory
+  readonly #memory: MemoryReservation
   #nextId = 0n
   readonly #requests = new Semaphore(1)
 

@@ -1,13 +1,13 @@
 import {
   assert,
-  type CallMemory,
   CordilleraError,
   hasCode,
   ignoreCoded,
   isTransientOrUnknown,
+  type MemoryReservation,
   retry,
   Semaphore,
-  SMALL_BYTES,
+  SMALL_CALL_BYTES,
   type Version,
 } from '@cordillera/base'
 import { ETCD_SPAN, type KeySpan, PREFIXED_KEY_BYTES_MAX, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
@@ -82,7 +82,7 @@ export class Watcher {
   readonly #context: StreamContext
   readonly #plan: WatcherPlan
   /** Holds the message that is being prepared. The stream's turns limit the exempt ones. */
-  readonly #memory: CallMemory
+  readonly #memory: MemoryReservation
   /** Undefined until the next read, which starts it at `position`. */
   #watch: Watch | undefined
   #pending: readonly Event[] = []
@@ -101,7 +101,7 @@ export class Watcher {
   constructor(context: StreamContext, plan: WatcherPlan, position: Version) {
     this.#context = context
     this.#plan = plan
-    this.#memory = context.shared.budget.answers.open(context.caller.login?.user, SMALL_BYTES)
+    this.#memory = context.shared.budget.answers.open(context.caller.login?.user, SMALL_CALL_BYTES)
     this.position = position
     // Without a start, the position is the timestamp of a read. No event has that revision.
     this.#quietSince = plan.startRevision === 0 ? position - 1 : Math.max(position, plan.startRevision - 1)

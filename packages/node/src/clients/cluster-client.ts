@@ -3,17 +3,17 @@ import {
   type Clock,
   CordilleraError,
   Deferred,
+  IdleTimers,
   type Incarnation,
   isDenial,
   isInterruption,
   type Key,
+  LocalProtocolVersion,
   type Logger,
   type NodeId,
-  OwnProtocol,
   type Random,
   type RangeId,
   type Release,
-  Rest,
   retry,
   type Timer,
   unavailable,
@@ -51,7 +51,7 @@ import {
 import { NodeAddressTracker } from './node-address-tracker.js'
 import { renewingLinks } from './renewing-links.js'
 
-export interface ClientPlatform extends Pick<NodeConfig, 'timeouts' | 'restsWhenIdle'> {
+export interface ClientPlatform extends Pick<NodeConfig, 'timeouts' | 'hasIdleMode'> {
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -86,8 +86,8 @@ export class ClusterClient {
   config!: ConfigCalls
   readonly #platform: ClientPlatform
   /** Follows the cluster's protocol, up to the newest that this release has. */
-  readonly #protocol: OwnProtocol
-  readonly #rest: Rest
+  readonly #protocol: LocalProtocolVersion
+  readonly #idleTimers: IdleTimers
   readonly #links: PeerLinks
   readonly #rpc: RpcEndpoint
   readonly #addresses: NodeAddressTracker
@@ -100,7 +100,7 @@ export class ClusterClient {
   readonly #closed = new Deferred()
   readonly #firstTry = new Deferred()
   #unreached: CordilleraError | undefined
-  #beats: Timer | undefined
+  #idleChecks: Timer | undefined
   #rangesAtMs = Number.NEGATIVE_INFINITY
   #isLeaving = false
   #failure: Error | undefined
@@ -138,9 +138,9 @@ export class ClusterClient {
   private constructor(addresses: readonly string[], platform: ClientPlatform) {
     const { transport, clock, random, logger, token, timeouts } = platform
     this.#platform = platform
-    const rest = new Rest(clock)
-    this.#rest = rest
-    this.#protocol = new OwnProtocol(platform.release)
+    const idleTimers = new IdleTimers(clock)
+    this.#idleTimers = idleTimers
+    this.#protocol = new LocalProtocolVersion(platform.release)
     this.#id = token === undefined ? clientId(random) : clientIdOf(token.sessionSecret)
     const onLinkUp = (node: NodeId, incarnation: Incarnation): void => {
       logger.debug('node-connected', { node })
@@ -155,7 +155,7 @@ export class ClusterClient {
     this.#links = new PeerLinks({
       transport,
       clock,
-      rest,
+      idleTimers,
       logger,
       handlers,
       protocol: this.#protocol,
@@ -173,7 +173,7 @@ export class ClusterClient {
       links: this.#links,
       rpc,
       clock,
-      rest,
+      idleTimers,
       logger,
       onReplaced: fail,
     })
@@ -193,7 +193,7 @@ export class ClusterClient {
         roundTripMs: (node) => this.#links.roundTripMs(node),
         isBackedUp,
         send: this.#addresses.relays.track((node, request, onReply) => {
-          if (request.kind !== 'timestamps') rest.wake()
+          if (request.kind !== 'timestamps') idleTimers.wake()
           return links.sendRequest(node, request, onReply)
         }),
       },
@@ -204,7 +204,12 @@ export class ClusterClient {
       onLost: (rangeId) => this.#onLost(rangeId),
     })
     // While others write, slow reports would hold the safe point back.
-    this.#timestamps = new TimestampClient({ ranges: this.#ranges, clock, rest, onBehind: () => rest.wake() })
+    this.#timestamps = new TimestampClient({
+      ranges: this.#ranges,
+      clock,
+      idleTimers,
+      onBehind: () => idleTimers.wake(),
+    })
     this.snapshots = this.#timestamps.snapshots
     this.router = this.#newRouter()
     this.#unreached = unavailable(`no cluster node has answered at ${addresses.join(', ')} yet`)
@@ -275,8 +280,8 @@ export class ClusterClient {
   async close(): Promise<void> {
     if (!this.#isLeaving) {
       this.#isLeaving = true
-      this.#beats?.cancel()
-      this.#rest.wake()
+      this.#idleChecks?.cancel()
+      this.#idleTimers.wake()
       const reason = this.#failure ?? new CordilleraError('CLOSED')
       this.#served.reject(reason)
       for (const cursor of this.#cursors) cursor.fail(reason)
@@ -317,7 +322,8 @@ export class ClusterClient {
     this.#served.resolve()
     this.#timestamps.start(firstTimestamp)
     this.#rpc.handle(REPORT_SNAPSHOTS, () => void this.#timestamps.reportNow())
-    if (this.#platform.restsWhenIdle && !this.#isLeaving) this.#beats = this.#rest.allow(() => this.#links.hasWork)
+    if (this.#platform.hasIdleMode && !this.#isLeaving)
+      this.#idleChecks = this.#idleTimers.allow(() => this.#links.hasWork)
     // Warm the routing cache. If this fails, the first cache miss tries again.
     this.#onMissing('')
   }

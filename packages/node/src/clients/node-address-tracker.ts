@@ -2,12 +2,12 @@ import {
   type Clock,
   CordilleraError,
   hasCode,
+  type IdleTimers,
   type Incarnation,
   isTransient,
   type Logger,
   type NodeId,
   type Random,
-  type Rest,
   retry,
   type Timer,
 } from '@cordillera/base'
@@ -23,7 +23,7 @@ export interface NodeAddressTrackerDeps {
   readonly rpc: RpcEndpoint
   readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
   readonly clock: Clock
-  readonly rest?: Rest
+  readonly idleTimers?: IdleTimers
   readonly random: Random
   readonly logger: Logger
   /** The cluster that the client knew is gone for good. */
@@ -184,11 +184,11 @@ export class NodeAddressTracker {
   }
 
   #watch(delayMs: number): void {
-    const { clock, rest = clock, logger } = this.#deps
+    const { clock, idleTimers = clock, logger } = this.#deps
     if (this.#isClosed) return
     this.#timer?.cancel()
     this.#checkAtMs = clock.now() + delayMs
-    this.#timer = rest.after(delayMs, () => {
+    this.#timer = idleTimers.after(delayMs, () => {
       this.#timer = undefined
       this.#check()
         .catch((error) => logger.debug('addresses-unknown', { error: messageOf(error) }))

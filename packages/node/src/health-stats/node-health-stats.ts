@@ -1,4 +1,4 @@
-import type { NodeId, Rest, Timer } from '@cordillera/base'
+import type { IdleTimers, NodeId, Timer } from '@cordillera/base'
 import type { Silences } from '@cordillera/placement'
 import type { HealthContext } from '../health-context.js'
 import { ClockMonitor, type ClockMonitorDeps } from './clock-monitor.js'
@@ -82,9 +82,9 @@ export class NodeHealthStats {
     this.#startedAtMs = clock.now()
   }
 
-  start(rest: Rest): Timer {
+  start(idleTimers: IdleTimers): Timer {
     const { clock } = this.#deps
-    return rest.everyTick(TICK_MS, (lateMs) => {
+    return idleTimers.everyTick(TICK_MS, (lateMs) => {
       this.#lag.add(lateMs)
       if (lateMs >= PAUSE_MS) this.#pause = { forMs: lateMs, atMs: clock.now() }
     })

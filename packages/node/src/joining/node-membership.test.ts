@@ -1,4 +1,4 @@
-import { CordilleraError, ManualClock, Rest, silentLogger, sleep } from '@cordillera/base'
+import { CordilleraError, IdleTimers, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import { type PeerLinks, RpcEndpoint } from '@cordillera/rpc'
@@ -50,7 +50,7 @@ class Network {
         release: { name: '', newest: 1 },
       },
       identity,
-      rest: new Rest(this.clock),
+      idleTimers: new IdleTimers(this.clock),
       router: {
         put: (_key, _value, _deadlineMs, done) =>
           void this.clock.after(5, () => done(this.isRegistryWritten ? undefined : unreachable, 1)),

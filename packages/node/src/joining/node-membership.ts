@@ -2,10 +2,10 @@ import {
   type Clock,
   conflict,
   every,
+  type IdleTimers,
   ignoreCoded,
   type Logger,
   type NodeId,
-  type Rest,
   type Timer,
 } from '@cordillera/base'
 import { machineOf, NodeRegistry, pairDiversity, parseLocality, type RegisteredNode } from '@cordillera/placement'
@@ -32,7 +32,7 @@ export interface NodeMembershipDeps {
   /** From the placement driver. It is empty until the first heartbeat is answered. */
   readonly decommissioned: () => readonly NodeId[]
   readonly clock: Clock
-  readonly rest: Rest
+  readonly idleTimers: IdleTimers
   readonly logger: Logger
 }
 
@@ -88,14 +88,15 @@ export class NodeMembership {
 
   /** Registers this node and starts to search for peers. Call `links.identify` first. */
   start(): void {
-    const { config, clock, rest } = this.#deps
+    const { config, clock, idleTimers } = this.#deps
     this.#warnAtMs = clock.now() + FIRST_WARNING_MS
     this.#setPeers()
     // A standalone node has no address to announce. It registers when it starts as a member.
     if (isStandalone(config)) this.#isRegistered = true
     else this.#register()
-    // A node that rests has no peers to look for.
-    const whileAwake = (periodMs: number, action: () => void) => every(rest, periodMs, () => rest.isResting || action())
+    // A node in idle mode has no peers to look for.
+    const whileAwake = (periodMs: number, action: () => void) =>
+      every(idleTimers, periodMs, () => idleTimers.isIdle || action())
     this.#timers = [whileAwake(REGISTRY_MS, () => this.#refresh()), whileAwake(FIND_MS, () => this.#find())]
     this.#find()
   }

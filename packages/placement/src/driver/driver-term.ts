@@ -2,12 +2,12 @@ import type { ClusterSettings } from '@cordillera/api'
 import {
   type Clock,
   CordilleraError,
+  type IdleTimers,
   ignoreCoded,
   type Key,
   type Logger,
   type NodeId,
   type RangeId,
-  type Rest,
 } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import type { Descriptor, Span } from '@cordillera/ranges'
@@ -63,7 +63,7 @@ export interface PlacementDriverDeps {
   /** A standalone node takes no commands, so its term can wait for the first heartbeat. */
   readonly isStandalone?: boolean
   readonly clock: Clock
-  readonly rest?: Pick<Rest, 'restedUntilMs'>
+  readonly idleTimers?: Pick<IdleTimers, 'idleUntilMs'>
   readonly logger: Logger
 }
 
@@ -489,10 +489,10 @@ export class DriverTerm {
 
   /** A new driver has not heard from any node yet, which does not mean that they are down. */
   #mayBeLive(nodeId: NodeId, nowMs: number): boolean {
-    const { rpc, rest } = this.#deps
+    const { rpc, idleTimers } = this.#deps
     const heardAtMs = this.#index.lastHeartbeatMs(nodeId) ?? this.#startedAtMs
-    // A resting node rarely sends heartbeats. It has no peers, so it is also the driver.
-    const silentSinceMs = Math.max(heardAtMs, rest?.restedUntilMs ?? heardAtMs)
+    // An idle node rarely sends heartbeats. It has no peers, so it is also the driver.
+    const silentSinceMs = Math.max(heardAtMs, idleTimers?.idleUntilMs ?? heardAtMs)
     return rpc.canReach(nodeId) && nowMs - silentSinceMs < SILENT_MS
   }
 

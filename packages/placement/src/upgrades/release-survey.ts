@@ -1,4 +1,4 @@
-import { isClientId, type NodeId, type OwnProtocol, type Release } from '@cordillera/base'
+import { isClientId, type LocalProtocolVersion, type NodeId, type Release } from '@cordillera/base'
 import type { Router } from '@cordillera/router'
 import { defineRpc, type PeerLinks, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -10,7 +10,7 @@ export interface ReleaseSurveyDeps {
   readonly links: Pick<PeerLinks, 'releases'>
   readonly router: Pick<Router, 'descriptors'>
   readonly members: ClusterMembers
-  readonly protocol: OwnProtocol
+  readonly protocol: LocalProtocolVersion
 }
 
 /** The releases of running nodes and clients, by id. */

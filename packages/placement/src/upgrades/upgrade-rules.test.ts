@@ -1,4 +1,4 @@
-import { OwnProtocol } from '@cordillera/base'
+import { LocalProtocolVersion } from '@cordillera/base'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { ReleaseSurvey } from './release-survey.js'
@@ -54,7 +54,7 @@ it('counts only nodes that run or hold a replica, and trusts a link over the reg
       descriptors: () => [{ rangeId: 1, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas }],
     },
     members: { registered: () => registered, machineOf: (nodeId: number) => nodeId, nodeIds: () => [1, 2, 3, 4] },
-    protocol: new OwnProtocol(next),
+    protocol: new LocalProtocolVersion(next),
   })
   expect(survey.nodes()).toMatchObject([{ nodeId: 1 }, { nodeId: 2, release: 'old' }, { nodeId: 3, isRunning: false }])
 })

@@ -3,9 +3,9 @@ import {
   CordilleraError,
   InvariantViolation,
   isOutOfSpace,
+  type LocalProtocolVersion,
   MAKE_ROOM,
   needProtocol,
-  type OwnProtocol,
   type RangeId,
   Semaphore,
   type Version,
@@ -30,7 +30,7 @@ import {
 
 export interface UpgradesDeps
   extends Pick<ClusterContext, 'rpc' | 'links' | 'router' | 'members' | 'table' | 'clock' | 'logger'> {
-  readonly protocol: OwnProtocol
+  readonly protocol: LocalProtocolVersion
   readonly rows: RowMonitor
   readonly placement: Pick<PlacementClient, 'stopObstacle'>
   /** How long the way back stays open after the last node was upgraded. Default: 24 hours. */

@@ -1,4 +1,4 @@
-import { BackgroundBudget, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { BackgroundTimeBudget, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import type { StateStore } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { SpaceReclaimer } from './space-reclaimer.js'
@@ -21,7 +21,7 @@ class World {
     holdsHistory: false,
     garbage: {
       hasSteps: false,
-      isPlanDue: (isShort: boolean, isResting: boolean) => this.unplanned > 0 && (isShort || !isResting),
+      isPlanDue: (isShort: boolean, isCoolingDown: boolean) => this.unplanned > 0 && (isShort || !isCoolingDown),
       takeStep: () => {
         this.cleaner.garbage.hasSteps = --this.planned > 0
         return {}
@@ -43,7 +43,7 @@ class World {
     },
   }
   readonly stateStore = {
-    background: new BackgroundBudget(this.clock),
+    background: new BackgroundTimeBudget(this.clock),
     flusher: this.flusher,
     cleaner: this.cleaner,
     flush: async (waitMsMax: number) => {
@@ -70,7 +70,7 @@ class World {
   }
 }
 
-it('compacts while space is ample, and rests between two plans', async () => {
+it('compacts while space is ample, and pauses between two plans', async () => {
   const w = new World()
   expect(await w.run()).toEqual([])
   w.unplanned = 2

@@ -103,7 +103,7 @@ export class SpaceReclaimer {
   #tryPlan(): Promise<void> | undefined {
     const { clock, storeMonitor } = this.#deps
     const { cleaner } = this.#deps.stateStore
-    if (!cleaner.garbage?.isPlanDue(storeMonitor.isCramped, this.#isResting(this.#plannedAtMs))) return undefined
+    if (!cleaner.garbage?.isPlanDue(storeMonitor.isCramped, this.#isCoolingDown(this.#plannedAtMs))) return undefined
     this.#plannedAtMs = clock.now()
     return cleaner.planCompactions(storeMonitor.isCramped)
   }
@@ -119,7 +119,7 @@ export class SpaceReclaimer {
   #trySweep(): Promise<void> | undefined {
     const { clock } = this.#deps
     const { cleaner } = this.#deps.stateStore
-    if (!cleaner.garbage || !cleaner.holdsHistory || this.#isResting(this.#sweptAtMs)) return undefined
+    if (!cleaner.garbage || !cleaner.holdsHistory || this.#isCoolingDown(this.#sweptAtMs)) return undefined
     if (!this.#hasRoom) {
       this.#measureHistory().catch(() => {})
       return undefined
@@ -136,7 +136,7 @@ export class SpaceReclaimer {
     this.#historyBytes = (await this.#deps.stateStore.sizes.diskBytes()).history
   }
 
-  #isResting(sinceMs: number): boolean {
+  #isCoolingDown(sinceMs: number): boolean {
     return this.#deps.clock.now() - sinceMs < this.#pauses.restMs
   }
 

@@ -1,10 +1,10 @@
 import {
   assert,
-  type Budget,
   type Clock,
   CordilleraError,
   type Done,
   type Key,
+  type MemoryBudget,
   type NodeId,
   type RangeId,
 } from '@cordillera/base'
@@ -52,7 +52,7 @@ export interface AdmissionDeps {
   readonly clock: Clock
   readonly limits: RouterLimits
   readonly stats: RouterStats
-  readonly budget: Budget | undefined
+  readonly budget: MemoryBudget | undefined
   routeOf(key: Key): BatchRoute
   /** The backlog that a call of this kind would join. */
   loadOf(key: Key, kind: QueuedKind): LaneLoad

@@ -2,9 +2,9 @@ import {
   Cancellation,
   type CordilleraError,
   Deferred,
+  LocalProtocolVersion,
   PROTOCOL_REHEARSAL as NEXT,
   needProtocol,
-  OwnProtocol,
 } from '@cordillera/base'
 import { decodeWriteBlock, WRITE_SINCE, WriteBlockBuilder } from '@cordillera/ranges'
 import type { WriteRequest } from '@cordillera/rpc'
@@ -24,7 +24,7 @@ function setUpNext(seekProtocol?: () => Promise<void>) {
     Object.assign(since, { [name]: NEXT })
     onTestFinished(() => void Object.assign(since, before))
   }
-  const protocol = new OwnProtocol({ name: 'next', newest: NEXT })
+  const protocol = new LocalProtocolVersion({ name: 'next', newest: NEXT })
   const halves = [range({ rangeId: 5, end: 'm' }), range({ rangeId: 6, start: 'm' })]
   const s = setUp({}, halves, { protocol, seekProtocol })
   const errors: (CordilleraError | undefined)[] = []

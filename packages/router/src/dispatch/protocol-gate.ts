@@ -2,7 +2,7 @@ import {
   type Cancellation,
   type Clock,
   CordilleraError,
-  type OwnProtocol,
+  type LocalProtocolVersion,
   unavailable,
   upgradePending,
 } from '@cordillera/base'
@@ -12,7 +12,7 @@ import { routerClosed } from './refusals.js'
 
 export interface ProtocolGateDeps {
   readonly clock: Clock
-  readonly protocol: Pick<OwnProtocol, 'current' | 'release'>
+  readonly protocol: Pick<LocalProtocolVersion, 'current' | 'release'>
   /**
    * Tries to bring `protocol` up to the need. A standalone node raises it, and a client asks a node.
    * Without this function, a write that needs more is refused at once.

@@ -1,9 +1,9 @@
 import {
-  Budget,
   CordilleraError,
   type Key,
   keyFromText,
   ManualClock,
+  MemoryBudget,
   type NodeId,
   SeededRandom,
   silentLogger,
@@ -98,7 +98,7 @@ export function setUp(
     onMissing: (key) => missing.push(key),
     onLost: (rangeId) => lost.push(rangeId),
   })
-  const budget = new Budget(clock, 100)
+  const budget = new MemoryBudget(clock, 100)
   const router = new Router({
     budget,
     ranges,

@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import type { IncomingHttpHeaders } from 'node:http'
 import { connect, type LookupFunction, type Socket } from 'node:net'
-import { type CallMemory, type CertificateName, type NodeId, StallTimer } from '@cordillera/base'
+import { type CertificateName, type MemoryReservation, type NodeId, StallTimer } from '@cordillera/base'
 import { parseAddress } from './address.js'
 import { SESSION_HEADER } from './client-login.js'
 import { answerLookUp, CLIENT_PATH, type DialDeps } from './dial.js'
@@ -23,7 +23,7 @@ export interface Upgrade {
 }
 
 interface RelayDeps extends DialDeps {
-  readonly memory: CallMemory
+  readonly memory: MemoryReservation
   /** Runs once, when both sockets are destroyed. */
   onEnded(): void
 }

@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { type CallMemory, isWithinAllowance, type NodeId } from '@cordillera/base'
+import { isWithinQuota, type MemoryReservation, type NodeId } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
 import type { ClientBudget } from '../client-budget.js'
 import type { RelayedClient } from '../transport.js'
@@ -10,7 +10,7 @@ import type { MessageSocket } from './message-socket.js'
 import type { SocketDeps } from './options.js'
 
 /** Returns a function that ends the connection. */
-export type StartRelay = (memory: CallMemory, onEnded: () => void) => () => void
+export type StartRelay = (memory: MemoryReservation, onEnded: () => void) => () => void
 
 /** A connection that this node relays takes two sockets. */
 const RELAY_SLOTS = 2
@@ -70,7 +70,7 @@ export class ClientSockets {
     if (user === undefined) return free >= 0
     const direct = [...this.#logins.values()].filter((login) => login.user === user)
     const relayed = [...this.#relays.values()].filter((other) => other === user)
-    return isWithinAllowance(direct.length + RELAY_SLOTS * relayed.length, free)
+    return isWithinQuota(direct.length + RELAY_SLOTS * relayed.length, free)
   }
 
   onEstablished(socket: MessageSocket, hello: Hello, login: Login | undefined, { address, through }: Origin): void {

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import type { Budget, Clock, Logger, Random, Tls } from '@cordillera/base'
+import type { Clock, Logger, MemoryBudget, Random, Tls } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import type { TransportHandlers } from '../transport.js'
 import type { Address } from './address.js'
@@ -64,7 +64,7 @@ export interface WebSocketTransportOptions {
   /** A client's own login. It needs `tls`. */
   readonly token?: ClientToken | undefined
   /** The memory of the node's clients. */
-  readonly budget?: Budget
+  readonly budget?: MemoryBudget
   readonly limits?: Partial<TransportLimits>
 }
 

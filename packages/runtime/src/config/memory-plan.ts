@@ -51,7 +51,9 @@ export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMem
     tableIndexes: Math.min(Math.floor(bytes / (2 * MIB)), OPEN_TABLES_MAX) * TABLE_INDEX_BYTES,
     intents,
     dedupTables: intents * SESSIONS_FRACTION,
-    /** The `Budget` of all ports, and of scans. The floor fits a call with the largest value. */
+    /**
+     * The `MemoryBudget` of all ports, and of scans. The floor fits a call with the largest value.
+     */
     clients: Math.max(2 * caches, clamp(bytes / 4, 128 * MIB, 256 * MIB)),
     /** Operations that wait for their range. */
     router: clamp(bytes / 16, 64 * MIB, 160 * MIB),
@@ -69,7 +71,7 @@ export interface MemoryPlan {
   readonly engine: { readonly writeBufferSize: number; readonly cacheSize: number; readonly maxOpenFiles: number }
   readonly logCacheBytes: number
   readonly router: RouterLimits
-  /** The size of the `Budget` for clients. */
+  /** The size of the `MemoryBudget` for clients. */
   readonly budgetBytes: number
   /** Messages that wait for other nodes. */
   readonly backlogBytesMax: number

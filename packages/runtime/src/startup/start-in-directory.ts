@@ -64,7 +64,7 @@ export async function startInDirectory(
   const checkDirectory = (): void => {
     if (lossDetector.isGone()) node.fail(lossDetector.goneError())
   }
-  const checks = node.rest.everyTick(DIRECTORY_CHECK_MS, checkDirectory)
+  const checks = node.idleTimers.everyTick(DIRECTORY_CHECK_MS, checkDirectory)
   void node.failed.then(() => checks.cancel())
   const stop = async (): Promise<void> => {
     checks.cancel()

@@ -1,4 +1,4 @@
-import { Budget, CordilleraError, type Logger, loadLazily } from '@cordillera/base'
+import { CordilleraError, type Logger, loadLazily, MemoryBudget } from '@cordillera/base'
 import { isGreeting, NODE_METRICS, NodeHealth } from '@cordillera/node'
 import { Authenticator } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
@@ -79,7 +79,7 @@ async function startOnce(
   const processes = supervisor?.plan.count ?? 1
   const disk = planDisk((await volumeBytesAt(config.dataPath)) / processes, config.diskReserveBytes)
   const memory = planMemory(config.memoryMiB, processMemory(processes), disk)
-  const budget = new Budget(clock, memory.budgetBytes)
+  const budget = new MemoryBudget(clock, memory.budgetBytes)
   const random = systemRandom()
   const advertise = formatAddress(config.advertise)
   const addresses = { http: formatAddress(config.http), peer: advertise, supervisorPid: supervisor?.supervisorPid }

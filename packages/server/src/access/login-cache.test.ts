@@ -210,7 +210,7 @@ it('limits the unfinished heads of outsiders, and still serves a large request o
   await small.close()
 })
 
-it("charges a deletion by prefix to its user, not to the outsiders' allowance", async () => {
+it("charges a deletion by prefix to its user, not to the outsiders' quota", async () => {
   const small = await serveFake({ budgetBytes: 8 << 20 }, testClock, [], authenticator)
   const headers = { authorization: 'Bearer eu' }
   expect((await small.send({ method: 'DELETE', path: '/v1/kv?prefix=eu/', headers })).status).toBe(200)

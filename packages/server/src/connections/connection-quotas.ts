@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import { CordilleraError, isWithinAllowance } from '@cordillera/base'
+import { CordilleraError, isWithinQuota } from '@cordillera/base'
 import { UNAUTHENTICATED_FRACTION } from '../limits.js'
 
 /**
@@ -37,7 +37,7 @@ export class ConnectionQuotas {
     if (this.#users.get(socket) === user || socket.destroyed) return
     const own = this.#byUser.get(user) ?? new Set()
     const free = Math.max(0, this.#slotsMax - this.#users.size - 1)
-    if (!isWithinAllowance(own.size, free) && !this.dropIdle(own)) {
+    if (!isWithinQuota(own.size, free) && !this.dropIdle(own)) {
       const detail = 'this user has too many busy connections to this node; try again later, or ask another node'
       throw new CordilleraError('OVERLOADED', { detail })
     }

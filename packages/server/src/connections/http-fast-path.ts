@@ -2,12 +2,12 @@ import { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
 import {
   asBuffer,
-  type CallMemory,
   CordilleraError,
   httpDate,
   type Key,
+  type MemoryReservation,
   NO_BYTES,
-  SMALL_BYTES,
+  SMALL_CALL_BYTES,
   type Timer,
   type Version,
   WRITE_BYTES_MAX,
@@ -126,7 +126,7 @@ class FastPathConnection implements Caller {
   /** The limit on exchanges. Each small answer raises it, and a large one or a 429 resets it. */
   #depth = 1
   /** Holds the bytes of all exchanges and `#unsentBytes`. A lone small request needs none. */
-  #memory: CallMemory | undefined
+  #memory: MemoryReservation | undefined
   /** The part of `#memory` for answers that the client has not read yet. */
   #unsentBytes = 0
   /** Bytes of requests that have not started. They are in the socket's buffer, or in `#partial`. */
@@ -179,7 +179,7 @@ class FastPathConnection implements Caller {
 
   readonly #onData = (received: Buffer): void => {
     if (this.socket.writableEnded) return
-    const mayWait = this.#partial === undefined && received.length <= SMALL_BYTES
+    const mayWait = this.#partial === undefined && received.length <= SMALL_CALL_BYTES
     if (mayWait && this.#deps.acceptGuard.tryHold(this)) {
       this.socket.pause().unshift(received)
       return
@@ -307,7 +307,7 @@ class FastPathConnection implements Caller {
     else {
       const { key } = exchange.request
       const bytes = found.value.length
-      const isSmall = bytes <= SMALL_BYTES
+      const isSmall = bytes <= SMALL_CALL_BYTES
       if (!isSmall) this.#depth = 1
       if (exchange !== this.#exchanges[0] || this.socket.writableNeedDrain) {
         this.#settle(exchange, isSmall && this.#tryHold(exchange, bytes) ? answerOf(key, found) : 'postponed')
@@ -423,7 +423,7 @@ class FastPathConnection implements Caller {
     } else if (socket.isPaused()) {
       // Only the puts of one chunk can be chained, and `read` joins the waiting chunks. But it also
       // asks for more bytes, so the buffer would grow for ever without this limit.
-      if (socket.readableLength <= SMALL_BYTES) socket.read()
+      if (socket.readableLength <= SMALL_CALL_BYTES) socket.read()
       socket.resume()
     }
   }
@@ -482,6 +482,6 @@ function answerOf(key: Key, { value: stored, version, expiresAt }: VersionedValu
   const type = `HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nX-Content-Type-Options: nosniff\r\nContent-Length: ${value.length}\r\n`
   const expiry = expiresAt === undefined ? '' : `Expires-At: ${expiryMs(expiresAt)}\r\n`
   const bytes = asBuffer(value)
-  const body = bytes.length <= SMALL_BYTES ? bytes.toString('latin1') : bytes
+  const body = bytes.length <= SMALL_CALL_BYTES ? bytes.toString('latin1') : bytes
   return { status: 200, head: `${type}ETag: ${etagOf(version)}\r\n${expiry}`, body }
 }

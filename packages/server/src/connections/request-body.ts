@@ -1,6 +1,13 @@
 import { Buffer } from 'node:buffer'
 import type { IncomingMessage } from 'node:http'
-import { type CallMemory, CordilleraError, type Done, type ErrorCode, NO_BYTES, promised } from '@cordillera/base'
+import {
+  CordilleraError,
+  type Done,
+  type ErrorCode,
+  type MemoryReservation,
+  NO_BYTES,
+  promised,
+} from '@cordillera/base'
 import { DISCARDED_BYTES_MAX } from '../limits.js'
 
 export interface BodyLimit {
@@ -18,7 +25,7 @@ export interface BodyLimit {
  */
 export function collectBody(
   req: IncomingMessage,
-  memory: CallMemory,
+  memory: MemoryReservation,
   limit: BodyLimit,
   deadlineMs: number,
   done: Done<Uint8Array>,
@@ -85,7 +92,7 @@ export function collectBody(
 
 export function readBody(
   req: IncomingMessage,
-  memory: CallMemory,
+  memory: MemoryReservation,
   limit: BodyLimit,
   deadlineMs: number,
 ): Promise<Uint8Array> {

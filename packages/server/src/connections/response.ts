@@ -1,8 +1,8 @@
 import type { ServerResponse } from 'node:http'
-import { type CallMemory, WRITE_BYTES_MAX } from '@cordillera/base'
+import { type MemoryReservation, WRITE_BYTES_MAX } from '@cordillera/base'
 
 /** Closes `memory` once the answer is sent or its client has left. */
-export function closingWith(res: ServerResponse, memory: CallMemory): CallMemory {
+export function closingWith(res: ServerResponse, memory: MemoryReservation): MemoryReservation {
   if (res.destroyed || res.req.socket.destroyed) memory.close()
   else res.once('close', () => memory.close())
   return memory

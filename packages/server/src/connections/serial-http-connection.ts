@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { badRequest, outOfMemory, SMALL_BYTES } from '@cordillera/base'
+import { badRequest, outOfMemory, SMALL_CALL_BYTES } from '@cordillera/base'
 import { SocketMemoryAccount } from '../load/socket-memory-account.js'
 import { closeWithProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
@@ -126,7 +126,7 @@ class SerialHttpConnection {
   readonly #onData = (chunk: Buffer): void => {
     this.#kept.release()
     const isBetweenRequests = this.response === undefined && this.#request?.complete !== false && this.#headBytes === 0
-    if (isBetweenRequests && chunk.length <= SMALL_BYTES && this.#deps.acceptGuard.tryHold(this)) {
+    if (isBetweenRequests && chunk.length <= SMALL_CALL_BYTES && this.#deps.acceptGuard.tryHold(this)) {
       this.#putBack(chunk)
       return
     }
@@ -144,7 +144,7 @@ class SerialHttpConnection {
       this.#bodyBytesLeft = Math.max(0, this.#bodyBytesLeft - piece.length)
       this.#parse(piece)
       // Tiny chunks and empty lines take far longer to parse than their size suggests.
-      const isCostly = chunk.length > SMALL_BYTES && (isChunked || this.#headBytes > 0)
+      const isCostly = chunk.length > SMALL_CALL_BYTES && (isChunked || this.#headBytes > 0)
       if (isCostly && this.#deps.slicer.isOver()) void this.#yield()
     }
   }

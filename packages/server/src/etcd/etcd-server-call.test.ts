@@ -5,7 +5,7 @@ import { connect } from 'node:http2'
 import { type AddressInfo, createServer } from 'node:net'
 import type { Readable, Writable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
-import { Budget, Deferred, ManualClock, STALLED_CLIENT_MS, silentLogger } from '@cordillera/base'
+import { Deferred, ManualClock, MemoryBudget, STALLED_CLIENT_MS, silentLogger } from '@cordillera/base'
 import {
   decode,
   encode,
@@ -47,7 +47,7 @@ function open(call: EtcdServerCall) {
 /** Serves the methods `unary` and `stream` on a real socket, with a manual clock. */
 async function serve(protocol: string) {
   const clock = Object.assign(new ManualClock(), { defer: testClock.defer })
-  const budget = new Budget(clock, 256 * MIB)
+  const budget = new MemoryBudget(clock, 256 * MIB)
   const warn = vi.fn()
   const shared = createServerDeps({ clock, logger: { ...silentLogger, warn }, budget })
   const unary = vi.fn(answer)

@@ -1,6 +1,13 @@
 import type { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
-import { badRequest, type CallMemory, hasCode, outOfMemory, SMALL_BYTES, type Timer } from '@cordillera/base'
+import {
+  badRequest,
+  hasCode,
+  type MemoryReservation,
+  outOfMemory,
+  SMALL_CALL_BYTES,
+  type Timer,
+} from '@cordillera/base'
 import {
   type Call,
   type CountBytes,
@@ -85,7 +92,7 @@ export class EtcdServerCall implements Call {
   readonly route: EtcdRoute
   readonly head: CallHead
   readonly login: Call['login']
-  readonly requests: CallMemory
+  readonly requests: MemoryReservation
   readonly listBytesMax: number
   /** No further message is received or sent. */
   isEnded = false
@@ -98,8 +105,8 @@ export class EtcdServerCall implements Call {
   readonly #startMs: number
   readonly #timer: Timer | undefined
   readonly #stream: StreamHandler | undefined
-  readonly #answers: CallMemory
-  readonly #lasting: CallMemory | undefined
+  readonly #answers: MemoryReservation
+  readonly #lasting: MemoryReservation | undefined
   /** The transport and each running handler. */
   #holders = 1
   /** Ends the wait for the client. Defined once a large list has begun to leave. */
@@ -119,7 +126,7 @@ export class EtcdServerCall implements Call {
     this.deadlineMs = this.#deadlineFrom(this.#startMs)
     this.login = logIn(deps, route, head)
     // `CALL_BYTES` includes a tiny answer.
-    const exemptBytes = route.isStream || connection.exempt === undefined ? SMALL_BYTES : MESSAGE_BYTES
+    const exemptBytes = route.isStream || connection.exempt === undefined ? SMALL_CALL_BYTES : MESSAGE_BYTES
     const part = route.name === 'LeaseKeepAlive' ? 'etcd-renewals' : 'etcd-requests'
     this.requests = memoryOf(head.socket, part, exemptBytes)
     this.#answers = memoryOf(head.socket, 'etcd-answers', exemptBytes)
@@ -128,7 +135,7 @@ export class EtcdServerCall implements Call {
     if (route.isStream) {
       this.#lasting = memoryOf(head.socket, 'etcd-streams', 0)
       // With UNAVAILABLE, the client tries another node.
-      if (!this.#lasting.tryHold(SMALL_BYTES))
+      if (!this.#lasting.tryHold(SMALL_CALL_BYTES))
         throw new EtcdError(Status.UNAVAILABLE, 'cordillera: this node has too many streams; ask another node')
       this.#stream = route.open(this)
     } else connection.exempt ??= this
@@ -177,7 +184,7 @@ export class EtcdServerCall implements Call {
       this.#answers.release(bytes)
       if (this.#answers.bytes === 0) this.#stream?.onDrain()
     })
-    return this.#answers.bytes < SMALL_BYTES
+    return this.#answers.bytes < SMALL_CALL_BYTES
   }
 
   /** Ends the call, with success unless there is a `failure`. Idempotent. */

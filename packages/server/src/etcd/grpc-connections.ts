@@ -7,7 +7,7 @@ import {
   type ServerHttp2Stream,
 } from 'node:http2'
 import type { Socket } from 'node:net'
-import { type Clock, SMALL_BYTES } from '@cordillera/base'
+import { type Clock, SMALL_CALL_BYTES } from '@cordillera/base'
 import { decodeRequest, EtcdError, encode, encodeFrame, GrpcFrameReader, malformed, Status } from '@cordillera/etcd'
 import { ignore } from '../connections/request-body.js'
 import {
@@ -151,7 +151,7 @@ class GrpcCallFraming implements CallFraming {
     this.#route = route
     this.#stream = stream
     // A prefix alone reserves memory, so a client without a login must not announce much.
-    this.#reader = new GrpcFrameReader(route.audience === 'anybody' ? SMALL_BYTES : REQUEST_BYTES_MAX, this)
+    this.#reader = new GrpcFrameReader(route.audience === 'anybody' ? SMALL_CALL_BYTES : REQUEST_BYTES_MAX, this)
     this.#call = new EtcdServerCall(deps, route, head, this)
     this.#call.onReceived(!route.isStream)
     // A paused stream would buffer chunks that nobody counts.

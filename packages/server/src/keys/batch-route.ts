@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { EncodingSchema, HashedSchema, KeyspaceSchema, StrictObject, TimeoutSchema, WhileSchema } from '@cordillera/api'
-import { badRequest, type CallMemory, CordilleraError } from '@cordillera/base'
+import { badRequest, CordilleraError, type MemoryReservation } from '@cordillera/base'
 import {
   BATCH_LIMITS,
   BUCKET_BYTES,
@@ -75,7 +75,7 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
   })
 }
 
-async function writeBatch(request: BatchRequest, memory: CallMemory, deps: ServerDeps): Promise<object> {
+async function writeBatch(request: BatchRequest, memory: MemoryReservation, deps: ServerDeps): Promise<object> {
   const { requestGate, clock, slicer } = deps
   const { timeoutMs = DEFAULT_TIMEOUT_MS, while: until } = request.query
   // A node that is not serving refuses before the body arrives.

@@ -1,5 +1,5 @@
 import { GET_MANY_KEYS_MAX, GetManyBody, GetManyQuery, GetManySchema } from '@cordillera/api'
-import { type CallMemory, CordilleraError, type Key, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, type MemoryReservation, type Version } from '@cordillera/base'
 import { keyspacePrefix, type ScanEntry } from '@cordillera/ranges'
 import type { FastifyReply } from 'fastify'
 import { type BodyLimit, readBody } from '../connections/request-body.js'
@@ -40,7 +40,7 @@ type GetManyRequest = ApiRequest<typeof GetManyQuery, typeof GetManyBody>
 async function getMany(
   request: GetManyRequest,
   reply: FastifyReply,
-  memory: CallMemory,
+  memory: MemoryReservation,
   deps: ServerDeps,
 ): Promise<unknown> {
   const { requestGate, clock, slicer } = deps

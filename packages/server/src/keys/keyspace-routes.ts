@@ -1,5 +1,5 @@
 import { Count, KeyspacesSchema, ScanQuery, StrictObject } from '@cordillera/api'
-import { badRequest, type CallMemory, CordilleraError, prefixEnd } from '@cordillera/base'
+import { badRequest, CordilleraError, type MemoryReservation, prefixEnd } from '@cordillera/base'
 import { bucketPrefixes, keyspacePrefix, listKeyspaces } from '@cordillera/ranges'
 import { Type } from 'typebox'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
@@ -56,7 +56,7 @@ export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
 
 async function deletePrefix(
   { raw, query }: ApiRequest<typeof DeleteQuery>,
-  memory: CallMemory,
+  memory: MemoryReservation,
   { requestGate, clock, logins, logger }: ServerDeps,
 ): Promise<object> {
   const { all = false, timeoutMs = DEFAULT_TIMEOUT_MS, ...selection } = query

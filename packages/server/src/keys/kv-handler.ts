@@ -3,12 +3,12 @@ import type { ServerResponse } from 'node:http'
 import { TIMEOUT_MS_MAX } from '@cordillera/api'
 import {
   badRequest,
-  type CallMemory,
   CordilleraError,
   type Key,
   keyAfter,
+  type MemoryReservation,
   NO_BYTES,
-  SMALL_BYTES,
+  SMALL_CALL_BYTES,
   type Version,
 } from '@cordillera/base'
 import {
@@ -105,7 +105,7 @@ export class KvHandler {
     const conditions = readConditionsOf(res.req.headers)
     const router = admitRead(this.#deps.requestGate, res.req, key, options)
     const deadlineMs = startMs + options.timeoutMs
-    let memory: CallMemory | undefined
+    let memory: MemoryReservation | undefined
     const answer: ReadDone = (error, found) => {
       if (error !== undefined || found === undefined) {
         return this.#refuse(res, error ?? new CordilleraError('KEY_NOT_FOUND'), startMs)
@@ -116,7 +116,7 @@ export class KvHandler {
       if (status === 412) return this.#refuse(res, versionMismatch(version), startMs)
       if (status === 304) return this.#answer(res, 304, ['ETag', etagOf(version)], startMs)
       const body = res.req.method === 'HEAD' ? undefined : value
-      if (body !== undefined && body.length > SMALL_BYTES) {
+      if (body !== undefined && body.length > SMALL_CALL_BYTES) {
         memory ??= closingWith(res, this.#deps.memoryOf(res.req.socket))
         const more = body.length - memory.bytes
         // The value is dropped during the wait, and then read again.

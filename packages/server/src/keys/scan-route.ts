@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { Readable } from 'node:stream'
 import { EntrySchema, ProblemSchema, ScanQuery, ScanSchema } from '@cordillera/api'
-import { badRequest, type CallMemory, type Logger, SMALL_BYTES } from '@cordillera/base'
+import { badRequest, type Logger, type MemoryReservation, SMALL_CALL_BYTES } from '@cordillera/base'
 import type { ScanResult } from '@cordillera/ranges'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { Type } from 'typebox'
@@ -41,7 +41,7 @@ const NDJSON = 'application/x-ndjson'
 async function scan(
   request: ApiRequest<typeof ScanQuery>,
   reply: FastifyReply,
-  memory: CallMemory,
+  memory: MemoryReservation,
   deps: ServerDeps,
 ): Promise<unknown> {
   const { requestGate, clock, slicer } = deps
@@ -87,7 +87,7 @@ async function scan(
 }
 
 export function sendJson(reply: FastifyReply, json: Iterable<string>, bytes: number, slicer: TimeSlicer): FastifyReply {
-  const body = bytes <= SMALL_BYTES ? Buffer.from([...json].join('')) : streamOf(reply.request, json, slicer)
+  const body = bytes <= SMALL_CALL_BYTES ? Buffer.from([...json].join('')) : streamOf(reply.request, json, slicer)
   return reply.type('application/json; charset=utf-8').send(body)
 }
 
@@ -102,7 +102,7 @@ function streamOf(
     for await (const piece of pieces) {
       yield piece
       length += piece.length
-      if (length > SMALL_BYTES && slicer.isOver()) await slicer.next()
+      if (length > SMALL_CALL_BYTES && slicer.isOver()) await slicer.next()
     }
   }
   return Readable.from(method === 'HEAD' ? [] : sliced(), { objectMode: true, highWaterMark: 1 })

@@ -1,5 +1,5 @@
 import type { ScanQuery } from '@cordillera/api'
-import { assert, badRequest, type Key, prefixEnd, SMALL_BYTES } from '@cordillera/base'
+import { assert, badRequest, type Key, prefixEnd, SMALL_CALL_BYTES } from '@cordillera/base'
 import {
   BUCKET_BYTES,
   bucketPrefixes,
@@ -86,7 +86,7 @@ export function* entriesJson(scan: EntryFormat, entries: readonly (ScanEntry | n
   for (const entry of entries) {
     text += separator
     if (entry === null) text += 'null'
-    else if (scan.values && entry.value.length > SMALL_BYTES) text = yield* largeEntry(text, scan, entry)
+    else if (scan.values && entry.value.length > SMALL_CALL_BYTES) text = yield* largeEntry(text, scan, entry)
     else text += JSON.stringify(answerEntry(scan, entry))
     separator = ','
     if (text.length >= PIECE_CHARS) {
@@ -116,7 +116,7 @@ export async function* linesOf(
   for (;;) {
     let lines = ''
     for (const entry of page.entries) {
-      if (scan.values && entry.value.length > SMALL_BYTES) lines = yield* largeEntry(lines, at, entry)
+      if (scan.values && entry.value.length > SMALL_CALL_BYTES) lines = yield* largeEntry(lines, at, entry)
       else lines += JSON.stringify(answerEntry(at, entry))
       lines += '\n'
       if (lines.length >= PIECE_CHARS) {
@@ -140,7 +140,7 @@ function* largeEntry(text: string, scan: EntryFormat, entry: ScanEntry): Generat
   const { key, value = '', ...rest } = answerEntry(scan, entry)
   let piece = `${text}{"key":${JSON.stringify(key)},"value":"`
   for (let at = 0; at < value.length; ) {
-    let end = at + SMALL_BYTES
+    let end = at + SMALL_CALL_BYTES
     // Keep surrogate pairs together.
     if ((value.codePointAt(end - 1) ?? 0) > 0xffff) end++
     piece += JSON.stringify(value.slice(at, end)).slice(1, -1)

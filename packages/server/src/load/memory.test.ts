@@ -34,7 +34,7 @@ async function start(limits: TestLimits = {}): Promise<void> {
   served.node.data.set('default\0a', { version: 1, value: Buffer.from(VALUE) })
 }
 
-function fillAllowance() {
+function fillQuota() {
   const others = served.budget.pool('http').open(undefined)
   others.charge(32 << 20)
   return others
@@ -45,7 +45,7 @@ const untilWaiting = () => vi.waitUntil(() => served.budget.waitingBytes > 0, { 
 describe.each(Object.entries(REQUESTS))('without room, a large %s', (_, request) => {
   it('waits for others to finish, while small requests and the administrator are served', async () => {
     await start()
-    const others = fillAllowance()
+    const others = fillQuota()
     const waiting = served.send({ ...request, path: `${request.path}?timeoutMs=60000` })
     await untilWaiting()
     expect((await served.send({ method: 'PUT', path: '/v1/kv/b', body: 'v' })).status).toBe(204)
@@ -59,7 +59,7 @@ describe.each(Object.entries(REQUESTS))('without room, a large %s', (_, request)
 
   it('is refused at its deadline', async () => {
     await start()
-    const others = fillAllowance()
+    const others = fillQuota()
     const answer = await served.send({ ...request, path: `${request.path}?timeoutMs=5` })
     expect([answer.status, answer.json().code, answer.headers['retry-after']]).toEqual([429, 'OVERLOADED', '1'])
     others.close()
@@ -80,7 +80,7 @@ describe('a slow client', () => {
 
   it('stalls only once its wait for memory is over', async () => {
     await start({ stalledMs: 50 })
-    const others = fillAllowance()
+    const others = fillQuota()
     const connection = new RawConnection(served.port).write(put(1 << 20))
     await untilWaiting()
     await sleep(testClock, 150)

@@ -1,12 +1,12 @@
 import type { Socket } from 'node:net'
-import { type CallMemory, SMALL_BYTES } from '@cordillera/base'
+import { type MemoryReservation, SMALL_CALL_BYTES } from '@cordillera/base'
 import type { ServerDeps } from '../server-deps.js'
 
 /** Charges the memory budget for received bytes that belong to no call yet. A few are free. */
 export class SocketMemoryAccount {
   readonly #deps: ServerDeps
   readonly #socket: Socket
-  #memory: CallMemory | undefined
+  #memory: MemoryReservation | undefined
 
   constructor(deps: ServerDeps, socket: Socket) {
     this.#deps = deps
@@ -14,7 +14,7 @@ export class SocketMemoryAccount {
   }
 
   tryResize(bytes: number): boolean {
-    if (bytes <= SMALL_BYTES) {
+    if (bytes <= SMALL_CALL_BYTES) {
       this.release()
       return true
     }

@@ -16,10 +16,10 @@ import {
 import {
   asBuffer,
   badRequest,
-  type CallMemory,
   CordilleraError,
   type Key,
   keyToText,
+  type MemoryReservation,
   outOfMemory,
   prefixEnd,
   withinWait,
@@ -135,7 +135,7 @@ export function lockRoutes(deps: ServerDeps): ApiRoute[] {
 async function acquire(
   { raw, query }: ApiRequest<typeof AcquireQuery>,
   reply: FastifyReply,
-  memory: CallMemory,
+  memory: MemoryReservation,
   { locks, clock }: ServerDeps,
 ): Promise<GrantedLock> {
   const prefix = prefixOf(query)

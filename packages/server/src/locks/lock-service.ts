@@ -1,13 +1,13 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import {
-  type Budget,
   type Clock,
   getOrAdd,
   hasCode,
   type Key,
+  type MemoryBudget,
   outOfMemory,
   prefixEnd,
-  SMALL_BYTES,
+  SMALL_CALL_BYTES,
 } from '@cordillera/base'
 import { CoordinationStore, type LockMemory, LockQueues } from '@cordillera/coordination'
 import type { Access, CallKeys, CallKind } from '@cordillera/ranges'
@@ -31,11 +31,11 @@ export class LockService {
   readonly #clock: Clock
   readonly #requestGate: RequestGate
   readonly #logins: LoginCache | undefined
-  readonly #budget: Budget
+  readonly #budget: MemoryBudget
   /** By user, because each pays for the memory of its own. */
   readonly #queues = new Map<string | undefined, LockQueues>()
 
-  constructor(clock: Clock, requestGate: RequestGate, logins: LoginCache | undefined, budget: Budget) {
+  constructor(clock: Clock, requestGate: RequestGate, logins: LoginCache | undefined, budget: MemoryBudget) {
     this.#clock = clock
     this.#requestGate = requestGate
     this.#logins = logins
@@ -100,7 +100,7 @@ export class LockService {
   /** Reads and views are shared, and can outlast their request. So they have their own memory. */
   #memoryOf(user: string | undefined): LockMemory {
     return {
-      openView: () => this.#budget.pool('watch').open(user, SMALL_BYTES),
+      openView: () => this.#budget.pool('watch').open(user, SMALL_CALL_BYTES),
       holdDuring: async (read) => {
         const memory = this.#budget.pool('locks', READS_FRACTION).open(user)
         try {

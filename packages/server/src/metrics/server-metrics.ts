@@ -1,4 +1,4 @@
-import { type BudgetPool, everyTick, type RequestCounter, type Timer } from '@cordillera/base'
+import { everyTick, type MemoryPool, type RequestCounter, type Timer } from '@cordillera/base'
 import type { MetricInfo } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import { DurationHistogram, type Series } from './duration-histogram.js'
@@ -62,7 +62,7 @@ export class ServerMetrics {
     const { requestGate, meter, budget, nodeMetrics, version } = this.#deps
     const values = requestGate.tryNode()?.metrics()
     const byPool =
-      (read: (pool: BudgetPool) => number): Metric['read'] =>
+      (read: (pool: MemoryPool) => number): Metric['read'] =>
       (name) =>
         [...budget.pools].map(([label, pool]) => [`${name}{pool="${label}"}`, read(pool)])
     return [

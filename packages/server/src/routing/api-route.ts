@@ -1,5 +1,5 @@
 import { StrictObject } from '@cordillera/api'
-import { badRequest, type CallMemory, CordilleraError, type ErrorCode } from '@cordillera/base'
+import { badRequest, CordilleraError, type ErrorCode, type MemoryReservation } from '@cordillera/base'
 import { withoutTokens } from '@cordillera/ranges'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { type Static, type TObject, type TSchema, Type } from 'typebox'
@@ -39,7 +39,7 @@ export interface ApiRoute<Query extends TObject = TObject, Body extends TObject 
   /** Error codes in addition to those that every route can return. */
   readonly refusals?: readonly ErrorCode[]
   /** Called after the query and the body were validated. `memory` lasts until the answer is sent. */
-  handle(request: ApiRequest<Query, Body>, reply: FastifyReply, memory: CallMemory): unknown
+  handle(request: ApiRequest<Query, Body>, reply: FastifyReply, memory: MemoryReservation): unknown
 }
 
 export type ApiRequest<Query extends TObject = TObject, Body extends TObject = TObject> = Omit<
@@ -95,7 +95,7 @@ function addRoute(app: FastifyInstance, route: ApiRoute, { clock, memoryOf, logi
   const response = Object.fromEntries(
     Object.entries(route.answers).flatMap(([status, { schema }]) => (schema === undefined ? [] : [[status, schema]])),
   )
-  const serve = async (request: FastifyRequest, reply: FastifyReply, memory: CallMemory): Promise<unknown> => {
+  const serve = async (request: FastifyRequest, reply: FastifyReply, memory: MemoryReservation): Promise<unknown> => {
     refuseConditions(request.headers, method === 'GET', route.takesIdempotencyKey === true)
     if (method === 'GET' && hasBody(request.raw)) throw badRequest('a GET request takes no body; use query parameters')
     if (method !== 'GET' && !route.readsBody) {

@@ -5,7 +5,7 @@ import {
   type Logger,
   outOfMemory,
   type RequestOperation,
-  SMALL_BYTES,
+  SMALL_CALL_BYTES,
 } from '@cordillera/base'
 import fastify, { type FastifyError, type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify'
 import { accessRoutes } from '../access/access-routes.js'
@@ -61,7 +61,7 @@ export function createApp(server: Server, { logger, meter, memoryOf }: ServerDep
   app.setErrorHandler(onError)
   app.addHook('onSend', async (request, reply, payload) => {
     // Answers with keys are buffers or streams, and their routes count them.
-    if (typeof payload === 'string' && payload.length > SMALL_BYTES) {
+    if (typeof payload === 'string' && payload.length > SMALL_CALL_BYTES) {
       if (!closingWith(reply.raw, memoryOf(request.raw.socket, 'admin')).tryHold(payload.length)) throw outOfMemory()
     }
     reply.header('X-Content-Type-Options', 'nosniff')

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { Agent, type IncomingHttpHeaders, request } from 'node:http'
 import { connect } from 'node:net'
 import type { Problem } from '@cordillera/api'
-import { Budget, type Clock, type Logger } from '@cordillera/base'
+import { type Clock, type Logger, MemoryBudget } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import { expect, vi } from 'vitest'
 import { HttpServer } from '../http-server.js'
@@ -13,7 +13,7 @@ import { FakeNode } from './fake-node.js'
 export interface Served {
   readonly server: HttpServer
   readonly node: FakeNode
-  readonly budget: Budget
+  readonly budget: MemoryBudget
   readonly port: number
   readonly logged: string[]
   send(options: SendOptions): Promise<Answer>
@@ -59,7 +59,7 @@ export async function serveFake(
   const logged: string[] = []
   const log = (event: string): void => void logged.push(event)
   const logger: Logger = { debug: log, info: log, warn: log, error: log }
-  const budget = new Budget(clock, budgetBytes)
+  const budget = new MemoryBudget(clock, budgetBytes)
   const server = await HttpServer.create({ budget, clock, logger, limits, hostNames, authenticator })
   const node = new FakeNode()
   const { port } = await server.listen({ host: '127.0.0.1', port: 0 })

@@ -1,13 +1,13 @@
 import { Socket } from 'node:net'
 import { setImmediate as settled } from 'node:timers/promises'
-import { Budget, ManualClock } from '@cordillera/base'
+import { ManualClock, MemoryBudget } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
 import { expect, test } from 'vitest'
 import { type OpenStream, WatchStreamRegistry } from './watch-stream-registry.js'
 
 function setUp(connectionsMax = 16) {
   const clock = new ManualClock()
-  const budget = new Budget(clock, 3_000_000)
+  const budget = new MemoryBudget(clock, 3_000_000)
   const streams = new WatchStreamRegistry(clock, budget.pool('watch'), connectionsMax)
   const open = (user: string): OpenStream => {
     const stream = { socket: new Socket(), user, stop: () => {} }
@@ -59,7 +59,7 @@ test('a stream that lags behind takes over the cost of a shared item, or is disc
   const all = ['quick', 'greedy', 'slow'].map((user) => send(user, shared))
   streams.release(all[0]!, [shared])
   expect(all.map(({ socket }) => socket.destroyed)).toEqual([false, true, false])
-  expect([...budget.pool('watch').holdings.keys()]).toEqual(['greedy', 'slow'])
+  expect([...budget.pool('watch').users.keys()]).toEqual(['greedy', 'slow'])
   for (const stream of [...all, stalled]) streams.release(stream, [own, shared])
   expect(budget.bytes).toBe(0)
 })

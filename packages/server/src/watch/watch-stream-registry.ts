@@ -1,12 +1,12 @@
 import type { Socket } from 'node:net'
 import {
-  type BudgetPool,
-  type CallMemory,
   type Clock,
   CordilleraError,
-  isWithinAllowance,
+  isWithinQuota,
+  type MemoryPool,
+  type MemoryReservation,
   Semaphore,
-  SMALL_BYTES,
+  SMALL_CALL_BYTES,
   waitAtMost,
 } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
@@ -34,7 +34,7 @@ export interface OpenStream {
 interface UnsentItem {
   readonly bytes: number
   readonly streams: Set<OpenStream>
-  memory: CallMemory | undefined
+  memory: MemoryReservation | undefined
 }
 
 /** The state that all watch streams of one server share. See decision 0008. */
@@ -42,14 +42,14 @@ export class WatchStreamRegistry {
   readonly encoder = new WatchItemEncoder()
   readonly open = new Map<Socket, OpenStream>()
   readonly #clock: Clock
-  readonly #budget: BudgetPool
+  readonly #budget: MemoryPool
   readonly #streamsMax: number
   readonly #writers: (() => void)[] = []
   #writes = 0
   readonly #byUser = new Map<string | undefined, { streams: number; readonly listings: Semaphore }>()
   readonly #unsent = new Map<WatchItem, UnsentItem>()
 
-  constructor(clock: Clock, budget: BudgetPool, connectionsMax: number) {
+  constructor(clock: Clock, budget: MemoryPool, connectionsMax: number) {
     this.#clock = clock
     this.#budget = budget
     this.#streamsMax = Math.ceil(connectionsMax * CONNECTIONS_FRACTION)
@@ -58,7 +58,7 @@ export class WatchStreamRegistry {
   /** Counts the stream until {@link remove}. Throws OVERLOADED if its user has too many. */
   add(stream: OpenStream): void {
     const own = this.#byUser.get(stream.user) ?? { streams: 0, listings: new Semaphore(LISTINGS_MAX) }
-    if (!isWithinAllowance(stream.user === undefined ? 0 : own.streams, this.#streamsMax - this.open.size - 1)) {
+    if (!isWithinQuota(stream.user === undefined ? 0 : own.streams, this.#streamsMax - this.open.size - 1)) {
       throw new CordilleraError('OVERLOADED', { detail: 'this node has too many watch streams; ask another node' })
     }
     own.streams++
@@ -92,7 +92,7 @@ export class WatchStreamRegistry {
 
   /** Counts the items, or throws OVERLOADED. Either way, {@link release} must follow. */
   hold(stream: OpenStream, items: readonly WatchItem[]): void {
-    if (items.reduce((sum, item) => sum + bytesOf(item), 0) <= SMALL_BYTES) return
+    if (items.reduce((sum, item) => sum + bytesOf(item), 0) <= SMALL_CALL_BYTES) return
     for (const item of items) {
       const unsent = this.#unsent.get(item) ?? { bytes: bytesOf(item), streams: new Set(), memory: undefined }
       unsent.memory ??= this.#tryPay(stream, unsent.bytes)
@@ -125,7 +125,7 @@ export class WatchStreamRegistry {
     }
   }
 
-  #tryPay({ user }: OpenStream, bytes: number): CallMemory | undefined {
+  #tryPay({ user }: OpenStream, bytes: number): MemoryReservation | undefined {
     const memory = this.#budget.open(user)
     // One version may be larger than any limit, and must still arrive.
     if (memory.tryHold(Math.min(bytes, this.#budget.callBytesMax))) return memory

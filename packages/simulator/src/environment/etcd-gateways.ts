@@ -1,4 +1,4 @@
-import { Budget, every, type LogFields, type Timer } from '@cordillera/base'
+import { every, type LogFields, MemoryBudget, type Timer } from '@cordillera/base'
 import { type Call, EtcdGateway, etcdBudgetOf } from '@cordillera/etcd'
 import type { CordilleraNode } from '@cordillera/node'
 import type { VirtualCluster } from './simulated-cluster.js'
@@ -14,7 +14,7 @@ export class EtcdGateways {
   readonly #cluster: VirtualCluster
   readonly #running = new Map<
     SimulatedNode,
-    { readonly node: CordilleraNode; readonly gateway: EtcdGateway; readonly budget: Budget }
+    { readonly node: CordilleraNode; readonly gateway: EtcdGateway; readonly budget: MemoryBudget }
   >()
   readonly #timer: Timer
 
@@ -37,13 +37,13 @@ export class EtcdGateways {
     const error = (event: string, fields?: LogFields) =>
       this.#cluster.failures.push(`${machine.address} ${event} ${JSON.stringify(fields)}`)
     const logger = { debug: note, info: note, warn: note, error }
-    const budget = new Budget(machine.process, BUDGET_BYTES)
+    const budget = new MemoryBudget(machine.process, BUDGET_BYTES)
     const gateway = new EtcdGateway({ node, clock: machine.process, logger, budget: etcdBudgetOf(budget) })
     this.#running.set(machine, { node, gateway, budget })
     return gateway
   }
 
-  budgetOf(machine: SimulatedNode): Budget {
+  budgetOf(machine: SimulatedNode): MemoryBudget {
     this.of(machine)
     return this.#running.get(machine)!.budget
   }

@@ -29,7 +29,7 @@ export interface SimulatedClusterOptions {
   readonly skipsSyncs?: boolean
   readonly scrubMs?: number
   /** Only for a single node without clients. See `NodeConfig`. */
-  readonly restsWhenIdle?: boolean
+  readonly hasIdleMode?: boolean
   readonly finalizeAfterMs?: number | undefined
   readonly slowReadMsMax?: number | undefined
   /** The memory for the clients of each node. */
@@ -130,7 +130,7 @@ export class VirtualCluster {
         smallSegmentBytes: options.smallSegmentBytes ?? segmentBytes,
         skipsSyncs: options.skipsSyncs,
         scrubMs,
-        restsWhenIdle: options.restsWhenIdle,
+        hasIdleMode: options.hasIdleMode,
         finalizeAfterMs: options.finalizeAfterMs,
         slowReadMsMax: options.slowReadMsMax,
         budgetBytes: options.budgetBytes ?? 256 << 20,

@@ -1,4 +1,4 @@
-import { Budget, CordilleraError, type LogFields, type Logger, type Random, SeededRandom } from '@cordillera/base'
+import { CordilleraError, type LogFields, type Logger, MemoryBudget, type Random, SeededRandom } from '@cordillera/base'
 import { type BootstrapConfig, CordilleraNode, IDENTITY_FILE, NodeHealth } from '@cordillera/node'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
@@ -41,7 +41,7 @@ interface SimulatedNodeOptions {
   readonly smallSegmentBytes: number
   readonly skipsSyncs: boolean | undefined
   readonly scrubMs: number
-  readonly restsWhenIdle: boolean | undefined
+  readonly hasIdleMode: boolean | undefined
   readonly finalizeAfterMs: number | undefined
   readonly slowReadMsMax: number | undefined
   readonly budgetBytes: number
@@ -101,7 +101,7 @@ export class SimulatedNode {
   /** The release of the latest process. */
   release = THIS_RELEASE
   /** The budget of the latest process. */
-  budget: Budget | undefined
+  budget: MemoryBudget | undefined
   readonly #options: SimulatedNodeOptions
   readonly #newDisk: () => MemoryDisk
   #engineAtStart: MemoryEngine | undefined
@@ -168,7 +168,7 @@ export class SimulatedNode {
     this.release = this.installed
     const process = new ProcessClock(this.clock)
     this.#process = process
-    this.budget = new Budget(process, this.#options.budgetBytes)
+    this.budget = new MemoryBudget(process, this.#options.budgetBytes)
     this.#status = { kind: 'starting' }
     CordilleraNode.start(
       {
@@ -179,7 +179,7 @@ export class SimulatedNode {
         locality: this.locality,
         replicas: limits,
         scrubMs,
-        restsWhenIdle: this.#options.restsWhenIdle,
+        hasIdleMode: this.#options.hasIdleMode,
         skipsSyncs,
         log: {
           segmentBytes,

@@ -1,11 +1,11 @@
 import {
   assert,
-  type Budget,
   type Clock,
   CordilleraError,
   getOrAdd,
   type Incarnation,
   isClientId,
+  type MemoryBudget,
   type NodeId,
   type Timer,
 } from '@cordillera/base'
@@ -25,7 +25,7 @@ export interface VirtualTransportOptions {
   readonly host: VirtualHost
   /** The process's clock, so that the timers die with the process. */
   readonly clock: Clock
-  readonly budget?: Budget
+  readonly budget?: MemoryBudget
 }
 
 /** This limit and the next three mirror `defaultTransportLimits`. */

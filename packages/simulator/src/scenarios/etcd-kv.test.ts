@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { Budget, CordilleraError, silentLogger } from '@cordillera/base'
+import { CordilleraError, MemoryBudget, silentLogger } from '@cordillera/base'
 import {
   attachedRows,
   type Call,
@@ -66,7 +66,7 @@ async function start(options: { segmentBytes?: number } = {}) {
     spanContains(descriptor, key),
   )!.descriptor
   await world.operate({ kind: 'split', rangeId, key })
-  const budget = etcdBudgetOf(new Budget(world.cluster.clock, 1 << 20))
+  const budget = etcdBudgetOf(new MemoryBudget(world.cluster.clock, 1 << 20))
   const kvs = world.cluster
     .nodes()
     .map((node) => new EtcdGateway({ node, clock: world.cluster.clock, logger: silentLogger, budget }).kv)

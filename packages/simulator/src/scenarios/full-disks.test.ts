@@ -13,7 +13,7 @@ const MINUTE_MS = 60_000
 let world: WatchFixture
 
 async function start(nodes: number): Promise<void> {
-  world = await WatchFixture.start({ nodes, restsWhenIdle: nodes === 1, ...SEGMENTS }, { placementEnabled: true })
+  world = await WatchFixture.start({ nodes, hasIdleMode: nodes === 1, ...SEGMENTS }, { placementEnabled: true })
   await world.put('a', '1')
 }
 
@@ -56,17 +56,14 @@ test.each([
   await world.until(() => watcher.events.includes('expire b'))
 })
 
-test.each(['resting', 'awake'])(
-  'a node that is %s refuses a large put just after the disk has filled',
-  async (state) => {
-    await start(1)
-    if (state === 'resting') await world.until(() => world.node.rest.isResting, 2 * MINUTE_MS)
-    world.cluster.machines[0]!.fillDisk(0)
-    await expect(world.put('large', 'v'.repeat(600_000))).rejects.toMatchObject({ code: 'DISK_FULL' })
-    expect(await keys()).toEqual(['a'])
-    await expectRecovery()
-  },
-)
+test.each(['idle', 'awake'])('a node that is %s refuses a large put just after the disk has filled', async (state) => {
+  await start(1)
+  if (state === 'idle') await world.until(() => world.node.idleTimers.isIdle, 2 * MINUTE_MS)
+  world.cluster.machines[0]!.fillDisk(0)
+  await expect(world.put('large', 'v'.repeat(600_000))).rejects.toMatchObject({ code: 'DISK_FULL' })
+  expect(await keys()).toEqual(['a'])
+  await expectRecovery()
+})
 
 test.each([1, 3])('a put that %i nodes had admitted waits for room, and gets go on', async (nodes) => {
   await start(nodes)

@@ -10,7 +10,7 @@ async function start() {
 it.each([
   ['short', '', 150],
   ['long', '\x01'.repeat(400), 90],
-])('closed watches with %s bounds use up only the allowance of their client, for a while', async (_, fill, fitting) => {
+])('closed watches with %s bounds use up only the quota of their client, for a while', async (_, fill, fitting) => {
   const { world, pool } = await start()
   const [greedy, other] = [await world.connect(), await world.connect()]
   const open = (i: number, client = greedy) => world.open({ start: `${i}${fill}`, end: `${i}${fill}z` }, client)
@@ -29,10 +29,10 @@ it('charges a shared feed once, and to a user who still reads it', async () => {
   const first = await world.watch({ user: 'first' })
   await world.watch({ user: 'second' })
   await world.pass(30_000)
-  expect([...pool.holdings.keys()]).toEqual(['first'])
+  expect([...pool.users.keys()]).toEqual(['first'])
   first.watch.close()
   await world.pass(30_000)
-  expect([...pool.holdings.keys()]).toEqual(['second'])
+  expect([...pool.users.keys()]).toEqual(['second'])
 })
 
 it('delays a new watch while other calls use up the budget', async () => {

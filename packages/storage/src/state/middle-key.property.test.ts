@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { BackgroundBudget, ManualClock } from '@cordillera/base'
+import { BackgroundTimeBudget, ManualClock } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { dataKey } from './engine/engine-keys.js'
@@ -16,7 +16,7 @@ async function middleOf(lengths: readonly number[]): Promise<number | undefined>
   for (const [i, length] of lengths.entries()) batch.put(dataKey(keyAt(i)), Buffer.alloc(length))
   batch.put(dataKey('z'), Buffer.alloc(1 << 20))
   await clock.run(batch.write())
-  const found = await clock.run(scanForMiddleKey(engine, new BackgroundBudget(clock), { start: '', end: 'z' }))
+  const found = await clock.run(scanForMiddleKey(engine, new BackgroundTimeBudget(clock), { start: '', end: 'z' }))
   expect(engine.openSnapshots).toBe(0)
   return found === undefined ? undefined : Number(found)
 }

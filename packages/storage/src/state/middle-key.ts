@@ -1,4 +1,4 @@
-import { type BackgroundBudget, type Key, keyAfter } from '@cordillera/base'
+import { type BackgroundTimeBudget, type Key, keyAfter } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { dataSpan, keyOfData } from './engine/engine-keys.js'
 import { closeAll, edgeKey } from './engine/read-rows.js'
@@ -68,7 +68,7 @@ interface Sample {
 /** Finds the key that best halves the span's bytes, in one paced scan. Never the first key. */
 export async function scanForMiddleKey(
   engine: StateEngine,
-  budget: BackgroundBudget,
+  budget: BackgroundTimeBudget,
   span: Span,
 ): Promise<Key | undefined> {
   const snapshot = engine.snapshot()

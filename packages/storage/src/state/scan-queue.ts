@@ -1,4 +1,4 @@
-import type { Budget, BudgetPool, CallMemory } from '@cordillera/base'
+import type { MemoryBudget, MemoryPool, MemoryReservation } from '@cordillera/base'
 
 /** Scans may take this part of the budget. The rest stays for the calls that they answer. */
 const SCANS_FRACTION = 1 / 2
@@ -11,7 +11,7 @@ const BACKLOG_MS = 1_000
 interface WaitingScan {
   readonly bytes: number
   readonly sinceMs: number
-  start(memory: CallMemory): void
+  start(memory: MemoryReservation): void
 }
 
 /**
@@ -21,11 +21,11 @@ interface WaitingScan {
  * answer, so callers could otherwise use up the budget and wait for their scans for ever.
  */
 export class ScanQueue {
-  readonly #pool: BudgetPool
+  readonly #pool: MemoryPool
   readonly #waiting = new Set<WaitingScan>()
   #running = 0
 
-  constructor(budget: Budget) {
+  constructor(budget: MemoryBudget) {
     this.#pool = budget.pool('scans', SCANS_FRACTION)
   }
 
@@ -37,14 +37,14 @@ export class ScanQueue {
   }
 
   /** Returns a promise only if the scan must wait. Pass the result to {@link release}. */
-  take(bytes: number): CallMemory | Promise<CallMemory> {
+  take(bytes: number): MemoryReservation | Promise<MemoryReservation> {
     const memory = this.#waiting.size === 0 ? this.#tryStart(bytes) : undefined
     if (memory !== undefined) return memory
     this.#pool.stats.delayed++
     return new Promise((start) => this.#waiting.add({ bytes, sinceMs: this.#pool.node.clock.now(), start }))
   }
 
-  release(memory: CallMemory): void {
+  release(memory: MemoryReservation): void {
     this.#running--
     memory.close()
     this.#startWaiting()
@@ -59,7 +59,7 @@ export class ScanQueue {
     }
   }
 
-  #tryStart(bytes: number): CallMemory | undefined {
+  #tryStart(bytes: number): MemoryReservation | undefined {
     const memory = this.#pool.open(undefined)
     if (!memory.tryHold(Math.min(bytes, this.#pool.callBytesMax)) && this.#running > 0) return undefined
     this.#running++

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { Budget, Deferred, type Key, keyAfter, ManualClock, silentLogger } from '@cordillera/base'
+import { Deferred, type Key, keyAfter, ManualClock, MemoryBudget, silentLogger } from '@cordillera/base'
 import { SafePoint, type ScanPlan, type Span, spanContains, TIMESTAMPS_PER_MS, Write } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -16,7 +16,7 @@ const keyOf = (number: number): Key => `k${String(number).padStart(5, '0')}`
 class Fixture {
   readonly clock = new ManualClock()
   readonly engine = new MemoryEngine({ clock: this.clock })
-  readonly budget = new Budget(this.clock, 128 * MIB)
+  readonly budget = new MemoryBudget(this.clock, 128 * MIB)
   readonly #twin = new Map<Key, Write[]>()
   #pause: Promise<void> | undefined
   lastSpan: Span | undefined

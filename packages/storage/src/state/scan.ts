@@ -1,4 +1,4 @@
-import { type CallMemory, type Key, keyAfter } from '@cordillera/base'
+import { type Key, keyAfter, type MemoryReservation } from '@cordillera/base'
 import {
   decodeStoredValue,
   isExpired,
@@ -44,7 +44,7 @@ export async function scanPage(
   const unflushed = memtables.openScan(plan, readsHistory)
   if (unflushed === undefined) return { entries: [], more: false }
   let snapshot: EngineSnapshot | undefined
-  let memory: CallMemory | undefined
+  let memory: MemoryReservation | undefined
   let newest: ColumnCursor | undefined
   let older: ColumnCursor | undefined
   let isHeadKnown = false

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { Budget, type Key, ManualClock, silentLogger } from '@cordillera/base'
+import { type Key, ManualClock, MemoryBudget, silentLogger } from '@cordillera/base'
 import { type Descriptor, SafePoint, Write } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../disk/overlay-disk.js'
@@ -19,7 +19,7 @@ const descriptor: Descriptor = {
 async function open() {
   const clock = new ManualClock()
   const engine = new MemoryEngine({ clock, writeDelayMs: 5 })
-  const memory = { cachedMemtablesMax: 0, memoryBytesMax: 1 << 20, budget: new Budget(clock, 48 << 20) }
+  const memory = { cachedMemtablesMax: 0, memoryBytesMax: 1 << 20, budget: new MemoryBudget(clock, 48 << 20) }
   const store = await clock.run(
     StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger, ...memory }),
   )

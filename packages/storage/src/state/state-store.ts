@@ -1,6 +1,5 @@
 import {
-  BackgroundBudget,
-  Budget,
+  BackgroundTimeBudget,
   type Clock,
   CordilleraError,
   type CurrentProtocol,
@@ -9,6 +8,7 @@ import {
   type Key,
   type Logger,
   type LogIndex,
+  MemoryBudget,
   type ReplicaId,
   type Term,
   type Version,
@@ -60,7 +60,7 @@ export interface StateStoreOptions {
   /** Memory for unflushed writes (128 MiB). The unused part caches flushed values. */
   readonly memoryBytesMax?: number
   /** The node's memory budget, which scans are charged to (256 MiB of their own). */
-  readonly budget?: Budget | undefined
+  readonly budget?: MemoryBudget | undefined
   /** The most flushed memtables that stay cached (4). With 0, tests reach the engine sooner. */
   readonly cachedMemtablesMax?: number
   /** Target size of one flush batch (8 MiB). A replica is never divided. */
@@ -108,7 +108,7 @@ export class StateStore {
   readonly idempotency: StoredOutcomes
   readonly changes: RecordedChanges
   /** Shared by all background jobs of the node. The host tells it about users and delays. */
-  readonly background: BackgroundBudget
+  readonly background: BackgroundTimeBudget
   readonly stats: StateStats
   readonly #deps: StoreDeps
   readonly #flusher: Flusher
@@ -132,7 +132,7 @@ export class StateStore {
       const deps: StoreDeps = {
         engine,
         clock,
-        background: new BackgroundBudget(clock),
+        background: new BackgroundTimeBudget(clock),
         catalog,
         memtables,
         pending: new PendingFlush(catalog, memtables),
@@ -156,7 +156,7 @@ export class StateStore {
 
   private constructor(deps: StoreDeps, stats: StateStats, options: StateStoreOptions) {
     this.#deps = deps
-    this.#scans = new ScanQueue(options.budget ?? new Budget(deps.clock, BUDGET_BYTES))
+    this.#scans = new ScanQueue(options.budget ?? new MemoryBudget(deps.clock, BUDGET_BYTES))
     this.#flusher = new Flusher(deps, options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX, stats)
     this.#removals = new ReplicaRemovals(deps, this.#flusher)
     this.replicaRecords = new ReplicaRecords(deps, this.#flusher, this.#removals)

@@ -1,4 +1,12 @@
-import { Budget, CLIENT_IDS_FROM, ManualClock, NO_BYTES, SeededRandom, silentLogger, sleep } from '@cordillera/base'
+import {
+  CLIENT_IDS_FROM,
+  ManualClock,
+  MemoryBudget,
+  NO_BYTES,
+  SeededRandom,
+  silentLogger,
+  sleep,
+} from '@cordillera/base'
 import { Authenticator, Login } from '@cordillera/ranges'
 import { ClientBudget, RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
@@ -28,7 +36,7 @@ function connect(bytesMax = 64 << 20, isBackedUp = () => false) {
     login.requireUser()
     return rpc.onRpc(CLIENT_IDS_FROM, name, body, login)
   }
-  const clientBudget = new ClientBudget(clock, new Budget(clock, bytesMax))
+  const clientBudget = new ClientBudget(clock, new MemoryBudget(clock, bytesMax))
   clientBudget.open(CLIENT_IDS_FROM, 'u', () => {})
   const links = { callRpc, clientBudget, isUp: () => true, isBackedUp, protocolFor: () => 1 }
   const rpc = new RpcEndpoint(1, links)
@@ -83,7 +91,7 @@ it('delivers nothing if the token ends, but lets the client log in again', async
 
 const REQUEST = { spans: [{ start: 'k\0!a!', end: 'k\0!a"' }], values: true, since: 1, wanted: 0 }
 
-it('lets 5,000 watches take turns if the allowance of their user has no room for all', async () => {
+it('lets 5,000 watches take turns if the quota of their user has no room for all', async () => {
   const { clock, clientBudget, feed, remote } = connect(4 << 20)
   let peakBytes = 0
   feed.read.mockImplementation(async () => {

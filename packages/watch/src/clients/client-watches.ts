@@ -1,4 +1,4 @@
-import { type CallMemory, CordilleraError, hasCode, type NodeId, outOfMemory } from '@cordillera/base'
+import { CordilleraError, hasCode, type MemoryReservation, type NodeId, outOfMemory } from '@cordillera/base'
 import { grantedEnd, type Login } from '@cordillera/ranges'
 import type { Infer } from '@cordillera/rpc'
 import { bytesOf, NO_PROGRESS, type Page, type PageSource } from '../messages/page.js'
@@ -28,7 +28,7 @@ interface Session {
   readonly ended: { readonly read: Read; readonly result: Page | CordilleraError }[]
   endedBytes: number
   /** Pays for the ended reads and their pages. A running read may outlast its session. */
-  readonly memory: CallMemory
+  readonly memory: MemoryReservation
 }
 
 /**
@@ -72,7 +72,7 @@ export class ClientWatches {
     if (session.reads + reads.length > READS_MAX) throw new CordilleraError('OVERLOADED')
     const granted = reads.map((read) => withGrantedEnds(read, login))
     const bytes = granted.reduce((sum, read) => sum + costOf(read), 0)
-    // Reads that filled the allowance would leave no room for their pages.
+    // Reads that filled the quota would leave no room for their pages.
     if (bytes > 0 && !session.memory.fits(bytes + pageBytesMax(session))) throw outOfMemory()
     session.reads += reads.length
     for (const read of granted) void this.#run(session, client, read, login)
@@ -154,7 +154,7 @@ function costOf({ spans }: Read): number {
   return spans.reduce((sum, { start, end }) => sum + 128 + start.length + end.length, READ_BYTES)
 }
 
-/** The most that a page is charged. A version can exceed any allowance, and must still arrive. */
+/** The most that a page is charged. A version can exceed any quota, and must still arrive. */
 function pageBytesMax({ memory }: Session): number {
   return Math.min(2 * PAGE_BYTES, Math.floor(memory.pool.bytesMax / 4))
 }

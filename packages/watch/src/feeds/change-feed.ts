@@ -31,7 +31,7 @@ const REFRESH_MS = 10_000
 const LISTENED_SPANS_MAX = 64
 /** How long a read pauses if the budget has no room for its feed. The watch then reads again. */
 const NO_ROOM_PAUSE_MS = 250
-/** No peer has this id, so the recent items take nobody's allowance. */
+/** No peer has this id, so the recent items take nobody's quota. */
 const CACHE_USER = -1
 /**
  * Each round may fetch a full page from the history, so this bounds the memory of readers that lag.

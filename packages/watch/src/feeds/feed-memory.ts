@@ -1,4 +1,10 @@
-import { type Budget, type BudgetPool, type CallMemory, CordilleraError, isWithinAllowance } from '@cordillera/base'
+import {
+  CordilleraError,
+  isWithinQuota,
+  type MemoryBudget,
+  type MemoryPool,
+  type MemoryReservation,
+} from '@cordillera/base'
 import type { PageRequest, Watched } from '../messages/page.js'
 import { FORGOTTEN_MS } from '../messages/watch-calls.js'
 
@@ -13,7 +19,7 @@ const CHARGED_FRACTION_MAX = 1 / 128
 
 interface Charge {
   readonly user: PageRequest['user']
-  readonly memory: CallMemory
+  readonly memory: MemoryReservation
   readAtMs: number
 }
 
@@ -22,11 +28,11 @@ interface Charge {
  * started a feed pays for it. Once that user has stopped reading, the next reader does.
  */
 export class FeedMemory {
-  readonly #pool: BudgetPool
+  readonly #pool: MemoryPool
   /** By the name of the feed. */
   readonly #charges = new Map<string, Charge>()
 
-  constructor(budget: Budget) {
+  constructor(budget: MemoryBudget) {
     this.#pool = budget.pool('watch-feeds', Math.min(POOL_FRACTION, (FEEDS_MAX * FEED_BYTES) / budget.bytesMax))
   }
 
@@ -43,7 +49,7 @@ export class FeedMemory {
       if (nowMs - known.readAtMs < FORGOTTEN_MS) return true
     }
     const bytes = Math.min(bytesOf(spans), Math.ceil(pool.bytesMax * CHARGED_FRACTION_MAX))
-    if (!isWithinAllowance((pool.holdings.get(user)?.bytes ?? 0) + bytes, pool.bytesMax - pool.bytes - bytes)) {
+    if (!isWithinQuota((pool.users.get(user)?.bytes ?? 0) + bytes, pool.bytesMax - pool.bytes - bytes)) {
       pool.stats.refused++
       const detail = 'this node has no memory left for more watches; close some, or watch a common prefix'
       throw new CordilleraError('OVERLOADED', { detail })

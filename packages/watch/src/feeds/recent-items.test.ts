@@ -1,10 +1,10 @@
-import { Budget, ManualClock } from '@cordillera/base'
+import { ManualClock, MemoryBudget } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { itemsOf } from '../messages/page.js'
 import { ItemMemory, RecentItems } from './recent-items.js'
 
 it('keeps the items of many spans within one limit, and serves no page with a gap', () => {
-  const memory = new ItemMemory(new Budget(new ManualClock(), 8 << 20).pool('watch').open(0), 1 << 20)
+  const memory = new ItemMemory(new MemoryBudget(new ManualClock(), 8 << 20).pool('watch').open(0), 1 << 20)
   const spans = Array.from({ length: 100 }, () => new RecentItems(memory, 0))
   const value = new Uint8Array(1_000)
   for (let version = 1; version <= 50; version++) {

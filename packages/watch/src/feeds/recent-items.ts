@@ -1,4 +1,4 @@
-import { assert, type CallMemory, countWhile, type Version } from '@cordillera/base'
+import { assert, countWhile, type MemoryReservation, type Version } from '@cordillera/base'
 import { bytesOf, type Item, type Page } from '../messages/page.js'
 import { PAGE_BYTES } from '../messages/watch-calls.js'
 
@@ -8,23 +8,23 @@ const SPAN_BYTES_MAX = 4 * PAGE_BYTES
 /** The recent items of all spans are a cache. It is charged, but trimmed instead of waiting. */
 export class ItemMemory {
   /** The sum of the bytes of all `users`. */
-  readonly held: CallMemory
+  readonly held: MemoryReservation
   readonly users = new Set<RecentItems>()
   readonly #bytesMax: number
 
-  constructor(held: CallMemory, bytesMax: number) {
+  constructor(held: MemoryReservation, bytesMax: number) {
     this.held = held
     this.#bytesMax = Math.min(bytesMax, held.pool.node.bytesMax / 8)
   }
 
-  get allowanceBytes(): number {
+  get quotaBytes(): number {
     return Math.min(SPAN_BYTES_MAX, this.#bytesMax / Math.max(1, this.users.size))
   }
 
   /** Frees more than it must, so that it seldom has to. */
   makeRoom(grown: RecentItems): void {
     if (grown.bytes > SPAN_BYTES_MAX) grown.trim(SPAN_BYTES_MAX / 2)
-    if (this.held.bytes > this.#bytesMax) for (const user of this.users) user.trim(this.allowanceBytes / 2)
+    if (this.held.bytes > this.#bytesMax) for (const user of this.users) user.trim(this.quotaBytes / 2)
   }
 }
 

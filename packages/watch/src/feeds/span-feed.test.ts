@@ -1,4 +1,4 @@
-import { Budget, CordilleraError, ManualClock, NO_BYTES, sleep, type Version } from '@cordillera/base'
+import { CordilleraError, ManualClock, MemoryBudget, NO_BYTES, sleep, type Version } from '@cordillera/base'
 import type { Change } from '@cordillera/ranges'
 import { beforeEach, expect, it } from 'vitest'
 import type { Page } from '../messages/page.js'
@@ -13,7 +13,7 @@ const SPAN = { start: 'a', end: 'z' }
 /** An oracle, and the leader of one range that holds the whole span. It answers in a millisecond. */
 class FakeRange {
   readonly clock = new ManualClock()
-  readonly memory = new ItemMemory(new Budget(new ManualClock(), 8 << 20).pool('watch').open(0), 1 << 20)
+  readonly memory = new ItemMemory(new MemoryBudget(new ManualClock(), 8 << 20).pool('watch').open(0), 1 << 20)
   readonly timestamps = { isSilent: false }
   readonly feed: SpanFeed
   now: Version = 100

@@ -178,7 +178,7 @@ export class SpanFeed {
       }
       this.#behindSinceMs ??= clock.now()
       if (frontier.reached(target) < target)
-        await questioner.ask({ frontier, target, values, bytesMax: memory.allowanceBytes })
+        await questioner.ask({ frontier, target, values, bytesMax: memory.quotaBytes })
       const page = frontier.tryTake(target)
       fruitlessRounds = page === undefined ? fruitlessRounds + 1 : 0
       if (page !== undefined) this.#publish(since, page)

@@ -2,9 +2,9 @@ import { Buffer } from 'node:buffer'
 import {
   ByteReader,
   ByteWriter,
-  type CallMemory,
   CordilleraError,
   isClientId,
+  type MemoryReservation,
   NONE,
   type NodeId,
   outOfMemory,
@@ -28,7 +28,7 @@ type ChangeLists = readonly (readonly Change[])[]
 
 interface KeptParcel {
   readonly to: NodeId
-  readonly memory: CallMemory
+  readonly memory: MemoryReservation
   readonly bytes: Uint8Array
   /** The end of the slices that were sent. */
   sentBytes: number

@@ -1,4 +1,4 @@
-import { ManualClock, OwnProtocol } from '@cordillera/base'
+import { LocalProtocolVersion, ManualClock } from '@cordillera/base'
 import { decodeWriteBlock, type KeySpan } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { expect, it } from 'vitest'
@@ -18,7 +18,7 @@ function resetAmong(otherCount: number, granted: KeySpan | undefined) {
   }))
   const leader = {
     descriptor: { rangeId: 2, epoch: { version: 1 }, start: 'k\0', end: null },
-    shared: { protocol: new OwnProtocol() },
+    shared: { protocol: new LocalProtocolVersion() },
     state: { metadata: { recording: { spans: [WIDE, ...others] } } },
   } as unknown as Replica
   const blocks: Uint8Array[] = []

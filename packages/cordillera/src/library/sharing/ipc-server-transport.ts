@@ -1,5 +1,13 @@
 import type { Socket } from 'node:net'
-import { Budget, type Clock, CordilleraError, isClientId, type NodeId, type Rest, type Timer } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  type IdleTimers,
+  isClientId,
+  MemoryBudget,
+  type NodeId,
+  type Timer,
+} from '@cordillera/base'
 import { ClientBudget, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/rpc'
 import { allowExit } from './allow-exit.js'
 import { FrameSocket } from './frame-socket.js'
@@ -24,21 +32,21 @@ export class IpcServerTransport implements Transport {
   #timers: Timer[] = []
 
   constructor(clock: Clock, budgetBytes: number, skipsSyncs = false) {
-    this.clientBudget = new ClientBudget(clock, new Budget(clock, budgetBytes))
+    this.clientBudget = new ClientBudget(clock, new MemoryBudget(clock, budgetBytes))
     this.#clock = clock
     this.#skipsSyncs = skipsSyncs
   }
 
   /** Starts to serve the other processes that open the directory. */
-  share(path: string, rest: Rest): void {
+  share(path: string, idleTimers: IdleTimers): void {
     const listener = new IpcListener(path, (socket) => this.#accept(socket))
     this.#listener = listener
     this.#timers = [
-      rest.everyTick(SOCKET_REQUEST_CHECK_MS, () => {
-        listener.watchForSocketRequests(rest.isResting)
+      idleTimers.everyTick(SOCKET_REQUEST_CHECK_MS, () => {
+        listener.watchForSocketRequests(idleTimers.isIdle)
         listener.answerSocketRequest()
       }),
-      rest.everyTick(EXIT_CHECK_MS, () => void allowExit(this.#sockets, this.#clock)),
+      idleTimers.everyTick(EXIT_CHECK_MS, () => void allowExit(this.#sockets, this.#clock)),
     ]
     listener.answerSocketRequest()
   }

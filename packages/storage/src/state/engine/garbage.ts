@@ -67,8 +67,11 @@ export class KeySampler {
 export interface GarbageEstimate {
   /** Whether the engine as a whole is dead enough for a compaction. Much cheaper than a plan. */
   isPlentiful(): Promise<boolean>
-  /** Whether a new plan could differ. While `isResting`, only a lack of space or slow reads count. */
-  isPlanDue(isShort: boolean, isResting: boolean): boolean
+  /**
+   * Whether a new plan could differ. While `isCoolingDown`, only a lack of space or slow reads
+   * count.
+   */
+  isPlanDue(isShort: boolean, isCoolingDown: boolean): boolean
   /** Whether the last plan has steps left. */
   readonly hasSteps: boolean
   /** The next span to compact. Leaves out those whose garbage an open snapshot still sees. */
@@ -191,10 +194,10 @@ export class Garbage implements GarbageEstimate {
     this.#samples = this.#samples.filter((sample) => !isFreed(sample))
   }
 
-  isPlanDue(isShort: boolean, isResting: boolean): boolean {
+  isPlanDue(isShort: boolean, isCoolingDown: boolean): boolean {
     const { bytes, skippedBytes } = this.#new
     if (isShort) return this.#limits !== SHORT || bytes >= SHORT.bytes
-    return this.#limits !== AMPLE || skippedBytes >= AMPLE.bytes || (!isResting && bytes >= AMPLE.bytes)
+    return this.#limits !== AMPLE || skippedBytes >= AMPLE.bytes || (!isCoolingDown && bytes >= AMPLE.bytes)
   }
 
   /** Groups the samples into steps, and keeps those that are worth their cost, best first. */

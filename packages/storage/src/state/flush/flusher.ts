@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import {
-  type BackgroundBudget,
+  type BackgroundTimeBudget,
   type Clock,
   type Key,
   type LogIndex,
@@ -65,7 +65,7 @@ export const SAFE_POINT_WAIT_MS = 2_000
 export interface StoreDeps {
   readonly engine: CheckedEngine
   readonly clock: Clock
-  readonly background: BackgroundBudget
+  readonly background: BackgroundTimeBudget
   readonly catalog: ReplicaCatalog
   readonly memtables: Memtables
   readonly pending: PendingFlush

@@ -1,4 +1,4 @@
-import { CordilleraError, type Priority, type ReplicaId } from '@cordillera/base'
+import { type BackgroundPriority, CordilleraError, type ReplicaId } from '@cordillera/base'
 import { SnapshotDecoder, type SnapshotHead } from './snapshot-codec.js'
 import type { SnapshotFiles } from './snapshot-files.js'
 
@@ -6,7 +6,7 @@ import type { SnapshotFiles } from './snapshot-files.js'
 export class StagedSnapshot {
   readonly replicaId: ReplicaId
   /** Applies to each further step of the installation. */
-  priority: Priority = 'normal'
+  priority: BackgroundPriority = 'normal'
   readonly #decoder = new SnapshotDecoder()
   readonly #files: SnapshotFiles
   readonly #onAbandoned: () => void

@@ -7,7 +7,7 @@ import { type Clock, sleep } from './clock.js'
  * - `normal` runs at full speed while the node has no users.
  * - `low` is for work that nobody waits for, and always keeps to that fraction.
  */
-export type Priority = 'repair' | 'sweep' | 'normal' | 'low'
+export type BackgroundPriority = 'repair' | 'sweep' | 'normal' | 'low'
 
 /**
  * Leaves users most of the time. With much less, repairs would take too long (decision 0014 of
@@ -41,7 +41,7 @@ const REQUESTS_MAX = 8
  * with a pause, which begins when the earlier steps of all jobs are paid for. Repairs and sweeps
  * go first, so several of them at once can exceed the fraction. Compactions have their own pauses.
  */
-export class BackgroundBudget {
+export class BackgroundTimeBudget {
   readonly #clock: Clock
   #paidAtMs = Number.NEGATIVE_INFINITY
   #lateMs = 0
@@ -67,7 +67,7 @@ export class BackgroundBudget {
   }
 
   /** Starts the step at once, and resolves after its pause. A step that hangs delays no other. */
-  async run<T>(priority: Priority, step: () => Promise<T>, pauseMsMax = PAUSE_MS_MAX): Promise<T> {
+  async run<T>(priority: BackgroundPriority, step: () => Promise<T>, pauseMsMax = PAUSE_MS_MAX): Promise<T> {
     const startedAtMs = this.#clock.now()
     const result = await step()
     await this.pay(priority, startedAtMs, pauseMsMax)
@@ -85,7 +85,7 @@ export class BackgroundBudget {
   }
 
   /** Pauses after a step that has just ended. */
-  async pay(priority: Priority, startedAtMs: number, pauseMsMax = PAUSE_MS_MAX): Promise<void> {
+  async pay(priority: BackgroundPriority, startedAtMs: number, pauseMsMax = PAUSE_MS_MAX): Promise<void> {
     const fraction = this.#fractionOf(priority)
     if (fraction === 1) return
     const nowMs = this.#clock.now()
@@ -98,7 +98,7 @@ export class BackgroundBudget {
     if (pauseMs > 0) await sleep(this.#clock, Math.min(pauseMs, pauseMsMax))
   }
 
-  #fractionOf(priority: Priority): number {
+  #fractionOf(priority: BackgroundPriority): number {
     if (priority === 'sweep') return FRACTION_MAX
     if (!this.#hasUsers && priority !== 'low') return 1
     if (priority === 'repair' || this.#lateMs <= LATE_MS) return FRACTION_MAX

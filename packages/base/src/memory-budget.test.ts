@@ -1,30 +1,30 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { Budget, type BudgetPool, type CallMemory, SMALL_BYTES } from './budget.js'
 import { ManualClock } from './manual-clock.js'
+import { MemoryBudget, type MemoryPool, type MemoryReservation, SMALL_CALL_BYTES } from './memory-budget.js'
 
 const MIB = 2 ** 20
 const NEVER = Number.POSITIVE_INFINITY
 
 function setUp() {
   const clock = new ManualClock()
-  const budget = new Budget(clock, 90 * MIB)
+  const budget = new MemoryBudget(clock, 90 * MIB)
   return { clock, budget, pool: budget.pool('http') }
 }
 
-/** Opens calls of 1 MiB until the user's allowance is full. */
-function fill(pool: BudgetPool, user: string): CallMemory[] {
-  const calls: CallMemory[] = []
+/** Opens calls of 1 MiB until the user's quota is full. */
+function fill(pool: MemoryPool, user: string): MemoryReservation[] {
+  const calls: MemoryReservation[] = []
   for (let call = pool.open(user); call.tryHold(MIB); call = pool.open(user)) calls.push(call)
   return calls
 }
 
-function expectEmpty(budget: Budget): void {
+function expectEmpty(budget: MemoryBudget): void {
   expect([budget.bytes, budget.waitingBytes, budget.waiting.size]).toEqual([0, 0, 0])
-  for (const pool of budget.pools.values()) expect([pool.bytes, pool.holdings.size]).toEqual([0, 0])
+  for (const pool of budget.pools.values()) expect([pool.bytes, pool.users.size]).toEqual([0, 0])
 }
 
-describe('allowances', () => {
+describe('quotas', () => {
   it('leave room for the next user, and for the next pool', () => {
     const { budget, pool } = setUp()
     const filled = [fill(pool, 'a'), fill(pool, 'b'), fill(budget.pool('peer'), 'a')]
@@ -40,8 +40,8 @@ describe('allowances', () => {
   it('do not hold back an exempt call while it is small', () => {
     const { budget, pool } = setUp()
     pool.open('a').charge(100 * MIB)
-    const call = pool.open('a', SMALL_BYTES)
-    expect([call.tryHold(SMALL_BYTES), call.tryHold(1)]).toEqual([true, false])
+    const call = pool.open('a', SMALL_CALL_BYTES)
+    expect([call.tryHold(SMALL_CALL_BYTES), call.tryHold(1)]).toEqual([true, false])
     expect(budget.bytes).toBe(100 * MIB)
   })
 })
@@ -54,8 +54,8 @@ describe('a call without room', () => {
     const waits = [first.hold(3 * MIB, NEVER), second.hold(MIB, NEVER)]
     running.pop()!.close()
     expect([first.bytes, second.bytes]).toEqual([0, 0])
-    expect(pool.open('a').tryHold(2 * SMALL_BYTES)).toBe(false)
-    expect(pool.open('a').tryHold(SMALL_BYTES)).toBe(true)
+    expect(pool.open('a').tryHold(2 * SMALL_CALL_BYTES)).toBe(false)
+    expect(pool.open('a').tryHold(SMALL_CALL_BYTES)).toBe(true)
     expect(pool.open('b').tryHold(MIB)).toBe(true)
     for (const call of running) call.close()
     await Promise.all(waits)
@@ -101,7 +101,7 @@ describe('calls that grow in steps, without a deadline,', () => {
   const steps = fc.array(fc.nat(9 * MIB), { minLength: 3, maxLength: 5 })
   const calls = fc.array(fc.record({ pool: fc.nat(1), user: fc.nat(2), steps }), { minLength: 8, maxLength: 30 })
 
-  const check = (run: (memory: CallMemory, steps: number[]) => Promise<void>) =>
+  const check = (run: (memory: MemoryReservation, steps: number[]) => Promise<void>) =>
     fc.assert(
       fc.asyncProperty(calls, async (calls) => {
         const { budget } = setUp()

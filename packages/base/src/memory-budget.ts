@@ -6,7 +6,7 @@ import { CordilleraError } from './errors.js'
  * Calls up to this size do not queue behind larger ones. A typical get or put fits, so bulk work
  * cannot hold it up.
  */
-export const SMALL_BYTES = 16 * 1024
+export const SMALL_CALL_BYTES = 16 * 1024
 /** The part of a budget that one call may hold. The largest call still leaves room for others. */
 const CALL_FRACTION = 1 / 2
 /**
@@ -18,12 +18,12 @@ const WAITING_FRACTION = 1 / 8
 const WAITER_BYTES = 4 * 1024
 
 /**
- * The rule for everything that users compete for: the *allowance* of a user is twice as much as
+ * The rule for everything that users compete for: the *quota* of a user is twice as much as
  * stays free. So one user gets two thirds, two get two fifths each, and there is always room for
  * the next one. Source: Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory
  * packet switches".
  */
-export function isWithinAllowance(held: number, free: number): boolean {
+export function isWithinQuota(held: number, free: number): boolean {
   return held <= 2 * free
 }
 
@@ -34,7 +34,7 @@ export function outOfMemory(): CordilleraError {
 }
 
 /** One level of the tree. Its counts include those of the levels below it. */
-class Level {
+class MemoryCounter {
   bytes = 0
   /** The bytes of waiting calls, with {@link WAITER_BYTES} for each. */
   waitingBytes = 0
@@ -43,14 +43,14 @@ class Level {
 /**
  * The memory that the clients of a node may hold, as a tree of node, pool, user and call.
  *
- * A call that exceeds its user's allowance waits. Waiting calls cannot deadlock: together they
+ * A call that exceeds its user's quota waits. Waiting calls cannot deadlock: together they
  * hold at most an eighth of the budget, and none needs more than half. So each of them fits once
  * all other memory is released. See decision 0002.
  */
-export class Budget extends Level {
-  readonly pools = new Map<string, BudgetPool>()
-  /** The holdings with waiting calls. */
-  readonly waiting = new Set<Holding>()
+export class MemoryBudget extends MemoryCounter {
+  readonly pools = new Map<string, MemoryPool>()
+  /** The users with waiting calls. */
+  readonly waiting = new Set<UserMemory>()
 
   constructor(
     readonly clock: Clock,
@@ -60,8 +60,8 @@ export class Budget extends Level {
   }
 
   /** Creates the pool at its first use. It may hold at most `part` of the budget. */
-  pool(name: string, part = 1): BudgetPool {
-    if (!this.pools.has(name)) this.pools.set(name, new BudgetPool(this, Math.floor(this.bytesMax * part)))
+  pool(name: string, part = 1): MemoryPool {
+    if (!this.pools.has(name)) this.pools.set(name, new MemoryPool(this, Math.floor(this.bytesMax * part)))
     return this.pools.get(name)!
   }
 }
@@ -70,16 +70,16 @@ export class Budget extends Level {
 type User = string | number | undefined
 
 /**
- * The memory for one kind of use, such as watches. A user has a separate allowance in each pool.
+ * The memory for one kind of use, such as watches. A user has a separate quota in each pool.
  */
-export class BudgetPool extends Level {
+export class MemoryPool extends MemoryCounter {
   /** Calls that had to wait, and calls that were refused instead or waited in vain. */
   readonly stats = { delayed: 0, refused: 0 }
   /** Only users who hold memory or wait for it. */
-  readonly holdings = new Map<User, Holding>()
+  readonly users = new Map<User, UserMemory>()
 
   constructor(
-    readonly node: Budget,
+    readonly node: MemoryBudget,
     readonly bytesMax: number,
   ) {
     super()
@@ -93,21 +93,21 @@ export class BudgetPool extends Level {
    * The call is not counted while it holds at most `exemptBytes`, so it works even if the budget is
    * used up. The caller must limit the number of such calls, usually to one per connection.
    */
-  open(user: User, exemptBytes = 0): CallMemory {
-    return new CallMemory(this, user, exemptBytes)
+  open(user: User, exemptBytes = 0): MemoryReservation {
+    return new MemoryReservation(this, user, exemptBytes)
   }
 }
 
 /** The memory that one user holds in one pool, and the calls that wait for more. */
-class Holding extends Level {
+class UserMemory extends MemoryCounter {
   /** Waiting calls, oldest first. Each function ends its wait if there is room. */
   readonly small = new Set<() => boolean>()
   readonly large = new Set<() => boolean>()
 }
 
 /** The memory of one call or stream. Once it is closed, it holds nothing and takes nothing. */
-export class CallMemory {
-  readonly pool: BudgetPool
+export class MemoryReservation {
+  readonly pool: MemoryPool
   readonly #user: User
   readonly #exemptBytes: number
   #bytes = 0
@@ -115,7 +115,7 @@ export class CallMemory {
   /** One function for each wait. It ends the wait with an error. */
   #waits: Set<(error: CordilleraError) => void> | undefined
 
-  constructor(pool: BudgetPool, user: User, exemptBytes: number) {
+  constructor(pool: MemoryPool, user: User, exemptBytes: number) {
     this.pool = pool
     this.#user = user
     this.#exemptBytes = exemptBytes
@@ -130,9 +130,9 @@ export class CallMemory {
     if (this.#isClosed) return false
     const total = this.#bytes + more
     if (more > 0 && total > this.#exemptBytes) {
-      const holding = this.pool.holdings.get(this.#user)
-      const isNew = this.#bytes <= SMALL_BYTES || more > this.#bytes
-      const mustQueue = isNew && holding !== undefined && queueFor(holding, total).size > 0
+      const userMemory = this.pool.users.get(this.#user)
+      const isNew = this.#bytes <= SMALL_CALL_BYTES || more > this.#bytes
+      const mustQueue = isNew && userMemory !== undefined && queueFor(userMemory, total).size > 0
       if (mustQueue || !this.fits(more)) return false
     }
     this.charge(more)
@@ -219,8 +219,8 @@ export class CallMemory {
 
   #wait(more: number, waitingBytes: number, deadlineMs: number): Promise<void> {
     const { node, stats } = this.pool
-    const holding = this.#add('waitingBytes', waitingBytes)
-    const queue = queueFor(holding, this.#bytes + more)
+    const userMemory = this.#add('waitingBytes', waitingBytes)
+    const queue = queueFor(userMemory, this.#bytes + more)
     this.#waits ??= new Set()
     const waits = this.#waits
     stats.delayed++
@@ -230,7 +230,7 @@ export class CallMemory {
         queue.delete(tryStart)
         waits.delete(fail)
         this.#add('waitingBytes', -waitingBytes)
-        if (holding.waitingBytes === 0) node.waiting.delete(holding)
+        if (userMemory.waitingBytes === 0) node.waiting.delete(userMemory)
       }
       const tryStart = (): boolean => {
         if (!this.fits(more)) return false
@@ -251,7 +251,7 @@ export class CallMemory {
         : undefined
       queue.add(tryStart)
       waits.add(fail)
-      node.waiting.add(holding)
+      node.waiting.add(userMemory)
     })
   }
 
@@ -262,38 +262,38 @@ export class CallMemory {
     }
   }
 
-  /** Whether the user's allowance has room for `more` bytes. Ignores the calls that wait. */
+  /** Whether the user's quota has room for `more` bytes. Ignores the calls that wait. */
   fits(more: number): boolean {
     return this.#bytes + more <= this.pool.callBytesMax && this.#isFair('bytes', this.#counted(more), 1)
   }
 
   /**
-   * Applies {@link isWithinAllowance} to a count that may reach `part` of the pool and of the node.
+   * Applies {@link isWithinQuota} to a count that may reach `part` of the pool and of the node.
    */
-  #isFair(count: keyof Level, more: number, part: number): boolean {
+  #isFair(count: keyof MemoryCounter, more: number, part: number): boolean {
     const { pool } = this
     const free = Math.min(pool.bytesMax * part - pool[count], pool.node.bytesMax * part - pool.node[count])
-    return isWithinAllowance((pool.holdings.get(this.#user)?.[count] ?? 0) + more, free - more)
+    return isWithinQuota((pool.users.get(this.#user)?.[count] ?? 0) + more, free - more)
   }
 
-  #add(count: keyof Level, more: number): Holding {
+  #add(count: keyof MemoryCounter, more: number): UserMemory {
     const { pool } = this
-    const holding = pool.holdings.get(this.#user) ?? new Holding()
-    holding[count] += more
+    const userMemory = pool.users.get(this.#user) ?? new UserMemory()
+    userMemory[count] += more
     pool[count] += more
     pool.node[count] += more
-    if (holding.bytes + holding.waitingBytes === 0) pool.holdings.delete(this.#user)
-    else pool.holdings.set(this.#user, holding)
-    return holding
+    if (userMemory.bytes + userMemory.waitingBytes === 0) pool.users.delete(this.#user)
+    else pool.users.set(this.#user, userMemory)
+    return userMemory
   }
 
-  /** How much the user's holding grows if this call grows by `more`. */
+  /** How much the user's memory grows if this call grows by `more`. */
   #counted(more: number): number {
     const total = this.#bytes + more
     return (total > this.#exemptBytes ? total : 0) - (this.#bytes > this.#exemptBytes ? this.#bytes : 0)
   }
 }
 
-function queueFor(holding: Holding, callBytes: number): Set<() => boolean> {
-  return callBytes <= SMALL_BYTES ? holding.small : holding.large
+function queueFor(userMemory: UserMemory, callBytes: number): Set<() => boolean> {
+  return callBytes <= SMALL_CALL_BYTES ? userMemory.small : userMemory.large
 }

@@ -1,17 +1,17 @@
 import { expect, it } from 'vitest'
-import { BackgroundBudget, type Priority } from './background-budget.js'
+import { type BackgroundPriority, BackgroundTimeBudget } from './background-time-budget.js'
 import { sleep } from './clock.js'
 import { ManualClock } from './manual-clock.js'
 
 /** Runs the jobs together, with 100 steps each. Returns the seconds after which each was done. */
-async function secondsOf(jobs: readonly Priority[], { hasUsers = true, lateMs = 0, stepMs = 2 } = {}) {
+async function secondsOf(jobs: readonly BackgroundPriority[], { hasUsers = true, lateMs = 0, stepMs = 2 } = {}) {
   const clock = new ManualClock()
-  const budget = new BackgroundBudget(clock)
+  const budget = new BackgroundTimeBudget(clock)
   budget.onUserWork()
   for (let tick = 0; tick < 100; tick++) budget.onTick(lateMs)
   if (hasUsers) budget.onUserWork()
   const startMs = clock.now()
-  const run = async (priority: Priority): Promise<number> => {
+  const run = async (priority: BackgroundPriority): Promise<number> => {
     for (let step = 0; step < 100; step++) await budget.run(priority, () => sleep(clock, stepMs))
     return Math.round((clock.now() - startMs) / 100) / 10
   }
@@ -42,7 +42,7 @@ it('does not multiply the time that a step spends in a queue', async () => {
 
 it('holds back the results of only eight requests at once', async () => {
   const clock = new ManualClock()
-  const budget = new BackgroundBudget(clock)
+  const budget = new BackgroundTimeBudget(clock)
   budget.onUserWork()
   const isHeld = async () => (await budget.serve(() => sleep(clock, 2).then(() => clock.now()))) < clock.now()
   for (let round = 0; round < 2; round++) {
@@ -60,6 +60,6 @@ it('takes the time of a sweep from the other jobs, and never slows it for them',
 it('limits the pause of a sweep after a slow step', async () => {
   expect(await secondsOf(['sweep'], { stepMs: 1_000 })).toEqual([140])
   const clock = new ManualClock()
-  await clock.run(new BackgroundBudget(clock).run('sweep', () => sleep(clock, 10), 20))
+  await clock.run(new BackgroundTimeBudget(clock).run('sweep', () => sleep(clock, 10), 20))
   expect(clock.now()).toBe(30)
 })
