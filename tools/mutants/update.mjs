@@ -15,7 +15,7 @@ export const updateMutants = [
   {
     name: 'update-repeated-after-unknown-outcome',
     row: 'rule: an update that may have been written is not repeated',
-    file: `${UPDATES}update-lines.ts`,
+    file: `${UPDATES}key-update-queues.ts`,
     find: "if (hasCode(error, 'OUTCOME_UNKNOWN')) return isWriter",
     put: "if (hasCode(error, 'OUTCOME_UNKNOWN')) return () => false",
     test: UPDATES,

@@ -11,7 +11,7 @@ export interface TracedOperation {
   readonly attempts?: number
   /** Only for a transaction: the attempts that lost to another write, or whose snapshot expired. */
   readonly conflicts?: number
-  /** Only for a transaction: the milliseconds that it has waited in line for busy keys. */
+  /** Only for a transaction: the milliseconds that it has waited for busy keys. */
   readonly waitedMs?: number
 }
 

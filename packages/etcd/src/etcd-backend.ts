@@ -133,7 +133,7 @@ export class EtcdBackend {
         return revision
       },
       backOff: async (tries, sinceMs) => clock.now() < deadlineMs && router.transactions.backOff(tries, sinceMs),
-      newPlace: () => router.lines.newPlace({ deadlineMs }),
+      newLockWaiter: () => router.lockQueues.newLockWaiter({ deadlineMs }),
       reserve: (plan) => router.reserver.reserve(plan, { deadlineMs }),
       now: () => clock.now(),
     }

@@ -74,7 +74,7 @@ export const INTENT_PAUSE_MS = 10
  */
 export const LOOKUP_MS = 2_000
 /**
- * How long an interactive transaction is retried after its first conflict, apart from its waits in
- * line. A line counts as stopped after the same time, in which several holds of 2 s can end.
+ * How long an interactive transaction is retried after its first conflict, apart from its lock
+ * waits. A queue counts as stopped after the same time, in which several holds of 2 s can end.
  */
 export const CONFLICT_TIMEOUT_MS = 10_000

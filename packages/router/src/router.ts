@@ -35,8 +35,8 @@ import { ProtocolGate, type ProtocolGateDeps } from './dispatch/protocol-gate.js
 import { diskFull, refusePut, routerClosed } from './dispatch/refusals.js'
 import { StaleReads } from './dispatch/stale-reads.js'
 import { WithdrawablePages, withdrawable, withdrawableWrite } from './dispatch/withdrawal.js'
-import { KeyLines } from './interactive/key-lines.js'
-import { Reserver } from './interactive/reserver.js'
+import { KeyReserver } from './interactive/key-reserver.js'
+import { LockWaitQueues } from './interactive/lock-wait-queues.js'
 import { defaultRouterLimits, type RouterLimits } from './limits.js'
 import { newRouterStats } from './router-stats.js'
 import { type CountPlan, countSpan } from './scans/count-span.js'
@@ -79,8 +79,8 @@ export class Router {
   readonly stats = newRouterStats()
   readonly admission: Admission
   readonly transactions: Transactions
-  readonly lines: KeyLines
-  readonly reserver: Reserver
+  readonly lockQueues: LockWaitQueues
+  readonly reserver: KeyReserver
   readonly #options: RouterOptions
   readonly #numbering: Numbering
   readonly #gate: ProtocolGate
@@ -140,8 +140,8 @@ export class Router {
       },
       send,
     })
-    this.lines = new KeyLines(clock)
-    this.reserver = new Reserver(this.transactions.steps, (key) => ranges.cache.find(key)?.end)
+    this.lockQueues = new LockWaitQueues(clock)
+    this.reserver = new KeyReserver(this.transactions.steps, (key) => ranges.cache.find(key)?.end)
   }
 
   get random(): Random {
@@ -332,7 +332,7 @@ export class Router {
   close(): void {
     this.admission.close()
     this.#gate.close()
-    this.lines.close()
+    this.lockQueues.close()
     this.transactions.steps.spent.stopWaiting()
     this.#staleReads.close()
     this.#dispatcher.close()

@@ -1,4 +1,4 @@
-// Transactions that wait in line, on a client of a simulated cluster.
+// Transactions that wait in a queue, on a client of a simulated cluster.
 import { tracingChannel } from 'node:diagnostics_channel'
 import { setMaxListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -19,7 +19,7 @@ function raise(db: Cordillera, options?: { signal: AbortSignal }): Promise<void>
   return db.transaction(async (tx) => tx.put('n', `${Number(await tx.get('n')) + 1}`), options)
 }
 
-it('a commit that waits for a clear does not deadlock with an update in its line', () =>
+it('a commit that waits for a clear does not deadlock with an update in its queue', () =>
   withClient(async (db) => {
     // Under a lock, an update runs as a transaction. The clear waits for it.
     const lock = await db.session().lock('l')
@@ -31,7 +31,7 @@ it('a commit that waits for a clear does not deadlock with an update in its line
     expect(await Promise.race([calls.then(() => db.get('n')), sleep(60_000, 'stuck')])).toBe('committed')
   }))
 
-it('an abort ends a long line at once, and frees its key', () =>
+it('an abort ends a long queue at once, and frees its key', () =>
   withClient(async (db) => {
     const aborter = new AbortController()
     setMaxListeners(0, aborter.signal)

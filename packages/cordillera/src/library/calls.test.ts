@@ -61,7 +61,7 @@ it('a transaction gets its turn on a key that is written all the time', async ()
   expect(outcome).toBe('committed')
 })
 
-it('transactions on one key wait in line, which tracing shows and close awaits', async () => {
+it('transactions on one key wait in a queue, which tracing shows and close awaits', async () => {
   const messages: unknown[] = []
   const onEnd = (message: unknown): void => {
     if (Reflect.get(Object(message), 'operation') === 'transaction') messages.push(message)

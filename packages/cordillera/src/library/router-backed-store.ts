@@ -99,8 +99,8 @@ export class RouterBackedStore implements DatabaseStore {
     // limiter's queue, where a burst could use up the time for retries.
     backOff: (tries, sinceMs) =>
       this.#run([], 0, 'urgent', () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
-    newPlace: (call) =>
-      this.#backend.node.router.lines.newPlace({
+    newLockWaiter: (call) =>
+      this.#backend.node.router.lockQueues.newLockWaiter({
         cancellation: call?.cancellation,
         whileWaiting: (wait) => this.#whileBusy(wait),
       }),

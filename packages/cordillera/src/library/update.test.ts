@@ -84,7 +84,7 @@ it.each(['a transaction', 'a hook'])('a clear between an update and %s on its ke
   inCluster(async (sim) => {
     const db = sim.connect()
     const session = db.session()
-    // While a lock is held, updates run as transactions, and so they line up for their keys.
+    // While a lock is held, updates run as transactions, and so they queue for their keys.
     await session.lock('name')
     db.hooks.prewrite.add(({ key }, batch) => key === 'j' && batch.add({ type: 'put', key: 'k', value: 'later' }))
     // The puts keep the rounds apart, so that the writer takes the key before the last of them.

@@ -15,7 +15,7 @@ import { SortedMap } from '@cordillera/router'
  *
  * Later holds do not delay a write, so reads cannot starve it. Nothing waits for a plain write.
  *
- * A `clear` or a line of updates may outlast any deadline. So each hold passes the time of its
+ * A `clear` or a queue of updates may outlast any deadline. So each hold passes the time of its
  * latest progress on to the calls that wait for it, and those pass it on to their own waiters.
  */
 export class CallOrder {
@@ -168,7 +168,7 @@ export interface Skipped {
   readonly lastClear?: number
   /**
    * Runs if the write has to wait for a `clear`. That may be waiting for an update, so a commit must
-   * then give up the keys for which the update could be in line.
+   * then give up the keys for which the update could be waiting.
    */
   readonly onClear?: () => void
 }

@@ -2,7 +2,7 @@ import type { Cancellation, Clock, CordilleraError, Key, Version } from '@cordil
 import type { Coordinator } from '@cordillera/coordination'
 import type { Fence, KeySpan, Keyspace, ModifyStep, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import type {
-  Place,
+  LockWaiter,
   Reservation,
   ReservationPlan,
   TransactionChange,
@@ -89,7 +89,7 @@ export interface StoreTransactions extends TransactionHost {
   get(key: Key, at: Version, call?: Call): Promise<VersionedValue | undefined>
   scan(plan: ScanPlan, call?: Call): Promise<ScanPage>
   commit(change: TransactionChange, call?: Call): Promise<Version>
-  newPlace?(call?: Call): Place
+  newLockWaiter?(call?: Call): LockWaiter
   reserve?(plan: ReservationPlan, call?: Call): Promise<Reservation>
 }
 

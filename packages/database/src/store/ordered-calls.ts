@@ -53,7 +53,7 @@ type ReadOptions = SnapshotOption & Staleness & WhileLocked & Cancellable
  * Takes the calls of one database to its store, in the order that `CallOrder` demands.
  *
  * The time that a call waits here counts against its deadline. The calls that it waits for began
- * earlier, so they fail first. Only a `clear` or a line of updates can take longer, and their
+ * earlier, so they fail first. Only a `clear` or a queue of updates can take longer, and their
  * progress restarts the count of the calls that wait for them.
  */
 export class OrderedCalls {

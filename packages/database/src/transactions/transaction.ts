@@ -1,6 +1,6 @@
 import { assert, badRequest, type Cancellation, hasCode, type Key, type Version } from '@cordillera/base'
 import {
-  type Place,
+  type LockWaiter,
   runTransaction,
   type TransactionChange,
   type TransactionCounts,
@@ -60,7 +60,7 @@ export async function transact<Tx extends Viewed, Result>(
       try {
         // Like any write, a commit waits for earlier reads of its keys.
         const write = (call?: Call) => host.commit(change, call)
-        version = await deps.afterEarlierReads(change.mutations, cancellation, write, host.leaveLines)
+        version = await deps.afterEarlierReads(change.mutations, cancellation, write, host.releaseLocks)
         return version
       } catch (error) {
         mayHaveCommitted = hasCode(error, 'OUTCOME_UNKNOWN')
@@ -83,20 +83,23 @@ export async function transact<Tx extends Viewed, Result>(
   return result
 }
 
-/** The host of one transaction. `leaveLines` gives up the keys that it holds in its router's lines. */
+/**
+ * The host of one transaction. `releaseLocks` gives up the keys that it holds in its router's
+ * queues.
+ */
 export function hostOf(
   store: StoreTransactions,
   fencing: Fencing | undefined,
   cancellation: Cancellation | undefined,
-): StoreTransactions & { leaveLines(): void } {
+): StoreTransactions & { releaseLocks(): void } {
   const own = cancellation === undefined ? store : cancellable(store, cancellation)
-  const { newPlace } = own
-  let place: Place | undefined
-  const host = { ...own, leaveLines: () => place?.release() }
-  if (newPlace !== undefined) {
-    host.newPlace = () => {
-      place = newPlace()
-      return place
+  const { newLockWaiter } = own
+  let lockWaiter: LockWaiter | undefined
+  const host = { ...own, releaseLocks: () => lockWaiter?.release() }
+  if (newLockWaiter !== undefined) {
+    host.newLockWaiter = () => {
+      lockWaiter = newLockWaiter()
+      return lockWaiter
     }
   }
   return fencing === undefined ? host : fenced(host, fencing)
@@ -104,7 +107,7 @@ export function hostOf(
 
 /** A commit brings its own `call`. */
 function cancellable(host: StoreTransactions, cancellation: Cancellation): StoreTransactions {
-  const { newPlace, reserve } = host
+  const { newLockWaiter, reserve } = host
   const call = { cancellation }
   // A read that has its own cancellation also ends with the transaction.
   const read = <Result>(ofRead: Call | undefined, start: (call: Call) => Promise<Result>): Promise<Result> => {
@@ -118,7 +121,7 @@ function cancellable(host: StoreTransactions, cancellation: Cancellation): Store
     openSnapshot: () => host.openSnapshot(call),
     get: (key, at, ofRead) => read(ofRead, (call) => host.get(key, at, call)),
     scan: (plan, ofRead) => read(ofRead, (call) => host.scan(plan, call)),
-    ...(newPlace && { newPlace: () => newPlace(call) }),
+    ...(newLockWaiter && { newLockWaiter: () => newLockWaiter(call) }),
     ...(reserve && { reserve: (plan) => reserve(plan, call) }),
   }
 }

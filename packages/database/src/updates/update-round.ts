@@ -101,7 +101,7 @@ export class UpdateRound {
       version = await this.#commit(
         change,
         () => host.commit(change, { cancellation: this.#cancellation }),
-        host.leaveLines,
+        host.releaseLocks,
       )
       return version
     }

@@ -11,8 +11,8 @@ import type { OrderedCalls } from '../store/ordered-calls.js'
 import type { LazyViewDeps } from '../transactions/lazy-view.js'
 import { noteWrite } from '../transactions/outer-writes.js'
 import { afterOpening, withCancellation } from '../waiting.js'
+import { KeyUpdateQueues } from './key-update-queues.js'
 import { lifetimeOf, runChange, type UpdateCall, type Updated, type UpdateOptions } from './update-call.js'
-import { UpdateLines } from './update-lines.js'
 import type { HookedView } from './update-round.js'
 
 type Options = UpdateOptions<unknown, unknown>
@@ -30,12 +30,12 @@ export interface UpdateHost extends LazyViewDeps<HookedView> {
 /** Implements `Cordillera.update` for one database or transaction. */
 export class Updates {
   readonly #host: UpdateHost
-  readonly #lines: UpdateLines
+  readonly #queues: KeyUpdateQueues
 
   constructor(host: UpdateHost) {
     const { db, prefix, createView } = host
     this.#host = host
-    this.#lines = new UpdateLines(host.calls, { db, prefix, createView })
+    this.#queues = new KeyUpdateQueues(host.calls, { db, prefix, createView })
   }
 
   update(key: unknown, change: UpdateCall['change'], given: Options | null | undefined): Promise<unknown> {
@@ -87,7 +87,7 @@ export class Updates {
     store.assertWritable?.()
     fencingOf(options, store.source)
     noteWrite(storedKey)
-    return syncIf(sync, this.#lines.add(store, call))
+    return syncIf(sync, this.#queues.add(store, call))
   }
 
   /** A transaction has its own snapshot and buffer, so each call is a `get` and a `put`. */

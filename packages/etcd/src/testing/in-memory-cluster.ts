@@ -58,7 +58,7 @@ export class InMemoryCluster {
       random: new SeededRandom(1),
       stats: { operationsLeaderless: 0 },
       admission: { tryAdmit: () => undefined, during: (call: unknown) => call, expectParts: () => () => {} },
-      lines: { newPlace: () => undefined },
+      lockQueues: { newLockWaiter: () => undefined },
       reserver: { reserve: async () => ({ release() {} }) },
       getAt: (key: Key, at: Version) => this.#ifUp(() => this.get(key, at)),
       scan: (plan: ScanPlan) => this.#ifUp(() => this.#scan(plan)),

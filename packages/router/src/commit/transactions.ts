@@ -33,7 +33,7 @@ export class Transactions {
   readonly #deps: TransactionsDeps
   /** Large batches run one at a time, which bounds the intents of one coordinator. */
   readonly #inParts = new Semaphore(1)
-  /** When a large batch last completed a part. The time of those in line counts from then. */
+  /** When a large batch last completed a part. The time of the waiting ones counts from then. */
   #partWrittenAtMs = Number.NEGATIVE_INFINITY
 
   constructor(deps: TransactionsDeps) {

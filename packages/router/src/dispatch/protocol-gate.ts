@@ -33,13 +33,13 @@ interface Waiter {
 const TURN: ProtocolNeed = { needed: 0, feature: 'an earlier write' }
 
 /**
- * Keeps a write out of the queues until the protocol can express it. Later writes wait in line
+ * Keeps a write out of the queues until the protocol can express it. Later writes wait behind it
  * meanwhile, because the library relies on the order of the writes to one key.
  */
 export class ProtocolGate {
   readonly #deps: ProtocolGateDeps
-  readonly #line = new Set<Waiter>()
-  /** True while the first write of the line goes on, so that it does not join the line again. */
+  readonly #queue = new Set<Waiter>()
+  /** True while the first write of the queue goes on, so that it does not join the queue again. */
   #isPassing = false
 
   constructor(deps: ProtocolGateDeps) {
@@ -49,7 +49,7 @@ export class ProtocolGate {
   /** Returns undefined if the write may be queued now. Otherwise it must {@link wait}. */
   needOf(payload: Payload, guard: WriteGuard | undefined): ProtocolNeed | undefined {
     const { current, release } = this.#deps.protocol
-    let need = this.#line.size === 0 || this.#isPassing ? undefined : TURN
+    let need = this.#queue.size === 0 || this.#isPassing ? undefined : TURN
     for (let protocol = current; protocol < release.newest; protocol = need.needed) {
       const unmet = unmetNeedOf(protocol, isStep(payload) ? payload : undefined, guard)
       if (unmet === undefined) break
@@ -79,7 +79,7 @@ export class ProtocolGate {
       },
     }
     const giveUp = (): void => {
-      if (this.#line.delete(waiter)) waiter.done(notReached())
+      if (this.#queue.delete(waiter)) waiter.done(notReached())
       this.#advance()
     }
     const decide: OnPassed = (refusal) => {
@@ -87,7 +87,7 @@ export class ProtocolGate {
       waiter.refusal = refusal
       this.#advance()
     }
-    this.#line.add(waiter)
+    this.#queue.add(waiter)
     const timer = Number.isFinite(deadlineMs) ? clock.after(Math.max(0, deadlineMs - clock.now()), giveUp) : undefined
     const stopListening = cancellation?.onEnd(giveUp)
     if (waiter.isDecided) return
@@ -98,16 +98,16 @@ export class ProtocolGate {
   }
 
   close(): void {
-    for (const waiter of this.#line) {
-      this.#line.delete(waiter)
+    for (const waiter of this.#queue) {
+      this.#queue.delete(waiter)
       waiter.done(routerClosed())
     }
   }
 
   #advance(): void {
-    for (const waiter of this.#line) {
+    for (const waiter of this.#queue) {
       if (!waiter.isDecided) return
-      this.#line.delete(waiter)
+      this.#queue.delete(waiter)
       this.#isPassing = waiter.refusal === undefined
       waiter.done(waiter.refusal)
       this.#isPassing = false

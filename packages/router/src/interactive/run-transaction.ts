@@ -1,8 +1,8 @@
 import { CordilleraError, type Key, needsNewSnapshot, type Version } from '@cordillera/base'
 import { RESERVATION_MS_MAX, type Ticket } from '@cordillera/ranges'
 import { transactionConflict } from '../commit/attempt.js'
-import { LINED_KEYS_MAX, type Place } from './key-lines.js'
-import type { Reservation, ReservationPlan } from './reserver.js'
+import type { Reservation, ReservationPlan } from './key-reserver.js'
+import { LOCKED_KEYS_MAX, type LockWaiter } from './lock-wait-queues.js'
 import {
   type Isolation,
   type TransactionChange,
@@ -18,12 +18,15 @@ const TRIES_UNRESERVED = 3
  */
 const SLACK_MS = 100
 /**
- * This many waits in line do not count against the time for retries. Most transactions need one or
+ * This many lock waits do not count against the time for retries. Most transactions need one or
  * two, but one that loses whenever its wait is over must end too.
  */
 const FREE_WAITS = 16
 
-/** See `Snapshots.open`, `Transactions`, `KeyLines` and `Reserver.reserve` for the contracts. */
+/**
+ * See `Snapshots.open`, `Transactions`, `LockWaitQueues` and `KeyReserver.reserve` for the
+ * contracts.
+ */
 export interface TransactionHost {
   openSnapshot(): Promise<{ readonly version: Version; close(): void }>
   readonly get: TransactionViewDeps['get']
@@ -31,7 +34,7 @@ export interface TransactionHost {
   commit(change: TransactionChange): Promise<Version>
   backOff(tries: number, sinceMs: number): Promise<boolean>
   /** Without it, the transactions of one router race each other through the leaders. */
-  newPlace?(): Place
+  newLockWaiter?(): LockWaiter
   /** Without it, a transaction may lose every attempt. */
   reserve?(plan: ReservationPlan): Promise<Reservation>
   now(): number
@@ -47,12 +50,12 @@ export interface TransactionCounts {
 /** The facts from which the next attempt is planned. */
 interface Attempt {
   readonly ticket: Ticket | undefined
-  readonly place: Place | undefined
+  readonly lockWaiter: LockWaiter | undefined
   /** How long the previous attempt took, or 0. */
   readonly expectedMs: number
   /** Set when the function has returned, and has written something. */
   ended?: { readonly change: TransactionChange; readonly atMs: number }
-  /** The commit was not sent, because its keys have a line. */
+  /** The commit was not sent, because another transaction holds or awaits one of its keys. */
   hasYielded?: true
 }
 
@@ -62,9 +65,9 @@ interface Attempt {
  * After a conflict or an expired snapshot, `act` runs again on a new snapshot until the host gives
  * up. Any other error ends the transaction. In particular, OUTCOME_UNKNOWN is never retried.
  *
- * Before it runs again, a transaction waits in its router's lines for the keys that it wrote. If it
- * keeps losing to other writers, or loses to a reservation, it also reserves its keys at their
- * leaders. These waits do not count as time spent on retries.
+ * Before it runs again, a transaction waits in its router's lock wait queues for the keys that it
+ * wrote. If it keeps losing to other writers, or loses to a reservation, it also reserves its keys
+ * at their leaders. These waits do not count as time spent on retries.
  */
 export async function runTransaction<Result>(
   host: TransactionHost,
@@ -73,20 +76,20 @@ export async function runTransaction<Result>(
   counts: TransactionCounts = { attempts: 0, conflicts: 0, waitedMs: 0 },
 ): Promise<Result> {
   let sinceMs: number | undefined
-  let place = host.newPlace?.()
+  let lockWaiter = host.newLockWaiter?.()
   let reservation: Reservation | undefined
   let tries = 0
   let waits = 0
   let expectedMs = 0
   try {
     for (;;) {
-      const attempt: Attempt = { ticket: reservation?.ticket, place, expectedMs }
+      const attempt: Attempt = { ticket: reservation?.ticket, lockWaiter, expectedMs }
       const startMs = host.now()
       let plan: ReservationPlan | undefined
       counts.attempts++
       try {
         const result = await runOnce(host, isolation, act, attempt)
-        place?.noteSuccess()
+        lockWaiter?.noteSuccess()
         return result
       } catch (error) {
         if (!needsNewSnapshot(error)) throw error
@@ -95,24 +98,24 @@ export async function runTransaction<Result>(
         reservation = undefined
         sinceMs ??= host.now()
         expectedMs = host.now() - startMs
-        // Luck cannot beat a line, and further tries would only take time from the holder.
+        // Luck cannot beat a queue, and further tries would only take time from the holder.
         if (metReservation(error)) tries = Math.max(tries, TRIES_UNRESERVED - 1)
         if (!attempt.hasYielded) tries++
         plan = host.reserve && planReservation(attempt, tries - TRIES_UNRESERVED, startMs, host.now())
         // A slow function cannot reserve its keys and may lose again, so the others go first.
-        if (attempt.hasYielded || !isQuick(attempt, startMs)) place?.release()
+        if (attempt.hasYielded || !isQuick(attempt, startMs)) lockWaiter?.release()
         if (!(await host.backOff(plan !== undefined || attempt.hasYielded ? 0 : tries - 1, sinceMs))) throw error
       }
-      if (attempt.ended === undefined || place?.hasOverrun) {
-        place = undefined
+      if (attempt.ended === undefined || lockWaiter?.hasOverrun) {
+        lockWaiter = undefined
         continue
       }
 
       const waitStartMs = host.now()
       const keys = keysOf(attempt.ended.change, plan !== undefined)
-      place ??= host.newPlace?.()
-      const mustWait = place !== undefined && !place.tryHold(keys)
-      if (mustWait && !(await place!.wait(keys))) place = undefined
+      lockWaiter ??= host.newLockWaiter?.()
+      const mustWait = lockWaiter !== undefined && !lockWaiter.tryHold(keys)
+      if (mustWait && !(await lockWaiter!.wait(keys))) lockWaiter = undefined
       else if (plan !== undefined) reservation = await host.reserve?.(plan)
       const waitedMs = host.now() - waitStartMs
       counts.waitedMs += waitedMs
@@ -120,7 +123,7 @@ export async function runTransaction<Result>(
     }
   } finally {
     reservation?.release()
-    place?.release()
+    lockWaiter?.release()
   }
 }
 
@@ -130,9 +133,9 @@ async function runOnce<Result>(
   act: (view: TransactionView) => Promise<Result>,
   attempt: Attempt,
 ): Promise<Result> {
-  const { ticket, place, expectedMs } = attempt
+  const { ticket, lockWaiter, expectedMs } = attempt
   const snapshot = await host.openSnapshot()
-  let limit = place?.limitHold(expectedMs)
+  let limit = lockWaiter?.limitHold(expectedMs)
   try {
     const view = new TransactionView({
       at: snapshot.version,
@@ -146,17 +149,17 @@ async function runOnce<Result>(
     if (change === undefined) return result
     attempt.ended = { change, atMs: host.now() }
     // If slow functions yielded to those that got the keys from them, none would ever commit.
-    if (place !== undefined && !place.hasOverrun && !place.tryHold(keysOf(change, false))) {
+    if (lockWaiter !== undefined && !lockWaiter.hasOverrun && !lockWaiter.tryHold(keysOf(change, false))) {
       attempt.hasYielded = true
       throw transactionConflict(undefined)
     }
-    // A commit may follow earlier calls of its database, and one of those may wait in this line.
-    limit = place?.limitHold()
+    // A commit may follow earlier calls of its database, and one of those may wait in this queue.
+    limit = lockWaiter?.limitHold()
     await host.commit(ticket === undefined ? change : { ticket, ...change })
     return result
   } finally {
     limit?.cancel()
-    place?.noteAttempt(attempt.ended !== undefined)
+    lockWaiter?.noteAttempt(attempt.ended !== undefined)
     snapshot.close()
   }
 }
@@ -180,15 +183,16 @@ function isQuick({ ended }: Attempt, startMs: number): boolean {
   return ended !== undefined && ended.atMs - startMs < RESERVATION_MS_MAX
 }
 
-/** A reservation covers reads too. Lining up for those lets only one waiter poll their leader. */
+/** A reservation covers reads too. Locking those lets only one waiter poll their leader. */
 function keysOf({ mutations, reads }: TransactionChange, withReads: boolean): Key[] {
   // A large transaction usually writes its busy key first or last, such as the total of new rows.
-  const half = LINED_KEYS_MAX / 2
-  const lined = mutations.length > LINED_KEYS_MAX ? [...mutations.slice(0, half), ...mutations.slice(-half)] : mutations
-  const keys = lined.map(({ key }) => key)
+  const half = LOCKED_KEYS_MAX / 2
+  const locked =
+    mutations.length > LOCKED_KEYS_MAX ? [...mutations.slice(0, half), ...mutations.slice(-half)] : mutations
+  const keys = locked.map(({ key }) => key)
   if (!withReads) return keys
-  for (const { start } of reads.slice(0, LINED_KEYS_MAX)) keys.push(start)
-  return [...new Set(keys)].slice(0, LINED_KEYS_MAX)
+  for (const { start } of reads.slice(0, LOCKED_KEYS_MAX)) keys.push(start)
+  return [...new Set(keys)].slice(0, LOCKED_KEYS_MAX)
 }
 
 function metReservation(error: unknown): boolean {

@@ -55,7 +55,7 @@ function transact<T>(
   const host: TransactionHost = {
     now: () => clock.now(),
     backOff: (tries, sinceMs) => router.transactions.backOff(tries, sinceMs),
-    newPlace: () => router.lines.newPlace(),
+    newLockWaiter: () => router.lockQueues.newLockWaiter(),
     reserve: (plan) => router.reserver.reserve(plan),
     get: (key, at) => router.getAt(key, at, clock.now() + TIMEOUT_MS),
     scan: (plan) => router.scan(plan, clock.now() + TIMEOUT_MS),
@@ -151,7 +151,7 @@ it('a serializable scan commits against inserts into its span', async () => {
   )
 })
 
-it.for([[[LEFT]], [[LEFT, RIGHT]]])('a transaction that meets a reservation joins the line (%j)', async ([keys]) => {
+it.for([[[LEFT]], [[LEFT, RIGHT]]])('a transaction that meets a reservation joins the queue (%j)', async ([keys]) => {
   const change = { at: 1, mutations: [{ kind: 'delete' as const, key: LEFT }], reads: [] }
   const { reserver } = cluster.machines[1]!.node!.router
   await until(increment(cluster.machines[1]!.node!, keys!))
@@ -187,7 +187,7 @@ function all<T>(count: number, start: (i: number) => Promise<T>): Promise<Promis
 const failuresOf = (outcomes: PromiseSettledResult<unknown>[]): unknown[] =>
   outcomes.flatMap((outcome) => (outcome.status === 'rejected' ? [outcome.reason.code] : []))
 
-it('a long line of one router fails no transaction, and runs each twice', async () => {
+it('a long queue of one router fails no transaction, and runs each twice', async () => {
   let attempts = 0
   const append = async (view: TransactionView): Promise<void> => {
     const count = Number(Buffer.from((await view.get(LEFT))?.value ?? []).toString())
@@ -199,12 +199,12 @@ it('a long line of one router fails no transaction, and runs each twice', async 
   expect([attempts, await until(increment(node, [LEFT]))]).toEqual([99, 51])
 })
 
-it.for([1_000, 3_000, 7_000])('a line of functions that take %i ms fails no transaction', async (thinkMs) => {
+it.for([1_000, 3_000, 7_000])('a queue of functions that take %i ms fails no transaction', async (thinkMs) => {
   const outcomes = await all(20, () => increment(node, [LEFT], thinkMs))
   expect([failuresOf(outcomes), await until(increment(node, [LEFT]))]).toEqual([[], 21])
 })
 
-it('a slow holder that loses to other writers lets its line go first', async () => {
+it('a slow holder that loses to other writers lets its queue go first', async () => {
   let quick: Promise<number> | undefined
   let attempts = 0
   const slow = async (view: TransactionView): Promise<void> => {
@@ -217,7 +217,7 @@ it('a slow holder that loses to other writers lets its line go first', async () 
   expect(await until(quick!)).toBe(2)
 })
 
-it('large transactions line up for a busy key that they write last', async () => {
+it('large transactions queue for a busy key that they write last', async () => {
   let attempts = 0
   const outcomes = await all(5, (i) =>
     transact(node, async (view) => {
@@ -230,7 +230,7 @@ it('large transactions line up for a busy key that they write last', async () =>
   expect([failuresOf(outcomes), attempts]).toEqual([[], 9])
 })
 
-it('functions that throw in line do not fail the others', async () => {
+it('functions that throw while others wait do not fail the others', async () => {
   const outcomes = await all(60, (i) => {
     let attempts = 0
     return transact(node, async (view) => {
@@ -242,7 +242,7 @@ it('functions that throw in line do not fail the others', async () => {
   expect(new Set(failuresOf(outcomes))).toEqual(new Set(['SOLD_OUT']))
 })
 
-it('a line of serializable scans that each insert a key fails no transaction', async () => {
+it('a queue of serializable scans that each insert a key fails no transaction', async () => {
   const plan = { start: RIGHT, end: `${RIGHT}~`, reverse: false, limit: 10_000, bytesMax: 1 << 20, values: false }
   const insert = (i: number) => async (view: TransactionView) => {
     const { entries } = await view.scan(plan)
@@ -254,12 +254,12 @@ it('a line of serializable scans that each insert a key fails no transaction', a
   expect(failuresOf(outcomes)).toEqual([])
 })
 
-it('long lines of several routers fail no transaction', async () => {
+it('long queues of several routers fail no transaction', async () => {
   const outcomes = await all(30, (i) => increment(cluster.machines[i % 3]!.node!, [LEFT], 500))
   expect([failuresOf(outcomes), await until(increment(node, [LEFT]))]).toEqual([[], 31])
 })
 
-it('a reservation keeps its place for as long as the line at the leader moves, or until an abort', async () => {
+it('a reservation keeps its place for as long as the queue at the leader moves, or until an abort', async () => {
   const change = { at: 1, mutations: [{ kind: 'delete' as const, key: LEFT }], reads: [] }
   const clients: Gateway[] = cluster.machines.map((machine) => machine.node!)
   clients.push((await connectFromAfar()).client)
@@ -285,7 +285,7 @@ it('a holder may await a transaction on its own key', async () => {
   expect(attempts).toBe(3)
 })
 
-it('in an outage, a line ends after two deadlines', async () => {
+it('in an outage, a queue ends after two deadlines', async () => {
   let stoppedAtMs = 0
   const outcomes = await all(50, async () => {
     if ((await increment(node, [LEFT], 20)) !== 3) return

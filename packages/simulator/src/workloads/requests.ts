@@ -60,7 +60,7 @@ export function transactionHost({ router, snapshots }: CordilleraNode, clock: Cl
   return {
     now: () => clock.now(),
     backOff: async (tries, sinceMs) => clock.now() < deadlineMs && router.transactions.backOff(tries, sinceMs),
-    newPlace: () => router.lines.newPlace({ deadlineMs }),
+    newLockWaiter: () => router.lockQueues.newLockWaiter({ deadlineMs }),
     reserve: (plan) => router.reserver.reserve(plan, { deadlineMs }),
     get: (key, at) => router.getAt(key, at, deadlineMs),
     scan: (plan) => router.scan(plan, deadlineMs),

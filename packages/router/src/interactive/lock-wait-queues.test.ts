@@ -1,47 +1,47 @@
 import { Cancellation, type Key, ManualClock, SeededRandom } from '@cordillera/base'
 import { beforeEach, expect, it } from 'vitest'
 import { CONFLICT_TIMEOUT_MS } from '../limits.js'
-import { KeyLines, type Place, type PlaceOptions } from './key-lines.js'
+import { type LockWaiter, type LockWaiterOptions, LockWaitQueues } from './lock-wait-queues.js'
 
 let clock: ManualClock
-let lines: KeyLines
+let queues: LockWaitQueues
 beforeEach(() => {
   clock = new ManualClock()
-  lines = new KeyLines(clock)
+  queues = new LockWaitQueues(clock)
 })
 
-function holding(...keys: Key[]): Place {
-  const place = lines.newPlace()
-  expect(place.tryHold(keys)).toBe(true)
-  return place
+function holding(...keys: Key[]): LockWaiter {
+  const lockWaiter = queues.newLockWaiter()
+  expect(lockWaiter.tryHold(keys)).toBe(true)
+  return lockWaiter
 }
 
-function waiting(keys: Key[], options?: PlaceOptions): { place: Place; outcome(): Promise<unknown> } {
-  const place = lines.newPlace(options)
-  const wait = place.wait(keys)
-  return { place, outcome: () => Promise.race([wait, 'waits']).catch((error) => error) }
+function waiting(keys: Key[], options?: LockWaiterOptions): { lockWaiter: LockWaiter; outcome(): Promise<unknown> } {
+  const lockWaiter = queues.newLockWaiter(options)
+  const wait = lockWaiter.wait(keys)
+  return { lockWaiter, outcome: () => Promise.race([wait, 'waits']).catch((error) => error) }
 }
 
 it('a waiter for two keys is passed only so often', async () => {
-  const places = [holding('a'), holding('b')]
+  const holders = [holding('a'), holding('b')]
   const both = waiting(['a', 'b'])
   let passes = 0
   for (; (await both.outcome()) === 'waits' && passes < 1_000; passes++) {
     const next = waiting([passes % 2 === 0 ? 'a' : 'b'])
-    places.shift()!.release()
-    places.push(next.place)
+    holders.shift()!.release()
+    holders.push(next.lockWaiter)
   }
   expect(passes).toBe(66)
 })
 
-it('a waiter that is far back in one line does not keep its other key idle', async () => {
+it('a waiter that is far back in one queue does not keep its other key idle', async () => {
   holding('busy')
   waiting(['busy'])
   waiting(['busy', 'quiet'])
   for (let i = 0; i < 200; i++) {
     const next = waiting(['quiet'])
     expect(await next.outcome()).toBe(true)
-    next.place.release()
+    next.lockWaiter.release()
   }
 })
 
@@ -62,7 +62,7 @@ it('a waiter leaves at once when it is cancelled, at its deadline, and on close'
   holding('b')
   clock.advance(5)
   expect(await outcomes()).toEqual([error, false, 'waits'])
-  lines.close()
+  queues.close()
   waiters.push(waiting(['a']))
   expect(await outcomes()).toEqual([error, false, false, false])
 })
@@ -76,19 +76,19 @@ it('after a timeout, the newest waiter goes first, until the oldest has far outl
   expect(await newest.outcome()).toBe(true)
   waiting(['a'], { deadlineMs: 200 })
   clock.advance(110)
-  newest.place.release()
+  newest.lockWaiter.release()
   expect([await oldest.outcome(), await middle.outcome()]).toEqual([true, 'waits'])
 })
 
-it('a line ends only when a holder fails long after the last success', async () => {
+it('a queue ends only when a holder fails long after the last success', async () => {
   const holder = holding('a')
   const waiters = [waiting(['a']), waiting(['a']), waiting(['a']), waiting(['a'])]
   clock.advance(CONFLICT_TIMEOUT_MS)
   holder.noteSuccess()
   holder.release()
-  waiters[0]!.place.release()
+  waiters[0]!.lockWaiter.release()
   clock.advance(CONFLICT_TIMEOUT_MS)
-  waiters[1]!.place.release()
+  waiters[1]!.lockWaiter.release()
   expect(await Promise.all(waiters.map(({ outcome }) => outcome()))).toEqual([true, true, false, false])
 })
 
@@ -98,13 +98,13 @@ it.each([1, 10])('20,000 waiters on %i keys all get their keys, and never share 
   let shared = 0
   const run = async (): Promise<void> => {
     const keys = [...new Set([`${random.below(keyCount)}`, `${random.below(keyCount)}`])]
-    const place = lines.newPlace()
-    await place.wait(keys)
+    const lockWaiter = queues.newLockWaiter()
+    await lockWaiter.wait(keys)
     if (keys.some((key) => held.has(key))) shared++
     for (const key of keys) held.add(key)
     await undefined
     for (const key of keys) held.delete(key)
-    place.release()
+    lockWaiter.release()
   }
   await Promise.all(Array.from({ length: 20_000 }, run))
   expect(shared).toBe(0)

@@ -16,7 +16,7 @@ const SAME_DEADLINE_MS = 100
 /** A single call can cause these errors, for example through the operations that a hook adds. */
 const ONE_CALLS_FAULT: readonly ErrorCode[] = ['BATCH_TOO_LARGE', 'VALUE_TOO_LARGE', 'PERMISSION_DENIED', 'BAD_REQUEST']
 
-interface Waiting {
+interface QueuedUpdate {
   readonly update: UpdateCall
   readonly result: Deferred<Updated>
   turn: UpdateTurn | undefined
@@ -25,26 +25,30 @@ interface Waiting {
   hasEnded: boolean
 }
 
-interface Line {
+interface UpdateQueue {
   readonly store: DatabaseStore
   /** In call order, including the calls of the running round. */
-  readonly waiting: Waiting[]
-  running: { readonly round: UpdateRound; open: Set<Waiting> } | undefined
+  readonly waiting: QueuedUpdate[]
+  running: { readonly round: UpdateRound; open: Set<QueuedUpdate> } | undefined
   isServed: boolean
   losses: number
   callsMax: number
-  /** When a round last succeeded. That restarts the deadlines, so a line of any length gets through. */
+  /**
+   * When a round last succeeded. That restarts the deadlines, so a queue of any length gets
+   * through.
+   */
   movedAtMs: number
 }
 
 /**
- * The calls of `update` on one database, in one line per key. A line runs one round at a time, and
- * each round takes all the calls that are waiting. So the busier a key is, the less a call costs.
+ * The calls of `update` on one database, in one queue per key. A queue runs one round at a time,
+ * and each round takes all the calls that are waiting. So the busier a key is, the less a call
+ * costs.
  */
-export class UpdateLines {
+export class KeyUpdateQueues {
   readonly #calls: OrderedCalls
   readonly #views: LazyViewDeps<HookedView>
-  readonly #lines = new Map<Key, Line>()
+  readonly #queues = new Map<Key, UpdateQueue>()
 
   constructor(calls: OrderedCalls, views: LazyViewDeps<HookedView>) {
     this.#calls = calls
@@ -53,72 +57,72 @@ export class UpdateLines {
 
   add(store: DatabaseStore, update: UpdateCall): Promise<Updated> {
     const { storedKey: key, cancellation } = update
-    const known = this.#lines.get(key)
-    // The database may have been reopened since an aborted call has left its line behind.
-    const line = known?.store === store ? known : newLine(store)
-    this.#lines.set(key, line)
-    const call: Waiting = { update, result: new Deferred(), turn: undefined, sinceMs: undefined, hasEnded: false }
-    line.waiting.push(call)
+    const known = this.#queues.get(key)
+    // The database may have been reopened since an aborted call has left its queue behind.
+    const queue = known?.store === store ? known : newQueue(store)
+    this.#queues.set(key, queue)
+    const call: QueuedUpdate = { update, result: new Deferred(), turn: undefined, sinceMs: undefined, hasEnded: false }
+    queue.waiting.push(call)
     call.turn = this.#calls.beginUpdate(key, (sinceMs) => {
       call.sinceMs = sinceMs
-      if (!line.isServed) void this.#serve(key, line)
+      if (!queue.isServed) void this.#serve(key, queue)
     })
     cancellation?.onEnd((error) => {
       fail(call, error)
-      if (line.running?.open.delete(call) && line.running.open.size === 0) line.running.round.abort()
+      if (queue.running?.open.delete(call) && queue.running.open.size === 0) queue.running.round.abort()
     })
     return this.#calls.track(call.result.promise)
   }
 
-  async #serve(key: Key, line: Line): Promise<void> {
-    line.isServed = true
+  async #serve(key: Key, queue: UpdateQueue): Promise<void> {
+    queue.isServed = true
     // Lets the calls of one synchronous run share their first round.
     await undefined
-    for (let calls = nextRound(line); calls.length > 0; calls = nextRound(line)) await this.#run(line, calls)
-    line.isServed = false
-    if (line.waiting.length === 0 && this.#lines.get(key) === line) this.#lines.delete(key)
+    for (let calls = nextRound(queue); calls.length > 0; calls = nextRound(queue)) await this.#run(queue, calls)
+    queue.isServed = false
+    if (queue.waiting.length === 0 && this.#queues.get(key) === queue) this.#queues.delete(key)
   }
 
-  async #run(line: Line, calls: Waiting[]): Promise<void> {
-    const { store } = line
+  async #run(queue: UpdateQueue, calls: QueuedUpdate[]): Promise<void> {
+    const { store } = queue
     const first = calls[0]!
     const { afterEarlierReads, noteProgress } = calls.at(-1)!.turn!
-    const startOf = (call: Waiting): number => Math.max(call.sinceMs!, line.movedAtMs)
+    const startOf = (call: QueuedUpdate): number => Math.max(call.sinceMs!, queue.movedAtMs)
     const sinceMs = startOf(calls.findLast((call) => startOf(call) <= startOf(first) + SAME_DEADLINE_MS)!)
     const round = new UpdateRound(
       { store, sinceMs, afterEarlierReads, ...this.#views },
       calls.map(({ update }) => update),
     )
     // The holder of a lock must see the writes that its predecessor still has in flight.
-    const needsTransaction = line.losses >= LOSSES_MAX || first.update.while !== undefined || holdsLock(store.source)
-    line.running = { round, open: new Set(calls) }
+    const needsTransaction = queue.losses >= LOSSES_MAX || first.update.while !== undefined || holdsLock(store.source)
+    queue.running = { round, open: new Set(calls) }
     try {
       const version = await (needsTransaction ? round.runAsTransaction() : round.runConditionally())
-      line.losses = 0
-      line.callsMax = Math.min(2 * line.callsMax, ROUND_CALLS_MAX)
-      line.movedAtMs = store.clock.now()
+      queue.losses = 0
+      queue.callsMax = Math.min(2 * queue.callsMax, ROUND_CALLS_MAX)
+      queue.movedAtMs = store.clock.now()
       noteProgress()
       for (const call of calls) settle(call, round.outcomes.get(call.update), version)
     } catch (error) {
-      const isToBlame = judge(line, round, calls, error, (call) => startOf(call) <= sinceMs)
+      const isToBlame = judge(queue, round, calls, error, (call) => startOf(call) <= sinceMs)
       for (const call of calls) if (isToBlame(call) && !call.update.cancellation?.isAborted) fail(call, error)
     } finally {
-      line.running = undefined
+      queue.running = undefined
     }
   }
 }
 
-function newLine(store: DatabaseStore): Line {
+function newQueue(store: DatabaseStore): UpdateQueue {
   const movedAtMs = Number.NEGATIVE_INFINITY
   return { store, waiting: [], running: undefined, isServed: false, losses: 0, callsMax: ROUND_CALLS_MAX, movedAtMs }
 }
 
 /**
- * Drops the calls that have ended from the front of the line, and returns those that may start. An
+ * Drops the calls that have ended from the front of the queue, and returns those that may start. An
  * aborted call stays until it could have started, because later ones rely on its wait.
  */
-function nextRound({ waiting, callsMax }: Line): Waiting[] {
-  const calls: Waiting[] = []
+function nextRound({ waiting, callsMax }: UpdateQueue): QueuedUpdate[] {
+  const calls: QueuedUpdate[] = []
   let ended = 0
   for (const call of waiting) {
     if (call.sinceMs === undefined || calls.length === callsMax) break
@@ -133,29 +137,29 @@ function nextRound({ waiting, callsMax }: Line): Waiting[] {
 
 /** Returns a test for the calls that end with the round's error. The others join the next round. */
 function judge(
-  line: Line,
+  queue: UpdateQueue,
   round: UpdateRound,
-  calls: readonly Waiting[],
+  calls: readonly QueuedUpdate[],
   error: unknown,
-  isOverdue: (call: Waiting) => boolean,
-): (call: Waiting) => boolean {
+  isOverdue: (call: QueuedUpdate) => boolean,
+): (call: QueuedUpdate) => boolean {
   // A call that has written nothing may have seen a change that now has not happened.
-  const isWriter = (call: Waiting): boolean =>
+  const isWriter = (call: QueuedUpdate): boolean =>
     !round.hasTriedToWrite || round.outcomes.get(call.update)?.kind === 'written'
   if (hasCode(error, 'OUTCOME_UNKNOWN')) return isWriter
   if (error instanceof AbortError) return () => false
   if (hasCode(error, 'UNAVAILABLE')) return isOverdue
   if (hasCode(error, 'VERSION_MISMATCH')) {
-    line.losses++
+    queue.losses++
     return () => false
   }
   const mayBeOneCallsFault = error instanceof CordilleraError && ONE_CALLS_FAULT.includes(error.code)
   if (!mayBeOneCallsFault || !round.hasTriedToWrite || calls.length === 1) return isWriter
-  line.callsMax = Math.ceil(calls.length / 2)
+  queue.callsMax = Math.ceil(calls.length / 2)
   return () => false
 }
 
-function settle(call: Waiting, outcome: Outcome | undefined, version: Version | undefined): void {
+function settle(call: QueuedUpdate, outcome: Outcome | undefined, version: Version | undefined): void {
   if (outcome === undefined) return
   try {
     if (outcome.kind === 'failed') throw outcome.error
@@ -168,12 +172,12 @@ function settle(call: Waiting, outcome: Outcome | undefined, version: Version | 
   }
 }
 
-function fail(call: Waiting, error: unknown): void {
+function fail(call: QueuedUpdate, error: unknown): void {
   call.result.reject(error)
   end(call)
 }
 
-function end(call: Waiting): void {
+function end(call: QueuedUpdate): void {
   if (call.hasEnded) return
   call.hasEnded = true
   call.turn!.end()

@@ -2,16 +2,16 @@ import type { Cancellation, Clock, Key, Timer } from '@cordillera/base'
 import { RESERVATION_MS_MAX } from '@cordillera/ranges'
 import { CONFLICT_TIMEOUT_MS } from '../limits.js'
 
-/** A transaction lines up for at most this many of its keys, so that a large one stays cheap. */
-export const LINED_KEYS_MAX = 64
+/** A transaction locks at most this many of its keys, so that a large one stays cheap. */
+export const LOCKED_KEYS_MAX = 64
 /**
  * How often a waiter may be passed before its free keys stay idle for it. In strict order, most
  * keys would lie idle.
  */
 const PASSES_MAX = 64
-/** A free key is offered to this many waiters, so that the cost does not grow with the line. */
+/** A free key is offered to this many waiters, so that the cost does not grow with the queue. */
 const OFFERS_MAX = 64
-/** The longest that a function or a commit holds its keys. One hold alone must not stop a line. */
+/** The longest that a function or a commit holds its keys. One hold alone must not stop a queue. */
 const HOLD_MS_MAX = CONFLICT_TIMEOUT_MS - RESERVATION_MS_MAX
 /** This many holders in a row may write nothing by chance, as transfers without funds do. */
 const READERS_BY_CHANCE = 3
@@ -21,19 +21,19 @@ export interface WaitLimits {
   readonly deadlineMs?: number | undefined
 }
 
-export interface PlaceOptions extends WaitLimits {
+export interface LockWaiterOptions extends WaitLimits {
   /** Wraps each wait, for example to keep the process alive. */
   readonly whileWaiting?: <Result>(wait: Promise<Result>) => Promise<Result>
 }
 
 /** Exists while its key is held or waited for. */
-interface Line {
+interface WaitQueue {
   readonly key: Key
   isHeld: boolean
   /** A linked list, because a `Set` finds its first item slowly after many deletions. */
   first: Link | undefined
   last: Link | undefined
-  /** When the line formed, or a transaction last succeeded on its key. */
+  /** When the queue formed, or a transaction last succeeded on its key. */
   movedAtMs: number
   /** How many holders in a row have had nothing to write. */
   readers: number
@@ -42,13 +42,14 @@ interface Line {
 }
 
 interface Link {
-  readonly line: Line
-  readonly waiter: Waiter
+  readonly queue: WaitQueue
+  readonly waiter: QueuedWaiter
   before: Link | undefined
   after: Link | undefined
 }
 
-interface Waiter {
+/** One wait of a {@link LockWaiter}, with a link in the queue of each of its keys. */
+interface QueuedWaiter {
   readonly links: Link[]
   /** When its transaction began. */
   readonly sinceMs: number
@@ -57,48 +58,52 @@ interface Waiter {
 }
 
 /**
- * Lines up the transactions of one router that write the same keys. Of two that overlap, one must
- * lose, and here it learns that without a round trip.
+ * In-memory locks on the keys that the transactions of one router write, with a wait queue per key.
+ * Of two transactions that overlap, one must lose, and here it learns that without a round trip.
+ * Unlike the lock wait queues of TiKV and CockroachDB, these live in the router and not on the
+ * leader.
  *
- * - Lines are advisory. The commit checks for conflicts as always.
+ * - The locks are advisory. The commit checks for conflicts as always.
  * - A waiter holds nothing, and gets all its keys at once. So waiters cannot deadlock.
- * - The oldest waiter is first in all its lines, and is passed only so often. So none starves.
+ * - The oldest waiter is first in all its queues, and is passed only so often. So none starves.
  * - While callers give up, the newest waiter goes first, because it still has the time to commit.
  * - Every hold ends: calls to the cluster have deadlines, and functions and commits have limits.
- * - If a holder fails after its line has stood still for long, all waiters go on without the keys.
+ * - If a holder fails after its queue has stood still for long, all waiters go on without the keys.
  *   So they meet an outage together, instead of one after the other.
  */
-export class KeyLines {
-  readonly #lines = new Map<Key, Line>()
+export class LockWaitQueues {
+  readonly #queues = new Map<Key, WaitQueue>()
   #isClosed = false
 
   constructor(readonly clock: Clock) {}
 
-  newPlace(options: PlaceOptions = {}): Place {
-    return new Place(this, options)
+  newLockWaiter(options: LockWaiterOptions = {}): LockWaiter {
+    return new LockWaiter(this, options)
   }
 
   /** Takes all keys or none. Unless `mayPass` is set, a key that has waiters is not free. */
   tryTake(keys: readonly Key[], mayPass: boolean): boolean {
     for (const key of keys) {
-      const line = this.#lines.get(key)
-      if (line !== undefined && !(mayPass && isOpenTo(line, undefined))) return false
+      const queue = this.#queues.get(key)
+      if (queue !== undefined && !(mayPass && isOpenTo(queue, undefined))) return false
     }
-    for (const key of keys) hold(this.#lineOf(key), undefined)
+    for (const key of keys) hold(this.#queueOf(key), undefined)
     return true
   }
 
-  /** `keys` are distinct. Returns a function that leaves the lines, for use before `onEnd` only. */
-  join(keys: readonly Key[], sinceMs: number, onEnd: Waiter['onEnd']): () => void {
-    const waiter: Waiter = { links: [], sinceMs, passes: 0, onEnd }
+  /**
+   * `keys` are distinct. Returns a function that leaves the queues, for use before `onEnd` only.
+   */
+  join(keys: readonly Key[], sinceMs: number, onEnd: QueuedWaiter['onEnd']): () => void {
+    const waiter: QueuedWaiter = { links: [], sinceMs, passes: 0, onEnd }
     for (const key of keys) {
-      const line = this.#lineOf(key)
-      const link: Link = { line, waiter, before: line.last, after: undefined }
-      if (line.last === undefined) {
-        line.first = link
-        line.movedAtMs = this.clock.now()
-      } else line.last.after = link
-      line.last = link
+      const queue = this.#queueOf(key)
+      const link: Link = { queue, waiter, before: queue.last, after: undefined }
+      if (queue.last === undefined) {
+        queue.first = link
+        queue.movedAtMs = this.clock.now()
+      } else queue.last.after = link
+      queue.last = link
       waiter.links.push(link)
     }
     if (this.#isClosed) this.#dismiss([waiter])
@@ -107,15 +112,15 @@ export class KeyLines {
 
   noteSuccess(keys: readonly Key[]): void {
     for (const key of keys) {
-      const line = this.#lines.get(key)
-      if (line?.first !== undefined) line.movedAtMs = this.clock.now()
+      const queue = this.#queues.get(key)
+      if (queue?.first !== undefined) queue.movedAtMs = this.clock.now()
     }
   }
 
   /** The caller of a transaction that still holds or awaits these keys has given up. */
   noteTimeout(keys: readonly Key[], sinceMs: number): void {
     const atMs = this.clock.now()
-    for (const key of keys) this.#lines.get(key)!.timeout = { atMs, ageMs: atMs - sinceMs }
+    for (const key of keys) this.#queues.get(key)!.timeout = { atMs, ageMs: atMs - sinceMs }
   }
 
   /**
@@ -124,61 +129,62 @@ export class KeyLines {
    */
   noteAttempt(keys: readonly Key[], hasWrites: boolean): void {
     for (const key of keys) {
-      const line = this.#lines.get(key)!
-      line.readers = hasWrites ? 0 : line.readers + 1
-      if (line.readers > READERS_BY_CHANCE) this.#dismiss(waitersOf(line, 2 ** (line.readers - READERS_BY_CHANCE - 1)))
+      const queue = this.#queues.get(key)!
+      queue.readers = hasWrites ? 0 : queue.readers + 1
+      if (queue.readers > READERS_BY_CHANCE)
+        this.#dismiss(waitersOf(queue, 2 ** (queue.readers - READERS_BY_CHANCE - 1)))
     }
   }
 
   release(keys: readonly Key[]): void {
-    const lines = keys.map((key) => this.#lines.get(key)!)
-    for (const line of lines) {
-      if (line.first !== undefined && this.clock.now() - line.movedAtMs >= CONFLICT_TIMEOUT_MS)
-        this.#dismiss(waitersOf(line))
+    const queues = keys.map((key) => this.#queues.get(key)!)
+    for (const queue of queues) {
+      if (queue.first !== undefined && this.clock.now() - queue.movedAtMs >= CONFLICT_TIMEOUT_MS)
+        this.#dismiss(waitersOf(queue))
     }
-    for (const line of lines) line.isHeld = false
-    // A waiter takes all its keys, so the line that is served first decides for the others too.
-    if (lines.some(({ first }) => first !== undefined)) lines.sort(byOldestWaiter)
-    for (const line of lines) this.#offer(line)
+    for (const queue of queues) queue.isHeld = false
+    // A waiter takes all its keys, so the queue that is served first decides for the others too.
+    if (queues.some(({ first }) => first !== undefined)) queues.sort(byOldestWaiter)
+    for (const queue of queues) this.#offer(queue)
   }
 
   /** Ends all waits, now and in future. */
   close(): void {
     this.#isClosed = true
-    this.#dismiss(new Set([...this.#lines.values()].flatMap((line) => waitersOf(line))))
+    this.#dismiss(new Set([...this.#queues.values()].flatMap((queue) => waitersOf(queue))))
   }
 
-  #lineOf(key: Key): Line {
-    let line = this.#lines.get(key)
-    if (line === undefined) {
-      line = { key, isHeld: false, first: undefined, last: undefined, movedAtMs: 0, readers: 0, timeout: undefined }
-      this.#lines.set(key, line)
+  #queueOf(key: Key): WaitQueue {
+    let queue = this.#queues.get(key)
+    if (queue === undefined) {
+      queue = { key, isHeld: false, first: undefined, last: undefined, movedAtMs: 0, readers: 0, timeout: undefined }
+      this.#queues.set(key, queue)
     }
-    return line
+    return queue
   }
 
-  #offer(line: Line): void {
-    if (this.#isFirstAboutToLeave(line)) this.#offerFrom(line, 'last')
-    this.#offerFrom(line, 'first')
-    if (!line.isHeld && line.first === undefined) this.#lines.delete(line.key)
+  #offer(queue: WaitQueue): void {
+    if (this.#isFirstAboutToLeave(queue)) this.#offerFrom(queue, 'last')
+    this.#offerFrom(queue, 'first')
+    if (!queue.isHeld && queue.first === undefined) this.#queues.delete(queue.key)
   }
 
   /**
    * A signal does not tell when it will abort, so a recent timeout stands for those of the others.
    * A waiter that has far outlived it evidently has more time.
    */
-  #isFirstAboutToLeave({ first, timeout }: Line): boolean {
+  #isFirstAboutToLeave({ first, timeout }: WaitQueue): boolean {
     if (first === undefined || timeout === undefined) return false
     const nowMs = this.clock.now()
     return nowMs - timeout.atMs < timeout.ageMs && nowMs - first.waiter.sinceMs < 2 * timeout.ageMs
   }
 
-  #offerFrom(line: Line, end: 'first' | 'last'): void {
-    let link: Link | undefined = line[end]
-    for (let offers = 0; link !== undefined && !line.isHeld && offers < OFFERS_MAX; offers++) {
+  #offerFrom(queue: WaitQueue, end: 'first' | 'last'): void {
+    let link: Link | undefined = queue[end]
+    for (let offers = 0; link !== undefined && !queue.isHeld && offers < OFFERS_MAX; offers++) {
       const { waiter, before, after }: Link = link
-      if (waiter.links.every((own) => isOpenTo(own.line, waiter))) {
-        for (const own of waiter.links) hold(own.line, waiter)
+      if (waiter.links.every((own) => isOpenTo(own.queue, waiter))) {
+        for (const own of waiter.links) hold(own.queue, waiter)
         for (const own of waiter.links) unlink(own)
         waiter.onEnd(true)
       }
@@ -186,33 +192,33 @@ export class KeyLines {
     }
   }
 
-  #dismiss(waiters: Iterable<Waiter>): void {
-    const left = new Set<Line>()
+  #dismiss(waiters: Iterable<QueuedWaiter>): void {
+    const left = new Set<WaitQueue>()
     for (const waiter of waiters) {
       for (const link of waiter.links) {
         unlink(link)
-        left.add(link.line)
+        left.add(link.queue)
       }
       waiter.onEnd(false)
     }
-    for (const line of left) this.#offer(line)
+    for (const queue of left) this.#offer(queue)
   }
 }
 
-/** One transaction's part in the {@link KeyLines}, across its attempts. */
-export class Place {
-  readonly #lines: KeyLines
-  readonly #options: PlaceOptions
+/** Waits for the locks of one transaction, and holds them across its attempts. */
+export class LockWaiter {
+  readonly #queues: LockWaitQueues
+  readonly #options: LockWaiterOptions
   readonly #sinceMs: number
   /** The keys that it holds, or last held. */
   #keys: readonly Key[] = []
   #isHolder = false
   #hasOverrun = false
 
-  constructor(lines: KeyLines, options: PlaceOptions) {
-    this.#lines = lines
+  constructor(queues: LockWaitQueues, options: LockWaiterOptions) {
+    this.#queues = queues
     this.#options = options
-    this.#sinceMs = lines.clock.now()
+    this.#sinceMs = queues.clock.now()
   }
 
   /** True once an attempt has lost the keys to its time limit. */
@@ -227,9 +233,9 @@ export class Place {
   tryHold(keys: readonly Key[]): boolean {
     if (!this.#isHolder) return this.#tryHoldOnly(keys, false)
     // One that keeps losing with new keys must not collect them without end.
-    if (this.#keys.length >= 2 * LINED_KEYS_MAX) return true
+    if (this.#keys.length >= 2 * LOCKED_KEYS_MAX) return true
     const added = keys.filter((key) => !this.#keys.includes(key))
-    if (!this.#lines.tryTake(added, true)) return false
+    if (!this.#queues.tryTake(added, true)) return false
     this.#keys = [...added, ...this.#keys]
     return true
   }
@@ -240,16 +246,16 @@ export class Place {
    * Rejects only if it is cancelled.
    */
   wait(keys: readonly Key[]): Promise<boolean> {
-    const wanted = [...new Set([...keys, ...this.#keys])].slice(0, LINED_KEYS_MAX)
+    const wanted = [...new Set([...keys, ...this.#keys])].slice(0, LOCKED_KEYS_MAX)
     this.release()
     if (this.#tryHoldOnly(wanted, true)) return Promise.resolve(true)
     const { cancellation, deadlineMs = Number.POSITIVE_INFINITY, whileWaiting } = this.#options
-    const { clock } = this.#lines
+    const { clock } = this.#queues
     const waiting = new Promise<boolean>((resolve, reject) => {
       let hasEnded = false
       let timer: Timer | undefined
       let stopListening: (() => void) | undefined
-      const leave = this.#lines.join(wanted, this.#sinceMs, (isHolder) => {
+      const leave = this.#queues.join(wanted, this.#sinceMs, (isHolder) => {
         hasEnded = true
         timer?.cancel()
         stopListening?.()
@@ -259,7 +265,7 @@ export class Place {
       })
       if (hasEnded) return
       const giveUp = (): void => {
-        this.#lines.noteTimeout(wanted, this.#sinceMs)
+        this.#queues.noteTimeout(wanted, this.#sinceMs)
         leave()
       }
       if (Number.isFinite(deadlineMs)) timer = clock.after(Math.max(0, deadlineMs - clock.now()), giveUp)
@@ -278,68 +284,68 @@ export class Place {
   limitHold(expectedMs = HOLD_MS_MAX): Timer | undefined {
     if (!this.#isHolder) return undefined
     const holdMs = Math.min(Math.max(2 * expectedMs, RESERVATION_MS_MAX), HOLD_MS_MAX)
-    return this.#lines.clock.after(holdMs, () => {
+    return this.#queues.clock.after(holdMs, () => {
       this.#hasOverrun = true
       this.release()
     })
   }
 
   noteSuccess(): void {
-    this.#lines.noteSuccess(this.#keys)
+    this.#queues.noteSuccess(this.#keys)
   }
 
   noteAttempt(hasWrites: boolean): void {
-    if (this.#isHolder && (hasWrites || !this.#hasGivenUp())) this.#lines.noteAttempt(this.#keys, hasWrites)
+    if (this.#isHolder && (hasWrites || !this.#hasGivenUp())) this.#queues.noteAttempt(this.#keys, hasWrites)
   }
 
   /** Idempotent. */
   release(): void {
     if (!this.#isHolder) return
     this.#isHolder = false
-    if (this.#hasGivenUp()) this.#lines.noteTimeout(this.#keys, this.#sinceMs)
-    this.#lines.release(this.#keys)
+    if (this.#hasGivenUp()) this.#queues.noteTimeout(this.#keys, this.#sinceMs)
+    this.#queues.release(this.#keys)
   }
 
   #hasGivenUp(): boolean {
     const { cancellation, deadlineMs } = this.#options
-    return cancellation?.isAborted === true || (deadlineMs !== undefined && this.#lines.clock.now() >= deadlineMs)
+    return cancellation?.isAborted === true || (deadlineMs !== undefined && this.#queues.clock.now() >= deadlineMs)
   }
 
   #tryHoldOnly(keys: readonly Key[], mayPass: boolean): boolean {
-    this.#isHolder = this.#lines.tryTake(keys, mayPass)
+    this.#isHolder = this.#queues.tryTake(keys, mayPass)
     if (this.#isHolder) this.#keys = keys
     return this.#isHolder
   }
 }
 
-function isOpenTo({ isHeld, first }: Line, waiter: Waiter | undefined): boolean {
+function isOpenTo({ isHeld, first }: WaitQueue, waiter: QueuedWaiter | undefined): boolean {
   return !isHeld && (first === undefined || first.waiter === waiter || !isDue(first.waiter))
 }
 
-/** While a waiter is far back in one line, it would keep its other keys idle for nothing. */
-function isDue({ passes, links }: Waiter): boolean {
+/** While a waiter is far back in one queue, it would keep its other keys idle for nothing. */
+function isDue({ passes, links }: QueuedWaiter): boolean {
   return passes >= PASSES_MAX && links.every(({ before }) => before === undefined)
 }
 
-function hold(line: Line, waiter: Waiter | undefined): void {
-  line.isHeld = true
-  if (line.first !== undefined && line.first.waiter !== waiter) line.first.waiter.passes++
+function hold(queue: WaitQueue, waiter: QueuedWaiter | undefined): void {
+  queue.isHeld = true
+  if (queue.first !== undefined && queue.first.waiter !== waiter) queue.first.waiter.passes++
 }
 
-function unlink({ line, before, after }: Link): void {
-  if (before === undefined) line.first = after
+function unlink({ queue, before, after }: Link): void {
+  if (before === undefined) queue.first = after
   else before.after = after
-  if (after === undefined) line.last = before
+  if (after === undefined) queue.last = before
   else after.before = before
 }
 
-function byOldestWaiter(a: Line, b: Line): number {
+function byOldestWaiter(a: WaitQueue, b: WaitQueue): number {
   return (a.first?.waiter.sinceMs ?? 0) - (b.first?.waiter.sinceMs ?? 0)
 }
 
-function waitersOf(line: Line, countMax = Number.POSITIVE_INFINITY): Waiter[] {
-  const waiters: Waiter[] = []
-  for (let link = line.first; link !== undefined && waiters.length < countMax; link = link.after)
+function waitersOf(queue: WaitQueue, countMax = Number.POSITIVE_INFINITY): QueuedWaiter[] {
+  const waiters: QueuedWaiter[] = []
+  for (let link = queue.first; link !== undefined && waiters.length < countMax; link = link.after)
     waiters.push(link.waiter)
   return waiters
 }

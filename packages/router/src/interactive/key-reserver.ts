@@ -13,12 +13,12 @@ import {
 import type { StepOutcome } from '../commit/step-outcome.js'
 import type { Steps } from '../commit/steps.js'
 import { CONFLICT_TIMEOUT_MS } from '../limits.js'
-import type { WaitLimits } from './key-lines.js'
+import type { WaitLimits } from './lock-wait-queues.js'
 import type { TransactionChange } from './transaction-view.js'
 
 /** Ranges are asked one after the other. The keys in any further ones stay unreserved. */
 const RANGES_MAX = 32
-/** Reserved keys lie idle until the next in line asks again, so the pause is short. */
+/** Reserved keys lie idle until the next waiter asks again, so the pause is short. */
 const POLL_MS = 3
 /**
  * The longest wait behind other reservations. A leader keeps 256 and ends each in time, so only a
@@ -42,7 +42,7 @@ export interface Reservation {
  * Asks leaders to keep other writers off the keys of a transaction that keeps losing. The commit
  * checks for conflicts as always, so a reservation that is missing or lost only costs an attempt.
  */
-export class Reserver {
+export class KeyReserver {
   readonly #steps: Steps
   readonly #endOfRange: (key: Key) => Key | null | undefined
   #lastTicket = 0
@@ -93,9 +93,9 @@ export class Reserver {
         if (spans.length > 0 && spans.length < step.spans.length) return this.#acquire({ ...step, spans }, limits)
       }
       if (outcome.kind !== 'locked') return true
-      // The leader's line always moves, but intents may stay.
-      const isInLine = outcome.error instanceof CordilleraError && outcome.error.details?.reserved === true
-      if (!isInLine) blockedMs += clock.now() - polledAtMs
+      // The leader's queue always moves, but intents may stay.
+      const isQueued = outcome.error instanceof CordilleraError && outcome.error.details?.reserved === true
+      if (!isQueued) blockedMs += clock.now() - polledAtMs
       polledAtMs = clock.now()
       if (blockedMs >= CONFLICT_TIMEOUT_MS || polledAtMs >= untilMs || limits.cancellation?.isAborted) return false
       await sleep(clock, 1 + random.below(POLL_MS))
