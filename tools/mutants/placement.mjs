@@ -33,7 +33,7 @@ export const placementMutants = [
   {
     name: 'shed-until-space-returns',
     row: '32: a balanced cluster keeps moving replicas or leaders',
-    file: 'packages/placement/src/rules/shares.ts',
+    file: 'packages/placement/src/rules/balance-targets.ts',
     find: 'soonBytes: roomWith(releasedBytes)',
     put: 'soonBytes: roomWith(0)',
     test: 'packages/placement/src/rules/disks',
@@ -41,7 +41,7 @@ export const placementMutants = [
   {
     name: 'balance-without-tolerance',
     row: '32: a balanced cluster keeps moving replicas or leaders',
-    file: 'packages/placement/src/rules/bands.ts',
+    file: 'packages/placement/src/rules/tolerance-band.ts',
     find: 'return value < band.low || value > band.high',
     put: 'return value < band.target || value > band.target',
     test: 'packages/placement/src/rules/decide',
@@ -49,7 +49,7 @@ export const placementMutants = [
   {
     name: 'blocked-decommission-unexplained',
     row: '33: a blocked decommission hangs without a reason',
-    file: 'packages/placement/src/operators/node-tasks.ts',
+    file: 'packages/placement/src/operators/drain-decommission-runner.ts',
     find: "return kind === 'decommission' && verdict === 'blocked' ? detail : undefined",
     put: "return kind === 'decommission' && verdict === 'done' ? detail : undefined",
     test: 'packages/simulator/src/scenarios/placement.test',
@@ -57,7 +57,7 @@ export const placementMutants = [
   {
     name: 'operator-not-resumed',
     row: 'rule: a new driver finishes or undoes the running operators',
-    file: 'packages/placement/src/operators/operators.ts',
+    file: 'packages/placement/src/operators/operator-controller.ts',
     find: "if (record.state !== 'running' || this.#isClosed",
     put: "if (record.state !== 'done' || this.#isClosed",
     test: 'packages/placement/src/operators',
@@ -65,7 +65,7 @@ export const placementMutants = [
   {
     name: 'data-is-not-balanced',
     row: '58: a new node gets nothing',
-    file: 'packages/placement/src/rules/shares.ts',
+    file: 'packages/placement/src/rules/balance-targets.ts',
     find: ' + this.gainForData(range, from, to)',
     put: '',
     test: 'packages/placement/src/rules/disks',
@@ -73,7 +73,7 @@ export const placementMutants = [
   {
     name: 'link-is-no-limit',
     row: '58: a new node gets nothing',
-    file: 'packages/placement/src/rules/projection.ts',
+    file: 'packages/placement/src/rules/projected-cluster.ts',
     find: "[this.limits, picture.lastLimits].find((limits) => limits?.length) ?? ['cpu']",
     put: "['cpu']",
     test: 'packages/placement/src/rules/bottlenecks',
@@ -81,7 +81,7 @@ export const placementMutants = [
   {
     name: 'noise-moves-leaders',
     row: '32: a balanced cluster keeps moving replicas or leaders',
-    file: 'packages/placement/src/rules/steady-loads.ts',
+    file: 'packages/placement/src/rules/range-load-smoother.ts',
     find: 'const JUMP_FACTOR = 2',
     put: 'const JUMP_FACTOR = 1',
     test: 'packages/placement/src/rules/bottlenecks',
@@ -89,7 +89,7 @@ export const placementMutants = [
   {
     name: 'hiccup-is-a-limit',
     row: 'rule: placement acts only on lasting evidence',
-    file: 'packages/placement/src/rules/limits.ts',
+    file: 'packages/placement/src/rules/bottleneck-detector.ts',
     find: 'LASTING_SECONDS = 30',
     put: 'LASTING_SECONDS = 5',
     test: 'packages/placement/src/rules/unsteady.test',
@@ -97,7 +97,7 @@ export const placementMutants = [
   {
     name: 'light-load-is-chased',
     row: 'rule: placement acts only on lasting evidence',
-    file: 'packages/placement/src/rules/leader-balance.ts',
+    file: 'packages/placement/src/rules/leader-balancer.ts',
     find: 'limits.length > 0 && !isLoadNew',
     put: '!isLoadNew',
     test: 'packages/placement/src/rules/unsteady.test',
@@ -105,7 +105,7 @@ export const placementMutants = [
   {
     name: 'passing-hot-spot-is-chased',
     row: 'rule: placement acts only on lasting evidence',
-    file: 'packages/placement/src/rules/steady-loads.ts',
+    file: 'packages/placement/src/rules/range-load-smoother.ts',
     find: 'newFraction > NEW_FRACTION_MAX',
     put: 'newFraction > 1',
     test: 'packages/placement/src/rules/unsteady.test',
@@ -129,7 +129,7 @@ export const placementMutants = [
   {
     name: 'merge-overloads-a-node',
     row: 'rule: placement comes to rest',
-    file: 'packages/placement/src/rules/headroom.ts',
+    file: 'packages/placement/src/rules/merge-load-headroom.ts',
     find: 'after[part] > most[part] + this.#slackPerSec',
     put: 'after[part] < 0',
     test: 'packages/placement/src/rules/unsteady.test',
@@ -137,7 +137,7 @@ export const placementMutants = [
   {
     name: 'merge-forgets-bursts',
     row: 'rule: placement comes to rest',
-    file: 'packages/placement/src/rules/headroom.ts',
+    file: 'packages/placement/src/rules/merge-load-headroom.ts',
     find: 'STEADY_PEAK_FACTOR = 2',
     put: 'STEADY_PEAK_FACTOR = 1000',
     test: 'packages/placement/src/rules/unsteady.test',
@@ -145,7 +145,7 @@ export const placementMutants = [
   {
     name: 'refuted-proof-returns',
     row: 'rule: placement comes to rest',
-    file: 'packages/placement/src/rules/proven-usage.ts',
+    file: 'packages/placement/src/rules/node-capacity-estimator.ts',
     find: 'known.length > 0) this.#lastCalm = NO_USAGE',
     put: 'known.length < 0) this.#lastCalm = NO_USAGE',
     test: 'packages/placement/src/rules/unsteady.test',
@@ -153,7 +153,7 @@ export const placementMutants = [
   {
     name: 'stale-proof-of-capacity',
     row: 'rule: placement comes to rest',
-    file: 'packages/placement/src/rules/proven-usage.ts',
+    file: 'packages/placement/src/rules/node-capacity-estimator.ts',
     find: '(resource) => begun.includes(resource)',
     put: '() => false',
     test: 'packages/placement/src/rules/unsteady.test',
@@ -170,7 +170,7 @@ export const placementMutants = [
   {
     name: 'counts-fill-a-relieved-link',
     row: 'rule: placement comes to rest',
-    file: 'packages/placement/src/rules/projection.ts',
+    file: 'packages/placement/src/rules/projected-cluster.ts',
     find: '[this.limits, picture.lastLimits]',
     put: '[this.limits]',
     test: 'packages/placement/src/rules/unsteady.test',
@@ -179,7 +179,7 @@ export const placementMutants = [
   {
     name: 'preferred-nodes-share-no-load',
     row: '58: a new node gets nothing',
-    file: 'packages/placement/src/rules/projection.ts',
+    file: 'packages/placement/src/rules/projected-cluster.ts',
     find: 'this.areLeadersCrowded = ledLoad > evenLoad * (1 + ROUNDING)',
     put: 'this.areLeadersCrowded = false',
     test: 'packages/placement/src/rules/prefer-leaders',
@@ -188,7 +188,7 @@ export const placementMutants = [
   {
     name: 'hot-key-shares-its-node',
     row: 'rule: a hot range gets a node for itself',
-    file: 'packages/placement/src/rules/bands.ts',
+    file: 'packages/placement/src/rules/tolerance-band.ts',
     find: 'isStable = nodes === 0;',
     put: 'isStable = true;',
     test: 'packages/placement/src/rules/scale-out',
@@ -206,7 +206,7 @@ export const placementMutants = [
   {
     name: 'counts-undo-load',
     row: 'rule: placement comes to rest',
-    file: 'packages/placement/src/rules/leader-balance.ts',
+    file: 'packages/placement/src/rules/leader-balancer.ts',
     find: 'isWorthwhile(forCounts) && forLoad >= 0',
     put: 'isWorthwhile(forCounts, forLoad)',
     test: 'packages/placement/src/rules/unsteady.test',
@@ -238,7 +238,7 @@ export const placementMutants = [
   {
     name: 'overworked-disk-is-not-relieved',
     row: '58: a new node gets nothing',
-    file: 'packages/placement/src/rules/projection.ts',
+    file: 'packages/placement/src/rules/projected-cluster.ts',
     find: '(!isUnhealthy || isOverworked)',
     put: '!isUnhealthy',
     test: 'packages/placement/src/rules/slow-disks',
@@ -270,7 +270,7 @@ export const placementMutants = [
   {
     name: 'declined-transfer-holds-its-range',
     row: 'rule: no transfer waits for a node that would decline it',
-    file: 'packages/placement/src/driver/driver-term.ts',
+    file: 'packages/placement/src/driver/active-placement-driver.ts',
     find: '    this.#cancelDeclined()\n',
     put: '',
     test: 'packages/placement/src/driver/placement-driver',

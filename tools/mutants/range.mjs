@@ -130,7 +130,7 @@ export const rangeMutants = [
   {
     name: 'driver-moves-itself',
     row: '32: successive drivers move the leader of the system range back and forth',
-    file: 'packages/placement/src/rules/leader-balance.ts',
+    file: 'packages/placement/src/rules/leader-balancer.ts',
     find: 'if (range.rangeId === SYSTEM_RANGE_ID) return 0',
     put: '',
     test: 'packages/placement/src/rules',
@@ -227,7 +227,7 @@ export const rangeMutants = [
   {
     name: 'two-operators-a-node',
     row: '33: a repeated command starts a second operator',
-    file: 'packages/placement/src/operators/operators.ts',
+    file: 'packages/placement/src/operators/operator-controller.ts',
     find: 'other !== undefined || this.#starting.has(subject)',
     put: 'other !== undefined',
     test: 'packages/placement/src',

@@ -170,10 +170,10 @@ export const regressionMutants = [
   {
     name: 'future-operator-blocks-range',
     row: 'rule: an operator with an end time far in the future does not block its range',
-    file: 'packages/placement/src/operators/operators.ts',
+    file: 'packages/placement/src/operators/operator-controller.ts',
     find: 'Math.abs(nowMs - (endedAtMs ?? 0))',
     put: 'nowMs - (endedAtMs ?? 0)',
-    test: 'packages/placement/src/operators/operators.test.ts',
+    test: 'packages/placement/src/operators/operator-controller.test.ts',
     title: 'end time is far in the future',
   },
   {
@@ -188,7 +188,7 @@ export const regressionMutants = [
   {
     name: 'undone-transfer-awaited',
     row: 'rule: placement does not mistake an undone transfer for a pending one',
-    file: 'packages/placement/src/driver/driver-term.ts',
+    file: 'packages/placement/src/driver/active-placement-driver.ts',
     find: '!isLast || ',
     put: '',
     test: 'packages/placement/src/driver/placement-driver.test.ts',

@@ -1,17 +1,17 @@
 import { type NodeId, SweepSchedule } from '@cordillera/base'
 import {
-  AccessTable,
-  ConfigRows,
+  AccessControlTable,
+  ClusterConfigBackup,
   type HeartbeatAnswer,
-  Heartbeats,
-  type LoadMeter,
   PlacementClient,
   PlacementDriver,
-  Presplitting,
-  RollCall,
-  RowMonitor,
+  type RangeLoadMeter,
+  RangePresplitter,
+  SafeStopCheck,
   type Silences,
-  Upgrades,
+  StoreHeartbeatSender,
+  SystemRowRefresher,
+  UpgradeCoordinator,
 } from '@cordillera/placement'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID, WATCH_HISTORY } from '@cordillera/ranges'
@@ -34,7 +34,7 @@ export interface ControlPlaneDeps
   readonly replicas: Replicas
   readonly operations: RangeOperations
   readonly members: NodeMembership
-  readonly load: LoadMeter
+  readonly load: RangeLoadMeter
   readonly space: Pick<DiskSpaceMeter, 'disk'>
   nodes(): readonly NodeId[]
   silences(): Silences
@@ -45,18 +45,18 @@ export interface ControlPlaneDeps
 export class ControlPlane {
   readonly table: SystemTable
   readonly driver: PlacementDriver
-  readonly rollCall: RollCall
+  readonly safeStop: SafeStopCheck
   readonly placement: PlacementClient
-  readonly presplitting: Presplitting
-  readonly access: AccessTable
-  readonly backups: ConfigRows
-  readonly upgrades: Upgrades
-  readonly heartbeats: Heartbeats
+  readonly presplitter: RangePresplitter
+  readonly access: AccessControlTable
+  readonly backups: ClusterConfigBackup
+  readonly upgrades: UpgradeCoordinator
+  readonly heartbeats: StoreHeartbeatSender
   readonly reachability: LeaderReachability
   /** From the placement driver's last heartbeat reply. */
   membership = 'member'
   readonly #deps: ControlPlaneDeps
-  readonly #rows: RowMonitor
+  readonly #rows: SystemRowRefresher
   readonly #sweeps = new SweepSchedule()
 
   constructor(deps: ControlPlaneDeps) {
@@ -84,14 +84,14 @@ export class ControlPlane {
       idleTimers,
       logger,
     })
-    this.rollCall = new RollCall({ rpc, links, members, replicas, clock })
-    const placement = new PlacementClient({ rpc, router, table, operations, rollCall: this.rollCall, clock })
+    this.safeStop = new SafeStopCheck({ rpc, links, members, replicas, clock })
+    const placement = new PlacementClient({ rpc, router, table, operations, safeStop: this.safeStop, clock })
     this.placement = placement
-    this.presplitting = new Presplitting({ rpc, operations, finder, members, placement, clock, random })
-    const rows = new RowMonitor({ rpc, logger, nodes })
+    this.presplitter = new RangePresplitter({ rpc, operations, finder, members, placement, clock, random })
+    const rows = new SystemRowRefresher({ rpc, logger, nodes })
     this.#rows = rows
-    this.access = new AccessTable({ table, rows, authenticator })
-    this.backups = new ConfigRows({
+    this.access = new AccessControlTable({ table, rows, authenticator })
+    this.backups = new ClusterConfigBackup({
       rpc,
       router,
       table,
@@ -101,7 +101,7 @@ export class ControlPlane {
       isStandalone: isStandalone(config),
       clock,
     })
-    this.upgrades = new Upgrades({
+    this.upgrades = new UpgradeCoordinator({
       rpc,
       links,
       router,
@@ -115,7 +115,7 @@ export class ControlPlane {
       clock,
       logger,
     })
-    this.heartbeats = new Heartbeats({
+    this.heartbeats = new StoreHeartbeatSender({
       identity,
       replicas,
       stateStore,

@@ -14,16 +14,16 @@ import {
   waitAtMost,
 } from '@cordillera/base'
 import {
-  type AccessTable,
+  type AccessControlTable,
   type ConfigCalls,
   configCalls,
-  JoinerIds,
-  LeaderPlacement,
-  LoadMeter,
+  NodeIdAllocator,
   type PlacementClient,
   type PlacementDriver,
-  type Presplitting,
-  type Upgrades,
+  RangeLoadMeter,
+  type RangePresplitter,
+  StartupCampaigner,
+  type UpgradeCoordinator,
   UtilizationMeter,
 } from '@cordillera/placement'
 import { RangeOperations } from '@cordillera/range-operations'
@@ -96,9 +96,9 @@ export class CordilleraNode {
   readonly syncReads: SyncReads
   readonly operations: RangeOperations
   readonly placement: PlacementClient
-  readonly presplitting: Presplitting
-  readonly upgrades: Upgrades
-  readonly access: AccessTable
+  readonly presplitter: RangePresplitter
+  readonly upgrades: UpgradeCoordinator
+  readonly access: AccessControlTable
   /** Active only while this node leads the system range. */
   readonly driver: PlacementDriver
   /** Resolves with the cause if a disk failure or a broken invariant stops the node. */
@@ -111,7 +111,7 @@ export class CordilleraNode {
   readonly #data: DataPath
   readonly #members: NodeMembership
   readonly #watches: NodeWatches
-  readonly #leaderPlacement: LeaderPlacement
+  readonly #startupCampaigner: StartupCampaigner
   readonly #maintenance: StoreMaintenance
   readonly #controlPlane: ControlPlane
   #closing: Promise<void> | undefined
@@ -235,7 +235,7 @@ export class CordilleraNode {
     this.idleTimers = idleTimers
     this.#opened = deps
     const replicaList = new ReplicaListFile(platform.identityDisk, logger, protocol)
-    const load = new LoadMeter(random)
+    const load = new RangeLoadMeter(random)
     this.failed = this.#failed.promise
     const { nodeId, document } = identity
     const rpc = new RpcEndpoint(nodeId, links, links.protocolFor)
@@ -303,7 +303,7 @@ export class CordilleraNode {
       memoryBytesMax: (config.state?.memoryBytesMax ?? STATE_MEMORY_BYTES) / 2,
       narrowRangesMax: config.replicas.narrowWatchRangesMax,
     })
-    this.#leaderPlacement = new LeaderPlacement({ nodeId, replicas, links, clock })
+    this.#startupCampaigner = new StartupCampaigner({ nodeId, replicas, links, clock })
     const isClosed = () => this.#phase === 'closed'
     this.#maintenance = new StoreMaintenance({
       config,
@@ -359,10 +359,10 @@ export class CordilleraNode {
       silences: () => this.#health?.stats.silences() ?? [],
       onHeartbeatAnswer: (answer) => this.#health?.onHeartbeatAnswer(answer),
     })
-    const { driver, placement, presplitting, access, upgrades } = this.#controlPlane
+    const { driver, placement, presplitter, access, upgrades } = this.#controlPlane
     this.driver = driver
     this.placement = placement
-    this.presplitting = presplitting
+    this.presplitter = presplitter
     this.access = access
     this.upgrades = upgrades
 
@@ -370,7 +370,7 @@ export class CordilleraNode {
   }
 
   /** Health reports on nearly every part. */
-  #buildHealth(Health: typeof NodeHealth, load: LoadMeter): NodeHealth {
+  #buildHealth(Health: typeof NodeHealth, load: RangeLoadMeter): NodeHealth {
     const { identity, config, platform, protocol, links, log, stateStore, fsyncs, damage, resources } = this.#opened
     const { clock, logger, transport } = platform
     const { oracle, timestamps, router, replicas } = this.#data
@@ -504,7 +504,7 @@ export class CordilleraNode {
 
   /** From now on, other nodes do not count on this one when they decide whether they may stop. */
   prepareToStop(): void {
-    this.#controlPlane.rollCall.isStopping = true
+    this.#controlPlane.safeStop.isStopping = true
   }
 
   /** Refuses new work, finishes pending requests and transfers all leaderships, or times out. */
@@ -564,7 +564,7 @@ export class CordilleraNode {
     if (hasIdleMode) this.#timers.push(idleTimers.allow(() => this.#hasWork()))
     this.#members.start()
     this.#data.timestamps.start()
-    this.#leaderPlacement.onNodeUp()
+    this.#startupCampaigner.onNodeUp()
     logger.info('node-started', {
       clusterId,
       nodeId,
@@ -644,8 +644,8 @@ export class CordilleraNode {
         meter: this.#health?.clientCallMeter,
       }),
     )
-    const joinerIds = new JoinerIds({ router, clock, first: firstFreeIds(identity.document).firstNodeId })
-    bootstrap.admitWith((token) => joinerIds.admit(token))
+    const nodeIdAllocator = new NodeIdAllocator({ router, clock, first: firstFreeIds(identity.document).firstNodeId })
+    bootstrap.admitWith((token) => nodeIdAllocator.admit(token))
   }
 
   #hasWork(): boolean {
@@ -675,7 +675,7 @@ export class CordilleraNode {
     this.#controlPlane.onSecond()
     this.operations.onRound()
     this.#watches.onSecond()
-    if (this.#phase === 'running') this.#leaderPlacement.onSecond()
+    if (this.#phase === 'running') this.#startupCampaigner.onSecond()
     this.#maintenance.storeGossip.broadcast()
   }
 
@@ -707,7 +707,7 @@ export class CordilleraNode {
     this.#members.onLinkUp(node)
     this.access.onLinkUp()
     this.#maintenance.onLinkUp(node)
-    if (this.#phase === 'running') this.#leaderPlacement.onNodeUp()
+    if (this.#phase === 'running') this.#startupCampaigner.onNodeUp()
     else this.#announceDraining(node)
   }
 

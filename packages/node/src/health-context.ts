@@ -1,11 +1,11 @@
 import type { LocalProtocolVersion } from '@cordillera/base'
 import type {
-  ClusterContext,
-  ConfigRows,
-  Heartbeats,
+  ClusterConfigBackup,
   PlacementClient,
+  PlacementContext,
   PlacementDriver,
-  Upgrades,
+  StoreHeartbeatSender,
+  UpgradeCoordinator,
   UtilizationMeter,
 } from '@cordillera/placement'
 import type { StoreMonitor } from '@cordillera/replicas'
@@ -24,7 +24,7 @@ import type { LeaderReachability } from './status/leader-reachability.js'
  * The parts of a node that its health stats, metrics and reports look at. Only `NodeHealth` gets
  * all of them. Each class below it picks the ones that it uses.
  */
-export interface HealthContext extends Omit<ClusterContext, 'table'> {
+export interface HealthContext extends Omit<PlacementContext, 'table'> {
   readonly identity: MemberIdentity
   readonly config: NodeConfig
   readonly platform: NodePlatform
@@ -43,12 +43,12 @@ export interface HealthContext extends Omit<ClusterContext, 'table'> {
   readonly timestamps: TimestampClient
   readonly driver: PlacementDriver
   readonly placement: PlacementClient
-  readonly heartbeats: Heartbeats
+  readonly heartbeats: StoreHeartbeatSender
   readonly reachability: LeaderReachability
-  readonly upgrades: Upgrades
+  readonly upgrades: UpgradeCoordinator
   readonly watches: NodeWatches
   /** Knows how far the backups that follow the cluster lag behind. */
-  readonly backups: ConfigRows
+  readonly backups: ClusterConfigBackup
   /** `draining` while the node drains, and otherwise what the placement driver last said. */
   membership(): string
 }

@@ -9,12 +9,12 @@ import {
   unavailable,
 } from '@cordillera/base'
 import {
+  AdminCommandHandler,
   countMachines,
-  DriverCommands,
-  DriverReports,
   effectiveReplicas,
   type HeartbeatAnswer,
-  Rebalances,
+  PlacementHealthReporter,
+  RebalanceReporter,
 } from '@cordillera/placement'
 import { buildRecovery } from '@cordillera/range-operations'
 import { gapsBetween, spansOverlap } from '@cordillera/ranges'
@@ -48,7 +48,7 @@ const REGISTRY_READ_MS = 3_000
 export class NodeHealth {
   readonly stats: NodeHealthStats
   readonly diagnostics: ClusterDiagnostics
-  readonly rebalances: Rebalances
+  readonly rebalances: RebalanceReporter
   readonly requests: RequestCounter | undefined
   readonly clientCallMeter: ClientCallMeter | undefined
   readonly #deps: HealthContext
@@ -72,11 +72,11 @@ export class NodeHealth {
       { rpc, clock: platform.clock, random: platform.random },
       platform.diagnostics,
     )
-    const driverReports = new DriverReports(clock, driver)
+    const placementReporter = new PlacementHealthReporter(clock, driver)
     // The constructor registers the handlers of the commands, so nothing needs the object.
-    new DriverCommands({ clock, rpc, members, operations, driver })
+    new AdminCommandHandler({ clock, rpc, members, operations, driver })
     operations.enableRecovery(buildRecovery)
-    this.rebalances = new Rebalances({ clock, rpc, replicas, driver, driverReports, placement })
+    this.rebalances = new RebalanceReporter({ clock, rpc, replicas, driver, placementReporter, placement })
     this.#statusCounter = new ReplicaStatusCounter({ clock, rpc, members, replicas, healthStats })
     this.#sizes = new StoreSizeCache({ platform, logger, log, stateStore, space, replicas })
     this.#reports = new NodeReportCollector({
@@ -98,7 +98,7 @@ export class NodeHealth {
       backups,
       membership,
       healthStats,
-      driverReports,
+      placementReporter,
       statusCounter: this.#statusCounter,
       sizes: this.#sizes,
       requestRates: () => this.#traffic.latest,

@@ -24,16 +24,17 @@ import {
 } from '@cordillera/base'
 import { gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RpcMethod } from '@cordillera/rpc'
-import type { ClusterContext } from './cluster-context.js'
 import { COMMAND_MS, commands } from './driver/commands.js'
 import { NOT_HERE } from './driver/placement-driver.js'
 import { describeOperator } from './operators/operator-info.js'
-import type { RollCall } from './roll-call.js'
-import type { Scatter } from './rules/scatter.js'
+import type { PlacementContext } from './placement-context.js'
+import type { ScatterRequest } from './rules/scatter.js'
+import type { SafeStopCheck } from './safe-stop-check.js'
 import { changeSettings, readChosenSettings, readSettings } from './tables/cluster-settings.js'
 
-export interface PlacementClientDeps extends Pick<ClusterContext, 'rpc' | 'router' | 'table' | 'operations' | 'clock'> {
-  readonly rollCall: RollCall
+export interface PlacementClientDeps
+  extends Pick<PlacementContext, 'rpc' | 'router' | 'table' | 'operations' | 'clock'> {
+  readonly safeStop: SafeStopCheck
 }
 
 /** Well below an election timeout, so that a command finds a new driver soon. */
@@ -85,7 +86,7 @@ export class PlacementClient {
   }
 
   /** Asks the driver for round after round. False if the scatter has not ended by the deadline. */
-  async scatter(request: Scatter, deadlineMs: number): Promise<boolean> {
+  async scatter(request: ScatterRequest, deadlineMs: number): Promise<boolean> {
     const { clock } = this.#deps
     for (let startMs = clock.now(); !(await this.ask(commands.scatter, request)); startMs = clock.now()) {
       if (clock.now() >= deadlineMs) return false
@@ -119,9 +120,9 @@ export class PlacementClient {
 
   /** Explains why a node, by default this one, should not stop now. Undefined if it may. */
   async stopObstacle(nodeId: NodeId = this.#deps.rpc.self): Promise<string | undefined> {
-    const absences = await this.#deps.rollCall.absences()
+    const unavailability = await this.#deps.safeStop.unavailability()
     try {
-      return (await this.ask(commands.stopObstacle, { nodeId, ...absences })).obstacle ?? undefined
+      return (await this.ask(commands.stopObstacle, { nodeId, ...unavailability })).obstacle ?? undefined
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       return `cannot tell whether every range would keep a majority: ${error.message}`
@@ -130,7 +131,7 @@ export class PlacementClient {
 
   /** Like {@link stopObstacle}, but if this node may stop, no other machine may for now. */
   takeStopPermit(): Promise<string | undefined> {
-    return this.#deps.rollCall.takePermit(() => this.stopObstacle())
+    return this.#deps.safeStop.takePermit(() => this.stopObstacle())
   }
 
   settings(): Promise<ClusterSettings> {

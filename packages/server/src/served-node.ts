@@ -47,11 +47,11 @@ export interface ServedAdmin {
   /** Returns why the node should get no new clients, or undefined if it is ready. */
   whyUnready(needsAllRanges?: boolean): string | undefined
   readonly placement: ServedPlacement
-  readonly presplitting: ServedPresplitting
+  readonly presplitter: ServedPresplitter
   readonly upgrades: ServedUpgrades
 }
 
-interface ServedPresplitting {
+interface ServedPresplitter {
   /** Splits at the keys, and scatters those ranges or the span's. False if they are still moving. */
   scatter(wanted: { keys: readonly Key[]; span?: Span }): Promise<boolean>
 }

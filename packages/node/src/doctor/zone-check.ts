@@ -1,5 +1,5 @@
 import { type Finding, finding, listIds, type RangeId } from '@cordillera/base'
-import { parseLocality, Zones } from '@cordillera/placement'
+import { parseLocality, ZoneTopology } from '@cordillera/placement'
 import type { ReplicaPlace } from '@cordillera/ranges'
 import { nodesIn } from '../status/cluster-view.js'
 import type { DoctorInput } from './doctor-input.js'
@@ -15,7 +15,7 @@ export function* checkZones({ view }: DoctorInput): Iterable<Finding> {
   const nodes = view.registered
     .filter(({ nodeId }) => !gone.includes(nodeId))
     .map(({ nodeId, locality }) => ({ nodeId, locality: parseLocality(locality) ?? [] }))
-  const zones = new Zones(nodes)
+  const zones = new ZoneTopology(nodes)
   if (!zones.areSeveral) return
   const ranges: RangeId[] = []
   const vital = new Set<string>()

@@ -1,5 +1,5 @@
 import { type NodeId, waitAtMost } from '@cordillera/base'
-import type { DriverReports } from '@cordillera/placement'
+import type { PlacementHealthReporter } from '@cordillera/placement'
 import { compareEpochs, type Span, spansOverlap } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { defineRpc, schema } from '@cordillera/rpc'
@@ -34,7 +34,7 @@ export interface NodeReportCollectorDeps
     | 'membership'
   > {
   readonly statusCounter: ReplicaStatusCounter
-  readonly driverReports: DriverReports
+  readonly placementReporter: PlacementHealthReporter
   readonly sizes: StoreSizeCache
   readonly healthStats: NodeHealthStats
   requestRates(): Pick<NodeReport, 'readsPerSec' | 'writesPerSec'>
@@ -62,19 +62,19 @@ export class NodeReportCollector {
   }
 
   async #own(purpose: Purpose): Promise<NodeReport> {
-    const { identity, replicas, fsyncs, membership, driverReports, oracle, healthStats, stateStore } = this.#deps
+    const { identity, replicas, fsyncs, membership, placementReporter, oracle, healthStats, stateStore } = this.#deps
     const { readsPerSec, writesPerSec } = this.#deps.requestRates()
     const disk = purpose === 'health' ? undefined : await this.#deps.sizes.measureUse()
     const ranges = await this.#ownRanges(purpose)
     const lacksSizes = purpose !== 'health' && ranges.bytes.includes(-1)
     const sizes = lacksSizes ? [(await stateStore.sizes.sizeOf(purpose)).bytes] : ranges.bytes
-    const placement = purpose === 'health' ? await driverReports.health() : undefined
+    const placement = purpose === 'health' ? await placementReporter.health() : undefined
     return {
       nodeId: identity.nodeId,
       release: this.#deps.config.release.name,
       membership: membership(),
       decommissioned: [...healthStats.decommissioned],
-      driver: driverReports.outcomes(),
+      driver: placementReporter.outcomes(),
       store: replicas.storeMonitor.report,
       bytes: sizes.reduce((sum, bytes) => sum + Math.max(0, bytes), 0),
       disk,

@@ -1,11 +1,11 @@
-import type { ClusterIndex } from '../heartbeats/cluster-index.js'
+import type { HeartbeatCache } from '../heartbeats/heartbeat-cache.js'
 import type { RangeTask } from '../operators/operator.js'
 import type { Operator } from '../rules/operator.js'
 
 type PlacementTask = Exclude<RangeTask, { kind: 'recover' }>
 
 /** True once heartbeats show the task's effect. */
-export function isInPicture(task: PlacementTask, index: ClusterIndex): boolean {
+export function isInPicture(task: PlacementTask, index: HeartbeatCache): boolean {
   const range = index.get(task.rangeId)
   if (task.kind === 'split') return index.get(task.rightId) !== undefined
   if (task.kind === 'merge') return index.get(task.rightId) === undefined
@@ -17,14 +17,14 @@ export function isInPicture(task: PlacementTask, index: ClusterIndex): boolean {
 }
 
 /** True if the task adds a replica, and the reports show it as a learner. */
-export function hasLearnerOf(task: PlacementTask, index: ClusterIndex): boolean {
+export function hasLearnerOf(task: PlacementTask, index: HeartbeatCache): boolean {
   if (task.kind !== 'change-replicas') return false
   const places = index.get(task.rangeId)?.descriptor.replicas ?? []
   return places.some(({ nodeId, type }) => nodeId === task.add && type === 'learner')
 }
 
 /** Converts a task to the form that the rules use. */
-export function operatorOf(task: PlacementTask, index: ClusterIndex): Operator {
+export function operatorOf(task: PlacementTask, index: HeartbeatCache): Operator {
   const { rangeId } = task
   const range = index.get(rangeId)
   switch (task.kind) {

@@ -6,13 +6,13 @@ import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { RangeReport } from '../heartbeats/heartbeat-call.js'
 import type { OperatorRecord } from '../operators/operator.js'
-import { BY_COMMAND } from '../operators/operators.js'
+import { BY_COMMAND } from '../operators/operator-controller.js'
 import { explainRange } from '../rules/explain.js'
 import { IDLE, NO_RATES } from '../rules/resources.js'
 import * as slowDisks from '../rules/slow-disks.js'
-import { BoundaryPins } from '../tables/boundary-pins.js'
-import { DriverReports } from './driver-reports.js'
+import { PinnedSplitKeys } from '../tables/pinned-split-keys.js'
 import { PlacementDriver } from './placement-driver.js'
+import { PlacementHealthReporter } from './placement-health-reporter.js'
 
 const RANGES = 4_000
 const unexpected = (): never => {
@@ -47,7 +47,7 @@ function startDriver({ isStandalone = false } = {}): {
   const counts = { pictures: 0, surveys: 0 }
   const store = { isHealthy: true }
   // Only the first range is not in `initialDescriptors`, so each picture rounds up exactly one pin.
-  const has = vi.spyOn(BoundaryPins.prototype, 'has').mockImplementation(() => ++counts.pictures > 0)
+  const has = vi.spyOn(PinnedSplitKeys.prototype, 'has').mockImplementation(() => ++counts.pictures > 0)
   onTestFinished(() => has.mockRestore())
   const driver = new PlacementDriver({
     table: {
@@ -93,7 +93,7 @@ function startDriver({ isStandalone = false } = {}): {
 
 it('starts with the first heartbeat on a standalone node', async () => {
   const { driver, counts, roundsIn } = startDriver({ isStandalone: true })
-  expect(driver.currentTerm).toBeUndefined()
+  expect(driver.current).toBeUndefined()
   await roundsIn(
     4,
     Array.from({ length: RANGES }, (_, at) => beat(at)),
@@ -110,7 +110,7 @@ it('tells the health of complete ranges without a picture of them', async () => 
     Array.from({ length: RANGES }, (_, at) => beat(at)),
   )
   const before = counts.pictures
-  expect(await new DriverReports(clock, driver).health()).toEqual({
+  expect(await new PlacementHealthReporter(clock, driver).health()).toEqual({
     isEnabled: true,
     isPaused: false,
     replicas: 1,
@@ -131,7 +131,7 @@ it('reports rest between their walks over the ranges, and callers share a bottle
   })
   const figures = { loadDrift: 1, utilization: { ...IDLE, cpu: 1 }, limits: [] }
   driver.onHeartbeat(1, { incarnation: 1, sequence: 4, isFull: true, ranges, ...figures })
-  const picture = driver.term.picture({ hasRanges: false })
+  const picture = driver.active.picture({ hasRanges: false })
   const nodes = picture.nodes.map((node) => ({ ...node, limits: ['cpu' as const] }))
   // Every projection calls this once. Each picture or projection of all ranges takes 10 ms.
   const projections = vi.spyOn(slowDisks, 'findOverworked')
@@ -145,8 +145,8 @@ it('reports rest between their walks over the ranges, and callers share a bottle
     marks.push(walks())
     return after(...timer)
   }
-  const reports = new DriverReports(clock, driver)
-  const ask = () => reports.bottleneck(driver.term, { ...picture, nodes })
+  const reports = new PlacementHealthReporter(clock, driver)
+  const ask = () => reports.bottleneck(driver.active, { ...picture, nodes })
   const [first, second] = await clock.run(Promise.all([ask(), ask()]))
   expect(second).toBe(first)
   await clock.run(reports.health())
@@ -186,9 +186,9 @@ it('runs the rules as soon as a pause of rebalancing ends, although nothing else
     Array.from({ length: RANGES }, (_, at) => beat(at)),
   )
   expect(await roundsIn(9)).toBe(0)
-  expect((await new DriverReports(clock, driver).health())?.isPaused).toBe(true)
+  expect((await new PlacementHealthReporter(clock, driver).health())?.isPaused).toBe(true)
   expect(await roundsIn(3)).toBe(1)
-  expect((await new DriverReports(clock, driver).health())?.isPaused).toBe(false)
+  expect((await new PlacementHealthReporter(clock, driver).health())?.isPaused).toBe(false)
 })
 
 it('surveys leaderless ranges, but not while a starting cluster is electing leaders', async () => {
@@ -206,9 +206,9 @@ it('uses new settings once a refresh resolves, even if a later one is still read
   const { driver, rows, roundsIn } = startDriver()
   await roundsIn(2)
   rows.push({ key: systemKey('settings'), version: 1, value: { rangeSplitLoadPerSec: 7 } })
-  const first = driver.term.refresh()
-  vi.spyOn(driver.term.memberships, 'refresh').mockReturnValue(new Promise(() => {}))
-  void driver.term.refresh()
+  const first = driver.active.refresh()
+  vi.spyOn(driver.active.memberships, 'refresh').mockReturnValue(new Promise(() => {}))
+  void driver.active.refresh()
   await first
   const { settings } = driver.onHeartbeat(1, {
     incarnation: 1,
@@ -228,17 +228,17 @@ it('does not wait for the effect of a transfer that a later one has undone', asy
     3,
     Array.from({ length: RANGES }, (_, at) => beat(at)),
   )
-  const recent = vi.spyOn(driver.term.operators, 'recent')
+  const recent = vi.spyOn(driver.active.operators, 'recent')
   const transfer = (nodeId: number, isLast: boolean) => {
     const record = { state: 'done', task: { kind: 'transfer-leader', rangeId: 5, nodeId } } as OperatorRecord
     return { ...record, isLast }
   }
-  const idle = explainRange(driver.term.picture(), 5)
+  const idle = explainRange(driver.active.picture(), 5)
   // The heartbeats say that node 1 leads.
   recent.mockReturnValue([transfer(2, true)])
-  expect(explainRange(driver.term.picture(), 5)).not.toEqual(idle)
+  expect(explainRange(driver.active.picture(), 5)).not.toEqual(idle)
   recent.mockReturnValue([transfer(2, false), transfer(1, true)])
-  expect(explainRange(driver.term.picture(), 5)).toEqual(idle)
+  expect(explainRange(driver.active.picture(), 5)).toEqual(idle)
 })
 
 it("cancels the rules' transfer to a node that would decline it, but not an administrator's", async () => {
@@ -251,8 +251,8 @@ it("cancels the rules' transfer to a node that would decline it, but not an admi
     const task = { kind: 'transfer-leader', rangeId: 5 + operatorId, nodeId: 1 }
     return { operatorId, reason, state: 'running', task } as OperatorRecord
   })
-  vi.spyOn(driver.term.operators, 'list').mockReturnValue(transfers)
-  const cancel = vi.spyOn(driver.term.operators, 'cancel').mockResolvedValue(transfers[0]!)
+  vi.spyOn(driver.active.operators, 'list').mockReturnValue(transfers)
+  const cancel = vi.spyOn(driver.active.operators, 'cancel').mockResolvedValue(transfers[0]!)
   expect(await roundsIn(2)).toBe(1)
   expect(cancel).not.toHaveBeenCalled()
   store.isHealthy = false

@@ -1,67 +1,72 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
-import { OperatorPlans } from '../operators/operator-plans.js'
-import { DriverTerm, type OnDone, type PlacementDriverDeps } from './driver-term.js'
-import { Outages } from './outages.js'
+import { OperatorBuilder } from '../operators/operator-builder.js'
+import { ActivePlacementDriver, type OnOperatorDone, type PlacementDriverDeps } from './active-placement-driver.js'
+import { NodeOutageHistory } from './node-outage-history.js'
 
 export const NOT_HERE = 'the placement driver is not on this node, or has just started'
 
-/** Exists on every node, and runs a {@link DriverTerm} while the node leads the system range. */
+/**
+ * Exists on every node, and runs an {@link ActivePlacementDriver} while the node leads the system
+ * range.
+ */
 export class PlacementDriver {
-  readonly plans: OperatorPlans
-  onDone: OnDone = () => {}
+  readonly builder: OperatorBuilder
+  onDone: OnOperatorDone = () => {}
   readonly #deps: PlacementDriverDeps
-  readonly #outages = new Outages()
+  readonly #outages = new NodeOutageHistory()
   #isLeading = false
-  #term: DriverTerm | undefined
+  #active: ActivePlacementDriver | undefined
 
   constructor(deps: PlacementDriverDeps) {
     this.#deps = deps
-    this.plans = new OperatorPlans({ ...deps, membershipOf: (nodeId) => this.term.membershipOf(nodeId) })
+    this.builder = new OperatorBuilder({ ...deps, membershipOf: (nodeId) => this.active.membershipOf(nodeId) })
     deps.rpc.handle(HEARTBEAT, (heartbeat, from) => this.onHeartbeat(from, heartbeat))
   }
 
   /** Throws `UNAVAILABLE` unless this node leads and has loaded the operators. */
-  get term(): DriverTerm {
-    if (!this.#term?.isLoaded) throw new CordilleraError('UNAVAILABLE', { detail: NOT_HERE })
-    return this.#term
+  get active(): ActivePlacementDriver {
+    if (!this.#active?.isLoaded) throw new CordilleraError('UNAVAILABLE', { detail: NOT_HERE })
+    return this.#active
   }
 
-  /** Undefined unless a term has begun. It may not have loaded the operators yet. */
-  get currentTerm(): DriverTerm | undefined {
-    return this.#term
+  /** Undefined unless the driver is active here. It may not have loaded the operators yet. */
+  get current(): ActivePlacementDriver | undefined {
+    return this.#active
   }
 
   onLeading(): void {
     this.onLeadingEnded()
     this.#isLeading = true
-    if (!this.#deps.isStandalone) this.#beginTerm()
+    if (!this.#deps.isStandalone) this.#activate()
   }
 
   onLeadingEnded(): void {
     this.#isLeading = false
-    this.#term?.close()
-    this.#term = undefined
+    this.#active?.close()
+    this.#active = undefined
   }
 
   onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
     if (!this.#isLeading) throw new CordilleraError('UNAVAILABLE', { detail: NOT_HERE })
-    return this.#beginTerm().onHeartbeat(nodeId, heartbeat)
+    return this.#activate().onHeartbeat(nodeId, heartbeat)
   }
 
   /** Call about once a second. */
   onRound(): void {
     const { members, rpc, clock } = this.#deps
     this.#outages.observe(members.nodeIds(), (nodeId) => rpc.canReach(nodeId), clock.now())
-    if (this.#term?.isLoaded) this.#term.onRound()
+    if (this.#active?.isLoaded) this.#active.onRound()
   }
 
   decommissioned(): NodeId[] {
-    return this.#term?.decommissioned() ?? []
+    return this.#active?.decommissioned() ?? []
   }
 
-  #beginTerm(): DriverTerm {
-    this.#term ??= new DriverTerm(this.#deps, this.plans, this.#outages, (...done) => this.onDone(...done))
-    return this.#term
+  #activate(): ActivePlacementDriver {
+    this.#active ??= new ActivePlacementDriver(this.#deps, this.builder, this.#outages, (...done) =>
+      this.onDone(...done),
+    )
+    return this.#active
   }
 }

@@ -3,12 +3,12 @@ import { type Descriptor, encodeDescriptor, spanContains } from '@cordillera/ran
 import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { DiskPicture, LoadSplit } from '../rules/cluster-picture.js'
-import type { Proven } from '../rules/proven-usage.js'
-import { type Rates, RESOURCES, type Resource, type Utilization } from '../rules/resources.js'
+import type { CapacityEstimate } from '../rules/node-capacity-estimator.js'
+import { RESOURCES, type RequestRates, type Resource, type Utilization } from '../rules/resources.js'
 import { type Silences, silencesSchema } from './silences.js'
 
 /** A leader's report on one range. `RangePicture` explains the shared fields. */
-export interface RangeReport extends Rates {
+export interface RangeReport extends RequestRates {
   readonly descriptor: Descriptor
   readonly term: Term
   readonly bytes: number
@@ -42,7 +42,7 @@ export interface Heartbeat {
   readonly disk?: DiskPicture | undefined
   readonly witness?: Witness | undefined
   /** From the driver's last answer, so that a new driver knows it too. */
-  readonly proven?: Proven | undefined
+  readonly proven?: CapacityEstimate | undefined
 }
 
 /** One node's account of the nodes that are down. */
@@ -120,7 +120,7 @@ export const HEARTBEAT = defineRpc({
     wantsSplitKeys: v.optional(v.boolean()),
     /** A range has just split or moved for load, so the rates of all ranges are changing. */
     isLoadShifting: v.optional(v.boolean()),
-    /** See `ProvenUsage`. The node only keeps it for the next driver. */
+    /** See `NodeCapacityEstimator`. The node only keeps it for the next driver. */
     proven: v.optional(proven),
     /** Missing until the driver has read them. The node then keeps its current settings. */
     settings: v.optional(

@@ -1,7 +1,7 @@
 import type { Clock } from '@cordillera/base'
-import { Limits } from '../rules/limits.js'
+import { BottleneckDetector } from '../rules/bottleneck-detector.js'
 import { FULL_UTILIZATION, IDLE, type Resource, type Utilization } from '../rules/resources.js'
-import { SyncBaseline } from './sync-baseline.js'
+import { FsyncLatencyBaseline } from './fsync-latency-baseline.js'
 
 export interface UtilizationMeterDeps {
   readonly clock: Clock
@@ -10,7 +10,7 @@ export interface UtilizationMeterDeps {
 }
 
 /** The node's traffic in the last second, apart from the syncs of its log. */
-export interface Traffic {
+export interface NodeTraffic {
   /** Its pings to other machines have all met a queue. */
   readonly isLinkQueued: boolean
   readonly readBytesPerSec: number
@@ -40,9 +40,9 @@ const TRAFFIC_BYTES_MIN = 32_000
 export class UtilizationMeter {
   utilization: Utilization = IDLE
   readonly #deps: UtilizationMeterDeps
-  readonly #limits = new Limits()
+  readonly #limits = new BottleneckDetector()
   #sampled: { readonly atMs: number; readonly busyMs: number; readonly copiedBytes: number }
-  readonly #baseline = new SyncBaseline()
+  readonly #baseline = new FsyncLatencyBaseline()
   /** A sync can last several seconds, so this may be carried over. */
   #slowSyncMs = 0
   #syncedBytes = 0
@@ -68,7 +68,7 @@ export class UtilizationMeter {
     if (durationMs > SLOW_SYNC.factor * this.#baseline.ms + SLOW_SYNC.marginMs) this.#slowSyncMs += durationMs
   }
 
-  onSecond({ isLinkQueued, readBytesPerSec, copiedBytes }: Traffic): void {
+  onSecond({ isLinkQueued, readBytesPerSec, copiedBytes }: NodeTraffic): void {
     const before = this.#sampled
     this.#sampled = { atMs: this.#deps.clock.now(), busyMs: this.#deps.busyMs(), copiedBytes }
     const elapsedMs = Math.max(1, this.#sampled.atMs - before.atMs)

@@ -68,9 +68,9 @@ export function isNodeTask(task: OperatorTask): task is NodeTask {
 }
 
 /** A range or node. At most one operator changes it at a time. */
-export type Subject = `range ${number}` | `node ${number}`
+export type OperatorSubject = `range ${number}` | `node ${number}`
 
-export function subjectsOf(task: OperatorTask): readonly Subject[] {
+export function subjectsOf(task: OperatorTask): readonly OperatorSubject[] {
   if (isNodeTask(task)) return [`node ${task.nodeId}`]
   return task.kind === 'merge' ? [`range ${task.rangeId}`, `range ${task.rightId}`] : [`range ${task.rangeId}`]
 }

@@ -2,10 +2,10 @@ import { CordilleraError, conflict, hasCode, type NodeId } from '@cordillera/bas
 import type { RangeOperations } from '@cordillera/range-operations'
 import { areAligned, type Descriptor, describeMergeObstacle } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
-import type { BoundaryPins } from '../tables/boundary-pins.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
+import type { PinnedSplitKeys } from '../tables/pinned-split-keys.js'
 import type { RangeTask } from './operator.js'
-import { assertMachineIsFree } from './operator-plans.js'
+import { assertMachineIsFree } from './operator-builder.js'
 
 interface RangeTaskDeps {
   readonly operations: RangeOperations
@@ -21,7 +21,7 @@ const ABORT_MS = 5_000
 /** Makes one attempt at the task. Any node may safely repeat it. */
 export async function performRangeTask(
   deps: RangeTaskDeps,
-  pins: BoundaryPins,
+  pins: PinnedSplitKeys,
   task: RangeTask,
   timeoutMs: number,
 ): Promise<object | undefined> {

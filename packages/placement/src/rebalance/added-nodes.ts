@@ -1,8 +1,8 @@
 import type { RebalancePlanRequest } from '@cordillera/api'
 import { badRequest } from '@cordillera/base'
 import type { NodePicture } from '../rules/cluster-picture.js'
-import { isStaying } from '../rules/forecast.js'
 import { type Locality, pairDiversity, parseLocality } from '../rules/locality.js'
+import { isStaying } from '../rules/rebalance-forecast.js'
 import { IDLE } from '../rules/resources.js'
 
 /** Appends the nodes that a plan imagines to join. */

@@ -5,13 +5,13 @@ import type { ClusterPicture, NodePicture, PlacementSettings } from '../rules/cl
 import { decideDecommission } from '../rules/decommission.js'
 import { listRanges } from '../rules/describe.js'
 import { describeRefusal } from '../rules/explain.js'
-import { isSilent } from '../rules/forecast.js'
 import { effectiveReplicas } from '../rules/initial-placement.js'
 import { chooseDrain, chooseRepair } from '../rules/keep-replicas.js'
+import { checkPreference, unmatchedLocalities } from '../rules/leader-preference.js'
 import { isNamedBy } from '../rules/machines.js'
-import { checkPreference, unmatchedLocalities } from '../rules/preference.js'
-import { type ProjectedRange, Projection } from '../rules/projection.js'
+import { ProjectedCluster, type ProjectedRange } from '../rules/projected-cluster.js'
 import { REASONS } from '../rules/reasons.js'
+import { isSilent } from '../rules/rebalance-forecast.js'
 import { withAddedNodes } from './added-nodes.js'
 import { zoneBlocker } from './zone-blocker.js'
 
@@ -67,7 +67,7 @@ export function withChange(present: ClusterPicture, request: RebalancePlanReques
     if (verdict === 'possible') nodes = nodes.map((node) => (isNamedBy(node, nodeId) ? asLeaving(node) : node))
   }
   const picture = { ...present, settings, nodes }
-  const { replicas } = new Projection(layoutOf(picture))
+  const { replicas } = new ProjectedCluster(layoutOf(picture))
   if (set?.replicas !== undefined && replicas < effectiveReplicas(set.replicas, Number.POSITIVE_INFINITY)) {
     blockers.push({ code: 'too-few-nodes', detail: 'each replica of a range needs a node of its own: add nodes' })
   }
@@ -90,7 +90,11 @@ function asLeaving(node: NodePicture): NodePicture {
 }
 
 /** Lists the present faults, and the work that the rules leave undone when they rest in `end`. */
-export function* obstacles(now: Projection, end: Projection, newcomer: NodeId | undefined): Iterable<RebalanceBlocker> {
+export function* faultBlockers(
+  now: ProjectedCluster,
+  end: ProjectedCluster,
+  newcomer: NodeId | undefined,
+): Iterable<RebalanceBlocker> {
   const lost = now.ranges.filter(({ voters }) => !hasQuorum(voters))
   const leaderless = now.ranges.filter(({ voters, leader }) => leader === undefined && hasQuorum(voters))
   const stuck = end.ranges.filter((range) => lacksTarget(end, range))
@@ -112,7 +116,7 @@ export function* obstacles(now: Projection, end: Projection, newcomer: NodeId | 
 }
 
 /** True if a replica or the leadership of the range must move, and no node can take it. */
-function lacksTarget(cluster: Projection, range: ProjectedRange): boolean {
+function lacksTarget(cluster: ProjectedCluster, range: ProjectedRange): boolean {
   return chooseRepair(cluster, range) === 'no-target' || chooseDrain(cluster, range) === 'no-target'
 }
 
@@ -124,7 +128,7 @@ function lacksSpace(now: NodePicture, end: NodePicture, stuck: readonly Projecte
 
 /** Names all the ranges, and gives the rules' reason for the first. */
 function rangeBlocker(
-  cluster: Projection,
+  cluster: ProjectedCluster,
   code: 'no-quorum' | 'no-leader' | 'no-target',
   ranges: readonly ProjectedRange[],
 ): RebalanceBlocker {
@@ -134,16 +138,16 @@ function rangeBlocker(
 }
 
 /** The ranges that are about to split. */
-export interface Splits {
+export interface PendingSplits {
   readonly bySize: readonly RangeId[]
   readonly forLoad: readonly RangeId[]
 }
 
 /** Lists the events that will bring work which a forecast cannot see yet. */
-export function* waits(
+export function* waitBlockers(
   { isScattering }: PlacementSettings,
   newcomer: NodeId | undefined,
-  { bySize, forLoad }: Splits,
+  { bySize, forLoad }: PendingSplits,
 ): Iterable<RebalanceBlocker> {
   if (newcomer !== undefined) yield { code: 'node-joining', detail: `node ${newcomer} has just joined` }
   if (isScattering) yield { code: 'scattering', detail: REASONS.scattering }

@@ -1,7 +1,7 @@
 import type { RebalanceNode } from '@cordillera/api'
 import type { NodeId } from '@cordillera/base'
 import { type ClusterPicture, copiedBytes, type NodePicture, weightOf } from '../rules/cluster-picture.js'
-import type { Projection } from '../rules/projection.js'
+import type { ProjectedCluster } from '../rules/projected-cluster.js'
 
 /**
  * The figures of each node now, and when the rules rest in `end`. Both projections list the nodes
@@ -9,8 +9,8 @@ import type { Projection } from '../rules/projection.js'
  */
 export function nodeFigures(
   present: ClusterPicture,
-  now: Projection,
-  end: Projection,
+  now: ProjectedCluster,
+  end: ProjectedCluster,
   newcomer: NodeId | undefined,
 ): RebalanceNode[] {
   const loadUnit = findLoadUnit(now)
@@ -42,14 +42,18 @@ function stateOf(
  * target share it, so a join shows how much it relieves the others. Undefined if placement would
  * ignore even the busiest node's load, because percentages of a trickle are noise.
  */
-function findLoadUnit({ nodes, picture }: Projection): number | undefined {
+function findLoadUnit({ nodes, picture }: ProjectedCluster): number | undefined {
   const loads = nodes.map(({ load, size }) => load * size)
   if (Math.max(...loads) < Math.max(1, picture.settings.balanceLoadMinPerSec)) return undefined
   const staying = nodes.filter(({ isUp, isLeaving }) => isUp && !isLeaving)
   return loads.reduce((sum, load) => sum + load, 0) / (staying.reduce((sum, { size }) => sum + size, 0) || 1)
 }
 
-function holdingsOf({ nodes, picture }: Projection, at: number, loadUnit: number | undefined): RebalanceNode['now'] {
+function holdingsOf(
+  { nodes, picture }: ProjectedCluster,
+  at: number,
+  loadUnit: number | undefined,
+): RebalanceNode['now'] {
   const node = nodes[at]!
   const { replicas, leaders, load, held } = node
   const arrived = held.filter(({ voters }) => voters.includes(node))

@@ -1,10 +1,10 @@
 import type { RebalanceBlocker } from '@cordillera/api'
 import type { ClusterPicture, NodePicture } from '../rules/cluster-picture.js'
-import { isSilent, isStaying } from '../rules/forecast.js'
 import { systemReplicas } from '../rules/initial-placement.js'
 import { countMachines } from '../rules/machines.js'
-import { Projection } from '../rules/projection.js'
-import { Zones } from '../rules/zones.js'
+import { ProjectedCluster } from '../rules/projected-cluster.js'
+import { isSilent, isStaying } from '../rules/rebalance-forecast.js'
+import { ZoneTopology } from '../rules/zone-topology.js'
 
 /**
  * Objects to a change after which ranges survive less than before. A cluster that already has too
@@ -12,8 +12,8 @@ import { Zones } from '../rules/zones.js'
  */
 export function zoneBlocker(present: ClusterPicture, changed: ClusterPicture): RebalanceBlocker | undefined {
   const nodes = present.nodes.map((node, at) => (isStaying(changed.nodes[at]!) ? node : asFit(present, node)))
-  const before = new Projection({ ...present, nodes })
-  const after = new Projection(changed)
+  const before = new ProjectedCluster({ ...present, nodes })
+  const after = new ProjectedCluster(changed)
   const code = 'too-few-zones'
   // A single replica survives no loss at all, so zones make no difference.
   if (after.replicas === 1) return undefined
@@ -43,10 +43,10 @@ interface Protection {
   readonly ofSystem: boolean
 }
 
-function protectionOf({ picture, nodes, replicas }: Projection): Protection {
+function protectionOf({ picture, nodes, replicas }: ProjectedCluster): Protection {
   const staying = nodes.filter(({ isLeaving }) => !isLeaving)
   const living = staying.filter(({ isDead }) => !isDead)
-  const zones = new Zones(living.map(({ at }) => picture.nodes[at]!))
+  const zones = new ZoneTopology(living.map(({ at }) => picture.nodes[at]!))
   const machines = { staying: countMachines(staying), living: countMachines(living) }
   const systemVoters = Math.max(replicas, systemReplicas(picture.settings.replicas, machines))
   return { ofData: zones.canProtect(replicas), ofSystem: zones.canProtect(systemVoters) }

@@ -2,17 +2,17 @@ import { SeededRandom } from '@cordillera/base'
 import { expect, test } from 'vitest'
 import { explainRange } from './explain.js'
 import type { Decision } from './operator.js'
-import { type Capacity, VirtualCluster } from './testing/virtual-cluster.js'
+import { type Capacity, ClusterModel } from './testing/cluster-model.js'
 
 const bytesPerSecOf = (megabits: number): number => (megabits * 1e6) / 8
 
 /**
  * Three nodes with one range. Splits miss their aim by up to a tenth, and loads have some noise.
  */
-function newCluster(capacity: Capacity, writeFraction: number, valueBytes: number, seed = 1): VirtualCluster {
+function newCluster(capacity: Capacity, writeFraction: number, valueBytes: number, seed = 1): ClusterModel {
   const random = new SeededRandom(seed)
   const off = (percent: number): number => 1 + (random.below(2 * percent + 1) - percent) / 100
-  const cluster = new VirtualCluster(['', '', ''])
+  const cluster = new ClusterModel(['', '', ''])
   const system = cluster.addRange([1, 2, 3], { bytes: 1 << 10 })
   system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
   cluster.addRange([2, 1, 3], { load: 1, bytes: 16 << 20 })
@@ -21,14 +21,14 @@ function newCluster(capacity: Capacity, writeFraction: number, valueBytes: numbe
   return Object.assign(cluster, { capacity, writeFraction, valueBytes })
 }
 
-function run(cluster: VirtualCluster, seconds: number): Decision[] {
+function run(cluster: ClusterModel, seconds: number): Decision[] {
   return Array.from({ length: seconds }, () => {
     cluster.saturate()
     return cluster.step()
   }).flat()
 }
 
-function grow(cluster: VirtualCluster, size: number): void {
+function grow(cluster: ClusterModel, size: number): void {
   while (cluster.nodes.length < size) cluster.addNode('')
 }
 
@@ -112,7 +112,7 @@ test.each([
   { nodes: 12, ranges: 120 },
 ])('noise of 30 percent in $ranges ranges on $nodes nodes moves little in half an hour', ({ nodes, ranges }) => {
   const random = new SeededRandom(1)
-  const cluster = new VirtualCluster(Array(nodes).fill(''))
+  const cluster = new ClusterModel(Array(nodes).fill(''))
   cluster.limit('cpu').writeFraction = 0.2
   for (let i = 0; i < ranges; i++)
     cluster.addRange(
@@ -126,7 +126,7 @@ test.each([
 })
 
 test('a node that is down most of the time gets leaderships only after its first outage', () => {
-  const cluster = new VirtualCluster(Array(6).fill(''))
+  const cluster = new ClusterModel(Array(6).fill(''))
   for (let i = 0; i < 60; i++) cluster.addRange([0, 1, 2].map((at) => 1 + ((i + at) % 6)))
   const ledAfterOutage = (upSeconds: number): number => {
     cluster.setUp([3], false)

@@ -1,6 +1,6 @@
 import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
-import { bestRank } from './preference.js'
-import type { ProjectedNode, ProjectedRange, Projection, Traffic } from './projection.js'
+import { bestRank } from './leader-preference.js'
+import type { ProjectedCluster, ProjectedNode, ProjectedRange, SnapshotTraffic } from './projected-cluster.js'
 import type { RefusalCode } from './reasons.js'
 
 /** Returns undefined if the range's replicas may be changed. */
@@ -14,13 +14,13 @@ export function whyBlocked(range: ProjectedRange): RefusalCode | undefined {
  * Why a replica moves. Every rule but a repair asks the two filters below, as PD's schedulers share
  * theirs. Both check the limits on concurrent moves last, so `enough-under-way` means "only later".
  */
-export type Goal = 'balance' | 'spread' | 'merge' | 'preference' | 'space'
+export type MoveGoal = 'balance' | 'spread' | 'merge' | 'preference' | 'space'
 
 /** Returns undefined if the range may move a replica now. */
 export function whyNotMovable(
-  cluster: Projection,
+  cluster: ProjectedCluster,
   range: ProjectedRange,
-  goal: Goal = 'balance',
+  goal: MoveGoal = 'balance',
 ): RefusalCode | undefined {
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
@@ -36,11 +36,11 @@ export function whyNotMovable(
  * disk space matter more than a voter in the preferred locality.
  */
 export function whyNotMovableTo(
-  cluster: Projection,
+  cluster: ProjectedCluster,
   range: ProjectedRange,
   from: ProjectedNode,
   to: ProjectedNode,
-  goal: Goal = 'balance',
+  goal: MoveGoal = 'balance',
 ): RefusalCode | undefined {
   if (!to.receives || !mayHold(range, to, from)) return 'no-target'
   if (goal !== 'merge' && !cluster.shares.hasRoomFor(to, range)) return 'overfull-disk'
@@ -63,14 +63,16 @@ export function losesPreferred({ voters }: ProjectedRange, from: ProjectedNode, 
  * True if the leader is the only voter, or the only one in the preferred locality. Its leadership
  * can then move only together with its replica.
  */
-export function hasNoDeputy({ voters, leader }: ProjectedRange): boolean {
+export function hasNoTransferTarget({ voters, leader }: ProjectedRange): boolean {
   return leader !== undefined && bestRank(voters, leader) > leader.rank
 }
 
-/** The voters that can be replaced without a change of leader, and a leader that has no deputy. */
+/**
+ * The voters that can be replaced without a change of leader, and a leader that cannot hand over.
+ */
 export function replaceableVoters(range: ProjectedRange): readonly ProjectedNode[] {
   const { voters, leader } = range
-  return hasNoDeputy(range) ? voters : voters.filter((node) => node !== leader)
+  return hasNoTransferTarget(range) ? voters : voters.filter((node) => node !== leader)
 }
 
 export function hasQuorum(voters: readonly ProjectedNode[]): boolean {
@@ -95,20 +97,20 @@ export function mayHold(range: ProjectedRange, node: ProjectedNode, replaced?: P
 }
 
 /** True if the leader has capacity for one more snapshot. */
-export function canSend(cluster: Projection, range: ProjectedRange): boolean {
+export function canSend(cluster: ProjectedCluster, range: ProjectedRange): boolean {
   return range.leader !== undefined && hasRoom(cluster, range.leader.sending, range)
 }
 
-function canReceive(cluster: Projection, node: ProjectedNode, range: ProjectedRange): boolean {
+function canReceive(cluster: ProjectedCluster, node: ProjectedNode, range: ProjectedRange): boolean {
   return hasRoom(cluster, node.receiving, range)
 }
 
-function hasRoom({ picture }: Projection, { moves, bytes }: Traffic, range: ProjectedRange): boolean {
+function hasRoom({ picture }: ProjectedCluster, { moves, bytes }: SnapshotTraffic, range: ProjectedRange): boolean {
   const { movesPerNodeMax, moveBytesPerNodeMax } = picture.settings
   return moves < movesPerNodeMax && (moves === 0 || bytes + range.picture.bytes <= moveBytesPerNodeMax)
 }
 
-export function canTransfer({ picture }: Projection, from: ProjectedNode, to: ProjectedNode): boolean {
+export function canTransfer({ picture }: ProjectedCluster, from: ProjectedNode, to: ProjectedNode): boolean {
   const { transfersPerNodeMax } = picture.settings
   return from.transfersFrom < transfersPerNodeMax && to.transfersTo < transfersPerNodeMax
 }
@@ -134,7 +136,7 @@ export function wouldDecline({ voters }: ProjectedRange, node: ProjectedNode, re
  * urgent repair does not wait for the last.
  */
 export function chooseTarget(
-  cluster: Projection,
+  cluster: ProjectedCluster,
   range: ProjectedRange,
   except?: ProjectedNode,
   candidates = cluster.receivers,
@@ -159,7 +161,12 @@ export function chooseTarget(
   return best ?? 'enough-under-way'
 }
 
-function isEmptier({ shares }: Projection, { rangeId }: ProjectedRange, a: ProjectedNode, b: ProjectedNode): boolean {
+function isEmptier(
+  { shares }: ProjectedCluster,
+  { rangeId }: ProjectedRange,
+  a: ProjectedNode,
+  b: ProjectedNode,
+): boolean {
   return (shares.excessOf(a) - shares.excessOf(b) || tieBreak(rangeId, a.nodeId) - tieBreak(rangeId, b.nodeId)) < 0
 }
 

@@ -4,7 +4,7 @@ import type { Contact } from './contact.js'
 import type { Locality } from './locality.js'
 import type { OnMachine } from './machines.js'
 import type { Operator } from './operator.js'
-import type { Rates, Resource, Usage, Utilization } from './resources.js'
+import type { RequestRates, Resource, Usage, Utilization } from './resources.js'
 
 /** Everything that the placement rules know about the cluster. Figures may be seconds old. */
 export interface ClusterPicture {
@@ -20,7 +20,10 @@ export interface ClusterPicture {
   readonly failedMerges?: ReadonlyMap<RangeId, FailedMerge>
   /** Ranges whose operator is listed although it has succeeded. It sends no more data. */
   readonly copied?: ReadonlySet<RangeId>
-  /** The most that a node has carried per unit of weight, with room to spare. See `ProvenUsage`. */
+  /**
+   * The most that a node has carried per unit of weight, with room to spare. See
+   * `NodeCapacityEstimator`.
+   */
   readonly provenUsage?: Usage
   /** The resources that were limits most recently. Load is measured in them until there are others. */
   readonly lastLimits?: readonly Resource[]
@@ -50,7 +53,10 @@ export interface NodePicture extends OnMachine {
   /** It is unhealthy only because its disk is slow. That is excused if its load is the cause. */
   readonly isOnlySlow?: boolean
   readonly utilization: Utilization
-  /** The resources that were full for half a minute in the last five minutes. See `Limits`. */
+  /**
+   * The resources that were full for half a minute in the last five minutes. See
+   * `BottleneckDetector`.
+   */
   readonly limits: readonly Resource[]
   /** Its own router accepts about as many operations as its leaders serve, or more. */
   readonly isGateway?: boolean
@@ -70,7 +76,7 @@ export interface DiskPicture {
   readonly freeBytes: number
 }
 
-export interface RangePicture extends Rates {
+export interface RangePicture extends RequestRates {
   readonly descriptor: Descriptor
   /** 0 when unknown. */
   readonly leader: NodeId

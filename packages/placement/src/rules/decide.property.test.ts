@@ -1,16 +1,16 @@
 import { assert, type NodeId, SeededRandom } from '@cordillera/base'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { countBand, isOutside, isOutsideInner, loadBand, movableLoad } from './bands.js'
 import type { PlacementSettings } from './cluster-picture.js'
 import { explainRange } from './explain.js'
 import { effectiveReplicas } from './initial-placement.js'
-import { LeaderBalance } from './leader-balance.js'
+import { LeaderBalancer } from './leader-balancer.js'
 import { pairDiversity, parseLocality } from './locality.js'
 import { countMachines } from './machines.js'
 import type { ActionCode, Decision, Operator } from './operator.js'
-import { Projection } from './projection.js'
-import { VirtualCluster, type VirtualRange } from './testing/virtual-cluster.js'
+import { ProjectedCluster } from './projected-cluster.js'
+import { ClusterModel, type VirtualRange } from './testing/cluster-model.js'
+import { countBand, isOutside, isOutsideInner, loadBand, movableLoad } from './tolerance-band.js'
 
 const numRuns = Number(process.env.CORDILLERA_RUNS ?? 120)
 
@@ -27,7 +27,7 @@ type Shape = typeof shape extends fc.Arbitrary<infer T> ? T : never
 
 function build({ racks, nodeCount, ranges, setting, picks, loads }: Shape, settings: Partial<PlacementSettings> = {}) {
   const localities = Array.from({ length: nodeCount }, (_, i) => `rack=${i % racks}`)
-  const cluster = new VirtualCluster(localities, { replicas: setting, ...settings }).limit('cpu')
+  const cluster = new ClusterModel(localities, { replicas: setting, ...settings }).limit('cpu')
   for (let i = 0; i < ranges; i++) {
     const count = effectiveReplicas(setting, nodeCount)
     const first = picks[i]! % nodeCount
@@ -38,7 +38,7 @@ function build({ racks, nodeCount, ranges, setting, picks, loads }: Shape, setti
   return cluster
 }
 
-function spread(cluster: VirtualCluster, nodes: readonly NodeId[]): number {
+function spread(cluster: ClusterModel, nodes: readonly NodeId[]): number {
   const places = nodes.map((nodeId) => parseLocality(cluster.node(nodeId).locality)!)
   let sum = 0
   for (const a of places) for (const b of places) sum += pairDiversity(a, b)
@@ -46,7 +46,7 @@ function spread(cluster: VirtualCluster, nodes: readonly NodeId[]): number {
 }
 
 /** Invariants that must hold after every step. */
-function checkSecond(cluster: VirtualCluster, decisions: readonly Decision[]): void {
+function checkSecond(cluster: ClusterModel, decisions: readonly Decision[]): void {
   const running = cluster.running.map(({ operator }) => operator)
   assert(new Set(running.map(({ rangeId }) => rangeId)).size === running.length, 'one operator per range')
   const rangeOf = new Map(cluster.ranges.map((range) => [range.descriptor.rangeId, range]))
@@ -68,7 +68,7 @@ function checkSecond(cluster: VirtualCluster, decisions: readonly Decision[]): v
 }
 
 /** Every change keeps a live quorum, and only repairs may reduce diversity. */
-function checkDecision(cluster: VirtualCluster, operator: Operator, code: ActionCode, range: VirtualRange): void {
+function checkDecision(cluster: ClusterModel, operator: Operator, code: ActionCode, range: VirtualRange): void {
   if (operator.kind !== 'replace-replica' && operator.kind !== 'remove-replica') return
   const before = range.descriptor.replicas.map(({ nodeId }) => nodeId)
   const after = before.filter((nodeId) => nodeId !== operator.from)
@@ -81,7 +81,7 @@ function checkDecision(cluster: VirtualCluster, operator: Operator, code: Action
 }
 
 /** Steps until the cluster settles. Returns the number of decisions. */
-function settle(cluster: VirtualCluster, secondsMax = 300): number {
+function settle(cluster: ClusterModel, secondsMax = 300): number {
   let decided = 0
   for (let seconds = 0; seconds < secondsMax; seconds++) {
     const decisions = cluster.step()
@@ -93,7 +93,7 @@ function settle(cluster: VirtualCluster, secondsMax = 300): number {
 }
 
 /** Allows one replica beyond the tolerance, because leaders' replicas cannot move. */
-function expectEvenReplicas(cluster: VirtualCluster): void {
+function expectEvenReplicas(cluster: ClusterModel): void {
   const counts = cluster.nodes.map(({ nodeId }) => cluster.replicasOf(nodeId))
   const total = counts.reduce((a, b) => a + b, 0)
   const band = countBand(total / counts.length, cluster.settings.balanceTolerance)
@@ -132,12 +132,12 @@ test('a cluster with failure domains settles with maximum diversity', () => {
 })
 
 /** True if leader counts are balanced and true loads are within the inner band. */
-function isInnerBalanced(cluster: VirtualCluster): boolean {
-  const projection = new Projection(cluster.picture())
+function isInnerBalanced(cluster: ClusterModel): boolean {
+  const projection = new ProjectedCluster(cluster.picture())
   const { ranges, leading, sizes } = projection
   const { balanceTolerance, balanceLoadMinPerSec } = cluster.settings
   const band = loadBand(ranges, sizes, balanceTolerance, balanceLoadMinPerSec)
-  const balance = new LeaderBalance(projection)
+  const balance = new LeaderBalancer(projection)
   return leading.every((node) => {
     const largest = Math.max(0, ...ranges.filter(({ leader }) => leader === node).map(({ load }) => load))
     return !balance.isOutside(node) && !isOutsideInner(band, movableLoad(band, node.load, largest))
@@ -252,7 +252,7 @@ test('replicas never share a machine as siblings join, die and leave, and as ran
 })
 
 test.each([[[1]], [[1, 2, 3]]])('sixteen processes on each of the machines %j share the work', (machines) => {
-  const cluster = new VirtualCluster(machines.map(() => ''))
+  const cluster = new ClusterModel(machines.map(() => ''))
   for (let i = 0; i < 96; i++) cluster.addRange(machines, { load: 1_000, bytes: 1 << 20 })
   for (const machine of machines) for (let i = 1; i < 16; i++) cluster.addNode('', 0).machine = machine
   settle(cluster)
@@ -282,7 +282,7 @@ test('cold ranges merge as far as possible, moving replicas if needed', () => {
 
 test('losing a rack takes one move per lost replica and keeps ranges diverse', () => {
   const random = new SeededRandom(3)
-  const cluster = new VirtualCluster(Array.from({ length: 20 }, (_, i) => `rack=${i % 5}`))
+  const cluster = new ClusterModel(Array.from({ length: 20 }, (_, i) => `rack=${i % 5}`))
   for (let i = 0; i < 400; i++) {
     const first = random.below(5)
     const racks = [first, (first + 1 + random.below(2)) % 5, (first + 3 + random.below(2)) % 5]
@@ -309,7 +309,7 @@ test('losing a rack takes one move per lost replica and keeps ranges diverse', (
 
 test('zipfian load is balanced, apart from hot ranges, and stays stable for a minute', () => {
   const random = new SeededRandom(5)
-  const cluster = new VirtualCluster(
+  const cluster = new ClusterModel(
     Array.from({ length: 12 }, () => ''),
     { splitLoadPerSec: 1e9 },
   ).limit('cpu')
@@ -322,7 +322,7 @@ test('zipfian load is balanced, apart from hot ranges, and stays stable for a mi
     )
   }
   settle(cluster)
-  const { leading, ranges, sizes } = new Projection(cluster.picture())
+  const { leading, ranges, sizes } = new ProjectedCluster(cluster.picture())
   const { balanceTolerance, balanceLoadMinPerSec } = cluster.settings
   const band = loadBand(ranges, sizes, balanceTolerance, balanceLoadMinPerSec)
   for (const node of leading) {
@@ -340,7 +340,7 @@ test('16 uneven ranges on three nodes are balanced, and noise causes few moves',
   const random = new SeededRandom(7)
   let moved = 0
   for (let run = 0; run < 100; run++) {
-    const cluster = new VirtualCluster(['', '', ''], { splitLoadPerSec: 1e9 }).limit('cpu')
+    const cluster = new ClusterModel(['', '', ''], { splitLoadPerSec: 1e9 }).limit('cpu')
     // Three eighths of the load is uniform, and the rest zipfian.
     const loads: number[] = Array(16).fill(100)
     for (let rank = 1; rank <= 3000; rank++) loads[random.below(16)]! += 320 / rank
@@ -363,7 +363,7 @@ test('16 uneven ranges on three nodes are balanced, and noise causes few moves',
 })
 
 test('a flapping node causes leadership transfers but no replica moves', () => {
-  const cluster = new VirtualCluster(Array.from({ length: 6 }, () => ''))
+  const cluster = new ClusterModel(Array.from({ length: 6 }, () => ''))
   for (let i = 0; i < 120; i++) {
     cluster.addRange(
       [0, 1, 2].map((place) => 1 + ((i + place * (1 + (i % 2))) % 6)),
@@ -379,7 +379,7 @@ test('a flapping node causes leadership transfers but no replica moves', () => {
 })
 
 test('the system range grows and shrinks with the cluster, and then nothing moves', () => {
-  const cluster = new VirtualCluster([''])
+  const cluster = new ClusterModel([''])
   const system = cluster.addRange([1], { bytes: 1 << 20 })
   system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
   for (let i = 0; i < 12; i++) cluster.addRange([1], { bytes: 1 << 20 })

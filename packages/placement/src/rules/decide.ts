@@ -2,12 +2,12 @@ import { type ClusterPicture, scaleLimits } from './cluster-picture.js'
 import { describeAction } from './describe.js'
 import { balanceFollowers } from './follower-balance.js'
 import { chooseDrain, chooseRepair, repairUrgency } from './keep-replicas.js'
-import { LeaderBalance } from './leader-balance.js'
+import { LeaderBalancer } from './leader-balancer.js'
 import { chooseEarlyLoadSplit, chooseLoadSplit } from './load-splits.js'
-import type { Action, Choice, Decision, DecisionKind } from './operator.js'
+import type { Decision, DecisionKind, RuleAction, RuleChoice } from './operator.js'
 import { choosePreferred } from './prefer-leaders.js'
-import { type ProjectedRange, Projection } from './projection.js'
-import { ReplicaBalance, shedReplicas } from './replica-balance.js'
+import { ProjectedCluster, type ProjectedRange } from './projected-cluster.js'
+import { ReplicaBalancer, shedReplicas } from './replica-balancer.js'
 import { chooseMerge, chooseSizeSplit, pairForMerges } from './split-and-merge.js'
 import { chooseSpread } from './spread-replicas.js'
 
@@ -18,20 +18,20 @@ const STEP_RANGES = 256
 export function decide(picture: ClusterPicture): Decision[] {
   const { settings, nodes } = picture
   const hasWork = settings.placementEnabled || nodes.some(({ membership }) => membership === 'draining')
-  const round = hasWork ? new DecisionRound(picture) : undefined
+  const round = hasWork ? new SchedulingRound(picture) : undefined
   for (const _ of round?.steps() ?? []);
   return round?.decisions ?? []
 }
 
-export class DecisionRound {
+export class SchedulingRound {
   readonly decisions: Decision[] = []
   /** Includes the decisions so far. */
-  readonly cluster: Projection
+  readonly cluster: ProjectedCluster
   readonly pause: 'paused' | 'scattering' | undefined
   #isRepairing = false
 
   constructor(picture: ClusterPicture) {
-    this.cluster = new Projection({ ...picture, settings: scaleLimits(picture) })
+    this.cluster = new ProjectedCluster({ ...picture, settings: scaleLimits(picture) })
     const { pausedForMs, isScattering } = picture.settings
     this.pause = pausedForMs > 0 ? 'paused' : isScattering ? 'scattering' : undefined
   }
@@ -60,9 +60,9 @@ export class DecisionRound {
       yield* this.#ask('prefer-leaders', (cluster, range) => choosePreferred(cluster, range, wait))
     yield* this.#ask('spread-replicas', chooseSpread)
     yield* this.#ask('split', chooseEarlyLoadSplit)
-    const leaders = new LeaderBalance(this.cluster)
+    const leaders = new LeaderBalancer(this.cluster)
     if (mayMoveReplicas) {
-      new ReplicaBalance(this.cluster, leaders).decide((action) => this.#take('balance-replicas', action))
+      new ReplicaBalancer(this.cluster, leaders).decide((action) => this.#take('balance-replicas', action))
     }
     yield
     leaders.decide((action) => this.#take('balance-leaders', action), mayMoveReplicas)
@@ -72,12 +72,12 @@ export class DecisionRound {
     yield* this.#ask('merge', chooseMerge)
   }
 
-  #take(kind: DecisionKind, action: Action): void {
+  #take(kind: DecisionKind, action: RuleAction): void {
     this.decisions.push({ kind, ...action, detail: describeAction(this.cluster, action) })
     this.cluster.apply(action.operator, 'decided')
   }
 
-  *#ask(kind: DecisionKind, choose: (cluster: Projection, range: ProjectedRange) => Choice): Generator<void> {
+  *#ask(kind: DecisionKind, choose: (cluster: ProjectedCluster, range: ProjectedRange) => RuleChoice): Generator<void> {
     for (const range of this.cluster.ranges) {
       if (range.at % STEP_RANGES === 0) yield
       const choice = choose(this.cluster, range)
@@ -96,7 +96,8 @@ export class DecisionRound {
   }
 
   *#repairAll(ranges: readonly ProjectedRange[], mayQueue: boolean): Generator<void> {
-    const isQueued = ({ operator }: Action) => 'to' in operator && this.cluster.node(operator.to)!.receiving.moves > 0
+    const isQueued = ({ operator }: RuleAction) =>
+      'to' in operator && this.cluster.node(operator.to)!.receiving.moves > 0
     for (const range of ranges) {
       if (range.at % STEP_RANGES === 0) yield
       const choice = chooseRepair(this.cluster, range)

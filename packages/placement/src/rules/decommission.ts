@@ -4,7 +4,7 @@ import type { ClusterPicture } from './cluster-picture.js'
 import { listRanges } from './describe.js'
 import { effectiveReplicas } from './initial-placement.js'
 import { countMachines, isNamedBy } from './machines.js'
-import { Projection } from './projection.js'
+import { ProjectedCluster } from './projected-cluster.js'
 
 export interface DecommissionAnswer {
   /** `done`: the node is empty. `blocked`: decommissioning could not finish. */
@@ -28,7 +28,7 @@ export type DecommissionCode =
  * never lower the replication factor: an administrator has to change that setting first.
  */
 export function decideDecommission(picture: ClusterPicture, nodeId: NodeId): DecommissionAnswer {
-  const cluster = new Projection(picture)
+  const cluster = new ProjectedCluster(picture)
   const node = cluster.nodes.find((known) => known.nodeId === nodeId)
   const held = cluster.ranges.filter(({ members }) => members.some((member) => isNamedBy(member, nodeId)))
   const rangesLeft = held.length

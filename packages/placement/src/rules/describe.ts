@@ -2,9 +2,9 @@ import { listIds, mebibytes } from '@cordillera/base'
 import { type Bottleneck, findBottleneck } from './bottleneck.js'
 import { liveCount } from './candidates.js'
 import { weightOf } from './cluster-picture.js'
-import { isLimitedByBytes, ledLoad, SPLIT_COST, splitOutlook } from './load-splits.js'
-import type { Action, ActionCode } from './operator.js'
-import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import { estimateSplitGain, isLimitedByBytes, ledLoad, SPLIT_COST } from './load-splits.js'
+import type { ActionCode, RuleAction } from './operator.js'
+import type { ProjectedCluster, ProjectedNode, ProjectedRange } from './projected-cluster.js'
 import { BYTES_PER_REQUEST, FULL_UTILIZATION, type Resource, type Usage } from './resources.js'
 
 const RESOURCE_NAMES: Record<Resource, string> = { cpu: 'CPU', link: 'network link', disk: 'disk' }
@@ -13,7 +13,7 @@ const FULL_WORDS: Record<Resource, string> = { cpu: 'saturated', link: 'full', d
 const USAGE_NAMES: Record<keyof Usage, string> = { cpu: 'CPU time', written: 'bytes written', sent: 'bytes sent' }
 
 /** Says why an operator was chosen. Call it before the projection includes that operator. */
-export function describeAction(cluster: Projection, { code, operator }: Action): string {
+export function describeAction(cluster: ProjectedCluster, { code, operator }: RuleAction): string {
   const range = cluster.range(operator.rangeId)!
   const { rangeSplitBytes, rangeSplitEagerly } = cluster.picture.settings
   switch (operator.kind) {
@@ -21,7 +21,7 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
       if (code !== 'size' && rangeSplitEagerly)
         return `serves ${rate(range.requests)}, more than one node's share, and rangeSplitEagerly is on`
       if (code !== 'size')
-        return `${describeWork(range)}, and ${describeBottleneck(cluster, range)}; ${describeOutlook(cluster, range)}`
+        return `${describeWork(range)}, and ${describeBottleneck(cluster, range)}; ${describeSplitGain(cluster, range)}`
       return `holds ${mebibytes(range.picture.bytes)}, more than the limit of ${mebibytes(rangeSplitBytes)}`
     case 'merge':
       return `range ${operator.rangeId} and range ${operator.rightId} are small, and one range can serve their requests`
@@ -42,9 +42,9 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
   }
 }
 
-export function describeOutlook(cluster: Projection, range: ProjectedRange): string {
+export function describeSplitGain(cluster: ProjectedCluster, range: ProjectedRange): string {
   if (isLimitedByBytes(cluster, range)) return `it takes ${percent(range.load / cluster.meanLoad)} of a node's share`
-  const { gain } = splitOutlook(cluster, ledLoad(cluster, range.leader!))
+  const { gain } = estimateSplitGain(cluster, ledLoad(cluster, range.leader!))
   return `an even load would allow ${percent(gain)} more requests, and smaller batches would cost ${percent(SPLIT_COST)}`
 }
 
@@ -58,7 +58,7 @@ export function describeRates({ requests, activity }: ProjectedRange): string {
 }
 
 /** Names the resource that a split of the range would have to relieve. */
-export function describeBottleneck(cluster: Projection, range: ProjectedRange): string {
+export function describeBottleneck(cluster: ProjectedCluster, range: ProjectedRange): string {
   const bottleneck = isLimitedByBytes(cluster, range)
     ? findBottleneck(cluster.picture.nodes, ['link', 'disk'])
     : undefined
@@ -74,7 +74,7 @@ export function describeFullness({ nodeId, resource, utilization }: Bottleneck):
 }
 
 /** Names the usage in which the nodes differ most. Their loads can be equal, if another is larger. */
-function compareUsage(cluster: Projection, from: ProjectedNode, to: ProjectedNode): string {
+function compareUsage(cluster: ProjectedCluster, from: ProjectedNode, to: ProjectedNode): string {
   const { nodes, trustedSize, sizes } = cluster
   const unit = sizes[0] === sizes.at(-1) ? '' : ' per unit of weight'
   const gap = (part: keyof Usage): number => from.usage[part] - to.usage[part]
@@ -85,7 +85,7 @@ function compareUsage(cluster: Projection, from: ProjectedNode, to: ProjectedNod
   return `the replicas on node ${from.nodeId} take ${percentOfMean(from)} of the mean ${USAGE_NAMES[part]}${unit}, and those on node ${to.nodeId} take ${percentOfMean(to)}`
 }
 
-function whyMoved(cluster: Projection, code: ActionCode, from: ProjectedNode, to: ProjectedNode): string {
+function whyMoved(cluster: ProjectedCluster, code: ActionCode, from: ProjectedNode, to: ProjectedNode): string {
   if (code === 'load') return compareUsage(cluster, from, to)
   const { picture } = cluster
   const [giver, taker] = [from, to].map(({ at }) => weightOf(picture.nodes[at]))
@@ -114,7 +114,7 @@ export function listRanges(ranges: readonly Pick<ProjectedRange, 'rangeId'>[]): 
   return listIds('range', ids)
 }
 
-export function describeReplicas(cluster: Projection, range: ProjectedRange): string {
+export function describeReplicas(cluster: ProjectedCluster, range: ProjectedRange): string {
   const wanted = cluster.replicasOf(range)
   const why = wanted > cluster.replicas ? ', so that the system range survives more lost nodes' : ''
   return `has ${liveCount(range.voters)} of ${wanted} replicas${why}`

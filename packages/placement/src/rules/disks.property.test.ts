@@ -2,8 +2,8 @@ import { SeededRandom } from '@cordillera/base'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { Decision } from './operator.js'
-import { Projection } from './projection.js'
-import { VirtualCluster } from './testing/virtual-cluster.js'
+import { ProjectedCluster } from './projected-cluster.js'
+import { ClusterModel } from './testing/cluster-model.js'
 
 const numRuns = Number(process.env.CORDILLERA_RUNS ?? 15)
 const RANGE_BYTES = 32 << 20
@@ -14,11 +14,11 @@ const diskOf = (size: number, foreign = 0) => ({
   foreignBytes: foreign * RANGE_BYTES,
 })
 
-type Draw = (index: number) => Parameters<VirtualCluster['addRange']>[1]
+type Draw = (index: number) => Parameters<ClusterModel['addRange']>[1]
 
 /** Each range is on three consecutive nodes. */
-function withDisks(sizes: readonly number[], ranges: number, draw: Draw = () => ({}), racks = 1): VirtualCluster {
-  const cluster = new VirtualCluster(sizes.map((_, i) => `rack=${i % racks}`))
+function withDisks(sizes: readonly number[], ranges: number, draw: Draw = () => ({}), racks = 1): ClusterModel {
+  const cluster = new ClusterModel(sizes.map((_, i) => `rack=${i % racks}`))
   for (const [i, size] of sizes.entries()) cluster.nodes[i]!.disk = diskOf(size)
   for (let i = 0; i < ranges; i++)
     cluster.addRange(
@@ -28,14 +28,14 @@ function withDisks(sizes: readonly number[], ranges: number, draw: Draw = () => 
   return cluster
 }
 
-function run(cluster: VirtualCluster, seconds: number): Decision[] {
+function run(cluster: ClusterModel, seconds: number): Decision[] {
   return Array.from({ length: seconds }, () => cluster.step()).flat()
 }
 
 /**
  * Runs until nothing has moved for longer than space takes to come back. Returns the replica moves.
  */
-function settle(cluster: VirtualCluster): Decision[] {
+function settle(cluster: ClusterModel): Decision[] {
   const all: Decision[] = []
   for (let made = run(cluster, 130); made.length > 0; made = run(cluster, 130)) {
     all.push(...made)
@@ -191,7 +191,7 @@ test("other programs' files make a disk shed only when the ranges lack room", ()
 })
 
 test('a repair prefers a disk with room, but uses a full one if it must', () => {
-  const repairsToLast = (cluster: VirtualCluster): number => {
+  const repairsToLast = (cluster: ClusterModel): number => {
     cluster.setUp([1], false)
     cluster.nowMs += cluster.settings.deadAfterMs
     const moves = settle(cluster)
@@ -249,7 +249,7 @@ test('every cost is finite, and an empty node with room always receives', () => 
       const { cluster } = drawCluster({ ...drawn, racks: 1 }, 200)
       const added = cluster.addNode('rack=0')
       added.disk = diskOf(500)
-      const { ranges, receivers, shares } = new Projection(cluster.picture())
+      const { ranges, receivers, shares } = new ProjectedCluster(cluster.picture())
       for (const range of ranges) {
         const gains = receivers.map((to) => shares.gainOfMove(range, range.voters[0]!, to))
         expect(gains.filter((gain) => !Number.isFinite(gain))).toEqual([])

@@ -3,42 +3,42 @@ import { describeMergeObstacle, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { findBottleneck } from './bottleneck.js'
 import { liveCount, whyBlocked, whyNotMovable } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
-import { DecisionRound, decide } from './decide.js'
+import { decide, SchedulingRound } from './decide.js'
 import {
   byteRate,
   describeBottleneck,
   describeFullness,
-  describeOutlook,
   describeRates,
   describeReplicas,
+  describeSplitGain,
   describeWork,
   percent,
   rate,
 } from './describe.js'
 import { hasBusyFollowers } from './follower-balance.js'
 import { chooseDrain, chooseRepair } from './keep-replicas.js'
-import { LeaderBalance } from './leader-balance.js'
+import { LeaderBalancer } from './leader-balancer.js'
 import { chooseLoadSplit } from './load-splits.js'
 import { countMachines } from './machines.js'
-import type { Choice, DecisionKind, Explanation } from './operator.js'
+import type { DecisionKind, RuleChoice, RuleExplanation } from './operator.js'
 import { choosePreferred } from './prefer-leaders.js'
-import { type ProjectedNode, type ProjectedRange, Projection } from './projection.js'
+import { ProjectedCluster, type ProjectedNode, type ProjectedRange } from './projected-cluster.js'
 import { REASONS, type RefusalCode, verdictOf } from './reasons.js'
-import { chooseShed } from './replica-balance.js'
+import { chooseShed } from './replica-balancer.js'
 import { FULL_UTILIZATION } from './resources.js'
 import { chooseMerge, chooseSizeSplit, findMergeObstacle } from './split-and-merge.js'
 import { chooseSpread } from './spread-replicas.js'
 
 /** Runs the same round as {@link decide}, and reports what each rule says about one range. */
-export function explainRange(picture: ClusterPicture, rangeId: RangeId): Explanation[] {
+export function explainRange(picture: ClusterPicture, rangeId: RangeId): RuleExplanation[] {
   // A replica is missing until its replacement is complete, so running operators do not count.
   const ranges = picture.ranges.filter(({ descriptor }) => descriptor.rangeId === rangeId)
-  const present = new Projection({ ...picture, ranges, underWay: [] })
+  const present = new ProjectedCluster({ ...picture, ranges, underWay: [] })
   const range = present.range(rangeId)
   const code = range === undefined ? 'unknown-range' : 'placement-off'
-  const answers: Explanation[] =
+  const answers: RuleExplanation[] =
     range !== undefined && picture.settings.placementEnabled
-      ? explainRound(new DecisionRound(picture), rangeId)
+      ? explainRound(new SchedulingRound(picture), rangeId)
       : [{ kind: 'keep-replicas', verdict: 'no', code, detail: REASONS[code] }, ...explainDrain(picture, rangeId)]
   const missing = range && describeMissing(present, range)
   if (missing === undefined) return answers
@@ -47,18 +47,18 @@ export function explainRange(picture: ClusterPicture, rangeId: RangeId): Explana
   )
 }
 
-function explainDrain(picture: ClusterPicture, rangeId: RangeId): Explanation[] {
+function explainDrain(picture: ClusterPicture, rangeId: RangeId): RuleExplanation[] {
   return decide(picture)
     .filter(({ operator }) => operator.rangeId === rangeId)
     .map(({ kind, code, detail }) => ({ kind, verdict: 'do', code, detail }))
 }
 
-function explainRound(round: DecisionRound, rangeId: RangeId): Explanation[] {
+function explainRound(round: SchedulingRound, rangeId: RangeId): RuleExplanation[] {
   for (const _ of round.steps());
   const { cluster, pause: paused } = round
   const range = cluster.range(rangeId)!
   const bySize = chooseSizeSplit(cluster, range)
-  const answers: readonly (readonly [DecisionKind, Choice])[] = [
+  const answers: readonly (readonly [DecisionKind, RuleChoice])[] = [
     ['keep-replicas', chooseRepair(cluster, range)],
     ['spread-replicas', paused ?? chooseSpread(cluster, range)],
     ['balance-replicas', paused ?? whyReplicasStay(round, range)],
@@ -77,11 +77,11 @@ function explainRound(round: DecisionRound, rangeId: RangeId): Explanation[] {
   })
 }
 
-function whyReplicasStay(round: DecisionRound, range: ProjectedRange): Choice {
+function whyReplicasStay(round: SchedulingRound, range: ProjectedRange): RuleChoice {
   const { cluster } = round
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
-  const loads = new LeaderBalance(cluster)
+  const loads = new LeaderBalancer(cluster)
   const { shares } = cluster
   const isUneven = (node: ProjectedNode): boolean =>
     shares.isOutside(node) || (hasBusyFollowers(range) && node !== range.leader && loads.isOverloaded(node))
@@ -92,9 +92,9 @@ function whyReplicasStay(round: DecisionRound, range: ProjectedRange): Choice {
   return wait ?? (range.members.some(isUneven) ? 'no-better-node' : 'balanced')
 }
 
-function whyLeaderStays(cluster: Projection, range: ProjectedRange): RefusalCode {
+function whyLeaderStays(cluster: ProjectedCluster, range: ProjectedRange): RefusalCode {
   if (range.rangeId === SYSTEM_RANGE_ID) return 'system-range'
-  const balance = new LeaderBalance(cluster)
+  const balance = new LeaderBalancer(cluster)
   if (cluster.limits.length > 0 && balance.isHot(range)) return 'hot-range'
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
@@ -106,7 +106,7 @@ function whyLeaderStays(cluster: Projection, range: ProjectedRange): RefusalCode
 
 /** Says why a rule leaves a range alone. */
 export function describeRefusal(
-  cluster: Projection,
+  cluster: ProjectedCluster,
   kind: DecisionKind,
   code: RefusalCode,
   range: ProjectedRange,
@@ -155,7 +155,7 @@ export function describeRefusal(
     case 'one-machine':
       return despiteBottleneck(cluster, REASONS[code])
     case 'would-not-pay':
-      return `a split would not pay: ${describeOutlook(cluster, range)}; followers do much of the work of a write, so add nodes`
+      return `a split would not pay: ${describeSplitGain(cluster, range)}; followers do much of the work of a write, so add nodes`
     case 'cooldown': {
       const changedMs = Math.max(range.picture.lastChangedMs, ranges[range.at + 1]?.picture.lastChangedMs ?? 0)
       const agoSec = Math.round((nowMs - changedMs) / 1000)
@@ -175,13 +175,13 @@ export function describeRefusal(
 }
 
 /** Without the bottleneck, a rule that rests would seem to say that all is well. */
-function despiteBottleneck({ picture }: Projection, reason: string): string {
+function despiteBottleneck({ picture }: ProjectedCluster, reason: string): string {
   const bottleneck = findBottleneck(picture.nodes)
   return bottleneck === undefined ? reason : `${describeFullness(bottleneck)}, but ${reason}`
 }
 
 /** Says which voters are unreachable and for how long. Undefined if all of them are up. */
-function describeMissing(cluster: Projection, range: ProjectedRange): string | undefined {
+function describeMissing(cluster: ProjectedCluster, range: ProjectedRange): string | undefined {
   const { nodes, nowMs } = cluster.picture
   const missing = range.voters.flatMap(({ isUp, nodeId, at }) => {
     if (isUp) return []

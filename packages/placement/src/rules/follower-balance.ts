@@ -1,22 +1,26 @@
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { isWorthwhile } from './bands.js'
 import { replacement, whyNotMovable, whyNotMovableTo } from './candidates.js'
-import type { LeaderBalance } from './leader-balance.js'
-import type { Action } from './operator.js'
-import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import type { LeaderBalancer } from './leader-balancer.js'
+import type { RuleAction } from './operator.js'
+import type { ProjectedCluster, ProjectedNode, ProjectedRange } from './projected-cluster.js'
+import { isWorthwhile } from './tolerance-band.js'
 
 /**
  * Moves followers off overloaded nodes. Every replica does most of the work of a write, so writes
  * gain from more nodes only if the followers spread out too. See decision 0008.
  */
-export function balanceFollowers(cluster: Projection, loads: LeaderBalance, take: (action: Action) => void): void {
+export function balanceFollowers(
+  cluster: ProjectedCluster,
+  loads: LeaderBalancer,
+  take: (action: RuleAction) => void,
+): void {
   for (const node of cluster.trusted.filter((one) => loads.isOverloaded(one)).sort((a, b) => b.load - a.load)) {
     const action = bestMoveFrom(cluster, loads, node)
     if (action !== undefined) take(action)
   }
 }
 
-function bestMoveFrom(cluster: Projection, loads: LeaderBalance, from: ProjectedNode): Action | undefined {
+function bestMoveFrom(cluster: ProjectedCluster, loads: LeaderBalancer, from: ProjectedNode): RuleAction | undefined {
   const { shares } = cluster
   let best: { range: ProjectedRange; to: ProjectedNode; gain: number } | undefined
   for (const range of from.held) {

@@ -14,11 +14,11 @@ import {
   whyBlocked,
 } from './candidates.js'
 import { countMachines } from './machines.js'
-import type { ActionCode, Choice } from './operator.js'
-import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import type { ActionCode, RuleChoice } from './operator.js'
+import type { ProjectedCluster, ProjectedNode, ProjectedRange } from './projected-cluster.js'
 
 /** 0 is most urgent: one more failure would stop the range. Undefined if no repair is needed. */
-export function repairUrgency(cluster: Projection, range: ProjectedRange): 0 | 1 | 2 | 3 | undefined {
+export function repairUrgency(cluster: ProjectedCluster, range: ProjectedRange): 0 | 1 | 2 | 3 | undefined {
   const { voters, members, picture } = range
   const isShort = voters.length < cluster.replicasOf(range) || voters.some(({ isDead }) => isDead)
   if (isShort) return (liveCount(voters) - 1) * 2 <= voters.length ? 0 : 1
@@ -29,7 +29,7 @@ export function repairUrgency(cluster: Projection, range: ProjectedRange): 0 | 1
 }
 
 /** Restores the range's replication factor. Never leaves fewer live voters than a quorum. */
-export function chooseRepair(cluster: Projection, range: ProjectedRange): Choice {
+export function chooseRepair(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
   const { voters, leader } = range
@@ -57,14 +57,14 @@ export function chooseRepair(cluster: Projection, range: ProjectedRange): Choice
   return liveCount(voters) < voters.length ? 'replica-missing' : 'enough-replicas'
 }
 
-function replace(cluster: Projection, range: ProjectedRange, from: ProjectedNode, code: ActionCode): Choice {
+function replace(cluster: ProjectedCluster, range: ProjectedRange, from: ProjectedNode, code: ActionCode): RuleChoice {
   if (!canSend(cluster, range)) return 'enough-under-way'
   const to = chooseTarget(cluster, range, from)
   return typeof to === 'string' ? to : { code, operator: replacement(range, from, to) }
 }
 
 /** An even number of voters adds no fault tolerance, so grow only if an odd one is in reach. */
-function chooseAddition(cluster: Projection, range: ProjectedRange): Choice {
+function chooseAddition(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
   const free = countMachines(cluster.receivers.filter((node) => mayHold(range, node)))
   if (free < (range.voters.length % 2 === 0 ? 1 : 2)) return 'no-target'
   if (!canSend(cluster, range)) return 'enough-under-way'
@@ -74,7 +74,7 @@ function chooseAddition(cluster: Projection, range: ProjectedRange): Choice {
 }
 
 /** Prefers dead, leaving and down nodes, in that order; then low diversity, far and full nodes. */
-function chooseRemoval(cluster: Projection, range: ProjectedRange): Choice {
+function chooseRemoval(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
   const rank = (node: ProjectedNode): number => (node.isDead ? 3 : node.isLeaving ? 2 : node.isUp ? 0 : 1)
   const apart = (node: ProjectedNode): number => cluster.distanceTo(node, range.voters)
   const order = (a: ProjectedNode, b: ProjectedNode): number =>
@@ -100,13 +100,13 @@ function canSpare({ voters, picture }: ProjectedRange, node: ProjectedNode): boo
   return hasQuorum(rest) && keepsMajority(isHealthy) && keepsMajority(isFit)
 }
 
-function removal(cluster: Projection, range: ProjectedRange, replicaId: ReplicaId, from: NodeId) {
+function removal(cluster: ProjectedCluster, range: ProjectedRange, replicaId: ReplicaId, from: NodeId) {
   const votersLeft = cluster.replicasMaxOf(range)
   return { kind: 'remove-replica', rangeId: range.rangeId, replicaId, from, votersLeft } as const
 }
 
 /** Moves a draining or leaving node's leadership to the most preferred voter that leads the least. */
-export function chooseDrain(cluster: Projection, range: ProjectedRange): Choice {
+export function chooseDrain(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
   const { leader, voters, state } = range
   if (leader === undefined) return 'no-leader'
   const membership = cluster.picture.nodes[leader.at]?.membership

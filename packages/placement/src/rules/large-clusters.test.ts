@@ -1,11 +1,11 @@
 import { SeededRandom } from '@cordillera/base'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { Shares } from './shares.js'
-import { VirtualCluster } from './testing/virtual-cluster.js'
+import { BalanceTargets } from './balance-targets.js'
+import { ClusterModel } from './testing/cluster-model.js'
 
-function scattered(nodes: number, ranges: number, bytes: number): VirtualCluster {
+function scattered(nodes: number, ranges: number, bytes: number): ClusterModel {
   const random = new SeededRandom(1)
-  const cluster = new VirtualCluster(Array(nodes).fill(''), { mergeCooldownMs: 300_000 })
+  const cluster = new ClusterModel(Array(nodes).fill(''), { mergeCooldownMs: 300_000 })
   for (let i = 0; i < ranges; i++) {
     const places = new Set([1 + (i % nodes)])
     while (places.size < 3) places.add(1 + random.below(nodes))
@@ -44,21 +44,21 @@ it('fifty nodes split more ranges at once than three', () => {
 })
 
 /** The number of replica moves whose gain one round computes. */
-function movesWeighedIn(cluster: VirtualCluster): number {
-  const gainOfMove = vi.spyOn(Shares.prototype, 'gainOfMove')
+function movesWeighedIn(cluster: ClusterModel): number {
+  const gainOfMove = vi.spyOn(BalanceTargets.prototype, 'gainOfMove')
   onTestFinished(() => gainOfMove.mockRestore())
   cluster.step()
   return gainOfMove.mock.calls.length
 }
 
 it('zones of unequal size do not make a round weigh each replica for each node', () => {
-  const cluster = new VirtualCluster([2, 4, 8].flatMap((size, zone) => Array(size).fill(`zone=${zone}`)))
+  const cluster = new ClusterModel([2, 4, 8].flatMap((size, zone) => Array(size).fill(`zone=${zone}`)))
   for (let i = 0; i < 400; i++) cluster.addRange([1 + (i % 2), 3 + (i % 4), 7 + (i % 8)])
   expect(movesWeighedIn(cluster)).toBeLessThan(400)
 })
 
 it('a round does not weigh empty ranges for nodes that lack only data', () => {
-  const cluster = new VirtualCluster(Array(12).fill(''))
+  const cluster = new ClusterModel(Array(12).fill(''))
   for (let i = 0; i < 600; i++) {
     const nodes = [0, 1, 2].map((at) => 1 + ((i + at) % 12))
     cluster.addRange(nodes, { bytes: nodes[0] === 1 ? 32 << 20 : 0 })

@@ -1,8 +1,8 @@
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { whyBlocked } from './candidates.js'
 import { countMachines } from './machines.js'
-import type { Choice } from './operator.js'
-import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import type { RuleChoice } from './operator.js'
+import type { ProjectedCluster, ProjectedNode, ProjectedRange } from './projected-cluster.js'
 import type { RefusalCode } from './reasons.js'
 import { FULL_UTILIZATION, isMostlyWrites } from './resources.js'
 
@@ -32,7 +32,7 @@ const BYTES_PART_MAX = 1 / 3
 const PART_SIZE_MIN = 1 / 2
 
 /** The part of the mean load that a range may keep, so that even a small node has several ranges. */
-export function bytesPartMax({ sizes }: Projection): number {
+export function bytesPartMax({ sizes }: ProjectedCluster): number {
   return BYTES_PART_MAX * Math.max(PART_SIZE_MIN, sizes.at(-1) ?? 1)
 }
 
@@ -44,7 +44,7 @@ export function bytesPartMax({ sizes }: Projection): number {
  * - They cost a *link* or a *disk* nothing. A range's batches cross one link after the other, so each
  *   node even needs several ranges to keep its link busy (decision 0014).
  */
-export function chooseLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
+export function chooseLoadSplit(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
   const { rangeId, leader, picture } = range
   const { splitLoadPerSec, splitsMax, isLoadNew } = cluster.picture.settings
   if (rangeId === SYSTEM_RANGE_ID) return 'system-range'
@@ -65,31 +65,31 @@ export function chooseLoadSplit(cluster: Projection, range: ProjectedRange): Cho
 }
 
 /** Splits before balancing if no move could make the range fit. Only the parts are then copied. */
-export function chooseEarlyLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
+export function chooseEarlyLoadSplit(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
   if (range.load === 0) return 'below-limits'
   const isDue = isTooBusyForAll(cluster, range) || isLimitedByBytes(cluster, range)
   return isDue ? chooseLoadSplit(cluster, range) : 'below-limits'
 }
 
 /** True if the range alone would keep even the largest node far above the mean. */
-function isTooBusyForAll(cluster: Projection, { load }: ProjectedRange): boolean {
-  return splitOutlook(cluster, load / (cluster.sizes[0] ?? 1)).pays
+function isTooBusyForAll(cluster: ProjectedCluster, { load }: ProjectedRange): boolean {
+  return estimateSplitGain(cluster, load / (cluster.sizes[0] ?? 1)).pays
 }
 
 /**
  * True if a link or a disk has lately been full, and none of the range's nodes is short of CPU
  * time.
  */
-export function isLimitedByBytes({ limits }: Projection, { voters }: ProjectedRange): boolean {
+export function isLimitedByBytes({ limits }: ProjectedCluster, { voters }: ProjectedRange): boolean {
   return limits.some((limit) => limit !== 'cpu') && !voters.some(isShortOfCpu)
 }
 
 /** The setting `rangeSplitEagerly` asks for splits whatever they cost. */
-function areSplitsFree(cluster: Projection, range: ProjectedRange): boolean {
+function areSplitsFree(cluster: ProjectedCluster, range: ProjectedRange): boolean {
   return cluster.picture.settings.rangeSplitEagerly || isLimitedByBytes(cluster, range)
 }
 
-interface SplitOutlook {
+interface SplitGain {
   /** The fraction by which throughput would grow if the bottleneck's load fell to the mean. */
   readonly gain: number
   /** True if that gain is worth the cost of a split. */
@@ -97,13 +97,13 @@ interface SplitOutlook {
 }
 
 /** Judges a split that would relieve a node with this load. */
-export function splitOutlook({ meanLoad }: Projection, load: number): SplitOutlook {
+export function estimateSplitGain({ meanLoad }: ProjectedCluster, load: number): SplitGain {
   const gain = meanLoad === 0 ? 0 : load / meanLoad - 1
   return { gain, pays: 1 + gain >= (1 + SPLIT_COST) * (1 + GAIN_MIN) }
 }
 
 /** The load that only a split can divide. The node's followers can move away without one. */
-export function ledLoad({ ranges }: Projection, node: ProjectedNode): number {
+export function ledLoad({ ranges }: ProjectedCluster, node: ProjectedNode): number {
   return ranges.reduce((sum, { leader, load }) => (leader === node ? sum + load : sum), 0) / node.size
 }
 
@@ -115,7 +115,11 @@ function isShortOfCpu({ limits, utilization }: ProjectedNode): boolean {
  * Free splits go on until each range is a small enough part of a node's share. The number of busy
  * ranges thus follows from the number of nodes alone, and no slow peer or client can raise it.
  */
-function whySmallEnough(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
+function whySmallEnough(
+  cluster: ProjectedCluster,
+  range: ProjectedRange,
+  leader: ProjectedNode,
+): RefusalCode | undefined {
   const { rangeSplitEagerly, balanceTolerance, balanceLoadMinPerSec } = cluster.picture.settings
   const whyWithin = (part: number) => (range.load > part * cluster.meanLoad ? undefined : 'movable-whole')
   if (rangeSplitEagerly) return whyWithin(1 + balanceTolerance)
@@ -130,7 +134,11 @@ function whySmallEnough(cluster: Projection, range: ProjectedRange, leader: Proj
   return whyWithin(bytesPartMax(cluster))
 }
 
-function whyNotForCpu(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
+function whyNotForCpu(
+  cluster: ProjectedCluster,
+  range: ProjectedRange,
+  leader: ProjectedNode,
+): RefusalCode | undefined {
   const reason = whyNoRoom(cluster, leader) ?? whyNoGain(cluster, range, leader) ?? whyNotDivided(cluster, leader)
   // `would-not-pay` advises more nodes, but they would not make small batches worth a split.
   return (reason === undefined || reason === 'would-not-pay') && hasSmallBatches(range) ? 'small-batches' : reason
@@ -142,13 +150,13 @@ function hasSmallBatches({ activity, picture }: ProjectedRange): boolean {
 }
 
 /** A split divides the work of replicas, but not that of a gateway or of Raft snapshots. */
-function whyNotDivided({ picture }: Projection, leader: ProjectedNode): RefusalCode | undefined {
+function whyNotDivided({ picture }: ProjectedCluster, leader: ProjectedNode): RefusalCode | undefined {
   if (picture.nodes[leader.at]?.isGateway === true) return 'leader-is-gateway'
   const isCopying = leader.sending.moves + leader.receiving.moves > 0
   return isCopying && leader.utilization.cpu < COPYING_UTILIZATION ? 'leader-copying' : undefined
 }
 
-function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | undefined {
+function whyNoRoom(cluster: ProjectedCluster, leader: ProjectedNode): RefusalCode | undefined {
   const isElsewhere = (node: ProjectedNode): boolean => !node.isLeaving && !cluster.shareHost(node, leader)
   const isSibling = (node: ProjectedNode): boolean =>
     !node.isLeaving && node !== leader && node.machine === leader.machine
@@ -161,16 +169,16 @@ function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | un
   return cluster.trusted.some(hasRoom) ? 'no-preferred-room' : 'no-room'
 }
 
-function whyNoGain(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
+function whyNoGain(cluster: ProjectedCluster, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
   if (isTooBusyForAll(cluster, range)) return undefined
-  const { gain, pays } = splitOutlook(cluster, ledLoad(cluster, leader))
+  const { gain, pays } = estimateSplitGain(cluster, ledLoad(cluster, leader))
   if (!pays) return gain < GAIN_MIN ? 'load-is-even' : 'would-not-pay'
   const fitsOn = ({ load, size }: ProjectedNode) => load + range.load / size <= leader.load - range.load / leader.size
   return cluster.leading.some(fitsOn) ? 'movable-whole' : undefined
 }
 
 /** Each busy node on the leader's host takes one core. */
-function hasFreeCore(cluster: Projection, leader: ProjectedNode): boolean {
+function hasFreeCore(cluster: ProjectedCluster, leader: ProjectedNode): boolean {
   const here = cluster.nodes.filter((node) => node.isUp && cluster.shareHost(node, leader))
   const cores = Math.max(0, ...here.map(({ at }) => cluster.picture.nodes[at]!.cores ?? 0))
   return here.filter(({ utilization }) => utilization.cpu >= FULL_UTILIZATION.cpu).length < cores

@@ -1,10 +1,10 @@
-export interface Tier {
+export interface LocalityTier {
   readonly key: string
   readonly value: string
 }
 
 /** A node's failure domains, outermost first. Empty if unknown. */
-export type Locality = readonly Tier[]
+export type Locality = readonly LocalityTier[]
 
 /** With more tiers, sums of scores would exceed 2^53 and no longer be exact. */
 export const LOCALITY_TIERS_MAX = 8
@@ -22,7 +22,7 @@ const SCORES = Array.from({ length: LOCALITY_TIERS_MAX }, (_, first) => {
 /** Parses `region=a,zone=b`. Returns undefined for bad syntax or too many tiers. */
 export function parseLocality(text: string): Locality | undefined {
   if (text === '') return []
-  const tiers: Tier[] = []
+  const tiers: LocalityTier[] = []
   for (const part of text.split(',')) {
     const [key, value, ...rest] = part.split('=')
     if (key === undefined || value === undefined || key === '' || value === '' || rest.length > 0) return undefined

@@ -65,22 +65,22 @@ export type ActionCode =
   | 'small-neighbours'
   | 'align-for-merge'
 
-export interface Decision extends Action {
+export interface Decision extends RuleAction {
   readonly kind: DecisionKind
   readonly detail: string
 }
 
 /** One rule's verdict on one range, as shown by the admin API. */
-export interface Explanation {
+export interface RuleExplanation {
   readonly kind: DecisionKind
   readonly verdict: 'do' | 'wait' | 'no'
   readonly code: ActionCode | RefusalCode
   readonly detail: string
 }
 
-export type Choice = Action | RefusalCode
+export type RuleChoice = RuleAction | RefusalCode
 
-export interface Action {
+export interface RuleAction {
   readonly code: ActionCode
   readonly operator: Operator
 }

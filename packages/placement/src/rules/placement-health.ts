@@ -1,11 +1,11 @@
 import type { RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
+import type { BottleneckReport } from './bottleneck-report.js'
 import { hasQuorum, liveCount } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
 import { explainRange } from './explain.js'
-import { unmatchedLocalities } from './preference.js'
-import { Projection } from './projection.js'
-import type { BottleneckReport } from './remedy.js'
+import { unmatchedLocalities } from './leader-preference.js'
+import { ProjectedCluster } from './projected-cluster.js'
 
 /** The placement driver's part of a diagnosis. */
 export interface PlacementHealth {
@@ -26,7 +26,7 @@ export function* placementHealth(
   reported: Iterable<{ readonly descriptor: Descriptor }>,
   fullPicture: () => ClusterPicture,
 ): Generator<void, Omit<PlacementHealth, 'bottleneck'>> {
-  const cluster = new Projection({ ...nodesOnly, underWay: [] })
+  const cluster = new ProjectedCluster({ ...nodesOnly, underWay: [] })
   const { replicas } = cluster
   const { placementEnabled, pausedForMs } = nodesOnly.settings
   const unmatched = unmatchedLocalities(nodesOnly)
@@ -41,7 +41,7 @@ export function* placementHealth(
   const picture = fullPicture()
   yield
   const suspects = { ...picture, ranges: picture.ranges.filter(({ descriptor }) => !isComplete(cluster, descriptor)) }
-  const { ranges } = new Projection({ ...suspects, underWay: [] })
+  const { ranges } = new ProjectedCluster({ ...suspects, underWay: [] })
   yield
   const short = ranges.find(({ voters }) => hasQuorum(voters) && liveCount(voters) < Math.max(replicas, voters.length))
   if (short === undefined) return health
@@ -50,7 +50,7 @@ export function* placementHealth(
 }
 
 /** True if the range has enough replicas, and each is a voter on a live node of its own. */
-function isComplete(cluster: Projection, { replicas }: Descriptor): boolean {
+function isComplete(cluster: ProjectedCluster, { replicas }: Descriptor): boolean {
   return (
     replicas.length >= cluster.replicas &&
     replicas.every(({ nodeId, type }, at) => {

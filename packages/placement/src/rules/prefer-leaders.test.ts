@@ -1,28 +1,28 @@
 import { expect, it } from 'vitest'
+import { reportBottleneck } from './bottleneck-report.js'
 import { decide } from './decide.js'
 import { explainRange } from './explain.js'
-import { tryParsePreference, unmatchedLocalities } from './preference.js'
-import { Projection } from './projection.js'
-import { reportBottleneck } from './remedy.js'
+import { tryParsePreference, unmatchedLocalities } from './leader-preference.js'
+import { ProjectedCluster } from './projected-cluster.js'
 import { decideScatter } from './scatter.js'
+import { ClusterModel } from './testing/cluster-model.js'
 import { type SmallPicture, smallPicture } from './testing/small-picture.js'
-import { VirtualCluster } from './testing/virtual-cluster.js'
 
 const zones = (names: string): string[] => [...names].map((name) => `zone=${name}`)
 
 /** The system range and `ranges` others, all on the same nodes and led by the first of them. */
 function clusterOf(names: string, on: readonly number[], ranges: number, leadersIn = 'zone=a', load = 0) {
-  const cluster = new VirtualCluster(zones(names), { leadersIn })
+  const cluster = new ClusterModel(zones(names), { leadersIn })
   const system = cluster.addRange(on, { bytes: 1 << 10 })
   system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
   for (let left = ranges; left > 0; left--) cluster.addRange(on, { bytes: 1 << 10, load })
   return cluster
 }
 
-const leadingZones = (cluster: VirtualCluster): string =>
+const leadingZones = (cluster: ClusterModel): string =>
   [...new Set(cluster.ranges.map(({ leader }) => cluster.node(leader).locality.at(-1)))].sort().join('')
 
-function run(cluster: VirtualCluster, seconds: number): void {
+function run(cluster: ClusterModel, seconds: number): void {
   for (let left = seconds; left > 0; left--) cluster.step()
 }
 
@@ -79,7 +79,7 @@ it('load is balanced among the preferred nodes, and that of followers among the 
   for (let left = 12; left > 0; left--) cluster.addRange([4, 5, 6], { bytes: 1 << 10 })
   Object.assign(cluster, { writeFraction: 1 })
   cluster.settle()
-  const { nodes, meanLoad } = new Projection(cluster.picture())
+  const { nodes, meanLoad } = new ProjectedCluster(cluster.picture())
   expect(leadingZones(cluster)).toBe('a')
   for (const { load } of nodes) expect(load / meanLoad).toBeLessThan(1.15)
   expect(nodes[1]!.load / nodes[4]!.load).toBeLessThan(1.5)
@@ -95,7 +95,7 @@ it('two preferred nodes come to share the reads of ranges that only one of them 
 })
 
 it('preferred nodes within the tolerance make no move, although the others are idle', () => {
-  const cluster = new VirtualCluster(zones('aabbcc'), { leadersIn: 'zone=a' }).limit('cpu')
+  const cluster = new ClusterModel(zones('aabbcc'), { leadersIn: 'zone=a' }).limit('cpu')
   for (let i = 0; i < 120; i++) {
     const [near, far] = [i % 2 === 0 ? [1, 2] : [2, 1], 3 + (i % 4)]
     cluster.addRange([...near, far], { load: i % 2 === 0 ? 1_080 : 920 })
@@ -113,7 +113,7 @@ it.each(['cpu', 'link'] as const)('no range splits for a full %s if only one nod
 })
 
 it('neighbours on different preferred nodes merge without a leader in another zone', () => {
-  const cluster = new VirtualCluster(zones('abca'), { leadersIn: 'zone=a', mergeCooldownMs: 0 })
+  const cluster = new ClusterModel(zones('abca'), { leadersIn: 'zone=a', mergeCooldownMs: 0 })
   for (const first of [1, 4]) cluster.addRange([first, 2, 3], { bytes: 1 })
   for (let left = 10; left > 0; left--) {
     cluster.step()
@@ -138,7 +138,7 @@ it('a scatter spreads the leaders over the preferred nodes alone', () => {
 })
 
 it('a disk that is too small for all ranges sheds some, and does not fetch them back', () => {
-  const cluster = new VirtualCluster(zones('abcd'), { leadersIn: 'zone=a' })
+  const cluster = new ClusterModel(zones('abcd'), { leadersIn: 'zone=a' })
   for (let left = 40; left > 0; left--) cluster.addRange([1, 2, 3])
   cluster.node(1).disk = { capacityBytes: 42 * (32 << 20), foreignBytes: 0 }
   run(cluster, 150)

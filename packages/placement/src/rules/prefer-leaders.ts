@@ -9,9 +9,9 @@ import {
   whyNotMovable,
   whyNotMovableTo,
 } from './candidates.js'
-import type { Choice } from './operator.js'
-import { bestRank } from './preference.js'
-import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import { bestRank } from './leader-preference.js'
+import type { RuleChoice } from './operator.js'
+import type { ProjectedCluster, ProjectedNode, ProjectedRange } from './projected-cluster.js'
 import type { RefusalCode } from './reasons.js'
 
 /**
@@ -21,34 +21,38 @@ import type { RefusalCode } from './reasons.js'
  * This rule also moves the system range, and so the driver that runs it. Every driver finds the
  * same ranks, and a leadership only ever goes to a better one, so no successor moves it back.
  */
-export function choosePreferred(cluster: Projection, range: ProjectedRange, whyReplicasWait?: RefusalCode): Choice {
+export function choosePreferred(
+  cluster: ProjectedCluster,
+  range: ProjectedRange,
+  whyReplicasWait?: RefusalCode,
+): RuleChoice {
   const { leader, voters } = range
   if (leader === undefined) return 'no-leader'
   if (leader.rank <= cluster.firstRank)
     return leader.rank < cluster.preference.length ? 'preferred' : 'no-preferred-node'
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
-  const heirs = voters.filter((node) => node.isTrusted && node.rank < leader.rank && canTakeOver(range, node))
-  if (heirs.length > 0) return chooseHeir(cluster, range, leader, heirs)
+  const successors = voters.filter((node) => node.isTrusted && node.rank < leader.rank && canTakeOver(range, node))
+  if (successors.length > 0) return chooseSuccessor(cluster, range, leader, successors)
   if (bestRank(voters) <= bestRank(cluster.leading)) return 'preferred-unavailable'
   return whyReplicasWait ?? chooseVoter(cluster, range)
 }
 
-function chooseHeir(
-  cluster: Projection,
+function chooseSuccessor(
+  cluster: ProjectedCluster,
   range: ProjectedRange,
   leader: ProjectedNode,
-  heirs: readonly ProjectedNode[],
-): Choice {
-  const rank = bestRank(heirs)
-  const open = heirs.filter((node) => node.rank === rank && canTransfer(cluster, leader, node))
+  successors: readonly ProjectedNode[],
+): RuleChoice {
+  const rank = bestRank(successors)
+  const open = successors.filter((node) => node.rank === rank && canTransfer(cluster, leader, node))
   if (open.length === 0) return 'enough-under-way'
   const to = open.reduce((a, b) => ((b.leaders + 1) / b.size < (a.leaders + 1) / a.size ? b : a))
   return { code: 'preferred-locality', operator: transfer(range, leader, to) }
 }
 
 /** Replaces the voter that adds least to the spread. Among equals, a follower on a full node goes. */
-function chooseVoter(cluster: Projection, range: ProjectedRange): Choice {
+function chooseVoter(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
   const wait = whyNotMovable(cluster, range, 'preference')
   if (!allowsSoon(wait)) return wait
   const { voters, leader } = range

@@ -1,6 +1,6 @@
 /**
  * The resources that requests use up. A node is as full as its fullest one; see decision 0014.
- * `disk` means its bandwidth. Disk space is the subject of `shares.ts`.
+ * `disk` means its bandwidth. Disk space is the subject of `balance-targets.ts`.
  */
 export const RESOURCES = ['cpu', 'link', 'disk'] as const
 export type Resource = (typeof RESOURCES)[number]
@@ -16,7 +16,7 @@ export const IDLE: Utilization = { cpu: 0, link: 0, disk: 0 }
 export const FULL_UTILIZATION: Utilization = { cpu: 0.8, link: 0.5, disk: 0.5 }
 
 /** The requests that the leader of a range serves. */
-export interface Rates {
+export interface RequestRates {
   readonly readsPerSec: number
   readonly writesPerSec: number
   /** The values that reads return. */
@@ -27,7 +27,7 @@ export interface Rates {
   readonly entriesPerSec: number
 }
 
-export const NO_RATES: Rates = {
+export const NO_RATES: RequestRates = {
   readsPerSec: 0,
   writesPerSec: 0,
   readBytesPerSec: 0,
@@ -36,7 +36,11 @@ export const NO_RATES: Rates = {
 }
 
 /** Builds each rate from the same rate of `a` and `b`. */
-export function combineRates(a: Rates, b: Rates, combine: (a: number, b: number) => number): Rates {
+export function combineRates(
+  a: RequestRates,
+  b: RequestRates,
+  combine: (a: number, b: number) => number,
+): RequestRates {
   return {
     readsPerSec: combine(a.readsPerSec, b.readsPerSec),
     writesPerSec: combine(a.writesPerSec, b.writesPerSec),
@@ -46,11 +50,11 @@ export function combineRates(a: Rates, b: Rates, combine: (a: number, b: number)
   }
 }
 
-export function scaleRates(rates: Rates, factor: number): Rates {
+export function scaleRates(rates: RequestRates, factor: number): RequestRates {
   return combineRates(rates, rates, (rate) => rate * factor)
 }
 
-export function addRates(a: Rates, b: Rates): Rates {
+export function addRates(a: RequestRates, b: RequestRates): RequestRates {
   return combineRates(a, b, (one, other) => one + other)
 }
 
@@ -61,7 +65,7 @@ export function addRates(a: Rates, b: Rates): Rates {
 export const BYTES_PER_REQUEST = 256
 
 /** Requests per second, in which a large request counts as several. */
-export function activityOf({ readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec }: Rates): number {
+export function activityOf({ readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec }: RequestRates): number {
   return Math.max(readsPerSec + writesPerSec, (readBytesPerSec + writeBytesPerSec) / BYTES_PER_REQUEST)
 }
 
@@ -87,7 +91,7 @@ export function combineUsage(a: Usage, b: Usage, combine: (a: number, b: number)
   return { cpu: combine(a.cpu, b.cpu), written: combine(a.written, b.written), sent: combine(a.sent, b.sent) }
 }
 
-/** The *load* of a node or a range is its largest usage, once {@link Weights} are applied. */
+/** The *load* of a node or a range is its largest usage, once {@link UsageWeights} are applied. */
 export function loadOf({ cpu, written, sent }: Usage): number {
   return Math.max(cpu, written, sent)
 }
@@ -116,23 +120,23 @@ function usageOf(requestMicros: number, writtenBytes: number, sentBytes: number)
   }
 }
 
-export function leaderUsage(rates: Rates, followers: number): Usage {
+export function leaderUsage(rates: RequestRates, followers: number): Usage {
   const { readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec } = rates
   const micros = readsPerSec * CPU_MICROS.read + writesPerSec * CPU_MICROS.leaderWrite
   return usageOf(micros, writeBytesPerSec, readBytesPerSec + followers * writeBytesPerSec)
 }
 
 /** True if the writes cost their leader more CPU time than the reads. */
-export function isMostlyWrites({ readsPerSec, writesPerSec }: Rates): boolean {
+export function isMostlyWrites({ readsPerSec, writesPerSec }: RequestRates): boolean {
   return writesPerSec * CPU_MICROS.leaderWrite > readsPerSec * CPU_MICROS.read
 }
 
-export function followerUsage({ writesPerSec, writeBytesPerSec }: Rates): Usage {
+export function followerUsage({ writesPerSec, writeBytesPerSec }: RequestRates): Usage {
   return usageOf(writesPerSec * CPU_MICROS.followerWrite, writeBytesPerSec, 0)
 }
 
 /** The usage of issuing timestamps for the writes of all these ranges. */
-export function oracleUsage(ranges: readonly Rates[], systemVoters: number): Usage {
+export function oracleUsage(ranges: readonly RequestRates[], systemVoters: number): Usage {
   if (systemVoters <= 3) return NO_USAGE
   let writes = 0
   for (const { writesPerSec } of ranges) writes += writesPerSec
@@ -140,7 +144,7 @@ export function oracleUsage(ranges: readonly Rates[], systemVoters: number): Usa
 }
 
 /** Factors that make the parts of a usage comparable. A part with 0 does not count. */
-export type Weights = Usage
+export type UsageWeights = Usage
 
 /**
  * Only the `limits` count: the resources that have lately been full on some node. Nobody knows the
@@ -148,7 +152,7 @@ export type Weights = Usage
  * weighted to give its mean the same load. A mean below `meanMin` counts as that much, or a
  * trickle would weigh as much as a flood.
  */
-export function weightsOf(limits: readonly Resource[], mean: Usage, meanMin: number): Weights {
+export function weightsOf(limits: readonly Resource[], mean: Usage, meanMin: number): UsageWeights {
   const means = { cpu: mean.cpu, link: Math.max(mean.written, mean.sent), disk: mean.written }
   const unit = Math.max(meanMin, ...limits.map((resource) => means[resource]))
   const weightOf = (resource: Resource): number =>
@@ -156,7 +160,7 @@ export function weightsOf(limits: readonly Resource[], mean: Usage, meanMin: num
   return { cpu: weightOf('cpu'), written: Math.max(weightOf('link'), weightOf('disk')), sent: weightOf('link') }
 }
 
-export function weigh(usage: Usage, weights: Weights): Usage {
+export function weigh(usage: Usage, weights: UsageWeights): Usage {
   if (usage === NO_USAGE) return usage
   return { cpu: usage.cpu * weights.cpu, written: usage.written * weights.written, sent: usage.sent * weights.sent }
 }

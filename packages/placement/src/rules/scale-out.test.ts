@@ -1,15 +1,15 @@
 import { SeededRandom } from '@cordillera/base'
 import { expect, test } from 'vitest'
 import type { Decision } from './operator.js'
-import { Projection } from './projection.js'
-import { VirtualCluster } from './testing/virtual-cluster.js'
+import { ProjectedCluster } from './projected-cluster.js'
+import { ClusterModel } from './testing/cluster-model.js'
 
 /** The load that saturates a node. */
 const CAPACITY = 30_000
 
 /** Three nodes with one range. Node 1 runs the oracle. */
-function newCluster(writeFraction: number, zones = 1): VirtualCluster {
-  const cluster = new VirtualCluster([0, 1, 2].map((i) => `zone=${i % zones}`))
+function newCluster(writeFraction: number, zones = 1): ClusterModel {
+  const cluster = new ClusterModel([0, 1, 2].map((i) => `zone=${i % zones}`))
   const system = cluster.addRange([1, 2, 3], { bytes: 1 << 10 })
   system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
   cluster.addRange([2, 1, 3], { load: 1_000, bytes: 16 << 20 })
@@ -18,7 +18,7 @@ function newCluster(writeFraction: number, zones = 1): VirtualCluster {
   return cluster
 }
 
-function run(cluster: VirtualCluster, seconds: number) {
+function run(cluster: ClusterModel, seconds: number) {
   const decisions: Decision[] = []
   const rates = [cluster.saturate()]
   for (let second = 0; second < seconds; second++) {
@@ -28,7 +28,7 @@ function run(cluster: VirtualCluster, seconds: number) {
   return { decisions, rate: rates.at(-1)!, lowest: Math.min(...rates) }
 }
 
-function grow(cluster: VirtualCluster, size: number, zones = 1): void {
+function grow(cluster: ClusterModel, size: number, zones = 1): void {
   while (cluster.nodes.length < size) cluster.addNode(`zone=${cluster.nodes.length % zones}`)
 }
 
@@ -80,7 +80,7 @@ test('a busy range splits before it is copied, and each part is copied as rarely
 })
 
 test('a hot key gets a node for itself, however uneven that makes the leader counts', () => {
-  const cluster = new VirtualCluster(['', '', ''])
+  const cluster = new ClusterModel(['', '', ''])
   cluster.capacity = { cpu: CAPACITY }
   for (let i = 0; i < 90; i++) cluster.addRange([0, 1, 2].map((at) => 1 + ((i + at) % 3)))
   const gets = { writeFraction: 0, valueBytes: 0 }
@@ -100,13 +100,13 @@ test('splits stop when the only nodes of two zones limit the writes', () => {
 })
 
 test('followers of busy ranges spread out, although leaders and replica counts are even', () => {
-  const cluster = new VirtualCluster(Array.from({ length: 6 }, () => ''))
+  const cluster = new ClusterModel(Array.from({ length: 6 }, () => ''))
   cluster.limit('cpu').writeFraction = 1
   // Nodes 1 and 2 follow all busy ranges, and the others make up for it with idle ones.
   for (let i = 0; i < 24; i++) cluster.addRange([3 + (i % 4), 1, 2], { load: 500 })
   for (let i = 0; i < 24; i++) cluster.addRange([0, 1, 2].map((at) => 3 + ((i + at) % 4)))
   cluster.settle()
-  const { nodes, meanLoad } = new Projection(cluster.picture())
+  const { nodes, meanLoad } = new ProjectedCluster(cluster.picture())
   for (const { load } of nodes) expect(load / meanLoad).toBeLessThan(1.15)
 })
 

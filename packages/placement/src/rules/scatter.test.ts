@@ -1,11 +1,11 @@
 import { SeededRandom } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import { decideScatter, type Scatter } from './scatter.js'
-import { VirtualCluster, type VirtualRange } from './testing/virtual-cluster.js'
+import { decideScatter, type ScatterRequest } from './scatter.js'
+import { ClusterModel, type VirtualRange } from './testing/cluster-model.js'
 
 /** A balanced cluster with data, and 200 empty ranges that have just split off one range. */
 function presplit(localities: readonly string[], full: number) {
-  const cluster = new VirtualCluster(localities)
+  const cluster = new ClusterModel(localities)
   const random = new SeededRandom(1)
   for (let i = 0; i < full; i++) {
     const nodes = new Set<number>()
@@ -18,7 +18,7 @@ function presplit(localities: readonly string[], full: number) {
 }
 
 /** Steps until the scatter is done. Returns the ids of the ranges that moved, once per move. */
-function run(cluster: VirtualCluster, request: Scatter, stepsMax = 300): number[] {
+function run(cluster: ClusterModel, request: ScatterRequest, stepsMax = 300): number[] {
   const moved: number[] = []
   for (let steps = 0, isDone = false; !isDone; steps++) {
     if (steps === stepsMax) throw new Error('not scattered')
@@ -93,7 +93,7 @@ test.for([
 ])('a scatter of $ranges ranges on $nodes nodes leaves the leaders even', ({ nodes, ranges }) => {
   for (let seed = 1; seed <= 10; seed++) {
     const random = new SeededRandom(seed)
-    const cluster = new VirtualCluster(Array(nodes).fill(''))
+    const cluster = new ClusterModel(Array(nodes).fill(''))
     for (let i = 0; i < ranges; i++) cluster.addRange([1, 2, 3], { bytes: random.below(64 << 20) })
     run(cluster, { keys: cluster.ranges.map(({ descriptor }) => descriptor.start) })
     const leaders = cluster.nodes.map(({ nodeId }) => cluster.leadersOf(nodeId))

@@ -12,14 +12,14 @@ import {
 } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
 import type { Operator } from './operator.js'
-import { type ProjectedNode, type ProjectedRange, Projection } from './projection.js'
+import { ProjectedCluster, type ProjectedNode, type ProjectedRange } from './projected-cluster.js'
 
 /** Chooses the ranges that overlap `span`, or else those that start at `keys`. */
-export type Scatter = { readonly keys: readonly Key[]; readonly span?: Span }
+export type ScatterRequest = { readonly keys: readonly Key[]; readonly span?: Span }
 
 /** Evens out the replicas and leaders of the chosen ranges alone. See decision 0007. */
-export function decideScatter(picture: ClusterPicture, { keys, span }: Scatter): Operator[] | 'done' {
-  const cluster = new Projection(picture)
+export function decideScatter(picture: ClusterPicture, { keys, span }: ScatterRequest): Operator[] | 'done' {
+  const cluster = new ProjectedCluster(picture)
   const starts = new Set(keys)
   const ranges = cluster.ranges
     .filter(({ picture: { descriptor } }) => (span ? spansOverlap(span, descriptor) : starts.has(descriptor.start)))
@@ -45,11 +45,13 @@ export function decideScatter(picture: ClusterPicture, { keys, span }: Scatter):
   for (const range of free) {
     const leader = range.leader!
     const relieves = (to: ProjectedNode) => maySucceed(leader, to) && gapOf(leaders, leader, to) > GAP_MIN
-    const heir = range.voters.find((to) => relieves(to) && canTakeOver(range, to) && canTransfer(cluster, leader, to))
+    const successor = range.voters.find(
+      (to) => relieves(to) && canTakeOver(range, to) && canTransfer(cluster, leader, to),
+    )
     const move = whyNotMovable(cluster, range) === undefined && bestMove(cluster, range, replicas)
     if (move && move.gap >= widest / 2 && whyNotMovableTo(cluster, range, move.from, move.to) === undefined)
       take(range, replacement(range, move.from, move.to, move.from === leader || relieves(move.to)))
-    else if (heir !== undefined) take(range, transfer(range, leader, heir))
+    else if (successor !== undefined) take(range, transfer(range, leader, successor))
   }
   // Moves shift leaderships too, so chains wait for the last of them.
   if (widest === 0 && free.length === ranges.length) {
@@ -77,7 +79,7 @@ interface Handover {
  * The two may share no range. Each node between them gains one leadership and gives up another.
  */
 function findChain(
-  cluster: Projection,
+  cluster: ProjectedCluster,
   ranges: ReadonlySet<ProjectedRange>,
   start: ProjectedNode,
   leaders: readonly number[],
@@ -108,7 +110,7 @@ function gapOf(counts: readonly number[], from: ProjectedNode, to: ProjectedNode
 }
 
 /** Closes the widest gap in `replicas`. */
-function bestMove(cluster: Projection, range: ProjectedRange, replicas: readonly number[]) {
+function bestMove(cluster: ProjectedCluster, range: ProjectedRange, replicas: readonly number[]) {
   let best: { from: ProjectedNode; to: ProjectedNode; gap: number; total: number } | undefined
   for (const from of replaceableVoters(range).filter(({ at }) => at >= 0))
     for (const to of cluster.receivers) {

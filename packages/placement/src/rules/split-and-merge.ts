@@ -1,6 +1,6 @@
 import { type MergeObstacle, SYSTEM_RANGE_ID, splitKeyspace } from '@cordillera/ranges'
 import {
-  hasNoDeputy,
+  hasNoTransferTarget,
   replacement,
   transfer,
   whyBlocked,
@@ -9,13 +9,13 @@ import {
   wouldDecline,
 } from './candidates.js'
 import type { PlacementSettings } from './cluster-picture.js'
+import { bestRank } from './leader-preference.js'
 import { bytesPartMax } from './load-splits.js'
-import type { Choice } from './operator.js'
-import { bestRank } from './preference.js'
-import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import type { RuleChoice } from './operator.js'
+import type { ProjectedCluster, ProjectedNode, ProjectedRange } from './projected-cluster.js'
 import type { RefusalCode } from './reasons.js'
 
-export function chooseSizeSplit(cluster: Projection, range: ProjectedRange): Choice {
+export function chooseSizeSplit(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
   const { picture, rangeId } = range
   const { rangeSplitBytes, splitsMax } = cluster.picture.settings
   if (rangeId === SYSTEM_RANGE_ID) return 'system-range'
@@ -30,7 +30,7 @@ export function chooseSizeSplit(cluster: Projection, range: ProjectedRange): Cho
  * Pairs neighbours for merging. Balancing then leaves their replicas alone. Those that share the most
  * nodes come first, so a pair whose replicas have begun to move is chosen again in the next round.
  */
-export function pairForMerges(cluster: Projection): void {
+export function pairForMerges(cluster: ProjectedCluster): void {
   const { ranges, picture } = cluster
   let pairsLeft = Math.min(picture.settings.mergesMax, ranges.length - picture.settings.rangesMin)
   const byMoves: ProjectedRange[][] = []
@@ -54,7 +54,7 @@ export function pairForMerges(cluster: Projection): void {
 }
 
 /** Temporary obstacles. A blocked pair must not keep other pairs from merging. */
-function whyNotPaired(cluster: Projection, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
+function whyNotPaired(cluster: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
   for (const { leader, state } of [left, right]) {
     if (leader === undefined) return 'no-leader'
     if (state === 'joint' || state === 'local-repair') return state
@@ -77,7 +77,7 @@ export function findMergeObstacle(left: ProjectedRange, right: ProjectedRange): 
 }
 
 /** A merged range must stay within half the split limits, so that it is not split again. */
-function whyNotMerged(cluster: Projection, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
+function whyNotMerged(cluster: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
   const { picture } = cluster
   const { rangeMergeBytes, rangeSplitBytes, mergeCooldownMs } = picture.settings
   if (left.rangeId === SYSTEM_RANGE_ID || right.rangeId === SYSTEM_RANGE_ID) return 'system-range'
@@ -91,7 +91,7 @@ function whyNotMerged(cluster: Projection, left: ProjectedRange, right: Projecte
 }
 
 /** Undoes the splits for load whose reason has gone. See decision 0017. */
-function whyTooBusy(cluster: Projection, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
+function whyTooBusy(cluster: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
   const { settings, aligning } = cluster.picture
   if (areCold(cluster, left, right) || aligning?.has(right.rangeId)) return undefined
   // Eager splits would undo the merge at once. Without splits for load, nothing could undo it.
@@ -110,7 +110,7 @@ function whyTooBusy(cluster: Projection, left: ProjectedRange, right: ProjectedR
   return cluster.headroom.admits(left.picture, right.picture) ? undefined : 'may-overload'
 }
 
-function areCold({ picture }: Projection, left: ProjectedRange, right: ProjectedRange): boolean {
+function areCold({ picture }: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): boolean {
   return left.picture.loadMaxPerSec + right.picture.loadMaxPerSec <= coldPerSec(picture.settings)
 }
 
@@ -119,7 +119,7 @@ function coldPerSec({ splitLoadPerSec, balanceLoadMinPerSec }: PlacementSettings
 }
 
 /** Merges with the right neighbour, after moving that neighbour's replicas to the same nodes. */
-export function chooseMerge(cluster: Projection, left: ProjectedRange): Choice {
+export function chooseMerge(cluster: ProjectedCluster, left: ProjectedRange): RuleChoice {
   const right = cluster.ranges[left.at + 1]
   if (right === undefined) return 'no-right-neighbour'
   if (left.partner !== right) return whyNotMerged(cluster, left, right) ?? whyUnpaired(cluster, left, right)
@@ -127,21 +127,22 @@ export function chooseMerge(cluster: Projection, left: ProjectedRange): Choice {
   return blocked ?? chooseAlignment(cluster, left, right)
 }
 
-function whyUnpaired(cluster: Projection, left: ProjectedRange, right: ProjectedRange): RefusalCode {
+function whyUnpaired(cluster: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): RefusalCode {
   if (left.partner !== undefined || right.partner !== undefined) return 'paired-elsewhere'
   const reason = whyNotPaired(cluster, left, right)
   if (reason !== undefined) return reason
   return cluster.ranges.length <= cluster.picture.settings.rangesMin ? 'few-ranges' : 'enough-under-way'
 }
 
-function chooseAlignment(cluster: Projection, left: ProjectedRange, right: ProjectedRange): Choice {
+function chooseAlignment(cluster: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): RuleChoice {
   const wanted = left.members.filter((node) => !right.members.includes(node))
   const unwanted = right.members.filter((node) => !left.members.includes(node))
   if (wanted.length === 0 && unwanted.length === 0) {
     return { code: 'small-neighbours', operator: { kind: 'merge', rangeId: left.rangeId, rightId: right.rangeId } }
   }
-  // A leader with a deputy is not replaced, but hands over once the other replicas are in place.
-  const movable = unwanted.filter((node) => node !== right.leader || hasNoDeputy(right))
+  // A leader that can hand over is not replaced. It hands over once the other replicas are in
+  // place.
+  const movable = unwanted.filter((node) => node !== right.leader || hasNoTransferTarget(right))
   if (movable.length === 0) return handOver(right)
   const wait = whyNotMovable(cluster, right, 'merge')
   if (wait !== undefined) return wait
@@ -157,7 +158,7 @@ function chooseAlignment(cluster: Projection, left: ProjectedRange, right: Proje
   return { code: 'align-for-merge', operator: replacement(right, best.from, best.to) }
 }
 
-function handOver(right: ProjectedRange): Choice {
+function handOver(right: ProjectedRange): RuleChoice {
   const { leader, voters, partner } = right
   const mayLead = (node: ProjectedNode): boolean => node.isTrusted && node.rank <= bestRank(voters)
   const to = voters.find((node) => partner?.members.includes(node) && mayLead(node) && !wouldDecline(right, node))

@@ -6,13 +6,13 @@ import {
   whyNotMovable,
   whyNotMovableTo,
 } from './candidates.js'
-import type { Choice } from './operator.js'
-import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import type { RuleChoice } from './operator.js'
+import type { ProjectedCluster, ProjectedNode, ProjectedRange } from './projected-cluster.js'
 
 type Move = { from: ProjectedNode; to: ProjectedNode; gain: number; canStart: boolean; keepsPreferred: boolean }
 
 /** Replaces the follower whose move most improves the spread over failure domains. */
-export function chooseSpread(cluster: Projection, range: ProjectedRange): Choice {
+export function chooseSpread(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
   const { voters } = range
   if (cluster.diversity(voters) >= cluster.bestDiversity(voters.length)) return 'well-spread'
   const wait = whyNotMovable(cluster, range, 'spread')

@@ -1,12 +1,12 @@
 import { expect, it } from 'vitest'
-import { type Absences, stopObstacle } from './stop-obstacle.js'
+import { stopObstacle, type Unavailability } from './stop-obstacle.js'
 import { type SmallPicture, smallPicture } from './testing/small-picture.js'
 
 const nodes = ['', '', '', '', '']
 const on = [1, 2, 3]
 const nobody = { silent: [], stopping: [], permitted: [], quarantined: [], lagging: [], brokenLinks: [] }
-const why = (small: Omit<SmallPicture, 'nodes'>, absences: Partial<Absences> = {}) =>
-  stopObstacle(smallPicture({ nodes, ...small }), 1, { ...nobody, ...absences })
+const why = (small: Omit<SmallPicture, 'nodes'>, unavailability: Partial<Unavailability> = {}) =>
+  stopObstacle(smallPicture({ nodes, ...small }), 1, { ...nobody, ...unavailability })
 
 it('a node may stop if the others keep every majority', () => {
   expect(why({ ranges: [on], states: { 2: 'draining', 4: 'down' } })).toBeUndefined()

@@ -5,7 +5,7 @@ import { listRanges } from './describe.js'
 import { machineOf } from './machines.js'
 
 /** Nodes and replicas that cannot be counted on, although the picture may show them as up. */
-export interface Absences {
+export interface Unavailability {
   readonly silent: readonly NodeId[]
   readonly stopping: readonly NodeId[]
   /** Nodes that have the stop permit, or are trying to take it. */
@@ -24,20 +24,24 @@ const REASONS_MAX = 3
  * which they vote keeps a majority of healthy, caught-up voters, and no other machine has the stop
  * permit. Running operators do not count until they finish.
  */
-export function stopObstacle(picture: ClusterPicture, nodeId: NodeId, absences?: Absences): string | undefined {
+export function stopObstacle(
+  picture: ClusterPicture,
+  nodeId: NodeId,
+  unavailability?: Unavailability,
+): string | undefined {
   const nodes = new Map(picture.nodes.map((node) => [node.nodeId, node]))
   const machineAt = (id: NodeId): NodeId => nodes.get(id)?.machine ?? id
   const machine = machineAt(nodeId)
   // Even nodes that share no range take turns, because replicas may move before they stop.
-  const first = absences?.permitted.map(machineAt).find((other) => other !== machine)
+  const first = unavailability?.permitted.map(machineAt).find((other) => other !== machine)
   if (first !== undefined) return `node ${first} is stopping first; its permit ends when it stops, or after a minute`
-  const quarantined = new Set(absences?.quarantined)
-  const lagging = new Set(absences?.lagging)
+  const quarantined = new Set(unavailability?.quarantined)
+  const lagging = new Set(unavailability?.lagging)
 
   function whyUnfit({ behind }: RangePicture, { nodeId: id, replicaId }: ReplicaPlace): string | undefined {
     const node = nodes.get(id)
-    if (node?.contact.kind !== 'up' || absences?.silent.includes(id)) return `node ${id} is down`
-    if (absences?.stopping.includes(id)) return `node ${id} is stopping`
+    if (node?.contact.kind !== 'up' || unavailability?.silent.includes(id)) return `node ${id} is down`
+    if (unavailability?.stopping.includes(id)) return `node ${id} is stopping`
     if (node.isUnhealthy) return `node ${id} has a slow or full disk, or keeps losing its links`
     if (quarantined.has(replicaId)) return `the replica on node ${id} is quarantined`
     return behind?.includes(id) || lagging.has(replicaId) ? `node ${id} is still catching up` : undefined
@@ -64,13 +68,17 @@ export function stopObstacle(picture: ClusterPicture, nodeId: NodeId, absences?:
     if (!byReason.has(reason)) byReason.set(reason, [])
     byReason.get(reason)!.push(range.descriptor)
   }
-  if (byReason.size === 0) return absences && whyNeededAsRelay(picture, machine, absences)
+  if (byReason.size === 0) return unavailability && whyNeededAsRelay(picture, machine, unavailability)
   const reasons = [...byReason].slice(0, REASONS_MAX).map(([reason, ranges]) => `${listRanges(ranges)}: ${reason}`)
   return `node ${machine} is needed for the majority of ${reasons.join('; and of ')}`
 }
 
-function whyNeededAsRelay({ nodes }: ClusterPicture, machine: NodeId, absences: Absences): string | undefined {
-  const { silent, stopping, brokenLinks } = absences
+function whyNeededAsRelay(
+  { nodes }: ClusterPicture,
+  machine: NodeId,
+  unavailability: Unavailability,
+): string | undefined {
+  const { silent, stopping, brokenLinks } = unavailability
   const staying = nodes
     .filter((node) => node.membership !== 'decommissioned' && machineOf(node) !== machine)
     .map((node) => node.nodeId)

@@ -1,15 +1,15 @@
 import { SeededRandom } from '@cordillera/base'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { Forecast } from './forecast.js'
-import { Projection } from './projection.js'
-import { RandomCluster, WEATHERS, type Weather } from './testing/random-cluster.js'
+import { ProjectedCluster } from './projected-cluster.js'
+import { RebalanceForecast } from './rebalance-forecast.js'
+import { LOAD_PATTERNS, type LoadPattern, RandomClusterModel } from './testing/random-cluster-model.js'
 
 const numRuns = Number(process.env.CORDILLERA_RUNS ?? 120)
 const seeds = fc.noShrink(fc.integer())
-const weathers = fc.constantFrom(...WEATHERS)
-/** Seeds and weathers that once failed. */
-const EXAMPLES: [number, Weather][] = [
+const patterns = fc.constantFrom(...LOAD_PATTERNS)
+/** Seeds and load patterns that once failed. */
+const EXAMPLES: [number, LoadPattern][] = [
   // Once the limit had ended, transfers for leader counts filled the link again.
   [2113835670, 'steady'],
   // The end of a CPU limit distorted the averaged loads, and the moves that followed brought it back.
@@ -21,10 +21,10 @@ const EXAMPLES: [number, Weather][] = [
 test('every forecast completes, whatever the mix of each range', () => {
   fc.assert(
     fc.property(seeds, (seed) => {
-      const cluster = new RandomCluster(seed)
+      const cluster = new RandomClusterModel(seed)
       cluster.model.limit(cluster.resource)
       cluster.run(1)
-      const forecast = new Forecast(cluster.model.picture())
+      const forecast = new RebalanceForecast(cluster.model.picture())
       for (const _ of forecast.run());
       expect(forecast.isComplete).toBe(true)
     }),
@@ -35,19 +35,20 @@ test('every forecast completes, whatever the mix of each range', () => {
 
 test('leaders end in the preferred zone, and no move ever takes one to a worse zone', () => {
   fc.assert(
-    fc.property(seeds, weathers, (seed, weather) => {
-      const cluster = new RandomCluster(seed)
+    fc.property(seeds, patterns, (seed, pattern) => {
+      const cluster = new RandomClusterModel(seed)
       const { model } = cluster
-      fc.pre(new Projection(model.picture()).areLeadersConfined)
-      const ranks = () => new Map(new Projection(model.picture()).ranges.map((one) => [one.rangeId, one.leader!.rank]))
+      fc.pre(new ProjectedCluster(model.picture()).areLeadersConfined)
+      const ranks = () =>
+        new Map(new ProjectedCluster(model.picture()).ranges.map((one) => [one.rangeId, one.leader!.rank]))
       let before = ranks()
       for (let second = 0; second < 420; second++) {
-        cluster.run(1, weather)
+        cluster.run(1, pattern)
         const after = ranks()
         for (const [rangeId, rank] of before) expect(after.get(rangeId) ?? rank).toBeLessThanOrEqual(rank)
         before = after
       }
-      expect(new Set(before.values())).toEqual(new Set([new Projection(model.picture()).firstRank]))
+      expect(new Set(before.values())).toEqual(new Set([new ProjectedCluster(model.picture()).firstRank]))
     }),
     { numRuns: Math.ceil(numRuns / 20) },
   )
@@ -56,7 +57,7 @@ test('leaders end in the preferred zone, and no move ever takes one to a worse z
 test('a move for load names a giver that carries more than the taker', () => {
   fc.assert(
     fc.property(seeds, (seed) => {
-      for (const { code, kind, detail } of new RandomCluster(seed).run(60)) {
+      for (const { code, kind, detail } of new RandomClusterModel(seed).run(60)) {
         if (code !== 'load' || kind === 'split') continue
         const [, giver, taker] = /take (\d+) % of the mean .* take (\d+) %/.exec(detail)!
         expect(Number(giver), detail).toBeGreaterThan(Number(taker))
@@ -66,11 +67,11 @@ test('a move for load names a giver that carries more than the taker', () => {
   )
 })
 
-test('ranges and operators stay bounded in any weather, and the rules come to rest after it', () => {
+test('ranges and operators stay bounded under any load pattern, and the rules come to rest after it', () => {
   fc.assert(
-    fc.property(seeds, weathers, (seed, weather) => {
-      const cluster = new RandomCluster(seed)
-      expect(endure(cluster, seed, weather).costly).toBeLessThanOrEqual(COSTLY_PER_NODE_HOUR_MAX[weather])
+    fc.property(seeds, patterns, (seed, pattern) => {
+      const cluster = new RandomClusterModel(seed)
+      expect(endure(cluster, seed, pattern).costly).toBeLessThanOrEqual(COSTLY_PER_NODE_HOUR_MAX[pattern])
       cluster.model.observed = (load) => load
       // A limit outlasts its cause by five minutes, and merges begin only then.
       for (let periods = 0; cluster.run(660).length > 0; periods++) expect(periods).toBeLessThan(6)
@@ -81,7 +82,7 @@ test('ranges and operators stay bounded in any weather, and the rules come to re
 
 // The bounds above must hold for any seed. These are within 60 % of the figures of clusters that
 // are known to be busy, so they also catch a smaller rise.
-test.each<[Weather, number, number]>([
+test.each<[LoadPattern, number, number]>([
   ['steady', 8, 0],
   ['hiccups', 9, 0],
   ['waves', 38, 90],
@@ -89,21 +90,21 @@ test.each<[Weather, number, number]>([
   ['drifting-spot', 22, 270],
   ['jumping-spot', 3, 420],
   ['jumping-spot', 27, 160],
-])('with %s, cluster %i starts at most %i operators per node and hour', (weather, seed, operatorsMax) => {
-  expect(endure(new RandomCluster(seed), seed, weather).all).toBeLessThanOrEqual(operatorsMax)
+])('with %s, cluster %i starts at most %i operators per node and hour', (pattern, seed, operatorsMax) => {
+  expect(endure(new RandomClusterModel(seed), seed, pattern).all).toBeLessThanOrEqual(operatorsMax)
 })
 
 /**
- * Runs 20 minutes of a weather with noisy loads, and checks the number of ranges. Returns the
+ * Runs 20 minutes of a load pattern with noisy loads, and checks the number of ranges. Returns the
  * operators per node and hour in the second half, because the first one balances the random start.
  * All but transfers are costly: they copy data, or freeze or split a range.
  */
-function endure(cluster: RandomCluster, seed: number, weather: Weather): { all: number; costly: number } {
+function endure(cluster: RandomClusterModel, seed: number, pattern: LoadPattern): { all: number; costly: number } {
   const { model, initialRanges } = cluster
   const noise = new SeededRandom(seed)
   model.observed = (load) => load * (0.85 + noise.below(301) / 1_000)
   const minutes = Array.from({ length: 20 }, () => {
-    const decisions = cluster.run(60, weather)
+    const decisions = cluster.run(60, pattern)
     expect(model.ranges.length - initialRanges).toBeLessThanOrEqual(RANGES_PER_NODE_MAX * model.nodes.length)
     return decisions
   })
@@ -114,7 +115,7 @@ function endure(cluster: RandomCluster, seed: number, weather: Weather): { all: 
 }
 
 /** Decision 0017 has the measured figures. A moving hot spot is the one load that never rests. */
-const COSTLY_PER_NODE_HOUR_MAX: Record<Weather, number> = {
+const COSTLY_PER_NODE_HOUR_MAX: Record<LoadPattern, number> = {
   steady: 120,
   hiccups: 120,
   waves: 300,

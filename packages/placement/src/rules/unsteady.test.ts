@@ -1,16 +1,16 @@
 import { SeededRandom } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
+import { LASTING_SECONDS } from './bottleneck-detector.js'
 import { explainRange } from './explain.js'
-import { LASTING_SECONDS } from './limits.js'
 import type { Decision } from './operator.js'
 import { IDLE, RESOURCES } from './resources.js'
-import { RandomCluster } from './testing/random-cluster.js'
+import { type Capacity, ClusterModel } from './testing/cluster-model.js'
+import { RandomClusterModel } from './testing/random-cluster-model.js'
 import type { Stream } from './testing/traffic.js'
-import { type Capacity, VirtualCluster } from './testing/virtual-cluster.js'
 
 /** Six nodes with small ranges, which may merge. The keys go from 0 to `ranges`. */
-function newCluster(ranges = 1): VirtualCluster {
-  const cluster = new VirtualCluster(Array(6).fill(''), { mergeCooldownMs: 300_000 })
+function newCluster(ranges = 1): ClusterModel {
+  const cluster = new ClusterModel(Array(6).fill(''), { mergeCooldownMs: 300_000 })
   for (let i = 0; i < ranges; i++)
     cluster.addRange(
       [0, 1, 2].map((at) => 1 + ((i + at) % 6)),
@@ -23,7 +23,7 @@ function puts(perSec: number, from = 0, to = 1): Stream {
   return { from, to, perSec, writeFraction: 1, valueBytes: 1_000 }
 }
 
-function run(cluster: VirtualCluster, seconds: number, streams: (second: number) => Stream[]): Decision[] {
+function run(cluster: ClusterModel, seconds: number, streams: (second: number) => Stream[]): Decision[] {
   return Array.from({ length: seconds }, (_, second) => {
     cluster.serve(streams(second))
     return cluster.step()
@@ -33,7 +33,7 @@ function run(cluster: VirtualCluster, seconds: number, streams: (second: number)
 const light = (): Stream[] => [puts(5_000)]
 
 describe.each(RESOURCES)('when another program fills the %s of a leader', (resource) => {
-  function disturbed(seconds: number): VirtualCluster {
+  function disturbed(seconds: number): ClusterModel {
     const cluster = newCluster()
     run(cluster, 60, light)
     cluster.node(1).hiccup = resource
@@ -56,7 +56,7 @@ describe.each(RESOURCES)('when another program fills the %s of a leader', (resou
   })
 })
 
-it.each<[string, (cluster: VirtualCluster) => void]>([
+it.each<[string, (cluster: ClusterModel) => void]>([
   ['a disk is full next', (cluster) => Object.assign(cluster.node(2), { hiccup: 'disk' })],
   ['the disturbed node is down for a while', (cluster) => cluster.setUp([1], false)],
 ])('a range that a full link has split is whole again, although %s', (_, disturb) => {
@@ -73,7 +73,7 @@ it.each<[string, (cluster: VirtualCluster) => void]>([
 })
 
 it('noise does not make a cluster near its capacity merge and split again and again', () => {
-  const cluster = new RandomCluster(55)
+  const cluster = new RandomClusterModel(55)
   const random = new SeededRandom(1)
   cluster.model.observed = (load) => load * (0.85 + random.below(301) / 1_000)
   cluster.run(3_600)
@@ -94,7 +94,7 @@ it('noise does not call off a merge whose replicas have begun to move', () => {
 })
 
 it('even leader counts do not fill a relieved link again once its limit has ended', () => {
-  const cluster = new VirtualCluster(['', '', ''])
+  const cluster = new ClusterModel(['', '', ''])
   cluster.capacity = { link: 1e7 }
   for (let i = 0; i < 12; i++) cluster.addRange([0, 1, 2].map((at) => 1 + ((i + at) % 3)))
   // One large value takes most of a link, but little CPU time.
@@ -118,7 +118,7 @@ it('a range is whole again after its link was so slow that it held the requests 
 })
 
 it('splits do not make a drifting hot spot look like a lasting one', () => {
-  const cluster = new RandomCluster(-2147483638)
+  const cluster = new RandomClusterModel(-2147483638)
   cluster.run(900, 'drifting-spot')
   expect(cluster.model.ranges.length).toBeLessThan(60)
 })
@@ -136,7 +136,7 @@ it('busy ranges keep a boundary that an administrator made', () => {
 describe.each([{ link: 7e6 }, { disk: 4e6 }, { cpu: 17_000 }])(
   'under a load that one node of %o cannot carry',
   (capacity) => {
-    function relieved(): VirtualCluster {
+    function relieved(): ClusterModel {
       const cluster = Object.assign(newCluster(), { capacity })
       run(cluster, 1_800, light)
       expect(cluster.picture().nodes.flatMap(({ limits }) => limits)).toEqual([])
@@ -165,7 +165,7 @@ describe.each([{ link: 7e6 }, { disk: 4e6 }, { cpu: 17_000 }])(
 )
 
 describe('nodes that have become slower are overloaded by merges only once', () => {
-  function expectOneRelapse(cluster: VirtualCluster, capacity: Capacity, stream: Stream): void {
+  function expectOneRelapse(cluster: ClusterModel, capacity: Capacity, stream: Stream): void {
     run(cluster, 60, () => [stream])
     cluster.capacity = capacity
     let overloads = 0
@@ -183,7 +183,7 @@ describe('nodes that have become slower are overloaded by merges only once', () 
   it('if their links are full', () => expectOneRelapse(newCluster(), { link: 7e6 }, puts(5_000)))
 
   it('if one split relieves their CPUs, so that one merge overloads them again', () => {
-    const cluster = new VirtualCluster(['', '', ''], { mergeCooldownMs: 300_000 })
+    const cluster = new ClusterModel(['', '', ''], { mergeCooldownMs: 300_000 })
     cluster.addRange([1, 2, 3], { bytes: 4 << 20 })
     expectOneRelapse(cluster, { cpu: 30_000 }, { ...puts(42_000), writeFraction: 0, valueBytes: 100 })
   })

@@ -1,22 +1,22 @@
 import { expect, test } from 'vitest'
+import { reportBottleneck } from './bottleneck-report.js'
 import type { ClusterPicture } from './cluster-picture.js'
-import { Headroom } from './headroom.js'
+import { MergeLoadHeadroom } from './merge-load-headroom.js'
+import { NodeCapacityEstimator } from './node-capacity-estimator.js'
 import type { Decision } from './operator.js'
-import { ProvenUsage } from './proven-usage.js'
-import { reportBottleneck } from './remedy.js'
 import { decideScatter } from './scatter.js'
+import { ClusterModel } from './testing/cluster-model.js'
 import { smallPicture } from './testing/small-picture.js'
-import { VirtualCluster } from './testing/virtual-cluster.js'
 
-function clusterOf(weights: readonly number[], ranges: number, load = 0): VirtualCluster {
-  const cluster = new VirtualCluster(weights.map(() => ''))
+function clusterOf(weights: readonly number[], ranges: number, load = 0): ClusterModel {
+  const cluster = new ClusterModel(weights.map(() => ''))
   for (const [i, weight] of weights.entries()) cluster.nodes[i]!.weight = weight
   const placesOf = (i: number) => [0, 1, 2].map((k) => 1 + ((i + k) % weights.length))
   for (let i = 0; i < ranges; i++) cluster.addRange(placesOf(i), { load })
   return cluster
 }
 
-function rateAfter(cluster: VirtualCluster, seconds: number): number {
+function rateAfter(cluster: ClusterModel, seconds: number): number {
   for (let second = 0; second < seconds; second++) {
     cluster.saturate()
     cluster.step()
@@ -24,7 +24,7 @@ function rateAfter(cluster: VirtualCluster, seconds: number): number {
   return cluster.saturate()
 }
 
-function expectShares(cluster: VirtualCluster, ranges: number): void {
+function expectShares(cluster: ClusterModel, ranges: number): void {
   const total = cluster.nodes.reduce((sum, { weight }) => sum + weight!, 0)
   for (const { nodeId, weight } of cluster.nodes) {
     const share = (ranges * weight!) / total
@@ -96,9 +96,12 @@ test('what a large node has carried proves less for a small one', () => {
   const admitsAt = (weight: number): boolean => {
     const equal = smallPicture({ nodes: ['', '', ''], ranges })
     const picture = { ...equal, nodes: equal.nodes.with(0, { ...equal.nodes[0]!, weight }) }
-    const proven = new ProvenUsage()
+    const proven = new NodeCapacityEstimator()
     for (const laterMs of [0, 20_000]) proven.observe({ ...picture, nowMs: picture.nowMs + laterMs })
-    return new Headroom({ ...picture, provenUsage: proven.usage }).admits(picture.ranges[1]!, picture.ranges[2]!)
+    return new MergeLoadHeadroom({ ...picture, provenUsage: proven.usage }).admits(
+      picture.ranges[1]!,
+      picture.ranges[2]!,
+    )
   }
   expect([admitsAt(1), admitsAt(4)]).toEqual([true, false])
 })

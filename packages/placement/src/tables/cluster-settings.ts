@@ -2,7 +2,7 @@ import type { SettingsPatch } from '@cordillera/api'
 import { badRequest, CordilleraError } from '@cordillera/base'
 import { CLUSTER_SETTINGS, type ClusterSettings, DEFAULT_SETTINGS, systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
-import { checkPreference, tryParsePreference } from '../rules/preference.js'
+import { checkPreference, tryParsePreference } from '../rules/leader-preference.js'
 import { retryOnConflict } from './retry-on-conflict.js'
 
 /** The row holds only the chosen values, so that a later release can improve the other defaults. */

@@ -20,7 +20,7 @@ const registration = (nodeId: number, incarnation = 1): Registration => ({
   locality: 'zone=a',
 })
 
-class FakeRange implements Pick<Router, 'put' | 'scan'> {
+class FakeSystemRange implements Pick<Router, 'put' | 'scan'> {
   readonly values = new Map<Key, Uint8Array>()
   readonly #clock: ManualClock
   /** The next operations fail with these codes. */
@@ -64,7 +64,7 @@ class FakeRange implements Pick<Router, 'put' | 'scan'> {
 
 function world() {
   const clock = new ManualClock()
-  const range = new FakeRange(clock)
+  const range = new FakeSystemRange(clock)
   return { clock, range, registry: new NodeRegistry({ router: range, clock, logger: silentLogger }) }
 }
 

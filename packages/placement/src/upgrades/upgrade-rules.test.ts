@@ -1,7 +1,7 @@
 import { LocalProtocolVersion } from '@cordillera/base'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
-import { ReleaseSurvey } from './release-survey.js'
+import { NodeReleaseLookup } from './node-release-lookup.js'
 import { describeUpgrade } from './upgrade-info.js'
 import { decideAutomatic, decideDivergence, NO_UPGRADE, type NodeRelease } from './upgrade-rules.js'
 
@@ -47,7 +47,7 @@ it('counts only nodes that run or hold a replica, and trusts a link over the reg
     locality: '',
   }))
   const replicas = [{ replicaId: 1, nodeId: 3, type: 'voter' as const }]
-  const survey = new ReleaseSurvey({
+  const releases = new NodeReleaseLookup({
     rpc: new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() }),
     links: { releases: () => new Map([[2, old]]) },
     router: {
@@ -56,5 +56,9 @@ it('counts only nodes that run or hold a replica, and trusts a link over the reg
     members: { registered: () => registered, machineOf: (nodeId: number) => nodeId, nodeIds: () => [1, 2, 3, 4] },
     protocol: new LocalProtocolVersion(next),
   })
-  expect(survey.nodes()).toMatchObject([{ nodeId: 1 }, { nodeId: 2, release: 'old' }, { nodeId: 3, isRunning: false }])
+  expect(releases.nodes()).toMatchObject([
+    { nodeId: 1 },
+    { nodeId: 2, release: 'old' },
+    { nodeId: 3, isRunning: false },
+  ])
 })

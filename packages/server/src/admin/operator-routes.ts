@@ -212,7 +212,7 @@ function scatter({ requestGate }: ServerDeps): ApiRoute {
     refusals: ['CONFLICT', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
     handle: async ({ query, body }) => {
       const [wanted, node] = [scatterOf(body, query), requestGate.node()]
-      if ((await node.placement.settings()).placementEnabled) return { done: await node.presplitting.scatter(wanted) }
+      if ((await node.placement.settings()).placementEnabled) return { done: await node.presplitter.scatter(wanted) }
       throw conflict('placementEnabled is off; turn it on, and pause rebalancing instead')
     },
   })

@@ -45,7 +45,7 @@ export class FakeNode implements ServedNode {
   upgrades = { status: noUpgrade, hold: noUpgrade, finalize: noUpgrade }
   readonly scatters: unknown[] = []
   isScattered = true
-  readonly presplitting = {
+  readonly presplitter = {
     scatter: async (wanted: object) => {
       this.scatters.push(wanted)
       return this.isScattered

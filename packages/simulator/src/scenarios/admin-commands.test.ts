@@ -286,11 +286,11 @@ describe('settings', () => {
 
 describe('a pause of rebalancing', () => {
   it('neither begins nor ends with a scatter, and may be absurdly long', async () => {
-    const { presplitting, health } = cluster.machines[0]!.node!
+    const { presplitter, health } = cluster.machines[0]!.node!
     for (const [at, pause] of [null, { until: null }].entries()) {
       await settle(placement().setSettings({ rebalancePausedUntilMs: pause ? 9e15 : 0 }))
       const keys = [...'abcdefgh'].map((key) => `${keyspacePrefix('default')}~${at}${key}`)
-      expect(await settle(presplitting.scatter({ keys }))).toBe(true)
+      expect(await settle(presplitter.scatter({ keys }))).toBe(true)
       expect(await settle(health.rebalances.status())).toMatchObject({ balanced: false, pause })
       await cluster.clock.run(5_000)
       const status = await settle(health.rebalances.status())

@@ -222,7 +222,7 @@ it('a scatter goes on under the next driver, and moves no other range', async ()
   const nodesOf = ({ replicas }: { replicas: readonly { nodeId: number }[] }) => replicas.map(({ nodeId }) => nodeId)
   const before = await listRanges()
   const keys = Array.from({ length: 40 }, (_, i) => `${keyspacePrefix('default')}~${10 + i}`)
-  const scattered = node.presplitting.scatter({ keys })
+  const scattered = node.presplitter.scatter({ keys })
   await cluster.clock.run(2_000)
   await until(
     node.placement.startOperator({ kind: 'transfer-leader', rangeId: 1, nodeId: (before[0]!.leader! % 5) + 1 }),

@@ -19,7 +19,7 @@ class DownNodesFixture extends SimulatedCluster {
   }
 
   get driver(): SimulatedNode {
-    return this.machines.find(({ node }) => node?.driver.currentTerm !== undefined)!
+    return this.machines.find(({ node }) => node?.driver.current !== undefined)!
   }
 
   /** The running voters of the system range, apart from its leader. */
@@ -89,7 +89,7 @@ test('a new driver counts from the same moment as the list of nodes, even after 
   await world.moveDriverTo(next)
 
   await world.status()
-  const { nowMs, nodes } = next.node!.driver.term.picture()
+  const { nowMs, nodes } = next.node!.driver.active.picture()
   const downForMs = nowMs - nodes.find(({ nodeId }) => nodeId === dead)!.contact.sinceMs
   expect(downForMs).toBeGreaterThan(38_000)
   const listed = (await world.settle(next.node!.health.nodes(), 10_000)).find(({ nodeId }) => nodeId === dead)!

@@ -127,12 +127,12 @@ test('a reaper whose timers run fast does not end a lease', async () => {
   const etcd = await withLease(10)
   // The oracle's clock protects the lease, so it must be on another machine.
   const reaper = etcd.reaper!
-  if (reaper.node!.driver.currentTerm !== undefined) {
+  if (reaper.node!.driver.current !== undefined) {
     const { nodeId } = etcd.up.find((machine) => machine !== reaper)!.node!.identity
     await etcd.world.settle(reaper.node!.operations.replicaChanges.transfer(SYSTEM_RANGE_ID, nodeId, 10_000))
   }
   await etcd.ask(({ leases }, call) => leases.keepAlive(LEASE, call))
-  expect([etcd.reaper === reaper, reaper.node!.driver.currentTerm]).toEqual([true, undefined])
+  expect([etcd.reaper === reaper, reaper.node!.driver.current]).toEqual([true, undefined])
   reaper.clock.drift(1.5)
   await etcd.world.pass(9_500)
   expect(await etcd.keys()).toEqual(['a'])

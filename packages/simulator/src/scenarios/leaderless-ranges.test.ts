@@ -110,7 +110,7 @@ function driverOf({ machines }: SimulatedCluster) {
 
 function hasPicture(cluster: SimulatedCluster): boolean {
   try {
-    return driverOf(cluster)?.term.tryPicture() !== undefined
+    return driverOf(cluster)?.active.tryPicture() !== undefined
   } catch {
     // The driver has not begun its term.
     return false

@@ -41,7 +41,7 @@ test('a node lists the halves of a split that it has missed, even if all their n
   const { rangeId, start } = world.nodes()[0]!.router.descriptors().at(-1)!
   const holders = world.machines.filter(({ descriptors }) => descriptors.some((one) => one.rangeId === rangeId))
   const [early, late] = world.machines
-    .filter((one) => !holders.includes(one) && one.node!.driver.currentTerm === undefined)
+    .filter((one) => !holders.includes(one) && one.node!.driver.current === undefined)
     .map(({ node }) => node)
   const key = `${start}x`
   await world.settle(

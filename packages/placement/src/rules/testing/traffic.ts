@@ -1,5 +1,5 @@
 import type { LoadSplit } from '../cluster-picture.js'
-import { addRates, NO_RATES, type Rates } from '../resources.js'
+import { addRates, NO_RATES, type RequestRates } from '../resources.js'
 
 /** A part of the model's key space, which is a line of numbers. Each initial range is 1 long. */
 export interface Stretch {
@@ -19,7 +19,7 @@ export interface Stream extends Stretch, Mix {
   readonly perSec: number
 }
 
-export function ratesOf(perSec: number, { writeFraction, valueBytes }: Mix): Rates {
+export function ratesOf(perSec: number, { writeFraction, valueBytes }: Mix): RequestRates {
   const writesPerSec = perSec * writeFraction
   const readsPerSec = perSec - writesPerSec
   return {
@@ -32,7 +32,7 @@ export function ratesOf(perSec: number, { writeFraction, valueBytes }: Mix): Rat
   }
 }
 
-export function ratesWithin(streams: readonly Stream[], stretch: Stretch): Rates {
+export function ratesWithin(streams: readonly Stream[], stretch: Stretch): RequestRates {
   let rates = NO_RATES
   for (const stream of streams) {
     const perSec = requestsWithin(stream, stretch)

@@ -1,0 +1,67 @@
+import { conflict, ManualClock, type NodeId, unavailable } from '@cordillera/base'
+import { RpcEndpoint } from '@cordillera/rpc'
+import { expect, it, vi } from 'vitest'
+import { BY_COMMAND } from '../operators/operator-controller.js'
+import { decideDecommission } from '../rules/decommission.js'
+import { ClusterModel } from '../rules/testing/cluster-model.js'
+import { AdminCommandHandler, type AdminCommandHandlerDeps } from './admin-command-handler.js'
+import { commands } from './commands.js'
+
+it.each(['balance-replicas', BY_COMMAND])('a split may be retried if an operator for "%s" stays', async (reason) => {
+  const clock = new ManualClock()
+  const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
+  const other = { operatorId: 1, reason, task: { kind: 'change-replicas', rangeId: 2, add: 4 } }
+  const start = () => Promise.reject(conflict('busy'))
+  const operators = { of: () => other, taskOf: () => other.task, start, await: async () => other }
+  const driver = { term: { operators }, builder: { plan: async (request: object) => request } }
+  new AdminCommandHandler({ rpc, clock, driver } as unknown as AdminCommandHandlerDeps)
+  const split = clock.run(rpc.call(1, commands.start, { kind: 'split', rangeId: 2 }))
+  await expect(split).rejects.toMatchObject({ code: 'UNAVAILABLE', message: 'busy' })
+})
+
+it('a merge joins the same merge if that began first, even if it ends meanwhile', async () => {
+  const clock = new ManualClock()
+  const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
+  const first = { operatorId: 1, state: 'done', task: { kind: 'merge', rangeId: 2, rightId: 3 } }
+  const start = vi.fn().mockRejectedValueOnce(conflict('busy')).mockResolvedValue({ operatorId: 2 })
+  const operators = { of: () => undefined, taskOf: () => first.task, list: () => [first], start }
+  const driver = { term: { operators }, builder: { plan: async (request: object) => request } }
+  new AdminCommandHandler({ rpc, clock, driver } as unknown as AdminCommandHandlerDeps)
+  expect(await clock.run(rpc.call(1, commands.start, { kind: 'merge', rangeId: 2 }))).toBe(first)
+})
+
+function decommissionIn(cluster: ClusterModel) {
+  const clock = new ManualClock()
+  const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
+  const term = {
+    operators: { of: () => undefined, start: () => Promise.reject(unavailable('accepted')) },
+    picture: () => cluster.picture(),
+    newcomer: () => undefined,
+    membershipOf: (nodeId: NodeId) => cluster.node(nodeId).membership,
+    decommissionOf: (nodeId: NodeId) => decideDecommission(cluster.picture(), nodeId),
+  }
+  const members = { machineOf: (nodeId: NodeId) => nodeId }
+  const driver = { term, builder: { assertNode: () => {} } }
+  new AdminCommandHandler({ rpc, clock, members, driver } as unknown as AdminCommandHandlerDeps)
+  return (nodeId: NodeId, force = false) =>
+    clock.run(rpc.call(1, commands.start, { kind: 'decommission', nodeId, force }))
+}
+
+it('a decommission is refused for good only once the node that it needs counts as dead', async () => {
+  const cluster = new ClusterModel(['', '', '', ''])
+  const decommission = decommissionIn(cluster)
+  const message = expect.stringContaining('bring back node 2')
+  cluster.setUp([2], false)
+  await expect(decommission(4)).rejects.toMatchObject({ code: 'UNAVAILABLE', message })
+  for (let ms = 0; ms <= cluster.settings.deadAfterMs; ms += 1_000) cluster.step()
+  await expect(decommission(4)).rejects.toMatchObject({ code: 'CONFLICT', message })
+})
+
+it('of two decommissions that would empty a zone together, the second needs force', async () => {
+  const cluster = new ClusterModel([...'aabbcc'].map((zone) => `zone=${zone}`))
+  const decommission = decommissionIn(cluster)
+  await expect(decommission(5)).rejects.toThrow('accepted')
+  cluster.node(5).membership = 'decommissioning'
+  await expect(decommission(6)).rejects.toThrow('too-few-zones')
+  await expect(decommission(6, true)).rejects.toThrow('accepted')
+})

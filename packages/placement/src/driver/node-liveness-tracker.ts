@@ -1,0 +1,83 @@
+import type { Clock, NodeId } from '@cordillera/base'
+import type { HeartbeatCache } from '../heartbeats/heartbeat-cache.js'
+import { downForMs } from '../heartbeats/silences.js'
+import type { OperatorController } from '../operators/operator-controller.js'
+import { type Contact, nextContact } from '../rules/contact.js'
+import type { NodeOutageHistory } from './node-outage-history.js'
+
+export interface NodeLivenessTrackerDeps {
+  readonly clock: Clock
+  readonly index: HeartbeatCache
+  readonly operators: Pick<OperatorController, 'list'>
+  readonly outages: Pick<NodeOutageHistory, 'inherited'>
+  canReach(nodeId: NodeId): boolean
+}
+
+/** Heartbeats are up to this old, so smaller corrections of a time would be noise. */
+const JITTER_MS = 2_000
+
+/** Tells the driver since when each node has been up or down. See decision 0016. */
+export class NodeLivenessTracker {
+  readonly #deps: NodeLivenessTrackerDeps
+  readonly #known = new Map<NodeId, Contact>()
+  readonly #startedAtMs: number
+  /** Found once for each picture, because decommissioned nodes are down in all of them. */
+  #withVoters: ReadonlySet<NodeId> | undefined
+
+  constructor(deps: NodeLivenessTrackerDeps) {
+    this.#deps = deps
+    this.#startedAtMs = deps.clock.now()
+  }
+
+  /** Call once for each picture, with all nodes. */
+  update(nodeIds: readonly NodeId[], isLive: (nodeId: NodeId) => boolean): Contact[] {
+    const nowMs = this.#deps.clock.now()
+    // A node that appears in a later picture has just joined, and gets its grace period.
+    const sinceMs = this.#known.size === 0 ? this.#startedAtMs : nowMs
+    this.#withVoters = undefined
+    const live = nodeIds.filter(isLive)
+    return nodeIds.map((nodeId) => {
+      const kind = isLive(nodeId) ? 'up' : 'down'
+      const known = this.#known.get(nodeId) ?? this.#deps.outages.inherited(nodeId, sinceMs) ?? { kind, sinceMs }
+      const contact = nextContact(known, kind, nowMs)
+      this.#known.set(nodeId, contact)
+      return kind === 'up' ? contact : this.#judgeDown(nodeId, contact, live)
+    })
+  }
+
+  #judgeDown(nodeId: NodeId, own: Contact, live: readonly NodeId[]): Contact {
+    const { clock, index, operators } = this.#deps
+    const witnesses = live.flatMap((id) => index.witnessOf(id) ?? [])
+    const silences = witnesses.map((witness) => witness.silences)
+    const silentMs = downForMs(nodeId, silences)
+    // After an outage of the whole cluster, some nodes are back before the others.
+    const inTouchMs = Math.max(0, ...witnesses.map((witness) => witness.inTouchMs))
+    const sinceMs = clock.now() - Math.min(silentMs, inTouchMs)
+    const contact = sinceMs < own.sinceMs - JITTER_MS ? { ...own, sinceMs } : own
+    this.#known.set(nodeId, contact)
+    if ((recoveredAgoMs(operators, clock) ?? Infinity) < silentMs) return { ...contact, writtenOff: 'lost' }
+    return this.#isEmpty(nodeId) ? { ...contact, writtenOff: 'empty' } : contact
+  }
+
+  /** False for a node that has just joined, and is about to report. */
+  #isEmpty(nodeId: NodeId): boolean {
+    this.#withVoters ??= nodesWithVoters(this.#deps.index)
+    return !this.#withVoters.has(nodeId) && !this.#deps.canReach(nodeId)
+  }
+}
+
+/** The time since the last recovery began. It gave up the nodes that have been down for longer. */
+export function recoveredAgoMs(operators: NodeLivenessTrackerDeps['operators'], clock: Clock): number | undefined {
+  const done = operators.list().filter(({ task, state }) => task.kind === 'recover' && state === 'done')
+  // An earlier driver's clock may have been far ahead.
+  const ages = done.map(({ startedAtMs }) => Math.abs(clock.wallMs() - startedAtMs))
+  return ages.length === 0 ? undefined : Math.min(...ages)
+}
+
+function nodesWithVoters(index: HeartbeatCache): Set<NodeId> {
+  const nodeIds = new Set<NodeId>()
+  for (const { descriptor } of index.reported()) {
+    for (const { nodeId, type } of descriptor.replicas) if (type !== 'learner') nodeIds.add(nodeId)
+  }
+  return nodeIds
+}

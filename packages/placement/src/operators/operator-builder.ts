@@ -1,0 +1,189 @@
+import type { OperatorRequest } from '@cordillera/api'
+import {
+  CordilleraError,
+  conflict,
+  type Key,
+  keyPhrase,
+  type NodeId,
+  type RangeId,
+  unavailable,
+} from '@cordillera/base'
+import type { RangeOperations } from '@cordillera/range-operations'
+import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
+import type { Membership } from '../rules/cluster-picture.js'
+import type { Operator } from '../rules/operator.js'
+import type { ClusterMembers } from '../tables/node-registry.js'
+import type { RangeTask } from './operator.js'
+
+export interface OperatorBuilderDeps {
+  readonly operations: RangeOperations
+  readonly members: ClusterMembers
+  membershipOf(nodeId: NodeId): Membership
+}
+
+export type RangeOperatorRequest = Extract<OperatorRequest, { readonly rangeId: RangeId }>
+
+/**
+ * Validates a request and turns it into a task. The task pins down all keys, ids and versions, so
+ * that every attempt makes the same change.
+ */
+export class OperatorBuilder {
+  readonly #deps: OperatorBuilderDeps
+
+  constructor(deps: OperatorBuilderDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Rejects an invalid request with `NOT_FOUND`, `BAD_REQUEST` or `CONFLICT`.
+   * Rejects with `UNAVAILABLE` if the nodes that could tell do not answer.
+   */
+  async plan(request: RangeOperatorRequest): Promise<RangeTask> {
+    const range = await this.#deps.operations.finder.require(request.rangeId)
+    if (range.rangeId === SYSTEM_RANGE_ID && (request.kind === 'split' || request.kind === 'merge')) {
+      throw conflict('the system range cannot be split or merged')
+    }
+    const wanted = request.kind === 'split' || request.kind === 'merge' ? request.version : undefined
+    if (wanted !== undefined && wanted !== range.epoch.version) {
+      throw conflict(
+        `range ${range.rangeId} is at version ${range.epoch.version}, not ${wanted}: it has split or merged`,
+      )
+    }
+    switch (request.kind) {
+      case 'split':
+        return this.#planSplit(range, request.key)
+      case 'merge':
+        return this.#planMerge(range)
+      case 'transfer-leader':
+        return this.#planTransfer(range, request.nodeId)
+      default:
+        return this.#planChange(range, request.add, request.remove)
+    }
+  }
+
+  /** A task names the replica to remove, whereas a request names its node. */
+  async isSameChange(
+    task: Extract<RangeTask, { readonly kind: 'change-replicas' }>,
+    { rangeId, add, remove }: Extract<RangeOperatorRequest, { readonly kind: 'change-replicas' }>,
+  ): Promise<boolean> {
+    const { replicas } = await this.#deps.operations.finder.require(rangeId)
+    if (task.add !== add) return false
+    if (remove === undefined) return task.remove === undefined
+    return replicas.some(({ nodeId, replicaId }) => nodeId === remove && replicaId === task.remove)
+  }
+
+  /** Plans a decision of the placement rules. */
+  async planDecided(operator: Operator): Promise<RangeTask> {
+    const { rangeId } = operator
+    switch (operator.kind) {
+      case 'split':
+        return this.plan({ kind: 'split', rangeId, ...(operator.key !== undefined && { key: operator.key }) })
+      case 'merge':
+        return this.plan({ kind: 'merge', rangeId })
+      case 'transfer-leader':
+        return { kind: 'transfer-leader', rangeId, nodeId: operator.to }
+      case 'add-replica':
+        return { kind: 'change-replicas', rangeId, add: operator.to }
+      case 'remove-replica': {
+        const { replicaId, from, votersLeft } = operator
+        return { kind: 'change-replicas', rangeId, remove: replicaId, from, votersLeft }
+      }
+      default: {
+        const { replicaId, from, to, leads } = operator
+        return { kind: 'change-replicas', rangeId, add: to, remove: replicaId, from, ...(leads && { leads }) }
+      }
+    }
+  }
+
+  assertNode(nodeId: NodeId): void {
+    const { members } = this.#deps
+    if (members.registered().some((node) => node.nodeId === nodeId)) return
+    if (members.nodeIds().includes(nodeId)) throw unavailable(`node ${nodeId} has not finished joining`)
+    throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${nodeId}` })
+  }
+
+  async #planSplit(range: Descriptor, wanted: string | undefined): Promise<RangeTask> {
+    const { rangeId, epoch, start } = range
+    const key = wanted ?? (await this.#deps.operations.splitting.middleKey(rangeId))
+    if (key === undefined) throw conflict(`range ${rangeId} has too little data to pick a split key: specify one`)
+    if (key === start) throw conflict(`range ${rangeId} already starts at ${keyPhrase(key)}`)
+    if (!spanContains(range, key)) throw await this.#keyOutsideError(rangeId, key)
+    const rightId = await this.#deps.operations.rangeIds.allocate()
+    return { kind: 'split', rangeId, version: epoch.version, key, rightId }
+  }
+
+  async #planMerge({ rangeId, end }: Descriptor): Promise<RangeTask> {
+    if (end === null) throw conflict(`range ${rangeId} is the last one and has no right neighbour`)
+    const right = await this.#deps.operations.finder.findHolder(end)
+    if (right === undefined || right.start !== end) {
+      throw new CordilleraError('UNAVAILABLE', { detail: `the right neighbour of range ${rangeId} could not be found` })
+    }
+    const attempt = await this.#deps.operations.mergeAttempts.allocate()
+    return { kind: 'merge', rangeId, rightId: right.rangeId, key: end, attempt }
+  }
+
+  #planTransfer({ rangeId, replicas }: Descriptor, nodeId: NodeId): RangeTask {
+    this.assertNode(nodeId)
+    if (!replicas.some((place) => place.nodeId === nodeId && place.type === 'voter')) {
+      throw conflict(`range ${rangeId} has no voter on node ${nodeId}`)
+    }
+    this.#assertMember(nodeId)
+    return { kind: 'transfer-leader', rangeId, nodeId }
+  }
+
+  #planChange({ rangeId, replicas }: Descriptor, add: NodeId | undefined, from: NodeId | undefined): RangeTask {
+    if (add === undefined && from === undefined) {
+      throw new CordilleraError('BAD_REQUEST', { detail: 'name a node to add, a node to remove, or both' })
+    }
+    if (add !== undefined) this.assertNode(add)
+    const hasVoter = replicas.some(({ nodeId, type }) => nodeId === add && type === 'voter')
+    if (hasVoter) throw conflict(`range ${rangeId} already has a replica on node ${add}`)
+    if (add !== undefined) this.#assertMember(add)
+    const leaving = replicas.find(({ nodeId }) => nodeId === from)
+    if (from !== undefined && leaving === undefined) throw conflict(`range ${rangeId} has no replica on node ${from}`)
+    if (add !== undefined) assertMachineIsFree(this.#deps.members, { rangeId, replicas }, add, leaving)
+    if (add === undefined && replicas.filter(({ type }) => type === 'voter').length === 1) {
+      throw conflict(`cannot remove the replica on node ${from}: range ${rangeId} has only one voter`)
+    }
+    return {
+      kind: 'change-replicas',
+      rangeId,
+      ...(add !== undefined && { add }),
+      ...(leaving !== undefined && { remove: leaving.replicaId, from: leaving.nodeId }),
+    }
+  }
+
+  /** A concurrent, identical command may have just split the range at this key. */
+  async #keyOutsideError(rangeId: RangeId, key: Key): Promise<CordilleraError> {
+    const holder = await this.#deps.operations.finder.findHolder(key)
+    if (holder?.start === key)
+      return conflict(`${keyPhrase(key)} is already a boundary: range ${holder.rangeId} begins there`)
+    const elsewhere = holder === undefined ? '' : `; range ${holder.rangeId} holds it`
+    return new CordilleraError('BAD_REQUEST', { detail: `${keyPhrase(key)} is outside range ${rangeId}${elsewhere}` })
+  }
+
+  /** The rules would undo any move to a node that is draining or leaving. */
+  #assertMember(nodeId: NodeId): void {
+    const membership = this.#deps.membershipOf(nodeId)
+    if (membership === 'member') return
+    const remedy = membership === 'draining' ? 'undrain' : 'recommission'
+    throw conflict(`node ${nodeId} is ${membership}: ${remedy} it first`)
+  }
+}
+
+/** Throws `CONFLICT` if a sibling of the node has a replica other than the one that is replaced. */
+export function assertMachineIsFree(
+  members: ClusterMembers,
+  { rangeId, replicas }: Pick<Descriptor, 'rangeId' | 'replicas'>,
+  nodeId: NodeId,
+  replaced: ReplicaPlace | undefined,
+): void {
+  const machine = members.machineOf(nodeId)
+  const sibling = replicas.find(
+    (place) => place !== replaced && place.nodeId !== nodeId && members.machineOf(place.nodeId) === machine,
+  )
+  if (sibling === undefined) return
+  throw conflict(
+    `range ${rangeId} already has a replica on the machine of node ${nodeId}: move the one on node ${sibling.nodeId} instead`,
+  )
+}

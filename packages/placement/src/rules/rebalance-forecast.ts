@@ -1,0 +1,166 @@
+import type { NodeId, ReplicaId } from '@cordillera/base'
+import {
+  type ClusterPicture,
+  copiedBytes,
+  diskBytesOf,
+  type NodePicture,
+  type RangePicture,
+} from './cluster-picture.js'
+import { isDead } from './contact.js'
+import { SchedulingRound } from './decide.js'
+import { machineOf } from './machines.js'
+import type { Operator } from './operator.js'
+import type { ProjectedCluster } from './projected-cluster.js'
+import { SnapshotTimeEstimator } from './snapshot-time-estimator.js'
+
+/** After this many real rounds, each round of the model stands for one more of them. */
+const ROUNDS_PER_STRIDE = 16
+/** Ends a forecast whose model never comes to rest. Strides keep real work far below this. */
+const ROUNDS_MAX = 1_000
+/** With fewer replicas, a range cannot lose one. */
+const SAFE_REPLICAS_MIN = 3
+/** The settings with which the rules do at once what they would do after every wait. */
+export const NO_WAITS = {
+  placementEnabled: true,
+  pausedForMs: 0,
+  isScattering: false,
+  isLoadNew: false,
+  leaderGraceMs: 0,
+}
+
+type Placed = Pick<RangePicture, 'descriptor' | 'leader'>
+
+/** Runs the rules on a model until they rest, and counts what they do. See decision 0013. */
+export class RebalanceForecast {
+  picture: ClusterPicture
+  readonly snapshotTime = new SnapshotTimeEstimator()
+  moves = 0
+  /** The size of all copies before compression, including those that are running. */
+  bytes = 0
+  transfers = 0
+  /** The cluster as the last round saw it, once the rules rest. */
+  atRest: ProjectedCluster | undefined
+  readonly #diskScale: number
+  /** The nodes that are down now, although the model lets some of them return. */
+  readonly #down: ReadonlySet<NodeId>
+
+  constructor(picture: ClusterPicture) {
+    const contact = { kind: 'up', sinceMs: 0 } as const
+    const nodes = picture.nodes.map((node) =>
+      node.contact.kind === 'up' || isSilent(picture, node) ? { ...node, contact } : node,
+    )
+    const ranges = picture.ranges.map((range) => (range.behind?.length ? { ...range, behind: [] } : range))
+    const settings = { ...picture.settings, ...NO_WAITS, splitsMax: 0, mergesMax: 0 }
+    this.picture = { ...picture, settings, nodes, ranges }
+    this.#down = new Set(picture.nodes.filter((node) => node.contact.kind === 'down').map(({ nodeId }) => nodeId))
+    this.#diskScale = diskScaleOf(picture)
+    this.#apply(picture.underWay, 'under-way')
+  }
+
+  get isComplete(): boolean {
+    return this.atRest !== undefined
+  }
+
+  /** Yields often, so that the caller can let other work run, or give up. */
+  *run(): Generator<void> {
+    for (let round = 0, realRounds = 0; round < ROUNDS_MAX; round++) {
+      yield
+      // Higher limits let the last round overshoot, so they stay small beside the work done so far.
+      const stride = 1 + Math.floor(realRounds / ROUNDS_PER_STRIDE)
+      realRounds += stride
+      const settings = { ...this.picture.settings }
+      settings.movesPerNodeMax *= stride
+      settings.moveBytesPerNodeMax *= stride
+      const next = new SchedulingRound({ ...this.picture, settings })
+      yield* next.steps()
+      if (next.decisions.length === 0) {
+        this.atRest = next.cluster
+        return
+      }
+      this.#apply(
+        next.decisions.map(({ operator }) => operator),
+        'decided',
+      )
+    }
+  }
+
+  #apply(operators: readonly Operator[], state: 'under-way' | 'decided'): void {
+    const { copied } = this.picture
+    const byRange = new Map(operators.map((operator) => [operator.rangeId, operator]))
+    let { nodes } = this.picture
+    const ranges = this.picture.ranges.map((range) => {
+      const operator = byRange.get(range.descriptor.rangeId)
+      if (operator === undefined || operator.kind === 'split' || operator.kind === 'merge') return range
+      if (operator.kind === 'transfer-leader') this.transfers++
+      else if (!copied?.has(operator.rangeId)) {
+        this.moves++
+        const diskBytes = this.#diskScale * diskBytesOf(range)
+        if ('to' in operator) {
+          this.bytes += copiedBytes(range)
+          // A running copy may be nearly done, and a repair may be faster than the cap.
+          if (state === 'decided' && !this.#lacksReplica(range)) this.snapshotTime.add(operator.to, copiedBytes(range))
+          nodes = withData(nodes, operator.to, diskBytes)
+        }
+        if ('from' in operator) nodes = withData(nodes, operator.from, -diskBytes)
+      }
+      const replicaId = Math.max(...range.descriptor.replicas.map((place) => place.replicaId)) + 1
+      return { ...range, ...afterMove(range, operator, replicaId) }
+    })
+    this.picture = { ...this.picture, nodes, ranges, underWay: [], copied: new Set() }
+  }
+
+  #lacksReplica({ descriptor: { replicas } }: RangePicture): boolean {
+    const isShort = replicas.length < Math.min(SAFE_REPLICAS_MIN, this.picture.settings.replicas)
+    return isShort || replicas.some(({ nodeId }) => this.#down.has(nodeId))
+  }
+}
+
+/** The replicas and the leader of a range after an operator, which may be partly done already. */
+export function afterMove({ descriptor, leader }: Placed, operator: Operator, replicaId: ReplicaId): Placed {
+  if (operator.kind === 'transfer-leader') return { descriptor, leader: operator.to }
+  const to = 'to' in operator ? operator.to : undefined
+  const removed = 'replicaId' in operator ? operator.replicaId : undefined
+  const replicas = descriptor.replicas.filter((place) => place.replicaId !== removed && place.nodeId !== to)
+  if (to !== undefined) replicas.push({ nodeId: to, replicaId, type: 'voter' })
+  const leads = operator.kind === 'replace-replica' && (operator.leads || operator.from === leader)
+  return { descriptor: { ...descriptor, replicas }, leader: leads ? operator.to : leader }
+}
+
+/** True for a node that is down, and that the rules still wait for. */
+export function isSilent({ nowMs, settings }: ClusterPicture, node: NodePicture): boolean {
+  return isStaying(node) && node.contact.kind === 'down' && !isDead(node.contact, nowMs, settings.deadAfterMs)
+}
+
+export const isStaying = ({ membership }: NodePicture): boolean => membership === 'member' || membership === 'draining'
+
+/**
+ * Corrects the ranges' sizes on disk if together they exceed the space that is in use. The file
+ * system may compress too, and a follower may be more compact than the leader that measures. Other
+ * files fill disks as well, so the result is never above 1.
+ */
+function diskScaleOf({ nodes, ranges }: ClusterPicture): number {
+  const measured = new Set<NodeId>()
+  const usedByMachine = new Map<NodeId, number>()
+  for (const node of nodes) {
+    if (node.disk === undefined) continue
+    measured.add(node.nodeId)
+    usedByMachine.set(machineOf(node), node.disk.capacityBytes - node.disk.freeBytes)
+  }
+  let reportedBytes = 0
+  for (const range of ranges) {
+    for (const { nodeId } of range.descriptor.replicas) if (measured.has(nodeId)) reportedBytes += diskBytesOf(range)
+  }
+  const usedBytes = [...usedByMachine.values()].reduce((sum, bytes) => sum + bytes, 0)
+  return reportedBytes > usedBytes ? usedBytes / reportedBytes : 1
+}
+
+/** Siblings share a disk. A node whose disk has filled up reports itself as unhealthy. */
+function withData(nodes: readonly NodePicture[], nodeId: number, bytes: number): NodePicture[] {
+  const machine = machineOf(nodes.find((node) => node.nodeId === nodeId) ?? { nodeId })
+  return nodes.map((node) => {
+    if (node.disk === undefined || machineOf(node) !== machine) return node
+    const freeBytes = node.disk.freeBytes - bytes
+    const health = freeBytes <= 0 && { isUnhealthy: true, isOnlySlow: false }
+    return { ...node, disk: { ...node.disk, freeBytes }, ...health }
+  })
+}
