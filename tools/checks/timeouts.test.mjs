@@ -149,7 +149,7 @@ const ORDERS = {
   'signs of life': [
     [
       'one late heartbeat does not make a transaction count as abandoned',
-      2 * valueIn('router/attempt', 'HEARTBEAT_MS'),
+      2 * valueIn('router/two-phase-commit-attempt', 'HEARTBEAT_MS'),
       abandonedMs,
     ],
     ['the oracle does not forget an idle node', valueIn('base/idle-timers', 'IDLE_INTERVAL_MS'), reporterSilenceMs],

@@ -53,10 +53,10 @@ export const roundTripMutants = [
   {
     name: 'commit-names-one-lock-step',
     row: 'rule: a commit names the newest of all its lock steps',
-    file: 'packages/router/src/commit/attempt.ts',
+    file: 'packages/router/src/commit/two-phase-commit-attempt.ts',
     find: 'lockedAt = Math.max(this.#lockedAt, outcome.version)',
     put: 'lockedAt ||= outcome.version',
-    test: 'packages/router/src/commit/transactions',
+    test: 'packages/router/src/commit/transaction-coordinator',
   },
   {
     name: 'later-claim-overtakes',

@@ -98,7 +98,7 @@ export const strictSerializabilityMutants = [
   },
   {
     name: 'commit-after-expiry',
-    file: 'packages/router/src/commit/attempt.ts',
+    file: 'packages/router/src/commit/two-phase-commit-attempt.ts',
     find: '? { until: this.#expiresAt } : write.fence',
     put: '? undefined : write.fence',
     ...expiry,

@@ -108,7 +108,7 @@ export class DataPath {
       timestamps: this.timestamps,
       oracle: this.oracle,
       onSystemLeadership: deps.onSystemLeadership,
-      askOutcome: (lock, at) => this.router.transactions.steps.outcomeOf(lock, at),
+      lookUpOutcome: (lock, at) => this.router.transactions.stepSender.outcomeOf(lock, at),
       ...(platform.observer?.replicas && { observer: platform.observer.replicas }),
       onDescriptors: (descriptors) => {
         this.router.learn(descriptors)

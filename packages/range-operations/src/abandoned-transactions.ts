@@ -57,7 +57,7 @@ export const RUNNING_TRANSACTIONS = defineRpc({
 
 /** The oldest come first. */
 export function runningIn(router: Router | undefined): number[] {
-  return [...(router?.transactions.steps.running ?? [])].slice(0, RUNNING_MAX)
+  return [...(router?.transactions.stepSender.running ?? [])].slice(0, RUNNING_MAX)
 }
 
 /**
@@ -160,11 +160,13 @@ export class AbandonedTransactions {
     const { router, clock, logger } = this.#deps
     const deadlineMs = clock.now() + TIMEOUT_MS
     const isDecided = state === 'committed' || state === 'aborted'
-    const version = isDecided ? committed : await router.transactions.steps.abort(transaction, primaryKey, deadlineMs)
+    const version = isDecided
+      ? committed
+      : await router.transactions.stepSender.abort(transaction, primaryKey, deadlineMs)
     if (version === 'over') return
     // The record may have gained keys before it committed. The next round sees all of them.
     if (state === 'pending' && version > 0) return
-    await router.transactions.steps.end({ transaction, primaryKey, secondaryKeys, version }, deadlineMs)
+    await router.transactions.stepSender.end({ transaction, primaryKey, secondaryKeys, version }, deadlineMs)
     logger.debug('transaction-ended', { transaction: idOf(transaction), version })
   }
 
@@ -172,14 +174,14 @@ export class AbandonedTransactions {
     const { router, clock } = this.#deps
     const { transaction, primaryKey, since } = intents[0]!
     // Only the leader of a record can tell whether its coordinator still makes progress.
-    const { state } = await router.transactions.steps.outcomeOf({ transaction, primaryKey }, since)
+    const { state } = await router.transactions.stepSender.outcomeOf({ transaction, primaryKey }, since)
     if (state === 'pending' || state === 'staged') return
     const deadlineMs = clock.now() + TIMEOUT_MS
-    const known = await router.transactions.steps.abort(transaction, primaryKey, deadlineMs)
+    const known = await router.transactions.stepSender.abort(transaction, primaryKey, deadlineMs)
     const version = known === 'over' ? 0 : known
     const decision = { transaction, primaryKey, secondaryKeys: [], version }
     const keys = intents.map(({ mutation }) => mutation.key)
-    await router.transactions.steps.resolve(decision, keys, deadlineMs)
+    await router.transactions.stepSender.resolve(decision, keys, deadlineMs)
   }
 }
 

@@ -42,7 +42,7 @@ export interface ReplicasOptions {
    */
   readonly onSystemLeadership: (range: SystemRange | undefined) => void
   /** Reads the record of an intent's transaction. Rejects if the record is unreachable. */
-  readonly askOutcome: (intent: Intent, at: Version) => Promise<DecidedReply>
+  readonly lookUpOutcome: (intent: Intent, at: Version) => Promise<DecidedReply>
   /** Reports new and changed descriptors. A split reports both halves together. */
   readonly onDescriptors: (descriptors: readonly Descriptor[]) => void
   /** A leader has applied recorded changes. Without `changes`, it has just begun to lead. */

@@ -6,12 +6,12 @@ import { IdAllocator } from './id-allocator.js'
 type Outcome = 'written' | 'unknown' | 'unknown-written'
 
 /** A single key whose conditional writes have scripted outcomes. */
-class OneKey {
+class SingleKeyRouter {
   value: { version: Version; value: Uint8Array } | undefined
   outcomes: Outcome[] = []
   #version = 10
 
-  get(_key: Key, _deadline: number, done: (error: undefined, value: OneKey['value']) => void): void {
+  get(_key: Key, _deadline: number, done: (error: undefined, value: SingleKeyRouter['value']) => void): void {
     done(undefined, this.value)
   }
 
@@ -31,12 +31,12 @@ class OneKey {
   }
 }
 
-function allocator(key: OneKey): IdAllocator {
+function allocator(key: SingleKeyRouter): IdAllocator {
   return new IdAllocator({ router: key, clock: new ManualClock(), name: 'replica', first: 52 })
 }
 
 it('concurrent allocators never return the same id', async () => {
-  const key = new OneKey()
+  const key = new SingleKeyRouter()
   const [a, b] = [allocator(key), allocator(key)]
   const ids = await Promise.all([a.allocate(), b.allocate(), a.allocate(), b.allocate(), b.allocate()])
   expect([...ids].sort()).toEqual([52, 53, 54, 55, 56])
@@ -44,7 +44,7 @@ it('concurrent allocators never return the same id', async () => {
 })
 
 it('a hundred concurrent calls take two writes, and leave no ids in stock', async () => {
-  const key = new OneKey()
+  const key = new SingleKeyRouter()
   const put = vi.spyOn(key, 'put')
   const ids = allocator(key)
   const expected = Array.from({ length: 100 }, (_, i) => 52 + 3 * i)
@@ -54,13 +54,13 @@ it('a hundred concurrent calls take two writes, and leave no ids in stock', asyn
 })
 
 it('an id is not used if its allocation had an unknown outcome', async () => {
-  const key = new OneKey()
+  const key = new SingleKeyRouter()
   key.outcomes = ['unknown', 'unknown-written']
   expect(await allocator(key).allocate()).toBe(53)
 })
 
 it('a counter that is not a number fails with CORRUPT', async () => {
-  const key = new OneKey()
+  const key = new SingleKeyRouter()
   key.value = { version: 3, value: Buffer.from('many') }
   await expect(allocator(key).allocate()).rejects.toMatchObject({ code: 'CORRUPT' })
 })

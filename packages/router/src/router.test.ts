@@ -833,7 +833,7 @@ describe('limits', () => {
     const before = s.calls.sent.length
     for (let sequence = 1; sequence <= 5; sequence++) {
       const transaction = { nodeId: 7, incarnation: 1, sequence }
-      s.router.transactions.steps.outcomeOf({ transaction, primaryKey: 'a' }, 9).catch(() => {})
+      s.router.transactions.stepSender.outcomeOf({ transaction, primaryKey: 'a' }, 9).catch(() => {})
     }
     s.clock.turn()
     expect(s.calls.sent.length - before).toBe(5)

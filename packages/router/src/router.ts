@@ -26,7 +26,7 @@ import {
   type WriteGuard,
 } from '@cordillera/ranges'
 import { REQUEST_GAP_MS } from '@cordillera/rpc'
-import { Transactions, type TransactionsDeps } from './commit/transactions.js'
+import { TransactionCoordinator, type TransactionCoordinatorDeps } from './commit/transaction-coordinator.js'
 import { Admission } from './dispatch/admission.js'
 import { hasValue, type Payload } from './dispatch/batch.js'
 import { Dispatcher, type DispatcherDeps } from './dispatch/dispatcher.js'
@@ -78,7 +78,7 @@ const ENDED_RANGES_MAX = 256
 export class Router {
   readonly stats = newRouterStats()
   readonly admission: Admission
-  readonly transactions: Transactions
+  readonly transactions: TransactionCoordinator
   readonly lockQueues: LockWaitQueues
   readonly reserver: KeyReserver
   readonly #options: RouterOptions
@@ -108,7 +108,7 @@ export class Router {
     this.admission = admission
     this.#dispatcher = dispatcher
     this.#staleReads = new StaleReads({ ...options, limits, stats: this.stats, admission, dispatcher })
-    const send: TransactionsDeps['send'] = (command, deadlineMs, done, cancellation) => {
+    const send: TransactionCoordinatorDeps['send'] = (command, deadlineMs, done, cancellation) => {
       const { sequence, key, step, guard } = command
       if (admission.isClosed) return done(routerClosed(), 0)
       const need = gate.needOf(step, guard)
@@ -123,7 +123,7 @@ export class Router {
       const onAnswer = (commits ? withdrawableWrite : withdrawable)(dispatcher, cancellation, admission.beginPart(done))
       dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, onAnswer)
     }
-    this.transactions = new Transactions({
+    this.transactions = new TransactionCoordinator({
       clock,
       random,
       logger,
@@ -134,14 +134,14 @@ export class Router {
       rangeOf: (key) => ranges.cache.find(key)?.rangeId ?? 0,
       get: (key, at, deadlineMs, cancellation) => this.getAt(key, at, deadlineMs, cancellation),
       scan: (plan, deadlineMs, cancellation) => this.scan({ isLastPage: true, ...plan }, deadlineMs, cancellation),
-      askOutcome: (query, deadlineMs, done) => {
+      lookUpOutcome: (query, deadlineMs, done) => {
         if (admission.isClosed) done(routerClosed(), undefined)
-        else dispatcher.askOutcome(query, deadlineMs, done)
+        else dispatcher.lookUpOutcome(query, deadlineMs, done)
       },
       send,
     })
     this.lockQueues = new LockWaitQueues(clock)
-    this.reserver = new KeyReserver(this.transactions.steps, (key) => ranges.cache.find(key)?.end)
+    this.reserver = new KeyReserver(this.transactions.stepSender, (key) => ranges.cache.find(key)?.end)
   }
 
   get random(): Random {
@@ -303,7 +303,7 @@ export class Router {
 
   /** Refuses new operations with CLOSED, and resolves once all earlier ones are answered. */
   drain(): Promise<void> {
-    this.transactions.steps.spent.stopWaiting()
+    this.transactions.stepSender.recordCleaner.stopWaiting()
     return this.admission.drain()
   }
 
@@ -333,7 +333,7 @@ export class Router {
     this.admission.close()
     this.#gate.close()
     this.lockQueues.close()
-    this.transactions.steps.spent.stopWaiting()
+    this.transactions.stepSender.recordCleaner.stopWaiting()
     this.#staleReads.close()
     this.#dispatcher.close()
     this.#options.ranges.close()

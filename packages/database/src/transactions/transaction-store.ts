@@ -1,6 +1,6 @@
 import { badRequest, type Clock, type CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { KeySpan, ScanPage, ScanPlan } from '@cordillera/ranges'
-import type { TransactionView, Written } from '@cordillera/router'
+import type { TransactionView, WriteBufferSnapshot } from '@cordillera/router'
 import { LevelError, noSyncRead, notInTransaction } from '../level/level-error.js'
 import type {
   BatchOptions,
@@ -25,7 +25,7 @@ export class TransactionStore implements DatabaseStore {
   readonly source = this
   readonly clock: Clock
   readonly #view: TransactionView
-  readonly #snapshots = new Map<Version, Written>()
+  readonly #snapshots = new Map<Version, WriteBufferSnapshot>()
   #lastVersion = 0
 
   constructor(view: TransactionView, clock: Clock) {

@@ -35,7 +35,7 @@ class Scene {
     readonly descriptor: Descriptor,
     readonly leader: Store,
   ) {
-    stores.askOutcome = async (_lock, at) => {
+    stores.lookUpOutcome = async (_lock, at) => {
       this.asked++
       this.askedAt = at
       return this.answer()
@@ -241,7 +241,7 @@ describe('a read that meets an intent', () => {
       2,
     )
     const [older, newer] = [stores.oracle.take(), stores.oracle.take()]
-    stores.askOutcome = async (intent) => ({
+    stores.lookUpOutcome = async (intent) => ({
       kind: 'decided',
       state: 'committed',
       version: intent.transaction.sequence === newest ? newer : older,

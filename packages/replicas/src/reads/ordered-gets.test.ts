@@ -54,7 +54,7 @@ describe.each(['claimed', 'proposed'] as const)('while a write is %s, a get', (s
     const release = await stall(writes[kind], stage)
     // A commit needs no more than a timestamp above its lock steps.
     const version = stores.oracle.take()
-    stores.askOutcome = async () => ({ kind: 'decided', state: 'committed', version })
+    stores.lookUpOutcome = async () => ({ kind: 'decided', state: 'committed', version })
     const [ofKey, ofOther] = [start(readOf(range, key)), start(readOf(range, other))]
     await stores.pass(50)
     expect([ofKey, ofOther]).toEqual([[], ['1']])

@@ -319,7 +319,7 @@ export class ReplicaReads {
   }
 
   #askDecisions(intents: readonly Intent[], request: ValuesRequest, reply: ReplyTo, decisions: IntentDecisions): void {
-    const lookUps = intents.map((intent) => this.#replica.shared.askOutcome(intent, decisions.at))
+    const lookUps = intents.map((intent) => this.#replica.shared.lookUpOutcome(intent, decisions.at))
     const resumed = Promise.allSettled(lookUps).then((outcomes) => {
       let isStale = false
       for (const [i, outcome] of outcomes.entries())

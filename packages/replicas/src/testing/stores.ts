@@ -50,8 +50,8 @@ export class Stores {
   readonly replyDelaysMs = new Map<NodeId, number>()
   /** The links report this, but are no slower for it. */
   roundTripMs = 0
-  askOutcome: (intent: Intent, at: Version) => Promise<DecidedReply> = () =>
-    Promise.reject(new Error('the test has not set askOutcome'))
+  lookUpOutcome: (intent: Intent, at: Version) => Promise<DecidedReply> = () =>
+    Promise.reject(new Error('the test has not set lookUpOutcome'))
   readonly snapshotMessages: SnapshotMessage[] = []
   /** These simulate a full link. */
   refusesRaft: (message: Message) => boolean = () => false
@@ -188,7 +188,7 @@ export class Stores {
         onSystemLeadership: (range) => {
           issuer.leadership = range
         },
-        askOutcome: (intent, at) => this.askOutcome(intent, at),
+        lookUpOutcome: (intent, at) => this.lookUpOutcome(intent, at),
         onDescriptors: () => {},
         onStoreChanged: () => {},
         onFatal: (error) => fatal.push(error),

@@ -2,7 +2,7 @@ import { CordilleraError, type Key, ManualClock, SeededRandom, type Version } fr
 import type { Mutation } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { changeAt, PureRanges } from '../testing/pure-ranges.js'
+import { changeAt, InMemoryRanges } from '../testing/in-memory-ranges.js'
 
 /**
  * Runs the real coordinator against the real apply logic. Unconditional batches on the same keys do
@@ -21,9 +21,9 @@ interface Seen {
   readonly values: ReadonlyMap<Key, string>
 }
 
-class World {
+class TransactionFixture {
   readonly clock = new ManualClock()
-  readonly ranges: PureRanges
+  readonly ranges: InMemoryRanges
   readonly written: Written[] = []
   readonly seen: Seen[] = []
   readonly #random: SeededRandom
@@ -31,7 +31,7 @@ class World {
 
   constructor(seed: number) {
     this.#random = new SeededRandom(seed)
-    this.ranges = new PureRanges(this.clock, this.#random)
+    this.ranges = new InMemoryRanges(this.clock, this.#random)
   }
 
   /** If `disturbed`, coordinators die, cleanup runs too early, and range boundaries move. */
@@ -98,7 +98,7 @@ describe('unconditional batches', () => {
     const counts = { written: 0, unknown: 0 }
     await fc.assert(
       fc.asyncProperty(fc.nat(), fc.integer({ min: 2, max: 5 }), async (seed, coordinators) => {
-        const world = new World(seed)
+        const world = new TransactionFixture(seed)
         await world.play(coordinators, true)
         const { history } = world.ranges
         for (const { values, version } of world.written) {

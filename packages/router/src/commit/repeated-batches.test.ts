@@ -1,7 +1,7 @@
 import { type CordilleraError, type Key, ManualClock, SeededRandom, sleep, type Version } from '@cordillera/base'
 import type { Mutation } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { PureRanges } from '../testing/pure-ranges.js'
+import { InMemoryRanges } from '../testing/in-memory-ranges.js'
 
 const SEEDS = Array.from({ length: 25 }, (_, i) => i + 1)
 /** A boundary after all keys, so that one range has them all. */
@@ -12,13 +12,13 @@ const put = (key: Key, ifVersion?: Version): Mutation => {
   return { kind: 'put', key, value: new Uint8Array(1), ...(ifVersion !== undefined && { guard: { ifVersion } }) }
 }
 
-class World {
+class TransactionFixture {
   readonly clock = new ManualClock()
-  readonly ranges: PureRanges
+  readonly ranges: InMemoryRanges
   #gateways = 0
 
   constructor(seed: number) {
-    this.ranges = new PureRanges(this.clock, new SeededRandom(seed))
+    this.ranges = new InMemoryRanges(this.clock, new SeededRandom(seed))
   }
 
   /** Resolves to the version, or to the key of a failed condition. Each try uses a new gateway. */
@@ -53,7 +53,7 @@ describe.each([
 ])('a conditional batch that is repeated through another gateway %s', (_, firstBorder, laterBorder) => {
   it('is written once, and both attempts get its version even if they overlap', async () => {
     for (const seed of SEEDS) {
-      const world = new World(seed)
+      const world = new TransactionFixture(seed)
       const batch = [put('b', 0), put('x', 0)]
       world.ranges.moveBorder(firstBorder)
       const repeated = sleep(world.clock, 3 * seed).then(() => {
@@ -74,7 +74,7 @@ describe.each([
     ['the only one with a condition', [put('b'), put('x', 0)]],
   ])('is refused again for the same key, which is %s', async (_, batch) => {
     for (const seed of SEEDS.slice(0, 5)) {
-      const world = new World(seed)
+      const world = new TransactionFixture(seed)
       await world.run([put('x')])
       world.ranges.moveBorder(firstBorder)
       expect(await world.run(batch, IDEMPOTENCY)).toBe('x')

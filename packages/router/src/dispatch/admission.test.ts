@@ -255,7 +255,7 @@ test.each([
   const onTimedOut = vi.spyOn(router.admission, 'onTimedOut')
   slow.delayMs = 3_000
   const transaction = { nodeId: 1, incarnation: 1, sequence: 1 }
-  const outcome = router.transactions.steps.send('a', { step, transaction }, clock.now() + 2_000)
+  const outcome = router.transactions.stepSender.send('a', { step, transaction }, clock.now() + 2_000)
   clock.advance(2_500)
   expect(await outcome).toMatchObject({ kind: 'unknown' })
   expect(onTimedOut).toHaveBeenCalledExactlyOnceWith(expect.anything(), count)

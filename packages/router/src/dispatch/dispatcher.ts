@@ -263,7 +263,7 @@ export class Dispatcher implements PageSource {
     return descriptor && clip(span, descriptor)
   }
 
-  askOutcome(query: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void {
+  lookUpOutcome(query: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void {
     const route = this.routeOf(query.primaryKey)
     this.#enqueue(new OutcomeBatch(route, this.#nextBatchId++, this.#deps.logger)).add(query, 0, deadlineMs, done)
   }
@@ -356,7 +356,7 @@ export class Dispatcher implements PageSource {
     } else if (batch.kind === 'read') {
       batch.takeOperations((key, deadlineMs, done) => this.read(key, batch.at, deadlineMs, done, batch.lane))
     } else if (batch.kind === 'outcome') {
-      batch.takeOperations((query, deadlineMs, done) => this.askOutcome(query, deadlineMs, done))
+      batch.takeOperations((query, deadlineMs, done) => this.lookUpOutcome(query, deadlineMs, done))
     } else batch.answer(['moved'])
   }
 

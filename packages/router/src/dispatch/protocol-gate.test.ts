@@ -52,7 +52,7 @@ test('a write that needs a later protocol is refused alone, and nothing of it is
     { kind: 'put', key: 'z', value, guard },
   ] as const
   await expect(s.router.transactions.write(mutations, 100)).rejects.toMatchObject(PENDING)
-  const step = await s.router.transactions.steps.send('c', { step: 'group', mutations }, 100)
+  const step = await s.router.transactions.stepSender.send('c', { step: 'group', mutations }, 100)
   expect(step).toMatchObject({ kind: 'refused', error: PENDING })
   s.clock.turn()
   expect(s.calls.sent.map(({ request }) => keysOf(request))).toEqual([['a']])

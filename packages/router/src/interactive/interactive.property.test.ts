@@ -1,8 +1,8 @@
 import { CordilleraError, type Key, keyAfter, ManualClock, SeededRandom, type Version } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import type { Transactions } from '../commit/transactions.js'
-import { type Change, changeAt, PureRanges } from '../testing/pure-ranges.js'
+import type { TransactionCoordinator } from '../commit/transaction-coordinator.js'
+import { type Change, changeAt, InMemoryRanges } from '../testing/in-memory-ranges.js'
 import { runTransaction, type TransactionHost } from './run-transaction.js'
 import type { Isolation, TransactionView } from './transaction-view.js'
 
@@ -22,16 +22,16 @@ interface Attempt {
   version: Version | undefined
 }
 
-class World {
+class TransactionFixture {
   readonly clock = new ManualClock()
   readonly attempts: Attempt[] = []
-  readonly ranges: PureRanges
+  readonly ranges: InMemoryRanges
   readonly #random: SeededRandom
   #values = 0
 
   constructor(seed: number) {
     this.#random = new SeededRandom(seed)
-    this.ranges = new PureRanges(this.clock, this.#random)
+    this.ranges = new InMemoryRanges(this.clock, this.#random)
   }
 
   /** Runs the clients while some die, cleanup runs too early, and range boundaries move. */
@@ -70,7 +70,7 @@ class World {
     }
   }
 
-  #host(coordinator: Transactions, isolation: Isolation): TransactionHost {
+  #host(coordinator: TransactionCoordinator, isolation: Isolation): TransactionHost {
     return {
       now: () => this.clock.now(),
       backOff: (tries, sinceMs) => coordinator.backOff(tries, sinceMs),
@@ -142,7 +142,7 @@ describe('interactive transactions', () => {
     const counts = { committed: 0, conflicts: 0, unknown: 0 }
     await fc.assert(
       fc.asyncProperty(fc.nat(), fc.integer({ min: 2, max: 5 }), async (seed, clients) => {
-        const world = new World(seed)
+        const world = new TransactionFixture(seed)
         await world.play(clients)
         const { history } = world.ranges
         for (const attempt of world.attempts) {

@@ -11,7 +11,7 @@ import {
   type TransactionStep,
 } from '@cordillera/ranges'
 import type { StepOutcome } from '../commit/step-outcome.js'
-import type { Steps } from '../commit/steps.js'
+import type { TransactionStepSender } from '../commit/transaction-step-sender.js'
 import { CONFLICT_TIMEOUT_MS } from '../limits.js'
 import type { WaitLimits } from './lock-wait-queues.js'
 import type { TransactionChange } from './transaction-view.js'
@@ -43,13 +43,13 @@ export interface Reservation {
  * checks for conflicts as always, so a reservation that is missing or lost only costs an attempt.
  */
 export class KeyReserver {
-  readonly #steps: Steps
+  readonly #stepSender: TransactionStepSender
   readonly #endOfRange: (key: Key) => Key | null | undefined
   #lastTicket = 0
 
   /** `endOfRange` returns undefined if the range is unknown. */
-  constructor(steps: Steps, endOfRange: (key: Key) => Key | null | undefined) {
-    this.#steps = steps
+  constructor(stepSender: TransactionStepSender, endOfRange: (key: Key) => Key | null | undefined) {
+    this.#stepSender = stepSender
     this.#endOfRange = endOfRange
   }
 
@@ -75,13 +75,13 @@ export class KeyReserver {
       timer.cancel()
       for (const key of asked.splice(0)) void this.#send(key, { step: 'release', ticket })
     }
-    const timer = this.#steps.deps.clock.after(holdMs, release)
+    const timer = this.#stepSender.deps.clock.after(holdMs, release)
     return { ticket, release }
   }
 
   /** Returns false if it gave up waiting. */
   async #acquire(step: Extract<TransactionStep, { step: 'reserve' }>, limits: WaitLimits): Promise<boolean> {
-    const { clock, random } = this.#steps.deps
+    const { clock, random } = this.#stepSender.deps
     let polledAtMs = clock.now()
     let blockedMs = 0
     const untilMs = Math.min(limits.deadlineMs ?? Number.POSITIVE_INFINITY, polledAtMs + QUEUED_MS_MAX)
@@ -105,7 +105,7 @@ export class KeyReserver {
   #send(start: Key, step: TransactionStep): Promise<StepOutcome> {
     // A bound can be one byte longer than a key.
     const key = start.slice(0, PREFIXED_KEY_BYTES_MAX)
-    return this.#steps.send(key, step, this.#steps.deps.clock.now() + RESERVATION_MS_MAX)
+    return this.#stepSender.send(key, step, this.#stepSender.deps.clock.now() + RESERVATION_MS_MAX)
   }
 }
 

@@ -42,7 +42,7 @@ export function tryReadKeys(spans: readonly ReadSpan[], keysMax: number): Key[] 
   return keys.size > keysMax ? undefined : [...keys]
 }
 
-export interface Rereader {
+export interface ValidationReader {
   get(key: Key, at: Version): Promise<{ readonly version: Version } | undefined>
   scan(plan: ScanPlan): Promise<ScanResult>
 }
@@ -51,7 +51,7 @@ export interface Rereader {
 export async function isUnchanged(
   spans: readonly ReadSpan[],
   { since, at }: { readonly since: Version; readonly at: Version },
-  { get, scan }: Rereader,
+  { get, scan }: ValidationReader,
 ): Promise<boolean> {
   // Concurrent gets share a request, but each scan needs its own.
   const isSameKey = async ({ start, keys }: ReadSpan): Promise<boolean> => {

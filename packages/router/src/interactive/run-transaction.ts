@@ -1,6 +1,6 @@
 import { CordilleraError, type Key, needsNewSnapshot, type Version } from '@cordillera/base'
 import { RESERVATION_MS_MAX, type Ticket } from '@cordillera/ranges'
-import { transactionConflict } from '../commit/attempt.js'
+import { transactionConflict } from '../commit/two-phase-commit-attempt.js'
 import type { Reservation, ReservationPlan } from './key-reserver.js'
 import { LOCKED_KEYS_MAX, type LockWaiter } from './lock-wait-queues.js'
 import {
@@ -24,8 +24,8 @@ const SLACK_MS = 100
 const FREE_WAITS = 16
 
 /**
- * See `Snapshots.open`, `Transactions`, `LockWaitQueues` and `KeyReserver.reserve` for the
- * contracts.
+ * See `Snapshots.open`, `TransactionCoordinator`, `LockWaitQueues` and `KeyReserver.reserve` for
+ * the contracts.
  */
 export interface TransactionHost {
   openSnapshot(): Promise<{ readonly version: Version; close(): void }>
@@ -61,6 +61,10 @@ interface Attempt {
 
 /**
  * Runs `act` in an interactive transaction, and commits its writes when it resolves.
+ *
+ * This is optimistic concurrency control (Kung and Robinson, 1981). Under snapshot isolation, the
+ * first committer wins (Berenson et al., 1995). A serializable transaction also validates its read
+ * set, by reading it again instead of comparing it with the write sets of other transactions.
  *
  * After a conflict or an expired snapshot, `act` runs again on a new snapshot until the host gives
  * up. Any other error ends the transaction. In particular, OUTCOME_UNKNOWN is never retried.

@@ -23,7 +23,7 @@ function pageOf(sorted: readonly ScanEntry[], plan: ScanBounds): ScanPage {
 }
 
 /** A serializable transaction on fixed entries. `reads` counts requests and returned entries. */
-class World {
+class TransactionFixture {
   reads = 0
   readonly stored: ScanEntry[]
   readonly get = async (key: Key) => {
@@ -52,7 +52,7 @@ it('reads like a map that is copied for each snapshot, and records all that it d
   const step = fc.record({ key, length: fc.option(fc.nat(3), { freq: 2 }), plan, age: fc.nat(3) })
   const steps = fc.array(step, { maxLength: 30, size: 'max' })
   const matchesModel = fc.asyncProperty(fc.uniqueArray(key), steps, async (keys, drawn) => {
-    const { view, stored } = new World(keys)
+    const { view, stored } = new TransactionFixture(keys)
     const model = new Map(stored.map((entry) => [entry.key, entry]))
     const snapshots = [{ written: view.written, entries: stored }]
     const seen: Key[] = []
@@ -88,7 +88,7 @@ describe('the work of a transaction is linear in its size', () => {
 
   /** Counts reads of the store, changes of sorted maps, and steps through any kind of map. */
   async function workOf(size: number, step: (view: TransactionView, i: number) => Promise<unknown>): Promise<number> {
-    const world = new World(Array.from({ length: size }, (_, i) => keyOf(i)))
+    const world = new TransactionFixture(Array.from({ length: size }, (_, i) => keyOf(i)))
     let work = 0
     const restores: (() => void)[] = []
     for (const [prototype, name] of iterators) {
@@ -151,7 +151,7 @@ describe('the work of a transaction is linear in its size', () => {
   })
 
   it('because validation reads overlapping spans once', async () => {
-    const { view } = new World(['a', 'c', 'e'])
+    const { view } = new TransactionFixture(['a', 'c', 'e'])
     view.write('x', VALUE)
     for (let i = 0; i < 100; i++) await view.scan({ ...ALL, start: `b${i}`, end: 'f', limit: 9 })
     for (const key of ['a', 'c', 'a']) await view.get(key)

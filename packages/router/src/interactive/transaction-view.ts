@@ -14,7 +14,7 @@ import {
 } from '@cordillera/ranges'
 import { refuseBatch } from '../dispatch/refusals.js'
 import { ReadSet, type ReadSpan } from './read-set.js'
-import { coveredBy, type ViewedValue, WriteBuffer, type Written } from './write-buffer.js'
+import { coveredBy, type ViewedValue, WriteBuffer, type WriteBufferSnapshot } from './write-buffer.js'
 
 export type Isolation = 'snapshot' | 'serializable'
 
@@ -72,11 +72,11 @@ export class TransactionView {
   }
 
   /** The writes so far, for reads that must not see later ones. */
-  get written(): Written {
+  get written(): WriteBufferSnapshot {
     return this.#buffer.snapshot()
   }
 
-  async get(key: Key, written?: Written, call?: ReadCall): Promise<ViewedValue | undefined> {
+  async get(key: Key, written?: WriteBufferSnapshot, call?: ReadCall): Promise<ViewedValue | undefined> {
     if (this.#buffer.has(key, written)) return this.#buffer.get(key, written)
     const { at, isolation, get } = this.#deps
     const found = await get(key, at, call)
@@ -85,7 +85,7 @@ export class TransactionView {
   }
 
   /** After a full page, `more` may be true although the transaction has deleted all other keys. */
-  scan(plan: ViewPlan, written: Written = this.written, call?: ReadCall): Promise<ScanPage> {
+  scan(plan: ViewPlan, written: WriteBufferSnapshot = this.written, call?: ReadCall): Promise<ScanPage> {
     return this.#buffer.scan(plan, written, (part) => this.#read(part, call))
   }
 

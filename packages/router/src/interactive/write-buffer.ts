@@ -10,7 +10,7 @@ export interface ViewedValue extends VersionedValue {
 }
 
 /** A transaction's writes at one moment. Only its `WriteBuffer` can read it. */
-export interface Written {
+export interface WriteBufferSnapshot {
   /** How many keys had been written. */
   readonly size: number
   readonly puts: SortedMap<VersionedValue>
@@ -37,7 +37,7 @@ const READ_AHEAD_MAX = 4_096
  */
 export class WriteBuffer {
   readonly #writes = new Map<Key, BufferedWrite>()
-  #latest: Written = { size: 0, puts: new SortedMap(), hidden: new SpanSet() }
+  #latest: WriteBufferSnapshot = { size: 0, puts: new SortedMap(), hidden: new SpanSet() }
   /** The keys written since `#latest`. Unused until a snapshot has any, which saves memory. */
   readonly #unsorted = new Set<Key>()
 
@@ -53,7 +53,7 @@ export class WriteBuffer {
     if (this.#latest.size > 0) this.#unsorted.add(key)
   }
 
-  snapshot(): Written {
+  snapshot(): WriteBufferSnapshot {
     const keys = this.#latest.size === 0 ? this.#writes : this.#unsorted
     if (keys.size === 0) return this.#latest
     let { puts, hidden } = this.#latest
@@ -64,12 +64,12 @@ export class WriteBuffer {
   }
 
   /** Without `written`, this and {@link get} look at all writes so far. */
-  has(key: Key, written?: Written): boolean {
+  has(key: Key, written?: WriteBufferSnapshot): boolean {
     const write = this.#writes.get(key)
     return write !== undefined && (written === undefined || write.rank < written.size)
   }
 
-  get(key: Key, written?: Written): ViewedValue | undefined {
+  get(key: Key, written?: WriteBufferSnapshot): ViewedValue | undefined {
     if (written === undefined) return this.#writes.get(key)?.value
     const put = written.puts.floor(key)
     return put?.key === key ? put.value : undefined
@@ -79,7 +79,11 @@ export class WriteBuffer {
    * Reads one page of the stored entries with `written` applied. The stored entries must never
    * change. After a full page, `more` may be true although only deleted keys remain.
    */
-  async scan(plan: ScanBounds, written: Written, read: (part: ScanBounds) => Promise<ScanPage>): Promise<ScanPage> {
+  async scan(
+    plan: ScanBounds,
+    written: WriteBufferSnapshot,
+    read: (part: ScanBounds) => Promise<ScanPage>,
+  ): Promise<ScanPage> {
     if (written.size === 0) return read(plan)
     const { reverse, limit, bytesMax, values } = plan
     const entries: ScanEntry[] = []
@@ -119,7 +123,7 @@ export class WriteBuffer {
   }
 
   /** Without this, a loop that deletes the first key would read all earlier ones again. */
-  #noteHidden(part: ScanBounds, page: ScanPage, written: Written): void {
+  #noteHidden(part: ScanBounds, page: ScanPage, written: WriteBufferSnapshot): void {
     const covered = coveredBy(part, page)
     let { start } = covered
     let hasHidden = false

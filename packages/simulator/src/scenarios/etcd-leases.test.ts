@@ -171,7 +171,7 @@ test('with round trips of 500 ms, a new reaper ends a lease, and history expires
 
 test('an expired lease and its key end with one write', async () => {
   const etcd = await withLease(3)
-  const steps = vi.spyOn(etcd.reaper!.node!.router.transactions.steps, 'send')
+  const steps = vi.spyOn(etcd.reaper!.node!.router.transactions.stepSender, 'send')
   await untilExpired(etcd, 5_000)
   expect(steps.mock.calls.map(([, { step }]) => step)).toEqual(['group'])
 })

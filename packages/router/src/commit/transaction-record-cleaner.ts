@@ -4,20 +4,20 @@ import { FORGOTTEN_RECORDS_MAX, type Intent, type TransactionStep } from '@cordi
 /** Far below the time after which a leader removes a record itself. */
 const WAIT_MS_MAX = 50
 
-type Spent = Pick<Intent, 'transaction' | 'primaryKey'>
+type ResolvedRecord = Pick<Intent, 'transaction' | 'primaryKey'>
 
 /**
- * The records of this router's transactions whose intents are all resolved. No caller waits for
- * their removal, so one `forget` for all records of a range rides on its next lock step. It avoids
- * commits, because a block can use spare timestamps only if it has nothing else.
+ * Removes the records of this router's transactions once their intents are all resolved. No caller
+ * waits for their removal, so one `forget` for all records of a range rides on its next lock step.
+ * It avoids commits, because a block can use spare timestamps only if it has nothing else.
  *
  * A record that is missed, after a crash or a split, is removed by its range's leader.
  */
-export class SpentRecords {
+export class TransactionRecordCleaner {
   readonly #clock: Clock
   readonly #rangeOf: (key: Key) => RangeId
   readonly #send: (key: Key, step: TransactionStep) => void
-  readonly #waiting = new Map<RangeId, Spent[]>()
+  readonly #waiting = new Map<RangeId, ResolvedRecord[]>()
   #timer: Timer | undefined
   #mayWait = true
 
@@ -27,7 +27,7 @@ export class SpentRecords {
     this.#send = send
   }
 
-  add(record: Spent): void {
+  add(record: ResolvedRecord): void {
     const rangeId = this.#rangeOf(record.primaryKey)
     const records = this.#waiting.get(rangeId) ?? []
     this.#waiting.set(rangeId, records)

@@ -13,21 +13,21 @@ import {
 import { type Command, FORGOTTEN_RECORDS_MAX, type Mutation, type TransactionStep } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { Numbering } from '../dispatch/numbering.js'
-import { Transactions, type TransactionsDeps } from './transactions.js'
+import { TransactionCoordinator, type TransactionCoordinatorDeps } from './transaction-coordinator.js'
 
 /** A coordinator with scripted replies. The first character of a key selects its range. */
-class World {
+class TransactionFixture {
   readonly clock = new ManualClock()
   readonly sent: Command[] = []
-  readonly transactions: Transactions
+  readonly transactions: TransactionCoordinator
   #timestamp = 100
 
   /** `times` counts the attempts of this step on this key, starting at 1. */
   constructor(
     refusal: (step: TransactionStep['step'], key: Key, times: number) => CordilleraError | undefined,
-    reads: Partial<Pick<TransactionsDeps, 'get' | 'scan' | 'send' | 'numbering'>> = {},
+    reads: Partial<Pick<TransactionCoordinatorDeps, 'get' | 'scan' | 'send' | 'numbering'>> = {},
   ) {
-    const deps: TransactionsDeps = {
+    const deps: TransactionCoordinatorDeps = {
       clock: this.clock,
       random: new SeededRandom(1),
       logger: silentLogger,
@@ -45,10 +45,10 @@ class World {
       },
       get: () => Promise.reject(new Error('nothing is read')),
       scan: () => Promise.reject(new Error('nothing is read')),
-      askOutcome: () => {},
+      lookUpOutcome: () => {},
       ...reads,
     }
-    this.transactions = new Transactions(deps)
+    this.transactions = new TransactionCoordinator(deps)
   }
 
   sentTo(step: TransactionStep['step'], key: Key): Command[] {
@@ -72,7 +72,7 @@ const locked = new CordilleraError('CONFLICT', { detail: 'locked', details: { lo
 
 it('the locks of a batch that was made before its client reached the cluster have a timestamp', async () => {
   const numbering = new Numbering({ nodeId: CLIENT_IDS_FROM, incarnation: 1 })
-  const world = new World(
+  const world = new TransactionFixture(
     (step) => {
       numbering.latestSeen = 50
       return step === 'recall' ? conflict('aborted') : undefined
@@ -86,7 +86,9 @@ it('the locks of a batch that was made before its client reached the cluster hav
 describe('a lock step that meets an intent', () => {
   it('is retried with the same sequence number, so that late copies are deduplicated', async () => {
     // Only the second try of the transaction waits for the intent.
-    const world = new World((step, key, times) => (step === 'lock' && key === 'b' && times < 5 ? locked : undefined))
+    const world = new TransactionFixture((step, key, times) =>
+      step === 'lock' && key === 'b' && times < 5 ? locked : undefined,
+    )
     expect(await world.write(put('a'), put('b'))).toBeGreaterThan(0)
     const [first, ...second] = world.sentTo('lock', 'b')
     expect(second.length).toBe(4)
@@ -97,7 +99,7 @@ describe('a lock step that meets an intent', () => {
 
 it.each([4_000, 8_000])('commits a batch of many keys although each lock step takes %i ms', async (stepMs) => {
   const late = new CordilleraError('OUTCOME_UNKNOWN', { detail: 'late' })
-  const world: World = new World(() => undefined, {
+  const world: TransactionFixture = new TransactionFixture(() => undefined, {
     send: (command, deadlineMs, done) => {
       const { clock } = world
       const [neededMs, leftMs] = [stepOf(command) === 'lock' ? stepMs : 1, deadlineMs - clock.now()]
@@ -110,13 +112,13 @@ it.each([4_000, 8_000])('commits a batch of many keys although each lock step ta
 })
 
 describe('the records of finished transactions', () => {
-  async function after(count: number, world = new World(() => undefined)): Promise<World> {
+  async function after(count: number, world = new TransactionFixture(() => undefined)): Promise<TransactionFixture> {
     const writes = Array.from({ length: count }, () => world.transactions.write([put('a'), put('b')], 10_000))
     await world.clock.run(Promise.all(writes).then(() => sleep(world.clock, 1)))
     return world
   }
   /** The number of records in each `forget`. */
-  const forgotten = ({ sent }: World): number[] =>
+  const forgotten = ({ sent }: TransactionFixture): number[] =>
     sent.flatMap((one) => (one.kind === 'transaction' && one.step.step === 'forget' ? 1 + one.step.others!.length : []))
 
   it('are removed by one command that leaves with the next lock step of their range', async () => {
@@ -135,14 +137,14 @@ describe('the records of finished transactions', () => {
 
   it('do not wait while the router drains', async () => {
     const world = await after(2)
-    world.transactions.steps.spent.stopWaiting()
+    world.transactions.stepSender.recordCleaner.stopWaiting()
     expect(forgotten(await after(1, world))).toEqual([2, 1])
   })
 
   it('stay if an intent is not resolved', async () => {
     const world = await after(
       1,
-      new World((step) => (step === 'resolve' ? new CordilleraError('UNAVAILABLE') : undefined)),
+      new TransactionFixture((step) => (step === 'resolve' ? new CordilleraError('UNAVAILABLE') : undefined)),
     )
     await world.clock.run(sleep(world.clock, 100))
     expect(forgotten(world)).toEqual([])
@@ -157,7 +159,7 @@ describe('a commit', () => {
     ['in order', [put('a'), put('b'), put('c')], 1],
     ['in parts', large, 0],
   ])('names the newest version of lock steps that ran %s', async (_name, mutations, refusals) => {
-    const world = new World((step, key, times) =>
+    const world = new TransactionFixture((step, key, times) =>
       step === 'lock' && key === 'b' && times <= refusals ? locked : undefined,
     )
     // The clock gives up on a long chain of promises unless it has a timer.
@@ -172,7 +174,7 @@ describe('a commit', () => {
 describe('a transaction whose commit is refused', () => {
   it('leaves no intents behind', async () => {
     const reused = new CordilleraError('IDEMPOTENCY_KEY_REUSED', { detail: 'reused' })
-    const world = new World((step) => (step === 'commit' ? reused : undefined))
+    const world = new TransactionFixture((step) => (step === 'commit' ? reused : undefined))
     await expect(world.write(put('a'), put('b'))).rejects.toBe(reused)
     await world.clock.run(new Promise<void>((resolve) => world.clock.after(100, resolve)))
     expect(world.sentTo('abort', 'a').length).toBe(1)
@@ -185,7 +187,7 @@ describe('a commit whose answer is lost', () => {
   const change = { at: 90, mutations: [put('a'), put('b')], reads: [] }
 
   it('takes its outcome from the transaction record', async () => {
-    const world = new World((step) => (step === 'commit' ? unknown : undefined))
+    const world = new TransactionFixture((step) => (step === 'commit' ? unknown : undefined))
     const version = await world.clock.run(world.transactions.commit(change, 10_000))
     expect(version).toBeGreaterThan(0)
     expect([world.sentTo('commit', 'a').length, world.sentTo('abort', 'a').length]).toEqual([1, 1])
@@ -193,7 +195,7 @@ describe('a commit whose answer is lost', () => {
 
   it('is retried once the first transaction is known to be aborted', async () => {
     const aborted = new CordilleraError('CONFLICT', { detail: 'aborted' })
-    const world = new World((step, _key, times) => {
+    const world = new TransactionFixture((step, _key, times) => {
       if (step === 'commit' && times === 1) return unknown
       return step === 'abort' ? aborted : undefined
     })
@@ -202,7 +204,7 @@ describe('a commit whose answer is lost', () => {
   })
 
   it('has an unknown outcome if the record is unreachable', async () => {
-    const world = new World((step) => (step === 'commit' || step === 'abort' ? unknown : undefined))
+    const world = new TransactionFixture((step) => (step === 'commit' || step === 'abort' ? unknown : undefined))
     await expect(world.clock.run(world.transactions.commit(change, 10_000))).rejects.toBe(unknown)
     expect(world.sentTo('commit', 'a').length).toBe(1)
   })
@@ -210,7 +212,7 @@ describe('a commit whose answer is lost', () => {
 
 describe('several mutations of one key', () => {
   it('collapse to the last one, and are refused if that would drop a condition', async () => {
-    const world = new World(() => undefined)
+    const world = new TransactionFixture(() => undefined)
     await world.write(put('a'), put('a'), put('b'))
     expect(world.sentTo('lock', 'a').length).toBe(1)
     const conditional = world.write(put('a', { ifVersion: 0 }), put('a'), put('b'))
@@ -221,7 +223,7 @@ describe('several mutations of one key', () => {
 
 describe('a read set within one range', () => {
   it('is validated by the write, once per key', async () => {
-    const world = new World(() => undefined)
+    const world = new TransactionFixture(() => undefined)
     const read = (key: Key) => ({ start: key, end: keyAfter(key), keys: 1 })
     const change = { at: 90, mutations: [put('a1')], reads: [read('a2'), read('a3'), read('a2')] }
     expect(await world.clock.run(world.transactions.commit(change, 10_000))).toBeGreaterThan(0)
@@ -237,9 +239,9 @@ describe('the validation of a large read set', () => {
     return { at: 90, mutations: [put('a')], reads }
   }
   /** Each get takes `delayMs`, and fails if that passes its deadline. */
-  function slowWorld(delayMs: number, refusal: ConstructorParameters<typeof World>[0] = () => undefined) {
+  function slowWorld(delayMs: number, refusal: ConstructorParameters<typeof TransactionFixture>[0] = () => undefined) {
     const startedAtMs: number[] = []
-    const world: World = new World(refusal, {
+    const world: TransactionFixture = new TransactionFixture(refusal, {
       get: async (_key, _at, deadlineMs) => {
         startedAtMs.push(world.clock.now())
         await sleep(world.clock, delayMs)
@@ -263,7 +265,7 @@ describe('the validation of a large read set', () => {
     ['deleted', 1, undefined],
     ['created', 0, { version: 91 }],
   ])('fails if the last key was %s', async (_, keys, found) => {
-    const world = new World(() => undefined, { get: async (key) => (key === 'r999' ? found : unchanged) })
+    const world = new TransactionFixture(() => undefined, { get: async (key) => (key === 'r999' ? found : unchanged) })
     const change = changeOf(1_000)
     change.reads[999]!.keys = keys
     const committed = world.clock.run(world.transactions.commit(change, 5_000))
@@ -276,14 +278,14 @@ describe('the validation of a large read set', () => {
     expect(await commit(600)).toBeGreaterThan(0)
     expect(world.clock.now()).toBe(12_300)
     expect(world.sentTo('stage', 'a')).toHaveLength(1 + 24)
-    world.transactions.steps.spent.stopWaiting()
+    world.transactions.stepSender.recordCleaner.stopWaiting()
     expect(world.clock.pendingTimers).toBe(0)
   })
 
   it('ends, and stops its heartbeats, if a read times out', async () => {
     const { world, commit } = slowWorld(6_000)
     await expect(commit(1)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
-    world.transactions.steps.spent.stopWaiting()
+    world.transactions.stepSender.recordCleaner.stopWaiting()
     expect(world.clock.pendingTimers).toBe(0)
   })
 
@@ -303,7 +305,7 @@ describe('the validation of a large read set', () => {
 
 describe('a batch with an idempotency key whose condition fails', () => {
   it('takes the outcome of an attempt that committed meanwhile', async () => {
-    const world = new World((step, _key, times) => {
+    const world = new TransactionFixture((step, _key, times) => {
       if (step === 'recall' && times === 1) return new CordilleraError('CONFLICT')
       return step === 'lock' ? new CordilleraError('VERSION_MISMATCH', { details: { version: 7 } }) : undefined
     })
@@ -317,16 +319,18 @@ describe('a lock step for which a replica has no memory', () => {
   const full = (limitBytes: number) => new CordilleraError('OVERLOADED', { details: { limitBytes } })
 
   it('is retried until other transactions have ended, but not beyond the deadline', async () => {
-    const world = new World((step, _key, times) => (step === 'lock' && times < 12 ? full(1 << 20) : undefined))
+    const world = new TransactionFixture((step, _key, times) =>
+      step === 'lock' && times < 12 ? full(1 << 20) : undefined,
+    )
     expect(await world.write(put('a'), put('b'))).toBeGreaterThan(0)
     expect(world.sentTo('abort', 'a').length).toBeGreaterThan(0)
-    const stuck = new World((step) => (step === 'lock' ? full(1 << 20) : undefined))
+    const stuck = new TransactionFixture((step) => (step === 'lock' ? full(1 << 20) : undefined))
     await expect(stuck.write(put('a'), put('b'))).rejects.toMatchObject({ code: 'OVERLOADED' })
     expect(stuck.clock.now()).toBeLessThan(10_000)
   })
 
   it('is not retried if the batch could never fit', async () => {
-    const world = new World((step) => (step === 'lock' ? full(100) : undefined))
+    const world = new TransactionFixture((step) => (step === 'lock' ? full(100) : undefined))
     await expect(world.write(put('a'), put('b'))).rejects.toMatchObject({ code: 'BATCH_TOO_LARGE' })
     expect(world.sentTo('lock', 'a').length).toBe(1)
   })

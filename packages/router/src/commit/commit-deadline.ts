@@ -5,7 +5,7 @@
 const RETRIES_MAX = 8
 
 /** The deadline of a write. It moves while a large batch or a long validation makes progress. */
-export class Deadline {
+export class CommitDeadline {
   atMs: number
 
   constructor(

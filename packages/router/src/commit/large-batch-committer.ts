@@ -1,9 +1,9 @@
-import { AtomicWrite, INTENT_WAIT_MS } from './atomic-write.js'
-import type { Attempt, Write } from './attempt.js'
 import { partsOf, storedBytesOf } from './batch-parts.js'
-import { Deadline } from './deadline.js'
+import { CommitDeadline } from './commit-deadline.js'
 import type { StepFailure } from './step-outcome.js'
-import { CLEANUP_MS, type DecidedTransaction, type Steps } from './steps.js'
+import { INTENT_WAIT_MS, TransactionCommitter } from './transaction-committer.js'
+import { CLEANUP_MS, type DecidedTransaction, type TransactionStepSender } from './transaction-step-sender.js'
+import type { TransactionWrite, TwoPhaseCommitAttempt } from './two-phase-commit-attempt.js'
 
 export interface PartTimes {
   readonly partMs: number
@@ -13,31 +13,31 @@ export interface PartTimes {
 }
 
 /** Gives each part of a large batch `partMs`. See `ranges/decisions/0005-large-batches.md`. */
-export class WriteInParts extends AtomicWrite {
+export class LargeBatchCommitter extends TransactionCommitter {
   /** Each part may have to wait for a flush. */
   protected override readonly cleanupMs = 10_000
   readonly #partMs: number
   readonly #onPart: () => void
 
-  constructor(steps: Steps, write: Write, { partMs, lostMs, onPart }: PartTimes) {
-    super(steps, write, new Deadline(steps.deps.clock.now() + partMs - lostMs, CLEANUP_MS))
+  constructor(stepSender: TransactionStepSender, write: TransactionWrite, { partMs, lostMs, onPart }: PartTimes) {
+    super(stepSender, write, new CommitDeadline(stepSender.deps.clock.now() + partMs - lostMs, CLEANUP_MS))
     this.#partMs = partMs
     this.#onPart = onPart
   }
 
-  protected override isGroup(): boolean {
-    return this.write.mutations.length === 1 && super.isGroup()
+  protected override isOnePhase(): boolean {
+    return this.write.mutations.length === 1 && super.isOnePhase()
   }
 
   /** The first part creates the record, and the others add their keys to it. */
-  protected override async lock(attempt: Attempt): Promise<StepFailure[]> {
-    const { clock, random } = this.steps.deps
+  protected override async lock(attempt: TwoPhaseCommitAttempt): Promise<StepFailure[]> {
+    const { clock, random } = this.stepSender.deps
     const { transaction, primaryKey } = attempt
     for (const part of partsOf(this.write.mutations, storedBytesOf)) {
       const secondaryKeys = attempt.addKeys(part)
       // In a deadlock, a small transaction gives up first, because its retry costs less.
       const waitsUntilMs = clock.now() + 2 * INTENT_WAIT_MS + random.below(INTENT_WAIT_MS)
-      const groups = this.steps.byRange(part, ({ key }) => key)
+      const groups = this.stepSender.byRange(part, ({ key }) => key)
       const locks = groups.map((group) => attempt.lock(group, secondaryKeys, waitsUntilMs))
       if (part[0]!.key !== primaryKey) locks.push(attempt.sendToRecord({ step: 'enlist', transaction, secondaryKeys }))
       const failures = await attempt.settle(locks)
@@ -50,11 +50,11 @@ export class WriteInParts extends AtomicWrite {
 
   /** The record takes memory that the next batch may need, so it is deleted at once. */
   protected override end(decided: DecidedTransaction, deadlineMs: number): Promise<void> {
-    return this.steps.end(decided, deadlineMs)
+    return this.stepSender.end(decided, deadlineMs)
   }
 
   protected override async afterAttempt(): Promise<void> {
-    const { clock } = this.steps.deps
+    const { clock } = this.stepSender.deps
     // The intents would slow down the caller's next operations, but the deadline comes first.
     if (clock.now() < this.deadline.atMs) await this.cleanup
     this.deadline.atMs = clock.now() + this.#partMs

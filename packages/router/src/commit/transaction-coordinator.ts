@@ -5,14 +5,14 @@ import type { ProtocolGate } from '../dispatch/protocol-gate.js'
 import { isUnchanged, tryReadKeys } from '../interactive/read-set.js'
 import type { TransactionChange } from '../interactive/transaction-view.js'
 import { CONFLICT_TIMEOUT_MS } from '../limits.js'
-import { AtomicWrite } from './atomic-write.js'
-import { transactionConflict, type Write } from './attempt.js'
 import { moveShortestKeyFirst, storedBytesOf } from './batch-parts.js'
 import { checkBatch, checkLargeBatch } from './check-batch.js'
+import { CommitDeadline } from './commit-deadline.js'
 import { checkAtSnapshot, explainMismatch, type Scan, withWriteFirst } from './conditions.js'
-import { Deadline } from './deadline.js'
-import { CLEANUP_MS, Steps, type StepsDeps } from './steps.js'
-import { WriteInParts } from './write-in-parts.js'
+import { LargeBatchCommitter } from './large-batch-committer.js'
+import { TransactionCommitter } from './transaction-committer.js'
+import { CLEANUP_MS, type StepSenderDeps, TransactionStepSender } from './transaction-step-sender.js'
+import { type TransactionWrite, transactionConflict } from './two-phase-commit-attempt.js'
 
 /**
  * A commit carries checks for at most this many keys. A larger read set is read again. Checks save
@@ -20,25 +20,28 @@ import { WriteInParts } from './write-in-parts.js'
  */
 const CHECKS_MAX = 256
 
-export interface TransactionsDeps extends StepsDeps {
+export interface TransactionCoordinatorDeps extends StepSenderDeps {
   readonly admission: Pick<Admission, 'tryBegin' | 'onAnswered'>
   readonly gate: Pick<ProtocolGate, 'needOf' | 'wait'>
   /** True if the node has no peers. */
   isLone(): boolean
 }
 
-/** Checks and counts batches and commits. {@link AtomicWrite} then carries them out. */
-export class Transactions {
-  readonly steps: Steps
-  readonly #deps: TransactionsDeps
+/**
+ * Validates and counts the batches and commits of one router. A {@link TransactionCommitter} then
+ * carries out each of them.
+ */
+export class TransactionCoordinator {
+  readonly stepSender: TransactionStepSender
+  readonly #deps: TransactionCoordinatorDeps
   /** Large batches run one at a time, which bounds the intents of one coordinator. */
   readonly #inParts = new Semaphore(1)
   /** When a large batch last completed a part. The time of the waiting ones counts from then. */
   #partWrittenAtMs = Number.NEGATIVE_INFINITY
 
-  constructor(deps: TransactionsDeps) {
+  constructor(deps: TransactionCoordinatorDeps) {
     this.#deps = deps
-    this.steps = new Steps(deps)
+    this.stepSender = new TransactionStepSender(deps)
   }
 
   /**
@@ -72,7 +75,7 @@ export class Transactions {
       return at
     }
     try {
-      return await this.#admit({ mutations: ordered, guard, fence, cancellation }, new Deadline(deadlineMs, 0))
+      return await this.#admit({ mutations: ordered, guard, fence, cancellation }, new CommitDeadline(deadlineMs, 0))
     } catch (error) {
       throw await explainMismatch(error, () => checkBatch(ordered), scan)
     }
@@ -94,16 +97,16 @@ export class Transactions {
         'guard' in mutation ? { ...mutation, guard: { ...mutation.guard, ...guard } } : { guard, ...mutation },
     )
     const write = { mutations: writes, ticket, fence, cancellation }
-    const deadline = new Deadline(deadlineMs, CLEANUP_MS)
+    const deadline = new CommitDeadline(deadlineMs, CLEANUP_MS)
     try {
       if (reads.length === 0) return await this.#admit(write, deadline)
       const written = new Set(mutations.map(({ key }) => key))
       const checks = tryReadKeys(reads, CHECKS_MAX)
         ?.filter((key) => !written.has(key))
         .map((key): Mutation => ({ kind: 'check', key, guard }))
-      const validateReads: Write['validateReads'] = (at, rereader) => isUnchanged(reads, { since, at }, rereader)
+      const validateReads: TransactionWrite['validateReads'] = (at, reader) => isUnchanged(reads, { since, at }, reader)
       // Within one range, the write itself can validate the reads.
-      if (checks !== undefined && this.steps.isLocal([...writes, ...checks])) {
+      if (checks !== undefined && this.stepSender.isInOneRange([...writes, ...checks])) {
         return await this.#admit(
           { validateReads, hasChecks: true, ...write, mutations: [...writes, ...checks] },
           deadline,
@@ -118,11 +121,11 @@ export class Transactions {
   /** Pauses before a retry. Returns false if the first conflict, at `sinceMs`, is too long ago. */
   async backOff(tries: number, sinceMs: number): Promise<boolean> {
     if (this.#deps.clock.now() - sinceMs >= CONFLICT_TIMEOUT_MS) return false
-    await this.steps.pause(tries)
+    await this.stepSender.pause(tries)
     return true
   }
 
-  async #admit(write: Write, deadline: Deadline): Promise<Version> {
+  async #admit(write: TransactionWrite, deadline: CommitDeadline): Promise<Version> {
     const { mutations } = write
     if (mutations.length === 0) throw new CordilleraError('BAD_REQUEST', { detail: 'the batch is empty' })
     let bytes = 0
@@ -144,12 +147,16 @@ export class Transactions {
     }
   }
 
-  #run(write: Write, deadline: Deadline, isWhole: boolean): Promise<Version> {
+  #run(write: TransactionWrite, deadline: CommitDeadline, isWhole: boolean): Promise<Version> {
     if (!isWhole) return this.#writeInParts(write, deadline.atMs - this.#deps.clock.now())
-    return new AtomicWrite(this.steps, { ...write, mutations: checkBatch(write.mutations) }, deadline).run()
+    return new TransactionCommitter(
+      this.stepSender,
+      { ...write, mutations: checkBatch(write.mutations) },
+      deadline,
+    ).run()
   }
 
-  #writeInParts(write: Write, partMs: number): Promise<Version> {
+  #writeInParts(write: TransactionWrite, partMs: number): Promise<Version> {
     const { clock, isLone } = this.#deps
     const calledAtMs = clock.now()
     const onPart = (): void => {
@@ -160,7 +167,7 @@ export class Transactions {
       const mutations = await checkLargeBatch(write.mutations, isLone() ? LONE_BATCH_LIMITS : BATCH_LIMITS, clock)
       // An idempotency record stays with the key that the user put first.
       if (write.guard === undefined) moveShortestKeyFirst(mutations)
-      return new WriteInParts(this.steps, { ...write, mutations }, { partMs, lostMs, onPart }).run()
+      return new LargeBatchCommitter(this.stepSender, { ...write, mutations }, { partMs, lostMs, onPart }).run()
     })
   }
 }

@@ -27,7 +27,7 @@ import {
 } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/rpc'
 import { blameKey } from '../commit/conditions.js'
-import { Transactions } from '../commit/transactions.js'
+import { TransactionCoordinator } from '../commit/transaction-coordinator.js'
 import type { AnyBatch } from '../dispatch/batch.js'
 import { Numbering } from '../dispatch/numbering.js'
 import { outcomeError, scattered } from '../dispatch/refusals.js'
@@ -46,7 +46,7 @@ const FIRST_KEY = 'a'
 const LAST_KEY = 'z'
 const DELAY_MS_MAX = 20
 
-export class PureRanges {
+export class InMemoryRanges {
   readonly history = new Map<Key, Change[]>()
   readonly clock: ManualClock
   readonly #random: Random
@@ -62,10 +62,10 @@ export class PureRanges {
   }
 
   /** The coordinator stops sending and receiving once `isDead` returns true. */
-  coordinator(nodeId: number, isDead: () => boolean = () => false): Transactions {
+  coordinator(nodeId: number, isDead: () => boolean = () => false): TransactionCoordinator {
     const { clock } = this
     const numbering = new Numbering({ nodeId, incarnation: 1 })
-    return new Transactions({
+    return new TransactionCoordinator({
       clock,
       random: this.#random,
       logger: silentLogger,
@@ -87,7 +87,7 @@ export class PureRanges {
         return (await this.scan(plan)).entries[0]
       },
       scan: (plan) => this.scan(plan),
-      askOutcome: ({ transaction }, _deadlineMs, done) => {
+      lookUpOutcome: ({ transaction }, _deadlineMs, done) => {
         this.#later(() => {
           const record = this.#records().find(
             (one) => one.transaction.sequence === transaction.sequence && one.transaction.nodeId === transaction.nodeId,
@@ -112,7 +112,7 @@ export class PureRanges {
       )
       const unknown = intents.find((intent) => intent.version === 0 && !decided.has(nameOf(intent)))
       if (unknown === undefined) return this.#page(plan, intents, decided)
-      const reply = await reader.steps.outcomeOf(unknown, plan.at)
+      const reply = await reader.stepSender.outcomeOf(unknown, plan.at)
       // If the record is absent, the next pass decides.
       decided.set(nameOf(unknown), reply)
     }
@@ -132,19 +132,19 @@ export class PureRanges {
   /**
    * Cleans up one unfinished transaction. Unlike a real leader, it does not wait until it is old.
    */
-  async clean(by: Transactions): Promise<boolean> {
+  async clean(by: TransactionCoordinator): Promise<boolean> {
     const deadlineMs = this.clock.now() + 1_000
     const record = this.#records()[0]
     const intent = this.#intents()[0]
     if (record !== undefined) {
       const { transaction, primaryKey, secondaryKeys, state, version: committed } = record
-      const version = state === 'committed' ? committed : await by.steps.abort(transaction, primaryKey, deadlineMs)
-      if (version !== 'over') await by.steps.end({ transaction, primaryKey, secondaryKeys, version }, deadlineMs)
+      const version = state === 'committed' ? committed : await by.stepSender.abort(transaction, primaryKey, deadlineMs)
+      if (version !== 'over') await by.stepSender.end({ transaction, primaryKey, secondaryKeys, version }, deadlineMs)
     } else if (intent !== undefined) {
       const { transaction, primaryKey, mutation } = intent
-      const known = await by.steps.abort(transaction, primaryKey, deadlineMs)
+      const known = await by.stepSender.abort(transaction, primaryKey, deadlineMs)
       const version = known === 'over' ? 0 : known
-      await by.steps.resolve({ transaction, primaryKey, secondaryKeys: [], version }, [mutation.key], deadlineMs)
+      await by.stepSender.resolve({ transaction, primaryKey, secondaryKeys: [], version }, [mutation.key], deadlineMs)
     }
     return record !== undefined || intent !== undefined
   }

@@ -1,10 +1,10 @@
 import { CordilleraError, type Key, sleep, type Version } from '@cordillera/base'
 import { firstRefusing, type Mutation, withFence } from '@cordillera/ranges'
 import { refuseForMemory } from '../dispatch/refusals.js'
-import { Attempt, type Write, withTicket } from './attempt.js'
-import type { Deadline } from './deadline.js'
+import type { CommitDeadline } from './commit-deadline.js'
 import type { StepFailure, StepOutcome } from './step-outcome.js'
-import { CLEANUP_MS, type DecidedTransaction, type Steps } from './steps.js'
+import { CLEANUP_MS, type DecidedTransaction, type TransactionStepSender } from './transaction-step-sender.js'
+import { type TransactionWrite, TwoPhaseCommitAttempt, withTicket } from './two-phase-commit-attempt.js'
 
 /**
  * A transaction waits between one and two times this long for other intents. The random part keeps
@@ -19,18 +19,21 @@ const MEMORY_PAUSE_MS = 250
 
 /** Nothing was written, and a retry is safe. */
 const AGAIN = { kind: 'again' } as const
-type Attempted = StepOutcome | typeof AGAIN
-type Begun = Pick<Attempt, 'transaction' | 'primaryKey' | 'begunAfter'>
+type AttemptOutcome = StepOutcome | typeof AGAIN
+type BegunTransaction = Pick<TwoPhaseCommitAttempt, 'transaction' | 'primaryKey' | 'begunAfter'>
 
 /**
  * Repeats a write until it takes effect, is refused, or runs out of time.
  *
- * A write within one range is a single command. Otherwise the coordinator writes an intent to every
- * key, and then commits the transaction's record in the range of the primary key. All changes take
- * effect at that moment, and the intents are resolved in the background. A reader that meets an
- * intent looks up the record. The proof is in `ranges/decisions/0003-transactions.md`.
+ * A write within one range takes a one-phase commit: a single command, the `group` step. Any other
+ * takes the two-phase commit of Percolator (Peng and Dabek, OSDI 2010). The coordinator writes an
+ * intent to every key with `lock` steps, which Percolator calls the prewrite, and then commits the
+ * transaction's record in the range of the primary key. All changes take effect at that moment, and
+ * the intents are resolved in the background. Unlike in Percolator, the record's leader chooses the
+ * commit timestamp. So a reader that meets an intent only looks up the record, and does not wait
+ * for a pending transaction. The proof is in `ranges/decisions/0003-transactions.md`.
  */
-export class AtomicWrite {
+export class TransactionCommitter {
   protected readonly cleanupMs: number = CLEANUP_MS
   /** Resolves the intents of the latest attempt. */
   protected cleanup: Promise<void> | undefined
@@ -38,16 +41,16 @@ export class AtomicWrite {
   #wasBlocked = false
 
   constructor(
-    protected readonly steps: Steps,
-    protected readonly write: Write,
-    protected readonly deadline: Deadline,
+    protected readonly stepSender: TransactionStepSender,
+    protected readonly write: TransactionWrite,
+    protected readonly deadline: CommitDeadline,
   ) {}
 
   async run(): Promise<Version> {
-    const { clock, random } = this.steps.deps
+    const { clock, random } = this.stepSender.deps
     for (let tries = 0; ; tries++) {
       try {
-        const outcome = await (this.isGroup() ? this.#writeGroup() : this.#writeDistributed())
+        const outcome = await (this.isOnePhase() ? this.#commitOnePhase() : this.#commitTwoPhase())
         if (outcome.kind === 'done') return outcome.version
         if (this.write.cancellation?.isAborted) throw outOfTime(false)
         if (outcome.kind === 'no-memory') {
@@ -60,28 +63,28 @@ export class AtomicWrite {
       } finally {
         if (this.afterAttempt !== undefined) await this.afterAttempt()
       }
-      await this.steps.pause(tries)
+      await this.stepSender.pause(tries)
     }
   }
 
   protected afterAttempt?(): Promise<void>
 
   /** True if one command can carry the whole write. */
-  protected isGroup(): boolean {
+  protected isOnePhase(): boolean {
     const { mutations, validateReads, hasChecks = false } = this.write
-    return (validateReads === undefined || hasChecks) && this.steps.isLocal(mutations)
+    return (validateReads === undefined || hasChecks) && this.stepSender.isInOneRange(mutations)
   }
 
-  async #writeGroup(): Promise<Attempted> {
-    const { steps, write, deadline } = this
-    const { outstanding, session, latestSeen: begunAfter } = steps.deps.numbering
+  async #commitOnePhase(): Promise<AttemptOutcome> {
+    const { stepSender, write, deadline } = this
+    const { outstanding, session, latestSeen: begunAfter } = stepSender.deps.numbering
     const { key } = write.mutations[0]!
     const step = withTicket({ step: 'group', mutations: write.mutations }, write)
     // While this sequence number is outstanding, ranges remember the outcomes of all later ones.
     const hold = outstanding.take()
     const sequence = outstanding.take()
     try {
-      const outcome = await steps.send(key, step, deadline.atMs, {
+      const outcome = await stepSender.send(key, step, deadline.atMs, {
         sequence,
         guard: withFence(write.guard, write.fence),
         cancellation: write.cancellation,
@@ -97,22 +100,28 @@ export class AtomicWrite {
     }
   }
 
-  async #writeDistributed(): Promise<Attempted> {
-    const { steps, write, deadline } = this
-    if (write.guard !== undefined || steps.deps.numbering.lacksTimestamp) {
+  async #commitTwoPhase(): Promise<AttemptOutcome> {
+    const { stepSender, write, deadline } = this
+    if (write.guard !== undefined || stepSender.deps.numbering.lacksTimestamp) {
       // An earlier write with the same idempotency key may have an outcome. A new client waits here
       // for its first timestamp, because a range that has evicted sessions refuses undated locks.
-      const earlier = await steps.send(write.mutations[0]!.key, { step: 'recall' }, deadline.atMs, {
+      const earlier = await stepSender.send(write.mutations[0]!.key, { step: 'recall' }, deadline.atMs, {
         guard: write.guard,
         cancellation: write.cancellation,
       })
       if (earlier.kind !== 'aborted') return earlier
     }
-    const { outstanding, session, latestSeen: begunAfter } = steps.deps.numbering
-    // As in `#writeGroup`: ranges must remember the outcomes of the lock steps and the commit.
+    const { outstanding, session, latestSeen: begunAfter } = stepSender.deps.numbering
+    // As in `#commitOnePhase`: ranges must remember the outcomes of the lock steps and the commit.
     const hold = outstanding.take()
-    const attempt = new Attempt(steps, write, deadline, { sequence: outstanding.take(), ...session }, begunAfter)
-    steps.running.add(attempt.transaction.sequence)
+    const attempt = new TwoPhaseCommitAttempt(
+      stepSender,
+      write,
+      deadline,
+      { sequence: outstanding.take(), ...session },
+      begunAfter,
+    )
+    stepSender.running.add(attempt.transaction.sequence)
     try {
       const failures = await this.lock(attempt)
       if (failures.length === 0) return await this.#commit(attempt)
@@ -122,7 +131,7 @@ export class AtomicWrite {
       const final = failures.find(({ kind }) => kind === 'refused' || kind === 'no-memory')
       return final === undefined ? AGAIN : await this.#refuseOnce(attempt, final)
     } finally {
-      steps.running.delete(attempt.transaction.sequence)
+      stepSender.running.delete(attempt.transaction.sequence)
       outstanding.onAnswered(hold)
     }
   }
@@ -132,10 +141,10 @@ export class AtomicWrite {
    * and does not wait for other intents. Once those have blocked it, later tries wait, and visit
    * the ranges in key order so that they cannot deadlock. A slow range may take until the deadline.
    */
-  protected async lock(attempt: Attempt): Promise<StepFailure[]> {
-    const { clock, random } = this.steps.deps
+  protected async lock(attempt: TwoPhaseCommitAttempt): Promise<StepFailure[]> {
+    const { clock, random } = this.stepSender.deps
     const keys = attempt.addKeys(this.write.mutations)
-    const groups = this.steps.byRange(this.write.mutations, ({ key }) => key)
+    const groups = this.stepSender.byRange(this.write.mutations, ({ key }) => key)
     if (!this.#wasBlocked) return attempt.settle(groups.map((group) => attempt.lock(group, keys, 0)))
     const waitsUntilMs = clock.now() + INTENT_WAIT_MS + random.below(INTENT_WAIT_MS)
     const lowest = (group: readonly Mutation[]): Key =>
@@ -147,7 +156,7 @@ export class AtomicWrite {
     return []
   }
 
-  async #commit(attempt: Attempt): Promise<Attempted> {
+  async #commit(attempt: TwoPhaseCommitAttempt): Promise<AttemptOutcome> {
     const outcome = await attempt.commit()
     if (outcome.kind === 'unknown') {
       const known = await this.#recover(attempt, this.deadline.recoverUntilMs, outcome.error)
@@ -164,7 +173,7 @@ export class AtomicWrite {
    * Stores a failed condition as the outcome of the idempotency key, if there is one. If another
    * attempt stored its outcome first, that one counts: its writes may be why the condition failed.
    */
-  async #refuseOnce(attempt: Attempt, failure: StepFailure): Promise<StepOutcome> {
+  async #refuseOnce(attempt: TwoPhaseCommitAttempt, failure: StepFailure): Promise<StepOutcome> {
     const { mutations, guard } = this.write
     const { error } = failure
     if (guard === undefined || !(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') return failure
@@ -177,20 +186,25 @@ export class AtomicWrite {
 
   /** Finds out the outcome after a lost reply, or throws `unknown`. */
   async #recover(
-    { transaction, primaryKey, begunAfter }: Begun,
+    { transaction, primaryKey, begunAfter }: BegunTransaction,
     untilMs: number,
     unknown: unknown,
-  ): Promise<Attempted> {
-    const version = await this.steps.abort(transaction, primaryKey, untilMs, begunAfter).catch(() => 'over' as const)
+  ): Promise<AttemptOutcome> {
+    const version = await this.stepSender
+      .abort(transaction, primaryKey, untilMs, begunAfter)
+      .catch(() => 'over' as const)
     if (version === 'over') throw unknown
     return version > 0 ? { kind: 'done', version } : AGAIN
   }
 
   /** Cleans up in the background. If this fails, the ranges' leaders finish the job later. */
-  #endLater({ transaction, primaryKey, secondaryKeys, begunAfter }: Attempt, version: Version | undefined): void {
-    const { clock, logger } = this.steps.deps
+  #endLater(
+    { transaction, primaryKey, secondaryKeys, begunAfter }: TwoPhaseCommitAttempt,
+    version: Version | undefined,
+  ): void {
+    const { clock, logger } = this.stepSender.deps
     const untilMs = clock.now() + this.cleanupMs
-    this.cleanup = Promise.resolve(version ?? this.steps.abort(transaction, primaryKey, untilMs, begunAfter))
+    this.cleanup = Promise.resolve(version ?? this.stepSender.abort(transaction, primaryKey, untilMs, begunAfter))
       .then((known) =>
         this.end({ transaction, primaryKey, secondaryKeys, version: known === 'over' ? 0 : known }, untilMs),
       )
@@ -198,8 +212,8 @@ export class AtomicWrite {
   }
 
   protected async end(decided: DecidedTransaction, deadlineMs: number): Promise<void> {
-    await this.steps.resolve(decided, decided.secondaryKeys, deadlineMs)
-    this.steps.spent.add(decided)
+    await this.stepSender.resolve(decided, decided.secondaryKeys, deadlineMs)
+    this.stepSender.recordCleaner.add(decided)
   }
 }
 

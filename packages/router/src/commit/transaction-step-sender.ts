@@ -6,8 +6,8 @@ import type { OutcomeQuery } from '../dispatch/batch.js'
 import type { Numbering } from '../dispatch/numbering.js'
 import { INTENT_PAUSE_MS, LOOKUP_MS } from '../limits.js'
 import { partsOf } from './batch-parts.js'
-import { SpentRecords } from './spent-records.js'
 import { failureOf, type StepOutcome } from './step-outcome.js'
+import { TransactionRecordCleaner } from './transaction-record-cleaner.js'
 
 /**
  * How long the coordinator tries to clean up before it leaves that to the ranges' leaders. It
@@ -15,7 +15,7 @@ import { failureOf, type StepOutcome } from './step-outcome.js'
  */
 export const CLEANUP_MS = 2_000
 
-export interface StepsDeps {
+export interface StepSenderDeps {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
@@ -30,7 +30,7 @@ export interface StepsDeps {
     cancellation?: Cancellation,
   ): Promise<{ readonly version: Version } | undefined>
   scan(plan: ScanPlan, deadlineMs: number, cancellation?: Cancellation): Promise<ScanResult>
-  askOutcome(asked: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void
+  lookUpOutcome(asked: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void
 }
 
 type StepCommand = Extract<Command, { kind: 'transaction' }>
@@ -50,16 +50,16 @@ export interface DecidedTransaction {
 }
 
 /**
- * Sends the steps of transactions. If a coordinator dies, other nodes finish its work with
- * {@link abort} and {@link end}.
+ * Sends the steps of transactions, such as `lock`, `commit` and `resolve`. If a coordinator dies,
+ * other nodes finish its work with {@link abort} and {@link end}.
  */
-export class Steps {
+export class TransactionStepSender {
   /** The sequence numbers of the transactions that write intents or wait for their commit. */
   readonly running = new Set<number>()
-  readonly spent: SpentRecords
+  readonly recordCleaner: TransactionRecordCleaner
 
-  constructor(readonly deps: StepsDeps) {
-    this.spent = new SpentRecords(deps.clock, deps.rangeOf, (key, step) => {
+  constructor(readonly deps: StepSenderDeps) {
+    this.recordCleaner = new TransactionRecordCleaner(deps.clock, deps.rangeOf, (key, step) => {
       this.#forget(key, step).catch((error) => deps.logger.debug('transaction-not-forgotten', { error: String(error) }))
     })
   }
@@ -84,11 +84,11 @@ export class Steps {
    * reads depend on it.
    */
   async outcomeOf({ transaction, primaryKey }: Omit<OutcomeQuery, 'at'>, at: Version): Promise<DecidedReply> {
-    const { clock, askOutcome } = this.deps
+    const { clock, lookUpOutcome } = this.deps
     const deadlineMs = clock.now() + LOOKUP_MS
     for (let tries = 0; ; tries++) {
       const reply = await new Promise<DecidedReply>((resolve, reject) => {
-        askOutcome({ transaction, primaryKey, at }, deadlineMs, (error, answer) =>
+        lookUpOutcome({ transaction, primaryKey, at }, deadlineMs, (error, answer) =>
           answer === undefined ? reject(error) : resolve(answer),
         )
       })
@@ -144,7 +144,7 @@ export class Steps {
     if (outcome.kind !== 'done') throw outcome.error
   }
 
-  isLocal(mutations: readonly { readonly key: Key }[]): boolean {
+  isInOneRange(mutations: readonly { readonly key: Key }[]): boolean {
     const { rangeOf } = this.deps
     const first = rangeOf(mutations[0]!.key)
     return first !== 0 && mutations.every(({ key }) => rangeOf(key) === first)

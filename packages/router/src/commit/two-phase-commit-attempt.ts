@@ -1,18 +1,18 @@
 import { type Cancellation, CordilleraError, every, hasCode, type Key, type Version } from '@cordillera/base'
 import type { Fence, Mutation, Ticket, TransactionId, TransactionStep, WriteGuard } from '@cordillera/ranges'
 import { withFence } from '@cordillera/ranges'
-import type { Rereader } from '../interactive/read-set.js'
-import type { Deadline } from './deadline.js'
+import type { ValidationReader } from '../interactive/read-set.js'
+import type { CommitDeadline } from './commit-deadline.js'
 import { failureOf, type StepFailure, type StepOutcome } from './step-outcome.js'
-import { CLEANUP_MS, type Steps } from './steps.js'
+import { CLEANUP_MS, type TransactionStepSender } from './transaction-step-sender.js'
 
 /**
- * While it validates reads, a coordinator shows this often that it is alive. Several beats fit into
- * the 3 s after which a transaction counts as abandoned.
+ * While it validates reads, a coordinator shows this often that it is alive. Several heartbeats fit
+ * into the 3 s after which a transaction counts as abandoned.
  */
 const HEARTBEAT_MS = 500
 
-export interface Write {
+export interface TransactionWrite {
   /** The first key is the primary key. */
   readonly mutations: readonly Mutation[]
   /** Carries the idempotency key. */
@@ -21,15 +21,15 @@ export interface Write {
   readonly fence?: Fence | undefined
   readonly ticket?: Ticket | undefined
   /** Validates the read set at the commit timestamp, once all intents are written. */
-  readonly validateReads?: (at: Version, rereader: Rereader) => Promise<boolean>
-  /** The mutations check the read set, so a group needs no `validateReads`. */
+  readonly validateReads?: (at: Version, reader: ValidationReader) => Promise<boolean>
+  /** The mutations check the read set, so a one-phase commit needs no `validateReads`. */
   readonly hasChecks?: boolean
   /** Withdraws the steps up to the commit. The cleanup goes on. */
   readonly cancellation?: Cancellation | undefined
 }
 
 /** One run of the two-phase commit. A retry is a new transaction, with a new id. */
-export class Attempt {
+export class TwoPhaseCommitAttempt {
   readonly primaryKey: Key
   /** The other keys that may have an intent. */
   readonly secondaryKeys: Key[] = []
@@ -39,9 +39,9 @@ export class Attempt {
   #expiresAt = Number.POSITIVE_INFINITY
 
   constructor(
-    readonly steps: Steps,
-    readonly write: Write,
-    readonly deadline: Deadline,
+    readonly stepSender: TransactionStepSender,
+    readonly write: TransactionWrite,
+    readonly deadline: CommitDeadline,
     readonly transaction: TransactionId,
     /** A timestamp issued before the transaction began. */
     readonly begunAfter: Version,
@@ -64,21 +64,21 @@ export class Attempt {
    * intents after the transaction has ended.
    */
   async lock(mutations: readonly Mutation[], listed: readonly Key[], waitsUntilMs: number): Promise<StepOutcome> {
-    const { steps, transaction, primaryKey, begunAfter, write } = this
+    const { stepSender, transaction, primaryKey, begunAfter, write } = this
     const { key } = mutations[0]!
     const secondaryKeys = key === primaryKey ? listed : []
-    const sequence = key === primaryKey ? transaction.sequence : steps.deps.numbering.outstanding.take()
+    const sequence = key === primaryKey ? transaction.sequence : stepSender.deps.numbering.outstanding.take()
     const step = withTicket({ step: 'lock', transaction, begunAfter, primaryKey, mutations, secondaryKeys }, write)
-    steps.spent.sendWith(key)
+    stepSender.recordCleaner.sendWith(key)
     for (;;) {
       const guard = Number.isFinite(this.#expiresAt) ? { before: this.#expiresAt } : undefined
-      const outcome = await steps.send(key, step, this.deadline.atMs, {
+      const outcome = await stepSender.send(key, step, this.deadline.atMs, {
         sequence,
         guard,
         cancellation: write.cancellation,
       })
       if (outcome.kind === 'expiring') this.#expiresAt = Math.min(this.#expiresAt, outcome.expiresAt)
-      else if (outcome.kind === 'locked' && steps.deps.clock.now() < waitsUntilMs) await steps.pause(0)
+      else if (outcome.kind === 'locked' && stepSender.deps.clock.now() < waitsUntilMs) await stepSender.pause(0)
       else return outcome
     }
   }
@@ -111,7 +111,10 @@ export class Attempt {
   }
 
   sendToRecord(step: TransactionStep, guard?: WriteGuard): Promise<StepOutcome> {
-    return this.steps.send(this.primaryKey, step, this.deadline.atMs, { guard, cancellation: this.write.cancellation })
+    return this.stepSender.send(this.primaryKey, step, this.deadline.atMs, {
+      guard,
+      cancellation: this.write.cancellation,
+    })
   }
 
   /**
@@ -119,12 +122,12 @@ export class Attempt {
    * time that was left for the first, so that a read set of any size can commit.
    */
   async #validate(at: Version): Promise<StepFailure | undefined> {
-    const { steps, deadline, transaction, primaryKey } = this
-    const { clock, get, scan } = steps.deps
+    const { stepSender, deadline, transaction, primaryKey } = this
+    const { clock, get, scan } = stepSender.deps
     const { cancellation } = this.write
     let aborted: StepFailure | undefined
     const heartbeat = every(clock, HEARTBEAT_MS, async () => {
-      const beat = await steps
+      const beat = await stepSender
         .send(primaryKey, { step: 'stage', transaction }, clock.now() + CLEANUP_MS)
         .catch(failureOf)
       // A lost heartbeat does no harm, because the commit fails if the record was aborted.
@@ -152,7 +155,10 @@ export class Attempt {
   }
 }
 
-export function withTicket(step: Extract<TransactionStep, { mutations: unknown }>, { ticket }: Write): TransactionStep {
+export function withTicket(
+  step: Extract<TransactionStep, { mutations: unknown }>,
+  { ticket }: TransactionWrite,
+): TransactionStep {
   return ticket === undefined ? step : { ticket, ...step }
 }
 
