@@ -17,7 +17,7 @@ export const placementMutants = [
   {
     name: 'presplit-of-system-range',
     row: 'rule: the system range never splits',
-    file: 'packages/range-operations/src/stored-spans.ts',
+    file: 'packages/range-operations/src/span-admin.ts',
     find: 'v.check((key) => key >= SYSTEM_SPAN.end)',
     put: 'v.check(() => true)',
     test: 'packages/simulator/src/scenarios/clients.test',

@@ -122,7 +122,7 @@ export const rangeMutants = [
   {
     name: 'removal-of-a-needed-voter',
     row: '20: a removal leaves fewer voters than planned',
-    file: 'packages/range-operations/src/change-steps.ts',
+    file: 'packages/range-operations/src/replica-change-steps.ts',
     find: 'others.length < Math.max(1, votersLeft)',
     put: 'others.length < 1',
     test: 'packages/range-operations/src',
@@ -138,7 +138,7 @@ export const rangeMutants = [
   {
     name: 'minority-condemns',
     row: '28: a minority of the voters declares a replica divergent',
-    file: 'packages/range-operations/src/range-scrub.ts',
+    file: 'packages/range-operations/src/range-scrubber.ts',
     find: 'count * 2 > voters.length',
     put: 'count * 2 > voters.filter((one) => one.hash !== undefined).length',
     test: 'packages/range-operations/src',
@@ -154,7 +154,7 @@ export const rangeMutants = [
   {
     name: 'hash-without-values',
     row: '28: divergent replicas have the same hash',
-    file: 'packages/range-operations/src/replica-hash.ts',
+    file: 'packages/range-operations/src/replica-hasher.ts',
     find: 'out.key(key).u53(version).bytes(value)',
     put: "out.key('').u53(0).bytes(value.subarray(0, 0))",
     test: 'packages/simulator/src/scenarios/scrub.test.ts',
@@ -262,7 +262,7 @@ export const rangeMutants = [
     file: 'packages/ranges/src/descriptors/recovery.ts',
     find: 'recoveries.find((one, i) => i >= lastSurvived && isAbandoned(replicaId, descriptor, one))',
     put: 'recoveries.slice(-1).find((one) => isAbandoned(replicaId, descriptor, one))',
-    test: 'packages/range-operations/src/recovery/recovery-monitor',
+    test: 'packages/range-operations/src/recovery/recovery-decision-applier',
   },
   {
     name: 'oracle-too-low-after-recovery',
@@ -286,23 +286,23 @@ export const rangeMutants = [
     file: 'packages/range-operations/src/recovery/recovery-assessment.ts',
     find: '(confirmed ?? fingerprint) !== fingerprint',
     put: 'false',
-    test: 'packages/range-operations/src/recovery/range-recovering',
+    test: 'packages/range-operations/src/recovery/loss-of-quorum-recovery',
   },
   {
     name: 'recovery-decided-twice',
     row: 'rule: only one of two concurrent recoveries of the same keys is recorded',
-    file: 'packages/range-operations/src/recovery/range-recovering.ts',
+    file: 'packages/range-operations/src/recovery/loss-of-quorum-recovery.ts',
     find: 'recoveries.slice(knownCount)',
     put: 'recoveries.slice(0, 0)',
-    test: 'packages/range-operations/src/recovery/range-recovering',
+    test: 'packages/range-operations/src/recovery/loss-of-quorum-recovery',
   },
   {
     name: 'last-copy-destroyed-by-first-key',
     row: 'rule: an abandoned replica is kept until newer ranges cover all its keys',
-    file: 'packages/range-operations/src/recovery/recovery-monitor.ts',
+    file: 'packages/range-operations/src/recovery/recovery-decision-applier.ts',
     find: 'key = holder.end',
     put: 'key = null',
-    test: 'packages/range-operations/src/recovery/recovery-monitor',
+    test: 'packages/range-operations/src/recovery/recovery-decision-applier',
   },
   {
     name: 'refused-merge-begins',
@@ -315,7 +315,7 @@ export const rangeMutants = [
   {
     name: 'merge-freezes-unchecked',
     row: 'rule: a merge freezes a range only if every store keeps up',
-    file: 'packages/range-operations/src/range-merging.ts',
+    file: 'packages/range-operations/src/range-merger.ts',
     find: 'return findLagging(right, flushed) ?? ',
     put: 'return ',
     test: 'packages/simulator/src/scenarios/sick-followers',
@@ -323,9 +323,9 @@ export const rangeMutants = [
   {
     name: 'merge-counts-quarantined',
     row: 'rule: a merge never absorbs a quarantined replica',
-    file: 'packages/range-operations/src/range-merging.ts',
+    file: 'packages/range-operations/src/range-merger.ts',
     find: 'const held = replicas.replica(rightId)?.state\n',
     put: 'const held = replicas.replica(rightId)?.state ?? replicas.registry.quarantined.get(rightId)?.state\n',
-    test: 'packages/range-operations/src/range-merging',
+    test: 'packages/range-operations/src/range-merger',
   },
 ]

@@ -27,10 +27,10 @@ export const regressionMutants = [
   {
     name: 'destroyed-voter-not-replaced',
     row: 'rule: a replacement continues after its successor is installed',
-    file: 'packages/range-operations/src/replica-upkeep.ts',
+    file: 'packages/range-operations/src/replica-gc-and-repair.ts',
     find: 'const isHere = nodeId === self && replicaId !== own',
     put: 'const isHere = false',
-    test: 'packages/range-operations/src/replica-upkeep.test.ts',
+    test: 'packages/range-operations/src/replica-gc-and-repair.test.ts',
     title: 'resumes the replacement of a voter',
   },
   {
@@ -54,19 +54,19 @@ export const regressionMutants = [
   {
     name: 'damaged-successor-awaited',
     row: 'rule: a replacement waits for the newest learner, since older ones may be damaged',
-    file: 'packages/range-operations/src/change-steps.ts',
+    file: 'packages/range-operations/src/replica-change-steps.ts',
     find: 'others.reduce<ReplicaId>((most, place) => Math.max(most, place.replicaId), 0)',
     put: 'others[0]?.replicaId ?? 0',
-    test: 'packages/range-operations/src/change-steps.test.ts',
+    test: 'packages/range-operations/src/replica-change-steps.test.ts',
     title: 'uses the newest learner',
   },
   {
     name: 'damaged-successor-not-replaced',
     row: 'rule: a successor that is damaged before its promotion is replaced too',
-    file: 'packages/range-operations/src/replica-changes.ts',
+    file: 'packages/range-operations/src/replica-changer.ts',
     find: "if (decide().kind !== 'add') return",
     put: "if (leader.descriptor.replicas.some((one) => one.nodeId === step.nodeId && one.type === 'learner')) return",
-    test: 'packages/range-operations/src/replica-changes.test.ts',
+    test: 'packages/range-operations/src/replica-changer.test.ts',
     title: 'a damaged learner gets a successor',
   },
   {
@@ -81,7 +81,7 @@ export const regressionMutants = [
   {
     name: 'lost-learner-promoted',
     row: 'rule: only a learner that replies is promoted',
-    file: 'packages/range-operations/src/replica-changes.ts',
+    file: 'packages/range-operations/src/replica-changer.ts',
     find: 'return progress.recentlyActive && ',
     put: 'return ',
     test: 'packages/simulator/src/scenarios/catching-up',
@@ -90,10 +90,10 @@ export const regressionMutants = [
   {
     name: 'deposed-leader-ends-replacement',
     row: 'rule: only a confirmed leader reports a replacement as done',
-    file: 'packages/range-operations/src/replica-changes.ts',
+    file: 'packages/range-operations/src/replica-changer.ts',
     find: '(await replicas.confirm(rangeId)) && ',
     put: '',
-    test: 'packages/range-operations/src/replica-changes.test.ts',
+    test: 'packages/range-operations/src/replica-changer.test.ts',
     title: 'only a confirmed leader',
   },
   {
@@ -233,10 +233,10 @@ export const regressionMutants = [
   {
     name: 'damaged-predecessor-awaited',
     row: 'rule: a replacement does not wait for the damaged predecessor of its voter',
-    file: 'packages/range-operations/src/change-steps.ts',
+    file: 'packages/range-operations/src/replica-change-steps.ts',
     find: 'if (predecessor !== undefined) {',
     put: 'if (false) {',
-    test: 'packages/range-operations/src/change-steps.test.ts',
+    test: 'packages/range-operations/src/replica-change-steps.test.ts',
     title: 'first removes a damaged predecessor',
   },
 ]

@@ -153,9 +153,9 @@ export const stateMutants = [
   {
     name: 'scrub-without-verifying',
     row: '57: a copy of a damaged replica outvotes the healthy one',
-    file: 'packages/range-operations/src/range-scrub.ts',
+    file: 'packages/range-operations/src/range-scrubber.ts',
     find: '{ isVerified: true }',
     put: '{ isVerified: false }',
-    test: 'packages/range-operations/src/range-scrub',
+    test: 'packages/range-operations/src/range-scrubber',
   },
 ]

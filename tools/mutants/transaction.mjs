@@ -145,16 +145,16 @@ export const transactionMutants = [
   {
     name: 'dead-coordinator-left-alone',
     row: 'rule: the intents of a dead coordinator are resolved in bounded time',
-    file: 'packages/range-operations/src/abandoned-transactions.ts',
+    file: 'packages/range-operations/src/abandoned-transaction-resolver.ts',
     find: '< graceMs ||',
     put: '< 1_000 * graceMs ||',
-    test: 'packages/range-operations/src/abandoned-transactions',
+    test: 'packages/range-operations/src/abandoned-transaction-resolver',
     profile: 'swarm',
   },
   {
     name: 'disconnected-coordinator-awaited',
     row: 'rule: only a connected coordinator gets extra time for a large batch',
-    file: 'packages/range-operations/src/abandoned-transactions.ts',
+    file: 'packages/range-operations/src/abandoned-transaction-resolver.ts',
     find: 'if (!this.#deps.calls.canReach(nodeId)) return ABANDONED_MS',
     put: '',
     test: 'packages/simulator/src/scenarios/watch-faults',
@@ -235,7 +235,7 @@ export const transactionMutants = [
   {
     name: 'staged-taken-for-committed',
     row: 'rule: a staged transaction whose coordinator is gone is aborted',
-    file: 'packages/range-operations/src/abandoned-transactions.ts',
+    file: 'packages/range-operations/src/abandoned-transaction-resolver.ts',
     find: "const isDecided = state === 'committed' || state === 'aborted'",
     put: "const isDecided = state !== 'pending'",
     test: 'packages/simulator/src/scenarios/dead-coordinator',

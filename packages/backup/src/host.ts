@@ -1,11 +1,11 @@
 import type { Buffer } from 'node:buffer'
 import type { Clock, Key, Random, Version } from '@cordillera/base'
-import type { DatabaseStore, StoredSpans } from '@cordillera/database'
+import type { DatabaseStore, SpanAdminClient } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
 
 /** A database that can be backed up. */
 export interface SourceStore extends Pick<DatabaseStore, 'openSnapshot' | 'scan' | 'splitByRange' | 'sync'> {
-  readonly spans: Pick<StoredSpans, 'approximateBytes'>
+  readonly spans: Pick<SpanAdminClient, 'approximateBytes'>
   /** A standalone node has nowhere to spread ranges to, and shares its thread with the caller. */
   readonly isStandalone: boolean
   readonly config: Pick<ClusterConfig, 'clusterId' | 'readConfig' | 'recordBackup'>
@@ -13,7 +13,7 @@ export interface SourceStore extends Pick<DatabaseStore, 'openSnapshot' | 'scan'
 
 /** A database that can also be followed and restored. */
 export interface BackupStore extends SourceStore, Pick<DatabaseStore, 'checkWritable' | 'watch'> {
-  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'presplit' | 'resetHistory'>
+  readonly spans: Pick<SpanAdminClient, 'approximateBytes' | 'presplit' | 'resetHistory'>
   readonly config: ClusterConfig
   /** Writes a batch, even to the keyspaces of the etcd API. */
   readonly restore: DatabaseStore['write']

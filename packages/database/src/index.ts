@@ -59,7 +59,7 @@ export {
   type ModifyOptions,
   type OpenSnapshot,
   type ReadDone,
-  type StoredSpans,
+  type SpanAdminClient,
   type StoreTransactions,
   type StoreWatch,
   type WriteDone,

@@ -700,7 +700,7 @@ export class CordilleraNode {
 
   #onLinkUp(node: NodeId, incarnation: Incarnation): void {
     // Recoveries must be the first thing that the peer hears.
-    this.operations.recoveryMonitor.onLinkUp(node)
+    this.operations.recoveryApplier.onLinkUp(node)
     this.#health?.stats.clockMonitor.onLinkUp(node)
     this.#health?.stats.linkMonitor.onLinkUp(node, incarnation)
     this.#data.replicas.dispatcher.onLinkUp(node)
@@ -730,7 +730,7 @@ export class CordilleraNode {
       this.driver.onLeadingEnded()
     } else {
       // Peers must hear of all recoveries before they get a timestamp from this node.
-      this.operations.recoveryMonitor.onRound()
+      this.operations.recoveryApplier.onRound()
       this.#data.oracle.onLeading(range)
       this.driver.onLeading()
     }

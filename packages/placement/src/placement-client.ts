@@ -41,8 +41,8 @@ export interface PlacementClientDeps
 const PAUSE_MS = 200
 /** The longest wait within one call. It must stay below {@link COMMAND_MS}. */
 const AWAIT_ROUND_MS = 5_000
-/** Each survey of a range asks every node twice. */
-const SURVEYS_MAX = 16
+/** Each assessment of a range asks every node twice. */
+const POLLS_MAX = 16
 /** One stuck recovery must not withhold the outcomes of the others. It continues afterwards. */
 const RECOVERY_WAIT_MS = 60_000
 /** The driver forgets a scatter after four seconds without a round. */
@@ -152,13 +152,13 @@ export class PlacementClient {
   /** Compares the replicas of one range, or of all ranges. */
   async hashes(rangeId: RangeId | undefined): Promise<readonly RangeHashes[]> {
     const { operations, router } = this.#deps
-    if (rangeId !== undefined) return [await operations.scrub.compare(rangeId)]
+    if (rangeId !== undefined) return [await operations.scrubber.compare(rangeId)]
     await operations.finder.refresh()
     if (gapsBetween(router.descriptors()).length > 0) throw unavailable('no node that answers has some of the keys')
     const compared: RangeHashes[] = []
     for (const range of [...router.descriptors()]) {
       try {
-        compared.push(await operations.scrub.compare(range.rangeId))
+        compared.push(await operations.scrubber.compare(range.rangeId))
       } catch (error) {
         // The range may have been merged away in the meantime.
         if (!hasCode(error, 'NOT_FOUND')) throw error
@@ -176,22 +176,22 @@ export class PlacementClient {
       return describeOperator(await this.ask(commands.recover, { rangeId, acceptDataLoss, fingerprint }))
     }
     // Operators live in the system range, so this one is recorded only after the recovery.
-    const { systemRecovering } = this.#deps.operations.recovery
+    const { systemRange } = this.#deps.operations.recovery
     if (!acceptDataLoss) {
-      const { detail, warning } = await systemRecovering.assess()
+      const { detail, warning } = await systemRange.assess()
       throw new CordilleraError('BAD_REQUEST', { detail: `${detail} ${warning}` })
     }
-    const version = await systemRecovering.recover(fingerprint)
+    const version = await systemRange.recover(fingerprint)
     return describeOperator(await this.ask(commands.systemRecovered, { version }))
   }
 
   /** Says what a recovery of each range may lose. It changes nothing, and needs no driver. */
   async assessRanges(rangeIds: readonly RangeId[]): Promise<LostRanges> {
-    const { recovering, systemRecovering } = this.#deps.operations.recovery
+    const { lossOfQuorum, systemRange } = this.#deps.operations.recovery
     let warning: string | undefined
-    const ranges = await mapLimited(rangeIds, SURVEYS_MAX, async (rangeId) => {
+    const ranges = await mapLimited(rangeIds, POLLS_MAX, async (rangeId) => {
       try {
-        const found = await (rangeId === SYSTEM_RANGE_ID ? systemRecovering.assess() : recovering.survivorOf(rangeId))
+        const found = await (rangeId === SYSTEM_RANGE_ID ? systemRange.assess() : lossOfQuorum.survivorOf(rangeId))
         warning = found.warning
         return { rangeId, fingerprint: found.fingerprint, detail: found.detail }
       } catch (error) {

@@ -56,11 +56,11 @@ export class RangePresplitter {
 
   /** Needs no operator, because a split is one atomic step that leaves nothing to resume. */
   async #split(key: Key): Promise<void> {
-    const { finder, splitting, rangeIds } = this.#deps.operations
+    const { finder, splitter, rangeIds } = this.#deps.operations
     const range = await finder.findHolder(key)
     if (range === undefined) throw new CordilleraError('UNAVAILABLE', { detail: 'the range could not be found' })
     if (range.start === key) return
     const rightId = await rangeIds.allocate()
-    await splitting.split({ rangeId: range.rangeId, version: range.epoch.version, key, rightId }, 5_000)
+    await splitter.split({ rangeId: range.rangeId, version: range.epoch.version, key, rightId }, 5_000)
   }
 }

@@ -1,6 +1,6 @@
-export { RUNNING_TRANSACTIONS, runningIn } from './abandoned-transactions.js'
+export { RUNNING_TRANSACTIONS, runningTransactionsOf } from './abandoned-transaction-resolver.js'
 export type { NodeContext } from './node-context.js'
 export { RangeFinder } from './range-finder.js'
 export { RangeOperations } from './range-operations.js'
 export { buildRecovery } from './recovery/build-recovery.js'
-export { MEASUREMENTS_MAX, PRESPLIT, PRESPLIT_WAIT_MS, RESET_HISTORY, StoredSpans } from './stored-spans.js'
+export { MEASUREMENTS_MAX, PRESPLIT, PRESPLIT_WAIT_MS, RESET_HISTORY, SpanAdminClient } from './span-admin.js'

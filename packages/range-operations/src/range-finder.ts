@@ -14,8 +14,8 @@ import {
 import { isQuorumOf, type KnownDescriptor, newestOf, type Replica } from '@cordillera/replicas'
 import { defineRpc, type Infer, type RpcMethod, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { DescriptorChanges } from './descriptor-changes.js'
 import type { NodeContext } from './node-context.js'
+import { RangeDescriptorSync } from './range-descriptor-sync.js'
 
 type Lookup<Request> = RpcMethod<Request, Described | null>
 type Described = Infer<typeof describedSchema>
@@ -63,7 +63,7 @@ const OWN_NODES_MS = 300
 
 /** Locates ranges by asking other nodes, and passes their replies to the router as hints. */
 export class RangeFinder {
-  readonly changes: DescriptorChanges
+  readonly changes: RangeDescriptorSync
   readonly #deps: NodeContext
   /** The lookups of the current interval. All keys without a known range share the id 0. */
   readonly #lookups = new Map<RangeId, Promise<void>>()
@@ -71,7 +71,7 @@ export class RangeFinder {
 
   constructor(deps: NodeContext) {
     this.#deps = deps
-    this.changes = new DescriptorChanges(deps)
+    this.changes = new RangeDescriptorSync(deps)
     const { rpc, replicas } = deps
     rpc.handle(RANGE, (rangeId) => this.#describeMember(rangeId))
     rpc.handle(DURABLE_RANGE, async (rangeId) => {
@@ -182,14 +182,14 @@ export class RangeFinder {
   /**
    * Updates the router with what other nodes know about the spans, which are sorted and disjoint.
    */
-  async survey(spans: readonly Span[], nodes: Iterable<NodeId> = this.#deps.nodes()): Promise<void> {
+  async fetchCached(spans: readonly Span[], nodes: Iterable<NodeId> = this.#deps.nodes()): Promise<void> {
     const { rpc, router } = this.#deps
     const ask = async (node: NodeId) => router.learn((await rpc.tryCall(node, CACHED_RANGES, spans)) ?? [])
     await Promise.all(this.#others(nodes).map(ask))
   }
 
   /** Asks other nodes for descriptors that survive a power loss. Use it before giving up a replica. */
-  askDurable(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<KnownDescriptor[]> {
+  fetchDurable(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<KnownDescriptor[]> {
     return this.#ask(DURABLE_RANGE, rangeId, this.#others(nodes))
   }
 

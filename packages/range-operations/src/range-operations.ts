@@ -1,37 +1,37 @@
 import { unavailable } from '@cordillera/base'
 import { IdAllocator, SystemTable } from '@cordillera/router'
-import { AbandonedTransactions } from './abandoned-transactions.js'
-import { ExpiredEntries } from './expired-entries.js'
-import { LeaderCalls } from './leader-calls.js'
+import { AbandonedTransactionResolver } from './abandoned-transaction-resolver.js'
+import { ExpiredKeyDeleter } from './expired-key-deleter.js'
 import type { NodeContext } from './node-context.js'
 import { RangeFinder } from './range-finder.js'
-import { RangeMerging } from './range-merging.js'
-import { RangeScrub } from './range-scrub.js'
-import { RangeSplitting } from './range-splitting.js'
+import { RangeLeaderRpcs } from './range-leader-rpcs.js'
+import { RangeMerger } from './range-merger.js'
+import { RangeScrubber } from './range-scrubber.js'
+import { RangeSplitter } from './range-splitter.js'
 import type { buildRecovery, RecoveryOperations } from './recovery/build-recovery.js'
-import type { RangeRecoveringDeps } from './recovery/range-recovering.js'
-import { RecoveryMonitor } from './recovery/recovery-monitor.js'
-import { ReplicaChanges } from './replica-changes.js'
+import type { LossOfQuorumRecoveryDeps } from './recovery/loss-of-quorum-recovery.js'
+import { RecoveryDecisionApplier } from './recovery/recovery-decision-applier.js'
+import { ReplicaChanger } from './replica-changer.js'
+import { ReplicaGcAndRepair } from './replica-gc-and-repair.js'
 import { shareReplicaIds } from './replica-ids.js'
-import { ReplicaUpkeep } from './replica-upkeep.js'
-import { RunCleaning } from './run-cleaning.js'
-import { LocalSpans, StoredSpans } from './stored-spans.js'
+import { ShutdownCleaner } from './shutdown-cleaner.js'
+import { SpanAdminClient, SpanAdminHandler } from './span-admin.js'
 
 /** Builds everything on a node that finds, changes, repairs or cleans ranges. */
 export class RangeOperations {
   readonly finder: RangeFinder
-  readonly leaders: LeaderCalls
+  readonly leaders: RangeLeaderRpcs
   readonly rangeIds: IdAllocator
   readonly mergeAttempts: IdAllocator
-  readonly splitting: RangeSplitting
-  readonly merging: RangeMerging
-  readonly replicaChanges: ReplicaChanges
-  readonly recoveryMonitor: RecoveryMonitor
-  readonly scrub: RangeScrub
-  readonly spans: StoredSpans
-  readonly cleaning: RunCleaning
+  readonly splitter: RangeSplitter
+  readonly merger: RangeMerger
+  readonly replicaChanger: ReplicaChanger
+  readonly recoveryApplier: RecoveryDecisionApplier
+  readonly scrubber: RangeScrubber
+  readonly spans: SpanAdminClient
+  readonly shutdownCleaner: ShutdownCleaner
   readonly #background: readonly { onRound(): void }[]
-  readonly #recoveryDeps: RangeRecoveringDeps
+  readonly #recoveryDeps: LossOfQuorumRecoveryDeps
   #recovery: RecoveryOperations | undefined
 
   constructor(deps: NodeContext) {
@@ -41,28 +41,28 @@ export class RangeOperations {
     this.mergeAttempts = allocator('merge', 1)
 
     this.finder = new RangeFinder(deps)
-    this.leaders = new LeaderCalls({ ...deps, finder: this.finder })
+    this.leaders = new RangeLeaderRpcs({ ...deps, finder: this.finder })
     const replicaIds = shareReplicaIds(allocator('replica', deps.firstReplicaId), deps.calls, this.finder)
     const shared = { ...deps, finder: this.finder, leaders: this.leaders, replicaIds }
-    this.splitting = new RangeSplitting(shared)
-    this.merging = new RangeMerging(shared)
-    this.replicaChanges = new ReplicaChanges(shared)
-    this.scrub = new RangeScrub(shared)
-    this.spans = new StoredSpans(deps)
-    const abandoned = new AbandonedTransactions(deps)
-    const expired = new ExpiredEntries(deps)
-    new LocalSpans({ ...deps, expired })
-    this.cleaning = new RunCleaning({ ...deps, abandoned, expired })
+    this.splitter = new RangeSplitter(shared)
+    this.merger = new RangeMerger(shared)
+    this.replicaChanger = new ReplicaChanger(shared)
+    this.scrubber = new RangeScrubber(shared)
+    this.spans = new SpanAdminClient(deps)
+    const abandoned = new AbandonedTransactionResolver(deps)
+    const expired = new ExpiredKeyDeleter(deps)
+    new SpanAdminHandler({ ...deps, expired })
+    this.shutdownCleaner = new ShutdownCleaner({ ...deps, abandoned, expired })
 
     const table = new SystemTable({ router, clock })
-    this.recoveryMonitor = new RecoveryMonitor(shared)
-    this.#recoveryDeps = { ...shared, table, monitor: this.recoveryMonitor }
+    this.recoveryApplier = new RecoveryDecisionApplier(shared)
+    this.#recoveryDeps = { ...shared, table, applier: this.recoveryApplier }
 
     this.#background = [
-      this.recoveryMonitor,
-      new ReplicaUpkeep({ ...shared, replicaChanges: this.replicaChanges }),
-      this.merging,
-      this.scrub,
+      this.recoveryApplier,
+      new ReplicaGcAndRepair({ ...shared, replicaChanger: this.replicaChanger }),
+      this.merger,
+      this.scrubber,
       abandoned,
       expired,
     ]

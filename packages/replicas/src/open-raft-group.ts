@@ -56,7 +56,8 @@ export function openRaftGroup(
     appendBytesMax: limits.appendBytesMax,
     committedBytesMax: limits.committedBytesMax,
     uncommittedBytesMax: limits.uncommittedBytesMax,
-    // `RecoveryMonitor` reads the local system range after a restart, even if it has no leader.
+    // `RecoveryDecisionApplier` reads the local system range after a restart, even if it has no
+    // leader.
     unwrittenCommitsMax: descriptor.rangeId === SYSTEM_RANGE_ID ? 0 : UNWRITTEN_COMMITS_MAX,
   })
 }

@@ -1,6 +1,6 @@
 import { type Clock, Deferred, type RequestCounter } from '@cordillera/base'
 import type { ClusterClient, CordilleraNode } from '@cordillera/node'
-import type { StoredSpans } from '@cordillera/range-operations'
+import type { SpanAdminClient } from '@cordillera/range-operations'
 import { clearInterval, PauseAwareClock, type RunningNode, type SystemClock, setInterval } from '@cordillera/runtime'
 import { InFlightLimiter } from './in-flight-limiter.js'
 
@@ -11,7 +11,7 @@ export interface Backend {
   readonly skipsSyncs?: boolean
   /** Only a standalone node in this thread has these. */
   readonly syncReads?: CordilleraNode['syncReads'] | undefined
-  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact' | 'presplit' | 'resetHistory'>
+  readonly spans: Pick<SpanAdminClient, 'approximateBytes' | 'compact' | 'presplit' | 'resetHistory'>
   /** Only a client with a token has these. */
   readonly grants?: Pick<ClusterClient, 'checkWritable' | 'readableSpans'> | undefined
   /** Only `connect()` has this, because its databases open even if the cluster is late. */

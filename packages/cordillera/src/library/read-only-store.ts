@@ -4,7 +4,7 @@ import {
   LevelError,
   type OpenSnapshot,
   type ReadDone,
-  type StoredSpans,
+  type SpanAdminClient,
   type StoreTransactions,
   type StoreWatch,
   type WriteDone,
@@ -21,7 +21,7 @@ import { RouterBackedStore } from './router-backed-store.js'
  * checks for a writer after it has its result. Without one, the result is whole and current.
  */
 export class ReadOnlyStore extends RouterBackedStore {
-  declare readonly spans: StoredSpans
+  declare readonly spans: SpanAdminClient
   declare readonly transactions: StoreTransactions
   readonly #backend: Backend
 

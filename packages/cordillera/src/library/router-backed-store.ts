@@ -21,7 +21,7 @@ import {
   noSyncRead,
   type OpenSnapshot,
   type ReadDone,
-  type StoredSpans,
+  type SpanAdminClient,
   type StoreTransactions,
   type StoreWatch,
   untilAborted,
@@ -78,7 +78,7 @@ type Start = (end: End, deadlineMs: number) => void
 export class RouterBackedStore implements DatabaseStore {
   readonly clock: Clock
   readonly source: object
-  readonly spans: StoredSpans = {
+  readonly spans: SpanAdminClient = {
     approximateBytes: (span, call) => {
       const deadlineMs = this.#backend.clock.now() + TIMEOUT_MS
       return this.#run([], 0, 'other', () => this.#backend.spans.approximateBytes(span, deadlineMs), call)

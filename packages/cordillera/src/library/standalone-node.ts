@@ -100,7 +100,7 @@ function cleaningAtStop(running: RunningNode, clock: Clock): RunningNode {
 async function clean(node: RunningNode['node'], clock: Clock, when: 'afterStart' | 'beforeClose'): Promise<void> {
   if (node.failure !== undefined || !hasSpareDescriptors()) return
   // A node that fails meanwhile may never answer its own requests.
-  await waitAtMost(clock, CLEANING_WAIT_MS, Promise.race([node.operations.cleaning[when](), node.failed]))
+  await waitAtMost(clock, CLEANING_WAIT_MS, Promise.race([node.operations.shutdownCleaner[when](), node.failed]))
 }
 
 export async function embedStandalone(

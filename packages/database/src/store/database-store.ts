@@ -24,7 +24,7 @@ export interface DatabaseStore {
   /** Stores with the same source can share snapshots. */
   readonly source: object
   /** Undefined inside a transaction. */
-  readonly spans: StoredSpans | undefined
+  readonly spans: SpanAdminClient | undefined
   /** Undefined inside a transaction. */
   readonly coordinator: Coordinator | undefined
   /** Keeps the process alive during a wait that involves no operation. */
@@ -96,7 +96,7 @@ export interface StoreTransactions extends TransactionHost {
 export type StoreWatch = Omit<Watch, 'version'>
 
 /** See `approximateSize`, `compactRange` and `presplit` of `Cordillera`. Restores use the last. */
-export interface StoredSpans {
+export interface SpanAdminClient {
   approximateBytes(span: KeySpan, call?: Call): Promise<number>
   compact(span: KeySpan, call?: Call): Promise<void>
   presplit(keys: readonly Key[], call?: Call): Promise<void>

@@ -17,7 +17,7 @@ import type {
   ModifyOptions,
   OpenSnapshot,
   ReadDone,
-  StoredSpans,
+  SpanAdminClient,
   StoreTransactions,
   StoreWatch,
   WriteDone,
@@ -40,7 +40,7 @@ export class FakeStore implements DatabaseStore {
   readsWaitFor: Promise<unknown> = Promise.resolve()
   #onWrite: (() => void)[] = []
 
-  readonly spans: StoredSpans = {
+  readonly spans: SpanAdminClient = {
     approximateBytes: async (span) => this.spanCalls.push(span),
     compact: async (span) => void this.spanCalls.push(span),
     presplit: async (keys) => void this.spanCalls.push(keys),

@@ -21,7 +21,7 @@ import {
   waitAtMost,
 } from '@cordillera/base'
 import { type ConfigCalls, configCalls } from '@cordillera/placement'
-import { RUNNING_TRANSACTIONS, runningIn, StoredSpans } from '@cordillera/range-operations'
+import { RUNNING_TRANSACTIONS, runningTransactionsOf, SpanAdminClient } from '@cordillera/range-operations'
 import { gapsBetween, type Span } from '@cordillera/ranges'
 import { Router } from '@cordillera/router'
 import {
@@ -81,7 +81,7 @@ const FIRST_TRY_MS = 3_000
 export class ClusterClient {
   readonly router: Router
   readonly snapshots: Snapshots
-  readonly spans: StoredSpans
+  readonly spans: SpanAdminClient
   /** Set once the cluster has served the client. */
   config!: ConfigCalls
   readonly #platform: ClientPlatform
@@ -165,7 +165,7 @@ export class ClusterClient {
     const links = token === undefined ? this.#links : renewingLinks(this.#id, this.#links, token)
     const rpc = new RpcEndpoint(this.#id, links, this.#links.protocolFor)
     this.#rpc = rpc
-    rpc.handle(RUNNING_TRANSACTIONS, () => runningIn(this.router))
+    rpc.handle(RUNNING_TRANSACTIONS, () => runningTransactionsOf(this.router))
     this.#addresses = new NodeAddressTracker({
       random,
       addresses,
@@ -183,7 +183,7 @@ export class ClusterClient {
       if (this.#isLeaving) throw new CordilleraError('CLOSED')
       return this.#addresses.up()
     }
-    this.spans = new StoredSpans({ rpc, clock, random, nodes, hurrySafePoint })
+    this.spans = new SpanAdminClient({ rpc, clock, random, nodes, hurrySafePoint })
     const isBackedUp = (node: NodeId): boolean => this.#links.isBackedUp(node)
     this.#feed = new RemoteFeed({ rpc, clock, nodes: () => this.#addresses.up(), isBackedUp })
     this.#ranges = new RangeDirectory({

@@ -130,7 +130,7 @@ export const NODE_METRICS = [
   counter(
     'replicas_diverged_total',
     'Scrubs by this node that found replicas with different data',
-    ({ operations }) => operations.scrub.counts.diverged,
+    ({ operations }) => operations.scrubber.counts.diverged,
   ),
   gauge(
     'damage_incidents',

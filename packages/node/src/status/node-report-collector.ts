@@ -150,7 +150,7 @@ export class NodeReportCollector {
     // A range whose nodes are all silent is known only to routing caches.
     const unreported = unreportedSpans(view, span)
     if (unreported.length === 0) return view
-    await this.#deps.finder.survey(unreported, reports.keys())
+    await this.#deps.finder.fetchCached(unreported, reports.keys())
     return this.#viewOf(reports, span)
   }
 

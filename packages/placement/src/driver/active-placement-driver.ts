@@ -89,7 +89,7 @@ const REFRESH_MS = 5_000
  */
 const SILENT_MS = 6_000
 /** Longer than an election, so that the driver asks only about ranges that stay leaderless. */
-const SURVEY_MS = 5_000
+const LEADERLESS_MS = 5_000
 /** A starting cluster has elected all the leaders it can within this time. */
 const STARTING_MS = 30_000
 /** The effect of a finished operator shows in heartbeats within this time. */
@@ -135,9 +135,9 @@ export class ActivePlacementDriver {
   #extraRoundFromMs = Number.NEGATIVE_INFINITY
   #readsStarted = 0
   #newestRead = 0
-  #surveyAtMs: number | undefined
+  #lookUpAtMs: number | undefined
   #ledCount = 0
-  /** Spans that the last survey did not find on any node. The picture leaves them out. */
+  /** Spans that the last lookup did not find on any node. The picture leaves them out. */
   #missing: readonly Span[] = []
   #isClosed = false
 
@@ -148,7 +148,7 @@ export class ActivePlacementDriver {
     this.#pins = new PinnedSplitKeys(table)
     this.#initialStarts = new Set(initialDescriptors.map(({ start }) => start))
     this.#startedAtMs = clock.now()
-    this.#surveyAtMs = this.#startedAtMs + SURVEY_MS
+    this.#lookUpAtMs = this.#startedAtMs + LEADERLESS_MS
     this.memberships = new NodeMembershipTable(table)
     this.#nodeRunner = new DrainDecommissionRunner({
       clock,
@@ -217,7 +217,7 @@ export class ActivePlacementDriver {
       this.#readTables().catch((error) => logger.debug('settings-not-read', { error: String(error) }))
     }
     if (!this.#backoff.isDue(nowMs, () => this.fingerprint(nowMs))) return
-    this.#survey(nowMs)
+    this.#lookUpLeaderless(nowMs)
     const picture = this.tryPicture()
     if (picture === undefined) return
     this.#capacity.observe(picture)
@@ -472,26 +472,26 @@ export class ActivePlacementDriver {
   }
 
   /** Only leaders report ranges, so the driver asks the nodes about those that stay leaderless. */
-  #survey(nowMs: number): void {
+  #lookUpLeaderless(nowMs: number): void {
     const { clock, logger, operations, router } = this.#deps
     const leaderless = this.#index.leaderless()
     if (leaderless.length === 0) {
-      this.#surveyAtMs = undefined
+      this.#lookUpAtMs = undefined
       this.#missing = []
       return
     }
     const { ledCount } = this.#index
     const isElecting = ledCount > this.#ledCount && nowMs - this.#startedAtMs < STARTING_MS
     this.#ledCount = ledCount
-    if (isElecting || this.#surveyAtMs === undefined) this.#surveyAtMs = nowMs + SURVEY_MS
-    if (nowMs < this.#surveyAtMs) return
-    this.#surveyAtMs = nowMs + SURVEY_MS
-    operations.finder.survey(leaderless).then(
+    if (isElecting || this.#lookUpAtMs === undefined) this.#lookUpAtMs = nowMs + LEADERLESS_MS
+    if (nowMs < this.#lookUpAtMs) return
+    this.#lookUpAtMs = nowMs + LEADERLESS_MS
+    operations.finder.fetchCached(leaderless).then(
       () => {
         this.#index.fillGaps(router.descriptors(), clock.now())
         this.#missing = this.#index.gaps()
       },
-      (error) => logger.error('ranges-not-surveyed', { error: String(error) }),
+      (error) => logger.error('leaderless-lookup-failed', { error: String(error) }),
     )
   }
 

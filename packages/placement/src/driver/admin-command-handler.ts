@@ -121,7 +121,7 @@ export class AdminCommandHandler {
       if (acceptDataLoss) return running
       throw conflict(`a recovery of range ${rangeId} is running: operator ${running.operatorId}`)
     }
-    const { detail, after } = await this.#deps.operations.recovery.recovering.assess(rangeId, fingerprint)
+    const { detail, after } = await this.#deps.operations.recovery.lossOfQuorum.assess(rangeId, fingerprint)
     if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail })
     const other = operators.of(`range ${rangeId}`)
     if (other !== undefined) {

@@ -5,7 +5,7 @@ import { operatorRequestSchema } from '../operators/operator-info.js'
 
 /** Longer than the driver waits within a command, so that its own answer arrives first. */
 export const COMMAND_MS = 8_000
-/** Long enough to survey the range and to cancel its running operator. */
+/** Long enough to poll the range's nodes and to cancel its running operator. */
 const RECOVER_COMMAND_MS = 20_000
 /** Short, because a health check waits for it. */
 const STOP_CHECK_MS = 2_000

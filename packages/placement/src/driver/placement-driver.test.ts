@@ -37,14 +37,14 @@ function startDriver({ isStandalone = false } = {}): {
   readonly driver: PlacementDriver
   readonly clock: ManualClock
   readonly rows: TableRow[]
-  readonly counts: { pictures: number; surveys: number }
+  readonly counts: { pictures: number; lookups: number }
   readonly store: { isHealthy: boolean }
   /** Sends a heartbeat every second, and returns how many rounds ran the rules. */
   roundsIn(seconds: number, changes?: readonly RangeReport[]): Promise<number>
 } {
   const clock = new ManualClock()
   const rows: TableRow[] = []
-  const counts = { pictures: 0, surveys: 0 }
+  const counts = { pictures: 0, lookups: 0 }
   const store = { isHealthy: true }
   // Only the first range is not in `initialDescriptors`, so each picture rounds up exactly one pin.
   const has = vi.spyOn(PinnedSplitKeys.prototype, 'has').mockImplementation(() => ++counts.pictures > 0)
@@ -65,7 +65,7 @@ function startDriver({ isStandalone = false } = {}): {
     },
     storeMonitor: { isHealthy: () => store.isHealthy, isOnlySlow: () => false, wouldDecline: () => !store.isHealthy },
     router: { descriptors: () => [] },
-    operations: { finder: { survey: async () => counts.surveys++ } } as unknown as RangeOperations,
+    operations: { finder: { fetchCached: async () => counts.lookups++ } } as unknown as RangeOperations,
     initialDescriptors: Array.from({ length: RANGES - 1 }, (_, at) => beat(at + 1).descriptor),
     isStandalone,
   })
@@ -191,15 +191,15 @@ it('runs the rules as soon as a pause of rebalancing ends, although nothing else
   expect((await new PlacementHealthReporter(clock, driver).health())?.isPaused).toBe(false)
 })
 
-it('surveys leaderless ranges, but not while a starting cluster is electing leaders', async () => {
+it('looks up leaderless ranges, but not while a starting cluster is electing leaders', async () => {
   const { counts, roundsIn } = startDriver()
   for (let at = 1; at <= 6; at++) await roundsIn(4, [beat(at)])
-  expect(counts.surveys).toBe(0)
+  expect(counts.lookups).toBe(0)
   await roundsIn(5)
-  expect(counts.surveys).toBe(1)
-  // After the first 30 s, new leaders no longer postpone the survey.
+  expect(counts.lookups).toBe(1)
+  // After the first 30 s, new leaders no longer postpone the lookup.
   for (let at = 7; at <= 11; at++) await roundsIn(4, [beat(at)])
-  expect(counts.surveys).toBeGreaterThanOrEqual(4)
+  expect(counts.lookups).toBeGreaterThanOrEqual(4)
 })
 
 it('uses new settings once a refresh resolves, even if a later one is still reading', async () => {

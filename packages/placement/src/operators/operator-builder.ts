@@ -104,7 +104,7 @@ export class OperatorBuilder {
 
   async #planSplit(range: Descriptor, wanted: string | undefined): Promise<RangeTask> {
     const { rangeId, epoch, start } = range
-    const key = wanted ?? (await this.#deps.operations.splitting.middleKey(rangeId))
+    const key = wanted ?? (await this.#deps.operations.splitter.middleKey(rangeId))
     if (key === undefined) throw conflict(`range ${rangeId} has too little data to pick a split key: specify one`)
     if (key === start) throw conflict(`range ${rangeId} already starts at ${keyPhrase(key)}`)
     if (!spanContains(range, key)) throw await this.#keyOutsideError(rangeId, key)

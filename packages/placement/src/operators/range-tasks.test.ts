@@ -29,14 +29,14 @@ it.each([
   ['hands the leadership to an unhealthy node that accepts it', false, false, 1],
   ['ends without the leadership if the node would decline it', false, true, 0],
 ])('a move %s', async (_, isHealthy, wouldDecline, transfers) => {
-  const replicaChanges = { replace: vi.fn(), transfer: vi.fn() }
+  const replicaChanger = { replace: vi.fn(), transfer: vi.fn() }
   const deps = {
-    operations: { replicaChanges, finder: { require: async () => rangeOf(2, 'v1 v2 v4') } },
+    operations: { replicaChanger, finder: { require: async () => rangeOf(2, 'v1 v2 v4') } },
     members: { registered: () => [] },
     storeMonitor: { isHealthy: () => isHealthy, wouldDecline: () => wouldDecline },
   }
   const task = { kind: 'change-replicas', rangeId: 2, add: 4, remove: 23, leads: true } as const
   await performRangeTask(deps as never, undefined as never, task, 1_000)
-  expect(replicaChanges.replace).toHaveBeenCalledOnce()
-  expect(replicaChanges.transfer).toHaveBeenCalledTimes(transfers)
+  expect(replicaChanger.replace).toHaveBeenCalledOnce()
+  expect(replicaChanger.transfer).toHaveBeenCalledTimes(transfers)
 })

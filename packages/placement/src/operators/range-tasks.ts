@@ -29,7 +29,7 @@ export async function performRangeTask(
   try {
     switch (task.kind) {
       case 'split':
-        await operations.splitting.split(task, timeoutMs)
+        await operations.splitter.split(task, timeoutMs)
         if (task.isPinned) await pins.pin(task.key)
         return { left: task.rangeId, right: task.rightId }
       case 'merge':
@@ -37,10 +37,10 @@ export async function performRangeTask(
         await pins.unpin(task.key)
         return undefined
       case 'transfer-leader':
-        await operations.replicaChanges.transfer(task.rangeId, task.nodeId, timeoutMs)
+        await operations.replicaChanger.transfer(task.rangeId, task.nodeId, timeoutMs)
         return undefined
       case 'recover':
-        return await operations.recovery.recovering.recover(task.rangeId, task.after, task.fingerprint)
+        return await operations.recovery.lossOfQuorum.recover(task.rangeId, task.after, task.fingerprint)
       case 'change-replicas':
         await changeReplicas(deps, task, timeoutMs)
         return undefined
@@ -53,12 +53,12 @@ export async function performRangeTask(
 }
 
 /** Only a merge must be undone. An extra learner or a joint configuration does no harm. */
-export async function abandonRangeTask({ merging }: RangeOperations, task: RangeTask): Promise<void> {
-  if (task.kind === 'merge') await merging.abort({ leftId: task.rangeId, ...task }, ABORT_MS)
+export async function abandonRangeTask({ merger }: RangeOperations, task: RangeTask): Promise<void> {
+  if (task.kind === 'merge') await merger.abort({ leftId: task.rangeId, ...task }, ABORT_MS)
 }
 
 async function changeReplicas(
-  { operations: { replicaChanges, finder }, members, storeMonitor }: RangeTaskDeps,
+  { operations: { replicaChanger, finder }, members, storeMonitor }: RangeTaskDeps,
   { rangeId, add, remove, from, leads, votersLeft = 1 }: Task<'change-replicas'>,
   timeoutMs: number,
 ): Promise<void> {
@@ -68,18 +68,18 @@ async function changeReplicas(
     const replaced = range.replicas.find(({ replicaId }) => replicaId === remove)
     assertMachineIsFree(members, range, add, replaced)
   }
-  if (add !== undefined && remove !== undefined) await replicaChanges.replace(rangeId, remove, add, timeoutMs, from)
-  else if (add !== undefined) await replicaChanges.add(rangeId, add, timeoutMs)
-  else if (remove !== undefined) await replicaChanges.remove(rangeId, remove, votersLeft, timeoutMs, from)
+  if (add !== undefined && remove !== undefined) await replicaChanger.replace(rangeId, remove, add, timeoutMs, from)
+  else if (add !== undefined) await replicaChanger.add(rangeId, add, timeoutMs)
+  else if (remove !== undefined) await replicaChanger.remove(rangeId, remove, votersLeft, timeoutMs, from)
   if (!leads || add === undefined) return
   // The copy itself can make a disk slow. A move that waited for it would hold up the next ones.
   if (!storeMonitor.isHealthy(add) && storeMonitor.wouldDecline(await finder.require(rangeId), add)) return
-  await replicaChanges.transfer(rangeId, add, timeoutMs)
+  await replicaChanger.transfer(rangeId, add, timeoutMs)
 }
 
 /** Moves the right range to the nodes of the left one, one replica per attempt, and then merges. */
 async function merge(deps: RangeTaskDeps, task: Task<'merge'>, timeoutMs: number): Promise<void> {
-  const { finder, merging } = deps.operations
+  const { finder, merger } = deps.operations
   const [left, right] = await Promise.all([finder.newest(task.rangeId), finder.newest(task.rightId)])
   // The left leader would take a neighbour that does not answer for one that is gone.
   if (right === undefined && left?.end === task.key && left.merge === undefined)
@@ -92,7 +92,7 @@ async function merge(deps: RangeTaskDeps, task: Task<'merge'>, timeoutMs: number
     await changeReplicas(deps, nextAlignment(deps.members, left, right), timeoutMs)
     throw new CordilleraError('UNAVAILABLE', { detail: 'moving both ranges to the same nodes' })
   }
-  await merging.merge({ leftId: task.rangeId, ...task }, timeoutMs)
+  await merger.merge({ leftId: task.rangeId, ...task }, timeoutMs)
 }
 
 /**

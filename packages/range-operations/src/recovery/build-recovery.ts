@@ -1,13 +1,13 @@
-import { RangeRecovering, type RangeRecoveringDeps } from './range-recovering.js'
-import { SystemRecovering } from './system-recovering.js'
+import { LossOfQuorumRecovery, type LossOfQuorumRecoveryDeps } from './loss-of-quorum-recovery.js'
+import { SystemRangeRecovery } from './system-range-recovery.js'
 
 export interface RecoveryOperations {
-  readonly recovering: RangeRecovering
-  readonly systemRecovering: SystemRecovering
+  readonly lossOfQuorum: LossOfQuorumRecovery
+  readonly systemRange: SystemRangeRecovery
 }
 
 /** Pass it to `RangeOperations.enableRecovery`. */
-export function buildRecovery(deps: RangeRecoveringDeps): RecoveryOperations {
-  const recovering = new RangeRecovering(deps)
-  return { recovering, systemRecovering: new SystemRecovering({ ...deps, recovering }) }
+export function buildRecovery(deps: LossOfQuorumRecoveryDeps): RecoveryOperations {
+  const lossOfQuorum = new LossOfQuorumRecovery(deps)
+  return { lossOfQuorum, systemRange: new SystemRangeRecovery({ ...deps, lossOfQuorum }) }
 }

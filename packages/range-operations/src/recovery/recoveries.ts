@@ -3,7 +3,7 @@ import { isAbandoned, type RangeRecovery, systemKey } from '@cordillera/ranges'
 import { type SystemTable, tryParseJson } from '@cordillera/router'
 import { parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import type { SurveyedReplica } from './recovery-assessment.js'
+import type { PolledReplica } from './recovery-assessment.js'
 
 /** One row lists all recoveries. They are kept forever, because `abandonedBy` needs them all. */
 export const RECOVERIES_KEY = systemKey('recoveries')
@@ -27,7 +27,7 @@ export const recoveriesSchema = v.array(
 
 /** Builds the decision to continue a range from `survivor`. `known` lists the earlier recoveries. */
 export function decideRecovery(
-  { replicaId: survivor, nodeId, descriptor }: SurveyedReplica,
+  { replicaId: survivor, nodeId, descriptor }: PolledReplica,
   { successor, version }: { readonly successor: ReplicaId; readonly version: number },
   known: readonly RangeRecovery[],
 ): RangeRecovery {

@@ -1,12 +1,12 @@
 import type { Descriptor } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { assessRecovery, type RecoverySurvey, type SurveyedReplica } from './recovery-assessment.js'
+import { assessRecovery, type PolledReplica, type RecoveryPoll } from './recovery-assessment.js'
 
 /** Three voters. By default, nodes 2 and 3 are lost. */
 const places = [1, 2, 3].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
 const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: places }
 
-function replicaOn(nodeId: number, some: Partial<SurveyedReplica> = {}): SurveyedReplica {
+function replicaOn(nodeId: number, some: Partial<PolledReplica> = {}): PolledReplica {
   const ends = { lastTerm: 4, lastIndex: 20, commitIndex: 18, appliedIndex: 18 }
   return {
     nodeId,
@@ -22,7 +22,7 @@ function replicaOn(nodeId: number, some: Partial<SurveyedReplica> = {}): Surveye
   }
 }
 
-function assess(replicas: readonly SurveyedReplica[], some: Partial<RecoverySurvey> = {}) {
+function assess(replicas: readonly PolledReplica[], some: Partial<RecoveryPoll> = {}) {
   const answered = new Set([1, 4])
   const nodes = [1, 2, 3, 4]
   return assessRecovery(7, { replicas, answered, reachable: answered, nodes, others: [], ...some })

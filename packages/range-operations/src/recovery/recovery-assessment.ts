@@ -4,9 +4,9 @@ import { isQuorumOf, newestOf } from '@cordillera/replicas'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
-export type SurveyedReplica = Infer<typeof surveyedReplicaSchema>
+export type PolledReplica = Infer<typeof polledReplicaSchema>
 
-export const surveyedReplicaSchema = v.object({
+export const polledReplicaSchema = v.object({
   nodeId: schema.nodeId,
   replicaId: schema.replicaId,
   descriptor: schema.descriptor,
@@ -25,9 +25,9 @@ export const surveyedReplicaSchema = v.object({
   appliedIndex: schema.count,
 })
 
-export interface RecoverySurvey {
+export interface RecoveryPoll {
   /** Replicas that consider themselves members of the range. */
-  readonly replicas: readonly SurveyedReplica[]
+  readonly replicas: readonly PolledReplica[]
   readonly answered: ReadonlySet<NodeId>
   /** Nodes that any responding node can reach. */
   readonly reachable: ReadonlySet<NodeId>
@@ -40,7 +40,7 @@ export type RecoveryAssessment =
   | { readonly kind: 'refused'; readonly code: 'NOT_FOUND' | 'CONFLICT' | 'UNAVAILABLE'; readonly detail: string }
   | {
       readonly kind: 'possible'
-      readonly survivor: SurveyedReplica
+      readonly survivor: PolledReplica
       readonly fingerprint: string
       /** Describes the survivor, and the risks of this range alone. */
       readonly detail: string
@@ -53,25 +53,25 @@ export type RecoveryAssessment =
  * leader, or if its keys may belong to another live range. Also refuses unless the fingerprint is
  * the `confirmed` one. It changes with the survivor, its log, and every split, merge or recovery.
  */
-export function assessRecovery(rangeId: RangeId, survey: RecoverySurvey, confirmed?: string): RecoveryAssessment {
-  const { replicas } = survey
+export function assessRecovery(rangeId: RangeId, poll: RecoveryPoll, confirmed?: string): RecoveryAssessment {
+  const { replicas } = poll
   const newest = newestOf(replicas)
   // A replica that was removed may be reported until it is destroyed.
   const members = replicas.filter(({ replicaId }) => newest?.replicas.some((place) => place.replicaId === replicaId))
   if (newest === undefined || members.length === 0) {
-    const silent = [...survey.reachable].filter((node) => !survey.answered.has(node))
+    const silent = [...poll.reachable].filter((node) => !poll.answered.has(node))
     if (silent.length > 0) return refuse(rangeId, notYet(`may be on ${listNodes(silent)}, which did not answer`))
     const detail = `no reachable node has a replica of range ${rangeId}`
     return { kind: 'refused', code: 'NOT_FOUND', detail }
   }
   const survivor = mostUpToDate(members)
   const fingerprint = [survivor.replicaId, newest.epoch.version, survivor.lastTerm, survivor.lastIndex].join('-')
-  const refusal = refusalOf(newest, members, survivor, survey)
+  const refusal = refusalOf(newest, members, survivor, poll)
   if (refusal !== undefined) return refuse(rangeId, refusal)
   if ((confirmed ?? fingerprint) !== fingerprint)
     return refuse(rangeId, no('has changed since it was listed; list it again'))
-  const detail = describeLoss(newest, survivor, survey)
-  return { kind: 'possible', survivor, fingerprint, detail, warning: warningOf(survey) }
+  const detail = describeLoss(newest, survivor, poll)
+  return { kind: 'possible', survivor, fingerprint, detail, warning: warningOf(poll) }
 }
 
 interface Refusal {
@@ -88,11 +88,11 @@ function refuse(rangeId: RangeId, { code, reason }: Refusal): RecoveryAssessment
 }
 
 /** Follows Raft's log order (section 5.4.1), except that diverged replicas come last. */
-function mostUpToDate(members: readonly SurveyedReplica[]): SurveyedReplica {
+function mostUpToDate(members: readonly PolledReplica[]): PolledReplica {
   return members.reduce((best, one) => (compareLogs(one, best) > 0 ? one : best))
 }
 
-function compareLogs(a: SurveyedReplica, b: SurveyedReplica): number {
+function compareLogs(a: PolledReplica, b: PolledReplica): number {
   if (a.isDiverged !== b.isDiverged) return a.isDiverged ? -1 : 1
   if (a.lastTerm !== b.lastTerm) return a.lastTerm - b.lastTerm
   if (a.lastIndex !== b.lastIndex) return a.lastIndex - b.lastIndex
@@ -102,9 +102,9 @@ function compareLogs(a: SurveyedReplica, b: SurveyedReplica): number {
 
 function refusalOf(
   newest: Descriptor,
-  members: readonly SurveyedReplica[],
-  survivor: SurveyedReplica,
-  { replicas, answered, reachable, others }: RecoverySurvey,
+  members: readonly PolledReplica[],
+  survivor: PolledReplica,
+  { replicas, answered, reachable, others }: RecoveryPoll,
 ): Refusal | undefined {
   const leader = replicas.find(({ leads }) => leads)
   if (leader !== undefined) return no(`has a leader on node ${leader.nodeId}; there is nothing to recover`)
@@ -137,7 +137,7 @@ function refusalOf(
   return undefined
 }
 
-function describeLoss(newest: Descriptor, survivor: SurveyedReplica, { others }: RecoverySurvey): string {
+function describeLoss(newest: Descriptor, survivor: PolledReplica, { others }: RecoveryPoll): string {
   const { nodeId, replicaId, isDamaged, lastTerm, lastIndex, appliedIndex } = survivor
   const voters = newest.replicas.filter(({ type }) => type !== 'learner')
   const lost = voters.filter((place) => place.replicaId !== replicaId)
@@ -159,7 +159,7 @@ function describeLoss(newest: Descriptor, survivor: SurveyedReplica, { others }:
   ].join(' ')
 }
 
-function warningOf({ answered, nodes }: RecoverySurvey): string {
+function warningOf({ answered, nodes }: RecoveryPoll): string {
   const loss =
     'Writes that were acknowledged without the surviving replica are lost, even if clients have read them. The other replicas are abandoned.'
   const gone = nodes.filter((node) => !answered.has(node))

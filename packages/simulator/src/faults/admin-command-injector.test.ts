@@ -8,7 +8,7 @@ test('a move that never finishes is abandoned, which frees its range for other c
   const clock = new ManualClock()
   // A move ends like this while the placement driver keeps removing its learner.
   const replace = vi.fn(() => Promise.reject(new CordilleraError('UNAVAILABLE')))
-  const nodes = [1, 2].map((nodeId) => ({ identity: { nodeId }, operations: { replicaChanges: { replace } } }))
+  const nodes = [1, 2].map((nodeId) => ({ identity: { nodeId }, operations: { replicaChanger: { replace } } }))
   const descriptor = { rangeId: 7, replicas: [{ replicaId: 1, nodeId: 1, type: 'voter' }] }
   const machine = { replicas: [{ descriptor }] } as unknown as SimulatedNode
   const commands = new AdminCommandInjector(

@@ -62,8 +62,8 @@ export class AdminCommandInjector {
     this.#attempt(rangeName(leftId), async (node) => {
       attempt ??= await node.operations.mergeAttempts.allocate()
       const goal = { leftId, rightId, key, attempt }
-      if (ending === 'finish' || ++attempts <= attemptsMax) return node.operations.merging.merge(goal, ATTEMPT_MS)
-      if (ending === 'abort') await node.operations.merging.abort(goal, ATTEMPT_MS)
+      if (ending === 'finish' || ++attempts <= attemptsMax) return node.operations.merger.merge(goal, ATTEMPT_MS)
+      if (ending === 'abort') await node.operations.merger.abort(goal, ATTEMPT_MS)
     })
     return `range ${leftId} with ${rightId}`
   }
@@ -79,7 +79,7 @@ export class AdminCommandInjector {
     const { clock } = this.#cluster
     const untilMs = clock.now() + MOVE_MS_MAX
     this.#attempt(rangeName(rangeId), async (node) => {
-      if (clock.now() < untilMs) await node.operations.replicaChanges.replace(rangeId, replicaId, nodeId, ATTEMPT_MS)
+      if (clock.now() < untilMs) await node.operations.replicaChanger.replace(rangeId, replicaId, nodeId, ATTEMPT_MS)
     })
     return `replica ${replicaId} of range ${rangeId} to node ${nodeId}`
   }
@@ -88,7 +88,7 @@ export class AdminCommandInjector {
     const voters = replicas.filter(({ type }) => type === 'voter')
     if (voters.length < 2) return undefined
     const { nodeId } = oneOf(random, voters)
-    this.#attempt(rangeName(rangeId), (node) => node.operations.replicaChanges.transfer(rangeId, nodeId, ATTEMPT_MS))
+    this.#attempt(rangeName(rangeId), (node) => node.operations.replicaChanger.transfer(rangeId, nodeId, ATTEMPT_MS))
     return `leadership of range ${rangeId} to node ${nodeId}`
   }
 
@@ -101,7 +101,7 @@ export class AdminCommandInjector {
     let rightId: RangeId | undefined
     this.#attempt(rangeName(rangeId), async (node) => {
       rightId ??= await node.operations.rangeIds.allocate()
-      await node.operations.splitting.split({ rangeId, version: epoch.version, key, rightId }, ATTEMPT_MS)
+      await node.operations.splitter.split({ rangeId, version: epoch.version, key, rightId }, ATTEMPT_MS)
     })
     return `range ${rangeId} at ${key}`
   }

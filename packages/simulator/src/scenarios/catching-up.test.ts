@@ -72,8 +72,8 @@ test('a node may not stop while another lacks a few large entries', async () => 
 test('a transfer to a node that lacks large entries waits, and blocks no writes meanwhile', async () => {
   const { leader, laggard, lacking } = await withLaggard()
   const { core, descriptor } = replicaOf(leader)!
-  const { replicaChanges } = leader.node!.operations
-  const transferred = replicaChanges.transfer(descriptor.rangeId, laggard.node!.identity.nodeId, 60_000)
+  const { replicaChanger } = leader.node!.operations
+  const transferred = replicaChanger.transfer(descriptor.rangeId, laggard.node!.identity.nodeId, 60_000)
   await until(() => core.transferee !== 0)
   expect(lacking()).toBe(0)
   await cluster.settle(transferred, 60_000)
@@ -94,7 +94,7 @@ test('a learner that lacks large entries is not promoted', async () => {
   learner.start()
   await until(() => replica.core.progressOf(replicaId)?.state === 'replicate')
   expect(replicaOf(learner)!.core.lastIndex).toBeLessThan(VALUES / 2)
-  const added = leader.node!.operations.replicaChanges.add(replica.descriptor.rangeId, nodeId, 60_000)
+  const added = leader.node!.operations.replicaChanger.add(replica.descriptor.rangeId, nodeId, 60_000)
   await until(() => typeThere() === 'voter')
   expect(replicaOf(learner)!.core.lastIndex).toBeGreaterThan(VALUES)
   await cluster.settle(added, 60_000)
@@ -111,7 +111,7 @@ test('a learner that dies while its range is quiescent is promoted only after it
   learner.crash('killed')
   await until(() => !replica.isConnected(1_000))
   const add = (timeoutMs: number) =>
-    leader.node!.operations.replicaChanges.add(replica.descriptor.rangeId, nodeId, timeoutMs).catch(() => {})
+    leader.node!.operations.replicaChanger.add(replica.descriptor.rangeId, nodeId, timeoutMs).catch(() => {})
   await cluster.settle(add(2_000), 10_000)
   expect(typeThere()).toBe('learner')
   learner.start()

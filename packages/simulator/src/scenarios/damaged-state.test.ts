@@ -64,7 +64,7 @@ test.each(kinds)('a node with damaged state (%s) has its replicas replaced', asy
   // Make the new replicas leaders, so that they serve the reads.
   for (const { descriptor } of machine.replicas) {
     await cluster.settle(
-      cluster.nodes()[0]!.operations.replicaChanges.transfer(descriptor.rangeId, nodeId, 10_000),
+      cluster.nodes()[0]!.operations.replicaChanger.transfer(descriptor.rangeId, nodeId, 10_000),
       20_000,
     )
   }
@@ -81,18 +81,18 @@ test('a replica that is not yet in the replica list file returns after the state
   const left = machine.descriptors.find((descriptor) => spanContains(descriptor, key))!
   const rangeId = await cluster.settle(operations.rangeIds.allocate(), 10_000)
   const goal = { rangeId: left.rangeId, version: left.epoch.version, key, rightId: rangeId }
-  await cluster.settle(operations.splitting.split(goal, 10_000), 20_000)
+  await cluster.settle(operations.splitter.split(goal, 10_000), 20_000)
   await cluster.settle(put(cluster, KEYS.at(-1)!), 6_000)
   await cluster.clock.run(1_000)
   // Only a leader that stays in office remembers what the replica has acknowledged.
-  await cluster.settle(operations.replicaChanges.transfer(rangeId, identity.nodeId, 10_000), 20_000)
+  await cluster.settle(operations.replicaChanger.transfer(rangeId, identity.nodeId, 10_000), 20_000)
   await cluster.clock.run(1_000)
   machine.rotState(cluster.fork(), 'lost')
   await cluster.settle(replaceSmallFile(machine.identityDisk, 'replicas', replicaList!), 1_000)
   machine.start()
   const isBack = (): boolean => machine.node !== undefined && machine.replicas.length === before + 1
   expect(await cluster.clock.runUntil(isBack, 60_000)).toBe(true)
-  await cluster.settle(operations.replicaChanges.transfer(rangeId, machine.node!.identity.nodeId, 10_000), 20_000)
+  await cluster.settle(operations.replicaChanger.transfer(rangeId, machine.node!.identity.nodeId, 10_000), 20_000)
   await expectValues(cluster)
 })
 
@@ -116,7 +116,7 @@ test('a replica whose staged snapshot is unreadable is replaced', async () => {
   expect(await cluster.clock.runUntil(isReplaced, 120_000)).toBe(true)
   expect(machine.replicas.map(({ replicaId }) => replicaId)).not.toContain(lostId)
   for (const { rangeId } of machine.descriptors) {
-    await cluster.settle(cluster.nodes()[0]!.operations.replicaChanges.transfer(rangeId, nodeId, 10_000), 20_000)
+    await cluster.settle(cluster.nodes()[0]!.operations.replicaChanger.transfer(rangeId, nodeId, 10_000), 20_000)
   }
   await expectValues(cluster)
 })

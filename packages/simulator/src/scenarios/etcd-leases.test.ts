@@ -129,7 +129,7 @@ test('a reaper whose timers run fast does not end a lease', async () => {
   const reaper = etcd.reaper!
   if (reaper.node!.driver.current !== undefined) {
     const { nodeId } = etcd.up.find((machine) => machine !== reaper)!.node!.identity
-    await etcd.world.settle(reaper.node!.operations.replicaChanges.transfer(SYSTEM_RANGE_ID, nodeId, 10_000))
+    await etcd.world.settle(reaper.node!.operations.replicaChanger.transfer(SYSTEM_RANGE_ID, nodeId, 10_000))
   }
   await etcd.ask(({ leases }, call) => leases.keepAlive(LEASE, call))
   expect([etcd.reaper === reaper, reaper.node!.driver.current]).toEqual([true, undefined])

@@ -81,7 +81,7 @@ test('the range that fills its leader’s link can still move', async () => {
   startLoad(48)
   const follower = machines.flatMap(dataOf).find(({ core }) => core.role !== 'leader')!
   const { operations, identity } = target.node!
-  const move = operations.replicaChanges.replace(
+  const move = operations.replicaChanger.replace(
     follower.descriptor.rangeId,
     follower.replicaId,
     identity.nodeId,
@@ -104,6 +104,6 @@ test('a leadership gets through a full link to a follower that has fallen behind
   network.narrow(leader.address, target.address, Number.POSITIVE_INFINITY)
   const { operations, identity } = target.node!
   const { rangeId } = dataOf(target)[0]!.descriptor
-  await cluster.settle(operations.replicaChanges.transfer(rangeId, identity.nodeId, 60_000), 70_000)
+  await cluster.settle(operations.replicaChanger.transfer(rangeId, identity.nodeId, 60_000), 70_000)
   expect([outcomes.failed, cluster.failures]).toEqual([0, []])
 })

@@ -48,7 +48,7 @@ class RangeRecoveryFixture {
     ] as const) {
       const { replicaId } = replica.descriptor.replicas.find(({ nodeId }) => nodeId === from)!
       await cluster.settle(
-        world.node(3).operations.replicaChanges.replace(world.rangeId, replicaId, to, 30_000),
+        world.node(3).operations.replicaChanger.replace(world.rangeId, replicaId, to, 30_000),
         40_000,
       )
     }

@@ -118,7 +118,7 @@ test('a leader that lost a row is replaced, and the row is readable again', asyn
   await lose(leader, LOST)
   const { nodeId } = leader.node!.identity
   await cluster.settle(
-    cluster.nodes()[0]!.operations.replicaChanges.transfer(descriptor.rangeId, nodeId, 10_000),
+    cluster.nodes()[0]!.operations.replicaChanger.transfer(descriptor.rangeId, nodeId, 10_000),
     20_000,
   )
   expect(await get(LOST)).toBeUndefined()

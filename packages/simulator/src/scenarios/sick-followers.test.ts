@@ -35,10 +35,10 @@ async function startIdle(options: Partial<SimulatedClusterOptions> = {}): Promis
   world = await WatchFixture.start({ ranges: 1, segmentBytes: 1 << 20, ...options }, { rangeMergeCooldownMs: 10_000 })
   const { machines } = world.cluster
   // Unlike the command, this leaves the boundary free to merge.
-  const { finder, rangeIds, splitting } = world.node.operations
+  const { finder, rangeIds, splitter } = world.node.operations
   const { epoch } = await world.settle(finder.require(LEFT_ID))
   rightId = await world.settle(rangeIds.allocate())
-  await world.settle(splitting.split({ rangeId: LEFT_ID, version: epoch.version, key: `${PREFIX}m`, rightId }, 10_000))
+  await world.settle(splitter.split({ rangeId: LEFT_ID, version: epoch.version, key: `${PREFIX}m`, rightId }, 10_000))
   await world.pass(10_000)
   gateway = machines.find(({ replicas }) => replicas.some((one) => one.descriptor.rangeId === 1 && one.isUsable))!
   sick = machines.findLast((machine) => machine.node && machine !== gateway)!
@@ -150,14 +150,14 @@ describe('a merge', () => {
 test.each(EACH)('a split, a scrub and a transfer hold up no client if a follower has %s', async (sickness) => {
   await start()
   await fallSick(sickness)
-  void gateway.node!.operations.scrub.compare(rightId).catch(() => {})
+  void gateway.node!.operations.scrubber.compare(rightId).catch(() => {})
   await world.pass(2_000)
   expect(await outcomeOf({ kind: 'split', rangeId: rightId, key: `${PREFIX}x` })).toBe('done')
   await world.pass(2_000)
   const other = world.cluster.machines.find((machine) => machine !== sick && machine !== world.leaderOf('z'))!
   const rangeId = world.rangeOf('z')
   expect(await outcomeOf({ kind: 'transfer-leader', rangeId, nodeId: idOf(other) })).toBe('done')
-  void gateway.node!.operations.replicaChanges.transfer(rangeId, idOf(sick), 5_000).catch(() => {})
+  void gateway.node!.operations.replicaChanger.transfer(rangeId, idOf(sick), 5_000).catch(() => {})
   await world.pass(7_000)
   expect(slowestMs).toBeLessThan(250)
 })

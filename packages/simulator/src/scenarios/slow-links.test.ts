@@ -159,7 +159,7 @@ it('a new replica behind a slow link is reported as being copied', async () => {
   machines[3]!.start()
   await world.until(() => world.cluster.isWhole())
   network.narrowHost(machines[3]!.address, ONE_MBIT)
-  const added = world.node.operations.replicaChanges.add(world.rangeOf(LOW), machines[3]!.node!.identity.nodeId, 3_000)
+  const added = world.node.operations.replicaChanger.add(world.rangeOf(LOW), machines[3]!.node!.identity.nodeId, 3_000)
   await expect(settle(added)).rejects.toMatchObject({ details: { isCopying: true } })
 })
 
@@ -175,7 +175,7 @@ it('a busy link does not excuse a snapshot whose sender is stuck', async () => {
   network.narrowHost(added.address, ONE_MBIT)
   // This fills the link for a minute.
   links.sendSnapshot(nodeId, { kind: 'snapshot-chunk', streamId: 1_000, chunk: Buffer.alloc(60_000 * ONE_MBIT) })
-  const error = await settle(world.node.operations.replicaChanges.add(rangeId, nodeId, 3_000).catch((error) => error))
+  const error = await settle(world.node.operations.replicaChanger.add(rangeId, nodeId, 3_000).catch((error) => error))
   expect([error.code, error.details?.isCopying]).toEqual(['UNAVAILABLE', undefined])
   await world.pass(20_000)
   expect(events.filter((text) => /snapshot-sent.*"failed"/.test(text))).toHaveLength(1)

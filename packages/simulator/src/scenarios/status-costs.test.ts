@@ -45,7 +45,7 @@ test('a node lists the halves of a split that it has missed, even if all their n
     .map(({ node }) => node)
   const key = `${start}x`
   await world.settle(
-    holders[0]!.node!.operations.splitting.split({ rangeId, version: 1, key, rightId: 99 }, 5_000),
+    holders[0]!.node!.operations.splitter.split({ rangeId, version: 1, key, rightId: 99 }, 5_000),
     5_000,
   )
   const expectSplit = async (node: CordilleraNode): Promise<void> => {

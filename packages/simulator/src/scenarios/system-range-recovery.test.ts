@@ -140,7 +140,7 @@ test.each([
   for (const machine of machines.slice(0, lost)) machine.clock.jump(3_600_000)
   await world.bootstrap()
   const { nodeId } = machines[0]!.node!.identity
-  await cluster.settle(machines[0]!.node!.operations.replicaChanges.transfer(SYSTEM_RANGE_ID, nodeId, 20_000), 30_000)
+  await cluster.settle(machines[0]!.node!.operations.replicaChanger.transfer(SYSTEM_RANGE_ID, nodeId, 20_000), 30_000)
   await clock.run(5_000)
   world.useKeyOn(machines.slice(lost))
   const before = await world.put(machines[0]!, 'before')

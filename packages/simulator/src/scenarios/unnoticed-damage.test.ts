@@ -9,7 +9,7 @@ const UNUSED_ID = 1_000_000
 
 async function removeReplica(world: WatchFixture, machine: SimulatedNode, rangeId: number): Promise<void> {
   const { replicaId, shared } = machine.replicas.find(({ descriptor }) => descriptor.rangeId === rangeId)!
-  await world.settle(world.node.operations.replicaChanges.remove(rangeId, replicaId, 1, 20_000))
+  await world.settle(world.node.operations.replicaChanger.remove(rangeId, replicaId, 1, 20_000))
   await world.until(() => shared.stateStore.replicaRecords.removed.has(replicaId) && !shared.log.groups.has(replicaId))
   await world.settle(Promise.all([shared.stateStore.flush(), shared.log.flush()]))
 }
@@ -44,7 +44,7 @@ test('a replica is replaced if the state database is older than its first snapsh
   const version = await world.put('a', 'kept')
   await removeReplica(world, machine, rangeId)
   const older = machine.engine.clone()
-  await world.settle(world.node.operations.replicaChanges.add(rangeId, nodeId, 20_000))
+  await world.settle(world.node.operations.replicaChanger.add(rangeId, nodeId, 20_000))
   const { replicaId: lost } = world.replicaOf(machine, 'a')!
   // The node updates its replica list file at least once a second.
   await world.pass(3_000)

@@ -129,7 +129,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     const { nodeId } = spare.identity
     const remove = world.leaderOf('1').node!.identity.nodeId
     await world.operate({ kind: 'change-replicas', rangeId, add: nodeId, remove })
-    await world.settle(spare.operations.replicaChanges.transfer(rangeId, nodeId, 10_000))
+    await world.settle(spare.operations.replicaChanger.transfer(rangeId, nodeId, 10_000))
     expect(spare.metrics().watch_history_bytes).toBe(0)
     await world.put('1', 'new')
     expect(await world.synced(await world.watch({ since, end: '2' }, spare))).toEqual(['put 1=old', 'put 1=new'])
@@ -140,7 +140,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     const rangeId = world.rangeOf('1')
     const [home, ...others] = world.cluster.nodes().map(({ identity }) => identity.nodeId)
     const holders = () => world.cluster.machines.filter((machine) => world.replicaOf(machine, '1') !== undefined)
-    const changes = world.node.operations.replicaChanges
+    const changes = world.node.operations.replicaChanger
     const idOn = (node: number) =>
       world.replicaOf(world.leaderOf('1'), '1')!.descriptor.replicas.find(({ nodeId }) => nodeId === node)!.replicaId
     for (const node of others) await world.settle(changes.remove(rangeId, idOn(node), 1, 20_000))

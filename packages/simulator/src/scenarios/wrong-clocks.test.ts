@@ -77,7 +77,7 @@ async function expectRightTime(world: WatchFixture): Promise<void> {
 async function moveOracle(world: WatchFixture, to: SimulatedNode): Promise<void> {
   if (runsOracle(to)) return
   const { operations, identity } = to.node!
-  await world.settle(operations.replicaChanges.transfer(SYSTEM_RANGE_ID, identity.nodeId, 10_000))
+  await world.settle(operations.replicaChanger.transfer(SYSTEM_RANGE_ID, identity.nodeId, 10_000))
   await world.until(() => runsOracle(to))
 }
 
@@ -97,7 +97,7 @@ async function startVoters(nodes: number): Promise<WatchFixture> {
   const world = await WatchFixture.start({ nodes, ranges: 1 })
   for (const { node, replicas } of world.cluster.machines) {
     if (replicas.some(({ descriptor }) => descriptor.rangeId === SYSTEM_RANGE_ID)) continue
-    await world.settle(world.node.operations.replicaChanges.add(SYSTEM_RANGE_ID, node!.identity.nodeId, 20_000))
+    await world.settle(world.node.operations.replicaChanger.add(SYSTEM_RANGE_ID, node!.identity.nodeId, 20_000))
   }
   return world
 }

@@ -8,7 +8,7 @@ import type { WatchContext } from '../watch-context.js'
  * Enough for the deletes to share log entries, and well below a router's default limit on calls.
  */
 const KEYS_AT_ONCE = 1_000
-/** Every round checks all of them again. `ExpiredEntries` deletes those that do not fit. */
+/** Every round checks all of them again. `ExpiredKeyDeleter` deletes those that do not fit. */
 const RETRIED_KEYS_MAX = 10_000
 /**
  * One round. The next one tries again, so a range without a leader holds up the others only this
@@ -22,7 +22,7 @@ const PAUSE_MS_MAX = 50
 
 /**
  * Deletes expired entries in recorded spans every second, which gives watches their `expire`
- * events. `ExpiredEntries` deletes the ones that it misses, and all others, much later.
+ * events. `ExpiredKeyDeleter` deletes the ones that it misses, and all others, much later.
  */
 export class PromptExpiry {
   readonly #context: WatchContext

@@ -2,9 +2,9 @@ import { ManualClock, silentLogger } from '@cordillera/base'
 import type { AdminCommand, Descriptor } from '@cordillera/ranges'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
-import { LeaderCalls, type OperationDeps } from './leader-calls.js'
-import { RangeMerging } from './range-merging.js'
-import { ReplicaUpkeep, type ReplicaUpkeepDeps } from './replica-upkeep.js'
+import { type OperationDeps, RangeLeaderRpcs } from './range-leader-rpcs.js'
+import { RangeMerger } from './range-merger.js'
+import { ReplicaGcAndRepair, type ReplicaGcAndRepairDeps } from './replica-gc-and-repair.js'
 
 /** These tests use fakes for states that are hard to reach in a cluster. */
 const places = [1, 2, 3].map((nodeId) => ({ replicaId: 100 + nodeId, nodeId, type: 'voter' as const }))
@@ -21,13 +21,13 @@ const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve)
 const ATTEMPT = { leftId: 60, rightId: 50, attempt: 1 }
 
 /** Calls to the leaders of other ranges go to node 2. */
-function mergingOf(fakes: object): RangeMerging {
+function mergingOf(fakes: object): RangeMerger {
   const deps = fakes as OperationDeps
   const finder = { nodesOf: () => [2], onLost: () => {} }
-  return new RangeMerging({ ...deps, leaders: new LeaderCalls({ ...deps, finder, clock: new ManualClock() }) })
+  return new RangeMerger({ ...deps, leaders: new RangeLeaderRpcs({ ...deps, finder, clock: new ManualClock() }) })
 }
 
-/** Runs upkeep on frozen replica 103, the last of its range. `holder` now has its first key. */
+/** Runs replica GC on frozen replica 103, the last of its range. `holder` now has its first key. */
 async function destroyed(
   left: Partial<Descriptor> | undefined,
   holder: Partial<Descriptor>,
@@ -47,14 +47,14 @@ async function destroyed(
       lifecycle: { destroy: async ({ replicaId }: { replicaId: number }) => void gone.push(replicaId) },
     },
     stateStore: { replicas: new Map([[103, state]]), replicaRecords: { mayCreate: (id: number) => id !== 103 } },
-    finder: { askDurable: async () => [], findHolder: async () => holder, refresh: async () => {} },
+    finder: { fetchDurable: async () => [], findHolder: async () => holder, refresh: async () => {} },
     router: { descriptorOf: () => undefined },
     logger: silentLogger,
-    replicaChanges: { replace: async () => {} },
+    replicaChanger: { replace: async () => {} },
   }
-  const upkeep = new ReplicaUpkeep(deps as unknown as ReplicaUpkeepDeps)
+  const gc = new ReplicaGcAndRepair(deps as unknown as ReplicaGcAndRepairDeps)
   for (let round = 0; round < 10; round++) {
-    upkeep.onRound()
+    gc.onRound()
     for (let i = 0; i < 5; i++) await turn()
   }
   return [...new Set(gone)]
@@ -165,7 +165,7 @@ describe('a merge attempt that the left range lost in a recovery', () => {
       confirm: async () => true,
     }
     const deps = { nodeId: 1, replicas, state: {}, rpc, finder: {}, logger: silentLogger, ...others }
-    return { rpc, merging: mergingOf(deps), replica, proposed, asked }
+    return { rpc, merger: mergingOf(deps), replica, proposed, asked }
   }
 
   it('is refused once in the log of the left range', async () => {
@@ -181,11 +181,11 @@ describe('a merge attempt that the left range lost in a recovery', () => {
   })
 
   it('is reported by the right range after eight frozen rounds', async () => {
-    const { merging, asked } = at(frozen)
-    for (let round = 0; round < 8; round++) merging.onRound()
+    const { merger, asked } = at(frozen)
+    for (let round = 0; round < 8; round++) merger.onRound()
     await turn()
     expect(asked).toEqual([])
-    merging.onRound()
+    merger.onRound()
     await turn()
     expect(asked).toEqual([['refuse-merge', ATTEMPT]])
   })

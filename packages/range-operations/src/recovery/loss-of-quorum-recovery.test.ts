@@ -2,21 +2,21 @@ import { CordilleraError, ManualClock, PROTOCOL_NEWEST, silentLogger } from '@co
 import { type Descriptor, encodeDescriptor, type RangeRecovery } from '@cordillera/ranges'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
-import { RangeRecovering, type RangeRecoveringDeps } from './range-recovering.js'
-import type { RecoveryMonitor } from './recovery-monitor.js'
+import { LossOfQuorumRecovery, type LossOfQuorumRecoveryDeps } from './loss-of-quorum-recovery.js'
+import type { RecoveryDecisionApplier } from './recovery-decision-applier.js'
 
 /** Five voters. Nodes 3 to 5 are lost, and node 1 has a longer log than node 2. */
 const places = [1, 2, 3, 4, 5].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
 const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: places }
 
-class World {
+class RecoveryFixture {
   readonly clock = new ManualClock()
   readonly lost = new Set([3, 4, 5])
   record: { value: readonly RangeRecovery[]; version: number } | undefined
   onPut = (): void => {}
   #replicaId = 100
 
-  /** A node's reply to a survey. Node 9 has no replica. */
+  /** A node's reply to a poll. Node 9 has no replica. */
   answer(nodeId: number): unknown {
     const ends = { lastTerm: 4, lastIndex: nodeId === 1 ? 21 : 20, commitIndex: 18, appliedIndex: 18 }
     const flags = { leads: false, isActive: true, isDamaged: false, isDiverged: false, isFailed: false }
@@ -35,7 +35,7 @@ class World {
     }
   }
 
-  driver(): RangeRecovering {
+  driver(): LossOfQuorumRecovery {
     const table = {
       get: async () => this.record && { key: '', ...this.record },
       put: async (_key: string, value: unknown, ifVersion: number) => {
@@ -56,16 +56,16 @@ class World {
         isUp: (node: number) => node !== 9 && !this.lost.has(node),
         callRpc: async (node: number) => this.answer(node),
       }),
-      monitor: { learn: () => {} } as unknown as RecoveryMonitor,
+      applier: { learn: () => {} } as unknown as RecoveryDecisionApplier,
       nodes: () => [1, 2, 3, 4, 5, 9],
       decommissioned: () => [],
       replicaIds: { allocate: async () => ++this.#replicaId },
     }
-    return new RangeRecovering(deps as unknown as RangeRecoveringDeps)
+    return new LossOfQuorumRecovery(deps as unknown as LossOfQuorumRecoveryDeps)
   }
 
   /** Runs one attempt and returns its error code, or `done`. */
-  async try(driver: RangeRecovering, after = 0, fingerprint?: string): Promise<string> {
+  async try(driver: LossOfQuorumRecovery, after = 0, fingerprint?: string): Promise<string> {
     let code: string | undefined
     driver.recover(7, after, fingerprint).then(
       () => {
@@ -85,7 +85,7 @@ class World {
 
 describe('the decision to recover a range', () => {
   it('picks the longest log, and only one of two concurrent drivers records it', async () => {
-    const world = new World()
+    const world = new RecoveryFixture()
     const [first, second] = [world.driver(), world.driver()]
     const codes = await Promise.all([world.try(first), world.try(second)])
     expect(codes.sort()).toEqual(['UNAVAILABLE', 'UNAVAILABLE'])
@@ -95,7 +95,7 @@ describe('the decision to recover a range', () => {
   })
 
   it('does not overwrite a row that another driver has just written', async () => {
-    const world = new World()
+    const world = new RecoveryFixture()
     world.onPut = () => {
       world.record = { value: [], version: 1 }
     }
@@ -103,7 +103,7 @@ describe('the decision to recover a range', () => {
   })
 
   it('is replaced only on a new request, even if the survivor is lost', async () => {
-    const world = new World()
+    const world = new RecoveryFixture()
     await world.try(world.driver())
     world.lost.add(1)
     expect(await world.try(world.driver())).toBe('UNAVAILABLE')
@@ -113,14 +113,14 @@ describe('the decision to recover a range', () => {
   })
 
   it('stands while the survivor is reachable and unchanged', async () => {
-    const world = new World()
+    const world = new RecoveryFixture()
     await world.try(world.driver())
     expect(await world.try(world.driver(), 2 ** 20)).toBe('UNAVAILABLE')
     expect(world.record!.version).toBe(1)
   })
 
-  it('is not recorded if a decision on the same keys was recorded between the surveys', async () => {
-    const world = new World()
+  it('is not recorded if a decision on the same keys was recorded between the polls', async () => {
+    const world = new RecoveryFixture()
     const other = {
       rangeId: 8,
       start: 'k',
@@ -139,7 +139,7 @@ describe('the decision to recover a range', () => {
   })
 
   it('follows a decision on other keys without starting over', async () => {
-    const world = new World()
+    const world = new RecoveryFixture()
     const other = {
       rangeId: 8,
       start: 'p',
@@ -158,15 +158,15 @@ describe('the decision to recover a range', () => {
   })
 
   it('is not recorded if the confirmed survivor is lost, and another one is left', async () => {
-    const world = new World()
+    const world = new RecoveryFixture()
     const { fingerprint } = await world.driver().survivorOf(7)
     world.lost.add(1)
     expect(await world.try(world.driver(), 0, fingerprint)).toBe('CONFLICT')
     expect(world.record).toBeUndefined()
   })
 
-  it('is not recorded if the majority returns between the surveys', async () => {
-    const world = new World()
+  it('is not recorded if the majority returns between the polls', async () => {
+    const world = new RecoveryFixture()
     world.clock.after(1_000, () => world.lost.clear())
     expect(await world.try(world.driver())).toBe('CONFLICT')
     expect(world.record).toBeUndefined()

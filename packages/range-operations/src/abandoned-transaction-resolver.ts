@@ -10,8 +10,8 @@ import {
 import type { Router } from '@cordillera/router'
 import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { InFlight } from './in-flight.js'
 import type { NodeContext } from './node-context.js'
+import { PerKeyTryLock } from './per-key-try-lock.js'
 
 /**
  * Outlasts an election and several heartbeats of a coordinator. A dead one blocks its keys for this
@@ -37,7 +37,7 @@ const CLIENT_AGE_MS_MAX = 30 * 60_000
 const RUNNING_MAX = 8_000
 
 /** A transaction's record, or its intents in another range, as this leader has seen them. */
-interface Sighting {
+interface SeenTransaction {
   readonly transaction: TransactionId
   readonly firstAtMs: number
   /** The number of the record's keys and heartbeats. */
@@ -56,7 +56,7 @@ export const RUNNING_TRANSACTIONS = defineRpc({
 })
 
 /** The oldest come first. */
-export function runningIn(router: Router | undefined): number[] {
+export function runningTransactionsOf(router: Router | undefined): number[] {
   return [...(router?.transactions.stepSender.running ?? [])].slice(0, RUNNING_MAX)
 }
 
@@ -69,18 +69,18 @@ export function runningIn(router: Router | undefined): number[] {
  * Clients are not trusted, so they can do that only for a while. A wrong age is safe: it only costs
  * a slow coordinator a retry.
  */
-export class AbandonedTransactions {
+export class AbandonedTransactionResolver {
   readonly #deps: NodeContext
-  #sightings = new Map<string, Sighting>()
+  #seen = new Map<string, SeenTransaction>()
   /** The answers of the coordinators that this round has asked. */
   readonly #running = new Map<NodeId, Promise<readonly number[] | undefined>>()
-  readonly #busy = new InFlight<string>()
+  readonly #busy = new PerKeyTryLock<string>()
   /** The actions that the last round has started. They never reject. */
   #started: Promise<unknown>[] = []
 
   constructor(deps: NodeContext) {
     this.#deps = deps
-    deps.rpc.handle(RUNNING_TRANSACTIONS, () => runningIn(deps.router))
+    deps.rpc.handle(RUNNING_TRANSACTIONS, () => runningTransactionsOf(deps.router))
   }
 
   /** Handles records first, because one record frees all intents of its transaction. */
@@ -88,13 +88,13 @@ export class AbandonedTransactions {
     this.#running.clear()
     this.#started = []
     const nowMs = this.#deps.clock.now()
-    const before = this.#sightings
-    this.#sightings = new Map()
-    const see = (name: string, transaction: TransactionId, progress: number): Sighting => {
+    const before = this.#seen
+    this.#seen = new Map()
+    const see = (name: string, transaction: TransactionId, progress: number): SeenTransaction => {
       const seen = before.get(name) ?? { transaction, firstAtMs: nowMs, progress, progressAtMs: nowMs, runningAtMs: 0 }
       if (progress !== seen.progress) seen.progressAtMs = nowMs
       seen.progress = progress
-      this.#sightings.set(name, seen)
+      this.#seen.set(name, seen)
       return seen
     }
     const tables = new Map<RangeId, TransactionTable>()
@@ -133,7 +133,7 @@ export class AbandonedTransactions {
     return ABANDONED_MS + Math.min(Math.floor(table.bytes / BYTES_PER_EXTRA_MS), EXTRA_MS_MAX)
   }
 
-  #runIfAbandoned(name: string, seen: Sighting, table: TransactionTable, act: () => Promise<void>): void {
+  #runIfAbandoned(name: string, seen: SeenTransaction, table: TransactionTable, act: () => Promise<void>): void {
     const { clock, logger } = this.#deps
     const nowMs = clock.now()
     const { transaction, firstAtMs, progressAtMs, runningAtMs } = seen

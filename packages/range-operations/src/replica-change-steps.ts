@@ -2,7 +2,7 @@ import type { NodeId, ReplicaId } from '@cordillera/base'
 import type { Descriptor, ReplicaChange, ReplicaPlace } from '@cordillera/ranges'
 
 /** The next step of a replica change. It follows from the descriptor, so any leader can take it. */
-export type ChangeStep =
+export type ReplicaChangeStep =
   /** `unsafe` means that the voters after the change would have no reachable, healthy majority. */
   | { readonly kind: 'done' | 'impossible' | 'unsafe' }
   /** See {@link isSuperseded}. */
@@ -23,17 +23,17 @@ export interface ReplacementGoal {
 
 export type VoterCondition = 'fit' | 'behind' | 'unhealthy'
 
-const DONE: ChangeStep = { kind: 'done' }
-const UNSAFE: ChangeStep = { kind: 'unsafe' }
-const JOINT: ChangeStep = { kind: 'wait', reason: 'joint' }
-const BEHIND: ChangeStep = { kind: 'wait', reason: 'behind' }
+const DONE: ReplicaChangeStep = { kind: 'done' }
+const UNSAFE: ReplicaChangeStep = { kind: 'unsafe' }
+const JOINT: ReplicaChangeStep = { kind: 'wait', reason: 'joint' }
+const BEHIND: ReplicaChangeStep = { kind: 'wait', reason: 'behind' }
 
 export function decideAddition(
   { replicas }: Descriptor,
   nodeId: NodeId,
   isCaughtUp: (replicaId: ReplicaId) => boolean,
   isHealthy: (nodeId: NodeId) => boolean = () => true,
-): ChangeStep {
+): ReplicaChangeStep {
   const here = replicas.find((place) => place.nodeId === nodeId && place.type !== 'outgoing')
   if (here?.type === 'voter') return DONE
   if (isJoint(replicas)) return JOINT
@@ -50,7 +50,7 @@ export function decideRemoval(
   votersLeft = 1,
   isReachable: (nodeId: NodeId) => boolean = () => true,
   conditionOf: (place: ReplicaPlace) => VoterCondition = () => 'fit',
-): ChangeStep {
+): ReplicaChangeStep {
   const leaving = replicas.find((place) => place.replicaId === replicaId)
   if (leaving === undefined) return DONE
   if (isJoint(replicas)) return JOINT
@@ -81,7 +81,7 @@ export function decideReplacement(
   { replicaId, nodeId }: ReplacementGoal,
   isCaughtUp: (replicaId: ReplicaId) => boolean,
   isHealthy: (nodeId: NodeId) => boolean = () => true,
-): ChangeStep {
+): ReplicaChangeStep {
   if (isJoint(replicas)) return JOINT
   const former = replicas.find((place) => place.replicaId === replicaId)
   if (former === undefined) return DONE

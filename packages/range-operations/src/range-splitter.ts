@@ -3,8 +3,8 @@ import { type Descriptor, type SplitCommand, splitDescriptor } from '@cordillera
 import type { Replica } from '@cordillera/replicas'
 import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { InFlight } from './in-flight.js'
-import { defineStep, noLeaderAnswers, type OperationDeps, type Undecided } from './leader-calls.js'
+import { PerKeyTryLock } from './per-key-try-lock.js'
+import { defineStep, noLeaderAnswers, type OperationDeps, type Undecided } from './range-leader-rpcs.js'
 
 type SplitGoal = Infer<typeof SPLIT.request>
 
@@ -32,9 +32,9 @@ const LEADER_SEARCH = { timeoutMs: 3_000, pauseMs: 100 }
  * Splits ranges. A split names an epoch version and raises it, so it happens at most once. The id
  * of the right half must be unique to the split.
  */
-export class RangeSplitting {
+export class RangeSplitter {
   readonly #deps: OperationDeps
-  readonly #splitting = new InFlight<RangeId>()
+  readonly #splitting = new PerKeyTryLock<RangeId>()
   readonly #searches = new WeakMap<Descriptor, Promise<Key | undefined>>()
 
   constructor(deps: OperationDeps) {

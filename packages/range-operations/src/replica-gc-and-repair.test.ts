@@ -1,7 +1,7 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { silentLogger } from '@cordillera/base'
 import { expect, it, vi } from 'vitest'
-import { ReplicaUpkeep, type ReplicaUpkeepDeps } from './replica-upkeep.js'
+import { ReplicaGcAndRepair, type ReplicaGcAndRepairDeps } from './replica-gc-and-repair.js'
 
 const replicas = [1, 2, 3].map((id) => ({ replicaId: id, nodeId: id, type: 'voter' }))
 
@@ -16,9 +16,9 @@ it.each([
   const answers = answering.map((replicaId) => ({ replicaId, isDamaged: damaged.some((id) => id === replicaId) }))
   const deps = {
     replicas: { quarantine, size: 1, registry: { quarantined: new Map() }, replicas: () => [] },
-    finder: { askDurable: async () => answers },
+    finder: { fetchDurable: async () => answers },
   }
-  new ReplicaUpkeep(deps as unknown as ReplicaUpkeepDeps).onRound()
+  new ReplicaGcAndRepair(deps as unknown as ReplicaGcAndRepairDeps).onRound()
   await turn()
   expect(add.mock.calls).toEqual(leaves ? [[7, 2, 'state-damaged']] : [])
 })
@@ -41,10 +41,10 @@ it('resumes the replacement of a voter that was destroyed to make room for its s
       replicas: new Map([[9, successor]]),
       replicaRecords: { mayCreate: (id: number) => id !== 2 && id !== 9 },
     },
-    replicaChanges: { replace },
+    replicaChanger: { replace },
     logger: silentLogger,
   }
-  new ReplicaUpkeep(deps as unknown as ReplicaUpkeepDeps).onRound()
+  new ReplicaGcAndRepair(deps as unknown as ReplicaGcAndRepairDeps).onRound()
   await turn()
   expect(replace.mock.calls).toEqual([[7, 2, 2, expect.any(Number)]])
 })
@@ -55,8 +55,8 @@ it.each([1_000, 4_000])('checks 32 removed replicas a second on a store with %i'
     const state = { replicaId: 10 + i, descriptor }
     return { ...state, state, core: { leader: 0 } }
   })
-  const askDurable = vi.fn(async () => [])
-  const upkeep = new ReplicaUpkeep({
+  const fetchDurable = vi.fn(async () => [])
+  const gc = new ReplicaGcAndRepair({
     replicas: {
       quarantine: { damaged: [] },
       size,
@@ -64,10 +64,10 @@ it.each([1_000, 4_000])('checks 32 removed replicas a second on a store with %i'
       registry: { quarantined: new Map() },
       replicas: () => removed,
     },
-    finder: { askDurable, findHolder: async () => undefined, refresh: async () => {} },
+    finder: { fetchDurable, findHolder: async () => undefined, refresh: async () => {} },
     router: { descriptorOf: () => undefined },
     logger: silentLogger,
-  } as unknown as ReplicaUpkeepDeps)
-  for (let second = 0; second < 4; second++) await turn(upkeep.onRound())
-  expect(askDurable).toHaveBeenCalledTimes(4 * 32)
+  } as unknown as ReplicaGcAndRepairDeps)
+  for (let second = 0; second < 4; second++) await turn(gc.onRound())
+  expect(fetchDurable).toHaveBeenCalledTimes(4 * 32)
 })

@@ -1,12 +1,12 @@
 import { waitAtMost } from '@cordillera/base'
-import type { AbandonedTransactions } from './abandoned-transactions.js'
+import type { AbandonedTransactionResolver } from './abandoned-transaction-resolver.js'
 import { awaitSafePoint } from './await-safe-point.js'
-import type { ExpiredEntries } from './expired-entries.js'
+import type { ExpiredKeyDeleter } from './expired-key-deleter.js'
 import type { NodeContext } from './node-context.js'
 
-interface RunCleaningDeps extends NodeContext {
-  readonly abandoned: Pick<AbandonedTransactions, 'finishNow'>
-  readonly expired: Pick<ExpiredEntries, 'isDue' | 'deleteNow'>
+interface ShutdownCleanerDeps extends NodeContext {
+  readonly abandoned: Pick<AbandonedTransactionResolver, 'finishNow'>
+  readonly expired: Pick<ExpiredKeyDeleter, 'isDue' | 'deleteNow'>
 }
 
 const MIB = 1 << 20
@@ -28,12 +28,12 @@ const START_MS_MIN = 1_000
  * seconds to begin (decision 0005). It runs the same jobs, without their pauses and for a limited
  * time.
  */
-export class RunCleaning {
-  readonly #deps: RunCleaningDeps
+export class ShutdownCleaner {
+  readonly #deps: ShutdownCleanerDeps
   readonly #wasClosed: boolean
 
   /** Call before the replicas append to their logs. */
-  constructor(deps: RunCleaningDeps) {
+  constructor(deps: ShutdownCleanerDeps) {
     this.#deps = deps
     // Closing flushes all entries.
     this.#wasClosed = [...deps.replicas.replicas()].every(({ log, state }) => log.lastIndex <= state.flushedIndex)

@@ -3,17 +3,17 @@ import type { ReplicaChange, ReplicaPlace } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { schema } from '@cordillera/rpc'
 import * as v from 'valibot'
+import { PerKeyTryLock } from './per-key-try-lock.js'
+import { defineStep, type OperationDeps } from './range-leader-rpcs.js'
 import {
-  type ChangeStep,
   decideAddition,
   decideRemoval,
   decideReplacement,
   isSuperseded,
   type ReplacementGoal,
+  type ReplicaChangeStep,
   type VoterCondition,
-} from './change-steps.js'
-import { InFlight } from './in-flight.js'
-import { defineStep, type OperationDeps } from './leader-calls.js'
+} from './replica-change-steps.js'
 
 const outcomes = ['done', 'impossible', 'unsafe', 'superseded'] as const
 type Progress = (typeof outcomes)[number] | 'running' | 'copying'
@@ -28,7 +28,7 @@ const REMOVE = defineStep({ name: 'remove-replica', request: removal, outcomes, 
 const REPLACE = defineStep({ name: 'replace', request: replacement, outcomes, rangeOf })
 const TRANSFER = defineStep({ name: 'transfer', request: rangeAndNode, outcomes, rangeOf })
 
-const SUPERSEDED: ChangeStep = { kind: 'superseded' }
+const SUPERSEDED: ReplicaChangeStep = { kind: 'superseded' }
 
 /**
  * Adds, removes and replaces replicas, and transfers leaderships. If the caller stops asking, a
@@ -37,9 +37,9 @@ const SUPERSEDED: ChangeStep = { kind: 'superseded' }
  * A caller that wants a replica off its node names that node as `from`. The change then fails if a
  * repair replaces the replica in place first.
  */
-export class ReplicaChanges {
+export class ReplicaChanger {
   readonly #deps: OperationDeps
-  readonly #adding = new InFlight<RangeId>()
+  readonly #adding = new PerKeyTryLock<RangeId>()
 
   constructor(deps: OperationDeps) {
     this.#deps = deps
@@ -127,7 +127,7 @@ export class ReplicaChanges {
     if (outcome !== 'done') throw conflict(`range ${rangeId} has no voter on node ${nodeId}`)
   }
 
-  async #step(leader: Replica, decide: () => ChangeStep, event = 'replicas-resized'): Promise<Progress> {
+  async #step(leader: Replica, decide: () => ReplicaChangeStep, event = 'replicas-resized'): Promise<Progress> {
     const { replicas, replicaIds } = this.#deps
     const { rangeId } = leader.descriptor
     const step = decide()

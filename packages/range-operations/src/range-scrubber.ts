@@ -3,9 +3,9 @@ import { CordilleraError, type RangeId, SingleFlight, SweepSchedule } from '@cor
 import type { Descriptor, ReplicaPlace } from '@cordillera/ranges'
 import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import type { OperationDeps } from './leader-calls.js'
 import { openSnapshot } from './node-context.js'
-import { type HashRequest, type ReplicaHash, ReplicaHasher } from './replica-hash.js'
+import type { OperationDeps } from './range-leader-rpcs.js'
+import { type HashRequest, type ReplicaHash, ReplicaHasher } from './replica-hasher.js'
 
 const HASH = defineRpc({
   name: 'hash',
@@ -42,7 +42,7 @@ export interface VoterHash {
  * majority both times is quarantined, so a good majority always remains. If no majority agrees, the
  * scrub only logs. During an upgrade, it holds the upgrade and quarantines nothing.
  */
-export class RangeScrub {
+export class RangeScrubber {
   readonly counts = { diverged: 0 }
   readonly #deps: OperationDeps
   readonly #dueMs = new Map<RangeId, number>()

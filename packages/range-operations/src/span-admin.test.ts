@@ -3,7 +3,7 @@ import type { Span } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { COMPACTION_STEP_BYTES, LocalSpans, type LocalSpansDeps, StoredSpans } from './stored-spans.js'
+import { COMPACTION_STEP_BYTES, SpanAdminClient, SpanAdminHandler, type SpanAdminHandlerDeps } from './span-admin.js'
 
 /** Three nodes hold every range. A span's size is its width in letters times the node id. */
 const RANGES: readonly Span[] = [
@@ -26,7 +26,7 @@ let freeBytes: number
 let safePoint: number
 let superseded: number
 let onHurry: () => void
-let spans: StoredSpans
+let spans: SpanAdminClient
 beforeEach(() => {
   clock = new ManualClock()
   leaders = [[1], [2], [1]]
@@ -38,7 +38,7 @@ beforeEach(() => {
   superseded = NOW
   onHurry = () => {}
   const stores = new Map(NODES.map((node) => [node, storeOf(node)]))
-  spans = new StoredSpans({
+  spans = new SpanAdminClient({
     random: new SeededRandom(1),
     clock,
     nodes: () => NODES,
@@ -79,7 +79,11 @@ function storeOf(node: NodeId): RpcEndpoint {
     close() {},
   }
   const deps = { rpc, clock, replicas: { replicas, storeMonitor }, snapshots, stateStore }
-  new LocalSpans({ ...deps, expired: { isDue: false }, hurrySafePoint: () => onHurry() } as unknown as LocalSpansDeps)
+  new SpanAdminHandler({
+    ...deps,
+    expired: { isDue: false },
+    hurrySafePoint: () => onHurry(),
+  } as unknown as SpanAdminHandlerDeps)
   return rpc
 }
 

@@ -10,12 +10,12 @@ import {
 import { compareEpochs, type Descriptor, isFrozen, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isQuorumOf, isSurelyRemoved, newestOf, type QuarantinedReplica } from '@cordillera/replicas'
 import type { ReplicaState } from '@cordillera/storage'
-import { InFlight } from './in-flight.js'
-import type { OperationDeps } from './leader-calls.js'
-import type { ReplicaChanges } from './replica-changes.js'
+import { PerKeyTryLock } from './per-key-try-lock.js'
+import type { OperationDeps } from './range-leader-rpcs.js'
+import type { ReplicaChanger } from './replica-changer.js'
 
-export interface ReplicaUpkeepDeps extends OperationDeps {
-  readonly replicaChanges: ReplicaChanges
+export interface ReplicaGcAndRepairDeps extends OperationDeps {
+  readonly replicaChanger: ReplicaChanger
 }
 
 /**
@@ -34,17 +34,17 @@ const REPLACE_MS = 30_000
  * Only a quorum can confirm a removal (see `isSurelyRemoved`). Each round also asks the nodes named
  * in the last replies, so a replica finds its range even after all its peers have left.
  */
-export class ReplicaUpkeep {
-  readonly #deps: ReplicaUpkeepDeps
+export class ReplicaGcAndRepair {
+  readonly #deps: ReplicaGcAndRepairDeps
   /** The latest descriptor that other nodes reported for each replica's range. */
   readonly #reported = new WeakMap<ReplicaState, Descriptor>()
   readonly #leaderless = new WeakMap<ReplicaState, number>()
-  readonly #replacing = new InFlight<ReplicaId>()
+  readonly #replacing = new PerKeyTryLock<ReplicaId>()
   readonly #asked = new Set<ReplicaId>()
   readonly #sweeps = new SweepSchedule()
   readonly #asking = new SingleFlight<unknown>()
 
-  constructor(deps: ReplicaUpkeepDeps) {
+  constructor(deps: ReplicaGcAndRepairDeps) {
     this.#deps = deps
   }
 
@@ -71,7 +71,7 @@ export class ReplicaUpkeep {
   async #quarantine({ replicaId: own, descriptor }: ReplicaState): Promise<void> {
     const { replicas, finder } = this.#deps
     const nodes = descriptor.replicas.map(({ nodeId }) => nodeId)
-    const known = await finder.askDurable(descriptor.rangeId, nodes)
+    const known = await finder.fetchDurable(descriptor.rangeId, nodes)
     const staying = known.filter(({ replicaId, isDamaged }) => !(isDamaged && replicaId < own))
     const isSpare = isQuorumOf(descriptor, (voter) => staying.some(({ replicaId }) => replicaId === voter))
     if (isSpare) await replicas.quarantine.add(descriptor.rangeId, own, 'state-damaged')
@@ -97,7 +97,7 @@ export class ReplicaUpkeep {
   /** Replicas that may have been removed. */
   #suspects(): ReplicaState[] {
     const { replicas } = this.#deps
-    // `RecoveryMonitor` keeps old replicas of the system range for longer.
+    // `RecoveryDecisionApplier` keeps old replicas of the system range for longer.
     const isKept = ({ state, reason }: QuarantinedReplica): boolean =>
       reason === 'given-up' && state.descriptor.rangeId === SYSTEM_RANGE_ID
     const suspects = [...replicas.registry.quarantined.values()].filter((one) => !isKept(one)).map(({ state }) => state)
@@ -131,7 +131,7 @@ export class ReplicaUpkeep {
     const { rangeId } = descriptor
     const reported = this.#reported.get(state)?.replicas ?? []
     const nodes = new Set([...descriptor.replicas, ...reported].map(({ nodeId }) => nodeId))
-    const known = await this.#deps.finder.askDurable(rangeId, nodes)
+    const known = await this.#deps.finder.fetchDurable(rangeId, nodes)
     const newest = newestOf(known)
     const own = { replicaId, descriptor: state.descriptor }
     if (newest !== undefined) this.#reported.set(state, newest)
@@ -177,9 +177,9 @@ export class ReplicaUpkeep {
   }
 
   async #replace(rangeId: RangeId, replicaId: ReplicaId): Promise<void> {
-    const { replicaChanges, nodeId, logger } = this.#deps
+    const { replicaChanger, nodeId, logger } = this.#deps
     try {
-      await replicaChanges.replace(rangeId, replicaId, nodeId, REPLACE_MS)
+      await replicaChanger.replace(rangeId, replicaId, nodeId, REPLACE_MS)
       logger.info('replica-replaced', { rangeId, replicaId })
     } catch (error) {
       logger.debug('replica-not-replaced', { rangeId, replicaId, detail: String(error) })
@@ -189,7 +189,7 @@ export class ReplicaUpkeep {
 
   /** A later round tries again. A disk failure stops the store on its own. */
   #onError(error: unknown): void {
-    if (error instanceof CordilleraError) this.#deps.logger.debug('upkeep-failed', { detail: String(error) })
+    if (error instanceof CordilleraError) this.#deps.logger.debug('replica-check-failed', { detail: String(error) })
     else logInternalError(this.#deps.logger, error, { task: 'check-replicas' })
   }
 

@@ -17,8 +17,8 @@ import {
 } from '@cordillera/ranges'
 import { defineRpc, schema } from '@cordillera/rpc'
 import type { ReplicaState } from '@cordillera/storage'
-import { InFlight } from '../in-flight.js'
-import type { OperationDeps } from '../leader-calls.js'
+import { PerKeyTryLock } from '../per-key-try-lock.js'
+import type { OperationDeps } from '../range-leader-rpcs.js'
 import { decodeRecoveries, RECOVERIES_KEY, recoveriesSchema } from './recoveries.js'
 
 const RECOVERIES = defineRpc({ name: 'recoveries', request: recoveriesSchema, reply: schema.nothing })
@@ -31,14 +31,14 @@ const RECOVERIES = defineRpc({ name: 'recoveries', request: recoveriesSchema, re
  * thus hears them from the oracle's node before it gets a timestamp, so it cannot write to an
  * abandoned range.
  */
-export class RecoveryMonitor {
+export class RecoveryDecisionApplier {
   readonly #deps: OperationDeps
   #known: readonly RangeRecovery[] = []
   #readVersion: Version = 0
   /** The newest recovery version that each peer has acknowledged since its link came up. */
   readonly #acknowledged = new Map<NodeId, number>()
-  readonly #sending = new InFlight<NodeId>()
-  readonly #busy = new InFlight<ReplicaId>()
+  readonly #sending = new PerKeyTryLock<NodeId>()
+  readonly #busy = new PerKeyTryLock<ReplicaId>()
   /** The list that was found not to affect a replica. It may have thousands of decisions. */
   readonly #unaffectedBy = new WeakMap<Descriptor, readonly RangeRecovery[]>()
 

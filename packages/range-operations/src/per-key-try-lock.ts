@@ -1,5 +1,5 @@
 /** Allows one running action per key. */
-export class InFlight<Key> {
+export class PerKeyTryLock<Key> {
   readonly #keys = new Set<Key>()
 
   get size(): number {

@@ -1,7 +1,7 @@
 import { CLIENT_IDS_FROM, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { applyEntry, joinBlocks, RangeMetadata, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
-import { AbandonedTransactions } from './abandoned-transactions.js'
+import { AbandonedTransactionResolver } from './abandoned-transaction-resolver.js'
 import type { NodeContext } from './node-context.js'
 
 /** A leader with the record of a staged transaction, whose coordinator is `nodeId`. */
@@ -29,7 +29,7 @@ function stage(nodeId: number) {
   const running = [transaction.sequence]
   const rpc = { canReach: () => true, handle: () => {}, tryCall: async () => running }
   const leaders = [{ isUsable: true, descriptor, state: { metadata } }]
-  const cleaner = new AbandonedTransactions({
+  const cleaner = new AbandonedTransactionResolver({
     ...{ nodeId: 1, identity: { incarnation: 2 }, clock, logger: silentLogger, rpc },
     replicas: { awake: () => leaders },
     router: { transactions: { steps: { abort } } },

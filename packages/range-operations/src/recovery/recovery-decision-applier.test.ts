@@ -1,8 +1,8 @@
 import { silentLogger } from '@cordillera/base'
 import { type Descriptor, type RangeRecovery, VERSIONS_PER_RECOVERY } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import type { OperationDeps } from '../leader-calls.js'
-import { RecoveryMonitor } from './recovery-monitor.js'
+import type { OperationDeps } from '../range-leader-rpcs.js'
+import { RecoveryDecisionApplier } from './recovery-decision-applier.js'
 
 /** Range 7 was recovered. In some tests, its lost majority had already absorbed range 8. */
 const places = [1, 2, 3].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
@@ -45,8 +45,8 @@ async function fateOf(replicaId: number, descriptor: Descriptor, holders: Descri
   const findHolder = async (key: string) =>
     holders.find(({ start, end }) => start <= key && (end === null || key < end))
   const deps = { replicas, rpc: { handle: () => {} }, finder: { findHolder }, logger: silentLogger, nodes: () => [] }
-  const monitor = new RecoveryMonitor(deps as unknown as OperationDeps)
-  monitor.learn(recoveries)
+  const applier = new RecoveryDecisionApplier(deps as unknown as OperationDeps)
+  applier.learn(recoveries)
   for (let i = 0; i < 20; i++) await turn()
   return fate
 }

@@ -21,15 +21,15 @@ import {
 import type { Replica } from '@cordillera/replicas'
 import { defineRpc, type Infer, type RpcMethod, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { InFlight } from './in-flight.js'
+import { PerKeyTryLock } from './per-key-try-lock.js'
 import {
   defineStep,
+  type LeaderStep,
   type OperationDeps,
   STEP_TIMEOUT_MS,
-  type Step,
   UNDECIDED,
   type Undecided,
-} from './leader-calls.js'
+} from './range-leader-rpcs.js'
 
 /** `attempt` identifies one merge. Each attempt has a higher number than all earlier ones. */
 const attemptSchema = v.object({ leftId: schema.rangeId, rightId: schema.rangeId, attempt: schema.id })
@@ -52,7 +52,7 @@ type MergeGoal = Infer<typeof goalSchema>
 const obstacleSchema = v.object({ kind: v.picklist(['unhealthy', 'lagging']), nodeId: schema.nodeId })
 
 /** Unlike the other steps, it can name a node in its outcome. */
-const MERGE: Step<MergeGoal, MergeOutcome | MergeObstacle> = {
+const MERGE: LeaderStep<MergeGoal, MergeOutcome | MergeObstacle> = {
   name: 'merge',
   request: goalSchema,
   reply: v.union([v.picklist([...OUTCOMES, ...UNDECIDED]), obstacleSchema]),
@@ -118,9 +118,9 @@ const FROZEN_ROUNDS_MAX = 8
  * then commits. Because the freeze blocks clients, it first checks that every store is healthy and
  * keeps up. If a store is late all the same, it aborts and thaws the right range.
  */
-export class RangeMerging {
+export class RangeMerger {
   readonly #deps: OperationDeps
-  readonly #busy = new InFlight<RangeId>()
+  readonly #busy = new PerKeyTryLock<RangeId>()
   /** The age in rounds of the current attempt, for each range that this node leads. */
   readonly #rounds = new Map<RangeId, { readonly attempt: number; count: number }>()
   /** How long the last check took, for each left range. See {@link FREEZE_TIMEOUT_MS_MIN}. */
@@ -209,7 +209,7 @@ export class RangeMerging {
     // The local replica may not have applied the move that aligned the ranges yet.
     if (!fits(right)) return fits(await finder.newest(rightId)) ? 'running' : 'impossible'
     if (!this.#areReachable(right)) return 'unreachable'
-    const checked = this.#findUnhealthy(right) ?? (await this.#rehearse(right))
+    const checked = this.#findUnhealthy(right) ?? (await this.#checkStores(right))
     if ('kind' in checked) {
       if (!this.#areReachable(right)) return 'unreachable'
       // A later leader may have begun the attempt meanwhile.
@@ -226,13 +226,13 @@ export class RangeMerging {
    * Has every store do what a freeze will ask of it, while the range still serves. The first flush
    * empties the memtables, however long that takes. The second one shows which keep up.
    */
-  async #rehearse(right: Descriptor): Promise<MergeObstacle | { readonly startedAtMs: number }> {
+  async #checkStores(right: Descriptor): Promise<MergeObstacle | { readonly startedAtMs: number }> {
     const { clock, replicas } = this.#deps
     const { rangeId } = right
-    const applied = await this.#askStores(right, FLUSH, { rangeId, index: 0 }, FLUSH_MS)
+    const applied = await this.#callStores(right, FLUSH, { rangeId, index: 0 }, FLUSH_MS)
     const startedAtMs = clock.now()
     const index = Math.max(replicas.replica(rangeId)?.state.appliedIndex ?? 0, ...applied.values())
-    const flushed = await this.#askStores(right, FLUSH, { rangeId, index }, FLUSH_MS)
+    const flushed = await this.#callStores(right, FLUSH, { rangeId, index }, FLUSH_MS)
     return findLagging(right, flushed) ?? this.#findUnhealthy(right) ?? { startedAtMs }
   }
 
@@ -288,7 +288,7 @@ export class RangeMerging {
   }
 
   /** The replies that came in time and are not null. The limit holds for the local store too. */
-  async #askStores<Request, Reply>(
+  async #callStores<Request, Reply>(
     { replicas }: Descriptor,
     call: RpcMethod<Request, Reply | null>,
     request: NoInfer<Request>,
@@ -317,7 +317,7 @@ export class RangeMerging {
     while (stateOf(left.descriptor, attempt) === 'absorbing') {
       const known = await finder.find(rightId)
       if (known === undefined) return undefined
-      const frozen = await this.#askStores(known, FROZEN, request, Math.max(0, deadlineMs - clock.now()))
+      const frozen = await this.#callStores(known, FROZEN, request, Math.max(0, deadlineMs - clock.now()))
       for (const nodeId of frozen.keys()) confirmed.add(nodeId)
       if (frozen.size === known.replicas.length) return agreedFreeze([...frozen.values()], request)
       if (clock.now() + POLL_MS >= deadlineMs) return findLagging(known, confirmed) ?? findLagging(known, frozen)

@@ -31,7 +31,7 @@ interface Source {
 }
 
 /** Exchanges changed descriptors with other nodes. See decision 0003. */
-export class DescriptorChanges {
+export class RangeDescriptorSync {
   readonly #deps: NodeContext
   readonly #sources = new Map<NodeId, Source>()
   /** The latest change of each active replica, oldest first. */

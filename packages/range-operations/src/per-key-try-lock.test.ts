@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
-import { InFlight } from './in-flight.js'
+import { PerKeyTryLock } from './per-key-try-lock.js'
 
 it('runs one action per key, and frees the key after a failure', async () => {
-  const busy = new InFlight<number>()
+  const busy = new PerKeyTryLock<number>()
   const failed = busy.run(1, () => Promise.reject(new Error('failed'))).catch(() => 'failed')
   const others = [busy.run(1, () => expect.unreachable()), busy.run(2, async () => 'done')]
   expect(await Promise.all([failed, ...others])).toEqual(['failed', 'running', 'done'])

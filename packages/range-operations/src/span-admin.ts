@@ -14,12 +14,12 @@ import { type KeySpan, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/
 import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { awaitSafePoint, type SafePointDeps } from './await-safe-point.js'
-import type { ExpiredEntries } from './expired-entries.js'
+import type { ExpiredKeyDeleter } from './expired-key-deleter.js'
 import type { NodeContext } from './node-context.js'
 
 type MeasuredPart = readonly [start: Key, end: Key, bytes: number]
 
-type StoredSpansDeps = Pick<NodeContext, 'rpc' | 'clock' | 'random' | 'nodes' | 'hurrySafePoint'>
+type SpanAdminClientDeps = Pick<NodeContext, 'rpc' | 'clock' | 'random' | 'nodes' | 'hurrySafePoint'>
 
 const keySpan = v.pipe(
   v.object({ start: schema.bound, end: schema.bound }),
@@ -93,10 +93,10 @@ const PAUSE_MS = 50
 const SAFE_POINT_WAIT_MS = 5_000
 
 /** Operations on key spans across the cluster. Nodes and clients both use it. */
-export class StoredSpans {
-  readonly #deps: StoredSpansDeps
+export class SpanAdminClient {
+  readonly #deps: SpanAdminClientDeps
 
-  constructor(deps: StoredSpansDeps) {
+  constructor(deps: SpanAdminClientDeps) {
     this.#deps = deps
   }
 
@@ -105,18 +105,18 @@ export class StoredSpans {
    * `UNAVAILABLE` unless all leaders reply by the deadline.
    */
   approximateBytes({ start, end }: KeySpan, deadlineMs: number): Promise<number> {
-    return this.#askLeaders({ start, end }, deadlineMs, (node) => this.#deps.rpc.call(node, MEASURE, { start, end }))
+    return this.#callLeaders({ start, end }, deadlineMs, (node) => this.#deps.rpc.call(node, MEASURE, { start, end }))
   }
 
   /**
    * Ends the span's watches from before an issued version with `COMPACTED`. Needs a write grant.
    */
   async resetHistory(span: KeySpan, before: Version, deadlineMs: number): Promise<void> {
-    await this.#askLeaders(span, deadlineMs, (node) => this.#deps.rpc.call(node, RESET_HISTORY, { span, before }))
+    await this.#callLeaders(span, deadlineMs, (node) => this.#deps.rpc.call(node, RESET_HISTORY, { span, before }))
   }
 
   /** Asks all nodes until their parts cover the span, and adds up the sizes. */
-  #askLeaders(span: KeySpan, deadlineMs: number, ask: (node: NodeId) => Promise<readonly MeasuredPart[]>) {
+  #callLeaders(span: KeySpan, deadlineMs: number, ask: (node: NodeId) => Promise<readonly MeasuredPart[]>) {
     const tryCall = (node: NodeId) => ask(node).catch((error) => (isDenial(error) ? Promise.reject(error) : []))
     return retry(this.#deps, { pauseMs: PAUSE_MS, deadlineMs }, async () => {
       const measured = await Promise.all(Array.from(this.#deps.nodes(), tryCall))
@@ -190,16 +190,16 @@ export class StoredSpans {
   }
 }
 
-export interface LocalSpansDeps extends SafePointDeps, Pick<NodeContext, 'rpc' | 'replicas'> {
-  readonly expired: Pick<ExpiredEntries, 'isDue' | 'deleteNow'>
+export interface SpanAdminHandlerDeps extends SafePointDeps, Pick<NodeContext, 'rpc' | 'replicas'> {
+  readonly expired: Pick<ExpiredKeyDeleter, 'isDue' | 'deleteNow'>
 }
 
-/** Handles the calls of {@link StoredSpans} for this node's store. */
-export class LocalSpans {
-  readonly #deps: LocalSpansDeps
+/** Handles the calls of {@link SpanAdminClient} for this node's store. */
+export class SpanAdminHandler {
+  readonly #deps: SpanAdminHandlerDeps
   readonly #compactions = new Semaphore(1)
 
-  constructor(deps: LocalSpansDeps) {
+  constructor(deps: SpanAdminHandlerDeps) {
     this.#deps = deps
     deps.rpc.handle(MEASURE, (span, from) => this.#measure(authorize(span, from)))
     deps.rpc.handle(COMPACT, ({ span, isFirst }, from) => this.#compact(authorize(span, from), isFirst))

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { BackgroundTimeBudget, ManualClock, SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import type { NodeContext } from './node-context.js'
-import { ReplicaHasher } from './replica-hash.js'
+import { ReplicaHasher } from './replica-hasher.js'
 
 function hashWhileBusy(busyMs: number) {
   const clock = new ManualClock()

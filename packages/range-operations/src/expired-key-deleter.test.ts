@@ -1,6 +1,6 @@
 import { BackgroundTimeBudget, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { ExpiredEntries } from './expired-entries.js'
+import { ExpiredKeyDeleter } from './expired-key-deleter.js'
 import type { NodeContext } from './node-context.js'
 
 /** The index rows that an endless scan checks in five seconds, if each page takes 20 ms. */
@@ -24,7 +24,7 @@ async function rowsChecked(writesPerMs: number): Promise<number> {
     open: (_at: number, _deadlineMs: number, done: (error: undefined, at: number) => void) => done(undefined, 1),
     close() {},
   }
-  new ExpiredEntries({ clock, stateStore, snapshots, logger: silentLogger } as unknown as NodeContext).onRound()
+  new ExpiredKeyDeleter({ clock, stateStore, snapshots, logger: silentLogger } as unknown as NodeContext).onRound()
   await clock.run(sleep(clock, 5_000))
   return rows
 }

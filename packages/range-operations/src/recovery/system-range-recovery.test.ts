@@ -1,7 +1,7 @@
 import { RangeMetadata, SafePoint } from '@cordillera/ranges'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
-import { SystemRecovering, type SystemRecoveringDeps } from './system-recovering.js'
+import { SystemRangeRecovery, type SystemRangeRecoveryDeps } from './system-range-recovery.js'
 
 it('reports timestamps of writes from before the restart', async () => {
   const metadata = new RangeMetadata()
@@ -14,8 +14,8 @@ it('reports timestamps of writes from before the restart', async () => {
     router: { descriptors: () => [] },
     rpc: new RpcEndpoint(4, { isUp: () => false, callRpc: () => expect.unreachable() }),
     newestTimestamp: () => 0,
-    monitor: { known: [] },
+    applier: { known: [] },
   }
-  new SystemRecovering(deps as unknown as SystemRecoveringDeps)
+  new SystemRangeRecovery(deps as unknown as SystemRangeRecoveryDeps)
   expect(await deps.rpc.onRpc(5, 'seen', null)).toMatchObject({ timestamp: 9_000, replicaId: 12, nodeId: 5 })
 })

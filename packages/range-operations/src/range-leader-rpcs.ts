@@ -20,7 +20,7 @@ export const STEP_TIMEOUT_MS = 5_000
  * A call that advances an operation on a range by one step, or reports its outcome. All progress
  * is stored in the range, so both the caller and the leader may change between two steps.
  */
-export interface Step<Request, Outcome> extends RpcMethod<Request, Outcome | Undecided> {
+export interface LeaderStep<Request, Outcome> extends RpcMethod<Request, Outcome | Undecided> {
   /** The range whose leader handles the request. */
   rangeOf(request: Request): RangeId
 }
@@ -30,7 +30,7 @@ export function defineStep<Request, const Outcome extends string>(step: {
   readonly request: v.GenericSchema<unknown, Request>
   readonly outcomes: readonly Outcome[]
   rangeOf(request: NoInfer<Request>): RangeId
-}): Step<Request, Outcome> {
+}): LeaderStep<Request, Outcome> {
   return { ...step, reply: v.picklist([...step.outcomes, ...UNDECIDED]), timeoutMs: STEP_TIMEOUT_MS }
 }
 
@@ -43,13 +43,13 @@ interface LeaderSearch<Reply> {
   timeoutDetail(last: Undecided): string
 }
 
-interface LeaderCallsDeps extends NodeContext {
+interface RangeLeaderRpcsDeps extends NodeContext {
   readonly finder: Pick<RangeFinder, 'nodesOf' | 'onLost'>
 }
 
 export interface OperationDeps extends NodeContext {
   readonly finder: RangeFinder
-  readonly leaders: LeaderCalls
+  readonly leaders: RangeLeaderRpcs
   readonly replicaIds: ReplicaIds
 }
 
@@ -59,17 +59,17 @@ const STEP_PAUSE_MS = 50
 export const noLeaderAnswers = (rangeId: RangeId): string => `no leader of range ${rangeId} answers`
 
 /** Carries calls to the leader of a range, whichever node that is. */
-export class LeaderCalls {
-  readonly #deps: LeaderCallsDeps
+export class RangeLeaderRpcs {
+  readonly #deps: RangeLeaderRpcsDeps
   #isClosed = false
 
-  constructor(deps: LeaderCallsDeps) {
+  constructor(deps: RangeLeaderRpcsDeps) {
     this.#deps = deps
   }
 
   /** The handler runs only on a leader that has applied the entries of all earlier terms. */
   handle<Request, Outcome>(
-    step: Step<Request, Outcome>,
+    step: LeaderStep<Request, Outcome>,
     handler: NoInfer<(leader: Replica, request: Request) => Promise<Outcome | Undecided>>,
   ): void {
     this.#deps.rpc.handle(step, (request) => {
@@ -85,7 +85,11 @@ export class LeaderCalls {
   }
 
   /** Repeats the step until it has an outcome. Rejects like {@link search}. */
-  run<Request, Outcome>(step: Step<Request, Outcome>, request: NoInfer<Request>, timeoutMs: number): Promise<Outcome> {
+  run<Request, Outcome>(
+    step: LeaderStep<Request, Outcome>,
+    request: NoInfer<Request>,
+    timeoutMs: number,
+  ): Promise<Outcome> {
     const rangeId = step.rangeOf(request)
     return this.search<Outcome>({
       rangeId,

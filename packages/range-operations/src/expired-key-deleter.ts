@@ -26,7 +26,7 @@ const ROWS_PER_WRITE = 4
  */
 const PAGE_ROWS = { min: 256, max: 16_384 }
 /** A caller's time limit is checked between pages, so they must not be much larger. */
-const HURRIED_PAGE_ROWS = 1_024
+const FOREGROUND_PAGE_ROWS = 1_024
 
 /**
  * Frees the disk space of expired entries, which readers already ignore.
@@ -37,13 +37,13 @@ const HURRIED_PAGE_ROWS = 1_024
  * Each store drops old idempotency records itself, after a log entry has declared them too old.
  * This class writes such an entry to idle ranges.
  */
-export class ExpiredEntries {
+export class ExpiredKeyDeleter {
   readonly #deps: NodeContext
   readonly #scan = new SingleFlight()
   #nextMs = 0
   #nextRecordsMs = 0
   /** The callers of {@link deleteNow} that wait for the running scan to give way. */
-  #hurried = 0
+  #foregroundWaiters = 0
 
   constructor(deps: NodeContext) {
     this.#deps = deps
@@ -71,9 +71,9 @@ export class ExpiredEntries {
    */
   async deleteNow(span: Span, untilMs = Number.POSITIVE_INFINITY): Promise<void> {
     // The index allows one walk at a time.
-    this.#hurried++
+    this.#foregroundWaiters++
     while (this.#scan.isRunning) await this.#scan.run(async () => {}).catch(() => {})
-    this.#hurried--
+    this.#foregroundWaiters--
     await this.#scan.run(() => this.#collectNow(span, untilMs)).catch((error) => this.#onError(error))
   }
 
@@ -83,7 +83,7 @@ export class ExpiredEntries {
     snapshots.close(at, false)
     let from: Key | undefined
     do {
-      const page = await stateStore.expiries.expiredKeys(at, from, HURRIED_PAGE_ROWS)
+      const page = await stateStore.expiries.expiredKeys(at, from, FOREGROUND_PAGE_ROWS)
       await Promise.all(page.keys.filter((key) => spanContains(span, key)).map((key) => this.#delete(key)))
       from = page.next
     } while (from !== undefined && clock.now() < untilMs)
@@ -113,7 +113,7 @@ export class ExpiredEntries {
       // While writes outrun the scan, pauses would only make its pages larger.
       if (owed < PAGE_ROWS.min) await stateStore.background.pay('sweep', startMs)
       else this.#nextMs = Math.min(this.#nextMs, startMs + BUSY_INTERVAL_MS)
-    } while (from !== undefined && this.#hurried === 0)
+    } while (from !== undefined && this.#foregroundWaiters === 0)
     // A scan that has given way starts again in a later round.
     if (from !== undefined) this.#nextMs = 0
     await deleteExpired()

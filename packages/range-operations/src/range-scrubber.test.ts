@@ -1,7 +1,7 @@
 import { CordilleraError, ManualClock, type RangeId, silentLogger, sleep } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
-import type { OperationDeps } from './leader-calls.js'
-import { outliers, RangeScrub, type VoterHash } from './range-scrub.js'
+import type { OperationDeps } from './range-leader-rpcs.js'
+import { outliers, RangeScrubber, type VoterHash } from './range-scrubber.js'
 
 /** Builds one voter per hash, with ids from 1. Null means no reply. */
 function voters(...hashes: (string | null)[]): VoterHash[] {
@@ -45,7 +45,7 @@ it('scrubs the most overdue range first', async () => {
   const replicas = [1, 2, 3].map((rangeId) => ({ descriptor: { rangeId }, core: { role: 'leader' } }))
   const firstMs = [300, 100, 200]
   const scrubbed: RangeId[] = []
-  const scrub = new RangeScrub({
+  const scrub = new RangeScrubber({
     clock,
     rpc: { handle: () => {} },
     scrubMs: 10_000,
@@ -70,7 +70,7 @@ it('replaces no replica on the word of a voter whose tables are damaged', async 
     if (nodeId === 12 && isVerified) throw new CordilleraError('UNAVAILABLE')
     return { appliedIndex: 7, hash: nodeId === 11 ? 'right' : 'wrong' }
   }
-  const scrub = new RangeScrub({
+  const scrub = new RangeScrubber({
     clock: new ManualClock(),
     rpc: { handle: () => {}, call: ask },
     finder: { require: async () => ({ rangeId: 2, start: 'a', end: null, epoch: { version: 1 }, replicas: places }) },

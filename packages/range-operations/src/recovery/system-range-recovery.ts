@@ -11,14 +11,14 @@ import { defineRpc, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import * as v from 'valibot'
 import type { NodeContext } from '../node-context.js'
-import type { PossibleRecovery, RangeRecovering } from './range-recovering.js'
+import type { LossOfQuorumRecovery, PossibleRecovery } from './loss-of-quorum-recovery.js'
 import { decideRecovery, recoveriesSchema } from './recoveries.js'
-import type { RecoveryMonitor } from './recovery-monitor.js'
+import type { RecoveryDecisionApplier } from './recovery-decision-applier.js'
 import { idMargin, rowsAfterRecovery, type SeenByStore, type SystemRows } from './system-rows.js'
 
-export interface SystemRecoveringDeps extends NodeContext {
-  readonly recovering: RangeRecovering
-  readonly monitor: RecoveryMonitor
+export interface SystemRangeRecoveryDeps extends NodeContext {
+  readonly lossOfQuorum: LossOfQuorumRecovery
+  readonly applier: RecoveryDecisionApplier
 }
 
 /** Longer than a restart, because a restarting majority needs no recovery. */
@@ -50,13 +50,13 @@ const SEEN = defineRpc({
  * the survivor's node writes it into the log of the new group. See
  * decisions/0002-recovery-of-the-system-range.md.
  */
-export class SystemRecovering {
-  readonly #deps: SystemRecoveringDeps
-  readonly #recovering = new SingleFlight<number>()
+export class SystemRangeRecovery {
+  readonly #deps: SystemRangeRecoveryDeps
+  readonly #running = new SingleFlight<number>()
 
-  constructor(deps: SystemRecoveringDeps) {
+  constructor(deps: SystemRangeRecoveryDeps) {
     this.#deps = deps
-    deps.rpc.handle(RECOVER, (fingerprint) => this.#recovering.run(() => this.#recoverHere(fingerprint)))
+    deps.rpc.handle(RECOVER, (fingerprint) => this.#running.run(() => this.#recoverHere(fingerprint)))
     deps.rpc.handle(SEEN, () => this.#seenHere())
   }
 
@@ -69,16 +69,16 @@ export class SystemRecovering {
     return this.#deps.rpc.call(survivor.nodeId, RECOVER, fingerprint)
   }
 
-  /** Describes the possible loss. Rejects like {@link RangeRecovering.assess}. */
+  /** Describes the possible loss. Rejects like {@link LossOfQuorumRecovery.assess}. */
   async assess(fingerprint?: string): Promise<PossibleRecovery> {
-    const { survey, ...possible } = await this.#deps.recovering.survivorOf(SYSTEM_RANGE_ID, fingerprint)
-    const silent = [...survey.reachable].filter((nodeId) => !survey.answered.has(nodeId))
+    const { poll, ...possible } = await this.#deps.lossOfQuorum.survivorOf(SYSTEM_RANGE_ID, fingerprint)
+    const silent = [...poll.reachable].filter((nodeId) => !poll.answered.has(nodeId))
     if (silent.length > 0) throw unavailable(`node ${silent.join(', ')} can be reached but did not answer; try again`)
     return { ...possible, detail: `${possible.detail} ${LOSS}` }
   }
 
   async #recoverHere(fingerprint: string): Promise<number> {
-    const { nodeId: self, clock, replicas, stateStore: store, logger, monitor } = this.#deps
+    const { nodeId: self, clock, replicas, stateStore: store, logger, applier } = this.#deps
     await this.assess(fingerprint)
     await sleep(clock, GRACE_MS)
     const seen = await this.#seen()
@@ -104,7 +104,7 @@ export class SystemRecovering {
     if (!(await replicas.lifecycle.recover(state, recovery, write))) {
       throw unavailable('the system range has not applied all committed entries yet; try again')
     }
-    monitor.learn(recoveries)
+    applier.learn(recoveries)
     return version
   }
 
@@ -116,7 +116,7 @@ export class SystemRecovering {
   }
 
   #seenHere(): SeenByStore {
-    const { replicas, stateStore, nodes, router, newestTimestamp, monitor } = this.#deps
+    const { replicas, stateStore, nodes, router, newestTimestamp, applier } = this.#deps
     const descriptors = [...router.descriptors(), ...replicas.descriptors()]
     const places = descriptors.flatMap((descriptor) => descriptor.replicas)
     const used = [...replicas.replicas()].map((replica) => replica.newestTimestamp)
@@ -127,7 +127,7 @@ export class SystemRecovering {
       rangeId: highest(descriptors.map(({ rangeId }) => rangeId)),
       replicaId: highest([...places.map(({ replicaId }) => replicaId), ...stateStore.replicas.keys()]),
       nodeId: highest([...nodes(), ...places.map(({ nodeId }) => nodeId)]),
-      recoveries: monitor.known,
+      recoveries: applier.known,
     }
   }
 }

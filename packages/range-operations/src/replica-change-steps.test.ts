@@ -1,6 +1,12 @@
 import type { Descriptor, ReplicaType } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { decideAddition, decideRemoval, decideReplacement, isSuperseded, type VoterCondition } from './change-steps.js'
+import {
+  decideAddition,
+  decideRemoval,
+  decideReplacement,
+  isSuperseded,
+  type VoterCondition,
+} from './replica-change-steps.js'
 
 /** Replicas as `id@node type`. */
 function range(...places: readonly string[]): Descriptor {

@@ -4,28 +4,28 @@ import { newestOf } from '@cordillera/replicas'
 import type { SystemTable } from '@cordillera/router'
 import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import type { OperationDeps } from '../leader-calls.js'
+import type { OperationDeps } from '../range-leader-rpcs.js'
 import { decideRecovery, RECOVERIES_KEY, readRecoveries } from './recoveries.js'
 import {
   assessRecovery,
+  type PolledReplica,
+  polledReplicaSchema,
   type RecoveryAssessment,
-  type RecoverySurvey,
-  type SurveyedReplica,
-  surveyedReplicaSchema,
+  type RecoveryPoll,
 } from './recovery-assessment.js'
-import type { RecoveryMonitor } from './recovery-monitor.js'
+import type { RecoveryDecisionApplier } from './recovery-decision-applier.js'
 
-export interface RangeRecoveringDeps extends OperationDeps {
+export interface LossOfQuorumRecoveryDeps extends OperationDeps {
   readonly table: SystemTable
-  readonly monitor: RecoveryMonitor
+  readonly applier: RecoveryDecisionApplier
 }
 
-const SURVEY = defineRpc({
-  name: 'survey',
+const RECOVERY_POLL = defineRpc({
+  name: 'recovery-poll',
   request: v.object({ rangeId: schema.rangeId, span: v.optional(schema.span) }),
   reply: v.object({
     nodeId: schema.nodeId,
-    replica: v.optional(surveyedReplicaSchema),
+    replica: v.optional(polledReplicaSchema),
     reachable: v.array(schema.id),
     /** Other ranges on the node that overlap the span, or that this range has frozen. */
     others: v.array(schema.descriptor),
@@ -37,27 +37,27 @@ const SURVEY = defineRpc({
   }),
 })
 export type PossibleRecovery = Extract<RecoveryAssessment, { kind: 'possible' }>
-type SurveyRequest = Infer<typeof SURVEY.request>
-type SurveyReply = Infer<typeof SURVEY.reply>
+type PollRequest = Infer<typeof RECOVERY_POLL.request>
+type PollReply = Infer<typeof RECOVERY_POLL.reply>
 
-/** The time that lost nodes get to return before the second survey. */
+/** The time that lost nodes get to return before the second poll. */
 const GRACE_MS = 3_000
 
 /**
  * Chooses the survivor of a range that lost its majority, when an administrator asks for it.
  *
- * The decision is one compare-and-set in the system range, and `RecoveryMonitor` carries it out. So
- * callers may crash, retry or race. See decisions/0001-recovery-without-a-majority.md.
+ * The decision is one compare-and-set in the system range, and `RecoveryDecisionApplier` carries it
+ * out. So callers may crash, retry or race. See decisions/0001-recovery-without-a-majority.md.
  */
-export class RangeRecovering {
-  readonly #deps: RangeRecoveringDeps
+export class LossOfQuorumRecovery {
+  readonly #deps: LossOfQuorumRecoveryDeps
   /** All decisions share one row, so concurrent writers would make each other start over. */
   readonly #writing = new Semaphore(1)
-  readonly #choices: { survivor: SurveyedReplica; successor: ReplicaId; knownCount: number }[] = []
+  readonly #choices: { survivor: PolledReplica; successor: ReplicaId; knownCount: number }[] = []
 
-  constructor(deps: RangeRecoveringDeps) {
+  constructor(deps: LossOfQuorumRecoveryDeps) {
     this.#deps = deps
-    deps.rpc.handle(SURVEY, (request) => this.#onSurvey(request))
+    deps.rpc.handle(RECOVERY_POLL, (request) => this.#onPoll(request))
   }
 
   /**
@@ -71,10 +71,10 @@ export class RangeRecovering {
     return { detail: `${detail} ${warning}`, after: lastOf(recoveries, rangeId)?.version ?? 0 }
   }
 
-  /** Surveys the cluster and picks the survivor. Rejects like {@link assess}. */
-  async survivorOf(rangeId: RangeId, fingerprint?: string): Promise<PossibleRecovery & { survey: RecoverySurvey }> {
-    const survey = await this.#survey(rangeId)
-    return { ...requirePossible(rangeId, survey, fingerprint), survey }
+  /** Polls the cluster and picks the survivor. Rejects like {@link assess}. */
+  async survivorOf(rangeId: RangeId, fingerprint?: string): Promise<PossibleRecovery & { poll: RecoveryPoll }> {
+    const poll = await this.#poll(rangeId)
+    return { ...requirePossible(rangeId, poll, fingerprint), poll }
   }
 
   /**
@@ -82,19 +82,19 @@ export class RangeRecovering {
    * decision newer than `after` belongs to this request. Also rejects like {@link assess}.
    */
   async recover(rangeId: RangeId, after: number, fingerprint?: string): Promise<object> {
-    const { table, monitor, clock, replicaIds } = this.#deps
+    const { table, applier, clock, replicaIds } = this.#deps
     const known = await readRecoveries(table)
-    monitor.learn(known.recoveries)
+    applier.learn(known.recoveries)
     const decided = lastOf(known.recoveries, rangeId)
-    const survey = await this.#survey(rangeId)
+    const poll = await this.#poll(rangeId)
     if (decided !== undefined) {
-      if (decided.version > after && hasLeader(survey, decided))
+      if (decided.version > after && hasLeader(poll, decided))
         return { nodeId: decided.nodeId, replicaId: decided.successor }
       // The chosen survivor takes over as soon as its node learns of the decision.
-      const isThere = survey.replicas.some(({ replicaId, descriptor }) => isSurvivor(replicaId, descriptor, decided))
+      const isThere = poll.replicas.some(({ replicaId, descriptor }) => isSurvivor(replicaId, descriptor, decided))
       if (decided.version > after || isThere) throw inProgress(decided)
     }
-    const first = requirePossible(rangeId, survey, fingerprint)
+    const first = requirePossible(rangeId, poll, fingerprint)
     const successor = await replicaIds.allocate(1)
     await sleep(clock, GRACE_MS)
     const { survivor, fingerprint: again } = await this.survivorOf(rangeId)
@@ -105,7 +105,7 @@ export class RangeRecovering {
     throw inProgress({ rangeId, nodeId: survivor.nodeId })
   }
 
-  #onSurvey({ rangeId, span }: SurveyRequest): SurveyReply {
+  #onPoll({ rangeId, span }: PollRequest): PollReply {
     const { nodeId, replicas, rpc, nodes } = this.#deps
     const others = [...replicas.descriptors()].filter((other) => {
       const isFrozenByIt = other.merge?.kind === 'frozen' && other.merge.leftId === rangeId
@@ -115,7 +115,7 @@ export class RangeRecovering {
     return { nodeId, replica: this.#replicaHere(rangeId), reachable, others }
   }
 
-  #replicaHere(rangeId: RangeId): SurveyedReplica | undefined {
+  #replicaHere(rangeId: RangeId): PolledReplica | undefined {
     const { replicas, stateStore: store, nodeId } = this.#deps
     const replica = replicas.replica(rangeId)
     if (replica !== undefined && !replica.isMember) return undefined
@@ -144,7 +144,7 @@ export class RangeRecovering {
     }
   }
 
-  async #survey(rangeId: RangeId): Promise<RecoverySurvey> {
+  async #poll(rangeId: RangeId): Promise<RecoveryPoll> {
     const { nodes, decommissioned } = this.#deps
     const first = await this.#ask({ rangeId })
     const newest = newestOf(first.flatMap(({ replica }) => replica ?? []))
@@ -159,15 +159,15 @@ export class RangeRecovering {
     }
   }
 
-  async #ask(request: SurveyRequest): Promise<SurveyReply[]> {
+  async #ask(request: PollRequest): Promise<PollReply[]> {
     const { rpc, nodes } = this.#deps
-    const asked = Array.from(new Set([rpc.self, ...nodes()]), (node) => rpc.tryCall(node, SURVEY, request))
+    const asked = Array.from(new Set([rpc.self, ...nodes()]), (node) => rpc.tryCall(node, RECOVERY_POLL, request))
     return (await Promise.all(asked)).filter((reply) => reply !== undefined)
   }
 
   /** Records all waiting choices in one write, unless a newer decision covers some of their keys. */
   async #record(): Promise<void> {
-    const { table, monitor } = this.#deps
+    const { table, applier } = this.#deps
     const choices = this.#choices.splice(0)
     if (choices.length === 0) return
     const known = await readRecoveries(table)
@@ -179,7 +179,7 @@ export class RangeRecovering {
     }
     // Rejects with `VERSION_MISMATCH` if another driver has written the row.
     if (recoveries.length > known.recoveries.length) await table.put(RECOVERIES_KEY, recoveries, known.recordVersion)
-    monitor.learn(recoveries)
+    applier.learn(recoveries)
   }
 }
 
@@ -187,12 +187,12 @@ function lastOf(recoveries: readonly RangeRecovery[], rangeId: RangeId): RangeRe
   return recoveries.findLast((one) => one.rangeId === rangeId)
 }
 
-function hasLeader({ replicas }: RecoverySurvey, { version }: RangeRecovery): boolean {
+function hasLeader({ replicas }: RecoveryPoll, { version }: RangeRecovery): boolean {
   return replicas.some(({ leads, descriptor }) => leads && descriptor.epoch.version >= version)
 }
 
-function requirePossible(rangeId: RangeId, survey: RecoverySurvey, fingerprint?: string): PossibleRecovery {
-  const assessed = assessRecovery(rangeId, survey, fingerprint)
+function requirePossible(rangeId: RangeId, poll: RecoveryPoll, fingerprint?: string): PossibleRecovery {
+  const assessed = assessRecovery(rangeId, poll, fingerprint)
   if (assessed.kind === 'refused') throw new CordilleraError(assessed.code, { detail: assessed.detail })
   return assessed
 }

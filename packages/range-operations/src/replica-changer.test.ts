@@ -1,8 +1,8 @@
 import { silentLogger } from '@cordillera/base'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
-import { LeaderCalls, type OperationDeps } from './leader-calls.js'
-import { ReplicaChanges } from './replica-changes.js'
+import { type OperationDeps, RangeLeaderRpcs } from './range-leader-rpcs.js'
+import { ReplicaChanger } from './replica-changer.js'
 
 const voters = [1, 2, 3].map((id) => ({ replicaId: id, nodeId: id, type: 'voter' }))
 const learner = { replicaId: 9, nodeId: 2, type: 'learner' }
@@ -26,7 +26,7 @@ function leading(places: typeof voters) {
     replicaIds: { allocate: async () => 10 },
     logger: silentLogger,
   } as unknown as OperationDeps
-  new ReplicaChanges({ ...deps, leaders: new LeaderCalls(deps) })
+  new ReplicaChanger({ ...deps, leaders: new RangeLeaderRpcs(deps) })
   return { leader, confirm, step: () => rpc.onRpc(2, 'replace', { rangeId: 7, replicaId: 9, nodeId: 2 }) }
 }
 
