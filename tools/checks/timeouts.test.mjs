@@ -101,7 +101,7 @@ const ORDERS = {
     [
       'a transaction that locks keys waits out an election',
       electionMsMax,
-      valueIn('router/dispatcher', 'LOCK_LEADERLESS_MS'),
+      valueIn('router/request-dispatcher', 'LOCK_LEADERLESS_MS'),
     ],
   ],
   requests: [

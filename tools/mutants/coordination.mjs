@@ -41,7 +41,7 @@ export const coordinationMutants = [
   {
     name: 'sum-taken-for-a-timestamp',
     row: '27: a retry applies again after its session was evicted',
-    file: 'packages/router/src/dispatch/batch.ts',
+    file: 'packages/router/src/dispatch/range-batch.ts',
     find: "last.step === 'add' ? 0",
     put: "last.step === 'touch' ? 0",
     test: 'packages/router/src/router.test',

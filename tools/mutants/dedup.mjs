@@ -33,7 +33,7 @@ export const dedupMutants = [
   {
     name: 'doubtful-write-sent-as-new',
     row: '27: a write that may have been proposed is resent as a new one',
-    file: 'packages/router/src/dispatch/batch.ts',
+    file: 'packages/router/src/dispatch/range-batch.ts',
     find: '(outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)',
     put: '(outcome === OUTCOME_FORGOTTEN && this.attempts > 0)',
     test: 'packages/router/src/router.test',

@@ -82,19 +82,19 @@ export const etcdKvMutants = [
   {
     name: 'lost-range-takes-the-room',
     row: 'rule: calls for lost ranges do not count against healthy ones',
-    file: 'packages/router/src/dispatch/admission.ts',
+    file: 'packages/router/src/dispatch/admission-controller.ts',
     find: 'Math.min(1, lost.operations / operationsMax)',
     put: '0',
-    test: 'packages/router/src/dispatch/admission',
+    test: 'packages/router/src/dispatch/admission-controller',
     title: 'a flood for',
   },
   {
     name: 'overload-is-never-recognized',
     row: 'rule: an overloaded node serves about its capacity',
-    file: 'packages/router/src/dispatch/adaptive-limit.ts',
+    file: 'packages/router/src/dispatch/adaptive-queue-limit.ts',
     find: 'return nowMs < this.#activeUntilMs',
     put: 'return false',
-    test: 'packages/router/src/dispatch/admission',
+    test: 'packages/router/src/dispatch/admission-controller',
     title: 'refuses early too',
   },
   {
@@ -103,7 +103,7 @@ export const etcdKvMutants = [
     file: 'packages/router/src/router.ts',
     find: 'this.admission.countAsPart(done)',
     put: 'done',
-    test: 'packages/router/src/dispatch/admission',
+    test: 'packages/router/src/dispatch/admission-controller',
     title: 'the parts of a call',
   },
   {

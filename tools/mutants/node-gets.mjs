@@ -2,7 +2,10 @@
 
 const onNode = { file: 'packages/replicas/src/reads/node-gets.ts', test: 'packages/replicas/src/reads/node-gets' }
 const onReplica = { ...onNode, file: 'packages/replicas/src/replica.ts' }
-const inRouter = { file: 'packages/router/src/dispatch/get-queues.ts', test: 'packages/router/src/dispatch/get-queues' }
+const inRouter = {
+  file: 'packages/router/src/dispatch/node-get-queues.ts',
+  test: 'packages/router/src/dispatch/node-get-queues',
+}
 const isolation = 'rule: a lost or slow range delays no other'
 const currentRange = 'rule: a get is served by the range that holds its key'
 

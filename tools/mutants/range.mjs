@@ -17,7 +17,7 @@ export const rangeMutants = [
   {
     name: 'reverse-scan-looks-up-its-end',
     row: 'rule: a reverse scan finds the range below a gap in the cache',
-    file: 'packages/router/src/dispatch/dispatcher.ts',
+    file: 'packages/router/src/dispatch/request-dispatcher.ts',
     find: 'descriptor?.start ?? cache.missingBelow(end)',
     put: "end ?? ''",
     test: 'packages/router/src/router.test.ts',

@@ -46,7 +46,7 @@ export const slowReadMutants = [
   {
     name: 'scans-delay-snapshot-reads',
     row: 'rule: scans have their own lane',
-    file: 'packages/router/src/dispatch/batch.ts',
+    file: 'packages/router/src/dispatch/range-batch.ts',
     find: "readonly lane = 'bulk'",
     put: "readonly lane = 'point'",
     test: 'packages/router/src/router.test',
@@ -70,7 +70,7 @@ export const slowReadMutants = [
   {
     name: 'timeouts-free-slots',
     row: 'rule: a read that has timed out keeps its slot',
-    file: 'packages/router/src/dispatch/dispatcher.ts',
+    file: 'packages/router/src/dispatch/request-dispatcher.ts',
     find: 'live > 0 && Number.isFinite(nowMs)',
     put: 'false',
     test: 'packages/router/src/router.test',
@@ -78,8 +78,8 @@ export const slowReadMutants = [
   {
     name: 'large-gets-delay-small-ones',
     row: 'rule: gets of large values have their own lane',
-    file: 'packages/router/src/dispatch/dispatcher.ts',
-    find: ' && !this.#largeKeys.has(key)',
+    file: 'packages/router/src/dispatch/request-dispatcher.ts',
+    find: ' && !this.#largeValueKeys.has(key)',
     put: '',
     test: 'packages/router/src/router.test',
   },

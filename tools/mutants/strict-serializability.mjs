@@ -64,7 +64,7 @@ export const strictSerializabilityMutants = [
   {
     name: 'get-waits-beside-a-hot-key',
     row: 'rule: a get of a key that nobody is writing does not wait',
-    file: 'packages/router/src/dispatch/dispatcher.ts',
+    file: 'packages/router/src/dispatch/request-dispatcher.ts',
     find: 'if (this.#isPlainGet(route, key)) {',
     put: 'if (deadlineMs < 0) {',
     test: 'packages/simulator/src/scenarios/round-trips',

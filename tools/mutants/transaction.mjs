@@ -179,7 +179,7 @@ export const transactionMutants = [
   {
     name: 'aborted-write-is-sent',
     row: 'rule: an aborted write that has not left the process is never sent',
-    file: 'packages/router/src/dispatch/withdrawal.ts',
+    file: 'packages/router/src/dispatch/cancellable.ts',
     find: '() => dispatcher.abandon([onAnswer]),',
     put: '() => endWrite(false),',
     test: 'packages/cordillera/src/library/aborts',

@@ -1,4 +1,4 @@
-export type { Admission } from './dispatch/admission.js'
+export type { AdmissionController } from './dispatch/admission-controller.js'
 export { IdAllocator } from './id-allocator.js'
 export type { Reservation, ReservationPlan } from './interactive/key-reserver.js'
 export type { LockWaiter } from './interactive/lock-wait-queues.js'

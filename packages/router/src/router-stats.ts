@@ -1,4 +1,4 @@
-import type { AnyBatch } from './dispatch/batch.js'
+import type { AnyBatch } from './dispatch/range-batch.js'
 
 /** The current load of a router, and its counts since it started. */
 export interface RouterStats {

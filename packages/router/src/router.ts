@@ -27,14 +27,14 @@ import {
 } from '@cordillera/ranges'
 import { REQUEST_GAP_MS } from '@cordillera/rpc'
 import { TransactionCoordinator, type TransactionCoordinatorDeps } from './commit/transaction-coordinator.js'
-import { Admission } from './dispatch/admission.js'
-import { hasValue, type Payload } from './dispatch/batch.js'
-import { Dispatcher, type DispatcherDeps } from './dispatch/dispatcher.js'
-import { Numbering } from './dispatch/numbering.js'
+import { AdmissionController } from './dispatch/admission-controller.js'
+import { CancellablePageSource, cancellable, cancellableWrite } from './dispatch/cancellable.js'
+import { DedupSession } from './dispatch/dedup-session.js'
 import { ProtocolGate, type ProtocolGateDeps } from './dispatch/protocol-gate.js'
+import { hasValue, type Payload } from './dispatch/range-batch.js'
 import { diskFull, refusePut, routerClosed } from './dispatch/refusals.js'
-import { StaleReads } from './dispatch/stale-reads.js'
-import { WithdrawablePages, withdrawable, withdrawableWrite } from './dispatch/withdrawal.js'
+import { type DispatcherDeps, RequestDispatcher } from './dispatch/request-dispatcher.js'
+import { StaleReadDispatcher } from './dispatch/stale-read-dispatcher.js'
 import { KeyReserver } from './interactive/key-reserver.js'
 import { LockWaitQueues } from './interactive/lock-wait-queues.js'
 import { defaultRouterLimits, type RouterLimits } from './limits.js'
@@ -42,8 +42,8 @@ import { newRouterStats } from './router-stats.js'
 import { type CountPlan, countSpan } from './scans/count-span.js'
 import { getMany, type TakeValue } from './scans/get-many.js'
 import type { MergedScanPlan } from './scans/merged-scan.js'
+import { refusePage, refuseSnapshot } from './scans/multi-range-scan.js'
 import { scanAtSnapshot } from './scans/scan-at-snapshot.js'
-import { refusePage, refuseSnapshot } from './scans/scan-walk.js'
 import type { Watch, WatchPlan } from './watch.js'
 
 export interface RouterOptions extends Pick<DispatcherDeps, 'ranges' | 'snapshots' | 'clock' | 'random' | 'logger'> {
@@ -77,22 +77,22 @@ const ENDED_RANGES_MAX = 256
  */
 export class Router {
   readonly stats = newRouterStats()
-  readonly admission: Admission
+  readonly admission: AdmissionController
   readonly transactions: TransactionCoordinator
   readonly lockQueues: LockWaitQueues
   readonly reserver: KeyReserver
   readonly #options: RouterOptions
-  readonly #numbering: Numbering
+  readonly #dedup: DedupSession
   readonly #gate: ProtocolGate
-  readonly #dispatcher: Dispatcher
-  readonly #staleReads: StaleReads
+  readonly #dispatcher: RequestDispatcher
+  readonly #staleReads: StaleReadDispatcher
 
   constructor(options: RouterOptions) {
     const { ranges, clock, random, logger, incarnation, limits = defaultRouterLimits } = options
     const { protocol = new LocalProtocolVersion(), seekProtocol } = options
-    const numbering = new Numbering({ nodeId: ranges.rangeSender.self, incarnation }, options.latestSeen, protocol)
+    const dedup = new DedupSession({ nodeId: ranges.rangeSender.self, incarnation }, options.latestSeen, protocol)
     const gate = new ProtocolGate({ clock, protocol, seekProtocol })
-    const admission: Admission = new Admission({
+    const admission: AdmissionController = new AdmissionController({
       clock,
       limits,
       stats: this.stats,
@@ -101,13 +101,13 @@ export class Router {
       loadOf: (key, kind) => dispatcher.loadOf(key, kind),
       distanceMs: (rangeId) => dispatcher.extraRequests(rangeId) * REQUEST_GAP_MS,
     })
-    const dispatcher = new Dispatcher({ ...options, limits, stats: this.stats, admission, numbering })
+    const dispatcher = new RequestDispatcher({ ...options, limits, stats: this.stats, admission, dedup })
     this.#options = options
-    this.#numbering = numbering
+    this.#dedup = dedup
     this.#gate = gate
     this.admission = admission
     this.#dispatcher = dispatcher
-    this.#staleReads = new StaleReads({ ...options, limits, stats: this.stats, admission, dispatcher })
+    this.#staleReads = new StaleReadDispatcher({ ...options, limits, stats: this.stats, admission, dispatcher })
     const send: TransactionCoordinatorDeps['send'] = (command, deadlineMs, done, cancellation) => {
       const { sequence, key, step, guard } = command
       if (admission.isClosed) return done(routerClosed(), 0)
@@ -115,19 +115,19 @@ export class Router {
       if (need !== undefined) {
         return gate.wait(need, deadlineMs, cancellation, (refusal) => {
           if (refusal === undefined) return send(command, deadlineMs, done, cancellation)
-          numbering.outstanding.onAnswered(sequence)
+          dedup.outstanding.onAnswered(sequence)
           done(refusal, 0)
         })
       }
       const commits = step.step === 'group' || step.step === 'commit'
-      const onAnswer = (commits ? withdrawableWrite : withdrawable)(dispatcher, cancellation, admission.beginPart(done))
+      const onAnswer = (commits ? cancellableWrite : cancellable)(dispatcher, cancellation, admission.beginPart(done))
       dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, onAnswer)
     }
     this.transactions = new TransactionCoordinator({
       clock,
       random,
       logger,
-      numbering,
+      dedup,
       admission,
       gate,
       isLone: () => ranges.cache.get(SYSTEM_RANGE_ID)?.replicas.length === 1,
@@ -171,7 +171,7 @@ export class Router {
 
   /** For a client, which has no `latestSeen` at first. It must call this before it learns a range. */
   learnTimestamp(issued: Version): void {
-    this.#numbering.latestSeen = Math.max(this.#numbering.latestSeen, issued)
+    this.#dedup.latestSeen = Math.max(this.#dedup.latestSeen, issued)
   }
 
   /**
@@ -243,7 +243,7 @@ export class Router {
     const refusal = this.admission.tryBegin(key)
     if (refusal === undefined) {
       this.stats.reads++
-      this.#staleReads.add({ key, deadlineMs, done: withdrawable(this.#dispatcher, cancellation, done) }, staleMs)
+      this.#staleReads.add({ key, deadlineMs, done: cancellable(this.#dispatcher, cancellation, done) }, staleMs)
     } else done(refusal, undefined)
   }
 
@@ -270,7 +270,7 @@ export class Router {
     if (refusal !== undefined) return Promise.reject(refusal)
     this.stats.scans++
     return new Promise((resolve, reject) => {
-      const pages = cancellation && new WithdrawablePages(this.#dispatcher, cancellation)
+      const pages = cancellation && new CancellablePageSource(this.#dispatcher, cancellation)
       const onEnd = (outcome: ScanResult | CordilleraError): void => {
         pages?.close()
         if (outcome instanceof Error) reject(outcome)
@@ -309,14 +309,14 @@ export class Router {
 
   /** Lets the ranges drop this router's session. Call it after the last write. */
   async endSession(): Promise<void> {
-    const { outstanding, latestSeen } = this.#numbering
+    const { outstanding, latestSeen } = this.#dedup
     const routes = [...this.#dispatcher.routes.values()].filter(
       (route) => route.writtenKey !== undefined && route.leader.settledNode !== 0,
     )
     const ended = routes.slice(0, ENDED_RANGES_MAX).map((route) => {
       // The command has no effect, because its own block marks all sequence numbers as answered.
       // It names a written key, because a client's grants may not cover any other.
-      const builder = this.#numbering
+      const builder = this.#dedup
         .builder(route.epochVersion, 0)
         .transact(outstanding.take(), route.writtenKey!, { step: 'recall' })
       const block = builder.take(SESSION_ENDED, latestSeen)
@@ -367,8 +367,8 @@ export class Router {
       done(diskFull(route.full.refusal, route), 0)
     } else {
       this.stats.writes++
-      const sequence = this.#numbering.outstanding.take()
-      const onAnswer = withdrawableWrite(this.#dispatcher, cancellation, done)
+      const sequence = this.#dedup.outstanding.take()
+      const onAnswer = cancellableWrite(this.#dispatcher, cancellation, done)
       this.#dispatcher.write(route, sequence, key, value, guard, deadlineMs, onAnswer, undefined, isChained)
     }
   }
@@ -401,7 +401,7 @@ export class Router {
     if (refusal === undefined) {
       this.stats.reads++
       // A read at a snapshot is a part of the call that holds the snapshot.
-      const onAnswer = withdrawable(this.#dispatcher, cancellation, at === 0 ? done : this.admission.countAsPart(done))
+      const onAnswer = cancellable(this.#dispatcher, cancellation, at === 0 ? done : this.admission.countAsPart(done))
       if (at === 0) this.#dispatcher.get(key, deadlineMs, onAnswer)
       else this.#dispatcher.read(key, at, deadlineMs, onAnswer)
     } else done(refusal, undefined)

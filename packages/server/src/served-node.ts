@@ -22,7 +22,7 @@ import type {
 } from '@cordillera/api'
 import type { Diagnosis, Done, Key, NodeId, Version } from '@cordillera/base'
 import type { AccessStore, Fence, KeySpan, Mutation, Span, VersionedValue } from '@cordillera/ranges'
-import type { Admission, Router, Watch, WatchPlan } from '@cordillera/router'
+import type { AdmissionController, Router, Watch, WatchPlan } from '@cordillera/router'
 
 /**
  * The server's view of a node. Every call completes exactly once, by its deadline. Failures must be
@@ -137,7 +137,7 @@ export interface ServedPlacement {
 
 interface RouterLoad {
   readonly stats: { readonly operationsWaiting: number; readonly operationsLeaderless: number }
-  readonly admission: Pick<Admission, 'tryAdmit'>
+  readonly admission: Pick<AdmissionController, 'tryAdmit'>
 }
 
 /** Deadlines use the server's clock. Keys include their keyspace prefix. */

@@ -1,4 +1,4 @@
-import type { Admission } from '@cordillera/router'
+import type { AdmissionController } from '@cordillera/router'
 import { expect, it } from 'vitest'
 import { InFlightLimiter } from './in-flight-limiter.js'
 
@@ -68,7 +68,7 @@ it('operations on healthy ranges overtake those on a lost one, which keep their 
   const lost = { operations: 0, bytes: 0 }
   const onMeasured = new Set<() => void>()
   const lostRangeOf = (key: string) => (lost.operations > 0 && key.startsWith('lost') ? 6 : undefined)
-  limiter.follow({ lost, onMeasured, lostRangeOf } as Admission)
+  limiter.follow({ lost, onMeasured, lostRangeOf } as AdmissionController)
   const measure = (operations: number): void => {
     lost.operations = operations
     for (const listener of onMeasured) listener()

@@ -1,6 +1,6 @@
 import type { RangeId } from '@cordillera/base'
 import type { CallKeys } from '@cordillera/ranges'
-import type { Admission } from '@cordillera/router'
+import type { AdmissionController } from '@cordillera/router'
 
 /**
  * Operations that wait for lost ranges may take this multiple of the limits before they delay
@@ -33,7 +33,7 @@ export class InFlightLimiter {
    * The queues that may be able to move. The last one goes first, and `#waiting` is always there.
    */
   #queues = [this.#waiting]
-  #admission: Admission | undefined
+  #admission: AdmissionController | undefined
   #queued = 0
   #operations = 0
   #bytes = 0
@@ -48,7 +48,7 @@ export class InFlightLimiter {
   }
 
   /** From now on, operations on healthy ranges overtake those on lost ones. Idempotent. */
-  follow(admission: Admission): void {
+  follow(admission: AdmissionController): void {
     this.#admission = admission
     admission.onMeasured.add(this.#onMeasured)
   }

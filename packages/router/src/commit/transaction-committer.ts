@@ -77,7 +77,7 @@ export class TransactionCommitter {
 
   async #commitOnePhase(): Promise<AttemptOutcome> {
     const { stepSender, write, deadline } = this
-    const { outstanding, session, latestSeen: begunAfter } = stepSender.deps.numbering
+    const { outstanding, session, latestSeen: begunAfter } = stepSender.deps.dedup
     const { key } = write.mutations[0]!
     const step = withTicket({ step: 'group', mutations: write.mutations }, write)
     // While this sequence number is outstanding, ranges remember the outcomes of all later ones.
@@ -102,7 +102,7 @@ export class TransactionCommitter {
 
   async #commitTwoPhase(): Promise<AttemptOutcome> {
     const { stepSender, write, deadline } = this
-    if (write.guard !== undefined || stepSender.deps.numbering.lacksTimestamp) {
+    if (write.guard !== undefined || stepSender.deps.dedup.lacksTimestamp) {
       // An earlier write with the same idempotency key may have an outcome. A new client waits here
       // for its first timestamp, because a range that has evicted sessions refuses undated locks.
       const earlier = await stepSender.send(write.mutations[0]!.key, { step: 'recall' }, deadline.atMs, {
@@ -111,7 +111,7 @@ export class TransactionCommitter {
       })
       if (earlier.kind !== 'aborted') return earlier
     }
-    const { outstanding, session, latestSeen: begunAfter } = stepSender.deps.numbering
+    const { outstanding, session, latestSeen: begunAfter } = stepSender.deps.dedup
     // As in `#commitOnePhase`: ranges must remember the outcomes of the lock steps and the commit.
     const hold = outstanding.take()
     const attempt = new TwoPhaseCommitAttempt(

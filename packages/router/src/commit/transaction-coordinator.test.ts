@@ -12,7 +12,7 @@ import {
 } from '@cordillera/base'
 import { type Command, FORGOTTEN_RECORDS_MAX, type Mutation, type TransactionStep } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { Numbering } from '../dispatch/numbering.js'
+import { DedupSession } from '../dispatch/dedup-session.js'
 import { TransactionCoordinator, type TransactionCoordinatorDeps } from './transaction-coordinator.js'
 
 /** A coordinator with scripted replies. The first character of a key selects its range. */
@@ -31,7 +31,7 @@ class TransactionFixture {
       clock: this.clock,
       random: new SeededRandom(1),
       logger: silentLogger,
-      numbering: new Numbering({ nodeId: 1, incarnation: 1 }),
+      dedup: new DedupSession({ nodeId: 1, incarnation: 1 }),
       isLone: () => false,
       rangeOf: (key) => key.charCodeAt(0),
       admission: { tryBegin: () => undefined, onAnswered: () => {} },
@@ -71,13 +71,13 @@ const put = (key: Key, guard?: Mutation['guard']): Mutation => {
 const locked = new CordilleraError('CONFLICT', { detail: 'locked', details: { locked: true } })
 
 it('the locks of a batch that was made before its client reached the cluster have a timestamp', async () => {
-  const numbering = new Numbering({ nodeId: CLIENT_IDS_FROM, incarnation: 1 })
+  const dedup = new DedupSession({ nodeId: CLIENT_IDS_FROM, incarnation: 1 })
   const world = new TransactionFixture(
     (step) => {
-      numbering.latestSeen = 50
+      dedup.latestSeen = 50
       return step === 'recall' ? conflict('aborted') : undefined
     },
-    { numbering },
+    { dedup },
   )
   await world.write(put('a'), put('b'))
   expect(world.sentTo('lock', 'a')).toMatchObject([{ step: { begunAfter: 50 } }])

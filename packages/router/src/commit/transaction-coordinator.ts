@@ -1,6 +1,6 @@
 import { type Cancellation, CordilleraError, hasCode, Semaphore, type Version } from '@cordillera/base'
 import { BATCH_LIMITS, type Fence, LONE_BATCH_LIMITS, type Mutation, WHOLE_BATCH_LIMITS } from '@cordillera/ranges'
-import type { Admission } from '../dispatch/admission.js'
+import type { AdmissionController } from '../dispatch/admission-controller.js'
 import type { ProtocolGate } from '../dispatch/protocol-gate.js'
 import { isUnchanged, tryReadKeys } from '../interactive/read-set.js'
 import type { TransactionChange } from '../interactive/transaction-view.js'
@@ -21,7 +21,7 @@ import { type TransactionWrite, transactionConflict } from './two-phase-commit-a
 const CHECKS_MAX = 256
 
 export interface TransactionCoordinatorDeps extends StepSenderDeps {
-  readonly admission: Pick<Admission, 'tryBegin' | 'onAnswered'>
+  readonly admission: Pick<AdmissionController, 'tryBegin' | 'onAnswered'>
   readonly gate: Pick<ProtocolGate, 'needOf' | 'wait'>
   /** True if the node has no peers. */
   isLone(): boolean

@@ -2,8 +2,8 @@ import type { Cancellation, Clock, Done, Key, Logger, Random, RangeId, Version }
 import { sleep } from '@cordillera/base'
 import type { Command, ScanPlan, ScanResult, TransactionId, TransactionStep, WriteGuard } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/rpc'
-import type { OutcomeQuery } from '../dispatch/batch.js'
-import type { Numbering } from '../dispatch/numbering.js'
+import type { DedupSession } from '../dispatch/dedup-session.js'
+import type { OutcomeQuery } from '../dispatch/range-batch.js'
 import { INTENT_PAUSE_MS, LOOKUP_MS } from '../limits.js'
 import { partsOf } from './batch-parts.js'
 import { failureOf, type StepOutcome } from './step-outcome.js'
@@ -19,7 +19,7 @@ export interface StepSenderDeps {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
-  readonly numbering: Numbering
+  readonly dedup: DedupSession
   /** Returns 0 if the range is unknown. */
   rangeOf(key: Key): RangeId
   send(command: StepCommand, deadlineMs: number, done: Done<Version>, cancellation?: Cancellation): void
@@ -30,7 +30,7 @@ export interface StepSenderDeps {
     cancellation?: Cancellation,
   ): Promise<{ readonly version: Version } | undefined>
   scan(plan: ScanPlan, deadlineMs: number, cancellation?: Cancellation): Promise<ScanResult>
-  lookUpOutcome(asked: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void
+  lookUpOutcome(query: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void
 }
 
 type StepCommand = Extract<Command, { kind: 'transaction' }>
@@ -65,8 +65,8 @@ export class TransactionStepSender {
   }
 
   send(key: Key, step: TransactionStep, deadlineMs: number, options: StepOptions = {}): Promise<StepOutcome> {
-    const { send, numbering } = this.deps
-    const { sequence = numbering.outstanding.take(), guard, cancellation } = options
+    const { send, dedup } = this.deps
+    const { sequence = dedup.outstanding.take(), guard, cancellation } = options
     const command: StepCommand = { kind: 'transaction', sequence, key, step, ...(guard === undefined ? {} : { guard }) }
     return new Promise((resolve) => {
       send(

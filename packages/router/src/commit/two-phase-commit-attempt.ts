@@ -67,7 +67,7 @@ export class TwoPhaseCommitAttempt {
     const { stepSender, transaction, primaryKey, begunAfter, write } = this
     const { key } = mutations[0]!
     const secondaryKeys = key === primaryKey ? listed : []
-    const sequence = key === primaryKey ? transaction.sequence : stepSender.deps.numbering.outstanding.take()
+    const sequence = key === primaryKey ? transaction.sequence : stepSender.deps.dedup.outstanding.take()
     const step = withTicket({ step: 'lock', transaction, begunAfter, primaryKey, mutations, secondaryKeys }, write)
     stepSender.recordCleaner.sendWith(key)
     for (;;) {

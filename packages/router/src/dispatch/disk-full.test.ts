@@ -1,6 +1,6 @@
 import type { RefusedReply } from '@cordillera/rpc'
 import { expect, test } from 'vitest'
-import type { BatchRoute } from './batch.js'
+import type { BatchRoute } from './range-batch.js'
 import { diskFull } from './refusals.js'
 
 const REFUSAL: RefusedReply = { kind: 'refused', reason: 'disk-full', leader: 3, descriptors: [] }

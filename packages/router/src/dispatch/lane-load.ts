@@ -1,10 +1,10 @@
-import { AdaptiveLimit, BURST_MIN, LATE_MS, QUEUE_MS, RECENT_MS } from './adaptive-limit.js'
+import { AdaptiveQueueLimit, BURST_MIN, LATE_MS, QUEUE_MS, RECENT_MS } from './adaptive-queue-limit.js'
 
 /** A reply is *slow* after this long, because a call with two such steps is late. */
 export const SLOW_MS = LATE_MS / 2
 
 /** An unfinished request, as admission sees it. */
-export interface Backlog {
+export interface UnfinishedRequest {
   /** Newer requests have higher ids. */
   readonly id: number
   readonly queuedAtMs: number
@@ -16,7 +16,7 @@ export interface Backlog {
 
 /** The backlog of one lane, and how fast the lane answers. */
 export class LaneLoad {
-  readonly limit = new AdaptiveLimit()
+  readonly limit = new AdaptiveQueueLimit()
   operations = 0
   bytes = 0
   oldestMs = 0
@@ -27,7 +27,7 @@ export class LaneLoad {
   /** The first answer after a sudden pause. The lane then gets `LATE_MS` to catch up. */
   #resumedAtMs = 0
 
-  onAnswered({ id, queuedAtMs }: Backlog, operations: number, nowMs: number): void {
+  onAnswered({ id, queuedAtMs }: UnfinishedRequest, operations: number, nowMs: number): void {
     const wasKeepingUp = this.#tookMs < SLOW_MS || queuedAtMs > this.#answeredAtMs
     if (wasKeepingUp) this.limit.resetGrowth(this.operations)
     if (wasKeepingUp && nowMs - this.#answeredAtMs >= LATE_MS) this.#resumedAtMs = nowMs

@@ -7,7 +7,7 @@ import {
   upgradePending,
 } from '@cordillera/base'
 import { type ProtocolNeed, unmetNeedOf, type WriteGuard } from '@cordillera/ranges'
-import { isStep, type Payload } from './batch.js'
+import { isStep, type Payload } from './range-batch.js'
 import { routerClosed } from './refusals.js'
 
 export interface ProtocolGateDeps {

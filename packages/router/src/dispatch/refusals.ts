@@ -25,8 +25,8 @@ import {
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
 import type { RangeSender, RefusedReply } from '@cordillera/rpc'
-import type { AnyBatch, BatchRoute } from './batch.js'
-import type { Outcome } from './route-decision.js'
+import type { AnyBatch, BatchRoute } from './range-batch.js'
+import type { RequestOutcome } from './route-decision.js'
 
 /** A backstop. The gateway checks the exact limit, without the keyspace's prefix. */
 export function refuseKey(keyBytes: number): CordilleraError | undefined {
@@ -94,7 +94,7 @@ export function diskFull({ leader, shortage }: RefusedReply, { rangeId, descript
 }
 
 /** A follower that names an unreachable leader is not the one to blame. */
-export function describeFailure(outcome: Outcome, node: NodeId, rangeSender: RangeSender): string {
+export function describeFailure(outcome: RequestOutcome, node: NodeId, rangeSender: RangeSender): string {
   if (outcome.kind !== 'refused') return `node ${node}: ${outcome.kind}`
   const { reason, leader } = outcome
   const isOutOfReach =

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { refused } from '../testing/recorded-calls.js'
-import { type Attempt, decideNext, type Outcome } from './route-decision.js'
+import { decideNext, type RequestAttempt, type RequestOutcome } from './route-decision.js'
 
 /** Two writes sent to node 1 while node 4 is down. */
-function attempt(parts: Partial<Attempt> = {}): Attempt {
+function attempt(parts: Partial<RequestAttempt> = {}): RequestAttempt {
   return {
     kind: 'write',
     count: 2,
@@ -15,11 +15,11 @@ function attempt(parts: Partial<Attempt> = {}): Attempt {
   }
 }
 
-const written: Outcome = { kind: 'written', outcomes: [7, 8] }
-const values: Outcome = { kind: 'values', values: [undefined, undefined] }
-const scanned: Outcome = { kind: 'scanned', entries: [], more: false }
+const written: RequestOutcome = { kind: 'written', outcomes: [7, 8] }
+const values: RequestOutcome = { kind: 'values', values: [undefined, undefined] }
+const scanned: RequestOutcome = { kind: 'scanned', entries: [], more: false }
 
-test.each<[string, Outcome, Partial<Attempt>, string]>([
+test.each<[string, RequestOutcome, Partial<RequestAttempt>, string]>([
   ['a written reply', written, {}, 'answer settle'],
   ['values', values, { kind: 'read' }, 'answer settle'],
   ['fewer values than asked', { kind: 'values', values: [undefined] }, { kind: 'read' }, 'answer settle'],

@@ -8,9 +8,9 @@ import {
 } from '@cordillera/rpc'
 
 /** How a request ended. A `lost` request got no reply, but may have arrived. */
-export type Outcome = RangeReply | { readonly kind: 'lost' } | { readonly kind: 'not-sent' }
+export type RequestOutcome = RangeReply | { readonly kind: 'lost' } | { readonly kind: 'not-sent' }
 
-export interface Attempt {
+export interface RequestAttempt {
   readonly kind: 'write' | 'read' | 'scan' | 'outcome'
   /** Operations in the request. */
   readonly count: number
@@ -22,13 +22,13 @@ export interface Attempt {
   readonly isRouteStale: boolean
 }
 
-export interface Decision {
+export interface RouteDecision {
   /** `may-be-proposed` is a retry, after which a timeout means an unknown outcome. */
   readonly operations: 'answer' | 'expired' | 'denied' | 'disk-full' | 'unreadable' | 'may-be-proposed' | 'retry'
   readonly next: NextStep
 }
 
-const ANSWER: Decision = { operations: 'answer', next: 'settle' }
+const ANSWER: RouteDecision = { operations: 'answer', next: 'settle' }
 
 /**
  * Decides what happens to a request's operations, and which node to ask next.
@@ -36,14 +36,14 @@ const ANSWER: Decision = { operations: 'answer', next: 'settle' }
  * A write may have been proposed unless it was refused or never sent, and no later attempt changes
  * that. Its sequence number makes a retry safe, but without an answer its outcome is unknown.
  */
-export function decideNext(outcome: Outcome, attempt: Attempt): Decision {
+export function decideNext(outcome: RequestOutcome, attempt: RequestAttempt): RouteDecision {
   if (isAnswer(outcome, attempt)) return ANSWER
   if (outcome.kind === 'refused') return decideAfterRefusal(outcome, attempt)
   const mayBeProposed = attempt.kind === 'write' && outcome.kind !== 'not-sent'
   return { operations: mayBeProposed ? 'may-be-proposed' : 'retry', next: 'rotate' }
 }
 
-function decideAfterRefusal(refusal: RefusedReply, attempt: Attempt): Decision {
+function decideAfterRefusal(refusal: RefusedReply, attempt: RequestAttempt): RouteDecision {
   const { reason } = refusal
   if (reason === 'snapshot-expired') return { operations: 'expired', next: 'settle' }
   // Any node checks permissions, so this says nothing about the leader.
@@ -66,7 +66,7 @@ function decideAfterRefusal(refusal: RefusedReply, attempt: Attempt): Decision {
   return { operations: 'retry', next: isProgress ? 'keep' : next }
 }
 
-function isAnswer(reply: Outcome, attempt: Attempt): boolean {
+function isAnswer(reply: RequestOutcome, attempt: RequestAttempt): boolean {
   switch (reply.kind) {
     case 'written':
       return attempt.kind === 'write' && reply.outcomes.length === attempt.count
@@ -86,7 +86,7 @@ function isAnswer(reply: Outcome, attempt: Attempt): boolean {
  * reports a mismatch without a descriptor that replaces the cached one. The last happens when the
  * range was merged away and its keys were split off again.
  */
-export function isLost(outcome: Outcome, isRouteStale: boolean): boolean {
+export function isLost(outcome: RequestOutcome, isRouteStale: boolean): boolean {
   if (outcome.kind !== 'refused') return outcome.kind === 'not-sent'
   return outcome.reason === 'no-range' || (outcome.reason === 'epoch-mismatch' && !isRouteStale)
 }

@@ -1,8 +1,8 @@
 import { type Key, keyAfter, promised, type Version } from '@cordillera/base'
 import { CLIENT_PAGE_BYTES_MAX, type ScanPlan, shortenBound } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
-import type { PageResult } from '../dispatch/batch.js'
-import { type PageSource, ReadAhead } from './read-ahead.js'
+import type { PageResult } from '../dispatch/range-batch.js'
+import { type PageSource, ScanReadAhead } from './scan-read-ahead.js'
 
 export type CountPlan = Pick<ScanPlan, 'start' | 'end' | 'at'>
 
@@ -19,14 +19,14 @@ export async function countSpan(
   const end = plan.end === null ? null : shortenBound(plan.end)
   const spans = [plan]
   const at = await promised<Version>((done) => snapshots.open(plan.at, deadlineMs(), done, spans))
-  const ahead = new ReadAhead(pages, 0, PAGE.bytesMax)
+  const ahead = new ScanReadAhead(pages, 0, PAGE.bytesMax)
   try {
     let count = 0
     let start: Key | null = shortenBound(plan.start)
     while (start !== null && (end === null || start < end)) {
       ahead.deadlineMs = deadlineMs()
       const rest: ScanPlan = { start, end, at, ...PAGE }
-      const result = await promised<PageResult>((done) => ahead.ask(rest, done))
+      const result = await promised<PageResult>((done) => ahead.readNextPage(rest, done))
       if (result === 'moved') continue
       count += result.page.count!
       start = result.page.more ? keyAfter(result.page.entries[0]!.key) : result.span.end

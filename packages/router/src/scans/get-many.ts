@@ -1,17 +1,17 @@
 import type { CordilleraError, Key, Version } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
-import type { Admission } from '../dispatch/admission.js'
-import type { Dispatcher } from '../dispatch/dispatcher.js'
+import type { AdmissionController } from '../dispatch/admission-controller.js'
 import { routerClosed } from '../dispatch/refusals.js'
+import type { RequestDispatcher } from '../dispatch/request-dispatcher.js'
 
 /** Receives the value of `keys[index]`. If it returns an error, the whole read fails with it. */
 export type TakeValue = (index: number, found: VersionedValue) => CordilleraError | undefined
 
 interface GetManyDeps {
   readonly snapshots: SnapshotSource
-  readonly admission: Admission
-  readonly dispatcher: Dispatcher
+  readonly admission: AdmissionController
+  readonly dispatcher: RequestDispatcher
 }
 
 /** The keys count as parts of one operation, so that they do not crowd out other callers. */

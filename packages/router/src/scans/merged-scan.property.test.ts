@@ -3,8 +3,8 @@ import type { ScanEntry, ScanPlan, ScanResult } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { MergedScan, type MergedScanPlan } from './merged-scan.js'
-import type { PageSource, ReadAhead } from './read-ahead.js'
-import { ScanWalk } from './scan-walk.js'
+import { MultiRangeScan } from './multi-range-scan.js'
+import type { PageSource, ScanReadAhead } from './scan-read-ahead.js'
 
 /**
  * Compares merged scans with a sorted list, for any page sizes, reply order and range boundaries.
@@ -20,8 +20,8 @@ interface Store {
 }
 
 /** Holds replies until the test releases them, and counts requests. */
-class Pages implements PageSource {
-  readonly wideWalks = new Set<ReadAhead>()
+class FakePageSource implements PageSource {
+  readonly activeReadAheads = new Set<ScanReadAhead>()
   readonly awaited = new Set<unknown>()
   readonly held: (() => void)[] = []
   asked = 0
@@ -49,7 +49,7 @@ class Pages implements PageSource {
     for (const done of dones) this.awaited.delete(done)
   }
 
-  readonly askPage: PageSource['askPage'] = (span, _deadlineMs, done) => {
+  readonly readPage: PageSource['readPage'] = (span, _deadlineMs, done) => {
     this.asked++
     this.awaited.add(done)
     const clipped = this.tryClip(span)
@@ -79,7 +79,7 @@ class Pages implements PageSource {
   }
 }
 
-function run(plan: MergedScanPlan, pages: Pages, pick: (n: number) => number = () => 0): Outcome {
+function run(plan: MergedScanPlan, pages: FakePageSource, pick: (n: number) => number = () => 0): Outcome {
   const outcomes: Outcome[] = []
   new MergedScan({
     plan,
@@ -87,7 +87,7 @@ function run(plan: MergedScanPlan, pages: Pages, pick: (n: number) => number = (
     deadlineMs: 5,
     pages,
     onEnd: (outcome) => {
-      expect([pages.awaited.size, pages.wideWalks.size]).toEqual([0, 0])
+      expect([pages.awaited.size, pages.activeReadAheads.size]).toEqual([0, 0])
       outcomes.push(outcome)
     },
   }).begin()
@@ -149,7 +149,7 @@ describe('a merged scan', () => {
         (rows, borders, parts, picks) => {
           const store = storeOf(rows, borders)
           const chosen = { ...parts, prefixes: PREFIXES, at: 0 }
-          const outcome = run(chosen, new Pages(store), (n) => picks.next().value! % n)
+          const outcome = run(chosen, new FakePageSource(store), (n) => picks.next().value! % n)
           expect(outcome).toEqual(expected(store, chosen))
         },
       ),
@@ -166,7 +166,7 @@ describe('a merged scan', () => {
           a,
         )
         const chosen = { ...parts, prefixes: [prefix], at: 0 }
-        const outcome = run(chosen, new Pages(store), (n) => {
+        const outcome = run(chosen, new FakePageSource(store), (n) => {
           if (picks.next().value! % 10 === 3) store.borders = store.borders === b ? a : b
           return picks.next().value! % n
         })
@@ -183,7 +183,7 @@ describe('a merged scan', () => {
   const whole = { prefixes: PREFIXES, start: '', end: null, reverse: false, values: true, bytesMax: 8 << 20, at: 0 }
 
   it('reads evenly spread keys in one round, with little excess', () => {
-    const pages = new Pages(numbered(3000, (i) => PREFIXES[i % 4]!))
+    const pages = new FakePageSource(numbered(3000, (i) => PREFIXES[i % 4]!))
     const outcome = run({ ...whole, limit: 1000 }, pages) as ScanResult
     expect(outcome.entries).toHaveLength(1000)
     expect([pages.asked, pages.heldMax]).toEqual([4, 4])
@@ -191,47 +191,47 @@ describe('a merged scan', () => {
   })
 
   it('needs few rounds if all keys are in one bucket', () => {
-    const pages = new Pages(numbered(10_000, () => PREFIXES[2]!))
+    const pages = new FakePageSource(numbered(10_000, () => PREFIXES[2]!))
     const outcome = run({ ...whole, limit: 10_000 }, pages) as ScanResult
     expect([outcome.entries.length, outcome.more]).toEqual([10_000, false])
     expect(pages.asked).toBeLessThan(4 + 3)
-    const limited = new Pages(numbered(10_000, () => PREFIXES[2]!))
+    const limited = new FakePageSource(numbered(10_000, () => PREFIXES[2]!))
     expect(run({ ...whole, limit: 16 }, limited)).toMatchObject({ more: true })
     expect(limited.entriesRead).toBeLessThan(16 * 2)
   })
 
   it('divides the byte limit among the buckets', () => {
-    const pages = new Pages(numbered(400, (i) => PREFIXES[i % 4]!, 1_000))
+    const pages = new FakePageSource(numbered(400, (i) => PREFIXES[i % 4]!, 1_000))
     const outcome = run({ ...whole, limit: 1_000, bytesMax: 100_000 }, pages) as ScanResult
     expect([outcome.entries.length, outcome.more]).toEqual([99, true])
     expect(pages.entriesRead).toBeLessThan(99 * 2.5)
   })
 
   it('asks once for a page that its byte limit ends', () => {
-    const pages = new Pages(numbered(400, () => PREFIXES[0]!, 1_000))
+    const pages = new FakePageSource(numbered(400, () => PREFIXES[0]!, 1_000))
     const plan = { ...whole, start: PREFIXES[0]!, limit: 1_000, bytesMax: 100_000 }
     const onEnd = vi.fn()
-    new ScanWalk({ plan, at: 77, deadlineMs: 5, pages, onEnd }).begin()
+    new MultiRangeScan({ plan, at: 77, deadlineMs: 5, pages, onEnd }).begin()
     pages.held.pop()!()
     expect(onEnd).toHaveBeenCalledWith({ at: 77, entries: expect.objectContaining({ length: 99 }), more: true })
     expect(pages.asked).toBe(1)
   })
 
   it('reports the first error once no request is in flight', () => {
-    const pages = new Pages(numbered(10, (i) => PREFIXES[i % 4]!))
+    const pages = new FakePageSource(numbered(10, (i) => PREFIXES[i % 4]!))
     pages.fails = true
     expect(run({ ...whole, limit: 10 }, pages)).toMatchObject({ code: 'SNAPSHOT_EXPIRED' })
   })
 
   it('sends no request for an empty span', () => {
-    const pages = new Pages(numbered(10, (i) => PREFIXES[i % 4]!))
+    const pages = new FakePageSource(numbered(10, (i) => PREFIXES[i % 4]!))
     expect(run({ ...whole, start: 'b', end: 'a', limit: 10 }, pages)).toEqual({ at: 77, entries: [], more: false })
     expect(pages.asked).toBe(0)
   })
 
   it('stops at the end of each prefix', () => {
     for (const prefix of PREFIXES) expect(prefixEnd(prefix)! > `${prefix}\xff\xff`).toBe(true)
-    const pages = new Pages(storeOf([[PREFIXES[0]!, '\xff\xff', 1]], []))
+    const pages = new FakePageSource(storeOf([[PREFIXES[0]!, '\xff\xff', 1]], []))
     expect(run({ ...whole, limit: 10 }, pages)).toMatchObject({ entries: [{ key: 'k\x010\xff\xff' }], more: false })
   })
 })

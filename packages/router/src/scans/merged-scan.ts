@@ -1,6 +1,6 @@
 import { type CordilleraError, type Key, prefixEnd } from '@cordillera/base'
 import type { ScanEntry, ScanPlan, ScanResult, Span } from '@cordillera/ranges'
-import { type ScanDeps, ScanWalk } from './scan-walk.js'
+import { MultiRangeScan, type ScanDeps } from './multi-range-scan.js'
 
 /** `start` and `end` are relative to each prefix. */
 export interface MergedScanPlan extends ScanPlan {
@@ -15,11 +15,11 @@ export interface MergedScanPlan extends ScanPlan {
  * Buckets are read in parallel. The first chunk suffices for an even spread and each later one
  * doubles, so the number of rounds is logarithmic in the skew. Besides the result, the scan holds
  * at most 1.5 times `bytesMax` plus one entry per bucket. Even after an error, it ends only when the
- * walks of all buckets have.
+ * scans of all buckets have.
  */
 export class MergedScan {
   readonly #options: ScanDeps<MergedScanPlan>
-  readonly #buckets: Bucket[]
+  readonly #buckets: HashBucketCursor[]
   readonly #prefixBytes: number
   readonly #chunkBytesMax: number
   readonly #entries: ScanEntry[] = []
@@ -33,14 +33,14 @@ export class MergedScan {
     this.#options = options
     this.#prefixBytes = prefixes[0]!.length
     this.#chunkBytesMax = Math.ceil(bytesMax / prefixes.length)
-    this.#buckets = prefixes.map((prefix) => new Bucket(prefix + start, spanEnd(prefix, end), chunkEntries))
+    this.#buckets = prefixes.map((prefix) => new HashBucketCursor(prefix + start, spanEnd(prefix, end), chunkEntries))
   }
 
   begin(): void {
     this.#read(this.#buckets)
   }
 
-  #read(buckets: readonly Bucket[]): void {
+  #read(buckets: readonly HashBucketCursor[]): void {
     const { plan, at, deadlineMs, pages } = this.#options
     const { reverse, values } = plan
     const left = plan.limit - this.#entries.length
@@ -49,11 +49,11 @@ export class MergedScan {
       const limit = Math.min(bucket.chunkEntries, left)
       const onEnd = (outcome: ScanResult | CordilleraError): void => this.#onChunk(bucket, outcome)
       const chunk = { start: bucket.start, end: bucket.end, reverse, limit, bytesMax: this.#chunkBytesMax, values, at }
-      new ScanWalk({ plan: chunk, at, deadlineMs, pages, onEnd }).begin()
+      new MultiRangeScan({ plan: chunk, at, deadlineMs, pages, onEnd }).begin()
     }
   }
 
-  #onChunk(bucket: Bucket, outcome: ScanResult | CordilleraError): void {
+  #onChunk(bucket: HashBucketCursor, outcome: ScanResult | CordilleraError): void {
     if (outcome instanceof Error) this.#error ??= outcome
     else bucket.take(outcome, this.#prefixBytes, this.#options.plan.reverse)
     if (--this.#inFlight > 0) return
@@ -86,7 +86,7 @@ export class MergedScan {
 }
 
 /** The buffered entries of one bucket, and the span that is still unread. */
-class Bucket {
+class HashBucketCursor {
   start: Key
   end: Key
   chunkEntries: number
@@ -142,8 +142,8 @@ class Bucket {
   }
 }
 
-function firstOf(buckets: readonly Bucket[], reverse: boolean): Bucket | undefined {
-  let first: Bucket | undefined
+function firstOf(buckets: readonly HashBucketCursor[], reverse: boolean): HashBucketCursor | undefined {
+  let first: HashBucketCursor | undefined
   for (const bucket of buckets) {
     if (bucket.entry === undefined) continue
     if (first === undefined || (reverse ? bucket.key > first.key : bucket.key < first.key)) first = bucket

@@ -2,7 +2,7 @@ import type { CordilleraError, Version } from '@cordillera/base'
 import type { ScanPlan, ScanResult } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import { MergedScan, type MergedScanPlan, spanOfBuckets } from './merged-scan.js'
-import { type ScanDeps, ScanWalk } from './scan-walk.js'
+import { MultiRangeScan, type ScanDeps } from './multi-range-scan.js'
 
 /** Holds the span at a snapshot during the scan, and keeps it for a cursor if there is more. */
 export function scanAtSnapshot(
@@ -10,7 +10,7 @@ export function scanAtSnapshot(
   { plan, deadlineMs, pages, onEnd }: Omit<ScanDeps<ScanPlan | MergedScanPlan>, 'at'>,
 ): void {
   if (!('prefixes' in plan) && plan.skipsSnapshot) {
-    new ScanWalk({ plan, at: 0, deadlineMs, pages, onEnd }).begin()
+    new MultiRangeScan({ plan, at: 0, deadlineMs, pages, onEnd }).begin()
     return
   }
   const spans = ['prefixes' in plan ? spanOfBuckets(plan) : { start: plan.start, end: plan.end }]
@@ -20,7 +20,7 @@ export function scanAtSnapshot(
       onEnd(outcome)
     }
     if ('prefixes' in plan) new MergedScan({ plan, at, deadlineMs, pages, onEnd: closeAndEnd }).begin()
-    else new ScanWalk({ plan, at, deadlineMs, pages, onEnd: closeAndEnd }).begin()
+    else new MultiRangeScan({ plan, at, deadlineMs, pages, onEnd: closeAndEnd }).begin()
   }
   snapshots.open(plan.at, deadlineMs, (error, at) => (error === undefined ? scanAt(at) : onEnd(error)), spans)
 }

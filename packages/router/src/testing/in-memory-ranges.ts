@@ -28,8 +28,8 @@ import {
 import type { DecidedReply } from '@cordillera/rpc'
 import { blameKey } from '../commit/conditions.js'
 import { TransactionCoordinator } from '../commit/transaction-coordinator.js'
-import type { AnyBatch } from '../dispatch/batch.js'
-import { Numbering } from '../dispatch/numbering.js'
+import { DedupSession } from '../dispatch/dedup-session.js'
+import type { AnyBatch } from '../dispatch/range-batch.js'
 import { outcomeError, scattered } from '../dispatch/refusals.js'
 
 /**
@@ -64,12 +64,12 @@ export class InMemoryRanges {
   /** The coordinator stops sending and receiving once `isDead` returns true. */
   coordinator(nodeId: number, isDead: () => boolean = () => false): TransactionCoordinator {
     const { clock } = this
-    const numbering = new Numbering({ nodeId, incarnation: 1 })
+    const dedup = new DedupSession({ nodeId, incarnation: 1 })
     return new TransactionCoordinator({
       clock,
       random: this.#random,
       logger: silentLogger,
-      numbering,
+      dedup,
       isLone: () => false,
       rangeOf: (key) => (key < this.#border ? 1 : 2),
       admission: { tryBegin: () => undefined, onAnswered: () => {} },
@@ -77,10 +77,10 @@ export class InMemoryRanges {
       send: (command, deadlineMs, done) => {
         const answer: typeof done = (error, version) => {
           if (isDead()) return
-          numbering.outstanding.onAnswered(command.sequence)
+          dedup.outstanding.onAnswered(command.sequence)
           done(error, version)
         }
-        if (!isDead()) this.#send(numbering.session, numbering.outstanding.lowest, command, deadlineMs, answer)
+        if (!isDead()) this.#send(dedup.session, dedup.outstanding.lowest, command, deadlineMs, answer)
       },
       get: async (key, at) => {
         const plan = { start: key, end: keyAfter(key), reverse: false, limit: 1, bytesMax: 1, values: false, at }

@@ -1,38 +1,38 @@
 import type { Done, Key } from '@cordillera/base'
 import { CLIENT_PAGE_BYTES_MAX, type ScanPlan } from '@cordillera/ranges'
-import type { PageResult } from '../dispatch/batch.js'
+import type { PageResult } from '../dispatch/range-batch.js'
 
 /**
- * All walks of a router share this many pages that are read ahead. That bounds the requests that
- * may be in vain, however many walks there are.
+ * All scans of a router share this many pages that are read ahead. That bounds the requests that
+ * may be in vain, however many scans there are.
  */
 const PAGES_AHEAD_MAX = 512
 
 export interface PageSource {
-  /** The walks that are reading ahead. */
-  readonly wideWalks: Set<ReadAhead>
+  /** The scans that are reading ahead. */
+  readonly activeReadAheads: Set<ScanReadAhead>
   /** Reads a page from the first range of the span, or from the last one in a reverse scan. */
-  askPage(span: ScanPlan, deadlineMs: number, done: Done<PageResult>): void
-  /** The part of the span that {@link askPage} would read, if its range is known. */
+  readPage(span: ScanPlan, deadlineMs: number, done: Done<PageResult>): void
+  /** The part of the span that {@link readPage} would read, if its range is known. */
   tryClip(span: ScanPlan): ScanPlan | undefined
   /** Lets the operations with these callbacks time out at the end of this turn. */
   abandon(dones: Iterable<object>): void
 }
 
 /**
- * Fetches the pages of one walk over a span, at one snapshot. The more ranges the walk has crossed,
+ * Fetches the pages of one scan over a span, at one snapshot. The more ranges the scan has crossed,
  * the more it asks at once, so empty and sparse ranges do not cost a round trip each.
  *
- * The pages ahead share the bytes of one page. The walk never waits for a range that it has not
+ * The pages ahead share the bytes of one page. The scan never waits for a range that it has not
  * reached, and never sees its errors. See decision 0008.
  */
-export class ReadAhead {
-  /** For the pages that are asked from now on. */
+export class ScanReadAhead {
+  /** For the pages that are requested from now on. */
   deadlineMs: number
   readonly #source: PageSource
   readonly #bytesMax: number
-  /** In the order of the walk. */
-  readonly #pages: PageAhead[] = []
+  /** In the order of the scan. */
+  readonly #pages: ReadAheadPage[] = []
   #crossed = 0
 
   constructor(source: PageSource, deadlineMs: number, bytesMax: number) {
@@ -42,41 +42,41 @@ export class ReadAhead {
   }
 
   /** `rest` is the unread part of the span. A page that was read ahead may exceed its limits. */
-  ask(rest: ScanPlan, done: Done<PageResult>): void {
+  readNextPage(rest: ScanPlan, done: Done<PageResult>): void {
     const onPage: Done<PageResult> = (error, result) => {
       if (isWhole(result)) this.#crossed++
       done(error, result)
     }
-    const askNow = (): void => this.#source.askPage(rest, this.deadlineMs, onPage)
+    const readNow = (): void => this.#source.readPage(rest, this.deadlineMs, onPage)
     const ahead = this.#tryTake(rest)
-    if (ahead === undefined) askNow()
-    if (this.#crossed > 1) this.#askAhead(rest)
-    ahead?.whenDone((error, result) => (error !== undefined || isWhole(result) ? onPage(error, result) : askNow()))
+    if (ahead === undefined) readNow()
+    if (this.#crossed > 1) this.#readAhead(rest)
+    ahead?.whenDone((error, result) => (error !== undefined || isWhole(result) ? onPage(error, result) : readNow()))
   }
 
   close(): void {
-    if (this.#source.wideWalks.delete(this)) this.#drop(this.#pages.length)
+    if (this.#source.activeReadAheads.delete(this)) this.#drop(this.#pages.length)
   }
 
-  #tryTake(rest: ScanPlan): PageAhead | undefined {
+  #tryTake(rest: ScanPlan): ReadAheadPage | undefined {
     const pages = this.#pages
-    // A merge lets the walk jump over pages.
-    const isPassed = ({ span }: PageAhead) => (rest.reverse ? span.end! > rest.end! : span.start < rest.start)
+    // A merge lets the scan jump over pages.
+    const isPassed = ({ span }: ReadAheadPage) => (rest.reverse ? span.end! > rest.end! : span.start < rest.start)
     while (pages.length > 0 && isPassed(pages[0]!)) this.#drop(1)
     return pages.length > 0 && nearBound(pages[0]!.span) === nearBound(rest) ? pages.shift() : undefined
   }
 
-  #askAhead(rest: ScanPlan): void {
+  #readAhead(rest: ScanPlan): void {
     const source = this.#source
-    const width = Math.min(this.#crossed - 1, Math.floor(PAGES_AHEAD_MAX / source.wideWalks.add(this).size))
+    const width = Math.min(this.#crossed - 1, Math.floor(PAGES_AHEAD_MAX / source.activeReadAheads.add(this).size))
     let span = this.#pages.at(-1)?.span ?? source.tryClip(rest)
     while (span !== undefined && this.#pages.length < width) {
       const next = spanAfter(rest, span)
       span = next && source.tryClip({ isAhead: true, ...next, bytesMax: Math.ceil(this.#bytesMax / width) })
       if (span === undefined) return
-      const page = new PageAhead(span)
+      const page = new ReadAheadPage(span)
       this.#pages.push(page)
-      source.askPage(span, this.deadlineMs, page.done)
+      source.readPage(span, this.deadlineMs, page.done)
     }
   }
 
@@ -86,7 +86,7 @@ export class ReadAhead {
   }
 }
 
-class PageAhead {
+class ReadAheadPage {
   outcome: Parameters<Done<PageResult>> | undefined
   #onDone: Done<PageResult> | undefined
 
@@ -111,7 +111,7 @@ function nearBound({ start, end, reverse }: ScanPlan): Key | null {
   return reverse ? end : start
 }
 
-/** The part of `rest` that the walk reaches after `covered`, unless it is empty. */
+/** The part of `rest` that the scan reaches after `covered`, unless it is empty. */
 function spanAfter(rest: ScanPlan, covered: ScanPlan): ScanPlan | undefined {
   if (rest.reverse) return covered.start === rest.start ? undefined : { ...rest, end: covered.start }
   return covered.end === rest.end ? undefined : { ...rest, start: covered.end! }

@@ -2,14 +2,14 @@ import { assert, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { LeaderTracker, RefusedReply } from '@cordillera/rpc'
 import type { RouterLimits } from '../limits.js'
-import { LATE_MS } from './adaptive-limit.js'
+import { LATE_MS } from './adaptive-queue-limit.js'
 import { LaneLoad } from './lane-load.js'
-import type { LeaderCheck } from './leader-check.js'
+import type { SlowLeaderCheck } from './slow-leader-check.js'
 
 /**
  * A queue with its own limit on requests in flight. `point` holds the reads of single keys that may
- * have to wait for writes: reads at a snapshot, and the gets that `GetQueues` cannot serve. `large`
- * holds the reads that are likely to return large values, and `bulk` the scans.
+ * have to wait for writes: reads at a snapshot, and the gets that `NodeGetQueues` cannot serve.
+ * `large` holds the reads that are likely to return large values, and `bulk` the scans.
  */
 export type Lane = 'outcome' | 'write' | SlowLane
 type SlowLane = 'point' | 'large' | 'bulk'
@@ -46,7 +46,7 @@ const REQUEST_BYTES_MIN = 64 * 1024
 const REPLY_BYTES_IN_FLIGHT_MAX = 8 << 20
 
 /** The batches that wait for one range: a queue per lane, oldest first. */
-export class Route<Batch extends Queued> {
+export class RangeRoute<Batch extends Queued> {
   readonly rangeId: RangeId
   /** True if the route will be flushed at the end of this turn. */
   isAwake = false
@@ -69,7 +69,7 @@ export class Route<Batch extends Queued> {
   /** Lowers `RouterLimits.requestBytesMax` while large writes are slow. */
   requestBytesMax = Number.POSITIVE_INFINITY
   /** The latest check of each node that has been slow to reply. */
-  checks: Map<NodeId, LeaderCheck> | undefined = undefined
+  checks: Map<NodeId, SlowLeaderCheck> | undefined = undefined
   /** The batch of each lane that still accepts operations. It is queued, and was never sent. */
   readonly open = perLane<Batch | undefined>(() => undefined)
   /** Each queue is sorted by id. All its batches belong to the current epoch. */

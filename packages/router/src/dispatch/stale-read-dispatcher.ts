@@ -2,10 +2,10 @@ import type { Done, Key, NodeId, Timer } from '@cordillera/base'
 import type { Descriptor, VersionedValue } from '@cordillera/ranges'
 import { type RangeReply, SILENT_LEADER_MS } from '@cordillera/rpc'
 import { countSent } from '../router-stats.js'
-import type { Dispatcher, DispatcherDeps } from './dispatcher.js'
+import type { DispatcherDeps, RequestDispatcher } from './request-dispatcher.js'
 
-interface StaleReadsDeps extends Pick<DispatcherDeps, 'ranges' | 'clock' | 'limits' | 'stats' | 'admission'> {
-  readonly dispatcher: Dispatcher
+interface StaleReadDispatcherDeps extends Pick<DispatcherDeps, 'ranges' | 'clock' | 'limits' | 'stats' | 'admission'> {
+  readonly dispatcher: RequestDispatcher
   readonly distanceTo?: (node: NodeId) => number
 }
 
@@ -36,12 +36,12 @@ const LOCAL_READ_MS = 100
  * Sends admitted reads to the nearest replica, which may answer them in parts. If it stops
  * answering, the rest become ordinary reads, so retries and deadlines remain the dispatcher's job.
  */
-export class StaleReads {
-  readonly #deps: StaleReadsDeps
+export class StaleReadDispatcher {
+  readonly #deps: StaleReadDispatcherDeps
   readonly #open = new Map<Descriptor, StaleBatch>()
   readonly #unfinished = new Set<StaleBatch>()
 
-  constructor(deps: StaleReadsDeps) {
+  constructor(deps: StaleReadDispatcherDeps) {
     this.#deps = deps
   }
 
@@ -49,7 +49,7 @@ export class StaleReads {
     const { ranges, limits } = this.#deps
     const range = ranges.cache.find(read.key)
     if (range === undefined) {
-      this.#askLeader(read)
+      this.#readFromLeader(read)
       return
     }
     const open = this.#open.get(range)
@@ -138,7 +138,7 @@ export class StaleReads {
     for (const read of batch.reads.slice(values.length)) {
       if (values.length > 0) this.add(read, batch.staleMs)
       else if (mayRetry) this.#retryAlone(batch, read)
-      else this.#askLeader(read)
+      else this.#readFromLeader(read)
     }
     if (reply?.kind === 'refused') this.#deps.ranges.learn(reply.descriptors)
     this.#deps.admission.onAnswered(values.length)
@@ -152,7 +152,7 @@ export class StaleReads {
     this.#send(batch, LOCAL_READ_MS)
   }
 
-  #askLeader({ key, deadlineMs, done }: Read): void {
+  #readFromLeader({ key, deadlineMs, done }: Read): void {
     this.#deps.dispatcher.get(key, deadlineMs, done)
   }
 }

@@ -2,7 +2,7 @@ import type { VersionedValue } from '@cordillera/ranges'
 import { DEFERRED, type RangeReply, REQUEST_GAP_MS, SILENT_LEADER_MS } from '@cordillera/rpc'
 import { expect, test } from 'vitest'
 import { codeOf, keysOf, range, refused, setUp, success } from '../testing/recorded-calls.js'
-import { CROWDED_GAP_MS } from './get-queues.js'
+import { CROWDED_GAP_MS } from './node-get-queues.js'
 
 const VALUE: VersionedValue = { version: 1, value: Buffer.from('v') }
 const valuesOf = (...values: VersionedValue[]): RangeReply => ({ kind: 'values', values })

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { OutstandingSequences } from './outstanding.js'
+import { OutstandingSequences } from './outstanding-sequences.js'
 
 test('the lowest outstanding number is correct for any order of answers', () => {
   fc.assert(

@@ -1,16 +1,16 @@
 import type { Cancellation, CordilleraError, Done, Version } from '@cordillera/base'
 import type { ScanPlan } from '@cordillera/ranges'
-import type { PageSource } from '../scans/read-ahead.js'
-import type { PageResult } from './batch.js'
+import type { PageSource } from '../scans/scan-read-ahead.js'
+import type { PageResult } from './range-batch.js'
 
-type Dispatcher = Pick<PageSource, 'abandon'>
-type WriteDispatcher = Dispatcher & { mayHaveProposed(done: Done<Version>): boolean }
+type RequestDispatcher = Pick<PageSource, 'abandon'>
+type WriteDispatcher = RequestDispatcher & { mayHaveProposed(done: Done<Version>): boolean }
 
 /**
  * Returns the callback for a write that can make its call take effect. An abort takes the write out
  * of its queue, and the write's answer then tells the caller whether it may have been applied.
  */
-export function withdrawableWrite(
+export function cancellableWrite(
   dispatcher: WriteDispatcher,
   cancellation: Cancellation | undefined,
   done: Done<Version>,
@@ -27,9 +27,9 @@ export function withdrawableWrite(
   return onAnswer
 }
 
-/** Like {@link withdrawableWrite}, for a read, or for a step that only prepares a commit. */
-export function withdrawable<Result>(
-  dispatcher: Dispatcher,
+/** Like {@link cancellableWrite}, for a read, or for a step that only prepares a commit. */
+export function cancellable<Result>(
+  dispatcher: RequestDispatcher,
   cancellation: Cancellation | undefined,
   done: Done<Result>,
 ): Done<Result> {
@@ -43,23 +43,23 @@ export function withdrawable<Result>(
 }
 
 /** The pages of one scan. It keeps their callbacks, because the scan abandons pages by them too. */
-export class WithdrawablePages implements PageSource {
-  readonly wideWalks: PageSource['wideWalks']
+export class CancellablePageSource implements PageSource {
+  readonly activeReadAheads: PageSource['wideWalks']
   readonly close: () => void
   readonly #source: PageSource
   readonly #cancellation: Cancellation
-  readonly #asked: object[] = []
+  readonly #callbacks: object[] = []
 
   constructor(source: PageSource, cancellation: Cancellation) {
-    this.wideWalks = source.wideWalks
+    this.activeReadAheads = source.activeReadAheads
     this.#source = source
     this.#cancellation = cancellation
-    this.close = cancellation.onEnd(() => source.abandon(this.#asked))
+    this.close = cancellation.onEnd(() => source.abandon(this.#callbacks))
   }
 
-  askPage(span: ScanPlan, deadlineMs: number, done: Done<PageResult>): void {
-    this.#asked.push(done)
-    this.#source.askPage(span, deadlineMs, done)
+  readPage(span: ScanPlan, deadlineMs: number, done: Done<PageResult>): void {
+    this.#callbacks.push(done)
+    this.#source.readPage(span, deadlineMs, done)
     if (this.#cancellation.isAborted) this.#source.abandon([done])
   }
 

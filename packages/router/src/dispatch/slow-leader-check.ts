@@ -14,7 +14,7 @@ const NO_EPOCH = 0
  * Asks a range's other replicas whether a node that is slow to reply still leads (decision 0006).
  * The first replica that names a leader decides. The verdict is `lost` if none can name one.
  */
-export class LeaderCheck {
+export class SlowLeaderCheck {
   verdict: 'asking' | 'leads' | 'lost' = 'asking'
   readonly #clock: Clock
   readonly #node: NodeId

@@ -11,9 +11,9 @@ import {
 import { type CallKeys, type CallKind, firstKeyOf, spansOverlap } from '@cordillera/ranges'
 import { RENEWAL_ROOM_FACTOR, type RouterLimits } from '../limits.js'
 import type { RouterStats } from '../router-stats.js'
-import { AdaptiveLimit, LATE_MS, QUEUE_MS, RECENT_MS } from './adaptive-limit.js'
-import type { AnyBatch, BatchRoute } from './batch.js'
-import { type Backlog, type LaneLoad, SLOW_MS } from './lane-load.js'
+import { AdaptiveQueueLimit, LATE_MS, QUEUE_MS, RECENT_MS } from './adaptive-queue-limit.js'
+import { type LaneLoad, SLOW_MS, type UnfinishedRequest } from './lane-load.js'
+import type { AnyBatch, BatchRoute } from './range-batch.js'
 import { refuseKey, routerClosed } from './refusals.js'
 
 /**
@@ -38,7 +38,7 @@ export type QueuedKind = 'write' | 'read' | 'snapshot' | 'bulk'
 
 /** The writes or the reads that wait for one leader, in all of its ranges. */
 interface LeaderLoad {
-  readonly limit: AdaptiveLimit
+  readonly limit: AdaptiveQueueLimit
   operations: number
   /** The lane that it answered last, which stands in for lanes without a recent reply. */
   lastLane: LaneLoad
@@ -60,14 +60,14 @@ export interface AdmissionDeps {
 }
 
 /**
- * Decides whether a client's call may start. It may not if the node is full, if the call would join
- * an overloaded queue, or if the node is crowded and one of the call's ranges is behind.
- * See decision 0007.
+ * Admission control: decides whether a client's call may start. It may not if the node is full, if
+ * the call would join an overloaded queue, or if the node is crowded and one of the call's ranges
+ * is behind. See decision 0007.
  *
  * A server calls {@link tryAdmit} once per call. The router then only counts, so it never refuses
  * a part of that call, or the node's own work.
  */
-export class Admission {
+export class AdmissionController {
   /** They run whenever the lost ranges have been counted again. */
   readonly onMeasured = new Set<() => void>()
   /** The operations and parts that wait for lost ranges, as of the last {@link measure}. */
@@ -77,7 +77,7 @@ export class Admission {
   readonly #deps: AdmissionDeps
   readonly #busyLanes = new Set<LaneLoad>()
   /** Limits whole calls, which may pass through many lanes without filling any of them. */
-  readonly #limit = new AdaptiveLimit()
+  readonly #limit = new AdaptiveQueueLimit()
   /** True if any adaptive limit was active at the last {@link measure}. */
   #hasActiveLimit = false
   /** The first and the last of a series of slow replies, from any lane. */
@@ -301,7 +301,7 @@ export class Admission {
     const nowMs = this.#deps.clock.now()
     load.onAnswered(batch, answered, nowMs)
     const leader = this.#leaders.get(leaderKey(node, kind)) ?? {
-      limit: new AdaptiveLimit(),
+      limit: new AdaptiveQueueLimit(),
       operations: 0,
       lastLane: load,
     }
@@ -328,7 +328,7 @@ export class Admission {
   }
 
   /** Takes the unfinished batches of all ranges and of all nodes' gets, each oldest first. */
-  measure(batches: Iterable<AnyBatch>, gets: Iterable<Backlog>): void {
+  measure(batches: Iterable<AnyBatch>, gets: Iterable<UnfinishedRequest>): void {
     const { lost } = this
     lost.operations = 0
     lost.bytes = 0
@@ -382,7 +382,7 @@ export class Admission {
     if (kind === 'scan') this.lost.scans++
   }
 
-  #addToLane({ id, load, live, bytes, queuedAtMs }: Backlog): void {
+  #addToLane({ id, load, live, bytes, queuedAtMs }: UnfinishedRequest): void {
     // A batch that others have overtaken, such as one that waits for a lock, delays nobody.
     if (id < load.newestAnsweredId) return
     if (!this.#busyLanes.has(load)) {

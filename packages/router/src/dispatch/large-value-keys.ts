@@ -9,7 +9,7 @@ const LARGE_VALUE_BYTES = 512 << 10
 const KEYS_MAX = 256
 
 /** The keys whose value was large when it was last read. They travel apart (decision 0001). */
-export class LargeKeys {
+export class LargeValueKeys {
   /** Oldest first. */
   readonly #keys = new Set<Key>()
 

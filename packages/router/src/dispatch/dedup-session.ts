@@ -1,13 +1,17 @@
 import { type CurrentProtocol, FIRST_PROTOCOL, isClientId, type Version } from '@cordillera/base'
 import { type Session, WriteBlockBuilder } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
-import { OutstandingSequences } from './outstanding.js'
+import { OutstandingSequences } from './outstanding-sequences.js'
 
 /** Larger blocks get a builder of their own, so that the kept one stays small. */
 const KEPT_BUILDER_BYTES_MAX = 64 * 1024
 
-/** Identifies a router's writes, so that a range's dedup table recognizes retries. */
-export class Numbering {
+/**
+ * Gives each write of a router its session and a sequence number, so that a range's dedup table
+ * recognizes retries. These are the client sessions of the Raft thesis (section 6.3), except that a
+ * router needs no request to register its session.
+ */
+export class DedupSession {
   readonly outstanding = new OutstandingSequences()
   readonly session: Session
   /** The protocol of the session's write blocks. */

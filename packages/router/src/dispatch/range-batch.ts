@@ -22,16 +22,16 @@ import {
 } from '@cordillera/ranges'
 import type { DecidedReply, OutcomeRequest, RangeRequest, ScannedReply } from '@cordillera/rpc'
 import { blameKey } from '../commit/conditions.js'
-import type { Backlog, LaneLoad } from './lane-load.js'
-import type { Numbering } from './numbering.js'
-import { Operations } from './operations.js'
-import type { Lane, Route } from './route.js'
+import type { DedupSession } from './dedup-session.js'
+import type { LaneLoad, UnfinishedRequest } from './lane-load.js'
+import { PendingOperations } from './pending-operations.js'
+import type { Lane, RangeRoute } from './range-route.js'
 
-export type AnyBatch = WriteBatch | ReadBatch | ScanBatch | OutcomeBatch
-export type BatchRoute = Route<AnyBatch>
+export type AnyBatch = WriteBatch | ReadBatch | ScanBatch | TransactionLookupBatch
+export type BatchRoute = RangeRoute<AnyBatch>
 
 /** Operations of one kind for one range, which travel as one request. */
-abstract class Batch<Item, Result> extends Operations<Item, Result> implements Backlog {
+abstract class RangeBatch<Item, Result> extends PendingOperations<Item, Result> implements UnfinishedRequest {
   abstract readonly lane: Lane
   /** A `parked` batch is in no queue. It pauses before a retry, usually because of an intent. */
   state: 'waiting' | 'in-flight' | 'parked' | 'finished' = 'waiting'
@@ -83,7 +83,7 @@ const COMMAND_OVERHEAD_BYTES = 64
 /** Charged for each key of a step, so that a request of 1 MiB stays within `BLOCK_KEYS_MAX`. */
 const KEY_OVERHEAD_BYTES = 16
 
-export class WriteBatch extends Batch<Key, Version> {
+export class WriteBatch extends RangeBatch<Key, Version> {
   readonly kind = 'write'
   readonly lane = 'write'
   sequences: number[] = []
@@ -94,11 +94,11 @@ export class WriteBatch extends Batch<Key, Version> {
   /** See `WriteBlockHeader.sentAfter`. It must not change once the batch may have been proposed. */
   sentAfter: Version | undefined
   protected readonly absent = 0
-  readonly #numbering: Numbering
+  readonly #dedup: DedupSession
 
-  constructor(route: BatchRoute, id: number, logger: Logger, numbering: Numbering) {
+  constructor(route: BatchRoute, id: number, logger: Logger, dedup: DedupSession) {
     super(route, id, logger)
-    this.#numbering = numbering
+    this.#dedup = dedup
   }
 
   /** Completes the row that {@link add} has begun. */
@@ -109,9 +109,9 @@ export class WriteBatch extends Batch<Key, Version> {
   }
 
   toRequest(): RangeRequest {
-    const { outstanding, latestSeen } = this.#numbering
+    const { outstanding, latestSeen } = this.#dedup
     const { route, count } = this
-    const builder = this.#numbering.builder(route.epochVersion, this.bytes + count * COMMAND_OVERHEAD_BYTES)
+    const builder = this.#dedup.builder(route.epochVersion, this.bytes + count * COMMAND_OVERHEAD_BYTES)
     this.#encode(builder, 0, count)
     this.sentAfter ??= latestSeen
     return { kind: 'write', rangeId: route.rangeId, count, block: builder.take(outstanding.lowest, this.sentAfter) }
@@ -144,7 +144,7 @@ export class WriteBatch extends Batch<Key, Version> {
     const before = this.live
     for (let row = 0; row < this.count; row++) {
       try {
-        this.#encode(this.#numbering.builder(this.epochVersion, 0), row, row + 1)
+        this.#encode(this.#dedup.builder(this.epochVersion, 0), row, row + 1)
       } catch (error) {
         const isCoded = error instanceof CordilleraError
         if (!isCoded) logInternalError(this.logger, error, { rangeId: this.route.rangeId, request: 'write' })
@@ -216,13 +216,13 @@ export class WriteBatch extends Batch<Key, Version> {
 
   protected override settle(row: number): Done<Version> | undefined {
     const done = super.settle(row)
-    if (done !== undefined) this.#numbering.outstanding.onAnswered(this.sequences[row]!)
+    if (done !== undefined) this.#dedup.outstanding.onAnswered(this.sequences[row]!)
     return done
   }
 }
 
 /** Point reads at the snapshot `at`, or of the latest values if `at` is 0. */
-export class ReadBatch extends Batch<Key, VersionedValue | undefined> {
+export class ReadBatch extends RangeBatch<Key, VersionedValue | undefined> {
   readonly kind = 'read'
   readonly lane: 'point' | 'large'
   readonly at: Version
@@ -244,7 +244,7 @@ export class ReadBatch extends Batch<Key, VersionedValue | undefined> {
 export type PageResult = { readonly kind: 'page'; readonly span: ScanPlan; readonly page: ScannedReply } | 'moved'
 
 /** A single page of a scan. */
-export class ScanBatch extends Batch<ScanPlan, PageResult> {
+export class ScanBatch extends RangeBatch<ScanPlan, PageResult> {
   readonly kind = 'scan'
   readonly lane = 'bulk'
   protected readonly absent = 'moved'
@@ -258,7 +258,7 @@ export class ScanBatch extends Batch<ScanPlan, PageResult> {
 export type OutcomeQuery = Pick<OutcomeRequest, 'transaction' | 'primaryKey' | 'at'>
 
 /** A single lookup of a transaction's record. */
-export class OutcomeBatch extends Batch<OutcomeQuery, DecidedReply | undefined> {
+export class TransactionLookupBatch extends RangeBatch<OutcomeQuery, DecidedReply | undefined> {
   readonly kind = 'outcome'
   readonly lane = 'outcome'
   protected readonly absent = undefined

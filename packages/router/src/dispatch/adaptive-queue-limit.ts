@@ -19,7 +19,7 @@ export const BURST_MIN = 16
  * A long queue alone is no overload, because it also follows a pause, and a fixed number of callers
  * can keep it long. In an overload, the queue grows although it gets replies, or its calls time out.
  */
-export class AdaptiveLimit {
+export class AdaptiveQueueLimit {
   /** The calls that finish in `RECENT_MS`, as a moving average at the time of the last reply. */
   #finished = 0
   #finishedAtMs = Number.NEGATIVE_INFINITY

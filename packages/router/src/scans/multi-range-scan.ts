@@ -7,7 +7,7 @@ import {
   type ScanResult,
   shortenBound,
 } from '@cordillera/ranges'
-import { type PageSource, ReadAhead } from './read-ahead.js'
+import { type PageSource, ScanReadAhead } from './scan-read-ahead.js'
 
 export interface ScanDeps<Plan = ScanPlan> {
   readonly plan: Plan
@@ -22,9 +22,9 @@ export interface ScanDeps<Plan = ScanPlan> {
  * Scans a span range by range at one snapshot. `limit` and `bytesMax` apply to the whole result. If
  * they end the scan at a range boundary, it looks for one more key, so that `more` is exact.
  */
-export class ScanWalk {
+export class MultiRangeScan {
   readonly #options: ScanDeps
-  readonly #pages: ReadAhead
+  readonly #pages: ScanReadAhead
   readonly #entries: ScanEntry[] = []
   #bytes = 0
   #isFull = false
@@ -34,17 +34,17 @@ export class ScanWalk {
   constructor(options: ScanDeps) {
     this.#options = options
     const { start, end, bytesMax } = options.plan
-    this.#pages = new ReadAhead(options.pages, options.deadlineMs, bytesMax)
+    this.#pages = new ScanReadAhead(options.pages, options.deadlineMs, bytesMax)
     this.#start = shortenBound(start)
     this.#end = end === null ? null : shortenBound(end)
   }
 
   begin(): void {
     if (this.#end !== null && this.#start >= this.#end) this.#finish(false)
-    else this.#ask()
+    else this.#readNextPage()
   }
 
-  #ask(): void {
+  #readNextPage(): void {
     const { plan, at } = this.#options
     const span: ScanPlan = {
       start: this.#start,
@@ -56,9 +56,9 @@ export class ScanWalk {
       at,
     }
     const page = plan.isVerified ? { isVerified: true, ...span } : span
-    this.#pages.ask(plan.isBackground ? { isBackground: true, ...page } : page, (error, result) => {
+    this.#pages.readNextPage(plan.isBackground ? { isBackground: true, ...page } : page, (error, result) => {
       if (error !== undefined) this.#report(error)
-      else if (result === 'moved') this.#ask()
+      else if (result === 'moved') this.#readNextPage()
       else this.#onPage(result.span, result.page.entries, result.page.more)
     })
   }
@@ -73,7 +73,7 @@ export class ScanWalk {
       return
     }
     const hasNext = more ? this.#advancePastKey(entries[entries.length - 1]!.key) : this.#advancePastRange(covered)
-    if (hasNext) this.#ask()
+    if (hasNext) this.#readNextPage()
     else this.#finish(false)
   }
 

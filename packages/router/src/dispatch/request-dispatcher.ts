@@ -39,28 +39,28 @@ import type { SnapshotSource } from '@cordillera/timestamps'
 import type { RouterLimits } from '../limits.js'
 import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from '../limits.js'
 import { countSent, type RouterStats } from '../router-stats.js'
-import type { PageSource, ReadAhead } from '../scans/read-ahead.js'
-import { clip } from '../scans/scan-walk.js'
-import { RECENT_MS } from './adaptive-limit.js'
-import type { Admission, QueuedKind } from './admission.js'
+import { clip } from '../scans/multi-range-scan.js'
+import type { PageSource, ScanReadAhead } from '../scans/scan-read-ahead.js'
+import { RECENT_MS } from './adaptive-queue-limit.js'
+import type { AdmissionController, QueuedKind } from './admission-controller.js'
+import type { DedupSession } from './dedup-session.js'
+import type { LaneLoad } from './lane-load.js'
+import { LARGE_REPLY_BYTES, LargeValueKeys } from './large-value-keys.js'
+import { NodeGetQueues } from './node-get-queues.js'
 import {
   type AnyBatch,
   type BatchRoute,
   isStep,
-  OutcomeBatch,
   type OutcomeQuery,
   type PageResult,
   type Payload,
   payloadBytes,
   ReadBatch,
   ScanBatch,
+  TransactionLookupBatch,
   WriteBatch,
-} from './batch.js'
-import { GetQueues } from './get-queues.js'
-import type { LaneLoad } from './lane-load.js'
-import { LARGE_REPLY_BYTES, LargeKeys } from './large-keys.js'
-import { LeaderCheck } from './leader-check.js'
-import type { Numbering } from './numbering.js'
+} from './range-batch.js'
+import { isSlowLane, RangeRoute } from './range-route.js'
 import {
   denied,
   describeFailure,
@@ -71,8 +71,8 @@ import {
   timedOut,
   unreadable,
 } from './refusals.js'
-import { isSlowLane, Route } from './route.js'
-import { type Attempt, decideNext, isLost, type Outcome } from './route-decision.js'
+import { decideNext, isLost, type RequestAttempt, type RequestOutcome } from './route-decision.js'
+import { SlowLeaderCheck } from './slow-leader-check.js'
 
 /**
  * How often deadlines are checked. A timeout may be reported this much too late. One timer for all
@@ -103,16 +103,16 @@ export interface DispatcherDeps {
   readonly logger: Logger
   readonly limits: RouterLimits
   readonly stats: RouterStats
-  readonly admission: Admission
-  readonly numbering: Numbering
+  readonly admission: AdmissionController
+  readonly dedup: DedupSession
 }
 
 /**
  * Collects admitted operations into batches, and sends them at the end of the turn. It retries each
  * batch until all of its operations have an answer or have timed out.
  */
-export class Dispatcher implements PageSource {
-  readonly wideWalks = new Set<ReadAhead>()
+export class RequestDispatcher implements PageSource {
+  readonly activeReadAheads = new Set<ScanReadAhead>()
   /** Only current routes. A route that is removed has no waiting batch. */
   readonly routes = new Map<RangeId, BatchRoute>()
   readonly #deps: DispatcherDeps
@@ -122,8 +122,8 @@ export class Dispatcher implements PageSource {
   readonly #unfinished = new Set<AnyBatch>()
   /** The routes with `isAwake`, each once. A flush is scheduled whenever this is not empty. */
   #awake: BatchRoute[] = []
-  readonly #largeKeys = new LargeKeys()
-  readonly #gets: GetQueues
+  readonly #largeValueKeys = new LargeValueKeys()
+  readonly #gets: NodeGetQueues
   /** The callbacks of the operations that nobody waits for. */
   readonly #abandoned = new WeakSet<object>()
   /** True if a batch may hold such an operation. A flush is scheduled meanwhile. */
@@ -138,16 +138,16 @@ export class Dispatcher implements PageSource {
 
   constructor(deps: DispatcherDeps) {
     this.#deps = deps
-    this.#unrouted = new Route(undefined, deps.ranges.tracker(0))
+    this.#unrouted = new RangeRoute(undefined, deps.ranges.tracker(0))
     const { ranges, clock, limits, stats, admission } = deps
-    this.#gets = new GetQueues({
+    this.#gets = new NodeGetQueues({
       logger: deps.logger,
       ranges,
       clock,
       limits,
       stats,
       admission,
-      largeKeys: this.#largeKeys,
+      largeValueKeys: this.#largeValueKeys,
       scheduleFlush: () => this.#scheduleFlush(),
       handOver: (key, deadlineMs, done, lane) => this.read(key, 0, deadlineMs, done, lane),
       hasLostLeader: (route, node) => this.#hasLostLeader(route, node),
@@ -172,7 +172,7 @@ export class Dispatcher implements PageSource {
   }
 
   #readLaneOf(key: Key): ReadBatch['lane'] {
-    return this.#largeKeys.has(key) ? 'large' : 'point'
+    return this.#largeValueKeys.has(key) ? 'large' : 'point'
   }
 
   /**
@@ -191,9 +191,9 @@ export class Dispatcher implements PageSource {
     sentAfter?: Version,
     isChained = false,
   ): void {
-    const { numbering, admission, stats } = this.#deps
+    const { dedup, admission, stats } = this.#deps
     if (isStep(payload) && this.#isScattered(payload, route)) {
-      numbering.outstanding.onAnswered(sequence)
+      dedup.outstanding.onAnswered(sequence)
       admission.onAnswered(1)
       done(scattered(), 0)
       return
@@ -201,7 +201,7 @@ export class Dispatcher implements PageSource {
     const bytes = key.length + payloadBytes(payload)
     let batch = route.open.write
     if (batch?.kind !== 'write' || batch.sentAfter !== sentAfter || !(isChained || this.#hasRoom(batch, bytes))) {
-      batch = this.#enqueue(new WriteBatch(route, this.#nextBatchId++, this.#deps.logger, numbering))
+      batch = this.#enqueue(new WriteBatch(route, this.#nextBatchId++, this.#deps.logger, dedup))
       batch.sentAfter = sentAfter
       batch.mayBeProposed = sentAfter !== undefined
       route.open.write = batch
@@ -225,7 +225,10 @@ export class Dispatcher implements PageSource {
 
   #isPlainGet({ leader, rangeId, hasOnlyExpiringValues }: BatchRoute, key: Key): boolean {
     return (
-      leader.settledNode !== 0 && rangeId !== SYSTEM_RANGE_ID && !hasOnlyExpiringValues && !this.#largeKeys.has(key)
+      leader.settledNode !== 0 &&
+      rangeId !== SYSTEM_RANGE_ID &&
+      !hasOnlyExpiringValues &&
+      !this.#largeValueKeys.has(key)
     )
   }
 
@@ -250,7 +253,7 @@ export class Dispatcher implements PageSource {
     this.#wake(route)
   }
 
-  askPage(span: ScanPlan, deadlineMs: number, done: Done<PageResult>): void {
+  readPage(span: ScanPlan, deadlineMs: number, done: Done<PageResult>): void {
     const { start, end, reverse } = span
     const route = reverse ? this.#routeBelow(end) : this.routeOf(start)
     const clipped = route.descriptor === undefined ? span : clip(span, route.descriptor)
@@ -265,7 +268,12 @@ export class Dispatcher implements PageSource {
 
   lookUpOutcome(query: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void {
     const route = this.routeOf(query.primaryKey)
-    this.#enqueue(new OutcomeBatch(route, this.#nextBatchId++, this.#deps.logger)).add(query, 0, deadlineMs, done)
+    this.#enqueue(new TransactionLookupBatch(route, this.#nextBatchId++, this.#deps.logger)).add(
+      query,
+      0,
+      deadlineMs,
+      done,
+    )
   }
 
   /** They are not sent again. The next flush fails them all in one pass over the batches. */
@@ -314,7 +322,7 @@ export class Dispatcher implements PageSource {
     }
     let route = this.routes.get(descriptor.rangeId)
     if (route === undefined) {
-      route = new Route(descriptor, this.#deps.ranges.tracker(descriptor.rangeId))
+      route = new RangeRoute(descriptor, this.#deps.ranges.tracker(descriptor.rangeId))
       this.routes.set(descriptor.rangeId, route)
     }
     return route
@@ -496,15 +504,15 @@ export class Dispatcher implements PageSource {
     } else this.#onEnded(batch, attempt, reply ?? { kind: 'lost' })
   }
 
-  #onEnded(batch: AnyBatch, attempt: number, outcome: Outcome): void {
+  #onEnded(batch: AnyBatch, attempt: number, outcome: RequestOutcome): void {
     if (batch.state === 'in-flight' && batch.attempts === attempt) this.#onOutcome(batch, outcome)
   }
 
-  #onOutcome(batch: AnyBatch, outcome: Outcome): void {
+  #onOutcome(batch: AnyBatch, outcome: RequestOutcome): void {
     const { ranges } = this.#deps
     const { route, kind, count, node, mayBeProposed } = batch
     if (isLost(outcome, route.isStale(batch))) ranges.onLost(route.rangeId)
-    const attempt: Attempt = {
+    const attempt: RequestAttempt = {
       kind,
       count,
       node,
@@ -537,10 +545,10 @@ export class Dispatcher implements PageSource {
     route.leader.onEnded(next, node, tenure)
   }
 
-  #answer(batch: AnyBatch, reply: Outcome): void {
+  #answer(batch: AnyBatch, reply: RequestOutcome): void {
     if (isSlowLane(batch.lane)) batch.route.onReply(batch.lane, replyBytes(reply as RangeReply))
     if (batch.kind === 'read' && reply.kind === 'values') {
-      this.#largeKeys.onRead(batch.items, reply.values, batch.lane === 'large')
+      this.#largeValueKeys.onRead(batch.items, reply.values, batch.lane === 'large')
       if (batch.at === 0) noteExpiringValues(batch.route, reply.values)
       batch.takeMarked(reply.values, DEFERRED, (key, deadlineMs, done) =>
         this.read(key, batch.at, deadlineMs, done, 'point'),
@@ -565,10 +573,10 @@ export class Dispatcher implements PageSource {
   }
 
   #answerWrites(batch: WriteBatch, outcomes: readonly OutcomeCode[]): void {
-    const { numbering, snapshots, clock, ranges } = this.#deps
+    const { dedup, snapshots, clock, ranges } = this.#deps
     const { live, route } = batch
     route.onWritten(batch, clock.now(), ranges.extraRequests(route.rangeId) * REQUEST_GAP_MS)
-    numbering.latestSeen = Math.max(numbering.latestSeen, batch.lastVersionOf(outcomes))
+    dedup.latestSeen = Math.max(dedup.latestSeen, batch.lastVersionOf(outcomes))
     if (!outcomes.some(isTemporary)) {
       this.#finish(batch)
       this.#onAnswered(batch, live)
@@ -581,8 +589,8 @@ export class Dispatcher implements PageSource {
     else batch.state = 'parked'
     if (outcomes.includes(OUTCOME_FORGOTTEN)) {
       // The range has evicted this session, and accepts only writes that are provably newer.
-      numbering.renewTime(snapshots, clock.now() + LOOKUP_MS, () => {
-        if (!batch.mayBeProposed) batch.sentAfter = numbering.latestSeen
+      dedup.renewTime(snapshots, clock.now() + LOOKUP_MS, () => {
+        if (!batch.mayBeProposed) batch.sentAfter = dedup.latestSeen
         this.#retryAfterPause(batch)
       })
     } else this.#retryAfterPause(batch)
@@ -741,12 +749,12 @@ export class Dispatcher implements PageSource {
     return true
   }
 
-  #checkLeader(route: BatchRoute, node: NodeId): LeaderCheck['verdict'] {
+  #checkLeader(route: BatchRoute, node: NodeId): SlowLeaderCheck['verdict'] {
     const { ranges, clock } = this.#deps
     route.checks ??= new Map()
     let check = route.checks.get(node)
     if (check === undefined || check.isOutdated) {
-      check = new LeaderCheck(ranges.rangeSender, clock, route.descriptor!, node)
+      check = new SlowLeaderCheck(ranges.rangeSender, clock, route.descriptor!, node)
       route.checks.set(node, check)
     }
     return check.verdict

@@ -3,12 +3,12 @@ import type { VersionedValue } from '@cordillera/ranges'
 import { DEFERRED, type RangeDirectory, type RangeReply, REQUEST_GAP_MS, replyBytes } from '@cordillera/rpc'
 import { joiningCountMin, type RouterLimits } from '../limits.js'
 import { countSent, type RouterStats } from '../router-stats.js'
-import type { Admission } from './admission.js'
-import type { BatchRoute } from './batch.js'
-import { type Backlog, LaneLoad } from './lane-load.js'
-import { LARGE_REPLY_BYTES, type LargeKeys } from './large-keys.js'
-import { Operations } from './operations.js'
-import { recentReplyBytes, slotsFor } from './route.js'
+import type { AdmissionController } from './admission-controller.js'
+import { LaneLoad, type UnfinishedRequest } from './lane-load.js'
+import { LARGE_REPLY_BYTES, type LargeValueKeys } from './large-value-keys.js'
+import { PendingOperations } from './pending-operations.js'
+import type { BatchRoute } from './range-batch.js'
+import { recentReplyBytes, slotsFor } from './range-route.js'
 
 type Found = VersionedValue | undefined
 
@@ -18,14 +18,14 @@ type Found = VersionedValue | undefined
  */
 export const CROWDED_GAP_MS = 10 * REQUEST_GAP_MS
 
-export interface GetQueuesDeps {
+export interface NodeGetQueuesDeps {
   readonly ranges: RangeDirectory
   readonly clock: Clock
   readonly logger: Logger
   readonly limits: RouterLimits
   readonly stats: RouterStats
-  readonly admission: Pick<Admission, 'onAnswered'>
-  readonly largeKeys: LargeKeys
+  readonly admission: Pick<AdmissionController, 'onAnswered'>
+  readonly largeValueKeys: LargeValueKeys
   /** Asks for a call of `flush` at the end of this turn. */
   scheduleFlush(): void
   /** Puts a get into a lane of its range, which retries it until its deadline. */
@@ -40,18 +40,18 @@ export interface GetQueuesDeps {
  * It never fails a get, and never looks for a leader. It hands a get over to its range's own queue
  * if the node defers it, refuses the request or no longer leads, and when its deadline has passed.
  */
-export class GetQueues {
+export class NodeGetQueues {
   /** The requests that wait or are in flight, oldest first. */
-  readonly unfinished = new Set<GetBatch>()
-  readonly #deps: GetQueuesDeps
-  readonly #ofNode = new Map<NodeId, GetQueue>()
+  readonly unfinished = new Set<NodeGetBatch>()
+  readonly #deps: NodeGetQueuesDeps
+  readonly #ofNode = new Map<NodeId, NodeGetQueue>()
   /** Near ranges must not wait for the quorum of a distant one, so that has a queue to itself. */
-  readonly #ofDistantRange = new WeakMap<BatchRoute, GetQueue>()
+  readonly #ofDistantRange = new WeakMap<BatchRoute, NodeGetQueue>()
   /** The queues to visit at the end of this turn. */
-  #awake: GetQueue[] = []
+  #awake: NodeGetQueue[] = []
   #nextBatchId = 1
 
-  constructor(deps: GetQueuesDeps) {
+  constructor(deps: NodeGetQueuesDeps) {
     this.#deps = deps
   }
 
@@ -65,7 +65,7 @@ export class GetQueues {
       batch.count >= limits.requestOperationsMax ||
       batch.bytes + key.length > limits.requestBytesMax
     ) {
-      batch = new GetBatch(queue, this.#nextBatchId++, clock.now(), this.#deps.logger)
+      batch = new NodeGetBatch(queue, this.#nextBatchId++, clock.now(), this.#deps.logger)
       queue.open = batch
       queue.waiting.push(batch)
       this.unfinished.add(batch)
@@ -95,12 +95,12 @@ export class GetQueues {
     }
   }
 
-  #queueOf(route: BatchRoute): GetQueue {
+  #queueOf(route: BatchRoute): NodeGetQueue {
     const node = route.leader.settledNode
     const isDistant = this.#deps.ranges.extraRequests(route.rangeId) > 0
     const known = isDistant ? this.#ofDistantRange.get(route) : this.#ofNode.get(node)
     if (known?.node === node) return known
-    const queue = new GetQueue(node, isDistant)
+    const queue = new NodeGetQueue(node, isDistant)
     if (isDistant) this.#ofDistantRange.set(route, queue)
     else this.#ofNode.set(node, queue)
     return queue
@@ -108,7 +108,7 @@ export class GetQueues {
 
   // --- sending ---
 
-  #wake(queue: GetQueue): void {
+  #wake(queue: NodeGetQueue): void {
     if (queue.isAwake || queue.waiting.length === 0) return
     queue.isAwake = true
     this.#awake.push(queue)
@@ -130,7 +130,7 @@ export class GetQueues {
    * cannot block it. They give up their slots once a later request has its reply, or they would
    * keep the queue at that pace.
    */
-  #maySendNow(queue: GetQueue): boolean {
+  #maySendNow(queue: NodeGetQueue): boolean {
     const { limits, stats, clock } = this.#deps
     const { open, waiting, inFlight } = queue
     const isSmall = open === waiting[0] && open!.count < joiningCountMin(stats.operationsWaiting, limits)
@@ -148,7 +148,7 @@ export class GetQueues {
     return false
   }
 
-  #send(batch: GetBatch): void {
+  #send(batch: NodeGetBatch): void {
     const { ranges, clock, stats } = this.#deps
     const { queue } = batch
     if (queue.open === batch) queue.open = undefined
@@ -166,7 +166,7 @@ export class GetQueues {
 
   // --- replies ---
 
-  #onReply(batch: GetBatch, reply: RangeReply | undefined): void {
+  #onReply(batch: NodeGetBatch, reply: RangeReply | undefined): void {
     if (batch.state !== 'in-flight') return
     const { queue } = batch
     queue.inFlight--
@@ -180,12 +180,12 @@ export class GetQueues {
     this.#wake(queue)
   }
 
-  #answer(batch: GetBatch, values: readonly Found[], bytes: number): void {
-    const { clock, admission, largeKeys, handOver } = this.#deps
+  #answer(batch: NodeGetBatch, values: readonly Found[], bytes: number): void {
+    const { clock, admission, largeValueKeys, handOver } = this.#deps
     const { queue } = batch
     const nowMs = clock.now()
     queue.replyBytes = recentReplyBytes(queue.replyBytes, bytes)
-    largeKeys.onRead(batch.items, values, false)
+    largeValueKeys.onRead(batch.items, values, false)
     batch.takeMarked(values, DEFERRED, (key, deadlineMs, done, row) => {
       batch.routes[row]!.deferredAtMs = nowMs
       handOver(key, deadlineMs, done)
@@ -194,7 +194,7 @@ export class GetQueues {
     if (values.length < batch.count) {
       batch.state = 'answering'
       admission.onAnswered(batch.answer(values))
-      this.#askForRest(batch, bytes)
+      this.#requestRest(batch, bytes)
     } else {
       // Free the capacity first, because callbacks often start new operations.
       this.#finish(batch)
@@ -203,7 +203,7 @@ export class GetQueues {
     }
   }
 
-  #askForRest(batch: GetBatch, repliedBytes: number): void {
+  #requestRest(batch: NodeGetBatch, repliedBytes: number): void {
     // The remaining values may be large too, and later gets must not wait for them all.
     if (repliedBytes > LARGE_REPLY_BYTES)
       batch.takeOperations((key, deadlineMs, done) => this.#deps.handOver(key, deadlineMs, done, 'large'))
@@ -215,7 +215,7 @@ export class GetQueues {
   }
 
   /** Frees the place of a batch that has no get left. A late reply is ignored. */
-  #abandon(batch: GetBatch): void {
+  #abandon(batch: NodeGetBatch): void {
     const { queue, state } = batch
     if (state === 'in-flight') queue.inFlight--
     else if (state === 'waiting') queue.waiting.splice(queue.waiting.indexOf(batch), 1)
@@ -224,18 +224,18 @@ export class GetQueues {
     this.#wake(queue)
   }
 
-  #finish(batch: GetBatch): void {
+  #finish(batch: NodeGetBatch): void {
     batch.state = 'finished'
     if (this.unfinished.delete(batch)) this.#deps.stats.operationBytesWaiting -= batch.bytes
   }
 }
 
 /** The gets that wait for one node. */
-class GetQueue {
-  readonly waiting: GetBatch[] = []
+class NodeGetQueue {
+  readonly waiting: NodeGetBatch[] = []
   readonly load = new LaneLoad()
   /** The last waiting batch, if it was never sent. */
-  open: GetBatch | undefined = undefined
+  open: NodeGetBatch | undefined = undefined
   inFlight = 0
   /** The number of the last request that was sent, and the highest one that has a reply. */
   lastSent = 0
@@ -252,7 +252,7 @@ class GetQueue {
   ) {}
 }
 
-class GetBatch extends Operations<Key, Found> implements Backlog {
+class NodeGetBatch extends PendingOperations<Key, Found> implements UnfinishedRequest {
   /** A batch is `answering` while the callbacks of a partial reply run. */
   state: 'waiting' | 'in-flight' | 'answering' | 'finished' = 'waiting'
   /** The route of each row. */
@@ -261,7 +261,7 @@ class GetBatch extends Operations<Key, Found> implements Backlog {
   requestNumber = 0
 
   constructor(
-    readonly queue: GetQueue,
+    readonly queue: NodeGetQueue,
     readonly id: number,
     readonly queuedAtMs: number,
     logger: Logger,

@@ -9,7 +9,7 @@ export type TakeOperation<Item, Result> = (item: Item, deadlineMs: number, done:
  * An operation is a row in parallel arrays, so it needs no object. Its callback is cleared when it
  * is answered, which makes sure that it is answered once and never sent again.
  */
-export class Operations<Item, Result> {
+export class PendingOperations<Item, Result> {
   /** Size of all keys and values ever added. */
   bytes = 0
   /** Number of unanswered operations: the defined `dones`. Invariant: `0 <= live <= count`. */
