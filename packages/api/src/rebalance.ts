@@ -30,7 +30,9 @@ const RebalanceNodeSchema = Type.Object({
   locality: Type.String({ description: 'For example `zone=a,host=b`. Empty if it has none.' }),
   weight: WeightSchema,
   now: HoldingsSchema,
-  target: Type.Object(HoldingsSchema.properties, { description: 'What it will hold when the placement rules rest.' }),
+  target: Type.Object(HoldingsSchema.properties, {
+    description: 'What it will hold when the placement rules converge.',
+  }),
 })
 export type RebalanceNode = Info<typeof RebalanceNodeSchema>
 

@@ -8,9 +8,9 @@ import {
   type RangeLoadMeter,
   RangePresplitter,
   SafeStopCheck,
-  type Silences,
   StoreHeartbeatSender,
   SystemRowRefresher,
+  type UnreachablePeers,
   UpgradeCoordinator,
 } from '@cordillera/placement'
 import type { RangeOperations } from '@cordillera/range-operations'
@@ -37,7 +37,7 @@ export interface ControlPlaneDeps
   readonly load: RangeLoadMeter
   readonly space: Pick<DiskSpaceMeter, 'disk'>
   nodes(): readonly NodeId[]
-  silences(): Silences
+  unreachablePeers(): UnreachablePeers
   onHeartbeatAnswer(answer: HeartbeatAnswer): void
 }
 
@@ -61,7 +61,7 @@ export class ControlPlane {
 
   constructor(deps: ControlPlaneDeps) {
     const { config, platform, identity, protocol, idleTimers, stateStore, links, resources } = deps
-    const { rpc, router, replicas, operations, members, load, space, nodes, silences } = deps
+    const { rpc, router, replicas, operations, members, load, space, nodes, unreachablePeers } = deps
     const { clock, random, logger, authenticator } = platform
     const { finder } = operations
     this.#deps = deps
@@ -126,7 +126,7 @@ export class ControlPlane {
       finder,
       clock,
       logger,
-      silences,
+      unreachablePeers,
       onAnswer: (answer) => this.#onHeartbeatAnswer(answer),
     })
     this.reachability = new LeaderReachability({

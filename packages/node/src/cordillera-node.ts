@@ -356,7 +356,7 @@ export class CordilleraNode {
       load,
       space,
       nodes,
-      silences: () => this.#health?.stats.silences() ?? [],
+      unreachablePeers: () => this.#health?.stats.unreachablePeers() ?? [],
       onHeartbeatAnswer: (answer) => this.#health?.onHeartbeatAnswer(answer),
     })
     const { driver, placement, presplitter, access, upgrades } = this.#controlPlane

@@ -52,7 +52,7 @@ export class DoctorInput {
 
   /** The time since any node last heard it. A lower bound if they have all restarted since. */
   downForMs(nodeId: NodeId): number {
-    const witnesses = this.reports.map(({ healthStats }) => healthStats.silences)
+    const witnesses = this.reports.map(({ healthStats }) => healthStats.unreachablePeers)
     return downForMs(nodeId, witnesses)
   }
 

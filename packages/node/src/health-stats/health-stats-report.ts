@@ -1,4 +1,4 @@
-import { silencesSchema } from '@cordillera/placement'
+import { unreachablePeersSchema } from '@cordillera/placement'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
@@ -81,7 +81,7 @@ export const healthStatsReportSchema = v.object({
   hears: v.array(nodeId),
   /** The peers without a direct link. */
   unlinked: v.array(v.object({ nodeId, forMs: amount })),
-  silences: silencesSchema,
+  unreachablePeers: unreachablePeersSchema,
   /** When the link to each peer last broke, apart from clean stops. */
   suddenLosses: v.optional(v.array(v.object({ nodeId, agoMs: amount })), []),
   links: v.optional(v.array(link), []),

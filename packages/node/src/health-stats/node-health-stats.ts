@@ -1,5 +1,5 @@
 import type { IdleTimers, NodeId, Timer } from '@cordillera/base'
-import type { Silences } from '@cordillera/placement'
+import type { UnreachablePeers } from '@cordillera/placement'
 import type { HealthContext } from '../health-context.js'
 import { ClockMonitor, type ClockMonitorDeps } from './clock-monitor.js'
 import { DiskSpaceTrend } from './disk-space-trend.js'
@@ -108,7 +108,7 @@ export class NodeHealthStats {
     this.#lostAtMs.set(node, this.#deps.clock.now())
   }
 
-  silences(): Silences {
+  unreachablePeers(): UnreachablePeers {
     const { clock, links } = this.#deps
     const nowMs = clock.now()
     const silent = this.#unlinked().filter((nodeId) => !links.isUp(nodeId))
@@ -170,7 +170,7 @@ export class NodeHealthStats {
       failedSearch: this.#deps.members.failedSearch ?? null,
       hears: nodes().filter((node) => links.isUp(node)),
       unlinked: this.#unlinked().map((nodeId) => ({ nodeId, forMs: ageOf(this.#unlinkedSinceMs.get(nodeId)) ?? 0 })),
-      silences: this.silences(),
+      unreachablePeers: this.unreachablePeers(),
       suddenLosses: Array.from(this.#suddenlyLostAtMs, ([nodeId, atMs]) => ({ nodeId, agoMs: nowMs - atMs })),
       links: this.linkMonitor.report(),
       busySeconds: this.linkMonitor.busySeconds,

@@ -63,7 +63,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
       lastFailure: null,
       hears: [],
       unlinked: [],
-      silences: [],
+      unreachablePeers: [],
       clockOffsetMs: 0,
       clockJump: null,
       eventLoopLagMs: 0,

@@ -28,13 +28,12 @@ import type { OperatorBuilder } from '../operators/operator-builder.js'
 import { BY_COMMAND, type OperatorActions, OperatorController } from '../operators/operator-controller.js'
 import { abandonRangeTask, performRangeTask } from '../operators/range-tasks.js'
 import {
-  type ClusterPicture,
+  type ClusterState,
   type Membership,
   type PlacementSettings,
   placementSettings,
-  type RangePicture,
-} from '../rules/cluster-picture.js'
-import { isTrusted, wasDownSince } from '../rules/contact.js'
+  type ReportedRange,
+} from '../rules/cluster-state.js'
 import { decide } from '../rules/decide.js'
 import { type DecommissionAnswer, decideDecommission } from '../rules/decommission.js'
 import { drainObstacle } from '../rules/drain-obstacle.js'
@@ -43,6 +42,7 @@ import { parseLocality } from '../rules/locality.js'
 import { isSameHost } from '../rules/machines.js'
 import { MergeColocationTracker } from '../rules/merge-colocation-tracker.js'
 import { NodeCapacityEstimator } from '../rules/node-capacity-estimator.js'
+import { isTrusted, wasDownSince } from '../rules/node-liveness.js'
 import type { Decision, Operator } from '../rules/operator.js'
 import { RangeLoadSmoother } from '../rules/range-load-smoother.js'
 import { decideScatter, type ScatterRequest } from '../rules/scatter.js'
@@ -53,7 +53,7 @@ import { PinnedSplitKeys } from '../tables/pinned-split-keys.js'
 import { MergeBackoff } from './merge-backoff.js'
 import { NodeLivenessTracker } from './node-liveness-tracker.js'
 import type { NodeOutageHistory } from './node-outage-history.js'
-import { hasLearnerOf, isInPicture, operatorOf } from './operators-in-picture.js'
+import { hasLearnerOf, isReported, operatorOf } from './reported-operators.js'
 import { PAUSE_MS_PER_RANGE, SchedulerBackoff } from './scheduler-backoff.js'
 
 export interface PlacementDriverDeps {
@@ -121,7 +121,7 @@ export class ActivePlacementDriver {
   readonly #index = new HeartbeatCache()
   readonly #backoff = new SchedulerBackoff()
   readonly #mergeBackoff = new MergeBackoff(BACK_OFF_MS)
-  readonly #contacts: NodeLivenessTracker
+  readonly #liveness: NodeLivenessTracker
   readonly #smoother = new RangeLoadSmoother()
   readonly #capacity = new NodeCapacityEstimator()
   readonly #colocations = new MergeColocationTracker()
@@ -130,14 +130,14 @@ export class ActivePlacementDriver {
   #settings: ClusterSettings | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
   #shiftingUntilMs = Number.NEGATIVE_INFINITY
-  #bytesLimitAtMs = Number.NEGATIVE_INFINITY
+  #bytesBottleneckAtMs = Number.NEGATIVE_INFINITY
   #scatteringUntilMs = Number.NEGATIVE_INFINITY
   #extraRoundFromMs = Number.NEGATIVE_INFINITY
   #readsStarted = 0
   #newestRead = 0
   #lookUpAtMs: number | undefined
   #ledCount = 0
-  /** Spans that the last lookup did not find on any node. The picture leaves them out. */
+  /** Spans that the last lookup did not find on any node. The cluster state leaves them out. */
   #missing: readonly Span[] = []
   #isClosed = false
 
@@ -157,7 +157,7 @@ export class ActivePlacementDriver {
       memberships: this.memberships,
       mayBeLive: (nodeId) => this.#mayBeLive(nodeId, clock.now()),
       isCopying: (rangeId) => this.operators.isCopying(`range ${rangeId}`),
-      tryPicture: () => this.tryPicture(),
+      tryClusterState: () => this.tryClusterState(),
       isCurrent: () => !this.#isClosed,
     })
     const actions: OperatorActions = {
@@ -175,7 +175,7 @@ export class ActivePlacementDriver {
     }
     this.operators = new OperatorController({ ...deps, actions, onDone })
     const canReach = (nodeId: NodeId): boolean => deps.rpc.canReach(nodeId)
-    this.#contacts = new NodeLivenessTracker({
+    this.#liveness = new NodeLivenessTracker({
       clock,
       index: this.#index,
       operators: this.operators,
@@ -196,20 +196,20 @@ export class ActivePlacementDriver {
     const nowMs = this.#deps.clock.now()
     if (heartbeat.proven !== undefined) this.#capacity.inherit(heartbeat.proven)
     // A full link or disk is relieved by splitting ranges on all nodes, so all of them sample.
-    if (heartbeat.limits.some((limit) => limit !== 'cpu')) this.#bytesLimitAtMs = nowMs
-    const isBusy = heartbeat.utilization.cpu >= SAMPLING_UTILIZATION || nowMs - this.#bytesLimitAtMs < SILENT_MS
+    if (heartbeat.bottlenecks.some((resource) => resource !== 'cpu')) this.#bytesBottleneckAtMs = nowMs
+    const isBusy = heartbeat.utilization.cpu >= SAMPLING_UTILIZATION || nowMs - this.#bytesBottleneckAtMs < SILENT_MS
     const wantsSplitKeys = this.#settings?.rangeSplitEagerly === true || (isBusy && this.#canShareLoad())
     return {
       resync,
       wantsSplitKeys,
-      proven: { usage: this.#capacity.usage, lastLimits: this.#capacity.lastLimits },
+      proven: { usage: this.#capacity.usage, lastBottlenecks: this.#capacity.lastBottlenecks },
       isLoadShifting: nowMs < this.#shiftingUntilMs,
       membership: this.#nodeRunner.notify(nodeId),
       ...(this.#settings && { settings: this.#settings, decommissioned: this.decommissioned() }),
     }
   }
 
-  /** Builds a picture of the cluster, applies the rules, and starts an operator per decision. */
+  /** Builds the cluster state, applies the rules, and starts an operator per decision. */
   onRound(): void {
     const { clock, logger } = this.#deps
     const nowMs = clock.now()
@@ -218,24 +218,24 @@ export class ActivePlacementDriver {
     }
     if (!this.#backoff.isDue(nowMs, () => this.fingerprint(nowMs))) return
     this.#lookUpLeaderless(nowMs)
-    const picture = this.tryPicture()
-    if (picture === undefined) return
-    this.#capacity.observe(picture)
-    this.#cancelHopeless(picture)
+    const state = this.tryClusterState()
+    if (state === undefined) return
+    this.#capacity.observe(state)
+    this.#cancelHopeless(state)
     this.#cancelDeclined()
-    this.#extraRoundFromMs = nowMs + PAUSE_MS_PER_RANGE * picture.ranges.length
-    const decisions = decide(picture)
+    this.#extraRoundFromMs = nowMs + PAUSE_MS_PER_RANGE * state.ranges.length
+    const decisions = decide(state)
     this.#colocations.onDecided(decisions, nowMs)
     for (const decision of decisions) void this.#startOperator(decision)
     if (decisions.some(({ operator, code }) => code === 'load' && operator.kind !== 'transfer-leader'))
       this.#shiftingUntilMs = nowMs + SHIFTING_MS
-    if (decisions.length > 0 || picture.underWay.length > 0) return
+    if (decisions.length > 0 || state.underWay.length > 0) return
     // Keep pauses short while a node may soon leave its grace period or be declared dead.
-    const isStable = picture.nodes.every(
-      ({ membership, contact }) =>
-        isTrusted(contact, nowMs, picture.settings.leaderGraceMs) || membership === 'decommissioned',
+    const isStable = state.nodes.every(
+      ({ membership, liveness }) =>
+        isTrusted(liveness, nowMs, state.settings.leaderGraceMs) || membership === 'decommissioned',
     )
-    this.#backoff.pause(nowMs, picture.ranges.length, isStable ? this.fingerprint(nowMs) : undefined)
+    this.#backoff.pause(nowMs, state.ranges.length, isStable ? this.fingerprint(nowMs) : undefined)
   }
 
   /**
@@ -244,12 +244,12 @@ export class ActivePlacementDriver {
    * long before a node is dead, so on its ranges no operator may wait for a node that is down. Nor
    * may a transfer by the rules, which would make the node lead at the moment of its return.
    */
-  #cancelHopeless({ nowMs, settings, nodes, ranges }: ClusterPicture): void {
-    const down = nodes.filter(({ contact }) => contact.kind === 'down')
+  #cancelHopeless({ nowMs, settings, nodes, ranges }: ClusterState): void {
+    const down = nodes.filter(({ liveness }) => liveness.kind === 'down')
     if (down.length === 0) return
-    const lost = down.filter(({ contact, membership }) => {
+    const lost = down.filter(({ liveness, membership }) => {
       const isLeaving = membership === 'decommissioning' || membership === 'decommissioned'
-      return isLeaving || contact.writtenOff === 'lost' || nowMs - contact.sinceMs >= settings.deadAfterMs
+      return isLeaving || liveness.writtenOff === 'lost' || nowMs - liveness.sinceMs >= settings.deadAfterMs
     })
     const draining = nodes.filter(({ membership }) => membership === 'draining').map(({ nodeId }) => nodeId)
     const toDrain = new Set<OperatorSubject>()
@@ -300,15 +300,15 @@ export class ActivePlacementDriver {
   /** Runs one round of a scatter. True if nothing is left to do, or if placement is off. */
   scatter(request: ScatterRequest): boolean {
     this.#scatteringUntilMs = this.#deps.clock.now() + REPORT_DELAY_MS
-    const picture = this.tryPicture()
-    const operators = picture ? decideScatter(picture, request) : []
+    const state = this.tryClusterState()
+    const operators = state ? decideScatter(state, request) : []
     if (operators === 'done' || this.#settings?.placementEnabled === false) return true
     const reason = { kind: 'balance-replicas', code: 'scatter', detail: 'by command, import or restore' } as const
     for (const operator of operators) void this.#startOperator({ ...reason, operator })
     return false
   }
 
-  /** The ranges as their leaders last reported them, without the cost of a picture. */
+  /** The ranges as their leaders last reported them, without the cost of a cluster state. */
   reportedRanges(): Iterable<IndexedRange> {
     return this.#index.reported()
   }
@@ -333,12 +333,12 @@ export class ActivePlacementDriver {
   }
 
   drainObstacle(nodeId: NodeId): string | undefined {
-    return drainObstacle(this.picture(), nodeId)
+    return drainObstacle(this.clusterState(), nodeId)
   }
 
   /** Throws `UNAVAILABLE` instead of refusing if a node that has just joined might make room. */
   decommissionOf(nodeId: NodeId): DecommissionAnswer {
-    const answer = decideDecommission(this.picture(), nodeId)
+    const answer = decideDecommission(this.clusterState(), nodeId)
     const newcomer = this.newcomer()
     if (answer.verdict !== 'blocked' || newcomer === undefined) return answer
     throw new CordilleraError('UNAVAILABLE', { detail: `node ${newcomer} has just joined: ${answer.detail}` })
@@ -363,7 +363,7 @@ export class ActivePlacementDriver {
         this.membershipOf(nodeId),
         this.#isLive(nodeId, nowMs),
         storeMonitor.isHealthy(nodeId),
-        this.#index.figuresOf(nodeId).limits,
+        this.#index.figuresOf(nodeId).bottlenecks,
       ])
     const { pausedForMs, isScattering } = this.#pauses()
     return JSON.stringify([this.#index.changes, this.#settings, pausedForMs > 0, isScattering, nodes])
@@ -376,21 +376,21 @@ export class ActivePlacementDriver {
     return { pausedForMs, isScattering: clock.now() < this.#scatteringUntilMs, isLoadNew: this.#smoother.isLoadNew }
   }
 
-  picture(parts?: { hasRanges: boolean }): ClusterPicture {
-    const picture = this.tryPicture(parts)
-    if (picture !== undefined) return picture
+  clusterState(parts?: { hasRanges: boolean }): ClusterState {
+    const state = this.tryClusterState(parts)
+    if (state !== undefined) return state
     throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver is still collecting heartbeats' })
   }
 
   /** Undefined while the driver is still collecting heartbeats. */
-  tryPicture({ hasRanges } = { hasRanges: true }): ClusterPicture | undefined {
+  tryClusterState({ hasRanges } = { hasRanges: true }): ClusterState | undefined {
     const { clock, members, storeMonitor, initialDescriptors } = this.#deps
     const nowMs = clock.now()
     if (this.#settings === undefined || !this.#hasAllReports(nowMs)) return undefined
-    const reported = (hasRanges ? this.#index.ranges() : []).map((range, i, all): RangePicture => {
+    const reported = (hasRanges ? this.#index.ranges() : []).map((range, i, all): ReportedRange => {
       const { start } = range.descriptor
       const followsGap = all[i - 1]?.descriptor.end !== start
-      // Spreading would take most of the time of a picture with thousands of ranges.
+      // Spreading would take most of the time of a cluster state with thousands of ranges.
       return {
         descriptor: range.descriptor,
         leader: this.#isLive(range.leader, nowMs) ? range.leader : 0,
@@ -411,7 +411,7 @@ export class ActivePlacementDriver {
     })
     const registered = members.registered()
     const nodeIds = registered.map(({ nodeId }) => nodeId)
-    const contacts = this.#contacts.update(nodeIds, (nodeId) => this.#isLive(nodeId, nowMs))
+    const livenesses = this.#liveness.update(nodeIds, (nodeId) => this.#isLive(nodeId, nowMs))
     const nodes = registered.map(({ nodeId, machine, cores, peerAddress, locality, weight }, at) => ({
       nodeId,
       machine,
@@ -420,7 +420,7 @@ export class ActivePlacementDriver {
       locality: parseLocality(locality) ?? [],
       weight,
       membership: this.membershipOf(nodeId),
-      contact: contacts[at]!,
+      liveness: livenesses[at]!,
       isUnhealthy: !storeMonitor.isHealthy(nodeId),
       isOnlySlow: storeMonitor.isOnlySlow(nodeId),
       ...this.#index.figuresOf(nodeId),
@@ -439,19 +439,19 @@ export class ActivePlacementDriver {
       }
       // A transfer that failed because its target went down needs no back-off. A node that returns
       // gets no leaderships during its grace period, which serves the same purpose.
-      const target = task.kind === 'transfer-leader' ? contacts[nodeIds.indexOf(task.nodeId)] : undefined
+      const target = task.kind === 'transfer-leader' ? livenesses[nodeIds.indexOf(task.nodeId)] : undefined
       if (isGivenUp && target && wasDownSince(target, nowMs - BACK_OFF_MS)) continue
       // The rules first remove the learner that a move has left behind. Then the back-off applies.
       if (isGivenUp && hasLearnerOf(task, this.#index)) continue
       // Do not wait for an effect that a later operator may have undone.
-      const isOver = state === 'done' && (!isLast || isInPicture(task, this.#index))
+      const isOver = state === 'done' && (!isLast || isReported(task, this.#index))
       if (!isOver) underWay.set(task.rangeId, operatorOf(task, this.#index))
       if (!isOver && state === 'done') copied.add(task.rangeId)
     }
     const failedMerges = this.#mergeBackoff.at(nowMs)
     const settings = { ...placementSettings(this.#settings, initialDescriptors.length), ...this.#pauses() }
-    const { usage: provenUsage, lastLimits } = this.#capacity
-    const memory = { provenUsage, lastLimits, aligning: this.#colocations.at(nowMs) }
+    const { usage: provenUsage, lastBottlenecks } = this.#capacity
+    const memory = { provenUsage, lastBottlenecks, aligning: this.#colocations.at(nowMs) }
     return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied, failedMerges, ...memory }
   }
 

@@ -35,10 +35,10 @@ function decommissionIn(cluster: ClusterModel) {
   const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
   const term = {
     operators: { of: () => undefined, start: () => Promise.reject(unavailable('accepted')) },
-    picture: () => cluster.picture(),
+    state: () => cluster.state(),
     newcomer: () => undefined,
     membershipOf: (nodeId: NodeId) => cluster.node(nodeId).membership,
-    decommissionOf: (nodeId: NodeId) => decideDecommission(cluster.picture(), nodeId),
+    decommissionOf: (nodeId: NodeId) => decideDecommission(cluster.state(), nodeId),
   }
   const members = { machineOf: (nodeId: NodeId) => nodeId }
   const driver = { term, builder: { assertNode: () => {} } }

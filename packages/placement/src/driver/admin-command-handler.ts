@@ -62,10 +62,10 @@ export class AdminCommandHandler {
     rpc.handle(commands.cancel, (operatorId) => driver.active.operators.cancel(operatorId))
     rpc.handle(commands.explain, async (rangeId) => {
       await awaitCommandsReported(clock, driver)
-      return explainRange(driver.active.picture(), rangeId)
+      return explainRange(driver.active.clusterState(), rangeId)
     })
     rpc.handle(commands.stopObstacle, ({ nodeId, ...unavailability }) => ({
-      obstacle: stopObstacle(driver.active.picture(), nodeId, unavailability) ?? null,
+      obstacle: stopObstacle(driver.active.clusterState(), nodeId, unavailability) ?? null,
     }))
     rpc.handle(commands.scatter, (request) => driver.active.scatter(request))
     rpc.handle(commands.refresh, () => driver.active.refresh())
@@ -175,16 +175,16 @@ export class AdminCommandHandler {
 
   /** A refusal is not final if it is due to a node that is down, and does not count as dead yet. */
   #refusalOf({ code, detail }: DecommissionAnswer): CordilleraError {
-    const picture = this.#deps.driver.active.picture({ hasRanges: false })
+    const state = this.#deps.driver.active.clusterState({ hasRanges: false })
     const needsLiveNodes = code === 'too-few-live-nodes' || code === 'no-quorum'
-    const mayPass = needsLiveNodes && picture.nodes.some((node) => isSilent(picture, node))
+    const mayPass = needsLiveNodes && state.nodes.some((node) => isSilent(state, node))
     return new CordilleraError(mayPass ? 'UNAVAILABLE' : 'CONFLICT', { detail: `${detail} (${code})` })
   }
 
   /** Repeats the quick part of the command's plan, because another may have started since. */
   #assertZonesHold(nodeId: NodeId): void {
     const { active } = this.#deps.driver
-    const { blockers } = withChange(active.picture({ hasRanges: false }), { remove: [nodeId] })
+    const { blockers } = withChange(active.clusterState({ hasRanges: false }), { remove: [nodeId] })
     assertFeasible(blockers, active.newcomer())
   }
 }

@@ -19,7 +19,7 @@ export async function awaitCommandsReported(clock: Clock, driver: PlacementDrive
 }
 
 function hasUnreportedCommand(active: ActivePlacementDriver): boolean {
-  const { copied } = active.picture({ hasRanges: false })
+  const { copied } = active.clusterState({ hasRanges: false })
   if (!copied?.size) return false
   const done = active.operators.list().filter(({ state }) => state === 'done')
   const inOrder = done.sort((a, b) => a.operatorId - b.operatorId)

@@ -4,7 +4,7 @@ import { type Clock, sleep } from '@cordillera/base'
 const SLICE_MS = 4
 
 /**
- * Runs the steps in slices, and rests as long as each slice took, because the oracle shares this
+ * Runs the steps in slices, and pauses as long as each slice took, because the oracle shares this
  * thread. Work that fits into one slice is done before this function returns. Pass `startMs` if the
  * caller has already begun the first slice.
  */

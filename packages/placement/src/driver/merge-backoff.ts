@@ -1,6 +1,6 @@
 import type { RangeId } from '@cordillera/base'
 import type { OperatorRecord } from '../operators/operator.js'
-import type { FailedMerge } from '../rules/cluster-picture.js'
+import type { FailedMerge } from '../rules/cluster-state.js'
 
 /** The longest wait between two attempts. Failures are forgotten this long after the wait. */
 const WAIT_MS_MAX = 15 * 60_000

@@ -15,18 +15,22 @@ function setUp() {
       index.scans++
       return [{ descriptor: { replicas } }]
     },
-    witnessOf: () => ({
-      silences: Array.from(downSinceMs, ([nodeId, atMs]) => ({ nodeId, forMs: clock.now() - atMs, isExact: true })),
+    reachabilityOf: () => ({
+      unreachablePeers: Array.from(downSinceMs, ([nodeId, atMs]) => ({
+        nodeId,
+        forMs: clock.now() - atMs,
+        isExact: true,
+      })),
       inTouchMs: 3_600_000,
     }),
   }
   const canReach = (nodeId: NodeId): boolean => !downSinceMs.has(nodeId)
   const deps = { clock, index, operators: { list: () => recoveries }, outages: new NodeOutageHistory(), canReach }
-  const contacts = new NodeLivenessTracker(deps as unknown as NodeLivenessTrackerDeps)
+  const tracker = new NodeLivenessTracker(deps as unknown as NodeLivenessTrackerDeps)
   /** Lets ten seconds pass, and says which nodes the driver no longer waits for. */
   function writtenOff() {
     clock.advance(10_000)
-    return contacts.update([1, 2, 3, 4, 5], canReach).map((contact) => contact.writtenOff)
+    return tracker.update([1, 2, 3, 4, 5], canReach).map((liveness) => liveness.writtenOff)
   }
   const recover = () => recoveries.push({ task: { kind: 'recover' }, state: 'done', startedAtMs: clock.wallMs() })
   return { clock, downSinceMs, index, writtenOff, recover }
@@ -44,7 +48,7 @@ it('a recovery gives a node up only until it returns, and no node that fails lat
   expect(writtenOff().slice(1, 3)).toEqual([undefined, undefined])
 })
 
-it('a picture scans the ranges once at most, however many nodes are down', () => {
+it('an update scans the ranges once at most, however many nodes are down', () => {
   const { clock, downSinceMs, index, writtenOff } = setUp()
   writtenOff()
   expect(index.scans).toBe(0)

@@ -1,8 +1,8 @@
 import type { Clock, NodeId } from '@cordillera/base'
 import type { HeartbeatCache } from '../heartbeats/heartbeat-cache.js'
-import { downForMs } from '../heartbeats/silences.js'
+import { downForMs } from '../heartbeats/unreachable-peers.js'
 import type { OperatorController } from '../operators/operator-controller.js'
-import { type Contact, nextContact } from '../rules/contact.js'
+import { type NodeLiveness, nextLiveness } from '../rules/node-liveness.js'
 import type { NodeOutageHistory } from './node-outage-history.js'
 
 export interface NodeLivenessTrackerDeps {
@@ -19,9 +19,9 @@ const JITTER_MS = 2_000
 /** Tells the driver since when each node has been up or down. See decision 0016. */
 export class NodeLivenessTracker {
   readonly #deps: NodeLivenessTrackerDeps
-  readonly #known = new Map<NodeId, Contact>()
+  readonly #known = new Map<NodeId, NodeLiveness>()
   readonly #startedAtMs: number
-  /** Found once for each picture, because decommissioned nodes are down in all of them. */
+  /** Found once for each cluster state, because decommissioned nodes are down in all of them. */
   #withVoters: ReadonlySet<NodeId> | undefined
 
   constructor(deps: NodeLivenessTrackerDeps) {
@@ -29,34 +29,34 @@ export class NodeLivenessTracker {
     this.#startedAtMs = deps.clock.now()
   }
 
-  /** Call once for each picture, with all nodes. */
-  update(nodeIds: readonly NodeId[], isLive: (nodeId: NodeId) => boolean): Contact[] {
+  /** Call once for each cluster state, with all nodes. */
+  update(nodeIds: readonly NodeId[], isLive: (nodeId: NodeId) => boolean): NodeLiveness[] {
     const nowMs = this.#deps.clock.now()
-    // A node that appears in a later picture has just joined, and gets its grace period.
+    // A node that appears in a later cluster state has just joined, and gets its grace period.
     const sinceMs = this.#known.size === 0 ? this.#startedAtMs : nowMs
     this.#withVoters = undefined
     const live = nodeIds.filter(isLive)
     return nodeIds.map((nodeId) => {
       const kind = isLive(nodeId) ? 'up' : 'down'
       const known = this.#known.get(nodeId) ?? this.#deps.outages.inherited(nodeId, sinceMs) ?? { kind, sinceMs }
-      const contact = nextContact(known, kind, nowMs)
-      this.#known.set(nodeId, contact)
-      return kind === 'up' ? contact : this.#judgeDown(nodeId, contact, live)
+      const liveness = nextLiveness(known, kind, nowMs)
+      this.#known.set(nodeId, liveness)
+      return kind === 'up' ? liveness : this.#judgeDown(nodeId, liveness, live)
     })
   }
 
-  #judgeDown(nodeId: NodeId, own: Contact, live: readonly NodeId[]): Contact {
+  #judgeDown(nodeId: NodeId, own: NodeLiveness, live: readonly NodeId[]): NodeLiveness {
     const { clock, index, operators } = this.#deps
-    const witnesses = live.flatMap((id) => index.witnessOf(id) ?? [])
-    const silences = witnesses.map((witness) => witness.silences)
-    const silentMs = downForMs(nodeId, silences)
+    const reports = live.flatMap((id) => index.reachabilityOf(id) ?? [])
+    const unreachablePeers = reports.map((reachability) => reachability.unreachablePeers)
+    const silentMs = downForMs(nodeId, unreachablePeers)
     // After an outage of the whole cluster, some nodes are back before the others.
-    const inTouchMs = Math.max(0, ...witnesses.map((witness) => witness.inTouchMs))
+    const inTouchMs = Math.max(0, ...reports.map((reachability) => reachability.inTouchMs))
     const sinceMs = clock.now() - Math.min(silentMs, inTouchMs)
-    const contact = sinceMs < own.sinceMs - JITTER_MS ? { ...own, sinceMs } : own
-    this.#known.set(nodeId, contact)
-    if ((recoveredAgoMs(operators, clock) ?? Infinity) < silentMs) return { ...contact, writtenOff: 'lost' }
-    return this.#isEmpty(nodeId) ? { ...contact, writtenOff: 'empty' } : contact
+    const liveness = sinceMs < own.sinceMs - JITTER_MS ? { ...own, sinceMs } : own
+    this.#known.set(nodeId, liveness)
+    if ((recoveredAgoMs(operators, clock) ?? Infinity) < silentMs) return { ...liveness, writtenOff: 'lost' }
+    return this.#isEmpty(nodeId) ? { ...liveness, writtenOff: 'empty' } : liveness
   }
 
   /** False for a node that has just joined, and is about to report. */

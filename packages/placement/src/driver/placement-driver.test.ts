@@ -19,7 +19,7 @@ const unexpected = (): never => {
   throw new Error('no operator should start')
 }
 
-function beat(at: number, bytes = 0): RangeReport {
+function rangeReport(at: number, bytes = 0): RangeReport {
   const nameOf = (i: number): string => `${i}`.padStart(5, '0')
   const descriptor: Descriptor = {
     rangeId: at + 1,
@@ -37,17 +37,18 @@ function startDriver({ isStandalone = false } = {}): {
   readonly driver: PlacementDriver
   readonly clock: ManualClock
   readonly rows: TableRow[]
-  readonly counts: { pictures: number; lookups: number }
+  readonly counts: { states: number; lookups: number }
   readonly store: { isHealthy: boolean }
   /** Sends a heartbeat every second, and returns how many rounds ran the rules. */
   roundsIn(seconds: number, changes?: readonly RangeReport[]): Promise<number>
 } {
   const clock = new ManualClock()
   const rows: TableRow[] = []
-  const counts = { pictures: 0, lookups: 0 }
+  const counts = { states: 0, lookups: 0 }
   const store = { isHealthy: true }
-  // Only the first range is not in `initialDescriptors`, so each picture rounds up exactly one pin.
-  const has = vi.spyOn(PinnedSplitKeys.prototype, 'has').mockImplementation(() => ++counts.pictures > 0)
+  // Only the first range is not in `initialDescriptors`, so each cluster state rounds up exactly
+  // one pin.
+  const has = vi.spyOn(PinnedSplitKeys.prototype, 'has').mockImplementation(() => ++counts.states > 0)
   onTestFinished(() => has.mockRestore())
   const driver = new PlacementDriver({
     table: {
@@ -66,12 +67,12 @@ function startDriver({ isStandalone = false } = {}): {
     storeMonitor: { isHealthy: () => store.isHealthy, isOnlySlow: () => false, wouldDecline: () => !store.isHealthy },
     router: { descriptors: () => [] },
     operations: { finder: { fetchCached: async () => counts.lookups++ } } as unknown as RangeOperations,
-    initialDescriptors: Array.from({ length: RANGES - 1 }, (_, at) => beat(at + 1).descriptor),
+    initialDescriptors: Array.from({ length: RANGES - 1 }, (_, at) => rangeReport(at + 1).descriptor),
     isStandalone,
   })
   let sequence = 0
   const roundsIn = async (seconds: number, changes: readonly RangeReport[] = []): Promise<number> => {
-    const before = counts.pictures
+    const before = counts.states
     for (let second = 0; second < seconds; second++) {
       driver.onHeartbeat(1, {
         incarnation: 1,
@@ -80,12 +81,12 @@ function startDriver({ isStandalone = false } = {}): {
         ranges: changes,
         loadDrift: 1,
         utilization: IDLE,
-        limits: [],
+        bottlenecks: [],
       })
       driver.onRound()
       await clock.run(sleep(clock, 1_000))
     }
-    return counts.pictures - before
+    return counts.states - before
   }
   driver.onLeading()
   return { driver, clock, rows, counts, store, roundsIn }
@@ -96,20 +97,20 @@ it('starts with the first heartbeat on a standalone node', async () => {
   expect(driver.current).toBeUndefined()
   await roundsIn(
     4,
-    Array.from({ length: RANGES }, (_, at) => beat(at)),
+    Array.from({ length: RANGES }, (_, at) => rangeReport(at)),
   )
-  expect(counts.pictures).toBeGreaterThan(0)
+  expect(counts.states).toBeGreaterThan(0)
   driver.onLeadingEnded()
   await expect(roundsIn(1)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
 })
 
-it('tells the health of complete ranges without a picture of them', async () => {
+it('tells the health of complete ranges without building their state', async () => {
   const { driver, clock, counts, roundsIn } = startDriver()
   await roundsIn(
     3,
-    Array.from({ length: RANGES }, (_, at) => beat(at)),
+    Array.from({ length: RANGES }, (_, at) => rangeReport(at)),
   )
-  const before = counts.pictures
+  const before = counts.states
   expect(await new PlacementHealthReporter(clock, driver).health()).toEqual({
     isEnabled: true,
     isPaused: false,
@@ -117,26 +118,26 @@ it('tells the health of complete ranges without a picture of them', async () => 
     shortage: null,
     bottleneck: null,
   })
-  expect(counts.pictures).toBe(before)
+  expect(counts.states).toBe(before)
 })
 
-it('reports rest between their walks over the ranges, and callers share a bottleneck report', async () => {
+it('reports pause between their walks over the ranges, and callers share a bottleneck report', async () => {
   const { driver, clock, counts, roundsIn } = startDriver()
   await roundsIn(3)
   const ranges = Array.from({ length: RANGES }, (_, at) => {
-    const report = { ...beat(at), readsPerSec: 1 }
+    const report = { ...rangeReport(at), readsPerSec: 1 }
     const learner = { replicaId: RANGES + at + 1, nodeId: 2, type: 'learner' } as const
     const { descriptor } = report
     return { ...report, descriptor: { ...descriptor, replicas: [...descriptor.replicas, learner] } }
   })
-  const figures = { loadDrift: 1, utilization: { ...IDLE, cpu: 1 }, limits: [] }
+  const figures = { loadDrift: 1, utilization: { ...IDLE, cpu: 1 }, bottlenecks: [] }
   driver.onHeartbeat(1, { incarnation: 1, sequence: 4, isFull: true, ranges, ...figures })
-  const picture = driver.active.picture({ hasRanges: false })
-  const nodes = picture.nodes.map((node) => ({ ...node, limits: ['cpu' as const] }))
-  // Every projection calls this once. Each picture or projection of all ranges takes 10 ms.
+  const state = driver.active.clusterState({ hasRanges: false })
+  const nodes = state.nodes.map((node) => ({ ...node, bottlenecks: ['cpu' as const] }))
+  // Every projection calls this once. Each cluster state or projection of all ranges takes 10 ms.
   const projections = vi.spyOn(slowDisks, 'findOverworked')
   onTestFinished(() => projections.mockRestore())
-  const walks = () => counts.pictures + projections.mock.calls.filter(([one]) => one.ranges.length > 1).length
+  const walks = () => counts.states + projections.mock.calls.filter(([one]) => one.ranges.length > 1).length
   const now = clock.now.bind(clock)
   clock.now = () => now() + 10 * walks()
   const after = clock.after.bind(clock)
@@ -146,7 +147,7 @@ it('reports rest between their walks over the ranges, and callers share a bottle
     return after(...timer)
   }
   const reports = new PlacementHealthReporter(clock, driver)
-  const ask = () => reports.bottleneck(driver.active, { ...picture, nodes })
+  const ask = () => reports.bottleneck(driver.active, { ...state, nodes })
   const [first, second] = await clock.run(Promise.all([ask(), ask()]))
   expect(second).toBe(first)
   await clock.run(reports.health())
@@ -159,16 +160,16 @@ it('pauses in proportion to the number of ranges, and longer while nothing chang
   const { rows, store, roundsIn } = startDriver()
   await roundsIn(
     3,
-    Array.from({ length: RANGES }, (_, at) => beat(at)),
+    Array.from({ length: RANGES }, (_, at) => rangeReport(at)),
   )
   // Every 2 s during the node's grace period, then every 64 s.
   expect(await roundsIn(4)).toBe(2)
   await roundsIn(68)
   expect(await roundsIn(128)).toBe(2)
-  expect(await roundsIn(4, [beat(7, 1)])).toBeGreaterThan(0)
+  expect(await roundsIn(4, [rangeReport(7, 1)])).toBeGreaterThan(0)
   await roundsIn(3)
   let rounds = 0
-  for (let second = 1; second <= 20; second++) rounds += await roundsIn(1, [beat(7, second << 10)])
+  for (let second = 1; second <= 20; second++) rounds += await roundsIn(1, [rangeReport(7, second << 10)])
   expect(rounds).toBe(10)
   await roundsIn(64)
   store.isHealthy = false
@@ -183,7 +184,7 @@ it('runs the rules as soon as a pause of rebalancing ends, although nothing else
   rows.push({ key: systemKey('settings'), version: 1, value: { rebalancePausedUntilMs: clock.wallMs() + 30_000 } })
   await roundsIn(
     20,
-    Array.from({ length: RANGES }, (_, at) => beat(at)),
+    Array.from({ length: RANGES }, (_, at) => rangeReport(at)),
   )
   expect(await roundsIn(9)).toBe(0)
   expect((await new PlacementHealthReporter(clock, driver).health())?.isPaused).toBe(true)
@@ -193,12 +194,12 @@ it('runs the rules as soon as a pause of rebalancing ends, although nothing else
 
 it('looks up leaderless ranges, but not while a starting cluster is electing leaders', async () => {
   const { counts, roundsIn } = startDriver()
-  for (let at = 1; at <= 6; at++) await roundsIn(4, [beat(at)])
+  for (let at = 1; at <= 6; at++) await roundsIn(4, [rangeReport(at)])
   expect(counts.lookups).toBe(0)
   await roundsIn(5)
   expect(counts.lookups).toBe(1)
   // After the first 30 s, new leaders no longer postpone the lookup.
-  for (let at = 7; at <= 11; at++) await roundsIn(4, [beat(at)])
+  for (let at = 7; at <= 11; at++) await roundsIn(4, [rangeReport(at)])
   expect(counts.lookups).toBeGreaterThanOrEqual(4)
 })
 
@@ -217,7 +218,7 @@ it('uses new settings once a refresh resolves, even if a later one is still read
     ranges: [],
     loadDrift: 1,
     utilization: IDLE,
-    limits: [],
+    bottlenecks: [],
   })
   expect(settings?.rangeSplitLoadPerSec).toBe(7)
 })
@@ -226,26 +227,26 @@ it('does not wait for the effect of a transfer that a later one has undone', asy
   const { driver, roundsIn } = startDriver()
   await roundsIn(
     3,
-    Array.from({ length: RANGES }, (_, at) => beat(at)),
+    Array.from({ length: RANGES }, (_, at) => rangeReport(at)),
   )
   const recent = vi.spyOn(driver.active.operators, 'recent')
   const transfer = (nodeId: number, isLast: boolean) => {
     const record = { state: 'done', task: { kind: 'transfer-leader', rangeId: 5, nodeId } } as OperatorRecord
     return { ...record, isLast }
   }
-  const idle = explainRange(driver.active.picture(), 5)
+  const idle = explainRange(driver.active.clusterState(), 5)
   // The heartbeats say that node 1 leads.
   recent.mockReturnValue([transfer(2, true)])
-  expect(explainRange(driver.active.picture(), 5)).not.toEqual(idle)
+  expect(explainRange(driver.active.clusterState(), 5)).not.toEqual(idle)
   recent.mockReturnValue([transfer(2, false), transfer(1, true)])
-  expect(explainRange(driver.active.picture(), 5)).toEqual(idle)
+  expect(explainRange(driver.active.clusterState(), 5)).toEqual(idle)
 })
 
 it("cancels the rules' transfer to a node that would decline it, but not an administrator's", async () => {
   const { driver, store, roundsIn } = startDriver()
   await roundsIn(
     3,
-    Array.from({ length: RANGES }, (_, at) => beat(at)),
+    Array.from({ length: RANGES }, (_, at) => rangeReport(at)),
   )
   const transfers = ['load: uneven', BY_COMMAND].map((reason, operatorId) => {
     const task = { kind: 'transfer-leader', rangeId: 5 + operatorId, nodeId: 1 }

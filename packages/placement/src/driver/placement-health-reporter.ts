@@ -1,7 +1,7 @@
 import type { Clock, NodeId } from '@cordillera/base'
 import { findBottleneck } from '../rules/bottleneck.js'
 import { type BottleneckReport, bottleneckSteps } from '../rules/bottleneck-report.js'
-import type { ClusterPicture } from '../rules/cluster-picture.js'
+import type { ClusterState } from '../rules/cluster-state.js'
 import { type PlacementHealth, placementHealth } from '../rules/placement-health.js'
 import type { ActivePlacementDriver } from './active-placement-driver.js'
 import { inSlices } from './in-slices.js'
@@ -41,24 +41,24 @@ export class PlacementHealthReporter {
   /** Undefined on other nodes, and while the driver is still collecting heartbeats. */
   async health(): Promise<PlacementHealth | undefined> {
     const active = this.#driver.current
-    const nodesOnly = active?.tryPicture({ hasRanges: false })
+    const nodesOnly = active?.tryClusterState({ hasRanges: false })
     if (active === undefined || nodesOnly === undefined) return undefined
-    const steps = placementHealth(nodesOnly, active.reportedRanges(), () => active.picture())
+    const steps = placementHealth(nodesOnly, active.reportedRanges(), () => active.clusterState())
     const health = await inSlices(this.#clock, steps)
     return { ...health, bottleneck: await this.bottleneck(active, nodesOnly) }
   }
 
   /** Every overview and status asks for this, so a large cluster keeps the answer for a while. */
-  async bottleneck(active: ActivePlacementDriver, { nodes, nowMs }: ClusterPicture): Promise<BottleneckReport | null> {
+  async bottleneck(active: ActivePlacementDriver, { nodes, nowMs }: ClusterState): Promise<BottleneckReport | null> {
     if (findBottleneck(nodes) === undefined) return null
     const kept = this.#kept.get(active)
     if (kept !== undefined && nowMs < kept.untilMs) return kept.report
     const startMs = this.#clock.now()
-    // The driver may have lost sight of a range while its caller rested.
-    const picture = active.tryPicture()
-    if (picture === undefined) return null
-    const report = inSlices(this.#clock, bottleneckSteps(picture), startMs)
-    this.#kept.set(active, { report, untilMs: nowMs + BOTTLENECK_KEPT_MS_PER_RANGE * picture.ranges.length })
+    // The driver may have lost sight of a range while its caller paused.
+    const state = active.tryClusterState()
+    if (state === undefined) return null
+    const report = inSlices(this.#clock, bottleneckSteps(state), startMs)
+    this.#kept.set(active, { report, untilMs: nowMs + BOTTLENECK_KEPT_MS_PER_RANGE * state.ranges.length })
     return report
   }
 }

@@ -2,7 +2,7 @@ import type { NodeId, RangeId } from '@cordillera/base'
 import { compareEpochs, type Descriptor, firstEndingAfter, gapsBetween, type Span } from '@cordillera/ranges'
 import { DescriptorCache } from '@cordillera/rpc'
 import { LOAD_MEMORY_MS } from '../rules/bottleneck-detector.js'
-import { diskBytesOf } from '../rules/cluster-picture.js'
+import { diskBytesOf } from '../rules/cluster-state.js'
 import { activityOf, addRates, IDLE, NO_RATES, scaleRates } from '../rules/resources.js'
 import type { Heartbeat, RangeReport } from './heartbeat-call.js'
 import { SplitMergeLoadEstimator } from './split-merge-load-estimator.js'
@@ -25,7 +25,7 @@ const UNKNOWN_LOAD = { isLoadKnown: false, loadMaxPerSec: 0, ...NO_RATES }
 export class HeartbeatCache {
   readonly #order = new DescriptorCache()
   readonly #ranges = new Map<RangeId, IndexedRange>()
-  readonly #beats = new Map<NodeId, Omit<Heartbeat, 'isFull' | 'ranges'> & { readonly atMs: number }>()
+  readonly #heartbeats = new Map<NodeId, Omit<Heartbeat, 'isFull' | 'ranges'> & { readonly atMs: number }>()
   readonly #inherited = new SplitMergeLoadEstimator()
   /** Replicas that were recently removed, oldest first. */
   readonly #released: { readonly nodeId: NodeId; readonly bytes: number; readonly atMs: number }[] = []
@@ -34,27 +34,27 @@ export class HeartbeatCache {
   /** Returns false after a gap in the sequence. The node must then send a full heartbeat. */
   onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat, nowMs: number): boolean {
     const { isFull, ranges, ...figures } = heartbeat
-    const known = this.#beats.get(nodeId)
+    const known = this.#heartbeats.get(nodeId)
     if (!isFull && known?.sequence !== figures.sequence - 1) return false
-    this.#beats.set(nodeId, { ...figures, atMs: nowMs })
+    this.#heartbeats.set(nodeId, { ...figures, atMs: nowMs })
     while (nowMs - (this.#released[0]?.atMs ?? nowMs) >= RELEASE_MS) this.#released.shift()
-    for (const beat of ranges) this.#learn(nodeId, beat, nowMs)
+    for (const report of ranges) this.#learn(nodeId, report, nowMs)
     return true
   }
 
   lastHeartbeatMs(nodeId: NodeId): number | undefined {
-    return this.#beats.get(nodeId)?.atMs
+    return this.#heartbeats.get(nodeId)?.atMs
   }
 
-  witnessOf(nodeId: NodeId): Heartbeat['witness'] {
-    return this.#beats.get(nodeId)?.witness
+  reachabilityOf(nodeId: NodeId): Heartbeat['reachability'] {
+    return this.#heartbeats.get(nodeId)?.reachability
   }
 
-  /** The part of a node's picture that comes from heartbeats. */
+  /** The part of a `ReportedNode` that comes from heartbeats. */
   figuresOf(nodeId: NodeId) {
-    const { utilization = IDLE, limits = [], isGateway = false, disk } = this.#beats.get(nodeId) ?? {}
+    const { utilization = IDLE, bottlenecks = [], isGateway = false, disk } = this.#heartbeats.get(nodeId) ?? {}
     const releasedBytes = this.#released.reduce((sum, one) => (one.nodeId === nodeId ? sum + one.bytes : sum), 0)
-    return { utilization, limits, isGateway, disk, releasedBytes }
+    return { utilization, bottlenecks, isGateway, disk, releasedBytes }
   }
 
   get(rangeId: RangeId): IndexedRange | undefined {
@@ -79,7 +79,7 @@ export class HeartbeatCache {
   }
 
   #withDrift(range: IndexedRange): IndexedRange {
-    const { loadDrift = 1 } = this.#beats.get(range.leader) ?? {}
+    const { loadDrift = 1 } = this.#heartbeats.get(range.leader) ?? {}
     if (loadDrift === 1 || activityOf(range) === 0) return range
     return { ...range, ...scaleRates(range, loadDrift) }
   }
@@ -123,8 +123,8 @@ export class HeartbeatCache {
     return replaced
   }
 
-  #learn(nodeId: NodeId, { unchangedMs, ...beat }: RangeReport, nowMs: number): void {
-    const { descriptor, term } = beat
+  #learn(nodeId: NodeId, { unchangedMs, ...report }: RangeReport, nowMs: number): void {
+    const { descriptor, term } = report
     const known = this.#ranges.get(descriptor.rangeId)
     const isKnown = known !== undefined && compareEpochs(known.descriptor.epoch, descriptor.epoch) === 0
     if (isKnown && term < known.term) return
@@ -133,12 +133,12 @@ export class HeartbeatCache {
     const isSameSpan = known?.descriptor.epoch.version === descriptor.epoch.version
     for (const { nodeId } of isSameSpan && !isKnown ? known.descriptor.replicas : []) {
       const hasLeft = descriptor.replicas.every((place) => place.nodeId !== nodeId)
-      if (hasLeft) this.#released.push({ nodeId, bytes: diskBytesOf(beat), atMs: nowMs })
+      if (hasLeft) this.#released.push({ nodeId, bytes: diskBytesOf(report), atMs: nowMs })
     }
     const former = isSameSpan ? known : this.#inherited.take(descriptor, replaced)
-    const measured = beat.isLoadKnown ? beat : (former ?? beat)
+    const measured = report.isLoadKnown ? report : (former ?? report)
     const load = { isLoadKnown: measured.isLoadKnown, ...scaleRates(measured, 1) }
-    const learned = { leader: nodeId, lastChangedMs: nowMs - unchangedMs, ...beat, ...load }
+    const learned = { leader: nodeId, lastChangedMs: nowMs - unchangedMs, ...report, ...load }
     if (isSameSpan) {
       // A new leader knows nothing of the range's past. A merge often moves a leader first, and
       // must not wait for another cooldown then.

@@ -3,7 +3,7 @@ import * as v from 'valibot'
 import { expect, it } from 'vitest'
 import { HEARTBEAT, type Heartbeat, type RangeReport } from './heartbeat-call.js'
 
-const beat: RangeReport = {
+const report: RangeReport = {
   descriptor: { rangeId: 2, start: 'm', end: 'p', epoch: { version: 4, confVersion: 1 }, replicas: [] },
   term: 1,
   bytes: 2,
@@ -23,13 +23,13 @@ const heartbeat: Heartbeat = {
   incarnation: 1,
   sequence: 3,
   isFull: true,
-  ranges: [beat],
+  ranges: [report],
   loadDrift: 1.05,
   utilization: { cpu: 0.5, link: 1, disk: 0 },
-  limits: ['link'],
+  bottlenecks: ['link'],
 }
 const withSplit = (kind: string, key: unknown) =>
-  ({ ...heartbeat, ranges: [{ ...beat, loadSplit: { kind, key } }] }) as Heartbeat
+  ({ ...heartbeat, ranges: [{ ...report, loadSplit: { kind, key } }] }) as Heartbeat
 
 it('decodes an encoded heartbeat', () => {
   for (const sent of [heartbeat, withSplit('key', 'n'), withSplit('one-hot-key', 'm')]) {
@@ -40,7 +40,7 @@ it('decodes an encoded heartbeat', () => {
 it('rejects malformed heartbeats', () => {
   const invalid = [
     ...[-1, Number.NaN, Number.POSITIVE_INFINITY].map((loadDrift) => ({ ...heartbeat, loadDrift })),
-    { ...heartbeat, ranges: [{ ...beat, bytes: -1 }] },
+    { ...heartbeat, ranges: [{ ...report, bytes: -1 }] },
     withSplit('other', 'n'),
     withSplit('key', 7),
     withSplit('key', 'm'),

@@ -2,12 +2,12 @@ import type { Incarnation, NodeId, Term } from '@cordillera/base'
 import { type Descriptor, encodeDescriptor, spanContains } from '@cordillera/ranges'
 import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import type { DiskPicture, LoadSplit } from '../rules/cluster-picture.js'
+import type { LoadSplit, ReportedDisk } from '../rules/cluster-state.js'
 import type { CapacityEstimate } from '../rules/node-capacity-estimator.js'
 import { RESOURCES, type RequestRates, type Resource, type Utilization } from '../rules/resources.js'
-import { type Silences, silencesSchema } from './silences.js'
+import { type UnreachablePeers, unreachablePeersSchema } from './unreachable-peers.js'
 
-/** A leader's report on one range. `RangePicture` explains the shared fields. */
+/** A leader's report on one range. `ReportedRange` explains the shared fields. */
 export interface RangeReport extends RequestRates {
   readonly descriptor: Descriptor
   readonly term: Term
@@ -35,19 +35,19 @@ export interface Heartbeat {
    */
   readonly loadDrift: number
   readonly utilization: Utilization
-  /** See `NodePicture.limits`. */
-  readonly limits: readonly Resource[]
-  /** See `NodePicture.isGateway`. */
+  /** See `ReportedNode.bottlenecks`. */
+  readonly bottlenecks: readonly Resource[]
+  /** See `ReportedNode.isGateway`. */
   readonly isGateway?: boolean | undefined
-  readonly disk?: DiskPicture | undefined
-  readonly witness?: Witness | undefined
+  readonly disk?: ReportedDisk | undefined
+  readonly reachability?: Reachability | undefined
   /** From the driver's last answer, so that a new driver knows it too. */
   readonly proven?: CapacityEstimate | undefined
 }
 
 /** One node's account of the nodes that are down. */
-interface Witness {
-  readonly silences: Silences
+interface Reachability {
+  readonly unreachablePeers: UnreachablePeers
   /** How long drivers have answered this node without a long gap. */
   readonly inTouchMs: number
 }
@@ -55,7 +55,7 @@ interface Witness {
 const { amount } = schema
 const fraction = v.pipe(amount, v.maxValue(1))
 const resources = v.pipe(v.array(v.picklist(RESOURCES)), v.readonly())
-const proven = v.object({ usage: v.object({ cpu: amount, written: amount, sent: amount }), lastLimits: resources })
+const proven = v.object({ usage: v.object({ cpu: amount, written: amount, sent: amount }), lastBottlenecks: resources })
 
 /** A heartbeat can list thousands of ranges, so each travels as a tuple without member names. */
 const rangeReport = v.pipe(
@@ -71,17 +71,30 @@ const rangeReport = v.pipe(
     const [term, bytes, diskBytes, unflushedBytes, loadMaxPerSec, unchangedMs] = figures
     const [readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec, entriesPerSec] = rates
     const load = { readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec, entriesPerSec, loadMaxPerSec }
-    const beat = { descriptor, term, bytes, diskBytes, unflushedBytes, unchangedMs, behind, isLoadKnown, ...load }
-    return loadSplit ? { ...beat, loadSplit } : beat
+    const report = { descriptor, term, bytes, diskBytes, unflushedBytes, unchangedMs, behind, isLoadKnown, ...load }
+    return loadSplit ? { ...report, loadSplit } : report
   }),
   v.check(hasValidSplit),
 )
 
-function encodeRangeReport(beat: RangeReport, protocol: number): unknown {
-  const { term, bytes, diskBytes = bytes, unflushedBytes = 0, loadMaxPerSec, unchangedMs } = beat
+function encodeRangeReport(report: RangeReport, protocol: number): unknown {
+  const { term, bytes, diskBytes = bytes, unflushedBytes = 0, loadMaxPerSec, unchangedMs } = report
   const figures = [term, bytes, diskBytes, unflushedBytes, loadMaxPerSec, unchangedMs]
-  const rates = [beat.readsPerSec, beat.writesPerSec, beat.readBytesPerSec, beat.writeBytesPerSec, beat.entriesPerSec]
-  return [encodeDescriptor(beat.descriptor, protocol), figures, rates, beat.isLoadKnown, beat.behind, beat.loadSplit]
+  const rates = [
+    report.readsPerSec,
+    report.writesPerSec,
+    report.readBytesPerSec,
+    report.writeBytesPerSec,
+    report.entriesPerSec,
+  ]
+  return [
+    encodeDescriptor(report.descriptor, protocol),
+    figures,
+    rates,
+    report.isLoadKnown,
+    report.behind,
+    report.loadSplit,
+  ]
 }
 
 function hasValidSplit({ descriptor, loadSplit }: RangeReport): boolean {
@@ -100,15 +113,15 @@ export const HEARTBEAT = defineRpc({
     ranges: v.array(rangeReport),
     loadDrift: v.pipe(amount, v.finite()),
     utilization: v.object({ cpu: fraction, link: fraction, disk: fraction }),
-    limits: resources,
+    bottlenecks: resources,
     isGateway: v.optional(v.boolean()),
     disk: v.optional(v.object({ capacityBytes: amount, freeBytes: amount })),
-    witness: v.optional(v.object({ silences: silencesSchema, inTouchMs: amount })),
+    reachability: v.optional(v.object({ unreachablePeers: unreachablePeersSchema, inTouchMs: amount })),
     proven: v.optional(proven),
   }),
   encodeRequest: (heartbeat, protocol) => ({
     ...heartbeat,
-    ranges: heartbeat.ranges.map((beat) => encodeRangeReport(beat, protocol)),
+    ranges: heartbeat.ranges.map((report) => encodeRangeReport(report, protocol)),
   }),
   reply: v.object({
     /** The next heartbeat must list every range. */

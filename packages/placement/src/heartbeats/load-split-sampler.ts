@@ -2,7 +2,7 @@ import { countWhile, type Key, keyAfter, type Random } from '@cordillera/base'
 import { keyOfCommand, PREFIXED_KEY_BYTES_MAX, type Span, spanContains } from '@cordillera/ranges'
 import type { RequestSampler } from '@cordillera/replicas'
 import type { RangeRequest } from '@cordillera/rpc'
-import type { LoadSplit } from '../rules/cluster-picture.js'
+import type { LoadSplit } from '../rules/cluster-state.js'
 
 /** Each half has 256, so chance moves the fraction of a side by only about three points. */
 const SAMPLES = 512

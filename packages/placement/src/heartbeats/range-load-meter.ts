@@ -1,7 +1,7 @@
 import type { Random, RangeId } from '@cordillera/base'
 import type { Replica } from '@cordillera/replicas'
 import { PEAK_MINUTES } from '../rules/bottleneck-detector.js'
-import type { LoadSplit } from '../rules/cluster-picture.js'
+import type { LoadSplit } from '../rules/cluster-state.js'
 import { activityOf, addRates, combineRates, NO_RATES, type RequestRates } from '../rules/resources.js'
 import { LoadSplitSampler } from './load-split-sampler.js'
 
@@ -64,7 +64,7 @@ export class RangeLoadMeter {
     return this.#total
   }
 
-  /** See `NodePicture.isGateway`. */
+  /** See `ReportedNode.isGateway`. */
   get isGateway(): boolean {
     return this.#acceptedPerSec > GATEWAY_FRACTION_MIN * (this.#total.readsPerSec + this.#total.writesPerSec)
   }

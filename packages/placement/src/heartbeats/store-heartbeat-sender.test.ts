@@ -49,16 +49,16 @@ function startedHeartbeats(loads: Map<number, RequestRates>) {
       stats: { flushes: 0 },
     } as unknown as StateStore,
     load: load as unknown as RangeLoadMeter,
-    resources: { utilization: IDLE, limits: [] },
+    resources: { utilization: IDLE, bottlenecks: [] },
     space: {},
     rpc,
     clock,
     logger: silentLogger,
     finder: { nodesOf: () => [1] },
-    silences: () => [],
+    unreachablePeers: () => [],
     onAnswer: () => {},
   })
-  const beat = async (): Promise<Heartbeat> => {
+  const send = async (): Promise<Heartbeat> => {
     const received = new Promise<Heartbeat>((resolve) => {
       onHeartbeat = resolve
     })
@@ -68,14 +68,14 @@ function startedHeartbeats(loads: Map<number, RequestRates>) {
     await new Promise(setImmediate)
     return heartbeat
   }
-  return { beat, replicas, clock, sizeOf, flusher }
+  return { send, replicas, clock, sizeOf, flusher }
 }
 
 it('reports small load changes as drift, and reports a range again once its load is known', async () => {
   const loads = new Map([[2, { ...NO_RATES, readsPerSec: 300, writesPerSec: 100 }]])
-  const { beat } = startedHeartbeats(loads)
+  const { send } = startedHeartbeats(loads)
   const reported = async (): Promise<unknown> => {
-    const { ranges, loadDrift } = await beat()
+    const { ranges, loadDrift } = await send()
     const rows = ranges.map(({ descriptor, isLoadKnown, readsPerSec }) => [
       descriptor.rangeId,
       isLoadKnown,
@@ -100,24 +100,24 @@ it('reports small load changes as drift, and reports a range again once its load
 
 it('notices a write to a range that has quiesced again, but does not measure it at once', async () => {
   const loads = new Map([2, 3].map((rangeId) => [rangeId, { ...NO_RATES, readsPerSec: 0, writesPerSec: 0 }]))
-  const { beat, replicas, clock, sizeOf } = startedHeartbeats(loads)
+  const { send, replicas, clock, sizeOf } = startedHeartbeats(loads)
   for (const { core } of replicas) core.quiescent = true
-  await beat()
+  await send()
   sizeOf.mockClear()
   replicas[0]!.core.appliedIndex += 1
   replicas[0]!.isCaughtUp = () => false
   replicas[1]!.core.appliedIndex += 100
-  expect((await beat()).ranges).toMatchObject([{ descriptor: { rangeId: 2 }, behind: [1] }])
+  expect((await send()).ranges).toMatchObject([{ descriptor: { rangeId: 2 }, behind: [1] }])
   expect(sizeOf.mock.calls).toEqual([[replicas[1]!.descriptor]])
   await clock.run(sleep(clock, 100))
-  await beat()
+  await send()
   expect(sizeOf).toHaveBeenCalledTimes(2)
 })
 
 it('skips a quiescent range until its term, descriptor or load changes', async () => {
   const loads = new Map([2, 3].map((rangeId) => [rangeId, { ...NO_RATES, readsPerSec: 0, writesPerSec: 0 }]))
-  const { beat, replicas } = startedHeartbeats(loads)
-  const reported = async (): Promise<number[]> => (await beat()).ranges.map(({ descriptor }) => descriptor.rangeId)
+  const { send, replicas } = startedHeartbeats(loads)
+  const reported = async (): Promise<number[]> => (await send()).ranges.map(({ descriptor }) => descriptor.rangeId)
   for (const { core } of replicas) core.quiescent = true
   expect([await reported(), await reported()]).toEqual([[2, 3], []])
   replicas[0]!.term = 2
@@ -129,20 +129,20 @@ it('skips a quiescent range until its term, descriptor or load changes', async (
 })
 
 it('leaves out a range that splits or loses its leader while it is measured', async () => {
-  const { beat, replicas } = startedHeartbeats(new Map())
-  const first = beat()
+  const { send, replicas } = startedHeartbeats(new Map())
+  const first = send()
   replicas[0]!.descriptor = { ...descriptorOf(2), epoch: { version: 2, confVersion: 1 } }
   replicas[1]!.isUsable = false
   expect((await first).ranges).toEqual([])
-  expect((await beat()).ranges).toMatchObject([{ descriptor: replicas[0]!.descriptor }])
+  expect((await send()).ranges).toMatchObject([{ descriptor: replicas[0]!.descriptor }])
 })
 
 it('limits measurements during a flush too, and measures once more when it ends', async () => {
-  const { beat, replicas, sizeOf, flusher } = startedHeartbeats(new Map())
+  const { send, replicas, sizeOf, flusher } = startedHeartbeats(new Map())
   const measurementsAfter = async (entries: number): Promise<number> => {
     for (const { core } of replicas) core.appliedIndex += entries
     sizeOf.mockClear()
-    await beat()
+    await send()
     return sizeOf.mock.calls.length
   }
   flusher.isFlushing = true

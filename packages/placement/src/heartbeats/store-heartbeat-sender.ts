@@ -18,7 +18,7 @@ import type { StateStore } from '@cordillera/storage'
 import { activityOf, NO_RATES } from '../rules/resources.js'
 import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer, type RangeReport } from './heartbeat-call.js'
 import type { RangeLoadMeter } from './range-load-meter.js'
-import type { Silences } from './silences.js'
+import type { UnreachablePeers } from './unreachable-peers.js'
 import type { UtilizationMeter } from './utilization-meter.js'
 
 export interface StoreHeartbeatSenderDeps {
@@ -26,13 +26,13 @@ export interface StoreHeartbeatSenderDeps {
   readonly replicas: Replicas
   readonly stateStore: Pick<StateStore, 'sizes' | 'flusher' | 'stats'>
   readonly load: RangeLoadMeter
-  readonly resources: Pick<UtilizationMeter, 'utilization' | 'limits'>
+  readonly resources: Pick<UtilizationMeter, 'utilization' | 'bottlenecks'>
   readonly space: Pick<Heartbeat, 'disk'>
   readonly rpc: RpcEndpoint
   readonly finder: Pick<RangeFinder, 'nodesOf'>
   readonly clock: Clock
   readonly logger: Logger
-  silences(): Silences
+  unreachablePeers(): UnreachablePeers
   onAnswer(answer: HeartbeatAnswer): void
 }
 
@@ -44,11 +44,11 @@ interface Reported {
 }
 
 /** Heartbeats between two full ones. Reporting an idle range costs more than running it. */
-const FULL_BEATS = 60
-/** Beyond 600 ranges, full heartbeats become rarer, and average ten ranges per beat. */
-const FULL_BEATS_PER_RANGE = 0.1
+const FULL_INTERVAL = 60
+/** Beyond 600 ranges, full heartbeats become rarer, and average ten ranges per heartbeat. */
+const FULL_INTERVAL_PER_RANGE = 0.1
 /** Even on the largest store, the driver learns of small changes within five minutes. */
-const FULL_BEATS_MAX = 300
+const FULL_INTERVAL_MAX = 300
 /** Smaller changes wait for the next full heartbeat. */
 const CHANGE_FRACTION_MIN = 0.1
 /** The load of a nearly idle range changes by a large fraction with every request. */
@@ -88,11 +88,11 @@ export class StoreHeartbeatSender {
   readonly #measured = new Map<RangeId, Measured>()
   #driver: NodeId = 0
   #sequence = 0
-  #beatsToFull = 0
+  #heartbeatsToFull = 0
   #answeredAtMs = Number.NEGATIVE_INFINITY
   #inTouchSinceMs = 0
   #proven: Heartbeat['proven']
-  readonly #beating = new SingleFlight()
+  readonly #sending = new SingleFlight()
 
   constructor(deps: StoreHeartbeatSenderDeps) {
     this.#deps = deps
@@ -100,9 +100,9 @@ export class StoreHeartbeatSender {
 
   /** Only sweeps and full heartbeats visit quiescent ranges. */
   onSecond(isSweep = true): void {
-    if (this.#beating.isRunning) return
-    this.#beating
-      .run(() => this.#beat(isSweep))
+    if (this.#sending.isRunning) return
+    this.#sending
+      .run(() => this.#send(isSweep))
       .catch((error) => {
         if (!(error instanceof CordilleraError)) logInternalError(this.#deps.logger, error, { task: 'heartbeat' })
         this.#driver = 0
@@ -115,15 +115,15 @@ export class StoreHeartbeatSender {
     return measured?.version === epoch.version ? measured.bytes : undefined
   }
 
-  async #beat(isSweep: boolean): Promise<void> {
-    const { rpc, clock, finder, silences, onAnswer } = this.#deps
+  async #send(isSweep: boolean): Promise<void> {
+    const { rpc, clock, finder, unreachablePeers, onAnswer } = this.#deps
     const driver = finder.nodesOf(SYSTEM_RANGE_ID).find((node) => rpc.canReach(node)) ?? 0
     if (driver === 0) return
-    if (driver !== this.#driver || this.#beatsToFull-- <= 0) this.#resync(driver)
+    if (driver !== this.#driver || this.#heartbeatsToFull-- <= 0) this.#resync(driver)
     const isFull = this.#reported.size === 0
     const ranges = await this.#changed(isSweep || isFull)
-    if (isFull) this.#beatsToFull = fullBeats(ranges.length)
-    const { utilization, limits } = this.#deps.resources
+    if (isFull) this.#heartbeatsToFull = fullInterval(ranges.length)
+    const { utilization, bottlenecks } = this.#deps.resources
     const { incarnation } = this.#deps.identity
     const nowMs = clock.now()
     if (nowMs - this.#answeredAtMs > OUTAGE_MS) this.#inTouchSinceMs = nowMs
@@ -134,10 +134,10 @@ export class StoreHeartbeatSender {
       ranges,
       loadDrift: this.#loadDrift(),
       utilization,
-      limits,
+      bottlenecks,
       isGateway: this.#deps.load.isGateway,
       disk: this.#deps.space.disk,
-      witness: { silences: silences(), inTouchMs: nowMs - this.#inTouchSinceMs },
+      reachability: { unreachablePeers: unreachablePeers(), inTouchMs: nowMs - this.#inTouchSinceMs },
       proven: this.#proven,
     }
     const answer = await rpc.call(driver, HEARTBEAT, heartbeat)
@@ -155,33 +155,33 @@ export class StoreHeartbeatSender {
 
   async #changed(isSweep: boolean): Promise<RangeReport[]> {
     const { replicas } = this.#deps
-    const beats: RangeReport[] = []
+    const reports: RangeReport[] = []
     const leaders = [...(isSweep ? replicas.replicas() : replicas.awake())].filter(isLeading)
     const candidates = leaders.filter((replica) => !this.#isStillQuiesced(replica))
     await mapLimited(candidates, MEASUREMENTS_MAX, async (replica) => {
       const measured = await this.#measure(replica)
       const { rangeId, epoch } = replica.descriptor
       if (!isLeading(replica) || measured.version !== epoch.version) return
-      const beat = this.#describe(replica, measured)
-      const { descriptor, term, isLoadKnown, behind, loadSplit } = beat
+      const report = this.#describe(replica, measured)
+      const { descriptor, term, isLoadKnown, behind, loadSplit } = report
       const { version, confVersion } = epoch
       const fingerprint = [term, version, confVersion, isLoadKnown, behind, loadSplit?.kind, loadSplit?.key].join(':')
       const { bytes, tableBytes } = measured
-      const now = { fingerprint, bytes, tableBytes, load: activityOf(beat) }
+      const now = { fingerprint, bytes, tableBytes, load: activityOf(report) }
       const isQuiesced = replica.core.quiescent && isLoadKnown && now.load === 0 && loadSplit === undefined
       // A follower can catch up between two heartbeats, and the range is then quiescent again.
       if (isQuiesced && behind.length === 0) this.#quiesced.set(rangeId, { descriptor, term })
       else this.#quiesced.delete(rangeId)
       if (!hasChanged(this.#reported.get(rangeId), now)) return
       this.#reported.set(rangeId, now)
-      beats.push(beat)
+      reports.push(report)
     })
-    if (!isSweep) return beats
+    if (!isSweep) return reports
     const led = new Set(leaders.map(({ descriptor }) => descriptor.rangeId))
     for (const known of [this.#reported, this.#quiesced, this.#measured]) {
       for (const rangeId of known.keys()) if (!led.has(rangeId)) known.delete(rangeId)
     }
-    return beats
+    return reports
   }
 
   #isStillQuiesced({ descriptor, term, core }: Replica): boolean {
@@ -270,6 +270,6 @@ function hasChanged(reported: Reported | undefined, now: Reported): boolean {
   return hasResized('bytes') || hasResized('tableBytes') || differs(reported.load, now.load, CHANGE_LOAD_MIN)
 }
 
-function fullBeats(ranges: number): number {
-  return Math.min(FULL_BEATS_MAX, Math.max(FULL_BEATS, FULL_BEATS_PER_RANGE * ranges))
+function fullInterval(ranges: number): number {
+  return Math.min(FULL_INTERVAL_MAX, Math.max(FULL_INTERVAL, FULL_INTERVAL_PER_RANGE * ranges))
 }

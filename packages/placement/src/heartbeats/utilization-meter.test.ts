@@ -43,17 +43,17 @@ it.each<[string, Second, string[]]>([
   ],
   ['delays without traffic', { isLinkQueued: true, syncMs: 50, writtenBytes: 1e3 }, []],
   ['queues of Raft snapshots', { isLinkQueued: true, syncMs: 50, writtenBytes: 1e5, copiedBytes: 1e6 }, []],
-])('judges %s', async (_, second, limits) => {
+])('judges %s', async (_, second, bottlenecks) => {
   const { meter, pass } = startMeter()
   await pass(40, second)
-  expect(meter.limits).toEqual(limits)
+  expect(meter.bottlenecks).toEqual(bottlenecks)
 })
 
-it('a resource that is full for 25 seconds is no limit yet', async () => {
+it('a resource that is full for 25 seconds is no bottleneck yet', async () => {
   const { meter, pass } = startMeter()
   await pass(25, { cpu: 1 })
   await pass(25, { isLinkQueued: true, readBytes: 1e6 })
-  expect(meter.limits).toEqual([])
+  expect(meter.bottlenecks).toEqual([])
 })
 
 it.each([1e5, 1e8])('one lucky sync does not make a steady disk full at %i bytes a second', async (writtenBytes) => {

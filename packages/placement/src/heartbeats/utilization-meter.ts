@@ -40,7 +40,7 @@ const TRAFFIC_BYTES_MIN = 32_000
 export class UtilizationMeter {
   utilization: Utilization = IDLE
   readonly #deps: UtilizationMeterDeps
-  readonly #limits = new BottleneckDetector()
+  readonly #detector = new BottleneckDetector()
   #sampled: { readonly atMs: number; readonly busyMs: number; readonly copiedBytes: number }
   readonly #baseline = new FsyncLatencyBaseline()
   /** A sync can last several seconds, so this may be carried over. */
@@ -53,9 +53,9 @@ export class UtilizationMeter {
     this.#sampled = { atMs: deps.clock.now(), busyMs: deps.busyMs(), copiedBytes: 0 }
   }
 
-  /** See `NodePicture.limits`. */
-  get limits(): Resource[] {
-    return this.#limits.at(this.#deps.clock.now())
+  /** See `ReportedNode.bottlenecks`. */
+  get bottlenecks(): Resource[] {
+    return this.#detector.at(this.#deps.clock.now())
   }
 
   /**
@@ -90,7 +90,7 @@ export class UtilizationMeter {
       link: blend(this.utilization.link, isDueToRequests && isLinkQueued ? 1 : 0, SLOW_WEIGHT),
       disk: blend(this.utilization.disk, isDueToRequests ? slowSyncMs / elapsedMs : 0, SLOW_WEIGHT),
     }
-    this.#limits.onSecond(this.utilization, this.#sampled.atMs)
+    this.#detector.onSecond(this.utilization, this.#sampled.atMs)
   }
 }
 

@@ -14,7 +14,7 @@ it.each([
     members: { registered: () => [], nodeIds: () => [] },
     index: { reported: () => ranges, isComplete: () => isComplete },
     isCopying: (rangeId: number) => rangeId === copied,
-    tryPicture: () => undefined,
+    tryClusterState: () => undefined,
     isCurrent: () => true,
   } as unknown as DrainDecommissionRunnerDeps)
   await expect(tasks.perform({ kind: 'drain', nodeId: 1 }, 0)).rejects.toMatchObject({ details })

@@ -1,6 +1,6 @@
 import { type Clock, CordilleraError, type NodeId, type RangeId, sleep } from '@cordillera/base'
 import type { HeartbeatCache, IndexedRange } from '../heartbeats/heartbeat-cache.js'
-import type { ClusterPicture, Membership } from '../rules/cluster-picture.js'
+import type { ClusterState, Membership } from '../rules/cluster-state.js'
 import { decideDecommission } from '../rules/decommission.js'
 import { drainObstacle } from '../rules/drain-obstacle.js'
 import { inheritMembership, type NodeMembershipTable } from '../tables/node-membership-table.js'
@@ -14,7 +14,7 @@ export interface DrainDecommissionRunnerDeps {
   readonly index: HeartbeatCache
   mayBeLive(nodeId: NodeId): boolean
   isCopying(rangeId: RangeId): boolean
-  tryPicture(): ClusterPicture | undefined
+  tryClusterState(): ClusterState | undefined
   /** False once the driver has been deposed. */
   isCurrent(): boolean
 }
@@ -111,10 +111,10 @@ export class DrainDecommissionRunner {
   }
 
   #obstacle(kind: NodeTask['kind'], nodeId: NodeId): string | undefined {
-    const picture = this.#deps.tryPicture()
-    if (picture === undefined) return undefined
-    if (kind === 'drain') return drainObstacle(picture, nodeId)
-    const { verdict, detail } = decideDecommission(picture, nodeId)
+    const state = this.#deps.tryClusterState()
+    if (state === undefined) return undefined
+    if (kind === 'drain') return drainObstacle(state, nodeId)
+    const { verdict, detail } = decideDecommission(state, nodeId)
     return kind === 'decommission' && verdict === 'blocked' ? detail : undefined
   }
 }

@@ -10,7 +10,7 @@ import {
 } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
-import type { Membership } from '../rules/cluster-picture.js'
+import type { Membership } from '../rules/cluster-state.js'
 import type { Operator } from '../rules/operator.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import type { RangeTask } from './operator.js'

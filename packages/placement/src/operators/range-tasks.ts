@@ -62,7 +62,7 @@ async function changeReplicas(
   { rangeId, add, remove, from, leads, votersLeft = 1 }: Task<'change-replicas'>,
   timeoutMs: number,
 ): Promise<void> {
-  // The rules may have decided on an outdated picture.
+  // The rules may have decided on an outdated cluster state.
   if (add !== undefined && members.registered().some(({ machine }) => machine === members.machineOf(add))) {
     const range = await finder.require(rangeId)
     const replaced = range.replicas.find(({ replicaId }) => replicaId === remove)

@@ -1,15 +1,15 @@
 import type { RebalancePlanRequest } from '@cordillera/api'
 import { badRequest } from '@cordillera/base'
-import type { NodePicture } from '../rules/cluster-picture.js'
+import type { ReportedNode } from '../rules/cluster-state.js'
 import { type Locality, pairDiversity, parseLocality } from '../rules/locality.js'
 import { isStaying } from '../rules/rebalance-forecast.js'
 import { IDLE } from '../rules/resources.js'
 
 /** Appends the nodes that a plan imagines to join. */
 export function withAddedNodes(
-  present: readonly NodePicture[],
+  present: readonly ReportedNode[],
   { add = 0, locality, weight }: RebalancePlanRequest,
-): readonly NodePicture[] {
+): readonly ReportedNode[] {
   const tiers = locality === undefined ? undefined : parseLocality(locality)
   if (locality !== undefined && (tiers === undefined || add === 0)) {
     throw badRequest('locality needs nodes to add, and a form like zone=a')
@@ -21,7 +21,7 @@ export function withAddedNodes(
 }
 
 /** A host of its own, with an empty disk like that of a node in the zone that has the fewest. */
-function newNode(nodes: readonly NodePicture[], locality: Locality | undefined): NodePicture {
+function newNode(nodes: readonly ReportedNode[], locality: Locality | undefined): ReportedNode {
   const nodeId = Math.max(...nodes.map((node) => node.nodeId)) + 1
   const peerAddress = `new-${nodeId}`
   const { disk, locality: tiers } = nodeOfSmallestZone(nodes.filter(isStaying))
@@ -30,15 +30,15 @@ function newNode(nodes: readonly NodePicture[], locality: Locality | undefined):
     peerAddress,
     locality: locality ?? tiers.map((tier) => (tier.key === 'host' ? { ...tier, value: peerAddress } : tier)),
     membership: 'member',
-    contact: { kind: 'up', sinceMs: 0 },
+    liveness: { kind: 'up', sinceMs: 0 },
     isUnhealthy: false,
     utilization: IDLE,
-    limits: [],
+    bottlenecks: [],
     disk: disk && { ...disk, freeBytes: disk.capacityBytes },
   }
 }
 
-function nodeOfSmallestZone(nodes: readonly NodePicture[]): NodePicture {
+function nodeOfSmallestZone(nodes: readonly ReportedNode[]): ReportedNode {
   const zones = nodes.map(({ locality }) => locality.filter(({ key }) => key !== 'host'))
   const sizes = zones.map((zone) => zones.filter((other) => pairDiversity(zone, other) === 0).length)
   return nodes[sizes.indexOf(Math.min(...sizes))]!

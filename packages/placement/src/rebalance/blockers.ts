@@ -1,7 +1,7 @@
 import type { RebalanceBlocker, RebalancePlanRequest } from '@cordillera/api'
 import { CordilleraError, conflict, listIds, type NodeId, type RangeId } from '@cordillera/base'
 import { hasQuorum } from '../rules/candidates.js'
-import type { ClusterPicture, NodePicture, PlacementSettings } from '../rules/cluster-picture.js'
+import type { ClusterState, PlacementSettings, ReportedNode } from '../rules/cluster-state.js'
 import { decideDecommission } from '../rules/decommission.js'
 import { listRanges } from '../rules/describe.js'
 import { describeRefusal } from '../rules/explain.js'
@@ -49,13 +49,15 @@ export function assertFeasible(blockers: readonly RebalanceBlocker[], newcomer: 
 
 export interface PlannedChange {
   /** The cluster just after the change, before anything has moved. */
-  readonly picture: ClusterPicture
+  readonly state: ClusterState
   /** Why the change cannot work, as far as the nodes and settings show without a forecast. */
   readonly blockers: RebalanceBlocker[]
 }
 
-/** Makes the change of a plan in a picture. A node that cannot leave stays, with a blocker. */
-export function withChange(present: ClusterPicture, request: RebalancePlanRequest): PlannedChange {
+/**
+ * Makes the change of a plan in a cluster state. A node that cannot leave stays, with a blocker.
+ */
+export function withChange(present: ClusterState, request: RebalancePlanRequest): PlannedChange {
   const { remove = [], set } = request
   checkPreference(set?.leadersIn)
   const settings = { ...present.settings, ...set }
@@ -66,30 +68,32 @@ export function withChange(present: ClusterPicture, request: RebalancePlanReques
     if (verdict === 'blocked') blockers.push({ code, detail: `node ${nodeId} must stay: ${detail}` })
     if (verdict === 'possible') nodes = nodes.map((node) => (isNamedBy(node, nodeId) ? asLeaving(node) : node))
   }
-  const picture = { ...present, settings, nodes }
-  const { replicas } = new ProjectedCluster(layoutOf(picture))
+  const state = { ...present, settings, nodes }
+  const { replicas } = new ProjectedCluster(layoutOf(state))
   if (set?.replicas !== undefined && replicas < effectiveReplicas(set.replicas, Number.POSITIVE_INFINITY)) {
     blockers.push({ code: 'too-few-nodes', detail: 'each replica of a range needs a node of its own: add nodes' })
   }
-  if (blockers.length > 0) return { picture, blockers }
-  const ofZones = zoneBlocker(layoutOf(present), layoutOf(picture))
+  if (blockers.length > 0) return { state, blockers }
+  const ofZones = zoneBlocker(layoutOf(present), layoutOf(state))
   if (ofZones !== undefined) blockers.push(ofZones)
-  const unmatched = set?.leadersIn === undefined ? [] : unmatchedLocalities(picture)
+  const unmatched = set?.leadersIn === undefined ? [] : unmatchedLocalities(state)
   if (unmatched.length > 0)
     blockers.push({ code: 'no-preferred-node', detail: `no node is in ${unmatched.join(' or ')}; check leadersIn` })
-  return { picture, blockers }
+  return { state, blockers }
 }
 
 /** Only the nodes and settings. Ranges, and placement that is off, have blockers of their own. */
-function layoutOf(picture: ClusterPicture): ClusterPicture {
-  return { ...picture, settings: { ...picture.settings, placementEnabled: true }, ranges: [] }
+function layoutOf(state: ClusterState): ClusterState {
+  return { ...state, settings: { ...state.settings, placementEnabled: true }, ranges: [] }
 }
 
-function asLeaving(node: NodePicture): NodePicture {
+function asLeaving(node: ReportedNode): ReportedNode {
   return { ...node, membership: 'decommissioning' }
 }
 
-/** Lists the present faults, and the work that the rules leave undone when they rest in `end`. */
+/**
+ * Lists the present faults, and the work that the rules leave undone when they converge in `end`.
+ */
 export function* faultBlockers(
   now: ProjectedCluster,
   end: ProjectedCluster,
@@ -98,15 +102,15 @@ export function* faultBlockers(
   const lost = now.ranges.filter(({ voters }) => !hasQuorum(voters))
   const leaderless = now.ranges.filter(({ voters, leader }) => leader === undefined && hasQuorum(voters))
   const stuck = end.ranges.filter((range) => lacksTarget(end, range))
-  for (const [at, node] of now.picture.nodes.entries()) {
+  for (const [at, node] of now.state.nodes.entries()) {
     // It counts as down until its first heartbeat, which is no fault.
     if (node.nodeId === newcomer) continue
     // The rules do not wait for a node without voters, but the copies that have begun do.
-    const holdsUpCopies = node.contact.writtenOff === 'empty' && now.nodes[at]!.replicas > 0
-    if (isSilent(now.picture, node) || holdsUpCopies) {
+    const holdsUpCopies = node.liveness.writtenOff === 'empty' && now.nodes[at]!.replicas > 0
+    if (isSilent(now.state, node) || holdsUpCopies) {
       yield { code: 'node-down', detail: `node ${node.nodeId} is down; placement waits up to deadNodeAfterMs` }
     }
-    if (lacksSpace(node, end.picture.nodes[at]!, stuck)) {
+    if (lacksSpace(node, end.state.nodes[at]!, stuck)) {
       yield { code: 'disk-space', detail: `node ${node.nodeId} runs out of disk space: add a node or free space` }
     }
   }
@@ -121,7 +125,7 @@ function lacksTarget(cluster: ProjectedCluster, range: ProjectedRange): boolean 
 }
 
 /** A disk that is full already blocks nothing, unless ranges are stuck for lack of a target. */
-function lacksSpace(now: NodePicture, end: NodePicture, stuck: readonly ProjectedRange[]): boolean {
+function lacksSpace(now: ReportedNode, end: ReportedNode, stuck: readonly ProjectedRange[]): boolean {
   if (now.disk === undefined || end.disk === undefined || end.disk.freeBytes > 0) return false
   return end.disk.freeBytes < now.disk.freeBytes || stuck.length > 0
 }

@@ -2,7 +2,7 @@ import type { Clock, RangeId } from '@cordillera/base'
 import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { SAMPLES_MIN } from '../heartbeats/load-split-sampler.js'
 import { dueLoadSplits } from '../rules/bottleneck-report.js'
-import type { ClusterPicture } from '../rules/cluster-picture.js'
+import type { ClusterState } from '../rules/cluster-state.js'
 
 /** A range that has not split after this long may have no split key. */
 const SPLIT_MS = 30_000
@@ -29,7 +29,7 @@ export class PendingSplitFinder {
   }
 
   /** Large ranges queue for their splits, so all of them count for as long as any splits. */
-  bySize({ ranges, settings }: ClusterPicture): RangeId[] {
+  bySize({ ranges, settings }: ClusterState): RangeId[] {
     const nowMs = this.#clock.now()
     const large = ranges
       .filter(({ bytes, descriptor }) => bytes > settings.rangeSplitBytes && descriptor.rangeId !== SYSTEM_RANGE_ID)
@@ -40,16 +40,16 @@ export class PendingSplitFinder {
   }
 
   /** A range without a split key counts until its samples have had time to show one. */
-  forLoad(cluster: ClusterPicture): RangeId[] {
+  forLoad(cluster: ClusterState): RangeId[] {
     const nowMs = this.#clock.now()
     const due: RangeId[] = []
     const keyless = new Map<RangeId, Wait>()
-    for (const { rangeId, requests, picture } of dueLoadSplits(cluster)) {
-      if (picture.loadSplit?.kind === 'key') {
+    for (const { rangeId, requests, reported } of dueLoadSplits(cluster)) {
+      if (reported.loadSplit?.kind === 'key') {
         due.push(rangeId)
         continue
       }
-      const { version } = picture.descriptor.epoch
+      const { version } = reported.descriptor.epoch
       const known = this.#keyless.get(rangeId)
       const wait = known?.version === version ? known : { version, sinceMs: nowMs }
       keyless.set(rangeId, wait)

@@ -2,8 +2,8 @@ import type { RebalancePlan } from '@cordillera/api'
 import { type Clock, type NodeId, waitAtMost } from '@cordillera/base'
 import type { PlacementDriver } from '../driver/placement-driver.js'
 import { bottlenecksOf } from '../rules/bottleneck.js'
-import type { ClusterPicture, NodePicture, PlacementSettings } from '../rules/cluster-picture.js'
-import type { Contact } from '../rules/contact.js'
+import type { ClusterState, PlacementSettings, ReportedNode } from '../rules/cluster-state.js'
+import type { NodeLiveness } from '../rules/node-liveness.js'
 import type { Resource } from '../rules/resources.js'
 import type { RebalancePlanner } from './rebalance-planner.js'
 
@@ -34,7 +34,7 @@ interface CachedForecast extends WorkLeft {
 
 /** A forecast is void as soon as one of these changes, however young it is. */
 interface Premises {
-  readonly nodes: readonly (Contact & Pick<NodePicture, 'membership' | 'isUnhealthy' | 'weight'>)[]
+  readonly nodes: readonly (NodeLiveness & Pick<ReportedNode, 'membership' | 'isUnhealthy' | 'weight'>)[]
   readonly settings: Omit<PlacementSettings, 'pausedForMs'> & { readonly isPaused: boolean }
   readonly newcomer: NodeId | undefined
 }
@@ -71,14 +71,14 @@ export class RebalanceForecastCache {
    * True if the cluster was lately balanced, its nodes and settings are the same, and no replica
    * is moving. Unlike {@link current}, it ignores changes of ranges, which every write causes.
    */
-  seemsBalanced(nodesOnly: ClusterPicture): boolean {
+  seemsBalanced(nodesOnly: ClusterState): boolean {
     const kept = this.#kept
     if (!kept?.isBalanced || this.#clock.now() - kept.madeAtMs >= BALANCED_MS) return false
     if (nodesOnly.underWay.some(({ kind }) => kind.endsWith('-replica'))) return false
     return areSamePremises(kept.premises, premisesOf(nodesOnly, this.#driver.active.newcomer()))
   }
 
-  async current(nodesOnly: ClusterPicture): Promise<WorkLeft> {
+  async current(nodesOnly: ClusterState): Promise<WorkLeft> {
     const kept = this.#kept
     const premises = premisesOf(nodesOnly, this.#driver.active.newcomer())
     if (kept === undefined || !areSamePremises(kept.premises, premises)) return this.#renew(nodesOnly, premises)
@@ -92,7 +92,7 @@ export class RebalanceForecastCache {
     return (await waitAtMost(this.#clock, REFRESH_WAIT_MS, this.#renew(nodesOnly, premises))) ?? kept
   }
 
-  async #renew(nodesOnly: ClusterPicture, premises: Premises): Promise<WorkLeft> {
+  async #renew(nodesOnly: ClusterState, premises: Premises): Promise<WorkLeft> {
     const startMs = this.#clock.now()
     const activity = this.#activityOf(nodesOnly)
     const plan = await this.#planner.workLeft()
@@ -103,7 +103,7 @@ export class RebalanceForecastCache {
     return this.#kept
   }
 
-  #activityOf({ nodes }: ClusterPicture): Activity {
+  #activityOf({ nodes }: ClusterState): Activity {
     return {
       fingerprint: this.#driver.active.fingerprint(this.#clock.now()),
       bottlenecks: bottlenecksOf(nodes).map(({ nodeId, resource }) => ({ nodeId, resource })),
@@ -111,11 +111,11 @@ export class RebalanceForecastCache {
   }
 }
 
-function premisesOf({ nodes, settings }: ClusterPicture, newcomer: NodeId | undefined): Premises {
+function premisesOf({ nodes, settings }: ClusterState, newcomer: NodeId | undefined): Premises {
   const { pausedForMs, ...steady } = settings
   return {
-    nodes: nodes.map(({ contact, membership, isUnhealthy, weight }) => ({
-      ...contact,
+    nodes: nodes.map(({ liveness, membership, isUnhealthy, weight }) => ({
+      ...liveness,
       membership,
       isUnhealthy,
       weight,

@@ -2,7 +2,7 @@ import type { RebalancePlan, RebalancePlanRequest } from '@cordillera/api'
 import { type Clock, CordilleraError, type NodeId } from '@cordillera/base'
 import { inSlices } from '../driver/in-slices.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
-import type { ClusterPicture } from '../rules/cluster-picture.js'
+import type { ClusterState } from '../rules/cluster-state.js'
 import { ProjectedCluster } from '../rules/projected-cluster.js'
 import { isSilent, RebalanceForecast } from '../rules/rebalance-forecast.js'
 import { faultBlockers, holdOf, isLasting, waitBlockers, withChange } from './blockers.js'
@@ -56,25 +56,23 @@ export class RebalancePlanner {
     const startMs = this.#clock.now()
     const { active, builder } = this.#driver
     for (const nodeId of request.remove ?? []) builder.assertNode(nodeId)
-    const present = active.picture()
+    const present = active.clusterState()
     const newcomer = active.newcomer()
     yield
     const change = withChange(present, request)
-    const { settings } = change.picture
-    const now = new ProjectedCluster({ ...change.picture, underWay: [] })
+    const { settings } = change.state
+    const now = new ProjectedCluster({ ...change.state, underWay: [] })
     yield
-    const splits = { bySize: this.#dueSplits.bySize(present), forLoad: this.#dueSplits.forLoad(change.picture) }
+    const splits = { bySize: this.#dueSplits.bySize(present), forLoad: this.#dueSplits.forLoad(change.state) }
     yield
 
-    const forecast = new RebalanceForecast(
-      purpose === 'status' ? withoutDownTargets(present, newcomer) : change.picture,
-    )
+    const forecast = new RebalanceForecast(purpose === 'status' ? withoutDownTargets(present, newcomer) : change.state)
     for (const _ of forecast.run()) {
       yield
       if (this.#clock.now() - startMs > FORECAST_MS_MAX || this.#driver.active !== active) break
     }
     const { moves, bytes, transfers, isComplete } = forecast
-    const end = forecast.atRest ?? new ProjectedCluster(forecast.picture)
+    const end = forecast.converged ?? new ProjectedCluster(forecast.state)
     yield
 
     const hasWork = moves + transfers + splits.forLoad.length > 0
@@ -94,7 +92,7 @@ export class RebalancePlanner {
       moves,
       bytes,
       transfers,
-      durationMsMin: forecast.snapshotTime.durationMsMin(forecast.picture),
+      durationMsMin: forecast.snapshotTime.durationMsMin(forecast.state),
       isComplete,
       blockers,
     }
@@ -102,9 +100,9 @@ export class RebalancePlanner {
 }
 
 /** A forecast lets nodes return. As unhealthy ones, they keep their replicas but receive none. */
-function withoutDownTargets(picture: ClusterPicture, newcomer: NodeId | undefined): ClusterPicture {
-  const nodes = picture.nodes.map((node) =>
-    isSilent(picture, node) && node.nodeId !== newcomer ? { ...node, isUnhealthy: true, isOnlySlow: false } : node,
+function withoutDownTargets(state: ClusterState, newcomer: NodeId | undefined): ClusterState {
+  const nodes = state.nodes.map((node) =>
+    isSilent(state, node) && node.nodeId !== newcomer ? { ...node, isUnhealthy: true, isOnlySlow: false } : node,
   )
-  return { ...picture, nodes }
+  return { ...state, nodes }
 }

@@ -2,7 +2,7 @@ import type { RebalancePlan, RebalanceStatus } from '@cordillera/api'
 import type { Clock } from '@cordillera/base'
 import type { IndexedRange } from '../heartbeats/heartbeat-cache.js'
 import type { OperatorTask } from '../operators/operator.js'
-import { copiedBytes } from '../rules/cluster-picture.js'
+import { copiedBytes } from '../rules/cluster-state.js'
 
 /** After this long without a status, nobody knows whether work was left meanwhile. */
 const UNWATCHED_MS = 120_000

@@ -5,7 +5,7 @@ import type { OnOperatorDone } from '../driver/active-placement-driver.js'
 import type { OperatorRecord } from '../operators/operator.js'
 import { OperatorBuilder, type OperatorBuilderDeps } from '../operators/operator-builder.js'
 import { reportBottleneck } from '../rules/bottleneck-report.js'
-import type { DiskPicture } from '../rules/cluster-picture.js'
+import type { ReportedDisk } from '../rules/cluster-state.js'
 import { decideDecommission } from '../rules/decommission.js'
 import * as slowDisks from '../rules/slow-disks.js'
 import { ClusterModel } from '../rules/testing/cluster-model.js'
@@ -27,18 +27,18 @@ function setUp(localities: number | string[], ranges: number) {
   const clock = new ManualClock()
   const driver = {
     changes: 0,
-    pictures: 0,
+    states: 0,
     joining: undefined as NodeId | undefined,
-    disk: undefined as DiskPicture | undefined,
+    disk: undefined as ReportedDisk | undefined,
     operators: { isCopying: () => false, list: () => [] },
     fingerprint: () => `${driver.changes}`,
     newcomer: () => driver.joining,
     membershipOf: (nodeId: NodeId) => cluster.node(nodeId).membership,
-    decommissionOf: (nodeId: NodeId) => decideDecommission(cluster.picture(), nodeId),
-    picture(parts = { hasRanges: true }) {
-      if (parts.hasRanges) driver.pictures++
-      const picture = cluster.picture()
-      return { ...picture, nodes: picture.nodes.map((node) => ({ ...node, disk: driver.disk })) }
+    decommissionOf: (nodeId: NodeId) => decideDecommission(cluster.state(), nodeId),
+    state(parts = { hasRanges: true }) {
+      if (parts.hasRanges) driver.states++
+      const state = cluster.state()
+      return { ...state, nodes: state.nodes.map((node) => ({ ...node, disk: driver.disk })) }
     },
   }
   const handlers = new Map<unknown, (request: unknown) => unknown>()
@@ -50,7 +50,7 @@ function setUp(localities: number | string[], ranges: number) {
   const placementDriver = { term: driver, builder, onDone: (() => {}) as OnOperatorDone }
   const rpc = { handle: handlers.set.bind(handlers) }
   const placement = { ask: (call: unknown, request: unknown) => handlers.get(call)!(request) }
-  const placementReporter = { bottleneck: () => reportBottleneck(cluster.picture()) }
+  const placementReporter = { bottleneck: () => reportBottleneck(cluster.state()) }
   const deps = { clock, rpc, placement, driver: placementDriver, placementReporter }
   const rebalances = new RebalanceReporter(deps as unknown as RebalanceReporterDeps)
   /** Reports a finished copy to node 4. */
@@ -96,14 +96,14 @@ it.each([
 
 it('a plan follows its settings, and changes nothing', async () => {
   const { cluster, rebalances } = setUp(5, 50)
-  const before = cluster.picture()
+  const before = cluster.state()
   const plan = await rebalances.plan({ set: { replicas: 5 } })
   expect(plan).toMatchObject({ feasible: true, moves: 100 })
   expect(plan.nodes.map(({ target }) => target.replicas)).toEqual([50, 50, 50, 50, 50])
   const slower = await rebalances.plan({ set: { replicas: 5, snapshotBytesPerSecMax: MIB } })
   expect(slower.durationMsMin).toBeGreaterThan(10 * plan.durationMsMin)
   expect(await rebalances.plan({ set: { replicas: 1 } })).toMatchObject({ feasible: true, bytes: 0 })
-  expect(cluster.picture()).toEqual(before)
+  expect(cluster.state()).toEqual(before)
 })
 
 it('a plan says why it cannot work', async () => {
@@ -214,7 +214,7 @@ it('the status moves nothing off a node that may still return', async () => {
 
 it('the status names a node that went down during its first copy', async () => {
   const { cluster, rebalances } = setUp(3, 30)
-  cluster.addNode('').contact = { kind: 'down', sinceMs: cluster.nowMs, writtenOff: 'empty' }
+  cluster.addNode('').liveness = { kind: 'down', sinceMs: cluster.nowMs, writtenOff: 'empty' }
   const range = cluster.ranges[0]!
   const learner = { nodeId: 4, replicaId: 9_999, type: 'learner' } as const
   range.descriptor = { ...range.descriptor, replicas: [...range.descriptor.replicas, learner] }
@@ -249,10 +249,10 @@ it('a node that has joined is not called down before its first heartbeat', async
 it('the status of an idle cluster costs nothing until a range changes', async () => {
   const { clock, driver, rebalances } = setUp(3, 30)
   for (let i = 0; i < 3; i++, clock.advance(60_000)) await rebalances.status()
-  expect(driver.pictures).toBe(1)
+  expect(driver.states).toBe(1)
   driver.changes++
   await rebalances.status()
-  expect(driver.pictures).toBe(2)
+  expect(driver.states).toBe(2)
 })
 
 it('lost nodes stall a rebalance, but a pause does not', async () => {
@@ -333,10 +333,10 @@ it('a forecast lets other work run, refuses a second one, and ends with its driv
   expect((await clock.run(plan)).isComplete).toBe(false)
 })
 
-/** Lets each picture or projection of ranges take 10 ms, and counts those in each turn. */
+/** Lets each cluster state or projection of ranges take 10 ms, and counts those in each turn. */
 function countWalks({ clock, driver }: ReturnType<typeof setUp>): number[] {
   const turns = [0]
-  const [now, after, picture] = [clock.now.bind(clock), clock.after.bind(clock), driver.picture]
+  const [now, after, state] = [clock.now.bind(clock), clock.after.bind(clock), driver.state]
   let spentMs = 0
   const onWalk = (): void => {
     spentMs += 10
@@ -347,9 +347,9 @@ function countWalks({ clock, driver }: ReturnType<typeof setUp>): number[] {
     turns.push(0)
     return after(...timer)
   }
-  driver.picture = (parts = { hasRanges: true }) => {
+  driver.state = (parts = { hasRanges: true }) => {
     if (parts.hasRanges) onWalk()
-    return picture(parts)
+    return state(parts)
   }
   // Every projection calls this once.
   const build = vi.spyOn(slowDisks, 'findOverworked').mockImplementation(({ ranges }) => {
@@ -360,7 +360,7 @@ function countWalks({ clock, driver }: ReturnType<typeof setUp>): number[] {
   return turns
 }
 
-it('a plan lets other work run after each picture or projection', async () => {
+it('a plan lets other work run after each cluster state or projection', async () => {
   const parts = withBusyRange()
   parts.cluster.saturate()
   const turns = countWalks(parts)
@@ -381,7 +381,7 @@ it('the metrics of a balanced cluster cost one forecast in five minutes, and no 
   const parts = setUp(3, 30)
   const bottleneck = vi.spyOn(parts.placementReporter, 'bottleneck')
   for (let i = 0; i < 58; i++) expect(await sampleOf(parts)).toMatchObject({ moves: 0, bytes: 0, stalledMs: 0 })
-  expect(parts.driver.pictures).toBe(2)
+  expect(parts.driver.states).toBe(2)
   expect(bottleneck).not.toHaveBeenCalled()
 })
 
@@ -399,7 +399,7 @@ it('the metrics show a join at once, and follow its moves to the end', async () 
 it('a new weight ends the balance at once, even if the last forecast is still fresh', async () => {
   const { cluster, clock, driver, rebalances } = setUp(4, 40)
   // A forecast stays fresh for ten times as long as it took, so this one must take some time.
-  const now = vi.spyOn(clock, 'now').mockImplementation(() => driver.pictures)
+  const now = vi.spyOn(clock, 'now').mockImplementation(() => driver.states)
   onTestFinished(() => now.mockRestore())
   expect((await rebalances.status()).balanced).toBe(true)
   cluster.node(4).weight = 0.5
@@ -426,9 +426,9 @@ it('the metrics show a blocker that comes without any sign within five minutes',
 
 it('counts the bytes that have not reached the tables yet', async () => {
   const { driver, rebalances } = setUp(3, 8)
-  const { picture } = driver
-  driver.picture = (parts) => {
-    const whole = picture(parts)
+  const { state } = driver
+  driver.state = (parts) => {
+    const whole = state(parts)
     return { ...whole, ranges: whole.ranges.map((range) => ({ ...range, bytes: 0, unflushedBytes: MIB })) }
   }
   const { moves, bytes, nodes } = await rebalances.plan({ add: 1 })
@@ -514,7 +514,7 @@ it('a plan gives each load as a ratio to one mean, so that a join shows its reli
   const { cluster, rebalances } = setUp(3, 30)
   expect((await rebalances.plan({ add: 1 })).nodes.map(({ now }) => now.load)).toEqual([null, null, null, null])
   for (const range of cluster.ranges) range.load = 200
-  cluster.limit('cpu')
+  cluster.addBottleneck('cpu')
   const { nodes, loadResources } = await rebalances.plan({ add: 1 })
   expect(loadResources).toEqual(['cpu'])
   expect(nodes.map(({ now }) => now.load)).toEqual([4 / 3, 4 / 3, 4 / 3, 0].map((load) => expect.closeTo(load, 0.5)))
@@ -535,9 +535,9 @@ it('a plan gives the zone of each node, and how full its disk is and will be', a
 it('the data of a copy counts for its node only once it has arrived', async () => {
   const { cluster, driver, rebalances } = setUp(3, 30)
   cluster.addNode('')
-  const { picture } = driver
-  driver.picture = (parts) => {
-    const whole = picture(parts)
+  const { state } = driver
+  driver.state = (parts) => {
+    const whole = state(parts)
     const ranges = whole.ranges.map((range, at) => {
       const replicas = [...range.descriptor.replicas, { nodeId: 4, replicaId: 9_999, type: 'learner' } as const]
       return at === 1 ? { ...range, descriptor: { ...range.descriptor, replicas } } : range

@@ -8,7 +8,7 @@ import type { PlacementDriver } from '../driver/placement-driver.js'
 import type { PlacementHealthReporter } from '../driver/placement-health-reporter.js'
 import type { PlacementClient } from '../placement-client.js'
 import type { PlacementContext } from '../placement-context.js'
-import type { ClusterPicture, PlacementSettings } from '../rules/cluster-picture.js'
+import type { ClusterState, PlacementSettings } from '../rules/cluster-state.js'
 import { assertFeasible, holdOf } from './blockers.js'
 import { RebalanceForecastCache } from './rebalance-forecast-cache.js'
 import { FORECAST_MS_MAX, RebalancePlanner } from './rebalance-planner.js'
@@ -86,14 +86,14 @@ export class RebalanceReporter {
   }
 
   async #measure(): Promise<RebalanceSample> {
-    const nodesOnly = this.#deps.driver.active.picture({ hasRanges: false })
+    const nodesOnly = this.#deps.driver.active.clusterState({ hasRanges: false })
     return this.#forecasts.seemsBalanced(nodesOnly) ? { moves: 0, bytes: 0, stalledMs: 0 } : this.#work(nodesOnly)
   }
 
   async #answerStatus(): Promise<RebalanceStatus> {
     const { clock, driver, placementReporter } = this.#deps
     await awaitCommandsReported(clock, driver)
-    const nodesOnly = driver.active.picture({ hasRanges: false })
+    const nodesOnly = driver.active.clusterState({ hasRanges: false })
     const { settings } = nodesOnly
     const bottleneck = await placementReporter.bottleneck(driver.active, nodesOnly)
     const work = await this.#work(nodesOnly)
@@ -104,7 +104,7 @@ export class RebalanceReporter {
   }
 
   /** The work that is left, and the progress so far. This may need a forecast. */
-  async #work(nodesOnly: ClusterPicture) {
+  async #work(nodesOnly: ClusterState) {
     const { driver } = this.#deps
     const { settings, underWay } = nodesOnly
     const { plan, isBalanced } = await this.#forecasts.current(nodesOnly)

@@ -5,7 +5,7 @@ import * as v from 'valibot'
 import type { ActivePlacementDriver } from '../driver/active-placement-driver.js'
 import { command } from '../driver/commands.js'
 import type { PlacementContext } from '../placement-context.js'
-import { copiedBytes } from '../rules/cluster-picture.js'
+import { copiedBytes } from '../rules/cluster-state.js'
 
 type CopyProgress = Pick<RebalanceCopy, 'stage' | 'bytesSent'>
 

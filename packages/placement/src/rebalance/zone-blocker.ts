@@ -1,5 +1,5 @@
 import type { RebalanceBlocker } from '@cordillera/api'
-import type { ClusterPicture, NodePicture } from '../rules/cluster-picture.js'
+import type { ClusterState, ReportedNode } from '../rules/cluster-state.js'
 import { systemReplicas } from '../rules/initial-placement.js'
 import { countMachines } from '../rules/machines.js'
 import { ProjectedCluster } from '../rules/projected-cluster.js'
@@ -8,9 +8,9 @@ import { ZoneTopology } from '../rules/zone-topology.js'
 
 /**
  * Objects to a change after which ranges survive less than before. A cluster that already has too
- * few zones may stay so. Neither picture needs ranges.
+ * few zones may stay so. Neither state needs ranges.
  */
-export function zoneBlocker(present: ClusterPicture, changed: ClusterPicture): RebalanceBlocker | undefined {
+export function zoneBlocker(present: ClusterState, changed: ClusterState): RebalanceBlocker | undefined {
   const nodes = present.nodes.map((node, at) => (isStaying(changed.nodes[at]!) ? node : asFit(present, node)))
   const before = new ProjectedCluster({ ...present, nodes })
   const after = new ProjectedCluster(changed)
@@ -30,10 +30,10 @@ export function zoneBlocker(present: ClusterPicture, changed: ClusterPicture): R
 }
 
 /** A node is often drained, full or stopped before it is removed. Its zone still counts on it. */
-function asFit(picture: ClusterPicture, node: NodePicture): NodePicture {
-  const mayServeAgain = isStaying(node) && (node.contact.kind === 'up' || isSilent(picture, node))
+function asFit(state: ClusterState, node: ReportedNode): ReportedNode {
+  const mayServeAgain = isStaying(node) && (node.liveness.kind === 'up' || isSilent(state, node))
   if (!mayServeAgain) return node
-  return { ...node, membership: 'member', isUnhealthy: false, contact: { kind: 'up', sinceMs: 0 } }
+  return { ...node, membership: 'member', isUnhealthy: false, liveness: { kind: 'up', sinceMs: 0 } }
 }
 
 /** Whether ranges can be placed so that they survive the loss of any zone. */
@@ -43,11 +43,11 @@ interface Protection {
   readonly ofSystem: boolean
 }
 
-function protectionOf({ picture, nodes, replicas }: ProjectedCluster): Protection {
+function protectionOf({ state, nodes, replicas }: ProjectedCluster): Protection {
   const staying = nodes.filter(({ isLeaving }) => !isLeaving)
   const living = staying.filter(({ isDead }) => !isDead)
-  const zones = new ZoneTopology(living.map(({ at }) => picture.nodes[at]!))
+  const zones = new ZoneTopology(living.map(({ at }) => state.nodes[at]!))
   const machines = { staying: countMachines(staying), living: countMachines(living) }
-  const systemVoters = Math.max(replicas, systemReplicas(picture.settings.replicas, machines))
+  const systemVoters = Math.max(replicas, systemReplicas(state.settings.replicas, machines))
   return { ofData: zones.canProtect(replicas), ofSystem: zones.canProtect(systemVoters) }
 }

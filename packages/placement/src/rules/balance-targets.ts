@@ -1,8 +1,8 @@
 import { getOrAdd, type NodeId } from '@cordillera/base'
-import type { ClusterPicture } from './cluster-picture.js'
+import type { ClusterState } from './cluster-state.js'
 import { bandAround, costOf, countBand, isOutside, type ToleranceBand } from './tolerance-band.js'
 
-/** A disk takes its full share only up to this fill. The rest is for its log and compactions. */
+/** A disk gets its full target only up to this fill. The rest is for its log and compactions. */
 const FILL_MAX = 0.75
 /** Smaller differences in data do not matter, as a fraction of `rangeSplitBytes`. */
 const DATA_SLACK = 1 / 2
@@ -13,7 +13,7 @@ const DATA_UNIT_MIN = 5
 /** A smaller range is not worth a move for its data, as a fraction of `rangeSplitBytes`. */
 const DATA_MOVE_MIN = 1 / 64
 
-/** The part of a `ProjectedNode` that shares depend on. Its figures change with the projection. */
+/** The part of a `ProjectedNode` that targets depend on. Its figures change with the projection. */
 interface Holder {
   readonly at: number
   readonly machine: NodeId
@@ -32,7 +32,7 @@ export interface SizedRange {
 }
 
 /** The replicas and the data that one node should hold. */
-interface Share {
+interface NodeTarget {
   readonly replicas: ToleranceBand
   /** In bytes on disk. */
   readonly data: ToleranceBand
@@ -50,30 +50,30 @@ interface Room {
 }
 
 /**
- * Divides the replicas and their data among the nodes that accept them. Shares follow the
+ * Divides the replicas and their data among the nodes that accept them. Targets follow the
  * weights, but none exceeds three quarters of its room. If the data does not fit then, all disks
- * fill alike. So a large disk attracts nothing, and an empty one always has a share. See decision
+ * fill alike. So a large disk attracts nothing, and an empty one always has a target. See decision
  * 0014.
  */
 export class BalanceTargets {
-  readonly #byNode = new Map<Holder, Share>()
+  readonly #byNode = new Map<Holder, NodeTarget>()
   readonly #moveBytesMin: number
   readonly #tolerance: number
 
   /** Call before the projection includes any operator. Moves change neither totals nor rooms. */
-  constructor(picture: ClusterPicture, nodes: readonly Holder[]) {
+  constructor(state: ClusterState, nodes: readonly Holder[]) {
     const receivers = nodes.filter(({ receives }) => receives)
-    const { balanceTolerance, rangeSplitBytes, leadersIn } = picture.settings
+    const { balanceTolerance, rangeSplitBytes, leadersIn } = state.settings
     this.#moveBytesMin = DATA_MOVE_MIN * rangeSplitBytes
     this.#tolerance = balanceTolerance
-    const rooms = roomsOf(picture, nodes)
+    const rooms = roomsOf(state, nodes)
     // A node that is briefly down keeps its replicas.
     const holders = nodes.filter(({ isUp, isLeaving, isDead }) => isUp || isLeaving || isDead)
     const totalBytes = sum(holders.map(({ diskBytes }) => diskBytes))
     const totalRoomBytes = sum([...rooms.values()].map(({ soonBytes }) => soonBytes))
     const fill = Math.max(FILL_MAX, totalBytes / Math.max(1, totalRoomBytes))
     const capOf = (node: Holder): number => fill * rooms.get(node)!.soonBytes
-    const addShare = (node: Holder, bytes: number, replicas: number, isLimited: boolean): void => {
+    const addTarget = (node: Holder, bytes: number, replicas: number, isLimited: boolean): void => {
       const { nowBytes, soonBytes } = rooms.get(node)!
       const widthAround = (target: number): number => {
         const slackBytes = Math.max(balanceTolerance * target, DATA_SLACK * rangeSplitBytes)
@@ -81,7 +81,8 @@ export class BalanceTargets {
         return Math.max(0, Math.min(slackBytes, (soonBytes - target) / 2))
       }
       const widthBytes = widthAround(bytes)
-      // Balancing keeps a disk with room near its share, unless `leadersIn` gives it more than that.
+      // Balancing keeps a disk with room near its target, unless `leadersIn` gives it more than
+      // that.
       const mayFill = isLimited || leadersIn !== ''
       // Departed replicas count twice once their space is free, and a tight disk would fetch them
       // back.
@@ -101,12 +102,12 @@ export class BalanceTargets {
       if (node.receives) continue
       const isLimited = capOf(node) < node.diskBytes
       const kept = isLimited ? capOf(node) / node.diskBytes : 1
-      addShare(node, kept * node.diskBytes, kept * node.replicas, isLimited)
+      addTarget(node, kept * node.diskBytes, kept * node.replicas, isLimited)
       restBytes -= kept * node.diskBytes
       restReplicas -= kept * node.replicas
     }
 
-    const evenBytes = findEvenShare(
+    const evenBytes = findEvenTarget(
       restBytes,
       receivers.map((node) => ({ size: node.size, cap: capOf(node) })),
     )
@@ -115,12 +116,12 @@ export class BalanceTargets {
     const totalSize = sum(receivers.map(({ size }) => size))
     for (const node of receivers) {
       const part = placedBytes < 1 ? node.size / totalSize : bytesOf(node) / placedBytes
-      addShare(node, bytesOf(node), part * restReplicas, capOf(node) / node.size < evenBytes)
+      addTarget(node, bytesOf(node), part * restReplicas, capOf(node) / node.size < evenBytes)
     }
   }
 
   /** The node must be up, and must not be leaving. */
-  of(node: Holder): Share {
+  of(node: Holder): NodeTarget {
     return this.#byNode.get(node)!
   }
 
@@ -139,7 +140,7 @@ export class BalanceTargets {
     return node.diskBytes + diskBytes <= this.of(node).bytesMax
   }
 
-  /** How far the node is above its share, or below it if negative. It orders nodes. */
+  /** How far the node is above its target, or below it if negative. It orders nodes. */
   excessOf(node: Holder): number {
     const { replicas, data } = this.of(node)
     return (node.replicas - replicas.target) / replicas.unit + (node.diskBytes - data.target) / data.unit
@@ -151,11 +152,11 @@ export class BalanceTargets {
   }
 
   /**
-   * The least gain that a move for shares alone needs. It is what the move would gain if one share
-   * were off by a quarter of the tolerance, as shares can be when the free space changes.
+   * The least gain that a move for targets alone needs. It is what the move would gain if one
+   * target were off by a quarter of the tolerance, as targets can be when the free space changes.
    */
   priceOfMove({ diskBytes }: SizedRange, from: Holder, to: Holder): number {
-    const stepOf = ({ replicas, data }: Share): number => 1 / replicas.unit + diskBytes / data.unit
+    const stepOf = ({ replicas, data }: NodeTarget): number => 1 / replicas.unit + diskBytes / data.unit
     return (this.#tolerance / 4) * (stepOf(this.of(from)) + stepOf(this.of(to)))
   }
 
@@ -185,18 +186,18 @@ export class BalanceTargets {
  * For each node that is up and stays. Siblings divide their disk, and an unmeasured one has no
  * limit.
  */
-function roomsOf(picture: ClusterPicture, nodes: readonly Holder[]): Map<Holder, Room> {
+function roomsOf(state: ClusterState, nodes: readonly Holder[]): Map<Holder, Room> {
   const isStaying = ({ isUp, isLeaving }: Holder): boolean => isUp && !isLeaving
   const machines = new Map<NodeId, { heldBytes: number; releasedBytes: number; siblings: number }>()
   for (const node of nodes) {
     const machine = getOrAdd(machines, node.machine, () => ({ heldBytes: 0, releasedBytes: 0, siblings: 0 }))
-    machine.releasedBytes += picture.nodes[node.at]!.releasedBytes ?? 0
+    machine.releasedBytes += state.nodes[node.at]!.releasedBytes ?? 0
     machine.heldBytes += node.diskBytes
     if (isStaying(node)) machine.siblings++
   }
   const rooms = new Map<Holder, Room>()
   for (const node of nodes.filter(isStaying)) {
-    const { disk = UNLIMITED } = picture.nodes[node.at]!
+    const { disk = UNLIMITED } = state.nodes[node.at]!
     const { heldBytes, releasedBytes, siblings } = machines.get(node.machine)!
     const roomWith = (moreBytes: number): number =>
       Math.min(disk.capacityBytes, heldBytes + disk.freeBytes + moreBytes) / siblings
@@ -207,8 +208,8 @@ function roomsOf(picture: ClusterPicture, nodes: readonly Holder[]): Map<Holder,
 
 const UNLIMITED = { capacityBytes: Number.MAX_SAFE_INTEGER, freeBytes: Number.MAX_SAFE_INTEGER }
 
-/** The share at which all data has a place, if each node takes that times its size, or its cap. */
-function findEvenShare(totalBytes: number, nodes: readonly { size: number; cap: number }[]): number {
+/** The target at which all data has a place, if each node takes that times its size, or its cap. */
+function findEvenTarget(totalBytes: number, nodes: readonly { size: number; cap: number }[]): number {
   let restBytes = totalBytes
   let restSize = sum(nodes.map(({ size }) => size))
   let evenBytes = 0

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { reportBottleneck } from './bottleneck-report.js'
 import { explainRange } from './explain.js'
-import { type SmallPicture, type SmallRange, smallPicture } from './testing/small-picture.js'
+import { type SmallCluster, type SmallRange, smallCluster } from './testing/small-cluster.js'
 
 const key = 'default\x00m'
 const GETS = { readsPerSec: 500, readBytesPerSec: 1e6 }
@@ -15,17 +15,17 @@ const EVEN = Array.from({ length: 12 }, (_, i) => ledBy(1 + (i % 3)))
 const ALONE = { nodes: [''], utilizations: [1] }
 const SIBLINGS = { nodes: ['', '', ''], machines: { 2: 1, 3: 1 }, cores: 8, utilizations: [1] }
 
-function pictureOf(changes: Partial<SmallPicture>) {
-  return smallPicture({ nodes: ['', '', ''], utilizations: [{ link: 1 }], ranges: [ledBy(1)], ...changes })
+function stateOf(changes: Partial<SmallCluster>) {
+  return smallCluster({ nodes: ['', '', ''], utilizations: [{ link: 1 }], ranges: [ledBy(1)], ...changes })
 }
 
 /** The link of node 1 was full, but is not now. */
-function pictureAfter(changes: Partial<SmallPicture>) {
-  const picture = pictureOf({ utilizations: [], ...changes })
-  return { ...picture, nodes: picture.nodes.with(0, { ...picture.nodes[0]!, limits: ['link' as const] }) }
+function stateAfter(changes: Partial<SmallCluster>) {
+  const state = stateOf({ utilizations: [], ...changes })
+  return { ...state, nodes: state.nodes.with(0, { ...state.nodes[0]!, bottlenecks: ['link' as const] }) }
 }
 
-test.each<[string, string, Partial<SmallPicture>]>([
+test.each<[string, string, Partial<SmallCluster>]>([
   ['relieving', 'a range is about to split', {}],
   ['relieving', 'leaders are about to move', { ranges: EVEN.map(() => ledBy(1)) }],
   ['paused', 'a split waits for a pause', { settings: { pausedForMs: 1_000 } }],
@@ -60,34 +60,34 @@ test.each<[string, string, Partial<SmallPicture>]>([
   ['add-nodes', 'a hot key is a small part of the load', { ranges: EVEN.with(0, ledBy(1, GETS, 'one-hot-key')) }],
   ['add-nodes', 'every disk takes every write', { utilizations: [{ disk: 1 }], ranges: [ledBy(1, PUTS)] }],
 ])('the remedy is %s if %s', (remedy, _, changes) => {
-  expect(reportBottleneck(pictureOf(changes))).toMatchObject({ remedy, isFull: true })
+  expect(reportBottleneck(stateOf(changes))).toMatchObject({ remedy, isFull: true })
 })
 
 test('only a node without siblings is advised to use more processes', () => {
   const ranges = [1, 2, 3].map((nodeId) => ({ ...ledBy(nodeId), on: [nodeId] }))
-  expect(reportBottleneck(pictureOf({ ...ALONE, ranges: ranges.slice(0, 1) }))?.advice).toMatch(
+  expect(reportBottleneck(stateOf({ ...ALONE, ranges: ranges.slice(0, 1) }))?.advice).toMatch(
     /--processes.*none of this helps if most requests go to one key$/,
   )
-  expect(reportBottleneck(pictureOf({ ...SIBLINGS, utilizations: [1, 1, 1], ranges }))?.advice).toBe(
+  expect(reportBottleneck(stateOf({ ...SIBLINGS, utilizations: [1, 1, 1], ranges }))?.advice).toBe(
     'add machines, or give them more CPU: no split or move would help',
   )
 })
 
-test.each<Partial<SmallPicture>>([
+test.each<Partial<SmallCluster>>([
   { ranges: [ledBy(1, GETS, 'one-hot-key')] },
   { ranges: [ledBy(1, PUTS, 'moving-keys')] },
   { ranges: [{ on: [1, 2, 3], ...GETS }] },
   { utilizations: [0.95, 0.9, 0.3], ranges: EVEN },
 ])('the advice gives the reason that explains the busiest range (%#)', (changes) => {
-  const { remedy, advice } = reportBottleneck(pictureOf(changes))!
-  const { code, detail } = explainRange(pictureOf(changes), 2).find(({ kind }) => kind === 'split')!
+  const { remedy, advice } = reportBottleneck(stateOf(changes))!
+  const { code, detail } = explainRange(stateOf(changes), 2).find(({ kind }) => kind === 'split')!
   expect(remedy).toBe(code)
   expect(detail).toContain(advice.replace('range 2 is the busiest on node 1, and ', ''))
 })
 
 test('the report names the fullest node, and the others that lack the same resource', () => {
   const utilizations = [{ link: 0.85 }, { link: 0.95 }, { cpu: 0.9 }]
-  expect(reportBottleneck(pictureOf({ utilizations, ranges: EVEN }))).toMatchObject({
+  expect(reportBottleneck(stateOf({ utilizations, ranges: EVEN }))).toMatchObject({
     nodeId: 2,
     otherNodes: [1],
     detail: 'the network link of node 2 is full',
@@ -95,41 +95,41 @@ test('the report names the fullest node, and the others that lack the same resou
 })
 
 test('a bottleneck of the last minutes is named, but asks for nothing once the load has ended', () => {
-  expect(reportBottleneck(pictureAfter({ ranges: EVEN }))).toMatchObject({
+  expect(reportBottleneck(stateAfter({ ranges: EVEN }))).toMatchObject({
     isFull: false,
     detail: 'the network link of node 1 was full in the last minutes',
     advice: expect.stringMatching(/^if requests are still slow, add machines/),
   })
-  expect(reportBottleneck(pictureAfter({ ranges: [[1, 2, 3]] }))).toMatchObject({ remedy: 'none' })
+  expect(reportBottleneck(stateAfter({ ranges: [[1, 2, 3]] }))).toMatchObject({ remedy: 'none' })
 })
 
 test('there is no bottleneck if nothing is full, or only the CPU of a cluster without requests', () => {
-  expect(reportBottleneck(pictureOf({ utilizations: [0.7] }))).toBeNull()
-  expect(reportBottleneck(pictureOf({ utilizations: [1], ranges: [[1, 2, 3]] }))).toBeNull()
+  expect(reportBottleneck(stateOf({ utilizations: [0.7] }))).toBeNull()
+  expect(reportBottleneck(stateOf({ utilizations: [1], ranges: [[1, 2, 3]] }))).toBeNull()
 })
 
-test('the rules that could relieve a bottleneck name it when they rest', () => {
-  const naming = explainRange(pictureOf({ ranges: EVEN }), 2).filter(({ detail }) =>
+test('the rules that could relieve a bottleneck name it when they converge', () => {
+  const naming = explainRange(stateOf({ ranges: EVEN }), 2).filter(({ detail }) =>
     detail.startsWith('the network link of node 1 is full, but '),
   )
   expect(naming.map(({ kind }) => kind)).toEqual(['balance-replicas', 'balance-leaders', 'split'])
 })
 
 test('the advice for a hot key says whose load it is, and that a cache only helps reads', () => {
-  expect(reportBottleneck(pictureOf({ ranges: [ledBy(1, PUTS, 'one-hot-key')] }))?.advice).toMatch(
+  expect(reportBottleneck(stateOf({ ranges: [ledBy(1, PUTS, 'one-hot-key')] }))?.advice).toMatch(
     /^range 2 is the busiest on node 1, and .*; divide that key into several, or cache it if it is mostly read$/,
   )
 })
 
-test.each<[string, Partial<SmallPicture>]>([
+test.each<[string, Partial<SmallCluster>]>([
   ['cordillera wait balanced', {}],
   ['cordillera range split', { ranges: [{ on: [1, 2, 3], ...GETS }] }],
 ])('advice to wait names the command %s', (command, changes) => {
-  expect(reportBottleneck(pictureOf(changes))?.advice).toContain(command)
+  expect(reportBottleneck(stateOf(changes))?.advice).toContain(command)
 })
 
 test('nodes are not called balanced while a hot key fills one of them', () => {
-  const decisions = explainRange(pictureOf({ ranges: [ledBy(1, GETS, 'one-hot-key')] }), 2)
+  const decisions = explainRange(stateOf({ ranges: [ledBy(1, GETS, 'one-hot-key')] }), 2)
   expect(decisions.find(({ kind }) => kind === 'balance-replicas')).toMatchObject({
     code: 'balanced',
     detail: 'the network link of node 1 is full, but the load that can move is balanced within the tolerance',
@@ -138,21 +138,21 @@ test('nodes are not called balanced while a hot key fills one of them', () => {
 
 test('a range with large values shows its bytes beside the limit on them', () => {
   const ranges = [ledBy(1, { writesPerSec: 1, writeBytesPerSec: 16_000 })]
-  const decisions = explainRange(pictureOf({ ranges, settings: { splitLoadPerSec: 250 } }), 2)
+  const decisions = explainRange(stateOf({ ranges, settings: { splitLoadPerSec: 250 } }), 2)
   expect(decisions.find(({ kind }) => kind === 'split')?.detail).toMatch(
     / and 1 request\/s with 16 kB\/s are below the limits of 64 MiB and 250 requests\/s or 64 kB\/s$/,
   )
 })
 
 test('an idle link that was full comes before an idle CPU that was', () => {
-  const picture = pictureAfter({ ranges: EVEN, utilizations: [0, 0.2] })
-  const nodes = picture.nodes.with(1, { ...picture.nodes[1]!, limits: ['cpu'] })
-  expect(reportBottleneck({ ...picture, nodes })).toMatchObject({ nodeId: 1, resource: 'link' })
+  const state = stateAfter({ ranges: EVEN, utilizations: [0, 0.2] })
+  const nodes = state.nodes.with(1, { ...state.nodes[1]!, bottlenecks: ['cpu'] })
+  expect(reportBottleneck({ ...state, nodes })).toMatchObject({ nodeId: 1, resource: 'link' })
 })
 
 test('the advice names a node and its weight only if the others have room', () => {
   const adviceFor = (utilizations: { link: number }[]) =>
-    reportBottleneck(pictureOf({ ranges: EVEN, utilizations }))!.advice
+    reportBottleneck(stateOf({ ranges: EVEN, utilizations }))!.advice
   expect(adviceFor([{ link: 1 }])).toContain('node 1 has a weight of 1')
   expect(adviceFor([{ link: 1 }, { link: 1 }])).not.toContain('weight')
 })
@@ -161,5 +161,5 @@ test('no advice rules out splits while another node has a range that will split'
   const large = { on: [1, 2, 3], leader: 2, readsPerSec: 2_000, readBytesPerSec: 4e6 }
   const ranges = [...EVEN.filter(({ leader }) => leader !== 2), large]
   const changes = { ranges, utilizations: [{ link: 1 }, { link: 0.9 }], settings: { balanceTolerance: 0.9 } }
-  expect(reportBottleneck(pictureOf(changes))).toMatchObject({ nodeId: 1, remedy: 'no-sample' })
+  expect(reportBottleneck(stateOf(changes))).toMatchObject({ nodeId: 1, remedy: 'no-sample' })
 })

@@ -1,6 +1,6 @@
 import type { NodeId } from '@cordillera/base'
 import { type Bottleneck, bottlenecksOf, findBottleneck } from './bottleneck.js'
-import { type ClusterPicture, weightOf } from './cluster-picture.js'
+import { type ClusterState, weightOf } from './cluster-state.js'
 import { SchedulingRound } from './decide.js'
 import { describeFullness } from './describe.js'
 import { chooseLoadSplit, ROOM_MIN } from './load-splits.js'
@@ -41,33 +41,33 @@ const ADVICE = {
 }
 
 /** Runs {@link bottleneckSteps} without a pause. */
-export function reportBottleneck(picture: ClusterPicture): BottleneckReport | null {
-  const steps = bottleneckSteps(picture)
+export function reportBottleneck(state: ClusterState): BottleneckReport | null {
+  const steps = bottleneckSteps(state)
   for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value
 }
 
 /** Costs a round of the rules if there is a bottleneck, so it yields often. */
-export function* bottleneckSteps(picture: ClusterPicture): Generator<void, BottleneckReport | null> {
-  // The caller has just made the picture.
+export function* bottleneckSteps(state: ClusterState): Generator<void, BottleneckReport | null> {
+  // The caller has just built the cluster state.
   yield
   // Without the threshold, the rules say what a split of even a quiet range would achieve.
-  const settings = { ...withoutWaits(picture).settings, splitLoadPerSec: 0 }
-  const cluster = new ProjectedCluster({ ...picture, settings, underWay: [] })
+  const settings = { ...withoutWaits(state).settings, splitLoadPerSec: 0 }
+  const cluster = new ProjectedCluster({ ...state, settings, underWay: [] })
   yield
   // A start or a backup keeps a CPU busy too. That limits nothing while there are hardly any
   // requests.
   const among = RESOURCES.filter((resource) => resource !== 'cpu' || !isQuiet(cluster, cluster.ranges))
-  const bottleneck = findBottleneck(picture.nodes, among)
+  const bottleneck = findBottleneck(state.nodes, among)
   if (bottleneck === undefined) return null
   const { nodeId, resource, utilization } = bottleneck
   const isFull = utilization >= FULL_UTILIZATION[resource]
-  const otherNodes = bottlenecksOf(picture.nodes)
+  const otherNodes = bottlenecksOf(state.nodes)
     .filter((other) => other.resource === resource && other.nodeId !== nodeId)
     .map((other) => other.nodeId)
   const hasEnded = !isFull && isQuiet(cluster, cluster.ranges)
   const { remedy, range }: Remedy = hasEnded
     ? { remedy: 'none' }
-    : ((yield* remedyOfPlacement(picture, cluster)) ?? remedyAtRest(picture, cluster, bottleneck))
+    : ((yield* remedyOfPlacement(state, cluster)) ?? remedyWhenConverged(state, cluster, bottleneck))
   const condition = !isFull && remedy === 'add-nodes' ? 'if requests are still slow, ' : ''
   const subject = range === undefined ? '' : `range ${range.rangeId} is the busiest on node ${nodeId}, and `
   const reason = isReason(remedy) ? REASONS[remedy] : ADVICE[remedy](resource)
@@ -82,15 +82,15 @@ export function* bottleneckSteps(picture: ClusterPicture): Generator<void, Bottl
  * It is only advice, because clients in a closed loop fill some node even among equal ones.
  */
 function adviceOnWeight(cluster: ProjectedCluster, { nodeId, resource, utilization }: Bottleneck): string | undefined {
-  const { picture, leading, meanLoad } = cluster
+  const { state, leading, meanLoad } = cluster
   const { at, machine, load } = cluster.node(nodeId)!
   const others = leading.filter((other) => other.machine !== machine)
   const roomy = Math.min(SPARE_UTILIZATION[resource], utilization - ROOM_MIN)
   if (others.length === 0 || others.some((other) => other.utilization[resource] >= roomy)) return undefined
-  if (load > meanLoad * (1 + picture.settings.balanceTolerance)) return undefined
+  if (load > meanLoad * (1 + state.settings.balanceTolerance)) return undefined
   const otherwise = resource === 'cpu' ? 'spread the clients over all nodes' : 'add machines'
   return (
-    `node ${nodeId} has a weight of ${weightOf(picture.nodes[at])}, and the others have room under the same load per weight; ` +
+    `node ${nodeId} has a weight of ${weightOf(state.nodes[at])}, and the others have room under the same load per weight; ` +
     `if its machine is slower, replace it or lower its weight with cordillera node weight ${machine} WEIGHT; otherwise ${otherwise}`
   )
 }
@@ -102,9 +102,9 @@ function noteOnOneMachine(resource: Resource): string {
 }
 
 /** The ranges that the rules would split for load, or will once their leaders have found a key. */
-export function dueLoadSplits(picture: ClusterPicture): ProjectedRange[] {
-  if (findBottleneck(picture.nodes) === undefined) return []
-  const cluster = new ProjectedCluster({ ...withoutWaits(picture), underWay: [] })
+export function dueLoadSplits(state: ClusterState): ProjectedRange[] {
+  if (findBottleneck(state.nodes) === undefined) return []
+  const cluster = new ProjectedCluster({ ...withoutWaits(state), underWay: [] })
   return cluster.ranges.filter((range) => isAboutToSplit(chooseLoadSplit(cluster, range)))
 }
 
@@ -113,9 +113,9 @@ function isAboutToSplit(choice: RuleChoice): boolean {
 }
 
 /** Undefined if the rules have nothing left to do for a busy range. */
-function* remedyOfPlacement(picture: ClusterPicture, cluster: ProjectedCluster): Generator<void, Remedy | undefined> {
-  const { settings, underWay } = picture
-  const round = new SchedulingRound(withoutWaits(picture))
+function* remedyOfPlacement(state: ClusterState, cluster: ProjectedCluster): Generator<void, Remedy | undefined> {
+  const { settings, underWay } = state
+  const round = new SchedulingRound(withoutWaits(state))
   yield* round.steps()
   const decided = round.decisions.map(({ operator }) => operator)
   const hasWork = [...underWay, ...decided].some(
@@ -126,7 +126,7 @@ function* remedyOfPlacement(picture: ClusterPicture, cluster: ProjectedCluster):
 }
 
 /** Goes by the reason why the node's busiest range does not split. */
-function remedyAtRest({ settings }: ClusterPicture, cluster: ProjectedCluster, bottleneck: Bottleneck): Remedy {
+function remedyWhenConverged({ settings }: ClusterState, cluster: ProjectedCluster, bottleneck: Bottleneck): Remedy {
   const node = cluster.node(bottleneck.nodeId)!
   const mayBeSplit = ({ activity }: ProjectedRange): boolean => activity > settings.splitLoadPerSec
   const loadHere = ({ leader, load, followerLoad }: ProjectedRange): number =>
@@ -148,7 +148,7 @@ function remedyAtRest({ settings }: ClusterPicture, cluster: ProjectedCluster, b
 
 /** The keys of one range among many are the obstacle only if the rules would otherwise split it. */
 function despiteItsKeys(cluster: ProjectedCluster, range: ProjectedRange, choice: RuleChoice): RuleChoice {
-  const unsampled = chooseLoadSplit(cluster, { ...range, picture: { ...range.picture, loadSplit: undefined } })
+  const unsampled = chooseLoadSplit(cluster, { ...range, reported: { ...range.reported, loadSplit: undefined } })
   return unsampled === 'no-sample' ? choice : unsampled
 }
 
@@ -156,10 +156,10 @@ function isReason(code: string): code is keyof typeof REASONS {
   return code in REASONS
 }
 
-function withoutWaits(picture: ClusterPicture): ClusterPicture {
-  return { ...picture, settings: { ...picture.settings, ...NO_WAITS } }
+function withoutWaits(state: ClusterState): ClusterState {
+  return { ...state, settings: { ...state.settings, ...NO_WAITS } }
 }
 
-function isQuiet({ picture }: ProjectedCluster, ranges: readonly ProjectedRange[]): boolean {
-  return ranges.reduce((sum, { activity }) => sum + activity, 0) <= picture.settings.balanceLoadMinPerSec
+function isQuiet({ state }: ProjectedCluster, ranges: readonly ProjectedRange[]): boolean {
+  return ranges.reduce((sum, { activity }) => sum + activity, 0) <= state.settings.balanceLoadMinPerSec
 }

@@ -1,8 +1,8 @@
 import type { NodeId } from '@cordillera/base'
-import type { NodePicture } from './cluster-picture.js'
+import type { ReportedNode } from './cluster-state.js'
 import { FULL_UTILIZATION, RESOURCES, type Resource } from './resources.js'
 
-/** A resource of a node that is a limit: it has been full for half a minute, now or lately. */
+/** A resource of a node that has been full for half a minute, now or lately. */
 export interface Bottleneck {
   readonly nodeId: NodeId
   readonly resource: Resource
@@ -10,16 +10,18 @@ export interface Bottleneck {
   readonly utilization: number
 }
 
-export function bottlenecksOf(nodes: readonly NodePicture[]): Bottleneck[] {
-  return nodes.flatMap(({ nodeId, contact, limits, utilization }) =>
-    contact.kind === 'up' ? limits.map((resource) => ({ nodeId, resource, utilization: utilization[resource] })) : [],
+export function bottlenecksOf(nodes: readonly ReportedNode[]): Bottleneck[] {
+  return nodes.flatMap(({ nodeId, liveness, bottlenecks, utilization }) =>
+    liveness.kind === 'up'
+      ? bottlenecks.map((resource) => ({ nodeId, resource, utilization: utilization[resource] }))
+      : [],
   )
 }
 
-/** The resources that are a limit on some node. */
-export function limitsOf(nodes: readonly NodePicture[]): Resource[] {
+/** The resources that are a bottleneck on some node. */
+export function bottleneckResources(nodes: readonly ReportedNode[]): Resource[] {
   const bottlenecks = bottlenecksOf(nodes)
-  return RESOURCES.filter((limit) => bottlenecks.some(({ resource }) => resource === limit))
+  return RESOURCES.filter((one) => bottlenecks.some(({ resource }) => resource === one))
 }
 
 /**
@@ -27,7 +29,7 @@ export function limitsOf(nodes: readonly NodePicture[]): Resource[] {
  * last, because only its utilization stays above 0 while nothing waits for it.
  */
 export function findBottleneck(
-  nodes: readonly NodePicture[],
+  nodes: readonly ReportedNode[],
   among: readonly Resource[] = RESOURCES,
 ): Bottleneck | undefined {
   const bottlenecks = bottlenecksOf(nodes).filter(({ resource }) => among.includes(resource))

@@ -34,7 +34,7 @@ function grow(cluster: ClusterModel, size: number): void {
 
 const splitsIn = (decisions: Decision[]): number => decisions.filter(({ kind }) => kind === 'split').length
 
-const LIMITS = [
+const BOTTLENECKS = [
   { name: 'puts on links of 8 Mbit/s', capacity: { link: bytesPerSecOf(8) }, writeFraction: 1, valueBytes: 16 << 10 },
   { name: 'gets on links of 8 Mbit/s', capacity: { link: bytesPerSecOf(8) }, writeFraction: 0, valueBytes: 2 << 10 },
   {
@@ -52,8 +52,8 @@ const LIMITS = [
   { name: 'puts on disks of 125 MB/s', capacity: { disk: 125e6 }, writeFraction: 1, valueBytes: 16 << 10 },
 ]
 
-test.each(LIMITS.flatMap((limit) => [4, 6, 9].map((nodes) => ({ nodes, ...limit }))))(
-  '$name come near the limit of $nodes nodes, and then rest',
+test.each(BOTTLENECKS.flatMap((limit) => [4, 6, 9].map((nodes) => ({ nodes, ...limit }))))(
+  '$name come near the limit of $nodes nodes, and then converge',
   ({ capacity, writeFraction, valueBytes, nodes }) => {
     for (let seed = 1; seed <= 5; seed++) {
       const cluster = newCluster(capacity, writeFraction, valueBytes, seed)
@@ -81,7 +81,7 @@ test('a node whose link always looks full does not cause splits without end', ()
 test('full disks make no splits while every node holds every range', () => {
   const cluster = newCluster({ disk: 125e6 }, 1, 16 << 10)
   expect(splitsIn(run(cluster, 120))).toBe(0)
-  const { detail } = explainRange(cluster.picture(), 3).find(({ kind }) => kind === 'split')!
+  const { detail } = explainRange(cluster.state(), 3).find(({ kind }) => kind === 'split')!
   expect(detail).toMatch(/^the disk of node \d is saturated with writes, but .* add a machine$/)
 })
 
@@ -99,8 +99,8 @@ test('a move for a full link names a direction in which the giver carries more',
     return run(cluster, 120).filter(({ kind, code }) => kind !== 'split' && code === 'load')
   })
   const gaps = moves.map(({ detail }) => {
-    const [, giver, taker] = /take (\d+) % of the mean bytes (?:sent|written), .* take (\d+) %/.exec(detail)!
-    return Number(giver) - Number(taker)
+    const [, giver, receiver] = /take (\d+) % of the mean bytes (?:sent|written), .* take (\d+) %/.exec(detail)!
+    return Number(giver) - Number(receiver)
   })
   expect(gaps).not.toEqual([])
   expect(Math.min(...gaps)).toBeGreaterThan(0)
@@ -113,7 +113,7 @@ test.each([
 ])('noise of 30 percent in $ranges ranges on $nodes nodes moves little in half an hour', ({ nodes, ranges }) => {
   const random = new SeededRandom(1)
   const cluster = new ClusterModel(Array(nodes).fill(''))
-  cluster.limit('cpu').writeFraction = 0.2
+  cluster.addBottleneck('cpu').writeFraction = 0.2
   for (let i = 0; i < ranges; i++)
     cluster.addRange(
       [0, 1, 2].map((at) => 1 + ((i + at) % nodes)),

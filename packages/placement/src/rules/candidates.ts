@@ -5,7 +5,7 @@ import type { RefusalCode } from './reasons.js'
 
 /** Returns undefined if the range's replicas may be changed. */
 export function whyBlocked(range: ProjectedRange): RefusalCode | undefined {
-  if (range.state !== 'free') return range.state
+  if (range.status !== 'free') return range.status
   if (!hasQuorum(range.voters)) return 'no-quorum'
   return range.leader === undefined ? 'no-leader' : undefined
 }
@@ -31,9 +31,9 @@ export function whyNotMovable(
 
 /**
  * Returns undefined if the range's replica on `from` may go to `to` now. A merge has no choice of
- * nodes, so it may use a disk that has its share, and may lose spread until its last move. A move
- * for spread is chosen by its gain in diversity, so it needs no check of that. Only spread and
- * disk space matter more than a voter in the preferred locality.
+ * nodes, so it may use a disk that has reached its target, and may lose spread until its last move.
+ * A move for spread is chosen by its gain in diversity, so it needs no check of that. Only spread
+ * and disk space matter more than a voter in the preferred locality.
  */
 export function whyNotMovableTo(
   cluster: ProjectedCluster,
@@ -43,7 +43,7 @@ export function whyNotMovableTo(
   goal: MoveGoal = 'balance',
 ): RefusalCode | undefined {
   if (!to.receives || !mayHold(range, to, from)) return 'no-target'
-  if (goal !== 'merge' && !cluster.shares.hasRoomFor(to, range)) return 'overfull-disk'
+  if (goal !== 'merge' && !cluster.balanceTargets.hasRoomFor(to, range)) return 'overfull-disk'
   if (goal !== 'merge' && goal !== 'spread' && cluster.diversityGain(range, from, to) < 0) return 'loses-spread'
   if (goal !== 'spread' && goal !== 'space' && losesPreferred(range, from, to)) return 'loses-preferred'
   return canReceive(cluster, to, range) ? undefined : 'enough-under-way'
@@ -87,7 +87,7 @@ export function liveCount(nodes: readonly ProjectedNode[]): number {
 
 /**
  * True if a new replica on `node`, in place of `replaced`, would be alone on its machine. A member
- * that is not in the picture yet might be on any machine.
+ * that is not in the cluster state yet might be on any machine.
  */
 export function mayHold(range: ProjectedRange, node: ProjectedNode, replaced?: ProjectedNode): boolean {
   for (const member of range.members) {
@@ -105,19 +105,19 @@ function canReceive(cluster: ProjectedCluster, node: ProjectedNode, range: Proje
   return hasRoom(cluster, node.receiving, range)
 }
 
-function hasRoom({ picture }: ProjectedCluster, { moves, bytes }: SnapshotTraffic, range: ProjectedRange): boolean {
-  const { movesPerNodeMax, moveBytesPerNodeMax } = picture.settings
-  return moves < movesPerNodeMax && (moves === 0 || bytes + range.picture.bytes <= moveBytesPerNodeMax)
+function hasRoom({ state }: ProjectedCluster, { moves, bytes }: SnapshotTraffic, range: ProjectedRange): boolean {
+  const { movesPerNodeMax, moveBytesPerNodeMax } = state.settings
+  return moves < movesPerNodeMax && (moves === 0 || bytes + range.reported.bytes <= moveBytesPerNodeMax)
 }
 
-export function canTransfer({ picture }: ProjectedCluster, from: ProjectedNode, to: ProjectedNode): boolean {
-  const { transfersPerNodeMax } = picture.settings
+export function canTransfer({ state }: ProjectedCluster, from: ProjectedNode, to: ProjectedNode): boolean {
+  const { transfersPerNodeMax } = state.settings
   return from.transfersFrom < transfersPerNodeMax && to.transfersTo < transfersPerNodeMax
 }
 
 export function canTakeOver(range: ProjectedRange, node: ProjectedNode): boolean {
   if (node === range.leader || !range.voters.includes(node) || wouldDecline(range, node)) return false
-  return range.picture.behind?.includes(node.nodeId) !== true
+  return range.reported.behind?.includes(node.nodeId) !== true
 }
 
 /**
@@ -132,8 +132,8 @@ export function wouldDecline({ voters }: ProjectedRange, node: ProjectedNode, re
 /**
  * Picks the node for a new replica: the furthest from the voters other than `except`, then one in a
  * preferred locality that they lack, then the emptiest. Waits rather than use a node from which a
- * replica would have to move again: a nearer one, one without room, or one that has its share. An
- * urgent repair does not wait for the last.
+ * replica would have to move again: a nearer one, one without room, or one that has reached its
+ * target. An urgent repair does not wait for the last.
  */
 export function chooseTarget(
   cluster: ProjectedCluster,
@@ -141,7 +141,7 @@ export function chooseTarget(
   except?: ProjectedNode,
   candidates = cluster.receivers,
 ): ProjectedNode | 'no-target' | 'enough-under-way' {
-  const { shares } = cluster
+  const { balanceTargets } = cluster
   const isUrgent = except?.isUp !== true
   const heldRank = Math.min(cluster.preference.length, bestRank(range.voters, except))
   let furthest = -1
@@ -151,7 +151,9 @@ export function chooseTarget(
     if (!mayHold(range, node, except)) continue
     const distance = cluster.distanceTo(node, range.voters, except)
     const ranksGained = Math.max(0, heldRank - node.rank)
-    const fit = !shares.hasRoomFor(node, range) ? 0 : 2 * ranksGained + (isUrgent || shares.excessOf(node) < 0 ? 2 : 1)
+    const fit = !balanceTargets.hasRoomFor(node, range)
+      ? 0
+      : 2 * ranksGained + (isUrgent || balanceTargets.excessOf(node) < 0 ? 2 : 1)
     const lead = distance - furthest || fit - bestFit
     if (lead < 0) continue
     if (lead > 0) [furthest, bestFit, best] = [distance, fit, undefined]
@@ -162,12 +164,15 @@ export function chooseTarget(
 }
 
 function isEmptier(
-  { shares }: ProjectedCluster,
+  { balanceTargets }: ProjectedCluster,
   { rangeId }: ProjectedRange,
   a: ProjectedNode,
   b: ProjectedNode,
 ): boolean {
-  return (shares.excessOf(a) - shares.excessOf(b) || tieBreak(rangeId, a.nodeId) - tieBreak(rangeId, b.nodeId)) < 0
+  return (
+    (balanceTargets.excessOf(a) - balanceTargets.excessOf(b) ||
+      tieBreak(rangeId, a.nodeId) - tieBreak(rangeId, b.nodeId)) < 0
+  )
 }
 
 /** A hash that breaks ties deterministically, but differently for each range. */
@@ -195,6 +200,8 @@ export function replacement(
 }
 
 export function voterOn(range: ProjectedRange, node: ProjectedNode): ReplicaId {
-  const place = range.picture.descriptor.replicas.find(({ nodeId, type }) => nodeId === node.nodeId && type === 'voter')
+  const place = range.reported.descriptor.replicas.find(
+    ({ nodeId, type }) => nodeId === node.nodeId && type === 'voter',
+  )
   return place?.replicaId ?? 0
 }

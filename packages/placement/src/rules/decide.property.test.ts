@@ -1,7 +1,7 @@
 import { assert, type NodeId, SeededRandom } from '@cordillera/base'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import type { PlacementSettings } from './cluster-picture.js'
+import type { PlacementSettings } from './cluster-state.js'
 import { explainRange } from './explain.js'
 import { effectiveReplicas } from './initial-placement.js'
 import { LeaderBalancer } from './leader-balancer.js'
@@ -27,7 +27,7 @@ type Shape = typeof shape extends fc.Arbitrary<infer T> ? T : never
 
 function build({ racks, nodeCount, ranges, setting, picks, loads }: Shape, settings: Partial<PlacementSettings> = {}) {
   const localities = Array.from({ length: nodeCount }, (_, i) => `rack=${i % racks}`)
-  const cluster = new ClusterModel(localities, { replicas: setting, ...settings }).limit('cpu')
+  const cluster = new ClusterModel(localities, { replicas: setting, ...settings }).addBottleneck('cpu')
   for (let i = 0; i < ranges; i++) {
     const count = effectiveReplicas(setting, nodeCount)
     const first = picks[i]! % nodeCount
@@ -133,7 +133,7 @@ test('a cluster with failure domains settles with maximum diversity', () => {
 
 /** True if leader counts are balanced and true loads are within the inner band. */
 function isInnerBalanced(cluster: ClusterModel): boolean {
-  const projection = new ProjectedCluster(cluster.picture())
+  const projection = new ProjectedCluster(cluster.state())
   const { ranges, leading, sizes } = projection
   const { balanceTolerance, balanceLoadMinPerSec } = cluster.settings
   const band = loadBand(ranges, sizes, balanceTolerance, balanceLoadMinPerSec)
@@ -312,7 +312,7 @@ test('zipfian load is balanced, apart from hot ranges, and stays stable for a mi
   const cluster = new ClusterModel(
     Array.from({ length: 12 }, () => ''),
     { splitLoadPerSec: 1e9 },
-  ).limit('cpu')
+  ).addBottleneck('cpu')
   for (let rank = 1; rank <= 1200; rank++) {
     const first = random.below(12)
     const places = [first, first + 1 + random.below(5), first + 6 + random.below(6)]
@@ -322,7 +322,7 @@ test('zipfian load is balanced, apart from hot ranges, and stays stable for a mi
     )
   }
   settle(cluster)
-  const { leading, ranges, sizes } = new ProjectedCluster(cluster.picture())
+  const { leading, ranges, sizes } = new ProjectedCluster(cluster.state())
   const { balanceTolerance, balanceLoadMinPerSec } = cluster.settings
   const band = loadBand(ranges, sizes, balanceTolerance, balanceLoadMinPerSec)
   for (const node of leading) {
@@ -331,7 +331,7 @@ test('zipfian load is balanced, apart from hot ranges, and stays stable for a mi
   }
   expect(band.hotRanges.size).toBeGreaterThan(0)
   for (const { rangeId } of band.hotRanges) {
-    expect(explainRange(cluster.picture(), rangeId).map(({ code }) => code)).toContain('hot-range')
+    expect(explainRange(cluster.state(), rangeId).map(({ code }) => code)).toContain('hot-range')
   }
   for (let second = 0; second < 60; second++) expect(cluster.step()).toEqual([])
 })
@@ -340,7 +340,7 @@ test('16 uneven ranges on three nodes are balanced, and noise causes few moves',
   const random = new SeededRandom(7)
   let moved = 0
   for (let run = 0; run < 100; run++) {
-    const cluster = new ClusterModel(['', '', ''], { splitLoadPerSec: 1e9 }).limit('cpu')
+    const cluster = new ClusterModel(['', '', ''], { splitLoadPerSec: 1e9 }).addBottleneck('cpu')
     // Three eighths of the load is uniform, and the rest zipfian.
     const loads: number[] = Array(16).fill(100)
     for (let rank = 1; rank <= 3000; rank++) loads[random.below(16)]! += 320 / rank

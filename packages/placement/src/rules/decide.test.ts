@@ -2,11 +2,11 @@ import { describe, expect, it } from 'vitest'
 import { decide } from './decide.js'
 import { explainRange } from './explain.js'
 import type { DecisionKind, Operator } from './operator.js'
-import { NOW_MS, type SmallPicture, smallPicture } from './testing/small-picture.js'
+import { NOW_MS, type SmallCluster, smallCluster } from './testing/small-cluster.js'
 
 const flat = (count: number): string[] => Array.from({ length: count }, () => '')
-const decided = (small: SmallPicture): string[] =>
-  decide(smallPicture(small)).map(({ operator, code }) => `${code}: ${textOf(operator)}`)
+const decided = (small: SmallCluster): string[] =>
+  decide(smallCluster(small)).map(({ operator, code }) => `${code}: ${textOf(operator)}`)
 
 function textOf(operator: Operator): string {
   const { kind, rangeId } = operator
@@ -26,8 +26,8 @@ function textOf(operator: Operator): string {
   }
 }
 
-function why(small: SmallPicture, rangeId: number, kind: DecisionKind): string {
-  const { verdict, code } = explainRange(smallPicture(small), rangeId).find((answer) => answer.kind === kind)!
+function why(small: SmallCluster, rangeId: number, kind: DecisionKind): string {
+  const { verdict, code } = explainRange(smallCluster(small), rangeId).find((answer) => answer.kind === kind)!
   return `${verdict} ${code}`
 }
 
@@ -45,12 +45,12 @@ describe('the number of replicas', () => {
     const ranges = [[1], [1, 2], [1, 3]]
     const underWay: Operator[] = [{ kind: 'add-replica', rangeId: 2, to: 3 }]
     expect(decided({ nodes: flat(3), ranges, underWay })[0]).toBe('under-replicated: add 4 to 2')
-    const leaving: SmallPicture = { nodes: flat(4), states: { 4: 'decommissioning' }, underWay, ranges: [] }
+    const leaving: SmallCluster = { nodes: flat(4), states: { 4: 'decommissioning' }, underWay, ranges: [] }
     expect(decided({ ...leaving, ranges: [[1], [1, 2], [1, 3, 4]] })[0]).toBe('under-replicated: add 3 to 3')
   })
 
   it('does not become even unless it can become odd again', () => {
-    const small: SmallPicture = { nodes: flat(3), states: { 3: 'down' }, ranges: [[1]] }
+    const small: SmallCluster = { nodes: flat(3), states: { 3: 'down' }, ranges: [[1]] }
     expect(decided(small)).toEqual([])
     expect(why(small, 2, 'keep-replicas')).toBe('no no-target')
   })
@@ -59,9 +59,9 @@ describe('the number of replicas', () => {
     const ranges = [[1, 2, 3]]
     expect(decided({ nodes: flat(4), states: { 3: 'down' }, ranges })).toEqual([])
     expect(decided({ nodes: flat(4), states: { 3: 'dead' }, ranges })).toEqual(['dead-node: replace 2 from 3 to 4'])
-    const stuck: SmallPicture = { nodes: flat(3), states: { 3: 'dead' }, ranges }
+    const stuck: SmallCluster = { nodes: flat(3), states: { 3: 'dead' }, ranges }
     expect(decided(stuck)).toEqual([])
-    expect(explainRange(smallPicture(stuck), 2)[0]).toEqual({
+    expect(explainRange(smallCluster(stuck), 2)[0]).toEqual({
       kind: 'keep-replicas',
       verdict: 'no',
       code: 'no-target',
@@ -90,18 +90,18 @@ describe('the number of replicas', () => {
   })
 
   it('shrinks by a sick replica if writes would otherwise have to wait for one', () => {
-    const small: SmallPicture = { nodes: flat(5), ranges: [[1, 2, 3, 4, 5]] }
-    const picture = smallPicture(small)
-    const nodes = picture.nodes.map((node) => ({ ...node, isUnhealthy: node.nodeId >= 4 }))
-    expect(decide({ ...picture, nodes }).map(({ operator }) => textOf(operator))).toEqual(['remove 2 from 4'])
+    const small: SmallCluster = { nodes: flat(5), ranges: [[1, 2, 3, 4, 5]] }
+    const state = smallCluster(small)
+    const nodes = state.nodes.map((node) => ({ ...node, isUnhealthy: node.nodeId >= 4 }))
+    expect(decide({ ...state, nodes }).map(({ operator }) => textOf(operator))).toEqual(['remove 2 from 4'])
     const ranges = [{ on: [1, 2, 3, 4, 5], behind: [4, 5] }]
     expect(decided({ ...small, ranges })).toEqual(['over-replicated: remove 2 from 4'])
   })
 
   it('cannot change without a quorum, and the explanation names the remedy', () => {
-    const small: SmallPicture = { nodes: flat(5), states: { 2: 'dead', 3: 'dead' }, ranges: [[1, 2, 3]] }
+    const small: SmallCluster = { nodes: flat(5), states: { 2: 'dead', 3: 'dead' }, ranges: [[1, 2, 3]] }
     expect(decided(small)).toEqual([])
-    const [answer] = explainRange(smallPicture(small), 2)
+    const [answer] = explainRange(smallCluster(small), 2)
     expect(answer).toMatchObject({ verdict: 'no', code: 'no-quorum' })
     expect(answer!.detail).toMatch(/1 of 3 voters .* range recover --unsafe/)
   })
@@ -119,20 +119,20 @@ describe('placement leaves alone', () => {
     ['joint', { on: [1, 2, 3, 4], types: { 3: 'outgoing' as const, 4: 'incoming' as const } }],
     ['no-leader', { on: [1, 2, 3], leader: 0 }],
   ])('a range in state %s', (code, range) => {
-    const small: SmallPicture = { nodes: flat(4), states: { 2: 'dead' }, ranges: [range] }
+    const small: SmallCluster = { nodes: flat(4), states: { 2: 'dead' }, ranges: [range] }
     expect(decided(small)).toEqual([])
     expect(why(small, 2, 'keep-replicas')).toBe(`wait ${code}`)
   })
 
-  it('a range with a replica on a node that is not in the picture', () => {
-    const small: SmallPicture = { nodes: ['rack=a', 'rack=b', 'rack=c', 'rack=d'], ranges: [[1, 2, 99]] }
+  it('a range with a replica on a node that is not in the cluster state', () => {
+    const small: SmallCluster = { nodes: ['rack=a', 'rack=b', 'rack=c', 'rack=d'], ranges: [[1, 2, 99]] }
     expect(decided(small)).toEqual([])
     expect(why(small, 2, 'spread-replicas')).toBe('wait node-down')
   })
 
   it('a range below the split limits, and names the limits that apply', () => {
     const detail = (splitLoadPerSec: number) =>
-      explainRange(smallPicture({ nodes: flat(3), ranges: [[1, 2, 3]], settings: { splitLoadPerSec } }), 2).find(
+      explainRange(smallCluster({ nodes: flat(3), ranges: [[1, 2, 3]], settings: { splitLoadPerSec } }), 2).find(
         ({ kind }) => kind === 'split',
       )
     expect(detail(2_500)).toMatchObject({
@@ -148,7 +148,7 @@ describe('placement leaves alone', () => {
   })
 
   it('everything but a drain, when placement is off', () => {
-    const small: SmallPicture = {
+    const small: SmallCluster = {
       nodes: flat(4),
       states: { 1: 'draining', 4: 'decommissioning' },
       ranges: [
@@ -158,25 +158,25 @@ describe('placement leaves alone', () => {
       settings: { placementEnabled: false },
     }
     expect(decided(small)).toEqual(['drain: transfer 2 from 1 to 2'])
-    expect(explainRange(smallPicture(small), 2)).toMatchObject([{ code: 'placement-off' }, { verdict: 'do' }])
+    expect(explainRange(smallCluster(small), 2)).toMatchObject([{ code: 'placement-off' }, { verdict: 'do' }])
   })
 
   it('everything, when placement is off', () => {
-    const small: SmallPicture = {
+    const small: SmallCluster = {
       nodes: flat(4),
       states: { 2: 'dead' },
       ranges: [[1, 2, 3]],
       settings: { placementEnabled: false },
     }
     expect(decided(small)).toEqual([])
-    expect(explainRange(smallPicture(small), 2)).toMatchObject([{ verdict: 'no', code: 'placement-off' }])
-    expect(explainRange(smallPicture(small), 77)).toMatchObject([{ verdict: 'no', code: 'unknown-range' }])
+    expect(explainRange(smallCluster(small), 2)).toMatchObject([{ verdict: 'no', code: 'placement-off' }])
+    expect(explainRange(smallCluster(small), 77)).toMatchObject([{ verdict: 'no', code: 'unknown-range' }])
   })
 })
 
 describe('nodes that leave', () => {
   it('hand their leaderships over first, and then their replicas', () => {
-    const small: SmallPicture = {
+    const small: SmallCluster = {
       nodes: flat(4),
       states: { 1: 'decommissioning' },
       ranges: [
@@ -188,14 +188,14 @@ describe('nodes that leave', () => {
   })
 
   it('pass the leadership of a sole voter to its replacement', () => {
-    const small: SmallPicture = { nodes: flat(2), states: { 1: 'decommissioning' }, ranges: [[1]] }
+    const small: SmallCluster = { nodes: flat(2), states: { 1: 'decommissioning' }, ranges: [[1]] }
     expect(decided(small)).toEqual(['decommission: replace 2 from 1 to 2 leading'])
   })
 
   it('keep their replicas while they drain, and are given none', () => {
-    const small: SmallPicture = { nodes: flat(4), states: { 1: 'draining', 4: 'draining' }, ranges: [[1, 2, 3]] }
+    const small: SmallCluster = { nodes: flat(4), states: { 1: 'draining', 4: 'draining' }, ranges: [[1, 2, 3]] }
     expect(decided(small)).toEqual(['drain: transfer 2 from 1 to 2'])
-    const behind: SmallPicture = { ...small, ranges: [{ on: [1, 2, 3], behind: [2] }] }
+    const behind: SmallCluster = { ...small, ranges: [{ on: [1, 2, 3], behind: [2] }] }
     expect(decided(behind)).toEqual(['drain: transfer 2 from 1 to 3'])
   })
 })
@@ -210,7 +210,7 @@ describe('failure domains', () => {
   })
 
   it('cause no moves if all nodes are in the same one', () => {
-    const small: SmallPicture = { nodes: ['rack=a', 'rack=a', 'rack=a'], ranges: [[1, 2, 3]] }
+    const small: SmallCluster = { nodes: ['rack=a', 'rack=a', 'rack=a'], ranges: [[1, 2, 3]] }
     expect(decided(small)).toEqual([])
     expect(why(small, 2, 'spread-replicas')).toBe('no well-spread')
   })
@@ -226,7 +226,7 @@ describe('balance', () => {
 
   it('waits for repairs', () => {
     const ranges = Array.from({ length: 12 }, () => [1, 2, 3])
-    const small: SmallPicture = { nodes: flat(5), states: { 3: 'dead' }, ranges }
+    const small: SmallCluster = { nodes: flat(5), states: { 3: 'dead' }, ranges }
     for (const move of decided(small)) expect(move).toMatch(/^(dead-node|leader-count)/)
     expect(why(small, 13, 'keep-replicas')).toBe('wait enough-under-way')
     expect(why(small, 13, 'balance-replicas')).toBe('wait repairs-first')
@@ -236,7 +236,7 @@ describe('balance', () => {
     const lost = Array.from({ length: 12 }, () => [1, 2, 3])
     const others = Array.from({ length: 12 }, (_, i) => [4 + (i % 3), 4 + ((i + 1) % 3), 4 + ((i + 2) % 3)])
     const ranges = [...lost, ...others]
-    const replacements = (small: SmallPicture) => decided(small).filter((text) => text.includes('replace'))
+    const replacements = (small: SmallCluster) => decided(small).filter((text) => text.includes('replace'))
     for (const text of replacements({ nodes: flat(8), states: { 3: 'dead' }, ranges }))
       expect(text).toMatch(/^dead-node/)
     expect(replacements({ nodes: flat(8), ranges }).length).toBeGreaterThan(0)
@@ -307,7 +307,7 @@ describe('balance', () => {
   })
 
   it('leaves a hot range in place and explains why', () => {
-    const small: SmallPicture = {
+    const small: SmallCluster = {
       utilizations: [1],
       nodes: flat(3),
       ranges: [{ on: [1, 2, 3], readsPerSec: 10_000 }, [2, 3, 1], [3, 1, 2]],
@@ -320,7 +320,7 @@ describe('balance', () => {
 
 describe('splits', () => {
   const settings = { rangesMin: 100 }
-  const one = (range: object): SmallPicture => ({ nodes: flat(1), settings, ranges: [{ on: [1], ...range }] })
+  const one = (range: object): SmallCluster => ({ nodes: flat(1), settings, ranges: [{ on: [1], ...range }] })
 
   it('happen by size', () => {
     expect(decided(one({ bytes: 65 << 20 }))).toEqual(['size: split 2'])
@@ -342,13 +342,13 @@ describe('merges', () => {
   const nodes = flat(3)
 
   it('join small, cold neighbours on the same nodes', () => {
-    const small: SmallPicture = { nodes, ranges: [cold([1, 2, 3]), cold([2, 3, 1])] }
+    const small: SmallCluster = { nodes, ranges: [cold([1, 2, 3]), cold([2, 3, 1])] }
     expect(decided(small)).toEqual(['small-neighbours: merge 2 with 3'])
     expect(why(small, 3, 'merge')).toBe('no no-right-neighbour')
   })
 
   it('first move the right neighbour to the same nodes, its leader last', () => {
-    const six = (right: number[]): SmallPicture => ({ nodes: flat(6), ranges: [cold([1, 2, 3]), cold(right)] })
+    const six = (right: number[]): SmallCluster => ({ nodes: flat(6), ranges: [cold([1, 2, 3]), cold(right)] })
     expect(decided(six([4, 5, 6]))).toEqual([expect.stringMatching(/^align-for-merge: replace 3 from [56] to [123]$/)])
     expect(decided(six([4, 1, 2]))).toEqual([expect.stringMatching(/^align-for-merge: transfer 3 from 4 to [12]$/)])
     expect(decided(six([2, 1, 4]))).toEqual(['align-for-merge: replace 3 from 4 to 3'])
@@ -366,15 +366,15 @@ describe('merges', () => {
     ['wait no-leader', {}, { leader: 0 }, {}],
     ['wait replica-unfit', {}, { behind: [3] }, {}],
   ])('%s', (expected, left, right, settings) => {
-    const small: SmallPicture = { nodes, settings, ranges: [cold([1, 2, 3], left), cold([1, 2, 3], right)] }
+    const small: SmallCluster = { nodes, settings, ranges: [cold([1, 2, 3], left), cold([1, 2, 3], right)] }
     expect(decided(small).filter((text) => text.includes('merge'))).toEqual([])
     expect(why(small, 'rangeId' in left ? 1 : 2, 'merge')).toBe(expected)
   })
 
   it('of busy neighbours need proof that a node can carry both, unless they have begun', () => {
     const busy = (on: number[]) => cold(on, { readsPerSec: 1_000, loadMaxPerSec: 1_000 })
-    const picture = smallPicture({ nodes, ranges: [busy([1, 2, 3]), busy([2, 3, 1])] })
-    const kinds = (changes: object) => decide({ ...picture, ...changes }).map(({ kind }) => kind)
+    const state = smallCluster({ nodes, ranges: [busy([1, 2, 3]), busy([2, 3, 1])] })
+    const kinds = (changes: object) => decide({ ...state, ...changes }).map(({ kind }) => kind)
     expect(kinds({ provenUsage: { cpu: 1_500, written: 0, sent: 0 } })).toEqual([])
     expect(kinds({ provenUsage: { cpu: 2_000, written: 0, sent: 0 } })).toEqual(['merge'])
     expect(kinds({ aligning: new Set([3]) })).toEqual(['merge'])
@@ -382,7 +382,7 @@ describe('merges', () => {
 
   it('do not overlap, and wait for their turn', () => {
     const ranges = Array.from({ length: 5 }, () => cold([1, 2, 3]))
-    const small: SmallPicture = { nodes: flat(3), ranges, settings: { mergesMax: 1, transfersPerNodeMax: 0 } }
+    const small: SmallCluster = { nodes: flat(3), ranges, settings: { mergesMax: 1, transfersPerNodeMax: 0 } }
     expect(decided(small)).toEqual(['small-neighbours: merge 2 with 3'])
     expect(why(small, 3, 'merge')).toBe('wait paired-elsewhere')
     expect(why(small, 4, 'merge')).toBe('wait enough-under-way')
@@ -391,7 +391,7 @@ describe('merges', () => {
 
 it('the leadership of the system range is never moved for balance', () => {
   const ranges = [1, 10, 11, 12].map((rangeId) => ({ on: [1, 2, 3], rangeId, leader: 1 }))
-  const small: SmallPicture = { nodes: flat(3), ranges, settings: { transfersPerNodeMax: 1 } }
+  const small: SmallCluster = { nodes: flat(3), ranges, settings: { transfersPerNodeMax: 1 } }
   const moves = decided(small).filter((text) => text.startsWith('leader-count'))
   expect(moves.length).toBeGreaterThan(0)
   for (const move of moves) expect(move).not.toMatch(/transfer 1 /)
@@ -400,10 +400,10 @@ it('the leadership of the system range is never moved for balance', () => {
 
 it('every decision and explanation has a readable detail', () => {
   const ranges = Array.from({ length: 12 }, (_, i) => ({ on: [1, 2, 3], bytes: i << 23, readsPerSec: i * 400 }))
-  const picture = smallPicture({ nodes: ['a=1', 'a=1', 'a=2', 'a=2', 'a=3'], states: { 2: 'dead' }, ranges })
-  for (const { detail } of decide(picture)) expect(detail).toMatch(/\w+ \w+/)
-  for (const { descriptor } of picture.ranges) {
-    for (const { detail } of explainRange(picture, descriptor.rangeId)) {
+  const state = smallCluster({ nodes: ['a=1', 'a=1', 'a=2', 'a=2', 'a=3'], states: { 2: 'dead' }, ranges })
+  for (const { detail } of decide(state)) expect(detail).toMatch(/\w+ \w+/)
+  for (const { descriptor } of state.ranges) {
+    for (const { detail } of explainRange(state, descriptor.rangeId)) {
       expect(detail).toMatch(/\w+ \w+/)
       expect(detail).not.toMatch(/undefined|NaN/)
     }
@@ -412,7 +412,7 @@ it('every decision and explanation has a readable detail', () => {
 
 describe('the system range', () => {
   const five = flat(5)
-  const system = (...on: number[]): SmallPicture['ranges'] => [{ rangeId: 1, start: '', on }]
+  const system = (...on: number[]): SmallCluster['ranges'] => [{ rangeId: 1, start: '', on }]
 
   it('has a voter on each of five nodes, and no more on nine', () => {
     expect(decided({ nodes: flat(4), ranges: system(1, 2, 3) })).toEqual([])
@@ -421,7 +421,7 @@ describe('the system range', () => {
     ])
     expect(decided({ nodes: five, ranges: system(1, 2, 3, 4) })).toEqual(['under-replicated: add 1 to 5'])
     expect(decided({ nodes: flat(9), ranges: system(1, 2, 3, 4, 5) })).toEqual([])
-    expect(explainRange(smallPicture({ nodes: five, ranges: system(1, 2, 3, 4, 5) }), 1)[0]).toMatchObject({
+    expect(explainRange(smallCluster({ nodes: five, ranges: system(1, 2, 3, 4, 5) }), 1)[0]).toMatchObject({
       code: 'enough-replicas',
       detail: 'has 5 of 5 replicas, so that the system range survives more lost nodes',
     })

@@ -1,4 +1,4 @@
-import { type ClusterPicture, scaleLimits } from './cluster-picture.js'
+import { type ClusterState, scaleLimits } from './cluster-state.js'
 import { describeAction } from './describe.js'
 import { balanceFollowers } from './follower-balance.js'
 import { chooseDrain, chooseRepair, repairUrgency } from './keep-replicas.js'
@@ -15,10 +15,10 @@ import { chooseSpread } from './spread-replicas.js'
 const STEP_RANGES = 256
 
 /** Returns the next operators, most urgent first, for ranges that have none running. */
-export function decide(picture: ClusterPicture): Decision[] {
-  const { settings, nodes } = picture
+export function decide(state: ClusterState): Decision[] {
+  const { settings, nodes } = state
   const hasWork = settings.placementEnabled || nodes.some(({ membership }) => membership === 'draining')
-  const round = hasWork ? new SchedulingRound(picture) : undefined
+  const round = hasWork ? new SchedulingRound(state) : undefined
   for (const _ of round?.steps() ?? []);
   return round?.decisions ?? []
 }
@@ -30,9 +30,9 @@ export class SchedulingRound {
   readonly pause: 'paused' | 'scattering' | undefined
   #isRepairing = false
 
-  constructor(picture: ClusterPicture) {
-    this.cluster = new ProjectedCluster({ ...picture, settings: scaleLimits(picture) })
-    const { pausedForMs, isScattering } = picture.settings
+  constructor(state: ClusterState) {
+    this.cluster = new ProjectedCluster({ ...state, settings: scaleLimits(state) })
+    const { pausedForMs, isScattering } = state.settings
     this.pause = pausedForMs > 0 ? 'paused' : isScattering ? 'scattering' : undefined
   }
 
@@ -40,8 +40,8 @@ export class SchedulingRound {
   *steps(): Generator<void> {
     // The projection that the constructor made is a step of its own.
     yield
-    const { picture } = this.cluster
-    if (!picture.settings.placementEnabled) {
+    const { state } = this.cluster
+    if (!state.settings.placementEnabled) {
       // A drain is an administrator's command, so it still works. A decommission waits.
       yield* this.#ask('drain-leaders', (cluster, range) =>
         range.leader?.isLeaving ? 'placement-off' : chooseDrain(cluster, range),

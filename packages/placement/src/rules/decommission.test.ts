@@ -2,10 +2,10 @@ import { describe, expect, it } from 'vitest'
 import { decide } from './decide.js'
 import { decideDecommission } from './decommission.js'
 import { explainRange } from './explain.js'
-import { type SmallPicture, smallPicture } from './testing/small-picture.js'
+import { type SmallCluster, smallCluster } from './testing/small-cluster.js'
 
 const nodes = (count: number): string[] => Array.from({ length: count }, () => '')
-const ask = (small: SmallPicture, nodeId = 1) => decideDecommission(smallPicture(small), nodeId)
+const ask = (small: SmallCluster, nodeId = 1) => decideDecommission(smallCluster(small), nodeId)
 
 describe('a decommission', () => {
   it('is possible if the replicas fit on the other nodes', () => {
@@ -47,12 +47,12 @@ describe('a decommission', () => {
   })
 
   it('does not count on a node that is already leaving', () => {
-    const small: SmallPicture = { nodes: nodes(4), states: { 4: 'decommissioning' }, ranges: [[1, 2, 3]] }
+    const small: SmallCluster = { nodes: nodes(4), states: { 4: 'decommissioning' }, ranges: [[1, 2, 3]] }
     expect(ask(small)).toMatchObject({ verdict: 'blocked', code: 'too-few-nodes' })
   })
 
   it('removes no replica if two nodes are wrongly leaving at once', () => {
-    const picture = smallPicture({
+    const state = smallCluster({
       nodes: nodes(4),
       states: { 3: 'decommissioning', 4: 'decommissioning' },
       ranges: [
@@ -60,9 +60,9 @@ describe('a decommission', () => {
         [2, 3, 4],
       ],
     })
-    const kinds = decide(picture).map(({ operator }) => operator.kind)
+    const kinds = decide(state).map(({ operator }) => operator.kind)
     expect(kinds).not.toContain('remove-replica')
-    expect(explainRange(picture, 2).find(({ kind }) => kind === 'keep-replicas')).toMatchObject({ code: 'no-target' })
+    expect(explainRange(state, 2).find(({ kind }) => kind === 'keep-replicas')).toMatchObject({ code: 'no-target' })
   })
 
   it('of a dead node is possible', () => {

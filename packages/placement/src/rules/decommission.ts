@@ -1,6 +1,6 @@
 import type { NodeId } from '@cordillera/base'
 import { hasQuorum } from './candidates.js'
-import type { ClusterPicture } from './cluster-picture.js'
+import type { ClusterState } from './cluster-state.js'
 import { listRanges } from './describe.js'
 import { effectiveReplicas } from './initial-placement.js'
 import { countMachines, isNamedBy } from './machines.js'
@@ -27,8 +27,8 @@ export type DecommissionCode =
  * Checks whether a node can be emptied, before or during its decommissioning. Removing a node must
  * never lower the replication factor: an administrator has to change that setting first.
  */
-export function decideDecommission(picture: ClusterPicture, nodeId: NodeId): DecommissionAnswer {
-  const cluster = new ProjectedCluster(picture)
+export function decideDecommission(state: ClusterState, nodeId: NodeId): DecommissionAnswer {
+  const cluster = new ProjectedCluster(state)
   const node = cluster.nodes.find((known) => known.nodeId === nodeId)
   const held = cluster.ranges.filter(({ members }) => members.some((member) => isNamedBy(member, nodeId)))
   const rangesLeft = held.length
@@ -38,7 +38,7 @@ export function decideDecommission(picture: ClusterPicture, nodeId: NodeId): Dec
     return { verdict: 'done', code: 'empty', detail: `node ${nodeId} has no replicas left` }
   }
 
-  const { settings } = picture
+  const { settings } = state
   const staying = cluster.nodes.filter((other) => !isNamedBy(other, nodeId) && !other.isLeaving)
   const machines = countMachines([node, ...staying])
   const before = effectiveReplicas(settings.replicas, machines)

@@ -1,7 +1,7 @@
 import { listIds, mebibytes } from '@cordillera/base'
 import { type Bottleneck, findBottleneck } from './bottleneck.js'
 import { liveCount } from './candidates.js'
-import { weightOf } from './cluster-picture.js'
+import { weightOf } from './cluster-state.js'
 import { estimateSplitGain, isLimitedByBytes, ledLoad, SPLIT_COST } from './load-splits.js'
 import type { ActionCode, RuleAction } from './operator.js'
 import type { ProjectedCluster, ProjectedNode, ProjectedRange } from './projected-cluster.js'
@@ -15,14 +15,14 @@ const USAGE_NAMES: Record<keyof Usage, string> = { cpu: 'CPU time', written: 'by
 /** Says why an operator was chosen. Call it before the projection includes that operator. */
 export function describeAction(cluster: ProjectedCluster, { code, operator }: RuleAction): string {
   const range = cluster.range(operator.rangeId)!
-  const { rangeSplitBytes, rangeSplitEagerly } = cluster.picture.settings
+  const { rangeSplitBytes, rangeSplitEagerly } = cluster.state.settings
   switch (operator.kind) {
     case 'split':
       if (code !== 'size' && rangeSplitEagerly)
         return `serves ${rate(range.requests)}, more than one node's share, and rangeSplitEagerly is on`
       if (code !== 'size')
         return `${describeWork(range)}, and ${describeBottleneck(cluster, range)}; ${describeSplitGain(cluster, range)}`
-      return `holds ${mebibytes(range.picture.bytes)}, more than the limit of ${mebibytes(rangeSplitBytes)}`
+      return `holds ${mebibytes(range.reported.bytes)}, more than the limit of ${mebibytes(rangeSplitBytes)}`
     case 'merge':
       return `range ${operator.rangeId} and range ${operator.rightId} are small, and one range can serve their requests`
     case 'add-replica':
@@ -60,7 +60,7 @@ export function describeRates({ requests, activity }: ProjectedRange): string {
 /** Names the resource that a split of the range would have to relieve. */
 export function describeBottleneck(cluster: ProjectedCluster, range: ProjectedRange): string {
   const bottleneck = isLimitedByBytes(cluster, range)
-    ? findBottleneck(cluster.picture.nodes, ['link', 'disk'])
+    ? findBottleneck(cluster.state.nodes, ['link', 'disk'])
     : undefined
   const { nodeId, utilization } = range.leader!
   if (bottleneck === undefined) return `the CPU of node ${nodeId} is ${percent(utilization.cpu)} busy`
@@ -87,18 +87,18 @@ function compareUsage(cluster: ProjectedCluster, from: ProjectedNode, to: Projec
 
 function whyMoved(cluster: ProjectedCluster, code: ActionCode, from: ProjectedNode, to: ProjectedNode): string {
   if (code === 'load') return compareUsage(cluster, from, to)
-  const { picture } = cluster
-  const [giver, taker] = [from, to].map(({ at }) => weightOf(picture.nodes[at]))
-  const weights = giver === taker ? '' : `, with weights of ${giver} and ${taker}`
+  const { state } = cluster
+  const [giver, receiver] = [from, to].map(({ at }) => weightOf(state.nodes[at]))
+  const weights = giver === receiver ? '' : `, with weights of ${giver} and ${receiver}`
   const reasons: Partial<Record<ActionCode, string>> = {
     exchange: `node ${to.nodeId} gives up a busier range, and takes this one in return`,
     'dead-node':
-      picture.nodes[from.at]?.contact.writtenOff === 'lost'
+      state.nodes[from.at]?.liveness.writtenOff === 'lost'
         ? `node ${from.nodeId} was given up in a recovery`
-        : `node ${from.nodeId} has been unreachable for more than ${picture.settings.deadAfterMs / 1000} s`,
+        : `node ${from.nodeId} has been unreachable for more than ${state.settings.deadAfterMs / 1000} s`,
     decommission: `node ${from.nodeId} is being decommissioned`,
     drain: `node ${from.nodeId} is draining`,
-    'preferred-locality': `leadersIn is "${picture.settings.leadersIn}", which prefers node ${to.nodeId} as the leader`,
+    'preferred-locality': `leadersIn is "${state.settings.leadersIn}", which prefers node ${to.nodeId} as the leader`,
     'failure-domain': 'the replicas can be spread more widely over failure domains',
     'align-for-merge': 'a merge needs the replicas on the same nodes as the left neighbour',
     'disk-space': `the disk of node ${from.nodeId} is filling up, and that of node ${to.nodeId} has more room`,

@@ -59,7 +59,7 @@ test.each([1, 3])('a small disk sheds just enough, and gets nothing back (compre
 
 test('a disk sheds although it is so full that its node is unhealthy', () => {
   const cluster = withDisks([60, 500, 500, 500], 80)
-  expect(cluster.picture().nodes[0]!.isUnhealthy).toBe(true)
+  expect(cluster.state().nodes[0]!.isUnhealthy).toBe(true)
   settle(cluster)
   expect(cluster.fillOf(1)).toBeLessThan(0.83)
 })
@@ -89,7 +89,7 @@ test('a full disk sheds its largest ranges, and no tiny one while those wait for
   expect(new Set(shedSizes(sizes))).toEqual(new Set([48 << 20]))
 })
 
-test('a full disk sheds a smaller range if the largest would take it far below its share', () => {
+test('a full disk sheds a smaller range if the largest would take it far below its target', () => {
   expect(shedSizes([60 << 20, 20 << 20, 10 << 20])).toEqual([20 << 20])
 })
 
@@ -249,9 +249,9 @@ test('every cost is finite, and an empty node with room always receives', () => 
       const { cluster } = drawCluster({ ...drawn, racks: 1 }, 200)
       const added = cluster.addNode('rack=0')
       added.disk = diskOf(500)
-      const { ranges, receivers, shares } = new ProjectedCluster(cluster.picture())
+      const { ranges, receivers, balanceTargets } = new ProjectedCluster(cluster.state())
       for (const range of ranges) {
-        const gains = receivers.map((to) => shares.gainOfMove(range, range.voters[0]!, to))
+        const gains = receivers.map((to) => balanceTargets.gainOfMove(range, range.voters[0]!, to))
         expect(gains.filter((gain) => !Number.isFinite(gain))).toEqual([])
       }
       settle(cluster)

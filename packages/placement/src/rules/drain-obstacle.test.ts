@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest'
 import { drainObstacle } from './drain-obstacle.js'
-import { type SmallPicture, smallPicture } from './testing/small-picture.js'
+import { type SmallCluster, smallCluster } from './testing/small-cluster.js'
 
 const nodes = (count: number): string[] => Array.from({ length: count }, () => '')
-const why = (small: SmallPicture, nodeId = 1) => drainObstacle(smallPicture(small), nodeId)
+const why = (small: SmallCluster, nodeId = 1) => drainObstacle(smallCluster(small), nodeId)
 
 describe('draining a node', () => {
   const ranges = [

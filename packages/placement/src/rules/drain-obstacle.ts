@@ -1,13 +1,13 @@
 import type { NodeId } from '@cordillera/base'
-import type { ClusterPicture } from './cluster-picture.js'
+import type { ClusterState } from './cluster-state.js'
 import { listRanges } from './describe.js'
 import { isNamedBy } from './machines.js'
 import { ProjectedCluster, type ProjectedNode } from './projected-cluster.js'
 
 /** Explains why the node could not hand over all leaderships. Returns undefined if it could. */
-export function drainObstacle(picture: ClusterPicture, nodeId: NodeId): string | undefined {
+export function drainObstacle(state: ClusterState, nodeId: NodeId): string | undefined {
   const isDrained = (node: ProjectedNode): boolean => isNamedBy(node, nodeId)
-  const stuck = new ProjectedCluster(picture).ranges.filter(
+  const stuck = new ProjectedCluster(state).ranges.filter(
     ({ voters }) => voters.some(isDrained) && !voters.some((voter) => !isDrained(voter) && voter.receives),
   )
   if (stuck.length === 0) return undefined

@@ -2,7 +2,7 @@ import { mebibytes, type RangeId, roughDuration } from '@cordillera/base'
 import { describeMergeObstacle, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { findBottleneck } from './bottleneck.js'
 import { liveCount, whyBlocked, whyNotMovable } from './candidates.js'
-import type { ClusterPicture } from './cluster-picture.js'
+import type { ClusterState } from './cluster-state.js'
 import { decide, SchedulingRound } from './decide.js'
 import {
   byteRate,
@@ -30,16 +30,16 @@ import { chooseMerge, chooseSizeSplit, findMergeObstacle } from './split-and-mer
 import { chooseSpread } from './spread-replicas.js'
 
 /** Runs the same round as {@link decide}, and reports what each rule says about one range. */
-export function explainRange(picture: ClusterPicture, rangeId: RangeId): RuleExplanation[] {
+export function explainRange(state: ClusterState, rangeId: RangeId): RuleExplanation[] {
   // A replica is missing until its replacement is complete, so running operators do not count.
-  const ranges = picture.ranges.filter(({ descriptor }) => descriptor.rangeId === rangeId)
-  const present = new ProjectedCluster({ ...picture, ranges, underWay: [] })
+  const ranges = state.ranges.filter(({ descriptor }) => descriptor.rangeId === rangeId)
+  const present = new ProjectedCluster({ ...state, ranges, underWay: [] })
   const range = present.range(rangeId)
   const code = range === undefined ? 'unknown-range' : 'placement-off'
   const answers: RuleExplanation[] =
-    range !== undefined && picture.settings.placementEnabled
-      ? explainRound(new SchedulingRound(picture), rangeId)
-      : [{ kind: 'keep-replicas', verdict: 'no', code, detail: REASONS[code] }, ...explainDrain(picture, rangeId)]
+    range !== undefined && state.settings.placementEnabled
+      ? explainRound(new SchedulingRound(state), rangeId)
+      : [{ kind: 'keep-replicas', verdict: 'no', code, detail: REASONS[code] }, ...explainDrain(state, rangeId)]
   const missing = range && describeMissing(present, range)
   if (missing === undefined) return answers
   return answers.map((one) =>
@@ -47,8 +47,8 @@ export function explainRange(picture: ClusterPicture, rangeId: RangeId): RuleExp
   )
 }
 
-function explainDrain(picture: ClusterPicture, rangeId: RangeId): RuleExplanation[] {
-  return decide(picture)
+function explainDrain(state: ClusterState, rangeId: RangeId): RuleExplanation[] {
+  return decide(state)
     .filter(({ operator }) => operator.rangeId === rangeId)
     .map(({ kind, code, detail }) => ({ kind, verdict: 'do', code, detail }))
 }
@@ -82,10 +82,10 @@ function whyReplicasStay(round: SchedulingRound, range: ProjectedRange): RuleCho
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
   const loads = new LeaderBalancer(cluster)
-  const { shares } = cluster
+  const { balanceTargets } = cluster
   const isUneven = (node: ProjectedNode): boolean =>
-    shares.isOutside(node) || (hasBusyFollowers(range) && node !== range.leader && loads.isOverloaded(node))
-  const overfull = range.voters.find((node) => shares.isOverfull(node))
+    balanceTargets.isOutside(node) || (hasBusyFollowers(range) && node !== range.leader && loads.isOverloaded(node))
+  const overfull = range.voters.find((node) => balanceTargets.isOverfull(node))
   if (overfull !== undefined) return round.whyReplicasWait() ?? chooseShed(cluster, range, overfull)
   if (!cluster.receivers.some(isUneven)) return 'balanced'
   const wait = round.whyReplicasWait() ?? whyNotMovable(cluster, range)
@@ -95,12 +95,12 @@ function whyReplicasStay(round: SchedulingRound, range: ProjectedRange): RuleCho
 function whyLeaderStays(cluster: ProjectedCluster, range: ProjectedRange): RefusalCode {
   if (range.rangeId === SYSTEM_RANGE_ID) return 'system-range'
   const balance = new LeaderBalancer(cluster)
-  if (cluster.limits.length > 0 && balance.isHot(range)) return 'hot-range'
+  if (cluster.bottlenecks.length > 0 && balance.isHot(range)) return 'hot-range'
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
   const isUneven = range.voters.some((node) => node.mayLead && balance.isOutside(node))
-  if (!isUneven) return cluster.picture.settings.isLoadNew ? 'load-is-new' : 'balanced'
-  const { transfersPerNodeMax } = cluster.picture.settings
+  if (!isUneven) return cluster.state.settings.isLoadNew ? 'load-is-new' : 'balanced'
+  const { transfersPerNodeMax } = cluster.state.settings
   return (range.leader?.transfersFrom ?? 0) >= transfersPerNodeMax ? 'enough-under-way' : 'no-better-node'
 }
 
@@ -111,8 +111,8 @@ export function describeRefusal(
   code: RefusalCode,
   range: ProjectedRange,
 ): string {
-  const { ranges, receivers, picture } = cluster
-  const { settings, nowMs, underWay } = picture
+  const { ranges, receivers, state } = cluster
+  const { settings, nowMs, underWay } = state
   switch (code) {
     case 'under-way': {
       const operator = underWay.find(({ rangeId }) => rangeId === range.rangeId)
@@ -122,7 +122,7 @@ export function describeRefusal(
       return `only ${liveCount(range.voters)} of ${range.voters.length} voters are reachable: bring nodes back or, if they are lost for good, run range recover --unsafe`
     case 'no-target': {
       if (kind === 'drain-leaders') return 'no other replica can take over: all are unreachable, draining or lagging'
-      const members = picture.nodes.filter(({ membership }) => membership !== 'decommissioned')
+      const members = state.nodes.filter(({ membership }) => membership !== 'decommissioned')
       return `no node is free: ${countMachines(receivers)} of ${countMachines(members)} accept replicas, and the range needs ${cluster.replicasOf(range)}; add a node or lower the replicas setting`
     }
     case 'replica-missing':
@@ -132,7 +132,7 @@ export function describeRefusal(
     case 'hot-range':
       return `${describeWork(range)}, more than any node's fair share: moving it would not help`
     case 'below-limits': {
-      const [size, limit] = [`${mebibytes(range.picture.bytes)} in tables`, mebibytes(settings.rangeSplitBytes)]
+      const [size, limit] = [`${mebibytes(range.reported.bytes)} in tables`, mebibytes(settings.rangeSplitBytes)]
       return settings.splitLoadPerSec === Number.POSITIVE_INFINITY
         ? `${size} is below the limit of ${limit}; splitting by load is off because rangeSplitLoadPerSec is 0`
         : `${size} and ${describeRates(range)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)} or ${byteRate(settings.splitLoadPerSec)}`
@@ -148,7 +148,7 @@ export function describeRefusal(
       return settings.rangeSplitEagerly ? REASONS[code] : `${describeBottleneck(cluster, range)}, but ${REASONS[code]}`
     case 'balanced':
       // A hot range is left out of the balance, so its node may have far more load than the others.
-      return findBottleneck(picture.nodes) === undefined
+      return findBottleneck(state.nodes) === undefined
         ? `${REASONS[code]}; load counts only while a resource is full`
         : despiteBottleneck(cluster, 'the load that can move is balanced within the tolerance')
     case 'no-better-node':
@@ -157,14 +157,14 @@ export function describeRefusal(
     case 'would-not-pay':
       return `a split would not pay: ${describeSplitGain(cluster, range)}; followers do much of the work of a write, so add nodes`
     case 'cooldown': {
-      const changedMs = Math.max(range.picture.lastChangedMs, ranges[range.at + 1]?.picture.lastChangedMs ?? 0)
+      const changedMs = Math.max(range.reported.lastChangedMs, ranges[range.at + 1]?.reported.lastChangedMs ?? 0)
       const agoSec = Math.round((nowMs - changedMs) / 1000)
       return `it or its right neighbour was split off ${agoSec} s ago; merges wait ${settings.mergeCooldownMs / 1000} s`
     }
     case 'replica-unfit':
       return describeMergeObstacle(findMergeObstacle(range, ranges[range.at + 1]!)!)
     case 'merge-failed': {
-      const { detail, untilMs } = picture.failedMerges!.get(ranges[range.at + 1]!.rangeId)!
+      const { detail, untilMs } = state.failedMerges!.get(ranges[range.at + 1]!.rangeId)!
       return `${REASONS[code]}, and the next waits for ${roughDuration(untilMs - nowMs)}: ${detail}`
     }
     case 'few-ranges':
@@ -174,18 +174,18 @@ export function describeRefusal(
   }
 }
 
-/** Without the bottleneck, a rule that rests would seem to say that all is well. */
-function despiteBottleneck({ picture }: ProjectedCluster, reason: string): string {
-  const bottleneck = findBottleneck(picture.nodes)
+/** Without the bottleneck, a rule that does nothing would seem to say that all is well. */
+function despiteBottleneck({ state }: ProjectedCluster, reason: string): string {
+  const bottleneck = findBottleneck(state.nodes)
   return bottleneck === undefined ? reason : `${describeFullness(bottleneck)}, but ${reason}`
 }
 
 /** Says which voters are unreachable and for how long. Undefined if all of them are up. */
 function describeMissing(cluster: ProjectedCluster, range: ProjectedRange): string | undefined {
-  const { nodes, nowMs } = cluster.picture
+  const { nodes, nowMs } = cluster.state
   const missing = range.voters.flatMap(({ isUp, nodeId, at }) => {
     if (isUp) return []
-    const sinceMs = nodes[at]?.contact.sinceMs
+    const sinceMs = nodes[at]?.liveness.sinceMs
     if (sinceMs === undefined) return `node ${nodeId} has not reported`
     return `node ${nodeId} has been unreachable for ${roughDuration(nowMs - sinceMs)}`
   })

@@ -21,7 +21,7 @@ export function balanceFollowers(
 }
 
 function bestMoveFrom(cluster: ProjectedCluster, loads: LeaderBalancer, from: ProjectedNode): RuleAction | undefined {
-  const { shares } = cluster
+  const { balanceTargets } = cluster
   let best: { range: ProjectedRange; to: ProjectedNode; gain: number } | undefined
   for (const range of from.held) {
     if (!hasBusyFollowers(range) || range.leader === from || range.rangeId === SYSTEM_RANGE_ID) continue
@@ -30,9 +30,9 @@ function bestMoveFrom(cluster: ProjectedCluster, loads: LeaderBalancer, from: Pr
     for (const to of cluster.trusted) {
       if (!loads.isWorthSnapshot(asFollower, from, to)) continue
       const forLoad = loads.gainOfShift(asFollower, from, to)
-      const forShares = shares.gainOfMove(range, from, to)
-      const gain = forLoad + forShares
-      if (forLoad <= 0 || !isWorthwhile(forLoad, forShares) || gain <= (best?.gain ?? 0)) continue
+      const forTargets = balanceTargets.gainOfMove(range, from, to)
+      const gain = forLoad + forTargets
+      if (forLoad <= 0 || !isWorthwhile(forLoad, forTargets) || gain <= (best?.gain ?? 0)) continue
       if (whyNotMovableTo(cluster, range, from, to) === undefined) best = { range, to, gain }
     }
   }

@@ -19,13 +19,13 @@ import type { ProjectedCluster, ProjectedNode, ProjectedRange } from './projecte
 
 /** 0 is most urgent: one more failure would stop the range. Undefined if no repair is needed. */
 export function repairUrgency(cluster: ProjectedCluster, range: ProjectedRange): 0 | 1 | 2 | 3 | undefined {
-  const { voters, members, picture } = range
+  const { voters, members, reported } = range
   const isShort = voters.length < cluster.replicasOf(range) || voters.some(({ isDead }) => isDead)
   if (isShort) return (liveCount(voters) - 1) * 2 <= voters.length ? 0 : 1
   if (members.some(({ isLeaving }) => isLeaving)) return 2
   if (voters.length > cluster.replicasMaxOf(range)) return 3
   const isLearner = ({ type }: ReplicaPlace) => type === 'learner'
-  return members.length > voters.length && picture.descriptor.replicas.some(isLearner) ? 3 : undefined
+  return members.length > voters.length && reported.descriptor.replicas.some(isLearner) ? 3 : undefined
 }
 
 /** Restores the range's replication factor. Never leaves fewer live voters than a quorum. */
@@ -33,7 +33,7 @@ export function chooseRepair(cluster: ProjectedCluster, range: ProjectedRange): 
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
   const { voters, leader } = range
-  const stray = range.picture.descriptor.replicas.find(({ type }) => type === 'learner')
+  const stray = range.reported.descriptor.replicas.find(({ type }) => type === 'learner')
   if (stray !== undefined) {
     const { replicaId, nodeId } = stray
     return { code: 'stray-learner', operator: removal(cluster, range, replicaId, nodeId) }
@@ -91,10 +91,10 @@ function chooseRemoval(cluster: ProjectedCluster, range: ProjectedRange): RuleCh
 }
 
 /** False if the leader would refuse or delay the removal. See `decideRemoval`. */
-function canSpare({ voters, picture }: ProjectedRange, node: ProjectedNode): boolean {
+function canSpare({ voters, reported }: ProjectedRange, node: ProjectedNode): boolean {
   const rest = voters.filter((voter) => voter !== node)
   const isHealthy = ({ isUp, isUnhealthy }: ProjectedNode): boolean => isUp && !isUnhealthy
-  const isFit = (voter: ProjectedNode): boolean => isHealthy(voter) && !picture.behind?.includes(voter.nodeId)
+  const isFit = (voter: ProjectedNode): boolean => isHealthy(voter) && !reported.behind?.includes(voter.nodeId)
   const keepsMajority = (holds: typeof isFit): boolean =>
     rest.filter(holds).length * 2 > rest.length || voters.filter(holds).length * 2 <= voters.length
   return hasQuorum(rest) && keepsMajority(isHealthy) && keepsMajority(isFit)
@@ -107,11 +107,11 @@ function removal(cluster: ProjectedCluster, range: ProjectedRange, replicaId: Re
 
 /** Moves a draining or leaving node's leadership to the most preferred voter that leads the least. */
 export function chooseDrain(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
-  const { leader, voters, state } = range
+  const { leader, voters, status } = range
   if (leader === undefined) return 'no-leader'
-  const membership = cluster.picture.nodes[leader.at]?.membership
+  const membership = cluster.state.nodes[leader.at]?.membership
   if (membership === undefined || membership === 'member') return 'in-place'
-  if (state !== 'free') return state
+  if (status !== 'free') return status
   const able = voters.filter((node) => node.receives && canTakeOver(range, node))
   if (able.length === 0) return 'no-target'
   const rankOf = (node: ProjectedNode): number => (node.isTrusted ? node.rank : cluster.preference.length)

@@ -33,15 +33,15 @@ import {
 } from './tolerance-band.js'
 
 /**
- * Balances the load while some node has a limit, and the leader counts at all times. Load comes
- * first: a move for load may make the counts less even, but a transfer for the counts never does that
- * to the load. So the two cannot undo each other; see decision 0004. The rules that move replicas ask
- * this class what a move does to the load.
+ * Balances the load while some node has a bottleneck, and the leader counts at all times. Load
+ * comes first: a move for load may make the counts less even, but a transfer for the counts never
+ * does that to the load. So the two cannot undo each other; see decision 0004. The rules that move
+ * replicas ask this class what a move does to the load.
  *
  * Leaderships move only among the nodes that `leadersIn` prefers, but followers load all nodes.
  *
  * This class never transfers the system range's leader. It runs these rules, and its successor
- * would have to rebuild the picture and might then move it back.
+ * would have to rebuild the cluster state and might then move it back.
  */
 export class LeaderBalancer {
   readonly #cluster: ProjectedCluster
@@ -57,8 +57,8 @@ export class LeaderBalancer {
 
   constructor(cluster: ProjectedCluster) {
     this.#cluster = cluster
-    const { nodes, leading, trusted, trustedSize, ranges, limits, picture, areLeadersCrowded } = cluster
-    const { balanceTolerance, balanceLoadMinPerSec, rangeSplitEagerly, isLoadNew } = picture.settings
+    const { nodes, leading, trusted, trustedSize, ranges, bottlenecks, state, areLeadersCrowded } = cluster
+    const { balanceTolerance, balanceLoadMinPerSec, rangeSplitEagerly, isLoadNew } = state.settings
     const led = ranges.filter(({ leader }) => leader?.mayLead === true)
     this.#counts = nodes.map(({ size }) =>
       countBand((size * led.length) / Math.max(1, leading.length), balanceTolerance),
@@ -70,7 +70,7 @@ export class LeaderBalancer {
       ? shiftBand(this.#loads, followersLoad(served) / (trustedSize - leading.length))
       : this.#loads
     this.#marginPerSec = (this.#loads.innerHigh - this.#loads.innerLow) / 2
-    this.#movesLoad = (limits.length > 0 && !isLoadNew) || rangeSplitEagerly
+    this.#movesLoad = (bottlenecks.length > 0 && !isLoadNew) || rangeSplitEagerly
   }
 
   /** Tries single transfers, then exchanges. Moves replicas only once no transfer is running. */
@@ -146,7 +146,7 @@ export class LeaderBalancer {
 
   /** True above half of a node's even share. */
   #isLarge({ load }: ProjectedRange): boolean {
-    return load > Math.max(this.#loads.target / 2, this.#cluster.picture.settings.balanceLoadMinPerSec)
+    return load > Math.max(this.#loads.target / 2, this.#cluster.state.settings.balanceLoadMinPerSec)
   }
 
   /**
@@ -171,7 +171,7 @@ export class LeaderBalancer {
     const transfers = this.#transfersOf(goal, node).sort((a, b) => rank(a) - rank(b) || b.gain - a.gain)
     for (const { range, from, to } of transfers) {
       if (this.#costOf(goal, node) === 0) return
-      if (range.state !== 'free' || !canTransfer(this.#cluster, from, to)) continue
+      if (range.status !== 'free' || !canTransfer(this.#cluster, from, to)) continue
       // Earlier transfers have changed the balance.
       if (this.#gainOf(goal, range, from, to) > 0) take({ code: goal, operator: transfer(range, from, to) })
     }
@@ -223,7 +223,7 @@ export class LeaderBalancer {
   /** The noise in the loads of two large ranges would swap them back and forth. */
   #mayExchange(range: ProjectedRange): boolean {
     const isAlone = range.partner === undefined && range.rangeId !== SYSTEM_RANGE_ID
-    return range.state === 'free' && isAlone && !this.#isLarge(range)
+    return range.status === 'free' && isAlone && !this.#isLarge(range)
   }
 
   #canExchange(a: ProjectedNode, b: ProjectedNode): boolean {
@@ -245,7 +245,7 @@ export class LeaderBalancer {
     const transfers: Transfer[] = []
     for (const range of node.held) {
       const from = range.leader
-      if (range.state !== 'free' || from === undefined || !from.mayLead || !range.voters.includes(node)) continue
+      if (range.status !== 'free' || from === undefined || !from.mayLead || !range.voters.includes(node)) continue
       for (const to of range.voters) {
         if (from !== node && to !== node) continue
         if (!to.mayLead || !canTransfer(this.#cluster, from, to) || !canTakeOver(range, to)) continue
@@ -274,7 +274,7 @@ export class LeaderBalancer {
   }
 
   /**
-   * True if a replica move that evens out shares by `gain` still pays with the load that it moves.
+   * True if a replica move that nears the targets by `gain` still pays with the load that it moves.
    */
   mayMoveReplica(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode, gain: number): boolean {
     // The range may split as soon as the new node may lead, and then only a part is copied.
@@ -289,7 +289,7 @@ export class LeaderBalancer {
   /** Sheds load to a node without a replica, which replaces a follower and then leads. */
   #bestMoveFrom(node: ProjectedNode): RuleAction | undefined {
     let best: { range: ProjectedRange; follower: ProjectedNode; to: ProjectedNode; total: number } | undefined
-    const { leading, shares } = this.#cluster
+    const { leading, balanceTargets } = this.#cluster
     const targets = leading.filter((to) => this.#loadOf(to) <= this.#loads.target)
     const loadMin = (Math.min(node.size, ...targets.map(({ size }) => size)) * this.#marginPerSec) / 2
     for (const range of node.held) {
@@ -301,9 +301,9 @@ export class LeaderBalancer {
         const follower = this.#followerToReplace(range, to)
         if (follower === undefined || wouldDecline(range, to, follower)) continue
         const forLoad = this.#gainOfNewLeader(range, follower, to)
-        const forShares = shares.gainOfMove(range, follower, to)
-        const total = forLoad + forShares
-        if (forLoad > 0 && isWorthwhile(forLoad, forShares) && (best === undefined || total > best.total))
+        const forTargets = balanceTargets.gainOfMove(range, follower, to)
+        const total = forLoad + forTargets
+        if (forLoad > 0 && isWorthwhile(forLoad, forTargets) && (best === undefined || total > best.total))
           best = { range, follower, to, total }
       }
     }

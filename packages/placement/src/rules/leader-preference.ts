@@ -1,6 +1,6 @@
 import { badRequest } from '@cordillera/base'
 import { CLUSTER_SETTINGS } from '@cordillera/ranges'
-import type { ClusterPicture } from './cluster-picture.js'
+import type { ClusterState } from './cluster-state.js'
 import { type Locality, parseLocality } from './locality.js'
 
 /** The localities that the setting `leadersIn` names, best first. Empty if any node will do. */
@@ -45,7 +45,7 @@ export function bestRank<Node extends { readonly rank: number }>(nodes: readonly
 }
 
 /** The localities in `leadersIn` that have no node, not even one that is down. */
-export function unmatchedLocalities({ settings, nodes }: ClusterPicture): string[] {
+export function unmatchedLocalities({ settings, nodes }: ClusterState): string[] {
   const present = nodes.filter(({ membership }) => membership !== 'decommissioned')
   return namesIn(settings.leadersIn).filter((name) => {
     const wanted = parseLocality(name) ?? []

@@ -3,7 +3,7 @@ import { decide } from './decide.js'
 import { explainRange } from './explain.js'
 import { parseLocality } from './locality.js'
 import { isSameHost } from './machines.js'
-import { type SmallPicture, type SmallRange, smallPicture } from './testing/small-picture.js'
+import { type SmallCluster, type SmallRange, smallCluster } from './testing/small-cluster.js'
 
 const key = 'default\x00m'
 
@@ -11,17 +11,17 @@ function ledBy(leader: number, readsPerSec: number, rest: Partial<SmallRange> = 
   return { on: [1, 2, 3], leader, readsPerSec, loadSplit: { kind: 'key', key }, ...rest }
 }
 
-function pictureOf(changes: Partial<SmallPicture>) {
-  return smallPicture({ nodes: ['', '', ''], utilizations: [0.95, 0.3, 0.3], ranges: [ledBy(1, 9_000)], ...changes })
+function stateOf(changes: Partial<SmallCluster>) {
+  return smallCluster({ nodes: ['', '', ''], utilizations: [0.95, 0.3, 0.3], ranges: [ledBy(1, 9_000)], ...changes })
 }
 
-const operatorsOf = (changes: Partial<SmallPicture>) => decide(pictureOf(changes)).map(({ operator }) => operator)
+const operatorsOf = (changes: Partial<SmallCluster>) => decide(stateOf(changes)).map(({ operator }) => operator)
 
 it('splits at the sampled key if the leader is busy and another machine has room', () => {
   expect(operatorsOf({})).toEqual([{ kind: 'split', rangeId: 2, key }])
 })
 
-it('decides a split for a full link although the leader is too new for the picture', () => {
+it('decides a split for a full link although the leader is too new for the cluster state', () => {
   const ranges = [ledBy(5, 500, { on: [5, 1, 2], readBytesPerSec: 1e6 })]
   const changes = { nodes: ['', '', '', ''], utilizations: [{ link: 1 }], ranges }
   expect(operatorsOf(changes)).toEqual([{ kind: 'split', rangeId: 2, key }])
@@ -33,7 +33,7 @@ it('splits for a full link although a follower went down while its CPU was full'
   expect(operatorsOf({ ...changes, states: { 3: 'down' } })).toEqual([{ kind: 'split', rangeId: 2, key }])
 })
 
-it.each<[string, Partial<SmallPicture>]>([
+it.each<[string, Partial<SmallCluster>]>([
   ['no below-limits', { ranges: [ledBy(1, 100)] }],
   ['no one-machine', { nodes: ['host=a', 'host=a', 'host=a'] }],
   ['no leader-not-busy', { utilizations: [0.7, 0.1, 0.1] }],
@@ -64,7 +64,7 @@ it.each<[string, Partial<SmallPicture>]>([
   ['no movable-whole', { settings: { rangeSplitEagerly: true }, ranges: [1, 2, 3].map((node) => ledBy(node, 3_000)) }],
 ])('explains why it does not split: %s', (expected, changes) => {
   expect(operatorsOf(changes).filter(({ kind }) => kind === 'split')).toEqual([])
-  const { verdict, code } = explainRange(pictureOf(changes), 2).find(({ kind }) => kind === 'split')!
+  const { verdict, code } = explainRange(stateOf(changes), 2).find(({ kind }) => kind === 'split')!
   expect(`${verdict} ${code}`).toBe(expected)
 })
 
@@ -88,23 +88,23 @@ it('splits for a full link, however small the batches are', () => {
 
 it('does not split a range because its leader also follows a busy one', () => {
   const ranges = [ledBy(1, 4_000), ledBy(4, 0, { on: [4, 1, 5], writesPerSec: 2_000 })]
-  const answers = explainRange(pictureOf({ nodes: ['', '', '', '', '', ''], ranges }), 2)
+  const answers = explainRange(stateOf({ nodes: ['', '', '', '', '', ''], ranges }), 2)
   expect(answers.find(({ kind }) => kind === 'split')!.code).toBe('would-not-pay')
 })
 
 it('says what a split would gain and cost', () => {
   const ranges = [ledBy(1, 0, { writesPerSec: 9_000 })]
   const detailWith = (nodes: string[]) =>
-    explainRange(pictureOf({ nodes, ranges }), 2).find(({ kind }) => kind === 'split')!.detail
+    explainRange(stateOf({ nodes, ranges }), 2).find(({ kind }) => kind === 'split')!.detail
   expect(detailWith(['', '', ''])).toMatch(/^a split would not pay: .* 20 % more requests, .* cost 30 %; .* add nodes$/)
   expect(detailWith(['', '', '', '', '', ''])).toMatch(
     /^serves 9000 requests\/s, and the CPU of node 1 is 95 % busy; .* 140 % more requests/,
   )
 })
 
-it('does not split for a resource that is full, but not yet a limit', () => {
-  const picture = pictureOf({ utilizations: [{ cpu: 1, link: 1, disk: 1 }] })
-  expect(decide({ ...picture, nodes: picture.nodes.map((node) => ({ ...node, limits: [] })) })).toEqual([])
+it('does not split for a resource that is full, but not yet a bottleneck', () => {
+  const state = stateOf({ utilizations: [{ cpu: 1, link: 1, disk: 1 }] })
+  expect(decide({ ...state, nodes: state.nodes.map((node) => ({ ...node, bottlenecks: [] })) })).toEqual([])
 })
 
 it('splits ranges that are too busy only together, if neither can move whole', () => {

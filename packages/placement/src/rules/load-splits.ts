@@ -26,7 +26,7 @@ const LARGE_BATCH_MIN = 320
  * A split must promise this much more throughput after that cost, because balance is never exact.
  */
 const GAIN_MIN = 0.15
-/** If bytes are the limit, no range keeps more than this part of a node's share. */
+/** If bytes are the bottleneck, no range keeps more than this part of a node's share. */
 const BYTES_PART_MAX = 1 / 3
 /** Smaller nodes count as this size, or one tiny node would multiply the ranges of all. */
 const PART_SIZE_MIN = 1 / 2
@@ -37,7 +37,7 @@ export function bytesPartMax({ sizes }: ProjectedCluster): number {
 }
 
 /**
- * Splits a range if that relieves a limit. The conditions depend on the resource:
+ * Splits a range if that relieves a bottleneck. The conditions depend on the resource:
  *
  * - Smaller ranges cost *CPU time*, so there a split must promise more than it costs, and comes after
  *   balancing (decisions 0006 and 0008).
@@ -45,8 +45,8 @@ export function bytesPartMax({ sizes }: ProjectedCluster): number {
  *   node even needs several ranges to keep its link busy (decision 0014).
  */
 export function chooseLoadSplit(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
-  const { rangeId, leader, picture } = range
-  const { splitLoadPerSec, splitsMax, isLoadNew } = cluster.picture.settings
+  const { rangeId, leader, reported } = range
+  const { splitLoadPerSec, splitsMax, isLoadNew } = cluster.state.settings
   if (rangeId === SYSTEM_RANGE_ID) return 'system-range'
   if (range.activity <= splitLoadPerSec) return 'below-limits'
   if (leader === undefined) return 'no-leader'
@@ -55,13 +55,13 @@ export function chooseLoadSplit(cluster: ProjectedCluster, range: ProjectedRange
   const isFree = areSplitsFree(cluster, range)
   if (!isFree && !isShortOfCpu(leader)) return 'leader-not-busy'
   // No number of nodes helps a range that cannot split, so that reason comes before the others.
-  if (picture.loadSplit !== undefined && picture.loadSplit.kind !== 'key') return picture.loadSplit.kind
+  if (reported.loadSplit !== undefined && reported.loadSplit.kind !== 'key') return reported.loadSplit.kind
   const reason = isFree ? whySmallEnough(cluster, range, leader) : whyNotForCpu(cluster, range, leader)
   if (reason !== undefined) return reason
-  if (picture.loadSplit === undefined) return 'no-sample'
+  if (reported.loadSplit === undefined) return 'no-sample'
   if (isLoadNew) return 'load-is-new'
   if (cluster.splits >= splitsMax) return 'enough-under-way'
-  return { code: 'load', operator: { kind: 'split', rangeId, key: picture.loadSplit.key } }
+  return { code: 'load', operator: { kind: 'split', rangeId, key: reported.loadSplit.key } }
 }
 
 /** Splits before balancing if no move could make the range fit. Only the parts are then copied. */
@@ -80,13 +80,13 @@ function isTooBusyForAll(cluster: ProjectedCluster, { load }: ProjectedRange): b
  * True if a link or a disk has lately been full, and none of the range's nodes is short of CPU
  * time.
  */
-export function isLimitedByBytes({ limits }: ProjectedCluster, { voters }: ProjectedRange): boolean {
-  return limits.some((limit) => limit !== 'cpu') && !voters.some(isShortOfCpu)
+export function isLimitedByBytes({ bottlenecks }: ProjectedCluster, { voters }: ProjectedRange): boolean {
+  return bottlenecks.some((resource) => resource !== 'cpu') && !voters.some(isShortOfCpu)
 }
 
 /** The setting `rangeSplitEagerly` asks for splits whatever they cost. */
 function areSplitsFree(cluster: ProjectedCluster, range: ProjectedRange): boolean {
-  return cluster.picture.settings.rangeSplitEagerly || isLimitedByBytes(cluster, range)
+  return cluster.state.settings.rangeSplitEagerly || isLimitedByBytes(cluster, range)
 }
 
 interface SplitGain {
@@ -107,8 +107,8 @@ export function ledLoad({ ranges }: ProjectedCluster, node: ProjectedNode): numb
   return ranges.reduce((sum, { leader, load }) => (leader === node ? sum + load : sum), 0) / node.size
 }
 
-function isShortOfCpu({ limits, utilization }: ProjectedNode): boolean {
-  return limits.includes('cpu') && utilization.cpu >= FULL_UTILIZATION.cpu
+function isShortOfCpu({ bottlenecks, utilization }: ProjectedNode): boolean {
+  return bottlenecks.includes('cpu') && utilization.cpu >= FULL_UTILIZATION.cpu
 }
 
 /**
@@ -120,16 +120,17 @@ function whySmallEnough(
   range: ProjectedRange,
   leader: ProjectedNode,
 ): RefusalCode | undefined {
-  const { rangeSplitEagerly, balanceTolerance, balanceLoadMinPerSec } = cluster.picture.settings
+  const { rangeSplitEagerly, balanceTolerance, balanceLoadMinPerSec } = cluster.state.settings
   const whyWithin = (part: number) => (range.load > part * cluster.meanLoad ? undefined : 'movable-whole')
   if (rangeSplitEagerly) return whyWithin(1 + balanceTolerance)
   const isBeside = (node: ProjectedNode): boolean => cluster.shareHost(node, leader)
   if (cluster.leading.every(isBeside)) return cluster.trusted.every(isBeside) ? 'one-machine' : 'no-preferred-room'
   // If every machine has a replica, each receives and writes as much after a split as before. Only
   // what the leader sends can be shared.
-  const isLinkFull = leader.limits.includes('link') || leader.utilization.link >= FULL_UTILIZATION.link
+  const isLinkFull = leader.bottlenecks.includes('link') || leader.utilization.link >= FULL_UTILIZATION.link
   if (!isLinkFull && countMachines(cluster.trusted) <= range.voters.length) return 'no-room'
-  // Halves this light count as noise. They would merge again, even if that brought the limit back.
+  // Halves this light count as noise. They would merge again, even if that brought the bottleneck
+  // back.
   if (range.load / 2 <= balanceLoadMinPerSec) return 'movable-whole'
   return whyWithin(bytesPartMax(cluster))
 }
@@ -145,13 +146,13 @@ function whyNotForCpu(
 }
 
 /** True if the range's entries are small. Its leader could serve more writes in the same entries. */
-function hasSmallBatches({ activity, picture }: ProjectedRange): boolean {
-  return isMostlyWrites(picture) && activity < LARGE_BATCH_MIN * picture.entriesPerSec
+function hasSmallBatches({ activity, reported }: ProjectedRange): boolean {
+  return isMostlyWrites(reported) && activity < LARGE_BATCH_MIN * reported.entriesPerSec
 }
 
 /** A split divides the work of replicas, but not that of a gateway or of Raft snapshots. */
-function whyNotDivided({ picture }: ProjectedCluster, leader: ProjectedNode): RefusalCode | undefined {
-  if (picture.nodes[leader.at]?.isGateway === true) return 'leader-is-gateway'
+function whyNotDivided({ state }: ProjectedCluster, leader: ProjectedNode): RefusalCode | undefined {
+  if (state.nodes[leader.at]?.isGateway === true) return 'leader-is-gateway'
   const isCopying = leader.sending.moves + leader.receiving.moves > 0
   return isCopying && leader.utilization.cpu < COPYING_UTILIZATION ? 'leader-copying' : undefined
 }
@@ -180,6 +181,6 @@ function whyNoGain(cluster: ProjectedCluster, range: ProjectedRange, leader: Pro
 /** Each busy node on the leader's host takes one core. */
 function hasFreeCore(cluster: ProjectedCluster, leader: ProjectedNode): boolean {
   const here = cluster.nodes.filter((node) => node.isUp && cluster.shareHost(node, leader))
-  const cores = Math.max(0, ...here.map(({ at }) => cluster.picture.nodes[at]!.cores ?? 0))
+  const cores = Math.max(0, ...here.map(({ at }) => cluster.state.nodes[at]!.cores ?? 0))
   return here.filter(({ utilization }) => utilization.cpu >= FULL_UTILIZATION.cpu).length < cores
 }

@@ -4,47 +4,47 @@ import { decideDecommission } from './decommission.js'
 import { drainObstacle } from './drain-obstacle.js'
 import { explainRange } from './explain.js'
 import { stopObstacle } from './stop-obstacle.js'
-import { smallPicture } from './testing/small-picture.js'
+import { smallCluster } from './testing/small-cluster.js'
 
 const ONE_MACHINE = { nodes: ['', '', ''], machines: { 2: 1, 3: 1 } }
 const THREE_MACHINES = { nodes: ['', '', '', '', '', ''], machines: { 4: 1, 5: 2, 6: 3 } }
 
 test('siblings do not raise the number of copies, even of the system range', () => {
-  expect(decide(smallPicture({ ...ONE_MACHINE, ranges: [{ rangeId: 1, on: [1] }, [2]] }))).toEqual([])
-  expect(decide(smallPicture({ ...THREE_MACHINES, ranges: [{ rangeId: 1, on: [1, 2, 3] }] }))).toEqual([])
+  expect(decide(smallCluster({ ...ONE_MACHINE, ranges: [{ rangeId: 1, on: [1] }, [2]] }))).toEqual([])
+  expect(decide(smallCluster({ ...THREE_MACHINES, ranges: [{ rangeId: 1, on: [1, 2, 3] }] }))).toEqual([])
 })
 
 test('the only copy of the system range stays where it is, and so does one range beside it', () => {
   const system = { rangeId: 1, on: [1] }
-  expect(decide(smallPicture({ ...ONE_MACHINE, ranges: [system, [1]] }))).toEqual([])
-  const moves = decide(smallPicture({ ...ONE_MACHINE, ranges: [system, [1], [1]] }))
+  expect(decide(smallCluster({ ...ONE_MACHINE, ranges: [system, [1]] }))).toEqual([])
+  const moves = decide(smallCluster({ ...ONE_MACHINE, ranges: [system, [1], [1]] }))
   expect(moves.map(({ operator }) => operator.rangeId === 1)).toEqual([false])
 })
 
 test('a sibling replaces a dead process, but no other machine takes a second copy', () => {
   const ranges = [[1, 2, 3]]
-  expect(decide(smallPicture({ ...THREE_MACHINES, ranges, states: { 3: 'dead' } }))).toMatchObject([
+  expect(decide(smallCluster({ ...THREE_MACHINES, ranges, states: { 3: 'dead' } }))).toMatchObject([
     { operator: { from: 3, to: 6 } },
   ])
-  expect(decide(smallPicture({ ...THREE_MACHINES, ranges, states: { 3: 'dead', 6: 'dead' } }))).toEqual([])
+  expect(decide(smallCluster({ ...THREE_MACHINES, ranges, states: { 3: 'dead', 6: 'dead' } }))).toEqual([])
 })
 
 test('a range gets no replica while the machine of one of its nodes is unknown', () => {
-  expect(decide(smallPicture({ ...THREE_MACHINES, ranges: [[1, 7]] }))).toEqual([])
+  expect(decide(smallCluster({ ...THREE_MACHINES, ranges: [[1, 7]] }))).toEqual([])
 })
 
 test('a process may not stop or drain while its sibling is needed', () => {
-  const picture = smallPicture({ ...THREE_MACHINES, ranges: [[4, 2, 3]], states: { 3: 'down' } })
-  for (const nodeId of [1, 4]) expect(stopObstacle(picture, nodeId)).toContain('node 1 is needed')
-  expect(stopObstacle(picture, 6)).toBeUndefined()
-  expect(drainObstacle(smallPicture({ ...ONE_MACHINE, ranges: [[2]] }), 1)).toContain('range 2')
+  const state = smallCluster({ ...THREE_MACHINES, ranges: [[4, 2, 3]], states: { 3: 'down' } })
+  for (const nodeId of [1, 4]) expect(stopObstacle(state, nodeId)).toContain('node 1 is needed')
+  expect(stopObstacle(state, 6)).toBeUndefined()
+  expect(drainObstacle(smallCluster({ ...ONE_MACHINE, ranges: [[2]] }), 1)).toContain('range 2')
 })
 
 test('a process can be decommissioned even if its machine cannot', () => {
-  const three = smallPicture({ ...THREE_MACHINES, ranges: [[4, 2, 3]] })
+  const three = smallCluster({ ...THREE_MACHINES, ranges: [[4, 2, 3]] })
   expect(decideDecommission(three, 1).code).toBe('too-few-nodes')
   expect(decideDecommission(three, 4).verdict).toBe('possible')
-  const one = smallPicture({ ...ONE_MACHINE, ranges: [[2]] })
+  const one = smallCluster({ ...ONE_MACHINE, ranges: [[2]] })
   expect(decideDecommission(one, 1).code).toBe('last-node')
   expect(decideDecommission(one, 2).verdict).toBe('possible')
 })
@@ -56,6 +56,6 @@ test.each([
   [3, [1, 1, 0], 'load'],
 ])('with %i cores and siblings as busy as %j, the verdict on a split is %s', (cores, utilizations, code) => {
   const ranges = [{ on: [1], writesPerSec: 9_000, loadSplit: { kind: 'key', key: 'default\x00m' } }] as const
-  const verdicts = explainRange(smallPicture({ ...ONE_MACHINE, cores, utilizations, ranges }), 2)
+  const verdicts = explainRange(smallCluster({ ...ONE_MACHINE, cores, utilizations, ranges }), 2)
   expect(verdicts.find(({ kind }) => kind === 'split')?.code).toBe(code)
 })

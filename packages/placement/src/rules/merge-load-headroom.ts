@@ -1,5 +1,5 @@
 import type { NodeId } from '@cordillera/base'
-import { type ClusterPicture, type NodePicture, type RangePicture, weightOf } from './cluster-picture.js'
+import { type ClusterState, type ReportedNode, type ReportedRange, weightOf } from './cluster-state.js'
 import { usageByNode } from './node-capacity-estimator.js'
 import { activityOf, addUsage, combineUsage, NO_USAGE, scaleRates, type Usage } from './resources.js'
 
@@ -16,9 +16,9 @@ export class MergeLoadHeadroom {
   /** Per unit of weight. */
   readonly #provenUsage: Usage
   readonly #slackPerSec: number
-  readonly #nodes: ReadonlyMap<NodeId, NodePicture>
+  readonly #nodes: ReadonlyMap<NodeId, ReportedNode>
 
-  constructor({ nodes, ranges, provenUsage = NO_USAGE, settings }: ClusterPicture) {
+  constructor({ nodes, ranges, provenUsage = NO_USAGE, settings }: ClusterState) {
     this.#usages = usageByNode(ranges.map(withBursts))
     this.#provenUsage = provenUsage
     this.#slackPerSec = settings.balanceLoadMinPerSec
@@ -26,7 +26,7 @@ export class MergeLoadHeadroom {
   }
 
   /** True if the nodes of `left` can take over the work of `right`. */
-  admits(left: RangePicture, right: RangePicture): boolean {
+  admits(left: ReportedRange, right: ReportedRange): boolean {
     for (const [nodeId, added] of addedByMerge(left, right)) {
       const after = addUsage(this.#usages.get(nodeId) ?? NO_USAGE, added)
       const most = addUsage(NO_USAGE, this.#provenUsage, weightOf(this.#nodes.get(nodeId)))
@@ -36,7 +36,7 @@ export class MergeLoadHeadroom {
   }
 
   /** Counts a merge that is going to happen. */
-  reserve(left: RangePicture, right: RangePicture): void {
+  reserve(left: ReportedRange, right: ReportedRange): void {
     for (const [nodeId, added] of addedByMerge(left, right))
       this.#usages.set(nodeId, addUsage(this.#usages.get(nodeId) ?? NO_USAGE, added))
   }
@@ -45,7 +45,7 @@ export class MergeLoadHeadroom {
 const PARTS = ['cpu', 'written', 'sent'] as const
 
 /** A merged range has the replicas and the leader of its left part. */
-function addedByMerge({ descriptor, leader }: RangePicture, right: RangePicture): Map<NodeId, Usage> {
+function addedByMerge({ descriptor, leader }: ReportedRange, right: ReportedRange): Map<NodeId, Usage> {
   const moved = withBursts(right)
   const before = usageByNode([moved])
   const added = usageByNode([{ ...moved, descriptor, leader }])
@@ -54,7 +54,7 @@ function addedByMerge({ descriptor, leader }: RangePicture, right: RangePicture)
   return added
 }
 
-function withBursts(range: RangePicture): RangePicture {
+function withBursts(range: ReportedRange): ReportedRange {
   const activity = activityOf(range)
   const factor = range.loadMaxPerSec / activity
   return activity > 0 && factor > STEADY_PEAK_FACTOR ? { ...range, ...scaleRates(range, factor) } : range

@@ -1,6 +1,6 @@
 import type { NodeId } from '@cordillera/base'
 import { LOAD_MEMORY_MS } from './bottleneck-detector.js'
-import { type ClusterPicture, type NodePicture, type RangePicture, weightOf } from './cluster-picture.js'
+import { type ClusterState, type ReportedNode, type ReportedRange, weightOf } from './cluster-state.js'
 import {
   addUsage,
   combineUsage,
@@ -29,7 +29,7 @@ export const SPARE_UTILIZATION: Utilization = { cpu: FULL_UTILIZATION.cpu, link:
 const SAFE_FRACTION = 0.75
 
 /** The part of a driver's memory that the nodes keep for its successor. */
-export type CapacityEstimate = Pick<NodeCapacityEstimator, 'usage' | 'lastLimits'>
+export type CapacityEstimate = Pick<NodeCapacityEstimator, 'usage' | 'lastBottlenecks'>
 
 /**
  * Remembers how much usage a node has carried with room to spare. Nobody knows the capacity of a
@@ -39,48 +39,49 @@ export type CapacityEstimate = Pick<NodeCapacityEstimator, 'usage' | 'lastLimits
  */
 export class NodeCapacityEstimator {
   usage = NO_USAGE
-  /** The resources that were limits most recently. They are the likeliest to fill again. */
-  lastLimits: readonly Resource[] = []
+  /** The resources that were bottlenecks most recently. They are the likeliest to fill again. */
+  lastBottlenecks: readonly Resource[] = []
   /**
    * The usage of the busiest node when all nodes last had room to spare, for each part by itself.
-   * It is forgotten when the limits end, because the merges that follow may refute it.
+   * It is forgotten when the bottlenecks end, because the merges that follow may refute it.
    */
   #lastCalm = NO_USAGE
-  /** The limits in the last picture. */
-  #limits: readonly Resource[] | undefined
+  /** The bottlenecks in the last cluster state. */
+  #bottlenecks: readonly Resource[] | undefined
   /** The usage of each node at the last sample. A part without room to spare counts as 0. */
   #carried = new Map<NodeId, Usage>()
   #sampledAtMs = Number.NEGATIVE_INFINITY
 
   /** A new driver learns from the nodes what the former one had proven. */
-  inherit({ usage, lastLimits }: CapacityEstimate): void {
-    if (this.#limits !== undefined) return
+  inherit({ usage, lastBottlenecks }: CapacityEstimate): void {
+    if (this.#bottlenecks !== undefined) return
     this.usage = combineUsage(this.usage, usage, Math.max)
     this.#lastCalm = this.usage
-    if (lastLimits.length > 0) this.lastLimits = lastLimits
+    if (lastBottlenecks.length > 0) this.lastBottlenecks = lastBottlenecks
   }
 
-  observe({ nowMs, nodes, ranges }: ClusterPicture): void {
-    const known = this.#limits
-    this.#limits = nodes.flatMap((node) => currentLimits(node, nowMs))
-    if (this.#limits.length === 0 && known !== undefined && known.length > 0) this.#lastCalm = NO_USAGE
-    if (this.#limits.length > 0) this.lastLimits = RESOURCES.filter((resource) => this.#limits!.includes(resource))
-    const begun = this.#limits.filter((limit) => known?.includes(limit) === false)
+  observe({ nowMs, nodes, ranges }: ClusterState): void {
+    const known = this.#bottlenecks
+    this.#bottlenecks = nodes.flatMap((node) => currentBottlenecks(node, nowMs))
+    if (this.#bottlenecks.length === 0 && known !== undefined && known.length > 0) this.#lastCalm = NO_USAGE
+    if (this.#bottlenecks.length > 0)
+      this.lastBottlenecks = RESOURCES.filter((resource) => this.#bottlenecks!.includes(resource))
+    const begun = this.#bottlenecks.filter((resource) => known?.includes(resource) === false)
     if (begun.length > 0) {
-      // The way back leads to the state just before the limit. Older proofs of its resource are
-      // void, because the nodes may have become slower.
+      // The way back leads to the state just before the bottleneck. Older proofs of its resource
+      // are void, because the nodes may have become slower.
       const kept = without(this.usage, (resource) => begun.includes(resource))
       this.usage = combineUsage(kept, this.#lastCalm, Math.max)
     }
     if (nowMs - this.#sampledAtMs < SAMPLE_MS) return
     this.#sampledAtMs = nowMs
     this.#sample(
-      nodes.filter(({ contact }) => contact.kind === 'up'),
+      nodes.filter(({ liveness }) => liveness.kind === 'up'),
       usageByNode(ranges),
     )
   }
 
-  #sample(nodes: readonly NodePicture[], usages: ReadonlyMap<NodeId, Usage>): void {
+  #sample(nodes: readonly ReportedNode[], usages: ReadonlyMap<NodeId, Usage>): void {
     const former = this.#carried
     this.#carried = new Map()
     let most = NO_USAGE
@@ -99,15 +100,15 @@ export class NodeCapacityEstimator {
 }
 
 /**
- * A node that is down cannot report that its limits have ended. They count for as long as they
+ * A node that is down cannot report that its bottlenecks have ended. They count for as long as they
  * could last, so that they are not new if it returns with them.
  */
-function currentLimits({ contact, limits }: NodePicture, nowMs: number): readonly Resource[] {
-  return contact.kind === 'up' || nowMs - contact.sinceMs < LOAD_MEMORY_MS ? limits : []
+function currentBottlenecks({ liveness, bottlenecks }: ReportedNode, nowMs: number): readonly Resource[] {
+  return liveness.kind === 'up' || nowMs - liveness.sinceMs < LOAD_MEMORY_MS ? bottlenecks : []
 }
 
-function lacksRoom({ utilization, limits }: NodePicture, resource: Resource): boolean {
-  return limits.includes(resource) || utilization[resource] >= SPARE_UTILIZATION[resource]
+function lacksRoom({ utilization, bottlenecks }: ReportedNode, resource: Resource): boolean {
+  return bottlenecks.includes(resource) || utilization[resource] >= SPARE_UTILIZATION[resource]
 }
 
 /** Sets those parts of a usage to 0 that need an excluded resource. */
@@ -119,7 +120,7 @@ function without({ cpu, written, sent }: Usage, isExcluded: (resource: Resource)
   }
 }
 
-type PlacedRates = RequestRates & Pick<RangePicture, 'descriptor' | 'leader'>
+type PlacedRates = RequestRates & Pick<ReportedRange, 'descriptor' | 'leader'>
 
 /** The usage of each node that has busy ranges. Unlike that of a projection, it is not weighted. */
 export function usageByNode(ranges: Iterable<PlacedRates>): Map<NodeId, Usage> {

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
 import { decide } from './decide.js'
 import { explainRange } from './explain.js'
-import { type SmallPicture, smallPicture } from './testing/small-picture.js'
+import { type SmallCluster, smallCluster } from './testing/small-cluster.js'
 
 const nodes = ['', '', '', '']
 const on = [1, 2, 3]
 const busy = { on, readsPerSec: 9_000, loadSplit: { kind: 'key', key: 'k' } } as const
 
-test.each<[string, boolean, SmallPicture]>([
+test.each<[string, boolean, SmallCluster]>([
   ['dead-node', true, { nodes, states: { 3: 'dead' }, ranges: [on] }],
   ['under-replicated', true, { nodes, ranges: [[1, 2]] }],
   ['decommission', true, { nodes, states: { 1: 'decommissioning' }, ranges: [on] }],
@@ -19,11 +19,11 @@ test.each<[string, boolean, SmallPicture]>([
   ['small-neighbours', false, { nodes: ['', '', ''], ranges: [on, [2, 1, 3]].map((on) => ({ on, bytes: 1 })) }],
   ['load', false, { nodes, settings: { rangeSplitEagerly: true }, ranges: [busy] }],
 ])('%s goes on during a pause: %s', (code, goesOn, small) => {
-  const picture = smallPicture(small)
-  const paused = { ...picture, settings: { ...picture.settings, pausedForMs: 1 } }
-  const decision = decide(picture).find((one) => one.code === code)!
+  const state = smallCluster(small)
+  const paused = { ...state, settings: { ...state.settings, pausedForMs: 1 } }
+  const decision = decide(state).find((one) => one.code === code)!
   expect(decide(paused)).toEqual(goesOn ? [decision] : [])
   const explained = explainRange(paused, decision.operator.rangeId).find(({ kind }) => kind === decision.kind)
   expect(explained).toMatchObject(goesOn ? { verdict: 'do', code } : { verdict: 'wait', code: 'paused' })
-  expect(decide({ ...picture, settings: { ...picture.settings, isScattering: true } })).toEqual(decide(paused))
+  expect(decide({ ...state, settings: { ...state.settings, isScattering: true } })).toEqual(decide(paused))
 })

@@ -2,7 +2,7 @@ import type { RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { BottleneckReport } from './bottleneck-report.js'
 import { hasQuorum, liveCount } from './candidates.js'
-import type { ClusterPicture } from './cluster-picture.js'
+import type { ClusterState } from './cluster-state.js'
 import { explainRange } from './explain.js'
 import { unmatchedLocalities } from './leader-preference.js'
 import { ProjectedCluster } from './projected-cluster.js'
@@ -20,11 +20,11 @@ export interface PlacementHealth {
   readonly bottleneck: BottleneckReport | null
 }
 
-/** Every overview asks for this, so it calls `fullPicture` only if a range may be short. */
+/** Every overview asks for this, so it calls `fullState` only if a range may be short. */
 export function* placementHealth(
-  nodesOnly: ClusterPicture,
+  nodesOnly: ClusterState,
   reported: Iterable<{ readonly descriptor: Descriptor }>,
-  fullPicture: () => ClusterPicture,
+  fullState: () => ClusterState,
 ): Generator<void, Omit<PlacementHealth, 'bottleneck'>> {
   const cluster = new ProjectedCluster({ ...nodesOnly, underWay: [] })
   const { replicas } = cluster
@@ -38,9 +38,9 @@ export function* placementHealth(
     ...(unmatched.length > 0 && { unmatched }),
   }
   if ([...reported].every((one) => isComplete(cluster, one.descriptor))) return health
-  const picture = fullPicture()
+  const state = fullState()
   yield
-  const suspects = { ...picture, ranges: picture.ranges.filter(({ descriptor }) => !isComplete(cluster, descriptor)) }
+  const suspects = { ...state, ranges: state.ranges.filter(({ descriptor }) => !isComplete(cluster, descriptor)) }
   const { ranges } = new ProjectedCluster({ ...suspects, underWay: [] })
   yield
   const short = ranges.find(({ voters }) => hasQuorum(voters) && liveCount(voters) < Math.max(replicas, voters.length))

@@ -6,7 +6,7 @@ import { tryParsePreference, unmatchedLocalities } from './leader-preference.js'
 import { ProjectedCluster } from './projected-cluster.js'
 import { decideScatter } from './scatter.js'
 import { ClusterModel } from './testing/cluster-model.js'
-import { type SmallPicture, smallPicture } from './testing/small-picture.js'
+import { type SmallCluster, smallCluster } from './testing/small-cluster.js'
 
 const zones = (names: string): string[] => [...names].map((name) => `zone=${name}`)
 
@@ -32,8 +32,8 @@ it.each(['a', 'zone=', 'zone=a;zone=b', 'zone=a,zone=b', 'zone=a, zone=b', 'zone
 
 it('a locality matches the nodes that have all of its tiers', () => {
   const settings = { leadersIn: 'zone=a region=us,zone=a region=eu' }
-  const picture = smallPicture({ nodes: ['region=eu,zone=a', 'region=us,zone=b'], ranges: [], settings })
-  expect(unmatchedLocalities(picture)).toEqual(['region=us,zone=a'])
+  const state = smallCluster({ nodes: ['region=eu,zone=a', 'region=us,zone=b'], ranges: [], settings })
+  expect(unmatchedLocalities(state)).toEqual(['region=us,zone=a'])
 })
 
 it('leaders follow the order of the localities, and return only after the grace period', () => {
@@ -75,11 +75,11 @@ it('a node that joins the preferred zone gets its share of the leaderships', () 
 })
 
 it('load is balanced among the preferred nodes, and that of followers among the others', () => {
-  const cluster = clusterOf('abcabc', [1, 2, 3], 12, 'zone=a', 5_000).limit('cpu')
+  const cluster = clusterOf('abcabc', [1, 2, 3], 12, 'zone=a', 5_000).addBottleneck('cpu')
   for (let left = 12; left > 0; left--) cluster.addRange([4, 5, 6], { bytes: 1 << 10 })
   Object.assign(cluster, { writeFraction: 1 })
   cluster.settle()
-  const { nodes, meanLoad } = new ProjectedCluster(cluster.picture())
+  const { nodes, meanLoad } = new ProjectedCluster(cluster.state())
   expect(leadingZones(cluster)).toBe('a')
   for (const { load } of nodes) expect(load / meanLoad).toBeLessThan(1.15)
   expect(nodes[1]!.load / nodes[4]!.load).toBeLessThan(1.5)
@@ -95,12 +95,12 @@ it('two preferred nodes come to share the reads of ranges that only one of them 
 })
 
 it('preferred nodes within the tolerance make no move, although the others are idle', () => {
-  const cluster = new ClusterModel(zones('aabbcc'), { leadersIn: 'zone=a' }).limit('cpu')
+  const cluster = new ClusterModel(zones('aabbcc'), { leadersIn: 'zone=a' }).addBottleneck('cpu')
   for (let i = 0; i < 120; i++) {
     const [near, far] = [i % 2 === 0 ? [1, 2] : [2, 1], 3 + (i % 4)]
     cluster.addRange([...near, far], { load: i % 2 === 0 ? 1_080 : 920 })
   }
-  expect(decide(cluster.picture()).filter(({ code }) => code === 'load')).toEqual([])
+  expect(decide(cluster.state()).filter(({ code }) => code === 'load')).toEqual([])
 })
 
 it.each(['cpu', 'link'] as const)('no range splits for a full %s if only one node may lead', (resource) => {
@@ -109,7 +109,7 @@ it.each(['cpu', 'link'] as const)('no range splits for a full %s if only one nod
   cluster.overload()
   run(cluster, 60)
   expect(cluster.ranges).toHaveLength(2)
-  expect(reportBottleneck(cluster.picture())?.remedy).toBe('no-preferred-room')
+  expect(reportBottleneck(cluster.state())?.remedy).toBe('no-preferred-room')
 })
 
 it('neighbours on different preferred nodes merge without a leader in another zone', () => {
@@ -126,14 +126,14 @@ it('a scatter spreads the leaders over the preferred nodes alone', () => {
   const cluster = clusterOf('abcad', [1, 2, 3], 8)
   const keys = cluster.ranges.slice(1).map(({ descriptor }) => descriptor.start)
   for (let left = 30; left > 0; left--) {
-    cluster.step((picture) => {
-      const operators = decideScatter(picture, { keys })
+    cluster.step((state) => {
+      const operators = decideScatter(state, { keys })
       const reason = { kind: 'balance-replicas', code: 'scatter', detail: '' } as const
       return operators === 'done' ? [] : operators.map((operator) => ({ ...reason, operator }))
     })
     expect(leadingZones(cluster)).toBe('a')
   }
-  expect(decideScatter(cluster.picture(), { keys })).toBe('done')
+  expect(decideScatter(cluster.state(), { keys })).toBe('done')
   expect(cluster.leadersOf(4)).toBe(4)
 })
 
@@ -147,19 +147,19 @@ it('a disk that is too small for all ranges sheds some, and does not fetch them 
   for (let left = 100; left > 0; left--) expect(cluster.step()).toEqual([])
 })
 
-it.each<[string, Partial<SmallPicture>]>([
+it.each<[string, Partial<SmallCluster>]>([
   ['do preferred-locality', {}],
   ['no preferred', { ranges: [[1, 2, 3]] }],
   ['wait preferred-unavailable', { states: { 1: 'down' } }],
   ['wait paused', { settings: { pausedForMs: 1 } }],
   ['no no-preferred-node', { settings: { leadersIn: 'zone=x' } }],
 ])('range explain says "%s"', (expected, { settings, ...rest }) => {
-  const picture = { nodes: zones('abc'), ranges: [[2, 1, 3]], ...rest, settings: { leadersIn: 'zone=a', ...settings } }
-  const { verdict, code } = explainRange(smallPicture(picture), 2).find(({ kind }) => kind === 'prefer-leaders')!
+  const state = { nodes: zones('abc'), ranges: [[2, 1, 3]], ...rest, settings: { leadersIn: 'zone=a', ...settings } }
+  const { verdict, code } = explainRange(smallCluster(state), 2).find(({ kind }) => kind === 'prefer-leaders')!
   expect(`${verdict} ${code}`).toBe(expected)
 })
 
 it('leaders stay where they are while placement is off', () => {
   const settings = { leadersIn: 'zone=a', placementEnabled: false }
-  expect(decide(smallPicture({ nodes: zones('abc'), ranges: [[2, 1, 3]], settings }))).toEqual([])
+  expect(decide(smallCluster({ nodes: zones('abc'), ranges: [[2, 1, 3]], settings }))).toEqual([])
 })

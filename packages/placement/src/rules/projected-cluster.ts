@@ -1,14 +1,14 @@
 import { assert, type NodeId, type RangeId } from '@cordillera/base'
 import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { BalanceTargets } from './balance-targets.js'
-import { limitsOf } from './bottleneck.js'
-import { type ClusterPicture, diskBytesOf, type NodePicture, type RangePicture, weightOf } from './cluster-picture.js'
-import { isDead, isTrusted } from './contact.js'
+import { bottleneckResources } from './bottleneck.js'
+import { type ClusterState, diskBytesOf, type ReportedNode, type ReportedRange, weightOf } from './cluster-state.js'
 import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { bestRank, type LeaderPreference, rankOf, tryParsePreference } from './leader-preference.js'
 import { pairDiversity } from './locality.js'
 import { countMachines, isSameHost, machineOf, type OnMachine } from './machines.js'
 import { MergeLoadHeadroom } from './merge-load-headroom.js'
+import { isDead, isTrusted } from './node-liveness.js'
 import type { Operator } from './operator.js'
 import {
   activityOf,
@@ -32,7 +32,7 @@ import { ROUNDING } from './tolerance-band.js'
 export interface ProjectedNode {
   readonly nodeId: NodeId
   readonly machine: NodeId
-  /** The index in `nodes`, or -1 if the node is not in the picture. */
+  /** The index in `nodes`, or -1 if the node is not in the cluster state. */
   readonly at: number
   readonly isUp: boolean
   readonly isDead: boolean
@@ -48,7 +48,7 @@ export interface ProjectedNode {
   /** An unhealthy node that `receives` still declines some leaderships. See `wouldDecline`. */
   readonly isUnhealthy: boolean
   readonly utilization: Utilization
-  readonly limits: readonly Resource[]
+  readonly bottlenecks: readonly Resource[]
   /** Its weight, divided by the mean weight of the nodes that may lead. */
   size: number
   replicas: number
@@ -72,10 +72,10 @@ export interface SnapshotTraffic {
 }
 
 /** `decided`: got an operator in this round. `local-repair`: has two replicas on one node. */
-export type RangeState = 'free' | 'under-way' | 'decided' | 'joint' | 'local-repair'
+export type RangeChangeStatus = 'free' | 'under-way' | 'decided' | 'joint' | 'local-repair'
 
 export interface ProjectedRange {
-  readonly picture: RangePicture
+  readonly reported: ReportedRange
   readonly rangeId: RangeId
   /** The index in `ranges`. */
   readonly at: number
@@ -90,7 +90,7 @@ export interface ProjectedRange {
   /** The loads of those two. */
   readonly load: number
   readonly followerLoad: number
-  state: RangeState
+  status: RangeChangeStatus
   voters: readonly ProjectedNode[]
   /** Nodes with any replica, learners included. */
   members: readonly ProjectedNode[]
@@ -104,7 +104,7 @@ export interface ProjectedRange {
  * decisions here at once, so that later decisions do not overshoot.
  */
 export class ProjectedCluster {
-  readonly picture: ClusterPicture
+  readonly state: ClusterState
   readonly nodes: readonly ProjectedNode[]
   readonly receivers: readonly ProjectedNode[]
   readonly trusted: readonly ProjectedNode[]
@@ -113,10 +113,13 @@ export class ProjectedCluster {
   /** The best rank of any node that is not leaving, even if it is down. */
   readonly firstRank: number
   readonly ranges: readonly ProjectedRange[]
-  readonly shares: BalanceTargets
-  /** The resources that are a limit on some node. */
-  readonly limits: readonly Resource[]
-  /** The resources that load is measured in: the limits, or else the last ones, or else CPU time. */
+  readonly balanceTargets: BalanceTargets
+  /** The resources that are a bottleneck on some node. */
+  readonly bottlenecks: readonly Resource[]
+  /**
+   * The resources that load is measured in: the bottlenecks, or else the last ones, or else CPU
+   * time.
+   */
   readonly loadResources: readonly Resource[]
   /** The target number of voters for data ranges. */
   readonly replicas: number
@@ -140,40 +143,40 @@ export class ProjectedCluster {
   readonly #bestDiversity = new Map<number, number>()
   #headroom: MergeLoadHeadroom | undefined
 
-  constructor(picture: ClusterPicture) {
-    this.picture = picture
-    const overworked = findOverworked(picture)
-    this.preference = tryParsePreference(picture.settings.leadersIn) ?? []
-    const nodes = picture.nodes.map((node, at) =>
-      projectNode(picture, node, at, overworked.has(node.nodeId), rankOf(this.preference, node.locality)),
+  constructor(state: ClusterState) {
+    this.state = state
+    const overworked = findOverworked(state)
+    this.preference = tryParsePreference(state.settings.leadersIn) ?? []
+    const nodes = state.nodes.map((node, at) =>
+      projectNode(state, node, at, overworked.has(node.nodeId), rankOf(this.preference, node.locality)),
     )
     for (const node of nodes) this.#nodeById.set(node.nodeId, node)
     this.nodes = nodes
-    this.#distances = distancesBetween(picture.nodes)
+    this.#distances = distancesBetween(state.nodes)
     this.receivers = nodes.filter((node) => node.receives)
     this.trusted = nodes.filter((node) => node.isTrusted)
     const leadingRank = bestRank(this.trusted)
     this.leading = this.trusted.filter(({ rank }) => rank === leadingRank)
     for (const node of this.leading) node.mayLead = true
     this.firstRank = bestRank(nodes.filter((node) => !node.isLeaving))
-    const weightAt = ({ at }: ProjectedNode): number => weightOf(picture.nodes[at])
+    const weightAt = ({ at }: ProjectedNode): number => weightOf(state.nodes[at])
     const meanWeight = this.leading.reduce((sum, node) => sum + weightAt(node), 0) / this.leading.length || 1
     for (const node of nodes) node.size = weightAt(node) / meanWeight
     this.sizes = this.leading.map(({ size }) => size).sort((a, b) => b - a)
     this.trustedSize = this.trusted.reduce((sum, { size }) => sum + size, 0) || 1
-    const { replicas } = picture.settings
-    const registered = countMachines(picture.nodes.filter(({ membership }) => membership !== 'decommissioned'))
+    const { replicas } = state.settings
+    const registered = countMachines(state.nodes.filter(({ membership }) => membership !== 'decommissioned'))
     const staying = countMachines(nodes.filter((node) => !node.isLeaving))
     const living = countMachines(nodes.filter((node) => !node.isLeaving && !node.isDead))
     this.replicas = effectiveReplicas(replicas, staying)
     this.replicasMax = effectiveReplicas(replicas, registered)
     this.#systemReplicas = Math.max(this.replicas, systemReplicas(replicas, { staying, living }))
-    this.limits = limitsOf(picture.nodes)
-    this.loadResources = [this.limits, picture.lastLimits].find((limits) => limits?.length) ?? ['cpu']
+    this.bottlenecks = bottleneckResources(state.nodes)
+    this.loadResources = [this.bottlenecks, state.lastBottlenecks].find((bottlenecks) => bottlenecks?.length) ?? ['cpu']
     const weights = this.#weigh()
-    this.ranges = picture.ranges.map((range, at) => this.#place(range, at, weights))
-    this.shares = new BalanceTargets(picture, nodes)
-    for (const operator of picture.underWay) this.apply(operator, 'under-way')
+    this.ranges = state.ranges.map((range, at) => this.#place(range, at, weights))
+    this.balanceTargets = new BalanceTargets(state, nodes)
+    for (const operator of state.underWay) this.apply(operator, 'under-way')
     this.meanActivity = this.ranges.reduce((sum, { activity }) => sum + activity, 0) / Math.max(1, this.leading.length)
     const evenLoad =
       loadOf(nodes.reduce((sum, { usage, size }) => addUsage(sum, usage, size), NO_USAGE)) / this.trustedSize
@@ -192,7 +195,7 @@ export class ProjectedCluster {
 
   /** Built on first use, because few rounds find busy neighbours that could merge. */
   get headroom(): MergeLoadHeadroom {
-    this.#headroom ??= new MergeLoadHeadroom(this.picture)
+    this.#headroom ??= new MergeLoadHeadroom(this.state)
     return this.#headroom
   }
 
@@ -213,13 +216,13 @@ export class ProjectedCluster {
     return this.#rangeById.get(rangeId)
   }
 
-  /** Nodes that are not in the picture count as close to all others. */
+  /** Nodes that are not in the cluster state count as close to all others. */
   distance(a: ProjectedNode, b: ProjectedNode): number {
     return a.at < 0 || b.at < 0 ? 0 : this.#distances[a.at * this.nodes.length + b.at]!
   }
 
   shareHost(a: ProjectedNode, b: ProjectedNode): boolean {
-    const { nodes } = this.picture
+    const { nodes } = this.state
     return a.at >= 0 && b.at >= 0 && isSameHost(nodes[a.at]!, nodes[b.at]!)
   }
 
@@ -259,7 +262,7 @@ export class ProjectedCluster {
   }
 
   #weigh(): UsageWeights {
-    const { ranges, settings } = this.picture
+    const { ranges, settings } = this.state
     const followers = this.replicas - 1
     let total = NO_USAGE
     for (const range of ranges)
@@ -268,35 +271,35 @@ export class ProjectedCluster {
     return weightsOf(this.loadResources, mean, Math.max(1, settings.balanceLoadMinPerSec))
   }
 
-  #place(picture: RangePicture, at: number, weights: UsageWeights): ProjectedRange {
-    const { descriptor, leader, readsPerSec, writesPerSec } = picture
+  #place(reported: ReportedRange, at: number, weights: UsageWeights): ProjectedRange {
+    const { descriptor, leader, readsPerSec, writesPerSec } = reported
     const { rangeId, replicas } = descriptor
-    const state = stateOf(replicas)
+    const status = statusOf(replicas)
     const isPlain = replicas.every(({ type }) => type === 'voter')
     const members = this.#nodesOf(isPlain ? replicas : replicas.filter(({ type }) => type !== 'outgoing'))
-    const oracle = rangeId === SYSTEM_RANGE_ID ? oracleUsage(this.picture.ranges, members.length) : NO_USAGE
+    const oracle = rangeId === SYSTEM_RANGE_ID ? oracleUsage(this.state.ranges, members.length) : NO_USAGE
     // A learner takes the place of another follower soon, so it does not count.
-    const asLeader = weigh(addUsage(leaderUsage(picture, this.replicas - 1), oracle), weights)
+    const asLeader = weigh(addUsage(leaderUsage(reported, this.replicas - 1), oracle), weights)
     // Eager splits are there to spread leaders. With followers, writes would look even already.
-    const asFollower = this.picture.settings.rangeSplitEagerly ? NO_USAGE : weigh(followerUsage(picture), weights)
+    const asFollower = this.state.settings.rangeSplitEagerly ? NO_USAGE : weigh(followerUsage(reported), weights)
     const range: ProjectedRange = {
-      picture,
+      reported,
       rangeId,
       at,
       requests: readsPerSec + writesPerSec,
-      activity: activityOf(picture),
-      diskBytes: diskBytesOf(picture),
+      activity: activityOf(reported),
+      diskBytes: diskBytesOf(reported),
       asLeader,
       asFollower,
       load: loadOf(asLeader),
       followerLoad: loadOf(asFollower),
-      state,
+      status,
       voters: isPlain ? members : this.#nodesOf(replicas.filter(({ type }) => type === 'voter' || type === 'incoming')),
       members,
       leader: leader === 0 ? undefined : this.#nodeOrUnknown(leader),
       partner: undefined,
     }
-    assert(!this.#rangeById.has(rangeId), 'a range is in the picture once')
+    assert(!this.#rangeById.has(rangeId), 'a range is in the cluster state once')
     this.#rangeById.set(rangeId, range)
     for (const member of range.members) {
       hold(member, range, 1)
@@ -315,7 +318,7 @@ export class ProjectedCluster {
     return nodes
   }
 
-  /** A node may be too new for the picture. It counts as up, but receives nothing. */
+  /** A node may be too new for the cluster state. It counts as up, but receives nothing. */
   #nodeOrUnknown(nodeId: NodeId): ProjectedNode {
     const known = this.#nodeById.get(nodeId)
     if (known !== undefined) return known
@@ -327,7 +330,12 @@ export class ProjectedCluster {
       isTrusted: false,
       isUnhealthy: false,
     }
-    const unknown = newNode({ nodeId }, -1, { utilization: IDLE, limits: [], rank: this.preference.length, ...status })
+    const unknown = newNode({ nodeId }, -1, {
+      utilization: IDLE,
+      bottlenecks: [],
+      rank: this.preference.length,
+      ...status,
+    })
     this.#nodeById.set(nodeId, unknown)
     return unknown
   }
@@ -337,17 +345,17 @@ export class ProjectedCluster {
     use(node, leadershipUsage(range), sign)
   }
 
-  apply(operator: Operator, state: 'under-way' | 'decided'): void {
+  apply(operator: Operator, status: 'under-way' | 'decided'): void {
     const range = this.#rangeById.get(operator.rangeId)
     if (range === undefined) return
-    range.state = state
+    range.status = status
     switch (operator.kind) {
       case 'split':
         this.splits++
         break
       case 'merge': {
         const right = this.#rangeById.get(operator.rightId)
-        if (right !== undefined) right.state = state
+        if (right !== undefined) right.status = status
         break
       }
       case 'add-replica':
@@ -370,12 +378,12 @@ export class ProjectedCluster {
     }
   }
 
-  #send({ rangeId, leader, picture }: ProjectedRange, to: NodeId): void {
-    if (this.picture.copied?.has(rangeId)) return
+  #send({ rangeId, leader, reported }: ProjectedRange, to: NodeId): void {
+    if (this.state.copied?.has(rangeId)) return
     for (const traffic of [leader?.sending, this.#nodeOrUnknown(to).receiving]) {
       if (traffic === undefined) continue
       traffic.moves++
-      traffic.bytes += picture.bytes
+      traffic.bytes += reported.bytes
     }
   }
 
@@ -426,31 +434,31 @@ function use(node: ProjectedNode, usage: Usage, sign: 1 | -1): void {
 }
 
 function projectNode(
-  picture: ClusterPicture,
-  node: NodePicture,
+  state: ClusterState,
+  node: ReportedNode,
   at: number,
   isOverworked: boolean,
   rank: number,
 ): ProjectedNode {
-  const { membership, contact, isUnhealthy } = node
-  const isUp = contact.kind === 'up'
+  const { membership, liveness, isUnhealthy } = node
+  const isUp = liveness.kind === 'up'
   const receives = isUp && (!isUnhealthy || isOverworked) && membership === 'member'
   return newNode(node, at, {
     isUp,
-    isDead: isDead(contact, picture.nowMs, picture.settings.deadAfterMs),
+    isDead: isDead(liveness, state.nowMs, state.settings.deadAfterMs),
     isLeaving: membership === 'decommissioning' || membership === 'decommissioned',
     receives,
-    isTrusted: receives && isTrusted(contact, picture.nowMs, picture.settings.leaderGraceMs),
+    isTrusted: receives && isTrusted(liveness, state.nowMs, state.settings.leaderGraceMs),
     rank,
     isUnhealthy,
     utilization: node.utilization,
-    limits: isUp ? node.limits : [],
+    bottlenecks: isUp ? node.bottlenecks : [],
   })
 }
 
 type NodeStatus = Pick<
   ProjectedNode,
-  'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'isTrusted' | 'rank' | 'isUnhealthy' | 'utilization' | 'limits'
+  'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'isTrusted' | 'rank' | 'isUnhealthy' | 'utilization' | 'bottlenecks'
 >
 
 function newNode(node: OnMachine, at: number, status: NodeStatus): ProjectedNode {
@@ -474,7 +482,7 @@ function newNode(node: OnMachine, at: number, status: NodeStatus): ProjectedNode
   }
 }
 
-function stateOf(replicas: readonly ReplicaPlace[]): RangeState {
+function statusOf(replicas: readonly ReplicaPlace[]): RangeChangeStatus {
   let isDouble = false
   for (const [at, { nodeId, type }] of replicas.entries()) {
     if (type === 'incoming' || type === 'outgoing') return 'joint'
@@ -483,7 +491,7 @@ function stateOf(replicas: readonly ReplicaPlace[]): RangeState {
   return isDouble ? 'local-repair' : 'free'
 }
 
-function distancesBetween(nodes: readonly NodePicture[]): Float64Array {
+function distancesBetween(nodes: readonly ReportedNode[]): Float64Array {
   const distances = new Float64Array(nodes.length * nodes.length)
   for (const [i, a] of nodes.entries()) {
     for (const [j, b] of nodes.entries()) distances[i * nodes.length + j] = pairDiversity(a.locality, b.locality)

@@ -1,6 +1,6 @@
 import type { RangeId } from '@cordillera/base'
-import { limitsOf } from './bottleneck.js'
-import type { ClusterPicture, RangePicture } from './cluster-picture.js'
+import { bottleneckResources } from './bottleneck.js'
+import type { ClusterState, ReportedRange } from './cluster-state.js'
 import { activityOf, leaderUsage, type RequestRates, scaleRates } from './resources.js'
 
 /**
@@ -44,19 +44,19 @@ interface Average {
 export class RangeLoadSmoother {
   #averages = new Map<RangeId, Average>()
   #atMs = 0
-  #limits = ''
+  #bottlenecks = ''
   /** See `PlacementSettings.isLoadNew`. */
   isLoadNew = false
 
-  smooth({ ranges, nodes, nowMs }: Pick<ClusterPicture, 'ranges' | 'nodes' | 'nowMs'>): RangePicture[] {
-    const limits = limitsOf(nodes).join()
-    const fractionOf = fractionsUnder(limits, ranges)
-    const formerFractionOf = limits === this.#limits ? fractionOf : fractionsUnder(this.#limits, ranges)
+  smooth({ ranges, nodes, nowMs }: Pick<ClusterState, 'ranges' | 'nodes' | 'nowMs'>): ReportedRange[] {
+    const bottlenecks = bottleneckResources(nodes).join()
+    const fractionOf = fractionsUnder(bottlenecks, ranges)
+    const formerFractionOf = bottlenecks === this.#bottlenecks ? fractionOf : fractionsUnder(this.#bottlenecks, ranges)
     const former = this.#averages
     const elapsedMs = nowMs - this.#atMs
-    // A new limit has its own half minute of evidence.
-    const isWatching = limits !== '' && limits === this.#limits
-    this.#limits = limits
+    // A new bottleneck has its own half minute of evidence.
+    const isWatching = bottlenecks !== '' && bottlenecks === this.#bottlenecks
+    this.#bottlenecks = bottlenecks
     this.#averages = new Map()
     this.#atMs = nowMs
     let newFraction = 0
@@ -71,7 +71,7 @@ export class RangeLoadSmoother {
       const known = former.get(rangeId) ?? { version, sinceMs: nowMs, fraction: 0, lastingFraction: 0 }
       const isReshaped = known.version !== version || (isYoung && known.fraction === 0)
       if (known.version !== version) splitPart = Math.min(1, known.lastingFraction / known.fraction)
-      // Other limits may measure the same load differently.
+      // Other bottlenecks may measure the same load differently.
       const average = known.fraction * (latest / (formerFractionOf(range) || latest))
       const restarts = isReshaped || isYoung || latest > average * JUMP_FACTOR || latest < average / JUMP_FACTOR
       const sinceMs = restarts ? nowMs : known.sinceMs
@@ -87,9 +87,12 @@ export class RangeLoadSmoother {
   }
 }
 
-/** Returns a function that gives a range's fraction of all requests, as these limits measure it. */
-function fractionsUnder(limits: string, ranges: readonly RequestRates[]): (range: RequestRates) => number {
-  const sizeOf = limits === 'cpu' ? cpuTimeOf : activityOf
+/**
+ * Returns a function that gives a range's fraction of all requests, as these bottlenecks measure
+ * it.
+ */
+function fractionsUnder(bottlenecks: string, ranges: readonly RequestRates[]): (range: RequestRates) => number {
+  const sizeOf = bottlenecks === 'cpu' ? cpuTimeOf : activityOf
   const total = ranges.reduce((sum, range) => sum + sizeOf(range), 0)
   return (range) => (total === 0 ? 0 : sizeOf(range) / total)
 }

@@ -1,14 +1,8 @@
 import type { NodeId, ReplicaId } from '@cordillera/base'
-import {
-  type ClusterPicture,
-  copiedBytes,
-  diskBytesOf,
-  type NodePicture,
-  type RangePicture,
-} from './cluster-picture.js'
-import { isDead } from './contact.js'
+import { type ClusterState, copiedBytes, diskBytesOf, type ReportedNode, type ReportedRange } from './cluster-state.js'
 import { SchedulingRound } from './decide.js'
 import { machineOf } from './machines.js'
+import { isDead } from './node-liveness.js'
 import type { Operator } from './operator.js'
 import type { ProjectedCluster } from './projected-cluster.js'
 import { SnapshotTimeEstimator } from './snapshot-time-estimator.js'
@@ -28,37 +22,37 @@ export const NO_WAITS = {
   leaderGraceMs: 0,
 }
 
-type Placed = Pick<RangePicture, 'descriptor' | 'leader'>
+type Placed = Pick<ReportedRange, 'descriptor' | 'leader'>
 
-/** Runs the rules on a model until they rest, and counts what they do. See decision 0013. */
+/** Runs the rules on a model until they converge, and counts what they do. See decision 0013. */
 export class RebalanceForecast {
-  picture: ClusterPicture
+  state: ClusterState
   readonly snapshotTime = new SnapshotTimeEstimator()
   moves = 0
   /** The size of all copies before compression, including those that are running. */
   bytes = 0
   transfers = 0
-  /** The cluster as the last round saw it, once the rules rest. */
-  atRest: ProjectedCluster | undefined
+  /** The cluster as the last round saw it, once the rules converge. */
+  converged: ProjectedCluster | undefined
   readonly #diskScale: number
   /** The nodes that are down now, although the model lets some of them return. */
   readonly #down: ReadonlySet<NodeId>
 
-  constructor(picture: ClusterPicture) {
-    const contact = { kind: 'up', sinceMs: 0 } as const
-    const nodes = picture.nodes.map((node) =>
-      node.contact.kind === 'up' || isSilent(picture, node) ? { ...node, contact } : node,
+  constructor(state: ClusterState) {
+    const liveness = { kind: 'up', sinceMs: 0 } as const
+    const nodes = state.nodes.map((node) =>
+      node.liveness.kind === 'up' || isSilent(state, node) ? { ...node, liveness } : node,
     )
-    const ranges = picture.ranges.map((range) => (range.behind?.length ? { ...range, behind: [] } : range))
-    const settings = { ...picture.settings, ...NO_WAITS, splitsMax: 0, mergesMax: 0 }
-    this.picture = { ...picture, settings, nodes, ranges }
-    this.#down = new Set(picture.nodes.filter((node) => node.contact.kind === 'down').map(({ nodeId }) => nodeId))
-    this.#diskScale = diskScaleOf(picture)
-    this.#apply(picture.underWay, 'under-way')
+    const ranges = state.ranges.map((range) => (range.behind?.length ? { ...range, behind: [] } : range))
+    const settings = { ...state.settings, ...NO_WAITS, splitsMax: 0, mergesMax: 0 }
+    this.state = { ...state, settings, nodes, ranges }
+    this.#down = new Set(state.nodes.filter((node) => node.liveness.kind === 'down').map(({ nodeId }) => nodeId))
+    this.#diskScale = diskScaleOf(state)
+    this.#apply(state.underWay, 'under-way')
   }
 
   get isComplete(): boolean {
-    return this.atRest !== undefined
+    return this.converged !== undefined
   }
 
   /** Yields often, so that the caller can let other work run, or give up. */
@@ -68,13 +62,13 @@ export class RebalanceForecast {
       // Higher limits let the last round overshoot, so they stay small beside the work done so far.
       const stride = 1 + Math.floor(realRounds / ROUNDS_PER_STRIDE)
       realRounds += stride
-      const settings = { ...this.picture.settings }
+      const settings = { ...this.state.settings }
       settings.movesPerNodeMax *= stride
       settings.moveBytesPerNodeMax *= stride
-      const next = new SchedulingRound({ ...this.picture, settings })
+      const next = new SchedulingRound({ ...this.state, settings })
       yield* next.steps()
       if (next.decisions.length === 0) {
-        this.atRest = next.cluster
+        this.converged = next.cluster
         return
       }
       this.#apply(
@@ -84,11 +78,11 @@ export class RebalanceForecast {
     }
   }
 
-  #apply(operators: readonly Operator[], state: 'under-way' | 'decided'): void {
-    const { copied } = this.picture
+  #apply(operators: readonly Operator[], status: 'under-way' | 'decided'): void {
+    const { copied } = this.state
     const byRange = new Map(operators.map((operator) => [operator.rangeId, operator]))
-    let { nodes } = this.picture
-    const ranges = this.picture.ranges.map((range) => {
+    let { nodes } = this.state
+    const ranges = this.state.ranges.map((range) => {
       const operator = byRange.get(range.descriptor.rangeId)
       if (operator === undefined || operator.kind === 'split' || operator.kind === 'merge') return range
       if (operator.kind === 'transfer-leader') this.transfers++
@@ -98,7 +92,7 @@ export class RebalanceForecast {
         if ('to' in operator) {
           this.bytes += copiedBytes(range)
           // A running copy may be nearly done, and a repair may be faster than the cap.
-          if (state === 'decided' && !this.#lacksReplica(range)) this.snapshotTime.add(operator.to, copiedBytes(range))
+          if (status === 'decided' && !this.#lacksReplica(range)) this.snapshotTime.add(operator.to, copiedBytes(range))
           nodes = withData(nodes, operator.to, diskBytes)
         }
         if ('from' in operator) nodes = withData(nodes, operator.from, -diskBytes)
@@ -106,11 +100,11 @@ export class RebalanceForecast {
       const replicaId = Math.max(...range.descriptor.replicas.map((place) => place.replicaId)) + 1
       return { ...range, ...afterMove(range, operator, replicaId) }
     })
-    this.picture = { ...this.picture, nodes, ranges, underWay: [], copied: new Set() }
+    this.state = { ...this.state, nodes, ranges, underWay: [], copied: new Set() }
   }
 
-  #lacksReplica({ descriptor: { replicas } }: RangePicture): boolean {
-    const isShort = replicas.length < Math.min(SAFE_REPLICAS_MIN, this.picture.settings.replicas)
+  #lacksReplica({ descriptor: { replicas } }: ReportedRange): boolean {
+    const isShort = replicas.length < Math.min(SAFE_REPLICAS_MIN, this.state.settings.replicas)
     return isShort || replicas.some(({ nodeId }) => this.#down.has(nodeId))
   }
 }
@@ -127,18 +121,18 @@ export function afterMove({ descriptor, leader }: Placed, operator: Operator, re
 }
 
 /** True for a node that is down, and that the rules still wait for. */
-export function isSilent({ nowMs, settings }: ClusterPicture, node: NodePicture): boolean {
-  return isStaying(node) && node.contact.kind === 'down' && !isDead(node.contact, nowMs, settings.deadAfterMs)
+export function isSilent({ nowMs, settings }: ClusterState, node: ReportedNode): boolean {
+  return isStaying(node) && node.liveness.kind === 'down' && !isDead(node.liveness, nowMs, settings.deadAfterMs)
 }
 
-export const isStaying = ({ membership }: NodePicture): boolean => membership === 'member' || membership === 'draining'
+export const isStaying = ({ membership }: ReportedNode): boolean => membership === 'member' || membership === 'draining'
 
 /**
  * Corrects the ranges' sizes on disk if together they exceed the space that is in use. The file
  * system may compress too, and a follower may be more compact than the leader that measures. Other
  * files fill disks as well, so the result is never above 1.
  */
-function diskScaleOf({ nodes, ranges }: ClusterPicture): number {
+function diskScaleOf({ nodes, ranges }: ClusterState): number {
   const measured = new Set<NodeId>()
   const usedByMachine = new Map<NodeId, number>()
   for (const node of nodes) {
@@ -155,7 +149,7 @@ function diskScaleOf({ nodes, ranges }: ClusterPicture): number {
 }
 
 /** Siblings share a disk. A node whose disk has filled up reports itself as unhealthy. */
-function withData(nodes: readonly NodePicture[], nodeId: number, bytes: number): NodePicture[] {
+function withData(nodes: readonly ReportedNode[], nodeId: number, bytes: number): ReportedNode[] {
   const machine = machineOf(nodes.find((node) => node.nodeId === nodeId) ?? { nodeId })
   return nodes.map((node) => {
     if (node.disk === undefined || machineOf(node) !== machine) return node

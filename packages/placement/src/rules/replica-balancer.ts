@@ -27,7 +27,7 @@ export function shedReplicas(cluster: ProjectedCluster, take: (action: RuleActio
   // The nodes take turns, because the loop also visits those that it appends.
   const turns = [...cluster.nodes]
   for (const from of turns) {
-    const action = cluster.shares.isOverfull(from) ? bestShed(cluster, from) : undefined
+    const action = cluster.balanceTargets.isOverfull(from) ? bestShed(cluster, from) : undefined
     if (action === undefined) continue
     take(action)
     turns.push(from)
@@ -35,19 +35,20 @@ export function shedReplicas(cluster: ProjectedCluster, take: (action: RuleActio
 }
 
 /**
- * Picks the range that brings the node closest to its share: the largest, until that would
+ * Picks the range that brings the node closest to its target: the largest, until that would
  * overshoot. Small ranges go only if no other can, even after a wait. So does a range's last voter
  * in the preferred locality.
  */
 function bestShed(cluster: ProjectedCluster, from: ProjectedNode): RuleAction | undefined {
-  const { shares } = cluster
-  const excessBytes = from.diskBytes - shares.of(from).data.target
+  const { balanceTargets } = cluster
+  const excessBytes = from.diskBytes - balanceTargets.of(from).data.target
   const goals: readonly MoveGoal[] = cluster.preference.length > 0 ? ['balance', 'space'] : ['balance']
   for (const [isSmall, goal] of [false, true].flatMap((small) => goals.map((one) => [small, one] as const))) {
     let [best, bestMissBytes, isWaiting]: [RuleAction | undefined, number, boolean] = [undefined, Infinity, false]
     for (const range of from.held) {
       const missBytes = Math.abs(excessBytes - range.diskBytes)
-      if (shares.isSmall(range) !== isSmall || missBytes >= bestMissBytes || !range.voters.includes(from)) continue
+      if (balanceTargets.isSmall(range) !== isSmall || missBytes >= bestMissBytes || !range.voters.includes(from))
+        continue
       if (isWaiting && !canSend(cluster, range)) continue
       const choice = chooseShed(cluster, range, from, goal)
       if (typeof choice !== 'string') [best, bestMissBytes] = [choice, missBytes]
@@ -74,26 +75,26 @@ export function chooseShed(
   return typeof to === 'string' ? to : { code: 'disk-space', operator: replacement(range, from, to) }
 }
 
-/** Brings each node's replicas and data to its share, without reducing any range's diversity. */
+/** Brings each node's replicas and data to its target, without reducing any range's diversity. */
 export class ReplicaBalancer {
   readonly #cluster: ProjectedCluster
-  readonly #shares: BalanceTargets
+  readonly #balanceTargets: BalanceTargets
   readonly #leaders: LeaderBalancer
   /** The nodes that were below a band when the round began, such as new ones. */
   readonly #lacking: readonly ProjectedNode[]
-  /** By the giver, and by the locality of the taker. */
+  /** By the giver, and by the locality of the receiver. */
   readonly #movable = new Map<ProjectedNode, Map<string, readonly ProjectedRange[]>>()
 
   constructor(cluster: ProjectedCluster, leaders: LeaderBalancer) {
     this.#cluster = cluster
-    this.#shares = cluster.shares
+    this.#balanceTargets = cluster.balanceTargets
     this.#leaders = leaders
     this.#lacking = cluster.receivers.filter((node) => this.#isBelow(node))
   }
 
   /** A node inside its bands starts no move, so noise in the free space cannot undo one. */
   decide(take: (choice: RuleAction) => void): void {
-    if (!this.#cluster.receivers.some((node) => this.#shares.isOutside(node))) return
+    if (!this.#cluster.receivers.some((node) => this.#balanceTargets.isOutside(node))) return
     for (const node of this.#fullestFirst())
       repeat(() => (this.#isAbove(node) ? this.#moveFrom(node) : undefined), take)
     for (const node of this.#fullestFirst().reverse())
@@ -101,17 +102,17 @@ export class ReplicaBalancer {
   }
 
   #isAbove(node: ProjectedNode): boolean {
-    const { replicas, data } = this.#shares.of(node)
+    const { replicas, data } = this.#balanceTargets.of(node)
     return node.replicas > replicas.high || node.diskBytes > data.high
   }
 
   #isBelow(node: ProjectedNode): boolean {
-    const { replicas, data } = this.#shares.of(node)
+    const { replicas, data } = this.#balanceTargets.of(node)
     return node.replicas < replicas.low || node.diskBytes < data.low
   }
 
   #fullestFirst(): ProjectedNode[] {
-    const nodes = this.#cluster.receivers.map((node) => ({ node, excess: this.#shares.excessOf(node) }))
+    const nodes = this.#cluster.receivers.map((node) => ({ node, excess: this.#balanceTargets.excessOf(node) }))
     return nodes.sort((a, b) => b.excess - a.excess || a.node.nodeId - b.node.nodeId).map(({ node }) => node)
   }
 
@@ -131,7 +132,7 @@ export class ReplicaBalancer {
     const candidates: Candidate[] = []
     const mayBeSmall = isWorthwhile(this.#netGainOf({ diskBytes: 0 }, from, to))
     for (const range of this.#movableBetween(from, to)) {
-      if (!mayBeSmall && this.#shares.isSmall(range)) continue
+      if (!mayBeSmall && this.#balanceTargets.isSmall(range)) continue
       const gain = this.#gainOf(range, from, to)
       if (gain !== undefined) candidates.push({ range, gain })
     }
@@ -142,19 +143,19 @@ export class ReplicaBalancer {
   }
 
   #codeOf({ range, gain }: Candidate, from: ProjectedNode, to: ProjectedNode): ActionCode {
-    return this.#shares.gainForData(range, from, to) > (gain * 2) / 3 ? 'data-size' : 'replica-count'
+    return this.#balanceTargets.gainForData(range, from, to) > (gain * 2) / 3 ? 'data-size' : 'replica-count'
   }
 
   /** Rules most pairs of nodes out without a look at their ranges. */
   #mayGain(from: ProjectedNode, to: ProjectedNode): boolean {
-    if (from === to || to.receiving.moves >= this.#cluster.picture.settings.movesPerNodeMax) return false
+    if (from === to || to.receiving.moves >= this.#cluster.state.settings.movesPerNodeMax) return false
     // Filling a new node evens out the others too, so moves between them meanwhile are wasted.
     if (!this.#isBelow(to) && this.#lacking.some((node) => node !== to && node.receiving.moves > 0)) return false
-    const [giver, taker] = [this.#shares.of(from), this.#shares.of(to)]
+    const [giver, receiver] = [this.#balanceTargets.of(from), this.#balanceTargets.of(to)]
     return (
-      from.replicas - giver.replicas.target - (to.replicas - taker.replicas.target) > 1 ||
-      (from.diskBytes - giver.data.target > to.diskBytes - taker.data.target &&
-        (from.diskBytes > giver.data.innerHigh || to.diskBytes < taker.data.innerLow))
+      from.replicas - giver.replicas.target - (to.replicas - receiver.replicas.target) > 1 ||
+      (from.diskBytes - giver.data.target > to.diskBytes - receiver.data.target &&
+        (from.diskBytes > giver.data.innerHigh || to.diskBytes < receiver.data.innerLow))
     )
   }
 
@@ -165,7 +166,7 @@ export class ReplicaBalancer {
   #movableBetween(from: ProjectedNode, to: ProjectedNode): readonly ProjectedRange[] {
     const cluster = this.#cluster
     const byLocality = getOrAdd(this.#movable, from, () => new Map())
-    return getOrAdd(byLocality, JSON.stringify(cluster.picture.nodes[to.at]!.locality), () =>
+    return getOrAdd(byLocality, JSON.stringify(cluster.state.nodes[to.at]!.locality), () =>
       from.held.filter(
         (range) =>
           canSend(cluster, range) && cluster.diversityGain(range, from, to) >= 0 && range.voters.includes(from),
@@ -174,7 +175,7 @@ export class ReplicaBalancer {
   }
 
   #netGainOf(range: SizedRange, from: ProjectedNode, to: ProjectedNode): number {
-    return this.#shares.gainOfMove(range, from, to) - this.#shares.priceOfMove(range, from, to)
+    return this.#balanceTargets.gainOfMove(range, from, to) - this.#balanceTargets.priceOfMove(range, from, to)
   }
 
   /** Returns undefined unless the replica can move, and that pays. */
@@ -194,8 +195,8 @@ export class ReplicaBalancer {
   #mayMoveLeader(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): boolean {
     if (range.voters.length === 1) return from.machine !== to.machine || !this.#staysWithOracle(range, from)
     if (hasNoTransferTarget(range)) return range.rangeId !== SYSTEM_RANGE_ID
-    const hasTooMuch = from.diskBytes > this.#shares.of(from).data.high
-    return range.rangeId !== SYSTEM_RANGE_ID && hasTooMuch && this.#shares.gainForData(range, from, to) > 0
+    const hasTooMuch = from.diskBytes > this.#balanceTargets.of(from).data.high
+    return range.rangeId !== SYSTEM_RANGE_ID && hasTooMuch && this.#balanceTargets.gainForData(range, from, to) > 0
   }
 
   /** Moving the oracle delays all writes. A range beside it gets timestamps without a hop. */

@@ -147,16 +147,16 @@ export function oracleUsage(ranges: readonly RequestRates[], systemVoters: numbe
 export type UsageWeights = Usage
 
 /**
- * Only the `limits` count: the resources that have lately been full on some node. Nobody knows the
- * capacity of a link or a disk, but it cannot be far above the mean usage then. So each limit is
- * weighted to give its mean the same load. A mean below `meanMin` counts as that much, or a
- * trickle would weigh as much as a flood.
+ * Only the `bottlenecks` count: the resources that have lately been full on some node. Nobody knows
+ * the capacity of a link or a disk, but it cannot be far above the mean usage then. So each
+ * bottleneck is weighted to give its mean the same load. A mean below `meanMin` counts as that
+ * much, or a trickle would weigh as much as a flood.
  */
-export function weightsOf(limits: readonly Resource[], mean: Usage, meanMin: number): UsageWeights {
+export function weightsOf(bottlenecks: readonly Resource[], mean: Usage, meanMin: number): UsageWeights {
   const means = { cpu: mean.cpu, link: Math.max(mean.written, mean.sent), disk: mean.written }
-  const unit = Math.max(meanMin, ...limits.map((resource) => means[resource]))
+  const unit = Math.max(meanMin, ...bottlenecks.map((resource) => means[resource]))
   const weightOf = (resource: Resource): number =>
-    limits.includes(resource) ? unit / Math.max(meanMin, means[resource]) : 0
+    bottlenecks.includes(resource) ? unit / Math.max(meanMin, means[resource]) : 0
   return { cpu: weightOf('cpu'), written: Math.max(weightOf('link'), weightOf('disk')), sent: weightOf('link') }
 }
 

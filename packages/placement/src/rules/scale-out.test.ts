@@ -101,12 +101,12 @@ test('splits stop when the only nodes of two zones limit the writes', () => {
 
 test('followers of busy ranges spread out, although leaders and replica counts are even', () => {
   const cluster = new ClusterModel(Array.from({ length: 6 }, () => ''))
-  cluster.limit('cpu').writeFraction = 1
+  cluster.addBottleneck('cpu').writeFraction = 1
   // Nodes 1 and 2 follow all busy ranges, and the others make up for it with idle ones.
   for (let i = 0; i < 24; i++) cluster.addRange([3 + (i % 4), 1, 2], { load: 500 })
   for (let i = 0; i < 24; i++) cluster.addRange([0, 1, 2].map((at) => 3 + ((i + at) % 4)))
   cluster.settle()
-  const { nodes, meanLoad } = new ProjectedCluster(cluster.picture())
+  const { nodes, meanLoad } = new ProjectedCluster(cluster.state())
   for (const { load } of nodes) expect(load / meanLoad).toBeLessThan(1.15)
 })
 

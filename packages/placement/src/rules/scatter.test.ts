@@ -22,8 +22,8 @@ function run(cluster: ClusterModel, request: ScatterRequest, stepsMax = 300): nu
   const moved: number[] = []
   for (let steps = 0, isDone = false; !isDone; steps++) {
     if (steps === stepsMax) throw new Error('not scattered')
-    cluster.step((picture) => {
-      const operators = decideScatter(picture, request)
+    cluster.step((state) => {
+      const operators = decideScatter(state, request)
       isDone = operators === 'done'
       if (operators === 'done') return []
       for (const { kind, rangeId } of operators) if (kind === 'replace-replica') moved.push(rangeId)
@@ -69,7 +69,7 @@ test('a scatter of a span moves only the ranges that overlap it', () => {
 
 test('nothing moves until the last key starts a range', () => {
   const { cluster, request } = presplit(Array(6).fill(''), 0)
-  expect(decideScatter(cluster.picture(), { keys: [...request.keys, 'z'] })).toEqual([])
+  expect(decideScatter(cluster.state(), { keys: [...request.keys, 'z'] })).toEqual([])
 })
 
 test('a scatter avoids a node that is down, and moves no replica of a range that misses one', () => {

@@ -10,7 +10,7 @@ import {
   whyNotMovable,
   whyNotMovableTo,
 } from './candidates.js'
-import type { ClusterPicture } from './cluster-picture.js'
+import type { ClusterState } from './cluster-state.js'
 import type { Operator } from './operator.js'
 import { ProjectedCluster, type ProjectedNode, type ProjectedRange } from './projected-cluster.js'
 
@@ -18,12 +18,12 @@ import { ProjectedCluster, type ProjectedNode, type ProjectedRange } from './pro
 export type ScatterRequest = { readonly keys: readonly Key[]; readonly span?: Span }
 
 /** Evens out the replicas and leaders of the chosen ranges alone. See decision 0007. */
-export function decideScatter(picture: ClusterPicture, { keys, span }: ScatterRequest): Operator[] | 'done' {
-  const cluster = new ProjectedCluster(picture)
+export function decideScatter(state: ClusterState, { keys, span }: ScatterRequest): Operator[] | 'done' {
+  const cluster = new ProjectedCluster(state)
   const starts = new Set(keys)
   const ranges = cluster.ranges
-    .filter(({ picture: { descriptor } }) => (span ? spansOverlap(span, descriptor) : starts.has(descriptor.start)))
-    .sort((a, b) => a.picture.bytes - b.picture.bytes || a.rangeId - b.rangeId)
+    .filter(({ reported: { descriptor } }) => (span ? spansOverlap(span, descriptor) : starts.has(descriptor.start)))
+    .sort((a, b) => a.reported.bytes - b.reported.bytes || a.rangeId - b.rangeId)
   // Until the last split, the counts say nothing.
   if (ranges.length < starts.size) return []
   const [replicas, leaders] = [cluster.nodes.map(() => 0), cluster.nodes.map(() => 0)]
@@ -34,7 +34,7 @@ export function decideScatter(picture: ClusterPicture, { keys, span }: ScatterRe
   for (const range of ranges) count(range, 1)
   // Wide gaps close first, or replicas would move twice.
   const widest = ranges.reduce((gap, range) => Math.max(gap, bestMove(cluster, range, replicas)?.gap ?? 0), 0)
-  const free = ranges.filter(({ state, leader }) => state === 'free' && leader !== undefined)
+  const free = ranges.filter(({ status, leader }) => status === 'free' && leader !== undefined)
   const operators: Operator[] = []
   const take = (range: ProjectedRange, operator: Operator): void => {
     operators.push(operator)
@@ -91,7 +91,7 @@ function findChain(
   for (const [from, chain] of chains) {
     if (isEnd(from)) return chain
     for (const range of from.held) {
-      if (range.leader !== from || range.state !== 'free' || !ranges.has(range)) continue
+      if (range.leader !== from || range.status !== 'free' || !ranges.has(range)) continue
       for (const to of range.voters) {
         if (!chains.has(to) && maySucceed(from, to) && canTakeOver(range, to) && canTransfer(cluster, from, to))
           chains.set(to, [...chain, { range, to }])

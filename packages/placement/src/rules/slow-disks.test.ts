@@ -1,28 +1,28 @@
 import type { NodeId } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import type { ClusterPicture } from './cluster-picture.js'
+import type { ClusterState } from './cluster-state.js'
 import { decide } from './decide.js'
-import { type SmallPicture, smallPicture } from './testing/small-picture.js'
+import { type SmallCluster, smallCluster } from './testing/small-cluster.js'
 
 const BUSY = { writesPerSec: 100, writeBytesPerSec: 1e6 }
 const hosts = (count: number): string[] => Array(count).fill('')
 const busyRanges = (count: number, on: readonly NodeId[]) => Array.from({ length: count }, () => ({ on, ...BUSY }))
 
-function withSlow(slow: readonly NodeId[], small: SmallPicture, isOnlySlow = true): ClusterPicture {
-  const picture = smallPicture(small)
-  const nodes = picture.nodes.map((node) =>
-    slow.includes(node.nodeId) ? { ...node, isUnhealthy: true, isOnlySlow, limits: ['disk' as const] } : node,
+function withSlow(slow: readonly NodeId[], small: SmallCluster, isOnlySlow = true): ClusterState {
+  const state = smallCluster(small)
+  const nodes = state.nodes.map((node) =>
+    slow.includes(node.nodeId) ? { ...node, isUnhealthy: true, isOnlySlow, bottlenecks: ['disk' as const] } : node,
   )
-  return { ...picture, nodes }
+  return { ...state, nodes }
 }
 
-const operatorsOf = (picture: ClusterPicture) => decide(picture).map(({ operator }) => operator)
-const targetsOf = (picture: ClusterPicture): NodeId[] =>
-  operatorsOf(picture).flatMap((operator) => ('to' in operator ? operator.to : []))
+const operatorsOf = (state: ClusterState) => decide(state).map(({ operator }) => operator)
+const targetsOf = (state: ClusterState): NodeId[] =>
+  operatorsOf(state).flatMap((operator) => ('to' in operator ? operator.to : []))
 
 test('nodes whose load makes their disks slow give replicas to new nodes', () => {
-  const picture = withSlow([1, 2, 3], { nodes: hosts(6), ranges: busyRanges(12, [1, 2, 3]) })
-  expect(operatorsOf(picture)).toContainEqual(expect.objectContaining({ kind: 'replace-replica' }))
+  const state = withSlow([1, 2, 3], { nodes: hosts(6), ranges: busyRanges(12, [1, 2, 3]) })
+  expect(operatorsOf(state)).toContainEqual(expect.objectContaining({ kind: 'replace-replica' }))
 })
 
 test('a range that fills slow disks splits once there are new nodes', () => {

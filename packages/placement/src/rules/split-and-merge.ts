@@ -8,7 +8,7 @@ import {
   whyNotMovableTo,
   wouldDecline,
 } from './candidates.js'
-import type { PlacementSettings } from './cluster-picture.js'
+import type { PlacementSettings } from './cluster-state.js'
 import { bestRank } from './leader-preference.js'
 import { bytesPartMax } from './load-splits.js'
 import type { RuleChoice } from './operator.js'
@@ -16,10 +16,10 @@ import type { ProjectedCluster, ProjectedNode, ProjectedRange } from './projecte
 import type { RefusalCode } from './reasons.js'
 
 export function chooseSizeSplit(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
-  const { picture, rangeId } = range
-  const { rangeSplitBytes, splitsMax } = cluster.picture.settings
+  const { reported, rangeId } = range
+  const { rangeSplitBytes, splitsMax } = cluster.state.settings
   if (rangeId === SYSTEM_RANGE_ID) return 'system-range'
-  if (picture.bytes <= rangeSplitBytes) return 'below-limits'
+  if (reported.bytes <= rangeSplitBytes) return 'below-limits'
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
   if (cluster.splits >= splitsMax) return 'enough-under-way'
@@ -31,8 +31,8 @@ export function chooseSizeSplit(cluster: ProjectedCluster, range: ProjectedRange
  * nodes come first, so a pair whose replicas have begun to move is chosen again in the next round.
  */
 export function pairForMerges(cluster: ProjectedCluster): void {
-  const { ranges, picture } = cluster
-  let pairsLeft = Math.min(picture.settings.mergesMax, ranges.length - picture.settings.rangesMin)
+  const { ranges, state } = cluster
+  let pairsLeft = Math.min(state.settings.mergesMax, ranges.length - state.settings.rangesMin)
   const byMoves: ProjectedRange[][] = []
   for (let at = 0; pairsLeft > 0 && at + 1 < ranges.length; at++) {
     const [left, right] = [ranges[at]!, ranges[at + 1]!]
@@ -46,7 +46,7 @@ export function pairForMerges(cluster: ProjectedCluster): void {
     if (left.partner !== undefined || right.partner !== undefined) continue
     // The pairs before it may have used up the headroom.
     if ((whyTooBusy(cluster, left, right) ?? whyNotPaired(cluster, left, right)) !== undefined) continue
-    if (!areCold(cluster, left, right)) cluster.headroom.reserve(left.picture, right.picture)
+    if (!areCold(cluster, left, right)) cluster.headroom.reserve(left.reported, right.reported)
     left.partner = right
     right.partner = left
     if (--pairsLeft === 0) return
@@ -55,13 +55,13 @@ export function pairForMerges(cluster: ProjectedCluster): void {
 
 /** Temporary obstacles. A blocked pair must not keep other pairs from merging. */
 function whyNotPaired(cluster: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
-  for (const { leader, state } of [left, right]) {
+  for (const { leader, status } of [left, right]) {
     if (leader === undefined) return 'no-leader'
-    if (state === 'joint' || state === 'local-repair') return state
+    if (status === 'joint' || status === 'local-repair') return status
   }
   if (!right.members.every(({ isUp }) => isUp) || !left.members.every(({ isUp }) => isUp)) return 'node-down'
   if (findMergeObstacle(left, right) !== undefined) return 'replica-unfit'
-  if (cluster.picture.failedMerges?.has(right.rangeId)) return 'merge-failed'
+  if (cluster.state.failedMerges?.has(right.rangeId)) return 'merge-failed'
   if (left.members.some((node) => !node.receives && !right.members.includes(node))) return 'no-target'
   if (bestRank(left.voters) > bestRank(right.voters)) return 'loses-preferred'
   return cluster.diversity(left.voters) < cluster.diversity(right.voters) ? 'loses-spread' : undefined
@@ -71,19 +71,19 @@ function whyNotPaired(cluster: ProjectedCluster, left: ProjectedRange, right: Pr
 export function findMergeObstacle(left: ProjectedRange, right: ProjectedRange): MergeObstacle | undefined {
   for (const { nodeId, isUnhealthy } of left.members) {
     if (isUnhealthy) return { kind: 'unhealthy', nodeId }
-    if (right.picture.behind?.includes(nodeId)) return { kind: 'lagging', nodeId }
+    if (right.reported.behind?.includes(nodeId)) return { kind: 'lagging', nodeId }
   }
   return undefined
 }
 
 /** A merged range must stay within half the split limits, so that it is not split again. */
 function whyNotMerged(cluster: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
-  const { picture } = cluster
-  const { rangeMergeBytes, rangeSplitBytes, mergeCooldownMs } = picture.settings
+  const { state } = cluster
+  const { rangeMergeBytes, rangeSplitBytes, mergeCooldownMs } = state.settings
   if (left.rangeId === SYSTEM_RANGE_ID || right.rangeId === SYSTEM_RANGE_ID) return 'system-range'
-  const [a, b] = [left.picture, right.picture]
+  const [a, b] = [left.reported, right.reported]
   if (Math.max(a.bytes, b.bytes) >= rangeMergeBytes || a.bytes + b.bytes > rangeSplitBytes / 2) return 'too-large'
-  if (picture.nowMs - Math.max(a.lastChangedMs, b.lastChangedMs) < mergeCooldownMs) return 'cooldown'
+  if (state.nowMs - Math.max(a.lastChangedMs, b.lastChangedMs) < mergeCooldownMs) return 'cooldown'
   if (b.startIsPinned === true) return 'pinned-boundary'
   const boundary = splitKeyspace(b.descriptor.start)
   if (boundary === undefined || boundary.key === '') return 'keyspace-boundary'
@@ -92,26 +92,26 @@ function whyNotMerged(cluster: ProjectedCluster, left: ProjectedRange, right: Pr
 
 /** Undoes the splits for load whose reason has gone. See decision 0017. */
 function whyTooBusy(cluster: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
-  const { settings, aligning } = cluster.picture
+  const { settings, aligning } = cluster.state
   if (areCold(cluster, left, right) || aligning?.has(right.rangeId)) return undefined
   // Eager splits would undo the merge at once. Without splits for load, nothing could undo it.
   if (settings.rangeSplitEagerly || settings.splitLoadPerSec === Number.POSITIVE_INFINITY) return 'too-busy'
-  if (cluster.limits.length > 0) {
+  if (cluster.bottlenecks.length > 0) {
     // Each node still needs several busy ranges, but not those that a hot spot has left behind.
     const partMax = bytesPartMax(cluster) / 2
-    const peak = left.picture.loadMaxPerSec + right.picture.loadMaxPerSec
+    const peak = left.reported.loadMaxPerSec + right.reported.loadMaxPerSec
     const isLight = peak <= partMax * cluster.meanActivity && left.load + right.load <= partMax * cluster.meanLoad
     return isLight ? undefined : 'too-busy'
   }
   // A range that has just fallen silent no longer shows what its requests cost.
-  const isSilenced = ({ activity, picture }: ProjectedRange) =>
-    activity === 0 && picture.loadMaxPerSec > coldPerSec(settings)
+  const isSilenced = ({ activity, reported }: ProjectedRange) =>
+    activity === 0 && reported.loadMaxPerSec > coldPerSec(settings)
   if (isSilenced(left) || isSilenced(right)) return 'too-busy'
-  return cluster.headroom.admits(left.picture, right.picture) ? undefined : 'may-overload'
+  return cluster.headroom.admits(left.reported, right.reported) ? undefined : 'may-overload'
 }
 
-function areCold({ picture }: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): boolean {
-  return left.picture.loadMaxPerSec + right.picture.loadMaxPerSec <= coldPerSec(picture.settings)
+function areCold({ state }: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): boolean {
+  return left.reported.loadMaxPerSec + right.reported.loadMaxPerSec <= coldPerSec(state.settings)
 }
 
 function coldPerSec({ splitLoadPerSec, balanceLoadMinPerSec }: PlacementSettings): number {
@@ -131,7 +131,7 @@ function whyUnpaired(cluster: ProjectedCluster, left: ProjectedRange, right: Pro
   if (left.partner !== undefined || right.partner !== undefined) return 'paired-elsewhere'
   const reason = whyNotPaired(cluster, left, right)
   if (reason !== undefined) return reason
-  return cluster.ranges.length <= cluster.picture.settings.rangesMin ? 'few-ranges' : 'enough-under-way'
+  return cluster.ranges.length <= cluster.state.settings.rangesMin ? 'few-ranges' : 'enough-under-way'
 }
 
 function chooseAlignment(cluster: ProjectedCluster, left: ProjectedRange, right: ProjectedRange): RuleChoice {

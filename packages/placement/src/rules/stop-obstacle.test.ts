@@ -1,12 +1,12 @@
 import { expect, it } from 'vitest'
 import { stopObstacle, type Unavailability } from './stop-obstacle.js'
-import { type SmallPicture, smallPicture } from './testing/small-picture.js'
+import { type SmallCluster, smallCluster } from './testing/small-cluster.js'
 
 const nodes = ['', '', '', '', '']
 const on = [1, 2, 3]
 const nobody = { silent: [], stopping: [], permitted: [], quarantined: [], lagging: [], brokenLinks: [] }
-const why = (small: Omit<SmallPicture, 'nodes'>, unavailability: Partial<Unavailability> = {}) =>
-  stopObstacle(smallPicture({ nodes, ...small }), 1, { ...nobody, ...unavailability })
+const why = (small: Omit<SmallCluster, 'nodes'>, unavailability: Partial<Unavailability> = {}) =>
+  stopObstacle(smallCluster({ nodes, ...small }), 1, { ...nobody, ...unavailability })
 
 it('a node may stop if the others keep every majority', () => {
   expect(why({ ranges: [on], states: { 2: 'draining', 4: 'down' } })).toBeUndefined()
@@ -26,10 +26,10 @@ it('the obstacle names the ranges and the voters that do not count', () => {
   expect(why({ ranges: [on] }, { quarantined: [203] })).toContain('node 3 is quarantined')
   expect(why({ ranges: [on] }, { lagging: [203] })).toContain('node 3 is still catching up')
   expect(why({ ranges: [{ on, leader: 0 }] })).toContain('no leader')
-  const picture = smallPicture({ nodes, ranges: [on] })
-  const sick = picture.nodes.map((node) => ({ ...node, isUnhealthy: node.nodeId === 2 }))
-  expect(stopObstacle({ ...picture, nodes: sick }, 1)).toContain('node 2 has a slow or full disk')
-  expect(stopObstacle({ ...picture, nodes: sick }, 2)).toBeUndefined()
+  const state = smallCluster({ nodes, ranges: [on] })
+  const sick = state.nodes.map((node) => ({ ...node, isUnhealthy: node.nodeId === 2 }))
+  expect(stopObstacle({ ...state, nodes: sick }, 1)).toContain('node 2 has a slow or full disk')
+  expect(stopObstacle({ ...state, nodes: sick }, 2)).toBeUndefined()
 })
 
 it('learners and planned replicas do not count', () => {
@@ -51,7 +51,7 @@ it('a broken link matters only if no other node can relay it', () => {
 
 it("another machine's permit is an obstacle, but a sibling's is not", () => {
   expect(why({ ranges: [on] }, { permitted: [1, 5] })).toContain('node 5 is stopping first')
-  const picture = smallPicture({ nodes, ranges: [on] })
-  const siblings = picture.nodes.map((node) => (node.nodeId === 5 ? { ...node, machine: 1 } : node))
-  expect(stopObstacle({ ...picture, nodes: siblings }, 1, { ...nobody, permitted: [1, 5] })).toBeUndefined()
+  const state = smallCluster({ nodes, ranges: [on] })
+  const siblings = state.nodes.map((node) => (node.nodeId === 5 ? { ...node, machine: 1 } : node))
+  expect(stopObstacle({ ...state, nodes: siblings }, 1, { ...nobody, permitted: [1, 5] })).toBeUndefined()
 })

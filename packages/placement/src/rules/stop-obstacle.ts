@@ -1,10 +1,10 @@
 import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
 import type { ReplicaPlace } from '@cordillera/ranges'
-import type { ClusterPicture, RangePicture } from './cluster-picture.js'
+import type { ClusterState, ReportedRange } from './cluster-state.js'
 import { listRanges } from './describe.js'
 import { machineOf } from './machines.js'
 
-/** Nodes and replicas that cannot be counted on, although the picture may show them as up. */
+/** Nodes and replicas that cannot be counted on, although the cluster state may show them as up. */
 export interface Unavailability {
   readonly silent: readonly NodeId[]
   readonly stopping: readonly NodeId[]
@@ -24,12 +24,8 @@ const REASONS_MAX = 3
  * which they vote keeps a majority of healthy, caught-up voters, and no other machine has the stop
  * permit. Running operators do not count until they finish.
  */
-export function stopObstacle(
-  picture: ClusterPicture,
-  nodeId: NodeId,
-  unavailability?: Unavailability,
-): string | undefined {
-  const nodes = new Map(picture.nodes.map((node) => [node.nodeId, node]))
+export function stopObstacle(state: ClusterState, nodeId: NodeId, unavailability?: Unavailability): string | undefined {
+  const nodes = new Map(state.nodes.map((node) => [node.nodeId, node]))
   const machineAt = (id: NodeId): NodeId => nodes.get(id)?.machine ?? id
   const machine = machineAt(nodeId)
   // Even nodes that share no range take turns, because replicas may move before they stop.
@@ -38,16 +34,16 @@ export function stopObstacle(
   const quarantined = new Set(unavailability?.quarantined)
   const lagging = new Set(unavailability?.lagging)
 
-  function whyUnfit({ behind }: RangePicture, { nodeId: id, replicaId }: ReplicaPlace): string | undefined {
+  function whyUnfit({ behind }: ReportedRange, { nodeId: id, replicaId }: ReplicaPlace): string | undefined {
     const node = nodes.get(id)
-    if (node?.contact.kind !== 'up' || unavailability?.silent.includes(id)) return `node ${id} is down`
+    if (node?.liveness.kind !== 'up' || unavailability?.silent.includes(id)) return `node ${id} is down`
     if (unavailability?.stopping.includes(id)) return `node ${id} is stopping`
     if (node.isUnhealthy) return `node ${id} has a slow or full disk, or keeps losing its links`
     if (quarantined.has(replicaId)) return `the replica on node ${id} is quarantined`
     return behind?.includes(id) || lagging.has(replicaId) ? `node ${id} is still catching up` : undefined
   }
 
-  function whyNeeded(range: RangePicture): string | undefined {
+  function whyNeeded(range: ReportedRange): string | undefined {
     // During a change of replicas, both the old and the new voters need a majority.
     for (const excluded of ['incoming', 'outgoing']) {
       const voters = range.descriptor.replicas.filter(({ type }) => type !== 'learner' && type !== excluded)
@@ -62,19 +58,19 @@ export function stopObstacle(
   }
 
   const byReason = new Map<string, { readonly rangeId: RangeId }[]>()
-  for (const range of picture.ranges) {
+  for (const range of state.ranges) {
     const reason = whyNeeded(range)
     if (reason === undefined) continue
     if (!byReason.has(reason)) byReason.set(reason, [])
     byReason.get(reason)!.push(range.descriptor)
   }
-  if (byReason.size === 0) return unavailability && whyNeededAsRelay(picture, machine, unavailability)
+  if (byReason.size === 0) return unavailability && whyNeededAsRelay(state, machine, unavailability)
   const reasons = [...byReason].slice(0, REASONS_MAX).map(([reason, ranges]) => `${listRanges(ranges)}: ${reason}`)
   return `node ${machine} is needed for the majority of ${reasons.join('; and of ')}`
 }
 
 function whyNeededAsRelay(
-  { nodes }: ClusterPicture,
+  { nodes }: ClusterState,
   machine: NodeId,
   unavailability: Unavailability,
 ): string | undefined {

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest'
 import { ProjectedCluster } from './projected-cluster.js'
-import { smallPicture } from './testing/small-picture.js'
+import { smallCluster } from './testing/small-cluster.js'
 import { costOf, countBand, isOutside, isWorthwhile, loadBand, movableLoad } from './tolerance-band.js'
 
 function loads(...perSec: readonly number[]) {
   const ranges = perSec.map((readsPerSec) => ({ on: [1], readsPerSec }))
-  return new ProjectedCluster(smallPicture({ nodes: [''], ranges })).ranges
+  return new ProjectedCluster(smallCluster({ nodes: [''], ranges })).ranges
 }
 
 describe('a count band', () => {

@@ -10,9 +10,10 @@ const seeds = fc.noShrink(fc.integer())
 const patterns = fc.constantFrom(...LOAD_PATTERNS)
 /** Seeds and load patterns that once failed. */
 const EXAMPLES: [number, LoadPattern][] = [
-  // Once the limit had ended, transfers for leader counts filled the link again.
+  // Once the bottleneck had ended, transfers for leader counts filled the link again.
   [2113835670, 'steady'],
-  // The end of a CPU limit distorted the averaged loads, and the moves that followed brought it back.
+  // The end of a CPU bottleneck distorted the averaged loads, and the moves that followed brought
+  // it back.
   [100364592, 'steady'],
   // A very slow disk split ranges whose halves were light enough to merge without a proof.
   [1376738932, 'steady'],
@@ -22,9 +23,9 @@ test('every forecast completes, whatever the mix of each range', () => {
   fc.assert(
     fc.property(seeds, (seed) => {
       const cluster = new RandomClusterModel(seed)
-      cluster.model.limit(cluster.resource)
+      cluster.model.addBottleneck(cluster.resource)
       cluster.run(1)
-      const forecast = new RebalanceForecast(cluster.model.picture())
+      const forecast = new RebalanceForecast(cluster.model.state())
       for (const _ of forecast.run());
       expect(forecast.isComplete).toBe(true)
     }),
@@ -38,9 +39,9 @@ test('leaders end in the preferred zone, and no move ever takes one to a worse z
     fc.property(seeds, patterns, (seed, pattern) => {
       const cluster = new RandomClusterModel(seed)
       const { model } = cluster
-      fc.pre(new ProjectedCluster(model.picture()).areLeadersConfined)
+      fc.pre(new ProjectedCluster(model.state()).areLeadersConfined)
       const ranks = () =>
-        new Map(new ProjectedCluster(model.picture()).ranges.map((one) => [one.rangeId, one.leader!.rank]))
+        new Map(new ProjectedCluster(model.state()).ranges.map((one) => [one.rangeId, one.leader!.rank]))
       let before = ranks()
       for (let second = 0; second < 420; second++) {
         cluster.run(1, pattern)
@@ -48,19 +49,19 @@ test('leaders end in the preferred zone, and no move ever takes one to a worse z
         for (const [rangeId, rank] of before) expect(after.get(rangeId) ?? rank).toBeLessThanOrEqual(rank)
         before = after
       }
-      expect(new Set(before.values())).toEqual(new Set([new ProjectedCluster(model.picture()).firstRank]))
+      expect(new Set(before.values())).toEqual(new Set([new ProjectedCluster(model.state()).firstRank]))
     }),
     { numRuns: Math.ceil(numRuns / 20) },
   )
 })
 
-test('a move for load names a giver that carries more than the taker', () => {
+test('a move for load names a giver that carries more than the receiver', () => {
   fc.assert(
     fc.property(seeds, (seed) => {
       for (const { code, kind, detail } of new RandomClusterModel(seed).run(60)) {
         if (code !== 'load' || kind === 'split') continue
-        const [, giver, taker] = /take (\d+) % of the mean .* take (\d+) %/.exec(detail)!
-        expect(Number(giver), detail).toBeGreaterThan(Number(taker))
+        const [, giver, receiver] = /take (\d+) % of the mean .* take (\d+) %/.exec(detail)!
+        expect(Number(giver), detail).toBeGreaterThan(Number(receiver))
       }
     }),
     { numRuns: Math.ceil(numRuns / 2) },
@@ -73,7 +74,7 @@ test('ranges and operators stay bounded under any load pattern, and the rules co
       const cluster = new RandomClusterModel(seed)
       expect(endure(cluster, seed, pattern).costly).toBeLessThanOrEqual(COSTLY_PER_NODE_HOUR_MAX[pattern])
       cluster.model.observed = (load) => load
-      // A limit outlasts its cause by five minutes, and merges begin only then.
+      // A bottleneck outlasts its cause by five minutes, and merges begin only then.
       for (let periods = 0; cluster.run(660).length > 0; periods++) expect(periods).toBeLessThan(6)
     }),
     { numRuns: EXAMPLES.length + Math.ceil(numRuns / 20), examples: EXAMPLES },
@@ -114,7 +115,10 @@ function endure(cluster: RandomClusterModel, seed: number, pattern: LoadPattern)
   return { all: perNodeHour(late.length), costly: perNodeHour(costly.length) }
 }
 
-/** Decision 0017 has the measured figures. A moving hot spot is the one load that never rests. */
+/**
+ * Decision 0017 has the measured figures. A moving hot spot is the one load under which placement
+ * never converges.
+ */
 const COSTLY_PER_NODE_HOUR_MAX: Record<LoadPattern, number> = {
   steady: 120,
   hiccups: 120,

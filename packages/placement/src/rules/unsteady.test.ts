@@ -93,7 +93,7 @@ it('noise does not call off a merge whose replicas have begun to move', () => {
   expect(cluster.ranges).toHaveLength(1)
 })
 
-it('even leader counts do not fill a relieved link again once its limit has ended', () => {
+it('even leader counts do not fill a relieved link again once its bottleneck has ended', () => {
   const cluster = new ClusterModel(['', '', ''])
   cluster.capacity = { link: 1e7 }
   for (let i = 0; i < 12; i++) cluster.addRange([0, 1, 2].map((at) => 1 + ((i + at) % 3)))
@@ -139,7 +139,7 @@ describe.each([{ link: 7e6 }, { disk: 4e6 }, { cpu: 17_000 }])(
     function relieved(): ClusterModel {
       const cluster = Object.assign(newCluster(), { capacity })
       run(cluster, 1_800, light)
-      expect(cluster.picture().nodes.flatMap(({ limits }) => limits)).toEqual([])
+      expect(cluster.state().nodes.flatMap(({ bottlenecks }) => bottlenecks)).toEqual([])
       return cluster
     }
 
@@ -148,7 +148,7 @@ describe.each([{ link: 7e6 }, { disk: 4e6 }, { cpu: 17_000 }])(
       expect(run(cluster, 3_600, light)).toEqual([])
       expect(cluster.serve(light())).toBeCloseTo(5_000)
       const { rangeId } = cluster.ranges[0]!.descriptor
-      expect(explainRange(cluster.picture(), rangeId).at(-1)).toMatchObject({ verdict: 'no', code: 'may-overload' })
+      expect(explainRange(cluster.state(), rangeId).at(-1)).toMatchObject({ verdict: 'no', code: 'may-overload' })
     })
 
     it('the parts merge when the load becomes light', () => {
@@ -191,7 +191,7 @@ describe('nodes that have become slower are overloaded by merges only once', () 
   it('if a node was shut down for good while its link was full', () => {
     const cluster = newCluster()
     const lost = Object.assign(cluster.addNode(''), { membership: 'decommissioned' as const })
-    for (let second = 0; second < LASTING_SECONDS; second++) lost.limits.onSecond({ ...IDLE, link: 1 }, cluster.nowMs)
+    for (let second = 0; second < LASTING_SECONDS; second++) lost.detector.onSecond({ ...IDLE, link: 1 }, cluster.nowMs)
     cluster.setUp([lost.nodeId], false)
     run(cluster, 300, () => [])
     expectOneRelapse(cluster, { link: 1e7 }, { ...puts(1_100), writeFraction: 0, valueBytes: 16_384 })
@@ -249,7 +249,7 @@ describe('a hot spot among 24 ranges', () => {
 })
 
 it('leaders come to rest with full links, one hot key that is read, and ranges that are written', () => {
-  const cluster = newCluster(37).limit('link')
+  const cluster = newCluster(37).addBottleneck('link')
   const stream = (at: number, perSec: number, writeFraction: number) => ({
     ...puts(perSec, at, at + 1),
     writeFraction,

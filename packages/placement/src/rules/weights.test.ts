@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
 import { reportBottleneck } from './bottleneck-report.js'
-import type { ClusterPicture } from './cluster-picture.js'
+import type { ClusterState } from './cluster-state.js'
 import { MergeLoadHeadroom } from './merge-load-headroom.js'
 import { NodeCapacityEstimator } from './node-capacity-estimator.js'
 import type { Decision } from './operator.js'
 import { decideScatter } from './scatter.js'
 import { ClusterModel } from './testing/cluster-model.js'
-import { smallPicture } from './testing/small-picture.js'
+import { smallCluster } from './testing/small-cluster.js'
 
 function clusterOf(weights: readonly number[], ranges: number, load = 0): ClusterModel {
   const cluster = new ClusterModel(weights.map(() => ''))
@@ -24,7 +24,7 @@ function rateAfter(cluster: ClusterModel, seconds: number): number {
   return cluster.saturate()
 }
 
-function expectShares(cluster: ClusterModel, ranges: number): void {
+function expectTargets(cluster: ClusterModel, ranges: number): void {
   const total = cluster.nodes.reduce((sum, { weight }) => sum + weight!, 0)
   for (const { nodeId, weight } of cluster.nodes) {
     const share = (ranges * weight!) / total
@@ -36,15 +36,15 @@ function expectShares(cluster: ClusterModel, ranges: number): void {
 test('replicas and leaders follow the weights, also after a change', () => {
   const cluster = clusterOf([2, 1, 1, 1, 1, 1, 0.5, 0.5], 160)
   cluster.settle()
-  expectShares(cluster, 160)
+  expectTargets(cluster, 160)
   cluster.node(1).weight = 0.5
   cluster.node(8).weight = 2
   cluster.settle()
-  expectShares(cluster, 160)
+  expectTargets(cluster, 160)
 })
 
 test('only the ratios of the weights matter', () => {
-  expect(clusterOf([0.1, 0.1, 0.1, 0.1, 0.1], 40, 1_000).limit('cpu').settle()).toBe(0)
+  expect(clusterOf([0.1, 0.1, 0.1, 0.1, 0.1], 40, 1_000).addBottleneck('cpu').settle()).toBe(0)
 })
 
 test('a large weight gets no more data than its disk has room for', () => {
@@ -58,15 +58,15 @@ test('a scatter follows the weights', () => {
   const cluster = clusterOf([2, 1, 1, 1, 1, 1, 0.5, 0.5], 160)
   const keys = cluster.ranges.map(({ descriptor }) => descriptor.start)
   let isDone = false
-  const scatter = (picture: ClusterPicture): Decision[] => {
-    const operators = decideScatter(picture, { keys })
+  const scatter = (state: ClusterState): Decision[] => {
+    const operators = decideScatter(state, { keys })
     isDone = operators === 'done'
     const reason = { kind: 'balance-replicas', code: 'scatter', detail: '' } as const
     return operators === 'done' ? [] : operators.map((operator) => ({ ...reason, operator }))
   }
   for (let second = 0; second < 300 && !isDone; second++) cluster.step(scatter)
   expect(isDone).toBe(true)
-  expectShares(cluster, 160)
+  expectTargets(cluster, 160)
 })
 
 test.each([
@@ -78,13 +78,13 @@ test.each([
   const five = rateAfter(cluster, 60)
   cluster.addNode('').capacity = { [resource]: most / 2 }
   expect(rateAfter(cluster, 150)).toBeLessThan(0.75 * five)
-  expect(reportBottleneck(cluster.picture())?.advice).toMatch(/^node 6 has a weight of 1, .* node weight 6 /)
+  expect(reportBottleneck(cluster.state())?.advice).toMatch(/^node 6 has a weight of 1, .* node weight 6 /)
   cluster.node(6).weight = 0.5
   expect(rateAfter(cluster, 150)).toBeGreaterThanOrEqual(0.95 * five)
 })
 
 test('a hot range that cannot split goes to the largest node', () => {
-  const cluster = clusterOf([0.5, 1, 2], 12, 100).limit('cpu')
+  const cluster = clusterOf([0.5, 1, 2], 12, 100).addBottleneck('cpu')
   Object.assign(cluster.settings, { splitLoadPerSec: Number.POSITIVE_INFINITY })
   const hot = cluster.addRange([1, 2, 3], { load: 10_000 })
   cluster.settle()
@@ -94,14 +94,11 @@ test('a hot range that cannot split goes to the largest node', () => {
 test('what a large node has carried proves less for a small one', () => {
   const ranges = [2_000, 500, 500].map((readsPerSec, i) => ({ on: [1 + i], readsPerSec }))
   const admitsAt = (weight: number): boolean => {
-    const equal = smallPicture({ nodes: ['', '', ''], ranges })
-    const picture = { ...equal, nodes: equal.nodes.with(0, { ...equal.nodes[0]!, weight }) }
+    const equal = smallCluster({ nodes: ['', '', ''], ranges })
+    const state = { ...equal, nodes: equal.nodes.with(0, { ...equal.nodes[0]!, weight }) }
     const proven = new NodeCapacityEstimator()
-    for (const laterMs of [0, 20_000]) proven.observe({ ...picture, nowMs: picture.nowMs + laterMs })
-    return new MergeLoadHeadroom({ ...picture, provenUsage: proven.usage }).admits(
-      picture.ranges[1]!,
-      picture.ranges[2]!,
-    )
+    for (const laterMs of [0, 20_000]) proven.observe({ ...state, nowMs: state.nowMs + laterMs })
+    return new MergeLoadHeadroom({ ...state, provenUsage: proven.usage }).admits(state.ranges[1]!, state.ranges[2]!)
   }
   expect([admitsAt(1), admitsAt(4)]).toEqual([true, false])
 })

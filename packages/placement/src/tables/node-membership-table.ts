@@ -3,7 +3,7 @@ import { systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import type { Membership } from '../rules/cluster-picture.js'
+import type { Membership } from '../rules/cluster-state.js'
 import { retryOnConflict } from './retry-on-conflict.js'
 
 const PREFIX = systemKey('membership')

@@ -89,8 +89,8 @@ test('a new driver counts from the same moment as the list of nodes, even after 
   await world.moveDriverTo(next)
 
   await world.status()
-  const { nowMs, nodes } = next.node!.driver.active.picture()
-  const downForMs = nowMs - nodes.find(({ nodeId }) => nodeId === dead)!.contact.sinceMs
+  const { nowMs, nodes } = next.node!.driver.active.clusterState()
+  const downForMs = nowMs - nodes.find(({ nodeId }) => nodeId === dead)!.liveness.sinceMs
   expect(downForMs).toBeGreaterThan(38_000)
   const listed = (await world.settle(next.node!.health.nodes(), 10_000)).find(({ nodeId }) => nodeId === dead)!
   expect(Math.abs(next.clock.wallMs() - Date.parse(listed.silentSince!) - downForMs)).toBeLessThan(3_000)

@@ -57,7 +57,7 @@ test('after a long idle period, the node is healthy, and its versions follow the
   expect(world.node.health.stats.report()).toMatchObject({ pause: null, eventLoopLagMs: 0, clockJump: null })
   for (let interval = 0; interval < 8; interval++) {
     await world.pass(IDLE_INTERVAL_MS)
-    expect(world.node.driver.active.picture().nodes[0]!.contact.kind).toBe('up')
+    expect(world.node.driver.active.clusterState().nodes[0]!.liveness.kind).toBe('up')
   }
   expect((await world.settle(world.node.doctor())).findings).toEqual(findings)
   const second = await world.put('a', '2')

@@ -59,7 +59,7 @@ test('a new placement driver is ready within five seconds if every range has a l
   await clock.run(10_000)
   machines.find(({ replicas }) => replicas.some(isSystemLeader))!.crash('killed')
   expect(await clock.runUntil(() => driverOf(cluster) !== undefined, 10_000)).toBe(true)
-  expect(await clock.runUntil(() => hasPicture(cluster), 5_000)).toBe(true)
+  expect(await clock.runUntil(() => hasClusterState(cluster), 5_000)).toBe(true)
 })
 
 test('a new placement driver is ready within ten seconds despite many unknown, leaderless ranges', async () => {
@@ -92,7 +92,7 @@ test('a new placement driver is ready within ten seconds despite many unknown, l
   await clock.run(5_000)
   for (const machine of [driver, others[0]!]) machine.crash('killed')
   expect(await clock.runUntil(() => driverOf(cluster) !== undefined, 10_000)).toBe(true)
-  expect(await clock.runUntil(() => hasPicture(cluster), 10_000)).toBe(true)
+  expect(await clock.runUntil(() => hasClusterState(cluster), 10_000)).toBe(true)
   const leaderless = machines
     .flatMap(({ node, replicas }) => (node === undefined ? [] : replicas))
     .filter(({ core }) => core.leader === 0)
@@ -108,9 +108,9 @@ function driverOf({ machines }: SimulatedCluster) {
   return machines.find(({ node, replicas }) => node !== undefined && replicas.some(isSystemLeader))?.node?.driver
 }
 
-function hasPicture(cluster: SimulatedCluster): boolean {
+function hasClusterState(cluster: SimulatedCluster): boolean {
   try {
-    return driverOf(cluster)?.active.tryPicture() !== undefined
+    return driverOf(cluster)?.active.tryClusterState() !== undefined
   } catch {
     // The driver has not begun its term.
     return false

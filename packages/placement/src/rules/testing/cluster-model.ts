@@ -2,19 +2,19 @@ import type { NodeId, RangeId } from '@cordillera/base'
 import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { BottleneckDetector, LASTING_SECONDS, PEAK_MINUTES } from '../bottleneck-detector.js'
 import {
-  type ClusterPicture,
+  type ClusterState,
   defaultPlacementSettings,
   type Membership,
-  type NodePicture,
   type PlacementSettings,
-  type RangePicture,
-} from '../cluster-picture.js'
-import { type Contact, nextContact } from '../contact.js'
+  type ReportedNode,
+  type ReportedRange,
+} from '../cluster-state.js'
 import { decide } from '../decide.js'
 import { parseLocality } from '../locality.js'
 import { machineOf } from '../machines.js'
 import { MergeColocationTracker } from '../merge-colocation-tracker.js'
 import { NodeCapacityEstimator } from '../node-capacity-estimator.js'
+import { type NodeLiveness, nextLiveness } from '../node-liveness.js'
 import type { Decision, Operator } from '../operator.js'
 import { RangeLoadSmoother } from '../range-load-smoother.js'
 import { afterMove } from '../rebalance-forecast.js'
@@ -41,7 +41,7 @@ export interface VirtualNode {
   machine?: NodeId
   weight?: number
   membership: Membership
-  contact: Contact
+  liveness: NodeLiveness
   readonly isUp: boolean
   /** Unlimited if absent. Nodes may share one, and siblings share that of their first node. */
   disk?: VirtualDisk
@@ -51,7 +51,7 @@ export interface VirtualNode {
   hiccup?: Resource | undefined
   /** Set by {@link ClusterModel.serve} and {@link ClusterModel.saturate}. */
   utilization: Utilization
-  readonly limits: BottleneckDetector
+  readonly detector: BottleneckDetector
 }
 
 export interface VirtualDisk {
@@ -159,54 +159,57 @@ export class ClusterModel {
       nodeId: this.nodes.length + 1,
       locality,
       membership: 'member',
-      contact: { kind: 'up', sinceMs },
+      liveness: { kind: 'up', sinceMs },
       get isUp() {
-        return this.contact.kind === 'up'
+        return this.liveness.kind === 'up'
       },
       utilization: IDLE,
-      limits: new BottleneckDetector(),
+      detector: new BottleneckDetector(),
     }
     this.nodes.push(node)
     return node
   }
 
-  /** Makes the resource a limit of node 1 for as long as a test runs, without a load that fills it. */
-  limit(resource: Resource): this {
+  /**
+   * Makes the resource a bottleneck of node 1 for as long as a test runs, without a load that fills
+   * it.
+   */
+  addBottleneck(resource: Resource): this {
     for (let second = 0; second < LASTING_SECONDS; second++)
-      this.node(1).limits.onSecond({ ...IDLE, [resource]: 1 }, Number.POSITIVE_INFINITY)
+      this.node(1).detector.onSecond({ ...IDLE, [resource]: 1 }, Number.POSITIVE_INFINITY)
     return this
   }
 
   setUp(nodeIds: readonly NodeId[], isUp: boolean): void {
     for (const node of nodeIds.map((nodeId) => this.node(nodeId)))
-      node.contact = nextContact(node.contact, isUp ? 'up' : 'down', this.nowMs)
+      node.liveness = nextLiveness(node.liveness, isUp ? 'up' : 'down', this.nowMs)
     this.#elect()
   }
 
-  picture(): ClusterPicture {
+  state(): ClusterState {
     return {
       nowMs: this.nowMs,
       settings: this.settings,
-      nodes: this.nodes.map((node) => this.#pictureOfNode(node)),
-      ranges: this.ranges.map((range) => this.#pictureOf(range)),
+      nodes: this.nodes.map((node) => this.#reportedNode(node)),
+      ranges: this.ranges.map((range) => this.#stateOf(range)),
       underWay: this.running.map(({ operator }) => operator),
       provenUsage: this.#capacity.usage,
-      lastLimits: this.#capacity.lastLimits,
+      lastBottlenecks: this.#capacity.lastBottlenecks,
       aligning: this.#colocations.at(this.nowMs),
     }
   }
 
   /** Advances one second, and starts the operators that are decided. */
-  step(decideFor: (picture: ClusterPicture) => Decision[] = decide): Decision[] {
+  step(decideFor: (state: ClusterState) => Decision[] = decide): Decision[] {
     this.nowMs += STEP_MS
     this.#finish()
     this.#elect()
     this.#measure()
-    const reported = this.picture()
+    const reported = this.state()
     const ranges = this.#steady.smooth(reported)
-    const picture = { ...reported, ranges, settings: { ...this.settings, isLoadNew: this.#steady.isLoadNew } }
-    this.#capacity.observe(picture)
-    const decisions = decideFor(picture)
+    const state = { ...reported, ranges, settings: { ...this.settings, isLoadNew: this.#steady.isLoadNew } }
+    this.#capacity.observe(state)
+    const decisions = decideFor(state)
     this.#colocations.onDecided(decisions, this.nowMs)
     for (const { operator } of decisions)
       this.running.push({ operator, doneAtMs: this.nowMs + this.durationMs(operator) })
@@ -270,7 +273,9 @@ export class ClusterModel {
     return this.#runLoad(Number.POSITIVE_INFINITY)
   }
 
-  /** Saturates the cluster until its fullest resource is a limit, without a round of the rules. */
+  /**
+   * Saturates the cluster until its fullest resource is a bottleneck, without a round of the rules.
+   */
   overload(): void {
     this.saturate()
     for (let second = 0; second < LASTING_SECONDS; second++) this.#measure()
@@ -299,7 +304,7 @@ export class ClusterModel {
 
   /** Does what the meters of the nodes do once a second. */
   #measure(): void {
-    for (const { limits, utilization, isUp } of this.nodes) if (isUp) limits.onSecond(utilization, this.nowMs)
+    for (const { detector, utilization, isUp } of this.nodes) if (isUp) detector.onSecond(utilization, this.nowMs)
     const isNewMinute = this.nowMs % 60_000 < STEP_MS
     for (const range of this.ranges) {
       if (isNewMinute) range.peaks = [0, ...range.peaks].slice(0, PEAK_MINUTES)
@@ -338,27 +343,27 @@ export class ClusterModel {
     return recent.reduce((sum, { bytes }) => sum + bytes, 0)
   }
 
-  #pictureOfNode(node: VirtualNode): NodePicture {
-    const { nodeId, machine, weight, membership, contact, utilization } = node
+  #reportedNode(node: VirtualNode): ReportedNode {
+    const { nodeId, machine, weight, membership, liveness, utilization } = node
     // The driver keeps the last heartbeat of a node that is down.
-    const limits = node.limits.at(node.isUp ? this.nowMs : contact.sinceMs)
+    const bottlenecks = node.detector.at(node.isUp ? this.nowMs : liveness.sinceMs)
     const place = { nodeId, machine, peerAddress: `node-${nodeId}:7100`, locality: parseLocality(node.locality)! }
-    const picture = { ...place, weight, membership, contact, utilization, limits, isUnhealthy: false }
+    const state = { ...place, weight, membership, liveness, utilization, bottlenecks, isUnhealthy: false }
     const disk = this.#diskOf(node)
-    if (disk === undefined) return picture
+    if (disk === undefined) return state
     const { capacityBytes, foreignBytes } = disk
     const noiseBytes = this.diskNoise() * (capacityBytes - foreignBytes)
     const freeBytes = Math.max(0, capacityBytes * (1 - this.fillOf(nodeId)) - noiseBytes)
     const releasedBytes = this.#departedBytes(nodeId, RELEASE_MS.expected)
-    return { ...picture, disk: { capacityBytes, freeBytes }, releasedBytes, isUnhealthy: freeBytes === 0 }
+    return { ...state, disk: { capacityBytes, freeBytes }, releasedBytes, isUnhealthy: freeBytes === 0 }
   }
 
-  #pictureOf(range: VirtualRange): RangePicture {
+  #stateOf(range: VirtualRange): ReportedRange {
     const { descriptor, leader, bytes, compression, lastChangedMs } = range
     const rates = this.#ratesOf(range, this.observed(range.load, descriptor.rangeId))
     const isSampled = this.nowMs - lastChangedMs >= SAMPLING_MS
     const loadSplit = isSampled ? { kind: sampleWithin(this.#streams, range.stretch), key: 'half' } : undefined
-    const picture = {
+    const state = {
       descriptor,
       leader,
       bytes,
@@ -368,7 +373,7 @@ export class ClusterModel {
       lastChangedMs,
       ...rates,
     }
-    return loadSplit === undefined ? picture : { loadSplit, ...picture }
+    return loadSplit === undefined ? state : { loadSplit, ...state }
   }
 
   #elect(): void {

@@ -1,4 +1,4 @@
-import type { LoadSplit } from '../cluster-picture.js'
+import type { LoadSplit } from '../cluster-state.js'
 import { addRates, NO_RATES, type RequestRates } from '../resources.js'
 
 /** A part of the model's key space, which is a line of numbers. Each initial range is 1 long. */

@@ -5,7 +5,7 @@ import type { Operator } from '../rules/operator.js'
 type PlacementTask = Exclude<RangeTask, { kind: 'recover' }>
 
 /** True once heartbeats show the task's effect. */
-export function isInPicture(task: PlacementTask, index: HeartbeatCache): boolean {
+export function isReported(task: PlacementTask, index: HeartbeatCache): boolean {
   const range = index.get(task.rangeId)
   if (task.kind === 'split') return index.get(task.rightId) !== undefined
   if (task.kind === 'merge') return index.get(task.rightId) === undefined

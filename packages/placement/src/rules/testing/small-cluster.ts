@@ -1,21 +1,23 @@
 import type { NodeId, RangeId } from '@cordillera/base'
 import type { ReplicaType } from '@cordillera/ranges'
 import {
-  type ClusterPicture,
+  type ClusterState,
   defaultPlacementSettings,
-  type NodePicture,
   type PlacementSettings,
-  type RangePicture,
-} from '../cluster-picture.js'
+  type ReportedNode,
+  type ReportedRange,
+} from '../cluster-state.js'
 import { parseLocality } from '../locality.js'
 import type { Operator } from '../operator.js'
 import { FULL_UTILIZATION, IDLE, NO_RATES, RESOURCES, type Utilization } from '../resources.js'
 
 /** Shorthand for tests. Nodes count from 1. A range is a list of nodes, leader first. */
-export interface SmallPicture {
+export interface SmallCluster {
   /** One locality per node. */
   readonly nodes: readonly string[]
-  /** One per node. A number stands for the CPU. The default is 0. A full resource is a limit. */
+  /**
+   * One per node. A number stands for the CPU. The default is 0. A full resource is a bottleneck.
+   */
   readonly utilizations?: readonly (number | Partial<Utilization>)[]
   /** By node: the first node of its machine. */
   readonly machines?: Readonly<Record<number, NodeId>>
@@ -26,7 +28,7 @@ export interface SmallPicture {
   readonly underWay?: readonly Operator[]
 }
 
-export interface SmallRange extends Partial<Omit<RangePicture, 'descriptor'>> {
+export interface SmallRange extends Partial<Omit<ReportedRange, 'descriptor'>> {
   readonly on: readonly NodeId[]
   readonly rangeId?: RangeId
   readonly start?: string
@@ -36,7 +38,7 @@ export interface SmallRange extends Partial<Omit<RangePicture, 'descriptor'>> {
 
 export const NOW_MS = 10_000_000
 
-export function smallPicture({
+export function smallCluster({
   nodes,
   utilizations,
   machines,
@@ -45,41 +47,41 @@ export function smallPicture({
   ranges,
   settings,
   underWay,
-}: SmallPicture): ClusterPicture {
+}: SmallCluster): ClusterState {
   return {
     nowMs: NOW_MS,
     settings: { ...defaultPlacementSettings, rangesMin: 1, ...settings },
     nodes: nodes.map((locality, i) => {
-      const node = nodePicture(i + 1, locality, states?.[i + 1], utilizations?.[i])
+      const node = reportedNode(i + 1, locality, states?.[i + 1], utilizations?.[i])
       const machine = machines?.[i + 1]
       return machine === undefined ? node : { ...node, machine, cores, peerAddress: `node-${machine}:${7100 + i}` }
     }),
-    ranges: ranges.map((range, i) => rangePicture('on' in range ? range : { on: range }, i)),
+    ranges: ranges.map((range, i) => reportedRange('on' in range ? range : { on: range }, i)),
     underWay: underWay ?? [],
   }
 }
 
-function nodePicture(
+function reportedNode(
   nodeId: NodeId,
   locality: string,
   state: string | undefined,
   utilization: number | Partial<Utilization> = 0,
-): NodePicture {
+): ReportedNode {
   const measured = { ...IDLE, ...(typeof utilization === 'number' ? { cpu: utilization } : utilization) }
   const isDown = state === 'down' || state === 'dead'
   return {
     nodeId,
     locality: parseLocality(locality)!,
-    membership: isDown || state === undefined ? 'member' : (state as NodePicture['membership']),
-    contact: { kind: isDown ? 'down' : 'up', sinceMs: state === 'down' ? NOW_MS - 1000 : 0 },
+    membership: isDown || state === undefined ? 'member' : (state as ReportedNode['membership']),
+    liveness: { kind: isDown ? 'down' : 'up', sinceMs: state === 'down' ? NOW_MS - 1000 : 0 },
     isUnhealthy: false,
     peerAddress: `node-${nodeId}:7100`,
     utilization: measured,
-    limits: RESOURCES.filter((resource) => measured[resource] >= FULL_UTILIZATION[resource]),
+    bottlenecks: RESOURCES.filter((resource) => measured[resource] >= FULL_UTILIZATION[resource]),
   }
 }
 
-function rangePicture({ on, rangeId: given, start, types, ...rest }: SmallRange, at: number): RangePicture {
+function reportedRange({ on, rangeId: given, start, types, ...rest }: SmallRange, at: number): ReportedRange {
   const rangeId = given ?? at + 2
   const replicas = on.map((nodeId) => ({
     nodeId,

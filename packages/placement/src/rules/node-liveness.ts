@@ -1,5 +1,5 @@
 /** Whether the driver hears a node, and since when. */
-export interface Contact {
+export interface NodeLiveness {
   readonly kind: 'up' | 'down'
   readonly sinceMs: number
   /** Set from the first time that the node goes down. */
@@ -11,7 +11,7 @@ export interface Contact {
 }
 
 /** True for a node that is down, and that the rules no longer wait for. */
-export function isDead({ kind, sinceMs, writtenOff }: Contact, nowMs: number, deadAfterMs: number): boolean {
+export function isDead({ kind, sinceMs, writtenOff }: NodeLiveness, nowMs: number, deadAfterMs: number): boolean {
   return kind === 'down' && (writtenOff !== undefined || nowMs - sinceMs >= deadAfterMs)
 }
 
@@ -25,7 +25,7 @@ const PROBATION_MS_MAX = 120_000
  * A node that fails again soon after an outage must stay up twice as long as it did, before it
  * leads. Otherwise each of its returns would end in elections. One restart costs no probation.
  */
-export function nextContact(known: Contact, kind: Contact['kind'], nowMs: number): Contact {
+export function nextLiveness(known: NodeLiveness, kind: NodeLiveness['kind'], nowMs: number): NodeLiveness {
   if (known.kind === kind) return known
   if (kind === 'up') return { ...known, kind, sinceMs: nowMs }
   const upMs = nowMs - known.sinceMs
@@ -34,11 +34,11 @@ export function nextContact(known: Contact, kind: Contact['kind'], nowMs: number
 }
 
 /** True if the node has been up long enough to be given leaderships. */
-export function isTrusted({ kind, sinceMs, probationMs = 0 }: Contact, nowMs: number, graceMs: number): boolean {
+export function isTrusted({ kind, sinceMs, probationMs = 0 }: NodeLiveness, nowMs: number, graceMs: number): boolean {
   return kind === 'up' && nowMs - sinceMs >= Math.max(graceMs, probationMs)
 }
 
 /** True if the node is down, or has returned from an outage after this time. */
-export function wasDownSince({ kind, sinceMs, hasFailed }: Contact, fromMs: number): boolean {
+export function wasDownSince({ kind, sinceMs, hasFailed }: NodeLiveness, fromMs: number): boolean {
   return kind === 'down' || (hasFailed === true && sinceMs > fromMs)
 }

@@ -1,19 +1,19 @@
 import type { Key, NodeId, RangeId } from '@cordillera/base'
 import { type ClusterSettings, DEFAULT_SETTINGS, type Descriptor } from '@cordillera/ranges'
-import type { Contact } from './contact.js'
 import type { Locality } from './locality.js'
 import type { OnMachine } from './machines.js'
+import type { NodeLiveness } from './node-liveness.js'
 import type { Operator } from './operator.js'
 import type { RequestRates, Resource, Usage, Utilization } from './resources.js'
 
 /** Everything that the placement rules know about the cluster. Figures may be seconds old. */
-export interface ClusterPicture {
+export interface ClusterState {
   readonly nowMs: number
   readonly settings: PlacementSettings
   /** A node that is not listed gets no replicas, but does not count as dead. */
-  readonly nodes: readonly NodePicture[]
+  readonly nodes: readonly ReportedNode[]
   /** In key order. */
-  readonly ranges: readonly RangePicture[]
+  readonly ranges: readonly ReportedRange[]
   /** At most one per range. Each stays listed until `ranges` shows its effect or it fails. */
   readonly underWay: readonly Operator[]
   /** The merges that wait after a failure, by their right range. */
@@ -25,8 +25,11 @@ export interface ClusterPicture {
    * `NodeCapacityEstimator`.
    */
   readonly provenUsage?: Usage
-  /** The resources that were limits most recently. Load is measured in them until there are others. */
-  readonly lastLimits?: readonly Resource[]
+  /**
+   * The resources that were bottlenecks most recently. Load is measured in them until there are
+   * others.
+   */
+  readonly lastBottlenecks?: readonly Resource[]
   /** The ranges that have begun to move to the nodes of their left neighbours, for a merge. */
   readonly aligning?: ReadonlySet<RangeId>
 }
@@ -39,7 +42,7 @@ export interface FailedMerge {
 /** A `draining` node gives up leaderships; a `decommissioning` node its replicas too. */
 export type Membership = 'member' | 'draining' | 'decommissioning' | 'decommissioned'
 
-export interface NodePicture extends OnMachine {
+export interface ReportedNode extends OnMachine {
   /** The cores of its machine. Set together with `machine`. */
   readonly cores?: number | undefined
   readonly peerAddress: string
@@ -47,7 +50,7 @@ export interface NodePicture extends OnMachine {
   /** How much it can carry, compared with the other nodes. Defaults to 1. See decision 0018. */
   readonly weight?: number | undefined
   readonly membership: Membership
-  readonly contact: Contact
+  readonly liveness: NodeLiveness
   /** Its disk is slow or nearly full, or its links flap. It gets no replicas or leaderships. */
   readonly isUnhealthy: boolean
   /** It is unhealthy only because its disk is slow. That is excused if its load is the cause. */
@@ -57,26 +60,26 @@ export interface NodePicture extends OnMachine {
    * The resources that were full for half a minute in the last five minutes. See
    * `BottleneckDetector`.
    */
-  readonly limits: readonly Resource[]
+  readonly bottlenecks: readonly Resource[]
   /** Its own router accepts about as many operations as its leaders serve, or more. */
   readonly isGateway?: boolean
   /** Absent until it is measured, or if the disk is unlimited. Siblings share one disk. */
-  readonly disk?: DiskPicture | undefined
+  readonly disk?: ReportedDisk | undefined
   /** The size on disk of replicas that left so recently that their space may not be free yet. */
   readonly releasedBytes?: number
 }
 
-export function weightOf(node: Pick<NodePicture, 'weight'> | undefined): number {
+export function weightOf(node: Pick<ReportedNode, 'weight'> | undefined): number {
   return node?.weight ?? 1
 }
 
 /** Both figures leave out the store's reserve, so a disk with no free bytes is nearly full. */
-export interface DiskPicture {
+export interface ReportedDisk {
   readonly capacityBytes: number
   readonly freeBytes: number
 }
 
-export interface RangePicture extends RequestRates {
+export interface ReportedRange extends RequestRates {
   readonly descriptor: Descriptor
   /** 0 when unknown. */
   readonly leader: NodeId
@@ -101,12 +104,12 @@ export interface RangePicture extends RequestRates {
 }
 
 /** The bytes that a move of the range sends. */
-export function copiedBytes({ bytes, unflushedBytes = 0 }: Pick<RangePicture, 'bytes' | 'unflushedBytes'>): number {
+export function copiedBytes({ bytes, unflushedBytes = 0 }: Pick<ReportedRange, 'bytes' | 'unflushedBytes'>): number {
   return bytes + unflushedBytes
 }
 
 /** The space that a replica of the range takes. */
-export function diskBytesOf({ bytes, diskBytes = bytes }: Pick<RangePicture, 'bytes' | 'diskBytes'>): number {
+export function diskBytesOf({ bytes, diskBytes = bytes }: Pick<ReportedRange, 'bytes' | 'diskBytes'>): number {
   return diskBytes
 }
 
@@ -143,7 +146,7 @@ export interface PlacementSettings {
   /** How long a node must be up before leaderships are balanced onto it. */
   readonly leaderGraceMs: number
   /**
-   * How far a node's replicas, data, leaders and load may be from its share, as a fraction of it.
+   * How far a node's replicas, data, leaders and load may be from its target, as a fraction of it.
    */
   readonly balanceTolerance: number
   /** Smaller differences in load are not worth a move. The unit is one small request. */
@@ -190,8 +193,8 @@ export function placementSettings(settings: ClusterSettings, rangesMin: number):
 export const defaultPlacementSettings = placementSettings(DEFAULT_SETTINGS, 2)
 
 /** Raises the limits on concurrent operators with the cluster's size. See decision 0010. */
-export function scaleLimits({ settings, nodes, ranges }: ClusterPicture): PlacementSettings {
-  const live = Math.max(1, nodes.filter(({ contact }) => contact.kind === 'up').length)
+export function scaleLimits({ settings, nodes, ranges }: ClusterState): PlacementSettings {
+  const live = Math.max(1, nodes.filter(({ liveness }) => liveness.kind === 'up').length)
   const leaders = new Map<NodeId, number>()
   for (const { leader } of ranges) leaders.set(leader, (leaders.get(leader) ?? 0) + 1)
   const scale = (limit: number, factor: number): number => limit * Math.max(1, Math.floor(factor))
