@@ -45,7 +45,7 @@ const leaderSearchMs = valueIn('range-operations/range-splitting', 'LEADER_SEARC
 const snapshotSilenceMs = valueIn('replicas/snapshot-sender', 'IDLE_TIMEOUT_MS')
 const abandonedMs = valueIn('range-operations/abandoned-transactions', 'ABANDONED_MS')
 const conflictWaitMs = valueIn('placement/driver-commands', 'CONFLICT_WAIT_MS')
-const reporterSilenceMs = valueIn('timestamps/safe-point-keeper', 'SILENT_EMPTY_MS')
+const reporterSilenceMs = valueIn('timestamps/safe-point-calculator', 'SILENT_EMPTY_MS')
 const watchProgressMs = valueIn('server/watch-query', 'DEFAULT_PROGRESS_MS')
 /** The default of `docker stop`. */
 const DOCKER_STOP_MS = 10_000
@@ -116,7 +116,7 @@ const ORDERS = {
     ['a node reports a lost leader before its requests time out', handoverMs, requestMs],
     [
       'a busy oracle refuses a request before its caller gives up on the node',
-      valueIn('timestamps/oracle', 'WAIT_MS_MAX'),
+      valueIn('timestamps/timestamp-oracle', 'WAIT_MS_MAX'),
       silentLeaderMs,
     ],
     ['a reservation alone times out no write', valueIn('ranges/limits', 'RESERVATION_MS_MAX'), requestMs],

@@ -306,10 +306,10 @@ export const mutants = [
   {
     name: 'oracle-begins-at-its-version',
     row: 'rule: a new oracle starts above the stored bound',
-    file: 'packages/timestamps/src/oracle.ts',
+    file: 'packages/timestamps/src/timestamp-oracle.ts',
     find: 'next: record.bound + 1,',
     put: 'next: (stored?.version ?? 0) + 1,',
-    test: 'packages/timestamps/src/oracle',
+    test: 'packages/timestamps/src/timestamp-oracle',
     profile: 'crash',
   },
   {

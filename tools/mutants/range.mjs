@@ -195,7 +195,7 @@ export const rangeMutants = [
   {
     name: 'idle-time-is-a-leap',
     row: "rule: peers' clocks hold back only a jump of the oracle's clock",
-    file: 'packages/timestamps/src/oracle.ts',
+    file: 'packages/timestamps/src/timestamp-oracle.ts',
     find: ', Math.floor(state.clockTime + elapsed)',
     put: '',
     test: 'packages/simulator/src/scenarios/idle-stores',
@@ -203,7 +203,7 @@ export const rangeMutants = [
   {
     name: 'slow-clock-holds-time-back',
     row: 'rule: an oracle whose clock is slow follows the median of all clocks',
-    file: 'packages/timestamps/src/oracle.ts',
+    file: 'packages/timestamps/src/timestamp-oracle.ts',
     find: 'agreed - time > LAG_MAX && ',
     put: 'false && ',
     test: 'packages/simulator/src/scenarios/wrong-clocks',

@@ -7,8 +7,8 @@ const client = {
 }
 const oracle = {
   row: 'rule: no timestamp leaves the oracle before its time',
-  file: 'packages/timestamps/src/oracle.ts',
-  test: 'packages/timestamps/src/oracle',
+  file: 'packages/timestamps/src/timestamp-oracle.ts',
+  test: 'packages/timestamps/src/timestamp-oracle',
 }
 
 /** @type {readonly import('./mutants.mjs').Mutant[]} */

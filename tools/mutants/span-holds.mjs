@@ -60,7 +60,7 @@ export const spanHoldMutants = [
   {
     name: 'cursor-loses-its-hold-to-another-scan',
     row: 'rule: a cursor stays readable while it is idle',
-    file: 'packages/timestamps/src/snapshots.ts',
+    file: 'packages/timestamps/src/read-snapshot-tracker.ts',
     find: 'if (!mayResume) return',
     put: 'if (!mayResume || uses.length > 0) return',
     test: 'packages/timestamps/src/timestamp-client.test',

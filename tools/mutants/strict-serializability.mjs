@@ -21,7 +21,7 @@ export const strictSerializabilityMutants = [
   {
     name: 'snapshot-joins-a-sent-request',
     row: 'rule: snapshots share only a timestamp that was requested after they began',
-    file: 'packages/timestamps/src/snapshots.ts',
+    file: 'packages/timestamps/src/read-snapshot-tracker.ts',
     find: 'if (this.#sharing === answers) this.#sharing = undefined',
     put: 'answers.push(() => (this.#sharing = undefined))',
     test: 'packages/timestamps/src/timestamp-client',

@@ -12,12 +12,12 @@ import {
   type WriteGuard,
 } from '@cordillera/ranges'
 import { type Router, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
-import type { Snapshots } from '@cordillera/timestamps'
+import type { ReadSnapshotTracker } from '@cordillera/timestamps'
 
 /** The parts of a node that this package uses. */
 export interface EtcdNode {
   readonly router: Router
-  readonly snapshots: Snapshots
+  readonly snapshots: ReadSnapshotTracker
   /** The current value of the cluster setting. */
   readonly watchHistoryMs: number
   keepChangesAfter(version: Version): void
@@ -38,7 +38,7 @@ const PAGE_BYTES = 1 << 20
 /** The engine's calls as promises. They fail like those of the router, and check no grants. */
 export class EtcdBackend {
   readonly router: Router
-  readonly #snapshots: Snapshots
+  readonly #snapshots: ReadSnapshotTracker
   readonly clock: Clock
 
   constructor({ router, snapshots }: EtcdNode, clock: Clock) {

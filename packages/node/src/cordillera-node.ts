@@ -32,7 +32,7 @@ import type { Replicas, SyncReads } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import { defineRpc, type PeerHandlers, PeerLinks, RpcEndpoint, refusingHandlers, schema } from '@cordillera/rpc'
 import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
-import { hurrySafePoint, type Snapshots, type SystemRange } from '@cordillera/timestamps'
+import { type ReadSnapshotTracker, refreshSafePoint, type SystemRange } from '@cordillera/timestamps'
 import { NodeWatches } from '@cordillera/watch'
 import * as v from 'valibot'
 import {
@@ -92,7 +92,7 @@ export class CordilleraNode {
   /** For all routine timers of the node and its host. */
   readonly idleTimers: IdleTimers
   readonly router: Router
-  readonly snapshots: Snapshots
+  readonly snapshots: ReadSnapshotTracker
   readonly syncReads: SyncReads
   readonly operations: RangeOperations
   readonly placement: PlacementClient
@@ -334,7 +334,7 @@ export class CordilleraNode {
       scrubMs: config.scrubMs,
       sha256: platform.sha256,
       onDivergence: (rangeId) => this.upgrades.onDivergence(rangeId),
-      hurrySafePoint: () => this.#hurrySafePoint(config),
+      refreshSafePoint: () => this.#refreshSafePoint(config),
       newestTimestamp: () => timestamps.newestKnown,
     })
     this.operations = operations
@@ -690,12 +690,12 @@ export class CordilleraNode {
     this.router.timeOutReads(beforeMs)
   }
 
-  #hurrySafePoint({ hasIdleMode }: NodeConfig): void {
+  #refreshSafePoint({ hasIdleMode }: NodeConfig): void {
     // The clients of such a node go idle too, and would report only after the idle interval.
     if (hasIdleMode)
       for (const client of this.#opened.links.clients()) void this.#rpc.tryCall(client, REPORT_SNAPSHOTS, null)
     this.snapshots.recountSoon()
-    hurrySafePoint(this.#data.oracle, this.#data.timestamps)
+    refreshSafePoint(this.#data.oracle, this.#data.timestamps)
   }
 
   #onLinkUp(node: NodeId, incarnation: Incarnation): void {

@@ -4,7 +4,7 @@ import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { Replicas, SyncReads } from '@cordillera/replicas'
 import { Router, type RouterOptions } from '@cordillera/router'
 import { RangeDirectory } from '@cordillera/rpc'
-import { Oracle, type SystemRange, TimestampClient } from '@cordillera/timestamps'
+import { type SystemRange, TimestampClient, TimestampOracle } from '@cordillera/timestamps'
 import type { NodeWatches } from '@cordillera/watch'
 import type { NodeMembership } from './joining/node-membership.js'
 import type { NodeHealth } from './node-health.js'
@@ -38,7 +38,7 @@ export interface DataPathDeps
 
 /** The parts that a read or a write passes through: the router, the replicas and the timestamps. */
 export class DataPath {
-  readonly oracle: Oracle
+  readonly oracle: TimestampOracle
   readonly timestamps: TimestampClient
   readonly router: Router
   readonly replicas: Replicas
@@ -50,7 +50,7 @@ export class DataPath {
     const { nodeId } = identity
     // Without HTTP there are no cursors that could outlive this process.
     const returnMs = config.httpAddress === '' ? 0 : CURSORS_RETURN_MS
-    this.oracle = new Oracle({
+    this.oracle = new TimestampOracle({
       clock,
       idleTimers,
       logger,

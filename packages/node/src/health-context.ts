@@ -11,7 +11,7 @@ import type {
 import type { StoreMonitor } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
-import type { Oracle, TimestampClient } from '@cordillera/timestamps'
+import type { TimestampClient, TimestampOracle } from '@cordillera/timestamps'
 import type { NodeWatches } from '@cordillera/watch'
 import type { NodeConfig, NodePlatform } from './config.js'
 import type { DamageHistory } from './health-stats/damage-history.js'
@@ -39,7 +39,7 @@ export interface HealthContext extends Omit<PlacementContext, 'table'> {
   /** The ballast is a file that the node deletes when its disk is full. */
   readonly space: { readonly ballastBytes: number }
   readonly resources: Pick<UtilizationMeter, 'utilization'>
-  readonly oracle: Oracle
+  readonly oracle: TimestampOracle
   readonly timestamps: TimestampClient
   readonly driver: PlacementDriver
   readonly placement: PlacementClient

@@ -2,14 +2,14 @@ import { sleep, type Version } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { NodeContext } from './node-context.js'
 
-export type SafePointDeps = Pick<NodeContext, 'clock' | 'snapshots' | 'stateStore' | 'hurrySafePoint'>
+export type SafePointDeps = Pick<NodeContext, 'clock' | 'snapshots' | 'stateStore' | 'refreshSafePoint'>
 
 /** A single-node cluster needs only a few turns and one sync, so the first pauses are short. */
 const PAUSE_MS = { min: 1, max: 50 }
 
 /**
- * Hurries the span's safe point to a version, or to the present if that comes first. Returns false
- * if it has not got there by the deadline, for example because a snapshot is open.
+ * Refreshes the span's safe point until it reaches a version, or the present if that comes first.
+ * Returns false if it has not got there by the deadline, for example because a snapshot is open.
  */
 export async function awaitSafePoint(
   deps: SafePointDeps,
@@ -26,7 +26,7 @@ export async function awaitSafePoint(
   const target = Math.min(version, now)
   for (let pauseMs = PAUSE_MS.min; stateStore.safePoint.lowestIn(span) < target; pauseMs *= 2) {
     if (clock.now() >= deadlineMs) return false
-    deps.hurrySafePoint()
+    deps.refreshSafePoint()
     await sleep(clock, Math.min(pauseMs, PAUSE_MS.max, deadlineMs - clock.now()))
   }
   return true

@@ -40,7 +40,7 @@ export interface NodeContext {
   /** Reports replicas that differ. Resolves to false if the majority may be the wrong side. */
   onDivergence(rangeId: RangeId): Promise<boolean>
   /** Has this node and its sharers report now, and moves the safe point if it runs the oracle. */
-  hurrySafePoint(): void
+  refreshSafePoint(): void
   /** The newest timestamp that this node has seen. */
   newestTimestamp(): Version
 }

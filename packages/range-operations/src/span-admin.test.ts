@@ -25,7 +25,7 @@ let letterBytes: number
 let freeBytes: number
 let safePoint: number
 let superseded: number
-let onHurry: () => void
+let onRefresh: () => void
 let spans: SpanAdminClient
 beforeEach(() => {
   clock = new ManualClock()
@@ -36,13 +36,13 @@ beforeEach(() => {
   freeBytes = 11
   safePoint = NOW
   superseded = NOW
-  onHurry = () => {}
+  onRefresh = () => {}
   const stores = new Map(NODES.map((node) => [node, storeOf(node)]))
   spans = new SpanAdminClient({
     random: new SeededRandom(1),
     clock,
     nodes: () => NODES,
-    hurrySafePoint() {},
+    refreshSafePoint() {},
     rpc: new RpcEndpoint(CLIENT_IDS_FROM, {
       isUp: () => true,
       callRpc: async (node, name, body) => {
@@ -82,7 +82,7 @@ function storeOf(node: NodeId): RpcEndpoint {
   new SpanAdminHandler({
     ...deps,
     expired: { isDue: false },
-    hurrySafePoint: () => onHurry(),
+    refreshSafePoint: () => onRefresh(),
   } as unknown as SpanAdminHandlerDeps)
   return rpc
 }
@@ -159,9 +159,9 @@ describe('compact', () => {
     expect(clock.now()).toBe(startMs)
   })
 
-  it('hurries the safe point', async () => {
+  it('refreshes the safe point', async () => {
     safePoint = NOW - 1
-    onHurry = () => {
+    onRefresh = () => {
       safePoint = NOW
     }
     const startMs = clock.now()

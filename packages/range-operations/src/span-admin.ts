@@ -19,7 +19,7 @@ import type { NodeContext } from './node-context.js'
 
 type MeasuredPart = readonly [start: Key, end: Key, bytes: number]
 
-type SpanAdminClientDeps = Pick<NodeContext, 'rpc' | 'clock' | 'random' | 'nodes' | 'hurrySafePoint'>
+type SpanAdminClientDeps = Pick<NodeContext, 'rpc' | 'clock' | 'random' | 'nodes' | 'refreshSafePoint'>
 
 const keySpan = v.pipe(
   v.object({ start: schema.bound, end: schema.bound }),
@@ -142,11 +142,11 @@ export class SpanAdminClient {
 
   /** The stores wait for the safe point, which this process would hold back until its next report. */
   #keepReporting(): () => void {
-    const { clock, hurrySafePoint } = this.#deps
+    const { clock, refreshSafePoint } = this.#deps
     const untilMs = clock.now() + SAFE_POINT_WAIT_MS
     let timer: Timer | undefined
     const report = (): void => {
-      hurrySafePoint()
+      refreshSafePoint()
       if (clock.now() < untilMs) timer = clock.after(PAUSE_MS, report)
     }
     report()

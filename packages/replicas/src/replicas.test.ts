@@ -396,7 +396,7 @@ describe('Replicas', () => {
     expect(stores.oracle.inFlight).toBe(0)
   })
 
-  it('hurries the oracle while a flush waits for the safe point', async () => {
+  it('refreshes the safe point while a flush waits for it', async () => {
     const stores = await Stores.open(1, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushWaitMsMax: 1e9 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!

@@ -74,10 +74,10 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * either off, and let more calls share it. No call joins one that has begun.
  *
  * Several snapshots may share S, if all of them began before S was requested
- * (`Snapshots.openShared`). S is then above all that was acknowledged before any of them began. No
- * write has the version S, so they see the same values, and any order among them explains that. Of
- * two transactions at S that write one key, the second finds the first one's intent, or its version
- * above S.
+ * (`ReadSnapshotTracker.openShared`). S is then above all that was acknowledged before any of them
+ * began. No write has the version S, so they see the same values, and any order among them explains
+ * that. Of two transactions at S that write one key, the second finds the first one's intent, or
+ * its version above S.
  *
  * ## Timestamps that arrive with a write
  *

@@ -20,7 +20,7 @@ export class WriteThrottle {
   /** Returns false if the oracle is silent. The waiter then gets no timestamps. */
   ask(waiter: TimestampWaiter): boolean {
     const { timestamps } = this.#options
-    if (!timestamps.isSilent) timestamps.ask(waiter)
+    if (!timestamps.isSilent) timestamps.request(waiter)
     return !timestamps.isSilent
   }
 
@@ -33,6 +33,6 @@ export class WriteThrottle {
   /** Lets the waiting writes continue if the memtable has room again. */
   releaseWrites(): void {
     if (this.#held.length === 0 || this.isHoldingWrites) return
-    for (const waiter of this.#held.splice(0)) this.#options.timestamps.ask(waiter)
+    for (const waiter of this.#held.splice(0)) this.#options.timestamps.request(waiter)
   }
 }

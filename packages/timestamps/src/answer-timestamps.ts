@@ -1,5 +1,5 @@
 import type { RangeReply, ReplicaTerm, TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
-import type { TimestampIssuer } from './oracle.js'
+import type { TimestampIssuer } from './timestamp-oracle.js'
 
 /** How the leader of the system range proves that it has not been deposed. */
 export interface LeadershipCheck {

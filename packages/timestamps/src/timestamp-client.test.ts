@@ -9,9 +9,9 @@ import {
   SILENT_LEADER_MS,
 } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
-import { CLIENT_TIMESTAMPS_MAX } from './oracle.js'
-import { IDLE_MS } from './snapshots.js'
+import { IDLE_MS } from './read-snapshot-tracker.js'
 import { BUSY_INTERVAL_MS, BUSY_TURNS_MAX, REFRESH_MS, SILENT_MS, TimestampClient } from './timestamp-client.js'
+import { CLIENT_TIMESTAMPS_MAX } from './timestamp-oracle.js'
 import type { TimestampClaim } from './timestamp-source.js'
 
 function systemRange(nodes: number[], version = 1): Descriptor {
@@ -114,12 +114,12 @@ describe('the timestamp client', () => {
   it('keeps one request in flight, and batches later waiters into the next', () => {
     const s = setUp()
     const [a, b, c, d] = [s.waiter(2), s.waiter(3), s.waiter(1), s.waiter(4)]
-    s.client.ask(a)
-    s.client.ask(b)
+    s.client.request(a)
+    s.client.request(b)
     expect([a.asked, b.asked]).toEqual([0, 0])
     expect(s.sent(0).request).toMatchObject({ term: 4, count: 5 })
-    s.client.ask(c)
-    s.client.ask(d)
+    s.client.request(c)
+    s.client.request(d)
     s.clock.step()
     expect(s.requests).toHaveLength(1)
     s.sent(0).answer(10)
@@ -133,9 +133,9 @@ describe('the timestamp client', () => {
   it('grants nothing to a waiter that arrived after the request was sent', () => {
     const s = setUp()
     const [early, late] = [s.waiter(1), s.waiter(1)]
-    s.client.ask(early)
+    s.client.request(early)
     s.sent(0)
-    s.client.ask(late)
+    s.client.request(late)
     s.sent(0).answer(10)
     expect([early.got, late.asked, late.got]).toEqual([[10], 0, []])
     s.sent(1).answer(20)
@@ -145,9 +145,9 @@ describe('the timestamp client', () => {
   it('makes new claims when it gives up on a silent leader, and ignores the late reply', () => {
     const s = setUp()
     const [early, late] = [s.waiter(1), s.waiter(1)]
-    s.client.ask(early)
+    s.client.request(early)
     s.sent(0)
-    s.client.ask(late)
+    s.client.request(late)
     expect(s.sent(1)).toMatchObject({ node: 2, request: { count: 2 } })
     expect(s.clock.now()).toBeGreaterThanOrEqual(SILENT_LEADER_MS)
     s.sent(0).answer(5)
@@ -158,7 +158,7 @@ describe('the timestamp client', () => {
   it('waits longer after each silence, so that a slow oracle can answer in time', () => {
     const s = setUp()
     const waiter = s.waiter(1)
-    s.client.ask(waiter)
+    s.client.request(waiter)
     const third = s.sent(2)
     s.clock.advance(3 * SILENT_LEADER_MS)
     third.answer(10)
@@ -172,7 +172,7 @@ describe('the timestamp client', () => {
   ])('backs off and retries after %s', (_name, reply, node) => {
     const s = setUp()
     const waiter = s.waiter(1)
-    s.client.ask(waiter)
+    s.client.request(waiter)
     s.sent(0).reply(reply)
     s.sent(1).answer(5)
     expect([s.sent(1).node, waiter.released, waiter.got]).toEqual([node, 1, [5]])
@@ -182,7 +182,7 @@ describe('the timestamp client', () => {
   it('follows a hint at once and shares what it learns', () => {
     const s = setUp()
     const moved = systemRange([3, 4, 5], 2)
-    s.client.ask(s.waiter(1))
+    s.client.request(s.waiter(1))
     s.sent(0).reply(refused('not-leader', 4, [moved]))
     s.sent(1).answer(5)
     expect([s.clock.now(), s.ranges.leaderOf(1), s.ranges.cache.get(1)]).toEqual([0, 4, moved])
@@ -192,7 +192,7 @@ describe('the timestamp client', () => {
     const s = setUp()
     const leader = s.ranges.tracker(1)
     leader.onSending(3)
-    s.client.ask(s.waiter(1))
+    s.client.request(s.waiter(1))
     expect([s.sent(0)?.node, s.clock.now()]).toEqual([3, 0])
     s.sent(0).answer(5)
     expect(leader.settledNode).toBe(3)
@@ -200,7 +200,7 @@ describe('the timestamp client', () => {
 
   it('looks for a system range that is unknown, unreachable or gone', async () => {
     const s = setUp([])
-    s.client.ask(s.waiter(1))
+    s.client.request(s.waiter(1))
     await s.pass(100)
     s.down.add(2)
     s.ranges.learn([systemRange([2])])
@@ -215,11 +215,11 @@ describe('the timestamp client', () => {
   it('grants and sends nothing once it is closed', () => {
     const s = setUp()
     const waiter = s.waiter(1)
-    s.client.ask(waiter)
+    s.client.request(waiter)
     s.sent(0)
     s.client.close()
     s.sent(0).answer(5)
-    s.client.ask(waiter)
+    s.client.request(waiter)
     expect([waiter.got, s.clock.step()]).toEqual([[], false])
   })
 
@@ -259,11 +259,11 @@ describe('with a distant oracle', () => {
   /** Three waiters have a request in flight each. */
   function withThreeInFlight(roundTripMs = 100) {
     const s = setUp(undefined, { roundTripMs })
-    s.client.ask(s.waiter(1))
+    s.client.request(s.waiter(1))
     s.sent(0).answer(1)
     const waiters = [s.waiter(1), s.waiter(2), s.waiter(3)]
     const sentAtMs = waiters.map((waiter, i) => {
-      s.client.ask(waiter)
+      s.client.request(waiter)
       s.sent(i + 1)
       return s.clock.now()
     })
@@ -274,7 +274,7 @@ describe('with a distant oracle', () => {
     const s = withThreeInFlight(5)
     expect(s.sentAtMs).toEqual([0, 0, 5])
     for (let i = 0; i < 5; i++) {
-      s.client.ask(s.waiter(1))
+      s.client.request(s.waiter(1))
       await s.pass(10)
     }
     expect(s.requests).toHaveLength(5)
@@ -319,23 +319,23 @@ it.each([
 ])('%s', async (_, busyTurns, pauseMs, count) => {
   let turns = 0
   const s = setUp(undefined, { arrivals: () => Math.min(turns, busyTurns) })
-  s.client.ask(s.waiter(1))
+  s.client.request(s.waiter(1))
   s.sent(0).answer(1)
   await s.pass(pauseMs)
   const turn = (): void => {
     turns++
-    s.client.ask(s.waiter(1))
+    s.client.request(s.waiter(1))
     s.clock.defer(turn)
   }
   s.clock.defer(turn)
-  s.client.ask(s.waiter(0))
+  s.client.request(s.waiter(0))
   expect(s.sent(1).request).toMatchObject({ count })
   expect(s.clock.now()).toBe(pauseMs)
 })
 
 it('a connect() client spreads many snapshots over several requests', () => {
   const s = setUp(undefined, { self: CLIENT_IDS_FROM })
-  for (let i = 0; i < CLIENT_TIMESTAMPS_MAX + 5; i++) s.client.ask(s.waiter(1))
+  for (let i = 0; i < CLIENT_TIMESTAMPS_MAX + 5; i++) s.client.request(s.waiter(1))
   expect(s.sent(0).request).toMatchObject({ count: CLIENT_TIMESTAMPS_MAX })
   s.sent(0).answer(1)
   expect(s.sent(1).request).toMatchObject({ count: 5 })
@@ -381,7 +381,7 @@ describe('snapshots', () => {
     expect(s.sent(0).request).toMatchObject({ count: 1, hasSnapshots: true })
     s.sent(0).answer(50)
     expect(opened).toEqual([50])
-    s.client.ask(s.waiter(1))
+    s.client.request(s.waiter(1))
     s.sent(1).answer(90)
     expect(await oldest(s)).toBe(50)
     s.snapshots.close(50, true)
@@ -474,7 +474,7 @@ describe('snapshots', () => {
 
   it('are reference counted', async () => {
     const s = setUp()
-    s.client.ask(s.waiter(1))
+    s.client.request(s.waiter(1))
     s.sent(0).answer(90)
     for (let i = 0; i < 3; i++) expect(open(s, 70)).toEqual([70])
     s.snapshots.close(70, false)

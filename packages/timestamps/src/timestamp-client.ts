@@ -19,9 +19,9 @@ import {
   type TimestampsReply,
   type TimestampsRequest,
 } from '@cordillera/rpc'
-import { fetchSafePoint } from './hurry-safe-point.js'
-import { CLIENT_TIMESTAMPS_MAX } from './oracle.js'
-import { Snapshots } from './snapshots.js'
+import { ReadSnapshotTracker } from './read-snapshot-tracker.js'
+import { fetchSafePoint } from './refresh-safe-point.js'
+import { CLIENT_TIMESTAMPS_MAX } from './timestamp-oracle.js'
 import type { TimestampClaim, TimestampSource, TimestampWaiter } from './timestamp-source.js'
 
 export interface TimestampClientDeps {
@@ -84,7 +84,7 @@ interface Attempt {
  * Every request reports the open snapshots, and every reply brings the safe point.
  */
 export class TimestampClient implements TimestampSource {
-  readonly snapshots: Snapshots
+  readonly snapshots: ReadSnapshotTracker
   /** The newest timestamp known to have been issued. */
   newestKnown: Version = 0
   isSilent = false
@@ -109,7 +109,7 @@ export class TimestampClient implements TimestampSource {
 
   constructor(deps: TimestampClientDeps) {
     this.#deps = deps
-    this.snapshots = new Snapshots(deps.clock, this)
+    this.snapshots = new ReadSnapshotTracker(deps.clock, this)
     const wake = (): void => this.#wake()
     deps.ranges.subscribe({ onLearned: wake, onLeaderReady: wake })
   }
@@ -140,14 +140,14 @@ export class TimestampClient implements TimestampSource {
       this.#isRefreshing = false
       if (this.newestKnown <= known) return
       this.#deps.onBehind?.()
-      this.#request()
+      this.#scheduleRequest()
     })
   }
 
-  ask(waiter: TimestampWaiter): void {
+  request(waiter: TimestampWaiter): void {
     if (this.#isClosed) return
     this.#queued.push(waiter)
-    this.#request()
+    this.#scheduleRequest()
   }
 
   /** Reports the open snapshots without waiting for the next refresh. */
@@ -171,7 +171,7 @@ export class TimestampClient implements TimestampSource {
     this.snapshots.stop()
   }
 
-  #request(): void {
+  #scheduleRequest(): void {
     this.#needsRequest = true
     this.#wake()
   }

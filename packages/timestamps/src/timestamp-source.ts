@@ -4,7 +4,7 @@ import type { Version } from '@cordillera/base'
 export interface TimestampSource {
   /** True if the oracle has not answered for seconds. Callers should fail instead of waiting. */
   readonly isSilent: boolean
-  ask(waiter: TimestampWaiter): void
+  request(waiter: TimestampWaiter): void
 }
 
 export interface TimestampWaiter {

@@ -17,7 +17,7 @@ export interface TimestampDeps {
   readonly clock: Clock
 }
 
-/** Like `Snapshots.open`, but resolves to 0 if the oracle does not answer in time. */
+/** Like `ReadSnapshotTracker.open`, but resolves to 0 if the oracle does not answer in time. */
 export function tryOpenSnapshot(
   { snapshots, clock }: TimestampDeps,
   spans: readonly Span[],

@@ -31,7 +31,7 @@ import type {
   TimestampsRequest,
   WriteRequest,
 } from '@cordillera/rpc'
-import { CLIENT_TIMESTAMPS_MAX, NO_KEYS, type Snapshots } from '@cordillera/timestamps'
+import { CLIENT_TIMESTAMPS_MAX, NO_KEYS, type ReadSnapshotTracker } from '@cordillera/timestamps'
 import type { ClientCallMeter } from '../metrics/client-call-meter.js'
 import {
   CHECK_WRITABLE,
@@ -50,7 +50,7 @@ import { authorize } from './client-permissions.js'
 export interface ClientRequestHandlerDeps {
   readonly replicas: Pick<Replicas, 'execute'>
   readonly router: Pick<Router, 'descriptors' | 'leaderOf'>
-  readonly snapshots: Pick<Snapshots, 'open' | 'close'>
+  readonly snapshots: Pick<ReadSnapshotTracker, 'open' | 'close'>
   readonly rpc: RpcEndpoint
   readonly clock: Clock
   readonly protocol: CurrentProtocol

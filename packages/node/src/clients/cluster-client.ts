@@ -35,7 +35,7 @@ import {
   refusingHandlers,
   type Transport,
 } from '@cordillera/rpc'
-import { type Snapshots, TimestampClient } from '@cordillera/timestamps'
+import { type ReadSnapshotTracker, TimestampClient } from '@cordillera/timestamps'
 import { RemoteFeed, WATCHES_PER_CLIENT_MAX, WatchCursor } from '@cordillera/watch'
 import type { NodeConfig } from '../config.js'
 import {
@@ -80,7 +80,7 @@ const FIRST_TRY_MS = 3_000
  */
 export class ClusterClient {
   readonly router: Router
-  readonly snapshots: Snapshots
+  readonly snapshots: ReadSnapshotTracker
   readonly spans: SpanAdminClient
   /** Set once the cluster has served the client. */
   config!: ConfigCalls
@@ -177,13 +177,13 @@ export class ClusterClient {
       logger,
       onReplaced: fail,
     })
-    const hurrySafePoint = (): void => this.#timestamps.reportNow()
+    const refreshSafePoint = (): void => this.#timestamps.reportNow()
     const nodes = (): NodeId[] => {
       // The calls on spans would otherwise look for a node until their deadlines.
       if (this.#isLeaving) throw new CordilleraError('CLOSED')
       return this.#addresses.up()
     }
-    this.spans = new SpanAdminClient({ rpc, clock, random, nodes, hurrySafePoint })
+    this.spans = new SpanAdminClient({ rpc, clock, random, nodes, refreshSafePoint })
     const isBackedUp = (node: NodeId): boolean => this.#links.isBackedUp(node)
     this.#feed = new RemoteFeed({ rpc, clock, nodes: () => this.#addresses.up(), isBackedUp })
     this.#ranges = new RangeDirectory({

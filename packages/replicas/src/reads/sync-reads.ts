@@ -1,6 +1,6 @@
 import { type Clock, CordilleraError, type Key, sleep, type Version } from '@cordillera/base'
 import { isExpired, type ScanOverrides, spanContains, type VersionedValue } from '@cordillera/ranges'
-import type { Oracle } from '@cordillera/timestamps'
+import type { TimestampOracle } from '@cordillera/timestamps'
 import { isAlone } from '../open-raft-group.js'
 import type { Replica } from '../replica.js'
 import type { Replicas } from '../replicas.js'
@@ -19,12 +19,12 @@ const POLL_MS = 1
  */
 export class SyncReads {
   readonly #replicas: Replicas
-  readonly #oracle: Oracle
+  readonly #oracle: TimestampOracle
   readonly #clock: Clock
   #isReplayed = false
   #lastUsed: Replica | undefined
 
-  constructor(replicas: Replicas, oracle: Oracle, clock: Clock) {
+  constructor(replicas: Replicas, oracle: TimestampOracle, clock: Clock) {
     this.#replicas = replicas
     this.#oracle = oracle
     this.#clock = clock

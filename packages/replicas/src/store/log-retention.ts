@@ -1,6 +1,6 @@
 import type { LogIndex, NodeId, RangeId, ReplicaId } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { hurrySafePoint } from '@cordillera/timestamps'
+import { refreshSafePoint } from '@cordillera/timestamps'
 import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
 import type { SnapshotSender } from '../snapshots/snapshot-sender.js'
@@ -83,8 +83,8 @@ export class LogRetention {
     const { stateStore, oracle, timestamps } = this.#shared
     const isFirst = this.#flushesAtLastWait !== stateStore.stats.flushes
     this.#flushesAtLastWait = stateStore.stats.flushes
-    if (isFirst) timestamps.ask({ claim: () => ({ count: 1, grant: () => {}, release: () => {} }) })
-    hurrySafePoint(oracle, timestamps)
+    if (isFirst) timestamps.request({ claim: () => ({ count: 1, grant: () => {}, release: () => {} }) })
+    refreshSafePoint(oracle, timestamps)
   }
 
   /** The oracle's last records stay unflushed, or each flush would cause the next. */
@@ -169,7 +169,7 @@ export class LogRetention {
       .flush(waitMsMax)
       .then((flushed) => this.#onFlushed(flushed))
       .catch(onFatal)
-    if (waitMsMax > 0) hurrySafePoint(oracle, timestamps)
+    if (waitMsMax > 0) refreshSafePoint(oracle, timestamps)
   }
 
   #onFlushed(flushed: ReadonlyMap<ReplicaId, LogIndex>): void {

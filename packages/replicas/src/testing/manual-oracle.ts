@@ -57,7 +57,7 @@ export class ManualOracle {
       get isSilent() {
         return isSilent()
       },
-      ask: (waiter) => {
+      request: (waiter) => {
         queued.push(waiter)
         ask()
       },

@@ -24,8 +24,8 @@ const SLACK_MS = 100
 const FREE_WAITS = 16
 
 /**
- * See `Snapshots.open`, `TransactionCoordinator`, `LockWaitQueues` and `KeyReserver.reserve` for
- * the contracts.
+ * See `ReadSnapshotTracker.open`, `TransactionCoordinator`, `LockWaitQueues` and
+ * `KeyReserver.reserve` for the contracts.
  */
 export interface TransactionHost {
   openSnapshot(): Promise<{ readonly version: Version; close(): void }>

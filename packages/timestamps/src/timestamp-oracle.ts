@@ -13,7 +13,7 @@ import {
 import { SafePoint, systemKey, TIMESTAMPS_PER_MS, type VersionedValue } from '@cordillera/ranges'
 import type { TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
 import { CLIENTS_PRESENT, decodeOracleRecord, encodeOracleRecord, type OracleRecord } from './oracle-record.js'
-import { SafePointKeeper, SILENT_MS } from './safe-point-keeper.js'
+import { SafePointCalculator, SILENT_MS } from './safe-point-calculator.js'
 
 export interface SystemRange {
   readonly term: Term
@@ -30,7 +30,10 @@ export interface SystemRange {
   propose(version: Version, key: Key, value: Uint8Array, onEnd: (isApplied: boolean) => void): void
 }
 
-export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites' | 'whenDue' | 'advanceSafePoint' | 'release'>
+export type TimestampIssuer = Pick<
+  TimestampOracle,
+  'issue' | 'issueForWrites' | 'whenDue' | 'advanceSafePoint' | 'release'
+>
 type TimestampsWanted = Pick<TimestampsRequest, 'nodeId' | 'count' | 'oldestSnapshot' | 'holds' | 'hasSnapshots'>
 type TimestampsIssued = Omit<TimestampsReply, 'kind'>
 
@@ -51,7 +54,7 @@ export interface OracleDeps {
   /** A new oracle waits for reports from these nodes before it moves the safe point. */
   readonly knownNodes: () => Iterable<NodeId>
   readonly peerClocks?: () => PeerClocks | undefined
-  /** See `SafePointKeeperOptions.returnMs`. Defaults to 0. */
+  /** See `SafePointCalculatorOptions.returnMs`. Defaults to 0. */
   readonly returnMs?: number
   /** How far ahead the bound is set. Timestamps may jump this far after a crash. */
   readonly span?: number
@@ -95,8 +98,8 @@ export const CLIENT_TIMESTAMPS_MAX = 2_048
 /** Short, because the oracle stops issuing if its bound expires before the next one is stored. */
 const FAILED_BOUND_PAUSE_MS = 50
 /**
- * How often the safe point moves, unless it is hurried. Each move is a write to the system range,
- * but flushes wait for it.
+ * How often the safe point moves, apart from calls of `refreshSafePoint`. Each move is a write to
+ * the system range, but flushes wait for it.
  */
 const SAFE_POINT_MS = 500
 /**
@@ -107,7 +110,9 @@ const SKIPPED_MAX = 32
 const SKIPPED_MIN = 20 * TIMESTAMPS_PER_MS
 
 /**
- * Issues unique, increasing timestamps on the leader of the system range.
+ * Issues unique, increasing timestamps on the leader of the system range. It is the timestamp
+ * oracle (TSO) of Percolator (Peng and Dabek, OSDI 2010). Unlike TiKV's, it relies on no lease,
+ * because a quorum confirms its leadership for each request.
  *
  * The oracle issues only up to a bound that is durable in the system range. A new oracle starts
  * above the stored bound, and issues nothing until its own bound is applied in its own term. So its
@@ -123,7 +128,7 @@ const SKIPPED_MIN = 20 * TIMESTAMPS_PER_MS
  * The oracle's record takes the next timestamp as its version. That is above every entry in the
  * system range, because their versions were issued earlier.
  */
-export class Oracle {
+export class TimestampOracle {
   readonly #deps: OracleDeps
   readonly #span: number
   #state: LeaderState | undefined
@@ -153,7 +158,7 @@ export class Oracle {
       bound: 0,
       renewAt: 0,
       safePoint: record.safePoint,
-      keeper: new SafePointKeeper({
+      calculator: new SafePointCalculator({
         nowMs: this.#deps.clock.now(),
         holders: record.holders,
         expectsClients: record.clientsAt > 0,
@@ -198,7 +203,13 @@ export class Oracle {
     }
     // Clients are not trusted: a report from the future must not push the safe point there.
     const isInFuture = isClientId(nodeId) && oldestSnapshot > state.next && oldestSnapshot < Number.MAX_SAFE_INTEGER
-    state.keeper.onReport(nodeId, isInFuture ? state.next : oldestSnapshot, hasSnapshots, this.#deps.clock.now(), holds)
+    state.calculator.onReport(
+      nodeId,
+      isInFuture ? state.next : oldestSnapshot,
+      hasSnapshots,
+      this.#deps.clock.now(),
+      holds,
+    )
     // A client has no store, and must not learn which keys others are reading.
     const safePoint = isClientId(nodeId) ? SafePoint.of(state.safePoint.lowest) : state.safePoint
     // The next oracle starts just above the bound, so nothing above it may count as issued.
@@ -238,7 +249,7 @@ export class Oracle {
 
   /** The oldest open snapshot in the cluster. Known only while this node leads. */
   oldestSnapshot(): { holder: NodeId; ageMs: number } | undefined {
-    const oldest = this.#state?.keeper.oldestSnapshot()
+    const oldest = this.#state?.calculator.oldestSnapshot()
     return oldest && { holder: oldest.holder, ageMs: this.#deps.clock.wallMs() - oldest.at / TIMESTAMPS_PER_MS }
   }
 
@@ -258,10 +269,10 @@ export class Oracle {
     const state = this.#state
     // A full disk collects no garbage, so the safe point can wait for the next bound.
     if (state === undefined || state.range.isDiskFull) return
-    const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
+    const candidate = state.calculator.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
     // An idle cluster stops writing once the safe point has passed all issued timestamps.
     const isBehind = state.safePoint.advancedTo(candidate.min(SafePoint.of(state.lastIssued + 1))) !== state.safePoint
-    const isOutdated = isBehind || state.keeper.holders().join() !== state.holders.join()
+    const isOutdated = isBehind || state.calculator.holders().join() !== state.holders.join()
     if (state.bound !== 0 && isOutdated) this.#persist(state, onDurable)
   }
 
@@ -393,12 +404,12 @@ export class Oracle {
     assert(state.bound <= bound, 'the bound in use is not above the one being stored')
     state.writing = version
     const startedMs = state.atMs
-    const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
+    const candidate = state.calculator.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
     const safePoint = state.safePoint.advancedTo(candidate)
     const clientsAt = clientsAtOf(state, version, this.#deps.clock.now())
     const hasClients = clientsAt > 0
     if (!hasClients) state.clients = 'none'
-    const holders = state.keeper.holders()
+    const holders = state.calculator.holders()
     const record = encodeOracleRecord({ bound, safePoint, clientsAt, holders, skipped: state.skipped })
     state.range.propose(version, ORACLE_KEY, record, (isApplied) => {
       if (this.#state !== state || state.writing !== version) return onEnd?.(false)
@@ -444,10 +455,10 @@ export class Oracle {
  * An oracle that still waits for earlier clients passes that wait on, but only for as long as a
  * silent client keeps its snapshots. Otherwise a series of short runs would never move the safe point.
  */
-function clientsAtOf({ clients, keeper, clientsMissedAt }: LeaderState, now: Version, nowMs: number): Version {
-  if (clients === 'met' || keeper.hasClients) return CLIENTS_PRESENT
+function clientsAtOf({ clients, calculator, clientsMissedAt }: LeaderState, now: Version, nowMs: number): Version {
+  if (clients === 'met' || calculator.hasClients) return CLIENTS_PRESENT
   const isRecent = now - clientsMissedAt < SILENT_MS * TIMESTAMPS_PER_MS
-  return isRecent && keeper.isAwaitingClients(nowMs) ? clientsMissedAt : 0
+  return isRecent && calculator.isAwaitingClients(nowMs) ? clientsMissedAt : 0
 }
 
 /** Joins the oldest intervals, so that a version that the record has forgotten counts as skipped. */
@@ -485,7 +496,7 @@ interface LeaderState {
   /** The bound is raised once `next` passes this. */
   renewAt: number
   safePoint: SafePoint
-  readonly keeper: SafePointKeeper
+  readonly calculator: SafePointCalculator
   holders: readonly NodeId[]
   skipped: OracleRecord['skipped']
   /** `met` means that a client has asked, but the record does not mention clients yet. */

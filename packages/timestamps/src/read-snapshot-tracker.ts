@@ -19,16 +19,16 @@ type Done = (error: CordilleraError | undefined, at: Version) => void
 
 type Client = TimestampSource & { readonly newestKnown: Version }
 
-export type SnapshotSource = Pick<Snapshots, 'open' | 'close'>
+export type SnapshotSource = Pick<ReadSnapshotTracker, 'open' | 'close'>
 
 /**
- * Tracks this process's snapshots. Each holds back the safe point in the spans that it names, or
- * else everywhere. A read outside these spans may fail with SNAPSHOT_EXPIRED.
+ * Tracks this process's MVCC snapshots. Each holds back the safe point in the spans that it names,
+ * or else everywhere. A read outside these spans may fail with SNAPSHOT_EXPIRED.
  *
  * A snapshot stays open while it is in use, and for {@link IDLE_MS} afterwards if a cursor may
  * return to it. A closed snapshot remains readable until the safe point passes it.
  */
-export class Snapshots {
+export class ReadSnapshotTracker {
   readonly #clock: Clock
   readonly #client: Client
   /** The spans of each user of a snapshot. A user may shrink its array, so never copy that. */
@@ -91,7 +91,7 @@ export class Snapshots {
       else if (at < first) answer(undefined, at)
       else answer(notIssued(), 0)
     }
-    this.#client.ask({
+    this.#client.request({
       claim: () => (this.#opening.has(answer) ? { count: 1, grant, release: () => {} } : undefined),
     })
   }
@@ -102,11 +102,11 @@ export class Snapshots {
    */
   openShared(deadlineMs: number, done: Done, spans: Spans = ALL_KEYS): void {
     const answer = this.#awaitOracle(deadlineMs, done, spans)
-    this.#sharing ??= this.#askForShared()
+    this.#sharing ??= this.#requestShared()
     this.#sharing.push(answer)
   }
 
-  #askForShared(): Done[] {
+  #requestShared(): Done[] {
     const answers: Done[] = []
     const grant = (first: Version): void => {
       for (const answer of answers) answer(undefined, first)
@@ -116,7 +116,7 @@ export class Snapshots {
       if (this.#sharing === answers) this.#sharing = undefined
       return answers.some((answer) => this.#opening.has(answer)) ? { count: 1, grant, release: () => {} } : undefined
     }
-    this.#client.ask({ claim })
+    this.#client.request({ claim })
     return answers
   }
 

@@ -14,7 +14,7 @@ export const SILENT_EMPTY_MS = 5_000
 /** How long a new oracle waits for first reports. A reachable node needs far less. */
 export const UNHEARD_MS = 10_000
 
-export interface SafePointKeeperOptions {
+export interface SafePointCalculatorOptions {
   readonly nowMs: number
   /** The nodes with open snapshots, according to the previous oracle. */
   readonly holders: readonly NodeId[]
@@ -30,15 +30,15 @@ interface Report {
   readonly atMs: number
 }
 
-/** Works out how far the safe point may advance: at each key, to the oldest live hold on it. */
-export class SafePointKeeper {
+/** Works out how far the GC safe point may advance: at each key, to the oldest live hold on it. */
+export class SafePointCalculator {
   readonly #sinceMs: number
   readonly #expectsClients: boolean
   readonly #returnMs: number
   readonly #reports = new Map<NodeId, Report>()
   readonly #heard = new Set<NodeId>()
 
-  constructor({ nowMs, holders, expectsClients, returnMs }: SafePointKeeperOptions) {
+  constructor({ nowMs, holders, expectsClients, returnMs }: SafePointCalculatorOptions) {
     this.#sinceMs = nowMs
     // Until they report, assume that they need every version.
     for (const nodeId of holders) this.#reports.set(nodeId, { oldest: 0, hasSnapshots: true, atMs: nowMs })

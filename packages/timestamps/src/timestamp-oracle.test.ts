@@ -1,10 +1,10 @@
 import { CLIENT_IDS_FROM, type Key, ManualClock, silentLogger, type Version } from '@cordillera/base'
 import { SafePoint, type VersionedValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { hurrySafePoint } from './hurry-safe-point.js'
-import { CLIENT_TIMESTAMPS_MAX, ORACLE_KEY, Oracle, type SystemRange } from './oracle.js'
 import { decodeOracleRecord, encodeOracleRecord } from './oracle-record.js'
-import { SILENT_EMPTY_MS, SILENT_MS, UNHEARD_MS } from './safe-point-keeper.js'
+import { refreshSafePoint } from './refresh-safe-point.js'
+import { SILENT_EMPTY_MS, SILENT_MS, UNHEARD_MS } from './safe-point-calculator.js'
+import { CLIENT_TIMESTAMPS_MAX, ORACLE_KEY, type SystemRange, TimestampOracle } from './timestamp-oracle.js'
 import type { TimestampWaiter } from './timestamp-source.js'
 
 class FakeRange {
@@ -19,9 +19,9 @@ class FakeRange {
   isDiskFull = false
   nodes = [1]
 
-  oracle(span = 100, returnMs = 0): Oracle {
+  oracle(span = 100, returnMs = 0): TimestampOracle {
     const onFatal = (error: unknown) => expect.unreachable(String(error))
-    return new Oracle({
+    return new TimestampOracle({
       clock: this.clock,
       logger: silentLogger,
       onFatal,
@@ -71,7 +71,7 @@ class FakeRange {
   }
 }
 
-const ask = (count: number, nodeId = 1, oldestSnapshot = 0, hasSnapshots = true) => {
+const requestFor = (count: number, nodeId = 1, oldestSnapshot = 0, hasSnapshots = true) => {
   return { nodeId, count, oldestSnapshot, hasSnapshots }
 }
 
@@ -79,11 +79,11 @@ describe('the oracle', () => {
   it('issues each timestamp once, and returns the next one for a count of 0', () => {
     const range = new FakeRange()
     const oracle = range.oracle()
-    expect(oracle.issue(ask(1))).toBeUndefined()
+    expect(oracle.issue(requestFor(1))).toBeUndefined()
     oracle.onLeading(range.leadership(1))
-    const first = oracle.issue(ask(3))!.first
-    expect(oracle.issue(ask(0))!.first).toBe(first + 3)
-    expect(oracle.issue(ask(1))!.first).toBe(first + 3)
+    const first = oracle.issue(requestFor(3))!.first
+    expect(oracle.issue(requestFor(0))!.first).toBe(first + 3)
+    expect(oracle.issue(requestFor(1))!.first).toBe(first + 3)
     expect(first).toBeGreaterThan(range.stored!.version)
   })
 
@@ -93,7 +93,7 @@ describe('the oracle', () => {
     for (let term = 1; term <= 40; term++) {
       const oracle = range.oracle()
       oracle.onLeading(range.leadership(term))
-      issued.push(oracle.issue(ask(1))!.first)
+      issued.push(oracle.issue(requestFor(1))!.first)
       oracle.close()
       await range.pass(100)
     }
@@ -109,9 +109,9 @@ describe('the oracle', () => {
     range.isPrompt = false
     const oracle = range.oracle()
     oracle.onLeading(range.leadership(1))
-    expect(oracle.issue(ask(1))).toBeUndefined()
+    expect(oracle.issue(requestFor(1))).toBeUndefined()
     range.proposals[0]!.end(true)
-    expect(oracle.issue(ask(1))).toBeDefined()
+    expect(oracle.issue(requestFor(1))).toBeDefined()
   })
 
   it('reaches further if every bound expires before the next request', async () => {
@@ -122,7 +122,7 @@ describe('the oracle', () => {
     const answers = []
     for (let i = 0; i < 6; i++) {
       await range.pass(5)
-      answers.push(oracle.issue(ask(1)))
+      answers.push(oracle.issue(requestFor(1)))
       range.proposals.shift()?.end(true)
     }
     expect(answers[0]).toBeUndefined()
@@ -137,10 +137,10 @@ describe('the oracle', () => {
     await range.pass(100)
     range.proposals.shift()!.end(true)
     // The slow write makes the second bound reach far. A client then causes a third one.
-    oracle.issue(ask(1))
+    oracle.issue(requestFor(1))
     range.proposals.shift()!.end(true)
-    oracle.issue(ask(1, CLIENT_IDS_FROM))
-    const { first } = oracle.issue(ask(1_000))!
+    oracle.issue(requestFor(1, CLIENT_IDS_FROM))
+    const { first } = oracle.issue(requestFor(1_000))!
     range.proposals.shift()!.end(true)
     expect(range.record.bound).toBeGreaterThanOrEqual(first + 999)
   })
@@ -152,7 +152,7 @@ describe('the oracle', () => {
     range.isPrompt = false
     let last = 0
     for (;;) {
-      const issued = oracle.issue(ask(7))
+      const issued = oracle.issue(requestFor(7))
       if (issued === undefined) break
       last = issued.first + 6
       expect(last).toBeLessThanOrEqual(range.record.bound)
@@ -160,7 +160,7 @@ describe('the oracle', () => {
     expect(last).toBeGreaterThan(range.record.bound - 8)
     expect(range.proposals).toHaveLength(1)
     range.proposals[0]!.end(true)
-    expect(oracle.issue(ask(7))!.first).toBeGreaterThan(last)
+    expect(oracle.issue(requestFor(7))!.first).toBeGreaterThan(last)
   })
 
   it('starts above the bound of an earlier oracle that is still running', () => {
@@ -168,12 +168,12 @@ describe('the oracle', () => {
     const [former, latter] = [range.oracle(), range.oracle()]
     former.onLeading(range.leadership(1))
     const early = new Set<number>()
-    for (let i = 0; i < 30; i++) early.add(former.issue(ask(1))!.first)
+    for (let i = 0; i < 30; i++) early.add(former.issue(requestFor(1))!.first)
     latter.onLeading(range.leadership(2))
     range.isPrompt = false
     for (let i = 0; i < 30; i++) {
-      const late = latter.issue(ask(1))!.first
-      const stale = former.issue(ask(1))
+      const late = latter.issue(requestFor(1))!.first
+      const stale = former.issue(requestFor(1))
       if (stale !== undefined) early.add(stale.first)
       expect(late).toBeGreaterThan(Math.max(...early))
     }
@@ -185,13 +185,13 @@ describe('the oracle', () => {
     const oracle = range.oracle()
     oracle.onLeading(range.leadership(1))
     range.proposals[0]!.end(false)
-    expect(oracle.issue(ask(1))).toBeUndefined()
+    expect(oracle.issue(requestFor(1))).toBeUndefined()
     await range.pass(200)
     expect(range.proposals).toHaveLength(2)
     expect(range.proposals[1]!.version).toBeGreaterThan(range.proposals[0]!.version)
     oracle.onLeadingEnded()
     range.proposals[1]!.end(true)
-    expect(oracle.issue(ask(1))).toBeUndefined()
+    expect(oracle.issue(requestFor(1))).toBeUndefined()
     await range.pass(5_000)
     expect(range.proposals).toHaveLength(2)
   })
@@ -204,7 +204,7 @@ describe('the oracle', () => {
     const [stale] = range.proposals.splice(0)
     oracle.onLeading(range.leadership(2))
     stale!.end(true)
-    expect(oracle.issue(ask(1))).toBeUndefined()
+    expect(oracle.issue(requestFor(1))).toBeUndefined()
   })
 
   it('rejects a record that is corrupt or not within its own bound', () => {
@@ -233,11 +233,11 @@ describe('timestamps', () => {
     }
   }
 
-  const timed = (): { range: ClockedRange; oracle: Oracle; read: () => number } => {
+  const timed = (): { range: ClockedRange; oracle: TimestampOracle; read: () => number } => {
     const range = new ClockedRange()
     const oracle = range.oracle(3_000_000)
     oracle.onLeading(range.leadership(1))
-    return { range, oracle, read: () => oracle.issue(ask(1))!.first / 1_000 - range.clock.wallMs() }
+    return { range, oracle, read: () => oracle.issue(requestFor(1))!.first / 1_000 - range.clock.wallMs() }
   }
 
   it('are wall-clock microseconds, even after idle hours', async () => {
@@ -275,7 +275,7 @@ describe('timestamps', () => {
     const last = read() + range.clock.wallMs()
     const next = range.oracle(3_000_000)
     next.onLeading(range.leadership(2))
-    const first = next.issue(ask(1))!.first / 1_000
+    const first = next.issue(requestFor(1))!.first / 1_000
     expect(first).toBeGreaterThan(last)
     expect(first - last).toBeLessThan(3_001)
   })
@@ -284,7 +284,7 @@ describe('timestamps', () => {
     'gain three seconds at most from many crashes, with the clock off by %i ms',
     async (offMs) => {
       let { range, oracle } = timed()
-      const aheadMs = () => oracle.issue(ask(1))!.first / 1_000 - range.clock.now()
+      const aheadMs = () => oracle.issue(requestFor(1))!.first / 1_000 - range.clock.now()
       const before = aheadMs()
       range.wallMs += offMs
       for (let term = 2; term < 60; term++) {
@@ -302,11 +302,11 @@ describe('timestamps', () => {
 
   it.each(['release', 'resign'] as const)('do not jump after %s()', async (stop) => {
     const { range, oracle } = timed()
-    const last = oracle.issue(ask(1))!.first
+    const last = oracle.issue(requestFor(1))!.first
     await oracle[stop]()
     const next = range.oracle(3_000_000)
     next.onLeading(range.leadership(2))
-    const { first } = next.issue(ask(1))!
+    const { first } = next.issue(requestFor(1))!
     expect(first).toBeGreaterThan(last)
     expect(first).toBeLessThan(last + 10)
   })
@@ -315,17 +315,17 @@ describe('timestamps', () => {
     const { range, oracle } = timed()
     range.isPrompt = false
     await range.pass(2_000)
-    oracle.issue(ask(1))
+    oracle.issue(requestFor(1))
     oracle.release()
     const [raise, release] = range.proposals.splice(0)
-    expect(oracle.issue(ask(1))).toBeUndefined()
+    expect(oracle.issue(requestFor(1))).toBeUndefined()
     raise!.end(true)
-    expect(oracle.issue(ask(1))).toBeUndefined()
+    expect(oracle.issue(requestFor(1))).toBeUndefined()
     release!.end(true)
-    expect(oracle.issue(ask(1))).toBeUndefined()
+    expect(oracle.issue(requestFor(1))).toBeUndefined()
     // The transfer has failed, so the oracle goes on.
     range.proposals[0]!.end(true)
-    expect(oracle.issue(ask(1))!.first).toBeGreaterThan(release!.version)
+    expect(oracle.issue(requestFor(1))!.first).toBeGreaterThan(release!.version)
   })
 
   it('jump little if requests arrive before the target of a transfer has replied', async () => {
@@ -344,7 +344,7 @@ describe('timestamps', () => {
     oracle.release()
     range.isPrompt = false
     for (let i = 0; i < 10; i++) {
-      expect(oracle.issue(ask(1))).toBeUndefined()
+      expect(oracle.issue(requestFor(1))).toBeUndefined()
       range.proposals.shift()!.end(false)
     }
     range.isPrompt = true
@@ -358,7 +358,7 @@ describe('timestamps', () => {
     const waitsMs: number[] = []
     const onSent = (last: Version) => earlyMs.push(last / 1_000 - range.clock.wallMs())
     for (let ms = 0; ms < 10_000; ms += 10) {
-      const issued = oracle.issue(ask(30_000))
+      const issued = oracle.issue(requestFor(30_000))
       if (issued !== undefined) {
         const askedAtMs = range.clock.now()
         oracle.whenDue(() => {
@@ -385,23 +385,23 @@ describe('timestamps', () => {
     const { range, oracle, read } = timed()
     read()
     range.wallMs = 9_000_000_000_000
-    expect(oracle.issue(ask(1))!.first).toBeLessThan(2 ** 52)
+    expect(oracle.issue(requestFor(1))!.first).toBeLessThan(2 ** 52)
   })
 
   it('cannot be pushed ahead by greedy clients', async () => {
     const { range, oracle, read } = timed()
     const client = CLIENT_IDS_FROM + 7
-    oracle.issue(ask(1, client))
+    oracle.issue(requestFor(1, client))
     for (let ms = 0; ms < 10_000; ms += 100) {
       let given = 0
-      while (given < 100 && oracle.issue(ask(CLIENT_TIMESTAMPS_MAX, client)) !== undefined) given++
+      while (given < 100 && oracle.issue(requestFor(CLIENT_TIMESTAMPS_MAX, client)) !== undefined) given++
       expect(given).toBeLessThan(10)
       expect(read()).toBeLessThan(10)
       await range.pass(100)
     }
     await range.pass(1_000)
-    expect(oracle.issue(ask(CLIENT_TIMESTAMPS_MAX, client))).toBeDefined()
-    expect(oracle.issue(ask(600_000))).toBeDefined()
+    expect(oracle.issue(requestFor(CLIENT_TIMESTAMPS_MAX, client))).toBeDefined()
+    expect(oracle.issue(requestFor(600_000))).toBeDefined()
   })
 
   it('are issued even if writing a bound takes longer than its span', async () => {
@@ -409,11 +409,11 @@ describe('timestamps', () => {
     range.isPrompt = false
     await range.pass(10_000)
     for (let i = 0; i < 2; i++) {
-      expect(oracle.issue(ask(1))).toBeUndefined()
+      expect(oracle.issue(requestFor(1))).toBeUndefined()
       await range.pass(10_000)
       range.proposals.splice(0)[0]!.end(true)
     }
-    expect(oracle.issue(ask(1))).toBeDefined()
+    expect(oracle.issue(requestFor(1))).toBeDefined()
   })
 })
 
@@ -424,9 +424,9 @@ describe('the safe point', () => {
     const oracle = range.oracle(1000)
     const span = { start: 'a', end: 'b' }
     const holds = SafePoint.UNHELD.holding(40, [span])
-    const report = (oldest: Version) => oracle.issue({ holds, ...ask(0, 1, oldest) })!
+    const report = (oldest: Version) => oracle.issue({ holds, ...requestFor(0, 1, oldest) })!
     oracle.onLeading(range.leadership(1))
-    oracle.issue({ holds, ...ask(500, 1, 90) })
+    oracle.issue({ holds, ...requestFor(500, 1, 90) })
     await range.pass(1_000)
     oracle.onLeading(range.leadership(2))
     expect(report(95).safePoint).toEqual(SafePoint.of(90).holding(40, [span]))
@@ -439,8 +439,8 @@ describe('the safe point', () => {
     }
     expect(await idle()).toBe(await idle())
     expect(range.record.safePoint.lowest).toBe(40)
-    oracle.issue(ask(0, CLIENT_IDS_FROM, 95))
-    expect(oracle.issue(ask(0, CLIENT_IDS_FROM, 95))!.safePoint).toEqual(SafePoint.of(40))
+    oracle.issue(requestFor(0, CLIENT_IDS_FROM, 95))
+    expect(oracle.issue(requestFor(0, CLIENT_IDS_FROM, 95))!.safePoint).toEqual(SafePoint.of(40))
   })
 
   it('is the oldest reported snapshot, is durable before it is announced, and never goes back', async () => {
@@ -448,21 +448,21 @@ describe('the safe point', () => {
     range.nodes = [1, 2]
     const oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
-    oracle.issue(ask(500, 1, 90))
+    oracle.issue(requestFor(500, 1, 90))
     await range.pass(3_000)
-    expect(oracle.issue(ask(0, 1, 90))!.safePoint.highest).toBe(0)
+    expect(oracle.issue(requestFor(0, 1, 90))!.safePoint.highest).toBe(0)
     range.isPrompt = false
-    oracle.issue(ask(0, 2, 40))
+    oracle.issue(requestFor(0, 2, 40))
     await range.pass(1_500)
-    expect(oracle.issue(ask(0, 1, 90))!.safePoint.highest).toBe(0)
+    expect(oracle.issue(requestFor(0, 1, 90))!.safePoint.highest).toBe(0)
     range.isPrompt = true
     range.proposals[0]!.end(true)
-    expect(oracle.issue(ask(0, 1, 90))!.safePoint.highest).toBe(40)
-    oracle.issue(ask(0, 2, 30))
+    expect(oracle.issue(requestFor(0, 1, 90))!.safePoint.highest).toBe(40)
+    oracle.issue(requestFor(0, 2, 30))
     await range.pass(3_000)
-    expect(oracle.issue(ask(0, 2, 80))!.safePoint.highest).toBe(40)
+    expect(oracle.issue(requestFor(0, 2, 80))!.safePoint.highest).toBe(40)
     await range.pass(3_000)
-    expect(oracle.issue(ask(0, 1, 90))!.safePoint.highest).toBe(80)
+    expect(oracle.issue(requestFor(0, 1, 90))!.safePoint.highest).toBe(80)
     expect(range.record.safePoint.highest).toBe(80)
   })
 
@@ -471,22 +471,22 @@ describe('the safe point', () => {
     range.nodes = [1, 2]
     const oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
-    oracle.issue(ask(500, 1, 70))
+    oracle.issue(requestFor(500, 1, 70))
     for (let ms = 0; ms < SILENT_MS; ms += 2_000) {
-      oracle.issue(ask(1, 1, 70))
+      oracle.issue(requestFor(1, 1, 70))
       await range.pass(2_000)
     }
-    oracle.issue(ask(1, 1, 70))
+    oracle.issue(requestFor(1, 1, 70))
     await range.pass(2_000)
-    expect(oracle.issue(ask(1, 1, 70))!.safePoint.highest).toBe(70)
-    oracle.issue(ask(1, 2, 75))
+    expect(oracle.issue(requestFor(1, 1, 70))!.safePoint.highest).toBe(70)
+    oracle.issue(requestFor(1, 2, 75))
     for (let ms = 0; ms < SILENT_MS; ms += 2_000) {
-      oracle.issue(ask(1, 1, 90))
+      oracle.issue(requestFor(1, 1, 90))
       await range.pass(2_000)
     }
-    oracle.issue(ask(1, 1, 90))
+    oracle.issue(requestFor(1, 1, 90))
     await range.pass(2_000)
-    expect(oracle.issue(ask(1, 1, 90))!.safePoint.highest).toBe(90)
+    expect(oracle.issue(requestFor(1, 1, 90))!.safePoint.highest).toBe(90)
   })
 
   it('waits only briefly for a silent node without snapshots, even after an election', async () => {
@@ -494,39 +494,39 @@ describe('the safe point', () => {
     range.nodes = [1, 2, 3]
     let oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
-    oracle.issue(ask(500, 1, 70, false))
-    oracle.issue(ask(0, 2, 40, false))
-    oracle.issue(ask(0, 3, 60, true))
+    oracle.issue(requestFor(500, 1, 70, false))
+    oracle.issue(requestFor(0, 2, 40, false))
+    oracle.issue(requestFor(0, 3, 60, true))
     await range.pass(1_000)
     expect(range.record).toMatchObject({ safePoint: SafePoint.of(40), holders: [3] })
     await range.pass(SILENT_EMPTY_MS)
-    oracle.issue(ask(1, 1, 90, false))
+    oracle.issue(requestFor(1, 1, 90, false))
     await range.pass(1_000)
     expect(range.record.safePoint.highest).toBe(60)
 
     oracle.onLeadingEnded()
     oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(2))
-    const newest = oracle.issue(ask(1, 1, 90, false))!.first
+    const newest = oracle.issue(requestFor(1, 1, 90, false))!.first
     for (let ms = 0; ms < SILENT_MS - 2_000; ms += 1_000) {
-      oracle.issue(ask(1, 1, newest, false))
+      oracle.issue(requestFor(1, 1, newest, false))
       await range.pass(1_000)
     }
     expect(range.record).toMatchObject({ safePoint: SafePoint.of(60), holders: [3] })
     await range.pass(3_000)
-    oracle.issue(ask(1, 1, newest, false))
+    oracle.issue(requestFor(1, 1, newest, false))
     await range.pass(1_000)
     expect(range.record).toMatchObject({ safePoint: SafePoint.of(newest), holders: [] })
 
     range.nodes = [1, 2]
     oracle.onLeading(range.leadership(3))
-    const last = oracle.issue(ask(1, 1, newest, false))!.first
+    const last = oracle.issue(requestFor(1, 1, newest, false))!.first
     for (let ms = 0; ms < UNHEARD_MS - 1_000; ms += 1_000) {
-      oracle.issue(ask(1, 1, last, false))
+      oracle.issue(requestFor(1, 1, last, false))
       await range.pass(1_000)
     }
     expect(range.record.safePoint.highest).toBe(newest)
-    oracle.issue(ask(1, 1, last, false))
+    oracle.issue(requestFor(1, 1, last, false))
     await range.pass(2_000)
     expect(range.record.safePoint.highest).toBe(last)
   })
@@ -535,11 +535,11 @@ describe('the safe point', () => {
     const range = new FakeRange()
     const oracle = range.oracle(1000, 5_000)
     oracle.onLeading(range.leadership(1))
-    oracle.issue(ask(500, 1, 70))
+    oracle.issue(requestFor(500, 1, 70))
     await range.pass(4_000)
-    expect(oracle.issue(ask(1, 1, 70))!.safePoint.highest).toBe(0)
+    expect(oracle.issue(requestFor(1, 1, 70))!.safePoint.highest).toBe(0)
     await range.pass(2_000)
-    expect(oracle.issue(ask(1, 1, 70))!.safePoint.highest).toBe(70)
+    expect(oracle.issue(requestFor(1, 1, 70))!.safePoint.highest).toBe(70)
   })
 
   it('is held by a client across elections, until the client times out', async () => {
@@ -547,26 +547,26 @@ describe('the safe point', () => {
     const client = CLIENT_IDS_FROM + 7
     let oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
-    const first = oracle.issue(ask(500))!.first
+    const first = oracle.issue(requestFor(500))!.first
     const held = first + 100
     // The client gets no timestamp until the record mentions clients.
     range.isPrompt = false
-    expect(oracle.issue(ask(1, client, held))).toBeUndefined()
-    expect(oracle.issue(ask(1, client, held))).toBeUndefined()
+    expect(oracle.issue(requestFor(1, client, held))).toBeUndefined()
+    expect(oracle.issue(requestFor(1, client, held))).toBeUndefined()
     range.proposals.at(-1)!.end(true)
-    expect(oracle.issue(ask(1, client, held))).toBeDefined()
+    expect(oracle.issue(requestFor(1, client, held))).toBeDefined()
     expect(range.record.clientsAt).toBeGreaterThan(0)
     range.isPrompt = true
     oracle.onLeadingEnded()
     oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(2))
-    let newest = oracle.issue(ask(1))!.first
+    let newest = oracle.issue(requestFor(1))!.first
     await range.pass(UNHEARD_MS - 2_000)
-    expect(oracle.issue(ask(1, 1, newest))!.safePoint.highest).toBeLessThanOrEqual(held)
-    oracle.issue(ask(0, client, held))
+    expect(oracle.issue(requestFor(1, 1, newest))!.safePoint.highest).toBeLessThanOrEqual(held)
+    oracle.issue(requestFor(0, client, held))
     const pass = async (ms: number): Promise<void> => {
       for (let at = 0; at < ms; at += 2_000) {
-        newest = oracle.issue(ask(1, 1, newest))!.first
+        newest = oracle.issue(requestFor(1, 1, newest))!.first
         await range.pass(2_000)
       }
     }
@@ -582,9 +582,9 @@ describe('the safe point', () => {
     const range = new FakeRange()
     let oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
-    const held = oracle.issue(ask(1))!.first
+    const held = oracle.issue(requestFor(1))!.first
     for (let at = 0; at < 2 * SILENT_MS; at += 2_000) {
-      oracle.issue(ask(0, CLIENT_IDS_FROM, held))
+      oracle.issue(requestFor(0, CLIENT_IDS_FROM, held))
       await range.pass(2_000)
     }
     for (const term of [2, 3]) {
@@ -592,7 +592,7 @@ describe('the safe point', () => {
       oracle = range.oracle(1000)
       oracle.onLeading(range.leadership(term))
     }
-    oracle.issue(ask(1, 1, oracle.issue(ask(1))!.first))
+    oracle.issue(requestFor(1, 1, oracle.issue(requestFor(1))!.first))
     await range.pass(2_000)
     expect(range.record.safePoint.highest).toBeLessThanOrEqual(held)
   })
@@ -604,7 +604,7 @@ describe('the safe point', () => {
       const oracle = range.oracle(1000)
       oracle.onLeading(range.leadership(++term))
       // A client's first request is refused.
-      for (let i = 0; i < 2; i++) oracle.issue(ask(1, nodeId))
+      for (let i = 0; i < 2; i++) oracle.issue(requestFor(1, nodeId))
       await oracle.resign()
     }
     await run(CLIENT_IDS_FROM)
@@ -623,10 +623,10 @@ describe('the safe point', () => {
     const oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
     const client = CLIENT_IDS_FROM + 7
-    oracle.issue(ask(1, client, 2 ** 50))
-    oracle.issue(ask(1, client, 2 ** 50))
+    oracle.issue(requestFor(1, client, 2 ** 50))
+    oracle.issue(requestFor(1, client, 2 ** 50))
     await range.pass(3_000)
-    const { first, safePoint } = oracle.issue(ask(1, client, 2 ** 50))!
+    const { first, safePoint } = oracle.issue(requestFor(1, client, 2 ** 50))!
     expect(safePoint.highest).toBeGreaterThan(0)
     expect(safePoint.highest).toBeLessThanOrEqual(first)
   })
@@ -635,11 +635,11 @@ describe('the safe point', () => {
     const range = new FakeRange()
     const oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
-    let known = oracle.issue(ask(5))!.first + 5
+    let known = oracle.issue(requestFor(5))!.first + 5
     const idle = async (): Promise<number> => {
       const before = range.proposed
       for (let i = 0; i < 30; i++) {
-        known = oracle.issue(ask(0, 1, known))!.first
+        known = oracle.issue(requestFor(0, 1, known))!.first
         await range.pass(2_000)
       }
       return range.proposed - before
@@ -650,48 +650,50 @@ describe('the safe point', () => {
   })
 })
 
-describe('hurrying the safe point', () => {
-  /** Ten timestamps are issued. `hurry` returns the safe points of the replies, as they arrive. */
+describe('refreshing the safe point', () => {
+  /**
+   * Ten timestamps are issued. `refresh` returns the safe points of the replies, as they arrive.
+   */
   function setUp() {
     const range = new FakeRange()
     const oracle = range.oracle()
     oracle.onLeading(range.leadership(1))
-    const { first } = oracle.issue(ask(10))!
-    const hurry = (oldestSnapshot: number): Version[] => {
+    const { first } = oracle.issue(requestFor(10))!
+    const refresh = (oldestSnapshot: number): Version[] => {
       const safePoints: Version[] = []
       const answer = (waiter: TimestampWaiter): void => {
         const claim = waiter.claim()!
-        const reply = oracle.issue(ask(claim.count, 1, oldestSnapshot))!
+        const reply = oracle.issue(requestFor(claim.count, 1, oldestSnapshot))!
         safePoints.push(reply.safePoint.highest)
         claim.grant(reply.first)
       }
-      hurrySafePoint(oracle, { ask: answer })
+      refreshSafePoint(oracle, { request: answer })
       return safePoints
     }
-    return { range, oracle, first, hurry }
+    return { range, oracle, first, refresh }
   }
 
   it('fetches it as soon as it is durable', () => {
-    const { range, first, hurry } = setUp()
+    const { range, first, refresh } = setUp()
     range.isPrompt = false
-    const safePoints = hurry(first + 10)
+    const safePoints = refresh(first + 10)
     expect(safePoints).toEqual([0])
     range.proposals[0]!.end(true)
     expect(safePoints).toEqual([0, first + 10])
   })
 
   it('stops at the snapshot of a client', () => {
-    const { oracle, first, hurry } = setUp()
-    const report = ask(0, CLIENT_IDS_FROM, first + 3)
+    const { oracle, first, refresh } = setUp()
+    const report = requestFor(0, CLIENT_IDS_FROM, first + 3)
     expect(oracle.issue(report) ?? oracle.issue(report)).toBeDefined()
-    expect(hurry(first + 10).at(-1)).toBe(first + 3)
+    expect(refresh(first + 10).at(-1)).toBe(first + 3)
   })
 
   it('writes nothing on an idle node, so that one flush does not cause the next', () => {
-    const { range, first, hurry } = setUp()
-    hurry(first + 10)
+    const { range, first, refresh } = setUp()
+    refresh(first + 10)
     const { proposed } = range
-    hurry(first + 11)
+    refresh(first + 11)
     expect(range.proposed).toBe(proposed)
   })
 })
@@ -704,14 +706,14 @@ describe('on a full disk', () => {
     range.isDiskFull = true
     const aheadMs = () => range.record.bound / 1_000 - range.clock.wallMs()
     for (let elapsedMs = 0; elapsedMs < 24 * 3_600_000; elapsedMs += 20_000) {
-      expect(oracle.issue(ask(1, 1, Number.MAX_SAFE_INTEGER, false))).toBeDefined()
+      expect(oracle.issue(requestFor(1, 1, Number.MAX_SAFE_INTEGER, false))).toBeDefined()
       expect(aheadMs()).toBeLessThanOrEqual(1 + Math.max(3_000, Math.min(elapsedMs / 10, 3_600_000)))
       for (const untilMs = range.clock.now() + 20_000; range.clock.now() < untilMs; ) range.clock.step()
     }
     expect(range.proposed).toBeLessThan(100)
     expect(aheadMs()).toBeGreaterThan(60_000)
     range.isDiskFull = false
-    oracle.issue(ask(1))
+    oracle.issue(requestFor(1))
     expect(aheadMs()).toBeLessThanOrEqual(3_001)
   })
 })
