@@ -54,7 +54,8 @@ test('a node that fell behind the retained log catches up by snapshot, under loa
   await away.kill()
   const value = 'v'.repeat((1 << 20) - 10)
   for (let i = 0; i < 50; i++) await put(first.url, `large${i}`, `${i} ${value}`)
-  // Once 16 of the 50 MiB are flushed, the log is compacted: it retains only 16 MiB for laggards.
+  // Once 16 of the 50 MiB are flushed, the log is compacted: it retains only 16 MiB for lagging
+  // followers.
   for (const node of [first, second]) {
     await eventually('a shorter log', async () => (await metric(node, 'state_unflushed_bytes')) < 34 << 20)
   }

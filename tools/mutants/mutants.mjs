@@ -192,11 +192,11 @@ export const mutants = [
     title: 'is atomic despite a power failure',
   },
   {
-    name: 'floor-not-raised-by-reads',
+    name: 'max-read-timestamp-not-raised-by-reads',
     row: 'rule: a write gets a higher timestamp than all earlier reads (timestamp rule 3)',
     file: 'packages/replicas/src/timestamp-order.ts',
-    find: 'if (timestamp > this.#floor) this.#floor = timestamp',
-    put: 'if (timestamp > this.#floor + 2 ** 50) this.#floor = timestamp',
+    find: 'if (timestamp > this.#maxReadTimestamp) this.#maxReadTimestamp = timestamp',
+    put: 'if (timestamp > this.#maxReadTimestamp + 2 ** 50) this.#maxReadTimestamp = timestamp',
     test: 'packages/replicas',
   },
   {
@@ -208,10 +208,10 @@ export const mutants = [
     test: 'packages/replicas',
   },
   {
-    name: 'sole-voter-does-not-raise-its-floor',
+    name: 'sole-voter-does-not-raise-its-max-read-timestamp',
     row: 'rule: a write gets a higher timestamp than all earlier reads (timestamp rule 3)',
     file: 'packages/replicas/src/reads/replica-reads.ts',
-    find: 'return false\n    order.raiseFloor(request.at)',
+    find: 'return false\n    order.raiseMaxReadTimestamp(request.at)',
     put: 'return false',
     test: 'packages/replicas/src/reads/sole-voter-reads',
   },

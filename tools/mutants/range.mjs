@@ -32,10 +32,10 @@ export const rangeMutants = [
     test: 'packages/replicas',
   },
   {
-    name: 'log-of-a-laggard-kept-for-ever',
+    name: 'log-of-a-lagging-follower-kept-for-ever',
     row: '29: a dead follower makes the log grow without limit',
     file: 'packages/replicas/src/store/log-retention.ts',
-    find: 'Math.max(replicated, replica.log.retentionIndex(laggardEntriesMax, laggardBytesMax))',
+    find: 'Math.max(replicated, replica.log.retentionIndex(retainedEntriesMax, retainedBytesMax))',
     put: 'replicated',
     test: 'packages/replicas',
   },

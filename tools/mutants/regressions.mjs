@@ -74,7 +74,7 @@ export const regressionMutants = [
     row: 'rule: a busy range keeps all entries after a snapshot in flight',
     file: 'packages/replicas/src/store/log-retention.ts',
     find: 'this.#sender.pinnedIndex(replica) ?? index',
-    put: 'Math.max(this.#sender.pinnedIndex(replica) ?? index, replica.log.lastIndex - 4 * laggardEntriesMax)',
+    put: 'Math.max(this.#sender.pinnedIndex(replica) ?? index, replica.log.lastIndex - 4 * retainedEntriesMax)',
     test: 'packages/replicas/src/snapshots/snapshots.test.ts',
     title: 'however much is written during the transfer',
   },

@@ -78,11 +78,11 @@ export const transactionMutants = [
     test: 'packages/replicas',
   },
   {
-    name: 'record-read-without-raising-the-floor',
+    name: 'record-read-without-raising-the-max-read-timestamp',
     row: 'rule: a transaction that a read saw as pending commits above that read',
     file: 'packages/replicas/src/reads/replica-reads.ts',
-    find: 'if (request.at > 0) order.raiseFloor(request.at)',
-    put: "if (request.at > 0 && request.kind !== 'outcome') order.raiseFloor(request.at)",
+    find: 'if (request.at > 0) order.raiseMaxReadTimestamp(request.at)',
+    put: "if (request.at > 0 && request.kind !== 'outcome') order.raiseMaxReadTimestamp(request.at)",
     test: 'packages/replicas',
   },
   {
@@ -115,7 +115,7 @@ export const transactionMutants = [
     row: 'rule: an abort that arrives first keeps the transaction from starting',
     file: 'packages/ranges/src/apply/dedup-table.ts',
     find: 'known.add(sequence, OUTCOME_ABORTED)',
-    put: 'known.raiseFloor(0)',
+    put: 'known.raiseLowestOutstanding(0)',
     test: 'packages/ranges',
   },
   {

@@ -113,12 +113,12 @@ describe('LeaderWrites', () => {
     expect(s.core.proposed).toEqual([[20]])
   })
 
-  it('discards timestamps at or below the floor or the last proposal', () => {
+  it('discards timestamps at or below the max read timestamp or the last proposal', () => {
     const s = setUp()
     s.add('a')
     const claim = s.claim()
     s.add('b')
-    s.order.raiseFloor(10)
+    s.order.raiseMaxReadTimestamp(10)
     claim.grant(10)
     expect(s.core.proposed).toEqual([])
     const again = s.claim()
@@ -149,7 +149,7 @@ describe('LeaderWrites', () => {
     const early = s.claim()
     s.add('b', 2)
     const late = s.claim()
-    s.order.raiseFloor(10)
+    s.order.raiseMaxReadTimestamp(10)
     early.grant(10)
     late.grant(20)
     expect(s.core.proposed).toEqual([])
@@ -269,7 +269,7 @@ describe('spare timestamps', () => {
     [
       'after a newer read',
       (s) => {
-        s.order.raiseFloor(10)
+        s.order.raiseMaxReadTimestamp(10)
         s.commit(9)
       },
     ],

@@ -7,7 +7,7 @@ import { readOf, type Store, Stores, writeOf } from './testing/stores.js'
 const LEFT = 2
 const RIGHT = 3
 const ATTEMPT = 9
-const limits = { laggardEntriesMax: 20, stateFlushMs: 300 }
+const limits = { retainedEntriesMax: 20, stateFlushMs: 300 }
 
 /** Opens two adjacent ranges with one key each. */
 async function open(nodes = 3): Promise<{ stores: Stores; left: Descriptor; right: Descriptor }> {

@@ -81,10 +81,10 @@ export interface ReplicasLimits {
   /** How long a flush may wait for the safe point, unless the memtables grow too large. */
   readonly stateFlushWaitMsMax: number
   /** How much log a range keeps for lagging replicas. Beyond that they need a snapshot. */
-  readonly laggardEntriesMax: number
-  readonly laggardBytesMax: number
-  /** Replaces `laggardBytesMax` while all nodes of the range are connected. */
-  readonly connectedLaggardBytesMax: number
+  readonly retainedEntriesMax: number
+  readonly retainedBytesMax: number
+  /** Replaces `retainedBytesMax` while all nodes of the range are connected. */
+  readonly connectedRetainedBytesMax: number
   /** A watch of more ranges spends a round trip on finding those that have changed. */
   readonly narrowWatchRangesMax: number
 }
@@ -120,14 +120,14 @@ export const defaultReplicasLimits: ReplicasLimits = {
   stateFlushMs: 30_000,
   /** Covers several of the reports that move the safe point. */
   stateFlushWaitMsMax: 5_000,
-  laggardEntriesMax: 10_000,
+  retainedEntriesMax: 10_000,
   /**
    * Small, because a node that is down may never return, and its log pins segments that all ranges
    * share.
    */
-  laggardBytesMax: 16 << 20,
-  /** A connected laggard is likely to catch up, and a snapshot would add to its load. */
-  connectedLaggardBytesMax: 256 << 20,
+  retainedBytesMax: 16 << 20,
+  /** A connected lagging follower is likely to catch up, and a snapshot would add to its load. */
+  connectedRetainedBytesMax: 256 << 20,
   narrowWatchRangesMax: 32,
 }
 

@@ -7,7 +7,7 @@ import { readOf, type Store, Stores, writeOf } from './testing/stores.js'
 
 const RIGHT = 50
 const REPLICAS = [101, 102, 103]
-const limits = { laggardEntriesMax: 20, stateFlushMs: 300 }
+const limits = { retainedEntriesMax: 20, stateFlushMs: 300 }
 
 /** Opens a range with one key in each half. */
 async function open(some: object = {}): Promise<{ stores: Stores; range: Descriptor; leader: Store }> {

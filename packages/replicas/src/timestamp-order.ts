@@ -18,8 +18,8 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * 1. The leader requests a write's timestamp after the write arrives, and in the term in which it
  *    proposes the write (`LeaderWrites`, `admits`). Two sections below relax this rule.
  * 2. The leader proposes entries in timestamp order (`admits`).
- * 3. An arriving read raises the leader's *floor* to S, and later proposals must be above the floor
- *    (`admits`). A rejected timestamp is never adjusted. The leader requests a new one.
+ * 3. An arriving read raises the leader's *max read timestamp* to S, and later proposals must be
+ *    above it (`admits`). A rejected timestamp is never adjusted. The leader requests a new one.
  * 4. A read waits until every entry proposed before it has been applied (`ReplicaReads.add`).
  * 5. A read is served only after a round that began after its arrival has confirmed the leader.
  *
@@ -36,8 +36,8 @@ import { assert, type Term, type Version } from '@cordillera/base'
  *   so W's leader was elected after S was issued. By rule 1, it requested W's timestamp later
  *   still. So W is above S.
  *
- * The last case does not use the floor, so a new leader need not learn its predecessor's floor. A
- * similar argument extends rule 2 across terms, which `onApplied` asserts.
+ * The last case does not use the max read timestamp, so a new leader need not learn its
+ * predecessor's. A similar argument extends rule 2 across terms, which `onApplied` asserts.
  *
  * ## Confirming a leader
  *
@@ -177,32 +177,37 @@ import { assert, type Term, type Version } from '@cordillera/base'
  */
 export class TimestampOrder {
   /** The newest read. No write may be proposed at or below it. Like all fields, it never falls. */
-  #floor: Version = 0
+  #maxReadTimestamp: Version = 0
   /** The newest write that was proposed or applied here. Invariant: `#lastApplied <= #last`. */
   #last: Version = 0
   /** The term of the last local proposal. A term's first proposal always follows rule 1. */
   #term: Term = 0
   #lastApplied: Version = 0
-  #sharedFloor: { readonly at: Version } | undefined
+  #sharedMaxReadTimestamp: { readonly at: Version } | undefined
 
   /** The newest timestamp that this replica has used, for a read or a write. */
   get newest(): Version {
-    return Math.max(this.#floor, this.#sharedFloor?.at ?? 0, this.#last)
+    return Math.max(this.#maxReadTimestamp, this.#sharedMaxReadTimestamp?.at ?? 0, this.#last)
   }
 
-  raiseFloor(timestamp: Version): void {
-    if (timestamp > this.#floor) this.#floor = timestamp
+  raiseMaxReadTimestamp(timestamp: Version): void {
+    if (timestamp > this.#maxReadTimestamp) this.#maxReadTimestamp = timestamp
   }
 
-  /** Obeys a floor that rises for many ranges at once, until the next call. */
-  shareFloor(floor: { readonly at: Version } | undefined): void {
-    this.raiseFloor(this.#sharedFloor?.at ?? 0)
-    this.#sharedFloor = floor
+  /** Obeys a max read timestamp that rises for many ranges at once, until the next call. */
+  shareMaxReadTimestamp(shared: { readonly at: Version } | undefined): void {
+    this.raiseMaxReadTimestamp(this.#sharedMaxReadTimestamp?.at ?? 0)
+    this.#sharedMaxReadTimestamp = shared
   }
 
   /** Whether timestamps from `first`, requested in term `askedIn`, may be proposed in `term`. */
   admits(first: Version, askedIn: Term, term: Term): boolean {
-    return askedIn === term && first > this.#floor && first > this.#last && first > (this.#sharedFloor?.at ?? 0)
+    return (
+      askedIn === term &&
+      first > this.#maxReadTimestamp &&
+      first > this.#last &&
+      first > (this.#sharedMaxReadTimestamp?.at ?? 0)
+    )
   }
 
   /** Like {@link admits}, for timestamps that may predate `term` or come from a deposed oracle. */

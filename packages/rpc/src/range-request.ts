@@ -124,7 +124,7 @@ export interface TimestampsRequest extends ReplicaTerm {
 
 /**
  * Asks how far a follower must apply before it serves the reads it has already received (Raft
- * thesis, 6.4). The leader confirms its term and raises its timestamp floor to `at`.
+ * thesis, 6.4). The leader confirms its term and raises its max read timestamp to `at`.
  */
 export interface ReadIndexRequest {
   readonly kind: 'index'

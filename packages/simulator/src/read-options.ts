@@ -73,11 +73,11 @@ const SeedOptionsSchema = closed({
   /** If set, the engines are slow most of the time, and a read takes up to this long. */
   slowReadMsMax: Type.Optional(count(1, 10_000)),
   delays: closed({ minMs: ms(0), maxMs: ms(0), rareEvery: count(1, 1_000_000), rareMs: ms(0) }),
-  /** A low `laggardEntriesMax` makes returning nodes catch up from snapshots. */
+  /** A low `retainedEntriesMax` makes returning nodes catch up from snapshots. */
   log: closed({
     segmentBytes: count(16 << 10, 1 << 30),
     smallSegmentBytes: Type.Optional(count(8 << 10, 1 << 30)),
-    laggardEntriesMax: count(1, 1_000_000),
+    retainedEntriesMax: count(1, 1_000_000),
   }),
   state: closed({ flushBytes: count(1, 1 << 30), flushMs: ms(1), flushWaitMsMax: Type.Optional(ms(0)) }),
 })

@@ -93,7 +93,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
       stateFlushBytes: state.flushBytes,
       stateFlushMs: state.flushMs,
       stateFlushWaitMsMax: state.flushWaitMsMax ?? 0,
-      laggardEntriesMax: log.laggardEntriesMax,
+      retainedEntriesMax: log.retainedEntriesMax,
       ...(options.seed % 2 === 0 && { narrowWatchRangesMax: 0 }),
     },
     onEvent,

@@ -65,7 +65,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
       rareEvery: oneOf(random, [50, 200, 1_000]),
       rareMs: oneOf(random, [15, 100]),
     },
-    log: { segmentBytes: oneOf(random, [32, 64, 256]) << 10, laggardEntriesMax: oneOf(random, [5, 50, 1_000]) },
+    log: { segmentBytes: oneOf(random, [32, 64, 256]) << 10, retainedEntriesMax: oneOf(random, [5, 50, 1_000]) },
     state: { flushBytes: oneOf(random, [4, 8, 32]) << 10, flushMs: oneOf(random, [500, 3_000]) },
     late: profile === 'swarm' && random.below(4) === 0 ? between(1, 2) : 0,
   }

@@ -51,16 +51,16 @@ export const POWER_LOSS: StagedFault = {
 export const LAGGING_CANDIDATE: StagedFault = {
   name: 'only a node that missed a write campaigns',
   nodes: 3,
-  async run(cluster, leader, [voter, laggard]) {
-    cluster.split([laggard!])
+  async run(cluster, leader, [voter, lagging]) {
+    cluster.split([lagging!])
     cluster.submit('x', leader, () => cluster.crash(leader))
     await until(cluster, () => cluster.checker.acknowledged.has('x'))
     cluster.cut(
       (from, _, { kind }) => from === leader || (from === voter && ['prepare', 'vote-request'].includes(kind)),
     )
-    // The voter's own campaigns raise its ballot, so the laggard must be faster.
-    cluster.machine(laggard!).clock.drift(4)
-    await cluster.write('y', [laggard!])
+    // The voter's own campaigns raise its ballot, so the lagging replica must be faster.
+    cluster.machine(lagging!).clock.drift(4)
+    await cluster.write('y', [lagging!])
   },
 }
 

@@ -255,7 +255,7 @@ describe('a retried operation', () => {
     expect(range.outcomes(numbered(1, [1, 2, 3]))).toEqual([OUTCOME_EXPIRED, OUTCOME_EXPIRED, 11])
   })
 
-  it('is refused below the floor even if it never ran', () => {
+  it('is refused below the lowest outstanding number even if it never ran', () => {
     const range = new TestRange()
     range.apply(numbered(10, [10]))
     expect(range.outcomes(numbered(1, [7]))).toEqual([OUTCOME_EXPIRED])

@@ -35,13 +35,13 @@ describe('the dedup table', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         let table = new DedupTable()
-        const naive = new Map<number, { floor: number; outcomes: Map<number, number> }>()
+        const naive = new Map<number, { lowestOutstanding: number; outcomes: Map<number, number> }>()
         for (const { nodeId, lowest, sequence, outcome } of steps) {
-          const twin = naive.get(nodeId) ?? { floor: 0, outcomes: new Map() }
+          const twin = naive.get(nodeId) ?? { lowestOutstanding: 0, outcomes: new Map() }
           naive.set(nodeId, twin)
-          twin.floor = Math.max(twin.floor, lowest)
+          twin.lowestOutstanding = Math.max(twin.lowestOutstanding, lowest)
           const session = open(table, nodeId, lowest)
-          const expected = sequence < twin.floor ? OUTCOME_EXPIRED : twin.outcomes.get(sequence)
+          const expected = sequence < twin.lowestOutstanding ? OUTCOME_EXPIRED : twin.outcomes.get(sequence)
           expect(session.find(sequence, 0)).toBe(expected)
           if (expected === undefined) {
             session.add(sequence, outcome)
@@ -134,7 +134,7 @@ describe('the dedup table', () => {
     )
   })
 
-  it('keeps the outcomes and floors of both ranges after a merge', () => {
+  it('keeps the outcomes and lowest outstanding numbers of both ranges after a merge', () => {
     const [left, right] = [new DedupTable(), new DedupTable()]
     left.advance(500_000)
     right.advance(900_000)

@@ -25,7 +25,7 @@ export interface DedupLimits {
  * allows by default. Its idle time equals the ten minutes in which clients may retry.
  */
 export const DEDUP_LIMITS: DedupLimits = { sessionsMax: 16_384, outcomesMax: 16_384, idleMs: 600_000 }
-/** The floor that a router sends when it closes. */
+/** The `lowestOutstanding` that a router sends when it closes. */
 export const SESSION_ENDED = Number.MAX_SAFE_INTEGER
 
 /**
@@ -46,7 +46,7 @@ const OUTCOME_BYTES = 32
 
 /** The outcomes of one session in ascending sequence order. Those before `head` are dropped. */
 export class SessionOutcomes {
-  floor = 0
+  lowestOutstanding = 0
   sequences: number[] = []
   outcomes: OutcomeCode[] = []
   head = 0
@@ -77,15 +77,15 @@ export class SessionOutcomes {
     return SESSION_BYTES + OUTCOME_BYTES * this.size
   }
 
-  raiseFloor(to: number): void {
-    if (to <= this.floor) return
-    this.floor = to
+  raiseLowestOutstanding(to: number): void {
+    if (to <= this.lowestOutstanding) return
+    this.lowestOutstanding = to
     this.#dropBelow(to)
   }
 
   /** Returns undefined only if the operation has certainly not run. */
   find(sequence: number, sentAfter: Version): OutcomeCode | undefined {
-    if (sequence < this.floor) return OUTCOME_EXPIRED
+    if (sequence < this.lowestOutstanding) return OUTCOME_EXPIRED
     const { sequences } = this
     if (this.head < sequences.length && sequence <= sequences[sequences.length - 1]!) {
       const at = this.#lowerBound(sequence)
@@ -100,12 +100,13 @@ export class SessionOutcomes {
 
   replace(sequence: number, outcome: OutcomeCode): void {
     const at = this.#lowerBound(sequence)
-    if (sequence >= this.floor && this.sequences[at] === sequence) this.outcomes[at] = outcome
+    if (sequence >= this.lowestOutstanding && this.sequences[at] === sequence) this.outcomes[at] = outcome
   }
 
   /**
-   * Records a new outcome. One slow operation can hold the floor back until the session is full.
-   * Then the lowest outcomes are evicted, and copies of those operations get OUTCOME_FORGOTTEN.
+   * Records a new outcome. One slow operation can hold `lowestOutstanding` back until the session
+   * is full. Then the lowest outcomes are evicted, and copies of those operations get
+   * OUTCOME_FORGOTTEN.
    */
   add(sequence: number, outcome: OutcomeCode): void {
     const { sequences, outcomes } = this
@@ -146,7 +147,7 @@ export class SessionOutcomes {
     const knownSince = Math.max(this.knownSince, twin?.knownSince ?? forgottenUntil)
     const united = new SessionOutcomes(this.incarnation, knownSince, this.#limits)
     united.usedAt = Math.max(this.usedAt, twin?.usedAt ?? 0)
-    united.floor = Math.max(this.floor, twin?.floor ?? 0)
+    united.lowestOutstanding = Math.max(this.lowestOutstanding, twin?.lowestOutstanding ?? 0)
     united.droppedBelow = Math.max(this.droppedBelow, twin?.droppedBelow ?? 0)
     united.droppedAt = Math.max(this.droppedAt, twin?.droppedAt ?? 0)
     const outcomes = new Map<number, OutcomeCode>()
@@ -158,7 +159,7 @@ export class SessionOutcomes {
       }
     }
     for (const sequence of [...outcomes.keys()].sort((a, b) => a - b)) {
-      if (sequence >= united.floor) united.add(sequence, outcomes.get(sequence)!)
+      if (sequence >= united.lowestOutstanding) united.add(sequence, outcomes.get(sequence)!)
     }
     return united
   }
@@ -179,7 +180,7 @@ export class SessionOutcomes {
  * Remembers the outcomes of applied operations, so that a retry takes effect only once. The same
  * entries produce the same table, byte for byte, on every replica.
  *
- * Each router numbers its operations within a *session*. Operations below the session's *floor*
+ * Each router numbers its operations within a *session*. Operations below its `lowestOutstanding`
  * have been answered: their outcomes are dropped, and late copies are refused.
  *
  * A full table evicts the least recently used sessions. Even so, nothing runs twice:
@@ -244,8 +245,8 @@ export class DedupTable {
   }
 
   /**
-   * Finds or starts a session for the entry at timestamp `at`, and raises its floor. Returns
-   * `expired` if a later incarnation has replaced it. Must not be called with `NO_SESSION`.
+   * Finds or starts a session for the entry at timestamp `at`, and raises its `lowestOutstanding`.
+   * Returns `expired` if a later incarnation has replaced it. Must not be called with `NO_SESSION`.
    */
   open(session: Session, lowestOutstanding: number, at: Version): SessionOutcomes | 'expired' {
     this.#changes++
@@ -253,7 +254,7 @@ export class DedupTable {
     if (known === undefined || known.incarnation < session.incarnation) known = this.#begin(session, at)
     else if (known.incarnation > session.incarnation) return 'expired'
     known.usedAt = at
-    known.raiseFloor(lowestOutstanding)
+    known.raiseLowestOutstanding(lowestOutstanding)
     return known
   }
 
@@ -284,7 +285,7 @@ export class DedupTable {
     const { sessionsMax, idleMs } = this.#limits
     for (const [nodeId, session] of this.#sessions) {
       const unusedMs = (at - session.usedAt) / TIMESTAMPS_PER_MS
-      if (unusedMs >= (session.floor === SESSION_ENDED ? ENDED_MS : idleMs)) this.#evict(nodeId, session)
+      if (unusedMs >= (session.lowestOutstanding === SESSION_ENDED ? ENDED_MS : idleMs)) this.#evict(nodeId, session)
     }
     const { size } = this.#sessions
     if (size < sessionsMax) return
@@ -313,10 +314,10 @@ export class DedupTable {
   write(writer: ByteWriter): void {
     writer.varint(this.#tenMinutesAgo).varint(this.#forgottenUntil).varint(this.#sessions.size)
     for (const [nodeId, session] of this.#sessions) {
-      const { floor, sequences, outcomes, head } = session
+      const { lowestOutstanding, sequences, outcomes, head } = session
       writer.varint(nodeId).varint(session.incarnation).varint(session.usedAt).varint(session.knownSince)
-      writer.varint(session.droppedBelow).varint(session.droppedAt).varint(floor).varint(session.size)
-      let before = floor
+      writer.varint(session.droppedBelow).varint(session.droppedAt).varint(lowestOutstanding).varint(session.size)
+      let before = lowestOutstanding
       for (let i = head; i < sequences.length; i++) {
         writer.varint(sequences[i]! - before)
         writeOutcome(writer, outcomes[i]!)
@@ -365,9 +366,9 @@ export class DedupTable {
     session.usedAt = usedAt
     session.droppedBelow = reader.varint()
     session.droppedAt = reader.varint()
-    session.floor = reader.varint()
+    session.lowestOutstanding = reader.varint()
     const count = reader.varint()
-    let sequence = session.floor
+    let sequence = session.lowestOutstanding
     for (let i = 0; i < count; i++) {
       const step = reader.varint()
       if (i > 0 && step === 0) throw malformed('dedup table', 'duplicate sequence number')

@@ -31,7 +31,8 @@ type ValuesRequest = ReadRequest | ScanRequest
 /**
  * Decides when a replica may answer a read. The rules and their proof are in `TimestampOrder`.
  *
- * 1. The read raises the floor (rule 3), and notes the writes that it must see (rules 4 and 6).
+ * 1. The read raises the max read timestamp (rule 3), and notes the writes that it must see (rules
+ *    4 and 6).
  * 2. Leadership is confirmed, by evidence from after the request arrived (rule 5, thesis 6.4).
  * 3. The state catches up with the confirmed index, and with those writes.
  * 4. The epoch is checked, since the range may have changed in the meantime.
@@ -73,7 +74,7 @@ export class ReplicaReads {
       this.#followerQueue ??= []
       this.#followerQueue.push({ request, reply, indexMin: 0, decisions })
     } else {
-      if (request.at > 0) order.raiseFloor(request.at) // Rule 3.
+      if (request.at > 0) order.raiseMaxReadTimestamp(request.at) // Rule 3.
       const indexMin = request.at > 0 ? core.lastIndex : 0 // Rule 4.
       this.#waiting.add({ request, reply, indexMin, decisions })
     }
@@ -87,7 +88,7 @@ export class ReplicaReads {
     const { core, order, state, isUsable, isServing } = this.#replica
     const isCaughtUp = isUsable && isServing && state.appliedIndex >= core.lastIndex
     if (!isCaughtUp || !core.isConfirmedBy(NO_SENDER_TERM.replicaId, NO_SENDER_TERM.term)) return false
-    order.raiseFloor(request.at)
+    order.raiseMaxReadTimestamp(request.at)
     this.#answer({ request, reply, indexMin: 0, decisions: undefined })
     return true
   }
@@ -222,7 +223,10 @@ export class ReplicaReads {
     for (const reply of replies) reply(refusal)
   }
 
-  /** Gets one read index for a turn's follower reads. The leader also raises its floor to `at`. */
+  /**
+   * Gets one read index for a turn's follower reads. The leader also raises its max read timestamp
+   * to `at`.
+   */
   #askLeader(reads: readonly WaitingRead[]): void {
     const { core, state, shared, leaderNode } = this.#replica
     const at = reads.reduce((newest, { request }) => Math.max(newest, request.at), 0)

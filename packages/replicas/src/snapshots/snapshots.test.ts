@@ -6,7 +6,7 @@ import type { Replica } from '../replica.js'
 import { defaultStoreLimits } from '../store/store-monitor.js'
 import { keyIn, readOf, type Store, Stores, writeOf } from '../testing/stores.js'
 
-const limits = { laggardEntriesMax: 20, stateFlushMs: 300 }
+const limits = { retainedEntriesMax: 20, stateFlushMs: 300 }
 
 async function open(spares = 0): Promise<{ stores: Stores; range: Descriptor; leader: Store }> {
   const stores = await Stores.open(3, 2, limits, spares)
@@ -54,14 +54,14 @@ async function propose(stores: Stores, range: Descriptor, ...changes: ReplicaCha
 }
 
 /** Isolates a follower until the entries that it needs are compacted. */
-async function withLaggard(): Promise<{ stores: Stores; range: Descriptor; leader: Store; laggard: Store }> {
+async function withLaggingFollower(): Promise<{ stores: Stores; range: Descriptor; leader: Store; lagging: Store }> {
   const { stores, range, leader } = await open()
   await write(stores, range, 3)
-  const laggard = [...stores.stores.values()].find((store) => store !== leader)!
-  stores.isolate(laggard.nodeId)
+  const lagging = [...stores.stores.values()].find((store) => store !== leader)!
+  stores.isolate(lagging.nodeId)
   await write(stores, range, 60)
   await stores.pass(1_000)
-  return { stores, range, leader, laggard }
+  return { stores, range, leader, lagging }
 }
 
 it('a persisted descriptor returns after a crash, without a flush or a peer', async () => {
@@ -81,61 +81,61 @@ it('a persisted descriptor returns after a crash, without a flush or a peer', as
 
 describe('a lagging follower', () => {
   it('does not pin the log beyond the limits, and gets a snapshot when it returns', async () => {
-    const { stores, range, leader, laggard } = await withLaggard()
-    for (const store of [leader, ...[...stores.stores.values()].filter((one) => one !== laggard)]) {
+    const { stores, range, leader, lagging } = await withLaggingFollower()
+    for (const store of [leader, ...[...stores.stores.values()].filter((one) => one !== lagging)]) {
       const { log } = replicaAt(store, range)
-      expect(log.lastIndex - log.compactedIndex).toBeLessThanOrEqual(limits.laggardEntriesMax)
+      expect(log.lastIndex - log.compactedIndex).toBeLessThanOrEqual(limits.retainedEntriesMax)
     }
-    const { lastIndex } = replicaAt(laggard, range).core
+    const { lastIndex } = replicaAt(lagging, range).core
     expect(replicaAt(leader, range).log.compactedIndex).toBeGreaterThan(lastIndex)
-    stores.rejoin(laggard.nodeId)
+    stores.rejoin(lagging.nodeId)
     await write(stores, range, 5, 'later')
-    await untilEqual(stores, range, leader, laggard)
-    expect(values(laggard, range, 60)).toEqual(values(leader, range, 60))
-    expect(values(laggard, range, 5, 'later')).toEqual(values(leader, range, 5, 'later'))
-    expect([leader.replicas.counts.snapshotsSent, laggard.replicas.counts.snapshotsInstalled]).toEqual([1, 1])
-    expect([leader.fatal, laggard.fatal]).toEqual([[], []])
+    await untilEqual(stores, range, leader, lagging)
+    expect(values(lagging, range, 60)).toEqual(values(leader, range, 60))
+    expect(values(lagging, range, 5, 'later')).toEqual(values(leader, range, 5, 'later'))
+    expect([leader.replicas.counts.snapshotsSent, lagging.replicas.counts.snapshotsInstalled]).toEqual([1, 1])
+    expect([leader.fatal, lagging.fatal]).toEqual([[], []])
   })
 
   it('catches up from the log while it is within the limits', async () => {
     const { stores, range, leader } = await open()
-    const laggard = [...stores.stores.values()].find((store) => store !== leader)!
-    stores.isolate(laggard.nodeId)
-    await write(stores, range, limits.laggardEntriesMax - 5)
+    const lagging = [...stores.stores.values()].find((store) => store !== leader)!
+    stores.isolate(lagging.nodeId)
+    await write(stores, range, limits.retainedEntriesMax - 5)
     await stores.pass(1_000)
-    stores.rejoin(laggard.nodeId)
-    await untilEqual(stores, range, leader, laggard)
-    expect(laggard.replicas.counts.snapshotsInstalled).toBe(0)
+    stores.rejoin(lagging.nodeId)
+    await untilEqual(stores, range, leader, lagging)
+    expect(lagging.replicas.counts.snapshotsInstalled).toBe(0)
   })
 
   it('may fall further behind while it is connected', async () => {
-    const stores = await Stores.open(3, 1, { laggardBytesMax: 100, stateFlushMs: 300 })
+    const stores = await Stores.open(3, 1, { retainedBytesMax: 100, stateFlushMs: 300 })
     await stores.untilLed()
     const range = stores.descriptors[1]!
     const leader = stores.leaderOf(range.rangeId)!
-    const laggard = [...stores.stores.values()].find((store) => store !== leader)!
-    const { replicaId, core } = replicaAt(laggard, range)
+    const lagging = [...stores.stores.values()].find((store) => store !== leader)!
+    const { replicaId, core } = replicaAt(lagging, range)
     stores.loses = ({ kind, to }) => kind === 'append-request' && to === replicaId
     await write(stores, range, 20)
     await stores.pass(1_000)
     expect(replicaAt(leader, range).log.compactedIndex).toBeLessThanOrEqual(core.lastIndex)
-    stores.isolate(laggard.nodeId)
+    stores.isolate(lagging.nodeId)
     await write(stores, range, 1)
     await stores.pass(1_000)
     expect(replicaAt(leader, range).log.compactedIndex).toBeGreaterThan(core.lastIndex)
   })
 
   it('waits for its snapshot until the disk has room for the whole range', async () => {
-    const { stores, range, leader, laggard } = await withLaggard()
+    const { stores, range, leader, lagging } = await withLaggingFollower()
     const { diskReserveBytes } = defaultStoreLimits
-    laggard.replicas.storeMonitor.onFreeBytes(diskReserveBytes + 100)
-    stores.rejoin(laggard.nodeId)
+    lagging.replicas.storeMonitor.onFreeBytes(diskReserveBytes + 100)
+    stores.rejoin(lagging.nodeId)
     const isOffer = ({ kind }: SnapshotMessage): boolean => kind === 'snapshot-offer'
     await stores.until(() => stores.snapshotMessages.filter(isOffer).length > 2, 'three offers')
     expect(stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-chunk')).toBe(false)
-    expect(laggard.replicas.storeMonitor.report.space).toBe('ample')
-    laggard.replicas.storeMonitor.onFreeBytes(2 * diskReserveBytes)
-    await untilEqual(stores, range, leader, laggard)
+    expect(lagging.replicas.storeMonitor.report.space).toBe('ample')
+    lagging.replicas.storeMonitor.onFreeBytes(2 * diskReserveBytes)
+    await untilEqual(stores, range, leader, lagging)
   })
 
   it.each([
@@ -143,94 +143,94 @@ describe('a lagging follower', () => {
     ['write', 'ENOSPC'],
     ['sync', 'EIO'],
   ] as const)('gets another snapshot if the %s of the staged file fails with %s', async (operation, code) => {
-    const { stores, range, leader, laggard } = await withLaggard()
-    laggard.disk.fail({ operation, code, name: `staged-snapshot-${replicaAt(laggard, range).replicaId}` })
-    stores.rejoin(laggard.nodeId)
-    await untilEqual(stores, range, leader, laggard)
+    const { stores, range, leader, lagging } = await withLaggingFollower()
+    lagging.disk.fail({ operation, code, name: `staged-snapshot-${replicaAt(lagging, range).replicaId}` })
+    stores.rejoin(lagging.nodeId)
+    await untilEqual(stores, range, leader, lagging)
     expect(stores.snapshotMessages).toContainEqual(expect.objectContaining({ outcome: 'failed' }))
-    expect(laggard.fatal).toEqual([])
-    await stores.until(() => !laggard.disk.names().some((name) => name.startsWith('staged')), 'the removal')
+    expect(lagging.fatal).toEqual([])
+    await stores.until(() => !lagging.disk.names().some((name) => name.startsWith('staged')), 'the removal')
   })
 
   it('is quarantined if its staged snapshot is unreadable, also after a restart', async () => {
-    const { stores, range, laggard } = await withLaggard()
-    const name = `staged-snapshot-${replicaAt(laggard, range).replicaId}`
-    const reason = () => stores.stores.get(laggard.nodeId)!.replicas.registry.quarantined.get(range.rangeId)?.reason
-    laggard.disk.fail({ operation: 'read', code: 'EIO', name })
-    stores.rejoin(laggard.nodeId)
-    await stores.until(() => reason() === 'state-damaged' && !laggard.disk.names().includes(name), 'the quarantine')
-    expect([laggard.fatal, laggard.replicas.size]).toEqual([[], 2])
-    await stores.clock.run(laggard.disk.syncDirectory())
-    await stores.restart(laggard.nodeId)
+    const { stores, range, lagging } = await withLaggingFollower()
+    const name = `staged-snapshot-${replicaAt(lagging, range).replicaId}`
+    const reason = () => stores.stores.get(lagging.nodeId)!.replicas.registry.quarantined.get(range.rangeId)?.reason
+    lagging.disk.fail({ operation: 'read', code: 'EIO', name })
+    stores.rejoin(lagging.nodeId)
+    await stores.until(() => reason() === 'state-damaged' && !lagging.disk.names().includes(name), 'the quarantine')
+    expect([lagging.fatal, lagging.replicas.size]).toEqual([[], 2])
+    await stores.clock.run(lagging.disk.syncDirectory())
+    await stores.restart(lagging.nodeId)
     expect(reason()).toBe('state-damaged')
   })
 
   it('gives a snapshot up when the disk runs short', async () => {
-    const { stores, laggard } = await withLaggard()
-    stores.rejoin(laggard.nodeId)
+    const { stores, lagging } = await withLaggingFollower()
+    stores.rejoin(lagging.nodeId)
     await stores.until(() => stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-credit'), 'a credit')
-    laggard.replicas.storeMonitor.onFreeBytes(defaultStoreLimits.diskReserveBytes - 1)
+    lagging.replicas.storeMonitor.onFreeBytes(defaultStoreLimits.diskReserveBytes - 1)
     await stores.until(() => stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-ended'), 'the end')
-    expect(laggard.replicas.counts.snapshotsInstalled).toBe(0)
+    expect(lagging.replicas.counts.snapshotsInstalled).toBe(0)
   })
 
   it('restarts a snapshot that a lost link interrupted', async () => {
-    const { stores, range, leader, laggard } = await withLaggard()
-    stores.rejoin(laggard.nodeId)
+    const { stores, range, leader, lagging } = await withLaggingFollower()
+    stores.rejoin(lagging.nodeId)
     const isChunk = ({ kind }: SnapshotMessage): boolean => kind === 'snapshot-chunk'
     for (let times = 1; times <= 3; times++) {
       const before = stores.snapshotMessages.length
       await stores.until(() => stores.snapshotMessages.slice(before).some(isChunk), 'a chunk')
-      stores.isolate(laggard.nodeId)
+      stores.isolate(lagging.nodeId)
       await stores.pass(50)
-      expect(laggard.replicas.counts.snapshotsInstalled).toBe(0)
-      stores.rejoin(laggard.nodeId)
+      expect(lagging.replicas.counts.snapshotsInstalled).toBe(0)
+      stores.rejoin(lagging.nodeId)
     }
-    await untilEqual(stores, range, leader, laggard)
-    expect(laggard.replicas.counts.snapshotsInstalled).toBe(1)
-    expect(values(laggard, range, 60)).toEqual(values(leader, range, 60))
+    await untilEqual(stores, range, leader, lagging)
+    expect(lagging.replicas.counts.snapshotsInstalled).toBe(1)
+    expect(values(lagging, range, 60)).toEqual(values(leader, range, 60))
   })
 
   it('is sent only two chunks that it has not staged', async () => {
-    const { stores, range, leader, laggard } = await withLaggard()
+    const { stores, range, leader, lagging } = await withLaggingFollower()
     for (const name of 'abcd') await stores.execute(writeOf(range, keyIn(range, name), name.repeat(300_000)))
-    const { background } = laggard.stateStore
+    const { background } = lagging.stateStore
     const pay = background.pay.bind(background)
     const stalled = sleep(stores.clock, 10_000)
     vi.spyOn(background, 'pay').mockImplementation((...work) => stalled.then(() => pay(...work)))
     const countChunks = (): number => stores.snapshotMessages.filter(({ kind }) => kind === 'snapshot-chunk').length
-    stores.rejoin(laggard.nodeId)
+    stores.rejoin(lagging.nodeId)
     await stores.pass(9_000)
     expect(countChunks()).toBe(2)
-    await untilEqual(stores, range, leader, laggard)
+    await untilEqual(stores, range, leader, lagging)
     expect(countChunks()).toBeGreaterThan(2)
   })
 
   it('gets few offers while its disk is full, and the snapshot once the range fits', async () => {
-    const { stores, range, leader, laggard } = await withLaggard()
+    const { stores, range, leader, lagging } = await withLaggingFollower()
     const size = vi.spyOn(leader.stateStore.sizes, 'uncompressedBytes').mockResolvedValue(1e12)
-    vi.spyOn(laggard.replicas.storeMonitor, 'hasRoomForRanges').mockImplementation((bytes) => bytes < 1e12)
-    const warn = vi.spyOn(laggard.replicas.replica(range.rangeId)!.shared.logger, 'warn')
+    vi.spyOn(lagging.replicas.storeMonitor, 'hasRoomForRanges').mockImplementation((bytes) => bytes < 1e12)
+    const warn = vi.spyOn(lagging.replicas.replica(range.rangeId)!.shared.logger, 'warn')
     stores.snapshotMessages.length = 0
-    stores.rejoin(laggard.nodeId)
+    stores.rejoin(lagging.nodeId)
     await stores.pass(19_000)
     expect(stores.snapshotMessages.map(({ kind }) => kind)).toEqual(Array(4).fill('snapshot-offer'))
     expect(warn.mock.calls.filter(([event]) => event === 'snapshots-wait-for-disk-space')).toHaveLength(1)
     size.mockRestore()
-    await untilEqual(stores, range, leader, laggard)
+    await untilEqual(stores, range, leader, lagging)
   })
 
   it('resends credits and the final reply if the link was full', async () => {
-    const { stores, range, leader, laggard } = await withLaggard()
+    const { stores, range, leader, lagging } = await withLaggingFollower()
     const refused = new Map<string, number>()
     stores.refusesSnapshot = ({ kind }) => {
       const times = (refused.get(kind) ?? 0) + 1
       refused.set(kind, times)
       return kind !== 'snapshot-offer' && times % 2 === 1
     }
-    stores.rejoin(laggard.nodeId)
-    await untilEqual(stores, range, leader, laggard)
-    expect(laggard.replicas.counts.snapshotsInstalled).toBe(1)
+    stores.rejoin(lagging.nodeId)
+    await untilEqual(stores, range, leader, lagging)
+    expect(lagging.replicas.counts.snapshotsInstalled).toBe(1)
     await stores.until(() => leader.replicas.counts.snapshotsSent === 1, 'the final reply')
     expect([...refused.keys()].sort()).toEqual([
       'snapshot-chunk',
@@ -241,27 +241,27 @@ describe('a lagging follower', () => {
   })
 
   it('receives its snapshot at the rate limit without timing out', async () => {
-    const { stores, range, leader, laggard } = await withLaggard()
+    const { stores, range, leader, lagging } = await withLaggingFollower()
     const isChunk = ({ kind }: SnapshotMessage): boolean => kind === 'snapshot-chunk'
     stores.snapshotMessages.length = 0
     // An earlier chunk takes 100 s, which is longer than either side's timeout.
     leader.replicas.snapshotRate.bytesPerSec = 1_000
     leader.replicas.snapshotRate.claim(100_000, stores.clock.now())
-    stores.rejoin(laggard.nodeId)
+    stores.rejoin(lagging.nodeId)
     await stores.pass(50_000)
     await stores.pass(45_000)
     expect(stores.snapshotMessages.some(isChunk)).toBe(false)
-    await stores.until(() => laggard.replicas.counts.snapshotsInstalled > 0, 'the snapshot')
+    await stores.until(() => lagging.replicas.counts.snapshotsInstalled > 0, 'the snapshot')
     const credited = stores.snapshotMessages.filter(({ kind }) => kind === 'snapshot-credit')
     const ended = stores.snapshotMessages.filter(
       ({ kind }) => kind === 'snapshot-cancelled' || kind === 'snapshot-ended',
     )
     expect([ended.length, new Set(credited.map(({ streamId }) => streamId)).size]).toEqual([1, 1])
-    await untilEqual(stores, range, leader, laggard)
+    await untilEqual(stores, range, leader, lagging)
   })
 
   it('waits for a sender that needs long to verify its tables, but not for a stalled one', async () => {
-    const { stores, range, leader, laggard } = await withLaggard()
+    const { stores, range, leader, lagging } = await withLaggingFollower()
     const { snapshots } = leader.stateStore
     const open = snapshots.open.bind(snapshots)
     let attempts = 0
@@ -269,14 +269,14 @@ describe('a lagging follower', () => {
       await sleep(stores.clock, ++attempts <= 2 ? 3_600_000 : 100_000)
       return open(replica)
     }
-    stores.rejoin(laggard.nodeId)
+    stores.rejoin(lagging.nodeId)
     for (let minutes = 0; minutes < 6; minutes++) await stores.pass(60_000)
-    expect([attempts, laggard.replicas.counts.snapshotsInstalled]).toEqual([3, 1])
-    await untilEqual(stores, range, leader, laggard)
+    expect([attempts, lagging.replicas.counts.snapshotsInstalled]).toEqual([3, 1])
+    await untilEqual(stores, range, leader, lagging)
   })
 
   it('needs only one snapshot if the sender flushes while opening it', async () => {
-    const { stores, range, leader, laggard } = await withLaggard()
+    const { stores, range, leader, lagging } = await withLaggingFollower()
     const open = leader.stateStore.snapshots.open.bind(leader.stateStore.snapshots)
     leader.stateStore.snapshots.open = async (replica) => {
       const snapshot = await open(replica)
@@ -284,48 +284,48 @@ describe('a lagging follower', () => {
       await stores.pass(1_000)
       return snapshot
     }
-    stores.rejoin(laggard.nodeId)
-    await untilEqual(stores, range, leader, laggard)
-    expect(laggard.replicas.counts.snapshotsInstalled).toBe(1)
+    stores.rejoin(lagging.nodeId)
+    await untilEqual(stores, range, leader, lagging)
+    expect(lagging.replicas.counts.snapshotsInstalled).toBe(1)
     expect(replicaAt(leader, range).state.flushedIndex).toBeGreaterThan(60)
   })
 
   it('needs only one snapshot, however much is written during the transfer', async () => {
-    const { stores, range, leader, laggard } = await withLaggard()
+    const { stores, range, leader, lagging } = await withLaggingFollower()
     const { log, state } = replicaAt(leader, range)
     let isHeld = false
     stores.refusesSnapshot = ({ kind }) => (isHeld ||= kind === 'snapshot-chunk')
-    stores.rejoin(laggard.nodeId)
+    stores.rejoin(lagging.nodeId)
     await stores.until(() => isHeld, 'the first chunk')
     const snapshotIndex = state.appliedIndex
-    await write(stores, range, 10 * limits.laggardEntriesMax, 'later')
+    await write(stores, range, 10 * limits.retainedEntriesMax, 'later')
     await stores.until(() => state.flushedIndex === log.lastIndex, 'a flush')
-    expect(laggard.replicas.counts.snapshotsInstalled).toBe(0)
+    expect(lagging.replicas.counts.snapshotsInstalled).toBe(0)
     expect(log.compactedIndex).toBe(snapshotIndex)
     stores.refusesSnapshot = () => false
-    await untilEqual(stores, range, leader, laggard)
-    expect(laggard.replicas.counts.snapshotsInstalled).toBe(1)
+    await untilEqual(stores, range, leader, lagging)
+    expect(lagging.replicas.counts.snapshotsInstalled).toBe(1)
   })
 
   it('restarts its log after the installed snapshot', async () => {
     // The storage tests cover crashes during the installation.
-    const { stores, range, leader, laggard } = await withLaggard()
-    const { replicaId } = replicaAt(laggard, range)
-    stores.rejoin(laggard.nodeId)
-    await stores.until(() => laggard.replicas.counts.snapshotsInstalled > 0, 'the snapshot')
-    const { log, state } = replicaAt(laggard, range)
+    const { stores, range, leader, lagging } = await withLaggingFollower()
+    const { replicaId } = replicaAt(lagging, range)
+    stores.rejoin(lagging.nodeId)
+    await stores.until(() => lagging.replicas.counts.snapshotsInstalled > 0, 'the snapshot')
+    const { log, state } = replicaAt(lagging, range)
     expect(log.compactedIndex).toBe(state.flushedIndex)
     expect(log.termAt(state.flushedIndex)).toBe(state.appliedTerm)
-    expect(laggard.log.groups.get(replicaId)).toBe(log)
-    await untilEqual(stores, range, leader, laggard)
+    expect(lagging.log.groups.get(replicaId)).toBe(log)
+    await untilEqual(stores, range, leader, lagging)
   })
 
   it('drops a stream that the sender does not know, and a snapshot with nothing new', async () => {
-    const { stores, range, leader, laggard } = await withLaggard()
-    stores.rejoin(laggard.nodeId)
-    await untilEqual(stores, range, leader, laggard)
+    const { stores, range, leader, lagging } = await withLaggingFollower()
+    stores.rejoin(lagging.nodeId)
+    await untilEqual(stores, range, leader, lagging)
     const from = leader.nodeId
-    const [a, b] = [replicaAt(leader, range).replicaId, replicaAt(laggard, range).replicaId]
+    const [a, b] = [replicaAt(leader, range).replicaId, replicaAt(lagging, range).replicaId]
     const offer = {
       kind: 'snapshot-offer',
       isRepair: false,
@@ -337,7 +337,7 @@ describe('a lagging follower', () => {
       bytes: 0,
     } as const
     stores.snapshotMessages.length = 0
-    laggard.replicas.dispatcher.onSnapshot(from, offer)
+    lagging.replicas.dispatcher.onSnapshot(from, offer)
     // The leader does not know this stream, and cancels it at the first credit.
     await stores.until(
       () => stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-cancelled'),
@@ -347,8 +347,8 @@ describe('a lagging follower', () => {
     const head = (await stores.clock.run(snapshot.next()))!
     // Keep the leader from cancelling the second stream.
     stores.refusesSnapshot = ({ kind }) => kind === 'snapshot-cancelled'
-    laggard.replicas.dispatcher.onSnapshot(from, { ...offer, streamId: 100 })
-    laggard.replicas.dispatcher.onSnapshot(from, { kind: 'snapshot-chunk', streamId: 100, chunk: head })
+    lagging.replicas.dispatcher.onSnapshot(from, { ...offer, streamId: 100 })
+    lagging.replicas.dispatcher.onSnapshot(from, { kind: 'snapshot-chunk', streamId: 100, chunk: head })
     await stores.until(
       () => stores.snapshotMessages.some((each) => each.kind === 'snapshot-ended' && each.outcome === 'unwanted'),
       'a refusal',
@@ -360,17 +360,17 @@ describe('a lagging follower', () => {
 describe('an oversized log', () => {
   it('drops all flushed entries of the groups that pin it', async () => {
     const { stores, range, leader } = await open()
-    const laggard = [...stores.stores.values()].find((store) => store !== leader)!
-    stores.isolate(laggard.nodeId)
+    const lagging = [...stores.stores.values()].find((store) => store !== leader)!
+    stores.isolate(lagging.nodeId)
     await write(stores, range, 10)
     await stores.pass(1_000)
     const { log, replicaId, state } = replicaAt(leader, range)
     expect(log.lastIndex - log.compactedIndex).toBeGreaterThanOrEqual(10)
     leader.replicas.retention.onLogBytesMax([replicaId])
     await stores.until(() => log.compactedIndex === state.flushedIndex && state.flushedIndex > 0, 'the compaction')
-    stores.rejoin(laggard.nodeId)
-    await untilEqual(stores, range, leader, laggard)
-    expect(laggard.replicas.counts.snapshotsInstalled).toBe(1)
+    stores.rejoin(lagging.nodeId)
+    await untilEqual(stores, range, leader, lagging)
+    expect(lagging.replicas.counts.snapshotsInstalled).toBe(1)
   })
 })
 
@@ -526,7 +526,7 @@ describe('a follower', () => {
     expect(plain).toMatchObject([{ kind: 'refused', reason: 'not-leader', leader: leader.nodeId }])
   })
 
-  it('raises the leader’s floor with a read at a timestamp', async () => {
+  it('raises the leader’s max read timestamp with a read at a timestamp', async () => {
     const { stores, range, leader } = await open()
     const follower = [...stores.stores.values()].find((store) => store !== leader)!
     await write(stores, range, 1)

@@ -208,17 +208,17 @@ export class LogRetention {
 
   #compactableIndex(replica: Replica): LogIndex {
     if (this.#overfull.has(replica.replicaId) || replica.descriptor.replicas.length === 1) return replica.log.lastIndex
-    const { laggardEntriesMax } = this.#shared.limits
-    const laggardBytesMax = this.#laggardBytesMax(replica)
+    const { retainedEntriesMax } = this.#shared.limits
+    const retainedBytesMax = this.#retainedBytesMax(replica)
     const replicated = this.#replicated.get(replica.descriptor.rangeId) ?? 0
-    const index = Math.max(replicated, replica.log.retentionIndex(laggardEntriesMax, laggardBytesMax))
+    const index = Math.max(replicated, replica.log.retentionIndex(retainedEntriesMax, retainedBytesMax))
     return Math.min(index, this.#sender.pinnedIndex(replica) ?? index)
   }
 
-  /** During a bulk load, a healthy follower can fall `laggardBytesMax` behind in a second. */
-  #laggardBytesMax({ descriptor }: Replica): number {
+  /** During a bulk load, a healthy follower can fall `retainedBytesMax` behind in a second. */
+  #retainedBytesMax({ descriptor }: Replica): number {
     const { limits, links, storeMonitor, nodeId: self } = this.#shared
     const areAllUp = descriptor.replicas.every(({ nodeId }) => nodeId === self || links.isUp(nodeId))
-    return areAllUp && !storeMonitor.isShort ? limits.connectedLaggardBytesMax : limits.laggardBytesMax
+    return areAllUp && !storeMonitor.isShort ? limits.connectedRetainedBytesMax : limits.retainedBytesMax
   }
 }

@@ -44,21 +44,21 @@ async function fill(leader: SimulatedNode): Promise<void> {
   await cluster.clock.run(2_000)
 }
 
-async function withLaggard() {
+async function withLaggingFollower() {
   const { leader, others } = await start(3)
-  const [laggard, other] = others as [SimulatedNode, SimulatedNode]
-  laggard.crash('killed')
+  const [lagging, other] = others as [SimulatedNode, SimulatedNode]
+  lagging.crash('killed')
   await fill(leader)
-  cluster.network.narrowHost(laggard.address, BYTES_PER_MS)
-  laggard.start()
-  await until(() => laggard.node?.isReady() === true)
-  const lacking = () => replicaOf(leader)!.core.lastIndex - replicaOf(laggard)!.core.lastIndex
+  cluster.network.narrowHost(lagging.address, BYTES_PER_MS)
+  lagging.start()
+  await until(() => lagging.node?.isReady() === true)
+  const lacking = () => replicaOf(leader)!.core.lastIndex - replicaOf(lagging)!.core.lastIndex
   expect(lacking()).toBeGreaterThan(VALUES / 2)
-  return { leader, laggard, other, lacking }
+  return { leader, lagging, other, lacking }
 }
 
 test('a node may not stop while another lacks a few large entries', async () => {
-  const { other, lacking } = await withLaggard()
+  const { other, lacking } = await withLaggingFollower()
   const obstacle = () => cluster.settle(other.node!.placement.stopObstacle(), 30_000)
   expect(await obstacle()).toContain('still catching up')
   const deadlineMs = cluster.clock.now() + 60_000
@@ -70,10 +70,10 @@ test('a node may not stop while another lacks a few large entries', async () => 
 })
 
 test('a transfer to a node that lacks large entries waits, and blocks no writes meanwhile', async () => {
-  const { leader, laggard, lacking } = await withLaggard()
+  const { leader, lagging, lacking } = await withLaggingFollower()
   const { core, descriptor } = replicaOf(leader)!
   const { replicaChanger } = leader.node!.operations
-  const transferred = replicaChanger.transfer(descriptor.rangeId, laggard.node!.identity.nodeId, 60_000)
+  const transferred = replicaChanger.transfer(descriptor.rangeId, lagging.node!.identity.nodeId, 60_000)
   await until(() => core.transferee !== 0)
   expect(lacking()).toBe(0)
   await cluster.settle(transferred, 60_000)

@@ -127,7 +127,7 @@ describe('a bulk load', () => {
 describe('a follower on a slow link', () => {
   it.each([
     ['the log', 1 << 20, {}],
-    ['a snapshot', 3 << 20, { laggardEntriesMax: 1 }],
+    ['a snapshot', 3 << 20, { retainedEntriesMax: 1 }],
   ])('catches up from %s, and receives a large value only once', async (how, bytes, limits) => {
     const { world, network, machines, events, put, settle, timeOf } = await start(limits)
     const leader = world.leaderOf(LOW)

@@ -18,7 +18,7 @@ test('snapshots over a slow link cause no elections or disconnects', async () =>
     runTurns: eventLoopTurns,
     ranges: RANGES,
     segmentBytes: 1 << 20,
-    limits: { laggardEntriesMax: 5, stateFlushBytes: 1 << 20 },
+    limits: { retainedEntriesMax: 5, stateFlushBytes: 1 << 20 },
     onEvent: (text) => events.push(text),
   })
   const { clock, machines, network } = cluster

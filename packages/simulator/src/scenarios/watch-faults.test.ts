@@ -191,7 +191,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('pieces the history together after every replica has needed a snapshot', async () => {
-    world = await WatchFixture.start({ ranges: 1, limits: { laggardEntriesMax: 2, stateFlushMs: 300 } })
+    world = await WatchFixture.start({ ranges: 1, limits: { retainedEntriesMax: 2, stateFlushMs: 300 } })
     const since = (await world.watch()).watch.version
     await world.pass(1_000)
     for (const machine of world.cluster.machines) {

@@ -216,13 +216,13 @@ describe('the cost of watches', { timeout: 60_000 }, () => {
     )
     await world.until(() => idle.every(({ core }) => core.quiescent))
     await world.synced(watcher)
-    const floors = idle.map(({ order }) => vi.spyOn(order, 'raiseFloor'))
+    const raises = idle.map(({ order }) => vi.spyOn(order, 'raiseMaxReadTimestamp'))
     for (let i = 1; i <= 20; i++) {
       await world.put('1', `${i}`)
       await world.until(() => watcher.events.length === i, 50)
     }
     expect(await world.cluster.clock.runUntil(() => idle.some(({ core }) => !core.quiescent), 12_000)).toBe(false)
-    expect(floors.flatMap(({ mock }) => mock.calls)).toHaveLength(0)
+    expect(raises.flatMap(({ mock }) => mock.calls)).toHaveLength(0)
   })
 
   it('closes a quiescent range without waking it', async () => {
@@ -232,11 +232,11 @@ describe('the cost of watches', { timeout: 60_000 }, () => {
       replicas.filter((one) => one.descriptor.rangeId === world.rangeOf('x')),
     )
     await world.until(() => idle.every(({ core }) => core.quiescent))
-    const floors = idle.map(({ order }) => vi.spyOn(order, 'raiseFloor'))
+    const raises = idle.map(({ order }) => vi.spyOn(order, 'raiseMaxReadTimestamp'))
     const wakes = idle.map(({ core }) => vi.spyOn(core, 'wake'))
     await world.put('1', 'in another range')
     await world.synced(watcher)
-    expect(floors.flatMap(({ mock }) => mock.calls)).not.toEqual([])
+    expect(raises.flatMap(({ mock }) => mock.calls)).not.toEqual([])
     expect(wakes.flatMap(({ mock }) => mock.calls)).toEqual([])
   })
 })

@@ -29,7 +29,7 @@ export class RangeCloser {
     const { descriptor, core, state } = replica
     // The left neighbour of a frozen range may already write to its span.
     if (at <= this.closedAt(replica) || !replica.isUsable || isFrozen(descriptor)) return undefined
-    replica.order.raiseFloor(at)
+    replica.order.raiseMaxReadTimestamp(at)
     const finish = (isConfirmed: boolean): undefined => {
       if (isConfirmed && at > this.closedAt(replica)) this.#closed.set(replica, { epoch: descriptor.epoch.version, at })
     }

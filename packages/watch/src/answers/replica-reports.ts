@@ -14,7 +14,7 @@ export class ReplicaReports {
   /** A caller that shows the ticket of its last reply has all reports but the unsent ones. */
   readonly #callers = new Map<NodeId, { readonly ticket: number; readonly unsent: Set<RangeId> }>()
   /** Shared by all leaders whose report says that they are idle. */
-  readonly #floor = { at: 0 }
+  readonly #maxReadTimestamp = { at: 0 }
 
   constructor(context: WatchContext) {
     this.#context = context
@@ -23,15 +23,15 @@ export class ReplicaReports {
 
   /** Bounds the memory for callers that stay away. */
   onSecond(): void {
-    if (this.#floor.at > 0) this.#refresh()
+    if (this.#maxReadTimestamp.at > 0) this.#refresh()
     for (const [node, { unsent }] of this.#callers) if (unsent.size > this.#reports.size) this.#callers.delete(node)
   }
 
-  /** Must not yield, or a leader could propose between its report and the new floor. */
+  /** Must not yield, or a leader could propose after its report, but at or below `through`. */
   #answer(from: NodeId, through: Version, shown: number) {
     const { random } = this.#context
     this.#refresh()
-    this.#floor.at = Math.max(this.#floor.at, through)
+    this.#maxReadTimestamp.at = Math.max(this.#maxReadTimestamp.at, through)
     const caller = this.#callers.get(from)
     const isFirst = caller?.ticket !== shown
     const unsent = isFirst ? new Set(this.#reports.keys()) : caller.unsent
@@ -50,7 +50,7 @@ export class ReplicaReports {
     for (const rangeId of replicas.takeTouched()) {
       const replica = replicas.replica(rangeId)
       const report = replica && reportOf(replica)
-      replica?.order.shareFloor(report?.idle && this.#floor)
+      replica?.order.shareMaxReadTimestamp(report?.idle && this.#maxReadTimestamp)
       if (JSON.stringify(report) === JSON.stringify(this.#reports.get(rangeId))) continue
       if (report === undefined) this.#reports.delete(rangeId)
       else this.#reports.set(rangeId, report)

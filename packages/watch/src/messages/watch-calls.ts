@@ -110,8 +110,9 @@ const report = v.object({
 })
 
 /**
- * Raises the floor of all idle leaders to an issued timestamp. Returns the reports that have
- * changed since the reply with `ticket`. With `isFirst`, all earlier reports are void instead.
+ * Raises the max read timestamp of all idle leaders to an issued timestamp. Returns the reports
+ * that have changed since the reply with `ticket`. With `isFirst`, all earlier reports are void
+ * instead.
  */
 export const INVENTORY = defineRpc({
   name: 'inventory',

@@ -20,7 +20,7 @@ function fakeReplica(node: NodeId, rangeId: RangeId) {
     descriptor: { replicas: placesOf('voter', 'voter', 'voter') },
     core: { lastIndex: 1 },
     state: { appliedIndex: 1, metadata: { recording, transactions: { hasIntents: false } } },
-    order: { shareFloor() {} },
+    order: { shareMaxReadTimestamp() {} },
   }
 }
 
