@@ -196,7 +196,7 @@ const ORDERS = {
     ],
     [
       'a session has at least ten attempts to renew',
-      10 * valueIn('coordination/store', 'FAILED_CALL_PAUSE_MS'),
+      10 * valueIn('coordination/coordination-store', 'FAILED_CALL_PAUSE_MS'),
       valueIn('coordination/limits', 'min'),
     ],
   ],

@@ -49,7 +49,7 @@ export const coordinationMutants = [
   {
     name: 'scan-grants-an-ended-entry',
     row: 'rule: the deciding scan has the own entry',
-    file: 'packages/coordination/src/lock-queues.ts',
+    file: 'packages/coordination/src/lock-queue-watcher.ts',
     find: "if (position < 0 || own.hasEnded) return { kind: 'gone' }",
     put: "if (position < 0 || own.hasEnded) return { kind: first === undefined ? 'first' : 'gone' }",
     test: UNIT,
@@ -57,16 +57,16 @@ export const coordinationMutants = [
   {
     name: 'watch-grants-an-ended-entry',
     row: 'rule: the deciding watch has not passed the end of the own entry',
-    file: 'packages/coordination/src/lock-queues.ts',
+    file: 'packages/coordination/src/lock-queue-watcher.ts',
     find: 'view.version < own.until',
     put: 'own.until > 0',
     test: UNIT,
   },
   {
     name: 'late-release-frees-a-newer-lock',
-    row: 'rule: every change of an entry checks its ticket',
+    row: 'rule: every change of an entry checks its token',
     file: 'packages/coordination/src/lock-entry.ts',
-    find: 'while (entry?.ticket === known.ticket &&',
+    find: 'while (entry?.token === known.token &&',
     put: 'while (entry !== undefined &&',
     test: UNIT,
   },

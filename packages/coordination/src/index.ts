@@ -1,9 +1,10 @@
 /** Sessions, locks and elections. See the README. */
-export { Coordinator, LeaseSession } from './coordinator.js'
+export { CoordinationClient, LeaseSession } from './coordination-client.js'
+export { CoordinationStore, type LockMemory, mayRepeat } from './coordination-store.js'
 export * from './limits.js'
 export {
   breakLock,
-  byTicket,
+  byToken,
   createEntry,
   holderOf,
   idOf,
@@ -20,5 +21,4 @@ export {
   tooManyWaiters,
 } from './lock-entry.js'
 export { LockLease } from './lock-lease.js'
-export { LockQueues } from './lock-queues.js'
-export { CoordinationStore, type LockMemory, mayRepeat } from './store.js'
+export { LockQueueWatcher } from './lock-queue-watcher.js'

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { hasCode, ignoreCoded, ignoreMismatch, type Key, NO_BYTES, type Version } from '@cordillera/base'
 import { expiryOf } from '@cordillera/ranges'
-import { Lease, type LeaseKeeper } from './lease.js'
+import { Lease, type LeaseRenewer } from './lease.js'
 
 /** After `expired`, the lease puts the key again. After `taken`, it has let the key go. */
 export type OnKeyLost = (reason: 'expired' | 'taken') => void
@@ -20,8 +20,8 @@ export class KeyLease extends Lease {
   #hasReportedExpiry = false
 
   /** `onEnd` runs once the lease owns no entry and has no put pending. */
-  constructor(keeper: LeaseKeeper, ttlMs: number, key: Key, onEnd: () => void) {
-    super(keeper, ttlMs)
+  constructor(renewer: LeaseRenewer, ttlMs: number, key: Key, onEnd: () => void) {
+    super(renewer, ttlMs)
     this.#key = key
     this.#onEnd = onEnd
   }

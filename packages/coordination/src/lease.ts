@@ -1,6 +1,6 @@
 import { every, ignoreCoded, jittered, type Random, Semaphore, type Timer } from '@cordillera/base'
+import { type CoordinationStore, FAILED_CALL_PAUSE_MS } from './coordination-store.js'
 import { renewalMs } from './limits.js'
-import { type CoordinationStore, FAILED_CALL_PAUSE_MS } from './store.js'
 
 /** One timer visits all leases. It makes a renewal late by at most 1 % of the shortest TTL. */
 const TICK_MS = 100
@@ -9,7 +9,7 @@ const TICK_MS = 100
  * One timer for all leases, so that their renewals share requests. It polls `upMs`, which counts
  * pauses and sleep. A long timer would skip them and be late.
  */
-export class LeaseKeeper {
+export class LeaseRenewer {
   readonly #leases = new Set<Lease>()
   #timer: Timer | undefined
 
@@ -45,15 +45,15 @@ export abstract class Lease {
   protected sentAtMs = 0
   /** One write runs at a time, because each needs the version of the one before. */
   protected readonly turns = new Semaphore(1)
-  readonly #keeper: LeaseKeeper
+  readonly #renewer: LeaseRenewer
   #dueMs = 0
 
   constructor(
-    keeper: LeaseKeeper,
+    renewer: LeaseRenewer,
     readonly ttlMs: number,
   ) {
-    this.store = keeper.store
-    this.#keeper = keeper
+    this.store = renewer.store
+    this.#renewer = renewer
   }
 
   onTick(nowMs: number): void {
@@ -61,7 +61,7 @@ export abstract class Lease {
     this.turns
       .run(() => this.renew())
       .catch((error) => {
-        this.#dueMs = this.store.clock.upMs() + jittered(this.#keeper.random, FAILED_CALL_PAUSE_MS)
+        this.#dueMs = this.store.clock.upMs() + jittered(this.#renewer.random, FAILED_CALL_PAUSE_MS)
         ignoreCoded(error)
       })
   }
@@ -78,10 +78,10 @@ export abstract class Lease {
   }
 
   protected startRenewing(): void {
-    this.#keeper.add(this)
+    this.#renewer.add(this)
   }
 
   protected stopRenewing(): void {
-    this.#keeper.delete(this)
+    this.#renewer.delete(this)
   }
 }

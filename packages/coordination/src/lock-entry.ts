@@ -12,20 +12,21 @@ import {
   type Version,
 } from '@cordillera/base'
 import { expiryOf, locksPrefix, type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import type { CoordinationStore } from './coordination-store.js'
 import { LOCK_NAME_BYTES_MAX, LOCK_VALUE_BYTES_MAX, WAITERS_MAX } from './limits.js'
-import type { CoordinationStore } from './store.js'
 
 /**
- * A place in the queue of a lock. Its key is the queue's prefix and an id. Its value is a header,
- * such as `{"ttlMs":15000,"ticket":17,"broken":false}`, a line feed, and the user's value.
+ * The holder or a waiter in the queue of a lock. Its key is the queue's prefix and an id. Its value
+ * is a header, such as `{"ttlMs":15000,"ticket":17,"broken":false}`, a line feed, and the user's
+ * value. The header's `ticket` is the token.
  *
  * Every change of an entry has `ifVersion`, so nobody can revive one that has ended.
  */
 export interface LockEntry {
   readonly key: Key
   readonly version: Version
-  /** The version that created the entry. It orders the queue, and is the holder's token. */
-  readonly ticket: Version
+  /** The version that created the entry. It orders the queue, and is the fencing token. */
+  readonly token: Version
   readonly ttlMs: number
   /** The timestamp at which the entry ends. */
   readonly until: Version
@@ -34,8 +35,8 @@ export interface LockEntry {
   readonly value: Uint8Array
 }
 
-/** All entries of a lock at the snapshot `at`, by ticket. */
-export interface Queue {
+/** All entries of a lock at the snapshot `at`, by token. */
+export interface LockQueue {
   readonly at: Version
   readonly entries: readonly LockEntry[]
 }
@@ -64,24 +65,24 @@ export function tryDecodeEntry({ key, value, expiresAt }: Omit<ScanEntry, 'versi
   const ttlMs = Number(header[1])
   // The existing entries of a watch come without their versions.
   const version = expiresAt - ttlMs * TIMESTAMPS_PER_MS
-  // A put does not know its own version, so a new entry stores the ticket 0.
-  const ticket = Number(header[2]) || version
-  if (ticket > version) return undefined
+  // A put does not know its own version, so a new entry stores the token 0.
+  const token = Number(header[2]) || version
+  if (token > version) return undefined
   // A view would keep a whole page in memory while its reader waits.
   const rest = value.length === header[0].length ? NO_BYTES : Buffer.from(value.subarray(header[0].length))
-  return { key, version, ticket, ttlMs, until: expiresAt, isBroken: header[3] === 'true', value: rest }
+  return { key, version, token, ttlMs, until: expiresAt, isBroken: header[3] === 'true', value: rest }
 }
 
-function encodeEntry({ ttlMs, ticket, isBroken, value }: Omit<LockEntry, 'key' | 'version' | 'until'>): Uint8Array {
+function encodeEntry({ ttlMs, token, isBroken, value }: Omit<LockEntry, 'key' | 'version' | 'until'>): Uint8Array {
   if (value.length > LOCK_VALUE_BYTES_MAX) {
     const detail = `the value of a lock has ${value.length} bytes; the limit is ${LOCK_VALUE_BYTES_MAX}`
     throw new CordilleraError('VALUE_TOO_LARGE', { detail })
   }
-  return Buffer.concat([Buffer.from(`${JSON.stringify({ ttlMs, ticket, broken: isBroken })}\n`), value])
+  return Buffer.concat([Buffer.from(`${JSON.stringify({ ttlMs, ticket: token, broken: isBroken })}\n`), value])
 }
 
-export function byTicket(a: LockEntry, b: LockEntry): number {
-  return a.ticket - b.ticket
+export function byToken(a: LockEntry, b: LockEntry): number {
+  return a.token - b.token
 }
 
 export function holderOf(first: LockEntry | undefined): LockEntry | undefined {
@@ -116,9 +117,9 @@ export function readEntries(
   return store.scan(prefix, prefixEnd(prefix)!, keysMax, tryDecodeStored)
 }
 
-export async function readQueue(store: CoordinationStore, prefix: Key): Promise<Queue> {
+export async function readQueue(store: CoordinationStore, prefix: Key): Promise<LockQueue> {
   const { at, entries } = await readEntries(store, prefix)
-  return { at, entries: entries.sort(byTicket) }
+  return { at, entries: entries.sort(byToken) }
 }
 
 /** Joins the queue. Returns undefined if the key already has an entry. */
@@ -126,10 +127,10 @@ export async function createEntry(
   store: CoordinationStore,
   { key, ttlMs, value }: Pick<LockEntry, 'key' | 'ttlMs' | 'value'>,
 ): Promise<LockEntry | undefined> {
-  const stored = encodeEntry({ ttlMs, ticket: 0, isBroken: false, value })
+  const stored = encodeEntry({ ttlMs, token: 0, isBroken: false, value })
   const version = await store.put(key, stored, { ifVersion: 0, ttlMs }).catch(ignoreMismatch)
   if (version === undefined) return undefined
-  return { key, version, ticket: version, ttlMs, until: expiryOf(version, ttlMs), isBroken: false, value }
+  return { key, version, token: version, ttlMs, until: expiryOf(version, ttlMs), isBroken: false, value }
 }
 
 /**
@@ -142,7 +143,7 @@ export function renewEntry(
   value?: Uint8Array,
 ): Promise<LockEntry | undefined> {
   return changeOwn(store, known, async (entry) => {
-    if (entry.version === entry.ticket || value !== undefined)
+    if (entry.version === entry.token || value !== undefined)
       return rewrite(store, { ...entry, value: value ?? entry.value })
     return writtenAt(entry, await store.touch(entry.key, entry.ttlMs, entry.version))
   })
@@ -165,7 +166,7 @@ export async function breakLock(store: CoordinationStore, prefix: Key): Promise<
   if (broken !== undefined) return broken
   // The holder has left, or another caller has broken it. The next holder was not meant.
   const found = await readEntry(store, first.key)
-  return found?.ticket === first.ticket ? found : undefined
+  return found?.token === first.token ? found : undefined
 }
 
 async function rewrite(store: CoordinationStore, entry: LockEntry): Promise<LockEntry> {
@@ -180,14 +181,14 @@ function writtenAt(entry: LockEntry, version: Version): LockEntry {
   return { ...entry, version, until }
 }
 
-/** A mismatch may come from an own write whose answer was lost. Only the ticket can tell. */
+/** A mismatch may come from an own write whose answer was lost. Only the token can tell. */
 async function changeOwn<Result>(
   store: CoordinationStore,
   known: LockEntry,
   change: (entry: LockEntry) => Promise<Result>,
 ): Promise<Result | undefined> {
   let entry: LockEntry | undefined = known
-  while (entry?.ticket === known.ticket && !entry.isBroken) {
+  while (entry?.token === known.token && !entry.isBroken) {
     const result = await change(entry).catch(ignoreMismatch)
     if (result !== undefined) return result
     entry = await readEntry(store, known.key)
@@ -202,7 +203,7 @@ export function lockHeld(first: LockEntry | undefined, details: object = {}): Co
     return new CordilleraError('LOCK_HELD', { detail: 'the lock is not free yet; ask again', details: { ...details } })
   return new CordilleraError('LOCK_HELD', {
     detail: `the lock is held by ${idOf(holder)}; wait longer, or ask again`,
-    details: { holder: { id: idOf(holder), token: holder.ticket }, ...details },
+    details: { holder: { id: idOf(holder), token: holder.token }, ...details },
   })
 }
 

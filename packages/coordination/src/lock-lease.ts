@@ -8,7 +8,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import type { Fence } from '@cordillera/ranges'
-import { Lease, type LeaseKeeper } from './lease.js'
+import { Lease, type LeaseRenewer } from './lease.js'
 import { safeMs } from './limits.js'
 import { createEntry, type LockEntry, lockLost, readEntry, removeEntry, renewEntry } from './lock-entry.js'
 
@@ -32,18 +32,18 @@ export class LockLease extends Lease implements Fence {
   #releasing: Promise<void> | undefined
 
   constructor(
-    keeper: LeaseKeeper,
+    renewer: LeaseRenewer,
     { key, ttlMs, value }: Pick<LockEntry, 'key' | 'ttlMs' | 'value'>,
     onReleased: () => void,
   ) {
-    super(keeper, ttlMs)
+    super(renewer, ttlMs)
     this.key = key
     this.#value = value
     this.#onReleased = onReleased
   }
 
-  get ticket(): Version {
-    return this.#entry!.ticket
+  get token(): Version {
+    return this.#entry!.token
   }
 
   get until(): Version {

@@ -1,9 +1,9 @@
 import { CordilleraError, type Key, ManualClock, NO_BYTES, SeededRandom, sleep, type Version } from '@cordillera/base'
 import { expiryOf, type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { WatchEvent, WatchItem, WatchPlan } from '@cordillera/router'
-import { Coordinator, LeaseSession } from '../coordinator.js'
+import { CoordinationClient, LeaseSession } from '../coordination-client.js'
+import type { CoordinationDeps, CoordinationRouter } from '../coordination-store.js'
 import { createEntry, queuePrefix, readQueue } from '../lock-entry.js'
-import type { CoordinationDeps, CoordinationRouter } from '../store.js'
 
 export const QUEUE = queuePrefix('default', 'lock')
 /** Sessions renew every 2.5 s, and their safe time is 5 s. */
@@ -52,11 +52,14 @@ export class FakeCluster {
       if (process.fault === 'answers-lost') throw new CordilleraError('OUTCOME_UNKNOWN')
       return result
     }
-    const coordinator = new Coordinator({ clock: this.clock, send, watch: (plan) => this.#watch(plan) }, this.#random)
-    const { store, queues } = coordinator
-    const session = new LeaseSession(coordinator, TTL_MS)
+    const coordination = new CoordinationClient(
+      { clock: this.clock, send, watch: (plan) => this.#watch(plan) },
+      this.#random,
+    )
+    const { store, queues } = coordination
+    const session = new LeaseSession(coordination, TTL_MS)
     const lock = (waitMs = Number.POSITIVE_INFINITY) => session.lock(QUEUE, { value: NO_BYTES, waitMs })
-    const process = { coordinator, store, queues, session, lock, fault: '' as '' | 'cut-off' | 'answers-lost' }
+    const process = { coordination, store, queues, session, lock, fault: '' as '' | 'cut-off' | 'answers-lost' }
     return process
   }
 

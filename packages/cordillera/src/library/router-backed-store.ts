@@ -12,7 +12,7 @@ import {
   type Version,
   waitAtMost,
 } from '@cordillera/base'
-import { Coordinator } from '@cordillera/coordination'
+import { CoordinationClient } from '@cordillera/coordination'
 import {
   type BatchOptions,
   type Call,
@@ -110,7 +110,7 @@ export class RouterBackedStore implements DatabaseStore {
     },
     now: () => this.#backend.clock.now(),
   }
-  readonly coordinator: Coordinator
+  readonly coordination: CoordinationClient
   readonly #backend: Backend
   readonly #release: () => Promise<void>
   readonly #isDurable: boolean
@@ -129,7 +129,7 @@ export class RouterBackedStore implements DatabaseStore {
     this.#release = release
     // The ranges of a single node are never lost one by one.
     if (!backend.isStandalone) backend.limiter.follow(backend.node.router.admission)
-    this.coordinator = new Coordinator(
+    this.coordination = new CoordinationClient(
       {
         clock: backend.clock,
         send: (call, isUrgent) =>
@@ -364,7 +364,7 @@ export class RouterBackedStore implements DatabaseStore {
   }
 
   async close(): Promise<void> {
-    this.coordinator.close()
+    this.coordination.close()
     // An operation that completes may start another one.
     while (this.#pending > 0) {
       await new Promise<void>((resolve) => {

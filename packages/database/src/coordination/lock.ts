@@ -32,7 +32,7 @@ export class Lock {
 
   /** @internal */
   constructor(lease: LockLease, source: object) {
-    this.token = lease.ticket
+    this.token = lease.token
     this[LEASE] = lease
     this[SOURCE] = source
     if (lease.hasEnded) return

@@ -1,6 +1,6 @@
 import { badRequest, type Clock, CordilleraError, type Key, NO_BYTES, withinWait } from '@cordillera/base'
 import {
-  type Coordinator,
+  type CoordinationClient,
   LeaseSession,
   type LockLease,
   lockUnanswered,
@@ -236,7 +236,7 @@ export class Session<KDefault = string, VDefault = string> {
   #leasesIn(store: DatabaseStore): LeaseSession {
     if (this.#isClosed) throw new CordilleraError('CLOSED', { detail: 'the session is closed' })
     if (this.#leases === undefined) {
-      this.#leases = new LeaseSession(coordinatorOf(store), this.ttl)
+      this.#leases = new LeaseSession(coordinationOf(store), this.ttl)
       this.#host.db.attachResource(this)
     }
     return this.#leases
@@ -288,12 +288,12 @@ export class Observer<V> implements AsyncIterableIterator<Leader<V> | undefined>
     const either = this.#signal ? AbortSignal.any([closed, this.#signal]) : closed
     try {
       const store = await untilAborted(either, () => whenOpen(this.#host, async (opened) => opened))
-      const holders = coordinatorOf(store).observe(prefix, either)
+      const holders = coordinationOf(store).observe(prefix, either)
       this.#host.db.attachResource(this)
       for (;;) {
         const { done, value: holder } = await store.keepAlive(untilAborted(either, () => holders.next()))
         if (done) throw new AbortError(either.reason)
-        yield holder && { value: decodeValue(encoding, holder.value), token: holder.ticket }
+        yield holder && { value: decodeValue(encoding, holder.value), token: holder.token }
       }
     } catch (error) {
       if (!closed.aborted) throw error
@@ -307,11 +307,11 @@ function whenOpen<Result>(host: SessionHost, use: (store: DatabaseStore) => Prom
   return afterOpening(host.db, async () => use(host.opened()))
 }
 
-function coordinatorOf(store: DatabaseStore): Coordinator {
+function coordinationOf(store: DatabaseStore): CoordinationClient {
   store.assertWritable?.()
-  const { coordinator } = store
-  if (coordinator === undefined) throw notInTransaction()
-  return coordinator
+  const { coordination } = store
+  if (coordination === undefined) throw notInTransaction()
+  return coordination
 }
 
 function prefixOf(host: SessionHost, name: unknown, { sublevel }: InLevel<unknown, unknown>): Key {

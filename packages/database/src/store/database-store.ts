@@ -1,5 +1,5 @@
 import type { Cancellation, Clock, CordilleraError, Key, Version } from '@cordillera/base'
-import type { Coordinator } from '@cordillera/coordination'
+import type { CoordinationClient } from '@cordillera/coordination'
 import type { Fence, KeySpan, Keyspace, ModifyStep, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import type {
   LockWaiter,
@@ -26,7 +26,7 @@ export interface DatabaseStore {
   /** Undefined inside a transaction. */
   readonly spans: SpanAdminClient | undefined
   /** Undefined inside a transaction. */
-  readonly coordinator: Coordinator | undefined
+  readonly coordination: CoordinationClient | undefined
   /** Keeps the process alive during a wait that involves no operation. */
   keepAlive<Result>(wait: Promise<Result>): Promise<Result>
   /** Reads at an open snapshot, or linearizably if `at` is 0. The value's memory may be shared. */

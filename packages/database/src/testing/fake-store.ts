@@ -29,7 +29,7 @@ import { unlessCancelled } from '../waiting.js'
 /** A store in memory that keeps every version. Nothing expires, and it has no sessions. */
 export class FakeStore implements DatabaseStore {
   readonly source = this
-  readonly coordinator = undefined
+  readonly coordination = undefined
   readonly clock = Object.assign(new ManualClock(), { defer: setImmediate })
   /** Every write so far. Its version is its position, counted from 1. */
   readonly writes: (readonly WriteOperation[])[] = []

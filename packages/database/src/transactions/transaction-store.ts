@@ -21,7 +21,7 @@ import { unlessCancelled } from '../waiting.js'
 export class TransactionStore implements DatabaseStore {
   readonly transactions = undefined
   readonly spans = undefined
-  readonly coordinator = undefined
+  readonly coordination = undefined
   readonly source = this
   readonly clock: Clock
   readonly #view: TransactionView

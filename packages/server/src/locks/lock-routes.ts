@@ -26,7 +26,7 @@ import {
 } from '@cordillera/base'
 import {
   breakLock,
-  byTicket,
+  byToken,
   type CoordinationStore,
   createEntry,
   holderOf,
@@ -92,7 +92,7 @@ export function lockRoutes(deps: ServerDeps): ApiRoute[] {
         if (not === undefined && query.waitMs !== undefined) throw badRequest('waitMs requires not')
         const prefix = prefixOf(query)
         const store = deps.locks.admit(raw, prefix, 'snapshot')
-        const isKnown = (holder: LockEntry | undefined): boolean => (holder?.ticket ?? 0) === not
+        const isKnown = (holder: LockEntry | undefined): boolean => (holder?.token ?? 0) === not
         const queue = deps.locks.wait(raw, reply.raw, prefix, async (queues, signal) => {
           const found = await queues.awaitOtherHolder(prefix, isKnown, deps.clock.now() + waitMs, signal)
           if (raw.socket.destroyed) throw new CordilleraError('UNAVAILABLE', { detail: 'the client has disconnected' })
@@ -148,8 +148,8 @@ async function acquire(
   const turn = await locks.wait(raw, reply.raw, prefix, (queues, signal) =>
     queues.awaitTurn(prefix, own, endMs, signal),
   )
-  if (turn.kind === 'first') return { token: own.ticket, until: own.until, ttlMs: own.ttlMs }
-  if (turn.kind === 'waiting') throw lockHeld(turn.first, { token: own.ticket })
+  if (turn.kind === 'first') return { token: own.token, until: own.until, ttlMs: own.ttlMs }
+  if (turn.kind === 'waiting') throw lockHeld(turn.first, { token: own.token })
   if (turn.kind === 'gone') throw query.token === undefined ? lockHeld(undefined) : lockLost('has ended or was broken')
   await removeEntry(store, own)
   throw tooManyWaiters()
@@ -174,7 +174,7 @@ async function takePlace(
   for (let failedCreates = 0; failedCreates < CREATES_MAX; ) {
     const known = await readEntry(store, key)
     if (known?.isBroken) throw lockLost('was broken; use another id to wait for it again')
-    if (token !== undefined && known?.ticket !== token) throw lockLost('has ended')
+    if (token !== undefined && known?.token !== token) throw lockLost('has ended')
     const waitMsMax = Math.floor((known?.ttlMs ?? ttlMs) / 3)
     // The entry is not renewed during the wait, and a new holder needs time for its work.
     if (waitMs > waitMsMax) throw badRequest(`waitMs must be at most ${waitMsMax}, a third of the time to live`)
@@ -198,10 +198,10 @@ async function release({ raw, query }: ApiRequest<typeof ReleaseQuery>, reply: F
   if (query.break) {
     const broken = await breakLock(store, prefix)
     if (broken === undefined) throw new CordilleraError('NOT_FOUND', { detail: 'nobody holds this lock' })
-    return reply.code(202).send({ id: idOf(broken), token: broken.ticket, freeAt: expiryMs(broken.until) })
+    return reply.code(202).send({ id: idOf(broken), token: broken.token, freeAt: expiryMs(broken.until) })
   }
   const own = await readEntry(store, prefix + id)
-  if (own !== undefined && own.ticket === token) await removeEntry(store, own)
+  if (own !== undefined && own.token === token) await removeEntry(store, own)
   return reply.code(204).send()
 }
 
@@ -219,7 +219,7 @@ async function list({ raw, query }: ApiRequest<typeof LockListQuery>, deps: Serv
   }
   // The last queue may be incomplete, and would then show the wrong holder.
   const complete = [...queues].slice(0, more ? -1 : undefined)
-  for (const [, queue] of complete) queue.sort(byTicket)
+  for (const [, queue] of complete) queue.sort(byToken)
   holdAnswer(raw, queues.values(), deps)
   return { locks: complete.map(([name, queue]) => infoOf(name, queue)), more }
 }
@@ -253,11 +253,11 @@ function infoOf(name: Key, entries: readonly LockEntry[]): LockInfo {
   const holder = holderOf(entries[0])
   const queue = entries.map((entry) => ({
     id: idOf(entry),
-    token: entry.ticket,
+    token: entry.token,
     expiresAt: expiryMs(entry.until),
     ...(entry.isBroken && { broken: true as const }),
   }))
-  const quoteInput = holder && { id: idOf(holder), token: holder.ticket, ...textOf(holder.value) }
+  const quoteInput = holder && { id: idOf(holder), token: holder.token, ...textOf(holder.value) }
   return { name: keyToText(name) ?? name, holder: quoteInput ?? null, queue }
 }
 

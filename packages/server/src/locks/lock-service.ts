@@ -9,7 +9,7 @@ import {
   prefixEnd,
   SMALL_CALL_BYTES,
 } from '@cordillera/base'
-import { CoordinationStore, type LockMemory, LockQueues } from '@cordillera/coordination'
+import { CoordinationStore, type LockMemory, LockQueueWatcher } from '@cordillera/coordination'
 import type { Access, CallKeys, CallKind } from '@cordillera/ranges'
 import type { LoginCache } from '../access/login-cache.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
@@ -33,7 +33,7 @@ export class LockService {
   readonly #logins: LoginCache | undefined
   readonly #budget: MemoryBudget
   /** By user, because each pays for the memory of its own. */
-  readonly #queues = new Map<string | undefined, LockQueues>()
+  readonly #queues = new Map<string | undefined, LockQueueWatcher>()
 
   constructor(clock: Clock, requestGate: RequestGate, logins: LoginCache | undefined, budget: MemoryBudget) {
     this.#clock = clock
@@ -60,7 +60,7 @@ export class LockService {
     req: IncomingMessage,
     res: ServerResponse,
     prefix: Key,
-    run: (queues: LockQueues, signal: AbortSignal) => Promise<Result>,
+    run: (queues: LockQueueWatcher, signal: AbortSignal) => Promise<Result>,
   ): Promise<Result> {
     this.requireAccess(req, 'read', prefix)
     const stop = new AbortController()
@@ -82,9 +82,9 @@ export class LockService {
     for (const queues of this.#queues.values()) queues.close()
   }
 
-  #queuesOf(user: string | undefined): LockQueues {
+  #queuesOf(user: string | undefined): LockQueueWatcher {
     const router = (): ServedRouter => this.#requestGate.unrestrictedRouter()
-    return getOrAdd(this.#queues, user, () => new LockQueues(this.#storeOver(router, user), LINGER_MS))
+    return getOrAdd(this.#queues, user, () => new LockQueueWatcher(this.#storeOver(router, user), LINGER_MS))
   }
 
   #storeOver(router: () => ServedRouter, user: string | undefined): CoordinationStore {

@@ -34,7 +34,7 @@ const waitFor = ({ session }: LockClientProcess, waitMs = Number.POSITIVE_INFINI
   session.lock(queue, { value: NO_BYTES, waitMs })
 const take = (process: LockClientProcess, waitMs?: number) => world.settle(waitFor(process, waitMs))
 const codeOf = (call: Promise<unknown>) => world.settle(call.then(() => 'resolved').catch(({ code }) => code))
-const entries = async () => (await world.settle(readQueue(b.coordinator.store, queue))).entries
+const entries = async () => (await world.settle(readQueue(b.coordination.store, queue))).entries
 const write = (lock: LockLease, { client, deadlineMs }: LockClientProcess) =>
   put(client, `${PREFIX}k`, 'v', deadlineMs, { before: lock.until })
 const textOf = async (key: string) => (await world.settle(get(world.node, PREFIX + key, world.deadlineMs))).value
@@ -63,7 +63,7 @@ it('a paused holder loses its lock at its end, and the store refuses its write',
   const beganMs = world.cluster.clock.now()
   const next = await take(b)
   expect(world.cluster.clock.now() - beganMs).toBeLessThan(12_500)
-  expect([next.ticket > lock.ticket, next.until > until + 1e6, signal.aborted]).toEqual([true, true, false])
+  expect([next.token > lock.token, next.until > until + 1e6, signal.aborted]).toEqual([true, true, false])
   expect(() => lock.check()).toThrow(expect.objectContaining({ code: 'LOCK_LOST' }))
   expect([signal.aborted, await codeOf(write(lock, a)), await codeOf(write(next, b))]).toEqual([
     true,
@@ -84,7 +84,7 @@ it('a holder that is cut off gives up before the lock passes on, and a waiter qu
   const next = await take(b)
   await world.settle(next.release())
   const last = await world.settle(again)
-  expect(last.ticket).toBeGreaterThan(next.ticket)
+  expect(last.token).toBeGreaterThan(next.token)
   await world.settle(last.release())
 })
 
@@ -101,14 +101,14 @@ it('a lock survives lost answers, and the loss of the node that leads the oracle
   await world.pass(6_000)
   oracle.start()
   await world.until(() => world.cluster.isReady())
-  expect([lock.hasEnded, (await entries()).map(({ ticket }) => ticket)]).toEqual([false, [lock.ticket]])
+  expect([lock.hasEnded, (await entries()).map(({ token }) => token)]).toEqual([false, [lock.token]])
   await world.settle(lock.release())
   expect(await entries()).toEqual([])
 })
 
 it.each(['a scan', 'a watch'])('%s does not grant a lock whose own entry has ended', async (way) => {
   const blocker = way === 'a watch' ? await take(b) : undefined
-  const { store } = a.coordinator
+  const { store } = a.coordination
   const real = store.put.bind(store)
   let dead = 0
   vi.spyOn(store, 'put').mockImplementationOnce(async (...args) => {
@@ -124,7 +124,7 @@ it.each(['a scan', 'a watch'])('%s does not grant a lock whose own entry has end
     await world.settle(store.delete(blocker.key, 0))
   }
   const lock = await world.settle(taking)
-  expect([lock.ticket > dead, await codeOf(write(lock, a))]).toEqual([true, 'resolved'])
+  expect([lock.token > dead, await codeOf(write(lock, a))]).toEqual([true, 'resolved'])
   await world.settle(lock.release())
 })
 
@@ -162,7 +162,7 @@ it('a long queue is served in order, and the range records no user data for it',
     )
     await world.pass(50)
   }
-  const scans = others.map(({ coordinator }) => vi.spyOn(coordinator.store, 'scan'))
+  const scans = others.map(({ coordination }) => vi.spyOn(coordination.store, 'scan'))
   const spans = world.cluster.machines.flatMap(({ replicas }) =>
     replicas.flatMap(({ state }) => state.metadata.recording?.spans ?? []),
   )
@@ -171,7 +171,7 @@ it('a long queue is served in order, and the range records no user data for it',
   expect(served).toEqual(others.map((_, i) => i))
   expect(scans.reduce((sum, { mock }) => sum + mock.calls.length, 0)).toBeLessThanOrEqual(12)
   await world.settle(
-    Promise.all(others.map(({ client, coordinator }) => client.close().then(() => coordinator.close()))),
+    Promise.all(others.map(({ client, coordination }) => client.close().then(() => coordination.close()))),
   )
 })
 

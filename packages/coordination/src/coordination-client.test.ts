@@ -13,7 +13,7 @@ beforeEach(() => {
 })
 
 const codeOf = (call: Promise<unknown>) => cluster.run(call.then(() => 'resolved').catch(({ code }) => code))
-const tickets = async () => (await cluster.queue()).map(({ ticket }) => ticket)
+const tokens = async () => (await cluster.queue()).map(({ token }) => token)
 const failAfter = (ms: number, code: ErrorCode) =>
   sleep(cluster.clock, ms).then(() => Promise.reject(new CordilleraError(code)))
 
@@ -31,8 +31,8 @@ describe('a lock', () => {
     const { until } = lock
     await suffer('answers-lost', 2_500)
     await cluster.pass(3 * TTL_MS)
-    expect([lock.hasEnded, lock.until > until, await tickets()]).toEqual([false, true, [lock.ticket]])
-    expect([await codeOf(b.lock(100)), await tickets()]).toEqual(['LOCK_HELD', [lock.ticket]])
+    expect([lock.hasEnded, lock.until > until, await tokens()]).toEqual([false, true, [lock.token]])
+    expect([await codeOf(b.lock(100)), await tokens()]).toEqual(['LOCK_HELD', [lock.token]])
   })
 
   it('is given up well before it passes on, and a waiter whose entry ended queues again', async () => {
@@ -41,12 +41,12 @@ describe('a lock', () => {
     await cluster.pass(10)
     const next = b.lock()
     await suffer('cut-off', 5_100)
-    expect([signal.aborted, (await tickets()).length]).toEqual([true, 3])
+    expect([signal.aborted, (await tokens()).length]).toEqual([true, 3])
     a.fault = 'cut-off'
     const second = await cluster.run(next)
     a.fault = ''
     await cluster.run(second.release())
-    expect((await cluster.run(again)).ticket).toBeGreaterThan(second.ticket)
+    expect((await cluster.run(again)).token).toBeGreaterThan(second.token)
   })
 
   it('sends no write after a pause, even before any timer has run', async () => {
@@ -85,9 +85,9 @@ describe('a fenced write', () => {
     const write = lock.fenced(() => failAfter(2 * TTL_MS, code)).catch(() => {})
     const released = lock.release()
     await cluster.pass(2 * TTL_MS - 100)
-    expect([await codeOf(lock.fenced(async () => {})), await tickets()]).toEqual(['LOCK_LOST', [lock.ticket]])
+    expect([await codeOf(lock.fenced(async () => {})), await tokens()]).toEqual(['LOCK_LOST', [lock.token]])
     await cluster.run(Promise.all([write, released]))
-    expect(await tickets()).toHaveLength(staying)
+    expect(await tokens()).toHaveLength(staying)
   })
 })
 
@@ -135,6 +135,6 @@ describe('a session', () => {
     await cluster.pass(100)
     await cluster.run(a.session.close(), 100)
     expect([await waiting, await codeOf(a.lock())]).toEqual(['CLOSED', 'CLOSED'])
-    expect([textOf('key'), await tickets()]).toEqual([undefined, []])
+    expect([textOf('key'), await tokens()]).toEqual([undefined, []])
   })
 })

@@ -1,13 +1,13 @@
 import { Buffer } from 'node:buffer'
 import { badRequest, CordilleraError, jittered, type Key, type Random, sleep } from '@cordillera/base'
 import { MODIFIED_BYTES_MAX } from '@cordillera/ranges'
+import { type CoordinationDeps, CoordinationStore, FAILED_CALL_PAUSE_MS, mayRepeat } from './coordination-store.js'
 import { KeyLease, type OnKeyLost } from './key-lease.js'
-import { LeaseKeeper } from './lease.js'
+import { LeaseRenewer } from './lease.js'
 import { SESSION_KEYS_MAX } from './limits.js'
 import { holderOf, type LockEntry, lockHeld, tooManyWaiters } from './lock-entry.js'
 import { LockLease } from './lock-lease.js'
-import { LockQueues, type Turn } from './lock-queues.js'
-import { type CoordinationDeps, CoordinationStore, FAILED_CALL_PAUSE_MS, mayRepeat } from './store.js'
+import { LockQueueWatcher, type Turn } from './lock-queue-watcher.js'
 
 /**
  * Bridges the gap until a process asks for the same lock again, without keeping unused watches for
@@ -16,18 +16,18 @@ import { type CoordinationDeps, CoordinationStore, FAILED_CALL_PAUSE_MS, mayRepe
 const LINGER_MS = 1_000
 
 /** The sessions and observers of one database. They share one timer and their watches. */
-export class Coordinator {
+export class CoordinationClient {
   readonly store: CoordinationStore
-  readonly keeper: LeaseKeeper
-  readonly queues: LockQueues
+  readonly renewer: LeaseRenewer
+  readonly queues: LockQueueWatcher
 
   constructor(
     deps: CoordinationDeps,
     readonly random: Random,
   ) {
     this.store = new CoordinationStore(deps)
-    this.keeper = new LeaseKeeper(this.store, random)
-    this.queues = new LockQueues(this.store, LINGER_MS)
+    this.renewer = new LeaseRenewer(this.store, random)
+    this.queues = new LockQueueWatcher(this.store, LINGER_MS)
   }
 
   /**
@@ -42,7 +42,7 @@ export class Coordinator {
         if (queue === undefined || signal.aborted) return
         const known = holderOf(queue.entries[0])
         isKnown = (holder) =>
-          holder?.ticket === known?.ticket && (!holder || Buffer.compare(holder.value, known!.value) === 0)
+          holder?.token === known?.token && (!holder || Buffer.compare(holder.value, known!.value) === 0)
         yield known
       } catch (error) {
         if (signal.aborted) return
@@ -55,7 +55,7 @@ export class Coordinator {
   /** Call after closing the sessions. */
   close(): void {
     this.queues.close()
-    this.keeper.stop()
+    this.renewer.stop()
   }
 }
 
@@ -68,7 +68,7 @@ export interface LockRequest {
 
 /** The keys and locks that live as long as their process renews them. No server knows of it. */
 export class LeaseSession {
-  readonly #coordinator: Coordinator
+  readonly #coordination: CoordinationClient
   readonly #ttlMs: number
   readonly #keys = new Map<Key, KeyLease>()
   readonly #locks = new Set<LockLease>()
@@ -76,8 +76,8 @@ export class LeaseSession {
   readonly #waits = new Map<AbortController, Promise<unknown>>()
   #closing: Promise<void> | undefined
 
-  constructor(coordinator: Coordinator, ttlMs: number) {
-    this.#coordinator = coordinator
+  constructor(coordination: CoordinationClient, ttlMs: number) {
+    this.#coordination = coordination
     this.#ttlMs = ttlMs
   }
 
@@ -92,7 +92,7 @@ export class LeaseSession {
       if (this.#keys.size >= SESSION_KEYS_MAX) {
         throw badRequest(`a session keeps at most ${SESSION_KEYS_MAX} keys; open another one`)
       }
-      this.#keys.set(key, new KeyLease(this.#coordinator.keeper, this.#ttlMs, key, () => this.#keys.delete(key)))
+      this.#keys.set(key, new KeyLease(this.#coordination.renewer, this.#ttlMs, key, () => this.#keys.delete(key)))
     }
     return this.#keys.get(key)!.put(value, onLost)
   }
@@ -124,7 +124,7 @@ export class LeaseSession {
   }
 
   async #acquire(prefix: Key, { value, waitMs }: LockRequest, signal: AbortSignal): Promise<LockLease> {
-    const { store, queues, random } = this.#coordinator
+    const { store, queues, random } = this.#coordination
     const endMs = store.clock.now() + waitMs
     let lease = this.#newLock(prefix, value)
     while (!signal.aborted) {
@@ -154,9 +154,9 @@ export class LeaseSession {
   }
 
   #newLock(prefix: Key, value: Uint8Array): LockLease {
-    const { keeper, random } = this.#coordinator
+    const { renewer, random } = this.#coordination
     const id = [0, 1, 2].map(() => random.u32().toString(16).padStart(8, '0')).join('')
-    const lease: LockLease = new LockLease(keeper, { key: prefix + id, ttlMs: this.#ttlMs, value }, () =>
+    const lease: LockLease = new LockLease(renewer, { key: prefix + id, ttlMs: this.#ttlMs, value }, () =>
       this.#locks.delete(lease),
     )
     this.#locks.add(lease)

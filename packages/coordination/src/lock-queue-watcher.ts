@@ -1,8 +1,8 @@
 import { assert, getOrAdd, type Key, keyAfter, nextTurn, prefixEnd, type Timer } from '@cordillera/base'
+import type { CoordinationStore } from './coordination-store.js'
 import { WAITERS_MAX } from './limits.js'
-import { holderOf, type LockEntry, type Queue, readEntry, readQueue } from './lock-entry.js'
-import { QueueView } from './queue-view.js'
-import type { CoordinationStore } from './store.js'
+import { holderOf, type LockEntry, type LockQueue, readEntry, readQueue } from './lock-entry.js'
+import { LockQueueView } from './lock-queue-view.js'
 
 /**
  * Only this many waiters follow the whole queue. Each of the others follows one entry that is half
@@ -13,10 +13,10 @@ const FRONT = 16
  * A waiter looks this often whether it still has to wait, in case an `expire` event is late. Each
  * look costs a read, and the event normally comes first.
  */
-const LOOK_MS = 4_000
+const POLL_MS = 4_000
 
 /** A waiter's own entry. Renewals may change it during the wait. */
-export interface Place extends Pick<LockEntry, 'key' | 'ticket' | 'until'> {
+export interface OwnEntry extends Pick<LockEntry, 'key' | 'token' | 'until'> {
   readonly hasEnded?: boolean
 }
 
@@ -29,13 +29,13 @@ export type Turn =
   | { readonly kind: 'waiting'; readonly first: LockEntry | undefined }
 
 interface Wait {
-  readonly own: Place
+  readonly own: OwnEntry
   readonly endMs: number
   readonly signal: AbortSignal
 }
 
 interface SharedView {
-  readonly view: QueueView
+  readonly view: LockQueueView
   users: number
   linger: Timer | undefined
 }
@@ -43,12 +43,12 @@ interface SharedView {
 /**
  * Waits for changes in the queues of locks. Waiters in one process share their watches and scans.
  */
-export class LockQueues {
+export class LockQueueWatcher {
   readonly #store: CoordinationStore
   readonly #lingerMs: number
   /** By the prefix of a queue, or by the key of an entry. */
   readonly #views = new Map<Key, SharedView>()
-  readonly #nextScans = new Map<Key, Promise<Queue>>()
+  readonly #nextScans = new Map<Key, Promise<LockQueue>>()
 
   /**
    * A queue is followed for `lingerMs` after its last waiter, because the next one often comes
@@ -61,9 +61,9 @@ export class LockQueues {
 
   /**
    * Waits until an entry is the first of its queue, or until `endMs`. Later entries have higher
-   * tickets, so it then stays first until it ends.
+   * tokens, so it then stays first until it ends.
    */
-  async awaitTurn(prefix: Key, own: Place, endMs: number, signal: AbortSignal): Promise<Turn> {
+  async awaitTurn(prefix: Key, own: OwnEntry, endMs: number, signal: AbortSignal): Promise<Turn> {
     const wait = { own, endMs, signal }
     const hasTime = (): boolean => this.#store.clock.now() < endMs && !signal.aborted
     let turn = this.#views.has(prefix) && hasTime() ? await this.#awaitFirst(prefix, wait, WAITERS_MAX + 1) : undefined
@@ -88,7 +88,7 @@ export class LockQueues {
     isKnown: (holder: LockEntry | undefined) => boolean,
     endMs: number,
     signal: AbortSignal,
-  ): Promise<Queue | undefined> {
+  ): Promise<LockQueue | undefined> {
     const { clock } = this.#store
     for (;;) {
       // A caller that goes on waiting must not keep the queue in memory.
@@ -99,7 +99,7 @@ export class LockQueues {
       // A view may lag, or keep an entry that has ended. So it only says when to scan again.
       await this.#withView(prefix, prefixEnd(prefix)!, async (view) => {
         const hasChanged = (): boolean => view.version > at && !isKnown(holderOf(view.first))
-        await view.until(hasChanged, Math.min(endMs - clock.now(), 15 * LOOK_MS), signal)
+        await view.until(hasChanged, Math.min(endMs - clock.now(), 15 * POLL_MS), signal)
       })
       if (signal.aborted) return undefined
     }
@@ -110,9 +110,9 @@ export class LockQueues {
   }
 
   /** Returns only what a waiter needs, so that it does not keep the whole queue in memory. */
-  async #locate(prefix: Key, own: Place) {
+  async #locate(prefix: Key, own: OwnEntry) {
     const { at, entries } = await this.#scan(prefix)
-    assert(at >= own.ticket, 'a waiter decides on a snapshot from after it joined the queue')
+    assert(at >= own.token, 'a waiter decides on a snapshot from after it joined the queue')
     const position = entries.findIndex((entry) => isSame(entry, own) && !entry.isBroken)
     return { position, first: entries[0], ahead: entries[position - FRONT / 2] }
   }
@@ -122,7 +122,7 @@ export class LockQueues {
     const { own } = wait
     return this.#withView(prefix, prefixEnd(prefix)!, async (view): Promise<Turn | undefined> => {
       const isDecided = (): boolean =>
-        view.version >= own.ticket &&
+        view.version >= own.token &&
         (isSame(view.first, own) || !isSame(view.entries.get(own.key), own) || view.entries.size > sizeMax)
       if (await this.#isBlocked(view, isDecided, () => view.first, wait)) return { kind: 'waiting', first: view.first }
       const isAlive = view.version > 0 && view.version < own.until && !own.hasEnded
@@ -132,7 +132,7 @@ export class LockQueues {
 
   #isStillThere(ahead: LockEntry, wait: Wait): Promise<boolean> {
     return this.#withView(ahead.key, keyAfter(ahead.key), (view) => {
-      const isGone = (): boolean => view.version >= ahead.ticket && !isSame(view.entries.get(ahead.key), ahead)
+      const isGone = (): boolean => view.version >= ahead.token && !isSame(view.entries.get(ahead.key), ahead)
       return this.#isBlocked(view, isGone, () => ahead, wait)
     })
   }
@@ -142,26 +142,26 @@ export class LockQueues {
    * first.
    */
   async #isBlocked(
-    view: QueueView,
+    view: LockQueueView,
     isFree: () => boolean,
     ahead: () => LockEntry | undefined,
     { own, endMs, signal }: Wait,
   ): Promise<boolean> {
     const { clock } = this.#store
-    while (!(await view.until(isFree, Math.min(endMs - clock.now(), LOOK_MS), signal))) {
+    while (!(await view.until(isFree, Math.min(endMs - clock.now(), POLL_MS), signal))) {
       if (signal.aborted) return true
       const entry = ahead()
-      if (own.hasEnded || entry === undefined || entry.ticket >= own.ticket) return false
+      if (own.hasEnded || entry === undefined || entry.token >= own.token) return false
       if (!isSame(await readEntry(this.#store, entry.key), entry)) return false
       if (clock.now() >= endMs) return true
     }
     return false
   }
 
-  async #withView<Result>(start: Key, end: Key, use: (view: QueueView) => Promise<Result>): Promise<Result> {
+  async #withView<Result>(start: Key, end: Key, use: (view: LockQueueView) => Promise<Result>): Promise<Result> {
     let shared = this.#views.get(start)
     if (shared === undefined || shared.view.failure !== undefined) {
-      shared = { view: new QueueView(this.#store, start, end), users: 0, linger: undefined }
+      shared = { view: new LockQueueView(this.#store, start, end), users: 0, linger: undefined }
       this.#views.set(start, shared)
     }
     const used = shared
@@ -184,7 +184,7 @@ export class LockQueues {
   }
 
   /** Callers share a scan only if it has not begun, so it sees their earlier writes. */
-  #scan(prefix: Key): Promise<Queue> {
+  #scan(prefix: Key): Promise<LockQueue> {
     return getOrAdd(this.#nextScans, prefix, () =>
       nextTurn(this.#store.clock).then(() => {
         this.#nextScans.delete(prefix)
@@ -194,6 +194,6 @@ export class LockQueues {
   }
 }
 
-function isSame(entry: LockEntry | undefined, { key, ticket }: Place): boolean {
-  return entry?.ticket === ticket && entry.key === key
+function isSame(entry: LockEntry | undefined, { key, token }: OwnEntry): boolean {
+  return entry?.token === token && entry.key === key
 }

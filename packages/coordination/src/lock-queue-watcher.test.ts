@@ -40,7 +40,7 @@ describe('an entry', () => {
   it.each([
     ['no header', 'text', TTL_MS],
     ['another time to live than its header', '{"ttlMs":10000,"ticket":1,"broken":false}\n', HOUR_MS],
-    ['a ticket from the future', '{"ttlMs":10000,"ticket":999999999999,"broken":false}\n', TTL_MS],
+    ['a token from the future', '{"ttlMs":10000,"ticket":999999999999,"broken":false}\n', TTL_MS],
   ])('with %s is not in the queue', async (_, text, ttlMs) => {
     await cluster.run(a.store.put(`${QUEUE}forged`, Buffer.from(text), { ttlMs }))
     expect(await cluster.queue()).toEqual([])
@@ -48,7 +48,7 @@ describe('an entry', () => {
 })
 
 describe('a waiter', () => {
-  it('is served by ticket, and follows the whole queue only near its front', async () => {
+  it('is served by token, and follows the whole queue only near its front', async () => {
     const entries: LockEntry[] = []
     for (let id = 99; id >= 60; id--) entries.push(await cluster.join(`${id}`))
     const served: LockEntry[] = []
@@ -136,7 +136,7 @@ it('an observer sees each holder and value, but no waiter or renewal', async () 
   const seen: unknown[] = []
   const stop = new AbortController()
   const observing = (async () => {
-    for await (const holder of a.coordinator.observe(QUEUE, stop.signal))
+    for await (const holder of a.coordination.observe(QUEUE, stop.signal))
       seen.push(holder && `${holder.key.at(-1)}=${Buffer.from(holder.value)}`)
   })()
   await cluster.pass(50)

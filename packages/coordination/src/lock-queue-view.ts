@@ -8,17 +8,17 @@ import {
   type Version,
 } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
-import { byTicket, type LockEntry, tryDecodeEntry } from './lock-entry.js'
-import { type CoordinationStore, entryBytes, type QueueWatch } from './store.js'
+import { type CoordinationStore, entryBytes, type QueueWatch } from './coordination-store.js'
+import { byToken, type LockEntry, tryDecodeEntry } from './lock-entry.js'
 
 /**
  * The entries of a span, as a watch reports them. It has every entry that is alive at `version`. It
  * may also have some that ended a moment before, and it does not see renewals.
  */
-export class QueueView {
+export class LockQueueView {
   /** 0 while the existing entries are loading. */
   version: Version = 0
-  /** In the order of their tickets. */
+  /** In the order of their tokens. */
   entries = new Map<Key, LockEntry>()
   failure: unknown
   readonly #store: CoordinationStore
@@ -89,13 +89,13 @@ export class QueueView {
       const { type, key } = event
       const entry = type === 'put' ? tryDecodeEntry(event) : undefined
       if (this.#memory?.tryHold(entryBytes(entry) - entryBytes(this.entries.get(key))) === false) throw outOfMemory()
-      if (entry?.ticket !== this.entries.get(key)?.ticket) this.entries.delete(key)
+      if (entry?.token !== this.entries.get(key)?.token) this.entries.delete(key)
       if (entry !== undefined) this.entries.set(key, entry)
     }
     if (more) return
     // The order of `entries` is that of their arrival.
     assert(version >= this.version, 'a view gets the changes in the order of their versions')
-    if (this.version === 0) this.entries = new Map([...this.entries].sort(([, a], [, b]) => byTicket(a, b)))
+    if (this.version === 0) this.entries = new Map([...this.entries].sort(([, a], [, b]) => byToken(a, b)))
     this.version = version
   }
 }
