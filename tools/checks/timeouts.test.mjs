@@ -27,8 +27,8 @@ function secondsIn(deployFile, pattern) {
   return Number(pattern.exec(readFileSync(new URL(`cordillera/deploy/${deployFile}`, packages), 'utf8'))[1])
 }
 
-const tickMs = valueIn('replicas/replicas-options', 'tickMs')
-const electionTicks = valueIn('replicas/replicas-options', 'electionTimeoutTicks')
+const tickMs = valueIn('replicas/multi-raft-options', 'tickMs')
+const electionTicks = valueIn('replicas/multi-raft-options', 'electionTimeoutTicks')
 const electionMsMin = electionTicks * tickMs
 /** Each follower draws its timeout from [n, 2n). */
 const electionMsMax = 2 * electionMsMin
@@ -60,7 +60,7 @@ const ORDERS = {
   elections: [
     [
       'one lost heartbeat starts no election',
-      2 * valueIn('replicas/replicas-options', 'heartbeatIntervalTicks'),
+      2 * valueIn('replicas/multi-raft-options', 'heartbeatIntervalTicks'),
       electionTicks,
     ],
     [
@@ -82,7 +82,7 @@ const ORDERS = {
     [
       'a draining node can try a second transfer after one timed out',
       electionMsMin,
-      valueIn('replicas/replicas', 'DRAIN_STUCK_MS'),
+      valueIn('replicas/multi-raft-host', 'DRAIN_STUCK_MS'),
     ],
     [
       'an election in the system range does not make the oracle count as silent',

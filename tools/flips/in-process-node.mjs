@@ -9,7 +9,7 @@ import {
   systemRandom,
 } from '@cordillera/runtime'
 import { isGreeting, NodeHealth } from '../../packages/node/dist/index.js'
-import { defaultReplicasLimits } from '../../packages/replicas/dist/index.js'
+import { defaultMultiRaftLimits } from '../../packages/replicas/dist/index.js'
 
 const LOG = { segmentBytes: 1 << 20, smallSegmentBytes: 256 << 10 }
 const DAMAGE_EVENT = /^(?:replica-(?:damaged|failed|quarantined)|tables-repaired|state-damaged)$/
@@ -52,7 +52,7 @@ export class InProcessNode {
     const directory = await DataDirectory.take(this.directory, { http: '', peer }, (state, { mayCreate }) =>
       ClassicLevelEngine.open(state, { mayCreate, memory: memory.engine, logger }),
     )
-    const replicas = { ...defaultReplicasLimits, ...memory.replicas }
+    const replicas = { ...defaultMultiRaftLimits, ...memory.replicas }
     const config = {
       peerAddress: peer,
       httpAddress: '',

@@ -1,6 +1,6 @@
 // @ts-check
 
-const test = 'packages/replicas/src/reads/confirmations'
+const test = 'packages/replicas/src/reads/leadership-confirmer'
 const stale = { row: '11: a deposed leader serves reads', test }
 const stuck = { row: 'rule: a quiescent leader that cannot be confirmed steps down', test }
 const slow = { row: 'rule: a read waits for no timer while a quorum answers', test }
@@ -10,28 +10,28 @@ const waking = { row: 'rule: a read wakes no group', test }
 export const confirmationMutants = [
   {
     name: 'later-term-confirms',
-    file: 'packages/replicas/src/reads/confirmations.ts',
+    file: 'packages/replicas/src/reads/leadership-confirmer.ts',
     find: 'peer?.term === round.term',
     put: 'peer !== undefined && peer.term >= round.term',
     ...stale,
   },
   {
     name: 'answers-counted-without-ids',
-    file: 'packages/replicas/src/reads/confirmations.ts',
+    file: 'packages/replicas/src/reads/leadership-confirmer.ts',
     find: '!leader.core.isConfirmedByAll(agreeing, term)',
     put: 'agreeing.length < leader.core.configuration.voters.length >>> 1',
     ...stale,
   },
   {
     name: 'former-leader-confirmed',
-    file: 'packages/replicas/src/reads/confirmations.ts',
+    file: 'packages/replicas/src/reads/leadership-confirmer.ts',
     find: 'round.onEnded(isLeading)',
     put: 'round.onEnded(true)',
     ...stale,
   },
   {
     name: 'reply-confirms-later-rounds',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: 'onConfirmed(readId, index)',
     put: 'onConfirmed(this.#lastReadId, index)',
     ...stale,
@@ -45,42 +45,42 @@ export const confirmationMutants = [
   },
   {
     name: 'deposed-leader-sleeps-on',
-    file: 'packages/replicas/src/reads/confirmations.ts',
+    file: 'packages/replicas/src/reads/leadership-confirmer.ts',
     find: 'peer.term > round.term',
     put: 'false',
     ...stuck,
   },
   {
     name: 'unconfirmed-leader-sleeps-on',
-    file: 'packages/replicas/src/reads/confirmations.ts',
+    file: 'packages/replicas/src/reads/leadership-confirmer.ts',
     find: '++round.ageTicks',
     put: 'round.ageTicks',
     ...stuck,
   },
   {
     name: 'silent-node-asked-first',
-    file: 'packages/replicas/src/reads/confirmations.ts',
+    file: 'packages/replicas/src/reads/leadership-confirmer.ts',
     find: 'lastDelayMs, silentMs,',
     put: 'lastDelayMs,',
     ...slow,
   },
   {
     name: 'failed-round-waits-for-a-tick',
-    file: 'packages/replicas/src/reads/confirmations.ts',
+    file: 'packages/replicas/src/reads/leadership-confirmer.ts',
     find: 'if (!round.hasAskedAll) this.#askAll(round)',
     put: '',
     ...slow,
   },
   {
     name: 'read-index-not-announced',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: 'core.announceCommit()',
     put: '',
     ...slow,
   },
   {
     name: 'follower-read-wakes-followers',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: ' && !core.quiescent',
     put: '',
     ...waking,

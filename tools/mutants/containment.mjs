@@ -9,15 +9,15 @@ export const containmentMutants = [
   {
     name: 'entry-decided-without-the-value-it-needs',
     row: 'rule: a replica does not apply an entry that depends on an unreadable value',
-    file: 'packages/replicas/src/committed-entries.ts',
-    find: 'if (!isAlone(state)) {',
+    file: 'packages/replicas/src/apply-queue.ts',
+    find: 'if (!isSoleVoter(state)) {',
     put: 'if (state.replicaId === 0) {',
     test: 'packages/replicas',
   },
   {
     name: 'unreadable-condition-answered-before-it-is-durable',
     row: 'rule: the outcome is flushed first, because a replay might read the value and decide differently',
-    file: 'packages/replicas/src/committed-entries.ts',
+    file: 'packages/replicas/src/apply-queue.ts',
     find: 'store.flush().then(() => {',
     put: 'Promise.resolve().then(() => {',
     test: 'packages/replicas',

@@ -202,7 +202,7 @@ export const mutants = [
   {
     name: 'read-does-not-wait-for-what-was-proposed',
     row: 'rule: a read waits for all earlier proposals (timestamp rule 4)',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: 'const indexMin = request.at > 0 ? core.lastIndex : 0',
     put: 'const indexMin = request.at > 0 ? 0 : 0',
     test: 'packages/replicas',
@@ -210,7 +210,7 @@ export const mutants = [
   {
     name: 'sole-voter-does-not-raise-its-max-read-timestamp',
     row: 'rule: a write gets a higher timestamp than all earlier reads (timestamp rule 3)',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: 'return false\n    order.raiseMaxReadTimestamp(request.at)',
     put: 'return false',
     test: 'packages/replicas/src/reads/sole-voter-reads',
@@ -218,7 +218,7 @@ export const mutants = [
   {
     name: 'sole-voter-does-not-wait-for-what-it-proposed',
     row: 'rule: a read waits for all earlier proposals (timestamp rule 4)',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: ' && state.appliedIndex >= core.lastIndex',
     put: '',
     test: 'packages/replicas/src/reads/sole-voter-reads',

@@ -1,6 +1,9 @@
 // @ts-check
 
-const onNode = { file: 'packages/replicas/src/reads/node-gets.ts', test: 'packages/replicas/src/reads/node-gets' }
+const onNode = {
+  file: 'packages/replicas/src/reads/multi-range-get-handler.ts',
+  test: 'packages/replicas/src/reads/multi-range-get-handler',
+}
 const onReplica = { ...onNode, file: 'packages/replicas/src/replica.ts' }
 const inRouter = {
   file: 'packages/router/src/dispatch/node-get-queues.ts',

@@ -287,7 +287,7 @@ export const raftCoreMutants = [
     file: 'packages/raft-core/src/raft-group.ts',
     find: 'if (!isQuorumActive(this.#state, role)) this.wake()',
     put: 'isQuorumActive(this.#state, role)',
-    test: 'packages/replicas/src/quiescence.test.ts',
+    test: 'packages/replicas/src/awake-group-ticker.test.ts',
   },
   {
     name: 'quiesce-while-probing',

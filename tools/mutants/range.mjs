@@ -42,8 +42,8 @@ export const rangeMutants = [
   {
     name: 'follower-read-without-read-index',
     row: 'rule: a follower asks the leader for a read index (thesis 6.4)',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
-    find: 'this.#followerQueue.push({ request, reply, indexMin: 0, decisions })',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
+    find: 'this.#followerQueue.push({ request, reply, indexMin: 0, outcomes })',
     put: 'this.#answer({ request, reply, indexMin: 0 })',
     test: 'packages/replicas',
   },
@@ -146,7 +146,7 @@ export const rangeMutants = [
   {
     name: 'quarantine-forgotten',
     row: '28: a divergent replica rejoins after a restart',
-    file: 'packages/replicas/src/quarantine.ts',
+    file: 'packages/replicas/src/replica-quarantine.ts',
     find: '    replica.log.markDamaged()\n',
     put: '',
     test: 'packages/simulator/src/scenarios/scrub.test.ts',
@@ -222,7 +222,7 @@ export const rangeMutants = [
     file: 'packages/replicas/src/store/log-retention.ts',
     find: 'const mayHurry = !this.#couldHistoryFillDisk()',
     put: 'const mayHurry = true',
-    test: 'packages/replicas/src/replicas.test.ts',
+    test: 'packages/replicas/src/multi-raft-host.test.ts',
   },
   {
     name: 'two-operators-a-node',

@@ -12,7 +12,7 @@ export const regressionMutants = [
     file: 'packages/replicas/src/store/log-retention.ts',
     find: 'this.#onFlushed(flushed))\n      .catch(onFatal)',
     put: 'this.#onFlushed(flushed), onFatal)',
-    test: 'packages/replicas/src/replicas.test.ts',
+    test: 'packages/replicas/src/multi-raft-host.test.ts',
     title: 'if the log fails during a flush',
   },
   {
@@ -21,7 +21,7 @@ export const regressionMutants = [
     file: 'packages/replicas/src/store/log-retention.ts',
     find: 'this.#shared.onFatal(error)',
     put: 'throw error',
-    test: 'packages/replicas/src/replicas.test.ts',
+    test: 'packages/replicas/src/multi-raft-host.test.ts',
     title: 'if log compaction fails',
   },
   {

@@ -1,6 +1,6 @@
 // @ts-check
 
-const spares = { file: 'packages/replicas/src/leader-writes.ts', test: 'packages/replicas/src/leader-writes' }
+const spares = { file: 'packages/replicas/src/write-proposer.ts', test: 'packages/replicas/src/write-proposer' }
 const client = {
   file: 'packages/timestamps/src/timestamp-client.ts',
   test: 'packages/timestamps/src/timestamp-client',

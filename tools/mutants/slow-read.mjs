@@ -30,7 +30,7 @@ export const slowReadMutants = [
   {
     name: 'scans-queue-for-ever',
     row: 'rule: a store with a backlog refuses scans',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: 'isUserScan && shared.stateStore.hasScanBacklog',
     put: 'false',
     test: 'packages/replicas/src/slow-reads',
@@ -38,7 +38,7 @@ export const slowReadMutants = [
   {
     name: 'system-scan-refused',
     row: "rule: users' scans cannot shut out those of the system range",
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: ' && request.rangeId !== SYSTEM_RANGE_ID',
     put: '',
     test: 'packages/replicas/src/slow-reads',
@@ -86,8 +86,8 @@ export const slowReadMutants = [
   {
     name: 'crowded-scans-queue-for-ever',
     row: 'rule: the queue of scans that meet a large batch is bounded',
-    file: 'packages/replicas/src/reads/crowded-scans.ts',
-    find: 'hasBacklog && read.decisions === undefined',
+    file: 'packages/replicas/src/reads/intent-heavy-scan-queue.ts',
+    find: 'hasBacklog && read.outcomes === undefined',
     put: 'false',
     test: 'packages/replicas/src/reads/locked-reads',
   },

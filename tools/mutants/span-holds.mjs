@@ -2,7 +2,7 @@
 
 const refused = {
   row: 'rule: a read below the safe point of any of its keys is refused',
-  file: 'packages/replicas/src/reads/stored-reads.ts',
+  file: 'packages/replicas/src/reads/read-executor.ts',
   test: 'packages/replicas/src/timestamps.test',
   title: 'outside a held span',
 }

@@ -1,7 +1,7 @@
 // @ts-check
 
 const row = 'rule: a stale read has every write from before its bound'
-const file = 'packages/replicas/src/reads/replica-reads.ts'
+const file = 'packages/replicas/src/reads/replica-read-handler.ts'
 const test = 'packages/simulator/src/scenarios/stale-reads'
 
 /** @type {readonly import('./mutants.mjs').Mutant[]} */

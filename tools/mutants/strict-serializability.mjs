@@ -2,19 +2,19 @@
 
 const waits = {
   row: 'rule: a get waits for the writes of its key (timestamp rule 6)',
-  file: 'packages/replicas/src/leader-writes.ts',
+  file: 'packages/replicas/src/write-proposer.ts',
   test: 'packages/replicas/src/reads/ordered-gets',
 }
 const piggybacked = {
   row: 'rule: a write that a get has missed takes a new timestamp (timestamp rule 7)',
-  file: 'packages/replicas/src/leader-writes.ts',
+  file: 'packages/replicas/src/leader-proposer.ts',
   test: 'packages/replicas/src/piggybacked-timestamps',
 }
 const expiry = {
   row: 'rule: a transaction commits before the values in its conditions expire',
   test: 'packages/simulator/src/scenarios/strict-serializability',
 }
-const reads = 'packages/replicas/src/reads/replica-reads.ts'
+const reads = 'packages/replicas/src/reads/replica-read-handler.ts'
 
 /** @type {readonly import('./mutants.mjs').Mutant[]} */
 export const strictSerializabilityMutants = [

@@ -18,7 +18,7 @@ export const transactionMutants = [
   {
     name: 'read-ignores-intents',
     row: 'rule: a read that finds an intent checks the transaction record',
-    file: 'packages/replicas/src/reads/intent-decisions.ts',
+    file: 'packages/replicas/src/reads/transaction-outcome-cache.ts',
     find: "return intent.mutation.kind !== 'check' && intent.since < this.at",
     put: "return intent.mutation.kind !== 'check' && intent.since < 0",
     test: 'packages/replicas/src/reads/locked-reads',
@@ -28,7 +28,7 @@ export const transactionMutants = [
   {
     name: 'latest-read-ignores-intents',
     row: 'rule: a read of the latest value checks intents at a fresh timestamp',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: 'if (isChanging(transactions, request.keys)) this.#decideNow',
     put: 'if (request.keys.length === 0) this.#decideNow',
     test: 'packages/replicas/src/reads/locked-reads',
@@ -38,7 +38,7 @@ export const transactionMutants = [
   {
     name: 'latest-read-without-timestamp',
     row: 'rule: a transaction that a read skipped cannot commit below earlier acknowledged writes',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: 'shared.lookUpOutcome(intent, decisions.at)',
     put: 'shared.lookUpOutcome(intent, request.at)',
     test: 'packages/replicas/src/reads/locked-reads',
@@ -55,7 +55,7 @@ export const transactionMutants = [
   {
     name: 'any-of-several-changes-is-seen',
     row: 'rule: a read sees the newest of several committed intents',
-    file: 'packages/replicas/src/reads/intent-decisions.ts',
+    file: 'packages/replicas/src/reads/transaction-outcome-cache.ts',
     find: 'if (version <= (versions.get(key) ?? 0)) continue',
     put: 'if (version === 0) continue',
     test: 'packages/replicas/src/reads/locked-reads',
@@ -72,7 +72,7 @@ export const transactionMutants = [
   {
     name: 'intent-without-record-is-aborted',
     row: 'rule: a read that finds no transaction record checks the intent again',
-    file: 'packages/replicas/src/reads/intent-decisions.ts',
+    file: 'packages/replicas/src/reads/transaction-outcome-cache.ts',
     find: "return state === 'absent'\n",
     put: "return state === 'absent' && version > 0\n",
     test: 'packages/replicas',
@@ -80,7 +80,7 @@ export const transactionMutants = [
   {
     name: 'record-read-without-raising-the-max-read-timestamp',
     row: 'rule: a transaction that a read saw as pending commits above that read',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: 'if (request.at > 0) order.raiseMaxReadTimestamp(request.at)',
     put: "if (request.at > 0 && request.kind !== 'outcome') order.raiseMaxReadTimestamp(request.at)",
     test: 'packages/replicas',

@@ -185,7 +185,7 @@ export const watchMutants = [
   {
     name: 'deposed-leader-closes',
     row: 'rule: closing confirms the leader',
-    file: 'packages/replicas/src/reads/confirmations.ts',
+    file: 'packages/replicas/src/reads/leadership-confirmer.ts',
     find: 'peer?.term === round.term',
     put: 'peer !== undefined',
     test: 'packages/simulator/src/scenarios/watch-faults',

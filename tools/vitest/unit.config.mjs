@@ -23,7 +23,7 @@ const SLOW = [
   'packages/cordillera/src/simulate/simulate.test.ts',
   'packages/node/src/joining/cluster-bootstrap.test.ts',
   'packages/ranges/src/data/keyspace.test.ts',
-  'packages/replicas/src/{replicas,snapshots/snapshots}.test.ts',
+  'packages/replicas/src/{multi-raft-host,snapshots/snapshots}.test.ts',
   'packages/router/src/**/transaction-view.test.ts',
   'packages/rpc/src/sockets/web-socket-transport.test.ts',
   'packages/runtime/src/{leveldb/{classic-level-engine,engine-contract,verify-*},startup/start,tls/tls}.test.ts',

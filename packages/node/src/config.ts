@@ -2,7 +2,7 @@ import type { JoinStatus } from '@cordillera/api'
 import type { Clock, Logger, NodeId, Random, Release, RequestCounter } from '@cordillera/base'
 import type { NodeContext } from '@cordillera/range-operations'
 import type { Authenticator } from '@cordillera/ranges'
-import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
+import type { MultiRaftLimits, ReplicaObserver } from '@cordillera/replicas'
 import type { RouterOptions } from '@cordillera/router'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
@@ -36,7 +36,7 @@ export interface NodeConfig {
    * Only for a node that never has peers.
    */
   readonly skipsSyncs?: boolean | undefined
-  readonly replicas: ReplicasLimits
+  readonly replicas: MultiRaftLimits
   /** The approximate interval between two scrubs of a range. */
   readonly scrubMs: number
   readonly log: {

@@ -15,7 +15,7 @@ import {
 } from '@cordillera/placement'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID, WATCH_HISTORY } from '@cordillera/ranges'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import { IdAllocator, type Router, SystemTable } from '@cordillera/router'
 import type { RpcEndpoint } from '@cordillera/rpc'
 import { isStandalone } from './config.js'
@@ -31,7 +31,7 @@ export interface ControlPlaneDeps
   > {
   readonly rpc: RpcEndpoint
   readonly router: Router
-  readonly replicas: Replicas
+  readonly replicas: MultiRaftHost
   readonly operations: RangeOperations
   readonly members: NodeMembership
   readonly load: RangeLoadMeter

@@ -28,7 +28,7 @@ import {
 } from '@cordillera/placement'
 import { RangeOperations } from '@cordillera/range-operations'
 import type { KeySpan } from '@cordillera/ranges'
-import type { Replicas, SyncReads } from '@cordillera/replicas'
+import type { MultiRaftHost, SyncLocalReader } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import { defineRpc, type PeerHandlers, PeerLinks, RpcEndpoint, refusingHandlers, schema } from '@cordillera/rpc'
 import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
@@ -93,7 +93,7 @@ export class CordilleraNode {
   readonly idleTimers: IdleTimers
   readonly router: Router
   readonly snapshots: ReadSnapshotTracker
-  readonly syncReads: SyncReads
+  readonly syncReader: SyncLocalReader
   readonly operations: RangeOperations
   readonly placement: PlacementClient
   readonly presplitter: RangePresplitter
@@ -141,7 +141,7 @@ export class CordilleraNode {
     const fsyncs = new LatencyWindow()
     const resources = new UtilizationMeter({ clock, busyMs: platform.busyMs })
     // The log opens before the replicas exist.
-    let replicas: Replicas | undefined
+    let replicas: MultiRaftHost | undefined
     let space: DiskSpaceMeter | undefined
     const log = await RaftLog.open({
       disk: platform.logDisk,
@@ -267,11 +267,11 @@ export class CordilleraNode {
       onStoreChanged: () => this.#maintenance.storeGossip.broadcast(),
       onFatal: (error) => this.fail(error),
     })
-    const { timestamps, router, replicas, syncReads } = this.#data
+    const { timestamps, router, replicas, syncReader } = this.#data
     const { snapshots } = timestamps
     this.router = router
     this.snapshots = snapshots
-    this.syncReads = syncReads
+    this.syncReader = syncReader
 
     const members = new NodeMembership({
       config,

@@ -1,7 +1,7 @@
 import type { NodeId } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { Replicas, SyncReads } from '@cordillera/replicas'
+import { MultiRaftHost, SyncLocalReader } from '@cordillera/replicas'
 import { Router, type RouterOptions } from '@cordillera/router'
 import { RangeDirectory } from '@cordillera/rpc'
 import { type SystemRange, TimestampClient, TimestampOracle } from '@cordillera/timestamps'
@@ -41,8 +41,8 @@ export class DataPath {
   readonly oracle: TimestampOracle
   readonly timestamps: TimestampClient
   readonly router: Router
-  readonly replicas: Replicas
-  readonly syncReads: SyncReads
+  readonly replicas: MultiRaftHost
+  readonly syncReader: SyncLocalReader
 
   constructor(deps: DataPathDeps) {
     const { config, platform, identity, protocol, idleTimers, stateStore, log, links } = deps
@@ -92,7 +92,7 @@ export class DataPath {
       logger,
       openWatch: (plan) => deps.watches().open(plan),
     })
-    this.replicas = new Replicas({
+    this.replicas = new MultiRaftHost({
       nodeId,
       clock,
       idleTimers,
@@ -119,6 +119,6 @@ export class DataPath {
       onFatal: deps.onFatal,
     })
 
-    this.syncReads = new SyncReads(this.replicas, this.oracle, clock)
+    this.syncReader = new SyncLocalReader(this.replicas, this.oracle, clock)
   }
 }

@@ -1,5 +1,5 @@
 import type { NodeId, RangeId } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import type { PeerLinks, RangeRequest, RangeSender, ReplicaTerm } from '@cordillera/rpc'
 
 /**
@@ -11,7 +11,7 @@ import type { PeerLinks, RangeRequest, RangeSender, ReplicaTerm } from '@cordill
  */
 export function nodeRangeSender(
   self: NodeId,
-  replicas: () => Pick<Replicas, 'execute' | 'replica' | 'piggybacked'>,
+  replicas: () => Pick<MultiRaftHost, 'execute' | 'replica' | 'piggybacked'>,
   links: Pick<PeerLinks, 'sendRequest' | 'isUp' | 'roundTripMs' | 'isBackedUp'>,
 ): RangeSender {
   const senderTermFor = (rangeId: RangeId): ReplicaTerm => {

@@ -1,5 +1,5 @@
 import { SweepSchedule } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import { defineRpc, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
@@ -16,10 +16,10 @@ const INTERVAL_SEC = 5
 /** Leaders tell their followers how far they may compact their logs. */
 export class ReplicatedIndexGossip {
   readonly #rpc: RpcEndpoint
-  readonly #replicas: Replicas
+  readonly #replicas: MultiRaftHost
   readonly #sweeps = new SweepSchedule(INTERVAL_SEC)
 
-  constructor(rpc: RpcEndpoint, replicas: Replicas) {
+  constructor(rpc: RpcEndpoint, replicas: MultiRaftHost) {
     this.#rpc = rpc
     this.#replicas = replicas
     rpc.handle(REPLICATED, (indexes) => replicas.retention.onReplicated(indexes))

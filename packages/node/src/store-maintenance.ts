@@ -1,5 +1,5 @@
 import type { NodeId } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import type { RpcEndpoint } from '@cordillera/rpc'
 import type { OpenedParts } from './opened-parts.js'
 import { ReplicatedIndexGossip } from './replicated-index-gossip.js'
@@ -11,7 +11,7 @@ import { StoreHealthGossip } from './store/store-health-gossip.js'
 export interface StoreMaintenanceDeps extends Pick<OpenedParts, 'config' | 'platform' | 'stateStore' | 'log'> {
   readonly replicaList: ReplicaListFile
   readonly rpc: RpcEndpoint
-  readonly replicas: Replicas
+  readonly replicas: MultiRaftHost
   nodes(): readonly NodeId[]
   isClosed(): boolean
 }

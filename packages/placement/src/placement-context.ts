@@ -1,6 +1,6 @@
 import type { Clock, Logger, NodeId } from '@cordillera/base'
 import type { RangeFinder, RangeOperations } from '@cordillera/range-operations'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import type { Router, SystemTable } from '@cordillera/router'
 import type { PeerLinks, RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
@@ -14,7 +14,7 @@ export interface PlacementContext {
   readonly rpc: RpcEndpoint
   readonly links: PeerLinks
   readonly stateStore: StateStore
-  readonly replicas: Replicas
+  readonly replicas: MultiRaftHost
   readonly router: Router
   readonly table: SystemTable
   readonly operations: RangeOperations

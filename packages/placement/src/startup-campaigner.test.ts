@@ -1,5 +1,5 @@
 import { ManualClock } from '@cordillera/base'
-import type { ReplicaLinks, Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost, ReplicaLinks } from '@cordillera/replicas'
 import { expect, it } from 'vitest'
 import { StartupCampaigner } from './startup-campaigner.js'
 
@@ -14,8 +14,8 @@ function firstNode(up: readonly number[], unhealthy: readonly number[] = []) {
   const replicas = {
     replicas: () => all,
     storeMonitor: { isHealthy: (node: number) => !unhealthy.includes(node) },
-    campaigns: { add: ({ descriptor }: (typeof all)[number]) => campaigns.add(descriptor.rangeId) },
-  } as unknown as Replicas
+    campaignLimiter: { add: ({ descriptor }: (typeof all)[number]) => campaigns.add(descriptor.rangeId) },
+  } as unknown as MultiRaftHost
   const links = { isUp: (node: number) => up.includes(node) } as ReplicaLinks
   const placement = new StartupCampaigner({ nodeId: 1, replicas, links, clock })
   placement.onNodeUp()

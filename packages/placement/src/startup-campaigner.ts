@@ -1,10 +1,10 @@
 import type { Clock, NodeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
-import type { ReplicaLinks, Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost, ReplicaLinks } from '@cordillera/replicas'
 
 export interface StartupCampaignerDeps {
   readonly nodeId: NodeId
-  readonly replicas: Replicas
+  readonly replicas: MultiRaftHost
   readonly links: ReplicaLinks
   readonly clock: Clock
 }
@@ -39,7 +39,7 @@ export class StartupCampaigner {
       if (replica.core.role !== 'follower' || replica.core.leader !== 0) continue
       const preferred = preferredLeader(replica.descriptor, healthy) || preferredLeader(replica.descriptor, candidates)
       if (preferred !== nodeId) continue
-      if (hasLiveQuorum(replica.descriptor, live)) replicas.campaigns.add(replica)
+      if (hasLiveQuorum(replica.descriptor, live)) replicas.campaignLimiter.add(replica)
     }
   }
 

@@ -28,7 +28,7 @@ function stage(nodeId: number) {
   const abort = vi.fn(async () => 'over')
   const running = [transaction.sequence]
   const rpc = { canReach: () => true, handle: () => {}, tryCall: async () => running }
-  const leaders = [{ isUsable: true, descriptor, state: { metadata } }]
+  const leaders = [{ isReadyLeader: true, descriptor, state: { metadata } }]
   const cleaner = new AbandonedTransactionResolver({
     ...{ nodeId: 1, identity: { incarnation: 2 }, clock, logger: silentLogger, rpc },
     replicas: { awake: () => leaders },

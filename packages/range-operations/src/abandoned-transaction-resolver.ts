@@ -100,7 +100,7 @@ export class AbandonedTransactionResolver {
     const tables = new Map<RangeId, TransactionTable>()
     for (const replica of this.#deps.replicas.awake()) {
       const { transactions } = replica.state.metadata
-      if (replica.isUsable && !transactions.isEmpty) tables.set(replica.descriptor.rangeId, transactions)
+      if (replica.isReadyLeader && !transactions.isEmpty) tables.set(replica.descriptor.rangeId, transactions)
     }
     for (const [rangeId, table] of tables)
       for (const record of table.records()) {

@@ -97,7 +97,7 @@ export class ExpiredKeyDeleter {
     const { clock, stateStore, replicas, snapshots } = this.#deps
     const at = await openSnapshot(this.#deps)
     snapshots.close(at, false)
-    if (hasRecords) await this.#collectRecords(replicas.aged.note(at))
+    if (hasRecords) await this.#collectRecords(replicas.idempotencyHorizon.note(at))
     let from: Key | undefined
     let writes = stateStore.expiries.expiringWrites
     let expired: readonly Key[] = []
@@ -137,7 +137,7 @@ export class ExpiredKeyDeleter {
   /** The keys whose ranges this node leads, each with its range. */
   #ledHere(keys: readonly Key[]): (readonly [Span, Key])[] {
     if (keys.length === 0) return []
-    const leaders = [...this.#deps.replicas.replicas()].filter(({ isUsable }) => isUsable)
+    const leaders = [...this.#deps.replicas.replicas()].filter(({ isReadyLeader }) => isReadyLeader)
     const led = leaders.map(({ descriptor }) => descriptor).sort((a, b) => (a.start < b.start ? -1 : 1))
     return keys.flatMap((key) => {
       const range = firstEndingAfter(led, { start: key, end: null })

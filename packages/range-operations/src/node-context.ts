@@ -10,7 +10,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import type { RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
@@ -24,7 +24,7 @@ export interface NodeContext {
   readonly firstRangeId: RangeId
   readonly firstReplicaId: ReplicaId
   readonly rpc: RpcEndpoint
-  readonly replicas: Replicas
+  readonly replicas: MultiRaftHost
   readonly stateStore: StateStore
   readonly router: Router
   readonly snapshots: SnapshotSource

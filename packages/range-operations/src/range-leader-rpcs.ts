@@ -75,7 +75,7 @@ export class RangeLeaderRpcs {
     this.#deps.rpc.handle(step, (request) => {
       const replica = this.#deps.replicas.replica(step.rangeOf(request))
       if (replica?.core.role !== 'leader') return 'not-leader'
-      return replica.isUsable ? handler(replica, request) : 'running'
+      return replica.isReadyLeader ? handler(replica, request) : 'running'
     })
   }
 

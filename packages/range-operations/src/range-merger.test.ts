@@ -95,7 +95,7 @@ describe('a right range that runs its own merge', () => {
         lastMerge: 2,
       },
       core: { role: 'leader' },
-      isUsable: true,
+      isReadyLeader: true,
       proposeAdmin: (command: AdminCommand, reply: (reply: object) => void) => {
         proposed.push(command)
         reply({ kind: 'written' })
@@ -124,7 +124,7 @@ describe('a merge whose right range looks misaligned to the left leader', () => 
     ['is impossible if the other nodes agree', misaligned, 'impossible'],
   ])('%s', async (_name, newest, outcome) => {
     const descriptor = { ...aligned, rangeId: 60, start: 'a', end: 'm' }
-    const replicas = { replica: () => ({ descriptor, core: { role: 'leader' }, isUsable: true }) }
+    const replicas = { replica: () => ({ descriptor, core: { role: 'leader' }, isReadyLeader: true }) }
     const rpc = new RpcEndpoint(1, { isUp: () => true, callRpc: () => expect.unreachable() })
     mergingOf({ replicas, rpc, finder: { find: async () => misaligned, newest: async () => newest } })
     expect(await rpc.onRpc(2, 'merge', { ...ATTEMPT, key: 'm' })).toBe(outcome)
@@ -140,7 +140,7 @@ describe('a merge attempt that the left range lost in a recovery', () => {
     const replica = {
       descriptor: descriptor.rangeId === 60 ? idle : descriptor,
       core: { role: 'leader' },
-      isUsable: true,
+      isReadyLeader: true,
       proposeAdmin: (command: AdminCommand, reply: (reply: object) => void) => {
         proposed.push(command)
         reply({ kind: 'written' })

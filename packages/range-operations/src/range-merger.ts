@@ -160,7 +160,7 @@ export class RangeMerger {
   onRound(): void {
     for (const replica of this.#deps.replicas.awake()) {
       const { rangeId, merge } = replica.descriptor
-      if (merge === undefined || !replica.isUsable) {
+      if (merge === undefined || !replica.isReadyLeader) {
         this.#rounds.delete(rangeId)
         continue
       }

@@ -43,7 +43,7 @@ export class RangeSplitter {
     deps.rpc.handle(MIDDLE_KEY, async (rangeId) => {
       const replica = deps.replicas.replica(rangeId)
       // A new leader may not have applied the range's data yet.
-      if (replica?.core.role !== 'leader' || !replica.isUsable) return null
+      if (replica?.core.role !== 'leader' || !replica.isReadyLeader) return null
       return { key: (await this.#findMiddleKey(replica)) ?? null }
     })
   }

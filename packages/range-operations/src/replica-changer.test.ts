@@ -13,7 +13,7 @@ function leading(places: typeof voters) {
     replicaId: 1,
     descriptor: { rangeId: 7, replicas: places },
     core: { role: 'leader', progressOf: () => undefined },
-    isUsable: true,
+    isReadyLeader: true,
     isResponsive: vi.fn(() => false),
     wake: vi.fn(),
     proposeChanges: vi.fn(() => ({ kind: 'proposed', index: 1 })),

@@ -55,7 +55,7 @@ beforeEach(() => {
 
 function storeOf(node: NodeId): RpcEndpoint {
   const replicas = (): Replica[] =>
-    RANGES.map((descriptor, i) => ({ descriptor, isUsable: leaders[i]!.includes(node) }) as Replica).reverse()
+    RANGES.map((descriptor, i) => ({ descriptor, isReadyLeader: leaders[i]!.includes(node) }) as Replica).reverse()
   const width = ({ start, end }: Span): number => end!.charCodeAt(0) - start.charCodeAt(0)
   const stateStore = {
     expiries: { expiringWrites: 0 },

@@ -207,7 +207,7 @@ export class SpanAdminHandler {
 
   async #measure(span: KeySpan): Promise<MeasuredPart[]> {
     const parts = [...this.#deps.replicas.replicas()]
-      .filter(({ isClosed, isUsable, descriptor }) => !isClosed && isUsable && spansOverlap(span, descriptor))
+      .filter(({ isClosed, isReadyLeader, descriptor }) => !isClosed && isReadyLeader && spansOverlap(span, descriptor))
       .map(({ descriptor }) => within(span, descriptor))
     const sizes = await mapLimited(parts, MEASUREMENTS_MAX, (part) =>
       this.#deps.stateStore.sizes.approximateBytes(part),

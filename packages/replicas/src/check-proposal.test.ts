@@ -3,17 +3,17 @@ import { type Descriptor, KEY_BYTES_MAX, keyspacePrefix, WriteBlockBuilder } fro
 import { type RangeRequest, REFUSED_INTERNAL } from '@cordillera/rpc'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
-import { Stores, stepOf, writeOf } from './testing/stores.js'
+import { stepOf, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 const KEY = `${keyspacePrefix('default')}k`
 const LONG_KEY = KEY + 'k'.repeat(KEY_BYTES_MAX)
 
-let stores: Stores
+let stores: TestStoreCluster
 let range: Descriptor
 let leader: Replica
 let lastIndex: number
 beforeEach(async () => {
-  stores = await Stores.open(3, 1)
+  stores = await TestStoreCluster.open(3, 1)
   await stores.untilLedBy(1)
   range = stores.descriptors[1]!
   leader = stores.stores.get(1)!.replicas.replica(range.rangeId)!

@@ -3,30 +3,30 @@ import type { Entry, RaftGroup } from '@cordillera/raft-core'
 import type { AdminCommand } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
 import type { ReplicaState } from '@cordillera/storage'
-import type { AgedTimestamps } from './aged-timestamps.js'
-import type { Elections } from './elections.js'
+import type { ElectionHistory } from './election-history.js'
+import type { IdempotencyGcHorizon } from './idempotency-gc-horizon.js'
+import type { KeyReservationTable } from './key-reservation-table.js'
+import type { MultiRaftCounters, MultiRaftOptions } from './multi-raft-options.js'
+import type { PendingProposals, ReplyTo } from './pending-proposals.js'
 import type { PiggybackedTimestamps } from './piggybacked-timestamps.js'
-import type { Proposals, ReplyTo } from './proposals.js'
-import type { Confirmations } from './reads/confirmations.js'
-import type { RecentGets } from './recent-gets.js'
-import type { ReplicasCounts, ReplicasOptions } from './replicas-options.js'
-import type { Reservations } from './reservations.js'
+import type { LeadershipConfirmer } from './reads/leadership-confirmer.js'
+import type { RecentGetTracker } from './recent-get-tracker.js'
 import type { StoreMonitor } from './store/store-monitor.js'
 import type { TimestampOrder } from './timestamp-order.js'
 import type { WriteThrottle } from './write-throttle.js'
 
 /** The services that all replicas of a store share. */
-export interface StoreContext extends ReplicasOptions {
+export interface StoreContext extends MultiRaftOptions {
   phase: 'running' | 'draining' | 'closed'
-  readonly counts: ReplicasCounts
-  readonly elections: Elections
+  readonly counts: MultiRaftCounters
+  readonly elections: ElectionHistory
   readonly storeMonitor: StoreMonitor
   readonly throttle: WriteThrottle
-  readonly aged: AgedTimestamps
+  readonly idempotencyHorizon: IdempotencyGcHorizon
   readonly piggybacked: PiggybackedTimestamps
-  readonly confirmations: Confirmations
-  readonly gets: RecentGets
-  readonly reservations: Reservations
+  readonly confirmer: LeadershipConfirmer
+  readonly gets: RecentGetTracker
+  readonly reservations: KeyReservationTable
   /** Stops the store. Only the first call has an effect. */
   readonly onFatal: (error: unknown) => void
 }
@@ -37,11 +37,11 @@ export interface ReplicaContext {
   readonly core: RaftGroup
   readonly state: ReplicaState
   readonly order: TimestampOrder
-  readonly proposals: Proposals
+  readonly proposals: PendingProposals
   /** Placement derives the range's load from these totals. */
   readonly counts: { readBytes: number }
   readonly leaderNode: NodeId
-  readonly isUsable: boolean
+  readonly isReadyLeader: boolean
   readonly isServing: boolean
   readonly isClosed: boolean
   markDirty(): void

@@ -2,14 +2,14 @@ import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import { type Descriptor, OUTCOME_UNREADABLE, WriteBlockBuilder, type WriteGuard } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
-import { keyIn, readOf, Stores, writeOf } from './testing/stores.js'
+import { keyIn, readOf, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 /** An error as LevelDB reports it. */
 const SHORTAGE = new Error('IO error: /db/000005.ldb: Too many open files')
 
 /** Flushes `keys` on every store, and drops their values from memory. */
 async function withFlushed(nodes: number, keys: (descriptor: Descriptor) => readonly Key[]) {
-  const stores = await Stores.open(nodes, 2)
+  const stores = await TestStoreCluster.open(nodes, 2)
   await stores.untilLedBy(1)
   const descriptor = stores.descriptors[1]!
   for (const key of keys(descriptor)) await stores.execute(writeOf(descriptor, key, `value of ${key}`))
@@ -22,7 +22,7 @@ async function withFlushed(nodes: number, keys: (descriptor: Descriptor) => read
   return { stores, descriptor }
 }
 
-async function damage(stores: Stores, nodeId: number, key: Key): Promise<void> {
+async function damage(stores: TestStoreCluster, nodeId: number, key: Key): Promise<void> {
   const batch = stores.stores.get(nodeId)!.engine.batch()
   batch.put(`d${key}`, Buffer.from('these bytes have rotted'))
   await stores.clock.run(batch.write())
@@ -115,7 +115,7 @@ describe('a value that one of three replicas cannot read', () => {
 })
 
 it('a defect in one replica stops that replica, not its store', async () => {
-  const stores = await Stores.open(1, 2)
+  const stores = await TestStoreCluster.open(1, 2)
   await stores.untilLed()
   const [, broken, other] = stores.descriptors
   const { replicas, stateStore, fatal } = stores.stores.get(1)!

@@ -28,11 +28,11 @@ import {
 } from '@cordillera/ranges'
 import type { RangeReply } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
+import { ApplyStateView } from './apply-state-view.js'
 import type { ReplicaContext } from './context.js'
 import { changeDescriptor, leaveDescriptor } from './membership.js'
-import { isAlone, SPLIT_BASE } from './open-raft-group.js'
-import type { PendingBlock } from './proposals.js'
-import { StateView } from './state-view.js'
+import { isSoleVoter, SPLIT_BASE } from './open-raft-group.js'
+import type { PendingBlock } from './pending-proposals.js'
 import { WAITING_FLUSHES_MAX } from './store/flush-schedule.js'
 
 /**
@@ -43,14 +43,14 @@ export class EntryApplier {
   readonly #replica: ReplicaContext
   readonly #store: StateStore
   /** For entries without conditions. */
-  readonly #view: StateView
+  readonly #view: ApplyStateView
   /** The rows that the next entry has read so far. */
-  #unfinished: StateView | undefined
+  #unfinished: ApplyStateView | undefined
 
   constructor(replica: ReplicaContext) {
     this.#replica = replica
     this.#store = replica.shared.stateStore
-    this.#view = new StateView(replica.state, this.#store)
+    this.#view = new ApplyStateView(replica.state, this.#store)
   }
 
   /**
@@ -117,10 +117,10 @@ export class EntryApplier {
     return flushed
   }
 
-  #viewFor(entry: Entry): StateView {
+  #viewFor(entry: Entry): ApplyStateView {
     if (this.#unfinished !== undefined) return this.#unfinished
     const conditions = conditionsOf(entry.bytes, ENTRY_HEADER_BYTES)
-    return conditions === undefined ? this.#view : new StateView(this.#replica.state, this.#store, conditions)
+    return conditions === undefined ? this.#view : new ApplyStateView(this.#replica.state, this.#store, conditions)
   }
 
   #applyAdmin(entry: Entry, command: AdminCommand): void {
@@ -147,7 +147,7 @@ export class EntryApplier {
   }
 
   /** With `held`, the waiting requests are added to it instead of being answered. */
-  #applyCommands(entry: Entry, view: StateView, held?: PendingBlock[]): readonly BlockResult[] {
+  #applyCommands(entry: Entry, view: ApplyStateView, held?: PendingBlock[]): readonly BlockResult[] {
     const { state, order, proposals } = this.#replica
     // Only the proposer needs results.
     const wantResults = proposals.size > 0
@@ -214,7 +214,7 @@ export class EntryApplier {
    */
   #hasLostFreeze(command: MergeCommand): boolean {
     const plan = this.#planMerge(command)
-    return plan !== undefined && plan.frozen === undefined && !isAlone(this.#replica.state)
+    return plan !== undefined && plan.frozen === undefined && !isSoleVoter(this.#replica.state)
   }
 
   /** Returns undefined if the command has no effect. */

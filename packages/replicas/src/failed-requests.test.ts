@@ -1,8 +1,8 @@
 import { expect, it, vi } from 'vitest'
-import { keyIn, Stores, writeOf } from './testing/stores.js'
+import { keyIn, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 it.each(['before', 'after'])('a replica that throws %s it has queued a request answers it once', async (when) => {
-  const stores = await Stores.open(3, 1)
+  const stores = await TestStoreCluster.open(3, 1)
   const leader = await stores.untilLedBy(1)
   const range = stores.descriptors[1]!
   const replica = leader.replica(range.rangeId)!
@@ -18,7 +18,7 @@ it.each(['before', 'after'])('a replica that throws %s it has queued a request a
 })
 
 it("an exception in a caller's callback does not stop the replica that is answering", async () => {
-  const stores = await Stores.open(1, 1)
+  const stores = await TestStoreCluster.open(1, 1)
   const leader = await stores.untilLedBy(1)
   const range = stores.descriptors[1]!
   const write = writeOf(range, keyIn(range, 'k'), 'v')

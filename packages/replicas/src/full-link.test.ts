@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
-import { keyIn, Stores, writeOf } from './testing/stores.js'
+import { keyIn, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 it('a leader whose link is full sends each entry once, and in order', async () => {
-  const stores = await Stores.open(2, 1, { appendBytesMax: 1, entryBytesMax: 1 })
+  const stores = await TestStoreCluster.open(2, 1, { appendBytesMax: 1, entryBytesMax: 1 })
   const leader = await stores.untilLedBy(1)
   const range = stores.descriptors[1]!
   await stores.execute(writeOf(range, keyIn(range, 'first'), 'v'))

@@ -1,5 +1,5 @@
 /*
- * A model of one get as `NodeGets` serves it, for the model checker spin. It accompanies the proofs
+ * A model of one get as `MultiRangeGetHandler` serves it, for the model checker spin. It accompanies the proofs
  * "Confirming a leader" and "Gets of many ranges" in timestamp-order.ts. Nothing ties it to the
  * code, so change it when those rules change. `npm run nightly -- gets-model` checks it.
  *

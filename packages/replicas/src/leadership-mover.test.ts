@@ -1,12 +1,12 @@
 import { expect, it } from 'vitest'
 import { TRANSFER_INTERVAL_MS } from './leadership-mover.js'
-import { keyIn, Stores, writeOf } from './testing/stores.js'
+import { keyIn, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 const SLOW = { condition: 'slow', space: 'ample' } as const
 
 /** Node 1 leads a range of three replicas. All else being equal, its successor is node 2. */
 async function ledByFirst() {
-  const stores = await Stores.open(3, 1)
+  const stores = await TestStoreCluster.open(3, 1)
   const replicas = await stores.untilLedBy(1)
   const descriptor = stores.descriptors[1]!
   const write = () => stores.execute(writeOf(descriptor, keyIn(descriptor, 'k'), 'v'))

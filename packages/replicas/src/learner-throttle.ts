@@ -11,7 +11,7 @@ const GAIN_MIN = 0.1
  * If slower writes did not help, they run at full speed for this many rounds. A learner that cannot
  * be helped then slows its range only now and then.
  */
-const REST_ROUNDS = 6
+const COOLDOWN_ROUNDS = 6
 
 type Phase =
   | { readonly kind: 'free' | 'open' }
@@ -36,7 +36,7 @@ export class LearnerThrottle {
   /** The lag at the start of this round, or 0 if no learner is behind. */
   #lagBytes = 0
   #checks = 0
-  #restRounds = 0
+  #cooldownRounds = 0
 
   /** `onOpened` is called when the writes that were held may go on. */
   constructor(onOpened: () => void) {
@@ -69,7 +69,7 @@ export class LearnerThrottle {
   reset(): void {
     this.#lagBytes = 0
     this.#checks = 0
-    this.#restRounds = 0
+    this.#cooldownRounds = 0
     this.#open(FREE)
   }
 
@@ -80,9 +80,9 @@ export class LearnerThrottle {
     if (this.#phase !== FREE) {
       if (gain > 0) return
       // The learner's own link or disk is too slow, and must not set the pace of the range.
-      this.#restRounds = REST_ROUNDS
+      this.#cooldownRounds = COOLDOWN_ROUNDS
       this.#open(FREE)
-    } else if (--this.#restRounds <= 0 && gain < GAIN_MIN) this.#phase = OPEN
+    } else if (--this.#cooldownRounds <= 0 && gain < GAIN_MIN) this.#phase = OPEN
   }
 
   #open(next: Phase): void {

@@ -1,10 +1,10 @@
 import { OUTCOME_FORGOTTEN, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeReply } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
-import { keyIn, Stores, writeOf } from './testing/stores.js'
+import { keyIn, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 it('a node that replays its logs waits for flushes instead of filling its memory', async () => {
-  const stores = await Stores.open(1, 4, { stateFlushMs: 1e9 })
+  const stores = await TestStoreCluster.open(1, 4, { stateFlushMs: 1e9 })
   await stores.untilLed()
   const value = 'x'.repeat(10_000)
   const ranges = stores.descriptors.slice(1)
@@ -22,7 +22,7 @@ it('a node that replays its logs waits for flushes instead of filling its memory
 })
 
 it('leaders shrink dedup tables that outgrow the memory, and nothing runs twice', async () => {
-  const stores = await Stores.open(3, 1, { intentBytesMax: 200_000 })
+  const stores = await TestStoreCluster.open(3, 1, { intentBytesMax: 200_000 })
   await stores.untilLed()
   const range = stores.descriptors[1]!
   const write = (nodeId: number): Promise<RangeReply> => {
@@ -43,7 +43,7 @@ it('leaders shrink dedup tables that outgrow the memory, and nothing runs twice'
 })
 
 it("a client's write for another range's key stays out of the log", async () => {
-  const stores = await Stores.open(1, 2)
+  const stores = await TestStoreCluster.open(1, 2)
   const replicas = await stores.untilLedBy(1)
   const [own, other] = [stores.descriptors[1]!, stores.descriptors[2]!]
   await stores.execute(writeOf(other, keyIn(other, 'k'), 'v'))

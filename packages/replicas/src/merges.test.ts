@@ -2,7 +2,7 @@ import { type AdminCommand, type Descriptor, isFrozenBy, WriteBlockBuilder } fro
 import { DEFERRED, type RangeReply, type RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
-import { readOf, type Store, Stores, writeOf } from './testing/stores.js'
+import { readOf, type TestStore, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 const LEFT = 2
 const RIGHT = 3
@@ -10,8 +10,8 @@ const ATTEMPT = 9
 const limits = { retainedEntriesMax: 20, stateFlushMs: 300 }
 
 /** Opens two adjacent ranges with one key each. */
-async function open(nodes = 3): Promise<{ stores: Stores; left: Descriptor; right: Descriptor }> {
-  const stores = await Stores.open(nodes, 2, limits)
+async function open(nodes = 3): Promise<{ stores: TestStoreCluster; left: Descriptor; right: Descriptor }> {
+  const stores = await TestStoreCluster.open(nodes, 2, limits)
   await stores.untilLed()
   const [, left, right] = stores.descriptors as [Descriptor, Descriptor, Descriptor]
   await write(stores, left, 'b', 'left')
@@ -19,33 +19,33 @@ async function open(nodes = 3): Promise<{ stores: Stores; left: Descriptor; righ
   return { stores, left, right }
 }
 
-async function write(stores: Stores, range: Descriptor, key: string, value: string): Promise<void> {
+async function write(stores: TestStoreCluster, range: Descriptor, key: string, value: string): Promise<void> {
   expect(await stores.execute(writeOf(range, key, value))).toMatchObject({ kind: 'written' })
 }
 
-async function read(stores: Stores, range: Descriptor, key: string, at = 0): Promise<string | undefined> {
+async function read(stores: TestStoreCluster, range: Descriptor, key: string, at = 0): Promise<string | undefined> {
   const reply = await stores.execute(readOf(range, key, at))
   if (reply.kind !== 'values') throw new Error(`${reply.kind} ${'reason' in reply ? reply.reason : ''}`)
   const [value] = reply.values
   return value && new TextDecoder().decode(value.value)
 }
 
-function replicaAt({ replicas }: Store, rangeId: number): Replica | undefined {
+function replicaAt({ replicas }: TestStore, rangeId: number): Replica | undefined {
   return replicas.replica(rangeId)
 }
 
-function rangeAt(stores: Stores, rangeId: number): Descriptor {
+function rangeAt(stores: TestStoreCluster, rangeId: number): Descriptor {
   return replicaAt(stores.leaderOf(rangeId)!, rangeId)!.descriptor
 }
 
-async function command(stores: Stores, rangeId: number, admin: AdminCommand): Promise<RangeReply> {
+async function command(stores: TestStoreCluster, rangeId: number, admin: AdminCommand): Promise<RangeReply> {
   const replies: RangeReply[] = []
   replicaAt(stores.leaderOf(rangeId)!, rangeId)!.proposeAdmin(admin, (reply) => replies.push(reply))
   await stores.until(() => replies.length > 0, `the end of ${admin.kind}`)
   return replies[0]!
 }
 
-async function freeze(stores: Stores, attempt = ATTEMPT): Promise<void> {
+async function freeze(stores: TestStoreCluster, attempt = ATTEMPT): Promise<void> {
   const [left, right] = [rangeAt(stores, LEFT), rangeAt(stores, RIGHT)]
   const begin = { kind: 'begin', version: left.epoch.version, rightId: RIGHT, attempt } as const
   expect(await command(stores, LEFT, begin)).toMatchObject({ kind: 'written' })
@@ -54,9 +54,9 @@ async function freeze(stores: Stores, attempt = ATTEMPT): Promise<void> {
 }
 
 /** Waits until the freeze is durable on every store. */
-async function untilFrozen(stores: Stores): Promise<void> {
+async function untilFrozen(stores: TestStoreCluster): Promise<void> {
   const all = [...stores.stores.values()]
-  const isFrozen = (store: Store): boolean => isFrozenBy(replicaAt(store, RIGHT)!.descriptor, LEFT, ATTEMPT)
+  const isFrozen = (store: TestStore): boolean => isFrozenBy(replicaAt(store, RIGHT)!.descriptor, LEFT, ATTEMPT)
   await stores.until(() => all.every(isFrozen), 'a right that is frozen everywhere')
   const flushes = all.map(({ stateStore }) => stateStore.flush())
   let isFlushed = false
@@ -66,12 +66,12 @@ async function untilFrozen(stores: Stores): Promise<void> {
   await stores.until(() => isFlushed, 'flushes')
 }
 
-function mergeOf(stores: Stores): AdminCommand {
+function mergeOf(stores: TestStoreCluster): AdminCommand {
   return { kind: 'merge', epoch: rangeAt(stores, LEFT).epoch, attempt: ATTEMPT, right: rangeAt(stores, RIGHT) }
 }
 
-async function untilMerged(stores: Stores): Promise<void> {
-  const isMerged = (store: Store): boolean =>
+async function untilMerged(stores: TestStoreCluster): Promise<void> {
+  const isMerged = (store: TestStore): boolean =>
     replicaAt(store, RIGHT) === undefined && replicaAt(store, LEFT)?.descriptor.end === null
   await stores.until(() => [...stores.stores.values()].every(isMerged), 'one range on every store')
 }
@@ -238,7 +238,7 @@ describe('a merge', () => {
 })
 
 describe('a store that missed a merge', () => {
-  async function withoutOne(): Promise<{ stores: Stores; away: Store }> {
+  async function withoutOne(): Promise<{ stores: TestStoreCluster; away: TestStore }> {
     const { stores } = await open()
     await freeze(stores)
     await untilFrozen(stores)

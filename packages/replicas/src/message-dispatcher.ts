@@ -2,10 +2,10 @@ import type { NodeId, RangeId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RangeReply, SnapshotMessage, TermsRequest } from '@cordillera/rpc'
-import { abandonLeader, abandonSilentLeader } from './campaigns.js'
+import type { AwakeGroupTicker } from './awake-group-ticker.js'
+import { abandonLeader, abandonSilentLeader } from './campaign-limiter.js'
 import type { StoreContext } from './context.js'
 import type { LeadershipMover } from './leadership-mover.js'
-import type { AwakeGroups } from './quiescence.js'
 import type { ReplicaRegistry } from './replica-registry.js'
 import type { SnapshotReceiver } from './snapshots/snapshot-receiver.js'
 import type { SnapshotSender } from './snapshots/snapshot-sender.js'
@@ -13,7 +13,7 @@ import type { LogRetention } from './store/log-retention.js'
 
 interface DispatcherDeps {
   readonly registry: ReplicaRegistry
-  readonly awake: AwakeGroups
+  readonly awake: AwakeGroupTicker
   readonly sender: SnapshotSender
   readonly receiver: SnapshotReceiver
   readonly retention: LogRetention

@@ -2,8 +2,8 @@ import { FIRST_PROTOCOL, SeededRandom } from '@cordillera/base'
 import { RangeMetadata } from '@cordillera/ranges'
 import type { GroupLog, ReplicaState } from '@cordillera/storage'
 import { describe, expect, it } from 'vitest'
+import { defaultMultiRaftLimits } from './multi-raft-options.js'
 import { isOutdated, openRaftGroup } from './open-raft-group.js'
-import { defaultReplicasLimits } from './replicas-options.js'
 
 /** A log that ends at `end`. */
 function logWith(end: readonly [index: number, term: number]): GroupLog {
@@ -40,7 +40,7 @@ function open(state: ReplicaState, log: GroupLog) {
   return openRaftGroup(state, log, {
     protocol: FIRST_PROTOCOL,
     random: new SeededRandom(1),
-    limits: defaultReplicasLimits,
+    limits: defaultMultiRaftLimits,
   })
 }
 

@@ -3,7 +3,7 @@ import { type HardState, RaftGroup } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { GroupLog, RaftLog, ReplicaRecords, ReplicaState } from '@cordillera/storage'
 import { configurationOf } from './membership.js'
-import type { ReplicasOptions } from './replicas-options.js'
+import type { MultiRaftOptions } from './multi-raft-options.js'
 
 /**
  * The log of a split's right half starts after this imaginary entry. No log contains it, so a store
@@ -26,7 +26,7 @@ const UNWRITTEN_COMMITS_MAX = 64
 export function openRaftGroup(
   state: ReplicaState,
   log: GroupLog,
-  { random, limits, protocol }: Pick<ReplicasOptions, 'random' | 'limits' | 'protocol'>,
+  { random, limits, protocol }: Pick<MultiRaftOptions, 'random' | 'limits' | 'protocol'>,
 ): RaftGroup {
   const { descriptor, replicaId } = state
   if (state.appliedTerm > log.hardState.term) {
@@ -71,7 +71,7 @@ export function isOutdated(state: ReplicaState, log: GroupLog): boolean {
 }
 
 /** Whether the range has no other voter. */
-export function isAlone({ descriptor, replicaId: own }: Pick<ReplicaState, 'descriptor' | 'replicaId'>): boolean {
+export function isSoleVoter({ descriptor, replicaId: own }: Pick<ReplicaState, 'descriptor' | 'replicaId'>): boolean {
   return descriptor.replicas.every(({ type, replicaId }) => type === 'learner' || replicaId === own)
 }
 

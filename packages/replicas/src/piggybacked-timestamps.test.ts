@@ -3,21 +3,21 @@ import type { Descriptor } from '@cordillera/ranges'
 import type { RangeReply, TimestampPiggyback, WriteRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
-import { getsOf, keyIn, readOf, type Store, Stores, writeOf } from './testing/stores.js'
+import { getsOf, keyIn, readOf, type TestStore, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 interface Scene {
-  readonly stores: Stores
+  readonly stores: TestStoreCluster
   readonly range: Descriptor
   readonly key: string
   /** Runs the oracle. */
-  readonly system: Store
+  readonly system: TestStore
   /** Leads `range`. */
-  readonly leader: Store
-  readonly third: Store
+  readonly leader: TestStore
+  readonly third: TestStore
 }
 
 async function open(where: 'together' | 'apart'): Promise<Scene> {
-  const stores = await Stores.open(3, 1)
+  const stores = await TestStoreCluster.open(3, 1)
   await stores.untilLed()
   const range = stores.descriptors[1]!
   const key = keyIn(range, 'k')
@@ -30,21 +30,21 @@ async function open(where: 'together' | 'apart'): Promise<Scene> {
   return { stores, range, key, system, leader, third: others[1]! }
 }
 
-async function moveTo(stores: Stores, { rangeId }: Descriptor, to: Store): Promise<void> {
+async function moveTo(stores: TestStoreCluster, { rangeId }: Descriptor, to: TestStore): Promise<void> {
   const leader = stores.leaderOf(rangeId)!
   if (leader !== to) leader.replicas.leaderships.move(leader.replicas.replica(rangeId)!, 'operator', to.nodeId)
-  await stores.until(() => to.replicas.replica(rangeId)!.isUsable, 'leadership has moved')
+  await stores.until(() => to.replicas.replica(rangeId)!.isReadyLeader, 'leadership has moved')
 }
 
 /** Builds the request as `from` would send it now. */
-function leaving(from: Store, to: Store, range: Descriptor, key: string, value: string): WriteRequest {
+function leaving(from: TestStore, to: TestStore, range: Descriptor, key: string, value: string): WriteRequest {
   const request = writeOf(range, key, value) as WriteRequest
   const piggyback = from.replicas.piggybacked.onLeaving(to.nodeId, 1)
   return piggyback === undefined ? request : { ...request, piggyback }
 }
 
 /** Returns the write's version, and the number of entries proposed on arrival. */
-async function arrive({ stores, range }: Scene, at: Store, request: WriteRequest): Promise<[Version, number]> {
+async function arrive({ stores, range }: Scene, at: TestStore, request: WriteRequest): Promise<[Version, number]> {
   const { core } = at.replicas.replica(range.rangeId)!
   const { lastIndex } = core
   const replies: RangeReply[] = []
@@ -155,7 +155,7 @@ async function openDeposed(): Promise<{ scene: Scene; late: WriteRequest }> {
     replica.core.onLeaderUnreachable()
     replica.markDirty()
   }
-  await stores.until(() => [other, third].some(({ replicas }) => replicas.replica(1)!.isUsable), 'a new oracle')
+  await stores.until(() => [other, third].some(({ replicas }) => replicas.replica(1)!.isReadyLeader), 'a new oracle')
   return { scene: { ...scene, system: other, leader: former }, late }
 }
 

@@ -6,7 +6,7 @@ import type { Replica } from './replica.js'
 
 it('counts a replica as touched until it has had its turn', async () => {
   const clock = new ManualClock()
-  const loop = new ReadyLoop({ clock, confirmations: { send() {} } } as unknown as StoreContext)
+  const loop = new ReadyLoop({ clock, confirmer: { send() {} } } as unknown as StoreContext)
   loop.takeTouched()
   loop.add({ core: {}, descriptor: { rangeId: 7 }, process() {} } as unknown as Replica)
   expect(loop.takeTouched()).toEqual(new Set([7]))

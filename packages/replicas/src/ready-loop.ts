@@ -1,9 +1,9 @@
 import type { RangeId } from '@cordillera/base'
 import type { Ready } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { AwakeGroupTicker } from './awake-group-ticker.js'
 import type { StoreContext } from './context.js'
-import { isAlone } from './open-raft-group.js'
-import { AwakeGroups } from './quiescence.js'
+import { isSoleVoter } from './open-raft-group.js'
 import type { Replica } from './replica.js'
 
 /** Keeps turns short enough for peers to hear from this node in between. */
@@ -15,7 +15,7 @@ const TURN_REPLICAS_MAX = 512
  * replica that throws does not affect the others. A failed sync stops the store.
  */
 export class ReadyLoop {
-  readonly awake: AwakeGroups
+  readonly awake: AwakeGroupTicker
   /** The ranges whose replicas were dirty or have closed. Undefined until {@link takeTouched}. */
   touched: Set<RangeId> | undefined
   readonly #shared: StoreContext
@@ -29,7 +29,7 @@ export class ReadyLoop {
 
   constructor(shared: StoreContext) {
     this.#shared = shared
-    this.awake = new AwakeGroups(shared)
+    this.awake = new AwakeGroupTicker(shared)
   }
 
   get isBehind(): boolean {
@@ -55,7 +55,8 @@ export class ReadyLoop {
   needSync(replica: Replica, ready: Ready): void {
     this.#syncing.push(replica, ready)
     // If the oracle's bound were lost, versions could repeat.
-    this.#mustSync ||= !this.#shared.skipsSyncs || replica.descriptor.rangeId === SYSTEM_RANGE_ID || !isAlone(replica)
+    this.#mustSync ||=
+      !this.#shared.skipsSyncs || replica.descriptor.rangeId === SYSTEM_RANGE_ID || !isSoleVoter(replica)
   }
 
   #schedule(): void {
@@ -77,7 +78,7 @@ export class ReadyLoop {
         replica.onFailed(error)
       }
     }
-    this.#shared.confirmations.send()
+    this.#shared.confirmer.send()
     if (this.#syncing.length > 0) this.#flush()
   }
 
@@ -93,7 +94,7 @@ export class ReadyLoop {
   #onFlushed(syncing: (Replica | Ready)[]): void {
     if (this.#shared.phase === 'closed') return
     // A sole voter commits with this sync, and has no messages to wait for.
-    const turnsAtOnce = !this.#isScheduled && isAlone(syncing[0] as Replica)
+    const turnsAtOnce = !this.#isScheduled && isSoleVoter(syncing[0] as Replica)
     if (turnsAtOnce) this.#isScheduled = true
     for (let i = 0; i < syncing.length; i += 2) {
       const replica = syncing[i] as Replica

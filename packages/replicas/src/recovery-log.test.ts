@@ -1,20 +1,20 @@
 import type { Descriptor, RangeRecovery } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { readOf, type Store, Stores, writeOf } from './testing/stores.js'
+import { readOf, type TestStore, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 const SUCCESSOR = 900
 const VERSION = 2 ** 20
 
 interface Left {
-  readonly stores: Stores
+  readonly stores: TestStoreCluster
   readonly range: Descriptor
-  readonly survivor: Store
+  readonly survivor: TestStore
   readonly recovery: RangeRecovery
 }
 
 /** Isolates the leader of three replicas, then proposes `tail` to it. */
 async function left(...tail: readonly ('write' | 'split' | 'change')[]): Promise<Left> {
-  const stores = await Stores.open(3, 1)
+  const stores = await TestStoreCluster.open(3, 1)
   await stores.untilLed()
   const range = stores.descriptors[1]!
   expect(await stores.execute(writeOf(range, 'b', 'before'))).toMatchObject({ kind: 'written' })
@@ -35,17 +35,17 @@ async function left(...tail: readonly ('write' | 'split' | 'change')[]): Promise
   return { stores, range, survivor, recovery: { ...names, start, end, from: epoch.version, version: VERSION } }
 }
 
-function recover({ replicas, stateStore }: Store, recovery: RangeRecovery): Promise<boolean> {
+function recover({ replicas, stateStore }: TestStore, recovery: RangeRecovery): Promise<boolean> {
   const former = stateStore.replicas.get(recovery.survivor)
   return former === undefined ? Promise.resolve(false) : replicas.lifecycle.recover(former, recovery)
 }
 
-async function untilUsable({ stores, range }: Left, store: Store): Promise<Descriptor> {
-  await stores.until(() => store.replicas.replica(range.rangeId)?.isUsable === true, 'a leader')
+async function untilUsable({ stores, range }: Left, store: TestStore): Promise<Descriptor> {
+  await stores.until(() => store.replicas.replica(range.rangeId)?.isReadyLeader === true, 'a leader')
   return store.replicas.replica(range.rangeId)!.descriptor
 }
 
-async function read({ stores }: Left, store: Store, range: Descriptor, key: string): Promise<string | undefined> {
+async function read({ stores }: Left, store: TestStore, range: Descriptor, key: string): Promise<string | undefined> {
   let value: string | undefined | null = null
   store.replicas.execute(readOf(range, key), (reply) => {
     if (reply.kind !== 'values') throw new Error(reply.kind)

@@ -4,10 +4,10 @@ import type { ReplicaState } from '@cordillera/storage'
 import type { RangeChange, StoreContext } from './context.js'
 import type { LeadershipMover } from './leadership-mover.js'
 import { beginSplitLog, isOutdated, isPartialSplitLog, isRightHalf } from './open-raft-group.js'
-import { Quarantine } from './quarantine.js'
 import type { ReadyLoop } from './ready-loop.js'
 import { type ChooseFirstWrite, writeRecoveryLog } from './recovery-log.js'
 import { Replica, type ReplicaHost, type ReplicaObserver } from './replica.js'
+import { ReplicaQuarantine } from './replica-quarantine.js'
 import type { ReplicaRegistry } from './replica-registry.js'
 import type { SnapshotSender } from './snapshots/snapshot-sender.js'
 
@@ -22,7 +22,7 @@ interface LifecycleDeps {
 
 /** Opens, splits, merges, recovers and destroys the replicas of a store. */
 export class ReplicaLifecycle {
-  readonly quarantine: Quarantine
+  readonly quarantine: ReplicaQuarantine
   readonly #shared: StoreContext
   readonly #deps: LifecycleDeps
   readonly #host: ReplicaHost
@@ -31,7 +31,7 @@ export class ReplicaLifecycle {
     this.#shared = shared
     this.#deps = deps
     const { registry, leaderships, loop, sender, observer } = deps
-    this.quarantine = new Quarantine(shared, { registry, leaderships, close: (replica) => this.#close(replica) })
+    this.quarantine = new ReplicaQuarantine(shared, { registry, leaderships, close: (replica) => this.#close(replica) })
     this.#host = { loop, sender, observer, quarantine: this.quarantine, lifecycle: this }
   }
 

@@ -2,9 +2,9 @@ import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import type { RefusedReply } from '@cordillera/rpc'
 import type { GroupLog, ReplicaState } from '@cordillera/storage'
-import { isAlone } from './open-raft-group.js'
+import type { MultiRaftOptions } from './multi-raft-options.js'
+import { isSoleVoter } from './open-raft-group.js'
 import type { Replica } from './replica.js'
-import type { ReplicasOptions } from './replicas-options.js'
 
 export interface QuarantinedReplica {
   readonly state: ReplicaState
@@ -28,7 +28,7 @@ export interface QuarantinedReplica {
 const RECENT_MAX = 1_024
 
 /** A map that evicts its oldest entry when it is full. */
-class RecentMap<K, V> extends Map<K, V> {
+class BoundedMap<K, V> extends Map<K, V> {
   override set(key: K, value: V): this {
     if (!this.delete(key) && this.size >= RECENT_MAX) this.delete(this.keys().next().value!)
     return super.set(key, value)
@@ -40,12 +40,12 @@ export class ReplicaRegistry {
   readonly active = new Map<RangeId, Replica>()
   readonly quarantined = new Map<RangeId, QuarantinedReplica>()
   /** A hint for routers. Without it, they look the range up by key. */
-  readonly mergedInto: Map<RangeId, RangeId> = new RecentMap()
+  readonly mergedInto: Map<RangeId, RangeId> = new BoundedMap()
   /** Vote requests that arrived before their split. Answering them later saves an election. */
-  readonly pendingVotes: Map<ReplicaId, { readonly from: NodeId; readonly message: Message }> = new RecentMap()
-  readonly #options: ReplicasOptions
+  readonly pendingVotes: Map<ReplicaId, { readonly from: NodeId; readonly message: Message }> = new BoundedMap()
+  readonly #options: MultiRaftOptions
 
-  constructor(options: ReplicasOptions) {
+  constructor(options: MultiRaftOptions) {
     this.#options = options
   }
 
@@ -57,7 +57,7 @@ export class ReplicaRegistry {
   /** The reply to a request for a range without an active replica here. */
   refusal(rangeId: RangeId): RefusedReply {
     const quarantined = this.quarantined.get(rangeId)
-    if (quarantined?.reason === 'failed' && isAlone(quarantined.state)) {
+    if (quarantined?.reason === 'failed' && isSoleVoter(quarantined.state)) {
       const reason = quarantined.exception === undefined ? 'damaged' : 'failed'
       return { kind: 'refused', reason, leader: this.#options.nodeId, descriptors: [] }
     }

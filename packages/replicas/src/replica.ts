@@ -44,15 +44,15 @@ import {
 } from '@cordillera/rpc'
 import type { GroupLog, ReplicaState } from '@cordillera/storage'
 import { answerTimestamps, type LeadershipCheck, type SystemRange } from '@cordillera/timestamps'
+import { ApplyQueue } from './apply-queue.js'
 import { checkProposal } from './check-proposal.js'
-import { CommittedEntries } from './committed-entries.js'
 import type { RangeChange, ReplicaContext, StoreContext } from './context.js'
-import { LeaderWrites } from './leader-writes.js'
 import { configurationOf, stepsOf } from './membership.js'
-import { isAlone, openRaftGroup } from './open-raft-group.js'
-import { type PendingBlock, Proposals, type ReplyTo } from './proposals.js'
-import { ReplicaReads } from './reads/replica-reads.js'
+import { isSoleVoter, openRaftGroup } from './open-raft-group.js'
+import { type PendingBlock, PendingProposals, type ReplyTo } from './pending-proposals.js'
+import { ReplicaReadHandler } from './reads/replica-read-handler.js'
 import { TimestampOrder } from './timestamp-order.js'
+import { WriteProposer } from './write-proposer.js'
 
 /** The store itself answers the requests that name many ranges. */
 export type ReplicaRequest = Exclude<RangeRequest, GetsRequest | TermsRequest>
@@ -92,7 +92,7 @@ export interface ReplicaObserver {
 /** Sees each accepted request before it takes effect, to sample the load. It must not throw. */
 export interface RequestSampler {
   onRequest(request: RangeRequest): void
-  /** Sees each key that `NodeGets` has served. */
+  /** Sees each key that `MultiRangeGetHandler` has served. */
   onGet(key: Key): void
 }
 
@@ -106,7 +106,7 @@ const LAG_ENTRIES_MAX = 1_024
 const EMPTY_LIST: readonly never[] = []
 /** More than the replicas that join or leave a range at one time. */
 const UNLISTED_PEERS_MAX = 16
-/** Placement looks at `Replicas.awake` once a second. */
+/** Placement looks at `MultiRaftHost.awake` once a second. */
 const LISTED_TICKS = 15
 /**
  * Keeps the listing off the path of most reads. A hot range still reaches this many times a second.
@@ -125,12 +125,12 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   readonly state: ReplicaState
   readonly shared: StoreContext
   readonly order = new TimestampOrder()
-  readonly proposals = new Proposals()
+  readonly proposals = new PendingProposals()
   readonly #host: ReplicaHost
-  readonly #writes: LeaderWrites
-  readonly #reads: ReplicaReads
-  readonly #committed: CommittedEntries
-  #usableTerm: Term = 0
+  readonly #proposer: WriteProposer
+  readonly #reads: ReplicaReadHandler
+  readonly #applyQueue: ApplyQueue
+  #readyTerm: Term = 0
   /** The last term with a known leader, and the last one that a leader transfer began. */
   #ledTerm: Term = 0
   #transferTerm: Term = 0
@@ -150,7 +150,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   #overdueCommit: LogIndex
   #ticksSinceRecentCommit = 0
   requestsSinceTick = 0
-  /** How much longer `Replicas.awake` must include this replica, even if it is quiescent. */
+  /** How much longer `MultiRaftHost.awake` must include this replica, even if it is quiescent. */
   listedTicks = 0
   /** The election timer began only when the leader's link went down, not when it fell silent. */
   hasLateTimer = false
@@ -167,9 +167,9 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.state = state
     this.shared = shared
     this.#host = host
-    this.#writes = new LeaderWrites(this)
-    this.#reads = new ReplicaReads(this, this.#writes)
-    this.#committed = new CommittedEntries(this)
+    this.#proposer = new WriteProposer(this)
+    this.#reads = new ReplicaReadHandler(this, this.#proposer)
+    this.#applyQueue = new ApplyQueue(this)
   }
 
   get descriptor(): Descriptor {
@@ -183,7 +183,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.#ticksSinceRecentCommit = 0
     this.#overdueCommit = this.#recentCommit
     this.#recentCommit = this.core.commitIndex
-    if (this.core.role === 'leader') this.#writes.learnerThrottle.onLag(this.#awaitedLagBytes())
+    if (this.core.role === 'leader') this.#proposer.learnerThrottle.onLag(this.#awaitedLagBytes())
     this.#awaitedSuccessor = 0
   }
 
@@ -266,8 +266,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   /** True for a leader that has applied everything committed before its term. */
-  get isUsable(): boolean {
-    return this.core.role === 'leader' && this.#usableTerm === this.core.term
+  get isReadyLeader(): boolean {
+    return this.core.role === 'leader' && this.#readyTerm === this.core.term
   }
 
   /** True while a snapshot is replacing the state. */
@@ -280,7 +280,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   get isIdle(): boolean {
-    return this.#writes.isEmpty && this.proposals.size === 0 && this.#reads.size === 0
+    return this.#proposer.isEmpty && this.proposals.size === 0 && this.#reads.size === 0
   }
 
   /** Calls `reply` exactly once, possibly before returning. */
@@ -325,18 +325,21 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
           this.#reads.addGet(request, reply)
           return
         }
-        if (this.#reads.tryAnswerAlone(request, reply)) return
+        if (this.#reads.tryAnswerAsSoleVoter(request, reply)) return
         this.#reads.add(request, reply)
     }
     this.markDirty()
   }
 
-  /** Applies rules 6 and 7 to a get that has arrived at `NodeGets`. False if it must be deferred. */
+  /**
+   * Applies rules 6 and 7 to a get that has arrived at `MultiRangeGetHandler`. False if it must be
+   * deferred.
+   */
   tryBeginGet(key: Key): boolean {
     const { descriptor } = this
-    if (!this.isUsable || !this.isServing || isFrozen(descriptor) || !spanContains(descriptor, key)) return false
-    this.#writes.onGet(key)
-    return !this.#writes.isWriting(key)
+    if (!this.isReadyLeader || !this.isServing || isFrozen(descriptor) || !spanContains(descriptor, key)) return false
+    this.#proposer.onGet(key)
+    return !this.#proposer.isWriting(key)
   }
 
   onGetServed(key: Key, bytes: number): void {
@@ -362,7 +365,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     const range = {
       epochVersion: this.descriptor.epoch.version,
       transactions: this.state.metadata.transactions,
-      hasUnproposedWrites: !this.#writes.isEmpty,
+      hasUnproposedWrites: !this.#proposer.isEmpty,
     }
     this.shared.reservations.filter(range, request, reply, (rest, done) => this.#write(rest, done))
   }
@@ -381,8 +384,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     const block: PendingBlock = { block: request.block, count: request.count, reply: done }
     const first = this.shared.piggybacked.onArrived(request)
     try {
-      if (first === 0) this.#writes.add(block)
-      else this.#writes.addWithTimestamps(block, first)
+      if (first === 0) this.#proposer.add(block)
+      else this.#proposer.addWithTimestamps(block, first)
     } catch (error) {
       // The block may be in the log already. A replica that fails answers only what it has queued.
       this.onFailed(error)
@@ -402,7 +405,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     if (this.core.role !== 'leader' && !(mayFollow && this.isMember)) return 'not-leader'
     if (isFrozen(this.descriptor) && request.kind !== 'index') return 'merging'
     if (request.kind === 'write') {
-      return this.#writes.bytes + request.block.length > this.shared.limits.pendingBytesMax ? 'overloaded' : undefined
+      return this.#proposer.bytes + request.block.length > this.shared.limits.pendingBytesMax ? 'overloaded' : undefined
     }
     if (this.#reads.size >= this.shared.limits.readsMax) return 'overloaded'
     if (request.kind === 'timestamps') return request.rangeId === SYSTEM_RANGE_ID ? undefined : 'not-ready'
@@ -445,16 +448,16 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   /** A sole voter may have to replay its log before it can campaign. It then does so at once. */
-  #campaignIfAlone(): void {
+  #campaignIfSoleVoter(): void {
     if (this.core.leader !== 0 || this.core.role !== 'follower' || this.#closed) return
-    if (this.shared.phase === 'running' && isAlone(this.state)) this.campaign()
+    if (this.shared.phase === 'running' && isSoleVoter(this.state)) this.campaign()
   }
 
   /** Does one turn's work. */
   process(): void {
     if (this.#closed) return
-    if (this.#committed.resume()) this.#reads.serve()
-    this.#reads.ask()
+    if (this.#applyQueue.resume()) this.#reads.serve()
+    this.#reads.requestReadIndex()
     if (!this.core.hasReady()) return
     const ready = this.core.takeReady()
     if (ready.entries.length > 0 || ready.hardState !== undefined) this.log.append(ready.entries, ready.hardState)
@@ -463,10 +466,10 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     if (ready.syncToken !== 0) this.#host.loop.needSync(this, ready)
     else this.#send(ready.messagesAfterSync)
     if (ready.roleChange !== undefined) this.#onRoleChange()
-    this.#committed.apply(ready.committed)
+    this.#applyQueue.apply(ready.committed)
     this.#reads.serve()
     if (ready.load !== undefined) this.#load(ready.load)
-    this.#campaignIfAlone()
+    this.#campaignIfSoleVoter()
     for (const peer of ready.snapshots) this.#host.sender.send(this, peer)
     if (this.core.hasReady()) this.markDirty()
   }
@@ -518,7 +521,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     const { appliedIndex, flushedIndex } = this.state
     const { stateStore: store, log } = this.shared
     if (flushedIndex >= appliedIndex) return
-    if (!store.replicaRecords.isDurable(this.replicaId) || isAlone(this.state)) {
+    if (!store.replicaRecords.isDurable(this.replicaId) || isSoleVoter(this.state)) {
       await store.flush()
       return
     }
@@ -538,7 +541,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
    * `finishRestore`, and the caller may install the snapshot after syncing the log.
    */
   tryBeginRestore(index: LogIndex, term: Term): boolean {
-    if (this.#closed || !this.#committed.isFree || !this.core.tryBeginRestore(index, term)) return false
+    if (this.#closed || !this.#applyQueue.isFree || !this.core.tryBeginRestore(index, term)) return false
     this.#isRestoring = true
     this.process()
     this.markDirty()
@@ -560,15 +563,15 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   /** Called when the oracle is silent. The refused requests had no effect and can be retried. */
   refuseTimestampWaiters(): void {
-    this.#writes.refuseAll('no-timestamps')
+    this.#proposer.refuseAll('no-timestamps')
     this.#reads.refuseTimestampWaiters('no-timestamps')
   }
 
   /** Refuses waiting requests, and answers `unknown` to proposed writes. */
   close(): void {
     this.#closed = true
-    this.#writes.refuseAll('closing')
-    this.#writes.learnerThrottle.reset()
+    this.#proposer.refuseAll('closing')
+    this.#proposer.learnerThrottle.reset()
     this.#reads.refuseAll('closing')
     this.proposals.abandon()
   }
@@ -597,7 +600,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     const reply: ReplyTo = ({ kind }) => {
       if (kind !== 'unknown') onEnd(kind === 'written')
     }
-    this.#writes.propose(version, 1, [{ block, count: 1, reply }])
+    this.#proposer.propose(version, 1, [{ block, count: 1, reply }])
   }
 
   isConfirmedBy({ replicaId, term }: ReplicaTerm): boolean {
@@ -606,8 +609,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   tryConfirmWith({ replicaId, term }: ReplicaTerm, onEnded: (isConfirmed: boolean) => void): boolean {
     const isVoter = this.descriptor.replicas.some((place) => place.replicaId === replicaId && place.type === 'voter')
-    if (!isVoter || replicaId === this.replicaId || term !== this.core.term || !this.isUsable) return false
-    this.shared.confirmations.begin(this, onEnded, [replicaId])
+    if (!isVoter || replicaId === this.replicaId || term !== this.core.term || !this.isReadyLeader) return false
+    this.shared.confirmer.begin(this, onEnded, [replicaId])
     this.markDirty()
     return true
   }
@@ -652,9 +655,9 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     const { core } = this
     this.counts.entriesApplied += count
     this.#onUserWork()
-    this.#writes.onApplied()
-    if (this.#usableTerm === core.term || core.role !== 'leader' || last.term !== core.term) return
-    this.#usableTerm = core.term
+    this.#proposer.onApplied()
+    if (this.#readyTerm === core.term || core.role !== 'leader' || last.term !== core.term) return
+    this.#readyTerm = core.term
     const { recording } = this.state.metadata
     if (recording !== undefined) this.shared.onRecorded?.(recording)
     if (this.descriptor.rangeId === SYSTEM_RANGE_ID) this.shared.onSystemLeadership(this)
@@ -692,11 +695,11 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.hasLateTimer = false
     if (role === 'leader') counts.leaderChanges++
     else {
-      this.#writes.refuseAll('not-leader')
-      this.#writes.learnerThrottle.reset()
+      this.#proposer.refuseAll('not-leader')
+      this.#proposer.learnerThrottle.reset()
       this.#reads.refuseAll('not-leader')
       // A replica that cannot apply may never learn the outcomes. The new leader knows them.
-      if (this.#committed.isBlocked || storeMonitor.report.condition === 'stalled') this.proposals.abandon()
+      if (this.#applyQueue.isBlocked || storeMonitor.report.condition === 'stalled') this.proposals.abandon()
       if (rangeId === SYSTEM_RANGE_ID) onSystemLeadership(undefined)
     }
     if (this.leaderNode !== 0 && term > this.#ledTerm) {

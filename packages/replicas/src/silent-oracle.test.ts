@@ -1,11 +1,11 @@
 import type { RangeReply } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
-import { keyIn, readOf, Stores, stepOf, writeOf } from './testing/stores.js'
+import { keyIn, readOf, stepOf, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 const reasonOf = (reply: RangeReply | undefined) => (reply?.kind === 'refused' ? reply.reason : reply?.kind)
 
 it('writes and reads of expiring entries are refused while the oracle is silent', async () => {
-  const stores = await Stores.open(3, 1)
+  const stores = await TestStoreCluster.open(3, 1)
   await stores.untilLed()
   const descriptor = stores.descriptors[1]!
   const { replicas } = stores.leaderOf(descriptor.rangeId)!
@@ -49,7 +49,7 @@ it('writes and reads of expiring entries are refused while the oracle is silent'
 })
 
 it('reads that wait for a timestamp count towards the limit of reads', async () => {
-  const stores = await Stores.open(1, 1, { readsMax: 10 })
+  const stores = await TestStoreCluster.open(1, 1, { readsMax: 10 })
   await stores.untilLed()
   const descriptor = stores.descriptors[1]!
   const key = keyIn(descriptor, 'expiring')

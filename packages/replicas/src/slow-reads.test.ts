@@ -2,13 +2,13 @@ import { type Key, sleep } from '@cordillera/base'
 import { type Descriptor, OUTCOME_UNREADABLE, WriteBlockBuilder, type WriteGuard } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
-import { keyIn, readOf, Stores, writeOf } from './testing/stores.js'
+import { keyIn, readOf, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 const COLD_MS = 5_000
 
 /** Node 1 leads. Its engine takes five seconds to read the key `cold`. */
 async function open(nodes = 3) {
-  const stores = await Stores.open(nodes, 2)
+  const stores = await TestStoreCluster.open(nodes, 2)
   const [range, other] = [stores.descriptors[1]!, stores.descriptors[2]!]
   const [cold, warm] = [keyIn(range, 'cold'), keyIn(range, 'warm')]
   const putIf = (keys: readonly Key[], guard: WriteGuard): RangeRequest => {

@@ -3,33 +3,33 @@ import { type Descriptor, type SplitCommand, WriteBlockBuilder } from '@cordille
 import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it, vi } from 'vitest'
 import type { Replica } from './replica.js'
-import { readOf, type Store, Stores, writeOf } from './testing/stores.js'
+import { readOf, type TestStore, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 const RIGHT = 50
 const REPLICAS = [101, 102, 103]
 const limits = { retainedEntriesMax: 20, stateFlushMs: 300 }
 
 /** Opens a range with one key in each half. */
-async function open(some: object = {}): Promise<{ stores: Stores; range: Descriptor; leader: Store }> {
-  const stores = await Stores.open(3, 1, some)
+async function open(some: object = {}): Promise<{ stores: TestStoreCluster; range: Descriptor; leader: TestStore }> {
+  const stores = await TestStoreCluster.open(3, 1, some)
   await stores.untilLed()
   const range = stores.descriptors[1]!
   for (const key of ['b', 'y']) await write(stores, range, key, `${key} before`)
   return { stores, range, leader: stores.leaderOf(range.rangeId)! }
 }
 
-async function write(stores: Stores, range: Descriptor, key: string, value: string): Promise<void> {
+async function write(stores: TestStoreCluster, range: Descriptor, key: string, value: string): Promise<void> {
   expect(await stores.execute(writeOf(range, key, value))).toMatchObject({ kind: 'written' })
 }
 
-async function read(stores: Stores, range: Descriptor, key: string): Promise<string | undefined> {
+async function read(stores: TestStoreCluster, range: Descriptor, key: string): Promise<string | undefined> {
   const reply = await stores.execute(readOf(range, key))
   if (reply.kind !== 'values') throw new Error(`${reply.kind} ${'reason' in reply ? reply.reason : ''}`)
   const [value] = reply.values
   return value && new TextDecoder().decode(value.value)
 }
 
-function replicaAt({ replicas }: Store, rangeId: number): Replica | undefined {
+function replicaAt({ replicas }: TestStore, rangeId: number): Replica | undefined {
   return replicas.replica(rangeId)
 }
 
@@ -37,7 +37,7 @@ function commandFor({ epoch }: Descriptor, key = 'm'): SplitCommand {
   return { kind: 'split', epoch, key, rangeId: RIGHT, replicaIds: REPLICAS }
 }
 
-async function split(stores: Stores, range: Descriptor, key = 'm'): Promise<RangeReply> {
+async function split(stores: TestStoreCluster, range: Descriptor, key = 'm'): Promise<RangeReply> {
   const replies: RangeReply[] = []
   const leader = stores.leaderOf(range.rangeId)!
   replicaAt(leader, range.rangeId)!.proposeAdmin(commandFor(range, key), (reply) => replies.push(reply))
@@ -45,21 +45,26 @@ async function split(stores: Stores, range: Descriptor, key = 'm'): Promise<Rang
   return replies[0]!
 }
 
-function halvesAt(store: Store, { rangeId }: Descriptor): (Descriptor | undefined)[] {
+function halvesAt(store: TestStore, { rangeId }: Descriptor): (Descriptor | undefined)[] {
   return [rangeId, RIGHT].map((id) => replicaAt(store, id)?.descriptor)
 }
 
-function isSplitAt(store: Store, range: Descriptor): boolean {
+function isSplitAt(store: TestStore, range: Descriptor): boolean {
   return replicaAt(store, RIGHT) !== undefined && replicaAt(store, range.rangeId)?.descriptor.end === 'm'
 }
 
-async function untilSplit(stores: Stores, range: Descriptor): Promise<void> {
+async function untilSplit(stores: TestStoreCluster, range: Descriptor): Promise<void> {
   const isCut = (): boolean => [...stores.stores.values()].every((store) => isSplitAt(store, range))
   await stores.until(isCut, 'both halves on every store')
 }
 
 /** Splits the range while one follower is isolated. */
-async function withoutOne(): Promise<{ stores: Stores; left: Descriptor; right: Descriptor; away: Store }> {
+async function withoutOne(): Promise<{
+  stores: TestStoreCluster
+  left: Descriptor
+  right: Descriptor
+  away: TestStore
+}> {
   const { stores, range, leader } = await open(limits)
   const away = [...stores.stores.values()].find((store) => store !== leader)!
   stores.isolate(away.nodeId)
@@ -69,7 +74,7 @@ async function withoutOne(): Promise<{ stores: Stores; left: Descriptor; right: 
   return { stores, left: left!, right: right!, away }
 }
 
-async function untilEqual(stores: Stores, rangeId: number, one: Store, other: Store): Promise<void> {
+async function untilEqual(stores: TestStoreCluster, rangeId: number, one: TestStore, other: TestStore): Promise<void> {
   await stores.until(() => {
     const [a, b] = [replicaAt(one, rangeId)?.state, replicaAt(other, rangeId)?.state]
     return a !== undefined && a.appliedIndex === b?.appliedIndex
@@ -257,11 +262,11 @@ describe('a crash', () => {
 
   it('before the right half’s log is durable does not quarantine it', async () => {
     for (const nodes of [3, 1]) {
-      const stores = await Stores.open(nodes, 1, { stateFlushMs: 1e9 })
+      const stores = await TestStoreCluster.open(nodes, 1, { stateFlushMs: 1e9 })
       await stores.untilLed()
       await stores.pass(1_000)
       const range = stores.descriptors[1]!
-      const isLed = (store: Store): boolean => replicaAt(store, range.rangeId)!.core.role === 'leader'
+      const isLed = (store: TestStore): boolean => replicaAt(store, range.rangeId)!.core.role === 'leader'
       const store = [...stores.stores.values()].find((one) => nodes === 1 || !isLed(one))!
       const command = { ...commandFor(range), replicaIds: REPLICAS.slice(0, nodes) }
       replicaAt(stores.leaderOf(range.rangeId)!, range.rangeId)!.proposeAdmin(command, () => {})

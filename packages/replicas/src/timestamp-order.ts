@@ -16,11 +16,11 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * ## Rules
  *
  * 1. The leader requests a write's timestamp after the write arrives, and in the term in which it
- *    proposes the write (`LeaderWrites`, `admits`). Two sections below relax this rule.
+ *    proposes the write (`WriteProposer`, `admits`). Two sections below relax this rule.
  * 2. The leader proposes entries in timestamp order (`admits`).
  * 3. An arriving read raises the leader's *max read timestamp* to S, and later proposals must be
  *    above it (`admits`). A rejected timestamp is never adjusted. The leader requests a new one.
- * 4. A read waits until every entry proposed before it has been applied (`ReplicaReads.add`).
+ * 4. A read waits until every entry proposed before it has been applied (`ReplicaReadHandler.add`).
  * 5. A read is served only after a round that began after its arrival has confirmed the leader.
  *
  * ## Proof
@@ -41,7 +41,7 @@ import { assert, type Term, type Version } from '@cordillera/base'
  *
  * ## Confirming a leader
  *
- * A round asks the peers' nodes for the ids and terms of their replicas (`Confirmations`). It
+ * A round asks the peers' nodes for the ids and terms of their replicas (`LeadershipConfirmer`). It
  * succeeds if the leader still leads term t, and forms a quorum with the peers that answered t.
  * Then no later term had a leader when the round began. Suppose that one had, and take the first.
  * Its voters include a member of that quorum, whose term was above t from its vote on. That member
@@ -98,7 +98,7 @@ import { assert, type Term, type Version } from '@cordillera/base'
  *
  * A commit may use a timestamp C that its leader requested before the commit arrived. The proof
  * uses only the second half of rule 1, and `admits` still checks that. The first half has four
- * other purposes, which `LeaderWrites` serves by three more checks:
+ * other purposes, which `WriteProposer` serves by three more checks:
  *
  * - *The commit is above reads that missed its intents.* C must be above the versions of all lock
  *   steps (`lockedAt`). A read at S that missed an intent is below that step, by the proof.
@@ -116,10 +116,10 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * issued before the get began. The goal: a get sees every write of its key with an early version.
  *
  * 6. A get waits for the writes of its key that are proposed, or whose timestamps have been
- *    requested (`ReplicaReads.addGet`). A lock step counts as a write of its keys. `NodeGets` does
- *    not serve a key that would have to wait.
+ *    requested (`ReplicaReadHandler.addGet`). A lock step counts as a write of its keys.
+ *    `MultiRangeGetHandler` does not serve a key that would have to wait.
  * 7. After a get of its key, a write may use a timestamp that arrived with it only above one that
- *    the leader requested after that get (`LeaderWrites.addWithTimestamps`).
+ *    the leader requested after that get (`WriteProposer.addWithTimestamps`).
  *
  * Suppose that the leader of term t serves the get. Take any write W of its key that ever commits.
  *
@@ -138,8 +138,8 @@ import { assert, type Term, type Version } from '@cordillera/base'
  *
  * ## Gets of many ranges
  *
- * A request to a node holds the gets of many ranges (`NodeGets`). The proof above applies to each
- * key by itself, so the keys share nothing but messages:
+ * A request to a node holds the gets of many ranges (`MultiRangeGetHandler`). The proof above
+ * applies to each key by itself, so the keys share nothing but messages:
  *
  * - *Rules 6 and 7* are applied to each key when the request arrives.
  * - *Rule 5.* Each range has its own round, which begins after the arrival. The gateway's replica

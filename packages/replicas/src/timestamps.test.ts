@@ -2,7 +2,7 @@ import type { Version } from '@cordillera/base'
 import { type Descriptor, SafePoint } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it, vi } from 'vitest'
-import { keyIn, readOf, type Store, Stores, writeOf } from './testing/stores.js'
+import { keyIn, readOf, type TestStore, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 /** One hand-made schedule for each rule of `TimestampOrder`. Each test fails without its rule. */
 function textOf(reply: RangeReply | undefined): string | undefined {
@@ -12,7 +12,7 @@ function textOf(reply: RangeReply | undefined): string | undefined {
 }
 
 /** Returns an array that collects the reply. */
-function begin({ replicas }: Store, request: RangeRequest): RangeReply[] {
+function begin({ replicas }: TestStore, request: RangeRequest): RangeReply[] {
   const replies: RangeReply[] = []
   replicas.execute(request, (reply) => replies.push(reply))
   return replies
@@ -24,13 +24,15 @@ function versionOf(reply: RangeReply | undefined): Version {
 }
 
 /** The other stores think that this one has died. It does not notice. */
-function cutOff(stores: Stores, gone: Store): void {
+function cutOff(stores: TestStoreCluster, gone: TestStore): void {
   stores.cutOff.add(gone.nodeId)
   for (const store of stores.stores.values()) if (store !== gone) store.replicas.dispatcher.onNodeGone(gone.nodeId)
 }
 
-async function open(nodes = 3): Promise<{ stores: Stores; descriptor: Descriptor; key: string; leader: Store }> {
-  const stores = await Stores.open(nodes, 1)
+async function open(
+  nodes = 3,
+): Promise<{ stores: TestStoreCluster; descriptor: Descriptor; key: string; leader: TestStore }> {
+  const stores = await TestStoreCluster.open(nodes, 1)
   await stores.untilLed()
   const descriptor = stores.descriptors[1]!
   await stores.pass(1_000)
@@ -90,7 +92,7 @@ describe('two reads at one timestamp agree', () => {
   })
 
   it('and look up keys in batches until the reply is full', async () => {
-    const stores = await Stores.open(1, 1)
+    const stores = await TestStoreCluster.open(1, 1)
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const lookUps = vi.spyOn(stores.leaderOf(descriptor.rangeId)!.stateStore, 'getAt')
@@ -165,7 +167,7 @@ describe('a write', () => {
 })
 
 describe('the leader of the system range', () => {
-  const system = (stores: Stores): Descriptor => stores.descriptors[0]!
+  const system = (stores: TestStoreCluster): Descriptor => stores.descriptors[0]!
   const ask = (nodeId: number, term: number): RangeRequest => {
     return {
       kind: 'timestamps',

@@ -1,21 +1,21 @@
 import type { Descriptor } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
-import { keyIn, Stores, writeOf } from './testing/stores.js'
+import { keyIn, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 /** Node 1 leads a system range and one other. Nothing is flushed, so a restart has only the log. */
-class World {
+class CommitFixture {
   #written = 0
 
-  static async open(nodes: number, which: 'system' | 'user' = 'user'): Promise<World> {
-    const stores = await Stores.open(nodes, 1)
+  static async open(nodes: number, which: 'system' | 'user' = 'user'): Promise<CommitFixture> {
+    const stores = await TestStoreCluster.open(nodes, 1)
     await stores.untilLedBy(1)
     await stores.pass(100)
-    return new World(stores, stores.descriptors[which === 'system' ? 0 : 1]!)
+    return new CommitFixture(stores, stores.descriptors[which === 'system' ? 0 : 1]!)
   }
 
   private constructor(
-    readonly stores: Stores,
+    readonly stores: TestStoreCluster,
     readonly range: Descriptor,
   ) {}
 
@@ -51,7 +51,7 @@ class World {
 
 describe('the stored commit index', () => {
   it('adds few log records to the three that a put needs', async () => {
-    const world = await World.open(3)
+    const world = await CommitFixture.open(3)
     const before = world.logRecords
     await world.put(200)
     await world.stores.pass(10)
@@ -59,27 +59,27 @@ describe('the stored commit index', () => {
   })
 
   it('lets a restart replay all but the last puts, which follow once there is a leader', async () => {
-    const world = await World.open(3)
+    const world = await CommitFixture.open(3)
     await world.put(100)
     await world.restartAlone(1)
     expect(world.appliedOn(1)).toBe(65)
     await world.stores.restart(2)
-    await world.stores.until(() => world.on(1).isUsable || world.on(2).isUsable, 'a leader')
+    await world.stores.until(() => world.on(1).isReadyLeader || world.on(2).isReadyLeader, 'a leader')
     await world.stores.pass(1_000)
     expect([world.appliedOn(1), world.appliedOn(2)]).toEqual([100, 100])
   })
 
   it('does not keep a sole voter from replaying every put before it serves', async () => {
-    const world = await World.open(1)
+    const world = await CommitFixture.open(1)
     await world.put(30)
     await world.stores.restart(1)
     expect(world.on(1).log.hardState.commitIndex).toBe(1)
-    await world.stores.until(() => world.on(1).isUsable, 'a leader')
+    await world.stores.until(() => world.on(1).isReadyLeader, 'a leader')
     expect(world.appliedOn(1)).toBe(30)
   })
 
   it('covers a split once a later entry is written', async () => {
-    const world = await World.open(3)
+    const world = await CommitFixture.open(3)
     await world.put(5)
     const { epoch } = world.range
     world.on(1).proposeAdmin({ kind: 'split', epoch, key: 'm', rangeId: 50, replicaIds: [101, 102, 103] }, () => {})
@@ -90,7 +90,7 @@ describe('the stored commit index', () => {
   })
 
   it('covers all but the last entry of the system range', async () => {
-    const world = await World.open(3, 'system')
+    const world = await CommitFixture.open(3, 'system')
     await world.put(30)
     await world.restartAlone(1)
     expect(world.appliedOn(1)).toBe(29)
@@ -99,7 +99,7 @@ describe('the stored commit index', () => {
 
 describe('a restarted survivor', () => {
   it('keeps the acknowledged puts whose commit it never stored', async () => {
-    const world = await World.open(3)
+    const world = await CommitFixture.open(3)
     await world.put(30)
     await world.restartAlone(1)
     expect(world.appliedOn(1)).toBe(0)
@@ -109,13 +109,13 @@ describe('a restarted survivor', () => {
     const recovery = { ...names, start, end, from: epoch.version, version: 2 ** 20 }
     const { lifecycle } = world.stores.stores.get(1)!.replicas
     expect(await world.stores.clock.run(lifecycle.recover(state, recovery))).toBe(true)
-    await world.stores.until(() => world.on(1).isUsable, 'a leader')
+    await world.stores.until(() => world.on(1).isReadyLeader, 'a leader')
     expect(world.appliedOn(1)).toBe(30)
   })
 
   // A recovery waits until the survivor has applied what any other replica knows to be committed.
   it('learns the commit index from another survivor, without a leader', async () => {
-    const world = await World.open(5)
+    const world = await CommitFixture.open(5)
     await world.put(20)
     await world.stores.pass(1_000)
     world.stores.isolate(2)

@@ -1,14 +1,14 @@
 import type { TimestampWaiter } from '@cordillera/timestamps'
-import type { ReplicasOptions } from './replicas-options.js'
+import type { MultiRaftOptions } from './multi-raft-options.js'
 import type { StoreMonitor } from './store/store-monitor.js'
 
 /** Holds writes back while the memtable is full, by delaying their requests for timestamps. */
 export class WriteThrottle {
-  readonly #options: ReplicasOptions
+  readonly #options: MultiRaftOptions
   readonly #storeMonitor: StoreMonitor
   readonly #held: TimestampWaiter[] = []
 
-  constructor(options: ReplicasOptions, storeMonitor: StoreMonitor) {
+  constructor(options: MultiRaftOptions, storeMonitor: StoreMonitor) {
     this.#options = options
     this.#storeMonitor = storeMonitor
   }
@@ -18,14 +18,14 @@ export class WriteThrottle {
   }
 
   /** Returns false if the oracle is silent. The waiter then gets no timestamps. */
-  ask(waiter: TimestampWaiter): boolean {
+  request(waiter: TimestampWaiter): boolean {
     const { timestamps } = this.#options
     if (!timestamps.isSilent) timestamps.request(waiter)
     return !timestamps.isSilent
   }
 
-  askForWrites(waiter: TimestampWaiter): boolean {
-    if (!this.isHoldingWrites) return this.ask(waiter)
+  requestForWrites(waiter: TimestampWaiter): boolean {
+    if (!this.isHoldingWrites) return this.request(waiter)
     this.#held.push(waiter)
     return true
   }

@@ -61,7 +61,7 @@ export class NodeWatches {
     })
     context.rpc.handle(RESET_HISTORY, ({ span, before }, _, login) => {
       const granted = login && (login.principal?.grants.spanAround('write', span.start) ?? span)
-      const isReset = (one: Replica) => one.isUsable && recorder.tryReset(one, span, before, granted)
+      const isReset = (one: Replica) => one.isReadyLeader && recorder.tryReset(one, span, before, granted)
       const done = this.index.within([span]).filter(isReset)
       return done.flatMap((one) => clipSpans([span], one.descriptor)).map(({ start, end }) => [start, end, 0] as const)
     })

@@ -1,13 +1,13 @@
 import { countWhile } from '@cordillera/base'
 import { byStart, type KeySpan, spansOverlap } from '@cordillera/ranges'
-import type { Replica, Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost, Replica } from '@cordillera/replicas'
 
 /** Finds the store's replicas by key. An outdated index only misses replicas. */
 export class ReplicaIndex {
-  readonly #replicas: Replicas
+  readonly #replicas: MultiRaftHost
   #sorted: readonly Replica[] | undefined
 
-  constructor(replicas: Replicas) {
+  constructor(replicas: MultiRaftHost) {
     this.#replicas = replicas
   }
 

@@ -1,5 +1,5 @@
 import type { Clock, Logger, NodeId, Random } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import type { PeerLinks, RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
@@ -9,7 +9,7 @@ import type { SnapshotSource, TimestampClient } from '@cordillera/timestamps'
 export interface WatchContext {
   readonly rpc: RpcEndpoint
   readonly links: Pick<PeerLinks, 'protocolFor' | 'clientBudget'> & Partial<Pick<PeerLinks, 'isBackedUp'>>
-  readonly replicas: Replicas
+  readonly replicas: MultiRaftHost
   readonly stateStore: StateStore
   readonly router: Router
   readonly snapshots: SnapshotSource

@@ -10,7 +10,7 @@ export interface Backend {
   /** True if the node acknowledges writes before they are durable. */
   readonly skipsSyncs?: boolean
   /** Only a standalone node in this thread has these. */
-  readonly syncReads?: CordilleraNode['syncReads'] | undefined
+  readonly syncReader?: CordilleraNode['syncReader'] | undefined
   readonly spans: Pick<SpanAdminClient, 'approximateBytes' | 'compact' | 'presplit' | 'resetHistory'>
   /** Only a client with a token has these. */
   readonly grants?: Pick<ClusterClient, 'checkWritable' | 'readableSpans'> | undefined

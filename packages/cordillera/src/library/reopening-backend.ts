@@ -32,8 +32,8 @@ export class ReopeningBackend implements Backend {
     return this.#current.skipsSyncs === true
   }
 
-  get syncReads(): Backend['syncReads'] {
-    return this.#current.syncReads
+  get syncReader(): Backend['syncReader'] {
+    return this.#current.syncReader
   }
 
   get spans(): Backend['spans'] {

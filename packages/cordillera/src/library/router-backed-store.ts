@@ -192,9 +192,9 @@ export class RouterBackedStore implements DatabaseStore {
   getSync(key: Key, at: Version): VersionedValue | undefined {
     const failure = this.#backend.failure()
     if (failure !== undefined) throw this.#refusal(failure)
-    const { syncReads } = this.#backend
-    if (syncReads === undefined) throw noSyncRead('the data is in another process or thread, or in a cluster')
-    const found = at === 0 ? syncReads.get(key) : syncReads.getAt(key, at)
+    const { syncReader } = this.#backend
+    if (syncReader === undefined) throw noSyncRead('the data is in another process or thread, or in a cluster')
+    const found = at === 0 ? syncReader.get(key) : syncReader.getAt(key, at)
     if (found === 'history') throw noSyncRead("the snapshot's old values have moved to the disk")
     return found
   }

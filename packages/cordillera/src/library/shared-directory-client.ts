@@ -86,8 +86,8 @@ export class SharedDirectoryClient implements Backend {
     this.#keepAlive = setInterval(() => {}, 2 ** 30)
   }
 
-  get syncReads(): Backend['syncReads'] {
-    return this.#owned?.syncReads
+  get syncReader(): Backend['syncReader'] {
+    return this.#owned?.syncReader
   }
 
   /** A new owner syncs whatever the previous one has left, so only the latest one matters. */

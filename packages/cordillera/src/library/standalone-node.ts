@@ -1,5 +1,5 @@
 import { type Clock, CordilleraError, type Logger, silentLogger, waitAtMost } from '@cordillera/base'
-import { defaultReplicasLimits } from '@cordillera/replicas'
+import { defaultMultiRaftLimits } from '@cordillera/replicas'
 import {
   ClassicLevelEngine,
   DataDirectory,
@@ -107,9 +107,9 @@ export async function embedStandalone(
   start: (clock: SystemClock) => Promise<RunningNode>,
 ): Promise<Backend & Pick<RunningNode, 'node'>> {
   const backend = await embedNode(start)
-  const { syncReads } = backend.node
-  await keepingAlive(syncReads.awaitReplay())
-  return { isStandalone: true, syncReads, ...backend }
+  const { syncReader } = backend.node
+  await keepingAlive(syncReader.awaitReplay())
+  return { isStandalone: true, syncReader, ...backend }
 }
 
 interface StartPlan {
@@ -123,7 +123,7 @@ interface StartPlan {
 
 /** Closes the directory if it fails. */
 export async function startOnce(directory: NodeDirectory, clock: SystemClock, plan: StartPlan): Promise<RunningNode> {
-  const { store } = defaultReplicasLimits
+  const { store } = defaultMultiRaftLimits
   const { path, memory, isShared, skipsSyncs, disk = UNLIMITED_DISK, logger = silentLogger } = plan
   const transport = new IpcServerTransport(clock, memory.budgetBytes, skipsSyncs)
   let running: RunningNode | undefined
@@ -144,7 +144,7 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
         hasIdleMode: true,
         skipsSyncs,
         replicas: {
-          ...defaultReplicasLimits,
+          ...defaultMultiRaftLimits,
           ...memory.replicas,
           store: { ...store, diskReserveBytes: disk.reserveBytes, isEmbedded: true },
         },

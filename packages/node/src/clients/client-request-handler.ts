@@ -21,7 +21,7 @@ import {
   SYSTEM_SPAN,
   type TransactionStep,
 } from '@cordillera/ranges'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import { defaultRouterLimits, type Router } from '@cordillera/router'
 import type {
   ClientHandlers,
@@ -48,7 +48,7 @@ import {
 import { authorize } from './client-permissions.js'
 
 export interface ClientRequestHandlerDeps {
-  readonly replicas: Pick<Replicas, 'execute'>
+  readonly replicas: Pick<MultiRaftHost, 'execute'>
   readonly router: Pick<Router, 'descriptors' | 'leaderOf'>
   readonly snapshots: Pick<ReadSnapshotTracker, 'open' | 'close'>
   readonly rpc: RpcEndpoint

@@ -1,6 +1,6 @@
 import { CordilleraError, IdleTimers, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
-import { defaultReplicasLimits } from '@cordillera/replicas'
+import { defaultMultiRaftLimits } from '@cordillera/replicas'
 import { type PeerLinks, RpcEndpoint } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { expect, it } from 'vitest'
@@ -27,7 +27,7 @@ class Network {
 
   add(nodeId: number, addresses: readonly string[] = []): NodeMembership {
     const identity = { clusterId, nodeId, incarnation: 2, document, replicasCreated: true }
-    const limits = defaultReplicasLimits
+    const limits = defaultMultiRaftLimits
     const log = { segmentBytes: 1 << 20, cacheBytesMax: 1 << 20 }
     const at = { peerAddress: `new-${nodeId}:1`, httpAddress: '', locality: '' }
     const unreachable = new CordilleraError('UNAVAILABLE')

@@ -1,14 +1,14 @@
 import { type Clock, getOrAdd, type NodeId, type RangeId, SweepSchedule, waitAtMost } from '@cordillera/base'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { Replica, Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost, Replica } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import { defineRpc, type PeerLinks, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 export interface LeaderReachabilityDeps {
   readonly nodeId: NodeId
-  readonly replicas: Pick<Replicas, 'replica' | 'awake' | 'storeMonitor'>
+  readonly replicas: Pick<MultiRaftHost, 'replica' | 'awake' | 'storeMonitor'>
   readonly router: Pick<Router, 'descriptors' | 'descriptorOf' | 'leaderOf'>
   readonly clock: Clock
   readonly rpc: RpcEndpoint
@@ -147,7 +147,9 @@ export class LeaderReachability {
   }
 
   #stuckHere(): RangeId[] {
-    const stuck = [...this.#deps.replicas.awake()].filter(({ core, isUsable }) => core.role === 'leader' && !isUsable)
+    const stuck = [...this.#deps.replicas.awake()].filter(
+      ({ core, isReadyLeader }) => core.role === 'leader' && !isReadyLeader,
+    )
     return stuck.map(({ descriptor }) => descriptor.rangeId)
   }
 

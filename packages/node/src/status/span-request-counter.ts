@@ -1,5 +1,5 @@
 import type { Descriptor } from '@cordillera/ranges'
-import type { Replica, Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost, Replica } from '@cordillera/replicas'
 
 export interface SpanCount {
   /** The range as it was when it served these requests. */
@@ -13,12 +13,12 @@ export interface SpanCount {
  * so a request counts once even if its range then splits, merges, moves or changes its leader.
  */
 export class SpanRequestCounter {
-  readonly #replicas: Replicas
+  readonly #replicas: MultiRaftHost
   /** The totals that have been counted. A removed replica stays until the next {@link take}. */
   readonly #counted = new Map<Replica, SpanCount>()
   readonly #counts: SpanCount[] = []
 
-  constructor(replicas: Replicas) {
+  constructor(replicas: MultiRaftHost) {
     this.#replicas = replicas
     // Earlier requests belong to no known interval.
     this.take()

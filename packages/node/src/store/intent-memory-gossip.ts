@@ -1,12 +1,12 @@
 import type { NodeId } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import { defineRpc, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 export interface IntentMemoryGossipDeps {
   readonly rpc: RpcEndpoint
   nodes(): readonly NodeId[]
-  readonly replicas: Pick<Replicas, 'intents' | 'awake'>
+  readonly replicas: Pick<MultiRaftHost, 'intents' | 'awake'>
 }
 
 const INTENT_BUDGET = defineRpc({

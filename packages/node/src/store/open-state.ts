@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import { isAlone, isOutdated, isPartialSplitLog, isRightHalf } from '@cordillera/replicas'
+import { isOutdated, isPartialSplitLog, isRightHalf, isSoleVoter } from '@cordillera/replicas'
 import type { Disk, RaftLog, ReplicaState, StateEngine, StateStore } from '@cordillera/storage'
 import type { NodePlatform } from '../config.js'
 import { IDENTITY_FILE, type Identity, readIdentity } from '../joining/identity.js'
@@ -28,7 +28,7 @@ export async function openState(
     if (engine.wasRepaired) logger.warn('tables-repaired')
     const store = await open(engine)
     engine.allowRepairs?.({
-      hasPeers: () => ![...store.replicas.values()].some(isAlone),
+      hasPeers: () => ![...store.replicas.values()].some(isSoleVoter),
       onRepaired: (file) => logger.warn('tables-repaired', { file }),
     })
     return store
@@ -50,7 +50,7 @@ export async function openState(
     throw stateDamaged('the state database is empty')
   } catch (error) {
     if (!(error instanceof CordilleraError) || error.code !== 'STATE_DAMAGED') throw error
-    const alone = replicaList.replicas.filter(isAlone)
+    const alone = replicaList.replicas.filter(isSoleVoter)
     if (alone.length > 0) {
       await stateStore?.close()
       throw unrepairable(alone, error)
@@ -74,14 +74,14 @@ export async function openState(
 export async function restoreReplicas({ stateStore, lost }: OpenedState, log: RaftLog, knownBatch = 0): Promise<void> {
   if (log.recoveredBatch < knownBatch) {
     // The log has lost its end. Where a replica has peers, they notice that.
-    for (const { replicaId } of [...stateStore.replicas.values()].filter(isAlone)) {
+    for (const { replicaId } of [...stateStore.replicas.values()].filter(isSoleVoter)) {
       const group = log.groups.get(replicaId) ?? log.createGroup(replicaId)
       group.markDamaged()
     }
   }
   const outdated = [...stateStore.replicas.values()].filter((replica) => {
     const group = log.groups.get(replica.replicaId)
-    return group !== undefined && isOutdated(replica, group) && isAlone(replica)
+    return group !== undefined && isOutdated(replica, group) && isSoleVoter(replica)
   })
   if (outdated.length > 0) {
     await log.close()
@@ -111,14 +111,14 @@ export async function restoreReplicas({ stateStore, lost }: OpenedState, log: Ra
  */
 function hasLostReplicas(stateStore: StateStore, { replicas }: ReplicaList): boolean {
   return (
-    !replicas.some(isAlone) &&
+    !replicas.some(isSoleVoter) &&
     replicas.some(({ replicaId, isDurable }) => isDurable && stateStore.replicaRecords.mayCreate(replicaId))
   )
 }
 
 /** Whether the replica has no peers, and its log is damaged or gone. */
 export function hasLostLog(replica: ReplicaState, log: RaftLog): boolean {
-  if (!isAlone(replica)) return false
+  if (!isSoleVoter(replica)) return false
   const group = log.groups.get(replica.replicaId)
   // A replica that has applied nothing may have no log yet.
   if (group === undefined) return replica.appliedIndex > 0 && !isRightHalf(replica)

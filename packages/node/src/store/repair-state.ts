@@ -1,6 +1,6 @@
 import { type Key, Protocol } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
-import { isAlone } from '@cordillera/replicas'
+import { isSoleVoter } from '@cordillera/replicas'
 import { RaftLog, type RepairedRows, repairEngine, type StateEngine } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from '../config.js'
 import { readIdentity } from '../joining/identity.js'
@@ -18,7 +18,7 @@ export async function repairState(
 ): Promise<RepairedRows> {
   const identity = await readIdentity(identityDisk)
   const replicaList = await readExpectedReplicas(identityDisk, identity)
-  if (!replicaList.replicas.every(isAlone)) throw stateDamaged('this node has replicas that their peers can repair')
+  if (!replicaList.replicas.every(isSoleVoter)) throw stateDamaged('this node has replicas that their peers can repair')
   const log = await RaftLog.open({ disk: logDisk, clock, logger, ...options })
   try {
     const known = [

@@ -1,12 +1,12 @@
 import type { NodeId } from '@cordillera/base'
-import type { Replicas, StoreReport } from '@cordillera/replicas'
+import type { MultiRaftHost, StoreReport } from '@cordillera/replicas'
 import { defineRpc, type RpcEndpoint, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 export interface StoreHealthGossipDeps {
   readonly rpc: RpcEndpoint
   nodes(): readonly NodeId[]
-  readonly storeMonitor: Pick<Replicas['storeMonitor'], 'report' | 'onPeer'>
+  readonly storeMonitor: Pick<MultiRaftHost['storeMonitor'], 'report' | 'onPeer'>
 }
 
 export const storeReportSchema = v.object({

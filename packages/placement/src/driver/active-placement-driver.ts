@@ -11,7 +11,7 @@ import {
 } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import type { Descriptor, Span } from '@cordillera/ranges'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import type { IdAllocator, Router, SystemTable } from '@cordillera/router'
 import type { RpcEndpoint } from '@cordillera/rpc'
 import { HeartbeatCache, type IndexedRange } from '../heartbeats/heartbeat-cache.js'
@@ -63,7 +63,7 @@ export interface PlacementDriverDeps {
   readonly operations: RangeOperations
   readonly members: ClusterMembers
   readonly router: Pick<Router, 'descriptors'>
-  readonly storeMonitor: Pick<Replicas['storeMonitor'], 'isHealthy' | 'isOnlySlow' | 'wouldDecline'>
+  readonly storeMonitor: Pick<MultiRaftHost['storeMonitor'], 'isHealthy' | 'isOnlySlow' | 'wouldDecline'>
   /** The initial ranges of the cluster. Automatic merges keep their boundaries. */
   readonly initialDescriptors: readonly Descriptor[]
   /** A standalone node takes no commands, so its driver can wait for the first heartbeat. */

@@ -6,7 +6,7 @@ import { RangeLoadMeter } from './range-load-meter.js'
 
 interface FakeReplica {
   descriptor: Pick<Descriptor, 'rangeId' | 'start' | 'end' | 'epoch'>
-  isUsable: boolean
+  isReadyLeader: boolean
   sampler: Replica['sampler']
   counts: Replica['counts']
 }
@@ -15,7 +15,7 @@ it('samples leaders above half the split threshold, and starts over after a spli
   const epoch = { version: 1, confVersion: 1 }
   const one: FakeReplica = {
     descriptor: { rangeId: 2, start: '', end: null, epoch },
-    isUsable: true,
+    isReadyLeader: true,
     sampler: undefined,
     counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 },
   }
@@ -49,10 +49,10 @@ it('samples leaders above half the split threshold, and starts over after a spli
   for (let i = 0; i < 8; i++) second(100)
   expect(meter.splitOf(replica)).toMatchObject({ kind: 'key' })
 
-  one.isUsable = false
+  one.isReadyLeader = false
   second(100)
   expect([one.sampler, meter.splitOf(replica)], 'not the leader').toEqual([undefined, undefined])
-  one.isUsable = true
+  one.isReadyLeader = true
   second(100)
   expect(one.sampler).toBeDefined()
   for (let i = 0; i < 8; i++) second(0)
@@ -62,7 +62,7 @@ it('samples leaders above half the split threshold, and starts over after a spli
 it('has a steady load after five full seconds as leader, and dampens spikes', () => {
   const one = {
     descriptor: { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 } },
-    isUsable: false,
+    isReadyLeader: false,
     sampler: undefined,
     counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 },
   }
@@ -74,7 +74,7 @@ it('has a steady load after five full seconds as leader, and dampens spikes', ()
     return meter.steadyOf(2)?.readsPerSec
   }
   second(0)
-  one.isUsable = true
+  one.isReadyLeader = true
   // The replica led for only part of the first second.
   expect([20, 300, 300, 300, 300, 300].map(second)).toEqual([...Array(5).fill(undefined), 300])
   for (let i = 0; i < 60; i++) expect(second(i % 2 === 0 ? 200 : 400)).toBeGreaterThan(240)
@@ -83,9 +83,9 @@ it('has a steady load after five full seconds as leader, and dampens spikes', ()
   for (let i = 0; i < 60; i++) second(100)
   expect(Math.abs(second(100)! - 100)).toBeLessThan(10)
   // Losing the leadership resets the average.
-  one.isUsable = false
+  one.isReadyLeader = false
   expect(second(0)).toBeUndefined()
-  one.isUsable = true
+  one.isReadyLeader = true
   expect([500, 500, 500, 500, 500, 500].map(second).at(-1)).toBe(500)
   held.pop()
   second(0)
@@ -95,7 +95,7 @@ it('has a steady load after five full seconds as leader, and dampens spikes', ()
 it('averages over the whole interval for ranges that only sweeps visit', () => {
   const [busy, quiet] = [2, 3].map((rangeId) => ({
     descriptor: { rangeId, start: '', end: null, epoch: { version: 1, confVersion: 1 } },
-    isUsable: true,
+    isReadyLeader: true,
     sampler: undefined,
     counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 },
   })) as unknown as [Replica, Replica]
@@ -131,7 +131,7 @@ it('forgets the steady load of a range that has split', () => {
   const epoch = { version: 1 }
   const replica = {
     descriptor: { rangeId: 2, epoch },
-    isUsable: true,
+    isReadyLeader: true,
     counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 },
   } as Replica
   const meter = new RangeLoadMeter(new SeededRandom(1))
@@ -147,7 +147,7 @@ it('forgets the steady load of a range that has split', () => {
 
 it('does not count the entries that a leader applied as a follower', () => {
   const counts = { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 }
-  const replica = { descriptor: { rangeId: 2, epoch: { version: 1 } }, isUsable: false, counts }
+  const replica = { descriptor: { rangeId: 2, epoch: { version: 1 } }, isReadyLeader: false, counts }
   const meter = new RangeLoadMeter(new SeededRandom(1))
   const second = (writes: number, entries: number): void => {
     counts.writes += writes
@@ -155,7 +155,7 @@ it('does not count the entries that a leader applied as a follower', () => {
     meter.sample([replica as Replica], true)
   }
   for (let i = 0; i < 60; i++) second(0, 10)
-  replica.isUsable = true
+  replica.isReadyLeader = true
   second(0, 0)
   for (let i = 0; i < 5; i++) second(500, 10)
   expect(meter.steadyOf(2)).toMatchObject({ writesPerSec: 500, entriesPerSec: 10 })

@@ -132,8 +132,8 @@ export class RangeLoadMeter {
       if (range.version !== epoch.version) range.ledSeconds = undefined
       range.version = epoch.version
       // The first interval does not count, because the replica led for only part of it.
-      const led = range.ledSeconds === undefined || !replica.isUsable ? 0 : range.ledSeconds + seconds
-      range.ledSeconds = replica.isUsable ? led : undefined
+      const led = range.ledSeconds === undefined || !replica.isReadyLeader ? 0 : range.ledSeconds + seconds
+      range.ledSeconds = replica.isReadyLeader ? led : undefined
       range.steady = led === 0 ? NO_RATES : blend(range.steady, latest, Math.min(1, seconds / Math.min(led, window)))
 
       recordPeak(maxima, Math.floor(now / 60) - Math.floor(sampledAt / 60), activityOf(range.load))
@@ -160,7 +160,7 @@ export class RangeLoadMeter {
     const { version } = replica.descriptor.epoch
     const { splitLoadPerSec } = this
     // Start at half the threshold, so that samples are ready when a split is due.
-    if (splitLoadPerSec === 0 || !replica.isUsable || activityOf(load) <= splitLoadPerSec / 2) {
+    if (splitLoadPerSec === 0 || !replica.isReadyLeader || activityOf(load) <= splitLoadPerSec / 2) {
       if (replica.sampler === undefined) return
       replica.sampler = undefined
       this.#samplings.delete(replica)

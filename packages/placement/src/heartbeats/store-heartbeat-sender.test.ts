@@ -1,5 +1,5 @@
 import { ManualClock, silentLogger, sleep } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import { RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import { expect, it, vi } from 'vitest'
@@ -22,7 +22,7 @@ function startedHeartbeats(loads: Map<number, RequestRates>) {
     const core = { appliedIndex: 5, lastIndex: 5, quiescent: false }
     return {
       isClosed: false,
-      isUsable: true,
+      isReadyLeader: true,
       isCaughtUp: (): boolean => true,
       descriptor: descriptorOf(rangeId),
       term: 1,
@@ -42,7 +42,7 @@ function startedHeartbeats(loads: Map<number, RequestRates>) {
   const flusher = { isFlushing: false }
   const heartbeats = new StoreHeartbeatSender({
     identity: { incarnation: 1 },
-    replicas: { replicas: () => replicas.values() } as unknown as Replicas,
+    replicas: { replicas: () => replicas.values() } as unknown as MultiRaftHost,
     stateStore: {
       sizes: { sizeOf, hasDeadCopy: () => false },
       flusher,
@@ -132,7 +132,7 @@ it('leaves out a range that splits or loses its leader while it is measured', as
   const { send, replicas } = startedHeartbeats(new Map())
   const first = send()
   replicas[0]!.descriptor = { ...descriptorOf(2), epoch: { version: 2, confVersion: 1 } }
-  replicas[1]!.isUsable = false
+  replicas[1]!.isReadyLeader = false
   expect((await first).ranges).toEqual([])
   expect((await send()).ranges).toMatchObject([{ descriptor: replicas[0]!.descriptor }])
 })

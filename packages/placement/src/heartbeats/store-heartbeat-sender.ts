@@ -12,7 +12,7 @@ import {
 } from '@cordillera/base'
 import { MEASUREMENTS_MAX, type RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { Replica, Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost, Replica } from '@cordillera/replicas'
 import type { RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import { activityOf, NO_RATES } from '../rules/resources.js'
@@ -23,7 +23,7 @@ import type { UtilizationMeter } from './utilization-meter.js'
 
 export interface StoreHeartbeatSenderDeps {
   readonly identity: { readonly incarnation: Incarnation }
-  readonly replicas: Replicas
+  readonly replicas: MultiRaftHost
   readonly stateStore: Pick<StateStore, 'sizes' | 'flusher' | 'stats'>
   readonly load: RangeLoadMeter
   readonly resources: Pick<UtilizationMeter, 'utilization' | 'bottlenecks'>
@@ -258,8 +258,8 @@ export class StoreHeartbeatSender {
   }
 }
 
-function isLeading({ isClosed, isUsable }: Replica): boolean {
-  return isUsable && !isClosed
+function isLeading({ isClosed, isReadyLeader }: Replica): boolean {
+  return isReadyLeader && !isClosed
 }
 
 function hasChanged(reported: Reported | undefined, now: Reported): boolean {

@@ -1,7 +1,7 @@
 import { CordilleraError, conflict, hasCode, type NodeId } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { areAligned, type Descriptor, describeMergeObstacle } from '@cordillera/ranges'
-import type { Replicas } from '@cordillera/replicas'
+import type { MultiRaftHost } from '@cordillera/replicas'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import type { PinnedSplitKeys } from '../tables/pinned-split-keys.js'
 import type { RangeTask } from './operator.js'
@@ -10,7 +10,7 @@ import { assertMachineIsFree } from './operator-builder.js'
 interface RangeTaskDeps {
   readonly operations: RangeOperations
   readonly members: ClusterMembers
-  readonly storeMonitor: Pick<Replicas['storeMonitor'], 'isHealthy' | 'wouldDecline'>
+  readonly storeMonitor: Pick<MultiRaftHost['storeMonitor'], 'isHealthy' | 'wouldDecline'>
 }
 
 type Task<Kind> = Omit<Extract<RangeTask, { kind: Kind }>, 'kind'>

@@ -57,7 +57,7 @@ const heartbeats = new WeakMap<TransactionRecord, number>()
  */
 const UNINDEXED_KEYS_MAX = 256
 /** Visiting this many keys takes about a millisecond. */
-const CROWDED_KEYS = 4_096
+const INTENT_HEAVY_KEYS = 4_096
 const NO_MEMORY: ReadonlyMap<NodeId, number> = new Map()
 const UNLOCKED: readonly Intent[] = []
 
@@ -146,10 +146,10 @@ export class TransactionTable {
   }
 
   /** True if {@link forEachIntentWithin} would visit thousands of keys. */
-  isCrowded(span: Span): boolean {
-    if (this.#intents.size <= CROWDED_KEYS) return false
+  isIntentHeavy(span: Span): boolean {
+    if (this.#intents.size <= INTENT_HEAVY_KEYS) return false
     this.#index ??= new KeyIndex(this.#intents.keys())
-    return this.#index.tryKeysWithin(span, CROWDED_KEYS) === undefined
+    return this.#index.tryKeysWithin(span, INTENT_HEAVY_KEYS) === undefined
   }
 
   records(): Iterable<TransactionRecord> {

@@ -2,10 +2,16 @@ import { Buffer } from 'node:buffer'
 import type { Descriptor } from '@cordillera/ranges'
 import type { RangeReply, ReadRequest, ReplicaTerm } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
-import { keyIn, readOf, type Store, Stores, writeOf } from '../testing/stores.js'
+import { keyIn, readOf, type TestStore, TestStoreCluster, writeOf } from '../testing/test-store-cluster.js'
 
-async function open(): Promise<{ stores: Stores; range: Descriptor; key: string; leader: Store; other: Store }> {
-  const stores = await Stores.open(3, 1)
+async function open(): Promise<{
+  stores: TestStoreCluster
+  range: Descriptor
+  key: string
+  leader: TestStore
+  other: TestStore
+}> {
+  const stores = await TestStoreCluster.open(3, 1)
   await stores.untilLed()
   const range = stores.descriptors[1]!
   const key = keyIn(range, 'k')
@@ -15,13 +21,13 @@ async function open(): Promise<{ stores: Stores; range: Descriptor; key: string;
   return { stores, range, key, leader, other }
 }
 
-function senderTermOf({ replicas }: Store, { rangeId }: Descriptor): ReplicaTerm {
+function senderTermOf({ replicas }: TestStore, { rangeId }: Descriptor): ReplicaTerm {
   const { replicaId, core } = replicas.replica(rangeId)!
   return { replicaId, term: core.term }
 }
 
 /** Returns an array that collects the replies. */
-function ask({ replicas }: Store, range: Descriptor, key: string, senderTerm: ReplicaTerm): string[] {
+function ask({ replicas }: TestStore, range: Descriptor, key: string, senderTerm: ReplicaTerm): string[] {
   const answers: string[] = []
   replicas.execute({ ...(readOf(range, key) as ReadRequest), senderTerm }, (reply) => answers.push(textOf(reply)))
   return answers

@@ -1,13 +1,13 @@
 import type { Version } from '@cordillera/base'
 import type { RangeReply } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
-import { keyIn, readOf, Stores, stepOf } from '../testing/stores.js'
+import { keyIn, readOf, stepOf, TestStoreCluster } from '../testing/test-store-cluster.js'
 
 const version = (reply: RangeReply): Version => (reply.kind === 'written' ? reply.outcomes[0]! : 0)
 const found = (reply: RangeReply): Version | undefined => (reply.kind === 'values' ? reply.values[0]?.version : -1)
 
 it('reads and conditions judge expiry by timestamps, not by the local clock', async () => {
-  const stores = await Stores.open(3, 1)
+  const stores = await TestStoreCluster.open(3, 1)
   await stores.untilLed()
   const descriptor = stores.descriptors[1]!
   const key = keyIn(descriptor, 'k')

@@ -2,7 +2,7 @@ import type { Version } from '@cordillera/base'
 import type { Descriptor, Mutation } from '@cordillera/ranges'
 import { DEFERRED, type DecidedReply, type RangeReply, type RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
-import { keyIn, readOf, type Store, Stores, stepOf, writeOf } from '../testing/stores.js'
+import { keyIn, readOf, stepOf, type TestStore, TestStoreCluster, writeOf } from '../testing/test-store-cluster.js'
 
 const transaction = { nodeId: 7, incarnation: 1, sequence: 9 }
 const PRIMARY_KEY = 'primary'
@@ -24,16 +24,16 @@ const put = (key: string, value: string): Mutation => ({ kind: 'put', key, value
 const lockStep = (mutations: Mutation[]) =>
   ({ step: 'lock', begunAfter: 0, transaction, primaryKey: PRIMARY_KEY, mutations, secondaryKeys: [] }) as const
 
-class Scene {
+class LockedReadFixture {
   asked = 0
   askedAt: Version = 0
   /** The reply to each lookup of the transaction's record. */
   answer: () => DecidedReply | Promise<DecidedReply> = () => ({ kind: 'decided', state: 'pending', version: 0 })
 
   private constructor(
-    readonly stores: Stores,
+    readonly stores: TestStoreCluster,
     readonly descriptor: Descriptor,
-    readonly leader: Store,
+    readonly leader: TestStore,
   ) {
     stores.lookUpOutcome = async (_lock, at) => {
       this.asked++
@@ -42,12 +42,12 @@ class Scene {
     }
   }
 
-  static async open(): Promise<Scene> {
-    const stores = await Stores.open(3, 1)
+  static async open(): Promise<LockedReadFixture> {
+    const stores = await TestStoreCluster.open(3, 1)
     await stores.untilLed()
     await stores.pass(1_000)
     const descriptor = stores.descriptors[1]!
-    return new Scene(stores, descriptor, stores.leaderOf(descriptor.rangeId)!)
+    return new LockedReadFixture(stores, descriptor, stores.leaderOf(descriptor.rangeId)!)
   }
 
   key(name: string): string {
@@ -89,7 +89,7 @@ class Scene {
 
 describe('scans that meet a large batch', () => {
   async function scanning() {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     const { stores, descriptor, leader } = scene
     await scene.lock(...Array.from({ length: 5_000 }, (_, i) => put(scene.key(`k${i}`), 'new')))
     scene.committed(stores.oracle.take())
@@ -143,7 +143,7 @@ describe('scans that meet a large batch', () => {
 
 describe('a read that meets an intent', () => {
   it.each(['get', 'snapshot read'])('returns the other keys of a %s if the record is out of reach', async (kind) => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     await scene.write('free', 'value')
     await scene.lock(put(scene.key('locked'), 'new'))
     scene.answer = () => Promise.reject(new Error('no majority'))
@@ -157,7 +157,7 @@ describe('a read that meets an intent', () => {
   })
 
   it('ignores a late duplicate from a transaction that has already committed', async () => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     const committed = scene.stores.oracle.take()
     await scene.write('k', 'later')
     await scene.lock(put(scene.key('k'), 'of the transaction'))
@@ -167,7 +167,7 @@ describe('a read that meets an intent', () => {
   })
 
   it('does not report an expiry that a write in flight prevents', async () => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     const { stores, descriptor, leader } = scene
     const key = scene.key('k')
     // The commit and the two writes below take the timestamps before the expiry.
@@ -189,7 +189,7 @@ describe('a read that meets an intent', () => {
   })
 
   it('returns the old value at once if the transaction is pending or aborted', async () => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     await scene.write('k', 'old')
     await scene.lock(put(scene.key('k'), 'new'))
     for (const state of ['pending', 'aborted'] as const) {
@@ -199,7 +199,7 @@ describe('a read that meets an intent', () => {
   })
 
   it('asks for the outcome at a timestamp above every acknowledged write', async () => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     await scene.lock(put(scene.key('k'), 'new'))
     const acknowledged = await scene.write('m', 'of somebody else')
     expect(await scene.read('k')).toBeUndefined()
@@ -207,7 +207,7 @@ describe('a read that meets an intent', () => {
   })
 
   it('sees a committed value only at or above its version', async () => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     await scene.write('k', 'old')
     const before = scene.stores.oracle.take()
     await scene.lock(put(scene.key('k'), 'new'))
@@ -230,7 +230,7 @@ describe('a read that meets an intent', () => {
   })
 
   it.each([1, 2])('sees the newest of several committed intents, if that is number %i', async (newest) => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     const { stores, descriptor } = scene
     const key = scene.key('k')
     for (const sequence of [1, 2]) {
@@ -251,7 +251,7 @@ describe('a read that meets an intent', () => {
   })
 
   it('reads again if the record is absent, since the intent may have been resolved', async () => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     await scene.write('k', 'old')
     await scene.lock(put(scene.key('k'), 'new'))
     const version = scene.stores.oracle.take()
@@ -271,7 +271,7 @@ describe('a read that meets an intent', () => {
   })
 
   it('waits for a lagging follower to catch up if the record is absent', async () => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     const { stores, descriptor, leader } = scene
     await scene.write('k', 'old')
     await scene.lock(put(scene.key('k'), 'new'))
@@ -297,7 +297,7 @@ describe('a read that meets an intent', () => {
   })
 
   it('ignores an intent that remains although its record is absent', async () => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     await scene.write('k', 'old')
     await scene.lock(put(scene.key('k'), 'new'))
     scene.answer = () => ({ kind: 'decided', state: 'absent', version: 0 })
@@ -306,7 +306,7 @@ describe('a read that meets an intent', () => {
   })
 
   it('is refused if the record is unreachable', async () => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     await scene.lock(put(scene.key('k'), 'new'))
     scene.answer = () => Promise.reject(new Error('out of reach'))
     expect(await scene.stores.execute(readOf(scene.descriptor, scene.key('k')))).toMatchObject({ kind: 'refused' })
@@ -314,7 +314,7 @@ describe('a read that meets an intent', () => {
   })
 
   it('merges committed puts and deletes into a scan, in order and within the limit', async () => {
-    const scene = await Scene.open()
+    const scene = await LockedReadFixture.open()
     for (const name of ['b', 'd', 'f']) await scene.write(name, 'old')
     const changes = [put(scene.key('a'), 'new'), put(scene.key('d'), 'new'), put(scene.key('g'), 'new')]
     await scene.lock(...changes, { kind: 'delete', key: scene.key('b') }, { kind: 'delete', key: scene.key('f') })
@@ -338,7 +338,7 @@ describe('a read that meets an intent', () => {
 
 describe('a transaction record', () => {
   it('commits above any read that saw it pending, even with an older timestamp in flight', async () => {
-    const { stores, descriptor, leader, ...scene } = Object.assign(await Scene.open(), {})
+    const { stores, descriptor, leader, ...scene } = Object.assign(await LockedReadFixture.open(), {})
     const primaryKey = keyIn(descriptor, 'h')
     const lock = {
       step: 'lock',

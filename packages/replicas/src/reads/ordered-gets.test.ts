@@ -1,12 +1,12 @@
 import type { Mutation } from '@cordillera/ranges'
 import { DEFERRED, type RangeReply, type RangeRequest, type ReadRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
-import { getsOf, keyIn, readOf, Stores, stepOf, writeOf } from '../testing/stores.js'
+import { getsOf, keyIn, readOf, stepOf, TestStoreCluster, writeOf } from '../testing/test-store-cluster.js'
 
 const value = new TextEncoder().encode('2')
 
 async function open() {
-  const stores = await Stores.open(3, 1)
+  const stores = await TestStoreCluster.open(3, 1)
   await stores.untilLed()
   const range = stores.descriptors[1]!
   const leader = stores.leaderOf(range.rangeId)!

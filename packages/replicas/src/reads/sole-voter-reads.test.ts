@@ -1,9 +1,9 @@
 import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
-import { keyIn, readOf, Stores, writeOf } from '../testing/stores.js'
+import { keyIn, readOf, TestStoreCluster, writeOf } from '../testing/test-store-cluster.js'
 
 async function open(nodes: number) {
-  const stores = await Stores.open(nodes, 1)
+  const stores = await TestStoreCluster.open(nodes, 1)
   const replicas = await stores.untilLedBy(1)
   const range = stores.descriptors[1]!
   const key = keyIn(range, 'k')

@@ -4,36 +4,41 @@ import type { SnapshotMessage } from '@cordillera/rpc'
 import { describe, expect, it, vi } from 'vitest'
 import type { Replica } from '../replica.js'
 import { defaultStoreLimits } from '../store/store-monitor.js'
-import { keyIn, readOf, type Store, Stores, writeOf } from '../testing/stores.js'
+import { keyIn, readOf, type TestStore, TestStoreCluster, writeOf } from '../testing/test-store-cluster.js'
 
 const limits = { retainedEntriesMax: 20, stateFlushMs: 300 }
 
-async function open(spares = 0): Promise<{ stores: Stores; range: Descriptor; leader: Store }> {
-  const stores = await Stores.open(3, 2, limits, spares)
+async function open(spares = 0): Promise<{ stores: TestStoreCluster; range: Descriptor; leader: TestStore }> {
+  const stores = await TestStoreCluster.open(3, 2, limits, spares)
   await stores.untilLed()
   const range = stores.descriptors[1]!
   return { stores, range, leader: stores.leaderOf(range.rangeId)! }
 }
 
-function replicaAt({ replicas }: Store, { rangeId }: Descriptor): Replica {
+function replicaAt({ replicas }: TestStore, { rangeId }: Descriptor): Replica {
   return replicas.replica(rangeId)!
 }
 
-async function write(stores: Stores, range: Descriptor, count: number, name = 'k'): Promise<void> {
+async function write(stores: TestStoreCluster, range: Descriptor, count: number, name = 'k'): Promise<void> {
   for (let i = 0; i < count; i++) {
     const reply = await stores.execute(writeOf(range, keyIn(range, `${name}${i}`), `${name} ${i}`))
     expect(reply.kind).toBe('written')
   }
 }
 
-function values(store: Store, range: Descriptor, count: number, name = 'k'): string[] {
+function values(store: TestStore, range: Descriptor, count: number, name = 'k'): string[] {
   return Array.from({ length: count }, (_, i) => {
     const found = store.stateStore.get(keyIn(range, `${name}${i}`))
     return found === undefined ? '' : `${Buffer.from(found.value)}@${found.version}`
   })
 }
 
-async function untilEqual(stores: Stores, range: Descriptor, one: Store, other: Store): Promise<void> {
+async function untilEqual(
+  stores: TestStoreCluster,
+  range: Descriptor,
+  one: TestStore,
+  other: TestStore,
+): Promise<void> {
   await stores.until(() => {
     const [a, b] = [replicaAt(one, range)?.state, replicaAt(other, range)?.state]
     return a !== undefined && a.appliedIndex === b?.appliedIndex
@@ -41,7 +46,7 @@ async function untilEqual(stores: Stores, range: Descriptor, one: Store, other: 
 }
 
 /** Retries, because a learner can be promoted only after it has replied. */
-async function propose(stores: Stores, range: Descriptor, ...changes: ReplicaChange[]): Promise<void> {
+async function propose(stores: TestStoreCluster, range: Descriptor, ...changes: ReplicaChange[]): Promise<void> {
   const refusals = new Set<string>()
   await stores.until(
     () => {
@@ -54,7 +59,12 @@ async function propose(stores: Stores, range: Descriptor, ...changes: ReplicaCha
 }
 
 /** Isolates a follower until the entries that it needs are compacted. */
-async function withLaggingFollower(): Promise<{ stores: Stores; range: Descriptor; leader: Store; lagging: Store }> {
+async function withLaggingFollower(): Promise<{
+  stores: TestStoreCluster
+  range: Descriptor
+  leader: TestStore
+  lagging: TestStore
+}> {
   const { stores, range, leader } = await open()
   await write(stores, range, 3)
   const lagging = [...stores.stores.values()].find((store) => store !== leader)!
@@ -65,7 +75,7 @@ async function withLaggingFollower(): Promise<{ stores: Stores; range: Descripto
 }
 
 it('a persisted descriptor returns after a crash, without a flush or a peer', async () => {
-  const stores = await Stores.open(3, 2, {}, 1)
+  const stores = await TestStoreCluster.open(3, 2, {}, 1)
   await stores.untilLed()
   const range = stores.descriptors[1]!
   const nodeId = stores.leaderOf(range.rangeId)!.nodeId === 1 ? 2 : 1
@@ -109,7 +119,7 @@ describe('a lagging follower', () => {
   })
 
   it('may fall further behind while it is connected', async () => {
-    const stores = await Stores.open(3, 1, { retainedBytesMax: 100, stateFlushMs: 300 })
+    const stores = await TestStoreCluster.open(3, 1, { retainedBytesMax: 100, stateFlushMs: 300 })
     await stores.untilLed()
     const range = stores.descriptors[1]!
     const leader = stores.leaderOf(range.rangeId)!

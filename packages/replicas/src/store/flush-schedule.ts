@@ -5,7 +5,7 @@ export interface FlushLimits {
   readonly stateFlushMs: number
 }
 
-export interface Unflushed {
+export interface MemtableUsage {
   /** Counts only the newest version of each key. */
   readonly bytesToFlush: number
   readonly unflushedBytes: number
@@ -39,7 +39,11 @@ const LEAST_FRACTION = 1 / 4
  * Replicas receive the same writes, so their stores would all flush, and slow their logs, at once.
  * Each node therefore has its own phase for both size and age (decision 0007).
  */
-export function isFlushDue(node: NodeId, { stateFlushBytes, stateFlushMs }: FlushLimits, store: Unflushed): boolean {
+export function isFlushDue(
+  node: NodeId,
+  { stateFlushBytes, stateFlushMs }: FlushLimits,
+  store: MemtableUsage,
+): boolean {
   const { bytesToFlush, unflushedBytes, flushedBytes, ageMs } = store
   if (unflushedBytes === 0) return false
   const phase = (node * SPREAD) % 1

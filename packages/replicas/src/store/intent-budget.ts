@@ -1,7 +1,7 @@
 import type { Clock, NodeId } from '@cordillera/base'
 import { type Descriptor, intentMemoryOf, type RangeMetadata, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { WriteRequest } from '@cordillera/rpc'
-import type { ReplyTo } from '../proposals.js'
+import type { ReplyTo } from '../pending-proposals.js'
 
 /** Adding up the tables of thousands of ranges for each step would be slow. */
 const COUNT_MS = 100

@@ -5,7 +5,7 @@ import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
 import type { SnapshotSender } from '../snapshots/snapshot-sender.js'
 import { isFlushDue, WAITING_FLUSHES_MAX } from './flush-schedule.js'
-import { LOW_SPACE_FLUSH_WAIT_MS, SpaceReclaimer } from './space-reclaimer.js'
+import { LOW_SPACE_FLUSH_WAIT_MS, SpaceReclaimScheduler } from './space-reclaim-scheduler.js'
 
 /** Room for the records that the oracle writes during and after a flush. */
 const IDLE_BYTES_MAX = 4 << 10
@@ -29,7 +29,7 @@ export class LogRetention {
   readonly #reported = new Map<NodeId, Map<RangeId, LogIndex>>()
   /** Each replica's applied index on disk. This class never compacts a log beyond it. */
   #flushed: ReadonlyMap<ReplicaId, LogIndex> = new Map()
-  readonly #reclaimer: SpaceReclaimer
+  readonly #reclaimer: SpaceReclaimScheduler
   /** This class runs at most one flush at a time. */
   #flushing = false
   #lastFlushAt: number
@@ -41,7 +41,7 @@ export class LogRetention {
     this.#byRange = byRange
     this.#sender = sender
     this.#lastFlushAt = shared.clock.now()
-    this.#reclaimer = new SpaceReclaimer(shared)
+    this.#reclaimer = new SpaceReclaimScheduler(shared)
   }
 
   get hasWork(): boolean {

@@ -13,7 +13,7 @@ export function shrinkDedupTables(replicas: readonly Replica[], budget: IntentBu
   const sizes = replicas.map(({ state }) => state.metadata.dedupTable.sessionBytes)
   const totalBytes = sizes.reduce((sum, bytes) => sum + bytes, 0)
   for (const [i, replica] of replicas.entries()) {
-    if (!replica.isUsable) continue
+    if (!replica.isReadyLeader) continue
     const { rangeId, epoch, start } = replica.descriptor
     const limitBytes = budget.limitOf(replica.descriptor) * SESSIONS_FRACTION
     const partBytes = limitBytes / replicas.length

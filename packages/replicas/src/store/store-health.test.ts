@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { defaultStoreHealthLimits, type StoreCondition, StoreHealth, type StoreHealthLimits } from './store-health.js'
 
 /** A disk that syncs continuously and is checked every 100 ms. */
-class Disk {
+class FakeDisk {
   readonly health: StoreHealth
   nowMs = 1_000
   readonly seen: StoreCondition[] = ['healthy']
@@ -41,13 +41,13 @@ class Disk {
 const NEVER = Number.POSITIVE_INFINITY
 
 test('occasional slow syncs leave a store healthy', () => {
-  const disk = new Disk()
+  const disk = new FakeDisk()
   for (let i = 0; i < 20; i++) disk.run(3_000, 20).run(600, 600)
   expect(disk.seen).toEqual(['healthy'])
 })
 
 test('continuous slow syncs are detected quickly', () => {
-  const disk = new Disk().run(5_000, 20)
+  const disk = new FakeDisk().run(5_000, 20)
   const beganMs = disk.nowMs
   while (disk.health.condition === 'healthy') disk.run(100, 400)
   expect(disk.nowMs - beganMs).toBeLessThanOrEqual(2_500)
@@ -55,7 +55,7 @@ test('continuous slow syncs are detected quickly', () => {
 })
 
 test('a hanging sync means stalled after one second and dead after thirty', () => {
-  const disk = new Disk().run(500, 20).run(900, NEVER)
+  const disk = new FakeDisk().run(500, 20).run(900, NEVER)
   expect(disk.health.condition).toBe('healthy')
   disk.run(300, NEVER)
   expect(disk.health.condition).toBe('stalled')
@@ -68,7 +68,7 @@ test('a hanging sync means stalled after one second and dead after thirty', () =
 })
 
 test('recovery from a stall takes a hold period', () => {
-  const disk = new Disk().run(3_000, NEVER)
+  const disk = new FakeDisk().run(3_000, NEVER)
   const endedMs = disk.nowMs
   while (disk.health.condition !== 'healthy') disk.run(100, 20)
   expect(disk.seen).toEqual(['healthy', 'stalled', 'slow', 'healthy'])
@@ -87,7 +87,7 @@ test('recovery needs completed syncs', () => {
 })
 
 test('relapses double the hold up to its maximum, and a long healthy period resets it', () => {
-  const disk = new Disk({ ...defaultStoreHealthLimits, holdMsMax: 20_000 })
+  const disk = new FakeDisk({ ...defaultStoreHealthLimits, holdMsMax: 20_000 })
   const holds: number[] = []
   for (let i = 0; i < 4; i++) {
     disk.run(2_000, NEVER)
@@ -100,7 +100,7 @@ test('relapses double the hold up to its maximum, and a long healthy period rese
 })
 
 test('a process pause during a sync is not a stall', () => {
-  const disk = new Disk().run(1_000, 20).pause(120_000)
+  const disk = new FakeDisk().run(1_000, 20).pause(120_000)
   expect(disk.health.condition).toBe('healthy')
   disk.run(5_000, 20)
   expect(disk.seen).toEqual(['healthy'])

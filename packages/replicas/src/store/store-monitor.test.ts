@@ -33,7 +33,7 @@ function entryOf(request: RangeRequest): Entry {
 }
 
 /** The cluster as node 1 sees it. */
-class World {
+class MonitorFixture {
   readonly clock = new ManualClock()
   readonly down = new Set<number>()
   readonly reports: StoreReport[] = []
@@ -90,7 +90,7 @@ class World {
 
 describe('disk space', () => {
   it('refuses a put that would not fit, with figures, although small ones still fit', () => {
-    const w = new World()
+    const w = new MonitorFixture()
     const large = writeOf(new WriteBlockBuilder(1).put(1, 'k', Buffer.alloc(RESERVE)))
     w.monitor.onFreeBytes(3 * RESERVE)
     expect([w.takes(large, [1]), w.takes(PUT, [1]), w.takes(large)]).toEqual([false, true, true])
@@ -99,7 +99,7 @@ describe('disk space', () => {
   })
 
   it('counts the puts that it has admitted until the next measurement', () => {
-    const w = new World()
+    const w = new MonitorFixture()
     const large = writeOf(new WriteBlockBuilder(1).put(1, 'k', Buffer.alloc(RESERVE)))
     w.monitor.onFreeBytes(6 * RESERVE)
     expect([w.takes(large, [1]), w.takes(large, [1]), w.takes(DELETE, [1])]).toEqual([true, false, true])
@@ -108,7 +108,7 @@ describe('disk space', () => {
   })
 
   it('refuses puts, but not deletes or reads, if no quorum has space', () => {
-    const w = new World()
+    const w = new MonitorFixture()
     expect(w.takes(PUT)).toBe(true)
     w.monitor.onFreeBytes(RESERVE - 1)
     expect(w.takes(PUT)).toBe(true)
@@ -124,7 +124,7 @@ describe('disk space', () => {
   })
 
   it('refuses puts on a nearly full store that is alone or needed for the quorum', () => {
-    const w = new World()
+    const w = new MonitorFixture()
     w.monitor.onFreeBytes(RESERVE / 2)
     expect(w.takes(PUT, [1])).toBe(false)
     expect(w.takes(PUT)).toBe(true)
@@ -135,7 +135,7 @@ describe('disk space', () => {
   })
 
   it('counts writes accepted since the last measurement', async () => {
-    const w = new World()
+    const w = new MonitorFixture()
     w.monitor.onFreeBytes(10 * RESERVE)
     expect(w.takes(PUT, [1])).toBe(true)
     w.flusher.unflushedBytes = 4 * RESERVE
@@ -149,7 +149,7 @@ describe('disk space', () => {
   })
 
   it('refuses deletes once space has run out', () => {
-    const w = new World()
+    const w = new MonitorFixture()
     w.monitor.onFreeBytes(0)
     w.peer(3, 'out')
     expect(w.takes(DELETE)).toBe(false)
@@ -158,7 +158,7 @@ describe('disk space', () => {
   })
 
   it("drops clients' entries once space has run out, but not those of the protocol", () => {
-    const w = new World()
+    const w = new MonitorFixture()
     w.monitor.onFreeBytes(0)
     expect([w.appends([entryOf(DELETE)]), w.appends([entryOf(DELETE), EMPTY])]).toEqual([false, false])
     expect([w.appends([entryOf(PUT)], 1), w.appends([]), w.appends([EMPTY])]).toEqual([true, true, true])
@@ -167,13 +167,13 @@ describe('disk space', () => {
   })
 
   it('accepts deletes but no values from other leaders while only the ballast is left', () => {
-    const w = new World()
+    const w = new MonitorFixture()
     w.monitor.onFreeBytes(0, RESERVE)
     expect([w.appends([entryOf(PUT)]), w.appends([entryOf(DELETE)])]).toEqual([false, true])
   })
 
   it('takes the entries that cannot commit without it, as far as its log has room', () => {
-    const w = new World()
+    const w = new MonitorFixture()
     const large = entryOf(writeOf(new WriteBlockBuilder(1).put(1, 'k', Buffer.alloc(500_000))))
     w.monitor.onFreeBytes(0)
     expect(w.appends([large])).toBe(false)
@@ -184,7 +184,7 @@ describe('disk space', () => {
   })
 
   it('counts both halves of a joint configuration', () => {
-    const w = new World()
+    const w = new MonitorFixture()
     const types = ['voter', 'incoming', 'outgoing', 'voter'] as const
     const replicas = types.map((type, i) => ({ nodeId: i + 1, replicaId: i + 1, type }))
     const descriptor = { ...descriptorOf(2, []), replicas }
@@ -196,7 +196,7 @@ describe('disk space', () => {
 
 describe('store health', () => {
   it('tells a store that is only slow from one with other trouble', async () => {
-    const w = new World()
+    const w = new MonitorFixture()
     await w.ticks(12, true)
     w.peer(2, 'ample', 'slow')
     w.peer(3, 'short', 'slow')
@@ -206,7 +206,7 @@ describe('store health', () => {
   })
 
   it('gives up leaderships only if the other healthy, connected stores form a quorum', async () => {
-    const w = new World()
+    const w = new MonitorFixture()
     const range = descriptorOf(2, [1, 2, 3])
     await w.ticks(12, true)
     expect(w.reports).toEqual([{ condition: 'stalled', space: 'ample' }])
@@ -226,7 +226,7 @@ describe('store health', () => {
   })
 
   it('probes an idle unhealthy store, and stops one whose sync hangs', async () => {
-    const w = new World()
+    const w = new MonitorFixture()
     await w.ticks(12, true)
     w.monitor.onSync(1_200)
     await w.ticks(35, false)
@@ -236,7 +236,7 @@ describe('store health', () => {
   })
 
   it('reports a stall but does not stop while the log waits for a file descriptor', async () => {
-    const w = new World()
+    const w = new MonitorFixture()
     w.stats.lacking = 'descriptors'
     await w.ticks(1_000, true)
     expect([w.monitor.report.condition, w.dead]).toEqual(['stalled', []])
@@ -245,14 +245,14 @@ describe('store health', () => {
 
 describe('a full memtable', () => {
   it('leaves the store healthy for as long as flushes keep ending', async () => {
-    const w = new World()
+    const w = new MonitorFixture()
     w.flusher.isFull = true
     for (; w.flushes < 10; w.flushes++) await w.ticks(90, false)
     expect(w.reports).toEqual([])
   })
 
   it('makes the store slow while one flush is stuck, and for a hold period afterwards', async () => {
-    const w = new World()
+    const w = new MonitorFixture()
     w.flusher.isFull = true
     await w.ticks(600, false)
     expect([w.reports, w.dead]).toEqual([[{ condition: 'slow', space: 'ample' }], []])

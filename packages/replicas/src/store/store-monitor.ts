@@ -4,8 +4,8 @@ import { type Descriptor, entryHoldsPut, holdsPut, SYSTEM_RANGE_ID } from '@cord
 import type { RangeRequest, RefusedReply } from '@cordillera/rpc'
 import type { Disk, FlushControl, RaftLog, StateCleaner } from '@cordillera/storage'
 import { isQuorumOf } from '../membership.js'
+import { DiskSpaceTracker, defaultReserveBytes, type SpaceLevel, type SpaceNeeds } from './disk-space-tracker.js'
 import { defaultStoreHealthLimits, type StoreCondition, StoreHealth, type StoreHealthLimits } from './store-health.js'
-import { defaultReserveBytes, type SpaceLevel, type SpaceNeeds, StoreSpace } from './store-space.js'
 
 /** When a store counts as unhealthy, or as short of space. */
 export interface StoreLimits extends StoreHealthLimits {
@@ -83,7 +83,7 @@ const PROTOCOL_ROOM_BYTES = 64 << 10
 export class StoreMonitor {
   readonly #deps: StoreMonitorDeps
   readonly #health: StoreHealth
-  readonly #space: StoreSpace
+  readonly #space: DiskSpaceTracker
   #report = HEALTHY
   /** Unhealthy peers only. */
   readonly #peers = new Map<NodeId, StoreReport>()
@@ -105,7 +105,7 @@ export class StoreMonitor {
     this.#deps = deps
     const nowMs = deps.clock.now()
     this.#health = new StoreHealth(deps.limits, nowMs)
-    this.#space = new StoreSpace(deps.limits.diskReserveBytes)
+    this.#space = new DiskSpaceTracker(deps.limits.diskReserveBytes)
     this.#syncedAtMs = nowMs
   }
 

@@ -66,7 +66,7 @@ export class ManualOracle {
 }
 
 /** Records leadership changes, and issues timestamps from 1000 while it leads. */
-export class FakeIssuer implements TimestampIssuer {
+export class FakeTimestampIssuer implements TimestampIssuer {
   leadership: SystemRange | undefined
   next: Version = 1000
 

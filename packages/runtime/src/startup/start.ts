@@ -1,7 +1,7 @@
 import { CordilleraError, type Logger, loadLazily, MemoryBudget } from '@cordillera/base'
 import { isGreeting, NODE_METRICS, NodeHealth } from '@cordillera/node'
 import { Authenticator } from '@cordillera/ranges'
-import { defaultReplicasLimits } from '@cordillera/replicas'
+import { defaultMultiRaftLimits } from '@cordillera/replicas'
 import {
   type Address,
   defaultTransportLimits,
@@ -145,10 +145,10 @@ async function startOnce(
     const diskReserveBytes = disk.reserveBytes * processes
     const log = { ...LOG, ...disk.log, cacheBytesMax: memory.logCacheBytes }
     const replicas = {
-      ...defaultReplicasLimits,
+      ...defaultMultiRaftLimits,
       ...memory.replicas,
       valueBytesMax: memory.valueBytesMax,
-      store: { ...defaultReplicasLimits.store, diskReserveBytes, isEmbedded },
+      store: { ...defaultMultiRaftLimits.store, diskReserveBytes, isEmbedded },
     }
     const lastFailure = await new LastExitFile(config.dataPath).lastingFailure()
     const security = () => ({ isInsecure: config.isInsecure === true, certificate: tls?.report() ?? null })

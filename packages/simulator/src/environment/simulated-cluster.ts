@@ -1,6 +1,6 @@
 import { type LogFields, SeededRandom } from '@cordillera/base'
 import type { BootstrapConfig, CordilleraNode } from '@cordillera/node'
-import { defaultReplicasLimits, defaultStoreLimits, type ReplicasLimits } from '@cordillera/replicas'
+import { defaultMultiRaftLimits, defaultStoreLimits, type MultiRaftLimits } from '@cordillera/replicas'
 import { RaftChecker } from '../checkers/raft-checker.js'
 import { UpgradeChecker } from '../checkers/upgrade-checker.js'
 import { THIS_RELEASE } from './releases.js'
@@ -21,7 +21,7 @@ export interface SimulatedClusterOptions {
   readonly ranges?: number
   /** All nodes share one host name and one CPU. */
   readonly isOneHost?: boolean
-  readonly limits?: Partial<ReplicasLimits>
+  readonly limits?: Partial<MultiRaftLimits>
   readonly segmentBytes?: number
   /** The size of a quiet log's segments. Default: `segmentBytes`. */
   readonly smallSegmentBytes?: number | undefined
@@ -96,7 +96,7 @@ export class VirtualCluster {
       options.isOneHost ? `machine:${7000 + i}` : `machine-${i + 1}:7000`,
     )
     const sharedCpu = options.isOneHost ? new VirtualCpu(this.clock) : undefined
-    const limits = { ...defaultReplicasLimits, ...(checks && smallLimits), ...options.limits }
+    const limits = { ...defaultMultiRaftLimits, ...(checks && smallLimits), ...options.limits }
     this.machines = addresses.map((address, i) => {
       const bootstrap: BootstrapConfig =
         i === 0

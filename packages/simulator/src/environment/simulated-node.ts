@@ -1,7 +1,7 @@
 import { CordilleraError, type LogFields, type Logger, MemoryBudget, type Random, SeededRandom } from '@cordillera/base'
 import { type BootstrapConfig, CordilleraNode, IDENTITY_FILE, NodeHealth } from '@cordillera/node'
 import type { Descriptor } from '@cordillera/ranges'
-import type { Replica, ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
+import type { MultiRaftLimits, Replica, ReplicaObserver } from '@cordillera/replicas'
 import { MemoryDisk, MemoryEngine, type WrittenAt } from '@cordillera/storage'
 import { sha256 } from '@noble/hashes/sha2.js'
 import type { RaftChecker } from '../checkers/raft-checker.js'
@@ -36,7 +36,7 @@ interface SimulatedNodeOptions {
   readonly bootstrap: BootstrapConfig
   /** Replaces `bootstrap` after a wipe, so that the node does not bootstrap a second cluster. */
   readonly bootstrapAfterWipe: BootstrapConfig
-  readonly limits: ReplicasLimits
+  readonly limits: MultiRaftLimits
   readonly segmentBytes: number
   readonly smallSegmentBytes: number
   readonly skipsSyncs: boolean | undefined

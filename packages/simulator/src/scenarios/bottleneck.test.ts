@@ -72,7 +72,9 @@ test.each([
 ])("a leader's link does not look full while %s", async (_, isLeaderSlow, isCpuFull) => {
   const { cluster } = await start()
   const { clock, machines } = cluster
-  const leader = machines.find(({ replicas }) => replicas.some((one) => one.isUsable && one.descriptor.rangeId !== 1))!
+  const leader = machines.find(({ replicas }) =>
+    replicas.some((one) => one.isReadyLeader && one.descriptor.rangeId !== 1),
+  )!
   const slow = machines.filter((machine) => (machine === leader) === isLeaderSlow)
   // Under a CPU limit, the timers may always fall into the part of a period in which a process runs.
   const runMs = 1

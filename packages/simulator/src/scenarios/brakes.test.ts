@@ -1,6 +1,6 @@
 import { mapLimited } from '@cordillera/base'
 import { keyAtFraction } from '@cordillera/ranges'
-import { defaultReplicasLimits } from '@cordillera/replicas'
+import { defaultMultiRaftLimits } from '@cordillera/replicas'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { eventLoopTurns } from '../testing/event-loop-turns.js'
@@ -14,7 +14,7 @@ const COPY_MS = (1_000 * RANGE_BYTES) / CAP
 
 /** Three nodes hold the data under the lowest cap, and a fourth has just joined. */
 async function startCapped(settings: object = {}) {
-  const limits = { ...defaultReplicasLimits, stateFlushMs: 3_000, stateFlushWaitMsMax: 0 }
+  const limits = { ...defaultMultiRaftLimits, stateFlushMs: 3_000, stateFlushWaitMsMax: 0 }
   const sizes = { nodes: 3, late: 1, ranges: RANGES, limits, segmentBytes: 1 << 20 }
   const cluster = new SimulatedCluster({ seed: 1, runTurns: eventLoopTurns, ...sizes })
   const { clock, machines } = cluster

@@ -1,7 +1,7 @@
 import { InvariantViolation, type Key, NO_BYTES, promised } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { KEY_BYTES_MAX, WriteBlockBuilder } from '@cordillera/ranges'
-import { Replicas } from '@cordillera/replicas'
+import { MultiRaftHost } from '@cordillera/replicas'
 import { StateStore } from '@cordillera/storage'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
@@ -58,7 +58,7 @@ it.each([
 it("a bug in the handler of another node's request fails only that request", async () => {
   await codesOf(...cluster.nodes().map((node) => get(node, GOOD)))
   const gateway = cluster.nodes().find(({ router, identity }) => router.leaderOf(2) !== identity.nodeId)!
-  plantBug(Replicas.prototype, 'execute')
+  plantBug(MultiRaftHost.prototype, 'execute')
   expect(await codesOf(scan(gateway, BAD), scan(gateway, GOOD))).toEqual(['INTERNAL', 'ok'])
   expect([cluster.nodes().length, total('internal_errors_total')]).toEqual([3, 1])
 })

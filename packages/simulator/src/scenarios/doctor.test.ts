@@ -137,7 +137,7 @@ test('a range whose elections time out has no leader', async () => {
   for (const machine of world.machines) machine.syncExtraMs = 900
   await world.clock.run(5_000)
   world.machines
-    .find(({ replicas }) => replicas.some((one) => one.isUsable && one.descriptor.rangeId === 2))!
+    .find(({ replicas }) => replicas.some((one) => one.isReadyLeader && one.descriptor.rangeId === 2))!
     .crash('killed')
   await world.clock.run(8_000)
   const { findings } = await world.doctor()

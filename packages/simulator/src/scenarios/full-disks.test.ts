@@ -119,7 +119,8 @@ async function startWithTwoRanges(): Promise<void> {
 }
 
 function systemLeader(): SimulatedNode {
-  const leads = ({ descriptor, isUsable }: Replica): boolean => descriptor.rangeId === SYSTEM_RANGE_ID && isUsable
+  const leads = ({ descriptor, isReadyLeader }: Replica): boolean =>
+    descriptor.rangeId === SYSTEM_RANGE_ID && isReadyLeader
   return world.cluster.machines.find((machine) => machine.node && machine.replicas.some(leads))!
 }
 

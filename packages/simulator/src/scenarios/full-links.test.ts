@@ -77,7 +77,7 @@ test('gets that fill a link split their range, although its queue drains between
 
 test.each(['client', 'follower'])('the slow link of one %s causes no splits', async (slow) => {
   const { cluster, startLoad, userRanges } = await start(3)
-  const follower = cluster.machines.find(({ replicas }) => replicas.every(({ isUsable }) => !isUsable))!
+  const follower = cluster.machines.find(({ replicas }) => replicas.every(({ isReadyLeader }) => !isReadyLeader))!
   cluster.network.narrowHost('client:1', LINK_BYTES_PER_MS / 2)
   if (slow === 'follower') cluster.network.narrowHost(follower.address, LINK_BYTES_PER_MS / 4)
   startLoad()

@@ -35,7 +35,9 @@ async function start(nodes: number, putsPerSec: number) {
 
 test("a follower's disk that is slow for 15 seconds splits nothing", async () => {
   const { cluster, userReplicas, userRanges } = await start(6, 50)
-  const follower = cluster.machines.find((machine) => userReplicas(machine).some(({ isUsable }) => !isUsable))!
+  const follower = cluster.machines.find((machine) =>
+    userReplicas(machine).some(({ isReadyLeader }) => !isReadyLeader),
+  )!
   follower.syncExtraMs = 30
   await cluster.clock.run(15_000)
   expect(follower.node!.metrics()['utilization_ratio{resource="disk"}']).toBeGreaterThan(0.8)
@@ -53,7 +55,7 @@ test('ranges that slow links have split merge under the same load, although the 
   await clock.run(30_000)
 
   const successor = machines.find(({ replicas }) =>
-    replicas.some(({ descriptor, isUsable }) => descriptor.rangeId === SYSTEM_RANGE_ID && !isUsable),
+    replicas.some(({ descriptor, isReadyLeader }) => descriptor.rangeId === SYSTEM_RANGE_ID && !isReadyLeader),
   )!.node!
   const transfer = { kind: 'transfer-leader', rangeId: SYSTEM_RANGE_ID, nodeId: successor.identity.nodeId } as const
   await cluster.settle(successor.placement.startOperator(transfer), 10_000)

@@ -34,7 +34,7 @@ test.each([1, 3])('an idle cluster of %i stops writing, and its versions keep ri
   expect(before.map(([, flushes]) => flushes)).not.toContain(0)
   // Peers that are behind must not make the oracle take its idle time for a leap.
   for (const { clock, replicas } of cluster.machines) {
-    if (!replicas.some(({ descriptor, isUsable }) => descriptor.rangeId === SYSTEM_RANGE_ID && isUsable))
+    if (!replicas.some(({ descriptor, isReadyLeader }) => descriptor.rangeId === SYSTEM_RANGE_ID && isReadyLeader))
       clock.jump(-100_000)
   }
   await clock.run(140_000)

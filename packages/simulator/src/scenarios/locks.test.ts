@@ -95,7 +95,7 @@ it('a lock survives lost answers, and the loss of the node that leads the oracle
   loseAnswer(a, 'touch')
   await world.pass(8_000)
   const oracle = world.cluster.machines.find(({ replicas }) =>
-    replicas.some((one) => one.descriptor.rangeId === 1 && one.isUsable),
+    replicas.some((one) => one.descriptor.rangeId === 1 && one.isReadyLeader),
   )!
   oracle.crash('killed')
   await world.pass(6_000)

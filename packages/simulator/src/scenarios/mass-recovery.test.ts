@@ -160,7 +160,7 @@ test('repeating the request finishes the recovery after the driver was killed', 
   void world.gateway.placement.recoverRanges(listed as readonly ConfirmedRange[])
   await world.clock.run(3_020)
   const driver = world.machines.find(({ node, replicas }) => {
-    return node !== undefined && replicas.some((one) => one.isUsable && one.descriptor.rangeId === SYSTEM_RANGE_ID)
+    return node !== undefined && replicas.some((one) => one.isReadyLeader && one.descriptor.rangeId === SYSTEM_RANGE_ID)
   })!
   driver.crash('killed')
   driver.start()

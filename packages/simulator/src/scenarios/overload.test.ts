@@ -1,7 +1,7 @@
 import { type Clock, type Key, mapLimited, promised, sleep } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { type CallKeys, type CallKind, keyAtFraction, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { Replicas } from '@cordillera/replicas'
+import { MultiRaftHost } from '@cordillera/replicas'
 import { runTransaction } from '@cordillera/router'
 import { expect, onTestFinished, test } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
@@ -68,9 +68,9 @@ function transact({ node, clock, deadlineMs, value, admit }: Call, keys: Key[]):
 const BOTTLENECKS = {
   /** A leader takes 20 ms for each operation, whether or not its caller still waits. */
   CPU({ machines }: VirtualCluster) {
-    const { execute } = Replicas.prototype
-    onTestFinished(() => void Object.assign(Replicas.prototype, { execute }))
-    Replicas.prototype.execute = function (this: Replicas, request, ...rest) {
+    const { execute } = MultiRaftHost.prototype
+    onTestFinished(() => void Object.assign(MultiRaftHost.prototype, { execute }))
+    MultiRaftHost.prototype.execute = function (this: MultiRaftHost, request, ...rest) {
       const run = () => execute.call(this, request, ...rest)
       const reads = 'keys' in request ? request.keys.length : Number(request.kind === 'scan')
       const operations = request.kind === 'write' ? request.count : reads

@@ -85,7 +85,7 @@ class RangeRecoveryFixture {
 
   /** The node that leads the newest version of the range, or 0. */
   leader(): number {
-    const leaders = this.#replicas().filter(({ isUsable }) => isUsable)
+    const leaders = this.#replicas().filter(({ isReadyLeader }) => isReadyLeader)
     leaders.sort((a, b) => b.descriptor.epoch.version - a.descriptor.epoch.version || b.term - a.term)
     return leaders[0]?.nodeOf(leaders[0].replicaId) ?? 0
   }

@@ -1,7 +1,7 @@
 import type { RebalancePlan, RebalanceStatus } from '@cordillera/api'
 import { mapLimited } from '@cordillera/base'
 import { keyAtFraction } from '@cordillera/ranges'
-import { defaultReplicasLimits } from '@cordillera/replicas'
+import { defaultMultiRaftLimits } from '@cordillera/replicas'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { eventLoopTurns } from '../testing/event-loop-turns.js'
@@ -18,7 +18,7 @@ async function joinAndLeave(nodes: number, ranges: number): Promise<void> {
     nodes,
     late: 1,
     ranges,
-    limits: { ...defaultReplicasLimits, stateFlushMs: 3_000, stateFlushWaitMsMax: 0 },
+    limits: { ...defaultMultiRaftLimits, stateFlushMs: 3_000, stateFlushWaitMsMax: 0 },
     segmentBytes: 1 << 20,
   }
   const cluster = new SimulatedCluster({ seed: nodes, runTurns: eventLoopTurns, ...sizes })

@@ -161,5 +161,7 @@ test('a node without peers that was killed leads again without waiting for an el
   expect(await cluster.clock.runUntil(() => machine.status.kind === 'down', 10_000)).toBe(true)
   machine.start()
   expect(await cluster.clock.runUntil(() => machine.replicas.length > 0, 10_000)).toBe(true)
-  expect(await cluster.clock.runUntil(() => machine.replicas.every(({ isUsable }) => isUsable), 500)).toBe(true)
+  expect(await cluster.clock.runUntil(() => machine.replicas.every(({ isReadyLeader }) => isReadyLeader), 500)).toBe(
+    true,
+  )
 })

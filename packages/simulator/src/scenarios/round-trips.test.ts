@@ -22,7 +22,7 @@ beforeAll(async () => {
   const nodes = world.cluster.nodes()
   for (const [i, rangeId] of [SYSTEM_RANGE_ID, world.rangeOf('1'), world.rangeOf('z')].entries()) {
     const { replicas } = world.cluster.machines[i]!
-    if (replicas.some(({ descriptor, isUsable }) => descriptor.rangeId === rangeId && isUsable)) continue
+    if (replicas.some(({ descriptor, isReadyLeader }) => descriptor.rangeId === rangeId && isReadyLeader)) continue
     await world.operate({ kind: 'transfer-leader', rangeId, nodeId: nodes[i]!.identity.nodeId })
   }
   gateways = { leader: nodes[1]!, client: await world.connect() }

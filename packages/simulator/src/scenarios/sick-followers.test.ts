@@ -40,7 +40,7 @@ async function startIdle(options: Partial<SimulatedClusterOptions> = {}): Promis
   rightId = await world.settle(rangeIds.allocate())
   await world.settle(splitter.split({ rangeId: LEFT_ID, version: epoch.version, key: `${PREFIX}m`, rightId }, 10_000))
   await world.pass(10_000)
-  gateway = machines.find(({ replicas }) => replicas.some((one) => one.descriptor.rangeId === 1 && one.isUsable))!
+  gateway = machines.find(({ replicas }) => replicas.some((one) => one.descriptor.rangeId === 1 && one.isReadyLeader))!
   sick = machines.findLast((machine) => machine.node && machine !== gateway)!
   await world.operate({ kind: 'drain', nodeId: idOf(sick) })
 }

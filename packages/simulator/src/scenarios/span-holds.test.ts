@@ -14,7 +14,7 @@ test('an idle cursor holds only its span, also after restarts of the oracle and 
   cluster.startAll()
   await untilReady()
   const oracle = machines.find(({ replicas }) =>
-    replicas.some(({ descriptor, isUsable }) => descriptor.rangeId === SYSTEM_RANGE_ID && isUsable),
+    replicas.some(({ descriptor, isReadyLeader }) => descriptor.rangeId === SYSTEM_RANGE_ID && isReadyLeader),
   )!
   const gateway = machines.find((machine) => machine !== oracle)!.node!
   const scan = (span: typeof HELD, at: number) =>

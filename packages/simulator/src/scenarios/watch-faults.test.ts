@@ -95,7 +95,7 @@ describe.each([
     Object.assign(core, { step: () => {}, tick: () => {} })
     peer!.crash('killed')
     peer!.start()
-    const successor = () => [peer!, third!].find((machine) => world.replicaOf(machine, '1')?.isUsable)
+    const successor = () => [peer!, third!].find((machine) => world.replicaOf(machine, '1')?.isReadyLeader)
     await world.until(() => successor() !== undefined && world.cluster.isWhole())
     await world.put('1', 'a', {}, successor()!.node)
     expect(await world.synced(watcher)).toEqual(['put 1=a'])

@@ -1,7 +1,7 @@
 import type { OperatorRequest } from '@cordillera/api'
 import { ignoreCoded, mapLimited } from '@cordillera/base'
 import { keyAtFraction, spanContains } from '@cordillera/ranges'
-import { defaultReplicasLimits } from '@cordillera/replicas'
+import { defaultMultiRaftLimits } from '@cordillera/replicas'
 import { expect, test } from 'vitest'
 import { checkSpans, compareReplicas, endBalancing, repair } from '../checkers/after-healing.js'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
@@ -94,7 +94,7 @@ class WideClusterFixture {
   #isStopped = false
 
   constructor(nodes: number) {
-    const sizes = { late: nodes - 3, ranges: 1, limits: defaultReplicasLimits, segmentBytes: 1 << 20 }
+    const sizes = { late: nodes - 3, ranges: 1, limits: defaultMultiRaftLimits, segmentBytes: 1 << 20 }
     this.cluster = new SimulatedCluster({ seed: nodes, runTurns: eventLoopTurns, ...sizes })
     this.workload = new RegisterWorkload(this.cluster, {
       clients: 0,

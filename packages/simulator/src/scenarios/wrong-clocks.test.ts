@@ -12,7 +12,9 @@ async function daysAhead(world: WatchFixture): Promise<number> {
 }
 
 function runsOracle({ node, replicas }: SimulatedNode): boolean {
-  return !!node && replicas.some(({ descriptor, isUsable }) => descriptor.rangeId === SYSTEM_RANGE_ID && isUsable)
+  return (
+    !!node && replicas.some(({ descriptor, isReadyLeader }) => descriptor.rangeId === SYSTEM_RANGE_ID && isReadyLeader)
+  )
 }
 
 it("a jump of the oracle's clock alone does not move the cluster's time", async () => {

@@ -84,7 +84,7 @@ export class WatchFixture {
   }
 
   leaderOf(key: Key): SimulatedNode {
-    return this.cluster.machines.find((machine) => this.replicaOf(machine, key)?.isUsable)!
+    return this.cluster.machines.find((machine) => this.replicaOf(machine, key)?.isReadyLeader)!
   }
 
   rangeOf(key: Key): number {

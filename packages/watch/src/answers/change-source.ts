@@ -81,7 +81,7 @@ export class ChangeSource {
     const targets = new Map<Replica, Version>()
     for (const { spans, through } of questions) {
       for (const replica of this.#index.within(spans)) {
-        if (replica.isUsable) targets.set(replica, Math.max(through, targets.get(replica) ?? 0))
+        if (replica.isReadyLeader) targets.set(replica, Math.max(through, targets.get(replica) ?? 0))
       }
     }
     const asked = withAllLocks(joinSpans(questions.flatMap(({ spans }) => spans)))
@@ -97,7 +97,7 @@ export class ChangeSource {
   }
 
   async #answer({ spans, through, values, asksFollowers }: Question): Promise<Answer> {
-    const replicas = this.#index.within(spans).filter(({ isUsable }) => isUsable || asksFollowers)
+    const replicas = this.#index.within(spans).filter(({ isReadyLeader }) => isReadyLeader || asksFollowers)
     const former = asksFollowers ? this.#formerDrafts(spans, through) : []
     const rest = former.length === 0 ? spans : subtractSpans(spans, former)
     const parts = replicas.flatMap((replica) => this.#draftsOf(replica, rest, through))
@@ -153,7 +153,7 @@ export class ChangeSource {
         const reached = Math.min(closedAt, oldestIntent(transactions, span))
         const status = recorded.since > since ? 'unrecorded' : reached < closedAt ? 'locked' : 'complete'
         const through = status === 'unrecorded' ? since : reached
-        return { start, end, since, through, status, rangeId, replicas, isLeader: replica.isUsable, lastChange }
+        return { start, end, since, through, status, rangeId, replicas, isLeader: replica.isReadyLeader, lastChange }
       }),
     )
   }

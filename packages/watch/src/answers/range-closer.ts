@@ -28,7 +28,7 @@ export class RangeCloser {
   tryClose(replica: Replica, at: Version, caller: CallerTerm | undefined): Promise<void> | undefined {
     const { descriptor, core, state } = replica
     // The left neighbour of a frozen range may already write to its span.
-    if (at <= this.closedAt(replica) || !replica.isUsable || isFrozen(descriptor)) return undefined
+    if (at <= this.closedAt(replica) || !replica.isReadyLeader || isFrozen(descriptor)) return undefined
     replica.order.raiseMaxReadTimestamp(at)
     const finish = (isConfirmed: boolean): undefined => {
       if (isConfirmed && at > this.closedAt(replica)) this.#closed.set(replica, { epoch: descriptor.epoch.version, at })

@@ -59,12 +59,12 @@ export class ReplicaReports {
   }
 }
 
-function reportOf({ replicaId, term, isUsable, descriptor, core, state }: Replica): Report | undefined {
+function reportOf({ replicaId, term, isReadyLeader, descriptor, core, state }: Replica): Report | undefined {
   const { recording, transactions } = state.metadata
   if (recording === undefined) return undefined
   const isJoint = descriptor.replicas.some(({ type }) => type === 'incoming' || type === 'outgoing')
   const isBusy = state.appliedIndex < core.lastIndex || transactions.hasIntents
-  if (!isUsable || isBusy || isJoint || isFrozen(descriptor)) return { replicaId, term }
+  if (!isReadyLeader || isBusy || isJoint || isFrozen(descriptor)) return { replicaId, term }
   const voters = descriptor.replicas.filter(({ type }) => type === 'voter').map((place) => place.replicaId)
   const spans = recording.spans.map((span) => ({ ...span, since: Math.max(span.since, recording.lastChange) }))
   return { replicaId, term, idle: { voters, spans } }

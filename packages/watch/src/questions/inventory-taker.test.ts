@@ -16,7 +16,7 @@ function fakeReplica(node: NodeId, rangeId: RangeId) {
   return {
     replicaId: node,
     term: 1,
-    isUsable: node === 1,
+    isReadyLeader: node === 1,
     descriptor: { replicas: placesOf('voter', 'voter', 'voter') },
     core: { lastIndex: 1 },
     state: { appliedIndex: 1, metadata: { recording, transactions: { hasIntents: false } } },

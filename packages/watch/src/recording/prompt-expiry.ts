@@ -82,7 +82,7 @@ export class PromptExpiry {
     if (replica === undefined || spanAt(replica.state.metadata.recording?.spans ?? [], key) === undefined) return
     if (!(await this.#hasExpired(key, at))) return
     if (this.#retried.length < RETRIED_KEYS_MAX) this.#retried.push(key)
-    if (replica.isUsable)
+    if (replica.isReadyLeader)
       await new Promise((done) => router.delete(key, clock.now() + TIMEOUT_MS, done, { ifVersion: 0 }))
   }
 

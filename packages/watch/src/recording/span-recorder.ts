@@ -83,7 +83,7 @@ export class SpanRecorder {
     if (clock.now() - this.#periodBeganMs < Math.max(stateStore.changes.limits.watchHistoryMs, FORGOTTEN_MS)) return
     for (const replica of replicas.replicas()) {
       const { recording } = replica.state.metadata
-      if (recording === undefined || !replica.isUsable || this.#steps.has(replica)) continue
+      if (recording === undefined || !replica.isReadyLeader || this.#steps.has(replica)) continue
       const watched = clipSpans(this.#watched, replica.descriptor)
       // An etcd client may start its first watch at an old revision.
       const dropped = subtractSpans(subtractSpans(recording.spans, watched), [ETCD_SPAN])

@@ -1,0 +1,125 @@
+import { type Key, keyAfter } from '@cordillera/base'
+import {
+  decodeWriteBlock,
+  OUTCOME_ABORTED,
+  OUTCOME_LOCKED,
+  OUTCOME_RESERVED,
+  RESERVATION_MS_MAX,
+  type TransactionStep,
+  TransactionTable,
+  WriteBlockBuilder,
+} from '@cordillera/ranges'
+import type { WriteRequest } from '@cordillera/rpc'
+import { beforeEach, expect, it } from 'vitest'
+import { KeyReservationTable } from './key-reservation-table.js'
+import type { ReplyTo } from './pending-proposals.js'
+
+const [HELD, LOGGED] = [1, 500]
+let nowMs: number
+let reservations: KeyReservationTable
+let range: { epochVersion: number; transactions: TransactionTable; hasUnproposedWrites: boolean }
+let logged: Key[]
+beforeEach(() => {
+  nowMs = 0
+  reservations = new KeyReservationTable({ now: () => nowMs })
+  range = { epochVersion: 1, transactions: new TransactionTable(), hasUnproposedWrites: false }
+  logged = []
+})
+
+/** A string stands for a delete of that key. */
+function send(nodeId: number, ...commands: (Key | TransactionStep)[]): readonly number[] {
+  const builder = new WriteBlockBuilder(1, { nodeId, incarnation: 1 })
+  for (const [i, command] of commands.entries()) {
+    if (typeof command === 'string') builder.delete(i + 1, command)
+    else builder.transact(i + 1, 'step', command)
+  }
+  const request = { kind: 'write', rangeId: 2, count: commands.length, block: builder.take() } as const
+  let outcomes: readonly number[] = []
+  const reply: ReplyTo = (answer) => {
+    if (answer.kind === 'written') outcomes = answer.outcomes
+  }
+  const write = ({ block, count }: WriteRequest, done: ReplyTo): void => {
+    logged.push(...decodeWriteBlock(block).commands.map(({ key }) => key))
+    done({ kind: 'written', outcomes: new Array<number>(count).fill(LOGGED) })
+  }
+  if (reservations.mayConcern(request)) reservations.filter(range, request, reply, write)
+  else write(request, reply)
+  return outcomes
+}
+
+function reserve(nodeId: number, ticket = 1, key = 'k'): number {
+  return send(nodeId, { step: 'reserve', ticket, spans: [{ start: key, end: keyAfter(key) }], holdMs: 1e9 })[0]!
+}
+
+const release = (nodeId: number, ticket = 1) => send(nodeId, { step: 'release', ticket })
+
+it('turns away only the writes to reserved keys', () => {
+  expect(reserve(1)).toBe(HELD)
+  expect(send(2, 'a', 'k', 'z')).toEqual([LOGGED, OUTCOME_RESERVED, LOGGED])
+  expect(logged).toEqual(['a', 'z'])
+})
+
+it("admits only the holder's own commit, which ends the reservation", () => {
+  const group = { step: 'group', mutations: [{ kind: 'delete', key: 'k' }] } as const
+  reserve(1)
+  release(2)
+  expect(send(2, { ticket: 1, ...group })).toEqual([OUTCOME_RESERVED])
+  expect(send(1, group, { ticket: 1, ...group }, 'k')).toEqual([OUTCOME_RESERVED, LOGGED, LOGGED])
+})
+
+it('serves reservations and polling writers in order of arrival', () => {
+  reserve(1)
+  expect([...send(2, 'k'), ...send(2, 'k')]).toEqual([OUTCOME_RESERVED, OUTCOME_RESERVED])
+  expect([reserve(3), reserve(4)]).toEqual([OUTCOME_RESERVED, OUTCOME_RESERVED])
+  release(1)
+  expect([reserve(3), ...send(5, 'k'), ...send(2, 'k')]).toEqual([OUTCOME_RESERVED, OUTCOME_RESERVED, LOGGED])
+  expect([reserve(4), reserve(3)]).toEqual([OUTCOME_RESERVED, HELD])
+})
+
+it('skips a waiter that has fallen silent', () => {
+  reserve(1)
+  reserve(2)
+  release(1)
+  nowMs = 400
+  expect(reserve(3)).toBe(OUTCOME_RESERVED)
+  nowMs = 500
+  expect(reserve(3)).toBe(HELD)
+})
+
+it('ends a reservation on time, however often its holder asks again', () => {
+  reserve(1)
+  nowMs = RESERVATION_MS_MAX - 1
+  expect([reserve(1), reserve(2)]).toEqual([HELD, OUTCOME_RESERVED])
+  nowMs++
+  expect([reserve(1), reserve(2)]).toEqual([OUTCOME_RESERVED, HELD])
+})
+
+it('lets a write pass a long queue of reservations after 2.5 seconds', () => {
+  for (; nowMs < 10_000; nowMs += 100) {
+    for (let nodeId = 1; nodeId < 9; nodeId++) reserve(nodeId)
+    if (send(9, 'k')[0] === LOGGED) break
+  }
+  expect(nowMs).toBe(2_500)
+})
+
+it('gives one client two positions in a queue, and a fraction of the memory', () => {
+  for (let ticket = 1; ticket < 10; ticket++) reserve(1, ticket)
+  reserve(2)
+  release(1, 1)
+  release(1, 2)
+  expect(reserve(2)).toBe(HELD)
+  const outcomes = Array.from({ length: 65 }, (_, i) => reserve(3, i, `key ${i}`))
+  expect(outcomes.indexOf(OUTCOME_ABORTED)).toBe(64)
+  expect(reserve(4, 1, 'other')).toBe(HELD)
+})
+
+it('answers a reservation only after earlier writes and intents', () => {
+  const transaction = { nodeId: 9, incarnation: 1, sequence: 1 }
+  const mutation = { kind: 'delete', key: 'k' } as const
+  const intent = { transaction, primaryKey: 'k', mutation, since: 5, version: 0, isClosed: false }
+  range.transactions.addIntent(intent)
+  expect(reserve(1)).toBe(OUTCOME_LOCKED)
+  range.transactions.removeIntent(intent)
+  range.hasUnproposedWrites = true
+  expect(reserve(1)).toBe(LOGGED)
+})

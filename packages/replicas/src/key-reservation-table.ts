@@ -1,0 +1,286 @@
+import type { Clock, Key, NodeId, RangeId } from '@cordillera/base'
+import {
+  blockProtocol,
+  type Command,
+  clipSpans,
+  decodeWriteBlock,
+  holdsReservationStep,
+  isModify,
+  type KeySpan,
+  OUTCOME_ABORTED,
+  OUTCOME_LOCKED,
+  OUTCOME_RESERVED,
+  type OutcomeCode,
+  RESERVATION_MS_MAX,
+  type Session,
+  spanAt,
+  type TransactionStep,
+  type TransactionTable,
+  type WriteBlock,
+  WriteBlockBuilder,
+} from '@cordillera/ranges'
+import type { WriteRequest } from '@cordillera/rpc'
+import type { ReplyTo } from './pending-proposals.js'
+
+/**
+ * A waiter that has not asked again for this long loses its position. Waiters ask every few
+ * milliseconds, but a dead one blocks its queue for this long.
+ */
+const SILENCE_MS = 500
+/**
+ * A write that has waited this long ignores all reservations. It outlasts one reservation, and
+ * leaves half of HTTP's default timeout of 5 s.
+ */
+const WRITE_WAIT_MS_MAX = RESERVATION_MS_MAX + 500
+/**
+ * Reservations are searched one by one, so there must be few. A transaction can go on without one.
+ */
+const RESERVATIONS_MAX = 256
+/**
+ * One reservation with long keys can take 2 MiB, so the number of reservations alone would allow
+ * too much.
+ */
+const RESERVATION_BYTES_MAX = 8 << 20
+/**
+ * One node or client gets at most this fraction of the two limits above. So it cannot keep the
+ * others from reserving.
+ */
+const NODE_FRACTION = 1 / 4
+/** A node or client cannot fill the queue for a key. */
+const OVERLAPPING_PER_NODE_MAX = 2
+/** An estimate of a span's objects, so that tiny spans count too. */
+const SPAN_OVERHEAD_BYTES = 100
+/** Bounds the memory of the queue. Further writes ignore reservations instead of failing. */
+const WRITERS_MAX = 4_096
+/** The outcome of a step that succeeds without a log entry. It is no real version. */
+const DONE: OutcomeCode = 1
+
+/** A reservation, either waiting or held. */
+interface Reservation {
+  readonly id: string
+  readonly nodeId: NodeId
+  readonly rangeId: RangeId
+  readonly spans: readonly KeySpan[]
+  readonly bytes: number
+  /** The order of arrival among reservations and writers. */
+  readonly position: number
+  isHeld: boolean
+  untilMs: number
+}
+
+/** The writes of one block that a reservation has turned away. */
+interface BlockedWriter {
+  readonly rangeId: RangeId
+  /** The first key that was in the way. */
+  readonly key: Key
+  readonly position: number
+  readonly sinceMs: number
+  readonly untilMs: number
+  /** False until it has asked again. Many never do, so reservations do not wait for those. */
+  readonly isPolling: boolean
+}
+
+export interface ReservedRange {
+  readonly epochVersion: number
+  readonly transactions: Pick<TransactionTable, 'intentsOf'>
+  readonly hasUnproposedWrites: boolean
+}
+
+/**
+ * Gives a transaction that keeps losing its turn, by keeping other writers off its keys.
+ *
+ * Reservations and blocked writes poll, and are served in order of arrival. All of this lives in
+ * the memory of the leader's store. It only decides when a write is proposed, never what it does,
+ * so it may be lost at any time. See `ranges/decisions/0003-transactions.md`.
+ */
+export class KeyReservationTable {
+  readonly #clock: Pick<Clock, 'now'>
+  /** In order of arrival. */
+  #reservations: Reservation[] = []
+  /** In order of their latest request. */
+  readonly #writers = new Map<string, BlockedWriter>()
+  #lastPosition = 0
+
+  constructor(clock: Pick<Clock, 'now'>) {
+    this.#clock = clock
+  }
+
+  /** False if the request can bypass {@link filter}. */
+  mayConcern({ rangeId, block }: WriteRequest): boolean {
+    if (this.#reservations.length === 0 && this.#writers.size === 0) return holdsReservationStep(block)
+    this.#expire()
+    for (const reservation of this.#reservations) if (reservation.rangeId === rangeId) return true
+    // A writer that passes unseen would leave its position occupied.
+    for (const writer of this.#writers.values()) if (writer.isPolling && writer.rangeId === rangeId) return true
+    return holdsReservationStep(block)
+  }
+
+  /** Answers reservation steps and blocked writes, and passes the other commands to `write`. */
+  filter(
+    range: ReservedRange,
+    request: WriteRequest,
+    reply: ReplyTo,
+    write: (request: WriteRequest, reply: ReplyTo) => void,
+  ): void {
+    const block = decodeWriteBlock(request.block)
+    // Applying a block of another epoch refuses it, which corrects the router.
+    const answers = block.epochVersion === range.epochVersion ? this.#answer(range, request.rangeId, block) : []
+    const rest = block.commands.filter((_, row) => answers[row] === undefined)
+    const replyWith = (outcomes: readonly OutcomeCode[]): void => {
+      let next = 0
+      reply({ kind: 'written', outcomes: answers.map((answer) => answer ?? outcomes[next++]!) })
+    }
+    if (rest.length === block.count) write(request, reply)
+    else if (rest.length === 0) replyWith([])
+    else {
+      const smaller = { ...request, count: rest.length, block: encode(block, rest, blockProtocol(request.block)) }
+      write(smaller, (answer) => (answer.kind === 'written' ? replyWith(answer.outcomes) : reply(answer)))
+    }
+  }
+
+  /** Returns undefined for each command that goes to the log. */
+  #answer(range: ReservedRange, rangeId: RangeId, { session, commands }: WriteBlock): (OutcomeCode | undefined)[] {
+    const nowMs = this.#clock.now()
+    // A router repeats only the blocked commands, so the first of them identifies the retry.
+    const writerId = idOf(session, commands[0]?.sequence ?? 0)
+    const waited = this.#writers.get(writerId)
+    this.#writers.delete(writerId)
+    const { position, sinceMs } = waited ?? { position: ++this.#lastPosition, sinceMs: nowMs }
+    // Without a position, a write could wait forever.
+    const mayWait = nowMs - sinceMs < WRITE_WAIT_MS_MAX && this.#writers.size < WRITERS_MAX
+    let isWaiting = false
+    let { hasUnproposedWrites } = range
+    return commands.map((command) => {
+      const step = command.kind === 'transaction' ? command.step : undefined
+      const id = step !== undefined && 'ticket' in step ? idOf(session, step.ticket) : undefined
+      const own =
+        id === undefined
+          ? undefined
+          : this.#reservations.find((reservation) => reservation.id === id && reservation.rangeId === rangeId)
+      if (step?.step === 'release') {
+        if (own) this.#remove(own)
+        return DONE
+      }
+      if (step?.step === 'reserve') {
+        const reservation = own ?? this.#tryAdd(session, rangeId, step)
+        if (typeof reservation === 'number') return reservation
+        // A router waits longer in a queue, which always moves, than for intents.
+        if (!this.#tryHold(reservation, step.holdMs)) return OUTCOME_RESERVED
+        if (reservation.spans.some(({ start }) => range.transactions.intentsOf(start).length > 0)) return OUTCOME_LOCKED
+        // Writes without a timestamp could land above the holder's snapshot. So follow them.
+        return hasUnproposedWrites ? undefined : DONE
+      }
+      const isHolder = own?.isHeld === true
+      const key = mayWait && !isHolder ? this.#findReserved(rangeId, command, position) : undefined
+      if (key === undefined) {
+        if (isHolder && step?.step === 'group') this.#remove(own)
+        hasUnproposedWrites = true
+        return undefined
+      }
+      if (!isWaiting) {
+        const writer = { rangeId, key, position, sinceMs, untilMs: nowMs + SILENCE_MS, isPolling: waited !== undefined }
+        this.#writers.set(idOf(session, command.sequence), writer)
+      }
+      isWaiting = true
+      return OUTCOME_RESERVED
+    })
+  }
+
+  /** Returns a key of the command that is held, or requested from an earlier position. */
+  #findReserved(rangeId: RangeId, command: Command, position: number): Key | undefined {
+    const written =
+      command.kind !== 'transaction' || isModify(command.step)
+        ? [command]
+        : 'mutations' in command.step
+          ? command.step.mutations
+          : []
+    for (const reservation of this.#reservations) {
+      if (reservation.rangeId !== rangeId || (!reservation.isHeld && reservation.position > position)) continue
+      for (const { key } of written) if (spanAt(reservation.spans, key) !== undefined) return key
+    }
+    return undefined
+  }
+
+  /** Returns OUTCOME_LOCKED if the session should ask again, or OUTCOME_ABORTED without room. */
+  #tryAdd(
+    session: Session,
+    rangeId: RangeId,
+    step: Extract<TransactionStep, { step: 'reserve' }>,
+  ): Reservation | OutcomeCode {
+    const { nodeId } = session
+    const { spans, ticket } = step
+    const bytes = spans.reduce((sum, { start, end }) => sum + SPAN_OVERHEAD_BYTES + start.length + end.length, 0)
+    const ofNode = this.#reservations.filter((reservation) => reservation.nodeId === nodeId)
+    if (!hasRoom(this.#reservations, bytes, 1) || !hasRoom(ofNode, bytes, NODE_FRACTION)) return OUTCOME_ABORTED
+    if (ofNode.filter((reservation) => overlap(reservation.spans, spans)).length >= OVERLAPPING_PER_NODE_MAX)
+      return OUTCOME_LOCKED
+    const position = ++this.#lastPosition
+    const reservation = {
+      id: idOf(session, ticket),
+      nodeId,
+      rangeId,
+      spans,
+      bytes,
+      position,
+      isHeld: false,
+      untilMs: 0,
+    }
+    this.#reservations.push(reservation)
+    return reservation
+  }
+
+  /** Asking again never prolongs a held reservation. */
+  #tryHold(reservation: Reservation, holdMs: number): boolean {
+    if (reservation.isHeld) return true
+    const { spans, position } = reservation
+    reservation.isHeld =
+      !this.#reservations.some((other) => other.position < position && overlap(other.spans, spans)) &&
+      !this.#hasWriterAhead(reservation)
+    reservation.untilMs = this.#clock.now() + (reservation.isHeld ? Math.min(holdMs, RESERVATION_MS_MAX) : SILENCE_MS)
+    return reservation.isHeld
+  }
+
+  #hasWriterAhead({ spans, position }: Reservation): boolean {
+    for (const writer of this.#writers.values()) {
+      if (writer.isPolling && writer.position < position && spanAt(spans, writer.key) !== undefined) return true
+    }
+    return false
+  }
+
+  #remove(reservation: Reservation): void {
+    this.#reservations = this.#reservations.filter((other) => other !== reservation)
+  }
+
+  #expire(): void {
+    const nowMs = this.#clock.now()
+    this.#reservations = this.#reservations.filter(({ untilMs }) => untilMs > nowMs)
+    for (const [id, { untilMs }] of this.#writers) {
+      if (untilMs > nowMs) return
+      this.#writers.delete(id)
+    }
+  }
+}
+
+function idOf({ nodeId, incarnation }: Session, number: number): string {
+  return `${nodeId}.${incarnation}.${number}`
+}
+
+function overlap(a: readonly KeySpan[], b: readonly KeySpan[]): boolean {
+  return a.some((span) => clipSpans(b, span).length > 0)
+}
+
+function hasRoom(reservations: readonly Reservation[], bytes: number, fraction: number): boolean {
+  const total = reservations.reduce((sum, reservation) => sum + reservation.bytes, bytes)
+  return reservations.length < RESERVATIONS_MAX * fraction && total <= RESERVATION_BYTES_MAX * fraction
+}
+
+function encode(header: WriteBlock, commands: readonly Command[], protocol: number): Uint8Array {
+  const builder = new WriteBlockBuilder(header.epochVersion, header.session, undefined, protocol)
+  for (const command of commands) {
+    const { sequence, key, guard } = command
+    if (command.kind === 'put') builder.put(sequence, key, command.value, guard)
+    else if (command.kind === 'delete') builder.delete(sequence, key, guard)
+    else builder.transact(sequence, key, command.step, guard)
+  }
+  return builder.take(header.lowestOutstanding, header.sentAfter)
+}

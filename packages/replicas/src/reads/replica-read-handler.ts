@@ -1,0 +1,399 @@
+import type { Key, LogIndex, Version } from '@cordillera/base'
+import { type Intent, isFrozen, SYSTEM_RANGE_ID, type VersionedValue } from '@cordillera/ranges'
+import {
+  DEFERRED,
+  type OutcomeRequest,
+  type RangeReply,
+  REQUEST_GAP_MS,
+  type ReadIndexRequest,
+  type ReadRequest,
+  type RefusedReply,
+  type ScanRequest,
+} from '@cordillera/rpc'
+import type { ReplicaContext } from '../context.js'
+import type { ReplyTo } from '../pending-proposals.js'
+import type { WriteProposer } from '../write-proposer.js'
+import { IntentHeavyScanQueue } from './intent-heavy-scan-queue.js'
+import { NO_SENDER_TERM } from './leadership-confirmer.js'
+import { isBelowSafePoint, ReadExecutor } from './read-executor.js'
+import { ReadIndexQueue, type WaitingRead } from './read-index-queue.js'
+import {
+  intentsAt,
+  intentsOfPage,
+  intentsWithin,
+  isChanging,
+  seenThrough,
+  TransactionOutcomeCache,
+} from './transaction-outcome-cache.js'
+
+type ValuesRequest = ReadRequest | ScanRequest
+
+/**
+ * Decides when a replica may answer a read. The rules and their proof are in `TimestampOrder`.
+ *
+ * 1. The read raises the max read timestamp (rule 3), and notes the writes that it must see (rules
+ *    4 and 6).
+ * 2. Leadership is confirmed, by evidence from after the request arrived (rule 5, thesis 6.4).
+ * 3. The state catches up with the confirmed index, and with those writes.
+ * 4. The epoch is checked, since the range may have changed in the meantime.
+ * 5. Intents in the way are decided ("Transactions"), and {@link ReadExecutor} reads the values.
+ */
+export class ReplicaReadHandler {
+  readonly #replica: ReplicaContext
+  readonly #proposer: WriteProposer
+  readonly #executor: ReadExecutor
+  readonly #intentHeavyScans: IntentHeavyScanQueue
+  readonly #waiting = new ReadIndexQueue()
+  /** Reads that wait for a new timestamp, or for that of a write. */
+  readonly #awaitingTimestamp = new Set<ReplyTo>()
+  /** Follower reads that the leader has not been asked about yet. */
+  #followerQueue: WaitingRead[] | undefined
+  #followerReadsInFlight = 0
+  #announcedIndex: LogIndex = 0
+  #lastReadId = 0
+  /** The state has every entry that was committed before this time, by `Clock.upMs`. */
+  #completeAtMs = Number.NEGATIVE_INFINITY
+
+  constructor(replica: ReplicaContext, proposer: WriteProposer) {
+    this.#replica = replica
+    this.#proposer = proposer
+    const mayContinue = (request: ReadRequest): boolean => replica.isServing && this.#refusalOf(request) === undefined
+    this.#executor = new ReadExecutor(replica, mayContinue, (request, reply) => this.#readExpiring(request, reply))
+    this.#intentHeavyScans = new IntentHeavyScanQueue(replica, (read) => this.#answerNow(read))
+  }
+
+  get size(): number {
+    const onFollower = (this.#followerQueue?.length ?? 0) + this.#followerReadsInFlight
+    const reading = this.#intentHeavyScans.queue.length + this.#executor.slowReadsInFlight
+    return this.#waiting.size + this.#awaitingTimestamp.size + onFollower + reading
+  }
+
+  add(request: WaitingRead['request'], reply: ReplyTo, outcomes?: TransactionOutcomeCache): void {
+    const { core, order } = this.#replica
+    if ((request.kind === 'read' || request.kind === 'scan') && core.role !== 'leader') {
+      this.#followerQueue ??= []
+      this.#followerQueue.push({ request, reply, indexMin: 0, outcomes })
+    } else {
+      if (request.at > 0) order.raiseMaxReadTimestamp(request.at) // Rule 3.
+      const indexMin = request.at > 0 ? core.lastIndex : 0 // Rule 4.
+      this.#waiting.add({ request, reply, indexMin, outcomes })
+    }
+  }
+
+  /**
+   * A sole voter needs no round (rule 5). If it has applied all its proposals too (rule 4), the read
+   * has nothing to wait for, and need not cost a turn. Returns false if it must be queued.
+   */
+  tryAnswerAsSoleVoter(request: ValuesRequest | OutcomeRequest, reply: ReplyTo): boolean {
+    const { core, order, state, isReadyLeader, isServing } = this.#replica
+    const isCaughtUp = isReadyLeader && isServing && state.appliedIndex >= core.lastIndex
+    if (!isCaughtUp || !core.isConfirmedBy(NO_SENDER_TERM.replicaId, NO_SENDER_TERM.term)) return false
+    order.raiseMaxReadTimestamp(request.at)
+    this.#answer({ request, reply, indexMin: 0, outcomes: undefined })
+    return true
+  }
+
+  /**
+   * Gives a follower its read index, and announces that commit, or the follower would wait for the
+   * next heartbeat. A quiescent leader has already announced it.
+   */
+  addIndex(request: ReadIndexRequest, reply: ReplyTo): void {
+    const { core } = this.#replica
+    this.add(request, (answer) => {
+      if (answer.kind === 'indexed' && answer.index > this.#announcedIndex && !core.quiescent) {
+        this.#announcedIndex = answer.index
+        core.announceCommit()
+        this.#replica.markDirty()
+      }
+      reply(answer)
+    })
+  }
+
+  /** Serves the gets that `MultiRangeGetHandler` does not. See "Gets" in `TimestampOrder`. */
+  addGet(request: ReadRequest, reply: ReplyTo): void {
+    const { keys } = request
+    const proposer = this.#proposer
+    for (const key of keys) proposer.onGet(key) // Rule 7.
+    if (!keys.some((key) => proposer.isWriting(key))) this.#getCommitted(request, reply)
+    else this.#getAfterWrites(request, reply)
+  }
+
+  /**
+   * Skips the confirmation round if the gateway's own replica was in the leader's term after the
+   * read arrived there, and the two form a quorum.
+   */
+  #getCommitted(request: ReadRequest, reply: ReplyTo): void {
+    const { core, state, isReadyLeader, isServing } = this.#replica
+    const { replicaId, term } = request.senderTerm ?? NO_SENDER_TERM
+    const read: WaitingRead = { request, reply, indexMin: 0, outcomes: undefined }
+    if (!isReadyLeader || !isServing || !core.isConfirmedBy(replicaId, term)) {
+      this.#waiting.add(read)
+      this.#replica.markDirty()
+    } else if (state.appliedIndex >= core.commitIndex) this.#answer(read)
+    else this.#waiting.addConfirmed(core.commitIndex, [read])
+  }
+
+  /** Rule 6. The confirmation round runs while the writes replicate. */
+  #getAfterWrites(request: ReadRequest, reply: ReplyTo): void {
+    const waiting = this.#awaitTimestamp(reply)
+    this.#proposer.afterClaims(request.keys, () => {
+      if (!this.#awaitingTimestamp.delete(waiting)) return
+      this.#waiting.add({ request, reply, indexMin: this.#replica.core.lastIndex, outcomes: undefined })
+      this.#replica.markDirty()
+    })
+  }
+
+  /**
+   * Answers from the local state if that was complete within `staleMs`. Otherwise the read is
+   * linearizable, and its success proves that the state is complete up to its arrival.
+   */
+  addStale(request: ReadRequest, staleMs: number, reply: ReplyTo): void {
+    const { state, shared, isServing } = this.#replica
+    const arrivedMs = shared.clock.upMs()
+    const isRecent = arrivedMs - this.#completeAtMs < staleMs
+    // An intent may belong to a transaction that was acknowledged long ago.
+    if (isRecent && isServing && !isChanging(state.metadata.transactions, request.keys)) {
+      this.#executor.readNewest(request, reply)
+      return
+    }
+    this.#addAndAsk(request, (answer) => {
+      if (answer.kind === 'values') this.#completeAtMs = Math.max(this.#completeAtMs, arrivedMs)
+      reply(answer)
+    })
+  }
+
+  /** Replies `indexed` once a new round has confirmed leadership and `indexMin` is applied. */
+  confirm(indexMin: LogIndex, reply: ReplyTo): void {
+    const { rangeId } = this.#replica.state.descriptor
+    this.#waiting.add({ request: { kind: 'index', rangeId, at: 0 }, reply, indexMin, outcomes: undefined })
+  }
+
+  /**
+   * Rule 5. Starts one confirmation round for all queued reads. While a round is in flight, they
+   * wait and share the next one, unless that would cost them a long round trip.
+   */
+  requestReadIndex(): void {
+    if (this.#followerQueue?.length) this.#askLeader(this.#followerQueue.splice(0))
+    if (!this.#waiting.hasQueued) return
+    if (this.#waiting.hasRoundInFlight && this.#arePeersNear()) return
+    const { core, shared } = this.#replica
+    const index = core.readIndex
+    if (core.role !== 'leader') this.#refuse(this.#waiting.takeQueued(), 'not-leader')
+    if (index === undefined) return
+    const readId = ++this.#lastReadId
+    this.#waiting.onRoundBegun(readId)
+    shared.confirmer.begin(this.#replica, (isConfirmed) => {
+      // A leader that steps down refuses its reads by itself.
+      if (!isConfirmed) return
+      this.#waiting.onConfirmed(readId, index)
+      if (this.#waiting.hasQueued) this.#replica.markDirty()
+      this.serve()
+    })
+  }
+
+  #arePeersNear(): boolean {
+    const { links } = this.#replica.shared
+    return this.#replica.state.descriptor.replicas.every(
+      ({ nodeId }) => (links.roundTripMs?.(nodeId) ?? 0) < REQUEST_GAP_MS && !links.isBackedUp?.(nodeId),
+    )
+  }
+
+  /** Answers the reads whose confirmed index has been applied. */
+  serve(): void {
+    const { state } = this.#replica
+    if (!this.#replica.isServing) return
+    for (;;) {
+      const reads = this.#waiting.tryTake(state.appliedIndex)
+      if (reads === undefined) return
+      for (const read of reads) this.#answer(read)
+    }
+  }
+
+  /** Skips reads that wait for their turn, or for a read index or an outcome from elsewhere. */
+  refuseAll(reason: RefusedReply['reason']): void {
+    this.refuseTimestampWaiters(reason)
+    this.#refuse([...this.#waiting.takeAll(), ...(this.#followerQueue?.splice(0) ?? [])], reason)
+  }
+
+  refuseTimestampWaiters(reason: RefusedReply['reason']): void {
+    if (this.#awaitingTimestamp.size === 0) return
+    const refusal = this.#replica.refused(reason)
+    const replies = [...this.#awaitingTimestamp]
+    this.#awaitingTimestamp.clear()
+    for (const reply of replies) reply(refusal)
+  }
+
+  /**
+   * Gets one read index for a turn's follower reads. The leader also raises its max read timestamp
+   * to `at`.
+   */
+  #askLeader(reads: readonly WaitingRead[]): void {
+    const { core, state, shared, leaderNode } = this.#replica
+    const at = reads.reduce((newest, { request }) => Math.max(newest, request.at), 0)
+    const onReply = (reply?: RangeReply): void => {
+      this.#followerReadsInFlight -= reads.length
+      if (reply?.kind !== 'indexed') this.#refuse(reads, 'not-leader')
+      else if (this.#replica.isClosed) this.#refuse(reads, 'closing')
+      else {
+        this.#waiting.addConfirmed(reply.index, reads)
+        this.serve()
+      }
+    }
+    this.#followerReadsInFlight += reads.length
+    const request = { kind: 'index', rangeId: state.descriptor.rangeId, at } as const
+    if (core.role === 'leader' || leaderNode === 0 || !shared.links.sendRequest(leaderNode, request, onReply)) onReply()
+  }
+
+  #refuse(reads: readonly WaitingRead[], reason: RefusedReply['reason']): void {
+    if (reads.length === 0) return
+    const refusal = this.#replica.refused(reason)
+    for (const read of reads) read.reply(refusal)
+  }
+
+  #answer(read: WaitingRead): void {
+    const { transactions } = this.#replica.state.metadata
+    if (read.request.kind !== 'scan' || !transactions.isIntentHeavy(read.request)) this.#answerNow(read)
+    else this.#intentHeavyScans.add(read)
+  }
+
+  #answerNow({ request, reply, outcomes }: WaitingRead): void {
+    const { state } = this.#replica
+    if (request.kind === 'index') {
+      reply({ kind: 'indexed', index: state.appliedIndex })
+      return
+    }
+    try {
+      const refusal = this.#refusalOf(request)
+      if (refusal !== undefined) reply(refusal)
+      else if (request.kind === 'outcome') reply(this.#outcomeOf(request))
+      else this.#readThroughIntents(request, reply, outcomes)
+    } catch (error) {
+      this.#replica.onRequestFailed(error, reply)
+    }
+  }
+
+  #refusalOf(request: ValuesRequest | OutcomeRequest): RefusedReply | undefined {
+    const { state, shared } = this.#replica
+    if (request.epochVersion !== state.descriptor.epoch.version) return this.#replica.refused('epoch-mismatch')
+    if (isFrozen(state.descriptor)) return this.#replica.refused('merging')
+    // A scan outlives its caller's timeout, so retries could queue minutes of useless work.
+    const isUserScan = request.kind === 'scan' && request.rangeId !== SYSTEM_RANGE_ID
+    if (isUserScan && shared.stateStore.hasScanBacklog) return this.#replica.refused('overloaded')
+    const isLate = request.kind !== 'outcome' && isBelowSafePoint(request, shared.stateStore)
+    return isLate ? this.#replica.refused('snapshot-expired') : undefined
+  }
+
+  #outcomeOf({ transaction }: OutcomeRequest): RangeReply {
+    const record = this.#replica.state.metadata.transactions.recordOf(transaction)
+    return { kind: 'decided', state: record?.state ?? 'absent', version: record?.version ?? 0 }
+  }
+
+  #readThroughIntents(request: ValuesRequest, reply: ReplyTo, earlier: TransactionOutcomeCache | undefined): void {
+    const { transactions } = this.#replica.state.metadata
+    if (!transactions.hasIntents) {
+      this.#executor.read(request, reply)
+      return
+    }
+    if (earlier === undefined && request.kind === 'read' && request.at === 0) {
+      if (isChanging(transactions, request.keys)) this.#decideNow(request, reply)
+      else this.#executor.readNewest(request, reply)
+      return
+    }
+    const outcomes = earlier ?? new TransactionOutcomeCache(request.at)
+    const intents =
+      request.kind === 'read'
+        ? intentsAt(transactions, request.keys, outcomes)
+        : intentsWithin(transactions, request, outcomes)
+    const unknown = outcomes.unknown(intents)
+    if (unknown.length > 0) this.#lookUpOutcomes(unknown, request, reply, outcomes)
+    else {
+      const relevant = request.kind === 'scan' ? intentsOfPage(transactions, intents, request, outcomes) : intents
+      this.#executor.read(request, reply, seenThrough(relevant, outcomes, request.at))
+    }
+  }
+
+  /**
+   * Transactions that share a key may commit out of version order. So a read of the latest value
+   * decides intents at a fresh timestamp, which is above every acknowledged write.
+   */
+  #decideNow(request: ReadRequest, reply: ReplyTo): void {
+    this.#withFreshTimestamp(reply, (at) =>
+      this.#answer({ request, reply, indexMin: 0, outcomes: new TransactionOutcomeCache(at) }),
+    )
+  }
+
+  #lookUpOutcomes(
+    intents: readonly Intent[],
+    request: ValuesRequest,
+    reply: ReplyTo,
+    outcomes: TransactionOutcomeCache,
+  ): void {
+    const lookUps = intents.map((intent) => this.#replica.shared.lookUpOutcome(intent, outcomes.at))
+    const resumed = Promise.allSettled(lookUps).then((results) => {
+      let isStale = false
+      for (const [i, outcome] of results.entries())
+        if (outcome.status === 'fulfilled') isStale = outcomes.add(intents[i]!.transaction, outcome.value) || isStale
+      if (!this.#replica.isServing) reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
+      else if (results.some(({ status }) => status === 'rejected')) this.#deferUndecided(request, reply, outcomes)
+      else if (isStale) this.#addAndAsk(request, reply, outcomes)
+      else this.#answer({ request, reply, indexMin: 0, outcomes })
+    })
+    resumed.catch((error) => this.#replica.onRequestFailed(error, reply))
+  }
+
+  #addAndAsk(request: ValuesRequest, reply: ReplyTo, outcomes?: TransactionOutcomeCache): void {
+    this.add(request, reply, outcomes)
+    this.#replica.markDirty()
+  }
+
+  /** A transaction's record is out of reach. Callers that only share the request must not fail. */
+  #deferUndecided(request: ValuesRequest, reply: ReplyTo, outcomes: TransactionOutcomeCache): void {
+    const { transactions } = this.#replica.state.metadata
+    const isShared = request.kind === 'read' && request.staleMs === undefined
+    const isDecided = (key: Key): boolean => outcomes.unknown(intentsAt(transactions, [key], outcomes)).length === 0
+    const rows = isShared ? [...request.keys.keys()].filter((row) => isDecided(request.keys[row]!)) : []
+    if (!isShared || rows.length === 0) {
+      reply(this.#replica.refused('overloaded'))
+      return
+    }
+    const onRead: ReplyTo = (answer) => {
+      // The router blames damage on the first key of a request, so the deferred ones must go first.
+      const found = answer.kind === 'values' ? answer.values : []
+      const values = Array<VersionedValue | undefined>(rows[found.length] ?? request.keys.length).fill(DEFERRED)
+      for (const [i, value] of found.entries()) values[rows[i]!] = value
+      reply(values.length > 0 ? { kind: 'values', values } : answer)
+    }
+    this.#addAndAsk({ ...request, keys: rows.map((row) => request.keys[row]!) }, onRead, outcomes)
+  }
+
+  /** Expiry depends on the oracle's time, so an expiring value is read at a fresh timestamp. */
+  #readExpiring(request: ReadRequest, reply: ReplyTo): void {
+    this.#withFreshTimestamp(reply, (at) => {
+      // No snapshot protects this timestamp, so the safe point may pass it.
+      this.#addAndAsk({ ...request, at }, (answer) => {
+        if (answer.kind === 'refused' && answer.reason === 'snapshot-expired') this.#readExpiring(request, reply)
+        else reply(answer)
+      })
+    })
+  }
+
+  #awaitTimestamp(reply: ReplyTo): ReplyTo {
+    // Two reads may share a callback, so each gets its own entry in the set.
+    const waiting: ReplyTo = (refusal) => reply(refusal)
+    this.#awaitingTimestamp.add(waiting)
+    return waiting
+  }
+
+  #withFreshTimestamp(reply: ReplyTo, resume: (at: Version) => void): void {
+    const waiting = this.#awaitTimestamp(reply)
+    const grant = (at: Version): void => {
+      if (!this.#awaitingTimestamp.delete(waiting)) return
+      if (this.#replica.isServing) resume(at)
+      else reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
+    }
+    const isAsked = this.#replica.shared.throttle.request({
+      claim: () => (this.#awaitingTimestamp.has(waiting) ? { count: 1, grant, release: () => {} } : undefined),
+    })
+    if (!isAsked) this.refuseTimestampWaiters('no-timestamps')
+  }
+}

@@ -1,0 +1,97 @@
+import { type Clock, CordilleraError, type Key, sleep, type Version } from '@cordillera/base'
+import { isExpired, type ScanOverrides, spanContains, type VersionedValue } from '@cordillera/ranges'
+import type { TimestampOracle } from '@cordillera/timestamps'
+import type { MultiRaftHost } from '../multi-raft-host.js'
+import { isSoleVoter } from '../open-raft-group.js'
+import type { Replica } from '../replica.js'
+import { intentsAt, seenThrough, TransactionOutcomeCache } from './transaction-outcome-cache.js'
+
+/** A replay that applies nothing for this many polls is stuck, for example on a full disk. */
+const IDLE_POLLS_MAX = 2_000
+/** The shortest timer, because the caller's start waits for the replay. */
+const POLL_MS = 1
+
+/**
+ * Reads without waiting, on a node that is the only voter of its ranges.
+ *
+ * Such a node applies every write before it is acknowledged. So once the log has been replayed, the
+ * state is current, and the record of every transaction is at hand.
+ */
+export class SyncLocalReader {
+  readonly #replicas: MultiRaftHost
+  readonly #oracle: TimestampOracle
+  readonly #clock: Clock
+  #isReplayed = false
+  #lastUsed: Replica | undefined
+
+  constructor(replicas: MultiRaftHost, oracle: TimestampOracle, clock: Clock) {
+    this.#replicas = replicas
+    this.#oracle = oracle
+    this.#clock = clock
+  }
+
+  /** Resolves once all ranges have replayed their logs, or the replay is stuck. */
+  async awaitReplay(): Promise<void> {
+    for (let idlePolls = 0, before = 0; idlePolls < IDLE_POLLS_MAX; idlePolls++) {
+      const replicas = [...this.#replicas.replicas()]
+      this.#isReplayed ||= replicas.every(({ isReadyLeader, isClosed }) => isReadyLeader || isClosed)
+      if (this.#isReplayed) return
+      const applied = replicas.reduce((sum, { counts }) => sum + counts.entriesApplied, 0)
+      if (applied !== before) idlePolls = 0
+      before = applied
+      await sleep(this.#clock, POLL_MS)
+    }
+  }
+
+  /** The current value. Throws `UNAVAILABLE` or a read failure. */
+  get(key: Key): VersionedValue | undefined {
+    const replica = this.#replicaOf(key)
+    const { hasIntents } = replica.state.metadata.transactions
+    const seen = hasIntents ? this.#seenThroughIntents(replica, key, this.#now()) : undefined
+    const found = seen?.has(key) ? seen.get(key) : replica.get(key)
+    return found?.expiresAt !== undefined && isExpired(found, this.#now()) ? undefined : found
+  }
+
+  /**
+   * The value at an open snapshot, or `history` if only an asynchronous read can find it. It misses
+   * writes below `at` that are still in flight.
+   */
+  getAt(key: Key, at: Version): VersionedValue | undefined | 'history' {
+    const replica = this.#replicaOf(key)
+    const { stateStore } = replica.shared
+    if (at < stateStore.safePoint.at(key)) throw new CordilleraError('SNAPSHOT_EXPIRED')
+    const seen = this.#seenThroughIntents(replica, key, at)
+    return seen.has(key) ? seen.get(key) : stateStore.tryGetAt(key, at)
+  }
+
+  #seenThroughIntents(replica: Replica, key: Key, at: Version): ScanOverrides {
+    const outcomes = new TransactionOutcomeCache(at)
+    const intents = intentsAt(replica.state.metadata.transactions, [key], outcomes)
+    for (const { transaction, primaryKey } of outcomes.unknown(intents)) {
+      const record = this.#replicaOf(primaryKey).state.metadata.transactions.recordOf(transaction)
+      outcomes.add(transaction, { kind: 'decided', state: record?.state ?? 'absent', version: record?.version ?? 0 })
+    }
+    return seenThrough(intents, outcomes, at)
+  }
+
+  #now(): Version {
+    const now = this.#oracle.peek()
+    if (now === undefined) throw new CordilleraError('UNAVAILABLE', { detail: 'the oracle is not running' })
+    return now
+  }
+
+  #replicaOf(key: Key): Replica {
+    if (this.#lastUsed !== undefined && this.#serves(this.#lastUsed, key)) return this.#lastUsed
+    for (const replica of this.#replicas.replicas()) {
+      if (!this.#serves(replica, key)) continue
+      this.#lastUsed = replica
+      return replica
+    }
+    throw new CordilleraError('UNAVAILABLE', { detail: "the key's range cannot be read without waiting" })
+  }
+
+  #serves(replica: Replica, key: Key): boolean {
+    if (!spanContains(replica.descriptor, key) || !replica.isServing) return false
+    return isSoleVoter(replica) && (this.#isReplayed || replica.isReadyLeader)
+  }
+}

@@ -1,0 +1,340 @@
+import { assert, type Key, type Term, type Version } from '@cordillera/base'
+import { ENTRY_HEADER_BYTES } from '@cordillera/raft-core'
+import { type CommitBounds, commitBoundsOf, joinBlocks } from '@cordillera/ranges'
+import type { RefusedReply } from '@cordillera/rpc'
+import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
+import type { ReplicaContext } from './context.js'
+import { LearnerThrottle } from './learner-throttle.js'
+import { keysWrittenBy, type PendingBlock } from './pending-proposals.js'
+
+/**
+ * A claim takes one spare timestamp for each transaction record, up to this many. Each is a
+ * microsecond of the oracle's time, which all ranges share.
+ */
+const SPARES_MAX = 64
+/**
+ * A `touch` of a few bytes makes every replica load and write up to 4 KiB. So the size of an entry
+ * does not bound the memory that applying it takes.
+ */
+const ENTRY_COMMANDS_MAX = 2_048
+
+/**
+ * Gets timestamps for a leader's writes and proposes them.
+ *
+ * Blocks queue up until the next request to the oracle claims them. The blocks of one claim become
+ * one entry if they fit. If `TimestampOrder` rejects their timestamps, they return to the front of
+ * the queue, and so do those of later claims. Every block is proposed or refused.
+ *
+ * While the range has transaction records, each claim ends with *spare* timestamps. A commit that
+ * arrives later can use one, and so needs no round trip to the oracle (decision 0011).
+ *
+ * A write that may have a timestamp already must not pass a get of its key unseen. See "Gets" in
+ * `TimestampOrder`.
+ */
+export class WriteProposer implements TimestampWaiter {
+  readonly learnerThrottle = new LearnerThrottle(() => this.#requestTimestamps())
+  readonly #replica: ReplicaContext
+  /** A waiting block is in exactly one of `#queued`, `#claims` and `#commits`. */
+  #queued: PendingBlock[] = []
+  /** The claims that wait for the oracle, oldest first. */
+  #claims: WriteTimestampClaim[] = []
+  /** The size of all waiting blocks. */
+  #bytes = 0
+  /** The last waiting block whose piggybacked timestamps went unused. No block may overtake it. */
+  #late: PendingBlock | undefined
+  /** Set when the write throttle is asked for timestamps, until the next {@link claim}. */
+  #isRequesting = false
+  /** The claim that was granted last. It holds the newest spares. */
+  #granted: WriteTimestampClaim | undefined
+  /** Commits that wait for the spares of a claim in flight. */
+  #commits: Commit[] = []
+  #recordsBegun = 0
+  #wantsSpares = false
+  /** The time of the range's last get, by `RecentGetTracker`. */
+  #lastGet = 0
+  /** Every admissible timestamp was issued after the gets up to this time. */
+  #passedGets = 0
+
+  constructor(replica: ReplicaContext) {
+    this.#replica = replica
+  }
+
+  get isEmpty(): boolean {
+    return this.#bytes === 0
+  }
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  add(block: PendingBlock): void {
+    const { state, shared } = this.#replica
+    const bounds = state.metadata.transactions.recordCount > 0 ? commitBoundsOf(block.block) : undefined
+    if (bounds === undefined || shared.throttle.isHoldingWrites) this.#enqueue(block)
+    else if (this.#tryUseSpares({ block, bounds })) return
+    else if (!this.#claims.some(({ spares }) => spares > 0)) this.#enqueue(block)
+    else {
+      this.#commits.push({ block, bounds })
+      this.#bytes += block.block.length
+    }
+  }
+
+  /**
+   * Call after applying entries. A new record means that the other ranges have about finished their
+   * lock steps too. So spares that are requested now are new enough, and arrive with the commit.
+   */
+  onApplied(): void {
+    const { core, state, shared } = this.#replica
+    if (this.learnerThrottle.isHolding && core.commitIndex === core.lastIndex)
+      this.learnerThrottle.onAllCommitted(shared.clock)
+    const { recordsBegun } = state.metadata.transactions
+    if (recordsBegun === this.#recordsBegun) return
+    this.#recordsBegun = recordsBegun
+    this.#wantsSpares = core.role === 'leader'
+    this.#requestTimestamps()
+  }
+
+  /**
+   * Proposes a block that arrived with its own timestamps. Queues it instead if they are too old,
+   * if a get may have missed it, if writes are held back, or if an earlier such block is queued.
+   */
+  addWithTimestamps(block: PendingBlock, first: Version): void {
+    const { order, core, shared } = this.#replica
+    const mayGo = this.#late === undefined && !shared.throttle.isHoldingWrites && !this.learnerThrottle.isHolding
+    if (mayGo && order.admitsOlder(first, core.term) && !this.#mayBeMissed(block)) {
+      this.propose(first, block.count, [block])
+      return
+    }
+    this.#late = block
+    this.#enqueue(block)
+  }
+
+  onGet(key: Key): void {
+    this.#lastGet = this.#replica.shared.gets.note(key)
+  }
+
+  /** True if an unapplied write of the key may have its timestamp. A queued one has none. */
+  isWriting(key: Key): boolean {
+    for (const claim of this.#claims) if (claim.mayWrite(key)) return true
+    return this.#replica.proposals.mayWrite(key)
+  }
+
+  /**
+   * Calls `resume` once the claimed writes of the keys are proposed, or have lost their timestamps.
+   * Claims end in order, and later ones do not count. So a stream of writes cannot starve a get.
+   */
+  afterClaims(keys: readonly Key[], resume: () => void): void {
+    const last = this.#claims.findLast((claim) => keys.some((key) => claim.mayWrite(key)))
+    if (last === undefined) resume()
+    else last.onEnded(resume)
+  }
+
+  claim(): TimestampClaim | undefined {
+    const { core, state, shared } = this.#replica
+    const isWanted = this.#queued.length > 0 || this.#wantsSpares
+    this.#isRequesting = false
+    this.#wantsSpares = false
+    if (core.role !== 'leader' || !isWanted) return undefined
+    const spares = Math.min(state.metadata.transactions.recordCount, SPARES_MAX)
+    const claim = new WriteTimestampClaim(
+      this,
+      this.#queued,
+      spares,
+      core.term,
+      state.descriptor.epoch.version,
+      shared.gets.tick(),
+    )
+    this.#queued = []
+    this.#claims.push(claim)
+    return claim
+  }
+
+  onGranted(claim: WriteTimestampClaim, first: Version): void {
+    const at = this.#claims.indexOf(claim)
+    if (at < 0) return
+    const { order, core } = this.#replica
+    if (claim.blocks.length === 0 || order.admits(first, claim.term, core.term)) {
+      this.#claims.splice(at, 1)
+      for (const { block } of claim.blocks) this.#bytes -= block.length
+      this.#proposeFrom(first, claim.blocks)
+      if (order.newest >= first) this.#passedGets = claim.madeAt
+      claim.end = first + claim.count
+      claim.finish()
+      this.#granted = claim
+    } else this.#requeueFrom(at)
+    if (claim.spares > 0) this.#serveCommits()
+    const isIdle = this.#queued.length + this.#claims.length + this.#commits.length === 0
+    assert(isIdle ? this.#bytes === 0 : this.#bytes >= 0, 'the byte count matches the waiting blocks')
+    this.#requestTimestamps()
+  }
+
+  /** The request failed. The timestamp client asks for a new claim when it retries. */
+  onReleased(claim: WriteTimestampClaim): void {
+    const at = this.#claims.indexOf(claim)
+    if (at >= 0) this.#requeueFrom(at)
+  }
+
+  /** Proposes one entry. The caller guarantees that its timestamps are admissible. */
+  propose(first: Version, count: number, blocks: readonly PendingBlock[]): void {
+    const { core, order, proposals, shared } = this.#replica
+    const payloads = blocks.map(({ block }) => block)
+    const result = core.proposeInPlace(
+      joinBlocks(ENTRY_HEADER_BYTES, first, payloads, shared.idempotencyHorizon.note(first)),
+    )
+    if (result.kind === 'proposed') {
+      order.onProposed(first, first + count - 1, result.term)
+      proposals.add(result.index, result.term, blocks)
+      this.learnerThrottle.onProposed(shared.clock)
+      this.#replica.markDirty()
+      return
+    }
+    const refusal = this.#replica.refused(result.reason === 'overloaded' ? 'overloaded' : 'not-leader')
+    for (const waiting of blocks) waiting.reply(refusal)
+  }
+
+  /** Refuses every block that has not been proposed. */
+  refuseAll(reason: RefusedReply['reason']): void {
+    if (this.isEmpty) return
+    const blocks = this.#claims.flatMap((claim) => claim.finish()).concat(this.#takeCommits(), this.#queued)
+    this.#claims = []
+    this.#queued = []
+    this.#late = undefined
+    this.#bytes = 0
+    const refusal = this.#replica.refused(reason)
+    for (const waiting of blocks) waiting.reply(refusal)
+  }
+
+  /** True if a get of one of the block's keys may be younger than an admissible timestamp. */
+  #mayBeMissed(block: PendingBlock): boolean {
+    if (this.#lastGet <= this.#passedGets) return false
+    return this.#replica.shared.gets.isAnyReadAfter(keysWrittenBy([block]), this.#passedGets)
+  }
+
+  #enqueue(block: PendingBlock): void {
+    this.#queued.push(block)
+    this.#bytes += block.block.length
+    this.#requestTimestamps()
+  }
+
+  /** Ends the claims from position `at` on, so that no block overtakes an earlier one. */
+  #requeueFrom(at: number): void {
+    const blocks = this.#claims.splice(at).flatMap((claim) => claim.finish())
+    this.#queued = blocks.concat(this.#takeCommits(), this.#queued)
+  }
+
+  #takeCommits(): PendingBlock[] {
+    return this.#commits.splice(0).map(({ block }) => block)
+  }
+
+  /** A commit waits for spares only once. Then it gets timestamps like any other write. */
+  #serveCommits(): void {
+    for (const commit of this.#commits.splice(0)) {
+      if (this.#tryUseSpares(commit)) this.#bytes -= commit.block.block.length
+      else this.#queued.push(commit.block)
+    }
+  }
+
+  /** See "Spare timestamps" in `TimestampOrder`. */
+  #tryUseSpares({ block, bounds }: Commit): boolean {
+    const { order, core } = this.#replica
+    const claim = this.#granted
+    if (claim === undefined || claim.spares < block.count) return false
+    const first = claim.end - claim.spares
+    if (first <= bounds.above || claim.epochVersion !== bounds.epochVersion) return false
+    if (!order.admits(first, claim.term, core.term)) return false
+    claim.spares -= block.count
+    this.propose(first, block.count, [block])
+    return true
+  }
+
+  #requestTimestamps(): void {
+    if (this.#isRequesting || this.learnerThrottle.isHolding || (this.#queued.length === 0 && !this.#wantsSpares))
+      return
+    this.#isRequesting = this.#replica.shared.throttle.requestForWrites(this)
+    if (!this.#isRequesting) this.refuseAll('no-timestamps')
+  }
+
+  #proposeFrom(timestamp: Version, blocks: readonly PendingBlock[]): void {
+    if (this.#late !== undefined && blocks.includes(this.#late)) this.#late = undefined
+    const { entryBytesMax } = this.#replica.shared.limits
+    let first = timestamp
+    let from = 0
+    while (from < blocks.length) {
+      let to = from
+      let bytes = 0
+      let count = 0
+      for (; to < blocks.length; to++) {
+        const next = blocks[to]!
+        if (to > from && (bytes + next.block.length > entryBytesMax || count + next.count > ENTRY_COMMANDS_MAX)) break
+        count += next.count
+        bytes += next.block.length
+      }
+      this.propose(first, count, from === 0 && to === blocks.length ? blocks : blocks.slice(from, to))
+      first += count
+      from = to
+    }
+  }
+}
+
+const NO_BLOCKS: readonly PendingBlock[] = []
+
+interface Commit {
+  readonly block: PendingBlock
+  readonly bounds: CommitBounds
+}
+
+/** The writes that share a timestamp request, and the term and epoch in which it was sent. */
+class WriteTimestampClaim implements TimestampClaim {
+  readonly count: number
+  /** The first timestamp after the granted ones. */
+  end: Version = 0
+  readonly #proposer: WriteProposer
+  /** Decoded when a get first needs them. */
+  #keys: ReadonlySet<Key> | undefined
+  #waitingGets: (() => void)[] | undefined
+
+  constructor(
+    proposer: WriteProposer,
+    public blocks: readonly PendingBlock[],
+    /** How many timestamps are left after those of the blocks. */
+    public spares: number,
+    readonly term: Term,
+    readonly epochVersion: number,
+    /** By `RecentGetTracker`. */
+    readonly madeAt: number,
+  ) {
+    this.#proposer = proposer
+    let count = spares
+    for (const block of blocks) count += block.count
+    this.count = count
+  }
+
+  mayWrite(key: Key): boolean {
+    this.#keys ??= keysWrittenBy(this.blocks)
+    return this.#keys.has(key)
+  }
+
+  onEnded(resume: () => void): void {
+    this.#waitingGets ??= []
+    this.#waitingGets.push(resume)
+  }
+
+  /** Resumes the waiting gets, and hands over the blocks. */
+  finish(): readonly PendingBlock[] {
+    const { blocks } = this
+    const waiting = this.#waitingGets
+    this.blocks = NO_BLOCKS
+    this.#keys = undefined
+    this.#waitingGets = undefined
+    if (waiting !== undefined) for (const resume of waiting) resume()
+    return blocks
+  }
+
+  grant(first: Version): void {
+    this.#proposer.onGranted(this, first)
+  }
+
+  release(): void {
+    this.#proposer.onReleased(this)
+  }
+}
