@@ -171,13 +171,13 @@ const ORDERS = {
     ],
     [
       'one late probe does not end the trial of a direct connection',
-      2 * valueIn('rpc/connections', 'PROBE_TICKS'),
-      valueIn('rpc/connections', 'SILENT_TICKS'),
+      2 * valueIn('rpc/relaying-transport', 'PROBE_TICKS'),
+      valueIn('rpc/relaying-transport', 'SILENT_TICKS'),
     ],
     [
       'a node does not hang up on a peer that still waits for its handshake',
       valueIn('rpc/options', 'handshakeMs'),
-      valueIn('rpc/listener', 'HEADERS_TIMEOUT_MS'),
+      valueIn('rpc/peer-port-listener', 'HEADERS_TIMEOUT_MS'),
     ],
     [
       'a sender repeats its offer before it cancels the snapshot',

@@ -136,7 +136,7 @@ export const mutants = [
   {
     name: 'cut-links-stay-cut',
     row: '7, 41: one broken link stops ranges that have a majority',
-    file: 'packages/rpc/src/relay/connections.ts',
+    file: 'packages/rpc/src/relay/relaying-transport.ts',
     find: 'if (route === undefined) return',
     put: 'if (route !== undefined) return',
     test: 'packages/simulator/src/scenarios/cut-links.test.ts',
@@ -359,10 +359,10 @@ export const mutants = [
   {
     name: 'old-image-taken-back',
     row: '26: an old disk image reverts a vote',
-    file: 'packages/rpc/src/peer-history.ts',
+    file: 'packages/rpc/src/peer-rollback-detector.ts',
     find: 'const contradiction = known && contradictionOf(known, boot)',
     put: 'const contradiction = known && boot.nonce < 0 ? contradictionOf(known, boot) : undefined',
-    test: 'packages/rpc/src/peer-history',
+    test: 'packages/rpc/src/peer-rollback-detector',
     profile: 'disk',
   },
   {

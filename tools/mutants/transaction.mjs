@@ -155,7 +155,7 @@ export const transactionMutants = [
     name: 'disconnected-coordinator-awaited',
     row: 'rule: only a connected coordinator gets extra time for a large batch',
     file: 'packages/range-operations/src/abandoned-transaction-resolver.ts',
-    find: 'if (!this.#deps.calls.canReach(nodeId)) return ABANDONED_MS',
+    find: 'if (!this.#deps.rpc.canReach(nodeId)) return ABANDONED_MS',
     put: '',
     test: 'packages/simulator/src/scenarios/watch-faults',
     title: 'waits no longer for a disconnected coordinator',

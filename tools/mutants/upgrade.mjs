@@ -5,19 +5,19 @@ export const upgradeMutants = [
   {
     name: 'old-node-reads-new-bytes',
     row: 'rule: a release reads no frame of a later protocol',
-    file: 'packages/rpc/src/link-protocol.ts',
+    file: 'packages/rpc/src/protocol-negotiator.ts',
     find: "this.#own.release.newest) return 'too-old'",
     put: "this.#own.release.newest) return 'read'",
-    test: 'packages/rpc/src/link-protocol',
+    test: 'packages/rpc/src/protocol-negotiator',
     profile: 'upgrade',
   },
   {
     name: 'stored-before-raising',
     row: 'rule: a directory holds nothing newer than its identity file says',
-    file: 'packages/rpc/src/link-protocol.ts',
+    file: 'packages/rpc/src/protocol-negotiator.ts',
     find: "if (isAhead) return 'raise-first'",
     put: "if (isAhead) return 'read'",
-    test: 'packages/rpc/src/link-protocol',
+    test: 'packages/rpc/src/protocol-negotiator',
     profile: 'upgrade',
   },
   {

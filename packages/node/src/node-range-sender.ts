@@ -25,10 +25,10 @@ export function nodeRangeSender(
       const { kind, rangeId, count, block } = request
       return { kind, rangeId, count, block, piggyback }
     }
-    if (request.kind === 'gets') return { senderTerms: request.rangeIds.map(senderTermFor), ...request }
+    if (request.kind === 'gets') return { senderReplicas: request.rangeIds.map(senderTermFor), ...request }
     if (request.kind !== 'read' || request.at > 0) return request
-    const senderTerm = senderTermFor(request.rangeId)
-    return senderTerm.replicaId === 0 ? request : { senderTerm, ...request }
+    const senderReplica = senderTermFor(request.rangeId)
+    return senderReplica.replicaId === 0 ? request : { senderReplica, ...request }
   }
   return {
     self,

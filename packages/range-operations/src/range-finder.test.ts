@@ -1,7 +1,7 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { ManualClock } from '@cordillera/base'
 import { type Descriptor, decodeDescriptor } from '@cordillera/ranges'
-import { DescriptorCache, RpcEndpoint } from '@cordillera/rpc'
+import { RangeDescriptorCache, RpcEndpoint } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import type { NodeContext } from './node-context.js'
 import { RangeFinder } from './range-finder.js'
@@ -42,7 +42,7 @@ function tenNodes() {
     return hung.has(to) ? new Promise(() => {}) : nodes[to - 1]!.rpc.onRpc(1, name, body)
   }
   function start(nodeId: number, incarnation = 1) {
-    const cache = new DescriptorCache()
+    const cache = new RangeDescriptorCache()
     const held = new Map<number, { descriptor: Descriptor }>()
     const rpc = new RpcEndpoint(nodeId, { isUp: () => true, callRpc })
     const learn = (descriptors: Descriptor[]): void => {

@@ -105,7 +105,13 @@ describe('a frozen range', () => {
   it('defers a get that was sent to its node, which names no epoch', async () => {
     const { stores } = await open()
     const get = async () => {
-      const request = { kind: 'gets', rangeId: RIGHT, rangeIds: [RIGHT], keys: ['y'], senderTerms: undefined } as const
+      const request = {
+        kind: 'gets',
+        rangeId: RIGHT,
+        rangeIds: [RIGHT],
+        keys: ['y'],
+        senderReplicas: undefined,
+      } as const
       const reply = await stores.execute(request)
       return reply.kind === 'values' ? reply.values[0] : undefined
     }

@@ -82,12 +82,12 @@ describe('a forwarded write', () => {
     const apart = await open('apart')
     expect(apart.third.replicas.piggybacked.onLeaving(apart.leader.nodeId, 1)).toMatchObject({ first: 0 })
     const request = writeOf(apart.range, apart.key, 'second') as WriteRequest
-    const senderTerm = apart.third.replicas.piggybacked.onLeaving(apart.leader.nodeId, 1)!
+    const senderReplica = apart.third.replicas.piggybacked.onLeaving(apart.leader.nodeId, 1)!
     const given = apart.system.replicas.piggybacked.onLeaving(apart.leader.nodeId, 1)!
     const late: TimestampPiggyback[] = [
-      senderTerm,
+      senderReplica,
       { ...given, term: given.term - 1 },
-      { ...given, replicaId: senderTerm.replicaId },
+      { ...given, replicaId: senderReplica.replicaId },
     ]
     for (const piggyback of late) expect((await arrive(apart, apart.leader, { ...request, piggyback }))[1]).toBe(0)
 

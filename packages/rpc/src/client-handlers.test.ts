@@ -8,8 +8,8 @@ import {
   sleep,
 } from '@cordillera/base'
 import { beforeEach, expect, it, vi } from 'vitest'
-import { ClientBudget } from './client-budget.js'
 import type { ClientHandlers } from './client-handlers.js'
+import { ClientMemoryBudget } from './client-memory-budget.js'
 import {
   CLIENT_BODY_ITEMS_MAX,
   CLIENT_FRAME_BYTES_MAX,
@@ -34,7 +34,7 @@ let client: PeerLinks
 let node: PeerLinks
 let network: MemoryNetwork
 let transport: MemoryTransport
-let budget: ClientBudget
+let budget: ClientMemoryBudget
 let isRemoved: boolean
 beforeEach(async () => {
   clock = new ManualClock()
@@ -63,7 +63,7 @@ beforeEach(async () => {
   const linksOf = (id: number, own = network.transport(id, 1)): PeerLinks =>
     new PeerLinks({ transport: own, clock, logger: silentLogger, durableBatch: () => 0, handlers })
   client = linksOf(CLIENT, transport)
-  budget = new ClientBudget(clock, new MemoryBudget(clock, 64 << 20))
+  budget = new ClientMemoryBudget(clock, new MemoryBudget(clock, 64 << 20))
   budget.open(CLIENT, 'user', () => {})
   isRemoved = false
   const requireUser = (): void => {
@@ -170,23 +170,23 @@ it.each<[string, number, (count: number) => unknown]>([
   expect([events, budget.pool.bytes]).toEqual([['down 1'], 0])
 })
 
-function sendPiece(restBytes: number, piece: Uint8Array): void {
-  transport.send(1, new ByteWriter().raw(EMPTY_HEAD).u8(RecordKind.piece).varint(restBytes).bytes(piece).take())
+function sendFragment(restBytes: number, fragment: Uint8Array): void {
+  transport.send(1, new ByteWriter().raw(EMPTY_HEAD).u8(RecordKind.fragment).varint(restBytes).bytes(fragment).take())
   clock.turn()
 }
 
 it.each<[string, number, Uint8Array]>([
   ['add up to more than a frame', CLIENT_FRAME_BYTES_MAX, new Uint8Array(2_000)],
   ['are tiny', 10, new Uint8Array(1)],
-  ['hold another piece', 0, Uint8Array.of(...EMPTY_HEAD, RecordKind.piece, 0, 0)],
+  ['hold another fragment', 0, Uint8Array.of(...EMPTY_HEAD, RecordKind.fragment, 0, 0)],
   ['hold two records', 0, Uint8Array.of(...EMPTY_HEAD, RecordKind.ping, 2, RecordKind.ping, 3)],
-])('a client is disconnected for pieces that %s', (_what, restBytes, piece) => {
-  sendPiece(restBytes, piece)
+])('a client is disconnected for fragments that %s', (_what, restBytes, fragment) => {
+  sendFragment(restBytes, fragment)
   expect(events).toEqual(['up 1', 'down 1'])
 })
 
-it('the pieces of a record count against the budget until the client is gone', () => {
-  for (let i = 0; i < 3; i++) sendPiece(1 << 20, new Uint8Array(100_000))
+it('the fragments of a record count against the budget until the client is gone', () => {
+  for (let i = 0; i < 3; i++) sendFragment(1 << 20, new Uint8Array(100_000))
   expect(budget.pool.bytes).toBe(300_000)
   budget.close(CLIENT)
   expect(budget.pool.bytes).toBe(0)

@@ -33,7 +33,7 @@ export function clientLinkDeps(deps: PeerLinkDeps, clients: ClientHandlers): Pee
     onRpc: (client, method, body) => clients.onRpc(client, method, body),
     onFatal: deps.handlers.onFatal,
   }
-  return { ...deps, handlers, limits: clientLinkLimits, history: NO_HISTORY }
+  return { ...deps, handlers, limits: clientLinkLimits, rollbacks: NO_HISTORY }
 }
 
 /** Clients have no log to lose, and never restart under the same id. */

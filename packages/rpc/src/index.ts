@@ -1,14 +1,13 @@
-export { ClientBudget } from './client-budget.js'
 export type { ClientHandlers } from './client-handlers.js'
+export { ClientMemoryBudget } from './client-memory-budget.js'
 export { replyBytes } from './codec/range-reply-codec.js'
 export { FRAME_BYTES_MAX } from './codec/record.js'
-export type { LinkSample } from './link-sampler.js'
-export { NameCache, type SlowLookUp } from './name-cache.js'
+export { DnsCache, type SlowLookUp } from './dns-cache.js'
+export type { LinkSample } from './link-traffic-sampler.js'
 export { type PeerHandlers, refusingHandlers } from './peer-handlers.js'
 export { PeerLinks, STUCK_LINKS_MIN } from './peer-links.js'
 export type * from './range-request.js'
 export { DEFERRED, REFUSED_INTERNAL } from './range-request.js'
-export { DescriptorCache } from './routing/descriptor-cache.js'
 export {
   backoffMs,
   type LeaderTracker,
@@ -16,6 +15,7 @@ export {
   SILENT_LEADER_MS,
   stepAfterRefusal,
 } from './routing/leader-tracker.js'
+export { RangeDescriptorCache } from './routing/range-descriptor-cache.js'
 export { RangeDirectory, type RangeSender, REQUEST_GAP_MS } from './routing/range-directory.js'
 export { defineRpc, type Infer, parse, RpcEndpoint, type RpcMethod } from './rpc-endpoint.js'
 export * as schema from './schema.js'

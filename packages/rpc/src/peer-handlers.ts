@@ -29,9 +29,9 @@ export interface PeerHandlers {
   onLinkDown(node: NodeId): void
   /** The node's host refused a connection, so its process is dead. May be called repeatedly. */
   onNodeGone(node: NodeId): void
-  /** A peer has seen a later state of this node, which must stop. See `PeerHistory`. */
+  /** A peer has seen a later state of this node, which must stop. See `PeerRollbackDetector`. */
   onOutdated(by: NodeId, detail: string): void
-  /** The peer has lost durable state, so its link never comes up. See `PeerHistory`. */
+  /** The peer has lost durable state, so its link never comes up. See `PeerRollbackDetector`. */
   onPeerOutdated?(node: NodeId): void
   /** A request from a process that has not joined yet. Coded errors reach the caller. */
   onOneShot(body: Uint8Array): Promise<Uint8Array>

@@ -12,10 +12,9 @@ import {
   type Release,
 } from '@cordillera/base'
 import type { AppendRequest, Message } from '@cordillera/raft-core'
-import { Stream, type StreamId, type WaitingRecord } from './backlog.js'
-import type { ClientAccount } from './client-budget.js'
-import { OutgoingFrames } from './codec/outgoing-frames.js'
-import { Pieces } from './codec/pieces.js'
+import type { ClientMemoryAccount } from './client-memory-budget.js'
+import { FragmentReassembler } from './codec/fragment-reassembler.js'
+import { FrameSendBuffer } from './codec/frame-send-buffer.js'
 import { writeMessage } from './codec/raft-codec.js'
 import type { ReplyShape } from './codec/range-reply-codec.js'
 import { requestBytes, writeRequest } from './codec/range-request-codec.js'
@@ -24,11 +23,9 @@ import { FRAME_HEAD_BYTES, PROTOCOL_AT, RECORD_BYTES_MAX, RecordKind } from './c
 import { encodeBody } from './codec/rpc-body.js'
 import { writeRpcRequest } from './codec/rpc-codec.js'
 import { writeSnapshotMessage } from './codec/snapshot-codec.js'
-import type { LinkPolicy } from './link-policy.js'
-import { LinkProtocol } from './link-protocol.js'
-import { Liveness, type LivenessLimits } from './liveness.js'
-import { type Backlogs, NodeAccount } from './node-account.js'
-import type { Boot, PeerHistory } from './peer-history.js'
+import { type FailureDetectorLimits, LinkFailureDetector } from './link-failure-detector.js'
+import type { LinkMemoryPolicy } from './link-memory-policy.js'
+import { type BacklogTotals, PeerBacklogQuota } from './peer-backlog-quota.js'
 import {
   isForTimestamps,
   PeerRequestServer,
@@ -36,13 +33,16 @@ import {
   REFUSED_OVERLOADED,
   type RequestLimits,
 } from './peer-request-server.js'
+import type { BootRecord, PeerRollbackDetector } from './peer-rollback-detector.js'
 import { type OnReply, PendingRangeRequests } from './pending-range-requests.js'
 import { PendingRpcs } from './pending-rpcs.js'
+import { ProtocolNegotiator } from './protocol-negotiator.js'
 import type { RangeReply, RangeRequest } from './range-request.js'
 import { RoundTripMeter } from './round-trip-meter.js'
+import { Stream, type StreamId, type WaitingRecord } from './send-backlog.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
-export interface PeerLinkLimits extends LivenessLimits, RequestLimits {
+export interface PeerLinkLimits extends FailureDetectorLimits, RequestLimits {
   /** The size of the outstanding range requests. */
   readonly requestBytesMax: number
   readonly frameBytesMax: number
@@ -53,13 +53,13 @@ export interface PeerLinkLimits extends LivenessLimits, RequestLimits {
 export interface PeerLinkDeps extends PeerRequestServerDeps {
   readonly clock: Clock
   readonly limits: PeerLinkLimits
-  readonly backlogs: Backlogs
+  readonly backlogs: BacklogTotals
   /** The link has unsent records. Flush it within a few turns. */
   onDirty(link: PeerLink): void
   readonly protocol: LocalProtocolVersion
-  readonly own: { nodeId: NodeId; boot: Boot; lagMs: number; readonly durableBatch: () => number }
-  readonly history: Pick<PeerHistory, 'begin' | 'onDurable'>
-  accountOf(client: NodeId): ClientAccount | undefined
+  readonly own: { nodeId: NodeId; boot: BootRecord; lagMs: number; readonly durableBatch: () => number }
+  readonly rollbacks: Pick<PeerRollbackDetector, 'begin' | 'onDurable'>
+  accountOf(client: NodeId): ClientMemoryAccount | undefined
   /** Must drop the connection synchronously, unless the link is closed. */
   onBroken(link: PeerLink, reason: string): void
 }
@@ -77,18 +77,18 @@ const KEY_OVERHEAD_BYTES = 4
 export class PeerLink implements RecordSink {
   readonly node: NodeId
   readonly incarnation: Incarnation
-  readonly frames: OutgoingFrames
+  readonly frames: FrameSendBuffer
   readonly isClient: boolean
-  readonly policy: LinkPolicy
-  readonly liveness: Liveness
+  readonly policy: LinkMemoryPolicy
+  readonly detector: LinkFailureDetector
   readonly meter = new RoundTripMeter()
   readonly #served: PeerRequestServer
-  readonly #protocol: LinkProtocol
+  readonly #protocol: ProtocolNegotiator
   /** Frames that wait until this process has raised its protocol. */
   #held: Uint8Array[] | undefined
   readonly #requests: PendingRangeRequests
   readonly #rpcs: PendingRpcs
-  readonly #pieces: Pieces
+  readonly #fragments: FragmentReassembler
   readonly #deps: PeerLinkDeps
   #state: 'probing' | 'up' | 'refused' | 'closed' = 'probing'
   #isBootAccepted = false
@@ -106,23 +106,23 @@ export class PeerLink implements RecordSink {
     this.node = node
     this.incarnation = incarnation
     this.isClient = !limits.isTrusted
-    this.liveness = new Liveness(limits)
-    this.frames = new OutgoingFrames({
+    this.detector = new LinkFailureDetector(limits)
+    this.frames = new FrameSendBuffer({
       send,
       durableBatch: deps.own.durableBatch,
       now: () => clock.now(),
       roundTripMs: () => this.meter.leastEverMs,
-      isDeaf: () => this.policy.bypassesWindow === true,
+      bypassesWindow: () => this.policy.bypassesWindow === true,
       writerBytesMax: limits.writerBytesMax,
     })
     const account = deps.accountOf(node)
     if (account !== undefined) account.onDrained = () => this.#sendBacklog()
-    this.policy = account ?? new NodeAccount(deps.backlogs, this.frames)
+    this.policy = account ?? new PeerBacklogQuota(deps.backlogs, this.frames)
     this.#served = new PeerRequestServer(deps, this)
-    this.#pieces = new Pieces(limits.frameBytesMax)
+    this.#fragments = new FragmentReassembler(limits.frameBytesMax)
     this.#requests = new PendingRangeRequests(limits.requestsMax, limits.requestBytesMax)
     this.#rpcs = new PendingRpcs(clock, limits.isTrusted)
-    this.#protocol = new LinkProtocol(deps.protocol, deps.own.nodeId, node)
+    this.#protocol = new ProtocolNegotiator(deps.protocol, deps.own.nodeId, node)
     const { recoveredBatch, nonce } = deps.own.boot
     const { newest, name } = deps.protocol.release
     this.frames.out.u8(RecordKind.boot).varint(recoveredBatch).varint(nonce).varint(newest).text(name)
@@ -146,7 +146,7 @@ export class PeerLink implements RecordSink {
   }
 
   get isBackedUp(): boolean {
-    return this.liveness.wasBackedUp || this.frames.hasBacklog
+    return this.detector.wasBackedUp || this.frames.hasBacklog
   }
 
   get peerRelease(): Release | undefined {
@@ -160,7 +160,7 @@ export class PeerLink implements RecordSink {
 
   onFrame(frame: Uint8Array): void {
     if (this.ignoresInput) return
-    this.liveness.on('frame')
+    this.detector.on('frame')
     if (this.#held !== undefined) {
       this.#held.push(frame)
       return
@@ -267,24 +267,24 @@ export class PeerLink implements RecordSink {
   }
 
   tick(elapsedMs: number, lateMs: number): void {
-    const { liveness, frames, policy } = this
-    liveness.tick(elapsedMs, lateMs)
-    if (frames.hasBacklog) liveness.on('backlog')
+    const { detector, frames, policy } = this
+    detector.tick(elapsedMs, lateMs)
+    if (frames.hasBacklog) detector.on('backlog')
     const input = this.#held !== undefined ? 'held' : policy.pausedFor === 'replies' ? 'unread' : 'read'
-    const isSilent = liveness.judge({ input, peakMs: this.meter.peakMs, awaitsEcho: frames.awaitsEcho }) === 'silent'
+    const isSilent = detector.judge({ input, peakMs: this.meter.peakMs, awaitsEcho: frames.awaitsEcho }) === 'silent'
     if (isSilent || policy.tick?.(elapsedMs) === false) {
       this.#deps.onBroken(this, isSilent ? 'silent' : 'the peer is not reading')
       return
     }
-    if (liveness.mustPingSender(elapsedMs)) this.#ping()
+    if (detector.mustPingSender(elapsedMs)) this.#ping()
     frames.tick()
     this.#sendBacklog()
     if (frames.isBlocked) this.retry()
     else if (policy.pausedFor !== undefined) this.#announcePause()
-    if (!liveness.needsOwnFrame(this.#pendingPong > 0)) return
+    if (!detector.needsOwnFrame(this.#pendingPong > 0)) return
     if (this.#pendingPong > 0) this.#pong(this.#pendingPong)
     // The ping may be early. That way, the next ping and the next pong are due in the same tick.
-    if (liveness.sincePingMs > 0) this.#ping()
+    if (detector.sincePingMs > 0) this.#ping()
     this.#endRecord()
   }
 
@@ -309,14 +309,14 @@ export class PeerLink implements RecordSink {
   }
 
   #ping(): void {
-    this.liveness.on('pingSent')
+    this.detector.on('pingSent')
     this.frames.out.u8(RecordKind.ping).varint(++this.#pingSequence)
     this.meter.onPing(this.#pingSequence, this.#deps.clock.now())
   }
 
   #pong(sequence: number): void {
     this.#pendingPong = 0
-    this.liveness.on('pongSent')
+    this.detector.on('pongSent')
     const heldMs = Math.round(this.#deps.clock.now() - this.#pingedAtMs)
     this.frames.out.u8(RecordKind.pong).varint(sequence).varint(heldMs).varint(this.#deps.own.lagMs)
   }
@@ -329,7 +329,7 @@ export class PeerLink implements RecordSink {
   }
 
   get #isPingHalfDue(): boolean {
-    return this.liveness.sincePingMs * 2 >= this.#deps.limits.pingIntervalMs
+    return this.detector.sincePingMs * 2 >= this.#deps.limits.pingIntervalMs
   }
 
   /** Sends the open frame, adding a pending pong and a ping that is at least half due. */
@@ -359,12 +359,12 @@ export class PeerLink implements RecordSink {
   }
 
   onDurable(batch: number): void {
-    if (this.#isBootAccepted) this.#deps.history.onDurable(this.node, batch)
+    if (this.#isBootAccepted) this.#deps.rollbacks.onDurable(this.node, batch)
   }
 
   onBoot(recoveredBatch: number, nonce: number, release: Release): void {
-    const { history, logger } = this.#deps
-    const detail = history.begin(this.node, { incarnation: this.incarnation, recoveredBatch, nonce })
+    const { rollbacks, logger } = this.#deps
+    const detail = rollbacks.begin(this.node, { incarnation: this.incarnation, recoveredBatch, nonce })
     if (detail === undefined) {
       this.#isBootAccepted = true
       this.#protocol.peerRelease = release
@@ -401,7 +401,7 @@ export class PeerLink implements RecordSink {
     if (sequence === 0 || sequence > this.#pingSequence) return
     this.meter.onPong(sequence, heldMs, this.#deps.clock.now())
     this.meter.sampler.peerLagMs = lagMs
-    this.liveness.on('pong')
+    this.detector.on('pong')
     if (this.#state !== 'probing') return
     this.#state = 'up'
     const { logger, handlers } = this.#deps
@@ -414,8 +414,8 @@ export class PeerLink implements RecordSink {
   }
 
   onMark(bytes: number, hasBacklog: boolean): void {
-    this.liveness.on('data')
-    if (hasBacklog) this.liveness.onClaim('backlog')
+    this.detector.on('data')
+    if (hasBacklog) this.detector.onClaim('backlog')
     this.frames.out.u8(RecordKind.markEcho).varint(bytes)
     this.endAnswer()
   }
@@ -431,14 +431,14 @@ export class PeerLink implements RecordSink {
     this.#chargeFrames()
   }
 
-  onPiece(piece: Buffer, restBytes: number): Uint8Array | undefined {
-    const frame = this.#pieces.add(piece, restBytes)
-    this.policy.onPieces?.(this.#pieces.bytes)
+  onFragment(fragment: Buffer, restBytes: number): Uint8Array | undefined {
+    const frame = this.#fragments.add(fragment, restBytes)
+    this.policy.onFragments?.(this.#fragments.bytes)
     return frame
   }
 
   onPaused(): void {
-    this.liveness.onClaim('paused')
+    this.detector.onClaim('paused')
   }
 
   onRaft(rangeId: RangeId, message: Message): void {

@@ -39,7 +39,7 @@ interface Outcome {
 }
 
 /** Node 1 sends and calls, and node 2 answers. */
-class Model {
+class LinkModel {
   readonly clock = new ManualClock()
   readonly network = new MemoryNetwork(this.clock)
   readonly #events = new Map<number, string[]>([
@@ -167,7 +167,7 @@ describe('two nodes', () => {
     let lost = 0
     await fc.assert(
       fc.asyncProperty(fc.array(steps, { minLength: 20, maxLength: 150 }), async (all) => {
-        const model = new Model()
+        const model = new LinkModel()
         await model.start()
         for (const step of all) model.run(step)
         model.end()

@@ -14,19 +14,19 @@ import {
   type Timer,
 } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
-import { Stream } from './backlog.js'
-import { ClientBudget } from './client-budget.js'
 import { type ClientHandlers, clientLinkDeps } from './client-handlers.js'
+import { ClientMemoryBudget } from './client-memory-budget.js'
 import { CLIENT_BODY_ITEMS_MAX, FRAME_BYTES_MAX } from './codec/record.js'
 import { decodeBody } from './codec/rpc-body.js'
 import { METHOD_BYTES_MAX } from './codec/rpc-codec.js'
-import type { LinkSample } from './link-sampler.js'
+import type { LinkSample } from './link-traffic-sampler.js'
 import type { PeerHandlers } from './peer-handlers.js'
-import { type Boot, PeerHistory } from './peer-history.js'
 import { PeerLink, type PeerLinkDeps, type PeerLinkLimits } from './peer-link.js'
+import { type BootRecord, PeerRollbackDetector } from './peer-rollback-detector.js'
 import type { OnReply } from './pending-range-requests.js'
 import type { RangeRequest } from './range-request.js'
-import { Connections } from './relay/connections.js'
+import { RelayingTransport } from './relay/relaying-transport.js'
+import { Stream } from './send-backlog.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 import type { NodeIdentity, Transport } from './transport.js'
 
@@ -57,7 +57,7 @@ interface PeerLinksOptions {
   readonly idleTimers?: IdleTimers
   readonly logger: Logger
   readonly handlers: PeerHandlers
-  /** The last durable batch of this node's log. See {@link PeerHistory}. */
+  /** The last durable batch of this node's log. See {@link PeerRollbackDetector}. */
   readonly durableBatch: () => number
   readonly protocol?: LocalProtocolVersion
   readonly limits?: Partial<PeerLinkLimits> | undefined
@@ -108,10 +108,10 @@ export class PeerLinks {
    * can miss a queue, because requests often arrive just when the last replies have left.
    */
   probed: ReadonlySet<NodeId> = new Set()
-  readonly clientBudget: ClientBudget
+  readonly clientBudget: ClientMemoryBudget
   readonly #transport: Transport
   readonly #idleTimers: IdleTimers
-  readonly #connections: Connections
+  readonly #connections: RelayingTransport
   #deps: PeerLinkDeps
   #clientDeps: PeerLinkDeps | undefined
   readonly #links = new Map<NodeId, PeerLink>()
@@ -133,7 +133,7 @@ export class PeerLinks {
     })
     this.#transport = transport
     this.#idleTimers = options.idleTimers ?? new IdleTimers(clock)
-    this.clientBudget = transport.clientBudget ?? new ClientBudget(clock)
+    this.clientBudget = transport.clientBudget ?? new ClientMemoryBudget(clock)
     this.#deps = {
       clock,
       logger,
@@ -143,7 +143,7 @@ export class PeerLinks {
       accountOf: (client) => this.clientBudget.accountOf(client),
       protocol,
       own: { nodeId: 0, boot: { incarnation: 0, recoveredBatch: 0, nonce: 0 }, lagMs: 0, durableBatch },
-      history: new PeerHistory(),
+      rollbacks: new PeerRollbackDetector(),
       onDirty: (link) => this.#onDirty(link),
       onBroken: (link, reason) => this.#onBroken(link, reason),
     }
@@ -152,7 +152,7 @@ export class PeerLinks {
       onDown: (peer: NodeId) => this.#onDown(peer),
       onFrame: (from: NodeId, frame: Uint8Array) => this.#onFrame(from, frame),
     }
-    this.#connections = new Connections({ transport, logger, handlers: events, isUp: (node) => this.isUp(node) })
+    this.#connections = new RelayingTransport({ transport, logger, handlers: events, isUp: (node) => this.isUp(node) })
   }
 
   /** Starts listening. Only one-shot requests are served until {@link identify} is called. */
@@ -168,7 +168,7 @@ export class PeerLinks {
     if (this.#isClosed) return
     this.#ticks = this.#idleTimers.everyTick(TICK_MS, (lateMs) => {
       for (const link of [...this.#links.values()]) {
-        if (!this.isRelayed(link.node)) link.liveness.onBytesRead(this.#transport.bytesRead?.(link.node) ?? 0)
+        if (!this.isRelayed(link.node)) link.detector.onBytesRead(this.#transport.bytesRead?.(link.node) ?? 0)
         link.tick(TICK_MS, lateMs)
         if (this.probed.has(link.node)) link.probe()
       }
@@ -187,7 +187,7 @@ export class PeerLinks {
   }
 
   /** Starts connecting to peers. */
-  identify(identity: NodeIdentity, boot: Omit<Boot, 'incarnation'>): void {
+  identify(identity: NodeIdentity, boot: Omit<BootRecord, 'incarnation'>): void {
     this.#deps.own.nodeId = identity.nodeId
     this.#deps.own.boot = { incarnation: identity.incarnation, ...boot }
     this.#connections.identify(identity)
@@ -357,7 +357,7 @@ export class PeerLinks {
     })
     const silence = this.#silences.get(peer)
     if (silence?.incarnation === incarnation && deps.clock.now() - silence.atMs < RETURN_MS)
-      link.liveness.expectSlowPeer()
+      link.detector.expectSlowPeer()
     this.#links.set(peer, link)
     this.#idleTimers.wake()
     this.#onDirty(link)

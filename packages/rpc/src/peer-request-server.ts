@@ -8,16 +8,16 @@ import {
   type NodeId,
 } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { Stream } from './backlog.js'
 import { rpcCost } from './client-costs.js'
-import type { OutgoingFrames } from './codec/outgoing-frames.js'
+import type { FrameSendBuffer } from './codec/frame-send-buffer.js'
 import { replyBytes, writeReply } from './codec/range-reply-codec.js'
 import { RecordKind } from './codec/record.js'
 import { decodeBody, encodeBody } from './codec/rpc-body.js'
 import { writeRpcError, writeRpcReply } from './codec/rpc-codec.js'
-import type { LinkPolicy, RequestServer } from './link-policy.js'
+import type { LinkMemoryPolicy, RequestServer } from './link-memory-policy.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { type RangeReply, type RangeRequest, REFUSED_INTERNAL } from './range-request.js'
+import { Stream } from './send-backlog.js'
 
 export interface RequestLimits {
   /** Outstanding range requests. A link serves twice as many. */
@@ -38,8 +38,8 @@ export interface PeerRequestServerDeps {
 
 interface Link {
   readonly node: NodeId
-  readonly frames: OutgoingFrames
-  readonly policy: LinkPolicy
+  readonly frames: FrameSendBuffer
+  readonly policy: LinkMemoryPolicy
   readonly isClosed: boolean
   endAnswer(isUrgent?: boolean): void
   onHandlerError(error: unknown): void

@@ -53,7 +53,7 @@ export interface GetsRequest {
   /** The range of each key, as far as the sender knows. */
   readonly rangeIds: readonly RangeId[]
   /** From a node: its replica of each key's range. Both fields are 0 if it has none. */
-  readonly senderTerms?: readonly ReplicaTerm[] | undefined
+  readonly senderReplicas?: readonly ReplicaTerm[] | undefined
 }
 
 /** Reads one range at timestamp `at`. If `at` is 0, reads the latest values linearizably. */
@@ -66,7 +66,7 @@ export interface ReadRequest {
   readonly byFollower: boolean
   readonly keys: readonly Key[]
   /** Present if the sender has a replica of the range. */
-  readonly senderTerm?: ReplicaTerm
+  readonly senderReplica?: ReplicaTerm
   /** If `at` is 0, the reply may miss the writes of the last `staleMs` milliseconds. */
   readonly staleMs?: number
 }

@@ -1,4 +1,4 @@
-import { LinkSampler } from './link-sampler.js'
+import { LinkTrafficSampler } from './link-traffic-sampler.js'
 
 /** Pings whose pongs can still be timed. At the shortest interval, they cover over a second. */
 const PINGS_KEPT = 8
@@ -16,7 +16,7 @@ const PEAK_KEPT = 0.95
  * the last 30 to 60 seconds. A mean would count the queues of busy processes as distance.
  */
 export class RoundTripMeter {
-  readonly sampler = new LinkSampler()
+  readonly sampler = new LinkTrafficSampler()
   /** The longest recent round trip, with queues and retransmissions. It is at most a second. */
   peakMs = 0
   readonly #sentAtMs = new Array<number>(PINGS_KEPT).fill(0)

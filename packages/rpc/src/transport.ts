@@ -1,7 +1,7 @@
 import type { Incarnation, NodeId } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
-import type { ClientBudget } from './client-budget.js'
-import type { SlowLookUp } from './name-cache.js'
+import type { ClientMemoryBudget } from './client-memory-budget.js'
+import type { SlowLookUp } from './dns-cache.js'
 
 /**
  * One connection per peer that delivers whole frames in order, each at most once. Frames from an
@@ -36,7 +36,7 @@ export interface Transport {
   /** The clients whose connections have come through other nodes. Oldest first. */
   relayedClients?(): readonly RelayedClient[]
   /** Has an account for each client from before its `onUp`, if the transport limits their memory. */
-  readonly clientBudget?: ClientBudget
+  readonly clientBudget?: ClientMemoryBudget
   /** Set if the transport has had trouble with looking up host names. */
   readonly slowLookUp?: SlowLookUp | undefined
   /** Stops listening and closes every connection. Idempotent. */

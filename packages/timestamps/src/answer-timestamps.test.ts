@@ -10,7 +10,7 @@ function askInTerm(term: number, whenDue = (send: () => void): void => send()) {
   const rounds: ((reply: RangeReply) => void)[] = []
   const replies: RangeReply[] = []
   const leader: LeadershipCheck = {
-    isConfirmedBy: (senderTerm) => senderTerm.term === TERM,
+    isConfirmedBy: (senderReplica) => senderReplica.term === TERM,
     tryConfirmWith: () => false,
     confirm: (_entries, done) => rounds.push(done),
     refused: (reason) => ({ kind: 'refused', reason, leader: 1, descriptors: [] }),

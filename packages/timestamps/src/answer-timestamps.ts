@@ -4,12 +4,12 @@ import type { TimestampIssuer } from './timestamp-oracle.js'
 /** How the leader of the system range proves that it has not been deposed. */
 export interface LeadershipCheck {
   /** True if the sender is in this leader's term and the two form a quorum. */
-  isConfirmedBy(senderTerm: ReplicaTerm): boolean
+  isConfirmedBy(senderReplica: ReplicaTerm): boolean
   /**
    * If the sender is a voter in this leader's term, starts a round that asks only the rest of a
    * quorum, and returns true. The sender is often the busiest node, and need not be asked back.
    */
-  tryConfirmWith(senderTerm: ReplicaTerm, onEnded: (isConfirmed: boolean) => void): boolean
+  tryConfirmWith(senderReplica: ReplicaTerm, onEnded: (isConfirmed: boolean) => void): boolean
   /**
    * Starts a confirmation round, and waits until all entries committed (or proposed) so far are
    * applied. Replies `indexed` on success, and with a refusal otherwise.

@@ -51,7 +51,7 @@ const count = ({ values }: Context) => values.count()
 const timestamp = ({ values }: Context) => values.timestamp()
 const timestampOrZero = ({ values }: Context) => (values.chance() ? 0 : values.timestamp())
 const ttlMs = ({ values }: Context) => values.count(500, TTL_MS_MAX)
-const senderTerm = ({ values }: Context) => ({ replicaId: values.count(), term: values.count() })
+const senderReplica = ({ values }: Context) => ({ replicaId: values.count(), term: values.count() })
 const transaction = ({ values, session, transactionSequence }: Context) => ({
   sequence: values.count(transactionSequence),
   ...session,
@@ -97,14 +97,14 @@ export const READS: { [Kind in ReadKind]: (context: Context) => Extract<RangeReq
     const { values, range } = context
     const asked = keys(context)
     const rangeIds = asked.map(() => values.count(range.rangeId) || 1)
-    const senderTerms = values.chance() ? undefined : asked.map(() => senderTerm(context))
-    return { kind: 'gets', rangeId: range.rangeId, keys: asked, rangeIds, senderTerms }
+    const senderReplicas = values.chance() ? undefined : asked.map(() => senderReplica(context))
+    return { kind: 'gets', rangeId: range.rangeId, keys: asked, rangeIds, senderReplicas }
   },
   read: (context) => ({
     kind: 'read',
     ...readFields(context),
     keys: keys(context),
-    ...(context.values.chance(0.3) && { senderTerm: senderTerm(context) }),
+    ...(context.values.chance(0.3) && { senderReplica: senderReplica(context) }),
     ...(context.values.chance(0.3) && { staleMs: count(context) }),
   }),
   scan(context) {
@@ -131,7 +131,7 @@ export const READS: { [Kind in ReadKind]: (context: Context) => Extract<RangeReq
     return {
       kind: 'timestamps',
       rangeId: SYSTEM_RANGE_ID,
-      ...senderTerm(context),
+      ...senderReplica(context),
       nodeId: values.count() || 1,
       count: values.count(1, CLIENT_TIMESTAMPS_MAX),
       oldestSnapshot: values.timestamp(),

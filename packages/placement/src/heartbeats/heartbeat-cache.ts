@@ -1,6 +1,6 @@
 import type { NodeId, RangeId } from '@cordillera/base'
 import { compareEpochs, type Descriptor, firstEndingAfter, gapsBetween, type Span } from '@cordillera/ranges'
-import { DescriptorCache } from '@cordillera/rpc'
+import { RangeDescriptorCache } from '@cordillera/rpc'
 import { LOAD_MEMORY_MS } from '../rules/bottleneck-detector.js'
 import { diskBytesOf } from '../rules/cluster-state.js'
 import { activityOf, addRates, IDLE, NO_RATES, scaleRates } from '../rules/resources.js'
@@ -23,7 +23,7 @@ const UNKNOWN_LOAD = { isLoadKnown: false, loadMaxPerSec: 0, ...NO_RATES }
  * newer descriptor replaces older ones, and within one epoch the higher term wins.
  */
 export class HeartbeatCache {
-  readonly #order = new DescriptorCache()
+  readonly #order = new RangeDescriptorCache()
   readonly #ranges = new Map<RangeId, IndexedRange>()
   readonly #heartbeats = new Map<NodeId, Omit<Heartbeat, 'isFull' | 'ranges'> & { readonly atMs: number }>()
   readonly #inherited = new SplitMergeLoadEstimator()

@@ -13,7 +13,7 @@ export type Limits = { -readonly [Name in keyof typeof defaultRaftLimits]: numbe
 export interface VirtualSnapshot {
   readonly from: ReplicaId
   readonly to: ReplicaId
-  readonly senderTerm: Term
+  readonly senderReplica: Term
   readonly applied: readonly Entry[]
   readonly configuration: Configuration
 }
@@ -122,14 +122,14 @@ export class VirtualReplica {
 
   snapshotFor(to: ReplicaId, index = this.applied.length): VirtualSnapshot {
     const applied = this.applied.slice(0, index)
-    return { from: this.id, to, senderTerm: this.group.term, applied, configuration: this.#configurationAt(index) }
+    return { from: this.id, to, senderReplica: this.group.term, applied, configuration: this.#configurationAt(index) }
   }
 
   /** Returns false if the group does not want the snapshot. */
   beginRestore(snapshot: VirtualSnapshot): boolean {
     const { index, term } = snapshot.applied.at(-1)!
     if (this.#group === undefined) {
-      this.log.hardState = this.log.durableHardState = { term: snapshot.senderTerm, vote: 0, commitIndex: 0 }
+      this.log.hardState = this.log.durableHardState = { term: snapshot.senderReplica, vote: 0, commitIndex: 0 }
     } else if (!this.#group.tryBeginRestore(index, term)) return false
     this.#restoring = snapshot
     if (this.#group === undefined) this.finishRestore()

@@ -27,9 +27,9 @@ function senderTermOf({ replicas }: TestStore, { rangeId }: Descriptor): Replica
 }
 
 /** Returns an array that collects the replies. */
-function ask({ replicas }: TestStore, range: Descriptor, key: string, senderTerm: ReplicaTerm): string[] {
+function ask({ replicas }: TestStore, range: Descriptor, key: string, senderReplica: ReplicaTerm): string[] {
   const answers: string[] = []
-  replicas.execute({ ...(readOf(range, key) as ReadRequest), senderTerm }, (reply) => answers.push(textOf(reply)))
+  replicas.execute({ ...(readOf(range, key) as ReadRequest), senderReplica }, (reply) => answers.push(textOf(reply)))
   return answers
 }
 
@@ -58,10 +58,10 @@ describe('a read that carries the term of another voter', () => {
 
   it('needs a round if the term differs or the sender is not another voter', async () => {
     const { stores, range, key, leader, other } = await open()
-    const senderTerm = senderTermOf(other, range)
+    const senderReplica = senderTermOf(other, range)
     for (const stranger of [
-      { ...senderTerm, term: senderTerm.term - 1 },
-      { ...senderTerm, replicaId: 99 },
+      { ...senderReplica, term: senderReplica.term - 1 },
+      { ...senderReplica, replicaId: 99 },
       senderTermOf(leader, range),
     ]) {
       const answers = ask(leader, range, key, stranger)

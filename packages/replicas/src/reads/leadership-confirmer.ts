@@ -5,7 +5,7 @@ import { REQUEST_GAP_MS, type ReplicaTerm } from '@cordillera/rpc'
 import type { MultiRaftCounters, MultiRaftOptions } from '../multi-raft-options.js'
 
 /** Only a sole voter is confirmed by this. */
-export const NO_SENDER_TERM: ReplicaTerm = { replicaId: 0, term: 0 }
+export const NO_SENDER_REPLICA: ReplicaTerm = { replicaId: 0, term: 0 }
 
 interface Leader {
   readonly core: RaftGroup

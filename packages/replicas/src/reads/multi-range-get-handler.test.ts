@@ -39,9 +39,9 @@ async function open(nodes = 3) {
   return { stores, replicas, a, b, start, get, senderTermOn, losePeersOf }
 }
 
-function getsOf(gets: readonly Get[], senderTerms?: ReplicaTerm[]): RangeRequest {
+function getsOf(gets: readonly Get[], senderReplicas?: ReplicaTerm[]): RangeRequest {
   const rangeIds = gets.map(([{ rangeId }]) => rangeId)
-  return { kind: 'gets', rangeId: rangeIds[0]!, rangeIds, keys: gets.map(([, key]) => key), senderTerms }
+  return { kind: 'gets', rangeId: rangeIds[0]!, rangeIds, keys: gets.map(([, key]) => key), senderReplicas }
 }
 
 function textOf(reply: RangeReply): string {
@@ -64,9 +64,9 @@ test.each([
 
 test("the gateway's replica confirms a leader only if the two form a quorum in its term", async () => {
   const three = await open(3)
-  const senderTerm = three.senderTermOn(2, three.a)
-  expect(three.start(getsOf([three.a], [senderTerm]))).toEqual(['a'])
-  expect(three.start(getsOf([three.a], [{ ...senderTerm, term: senderTerm.term + 1 }]))).toEqual([])
+  const senderReplica = three.senderTermOn(2, three.a)
+  expect(three.start(getsOf([three.a], [senderReplica]))).toEqual(['a'])
+  expect(three.start(getsOf([three.a], [{ ...senderReplica, term: senderReplica.term + 1 }]))).toEqual([])
   const five = await open(5)
   expect(five.start(getsOf([five.a], [five.senderTermOn(2, five.a)]))).toEqual([])
 })

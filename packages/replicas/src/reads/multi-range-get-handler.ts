@@ -12,7 +12,7 @@ import { ReadWindow } from '@cordillera/storage'
 import type { StoreContext } from '../context.js'
 import type { ReplyTo } from '../pending-proposals.js'
 import type { Replica } from '../replica.js'
-import { NO_SENDER_TERM } from './leadership-confirmer.js'
+import { NO_SENDER_REPLICA } from './leadership-confirmer.js'
 import { VALUES_BYTES_MAX } from './read-executor.js'
 import { isChanging } from './transaction-outcome-cache.js'
 
@@ -75,7 +75,7 @@ export class MultiRangeGetHandler {
   }
 
   /** Calls `reply` exactly once, possibly before returning. */
-  execute({ keys, rangeIds, senderTerms }: GetsRequest, reply: ReplyTo): void {
+  execute({ keys, rangeIds, senderReplicas }: GetsRequest, reply: ReplyTo): void {
     this.#shared.stateStore.background.onUserWork()
     const call: Call = {
       keys,
@@ -89,7 +89,7 @@ export class MultiRangeGetHandler {
     }
     for (let row = 0; row < keys.length; row++) {
       const leader = this.#tryBegin(rangeIds[row]!, keys[row]!)
-      call.rangeOfRow.push(leader && (call.ranges.get(leader) ?? this.#addRange(call, leader, senderTerms?.[row])))
+      call.rangeOfRow.push(leader && (call.ranges.get(leader) ?? this.#addRange(call, leader, senderReplicas?.[row])))
     }
     this.#planWait(call)
     if (call.rounds === 0) this.#answerOnceApplied(call)
@@ -121,9 +121,9 @@ export class MultiRangeGetHandler {
 
   // --- confirming (rule 5) ---
 
-  #addRange(call: Call, leader: Replica, senderTerm: ReplicaTerm = NO_SENDER_TERM): RangeInCall {
+  #addRange(call: Call, leader: Replica, senderReplica: ReplicaTerm = NO_SENDER_REPLICA): RangeInCall {
     const { descriptor, core } = leader
-    const isConfirmed = core.isConfirmedBy(senderTerm.replicaId, senderTerm.term)
+    const isConfirmed = core.isConfirmedBy(senderReplica.replicaId, senderReplica.term)
     const status = isConfirmed ? 'confirmed' : 'confirming'
     const readIndex = core.commitIndex
     const range: RangeInCall = { leader, descriptor, readIndex, status, expectedMs: 0, isAwaited: false }

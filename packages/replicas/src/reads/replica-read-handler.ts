@@ -14,7 +14,7 @@ import type { ReplicaContext } from '../context.js'
 import type { ReplyTo } from '../pending-proposals.js'
 import type { WriteProposer } from '../write-proposer.js'
 import { IntentHeavyScanQueue } from './intent-heavy-scan-queue.js'
-import { NO_SENDER_TERM } from './leadership-confirmer.js'
+import { NO_SENDER_REPLICA } from './leadership-confirmer.js'
 import { isBelowSafePoint, ReadExecutor } from './read-executor.js'
 import { ReadIndexQueue, type WaitingRead } from './read-index-queue.js'
 import {
@@ -87,7 +87,7 @@ export class ReplicaReadHandler {
   tryAnswerAsSoleVoter(request: ValuesRequest | OutcomeRequest, reply: ReplyTo): boolean {
     const { core, order, state, isReadyLeader, isServing } = this.#replica
     const isCaughtUp = isReadyLeader && isServing && state.appliedIndex >= core.lastIndex
-    if (!isCaughtUp || !core.isConfirmedBy(NO_SENDER_TERM.replicaId, NO_SENDER_TERM.term)) return false
+    if (!isCaughtUp || !core.isConfirmedBy(NO_SENDER_REPLICA.replicaId, NO_SENDER_REPLICA.term)) return false
     order.raiseMaxReadTimestamp(request.at)
     this.#answer({ request, reply, indexMin: 0, outcomes: undefined })
     return true
@@ -124,7 +124,7 @@ export class ReplicaReadHandler {
    */
   #getCommitted(request: ReadRequest, reply: ReplyTo): void {
     const { core, state, isReadyLeader, isServing } = this.#replica
-    const { replicaId, term } = request.senderTerm ?? NO_SENDER_TERM
+    const { replicaId, term } = request.senderReplica ?? NO_SENDER_REPLICA
     const read: WaitingRead = { request, reply, indexMin: 0, outcomes: undefined }
     if (!isReadyLeader || !isServing || !core.isConfirmedBy(replicaId, term)) {
       this.#waiting.add(read)

@@ -3,7 +3,7 @@ import { type AppendRequest, sealEntry } from '@cordillera/raft-core'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { RangeReply, RangeRequest } from '../range-request.js'
-import { framesOf, RecordedSink, recordsOf } from '../testing/frames.js'
+import { framesOf, RecordingSink, recordsOf } from '../testing/frames.js'
 import { calls, messages, requests, snapshotMessages } from '../testing/samples.js'
 import { writeMessage } from './raft-codec.js'
 import { PART_BYTES, replyShape, writeReply } from './range-reply-codec.js'
@@ -37,7 +37,7 @@ describe('the codec', () => {
   it('round-trips requests and replies', () => {
     fc.assert(
       fc.property(fc.array(calls, { maxLength: 8 }), (all) => {
-        const sink = new RecordedSink()
+        const sink = new RecordingSink()
         const sent = framesOf((frames) => {
           all.forEach(({ request }, i) => {
             writeRequest(frames.out, i + 1, request)
@@ -89,7 +89,7 @@ describe('the codec', () => {
           target.out.u8(RecordKind.ping).varint(1)
         })
         expect(recordsOf(frames)).toEqual([{ ping: 1 }])
-        const sink = new RecordedSink()
+        const sink = new RecordingSink()
         const shape = replyShape(other)
         sink.shapes.set(1, shape)
         const isSameKind = other.kind === request.kind || ('keys' in other && 'keys' in request)
@@ -111,7 +111,7 @@ describe('a large reply', () => {
     const values = Array.from({ length: 40 }, (_, i) =>
       i % 5 === 0 ? undefined : { version: i, value: Buffer.alloc(1 << 20, i) },
     )
-    const sink = new RecordedSink()
+    const sink = new RecordingSink()
     const shape = replyShape({
       kind: 'read',
       rangeId: 1,
@@ -139,7 +139,7 @@ describe('a large reply', () => {
       value: Buffer.alloc(1000, i),
     }))
     const request = { kind: 'scan', rangeId: 1, epochVersion: 1, at: 0, start: '', end: null } as const
-    const sink = new RecordedSink()
+    const sink = new RecordingSink()
     sink.shapes.set(
       5,
       replyShape({ ...request, reverse: false, byFollower: false, limit: 5000, bytesMax: 1, values: true }),
@@ -213,7 +213,7 @@ describe('readFrame', () => {
     })
 
   /** Either decodes or throws CORRUPT. */
-  function decode(frame: Uint8Array, sink: RecordedSink): void {
+  function decode(frame: Uint8Array, sink: RecordingSink): void {
     try {
       readFrame(frame, sink)
     } catch (error) {
@@ -229,7 +229,7 @@ describe('readFrame', () => {
         fc.integer({ min: 1, max: 50 }),
         requests,
         (bytes, kind, request) => {
-          const sink = new RecordedSink()
+          const sink = new RecordingSink()
           for (let i = 1; i < 4; i++) sink.shapes.set(i, replyShape(request))
           const head = Buffer.from([...EMPTY_HEAD, kind])
           decode(Buffer.concat([head, bytes]), sink)
@@ -249,7 +249,7 @@ describe('readFrame', () => {
           frame[FRAME_HEAD_BYTES + (at % Math.max(1, frame.length - FRAME_HEAD_BYTES))] = byte
           if (cut !== null) frame = frame.subarray(0, Math.max(1, cut % (frame.length + 1)))
         }
-        const sink = new RecordedSink()
+        const sink = new RecordingSink()
         sample.requests.forEach((request, i) => {
           sink.shapes.set(i + 1, replyShape(request))
         })
@@ -272,7 +272,7 @@ describe('readFrame', () => {
       [RecordKind.rpcRequest, 1, 1, 65, ...huge],
     ]
     for (const body of bodies) {
-      const sink = new RecordedSink()
+      const sink = new RecordingSink()
       sink.shapes.set(1, { kind: 'scan', count: 10, values: undefined, entries: undefined })
       expect(() => readFrame(Buffer.from([...EMPTY_HEAD, ...body]), sink)).toThrow(corrupt)
     }

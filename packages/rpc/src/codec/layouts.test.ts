@@ -4,8 +4,8 @@ import { type Descriptor, SafePoint } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import { DEFERRED, type RangeReply, type RangeRequest } from '../range-request.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
-import { framesOf, RecordedSink, recordsOf } from '../testing/frames.js'
-import type { OutgoingFrames } from './outgoing-frames.js'
+import { framesOf, RecordingSink, recordsOf } from '../testing/frames.js'
+import type { FrameSendBuffer } from './frame-send-buffer.js'
 import { writeMessage } from './raft-codec.js'
 import { type ReplyShape, writeReply } from './range-reply-codec.js'
 import { writeRequest } from './range-request-codec.js'
@@ -50,7 +50,7 @@ const requests: RangeRequest[] = [
   { kind: 'read', rangeId: 7, epochVersion: 3, at: 2 ** 40, byFollower: true, keys: ['', 'key\xff'] },
   { kind: 'read', rangeId: 7, epochVersion: 3, at: 0, byFollower: true, keys: ['key'], staleMs: 5_000 },
   { kind: 'gets', rangeId: 7, keys: ['key', ''], rangeIds: [7, 300] },
-  { kind: 'gets', rangeId: 7, keys: ['key'], rangeIds: [7], senderTerms: [{ replicaId: 9, term: 70_000 }] },
+  { kind: 'gets', rangeId: 7, keys: ['key'], rangeIds: [7], senderReplicas: [{ replicaId: 9, term: 70_000 }] },
   {
     kind: 'read',
     rangeId: 7,
@@ -58,7 +58,7 @@ const requests: RangeRequest[] = [
     at: 0,
     byFollower: false,
     keys: ['key'],
-    senderTerm: { replicaId: 300, term: 70_000 },
+    senderReplica: { replicaId: 300, term: 70_000 },
   },
   {
     kind: 'scan',
@@ -188,7 +188,7 @@ const snapshotMessages: SnapshotMessage[] = [
   { kind: 'snapshot-ended', ...stream, outcome: 'failed' },
 ]
 
-type Sample = readonly [name: string, write: (frames: OutgoingFrames) => unknown, shape?: ReplyShape]
+type Sample = readonly [name: string, write: (frames: FrameSendBuffer) => unknown, shape?: ReplyShape]
 
 /** The request that each kind of reply answers. */
 const ASKED: Record<RangeReply['kind'], RangeRequest['kind']> = {
@@ -215,10 +215,10 @@ const samples: Sample[] = [
   ['mark', ({ out }) => out.u8(RecordKind.mark).varint(8_192).u8(1)],
   ['mark-echo', ({ out }) => out.u8(RecordKind.markEcho).varint(8_192)],
   [
-    'piece',
+    'fragment',
     ({ out }) =>
       out
-        .u8(RecordKind.piece)
+        .u8(RecordKind.fragment)
         .varint(0)
         .bytes(Uint8Array.of(...EMPTY_HEAD, RecordKind.ping, 1)),
   ],
@@ -251,7 +251,7 @@ it.each(PROTOCOLS)('writes the recorded bytes of protocol %i', async (protocol) 
 it.each([...PROTOCOLS, PROTOCOL_REHEARSAL])('reads every record of protocol %i to its end', (protocol) => {
   for (const sample of samples) {
     const [name, , shape] = sample
-    const sink = new RecordedSink()
+    const sink = new RecordingSink()
     if (shape !== undefined) sink.shapes.set(1, { ...shape })
     expect(recordsOf([frameOf(sample, protocol)], sink).length + sink.marks, name).toBe(1)
   }
@@ -261,7 +261,7 @@ it('reads a refusal from a later release as not-ready', () => {
   const sample = replySample({ kind: 'refused', reason: 'lost', leader: 3, descriptors: [] })
   const frame = frameOf(sample, Protocol.first)
   frame[frame.length - 3] = 200
-  const sink = new RecordedSink()
+  const sink = new RecordingSink()
   sink.shapes.set(1, sample[2]!)
   expect(recordsOf([frame], sink)).toMatchObject([{ reply: { reason: 'not-ready', leader: 3 } }])
 })

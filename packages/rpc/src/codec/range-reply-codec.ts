@@ -10,7 +10,6 @@ import {
   withExpiry,
   writeDescriptor,
 } from '@cordillera/ranges'
-import { Stream, type StreamId } from '../backlog.js'
 import {
   DEFERRED,
   type RangeReply,
@@ -20,7 +19,8 @@ import {
   type ReplicaTerm,
   type ScannedReply,
 } from '../range-request.js'
-import type { OutgoingFrames } from './outgoing-frames.js'
+import { Stream, type StreamId } from '../send-backlog.js'
+import type { FrameSendBuffer } from './frame-send-buffer.js'
 import { writeKey } from './range-request-codec.js'
 import { malformed, RecordKind, readFlags } from './record.js'
 
@@ -61,7 +61,12 @@ export function replyBytes(reply: RangeReply): number {
   return bytes
 }
 
-export function writeReply(target: OutgoingFrames, callId: number, reply: RangeReply, bytes = replyBytes(reply)): void {
+export function writeReply(
+  target: FrameSendBuffer,
+  callId: number,
+  reply: RangeReply,
+  bytes = replyBytes(reply),
+): void {
   switch (reply.kind) {
     case 'written':
       writeWritten(target, callId, reply.outcomes)
@@ -108,18 +113,18 @@ function beginRecord(out: ByteWriter, kind: number, callId: number, last: boolea
   return out.length
 }
 
-function endRecord(target: OutgoingFrames, out: ByteWriter, bodyAt: number): void {
+function endRecord(target: FrameSendBuffer, out: ByteWriter, bodyAt: number): void {
   out.patchU32(bodyAt - 4, out.length - bodyAt)
   target.endRecord()
 }
 
 /** Like {@link endRecord}, for a part that may have to wait for the link's window. */
-function endPart(target: OutgoingFrames, stream: StreamId, start: number, bodyAt: number): void {
+function endPart(target: FrameSendBuffer, stream: StreamId, start: number, bodyAt: number): void {
   target.out.patchU32(bodyAt - 4, target.out.length - bodyAt)
   target.endData(stream, start)
 }
 
-function writeWritten(target: OutgoingFrames, callId: number, outcomes: readonly number[]): void {
+function writeWritten(target: FrameSendBuffer, callId: number, outcomes: readonly number[]): void {
   const { out } = target
   const bodyAt = beginRecord(out, RecordKind.written, callId, true)
   const first = outcomes[0] ?? 1
@@ -131,7 +136,7 @@ function writeWritten(target: OutgoingFrames, callId: number, outcomes: readonly
   endRecord(target, out, bodyAt)
 }
 
-function writeNumbers(target: OutgoingFrames, callId: number, kind: number, ...numbers: readonly number[]): void {
+function writeNumbers(target: FrameSendBuffer, callId: number, kind: number, ...numbers: readonly number[]): void {
   const { out } = target
   const bodyAt = beginRecord(out, kind, callId, true)
   for (const number of numbers) out.varint(number)
@@ -142,7 +147,7 @@ function hasLimit(reason: RefusedReply['reason']): boolean {
   return reason === 'memory-full' || reason === 'value-too-large'
 }
 
-function writeRefused(target: OutgoingFrames, callId: number, reply: RefusedReply): void {
+function writeRefused(target: FrameSendBuffer, callId: number, reply: RefusedReply): void {
   const { out } = target
   const bodyAt = beginRecord(out, RecordKind.refused, callId, true)
   out.u8(REFUSAL_REASONS.indexOf(reply.reason)).varint(reply.leader).varint(reply.descriptors.length)
@@ -165,7 +170,7 @@ function writeRefused(target: OutgoingFrames, callId: number, reply: RefusedRepl
 }
 
 function writeValues(
-  target: OutgoingFrames,
+  target: FrameSendBuffer,
   stream: StreamId,
   callId: number,
   values: readonly (VersionedValue | undefined)[],
@@ -185,7 +190,7 @@ function writeValues(
 }
 
 function writeScanned(
-  target: OutgoingFrames,
+  target: FrameSendBuffer,
   stream: StreamId,
   callId: number,
   { entries, more, count }: ScannedReply,

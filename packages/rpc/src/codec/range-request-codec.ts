@@ -34,12 +34,12 @@ const HAS_END = 1
 const REVERSE = 2
 const VALUES = 4
 const BY_FOLLOWER = 8
-const HAS_SENDER_TERM = 16
+const HAS_SENDER_REPLICA = 16
 const IS_STALE = 32
 const IS_AHEAD = 64
 const IS_BACKGROUND = 128
 /** Scans reuse the bits that only other requests need. */
-const IS_COUNT = HAS_SENDER_TERM
+const IS_COUNT = HAS_SENDER_REPLICA
 const IS_VERIFIED = IS_STALE
 const COMMAND_BYTES_MIN = 2
 /** A scan bound may be the successor of a key, which is one byte longer. */
@@ -86,10 +86,11 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
       out.varint(request.epochVersion).varint(request.at)
       out.u8(
         (request.byFollower ? BY_FOLLOWER : 0) |
-          (request.senderTerm === undefined ? 0 : HAS_SENDER_TERM) |
+          (request.senderReplica === undefined ? 0 : HAS_SENDER_REPLICA) |
           (request.staleMs === undefined ? 0 : IS_STALE),
       )
-      if (request.senderTerm !== undefined) out.varint(request.senderTerm.replicaId).varint(request.senderTerm.term)
+      if (request.senderReplica !== undefined)
+        out.varint(request.senderReplica.replicaId).varint(request.senderReplica.term)
       if (request.staleMs !== undefined) out.varint(request.staleMs)
       out.varint(request.keys.length)
       for (let i = 0; i < request.keys.length; i++) writeKey(out, request.keys[i]!, PREFIXED_KEY_BYTES_MAX)
@@ -124,13 +125,13 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
   }
 }
 
-function writeGets(out: ByteWriter, callId: number, { rangeId, keys, rangeIds, senderTerms }: GetsRequest): void {
+function writeGets(out: ByteWriter, callId: number, { rangeId, keys, rangeIds, senderReplicas }: GetsRequest): void {
   out.u8(RecordKind.gets).varint(callId).varint(rangeId)
-  out.u8(senderTerms === undefined ? 0 : HAS_SENDER_TERM).varint(keys.length)
+  out.u8(senderReplicas === undefined ? 0 : HAS_SENDER_REPLICA).varint(keys.length)
   for (let row = 0; row < keys.length; row++) {
     writeKey(out, keys[row]!, PREFIXED_KEY_BYTES_MAX)
     out.varint(rangeIds[row]!)
-    if (senderTerms !== undefined) out.varint(senderTerms[row]!.replicaId).varint(senderTerms[row]!.term)
+    if (senderReplicas !== undefined) out.varint(senderReplicas[row]!.replicaId).varint(senderReplicas[row]!.term)
   }
 }
 
@@ -208,15 +209,15 @@ function readOutcome(reader: ByteReader, rangeId: number): OutcomeRequest {
 }
 
 function readGets(reader: ByteReader, rangeId: number, keysMax: number): GetsRequest {
-  const senderTerms: ReplicaTerm[] | undefined = readFlags(reader, HAS_SENDER_TERM) === 0 ? undefined : []
+  const senderReplicas: ReplicaTerm[] | undefined = readFlags(reader, HAS_SENDER_REPLICA) === 0 ? undefined : []
   const keys: Key[] = []
   const rangeIds: number[] = []
   for (let left = readKeyCount(reader, keysMax); left > 0; left--) {
     keys.push(reader.key(PREFIXED_KEY_BYTES_MAX))
     rangeIds.push(readId(reader))
-    senderTerms?.push({ replicaId: reader.varint(), term: reader.varint() })
+    senderReplicas?.push({ replicaId: reader.varint(), term: reader.varint() })
   }
-  return { kind: 'gets', rangeId, keys, rangeIds, senderTerms }
+  return { kind: 'gets', rangeId, keys, rangeIds, senderReplicas }
 }
 
 function readKeyCount(reader: ByteReader, keysMax: number): number {
@@ -229,16 +230,17 @@ function readKeyCount(reader: ByteReader, keysMax: number): number {
 function readRead(reader: ByteReader, rangeId: number, keysMax: number): ReadRequest {
   const epochVersion = reader.varint()
   const at = reader.varint()
-  const flags = readFlags(reader, BY_FOLLOWER | HAS_SENDER_TERM | IS_STALE)
+  const flags = readFlags(reader, BY_FOLLOWER | HAS_SENDER_REPLICA | IS_STALE)
   const byFollower = (flags & BY_FOLLOWER) !== 0
-  const senderTerm = (flags & HAS_SENDER_TERM) === 0 ? undefined : { replicaId: reader.varint(), term: reader.varint() }
+  const senderReplica =
+    (flags & HAS_SENDER_REPLICA) === 0 ? undefined : { replicaId: reader.varint(), term: reader.varint() }
   const staleMs = (flags & IS_STALE) === 0 ? undefined : reader.varint()
   const count = readKeyCount(reader, keysMax)
   const keys: Key[] = []
   for (let i = 0; i < count; i++) keys.push(reader.key(PREFIXED_KEY_BYTES_MAX))
   const plain = { kind: 'read', rangeId, epochVersion, at, byFollower, keys } as const
   const request = staleMs === undefined ? plain : { staleMs, ...plain }
-  return senderTerm === undefined ? request : { senderTerm, ...request }
+  return senderReplica === undefined ? request : { senderReplica, ...request }
 }
 
 function readScan(reader: ByteReader, rangeId: number): ScanRequest {

@@ -38,8 +38,8 @@ export interface RecordSink {
   /** `bytes` of data have come since the previous mark. With `hasBacklog`, more is waiting. */
   onMark(bytes: number, hasBacklog: boolean): void
   onMarkEcho(bytes: number): void
-  /** Returns the joined frame after the last piece. */
-  onPiece(piece: Buffer, restBytes: number): Uint8Array | undefined
+  /** Returns the joined frame after the last fragment. */
+  onFragment(fragment: Buffer, restBytes: number): Uint8Array | undefined
   /** The peer has stopped reading for lack of memory, and will resume. */
   onPaused(): void
   onRaft(rangeId: RangeId, message: Message): void
@@ -64,7 +64,7 @@ export function readFrame(frame: Uint8Array, sink: RecordSink): void {
   for (let count = 1; reader.remaining > 0 && !sink.ignoresInput; count++) {
     const kind = reader.u8()
     if (isClient) checkClientRecord(kind, count)
-    if (kind === RecordKind.piece) readPiece(reader, sink)
+    if (kind === RecordKind.fragment) readFragment(reader, sink)
     else readRecord(reader, kind, sink)
   }
 }
@@ -85,12 +85,12 @@ function readRecord(reader: ByteReader, kind: number, sink: RecordSink): void {
   }
 }
 
-/** The pieces add up to a frame with one record, in the protocol in which that was written. */
-function readPiece(outer: ByteReader, sink: RecordSink): void {
+/** The fragments add up to a frame with one record, in the protocol in which that was written. */
+function readFragment(outer: ByteReader, sink: RecordSink): void {
   const restBytes = outer.varint()
-  const frame = sink.onPiece(outer.bytes(FRAME_BYTES_MAX), restBytes)
+  const frame = sink.onFragment(outer.bytes(FRAME_BYTES_MAX), restBytes)
   if (frame === undefined) return
-  if (frame.length <= FRAME_HEAD_BYTES || frame[PROTOCOL_AT]! > outer.protocol) throw malformed('invalid pieces')
+  if (frame.length <= FRAME_HEAD_BYTES || frame[PROTOCOL_AT]! > outer.protocol) throw malformed('invalid fragments')
   const reader = new ByteReader(frame, PROTOCOL_AT).stamp()
   const kind = reader.u8()
   if (sink.isClient) checkClientRecord(kind, 1)

@@ -42,7 +42,7 @@ export const RecordKind = {
   relayed: 8,
   mark: 12,
   markEcho: 13,
-  piece: 14,
+  fragment: 14,
   paused: 15,
   voteRequest: 16,
   voteReply: 17,

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { type ByteReader, ByteWriter, type Incarnation, NO_BYTES, type NodeId } from '@cordillera/base'
 import { EMPTY_HEAD, FRAME_HEAD_BYTES, malformed, RecordKind, readId } from '../codec/record.js'
-import { MTU_BYTES } from '../link-sampler.js'
+import { MTU_BYTES } from '../link-traffic-sampler.js'
 
 /** The nodes that `node` has no direct link to. `version` counts from 1 in each incarnation. */
 export interface MissingLinks {

@@ -1,8 +1,8 @@
 import { ManualClock, type NodeId, SeededRandom } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import { backoffMs, type Candidates, chooseTarget, LeaderTracker } from './leader-tracker.js'
+import { backoffMs, chooseTarget, type LeaderCandidates, LeaderTracker } from './leader-tracker.js'
 
-test.each<[string, Partial<Candidates>, NodeId]>([
+test.each<[string, Partial<LeaderCandidates>, NodeId]>([
   ['this node first', {}, 2],
   ['the replica after the last one asked', { last: 2 }, 3],
   ['the first replica after the end of the list', { last: 3 }, 1],
@@ -10,7 +10,7 @@ test.each<[string, Partial<Candidates>, NodeId]>([
   ['a node that is down if all are', { last: 2, isUp: () => false }, 3],
   ['a node not yet asked', { last: 2, asked: [2, 3] }, 1],
   ['a node already asked rather than one that is down', { last: 2, asked: [1, 2], isUp: (node) => node !== 3 }, 1],
-  ['a learner only after voters', { last: 2, learner: 3 } as Partial<Candidates>, 1],
+  ['a learner only after voters', { last: 2, learner: 3 } as Partial<LeaderCandidates>, 1],
   ['the first one when this node has no replica', { self: 9 }, 1],
   ['the first one when the last asked has no replica', { last: 9 }, 1],
   ['no node if there are no replicas', { replicas: [] }, 0],

@@ -169,7 +169,7 @@ export function backoffMs(earlierPauses: number, jitter: number): number {
   return (Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** earlierPauses) * (1 + jitter)) / 2
 }
 
-export interface Candidates {
+export interface LeaderCandidates {
   readonly replicas: readonly ReplicaPlace[]
   readonly self: NodeId
   /** The node asked last, or 0. */
@@ -182,7 +182,7 @@ export interface Candidates {
  * Picks a replica when no leader is known: this node first, then the others in turn. Prefers nodes
  * that are up, then voters, then nodes not yet asked. Returns 0 if there are no replicas.
  */
-export function chooseTarget(candidates: Candidates): NodeId {
+export function chooseTarget(candidates: LeaderCandidates): NodeId {
   const { replicas, self, last, asked } = candidates
   // A node is listed twice while its replica is being replaced. It must still get only one turn.
   const nodes = [...new Set(replicas.map(({ nodeId }) => nodeId))]

@@ -1,8 +1,8 @@
 import type { Clock, Key, NodeId, Random, RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '../range-request.js'
-import { DescriptorCache } from './descriptor-cache.js'
 import { LeaderTracker, type LeaderTrackerDeps, SILENT_LEADER_MS } from './leader-tracker.js'
+import { RangeDescriptorCache } from './range-descriptor-cache.js'
 
 /**
  * By default, the wait grows to 4 s. Another doubling would exceed HTTP's default timeout of 5 s.
@@ -65,7 +65,7 @@ export interface RangeListener {
  */
 export class RangeDirectory {
   /** For lookups only. Add descriptors with {@link learn}. */
-  readonly cache = new DescriptorCache()
+  readonly cache = new RangeDescriptorCache()
   readonly rangeSender: RangeSender
   readonly #silentMs: number
   readonly onMissing: (key: Key) => void

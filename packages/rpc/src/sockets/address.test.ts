@@ -1,6 +1,6 @@
 import { silentLogger } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
-import { NameCache } from '../name-cache.js'
+import { DnsCache } from '../dns-cache.js'
 import { formatAddress, parseAddress } from './address.js'
 import { type DialDeps, dial } from './dial.js'
 import { RealClock } from './testing/real-clock.js'
@@ -23,7 +23,7 @@ describe('addresses', () => {
 
   it('that are valid never make dial throw', () => {
     const clock = new RealClock()
-    const deps: DialDeps = { clock, names: new NameCache({ clock, lookUp() {}, warn() {} }), tls: undefined }
+    const deps: DialDeps = { clock, dnsCache: new DnsCache({ clock, lookUp() {}, warn() {} }), tls: undefined }
     const events = { onOpen() {}, onFailed() {} }
     for (const address of good) expect(() => dial(address, deps, 1_000, events)(), address).not.toThrow()
   })

@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { CLIENT_IDS_FROM, type CordilleraError, type NodeId } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
-import type { Refusal } from './hello.js'
+import type { HandshakeRefusal } from './hello.js'
 
 /** A client sends both parts in the headers of its WebSocket upgrade. */
 export interface ClientToken {
@@ -18,14 +18,14 @@ export function loginHeaders(token: ClientToken | undefined): Record<string, str
 }
 
 /** Admits a client with a valid login. With a token, it must also prove that the id is its own. */
-export function decideLogin(login: Login, client: NodeId, headers: IncomingHttpHeaders): Refusal | undefined {
+export function decideLogin(login: Login, client: NodeId, headers: IncomingHttpHeaders): HandshakeRefusal | undefined {
   const refusal = refuseUser(login)
   if (refusal !== undefined) return refusal
   if (!login.hasToken || clientIdOf(String(headers[SESSION_HEADER])) === client) return undefined
   return { reason: 'login', detail: "the client's id does not match its session secret" }
 }
 
-export function refuseUser(login: Login): Refusal | undefined {
+export function refuseUser(login: Login): HandshakeRefusal | undefined {
   try {
     login.requireUser()
     return undefined

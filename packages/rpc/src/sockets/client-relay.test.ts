@@ -3,16 +3,16 @@ import { CLIENT_IDS_FROM, ManualClock } from '@cordillera/base'
 import { afterEach, describe, expect, it, onTestFinished } from 'vitest'
 import { WebSocket } from 'ws'
 import { clientPathTo, originOf } from './client-relay.js'
-import { frameOf, Member, textOf } from './testing/member.js'
 import { until } from './testing/real-clock.js'
+import { frameOf, RecordingTransport, textOf } from './testing/recording-transport.js'
 
 const CLIENT = CLIENT_IDS_FROM + 12_345
 /** More bytes than the kernel's buffers hold. */
 const FRAMES = 6
-const members: Member[] = []
+const members: RecordingTransport[] = []
 
-async function member(...args: Parameters<typeof Member.start>): Promise<Member> {
-  const started = await Member.start(...args)
+async function member(...args: Parameters<typeof RecordingTransport.start>): Promise<RecordingTransport> {
+  const started = await RecordingTransport.start(...args)
   members.push(started)
   return started.identify()
 }
@@ -24,7 +24,7 @@ afterEach(async () => {
 })
 
 /** A client that dials the first node for the second. */
-async function relayed(options: Parameters<typeof Member.start>[1] = {}) {
+async function relayed(options: Parameters<typeof RecordingTransport.start>[1] = {}) {
   const [relay, target, client] = [await member(1, options), await member(2), await member(CLIENT)]
   target.knows(relay)
   relay.knows(target)
@@ -46,7 +46,7 @@ async function stalled() {
   return { clock, pool, target, client, resume: () => account.onSent(1 << 30) }
 }
 
-async function statusOf({ address }: Member, node: number): Promise<number> {
+async function statusOf({ address }: RecordingTransport, node: number): Promise<number> {
   const ws = new WebSocket(`ws://${address}${clientPathTo(node)}`).on('error', () => {})
   onTestFinished(() => ws.terminate())
   const answers = [once(ws, 'upgrade'), once(ws, 'unexpected-response')]

@@ -7,7 +7,7 @@ import { SESSION_HEADER } from './client-login.js'
 import { answerLookUp, CLIENT_PATH, type DialDeps } from './dial.js'
 
 /** Where a client's connection comes from. */
-export interface Origin {
+export interface ClientOrigin {
   readonly address: string
   readonly certificate: CertificateName | undefined
   /** The nodes that relay it, starting at the client. */
@@ -15,7 +15,7 @@ export interface Origin {
 }
 
 /** A request for a WebSocket that has not been answered yet. */
-export interface Upgrade {
+export interface UpgradeRequest {
   readonly socket: Socket
   readonly headers: IncomingHttpHeaders
   /** The node that the client wants. */
@@ -44,7 +44,11 @@ export function clientPathTo(node: NodeId): string {
  * Only a node may speak for a client. Its own certificate must then never count as the client's,
  * even if the header is malformed. Without TLS, anybody may act as a node.
  */
-export function originOf(own: Omit<Origin, 'through'>, headers: IncomingHttpHeaders, hasTls: boolean): Origin {
+export function originOf(
+  own: Omit<ClientOrigin, 'through'>,
+  headers: IncomingHttpHeaders,
+  hasTls: boolean,
+): ClientOrigin {
   const header = headers[ORIGIN_HEADER]
   if (header === undefined || (hasTls && own.certificate !== 'node')) return { ...own, through: [] }
   const [, address = own.address, name, through] = ORIGIN.exec(String(header)) ?? []
@@ -61,13 +65,18 @@ export function refuseUpgrade(socket: Socket, status: string): void {
  * 0015). It reads no frames, and it reads from one side only as fast as the other side takes the
  * bytes. Returns a function that ends the connection.
  */
-export function relayClient(upgrade: Upgrade, origin: Origin, address: string, deps: RelayDeps): () => void {
-  const { clock, names, tls, memory } = deps
+export function relayClient(
+  upgrade: UpgradeRequest,
+  origin: ClientOrigin,
+  address: string,
+  deps: RelayDeps,
+): () => void {
+  const { clock, dnsCache, tls, memory } = deps
   const { host, port } = parseAddress(address)
   const client = upgrade.socket.setNoDelay()
   let cancelLookUp: (() => void) | undefined
   const lookup: LookupFunction = (name, options, callback) => {
-    cancelLookUp = names.resolve(name, (result) => answerLookUp(result, options, callback))
+    cancelLookUp = dnsCache.resolve(name, (result) => answerLookUp(result, options, callback))
   }
   const node = (tls?.connect(host, port, { lookup }) ?? connect({ host, port, lookup })).setNoDelay()
   let state: 'opening' | 'open' | 'ended' = 'opening'
@@ -108,7 +117,7 @@ export function relayClient(upgrade: Upgrade, origin: Origin, address: string, d
   return end
 }
 
-function requestFor({ node, headers }: Upgrade, { address, certificate, through }: Origin): string {
+function requestFor({ node, headers }: UpgradeRequest, { address, certificate, through }: ClientOrigin): string {
   const lines = [
     `GET ${clientPathTo(node)} HTTP/1.1`,
     'host: cordillera',

@@ -1,18 +1,18 @@
 import { CLIENT_IDS_FROM, ManualClock } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
 import { afterEach, describe, expect, it } from 'vitest'
-import { ClientBudget } from '../client-budget.js'
+import { ClientMemoryBudget } from '../client-memory-budget.js'
 import { CLIENT_FRAME_BYTES_MAX } from '../codec/record.js'
 import { ClientSockets } from './client-sockets.js'
 import type { SocketDeps } from './options.js'
-import { frameOf, Member, textOf } from './testing/member.js'
 import { until } from './testing/real-clock.js'
+import { frameOf, RecordingTransport, textOf } from './testing/recording-transport.js'
 
 const CLIENT = CLIENT_IDS_FROM + 12_345
-const members: Member[] = []
+const members: RecordingTransport[] = []
 
-async function member(...args: Parameters<typeof Member.start>): Promise<Member> {
-  const started = await Member.start(...args)
+async function member(...args: Parameters<typeof RecordingTransport.start>): Promise<RecordingTransport> {
+  const started = await RecordingTransport.start(...args)
   members.push(started)
   return started.identify()
 }
@@ -54,7 +54,10 @@ describe('a client', () => {
   })
 
   it('finds a slot after other users have taken all they can', () => {
-    const sockets = new ClientSockets({ limits: { clientsMax: 60 } } as SocketDeps, new ClientBudget(new ManualClock()))
+    const sockets = new ClientSockets(
+      { limits: { clientsMax: 60 } } as SocketDeps,
+      new ClientMemoryBudget(new ManualClock()),
+    )
     const relaysOf = (user: string): number =>
       Array.from({ length: 30 }).filter(() => sockets.tryAddRelay({ user } as Login, () => () => {})).length
     expect(['first', 'second', 'third'].map(relaysOf)).toEqual([20, 7, 2])

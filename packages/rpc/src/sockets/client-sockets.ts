@@ -1,11 +1,11 @@
 import type { Buffer } from 'node:buffer'
 import { isWithinQuota, type MemoryReservation, type NodeId } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
-import type { ClientBudget } from '../client-budget.js'
+import type { ClientMemoryBudget } from '../client-memory-budget.js'
 import type { RelayedClient } from '../transport.js'
-import type { Origin } from './client-relay.js'
+import type { ClientOrigin } from './client-relay.js'
 import { checkFrame } from './frame-checksum.js'
-import type { Hello, Refusal } from './hello.js'
+import type { HandshakeRefusal, Hello } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 import type { SocketDeps } from './options.js'
 
@@ -22,7 +22,7 @@ const RELAY_SLOTS = 2
  */
 export class ClientSockets {
   readonly #deps: SocketDeps
-  readonly #budget: ClientBudget
+  readonly #budget: ClientMemoryBudget
   readonly #sockets = new Map<NodeId, MessageSocket>()
   readonly #logins = new Map<NodeId, Login>()
   /** The clients that have come through other nodes. */
@@ -33,12 +33,12 @@ export class ClientSockets {
   readonly #ended = new Set<NodeId>()
   #isClosed = false
 
-  constructor(deps: SocketDeps, budget: ClientBudget) {
+  constructor(deps: SocketDeps, budget: ClientMemoryBudget) {
     this.#budget = budget
     this.#deps = deps
   }
 
-  decideAdmission(newcomer?: Login, slots = 1): Refusal | undefined {
+  decideAdmission(newcomer?: Login, slots = 1): HandshakeRefusal | undefined {
     if (this.#isClosed) return { reason: 'closing', detail: 'the node is closing' }
     while (!this.#hasSlots(newcomer?.user, slots)) {
       // A client with a revoked token may stay to log in again, but not at the expense of others.
@@ -73,7 +73,12 @@ export class ClientSockets {
     return isWithinQuota(direct.length + RELAY_SLOTS * relayed.length, free)
   }
 
-  onEstablished(socket: MessageSocket, hello: Hello, login: Login | undefined, { address, through }: Origin): void {
+  onEstablished(
+    socket: MessageSocket,
+    hello: Hello,
+    login: Login | undefined,
+    { address, through }: ClientOrigin,
+  ): void {
     const { handlers, logger, clock } = this.#deps
     const { nodeId: client, incarnation } = hello
     this.#end(client, 'replaced')

@@ -1,9 +1,9 @@
 import dns from 'node:dns'
 import { afterEach, expect, test, vi } from 'vitest'
-import { Member } from './testing/member.js'
 import { until } from './testing/real-clock.js'
+import { RecordingTransport } from './testing/recording-transport.js'
 
-const members: Member[] = []
+const members: RecordingTransport[] = []
 afterEach(async () => {
   vi.restoreAllMocks()
   await Promise.all(members.splice(0).map(({ transport }) => transport.close()))
@@ -11,7 +11,10 @@ afterEach(async () => {
 
 /** The name server answers only when the test lets it. */
 async function withSilentNameServer() {
-  const [a, b] = [await Member.start(1, { limits: { handshakeMs: 300 } }), await Member.start(2)]
+  const [a, b] = [
+    await RecordingTransport.start(1, { limits: { handshakeMs: 300 } }),
+    await RecordingTransport.start(2),
+  ]
   members.push(a.identify(), b.identify())
   const answers: (() => void)[] = []
   const lookup = (_host: string, _options: unknown, done: (error: null, found: dns.LookupAddress[]) => void) =>

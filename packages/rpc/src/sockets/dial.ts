@@ -3,10 +3,10 @@ import { connect, isIP, type LookupFunction, type Socket } from 'node:net'
 import { platform } from 'node:os'
 import { type Clock, type Timer, TLS_UPGRADE, type Tls, tlsMistake } from '@cordillera/base'
 import { FRAME_BYTES_MAX } from '../codec/record.js'
-import type { LookUpResult, NameCache } from '../name-cache.js'
+import type { DnsCache, LookUpResult } from '../dns-cache.js'
 import { parseAddress } from './address.js'
 import { type ClientToken, loginHeaders } from './client-login.js'
-import { HANDSHAKE_BYTES_MAX, type Refusal } from './hello.js'
+import { HANDSHAKE_BYTES_MAX, type HandshakeRefusal } from './hello.js'
 import { MessageSocket } from './message-socket.js'
 import { WebSocket } from './ws.js'
 
@@ -30,7 +30,7 @@ export const SOCKET_OPTIONS = {
 
 export interface DialDeps {
   readonly clock: Clock
-  readonly names: NameCache<LookupAddress[]>
+  readonly dnsCache: DnsCache<LookupAddress[]>
   readonly tls: Tls<Socket> | undefined
   readonly token?: ClientToken | undefined
 }
@@ -52,7 +52,10 @@ export function answerLookUp(
   else callback(null, result.answer[0]!.address, result.answer[0]!.family)
 }
 
-const NEEDS_TLS: Refusal = { reason: 'needs-tls', detail: 'it requires TLS; set --tls-dir, or the option tlsDir' }
+const NEEDS_TLS: HandshakeRefusal = {
+  reason: 'needs-tls',
+  detail: 'it requires TLS; set --tls-dir, or the option tlsDir',
+}
 
 export interface DialEvents {
   /** The host has an address. Without this event, the dial is still waiting for a look-up. */
@@ -62,7 +65,7 @@ export interface DialEvents {
    * A refused connection has the code `ECONNREFUSED`, and an HTTP answer one like `HTTP_404`.
    * `refusal` is set if the TLS settings of the two sides do not match.
    */
-  onFailed(error: Error, refusal?: Refusal): void
+  onFailed(error: Error, refusal?: HandshakeRefusal): void
 }
 
 /**
@@ -71,7 +74,7 @@ export interface DialEvents {
  */
 export function dial(
   address: string,
-  { clock, names, tls, token }: DialDeps,
+  { clock, dnsCache, tls, token }: DialDeps,
   timeoutMs: number,
   events: DialEvents,
   path = PEER_PATH,
@@ -97,7 +100,7 @@ export function dial(
     })
   }
   const lookup: LookupFunction = (name, options, callback) => {
-    cancelLookUp = names.resolve(name, (result) => {
+    cancelLookUp = dnsCache.resolve(name, (result) => {
       if ('answer' in result) onResolved()
       answerLookUp(result, options, callback)
     })

@@ -3,7 +3,7 @@ import { asBuffer, CordilleraError } from '@cordillera/base'
 import { CHECKSUM_BYTES, FRAME_BYTES_MAX } from '../codec/record.js'
 
 /** Adds a CRC-32, because TCP's checksum lets one in 65,536 damaged segments through. */
-export function sealFrame(frame: Uint8Array): void {
+export function writeFrameChecksum(frame: Uint8Array): void {
   const buffer = asBuffer(frame)
   buffer.writeUInt32LE(crc32(buffer.subarray(CHECKSUM_BYTES)), 0)
 }

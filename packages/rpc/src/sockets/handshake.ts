@@ -7,14 +7,18 @@ import {
   encodeHello,
   encodeRefusal,
   HANDSHAKE_BYTES_MAX,
+  type HandshakeRefusal,
   type Hello,
-  type Refusal,
   tryDecodeRefusal,
 } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 
 export type HandshakeFailure =
-  | { readonly kind: 'refused-by-peer' | 'refused-by-us'; readonly refusal: Refusal; readonly peer?: Hello | undefined }
+  | {
+      readonly kind: 'refused-by-peer' | 'refused-by-us'
+      readonly refusal: HandshakeRefusal
+      readonly peer?: Hello | undefined
+    }
   | { readonly kind: 'garbage'; readonly detail: string }
   | { readonly kind: 'lost' | 'timeout'; readonly hasConfirmed: boolean }
 
@@ -24,9 +28,9 @@ interface HandshakeHost {
   /** `peer` is undefined for the dialler, which speaks first. */
   ownHello(peer: Hello | undefined): Hello
   /** Checks the identity that the peer claims. */
-  decideHello(peer: Hello): Refusal | undefined
+  decideHello(peer: Hello): HandshakeRefusal | undefined
   /** The final check: each side makes it just before it confirms. */
-  decideAdmission(peer: Hello): Refusal | undefined
+  decideAdmission(peer: Hello): HandshakeRefusal | undefined
   /** Takes over the socket, and must call `listen` on it before returning. */
   onEstablished(peer: Hello): void
   /** Called at most once, and never after `onEstablished` or {@link Handshake.cancel}. */
@@ -75,7 +79,7 @@ export class Handshake {
     this.#socket.terminate()
   }
 
-  #refuse(refusal: Refusal): void {
+  #refuse(refusal: HandshakeRefusal): void {
     if (this.#state === 'done') return
     this.#socket.send(encodeRefusal(refusal))
     this.#socket.close()
@@ -95,7 +99,7 @@ export class Handshake {
     }
   }
 
-  #onRefusal(refusal: Refusal): void {
+  #onRefusal(refusal: HandshakeRefusal): void {
     this.#socket.close()
     this.#fail({ kind: 'refused-by-peer', refusal, peer: this.#peer })
   }

@@ -46,7 +46,7 @@ export const ANONYMOUS_HELLO = {
   losses: 0,
 } as const
 
-export interface Refusal {
+export interface HandshakeRefusal {
   /** A short code such as `certificate` or `duplicate`. Other releases may send unknown ones. */
   readonly reason: string
   readonly detail: string
@@ -88,12 +88,12 @@ export function decodeConfirm(bytes: Uint8Array): void {
   begin(bytes, MessageType.confirm)
 }
 
-export function encodeRefusal({ reason, detail }: Refusal): Buffer {
+export function encodeRefusal({ reason, detail }: HandshakeRefusal): Buffer {
   const short = detail.slice(0, DETAIL_CHARS_MAX)
   return new ByteWriter(64).u8(MessageType.refusal).u32(MAGIC).text(reason).text(short).take()
 }
 
-export function tryDecodeRefusal(bytes: Uint8Array): Refusal | undefined {
+export function tryDecodeRefusal(bytes: Uint8Array): HandshakeRefusal | undefined {
   if (bytes[0] !== MessageType.refusal) return undefined
   const reader = begin(bytes, MessageType.refusal)
   if (reader.u32() !== MAGIC) throw malformed('wrong magic number')

@@ -1,7 +1,7 @@
 import type { Incarnation, NodeId, Timer } from '@cordillera/base'
 import type { NodeIdentity } from '../transport.js'
 import type { Handshake } from './handshake.js'
-import type { Hello, Refusal } from './hello.js'
+import type { HandshakeRefusal, Hello } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 
 export interface Connection {
@@ -37,7 +37,7 @@ export class MeshPeer {
 }
 
 /** Checks the peer's identity. `expected` is the dialled node, or 0 for an incoming connection. */
-export function decideHello(own: NodeIdentity, hello: Hello, expected: NodeId): Refusal | undefined {
+export function decideHello(own: NodeIdentity, hello: Hello, expected: NodeId): HandshakeRefusal | undefined {
   if (hello.role === 'one-shot' || hello.clusterId === '') {
     return { reason: 'not-ready', detail: 'the node does not belong to a cluster yet' }
   }
@@ -61,15 +61,16 @@ export function decideHello(own: NodeIdentity, hello: Hello, expected: NodeId): 
  * 2. If two confirmations cross, the connection dialled by the higher node id wins.
  * 3. A connection is replaced only if the peer has restarted, or has counted a loss since.
  *
- * An older incarnation is refused only while a newer one is connected. Otherwise `PeerHistory`
- * stops it after the handshake, because an unauthenticated refusal must never stop a node.
+ * An older incarnation is refused only while a newer one is connected. Otherwise
+ * `PeerRollbackDetector` stops it after the handshake, because an unauthenticated refusal must
+ * never stop a node.
  */
 export function decideAdmission(
   ownNodeId: NodeId,
   peer: MeshPeer,
   hello: Hello,
   side: 'dialler' | 'acceptor',
-): Refusal | undefined {
+): HandshakeRefusal | undefined {
   const { connection, handshake } = peer
   if (connection !== undefined && hello.incarnation < connection.incarnation) {
     return { reason: 'stale-incarnation', detail: `incarnation ${connection.incarnation} is connected` }

@@ -2,7 +2,7 @@ import type { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
 import { type CertificateName, certificateError, certificateName } from '@cordillera/base'
 import type { WebSocket } from 'ws'
-import { sealFrame } from './frame-checksum.js'
+import { writeFrameChecksum } from './frame-checksum.js'
 
 interface SocketEvents {
   onMessage(message: Buffer): void
@@ -99,7 +99,7 @@ export class MessageSocket {
   sendFrame(frame: Uint8Array, queueBytesMax: number, onSent?: () => void): boolean {
     const queuedBytes = this.#ws.bufferedAmount
     if (!this.#isOpen || (queuedBytes > 0 && queuedBytes + frame.length > queueBytesMax)) return false
-    sealFrame(frame)
+    writeFrameChecksum(frame)
     this.#ws.send(frame, SEND_OPTIONS, onSent)
     return true
   }

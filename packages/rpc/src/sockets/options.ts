@@ -4,7 +4,7 @@ import type { Authenticator } from '@cordillera/ranges'
 import type { TransportHandlers } from '../transport.js'
 import type { Address } from './address.js'
 import type { ClientToken } from './client-login.js'
-import type { ThrottledLog } from './throttled-log.js'
+import type { ThrottledLogger } from './throttled-logger.js'
 
 /** The limits and timeouts of a transport's connections. */
 export interface TransportLimits {
@@ -71,7 +71,7 @@ export interface WebSocketTransportOptions {
 export interface SocketDeps {
   readonly clock: Clock
   readonly limits: TransportLimits
-  readonly log: ThrottledLog
+  readonly log: ThrottledLogger
   readonly logger: Logger
   readonly handlers: TransportHandlers
 }

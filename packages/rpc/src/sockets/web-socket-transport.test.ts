@@ -4,20 +4,20 @@ import { Authenticator } from '@cordillera/ranges'
 import { afterEach, describe, expect, it } from 'vitest'
 import { WebSocket } from 'ws'
 import { PEER_PATH } from './dial.js'
-import { frameOf, Member, textOf } from './testing/member.js'
 import { RealClock, until } from './testing/real-clock.js'
+import { frameOf, RecordingTransport, textOf } from './testing/recording-transport.js'
 import { WebSocketTransport } from './web-socket-transport.js'
 
-const members: Member[] = []
+const members: RecordingTransport[] = []
 const closers: (() => void)[] = []
 
-async function member(...args: Parameters<typeof Member.start>): Promise<Member> {
-  const started = await Member.start(...args)
+async function member(...args: Parameters<typeof RecordingTransport.start>): Promise<RecordingTransport> {
+  const started = await RecordingTransport.start(...args)
   members.push(started)
   return started
 }
 
-async function pair(): Promise<[Member, Member]> {
+async function pair(): Promise<[RecordingTransport, RecordingTransport]> {
   const [a, b] = [(await member(1)).identify(), (await member(2)).identify()]
   a.knows(b)
   b.knows(a)
@@ -40,7 +40,7 @@ interface Proxy {
 }
 
 /** A TCP proxy whose connections can be reset, and their bytes damaged. */
-async function proxyTo(target: Member): Promise<Proxy> {
+async function proxyTo(target: RecordingTransport): Promise<Proxy> {
   const sockets = new Set<Socket>()
   const server = createServer((socket) => {
     const { host, port } = target.transport.address!
@@ -209,7 +209,7 @@ describe('a lost connection', () => {
 })
 
 /** Forwards bytes, but never closes the other side. */
-async function proxyHoldingEnds(target: Member): Promise<string> {
+async function proxyHoldingEnds(target: RecordingTransport): Promise<string> {
   const server = createServer({ allowHalfOpen: true }, (socket) => {
     const { host, port } = target.transport.address!
     const upstream = connect({ host, port, allowHalfOpen: true })
@@ -344,8 +344,8 @@ describe('the transport', () => {
       socket.on('error', () => {})
       socket.on('close', () => resolve(text))
     })
-  const tcp = (to: Member): Socket => connect(to.transport.address!.port, '127.0.0.1')
-  const websocket = (to: Member, headers = {}, path = PEER_PATH): WebSocket => {
+  const tcp = (to: RecordingTransport): Socket => connect(to.transport.address!.port, '127.0.0.1')
+  const websocket = (to: RecordingTransport, headers = {}, path = PEER_PATH): WebSocket => {
     const ws = new WebSocket(`ws://${to.address}${path}`, { headers, perMessageDeflate: false })
     ws.on('error', () => {})
     return ws
@@ -362,7 +362,7 @@ describe('the transport', () => {
       random.write(Buffer.from([0x16, 0x03, 0x01, 0xff, 0x00, 0x0d, 0x0a, i]))
       await closed(random)
     }
-    await Promise.all([ended(websocket(a, { Origin: 'http://evil.example' })), ended(websocket(a, {}, '/other'))])
+    await Promise.all([ended(websocket(a, { ClientOrigin: 'http://evil.example' })), ended(websocket(a, {}, '/other'))])
     for (const message of ['text', Buffer.alloc(0), Buffer.from('garbage'), Buffer.alloc(900), Buffer.alloc(3 << 20)]) {
       const ws = websocket(a)
       ws.on('open', () => ws.send(message))
@@ -474,7 +474,7 @@ describe('startup', () => {
 
   it('reports a port that is in use', async () => {
     const a = await member(1)
-    const second = Member.start(2, { listen: a.transport.address! })
+    const second = RecordingTransport.start(2, { listen: a.transport.address! })
     await expect(second).rejects.toMatchObject({ code: 'CONFIG_INVALID', cause: { code: 'EADDRINUSE' } })
   })
 })

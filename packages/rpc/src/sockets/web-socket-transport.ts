@@ -3,19 +3,18 @@ import type { LookupAddress } from 'node:dns'
 import type { IncomingHttpHeaders } from 'node:http'
 import { assert, CordilleraError, certificateName, isClientId, NONE, type NodeId, SeededRandom } from '@cordillera/base'
 import { Login } from '@cordillera/ranges'
-import { ClientBudget } from '../client-budget.js'
-import { NameCache, type SlowLookUp } from '../name-cache.js'
+import { ClientMemoryBudget } from '../client-memory-budget.js'
+import { DnsCache, type SlowLookUp } from '../dns-cache.js'
 import { ROUTE_NODES_MAX } from '../relay/relay-codec.js'
 import type { NodeIdentity, RelayedClient, Transport, TransportHandlers } from '../transport.js'
 import { type Address, parseAddress } from './address.js'
 import { decideLogin, refuseUser } from './client-login.js'
-import { type Origin, originOf, refuseUpgrade, relayClient, type Upgrade } from './client-relay.js'
+import { type ClientOrigin, originOf, refuseUpgrade, relayClient, type UpgradeRequest } from './client-relay.js'
 import { ClientSockets, type StartRelay } from './client-sockets.js'
+import { ConnectionMesh, logHandshakeFailure } from './connection-mesh.js'
 import { lookUpInSystem } from './dial.js'
 import { Handshake } from './handshake.js'
-import { ANONYMOUS_HELLO, type Hello, type Refusal } from './hello.js'
-import { Listener } from './listener.js'
-import { logFailure, Mesh } from './mesh.js'
+import { ANONYMOUS_HELLO, type HandshakeRefusal, type Hello } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 import {
   defaultTransportLimits,
@@ -23,23 +22,24 @@ import {
   type TransportLimits,
   type WebSocketTransportOptions,
 } from './options.js'
+import { PeerPortListener } from './peer-port-listener.js'
 import { sendOneShot } from './send-one-shot.js'
 import { serveOneShot } from './serve-one-shot.js'
-import { ThrottledLog } from './throttled-log.js'
+import { ThrottledLogger } from './throttled-logger.js'
 
 /** Implements {@link Transport}. Each frame is one uncompressed binary WebSocket message. */
 export class WebSocketTransport implements Transport {
-  readonly clientBudget: ClientBudget
+  readonly clientBudget: ClientMemoryBudget
   readonly #options: WebSocketTransportOptions
   readonly #limits: TransportLimits
-  readonly #log: ThrottledLog
-  readonly #names: NameCache<LookupAddress[]>
-  readonly #listener: Listener
+  readonly #log: ThrottledLogger
+  readonly #dnsCache: DnsCache<LookupAddress[]>
+  readonly #listener: PeerPortListener
   readonly #handshakes = new Set<Handshake>()
   readonly #oneShotAborts = new Set<() => void>()
   #deps: SocketDeps | undefined
   #nodeId: NodeId = NONE
-  #mesh: Mesh | undefined
+  #mesh: ConnectionMesh | undefined
   #clients: ClientSockets | undefined
   #peers: ReadonlyMap<NodeId, string> = new Map()
   #address: Address | undefined
@@ -51,15 +51,15 @@ export class WebSocketTransport implements Transport {
     if (options.advertise !== undefined) parseAddress(options.advertise)
     this.#options = options
     this.#limits = { ...defaultTransportLimits, ...options.limits }
-    this.clientBudget = new ClientBudget(options.clock, options.budget)
-    this.#log = new ThrottledLog(options.logger, options.clock)
-    this.#names = new NameCache({
+    this.clientBudget = new ClientMemoryBudget(options.clock, options.budget)
+    this.#log = new ThrottledLogger(options.logger, options.clock)
+    this.#dnsCache = new DnsCache({
       clock: options.clock,
       lookUp: lookUpInSystem,
       warn: (event, fields) => this.#log.warn(event, fields.host, fields),
     })
     const { connectionsMax } = this.#limits
-    this.#listener = new Listener({
+    this.#listener = new PeerPortListener({
       log: this.#log,
       connectionsMax,
       tls: options.tls,
@@ -76,7 +76,7 @@ export class WebSocketTransport implements Transport {
   }
 
   get slowLookUp(): SlowLookUp | undefined {
-    return this.#names.slowLookUp
+    return this.#dnsCache.slowLookUp
   }
 
   async start(handlers: TransportHandlers): Promise<void> {
@@ -90,7 +90,7 @@ export class WebSocketTransport implements Transport {
     assert(this.#deps !== undefined && this.#mesh === undefined, 'a transport is identified once, after its start')
     const { tls, token, random = new SeededRandom(randomInt(2 ** 47)) } = this.#options
     this.#nodeId = identity.nodeId
-    this.#mesh = new Mesh({ ...this.#deps, names: this.#names, identity, random, tls, token })
+    this.#mesh = new ConnectionMesh({ ...this.#deps, dnsCache: this.#dnsCache, identity, random, tls, token })
     this.#clients = new ClientSockets(this.#deps, this.clientBudget)
     this.setPeers(this.#peers)
   }
@@ -118,7 +118,16 @@ export class WebSocketTransport implements Transport {
     if (this.#closed !== undefined) throw new CordilleraError('CLOSED')
     parseAddress(address)
     const { clock, tls, token } = this.#options
-    return sendOneShot({ address, body, timeoutMs, clock, names: this.#names, tls, token, aborts: this.#oneShotAborts })
+    return sendOneShot({
+      address,
+      body,
+      timeoutMs,
+      clock,
+      dnsCache: this.#dnsCache,
+      tls,
+      token,
+      aborts: this.#oneShotAborts,
+    })
   }
 
   loginOf(client: NodeId): Login | undefined {
@@ -136,7 +145,7 @@ export class WebSocketTransport implements Transport {
 
   async #close(): Promise<void> {
     const { clock } = this.#options
-    this.#names.close()
+    this.#dnsCache.close()
     for (const abort of [...this.#oneShotAborts]) abort()
     for (const handshake of this.#handshakes) handshake.cancel()
     const listenerClosed = this.#address === undefined ? undefined : this.#listener.close(clock, this.#limits.closeMs)
@@ -172,19 +181,19 @@ export class WebSocketTransport implements Transport {
       },
       onFailed: (failure) => {
         this.#handshakes.delete(handshake)
-        logFailure(this.#log, failure, { remote: address })
+        logHandshakeFailure(this.#log, failure, { remote: address })
       },
     })
     this.#handshakes.add(handshake)
   }
 
-  #newLogin({ address, certificate }: Origin, { authorization }: IncomingHttpHeaders): Login | undefined {
+  #newLogin({ address, certificate }: ClientOrigin, { authorization }: IncomingHttpHeaders): Login | undefined {
     const { authenticator } = this.#options
     return authenticator && new Login(authenticator, { address, authorization, certificate })
   }
 
   /** The login keeps strangers out, and names the user to charge. The other node checks grants. */
-  #tryRelay(upgrade: Upgrade): boolean {
+  #tryRelay(upgrade: UpgradeRequest): boolean {
     const { socket, headers, node } = upgrade
     const { clock, tls } = this.#options
     if (this.#mesh === undefined || node === this.#nodeId) return false
@@ -195,7 +204,7 @@ export class WebSocketTransport implements Transport {
     const hop = origin.through.length < ROUTE_NODES_MAX ? this.#deps!.handlers.nextHop?.(node) : undefined
     const address = hop === undefined ? undefined : this.#mesh.addressOf(hop)
     const start: StartRelay = (memory, onEnded) =>
-      relayClient(upgrade, origin, address!, { clock, names: this.#names, tls, memory, onEnded })
+      relayClient(upgrade, origin, address!, { clock, dnsCache: this.#dnsCache, tls, memory, onEnded })
     if (login !== undefined && refuseUser(login) !== undefined) refuseUpgrade(socket, '401 Unauthorized')
     else if (address === undefined) refuseUpgrade(socket, '502 Bad Gateway')
     else if (!this.#clients!.tryAddRelay(login, start)) refuseUpgrade(socket, '503 Service Unavailable')
@@ -206,20 +215,20 @@ export class WebSocketTransport implements Transport {
    * The limit for handshakes and for one-shot requests. Strangers leave room for users, and both
    * for nodes.
    */
-  #roomFor({ certificate }: Origin, login: Login | undefined): number {
+  #roomFor({ certificate }: ClientOrigin, login: Login | undefined): number {
     if (certificate === 'node') return Number.POSITIVE_INFINITY
     const { handshakesMax } = this.#limits
     return login === undefined || login.isValid ? handshakesMax : handshakesMax / 2
   }
 
   /** Checks that the other side may act as a node. */
-  #decideCertificate({ certificateName, certificateError }: MessageSocket): Refusal | undefined {
+  #decideCertificate({ certificateName, certificateError }: MessageSocket): HandshakeRefusal | undefined {
     if (this.#options.tls === undefined || certificateName === 'node') return undefined
     const fault = certificateError ?? 'another common name'
     return { reason: 'certificate', detail: `a node needs a "node" certificate from the cluster's CA: ${fault}` }
   }
 
-  #decideHello(hello: Hello, isClient: boolean): Refusal | undefined {
+  #decideHello(hello: Hello, isClient: boolean): HandshakeRefusal | undefined {
     if ((hello.role === 'client') !== isClient || isClient !== isClientId(hello.nodeId)) {
       return { reason: 'role', detail: 'the role does not match the path or the id' }
     }
@@ -228,7 +237,7 @@ export class WebSocketTransport implements Transport {
     return this.#mesh.decideHello(hello, 0)
   }
 
-  #decideAdmission(hello: Hello, room: number, login: Login | undefined): Refusal | undefined {
+  #decideAdmission(hello: Hello, room: number, login: Login | undefined): HandshakeRefusal | undefined {
     if (hello.role === 'node') return this.#mesh!.decideAdmission(hello, 'acceptor')
     if (hello.role === 'client') return this.#clients!.decideAdmission(login)
     if (this.#oneShots < room) return undefined
@@ -243,7 +252,7 @@ export class WebSocketTransport implements Transport {
         login?.requireUser()
         return this.#deps!.handlers.onOneShot(body)
       }
-      logFailure(this.#log, { kind: 'refused-by-us', refusal }, { remote: socket.remoteHost })
+      logHandshakeFailure(this.#log, { kind: 'refused-by-us', refusal }, { remote: socket.remoteHost })
       throw new CordilleraError('HANDSHAKE_REFUSED', { detail: refusal.detail })
     }
     serveOneShot(socket, this.#deps!, onOneShot, () => this.#oneShots--)

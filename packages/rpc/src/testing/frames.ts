@@ -1,7 +1,7 @@
 import type { RangeId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
-import { OutgoingFrames } from '../codec/outgoing-frames.js'
-import { Pieces } from '../codec/pieces.js'
+import { FragmentReassembler } from '../codec/fragment-reassembler.js'
+import { FrameSendBuffer } from '../codec/frame-send-buffer.js'
 import type { ReplyShape } from '../codec/range-reply-codec.js'
 import { type RecordSink, readFrame } from '../codec/read-frame.js'
 import { FRAME_BYTES_MAX } from '../codec/record.js'
@@ -9,12 +9,12 @@ import type { RangeReply, RangeRequest } from '../range-request.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 
 /** Collects all records as plain data. */
-export class RecordedSink implements RecordSink {
+export class RecordingSink implements RecordSink {
   ignoresInput = false
   readonly records: unknown[] = []
   readonly shapes = new Map<number, ReplyShape>()
 
-  readonly #pieces = new Pieces(FRAME_BYTES_MAX)
+  readonly #fragments = new FragmentReassembler(FRAME_BYTES_MAX)
   durableBatch = 0
   marks = 0
 
@@ -39,8 +39,8 @@ export class RecordedSink implements RecordSink {
   onMarkEcho(bytes: number): void {
     this.records.push({ markEcho: bytes })
   }
-  onPiece(piece: Buffer, restBytes: number): Uint8Array | undefined {
-    return this.#pieces.add(piece, restBytes)
+  onFragment(fragment: Buffer, restBytes: number): Uint8Array | undefined {
+    return this.#fragments.add(fragment, restBytes)
   }
   onPaused(): void {
     this.records.push('paused')
@@ -74,21 +74,21 @@ export class RecordedSink implements RecordSink {
   }
 }
 
-export function framesOf(write: (frames: OutgoingFrames) => void, durableBatch = 0): Uint8Array[] {
+export function framesOf(write: (frames: FrameSendBuffer) => void, durableBatch = 0): Uint8Array[] {
   const sent: Uint8Array[] = []
-  const frames = new OutgoingFrames({
+  const frames = new FrameSendBuffer({
     send: (frame) => sent.push(frame) > 0,
     durableBatch: () => durableBatch,
     now: () => 0,
     roundTripMs: () => 0,
-    isDeaf: () => false,
+    bypassesWindow: () => false,
   })
   write(frames)
   frames.flushAll()
   return sent
 }
 
-export function recordsOf(frames: readonly Uint8Array[], sink = new RecordedSink()): unknown[] {
+export function recordsOf(frames: readonly Uint8Array[], sink = new RecordingSink()): unknown[] {
   for (const frame of frames) readFrame(frame, sink)
   return sink.records
 }

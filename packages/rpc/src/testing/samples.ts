@@ -80,12 +80,12 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
   }),
   fc.nat(10).chain((count) => {
     const each = { minLength: count, maxLength: count }
-    const senderTerms = fc.array(fc.record({ replicaId: number, term }, { noNullPrototype: true }), each)
+    const senderReplicas = fc.array(fc.record({ replicaId: number, term }, { noNullPrototype: true }), each)
     return ofKind('gets', {
       rangeId: id,
       keys: fc.array(key, each),
       rangeIds: fc.array(id, each),
-      senderTerms: fc.option(senderTerms, { nil: undefined }),
+      senderReplicas: fc.option(senderReplicas, { nil: undefined }),
     })
   }),
   ofKind('outcome', {

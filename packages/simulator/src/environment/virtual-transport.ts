@@ -10,9 +10,9 @@ import {
   type Timer,
 } from '@cordillera/base'
 import {
-  ClientBudget,
+  ClientMemoryBudget,
+  DnsCache,
   FRAME_BYTES_MAX,
-  NameCache,
   type NodeIdentity,
   type RelayedClient,
   type SlowLookUp,
@@ -77,10 +77,10 @@ interface Peer {
  * A replaced connection is reported as down, then up.
  */
 export class VirtualTransport implements Transport {
-  readonly clientBudget: ClientBudget
+  readonly clientBudget: ClientMemoryBudget
   readonly #host: VirtualHost
   readonly #clock: Clock
-  readonly #names: NameCache<null>
+  readonly #names: DnsCache<null>
   readonly #peers = new Map<NodeId, Peer>()
   readonly #handshaking = new Set<VirtualSocket>()
   /** Both sockets of each connection that this node relays. */
@@ -91,10 +91,10 @@ export class VirtualTransport implements Transport {
   #isClosed = false
 
   constructor(options: VirtualTransportOptions) {
-    this.clientBudget = new ClientBudget(options.clock, options.budget)
+    this.clientBudget = new ClientMemoryBudget(options.clock, options.budget)
     this.#host = options.host
     this.#clock = options.clock
-    this.#names = new NameCache({
+    this.#names = new DnsCache({
       clock: options.clock,
       lookUp: (_, onResult) => {
         const { lookUpMs } = options.host

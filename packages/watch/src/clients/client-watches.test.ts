@@ -8,7 +8,7 @@ import {
   sleep,
 } from '@cordillera/base'
 import { Authenticator, Login } from '@cordillera/ranges'
-import { ClientBudget, RpcEndpoint } from '@cordillera/rpc'
+import { ClientMemoryBudget, RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
 import { itemsOf, type Page, type PageRequest } from '../messages/page.js'
 import { Parcels } from '../messages/parcels.js'
@@ -36,7 +36,7 @@ function connect(bytesMax = 64 << 20, isBackedUp = () => false) {
     login.requireUser()
     return rpc.onRpc(CLIENT_IDS_FROM, name, body, login)
   }
-  const clientBudget = new ClientBudget(clock, new MemoryBudget(clock, bytesMax))
+  const clientBudget = new ClientMemoryBudget(clock, new MemoryBudget(clock, bytesMax))
   clientBudget.open(CLIENT_IDS_FROM, 'u', () => {})
   const links = { callRpc, clientBudget, isUp: () => true, isBackedUp, protocolFor: () => 1 }
   const rpc = new RpcEndpoint(1, links)

@@ -8,7 +8,7 @@ import {
   type NodeId,
   type Timer,
 } from '@cordillera/base'
-import { ClientBudget, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/rpc'
+import { ClientMemoryBudget, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/rpc'
 import { allowExit } from './allow-exit.js'
 import { FrameSocket } from './frame-socket.js'
 import { encodeHello, NO_IDENTITY, tryDecodeHello } from './local-hello.js'
@@ -21,7 +21,7 @@ const EXIT_CHECK_MS = 1_000
 
 /** The transport of a standalone node. It has no peers, only clients that share its directory. */
 export class IpcServerTransport implements Transport {
-  readonly clientBudget: ClientBudget
+  readonly clientBudget: ClientMemoryBudget
   readonly #clock: Clock
   readonly #skipsSyncs: boolean
   readonly #sockets = new Set<FrameSocket>()
@@ -32,7 +32,7 @@ export class IpcServerTransport implements Transport {
   #timers: Timer[] = []
 
   constructor(clock: Clock, budgetBytes: number, skipsSyncs = false) {
-    this.clientBudget = new ClientBudget(clock, new MemoryBudget(clock, budgetBytes))
+    this.clientBudget = new ClientMemoryBudget(clock, new MemoryBudget(clock, budgetBytes))
     this.#clock = clock
     this.#skipsSyncs = skipsSyncs
   }

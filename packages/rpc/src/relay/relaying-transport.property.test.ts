@@ -17,7 +17,7 @@ const step = fc.record({
 })
 
 /** Calls carry increasing numbers, so that receivers can check their order. */
-class World {
+class RelayFixture {
   readonly clock = new ManualClock()
   readonly network = new MemoryNetwork(this.clock)
   readonly links = new Map<NodeId, PeerLinks>()
@@ -107,7 +107,7 @@ class World {
 it('calls arrive in order and at most once under link failures, and all pairs reconnect', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(step, { minLength: 40, maxLength: 80 }), async (steps) => {
-      const world = new World()
+      const world = new RelayFixture()
       await world.start()
       world.cut(1, 2)
       world.cut(3, 4)

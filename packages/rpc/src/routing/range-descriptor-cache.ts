@@ -8,7 +8,7 @@ import { type Descriptor, isNewerDescriptor, spansOverlap } from '@cordillera/ra
  * is newer than all of them, so epochs never go back. The cache may have gaps, for example while
  * only one half of a split is known.
  */
-export class DescriptorCache {
+export class RangeDescriptorCache {
   readonly #sorted: Descriptor[] = []
   readonly #byRange = new Map<RangeId, Descriptor>()
 

@@ -9,10 +9,10 @@ import {
   STALLED_CLIENT_MS,
   WRITE_BYTES_MAX,
 } from '@cordillera/base'
-import type { StreamId } from './backlog.js'
 import { requestCost, waitingCost } from './client-costs.js'
-import type { LinkPolicy, RequestServer } from './link-policy.js'
+import type { LinkMemoryPolicy, RequestServer } from './link-memory-policy.js'
 import type { RangeRequest } from './range-request.js'
+import type { StreamId } from './send-backlog.js'
 
 /**
  * The least that a read reserves for its reply. A usual reply fits, and needs no second
@@ -28,14 +28,14 @@ interface User {
   /** The size of recent replies. It rises at once and falls slowly. */
   replyBytes: number
   /** Connections in the middle of a large frame, oldest first. */
-  readonly receivers: Set<ClientAccount>
+  readonly receivers: Set<ClientMemoryAccount>
 }
 
 /** The accounts of the peer port's clients in the node's `MemoryBudget`. See decision 0011. */
-export class ClientBudget {
+export class ClientMemoryBudget {
   readonly pool: MemoryPool
   readonly #users = new Map<string | undefined, User>()
-  readonly #accounts = new Map<NodeId, ClientAccount>()
+  readonly #accounts = new Map<NodeId, ClientMemoryAccount>()
 
   /** The default is for tests, and for processes that serve no clients. */
   constructor(clock: Clock, budget = new MemoryBudget(clock, 256 << 20)) {
@@ -43,16 +43,16 @@ export class ClientBudget {
   }
 
   /** Without a `name`, the connection is a user of its own. */
-  open(client: NodeId, name: string | undefined, setPaused: (isPaused: boolean) => void): ClientAccount {
+  open(client: NodeId, name: string | undefined, setPaused: (isPaused: boolean) => void): ClientMemoryAccount {
     this.close(client)
     const user = this.#users.get(name) ?? { name: name ?? client, replyBytes: REPLY_BYTES_MIN, receivers: new Set() }
     if (name !== undefined) this.#users.set(name, user)
-    const account = new ClientAccount(this.pool, user, setPaused)
+    const account = new ClientMemoryAccount(this.pool, user, setPaused)
     this.#accounts.set(client, account)
     return account
   }
 
-  accountOf(client: NodeId): ClientAccount | undefined {
+  accountOf(client: NodeId): ClientMemoryAccount | undefined {
     return this.#accounts.get(client)
   }
 
@@ -68,9 +68,9 @@ export class ClientBudget {
 }
 
 /** The memory of one client connection: an arriving frame, requests, and unsent replies. */
-export class ClientAccount implements LinkPolicy {
+export class ClientMemoryAccount implements LinkMemoryPolicy {
   readonly user: User
-  pausedFor: LinkPolicy['pausedFor']
+  pausedFor: LinkMemoryPolicy['pausedFor']
   /** Runs when {@link bypassesWindow} may have become true. */
   onDrained = (): void => {}
   readonly #pool: MemoryPool
@@ -79,8 +79,8 @@ export class ClientAccount implements LinkPolicy {
   readonly #setPaused: (isPaused: boolean) => void
   readonly #waiting = new Set<MemoryReservation>()
   readonly #arriving: MemoryReservation
-  /** The part of `#arriving` that came in earlier frames, as pieces of one record. */
-  #pieceBytes = 0
+  /** The part of `#arriving` that came in earlier frames, as fragments of one record. */
+  #fragmentBytes = 0
   readonly #unsent: MemoryReservation
   /** The part of `#unsent` that the socket has. */
   #socketBytes = 0
@@ -115,11 +115,11 @@ export class ClientAccount implements LinkPolicy {
   }
 
   onFrameComplete(): void {
-    this.#setArriving(this.#pieceBytes)
+    this.#setArriving(this.#fragmentBytes)
   }
 
-  onPieces(bytes: number): void {
-    this.#pieceBytes = bytes
+  onFragments(bytes: number): void {
+    this.#fragmentBytes = bytes
     this.#setArriving(bytes)
   }
 

@@ -1,4 +1,4 @@
-export interface LivenessLimits {
+export interface FailureDetectorLimits {
   readonly pingIntervalMs: number
   /** The link is dropped after this long without a pong, unless the peer has an excuse. */
   readonly silentMs: number
@@ -7,7 +7,7 @@ export interface LivenessLimits {
 }
 
 /** The state of the link at a tick. */
-export interface LinkFacts {
+export interface LinkTickState {
   /** The longest recent round trip. */
   readonly peakMs: number
   /** This end has sent data that the peer has not confirmed. */
@@ -52,15 +52,15 @@ const NEVER = Number.NEGATIVE_INFINITY
  * (decision 0012). Its time is the sum of the ticks, so a stall of this process does not count
  * against the peer.
  */
-export class Liveness {
-  readonly #limits: LivenessLimits
+export class LinkFailureDetector {
+  readonly #limits: FailureDetectorLimits
   #nowMs = 0
   /** When each event last happened. */
   readonly #atMs = { pingSent: 0, pongSent: 0, pong: NEVER, frame: 0, data: NEVER, paused: NEVER, backlog: NEVER }
   #slowUntilMs = 0
   #bytesRead = 0
 
-  constructor(limits: LivenessLimits) {
+  constructor(limits: FailureDetectorLimits) {
     this.#limits = limits
   }
 
@@ -91,7 +91,7 @@ export class Liveness {
   }
 
   /** Returns the first reason to keep the link, or `silent`. */
-  judge({ peakMs, awaitsEcho, input }: LinkFacts): Verdict {
+  judge({ peakMs, awaitsEcho, input }: LinkTickState): Verdict {
     const { silentMs, isTrusted } = this.#limits
     const { pong, frame, data, paused } = this.#atMs
     const now = this.#nowMs

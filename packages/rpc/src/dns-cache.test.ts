@@ -1,9 +1,9 @@
 import { ManualClock } from '@cordillera/base'
 import { beforeEach, expect, test } from 'vitest'
-import { type LookUpResult, NameCache } from './name-cache.js'
+import { DnsCache, type LookUpResult } from './dns-cache.js'
 
 let clock: ManualClock
-let names: NameCache<string>
+let names: DnsCache<string>
 let running: { host: string; end: (result: LookUpResult<string>) => void }[]
 let got: string[]
 let warnings: string[]
@@ -13,7 +13,7 @@ beforeEach(() => {
   running = []
   got = []
   warnings = []
-  names = new NameCache({
+  names = new DnsCache({
     clock,
     lookUp: (host, end) => running.push({ host, end }),
     warn: (event, { host }) => warnings.push(`${event} ${host}`),

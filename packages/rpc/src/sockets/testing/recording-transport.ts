@@ -6,7 +6,7 @@ import { WebSocketTransport } from '../web-socket-transport.js'
 import { RealClock } from './real-clock.js'
 
 /** A transport that records its events, frames and log lines. */
-export class Member {
+export class RecordingTransport {
   readonly transport: WebSocketTransport
   readonly nodeId: NodeId
   readonly events: string[] = []
@@ -28,8 +28,8 @@ export class Member {
     })
   }
 
-  static async start(nodeId: NodeId, options: Partial<WebSocketTransportOptions> = {}): Promise<Member> {
-    const member = new Member(nodeId, options)
+  static async start(nodeId: NodeId, options: Partial<WebSocketTransportOptions> = {}): Promise<RecordingTransport> {
+    const member = new RecordingTransport(nodeId, options)
     await member.transport.start(member.#handlers())
     return member
   }
@@ -43,7 +43,7 @@ export class Member {
     return formatAddress(this.transport.address!)
   }
 
-  knows(...others: readonly Member[]): void {
+  knows(...others: readonly RecordingTransport[]): void {
     this.transport.setPeers(new Map(others.map((other) => [other.nodeId, other.address])))
   }
 

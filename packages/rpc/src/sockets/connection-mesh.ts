@@ -6,11 +6,11 @@ import { clientPathTo } from './client-relay.js'
 import { type DialDeps, type DialEvents, dial, PEER_PATH } from './dial.js'
 import { checkFrame } from './frame-checksum.js'
 import { Handshake, type HandshakeFailure } from './handshake.js'
-import type { Hello, Refusal } from './hello.js'
+import type { HandshakeRefusal, Hello } from './hello.js'
 import { type Connection, decideAdmission, decideHello, MeshPeer } from './mesh-peer.js'
 import type { MessageSocket } from './message-socket.js'
 import type { SocketDeps } from './options.js'
-import type { ThrottledLog } from './throttled-log.js'
+import type { ThrottledLogger } from './throttled-logger.js'
 
 interface MeshDeps extends SocketDeps, DialDeps {
   readonly identity: NodeIdentity
@@ -27,7 +27,7 @@ const STABLE_MS = 1_000
  * Keeps at most one connection to each node, and redials it when it is lost. Clients use it too. A
  * connection's `onDown` always comes before the next one's `onUp`.
  */
-export class Mesh {
+export class ConnectionMesh {
   readonly #deps: MeshDeps
   readonly #peers = new Map<NodeId, MeshPeer>()
   #isClosed = false
@@ -99,11 +99,11 @@ export class Mesh {
     return { role, clusterId, nodeId, incarnation, expectedNodeId: peerId, losses }
   }
 
-  decideHello(hello: Hello, expected: NodeId): Refusal | undefined {
+  decideHello(hello: Hello, expected: NodeId): HandshakeRefusal | undefined {
     return decideHello(this.#deps.identity, hello, expected)
   }
 
-  decideAdmission(hello: Hello, side: 'dialler' | 'acceptor'): Refusal | undefined {
+  decideAdmission(hello: Hello, side: 'dialler' | 'acceptor'): HandshakeRefusal | undefined {
     if (this.#isClosed) return { reason: 'closing', detail: 'the node is closing' }
     return decideAdmission(this.#deps.identity.nodeId, this.#peer(hello.nodeId), hello, side)
   }
@@ -198,7 +198,7 @@ export class Mesh {
         peer.cancelDial = undefined
         logger.debug('dial-failed', { node: peer.nodeId, address, error: error.message })
         if (refusal !== undefined) {
-          logFailure(this.#deps.log, { kind: 'refused-by-us', refusal }, { node: peer.nodeId, address })
+          logHandshakeFailure(this.#deps.log, { kind: 'refused-by-us', refusal }, { node: peer.nodeId, address })
         }
         this.#dialLater(peer, beganMs)
         if ((error as NodeJS.ErrnoException).code === 'ECONNREFUSED') handlers.onRefused(peer.nodeId)
@@ -221,7 +221,7 @@ export class Mesh {
         peer.handshake = undefined
         // The peer may have accepted the connection, so the next hello must report it as lost.
         if ('hasConfirmed' in failure && failure.hasConfirmed) peer.losses++
-        logFailure(this.#deps.log, failure, { node: peer.nodeId, address: peer.address })
+        logHandshakeFailure(this.#deps.log, failure, { node: peer.nodeId, address: peer.address })
         this.#dialLater(peer, beganMs)
       },
     })
@@ -246,8 +246,8 @@ export class Mesh {
 /** These refusals are routine and resolve themselves. */
 const EXPECTED_REASONS: readonly string[] = ['duplicate', 'not-ready', 'closing']
 
-export function logFailure(
-  log: ThrottledLog,
+export function logHandshakeFailure(
+  log: ThrottledLogger,
   failure: HandshakeFailure,
   fields: Readonly<Record<string, unknown>>,
 ): void {

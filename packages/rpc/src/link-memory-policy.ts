@@ -1,6 +1,6 @@
 import type { MemoryReservation } from '@cordillera/base'
-import type { StreamId } from './backlog.js'
 import type { RangeRequest } from './range-request.js'
+import type { StreamId } from './send-backlog.js'
 
 export interface RequestServer {
   readonly isIdle: boolean
@@ -10,10 +10,11 @@ export interface RequestServer {
 }
 
 /**
- * Limits the memory of one link. A client has a `ClientAccount`, and a node has a
- * `NodeAccount`. Only a client's input is charged, so a node needs none of the optional members.
+ * Limits the memory of one link. A client has a `ClientMemoryAccount`, and a node has a
+ * `PeerBacklogQuota`. Only a client's input is charged, so a node needs none of the optional
+ * members.
  */
-export interface LinkPolicy {
+export interface LinkMemoryPolicy {
   /** The peer has left too many answers unread, and its link must end. */
   readonly isOverflowing: boolean
   /** Serves or refuses the request, now or later. It is never served after the connection has closed. */
@@ -22,8 +23,8 @@ export interface LinkPolicy {
   maySend(stream: StreamId, bytes: number, memory?: MemoryReservation): boolean
   /** Takes the size of all that the link has not passed to the transport. */
   onQueued(bytes: number): void
-  /** Takes the size of an arriving record's pieces so far. */
-  onPieces?(bytes: number): void
+  /** Takes the size of an arriving record's fragments so far. */
+  onFragments?(bytes: number): void
   openCall?(): MemoryReservation
   /** Why the peer's socket is not read: a large `frame` has no room, or its `replies` are in the way. */
   readonly pausedFor?: 'frame' | 'replies' | undefined

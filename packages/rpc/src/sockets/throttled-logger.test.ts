@@ -1,10 +1,10 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
 import { expect, it, vi } from 'vitest'
-import { ThrottledLog } from './throttled-log.js'
+import { ThrottledLogger } from './throttled-logger.js'
 
 it('limits the warnings from many addresses, without hiding other events', () => {
   const warn = vi.fn()
-  const log = new ThrottledLog({ ...silentLogger, warn }, new ManualClock())
+  const log = new ThrottledLogger({ ...silentLogger, warn }, new ManualClock())
   for (let i = 0; i < 2_000; i++) log.warn('garbage', `${i}`, {})
   expect(warn.mock.calls.length).toBeLessThan(300)
   log.warn('other', '1', {})

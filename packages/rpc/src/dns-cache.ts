@@ -11,7 +11,7 @@ export interface SlowLookUp {
   readonly agoMs: number
 }
 
-interface NameCacheDeps<Answer> {
+interface DnsCacheDeps<Answer> {
   readonly clock: Clock
   /** Asks the system's resolver, which has its own time limit. */
   lookUp(host: string, onResult: (result: LookUpResult<Answer>) => void): void
@@ -48,14 +48,14 @@ const NO_SUCH_NAME = 'ENOTFOUND'
  * - A look-up outlives the dial that started it, and its answer serves the next one.
  * - Only one look-up runs at a time. Each blocks a thread of the pool that the disk needs too.
  */
-export class NameCache<Answer> {
-  readonly #deps: NameCacheDeps<Answer>
+export class DnsCache<Answer> {
+  readonly #deps: DnsCacheDeps<Answer>
   /** The least recently asked comes first. */
   readonly #names = new Map<string, Name<Answer>>()
   #queue: Name<Answer>[] = []
   #running: { readonly name: Name<Answer>; readonly sinceMs: number } | undefined
 
-  constructor(deps: NameCacheDeps<Answer>) {
+  constructor(deps: DnsCacheDeps<Answer>) {
     this.#deps = deps
   }
 

@@ -10,7 +10,7 @@ import {
 } from '@cordillera/base'
 import { FRAME_HEAD_BYTES, malformed, RecordKind } from '../codec/record.js'
 import type { NodeIdentity, Transport, TransportHandlers } from '../transport.js'
-import { LinkMap } from './link-map.js'
+import { ConnectivityGraph } from './connectivity-graph.js'
 import {
   encodeMissingLinks,
   encodeProbe,
@@ -53,7 +53,7 @@ interface Relayed {
   received: number
 }
 
-class Peer {
+class PeerConnectionState {
   readonly node: NodeId
   /** The peer's incarnation on the direct connection, or 0 if there is no such connection. */
   direct: Incarnation = 0
@@ -80,7 +80,7 @@ class Peer {
   }
 }
 
-interface ConnectionsDeps {
+interface RelayingTransportDeps {
   readonly transport: Transport
   readonly logger: Logger
   readonly handlers: Pick<TransportHandlers, 'onUp' | 'onDown' | 'onFrame'>
@@ -97,10 +97,10 @@ interface ConnectionsDeps {
  * Frames are numbered, and a gap ends the connection. Once the direct connection is stable again,
  * the lower id switches back, and its first frame there makes the peer follow.
  */
-export class Connections {
-  readonly #deps: ConnectionsDeps
-  readonly #peers = new Map<NodeId, Peer>()
-  readonly #map = new LinkMap()
+export class RelayingTransport {
+  readonly #deps: RelayingTransportDeps
+  readonly #peers = new Map<NodeId, PeerConnectionState>()
+  readonly #map = new ConnectivityGraph()
   #otherNodes: readonly NodeId[] = []
   #own: NodeIdentity = { clusterId: '', nodeId: NONE, incarnation: 0 }
   #lastReport: MissingLinks | undefined
@@ -108,7 +108,7 @@ export class Connections {
   #mustRepeat = false
   #opened = 0
 
-  constructor(deps: ConnectionsDeps) {
+  constructor(deps: RelayingTransportDeps) {
     this.#deps = deps
   }
 
@@ -241,7 +241,7 @@ export class Connections {
     }
   }
 
-  #useDirect(peer: Peer): void {
+  #useDirect(peer: PeerConnectionState): void {
     if (peer.used !== undefined) this.#deps.handlers.onDown(peer.node)
     peer.used = 'direct'
     peer.opening = undefined
@@ -251,7 +251,7 @@ export class Connections {
     this.#deps.handlers.onUp(peer.node, peer.direct)
   }
 
-  #loseDirect(peer: Peer): void {
+  #loseDirect(peer: PeerConnectionState): void {
     if (peer.used === 'direct') {
       peer.used = undefined
       const wasStable = peer.chosenTicks > 10 * peer.trialTicks
@@ -261,7 +261,7 @@ export class Connections {
   }
 
   /** Probes the direct connection while relaying, and switches to it once it proves stable. */
-  #tryDirect(peer: Peer): void {
+  #tryDirect(peer: PeerConnectionState): void {
     if (++peer.silentTicks > SILENT_TICKS) {
       peer.direct = 0
       this.#deps.transport.disconnect(peer.node, 'silent')
@@ -272,7 +272,7 @@ export class Connections {
     if (peer.provenTicks > peer.trialTicks && this.#own.nodeId < peer.node) this.#useDirect(peer)
   }
 
-  #onControl(peer: Peer, frame: Uint8Array): void {
+  #onControl(peer: PeerConnectionState, frame: Uint8Array): void {
     const reader = new ByteReader(frame, FRAME_HEAD_BYTES)
     const kind = reader.u8()
     if (kind === RecordKind.probe) this.#deps.transport.send(peer.node, encodeProbe(RecordKind.probeEcho))
@@ -298,7 +298,7 @@ export class Connections {
   }
 
   /** Forwards the report to the nodes that its author cannot reach. */
-  #onMissing(from: Peer, report: MissingLinks): void {
+  #onMissing(from: PeerConnectionState, report: MissingLinks): void {
     if (report.node === this.#own.nodeId || !this.#map.record(report)) return
     for (const node of report.missing) {
       const peer = this.#peers.get(node)
@@ -308,7 +308,7 @@ export class Connections {
     }
   }
 
-  #open(peer: Peer): void {
+  #open(peer: PeerConnectionState): void {
     const { nodeId, incarnation } = this.#own
     const route = this.#map.route(nodeId, peer.node, this.#otherNodes, peer.attempts++)
     if (route === undefined) return
@@ -327,7 +327,7 @@ export class Connections {
     return this.#deps.transport.send(route[1]!, encodeRelayed({ step, route, connection, number, frame }))
   }
 
-  #onRelayed(from: Peer, relayed: RelayedFrame, frame: Uint8Array): void {
+  #onRelayed(from: PeerConnectionState, relayed: RelayedFrame, frame: Uint8Array): void {
     const { route } = relayed
     const at = route.indexOf(this.#own.nodeId)
     if (at < 1 || route[at - 1] !== from.node) throw malformed('relayed frame is off its route')
@@ -337,7 +337,7 @@ export class Connections {
     else this.#onArrived(this.#peer(route[0]!), relayed)
   }
 
-  #onArrived(peer: Peer, { step, route, connection, number, frame }: RelayedFrame): void {
+  #onArrived(peer: PeerConnectionState, { step, route, connection, number, frame }: RelayedFrame): void {
     const back = [...route].reverse()
     const { used, opening } = peer
     const isUsed = isRelayed(used) && used.id === connection
@@ -363,7 +363,7 @@ export class Connections {
     }
   }
 
-  #useRelayed(peer: Peer, id: number, incarnation: Incarnation, route: readonly NodeId[]): void {
+  #useRelayed(peer: PeerConnectionState, id: number, incarnation: Incarnation, route: readonly NodeId[]): void {
     const { node, used } = peer
     if (used === 'direct') {
       this.#loseDirect(peer)
@@ -376,11 +376,11 @@ export class Connections {
     this.#deps.handlers.onUp(node, incarnation)
   }
 
-  #peer(node: NodeId): Peer {
-    return getOrAdd(this.#peers, node, () => new Peer(node))
+  #peer(node: NodeId): PeerConnectionState {
+    return getOrAdd(this.#peers, node, () => new PeerConnectionState(node))
   }
 }
 
-function isRelayed(used: Peer['used']): used is Relayed {
+function isRelayed(used: PeerConnectionState['used']): used is Relayed {
   return used !== undefined && used !== 'direct'
 }

@@ -5,14 +5,14 @@ import type { Duplex } from 'node:stream'
 import { type Clock, CordilleraError, type Tls, type TlsAcceptor } from '@cordillera/base'
 import { CLIENT_FRAME_BYTES_MAX } from '../codec/record.js'
 import { type Address, formatAddress } from './address.js'
-import { refuseUpgrade, type Upgrade } from './client-relay.js'
+import { refuseUpgrade, type UpgradeRequest } from './client-relay.js'
 import { CLIENT_PATH, PEER_PATH, SOCKET_OPTIONS, UNAUTHENTICATED_BYTES_MAX } from './dial.js'
 import { MessageSocket } from './message-socket.js'
-import type { ThrottledLog } from './throttled-log.js'
+import type { ThrottledLogger } from './throttled-logger.js'
 import { WebSocketServer } from './ws.js'
 
 interface ListenerOptions {
-  readonly log: ThrottledLog
+  readonly log: ThrottledLogger
   readonly connectionsMax: number
   readonly tls: Tls<Socket> | undefined
   readonly events: ListenerEvents
@@ -22,7 +22,7 @@ interface ListenerEvents {
   /** `isClient` is true if the connection used the client path. */
   onAccept(socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders): void
   /** Takes over the socket and returns true, if the client wants another node. */
-  tryRelay(upgrade: Upgrade): boolean
+  tryRelay(upgrade: UpgradeRequest): boolean
 }
 
 /** Each fragment is an object in memory, and no client of ours fragments its messages. */
@@ -39,11 +39,11 @@ const RELAY_QUERY = /\?node=(\d{1,10})$/
  * The peer port: an HTTP server that accepts only WebSocket upgrades on two paths. It rejects
  * everything else, including browsers, which it recognizes by their Origin header.
  */
-export class Listener {
+export class PeerPortListener {
   readonly #server: Server
   /** By path. Clients have stricter limits than peers. */
   readonly #webSocketServers: ReadonlyMap<string | undefined, WebSocketServer>
-  readonly #log: ThrottledLog
+  readonly #log: ThrottledLogger
   readonly #sockets = new Set<Socket>()
   readonly #events: ListenerEvents
   readonly #tls: TlsAcceptor<Socket> | undefined
@@ -68,7 +68,7 @@ export class Listener {
     this.#server.on('upgrade', (request, socket, head) => this.#onUpgrade(request, socket as Socket, head))
     this.#server.on('request', (request, response) => {
       this.#onGarbage(request.socket, 'plain HTTP')
-      const headers = { Connection: 'close', Upgrade: 'websocket', 'Content-Type': 'text/plain' }
+      const headers = { Connection: 'close', UpgradeRequest: 'websocket', 'Content-Type': 'text/plain' }
       response.writeHead(426, headers).end('This is the peer port of a Cordillera node. Use its HTTP port instead.\n')
     })
     this.#server.on('clientError', (error, socket: Duplex) => {

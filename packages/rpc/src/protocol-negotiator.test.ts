@@ -1,12 +1,12 @@
 import { CLIENT_IDS_FROM, LocalProtocolVersion, PROTOCOL_REHEARSAL, Protocol } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { LinkProtocol } from './link-protocol.js'
+import { ProtocolNegotiator } from './protocol-negotiator.js'
 
 const [OLD, NEW, CLIENT] = [Protocol.first, PROTOCOL_REHEARSAL, CLIENT_IDS_FROM + 1]
 const corrupt = expect.objectContaining({ code: 'CORRUPT' })
 
-function link({ self = 1, peer = 2, current = OLD as number, newest = NEW, peerNewest = NEW }): LinkProtocol {
-  const protocol = new LinkProtocol(new LocalProtocolVersion({ name: 'own', newest }, current), self, peer)
+function link({ self = 1, peer = 2, current = OLD as number, newest = NEW, peerNewest = NEW }): ProtocolNegotiator {
+  const protocol = new ProtocolNegotiator(new LocalProtocolVersion({ name: 'own', newest }, current), self, peer)
   expect(protocol.written).toBe(OLD)
   protocol.peerRelease = { name: 'peer', newest: peerNewest }
   return protocol

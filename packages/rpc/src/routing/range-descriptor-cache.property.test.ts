@@ -1,7 +1,7 @@
 import { type Descriptor, spanContains, spansOverlap } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { DescriptorCache } from './descriptor-cache.js'
+import { RangeDescriptorCache } from './range-descriptor-cache.js'
 
 /** The same rules over an unordered list. */
 class NaiveCache {
@@ -36,7 +36,7 @@ const descriptor: fc.Arbitrary<Descriptor> = fc
 test('learning and finding agree with a naive twin', () => {
   fc.assert(
     fc.property(fc.array(descriptor, { maxLength: 30 }), fc.array(key), (learned, keys) => {
-      const cache = new DescriptorCache()
+      const cache = new RangeDescriptorCache()
       const twin = new NaiveCache()
       for (const news of learned) {
         expect(cache.tryLearn(news) !== undefined).toBe(twin.learn(news))
@@ -55,7 +55,7 @@ test('learning and finding agree with a naive twin', () => {
 })
 
 test('tryLearn returns the replaced descriptors', () => {
-  const cache = new DescriptorCache()
+  const cache = new RangeDescriptorCache()
   const make = (rangeId: number, start: string, end: string | null, version: number): Descriptor => ({
     rangeId,
     start,

@@ -1,7 +1,7 @@
 import type { Incarnation, NodeId } from '@cordillera/base'
 
 /** Identifies one start of a node. */
-export interface Boot {
+export interface BootRecord {
   readonly incarnation: Incarnation
   /** The last batch that recovery found in the log. */
   readonly recoveredBatch: number
@@ -10,7 +10,7 @@ export interface Boot {
 }
 
 interface Known {
-  boot: Boot
+  boot: BootRecord
   durableBatch: number
 }
 
@@ -23,13 +23,13 @@ interface Known {
  * because every frame carries the sender's last durable batch. See also Alagappan et al.,
  * "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
  *
- * The history is only in memory. A rollback goes unnoticed if all peers restart as well.
+ * The known states are only in memory. A rollback goes unnoticed if all peers restart as well.
  */
-export class PeerHistory {
+export class PeerRollbackDetector {
   readonly #known = new Map<NodeId, Known>()
 
   /** Records the boot, or returns the reason why it contradicts the node's history. */
-  begin(node: NodeId, boot: Boot): string | undefined {
+  begin(node: NodeId, boot: BootRecord): string | undefined {
     const known = this.#known.get(node)
     const contradiction = known && contradictionOf(known, boot)
     if (contradiction !== undefined) return contradiction
@@ -44,7 +44,7 @@ export class PeerHistory {
   }
 }
 
-function contradictionOf({ boot, durableBatch }: Known, next: Boot): string | undefined {
+function contradictionOf({ boot, durableBatch }: Known, next: BootRecord): string | undefined {
   if (next.incarnation < boot.incarnation) {
     return `incarnation ${next.incarnation} connected after incarnation ${boot.incarnation}`
   }

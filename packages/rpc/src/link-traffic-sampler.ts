@@ -13,7 +13,7 @@ export interface LinkSample {
 export const MTU_BYTES = 1_500
 
 /** Collects evidence about the network path of one link, for diagnosis only. */
-export class LinkSampler {
+export class LinkTrafficSampler {
   /** `sent` means that no pong has confirmed any frame above the MTU. */
   largeFrames: 'none' | 'sent' | 'delivered' = 'none'
   peerLagMs = 0

@@ -16,7 +16,7 @@ import { malformed } from './codec/record.js'
  * entry, block and snapshot in it. A process reads no frame above its own protocol. Therefore a
  * node stores nothing that is newer than its directory says.
  */
-export class LinkProtocol {
+export class ProtocolNegotiator {
   /** Undefined until the peer's first record has arrived. */
   peerRelease: Release | undefined
   readonly #own: LocalProtocolVersion

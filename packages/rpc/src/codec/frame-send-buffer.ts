@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { assert, ByteWriter, Protocol } from '@cordillera/base'
-import { Backlog, type StreamId, type WaitingRecord } from '../backlog.js'
+import { SendBacklog, type StreamId, type WaitingRecord } from '../send-backlog.js'
 import { SendWindow } from '../send-window.js'
 import {
   CHECKSUM_BYTES,
@@ -18,7 +18,7 @@ import {
  */
 const WRITER_BYTES_MAX = 1024 * 1024
 
-export interface OutgoingFramesDeps {
+export interface FrameSendBufferDeps {
   send(frame: Uint8Array): boolean
   /** Read when a frame is complete, so it covers every acknowledgement inside. */
   durableBatch(): number
@@ -26,7 +26,7 @@ export interface OutgoingFramesDeps {
   /** The link's round trip without queues. */
   roundTripMs(): number
   /** True if the peer's echoes are not read, and its socket has room. That overrides the window. */
-  isDeaf(): boolean
+  bypassesWindow(): boolean
   readonly writerBytesMax?: number | undefined
 }
 
@@ -37,17 +37,17 @@ export interface OutgoingFramesDeps {
  *
  * Records are never dropped, so writers must limit `waitingBytes` themselves.
  */
-export class OutgoingFrames {
-  readonly #deps: OutgoingFramesDeps
+export class FrameSendBuffer {
+  readonly #deps: FrameSendBufferDeps
   readonly #window = new SendWindow()
-  readonly backlog = new Backlog()
-  /** The bytes that small records may still take before the next large piece. */
+  readonly backlog = new SendBacklog()
+  /** The bytes that small records may still take before the next large fragment. */
   #smallTurnBytes = 0
   #writer = newWriter(Protocol.first)
   #refused: Uint8Array[] = []
   #refusedBytes = 0
 
-  constructor(deps: OutgoingFramesDeps) {
+  constructor(deps: FrameSendBufferDeps) {
     this.#deps = deps
   }
 
@@ -159,9 +159,9 @@ export class OutgoingFrames {
     this.#writer = newWriter(this.#writer.protocol)
   }
 
-  /** Call this when `isDeaf` may have become true. */
+  /** Call this when `bypassesWindow` may have become true. */
   sendBacklog(): void {
-    while (this.hasBacklog && (this.#window.roomBytes > 0 || this.#deps.isDeaf())) this.#sendNext()
+    while (this.hasBacklog && (this.#window.roomBytes > 0 || this.#deps.bypassesWindow())) this.#sendNext()
   }
 
   /** Small and large records get equal parts, so neither starves. */
@@ -191,7 +191,7 @@ export class OutgoingFrames {
       this.#writer.raw(frame.subarray(FRAME_HEAD_BYTES))
       this.useProtocol(protocol)
     } else {
-      this.#writer.u8(RecordKind.piece).varint(frame.length - record.sentBytes)
+      this.#writer.u8(RecordKind.fragment).varint(frame.length - record.sentBytes)
       this.#writer.bytes(frame.subarray(sentBytes, record.sentBytes))
     }
     this.#onData(bytes)

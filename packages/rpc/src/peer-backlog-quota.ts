@@ -1,11 +1,11 @@
 import { isWithinQuota } from '@cordillera/base'
-import { groupOf, SMALL_RECORD_BYTES, Stream, type StreamId } from './backlog.js'
-import type { OutgoingFrames } from './codec/outgoing-frames.js'
-import type { LinkPolicy, RequestServer } from './link-policy.js'
+import type { FrameSendBuffer } from './codec/frame-send-buffer.js'
+import type { LinkMemoryPolicy, RequestServer } from './link-memory-policy.js'
 import type { RangeRequest } from './range-request.js'
+import { groupOf, SMALL_RECORD_BYTES, Stream, type StreamId } from './send-backlog.js'
 
 /** The backlogs of all links to nodes. Calls get at most half, so clients cannot starve Raft. */
-export interface Backlogs {
+export interface BacklogTotals {
   readonly bytesMax: number
   appendBytes: number
   callBytes: number
@@ -22,16 +22,16 @@ const GROUP_BYTES_MAX = 32 * 1024 * 1024
 const SMALL_RPC_REPLIES = [Stream.rpcReplies(0), Stream.rpcReplies(SMALL_RECORD_BYTES)]
 
 /**
- * One link's part of the {@link Backlogs}. Each group of its streams has a quota (decision
+ * One link's part of the {@link BacklogTotals}. Each group of its streams has a quota (decision
  * 0003).
  */
-export class NodeAccount implements LinkPolicy {
+export class PeerBacklogQuota implements LinkMemoryPolicy {
   isOverflowing = false
-  readonly #all: Backlogs
-  readonly #frames: OutgoingFrames
+  readonly #all: BacklogTotals
+  readonly #frames: FrameSendBuffer
   readonly #held = new Map<StreamId, number>()
 
-  constructor(all: Backlogs, frames: OutgoingFrames) {
+  constructor(all: BacklogTotals, frames: FrameSendBuffer) {
     this.#all = all
     this.#frames = frames
     frames.backlog.onBytes = (stream, more) => {

@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest'
-import { type LinkFacts, Liveness } from './liveness.js'
+import { LinkFailureDetector, type LinkTickState } from './link-failure-detector.js'
 
 const TICK_MS = 100
 const LIMITS = { pingIntervalMs: 300, silentMs: 1_000, isTrusted: true }
 
-interface Case extends Partial<LinkFacts> {
+interface Case extends Partial<LinkTickState> {
   readonly isTrusted?: false
   /** Events at time 0. By default, the last pong. */
   readonly first?: readonly Event[]
@@ -14,23 +14,23 @@ interface Case extends Partial<LinkFacts> {
 
 type Event = keyof typeof EVENTS
 const EVENTS = {
-  pong: (liveness) => liveness.on('pong'),
-  frame: (liveness) => liveness.on('frame'),
-  paused: (liveness) => liveness.onClaim('paused'),
-  wasSlow: (liveness) => liveness.expectSlowPeer(),
-  bytes: (liveness, tick) => liveness.onBytesRead(1_024 * tick),
-  trickle: (liveness, tick) => liveness.onBytesRead(1_023 * tick),
-} satisfies Record<string, (liveness: Liveness, tick: number) => void>
+  pong: (detector) => detector.on('pong'),
+  frame: (detector) => detector.on('frame'),
+  paused: (detector) => detector.onClaim('paused'),
+  wasSlow: (detector) => detector.expectSlowPeer(),
+  bytes: (detector, tick) => detector.onBytesRead(1_024 * tick),
+  trickle: (detector, tick) => detector.onBytesRead(1_023 * tick),
+} satisfies Record<string, (detector: LinkFailureDetector, tick: number) => void>
 
 /** Lists each change of the verdict with its time, for up to a minute. */
 function verdictsOf({ first = ['pong'], each, isTrusted, ...facts }: Case): string {
-  const liveness = new Liveness({ ...LIMITS, isTrusted: isTrusted ?? true })
-  for (const event of first) EVENTS[event](liveness, 0)
+  const detector = new LinkFailureDetector({ ...LIMITS, isTrusted: isTrusted ?? true })
+  for (const event of first) EVENTS[event](link - failure - detector, 0)
   const changes: string[] = []
   for (let tick = 1, last = 'answering'; tick <= 600 && last !== 'silent'; tick++) {
-    if (each !== undefined && tick <= 100) EVENTS[each](liveness, tick)
-    liveness.tick(TICK_MS, 0)
-    const verdict = liveness.judge({ peakMs: 0, awaitsEcho: false, input: 'read', ...facts })
+    if (each !== undefined && tick <= 100) EVENTS[each](link - failure - detector, tick)
+    detector.tick(TICK_MS, 0)
+    const verdict = detector.judge({ peakMs: 0, awaitsEcho: false, input: 'read', ...facts })
     if (verdict !== last) changes.push(`${verdict} ${tick * TICK_MS}`)
     last = verdict
   }
@@ -59,19 +59,19 @@ it.each<[string, Case, string]>([
   expect(verdictsOf(given)).toBe(verdicts)
 })
 
-it('a late tick hurries the pong, but does not count as silence', () => {
-  const liveness = new Liveness(LIMITS)
-  liveness.tick(TICK_MS, 5_000)
-  expect([liveness.needsOwnFrame(true), liveness.needsOwnFrame(false)]).toEqual([true, false])
-  expect(liveness.judge({ peakMs: 0, awaitsEcho: false, input: 'read' })).toBe('answering')
+it('a late tick sends the pong sooner, but does not count as silence', () => {
+  const detector = new LinkFailureDetector(LIMITS)
+  detector.tick(TICK_MS, 5_000)
+  expect([detector.needsOwnFrame(true), detector.needsOwnFrame(false)]).toEqual([true, false])
+  expect(detector.judge({ peakMs: 0, awaitsEcho: false, input: 'read' })).toBe('answering')
 })
 
 it('the receiver of data pings every 300 ms, whatever its interval', () => {
-  const liveness = new Liveness({ ...LIMITS, pingIntervalMs: 1_000 })
+  const detector = new LinkFailureDetector({ ...LIMITS, pingIntervalMs: 1_000 })
   const pings = [true, true, true, false].map((hasData) => {
-    if (hasData) liveness.on('data')
-    liveness.tick(TICK_MS, 0)
-    return liveness.mustPingSender(TICK_MS)
+    if (hasData) detector.on('data')
+    detector.tick(TICK_MS, 0)
+    return detector.mustPingSender(TICK_MS)
   })
   expect(pings).toEqual([false, false, true, false])
 })

@@ -2,7 +2,7 @@ import type { NodeId } from '@cordillera/base'
 import { type MissingLinks, ROUTE_NODES_MAX } from './relay-codec.js'
 
 /** The graph of direct links, built from each node's report of its missing ones. */
-export class LinkMap {
+export class ConnectivityGraph {
   readonly #reports = new Map<NodeId, MissingLinks>()
 
   /** Returns false unless the report is newer than the node's previous one. */

@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { RecordedSink, recordsOf } from '../testing/frames.js'
-import { OutgoingFrames } from './outgoing-frames.js'
+import { RecordingSink, recordsOf } from '../testing/frames.js'
+import { FrameSendBuffer } from './frame-send-buffer.js'
 import { writeRpcReply } from './rpc-codec.js'
 
 const STREAMS = 3
@@ -16,13 +16,13 @@ it('delivers every record once and in the order of its stream, however the echoe
     fc.property(fc.array(step, { maxLength: 40 }), (steps) => {
       let nowMs = 0
       const marks: number[] = []
-      const sink = Object.assign(new RecordedSink(), { onMark: (bytes: number) => void marks.push(bytes) })
-      const frames = new OutgoingFrames({
+      const sink = Object.assign(new RecordingSink(), { onMark: (bytes: number) => void marks.push(bytes) })
+      const frames = new FrameSendBuffer({
         send: (frame) => recordsOf([frame], sink) !== undefined,
         durableBatch: () => 0,
         now: () => nowMs,
         roundTripMs: () => 0,
-        isDeaf: () => false,
+        bypassesWindow: () => false,
       })
       const sent: { callId: number; body: Buffer }[] = []
       for (const [i, one] of steps.entries()) {

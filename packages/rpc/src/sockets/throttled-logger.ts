@@ -9,7 +9,7 @@ const REPEAT_MS = 60_000
 const KEYS_MAX = 256
 
 /** Keeps outsiders from flooding the log: warns once a minute per event and key. */
-export class ThrottledLog {
+export class ThrottledLogger {
   readonly #logger: Logger
   readonly #clock: Clock
   /** Oldest first. */

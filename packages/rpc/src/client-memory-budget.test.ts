@@ -1,6 +1,6 @@
 import { ManualClock, MemoryBudget, type MemoryReservation, sleep } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import { ClientBudget } from './client-budget.js'
+import { ClientMemoryBudget } from './client-memory-budget.js'
 import { decodeBody, encodeBody } from './codec/rpc-body.js'
 import type { RangeRequest } from './range-request.js'
 
@@ -10,7 +10,7 @@ const write = (bytes: number): RangeRequest => ({ kind: 'write', rangeId: 4, cou
 
 function setUp() {
   const clock = new ManualClock()
-  const budget = new ClientBudget(clock, new MemoryBudget(clock, 128 * MIB))
+  const budget = new ClientMemoryBudget(clock, new MemoryBudget(clock, 128 * MIB))
   const paused = new Set<number>()
   const open = (client: number, user: string) =>
     budget.open(client, user, (isPaused) => (isPaused ? paused.add(client) : paused.delete(client)))

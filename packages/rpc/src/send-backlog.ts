@@ -40,21 +40,21 @@ const RECORD_OVERHEAD_BYTES = 512
 export interface WaitingRecord {
   /** A frame that holds only this record. */
   readonly frame: Uint8Array
-  /** How much of the frame has left in pieces. */
+  /** How much of the frame has left in fragments. */
   sentBytes: number
 }
 
 /**
- * The data that waits for room in a link's window. Streams take turns record by record, in two
- * lines: one for streams whose next record is small, and one for the others.
+ * The data that waits for room in a link's window. Streams are served round-robin, record by
+ * record, in two rotations: one for streams whose next record is small, and one for the others.
  */
-export class Backlog {
+export class SendBacklog {
   /** The memory that the records hold. */
   bytes = 0
   onBytes = (_stream: StreamId, _more: number): void => {}
-  /** No queue is empty, and each stream is in one line. */
+  /** No queue is empty, and each stream is in one rotation. */
   readonly #queues = new Map<StreamId, WaitingRecord[]>()
-  readonly #lines = { small: new Set<StreamId>(), large: new Set<StreamId>() }
+  readonly #rotations = { small: new Set<StreamId>(), large: new Set<StreamId>() }
 
   get isEmpty(): boolean {
     return this.#queues.size === 0
@@ -73,33 +73,33 @@ export class Backlog {
     if (queue !== undefined) queue.push(record)
     else {
       this.#queues.set(stream, [record])
-      this.#lineOf(record).add(stream)
+      this.#rotationOf(record).add(stream)
     }
     return record
   }
 
   /** The same record until {@link shift} removes it. */
-  peek(line: 'small' | 'large'): WaitingRecord | undefined {
-    const [stream] = this.#lines[line]
+  peek(size: 'small' | 'large'): WaitingRecord | undefined {
+    const [stream] = this.#rotations[size]
     return stream === undefined ? undefined : this.#queues.get(stream)![0]
   }
 
-  shift(line: 'small' | 'large'): void {
-    const [stream] = this.#lines[line]
+  shift(size: 'small' | 'large'): void {
+    const [stream] = this.#rotations[size]
     const queue = this.#queues.get(stream!)!
     const bytes = queue.shift()!.frame.length + RECORD_OVERHEAD_BYTES
     this.bytes -= bytes
     this.onBytes(stream!, -bytes)
-    this.#lines[line].delete(stream!)
+    this.#rotations[size].delete(stream!)
     if (queue.length === 0) this.#queues.delete(stream!)
-    else this.#lineOf(queue[0]!).add(stream!)
+    else this.#rotationOf(queue[0]!).add(stream!)
   }
 
   clear(): void {
-    while (!this.isEmpty) this.shift(this.#lines.small.size > 0 ? 'small' : 'large')
+    while (!this.isEmpty) this.shift(this.#rotations.small.size > 0 ? 'small' : 'large')
   }
 
-  #lineOf({ frame }: WaitingRecord): Set<StreamId> {
-    return frame.length <= SMALL_RECORD_BYTES ? this.#lines.small : this.#lines.large
+  #rotationOf({ frame }: WaitingRecord): Set<StreamId> {
+    return frame.length <= SMALL_RECORD_BYTES ? this.#rotations.small : this.#rotations.large
   }
 }
