@@ -89,7 +89,7 @@ export const coordinationMutants = [
   {
     name: 'holder-reads-without-a-timestamp',
     row: 'rule: a new holder waits for the writes of the old one',
-    file: 'packages/database/src/store/ordered-calls.ts',
+    file: 'packages/database/src/store/call-sequencer.ts',
     find: '!staleMs && holdsLock(store.source)',
     put: 'staleMs && holdsLock(store.source)',
     test: 'packages/cordillera/src/library/sessions',

@@ -7,7 +7,7 @@ export const updateMutants = [
   {
     name: 'update-without-condition',
     row: 'rule: an update writes only if its key still has the version that it read',
-    file: `${UPDATES}update-round.ts`,
+    file: `${UPDATES}read-modify-write-round.ts`,
     find: 'ifVersion: mutation.key === key ? ifVersion : undefined,',
     put: 'ifVersion: undefined,',
     test: UPDATES,

@@ -6,7 +6,7 @@ import { boundOf, type Format, type Formatted, formatKey, formatValue } from '..
 import type { DatabaseEntry, FirstParts } from '../options/read-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
 import { abort, onAbort } from '../waiting.js'
-import { PageReader } from './page-reader.js'
+import { ScanPageReader } from './scan-page-reader.js'
 
 /** An internal option of reads, which gives `getEntry` and `entries` the version and the expiry. */
 // Not a symbol, because `abstract-level` drops those from the options of an iterator.
@@ -48,7 +48,7 @@ export class DatabaseIterator extends AbstractIterator<object, unknown, unknown>
   readonly #deps: IteratorDeps
   readonly #options: IteratorOptions
   readonly #stopListening: (() => void) | undefined
-  readonly #reader: PageReader
+  readonly #reader: ScanPageReader
   #page: readonly ScanEntry[] = []
   #position = 0
 
@@ -59,7 +59,7 @@ export class DatabaseIterator extends AbstractIterator<object, unknown, unknown>
     const { store, span, snapshot, cancellation } = deps
     const { reverse, values, signal } = options
     const version = (): Promise<Version> => snapshot.version(cancellation)
-    this.#reader = new PageReader({ store, span, reverse, values, limit: this.limit, version })
+    this.#reader = new ScanPageReader({ store, span, reverse, values, limit: this.limit, version })
     if (signal?.aborted) this.#cancel()
     else if (signal) this.#stopListening = onAbort(signal, this.#cancel)
   }

@@ -20,23 +20,23 @@ const SHOWN_STEPS_MAX = 16
 type Path = (string | number)[]
 
 /** A collection whose entries are packed already. msgpackr picks an extension by its class. */
-class Packed {
+class MsgpackCollection {
   readonly bytes: Uint8Array
 
   constructor(entries: unknown[]) {
     this.bytes = pack(entries)
   }
 }
-class PackedMap extends Packed {}
-class PackedSet extends Packed {}
+class MsgpackMap extends MsgpackCollection {}
+class MsgpackSet extends MsgpackCollection {}
 
 let packr: Packr | undefined
 
 /** Extensions are global. These two match only our own classes, and the wire refuses them all. */
 function createPackr(): Packr {
-  const bytesOf = ({ bytes }: Packed): Uint8Array => bytes
-  addExtension({ Class: PackedMap, type: MSGPACK_MAP_TYPE, pack: bytesOf })
-  addExtension({ Class: PackedSet, type: MSGPACK_SET_TYPE, pack: bytesOf })
+  const bytesOf = ({ bytes }: MsgpackCollection): Uint8Array => bytes
+  addExtension({ Class: MsgpackMap, type: MSGPACK_MAP_TYPE, pack: bytesOf })
+  addExtension({ Class: MsgpackSet, type: MSGPACK_SET_TYPE, pack: bytesOf })
   const packing = { useRecords: false, variableMapSize: true, moreTypes: true, useToJSON: false }
   return new Packr({ ...packing, mapsAsObjects: true, structuredClone: false })
 }
@@ -76,7 +76,7 @@ function prepare(value: unknown, path: Path, depth: number): unknown {
   if (type === 'Set') {
     const members = Array.from(value as Set<unknown>, inner)
     if (new Set(members).size < members.length) throw cannotStore('two members that would become the same', path)
-    return new PackedSet(members)
+    return new MsgpackSet(members)
   }
   if (type === 'Map') {
     const entries = Array.from(value as Map<unknown, unknown>, ([key, member], index) => {
@@ -84,7 +84,7 @@ function prepare(value: unknown, path: Path, depth: number): unknown {
       return [inner(key, step), inner(member, step)] as const
     })
     if (new Map(entries).size < entries.length) throw cannotStore('two keys that would become the same', path)
-    return new PackedMap(entries)
+    return new MsgpackMap(entries)
   }
   const json = 'toJSON' in value && typeof value.toJSON === 'function' ? value.toJSON() : value
   if (json !== value) return prepare(json, path, depth + 1)

@@ -58,8 +58,8 @@ function isShut({ status }: Openable): boolean {
  * {@link notOpen}. It is a mixin, because databases and sublevels have different base classes.
  */
 // biome-ignore lint/suspicious/noExplicitAny: TypeScript requires this signature of a mixin.
-export function explaining<Base extends new (...args: any[]) => object>(base: Base): Base {
-  class Explaining extends (base as unknown as new (...args: unknown[]) => Inherited) {
+export function withNotOpenErrors<Base extends new (...args: any[]) => object>(base: Base): Base {
+  class NotOpenErrorMixin extends (base as unknown as new (...args: unknown[]) => Inherited) {
     override open(options?: { readonly passive?: boolean }): Promise<void> {
       if (!options?.passive) return notingHookFailure(this, () => super.open(options))
       const opening = super.open(options)
@@ -129,7 +129,7 @@ export function explaining<Base extends new (...args: any[]) => object>(base: Ba
       return explainReads(this, () => super.values(options))
     }
   }
-  return Explaining as unknown as Base
+  return NotOpenErrorMixin as unknown as Base
 }
 
 function requireOpen(level: Openable): void {

@@ -1,6 +1,6 @@
 import { ignoreCoded, mapLimited, type Version } from '@cordillera/base'
 import { type KeySpan, occupiedParts, type ScanBounds } from '@cordillera/ranges'
-import { PageReader } from '../iterators/page-reader.js'
+import { ScanPageReader } from '../iterators/scan-page-reader.js'
 import type { DatabaseStore } from './database-store.js'
 
 export type ClearedStore = Pick<DatabaseStore, 'checkWritable' | 'splitByRange' | 'scan' | 'write'>
@@ -30,11 +30,11 @@ export async function clearSpan(store: ClearedStore, plan: ClearPlan): Promise<v
   if (store.checkWritable !== undefined) await store.checkWritable(span)
   let left = limit < 0 ? Number.POSITIVE_INFINITY : limit
   let unstarted = span
-  const readers = new Set<PageReader>()
+  const readers = new Set<ScanPageReader>()
   const clearPart = async (part: KeySpan): Promise<void> => {
     unstarted = reverse ? { start: span.start, end: part.start } : { start: part.end, end: span.end }
     const pages = { values: false, limit: left, pageEntries: BATCH_KEYS_MAX }
-    const reader = new PageReader({ store, span: part, reverse, version, ...pages })
+    const reader = new ScanPageReader({ store, span: part, reverse, version, ...pages })
     readers.add(reader)
     try {
       for (let page = await reader.next(1); page.length > 0; page = await reader.next(1)) {

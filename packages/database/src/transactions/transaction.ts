@@ -13,11 +13,11 @@ import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
 import { idempotencyInTransaction } from '../options/idempotency.js'
 import type { Call, DatabaseStore, StoreTransactions } from '../store/database-store.js'
 import { unlessCancelled, untilAborted } from '../waiting.js'
-import { LazyView, type LazyViewDeps, type Viewed } from './lazy-view.js'
-import { OuterWrites } from './outer-writes.js'
+import { LazyTransactionProxy, type ProxiedDatabase, type TransactionProxyDeps } from './lazy-transaction-proxy.js'
+import { SelfConflictDetector } from './self-conflict-detector.js'
 import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
 
-export interface TransactionDeps<Tx> extends LazyViewDeps<Tx> {
+export interface TransactionDeps<Tx> extends TransactionProxyDeps<Tx> {
   readonly store: DatabaseStore
   afterEarlierReads(
     writes: readonly { readonly key: Key }[],
@@ -40,7 +40,7 @@ export function checkTransaction(run: unknown, options: TransactionOptions | nul
 }
 
 /** Implements `Cordillera.transaction` for an open database. */
-export async function transact<Tx extends Viewed, Result>(
+export async function transact<Tx extends ProxiedDatabase, Result>(
   deps: TransactionDeps<Tx>,
   run: (tx: Tx) => Result | Promise<Result>,
   options: TransactionOptions,
@@ -68,12 +68,12 @@ export async function transact<Tx extends Viewed, Result>(
       }
     }
     let scope!: TransactionScope
-    const outerWrites = new OuterWrites({ ...host, commit }, isolation === 'serializable')
+    const selfConflicts = new SelfConflictDetector({ ...host, commit }, isolation === 'serializable')
     const act = (view: TransactionView): Promise<Result> => {
       scope = new TransactionScope(deps.db, clock)
-      return outerWrites.attempt(() => attempt(deps, view, scope, cancellation, run))
+      return selfConflicts.attempt(() => attempt(deps, view, scope, cancellation, run))
     }
-    const result = await runTransaction(outerWrites.host, isolation, act, counts)
+    const result = await runTransaction(selfConflicts.host, isolation, act, counts)
     if (options.sync || scope.wantsSync) await deps.store.sync?.()
     scope.emitEvents()
     return result
@@ -136,14 +136,14 @@ function fenced<Host extends StoreTransactions>(host: Host, fencing: Fencing): H
   }
 }
 
-async function attempt<Tx extends Viewed, Result>(
+async function attempt<Tx extends ProxiedDatabase, Result>(
   deps: TransactionDeps<Tx>,
   view: TransactionView,
   scope: TransactionScope,
   cancellation: Cancellation | undefined,
   run: (tx: Tx) => Result | Promise<Result>,
 ): Promise<Result> {
-  const lazy = new LazyView(deps, view, scope)
+  const lazy = new LazyTransactionProxy(deps, view, scope)
   const { tx } = lazy
   const runToEnd = async (): Promise<Result> => {
     const returned = await run(tx)

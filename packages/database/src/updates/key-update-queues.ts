@@ -1,11 +1,11 @@
 import { CordilleraError, Deferred, type ErrorCode, hasCode, type Key, type Version } from '@cordillera/base'
 import { holdsLock } from '../coordination/lock.js'
 import { AbortError } from '../level/level-error.js'
+import type { CallSequencer, UpdateTurn } from '../store/call-sequencer.js'
 import type { DatabaseStore } from '../store/database-store.js'
-import type { OrderedCalls, UpdateTurn } from '../store/ordered-calls.js'
-import type { LazyViewDeps } from '../transactions/lazy-view.js'
-import type { UpdateCall, Updated } from './update-call.js'
-import { type HookedView, type Outcome, UpdateRound } from './update-round.js'
+import type { TransactionProxyDeps } from '../transactions/lazy-transaction-proxy.js'
+import { type HookedView, ReadModifyWriteRound, type UpdateOutcome } from './read-modify-write-round.js'
+import type { UpdateCall, UpdateResult } from './update-call.js'
 
 /** The most calls in one round. Their functions run without a pause. */
 const ROUND_CALLS_MAX = 1_000
@@ -18,7 +18,7 @@ const ONE_CALLS_FAULT: readonly ErrorCode[] = ['BATCH_TOO_LARGE', 'VALUE_TOO_LAR
 
 interface QueuedUpdate {
   readonly update: UpdateCall
-  readonly result: Deferred<Updated>
+  readonly result: Deferred<UpdateResult>
   turn: UpdateTurn | undefined
   /** Set once the earlier calls on the key allow it to start. Its deadline counts from this time. */
   sinceMs: number | undefined
@@ -29,7 +29,7 @@ interface UpdateQueue {
   readonly store: DatabaseStore
   /** In call order, including the calls of the running round. */
   readonly waiting: QueuedUpdate[]
-  running: { readonly round: UpdateRound; open: Set<QueuedUpdate> } | undefined
+  running: { readonly round: ReadModifyWriteRound; open: Set<QueuedUpdate> } | undefined
   isServed: boolean
   losses: number
   callsMax: number
@@ -46,16 +46,16 @@ interface UpdateQueue {
  * costs.
  */
 export class KeyUpdateQueues {
-  readonly #calls: OrderedCalls
-  readonly #views: LazyViewDeps<HookedView>
+  readonly #calls: CallSequencer
+  readonly #views: TransactionProxyDeps<HookedView>
   readonly #queues = new Map<Key, UpdateQueue>()
 
-  constructor(calls: OrderedCalls, views: LazyViewDeps<HookedView>) {
+  constructor(calls: CallSequencer, views: TransactionProxyDeps<HookedView>) {
     this.#calls = calls
     this.#views = views
   }
 
-  add(store: DatabaseStore, update: UpdateCall): Promise<Updated> {
+  add(store: DatabaseStore, update: UpdateCall): Promise<UpdateResult> {
     const { storedKey: key, cancellation } = update
     const known = this.#queues.get(key)
     // The database may have been reopened since an aborted call has left its queue behind.
@@ -89,7 +89,7 @@ export class KeyUpdateQueues {
     const { afterEarlierReads, noteProgress } = calls.at(-1)!.turn!
     const startOf = (call: QueuedUpdate): number => Math.max(call.sinceMs!, queue.movedAtMs)
     const sinceMs = startOf(calls.findLast((call) => startOf(call) <= startOf(first) + SAME_DEADLINE_MS)!)
-    const round = new UpdateRound(
+    const round = new ReadModifyWriteRound(
       { store, sinceMs, afterEarlierReads, ...this.#views },
       calls.map(({ update }) => update),
     )
@@ -138,7 +138,7 @@ function nextRound({ waiting, callsMax }: UpdateQueue): QueuedUpdate[] {
 /** Returns a test for the calls that end with the round's error. The others join the next round. */
 function judge(
   queue: UpdateQueue,
-  round: UpdateRound,
+  round: ReadModifyWriteRound,
   calls: readonly QueuedUpdate[],
   error: unknown,
   isOverdue: (call: QueuedUpdate) => boolean,
@@ -159,7 +159,7 @@ function judge(
   return () => false
 }
 
-function settle(call: QueuedUpdate, outcome: Outcome | undefined, version: Version | undefined): void {
+function settle(call: QueuedUpdate, outcome: UpdateOutcome | undefined, version: Version | undefined): void {
   if (outcome === undefined) return
   try {
     if (outcome.kind === 'failed') throw outcome.error

@@ -56,7 +56,7 @@ export interface UpdateCall {
   readonly context: AsyncResource
 }
 
-export interface Updated {
+export interface UpdateResult {
   /** The result of `change`. */
   readonly value: unknown
   /** Only if the call has written, outside a transaction. */

@@ -20,7 +20,7 @@ interface Entry<K, V> {
 }
 
 /** Indexed by stored key, so that buffers and objects work as keys. */
-class Entries<K, V> extends Map<Key, Entry<K, V>> {
+class MirrorEntries<K, V> extends Map<Key, Entry<K, V>> {
   bytes = 0
 }
 
@@ -48,9 +48,9 @@ export class Mirror<K, V>
   readonly #codec: WatchCodec<K, V>
   readonly #bytesMax: number
   readonly #waiters = new Set<Waiter>()
-  #entries = new Entries<K, V>()
+  #entries = new MirrorEntries<K, V>()
   /** Collects the existing entries after a reset. Readers see the old ones until it is complete. */
-  #loading: Entries<K, V> | undefined
+  #loading: MirrorEntries<K, V> | undefined
   #version = 0
   #failure: Error | undefined
 
@@ -134,7 +134,7 @@ export class Mirror<K, V>
     return this.#failure ?? new Map(this)
   }
 
-  #current(): Entries<K, V> {
+  #current(): MirrorEntries<K, V> {
     if (this.#failure !== undefined) throw this.#failure
     return this.#entries
   }
@@ -170,7 +170,7 @@ export class Mirror<K, V>
   }
 
   #apply({ version, events, reset, more }: WatchItem): void {
-    if (reset) this.#loading = new Entries()
+    if (reset) this.#loading = new MirrorEntries()
     assert(this.#loading || events.length === 0 || version > this.#version, 'a mirror applies changes in order')
     const entries = this.#loading ?? this.#entries
     const written = events.map((event) => this.#write(entries, event))
@@ -190,7 +190,7 @@ export class Mirror<K, V>
     }
   }
 
-  #write(entries: Entries<K, V>, event: WatchEvent): Difference<K, V> | undefined {
+  #write(entries: MirrorEntries<K, V>, event: WatchEvent): Difference<K, V> | undefined {
     const previous = entries.get(event.key)
     entries.bytes -= previous?.bytes ?? 0
     const entry = event.type === 'put' ? this.#codec.tryDecode(event) : undefined
@@ -217,7 +217,7 @@ export class Mirror<K, V>
   }
 }
 
-function* compare<K, V>(before: Entries<K, V>, after: Entries<K, V>): Generator<Difference<K, V>> {
+function* compare<K, V>(before: MirrorEntries<K, V>, after: MirrorEntries<K, V>): Generator<Difference<K, V>> {
   for (const [stored, { key, value }] of before) if (!after.has(stored)) yield [key, undefined, value]
   for (const [stored, { key, value }] of after) {
     const previous = before.get(stored)

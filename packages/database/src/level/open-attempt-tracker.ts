@@ -16,7 +16,7 @@ type MarkedOptions = AbstractOpenOptions & { [KNOWN_FAILURE]?: Failure }
  * `abstract-level` runs the calls of `open()` and `close()` one after the other, and an attempt to
  * open can take 30 s to fail. So a call that has waited for such a failure repeats it at once.
  */
-export class OpenAttempts {
+export class OpenAttemptTracker {
   /** Undefined unless the latest attempt has failed. */
   #failure: Failure | undefined
   #closing: Deferred | undefined

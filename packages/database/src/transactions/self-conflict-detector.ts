@@ -23,7 +23,7 @@ export function noteWrite(key: Key): void {
  * it slows every promise. So it is on only for the first retry after a conflict that a plain write
  * of this thread may have caused.
  */
-export class OuterWrites {
+export class SelfConflictDetector {
   readonly host: TransactionHost
   #attempts = 0
   #plainWritesAtStart = 0

@@ -7,9 +7,9 @@ import { borrowSnapshot, ownSnapshot, type SnapshotOption } from '../iterators/d
 import { type Formatted, keyOf } from '../level/formats.js'
 import { coveringSpan, isEmptySpan, type RangeBounds, spanOf } from '../options/key-span.js'
 import { checkWholeNumber, type Staleness } from '../options/read-options.js'
-import { noteWrite } from '../transactions/outer-writes.js'
+import { noteWrite } from '../transactions/self-conflict-detector.js'
 import { CANCELLATION, type Cancellable, unlessCancelled } from '../waiting.js'
-import { CallOrder, type ClearHold, noteProgress, type Skipped } from './call-order.js'
+import { CallLatches, type ClearLatch, noteProgress, type SkippedLatches } from './call-latches.js'
 import { type ClearedStore, clearSpan } from './clear-span.js'
 import {
   type Call,
@@ -50,18 +50,18 @@ export interface UpdateTurn {
 type ReadOptions = SnapshotOption & Staleness & WhileLocked & Cancellable
 
 /**
- * Takes the calls of one database to its store, in the order that `CallOrder` demands.
+ * Takes the calls of one database to its store, in the order that `CallLatches` demands.
  *
  * The time that a call waits here counts against its deadline. The calls that it waits for began
  * earlier, so they fail first. Only a `clear` or a queue of updates can take longer, and their
  * progress restarts the count of the calls that wait for them.
  */
-export class OrderedCalls {
+export class CallSequencer {
   readonly #opened: () => DatabaseStore
   readonly #clockOf: () => Clock
   readonly #span: KeySpan
   readonly #isInTransaction: boolean
-  readonly #order = new CallOrder()
+  readonly #latches = new CallLatches()
   /** Queued and multi-step operations, which `close` must wait for. */
   readonly #pending = new Set<Promise<unknown>>()
   #isOutOfOrder = false
@@ -116,7 +116,7 @@ export class OrderedCalls {
     writes: readonly { readonly key: Key }[],
     cancellation: Cancellation | undefined,
     write: (call?: Call) => Promise<Version>,
-    skipped?: Skipped,
+    skipped?: SkippedLatches,
   ): Promise<Version> {
     if (writes.every(({ key }) => this.#isFree(key))) return write(cancellation && { cancellation })
     const keys = writes.map(({ key }) => key)
@@ -124,7 +124,7 @@ export class OrderedCalls {
   }
 
   #isFree(key: Key): boolean {
-    return this.#isOutOfOrder || this.#order.isFree(key)
+    return this.#isOutOfOrder || this.#latches.isFree(key)
   }
 
   /** The writes that `write` starts synchronously do not wait, because their update already has. */
@@ -142,19 +142,21 @@ export class OrderedCalls {
    * time from which the deadline counts. Outside a transaction, it may not wait for other updates.
    */
   beginUpdate(key: Key, start: (sinceMs: number) => void): UpdateTurn {
-    const order = this.#order
+    const latches = this.#latches
     const clock = this.#clockOf()
     const calledAtMs = clock.now()
-    const hold = order.beginUpdate(key, !this.#isInTransaction, (movedAtMs) => start(Math.max(calledAtMs, movedAtMs)))
-    const lastClear = order.clearsBegun
+    const latch = latches.beginUpdate(key, !this.#isInTransaction, (movedAtMs) =>
+      start(Math.max(calledAtMs, movedAtMs)),
+    )
+    const lastClear = latches.clearsBegun
     return {
       afterEarlierReads: (keys, onClear) =>
         new Promise((resolve) => {
-          const start = (movedAtMs: number): void => resolve(noteProgress(hold, movedAtMs))
-          order.whenFree(keys, start, { skipsUpdates: true, lastClear, onClear })
+          const start = (movedAtMs: number): void => resolve(noteProgress(latch, movedAtMs))
+          latches.whenFree(keys, start, { skipsUpdates: true, lastClear, onClear })
         }),
-      noteProgress: () => noteProgress(hold, clock.now()),
-      end: () => order.endUpdate(hold),
+      noteProgress: () => noteProgress(latch, clock.now()),
+      end: () => latches.endUpdate(latch),
     }
   }
 
@@ -162,10 +164,10 @@ export class OrderedCalls {
     keys: readonly Key[],
     cancellation: Cancellation | undefined,
     write: (call: Call) => Promise<Result>,
-    skipped?: Skipped,
+    skipped?: SkippedLatches,
   ): Promise<Result> {
     const calledAtMs = this.#clockOf().now()
-    // In an outage, the holds outlast an aborted write, and must not keep its values in memory.
+    // In an outage, the latches outlast an aborted write, and must not keep its values in memory.
     let unsent: typeof write | undefined = write
     const stopListening = cancellation?.onEnd(() => {
       unsent = undefined
@@ -175,7 +177,7 @@ export class OrderedCalls {
         stopListening?.()
         unsent?.({ sinceMs: Math.max(calledAtMs, movedAtMs), cancellation }).then(resolve, reject)
       }
-      this.#order.whenFree(keys, start, skipped)
+      this.#latches.whenFree(keys, start, skipped)
     })
     return this.track(unlessCancelled(cancellation, written))
   }
@@ -194,15 +196,16 @@ export class OrderedCalls {
     const cancellation = options[CANCELLATION]
     const call = cancellation && { cancellation }
     if (options.snapshot) return this.#readAtSnapshot([key], options, resultOf).then(([result]) => result!)
-    if (this.#isInTransaction && this.#order.isUpdating(key))
+    if (this.#isInTransaction && this.#latches.isUpdating(key))
       return this.whenFree([key], cancellation, () => getAt(store, key, 0, resultOf, call))
-    // A transaction reads its own writes at once. A hold would hide the next write from later reads.
+    // A transaction reads its own writes at once. A latch would hide the next write from later
+    // reads.
     if (this.#isInTransaction) return getAt(store, key, 0, resultOf, call)
     if (!staleMs && holdsLock(store.source)) return this.#readFresh(key, options, resultOf)
     return new Promise((resolve, reject) => {
-      const hold = this.#order.beginRead(key)
+      const latch = this.#latches.beginRead(key)
       const done: ReadDone = (error, found) => {
-        this.#order.endRead(hold)
+        this.#latches.endRead(latch)
         if (error === undefined) resolve(resultOf(found))
         else reject(error)
       }
@@ -253,10 +256,10 @@ export class OrderedCalls {
     if (isEmptySpan(span)) return
     const { reverse, limit, [CANCELLATION]: cancellation } = options
     const calledAtMs = store.clock.now()
-    let hold!: ClearHold
-    const call = (): Call => ({ sinceMs: Math.max(calledAtMs, hold.movedAtMs), cancellation })
+    let latch!: ClearLatch
+    const call = (): Call => ({ sinceMs: Math.max(calledAtMs, latch.movedAtMs), cancellation })
     const free = new Promise<void>((resolve) => {
-      hold = this.#order.beginClear(span.start, span.end, () => resolve())
+      latch = this.#latches.beginClear(span.start, span.end, () => resolve())
     })
     // An earlier snapshot would show the keys that earlier calls of `clear` are deleting.
     await free
@@ -264,17 +267,17 @@ export class OrderedCalls {
     const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot(undefined, held, call()))
     try {
       const version = () => snapshot.version(cancellation)
-      await clearSpan(this.#forClear(store, hold, call), { span, reverse, limit, held, version })
+      await clearSpan(this.#forClear(store, latch, call), { span, reverse, limit, held, version })
     } finally {
-      this.#order.endClear(hold)
+      this.#latches.endClear(latch)
       await snapshot.close()
     }
   }
 
   /** Each step of a `clear` gets the time that is left since the last one succeeded. */
-  #forClear(store: DatabaseStore, hold: ClearHold, call: () => Call): ClearedStore {
+  #forClear(store: DatabaseStore, latch: ClearLatch, call: () => Call): ClearedStore {
     const onSuccess = <Result>(result: Result): Result => {
-      noteProgress(hold, store.clock.now())
+      noteProgress(latch, store.clock.now())
       return result
     }
     return {
@@ -291,8 +294,8 @@ export class OrderedCalls {
     const watch = store.watch(plan)
     if (plan.since !== undefined) return watch
     const { start: prefix, end } = this.#span
-    const hold = this.#order.beginSpan(prefix + plan.start, plan.end === null ? end : prefix + plan.end)
-    const release = (): void => this.#order.endSpan(hold)
+    const latch = this.#latches.beginSpan(prefix + plan.start, plan.end === null ? end : prefix + plan.end)
+    const release = (): void => this.#latches.endSpan(latch)
     waitAtMost(store.clock, WATCH_START_MS, watch.started).then(release, release)
     return watch
   }
@@ -304,10 +307,10 @@ export class OrderedCalls {
     readable?: readonly KeySpan[],
   ): Promise<OpenSnapshot> {
     const store = this.#opened()
-    // A transaction's snapshot exists at once. A hold would only add a check to each later write.
+    // A transaction's snapshot exists at once. A latch would only add a check to each later write.
     if (this.#isInTransaction) return store.openSnapshot()
-    const hold = this.#order.beginSpan(start, end)
-    const release = (): void => this.#order.endSpan(hold)
+    const latch = this.#latches.beginSpan(start, end)
+    const release = (): void => this.#latches.endSpan(latch)
     const opening = store.openSnapshot('shared', readable, { cancellation })
     opening.then(release, release)
     return opening

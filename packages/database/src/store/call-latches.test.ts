@@ -1,86 +1,86 @@
 import fc from 'fast-check'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { CallOrder, type ClearHold } from './call-order.js'
+import { CallLatches, type ClearLatch } from './call-latches.js'
 
-let order: CallOrder
+let latches: CallLatches
 let started: string[]
 beforeEach(() => {
-  order = new CallOrder()
+  latches = new CallLatches()
   started = []
 })
 
 function write(name: string, ...keys: string[]): void {
-  order.whenFree(keys, () => started.push(name))
+  latches.whenFree(keys, () => started.push(name))
 }
 
 describe('a write', () => {
-  it('starts synchronously if nothing holds its keys', () => {
-    order.beginRead('b')
-    order.beginSpan('c', 'd')
-    expect(order.isFree('a')).toBe(true)
+  it('starts synchronously if no call has latched its keys', () => {
+    latches.beginRead('b')
+    latches.beginSpan('c', 'd')
+    expect(latches.isFree('a')).toBe(true)
     write('a', 'a', 'bb', 'd')
     expect(started).toEqual(['a'])
   })
 
   it('waits for earlier reads of its key, but not for later ones', () => {
-    const first = order.beginRead('k')
-    const second = order.beginRead('k')
+    const first = latches.beginRead('k')
+    const second = latches.beginRead('k')
     write('w', 'k')
-    const later = order.beginRead('k')
-    order.endRead(first)
+    const later = latches.beginRead('k')
+    latches.endRead(first)
     expect(started).toEqual([])
-    order.endRead(second)
+    latches.endRead(second)
     expect(started).toEqual(['w'])
-    expect(order.isFree('k')).toBe(false)
-    order.endRead(later)
-    expect(order.isFree('k')).toBe(true)
+    expect(latches.isFree('k')).toBe(false)
+    latches.endRead(later)
+    expect(latches.isFree('k')).toBe(true)
   })
 
   it('also waits for reads that precede an earlier write', () => {
-    const first = order.beginRead('k')
+    const first = latches.beginRead('k')
     write('one', 'k')
-    const later = order.beginRead('k')
+    const later = latches.beginRead('k')
     write('two', 'k')
-    order.endRead(later)
+    latches.endRead(later)
     expect(started).toEqual([])
-    order.endRead(first)
+    latches.endRead(first)
     expect(started).toEqual(['one', 'two'])
-    expect(order.isFree('k')).toBe(true)
+    expect(latches.isFree('k')).toBe(true)
   })
 
   it('waits for spans that hold one of its keys', () => {
-    const [left, right] = [order.beginSpan('a', 'c'), order.beginSpan('c', 'e')]
+    const [left, right] = [latches.beginSpan('a', 'c'), latches.beginSpan('c', 'e')]
     write('b', 'b')
     write('both', 'b', 'c', 'd')
     write('e', 'e')
     expect(started).toEqual(['e'])
-    order.endSpan(right)
-    order.endSpan(right)
+    latches.endSpan(right)
+    latches.endSpan(right)
     expect(started).toEqual(['e'])
-    order.endSpan(left)
+    latches.endSpan(left)
     expect(started).toEqual(['e', 'b', 'both'])
   })
 
   it('starts before later writes of the same key', () => {
-    const span = order.beginSpan('a', 'z')
-    const read = order.beginRead('k')
+    const span = latches.beginSpan('a', 'z')
+    const read = latches.beginRead('k')
     write('one', 'k')
-    order.endSpan(span)
+    latches.endSpan(span)
     write('two', 'k')
-    order.endRead(read)
+    latches.endRead(read)
     expect(started).toEqual(['one', 'two'])
   })
 })
 
 it('a clear waits for reads in it and for spans that overlap it', () => {
-  const [inside, outside] = [order.beginRead('m'), order.beginRead('z')]
-  const [overlapping, beside] = [order.beginSpan('a', 'n'), order.beginSpan('p', 'q')]
-  order.beginClear('m', 'p', () => started.push('span'))
-  order.endRead(outside)
-  order.endSpan(beside)
-  order.endSpan(overlapping)
+  const [inside, outside] = [latches.beginRead('m'), latches.beginRead('z')]
+  const [overlapping, beside] = [latches.beginSpan('a', 'n'), latches.beginSpan('p', 'q')]
+  latches.beginClear('m', 'p', () => started.push('span'))
+  latches.endRead(outside)
+  latches.endSpan(beside)
+  latches.endSpan(overlapping)
   expect(started).toEqual([])
-  order.endRead(inside)
+  latches.endRead(inside)
   expect(started).toEqual(['span'])
 })
 
@@ -91,21 +91,21 @@ it('orders clears and writes as if each waited for all earlier clears that it ov
   })
   fc.assert(
     fc.property(calls, (steps) => {
-      const order = new CallOrder()
-      const all: { start: string; end: string; hold?: ClearHold; phase: 'waiting' | 'started' | 'ended' }[] = []
+      const latches = new CallLatches()
+      const all: { start: string; end: string; hold?: ClearLatch; phase: 'waiting' | 'started' | 'ended' }[] = []
       for (const { kind, a, b } of steps) {
         if (kind === 'end') {
           const running = all.filter(({ hold, phase }) => hold !== undefined && phase === 'started')
           const clear = running[a.charCodeAt(0) % running.length]
           if (clear === undefined) continue
           clear.phase = 'ended'
-          order.endClear(clear.hold!)
+          latches.endClear(clear.hold!)
         } else if (kind === 'write' || a < b) {
           const call: (typeof all)[number] = { start: a, end: kind === 'write' ? `${a}\0` : b, phase: 'waiting' }
           const run = (): void => void Object.assign(call, { phase: 'started' })
-          if (kind === 'clear') call.hold = order.beginClear(a, b, run)
-          else if (order.isFree(a)) run()
-          else order.whenFree([a], run)
+          if (kind === 'clear') call.hold = latches.beginClear(a, b, run)
+          else if (latches.isFree(a)) run()
+          else latches.whenFree([a], run)
           all.push(call)
         }
         for (const [i, { start, end, phase }] of all.entries()) {
@@ -118,14 +118,14 @@ it('orders clears and writes as if each waited for all earlier clears that it ov
 })
 
 it('keeps one waiter for each of many clears of one span', () => {
-  const holds = Array.from({ length: 1_000 }, () => order.beginClear('a', 'z', () => {}))
+  const holds = Array.from({ length: 1_000 }, () => latches.beginClear('a', 'z', () => {}))
   write('last', 'k')
   expect(holds.flatMap(({ waiters }) => waiters)).toHaveLength(1_000)
 })
 
 it('frees a key whose first update ends after a long chain of aborted ones', () => {
-  const [first, ...aborted] = Array.from({ length: 20_000 }, () => order.beginUpdate('k', false, () => {}))
-  for (const hold of aborted) order.endUpdate(hold)
-  order.endUpdate(first!)
-  expect(order.isFree('k')).toBe(true)
+  const [first, ...aborted] = Array.from({ length: 20_000 }, () => latches.beginUpdate('k', false, () => {}))
+  for (const hold of aborted) latches.endUpdate(hold)
+  latches.endUpdate(first!)
+  expect(latches.isFree('k')).toBe(true)
 })

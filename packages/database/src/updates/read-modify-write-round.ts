@@ -7,16 +7,20 @@ import { hasFunctions, type Level } from '../level/guarded-level.js'
 import { AbortError } from '../level/level-error.js'
 import { parseWriteOptions } from '../options/write-options.js'
 import { type Call, type DatabaseStore, getAt, type WriteOperation } from '../store/database-store.js'
-import { LazyView, type LazyViewDeps, type Viewed } from '../transactions/lazy-view.js'
+import {
+  LazyTransactionProxy,
+  type ProxiedDatabase,
+  type TransactionProxyDeps,
+} from '../transactions/lazy-transaction-proxy.js'
 import { hostOf } from '../transactions/transaction.js'
 import { TransactionScope } from '../transactions/transaction-scope.js'
 import { abort } from '../waiting.js'
 import { lifetimeOf, runChange, type UpdateCall } from './update-call.js'
 
 /** The view of a transaction, through which a round runs hooks. */
-export type HookedView = Viewed & Pick<Level, 'put'>
+export type HookedView = ProxiedDatabase & Pick<Level, 'put'>
 
-export interface RoundDeps extends LazyViewDeps<HookedView> {
+export interface RoundDeps extends TransactionProxyDeps<HookedView> {
   readonly store: DatabaseStore
   /** When the calls were made, which starts the deadline of their read. */
   readonly sinceMs: number
@@ -25,7 +29,7 @@ export interface RoundDeps extends LazyViewDeps<HookedView> {
 }
 
 /** The result of one call. It counts only once the round's write has succeeded. */
-export type Outcome =
+export type UpdateOutcome =
   | { readonly kind: 'written'; readonly value: unknown; readonly events: readonly (() => void)[] }
   | { readonly kind: 'unchanged' }
   | { readonly kind: 'failed'; readonly error: unknown }
@@ -41,9 +45,9 @@ const ROUND_BYTES_MAX = 4 << 20
  * One read and one write of a key, on behalf of several calls of `update`. Their functions run one
  * after the other on a buffer, as if each call were a `get` and a `put` in the same transaction.
  */
-export class UpdateRound {
+export class ReadModifyWriteRound {
   /** The outcomes of the latest attempt. Calls without one were aborted, or must wait another round. */
-  readonly outcomes = new Map<UpdateCall, Outcome>()
+  readonly outcomes = new Map<UpdateCall, UpdateOutcome>()
   readonly #deps: RoundDeps
   readonly #calls: readonly UpdateCall[]
   readonly #key: Key
@@ -113,7 +117,7 @@ export class UpdateRound {
     this.outcomes.clear()
     this.hasTriedToWrite = false
     let found = await view.get(this.#key)
-    let hooked: { readonly lazy: LazyView<HookedView>; readonly scope: TransactionScope } | undefined
+    let hooked: { readonly lazy: LazyTransactionProxy<HookedView>; readonly scope: TransactionScope } | undefined
     let bytes = 0
     for (const call of this.#calls) {
       if (call.cancellation?.isAborted) continue
@@ -154,7 +158,7 @@ export class UpdateRound {
   /** Unlike the database itself, a view takes writes while the database closes. */
   #openView(view: TransactionView) {
     const scope = new TransactionScope(this.#deps.db, this.#deps.store.clock)
-    return { lazy: new LazyView(this.#deps, view, scope), scope }
+    return { lazy: new LazyTransactionProxy(this.#deps, view, scope), scope }
   }
 
   #writeIf(ifVersion: Version, mutations: readonly Mutation[]): Promise<Version> {

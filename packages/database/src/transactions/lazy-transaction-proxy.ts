@@ -10,15 +10,15 @@ import { type Emitter, openAtOnce, type TransactionScope } from './transaction-s
 import { TransactionStore } from './transaction-store.js'
 
 /** The members of a database, and of its view in a transaction, that this file uses. */
-export interface Viewed extends Emitter, Encodings {
+export interface ProxiedDatabase extends Emitter, Encodings {
   readonly status: string
   readonly hooks: { prewrite: object; newsub: object }
   once(name: string, listener: () => void): unknown
   close(): Promise<void>
 }
 
-export interface LazyViewDeps<Tx> {
-  readonly db: Viewed
+export interface TransactionProxyDeps<Tx> {
+  readonly db: ProxiedDatabase
   /** The start of every key in the keyspace. */
   readonly prefix: Key
   /** Creates a database that can use `store` without opening it. */
@@ -30,8 +30,8 @@ export interface LazyViewDeps<Tx> {
  * transaction, so `tx` is a proxy. It serves plain calls of `get`, `getMany`, `put` and `del` itself.
  * Any other use builds the database, which then gets all calls. Both work on the same buffer.
  */
-export class LazyView<Tx extends Viewed> {
-  static readonly #traps: ProxyHandler<LazyView<Viewed>> = {
+export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
+  static readonly #traps: ProxyHandler<LazyTransactionProxy<ProxiedDatabase>> = {
     get: (view, name) => view.#member(name),
     set: (view, name, value) => Reflect.set(view.#build(), name, value),
     has: (view, name) => name in view.#build(),
@@ -42,17 +42,17 @@ export class LazyView<Tx extends Viewed> {
     deleteProperty: (view, name) => Reflect.deleteProperty(view.#build(), name),
   }
 
-  readonly #deps: LazyViewDeps<Tx>
+  readonly #deps: TransactionProxyDeps<Tx>
   readonly #buffer: TransactionView
   readonly #scope: TransactionScope
   #built: Tx | undefined
   #isClosed = false
 
-  constructor(deps: LazyViewDeps<Tx>, buffer: TransactionView, scope: TransactionScope) {
+  constructor(deps: TransactionProxyDeps<Tx>, buffer: TransactionView, scope: TransactionScope) {
     this.#deps = deps
     this.#buffer = buffer
     this.#scope = scope
-    scope.tx = new Proxy(this, LazyView.#traps)
+    scope.tx = new Proxy(this, LazyTransactionProxy.#traps)
   }
 
   get tx(): Tx {

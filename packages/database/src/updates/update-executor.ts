@@ -6,21 +6,21 @@ import { type Level, reported, SCOPE, startWrite } from '../level/guarded-level.
 import { notOpen } from '../level/not-open.js'
 import { checkOptions, OPTIONS } from '../options/call-options.js'
 import { parseWriteOptions } from '../options/write-options.js'
+import type { CallSequencer } from '../store/call-sequencer.js'
 import { type DatabaseStore, getAt } from '../store/database-store.js'
-import type { OrderedCalls } from '../store/ordered-calls.js'
-import type { LazyViewDeps } from '../transactions/lazy-view.js'
-import { noteWrite } from '../transactions/outer-writes.js'
+import type { TransactionProxyDeps } from '../transactions/lazy-transaction-proxy.js'
+import { noteWrite } from '../transactions/self-conflict-detector.js'
 import { afterOpening, withCancellation } from '../waiting.js'
 import { KeyUpdateQueues } from './key-update-queues.js'
-import { lifetimeOf, runChange, type UpdateCall, type Updated, type UpdateOptions } from './update-call.js'
-import type { HookedView } from './update-round.js'
+import type { HookedView } from './read-modify-write-round.js'
+import { lifetimeOf, runChange, type UpdateCall, type UpdateOptions, type UpdateResult } from './update-call.js'
 
 type Options = UpdateOptions<unknown, unknown>
 
 /** The private parts of a database that `update` needs. */
-export interface UpdateHost extends LazyViewDeps<HookedView> {
-  readonly db: Level & LazyViewDeps<HookedView>['db']
-  readonly calls: OrderedCalls
+export interface UpdateHost extends TransactionProxyDeps<HookedView> {
+  readonly db: Level & TransactionProxyDeps<HookedView>['db']
+  readonly calls: CallSequencer
   opened(): DatabaseStore
   levelOf(sublevel: unknown): Level
   storedKeyOf(key: unknown, options: Options): Key
@@ -28,7 +28,7 @@ export interface UpdateHost extends LazyViewDeps<HookedView> {
 }
 
 /** Implements `Cordillera.update` for one database or transaction. */
-export class Updates {
+export class UpdateExecutor {
   readonly #host: UpdateHost
   readonly #queues: KeyUpdateQueues
 
@@ -69,7 +69,7 @@ export class Updates {
     given: unknown,
     options: Options,
     { level, change, cancellation, context }: Pick<UpdateCall, 'level' | 'change' | 'cancellation' | 'context'>,
-  ): Promise<Updated> {
+  ): Promise<UpdateResult> {
     const { db, prefix, opened, storedKeyOf, syncIf } = this.#host
     const store = opened()
     if (level.status !== 'open') throw notOpen(level)
@@ -91,7 +91,7 @@ export class Updates {
   }
 
   /** A transaction has its own snapshot and buffer, so each call is a `get` and a `put`. */
-  async #inTransaction(store: DatabaseStore, call: UpdateCall): Promise<Updated> {
+  async #inTransaction(store: DatabaseStore, call: UpdateCall): Promise<UpdateResult> {
     const { storedKey, cancellation } = call
     const { calls } = this.#host
     const ready = new Deferred<number>()

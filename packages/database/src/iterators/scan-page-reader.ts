@@ -3,7 +3,7 @@ import { type KeySpan, type ScanEntry, type ScanPlan, spanContains } from '@cord
 import { isEmptySpan } from '../options/key-span.js'
 import type { DatabaseStore } from '../store/database-store.js'
 
-export interface PageReaderOptions {
+export interface ScanPageReaderOptions {
   /** With a clock, the wait for the snapshot counts against the deadline of the first page. */
   readonly store: Pick<DatabaseStore, 'scan'> & Partial<Pick<DatabaseStore, 'clock'>>
   readonly span: KeySpan
@@ -33,8 +33,8 @@ const NOTHING: readonly ScanEntry[] = []
  * Reads a span page by page at one snapshot. Pages start small and grow, so that both short and
  * long scans are cheap. A long scan prefetches one page.
  */
-export class PageReader {
-  readonly #options: PageReaderOptions
+export class ScanPageReader {
+  readonly #options: ScanPageReaderOptions
   #remaining: KeySpan
   #pageEntries: number
   /** Entries read since the last seek. */
@@ -44,7 +44,7 @@ export class PageReader {
   /** Detects pages that were requested before a seek. */
   #seekCount = 0
 
-  constructor(options: PageReaderOptions) {
+  constructor(options: ScanPageReaderOptions) {
     this.#options = options
     this.#remaining = options.span
     this.#pageEntries = options.pageEntries ?? firstPageEntries(options.limit)
