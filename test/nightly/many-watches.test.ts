@@ -147,7 +147,7 @@ test(`${RANGES} watched ranges stay quiescent`, { timeout: 900_000 }, async () =
   await untilQuiescent()
   const reader = await new WatchStreamChecker().open(nodes[0]!, 'progressMs=1000', 1)
   await untilQuiescent()
-  // Each event needs an answer for every range. The pauses include the feed's periodic questions.
+  // Each event needs an answer for every range. The pauses include the feed's periodic queries.
   for (let n = 0; n < 3; n++) {
     await put(nodes[1]!.url, 'a', `${n}`)
     for (let sample = 0; sample < 55; sample++) expect(await quiescent()).toBeGreaterThan(RANGES * 0.98)

@@ -46,7 +46,7 @@ export const backupMutants = [
     name: 'watch-resumes-in-a-lost-history',
     row: 'rule: a watch never resumes at a version that the database did not have',
     file: 'packages/watch/src/feeds/change-feed.ts',
-    find: 'this.#skipped.check(since)',
+    find: 'this.#lostHistory.check(since)',
     put: '',
     test: 'packages/simulator/src/scenarios/old-copies',
   },

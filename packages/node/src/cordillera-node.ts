@@ -33,7 +33,7 @@ import type { Router } from '@cordillera/router'
 import { defineRpc, type PeerHandlers, PeerLinks, RpcEndpoint, refusingHandlers, schema } from '@cordillera/rpc'
 import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
 import { type ReadSnapshotTracker, refreshSafePoint, type SystemRange } from '@cordillera/timestamps'
-import { NodeWatches } from '@cordillera/watch'
+import { WatchService } from '@cordillera/watch'
 import * as v from 'valibot'
 import {
   encodeWelcome,
@@ -110,7 +110,7 @@ export class CordilleraNode {
   readonly #rpc: RpcEndpoint
   readonly #data: DataPath
   readonly #members: NodeMembership
-  readonly #watches: NodeWatches
+  readonly #watches: WatchService
   readonly #startupCampaigner: StartupCampaigner
   readonly #maintenance: StoreMaintenance
   readonly #controlPlane: ControlPlane
@@ -288,7 +288,7 @@ export class CordilleraNode {
       decommissioned,
     })
     this.#members = members
-    this.#watches = new NodeWatches({
+    this.#watches = new WatchService({
       rpc,
       links,
       replicas,

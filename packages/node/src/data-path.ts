@@ -5,7 +5,7 @@ import { MultiRaftHost, SyncLocalReader } from '@cordillera/replicas'
 import { Router, type RouterOptions } from '@cordillera/router'
 import { RangeDirectory } from '@cordillera/rpc'
 import { type SystemRange, TimestampClient, TimestampOracle } from '@cordillera/timestamps'
-import type { NodeWatches } from '@cordillera/watch'
+import type { WatchService } from '@cordillera/watch'
 import type { NodeMembership } from './joining/node-membership.js'
 import type { NodeHealth } from './node-health.js'
 import { nodeRangeSender } from './node-range-sender.js'
@@ -27,7 +27,7 @@ export interface DataPathDeps
   readonly distanceTo: NodeMembership['distanceTo']
   peerClocks(): NodeHealth['stats']['clockMonitor'] | undefined
   finder(): RangeOperations['finder']
-  watches(): NodeWatches
+  watches(): WatchService
   readonly seekProtocol: RouterOptions['seekProtocol']
   onSystemLeadership(range: SystemRange | undefined): void
   /** Called after the router has learned the new descriptors of this node's replicas. */
@@ -114,7 +114,7 @@ export class DataPath {
         this.router.learn(descriptors)
         deps.onDescriptors()
       },
-      onRecorded: (recording, changes) => deps.watches().notices.onRecorded(recording, changes),
+      onRecorded: (recording, changes) => deps.watches().notifier.onRecorded(recording, changes),
       onStoreChanged: deps.onStoreChanged,
       onFatal: deps.onFatal,
     })

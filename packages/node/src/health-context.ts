@@ -12,7 +12,7 @@ import type { StoreMonitor } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import type { TimestampClient, TimestampOracle } from '@cordillera/timestamps'
-import type { NodeWatches } from '@cordillera/watch'
+import type { WatchService } from '@cordillera/watch'
 import type { NodeConfig, NodePlatform } from './config.js'
 import type { DamageHistory } from './health-stats/damage-history.js'
 import type { MemberIdentity } from './joining/cluster-bootstrap.js'
@@ -46,7 +46,7 @@ export interface HealthContext extends Omit<PlacementContext, 'table'> {
   readonly heartbeats: StoreHeartbeatSender
   readonly reachability: LeaderReachability
   readonly upgrades: UpgradeCoordinator
-  readonly watches: NodeWatches
+  readonly watches: WatchService
   /** Knows how far the backups that follow the cluster lag behind. */
   readonly backups: ClusterConfigBackup
   /** `draining` while the node drains, and otherwise what the placement driver last said. */

@@ -1,6 +1,6 @@
 /** The change feed of a node, and its counterpart in a client. See the README. */
 
-export { RemoteFeed } from './clients/remote-feed.js'
+export { RemoteChangeFeed } from './clients/remote-change-feed.js'
 export { WatchCursor } from './cursors/watch-cursor.js'
 export { WATCHES_PER_CLIENT_MAX } from './messages/watch-calls.js'
-export { NodeWatches } from './node-watches.js'
+export { WatchService } from './watch-service.js'

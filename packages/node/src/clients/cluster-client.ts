@@ -36,7 +36,7 @@ import {
   type Transport,
 } from '@cordillera/rpc'
 import { type ReadSnapshotTracker, TimestampClient } from '@cordillera/timestamps'
-import { RemoteFeed, WATCHES_PER_CLIENT_MAX, WatchCursor } from '@cordillera/watch'
+import { RemoteChangeFeed, WATCHES_PER_CLIENT_MAX, WatchCursor } from '@cordillera/watch'
 import type { NodeConfig } from '../config.js'
 import {
   CHECK_WRITABLE,
@@ -93,7 +93,7 @@ export class ClusterClient {
   readonly #addresses: NodeAddressTracker
   readonly #timestamps: TimestampClient
   readonly #ranges: RangeDirectory
-  readonly #feed: RemoteFeed
+  readonly #feed: RemoteChangeFeed
   readonly #cursors = new Set<WatchCursor>()
   readonly #id: NodeId
   readonly #served = new Deferred()
@@ -185,7 +185,7 @@ export class ClusterClient {
     }
     this.spans = new SpanAdminClient({ rpc, clock, random, nodes, refreshSafePoint })
     const isBackedUp = (node: NodeId): boolean => this.#links.isBackedUp(node)
-    this.#feed = new RemoteFeed({ rpc, clock, nodes: () => this.#addresses.up(), isBackedUp })
+    this.#feed = new RemoteChangeFeed({ rpc, clock, nodes: () => this.#addresses.up(), isBackedUp })
     this.#ranges = new RangeDirectory({
       rangeSender: {
         self: this.#id,

@@ -282,13 +282,9 @@ const INTERNAL_METRICS = [
   counter(
     'watch_changes_received_total',
     'Changes that this node fetched for its watches',
-    ({ watches }) => watches.questioner.changesReceived,
+    ({ watches }) => watches.poller.changesReceived,
   ),
-  counter(
-    'watch_questions_total',
-    'Requests for changes that this node made',
-    ({ watches }) => watches.questioner.questions,
-  ),
+  counter('watch_queries_total', 'Requests for changes that this node made', ({ watches }) => watches.poller.queries),
 ] as const
 
 const ALL_METRICS = [...NODE_METRICS, ...INTERNAL_METRICS]

@@ -25,7 +25,7 @@ test('a client can make only a few of the calls that a node handles', async () =
     'compact',
     'log-in',
     'need-protocol',
-    'parcel-slice',
+    'payload-chunk',
     'presplit',
     'ranges',
     'read-config',

@@ -218,7 +218,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     await world.until(() => watcher.events.length === 1, 11_000)
   })
 
-  it('asks at once when a node that may owe it a notice dies', async () => {
+  it('asks at once when a node that may owe it a notification dies', async () => {
     world = await WatchFixture.start({ ranges: 1 })
     const leader = world.leaderOf('1')
     const watcher = await world.watch({}, leader.node)

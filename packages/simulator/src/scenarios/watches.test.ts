@@ -42,10 +42,10 @@ describe('a watch', { timeout: 60_000 }, () => {
     const write = async (value: string) => {
       for (const key of ['1', '2']) await world.put(key, value)
       await world.pass(50)
-      return world.sum('watch_questions_total')
+      return world.sum('watch_queries_total')
     }
-    const questions = await write('a')
-    expect([await write('b'), await write('c')]).toEqual([questions, questions])
+    const queries = await write('a')
+    expect([await write('b'), await write('c')]).toEqual([queries, queries])
     expect(low.events).toEqual(['put 1=a', 'put 1=b', 'put 1=c'])
     expect(high.events).toEqual(['put 2=', 'put 2=', 'put 2='])
   })
@@ -185,15 +185,15 @@ describe('the cost of watches', { timeout: 60_000 }, () => {
     expect(world.sum('watch_changes_recorded_total')).toBe(3)
   })
 
-  it('a write costs its leader one question per node, however many clients watch', async () => {
+  it('a write costs its leader one query per node, however many clients watch', async () => {
     world = await WatchFixture.start({ ranges: 1 })
     const watchers = [await world.watch()]
     for (let i = 0; i < 12; i++) watchers.push(await world.watch({}, await world.connect()))
     await world.pass(100)
-    const before = world.sum('watch_questions_total')
+    const before = world.sum('watch_queries_total')
     await world.put('1', 'a')
     await world.until(() => watchers.every(({ events }) => events.length === 1), 100)
-    expect(world.sum('watch_questions_total') - before).toBeLessThanOrEqual(3)
+    expect(world.sum('watch_queries_total') - before).toBeLessThanOrEqual(3)
   })
 
   it('a client watches many keys over one parked call', async () => {

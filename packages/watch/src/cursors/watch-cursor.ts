@@ -11,9 +11,9 @@ import {
 } from '@cordillera/base'
 import { joinSpans, type KeySpan, shortenBound } from '@cordillera/ranges'
 import { type HeldBy, type Router, spanOfBuckets, type Watch, type WatchItem, type WatchPlan } from '@cordillera/router'
-import { NO_PROGRESS, OUTAGE, type Page, type PageSource } from '../messages/page.js'
-import { type TimestampDeps, tryOpenSnapshot, tryTimestamp } from '../waiting.js'
-import { ExistingEntries } from './existing-entries.js'
+import { type ChangePage, NO_PROGRESS, OUTAGE, type PageSource } from '../messages/change-page.js'
+import { type TimestampDeps, tryOpenSnapshot, tryTimestamp } from '../try-timestamp.js'
+import { WatchInitialScan } from './watch-initial-scan.js'
 
 export interface CursorDeps extends TimestampDeps {
   readonly feed: PageSource
@@ -40,10 +40,10 @@ export class WatchCursor implements Watch {
   #onConsumer: (() => void) | undefined
   #progressTimer: Timer | undefined
   /** Ends the wait for a page. */
-  #interrupt: ((page: Page) => void) | undefined
+  #interrupt: ((page: ChangePage) => void) | undefined
   /** The versions of `sync()` calls that no item has reached yet, ascending. */
   #syncs: Version[] = []
-  #entries: ExistingEntries | undefined
+  #initialScan: WatchInitialScan | undefined
   #held: { readonly by: HeldBy; readonly sinceMs: number } | undefined
   /** Set once. From then on, the cursor is not in `cursors` and no call of `next()` is pending. */
   #end: { readonly error: unknown; readonly isClosed: boolean } | undefined
@@ -96,7 +96,7 @@ export class WatchCursor implements Watch {
     if (this.#end !== undefined) return
     this.#end = { error, isClosed }
     this.#deps.cursors.delete(this)
-    this.#entries?.release()
+    this.#initialScan?.release()
     this.#started.reject(error)
     this.#takeConsumer()?.reject(error)
   }
@@ -121,7 +121,7 @@ export class WatchCursor implements Watch {
   /** The watch begins at a timestamp that was taken after all ranges began to record. */
   async #begin(): Promise<void> {
     await this.#readUntilProgress(null, 0)
-    if (this.#plan.initial) return this.#yieldExistingEntries()
+    if (this.#plan.initial) return this.#yieldInitialScan()
     this.version = await this.#timestamp()
     this.#started.resolve(this.version)
   }
@@ -145,22 +145,22 @@ export class WatchCursor implements Watch {
     await this.#yield(page.items, page.through)
   }
 
-  async #yieldExistingEntries(): Promise<void> {
+  async #yieldInitialScan(): Promise<void> {
     const spans = [spanOfBuckets(this.#plan)]
     const at = await this.#timestamp((deps) => tryOpenSnapshot(deps, spans))
-    const entries = new ExistingEntries(this.#deps, this.#plan, at, spans)
-    this.#entries = entries
+    const initialScan = new WatchInitialScan(this.#deps, this.#plan, at, spans)
+    this.#initialScan = initialScan
     this.#started.resolve(at)
     try {
       for (let isLast = false; !isLast; ) {
         await this.#untilAsked()
-        const item = await entries.tryRead()
+        const item = await initialScan.tryRead()
         this.#noteHeld(item === undefined ? OUTAGE : undefined)
         isLast = item !== undefined && !item.more
         if (item !== undefined) await this.#yield([item], isLast ? at : 0)
       }
     } finally {
-      entries.release()
+      initialScan.release()
     }
   }
 
@@ -180,16 +180,16 @@ export class WatchCursor implements Watch {
     if (all.length > 0) this.#takeConsumer()?.resolve(all)
   }
 
-  async #readUntilProgress(since: Version | null, wanted: Version): Promise<Page> {
+  async #readUntilProgress(since: Version | null, wanted: Version): Promise<ChangePage> {
     for (;;) {
       const page = await this.#read(since, wanted)
       if (page.through > 0) return page
     }
   }
 
-  async #read(since: Version | null, wanted: Version): Promise<Page> {
+  async #read(since: Version | null, wanted: Version): Promise<ChangePage> {
     this.#throwIfEnded()
-    const page = await new Promise<Page>((resolve, reject) => {
+    const page = await new Promise<ChangePage>((resolve, reject) => {
       this.#interrupt = resolve
       const { values, renewals = false, user } = this.#plan
       this.#deps.feed.read({ spans: this.#spans, values, since, wanted, renewals, user }).then(resolve, reject)

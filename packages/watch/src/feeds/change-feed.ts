@@ -1,32 +1,32 @@
 import { CordilleraError, countWhile, sleep } from '@cordillera/base'
 import { joinSpans, type KeySpan, subtractSpans } from '@cordillera/ranges'
 import {
+  type ChangePage,
   OUTAGE,
-  type Page,
   type PageRequest,
   type PageSource,
-  type Watched,
+  type WatchedSpans,
   withoutRenewals,
-} from '../messages/page.js'
-import type { Notice } from '../messages/watch-calls.js'
-import { NoticeListener } from '../notices/notice-listener.js'
-import { CallQueue } from '../questions/call-queue.js'
-import type { Questioner } from '../questions/questioner.js'
-import { tryTimestamp } from '../waiting.js'
+} from '../messages/change-page.js'
+import type { ChangeNotification } from '../messages/watch-calls.js'
+import { ChangeNotificationListener } from '../notifications/change-notification-listener.js'
+import type { ChangePoller } from '../polling/change-poller.js'
+import { RequestBatcher } from '../polling/request-batcher.js'
+import { tryTimestamp } from '../try-timestamp.js'
 import type { WatchContext } from '../watch-context.js'
-import { FeedMemory } from './feed-memory.js'
-import { ItemMemory } from './recent-items.js'
-import { SkippedVersions } from './skipped-versions.js'
-import { type FeedContext, SpanFeed } from './span-feed.js'
+import { FeedMemoryQuota } from './feed-memory-quota.js'
+import { LostHistoryDetector } from './lost-history-detector.js'
+import { ChangeBufferBudget } from './recent-change-buffer.js'
+import { type FeedContext, SpanChangeFeed } from './span-change-feed.js'
 
 /**
- * Every span asks this often, even without a notice. That keeps a quiet watch within the 15 s of
- * history that a store keeps when space is short.
+ * Every span asks this often, even without a notification. That keeps a quiet watch within the 15 s
+ * of history that a store keeps when space is short.
  */
 const REFRESH_MS = 10_000
 /**
- * Calls for notices carry these spans to every node. Joining more of them only causes needless
- * notices.
+ * Calls for notifications carry these spans to every node. Joining more of them only causes
+ * needless notifications.
  */
 const LISTENED_SPANS_MAX = 64
 /** How long a read pauses if the budget has no room for its feed. The watch then reads again. */
@@ -38,15 +38,17 @@ const CACHE_USER = -1
  */
 const SLOW_ROUNDS = { callsMax: 8, requestsPerCallMax: 1 }
 
-/** Serves all watches of a node and of its clients, with one `SpanFeed` for each watched span. */
+/**
+ * Serves all watches of a node and of its clients, with one `SpanChangeFeed` for each watched span.
+ */
 export class ChangeFeed implements PageSource {
   readonly #context: FeedContext
-  readonly #listener: NoticeListener
-  readonly #skipped: SkippedVersions
-  readonly #feeds = new Map<string, SpanFeed>()
-  readonly #feedMemory: FeedMemory
+  readonly #listener: ChangeNotificationListener
+  readonly #lostHistory: LostHistoryDetector
+  readonly #feeds = new Map<string, SpanChangeFeed>()
+  readonly #feedMemory: FeedMemoryQuota
   /** Saves a local watch from building its feed's name for every page. */
-  readonly #names = new WeakMap<Watched['spans'], string>()
+  readonly #names = new WeakMap<WatchedSpans['spans'], string>()
   #listened: readonly KeySpan[] = []
   /** True if `#listened` may cover more than the feeds need. It is rebuilt once a second. */
   #isListenedLoose = false
@@ -54,15 +56,15 @@ export class ChangeFeed implements PageSource {
   #refreshedAtMs = 0
   #isClosed = false
 
-  constructor(context: WatchContext, questioner: Questioner) {
-    const slowRounds: FeedContext['slowRounds'] = new CallQueue(context.clock, SLOW_ROUNDS, (rounds) =>
+  constructor(context: WatchContext, poller: ChangePoller) {
+    const slowRounds: FeedContext['slowRounds'] = new RequestBatcher(context.clock, SLOW_ROUNDS, (rounds) =>
       Promise.all(rounds.map((round) => round())),
     )
-    const memory = new ItemMemory(context.links.clientBudget.openWatch(CACHE_USER), context.memoryBytesMax)
-    this.#context = { questioner, slowRounds, memory, ...context }
-    this.#feedMemory = new FeedMemory(context.links.clientBudget.pool.node)
-    this.#skipped = new SkippedVersions(context)
-    this.#listener = new NoticeListener(context, (notice) => this.#onNotice(notice))
+    const memory = new ChangeBufferBudget(context.links.clientBudget.openWatch(CACHE_USER), context.memoryBytesMax)
+    this.#context = { poller, slowRounds, memory, ...context }
+    this.#feedMemory = new FeedMemoryQuota(context.links.clientBudget.pool.node)
+    this.#lostHistory = new LostHistoryDetector(context)
+    this.#listener = new ChangeNotificationListener(context, (notification) => this.#onNotification(notification))
   }
 
   get heldSpans(): number {
@@ -73,15 +75,16 @@ export class ChangeFeed implements PageSource {
     return this.#context.memory.held.bytes
   }
 
-  async read(request: PageRequest): Promise<Page> {
+  async read(request: PageRequest): Promise<ChangePage> {
     const { since, wanted } = request
     // A range that is closed at a future timestamp would accept no write until then.
     if (wanted > this.#context.timestamps.newestKnown && (await tryTimestamp(this.#context, wanted)) === 0) {
       return { items: [], through: 0, heldBy: OUTAGE }
     }
     if (since !== null) {
-      if (!this.#skipped.isLoaded && !(await this.#skipped.tryLoad())) return { items: [], through: 0, heldBy: OUTAGE }
-      this.#skipped.check(since)
+      if (!this.#lostHistory.isLoaded && !(await this.#lostHistory.tryLoad()))
+        return { items: [], through: 0, heldBy: OUTAGE }
+      this.#lostHistory.check(since)
     }
     const feed = this.#tryFeedOf(request)
     if (feed === undefined) {
@@ -108,7 +111,7 @@ export class ChangeFeed implements PageSource {
     this.#listener.addNewNodes()
     if (clock.now() - this.#refreshedAtMs < Math.min(REFRESH_MS, stateStore.changes.limits.watchHistoryMs / 4)) return
     this.#refreshedAtMs = clock.now()
-    this.#onNotice({ version: timestamps.newestKnown, keys: null })
+    this.#onNotification({ version: timestamps.newestKnown, keys: null })
   }
 
   close(): void {
@@ -121,7 +124,7 @@ export class ChangeFeed implements PageSource {
     this.#feeds.clear()
   }
 
-  #tryFeedOf(request: PageRequest): SpanFeed | undefined {
+  #tryFeedOf(request: PageRequest): SpanChangeFeed | undefined {
     const { spans, values } = request
     if (this.#isClosed) throw new CordilleraError('CLOSED')
     const name = this.#names.get(spans) ?? nameOf(request)
@@ -134,12 +137,12 @@ export class ChangeFeed implements PageSource {
       this.#listenSoon([...this.#listened, ...spans])
       this.#isListenedLoose ||= this.#listened.length === LISTENED_SPANS_MAX
     }
-    const feed = new SpanFeed(this.#context, { spans, values })
+    const feed = new SpanChangeFeed(this.#context, { spans, values })
     this.#feeds.set(name, feed)
     return feed
   }
 
-  /** Runs before the first question of a new feed, which has to wait for a timestamp. */
+  /** Runs before the first query of a new feed, which has to wait for a timestamp. */
   #listenSoon(spans: readonly KeySpan[]): void {
     this.#listened = joinSpans(spans, LISTENED_SPANS_MAX)
     if (this.#isListenDue) return
@@ -150,7 +153,7 @@ export class ChangeFeed implements PageSource {
     })
   }
 
-  #onNotice({ version, keys }: Notice): SpanFeed[] {
+  #onNotification({ version, keys }: ChangeNotification): SpanChangeFeed[] {
     if (version === 0) return []
     const sorted = keys?.toSorted()
     const isConcerned = ({ start, end }: KeySpan): boolean =>
@@ -162,6 +165,6 @@ export class ChangeFeed implements PageSource {
 }
 
 /** Avoids JSON, whose escapes can make a bound six times as long. */
-function nameOf({ spans, values }: Watched): string {
+function nameOf({ spans, values }: WatchedSpans): string {
   return [values, ...spans.flatMap(({ start, end }) => [start.length, start, end.length, end])].join()
 }

@@ -4,14 +4,14 @@ import * as v from 'valibot'
 
 /**
  * A node answers a parked call after this long, even if nothing has happened. Each side thus
- * notices a dead partner, at the cost of one call per period while idle.
+ * detects a dead partner, at the cost of one call per period while idle.
  */
-export const PARKED_MS = 5_000
+export const LONG_POLL_MS = 5_000
 /**
  * After this long without a call, a node forgets what it kept for the caller. A caller can lose one
  * call to its timeout and still return in time.
  */
-export const FORGOTTEN_MS = 3 * PARKED_MS
+export const CALLER_EXPIRY_MS = 3 * LONG_POLL_MS
 /** The most that a link's backlog adds to a wait. At 1 Mbit/s, that is time for over 30 MiB. */
 export const BACKED_UP_MS_MAX = 300_000
 /**
@@ -37,22 +37,24 @@ const userSpans = v.pipe(
   v.check((spans) => areInOrder([SYSTEM_SPAN, ...spans])),
 )
 
-/** Lists of changes. If `ticket` is not 0, `bytes` is only the first slice. See `Parcels`. */
-export type Parcel = v.InferOutput<typeof parcel>
+/**
+ * Lists of changes. If `ticket` is not 0, `bytes` is only the first chunk. See `ChunkedReplies`.
+ */
+export type ChunkedPayload = v.InferOutput<typeof payload>
 const bytes = v.custom<Uint8Array>((value) => value instanceof Uint8Array)
-const parcel = v.object({ bytes, length: schema.count, ticket: schema.count })
+const payload = v.object({ bytes, length: schema.count, ticket: schema.count })
 
-export const SLICE = defineRpc({
-  name: 'parcel-slice',
+export const PAYLOAD_CHUNK = defineRpc({
+  name: 'payload-chunk',
   request: v.object({ ticket: schema.id, offset: schema.count }),
   reply: bytes,
   allowed: 'all-clients',
-  timeoutMs: PARKED_MS,
+  timeoutMs: LONG_POLL_MS,
 })
 
 /** Asks for the changes in a span list, after each span's `since` and up to an issued timestamp. */
-export type Question = Infer<typeof question>
-const question = v.object({
+export type ChangeQuery = Infer<typeof query>
+const query = v.object({
   spans: v.array(v.object({ ...span, since: version })),
   through: version,
   values: v.boolean(),
@@ -68,7 +70,7 @@ const question = v.object({
  * - `missing`: this replica lacks changes, but another one may have them.
  * - `unrecorded`: the range began to record the span later.
  */
-export type Part = Infer<typeof part>
+export type AnswerPart = Infer<typeof part>
 const part = v.object({
   ...span,
   since: version,
@@ -79,16 +81,16 @@ const part = v.object({
   isLeader: v.boolean(),
 })
 
-export interface Answer {
+export interface QueryAnswer {
   /** A span list. */
-  readonly parts: readonly Part[]
+  readonly parts: readonly AnswerPart[]
   readonly changes: readonly Change[]
 }
 
-export const NO_ANSWER: Answer = { parts: [], changes: [] }
+export const NO_ANSWER: QueryAnswer = { parts: [], changes: [] }
 
 export type PackedAnswers = Infer<typeof answers>
-const answers = v.object({ parts: v.array(v.array(part)), parcel })
+const answers = v.object({ parts: v.array(v.array(part)), payload })
 
 /** A range, and the id and term of the caller's replica, read after each `through` was issued. */
 export type CallerTerm = Infer<typeof callerTerm>
@@ -96,17 +98,17 @@ const callerTerm = v.tuple([schema.rangeId, schema.count, schema.count])
 
 export const CHANGES = defineRpc({
   name: 'changes',
-  request: v.object({ questions: v.array(question), terms: v.array(callerTerm) }),
+  request: v.object({ queries: v.array(query), terms: v.array(callerTerm) }),
   reply: answers,
-  timeoutMs: 2 * PARKED_MS,
+  timeoutMs: 2 * LONG_POLL_MS,
 })
 
 /** The state of a replica that records changes. Only a leader can be `idle`. */
-export type Report = Infer<typeof report>
+export type ReplicaActivityReport = Infer<typeof report>
 const report = v.object({
   replicaId: schema.count,
   term: schema.count,
-  idle: v.optional(v.object({ voters: v.array(schema.count), spans: question.entries.spans })),
+  idle: v.optional(v.object({ voters: v.array(schema.count), spans: query.entries.spans })),
 })
 
 /**
@@ -114,8 +116,8 @@ const report = v.object({
  * that have changed since the reply with `ticket`. With `isFirst`, all earlier reports are void
  * instead.
  */
-export const INVENTORY = defineRpc({
-  name: 'inventory',
+export const IDLE_RANGES = defineRpc({
+  name: 'idle-ranges',
   request: v.object({ through: version, ticket: schema.count }),
   reply: v.object({
     ticket: schema.count,
@@ -123,25 +125,28 @@ export const INVENTORY = defineRpc({
     reports: v.array(v.tuple([schema.rangeId, v.nullable(report)])),
     hasMore: v.boolean(),
   }),
-  timeoutMs: 2 * PARKED_MS,
+  timeoutMs: 2 * LONG_POLL_MS,
 })
 
 /** A hint that there are changes up to `version`. Null stands for any keys. */
-export type Notice = Pick<Infer<typeof CHANGED.reply>, 'version' | 'keys'>
+export type ChangeNotification = Pick<Infer<typeof CHANGED.reply>, 'version' | 'keys'>
 
-/** The question that a span feed would ask after its next notice, up to that notice's version. */
-export type StandingQuestion = Infer<typeof standingQuestion>
-const standingQuestion = v.pick(question, ['spans', 'values'])
+/**
+ * The query that a span feed would ask after its next notification, up to that notification's
+ * version.
+ */
+export type StandingQuery = Infer<typeof standingQuery>
+const standingQuery = v.pick(query, ['spans', 'values'])
 
 /**
  * Waits for changes in ranges that the callee leads. It replaces the caller's parked call. With
- * `isFirst`, the caller may have missed notices. The reply may answer the standing questions.
+ * `isFirst`, the caller may have missed notifications. The reply may answer the standing queries.
  */
 export const CHANGED = defineRpc({
   name: 'changed',
-  request: v.object({ spans: userSpans, isFirst: v.boolean(), standing: v.array(standingQuestion) }),
+  request: v.object({ spans: userSpans, isFirst: v.boolean(), standing: v.array(standingQuery) }),
   reply: v.object({ version, keys: v.nullable(v.array(v.string())), answers: v.optional(answers) }),
-  timeoutMs: 2 * PARKED_MS,
+  timeoutMs: 2 * LONG_POLL_MS,
 })
 
 /**
@@ -175,8 +180,8 @@ export const WATCH = defineRpc({
         error: v.optional(v.object({ code: v.string(), detail: v.string() })),
       }),
     ),
-    parcel,
+    payload,
   }),
   allowed: 'all-clients',
-  timeoutMs: 2 * PARKED_MS,
+  timeoutMs: 2 * LONG_POLL_MS,
 })

@@ -1,0 +1,181 @@
+import { Buffer } from 'node:buffer'
+import { assert, countWhile, type NodeId, type RangeId, type Version } from '@cordillera/base'
+import {
+  byStart,
+  byVersionAndKey,
+  type Change,
+  changeBytes,
+  clipSpans,
+  type KeySpan,
+  type SpanSince,
+  spanAt,
+  subtractSpans,
+  withValue,
+} from '@cordillera/ranges'
+import type { HeldBy, Router } from '@cordillera/router'
+import { bytesOf, type ChangePage, itemsOf } from '../messages/change-page.js'
+import type { AnswerPart, QueryAnswer } from '../messages/watch-calls.js'
+import type { IdleSpan } from './idle-span-index.js'
+
+/**
+ * How long to wait for an absent replica that may have changes which the others lack. That lets its
+ * node restart, before watches are told that the history is gone.
+ */
+const MISSING_MS_MAX = 20_000
+
+/** A span whose changes are known up to `since`. */
+export interface FrontierPiece extends SpanSince {
+  /** 0 if it is unknown, or if the piece covers several idle ranges. */
+  readonly rangeId: RangeId
+  /** The node to ask next, or 0 for all nodes. */
+  leader: NodeId
+  readonly isLocked: boolean
+  /** The nodes that lack the next changes, and when the first one said so. */
+  readonly missing: { readonly nodes: readonly NodeId[]; readonly atMs: number } | undefined
+}
+
+/**
+ * Puts answers together into one order of changes. It tracks how far each piece of the watched
+ * spans is known, and releases changes up to the lowest of these versions.
+ *
+ * Answers may come late, twice, and from any replica. A change counts only when an answer moves its
+ * key's piece past its version, which happens exactly once.
+ */
+export class SpanFrontier {
+  readonly spans: readonly KeySpan[]
+  /** No replica has the next changes of some piece. */
+  isCompacted = false
+  /** The reason is that a range began to record after the position. */
+  hasNewRecording = false
+  /** Sorted, disjoint, and together exactly the watched spans. A key's `since` never falls. */
+  #pieces: readonly FrontierPiece[]
+  /** All changes up to here have been released. Invariant: `#position <= since` of every piece. */
+  #position: Version
+  /** The changes above the position, sorted. */
+  readonly #pending: Change[] = []
+  /** The sum of `changeBytes` over `#pending`. */
+  #pendingBytes = 0
+
+  constructor(spans: readonly KeySpan[], since: Version) {
+    this.#position = since
+    this.spans = spans
+    this.#pieces = spans.map((span) => plainPiece(span, since))
+  }
+
+  get size(): number {
+    return this.#pieces.length
+  }
+
+  get isInOneRange(): boolean {
+    return this.#pieces.every(({ rangeId }) => rangeId !== 0 && rangeId === this.#pieces[0]!.rangeId)
+  }
+
+  heldBy(router: Router): HeldBy {
+    const last = this.#pieces.find(({ since }) => since === this.#position)
+    const rangeId = last && (last.rangeId || router.descriptorAt(last.start)?.rangeId)
+    return { rangeId: rangeId ?? 0, reason: last?.isLocked ? 'transaction' : 'unavailable' }
+  }
+
+  /** The pieces to ask about. With more than `bytesMax` waiting, only those that hold it back. */
+  behind(target: Version, bytesMax: number): FrontierPiece[] {
+    const needed = this.#pendingBytes > bytesMax ? this.#pending[0]!.version : target
+    return this.#pieces.filter(({ since }) => since < needed)
+  }
+
+  add(node: NodeId, { parts, changes }: QueryAnswer, nowMs: number): void {
+    if (parts.length === 0) return
+    const before = this.#pieces
+    const answered = parts.flatMap((part) =>
+      clipSpans(before, part).map((piece) => this.#next(piece, part, node, nowMs)),
+    )
+    this.#pieces = coalesce([...subtractSpans(before, parts), ...answered].sort(byStart))
+    for (const change of changes) {
+      const { key, version } = change
+      if (version <= spanAt(before, key)!.since || version > spanAt(this.#pieces, key)!.since) continue
+      this.#pending.push(change)
+      this.#pendingBytes += changeBytes(change)
+    }
+    if (changes.length > 0) this.#pending.sort(byVersionAndKey)
+  }
+
+  /** Takes a span list that is idle up to `through`. A piece that lacks a change stays behind. */
+  passIdle(spans: readonly IdleSpan[], through: Version): void {
+    const passed = spans.flatMap((idle) =>
+      clipSpans(this.#pieces, idle).map((piece) => {
+        if (idle.since <= piece.since) return plainPiece(piece, Math.max(piece.since, through))
+        // The leader may have changed since the idle-range poll, so it gets only the first query.
+        return piece.rangeId === 0 ? { ...piece, rangeId: idle.rangeId, leader: idle.leader } : piece
+      }),
+    )
+    this.#pieces = coalesce([...subtractSpans(this.#pieces, spans), ...passed].sort(byStart))
+  }
+
+  /** The version up to which all pieces are known, but at most `target`. */
+  reached(target: Version): Version {
+    return this.#pieces.reduce((lowest, { since }) => Math.min(lowest, since), target)
+  }
+
+  tryTake(target: Version): ChangePage | undefined {
+    const through = this.reached(target)
+    if (through <= this.#position) return undefined
+    assert((this.#pending[0]?.version ?? through) > this.#position, 'no change arrives after its version was released')
+    this.#position = through
+    const count = countWhile(this.#pending, ({ version }) => version <= through)
+    const changes = this.#pending.splice(0, count)
+    this.#pendingBytes -= bytesOf(changes)
+    assert(this.#pending.length > 0 || this.#pendingBytes === 0, 'the pending bytes match the pending changes')
+    return { items: itemsOf(copyValues(changes)), through }
+  }
+
+  #next(piece: FrontierPiece, part: AnswerPart, node: NodeId, nowMs: number): FrontierPiece {
+    const { start, end, since } = piece
+    const { rangeId, status } = part
+    const isLocked = status === 'locked'
+    if (part.since <= since && part.through > since)
+      return { ...plainPiece(piece, part.through), rangeId, leader: part.isLeader ? node : 0, isLocked }
+    if (part.since !== since) return piece
+    let { missing } = piece
+    if (status === 'unrecorded') {
+      this.isCompacted = true
+      this.hasNewRecording = true
+    }
+    if (status === 'missing') {
+      missing = { nodes: [...new Set(missing?.nodes).add(node)], atMs: missing?.atMs ?? nowMs }
+      if (missing.nodes.length >= part.replicas || nowMs - missing.atMs >= MISSING_MS_MAX) this.isCompacted = true
+    }
+    return { start, end, since, rangeId, leader: 0, isLocked, missing }
+  }
+}
+
+function plainPiece({ start, end }: KeySpan, since: Version): FrontierPiece {
+  return { start, end, since, rangeId: 0, leader: 0, isLocked: false, missing: undefined }
+}
+
+/** Joins the pieces of one range again, for example after a merge. */
+function coalesce(pieces: readonly FrontierPiece[]): FrontierPiece[] {
+  const joined: FrontierPiece[] = []
+  for (const piece of pieces) {
+    const last = joined.at(-1)
+    const isAlike =
+      last?.end === piece.start &&
+      last.rangeId === piece.rangeId &&
+      last.since === piece.since &&
+      last.missing === piece.missing
+    if (isAlike) joined[joined.length - 1] = { ...last, end: piece.end, isLocked: last.isLocked || piece.isLocked }
+    else joined.push(piece)
+  }
+  return joined
+}
+
+/** Items are kept for a while, and must not keep whole blocks and replies in memory. */
+function copyValues(changes: readonly Change[]): readonly Change[] {
+  const length = changes.reduce((sum, { value }) => sum + value.length, 0)
+  if (length === 0) return changes
+  const buffer = Buffer.allocUnsafeSlow(length)
+  let end = 0
+  return changes.map((change) => {
+    buffer.set(change.value, end)
+    end += change.value.length
+    return withValue(change, buffer.subarray(end - change.value.length, end))
+  })
+}
