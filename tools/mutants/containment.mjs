@@ -25,7 +25,7 @@ export const containmentMutants = [
   {
     name: 'half-a-change-is-flushed',
     row: 'rule: the memtable of a failed replica is never flushed',
-    file: 'packages/storage/src/state/flush/pending-flush.ts',
+    file: 'packages/storage/src/state/flush/dirty-replica-tracker.ts',
     find: ' && !replica.excluded)',
     put: ')',
     test: 'packages/replicas',

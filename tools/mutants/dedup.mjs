@@ -41,7 +41,7 @@ export const dedupMutants = [
   {
     name: 'idempotency-record-removed-too-early',
     row: '27, 35: a record is removed while a log replay may still need it',
-    file: 'packages/storage/src/state/idempotency-records.ts',
+    file: 'packages/storage/src/state/idempotency-record-store.ts',
     find: 'madeAt <= replica.flushedTenMinutesAgo',
     put: 'madeAt <= tenMinutesAgo',
     test: 'packages/storage/src/state/state-store.property',
@@ -52,6 +52,6 @@ export const dedupMutants = [
     file: 'packages/storage/src/state/snapshots/outgoing-snapshot.ts',
     find: 'RANGE_COLUMNS.map(',
     put: 'RANGE_COLUMNS.slice(0, 2).map(',
-    test: 'packages/storage/src/state/snapshots/raft-snapshots.test',
+    test: 'packages/storage/src/state/snapshots/raft-snapshot-store.test',
   },
 ]

@@ -119,7 +119,7 @@ export const mutants = [
   {
     name: 'log-without-fsync',
     row: '10: nothing is ever synced',
-    file: 'packages/storage/src/log/batch-writer.ts',
+    file: 'packages/storage/src/log/log-batch-writer.ts',
     find: 'return file.writeThrough(',
     put: 'return file.write(',
     test: 'packages/storage/src/log/group-commit',
@@ -185,7 +185,7 @@ export const mutants = [
   {
     name: 'applied-index-apart-from-the-data',
     row: '15: the applied index and the data are written separately',
-    file: 'packages/storage/src/state/flush/flusher.ts',
+    file: 'packages/storage/src/state/flush/memtable-flusher.ts',
     find: 'await catalog.write(batch, [...records, ...tombstones], writer)',
     put: 'await catalog.write(this.#deps.engine.batch(), [...records, ...tombstones], writer)\n      await batch.write()',
     test: 'packages/storage/src/state/state-store.test',

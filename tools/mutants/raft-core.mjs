@@ -98,7 +98,7 @@ export const raftCoreMutants = [
   {
     name: 'commit-stored-before-replacement',
     row: 'rule: the stored commit index never covers an entry that is being replaced',
-    file: 'packages/storage/src/log/logged-group.ts',
+    file: 'packages/storage/src/log/buffered-group-log.ts',
     find: '{ ...hardState, commitIndex: first.index - 1 }',
     put: 'hardState',
     test: 'packages/storage/src/log/group-log',

@@ -114,7 +114,7 @@ export const rangeMutants = [
   {
     name: 'merge-forgets-operations',
     row: '27: a merge drops the dedup table of the right range',
-    file: 'packages/storage/src/state/flush/pending-flush.ts',
+    file: 'packages/storage/src/state/flush/dirty-replica-tracker.ts',
     find: 'live.metadata.unite(right.metadata)',
     put: 'live.metadata',
     test: 'packages/storage/src/state',
@@ -178,7 +178,7 @@ export const rangeMutants = [
   {
     name: 'small-segment-grows-on-a-full-disk',
     row: 'rule: the log uses its prepared space before it extends a file',
-    file: 'packages/storage/src/log/batch-writer.ts',
+    file: 'packages/storage/src/log/log-batch-writer.ts',
     find: 'canLeave ? Math.min(allocatedBytes, segmentBytes) : segmentBytes',
     put: 'segmentBytes',
     test: 'packages/storage/src/log/small-segments',

@@ -128,16 +128,16 @@ export const regressionMutants = [
     file: 'packages/storage/src/state/snapshots/snapshot-files.ts',
     find: 'if (isLast) await this.#disk.syncDirectory()',
     put: '',
-    test: 'packages/storage/src/state/snapshots/raft-snapshots.test.ts',
+    test: 'packages/storage/src/state/snapshots/raft-snapshot-store.test.ts',
     title: 'installed atomically',
   },
   {
     name: 'lost-replica-clears-its-neighbour',
     row: 'rule: a damaged staged snapshot costs only its own replica',
-    file: 'packages/storage/src/state/snapshots/raft-snapshots.ts',
+    file: 'packages/storage/src/state/snapshots/raft-snapshot-store.ts',
     find: '{ ...installing, clears: descriptor }',
     put: 'installing',
-    test: 'packages/storage/src/state/snapshots/raft-snapshots.test.ts',
+    test: 'packages/storage/src/state/snapshots/raft-snapshot-store.test.ts',
     title: 'stays lost after a restart',
   },
   {
@@ -146,7 +146,7 @@ export const regressionMutants = [
     file: 'packages/storage/src/state/replica-catalog.ts',
     find: 'await catalog.write(engine.batch(), [])',
     put: '',
-    test: 'packages/storage/src/state/snapshots/raft-snapshots.test.ts',
+    test: 'packages/storage/src/state/snapshots/raft-snapshot-store.test.ts',
     title: 'does not keep an empty store from opening',
   },
   {
@@ -206,7 +206,7 @@ export const regressionMutants = [
   {
     name: 'merged-replica-not-listed',
     row: 'rule: a merged replica counts as removed before the merge is flushed',
-    file: 'packages/storage/src/state/flush/pending-flush.ts',
+    file: 'packages/storage/src/state/flush/dirty-replica-tracker.ts',
     find: 'this.#catalog.removed.add(right.replicaId)',
     put: '',
     test: 'packages/replicas/src/merges.test.ts',

@@ -8,7 +8,7 @@ const refused = {
 }
 const kept = {
   row: 'rule: a store keeps the old versions of a held span',
-  test: 'packages/storage/src/state/history.test',
+  test: 'packages/storage/src/state/mvcc-history.test',
   title: 'alone keeps old versions',
 }
 const steps = {
@@ -37,24 +37,24 @@ export const spanHoldMutants = [
   {
     name: 'flush-ignores-holds',
     ...kept,
-    file: 'packages/storage/src/state/flush/flusher.ts',
+    file: 'packages/storage/src/state/flush/memtable-flusher.ts',
     find: 'const oldest = safePoint.at(key)',
     put: 'const oldest = safePoint.highest',
   },
   {
     name: 'sweep-ignores-holds',
     ...kept,
-    file: 'packages/storage/src/state/history.ts',
+    file: 'packages/storage/src/state/mvcc-history.ts',
     find: 'safePoint.at(keyOfHistory(key))',
     put: 'safePoint.highest',
   },
   {
     name: 'raft-snapshot-leaves-the-safe-point',
     row: 'rule: a Raft snapshot brings the safe point of its sender',
-    file: 'packages/storage/src/state/snapshots/raft-snapshots.ts',
+    file: 'packages/storage/src/state/snapshots/raft-snapshot-store.ts',
     find: 'catalog.safePoint.max(head.safePoint)',
     put: 'catalog.safePoint',
-    test: 'packages/storage/src/state/snapshots/raft-snapshots.test',
+    test: 'packages/storage/src/state/snapshots/raft-snapshot-store.test',
     title: 'brings the safe point of each key',
   },
   {

@@ -17,8 +17,8 @@ export const stateMutants = [
   {
     name: 'dead-span-hides-a-later-put',
     row: 'rule: a put ends the dead span that scans skip',
-    file: 'packages/storage/src/state/memtable/memtables.ts',
-    find: 'this.#deadSpans.onWrites(descriptor, writes)',
+    file: 'packages/storage/src/state/memtable/memtable-list.ts',
+    find: 'this.#deletedSpans.onWrites(descriptor, writes)',
     put: '',
     test: 'packages/storage/src/state/scan.test.ts',
   },
@@ -33,7 +33,7 @@ export const stateMutants = [
   {
     name: 'every-scan-passes-the-dead-keys',
     row: 'rule: concurrent scans of a span pass its dead keys once',
-    file: 'packages/storage/src/state/memtable/memtables.ts',
+    file: 'packages/storage/src/state/memtable/memtable-list.ts',
     find: 'if (scan.tryFollow(earlier)) break',
     put: 'void earlier',
     test: 'packages/storage/src/state/scan.test.ts',
@@ -41,7 +41,7 @@ export const stateMutants = [
   {
     name: 'scan-follows-a-later-snapshot',
     row: 'rule: a dead span does not hold for older snapshots',
-    file: 'packages/storage/src/state/memtable/unflushed-scan.ts',
+    file: 'packages/storage/src/state/memtable/memtable-scan.ts',
     find: ' || own.at < other.at',
     put: '',
     test: 'packages/storage/src/state/scan.test.ts',
@@ -49,9 +49,9 @@ export const stateMutants = [
   {
     name: 'waiting-scan-loses-its-tombstones',
     row: 'rule: a scan that waits through a flush keeps its tombstones',
-    file: 'packages/storage/src/state/memtable/unflushed-scan.ts',
-    find: 'scout.entries.slice(0, count)',
-    put: 'scout.entries.slice(count, count)',
+    file: 'packages/storage/src/state/memtable/memtable-scan.ts',
+    find: 'leadScan.entries.slice(0, count)',
+    put: 'leadScan.entries.slice(count, count)',
     test: 'packages/storage/src/state/scan.test.ts',
   },
   {
@@ -68,12 +68,12 @@ export const stateMutants = [
     file: 'packages/storage/src/state/engine/row-checksum.ts',
     find: '=== (checksumOf(key, value) | 0) ? value : undefined',
     put: '=== (checksumOf(key, value) | 0) || key !== undefined ? value : undefined',
-    test: 'packages/storage/src/state/engine/checked-engine.test.ts',
+    test: 'packages/storage/src/state/engine/checksummed-engine.test.ts',
   },
   {
     name: 'missing-flush-not-noticed',
     row: 'rule: opening the state database detects lost writes',
-    file: 'packages/storage/src/state/engine/checked-engine.ts',
+    file: 'packages/storage/src/state/engine/checksummed-engine.ts',
     find: 'if (found < expected && !acceptsLoss) {',
     put: 'if (found < expected && !acceptsLoss && last < 0) {',
     test: 'packages/simulator/src/scenarios/damaged-state.test.ts',
@@ -121,7 +121,7 @@ export const stateMutants = [
   {
     name: 'lost-key-read-as-missing',
     row: 'rule: a key that was lost to damage is not reported as absent',
-    file: 'packages/storage/src/state/engine/checked-engine.ts',
+    file: 'packages/storage/src/state/engine/checksummed-engine.ts',
     find: 'if (this.#isLost(key, key)) throw lostKeys(key)',
     put: '',
     test: 'packages/cordillera/src/library/damaged-directory.test.ts',
@@ -145,7 +145,7 @@ export const stateMutants = [
   {
     name: 'copy-without-verifying',
     row: '57: a copy of a damaged replica outvotes the healthy one',
-    file: 'packages/storage/src/state/snapshots/raft-snapshots.ts',
+    file: 'packages/storage/src/state/snapshots/raft-snapshot-store.ts',
     find: 'return this.#deps.engine.verify([...rangeSpans(span), ...records])',
     put: 'return Promise.resolve()',
     test: 'packages/runtime/src/leveldb/damaged-blocks',

@@ -177,7 +177,7 @@ export const watchMutants = [
   {
     name: 'changes-flushed-last',
     row: 'rule: changes are durable no later than the applied index',
-    file: 'packages/storage/src/state/flush/flusher.ts',
+    file: 'packages/storage/src/state/flush/memtable-flusher.ts',
     find: 'parts[0]!.batch',
     put: 'parts.at(-1)!.batch',
     test: 'packages/storage/src/state/changes/',

@@ -29,7 +29,7 @@ const SLOW = [
   'packages/runtime/src/{leveldb/{classic-level-engine,engine-contract,verify-*},startup/start,tls/tls}.test.ts',
   'packages/server/src/{access/logins,hostile-clients,http-server,keys/batch-route,watch/watch-route}.test.ts',
   'packages/simulator/src/{checkers/linearizability,run-seed,scenarios/**/*}.test.ts',
-  'packages/storage/src/{log/recovery,state/history}.test.ts',
+  'packages/storage/src/{log/recovery,state/mvcc-history}.test.ts',
   'bench/**/*.test.mjs',
 ]
 /** These mock modules or change the state of the process, so each file needs a process of its own. */

@@ -31,7 +31,7 @@ import type { KeySpan } from '@cordillera/ranges'
 import type { MultiRaftHost, SyncLocalReader } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import { defineRpc, type PeerHandlers, PeerLinks, RpcEndpoint, refusingHandlers, schema } from '@cordillera/rpc'
-import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
+import { SharedRaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
 import { type ReadSnapshotTracker, refreshSafePoint, type SystemRange } from '@cordillera/timestamps'
 import { WatchService } from '@cordillera/watch'
 import * as v from 'valibot'
@@ -143,7 +143,7 @@ export class CordilleraNode {
     // The log opens before the replicas exist.
     let replicas: MultiRaftHost | undefined
     let space: DiskSpaceMeter | undefined
-    const log = await RaftLog.open({
+    const log = await SharedRaftLog.open({
       disk: platform.logDisk,
       clock,
       logger,
@@ -159,7 +159,7 @@ export class CordilleraNode {
       },
       onLogBytesMax: (groups) => replicas?.retention.onLogBytesMax(groups),
     })
-    if (config.skipsSyncs) stateStore.stayBehind(() => log.sync())
+    if (config.skipsSyncs) stateStore.syncLogBeforeWrites(() => log.sync())
     try {
       await restoreReplicas(opened, log, config.knownBatch)
       // Until the node has an identity, it has no links and only answers other joining nodes.

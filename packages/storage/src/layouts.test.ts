@@ -5,9 +5,9 @@ import { EntryType, sealEntry } from '@cordillera/raft-core'
 import { type Descriptor, encodeStoredValue, SafePoint } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import { MemoryDisk } from './disk/memory-disk.js'
-import { RaftLog } from './log/raft-log.js'
+import { SharedRaftLog } from './log/shared-raft-log.js'
 import { decodeManifest, encodeManifest } from './state/changes/change-manifest.js'
-import { ChangeRun } from './state/changes/change-run.js'
+import { SortedChangeRun } from './state/changes/sorted-change-run.js'
 import { dataKey } from './state/engine/engine-keys.js'
 import {
   decodeReplicaRecord,
@@ -39,7 +39,7 @@ const records: Record<ReplicaRecord['kind'], ReplicaRecord> = {
 async function writeLog(protocol: number): Promise<Uint8Array> {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
-  const log = await clock.run(RaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 14 }))
+  const log = await clock.run(SharedRaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 14 }))
   const group = log.createGroup(4)
   group.append([sealEntry(2, 1, EntryType.command, Buffer.alloc(20), protocol)], { term: 2, vote: 4, commitIndex: 1 })
   await clock.run(log.flush())
@@ -68,7 +68,7 @@ it.each(PROTOCOLS)('writes the recorded bytes of protocol %i, and reads them', a
   decoder.add(recorded('snapshot end', encoder.end()))
   expect(decoder.isComplete).toBe(true)
 
-  const run = new ChangeRun(3)
+  const run = new SortedChangeRun(3)
   for (const type of ['del', 'expire', 'put'] as const)
     run.add({ type, key: type, version: 8, value: Buffer.from('v') })
   run.put({ put: (key, row) => recorded(`changes ${key}`, row) }, protocol)

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { cpSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { RangeOperations } from '@cordillera/range-operations'
-import { ChangeLog, Expiries, StateCleaner, StateStore } from '@cordillera/storage'
+import { ChangeLog, ExpiredKeyFinder, StateGarbageCollector, StateStore } from '@cordillera/storage'
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
 import { open } from './open.js'
@@ -16,8 +16,8 @@ const RUN_BYTES = 5_000_000
 
 const SPIES = {
   flush: () => vi.spyOn(StateStore.prototype, 'flush'),
-  expiredKeys: () => vi.spyOn(Expiries.prototype, 'expiredKeys'),
-  planCompactions: () => vi.spyOn(StateCleaner.prototype, 'planCompactions'),
+  expiredKeys: () => vi.spyOn(ExpiredKeyFinder.prototype, 'expiredKeys'),
+  planCompactions: () => vi.spyOn(StateGarbageCollector.prototype, 'planCompactions'),
   collectChanges: () => vi.spyOn(ChangeLog.prototype, 'collect'),
 }
 
@@ -30,9 +30,11 @@ function spyOn(job: keyof typeof SPIES) {
 // However slow the machine is, no run lives to see a round of the background jobs.
 beforeEach(() => {
   const rounds = vi.spyOn(RangeOperations.prototype, 'onRound').mockImplementation(() => {})
-  const garbageOf = Object.getOwnPropertyDescriptor(StateCleaner.prototype, 'garbage')!.get!
-  const plans = vi.spyOn(StateCleaner.prototype, 'garbage', 'get').mockImplementation(function (this: StateCleaner) {
-    return Object.assign(garbageOf.call(this), { isPlanDue: () => false })
+  const compactionsOf = Object.getOwnPropertyDescriptor(StateGarbageCollector.prototype, 'compactions')!.get!
+  const plans = vi.spyOn(StateGarbageCollector.prototype, 'compactions', 'get').mockImplementation(function (
+    this: StateGarbageCollector,
+  ) {
+    return Object.assign(compactionsOf.call(this), { isPlanDue: () => false })
   })
   return () => {
     for (const spy of [rounds, plans]) spy.mockRestore()

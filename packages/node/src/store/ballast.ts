@@ -1,13 +1,13 @@
 import { type Logger, type Random, Semaphore } from '@cordillera/base'
 import { defaultReserveBytes, type StoreMonitor } from '@cordillera/replicas'
-import type { Disk, StateCleaner } from '@cordillera/storage'
+import type { Disk, StateGarbageCollector } from '@cordillera/storage'
 
 export interface BallastDeps {
   readonly disk: Disk
   readonly logger: Logger
   readonly random: Random
   readonly storeMonitor: Pick<StoreMonitor, 'freeBytes' | 'isShort' | 'isRoomWanted' | 'isLogBlocked'>
-  readonly cleaner: Pick<StateCleaner, 'compactionBytes'>
+  readonly cleaner: Pick<StateGarbageCollector, 'compactionBytes'>
 }
 
 const NAME = 'reserved-space'

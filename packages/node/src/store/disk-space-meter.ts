@@ -1,6 +1,6 @@
 import { type Logger, Semaphore } from '@cordillera/base'
 import type { StoreMonitor } from '@cordillera/replicas'
-import type { StateCleaner } from '@cordillera/storage'
+import type { StateGarbageCollector } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from '../config.js'
 import { Ballast } from './ballast.js'
 
@@ -8,7 +8,7 @@ export interface DiskSpaceMeterDeps {
   readonly platform: Pick<NodePlatform, 'logDisk' | 'identityDisk' | 'random'>
   readonly logger: Logger
   readonly storeMonitor: StoreMonitor
-  readonly cleaner: StateCleaner
+  readonly cleaner: StateGarbageCollector
   readonly config: Pick<NodeConfig, 'replicas'>
   isClosed(): boolean
 }

@@ -1,6 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import { isOutdated, isPartialSplitLog, isRightHalf, isSoleVoter } from '@cordillera/replicas'
-import type { Disk, RaftLog, ReplicaState, StateEngine, StateStore } from '@cordillera/storage'
+import type { Disk, ReplicaState, SharedRaftLog, StateEngine, StateStore } from '@cordillera/storage'
 import type { NodePlatform } from '../config.js'
 import { IDENTITY_FILE, type Identity, readIdentity } from '../joining/identity.js'
 import { initialReplicasOn } from '../joining/initial-replicas.js'
@@ -71,7 +71,11 @@ export async function openState(
  * A replica without peers cannot be replaced. Throws `STATE_DAMAGED` if such a replica's state
  * lacks entries that its log has dropped, and `LOG_DAMAGED` if its log is damaged or missing.
  */
-export async function restoreReplicas({ stateStore, lost }: OpenedState, log: RaftLog, knownBatch = 0): Promise<void> {
+export async function restoreReplicas(
+  { stateStore, lost }: OpenedState,
+  log: SharedRaftLog,
+  knownBatch = 0,
+): Promise<void> {
   if (log.recoveredBatch < knownBatch) {
     // The log has lost its end. Where a replica has peers, they notice that.
     for (const { replicaId } of [...stateStore.replicas.values()].filter(isSoleVoter)) {
@@ -117,7 +121,7 @@ function hasLostReplicas(stateStore: StateStore, { replicas }: ReplicaList): boo
 }
 
 /** Whether the replica has no peers, and its log is damaged or gone. */
-export function hasLostLog(replica: ReplicaState, log: RaftLog): boolean {
+export function hasLostLog(replica: ReplicaState, log: SharedRaftLog): boolean {
   if (!isSoleVoter(replica)) return false
   const group = log.groups.get(replica.replicaId)
   // A replica that has applied nothing may have no log yet.

@@ -1,5 +1,5 @@
 import { ManualClock, Protocol, silentLogger, sleep } from '@cordillera/base'
-import { MemoryDisk, type ReplicaRecords } from '@cordillera/storage'
+import { MemoryDisk, type ReplicaRecordStore } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { ReplicaListFile, readReplicaList } from './replica-list-file.js'
 
@@ -7,7 +7,7 @@ function store() {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
   const replicas = new Map<number, object>()
-  const records = { live: replicas, removed: new Set(), isDurable: () => true } as unknown as ReplicaRecords
+  const records = { live: replicas, removed: new Set(), isDurable: () => true } as unknown as ReplicaRecordStore
   const replicaList = new ReplicaListFile(disk, silentLogger, { current: Protocol.first })
   const add = (id: number): void => {
     const places = [{ replicaId: id, nodeId: 1, type: 'voter' }]

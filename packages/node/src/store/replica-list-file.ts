@@ -8,7 +8,7 @@ import {
   type ReplicaId,
 } from '@cordillera/base'
 import { type Descriptor, readDescriptor, writeDescriptor } from '@cordillera/ranges'
-import type { Disk, ReplicaRecords } from '@cordillera/storage'
+import type { Disk, ReplicaRecordStore } from '@cordillera/storage'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
 
 /**
@@ -51,7 +51,7 @@ export class ReplicaListFile {
   }
 
   /** Writes the changes that were put off, or whose write failed. */
-  onSecond(records: ReplicaRecords): void {
+  onSecond(records: ReplicaRecordStore): void {
     this.#entriesLeft = ENTRIES_PER_SEC
     this.write(records)
   }
@@ -60,7 +60,7 @@ export class ReplicaListFile {
    * Writes the file if the replicas have changed. Call this at every change. After a loss, an
    * unlisted replica depends on its log, so a change waits only beyond {@link ENTRIES_PER_SEC}.
    */
-  write(records: ReplicaRecords): void {
+  write(records: ReplicaRecordStore): void {
     this.#wasSkipped = this.#isWriting
     if (this.#isWriting || this.#entriesLeft <= 0 || this.#isCurrent(records)) return
     this.#entriesLeft -= records.live.size
@@ -89,7 +89,7 @@ export class ReplicaListFile {
     this.#wasSkipped = false
   }
 
-  #isCurrent(records: ReplicaRecords): boolean {
+  #isCurrent(records: ReplicaRecordStore): boolean {
     const { live, removed } = records
     if (live.size !== this.#written.size || removed.size !== this.#removedCount) return false
     for (const [replicaId, { descriptor }] of live) {

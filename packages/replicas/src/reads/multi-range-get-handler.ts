@@ -8,7 +8,7 @@ import {
   REQUEST_GAP_MS,
   type ReplicaTerm,
 } from '@cordillera/rpc'
-import { ReadWindow } from '@cordillera/storage'
+import { ReadBatchSizer } from '@cordillera/storage'
 import type { StoreContext } from '../context.js'
 import type { ReplyTo } from '../pending-proposals.js'
 import type { Replica } from '../replica.js'
@@ -65,7 +65,7 @@ export class MultiRangeGetHandler {
   readonly #waiting = new Set<Call>()
   /** Leaders whose round is too slow for a call. Their keys are deferred until a round ends. */
   readonly #stragglers = new Set<Replica>()
-  readonly #window = new ReadWindow()
+  readonly #window = new ReadBatchSizer()
   #slowReadsInFlight = 0
   #isSendScheduled = false
 

@@ -1,7 +1,7 @@
 import { hasCode, type Key, type Version } from '@cordillera/base'
 import { type ScanOverrides, type ScanPage, scanThrough, spanContains, type VersionedValue } from '@cordillera/ranges'
 import type { ReadRequest, ScannedReply, ScanRequest } from '@cordillera/rpc'
-import { isReadFailure, ReadWindow, type StateStore } from '@cordillera/storage'
+import { isReadFailure, ReadBatchSizer, type StateStore } from '@cordillera/storage'
 import type { ReplicaContext } from '../context.js'
 import type { ReplyTo } from '../pending-proposals.js'
 
@@ -16,7 +16,7 @@ const LOOK_UPS_MAX = 32
 export class ReadExecutor {
   slowReadsInFlight = 0
   readonly #replica: ReplicaContext
-  readonly #window = new ReadWindow()
+  readonly #window = new ReadBatchSizer()
 
   constructor(
     replica: ReplicaContext,

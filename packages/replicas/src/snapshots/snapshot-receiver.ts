@@ -182,7 +182,7 @@ export class SnapshotReceiver {
       if (free <= 0) break
       if (stream.phase !== 'waiting') continue
       if (this.#isOccupied(stream, stream.span)) {
-        this.#shared.stateStore.replicaRecords.hurryRemovals()
+        this.#shared.stateStore.replicaRecords.expediteRemovals()
         continue
       }
       if (!this.#tryGrant(stream, CREDITS)) continue

@@ -56,7 +56,7 @@ export class LogRetention {
     const mayHurry = !this.#couldHistoryFillDisk()
     const isUrgent = isOverfull && !isShort && mayHurry
     const isFull = flusher.isFull || flusher.unflushedBytes >= WAITING_FLUSHES_MAX * limits.stateFlushBytes
-    if (this.#flushing && (isUrgent || isFull) && mayHurry) flusher.hurry()
+    if (this.#flushing && (isUrgent || isFull) && mayHurry) flusher.expedite()
     if (flusher.isAwaitingSafePoint) this.#onWaiting()
     this.#reclaimer.onTick()
     if (this.#flushing || !canFlush) return
@@ -108,7 +108,7 @@ export class LogRetention {
   /** Called when the log is too large, with the groups that pin its oldest segment. */
   onLogBytesMax(groups: readonly ReplicaId[]): void {
     this.#overfull = new Set(groups)
-    this.#shared.stateStore.replicaRecords.hurryRemovals()
+    this.#shared.stateStore.replicaRecords.expediteRemovals()
   }
 
   /** Takes a leader's report. Indexes only rise, so a late report is harmless. */

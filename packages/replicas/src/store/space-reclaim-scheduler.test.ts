@@ -19,11 +19,11 @@ class ReclaimerFixture {
   readonly cleaner = {
     compactionBytes: 50 * MIB,
     holdsHistory: false,
-    garbage: {
+    compactions: {
       hasSteps: false,
       isPlanDue: (isShort: boolean, isCoolingDown: boolean) => this.unplanned > 0 && (isShort || !isCoolingDown),
       takeStep: () => {
-        this.cleaner.garbage.hasSteps = --this.planned > 0
+        this.cleaner.compactions.hasSteps = --this.planned > 0
         return {}
       },
     },
@@ -31,7 +31,7 @@ class ReclaimerFixture {
       this.jobs.push('plan')
       this.planned += this.unplanned
       this.unplanned = 0
-      this.cleaner.garbage.hasSteps = true
+      this.cleaner.compactions.hasSteps = true
     },
     compactStep: async () => {
       this.jobs.push('compact')

@@ -52,8 +52,8 @@ export class SpaceReclaimScheduler {
 
   /** True during a job, and in the pauses between the steps of a longer one. */
   get hasWork(): boolean {
-    const { garbage, holdsHistory } = this.#deps.stateStore.cleaner
-    return this.#isRunning || garbage?.hasSteps === true || (this.#isSweepUnfinished && holdsHistory)
+    const { compactions, holdsHistory } = this.#deps.stateStore.cleaner
+    return this.#isRunning || compactions?.hasSteps === true || (this.#isSweepUnfinished && holdsHistory)
   }
 
   onTick(): void {
@@ -66,7 +66,7 @@ export class SpaceReclaimScheduler {
     }
     // Most stores have a little history, and that is not worth the ballast.
     const hasHistory = cleaner.holdsHistory && this.#historyBytes >= FULL_BYTES
-    const hasWork = hasHistory || stateStore.flusher.hasUnflushedDeletes || cleaner.garbage?.hasSteps === true
+    const hasWork = hasHistory || stateStore.flusher.hasUnflushedDeletes || cleaner.compactions?.hasSteps === true
     storeMonitor.isRoomWanted = storeMonitor.isCramped && hasWork && !this.#hasRoom
     const nowMs = clock.now()
     for (let tries = 0; tries < this.#jobs.length && !this.#isRunning && nowMs >= this.#pausedUntilMs; tries++) {
@@ -103,7 +103,8 @@ export class SpaceReclaimScheduler {
   #tryPlan(): Promise<void> | undefined {
     const { clock, storeMonitor } = this.#deps
     const { cleaner } = this.#deps.stateStore
-    if (!cleaner.garbage?.isPlanDue(storeMonitor.isCramped, this.#isCoolingDown(this.#plannedAtMs))) return undefined
+    if (!cleaner.compactions?.isPlanDue(storeMonitor.isCramped, this.#isCoolingDown(this.#plannedAtMs)))
+      return undefined
     this.#plannedAtMs = clock.now()
     return cleaner.planCompactions(storeMonitor.isCramped)
   }
@@ -111,7 +112,7 @@ export class SpaceReclaimScheduler {
   #tryCompact(): Promise<void> | undefined {
     const { logger } = this.#deps
     const { cleaner } = this.#deps.stateStore
-    const step = cleaner.garbage?.hasSteps && this.#hasRoom ? cleaner.garbage.takeStep() : undefined
+    const step = cleaner.compactions?.hasSteps && this.#hasRoom ? cleaner.compactions.takeStep() : undefined
     return step && cleaner.compactStep(step).then(() => logger.debug('space-reclaimed', { bytes: step.bytes }))
   }
 
@@ -119,7 +120,7 @@ export class SpaceReclaimScheduler {
   #trySweep(): Promise<void> | undefined {
     const { clock } = this.#deps
     const { cleaner } = this.#deps.stateStore
-    if (!cleaner.garbage || !cleaner.holdsHistory || this.#isCoolingDown(this.#sweptAtMs)) return undefined
+    if (!cleaner.compactions || !cleaner.holdsHistory || this.#isCoolingDown(this.#sweptAtMs)) return undefined
     if (!this.#hasRoom) {
       this.#measureHistory().catch(() => {})
       return undefined

@@ -278,7 +278,7 @@ describe('a state store on classic-level', () => {
     store.advanceSafePoint(SafePoint.of(2))
     while (await store.cleaner.collectHistory());
     await store.cleaner.planCompactions(false)
-    while (store.cleaner.garbage!.hasSteps) await store.cleaner.compactStep(store.cleaner.garbage!.takeStep()!)
+    while (store.cleaner.compactions!.hasSteps) await store.cleaner.compactStep(store.cleaner.compactions!.takeStep()!)
     expect(store.get('b100')!.value).toHaveLength(value.length)
     await store.close()
     const tables = (await readdir(directory)).filter((name) => name.endsWith('.ldb'))

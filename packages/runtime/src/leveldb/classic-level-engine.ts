@@ -19,7 +19,7 @@ import {
   type EngineOwner,
   type EngineSnapshot,
   type LostKeys,
-  SizeSample,
+  SpanSizeSample,
   type StateEngine,
   spanOfKey,
 } from '@cordillera/storage'
@@ -59,7 +59,7 @@ interface EngineParts {
  * The state database on a real disk: LevelDB through `classic-level`. Every batch is synced.
  *
  * Keys are byte strings stored as UTF-8, which preserves their order and at most doubles their
- * length. LevelDB does not verify reads, so `CheckedEngine` adds a checksum to every row.
+ * length. LevelDB does not verify reads, so `ChecksummedEngine` adds a checksum to every row.
  */
 export class ClassicLevelEngine implements StateEngine {
   wasRepaired = false
@@ -223,7 +223,7 @@ export class ClassicLevelEngine implements StateEngine {
     // Created on first use, because the database holds on to every batch until it is written.
     let batch: Batch | undefined
     let bytes = 0
-    const sizes = new SizeSample()
+    const sizes = new SpanSizeSample()
     let largeRows: LargeRowExtent | undefined
     return {
       put: (key, value) => {

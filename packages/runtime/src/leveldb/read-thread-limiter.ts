@@ -1,5 +1,5 @@
 import type { Key } from '@cordillera/base'
-import { ReadWindow } from '@cordillera/storage'
+import { ReadBatchSizer } from '@cordillera/storage'
 
 type Rows = (Uint8Array | undefined)[]
 /** Reads keys of one snapshot in one trip through the thread pool. */
@@ -19,7 +19,7 @@ const TRIP_KEYS_MAX = 32
 export class ReadThreadLimiter {
   #free: number
   readonly #queue: (LookUp | (() => Promise<void>))[] = []
-  readonly #window = new ReadWindow()
+  readonly #window = new ReadBatchSizer()
   #isScheduled = false
 
   /** Takes half of a pool whose `UV_THREADPOOL_SIZE` is `poolSize`. Log syncs need the rest. */

@@ -1,6 +1,6 @@
 import { readdir } from 'node:fs/promises'
 import type { Span } from '@cordillera/ranges'
-import { SizeSample } from '@cordillera/storage'
+import { SpanSizeSample } from '@cordillera/storage'
 
 /**
  * Estimates the contents of LevelDB's write buffers, which its own sizes leave out. Each buffer has
@@ -9,7 +9,7 @@ import { SizeSample } from '@cordillera/storage'
 export class WriteBufferEstimator {
   readonly #directory: string
   /** By the number of the log file. */
-  readonly #samples = new Map<number, SizeSample>()
+  readonly #samples = new Map<number, SpanSizeSample>()
 
   constructor(directory: string) {
     this.#directory = directory
@@ -20,7 +20,7 @@ export class WriteBufferEstimator {
     return Math.max(...this.#samples.keys())
   }
 
-  async onWritten(batch: SizeSample): Promise<void> {
+  async onWritten(batch: SpanSizeSample): Promise<void> {
     await this.refresh()
     this.#samples.get(this.logNumber)?.addAll(batch)
   }
@@ -37,6 +37,6 @@ export class WriteBufferEstimator {
     const logs = names.filter((name) => /^\d+\.log$/.test(name)).map((name) => Number.parseInt(name, 10))
     if (logs.length === 0) return
     for (const log of this.#samples.keys()) if (log < Math.min(...logs)) this.#samples.delete(log)
-    for (const log of logs) if (!this.#samples.has(log)) this.#samples.set(log, new SizeSample())
+    for (const log of logs) if (!this.#samples.has(log)) this.#samples.set(log, new SpanSizeSample())
   }
 }

@@ -1,5 +1,5 @@
 import type { CordilleraNode } from '@cordillera/node'
-import { StateSizes } from '@cordillera/storage'
+import { SpanSizeEstimator } from '@cordillera/storage'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
 import { eventLoopTurns } from '../testing/event-loop-turns.js'
@@ -10,7 +10,7 @@ async function ready(nodes: number, ranges: number) {
   while (!world.isReady()) await world.clock.run(500)
   await world.clock.run(2_100)
   const sent = () => world.nodes().reduce((sum, node) => sum + node.metrics().peer_bytes_sent_total!, 0)
-  const sizeOf = vi.spyOn(StateSizes.prototype, 'sizeOf')
+  const sizeOf = vi.spyOn(SpanSizeEstimator.prototype, 'sizeOf')
   onTestFinished(() => sizeOf.mockRestore())
   const costOf = async <T>(look: (node: CordilleraNode) => Promise<T>) => {
     const before = sent()

@@ -12,7 +12,7 @@ export type DiskOperation = Exclude<
   'freeBytes' | 'freeBytesNow' | 'sizeBytes' | 'writeThrough' | 'close'
 >
 
-export interface Fault {
+export interface DiskFault {
   readonly operation: DiskOperation
   readonly code: 'EIO' | 'ENOSPC' | 'EMFILE'
   /** Default: any file. */
@@ -56,7 +56,7 @@ export interface WrittenAt {
 export class MemoryDisk implements Disk {
   readonly #clock: Clock
   readonly #latencyMs: (operation: DiskOperation, bytes: number) => number
-  readonly #faults: { readonly fault: Fault; times: number }[] = []
+  readonly #faults: { readonly fault: DiskFault; times: number }[] = []
   #names = new Map<string, MemoryFile>()
   #durableNames = new Map<string, MemoryFile>()
   #changes: DirectoryChange[] = []
@@ -163,7 +163,7 @@ export class MemoryDisk implements Disk {
     this.#crashCount++
   }
 
-  fail(fault: Fault): void {
+  fail(fault: DiskFault): void {
     this.#faults.push({ fault, times: fault.times ?? 1 })
   }
 

@@ -1,14 +1,18 @@
 import { assert } from '@cordillera/base'
-import type { GroupImage } from './group-image.js'
+import type { OnDiskGroupState } from './on-disk-group-state.js'
 import { SEGMENT_HEADER_BYTES } from './segment-format.js'
 import type { SegmentTable } from './segment-table.js'
 
 /**
- * Checks every image, and counts the segments' references again from scratch. `position` is where
- * the next batch goes in the active segment. This visits every run, so it is only for opening and
- * closing. It holds after any damage, because recovery cuts a damaged log at its first gap.
+ * Checks every on-disk state, and counts the segments' references again from scratch. `position` is
+ * where the next batch goes in the active segment. This visits every run, so it is only for opening
+ * and closing. It holds after any damage, because recovery cuts a damaged log at its first gap.
  */
-export function auditImages(images: Iterable<GroupImage>, segments: SegmentTable, position: number | undefined): void {
+export function auditGroupStates(
+  groupStates: Iterable<OnDiskGroupState>,
+  segments: SegmentTable,
+  position: number | undefined,
+): void {
   const counts = new Map(Array.from(segments, ({ sequence }) => [sequence, { references: 0, liveBytes: 0 }]))
   const count = (sequence: number, bytes: number): void => {
     const counted = counts.get(sequence)
@@ -16,15 +20,15 @@ export function auditImages(images: Iterable<GroupImage>, segments: SegmentTable
     counted.references++
     counted.liveBytes += bytes
   }
-  for (const image of images) {
-    assert(image.hasBase || image.damaged, 'a healthy group knows where its log begins')
-    for (const sequence of image.stateSequences) count(sequence, 0)
-    let next = image.compactedIndex + 1
-    for (let i = 0; i < image.runs.count; i++) {
-      const run = image.runs.at(i)
+  for (const onDisk of groupStates) {
+    assert(onDisk.hasBase || onDisk.damaged, 'a healthy group knows where its log begins')
+    for (const sequence of onDisk.stateSequences) count(sequence, 0)
+    let next = onDisk.compactedIndex + 1
+    for (let i = 0; i < onDisk.runs.count; i++) {
+      const run = onDisk.runs.at(i)
       assert(i === 0 ? run.from <= next : run.from === next, 'runs have no gap and no overlap')
       next = run.from + run.count
-      assert(run.count > 0 && next > image.compactedIndex + 1, 'every run holds a live entry')
+      assert(run.count > 0 && next > onDisk.compactedIndex + 1, 'every run holds a live entry')
       const isBeforePosition =
         position === undefined || run.sequence < segments.active.sequence || run.offset + run.byteLength <= position
       assert(run.offset > SEGMENT_HEADER_BYTES && isBeforePosition, 'no write can overwrite a live record')

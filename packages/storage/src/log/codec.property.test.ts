@@ -12,7 +12,7 @@ import {
   tryReadBatchHeader,
   writeBatchHeader,
 } from './batch-header.js'
-import { decodeRecords, RECORD_HEAD_BYTES, RecordKind, writeIntegers, writeRecordHead } from './record.js'
+import { decodeRecords, LogRecordKind, RECORD_HEAD_BYTES, writeIntegers, writeRecordHead } from './record.js'
 import { encodeSegmentHeader, tryDecodeSegmentHeader } from './segment-format.js'
 import { entries, openCopy, openFixture } from './testing/log-fixture.js'
 
@@ -95,7 +95,7 @@ describe('records', () => {
   const body = fc
     .array(
       fc.record({
-        kind: fc.constantFrom(...Object.values(RecordKind)),
+        kind: fc.constantFrom(...Object.values(LogRecordKind)),
         group: u53,
         numbers: fc.array(u53, { maxLength: 8 }),
       }),
@@ -104,7 +104,7 @@ describe('records', () => {
       const buffer = Buffer.alloc(20_000)
       let at = 0
       for (const { kind, group, numbers } of records) {
-        if (kind === RecordKind.entries || kind === RecordKind.carriedEntries) {
+        if (kind === LogRecordKind.entries || kind === LogRecordKind.rewrittenEntries) {
           const made = entries((group % 1000) + 1, (group % 1000) + 3, 2, 8)
           at = writeRecordHead(buffer, at, kind, 3 * made[0]!.bytes.length, group)
           for (const { bytes } of made) {

@@ -2,7 +2,7 @@ import { SeededRandom } from '@cordillera/base'
 import type { Entry, HardState } from '@cordillera/raft-core'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { RaftLog, type RaftLogOptions } from './raft-log.js'
+import { SharedRaftLog, type SharedRaftLogOptions } from './shared-raft-log.js'
 import { entry, type Fixture, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /**
@@ -115,24 +115,24 @@ const sizing = fc.record({
   freeBytesMin: fc.constantFrom(0, 0, 0, 2 * DISK_BYTES).map((bytes) => () => bytes),
 })
 
-class Run {
+class CrashScenario {
   readonly #fixture: Fixture
-  readonly #sizings: readonly Partial<RaftLogOptions>[]
+  readonly #sizings: readonly Partial<SharedRaftLogOptions>[]
   readonly #twins = new Map<number, Twin>()
   /** The current replica of each slot. Ids are never reused. */
   readonly #ids = [1, 2, 3, 4, 5]
   #nextId = 6
   #term = 1
   recoveries = 0
-  carried = 0
+  rewritten = 0
   recycled = 0
 
-  constructor(fixture: Fixture, sizings: readonly Partial<RaftLogOptions>[]) {
+  constructor(fixture: Fixture, sizings: readonly Partial<SharedRaftLogOptions>[]) {
     this.#fixture = fixture
     this.#sizings = sizings
   }
 
-  get #options(): RaftLogOptions {
+  get #options(): SharedRaftLogOptions {
     return { ...this.#fixture.options, ...this.#sizings[(this.recoveries + 1) % this.#sizings.length] }
   }
 
@@ -163,7 +163,7 @@ class Run {
       case 'crash':
         this.#crash(action.seed, action.keep)
         for (const turns of action.openings) {
-          RaftLog.open(this.#options).catch(() => {})
+          SharedRaftLog.open(this.#options).catch(() => {})
           for (let turn = 0; turn < turns; turn++) await this.#turn()
           this.#crash(action.seed + turns, action.keep)
         }
@@ -179,10 +179,10 @@ class Run {
 
   async reopen(): Promise<void> {
     const fixture = this.#fixture
-    this.carried += fixture.log.stats.carriedEntries
+    this.rewritten += fixture.log.stats.rewrittenEntries
     this.recycled += fixture.log.stats.recycledSegments
     fixture.clock.clear()
-    fixture.log = await fixture.clock.run(RaftLog.open(this.#options))
+    fixture.log = await fixture.clock.run(SharedRaftLog.open(this.#options))
     this.recoveries++
     expect(fixture.log.hasUnattributedDamage).toBe(false)
     for (const [id, twin] of this.#twins) await this.#check(id, twin)
@@ -258,7 +258,7 @@ class Run {
     for (let i = 0; i < 60; i++) await undefined
   }
 
-  #open(slot: number): { id: number; group: NonNullable<ReturnType<RaftLog['groups']['get']>>; twin: Twin } {
+  #open(slot: number): { id: number; group: NonNullable<ReturnType<SharedRaftLog['groups']['get']>>; twin: Twin } {
     const { log } = this.#fixture
     const id = this.#ids[slot]!
     let twin = this.#twins.get(id)
@@ -312,7 +312,7 @@ function describe(state: TwinState | undefined): string {
 
 it('recovers each group to its last flushed state or a later one after any crash', async () => {
   let recoveries = 0
-  let carried = 0
+  let rewritten = 0
   let recycled = 0
   const runs = fc.array(action, { minLength: 10, maxLength: 120 })
   const sizings = fc.array(sizing, { minLength: 1, maxLength: 3 })
@@ -325,16 +325,16 @@ it('recovers each group to its last flushed state or a later one after any crash
         ...sizings[0],
       })
       fixture.disk.capacityBytes = DISK_BYTES
-      const run = new Run(fixture, sizings)
+      const run = new CrashScenario(fixture, sizings)
       for (const each of actions) await run.apply(each)
       await run.apply({ kind: 'crash', seed: 0, keep: 'all', openings: [] })
       recoveries += run.recoveries
-      carried += run.carried
+      rewritten += run.rewritten
       recycled += run.recycled
     }),
     { numRuns: 300 },
   )
   expect(recoveries).toBeGreaterThan(300)
-  expect(carried).toBeGreaterThan(100)
+  expect(rewritten).toBeGreaterThan(100)
   expect(recycled).toBeGreaterThan(50)
 })

@@ -57,7 +57,7 @@ function ignoreDamage(error: unknown): undefined {
 
 it('breaks no invariant when a damaged log is opened, read, written, cleaned and closed', async () => {
   let damaged = 0
-  let carried = 0
+  let rewritten = 0
   await fc.assert(
     fc.asyncProperty(fc.nat(), async (seed) => {
       const random = new SeededRandom(seed)
@@ -70,7 +70,7 @@ it('breaks no invariant when a damaged log is opened, read, written, cleaned and
         if (random.below(2) === 0) await clock.run(log.close())
         expect(log.failure).toBeUndefined()
         damaged += [...log.groups.values()].filter((group) => group.damaged).length
-        carried += log.stats.carriedEntries
+        rewritten += log.stats.rewrittenEntries
         fixture = await openCopy(fixture, (copy) => {
           for (let faults = random.below(4); faults >= 0; faults--) damage(copy, old, random)
         }).catch(ignoreDamage)
@@ -79,5 +79,5 @@ it('breaks no invariant when a damaged log is opened, read, written, cleaned and
     { numRuns: 150 },
   )
   expect(damaged).toBeGreaterThan(100)
-  expect(carried).toBeGreaterThan(100)
+  expect(rewritten).toBeGreaterThan(100)
 })

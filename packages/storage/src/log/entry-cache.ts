@@ -11,7 +11,7 @@ const ENTRY_OVERHEAD_BYTES = 96
  * The newest entries of one group. Mutating methods return the bytes that they add or free. Entries
  * stay pinned until they are durable, so an entry that is missing here is on disk.
  */
-export class EntryTail {
+export class CachedLogTail {
   #entries: Entry[] = []
   #start = 0
   #firstIndex: LogIndex
@@ -110,7 +110,7 @@ export interface LoadedWindow {
 export class EntryCache {
   readonly #bytesMax: number
   readonly #windowBytesMax: number
-  readonly #tails = new Set<EntryTail>()
+  readonly #tails = new Set<CachedLogTail>()
   #windows: LoadedWindow[] = []
   #tailBytes = 0
   #windowBytes = 0
@@ -130,12 +130,12 @@ export class EntryCache {
     this.#tailBytes += bytes
   }
 
-  touch(tail: EntryTail): void {
+  touch(tail: CachedLogTail): void {
     if (!tail.isFresh) this.#tails.add(tail)
     tail.isFresh = true
   }
 
-  forget(tail: EntryTail): void {
+  forget(tail: CachedLogTail): void {
     tail.isFresh = false
     this.#tails.delete(tail)
   }
@@ -145,7 +145,7 @@ export class EntryCache {
     assert(this.#tailBytes >= 0 && this.#windowBytes >= 0, 'the cache frees no more than it has counted')
     let pinnedTails = 0
     while (this.bytes > this.#bytesMax && pinnedTails < this.#tails.size) {
-      const tail: EntryTail = this.#tails.values().next().value!
+      const tail: CachedLogTail = this.#tails.values().next().value!
       const { isFresh } = tail
       const bytes = isFresh ? 0 : tail.evict()
       this.#tailBytes -= bytes

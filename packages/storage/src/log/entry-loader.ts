@@ -3,19 +3,19 @@ import { crc32 } from 'node:zlib'
 import { assert, type Clock, CordilleraError, type LogIndex } from '@cordillera/base'
 import { decodeEntry, type Entry } from '@cordillera/raft-core'
 import { readAroundBadSectors } from '../disk/bad-sectors.js'
+import type { BufferedGroupLog } from './buffered-group-log.js'
 import { cachedBytes, type EntryCache } from './entry-cache.js'
-import type { LoggedGroup } from './logged-group.js'
+import type { EntryRun } from './entry-location-table.js'
 import { RECORD_HEAD_BYTES } from './record.js'
-import type { Run } from './run-table.js'
 import type { SegmentTable } from './segment-table.js'
 
 export interface GroupRun {
-  readonly group: LoggedGroup
-  readonly run: Run
+  readonly group: BufferedGroupLog
+  readonly run: EntryRun
 }
 
 export interface LogWrites {
-  isWritten(run: Run): boolean
+  isWritten(run: EntryRun): boolean
   flush(): Promise<void>
 }
 
@@ -50,7 +50,7 @@ export class EntryLoader {
     this.#writes = writes
   }
 
-  /** See `RaftLog.delayLoads`. */
+  /** See `SharedRaftLog.delayLoads`. */
   delayUntil(event: Promise<unknown>): void {
     const end = (): void => {
       if (this.#delay === delay) this.#delay = undefined
@@ -60,18 +60,18 @@ export class EntryLoader {
   }
 
   /** See `GroupLog.load`. */
-  async load(group: LoggedGroup, from: LogIndex, to: LogIndex, bytesMax: number): Promise<void> {
+  async load(group: BufferedGroupLog, from: LogIndex, to: LogIndex, bytesMax: number): Promise<void> {
     await this.#cache.reserve(bytesMax)
     let reserved = bytesMax
     try {
       while (this.#delay !== undefined) await this.#delay
-      // Carried entries point to their new location before its batch is on disk.
+      // Rewritten entries point to their new location before its batch is on disk.
       const isBeingWritten = selectRuns(group, from, to, bytesMax).some(({ run }) => !this.#writes.isWritten(run))
       if (isBeingWritten) await this.#writes.flush()
       const { generation } = group
       const last = Math.min(to, group.lastIndex, group.tail.firstIndex - 1)
       if (from <= group.compactedIndex || from > last || this.#cache.findWindow(group, from)) return
-      assert(group.isRemoved || group.image.runs.find(from) >= 0, 'an entry that has left memory is on disk')
+      assert(group.isRemoved || group.onDisk.runs.find(from) >= 0, 'an entry that has left memory is on disk')
       const entries = await this.#read(selectRuns(group, from, last, bytesMax), from, last, bytesMax)
       if (group.generation !== generation || entries.length === 0) return
       const bytes = cachedBytes(entries, 0)
@@ -144,8 +144,8 @@ export class EntryLoader {
 }
 
 /** The runs from `from` to `to` until their bytes pass `bytesMax`. */
-function selectRuns(group: LoggedGroup, from: LogIndex, to: LogIndex, bytesMax: number): GroupRun[] {
-  const { runs } = group.image
+function selectRuns(group: BufferedGroupLog, from: LogIndex, to: LogIndex, bytesMax: number): GroupRun[] {
+  const { runs } = group.onDisk
   const selected: GroupRun[] = []
   let bytes = 0
   for (let position = runs.find(from); position >= 0 && position < runs.count && bytes < bytesMax; position++) {

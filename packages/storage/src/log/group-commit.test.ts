@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { SyncSample } from './batch-writer.js'
+import type { SyncSample } from './log-batch-writer.js'
 import { entries, entry, openCopy, openFixture } from './testing/log-fixture.js'
 
 describe('group commit', () => {

@@ -1,11 +1,11 @@
 import { assert, type Clock, type CordilleraError, Deferred, type Timer } from '@cordillera/base'
-import type { BatchWriter } from './batch-writer.js'
+import type { LogBatchWriter } from './log-batch-writer.js'
 import { logFailure } from './log-failure.js'
 import type { PendingRecord, RecordOwner } from './pending-record.js'
 
 export interface GroupCommitOptions {
   readonly clock: Clock
-  readonly writer: BatchWriter
+  readonly writer: LogBatchWriter
   readonly sealAfterMs: number
   readonly hasPeers: boolean
   readonly onDurable: (groups: readonly RecordOwner[]) => void

@@ -3,7 +3,8 @@ import type { Entry, HardState, LogReader } from '@cordillera/raft-core'
 
 /**
  * One Raft group's part of the shared log. Changes are visible at once and durable after the next
- * `RaftLog.flush()`. Writes throw `DISK_FAILED` after a disk failure and `CLOSED` after closing.
+ * `SharedRaftLog.flush()`. Writes throw `DISK_FAILED` after a disk failure and `CLOSED` after
+ * closing.
  */
 export interface GroupLog extends LogReader {
   readonly replicaId: ReplicaId
@@ -13,7 +14,7 @@ export interface GroupLog extends LogReader {
   readonly recoveredFlushedIndex: LogIndex
   /**
    * The group has lost records. Its replica must not vote or count towards a quorum, and must be
-   * replaced under a new id. The mark is durable before `RaftLog.open` resolves.
+   * replaced under a new id. The mark is durable before `SharedRaftLog.open` resolves.
    */
   readonly damaged: boolean
   /**

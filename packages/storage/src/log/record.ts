@@ -8,29 +8,29 @@ import { tryReadU53, writeU53 } from './segment-format.js'
  * payload length, u64 group`, little-endian) and a payload.
  *
  * Entries are stored in their wire format, contiguous and with one term per record. An `entries`
- * record replaces the log from its first index on. Carried records never truncate a healthy group.
- * Decoding throws only `CORRUPT`, and checks every length before using it.
+ * record replaces the log from its first index on. Rewritten records never truncate a healthy
+ * group. Decoding throws only `CORRUPT`, and checks every length before using it.
  */
-export const RecordKind = {
+export const LogRecordKind = {
   padding: 0,
   entries: 1,
   hardState: 2,
   flushed: 3,
   compaction: 4,
   removal: 5,
-  carriedState: 6,
-  carriedEntries: 7,
+  rewrittenState: 6,
+  rewrittenEntries: 7,
   reset: 8,
   creation: 9,
 } as const
-export type RecordKind = (typeof RecordKind)[keyof typeof RecordKind]
+export type LogRecordKind = (typeof LogRecordKind)[keyof typeof LogRecordKind]
 
 export const RECORD_HEAD_BYTES = 16
 /** Bounds the cost of reading a record back. Only a single entry may exceed it. */
 export const ENTRIES_RECORD_BYTES_MAX = 256 * 1024
 
 /** Everything about a group but its entries. */
-export interface CarriedState {
+export interface RewrittenState {
   readonly hardState: HardState
   readonly compactedIndex: LogIndex
   readonly compactedTerm: Term
@@ -40,23 +40,23 @@ export interface CarriedState {
   readonly damaged: boolean
 }
 
-export const PAYLOAD_BYTES = { hardState: 24, index: 8, indexAndTerm: 16, carriedState: 64 } as const
+export const PAYLOAD_BYTES = { hardState: 24, index: 8, indexAndTerm: 16, rewrittenState: 64 } as const
 
 export type LogRecord =
   | EntriesRecord
-  | { readonly kind: typeof RecordKind.hardState; readonly group: ReplicaId; readonly hardState: HardState }
-  | { readonly kind: typeof RecordKind.flushed; readonly group: ReplicaId; readonly index: LogIndex }
+  | { readonly kind: typeof LogRecordKind.hardState; readonly group: ReplicaId; readonly hardState: HardState }
+  | { readonly kind: typeof LogRecordKind.flushed; readonly group: ReplicaId; readonly index: LogIndex }
   | {
-      readonly kind: typeof RecordKind.compaction | typeof RecordKind.reset
+      readonly kind: typeof LogRecordKind.compaction | typeof LogRecordKind.reset
       readonly group: ReplicaId
       readonly index: LogIndex
       readonly term: Term
     }
-  | { readonly kind: typeof RecordKind.removal | typeof RecordKind.creation; readonly group: ReplicaId }
-  | { readonly kind: typeof RecordKind.carriedState; readonly group: ReplicaId; readonly state: CarriedState }
+  | { readonly kind: typeof LogRecordKind.removal | typeof LogRecordKind.creation; readonly group: ReplicaId }
+  | { readonly kind: typeof LogRecordKind.rewrittenState; readonly group: ReplicaId; readonly state: RewrittenState }
 
 export interface EntriesRecord {
-  readonly kind: typeof RecordKind.entries | typeof RecordKind.carriedEntries
+  readonly kind: typeof LogRecordKind.entries | typeof LogRecordKind.rewrittenEntries
   readonly group: ReplicaId
   readonly firstIndex: LogIndex
   readonly count: number
@@ -70,7 +70,7 @@ export interface EntriesRecord {
 export function writeRecordHead(
   buffer: Buffer,
   at: number,
-  kind: RecordKind,
+  kind: LogRecordKind,
   payloadBytes: number,
   group: ReplicaId,
 ): number {
@@ -95,7 +95,7 @@ export function decodeRecords(buffer: Buffer, start: number, end: number): LogRe
   let at = start
   while (at + RECORD_HEAD_BYTES <= end) {
     const kind = buffer.readUInt32LE(at)
-    if (kind === RecordKind.padding) break
+    if (kind === LogRecordKind.padding) break
     const payload = at + RECORD_HEAD_BYTES
     const payloadBytes = buffer.readUInt32LE(at + 4)
     if (payloadBytes > end - payload) throw corrupt('a record reaches past its batch')
@@ -108,26 +108,26 @@ export function decodeRecords(buffer: Buffer, start: number, end: number): LogRe
 
 function decodeRecord(buffer: Buffer, kind: number, group: ReplicaId, at: number, bytes: number): LogRecord {
   switch (kind) {
-    case RecordKind.entries:
-    case RecordKind.carriedEntries:
+    case LogRecordKind.entries:
+    case LogRecordKind.rewrittenEntries:
       return decodeEntriesRecord(buffer, kind, group, at, bytes)
-    case RecordKind.hardState:
+    case LogRecordKind.hardState:
       expectLength(bytes, PAYLOAD_BYTES.hardState)
       return { kind, group, hardState: readHardState(buffer, at) }
-    case RecordKind.flushed:
+    case LogRecordKind.flushed:
       expectLength(bytes, PAYLOAD_BYTES.index)
       return { kind, group, index: integer(buffer, at) }
-    case RecordKind.compaction:
-    case RecordKind.reset:
+    case LogRecordKind.compaction:
+    case LogRecordKind.reset:
       expectLength(bytes, PAYLOAD_BYTES.indexAndTerm)
       return { kind, group, index: integer(buffer, at), term: integer(buffer, at + 8) }
-    case RecordKind.removal:
-    case RecordKind.creation:
+    case LogRecordKind.removal:
+    case LogRecordKind.creation:
       expectLength(bytes, 0)
       return { kind, group }
-    case RecordKind.carriedState:
-      expectLength(bytes, PAYLOAD_BYTES.carriedState)
-      return { kind, group, state: readCarriedState(buffer, at) }
+    case LogRecordKind.rewrittenState:
+      expectLength(bytes, PAYLOAD_BYTES.rewrittenState)
+      return { kind, group, state: readRewrittenState(buffer, at) }
     default:
       throw corrupt(`a record of the unknown kind ${kind}`)
   }
@@ -170,7 +170,7 @@ function readHardState(buffer: Buffer, at: number): HardState {
   return { term: integer(buffer, at), vote: integer(buffer, at + 8), commitIndex: integer(buffer, at + 16) }
 }
 
-function readCarriedState(buffer: Buffer, at: number): CarriedState {
+function readRewrittenState(buffer: Buffer, at: number): RewrittenState {
   return {
     hardState: readHardState(buffer, at),
     compactedIndex: integer(buffer, at + 24),

@@ -5,12 +5,12 @@ import type { DiskFile } from '../disk/disk.js'
 import { SECTOR_BYTES } from '../disk/disk.js'
 import type { MemoryDisk } from '../disk/memory-disk.js'
 import { BatchKind, batchHeaderBytes, bodySeed, tryReadBatchHeader, writeBatchHeader } from './batch-header.js'
-import { RaftLog } from './raft-log.js'
-import { RECORD_HEAD_BYTES, RecordKind, writeIntegers, writeRecordHead } from './record.js'
-import { Replay } from './replay.js'
+import { LogReplayer } from './log-replayer.js'
+import { LogRecordKind, RECORD_HEAD_BYTES, writeIntegers, writeRecordHead } from './record.js'
 import { encodeSegmentHeader, encodeUnusedMark, roundUpToSector, tryDecodeSegmentHeader } from './segment-format.js'
 import { newSegment, SegmentTable } from './segment-table.js'
 import { walkSegment } from './segment-walk.js'
+import { SharedRaftLog } from './shared-raft-log.js'
 import { entries, entry, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /** Most tests damage a log with four batches: for group 1, group 2, group 3, and groups 1 and 2. */
@@ -330,10 +330,10 @@ describe('recovery', () => {
     log.append([entry(3, 2)], undefined)
     await expect(fixture.clock.run(fixture.log.flush())).rejects.toMatchObject({ code: 'DISK_FAILED' })
     fixture.disk.crash({ keep: 'all' })
-    fixture.log = await fixture.clock.run(RaftLog.open(fixture.options))
+    fixture.log = await fixture.clock.run(SharedRaftLog.open(fixture.options))
     expect(await logsOf(fixture)).toEqual({ ...INTACT, 3: '1@2 2@2 3@2' })
     fixture.disk.crash({ keep: 'none' })
-    fixture.log = await fixture.clock.run(RaftLog.open(fixture.options))
+    fixture.log = await fixture.clock.run(SharedRaftLog.open(fixture.options))
     expect(await logsOf(fixture)).toEqual({ ...INTACT, 3: '1@2 2@2 3@2' })
   })
 
@@ -370,14 +370,14 @@ describe('replay', () => {
     flushedIndex: 2,
   }
 
-  function replayState(lastIndex: number, beginWith: (replay: Replay) => void = () => {}): Replay {
+  function replayState(lastIndex: number, beginWith: (replay: LogReplayer) => void = () => {}): LogReplayer {
     const segments = new SegmentTable()
     segments.push(newSegment(1, 1, undefined as unknown as DiskFile, 0))
-    const replay = new Replay(segments)
+    const replay = new LogReplayer(segments)
     beginWith(replay)
     const body = Buffer.alloc(512)
     const { term, vote, commitIndex } = STATE.hardState
-    const at = writeRecordHead(body, 80, RecordKind.carriedState, 64, 5)
+    const at = writeRecordHead(body, 80, LogRecordKind.rewrittenState, 64, 5)
     writeIntegers(body, at, [term, vote, commitIndex, 2, 1, 2, lastIndex, 0])
     const summary = { sequence: 1, headerBytes: 80, byteLength: 512, bodyCrc: 0, kind: BatchKind.data, groups: [5] }
     replay.replayBatch(body, 0, summary, 9)
@@ -385,16 +385,16 @@ describe('replay', () => {
     return replay
   }
 
-  it('restores an idle group from its carried state alone', () => {
-    expect(replayState(2).images.get(5)).toMatchObject({ ...STATE, damaged: false, lastIndex: 2 })
+  it('restores an idle group from its rewritten state alone', () => {
+    expect(replayState(2).groupStates.get(5)).toMatchObject({ ...STATE, damaged: false, lastIndex: 2 })
   })
 
-  it('detects a log that is shorter than its carried state says', () => {
-    expect(replayState(3).images.get(5)!.damaged).toBe(true)
+  it('detects a log that is shorter than its rewritten state says', () => {
+    expect(replayState(3).groupStates.get(5)!.damaged).toBe(true)
   })
 
   it('marks a group that first appears after unattributed damage', () => {
-    expect(replayState(2, (replay) => replay.onDamage(undefined)).images.get(5)!.damaged).toBe(true)
+    expect(replayState(2, (replay) => replay.onDamage(undefined)).groupStates.get(5)!.damaged).toBe(true)
   })
 })
 
@@ -404,7 +404,7 @@ function makeBatch(sequence: number, number: number, group: number, index: numbe
   const headerBytes = batchHeaderBytes(1, 0)
   const byteLength = roundUpToSector(headerBytes + RECORD_HEAD_BYTES + bytes.length)
   const batch = Buffer.alloc(byteLength)
-  batch.set(bytes, writeRecordHead(batch, headerBytes, RecordKind.entries, bytes.length, group))
+  batch.set(bytes, writeRecordHead(batch, headerBytes, LogRecordKind.entries, bytes.length, group))
   const bodyCrc = crc32(batch.subarray(headerBytes), bodySeed(sequence, number))
   const summary = { sequence, headerBytes, byteLength, bodyCrc, kind: BatchKind.data, groups: [group] }
   writeBatchHeader(batch, 0, { ...summary, number, headSequence, previous: undefined })

@@ -2,19 +2,19 @@ import { Buffer } from 'node:buffer'
 import { assert, CordilleraError, hasCode, type Logger, type ReplicaId } from '@cordillera/base'
 import { PAGE_BYTES } from '../disk/bad-sectors.js'
 import { type Disk, SECTOR_BYTES } from '../disk/disk.js'
-import { auditImages } from './audit.js'
+import { auditGroupStates } from './audit.js'
 import { BatchKind, type BatchSummary, tryReadBatchHeader } from './batch-header.js'
-import type { GroupImage } from './group-image.js'
-import { Replay } from './replay.js'
+import { LogReplayer } from './log-replayer.js'
+import type { OnDiskGroupState } from './on-disk-group-state.js'
 import { openSegmentFiles, type SegmentFile, SegmentReader } from './segment-files.js'
 import { SEGMENT_HEADER_BYTES, segmentName, writeSyncedSize } from './segment-format.js'
 import { newSegment, SegmentTable } from './segment-table.js'
 import { finishRenewal, renewTail } from './segment-tail.js'
 import { earlyHeadersEnd, type WalkEnd, type WalkStep, walkSegment } from './segment-walk.js'
 
-export interface Recovered {
+export interface RecoveredLog {
   readonly segments: SegmentTable
-  readonly images: ReadonlyMap<ReplicaId, GroupImage>
+  readonly groupStates: ReadonlyMap<ReplicaId, OnDiskGroupState>
   /** Write offset in the newest segment. Undefined if `nextSequence` must be created first. */
   readonly position: number | undefined
   readonly nextSequence: number
@@ -34,7 +34,7 @@ export interface Recovered {
  * Recovery writes only to the tail of the log, to make what it has found there durable. It also
  * frees all blocks whose first sync may have failed (decision 0023).
  */
-export async function recover(disk: Disk, logger: Logger): Promise<Recovered> {
+export async function recover(disk: Disk, logger: Logger): Promise<RecoveredLog> {
   await finishRenewal(disk)
   const recovered = await replaySegments(disk, logger)
   const spares: SegmentFile[] = []
@@ -45,7 +45,7 @@ export async function recover(disk: Disk, logger: Logger): Promise<Recovered> {
   return { ...recovered, spares }
 }
 
-async function replaySegments(disk: Disk, logger: Logger): Promise<Recovered> {
+async function replaySegments(disk: Disk, logger: Logger): Promise<RecoveredLog> {
   const reader = new SegmentReader()
   const files = await openSegmentFiles(disk, reader)
   const bySequence = await filesBySequence(files, reader)
@@ -62,7 +62,7 @@ async function replaySegments(disk: Disk, logger: Logger): Promise<Recovered> {
   return reading.finish(lastSequence, spares)
 }
 
-function emptyLog(files: readonly SegmentFile[]): Recovered {
+function emptyLog(files: readonly SegmentFile[]): RecoveredLog {
   const hasBadSector = files.some(({ badPages }) => badPages.size > 0)
   // Such a disk may come back, so its files must not be taken for spares.
   if (hasBadSector && files.every(({ badPages, bytes }) => badPages.size * PAGE_BYTES >= bytes)) {
@@ -76,7 +76,7 @@ function emptyLog(files: readonly SegmentFile[]): Recovered {
   }
   return {
     segments: new SegmentTable(),
-    images: new Map(),
+    groupStates: new Map(),
     position: undefined,
     nextSequence: 1,
     nextNumber: 1,
@@ -131,7 +131,7 @@ class LogRecovery {
   readonly #disk: Disk
   readonly #files: ReadonlyMap<number, SegmentFile>
   readonly #segments = new SegmentTable()
-  readonly #replay = new Replay(this.#segments)
+  readonly #replay = new LogReplayer(this.#segments)
   readonly #reader = new SegmentReader()
   readonly #newest: Newest
   readonly #logger: Logger
@@ -172,7 +172,7 @@ class LogRecovery {
     this.#end = next.value
   }
 
-  async finish(lastSequence: number, spares: readonly SegmentFile[]): Promise<Recovered> {
+  async finish(lastSequence: number, spares: readonly SegmentFile[]): Promise<RecoveredLog> {
     // A hidden batch may have been acknowledged, so this is no torn write. The log goes on in a new
     // segment, and the missing end mark shows the damage to later recoveries too.
     const isTailHidden = await this.#isNextBatchUnreadable(lastSequence)
@@ -183,11 +183,11 @@ class LogRecovery {
     if (nextNumber === undefined) {
       throw new CordilleraError('LOG_DAMAGED', { detail: 'the segments of the Raft log contradict each other' })
     }
-    const { images, hasUnattributedDamage } = this.#replay
+    const { groupStates, hasUnattributedDamage } = this.#replay
     const position = this.#segments.tryFind(nextSequence) ? at : undefined
     const previous = this.#last?.step.summary
     const segments = this.#segments
-    auditImages(images.values(), segments, position)
+    auditGroupStates(groupStates.values(), segments, position)
     for (const { file } of segments) assert(!spares.some((spare) => spare.file === file), 'no segment is also a spare')
     this.#assertContinuesAfterLast(position, nextSequence)
     if (!isTailHidden) {
@@ -197,8 +197,8 @@ class LogRecovery {
     const active = this.#files.get(nextSequence)
     const isRewritten = active === this.#last?.file && this.#last?.step.kind === 'batch'
     if (active && !isRewritten) await this.#dropUnsyncedBlocks(active, at)
-    this.#logger.info('log-recovered', { segments: segments.count, groups: images.size, batch: nextNumber - 1 })
-    return { segments, images, position, nextSequence, nextNumber, previous, hasUnattributedDamage, spares }
+    this.#logger.info('log-recovered', { segments: segments.count, groups: groupStates.size, batch: nextNumber - 1 })
+    return { segments, groupStates, position, nextSequence, nextNumber, previous, hasUnattributedDamage, spares }
   }
 
   async #isNextBatchUnreadable(sequence: number): Promise<boolean> {

@@ -1,14 +1,14 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { MemoryDisk } from '../disk/memory-disk.js'
-import { ResourceWait } from './resource-wait.js'
+import { DiskResourceWaiter } from './disk-resource-waiter.js'
 import { SegmentPool } from './segment-pool.js'
 
 it('clears the space shortage when the next segment is a recycled file', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
   const failures: unknown[] = []
-  const wait = new ResourceWait({ clock, logger: silentLogger })
+  const wait = new DiskResourceWaiter({ clock, logger: silentLogger })
   const pool = new SegmentPool({
     disk,
     wait,
@@ -43,7 +43,7 @@ it('waits for a free descriptor, even when the log needs the segment at once', a
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
   const failures: unknown[] = []
-  const wait = new ResourceWait({ clock, logger: silentLogger })
+  const wait = new DiskResourceWaiter({ clock, logger: silentLogger })
   const pool = new SegmentPool({
     disk,
     wait,
@@ -70,7 +70,7 @@ it('waits for a free descriptor, even when the log needs the segment at once', a
 it('respects the disk reserve, and hands out a partly zeroed file on demand', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock, capacityBytes: 30 << 10 })
-  const wait = new ResourceWait({ clock, logger: silentLogger })
+  const wait = new DiskResourceWaiter({ clock, logger: silentLogger })
   const pool = new SegmentPool({
     disk,
     wait,
@@ -97,7 +97,7 @@ it('respects the disk reserve, and hands out a partly zeroed file on demand', as
 it('zeroes in small writes, and stops between two of them when the log needs the file', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
-  const wait = new ResourceWait({ clock, logger: silentLogger })
+  const wait = new DiskResourceWaiter({ clock, logger: silentLogger })
   const pool = new SegmentPool({
     disk,
     wait,
@@ -120,7 +120,7 @@ it('zeroes in small writes, and stops between two of them when the log needs the
 it('settles for a smaller segment if the disk has no room for a grown one', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock, capacityBytes: 32 << 10 })
-  const wait = new ResourceWait({ clock, logger: silentLogger })
+  const wait = new DiskResourceWaiter({ clock, logger: silentLogger })
   const pool = new SegmentPool({
     disk,
     wait,

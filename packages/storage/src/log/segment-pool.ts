@@ -10,8 +10,8 @@ import {
   waitAtMost,
 } from '@cordillera/base'
 import type { Disk, DiskFile } from '../disk/disk.js'
+import type { DiskResourceWaiter } from './disk-resource-waiter.js'
 import { isRefusedWrite } from './log-failure.js'
-import type { ResourceWait } from './resource-wait.js'
 import { encodeSegmentHeader, encodeUnusedMark, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment, truncateSegment } from './segment-table.js'
 
@@ -19,7 +19,7 @@ export interface SegmentPoolOptions {
   readonly disk: Disk
   readonly clock: Clock
   readonly logger: Logger
-  readonly wait: ResourceWait
+  readonly wait: DiskResourceWaiter
   readonly segmentBytes: number
   readonly smallSegmentBytes?: number
   readonly grownSegmentBytes?: number
@@ -30,7 +30,7 @@ export interface SegmentPoolOptions {
 }
 
 /** An unused file whose blocks are allocated up to `allocatedBytes`. */
-export interface Spare {
+export interface SpareSegment {
   readonly slot: number
   readonly file: DiskFile
   readonly allocatedBytes: number
@@ -62,7 +62,7 @@ const ZERO_WRITE_BYTES = 64 << 10
  */
 export class SegmentPool {
   readonly #options: SegmentPoolOptions
-  readonly #spares: Spare[] = []
+  readonly #spares: SpareSegment[] = []
   readonly #slots = new Set<number>()
   #preparation: (Preparation & { done: Promise<Segment | undefined> }) | undefined
   #closed = false
@@ -102,7 +102,7 @@ export class SegmentPool {
   }
 
   /** A small file may grow a little while the next one is not ready. */
-  isOversized({ allocatedBytes }: Spare): boolean {
+  isOversized({ allocatedBytes }: SpareSegment): boolean {
     return allocatedBytes > 2 * this.targetBytes
   }
 
@@ -151,7 +151,7 @@ export class SegmentPool {
     this.addSpare(segment)
   }
 
-  addSpare(spare: Spare): void {
+  addSpare(spare: SpareSegment): void {
     const { sparesMax, segmentBytes } = this.#options
     assert(!this.#spares.some(({ file }) => file === spare.file), 'a file becomes one segment at a time')
     const fits = spare.allocatedBytes <= segmentBytes && !this.isOversized(spare)
@@ -202,7 +202,7 @@ export class SegmentPool {
     return undefined
   }
 
-  async #create(): Promise<Spare> {
+  async #create(): Promise<SpareSegment> {
     let slot = 1
     while (this.#slots.has(slot)) slot++
     this.#slots.add(slot)
@@ -274,7 +274,7 @@ export class SegmentPool {
     await waitAtMost(this.#options.clock, delayMs, woken.promise)
   }
 
-  #discard({ slot, file }: Spare): void {
+  #discard({ slot, file }: SpareSegment): void {
     const removal = async (): Promise<void> => {
       await file.close()
       await this.#options.disk.remove(segmentName(slot))

@@ -3,7 +3,7 @@ import type { Disk, DiskFile } from '../disk/disk.js'
 import { segmentName, writeSyncedSize } from './segment-format.js'
 
 /** The batches at the end of a segment's file, which start at the offset `at`. */
-export interface Tail {
+export interface SegmentTail {
   readonly slot: number
   readonly at: number
   readonly bytes: Buffer
@@ -18,7 +18,7 @@ const COPY = /^raft-log-tail-(\d{1,9})-(\d{1,10})$/
  * Only a truncation frees those blocks. The tail may have been acknowledged, so a copy in another
  * file protects it meanwhile.
  */
-export async function renewTail(disk: Disk, file: DiskFile, tail: Tail): Promise<void> {
+export async function renewTail(disk: Disk, file: DiskFile, tail: SegmentTail): Promise<void> {
   await withFile(disk, DRAFT, true, async (draft) => {
     await draft.truncate(0)
     await draft.write([tail.bytes], 0)
@@ -47,7 +47,7 @@ export async function finishRenewal(disk: Disk): Promise<void> {
   }
 }
 
-async function restore(disk: Disk, file: DiskFile, tail: Tail): Promise<void> {
+async function restore(disk: Disk, file: DiskFile, tail: SegmentTail): Promise<void> {
   await writeSyncedSize(file, tail.at)
   await file.truncate(tail.at)
   await file.write([tail.bytes], tail.at)
@@ -56,12 +56,12 @@ async function restore(disk: Disk, file: DiskFile, tail: Tail): Promise<void> {
 }
 
 /** If the copy came back after a power failure, restoring it would cut off later batches. */
-async function removeCopy(disk: Disk, tail: Tail): Promise<void> {
+async function removeCopy(disk: Disk, tail: SegmentTail): Promise<void> {
   await disk.remove(copyName(tail))
   await disk.syncDirectory()
 }
 
-function copyName({ slot, at }: Tail): string {
+function copyName({ slot, at }: SegmentTail): string {
   return `raft-log-tail-${slot}-${at}`
 }
 

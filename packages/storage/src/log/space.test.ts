@@ -14,7 +14,7 @@ async function keepBusy(fixture: Fixture, group: number, rounds: number): Promis
 }
 
 describe('space', () => {
-  it('carries idle groups forward and recycles their segments', async () => {
+  it('rewrites idle groups and recycles their segments', async () => {
     const fixture = await openFixture()
     for (let id = 1; id <= 40; id++) {
       const idle = fixture.log.createGroup(id)
@@ -27,7 +27,7 @@ describe('space', () => {
     const { stats } = fixture.log
     expect(stats.segments).toBeLessThanOrEqual(6)
     expect(stats.recycledSegments).toBeGreaterThan(10)
-    expect(stats.carriedEntries).toBeGreaterThan(100)
+    expect(stats.rewrittenEntries).toBeGreaterThan(100)
     expect(fixture.disk.names().length).toBeLessThanOrEqual(stats.segments + 2)
     const reopened = await openCopy(fixture)
     for (let id = 1; id <= 40; id++) {
@@ -63,7 +63,7 @@ describe('space', () => {
     expect(remove).not.toHaveBeenCalled()
   })
 
-  it('carries entries without truncating later ones', async () => {
+  it('rewrites entries without truncating later ones', async () => {
     const fixture = await openFixture()
     const idle = fixture.log.createGroup(1)
     idle.append(entries(1, 3, 1, 10), { term: 1, vote: 2, commitIndex: 0 })
@@ -72,13 +72,13 @@ describe('space', () => {
     idle.append(entries(4, 6, 2, 10), { term: 2, vote: 1, commitIndex: 3 })
     await fixture.clock.run(fixture.log.flush())
     await keepBusy(fixture, 1000, 5)
-    expect(fixture.log.stats.carriedEntries).toBeGreaterThan(0)
+    expect(fixture.log.stats.rewrittenEntries).toBeGreaterThan(0)
     const reopened = await openCopy(fixture)
     expect(terms(await readAll(reopened, 1))).toBe('1@1 2@1 3@1 4@2 5@2 6@2')
     expect(reopened.log.groups.get(1)).toMatchObject({ damaged: false, hardState: { term: 2, vote: 1 } })
   })
 
-  it('skips entries that are replaced while they are being carried', async () => {
+  it('skips entries that are replaced while they are being rewritten', async () => {
     const fixture = await openFixture()
     const { log, clock, disk } = fixture
     const idle = Array.from({ length: 10 }, (_, i) => log.createGroup(i + 1))
@@ -103,7 +103,7 @@ describe('space', () => {
     log.removeGroup(9)
     await clock.drain(60)
     await clock.run(log.flush())
-    expect(log.stats.carriedEntries).toBeGreaterThan(0)
+    expect(log.stats.rewrittenEntries).toBeGreaterThan(0)
     const reopened = await openCopy(fixture)
     for (let id = 1; id <= 10; id++) {
       const expected = id <= 4 ? '1@1 2@1 3@1 4@9 5@9' : id <= 8 ? '3@1 4@1 5@1 6@1' : '1@1 2@1 3@1 4@1 5@1 6@1'
@@ -132,7 +132,7 @@ describe('space', () => {
     expect(group.damaged).toBe(false)
   })
 
-  it('waits until carried entries are written before reading them', async () => {
+  it('waits until rewritten entries are written before reading them', async () => {
     const clock = new ManualClock()
     const disk = new MemoryDisk({ clock, latencyMs: (operation) => (operation === 'read' ? 0 : 1) })
     const fixture = await openFixture({ clock, disk, cacheBytesMax: 1 })
@@ -151,7 +151,7 @@ describe('space', () => {
     await keepBusy(fixture, 1000, 40)
     isOver = true
     await clock.run(loading)
-    expect(log.stats.carriedEntries).toBeGreaterThan(0)
+    expect(log.stats.rewrittenEntries).toBeGreaterThan(0)
     expect(log.stats.loads).toBeGreaterThan(100)
     expect(idle.map(({ damaged }) => damaged)).toEqual([false, false])
   })

@@ -1,8 +1,8 @@
 import { type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
 import { expiryOfStored, isExpired, type VersionedValue } from '@cordillera/ranges'
-import type { CheckedEngine } from './engine/checked-engine.js'
+import type { ChecksummedEngine } from './engine/checksummed-engine.js'
 import { dataKey, EXPIRIES, type ExpiryRow, expiryKey, readExpiryKey } from './engine/engine-keys.js'
-import type { EngineWriter } from './engine/engine-writer.js'
+import type { EngineWriteQueue } from './engine/engine-write-queue.js'
 import { isReadFailure, readFailure } from './engine/read-failure.js'
 import { firstRows } from './engine/read-rows.js'
 import { type EngineBatch, SLOW_READS_AT_ONCE } from './engine/state-engine.js'
@@ -27,19 +27,19 @@ const DEAD_FRACTION_MIN = 1 / 8
  * the row if the value is deleted or gets another expiry. Other stale rows go when they come due.
  */
 export class ExpiryIndex {
-  readonly #engine: CheckedEngine
+  readonly #engine: ChecksummedEngine
   #earliest: Version = Number.POSITIVE_INFINITY
   /** Becomes `#earliest` when the current walk through the due rows ends. */
   #nextEarliest: Version = Number.POSITIVE_INFINITY
   #deadBytes = 0
 
-  static async open(engine: CheckedEngine): Promise<ExpiryIndex> {
+  static async open(engine: ChecksummedEngine): Promise<ExpiryIndex> {
     const index = new ExpiryIndex(engine)
     for (const [row] of await firstRows(engine, EXPIRIES, 1)) index.#note(readExpiryKey(row).expiresAt)
     return index
   }
 
-  private constructor(engine: CheckedEngine) {
+  private constructor(engine: ChecksummedEngine) {
     this.#engine = engine
   }
 
@@ -72,7 +72,7 @@ export class ExpiryIndex {
    * It reads outside the writer, or a busy store would get only one page per flush.
    */
   async due(
-    writer: EngineWriter,
+    writer: EngineWriteQueue,
     at: Version,
     from: Key | undefined,
     count: number,
@@ -98,7 +98,7 @@ export class ExpiryIndex {
   }
 
   /** Checks again, because a flush may since have written a value with the same key and expiry. */
-  async #deleteStale(writer: EngineWriter, rows: readonly ExpiryRow[]): Promise<void> {
+  async #deleteStale(writer: EngineWriteQueue, rows: readonly ExpiryRow[]): Promise<void> {
     const batch = this.#engine.batch()
     const deleteIfStale = (row: ExpiryRow, isStale: boolean) => isStale && this.delete(batch, row.key, row.expiresAt)
     for (let done = 0; done < rows.length; ) done += await this.#check(rows.slice(done), deleteIfStale)

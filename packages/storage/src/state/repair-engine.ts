@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import type { CurrentProtocol, Key, LogIndex, ReplicaId, Term } from '@cordillera/base'
 import { decodeStoredValue, encodeStoredValue, RangeMetadata, spansOverlap } from '@cordillera/ranges'
-import { CheckedEngine } from './engine/checked-engine.js'
+import { ChecksummedEngine } from './engine/checksummed-engine.js'
 import {
   CHANGES,
   dataKey,
@@ -13,9 +13,9 @@ import {
   STORE_RECORD_KEY,
 } from './engine/engine-keys.js'
 import { chunksOf } from './engine/read-rows.js'
-import { tryOpenRow } from './engine/row-checksum.js'
+import { tryVerifyRow } from './engine/row-checksum.js'
 import type { EngineBatch, StateEngine } from './engine/state-engine.js'
-import { readSupersededAt } from './history.js'
+import { readSupersededAt } from './mvcc-history.js'
 import { decodeReplicaRecord, decodeStoreRecord, type LiveRecord, metadataChecksum, tombstone } from './records.js'
 import { ReplicaCatalog, type ReplicaIdentity } from './replica-catalog.js'
 
@@ -41,7 +41,7 @@ export interface RepairedRows {
  */
 export async function repairEngine(engine: StateEngine, repair: EngineRepair): Promise<RepairedRows> {
   const rows = await removeDamagedRows(engine)
-  const checked = await CheckedEngine.open(engine, { acceptsLoss: true })
+  const checked = await ChecksummedEngine.open(engine, { acceptsLoss: true })
   const records: LiveRecord[] = []
   const removed = new Set<ReplicaId>()
   for await (const chunk of chunksOf(checked, REPLICA_RECORDS)) {
@@ -114,7 +114,7 @@ async function removeDamagedRows(engine: StateEngine): Promise<RepairedRows> {
   for await (const rows of chunksOf(engine, { start: '', end: null })) {
     const batch = engine.batch()
     for (const [key, row] of rows) {
-      const value = tryOpenRow(key, row)
+      const value = tryVerifyRow(key, row)
       // An empty row of data or history is a tombstone among lost keys.
       if (value !== undefined && !((isData(key) || isHistory(key)) && value.length === 0)) kept++
       else {

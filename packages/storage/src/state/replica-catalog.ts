@@ -9,7 +9,7 @@ import {
 } from '@cordillera/base'
 import { type Descriptor, RangeMetadata, SafePoint, type Span, spansOverlap } from '@cordillera/ranges'
 import { metadataKey, REPLICA_RECORDS, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
-import type { EngineWriter } from './engine/engine-writer.js'
+import type { EngineWriteQueue } from './engine/engine-write-queue.js'
 import { chunksOf, firstRows } from './engine/read-rows.js'
 import type { EngineBatch, StateEngine } from './engine/state-engine.js'
 import {
@@ -152,7 +152,7 @@ export class ReplicaCatalog {
    * Adds the records and a matching store record to the batch, and writes it. Calls must not
    * overlap. An open store passes its `writer`, so that a failure stops the store.
    */
-  async write(batch: EngineBatch, records: readonly ReplicaRecord[], writer?: EngineWriter): Promise<void> {
+  async write(batch: EngineBatch, records: readonly ReplicaRecord[], writer?: EngineWriteQueue): Promise<void> {
     const checksums = new Map<ReplicaId, number>()
     let digest = this.#digest
     let count = this.#checksums.size

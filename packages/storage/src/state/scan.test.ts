@@ -164,7 +164,7 @@ describe.each([false, true])('a scan with reverse: %s', (reverse) => {
     onTestFinished(() => find.mockRestore())
     await fixture.flush()
     expect(find.mock.calls.length).toBeLessThan(4 * 4_000)
-    // This ends the dead span early, so the waiting scans need their tombstones after all.
+    // This ends the deleted span early, so the waiting scans need their tombstones after all.
     fixture.write('put', 2_500, 1)
     resume()
     const pages = await fixture.clock.run(Promise.all(scans))
@@ -190,7 +190,7 @@ describe.each([false, true])('a scan with reverse: %s', (reverse) => {
     expect(outcomes).toMatchObject([{ status: 'rejected' }, { value: { entries: [{ key: head }] } }])
   })
 
-  it('shares no dead span that a damaged block may have caused', async () => {
+  it('shares no deleted span that a damaged block may have caused', async () => {
     const fixture = await startQueue('delete')
     const { engine, store, clock } = fixture
     const damaged = { next: async () => [], close: () => Promise.reject(new Error('a block is damaged')) }

@@ -8,15 +8,15 @@ import {
   type Span,
   withExpiry,
 } from '@cordillera/ranges'
-import type { CheckedEngine } from './engine/checked-engine.js'
+import type { ChecksummedEngine } from './engine/checksummed-engine.js'
 import { dataSpan, historySpan, keyOfData, keyOfHistory } from './engine/engine-keys.js'
 import { closeAll } from './engine/read-rows.js'
 import type { EngineIterator, EngineSnapshot, StateEngine } from './engine/state-engine.js'
-import { decodeHistoryAt, findHistory, weightOf } from './history.js'
-import { LONG_DEAD_SPAN_KEYS } from './memtable/dead-spans.js'
-import type { Memtables } from './memtable/memtables.js'
-import { precedes, type UnflushedEntry, type UnflushedScan } from './memtable/unflushed-scan.js'
-import { Page } from './page.js'
+import { LONG_DELETED_SPAN_KEYS } from './memtable/deleted-span-cache.js'
+import type { MemtableList } from './memtable/memtable-list.js'
+import { type MemtableScan, precedes, type UnflushedEntry } from './memtable/memtable-scan.js'
+import { decodeHistoryAt, findHistory, weightOf } from './mvcc-history.js'
+import { ScanPageBuilder } from './scan-page-builder.js'
 import type { ScanQueue } from './scan-queue.js'
 
 /** LevelDB's binding reserves room for a chunk, and keeps it until a full garbage collection. */
@@ -32,14 +32,14 @@ const SCAN_BYTES = 2 << 20
 
 /** Reads a page. Captures the memtables and the engine before its first await, so they agree. */
 export async function scanPage(
-  engine: CheckedEngine,
-  memtables: Memtables,
+  engine: ChecksummedEngine,
+  memtables: MemtableList,
   plan: ScanPlan,
   hasHistory: boolean,
   queue: ScanQueue,
 ): Promise<ScanPage> {
   const { at, limit, bytesMax, values, isCount = false } = plan
-  const page = new Page({ limit, bytesMax, values, isCount })
+  const page = new ScanPageBuilder({ limit, bytesMax, values, isCount })
   const readsHistory = at > 0 && hasHistory
   const unflushed = memtables.openScan(plan, readsHistory)
   if (unflushed === undefined) return { entries: [], more: false }
@@ -48,17 +48,17 @@ export async function scanPage(
   let newest: ColumnCursor | undefined
   let older: ColumnCursor | undefined
   let isHeadKnown = false
-  /** Ends the dead span at the first key. If it is short, other scans need not wait for it. */
+  /** Ends the deleted span at the first key. If it is short, other scans need not wait for it. */
   const onHeadFound = (): void => {
     const { dead } = unflushed
     if (dead === undefined || isHeadKnown) return
     isHeadKnown = true
     for (const key of [page.entries[0]?.key, newest!.firstNewerKey]) if (key !== undefined) unflushed.markLive(key)
     const isLong =
-      unflushed.hasLongDeadSpan ||
-      newest!.leadingDeadRows >= LONG_DEAD_SPAN_KEYS ||
-      engine.garbage?.slowsIterators(dataSpan(dead)) === true
-    if (!isLong) memtables.dismissScout(unflushed)
+      unflushed.hasLongDeletedSpan ||
+      newest!.leadingDeadRows >= LONG_DELETED_SPAN_KEYS ||
+      engine.compactions?.slowsIterators(dataSpan(dead)) === true
+    if (!isLong) memtables.dismissLeadScan(unflushed)
   }
   try {
     snapshot = engine.snapshot()
@@ -86,7 +86,7 @@ export async function scanPage(
 }
 
 /** Estimates the memory of a scan while it has iterators. Afterwards its caller counts the page. */
-function memoryOf(engine: CheckedEngine, plan: ScanPlan, span: Span, readsHistory: boolean): number {
+function memoryOf(engine: ChecksummedEngine, plan: ScanPlan, span: Span, readsHistory: boolean): number {
   const { reverse, limit, bytesMax } = plan
   const dataBytes = engine.iteratorBytes({ reverse, ...dataSpan(span) })
   const historyBytes = readsHistory ? engine.iteratorBytes({ reverse, ...historySpan(span) }) : 0
@@ -108,8 +108,8 @@ export async function verifyPage(
 
 /** Merges unflushed entries with the engine's rows. For equal keys, the unflushed entry wins. */
 async function fillPage(
-  page: Page,
-  scan: UnflushedScan,
+  page: ScanPageBuilder,
+  scan: MemtableScan,
   newest: ColumnCursor,
   older: ColumnCursor | undefined,
   { reverse }: ScanPlan,
@@ -167,7 +167,7 @@ class ColumnCursor {
   readonly #span: Span
   readonly #column: 'data' | 'history'
   readonly #plan: ScanPlan
-  readonly #page: Page
+  readonly #page: ScanPageBuilder
   #rows: ScanEntry[] = []
   #position = 0
   /** The last key read, visible or not. More versions of it may follow. */
@@ -183,7 +183,7 @@ class ColumnCursor {
   leadingDeadRows = 0
   #rowsRead = 0
 
-  constructor(snapshot: EngineSnapshot, span: Span, column: 'data' | 'history', plan: ScanPlan, page: Page) {
+  constructor(snapshot: EngineSnapshot, span: Span, column: 'data' | 'history', plan: ScanPlan, page: ScanPageBuilder) {
     const { start, end } = column === 'data' ? dataSpan(span) : historySpan(span)
     this.iterator = snapshot.iterate({ start, end, reverse: plan.reverse })
     this.#snapshot = snapshot
@@ -262,6 +262,6 @@ class ColumnCursor {
   }
 }
 
-function tryAdd(page: Page, { key, version, value, expiresAt }: UnflushedEntry): boolean {
+function tryAdd(page: ScanPageBuilder, { key, version, value, expiresAt }: UnflushedEntry): boolean {
   return value === undefined || page.tryAdd(key, version, value, expiresAt)
 }

@@ -142,7 +142,7 @@ function recordsOf(writes: Writes): IdempotencyRecord[] {
   })
 }
 
-class History {
+class StoreModel {
   readonly clock = new ManualClock()
   #engine: MemoryEngine
   #store!: StateStore
@@ -556,7 +556,7 @@ describe('a store under random operations', () => {
         fc.constantFrom(0, 600, 1 << 20),
         fc.constantFrom(0, 1 << 20),
         async (steps, delayMs, memoryBytesMax, flushPartBytesMax) => {
-          await new History(delayMs, memoryBytesMax, flushPartBytesMax).run(steps)
+          await new StoreModel(delayMs, memoryBytesMax, flushPartBytesMax).run(steps)
         },
       ),
       { numRuns: 600 },
@@ -564,7 +564,7 @@ describe('a store under random operations', () => {
   }, 120_000)
 
   it('flushes the newer idempotency record when a merge has moved its key', async () => {
-    await new History(0, 0, 0).run([
+    await new StoreModel(0, 0, 0).run([
       { kind: 'split', replica: 0, key: 1 },
       { kind: 'flush' },
       { kind: 'apply', replica: 0, writes: [[0, '', 1]] },

@@ -680,12 +680,12 @@ describe('removing a replica in the background', () => {
     }
   })
 
-  it('lets other replicas flush during a pause, and pauses no more once it is hurried', async () => {
+  it('lets other replicas flush during a pause, and pauses no more once it is expedited', async () => {
     const { fixture, removal } = await startRemoval()
     const run = vi.spyOn(fixture.store.background, 'run').mockImplementation(async (_, step) => {
       fixture.apply(2, { n: 'meanwhile' })
       await fixture.store.flush()
-      fixture.store.replicaRecords.hurryRemovals()
+      fixture.store.replicaRecords.expediteRemovals()
       return step()
     })
     await fixture.clock.run(removal)

@@ -26,28 +26,28 @@ import {
 } from '@cordillera/ranges'
 import type { Disk } from '../disk/disk.js'
 import { ChangeLog, type RecordedChanges } from './changes/change-log.js'
-import { RecentExpiries } from './changes/recent-expiries.js'
-import { CheckedEngine } from './engine/checked-engine.js'
+import { RecentExpiryTracker } from './changes/recent-expiry-tracker.js'
+import { ChecksummedEngine } from './engine/checksummed-engine.js'
 import { dataKey } from './engine/engine-keys.js'
-import { EngineWriter } from './engine/engine-writer.js'
+import { EngineWriteQueue } from './engine/engine-write-queue.js'
 import { readFailure } from './engine/read-failure.js'
 import type { StateEngine } from './engine/state-engine.js'
-import { Expiries } from './expiries.js'
+import { ExpiredKeyFinder } from './expired-key-finder.js'
 import { ExpiryIndex } from './expiry-index.js'
-import { type FlushControl, Flusher, type StoreDeps } from './flush/flusher.js'
-import { PendingFlush } from './flush/pending-flush.js'
-import { findHistory, History } from './history.js'
-import { IdempotencyRecords, type StoredOutcomes } from './idempotency-records.js'
-import { Memtables, valueOfWrite } from './memtable/memtables.js'
+import { DirtyReplicaTracker } from './flush/dirty-replica-tracker.js'
+import { type FlushControl, MemtableFlusher, type StoreDeps } from './flush/memtable-flusher.js'
+import { IdempotencyRecordStore, type StoredOutcomes } from './idempotency-record-store.js'
+import { InFlightReadTracker } from './in-flight-read-tracker.js'
+import { MemtableList, valueOfWrite } from './memtable/memtable-list.js'
+import { findHistory, MvccHistory } from './mvcc-history.js'
 import { type NewReplica, ReplicaCatalog, type ReplicaState } from './replica-catalog.js'
-import { ReplicaRecords } from './replica-records.js'
-import { ReplicaRemovals } from './replica-removals.js'
-import { RunningReads } from './running-reads.js'
+import { ReplicaRecordStore } from './replica-record-store.js'
+import { ReplicaRemover } from './replica-remover.js'
 import { scanPage, verifyPage } from './scan.js'
 import { ScanQueue } from './scan-queue.js'
-import { RaftSnapshots } from './snapshots/raft-snapshots.js'
-import { StateCleaner } from './state-cleaner.js'
-import { StateSizes } from './state-sizes.js'
+import { RaftSnapshotStore } from './snapshots/raft-snapshot-store.js'
+import { SpanSizeEstimator } from './span-size-estimator.js'
+import { StateGarbageCollector } from './state-garbage-collector.js'
 
 export interface StateStoreOptions {
   /** The store takes ownership and closes it. */
@@ -99,50 +99,50 @@ const FLUSH_PART_BYTES_MAX = 8 << 20
  * This class applies entries, reads and flushes. Its fields are the parts that do everything else.
  */
 export class StateStore {
-  readonly replicaRecords: ReplicaRecords
-  readonly snapshots: RaftSnapshots
+  readonly replicaRecords: ReplicaRecordStore
+  readonly snapshots: RaftSnapshotStore
   readonly flusher: FlushControl
-  readonly sizes: StateSizes
-  readonly cleaner: StateCleaner
-  readonly expiries: Expiries
+  readonly sizes: SpanSizeEstimator
+  readonly cleaner: StateGarbageCollector
+  readonly expiries: ExpiredKeyFinder
   readonly idempotency: StoredOutcomes
   readonly changes: RecordedChanges
   /** Shared by all background jobs of the node. The host tells it about users and delays. */
   readonly background: BackgroundTimeBudget
   readonly stats: StateStats
   readonly #deps: StoreDeps
-  readonly #flusher: Flusher
-  readonly #removals: ReplicaRemovals
+  readonly #flusher: MemtableFlusher
+  readonly #removals: ReplicaRemover
   readonly #scans: ScanQueue
   #closing: Promise<void> | undefined
 
   /** Throws `STATE_DAMAGED` if replica records are damaged or writes were lost. */
   static async open(options: StateStoreOptions): Promise<StateStore> {
     try {
-      const engine = await CheckedEngine.open(options.engine)
+      const engine = await ChecksummedEngine.open(options.engine)
       const catalog = await ReplicaCatalog.load(engine, options.protocol ?? FIRST_PROTOCOL)
       const { memoryBytesMax = STATE_MEMORY_BYTES } = options
-      const memtables = new Memtables(memoryBytesMax, options.hashSeed ?? 0, options.cachedMemtablesMax)
+      const memtables = new MemtableList(memoryBytesMax, options.hashSeed ?? 0, options.cachedMemtablesMax)
       engine.cacheBytesMax = memoryBytesMax / 8
       const { clock, logger } = options
       const stats = { flushes: 0, entriesFlushed: 0, bytesFlushed: 0, historyFlushed: 0, engineReads: 0, slowReads: 0 }
-      const writer: EngineWriter = new EngineWriter(logger, () => store.flusher.hurry())
-      const reads = new RunningReads(writer, stats)
-      const recentExpiries = new RecentExpiries(engine)
+      const writer: EngineWriteQueue = new EngineWriteQueue(logger, () => store.flusher.expedite())
+      const reads = new InFlightReadTracker(writer, stats)
+      const recentExpiries = new RecentExpiryTracker(engine)
       const deps: StoreDeps = {
         engine,
         clock,
         background: new BackgroundTimeBudget(clock),
         catalog,
         memtables,
-        pending: new PendingFlush(catalog, memtables),
+        pending: new DirtyReplicaTracker(catalog, memtables),
         writer,
         reads,
         changes: new ChangeLog({ engine, catalog, writer, reads, memtables, recentExpiries, clock, logger }),
         recentExpiries,
-        history: await History.open(engine, catalog),
+        history: await MvccHistory.open(engine, catalog),
         expiries: await ExpiryIndex.open(engine),
-        idempotency: await IdempotencyRecords.open({ engine, catalog, writer, reads }),
+        idempotency: await IdempotencyRecordStore.open({ engine, catalog, writer, reads }),
       }
       const store = new StateStore(deps, stats, options)
       await store.snapshots.recover()
@@ -157,14 +157,14 @@ export class StateStore {
   private constructor(deps: StoreDeps, stats: StateStats, options: StateStoreOptions) {
     this.#deps = deps
     this.#scans = new ScanQueue(options.budget ?? new MemoryBudget(deps.clock, BUDGET_BYTES))
-    this.#flusher = new Flusher(deps, options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX, stats)
-    this.#removals = new ReplicaRemovals(deps, this.#flusher)
-    this.replicaRecords = new ReplicaRecords(deps, this.#flusher, this.#removals)
-    this.snapshots = new RaftSnapshots(deps, this.#flusher, options.disk, options.logger)
+    this.#flusher = new MemtableFlusher(deps, options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX, stats)
+    this.#removals = new ReplicaRemover(deps, this.#flusher)
+    this.replicaRecords = new ReplicaRecordStore(deps, this.#flusher, this.#removals)
+    this.snapshots = new RaftSnapshotStore(deps, this.#flusher, options.disk, options.logger)
     this.flusher = this.#flusher
-    this.sizes = new StateSizes(deps, this.#flusher)
-    this.cleaner = new StateCleaner(deps, this.#flusher)
-    this.expiries = new Expiries(deps, (key) => this.read(key))
+    this.sizes = new SpanSizeEstimator(deps, this.#flusher)
+    this.cleaner = new StateGarbageCollector(deps, this.#flusher)
+    this.expiries = new ExpiredKeyFinder(deps, (key) => this.read(key))
     this.idempotency = deps.idempotency
     this.changes = deps.changes
     this.background = deps.background
@@ -320,14 +320,14 @@ export class StateStore {
    * flush share the next one.
    *
    * The flush waits up to `waitMsMax` for the safe point to pass its writes, which saves writing
-   * history. `flusher.hurry` or another writer task ends the wait.
+   * history. `flusher.expedite` or another writer task ends the wait.
    */
   flush(waitMsMax = 0): Promise<ReadonlyMap<ReplicaId, LogIndex>> {
     return this.#flusher.flush(waitMsMax)
   }
 
   /** For a host that applies entries before they are durable. `syncLog` precedes every write. */
-  stayBehind(syncLog: () => Promise<void>): void {
+  syncLogBeforeWrites(syncLog: () => Promise<void>): void {
     this.#deps.writer.syncLog = syncLog
   }
 
@@ -347,7 +347,7 @@ export class StateStore {
   }
 
   async #close(isFlushing: boolean, lastStep?: () => Promise<void>): Promise<void> {
-    this.#deps.engine.garbage?.onClosing()
+    this.#deps.engine.compactions?.onClosing()
     this.#deps.engine.waitForResources(false)
     try {
       if (isFlushing && this.failure === undefined) await this.flush()

@@ -15,14 +15,14 @@ import {
   type Write,
   withValue,
 } from '@cordillera/ranges'
-import type { CheckedEngine } from '../engine/checked-engine.js'
+import type { ChecksummedEngine } from '../engine/checksummed-engine.js'
 import { CHANGE_MANIFEST_KEY, CHANGES } from '../engine/engine-keys.js'
-import type { EngineWriter } from '../engine/engine-writer.js'
+import type { EngineWriteQueue } from '../engine/engine-write-queue.js'
 import { isReadFailure, readFailure } from '../engine/read-failure.js'
 import type { EngineBatch } from '../engine/state-engine.js'
-import type { Memtables } from '../memtable/memtables.js'
+import type { InFlightReadTracker } from '../in-flight-read-tracker.js'
+import type { MemtableList } from '../memtable/memtable-list.js'
 import type { ReplicaCatalog, ReplicaState } from '../replica-catalog.js'
-import type { RunningReads } from '../running-reads.js'
 import {
   type ChangeLimits,
   type ChangeManifest,
@@ -30,16 +30,16 @@ import {
   encodeManifest,
   type FormerSpan,
 } from './change-manifest.js'
-import { ChangeRun } from './change-run.js'
-import type { RecentExpiries } from './recent-expiries.js'
+import type { RecentExpiryTracker } from './recent-expiry-tracker.js'
+import { SortedChangeRun } from './sorted-change-run.js'
 
 interface ChangeLogDeps {
-  readonly engine: CheckedEngine
+  readonly engine: ChecksummedEngine
   readonly catalog: ReplicaCatalog
-  readonly writer: EngineWriter
-  readonly reads: RunningReads
-  readonly memtables: Memtables
-  readonly recentExpiries: RecentExpiries
+  readonly writer: EngineWriteQueue
+  readonly reads: InFlightReadTracker
+  readonly memtables: MemtableList
+  readonly recentExpiries: RecentExpiryTracker
   readonly clock: Clock
   readonly logger: Logger
 }
@@ -130,9 +130,9 @@ export class ChangeLog implements RecordedChanges {
   /** The spans of replicas whose removal is running. Their last changes may not be durable yet. */
   readonly #leaving = new Map<ReplicaState, readonly FormerSpan[]>()
   #nextId: number
-  #open: ChangeRun | undefined
+  #open: SortedChangeRun | undefined
   #openSinceMs = 0
-  #frozen: readonly ChangeRun[] = []
+  #frozen: readonly SortedChangeRun[] = []
   #frozenBytes = 0
   #slab = NO_BYTES
   #slabUsed = 0
@@ -352,11 +352,11 @@ export class ChangeLog implements RecordedChanges {
     this.#putManifest(batch)
   }
 
-  #giveUp({ newest }: ChangeRun): void {
+  #giveUp({ newest }: SortedChangeRun): void {
     this.#manifest.collected = Math.max(this.#manifest.collected, newest)
   }
 
-  #find(run: ChangeRun, spans: readonly SpanSince[]): readonly Change[] | Promise<readonly Change[]> {
+  #find(run: SortedChangeRun, spans: readonly SpanSince[]): readonly Change[] | Promise<readonly Change[]> {
     if (!this.#isReadable(run)) return []
     const found = run.find(this.#deps.engine, spans)
     if (!(found instanceof Promise)) return found
@@ -371,13 +371,13 @@ export class ChangeLog implements RecordedChanges {
   }
 
   /** Throws if the store has failed or closed. */
-  #isReadable(run: ChangeRun): boolean {
+  #isReadable(run: SortedChangeRun): boolean {
     this.#deps.writer.assertServing()
     return run.newest > this.#manifest.collected
   }
 
-  #openRun(): ChangeRun {
-    this.#open = new ChangeRun(this.#nextId++)
+  #openRun(): SortedChangeRun {
+    this.#open = new SortedChangeRun(this.#nextId++)
     this.#openSinceMs = this.#deps.clock.now()
     this.#manifest.runs.push(this.#open)
     return this.#open

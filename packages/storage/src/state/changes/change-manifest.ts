@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter, type RangeId, type Version } from '@cordillera/base'
 import { readSpansSince, type SpanSince, writeSpansSince } from '@cordillera/ranges'
-import { ChangeRun } from './change-run.js'
+import { SortedChangeRun } from './sorted-change-run.js'
 
 export interface ChangeLimits {
   readonly watchHistoryMs: number
@@ -33,7 +33,7 @@ export interface ChangeManifest {
   /** Newest first. They may overlap. */
   former: FormerSpan[]
   /** In the order of their ids. */
-  runs: ChangeRun[]
+  runs: SortedChangeRun[]
 }
 
 /** Leaves out the runs that are not stored yet. */
@@ -64,7 +64,7 @@ export function decodeManifest(bytes: Uint8Array): ChangeManifest {
   }))
   const manifest: ChangeManifest = { limits, collected, keptAfter, gaps, former, runs: [] }
   while (reader.remaining > 0) {
-    const run = new ChangeRun(reader.varint())
+    const run = new SortedChangeRun(reader.varint())
     run.oldest = reader.varint()
     run.newest = reader.varint()
     run.bytes = reader.varint()

@@ -8,16 +8,16 @@ import type { BoundedSpan } from './state-engine.js'
  * | key | value |
  * | --- | --- |
  * | `d` + key | the key's newest value |
- * | `h` + escaped key + inverted version | an older value; see `History` |
+ * | `h` + escaped key + inverted version | an older value; see `MvccHistory` |
  * | `i` + escaped key + 16-byte id | the outcome of a request with an idempotency key |
  * | `l` | a copy of the engine's list of lost keys |
  * | `m` + replica id | the replica's metadata |
  * | `r` + replica id | the replica's record or tombstone |
  * | `s` | the store record |
- * | `t` + batch number | marker of a written batch; see `CheckedEngine` |
- * | `u` | where the engine has dead rows; see `Garbage` |
+ * | `t` + batch number | marker of a written batch; see `ChecksummedEngine` |
+ * | `u` | where the engine has dead rows; see `CompactionPlanner` |
  * | `w` | the manifest of the change log |
- * | `w` + run id + row number | recorded changes; see `ChangeRun` |
+ * | `w` + run id + row number | recorded changes; see `SortedChangeRun` |
  * | `x` + expiry + key | empty; see `ExpiryIndex` |
  *
  * No column sorts before the data. Every batch has small rows, and with some on each side, each new

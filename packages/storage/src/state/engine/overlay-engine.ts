@@ -54,7 +54,12 @@ export class OverlayEngine implements StateEngine {
         const values = await base.getMany(keys)
         return changed.map((change, i) => (change === undefined ? values[i] : valueAfter(change)))
       },
-      iterate: (span) => merge(new Rows(changes.iterate(span)), new Rows(base.iterate(span)), span.reverse),
+      iterate: (span) =>
+        merge(
+          new PeekableRowIterator(changes.iterate(span)),
+          new PeekableRowIterator(base.iterate(span)),
+          span.reverse,
+        ),
       close: () => changes.close().then(() => base.close()),
     }
   }
@@ -89,7 +94,7 @@ function valueAfter(change: Uint8Array): Uint8Array | undefined {
 }
 
 /** An iterator whose next row can be seen before it is taken. */
-class Rows {
+class PeekableRowIterator {
   readonly iterator: EngineIterator
   #page: readonly EngineRow[] = []
   #at = 0
@@ -120,7 +125,7 @@ class Rows {
   }
 }
 
-function merge(changes: Rows, base: Rows, reverse: boolean): EngineIterator {
+function merge(changes: PeekableRowIterator, base: PeekableRowIterator, reverse: boolean): EngineIterator {
   const next = async (count: number): Promise<EngineRow[]> => {
     const rows: EngineRow[] = []
     while (rows.length < count) {

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
-import { openRow, RowSealer } from './row-checksum.js'
+import { RowChecksumWriter, verifyRow } from './row-checksum.js'
 
 it('seals an empty value that has no memory behind it', () => {
-  const row = new RowSealer().seal('x', new Uint8Array(new ArrayBuffer(0)))
-  expect(openRow('x', row)).toHaveLength(0)
+  const row = new RowChecksumWriter().withChecksum('x', new Uint8Array(new ArrayBuffer(0)))
+  expect(verifyRow('x', row)).toHaveLength(0)
 })

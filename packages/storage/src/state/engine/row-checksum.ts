@@ -9,10 +9,10 @@ import { asBuffer, CordilleraError, type Key } from '@cordillera/base'
 const CHECKSUM_BYTES = 4
 
 /** Appends checksums; the result is valid until the next call. */
-export class RowSealer {
+export class RowChecksumWriter {
   #scratch = Buffer.allocUnsafeSlow(4096)
 
-  seal(key: Key, value: Uint8Array): Uint8Array {
+  withChecksum(key: Key, value: Uint8Array): Uint8Array {
     const { length } = value
     if (length + CHECKSUM_BYTES > this.#scratch.length) this.#scratch = Buffer.allocUnsafeSlow(2 * length + 64)
     this.#scratch.set(value, 0)
@@ -22,14 +22,14 @@ export class RowSealer {
 }
 
 /** Verifies a row and returns a view of its value. Throws `STATE_DAMAGED`. */
-export function openRow(key: Key, row: Uint8Array): Uint8Array {
-  const value = tryOpenRow(key, row)
+export function verifyRow(key: Key, row: Uint8Array): Uint8Array {
+  const value = tryVerifyRow(key, row)
   if (value !== undefined) return value
   const detail = `the stored row ${JSON.stringify(key)} is damaged: its checksum does not match`
   throw new CordilleraError('STATE_DAMAGED', { detail, details: { engineKey: key } })
 }
 
-export function tryOpenRow(key: Key, row: Uint8Array): Uint8Array | undefined {
+export function tryVerifyRow(key: Key, row: Uint8Array): Uint8Array | undefined {
   const length = row.length - CHECKSUM_BYTES
   if (length < 0) return undefined
   const value = row.subarray(0, length)

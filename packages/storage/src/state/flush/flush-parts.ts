@@ -1,7 +1,7 @@
 import { assert } from '@cordillera/base'
 import type { Memtable, SlotList } from '../memtable/memtable.js'
 import type { LiveReplica } from '../replica-catalog.js'
-import type { FlushContents } from './pending-flush.js'
+import type { FlushContents } from './dirty-replica-tracker.js'
 
 /** One atomic batch of a flush: some replicas and all their writes. */
 export interface FlushPart {

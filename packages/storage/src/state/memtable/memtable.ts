@@ -10,9 +10,9 @@ import {
   spansOverlap,
   type Write,
 } from '@cordillera/ranges'
-import { SizeSample } from '../size-sample.js'
+import { SpanSizeSample } from '../span-size-sample.js'
 import { SortedRuns } from './sorted-runs.js'
-import { hashOf, NO_SLOT, type Slot, WriteTable } from './write-table.js'
+import { hashOf, NO_SLOT, type Slot, VersionChainTable } from './version-chain-table.js'
 
 /** Estimated memory per write, in addition to key and value. */
 export const ENTRY_OVERHEAD_BYTES = 96
@@ -32,9 +32,9 @@ const END_OF_KEYS: Key = '\u0100'
  * only the ranges that it reads.
  */
 export class Memtable {
-  readonly writes: WriteTable
+  readonly writes: VersionChainTable
   /** Counts the first write of each key. */
-  sizes = new SizeSample()
+  sizes = new SpanSizeSample()
   readonly #hashSeed: number
   readonly #orders = new Map<Descriptor, KeyOrder>()
   #bytes = 0
@@ -46,7 +46,7 @@ export class Memtable {
   #dropped: readonly KeySpan[] = []
 
   /** Takes ownership of `writes`, which must be empty. */
-  constructor(hashSeed: number, writes = new WriteTable()) {
+  constructor(hashSeed: number, writes = new VersionChainTable()) {
     this.#hashSeed = hashSeed
     this.writes = writes
   }
@@ -131,7 +131,7 @@ export class Memtable {
   /** Drops the key order and older versions. Only point reads work afterwards. */
   convertToCache(): void {
     this.#orders.clear()
-    this.sizes = new SizeSample()
+    this.sizes = new SpanSizeSample()
     const { writes } = this
     for (let slot = writes.nextNewest(NO_SLOT); slot !== NO_SLOT; slot = writes.nextNewest(slot)) writes.dropOlder(slot)
   }

@@ -14,7 +14,7 @@ import {
 } from '@cordillera/ranges'
 import { isHistory, isIdempotencyKey, RANGE_COLUMNS, readIdempotencyKey } from '../engine/engine-keys.js'
 import type { EngineRow } from '../engine/state-engine.js'
-import { decodeHistory, isLostHistory } from '../history.js'
+import { decodeHistory, isLostHistory } from '../mvcc-history.js'
 
 /**
  * A snapshot is a sequence of chunks. Each starts with `u8 kind`:

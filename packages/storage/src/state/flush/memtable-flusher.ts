@@ -1,0 +1,482 @@
+import { Buffer } from 'node:buffer'
+import {
+  type BackgroundTimeBudget,
+  type Clock,
+  type Key,
+  type LogIndex,
+  nextTurn,
+  type ReplicaId,
+  type Timer,
+  type Version,
+} from '@cordillera/base'
+import {
+  isExpired,
+  type SafePoint,
+  STORED_VALUE_HEADER_BYTES_MAX,
+  spanContains,
+  WHOLE_BATCH_LIMITS,
+  type Write,
+  writeStoredValue,
+} from '@cordillera/ranges'
+import type { ChangeLog } from '../changes/change-log.js'
+import type { RecentExpiryTracker } from '../changes/recent-expiry-tracker.js'
+import type { ChecksummedEngine } from '../engine/checksummed-engine.js'
+import { dataKey, metadataKey } from '../engine/engine-keys.js'
+import type { EngineWriteQueue } from '../engine/engine-write-queue.js'
+import { ReadBatchSizer } from '../engine/read-batch-sizer.js'
+import type { BoundedSpan, EngineBatch } from '../engine/state-engine.js'
+import type { ExpiryIndex } from '../expiry-index.js'
+import type { IdempotencyRecordStore } from '../idempotency-record-store.js'
+import type { InFlightReadTracker } from '../in-flight-read-tracker.js'
+import { ENTRY_OVERHEAD_BYTES, type SlotList } from '../memtable/memtable.js'
+import { type MemtableList, valueOfWrite } from '../memtable/memtable-list.js'
+import { NO_SLOT, type Slot, type VersionChainTable } from '../memtable/version-chain-table.js'
+import { type MvccHistory, putHistory } from '../mvcc-history.js'
+import { type LiveRecord, tombstone } from '../records.js'
+import { type ReplicaCatalog, type ReplicaState, takeChangedMetadata } from '../replica-catalog.js'
+import type { DirtyReplicaTracker } from './dirty-replica-tracker.js'
+import { divideFlush, type FlushPart } from './flush-parts.js'
+import { fetchReplaced, findGap, getFirstReplaced, getReplaced, NO_GAP, type ReplacedValue } from './replaced-values.js'
+
+/**
+ * A flush yields to the event loop only after writing this many entries or bytes. Requests wait for
+ * a slice, but smaller ones would need more turns to keep pace.
+ */
+const SLICE_ENTRIES = 256
+const SLICE_BYTES = 256 << 10
+/**
+ * While writes wait for a flush, its slices may take up to this long. That is one tick, so Raft's
+ * heartbeats still leave in time.
+ */
+const URGENT_SLICE_MS_MAX = 100
+/** A flush writes twice as fast as new writes arrive, so the next one is at most half as large. */
+const FLUSH_SPEED_RATIO = 2
+/** Each fetch from a slow engine takes a turn, so it must be large to keep pace. */
+const FETCHED_KEYS_MAX = 1_024
+/** Fewer keys of one range are not worth the search for a gap. */
+const GAP_KEYS_MIN = 4_096
+/**
+ * How long a background flush waits for the safe point, so that it need not write old versions.
+ * This covers two of the reports that move it, without holding up a move for long.
+ */
+export const SAFE_POINT_WAIT_MS = 2_000
+
+/** The components of a store, which its parts share. */
+export interface StoreDeps {
+  readonly engine: ChecksummedEngine
+  readonly clock: Clock
+  readonly background: BackgroundTimeBudget
+  readonly catalog: ReplicaCatalog
+  readonly memtables: MemtableList
+  readonly pending: DirtyReplicaTracker
+  readonly writer: EngineWriteQueue
+  readonly reads: InFlightReadTracker
+  readonly history: MvccHistory
+  readonly expiries: ExpiryIndex
+  readonly idempotency: IdempotencyRecordStore
+  readonly changes: ChangeLog
+  readonly recentExpiries: RecentExpiryTracker
+}
+
+type FlushStats = Record<'flushes' | 'entriesFlushed' | 'bytesFlushed' | 'historyFlushed', number>
+type FlushedIndexes = ReadonlyMap<ReplicaId, LogIndex>
+type Superseded = [key: Key, supersededAt: Version]
+
+/** The batch of a {@link FlushPart}, while it is being filled. */
+interface PartBatch {
+  readonly batch: EngineBatch
+  readonly records: readonly LiveRecord[]
+  /** Kept out of `batch` until the previous part is written, so the engine can reuse its memory. */
+  readonly metadata: [key: Key, bytes: Uint8Array][]
+  readonly slots: readonly SlotList[]
+  /** Keys whose previous value is unreadable but may still be needed. */
+  readonly lost: Superseded[]
+  /** Keys whose previous value must still be fetched, because the engine is slow or `batch` full. */
+  readonly unread: Record<'overwritten' | 'deleted', Superseded[]>
+  /** Keys that are known to have no previous value. */
+  gap: BoundedSpan
+  historyCount: number
+  historyBytes: number
+}
+
+/** Tells the host when to call `StateStore.flush`, and lets it steer a flush. */
+export interface FlushControl {
+  /** Memory held by unflushed writes, including overwritten ones. */
+  readonly unflushedBytes: number
+  /** Estimated size of the next flush. Includes older versions while a snapshot needs them. */
+  readonly bytesToFlush: number
+  /** The size of the intents in ranges that have changed since the last flush. */
+  readonly intentBytes: number
+  /** While this is true, the host must hold back new writes. */
+  readonly isFull: boolean
+  /**
+   * True while a large batch is under way. Every flush writes all of its intents again, so the host
+   * should wait until most of them have moved to the memtable.
+   */
+  readonly isFlushWasteful: boolean
+  readonly hasUnflushedDeletes: boolean
+  readonly isFlushing: boolean
+  /** Once a flush has begun, its deletes no longer count for {@link hasUnflushedDeletes}. */
+  readonly isFlushingDeletes: boolean
+  /** True while a flush waits for the safe point. */
+  readonly isAwaitingSafePoint: boolean
+  /** Ends the wait for the safe point, and the pauses of a flush in the background. */
+  expedite(): void
+  /**
+   * Never flushes the replica again, because it may have applied half an entry. A restart returns
+   * it to its last flush. If a split or merge is also unflushed, the next flush fails.
+   */
+  exclude(replica: ReplicaState): void
+}
+
+/** Writes memtables to the engine, each replica atomically with its applied index. */
+export class MemtableFlusher implements FlushControl {
+  readonly #deps: StoreDeps
+  readonly #partBytesMax: number
+  readonly #stats: FlushStats
+  /** The queued flush, which new callers share. */
+  #next: Promise<FlushedIndexes> | undefined
+  #nextWaitMsMax = 0
+  /** How long the current or last flush was allowed to wait for the safe point. */
+  #waitMsMax = 0
+  /** Set while a flush waits for the safe point to reach `version`. */
+  #waiting: { readonly version: Version; readonly resolve: () => void; readonly timer: Timer } | undefined
+  /** Whether the safe point still lagged after the last flush that could wait for it. */
+  #isSafePointLagging = false
+  /** Whether the current flush pauses between its slices. */
+  #isBackground = false
+  #urgentSliceEndsMs = 0
+  isFlushing = false
+  isFlushingDeletes = false
+
+  constructor(deps: StoreDeps, partBytesMax: number, stats: FlushStats) {
+    this.#deps = deps
+    this.#partBytesMax = partBytesMax
+    this.#stats = stats
+  }
+
+  get isAwaitingSafePoint(): boolean {
+    return this.#waiting !== undefined
+  }
+
+  get unflushedBytes(): number {
+    return this.#deps.memtables.unflushedBytes + this.#deps.idempotency.bytes + this.#deps.changes.unflushedBytes
+  }
+
+  get bytesToFlush(): number {
+    return this.#writeAndChangeBytes + this.#deps.idempotency.bytes
+  }
+
+  get intentBytes(): number {
+    return this.#deps.pending.intentBytes
+  }
+
+  get isFull(): boolean {
+    return this.#isMemoryFull && !this.isFlushWasteful
+  }
+
+  get isFlushWasteful(): boolean {
+    const { intentBytes } = this
+    return intentBytes > WHOLE_BATCH_LIMITS.bytesMax && this.unflushedBytes < 2 * intentBytes
+  }
+
+  get hasUnflushedDeletes(): boolean {
+    return this.#deps.pending.hasDeletes
+  }
+
+  exclude(replica: ReplicaState): void {
+    this.#deps.pending.exclude(this.#deps.catalog.own(replica))
+  }
+
+  get #writeAndChangeBytes(): number {
+    return this.#deps.memtables.bytesToFlush(this.#isSafePointLagging) + this.#deps.changes.bytesToFlush
+  }
+
+  get #isMemoryFull(): boolean {
+    return this.#deps.memtables.isFull(this.#deps.changes.unflushedBytes)
+  }
+
+  /** See `StateStore.flush`. */
+  flush(waitMsMax: number): Promise<FlushedIndexes> {
+    const { writer } = this.#deps
+    const refusal = writer.refusal()
+    if (refusal !== undefined) return Promise.reject(refusal)
+    this.#nextWaitMsMax = this.#next === undefined ? waitMsMax : Math.min(waitMsMax, this.#nextWaitMsMax)
+    // A caller with less time must not wait for the running flush to time out.
+    const canWait = waitMsMax > this.#waitMsMax
+    if (!canWait) this.expedite()
+    this.#next ??= writer.enqueue(() => {
+      this.#next = undefined
+      return this.flushNow(this.#nextWaitMsMax)
+    }, canWait)
+    return this.#next
+  }
+
+  expedite(): void {
+    this.#isBackground = false
+    this.#endWait()
+  }
+
+  #endWait(): void {
+    this.#waiting?.timer.cancel()
+    this.#waiting?.resolve()
+    this.#waiting = undefined
+  }
+
+  onSafePoint(to: Version): void {
+    if (this.#waiting !== undefined && to >= this.#waiting.version) this.#endWait()
+  }
+
+  /** Call only from a writer task. */
+  async flushNow(waitMsMax = 0, isBackground = false): Promise<FlushedIndexes> {
+    const { pending, catalog, writer } = this.#deps
+    if (!pending.isEmpty) {
+      this.isFlushing = true
+      this.isFlushingDeletes = pending.hasDeletes
+      this.#waitMsMax = waitMsMax
+      this.#isBackground = isBackground && !writer.hasUrgentTask
+      try {
+        await this.#flush(waitMsMax)
+      } catch (error) {
+        throw writer.fail(error)
+      } finally {
+        this.isFlushing = false
+        this.isFlushingDeletes = false
+      }
+    }
+    return new Map(Array.from(catalog.live.values(), (replica) => [replica.replicaId, replica.flushedIndex]))
+  }
+
+  async #flush(waitMsMax: number): Promise<void> {
+    const { clock, catalog, memtables, pending, history, idempotency, changes, recentExpiries, writer } = this.#deps
+    // Capture everything before the first await. Later entries belong to the next flush.
+    const bytes = this.#writeAndChangeBytes
+    const memtable = memtables.freeze()
+    idempotency.freeze()
+    changes.freeze()
+    recentExpiries.freeze()
+    const contents = pending.take()
+    const parts = divideFlush(contents, memtable, this.#partBytesMax).map((part) => this.#startBatch(part))
+
+    const version = memtable.newestVersion
+    // A span that is held lower may stay so for minutes, so the flush does not wait for it.
+    if (waitMsMax > 0 && version > catalog.safePoint.highest && !writer.hasUrgentTask) {
+      await new Promise<void>((resolve) => {
+        this.#waiting = { version, resolve, timer: clock.after(waitMsMax, () => this.#endWait()) }
+      })
+    }
+    if (waitMsMax > 0) this.#isSafePointLagging = version > catalog.safePoint.highest
+
+    await history.collect(writer)
+    const hasAllRanges = parts.length === 1 && contents.excluded.length === 0
+    // A flush with absorbed replicas has only one part.
+    const tombstones = contents.absorbed.map(({ replicaId }) => tombstone(replicaId))
+    if (changes.hasFrozen) await changes.putFrozen(parts[0]!.batch, this.#endSlice)
+    for (const part of parts) {
+      const { batch, records } = part
+      const { safePoint } = catalog
+      for (const [key, bytes] of part.metadata.splice(0)) batch.put(key, bytes)
+      await this.#deleteExpiryRows(part, memtable.writes)
+      await this.#putWrites(part, memtable.writes, safePoint)
+      await this.#putUnreadHistory(part, part.unread.overwritten, new ReadBatchSizer(FETCHED_KEYS_MAX), safePoint)
+      // Deletes take little room in the memtable, so it may hold thousands for large values.
+      await this.#putUnreadHistory(part, part.unread.deleted, new ReadBatchSizer(), safePoint)
+      for (const [key, supersededAt] of part.lost)
+        await history.putLost(batch, key, supersededAt, catalog.safePoint.at(key))
+      part.historyCount += part.lost.length
+      if (part.historyCount > 0) history.onPut(version, part.historyCount, part.historyBytes)
+      const ranges = hasAllRanges ? undefined : records.map(({ descriptor }) => descriptor.rangeId)
+      await idempotency.putRecords(batch, this.#endSlice, ranges)
+      await catalog.write(batch, [...records, ...tombstones], writer)
+      for (const { replicaId, appliedIndex } of records) {
+        const replica = catalog.live.get(replicaId)
+        if (replica !== undefined) replica.flushedIndex = appliedIndex
+      }
+      this.#stats.historyFlushed += part.historyCount
+    }
+    this.#stats.flushes++
+    this.#stats.bytesFlushed += bytes
+    this.#stats.entriesFlushed += memtable.writes.keyCount
+    // This must follow the statistics, because it may clear the memtable for reuse.
+    memtables.onFlushed()
+    idempotency.onFlushed()
+    changes.onFlushed()
+    recentExpiries.onFlushed()
+  }
+
+  #startBatch({ replicas, slots }: FlushPart): PartBatch {
+    const { engine, catalog } = this.#deps
+    const metadata: PartBatch['metadata'] = []
+    const records = replicas.map((replica): LiveRecord => {
+      const bytes = takeChangedMetadata(replica, catalog.protocol.current)
+      const { replicaId, descriptor, appliedIndex, appliedTerm, metadataChecksum } = replica
+      if (bytes !== undefined) metadata.push([metadataKey(replicaId), bytes])
+      return { kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, metadataChecksum }
+    })
+    return {
+      batch: engine.batch(),
+      records,
+      metadata,
+      slots,
+      lost: [],
+      unread: { overwritten: [], deleted: [] },
+      gap: NO_GAP,
+      historyCount: 0,
+      historyBytes: 0,
+    }
+  }
+
+  /**
+   * Call before the new rows are put, which may be the same ones. A put without an expiry leaves the
+   * old row, because otherwise one expiring value would cost every put of the store a read.
+   */
+  async #deleteExpiryRows({ batch, slots }: PartBatch, writes: VersionChainTable): Promise<void> {
+    const { expiries } = this.#deps
+    if (expiries.earliest === Number.POSITIVE_INFINITY) return
+    const unread = slots.flat().filter((slot) => !writes.isPermanent(slot))
+    const window = new ReadBatchSizer(FETCHED_KEYS_MAX)
+    for (let done = 0; done < unread.length; ) {
+      const keys = unread.slice(done, done + FETCHED_KEYS_MAX).map((slot) => writes.keyOf(slot))
+      const values = await this.#readReplaced(keys, window)
+      for (const [i, older] of values.entries())
+        if (typeof older === 'object' && older.expiresAt !== undefined)
+          expiries.delete(batch, keys[i]!, older.expiresAt)
+      done += values.length
+    }
+  }
+
+  /** Reads the stored values of the first keys, and yields to the event loop. */
+  async #readReplaced(keys: readonly Key[], window: ReadBatchSizer): Promise<ReplacedValue[]> {
+    const { engine } = this.#deps
+    const { isSlow } = engine
+    const values = isSlow ? await fetchReplaced(engine, keys.slice(0, window.keys)) : getFirstReplaced(engine, keys)
+    window.onRead(Math.max(...values.map((older) => (typeof older === 'object' ? older.value.length : 0))))
+    if (!isSlow) await this.#endSlice()
+    return values
+  }
+
+  /**
+   * Fills the batch in slices, yielding in between. Slices grow with the load. Otherwise each flush
+   * could be larger than the last, until memory runs out.
+   */
+  async #putWrites(part: PartBatch, writes: VersionChainTable, safePoint: SafePoint): Promise<void> {
+    const { clock, engine, memtables, expiries, background } = this.#deps
+    const { batch } = part
+    let scratch = Buffer.allocUnsafeSlow(4096)
+    let entries = 0
+    let bytes = 0
+    let bytesMin = 0
+    let sliceStartMs = clock.now()
+    for (const list of part.slots) {
+      if (list.length >= GAP_KEYS_MIN && writes.versionOf(list.at(-1)!) > safePoint.at(writes.keyOf(list.at(-1)!)))
+        part.gap = await findGap(engine, writes.keyOf(list[0]!), writes.keyOf(list.at(-1)!))
+      for (const slot of list) {
+        const key = writes.keyOf(slot)
+        const { version, value, expiresAt } = writes.writeOf(slot, key)
+        const oldest = safePoint.at(key)
+        if (version > oldest) bytes += this.#putHistory(part, writes, slot, key, oldest)
+        if (value === undefined) {
+          batch.delete(dataKey(key))
+        } else {
+          const needed = STORED_VALUE_HEADER_BYTES_MAX + value.length
+          if (needed > scratch.length) scratch = Buffer.allocUnsafeSlow(needed * 2)
+          batch.put(dataKey(key), scratch.subarray(0, writeStoredValue(scratch, version, value, expiresAt)))
+          if (expiresAt !== undefined) expiries.put(batch, key, expiresAt)
+          bytes += needed
+        }
+        bytes += ENTRY_OVERHEAD_BYTES + key.length
+        if ((++entries < SLICE_ENTRIES && bytes < SLICE_BYTES) || bytes < bytesMin) continue
+        entries = 0
+        bytes = 0
+        const before = memtables.unflushedBytes
+        // Long pauses would make long slices, so the flush does not queue behind other jobs.
+        if (this.#isBackground && !this.#isMemoryFull) await background.pay('repair', sliceStartMs)
+        await this.#endSlice()
+        sliceStartMs = clock.now()
+        bytesMin = FLUSH_SPEED_RATIO * (memtables.unflushedBytes - before)
+      }
+    }
+  }
+
+  /**
+   * Yields to the event loop. Heavy reads make its turns long, and a small slice per turn could then
+   * stall all writes. So while the memtable is full, a slice may last as long as the other work did.
+   */
+  readonly #endSlice = async (): Promise<void> => {
+    const { clock } = this.#deps
+    const pausedAtMs = clock.now()
+    if (pausedAtMs < this.#urgentSliceEndsMs && this.#isMemoryFull) return
+    await nextTurn(clock)
+    this.#urgentSliceEndsMs = clock.now() + Math.min(clock.now() - pausedAtMs, URGENT_SLICE_MS_MAX)
+  }
+
+  /** Saves the key's versions that were superseded above the safe point. Returns their size. */
+  #putHistory(part: PartBatch, writes: VersionChainTable, newest: Slot, key: Key, safePoint: Version): number {
+    let bytes = 0
+    let supersededAt = writes.versionOf(newest)
+    for (let slot = newest; slot !== NO_SLOT && supersededAt > safePoint; ) {
+      slot = writes.olderOf(slot)
+      if (slot === NO_SLOT && spanContains(part.gap, key)) break
+      const older = slot === NO_SLOT ? this.#flushedValue(part, key) : writes.writeOf(slot, key)
+      if (older === 'unread') {
+        const isDeleted = writes.writeOf(newest, key).value === undefined
+        part.unread[isDeleted ? 'deleted' : 'overwritten'].push([key, supersededAt])
+      } else bytes += putOlder(part, part.batch, key, older, supersededAt, safePoint)
+      if (typeof older !== 'object') break
+      supersededAt = older.version
+    }
+    return bytes
+  }
+
+  #flushedValue(part: PartBatch, key: Key): ReplacedValue | 'unread' {
+    const { memtables, engine } = this.#deps
+    const cached = memtables.flushed(key)
+    if (cached !== undefined) return valueOfWrite(cached)
+    return engine.isSlow || part.historyBytes >= this.#partBytesMax ? 'unread' : getReplaced(engine, key)
+  }
+
+  /**
+   * Call before the part's batch is written, while the engine still has the previous values.
+   *
+   * These can be gigabytes, so what does not fit is written ahead in further batches. Such a record
+   * only repeats the key's stored value, so it is harmless if a crash loses the part's batch.
+   */
+  async #putUnreadHistory(
+    part: PartBatch,
+    unread: Superseded[],
+    window: ReadBatchSizer,
+    safePoint: SafePoint,
+  ): Promise<void> {
+    const { engine, writer } = this.#deps
+    while (unread.length > 0) {
+      const isAhead = part.historyBytes >= this.#partBytesMax
+      const batch = isAhead ? engine.batch() : part.batch
+      const fullAtBytes = (isAhead ? part.historyBytes : 0) + this.#partBytesMax
+      do {
+        const keys = unread.slice(0, FETCHED_KEYS_MAX).map(([key]) => key)
+        const values = await this.#readReplaced(keys, window)
+        const fetched = unread.splice(0, values.length)
+        for (const [i, [key, at]] of fetched.entries()) putOlder(part, batch, key, values[i], at, safePoint.at(key))
+      } while (unread.length > 0 && part.historyBytes < fullAtBytes)
+      if (isAhead) await writer.write(batch)
+    }
+  }
+}
+
+/** Saves one superseded version, if a snapshot can see it. Returns its size. */
+function putOlder(
+  part: PartBatch,
+  batch: EngineBatch,
+  key: Key,
+  older: ReplacedValue | Write,
+  supersededAt: Version,
+  safePoint: Version,
+): number {
+  if (older === 'unreadable') part.lost.push([key, supersededAt])
+  if (typeof older !== 'object') return 0
+  const { version, value, expiresAt } = older
+  if (value === undefined || isExpired(older, safePoint)) return 0
+  part.historyBytes += putHistory(batch, { key, version, value, supersededAt, expiresAt })
+  part.historyCount++
+  return STORED_VALUE_HEADER_BYTES_MAX + value.length
+}

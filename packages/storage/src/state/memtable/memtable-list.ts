@@ -1,0 +1,213 @@
+import { assert, type Key, type Version } from '@cordillera/base'
+import {
+  type Descriptor,
+  type SafePoint,
+  type ScanPlan,
+  type Span,
+  spansOverlap,
+  type VersionedValue,
+  type Write,
+} from '@cordillera/ranges'
+import { DeletedSpanCache } from './deleted-span-cache.js'
+import { Memtable } from './memtable.js'
+import { MemtableScan, openCursors } from './memtable-scan.js'
+import { hashOf, type VersionChainTable } from './version-chain-table.js'
+
+/**
+ * A store's memtables. Writes go to the *active* one. A flush makes it *immutable* and writes it
+ * out. It then stays *cached* for point reads.
+ *
+ * The newest memtable that has a key wins, so cached memtables must be evicted oldest first.
+ */
+export class MemtableList {
+  readonly #memoryBytesMax: number
+  readonly #hashSeed: number
+  readonly #cachedMax: number
+  #active: Memtable
+  #immutable: Memtable | undefined
+  /** Newest first. */
+  readonly #cached: Memtable[] = []
+  #cachedBytes = 0
+  /** An evicted table, kept for reuse because fresh pages are expensive. */
+  #spare: VersionChainTable | undefined
+  /**
+   * The open scans that need to hear of writes: lead scans, and those with entries left to copy.
+   */
+  readonly #scans = new Set<MemtableScan>()
+  #deletedSpans = new DeletedSpanCache()
+
+  /** Unflushed writes have first claim on `memoryBytesMax`. The cache gets the rest. */
+  constructor(memoryBytesMax: number, hashSeed: number, cachedMax = CACHED_MEMTABLES_MAX) {
+    this.#cachedMax = cachedMax
+    this.#memoryBytesMax = memoryBytesMax
+    this.#hashSeed = hashSeed
+    this.#active = new Memtable(hashSeed)
+  }
+
+  get unflushedBytes(): number {
+    return this.#active.bytes + (this.#immutable === undefined ? 0 : this.#immutable.bytes)
+  }
+
+  /** An estimate of the span's unflushed keys and values. */
+  bytesIn(span: Span): number {
+    return this.#active.sizes.bytesIn(span) + (this.#immutable?.sizes.bytesIn(span) ?? 0)
+  }
+
+  /** `otherBytes` is further memory that only a flush can free. */
+  isFull(otherBytes: number): boolean {
+    return this.unflushedBytes + otherBytes >= this.#memoryBytesMax
+  }
+
+  bytesToFlush(includesHistory: boolean): number {
+    return includesHistory ? this.#active.bytes : this.#active.distinctBytes
+  }
+
+  /** Returns undefined if the caller must ask the engine. */
+  get(key: Key): Write | undefined {
+    const hash = hashOf(key, this.#hashSeed)
+    return this.#active.find(key, hash) ?? this.#immutable?.find(key, hash) ?? this.#flushed(key, hash)
+  }
+
+  /**
+   * The write visible at `at`, or where to look next. `history` means that the engine's newest
+   * version is known to be above `at`.
+   */
+  getAt(key: Key, at: Version): Write | 'engine' | 'history' {
+    const hash = hashOf(key, this.#hashSeed)
+    const unflushed = this.#unflushed(key, hash, at)
+    if (unflushed !== undefined) return unflushed
+    const flushed = this.#flushed(key, hash)
+    if (flushed === undefined) return 'engine'
+    return flushed.version <= at ? flushed : 'history'
+  }
+
+  /** The engine's newest version of the key, if cached. */
+  flushed(key: Key): Write | undefined {
+    return this.#flushed(key, hashOf(key, this.#hashSeed))
+  }
+
+  #unflushed(key: Key, hash: number, at?: Version): Write | undefined {
+    return this.#active.find(key, hash, at) ?? this.#immutable?.find(key, hash, at)
+  }
+
+  #flushed(key: Key, hash: number): Write | undefined {
+    for (const memtable of this.#cached) {
+      const write = memtable.find(key, hash)
+      if (write !== undefined) return memtable.isDropped(key) ? undefined : write
+    }
+    return undefined
+  }
+
+  write(descriptor: Descriptor, writes: readonly Write[], safePoint: SafePoint): void {
+    for (const scan of this.#scans) if (spansOverlap(scan.requested, descriptor)) scan.beforeWrites(writes)
+    this.#deletedSpans.onWrites(descriptor, writes)
+    this.#active.write(descriptor, writes, safePoint)
+    if (this.#cachedBytes > 0) this.#trim()
+  }
+
+  /** Makes the active memtable immutable and returns it. */
+  freeze(): Memtable {
+    assert(this.#immutable === undefined, 'only one memtable is flushed at a time')
+    this.#immutable = this.#active
+    this.#active = new Memtable(this.#hashSeed, this.#spare)
+    this.#spare = undefined
+    return this.#immutable
+  }
+
+  onFlushed(): void {
+    const immutable = this.#immutable
+    assert(immutable !== undefined, 'a flushed memtable is immutable')
+    // A lead scan comes before the scans that wait for it.
+    for (const scan of this.#scans) scan.copyRest()
+    this.#immutable = undefined
+    const newest = this.#cached[0]
+    const mayAbsorb = immutable.writes.keyCount <= ABSORBED_ENTRIES_MAX && !newest?.wouldHide(immutable)
+    immutable.convertToCache()
+    if (mayAbsorb && newest !== undefined && newest.bytes + immutable.bytes <= this.#memoryBytesMax / 2)
+      newest.absorb(immutable)
+    else this.#cached.unshift(immutable)
+    this.#cachedBytes = this.#cached.reduce((sum, { bytes }) => sum + bytes, 0)
+    this.#trim()
+  }
+
+  /** Call when the engine loses the span's rows. Writes that are flushed later are cached again. */
+  dropCached(span: Span): void {
+    for (const memtable of this.#cached) memtable.drop(span)
+  }
+
+  /** Call when the engine has received values that were never in a memtable. */
+  forgetDeletedSpans(): void {
+    this.#deletedSpans = new DeletedSpanCache()
+    for (const scan of this.#scans) scan.dead = undefined
+  }
+
+  /**
+   * Returns undefined if the span is known to be empty. Otherwise, call {@link closeScan} later.
+   *
+   * The first scan of a span is its *lead scan*. Scans of the same span wait for the lead scan, and
+   * then skip the dead keys that it has passed.
+   */
+  openScan(requested: ScanPlan, readsHistory: boolean): MemtableScan | undefined {
+    const plan = this.#deletedSpans.skip(requested)
+    if (plan === undefined) return undefined
+    const find = (key: Key, at?: Version) => this.#unflushed(key, hashOf(key, this.#hashSeed), at)
+    const scan = new MemtableScan(requested, plan, openCursors([this.#active, this.#immutable], plan), find)
+    // The history may hold a version that only later snapshots see.
+    const mayLead = !readsHistory && (!scan.isCopied || this.#scans.size < LEAD_SCANS_MAX)
+    for (const earlier of this.#scans) if (scan.tryFollow(earlier)) break
+    if (!mayLead) scan.dead = undefined
+    if (!scan.isCopied || scan.dead !== undefined) this.#scans.add(scan)
+    return scan
+  }
+
+  /** Lets the scans that wait for this one go on, without skipping anything. */
+  dismissLeadScan(scan: MemtableScan): void {
+    scan.dead = undefined
+    scan.stopLeading()
+    if (scan.isCopied) this.#scans.delete(scan)
+  }
+
+  /** `isHeadKnown` means that the scan has marked the first key that any later snapshot can see. */
+  closeScan(scan: MemtableScan, isHeadKnown: boolean): void {
+    this.#scans.delete(scan)
+    if (!isHeadKnown) scan.dead = undefined
+    if (scan.dead !== undefined) this.#deletedSpans.add(scan.dead)
+    scan.stopLeading()
+  }
+
+  /** The span's unflushed keys, in any order and possibly repeated. */
+  *unflushedKeys(span: Span): Iterable<Key> {
+    for (const { run, from, to } of openCursors([this.#active, this.#immutable], span)) yield* run.slice(from, to)
+  }
+
+  #trim(): void {
+    const bytesMax = this.#memoryBytesMax - this.unflushedBytes
+    while (this.#cached.length > this.#cachedMax || (this.#cached.length > 0 && this.#cachedBytes > bytesMax)) {
+      const dropped = this.#cached.pop()!
+      this.#cachedBytes -= dropped.bytes
+      if (dropped.writes.bytes > SPARE_BYTES_MAX) continue
+      dropped.writes.clear()
+      this.#spare = dropped.writes
+    }
+  }
+}
+
+/**
+ * Each lead scan looks at all writes of its range, so their number is limited if they seem short.
+ */
+const LEAD_SCANS_MAX = 32
+/** Each cached memtable adds a lookup to every cache miss. */
+const CACHED_MEMTABLES_MAX = 4
+/** Larger tables are not reused. A typical table of small values fits. */
+const SPARE_BYTES_MAX = 32 << 20
+/**
+ * A memtable up to this size is merged into the newest cached one. Small flushes would otherwise
+ * push the large ones out of the cache. Merging takes one turn, which limits the size.
+ */
+const ABSORBED_ENTRIES_MAX = 2048
+
+/** Returns undefined for a tombstone. */
+export function valueOfWrite({ version, value, expiresAt }: Write): VersionedValue | undefined {
+  if (value === undefined) return undefined
+  return expiresAt === undefined ? { version, value } : { version, value, expiresAt }
+}

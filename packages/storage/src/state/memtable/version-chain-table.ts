@@ -1,0 +1,324 @@
+import { Buffer } from 'node:buffer'
+import type { Key, Version } from '@cordillera/base'
+import { ExpiringWrite, Write } from '@cordillera/ranges'
+
+/**
+ * A write's offset in the table, in 8-byte units. A key's newest write always keeps its slot.
+ * Layout: `f64 version, i32 source, i32 start, i32 end, i32 older, i32 keyLength`, 4 bytes of
+ * padding, and the key (newest writes only).
+ */
+export type Slot = number
+
+export const NO_SLOT = -1
+
+const UNIT_BYTES = 8
+/** Field offsets, in 32-bit words. */
+const SOURCE = 2
+const START = 3
+const END = 4
+const OLDER = 5
+/** {@link NOT_NEWEST} for older writes. */
+const KEY_LENGTH = 6
+const HEADER_UNITS = 4
+const NOT_NEWEST = -1
+
+/**
+ * The first capacity, about 80 KiB in all. A small database stays small, and a busy one doubles it.
+ */
+const KEYS_MIN = 1024
+/** Room for that many keys of up to 32 bytes. */
+const UNITS_MIN = 8 * KEYS_MIN
+
+/** Not cryptographic, but keys crafted to collide under one seed do not collide under others. */
+export function hashOf(key: Key, seed: number): number {
+  let hash = seed
+  for (let i = 0; i < key.length; i++) {
+    hash = Math.imul(hash ^ key.charCodeAt(i), 0x01000193)
+    hash ^= hash >>> 15
+  }
+  hash = Math.imul(hash, 0x2c1b3c6d)
+  return hash ^ (hash >>> 13)
+}
+
+/**
+ * A hash table from keys to version chains. It lives in typed arrays, so that the garbage collector
+ * has no object per write to trace (decision 0006). Values stay in their log entries.
+ */
+export class VersionChainTable {
+  /** Open addressing, at most half full. A bucket is `hash, slot + 1`, with 0 for empty. */
+  #buckets = new Int32Array(4 * KEYS_MIN)
+  /** Views of the same memory. */
+  #bytes = Buffer.allocUnsafeSlow(UNITS_MIN * UNIT_BYTES)
+  #fields = new Int32Array(this.#bytes.buffer)
+  #versions = new Float64Array(this.#bytes.buffer)
+  #end = 0
+  /** Head of the free list, linked through `OLDER`. */
+  #free: Slot = NO_SLOT
+  #keyCount = 0
+  /** The buffers that values point into, and their reference counts. */
+  #sources: (Buffer | undefined)[] = []
+  #uses: number[] = []
+  /** Consecutive writes from one entry share their source. */
+  #lastSource: Uint8Array | undefined
+  #pinnedBytes = 0
+  /** Buffers with several log entries. Each of them counts only once. */
+  #sharedBuffers = new WeakSet<ArrayBufferLike>()
+  readonly #expiries = new Map<Slot, Version>()
+  /** Receives prefetched words, so that the compiler cannot drop the loads. */
+  #fetched = new Int32Array(0)
+
+  get keyCount(): number {
+    return this.#keyCount
+  }
+
+  /** Memory in use, excluding values. */
+  get bytes(): number {
+    return this.#bytes.length + this.#buckets.byteLength
+  }
+
+  /** The size of all buffers that values have pointed into. */
+  get pinnedBytes(): number {
+    return this.#pinnedBytes
+  }
+
+  /** For leak tests. */
+  get heldSources(): number {
+    return this.#sources.filter((source) => source !== undefined).length
+  }
+
+  /** Warms the CPU cache for {@link find}. In a tight loop, the cache misses overlap. */
+  prefetch(hashes: Int32Array, count: number): void {
+    const buckets = this.#buckets
+    const fields = this.#fields
+    const mask = buckets.length - 1
+    if (count > this.#fetched.length) this.#fetched = new Int32Array(2 * count)
+    const fetched = this.#fetched
+    for (let i = 0; i < count; i++) fetched[i] = buckets[((hashes[i]! << 1) & mask) + 1]!
+    for (let i = 0; i < count; i++) {
+      const slot = fetched[i]! - 1
+      if (slot !== NO_SLOT) fetched[i] = fields[2 * slot + KEY_LENGTH]!
+    }
+  }
+
+  /** The key's newest write. All hashes for a table must use the same seed. */
+  find(key: Key, hash: number): Slot {
+    const buckets = this.#buckets
+    const mask = buckets.length - 1
+    for (let at = (hash << 1) & mask; ; at = (at + 2) & mask) {
+      const slot = buckets[at + 1]! - 1
+      if (slot === NO_SLOT) return NO_SLOT
+      if (buckets[at] === hash && this.#isKeyOf(slot, key)) return slot
+    }
+  }
+
+  /** Adds a key that is not in the table yet. */
+  add(key: Key, hash: number, write: Write): Slot {
+    if (4 * this.#keyCount >= this.#buckets.length) this.#growBuckets()
+    const { length } = key
+    const slot = this.#take(HEADER_UNITS + Math.ceil(length / UNIT_BYTES))
+    const start = (slot + HEADER_UNITS) * UNIT_BYTES
+    const bytes = this.#bytes
+    for (let i = 0; i < length; i++) bytes[start + i] = key.charCodeAt(i)
+    this.#fields[2 * slot + KEY_LENGTH] = length
+    this.#fields[2 * slot + OLDER] = NO_SLOT
+    this.#put(slot, write)
+    this.#occupy(hash, slot)
+    this.#keyCount++
+    return slot
+  }
+
+  /** Stores a newer write in `slot`, and moves the previous one down the version chain. */
+  supersede(slot: Slot, write: Write): void {
+    const older = this.#takeFree()
+    const fields = this.#fields
+    const [from, to] = [2 * slot, 2 * older]
+    fields[to + SOURCE] = fields[from + SOURCE]!
+    fields[to + START] = fields[from + START]!
+    fields[to + END] = fields[from + END]!
+    fields[to + OLDER] = fields[from + OLDER]!
+    fields[to + KEY_LENGTH] = NOT_NEWEST
+    this.#versions[older] = this.#versions[slot]!
+    if (this.#expiries.size > 0) this.#moveExpiry(slot, older)
+    fields[from + OLDER] = older
+    this.#put(slot, write)
+  }
+
+  /** Stores a newer write in `slot`, and drops all older versions. */
+  replace(slot: Slot, write: Write): void {
+    this.dropOlder(slot)
+    this.#release(slot)
+    this.#put(slot, write)
+  }
+
+  dropOlder(slot: Slot): void {
+    const fields = this.#fields
+    let at = fields[2 * slot + OLDER]!
+    fields[2 * slot + OLDER] = NO_SLOT
+    while (at !== NO_SLOT) {
+      this.#release(at)
+      const next = fields[2 * at + OLDER]!
+      fields[2 * at + OLDER] = this.#free
+      this.#free = at
+      at = next
+    }
+  }
+
+  /** Iterates over each key's newest write. Starts and ends with {@link NO_SLOT}. */
+  nextNewest(before: Slot): Slot {
+    const fields = this.#fields
+    const keyLength = before === NO_SLOT ? 0 : fields[2 * before + KEY_LENGTH]!
+    let slot = before === NO_SLOT ? 0 : before + HEADER_UNITS + Math.ceil(keyLength / UNIT_BYTES)
+    while (slot < this.#end && fields[2 * slot + KEY_LENGTH] === NOT_NEWEST) slot += HEADER_UNITS
+    return slot < this.#end ? slot : NO_SLOT
+  }
+
+  versionOf(slot: Slot): Version {
+    return this.#versions[slot]!
+  }
+
+  valueLengthOf(slot: Slot): number {
+    const field = 2 * slot
+    return Math.max(0, this.#fields[field + END]! - this.#fields[field + START]!)
+  }
+
+  /** Whether the write is a put without an expiry. */
+  isPermanent(slot: Slot): boolean {
+    return this.#fields[2 * slot + SOURCE] !== NO_SLOT && !this.#expiries.has(slot)
+  }
+
+  olderOf(slot: Slot): Slot {
+    return this.#fields[2 * slot + OLDER]!
+  }
+
+  /** Valid only for a key's newest write. */
+  keyOf(slot: Slot): Key {
+    const start = (slot + HEADER_UNITS) * UNIT_BYTES
+    return this.#bytes.toString('latin1', start, start + this.#fields[2 * slot + KEY_LENGTH]!)
+  }
+
+  writeOf(slot: Slot, key: Key): Write {
+    const field = 2 * slot
+    const version = this.#versions[slot]!
+    const held = this.#fields[field + SOURCE]!
+    if (held === NO_SLOT) return Write.of(key, version, undefined)
+    const source = this.#sources[held]!
+    const start = this.#fields[field + START]!
+    const end = this.#fields[field + END]!
+    const expiresAt = this.#expiries.size === 0 ? undefined : this.#expiries.get(slot)
+    if (expiresAt === undefined) return new Write(key, version, source, start, end)
+    return new ExpiringWrite(key, version, source, start, end, expiresAt)
+  }
+
+  /** Empties the table but keeps its memory. */
+  clear(): void {
+    this.#buckets.fill(0)
+    this.#end = 0
+    this.#free = NO_SLOT
+    this.#keyCount = 0
+    this.#sources = []
+    this.#uses = []
+    this.#lastSource = undefined
+    this.#pinnedBytes = 0
+    this.#sharedBuffers = new WeakSet()
+    this.#expiries.clear()
+  }
+
+  #isKeyOf(slot: Slot, key: Key): boolean {
+    const { length } = key
+    if (this.#fields[2 * slot + KEY_LENGTH] !== length) return false
+    const bytes = this.#bytes
+    const start = (slot + HEADER_UNITS) * UNIT_BYTES
+    for (let i = 0; i < length; i++) if (bytes[start + i] !== key.charCodeAt(i)) return false
+    return true
+  }
+
+  #put(slot: Slot, write: Write): void {
+    const field = 2 * slot
+    const fields = this.#fields
+    this.#versions[slot] = write.version
+    const { expiresAt } = write
+    if (expiresAt !== undefined) this.#expiries.set(slot, expiresAt)
+    if (write.isDeletion) {
+      fields[field + SOURCE] = NO_SLOT
+      fields[field + START] = 0
+      fields[field + END] = write.end
+      return
+    }
+    const { source } = write
+    if (source !== this.#lastSource) this.#retain(source)
+    const held = this.#sources.length - 1
+    this.#uses[held]!++
+    fields[field + SOURCE] = held
+    fields[field + START] = source.byteOffset + write.start
+    fields[field + END] = source.byteOffset + write.end
+  }
+
+  /** Retains the underlying buffer, once for consecutive views of it. */
+  #retain(source: Uint8Array): void {
+    this.#lastSource = source
+    const { buffer } = source
+    const last = this.#sources.length - 1
+    const isRetained = this.#sources[last]?.buffer === buffer
+    // The contents of Node's pool differ between runs, and a simulation must not depend on them.
+    if (buffer.byteLength === Buffer.poolSize) this.#pinnedBytes += source.length
+    else if (!isRetained && !this.#sharedBuffers.has(buffer)) {
+      this.#pinnedBytes += buffer.byteLength
+      if (buffer.byteLength > 2 * source.length) this.#sharedBuffers.add(buffer)
+    }
+    if (isRetained) return
+    if (this.#uses[last] === 0) this.#sources[last] = undefined
+    this.#sources.push(Buffer.from(buffer))
+    this.#uses.push(0)
+  }
+
+  #release(slot: Slot): void {
+    const source = this.#fields[2 * slot + SOURCE]!
+    if (source !== NO_SLOT && --this.#uses[source]! === 0 && source < this.#sources.length - 1)
+      this.#sources[source] = undefined
+    if (this.#expiries.size > 0) this.#expiries.delete(slot)
+  }
+
+  #moveExpiry(from: Slot, to: Slot): void {
+    const expiresAt = this.#expiries.get(from)
+    if (expiresAt === undefined) return
+    this.#expiries.delete(from)
+    this.#expiries.set(to, expiresAt)
+  }
+
+  #takeFree(): Slot {
+    const free = this.#free
+    if (free === NO_SLOT) return this.#take(HEADER_UNITS)
+    this.#free = this.#fields[2 * free + OLDER]!
+    return free
+  }
+
+  #take(units: number): Slot {
+    const slot = this.#end
+    this.#end += units
+    if (this.#end > this.#versions.length) {
+      const bytes = Buffer.allocUnsafeSlow(2 * this.#end * UNIT_BYTES)
+      this.#bytes.copy(bytes)
+      this.#bytes = bytes
+      this.#fields = new Int32Array(bytes.buffer)
+      this.#versions = new Float64Array(bytes.buffer)
+    }
+    return slot
+  }
+
+  #occupy(hash: number, slot: Slot): void {
+    const buckets = this.#buckets
+    const mask = buckets.length - 1
+    let at = (hash << 1) & mask
+    while (buckets[at + 1] !== 0) at = (at + 2) & mask
+    buckets[at] = hash
+    buckets[at + 1] = slot + 1
+  }
+
+  #growBuckets(): void {
+    const before = this.#buckets
+    this.#buckets = new Int32Array(2 * before.length)
+    for (let at = 0; at < before.length; at += 2) {
+      if (before[at + 1] !== 0) this.#occupy(before[at]!, before[at + 1]! - 1)
+    }
+  }
+}
