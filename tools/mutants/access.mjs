@@ -5,10 +5,10 @@ export const accessMutants = [
   {
     name: 'span-checked-by-its-start',
     row: 'rule: a grant covers every key of a span',
-    file: 'packages/ranges/src/access/grants.ts',
+    file: 'packages/ranges/src/access/access-grants.ts',
     find: '(end ?? NO_END) <= granted.end',
     put: 'start < granted.end',
-    test: 'packages/ranges/src/access/grants',
+    test: 'packages/ranges/src/access/access-grants',
   },
   {
     name: 'batch-checked-by-its-first-key',

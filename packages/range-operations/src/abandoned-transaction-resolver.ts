@@ -1,7 +1,7 @@
 import { getOrAdd, isClientId, type NodeId, type RangeId } from '@cordillera/base'
 import {
+  formatTransactionId,
   type Intent,
-  idOf,
   isSameTransaction,
   type TransactionId,
   type TransactionRecord,
@@ -105,7 +105,7 @@ export class AbandonedTransactionResolver {
     for (const [rangeId, table] of tables)
       for (const record of table.records()) {
         // A client chooses its ids, and may give the same one to records in several ranges.
-        const name = `${idOf(record.transaction)} record in ${rangeId}`
+        const name = `${formatTransactionId(record.transaction)} record in ${rangeId}`
         const seen = see(name, record.transaction, record.secondaryKeys.length + table.heartbeatsOf(record))
         this.#runIfAbandoned(name, seen, table, () => this.#end(record))
       }
@@ -167,7 +167,7 @@ export class AbandonedTransactionResolver {
     // The record may have gained keys before it committed. The next round sees all of them.
     if (state === 'pending' && version > 0) return
     await router.transactions.stepSender.end({ transaction, primaryKey, secondaryKeys, version }, deadlineMs)
-    logger.debug('transaction-ended', { transaction: idOf(transaction), version })
+    logger.debug('transaction-ended', { transaction: formatTransactionId(transaction), version })
   }
 
   async #resolveIntents(intents: readonly Intent[]): Promise<void> {
@@ -192,8 +192,8 @@ function undecidedIntents(table: TransactionTable): Map<string, Intent[]> {
   table.forEachIntent((intent) => {
     if (intent.version > 0) return
     if (group === undefined || !isSameTransaction(group[0]!.transaction, intent.transaction)) {
-      group = groups.get(idOf(intent.transaction)) ?? []
-      groups.set(idOf(intent.transaction), group)
+      group = groups.get(formatTransactionId(intent.transaction)) ?? []
+      groups.set(formatTransactionId(intent.transaction), group)
     }
     group.push(intent)
   })

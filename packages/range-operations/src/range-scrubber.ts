@@ -1,6 +1,6 @@
 import type { RangeHashes } from '@cordillera/api'
 import { CordilleraError, type RangeId, SingleFlight, SweepSchedule } from '@cordillera/base'
-import type { Descriptor, ReplicaPlace } from '@cordillera/ranges'
+import type { Descriptor, ReplicaDescriptor } from '@cordillera/ranges'
 import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { openSnapshot } from './node-context.js'
@@ -29,7 +29,7 @@ const QUARANTINE = defineRpc({
 })
 
 export interface VoterHash {
-  readonly place: ReplicaPlace
+  readonly place: ReplicaDescriptor
   readonly hash: ReplicaHash | undefined
 }
 
@@ -132,7 +132,7 @@ export class RangeScrubber {
 
   async #tryHash(
     { rangeId, epoch }: Descriptor,
-    place: ReplicaPlace,
+    place: ReplicaDescriptor,
     read: Pick<HashRequest, 'at' | 'isVerified'>,
   ): Promise<ReplicaHash | undefined> {
     const { rpc, logger } = this.#deps
@@ -146,7 +146,7 @@ export class RangeScrubber {
     }
   }
 
-  async #quarantine(rangeId: RangeId, { replicaId, nodeId }: ReplicaPlace): Promise<void> {
+  async #quarantine(rangeId: RangeId, { replicaId, nodeId }: ReplicaDescriptor): Promise<void> {
     try {
       await this.#deps.rpc.call(nodeId, QUARANTINE, { rangeId, replicaId })
     } catch (error) {
@@ -165,7 +165,7 @@ function areDifferent(voters: readonly VoterHash[]): boolean {
 }
 
 /** Voters that differ from a majority of all voters. Empty in a joint configuration. */
-export function outliers(voters: readonly VoterHash[]): ReplicaPlace[] {
+export function outliers(voters: readonly VoterHash[]): ReplicaDescriptor[] {
   if (voters.some(({ place }) => place.type !== 'voter')) return []
   const counts = new Map<string, number>()
   for (const { hash } of voters) if (hash !== undefined) counts.set(hash.hash, (counts.get(hash.hash) ?? 0) + 1)

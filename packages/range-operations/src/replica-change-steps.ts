@@ -1,5 +1,5 @@
 import type { NodeId, ReplicaId } from '@cordillera/base'
-import type { Descriptor, ReplicaChange, ReplicaPlace } from '@cordillera/ranges'
+import type { Descriptor, ReplicaChange, ReplicaDescriptor } from '@cordillera/ranges'
 
 /** The next step of a replica change. It follows from the descriptor, so any leader can take it. */
 export type ReplicaChangeStep =
@@ -49,7 +49,7 @@ export function decideRemoval(
   leader: ReplicaId,
   votersLeft = 1,
   isReachable: (nodeId: NodeId) => boolean = () => true,
-  conditionOf: (place: ReplicaPlace) => VoterCondition = () => 'fit',
+  conditionOf: (place: ReplicaDescriptor) => VoterCondition = () => 'fit',
 ): ReplicaChangeStep {
   const leaving = replicas.find((place) => place.replicaId === replicaId)
   if (leaving === undefined) return DONE
@@ -61,7 +61,7 @@ export function decideRemoval(
   if (leaving.type === 'voter') {
     // Writes that a sick voter does not hold up today must not have to wait for it afterwards.
     const losesMajority = (holds: (condition: VoterCondition) => boolean): boolean => {
-      const counts = (place: ReplicaPlace): boolean => isReachable(place.nodeId) && holds(conditionOf(place))
+      const counts = (place: ReplicaDescriptor): boolean => isReachable(place.nodeId) && holds(conditionOf(place))
       const left = others.filter(counts).length
       return left * 2 <= others.length && (left + Number(counts(leaving))) * 2 > others.length + 1
     }
@@ -117,7 +117,7 @@ function losesHealthyMajority(
   replicas: Descriptor['replicas'],
   isHealthy: (nodeId: NodeId) => boolean,
   joining: NodeId,
-  leaving?: ReplicaPlace,
+  leaving?: ReplicaDescriptor,
 ): boolean {
   const hasMajority = (nodes: readonly NodeId[]): boolean => nodes.filter(isHealthy).length * 2 > nodes.length
   const voters = replicas.filter(({ type }) => type === 'voter')

@@ -1,5 +1,5 @@
 import { type CordilleraError, conflict, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
-import type { ReplicaChange, ReplicaPlace } from '@cordillera/ranges'
+import type { ReplicaChange, ReplicaDescriptor } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -48,7 +48,7 @@ export class ReplicaChanger {
     // The target need not be reachable yet, because it gets no vote until it has caught up.
     const healthFor = (target: NodeId) => (node: NodeId) =>
       (node === target || canReach(node)) && deps.replicas.storeMonitor.isHealthy(node)
-    const conditionOf = (leader: Replica, { nodeId, replicaId }: ReplicaPlace): VoterCondition => {
+    const conditionOf = (leader: Replica, { nodeId, replicaId }: ReplicaDescriptor): VoterCondition => {
       if (!deps.replicas.storeMonitor.isHealthy(nodeId)) return 'unhealthy'
       return leader.isCaughtUp(replicaId) ? 'fit' : 'behind'
     }

@@ -13,7 +13,7 @@ import {
   keyOfCommand,
   WriteBlockBuilder,
 } from './commands/write-block.js'
-import { isConditional, NO_SESSION, type Session } from './commands/write-guard.js'
+import { type DedupSessionId, isConditional, NO_SESSION } from './commands/write-guard.js'
 import { decodeStoredValue, encodeStoredValue } from './data/stored-value.js'
 import type { Descriptor } from './descriptors/descriptor.js'
 import { decodeDescriptor, encodeDescriptor } from './descriptors/descriptor-codec.js'
@@ -79,7 +79,7 @@ const plainBlock = fc.record({
 
 interface Block {
   epochVersion: number
-  session: Session
+  session: DedupSessionId
   lowestOutstanding: number
   sentAfter: number
   commands: Command[]

@@ -1,25 +1,26 @@
+export type { Access, Grant, SpanAccess } from './access/access-grants.js'
 export * from './access/access-record.js'
 export { Authenticator } from './access/authenticator.js'
-export type { Access, Grant, SpanAccess } from './access/grants.js'
 export * from './access/login.js'
 export * from './access/tokens.js'
 export * from './apply/apply-entry.js'
-export type { Modified } from './apply/apply-modify.js'
+export type { ValueToModify } from './apply/apply-modify.js'
 export { meetsOnlyClosedIntents, UNREADABLE } from './apply/apply-transaction.js'
 export { SESSION_ENDED } from './apply/dedup-table.js'
 export { RangeMetadata } from './apply/range-metadata.js'
 export {
+  formatTransactionId,
   type Intent,
-  idOf,
   isSameTransaction,
   type TransactionRecord,
   TransactionTable,
 } from './apply/transaction-table.js'
 export * from './changes/change.js'
-export type { Recording } from './changes/recording.js'
+export type { ChangeRecording } from './changes/change-recording.js'
 export * from './changes/span-list.js'
 export * from './cluster-settings.js'
 export * from './commands/idempotency-record.js'
+export { ExpiringWrite, MvccWrite } from './commands/mvcc-write.js'
 export * from './commands/outcome.js'
 export {
   FORGOTTEN_RECORDS_MAX,
@@ -29,12 +30,11 @@ export {
   type ModifyStep,
   type Mutation,
   memoryOfStep,
-  type Ticket,
+  type ReservationTicket,
   type TransactionId,
   type TransactionStep,
   valueLengthOf,
 } from './commands/transaction-command.js'
-export { ExpiringWrite, Write } from './commands/write.js'
 export {
   addWrittenKeys,
   blockProtocol,
@@ -58,11 +58,11 @@ export {
   WriteBlockBuilder,
 } from './commands/write-block.js'
 export {
+  type DedupSessionId,
   type Fence,
   guardedBy,
   isConditional,
   NO_SESSION,
-  type Session,
   type WriteGuard,
   withFence,
 } from './commands/write-guard.js'
@@ -70,7 +70,7 @@ export * from './commands/write-since.js'
 export { type CallKeys, type CallKind, firstKeyOf } from './data/call-keys.js'
 export * from './data/etcd-value.js'
 export * from './data/expiry.js'
-export * from './data/hashed.js'
+export * from './data/hashed-keyspace.js'
 export * from './data/initial-spans.js'
 export * from './data/keyspace.js'
 export * from './data/occupied-parts.js'

@@ -7,10 +7,10 @@ import {
   type EtcdHeader,
   type IdempotencyRecord,
   MODIFIED_BYTES_MAX,
-  type Modified,
   spanContains,
   tryEtcdHeader,
   UNREADABLE,
+  type ValueToModify,
   type VersionedValue,
 } from '@cordillera/ranges'
 import { isReadFailure, type ReplicaState, SLOW_READS_AT_ONCE, type StateStore } from '@cordillera/storage'
@@ -30,7 +30,7 @@ export class ApplyStateView implements ApplyView {
   #versions: Map<Key, Version> | undefined
   /** The expiries of the values that have one. */
   #ends: Map<Key, Version> | undefined
-  #modified: Map<Key, Modified> | undefined
+  #modified: Map<Key, ValueToModify> | undefined
   #etcdHeaders: Map<Key, EtcdHeader> | undefined
   /** By id and key. */
   #records: Map<string, IdempotencyRecord | 'unreadable'> | undefined
@@ -75,7 +75,7 @@ export class ApplyStateView implements ApplyView {
     return end <= at ? end : 0
   }
 
-  modifiedOf(key: Key): Modified | undefined {
+  modifiedOf(key: Key): ValueToModify | undefined {
     return this.#modified?.get(key)
   }
 

@@ -18,9 +18,9 @@ import {
   isFrozenBy,
   type MergeCommand,
   merge,
-  placeOn,
   raiseVersion,
   refuseMerge,
+  replicaOnNode,
   type SplitCommand,
   SYSTEM_RANGE_ID,
   splitDescriptor,
@@ -223,7 +223,7 @@ export class EntryApplier {
     const place = descriptor.replicas.find(({ replicaId }) => replicaId === own)
     const whole = place === undefined ? undefined : merge(descriptor, epoch, right, attempt)
     if (place === undefined || whole === undefined) return undefined
-    const merged = this.#store.replicas.get(placeOn(right, place.nodeId)!.replicaId)
+    const merged = this.#store.replicas.get(replicaOnNode(right, place.nodeId)!.replicaId)
     const isReady = merged !== undefined && isFrozenBy(merged.descriptor, descriptor.rangeId, attempt)
     return { whole, frozen: isReady ? merged : undefined }
   }

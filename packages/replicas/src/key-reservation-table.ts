@@ -3,6 +3,7 @@ import {
   blockProtocol,
   type Command,
   clipSpans,
+  type DedupSessionId,
   decodeWriteBlock,
   holdsReservationStep,
   isModify,
@@ -12,7 +13,6 @@ import {
   OUTCOME_RESERVED,
   type OutcomeCode,
   RESERVATION_MS_MAX,
-  type Session,
   spanAt,
   type TransactionStep,
   type TransactionTable,
@@ -203,7 +203,7 @@ export class KeyReservationTable {
 
   /** Returns OUTCOME_LOCKED if the session should ask again, or OUTCOME_ABORTED without room. */
   #tryAdd(
-    session: Session,
+    session: DedupSessionId,
     rangeId: RangeId,
     step: Extract<TransactionStep, { step: 'reserve' }>,
   ): Reservation | OutcomeCode {
@@ -261,7 +261,7 @@ export class KeyReservationTable {
   }
 }
 
-function idOf({ nodeId, incarnation }: Session, number: number): string {
+function idOf({ nodeId, incarnation }: DedupSessionId, number: number): string {
   return `${nodeId}.${incarnation}.${number}`
 }
 

@@ -12,7 +12,7 @@ import {
   type Descriptor,
   isNewerDescriptor,
   type ReplicaChange,
-  type ReplicaPlace,
+  type ReplicaDescriptor,
   type ReplicaType,
 } from '@cordillera/ranges'
 
@@ -52,7 +52,7 @@ export function stepsOf(changes: readonly ReplicaChange[]): ConfChangeStep[] {
 }
 
 function withConfiguration(descriptor: Descriptor, configuration: Configuration): Descriptor {
-  const replicas = descriptor.replicas.flatMap((place): ReplicaPlace[] => {
+  const replicas = descriptor.replicas.flatMap((place): ReplicaDescriptor[] => {
     const type = typeOf(configuration, place.replicaId)
     return type === undefined ? [] : [{ ...place, type }]
   })
@@ -75,7 +75,7 @@ export function isQuorumOf(descriptor: Descriptor, counts: (replicaId: ReplicaId
 }
 
 /** Like {@link isQuorumOf}, for callers that judge replicas by their place. */
-export function isMajority(descriptor: Descriptor, counts: (place: ReplicaPlace) => boolean): boolean {
+export function isMajority(descriptor: Descriptor, counts: (place: ReplicaDescriptor) => boolean): boolean {
   return isQuorumOf(descriptor, (id) => descriptor.replicas.some((place) => place.replicaId === id && counts(place)))
 }
 

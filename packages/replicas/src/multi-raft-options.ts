@@ -1,6 +1,6 @@
 import type { Clock, CurrentProtocol, IdleTimers, Logger, NodeId, Random, RangeId, Version } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
-import type { Change, Descriptor, Intent, Recording } from '@cordillera/ranges'
+import type { Change, ChangeRecording, Descriptor, Intent } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
 import type { Disk, SharedRaftLog, StateStore } from '@cordillera/storage'
 import type { SystemRange, TimestampIssuer, TimestampSource } from '@cordillera/timestamps'
@@ -46,7 +46,7 @@ export interface MultiRaftOptions {
   /** Reports new and changed descriptors. A split reports both halves together. */
   readonly onDescriptors: (descriptors: readonly Descriptor[]) => void
   /** A leader has applied recorded changes. Without `changes`, it has just begun to lead. */
-  readonly onRecorded?: (recording: Recording, changes?: readonly Change[]) => void
+  readonly onRecorded?: (recording: ChangeRecording, changes?: readonly Change[]) => void
   readonly onStoreChanged: (report: StoreReport) => void
   /** Called once, when the store has stopped itself. */
   readonly onFatal: (error: unknown) => void

@@ -1,11 +1,11 @@
 import { ByteReader, ByteWriter } from '@cordillera/base'
 import {
   COUNTER_BOUND,
+  type DedupSessionId,
   type Descriptor,
   type Mutation,
   PREFIXED_KEY_BYTES_MAX,
   SafePoint,
-  type Session,
   SYSTEM_RANGE_ID,
   spanContains,
   type TransactionStep,
@@ -22,7 +22,7 @@ import { type ExtremeValueGenerator, OTHERS_KEYS, OWN_KEYS, STORED_PREFIX } from
 export interface Context {
   readonly values: ExtremeValueGenerator
   readonly range: Descriptor
-  readonly session: Session
+  readonly session: DedupSessionId
   /** Names the transaction that the request's steps usually belong to. */
   readonly transactionSequence: number
   nextSequence(): number

@@ -6,7 +6,7 @@ import {
   PROTOCOL_REHEARSAL,
   type Version,
 } from '@cordillera/base'
-import { type Descriptor, type Session, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
+import { type DedupSessionId, type Descriptor, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import { type RangeReply, type RangeRequest, RpcEndpoint, type TimestampsRequest } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { beforeEach, describe, expect, it } from 'vitest'
@@ -77,7 +77,7 @@ function ask(request: RangeRequest): RangeReply | undefined {
   return answer
 }
 
-function write(session: Session, rangeId = 2, count = 1): RangeRequest {
+function write(session: DedupSessionId, rangeId = 2, count = 1): RangeRequest {
   const block = new WriteBlockBuilder(1, session).put(1, 'a\x00k', Buffer.from('v')).take()
   return { kind: 'write', rangeId, count, block }
 }

@@ -13,10 +13,10 @@ import {
   CLIENT_PAGE_BYTES_MAX,
   checkWriteBlock,
   countBelow,
+  type DedupSessionId,
   grantedEnd,
   keysOfStep,
   type Login,
-  type Session,
   SYSTEM_RANGE_ID,
   SYSTEM_SPAN,
   type TransactionStep,
@@ -199,7 +199,7 @@ function checkWrite(client: NodeId, { block, count, piggyback }: WriteRequest): 
 }
 
 /** Also checks the primary and secondary keys, because nodes follow them to resolve intents. */
-function checkStep(step: TransactionStep, { nodeId, incarnation }: Session): void {
+function checkStep(step: TransactionStep, { nodeId, incarnation }: DedupSessionId): void {
   if (step.step === 'record') throw refused('only leaders decide what a range records')
   if (step.step === 'evict') throw refused('only leaders evict sessions')
   if ('transaction' in step) {

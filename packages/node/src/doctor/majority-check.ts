@@ -1,5 +1,5 @@
 import { type Finding, finding, listIds, type NodeId, roughDuration } from '@cordillera/base'
-import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type Descriptor, type ReplicaDescriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isMajority } from '@cordillera/replicas'
 import type { DoctorInput } from './doctor-input.js'
 
@@ -33,11 +33,11 @@ export function* checkMajorities(input: DoctorInput): Iterable<Finding> {
 }
 
 export function hasMajority(input: DoctorInput, descriptor: Descriptor): boolean {
-  const isSound = (place: ReplicaPlace): boolean => faultOf(input, place) === undefined
+  const isSound = (place: ReplicaDescriptor): boolean => faultOf(input, place) === undefined
   return descriptor.replicas.every(isSound) || isMajority(descriptor, isSound)
 }
 
-function faultOf(input: DoctorInput, { nodeId, replicaId }: ReplicaPlace): keyof Faults | undefined {
+function faultOf(input: DoctorInput, { nodeId, replicaId }: ReplicaDescriptor): keyof Faults | undefined {
   if (input.isDown(nodeId)) return 'down'
   if (input.quarantined.has(replicaId)) return 'damaged'
   return input.view.reports.get(nodeId)?.store.condition === 'stalled' ? 'stalled' : undefined

@@ -1,5 +1,5 @@
 import { BUG_ADVICE, type Finding, finding, listIds, type NodeId, type RangeId } from '@cordillera/base'
-import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type ReplicaDescriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { DAMAGE_ALERT_MS } from '../health-stats/health-stats-report.js'
 import type { DoctorInput } from './doctor-input.js'
 import { hasMajority } from './majority-check.js'
@@ -9,7 +9,7 @@ export function* checkReplication(input: DoctorInput): Iterable<Finding> {
   const { placement, view } = input
   const ranges: RangeId[] = []
   const down = new Set<NodeId>()
-  const isLiveVoter = ({ type, nodeId }: ReplicaPlace): boolean => type === 'voter' && !input.isDown(nodeId)
+  const isLiveVoter = ({ type, nodeId }: ReplicaDescriptor): boolean => type === 'voter' && !input.isDown(nodeId)
   for (const descriptor of view.descriptors) {
     // Every overview runs this check, so a complete range must allocate nothing.
     if (descriptor.replicas.length >= (placement?.replicas ?? 0) && descriptor.replicas.every(isLiveVoter)) continue

@@ -1,13 +1,13 @@
 import { type Finding, finding, listIds, type RangeId } from '@cordillera/base'
 import { parseLocality, ZoneTopology } from '@cordillera/placement'
-import type { ReplicaPlace } from '@cordillera/ranges'
+import type { ReplicaDescriptor } from '@cordillera/ranges'
 import { nodesIn } from '../status/cluster-view.js'
 import type { DoctorInput } from './doctor-input.js'
 
 /** With fewer voters, a range does not even survive the loss of a node. */
 const VOTERS_MIN = 3
 
-const isVoter = ({ type }: ReplicaPlace): boolean => type === 'voter' || type === 'incoming'
+const isVoter = ({ type }: ReplicaDescriptor): boolean => type === 'voter' || type === 'incoming'
 
 /** Finds the ranges that would lose their majority with one zone. */
 export function* checkZones({ view }: DoctorInput): Iterable<Finding> {

@@ -9,7 +9,7 @@ import {
   unavailable,
 } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
-import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
+import { type Descriptor, type ReplicaDescriptor, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
 import type { Membership } from '../rules/cluster-state.js'
 import type { Operator } from '../rules/operator.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
@@ -176,7 +176,7 @@ export function assertMachineIsFree(
   members: ClusterMembers,
   { rangeId, replicas }: Pick<Descriptor, 'rangeId' | 'replicas'>,
   nodeId: NodeId,
-  replaced: ReplicaPlace | undefined,
+  replaced: ReplicaDescriptor | undefined,
 ): void {
   const machine = members.machineOf(nodeId)
   const sibling = replicas.find(

@@ -1,5 +1,5 @@
 import type { NodeId, ReplicaId } from '@cordillera/base'
-import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type ReplicaDescriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import {
   canSend,
   canTakeOver,
@@ -24,7 +24,7 @@ export function repairUrgency(cluster: ProjectedCluster, range: ProjectedRange):
   if (isShort) return (liveCount(voters) - 1) * 2 <= voters.length ? 0 : 1
   if (members.some(({ isLeaving }) => isLeaving)) return 2
   if (voters.length > cluster.replicasMaxOf(range)) return 3
-  const isLearner = ({ type }: ReplicaPlace) => type === 'learner'
+  const isLearner = ({ type }: ReplicaDescriptor) => type === 'learner'
   return members.length > voters.length && reported.descriptor.replicas.some(isLearner) ? 3 : undefined
 }
 

@@ -1,5 +1,5 @@
 import { assert, type NodeId, type RangeId } from '@cordillera/base'
-import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type ReplicaDescriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { BalanceTargets } from './balance-targets.js'
 import { bottleneckResources } from './bottleneck.js'
 import { type ClusterState, diskBytesOf, type ReportedNode, type ReportedRange, weightOf } from './cluster-state.js'
@@ -309,7 +309,7 @@ export class ProjectedCluster {
     return range
   }
 
-  #nodesOf(places: readonly ReplicaPlace[]): readonly ProjectedNode[] {
+  #nodesOf(places: readonly ReplicaDescriptor[]): readonly ProjectedNode[] {
     const nodes: ProjectedNode[] = []
     for (const { nodeId } of places) {
       const node = this.#nodeOrUnknown(nodeId)
@@ -482,7 +482,7 @@ function newNode(node: OnMachine, at: number, status: NodeStatus): ProjectedNode
   }
 }
 
-function statusOf(replicas: readonly ReplicaPlace[]): RangeChangeStatus {
+function statusOf(replicas: readonly ReplicaDescriptor[]): RangeChangeStatus {
   let isDouble = false
   for (const [at, { nodeId, type }] of replicas.entries()) {
     if (type === 'incoming' || type === 'outgoing') return 'joint'

@@ -1,5 +1,5 @@
 import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
-import type { ReplicaPlace } from '@cordillera/ranges'
+import type { ReplicaDescriptor } from '@cordillera/ranges'
 import type { ClusterState, ReportedRange } from './cluster-state.js'
 import { listRanges } from './describe.js'
 import { machineOf } from './machines.js'
@@ -34,7 +34,7 @@ export function stopObstacle(state: ClusterState, nodeId: NodeId, unavailability
   const quarantined = new Set(unavailability?.quarantined)
   const lagging = new Set(unavailability?.lagging)
 
-  function whyUnfit({ behind }: ReportedRange, { nodeId: id, replicaId }: ReplicaPlace): string | undefined {
+  function whyUnfit({ behind }: ReportedRange, { nodeId: id, replicaId }: ReplicaDescriptor): string | undefined {
     const node = nodes.get(id)
     if (node?.liveness.kind !== 'up' || unavailability?.silent.includes(id)) return `node ${id} is down`
     if (unavailability?.stopping.includes(id)) return `node ${id} is stopping`

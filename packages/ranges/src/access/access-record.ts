@@ -1,5 +1,5 @@
 import type { NodeId } from '@cordillera/base'
-import type { Grant } from './grants.js'
+import type { Grant } from './access-grants.js'
 
 /** All users and roles of a cluster. It is one row of the system range. */
 export interface AccessRecord {

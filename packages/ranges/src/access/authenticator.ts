@@ -1,13 +1,13 @@
 import { type CertificateName, type Clock, CordilleraError, unavailable } from '@cordillera/base'
+import { AccessGrants, type Grant } from './access-grants.js'
 import type { AccessRecord, User } from './access-record.js'
 import { AuditLog, type AuditOptions } from './audit-log.js'
-import { type Grant, Grants } from './grants.js'
 
 /** A user or the holder of a certificate, with the rights that they have now. */
 export interface Principal {
   readonly name: string
   readonly roles: readonly string[]
-  readonly grants: Grants
+  readonly grants: AccessGrants
 }
 
 export interface Credentials {
@@ -28,7 +28,7 @@ interface KnownToken {
   principal?: Principal
 }
 
-const ALL = new Grants('all')
+const ALL = new AccessGrants('all')
 /** No user can have these names. */
 const CERTIFIED: Readonly<Record<CertificateName, Principal>> = {
   node: { name: 'certificate:node', roles: ['admin'], grants: ALL },
@@ -85,7 +85,9 @@ export class Authenticator {
   }
 
   #principalOf({ name, roles }: User): Principal {
-    const grants = roles.includes('admin') ? ALL : new Grants(roles.flatMap((role) => this.#roles.get(role) ?? []))
+    const grants = roles.includes('admin')
+      ? ALL
+      : new AccessGrants(roles.flatMap((role) => this.#roles.get(role) ?? []))
     return { name, roles, grants }
   }
 }

@@ -9,12 +9,12 @@ import {
 } from '@cordillera/base'
 import { idempotencyForUser } from '../commands/idempotency-record.js'
 import type { ModifyStep, Mutation } from '../commands/transaction-command.js'
-import { BUCKET_BYTES } from '../data/hashed.js'
+import { BUCKET_BYTES } from '../data/hashed-keyspace.js'
 import { splitKeyspace } from '../data/keyspace.js'
 import type { Span } from '../descriptors/descriptor.js'
+import type { Access, SpanAccess } from './access-grants.js'
 import type { BuiltInRole } from './access-record.js'
 import type { Authenticator, Credentials, Principal } from './authenticator.js'
-import type { Access, SpanAccess } from './grants.js'
 import { tokenInHeader } from './tokens.js'
 
 export interface LoginOptions {

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import type { IdempotencyRecord } from '../commands/idempotency-record.js'
 import { OUTCOME_EXPIRED, OUTCOME_REUSED, outcomeKind } from '../commands/outcome.js'
 import { checkWriteBlock, decodeWriteBlock, joinBlocks, WriteBlockBuilder } from '../commands/write-block.js'
-import type { Session, WriteGuard } from '../commands/write-guard.js'
+import type { DedupSessionId, WriteGuard } from '../commands/write-guard.js'
 import type { Descriptor } from '../descriptors/descriptor.js'
 import { TTL_MS_MAX } from '../limits.js'
 import { applyEntry } from './apply-entry.js'
@@ -68,7 +68,7 @@ function block(epochVersion: number, ...keys: string[]): Uint8Array {
   return builder.take()
 }
 
-const session: Session = { nodeId: 3, incarnation: 2 }
+const session: DedupSessionId = { nodeId: 3, incarnation: 2 }
 const value = Buffer.from('v')
 
 function numbered(lowest: number, sequences: readonly number[], by = session): Uint8Array {

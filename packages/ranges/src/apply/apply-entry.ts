@@ -1,8 +1,9 @@
 import { Buffer } from 'node:buffer'
 import { ByteReader, type Key, type Version } from '@cordillera/base'
 import type { Change } from '../changes/change.js'
-import { advanceRecording, changesOf } from '../changes/recording.js'
+import { advanceRecording, changesOf } from '../changes/change-recording.js'
 import { type IdempotencyRecord, splitIdempotency } from '../commands/idempotency-record.js'
+import { DELETED, MvccWrite } from '../commands/mvcc-write.js'
 import {
   expiryOfOutcome,
   mismatchOutcome,
@@ -15,7 +16,6 @@ import {
   type OutcomeCode,
 } from '../commands/outcome.js'
 import { isModify, type TransactionStep } from '../commands/transaction-command.js'
-import { DELETED, Write } from '../commands/write.js'
 import {
   readFlags,
   readSequence,
@@ -36,7 +36,7 @@ import { type EtcdHeader, inheritHeader, keepsLease, tryEtcdHeader } from '../da
 import { type Descriptor, spanContains } from '../descriptors/descriptor.js'
 import { isFrozen } from '../descriptors/merge.js'
 import { PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
-import { applyModify, type Modified } from './apply-modify.js'
+import { applyModify, type ValueToModify } from './apply-modify.js'
 import {
   applyTransactionStep,
   failedGuard,
@@ -44,7 +44,7 @@ import {
   isStepWithin,
   type TransactionView,
 } from './apply-transaction.js'
-import type { SessionOutcomes } from './dedup-table.js'
+import type { DedupSessionOutcomes } from './dedup-table.js'
 import type { RangeMetadata } from './range-metadata.js'
 import { transactionsBytesMax } from './transaction-table.js'
 
@@ -60,7 +60,7 @@ export interface ApplyView {
   /** When the key's newest value expired; 0 if it is absent or still alive at `at`. */
   endOf(key: Key, at: Version): Version
   /** The key's newest value, which may have expired. Only called for `EntryConditions.modified`. */
-  modifiedOf(key: Key): Modified | undefined
+  modifiedOf(key: Key): ValueToModify | undefined
   /** The header of the key's newest value, if it has one. Called like `versionOf`. */
   etcdHeaderOf(key: Key): EtcdHeader | undefined
   /** May return an expired record. Only called for requests that `conditionsOf` lists. */
@@ -77,7 +77,7 @@ export interface AppliedEntry {
   readonly timestamp: Version
   readonly commandCount: number
   /** Versions of one key ascend. A resolved intent may have an older version than the entry. */
-  readonly writes: readonly Write[]
+  readonly writes: readonly MvccWrite[]
   readonly idempotencyRecords: readonly IdempotencyRecord[]
   /** The changes in recorded spans. Undefined if the range records nothing. */
   readonly changes: readonly Change[] | undefined
@@ -101,7 +101,7 @@ export function applyEntry(view: ApplyView, entry: Uint8Array, start = 0, wantRe
   const { timestamp, tenMinutesAgo } = readTimestamps(reader)
   // A frozen range must not change, because its left neighbour inherits the dedup table.
   if (!isFrozen(view.descriptor)) view.metadata.dedupTable.advance(tenMinutesAgo)
-  const application = new EntryApplication(view, entry, timestamp)
+  const application = new EntryApplyContext(view, entry, timestamp)
   const results: BlockResult[] = []
   while (reader.remaining > 0) {
     const length = reader.u32()
@@ -116,20 +116,20 @@ export function applyEntry(view: ApplyView, entry: Uint8Array, start = 0, wantRe
 /** Sequence numbers of the current block. Shared, because blocks are applied one at a time. */
 const sequences: number[] = []
 
-class EntryApplication {
-  readonly writes: Write[] = []
+class EntryApplyContext {
+  readonly writes: MvccWrite[] = []
   commandCount = 0
   readonly #view: ApplyView
   readonly #entry: Uint8Array
   readonly #timestamp: Version
   /** This entry's last write of each key. Built when a command first reads a key. */
-  #written: Map<Key, Write> | undefined
+  #written: Map<Key, MvccWrite> | undefined
 
   #sentAfter: Version = 0
   /** Idempotency records created by this entry, so that its later commands see them. */
   #records: Map<string, IdempotencyRecord> | undefined
   /** See `changesOf`. */
-  #cleanups: Map<Write, boolean> | undefined
+  #cleanups: Map<MvccWrite, boolean> | undefined
 
   constructor(view: ApplyView, entry: Uint8Array, timestamp: Version) {
     this.#view = view
@@ -180,13 +180,13 @@ class EntryApplication {
         if (!isStepWithin(descriptor, step)) isWithin = false
         steps ??= []
         steps[i] = step
-        writes.push(Write.of(key, version++, undefined))
+        writes.push(MvccWrite.of(key, version++, undefined))
         continue
       }
       const start = kind === DELETE ? 0 : block.skipBytes(VALUE_BYTES_MAX)
       const end = kind === DELETE ? DELETED : block.offset
       // Removed again below if the command turns out not to write.
-      writes.push(Write.within(key, version++, this.#entry, start, end, guard?.ttlMs, guard?.expiresAt))
+      writes.push(MvccWrite.within(key, version++, this.#entry, start, end, guard?.ttlMs, guard?.expiresAt))
     }
     block.end()
     this.commandCount += count
@@ -218,8 +218,8 @@ class EntryApplication {
 
   /** The slow path, for blocks with transaction steps. A step may write any number of keys. */
   #applyMixed(
-    session: SessionOutcomes | undefined,
-    commands: readonly Write[],
+    session: DedupSessionOutcomes | undefined,
+    commands: readonly MvccWrite[],
     guards: readonly (WriteGuard | undefined)[] | undefined,
     steps: readonly (TransactionStep | undefined)[],
   ): BlockResult {
@@ -249,7 +249,7 @@ class EntryApplication {
     return step.step === 'lock' ? Math.min(step.begunAfter, this.#sentAfter) : this.#sentAfter
   }
 
-  #applyStep(step: TransactionStep, { key, version }: Write, guard: WriteGuard | undefined): OutcomeCode {
+  #applyStep(step: TransactionStep, { key, version }: MvccWrite, guard: WriteGuard | undefined): OutcomeCode {
     const { metadata } = this.#view
     const idempotency = guard?.idempotency
     const known = idempotency === undefined ? undefined : this.#outcomeOf(key, idempotency)
@@ -283,9 +283,9 @@ class EntryApplication {
 
   /** `kept` counts the entry's writes that have taken effect so far. */
   #applyOnce(
-    session: SessionOutcomes | undefined,
+    session: DedupSessionOutcomes | undefined,
     sequence: number,
-    write: Write,
+    write: MvccWrite,
     guard: WriteGuard | undefined,
     kept: number,
   ): OutcomeCode {
@@ -310,7 +310,7 @@ class EntryApplication {
     return outcome
   }
 
-  #applyGuarded(write: Write, guard: WriteGuard, kept: number): OutcomeCode {
+  #applyGuarded(write: MvccWrite, guard: WriteGuard, kept: number): OutcomeCode {
     const { idempotency } = guard
     const known = idempotency === undefined ? undefined : this.#outcomeOf(write.key, idempotency)
     if (known !== undefined) return known
@@ -326,12 +326,12 @@ class EntryApplication {
   }
 
   /** The put with its final header. The value is a copy, because a log entry must not change. */
-  #inherit(put: Write, kept: number): Write {
+  #inherit(put: MvccWrite, kept: number): MvccWrite {
     const old = this.#etcdHeaderOf(put.key, kept)
     if (old === undefined || !keepsLease(put.value!, old)) return put
     const value = Buffer.from(put.value!)
     inheritHeader(value, old)
-    return Write.of(put.key, put.version, value)
+    return MvccWrite.of(put.key, put.version, value)
   }
 
   #outcomeOf(key: Key, idempotency: Uint8Array): OutcomeCode | undefined {
@@ -362,7 +362,7 @@ class EntryApplication {
     return this.#lastWriteOf(key, kept)?.versionAt(this.#timestamp) ?? this.#view.versionOf(key, this.#timestamp)
   }
 
-  #modifiedOf(key: Key): Modified | undefined {
+  #modifiedOf(key: Key): ValueToModify | undefined {
     const written = this.#lastWriteOf(key, this.writes.length)
     if (written === undefined) return this.#view.modifiedOf(key)
     return written.isDeletion ? undefined : written
@@ -374,7 +374,7 @@ class EntryApplication {
     return written === undefined ? this.#view.etcdHeaderOf(key) : tryEtcdHeader(written.value!, written.version)
   }
 
-  #lastWriteOf(key: Key, kept: number): Write | undefined {
+  #lastWriteOf(key: Key, kept: number): MvccWrite | undefined {
     if (this.#written === undefined) {
       this.#written = new Map()
       for (let i = 0; i < kept; i++) this.#written.set(this.writes[i]!.key, this.writes[i]!)

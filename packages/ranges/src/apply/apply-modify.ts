@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer, type Key, type Version } from '@cordillera/base'
+import { MvccWrite, TtlRenewalWrite } from '../commands/mvcc-write.js'
 import {
   counterOutcome,
   mismatchOutcome,
@@ -8,14 +9,13 @@ import {
   type OutcomeCode,
 } from '../commands/outcome.js'
 import type { ModifyStep } from '../commands/transaction-command.js'
-import { Renewal, Write } from '../commands/write.js'
 import type { WriteGuard } from '../commands/write-guard.js'
 import { type Expiring, expiryOf, isExpired } from '../data/expiry.js'
 import { isCounter, MODIFIED_BYTES_MAX } from '../limits.js'
 import { failedGuard, type TransactionView, UNREADABLE } from './apply-transaction.js'
 
 /** The value that an `add` or a `touch` finds. */
-export interface Modified extends Expiring {
+export interface ValueToModify extends Expiring {
   /** `UNREADABLE` if the value is damaged. */
   readonly version: Version
   /** May be left out if it is larger than `MODIFIED_BYTES_MAX`. */
@@ -26,7 +26,7 @@ export interface Modified extends Expiring {
 export function applyModify(
   view: TransactionView,
   step: ModifyStep,
-  stored: Modified | undefined,
+  stored: ValueToModify | undefined,
   { key, version, guard }: { readonly key: Key; readonly version: Version; readonly guard: WriteGuard | undefined },
 ): OutcomeCode {
   // An `add` keeps the old expiry, which must be above the new version.
@@ -39,13 +39,13 @@ export function applyModify(
   if (step.step === 'touch') {
     if (old === undefined) return mismatchOutcome(0)
     if (value === undefined) return OUTCOME_TOO_LARGE
-    view.write(new Renewal(key, version, value, 0, value.length, expiryOf(version, step.ttlMs)))
+    view.write(new TtlRenewalWrite(key, version, value, 0, value.length, expiryOf(version, step.ttlMs)))
     return version
   }
   const sum = (old === undefined ? 0 : parseCounter(value)) + step.by
   if (!isCounter(sum)) return OUTCOME_NOT_AN_INTEGER
   const text = Buffer.from(String(sum), 'latin1')
-  view.write(Write.of(key, version, text, old === undefined ? step.ttlMs : undefined, old?.expiresAt))
+  view.write(MvccWrite.of(key, version, text, old === undefined ? step.ttlMs : undefined, old?.expiresAt))
   return counterOutcome(sum)
 }
 

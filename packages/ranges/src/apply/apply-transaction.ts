@@ -1,5 +1,6 @@
 import type { Key, Version } from '@cordillera/base'
-import { recordSpans } from '../changes/recording.js'
+import { recordSpans } from '../changes/change-recording.js'
+import type { MvccWrite } from '../commands/mvcc-write.js'
 import {
   EXPIRY_REACHABLE_MAX,
   expiringOutcome,
@@ -24,7 +25,6 @@ import {
   type TransactionStep,
   writeOf,
 } from '../commands/transaction-command.js'
-import type { Write } from '../commands/write.js'
 import type { WriteBlock } from '../commands/write-block.js'
 import { isConditional, type WriteGuard } from '../commands/write-guard.js'
 import { type EtcdHeader, inheritHeader, keepsLease } from '../data/etcd-value.js'
@@ -46,7 +46,7 @@ export interface TransactionView {
   expiryOf(key: Key): Version
   /** Undefined if the key is absent, or if its value has no header. */
   etcdHeaderOf(key: Key): EtcdHeader | undefined
-  write(write: Write): void
+  write(write: MvccWrite): void
 }
 
 export function isStepWithin(span: Span, step: TransactionStep): boolean {

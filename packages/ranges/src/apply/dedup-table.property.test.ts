@@ -21,14 +21,14 @@ interface Operation {
 }
 
 interface Copy {
-  readonly router: Router
+  readonly router: FakeRouter
   readonly operation: Operation
   readonly incarnation: number
   readonly lowest: number
   readonly sentAfter: Version
 }
 
-class Router {
+class FakeRouter {
   incarnation = 1
   latestSeen: Version = 0
   #next = 1
@@ -60,12 +60,12 @@ class Router {
   }
 }
 
-class World {
+class DedupFixture {
   /** One table for the whole range, or one for each half. */
   tables = [new DedupTable(LIMITS)]
   readonly ran = new Set<string>()
   readonly #random: SeededRandom
-  readonly #routers = Array.from({ length: ROUTERS }, (_, i) => new Router(i + 1))
+  readonly #routers = Array.from({ length: ROUTERS }, (_, i) => new FakeRouter(i + 1))
   readonly #onTheWay: Copy[] = []
   #time = 10
 
@@ -100,7 +100,7 @@ class World {
     }
   }
 
-  #send(router: Router, operation: Operation): void {
+  #send(router: FakeRouter, operation: Operation): void {
     this.#onTheWay.push(router.copyOf(operation))
   }
 
@@ -144,7 +144,7 @@ class World {
 it('eviction never runs an operation twice or locks a router out', () => {
   fc.assert(
     fc.property(fc.nat(), (seed) => {
-      const world = new World(seed)
+      const world = new DedupFixture(seed)
       for (let i = 0; i < 400; i++) world.step()
       world.settle()
       expect(world.ran.size).toBeGreaterThan(10)

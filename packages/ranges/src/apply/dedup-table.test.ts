@@ -3,12 +3,12 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { OUTCOME_EXPIRED, OUTCOME_FORGOTTEN } from '../commands/outcome.js'
 import { TIMESTAMPS_PER_MS } from '../data/expiry.js'
-import { DEDUP_LIMITS, DedupTable, SESSION_ENDED, type SessionOutcomes } from './dedup-table.js'
+import { DEDUP_LIMITS, type DedupSessionOutcomes, DedupTable, SESSION_ENDED } from './dedup-table.js'
 import { RangeMetadata } from './range-metadata.js'
 
 const decode = (...args: Parameters<typeof RangeMetadata.decode>) => RangeMetadata.decode(...args).dedupTable
 
-function open(table: DedupTable, nodeId: number, lowest: number, at = 1): SessionOutcomes {
+function open(table: DedupTable, nodeId: number, lowest: number, at = 1): DedupSessionOutcomes {
   const session = table.open({ nodeId, incarnation: 1 }, lowest, at)
   if (typeof session === 'string') throw new Error(session)
   return session
@@ -143,7 +143,7 @@ describe('the dedup table', () => {
     open(right, 1, 9).add(8, 80)
     open(left, 2, 1).add(3, 30)
     left.open({ nodeId: 3, incarnation: 1 }, 1, 1)
-    const later = right.open({ nodeId: 3, incarnation: 2 }, 1, 1) as SessionOutcomes
+    const later = right.open({ nodeId: 3, incarnation: 2 }, 1, 1) as DedupSessionOutcomes
     later.add(1, 10)
     const united = decode(new RangeMetadata(left.unite(right)).encode(PROTOCOL_NEWEST))
     expect(united.tenMinutesAgo).toBe(900_000)
@@ -151,7 +151,7 @@ describe('the dedup table', () => {
     expect([7, 8, 9].map((sequence) => session.find(sequence, 0))).toEqual([OUTCOME_EXPIRED, OUTCOME_EXPIRED, 90])
     expect(open(united, 2, 1).find(3, 0)).toBe(30)
     expect(united.open({ nodeId: 3, incarnation: 1 }, 1, 1)).toBe('expired')
-    expect((united.open({ nodeId: 3, incarnation: 2 }, 1, 1) as SessionOutcomes).find(1, 0)).toBe(10)
+    expect((united.open({ nodeId: 3, incarnation: 2 }, 1, 1) as DedupSessionOutcomes).find(1, 0)).toBe(10)
     // The inputs are unchanged.
     expect(open(left, 1, 1).find(7, 0)).toBe(70)
   })

@@ -9,7 +9,7 @@ import {
   writeOutcome,
 } from '../commands/outcome.js'
 import type { TransactionId } from '../commands/transaction-command.js'
-import type { Session } from '../commands/write-guard.js'
+import type { DedupSessionId } from '../commands/write-guard.js'
 import { TIMESTAMPS_PER_MS } from '../data/expiry.js'
 
 export interface DedupLimits {
@@ -45,7 +45,7 @@ const SESSION_BYTES = 640
 const OUTCOME_BYTES = 32
 
 /** The outcomes of one session in ascending sequence order. Those before `head` are dropped. */
-export class SessionOutcomes {
+export class DedupSessionOutcomes {
   lowestOutstanding = 0
   sequences: number[] = []
   outcomes: OutcomeCode[] = []
@@ -143,9 +143,9 @@ export class SessionOutcomes {
    * Merges with `twin`, the same session in a neighbouring range. If there is no twin, the
    * neighbour may have evicted it, with a last use up to `forgottenUntil`.
    */
-  unite(twin: SessionOutcomes | undefined, forgottenUntil: Version): SessionOutcomes {
+  unite(twin: DedupSessionOutcomes | undefined, forgottenUntil: Version): DedupSessionOutcomes {
     const knownSince = Math.max(this.knownSince, twin?.knownSince ?? forgottenUntil)
-    const united = new SessionOutcomes(this.incarnation, knownSince, this.#limits)
+    const united = new DedupSessionOutcomes(this.incarnation, knownSince, this.#limits)
     united.usedAt = Math.max(this.usedAt, twin?.usedAt ?? 0)
     united.lowestOutstanding = Math.max(this.lowestOutstanding, twin?.lowestOutstanding ?? 0)
     united.droppedBelow = Math.max(this.droppedBelow, twin?.droppedBelow ?? 0)
@@ -193,7 +193,7 @@ export class SessionOutcomes {
  */
 export class DedupTable {
   readonly #limits: DedupLimits
-  readonly #sessions = new Map<NodeId, SessionOutcomes>()
+  readonly #sessions = new Map<NodeId, DedupSessionOutcomes>()
   /** The latest `usedAt` of all evicted sessions. */
   #forgottenUntil: Version = 0
   #tenMinutesAgo: Version = 0
@@ -248,7 +248,7 @@ export class DedupTable {
    * Finds or starts a session for the entry at timestamp `at`, and raises its `lowestOutstanding`.
    * Returns `expired` if a later incarnation has replaced it. Must not be called with `NO_SESSION`.
    */
-  open(session: Session, lowestOutstanding: number, at: Version): SessionOutcomes | 'expired' {
+  open(session: DedupSessionId, lowestOutstanding: number, at: Version): DedupSessionOutcomes | 'expired' {
     this.#changes++
     let known = this.#sessions.get(session.nodeId)
     if (known === undefined || known.incarnation < session.incarnation) known = this.#begin(session, at)
@@ -271,8 +271,8 @@ export class DedupTable {
     return outcome === undefined ? OUTCOME_ABORTED : OUTCOME_EXPIRED
   }
 
-  #begin({ nodeId, incarnation }: Session, at: Version): SessionOutcomes {
-    const session = new SessionOutcomes(incarnation, this.#forgottenUntil, this.#limits)
+  #begin({ nodeId, incarnation }: DedupSessionId, at: Version): DedupSessionOutcomes {
+    const session = new DedupSessionOutcomes(incarnation, this.#forgottenUntil, this.#limits)
     const { size } = this.#sessions
     const isSweepDue = size % SESSIONS_BETWEEN_SWEEPS === 0 || size >= this.#limits.sessionsMax
     if (isSweepDue && !this.#sessions.has(nodeId)) this.#makeRoom(at)
@@ -294,11 +294,11 @@ export class DedupTable {
       this.#evict(nodeId, session)
   }
 
-  #oldestFirst(): [NodeId, SessionOutcomes][] {
+  #oldestFirst(): [NodeId, DedupSessionOutcomes][] {
     return [...this.#sessions].sort(([a, one], [b, other]) => one.usedAt - other.usedAt || a - b)
   }
 
-  #evict(nodeId: NodeId, { usedAt }: SessionOutcomes): void {
+  #evict(nodeId: NodeId, { usedAt }: DedupSessionOutcomes): void {
     this.#sessions.delete(nodeId)
     this.#forgottenUntil = Math.max(this.#forgottenUntil, usedAt)
   }
@@ -362,7 +362,7 @@ export class DedupTable {
     const nodeId = reader.varint()
     const incarnation = reader.varint()
     const usedAt = reader.varint()
-    const session = new SessionOutcomes(incarnation, reader.varint(), this.#limits)
+    const session = new DedupSessionOutcomes(incarnation, reader.varint(), this.#limits)
     session.usedAt = usedAt
     session.droppedBelow = reader.varint()
     session.droppedAt = reader.varint()

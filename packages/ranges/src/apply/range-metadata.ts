@@ -1,11 +1,11 @@
 import { ByteReader, ByteWriter } from '@cordillera/base'
 import {
-  type Recording,
+  type ChangeRecording,
   readRecording,
   recordingWithin,
   uniteRecordings,
   writeRecording,
-} from '../changes/recording.js'
+} from '../changes/change-recording.js'
 import type { Span } from '../descriptors/descriptor.js'
 import { type DedupLimits, DedupTable } from './dedup-table.js'
 import { TransactionTable } from './transaction-table.js'
@@ -17,13 +17,13 @@ import { TransactionTable } from './transaction-table.js'
  * Invariant: the same entries produce the same encoding, byte for byte, on every replica.
  */
 export class RangeMetadata {
-  #recording: Recording | undefined
+  #recording: ChangeRecording | undefined
   #recordingChanges = 0
 
   constructor(
     readonly dedupTable = new DedupTable(),
     readonly transactions = new TransactionTable(),
-    recording?: Recording,
+    recording?: ChangeRecording,
   ) {
     this.#recording = recording
   }
@@ -34,11 +34,11 @@ export class RangeMetadata {
   }
 
   /** The watched spans whose changes the range records, if there are any. */
-  get recording(): Recording | undefined {
+  get recording(): ChangeRecording | undefined {
     return this.#recording
   }
 
-  set recording(recording: Recording | undefined) {
+  set recording(recording: ChangeRecording | undefined) {
     this.#recording = recording
     this.#recordingChanges++
   }

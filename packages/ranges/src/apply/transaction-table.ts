@@ -14,8 +14,8 @@ import {
 } from '../commands/transaction-command.js'
 import { type Span, spanContains } from '../descriptors/descriptor.js'
 import { INTENT_OVERHEAD_BYTES } from '../limits.js'
-import { DeletionTimes } from './deletion-times.js'
-import { KeyIndex } from './key-index.js'
+import { DeletionTimestampBounds } from './deletion-timestamp-bounds.js'
+import { SortedKeyIndex } from './sorted-key-index.js'
 
 /** Fits the intents and the record of the largest batch, even with the longest keyspace name. */
 export function transactionsBytesMax(replicas: number): number {
@@ -65,11 +65,11 @@ const UNLOCKED: readonly Intent[] = []
 export class TransactionTable {
   #intents: Map<Key, readonly Intent[]> = EMPTY_MAP
   #records: Map<string, TransactionRecord & { readonly secondaryKeys: Key[] }> = EMPTY_MAP
-  #deletions = new DeletionTimes()
+  #deletions = new DeletionTimestampBounds()
   /** Not replicated state. Has every key with intents, and some that had intents earlier. */
-  #index: KeyIndex | undefined
+  #index: SortedKeyIndex | undefined
   #bytes = 0
-  #memory: TableMemory | undefined
+  #memory: TransactionMemoryUsage | undefined
   #changes = 0
   #recordsBegun = 0
 
@@ -136,7 +136,7 @@ export class TransactionTable {
   /** A narrow span costs little even in a large table, so that validating many scans stays linear. */
   forEachIntentWithin(span: Span, visit: (intent: Intent) => void): void {
     const { size } = this.#intents
-    if (size > UNINDEXED_KEYS_MAX) this.#index ??= new KeyIndex(this.#intents.keys())
+    if (size > UNINDEXED_KEYS_MAX) this.#index ??= new SortedKeyIndex(this.#intents.keys())
     const keys = this.#index?.tryKeysWithin(span, size >> 3)
     if (keys !== undefined) {
       for (const key of keys) for (const intent of this.intentsOf(key)) visit(intent)
@@ -148,7 +148,7 @@ export class TransactionTable {
   /** True if {@link forEachIntentWithin} would visit thousands of keys. */
   isIntentHeavy(span: Span): boolean {
     if (this.#intents.size <= INTENT_HEAVY_KEYS) return false
-    this.#index ??= new KeyIndex(this.#intents.keys())
+    this.#index ??= new SortedKeyIndex(this.#intents.keys())
     return this.#index.tryKeysWithin(span, INTENT_HEAVY_KEYS) === undefined
   }
 
@@ -157,7 +157,7 @@ export class TransactionTable {
   }
 
   recordOf(transaction: TransactionId): TransactionRecord | undefined {
-    return this.#records.get(idOf(transaction))
+    return this.#records.get(formatTransactionId(transaction))
   }
 
   noteHeartbeat(record: TransactionRecord): void {
@@ -177,7 +177,7 @@ export class TransactionTable {
     this.#intents.set(key, held === undefined ? [intent] : [...held, intent])
     if (held === undefined) this.#index?.add(key)
     this.#bytes += intentBytes(intent)
-    this.#memory ??= new TableMemory()
+    this.#memory ??= new TransactionMemoryUsage()
     this.#memory.countIntent(intent, 1)
     this.#changes++
   }
@@ -209,17 +209,20 @@ export class TransactionTable {
   setRecord(record: TransactionRecord): void {
     this.removeRecord(record.transaction)
     if (this.#records === EMPTY_MAP) this.#records = new Map()
-    this.#records.set(idOf(record.transaction), { ...record, secondaryKeys: record.secondaryKeys.slice() })
+    this.#records.set(formatTransactionId(record.transaction), {
+      ...record,
+      secondaryKeys: record.secondaryKeys.slice(),
+    })
     if (record.state === 'pending') this.#recordsBegun++
     this.#bytes += recordBytes(record)
-    this.#memory ??= new TableMemory()
+    this.#memory ??= new TransactionMemoryUsage()
     this.#memory.countRecord(record, 1)
     this.#changes++
   }
 
   /** Appends in place. Otherwise each tiny command could make every replica copy a huge list. */
   addSecondaryKeys(transaction: TransactionId, keys: readonly Key[]): void {
-    const listed: Key[] = this.#records.get(idOf(transaction))!.secondaryKeys
+    const listed: Key[] = this.#records.get(formatTransactionId(transaction))!.secondaryKeys
     for (const key of keys) listed.push(key)
     this.#bytes += listedBytes(keys)
     this.#memory!.count(transaction.nodeId, memoryOfKeys(keys))
@@ -229,7 +232,7 @@ export class TransactionTable {
   removeRecord(transaction: TransactionId): void {
     const record = this.recordOf(transaction)
     if (record === undefined) return
-    this.#records.delete(idOf(transaction))
+    this.#records.delete(formatTransactionId(transaction))
     this.#bytes -= recordBytes(record)
     this.#memory!.countRecord(record, -1)
     this.#changes++
@@ -294,14 +297,14 @@ export class TransactionTable {
       const secondaryKeys = readList(reader, readKey)
       table.setRecord({ transaction, primaryKey, state, version, secondaryKeys })
     }
-    table.#deletions = DeletionTimes.decode(reader)
+    table.#deletions = DeletionTimestampBounds.decode(reader)
     table.#changes = 0
     return table
   }
 }
 
 /** A buffer of values counts in full until its last intent is gone. */
-class TableMemory {
+class TransactionMemoryUsage {
   readonly byCoordinator = new Map<NodeId, number>()
   readonly #buffers = new Map<Uint8Array, { uses: number; readonly payer: NodeId }>()
 
@@ -331,7 +334,7 @@ class TableMemory {
   }
 }
 
-export function idOf({ nodeId, incarnation, sequence }: TransactionId): string {
+export function formatTransactionId({ nodeId, incarnation, sequence }: TransactionId): string {
   return `${nodeId}.${incarnation}.${sequence}`
 }
 

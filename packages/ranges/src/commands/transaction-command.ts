@@ -13,21 +13,21 @@ import {
   VALUE_BYTES_MAX,
   WHOLE_BATCH_LIMITS,
 } from '../limits.js'
-import { Write } from './write.js'
+import { MvccWrite } from './mvcc-write.js'
 import {
   DELETE,
+  type DedupSessionId,
   guardFlags,
   isConditional,
   KIND_MASK,
   PUT,
   readGuardFields,
-  type Session,
   type WriteGuard,
   writeGuardFields,
 } from './write-guard.js'
 
 /** The coordinator's session, and the sequence number of the transaction's first operation. */
-export interface TransactionId extends Session {
+export interface TransactionId extends DedupSessionId {
   readonly sequence: number
 }
 
@@ -76,8 +76,8 @@ class DecodedPut {
     return this.#end
   }
 
-  writeAt(version: Version): Write {
-    return Write.within(
+  writeAt(version: Version): MvccWrite {
+    return MvccWrite.within(
       this.key,
       version,
       this.#source,
@@ -89,10 +89,16 @@ class DecodedPut {
   }
 }
 
-export function writeOf(mutation: Exclude<Mutation, { kind: 'check' }>, version: Version): Write {
+export function writeOf(mutation: Exclude<Mutation, { kind: 'check' }>, version: Version): MvccWrite {
   if (mutation instanceof DecodedPut) return mutation.writeAt(version)
   const { key, guard } = mutation
-  return Write.of(key, version, mutation.kind === 'put' ? mutation.value : undefined, guard?.ttlMs, guard?.expiresAt)
+  return MvccWrite.of(
+    key,
+    version,
+    mutation.kind === 'put' ? mutation.value : undefined,
+    guard?.ttlMs,
+    guard?.expiresAt,
+  )
 }
 
 export function valueLengthOf(mutation: Mutation): number {
@@ -129,7 +135,7 @@ export function isBlind({ kind, guard }: Mutation): boolean {
 }
 
 /** Names a reservation within its session. A step that carries it may write the reserved keys. */
-export type Ticket = number
+export type ReservationTicket = number
 
 /** Reads the command's key, and writes a value that depends on what it found. */
 export type ModifyStep =
@@ -146,7 +152,7 @@ export function isModify(step: TransactionStep): step is ModifyStep {
 export type TransactionStep =
   | ModifyStep
   /** A transaction within one range: applies all mutations at one version, or none. */
-  | { readonly step: 'group'; readonly mutations: readonly Mutation[]; readonly ticket?: Ticket }
+  | { readonly step: 'group'; readonly mutations: readonly Mutation[]; readonly ticket?: ReservationTicket }
   /** Writes all intents or none. Locking the primary key also creates the transaction record. */
   | {
       readonly step: 'lock'
@@ -156,7 +162,7 @@ export type TransactionStep =
       readonly primaryKey: Key
       readonly mutations: readonly Mutation[]
       readonly secondaryKeys: readonly Key[]
-      readonly ticket?: Ticket
+      readonly ticket?: ReservationTicket
     }
   /** Adds the keys of a further part to the record, unless it is no longer pending. */
   | { readonly step: 'enlist'; readonly transaction: TransactionId; readonly secondaryKeys: readonly Key[] }
@@ -189,9 +195,14 @@ export type TransactionStep =
   /** Evicts sessions from the dedup table until the others fit in `bytesMax` of memory. */
   | { readonly step: 'evict'; readonly bytesMax: number }
   /** Asks the leader to keep other writers off a span list. Applying it changes nothing. */
-  | { readonly step: 'reserve'; readonly ticket: Ticket; readonly spans: readonly KeySpan[]; readonly holdMs: number }
+  | {
+      readonly step: 'reserve'
+      readonly ticket: ReservationTicket
+      readonly spans: readonly KeySpan[]
+      readonly holdMs: number
+    }
   /** Ends a reservation, or the wait for it. Applying it changes nothing. */
-  | { readonly step: 'release'; readonly ticket: Ticket }
+  | { readonly step: 'release'; readonly ticket: ReservationTicket }
 
 const STEPS = [
   'group',

@@ -27,6 +27,7 @@ import {
 } from './transaction-command.js'
 import {
   DELETE,
+  type DedupSessionId,
   GUARDS,
   guardFlags,
   isConditional,
@@ -34,7 +35,6 @@ import {
   NO_SESSION,
   PUT,
   readGuardFields,
-  type Session,
   STATE_GUARDS,
   skipGuardFields,
   type WriteGuard,
@@ -62,7 +62,7 @@ export type Command = { readonly sequence: number; readonly key: Key; readonly g
 export interface WriteBlockHeader {
   readonly epochVersion: number
   readonly count: number
-  readonly session: Session
+  readonly session: DedupSessionId
   /** All of the session's operations below this number were answered and will not be retried. */
   readonly lowestOutstanding: number
   /** A timestamp issued before any operation in the block was first sent. */
@@ -87,7 +87,7 @@ const SEQUENCE_MAX = 2 ** 52 - 1
 /** Builds a block. Keys and values are copied when they are added. */
 export class WriteBlockBuilder {
   #epochVersion: number
-  readonly #session: Session
+  readonly #session: DedupSessionId
   readonly #commands: ByteWriter
   #count = 0
   #needsState = false
@@ -96,7 +96,7 @@ export class WriteBlockBuilder {
 
   constructor(
     epochVersion: number,
-    session: Session = NO_SESSION,
+    session: DedupSessionId = NO_SESSION,
     capacityBytes = 512,
     protocol: number = Protocol.first,
   ) {

@@ -7,7 +7,10 @@ export interface WriteGuard {
   /** The key's newest version must equal this. 0 requires that the key is absent. */
   readonly ifVersion?: Version
   readonly ifPresent?: true
-  /** The key must be unchanged since this version. May fail spuriously; see `DeletionTimes`. */
+  /**
+   * The key must be unchanged since this version. May fail spuriously; see
+   * `DeletionTimestampBounds`.
+   */
   readonly notAfter?: Version
   /** 16 bytes of id, then 16 bytes of fingerprint; see `IdempotencyRecord`. */
   readonly idempotency?: Uint8Array
@@ -59,12 +62,12 @@ export function isConditional({ ifVersion, ifPresent, notAfter, inherits }: Writ
 }
 
 /** One run of a node or client. Operations sent with `NO_SESSION` are not deduplicated. */
-export interface Session {
+export interface DedupSessionId {
   readonly nodeId: NodeId
   readonly incarnation: Incarnation
 }
 
-export const NO_SESSION: Session = { nodeId: 0, incarnation: 0 }
+export const NO_SESSION: DedupSessionId = { nodeId: 0, incarnation: 0 }
 
 const IDEMPOTENCY_BYTES = 32
 export const PUT = 1

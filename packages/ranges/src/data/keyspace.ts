@@ -5,8 +5,8 @@ import type { ScanPage, ScanPlan } from './scan.js'
 
 /**
  * System keys begin with `\x00`. User keys begin with their keyspace's name and a separator: `\x00`
- * for a plain keyspace, `\x01` for a hash-partitioned one (see `hashed.ts`). Names contain neither
- * byte, so keyspaces are contiguous and disjoint.
+ * for a plain keyspace, `\x01` for a hash-partitioned one (see `hashed-keyspace.ts`). Names contain
+ * neither byte, so keyspaces are contiguous and disjoint.
  */
 export const SYSTEM_RANGE_ID: RangeId = 1
 export const SYSTEM_SPAN = { start: '', end: '\x01' } as const satisfies Span

@@ -33,7 +33,7 @@ export interface ScanPlan extends ScanBounds {
   readonly isBackground?: boolean
   /** Nodes verify the tables that each page came from, so that damage cannot hide a row. */
   readonly isVerified?: boolean
-  /** For `Router.count`. A page holds only its last entry, and only if there are more. */
+  /** For `FakeRouter.count`. A page holds only its last entry, and only if there are more. */
   readonly isCount?: boolean
   /** For reading ahead. If the span exceeds the limits, the page has `more` and only its first key. */
   readonly isAhead?: boolean

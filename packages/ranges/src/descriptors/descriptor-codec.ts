@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from '@cordillera/base'
 import { malformed, readId, readKey, readList } from '../codec.js'
-import type { Descriptor, Epoch, MergeState, ReplicaPlace, ReplicaType, Span } from './descriptor.js'
+import type { Descriptor, Epoch, MergeState, ReplicaDescriptor, ReplicaType, Span } from './descriptor.js'
 
 const MERGES: readonly MergeState['kind'][] = ['absorbing', 'aborted', 'frozen']
 const TYPES: readonly ReplicaType[] = ['voter', 'learner', 'incoming', 'outgoing']
@@ -60,7 +60,7 @@ function readMerge(reader: ByteReader): MergeState | undefined {
   return known === 'frozen' ? { kind: known, leftId: other, attempt } : { kind: known, rightId: other, attempt }
 }
 
-function readReplica(reader: ByteReader): ReplicaPlace {
+function readReplica(reader: ByteReader): ReplicaDescriptor {
   const replicaId = readId(reader)
   const nodeId = readId(reader)
   const type = TYPES[reader.u8()]

@@ -16,7 +16,7 @@ export interface Epoch {
 export type ReplicaType = 'voter' | 'incoming' | 'outgoing' | 'learner'
 
 /** A node has two replicas of a range only while one of them replaces the other. */
-export interface ReplicaPlace {
+export interface ReplicaDescriptor {
   readonly replicaId: ReplicaId
   readonly nodeId: NodeId
   readonly type: ReplicaType
@@ -26,7 +26,7 @@ export interface ReplicaPlace {
 export interface Descriptor extends Span {
   readonly rangeId: RangeId
   readonly epoch: Epoch
-  readonly replicas: readonly ReplicaPlace[]
+  readonly replicas: readonly ReplicaDescriptor[]
   /** Set during a merge; see `merge.ts`. Only meaningful in the range's own state. */
   readonly merge?: MergeState
   /** The last merge attempt that this range began or refused as the left side. */

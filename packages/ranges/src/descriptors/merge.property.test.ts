@@ -34,7 +34,7 @@ const newRight = (): Descriptor => ({
   epoch: { version: 4, confVersion: 2 },
 })
 
-class Pair {
+class MergingRangePair {
   left = newLeft()
   right = newRight()
   attempts = 0
@@ -171,7 +171,7 @@ describe('a merge', () => {
     let aborts = 0
     fc.assert(
       fc.property(fc.array(action, { maxLength: 80, size: 'max' }), (actions) => {
-        const pair = new Pair()
+        const pair = new MergingRangePair()
         for (const [kind, at] of actions) {
           pair.act(kind, at)
           pair.check()

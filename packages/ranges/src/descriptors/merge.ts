@@ -1,5 +1,5 @@
 import type { NodeId, RangeId } from '@cordillera/base'
-import { compareEpochs, type Descriptor, type Epoch, type ReplicaPlace } from './descriptor.js'
+import { compareEpochs, type Descriptor, type Epoch, type ReplicaDescriptor } from './descriptor.js'
 
 /**
  * The steps of a merge, as pure functions of descriptors. Each step is an entry in the log of the
@@ -99,10 +99,10 @@ export function describeMergeObstacle({ kind, nodeId }: MergeObstacle): string {
 /** True if both ranges have only voters, on the same nodes. */
 export function areAligned(left: Descriptor, right: Descriptor): boolean {
   if (!isSettled(left) || !isSettled(right) || left.replicas.length !== right.replicas.length) return false
-  return left.replicas.every(({ nodeId }) => placeOn(right, nodeId) !== undefined)
+  return left.replicas.every(({ nodeId }) => replicaOnNode(right, nodeId) !== undefined)
 }
 
-export function placeOn({ replicas }: Descriptor, nodeId: NodeId): ReplicaPlace | undefined {
+export function replicaOnNode({ replicas }: Descriptor, nodeId: NodeId): ReplicaDescriptor | undefined {
   return replicas.find((place) => place.nodeId === nodeId)
 }
 

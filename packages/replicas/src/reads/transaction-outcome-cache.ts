@@ -1,8 +1,8 @@
 import type { Key, Version } from '@cordillera/base'
 import {
   expiryOfPut,
+  formatTransactionId,
   type Intent,
-  idOf,
   isExpired,
   isSameTransaction,
   type Mutation,
@@ -47,7 +47,7 @@ export class TransactionOutcomeCache {
     const first = new Map<string, Intent>()
     for (const intent of intents) {
       if (intent.version > 0) continue
-      const id = this.#idOf(intent)
+      const id = this.#formatTransactionId(intent)
       if (!this.#known.has(id)) first.set(id, intent)
     }
     return [...first.values()]
@@ -55,19 +55,19 @@ export class TransactionOutcomeCache {
 
   /** Returns true if the read must be confirmed again. */
   add(transaction: TransactionId, { state, version }: DecidedReply): boolean {
-    this.#known.set(idOf(transaction), state === 'committed' ? version : 0)
+    this.#known.set(formatTransactionId(transaction), state === 'committed' ? version : 0)
     return state === 'absent'
   }
 
   /** Returns the intent's commit version, or 0 if this read does not see it. */
   versionOf(intent: Intent): Version {
-    const version = intent.version > 0 ? intent.version : this.#known.get(this.#idOf(intent))
+    const version = intent.version > 0 ? intent.version : this.#known.get(this.#formatTransactionId(intent))
     return version !== undefined && version > intent.since && version <= this.at ? version : 0
   }
 
-  #idOf({ transaction }: Intent): string {
+  #formatTransactionId({ transaction }: Intent): string {
     if (this.#last === undefined || !isSameTransaction(this.#last.transaction, transaction)) {
-      this.#last = { transaction, id: idOf(transaction) }
+      this.#last = { transaction, id: formatTransactionId(transaction) }
     }
     return this.#last.id
   }

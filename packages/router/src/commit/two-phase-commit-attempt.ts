@@ -1,5 +1,5 @@
 import { type Cancellation, CordilleraError, every, hasCode, type Key, type Version } from '@cordillera/base'
-import type { Fence, Mutation, Ticket, TransactionId, TransactionStep, WriteGuard } from '@cordillera/ranges'
+import type { Fence, Mutation, ReservationTicket, TransactionId, TransactionStep, WriteGuard } from '@cordillera/ranges'
 import { withFence } from '@cordillera/ranges'
 import type { ValidationReader } from '../interactive/read-set.js'
 import type { CommitDeadline } from './commit-deadline.js'
@@ -19,7 +19,7 @@ export interface TransactionWrite {
   readonly guard?: WriteGuard | undefined
   /** Goes with the step that fixes the version: `group`, `stage`, or else `commit`. */
   readonly fence?: Fence | undefined
-  readonly ticket?: Ticket | undefined
+  readonly ticket?: ReservationTicket | undefined
   /** Validates the read set at the commit timestamp, once all intents are written. */
   readonly validateReads?: (at: Version, reader: ValidationReader) => Promise<boolean>
   /** The mutations check the read set, so a one-phase commit needs no `validateReads`. */

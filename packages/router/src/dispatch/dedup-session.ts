@@ -1,5 +1,5 @@
 import { type CurrentProtocol, FIRST_PROTOCOL, isClientId, type Version } from '@cordillera/base'
-import { type Session, WriteBlockBuilder } from '@cordillera/ranges'
+import { type DedupSessionId, WriteBlockBuilder } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import { OutstandingSequences } from './outstanding-sequences.js'
 
@@ -13,14 +13,14 @@ const KEPT_BUILDER_BYTES_MAX = 64 * 1024
  */
 export class DedupSession {
   readonly outstanding = new OutstandingSequences()
-  readonly session: Session
+  readonly session: DedupSessionId
   /** The protocol of the session's write blocks. */
   readonly protocol: CurrentProtocol
   /** The newest timestamp known to have been issued. It never falls. */
   latestSeen: Version
   #builder: WriteBlockBuilder | undefined
 
-  constructor(session: Session, latestSeen: Version = 0, protocol = FIRST_PROTOCOL) {
+  constructor(session: DedupSessionId, latestSeen: Version = 0, protocol = FIRST_PROTOCOL) {
     this.protocol = protocol
     this.session = session
     this.latestSeen = latestSeen

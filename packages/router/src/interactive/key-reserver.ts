@@ -6,8 +6,8 @@ import {
   PREFIXED_KEY_BYTES_MAX,
   RESERVATION_MS_MAX,
   RESERVED_SPANS_MAX,
+  type ReservationTicket,
   shortenBound,
-  type Ticket,
   type TransactionStep,
 } from '@cordillera/ranges'
 import type { StepOutcome } from '../commit/step-outcome.js'
@@ -33,7 +33,7 @@ export interface ReservationPlan {
 }
 
 export interface Reservation {
-  readonly ticket: Ticket
+  readonly ticket: ReservationTicket
   /** Idempotent. */
   release(): void
 }

@@ -1,5 +1,5 @@
 import { CordilleraError, type Key, needsNewSnapshot, type Version } from '@cordillera/base'
-import { RESERVATION_MS_MAX, type Ticket } from '@cordillera/ranges'
+import { RESERVATION_MS_MAX, type ReservationTicket } from '@cordillera/ranges'
 import { transactionConflict } from '../commit/two-phase-commit-attempt.js'
 import type { Reservation, ReservationPlan } from './key-reserver.js'
 import { LOCKED_KEYS_MAX, type LockWaiter } from './lock-wait-queues.js'
@@ -49,7 +49,7 @@ export interface TransactionCounts {
 
 /** The facts from which the next attempt is planned. */
 interface Attempt {
-  readonly ticket: Ticket | undefined
+  readonly ticket: ReservationTicket | undefined
   readonly lockWaiter: LockWaiter | undefined
   /** How long the previous attempt took, or 0. */
   readonly expectedMs: number

@@ -5,9 +5,9 @@ import {
   guardedBy,
   LONE_BATCH_LIMITS,
   type Mutation,
+  type ReservationTicket,
   type ScanPage,
   type ScanPlan,
-  type Ticket,
   userKeyBytes,
   type VersionedValue,
   withExpiry,
@@ -26,7 +26,7 @@ export interface TransactionChange {
   /** The commit fails if any of these has changed since the snapshot. */
   readonly reads: readonly ReadSpan[]
   /** Set if the transaction has reserved its keys. */
-  readonly ticket?: Ticket | undefined
+  readonly ticket?: ReservationTicket | undefined
   /** The commit fails with LOCK_LOST unless its version is below this. */
   readonly fence?: Fence | undefined
 }

@@ -10,6 +10,7 @@ import {
 import {
   applyEntry,
   type Command,
+  type DedupSessionId,
   type Descriptor,
   type IdempotencyRecord,
   type Intent,
@@ -20,7 +21,6 @@ import {
   type ScanEntry,
   type ScanPlan,
   type ScanResult,
-  type Session,
   spanContains,
   type TransactionRecord,
   WriteBlockBuilder,
@@ -186,7 +186,7 @@ export class InMemoryRanges {
 
   /** Retries until the outcome is known or the deadline passes. Lost copies may still arrive. */
   #send(
-    session: Session,
+    session: DedupSessionId,
     lowest: number,
     command: Command,
     deadlineMs: number,
@@ -211,7 +211,7 @@ export class InMemoryRanges {
     })
   }
 
-  #apply({ nodeId, incarnation }: Session, lowest: number, command: Command): number | 'scattered' {
+  #apply({ nodeId, incarnation }: DedupSessionId, lowest: number, command: Command): number | 'scattered' {
     if (command.kind !== 'transaction') throw new Error('transactions alone')
     const isRight = command.key >= this.#border
     if (keysOfStep(command.step).some((key) => key >= this.#border !== isRight)) return 'scattered'

@@ -1,5 +1,5 @@
 import type { Clock, NodeId, Random, Timer } from '@cordillera/base'
-import type { ReplicaPlace } from '@cordillera/ranges'
+import type { ReplicaDescriptor } from '@cordillera/ranges'
 import type { RefusedReply } from '../range-request.js'
 
 /**
@@ -79,7 +79,7 @@ export class LeaderTracker {
   }
 
   /** The node for the next request, or 0 if it must wait for a probe or a pause. */
-  target(replicas: readonly ReplicaPlace[]): NodeId {
+  target(replicas: readonly ReplicaDescriptor[]): NodeId {
     const { self, isUp } = this.#deps
     const { kind, node } = this.#state
     if (kind === 'probing' || kind === 'paused') return 0
@@ -170,7 +170,7 @@ export function backoffMs(earlierPauses: number, jitter: number): number {
 }
 
 export interface LeaderCandidates {
-  readonly replicas: readonly ReplicaPlace[]
+  readonly replicas: readonly ReplicaDescriptor[]
   readonly self: NodeId
   /** The node asked last, or 0. */
   readonly last: NodeId

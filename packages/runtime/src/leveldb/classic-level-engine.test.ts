@@ -6,7 +6,7 @@ import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Clock, silentLogger } from '@cordillera/base'
-import { SafePoint, Write } from '@cordillera/ranges'
+import { MvccWrite, SafePoint } from '@cordillera/ranges'
 import { OverlayDisk, type ReplicaState, StateStore } from '@cordillera/storage'
 import { ClassicLevel } from 'classic-level'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -262,7 +262,7 @@ describe('a state store on classic-level', () => {
         replica,
         index,
         1,
-        keys.map((key) => Write.of(key, index, value)),
+        keys.map((key) => MvccWrite.of(key, index, value)),
       )
     }
     const value = randomBytes(100_000)
@@ -305,7 +305,7 @@ describe('a state store on classic-level', () => {
     let replica = store.replicas.get(7)!
     const apply = (index: number, key: string, value: string | undefined): void => {
       const bytes = value === undefined ? undefined : Buffer.from(value)
-      store.apply(replica, index, 1, [Write.of(key, index, bytes)])
+      store.apply(replica, index, 1, [MvccWrite.of(key, index, bytes)])
     }
     for (let i = 1; i <= 3000; i++) apply(i, `\xe9${i % 500}`, `flushed ${i}`)
     expect((await store.flush()).get(7)).toBe(3000)

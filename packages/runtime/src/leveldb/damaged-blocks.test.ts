@@ -3,7 +3,7 @@ import { closeSync, mkdtempSync, openSync, readdirSync, readFileSync, rmSync, wr
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLogger } from '@cordillera/base'
-import { type Descriptor, type ScanPlan, Write } from '@cordillera/ranges'
+import { type Descriptor, MvccWrite, type ScanPlan } from '@cordillera/ranges'
 import { OverlayDisk, StateStore } from '@cordillera/storage'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { SystemClock } from '../platform/system-clock.js'
@@ -37,7 +37,7 @@ async function openStore({ hasPeers = false, compression = false } = {}) {
   const [created] = await first.store.replicaRecords.create([
     { replicaId: 1, descriptor: RANGE, applied: { index: 0, term: 0 } },
   ])
-  const writes = KEYS.map((key) => Write.of(key, 1, Buffer.from(`the value of ${key}`.repeat(5))))
+  const writes = KEYS.map((key) => MvccWrite.of(key, 1, Buffer.from(`the value of ${key}`.repeat(5))))
   first.store.apply(created!, 1, 1, writes)
   await first.store.flush()
   const row = Buffer.from(first.engine.get(`d${VICTIM}`)!)
@@ -138,7 +138,7 @@ it('a write that fails because a compaction has met damage says STATE_DAMAGED', 
   spoilBlock()
   // LevelDB's own compactions verify nothing.
   await engine.compact({ start: 'd', end: 'e' })
-  store.apply(replica, 2, 1, [Write.of('key-new', 2, Buffer.from('value'))])
+  store.apply(replica, 2, 1, [MvccWrite.of('key-new', 2, Buffer.from('value'))])
   await expect(store.flush()).rejects.toMatchObject(DAMAGED)
 })
 
@@ -184,7 +184,7 @@ it('a manual compaction does not make a hidden row look intact', async () => {
 
 it('a store that has found a hidden row neither reads nor writes, so the next start corrects the bit', async () => {
   const { engine, store, replica, hideRow, open } = await openStore()
-  store.apply(replica, 2, 1, [Write.of('key-new', 2, Buffer.from('value'))])
+  store.apply(replica, 2, 1, [MvccWrite.of('key-new', 2, Buffer.from('value'))])
   hideRow()
   await expect(store.scan({ ...PAGE, isVerified: true })).rejects.toMatchObject(DAMAGED)
   expect(() => store.get(VICTIM)).toThrow(expect.objectContaining(DAMAGED))

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, nextTurn, silentLogger, sleep } from '@cordillera/base'
-import { type Descriptor, SafePoint, type VersionedValue, Write } from '@cordillera/ranges'
+import { type Descriptor, MvccWrite, SafePoint, type VersionedValue } from '@cordillera/ranges'
 import { describe, expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../disk/overlay-disk.js'
 import { HISTORY } from './engine/engine-keys.js'
@@ -46,7 +46,7 @@ class Fixture {
 
   write(version: number, key: Key, value: string | null): void {
     const bytes = value === null ? undefined : Buffer.from(value)
-    this.store.apply(this.replica, this.replica.appliedIndex + 1, 1, [Write.of(key, version, bytes)])
+    this.store.apply(this.replica, this.replica.appliedIndex + 1, 1, [MvccWrite.of(key, version, bytes)])
   }
 
   async flush(): Promise<void> {

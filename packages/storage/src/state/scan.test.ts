@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { Deferred, type Key, keyAfter, ManualClock, MemoryBudget, silentLogger } from '@cordillera/base'
-import { SafePoint, type ScanPlan, type Span, spanContains, TIMESTAMPS_PER_MS, Write } from '@cordillera/ranges'
+import { MvccWrite, SafePoint, type ScanPlan, type Span, spanContains, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { OverlayDisk } from '../disk/overlay-disk.js'
@@ -17,7 +17,7 @@ class Fixture {
   readonly clock = new ManualClock()
   readonly engine = new MemoryEngine({ clock: this.clock })
   readonly budget = new MemoryBudget(this.clock, 128 * MIB)
-  readonly #twin = new Map<Key, Write[]>()
+  readonly #twin = new Map<Key, MvccWrite[]>()
   #pause: Promise<void> | undefined
   lastSpan: Span | undefined
   store!: StateStore
@@ -61,7 +61,7 @@ class Fixture {
   write(kind: 'put' | 'delete' | 'expiring', from: number, count: number, version = this.version + 1): void {
     const value = kind === 'delete' ? undefined : Buffer.from('v')
     const ttlMs = kind === 'expiring' ? 1 / TIMESTAMPS_PER_MS : undefined
-    const writes = Array.from({ length: count }, (_, i) => Write.of(keyOf(from + i), version, value, ttlMs))
+    const writes = Array.from({ length: count }, (_, i) => MvccWrite.of(keyOf(from + i), version, value, ttlMs))
     for (const write of writes) this.#twin.set(write.key, [write, ...(this.#twin.get(write.key) ?? [])])
     this.store.apply(this.store.replicas.get(1)!, ++this.version, 1, writes)
   }

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, MemoryBudget, silentLogger } from '@cordillera/base'
-import { type Descriptor, SafePoint, Write } from '@cordillera/ranges'
+import { type Descriptor, MvccWrite, SafePoint } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../disk/overlay-disk.js'
 import { dataKey } from './engine/engine-keys.js'
@@ -26,7 +26,7 @@ async function open() {
   await clock.run(store.replicaRecords.create([{ replicaId: 1, descriptor, applied: { index: 0, term: 0 } }]))
   const replica = store.replicas.get(1)!
   const write = (keys: readonly Key[], version: number, ttlMs?: number) => {
-    const writes = keys.map((key) => Write.of(key, version, Buffer.from('value'), ttlMs))
+    const writes = keys.map((key) => MvccWrite.of(key, version, Buffer.from('value'), ttlMs))
     store.apply(replica, replica.appliedIndex + 1, 1, writes)
     return store.flush()
   }

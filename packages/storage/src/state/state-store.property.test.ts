@@ -3,13 +3,13 @@ import { type Key, ManualClock, PROTOCOL_NEWEST, silentLogger } from '@cordiller
 import {
   type Descriptor,
   type IdempotencyRecord,
+  MvccWrite,
   SafePoint,
   type ScanPage,
   type ScanPlan,
   type Span,
   TIMESTAMPS_PER_MS,
   type VersionedValue,
-  Write,
 } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -276,7 +276,7 @@ class StoreModel {
     })
     const writes = named.map(([key, value, version, expiresAt]) => {
       const ttlMs = expiresAt === 0 ? undefined : (expiresAt - version) / TIMESTAMPS_PER_MS
-      return Write.of(key, version, value === null ? undefined : Buffer.from(value), ttlMs)
+      return MvccWrite.of(key, version, value === null ? undefined : Buffer.from(value), ttlMs)
     })
     const replica = this.#store.replicas.get(id)!
     replica.metadata.dedupTable.advance(tenMinutesAgo)

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
-import { type Descriptor, ExpiringWrite, SafePoint, type ScanPlan, Write } from '@cordillera/ranges'
+import { type Descriptor, ExpiringWrite, MvccWrite, SafePoint, type ScanPlan } from '@cordillera/ranges'
 import { describe, expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../disk/overlay-disk.js'
 import {
@@ -86,7 +86,7 @@ class Fixture {
     const replica = this.replica(id)
     const version = replica.appliedIndex + 1
     const writes = Object.entries(values).map(([key, value]) =>
-      Write.of(key, version, value === null ? undefined : Buffer.from(value)),
+      MvccWrite.of(key, version, value === null ? undefined : Buffer.from(value)),
     )
     replica.metadata.dedupTable.advance(version)
     this.store.apply(replica, version, 3, writes)
@@ -175,7 +175,7 @@ it('finds all expired keys and idempotency records when the engine returns short
   const fixture = await Fixture.start()
   const keys = ['b', 'c', 'd']
   const id = 'x'.repeat(16)
-  const writes = keys.map((key) => Write.of(key, 1, Buffer.from('x'), 1))
+  const writes = keys.map((key) => MvccWrite.of(key, 1, Buffer.from('x'), 1))
   const records = keys.map((key) => ({ key, id, fingerprint: id, outcome: 1, madeAt: 1 }))
   fixture.store.apply(fixture.replica(1), 1, 3, writes, undefined, records)
   fixture.apply(1, {})
@@ -289,11 +289,11 @@ describe('applied entries', () => {
 
   it('are rejected with a wrong index, term, span or replica', async () => {
     const { store, replica } = await Fixture.start().then((fixture) => ({ ...fixture, replica: fixture.replica(2) }))
-    const write = [Write.of('z', 5, Buffer.from('x'))]
+    const write = [MvccWrite.of('z', 5, Buffer.from('x'))]
     expect(() => store.apply(replica, 5, 1, write)).toThrow('in order')
     expect(() => store.apply(replica, 7, 1, write)).toThrow('in order')
     expect(() => store.apply(replica, 6, 0, write)).toThrow('terms')
-    expect(() => store.apply(replica, 6, 1, [Write.of('b', 6, undefined)])).toThrow('span')
+    expect(() => store.apply(replica, 6, 1, [MvccWrite.of('b', 6, undefined)])).toThrow('span')
     expect(() => store.apply({ ...replica }, 6, 1, write)).toThrow('belongs to this store')
     expect(replica.appliedIndex).toBe(5)
     expect(store.get('z')).toBeUndefined()

@@ -18,11 +18,11 @@ import {
   decodeStoredValue,
   type IdempotencyRecord,
   isExpired,
+  type MvccWrite,
   type SafePoint,
   type ScanPage,
   type ScanPlan,
   type VersionedValue,
-  type Write,
 } from '@cordillera/ranges'
 import type { Disk } from '../disk/disk.js'
 import { ChangeLog, type RecordedChanges } from './changes/change-log.js'
@@ -183,7 +183,7 @@ export class StateStore {
     replica: ReplicaState,
     index: LogIndex,
     term: Term,
-    writes: readonly Write[],
+    writes: readonly MvccWrite[],
     descriptor: Descriptor = replica.descriptor,
     idempotencyRecords: readonly IdempotencyRecord[] = [],
   ): void {

@@ -1,5 +1,5 @@
 import type { Key, NodeId, Version } from '@cordillera/base'
-import { type Change, clipSpans, type KeySpan, type Recording, spanAt } from '@cordillera/ranges'
+import { type Change, type ChangeRecording, clipSpans, type KeySpan, spanAt } from '@cordillera/ranges'
 import { CALLER_EXPIRY_MS, type ChangeNotification, LONG_POLL_MS } from '../messages/watch-calls.js'
 import type { WatchContext } from '../watch-context.js'
 
@@ -29,7 +29,7 @@ export class ChangeNotifier {
   }
 
   /** Without `changes`, the range has a new leader, whose predecessor may have told nobody. */
-  onRecorded({ spans, lastChange }: Recording, changes?: readonly Change[]): void {
+  onRecorded({ spans, lastChange }: ChangeRecording, changes?: readonly Change[]): void {
     this.#lastChange = Math.max(this.#lastChange, lastChange)
     for (const subscriber of this.#subscribers.values()) {
       if (changes !== undefined) addChanges(subscriber, changes)

@@ -1,5 +1,5 @@
 import type { NodeId, RangeId } from '@cordillera/base'
-import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type Descriptor, type ReplicaDescriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { BottleneckDetector, LASTING_SECONDS, PEAK_MINUTES } from '../bottleneck-detector.js'
 import {
   type ClusterState,
@@ -139,7 +139,7 @@ export class ClusterModel {
   /** Appends a range, led by the first node. */
   addRange(nodes: readonly NodeId[], { bytes = 32 << 20, load = 0, compression = 1 } = {}): VirtualRange {
     const rangeId = this.ranges.length + 2
-    const replicas = nodes.map((nodeId): ReplicaPlace => ({ nodeId, replicaId: this.#newId(), type: 'voter' }))
+    const replicas = nodes.map((nodeId): ReplicaDescriptor => ({ nodeId, replicaId: this.#newId(), type: 'voter' }))
     const start = keyOf(rangeId)
     const descriptor = { rangeId, start, end: null, epoch: { version: 1, confVersion: 1 }, replicas }
     const last = this.ranges.at(-1)

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, nextTurn, silentLogger, sleep } from '@cordillera/base'
-import { type Descriptor, Write } from '@cordillera/ranges'
+import { type Descriptor, MvccWrite } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../../disk/overlay-disk.js'
 import { CHANGE_MANIFEST_KEY, CHANGES, changeRunKey } from '../engine/engine-keys.js'
@@ -41,7 +41,7 @@ class Fixture {
     const at = Number(key >= 'm')
     const replica = this.store.replicas.get(at + 1)!
     const value = Buffer.alloc(bytes)
-    const writes = [Write.of(key, version, value, ttlMs)]
+    const writes = [MvccWrite.of(key, version, value, ttlMs)]
     const recording = { spans: SPANS[at]!, applied: version, lastChange: version }
     replica.metadata.recording = recording
     this.store.apply(replica, replica.appliedIndex + 1, 1, writes)

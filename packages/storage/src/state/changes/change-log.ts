@@ -3,16 +3,16 @@ import { type Clock, hasCode, type Logger, NO_BYTES, nextTurn, type Version } fr
 import {
   byVersionAndKey,
   type Change,
+  type ChangeRecording,
   changeBytes,
   type KeySpan,
-  type Recording,
+  type MvccWrite,
   type SpanSince,
   spanAt,
   spansOverlap,
   subtractSpans,
   TIMESTAMPS_PER_MS,
   WATCH_HISTORY,
-  type Write,
   withValue,
 } from '@cordillera/ranges'
 import type { ChecksummedEngine } from '../engine/checksummed-engine.js'
@@ -83,8 +83,8 @@ export interface RecordedChanges {
   /** Call after `StateStore.apply` if the range records. `before` is its previous recording. */
   record(
     replica: ReplicaState,
-    before: Recording | undefined,
-    writes: readonly Write[],
+    before: ChangeRecording | undefined,
+    writes: readonly MvccWrite[],
     changes: readonly Change[],
   ): void
   /**
@@ -173,8 +173,8 @@ export class ChangeLog implements RecordedChanges {
 
   record(
     replica: ReplicaState,
-    before: Recording | undefined,
-    writes: readonly Write[],
+    before: ChangeRecording | undefined,
+    writes: readonly MvccWrite[],
     changes: readonly Change[],
   ): void {
     const { memtables, recentExpiries } = this.#deps
@@ -295,7 +295,7 @@ export class ChangeLog implements RecordedChanges {
   }
 
   /** Call with the batch that completes a Raft snapshot, which brings no changes along. */
-  putGap(batch: EngineBatch, { spans, lastChange }: Recording, replaced: ReplicaState | undefined): void {
+  putGap(batch: EngineBatch, { spans, lastChange }: ChangeRecording, replaced: ReplicaState | undefined): void {
     const span = { start: spans[0]!.start, end: spans.at(-1)!.end }
     const since = replaced === undefined ? 0 : appliedThrough(replaced, span)
     if (lastChange <= Math.max(since, this.#manifest.collected)) return

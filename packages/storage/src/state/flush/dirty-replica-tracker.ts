@@ -1,5 +1,5 @@
 import { assert, type LogIndex, type RangeId, type Term } from '@cordillera/base'
-import { type Descriptor, spanContains, type Write } from '@cordillera/ranges'
+import { type Descriptor, type MvccWrite, spanContains } from '@cordillera/ranges'
 import type { MemtableList } from '../memtable/memtable-list.js'
 import { type LiveReplica, liveReplica, type NewReplica, newRecord, type ReplicaCatalog } from '../replica-catalog.js'
 
@@ -76,7 +76,7 @@ export class DirtyReplicaTracker {
     this.#excluded.push(live)
   }
 
-  apply(live: LiveReplica, index: LogIndex, term: Term, writes: readonly Write[], descriptor: Descriptor): void {
+  apply(live: LiveReplica, index: LogIndex, term: Term, writes: readonly MvccWrite[], descriptor: Descriptor): void {
     assertNext(live, index, term)
     if (writes.length > 0) {
       for (const { key, isDeletion } of writes) {

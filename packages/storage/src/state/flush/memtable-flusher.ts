@@ -11,11 +11,11 @@ import {
 } from '@cordillera/base'
 import {
   isExpired,
+  type MvccWrite,
   type SafePoint,
   STORED_VALUE_HEADER_BYTES_MAX,
   spanContains,
   WHOLE_BATCH_LIMITS,
-  type Write,
   writeStoredValue,
 } from '@cordillera/ranges'
 import type { ChangeLog } from '../changes/change-log.js'
@@ -468,7 +468,7 @@ function putOlder(
   part: PartBatch,
   batch: EngineBatch,
   key: Key,
-  older: ReplacedValue | Write,
+  older: ReplacedValue | MvccWrite,
   supersededAt: Version,
   safePoint: Version,
 ): number {

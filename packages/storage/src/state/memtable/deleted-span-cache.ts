@@ -1,5 +1,5 @@
 import { type Key, keyAfter, type Version } from '@cordillera/base'
-import { type ScanPlan, type Span, spanContains, spansOverlap, type Write } from '@cordillera/ranges'
+import { type MvccWrite, type ScanPlan, type Span, spanContains, spansOverlap } from '@cordillera/ranges'
 
 /** Each span adds two comparisons to the puts of its range. */
 const SPANS_MAX = 16
@@ -43,7 +43,7 @@ export class DeletedSpanCache {
     this.#spans = [added, ...kept].slice(0, SPANS_MAX)
   }
 
-  onWrites(range: Span, writes: readonly Write[]): void {
+  onWrites(range: Span, writes: readonly MvccWrite[]): void {
     for (const span of this.#spans) {
       if (!spansOverlap(span, range)) continue
       for (const write of writes) if (!write.isDeletion) cutAt(span, write.key)

@@ -1,4 +1,4 @@
-import { type Descriptor, SafePoint, Write } from '@cordillera/ranges'
+import { type Descriptor, MvccWrite, SafePoint } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import { MemtableList } from './memtable-list.js'
 
@@ -6,7 +6,7 @@ const MIB = 2 ** 20
 const descriptor: Descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
 
 function putTiny(memtables: MemtableList, key: string, source: Uint8Array): void {
-  memtables.write(descriptor, [Write.within(key, 1, source, 0, 1)], SafePoint.ZERO)
+  memtables.write(descriptor, [MvccWrite.within(key, 1, source, 0, 1)], SafePoint.ZERO)
 }
 
 it('counts the log entries that tiny values pin', () => {

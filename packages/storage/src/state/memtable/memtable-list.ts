@@ -1,12 +1,12 @@
 import { assert, type Key, type Version } from '@cordillera/base'
 import {
   type Descriptor,
+  type MvccWrite,
   type SafePoint,
   type ScanPlan,
   type Span,
   spansOverlap,
   type VersionedValue,
-  type Write,
 } from '@cordillera/ranges'
 import { DeletedSpanCache } from './deleted-span-cache.js'
 import { Memtable } from './memtable.js'
@@ -63,7 +63,7 @@ export class MemtableList {
   }
 
   /** Returns undefined if the caller must ask the engine. */
-  get(key: Key): Write | undefined {
+  get(key: Key): MvccWrite | undefined {
     const hash = hashOf(key, this.#hashSeed)
     return this.#active.find(key, hash) ?? this.#immutable?.find(key, hash) ?? this.#flushed(key, hash)
   }
@@ -72,7 +72,7 @@ export class MemtableList {
    * The write visible at `at`, or where to look next. `history` means that the engine's newest
    * version is known to be above `at`.
    */
-  getAt(key: Key, at: Version): Write | 'engine' | 'history' {
+  getAt(key: Key, at: Version): MvccWrite | 'engine' | 'history' {
     const hash = hashOf(key, this.#hashSeed)
     const unflushed = this.#unflushed(key, hash, at)
     if (unflushed !== undefined) return unflushed
@@ -82,15 +82,15 @@ export class MemtableList {
   }
 
   /** The engine's newest version of the key, if cached. */
-  flushed(key: Key): Write | undefined {
+  flushed(key: Key): MvccWrite | undefined {
     return this.#flushed(key, hashOf(key, this.#hashSeed))
   }
 
-  #unflushed(key: Key, hash: number, at?: Version): Write | undefined {
+  #unflushed(key: Key, hash: number, at?: Version): MvccWrite | undefined {
     return this.#active.find(key, hash, at) ?? this.#immutable?.find(key, hash, at)
   }
 
-  #flushed(key: Key, hash: number): Write | undefined {
+  #flushed(key: Key, hash: number): MvccWrite | undefined {
     for (const memtable of this.#cached) {
       const write = memtable.find(key, hash)
       if (write !== undefined) return memtable.isDropped(key) ? undefined : write
@@ -98,7 +98,7 @@ export class MemtableList {
     return undefined
   }
 
-  write(descriptor: Descriptor, writes: readonly Write[], safePoint: SafePoint): void {
+  write(descriptor: Descriptor, writes: readonly MvccWrite[], safePoint: SafePoint): void {
     for (const scan of this.#scans) if (spansOverlap(scan.requested, descriptor)) scan.beforeWrites(writes)
     this.#deletedSpans.onWrites(descriptor, writes)
     this.#active.write(descriptor, writes, safePoint)
@@ -207,7 +207,7 @@ const SPARE_BYTES_MAX = 32 << 20
 const ABSORBED_ENTRIES_MAX = 2048
 
 /** Returns undefined for a tombstone. */
-export function valueOfWrite({ version, value, expiresAt }: Write): VersionedValue | undefined {
+export function valueOfWrite({ version, value, expiresAt }: MvccWrite): VersionedValue | undefined {
   if (value === undefined) return undefined
   return expiresAt === undefined ? { version, value } : { version, value, expiresAt }
 }

@@ -1,5 +1,5 @@
 import { countWhile, Deferred, type Key, keyAfter, type Version } from '@cordillera/base'
-import { isExpired, type ScanPlan, type Span, spanContains, type Write, withExpiry } from '@cordillera/ranges'
+import { isExpired, type MvccWrite, type ScanPlan, type Span, spanContains, withExpiry } from '@cordillera/ranges'
 import { ScanPageBuilder } from '../scan-page-builder.js'
 import { cutAt, type DeletedSpan, LONG_DELETED_SPAN_KEYS } from './deleted-span-cache.js'
 import type { Memtable } from './memtable.js'
@@ -35,13 +35,13 @@ export class MemtableScan {
   /** The key at which the first {@link copy} stopped. */
   readonly #pausedAt: Key | undefined
   /** The earlier writes of keys that have changed since the scan began. */
-  readonly #overwritten = new Map<Key, Write | undefined>()
+  readonly #overwritten = new Map<Key, MvccWrite | undefined>()
 
   constructor(
     readonly requested: ScanPlan,
     readonly plan: ScanPlan,
     readonly cursors: readonly Cursor[],
-    readonly find: (key: Key, at?: Version) => Write | undefined,
+    readonly find: (key: Key, at?: Version) => MvccWrite | undefined,
   ) {
     const { start, end, at, reverse, limit, bytesMax, values } = requested
     this.span = plan
@@ -116,7 +116,7 @@ export class MemtableScan {
     }
   }
 
-  beforeWrites(writes: readonly Write[]): void {
+  beforeWrites(writes: readonly MvccWrite[]): void {
     for (const { key } of writes) {
       this.markLive(key)
       if (!this.isCopied && spanContains(this.plan, key)) this.#overwritten.set(key, this.#see(key))
@@ -146,7 +146,7 @@ export class MemtableScan {
     this.#next = takeNext(this.cursors, dead.reverse)
   }
 
-  #see(key: Key): Write | undefined {
+  #see(key: Key): MvccWrite | undefined {
     if (this.#overwritten.has(key)) return this.#overwritten.get(key)
     const { at } = this.plan
     const newest = this.find(key)

@@ -4,11 +4,11 @@ import {
   type Descriptor,
   joinSpans,
   type KeySpan,
+  type MvccWrite,
   type SafePoint,
   type Span,
   spanAt,
   spansOverlap,
-  type Write,
 } from '@cordillera/ranges'
 import { SpanSizeSample } from '../span-size-sample.js'
 import { SortedRuns } from './sorted-runs.js'
@@ -68,7 +68,7 @@ export class Memtable {
     return this.#newestVersion
   }
 
-  write(descriptor: Descriptor, writes: readonly Write[], safePoint: SafePoint): void {
+  write(descriptor: Descriptor, writes: readonly MvccWrite[], safePoint: SafePoint): void {
     const table = this.writes
     const order = this.#order(descriptor)
     const hashes = hashesOf(writes, this.#hashSeed)
@@ -98,7 +98,7 @@ export class Memtable {
   }
 
   /** The key's newest write at or below `at`. `hash` comes from {@link hashOf}. */
-  find(key: Key, hash: number, at: Version = Number.POSITIVE_INFINITY): Write | undefined {
+  find(key: Key, hash: number, at: Version = Number.POSITIVE_INFINITY): MvccWrite | undefined {
     let slot = this.writes.find(key, hash)
     while (slot !== NO_SLOT && this.writes.versionOf(slot) > at) slot = this.writes.olderOf(slot)
     return slot === NO_SLOT ? undefined : this.writes.writeOf(slot, key)
@@ -166,7 +166,7 @@ export class Memtable {
   }
 
   /** Keeps the previous version if a snapshot may still need it. */
-  #overwrite(slot: Slot, newest: Write, safePoint: Version): void {
+  #overwrite(slot: Slot, newest: MvccWrite, safePoint: Version): void {
     const { writes } = this
     assert(newest.version > writes.versionOf(slot), 'the versions of a key rise')
     if (newest.version <= safePoint) {
@@ -199,7 +199,7 @@ export class Memtable {
 /** Scratch space, reused for every entry. */
 let hashes = new Int32Array(1024)
 
-function hashesOf(writes: readonly Write[], seed: number): Int32Array {
+function hashesOf(writes: readonly MvccWrite[], seed: number): Int32Array {
   if (writes.length > hashes.length) hashes = new Int32Array(2 * writes.length)
   for (let i = 0; i < writes.length; i++) hashes[i] = hashOf(writes[i]!.key, seed)
   return hashes

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { Key } from '@cordillera/base'
-import { Write } from '@cordillera/ranges'
+import { MvccWrite } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { hashOf, NO_SLOT, type Slot, VersionChainTable } from './version-chain-table.js'
@@ -50,16 +50,16 @@ class TableAndModel {
     this.#twin.set(key, [factsOf(write), ...(how === 'supersede' ? before : [])])
   }
 
-  #write(key: Key, [text, ttlMs, isShared]: Value): Write {
+  #write(key: Key, [text, ttlMs, isShared]: Value): MvccWrite {
     const version = ++this.#version
-    if (text === null) return Write.of(key, version, undefined)
+    if (text === null) return MvccWrite.of(key, version, undefined)
     const [from, bytes] = [isShared ? this.#buffer.length : 0, Buffer.from(text)]
     if (!isShared || this.#buffer.buffer.byteLength < from + bytes.length)
       this.#buffer = Buffer.from(new ArrayBuffer(64), 0, 0)
     const start = this.#buffer.length
     this.#buffer = Buffer.from(this.#buffer.buffer, 0, start + bytes.length)
     bytes.copy(this.#buffer, start)
-    return Write.of(key, version, this.#buffer.subarray(start), ttlMs === 0 ? undefined : ttlMs)
+    return MvccWrite.of(key, version, this.#buffer.subarray(start), ttlMs === 0 ? undefined : ttlMs)
   }
 
   check(): void {
@@ -90,7 +90,7 @@ class TableAndModel {
   }
 }
 
-function factsOf({ key, version, value, expiresAt }: Write): unknown {
+function factsOf({ key, version, value, expiresAt }: MvccWrite): unknown {
   return { key, version, value: value === undefined ? null : Buffer.from(value).toString(), expiresAt }
 }
 
@@ -132,8 +132,8 @@ describe('VersionChainTable', () => {
     const table = new VersionChainTable()
     const hash = hashOf('a', SEED)
     const valueAt = (i: number): Buffer => Buffer.alloc(10_000, `${i}`)
-    const slot = table.add('a', hash, Write.of('a', 1, valueAt(1)))
-    for (let version = 2; version <= 100; version++) table.replace(slot, Write.of('a', version, valueAt(version)))
+    const slot = table.add('a', hash, MvccWrite.of('a', 1, valueAt(1)))
+    for (let version = 2; version <= 100; version++) table.replace(slot, MvccWrite.of('a', version, valueAt(version)))
     expect(table.heldSources).toBe(1)
   })
 
@@ -141,7 +141,7 @@ describe('VersionChainTable', () => {
     const table = new VersionChainTable()
     const keyAt = (i: number): Key => `key ${i}`.padEnd(60, '.')
     const value = Buffer.from('value')
-    for (let i = 0; i < 20_000; i++) table.add(keyAt(i), hashOf(keyAt(i), SEED), Write.of(keyAt(i), i + 1, value))
+    for (let i = 0; i < 20_000; i++) table.add(keyAt(i), hashOf(keyAt(i), SEED), MvccWrite.of(keyAt(i), i + 1, value))
     expect(table.keyCount).toBe(20_000)
     for (let i = 0; i < 20_000; i++) {
       const key = keyAt(i)
@@ -153,10 +153,10 @@ describe('VersionChainTable', () => {
 
   it('reuses slots when a key is overwritten repeatedly', () => {
     const table = new VersionChainTable()
-    const slot = table.add('a', hashOf('a', SEED), Write.of('a', 1, Buffer.from('0')))
+    const slot = table.add('a', hashOf('a', SEED), MvccWrite.of('a', 1, Buffer.from('0')))
     for (let version = 2; version < 5_000; version++) {
       if (version % 10 === 0) table.dropOlder(slot)
-      table.supersede(slot, Write.of('a', version, Buffer.from(`${version}`)))
+      table.supersede(slot, MvccWrite.of('a', version, Buffer.from(`${version}`)))
     }
     expect(table.bytes).toBe(new VersionChainTable().bytes)
   })

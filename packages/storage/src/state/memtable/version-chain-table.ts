@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { Key, Version } from '@cordillera/base'
-import { ExpiringWrite, Write } from '@cordillera/ranges'
+import { ExpiringWrite, MvccWrite } from '@cordillera/ranges'
 
 /**
  * A write's offset in the table, in 8-byte units. A key's newest write always keeps its slot.
@@ -112,7 +112,7 @@ export class VersionChainTable {
   }
 
   /** Adds a key that is not in the table yet. */
-  add(key: Key, hash: number, write: Write): Slot {
+  add(key: Key, hash: number, write: MvccWrite): Slot {
     if (4 * this.#keyCount >= this.#buckets.length) this.#growBuckets()
     const { length } = key
     const slot = this.#take(HEADER_UNITS + Math.ceil(length / UNIT_BYTES))
@@ -128,7 +128,7 @@ export class VersionChainTable {
   }
 
   /** Stores a newer write in `slot`, and moves the previous one down the version chain. */
-  supersede(slot: Slot, write: Write): void {
+  supersede(slot: Slot, write: MvccWrite): void {
     const older = this.#takeFree()
     const fields = this.#fields
     const [from, to] = [2 * slot, 2 * older]
@@ -144,7 +144,7 @@ export class VersionChainTable {
   }
 
   /** Stores a newer write in `slot`, and drops all older versions. */
-  replace(slot: Slot, write: Write): void {
+  replace(slot: Slot, write: MvccWrite): void {
     this.dropOlder(slot)
     this.#release(slot)
     this.#put(slot, write)
@@ -196,16 +196,16 @@ export class VersionChainTable {
     return this.#bytes.toString('latin1', start, start + this.#fields[2 * slot + KEY_LENGTH]!)
   }
 
-  writeOf(slot: Slot, key: Key): Write {
+  writeOf(slot: Slot, key: Key): MvccWrite {
     const field = 2 * slot
     const version = this.#versions[slot]!
     const held = this.#fields[field + SOURCE]!
-    if (held === NO_SLOT) return Write.of(key, version, undefined)
+    if (held === NO_SLOT) return MvccWrite.of(key, version, undefined)
     const source = this.#sources[held]!
     const start = this.#fields[field + START]!
     const end = this.#fields[field + END]!
     const expiresAt = this.#expiries.size === 0 ? undefined : this.#expiries.get(slot)
-    if (expiresAt === undefined) return new Write(key, version, source, start, end)
+    if (expiresAt === undefined) return new MvccWrite(key, version, source, start, end)
     return new ExpiringWrite(key, version, source, start, end, expiresAt)
   }
 
@@ -232,7 +232,7 @@ export class VersionChainTable {
     return true
   }
 
-  #put(slot: Slot, write: Write): void {
+  #put(slot: Slot, write: MvccWrite): void {
     const field = 2 * slot
     const fields = this.#fields
     this.#versions[slot] = write.version

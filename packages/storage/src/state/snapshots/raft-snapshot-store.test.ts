@@ -1,7 +1,13 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { type Key, ManualClock, PROTOCOL_NEWEST, silentLogger, sleep } from '@cordillera/base'
-import { type Descriptor, SafePoint, STORED_VALUE_HEADER_BYTES_MAX, Write, writeStoredValue } from '@cordillera/ranges'
+import {
+  type Descriptor,
+  MvccWrite,
+  SafePoint,
+  STORED_VALUE_HEADER_BYTES_MAX,
+  writeStoredValue,
+} from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { MemoryDisk } from '../../disk/memory-disk.js'
 import { dataKey, replicaRecordKey, STORE_RECORD_KEY } from '../engine/engine-keys.js'
@@ -48,7 +54,7 @@ class Fixture {
   apply(id: number, version: number, values: Record<Key, string | null>): void {
     const replica = this.replica(id)
     const writes = Object.entries(values).map(([key, value]) =>
-      Write.of(key, version, value === null ? undefined : Buffer.from(value)),
+      MvccWrite.of(key, version, value === null ? undefined : Buffer.from(value)),
     )
     replica.metadata.dedupTable.advance(version)
     this.store.apply(replica, replica.appliedIndex + 1, 3, writes)

@@ -1,6 +1,6 @@
 import { countWhile, type Key, type PrefixMatch, prefixEnd } from '@cordillera/base'
 import { joinSpans, type KeySpan } from '../changes/span-list.js'
-import { bucketPrefixes } from '../data/hashed.js'
+import { bucketPrefixes } from '../data/hashed-keyspace.js'
 import { keyspacePrefix, locksPrefix, SYSTEM_SPAN } from '../data/keyspace.js'
 import type { Span } from '../descriptors/descriptor.js'
 
@@ -27,7 +27,7 @@ const NO_END = '\u0100'
 const USER_KEYS: readonly KeySpan[] = [{ start: SYSTEM_SPAN.end, end: NO_END }]
 
 /** Decides every access to a key. No grant covers the system range. */
-export class Grants {
+export class AccessGrants {
   readonly list: readonly Grant[] | 'all'
   /** Sorted, with a gap between any two. */
   readonly #spans: Readonly<Record<Access, readonly KeySpan[]>>

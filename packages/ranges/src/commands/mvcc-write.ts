@@ -5,7 +5,7 @@ import { expiryOfPut, isExpired } from '../data/expiry.js'
  * The effect of an applied command on one key. The value is a slice of `source`, usually the log
  * entry, which must not change while the write is in use. An `end` of `DELETED` is a tombstone.
  */
-export class Write {
+export class MvccWrite {
   constructor(
     readonly key: Key,
     readonly version: Version,
@@ -15,9 +15,9 @@ export class Write {
   ) {}
 
   /** An undefined value deletes the key. */
-  static of(key: Key, version: Version, value: Uint8Array | undefined, ttlMs?: number, until?: Version): Write {
-    if (value === undefined) return new Write(key, version, NOTHING, 0, DELETED)
-    return Write.within(key, version, value, 0, value.length, ttlMs, until)
+  static of(key: Key, version: Version, value: Uint8Array | undefined, ttlMs?: number, until?: Version): MvccWrite {
+    if (value === undefined) return new MvccWrite(key, version, NOTHING, 0, DELETED)
+    return MvccWrite.within(key, version, value, 0, value.length, ttlMs, until)
   }
 
   static within(
@@ -28,9 +28,9 @@ export class Write {
     end: number,
     ttlMs?: number,
     until?: Version,
-  ): Write {
+  ): MvccWrite {
     const expiresAt = expiryOfPut(version, ttlMs, until)
-    if (expiresAt === undefined) return new Write(key, version, source, start, end)
+    if (expiresAt === undefined) return new MvccWrite(key, version, source, start, end)
     return new ExpiringWrite(key, version, source, start, end, expiresAt)
   }
 
@@ -58,7 +58,7 @@ export class Write {
 }
 
 /** A subclass, so that ordinary writes do not pay for the extra field. */
-export class ExpiringWrite extends Write {
+export class ExpiringWrite extends MvccWrite {
   readonly #expiresAt: Version
 
   constructor(key: Key, version: Version, source: Uint8Array, start: number, end: number, expiresAt: Version) {
@@ -72,7 +72,7 @@ export class ExpiringWrite extends Write {
 }
 
 /** The write of a `touch`. It repeats the value, so ordinary watches do not report it. */
-export class Renewal extends ExpiringWrite {}
+export class TtlRenewalWrite extends ExpiringWrite {}
 
 export const DELETED = -1
 const NOTHING = new Uint8Array(0)

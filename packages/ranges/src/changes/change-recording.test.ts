@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { expect, it } from 'vitest'
-import { Write } from '../commands/write.js'
-import { changesOf, recordingWithin, recordSpans, uniteRecordings } from './recording.js'
+import { MvccWrite } from '../commands/mvcc-write.js'
+import { changesOf, recordingWithin, recordSpans, uniteRecordings } from './change-recording.js'
 import { joinSpans } from './span-list.js'
 
 const spans = (...pairs: string[]) => pairs.map(([start, end]) => ({ start: start!, end: end! }))
@@ -21,9 +21,13 @@ it('is the same after a split and a merge', () => {
 })
 
 it('reports an expiry only for the deletion that removes the value', () => {
-  const [once, twice, absent] = [...'ccd'].map((key, i) => Write.of(key, 6 + i, undefined)) as [Write, Write, Write]
-  const cleanups = new Map<Write, boolean>().set(once, true).set(twice, true).set(absent, false)
-  const changes = changesOf(first, [once, twice, absent, Write.of('f', 9, Buffer.from('outside'))], cleanups)
+  const [once, twice, absent] = [...'ccd'].map((key, i) => MvccWrite.of(key, 6 + i, undefined)) as [
+    MvccWrite,
+    MvccWrite,
+    MvccWrite,
+  ]
+  const cleanups = new Map<MvccWrite, boolean>().set(once, true).set(twice, true).set(absent, false)
+  const changes = changesOf(first, [once, twice, absent, MvccWrite.of('f', 9, Buffer.from('outside'))], cleanups)
   expect(changes).toMatchObject([{ type: 'expire', key: 'c', version: 6 }])
 })
 

@@ -1,5 +1,5 @@
 import { type ByteReader, type ByteWriter, type Key, NO_BYTES, type Version } from '@cordillera/base'
-import { Renewal, type Write } from '../commands/write.js'
+import { type MvccWrite, TtlRenewalWrite } from '../commands/mvcc-write.js'
 import { withExpiry } from '../data/expiry.js'
 import type { Span } from '../descriptors/descriptor.js'
 import { type Change, readSpansSince, type SpanSince, writeSpansSince } from './change.js'
@@ -9,7 +9,7 @@ import { byStart, clipSpans, type KeySpan, spanAt, subtractSpans } from './span-
  * The spans whose changes a range keeps for watches. It is part of the replicated state, and
  * undefined in a range that nobody watches.
  */
-export interface Recording {
+export interface ChangeRecording {
   /** A span list within the range. Each `since` is the version of the step that added the span. */
   readonly spans: readonly SpanSince[]
   /** An applied version. Only intents can still bring changes at or below it. */
@@ -20,21 +20,24 @@ export interface Recording {
 
 /** Applies a `record` step. Keys that were recorded before keep their history. */
 export function recordSpans(
-  before: Recording | undefined,
+  before: ChangeRecording | undefined,
   { added, dropped }: { readonly added: readonly KeySpan[]; readonly dropped: readonly KeySpan[] },
   version: Version,
-): Recording | undefined {
+): ChangeRecording | undefined {
   const kept = subtractSpans(before?.spans ?? [], dropped)
   const fresh = subtractSpans(added, kept).map(({ start, end }) => ({ start, end, since: version }))
   return recordingOf([...kept, ...fresh].sort(byStart), version, before?.lastChange ?? 0)
 }
 
-export function recordingWithin(whole: Recording | undefined, half: Span): Recording | undefined {
+export function recordingWithin(whole: ChangeRecording | undefined, half: Span): ChangeRecording | undefined {
   return whole && recordingOf(clipSpans(whole.spans, half), whole.applied, whole.lastChange)
 }
 
 /** Writes after a merge need its epoch, so their versions are above those of both halves. */
-export function uniteRecordings(a: Recording | undefined, b: Recording | undefined): Recording | undefined {
+export function uniteRecordings(
+  a: ChangeRecording | undefined,
+  b: ChangeRecording | undefined,
+): ChangeRecording | undefined {
   if (a === undefined || b === undefined) return a ?? b
   const spans: SpanSince[] = []
   for (const span of [...a.spans, ...b.spans].sort(byStart)) {
@@ -45,7 +48,11 @@ export function uniteRecordings(a: Recording | undefined, b: Recording | undefin
   return { spans, applied: Math.max(a.applied, b.applied), lastChange: Math.max(a.lastChange, b.lastChange) }
 }
 
-export function advanceRecording(before: Recording, applied: Version, changes: readonly Change[]): Recording {
+export function advanceRecording(
+  before: ChangeRecording,
+  applied: Version,
+  changes: readonly Change[],
+): ChangeRecording {
   let { lastChange } = before
   for (const { version } of changes) if (version > lastChange) lastChange = version
   return { spans: before.spans, applied: Math.max(before.applied, applied), lastChange }
@@ -56,9 +63,9 @@ export function advanceRecording(before: Recording, applied: Version, changes: r
  * key to be absent, each with whether the key had an expired value before the entry.
  */
 export function changesOf(
-  { spans }: Recording,
-  writes: readonly Write[],
-  cleanups: ReadonlyMap<Write, boolean> | undefined,
+  { spans }: ChangeRecording,
+  writes: readonly MvccWrite[],
+  cleanups: ReadonlyMap<MvccWrite, boolean> | undefined,
 ): Change[] {
   const changes: Change[] = []
   const hasValue = cleanups && new Map<Key, boolean>()
@@ -67,7 +74,7 @@ export function changesOf(
     if (spanAt(spans, key) === undefined) continue
     const hadValue = cleanups?.get(write)
     if (hadValue === undefined) {
-      const type = isDeletion ? 'del' : write instanceof Renewal ? 'renew' : 'put'
+      const type = isDeletion ? 'del' : write instanceof TtlRenewalWrite ? 'renew' : 'put'
       const change: Change = { type, key, version, value: write.value ?? NO_BYTES }
       changes.push(withExpiry(change, write.expiresAt))
     } else if (hasValue?.get(key) ?? hadValue) changes.push({ type: 'expire', key, version, value: NO_BYTES })
@@ -76,15 +83,15 @@ export function changesOf(
   return changes
 }
 
-export function writeRecording(writer: ByteWriter, { spans, applied, lastChange }: Recording): void {
+export function writeRecording(writer: ByteWriter, { spans, applied, lastChange }: ChangeRecording): void {
   writeSpansSince(writer, spans)
   writer.varint(applied).varint(lastChange)
 }
 
-export function readRecording(reader: ByteReader): Recording | undefined {
+export function readRecording(reader: ByteReader): ChangeRecording | undefined {
   return recordingOf(readSpansSince(reader), reader.varint(), reader.varint())
 }
 
-function recordingOf(spans: readonly SpanSince[], applied: Version, lastChange: Version): Recording | undefined {
+function recordingOf(spans: readonly SpanSince[], applied: Version, lastChange: Version): ChangeRecording | undefined {
   return spans.length === 0 ? undefined : { spans, applied, lastChange }
 }

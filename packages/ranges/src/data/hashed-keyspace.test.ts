@@ -4,7 +4,7 @@ import murmurhash from 'murmurhash'
 import { describe, expect, it } from 'vitest'
 import { spanContains } from '../descriptors/descriptor.js'
 import { KEY_BYTES_MAX, KEYSPACE_NAME_BYTES_MAX, PREFIXED_KEY_BYTES_MAX } from '../limits.js'
-import { BUCKET_BYTES, bucketOf, bucketPrefixes, HASHED_BUCKETS, hashedKey } from './hashed.js'
+import { BUCKET_BYTES, bucketOf, bucketPrefixes, HASHED_BUCKETS, hashedKey } from './hashed-keyspace.js'
 import { keyspacePrefix, keyspaceSpan, splitKeyspace } from './keyspace.js'
 
 /** A byte-wise port of MurmurHash3_x86_32 from smhasher's MurmurHash3.cpp. */

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { hashedKey } from '../data/hashed.js'
+import { hashedKey } from '../data/hashed-keyspace.js'
 import { keyspacePrefix, keyspaceSpan } from '../data/keyspace.js'
-import { Grants } from './grants.js'
+import { AccessGrants } from './access-grants.js'
 
 const key = fc.string({ unit: fc.constantFrom('\x00', 'a', 'b', '\xff'), maxLength: 2 })
 const where = { access: fc.constantFrom('read', 'write'), keyspace: fc.constantFrom('k', 'k1') }
@@ -17,7 +17,7 @@ it('allows a span exactly if some grant covers each of its keys', () => {
   const property = fc.property(grants, request, (given, { access, keyspace, start, end }) => {
     const covers = (asked: string): boolean =>
       given.some((g) => g.keyspace === keyspace && asked.startsWith(g.prefix) && [access, 'write'].includes(g.access))
-    const real = new Grants(given)
+    const real = new AccessGrants(given)
     const whole = keyspaceSpan(keyspace)
     for (const stored of [whole.start + start, hashedKey(keyspacePrefix(keyspace, true), start)]) {
       expect(real.allows(access, stored, `${stored}\x00`)).toBe(covers(start))
@@ -31,6 +31,6 @@ it('allows a span exactly if some grant covers each of its keys', () => {
 })
 
 it('keeps even administrators out of the system range', () => {
-  const all = new Grants('all')
+  const all = new AccessGrants('all')
   expect([all.allows('write', '\x01', null), all.allows('read', '\x00access', '\x01')]).toEqual([true, false])
 })

@@ -7,7 +7,7 @@ const RUN_KEYS_MAX = 16_384
 const UNSORTED_KEYS_MAX = 256
 
 /** Finds keys by span. Each search sorts at most one run of keys, so none blocks for long. */
-export class KeyIndex {
+export class SortedKeyIndex {
   readonly #runs: Key[][] = []
   readonly #unsorted: Key[]
   #size: number

@@ -10,7 +10,7 @@ import { malformed } from '../codec.js'
  * latest deletion. The other bound keeps recent deletions exactly, and older ones in spans. A span
  * is joined with its most similar neighbour, so deletions under one prefix spare keys under another.
  */
-export class DeletionTimes {
+export class DeletionTimestampBounds {
   /** Allocated lazily, because most ranges never see a deletion. */
   #cells: Float64Array | undefined
   /** By the head of the key, oldest first. A span would spread them to all keys in it. */
@@ -70,8 +70,8 @@ export class DeletionTimes {
   }
 
   /** Returns a new instance with the deletions of both. */
-  unite(other: DeletionTimes): DeletionTimes {
-    const united = new DeletionTimes()
+  unite(other: DeletionTimestampBounds): DeletionTimestampBounds {
+    const united = new DeletionTimestampBounds()
     const [cells, others] = [this.#cells ?? other.#cells, other.#cells ?? this.#cells]
     if (cells !== undefined) united.#cells = cells.map((version, cell) => Math.max(version, others![cell]!))
     const spans = [...this.#spans, ...other.#spans].sort(
@@ -99,8 +99,8 @@ export class DeletionTimes {
     for (const [head, version] of this.#recent ?? []) writer.key(head).varint(version)
   }
 
-  static decode(reader: ByteReader): DeletionTimes {
-    const times = new DeletionTimes()
+  static decode(reader: ByteReader): DeletionTimestampBounds {
+    const times = new DeletionTimestampBounds()
     const count = reader.varint()
     if (count > CELLS) throw malformed('deletion times', 'too many cells')
     if (count > 0) times.#cells = new Float64Array(CELLS)

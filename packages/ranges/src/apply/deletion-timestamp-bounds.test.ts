@@ -1,14 +1,14 @@
 import { ByteReader, ByteWriter, SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { DeletionTimes } from './deletion-times.js'
+import { DeletionTimestampBounds } from './deletion-timestamp-bounds.js'
 
 it('bounds every deletion, and spares keys under other prefixes', () => {
-  const times = new DeletionTimes()
+  const times = new DeletionTimestampBounds()
   const keyOf = (i: number) => `${i % 2 === 0 ? 'jobs' : 'sessions'}:${(i * 7919) % 10_007}`
   for (let i = 1; i <= 5_000; i++) times.note(keyOf(i), i)
   const writer = new ByteWriter()
   times.encode(writer)
-  for (const one of [times, times.unite(times), DeletionTimes.decode(new ByteReader(writer.view()))]) {
+  for (const one of [times, times.unite(times), DeletionTimestampBounds.decode(new ByteReader(writer.view()))]) {
     for (let i = 1; i <= 5_000; i++) expect(one.of(keyOf(i))).toBeGreaterThanOrEqual(i)
     for (let i = 0; i < 100; i++) expect(one.of(`orders:${i}`)).toBe(0)
   }
@@ -16,7 +16,7 @@ it('bounds every deletion, and spares keys under other prefixes', () => {
 
 it('blames no new key, even among the keys of a long history of deletions', () => {
   const random = new SeededRandom(1)
-  const times = new DeletionTimes()
+  const times = new DeletionTimestampBounds()
   const anyKey = () => `item:${random.below(2 ** 30).toString(16)}`
   let [version, conflicts] = [0, 0]
   while (version < 20_000) times.note(anyKey(), ++version)
