@@ -97,7 +97,8 @@ const RETURN_MS = 5_000
 export const STUCK_LINKS_MIN = 2
 
 /**
- * Adds batching, request matching and failure detection to a {@link Transport}.
+ * Multiplexes all Raft groups, range requests and RPCs over one {@link Transport} connection per
+ * peer. It adds batching, flow control, request matching and failure detection.
  *
  * Sends copy their message. They return false, and send nothing, if the link is down or its queue
  * is full. All outstanding calls on a link are settled before `onLinkDown` runs.

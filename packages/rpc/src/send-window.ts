@@ -23,6 +23,9 @@ const KEPT_PER_TICK = 0.995
  * The sender puts a *mark* after every quarter of a window, and the peer echoes it. The window is
  * twice the data that the link has lately carried in one *period*: a round trip plus
  * {@link QUEUE_MS}. A busy peer echoes late, but many marks at once, so it keeps a large window.
+ *
+ * This is window-based flow control. In HTTP/2, the receiver grants a window to protect its memory.
+ * Here the sender chooses it, to keep the queues in the network short.
  */
 export class SendWindow {
   #bytes = START_BYTES

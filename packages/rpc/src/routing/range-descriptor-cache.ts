@@ -7,6 +7,9 @@ import { type Descriptor, isNewerDescriptor, spansOverlap } from '@cordillera/ra
  * A descriptor replaces those that it overlaps or that have its range id. It is ignored unless it
  * is newer than all of them, so epochs never go back. The cache may have gaps, for example while
  * only one half of a split is known.
+ *
+ * It corresponds to CockroachDB's range cache, and to the region cache of TiKV's clients. Unlike
+ * those, it holds no leaders: each range has a `LeaderTracker` for that.
  */
 export class RangeDescriptorCache {
   readonly #sorted: Descriptor[] = []

@@ -23,7 +23,8 @@ const TURNS_BETWEEN_BATCHES = 4
 const UNSYNCED_MS_MAX = 200
 
 /**
- * Collects records and makes them durable in batches.
+ * Group commit: collects the records of all Raft groups, and makes them durable with one sync per
+ * batch (DeWitt et al., "Implementation Techniques for Main Memory Database Systems", 1984).
  *
  * Records enqueued during a write share the next batch and its promise. An idle log starts after
  * the queued microtasks, so groups that append in the same turn also share a batch.

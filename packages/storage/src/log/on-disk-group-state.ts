@@ -11,6 +11,8 @@ const NO_HARD_STATE: HardState = { term: 0, vote: 0, commitIndex: 0 }
  *
  * Writing and replay call the same methods, so recovery rebuilds exactly this state. It excludes
  * records that are enqueued but not yet laid out in a batch.
+ *
+ * TiKV's Raft Engine calls this a group's memtable.
  */
 export class OnDiskGroupState {
   readonly runs = new EntryLocationTable()

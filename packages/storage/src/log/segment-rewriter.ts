@@ -34,6 +34,8 @@ const CHUNK_BYTES = 256 * 1024
  * Idle groups keep a hard state and some entries forever, and would otherwise pin the whole log. A
  * segment with many live records is left to the host's compaction. One with an unreadable record
  * stays until the affected group is removed.
+ *
+ * This is the *rewrite* of TiKV's Raft Engine, except that the copies need no separate files.
  */
 export class SegmentRewriter {
   readonly #options: SegmentRewriterOptions

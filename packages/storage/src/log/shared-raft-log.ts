@@ -96,10 +96,12 @@ const QUIET_FILES_MAX = 6
 const GROUP_BYTES = 100
 
 /**
- * The log that all Raft groups of a store share, so that one synced write serves them all. The
- * caller must lock the directory. After a disk failure, every write fails with `DISK_FAILED`.
- * After a broken invariant, every write fails with `INTERNAL`. A lack of space or of file
- * descriptors is no failure: the write waits.
+ * The write-ahead log that all Raft groups of a store share, so that one synced write serves them
+ * all. The caller must lock the directory. After a disk failure, every write fails with
+ * `DISK_FAILED`. After a broken invariant, every write fails with `INTERNAL`. A lack of space or of
+ * file descriptors is no failure: the write waits.
+ *
+ * As in TiKV's Raft Engine, the index of the entries is only in memory, and opening rebuilds it.
  */
 export class SharedRaftLog {
   readonly #settings: Settings

@@ -41,10 +41,14 @@ interface Sweep {
 }
 
 /**
- * Older versions that snapshots may still read, stored as `7 bytes supersededAt, stored value`.
+ * The older MVCC versions, which snapshots may still read. Each is stored as
+ * `7 bytes supersededAt, stored value`.
  *
  * A record is visible in `[version, supersededAt)`. Deletions therefore need no record, and one
  * seek finds the visible version. A record is garbage once the safe point reaches `supersededAt`.
+ *
+ * TiKV and CockroachDB keep all versions of a key side by side. Here the newest is in another
+ * column, so reads of the latest values never step over old ones (decision 0005).
  */
 export class MvccHistory {
   readonly #engine: StateEngine
