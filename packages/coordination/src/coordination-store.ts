@@ -59,16 +59,22 @@ export class CoordinationStore {
   }
 
   put(key: Key, value: Uint8Array, guard: WriteGuard, isUrgent = true): Promise<Version> {
-    return this.#write((router, deadlineMs, done) => router.put(key, value, deadlineMs, done, guard), isUrgent)
+    return this.#write((router, deadlineMs, done) => router.put(key, value, deadlineMs, done, { guard }), isUrgent)
   }
 
   touch(key: Key, ttlMs: number, ifVersion: Version): Promise<Version> {
     const step = { step: 'touch', ttlMs } as const
-    return this.#write((router, deadlineMs, done) => router.modify(key, step, deadlineMs, done, { ifVersion }), true)
+    return this.#write(
+      (router, deadlineMs, done) => router.modify(key, step, deadlineMs, done, { guard: { ifVersion } }),
+      true,
+    )
   }
 
   delete(key: Key, ifVersion: Version): Promise<Version> {
-    return this.#write((router, deadlineMs, done) => router.delete(key, deadlineMs, done, { ifVersion }), true)
+    return this.#write(
+      (router, deadlineMs, done) => router.delete(key, deadlineMs, done, { guard: { ifVersion } }),
+      true,
+    )
   }
 
   async get(key: Key): Promise<{ readonly at: Version; readonly found: ScanEntry | undefined }> {

@@ -102,8 +102,8 @@ export class EtcdBackend {
   /** Undefined deletes the key. */
   write(key: Key, value: Uint8Array | undefined, deadlineMs: number, guard?: WriteGuard): Promise<Version> {
     return promised((done) => {
-      if (value === undefined) this.router.delete(key, deadlineMs, done, guard)
-      else this.router.put(key, value, deadlineMs, done, guard)
+      if (value === undefined) this.router.delete(key, deadlineMs, done, { guard })
+      else this.router.put(key, value, deadlineMs, done, { guard })
     })
   }
 

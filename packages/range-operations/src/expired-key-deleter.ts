@@ -149,6 +149,6 @@ export class ExpiredKeyDeleter {
   #delete(key: Key): Promise<unknown> {
     const { router, clock } = this.#deps
     const deadlineMs = clock.now() + TIMEOUT_MS
-    return promised((done) => router.delete(key, deadlineMs, done, { ifVersion: 0 })).catch(ignoreMismatch)
+    return promised((done) => router.delete(key, deadlineMs, done, { guard: { ifVersion: 0 } })).catch(ignoreMismatch)
   }
 }

@@ -20,7 +20,7 @@ class SingleKeyRouter {
     value: Uint8Array,
     _deadline: number,
     done: (error: CordilleraError | undefined, version: Version) => void,
-    guard?: WriteGuard,
+    { guard }: { guard?: WriteGuard | undefined } = {},
   ): void {
     const outcome = this.outcomes.shift() ?? 'written'
     const isMet = guard?.ifVersion === (this.value?.version ?? 0)

@@ -50,7 +50,7 @@ export class IdAllocator {
       const id = known === undefined ? first : parseId(known.value)
       const next = new TextEncoder().encode(String(id + count))
       try {
-        await promised((done) => router.put(key, next, deadlineMs, done, { ifVersion: known?.version ?? 0 }))
+        await promised((done) => router.put(key, next, deadlineMs, done, { guard: { ifVersion: known?.version ?? 0 } }))
         return id
       } catch (error) {
         // After an unknown outcome, the ids may belong to another node.

@@ -104,14 +104,9 @@ test('chained puts take effect in order, through retries and splits', () => {
         const key = String.fromCharCode(97 + random.below(26))
         const versions: Version[] = []
         for (let i = 0; i < 7; i++) {
-          router.put(
-            key,
-            Buffer.from('v'),
-            clock.now() + 3000,
-            (_, version) => (versions[i] = version),
-            undefined,
-            i > 0,
-          )
+          router.put(key, Buffer.from('v'), clock.now() + 3000, (_, version) => (versions[i] = version), {
+            isChained: i > 0,
+          })
         }
         cluster.step()
         clock.advance(random.below(30))

@@ -62,6 +62,30 @@ export interface RouterOptions extends Pick<DispatcherDeps, 'ranges' | 'snapshot
   readonly openWatch?: (plan: WatchPlan) => Watch
 }
 
+export interface RouterWriteOptions {
+  /** The write's conditions, expiry and idempotency key. */
+  readonly guard?: WriteGuard | undefined
+  readonly cancellation?: Cancellation | undefined
+}
+
+export interface RouterPutOptions extends RouterWriteOptions {
+  /**
+   * Orders the put after the router's previous call, which must be an unanswered put of the same
+   * key in the same synchronous run. Both then share every request, so a lock holds back both or
+   * neither. A chain can exceed the limits of a request, so keep it short. A router with
+   * `seekProtocol` takes no chains, because one of their puts might have to wait alone.
+   */
+  readonly isChained?: boolean | undefined
+}
+
+/** A write that waits at the protocol gate. */
+interface GatedWrite extends RouterWriteOptions {
+  readonly key: Key
+  readonly payload: Payload
+  readonly deadlineMs: number
+  readonly done: Done<Version>
+}
+
 /** A closing router notifies at most this many ranges. The others evict its session later. */
 const ENDED_RANGES_MAX = 256
 
@@ -121,7 +145,16 @@ export class Router {
       }
       const commits = step.step === 'group' || step.step === 'commit'
       const onAnswer = (commits ? cancellableWrite : cancellable)(dispatcher, cancellation, admission.beginPart(done))
-      dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, onAnswer)
+      dispatcher.write(dispatcher.routeOf(key), {
+        sequence,
+        key,
+        payload: step,
+        guard,
+        deadlineMs,
+        done: onAnswer,
+        isChained: false,
+        sentAfter: undefined,
+      })
     }
     this.transactions = new TransactionCoordinator({
       clock,
@@ -175,36 +208,24 @@ export class Router {
   }
 
   /**
-   * Writes a value and reports its version. `value` and `guard` must not change until `done` runs.
+   * Writes a value and reports its version. `value` and the guard must not change until `done`
+   * runs.
    *
    * Fails with KEY_TOO_LARGE, VALUE_TOO_LARGE, OVERLOADED, CLOSED, DISK_FULL, UNAVAILABLE or
    * OUTCOME_UNKNOWN. A guard can also cause IDEMPOTENCY_KEY_REUSED, LOCK_LOST, or VERSION_MISMATCH
    * with the current version (0 if absent) in `details.version`. An option that the protocol in use
    * cannot express causes UPGRADE_PENDING.
-   *
-   * `isChained` orders the put after the router's previous call, which must be an unanswered put of
-   * the same key in the same synchronous run. Both then share every request, so a lock holds back
-   * both or neither. A chain can exceed the limits of a request, so keep it short. A router with
-   * `seekProtocol` takes no chains, because one of their puts might have to wait alone.
    */
-  put(
-    key: Key,
-    value: Uint8Array,
-    deadlineMs: number,
-    done: Done<Version>,
-    guard?: WriteGuard,
-    isChained = false,
-    cancellation?: Cancellation,
-  ): void {
+  put(key: Key, value: Uint8Array, deadlineMs: number, done: Done<Version>, options?: RouterPutOptions): void {
     const refusal = refusePut(key, value.length) ?? this.admission.tryBegin(key)
-    if (refusal === undefined) this.#write(key, value, deadlineMs, done, guard, cancellation, isChained)
+    if (refusal === undefined) this.#write(key, value, deadlineMs, done, options)
     else done(refusal, 0)
   }
 
   /** Like {@link put}. Deleting an absent key succeeds. */
-  delete(key: Key, deadlineMs: number, done: Done<Version>, guard?: WriteGuard, cancellation?: Cancellation): void {
+  delete(key: Key, deadlineMs: number, done: Done<Version>, options?: RouterWriteOptions): void {
     const refusal = this.admission.tryBegin(key)
-    if (refusal === undefined) this.#write(key, undefined, deadlineMs, done, guard, cancellation)
+    if (refusal === undefined) this.#write(key, undefined, deadlineMs, done, options)
     else done(refusal, 0)
   }
 
@@ -212,18 +233,10 @@ export class Router {
    * Like {@link put}, but an `add` reports the sum, and may fail with NOT_AN_INTEGER. A `touch`
    * fails with VERSION_MISMATCH if the key is absent, and with VALUE_TOO_LARGE above 4 KiB.
    */
-  modify(
-    key: Key,
-    step: ModifyStep,
-    deadlineMs: number,
-    done: Done<number>,
-    guard?: WriteGuard,
-    cancellation?: Cancellation,
-  ): void {
+  modify(key: Key, step: ModifyStep, deadlineMs: number, done: Done<number>, options?: RouterWriteOptions): void {
     const refusal = refusePut(key, 0) ?? this.admission.tryBegin(key)
     const onSum: Done<number> = (error, outcome) => done(error, error ? 0 : counterOf(outcome))
-    if (refusal === undefined)
-      this.#write(key, step, deadlineMs, step.step === 'add' ? onSum : done, guard, cancellation)
+    if (refusal === undefined) this.#write(key, step, deadlineMs, step.step === 'add' ? onSum : done, options)
     else done(refusal, 0)
   }
 
@@ -349,42 +362,41 @@ export class Router {
 
   #write(
     key: Key,
-    value: Payload,
+    payload: Payload,
     deadlineMs: number,
     done: Done<Version>,
-    guard: WriteGuard | undefined,
-    cancellation: Cancellation | undefined,
-    isChained = false,
+    options: RouterPutOptions | undefined,
   ): void {
-    const need = this.#gate.needOf(value, guard)
+    const guard = options?.guard
+    const cancellation = options?.cancellation
+    const need = this.#gate.needOf(payload, guard)
     if (need !== undefined) {
-      this.#writeOnceMet(need, key, value, deadlineMs, done, guard, cancellation)
+      this.#writeOnceMet(need, { key, payload, deadlineMs, done, guard, cancellation })
       return
     }
     const route = this.#dispatcher.routeOf(key)
-    if (route.full !== undefined && hasValue(value) && this.#options.clock.now() < route.full.untilMs) {
+    if (route.full !== undefined && hasValue(payload) && this.#options.clock.now() < route.full.untilMs) {
       this.admission.onAnswered(1)
       done(diskFull(route.full.refusal, route), 0)
-    } else {
-      this.stats.writes++
-      const sequence = this.#dedup.outstanding.take()
-      const onAnswer = cancellableWrite(this.#dispatcher, cancellation, done)
-      this.#dispatcher.write(route, sequence, key, value, guard, deadlineMs, onAnswer, undefined, isChained)
+      return
     }
+    this.stats.writes++
+    this.#dispatcher.write(route, {
+      sequence: this.#dedup.outstanding.take(),
+      key,
+      payload,
+      guard,
+      deadlineMs,
+      done: cancellableWrite(this.#dispatcher, cancellation, done),
+      isChained: options?.isChained ?? false,
+      sentAfter: undefined,
+    })
   }
 
   /** It is a method of its own so that {@link #write} allocates nothing for the closure. */
-  #writeOnceMet(
-    need: ProtocolNeed,
-    key: Key,
-    value: Payload,
-    deadlineMs: number,
-    done: Done<Version>,
-    guard: WriteGuard | undefined,
-    cancellation: Cancellation | undefined,
-  ): void {
+  #writeOnceMet(need: ProtocolNeed, { key, payload, deadlineMs, done, guard, cancellation }: GatedWrite): void {
     this.#gate.wait(need, deadlineMs, cancellation, (refusal) => {
-      if (refusal === undefined) return this.#write(key, value, deadlineMs, done, guard, cancellation)
+      if (refusal === undefined) return this.#write(key, payload, deadlineMs, done, { guard, cancellation })
       this.admission.onAnswered(1)
       done(refusal, 0)
     })

@@ -39,7 +39,7 @@ export class SystemTable {
   put(key: Key, value: unknown, ifVersion: Version): Promise<Version> {
     const { router, clock } = this.#deps
     const bytes = new TextEncoder().encode(JSON.stringify(value))
-    return promised((done) => router.put(key, bytes, clock.now() + TIMEOUT_MS, done, { ifVersion }))
+    return promised((done) => router.put(key, bytes, clock.now() + TIMEOUT_MS, done, { guard: { ifVersion } }))
   }
 
   async delete(key: Key): Promise<void> {

@@ -21,18 +21,18 @@ export class FakeCluster {
   #last: Version = 0
 
   readonly router: CoordinationRouter = {
-    put: (key, value, _, done, { ifVersion, ttlMs, expiresAt } = {}) =>
+    put: (key, value, _, done, { guard: { ifVersion, ttlMs, expiresAt } = {} } = {}) =>
       this.#write(key, ifVersion, done, (version) => {
         const end = ttlMs === undefined ? expiresAt : expiryOf(version, ttlMs)
         this.#entries.set(key, { key, value, version, ...(end && { expiresAt: end }) })
         this.#report(version, { type: 'put', ...this.#entries.get(key)! })
       }),
-    delete: (key, _, done, guard) =>
+    delete: (key, _, done, { guard } = {}) =>
       this.#write(key, guard?.ifVersion, done, (version) => {
         this.#entries.delete(key)
         this.#report(version, { type: 'del', key, value: NO_BYTES })
       }),
-    modify: (key, step, _, done, guard) =>
+    modify: (key, step, _, done, { guard } = {}) =>
       this.#write(key, guard?.ifVersion, done, (version) => {
         if (step.step !== 'touch') throw new Error(`unexpected step ${step.step}`)
         this.#entries.set(key, { ...this.#entries.get(key)!, version, expiresAt: expiryOf(version, step.ttlMs) })

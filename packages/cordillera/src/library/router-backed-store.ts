@@ -209,7 +209,7 @@ export class RouterBackedStore implements DatabaseStore {
     const start: Start = (end, deadlineMs) => {
       const onWritten = this.#written(key, answer, end)
       const guard = options && guardedBy(options).guard
-      this.#backend.node.router.put(key, value, deadlineMs, onWritten, guard, false, call?.cancellation)
+      this.#backend.node.router.put(key, value, deadlineMs, onWritten, { guard, cancellation: call?.cancellation })
     }
     this.#begin(key, key.length + value.length, 'write', start, call)
   }
@@ -224,7 +224,7 @@ export class RouterBackedStore implements DatabaseStore {
     const start: Start = (end, deadlineMs) => {
       const onWritten = this.#written(key, answer, end)
       const guard = options && guardedBy(options).guard
-      this.#backend.node.router.delete(key, deadlineMs, onWritten, guard, call?.cancellation)
+      this.#backend.node.router.delete(key, deadlineMs, onWritten, { guard, cancellation: call?.cancellation })
     }
     this.#begin(key, key.length, 'write', start, call)
   }
@@ -272,14 +272,10 @@ export class RouterBackedStore implements DatabaseStore {
         const condition = guardedBy({ ifVersion }).guard
         const idempotency = idempotencyKey && idempotencyOfStep(idempotencyKey, key, step)
         const guard = withFence(idempotency ? { idempotency, ...condition } : condition, fence)
-        this.#backend.node.router.modify(
-          key,
-          step,
-          deadlineMs,
-          this.#written(key, answer, end),
+        this.#backend.node.router.modify(key, step, deadlineMs, this.#written(key, answer, end), {
           guard,
-          call?.cancellation,
-        )
+          cancellation: call?.cancellation,
+        })
       }
       this.#begin(key, key.length, 'write', start, call)
     })

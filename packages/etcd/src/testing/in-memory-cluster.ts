@@ -63,9 +63,9 @@ export class InMemoryCluster {
       getAt: (key: Key, at: Version) => this.#ifUp(() => this.get(key, at)),
       scan: (plan: ScanPlan) => this.#ifUp(() => this.#scan(plan)),
       count: (plan: KeySpan & { at: Version }) => this.#ifUp(() => this.entries(plan, plan.at).length),
-      put: (key: Key, value: Uint8Array, _: number, done: Done, guard: WriteGuard = {}) =>
+      put: (key: Key, value: Uint8Array, _: number, done: Done, { guard = {} }: { guard?: WriteGuard } = {}) =>
         this.#answer(done, () => this.#apply([{ kind: 'put', key, value, guard }])),
-      delete: (key: Key, _: number, done: Done, guard: WriteGuard = {}) =>
+      delete: (key: Key, _: number, done: Done, { guard = {} }: { guard?: WriteGuard } = {}) =>
         this.#answer(done, () => this.#apply([{ kind: 'delete', key, guard }])),
       transactions: {
         write: (mutations: readonly Mutation[], _: number, __: unknown, fence?: Fence) =>

@@ -29,14 +29,7 @@ function setUpNext(seekProtocol?: () => Promise<void>) {
   const s = setUp({}, halves, { protocol, seekProtocol })
   const errors: (CordilleraError | undefined)[] = []
   const touch = (cancellation?: Cancellation): void =>
-    s.router.modify(
-      't',
-      { step: 'touch', ttlMs: 1 },
-      s.clock.now() + 100,
-      (e) => errors.push(e),
-      undefined,
-      cancellation,
-    )
+    s.router.modify('t', { step: 'touch', ttlMs: 1 }, s.clock.now() + 100, (e) => errors.push(e), { cancellation })
   return { ...s, protocol, errors, touch }
 }
 
@@ -45,7 +38,7 @@ test('a write that needs a later protocol is refused alone, and nothing of it is
   const guard = { ttlMs: 1 }
   s.put('a')
   s.touch()
-  s.router.put('b', value, 100, (error) => s.errors.push(error), guard)
+  s.router.put('b', value, 100, (error) => s.errors.push(error), { guard })
   expect(s.errors).toMatchObject([PENDING, PENDING])
   const mutations = [
     { kind: 'put', key: 'c', value },

@@ -95,6 +95,25 @@ const LOCK_LEADERLESS_MS = 3_000
  */
 const LATE_REPLY_MS = 5_000
 
+/**
+ * A write that has its sequence number. No field is optional, so that all writes have one shape.
+ */
+interface SequencedWrite {
+  readonly sequence: number
+  readonly key: Key
+  readonly payload: Payload
+  readonly guard: WriteGuard | undefined
+  readonly deadlineMs: number
+  readonly done: Done<Version>
+  /** A chained write joins the batch of the write before it, even if that batch is full. */
+  readonly isChained: boolean
+  /**
+   * Set only for a rerouted write that may have been proposed. Such writes never share a batch with
+   * fresh ones, whose timeout would become an unknown outcome.
+   */
+  readonly sentAfter: Version | undefined
+}
+
 export interface DispatcherDeps {
   readonly ranges: RangeDirectory
   readonly snapshots: SnapshotSource
@@ -175,22 +194,9 @@ export class RequestDispatcher implements PageSource {
     return this.#largeValueKeys.has(key) ? 'large' : 'point'
   }
 
-  /**
-   * Queues a write. `sentAfter` is set only for a rerouted write that may have been proposed. Such
-   * writes never share a batch with fresh ones, whose timeout would become an unknown outcome.
-   * A chained write joins the batch of the write before it, even if that batch is full.
-   */
-  write(
-    route: BatchRoute,
-    sequence: number,
-    key: Key,
-    payload: Payload,
-    guard: WriteGuard | undefined,
-    deadlineMs: number,
-    done: Done<Version>,
-    sentAfter?: Version,
-    isChained = false,
-  ): void {
+  /** Queues a write. `route` must be that of its key. */
+  write(route: BatchRoute, write: SequencedWrite): void {
+    const { sequence, key, payload, guard, deadlineMs, done, isChained, sentAfter } = write
     const { dedup, admission, stats } = this.#deps
     if (isStep(payload) && this.#isScattered(payload, route)) {
       dedup.outstanding.onAnswered(sequence)
@@ -357,8 +363,17 @@ export class RequestDispatcher implements PageSource {
       const sentAfter = batch.mayBeProposed ? batch.sentAfter : undefined
       batch.takeOperations((key, deadlineMs, done, row) => {
         const route = this.routeOf(key)
-        const isChained = batch.chained?.has(sequences[row]!)
-        this.write(route, sequences[row]!, key, payloads[row], guards[row], deadlineMs, done, sentAfter, isChained)
+        const sequence = sequences[row]!
+        this.write(route, {
+          sequence,
+          key,
+          payload: payloads[row],
+          guard: guards[row],
+          deadlineMs,
+          done,
+          isChained: batch.chained?.has(sequence) ?? false,
+          sentAfter,
+        })
         if (batch.mayBeProposed && route.open.write?.mayBeProposed) route.open.write.proposedTo = batch.proposedTo
       })
     } else if (batch.kind === 'read') {

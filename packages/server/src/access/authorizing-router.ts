@@ -9,7 +9,7 @@ import {
   type ScanResult,
   type WriteGuard,
 } from '@cordillera/ranges'
-import type { MergedScanPlan, TakeValue, WatchPlan } from '@cordillera/router'
+import type { MergedScanPlan, RouterPutOptions, RouterWriteOptions, TakeValue, WatchPlan } from '@cordillera/router'
 import type { ReadDone, ServedRouter, ServedTransactions, ServedWatch, WriteDone } from '../served-node.js'
 
 /** The router as one user may use it. Methods with a callback throw their refusals. */
@@ -23,22 +23,22 @@ export class AuthorizingRouter implements ServedRouter, ServedTransactions {
     this.#login = login
   }
 
-  put(key: Key, value: Uint8Array, deadlineMs: number, done: WriteDone, guard?: WriteGuard, isChained?: boolean): void {
+  put(key: Key, value: Uint8Array, deadlineMs: number, done: WriteDone, options?: RouterPutOptions): void {
     this.#login.requireAccess('write', key)
     this.#login.auditWrite('put', key)
-    this.#router.put(key, value, deadlineMs, done, this.#ownGuard(guard), isChained)
+    this.#router.put(key, value, deadlineMs, done, this.#withOwnGuard(options))
   }
 
-  delete(key: Key, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void {
+  delete(key: Key, deadlineMs: number, done: WriteDone, options?: RouterWriteOptions): void {
     this.#login.requireAccess('write', key)
     this.#login.auditWrite('delete', key)
-    this.#router.delete(key, deadlineMs, done, this.#ownGuard(guard))
+    this.#router.delete(key, deadlineMs, done, this.#withOwnGuard(options))
   }
 
-  modify(key: Key, step: ModifyStep, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void {
+  modify(key: Key, step: ModifyStep, deadlineMs: number, done: WriteDone, options?: RouterWriteOptions): void {
     this.#login.requireAccess('write', key)
     this.#login.auditWrite(step.step, key)
-    this.#router.modify(key, step, deadlineMs, done, this.#ownGuard(guard))
+    this.#router.modify(key, step, deadlineMs, done, this.#withOwnGuard(options))
   }
 
   get(key: Key, deadlineMs: number, done: ReadDone): void {

@@ -262,8 +262,8 @@ class FastPathConnection implements Caller {
       } else {
         const router = requestGate.admit(this, key, 'write')
         const done: WriteDone = (error, version) => this.#onWritten(exchange, error, version)
-        if (method === 'PUT') router.put(key, body, deadlineMs, done, guard, isChained)
-        else router.delete(key, deadlineMs, done, guard)
+        if (method === 'PUT') router.put(key, body, deadlineMs, done, { guard, isChained })
+        else router.delete(key, deadlineMs, done, { guard })
       }
     } catch (error) {
       this.#refuse(exchange, error)

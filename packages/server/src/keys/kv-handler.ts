@@ -218,7 +218,7 @@ export class KvHandler {
       const sum = Buffer.from(String(result), 'latin1')
       this.#answer(res, 200, [...SUM_TYPE, 'Content-Length', String(sum.length)], startMs, sum)
     }
-    router.modify(key, step, startMs + timeoutMs, done, guard)
+    router.modify(key, step, startMs + timeoutMs, done, { guard })
   }
 
   #written(res: ServerResponse, startMs: number): WriteDone {

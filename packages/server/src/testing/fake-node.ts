@@ -114,9 +114,9 @@ export class FakeNode implements ServedNode {
       }
       return ++this.#version
     },
-    put: (key, value, deadlineMs, done, guard) => this.#write(key, value, deadlineMs, done, guard),
-    delete: (key, deadlineMs, done, guard) => this.#write(key, undefined, deadlineMs, done, guard),
-    modify: (key, step, deadlineMs, done, guard) => {
+    put: (key, value, deadlineMs, done, { guard } = {}) => this.#write(key, value, deadlineMs, done, guard),
+    delete: (key, deadlineMs, done, { guard } = {}) => this.#write(key, undefined, deadlineMs, done, guard),
+    modify: (key, step, deadlineMs, done, { guard } = {}) => {
       const old = this.data.get(key)?.value
       if (step.step === 'touch') return this.#write(key, old, deadlineMs, done, { ifPresent: true, ...guard })
       const sum = Number(String(old ?? 0)) + step.by

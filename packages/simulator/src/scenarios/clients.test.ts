@@ -72,7 +72,7 @@ class SimulatedClient {
     const value = Buffer.from(String(1 + Number(found === undefined ? 0 : Buffer.from(found.value).toString())))
     const guard = { ifVersion: found?.version ?? 0 }
     try {
-      await this.#call(5_000, (deadlineMs, done) => this.core.router.put(key, value, deadlineMs, done, guard))
+      await this.#call(5_000, (deadlineMs, done) => this.core.router.put(key, value, deadlineMs, done, { guard }))
       return true
     } catch (error) {
       if ((error as { code?: string }).code === 'VERSION_MISMATCH') return false

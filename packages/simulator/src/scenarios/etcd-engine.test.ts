@@ -19,13 +19,9 @@ const write = (i: number, keys: readonly string[]) =>
   )
 const put = (i: number, key: string) =>
   new Promise<number>((resolve, reject) =>
-    nodeOf(i).router.put(
-      PREFIX + key,
-      value,
-      NEVER,
-      (error, version) => (error ? reject(error) : resolve(version)),
+    nodeOf(i).router.put(PREFIX + key, value, NEVER, (error, version) => (error ? reject(error) : resolve(version)), {
       guard,
-    ),
+    }),
   )
 
 beforeEach(async () => {

@@ -21,7 +21,7 @@ const nodeAt = (i: number) => cluster.nodes()[i % cluster.nodes().length]!
 function put(key: string, guard: WriteGuard): Promise<Version> {
   const written = new Promise<Version>((resolve, reject) => {
     const onDone = (error: unknown, version: Version): void => (error ? reject(error) : resolve(version))
-    nodeAt(0).router.put(key, Buffer.from('v'), cluster.clock.now() + 10_000, onDone, guard)
+    nodeAt(0).router.put(key, Buffer.from('v'), cluster.clock.now() + 10_000, onDone, { guard })
   })
   return cluster.settle(written, 11_000)
 }

@@ -23,7 +23,9 @@ function request(node: number, key: Key): Promise<Version> {
   const idempotency = Buffer.alloc(32, key)
   const written = new Promise<Version>((resolve, reject) => {
     const onDone = (error: unknown, version: Version): void => (error ? reject(error) : resolve(version))
-    cluster.nodes()[node]!.router.put(key, Buffer.from('v'), cluster.clock.now() + 10_000, onDone, { idempotency })
+    cluster
+      .nodes()
+      [node]!.router.put(key, Buffer.from('v'), cluster.clock.now() + 10_000, onDone, { guard: { idempotency } })
   })
   return settle(written)
 }

@@ -225,7 +225,9 @@ test('a client that does not know the protocol yet asks a node before it refuses
   const putAtOnce = (name: string) => {
     const { router } = ClusterClient.start([machine(1).address], platformOf(name, NEXT_RELEASE))
     const deadlineMs = cluster.clock.now() + 9_000
-    return settle(promised<number>((done) => router.put(KEY, Buffer.from(name), deadlineMs, done, { ttlMs: 60_000 })))
+    return settle(
+      promised<number>((done) => router.put(KEY, Buffer.from(name), deadlineMs, done, { guard: { ttlMs: 60_000 } })),
+    )
   }
   await bootstrap()
   await restart(NEXT_RELEASE, 1, 2, 3)

@@ -214,7 +214,7 @@ function send(node: CordilleraNode, pending: Pending, deadlineMs: number, onEnd:
   if (pending.kind === 'delete') router.delete(key, deadlineMs, onWritten)
   else if (pending.kind !== 'get') {
     const guard = condition && { ifVersion: condition.version }
-    router.put(key, Buffer.from(value!), deadlineMs, onWritten, guard)
+    router.put(key, Buffer.from(value!), deadlineMs, onWritten, { guard })
   } else {
     const onRead = (error: CordilleraError | undefined, found: VersionedValue | undefined): void =>
       onEnd({ outcome: error?.code ?? 'ok', seen: seenOf(found) })

@@ -49,7 +49,7 @@ export function get({ router }: Gateway, key: Key, deadlineMs: number): Promise<
 }
 
 export function put({ router }: Gateway, key: Key, value: string, deadlineMs: number, guard: WriteGuard) {
-  return promised<Version>((done) => router.put(key, Buffer.from(value), deadlineMs, done, guard))
+  return promised<Version>((done) => router.put(key, Buffer.from(value), deadlineMs, done, { guard }))
 }
 
 /** The workload adds `commit`, because it records the outcome. */

@@ -128,7 +128,7 @@ export class StrictSerializabilityWorkload extends Workload {
       const guard = { idempotency, ...guardOf(last) }
       if (kind === 'batch') return node.router.transactions.write(mutations, deadlineMs, idempotency)
       if (kind === 'put') return put(node, last, text, deadlineMs, guard)
-      return promised<number>((done) => node.router.delete(last, deadlineMs, done, guard))
+      return promised<number>((done) => node.router.delete(last, deadlineMs, done, { guard }))
     })
     if (answer instanceof CordilleraError) {
       const version = answer.details?.version as Version | undefined
@@ -149,7 +149,9 @@ export class StrictSerializabilityWorkload extends Workload {
   async #add(): Promise<void> {
     const call = this.#begin('add')
     const sum = await this.#untilKnown(({ router }, deadlineMs, idempotency) =>
-      promised<number>((done) => router.modify(COUNTER, { step: 'add', by: 1 }, deadlineMs, done, { idempotency })),
+      promised<number>((done) =>
+        router.modify(COUNTER, { step: 'add', by: 1 }, deadlineMs, done, { guard: { idempotency } }),
+      ),
     )
     call.value = String(sum)
     call.writes.set(COUNTER, FOREVER)

@@ -84,7 +84,7 @@ export class UpdateWorkload extends Workload {
         router.get(key, deadlineMs(), cancellation?.raceCallback(done) ?? done, cancellation),
       put: (key, value, done, options = {}, { cancellation } = {}) => {
         const answer: WriteDone = cancellation?.raceCallback(done) ?? done
-        router.put(key, value, deadlineMs(), answer, guardedBy(options).guard, false, cancellation)
+        router.put(key, value, deadlineMs(), answer, { guard: guardedBy(options).guard, cancellation })
       },
       get transactions(): DatabaseStore['transactions'] {
         return {

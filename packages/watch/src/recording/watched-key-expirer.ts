@@ -83,7 +83,7 @@ export class WatchedKeyExpirer {
     if (!(await this.#hasExpired(key, at))) return
     if (this.#retried.length < RETRIED_KEYS_MAX) this.#retried.push(key)
     if (replica.isReadyLeader)
-      await new Promise((done) => router.delete(key, clock.now() + TIMEOUT_MS, done, { ifVersion: 0 }))
+      await new Promise((done) => router.delete(key, clock.now() + TIMEOUT_MS, done, { guard: { ifVersion: 0 } }))
   }
 
   /** Drops the value at once, because many of these calls run together. */
