@@ -35,7 +35,7 @@ const electionMsMax = 2 * electionMsMin
 const requestMs = valueIn('server/limits', 'DEFAULT_TIMEOUT_MS')
 const commandMs = valueIn('placement/commands', 'COMMAND_MS')
 const stopMs = valueIn('cordillera/start-command', 'STOP_TIMEOUT_MS')
-const balancersMs = valueIn('server/balancer-monitor', 'WAIT_MS_MAX')
+const balancersMs = valueIn('server/load-balancer-monitor', 'WAIT_MS_MAX')
 const supervisorMs = valueIn('runtime/supervisor', 'STOP_TIMEOUT_MS')
 const followStopMs = valueIn('cordillera/backup-commands', 'STOP_MS')
 const silentLeaderMs = valueIn('rpc/leader-tracker', 'SILENT_LEADER_MS')
@@ -191,8 +191,8 @@ const ORDERS = {
     ],
     [
       'one late heartbeat does not replace the reaper of etcd leases',
-      2 * valueIn('etcd/election', 'HEARTBEAT_MS'),
-      valueIn('etcd/election', 'ms'),
+      2 * valueIn('etcd/lease-reaper-election', 'HEARTBEAT_MS'),
+      valueIn('etcd/lease-reaper-election', 'ms'),
     ],
     [
       'a session has at least ten attempts to renew',
@@ -223,7 +223,7 @@ const ORDERS = {
     [
       'a failed restore ends the watches before it returns',
       valueIn('backup/restore', 'LAST_RESET_MS'),
-      valueIn('backup/job', 'WIND_DOWN_MS'),
+      valueIn('backup/backup-job-context', 'WIND_DOWN_MS'),
     ],
     ['`backup follow` saves its last changes before it exits', valueIn('backup/follow', 'STOP_MS'), followStopMs],
     ['`backup follow` exits before Docker kills it', followStopMs, DOCKER_STOP_MS],

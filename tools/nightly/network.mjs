@@ -11,7 +11,7 @@ import { connect } from '../../packages/cordillera/dist/index.js'
 import { keyAtFraction } from '../../packages/ranges/dist/index.js'
 import { sample } from '../../packages/simulator/dist/random-choice.js'
 import { until, within } from '../soak/cluster.mjs'
-import { History } from '../soak/history-checker.mjs'
+import { HistoryChecker } from '../soak/history-checker.mjs'
 import { dataWorkloads, OUTAGE, placementWorkloads } from '../soak/workloads.mjs'
 import { CLIENTS, createHosts, LabCluster, sentBytes } from './network-lab.mjs'
 
@@ -153,7 +153,7 @@ async function loadThroughRelays(cluster) {
 }
 
 async function runFaults(cluster) {
-  const [history, schedule, random] = [new History(), new SeededRandom(seed), new SeededRandom(seed + 1)]
+  const [history, schedule, random] = [new HistoryChecker(), new SeededRandom(seed), new SeededRandom(seed + 1)]
   // Databases with the same addresses would share one client.
   const dbs = [cluster.peers, cluster.peers.slice(1)].map((peers) => connect(peers, { tlsDir: cluster.tlsDir }))
   for (const db of dbs) await until('a client to connect', () => db.open().then(() => true))

@@ -33,7 +33,7 @@ export class HttpServer {
   readonly #kv: KvHandler
   readonly #console: ConsoleFileServer | undefined
   readonly #fastPath: HttpFastPath
-  readonly #paced: SerialHttpConnections
+  readonly #serial: SerialHttpConnections
   readonly #tls: TlsAcceptor<Socket> | undefined
   #connectionCount = 0
 
@@ -55,15 +55,15 @@ export class HttpServer {
     addApiRoutes(this.#app, deps, this.metrics)
     this.#kv = new KvHandler(deps)
     this.#console = deps.loadConsole && new ConsoleFileServer(deps.loadConsole, deps.logger)
-    this.#paced = new SerialHttpConnections(this.#server, deps)
-    this.#fastPath = new HttpFastPath(deps, this.#paced)
+    this.#serial = new SerialHttpConnections(this.#server, deps)
+    this.#fastPath = new HttpFastPath(deps, this.#serial)
     if (deps.logins !== undefined) deps.logins.quotas.dropIdle = (among) => this.#dropIdle(among)
     this.#tls = deps.tls?.createAcceptor({
       connectionsMax: deps.limits.connectionsMax,
       onSecure: (socket) => this.#serve(socket),
       onDistrusted: (socket) => {
         this.#fastPath.endAfterNextAnswer(socket)
-        this.#paced.endAfterNextAnswer(socket)
+        this.#serial.endAfterNextAnswer(socket)
         deps.streams.open.get(socket)?.stop('the trusted certificates have changed; resume the watch')
       },
     })
@@ -136,7 +136,7 @@ export class HttpServer {
 
   /** Tries the path with more connections first, so a flood on one path spares the others. */
   #dropIdle(among?: ReadonlySet<Socket>): boolean {
-    const paths = [this.#fastPath, this.#paced, ...(this.etcd ? [this.etcd] : [])]
+    const paths = [this.#fastPath, this.#serial, ...(this.etcd ? [this.etcd] : [])]
     return paths.sort((a, b) => b.size - a.size).some((path) => path.dropIdle(among))
   }
 

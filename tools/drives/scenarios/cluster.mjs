@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { connect } from 'cordillera'
 import { bootstrapConfigFromList } from '../../../packages/node/dist/joining/join-list.js'
-import { Member } from '../../flips/in-process-node.mjs'
+import { InProcessNode } from '../../flips/in-process-node.mjs'
 import { freePorts } from '../../local-cluster.mjs'
 import { until, within } from '../../soak/cluster.mjs'
 import { SYSTEMS } from '../drive.mjs'
@@ -47,7 +47,7 @@ class DriveTestCluster {
   db
 
   constructor(roots, ports) {
-    this.members = roots.map((root, i) => new Member(join(root, 'data'), ports[i]))
+    this.members = roots.map((root, i) => new InProcessNode(join(root, 'data'), ports[i]))
     this.initialNodes = this.members.slice(0, INITIAL_NODES)
     this.addresses = this.initialNodes.map(({ peer }) => peer)
   }

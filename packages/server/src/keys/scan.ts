@@ -175,8 +175,8 @@ function continued(query: ScanQuery, cursor: string): ScanState {
 }
 
 function answerEntry(scan: EntryFormat, entry: ScanEntry): EncodedEntry & { version: number } {
-  const quoteInput = scan.values ? withoutEtcdHeader(entry.key, entry.value) : undefined
-  const encoded = encodeEntry(userKey(scan, entry.key), quoteInput, scan.encoding)
+  const shown = scan.values ? withoutEtcdHeader(entry.key, entry.value) : undefined
+  const encoded = encodeEntry(userKey(scan, entry.key), shown, scan.encoding)
   const { key, value, encoding } = encoded
   const { version } = entry
   const answer = withExpiryMs(value === undefined ? { key, version } : { key, value, version }, entry.expiresAt)

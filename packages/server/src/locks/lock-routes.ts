@@ -257,8 +257,8 @@ function infoOf(name: Key, entries: readonly LockEntry[]): LockInfo {
     expiresAt: expiryMs(entry.until),
     ...(entry.isBroken && { broken: true as const }),
   }))
-  const quoteInput = holder && { id: idOf(holder), token: holder.token, ...textOf(holder.value) }
-  return { name: keyToText(name) ?? name, holder: quoteInput ?? null, queue }
+  const shown = holder && { id: idOf(holder), token: holder.token, ...textOf(holder.value) }
+  return { name: keyToText(name) ?? name, holder: shown ?? null, queue }
 }
 
 function textOf(value: Uint8Array): { value: string; encoding?: 'base64url' } {

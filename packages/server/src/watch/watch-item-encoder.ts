@@ -96,12 +96,12 @@ function pieceOf(item: WatchItem, format: StreamFormat, at: Position): Piece {
     const { type, key, value: stored, expiresAt } = item.events[event]!
     const value = withoutEtcdHeader(key, stored)
     if (slice === undefined) {
-      const quoteInput = type === 'put' && format.values ? value : undefined
-      const isLarge = quoteInput !== undefined && quoteInput.length > SLICE_BYTES
+      const shown = type === 'put' && format.values ? value : undefined
+      const isLarge = shown !== undefined && shown.length > SLICE_BYTES
       const userKey = key.slice(format.prefixLength)
       const entry = isLarge
-        ? encodeKeyOf(userKey, quoteInput, format.encoding)
-        : encodeEntry(userKey, quoteInput, format.encoding)
+        ? encodeKeyOf(userKey, shown, format.encoding)
+        : encodeEntry(userKey, shown, format.encoding)
       text += `${event === 0 ? '' : ','}{"type":"${type}",${JSON.stringify(withExpiryMs(entry, expiresAt)).slice(1, -1)}`
       text += isLarge ? ',"value":"' : '}'
       if (isLarge) slice = { offset: 0, encoding: entry.encoding ?? format.encoding }
