@@ -60,7 +60,7 @@ export async function runProgram(args: readonly string[], rawIo: CommandIo): Pro
 
 export function buildProgram(io: CommandIo): Command {
   const program = new Command('cordillera')
-    .description('A sharded, replicated key-value storage engine')
+    .description('A sharded multi-Raft key-value storage engine')
     .version(version)
     .exitOverride()
     .configureOutput({ writeOut: (text) => io.out(text), writeErr: (text) => io.err(text), outputError: () => {} })

@@ -16,7 +16,7 @@ export function openApiDocument(routes: readonly ApiRoute[]): object {
     info: {
       title: 'Cordillera',
       version: '1',
-      summary: 'A sharded, replicated key-value storage engine',
+      summary: 'A sharded multi-Raft key-value storage engine',
       description:
         'Any node answers any request. Errors are `application/problem+json` with a `code`. Every GET route also supports HEAD. The `Host` header must be an IP address, a name without a dot, or a name given with `--http-host`. Requests from web pages of other sites are refused. Later releases stay compatible with every route that is not marked `x-unstable`, although the series of `/metrics` may change.',
       license: { name: 'MIT', identifier: 'MIT' },
