@@ -136,14 +136,13 @@ export class WriteProposer implements TimestampWaiter {
     this.#wantsSpares = false
     if (core.role !== 'leader' || !isWanted) return undefined
     const spares = Math.min(state.metadata.transactions.recordCount, SPARES_MAX)
-    const claim = new WriteTimestampClaim(
-      this,
-      this.#queued,
+    const claim = new WriteTimestampClaim(this, {
+      blocks: this.#queued,
       spares,
-      core.term,
-      state.descriptor.epoch.version,
-      shared.gets.tick(),
-    )
+      term: core.term,
+      epochVersion: state.descriptor.epoch.version,
+      madeAt: shared.gets.tick(),
+    })
     this.#queued = []
     this.#claims.push(claim)
     return claim
@@ -283,8 +282,17 @@ interface Commit {
   readonly bounds: CommitBounds
 }
 
+type ClaimFields = Pick<WriteTimestampClaim, 'blocks' | 'spares' | 'term' | 'epochVersion' | 'madeAt'>
+
 /** The writes that share a timestamp request, and the term and epoch in which it was sent. */
 class WriteTimestampClaim implements TimestampClaim {
+  blocks: readonly PendingBlock[]
+  /** How many timestamps are left after those of the blocks. */
+  spares: number
+  readonly term: Term
+  readonly epochVersion: number
+  /** By `RecentGetTracker`. */
+  readonly madeAt: number
   readonly count: number
   /** The first timestamp after the granted ones. */
   end: Version = 0
@@ -293,17 +301,13 @@ class WriteTimestampClaim implements TimestampClaim {
   #keys: ReadonlySet<Key> | undefined
   #waitingGets: (() => void)[] | undefined
 
-  constructor(
-    proposer: WriteProposer,
-    public blocks: readonly PendingBlock[],
-    /** How many timestamps are left after those of the blocks. */
-    public spares: number,
-    readonly term: Term,
-    readonly epochVersion: number,
-    /** By `RecentGetTracker`. */
-    readonly madeAt: number,
-  ) {
+  constructor(proposer: WriteProposer, { blocks, spares, term, epochVersion, madeAt }: ClaimFields) {
     this.#proposer = proposer
+    this.blocks = blocks
+    this.spares = spares
+    this.term = term
+    this.epochVersion = epochVersion
+    this.madeAt = madeAt
     let count = spares
     for (const block of blocks) count += block.count
     this.count = count

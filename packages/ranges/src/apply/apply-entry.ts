@@ -186,7 +186,7 @@ class EntryApplyContext {
       const start = kind === DELETE ? 0 : block.skipBytes(VALUE_BYTES_MAX)
       const end = kind === DELETE ? DELETED : block.offset
       // Removed again below if the command turns out not to write.
-      writes.push(MvccWrite.within(key, version++, this.#entry, start, end, guard?.ttlMs, guard?.expiresAt))
+      writes.push(MvccWrite.within(key, version++, this.#entry, start, end, guard))
     }
     block.end()
     this.commandCount += count

@@ -17,7 +17,9 @@ export class MvccWrite {
   /** An undefined value deletes the key. */
   static of(key: Key, version: Version, value: Uint8Array | undefined, ttlMs?: number, until?: Version): MvccWrite {
     if (value === undefined) return new MvccWrite(key, version, NOTHING, 0, DELETED)
-    return MvccWrite.within(key, version, value, 0, value.length, ttlMs, until)
+    const expiresAt = expiryOfPut(version, ttlMs, until)
+    if (expiresAt === undefined) return new MvccWrite(key, version, value, 0, value.length)
+    return new ExpiringWrite(key, version, value, 0, value.length, expiresAt)
   }
 
   static within(
@@ -26,10 +28,9 @@ export class MvccWrite {
     source: Uint8Array,
     start: number,
     end: number,
-    ttlMs?: number,
-    until?: Version,
+    expiry?: { readonly ttlMs?: number | undefined; readonly expiresAt?: Version | undefined },
   ): MvccWrite {
-    const expiresAt = expiryOfPut(version, ttlMs, until)
+    const expiresAt = expiryOfPut(version, expiry?.ttlMs, expiry?.expiresAt)
     if (expiresAt === undefined) return new MvccWrite(key, version, source, start, end)
     return new ExpiringWrite(key, version, source, start, end, expiresAt)
   }

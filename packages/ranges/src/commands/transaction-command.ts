@@ -77,15 +77,7 @@ class DecodedPut {
   }
 
   writeAt(version: Version): MvccWrite {
-    return MvccWrite.within(
-      this.key,
-      version,
-      this.#source,
-      this.#start,
-      this.#end,
-      this.guard?.ttlMs,
-      this.guard?.expiresAt,
-    )
+    return MvccWrite.within(this.key, version, this.#source, this.#start, this.#end, this.guard)
   }
 }
 
