@@ -7,6 +7,9 @@ import type { Replica } from './replica.js'
 /**
  * Ticks the groups that are awake, and quiesces idle ones so that they cost nothing. A leader stays
  * quiescent while a quorum is connected, and a follower while its leader is (decision 0016).
+ *
+ * This is CockroachDB's quiescence, which TiKV calls hibernation. Here the pings on the link
+ * between two nodes stand in for the heartbeats, and a read normally wakes no group.
  */
 export class AwakeGroupTicker {
   readonly #shared: StoreContext

@@ -52,7 +52,12 @@ const DRAIN_POLL_MS = 20
  */
 const SESSION_CHECK_TICKS = 10
 
-/** All replicas of a store. They share a ready loop, a timer, a log and a state database. */
+/**
+ * All replicas of a store. They share a ready loop, a timer, a log and a state database.
+ *
+ * This is multi-Raft, as in TiKV's raftstore. But one event loop steps and applies all groups,
+ * where TiKV has a pool of threads for each of the two.
+ */
 export class MultiRaftHost {
   readonly counts = new MultiRaftCounters()
   readonly registry: ReplicaRegistry

@@ -68,6 +68,10 @@ export function fixesVersion({ transactions }: RangeMetadata, step: TransactionS
  * Applies one step at the command's `version`. Any step may arrive late, twice, or after its
  * transaction has ended. `decisions/0003-transactions.md` explains why that is safe. With a lock
  * step, `before` is the coordinator's promise to commit below that version.
+ *
+ * This is the participant's side of Percolator's two-phase commit (Peng and Dabek, OSDI 2010), and
+ * the `lock` step is its prewrite. As in CockroachDB, a transaction record holds the outcome, and
+ * not the lock on the primary key.
  */
 export function applyTransactionStep(
   view: TransactionView,

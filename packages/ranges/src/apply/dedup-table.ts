@@ -190,6 +190,9 @@ export class DedupSessionOutcomes {
  * - A new session starts with `knownSince`, the last time at which any evicted session was used.
  * - An unknown operation runs only if `sentAfter >= knownSince`, because then no evicted session
  *   can have applied it. Otherwise its outcome is OUTCOME_FORGOTTEN.
+ *
+ * These are the client sessions of the Raft thesis (6.3). There a client must register, and fails
+ * once its session has expired. Here `sentAfter` lets any write start a session safely.
  */
 export class DedupTable {
   readonly #limits: DedupLimits

@@ -61,7 +61,12 @@ const INTENT_HEAVY_KEYS = 4_096
 const NO_MEMORY: ReadonlyMap<NodeId, number> = new Map()
 const UNLOCKED: readonly Intent[] = []
 
-/** The intents and transaction records of one range. Part of its replicated state. */
+/**
+ * The intents and transaction records of one range. Part of its replicated state.
+ *
+ * An intent is a Percolator lock together with its new value. TiKV stores such locks in a column
+ * family, whereas this table is all in memory.
+ */
 export class TransactionTable {
   #intents: Map<Key, readonly Intent[]> = EMPTY_MAP
   #records: Map<string, TransactionRecord & { readonly secondaryKeys: Key[] }> = EMPTY_MAP

@@ -38,6 +38,9 @@ interface PeerNode {
  *
  * A round first asks just enough voters for a quorum. It asks all if one of them fails to confirm,
  * and again at every tick. The clock only decides whom to ask.
+ *
+ * This is the quorum check of ReadIndex (Raft thesis, 6.4), batched over all ranges. The thesis
+ * uses a round of heartbeats in each group instead.
  */
 export class LeadershipConfirmer {
   readonly #options: MultiRaftOptions

@@ -21,7 +21,7 @@ const READ_BYTES = 1024
 interface Session {
   readonly id: number
   calledAtMs: number
-  /** Ends the parked call. */
+  /** Ends the long poll. */
   wake: (() => void) | undefined
   /** Reads whose results have not been sent. */
   reads: number
@@ -32,7 +32,7 @@ interface Session {
 }
 
 /**
- * Runs the reads of clients on the node's feed. Each client parks one call for all its reads.
+ * Runs the reads of clients on the node's feed. Each client has one long poll for all its reads.
  * Grants are checked when a read starts, and again when its page leaves.
  */
 export class ClientWatchServer {

@@ -40,6 +40,9 @@ export interface FrontierPiece extends SpanSince {
  *
  * Answers may come late, twice, and from any replica. A change counts only when an answer moves its
  * key's piece past its version, which happens exactly once.
+ *
+ * This is the span frontier of CockroachDB's changefeeds, and its lowest version is the resolved
+ * timestamp. Ours also holds changes back until then, so that they leave in version order.
  */
 export class SpanFrontier {
   readonly spans: readonly KeySpan[]

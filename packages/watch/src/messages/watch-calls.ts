@@ -3,7 +3,7 @@ import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 /**
- * A node answers a parked call after this long, even if nothing has happened. Each side thus
+ * A node answers a long poll after this long, even if nothing has happened. Each side thus
  * detects a dead partner, at the cost of one call per period while idle.
  */
 export const LONG_POLL_MS = 5_000
@@ -139,7 +139,7 @@ export type StandingQuery = Infer<typeof standingQuery>
 const standingQuery = v.pick(query, ['spans', 'values'])
 
 /**
- * Waits for changes in ranges that the callee leads. It replaces the caller's parked call. With
+ * Waits for changes in ranges that the callee leads. It replaces the caller's long poll. With
  * `isFirst`, the caller may have missed notifications. The reply may answer the standing queries.
  */
 export const CHANGED = defineRpc({
@@ -151,7 +151,7 @@ export const CHANGED = defineRpc({
 
 /**
  * Starts a client's reads, and waits until any of its reads has ended. It replaces the client's
- * parked call. A new `session` abandons the earlier reads.
+ * long poll. A new `session` abandons the earlier reads.
  */
 export const WATCH = defineRpc({
   name: 'watch',

@@ -20,7 +20,7 @@ const STANDING_MAX = 8
 /** Wakes the feeds that a notification concerns, and returns them. */
 type OnNotification = (notification: ChangeNotification) => readonly SpanChangeFeed[]
 
-/** Keeps a `changed` call parked at every node. A lost notification only delays a watch. */
+/** Long-polls every node for notifications. A lost notification only delays a watch. */
 export class ChangeNotificationListener {
   readonly #context: WatchContext
   readonly #onNotification: OnNotification

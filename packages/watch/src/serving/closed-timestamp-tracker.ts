@@ -4,11 +4,14 @@ import type { Replica } from '@cordillera/replicas'
 import type { CallerTerm } from '../messages/watch-calls.js'
 
 /**
- * *Closes* ranges: makes sure that a range has applied every write up to a timestamp, and accepts
- * no further one. These are rules 3 to 5 of `timestamp-order.ts`, as for a read.
+ * Tracks and advances the closed timestamp of each range: the range has applied every write up to
+ * it, and accepts no further one. These are rules 3 to 5 of `timestamp-order.ts`, as for a read.
  *
  * The caller sends its own terms along, and with three replicas that already makes a quorum.
  * Otherwise the leader starts a confirmation round. Neither wakes a quiescent group.
+ *
+ * CockroachDB advances its closed timestamps all the time, some seconds behind the clock. Ours
+ * advance only when a watch asks, but then right up to the version that it needs.
  */
 export class ClosedTimestampTracker {
   /** It only rises within an epoch. It is void in the next, because a merge adds open keys. */
