@@ -16,8 +16,10 @@ import { advanceCommit, wantSnapshot } from './replication.js'
 import { type Leader, peerOf } from './role.js'
 
 /**
- * Configuration changes. A change takes effect when its entry is applied, as in etcd. (In the
- * thesis it takes effect when it is appended.) A term still has only one leader. Proof:
+ * Configuration changes by joint consensus (thesis 4.3). A change takes effect when its entry is
+ * applied, as in etcd, whereas in the thesis it takes effect when it is appended.
+ *
+ * A term still has only one leader. Proof:
  *
  * Let C(0), C(1), … be the configurations in log order. Adjacent ones either have the same voters,
  * or one is joint and contains the other's voters as a half. Their quorums therefore intersect.

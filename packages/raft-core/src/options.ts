@@ -1,17 +1,28 @@
-import { assert, type CurrentProtocol, type LogIndex, NONE, type Random, type ReplicaId } from '@cordillera/base'
+import {
+  assert,
+  type CurrentProtocol,
+  InvariantViolation,
+  type LogIndex,
+  type Random,
+  type ReplicaId,
+} from '@cordillera/base'
 import type { Configuration } from './configuration.js'
 import type { LogReader } from './log-reader.js'
 import type { HardState } from './ready.js'
 
+/** {@link defaultRaftLimits} has a value for every timeout and limit. */
 export interface RaftOptions {
+  /** A positive integer. */
   readonly replicaId: ReplicaId
+  /** The members as of `appliedIndex`. */
   readonly configuration: Configuration
   /** Must be entirely durable when the group starts. */
   readonly log: LogReader
   readonly hardState: HardState
   /** Delivery of committed entries resumes after this index. */
   readonly appliedIndex: LogIndex
-  readonly random: Random
+  /** Draws the election timeouts. Use a `SeededRandom` with a different seed for each replica. */
+  readonly random: Pick<Random, 'below'>
   /** Goes into every entry that this replica creates. Defaults to the first protocol. */
   readonly protocol?: CurrentProtocol
   /** The actual timeout is drawn uniformly from [n, 2n). Must exceed the heartbeat interval. */
@@ -56,12 +67,37 @@ export const defaultRaftLimits = {
   unwrittenCommitsMax: 64,
 } as const
 
+const POSITIVE_LIMITS = [
+  'heartbeatIntervalTicks',
+  'inflightMessagesMax',
+  'inflightBytesMax',
+  'appendBytesMax',
+  'committedBytesMax',
+  'uncommittedBytesMax',
+] as const
+
+function isReplicaId(id: ReplicaId): boolean {
+  return Number.isInteger(id) && id > 0
+}
+
 export function checkOptions(options: RaftOptions): void {
-  const { log, hardState, appliedIndex } = options
-  assert(options.replicaId !== NONE, 'a replica must have an id')
-  assert(options.heartbeatIntervalTicks >= 1, 'heartbeats must be at least a tick apart')
-  assert(options.electionTimeoutTicks > options.heartbeatIntervalTicks, 'heartbeats must precede the timeout')
-  assert(options.inflightMessagesMax >= 1 && options.inflightBytesMax >= 1, 'in-flight limits must be positive')
+  const { log, hardState, appliedIndex, configuration, random } = options
+  assert(log && hardState && configuration && random, 'log, hardState, configuration and random are required')
+  assert(isReplicaId(options.replicaId), 'replicaId must be a positive integer')
+  const { voters, outgoing, learners } = configuration
+  assert(voters && outgoing && learners, 'a configuration must list voters, outgoing and learners')
+  for (const half of [voters, outgoing]) {
+    const isValid = [...half, ...learners].every((id, at, ids) => isReplicaId(id) && ids.indexOf(id) === at)
+    assert(isValid, 'the ids in a configuration must be distinct positive integers')
+  }
+  for (const name of POSITIVE_LIMITS) {
+    if (!(options[name] >= 1)) throw new InvariantViolation(`${name} must be at least 1; see defaultRaftLimits`)
+  }
+  assert(options.unwrittenCommitsMax >= 0, 'unwrittenCommitsMax must be at least 0')
+  assert(
+    options.electionTimeoutTicks > options.heartbeatIntervalTicks,
+    'electionTimeoutTicks must exceed heartbeatIntervalTicks',
+  )
   assert(hardState.term >= (log.termAt(log.lastIndex) ?? 0), 'the hard state must not be older than the log')
   assert(hardState.commitIndex <= log.lastIndex, 'the commit index must be in the log')
   assert(appliedIndex <= log.lastIndex && appliedIndex >= log.compactedIndex, 'the applied index must be in the log')

@@ -1,7 +1,8 @@
 import { InvariantViolation, SeededRandom } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
-import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from './entry.js'
-import { defaultRaftLimits } from './options.js'
+import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryPayload, sealEntry } from './entry.js'
+import { MemoryLog } from './memory-log.js'
+import { defaultRaftLimits, type RaftOptions } from './options.js'
 import { PeerProgress } from './progress.js'
 import { RaftGroup } from './raft-group.js'
 import { CrashableLog } from './testing/crashable-log.js'
@@ -215,6 +216,56 @@ describe('RaftGroup', () => {
     expect(propose()).toBe('refused')
     group.onPeerUnreachable(2)
     expect(propose()).toBe('proposed')
+  })
+
+  it.each(['', 'short', 'a payload that is longer than a header'])('commits a copy of the payload "%s"', (text) => {
+    const cluster = leaderOf([1, 2, 3])
+    const payload = new TextEncoder().encode(`..${text}`).subarray(2)
+    cluster.replica(1).group.propose(payload)
+    payload.fill(0)
+    cluster.settle()
+    expect(cluster.replica(1).applied.map((entry) => entryPayload(entry).toString())).toEqual(['', text])
+  })
+
+  it('proposes in place without a copy', () => {
+    const { group } = leaderOf([1]).replica(1)
+    const bytes = new Uint8Array(ENTRY_HEADER_BYTES + 2).fill(0x78)
+    group.proposeInPlace(bytes)
+    const entry = group.takeReady().entries[0]!
+    expect(entry.bytes).toBe(bytes)
+    expect(entryPayload(entry).toString()).toBe('xx')
+  })
+
+  it('throws on a malformed proposal', () => {
+    const leader = (): RaftGroup => leaderOf([1]).replica(1).group
+    for (const payload of ['text', undefined, new ArrayBuffer(4), new Uint16Array(4)])
+      expect(() => leader().propose(payload as never)).toThrow('must be a Uint8Array')
+    expect(() => leader().propose(Buffer.from('x'), EntryType.admin as never)).toThrow('the type of a proposal')
+    expect(() => leader().proposeInPlace(Buffer.from('x'))).toThrow('room for its header')
+  })
+
+  it.each<[string, unknown]>([
+    ...[...Object.keys(defaultRaftLimits), 'replicaId', 'random', 'log'].map((name): [string, unknown] => [
+      name,
+      undefined,
+    ]),
+    ['replicaId', '1'],
+    ['configuration', { voters: [1, 2, 3] }],
+    ['configuration', { voters: [0, 1, 2], outgoing: [], learners: [] }],
+    ['configuration', { voters: [1, 1, 2], outgoing: [], learners: [] }],
+    ['configuration', { voters: [1], outgoing: [2], learners: [2] }],
+  ])('names the option %s if it is %j', (name, value) => {
+    const log = new MemoryLog()
+    const options: RaftOptions = {
+      ...defaultRaftLimits,
+      replicaId: 1,
+      configuration: { voters: [1], outgoing: [], learners: [] },
+      log,
+      hardState: log.hardState,
+      appliedIndex: 0,
+      random: new SeededRandom(1),
+    }
+    expect(() => new RaftGroup({ ...options, [name]: value })).toThrow(name)
   })
 
   it('hands the same bytes to the log and to every peer', () => {

@@ -189,9 +189,12 @@ export class RaftGroup {
   }
 
   /**
-   * A linearizable read waits until this index is applied, and until a quorum has confirmed the
-   * leader (thesis 6.4). Undefined unless we lead and have committed an entry of our own term,
-   * because a new leader may not know the true commit index.
+   * ReadIndex (thesis 6.4): a linearizable read waits until this index is applied, and until a
+   * quorum has confirmed the leader. Unlike in etcd, the host sends the messages for that, and
+   * passes the answers to {@link isConfirmedByAll}.
+   *
+   * Undefined unless we lead and have committed an entry of our own term, because a new leader may
+   * not know the true commit index.
    */
   get readIndex(): LogIndex | undefined {
     const { role, commitIndex } = this.#state
@@ -210,7 +213,10 @@ export class RaftGroup {
     return isQuorum(state.configuration, (voter) => voter === state.id || voter === counts)
   }
 
-  /** Like {@link isConfirmedBy} for several peers, as of the moment before the first was asked. */
+  /**
+   * Like {@link isConfirmedBy} for several peers that have each answered with `term`. Confirms
+   * leadership as of the moment before the first was asked.
+   */
   isConfirmedByAll(peers: readonly ReplicaId[], term: Term): boolean {
     const { role, configuration, id } = this.#state
     const isLeader = role.kind === 'leader' && term === this.term

@@ -51,7 +51,7 @@ describe('UnstableLog', () => {
             from += found.length
           }
           for (let index = 1; index <= log.durableIndex; index++) {
-            expect(disk.durableTermAt(index)).toBe(twin[index - 1])
+            expect(disk.durable.termAt(index)).toBe(twin[index - 1])
           }
         }
         // After a final sync, the whole log is durable.

@@ -1,39 +1,38 @@
 import { assert, type LogIndex, type Term } from '@cordillera/base'
 import type { Entry } from '../entry.js'
 import type { LogReader } from '../log-reader.js'
-import type { HardState } from '../ready.js'
+import { MemoryLog } from '../memory-log.js'
+import type { HardState, Ready } from '../ready.js'
 
 /**
  * An in-memory log that can crash. Writes are visible at once, but survive `crash` only after
  * `syncNext`. Entries up to `evictedIndex` must be loaded before they can be read.
  */
 export class CrashableLog implements LogReader {
-  compactedIndex: LogIndex = 0
-  hardState: HardState = { term: 0, vote: 0, commitIndex: 0 }
-  durableHardState: HardState = this.hardState
+  readonly #visible = new MemoryLog()
+  readonly durable = new MemoryLog()
   evictedIndex: LogIndex = 0
-  #compactedTerm: Term = 0
-  #entries: Entry[] = []
-  #durable: Entry[] = []
-  readonly #writes: Write[] = []
+  #writes: Pick<Ready, 'entries' | 'hardState'>[] = []
   #loaded: { from: LogIndex; to: LogIndex } = { from: 0, to: -1 }
 
   /** A log that is durable from the start. */
   static of(entries: readonly Entry[], hardState: HardState): CrashableLog {
     const log = new CrashableLog()
-    log.#entries = [...entries]
-    log.#durable = [...entries]
-    log.hardState = hardState
-    log.durableHardState = hardState
+    log.write(entries, hardState)
+    log.syncNext()
     return log
   }
 
-  get lastIndex(): LogIndex {
-    return this.compactedIndex + this.#entries.length
+  get hardState(): HardState {
+    return this.#visible.hardState
   }
 
-  get durableLastIndex(): LogIndex {
-    return this.compactedIndex + this.#durable.length
+  get compactedIndex(): LogIndex {
+    return this.#visible.compactedIndex
+  }
+
+  get lastIndex(): LogIndex {
+    return this.#visible.lastIndex
   }
 
   get unsyncedCount(): number {
@@ -41,33 +40,23 @@ export class CrashableLog implements LogReader {
   }
 
   termAt(index: LogIndex): Term | undefined {
-    return this.#termIn(this.#entries, index)
-  }
-
-  durableTermAt(index: LogIndex): Term | undefined {
-    return this.#termIn(this.#durable, index)
+    return this.#visible.termAt(index)
   }
 
   entryAt(index: LogIndex): Entry | undefined {
-    return this.#entries[index - this.compactedIndex - 1]
+    return this.#visible.entryAt(index)
   }
 
   entries(from: LogIndex, to: LogIndex, bytesMax: number): readonly Entry[] | undefined {
-    assert(from > this.compactedIndex && from <= to && to <= this.lastIndex, 'the requested entries must exist')
-    const found: Entry[] = []
-    let bytes = 0
-    for (let index = from; index <= to && this.#isInMemory(index); index++) {
-      const entry = this.entryAt(index)!
-      bytes += entry.bytes.length
-      if (found.length > 0 && bytes > bytesMax) break
-      found.push(entry)
-    }
-    return found.length > 0 ? found : undefined
+    assert(from <= to, 'at least one entry must be requested')
+    const found = this.#visible.entries(from, to, bytesMax)
+    const firstEvicted = found.findIndex(({ index }) => !this.#isInMemory(index))
+    if (firstEvicted === 0) return undefined
+    return firstEvicted < 0 ? found : found.slice(0, firstEvicted)
   }
 
   write(entries: readonly Entry[], hardState: HardState | undefined): void {
-    this.#splice(this.#entries, entries)
-    if (hardState !== undefined) this.hardState = hardState
+    this.#visible.append(entries, hardState)
     this.#writes.push({ entries, hardState })
   }
 
@@ -75,14 +64,14 @@ export class CrashableLog implements LogReader {
   syncNext(): void {
     const write = this.#writes.shift()
     assert(write !== undefined, 'a write must be pending')
-    this.#splice(this.#durable, write.entries)
-    if (write.hardState !== undefined) this.durableHardState = write.hardState
+    this.durable.append(write.entries, write.hardState)
   }
 
   crash(): void {
-    this.#entries = [...this.#durable]
-    this.hardState = this.durableHardState
-    this.#writes.length = 0
+    const { durable, compactedIndex } = this
+    this.#visible.reset(compactedIndex, durable.termAt(compactedIndex)!)
+    this.#visible.append(durable.entries(compactedIndex + 1, durable.lastIndex, Infinity), durable.hardState)
+    this.#writes = []
   }
 
   load(from: LogIndex, to: LogIndex): void {
@@ -90,43 +79,19 @@ export class CrashableLog implements LogReader {
   }
 
   compactTo(index: LogIndex): void {
-    assert(index >= this.compactedIndex && index <= this.durableLastIndex, 'compacted entries must be durable')
-    this.#compactedTerm = this.termAt(index)!
-    this.#entries.splice(0, index - this.compactedIndex)
-    this.#durable.splice(0, index - this.compactedIndex)
-    this.compactedIndex = index
+    this.durable.compactTo(index)
+    this.#visible.compactTo(index)
   }
 
   /** Durably discards all entries. The log continues after a snapshot at `index`. */
   restart(index: LogIndex, term: Term): void {
-    this.#entries = []
-    this.#durable = []
-    this.#writes.forEach(({ hardState }, at) => {
-      this.#writes[at] = { entries: [], hardState }
-    })
-    this.compactedIndex = index
-    this.#compactedTerm = term
+    this.durable.reset(index, term)
+    this.#visible.reset(index, term)
+    this.#writes = this.#writes.map(({ hardState }) => ({ entries: [], hardState }))
     this.#loaded = { from: 0, to: -1 }
   }
 
   #isInMemory(index: LogIndex): boolean {
     return index > this.evictedIndex || (index >= this.#loaded.from && index <= this.#loaded.to)
   }
-
-  #termIn(entries: readonly Entry[], index: LogIndex): Term | undefined {
-    return index === this.compactedIndex ? this.#compactedTerm : entries[index - this.compactedIndex - 1]?.term
-  }
-
-  #splice(target: Entry[], entries: readonly Entry[]): void {
-    if (entries.length === 0) return
-    const at = entries[0]!.index - this.compactedIndex - 1
-    assert(at >= 0 && at <= target.length, 'a log must have no gaps')
-    target.length = at
-    for (const entry of entries) target.push(entry)
-  }
-}
-
-interface Write {
-  readonly entries: readonly Entry[]
-  readonly hardState: HardState | undefined
 }

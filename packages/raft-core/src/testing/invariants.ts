@@ -40,7 +40,7 @@ export class Invariants {
     }
     if (ready.entries.length > 0) this.#changesAreStored(replica)
     for (const entry of ready.committed) {
-      if (log.durableTermAt(entry.index) !== entry.term) fail('an entry is durable here before it is applied', replica)
+      if (log.durable.termAt(entry.index) !== entry.term) fail('an entry is durable here before it is applied', replica)
       const known = this.#committed[entry.index - 1]
       if (known?.term !== entry.term || known.payload !== payloadOf(entry)) fail('state machine safety', replica)
     }
@@ -63,7 +63,7 @@ export class Invariants {
       // An installed snapshot counts as a durable copy.
       const isDurable = (id: ReplicaId) => {
         const holder = replicas.find((r) => r.id === id)!
-        return holder.log.durableTermAt(index) === entry.term || holder.restoredIndex >= index
+        return holder.log.durable.termAt(index) === entry.term || holder.restoredIndex >= index
       }
       if (!isQuorum(group.configuration, isDurable)) fail(`entry ${index} is durable on a quorum`, replica)
       this.#committed.push({ term: entry.term, payload: payloadOf(entry), knownIn: group.term })
@@ -72,14 +72,14 @@ export class Invariants {
 
   /** Checks that a message promises nothing that a crash could undo. */
   onSend(replica: VirtualReplica, message: Message): void {
-    const { durableHardState: hardState } = replica.log
+    const { hardState } = replica.log.durable
     if (message.kind === 'append-reply' && message.accepted) {
       if (hardState.term < message.term) fail('a term is durable before any acknowledgement in that term', replica)
       if (hardState.term > message.term) return
       // Entries that the leader compacted before its election are in the committed history.
       const expected =
         this.#leaderLogs.get(message.term)?.get(message.index) ?? this.#committed[message.index - 1]?.term
-      if (message.index > 0 && replica.log.durableTermAt(message.index) !== expected) {
+      if (message.index > 0 && replica.log.durable.termAt(message.index) !== expected) {
         fail(`entry ${message.index} of term ${message.term} is durable before it is acknowledged`, replica)
       }
     }

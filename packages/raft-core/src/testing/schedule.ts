@@ -195,7 +195,7 @@ function change(cluster: VirtualCluster, leader: VirtualReplica, a: number, b: n
 
 /** Compacts the entries that are both flushed and durable. */
 function compact({ log, flushedIndex }: VirtualReplica): void {
-  const index = Math.min(flushedIndex, log.durableLastIndex)
+  const index = Math.min(flushedIndex, log.durable.lastIndex)
   if (index > log.compactedIndex) log.compactTo(index)
 }
 

@@ -137,10 +137,10 @@ export class VirtualCluster {
     return this.snapshots.splice(position, 1)[0]!
   }
 
-  #endSnapshot({ from, to, senderReplica }: VirtualSnapshot): void {
+  #endSnapshot({ from, to, senderTerm }: VirtualSnapshot): void {
     const sender = this.replica(from)
     this.step(sender, ({ group }) => {
-      if (group.term === senderReplica) group.onSnapshotEnded(to)
+      if (group.term === senderTerm) group.onSnapshotEnded(to)
     })
   }
 

@@ -13,7 +13,7 @@ export type Limits = { -readonly [Name in keyof typeof defaultRaftLimits]: numbe
 export interface VirtualSnapshot {
   readonly from: ReplicaId
   readonly to: ReplicaId
-  readonly senderReplica: Term
+  readonly senderTerm: Term
   readonly applied: readonly Entry[]
   readonly configuration: Configuration
 }
@@ -122,14 +122,15 @@ export class VirtualReplica {
 
   snapshotFor(to: ReplicaId, index = this.applied.length): VirtualSnapshot {
     const applied = this.applied.slice(0, index)
-    return { from: this.id, to, senderReplica: this.group.term, applied, configuration: this.#configurationAt(index) }
+    return { from: this.id, to, senderTerm: this.group.term, applied, configuration: this.#configurationAt(index) }
   }
 
   /** Returns false if the group does not want the snapshot. */
   beginRestore(snapshot: VirtualSnapshot): boolean {
     const { index, term } = snapshot.applied.at(-1)!
     if (this.#group === undefined) {
-      this.log.hardState = this.log.durableHardState = { term: snapshot.senderReplica, vote: 0, commitIndex: 0 }
+      this.log.write([], { term: snapshot.senderTerm, vote: 0, commitIndex: 0 })
+      this.log.syncNext()
     } else if (!this.#group.tryBeginRestore(index, term)) return false
     this.#restoring = snapshot
     if (this.#group === undefined) this.finishRestore()
@@ -138,7 +139,7 @@ export class VirtualReplica {
 
   /** Installation may begin once the snapshot's term is durable. */
   get mayInstall(): boolean {
-    return this.isRestoring && this.log.durableHardState.term >= this.#restoring!.applied.at(-1)!.term
+    return this.isRestoring && this.log.durable.hardState.term >= this.#restoring!.applied.at(-1)!.term
   }
 
   finishRestore(): void {
