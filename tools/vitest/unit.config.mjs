@@ -5,7 +5,11 @@ import { SlowestFirstSequencer } from './slowest-first.mjs'
 import { sourceAliases } from './source-aliases.mjs'
 import { TAGS } from './tags.mjs'
 
-const ALL = ['packages/*/src/**/*.test.{ts,tsx}', '{tools,bench}/**/*.test.mjs']
+const ALL = [
+  'packages/*/src/**/*.test.{ts,tsx}',
+  'packages/raft-core/examples/*.test.ts',
+  '{tools,bench}/**/*.test.mjs',
+]
 /**
  * `npm test` runs the tests of the five parts in `packages/README.md`, unless they are slow.
  * `npm run check` adds the other files that are not slow.
