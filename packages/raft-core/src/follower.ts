@@ -22,7 +22,7 @@ export function onAppendRequest(state: RaftState, request: AppendRequest): void 
   if (log.termAt(prevIndex) !== prevTerm) {
     const hintIndex = log.findByTerm(prevIndex, prevTerm)
     const hintTerm = log.termAt(hintIndex) ?? 0
-    state.send(appendReply(state, from, false, prevIndex, hintIndex, hintTerm))
+    state.send(appendReply(state, from, false, prevIndex, { hintIndex, hintTerm }))
     return
   }
   const lastNewIndex = prevIndex + entries.length
@@ -52,7 +52,7 @@ export function onHeartbeat(state: RaftState, heartbeat: Heartbeat): void {
  * CheckQuorum, this is the only way for a replica whose term is ahead to rejoin the group.
  */
 export function refuseFormerLeader(state: RaftState, from: ReplicaId): void {
-  state.send(appendReply(state, from, false, 0, 0, 0))
+  state.send(appendReply(state, from, false, 0))
 }
 
 function follow(state: RaftState, leader: ReplicaId): void {
@@ -93,16 +93,17 @@ export function acceptAfterSync(state: RaftState, to: ReplicaId, index: LogIndex
     if (last.index >= index) return
     waiting.pop()
   }
-  state.sendAfterSync(appendReply(state, to, true, index, 0, 0))
+  state.sendAfterSync(appendReply(state, to, true, index))
 }
+
+const NO_HINT = { hintIndex: 0, hintTerm: 0 }
 
 function appendReply(
   state: RaftState,
   to: ReplicaId,
   accepted: boolean,
   index: LogIndex,
-  hintIndex: LogIndex,
-  hintTerm: number,
+  { hintIndex, hintTerm } = NO_HINT,
 ): AppendReply {
   return { kind: 'append-reply', from: state.id, to, term: state.term, accepted, index, hintIndex, hintTerm }
 }
