@@ -19,7 +19,7 @@ const pure = [
   'rpc',
   'timestamps',
   'range-operations',
-  'cluster',
+  'placement',
   'replicas',
   'router',
   'watch',

@@ -41,10 +41,10 @@ const followStopMs = valueIn('cordillera/backup-commands', 'STOP_MS')
 const silentLeaderMs = valueIn('rpc/leader-tracker', 'SILENT_LEADER_MS')
 const slowSyncMs = valueIn('replicas/store-health', 'slowSyncMs')
 const handoverMs = valueIn('node/leader-reachability', 'HANDOVER_MS')
-const leaderSearchMs = valueIn('range-operations/range-splitting', 'LEADER_SEARCH = { timeoutMs')
+const leaderSearchMs = valueIn('range-operations/range-splitter', 'LEADER_SEARCH = { timeoutMs')
 const snapshotSilenceMs = valueIn('replicas/snapshot-sender', 'IDLE_TIMEOUT_MS')
-const abandonedMs = valueIn('range-operations/abandoned-transactions', 'ABANDONED_MS')
-const conflictWaitMs = valueIn('placement/driver-commands', 'CONFLICT_WAIT_MS')
+const abandonedMs = valueIn('range-operations/abandoned-transaction-resolver', 'ABANDONED_MS')
+const conflictWaitMs = valueIn('placement/admin-command-handler', 'CONFLICT_WAIT_MS')
 const reporterSilenceMs = valueIn('timestamps/safe-point-calculator', 'SILENT_EMPTY_MS')
 const watchProgressMs = valueIn('server/watch-query', 'DEFAULT_PROGRESS_MS')
 /** The default of `docker stop`. */
@@ -130,7 +130,7 @@ const ORDERS = {
     ['the search for a leader does not time out a split', leaderSearchMs, commandMs],
     [
       'a command waits until a cancelled operator has ended its attempt',
-      valueIn('placement/operators', 'ATTEMPT_MS'),
+      valueIn('placement/operator-controller', 'ATTEMPT_MS'),
       conflictWaitMs,
     ],
     ['a command reports a conflict before its call times out', conflictWaitMs, commandMs],
@@ -142,7 +142,7 @@ const ORDERS = {
     ],
     [
       'the console waits for both forecasts of a plan',
-      2 * valueIn('placement/planner', 'FORECAST_MS_MAX'),
+      2 * valueIn('placement/rebalance-planner', 'FORECAST_MS_MAX'),
       valueIn('console/force', 'PLANNED_TIMEOUT_MS'),
     ],
   ],

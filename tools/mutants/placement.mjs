@@ -198,7 +198,7 @@ export const placementMutants = [
     name: 'busy-range-is-copied-whole',
     row: 'rule: a busy range splits before it is copied',
     file: 'packages/placement/src/rules/decide.ts',
-    find: "yield* this.#ask('split', chooseEarlyLoadSplit)",
+    find: "yield* this.#runRule('split', chooseEarlyLoadSplit)",
     put: '',
     test: 'packages/placement/src/rules/scale-out',
     title: 'splits before it is copied',

@@ -15,8 +15,8 @@ import {
 } from '@cordillera/base'
 import {
   type AccessControlTable,
-  type ConfigCalls,
-  configCalls,
+  type ConfigRpcs,
+  configRpcs,
   NodeIdAllocator,
   type PlacementClient,
   type PlacementDriver,
@@ -449,10 +449,10 @@ export class CordilleraNode {
     return (await this.#opened.stateStore.sizes.sizeOf(span)).bytes
   }
 
-  get config(): ConfigCalls {
+  get config(): ConfigRpcs {
     const { clusterId, nodeId } = this.identity
     const nodeCount = (): number => this.#members.nodeIds().length
-    return configCalls(clusterId, (call, request) => this.#rpc.call(nodeId, call, request), nodeCount)
+    return configRpcs(clusterId, (call, request) => this.#rpc.call(nodeId, call, request), nodeCount)
   }
 
   get watchHistoryMs(): number {

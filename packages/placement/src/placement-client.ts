@@ -58,18 +58,18 @@ export class PlacementClient {
   }
 
   async startOperator(request: OperatorRequest): Promise<OperatorInfo> {
-    const record = await this.ask(commands.start, request)
+    const record = await this.call(commands.start, request)
     // A drain often deposes the driver, which may store the next command after its successor has
     // read the table. Asking for that operator makes the successor judge later commands by it.
     if (!('rangeId' in request))
-      await this.ask(commands.await, { operatorId: record.operatorId, timeoutMs: 0 }).catch(ignoreCoded)
+      await this.call(commands.await, { operatorId: record.operatorId, timeoutMs: 0 }).catch(ignoreCoded)
     return describeOperator(record)
   }
 
   /** Always asks the driver, but returns the same array for as long as nothing has changed. */
   async operators(): Promise<readonly OperatorInfo[]> {
     const known = this.#lastList
-    const changed = await this.ask(commands.list, known?.fingerprint ?? null)
+    const changed = await this.call(commands.list, known?.fingerprint ?? null)
     if (changed === null) return known?.operators ?? []
     this.#lastList = { fingerprint: changed.fingerprint, operators: changed.records.map(describeOperator) }
     return this.#lastList.operators
@@ -80,7 +80,7 @@ export class PlacementClient {
     const deadlineMs = clock.now() + timeoutMs
     for (;;) {
       const leftMs = Math.max(0, deadlineMs - clock.now())
-      const operator = await this.ask(commands.await, { operatorId, timeoutMs: Math.min(leftMs, AWAIT_ROUND_MS) })
+      const operator = await this.call(commands.await, { operatorId, timeoutMs: Math.min(leftMs, AWAIT_ROUND_MS) })
       if (operator.state !== 'running' || leftMs === 0) return describeOperator(operator)
     }
   }
@@ -88,7 +88,7 @@ export class PlacementClient {
   /** Asks the driver for round after round. False if the scatter has not ended by the deadline. */
   async scatter(request: ScatterRequest, deadlineMs: number): Promise<boolean> {
     const { clock } = this.#deps
-    for (let startMs = clock.now(); !(await this.ask(commands.scatter, request)); startMs = clock.now()) {
+    for (let startMs = clock.now(); !(await this.call(commands.scatter, request)); startMs = clock.now()) {
       if (clock.now() >= deadlineMs) return false
       // A round over thousands of ranges holds up the oracle, so slow rounds come less often.
       await sleep(clock, Math.min(SCATTER_PAUSE_MS_MAX, Math.max(2 * PAUSE_MS, 10 * (clock.now() - startMs))))
@@ -97,13 +97,13 @@ export class PlacementClient {
   }
 
   async cancelOperator(operatorId: number): Promise<OperatorInfo> {
-    return describeOperator(await this.ask(commands.cancel, operatorId))
+    return describeOperator(await this.call(commands.cancel, operatorId))
   }
 
   /** The current verdict of each rule, then the range's operators, newest first. */
   async explain(rangeId: RangeId): Promise<RangeExplanation> {
     await this.#deps.operations.finder.require(rangeId)
-    const [rules, all] = await Promise.all([this.ask(commands.explain, rangeId), this.operators()])
+    const [rules, all] = await Promise.all([this.call(commands.explain, rangeId), this.operators()])
     const at = isoTime(this.#deps.clock.wallMs())
     const now = rules.map(({ kind, verdict, code, detail }): RangeDecision => {
       const upperCode = code.toUpperCase().replaceAll('-', '_')
@@ -122,7 +122,7 @@ export class PlacementClient {
   async stopObstacle(nodeId: NodeId = this.#deps.rpc.self): Promise<string | undefined> {
     const unavailability = await this.#deps.safeStop.unavailability()
     try {
-      return (await this.ask(commands.stopObstacle, { nodeId, ...unavailability })).obstacle ?? undefined
+      return (await this.call(commands.stopObstacle, { nodeId, ...unavailability })).obstacle ?? undefined
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       return `cannot tell whether every range would keep a majority: ${error.message}`
@@ -145,7 +145,7 @@ export class PlacementClient {
   async setSettings(patch: SettingsPatch): Promise<ClusterSettings> {
     const changed = await changeSettings(this.#deps.table, patch)
     // The driver polls the settings. Make it read them now, so that it stops using the old ones.
-    await this.ask(commands.refresh, null).catch(ignoreCoded)
+    await this.call(commands.refresh, null).catch(ignoreCoded)
     return changed
   }
 
@@ -173,7 +173,7 @@ export class PlacementClient {
    */
   async recoverRange(rangeId: RangeId, acceptDataLoss: boolean, fingerprint?: string): Promise<OperatorInfo> {
     if (rangeId !== SYSTEM_RANGE_ID) {
-      return describeOperator(await this.ask(commands.recover, { rangeId, acceptDataLoss, fingerprint }))
+      return describeOperator(await this.call(commands.recover, { rangeId, acceptDataLoss, fingerprint }))
     }
     // Operators live in the system range, so this one is recorded only after the recovery.
     const { systemRange } = this.#deps.operations.recovery
@@ -182,7 +182,7 @@ export class PlacementClient {
       throw new CordilleraError('BAD_REQUEST', { detail: `${detail} ${warning}` })
     }
     const version = await systemRange.recover(fingerprint)
-    return describeOperator(await this.ask(commands.systemRecovered, { version }))
+    return describeOperator(await this.call(commands.systemRecovered, { version }))
   }
 
   /** Says what a recovery of each range may lose. It changes nothing, and needs no driver. */
@@ -217,16 +217,16 @@ export class PlacementClient {
     return [...first, ...(await Promise.all(ranges.filter(({ rangeId }) => rangeId !== SYSTEM_RANGE_ID).map(recover)))]
   }
 
-  ask<Request, Reply>(call: RpcMethod<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {
+  call<Request, Reply>(method: RpcMethod<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {
     const { rpc, operations } = this.#deps
     let detail = 'the placement driver could not be reached in time'
     return operations.leaders.search<Reply>({
       rangeId: SYSTEM_RANGE_ID,
-      timeoutMs: call.timeoutMs ?? COMMAND_MS,
+      timeoutMs: method.timeoutMs ?? COMMAND_MS,
       pauseMs: PAUSE_MS,
-      ask: (node) =>
-        rpc.call(node, call, request).catch((error) => {
-          if (!isRetryable(error, call)) throw error
+      callNode: (node) =>
+        rpc.method(node, method, request).catch((error) => {
+          if (!isRetryable(error, method)) throw error
           if (error.message !== NOT_HERE) detail = error.message
           return 'not-leader'
         }),
@@ -235,8 +235,8 @@ export class PlacementClient {
   }
 }
 
-function isRetryable(error: unknown, call: RpcMethod<unknown, unknown>): boolean {
+function isRetryable(error: unknown, method: RpcMethod<unknown, unknown>): boolean {
   // Never repeat a command that may already have started an operator.
-  if (hasCode(error, 'OUTCOME_UNKNOWN')) return call !== commands.start && call !== commands.recover
+  if (hasCode(error, 'OUTCOME_UNKNOWN')) return method !== commands.start && method !== commands.recover
   return isInterruption(error)
 }

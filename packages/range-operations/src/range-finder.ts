@@ -122,7 +122,7 @@ export class RangeFinder {
 
   async #search(cached: Descriptor | undefined): Promise<void> {
     if (cached === undefined) return this.refresh()
-    const asked = this.#ask(RANGE, cached.rangeId, this.nodesOf(cached.rangeId))
+    const asked = this.#callNodes(RANGE, cached.rangeId, this.nodesOf(cached.rangeId))
     const known = (await waitAtMost(this.#deps.clock, OWN_NODES_MS, asked)) ?? []
     // After a split, the range's leader describes only the first part.
     if (!this.#isCurrent(known) || newestOf(known)!.end !== cached.end) await this.refresh()
@@ -184,13 +184,13 @@ export class RangeFinder {
    */
   async fetchCached(spans: readonly Span[], nodes: Iterable<NodeId> = this.#deps.nodes()): Promise<void> {
     const { rpc, router } = this.#deps
-    const ask = async (node: NodeId) => router.learn((await rpc.tryCall(node, CACHED_RANGES, spans)) ?? [])
-    await Promise.all(this.#others(nodes).map(ask))
+    const callNode = async (node: NodeId) => router.learn((await rpc.tryCall(node, CACHED_RANGES, spans)) ?? [])
+    await Promise.all(this.#others(nodes).map(callNode))
   }
 
   /** Asks other nodes for descriptors that survive a power loss. Use it before giving up a replica. */
   fetchDurable(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<KnownDescriptor[]> {
-    return this.#ask(DURABLE_RANGE, rangeId, this.#others(nodes))
+    return this.#callNodes(DURABLE_RANGE, rangeId, this.#others(nodes))
   }
 
   #cachedRanges(spans: readonly Span[]): Descriptor[] {
@@ -229,9 +229,9 @@ export class RangeFinder {
   /** Asks the nodes of the likely range, and all others only if their replies leave a doubt. */
   async #locate<Request>(call: Lookup<Request>, request: Request, likely: RangeId): Promise<Descriptor | undefined> {
     const near = this.nodesOf(likely)
-    const known = await this.#ask(call, request, near)
+    const known = await this.#callNodes(call, request, near)
     const far = this.#isCurrent(known) ? [] : [...this.#deps.nodes()].filter((node) => !near.includes(node))
-    return newestOf([...known, ...(await this.#ask(call, request, far))])
+    return newestOf([...known, ...(await this.#callNodes(call, request, far))])
   }
 
   /**
@@ -247,7 +247,7 @@ export class RangeFinder {
   }
 
   /** The router learns each reply as it arrives, so that a slow node does not delay routing. */
-  async #ask<Request>(call: Lookup<Request>, request: Request, nodes: readonly NodeId[]): Promise<Described[]> {
+  async #callNodes<Request>(call: Lookup<Request>, request: Request, nodes: readonly NodeId[]): Promise<Described[]> {
     const { rpc, router } = this.#deps
     const asked = nodes.map(async (node) => {
       const reply = await rpc.tryCall(node, call, request)

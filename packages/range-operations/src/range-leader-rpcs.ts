@@ -39,7 +39,7 @@ interface LeaderSearch<Reply> {
   readonly timeoutMs: number
   /** The pause after each pass over the range's nodes. */
   readonly pauseMs: number
-  ask(node: NodeId): Promise<Reply | Undecided>
+  callNode(node: NodeId): Promise<Reply | Undecided>
   timeoutDetail(last: Undecided): string
 }
 
@@ -95,7 +95,7 @@ export class RangeLeaderRpcs {
       rangeId,
       timeoutMs,
       pauseMs: STEP_PAUSE_MS,
-      ask: async (node) => (await this.#deps.rpc.tryCall(node, step, request)) ?? 'not-leader',
+      callNode: async (node) => (await this.#deps.rpc.tryCall(node, step, request)) ?? 'not-leader',
       timeoutDetail: (last) => {
         if (last === 'copying') return `range ${rangeId} is being copied to its new replica`
         return last === 'running' ? `range ${rangeId} has not finished "${step.name}" yet` : noLeaderAnswers(rangeId)
@@ -108,14 +108,14 @@ export class RangeLeaderRpcs {
    * `UNAVAILABLE` after the timeout. The request may still take effect after that. The error has
    * `details.isCopying` if that was the leader's last reply.
    */
-  async search<Reply>({ rangeId, timeoutMs, pauseMs, ask, timeoutDetail }: LeaderSearch<Reply>): Promise<Reply> {
+  async search<Reply>({ rangeId, timeoutMs, pauseMs, callNode, timeoutDetail }: LeaderSearch<Reply>): Promise<Reply> {
     const { rpc, finder, clock } = this.#deps
     const deadlineMs = clock.now() + timeoutMs
     for (;;) {
       let status: Undecided = 'not-leader'
       for (const node of finder.nodesOf(rangeId)) {
         if (!rpc.canReach(node)) continue
-        const reply = await ask(node)
+        const reply = await callNode(node)
         if (reply !== 'running' && reply !== 'copying' && reply !== 'not-leader') return reply
         status = reply as Undecided
         if (status !== 'not-leader') break

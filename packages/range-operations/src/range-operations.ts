@@ -42,7 +42,7 @@ export class RangeOperations {
 
     this.finder = new RangeFinder(deps)
     this.leaders = new RangeLeaderRpcs({ ...deps, finder: this.finder })
-    const replicaIds = shareReplicaIds(allocator('replica', deps.firstReplicaId), deps.calls, this.finder)
+    const replicaIds = shareReplicaIds(allocator('replica', deps.firstReplicaId), deps.rpc, this.finder)
     const shared = { ...deps, finder: this.finder, leaders: this.leaders, replicaIds }
     this.splitter = new RangeSplitter(shared)
     this.merger = new RangeMerger(shared)

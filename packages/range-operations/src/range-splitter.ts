@@ -70,7 +70,7 @@ export class RangeSplitter {
     const { key } = await leaders.search<{ key: Key | null }>({
       rangeId,
       ...LEADER_SEARCH,
-      ask: async (node) => (await rpc.tryCall(node, MIDDLE_KEY, rangeId)) ?? 'not-leader',
+      callNode: async (node) => (await rpc.tryCall(node, MIDDLE_KEY, rangeId)) ?? 'not-leader',
       timeoutDetail: () => noLeaderAnswers(rangeId),
     })
     return key ?? undefined

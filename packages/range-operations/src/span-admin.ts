@@ -116,8 +116,8 @@ export class SpanAdminClient {
   }
 
   /** Asks all nodes until their parts cover the span, and adds up the sizes. */
-  #callLeaders(span: KeySpan, deadlineMs: number, ask: (node: NodeId) => Promise<readonly MeasuredPart[]>) {
-    const tryCall = (node: NodeId) => ask(node).catch((error) => (isDenial(error) ? Promise.reject(error) : []))
+  #callLeaders(span: KeySpan, deadlineMs: number, callNode: (node: NodeId) => Promise<readonly MeasuredPart[]>) {
+    const tryCall = (node: NodeId) => callNode(node).catch((error) => (isDenial(error) ? Promise.reject(error) : []))
     return retry(this.#deps, { pauseMs: PAUSE_MS, deadlineMs }, async () => {
       const measured = await Promise.all(Array.from(this.#deps.nodes(), tryCall))
       const bytes = sumOf(measured.flat(), span)

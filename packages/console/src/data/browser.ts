@@ -34,7 +34,7 @@ export function setParams(changes: Params): void {
 }
 
 const prefersDark = matchMedia('(prefers-color-scheme: dark)')
-export const prefersStillness = matchMedia('(prefers-reduced-motion: reduce)')
+export const prefersReducedMotion = matchMedia('(prefers-reduced-motion: reduce)')
 export const isDark = createStore(false)
 
 function applyTheme(): void {

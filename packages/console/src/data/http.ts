@@ -3,7 +3,7 @@ import { type Params, withParams } from './browser.js'
 import { createStore } from './store.js'
 
 /** The server's own error. Without an answer, `code` is `NO_ANSWER` and `status` is 0. */
-export class RequestError extends Error {
+export class ApiRequestError extends Error {
   readonly code: string
   readonly status: number
 
@@ -38,7 +38,7 @@ export function setToken(token: string | null): void {
   location.reload()
 }
 
-/** Sends one request, and never retries it. Throws a {@link RequestError}. */
+/** Sends one request, and never retries it. Throws a {@link ApiRequestError}. */
 export async function send(path: string, options: RequestOptions = {}): Promise<Response> {
   const { params, headers, signal = AbortSignal.timeout(TIMEOUT_MS), ...rest } = options
   const token = readToken()
@@ -51,14 +51,14 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
     cache: 'no-store',
   }).catch(() => {
     const outcome = (options.method ?? 'GET') === 'GET' ? '' : '; the change may have taken effect'
-    throw new RequestError({ code: 'NO_ANSWER', status: 0, detail: `the node did not answer${outcome}` })
+    throw new ApiRequestError({ code: 'NO_ANSWER', status: 0, detail: `the node did not answer${outcome}` })
   })
   if (response.headers.has('Cordillera-Demo')) isDemo.set(true)
   if (response.ok) return response
   // A proxy may answer with something other than a problem document.
   const problem: Partial<Problem> | null = await response.json().catch(() => null)
   const { status } = response
-  throw new RequestError({ code: 'NO_ANSWER', detail: `the answer had status ${status}`, ...problem, status })
+  throw new ApiRequestError({ code: 'NO_ANSWER', detail: `the answer had status ${status}`, ...problem, status })
 }
 
 export async function getJson<T>(path: string, params: Params = {}, timeoutMs = TIMEOUT_MS): Promise<T> {

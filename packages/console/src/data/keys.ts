@@ -4,7 +4,7 @@ import { type Bytes, fromArray, fromBase64url, toArray, toBase64url } from '../m
 import { KEYS_PER_SCAN, type Listing, listFolder } from '../model/key-tree.js'
 import type { Keyspace } from '../model/spans.js'
 import { isHidden, isPaused, withParams } from './browser.js'
-import { getJson, RequestError, send } from './http.js'
+import { ApiRequestError, getJson, send } from './http.js'
 import { queryClient } from './queries.js'
 
 export interface Entry {
@@ -62,7 +62,7 @@ export async function readEntry(keyspace: Keyspace, key: Bytes, wantsLarge: bool
     const expiresAt = Number(headers.get('Expires-At')) || undefined
     return { version: `${headers.get('ETag')}`.replace(/\D/g, ''), expiresAt, size: value?.length ?? length, value }
   } catch (error) {
-    if (error instanceof RequestError && error.code === 'KEY_NOT_FOUND') return null
+    if (error instanceof ApiRequestError && error.code === 'KEY_NOT_FOUND') return null
     throw error
   }
 }

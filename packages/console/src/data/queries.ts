@@ -3,7 +3,7 @@ import { QueryCache, QueryClient, type UseQueryResult, useQuery } from '@tanstac
 import { createContext, useContext, useState } from 'react'
 import { type Cluster, clusterOf } from '../model/cluster.js'
 import { isPaused, type Params } from './browser.js'
-import { getJson, RequestError } from './http.js'
+import { ApiRequestError, getJson } from './http.js'
 
 export const WHOAMI_PATH = '/v1/whoami'
 
@@ -12,7 +12,7 @@ export const queryClient: QueryClient = new QueryClient({
   queryCache: new QueryCache({
     // A revoked token leads back to the login, and a lost role hides its pages.
     onError(error, { queryKey: [path] }) {
-      if (error instanceof RequestError && [401, 403].includes(error.status) && path !== WHOAMI_PATH)
+      if (error instanceof ApiRequestError && [401, 403].includes(error.status) && path !== WHOAMI_PATH)
         void queryClient.invalidateQueries({ queryKey: [WHOAMI_PATH] }, { cancelRefetch: false })
     },
   }),

@@ -14,7 +14,7 @@ type MapColors = Record<'muted' | 'line-strong' | 'critical' | 'warning' | 'idle
 
 export const mapColors = (): MapColors => colorsOf('muted', 'line-strong', 'critical', 'warning', 'idle')
 
-export interface Look {
+export interface TileStyle {
   readonly colors: MapColors
   readonly rowHeight: number
   /** The load that has the brightest colour. */
@@ -28,7 +28,7 @@ const gapOf = (width: number): number => (width >= 24 ? 4 : width >= 9 ? 2 : wid
 export function paintHead(
   context: CanvasRenderingContext2D,
   columns: readonly Column[],
-  { colors, top, narrowest }: Look,
+  { colors, top, narrowest }: TileStyle,
 ): void {
   const peak = Math.max(top / 10, ...columns.map(({ load }) => load))
   const gap = gapOf(narrowest)
@@ -57,7 +57,7 @@ export function paintHead(
 export function paintTile(
   context: CanvasRenderingContext2D,
   tile: Tile,
-  { colors, rowHeight, top, narrowest }: Look,
+  { colors, rowHeight, top, narrowest }: TileStyle,
 ): void {
   const { role, state, load } = tile
   const gap = gapOf(narrowest)

@@ -8,7 +8,7 @@ import {
   useRef,
   useState,
 } from 'react'
-import { clearCanvas, isDark, prefersStillness, route, setParams, useWidth } from '../data/browser.js'
+import { clearCanvas, isDark, prefersReducedMotion, route, setParams, useWidth } from '../data/browser.js'
 import { type Cluster, nodeStatus, RANGE_STATES } from '../model/cluster.js'
 import { formatBytes, formatRate, plural } from '../model/format.js'
 import { scaleTop } from '../model/load-scale.js'
@@ -130,7 +130,7 @@ function Tiles({
       cluster.members.map(({ nodeId }) => nodeId),
     )
     const origins =
-      tiles.length > MOVING_TILES_MAX || prefersStillness.matches ? tiles : originsOf(painted.current, tiles)
+      tiles.length > MOVING_TILES_MAX || prefersReducedMotion.matches ? tiles : originsOf(painted.current, tiles)
     const isMoving = origins.some(
       ({ x, width, row }, i) => x !== tiles[i]!.x || width !== tiles[i]!.width || row !== tiles[i]!.row,
     )

@@ -1,7 +1,7 @@
 import type { Heat } from '@cordillera/api'
 import { overlaps, type Span } from './spans.js'
 
-export type Measure = 'all' | 'reads' | 'writes'
+export type HeatMeasure = 'all' | 'reads' | 'writes'
 
 /** Keys and times, not rows and columns, because those differ from one answer to the next. */
 export interface HeatZoom extends Span {
@@ -19,7 +19,7 @@ export interface HeatGrid {
   readonly peak: number
 }
 
-export function gridOf(heat: Heat, measure: Measure, zoom?: HeatZoom): HeatGrid {
+export function gridOf(heat: Heat, measure: HeatMeasure, zoom?: HeatZoom): HeatGrid {
   const spans = heat.rows.map((start, i): Span => ({ start, end: heat.rows[i + 1] ?? null }))
   const rows = [...spans.keys()].filter((row) => zoom === undefined || overlaps(spans[row]!, zoom))
   const isShown = (ms: number): boolean => zoom === undefined || (ms >= zoom.fromMs && ms <= zoom.toMs)

@@ -60,7 +60,7 @@ export async function listFolder(
 const LOCK_HEADER = /^\{"ttlMs":(\d+),"ticket":(\d+),"broken":(true|false)\}\n/
 
 /** A place in the queue of a lock. */
-export interface LockPlace {
+export interface LockQueueEntry {
   readonly keyspace: Bytes
   readonly name: Bytes
   readonly id: Bytes
@@ -73,7 +73,7 @@ export interface LockPlace {
 }
 
 /** Reads a place in the queue of a lock. Returns undefined for anything else. */
-export function tryReadLock(key: Bytes, value: Bytes, version: string): LockPlace | undefined {
+export function tryReadLock(key: Bytes, value: Bytes, version: string): LockQueueEntry | undefined {
   const [keyspace, name, id] = key.split('\x00')
   const [header, ttlMs, ticket, broken] = LOCK_HEADER.exec(value) ?? []
   if (keyspace === undefined || name === undefined || id === undefined || header === undefined) return undefined

@@ -23,7 +23,7 @@ const ORDERS = {
   writes: (range) => -(range.writes ?? -1),
   load: (range) => -range.load,
 } satisfies Record<string, (range: Range) => number>
-export type Order = keyof typeof ORDERS
+export type RangeOrder = keyof typeof ORDERS
 
 /** The keyspaces that the bounds of the ranges name. */
 export function keyspacesOf(ranges: readonly Range[]): Keyspace[] {
@@ -48,7 +48,7 @@ export function selectRanges(ranges: readonly Range[], params: URLSearchParams):
       (!params.has('attention') || range.state !== 'ok'),
   )
   const sort = params.get('sort') ?? ''
-  const rank: (range: Range) => number = ORDERS[Object.hasOwn(ORDERS, sort) ? (sort as Order) : 'load']
+  const rank: (range: Range) => number = ORDERS[Object.hasOwn(ORDERS, sort) ? (sort as RangeOrder) : 'load']
   selected.sort((a, b) => rank(a) - rank(b))
   return params.has('reverse') ? selected.reverse() : selected
 }

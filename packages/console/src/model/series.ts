@@ -1,6 +1,6 @@
 import type { MetricHistory } from '@cordillera/api'
 
-export type Values = readonly (number | null)[]
+export type SeriesValues = readonly (number | null)[]
 
 /** As long as a node keeps its samples. */
 const KEPT_MS = 6 * 3_600_000
@@ -28,7 +28,7 @@ export async function updateHistory(
 }
 
 /** Adds up all series of a metric, whatever their labels. */
-export function sumOf({ timesMs, series }: MetricHistory, metric: string): Values {
+export function sumOf({ timesMs, series }: MetricHistory, metric: string): SeriesValues {
   const parts = series.filter(({ name }) => name.split('{')[0] === metric)
   return timesMs.map((_, i) =>
     parts.reduce<number | null>((sum, { values }) => (values[i] == null ? sum : (sum ?? 0) + values[i]), null),
@@ -36,7 +36,7 @@ export function sumOf({ timesMs, series }: MetricHistory, metric: string): Value
 }
 
 /** The growth of a counter per second. It is unknown at the first sample, and across a restart. */
-export function rateOf(history: MetricHistory, counter: string): Values {
+export function rateOf(history: MetricHistory, counter: string): SeriesValues {
   const totals = sumOf(history, counter)
   return totals.map((now, i) => {
     const before = totals[i - 1]
@@ -46,7 +46,7 @@ export function rateOf(history: MetricHistory, counter: string): Values {
 }
 
 /** The mean of a histogram of seconds within each interval, in milliseconds. */
-export function meanMsOf(history: MetricHistory, histogram: string): Values {
+export function meanMsOf(history: MetricHistory, histogram: string): SeriesValues {
   const [sums, counts] = [rateOf(history, `${histogram}_sum`), rateOf(history, `${histogram}_count`)]
   return sums.map((sum, i) => (sum === null || !counts[i] ? null : (1_000 * sum) / counts[i]))
 }

@@ -11,7 +11,7 @@ import type { Cluster, Tone } from '../model/cluster.js'
 import { capitalize, formatClock, formatDate, formatMs } from '../model/format.js'
 import { Badge, Button, Card, Choice, Empty, Loaded, PageHead, Scroll } from '../parts/basics.js'
 import { CancelDialog, dialog } from '../parts/dialog.js'
-import { OPERATOR_TONES, OperatorEmblem, OperatorTitle, reasonOf } from '../parts/operators.js'
+import { OPERATOR_TONES, OperatorIcon, OperatorTitle, reasonOf } from '../parts/operators.js'
 
 const LEVEL_TONES: Readonly<Record<string, Tone>> = { warn: 'warning', error: 'critical' }
 
@@ -127,7 +127,7 @@ function OperatorRows({ operators, atMs }: { operators: readonly OperatorInfo[];
         const startedMs = Date.parse(operator.startedAt)
         return (
           <li key={operatorId}>
-            <OperatorEmblem operator={operator} />
+            <OperatorIcon operator={operator} />
             <div className="grow">
               <OperatorTitle operator={operator} />
               <p className="muted">

@@ -5,13 +5,13 @@ import { clearCanvas, colorsOf, isDark, route, setParams, useWidth } from '../da
 import { SLOW_POLL_MS, usePoll } from '../data/queries.js'
 import type { Cluster, Range } from '../model/cluster.js'
 import { formatClock, formatRate } from '../model/format.js'
-import { gridOf, type HeatGrid, type HeatZoom, hottestRows, type Measure } from '../model/heat-grid.js'
+import { gridOf, type HeatGrid, type HeatMeasure, type HeatZoom, hottestRows } from '../model/heat-grid.js'
 import { heatColor, heatOf, scaleTop } from '../model/load-scale.js'
 import { indexOfKey, type Span, showBounds, spanLabel, spanParam, tryParseSpan } from '../model/spans.js'
 import { Badge, Button, Card, Choice, Empty, Loaded, Notice, PageHead, Scroll } from '../parts/basics.js'
 import { Bounds, IdLink, LoadScale } from '../parts/cluster-parts.js'
 
-const MEASURES: readonly Measure[] = ['all', 'reads', 'writes']
+const MEASURES: readonly HeatMeasure[] = ['all', 'reads', 'writes']
 const HEIGHT = 420
 const KEY_LABELS_MAX = 18
 const TIME_LABEL_WIDTH = 80
@@ -72,7 +72,7 @@ export function HeatmapPage({ cluster }: { cluster: Cluster }) {
           ) : (
             <>
               <div className="card">
-                <Picture cluster={cluster} grid={grid} unit={unit} />
+                <HeatmapCanvas cluster={cluster} grid={grid} unit={unit} />
                 <footer className="card-foot">
                   <span className="heat-help">
                     Drag to zoom, or use the arrow keys, + and −. Click to open the range. Hatched times have no sample.
@@ -94,7 +94,7 @@ interface Cell {
   readonly row: number
 }
 
-function Picture({ cluster, grid, unit }: { cluster: Cluster; grid: HeatGrid; unit: string }) {
+function HeatmapCanvas({ cluster, grid, unit }: { cluster: Cluster; grid: HeatGrid; unit: string }) {
   const { rows, columns, timesMs } = grid
   const canvas = useRef<HTMLCanvasElement>(null)
   const box = useRef<HTMLDivElement>(null)

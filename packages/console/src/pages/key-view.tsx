@@ -20,7 +20,7 @@ import {
 } from '../model/bytes.js'
 import { tryMsgpackJson, tryTupleText } from '../model/encodings.js'
 import { formatBytes, formatDate, formatMs } from '../model/format.js'
-import { LOCKS_KEYSPACE, type LockPlace, tryReadLock } from '../model/key-tree.js'
+import { LOCKS_KEYSPACE, type LockQueueEntry, tryReadLock } from '../model/key-tree.js'
 import { ETCD_KEYSPACES, mayWrite } from '../model/rights.js'
 import type { Keyspace } from '../model/spans.js'
 import { BadEscape } from '../parts/bad-escape.js'
@@ -107,7 +107,7 @@ export function KeyView({ keyspace, entryKey }: KeyProps) {
   )
 }
 
-function Facts(props: { entry: Entry; tuple: string | undefined; lock: LockPlace | undefined; isEtcd: boolean }) {
+function Facts(props: { entry: Entry; tuple: string | undefined; lock: LockQueueEntry | undefined; isEtcd: boolean }) {
   const { entry, tuple, lock, isEtcd } = props
   const facts = {
     ...(tuple && { 'Key as a tuple': tuple }),

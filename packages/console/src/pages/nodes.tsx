@@ -15,12 +15,12 @@ import {
   formatRate,
   UNKNOWN,
 } from '../model/format.js'
-import { meanMsOf, rateOf, sumOf, updateHistory, type Values } from '../model/series.js'
-import { Badge, Button, Choice, Emblem, Empty, Field, Loaded, PageHead, Stat } from '../parts/basics.js'
+import { meanMsOf, rateOf, type SeriesValues, sumOf, updateHistory } from '../model/series.js'
+import { Badge, Button, Choice, Empty, Field, IconBadge, Loaded, PageHead, Stat } from '../parts/basics.js'
 import { Chart } from '../parts/chart.js'
 import { ConsoleLink, Findings } from '../parts/cluster-parts.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
-import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force.js'
+import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force-choice.js'
 
 export function NodesPage({ cluster }: { cluster: Cluster }) {
   const machines = cluster.members.filter(({ machine }) => machine === undefined)
@@ -46,7 +46,7 @@ function Machine({ cluster, node }: { cluster: Cluster; node: OverviewNode }) {
   return (
     <section className="card machine">
       <header className="row">
-        <Emblem icon={Server} tone={status.tone} />
+        <IconBadge icon={Server} tone={status.tone} />
         <h2 className="grow">
           <a className="link" href={`#/nodes/${node.nodeId}`}>
             Node {node.nodeId}
@@ -255,7 +255,7 @@ export function NodePage({ cluster, id }: { cluster: Cluster; id: number }) {
 const ofResource = (resource: string) => (history: MetricHistory, metric: string) =>
   sumOf({ ...history, series: history.series.filter(({ name }) => name.includes(`resource="${resource}"`)) }, metric)
 
-type Line = readonly [label: string, metric: string, read: (history: MetricHistory, metric: string) => Values]
+type Line = readonly [label: string, metric: string, read: (history: MetricHistory, metric: string) => SeriesValues]
 
 const CHARTS: readonly (readonly [title: string, format: typeof formatRate, ...lines: Line[]])[] = [
   [

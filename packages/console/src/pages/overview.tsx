@@ -7,7 +7,7 @@ import { type Cluster, healthTone, total } from '../model/cluster.js'
 import { capitalize, formatAge, formatBytes, formatCount, formatMs, formatRate, UNKNOWN } from '../model/format.js'
 import { furthestFromTarget } from '../model/rebalance.js'
 import { MARKS, marksOf, withGaps } from '../model/traffic.js'
-import { Card, Emblem, Empty, Loaded, PageHead, Stat, TONE_ICONS } from '../parts/basics.js'
+import { Card, Empty, IconBadge, Loaded, PageHead, Stat, TONE_ICONS } from '../parts/basics.js'
 import { Chart } from '../parts/chart.js'
 import { Findings } from '../parts/cluster-parts.js'
 import { REBALANCE_PATH, StatusCard } from '../parts/forecast.js'
@@ -41,7 +41,7 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
       <PageHead
         title={TITLES[tone]}
         lead={<span className="sentence">{capitalize(cluster.cluster.health)}</span>}
-        emblem={<Emblem icon={TONE_ICONS[tone]} tone={tone} isLarge />}
+        emblem={<IconBadge icon={TONE_ICONS[tone]} tone={tone} isLarge />}
       />
       {!isMapFirst && findings}
       <dl className="card stats">

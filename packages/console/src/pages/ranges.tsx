@@ -6,7 +6,7 @@ import { route, setParams } from '../data/browser.js'
 import { type Cluster, RANGE_STATES, type Range } from '../model/cluster.js'
 import { formatBytes, formatCount, formatRate, plural } from '../model/format.js'
 import { heatColor, heatOf, scaleTop } from '../model/load-scale.js'
-import { keyspacesOf, type Order, selectRanges } from '../model/range-list.js'
+import { keyspacesOf, type RangeOrder, selectRanges } from '../model/range-list.js'
 import { showKeyspace } from '../model/spans.js'
 import { BadEscape } from '../parts/bad-escape.js'
 import { Badge, Button, Empty, PageHead } from '../parts/basics.js'
@@ -15,7 +15,7 @@ import { Bounds } from '../parts/cluster-parts.js'
 const ROW_HEIGHT = 40
 
 /** The style sheet sets their widths, and hides some on a phone. */
-const COLUMNS: readonly { label: string; order: Order; isNumber?: true }[] = [
+const COLUMNS: readonly { label: string; order: RangeOrder; isNumber?: true }[] = [
   { label: 'Range', order: 'id' },
   { label: 'Keys', order: 'key' },
   { label: 'State', order: 'state' },

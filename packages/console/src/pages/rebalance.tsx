@@ -6,11 +6,11 @@ import { useMe, usePoll } from '../data/queries.js'
 import type { Cluster } from '../model/cluster.js'
 import { Badge, Button, Card, Failure, Field, Loaded, PageHead } from '../parts/basics.js'
 import { Findings } from '../parts/cluster-parts.js'
-import { RunningCopies } from '../parts/copies.js'
 import { dialog } from '../parts/dialog.js'
-import { PLANNED_TIMEOUT_MS } from '../parts/force.js'
-import { REBALANCE_PATH, StatusCard, Work } from '../parts/forecast.js'
+import { PLANNED_TIMEOUT_MS } from '../parts/force-choice.js'
+import { REBALANCE_PATH, RemainingWork, StatusCard } from '../parts/forecast.js'
 import { BarLegend, NodeBars } from '../parts/node-bars.js'
+import { RunningCopies } from '../parts/running-copies.js'
 import { PauseDialog, RecoverDialog, ResumeDialog, ScatterDialog } from './rebalance-actions.js'
 
 export function RebalancePage({ cluster }: { cluster: Cluster }) {
@@ -82,7 +82,7 @@ function Plan() {
         </Button>
       </form>
       {error && <Failure error={error} />}
-      {data && <Work forecast={data} />}
+      {data && <RemainingWork forecast={data} />}
       {data && <NodeBars label="Node in the plan" forecast={data} />}
     </Card>
   )

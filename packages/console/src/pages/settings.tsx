@@ -10,7 +10,7 @@ import { prefixOf } from '../model/rights.js'
 import { Badge, Button, Card, Command, Empty, Loaded, PageHead } from '../parts/basics.js'
 import { Advice, IdLink } from '../parts/cluster-parts.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
-import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force.js'
+import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force-choice.js'
 
 const PATH = '/v1/admin/settings'
 const CHOSEN_PATH = `${PATH}/chosen`

@@ -1,6 +1,6 @@
 import { Check, CircleAlert, Copy, Info, LoaderCircle, type LucideIcon, TriangleAlert } from 'lucide-react'
 import { type ButtonHTMLAttributes, type ReactNode, useEffect, useState } from 'react'
-import { RequestError } from '../data/http.js'
+import { ApiRequestError } from '../data/http.js'
 import type { Tone } from '../model/cluster.js'
 import { capitalize } from '../model/format.js'
 
@@ -100,7 +100,7 @@ export function Badge({ tone, label }: { tone: Tone; label: string }) {
   )
 }
 
-export function Emblem({ icon: Icon, tone, isLarge }: { icon: LucideIcon; tone: Tone; isLarge?: boolean }) {
+export function IconBadge({ icon: Icon, tone, isLarge }: { icon: LucideIcon; tone: Tone; isLarge?: boolean }) {
   return (
     <span className={isLarge ? 'emblem large' : 'emblem'} data-tone={tone}>
       <Icon className={Icon === LoaderCircle ? 'spin' : ''} />
@@ -123,7 +123,7 @@ export function Stat({ label, note, children }: { label: string; note?: string |
 export function Empty(props: { icon: LucideIcon; title: string; action?: ReactNode } & Children) {
   return (
     <div className="empty">
-      <Emblem icon={props.icon} tone="neutral" />
+      <IconBadge icon={props.icon} tone="neutral" />
       <strong>{props.title}</strong>
       <p>{props.children}</p>
       {props.action}
@@ -146,7 +146,7 @@ export function Failure({ error, tone = 'critical' }: { error: Error; tone?: Ton
   return (
     <Notice tone={tone}>
       {capitalize(error.message).replace(/\.?$/, '.')}{' '}
-      {error instanceof RequestError && <code className="toned">{error.code}</code>}
+      {error instanceof ApiRequestError && <code className="toned">{error.code}</code>}
     </Notice>
   )
 }

@@ -2,7 +2,7 @@ import { useLayoutEffect, useRef, useState } from 'react'
 import uPlot from 'uplot'
 import { colorsOf, isDark, useWidth } from '../data/browser.js'
 import { formatBytes, formatClock, formatPercent, formatRate } from '../model/format.js'
-import type { Values } from '../model/series.js'
+import type { SeriesValues } from '../model/series.js'
 import { timeTicks } from '../model/time-axis.js'
 import { type Mark, thinMarks } from '../model/traffic.js'
 import { Card } from './basics.js'
@@ -11,7 +11,7 @@ interface ChartProps {
   readonly title: string
   readonly timesMs: readonly number[]
   /** At most three: solid, dashed and dotted, so that colour is not the only difference. */
-  readonly lines: readonly { readonly label: string; readonly values: Values }[]
+  readonly lines: readonly { readonly label: string; readonly values: SeriesValues }[]
   format(value: number | null | undefined): string
   readonly marks?: readonly Mark[]
 }

@@ -4,7 +4,7 @@ import { splitAdvice } from '../model/cluster.js'
 import { capitalize, formatAge, formatRate } from '../model/format.js'
 import { heatColor } from '../model/load-scale.js'
 import { isSystem, type Span, showBounds } from '../model/spans.js'
-import { CopyButton, Emblem, TONE_ICONS } from './basics.js'
+import { CopyButton, IconBadge, TONE_ICONS } from './basics.js'
 
 /** A finding may concern thousands of ranges, and its links should fit into one line. */
 const LINKS_MAX = 3
@@ -94,7 +94,7 @@ export function Findings({ findings, atMs }: { findings: readonly Finding[]; atM
         const tone = severity === 'info' ? 'neutral' : severity
         return (
           <article key={`${code} ${title}`} data-tone={tone}>
-            <Emblem icon={TONE_ICONS[tone]} tone={tone} />
+            <IconBadge icon={TONE_ICONS[tone]} tone={tone} />
             <div>
               <h2>
                 <span className="unseen">{severity}: </span>

@@ -7,7 +7,7 @@ import { queryClient } from '../data/queries.js'
 import { createStore } from '../data/store.js'
 import { capitalize } from '../model/format.js'
 import { Badge, Button, Command, Failure, Notice } from './basics.js'
-import { OPERATOR_TONES, OperatorEmblem, OperatorTitle } from './operators.js'
+import { OPERATOR_TONES, OperatorIcon, OperatorTitle } from './operators.js'
 
 /** The open dialog. It keeps the props that it was opened with, so it sends the versions shown. */
 export const dialog = createStore<ReactNode>(null)
@@ -31,7 +31,7 @@ export function Modal({ label, className, children }: { label: string; className
   )
 }
 
-export type Started = { readonly operator: OperatorInfo }
+export type StartedAction = { readonly operator: OperatorInfo }
 
 interface ActionProps {
   readonly title: string
@@ -42,7 +42,7 @@ interface ActionProps {
   readonly isDangerous?: boolean
   readonly isReady?: boolean
   /** The dialog follows the operator that this starts, or shows the outcome, or else closes. */
-  run(): Promise<Started | { readonly outcome: string } | undefined>
+  run(): Promise<StartedAction | { readonly outcome: string } | undefined>
   readonly children?: ReactNode
 }
 
@@ -105,7 +105,7 @@ function Progress({ started }: { started: OperatorInfo }) {
   const path = `/v1/admin/operators/${started.operatorId}`
   const { data, error } = useQuery({
     queryKey: [path],
-    queryFn: () => getJson<Started>(path),
+    queryFn: () => getJson<StartedAction>(path),
     initialData: { operator: started },
     enabled: (query) => query.state.data?.operator.state === 'running',
     refetchInterval: FOLLOW_MS,
@@ -116,7 +116,7 @@ function Progress({ started }: { started: OperatorInfo }) {
     <>
       <ul className="list">
         <li>
-          <OperatorEmblem operator={operator} />
+          <OperatorIcon operator={operator} />
           <div className="grow">
             <OperatorTitle operator={operator} />
             <p className="muted">

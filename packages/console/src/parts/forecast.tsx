@@ -30,7 +30,7 @@ export function StatusCard(props: { status: RebalanceStatus; tools?: ReactNode; 
             </span>
             <span className="muted">{plural(movesDone, 'move')} done</span>
           </div>
-          <Work forecast={props.status} />
+          <RemainingWork forecast={props.status} />
         </>
       )}
       {bottleneck && (
@@ -45,7 +45,7 @@ export function StatusCard(props: { status: RebalanceStatus; tools?: ReactNode; 
   )
 }
 
-export function Work({ forecast }: { forecast: Omit<RebalancePlan, 'feasible'> }) {
+export function RemainingWork({ forecast }: { forecast: Omit<RebalancePlan, 'feasible'> }) {
   const { moves, bytes, transfers, durationMsMin, isComplete, blockers } = forecast
   const more = isComplete ? undefined : 'or more'
   return (

@@ -14,7 +14,7 @@ import {
 import { titleOf } from '../model/activity.js'
 import type { Tone } from '../model/cluster.js'
 import { capitalize, formatAge, formatDate } from '../model/format.js'
-import { Emblem } from './basics.js'
+import { IconBadge } from './basics.js'
 import { IdLink } from './cluster-parts.js'
 
 export const OPERATOR_TONES = { running: 'good', done: 'neutral', failed: 'critical', cancelled: 'neutral' } as const
@@ -32,9 +32,9 @@ const STATE_ICONS = { running: LoaderCircle, done: undefined, failed: CircleAler
 export const reasonOf = ({ reason }: OperatorInfo): string =>
   capitalize(reason.replace(/^[a-z-]+: /, '').replace(/: moving from node \d+ to node \d+$/, ''))
 
-export function OperatorEmblem({ operator: { kind, state } }: { operator: OperatorInfo }) {
+export function OperatorIcon({ operator: { kind, state } }: { operator: OperatorInfo }) {
   const tone: Tone = OPERATOR_TONES[state]
-  return <Emblem icon={STATE_ICONS[state] ?? KIND_ICONS[kind] ?? Server} tone={tone} />
+  return <IconBadge icon={STATE_ICONS[state] ?? KIND_ICONS[kind] ?? Server} tone={tone} />
 }
 
 /** Links each range and node that the title names. */
@@ -55,7 +55,7 @@ export function OperatorList({ operators, atMs }: { operators: readonly Operator
         const detail = `${state === 'done' ? '' : `${capitalize(state)} · `}${error?.detail ?? reasonOf(operator)}`
         return (
           <li key={operatorId}>
-            <OperatorEmblem operator={operator} />
+            <OperatorIcon operator={operator} />
             <div className="grow">
               <OperatorTitle operator={operator} />
               <p className="muted clip" title={detail}>

@@ -9,7 +9,7 @@ import { keyspacesOf } from '../model/range-list.js'
 import { mayReadKeys } from '../model/rights.js'
 import { DEFAULT_KEYSPACE, indexOfKey, showKeyspace, storedKey } from '../model/spans.js'
 import { closeDialog, Modal } from '../parts/dialog.js'
-import { placesOf } from './places.js'
+import { menuPagesOf } from './menu-pages.js'
 
 interface Result {
   readonly icon: LucideIcon
@@ -24,7 +24,7 @@ const OF_A_KIND_MAX = 3
 function resultsOf(text: string, me: Whoami, cluster: Cluster | undefined): Result[] {
   const { ranges = [], members = [] } = cluster ?? {}
   const words = text.trim().toLowerCase()
-  const results: Result[] = placesOf(me)
+  const results: Result[] = menuPagesOf(me)
     .filter(({ label }) => label.toLowerCase().startsWith(words))
     .map(({ page, label, icon }) => ({ icon, label, href: `#/${page}` }))
   if (words === '') return results

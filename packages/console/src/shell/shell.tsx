@@ -19,7 +19,7 @@ import { Brand, Button, Empty, Failure, Loaded, Notice, PageHead } from '../part
 import { ConsoleLink, Findings } from '../parts/cluster-parts.js'
 import { closeDialog, dialog } from '../parts/dialog.js'
 import { DemoBar } from './demo-bar.js'
-import { PLACES, placesOf } from './places.js'
+import { MENU_PAGES, menuPagesOf } from './menu-pages.js'
 import { SearchDialog } from './search.js'
 
 const openSearch = (): void => dialog.set(<SearchDialog cluster={queryClient.getQueryData(['overview'])} />)
@@ -53,7 +53,7 @@ export function Shell() {
     main.current!.focus({ preventScroll: true })
   }, [place])
 
-  const label = PLACES.find((one) => one.page === page)?.label ?? 'Not found'
+  const label = MENU_PAGES.find((one) => one.page === page)?.label ?? 'Not found'
   const problems = cluster?.cluster.findings.filter(({ severity }) => severity !== 'info') ?? []
   return (
     <div className="shell">
@@ -66,7 +66,7 @@ export function Shell() {
           <Notice tone="neutral">Updates are paused. This is the state of {formatClock(cluster.atMs)}.</Notice>
         )}
         <div className={cluster && error ? 'stack stale' : 'stack'}>
-          <Contained key={place}>
+          <ErrorBoundary key={place}>
             {page === 'keys' ? (
               <KeysPage />
             ) : cluster ? (
@@ -74,7 +74,7 @@ export function Shell() {
             ) : (
               <NoOverview error={error} />
             )}
-          </Contained>
+          </ErrorBoundary>
         </div>
       </main>
       {/* The titles count seconds, so a screen reader hears only of new kinds of findings. */}
@@ -135,7 +135,7 @@ function Sidebar(props: { cluster: Cluster | undefined; page: string; problemCou
         <kbd aria-hidden>{navigator.userAgent.includes('Mac') ? '⌘ K' : 'Ctrl K'}</kbd>
       </Button>
       <nav className="nav" aria-label="Pages">
-        {placesOf(me).map(({ page, label, icon: Icon }) => (
+        {menuPagesOf(me).map(({ page, label, icon: Icon }) => (
           <a key={page} href={`#/${page}`} aria-current={page === props.page ? 'page' : undefined}>
             <Icon /> {label}
             {counts[page] !== undefined && (
@@ -204,7 +204,7 @@ function NoOverview({ error }: { error: Error | undefined }) {
 }
 
 /** Keeps the menu working if one page fails, for example on the answer of another release. */
-class Contained extends Component<{ children: ReactNode }, { error?: Error }> {
+class ErrorBoundary extends Component<{ children: ReactNode }, { error?: Error }> {
   override state: { error?: Error } = {}
 
   static getDerivedStateFromError(error: Error) {

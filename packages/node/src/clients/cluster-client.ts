@@ -20,7 +20,7 @@ import {
   type Version,
   waitAtMost,
 } from '@cordillera/base'
-import { type ConfigCalls, configCalls } from '@cordillera/placement'
+import { type ConfigRpcs, configRpcs } from '@cordillera/placement'
 import { RUNNING_TRANSACTIONS, runningTransactionsOf, SpanAdminClient } from '@cordillera/range-operations'
 import { gapsBetween, type Span } from '@cordillera/ranges'
 import { Router } from '@cordillera/router'
@@ -83,7 +83,7 @@ export class ClusterClient {
   readonly snapshots: ReadSnapshotTracker
   readonly spans: SpanAdminClient
   /** Set once the cluster has served the client. */
-  config!: ConfigCalls
+  config!: ConfigRpcs
   readonly #platform: ClientPlatform
   /** Follows the cluster's protocol, up to the newest that this release has. */
   readonly #protocol: LocalProtocolVersion
@@ -301,7 +301,7 @@ export class ClusterClient {
       this.#unreached = error
       this.#firstTry.resolve()
     })
-    this.config = configCalls(clusterId, this.#call.bind(this), () => this.#addresses.up().length)
+    this.config = configRpcs(clusterId, this.#call.bind(this), () => this.#addresses.up().length)
     const identity = { clusterId, nodeId: this.#id, incarnation: INCARNATION }
     this.#links.identify(identity, { recoveredBatch: 0, nonce: random.u32() })
     this.#addresses.dial()

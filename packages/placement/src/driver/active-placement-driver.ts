@@ -15,7 +15,7 @@ import type { MultiRaftHost } from '@cordillera/replicas'
 import type { IdAllocator, Router, SystemTable } from '@cordillera/router'
 import type { RpcEndpoint } from '@cordillera/rpc'
 import { HeartbeatCache, type IndexedRange } from '../heartbeats/heartbeat-cache.js'
-import type { Heartbeat, HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
+import type { Heartbeat, HeartbeatAnswer } from '../heartbeats/heartbeat-rpc.js'
 import { DrainDecommissionRunner } from '../operators/drain-decommission-runner.js'
 import {
   isNodeTask,

@@ -1,5 +1,5 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
-import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
+import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer } from '../heartbeats/heartbeat-rpc.js'
 import { OperatorBuilder } from '../operators/operator-builder.js'
 import { ActivePlacementDriver, type OnOperatorDone, type PlacementDriverDeps } from './active-placement-driver.js'
 import { NodeOutageHistory } from './node-outage-history.js'

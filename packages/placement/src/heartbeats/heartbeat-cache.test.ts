@@ -2,14 +2,14 @@ import type { Descriptor } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { IDLE, NO_RATES } from '../rules/resources.js'
 import { HeartbeatCache } from './heartbeat-cache.js'
-import type { Heartbeat, RangeReport } from './heartbeat-call.js'
+import type { Heartbeat, RangeReport } from './heartbeat-rpc.js'
 
 function range(rangeId: number, start: string, end: string | null, version = 1, confVersion = 1): Descriptor {
   const replicas = [{ replicaId: rangeId * 10, nodeId: 1, type: 'voter' as const }]
   return { rangeId, start, end, epoch: { version, confVersion }, replicas }
 }
 
-function report(descriptor: Descriptor, term = 1, bytes = 7): RangeReport {
+function rangeReport(descriptor: Descriptor, term = 1, bytes = 7): RangeReport {
   const load = { ...NO_RATES, isLoadKnown: true, readsPerSec: 1.5, writesPerSec: 2, loadMaxPerSec: 9 }
   return { descriptor, term, bytes, ...load, unchangedMs: 100, behind: [3] }
 }
@@ -27,9 +27,9 @@ describe('the cluster index', () => {
     const index = new HeartbeatCache()
     expect(index.onHeartbeat(1, reported(5, false, []), 1_000)).toBe(false)
     expect(index.lastHeartbeatMs(1)).toBeUndefined()
-    expect(index.onHeartbeat(1, reported(6, true, [report(range(1, '', 'm'))]), 1_000)).toBe(true)
+    expect(index.onHeartbeat(1, reported(6, true, [rangeReport(range(1, '', 'm'))]), 1_000)).toBe(true)
     expect(index.isComplete()).toBe(false)
-    expect(index.onHeartbeat(2, reported(1, true, [report(range(2, 'm', null))]), 1_200)).toBe(true)
+    expect(index.onHeartbeat(2, reported(1, true, [rangeReport(range(2, 'm', null))]), 1_200)).toBe(true)
     expect(index.isComplete()).toBe(true)
     expect(index.onHeartbeat(1, reported(8, false, []), 1_300)).toBe(false)
     expect(index.onHeartbeat(1, reported(7, false, []), 1_400)).toBe(true)
@@ -40,8 +40,8 @@ describe('the cluster index', () => {
   it('remembers for two minutes how many bytes have left a node', () => {
     const index = new HeartbeatCache()
     const moved = { ...range(1, '', null, 1, 2), replicas: [{ replicaId: 11, nodeId: 2, type: 'voter' as const }] }
-    index.onHeartbeat(1, reported(1, true, [report(range(1, '', null))]), 0)
-    for (const nowMs of [1_000, 120_000]) index.onHeartbeat(2, reported(1, true, [report(moved)]), nowMs)
+    index.onHeartbeat(1, reported(1, true, [rangeReport(range(1, '', null))]), 0)
+    for (const nowMs of [1_000, 120_000]) index.onHeartbeat(2, reported(1, true, [rangeReport(moved)]), nowMs)
     expect([index.figuresOf(1).releasedBytes, index.figuresOf(2).releasedBytes]).toEqual([7, 0])
     index.onHeartbeat(2, reported(2, false, []), 121_000)
     expect(index.figuresOf(1).releasedBytes).toBe(0)
@@ -51,29 +51,29 @@ describe('the cluster index', () => {
     const index = new HeartbeatCache()
     const full = (nodeId: number, ...ranges: RangeReport[]): boolean =>
       index.onHeartbeat(nodeId, reported(1, true, ranges), 0)
-    full(1, report(range(1, '', null), 4))
-    full(2, report(range(1, '', null), 3))
+    full(1, rangeReport(range(1, '', null), 4))
+    full(2, rangeReport(range(1, '', null), 3))
     expect(index.ranges()[0]!.leader).toBe(1)
-    full(2, report(range(1, '', null), 5))
+    full(2, rangeReport(range(1, '', null), 5))
     expect(index.ranges()[0]!.leader).toBe(2)
-    full(3, report(range(1, '', null, 1, 2), 1))
+    full(3, rangeReport(range(1, '', null, 1, 2), 1))
     expect(index.ranges()[0]!.leader).toBe(3)
     // A split whose right half reports first.
-    full(1, report(range(2, 'm', null, 2)))
+    full(1, rangeReport(range(2, 'm', null, 2)))
     expect([idsOf(index), index.isComplete()]).toEqual([[2], false])
-    full(2, report(range(1, '', 'm', 2, 2)))
-    full(3, report(range(1, '', null, 1, 2), 9))
+    full(2, rangeReport(range(1, '', 'm', 2, 2)))
+    full(3, rangeReport(range(1, '', null, 1, 2), 9))
     expect([idsOf(index), index.isComplete()]).toEqual([[1, 2], true])
     // A merge.
-    full(2, report(range(1, '', null, 3, 2)))
-    full(1, report(range(2, 'm', null, 2), 9))
+    full(2, rangeReport(range(1, '', null, 3, 2)))
+    full(1, rangeReport(range(2, 'm', null, 2), 9))
     expect([idsOf(index), index.isComplete()]).toEqual([[1], true])
   })
 
   it('does not count a repeated report as a change', () => {
     const index = new HeartbeatCache()
     const idle = (over: Partial<RangeReport> = {}): RangeReport => ({
-      ...report(range(1, '', null)),
+      ...rangeReport(range(1, '', null)),
       behind: [],
       ...over,
     })
@@ -97,7 +97,7 @@ describe('the cluster index', () => {
     const index = new HeartbeatCache()
     const full = (nodeId: number, ...ranges: RangeReport[]): boolean =>
       index.onHeartbeat(nodeId, reported(1, true, ranges), 0)
-    full(1, report(range(1, '', 'c')), report(range(4, 'p', null, 2)))
+    full(1, rangeReport(range(1, '', 'c')), rangeReport(range(4, 'p', null, 2)))
     expect(index.leaderless()).toEqual([{ start: 'c', end: 'p' }])
     // Range 9 is stale and overlaps range 4.
     index.fillGaps([range(2, 'c', 'g'), range(3, 'g', 'k'), range(9, 'k', null)], 5)
@@ -118,7 +118,7 @@ describe('the cluster index', () => {
     )
     expect([idsOf(index), index.isComplete()]).toEqual([[1, 2, 3, 5, 4], true])
     expect(index.get(2)!.descriptor.epoch.confVersion).toBe(3)
-    full(2, report(range(2, 'c', 'g', 1, 3)))
+    full(2, rangeReport(range(2, 'c', 'g', 1, 3)))
     index.fillGaps([range(2, 'c', 'g', 1, 4)], 7)
     expect([index.get(2)!.leader, index.leaderless()]).toEqual([2, [{ start: 'g', end: 'p' }]])
   })
@@ -132,26 +132,26 @@ describe('the cluster index', () => {
     index.onHeartbeat(
       1,
       reported(1, true, [
-        { ...report(left), ...busy },
-        { ...report(right), ...busy },
+        { ...rangeReport(left), ...busy },
+        { ...rangeReport(right), ...busy },
       ]),
       0,
     )
-    index.onHeartbeat(2, reported(1, true, [{ ...report(right, 2), ...unknown }]), 0)
+    index.onHeartbeat(2, reported(1, true, [{ ...rangeReport(right, 2), ...unknown }]), 0)
     expect([loads(), index.get(2)?.leader]).toEqual([[400, 400], 2])
     index.onHeartbeat(1, reported(2, false, [], 1.05), 0)
     expect(loads()).toEqual([420, 400])
-    index.onHeartbeat(2, reported(2, false, [{ ...report(right, 2), ...busy, readsPerSec: 310 }]), 0)
+    index.onHeartbeat(2, reported(2, false, [{ ...rangeReport(right, 2), ...busy, readsPerSec: 310 }]), 0)
     expect(loads()).toEqual([420, 410])
     // After a split, each half counts as half until it is measured.
-    index.onHeartbeat(2, reported(3, false, [{ ...report(range(2, 'm', 'p', 2), 2), ...unknown }]), 0)
+    index.onHeartbeat(2, reported(3, false, [{ ...rangeReport(range(2, 'm', 'p', 2), 2), ...unknown }]), 0)
     expect(loads()).toEqual([420, 205])
   })
 
   it('counts an unknown load as the mean', () => {
     const index = new HeartbeatCache()
-    const known = { ...report(range(1, '', 'm')), isLoadKnown: true, readsPerSec: 400 }
-    index.onHeartbeat(1, reported(1, true, [known, { ...report(range(2, 'm', null)), isLoadKnown: false }]), 0)
+    const known = { ...rangeReport(range(1, '', 'm')), isLoadKnown: true, readsPerSec: 400 }
+    index.onHeartbeat(1, reported(1, true, [known, { ...rangeReport(range(2, 'm', null)), isLoadKnown: false }]), 0)
     expect(index.ranges().map(({ readsPerSec }) => readsPerSec)).toEqual([400, 400])
   })
 })
@@ -159,8 +159,8 @@ describe('the cluster index', () => {
 it('a range keeps its age and its peak load when its leader changes', () => {
   const index = new HeartbeatCache()
   const whole = range(1, '', null)
-  index.onHeartbeat(1, reported(1, true, [report(whole)]), 1_000)
-  const idle = { ...report(whole, 2), loadMaxPerSec: 0 }
+  index.onHeartbeat(1, reported(1, true, [rangeReport(whole)]), 1_000)
+  const idle = { ...rangeReport(whole, 2), loadMaxPerSec: 0 }
   index.onHeartbeat(2, reported(1, true, [idle]), 100_000)
   expect(index.get(1)).toMatchObject({ leader: 2, lastChangedMs: 900, loadMaxPerSec: 9 })
   index.onHeartbeat(2, reported(2, true, [{ ...idle, unchangedMs: 300_100 }]), 400_000)
@@ -170,7 +170,7 @@ it('a range keeps its age and its peak load when its leader changes', () => {
 it('a range keeps its age through a merge, and starts a new cooldown with a split', () => {
   const index = new HeartbeatCache()
   const report = (nowMs: number, ...ranges: Descriptor[]): void => {
-    const reports = ranges.map((one) => report(one, 1, 7))
+    const reports = ranges.map((one) => rangeReport(one, 1, 7))
     index.onHeartbeat(1, reported(1, true, reports), nowMs)
   }
   report(1_000, range(1, '', 'm'), range(2, 'm', null))
@@ -186,7 +186,7 @@ it('a range keeps its age through a merge, and starts a new cooldown with a spli
 it('a range keeps its age through a freeze and a thaw', () => {
   const index = new HeartbeatCache()
   for (const version of [1, 2, 3]) {
-    index.onHeartbeat(1, reported(1, true, [report(range(2, 'm', null, version))]), version * 400_000)
+    index.onHeartbeat(1, reported(1, true, [rangeReport(range(2, 'm', null, version))]), version * 400_000)
   }
   expect(index.get(2)).toMatchObject({ lastChangedMs: 399_900 })
 })

@@ -4,7 +4,7 @@ import { RangeDescriptorCache } from '@cordillera/rpc'
 import { LOAD_MEMORY_MS } from '../rules/bottleneck-detector.js'
 import { diskBytesOf } from '../rules/cluster-state.js'
 import { activityOf, addRates, IDLE, NO_RATES, scaleRates } from '../rules/resources.js'
-import type { Heartbeat, RangeReport } from './heartbeat-call.js'
+import type { Heartbeat, RangeReport } from './heartbeat-rpc.js'
 import { SplitMergeLoadEstimator } from './split-merge-load-estimator.js'
 
 export interface IndexedRange extends Omit<RangeReport, 'unchangedMs'> {

@@ -4,7 +4,7 @@ import { RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import { expect, it, vi } from 'vitest'
 import { IDLE, NO_RATES, type RequestRates } from '../rules/resources.js'
-import { HEARTBEAT, type Heartbeat } from './heartbeat-call.js'
+import { HEARTBEAT, type Heartbeat } from './heartbeat-rpc.js'
 import type { RangeLoadMeter } from './range-load-meter.js'
 import { StoreHeartbeatSender } from './store-heartbeat-sender.js'
 

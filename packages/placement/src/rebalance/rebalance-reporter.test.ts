@@ -35,7 +35,7 @@ function setUp(localities: number | string[], ranges: number) {
     newcomer: () => driver.joining,
     membershipOf: (nodeId: NodeId) => cluster.node(nodeId).membership,
     decommissionOf: (nodeId: NodeId) => decideDecommission(cluster.state(), nodeId),
-    state(parts = { hasRanges: true }) {
+    clusterState(parts = { hasRanges: true }) {
       if (parts.hasRanges) driver.states++
       const state = cluster.state()
       return { ...state, nodes: state.nodes.map((node) => ({ ...node, disk: driver.disk })) }
@@ -47,9 +47,9 @@ function setUp(localities: number | string[], ranges: number) {
     nodeIds: () => [...cluster.nodes.map(({ nodeId }) => nodeId), driver.joining],
   }
   const builder = new OperatorBuilder({ members } as unknown as OperatorBuilderDeps)
-  const placementDriver = { term: driver, builder, onDone: (() => {}) as OnOperatorDone }
+  const placementDriver = { active: driver, builder, onDone: (() => {}) as OnOperatorDone }
   const rpc = { handle: handlers.set.bind(handlers) }
-  const placement = { ask: (call: unknown, request: unknown) => handlers.get(call)!(request) }
+  const placement = { call: (method: unknown, request: unknown) => handlers.get(method)!(request) }
   const placementReporter = { bottleneck: () => reportBottleneck(cluster.state()) }
   const deps = { clock, rpc, placement, driver: placementDriver, placementReporter }
   const rebalances = new RebalanceReporter(deps as unknown as RebalanceReporterDeps)
@@ -336,7 +336,7 @@ it('a forecast lets other work run, refuses a second one, and ends with its driv
 /** Lets each cluster state or projection of ranges take 10 ms, and counts those in each turn. */
 function countWalks({ clock, driver }: ReturnType<typeof setUp>): number[] {
   const turns = [0]
-  const [now, after, state] = [clock.now.bind(clock), clock.after.bind(clock), driver.state]
+  const [now, after, clusterState] = [clock.now.bind(clock), clock.after.bind(clock), driver.clusterState]
   let spentMs = 0
   const onWalk = (): void => {
     spentMs += 10
@@ -347,9 +347,9 @@ function countWalks({ clock, driver }: ReturnType<typeof setUp>): number[] {
     turns.push(0)
     return after(...timer)
   }
-  driver.state = (parts = { hasRanges: true }) => {
+  driver.clusterState = (parts = { hasRanges: true }) => {
     if (parts.hasRanges) onWalk()
-    return state(parts)
+    return clusterState(parts)
   }
   // Every projection calls this once.
   const build = vi.spyOn(slowDisks, 'findOverworked').mockImplementation(({ ranges }) => {
@@ -426,9 +426,9 @@ it('the metrics show a blocker that comes without any sign within five minutes',
 
 it('counts the bytes that have not reached the tables yet', async () => {
   const { driver, rebalances } = setUp(3, 8)
-  const { state } = driver
-  driver.state = (parts) => {
-    const whole = state(parts)
+  const { clusterState } = driver
+  driver.clusterState = (parts) => {
+    const whole = clusterState(parts)
     return { ...whole, ranges: whole.ranges.map((range) => ({ ...range, bytes: 0, unflushedBytes: MIB })) }
   }
   const { moves, bytes, nodes } = await rebalances.plan({ add: 1 })
@@ -535,9 +535,9 @@ it('a plan gives the zone of each node, and how full its disk is and will be', a
 it('the data of a copy counts for its node only once it has arrived', async () => {
   const { cluster, driver, rebalances } = setUp(3, 30)
   cluster.addNode('')
-  const { state } = driver
-  driver.state = (parts) => {
-    const whole = state(parts)
+  const { clusterState } = driver
+  driver.clusterState = (parts) => {
+    const whole = clusterState(parts)
     const ranges = whole.ranges.map((range, at) => {
       const replicas = [...range.descriptor.replicas, { nodeId: 4, replicaId: 9_999, type: 'learner' } as const]
       return at === 1 ? { ...range, descriptor: { ...range.descriptor, replicas } } : range

@@ -59,16 +59,16 @@ export class RebalanceReporter {
   }
 
   status(): Promise<RebalanceStatus> {
-    return this.#deps.placement.ask(STATUS, null)
+    return this.#deps.placement.call(STATUS, null)
   }
 
   plan(request: RebalancePlanRequest): Promise<RebalancePlan> {
-    return this.#deps.placement.ask(PLAN, request)
+    return this.#deps.placement.call(PLAN, request)
   }
 
   /** Rejects with `CONFLICT` if the plan of a change fails. Commands ask this unless forced. */
   async check(request: RebalancePlanRequest): Promise<void> {
-    await this.#deps.placement.ask(CHECK, request)
+    await this.#deps.placement.call(CHECK, request)
   }
 
   /** For metrics: returns an earlier sample, and starts on the next. Only the driver has one. */

@@ -38,8 +38,8 @@ async function list(samples: readonly Sample[]) {
     const task = { kind: 'change-replicas', rangeId, add: RECEIVER, from: 3 }
     return { operatorId: rangeId, state, task, startedAtMs: 0 }
   })
-  const term = { operators: { list: () => records }, reportedRanges: () => ranges }
-  return { copies: await new SnapshotProgressLookup({ rpc, replicas } as never).list(term as never), asked }
+  const active = { operators: { list: () => records }, reportedRanges: () => ranges }
+  return { copies: await new SnapshotProgressLookup({ rpc, replicas } as never).list(active as never), asked }
 }
 
 it('each running copy has the progress that its leader reports, from one call to each leader', async () => {

@@ -10,14 +10,14 @@ import { copiedBytes } from '../rules/cluster-state.js'
 type CopyProgress = Pick<RebalanceCopy, 'stage' | 'bytesSent'>
 
 /** Short, because a status waits for the slowest leader. */
-const ASK_MS = 500
+const TIMEOUT_MS = 500
 const UNKNOWN: CopyProgress = { stage: 'unknown', bytesSent: 0 }
 
 const PROGRESS = command(
   'copy-progress',
   v.array(v.object({ rangeId: schema.rangeId, to: schema.nodeId })),
   v.array(v.object({ stage: v.picklist(['waiting', 'sending', 'finishing', 'unknown']), bytesSent: schema.amount })),
-  ASK_MS,
+  TIMEOUT_MS,
 )
 
 /**

@@ -43,23 +43,23 @@ export class SchedulingRound {
     const { state } = this.cluster
     if (!state.settings.placementEnabled) {
       // A drain is an administrator's command, so it still works. A decommission waits.
-      yield* this.#ask('drain-leaders', (cluster, range) =>
+      yield* this.#runRule('drain-leaders', (cluster, range) =>
         range.leader?.isLeaving ? 'placement-off' : chooseDrain(cluster, range),
       )
       return
     }
     if (this.pause === undefined) pairForMerges(this.cluster)
     yield* this.#repair()
-    yield* this.#ask('drain-leaders', chooseDrain)
-    yield* this.#ask('split', chooseSizeSplit)
+    yield* this.#runRule('drain-leaders', chooseDrain)
+    yield* this.#runRule('split', chooseSizeSplit)
     const wait = this.whyReplicasWait()
     const mayMoveReplicas = wait === undefined
     if (mayMoveReplicas) shedReplicas(this.cluster, (action) => this.#take('balance-replicas', action))
     if (this.pause !== undefined) return
     if (this.cluster.preference.length > 0)
-      yield* this.#ask('prefer-leaders', (cluster, range) => choosePreferred(cluster, range, wait))
-    yield* this.#ask('spread-replicas', chooseSpread)
-    yield* this.#ask('split', chooseEarlyLoadSplit)
+      yield* this.#runRule('prefer-leaders', (cluster, range) => choosePreferred(cluster, range, wait))
+    yield* this.#runRule('spread-replicas', chooseSpread)
+    yield* this.#runRule('split', chooseEarlyLoadSplit)
     const leaders = new LeaderBalancer(this.cluster)
     if (mayMoveReplicas) {
       new ReplicaBalancer(this.cluster, leaders).decide((action) => this.#take('balance-replicas', action))
@@ -68,8 +68,8 @@ export class SchedulingRound {
     leaders.decide((action) => this.#take('balance-leaders', action), mayMoveReplicas)
     yield
     if (mayMoveReplicas) balanceFollowers(this.cluster, leaders, (action) => this.#take('balance-replicas', action))
-    yield* this.#ask('split', chooseLoadSplit)
-    yield* this.#ask('merge', chooseMerge)
+    yield* this.#runRule('split', chooseLoadSplit)
+    yield* this.#runRule('merge', chooseMerge)
   }
 
   #take(kind: DecisionKind, action: RuleAction): void {
@@ -77,7 +77,10 @@ export class SchedulingRound {
     this.cluster.apply(action.operator, 'decided')
   }
 
-  *#ask(kind: DecisionKind, choose: (cluster: ProjectedCluster, range: ProjectedRange) => RuleChoice): Generator<void> {
+  *#runRule(
+    kind: DecisionKind,
+    choose: (cluster: ProjectedCluster, range: ProjectedRange) => RuleChoice,
+  ): Generator<void> {
     for (const range of this.cluster.ranges) {
       if (range.at % STEP_RANGES === 0) yield
       const choice = choose(this.cluster, range)

@@ -70,10 +70,10 @@ const RECORD_FOLLOW = defineRpc({
 type BackupRow = Infer<typeof backupRow>
 const backupRow = v.object({ at: v.number(), follows: v.array(followMark) })
 
-type Ask = <Request, Reply>(call: RpcMethod<Request, Reply>, request: Request) => Promise<Reply>
+type CallRpc = <Request, Reply>(method: RpcMethod<Request, Reply>, request: Request) => Promise<Reply>
 
 /** The calls of {@link ClusterConfigBackup}, for a node or a client. Each makes one attempt. */
-export interface ConfigCalls {
+export interface ConfigRpcs {
   readonly clusterId: string
   readonly nodeCount: () => number
   /** Resolves to the system rows that a backup carries, as they were at this timestamp. */
@@ -86,14 +86,14 @@ export interface ConfigCalls {
   recordFollow(mark: FollowMark): Promise<unknown>
 }
 
-export function configCalls(clusterId: string, ask: Ask, nodeCount: () => number): ConfigCalls {
+export function configRpcs(clusterId: string, call: CallRpc, nodeCount: () => number): ConfigRpcs {
   return {
     clusterId,
     nodeCount,
-    readConfig: (at: Version) => ask(READ_CONFIG, at),
-    writeConfig: (write: ConfigWrite) => ask(WRITE_CONFIG, write),
-    recordBackup: (at: Version) => ask(RECORD_BACKUP, at),
-    recordFollow: (mark: FollowMark) => ask(RECORD_FOLLOW, mark),
+    readConfig: (at: Version) => call(READ_CONFIG, at),
+    writeConfig: (write: ConfigWrite) => call(WRITE_CONFIG, write),
+    recordBackup: (at: Version) => call(RECORD_BACKUP, at),
+    recordFollow: (mark: FollowMark) => call(RECORD_FOLLOW, mark),
   }
 }
 

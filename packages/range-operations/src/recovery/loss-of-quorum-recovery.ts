@@ -146,10 +146,10 @@ export class LossOfQuorumRecovery {
 
   async #poll(rangeId: RangeId): Promise<RecoveryPoll> {
     const { nodes, decommissioned } = this.#deps
-    const first = await this.#ask({ rangeId })
+    const first = await this.#callNodes({ rangeId })
     const newest = newestOf(first.flatMap(({ replica }) => replica ?? []))
     const reported =
-      newest === undefined ? first : await this.#ask({ rangeId, span: { start: newest.start, end: newest.end } })
+      newest === undefined ? first : await this.#callNodes({ rangeId, span: { start: newest.start, end: newest.end } })
     return {
       replicas: reported.flatMap(({ replica }) => replica ?? []),
       answered: new Set(reported.map(({ nodeId }) => nodeId)),
@@ -159,7 +159,7 @@ export class LossOfQuorumRecovery {
     }
   }
 
-  async #ask(request: PollRequest): Promise<PollReply[]> {
+  async #callNodes(request: PollRequest): Promise<PollReply[]> {
     const { rpc, nodes } = this.#deps
     const asked = Array.from(new Set([rpc.self, ...nodes()]), (node) => rpc.tryCall(node, RECOVERY_POLL, request))
     return (await Promise.all(asked)).filter((reply) => reply !== undefined)

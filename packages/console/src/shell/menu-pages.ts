@@ -2,7 +2,7 @@ import type { Whoami } from '@cordillera/api'
 import { Activity, Flame, KeyRound, Layers, LayoutGrid, Scale, Server, SlidersHorizontal } from 'lucide-react'
 import { mayReadKeys } from '../model/rights.js'
 
-export const PLACES = [
+export const MENU_PAGES = [
   { page: '', label: 'Overview', icon: LayoutGrid },
   { page: 'ranges', label: 'Ranges', icon: Layers },
   { page: 'heatmap', label: 'Heatmap', icon: Flame },
@@ -14,4 +14,5 @@ export const PLACES = [
 ]
 
 /** The pages that the user's roles allow. */
-export const placesOf = (me: Whoami) => PLACES.filter(({ page }) => (page === 'keys' ? mayReadKeys(me) : me.isViewer))
+export const menuPagesOf = (me: Whoami) =>
+  MENU_PAGES.filter(({ page }) => (page === 'keys' ? mayReadKeys(me) : me.isViewer))

@@ -1,7 +1,7 @@
 import { PROTOCOL_NEWEST } from '@cordillera/base'
 import * as v from 'valibot'
 import { expect, it } from 'vitest'
-import { HEARTBEAT, type Heartbeat, type RangeReport } from './heartbeat-call.js'
+import { HEARTBEAT, type Heartbeat, type RangeReport } from './heartbeat-rpc.js'
 
 const report: RangeReport = {
   descriptor: { rangeId: 2, start: 'm', end: 'p', epoch: { version: 4, confVersion: 1 }, replicas: [] },
