@@ -68,6 +68,9 @@ export function runningTransactionsOf(router: Router | undefined): number[] {
  * A coordinator that says it still works on the transaction is only slow, and the age starts again.
  * Clients are not trusted, so they can do that only for a while. A wrong age is safe: it only costs
  * a slow coordinator a retry.
+ *
+ * This is the lock cleanup of Percolator (Peng and Dabek, 2010), in which the primary key decides.
+ * There, a client that meets a lock cleans up. Here, each leader does so in the background.
  */
 export class AbandonedTransactionResolver {
   readonly #deps: NodeContext

@@ -117,6 +117,9 @@ const FROZEN_ROUNDS_MAX = 8
  * The left leader freezes the right range, waits until the freeze is durable on every store, and
  * then commits. Because the freeze blocks clients, it first checks that every store is healthy and
  * keeps up. If a store is late all the same, it aborts and thaws the right range.
+ *
+ * As in CockroachDB, the replicas of both ranges must be on the same stores, and the left range
+ * absorbs the right one. But the steps are plain log entries, and not a distributed transaction.
  */
 export class RangeMerger {
   readonly #deps: OperationDeps

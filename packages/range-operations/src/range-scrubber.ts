@@ -41,6 +41,9 @@ export interface VoterHash {
  * again, so that a voter with a damaged table does not count. A voter that differs from the
  * majority both times is quarantined, so a good majority always remains. If no majority agrees, the
  * scrub only logs. During an upgrade, it holds the upgrade and quarantines nothing.
+ *
+ * CockroachDB's consistency checker hashes at a log index. We hash at an MVCC timestamp, so the
+ * hashes cover only the values that are visible then.
  */
 export class RangeScrubber {
   readonly counts = { diverged: 0 }

@@ -33,6 +33,9 @@ const REPLACE_MS = 30_000
  *
  * Only a quorum can confirm a removal (see `isSurelyRemoved`). Each round also asks the nodes named
  * in the last replies, so a replica finds its range even after all its peers have left.
+ *
+ * CockroachDB's replica GC queue looks the descriptor up in its meta ranges. We have none, so we
+ * ask the range's own replicas.
  */
 export class ReplicaGcAndRepair {
   readonly #deps: ReplicaGcAndRepairDeps

@@ -9,6 +9,8 @@ export const NOT_HERE = 'the placement driver is not on this node, or has just s
 /**
  * Exists on every node, and runs an {@link ActivePlacementDriver} while the node leads the system
  * range.
+ *
+ * It does the scheduling of TiKV's PD, but runs inside a node instead of in a separate cluster.
  */
 export class PlacementDriver {
   readonly builder: OperatorBuilder

@@ -24,6 +24,9 @@ const HOT_FRACTION_MIN = 0.5
  * Each side must get over `SIDE_FRACTION_MIN` of both the older and the newer half of the samples.
  * This avoids useless splits under a moving load, such as ascending keys. A scan that crosses the
  * key counts for neither side.
+ *
+ * This is the key search of load-based splitting. CockroachDB counts the requests on both sides of
+ * a few candidate keys, whereas we keep the latest samples and sort them.
  */
 export class LoadSplitSampler implements RequestSampler {
   readonly #random: Random

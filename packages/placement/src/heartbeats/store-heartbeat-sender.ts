@@ -79,7 +79,12 @@ interface Measured {
   readonly flushes: number
 }
 
-/** Reports the ranges that this node leads to the placement driver, about once a second. */
+/**
+ * Reports the ranges that this node leads to the placement driver, about once a second.
+ *
+ * One message does the work of TiKV's store heartbeat and of its region heartbeats. Most list only
+ * the ranges that have changed.
+ */
 export class StoreHeartbeatSender {
   readonly #deps: StoreHeartbeatSenderDeps
   readonly #reported = new Map<RangeId, Reported>()

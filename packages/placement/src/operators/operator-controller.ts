@@ -71,6 +71,9 @@ const BUG = { code: 'INTERNAL', detail: 'internal error; look for operator-faile
  *
  * A deposed driver may keep working briefly. That is safe, because its successor runs the same task
  * and every update of a row is a compare-and-set.
+ *
+ * PD's operator controller keeps its operators in memory, and sends their steps in heartbeat
+ * replies. Ours survive a change of the driver, and call the range's leader directly.
  */
 export class OperatorController {
   readonly #deps: OperatorControllerDeps

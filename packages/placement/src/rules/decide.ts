@@ -23,6 +23,9 @@ export function decide(state: ClusterState): Decision[] {
   return round?.decisions ?? []
 }
 
+/**
+ * Runs each rule once, most urgent first. The rules do the work of PD's checkers and schedulers.
+ */
 export class SchedulingRound {
   readonly decisions: Decision[] = []
   /** Includes the decisions so far. */

@@ -31,7 +31,11 @@ export function parseLocality(text: string): Locality | undefined {
   return tiers.length <= LOCALITY_TIERS_MAX ? tiers : undefined
 }
 
-/** How far apart two localities are; 0 if they are equal. A missing tier counts as different. */
+/**
+ * How far apart two localities are; 0 if they are equal. A missing tier counts as different.
+ *
+ * This follows CockroachDB's diversity score, except that outer tiers always outweigh inner ones.
+ */
 export function pairDiversity(a: Locality, b: Locality): number {
   const tiers = Math.min(Math.max(a.length, b.length), LOCALITY_TIERS_MAX)
   for (let i = 0; i < tiers; i++) if (a[i]?.value !== b[i]?.value || a[i]?.key !== b[i]?.key) return SCORES[i]!

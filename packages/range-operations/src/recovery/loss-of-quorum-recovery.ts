@@ -48,6 +48,9 @@ const GRACE_MS = 3_000
  *
  * The decision is one compare-and-set in the system range, and `RecoveryDecisionApplier` carries it
  * out. So callers may crash, retry or race. See decisions/0001-recovery-without-a-majority.md.
+ *
+ * CockroachDB's loss-of-quorum recovery and TiKV's unsafe recovery solve the same problem. Here the
+ * survivor starts a new Raft group, and the lost nodes may return.
  */
 export class LossOfQuorumRecovery {
   readonly #deps: LossOfQuorumRecoveryDeps
