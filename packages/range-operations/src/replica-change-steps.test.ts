@@ -111,25 +111,35 @@ describe('adding a replica', () => {
 describe('removing a replica', () => {
   it('needs another leader, enough reachable voters and no joint configuration', () => {
     const two = range('1@1 voter', '2@2 voter', '3@3 learner')
-    expect(decideRemoval(two, 1, 1)).toEqual({ kind: 'hand-over' })
+    expect(decideRemoval(two, { replicaId: 1, leader: 1 })).toEqual({ kind: 'hand-over' })
     const changes = [{ kind: 'remove', replicaId: 1, nodeId: 1 }]
-    expect(decideRemoval(two, 1, 2)).toEqual({ kind: 'change', changes })
-    expect(decideRemoval(two, 9, 1)).toEqual({ kind: 'done' })
-    expect(decideRemoval(range('1@1 voter', '3@3 learner'), 1, 1)).toEqual({ kind: 'impossible' })
-    expect(decideRemoval(range('1@1 voter', '3@3 learner'), 3, 1)).toMatchObject({ kind: 'change' })
+    expect(decideRemoval(two, { replicaId: 1, leader: 2 })).toEqual({ kind: 'change', changes })
+    expect(decideRemoval(two, { replicaId: 9, leader: 1 })).toEqual({ kind: 'done' })
+    expect(decideRemoval(range('1@1 voter', '3@3 learner'), { replicaId: 1, leader: 1 })).toEqual({
+      kind: 'impossible',
+    })
+    expect(decideRemoval(range('1@1 voter', '3@3 learner'), { replicaId: 3, leader: 1 })).toMatchObject({
+      kind: 'change',
+    })
     const three = range('1@1 voter', '2@2 voter', '3@3 voter', '4@4 learner')
-    expect(decideRemoval(three, 3, 1, 3)).toEqual({ kind: 'impossible' })
-    expect(decideRemoval(three, 3, 1, 2)).toMatchObject({ kind: 'change' })
-    expect(decideRemoval(three, 3, 1, 1, (nodeId) => nodeId !== 2)).toEqual({ kind: 'unsafe' })
-    expect(decideRemoval(three, 2, 1, 1, (nodeId) => nodeId !== 2)).toMatchObject({ kind: 'change' })
-    expect(decideRemoval(three, 4, 1, 3)).toMatchObject({ kind: 'change' })
-    expect(decideRemoval(range('1@1 outgoing', '2@2 voter'), 1, 2)).toMatchObject({ reason: 'joint' })
+    expect(decideRemoval(three, { replicaId: 3, leader: 1, votersLeft: 3 })).toEqual({ kind: 'impossible' })
+    expect(decideRemoval(three, { replicaId: 3, leader: 1, votersLeft: 2 })).toMatchObject({ kind: 'change' })
+    expect(
+      decideRemoval(three, { replicaId: 3, leader: 1, votersLeft: 1, isReachable: (nodeId) => nodeId !== 2 }),
+    ).toEqual({ kind: 'unsafe' })
+    expect(
+      decideRemoval(three, { replicaId: 2, leader: 1, votersLeft: 1, isReachable: (nodeId) => nodeId !== 2 }),
+    ).toMatchObject({ kind: 'change' })
+    expect(decideRemoval(three, { replicaId: 4, leader: 1, votersLeft: 3 })).toMatchObject({ kind: 'change' })
+    expect(decideRemoval(range('1@1 outgoing', '2@2 voter'), { replicaId: 1, leader: 2 })).toMatchObject({
+      reason: 'joint',
+    })
   })
 
   it('does not make writes depend on a sick voter, unless they already do', () => {
     const three = range('1@1 voter', '2@2 voter', '3@3 voter')
     const remove = (replicaId: number, ...conditions: VoterCondition[]) =>
-      decideRemoval(three, replicaId, 1, 1, undefined, ({ nodeId }) => conditions[nodeId - 1]!)
+      decideRemoval(three, { replicaId, leader: 1, conditionOf: ({ nodeId }) => conditions[nodeId - 1]! })
     expect(remove(2, 'fit', 'fit', 'unhealthy')).toEqual({ kind: 'unsafe' })
     expect(remove(2, 'fit', 'fit', 'behind')).toEqual({ kind: 'wait', reason: 'behind' })
     expect(remove(3, 'fit', 'fit', 'unhealthy')).toMatchObject({ kind: 'change' })

@@ -43,13 +43,18 @@ export function decideAddition(
   return { kind: 'change', changes: [{ kind: 'promote', replicaId: here.replicaId, nodeId }] }
 }
 
+interface Removal {
+  readonly replicaId: ReplicaId
+  readonly leader: ReplicaId
+  /** The fewest voters that must remain. */
+  readonly votersLeft?: number
+  isReachable?(nodeId: NodeId): boolean
+  conditionOf?(place: ReplicaDescriptor): VoterCondition
+}
+
 export function decideRemoval(
   { replicas }: Descriptor,
-  replicaId: ReplicaId,
-  leader: ReplicaId,
-  votersLeft = 1,
-  isReachable: (nodeId: NodeId) => boolean = () => true,
-  conditionOf: (place: ReplicaDescriptor) => VoterCondition = () => 'fit',
+  { replicaId, leader, votersLeft = 1, isReachable = () => true, conditionOf = () => 'fit' }: Removal,
 ): ReplicaChangeStep {
   const leaving = replicas.find((place) => place.replicaId === replicaId)
   if (leaving === undefined) return DONE

@@ -61,9 +61,13 @@ export class ReplicaChanger {
       this.#step(leader, () =>
         isSuperseded(leader.descriptor, replicaId, from)
           ? SUPERSEDED
-          : decideRemoval(leader.descriptor, replicaId, leader.replicaId, votersLeft, canReach, (place) =>
-              conditionOf(leader, place),
-            ),
+          : decideRemoval(leader.descriptor, {
+              replicaId,
+              leader: leader.replicaId,
+              votersLeft,
+              isReachable: canReach,
+              conditionOf: (place) => conditionOf(leader, place),
+            }),
       ),
     )
     leaders.handle(REPLACE, async (leader, goal) => {
