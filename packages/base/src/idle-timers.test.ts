@@ -72,7 +72,7 @@ test.for(['idle', 'woken'])('a timer that was put off can be cancelled (%s)', (s
   expect(ticksIn(MINUTE_MS)).toBe(0)
 })
 
-test('a timer that ends the rest does not make another run twice', () => {
+test('a timer that ends idle mode does not make another run twice', () => {
   const { clock, idleTimers } = startIdle()
   let runs = 0
   idleTimers.after(1, () => idleTimers.wake())

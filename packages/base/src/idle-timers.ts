@@ -51,7 +51,7 @@ export class IdleTimers {
   }
 
   /**
-   * Allows idle mode from now on, except while `hasWork` returns true. It is asked once per
+   * Allows idle mode from now on, except while `hasWork` returns true. That is checked once per
    * interval.
    */
   allow(hasWork: () => boolean): Timer {

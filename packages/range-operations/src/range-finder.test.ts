@@ -114,7 +114,7 @@ it("asks only a range's known nodes while one of them leads it", async () => {
   cache.tryLearn(rangeOn(7, [2, 3, 4]))
   place(moved)
   for (const work of [() => finder.lookUp(keyOf(7)), () => finder.newest(7), () => finder.findHolder(keyOf(7))]) {
-    expect((await costOf(work)).rpc).toBe(3)
+    expect((await costOf(work)).calls).toBe(3)
     expect(cache.get(7)).toEqual(moved)
   }
 })

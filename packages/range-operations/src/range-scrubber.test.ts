@@ -65,14 +65,14 @@ it('replaces no replica on the word of a voter whose tables are damaged', async 
   const places = voters('', '', '').map(({ place }) => place)
   const asked: string[] = []
   // The third replica was copied from the second, which hides a row.
-  const ask = async (nodeId: number, call: { name: string }, { isVerified }: { isVerified?: boolean }) => {
+  const call = async (nodeId: number, call: { name: string }, { isVerified }: { isVerified?: boolean }) => {
     asked.push(call.name)
     if (nodeId === 12 && isVerified) throw new CordilleraError('UNAVAILABLE')
     return { appliedIndex: 7, hash: nodeId === 11 ? 'right' : 'wrong' }
   }
   const scrub = new RangeScrubber({
     clock: new ManualClock(),
-    rpc: { handle: () => {}, call: ask },
+    rpc: { handle: () => {}, call },
     finder: { require: async () => ({ rangeId: 2, start: 'a', end: null, epoch: { version: 1 }, replicas: places }) },
     snapshots: {
       open: (_at: number, _deadlineMs: number, done: (error: undefined, at: number) => void) => done(undefined, 5),

@@ -88,13 +88,13 @@ export class ShutdownCleaner {
 
   async #compact(untilMs: number): Promise<void> {
     const { clock, stateStore, replicas } = this.#deps
-    const { garbage } = stateStore.cleaner
+    const { compactions } = stateStore.cleaner
     const mayGoOn = (): boolean => clock.now() < untilMs && this.#hasRoom
-    if (garbage === undefined || !mayGoOn() || !(await garbage.isPlentiful())) return
+    if (compactions === undefined || !mayGoOn() || !(await compactions.isPlentiful())) return
     await stateStore.cleaner.planCompactions(replicas.storeMonitor.isShort)
     // Planning can use up the time. Without a first step, every run would then plan in vain.
     do {
-      const step = garbage.takeStep()
+      const step = compactions.takeStep()
       if (step === undefined) return
       await stateStore.cleaner.compactStep(step)
     } while (mayGoOn())

@@ -9,7 +9,7 @@ import { defaultStoreLimits, type StoreLimits, type StoreReport } from './store/
 export interface ReplicaLinks {
   sendRaft(to: NodeId, rangeId: RangeId, message: Message): boolean
   sendSnapshot(to: NodeId, message: SnapshotMessage): boolean
-  call(to: NodeId, request: RangeRequest, onReply: (reply: RangeReply | undefined) => void): boolean
+  sendRequest(to: NodeId, request: RangeRequest, onReply: (reply: RangeReply | undefined) => void): boolean
   isUp(node: NodeId): boolean
   /** See `PeerLinks.isWaiting`. */
   isWaiting?(node: NodeId, what: 'appends' | 'chunks', id: number): boolean

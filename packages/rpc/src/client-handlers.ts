@@ -37,4 +37,4 @@ export function clientLinkDeps(deps: PeerLinkDeps, clients: ClientHandlers): Pee
 }
 
 /** Clients have no log to lose, and never restart under the same id. */
-const NO_HISTORY: PeerLinkDeps['history'] = { begin: () => undefined, onDurable: () => {} }
+const NO_HISTORY: PeerLinkDeps['rollbacks'] = { begin: () => undefined, onDurable: () => {} }

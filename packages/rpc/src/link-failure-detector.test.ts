@@ -25,10 +25,10 @@ const EVENTS = {
 /** Lists each change of the verdict with its time, for up to a minute. */
 function verdictsOf({ first = ['pong'], each, isTrusted, ...facts }: Case): string {
   const detector = new LinkFailureDetector({ ...LIMITS, isTrusted: isTrusted ?? true })
-  for (const event of first) EVENTS[event](link - failure - detector, 0)
+  for (const event of first) EVENTS[event](detector, 0)
   const changes: string[] = []
   for (let tick = 1, last = 'answering'; tick <= 600 && last !== 'silent'; tick++) {
-    if (each !== undefined && tick <= 100) EVENTS[each](link - failure - detector, tick)
+    if (each !== undefined && tick <= 100) EVENTS[each](detector, tick)
     detector.tick(TICK_MS, 0)
     const verdict = detector.judge({ peakMs: 0, awaitsEcho: false, input: 'read', ...facts })
     if (verdict !== last) changes.push(`${verdict} ${tick * TICK_MS}`)

@@ -26,7 +26,7 @@ it('rejects an earlier incarnation and a clone of the current one', () => {
   detector.begin(2, boot(4, 50, 1))
   expect(detector.begin(2, boot(3, 60, 1))).toMatch(/after incarnation 4/)
   expect(detector.begin(2, boot(4, 50, 2))).toMatch(/another process/)
-  // The rejected boots left the history unchanged.
+  // The rejected boots left the known state unchanged.
   expect(detector.begin(2, boot(4, 50, 1))).toBeUndefined()
 })
 

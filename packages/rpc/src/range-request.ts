@@ -62,7 +62,7 @@ export interface ReadRequest {
   readonly rangeId: RangeId
   readonly epochVersion: number
   readonly at: Version
-  /** Allows a follower to serve the read, after an {@link ReadIndexRequest} to the leader. */
+  /** Allows a follower to serve the read, after a {@link ReadIndexRequest} to the leader. */
   readonly byFollower: boolean
   readonly keys: readonly Key[]
   /** Present if the sender has a replica of the range. */

@@ -42,7 +42,7 @@ it('rejects malformed requests and replies', async () => {
   expect(await caller.tryCall(1, DECREMENT, { id: 1 })).toBeUndefined()
 })
 
-it('lets a client make only the RPCs that allow clients', async () => {
+it('lets a client call only the RPCs that allow clients', async () => {
   const { caller, handler } = connect(CLIENT_IDS_FROM)
   await caller.call(1, PING, null)
   await expect(caller.call(1, DECREMENT, { id: 5 })).rejects.toMatchObject({ code: 'NOT_FOUND' })

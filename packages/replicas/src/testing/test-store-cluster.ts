@@ -185,7 +185,7 @@ export class TestStoreCluster {
           roundTripMs: () => this.roundTripMs,
           sendRaft: (to, rangeId, message) => this.#send(nodeId, to, rangeId, message),
           sendSnapshot: (to, message) => this.#sendSnapshot(nodeId, to, message),
-          call: (to, request, onReply) => this.#call(nodeId, to, request, onReply),
+          sendRequest: (to, request, onReply) => this.#sendRequest(nodeId, to, request, onReply),
         },
         limits: { ...defaultMultiRaftLimits, stateFlushWaitMsMax: 0, ...limits },
         timestamps: this.oracle.source(),
@@ -212,7 +212,7 @@ export class TestStoreCluster {
     return true
   }
 
-  #call(from: NodeId, to: NodeId, request: RangeRequest, onReply: (reply?: RangeReply) => void): boolean {
+  #sendRequest(from: NodeId, to: NodeId, request: RangeRequest, onReply: (reply?: RangeReply) => void): boolean {
     if (!this.#reaches(from, to)) return false
     if (request.kind === 'terms') this.termsAsked.push({ to, rangeIds: request.rangeIds })
     const sendReply = (reply: RangeReply): void => {

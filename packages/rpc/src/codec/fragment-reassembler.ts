@@ -5,7 +5,7 @@ import { malformed } from './record.js'
 /** Each fragment costs an object, so only the last one may be shorter. */
 const FRAGMENT_BYTES_MIN = 1024
 
-/** Joins the fragments of a record that its sender has cut. A sender cuts one record at a time. */
+/** Joins the fragments of a large record. A sender fragments one record at a time. */
 export class FragmentReassembler {
   /** The size of the fragments so far. */
   bytes = 0

@@ -36,7 +36,7 @@ test('a dial outwaits a slow look-up, and a redial needs no answer', async () =>
   expect(answers).toHaveLength(1)
 })
 
-test('an one-shot request names the look-up as the cause of a timeout, and then uses its late answer', async () => {
+test('a one-shot request names the look-up as the cause of a timeout, and then uses its late answer', async () => {
   const { a, answers, address } = await withSilentNameServer()
   await expect(a.transport.sendOneShot(address, Uint8Array.of(1), 20)).rejects.toThrow(
     'the DNS look-up takes more than',

@@ -27,7 +27,7 @@ const roles = ['node', 'one-shot', 'client'] as const
 
 export interface Hello {
   readonly role: (typeof roles)[number]
-  /** Empty for an one-shot request and for a node that has not joined yet. Their ids are 0. */
+  /** Empty for a one-shot request and for a node that has not joined yet. Their ids are 0. */
   readonly clusterId: string
   readonly nodeId: NodeId
   readonly incarnation: Incarnation

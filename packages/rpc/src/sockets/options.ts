@@ -33,7 +33,7 @@ export const defaultTransportLimits: TransportLimits = {
   queueBytesMax: 64 * 1024 * 1024,
   /** Allows for a lost first packet, which TCP repeats after a second. */
   handshakeMs: 3_000,
-  /** Strangers can start handshakes, so they get only a small part of the connections. */
+  /** Any sender can start handshakes, so they get only a small part of the connections. */
   handshakesMax: 128,
   /** Each connection takes a file descriptor, which the disk needs too. */
   connectionsMax: 4_096,

@@ -27,7 +27,7 @@ interface ListenerEvents {
 
 /** Each fragment is an object in memory, and no client of ours fragments its messages. */
 const CLIENT_OPTIONS = { maxPayload: CLIENT_FRAME_BYTES_MAX, maxFragments: 16 }
-/** Longer than a peer waits for its dial, so that only stalled strangers meet it. */
+/** Longer than a peer waits for its dial, so that only stalled connections meet it. */
 const HEADERS_TIMEOUT_MS = 5_000
 /** An upgrade request needs a few hundred bytes. The rest is for headers that proxies add. */
 const HEADER_BYTES_MAX = 8 * 1024

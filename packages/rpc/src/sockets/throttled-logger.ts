@@ -3,7 +3,7 @@ import type { Clock, LogFields, Logger } from '@cordillera/base'
 /** A failing dial repeats every few seconds. One line a minute shows that the problem lasts. */
 const REPEAT_MS = 60_000
 /**
- * Further keys share one warning per event. Strangers can cause new keys, so their number needs a
+ * Further keys share one warning per event. Any sender can cause new keys, so their number needs a
  * limit.
  */
 const KEYS_MAX = 256

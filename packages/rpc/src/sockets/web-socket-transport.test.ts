@@ -282,7 +282,7 @@ describe('a handshake', () => {
   })
 })
 
-describe('an one-shot request', () => {
+describe('a one-shot request', () => {
   it('gets its answer, before and after the node has an identity', async () => {
     const [a, b] = [await member(1), await member(2)]
     b.onOneShot = async (body) => Buffer.concat([Buffer.from('answer to '), body])

@@ -192,7 +192,10 @@ export class WebSocketTransport implements Transport {
     return authenticator && new Login(authenticator, { address, authorization, certificate })
   }
 
-  /** The login keeps strangers out, and names the user to charge. The other node checks grants. */
+  /**
+   * The login keeps unknown senders out, and names the user to charge. The other node checks
+   * grants.
+   */
   #tryRelay(upgrade: UpgradeRequest): boolean {
     const { socket, headers, node } = upgrade
     const { clock, tls } = this.#options
@@ -212,8 +215,8 @@ export class WebSocketTransport implements Transport {
   }
 
   /**
-   * The limit for handshakes and for one-shot requests. Strangers leave room for users, and both
-   * for nodes.
+   * The limit for handshakes and for one-shot requests. Unauthenticated senders leave room for
+   * users, and both for nodes.
    */
   #roomFor({ certificate }: ClientOrigin, login: Login | undefined): number {
     if (certificate === 'node') return Number.POSITIVE_INFINITY

@@ -131,8 +131,8 @@ export async function compareReplicas(cluster: SimulatedCluster): Promise<string
   }
   const expected = new Map<RangeId, ReplicaData>()
   for (const [i, { address, engine, budget }] of machines.entries()) {
-    for (const [name, { bytes, holdings }] of budget!.pools)
-      if (holdings.size > 0) violations.push(`leak: ${address} still holds ${bytes} bytes in its ${name} pool`)
+    for (const [name, { bytes, users }] of budget!.pools)
+      if (users.size > 0) violations.push(`leak: ${address} still holds ${bytes} bytes in its ${name} pool`)
     const all = await cluster.settle(readData(engine), 10_000)
     for (const descriptor of held[i]!) {
       const data = new Map([...all].filter(([key]) => spanContains(descriptor, key)))

@@ -115,7 +115,7 @@ test('a machine without power is silent', async () => {
   expect(await clock.runUntil(heard('1: down 2'), 100)).toBe(true)
 })
 
-test('an one-shot request gets an answer, an error code or a timeout', async () => {
+test('a one-shot request gets an answer, an error code or a timeout', async () => {
   const { one } = await startPair()
   const ask = async (address: string, byte: number) => {
     const asked = one.sendOneShot(address, Uint8Array.of(byte), 500).then(

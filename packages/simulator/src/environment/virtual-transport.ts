@@ -176,7 +176,7 @@ export class VirtualTransport implements Transport {
           timer.cancel()
           dialled.close()
           if (hello.kind === 'answer') resolve(hello.body)
-          else reject(hello.kind === 'failure' ? hello.error : new Error('unexpected reply to an one-shot request'))
+          else reject(hello.kind === 'failure' ? hello.error : new Error('unexpected reply to a one-shot request'))
         }
       })
       const timer = this.#clock.after(timeoutMs, () => fail('it did not answer in time'))

@@ -50,14 +50,14 @@ export async function scanPage(
   let isHeadKnown = false
   /** Ends the deleted span at the first key. If it is short, other scans need not wait for it. */
   const onHeadFound = (): void => {
-    const { dead } = unflushed
-    if (dead === undefined || isHeadKnown) return
+    const { deletedSpan } = unflushed
+    if (deletedSpan === undefined || isHeadKnown) return
     isHeadKnown = true
     for (const key of [page.entries[0]?.key, newest!.firstNewerKey]) if (key !== undefined) unflushed.markLive(key)
     const isLong =
       unflushed.hasLongDeletedSpan ||
       newest!.leadingDeadRows >= LONG_DELETED_SPAN_KEYS ||
-      engine.compactions?.slowsIterators(dataSpan(dead)) === true
+      engine.compactions?.slowsIterators(dataSpan(deletedSpan)) === true
     if (!isLong) memtables.dismissLeadScan(unflushed)
   }
   try {

@@ -3,7 +3,7 @@ import { type MvccWrite, type ScanPlan, type Span, spanContains, spansOverlap } 
 
 /** Each span adds two comparisons to the puts of its range. */
 const SPANS_MAX = 16
-/** A span with fewer dead keys is not worth remembering. */
+/** A span with fewer deleted keys is not worth remembering. */
 export const LONG_DELETED_SPAN_KEYS = 64
 
 /**
@@ -25,7 +25,7 @@ export function cutAt(span: DeletedSpan, key: Key): void {
 }
 
 /**
- * Remembers where scans began with many *dead* keys, which are stored but which no reader sees. The
+ * Remembers where scans began with many deleted or expired keys, which are still stored. The
  * deleted head of a queue is an example. Later scans skip these spans instead of reading them again.
  *
  * Forgetting a span only costs time. Missing a put would hide its key, so every write must pass
@@ -50,7 +50,7 @@ export class DeletedSpanCache {
     }
   }
 
-  /** The plan without the dead keys at its beginning, or undefined if it has no others. */
+  /** The plan without the deleted keys at its beginning, or undefined if it has no others. */
   skip(plan: ScanPlan): ScanPlan | undefined {
     for (const { start, end, at } of this.#spans) {
       if (plan.at < at || !spansOverlap({ start, end }, plan)) continue

@@ -138,14 +138,14 @@ export class MemtableList {
   /** Call when the engine has received values that were never in a memtable. */
   forgetDeletedSpans(): void {
     this.#deletedSpans = new DeletedSpanCache()
-    for (const scan of this.#scans) scan.dead = undefined
+    for (const scan of this.#scans) scan.deletedSpan = undefined
   }
 
   /**
    * Returns undefined if the span is known to be empty. Otherwise, call {@link closeScan} later.
    *
    * The first scan of a span is its *lead scan*. Scans of the same span wait for the lead scan, and
-   * then skip the dead keys that it has passed.
+   * then skip the deleted keys that it has passed.
    */
   openScan(requested: ScanPlan, readsHistory: boolean): MemtableScan | undefined {
     const plan = this.#deletedSpans.skip(requested)
@@ -155,14 +155,14 @@ export class MemtableList {
     // The history may hold a version that only later snapshots see.
     const mayLead = !readsHistory && (!scan.isCopied || this.#scans.size < LEAD_SCANS_MAX)
     for (const earlier of this.#scans) if (scan.tryFollow(earlier)) break
-    if (!mayLead) scan.dead = undefined
-    if (!scan.isCopied || scan.dead !== undefined) this.#scans.add(scan)
+    if (!mayLead) scan.deletedSpan = undefined
+    if (!scan.isCopied || scan.deletedSpan !== undefined) this.#scans.add(scan)
     return scan
   }
 
   /** Lets the scans that wait for this one go on, without skipping anything. */
   dismissLeadScan(scan: MemtableScan): void {
-    scan.dead = undefined
+    scan.deletedSpan = undefined
     scan.stopLeading()
     if (scan.isCopied) this.#scans.delete(scan)
   }
@@ -170,8 +170,8 @@ export class MemtableList {
   /** `isHeadKnown` means that the scan has marked the first key that any later snapshot can see. */
   closeScan(scan: MemtableScan, isHeadKnown: boolean): void {
     this.#scans.delete(scan)
-    if (!isHeadKnown) scan.dead = undefined
-    if (scan.dead !== undefined) this.#deletedSpans.add(scan.dead)
+    if (!isHeadKnown) scan.deletedSpan = undefined
+    if (scan.deletedSpan !== undefined) this.#deletedSpans.add(scan.deletedSpan)
     scan.stopLeading()
   }
 

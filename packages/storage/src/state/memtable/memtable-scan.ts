@@ -26,7 +26,7 @@ export class MemtableScan {
    * Set while this scan is a lead scan. Starts as the requested span, and is cut at each key that
    * is visible, or may become so.
    */
-  dead: DeletedSpan | undefined
+  deletedSpan: DeletedSpan | undefined
   /** The lead scan that this scan waits for, and a promise that resolves when it may go on. */
   waiting: { readonly leadScan: MemtableScan; readonly ended: Deferred } | undefined
   readonly #followers: MemtableScan[] = []
@@ -45,7 +45,7 @@ export class MemtableScan {
   ) {
     const { start, end, at, reverse, limit, bytesMax, values } = requested
     this.span = plan
-    this.dead = at === 0 ? undefined : { start, end, at, reverse }
+    this.deletedSpan = at === 0 ? undefined : { start, end, at, reverse }
     this.#page = new ScanPageBuilder({ limit, bytesMax, values })
     this.#next = takeNext(cursors, reverse)
     // The engine's rows may fill the page before the scan reaches further tombstones.
@@ -58,7 +58,9 @@ export class MemtableScan {
   }
 
   get hasLongDeletedSpan(): boolean {
-    return this.dead !== undefined && this.#pausedAt !== undefined && spanContains(this.dead, this.#pausedAt)
+    return (
+      this.deletedSpan !== undefined && this.#pausedAt !== undefined && spanContains(this.deletedSpan, this.#pausedAt)
+    )
   }
 
   /**
@@ -67,9 +69,9 @@ export class MemtableScan {
   tryFollow(leadScan: MemtableScan): boolean {
     const [own, other] = [this.plan, leadScan.plan]
     const isSameSpan = own.start === other.start && own.end === other.end && own.reverse === other.reverse
-    if (!isSameSpan || leadScan.dead === undefined || own.at < other.at) return false
+    if (!isSameSpan || leadScan.deletedSpan === undefined || own.at < other.at) return false
     this.waiting = { leadScan, ended: new Deferred() }
-    this.dead = undefined
+    this.deletedSpan = undefined
     leadScan.#followers.push(this)
     return true
   }
@@ -77,20 +79,20 @@ export class MemtableScan {
   /** Lets the waiting scans go on, after the deleted span if there is one. */
   stopLeading(): void {
     for (const follower of this.#followers.splice(0)) {
-      if (this.dead !== undefined) follower.#skip(this.dead)
+      if (this.deletedSpan !== undefined) follower.#skip(this.deletedSpan)
       follower.waiting!.ended.resolve()
       follower.waiting = undefined
     }
-    this.dead = undefined
+    this.deletedSpan = undefined
   }
 
   /** Copies all that the page may need. A waiting scan takes the tombstones from its lead scan. */
   copyRest(): void {
     const leadScan = this.waiting?.leadScan
-    const dead = leadScan?.dead
-    if (leadScan !== undefined && dead !== undefined && !this.isCopied) {
-      const count = countWhile(leadScan.entries, ({ key }) => spanContains(dead, key))
-      this.#dropEntriesIn(dead)
+    const deletedSpan = leadScan?.deletedSpan
+    if (leadScan !== undefined && deletedSpan !== undefined && !this.isCopied) {
+      const count = countWhile(leadScan.entries, ({ key }) => spanContains(deletedSpan, key))
+      this.#dropEntriesIn(deletedSpan)
       this.entries = leadScan.entries.slice(0, count).concat(this.entries)
     }
     this.copy()
@@ -124,26 +126,29 @@ export class MemtableScan {
   }
 
   markLive(key: Key): void {
-    if (this.dead !== undefined) cutAt(this.dead, key)
+    if (this.deletedSpan !== undefined) cutAt(this.deletedSpan, key)
   }
 
-  #skip(dead: DeletedSpan): void {
-    this.#dropEntriesIn(dead)
+  #skip(deletedSpan: DeletedSpan): void {
+    this.#dropEntriesIn(deletedSpan)
     const { start, end } = this.span
-    if (dead.reverse) this.span = { start, end: end !== null && end < dead.start ? end : dead.start }
-    else if (dead.end === null) this.span = { start, end: start }
-    else this.span = { start: start > dead.end ? start : dead.end, end }
+    if (deletedSpan.reverse)
+      this.span = { start, end: end !== null && end < deletedSpan.start ? end : deletedSpan.start }
+    else if (deletedSpan.end === null) this.span = { start, end: start }
+    else this.span = { start: start > deletedSpan.end ? start : deletedSpan.end, end }
   }
 
   /** Forgets the keys of a span at the beginning of this scan, whether copied or not. */
-  #dropEntriesIn(dead: DeletedSpan): void {
-    this.entries = this.entries.slice(countWhile(this.entries, ({ key }) => spanContains(dead, key)))
-    if (this.#next === undefined || !spanContains(dead, this.#next)) return
+  #dropEntriesIn(deletedSpan: DeletedSpan): void {
+    this.entries = this.entries.slice(countWhile(this.entries, ({ key }) => spanContains(deletedSpan, key)))
+    if (this.#next === undefined || !spanContains(deletedSpan, this.#next)) return
     for (const cursor of this.cursors) {
-      if (dead.reverse) cursor.to = Math.min(cursor.to, lowerBound(cursor.run, dead.start))
-      else cursor.from = dead.end === null ? cursor.to : Math.max(cursor.from, lowerBound(cursor.run, dead.end))
+      if (deletedSpan.reverse) cursor.to = Math.min(cursor.to, lowerBound(cursor.run, deletedSpan.start))
+      else
+        cursor.from =
+          deletedSpan.end === null ? cursor.to : Math.max(cursor.from, lowerBound(cursor.run, deletedSpan.end))
     }
-    this.#next = takeNext(this.cursors, dead.reverse)
+    this.#next = takeNext(this.cursors, deletedSpan.reverse)
   }
 
   #see(key: Key): MvccWrite | undefined {
