@@ -421,7 +421,7 @@ export class MemtableFlusher implements FlushControl {
       if (older === 'unread') {
         const isDeleted = writes.writeOf(newest, key).value === undefined
         part.unread[isDeleted ? 'deleted' : 'overwritten'].push([key, supersededAt])
-      } else bytes += putOlder(part, part.batch, key, older, supersededAt, safePoint)
+      } else bytes += putOlder(part, part.batch, { key, older, supersededAt, safePoint })
       if (typeof older !== 'object') break
       supersededAt = older.version
     }
@@ -456,22 +456,24 @@ export class MemtableFlusher implements FlushControl {
         const keys = unread.slice(0, FETCHED_KEYS_MAX).map(([key]) => key)
         const values = await this.#readReplaced(keys, window)
         const fetched = unread.splice(0, values.length)
-        for (const [i, [key, at]] of fetched.entries()) putOlder(part, batch, key, values[i], at, safePoint.at(key))
+        for (const [i, [key, supersededAt]] of fetched.entries()) {
+          putOlder(part, batch, { key, older: values[i], supersededAt, safePoint: safePoint.at(key) })
+        }
       } while (unread.length > 0 && part.historyBytes < fullAtBytes)
       if (isAhead) await writer.write(batch)
     }
   }
 }
 
+interface OlderVersion {
+  readonly key: Key
+  readonly older: ReplacedValue | MvccWrite
+  readonly supersededAt: Version
+  readonly safePoint: Version
+}
+
 /** Saves one superseded version, if a snapshot can see it. Returns its size. */
-function putOlder(
-  part: PartBatch,
-  batch: EngineBatch,
-  key: Key,
-  older: ReplacedValue | MvccWrite,
-  supersededAt: Version,
-  safePoint: Version,
-): number {
+function putOlder(part: PartBatch, batch: EngineBatch, { key, older, supersededAt, safePoint }: OlderVersion): number {
   if (older === 'unreadable') part.lost.push([key, supersededAt])
   if (typeof older !== 'object') return 0
   const { version, value, expiresAt } = older
