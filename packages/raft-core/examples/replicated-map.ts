@@ -84,7 +84,7 @@ export class ReplicatedMap {
     else if (message.kind === 'read-request') {
       if (term === this.group.term) this.#send({ ...message, kind: 'read-reply', from: this.id, to: from })
     } else {
-      // A reply counts only for its own read. Ids would repeat after a restart, but in a later term.
+      // A reply counts only for its own read. After a restart, ids repeat in a later term.
       const read = this.#reads.get(message.readId)
       if (read?.term === term) read.confirmedBy.push(from)
     }
@@ -132,7 +132,7 @@ export class ReplicatedMap {
     }
   }
 
-  /** A deposed leader cannot tell whether its successor will commit the entries that it proposed. */
+  /** A deposed leader cannot tell whether its successor will commit its pending writes. */
   #failPendingCalls(): void {
     for (const { reject } of this.#writes.values()) reject(new Error('outcome unknown: the leader changed'))
     for (const { reject } of this.#reads.values()) reject(new Error('refused: not-leader'))
