@@ -143,7 +143,7 @@ const ORDERS = {
     [
       'the console waits for both forecasts of a plan',
       2 * valueIn('placement/rebalance-planner', 'FORECAST_MS_MAX'),
-      valueIn('console/force', 'PLANNED_TIMEOUT_MS'),
+      valueIn('console/force-choice', 'PLANNED_TIMEOUT_MS'),
     ],
   ],
   'signs of life': [

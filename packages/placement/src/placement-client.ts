@@ -225,7 +225,7 @@ export class PlacementClient {
       timeoutMs: method.timeoutMs ?? COMMAND_MS,
       pauseMs: PAUSE_MS,
       callNode: (node) =>
-        rpc.method(node, method, request).catch((error) => {
+        rpc.call(node, method, request).catch((error) => {
           if (!isRetryable(error, method)) throw error
           if (error.message !== NOT_HERE) detail = error.message
           return 'not-leader'

@@ -32,7 +32,7 @@ function stage(nodeId: number) {
   const cleaner = new AbandonedTransactionResolver({
     ...{ nodeId: 1, identity: { incarnation: 2 }, clock, logger: silentLogger, rpc },
     replicas: { awake: () => leaders },
-    router: { transactions: { steps: { abort } } },
+    router: { transactions: { stepSender: { abort } } },
   } as unknown as NodeContext)
   const runRounds = async (seconds: number, beforeEach = (): void => {}): Promise<void> => {
     for (let i = 0; i < seconds; i++) {

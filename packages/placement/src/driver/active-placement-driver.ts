@@ -308,7 +308,7 @@ export class ActivePlacementDriver {
     return false
   }
 
-  /** The ranges as their leaders last reported them, without the cost of a cluster state. */
+  /** The ranges as their leaders last reported them, without building the cluster state. */
   reportedRanges(): Iterable<IndexedRange> {
     return this.#index.reported()
   }
@@ -390,7 +390,7 @@ export class ActivePlacementDriver {
     const reported = (hasRanges ? this.#index.ranges() : []).map((range, i, all): ReportedRange => {
       const { start } = range.descriptor
       const followsGap = all[i - 1]?.descriptor.end !== start
-      // Spreading would take most of the time of a cluster state with thousands of ranges.
+      // With thousands of ranges, a spread would take most of the time of this method.
       return {
         descriptor: range.descriptor,
         leader: this.#isLive(range.leader, nowMs) ? range.leader : 0,

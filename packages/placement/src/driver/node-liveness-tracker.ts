@@ -21,7 +21,7 @@ export class NodeLivenessTracker {
   readonly #deps: NodeLivenessTrackerDeps
   readonly #known = new Map<NodeId, NodeLiveness>()
   readonly #startedAtMs: number
-  /** Found once for each cluster state, because decommissioned nodes are down in all of them. */
+  /** Found once for each update, because decommissioned nodes are down in all of them. */
   #withVoters: ReadonlySet<NodeId> | undefined
 
   constructor(deps: NodeLivenessTrackerDeps) {
@@ -29,10 +29,10 @@ export class NodeLivenessTracker {
     this.#startedAtMs = deps.clock.now()
   }
 
-  /** Call once for each cluster state, with all nodes. */
+  /** Call it with all nodes, whenever the cluster state is built. */
   update(nodeIds: readonly NodeId[], isLive: (nodeId: NodeId) => boolean): NodeLiveness[] {
     const nowMs = this.#deps.clock.now()
-    // A node that appears in a later cluster state has just joined, and gets its grace period.
+    // A node that appears in a later update has just joined, and gets its grace period.
     const sinceMs = this.#known.size === 0 ? this.#startedAtMs : nowMs
     this.#withVoters = undefined
     const live = nodeIds.filter(isLive)

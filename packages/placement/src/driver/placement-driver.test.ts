@@ -46,7 +46,7 @@ function startDriver({ isStandalone = false } = {}): {
   const rows: TableRow[] = []
   const counts = { states: 0, lookups: 0 }
   const store = { isHealthy: true }
-  // Only the first range is not in `initialDescriptors`, so each cluster state rounds up exactly
+  // Only the first range is not in `initialDescriptors`, so each cluster state looks up exactly
   // one pin.
   const has = vi.spyOn(PinnedSplitKeys.prototype, 'has').mockImplementation(() => ++counts.states > 0)
   onTestFinished(() => has.mockRestore())

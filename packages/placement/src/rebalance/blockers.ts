@@ -55,7 +55,7 @@ export interface PlannedChange {
 }
 
 /**
- * Makes the change of a plan in a cluster state. A node that cannot leave stays, with a blocker.
+ * Applies a plan's change to the state. A node that cannot leave stays, with a blocker.
  */
 export function withChange(present: ClusterState, request: RebalancePlanRequest): PlannedChange {
   const { remove = [], set } = request

@@ -52,7 +52,7 @@ interface Room {
 /**
  * Divides the replicas and their data among the nodes that accept them. Targets follow the
  * weights, but none exceeds three quarters of its room. If the data does not fit then, all disks
- * fill alike. So a large disk attracts nothing, and an empty one always has a target. See decision
+ * fill alike. So a large disk attracts nothing, and an empty one always gets data. See decision
  * 0014.
  */
 export class BalanceTargets {

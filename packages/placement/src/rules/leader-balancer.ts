@@ -274,7 +274,8 @@ export class LeaderBalancer {
   }
 
   /**
-   * True if a replica move that nears the targets by `gain` still pays with the load that it moves.
+   * True if a replica move that saves `gain` towards the targets still pays with the load that it
+   * moves.
    */
   mayMoveReplica(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode, gain: number): boolean {
     // The range may split as soon as the new node may lead, and then only a part is copied.
