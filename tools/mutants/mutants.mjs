@@ -8,7 +8,7 @@ import { dedupMutants } from './dedup.mjs'
 import { etcdMutants } from './etcd.mjs'
 import { etcdKvMutants } from './etcd-kv.mjs'
 import { logMutants } from './log.mjs'
-import { nodeGetsMutants } from './node-gets.mjs'
+import { multiRangeGetMutants } from './multi-range-gets.mjs'
 import { placementMutants } from './placement.mjs'
 import { raftCoreMutants } from './raft-core.mjs'
 import { rangeMutants } from './range.mjs'
@@ -47,7 +47,7 @@ export const mutants = [
   ...transactionMutants,
   ...dedupMutants,
   ...strictSerializabilityMutants,
-  ...nodeGetsMutants,
+  ...multiRangeGetMutants,
   ...spanHoldMutants,
   ...regressionMutants,
   ...roundTripMutants,
@@ -178,7 +178,7 @@ export const mutants = [
     name: 'compacted-before-all-have-it',
     row: '29: the log drops entries that a lagging follower needs',
     file: 'packages/replicas/src/store/log-retention.ts',
-    find: 'least = Math.min(least, leader.core.progressOf(place.replicaId)?.matchIndex ?? 0)',
+    find: 'least = Math.min(least, leader.core.progressOf(member.replicaId)?.matchIndex ?? 0)',
     put: 'least = Math.min(least, leader.core.commitIndex)',
     test: 'packages/replicas',
   },
@@ -227,8 +227,8 @@ export const mutants = [
     name: 'timestamps-of-an-earlier-term',
     row: 'rule: a leader rejects timestamps that it requested in an earlier term (timestamp rule 1)',
     file: 'packages/replicas/src/timestamp-order.ts',
-    find: 'askedIn === term && first',
-    put: 'askedIn <= term && first',
+    find: 'askedIn === term',
+    put: 'askedIn <= term',
     test: 'packages/replicas',
   },
   {

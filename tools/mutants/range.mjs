@@ -220,8 +220,8 @@ export const rangeMutants = [
     name: 'history-fills-disk',
     row: '24: a hurried flush copies deleted values to a disk that has no room for them',
     file: 'packages/replicas/src/store/log-retention.ts',
-    find: 'const mayHurry = !this.#couldHistoryFillDisk()',
-    put: 'const mayHurry = true',
+    find: 'const mayExpedite = !this.#couldHistoryFillDisk()',
+    put: 'const mayExpedite = true',
     test: 'packages/replicas/src/multi-raft-host.test.ts',
   },
   {

@@ -39,7 +39,7 @@ export const transactionMutants = [
     name: 'latest-read-without-timestamp',
     row: 'rule: a transaction that a read skipped cannot commit below earlier acknowledged writes',
     file: 'packages/replicas/src/reads/replica-read-handler.ts',
-    find: 'shared.lookUpOutcome(intent, decisions.at)',
+    find: 'shared.lookUpOutcome(intent, outcomes.at)',
     put: 'shared.lookUpOutcome(intent, request.at)',
     test: 'packages/replicas/src/reads/locked-reads',
     title: 'asks for the outcome at a timestamp',

@@ -220,10 +220,10 @@ export class EntryApplier {
   /** Returns undefined if the command has no effect. */
   #planMerge({ epoch, attempt, right }: MergeCommand) {
     const { descriptor, replicaId: own } = this.#replica.state
-    const place = descriptor.replicas.find(({ replicaId }) => replicaId === own)
-    const whole = place === undefined ? undefined : merge(descriptor, epoch, right, attempt)
-    if (place === undefined || whole === undefined) return undefined
-    const merged = this.#store.replicas.get(replicaOnNode(right, place.nodeId)!.replicaId)
+    const member = descriptor.replicas.find(({ replicaId }) => replicaId === own)
+    const whole = member === undefined ? undefined : merge(descriptor, epoch, right, attempt)
+    if (member === undefined || whole === undefined) return undefined
+    const merged = this.#store.replicas.get(replicaOnNode(right, member.nodeId)!.replicaId)
     const isReady = merged !== undefined && isFrozenBy(merged.descriptor, descriptor.rangeId, attempt)
     return { whole, frozen: isReady ? merged : undefined }
   }

@@ -87,7 +87,7 @@ export interface ReservedRange {
 }
 
 /**
- * Gives a transaction that keeps losing its turn, by keeping other writers off its keys.
+ * Lets a transaction that keeps losing conflicts commit, by keeping other writers off its keys.
  *
  * Reservations and blocked writes poll, and are served in order of arrival. All of this lives in
  * the memory of the leader's store. It only decides when a write is proposed, never what it does,

@@ -52,9 +52,9 @@ export function stepsOf(changes: readonly ReplicaChange[]): ConfChangeStep[] {
 }
 
 function withConfiguration(descriptor: Descriptor, configuration: Configuration): Descriptor {
-  const replicas = descriptor.replicas.flatMap((place): ReplicaDescriptor[] => {
-    const type = typeOf(configuration, place.replicaId)
-    return type === undefined ? [] : [{ ...place, type }]
+  const replicas = descriptor.replicas.flatMap((member): ReplicaDescriptor[] => {
+    const type = typeOf(configuration, member.replicaId)
+    return type === undefined ? [] : [{ ...member, type }]
   })
   const { version, confVersion } = descriptor.epoch
   return { ...descriptor, epoch: { version, confVersion: confVersion + 1 }, replicas }
@@ -74,9 +74,9 @@ export function isQuorumOf(descriptor: Descriptor, counts: (replicaId: ReplicaId
   return isQuorum(configurationOf(descriptor), counts)
 }
 
-/** Like {@link isQuorumOf}, for callers that judge replicas by their place. */
-export function isMajority(descriptor: Descriptor, counts: (place: ReplicaDescriptor) => boolean): boolean {
-  return isQuorumOf(descriptor, (id) => descriptor.replicas.some((place) => place.replicaId === id && counts(place)))
+/** Like {@link isQuorumOf}, for callers that judge replicas by their descriptors. */
+export function isMajority(descriptor: Descriptor, counts: (member: ReplicaDescriptor) => boolean): boolean {
+  return isQuorumOf(descriptor, (id) => descriptor.replicas.some((member) => member.replicaId === id && counts(member)))
 }
 
 /** The durable descriptor that an active replica has reported. */
@@ -99,7 +99,7 @@ export interface KnownDescriptor {
  */
 export function isSurelyRemoved(replicaId: ReplicaId, known: readonly KnownDescriptor[]): boolean {
   const newest = newestOf(known)
-  if (newest === undefined || newest.replicas.some((place) => place.replicaId === replicaId)) return false
+  if (newest === undefined || newest.replicas.some((member) => member.replicaId === replicaId)) return false
   const configuration = configurationOf(newest)
   if (isJoint(configuration)) return false
   const knowing = known.filter(({ descriptor }) => compareEpochs(descriptor.epoch, newest.epoch) === 0)

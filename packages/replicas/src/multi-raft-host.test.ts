@@ -348,7 +348,7 @@ describe('Replicas', () => {
     await stores.until(() => stateStore.stats.flushes > flushes, 'it is written')
   })
 
-  it.each(['memtable', 'log'])('hurries no flush of deletes on a tight disk, even for a full %s', async (full) => {
+  it.each(['memtable', 'log'])('expedites no flush of deletes on a tight disk, even for a full %s', async (full) => {
     const stores = await TestStoreCluster.open(3, 1, {
       stateFlushBytes: 1_000,
       stateFlushMs: 1e9,

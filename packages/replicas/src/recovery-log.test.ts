@@ -40,7 +40,7 @@ function recover({ replicas, stateStore }: TestStore, recovery: RangeRecovery): 
   return former === undefined ? Promise.resolve(false) : replicas.lifecycle.recover(former, recovery)
 }
 
-async function untilUsable({ stores, range }: Left, store: TestStore): Promise<Descriptor> {
+async function untilReadyLeader({ stores, range }: Left, store: TestStore): Promise<Descriptor> {
   await stores.until(() => store.replicas.replica(range.rangeId)?.isReadyLeader === true, 'a leader')
   return store.replicas.replica(range.rangeId)!.descriptor
 }
@@ -60,7 +60,7 @@ describe('a survivor', () => {
     const world = await left('write')
     const { stores, survivor, recovery } = world
     expect(await stores.clock.run(recover(survivor, recovery))).toBe(true)
-    const range = await untilUsable(world, survivor)
+    const range = await untilReadyLeader(world, survivor)
     expect(range.epoch.version).toBe(VERSION)
     expect(range.replicas).toEqual([{ replicaId: SUCCESSOR, nodeId: survivor.nodeId, type: 'voter' }])
     expect(await read(world, survivor, range, 'b')).toBe('before')
@@ -80,14 +80,14 @@ describe('a survivor', () => {
     await stores.pass(100)
     const restarted = stores.stores.get(survivor.nodeId)!
     expect(await stores.clock.run(recover(restarted, recovery))).toBe(true)
-    expect(await read(world, restarted, await untilUsable(world, restarted), 'b')).toBe('before')
+    expect(await read(world, restarted, await untilReadyLeader(world, restarted), 'b')).toBe('before')
   })
 
   it.each(['split', 'change'] as const)('skips an uncommitted %s in its log', async (what) => {
     const world = await left('write', what)
     const { stores, survivor, recovery, range: before } = world
     await stores.clock.run(recover(survivor, recovery))
-    const range = await untilUsable(world, survivor)
+    const range = await untilReadyLeader(world, survivor)
     expect([range.start, range.end, range.replicas.length]).toEqual([before.start, before.end, 1])
     expect(survivor.replicas.replica(50)).toBeUndefined()
     expect(await read(world, survivor, range, 'c')).toBe('unsure')
@@ -97,7 +97,7 @@ describe('a survivor', () => {
     const world = await left('write')
     const { stores, survivor, recovery, range } = world
     await stores.clock.run(recover(survivor, recovery))
-    await untilUsable(world, survivor)
+    await untilReadyLeader(world, survivor)
     stores.rejoin(survivor.nodeId)
     await stores.pass(10_000)
     const told = [...stores.stores.values()].map(({ replicas }) => {
@@ -134,7 +134,7 @@ describe('a survivor', () => {
       // Let it apply its committed entries first.
       await stores.pass(100)
       await stores.clock.run(recover(again, recovery))
-      const range = await untilUsable(world, again)
+      const range = await untilReadyLeader(world, again)
       expect(range.replicas.map(({ replicaId }) => replicaId)).toEqual([SUCCESSOR])
       expect(await read(world, again, range, 'c')).toBe('unsure')
       expect(again.fatal).toEqual([])

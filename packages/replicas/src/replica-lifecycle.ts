@@ -170,7 +170,7 @@ export class ReplicaLifecycle {
   }
 
   #announce({ descriptor, replicaId }: Replica): void {
-    const replicas = descriptor.replicas.map((place) => `${place.replicaId}@${place.nodeId} ${place.type}`)
+    const replicas = descriptor.replicas.map((member) => `${member.replicaId}@${member.nodeId} ${member.type}`)
     const { rangeId, epoch } = descriptor
     this.#shared.logger.info('replicas-changed', { rangeId, replicaId, confVersion: epoch.confVersion, replicas })
     this.#shared.onDescriptors([descriptor])

@@ -226,7 +226,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   /** Returns 0 if the replica is unknown. */
   nodeOf(replicaId: ReplicaId): NodeId {
-    for (const place of this.descriptor.replicas) if (place.replicaId === replicaId) return place.nodeId
+    for (const member of this.descriptor.replicas) if (member.replicaId === replicaId) return member.nodeId
     return this.#unlistedPeers?.get(replicaId) ?? 0
   }
 
@@ -608,7 +608,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   tryConfirmWith({ replicaId, term }: ReplicaTerm, onEnded: (isConfirmed: boolean) => void): boolean {
-    const isVoter = this.descriptor.replicas.some((place) => place.replicaId === replicaId && place.type === 'voter')
+    const isVoter = this.descriptor.replicas.some((member) => member.replicaId === replicaId && member.type === 'voter')
     if (!isVoter || replicaId === this.replicaId || term !== this.core.term || !this.isReadyLeader) return false
     this.shared.confirmer.begin(this, onEnded, [replicaId])
     this.markDirty()

@@ -103,7 +103,7 @@ export function areAligned(left: Descriptor, right: Descriptor): boolean {
 }
 
 export function replicaOnNode({ replicas }: Descriptor, nodeId: NodeId): ReplicaDescriptor | undefined {
-  return replicas.find((place) => place.nodeId === nodeId)
+  return replicas.find((member) => member.nodeId === nodeId)
 }
 
 /** True if no membership change is in progress. */

@@ -40,7 +40,7 @@ describe('a split', () => {
   })
 
   it('is refused for a stale epoch, a membership change, a bad key or bad replica ids', () => {
-    const joint = range.replicas.map((place, i) => (i === 1 ? { ...place, type: 'outgoing' as const } : place))
+    const joint = range.replicas.map((member, i) => (i === 1 ? { ...member, type: 'outgoing' as const } : member))
     expect(splitDescriptor({ ...range, epoch: { version: 5, confVersion: 9 } }, split)).toBe('epoch')
     expect(splitDescriptor({ ...range, epoch: { version: 4, confVersion: 10 } }, split)).toBe('epoch')
     expect(splitDescriptor({ ...range, replicas: joint }, split)).toBe('joint')

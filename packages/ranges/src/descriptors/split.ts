@@ -23,7 +23,7 @@ export function splitDescriptor(descriptor: Descriptor, command: SplitCommand): 
   if (key.length > PREFIXED_KEY_BYTES_MAX) return 'key'
   if (replicaIds.length !== replicas.length || new Set(replicaIds).size !== replicaIds.length) return 'replicas'
   const halves = { version: epoch.version + 1, confVersion: epoch.confVersion }
-  const rightReplicas = replicas.map((place, i) => ({ ...place, replicaId: replicaIds[i]! }))
+  const rightReplicas = replicas.map((member, i) => ({ ...member, replicaId: replicaIds[i]! }))
   return {
     left: { ...descriptor, end: key, epoch: halves },
     right: { rangeId, start: key, end, epoch: halves, replicas: rightReplicas },

@@ -103,13 +103,13 @@ export class LeadershipConfirmer {
     do {
       let best: Descriptor['replicas'][number] | undefined
       let bestRank = Number.POSITIVE_INFINITY
-      for (const place of round.leader.state.descriptor.replicas) {
-        if (place.type === 'learner' || place.nodeId === self || asked.includes(place.replicaId)) continue
+      for (const member of round.leader.state.descriptor.replicas) {
+        if (member.type === 'learner' || member.nodeId === self || asked.includes(member.replicaId)) continue
         // Delays count in steps, so that noise does not scatter a turn's rounds over nodes.
-        const slowness = Math.floor(this.#delayMsOf(place.nodeId, nowMs) / REQUEST_GAP_MS)
-        const rank = slowness + ((place.nodeId - self) >>> 0) / 2 ** 32
+        const slowness = Math.floor(this.#delayMsOf(member.nodeId, nowMs) / REQUEST_GAP_MS)
+        const rank = slowness + ((member.nodeId - self) >>> 0) / 2 ** 32
         if (rank >= bestRank) continue
-        best = place
+        best = member
         bestRank = rank
       }
       if (best === undefined) return Number.POSITIVE_INFINITY

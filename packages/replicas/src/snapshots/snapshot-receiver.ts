@@ -242,7 +242,7 @@ export class SnapshotReceiver {
     // A snapshot from before the start of a kept log would reset it, and drop acknowledged entries.
     if (index < (this.#shared.log.groups.get(to)?.compactedIndex ?? 0)) return false
     if (!this.#registry.mayCreate(rangeId, to)) return false
-    return descriptor.replicas.some((place) => place.replicaId === to && place.nodeId === nodeId)
+    return descriptor.replicas.some((member) => member.replicaId === to && member.nodeId === nodeId)
   }
 
   /**

@@ -9,7 +9,7 @@ import { LOW_SPACE_FLUSH_WAIT_MS, SpaceReclaimScheduler } from './space-reclaim-
 
 /** Room for the records that the oracle writes during and after a flush. */
 const IDLE_BYTES_MAX = 4 << 10
-/** With room for fewer compactions than this, no flush of deletes is hurried. */
+/** With room for fewer compactions than this, no flush of deletes is expedited. */
 const TIGHT_COMPACTIONS = 4
 
 /**
@@ -53,10 +53,10 @@ export class LogRetention {
     const { flusher, stats } = this.#shared.stateStore
     const isOverfull = this.#overfull.size > 0
     const { isShort, canFlush } = this.#shared.storeMonitor
-    const mayHurry = !this.#couldHistoryFillDisk()
-    const isUrgent = isOverfull && !isShort && mayHurry
+    const mayExpedite = !this.#couldHistoryFillDisk()
+    const isUrgent = isOverfull && !isShort && mayExpedite
     const isFull = flusher.isFull || flusher.unflushedBytes >= WAITING_FLUSHES_MAX * limits.stateFlushBytes
-    if (this.#flushing && (isUrgent || isFull) && mayHurry) flusher.expedite()
+    if (this.#flushing && (isUrgent || isFull) && mayExpedite) flusher.expedite()
     if (flusher.isAwaitingSafePoint) this.#onWaiting()
     this.#reclaimer.onTick()
     if (this.#flushing || !canFlush) return
@@ -154,9 +154,9 @@ export class LogRetention {
   #leastMatch(leader: Replica): LogIndex {
     // Followers alone can commit an entry that the leader would lose in a power failure.
     let least = Math.min(leader.core.commitIndex, leader.core.durableIndex)
-    for (const place of leader.descriptor.replicas) {
-      if (place.replicaId === leader.replicaId) continue
-      least = Math.min(least, leader.core.progressOf(place.replicaId)?.matchIndex ?? 0)
+    for (const member of leader.descriptor.replicas) {
+      if (member.replicaId === leader.replicaId) continue
+      least = Math.min(least, leader.core.progressOf(member.replicaId)?.matchIndex ?? 0)
     }
     return least
   }

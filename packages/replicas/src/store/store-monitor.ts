@@ -322,7 +322,7 @@ export class StoreMonitor {
       const isShort = space === 'short' || (node === nodeId && !fitsHere)
       return space === 'out' || (isShort && level === 'ample')
     }
-    if (!descriptor.replicas.some((place) => place.type !== 'learner' && lacksSpace(place.nodeId))) return true
+    if (!descriptor.replicas.some((member) => member.type !== 'learner' && lacksSpace(member.nodeId))) return true
     return this.#isQuorum(descriptor, (node) => (node === nodeId || this.#deps.links.isUp(node)) && !lacksSpace(node))
   }
 

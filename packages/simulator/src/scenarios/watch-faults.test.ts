@@ -57,7 +57,7 @@ describe.each([
     const watcher = await world.watch()
     const { throttle } = world.replicaOf(world.leaderOf('1'), '1')!.shared
     let arrive: (() => void) | undefined
-    vi.spyOn(throttle, 'askForWrites').mockImplementationOnce((writes) => {
+    vi.spyOn(throttle, 'requestForWrites').mockImplementationOnce((writes) => {
       world.node.snapshots.open(0, world.deadlineMs, (_, at) => {
         const claim = writes.claim()!
         arrive = () => claim.grant(at)

@@ -118,7 +118,7 @@ export async function unpackAnswers(
 export async function unpack(
   rpc: RpcEndpoint,
   from: NodeId,
-  { bytes, length, ticket }: PackedAnswers['parcel'],
+  { bytes, length, ticket }: PackedAnswers['payload'],
 ): Promise<ChangeLists> {
   const whole = Buffer.allocUnsafe(length)
   whole.set(bytes)

@@ -132,7 +132,7 @@ export const IDLE_RANGES = defineRpc({
 export type ChangeNotification = Pick<Infer<typeof CHANGED.reply>, 'version' | 'keys'>
 
 /**
- * The query that a span feed would ask after its next notification, up to that notification's
+ * The query that a span feed would send after its next notification, up to that notification's
  * version.
  */
 export type StandingQuery = Infer<typeof standingQuery>

@@ -8,7 +8,7 @@ import { IdleRangePoller } from './idle-range-poller.js'
 const NODES = [1, 2, 3]
 const random = new SeededRandom(1)
 const keyOf = (rangeId: RangeId) => `${10_000 + rangeId}`
-const placesOf = (...types: string[]) => types.map((type, i) => ({ replicaId: i + 1, type }))
+const membersOf = (...types: string[]) => types.map((type, i) => ({ replicaId: i + 1, type }))
 
 /** Node 1 leads. A replica has the id of its node. */
 function fakeReplica(node: NodeId, rangeId: RangeId) {
@@ -17,7 +17,7 @@ function fakeReplica(node: NodeId, rangeId: RangeId) {
     replicaId: node,
     term: 1,
     isReadyLeader: node === 1,
-    descriptor: { replicas: placesOf('voter', 'voter', 'voter') },
+    descriptor: { replicas: membersOf('voter', 'voter', 'voter') },
     core: { lastIndex: 1 },
     state: { appliedIndex: 1, metadata: { recording, transactions: { hasIntents: false } } },
     order: { shareMaxReadTimestamp() {} },
@@ -102,8 +102,8 @@ it.each<[string, () => unknown]>([
   ['an intent', () => Object.assign(leader.touch(2).state.metadata.transactions, { hasIntents: true })],
   ['a newer recording', () => Object.assign(leader.touch(2).state.metadata.recording.spans[0]!, { since: 11 })],
   ['a freeze', () => describeAs({ merge: { kind: 'frozen' } })],
-  ['a joint configuration', () => describeAs({ replicas: placesOf('voter', 'outgoing', 'incoming') })],
-  ['only a learner to confirm it', () => describeAs({ replicas: placesOf('voter', 'learner', 'voter') })],
+  ['a joint configuration', () => describeAs({ replicas: membersOf('voter', 'outgoing', 'incoming') })],
+  ['only a learner to confirm it', () => describeAs({ replicas: membersOf('voter', 'learner', 'voter') })],
   ['a peer in a later term', () => peer.touch(2).term++],
   ['a removed peer', () => peer.touch(2) && peer.replicas.delete(2)],
 ])('a range with %s is not idle', async (_, change) => {

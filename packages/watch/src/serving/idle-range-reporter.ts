@@ -72,7 +72,7 @@ function reportOf({
   const isJoint = descriptor.replicas.some(({ type }) => type === 'incoming' || type === 'outgoing')
   const isBusy = state.appliedIndex < core.lastIndex || transactions.hasIntents
   if (!isReadyLeader || isBusy || isJoint || isFrozen(descriptor)) return { replicaId, term }
-  const voters = descriptor.replicas.filter(({ type }) => type === 'voter').map((place) => place.replicaId)
+  const voters = descriptor.replicas.filter(({ type }) => type === 'voter').map((member) => member.replicaId)
   const spans = recording.spans.map((span) => ({ ...span, since: Math.max(span.since, recording.lastChange) }))
   return { replicaId, term, idle: { voters, spans } }
 }
