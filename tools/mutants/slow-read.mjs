@@ -79,8 +79,8 @@ export const slowReadMutants = [
     name: 'large-gets-delay-small-ones',
     row: 'rule: gets of large values have their own lane',
     file: 'packages/router/src/dispatch/request-dispatcher.ts',
-    find: ' && !this.#largeValueKeys.has(key)',
-    put: '',
+    find: '!this.#largeValueKeys.has(key)',
+    put: 'true',
     test: 'packages/router/src/router.test',
   },
   {

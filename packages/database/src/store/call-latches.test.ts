@@ -92,24 +92,24 @@ it('orders clears and writes as if each waited for all earlier clears that it ov
   fc.assert(
     fc.property(calls, (steps) => {
       const latches = new CallLatches()
-      const all: { start: string; end: string; hold?: ClearLatch; phase: 'waiting' | 'started' | 'ended' }[] = []
+      const all: { start: string; end: string; latch?: ClearLatch; phase: 'waiting' | 'started' | 'ended' }[] = []
       for (const { kind, a, b } of steps) {
         if (kind === 'end') {
-          const running = all.filter(({ hold, phase }) => hold !== undefined && phase === 'started')
+          const running = all.filter(({ latch, phase }) => latch !== undefined && phase === 'started')
           const clear = running[a.charCodeAt(0) % running.length]
           if (clear === undefined) continue
           clear.phase = 'ended'
-          latches.endClear(clear.hold!)
+          latches.endClear(clear.latch!)
         } else if (kind === 'write' || a < b) {
           const call: (typeof all)[number] = { start: a, end: kind === 'write' ? `${a}\0` : b, phase: 'waiting' }
           const run = (): void => void Object.assign(call, { phase: 'started' })
-          if (kind === 'clear') call.hold = latches.beginClear(a, b, run)
+          if (kind === 'clear') call.latch = latches.beginClear(a, b, run)
           else if (latches.isFree(a)) run()
           else latches.whenFree([a], run)
           all.push(call)
         }
         for (const [i, { start, end, phase }] of all.entries()) {
-          const holders = all.slice(0, i).filter((one) => one.hold !== undefined && one.phase !== 'ended')
+          const holders = all.slice(0, i).filter((one) => one.latch !== undefined && one.phase !== 'ended')
           expect(phase === 'waiting').toBe(holders.some((one) => one.start < end && start < one.end))
         }
       }
@@ -118,14 +118,14 @@ it('orders clears and writes as if each waited for all earlier clears that it ov
 })
 
 it('keeps one waiter for each of many clears of one span', () => {
-  const holds = Array.from({ length: 1_000 }, () => latches.beginClear('a', 'z', () => {}))
+  const clears = Array.from({ length: 1_000 }, () => latches.beginClear('a', 'z', () => {}))
   write('last', 'k')
-  expect(holds.flatMap(({ waiters }) => waiters)).toHaveLength(1_000)
+  expect(clears.flatMap(({ waiters }) => waiters)).toHaveLength(1_000)
 })
 
 it('frees a key whose first update ends after a long chain of aborted ones', () => {
   const [first, ...aborted] = Array.from({ length: 20_000 }, () => latches.beginUpdate('k', false, () => {}))
-  for (const hold of aborted) latches.endUpdate(hold)
+  for (const latch of aborted) latches.endUpdate(latch)
   latches.endUpdate(first!)
   expect(latches.isFree('k')).toBe(true)
 })

@@ -54,7 +54,7 @@ it('progress reaches a write through a call that makes none itself', async () =>
   expect(await deadlineDelayMs(earlier)).toBe(20_000)
 })
 
-it('an update whose hook adds a key gets the time of the clear that holds that key', async () => {
+it('an update whose hook adds a key gets the time of the clear that latches that key', async () => {
   const { db, store } = fakeDatabase()
   await db.put('b', 'old')
   db.hooks.prewrite.add((_, batch) => void batch.add({ type: 'put', key: 'b', value: 'added' }))

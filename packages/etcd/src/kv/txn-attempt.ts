@@ -10,7 +10,7 @@ import {
   type ScanEntry,
   type VersionedValue,
 } from '@cordillera/ranges'
-import { TransactionView, type Written } from '@cordillera/router'
+import { TransactionView, type WriteBufferSnapshot } from '@cordillera/router'
 import type { Caller, CountBytes } from '../call.js'
 import { etcdError } from '../errors.js'
 import { pagesOf, type SnapshotReader } from '../etcd-backend.js'
@@ -295,7 +295,7 @@ function differenceOf(kv: KeyValue, compare: Compare): number {
 }
 
 /** Shows the writes up to `written` as committed at `revision`. The overlay gives them version 0. */
-function overlaySource(overlay: TransactionView, written: Written, revision: Version): RangeSource {
+function overlaySource(overlay: TransactionView, written: WriteBufferSnapshot, revision: Version): RangeSource {
   const stamp = <Entry extends VersionedValue>(entry: Entry): Entry =>
     entry.version === 0 ? { ...entry, version: revision } : entry
   const reader: SnapshotReader = {

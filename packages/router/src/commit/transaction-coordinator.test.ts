@@ -25,7 +25,7 @@ class TransactionFixture {
   /** `times` counts the attempts of this step on this key, starting at 1. */
   constructor(
     refusal: (step: TransactionStep['step'], key: Key, times: number) => CordilleraError | undefined,
-    reads: Partial<Pick<TransactionCoordinatorDeps, 'get' | 'scan' | 'send' | 'numbering'>> = {},
+    reads: Partial<Pick<TransactionCoordinatorDeps, 'get' | 'scan' | 'send' | 'dedup'>> = {},
   ) {
     const deps: TransactionCoordinatorDeps = {
       clock: this.clock,

@@ -44,7 +44,7 @@ export function cancellable<Result>(
 
 /** The pages of one scan. It keeps their callbacks, because the scan abandons pages by them too. */
 export class CancellablePageSource implements PageSource {
-  readonly activeReadAheads: PageSource['wideWalks']
+  readonly activeReadAheads: PageSource['activeReadAheads']
   readonly close: () => void
   readonly #source: PageSource
   readonly #cancellation: Cancellation

@@ -7,7 +7,6 @@ import {
   type Mutation,
   type ScanPlan,
   type ScanResult,
-  type WriteGuard,
 } from '@cordillera/ranges'
 import type { MergedScanPlan, RouterPutOptions, RouterWriteOptions, TakeValue, WatchPlan } from '@cordillera/router'
 import type { ReadDone, ServedRouter, ServedTransactions, ServedWatch, WriteDone } from '../served-node.js'
@@ -100,9 +99,9 @@ export class AuthorizingRouter implements ServedRouter, ServedTransactions {
     }
   }
 
-  #ownGuard(guard: WriteGuard | undefined): WriteGuard | undefined {
-    return guard?.idempotency === undefined
-      ? guard
-      : { ...guard, idempotency: this.#login.ownIdempotency(guard.idempotency) }
+  #withOwnGuard(options: RouterPutOptions | undefined): RouterPutOptions | undefined {
+    const guard = options?.guard
+    if (guard?.idempotency === undefined) return options
+    return { ...options, guard: { ...guard, idempotency: this.#login.ownIdempotency(guard.idempotency) } }
   }
 }

@@ -64,7 +64,7 @@ it('chains only the puts of one key that start together', async () => {
   await takeRunning()
   connection.write(put('a'))
   await served.get('/livez')
-  expect(puts.mock.calls.map((call) => call[5])).toEqual([false, false, true, true])
+  expect(puts.mock.calls.map((call) => call[4]?.isChained)).toEqual([false, false, true, true])
 })
 
 it('runs one request at a time on a crowded node', async () => {

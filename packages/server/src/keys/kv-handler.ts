@@ -167,7 +167,7 @@ export class KvHandler {
         const guard = conditions === undefined ? undefined : guardOf(conditions, 'PUT', key, body)
         requestGate
           .admit(req, key, 'write')
-          .put(key, body, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
+          .put(key, body, clock.now() + options.timeoutMs, this.#written(res, startMs), { guard })
       } catch (error) {
         this.#refuse(res, error, startMs)
       }
@@ -181,7 +181,7 @@ export class KvHandler {
     const serve = (): void =>
       requestGate
         .admit(res.req, key, 'write')
-        .delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
+        .delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), { guard })
     if (hasBody(res.req)) this.#afterBody(res, startMs, expectsContinue, serve)
     else serve()
   }

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { CordilleraError, hasCode, ignoreCoded, type Key, NO_BYTES, sleep, type Version } from '@cordillera/base'
 import {
   breakLock,
-  Coordinator,
+  CoordinationClient,
   LeaseSession,
   type LockLease,
   queuePrefix,
@@ -28,7 +28,7 @@ const TIMEOUT_MS = 5_000
 
 /** A `connect()` client in a process of its own, which can be paused. */
 export class LockClientProcess {
-  readonly coordinator: Coordinator
+  readonly coordination: CoordinationClient
   readonly session: LeaseSession
 
   static async start(cluster: SimulatedCluster, address: string): Promise<LockClientProcess> {
@@ -42,11 +42,11 @@ export class LockClientProcess {
     readonly clock: MachineClock,
     readonly client: ClusterClient,
   ) {
-    this.coordinator = new Coordinator(
+    this.coordination = new CoordinationClient(
       { clock, send: (call) => call(client.router, this.deadlineMs), watch: (plan) => client.router.watch(plan) },
       cluster.fork(),
     )
-    this.session = new LeaseSession(this.coordinator, TTL_MS)
+    this.session = new LeaseSession(this.coordination, TTL_MS)
   }
 
   get deadlineMs(): number {
@@ -72,7 +72,7 @@ export class LockClientProcess {
 
   /** Reads at a fresh snapshot, as a holder must. */
   async read(key: Key): Promise<number> {
-    return Number(seenOf((await this.coordinator.store.get(key)).found).value)
+    return Number(seenOf((await this.coordination.store.get(key)).found).value)
   }
 }
 
@@ -120,7 +120,7 @@ export class LockWorkload extends Workload {
   /** Call once the cluster is healed. It waits for the clients, whose pauses may be long. */
   async check(): Promise<void> {
     const [first] = this.#processes
-    const { store } = first!.coordinator
+    const { store } = first!.coordination
     const lock = await first!.session.lock(QUEUE, { value: NO_BYTES, waitMs: Number.POSITIVE_INFINITY })
     const [number, counter] = [await first!.read(NUMBER), await first!.read(COUNTER)]
     await lock.release()
@@ -143,7 +143,7 @@ export class LockWorkload extends Workload {
     while ((await members()) < this.#processes.length) await this.sleep(500)
     for (const { session } of this.#processes) await session.close()
     if ((await members()) > 0) this.violations.push('a key has outlived its session')
-    for (const { coordinator } of this.#processes) coordinator.close()
+    for (const { coordination } of this.#processes) coordination.close()
   }
 
   async #run(process: LockClientProcess): Promise<void> {
@@ -161,8 +161,8 @@ export class LockWorkload extends Workload {
   async #increment(process: LockClientProcess, lock: LockLease): Promise<void> {
     this.counts.holds++
     if (this.#trustsTime && this.#holder !== undefined && isHeld(this.#holder) && isHeld(lock))
-      this.violations.push(`the holders ${this.#holder.ticket} and ${lock.ticket} both believe that they have the lock`)
-    if (lock.ticket > (this.#holder?.ticket ?? 0)) this.#holder = lock
+      this.violations.push(`the holders ${this.#holder.token} and ${lock.token} both believe that they have the lock`)
+    if (lock.token > (this.#holder?.token ?? 0)) this.#holder = lock
     const number = (await process.read(NUMBER)) + 1
     await sleep(process.clock, this.randomMs(300))
     const version = await lock.fenced(async (fence) => {
@@ -174,7 +174,7 @@ export class LockWorkload extends Workload {
         throw error
       })
     })
-    this.counts.writes = this.#written.push({ number, version, token: lock.ticket })
+    this.counts.writes = this.#written.push({ number, version, token: lock.token })
   }
 
   async #mishap(process: LockClientProcess): Promise<void> {
@@ -183,11 +183,15 @@ export class LockWorkload extends Workload {
     const kind = oneOf(this.random, ['pause', 'pause', 'cut', 'break'])
     if (kind === 'cut') return process.cutOff(ms)
     if (kind === 'pause') process.pause(ms)
-    else void breakLock(oneOf(this.random, this.#processes).coordinator.store, QUEUE).catch(ignoreCoded)
+    else void breakLock(oneOf(this.random, this.#processes).coordination.store, QUEUE).catch(ignoreCoded)
     await sleep(process.clock, kind === 'pause' ? 1 : ms)
   }
 
-  async #write({ client, coordinator, deadlineMs }: LockClientProcess, number: number, fence: Fence): Promise<Version> {
+  async #write(
+    { client, coordination, deadlineMs }: LockClientProcess,
+    number: number,
+    fence: Fence,
+  ): Promise<Version> {
     const { transactions } = client.router
     const mutations = [NUMBER, COPY].map((key) => ({ kind: 'put', key, value: Buffer.from(`${number}`) }) as const)
     const way = oneOf(this.random, ['put', 'group', 'batch', 'staged'])
@@ -195,7 +199,7 @@ export class LockWorkload extends Workload {
     if (way !== 'staged')
       return transactions.write(mutations.slice(0, way === 'group' ? 1 : 2), deadlineMs, undefined, fence)
     // This transaction does not read the number, so it does not protect it either.
-    const { at } = await coordinator.store.get(COPY)
+    const { at } = await coordination.store.get(COPY)
     const reads = [{ start: `${COPY}/`, end: `${COPY}0`, keys: 0 }]
     return transactions.commit({ at, mutations, reads, fence }, deadlineMs)
   }

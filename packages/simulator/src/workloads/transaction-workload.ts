@@ -96,7 +96,10 @@ export class TransactionWorkload extends Workload {
     }
   }
 
-  /** Any two of three accounts overlap, so these transactions wait in the lines of one router. */
+  /**
+   * Any two of three accounts overlap, so these transactions wait in the lock wait queues of one
+   * router.
+   */
   async #contend(machine: SimulatedNode): Promise<void> {
     const accounts = sample(this.random, this.#accounts).slice(0, 3)
     await Promise.all(Array.from({ length: 3 + this.random.below(4) }, () => this.#transact(machine, accounts)))
