@@ -167,7 +167,7 @@ export class KvService {
     const mutations = await attempt.guard(writes)
     // Across ranges, a check locks its row. All puts with one lease would take turns.
     const { stepSender } = this.#backend.router.transactions
-    if (mutations.some(({ kind }) => kind === 'check') && !stepSender.isLocal(mutations)) return undefined
+    if (mutations.some(({ kind }) => kind === 'check') && !stepSender.isInOneRange(mutations)) return undefined
     const written = this.#write(mutations, call, attempt.fence)
     const revision = await written.catch((error) => (hasCode(error, 'LOCK_LOST') ? undefined : ignoreMismatch(error)))
     if (lock && revision !== undefined) this.#locks.set(storedKey(put.key), lock)

@@ -71,7 +71,7 @@ export class InMemoryCluster {
         write: (mutations: readonly Mutation[], _: number, __: unknown, fence?: Fence) =>
           this.#commit({ at: Number.POSITIVE_INFINITY, reads: [], mutations, fence }),
         commit: (change: TransactionChange) => this.#commit(change),
-        stepSender: { isLocal: () => this.isOneRange },
+        stepSender: { isInOneRange: () => this.isOneRange },
         backOff: async () => true,
       },
       watch: (plan: WatchPlan) => this.#watch(plan),

@@ -33,13 +33,13 @@ interface Waiter {
 const TURN: ProtocolNeed = { needed: 0, feature: 'an earlier write' }
 
 /**
- * Keeps a write out of the queues until the protocol can express it. Later writes wait behind it
+ * Keeps a write from the dispatcher until the protocol can express it. Later writes wait behind it
  * meanwhile, because the library relies on the order of the writes to one key.
  */
 export class ProtocolGate {
   readonly #deps: ProtocolGateDeps
   readonly #queue = new Set<Waiter>()
-  /** True while the first write of the queue goes on, so that it does not join the queue again. */
+  /** True while the first waiting write goes on, so that it does not wait at the gate again. */
   #isPassing = false
 
   constructor(deps: ProtocolGateDeps) {

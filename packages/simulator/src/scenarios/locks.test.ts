@@ -48,7 +48,7 @@ function jump(ms: number): void {
 
 /** Lets the next call of a method take effect, but loses its answer. */
 function loseAnswer(process: LockClientProcess, method: 'put' | 'touch'): void {
-  const { store } = process.coordinator
+  const { store } = process.coordination
   const real = store[method].bind(store) as (...args: unknown[]) => Promise<number>
   vi.spyOn(store, method).mockImplementationOnce(async (...args: unknown[]) => {
     await real(...args)
