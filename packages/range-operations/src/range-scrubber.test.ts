@@ -65,8 +65,8 @@ it('replaces no replica on the word of a voter whose tables are damaged', async 
   const places = voters('', '', '').map(({ place }) => place)
   const asked: string[] = []
   // The third replica was copied from the second, which hides a row.
-  const call = async (nodeId: number, call: { name: string }, { isVerified }: { isVerified?: boolean }) => {
-    asked.push(call.name)
+  const call = async (nodeId: number, method: { name: string }, { isVerified }: { isVerified?: boolean }) => {
+    asked.push(method.name)
     if (nodeId === 12 && isVerified) throw new CordilleraError('UNAVAILABLE')
     return { appliedIndex: 7, hash: nodeId === 11 ? 'right' : 'wrong' }
   }

@@ -424,7 +424,7 @@ describe('the transport', () => {
     await Promise.all(ends)
   })
 
-  it('keeps room for the handshakes of users while strangers flood the port', async () => {
+  it('keeps room for the handshakes of users while unauthenticated senders flood the port', async () => {
     const authenticator = new Authenticator({ clock: new RealClock(), logger: silentLogger, hashToken: String })
     const tokens = [{ hash: 'valid', createdMs: 0, expiresMs: null }]
     authenticator.load({ users: [{ name: 'u', roles: [], tokens }], roles: [] })
