@@ -19,6 +19,8 @@ const NAMES = Object.keys(WORKLOADS)
 /** Twelve idle servers need more than the three or six of the other benchmarks. */
 const IDLE_CORES = 0.4
 const IDLE_WAIT_MS_MAX = 2_000
+/** The warm-up counts its calls after each step of this length. */
+const WARM_UP_STEP_SECONDS = 2
 
 const flags = readFlags('ycsb', {
   systems: { help: 'what to run, if it is installed', listOf: SYSTEMS, default: SYSTEMS.join() },
@@ -26,7 +28,8 @@ const flags = readFlags('ycsb', {
   callers: { help: 'concurrent callers, besides the runs with one', default: 64, quick: 4 },
   rounds: { help: 'rounds that count', default: 3, quick: 1 },
   seconds: { help: 'length of each measurement', default: 1.5, quick: 0.5 },
-  warmup: { help: 'seconds of each workload before the first round', default: 4, quick: 0.5 },
+  'warmup-calls': { help: 'calls of each workload before the first round', default: 20_000 },
+  'warmup-limit': { help: 'most seconds to wait for those calls', default: 60, quick: 0.5 },
   records: { help: 'number of records', default: 100_000, quick: RECORDS_MIN },
   ranges: { help: "Cordillera's ranges for each table", default: 32 },
   pool: { help: 'connections to PostgreSQL', default: 32 },
@@ -64,11 +67,19 @@ async function prepare(system) {
   if (servers.restart) await client.do({ kind: 'open', system, address: await servers.restart(), flags })
 }
 
+/** V8 optimizes a function after a number of calls, so a slow workload needs a longer warm-up. */
 async function warmUp() {
+  const { 'warmup-calls': callsMin, 'warmup-limit': secondsMax } = flags
+  const step = { leadInSeconds: 0, seconds: Math.min(WARM_UP_STEP_SECONDS, secondsMax) }
   for (const operation of flags.only) {
-    console.log(`warm-up  ${operation}`)
     const load = clientLoad({ operation, inFlight: flags.callers })
-    for (const subject of subjects) await load.run(subject, { leadInSeconds: 0, seconds: flags.warmup })
+    for (const subject of subjects) {
+      let calls = 0
+      for (let seconds = 0; calls < callsMin && seconds < secondsMax; seconds += step.seconds) {
+        calls += (await load.run(subject, step)).perSec * step.seconds
+      }
+      console.log(`warm-up  ${operation}  ${subject.name}  ${calls.toFixed(0)} calls`)
+    }
   }
 }
 

@@ -14,6 +14,7 @@ export function report(names, rows, flags) {
   return [
     `Calls per second, as the median of ${flags.rounds} rounds of ${flags.seconds} s, with their range:`,
     table(rateOf),
+    'A rate is bold if its slowest round beat the fastest round of every other system.',
     'The p99 in ms, and in brackets the CPU time of servers and client in µs per call:',
     table(costOf),
     'The rates of each round against those of the first, as the geometric mean of all rows:',
@@ -21,9 +22,13 @@ export function report(names, rows, flags) {
   ].join('\n\n')
 }
 
-function rateOf(turns) {
+function rateOf(turns, system, turnsBySystem) {
   const rates = turns.map(({ perSec }) => perSec)
-  return `${short(median(rates))} (${short(Math.min(...rates))}–${short(Math.max(...rates))})`
+  const [lowest, highest] = [Math.min(...rates), Math.max(...rates)]
+  const others = turnsBySystem.filter((_, i) => i !== system).flat()
+  const isWinner = rates.length > 1 && others.length > 0 && others.every(({ perSec }) => perSec < lowest)
+  const rate = short(median(rates))
+  return `${isWinner ? `**${rate}**` : rate} (${short(lowest)}–${short(highest)})`
 }
 
 function costOf(turns) {
