@@ -1,15 +1,16 @@
 import { Buffer } from 'node:buffer'
-import { sleep } from '@cordillera/base'
+import { sleep, type Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { runTransaction } from '@cordillera/router'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { WatchFixture } from '../testing/watch-fixture.js'
-import { get, PREFIX, put } from '../workloads/requests.js'
+import { FULL_SCAN, get, PREFIX, put, transactionHost } from '../workloads/requests.js'
 
 const ROUND_TRIP_MS = 200
 const CALLS = 8
 
-type Gateway = Pick<CordilleraNode, 'router'>
+type Gateway = Pick<CordilleraNode, 'router' | 'snapshots'>
 type Call = (gateway: Gateway, name: string) => Promise<unknown>
 
 let world: WatchFixture
@@ -47,6 +48,14 @@ async function roundTrips(gateway: Gateway, call: Call, clients: number): Promis
   return durationsMs.sort((a, b) => a - b)[durationsMs.length >> 1]! / ROUND_TRIP_MS
 }
 
+const hostOf = (gateway: Gateway) => transactionHost(gateway, world.cluster.clock, world.deadlineMs)
+
+/** Reads at a new snapshot, as the library does for an iterator or a `getMany`. */
+async function atSnapshot(gateway: Gateway, read: (at: Version) => Promise<unknown>): Promise<void> {
+  const { version, close } = await hostOf(gateway).openSnapshot()
+  await read(version).finally(close)
+}
+
 const calls = {
   get: (gateway, name) => get(gateway, `${PREFIX}1${name}`, world.deadlineMs),
   put: (gateway, name) => put(gateway, `${PREFIX}1${name}`, 'v', world.deadlineMs, {}),
@@ -57,6 +66,19 @@ const calls = {
       world.deadlineMs,
     )
   },
+  scan: (gateway) =>
+    atSnapshot(gateway, (at) => hostOf(gateway).scan({ ...FULL_SCAN, end: `${PREFIX}2`, limit: 10, at })),
+  getMany: (gateway, name) =>
+    atSnapshot(gateway, (at) => Promise.all(['1a', '1b'].map((key) => hostOf(gateway).get(PREFIX + key + name, at)))),
+  'transaction with a get and a put': (gateway, name) =>
+    runTransaction(
+      { ...hostOf(gateway), commit: (change) => gateway.router.transactions.commit(change, world.deadlineMs) },
+      'snapshot',
+      async (view) => {
+        await view.get(`${PREFIX}1${name}`)
+        view.write(`${PREFIX}1${name}`, Buffer.from('v'))
+      },
+    ),
 } satisfies Record<string, Call>
 
 test.for([
@@ -77,6 +99,7 @@ test.for([
   },
 )
 
+// bench/RESULTS.md publishes the counts for one call at a time.
 test.for([
   ['get', 'leader', 1, 1],
   ['get', 'leader', 12, 1],
@@ -84,7 +107,16 @@ test.for([
   ['put', 'leader', 12, 2],
   ['batch over two ranges', 'leader', 1, 4],
   ['batch over two ranges', 'leader', 12, 4],
+  ['scan', 'leader', 1, 2],
+  ['getMany', 'leader', 1, 2],
+  ['transaction with a get and a put', 'leader', 1, 4],
+  ['get', 'client', 1, 2],
+  ['put', 'client', 1, 3],
   ['put', 'client', 12, 3],
+  ['scan', 'client', 1, 5],
+  ['getMany', 'client', 1, 5],
+  ['transaction with a get and a put', 'client', 1, 8],
+  ['batch over two ranges', 'client', 1, 5],
   ['batch over two ranges', 'client', 12, 5],
 ] as const)('a %s from the %s, %i at a time, takes %i round trips', async ([call, gateway, clients, expected]) => {
   const measured = await roundTrips(gateways[gateway], calls[call], clients)

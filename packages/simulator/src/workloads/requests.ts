@@ -55,8 +55,12 @@ export function put({ router }: Gateway, key: Key, value: string, deadlineMs: nu
 /** The workload adds `commit`, because it records the outcome. */
 type Host = Omit<TransactionHost, 'commit'>
 
-/** Runs transactions on a node. */
-export function transactionHost({ router, snapshots }: CordilleraNode, clock: Clock, deadlineMs: number): Host {
+/** Runs transactions on a node or a client. */
+export function transactionHost(
+  { router, snapshots }: Pick<CordilleraNode, 'router' | 'snapshots'>,
+  clock: Clock,
+  deadlineMs: number,
+): Host {
   return {
     now: () => clock.now(),
     backOff: async (tries, sinceMs) => clock.now() < deadlineMs && router.transactions.backOff(tries, sinceMs),
