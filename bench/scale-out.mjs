@@ -16,7 +16,7 @@ import { readFlags } from './support/flags.mjs'
  * adds capacity although all share one machine. With `--cpu`, each has a CPU quota instead. Needs
  * root and iproute2.
  *
- * Each case leaves a record, and `--publish` writes records into the page of results.
+ * Each case leaves a record, and `--publish` writes records into the page of results and the chart.
  */
 const OPTIONS = {
   cases: { help: 'what to run', listOf: Object.keys(CASES), default: 'put' },

@@ -6,6 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
+import type { RangesPage } from '@cordillera/api'
 import { expect, test } from 'vitest'
 import { bin, freePorts } from '../tools/local-cluster.mjs'
 import { demoFlags, startDemo } from './support/demo.js'
@@ -234,19 +235,40 @@ test("the README's example runs, and its commands work beside the demo", async (
   expect((await run(process.execPath, ['--input-type=module', '-e', example!], { cwd })).stdout).toBe('[ 70, 30 ]\n')
 
   const flags = await demoFlags(4)
-  const { url } = await startDemo(flags)
+  const { url, printed } = await startDemo(flags)
   const http = flags[flags.indexOf('--http-port') + 1]
   const ports: Record<string, unknown> = { 7070: http, 7080: new URL(url).port }
   const options = { cwd, env: { ...process.env, CORDILLERA_ENDPOINT: `127.0.0.1:${http}` } }
   const shell = (line: string) => run('sh', ['-c', line.replace('npx cordillera', `node "${bin}"`)], options)
   const lines = readme.replace(/\b7[01]\d\d\b/g, (port) => String(ports[port])).match(/^(?:curl|npx) .*/gm)!
   await shell('npx cordillera range split 2 --keyspace tour --key 5') // as the tour leaves it
+  const nodeUrl = `http://127.0.0.1:${http}`
   for (const line of lines) {
-    const { stdout } = await shell(line.replace(/-c 64 -d \d+/, '-c 4 -a 40 --json').replace(/^curl/, 'curl --fail'))
-    if (line.includes('autocannon')) expect(JSON.parse(stdout)).toMatchObject({ '2xx': 40 })
-    if (line.includes('/split')) expect(JSON.parse(stdout)).toMatchObject({ operator: { state: 'done' } })
+    const before = line.includes('/split') ? await loadedRanges(nodeUrl) : []
+    // Each connection has a random prefix for its keys, so the test needs all 64 of them.
+    const { stdout } = await shell(line.replace(/ -d \d+/, ' -a 640 --json').replace(/^curl/, 'curl --fail'))
+    if (line.includes('autocannon')) {
+      expect(JSON.parse(stdout)).toMatchObject({ '2xx': 640 })
+      const loaded = await loadedRanges(nodeUrl)
+      expect(loaded.length).toBeGreaterThanOrEqual(7)
+      expect(new Set(loaded.map(({ leader }) => leader)).size).toBeGreaterThan(1)
+    }
+    if (line.includes('/split')) {
+      expect(JSON.parse(stdout)).toMatchObject({ operator: { state: 'done' } })
+      expect(await loadedRanges(nodeUrl), 'both halves hold keys of the load').toHaveLength(before.length + 1)
+    }
     if (line.includes('/plan')) expect(JSON.parse(stdout)).toMatchObject({ feasible: true })
     if (line.includes('/rebalance ')) expect(JSON.parse(stdout).nodes).toHaveLength(4)
   }
-  expect(JSON.parse((await shell('npx cordillera kv scan -o json')).stdout).entries).toHaveLength(41)
+  expect(JSON.parse((await shell('npx cordillera kv scan --limit 1000 -o json')).stdout).entries).toHaveLength(641)
+  expect(printed()).toContain(/npx cordillera range scatter( \w)+/.exec(readme)![0])
 })
+
+/** The ranges that hold keys of the README's load test. */
+async function loadedRanges(nodeUrl: string) {
+  const read = async <Body>(path: string) => (await (await fetch(nodeUrl + path)).json()) as Body
+  const { entries } = await read<{ entries: { key: string }[] }>('/v1/kv?limit=1000')
+  const keys = entries.map(({ key }) => key).filter((key) => key.endsWith('.txt'))
+  const { ranges } = await read<RangesPage>('/v1/admin/ranges?keyspace=default')
+  return ranges.filter(({ start, end }) => keys.some((key) => key >= start && (end === null || key < end)))
+}

@@ -1,12 +1,16 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { CASES, FIRST_NODES } from './cases.mjs'
+import { chartOf } from './chart.mjs'
 import { figuresOf, VERDICTS } from './figures.mjs'
 import { formatRate, percent } from './report.mjs'
 
-/** Derives the published table from records. Paths start at {@link ROOT}. */
+/** Derives the published tables and the chart from records. Paths start at {@link ROOT}. */
 export const ROOT = new URL('../../', import.meta.url)
 const RECORDS_PATH = 'bench/results/scale-out.jsonl'
 const PAGE_PATH = 'bench/RESULTS.md'
+const CHART_PATH = 'bench/results/scale-out.svg'
+/** The main README shows this case. It has its own section, so that it can be measured alone. */
+export const CHART_CASE = 'put'
 const GENERATED_BLOCK = /(<!-- scale-out: generated -->\n).*?(<!-- scale-out: end -->)/s
 const COLUMNS_MAX = 100
 
@@ -31,9 +35,18 @@ export function publicationOf(allRecords, read = readProjectFile) {
     const reason = whyUnfit(record)
     if (reason !== undefined) throw new Error(`Cannot publish "${record.plan.name}": ${reason}. Run it again.`)
   }
-  const block = records.length > 0 ? `${table(records)}\n\n${describeRuns(records)}` : 'No figures are published yet.'
+  const charted = byName.get(CHART_CASE)
+  const others = records.filter((record) => record !== charted)
+  const sections = [
+    ...(charted === undefined
+      ? []
+      : ['### Puts', '![Puts per second over time](results/scale-out.svg)', resultsOf([charted])]),
+    ...(others.length === 0 ? [] : ['### Other loads', resultsOf(others)]),
+  ]
+  const block = sections.join('\n\n') || 'No figures are published yet.'
   return {
     [PAGE_PATH]: read(PAGE_PATH).replace(GENERATED_BLOCK, (_, start, end) => `${start}${block}\n${end}`),
+    ...(charted !== undefined && { [CHART_PATH]: chartOf(charted) }),
     ...(records.length > 0 && { [RECORDS_PATH]: records.map((record) => `${JSON.stringify(record)}\n`).join('') }),
   }
 }
@@ -43,6 +56,10 @@ function whyUnfit(record) {
   const { verdict, etcdFailed } = figuresOf(record)
   if (verdict === VERDICTS.cores) return 'the cores were too busy'
   return etcdFailed > 0 ? 'requests to etcd failed' : undefined
+}
+
+function resultsOf(records) {
+  return `${table(records)}\n\n${describeRuns(records)}`
 }
 
 function table(records) {
@@ -87,9 +104,9 @@ function describeRuns(records) {
   const idle = namesWhere((record) => figuresOf(record).verdict === VERDICTS.idle)
   const inMemory = namesWhere(({ plan }) => plan.isInMemory)
   const sentences = [
-    `Each row is one run at commit ${each(({ commit }) => `\`${commit}\``)}, with`,
+    `${records.length > 1 ? 'Each row' : 'This'} is one run at commit ${each(({ commit }) => `\`${commit}\``)}, with`,
     `${each(({ plan }) => plan.beforeSeconds)} s before the join and ${each(({ plan }) => plan.afterSeconds)} s after it.`,
-    `The links had ${each(({ plan }) => plan.linksMbit[0])} Mbit/s, and were the limit in every run${idle && ` but ${idle}`}.`,
+    `The links had ${each(({ plan }) => plan.linksMbit[0])} Mbit/s, and were the limit${idle && `, except in ${idle}`}.`,
     `In the last third of a grown cluster's run, a thread waited for a core at most ${percent(waited)} % of the time.`,
     inMemory && `The data was in memory for ${inMemory}.`,
   ]

@@ -1,7 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { COMMANDS } from '../../bench/results/commands.mjs'
-import { publicationOf, publishedRecords } from '../../bench/scale-out/publication.mjs'
+import { figuresOf } from '../../bench/scale-out/figures.mjs'
+import { CHART_CASE, publicationOf, publishedRecords } from '../../bench/scale-out/publication.mjs'
 
 /** Decision records keep the figures of their time, so they are not checked. */
 const root = new URL('../../', import.meta.url)
@@ -22,11 +23,13 @@ const commandsIn = (path) => matchesIn(path, /npm run bench -- ([^`#\n]*[^`#\s])
 const sectionsOf = (path) => read(path).split(/^###? /m)
 const titleOf = (section) => section.split('\n')[0]
 const commitsOf = (section) => new Set(section.match(/`([0-9a-f]{7,12}|[0-9a-f]{40})`/g))
+const sectionOf = (path, title) => sectionsOf(path).find((section) => titleOf(section) === title)
+/** The cells of all rows that have a figure. */
+const rowsOf = (text) => text.match(/^\|.*\| [*\d].*/gm).map((row) => row.slice(2, -2).split(' | '))
 
 test('the figures of one section come from one commit', () => {
   for (const section of PAGES.flatMap(sectionsOf))
     expect(commitsOf(section).size, titleOf(section)).toBeLessThanOrEqual(1)
-  expect(new Set(publishedRecords().map(({ commit }) => commit)).size).toBe(1)
 })
 
 test('each table of results names its commit', () => {
@@ -44,12 +47,55 @@ test('the page of results names no other command', () => {
   expect([...COMMANDS, 'results']).toEqual(expect.arrayContaining(commandsIn('bench/RESULTS.md')))
 })
 
-test('the table of scale-out follows from its records', () => {
+test('the tables and the chart of scale-out follow from their records', () => {
   for (const [path, text] of Object.entries(publicationOf(publishedRecords()))) expect(read(path), path).toBe(text)
 })
 
-test("the README's ratios of scaling are those of the page of results", () => {
-  const ratios = matchesIn('README.md', /(\| \d\.\d \| \d+ % \|)/g)
-  expect(ratios.length).toBeGreaterThan(0)
-  for (const ratio of ratios) expect(read('bench/RESULTS.md')).toContain(ratio)
+test("the README's YCSB rates and winners are those of the page of results", () => {
+  const shown = sectionOf('README.md', 'How fast it is')
+  const measured = sectionOf('bench/RESULTS.md', 'YCSB and transfers')
+  expect(commitsOf(shown)).toEqual(commitsOf(measured))
+  for (const [workload, ...rates] of rowsOf(shown)) {
+    const cellsWith = (callers) =>
+      rowsOf(measured)
+        .find((row) => row[0] === workload && row[1] === callers)
+        .slice(2, 4)
+    expect(rates, workload).toEqual(['64', '1'].flatMap(cellsWith).map((cell) => cell.split(' ')[0]))
+  }
+})
+
+test('a rate is bold only if its slowest round beat every round of the others', () => {
+  const isBold = (cell) => cell.startsWith('**')
+  const rangeOf = (cell) => /\((.+)–(.+)\)/.exec(cell.replaceAll(',', '')).slice(1).map(Number)
+  const rows = rowsOf(read('bench/RESULTS.md')).filter((row) => row.some(isBold))
+  expect(rows.length).toBeGreaterThan(0)
+  for (const [workload, , ...cells] of rows) {
+    const [winner] = cells.splice(cells.findIndex(isBold), 1)
+    expect(cells.filter(isBold), workload).toEqual([])
+    // Rounding can make the two equal.
+    expect(rangeOf(winner)[0], workload).toBeGreaterThanOrEqual(Math.max(...cells.flatMap(rangeOf)))
+  }
+})
+
+test("the README's ratios of scaling, and their conditions, are those that were measured", () => {
+  const shown = sectionOf('README.md', 'When more nodes help').replaceAll('\n', ' ')
+  const recordOf = (name) => publishedRecords().find(({ plan }) => plan.name === name)
+  const ratioOf = (name) => {
+    const { before, after } = figuresOf(recordOf(name))
+    return (after.perSec / before.perSec).toFixed(1)
+  }
+  const cpuRows = rowsOf(sectionOf('bench/RESULTS.md', 'Growing when CPU time is the limit'))
+  const [[, many, , manyRatio], [, few, , fewRatio]] = ['`put`', '`put-64`'].map((name) =>
+    cpuRows.find((row) => row[0] === name),
+  )
+  expect(shown.match(/\d\.\d(?= times)/g)).toEqual([ratioOf(CHART_CASE), ratioOf('new-keys'), manyRatio])
+  expect(fewRatio).toBe('1.0')
+  const { commit, plan } = recordOf(CHART_CASE)
+  const conditions = [
+    `${plan.valueBytes / 1_024} KiB`,
+    `${plan.linksMbit[0]} Mbit/s`,
+    `${many} in flight`,
+    `nothing with ${few}`,
+  ]
+  for (const text of [commit, ...conditions]) expect(shown).toContain(text)
 })
