@@ -7,7 +7,7 @@ const waits = {
 }
 const piggybacked = {
   row: 'rule: a write that a get has missed takes a new timestamp (timestamp rule 7)',
-  file: 'packages/replicas/src/leader-proposer.ts',
+  file: 'packages/replicas/src/write-proposer.ts',
   test: 'packages/replicas/src/piggybacked-timestamps',
 }
 const expiry = {

@@ -1,7 +1,8 @@
 /*
- * A model of one get as `MultiRangeGetHandler` serves it, for the model checker spin. It accompanies the proofs
- * "Confirming a leader" and "Gets of many ranges" in timestamp-order.ts. Nothing ties it to the
- * code, so change it when those rules change. `npm run nightly -- gets-model` checks it.
+ * A model of one get as `MultiRangeGetHandler` serves it, for the model checker spin. It
+ * accompanies the proofs "Confirming a leader" and "Gets of many ranges" in timestamp-order.ts.
+ * Nothing ties it to the code, so change it when those rules change.
+ * `npm run nightly -- gets-model` checks it.
  *
  * One range holds one key. A run has elections, and at most one put, one change of voters, one
  * split and one restart. Spin tries all orders of the steps, each of which is a `d_step`. The claim
