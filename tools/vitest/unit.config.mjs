@@ -23,7 +23,7 @@ const SLOW = [
   'packages/consensus-lab/src/**/*.test.ts',
   'packages/cordillera/src/adapters/adapters.test.ts',
   'packages/cordillera/src/cli/**/{lock-commands,wait-command}.test.ts',
-  'packages/cordillera/src/library/{backup/jobs,damaged-directory,import-level,read-only,sessions,shared-directory-client}.test.ts',
+  'packages/cordillera/src/library/{backup/jobs,damaged-directory,import-level,read-only,sessions,directory-sharing-client}.test.ts',
   'packages/cordillera/src/simulate/simulate.test.ts',
   'packages/node/src/joining/cluster-bootstrap.test.ts',
   'packages/ranges/src/data/keyspace.test.ts',

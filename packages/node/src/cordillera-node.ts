@@ -31,7 +31,7 @@ import type { KeySpan } from '@cordillera/ranges'
 import type { MultiRaftHost, SyncLocalReader } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import { defineRpc, type PeerHandlers, PeerLinks, RpcEndpoint, refusingHandlers, schema } from '@cordillera/rpc'
-import { SharedRaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
+import { MultiRaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
 import { type ReadSnapshotTracker, refreshSafePoint, type SystemRange } from '@cordillera/timestamps'
 import { WatchService } from '@cordillera/watch'
 import * as v from 'valibot'
@@ -143,7 +143,7 @@ export class CordilleraNode {
     // The log opens before the replicas exist.
     let replicas: MultiRaftHost | undefined
     let space: DiskSpaceMeter | undefined
-    const log = await SharedRaftLog.open({
+    const log = await MultiRaftLog.open({
       disk: platform.logDisk,
       clock,
       logger,

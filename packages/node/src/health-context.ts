@@ -10,7 +10,7 @@ import type {
 } from '@cordillera/placement'
 import type { StoreMonitor } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
-import type { SharedRaftLog } from '@cordillera/storage'
+import type { MultiRaftLog } from '@cordillera/storage'
 import type { TimestampClient, TimestampOracle } from '@cordillera/timestamps'
 import type { WatchService } from '@cordillera/watch'
 import type { NodeConfig, NodePlatform } from './config.js'
@@ -31,7 +31,7 @@ export interface HealthContext extends Omit<PlacementContext, 'table'> {
   readonly protocol: LocalProtocolVersion
   readonly transport: Transport
   readonly members: NodeMembership
-  readonly log: SharedRaftLog
+  readonly log: MultiRaftLog
   readonly storeMonitor: StoreMonitor
   /** The durations of the log's recent syncs. */
   readonly fsyncs: LatencyWindow

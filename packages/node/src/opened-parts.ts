@@ -1,7 +1,7 @@
 import type { IdleTimers, LocalProtocolVersion } from '@cordillera/base'
 import type { UtilizationMeter } from '@cordillera/placement'
 import type { PeerLinks } from '@cordillera/rpc'
-import type { SharedRaftLog, StateStore } from '@cordillera/storage'
+import type { MultiRaftLog, StateStore } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from './config.js'
 import type { DamageHistory } from './health-stats/damage-history.js'
 import type { MemberIdentity } from './joining/cluster-bootstrap.js'
@@ -17,7 +17,7 @@ export interface OpenedParts {
   readonly protocol: LocalProtocolVersion
   readonly idleTimers: IdleTimers
   readonly stateStore: StateStore
-  readonly log: SharedRaftLog
+  readonly log: MultiRaftLog
   readonly links: PeerLinks
   readonly fsyncs: LatencyWindow
   readonly resources: UtilizationMeter

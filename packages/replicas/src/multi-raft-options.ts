@@ -2,7 +2,7 @@ import type { Clock, CurrentProtocol, IdleTimers, Logger, NodeId, Random, RangeI
 import type { Message } from '@cordillera/raft-core'
 import type { Change, ChangeRecording, Descriptor, Intent } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
-import type { Disk, SharedRaftLog, StateStore } from '@cordillera/storage'
+import type { Disk, MultiRaftLog, StateStore } from '@cordillera/storage'
 import type { SystemRange, TimestampIssuer, TimestampSource } from '@cordillera/timestamps'
 import { defaultStoreLimits, type StoreLimits, type StoreReport } from './store/store-monitor.js'
 
@@ -27,7 +27,7 @@ export interface MultiRaftOptions {
   readonly logger: Logger
   readonly protocol: CurrentProtocol
   readonly disk: Pick<Disk, 'freeBytesNow'>
-  readonly log: SharedRaftLog
+  readonly log: MultiRaftLog
   /** Users' writes commit before they are durable. This applies only to ranges without peers. */
   readonly skipsSyncs?: boolean | undefined
   readonly stateStore: StateStore

@@ -1,7 +1,7 @@
 import { assert, CordilleraError, type LogIndex, type ReplicaId, type Term } from '@cordillera/base'
 import { type HardState, RaftGroup } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { GroupLog, ReplicaRecordStore, ReplicaState, SharedRaftLog } from '@cordillera/storage'
+import type { GroupLog, MultiRaftLog, ReplicaRecordStore, ReplicaState } from '@cordillera/storage'
 import { configurationOf } from './membership.js'
 import type { MultiRaftOptions } from './multi-raft-options.js'
 
@@ -91,7 +91,7 @@ export function isPartialSplitLog(state: ReplicaState, log: GroupLog): boolean {
   return isRightHalf(state) && state.descriptor.epoch.version > 1 && log.hardState.term === 0 && !log.damaged
 }
 
-export function beginSplitLog(log: SharedRaftLog, replicaId: ReplicaId): void {
+export function beginSplitLog(log: MultiRaftLog, replicaId: ReplicaId): void {
   const { index, term } = SPLIT_BASE
   const group = log.groups.get(replicaId) ?? log.createGroup(replicaId)
   group.append([], { term, vote: 0, commitIndex: 0 })
@@ -102,7 +102,7 @@ export function beginSplitLog(log: SharedRaftLog, replicaId: ReplicaId): void {
  * Removes the logs of destroyed replicas. Other logs without a state keep their votes and entries,
  * because a replayed split or a snapshot will bring their replica back.
  */
-export function removeOrphanedLogs(log: SharedRaftLog, records: ReplicaRecordStore): void {
+export function removeOrphanedLogs(log: MultiRaftLog, records: ReplicaRecordStore): void {
   for (const replicaId of [...log.groups.keys()]) {
     if (!records.live.has(replicaId) && !records.mayCreate(replicaId)) log.removeGroup(replicaId)
   }

@@ -1,7 +1,7 @@
 import { assert, CordilleraError, type CurrentProtocol, type Key, type LogIndex, type Version } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryProtocol, sealEntry } from '@cordillera/raft-core'
 import { checkWriteBlock, decodeCommands, encodeAdminCommand, joinBlocks, type RangeRecovery } from '@cordillera/ranges'
-import type { GroupLog, ReplicaState, SharedRaftLog } from '@cordillera/storage'
+import type { GroupLog, MultiRaftLog, ReplicaState } from '@cordillera/storage'
 import { checkProposal } from './check-proposal.js'
 
 /** The commands in the log after the applied index. They may still take effect. */
@@ -30,7 +30,7 @@ export type ChooseFirstWrite = (tail: LogTail) => FirstWrite
  * and merges belong to the old configuration, so they become empty entries.
  */
 export async function writeRecoveryLog(
-  log: SharedRaftLog,
+  log: MultiRaftLog,
   { replicaId, appliedIndex, appliedTerm }: ReplicaState,
   { successor, version }: RangeRecovery,
   own: CurrentProtocol,

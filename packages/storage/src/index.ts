@@ -4,7 +4,7 @@ export { type CrashKeeps, MemoryDisk, type WrittenAt } from './disk/memory-disk.
 export { OverlayDisk } from './disk/overlay-disk.js'
 export type { GroupLog } from './log/group-log.js'
 export type { SyncSample } from './log/log-batch-writer.js'
-export { SharedRaftLog } from './log/shared-raft-log.js'
+export { MultiRaftLog } from './log/multi-raft-log.js'
 export { ChangeLog } from './state/changes/change-log.js'
 export { MemoryEngine } from './state/engine/memory-engine.js'
 export { OverlayEngine } from './state/engine/overlay-engine.js'

@@ -5,7 +5,7 @@ import { EntryType, sealEntry } from '@cordillera/raft-core'
 import { type Descriptor, encodeStoredValue, SafePoint } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import { MemoryDisk } from './disk/memory-disk.js'
-import { SharedRaftLog } from './log/shared-raft-log.js'
+import { MultiRaftLog } from './log/multi-raft-log.js'
 import { decodeManifest, encodeManifest } from './state/changes/change-manifest.js'
 import { SortedChangeRun } from './state/changes/sorted-change-run.js'
 import { dataKey } from './state/engine/engine-keys.js'
@@ -39,7 +39,7 @@ const records: Record<ReplicaRecord['kind'], ReplicaRecord> = {
 async function writeLog(protocol: number): Promise<Uint8Array> {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
-  const log = await clock.run(SharedRaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 14 }))
+  const log = await clock.run(MultiRaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 14 }))
   const group = log.createGroup(4)
   group.append([sealEntry(2, 1, EntryType.command, Buffer.alloc(20), protocol)], { term: 2, vote: 4, commitIndex: 1 })
   await clock.run(log.flush())

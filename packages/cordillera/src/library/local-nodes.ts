@@ -13,8 +13,8 @@ import {
 } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import { type BackendHandle, BackendPool } from './backend-pool.js'
+import type { DirectorySharingClient, IfOwnerless } from './directory-sharing-client.js'
 import { ReopeningBackend } from './reopening-backend.js'
-import type { IfOwnerless, SharedDirectoryClient } from './shared-directory-client.js'
 import { REDIAL_MS } from './sharing/ipc-client-transport.js'
 import { hasFailedToListen, tryConnect } from './sharing/local-socket.js'
 
@@ -88,13 +88,13 @@ export async function ownOrShare(
   throw await unreachable(path, hasFailedToListen(path) ? NO_SOCKET : NO_ANSWER)
 }
 
-export async function tryShare(path: string, ifOwnerless: IfOwnerless): Promise<SharedDirectoryClient | undefined> {
+export async function tryShare(path: string, ifOwnerless: IfOwnerless): Promise<DirectorySharingClient | undefined> {
   try {
     const socket = await tryConnect(path)
     if (socket === undefined) return undefined
     socket.destroy()
-    const { SharedDirectoryClient } = await loadLazily(() => import('./shared-directory-client.js'))
-    return await SharedDirectoryClient.connect(path, ifOwnerless, OWNER_WAIT_MS)
+    const { DirectorySharingClient } = await loadLazily(() => import('./directory-sharing-client.js'))
+    return await DirectorySharingClient.connect(path, ifOwnerless, OWNER_WAIT_MS)
   } catch (error) {
     if (hasCode(error, 'UNAVAILABLE')) throw await unreachable(path, NO_ANSWER)
     throw error instanceof CordilleraError ? error : await unreachable(path, messageOf(error))

@@ -1,6 +1,6 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
-import type { NewReplica, ReplicaRecordStore, SharedRaftLog } from '@cordillera/storage'
+import type { MultiRaftLog, NewReplica, ReplicaRecordStore } from '@cordillera/storage'
 import type { ClusterBootstrap, MemberIdentity } from './cluster-bootstrap.js'
 
 /**
@@ -12,7 +12,7 @@ export async function createInitialReplicas(
     records,
     log,
     bootstrap,
-  }: { readonly records: ReplicaRecordStore; readonly log: SharedRaftLog; readonly bootstrap: ClusterBootstrap },
+  }: { readonly records: ReplicaRecordStore; readonly log: MultiRaftLog; readonly bootstrap: ClusterBootstrap },
   { nodeId, document, replicasCreated }: MemberIdentity,
 ): Promise<void> {
   const initial = initialReplicasOn(nodeId, document.descriptors)

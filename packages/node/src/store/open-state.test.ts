@@ -1,5 +1,5 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
-import { MemoryDisk, type ReplicaState, SharedRaftLog, type StateEngine, type StateStore } from '@cordillera/storage'
+import { MemoryDisk, MultiRaftLog, type ReplicaState, type StateEngine, type StateStore } from '@cordillera/storage'
 import { expect, it, vi } from 'vitest'
 import { writeIdentity } from '../joining/identity.js'
 import { hasLostLog, openState, stateDamaged } from './open-state.js'
@@ -12,7 +12,7 @@ function replicaAt(appliedIndex: number, version: number): ReplicaState {
 it('accepts a log without a term only for the new right half of a split', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
-  const log = await clock.run(SharedRaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 14 }))
+  const log = await clock.run(MultiRaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 14 }))
   const group = log.createGroup(7)
   expect(hasLostLog(replicaAt(1, 2), log)).toBe(false)
   expect(hasLostLog(replicaAt(2, 2), log)).toBe(true)

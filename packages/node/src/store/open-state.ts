@@ -1,6 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import { isOutdated, isPartialSplitLog, isRightHalf, isSoleVoter } from '@cordillera/replicas'
-import type { Disk, ReplicaState, SharedRaftLog, StateEngine, StateStore } from '@cordillera/storage'
+import type { Disk, MultiRaftLog, ReplicaState, StateEngine, StateStore } from '@cordillera/storage'
 import type { NodePlatform } from '../config.js'
 import { IDENTITY_FILE, type Identity, readIdentity } from '../joining/identity.js'
 import { initialReplicasOn } from '../joining/initial-replicas.js'
@@ -73,7 +73,7 @@ export async function openState(
  */
 export async function restoreReplicas(
   { stateStore, lost }: OpenedState,
-  log: SharedRaftLog,
+  log: MultiRaftLog,
   knownBatch = 0,
 ): Promise<void> {
   if (log.recoveredBatch < knownBatch) {
@@ -121,7 +121,7 @@ function hasLostReplicas(stateStore: StateStore, { replicas }: ReplicaList): boo
 }
 
 /** Whether the replica has no peers, and its log is damaged or gone. */
-export function hasLostLog(replica: ReplicaState, log: SharedRaftLog): boolean {
+export function hasLostLog(replica: ReplicaState, log: MultiRaftLog): boolean {
   if (!isSoleVoter(replica)) return false
   const group = log.groups.get(replica.replicaId)
   // A replica that has applied nothing may have no log yet.

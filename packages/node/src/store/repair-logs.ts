@@ -1,5 +1,5 @@
 import { CordilleraError, type LogIndex, Protocol } from '@cordillera/base'
-import { type GroupLog, SharedRaftLog, type StateEngine, StateStore } from '@cordillera/storage'
+import { type GroupLog, MultiRaftLog, type StateEngine, StateStore } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from '../config.js'
 import { readIdentity } from '../joining/identity.js'
 import { hasLostLog } from './open-state.js'
@@ -16,7 +16,7 @@ export async function repairLogs(
 ): Promise<number> {
   const protocol = { current: (await readIdentity(identityDisk))?.mark?.protocol ?? Protocol.first }
   const stateStore = await StateStore.open({ engine, disk: logDisk, protocol, clock, logger })
-  const log = await SharedRaftLog.open({ disk: logDisk, clock, logger, ...options })
+  const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, ...options })
   try {
     const damaged = [...stateStore.replicas.values()].filter((replica) => hasLostLog(replica, log))
     for (const { replicaId, appliedIndex, appliedTerm } of damaged) {

@@ -1,7 +1,7 @@
 import { type Key, Protocol } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { isSoleVoter } from '@cordillera/replicas'
-import { type RepairedRows, repairEngine, SharedRaftLog, type StateEngine } from '@cordillera/storage'
+import { MultiRaftLog, type RepairedRows, repairEngine, type StateEngine } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from '../config.js'
 import { readIdentity } from '../joining/identity.js'
 import { initialReplicasOn } from '../joining/initial-replicas.js'
@@ -19,7 +19,7 @@ export async function repairState(
   const identity = await readIdentity(identityDisk)
   const replicaList = await readExpectedReplicas(identityDisk, identity)
   if (!replicaList.replicas.every(isSoleVoter)) throw stateDamaged('this node has replicas that their peers can repair')
-  const log = await SharedRaftLog.open({ disk: logDisk, clock, logger, ...options })
+  const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, ...options })
   try {
     const known = [
       ...replicaList.replicas.map(({ replicaId }) => replicaId),

@@ -2,7 +2,7 @@ import { type Clock, CordilleraError, type Logger, type NodeId, type ReplicaId }
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, type Message, type RaftGroup } from '@cordillera/raft-core'
 import { type Descriptor, entryHoldsPut, holdsPut, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RangeRequest, RefusedReply } from '@cordillera/rpc'
-import type { Disk, FlushControl, SharedRaftLog, StateGarbageCollector } from '@cordillera/storage'
+import type { Disk, FlushControl, MultiRaftLog, StateGarbageCollector } from '@cordillera/storage'
 import { isQuorumOf } from '../membership.js'
 import { DiskSpaceTracker, defaultReserveBytes, type SpaceLevel, type SpaceNeeds } from './disk-space-tracker.js'
 import { defaultStoreHealthLimits, type StoreCondition, StoreHealth, type StoreHealthLimits } from './store-health.js'
@@ -36,7 +36,7 @@ interface StoreMonitorDeps {
   readonly clock: Clock
   readonly logger: Logger
   readonly disk: Pick<Disk, 'freeBytesNow'>
-  readonly log: Pick<SharedRaftLog, 'stats' | 'probe' | 'preparedBytes' | 'unpreparedBytes' | 'roomBytes'>
+  readonly log: Pick<MultiRaftLog, 'stats' | 'probe' | 'preparedBytes' | 'unpreparedBytes' | 'roomBytes'>
   readonly flusher: Pick<FlushControl, 'unflushedBytes' | 'intentBytes' | 'isFull'>
   /** The number of flushes that have ended. */
   readonly flushes: () => number

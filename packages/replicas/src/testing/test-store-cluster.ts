@@ -18,7 +18,7 @@ import {
   WriteBlockBuilder,
 } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage, WriteRequest } from '@cordillera/rpc'
-import { MemoryDisk, MemoryEngine, SharedRaftLog, StateStore } from '@cordillera/storage'
+import { MemoryDisk, MemoryEngine, MultiRaftLog, StateStore } from '@cordillera/storage'
 import { MultiRaftHost } from '../multi-raft-host.js'
 import { defaultMultiRaftLimits, type MultiRaftLimits } from '../multi-raft-options.js'
 import { FakeTimestampIssuer, ManualOracle } from './manual-oracle.js'
@@ -27,7 +27,7 @@ export interface TestStore {
   readonly nodeId: NodeId
   readonly disk: MemoryDisk
   readonly engine: MemoryEngine
-  readonly log: SharedRaftLog
+  readonly log: MultiRaftLog
   readonly stateStore: StateStore
   readonly replicas: MultiRaftHost
   readonly fatal: unknown[]
@@ -158,7 +158,7 @@ export class TestStoreCluster {
     const disk = durable?.disk ?? new MemoryDisk({ clock, latencyMs: (operation) => (operation === 'sync' ? 1 : 0) })
     const engine = durable?.engine ?? new MemoryEngine({ clock })
     const opening = async (): Promise<void> => {
-      const log = await SharedRaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 20 })
+      const log = await MultiRaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 20 })
       const stateStore = await StateStore.open({ engine, disk, clock, logger: silentLogger })
       if (durable === undefined)
         await stateStore.replicaRecords.create(

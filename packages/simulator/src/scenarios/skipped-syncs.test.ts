@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { type Random, silentLogger, sleep, type Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { spanContains } from '@cordillera/ranges'
-import { SharedRaftLog } from '@cordillera/storage'
+import { MultiRaftLog } from '@cordillera/storage'
 import { expect, test } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
 import { oneOf } from '../random-choice.js'
@@ -129,7 +129,7 @@ test('the state on disk is never ahead of the log', async () => {
   machine.logDisk.crash({ keep: 'none' })
   machine.crash('power-lost')
   const options = { disk: machine.logDisk, clock: cluster.clock, logger: silentLogger }
-  const { groups } = await cluster.settle(SharedRaftLog.open(options), 10_000)
+  const { groups } = await cluster.settle(MultiRaftLog.open(options), 10_000)
   for (const [replicaId, index] of flushed) expect(groups.get(replicaId)!.lastIndex).toBeGreaterThanOrEqual(index)
 })
 

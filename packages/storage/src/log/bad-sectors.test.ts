@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { PAGE_BYTES } from '../disk/bad-sectors.js'
 import { OverlayDisk } from '../disk/overlay-disk.js'
-import { SharedRaftLog } from './shared-raft-log.js'
+import { MultiRaftLog } from './multi-raft-log.js'
 import { entries, type Fixture, openCopy, openFixture, readAll } from './testing/log-fixture.js'
 
 const SEGMENT = 'raft-log-1'
@@ -109,7 +109,7 @@ it('a read-only open gets past a bad sector', async () => {
   clock.clear()
   disk.makeUnreadable(SEGMENT, pageOf(fixture, 2))
   const overlay = await clock.run(OverlayDisk.over(disk))
-  fixture.log = await clock.run(SharedRaftLog.open({ ...fixture.options, disk: overlay }))
+  fixture.log = await clock.run(MultiRaftLog.open({ ...fixture.options, disk: overlay }))
   expect(damagedGroups(fixture)).toEqual([1])
   expect(await readAll(fixture, 2)).toHaveLength(ENTRIES)
 })

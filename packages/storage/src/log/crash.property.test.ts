@@ -2,7 +2,7 @@ import { SeededRandom } from '@cordillera/base'
 import type { Entry, HardState } from '@cordillera/raft-core'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { SharedRaftLog, type SharedRaftLogOptions } from './shared-raft-log.js'
+import { MultiRaftLog, type MultiRaftLogOptions } from './multi-raft-log.js'
 import { entry, type Fixture, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /**
@@ -117,7 +117,7 @@ const sizing = fc.record({
 
 class CrashScenario {
   readonly #fixture: Fixture
-  readonly #sizings: readonly Partial<SharedRaftLogOptions>[]
+  readonly #sizings: readonly Partial<MultiRaftLogOptions>[]
   readonly #twins = new Map<number, Twin>()
   /** The current replica of each slot. Ids are never reused. */
   readonly #ids = [1, 2, 3, 4, 5]
@@ -127,12 +127,12 @@ class CrashScenario {
   rewritten = 0
   recycled = 0
 
-  constructor(fixture: Fixture, sizings: readonly Partial<SharedRaftLogOptions>[]) {
+  constructor(fixture: Fixture, sizings: readonly Partial<MultiRaftLogOptions>[]) {
     this.#fixture = fixture
     this.#sizings = sizings
   }
 
-  get #options(): SharedRaftLogOptions {
+  get #options(): MultiRaftLogOptions {
     return { ...this.#fixture.options, ...this.#sizings[(this.recoveries + 1) % this.#sizings.length] }
   }
 
@@ -163,7 +163,7 @@ class CrashScenario {
       case 'crash':
         this.#crash(action.seed, action.keep)
         for (const turns of action.openings) {
-          SharedRaftLog.open(this.#options).catch(() => {})
+          MultiRaftLog.open(this.#options).catch(() => {})
           for (let turn = 0; turn < turns; turn++) await this.#turn()
           this.#crash(action.seed + turns, action.keep)
         }
@@ -182,7 +182,7 @@ class CrashScenario {
     this.rewritten += fixture.log.stats.rewrittenEntries
     this.recycled += fixture.log.stats.recycledSegments
     fixture.clock.clear()
-    fixture.log = await fixture.clock.run(SharedRaftLog.open(this.#options))
+    fixture.log = await fixture.clock.run(MultiRaftLog.open(this.#options))
     this.recoveries++
     expect(fixture.log.hasUnattributedDamage).toBe(false)
     for (const [id, twin] of this.#twins) await this.#check(id, twin)
@@ -258,7 +258,7 @@ class CrashScenario {
     for (let i = 0; i < 60; i++) await undefined
   }
 
-  #open(slot: number): { id: number; group: NonNullable<ReturnType<SharedRaftLog['groups']['get']>>; twin: Twin } {
+  #open(slot: number): { id: number; group: NonNullable<ReturnType<MultiRaftLog['groups']['get']>>; twin: Twin } {
     const { log } = this.#fixture
     const id = this.#ids[slot]!
     let twin = this.#twins.get(id)

@@ -50,7 +50,7 @@ export class EntryLoader {
     this.#writes = writes
   }
 
-  /** See `SharedRaftLog.delayLoads`. */
+  /** See `MultiRaftLog.delayLoads`. */
   delayUntil(event: Promise<unknown>): void {
     const end = (): void => {
       if (this.#delay === delay) this.#delay = undefined

@@ -1,7 +1,7 @@
 import { ManualClock, SeededRandom } from '@cordillera/base'
 import { expect, it, vi } from 'vitest'
 import { type DiskFault, MemoryDisk } from '../disk/memory-disk.js'
-import { SharedRaftLog } from './shared-raft-log.js'
+import { MultiRaftLog } from './multi-raft-log.js'
 import { entry, type Fixture, openFixture, readAll } from './testing/log-fixture.js'
 
 // A block whose first sync has failed takes later writes without complaint, and loses them when the
@@ -25,7 +25,7 @@ async function append({ log, clock }: Fixture, count: number, flush: 'flush' | '
 async function restart(fixture: Fixture, keep: 'all' | 'none' | SeededRandom): Promise<void> {
   fixture.disk.crash({ keep })
   fixture.clock.clear()
-  fixture.log = await fixture.clock.run(SharedRaftLog.open(fixture.options))
+  fixture.log = await fixture.clock.run(MultiRaftLog.open(fixture.options))
 }
 
 async function expectToSurvivePowerFailure(fixture: Fixture, lastIndex: number): Promise<void> {
@@ -64,7 +64,7 @@ it('stops if it cannot free the blocks of a failed sync, and frees them when it 
   expect(fixture.log.failure).toMatchObject({ code: 'DISK_FAILED' })
   fixture.disk.crash({ keep: 'all' })
   fixture.disk.fail({ operation: 'truncate', code: 'EIO' })
-  await expect(fixture.clock.run(SharedRaftLog.open(fixture.options))).rejects.toMatchObject({ code: 'DISK_FAILED' })
+  await expect(fixture.clock.run(MultiRaftLog.open(fixture.options))).rejects.toMatchObject({ code: 'DISK_FAILED' })
   await restart(fixture, 'all')
   await fixture.clock.drain(40)
   await expectToSurvivePowerFailure(fixture, await append(fixture, 10))
@@ -112,7 +112,7 @@ it.each(['kill', 'power failure', 'failed sync'])('keeps the last batch if a %s 
     const lastIndex = await append(fixture, 2)
     disk.crash({ keep: 'all' })
     clock.clear()
-    SharedRaftLog.open(fixture.options).catch(() => {})
+    MultiRaftLog.open(fixture.options).catch(() => {})
     for (let i = 0; i < turns; i++) await turn(clock)
     if (fault === 'failed sync') {
       disk.fail({ operation: 'sync', code: 'EIO' })
@@ -134,7 +134,7 @@ it('restores the tail from its copy if only the truncation has reached the disk'
   disk.crash({ keep: 'all' })
   clock.clear()
   disk.fail({ operation: 'sync', code: 'EIO', name: 'raft-log-1' })
-  await expect(clock.run(SharedRaftLog.open(fixture.options))).rejects.toMatchObject({ code: 'DISK_FAILED' })
+  await expect(clock.run(MultiRaftLog.open(fixture.options))).rejects.toMatchObject({ code: 'DISK_FAILED' })
   const copy = disk.names().find((name) => name.startsWith('raft-log-tail-'))!
   disk.truncateFile('raft-log-1', Number(copy.split('-').at(-1)))
   await expectToSurvivePowerFailure(fixture, lastIndex)
@@ -148,7 +148,7 @@ it('gives the space back if the copy of the tail does not fit, and opens once th
   clock.clear()
   const names = disk.names()
   disk.fail({ operation: 'sync', code: 'ENOSPC', name: 'raft-log-tail.next' })
-  await expect(clock.run(SharedRaftLog.open(fixture.options))).rejects.toMatchObject({ cause: { code: 'ENOSPC' } })
+  await expect(clock.run(MultiRaftLog.open(fixture.options))).rejects.toMatchObject({ cause: { code: 'ENOSPC' } })
   expect(disk.names()).toEqual(names)
   await expectToSurvivePowerFailure(fixture, lastIndex)
 })

@@ -3,7 +3,7 @@ import type { Entry, HardState, LogReader } from '@cordillera/raft-core'
 
 /**
  * One Raft group's part of the shared log. Changes are visible at once and durable after the next
- * `SharedRaftLog.flush()`. Writes throw `DISK_FAILED` after a disk failure and `CLOSED` after
+ * `MultiRaftLog.flush()`. Writes throw `DISK_FAILED` after a disk failure and `CLOSED` after
  * closing.
  */
 export interface GroupLog extends LogReader {
@@ -14,7 +14,7 @@ export interface GroupLog extends LogReader {
   readonly recoveredFlushedIndex: LogIndex
   /**
    * The group has lost records. Its replica must not vote or count towards a quorum, and must be
-   * replaced under a new id. The mark is durable before `SharedRaftLog.open` resolves.
+   * replaced under a new id. The mark is durable before `MultiRaftLog.open` resolves.
    */
   readonly damaged: boolean
   /**

@@ -6,11 +6,11 @@ import { SECTOR_BYTES } from '../disk/disk.js'
 import type { MemoryDisk } from '../disk/memory-disk.js'
 import { BatchKind, batchHeaderBytes, bodySeed, tryReadBatchHeader, writeBatchHeader } from './batch-header.js'
 import { LogReplayer } from './log-replayer.js'
+import { MultiRaftLog } from './multi-raft-log.js'
 import { LogRecordKind, RECORD_HEAD_BYTES, writeIntegers, writeRecordHead } from './record.js'
 import { encodeSegmentHeader, encodeUnusedMark, roundUpToSector, tryDecodeSegmentHeader } from './segment-format.js'
 import { newSegment, SegmentTable } from './segment-table.js'
 import { walkSegment } from './segment-walk.js'
-import { SharedRaftLog } from './shared-raft-log.js'
 import { entries, entry, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /** Most tests damage a log with four batches: for group 1, group 2, group 3, and groups 1 and 2. */
@@ -330,10 +330,10 @@ describe('recovery', () => {
     log.append([entry(3, 2)], undefined)
     await expect(fixture.clock.run(fixture.log.flush())).rejects.toMatchObject({ code: 'DISK_FAILED' })
     fixture.disk.crash({ keep: 'all' })
-    fixture.log = await fixture.clock.run(SharedRaftLog.open(fixture.options))
+    fixture.log = await fixture.clock.run(MultiRaftLog.open(fixture.options))
     expect(await logsOf(fixture)).toEqual({ ...INTACT, 3: '1@2 2@2 3@2' })
     fixture.disk.crash({ keep: 'none' })
-    fixture.log = await fixture.clock.run(SharedRaftLog.open(fixture.options))
+    fixture.log = await fixture.clock.run(MultiRaftLog.open(fixture.options))
     expect(await logsOf(fixture)).toEqual({ ...INTACT, 3: '1@2 2@2 3@2' })
   })
 

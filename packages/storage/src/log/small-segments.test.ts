@@ -1,6 +1,6 @@
 import { SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { SharedRaftLog } from './shared-raft-log.js'
+import { MultiRaftLog } from './multi-raft-log.js'
 import { entry, type Fixture, openCopy, openFixture, readAll } from './testing/log-fixture.js'
 
 const SMALL_BYTES = 16 << 10
@@ -22,7 +22,7 @@ async function write({ log, clock }: Fixture, count: number, pauseMs: number): P
 
 async function reopen(fixture: Fixture): Promise<void> {
   await fixture.clock.run(fixture.log.close())
-  fixture.log = await fixture.clock.run(SharedRaftLog.open(fixture.options))
+  fixture.log = await fixture.clock.run(MultiRaftLog.open(fixture.options))
 }
 
 it('a quiet log stays small through many segments and restarts', async () => {
@@ -146,7 +146,7 @@ it('a start does not recycle files that are far larger than the grown size', asy
   const fixture = await openGrown()
   await write(fixture, 3 * BUSY_WRITES, 0)
   await fixture.clock.run(fixture.log.close())
-  const log = await fixture.clock.run(SharedRaftLog.open({ ...fixture.options, grownSegmentBytes: SMALL_BYTES }))
+  const log = await fixture.clock.run(MultiRaftLog.open({ ...fixture.options, grownSegmentBytes: SMALL_BYTES }))
   await fixture.clock.drain(20)
   expect(log.stats.spareBytes).toBeLessThanOrEqual(4 * SMALL_BYTES)
 })

@@ -2,24 +2,24 @@ import { Buffer } from 'node:buffer'
 import { ManualClock, silentLogger } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordillera/raft-core'
 import { MemoryDisk } from '../../disk/memory-disk.js'
-import { SharedRaftLog, type SharedRaftLogOptions } from '../shared-raft-log.js'
+import { MultiRaftLog, type MultiRaftLogOptions } from '../multi-raft-log.js'
 
 export interface Fixture {
   readonly clock: ManualClock
   readonly disk: MemoryDisk
-  log: SharedRaftLog
-  readonly options: SharedRaftLogOptions
+  log: MultiRaftLog
+  readonly options: MultiRaftLogOptions
 }
 
 const SMALL = { segmentBytes: 64 * 1024, zeroChunkBytes: 16 * 1024, cacheBytesMax: 64 * 1024 } as const
 
 export async function openFixture(
-  overrides: Partial<SharedRaftLogOptions> & { readonly clock?: ManualClock; readonly disk?: MemoryDisk } = {},
+  overrides: Partial<MultiRaftLogOptions> & { readonly clock?: ManualClock; readonly disk?: MemoryDisk } = {},
 ): Promise<Fixture> {
   const clock = overrides.clock ?? new ManualClock()
   const disk = overrides.disk ?? new MemoryDisk({ clock })
   const options = { logger: silentLogger, ...SMALL, ...overrides, disk, clock }
-  const log = await clock.run(SharedRaftLog.open(options))
+  const log = await clock.run(MultiRaftLog.open(options))
   return { clock, disk, log, options }
 }
 

@@ -18,7 +18,7 @@ import { SegmentPool } from './segment-pool.js'
 import { SegmentRewriter } from './segment-rewriter.js'
 import { closeWhenIdle, type Segment, type SegmentTable } from './segment-table.js'
 
-export interface SharedRaftLogOptions {
+export interface MultiRaftLogOptions {
   readonly disk: Disk
   readonly clock: Clock
   readonly logger: Logger
@@ -78,7 +78,7 @@ export interface RaftLogStats {
 }
 
 /** The options, with the defaults that the log itself fills in. */
-interface Settings extends SharedRaftLogOptions {
+interface Settings extends MultiRaftLogOptions {
   readonly segmentBytes: number
   readonly cacheBytesMax: number
   readonly batchBytesMax: number
@@ -103,7 +103,7 @@ const GROUP_BYTES = 100
  *
  * As in TiKV's Raft Engine, the index of the entries is only in memory, and opening rebuilds it.
  */
-export class SharedRaftLog {
+export class MultiRaftLog {
   readonly #settings: Settings
   readonly #groups = new Map<ReplicaId, BufferedGroupLog>()
   readonly #segments: SegmentTable
@@ -130,18 +130,18 @@ export class SharedRaftLog {
    * Recovers the log (see decision 0016). Throws `LOG_DAMAGED` if no batch of a used log is
    * usable, `DIRECTORY_INVALID` for another format, and `DISK_FAILED` on I/O errors.
    */
-  static async open(options: SharedRaftLogOptions): Promise<SharedRaftLog> {
+  static async open(options: MultiRaftLogOptions): Promise<MultiRaftLog> {
     const settings = parse(options)
     try {
       await settings.disk.syncDirectory()
       const recovered = await recover(settings.disk, settings.logger)
-      let log: SharedRaftLog | undefined
+      let log: MultiRaftLog | undefined
       const wait = new DiskResourceWaiter(settings)
       const pool = newPool({ ...settings, wait }, recovered, (error) => {
         if (log) log.#commit.fail(error)
       })
       if (recovered.position === undefined) recovered.segments.push(await pool.take(recovered.nextSequence))
-      log = new SharedRaftLog(settings, recovered, pool, wait)
+      log = new MultiRaftLog(settings, recovered, pool, wait)
       await log.#begin()
       wait.allow(true)
       return log
@@ -438,7 +438,7 @@ function newPool(
   return pool
 }
 
-function parse(options: SharedRaftLogOptions): Settings {
+function parse(options: MultiRaftLogOptions): Settings {
   const settings = {
     /**
      * Holds several of the largest entries. Space is freed in whole segments, so larger ones waste

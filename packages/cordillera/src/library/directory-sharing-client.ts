@@ -36,7 +36,7 @@ export type IfOwnerless = StartNode | { readonly waitMs: number }
  * It is a client of a cluster with one node, and a takeover is a restart of that node. The client
  * lives on even if the node restarts here, because it holds the session and the snapshots.
  */
-export class SharedDirectoryClient implements Backend {
+export class DirectorySharingClient implements Backend {
   node!: Backend['node']
   readonly isStandalone = true
   readonly clock = new PauseAwareClock({ holdsProcess: false, onError: (error) => this.#fail(error) })
@@ -68,8 +68,8 @@ export class SharedDirectoryClient implements Backend {
   readonly #failed = new Deferred<unknown>()
   readonly failed = this.#failed.promise
 
-  static async connect(path: string, ifOwnerless: IfOwnerless, timeoutMs: number): Promise<SharedDirectoryClient> {
-    const sharer = new SharedDirectoryClient(path, ifOwnerless)
+  static async connect(path: string, ifOwnerless: IfOwnerless, timeoutMs: number): Promise<DirectorySharingClient> {
+    const sharer = new DirectorySharingClient(path, ifOwnerless)
     try {
       await sharer.#connect(timeoutMs)
       return sharer
