@@ -60,6 +60,8 @@ export function chartOf(record) {
       labels(etcdPhases, 'etcd', 'etcd', 12),
     ],
   })
+  // Plot makes an element for a web page. A file needs a namespace, but no rules for its layout.
+  svg.querySelector('style').remove()
   svg.setAttribute('xmlns', 'http://www.w3.org/2000/svg')
   svg.setAttribute('role', 'img')
   return `${svg.outerHTML}\n`
