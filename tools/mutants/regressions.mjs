@@ -55,7 +55,7 @@ export const regressionMutants = [
     name: 'damaged-successor-awaited',
     row: 'rule: a replacement waits for the newest learner, since older ones may be damaged',
     file: 'packages/range-operations/src/replica-change-steps.ts',
-    find: 'others.reduce<ReplicaId>((most, place) => Math.max(most, place.replicaId), 0)',
+    find: 'others.reduce<ReplicaId>((most, replica) => Math.max(most, replica.replicaId), 0)',
     put: 'others[0]?.replicaId ?? 0',
     test: 'packages/range-operations/src/replica-change-steps.test.ts',
     title: 'uses the newest learner',

@@ -15,7 +15,7 @@ export const watchMutants = [
     row: 'rule: parts must cover the span',
     file: 'packages/watch/src/feeds/span-frontier.ts',
     find: '...subtractSpans(before, parts), ...answered',
-    put: '...subtractSpans(before, parts).map((piece) => ({ ...piece, since: Math.max(piece.since, parts[0]!.through) })), ...answered',
+    put: '...subtractSpans(before, parts).map((subspan) => ({ ...subspan, since: Math.max(subspan.since, parts[0]!.through) })), ...answered',
     test: 'packages/simulator/src/scenarios/watch-faults',
   },
   {
@@ -87,7 +87,7 @@ export const watchMutants = [
     name: 'idle-span-hides-its-last-change',
     row: 'rule: an idle-range poll passes no change',
     file: 'packages/watch/src/feeds/span-frontier.ts',
-    find: 'idle.since <= piece.since',
+    find: 'idle.since <= subspan.since',
     put: 'idle.since <= through',
     test: 'packages/watch/src/feeds/span-frontier',
   },

@@ -29,7 +29,7 @@ function stage(nodeId: number) {
   const running = [transaction.sequence]
   const rpc = { canReach: () => true, handle: () => {}, tryCall: async () => running }
   const leaders = [{ isReadyLeader: true, descriptor, state: { metadata } }]
-  const cleaner = new AbandonedTransactionResolver({
+  const resolver = new AbandonedTransactionResolver({
     ...{ nodeId: 1, identity: { incarnation: 2 }, clock, logger: silentLogger, rpc },
     replicas: { awake: () => leaders },
     router: { transactions: { stepSender: { abort } } },
@@ -37,7 +37,7 @@ function stage(nodeId: number) {
   const runRounds = async (seconds: number, beforeEach = (): void => {}): Promise<void> => {
     for (let i = 0; i < seconds; i++) {
       beforeEach()
-      cleaner.onRound()
+      resolver.onRound()
       await clock.run(sleep(clock, 1_000))
     }
   }
@@ -47,7 +47,7 @@ function stage(nodeId: number) {
   const heartbeat = () => apply({ step: 'stage', transaction })
   heartbeat()
   return {
-    cleaner,
+    resolver,
     leaders,
     abort,
     heartbeat,
@@ -58,8 +58,8 @@ function stage(nodeId: number) {
 }
 
 it('ends the transactions of its own earlier runs without waiting for a round', async () => {
-  const { cleaner, abort } = stage(1)
-  await cleaner.finishNow()
+  const { resolver, abort } = stage(1)
+  await resolver.finishNow()
   expect(abort).toHaveResolved()
 })
 

@@ -11,7 +11,7 @@ import type { ReplicaIds } from './replica-ids.js'
  * `copying`, but the work waits for data that is on its way.
  */
 export const UNDECIDED = ['running', 'copying', 'not-leader'] as const
-export type Undecided = (typeof UNDECIDED)[number]
+export type UndecidedStatus = (typeof UNDECIDED)[number]
 
 /** How long a caller waits for the reply to one step. */
 export const STEP_TIMEOUT_MS = 5_000
@@ -20,7 +20,7 @@ export const STEP_TIMEOUT_MS = 5_000
  * A call that advances an operation on a range by one step, or reports its outcome. All progress
  * is stored in the range, so both the caller and the leader may change between two steps.
  */
-export interface LeaderStep<Request, Outcome> extends RpcMethod<Request, Outcome | Undecided> {
+export interface LeaderStep<Request, Outcome> extends RpcMethod<Request, Outcome | UndecidedStatus> {
   /** The range whose leader handles the request. */
   rangeOf(request: Request): RangeId
 }
@@ -39,8 +39,8 @@ interface LeaderSearch<Reply> {
   readonly timeoutMs: number
   /** The pause after each pass over the range's nodes. */
   readonly pauseMs: number
-  callNode(node: NodeId): Promise<Reply | Undecided>
-  timeoutDetail(last: Undecided): string
+  callNode(node: NodeId): Promise<Reply | UndecidedStatus>
+  timeoutDetail(last: UndecidedStatus): string
 }
 
 interface RangeLeaderRpcsDeps extends NodeContext {
@@ -70,7 +70,7 @@ export class RangeLeaderRpcs {
   /** The handler runs only on a leader that has applied the entries of all earlier terms. */
   handle<Request, Outcome>(
     step: LeaderStep<Request, Outcome>,
-    handler: NoInfer<(leader: Replica, request: Request) => Promise<Outcome | Undecided>>,
+    handler: NoInfer<(leader: Replica, request: Request) => Promise<Outcome | UndecidedStatus>>,
   ): void {
     this.#deps.rpc.handle(step, (request) => {
       const replica = this.#deps.replicas.replica(step.rangeOf(request))
@@ -112,12 +112,12 @@ export class RangeLeaderRpcs {
     const { rpc, finder, clock } = this.#deps
     const deadlineMs = clock.now() + timeoutMs
     for (;;) {
-      let status: Undecided = 'not-leader'
+      let status: UndecidedStatus = 'not-leader'
       for (const node of finder.nodesOf(rangeId)) {
         if (!rpc.canReach(node)) continue
         const reply = await callNode(node)
         if (reply !== 'running' && reply !== 'copying' && reply !== 'not-leader') return reply
-        status = reply as Undecided
+        status = reply as UndecidedStatus
         if (status !== 'not-leader') break
       }
       if (status === 'not-leader') finder.onLost(rangeId)

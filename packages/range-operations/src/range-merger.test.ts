@@ -7,13 +7,13 @@ import { RangeMerger } from './range-merger.js'
 import { ReplicaGcAndRepair, type ReplicaGcAndRepairDeps } from './replica-gc-and-repair.js'
 
 /** These tests use fakes for states that are hard to reach in a cluster. */
-const places = [1, 2, 3].map((nodeId) => ({ replicaId: 100 + nodeId, nodeId, type: 'voter' as const }))
+const members = [1, 2, 3].map((nodeId) => ({ replicaId: 100 + nodeId, nodeId, type: 'voter' as const }))
 const frozen: Descriptor = {
   rangeId: 50,
   start: 'm',
   end: null,
   epoch: { version: 3, confVersion: 1 },
-  replicas: places,
+  replicas: members,
   merge: { kind: 'frozen', leftId: 60, attempt: 1 },
 }
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
@@ -90,7 +90,7 @@ describe('a right range that runs its own merge', () => {
         start: 'm',
         end: 'z',
         epoch: { version: 4, confVersion: 2 },
-        replicas: places,
+        replicas: members,
         merge: { kind: 'absorbing', rightId: 9, attempt: 2 },
         lastMerge: 2,
       },
@@ -117,7 +117,7 @@ describe('a right range that runs its own merge', () => {
 
 describe('a merge whose right range looks misaligned to the left leader', () => {
   const { merge: _, ...aligned } = frozen
-  const misaligned = { ...aligned, replicas: [...places, { replicaId: 104, nodeId: 4, type: 'learner' }] }
+  const misaligned = { ...aligned, replicas: [...members, { replicaId: 104, nodeId: 4, type: 'learner' }] }
 
   it.each([
     ['waits if only the local replica lags', aligned, 'running'],

@@ -28,7 +28,7 @@ import {
   type OperationDeps,
   STEP_TIMEOUT_MS,
   UNDECIDED,
-  type Undecided,
+  type UndecidedStatus,
 } from './range-leader-rpcs.js'
 
 /** `attempt` identifies one merge. Each attempt has a higher number than all earlier ones. */
@@ -42,7 +42,7 @@ type Attempt = Infer<typeof attemptSchema>
  */
 const OUTCOMES = ['done', 'aborted', 'impossible', 'busy', 'unreachable'] as const
 type MergeOutcome = (typeof OUTCOMES)[number]
-type Progress = MergeOutcome | MergeObstacle | Undecided
+type Progress = MergeOutcome | MergeObstacle | UndecidedStatus
 const STATES = ['absorbing', 'aborted', 'ended'] as const
 type AttemptState = (typeof STATES)[number]
 
@@ -286,8 +286,8 @@ export class RangeMerger {
   }
 
   #findUnhealthy({ replicas }: Descriptor): MergeObstacle | undefined {
-    const place = replicas.find(({ nodeId }) => !this.#deps.replicas.storeMonitor.isHealthy(nodeId))
-    return place && { kind: 'unhealthy', nodeId: place.nodeId }
+    const member = replicas.find(({ nodeId }) => !this.#deps.replicas.storeMonitor.isHealthy(nodeId))
+    return member && { kind: 'unhealthy', nodeId: member.nodeId }
   }
 
   /** The replies that came in time and are not null. The limit holds for the local store too. */
@@ -340,7 +340,7 @@ export class RangeMerger {
   }
 
   /** Reads the version before asking the left range, so that a thaw in between voids the freeze. */
-  async #freeze(right: Replica, request: Attempt): Promise<'frozen' | 'refused' | Undecided> {
+  async #freeze(right: Replica, request: Attempt): Promise<'frozen' | 'refused' | UndecidedStatus> {
     const { leftId, attempt } = request
     if (isFrozenBy(right.descriptor, leftId, attempt)) return this.#deps.leaders.confirmed(right, 'frozen')
     if (right.descriptor.merge !== undefined) return 'refused'
@@ -351,7 +351,7 @@ export class RangeMerger {
     return 'running'
   }
 
-  async #thaw(right: Replica, request: Attempt): Promise<'thawed' | 'refused' | Undecided> {
+  async #thaw(right: Replica, request: Attempt): Promise<'thawed' | 'refused' | UndecidedStatus> {
     const { leftId, attempt } = request
     const { epoch, merge } = right.descriptor
     if ((await this.#deps.leaders.run(STATE, request, STEP_MS)) !== 'aborted') return 'refused'
@@ -361,7 +361,7 @@ export class RangeMerger {
     return isThawed ? 'thawed' : 'running'
   }
 
-  async #abort(left: Replica, attempt: number): Promise<AttemptState | Undecided> {
+  async #abort(left: Replica, attempt: number): Promise<AttemptState | UndecidedStatus> {
     const state = stateOf(left.descriptor, attempt)
     if (state !== 'absorbing') return this.#deps.leaders.confirmed(left, state)
     await propose(left, { kind: 'abort', attempt })
@@ -369,7 +369,7 @@ export class RangeMerger {
   }
 
   /** Aborts an attempt that the left range has never seen. See `refuseMerge`. */
-  async #refuse(left: Replica, { rightId, attempt }: Attempt): Promise<AttemptState | Undecided> {
+  async #refuse(left: Replica, { rightId, attempt }: Attempt): Promise<AttemptState | UndecidedStatus> {
     const { merge, lastMerge = 0 } = left.descriptor
     if (merge !== undefined || lastMerge >= attempt) {
       return this.#deps.leaders.confirmed(left, stateOf(left.descriptor, attempt))
@@ -408,8 +408,8 @@ function agreedFreeze(frozen: readonly Descriptor[], { leftId, attempt }: Attemp
 }
 
 function findLagging({ replicas }: Descriptor, replied: Pick<Set<NodeId>, 'has'>): MergeObstacle | undefined {
-  const place = replicas.find(({ nodeId }) => !replied.has(nodeId))
-  return place && { kind: 'lagging', nodeId: place.nodeId }
+  const member = replicas.find(({ nodeId }) => !replied.has(nodeId))
+  return member && { kind: 'lagging', nodeId: member.nodeId }
 }
 
 function stateOf({ merge, lastMerged = 0 }: Descriptor, attempt: number): AttemptState {

@@ -6,7 +6,7 @@ import { outliers, RangeScrubber, type VoterHash } from './range-scrubber.js'
 /** Builds one voter per hash, with ids from 1. Null means no reply. */
 function voters(...hashes: (string | null)[]): VoterHash[] {
   return hashes.map((hash, i) => ({
-    place: { replicaId: i + 1, nodeId: i + 11, type: 'voter' },
+    member: { replicaId: i + 1, nodeId: i + 11, type: 'voter' },
     hash: hash === null ? undefined : { appliedIndex: 7, hash },
   }))
 }
@@ -35,7 +35,7 @@ describe('outliers', () => {
 
   it('finds nothing in a joint configuration', () => {
     const [first, second, third] = voters('a', 'a', 'b')
-    const outgoing = { ...third!, place: { ...third!.place, type: 'outgoing' as const } }
+    const outgoing = { ...third!, member: { ...third!.member, type: 'outgoing' as const } }
     expect(outliers([first!, second!, outgoing])).toEqual([])
   })
 })
@@ -62,7 +62,7 @@ it('scrubs the most overdue range first', async () => {
 })
 
 it('replaces no replica on the word of a voter whose tables are damaged', async () => {
-  const places = voters('', '', '').map(({ place }) => place)
+  const members = voters('', '', '').map(({ member }) => member)
   const asked: string[] = []
   // The third replica was copied from the second, which hides a row.
   const call = async (nodeId: number, method: { name: string }, { isVerified }: { isVerified?: boolean }) => {
@@ -73,7 +73,7 @@ it('replaces no replica on the word of a voter whose tables are damaged', async 
   const scrub = new RangeScrubber({
     clock: new ManualClock(),
     rpc: { handle: () => {}, call },
-    finder: { require: async () => ({ rangeId: 2, start: 'a', end: null, epoch: { version: 1 }, replicas: places }) },
+    finder: { require: async () => ({ rangeId: 2, start: 'a', end: null, epoch: { version: 1 }, replicas: members }) },
     snapshots: {
       open: (_at: number, _deadlineMs: number, done: (error: undefined, at: number) => void) => done(undefined, 5),
       close: () => {},

@@ -29,7 +29,7 @@ const QUARANTINE = defineRpc({
 })
 
 export interface VoterHash {
-  readonly place: ReplicaDescriptor
+  readonly member: ReplicaDescriptor
   readonly hash: ReplicaHash | undefined
 }
 
@@ -80,15 +80,15 @@ export class RangeScrubber {
       this.counts.diverged++
       this.#deps.logger.error('replicas-diverged', { rangeId, hashes: voters.map(describe) })
       const trustsMajority = await this.#deps.onDivergence(rangeId)
-      for (const place of outliers(voters)) {
-        if (trustsMajority && suspects.includes(place.replicaId)) await this.#quarantine(rangeId, place)
+      for (const member of outliers(voters)) {
+        if (trustsMajority && suspects.includes(member.replicaId)) await this.#quarantine(rangeId, member)
       }
     }
     const indexes = voters.flatMap(({ hash }) => hash?.appliedIndex ?? [])
     return {
       rangeId,
       index: indexes.length === 0 ? 0 : Math.min(...indexes),
-      replicas: voters.map(({ place: { nodeId }, hash }) => {
+      replicas: voters.map(({ member: { nodeId }, hash }) => {
         return { nodeId, appliedIndex: hash?.appliedIndex ?? 0, hash: hash?.hash ?? null }
       }),
     }
@@ -122,10 +122,10 @@ export class RangeScrubber {
     const spans = [descriptor]
     const at = await openSnapshot(this.#deps, spans)
     try {
-      const places = descriptor.replicas.filter(({ type }) => type !== 'learner')
-      const asked = places.map(async (place) => ({
-        place,
-        hash: await this.#tryHash(descriptor, place, { at, isVerified }),
+      const members = descriptor.replicas.filter(({ type }) => type !== 'learner')
+      const asked = members.map(async (member) => ({
+        member,
+        hash: await this.#tryHash(descriptor, member, { at, isVerified }),
       }))
       return await Promise.all(asked)
     } finally {
@@ -135,11 +135,11 @@ export class RangeScrubber {
 
   async #tryHash(
     { rangeId, epoch }: Descriptor,
-    place: ReplicaDescriptor,
+    member: ReplicaDescriptor,
     read: Pick<HashRequest, 'at' | 'isVerified'>,
   ): Promise<ReplicaHash | undefined> {
     const { rpc, logger } = this.#deps
-    const { nodeId, replicaId } = place
+    const { nodeId, replicaId } = member
     try {
       return await rpc.call(nodeId, HASH, { rangeId, replicaId, version: epoch.version, ...read })
     } catch (error) {
@@ -159,8 +159,8 @@ export class RangeScrubber {
   }
 }
 
-function describe({ place, hash }: VoterHash): string {
-  return `${place.replicaId}@${place.nodeId} ${hash?.hash.slice(0, 16) ?? '-'}`
+function describe({ member, hash }: VoterHash): string {
+  return `${member.replicaId}@${member.nodeId} ${hash?.hash.slice(0, 16) ?? '-'}`
 }
 
 function areDifferent(voters: readonly VoterHash[]): boolean {
@@ -169,10 +169,10 @@ function areDifferent(voters: readonly VoterHash[]): boolean {
 
 /** Voters that differ from a majority of all voters. Empty in a joint configuration. */
 export function outliers(voters: readonly VoterHash[]): ReplicaDescriptor[] {
-  if (voters.some(({ place }) => place.type !== 'voter')) return []
+  if (voters.some(({ member }) => member.type !== 'voter')) return []
   const counts = new Map<string, number>()
   for (const { hash } of voters) if (hash !== undefined) counts.set(hash.hash, (counts.get(hash.hash) ?? 0) + 1)
   const [agreed] = [...counts].find(([, count]) => count * 2 > voters.length) ?? []
   if (agreed === undefined) return []
-  return voters.flatMap(({ place, hash }) => (hash !== undefined && hash.hash !== agreed ? [place] : []))
+  return voters.flatMap(({ member, hash }) => (hash !== undefined && hash.hash !== agreed ? [member] : []))
 }

@@ -4,7 +4,7 @@ import type { Replica } from '@cordillera/replicas'
 import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { PerKeyTryLock } from './per-key-try-lock.js'
-import { defineStep, noLeaderAnswers, type OperationDeps, type Undecided } from './range-leader-rpcs.js'
+import { defineStep, noLeaderAnswers, type OperationDeps, type UndecidedStatus } from './range-leader-rpcs.js'
 
 type SplitGoal = Infer<typeof SPLIT.request>
 
@@ -85,18 +85,18 @@ export class RangeSplitter {
     return search
   }
 
-  async #step(replica: Replica, goal: SplitGoal): Promise<Outcome | Undecided> {
+  async #step(replica: Replica, goal: SplitGoal): Promise<Outcome | UndecidedStatus> {
     if (this.#splitting.has(goal.rangeId)) return 'running'
     const refusal = refusalOf(replica, goal)
     if (refusal === undefined) return this.#splitting.run(goal.rangeId, () => this.#propose(replica, goal))
     return refusal === 'running' ? refusal : this.#deps.leaders.confirmed(replica, refusal)
   }
 
-  async #propose(replica: Replica, goal: SplitGoal): Promise<Outcome | Undecided> {
-    const { replicas: places, epoch } = replica.descriptor
-    const first = await this.#deps.replicaIds.allocate(places.length)
+  async #propose(replica: Replica, goal: SplitGoal): Promise<Outcome | UndecidedStatus> {
+    const { replicas: members, epoch } = replica.descriptor
+    const first = await this.#deps.replicaIds.allocate(members.length)
     if (refusalOf(replica, goal) !== undefined) return 'running'
-    const replicaIds = places.map((_, i) => first + i)
+    const replicaIds = members.map((_, i) => first + i)
     const command: SplitCommand = { kind: 'split', epoch, key: goal.key, rangeId: goal.rightId, replicaIds }
     const reply = await new Promise<{ kind: string }>((resolve) => replica.proposeAdmin(command, resolve))
     const { rangeId, rightId } = goal

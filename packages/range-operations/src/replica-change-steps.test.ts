@@ -9,9 +9,9 @@ import {
 } from './replica-change-steps.js'
 
 /** Replicas as `id@node type`. */
-function range(...places: readonly string[]): Descriptor {
-  const replicas = places.map((place) => {
-    const [, replicaId, nodeId, type] = /^(\d+)@(\d+) (\w+)$/.exec(place)!
+function range(...specs: readonly string[]): Descriptor {
+  const replicas = specs.map((replica) => {
+    const [, replicaId, nodeId, type] = /^(\d+)@(\d+) (\w+)$/.exec(replica)!
     return { replicaId: Number(replicaId), nodeId: Number(nodeId), type: type as ReplicaType }
   })
   return { rangeId: 7, start: 'a', end: null, epoch: { version: 1, confVersion: 1 }, replicas }

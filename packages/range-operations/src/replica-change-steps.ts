@@ -34,7 +34,7 @@ export function decideAddition(
   isCaughtUp: (replicaId: ReplicaId) => boolean,
   isHealthy: (nodeId: NodeId) => boolean = () => true,
 ): ReplicaChangeStep {
-  const here = replicas.find((place) => place.nodeId === nodeId && place.type !== 'outgoing')
+  const here = replicas.find((replica) => replica.nodeId === nodeId && replica.type !== 'outgoing')
   if (here?.type === 'voter') return DONE
   if (isJoint(replicas)) return JOINT
   if (losesHealthyMajority(replicas, isHealthy, nodeId)) return UNSAFE
@@ -49,24 +49,24 @@ interface Removal {
   /** The fewest voters that must remain. */
   readonly votersLeft?: number
   isReachable?(nodeId: NodeId): boolean
-  conditionOf?(place: ReplicaDescriptor): VoterCondition
+  conditionOf?(replica: ReplicaDescriptor): VoterCondition
 }
 
 export function decideRemoval(
   { replicas }: Descriptor,
   { replicaId, leader, votersLeft = 1, isReachable = () => true, conditionOf = () => 'fit' }: Removal,
 ): ReplicaChangeStep {
-  const leaving = replicas.find((place) => place.replicaId === replicaId)
+  const leaving = replicas.find((replica) => replica.replicaId === replicaId)
   if (leaving === undefined) return DONE
   if (isJoint(replicas)) return JOINT
-  const others = replicas.filter((place) => place !== leaving && place.type === 'voter')
+  const others = replicas.filter((replica) => replica !== leaving && replica.type === 'voter')
   if (leaving.type === 'voter' && others.length < Math.max(1, votersLeft)) return { kind: 'impossible' }
   const reached = others.filter(({ nodeId }) => isReachable(nodeId)).length
   if (leaving.type === 'voter' && reached * 2 <= others.length) return { kind: 'unsafe' }
   if (leaving.type === 'voter') {
     // Writes that a sick voter does not hold up today must not have to wait for it afterwards.
     const losesMajority = (holds: (condition: VoterCondition) => boolean): boolean => {
-      const counts = (place: ReplicaDescriptor): boolean => isReachable(place.nodeId) && holds(conditionOf(place))
+      const counts = (replica: ReplicaDescriptor): boolean => isReachable(replica.nodeId) && holds(conditionOf(replica))
       const left = others.filter(counts).length
       return left * 2 <= others.length && (left + Number(counts(leaving))) * 2 > others.length + 1
     }
@@ -88,24 +88,24 @@ export function decideReplacement(
   isHealthy: (nodeId: NodeId) => boolean = () => true,
 ): ReplicaChangeStep {
   if (isJoint(replicas)) return JOINT
-  const former = replicas.find((place) => place.replicaId === replicaId)
+  const former = replicas.find((replica) => replica.replicaId === replicaId)
   if (former === undefined) return DONE
   const removal: ReplicaChange = { kind: 'remove', replicaId, nodeId: former.nodeId }
-  const others = replicas.filter((place) => place.nodeId === nodeId && place !== former)
+  const others = replicas.filter((replica) => replica.nodeId === nodeId && replica !== former)
   if (former.type === 'learner') {
-    const successor = others.find((place) => place.replicaId > replicaId)
+    const successor = others.find((replica) => replica.replicaId > replicaId)
     if (successor === undefined) return { kind: 'add', nodeId }
     return isCaughtUp(successor.replicaId) ? { kind: 'swap', changes: [removal] } : BEHIND
   }
   if (others.some(({ type }) => type !== 'learner')) return { kind: 'impossible' }
   if (losesHealthyMajority(replicas, isHealthy, nodeId, former)) return UNSAFE
   // A move can promote a learner before its damaged predecessor is removed. That never catches up.
-  const predecessor = others.find((place) => place.nodeId === former.nodeId && place.replicaId < replicaId)
+  const predecessor = others.find((replica) => replica.nodeId === former.nodeId && replica.replicaId < replicaId)
   if (predecessor !== undefined) {
     return { kind: 'change', changes: [{ kind: 'remove', replicaId: predecessor.replicaId, nodeId }] }
   }
   // Older learners on the node may be damaged and awaiting their own replacement.
-  const newest = others.reduce<ReplicaId>((most, place) => Math.max(most, place.replicaId), 0)
+  const newest = others.reduce<ReplicaId>((most, replica) => Math.max(most, replica.replicaId), 0)
   if (newest === 0) return { kind: 'add', nodeId }
   if (!isCaughtUp(newest)) return BEHIND
   return { kind: 'swap', changes: [{ kind: 'promote', replicaId: newest, nodeId }, removal] }
@@ -113,8 +113,10 @@ export function decideReplacement(
 
 /** True if the replica should leave `from`, but a repair has replaced it with a new voter there. */
 export function isSuperseded({ replicas }: Descriptor, replicaId: ReplicaId, from: NodeId | undefined): boolean {
-  if (replicas.some((place) => place.replicaId === replicaId)) return false
-  return replicas.some((place) => place.nodeId === from && place.type === 'voter' && place.replicaId > replicaId)
+  if (replicas.some((replica) => replica.replicaId === replicaId)) return false
+  return replicas.some(
+    (replica) => replica.nodeId === from && replica.type === 'voter' && replica.replicaId > replicaId,
+  )
 }
 
 /** True if most voters are healthy now, but would not be with a new voter on the node `joining`. */
@@ -126,7 +128,7 @@ function losesHealthyMajority(
 ): boolean {
   const hasMajority = (nodes: readonly NodeId[]): boolean => nodes.filter(isHealthy).length * 2 > nodes.length
   const voters = replicas.filter(({ type }) => type === 'voter')
-  const staying = voters.filter((place) => place !== leaving).map(({ nodeId }) => nodeId)
+  const staying = voters.filter((replica) => replica !== leaving).map(({ nodeId }) => nodeId)
   return hasMajority(voters.map(({ nodeId }) => nodeId)) && !hasMajority([...staying, joining])
 }
 

@@ -8,10 +8,10 @@ const voters = [1, 2, 3].map((id) => ({ replicaId: id, nodeId: id, type: 'voter'
 const learner = { replicaId: 9, nodeId: 2, type: 'learner' }
 
 /** Node 1, which believes that it leads range 7. `step` asks it to replace the learner in place. */
-function leading(places: typeof voters) {
+function leading(members: typeof voters) {
   const leader = {
     replicaId: 1,
-    descriptor: { rangeId: 7, replicas: places },
+    descriptor: { rangeId: 7, replicas: members },
     core: { role: 'leader', progressOf: () => undefined },
     isReadyLeader: true,
     isResponsive: vi.fn(() => false),

@@ -66,7 +66,7 @@ export class ReplicaChanger {
               leader: leader.replicaId,
               votersLeft,
               isReachable: canReach,
-              conditionOf: (place) => conditionOf(leader, place),
+              conditionOf: (member) => conditionOf(leader, member),
             }),
       ),
     )
@@ -190,7 +190,9 @@ export class ReplicaChanger {
 
 /** An active replica leaves no room for a successor on its own node. */
 function isActiveOnTarget(leader: Replica, { replicaId, nodeId }: ReplacementGoal): boolean {
-  const isThere = leader.descriptor.replicas.some((place) => place.replicaId === replicaId && place.nodeId === nodeId)
+  const isThere = leader.descriptor.replicas.some(
+    (member) => member.replicaId === replicaId && member.nodeId === nodeId,
+  )
   return isThere && (replicaId === leader.replicaId || leader.isResponsive(replicaId))
 }
 

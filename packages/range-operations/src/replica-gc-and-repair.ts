@@ -108,7 +108,9 @@ export class ReplicaGcAndRepair {
       const rounds = core.leader === 0 ? (this.#leaderless.get(state) ?? 0) + 1 : 0
       this.#leaderless.set(state, rounds)
       // A leaving replica seldom hears that its removal is committed.
-      const stays = descriptor.replicas.some((place) => place.replicaId === replicaId && place.type !== 'outgoing')
+      const stays = descriptor.replicas.some(
+        (replica) => replica.replicaId === replicaId && replica.type !== 'outgoing',
+      )
       if (!isRestoring && (!stays || rounds >= LEADERLESS_ROUNDS)) suspects.push(state)
     }
     return suspects
@@ -175,7 +177,7 @@ export class ReplicaGcAndRepair {
     if (left !== undefined)
       return (left.descriptor.lastMerge ?? 0) >= merge.attempt && !isRunning(left.descriptor, merge.attempt)
     return !holder.replicas.some(
-      (place) => place.nodeId === self && stateStore.replicaRecords.mayCreate(place.replicaId),
+      (replica) => replica.nodeId === self && stateStore.replicaRecords.mayCreate(replica.replicaId),
     )
   }
 

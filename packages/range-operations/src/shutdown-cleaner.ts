@@ -77,31 +77,37 @@ export class ShutdownCleaner {
     const { clock, stateStore, replicas } = this.#deps
     const { writes, deletes, history } = WORTHWHILE_BYTES
     const hasWrites = stateStore.flusher.unflushedBytes >= (stateStore.flusher.hasUnflushedDeletes ? deletes : writes)
-    const hasHistory = stateStore.cleaner.holdsHistory && (await stateStore.sizes.historyBytes()) >= history
+    const hasHistory = stateStore.garbageCollector.holdsHistory && (await stateStore.sizes.historyBytes()) >= history
     if (!(hasWrites || hasHistory) || !this.#hasRoom) return
     const hasPassed = await awaitSafePoint(this.#deps, ALL_KEYS, Infinity, clock.now() + SAFE_POINT_WAIT_MS)
     if (!hasPassed && replicas.storeMonitor.isShort) return
     await stateStore.flush()
     replicas.retention.compactFlushed()
-    while (stateStore.cleaner.holdsHistory && clock.now() < untilMs && (await stateStore.cleaner.collectHistory()));
+    while (
+      stateStore.garbageCollector.holdsHistory &&
+      clock.now() < untilMs &&
+      (await stateStore.garbageCollector.collectHistory())
+    );
   }
 
   async #compact(untilMs: number): Promise<void> {
     const { clock, stateStore, replicas } = this.#deps
-    const { compactions } = stateStore.cleaner
+    const { compactions } = stateStore.garbageCollector
     const mayGoOn = (): boolean => clock.now() < untilMs && this.#hasRoom
     if (compactions === undefined || !mayGoOn() || !(await compactions.isPlentiful())) return
-    await stateStore.cleaner.planCompactions(replicas.storeMonitor.isShort)
+    await stateStore.garbageCollector.planCompactions(replicas.storeMonitor.isShort)
     // Planning can use up the time. Without a first step, every run would then plan in vain.
     do {
       const step = compactions.takeStep()
       if (step === undefined) return
-      await stateStore.cleaner.compactStep(step)
+      await stateStore.garbageCollector.compactStep(step)
     } while (mayGoOn())
   }
 
   get #hasRoom(): boolean {
     const { stateStore, replicas } = this.#deps
-    return replicas.storeMonitor.canFlush && replicas.storeMonitor.freeBytes > stateStore.cleaner.compactionBytes
+    return (
+      replicas.storeMonitor.canFlush && replicas.storeMonitor.freeBytes > stateStore.garbageCollector.compactionBytes
+    )
   }
 }

@@ -61,7 +61,7 @@ function storeOf(node: NodeId): RpcEndpoint {
     expiries: { expiringWrites: 0 },
     safePoint: { lowestIn: () => safePoint },
     sizes: { approximateBytes: async (span: Span) => node * width(span) * letterBytes },
-    cleaner: {
+    garbageCollector: {
       compactionBytes: 10,
       supersededThrough: async () => superseded,
       compact: async ({ start, end }: Span) => void compacted.push(`${node} ${start}-${end}`),

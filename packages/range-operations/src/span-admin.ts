@@ -194,7 +194,7 @@ export interface SpanAdminHandlerDeps extends SafePointDeps, Pick<NodeContext, '
   readonly expired: Pick<ExpiredKeyDeleter, 'isDue' | 'deleteNow'>
 }
 
-/** Handles the calls of {@link SpanAdminClient} for this node's store. */
+/** Handles the RPCs of {@link SpanAdminClient} for this node's store. */
 export class SpanAdminHandler {
   readonly #deps: SpanAdminHandlerDeps
   readonly #compactions = new Semaphore(1)
@@ -233,7 +233,7 @@ export class SpanAdminHandler {
       if ((await stateStore.sizes.approximateBytes(firstRanges(more))) > COMPACTION_STEP_BYTES) break
       count = more
     }
-    await this.#compactions.run(() => stateStore.cleaner.compact(firstRanges(count)))
+    await this.#compactions.run(() => stateStore.garbageCollector.compact(firstRanges(count)))
     return here[count]?.start ?? null
   }
 
@@ -242,7 +242,7 @@ export class SpanAdminHandler {
     const { clock, stateStore, expired } = this.#deps
     const deadlineMs = clock.now() + SAFE_POINT_WAIT_MS
     const passWrites = async () =>
-      awaitSafePoint(this.#deps, span, await stateStore.cleaner.supersededThrough(span), deadlineMs)
+      awaitSafePoint(this.#deps, span, await stateStore.garbageCollector.supersededThrough(span), deadlineMs)
     await passWrites()
     if (stateStore.expiries.expiringWrites === 0 && !expired.isDue) return
     this.#assertRoom()
@@ -254,7 +254,8 @@ export class SpanAdminHandler {
 
   #assertRoom(): void {
     const { replicas, stateStore } = this.#deps
-    if (replicas.storeMonitor.canFlush && replicas.storeMonitor.freeBytes > stateStore.cleaner.compactionBytes) return
+    if (replicas.storeMonitor.canFlush && replicas.storeMonitor.freeBytes > stateStore.garbageCollector.compactionBytes)
+      return
     throw new CordilleraError('DISK_FULL', { detail: 'a compaction could fill the disk; free some space first' })
   }
 }

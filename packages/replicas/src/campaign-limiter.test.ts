@@ -58,8 +58,8 @@ it('skips replicas that have found a leader or closed while queued', () => {
 })
 
 it('voters campaign in descriptor order, skipping disconnected and unhealthy ones', () => {
-  const places = [3, 5, 1, 4, 2].map((nodeId) => ({ nodeId, replicaId: 10 + nodeId, type: 'voter' as const }))
-  const replicas = places.map((member) => (member.nodeId === 1 ? { ...member, type: 'learner' as const } : member))
+  const members = [3, 5, 1, 4, 2].map((nodeId) => ({ nodeId, replicaId: 10 + nodeId, type: 'voter' as const }))
+  const replicas = members.map((member) => (member.nodeId === 1 ? { ...member, type: 'learner' as const } : member))
   const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas }
   const links = { isUp: (node: number) => node !== 3 } as MultiRaftOptions['links']
   const turnsOf = (unhealthy: number) => {

@@ -121,8 +121,8 @@ export class MessageDispatcher {
     if (!(isRepeated || kind === 'heartbeat' || kind === 'append-request') || receiver.expects(to)) return
     receiver.onRequested(to)
     const { log, links } = this.#shared
-    // The log may have outlived a lost state database, before the replica list file had its
-    // replica.
+    // The log may have outlived a lost state database, before its replica was added to the replica
+    // list file.
     const lastIndex = log.groups.get(to)?.lastIndex ?? 0
     links.sendRaft(from, rangeId, { kind: 'snapshot-request', from: to, to: message.from, term, lastIndex })
   }

@@ -359,7 +359,7 @@ describe('Replicas', () => {
     const { rangeId, start, epoch } = descriptor
     const { stateStore, replicas } = stores.leaderOf(rangeId)!
     const compactionBytes = 200 << 20
-    vi.spyOn(stateStore.cleaner, 'compactionBytes', 'get').mockReturnValue(compactionBytes)
+    vi.spyOn(stateStore.garbageCollector, 'compactionBytes', 'get').mockReturnValue(compactionBytes)
     replicas.storeMonitor.onFreeBytes(3 * compactionBytes)
     const { flushes } = stateStore.stats
     await stores.execute(writeOf(descriptor, start, 'x'))

@@ -104,7 +104,7 @@ export class MultiRaftHost {
       ...options,
       flusher: stateStore.flusher,
       flushes: () => stateStore.stats.flushes,
-      cleaner: stateStore.cleaner,
+      garbageCollector: stateStore.garbageCollector,
       limits: limits.store,
       onFatal,
       onChanged: (report) => {

@@ -168,7 +168,7 @@ describe('a write', () => {
 
 describe('the leader of the system range', () => {
   const system = (stores: TestStoreCluster): Descriptor => stores.descriptors[0]!
-  const ask = (nodeId: number, term: number): RangeRequest => {
+  const requestFrom = (nodeId: number, term: number): RangeRequest => {
     return {
       kind: 'timestamps',
       rangeId: 1,
@@ -200,10 +200,14 @@ describe('the leader of the system range', () => {
     const leader = stores.leaderOf(1)!
     const { term } = leader.replicas.replica(1)!.core
     const other = [...stores.stores.values()].find((store) => store !== leader)!
-    expect(begin(leader, ask(other.nodeId, term))).toEqual([
+    expect(begin(leader, requestFrom(other.nodeId, term))).toEqual([
       { kind: 'timestamps', first: 1000, safePoint: SafePoint.of(7) },
     ])
-    for (const request of [ask(leader.nodeId, term), ask(other.nodeId, term - 1), ask(99, term)]) {
+    for (const request of [
+      requestFrom(leader.nodeId, term),
+      requestFrom(other.nodeId, term - 1),
+      requestFrom(99, term),
+    ]) {
       const replies = begin(leader, request)
       expect(replies).toEqual([])
       await stores.until(() => replies.length > 0, 'a round')
@@ -226,11 +230,11 @@ describe('the leader of the system range', () => {
       })
       return undefined
     }
-    const replies = begin(leader, ask(leader.nodeId, term))
+    const replies = begin(leader, requestFrom(leader.nodeId, term))
     await stores.until(() => replies.length > 0, 'an answer')
     expect([replies, asked.count]).toEqual([[expect.objectContaining({ kind: 'timestamps' })], 2])
     issuer.issue = () => undefined
-    const refused = begin(leader, ask(leader.nodeId, term))
+    const refused = begin(leader, requestFrom(leader.nodeId, term))
     await stores.until(() => refused.length > 0, 'a refusal')
     expect(refused).toMatchObject([{ kind: 'refused', reason: 'not-ready' }])
   })
@@ -246,7 +250,7 @@ describe('the leader of the system range', () => {
     const successor = stores.leaderOf(1)!
     // Ask from its own node and from the new leader's, both with the new term.
     const later = successor.replicas.replica(1)!.core.term
-    const replies = [former.nodeId, successor.nodeId].map((nodeId) => begin(former, ask(nodeId, later)))
+    const replies = [former.nodeId, successor.nodeId].map((nodeId) => begin(former, requestFrom(nodeId, later)))
     await stores.pass(200)
     stores.cutOff.clear()
     await stores.until(() => replies.every(({ length }) => length > 0), 'answers')
@@ -287,7 +291,7 @@ describe('the leader of the system range', () => {
 
   it('is the only leader that issues timestamps', async () => {
     const { stores, descriptor, leader } = await open()
-    const replies = begin(leader, { ...ask(leader.nodeId, 1), rangeId: descriptor.rangeId })
+    const replies = begin(leader, { ...requestFrom(leader.nodeId, 1), rangeId: descriptor.rangeId })
     await stores.until(() => replies.length > 0, 'an answer')
     expect(replies).toMatchObject([{ kind: 'refused', reason: 'not-ready' }])
   })

@@ -31,7 +31,7 @@ function setUp(entryBytesMax = 1 << 20) {
     core.proposed.push(Array.from({ length: commandCount }, (_, i) => timestamp + i))
     return { kind: 'proposed', index: core.proposed.length, term: core.term }
   }
-  const asks: TimestampWaiter[] = []
+  const timestampWaiters: TimestampWaiter[] = []
   const order = new TimestampOrder()
   const replies: string[] = []
   const state = { descriptor, metadata: new RangeMetadata() }
@@ -51,7 +51,10 @@ function setUp(entryBytesMax = 1 << 20) {
     proposals: new PendingProposals(),
     shared: {
       limits: { entryBytesMax },
-      throttle: { requestForWrites: (waiter: TimestampWaiter) => asks.push(waiter) > 0, isHoldingWrites: false },
+      throttle: {
+        requestForWrites: (waiter: TimestampWaiter) => timestampWaiters.push(waiter) > 0,
+        isHoldingWrites: false,
+      },
       gets: new RecentGetTracker(),
       idempotencyHorizon: new IdempotencyGcHorizon(new ManualClock()),
     },
@@ -77,7 +80,7 @@ function setUp(entryBytesMax = 1 << 20) {
     expect(claimed).toBeDefined()
     return claimed!
   }
-  return { core, order, proposer, asks, replies, state, add, addBlock, claim }
+  return { core, order, proposer, timestampWaiters, replies, state, add, addBlock, claim }
 }
 
 describe('WriteProposer', () => {
@@ -85,11 +88,11 @@ describe('WriteProposer', () => {
     const s = setUp()
     s.add('a')
     s.add('b', 2)
-    expect(s.asks).toHaveLength(1)
+    expect(s.timestampWaiters).toHaveLength(1)
     const first = s.claim()
     expect(first.count).toBe(3)
     s.add('c')
-    expect(s.asks).toHaveLength(2)
+    expect(s.timestampWaiters).toHaveLength(2)
     first.grant(10)
     expect(s.core.proposed).toEqual([[10, 11, 12]])
     const second = s.claim()
@@ -108,7 +111,7 @@ describe('WriteProposer', () => {
     s.core.term = 7
     claim.grant(10)
     expect(s.core.proposed).toEqual([])
-    expect(s.asks).toHaveLength(2)
+    expect(s.timestampWaiters).toHaveLength(2)
     s.claim().grant(20)
     expect(s.core.proposed).toEqual([[20]])
   })
@@ -220,7 +223,7 @@ describe('spare timestamps', () => {
     const record = { transaction, primaryKey: 'k', secondaryKeys: [], state: 'pending', version: 0 } as const
     s.state.metadata.transactions.setRecord(record)
     s.proposer.onApplied()
-    expect([s.asks.length, s.proposer.isEmpty]).toEqual([1, true])
+    expect([s.timestampWaiters.length, s.proposer.isEmpty]).toEqual([1, true])
     const commit = (lockedAt: number, builder = new WriteBlockBuilder(1), count = 1): void =>
       s.addBlock('commit', builder.transact(0, 'k', { step: 'commit', transaction, lockedAt }).take(), count)
     return { ...s, spare: s.claim(), commit }
@@ -231,7 +234,7 @@ describe('spare timestamps', () => {
     s.spare.grant(10)
     s.commit(9)
     s.commit(9)
-    expect([s.core.proposed, s.asks.length]).toEqual([[[10]], 2])
+    expect([s.core.proposed, s.timestampWaiters.length]).toEqual([[[10]], 2])
   })
 
   it('serve a commit that arrives while they are in flight', () => {
@@ -239,7 +242,7 @@ describe('spare timestamps', () => {
     s.commit(9)
     expect(s.proposer.isEmpty).toBe(false)
     s.spare.grant(10)
-    expect([s.core.proposed, s.asks.length, s.proposer.isEmpty]).toEqual([[[10]], 1, true])
+    expect([s.core.proposed, s.timestampWaiters.length, s.proposer.isEmpty]).toEqual([[[10]], 1, true])
   })
 
   it('are renewed by every claim, so that other writes do not use them up', () => {
@@ -284,7 +287,7 @@ describe('spare timestamps', () => {
     const s = withRecord()
     arrive(s)
     s.spare.grant(10)
-    expect([s.core.proposed, s.asks.length]).toEqual([[], 2])
+    expect([s.core.proposed, s.timestampWaiters.length]).toEqual([[], 2])
     s.claim().grant(20)
     expect(s.core.proposed[0]![0]).toBe(20)
   })
@@ -293,7 +296,7 @@ describe('spare timestamps', () => {
     const s = withRecord()
     s.spare.grant(10)
     s.add('a')
-    expect([s.core.proposed, s.asks.length]).toEqual([[], 2])
+    expect([s.core.proposed, s.timestampWaiters.length]).toEqual([[], 2])
   })
 
   it('leave no commit waiting if their request fails, or the leadership ends', () => {

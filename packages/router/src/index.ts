@@ -8,7 +8,7 @@ export { type Isolation, type TransactionChange, TransactionView } from './inter
 export type { ViewedValue, WriteBufferSnapshot } from './interactive/write-buffer.js'
 export { defaultRouterLimits, joiningCountMin, type RouterLimits, routerLimitsWithin } from './limits.js'
 export { Router, type RouterOptions, type RouterPutOptions, type RouterWriteOptions } from './router.js'
-export type { TakeValue } from './scans/get-many.js'
+export type { ValueConsumer } from './scans/get-many.js'
 export type { MergedScanPlan } from './scans/merged-scan.js'
 export { spanOfBuckets } from './scans/merged-scan.js'
 export { SystemTable, type SystemTableDeps, type TableRow, tryParseJson } from './system-table.js'

@@ -569,7 +569,7 @@ describe('finding the leader', () => {
   })
 })
 
-/** True for the question of a `SlowLeaderCheck`. */
+/** True for the request of a `SlowLeaderCheck`. */
 function isCheck(request: RangeRequest): boolean {
   return request.kind === 'read' && request.keys.length === 0
 }

@@ -31,22 +31,23 @@ import { AdmissionController } from './dispatch/admission-controller.js'
 import { CancellablePageSource, cancellable, cancellableWrite } from './dispatch/cancellable.js'
 import { DedupSession } from './dispatch/dedup-session.js'
 import { ProtocolGate, type ProtocolGateDeps } from './dispatch/protocol-gate.js'
-import { hasValue, type Payload } from './dispatch/range-batch.js'
+import { hasValue, type WritePayload } from './dispatch/range-batch.js'
 import { diskFull, refusePut, routerClosed } from './dispatch/refusals.js'
-import { type DispatcherDeps, RequestDispatcher } from './dispatch/request-dispatcher.js'
+import { RequestDispatcher, type RequestDispatcherDeps } from './dispatch/request-dispatcher.js'
 import { StaleReadDispatcher } from './dispatch/stale-read-dispatcher.js'
 import { KeyReserver } from './interactive/key-reserver.js'
 import { LockWaitQueues } from './interactive/lock-wait-queues.js'
 import { defaultRouterLimits, type RouterLimits } from './limits.js'
 import { newRouterStats } from './router-stats.js'
 import { type CountPlan, countSpan } from './scans/count-span.js'
-import { getMany, type TakeValue } from './scans/get-many.js'
+import { getMany, type ValueConsumer } from './scans/get-many.js'
 import type { MergedScanPlan } from './scans/merged-scan.js'
 import { refusePage, refuseSnapshot } from './scans/multi-range-scan.js'
 import { scanAtSnapshot } from './scans/scan-at-snapshot.js'
 import type { Watch, WatchPlan } from './watch.js'
 
-export interface RouterOptions extends Pick<DispatcherDeps, 'ranges' | 'snapshots' | 'clock' | 'random' | 'logger'> {
+export interface RouterOptions
+  extends Pick<RequestDispatcherDeps, 'ranges' | 'snapshots' | 'clock' | 'random' | 'logger'> {
   /** Keeps the sequence numbers of writes unique across restarts. */
   readonly incarnation: Incarnation
   /** A timestamp that has been issued. Ranges that have evicted sessions require a recent one. */
@@ -81,7 +82,7 @@ export interface RouterPutOptions extends RouterWriteOptions {
 /** A write that waits at the protocol gate. */
 interface GatedWrite extends RouterWriteOptions {
   readonly key: Key
-  readonly payload: Payload
+  readonly payload: WritePayload
   readonly deadlineMs: number
   readonly done: Done<Version>
 }
@@ -266,7 +267,7 @@ export class Router {
   }
 
   /** Reads valid keys at a new snapshot, and resolves to its version. It skips absent keys. */
-  getMany(keys: readonly Key[], deadlineMs: number, take: TakeValue): Promise<Version> {
+  getMany(keys: readonly Key[], deadlineMs: number, take: ValueConsumer): Promise<Version> {
     const refusal = this.admission.tryBegin('')
     if (refusal !== undefined) return Promise.reject(refusal)
     this.stats.reads += keys.length
@@ -362,7 +363,7 @@ export class Router {
 
   #write(
     key: Key,
-    payload: Payload,
+    payload: WritePayload,
     deadlineMs: number,
     done: Done<Version>,
     options: RouterPutOptions | undefined,

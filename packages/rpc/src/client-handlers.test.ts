@@ -150,7 +150,7 @@ function sendPings(count: number): void {
 
 it.each<[string, number, (count: number) => unknown]>([
   [
-    'items in a call',
+    'items in an RPC',
     CLIENT_BODY_ITEMS_MAX,
     (n) => client.callRpc(1, 'any', new Array(n).fill({}), 100).catch(() => {}),
   ],

@@ -10,8 +10,8 @@ export type * from './range-request.js'
 export { DEFERRED, REFUSED_INTERNAL } from './range-request.js'
 export {
   backoffMs,
+  type LeaderSearchStep,
   type LeaderTracker,
-  type NextStep,
   SILENT_LEADER_MS,
   stepAfterRefusal,
 } from './routing/leader-tracker.js'

@@ -345,7 +345,7 @@ describe('frames', () => {
       clock.turn()
       return turns
     }
-    const ask: RangeRequest = {
+    const timestampsRequest: RangeRequest = {
       kind: 'timestamps',
       rangeId: 1,
       nodeId: 1,
@@ -357,7 +357,7 @@ describe('frames', () => {
     }
     const usual = await turnsOf((links) => links.sendRequest(2, terms(7), () => {}))
     expect(usual).toBeGreaterThan(2)
-    expect(await turnsOf((links) => links.sendRequest(2, ask, () => {}))).toBe(0)
+    expect(await turnsOf((links) => links.sendRequest(2, timestampsRequest, () => {}))).toBe(0)
     expect(await turnsOf((links) => links.sendRequest(2, terms(1), () => {}))).toBe(0)
     expect(await turnsOf((links) => links.sendRaft(2, 1, heartbeat(1)))).toBe(usual)
   })
@@ -497,11 +497,11 @@ describe('a full link', () => {
     const [a, b] = await pair({ silentMs: 60_000 })
     b.handlers.onRpc = () => new Promise(() => {})
     const failed: number[] = []
-    const ask = (id: number) => a.links.callRpc(2, 'm', new Uint8Array(200_000), 100).catch(() => failed.push(id))
-    void ask(1)
+    const callRpc = (id: number) => a.links.callRpc(2, 'm', new Uint8Array(200_000), 100).catch(() => failed.push(id))
+    void callRpc(1)
     clock.turn()
     b.transport.mode = 'full'
-    for (let id = 2; id < 10; id++) void ask(id)
+    for (let id = 2; id < 10; id++) void callRpc(id)
     await clock.run(sleep(clock, 1_000))
     expect(failed).toContain(1)
     expect(failed).not.toContain(9)

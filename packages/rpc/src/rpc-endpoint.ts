@@ -78,7 +78,7 @@ export class RpcEndpoint {
   }
 
   handle<Request, Reply>(method: RpcMethod<Request, Reply>, handler: NoInfer<Handler<Request, Reply>>): void {
-    assert(!this.#table.has(method.name), 'a call has only one handler')
+    assert(!this.#table.has(method.name), 'an RPC has only one handler')
     this.#table.set(method.name, { method, handler } as Entry)
   }
 

@@ -1,6 +1,6 @@
 export { readAroundBadSectors } from './disk/bad-sectors.js'
 export type { Disk, DiskFile, OpenFileOptions } from './disk/disk.js'
-export { type CrashKeeps, MemoryDisk, type WrittenAt } from './disk/memory-disk.js'
+export { type CrashRetention, MemoryDisk, type WrittenAt } from './disk/memory-disk.js'
 export { OverlayDisk } from './disk/overlay-disk.js'
 export type { GroupLog } from './log/group-log.js'
 export type { SyncSample } from './log/log-batch-writer.js'

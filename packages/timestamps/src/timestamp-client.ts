@@ -9,8 +9,8 @@ import {
 } from '@cordillera/base'
 import { type SafePoint, SYSTEM_RANGE_ID, SYSTEM_SPAN } from '@cordillera/ranges'
 import {
+  type LeaderSearchStep,
   type LeaderTracker,
-  type NextStep,
   type RangeDirectory,
   type RangeReply,
   REQUEST_GAP_MS,
@@ -305,13 +305,13 @@ export class TimestampClient implements TimestampSource {
     this.#end(attempt, 'settle')
   }
 
-  #retry(attempt: Attempt, step: NextStep): void {
+  #retry(attempt: Attempt, step: LeaderSearchStep): void {
     this.#needsRequest = true
     this.#abandoned = this.#inFlight.splice(0).flatMap(({ claimed }) => claimed)
     this.#end(attempt, step)
   }
 
-  #end({ leader, node, tenure }: Attempt, step: NextStep): void {
+  #end({ leader, node, tenure }: Attempt, step: LeaderSearchStep): void {
     leader.onEnded(step, node, tenure)
     this.#wake()
   }

@@ -60,8 +60,10 @@ function rangesWithoutRoom(input: DoctorInput, nodeId: NodeId): number[] {
   const { descriptors, reports } = input.view
   const hasRoom = (id: NodeId): boolean => !input.isDown(id) && (reports.get(id)?.store.space ?? 'ample') === 'ample'
   return descriptors
-    .filter(({ rangeId, replicas }) => rangeId !== SYSTEM_RANGE_ID && replicas.some((place) => place.nodeId === nodeId))
-    .filter((descriptor) => !isMajority(descriptor, (place) => hasRoom(place.nodeId)))
+    .filter(
+      ({ rangeId, replicas }) => rangeId !== SYSTEM_RANGE_ID && replicas.some((replica) => replica.nodeId === nodeId),
+    )
+    .filter((descriptor) => !isMajority(descriptor, (replica) => hasRoom(replica.nodeId)))
     .map(({ rangeId }) => rangeId)
 }
 

@@ -33,7 +33,7 @@ export function* checkMajorities(input: DoctorInput): Iterable<Finding> {
 }
 
 export function hasMajority(input: DoctorInput, descriptor: Descriptor): boolean {
-  const isSound = (place: ReplicaDescriptor): boolean => faultOf(input, place) === undefined
+  const isSound = (replica: ReplicaDescriptor): boolean => faultOf(input, replica) === undefined
   return descriptor.replicas.every(isSound) || isMajority(descriptor, isSound)
 }
 
@@ -45,9 +45,9 @@ function faultOf(input: DoctorInput, { nodeId, replicaId }: ReplicaDescriptor): 
 
 function faultsOf(input: DoctorInput, descriptors: readonly Descriptor[]): Faults {
   const faults: Faults = { down: [], damaged: [], stalled: [] }
-  for (const place of descriptors.flatMap(({ replicas }) => replicas).sort((a, b) => a.nodeId - b.nodeId)) {
-    const fault = place.type === 'learner' ? undefined : faultOf(input, place)
-    if (fault !== undefined && !faults[fault].includes(place.nodeId)) faults[fault].push(place.nodeId)
+  for (const replica of descriptors.flatMap(({ replicas }) => replicas).sort((a, b) => a.nodeId - b.nodeId)) {
+    const fault = replica.type === 'learner' ? undefined : faultOf(input, replica)
+    if (fault !== undefined && !faults[fault].includes(replica.nodeId)) faults[fault].push(replica.nodeId)
   }
   return faults
 }

@@ -53,7 +53,7 @@ function isGivenUp(input: DoctorInput, nodeId: NodeId): boolean {
   const downForMs = input.downForMs(nodeId)
   if (!input.reports.some(({ driver }) => (driver?.recoveredAgoMs ?? Infinity) < downForMs)) return false
   const { descriptors } = input.view
-  const held = descriptors.filter(({ replicas }) => replicas.some((place) => place.nodeId === nodeId))
+  const held = descriptors.filter(({ replicas }) => replicas.some((replica) => replica.nodeId === nodeId))
   return gapsBetween(descriptors).length === 0 && held.every((descriptor) => hasMajority(input, descriptor))
 }
 

@@ -1,5 +1,5 @@
 import { CordilleraError, SeededRandom } from '@cordillera/base'
-import type { CrashKeeps } from '@cordillera/storage'
+import type { CrashRetention } from '@cordillera/storage'
 import { describe, expect, it } from 'vitest'
 import type { BootstrapConfig, BootstrapEvidence } from '../config.js'
 import { BootstrapSimulation, type SimulatedBootstrapMachine } from '../testing/bootstrap-simulation.js'
@@ -202,7 +202,7 @@ describe('bootstrap', () => {
 })
 
 describe('bootstrap with crashes', () => {
-  const keeps: [string, (seed: number) => CrashKeeps][] = [
+  const keeps: [string, (seed: number) => CrashRetention][] = [
     ['keeps unsynced writes', () => 'all'],
     ['loses all unsynced writes', () => 'none'],
     ['loses some unsynced writes', (seed) => new SeededRandom(seed)],

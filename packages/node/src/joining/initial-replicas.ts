@@ -37,7 +37,7 @@ export async function createInitialReplicas(
 
 export function initialReplicasOn(nodeId: NodeId, descriptors: readonly Descriptor[]): NewReplica[] {
   return descriptors.flatMap((descriptor) => {
-    const place = descriptor.replicas.find((candidate) => candidate.nodeId === nodeId)
-    return place === undefined ? [] : [{ descriptor, replicaId: place.replicaId, applied: { index: 0, term: 0 } }]
+    const replica = descriptor.replicas.find((candidate) => candidate.nodeId === nodeId)
+    return replica === undefined ? [] : [{ descriptor, replicaId: replica.replicaId, applied: { index: 0, term: 0 } }]
   })
 }

@@ -31,7 +31,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
     rangeId: descriptors.map(({ rangeId }) => rangeId),
     version: descriptors.map(({ epoch }) => epoch.version),
     confVersion: descriptors.map(({ epoch }) => epoch.confVersion),
-    replicaId: descriptors.map(({ replicas }) => replicas.find((place) => place.nodeId === nodeId)!.replicaId),
+    replicaId: descriptors.map(({ replicas }) => replicas.find((replica) => replica.nodeId === nodeId)!.replicaId),
     isLeader: descriptors.map(({ rangeId }) => Number(leads.includes(rangeId))),
     leaderlessMs: all(0),
     term: all(3),

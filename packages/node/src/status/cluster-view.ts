@@ -80,7 +80,7 @@ function nodesByState(view: ClusterView): string[] {
 
 export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo {
   const report = view.reports.get(node.nodeId)
-  const placed = () => view.descriptors.filter((d) => d.replicas.some((place) => place.nodeId === node.nodeId))
+  const placed = () => view.descriptors.filter((d) => d.replicas.some((replica) => replica.nodeId === node.nodeId))
   const certificate = report?.healthStats.security.certificate
   return {
     nodeId: node.nodeId,
@@ -124,10 +124,10 @@ export function describeRange(view: ClusterView, descriptor: Descriptor): RangeI
     reported.set(replicaId, report)
     if (report.isLeader && (leader === undefined || report.term > leader.report.term)) leader = { nodeId, report }
   }
-  const replicas = descriptor.replicas.map((place): RangeReplicaInfo => {
-    const report = reported.get(place.replicaId)
+  const replicas = descriptor.replicas.map((replica): RangeReplicaInfo => {
+    const report = reported.get(replica.replicaId)
     return {
-      ...place,
+      ...replica,
       commitIndex: report?.commitIndex ?? null,
       appliedIndex: report?.appliedIndex ?? null,
       lag: report && leader ? Math.max(0, leader.report.lastIndex - report.appliedIndex) : null,
@@ -152,7 +152,8 @@ export function selectDescriptors(descriptors: Iterable<Descriptor>, filter: Ran
   return [...descriptors].filter((descriptor) => {
     if (filter.from !== undefined && descriptor.start < filter.from) return false
     if (filter.rangeId !== undefined && descriptor.rangeId !== filter.rangeId) return false
-    if (filter.node !== undefined && !descriptor.replicas.some((place) => place.nodeId === filter.node)) return false
+    if (filter.node !== undefined && !descriptor.replicas.some((replica) => replica.nodeId === filter.node))
+      return false
     if (filter.key !== undefined && !spanContains(descriptor, filter.key)) return false
     return filter.span === undefined || spansOverlap(descriptor, filter.span)
   })

@@ -83,12 +83,12 @@ function pushShared<Item>(column: (readonly Item[])[], list: readonly Item[]): v
 function addRange(ranges: Columns, view: ClusterView, descriptor: Descriptor): void {
   const { rangeId, start, end, epoch, replicas } = descriptor
   const isSorted = replicas.every(({ nodeId }, i) => i === 0 || replicas[i - 1]!.nodeId <= nodeId)
-  const places = isSorted ? replicas : replicas.toSorted((a, b) => a.nodeId - b.nodeId)
+  const members = isSorted ? replicas : replicas.toSorted((a, b) => a.nodeId - b.nodeId)
   let leader: { nodeId: NodeId; report: NodeRangeReport } | undefined
   let term = -1
   let commitIndex = 0
   let isComplete = true
-  const reports = places.map(({ nodeId, replicaId, type }) => {
+  const reports = members.map(({ nodeId, replicaId, type }) => {
     const report = view.reportOf(nodeId, rangeId)
     if (report?.replicaId !== replicaId) {
       if (type !== 'learner') isComplete = false
@@ -100,11 +100,11 @@ function addRange(ranges: Columns, view: ClusterView, descriptor: Descriptor): v
     return report
   })
   // A quiescent leader keeps its role after its followers have died.
-  const hasMajority = isComplete || isMajority(descriptor, (place) => reports[places.indexOf(place)] !== undefined)
+  const hasMajority = isComplete || isMajority(descriptor, (replica) => reports[members.indexOf(replica)] !== undefined)
   const state: RangeState = !hasMajority ? 'no-majority' : !leader ? 'no-leader' : isComplete ? 'ok' : 'degraded'
   const bytes = leader?.report.bytes ?? null
   const lags = reports.map((report) => (report ? commitIndex - report.appliedIndex : null))
-  const [nodes, types] = [places.map(({ nodeId }) => nodeId), places.map(({ type }) => type)]
+  const [nodes, types] = [members.map(({ nodeId }) => nodeId), members.map(({ type }) => type)]
   ranges.rangeId.push(rangeId)
   ranges.bounds.push({ start, end })
   ranges.state.push(state)

@@ -10,9 +10,9 @@ function store() {
   const records = { live: replicas, removed: new Set(), isDurable: () => true } as unknown as ReplicaRecordStore
   const replicaList = new ReplicaListFile(disk, silentLogger, { current: Protocol.first })
   const add = (id: number): void => {
-    const places = [{ replicaId: id, nodeId: 1, type: 'voter' }]
+    const members = [{ replicaId: id, nodeId: 1, type: 'voter' }]
     const epoch = { version: 1, confVersion: 1 }
-    replicas.set(id, { descriptor: { rangeId: id, start: `${id}`, end: `${id + 1}`, epoch, replicas: places } })
+    replicas.set(id, { descriptor: { rangeId: id, start: `${id}`, end: `${id + 1}`, epoch, replicas: members } })
   }
   const listed = async () => {
     await clock.run(sleep(clock, 100))

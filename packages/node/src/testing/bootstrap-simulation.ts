@@ -8,7 +8,7 @@ import {
   silentLogger,
 } from '@cordillera/base'
 import type { Transport } from '@cordillera/rpc'
-import { type CrashKeeps, MemoryDisk } from '@cordillera/storage'
+import { type CrashRetention, MemoryDisk } from '@cordillera/storage'
 import type { BootstrapConfig } from '../config.js'
 import { ClusterBootstrap, type MemberIdentity } from '../joining/cluster-bootstrap.js'
 import { decodeIdentity, type Identity } from '../joining/identity.js'
@@ -100,7 +100,7 @@ export class SimulatedBootstrapMachine {
   }
 
   /** Kills the process. `keep` decides which unsynced writes survive. */
-  crash(keep: CrashKeeps): void {
+  crash(keep: CrashRetention): void {
     if (this.process !== undefined) this.process.isAlive = false
     this.process = undefined
     this.disk.crash({ keep })

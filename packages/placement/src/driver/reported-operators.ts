@@ -10,17 +10,17 @@ export function isReported(task: PlacementTask, index: HeartbeatCache): boolean 
   if (task.kind === 'split') return index.get(task.rightId) !== undefined
   if (task.kind === 'merge') return index.get(task.rightId) === undefined
   if (task.kind === 'transfer-leader') return range?.leader === task.nodeId
-  const places = range?.descriptor.replicas ?? []
-  const isAdded = task.add === undefined || places.some(({ nodeId, type }) => nodeId === task.add && type === 'voter')
-  const isGone = places.every(({ replicaId }) => replicaId !== task.remove)
+  const replicas = range?.descriptor.replicas ?? []
+  const isAdded = task.add === undefined || replicas.some(({ nodeId, type }) => nodeId === task.add && type === 'voter')
+  const isGone = replicas.every(({ replicaId }) => replicaId !== task.remove)
   return isAdded && isGone && (task.leads !== true || range?.leader === task.add)
 }
 
 /** True if the task adds a replica, and the reports show it as a learner. */
 export function hasLearnerOf(task: PlacementTask, index: HeartbeatCache): boolean {
   if (task.kind !== 'change-replicas') return false
-  const places = index.get(task.rangeId)?.descriptor.replicas ?? []
-  return places.some(({ nodeId, type }) => nodeId === task.add && type === 'learner')
+  const replicas = index.get(task.rangeId)?.descriptor.replicas ?? []
+  return replicas.some(({ nodeId, type }) => nodeId === task.add && type === 'learner')
 }
 
 /** Converts a task to the form that the rules use. */

@@ -132,7 +132,7 @@ export class HeartbeatCache {
     if (replaced === undefined) return
     const isSameSpan = known?.descriptor.epoch.version === descriptor.epoch.version
     for (const { nodeId } of isSameSpan && !isKnown ? known.descriptor.replicas : []) {
-      const hasLeft = descriptor.replicas.every((place) => place.nodeId !== nodeId)
+      const hasLeft = descriptor.replicas.every((replica) => replica.nodeId !== nodeId)
       if (hasLeft) this.#released.push({ nodeId, bytes: diskBytesOf(report), atMs: nowMs })
     }
     const former = isSameSpan ? known : this.#inherited.take(descriptor, replaced)

@@ -129,5 +129,5 @@ const MEMBERSHIPS = {
 } as const satisfies Record<NodeTask['kind'], Membership>
 
 function isHeldOn({ leader, descriptor }: IndexedRange, kind: NodeTask['kind'], nodeId: NodeId): boolean {
-  return kind === 'drain' ? leader === nodeId : descriptor.replicas.some((place) => place.nodeId === nodeId)
+  return kind === 'drain' ? leader === nodeId : descriptor.replicas.some((replica) => replica.nodeId === nodeId)
 }

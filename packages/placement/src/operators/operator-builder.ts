@@ -124,7 +124,7 @@ export class OperatorBuilder {
 
   #planTransfer({ rangeId, replicas }: Descriptor, nodeId: NodeId): RangeTask {
     this.assertNode(nodeId)
-    if (!replicas.some((place) => place.nodeId === nodeId && place.type === 'voter')) {
+    if (!replicas.some((member) => member.nodeId === nodeId && member.type === 'voter')) {
       throw conflict(`range ${rangeId} has no voter on node ${nodeId}`)
     }
     this.#assertMember(nodeId)
@@ -180,7 +180,7 @@ export function assertMachineIsFree(
 ): void {
   const machine = members.machineOf(nodeId)
   const sibling = replicas.find(
-    (place) => place !== replaced && place.nodeId !== nodeId && members.machineOf(place.nodeId) === machine,
+    (member) => member !== replaced && member.nodeId !== nodeId && members.machineOf(member.nodeId) === machine,
   )
   if (sibling === undefined) return
   throw conflict(

@@ -5,8 +5,8 @@ import { nextAlignment, performRangeTask } from './range-tasks.js'
 const TYPES = { v: 'voter', l: 'learner', i: 'incoming', o: 'outgoing' } as const
 
 /** `v1 l4` has a voter on node 1 and a learner on node 4. In range 2, their ids are 21 and 24. */
-function rangeOf(rangeId: number, places: string): Descriptor {
-  const replicas = places.split(' ').map(([type, node]) => {
+function rangeOf(rangeId: number, specs: string): Descriptor {
+  const replicas = specs.split(' ').map(([type, node]) => {
     return { replicaId: 10 * rangeId + Number(node), nodeId: Number(node), type: TYPES[type as keyof typeof TYPES] }
   })
   return { rangeId, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas }

@@ -65,9 +65,9 @@ export class SnapshotProgressLookup {
     const bytesSent = replicas.snapshotBytesSent(replica, to) ?? 0
     if (bytesSent > 0) return { stage: 'sending', bytesSent }
     // A repair in place adds its learner beside the damaged voter.
-    const places = replica.descriptor.replicas.filter(({ nodeId }) => nodeId === to)
-    const learner = places.find(({ type }) => type === 'learner')
-    if (learner === undefined && places.length > 0) return { stage: 'finishing', bytesSent }
+    const members = replica.descriptor.replicas.filter(({ nodeId }) => nodeId === to)
+    const learner = members.find(({ type }) => type === 'learner')
+    if (learner === undefined && members.length > 0) return { stage: 'finishing', bytesSent }
     if (replica.core.role !== 'leader') return UNKNOWN
     const isInstalled = learner !== undefined && (replica.core.progressOf(learner.replicaId)?.matchIndex ?? 0) > 0
     return { stage: isInstalled ? 'finishing' : 'waiting', bytesSent }

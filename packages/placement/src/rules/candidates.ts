@@ -200,8 +200,8 @@ export function replacement(
 }
 
 export function voterOn(range: ProjectedRange, node: ProjectedNode): ReplicaId {
-  const place = range.reported.descriptor.replicas.find(
+  const replica = range.reported.descriptor.replicas.find(
     ({ nodeId, type }) => nodeId === node.nodeId && type === 'voter',
   )
-  return place?.replicaId ?? 0
+  return replica?.replicaId ?? 0
 }

@@ -309,9 +309,9 @@ export class ProjectedCluster {
     return range
   }
 
-  #nodesOf(places: readonly ReplicaDescriptor[]): readonly ProjectedNode[] {
+  #nodesOf(replicas: readonly ReplicaDescriptor[]): readonly ProjectedNode[] {
     const nodes: ProjectedNode[] = []
-    for (const { nodeId } of places) {
+    for (const { nodeId } of replicas) {
       const node = this.#nodeOrUnknown(nodeId)
       if (!nodes.includes(node)) nodes.push(node)
     }

@@ -97,7 +97,7 @@ export class RebalanceForecast {
         }
         if ('from' in operator) nodes = withData(nodes, operator.from, -diskBytes)
       }
-      const replicaId = Math.max(...range.descriptor.replicas.map((place) => place.replicaId)) + 1
+      const replicaId = Math.max(...range.descriptor.replicas.map((replica) => replica.replicaId)) + 1
       return { ...range, ...afterMove(range, operator, replicaId) }
     })
     this.state = { ...this.state, nodes, ranges, underWay: [], copied: new Set() }
@@ -114,7 +114,7 @@ export function afterMove({ descriptor, leader }: Placed, operator: Operator, re
   if (operator.kind === 'transfer-leader') return { descriptor, leader: operator.to }
   const to = 'to' in operator ? operator.to : undefined
   const removed = 'replicaId' in operator ? operator.replicaId : undefined
-  const replicas = descriptor.replicas.filter((place) => place.replicaId !== removed && place.nodeId !== to)
+  const replicas = descriptor.replicas.filter((replica) => replica.replicaId !== removed && replica.nodeId !== to)
   if (to !== undefined) replicas.push({ nodeId: to, replicaId, type: 'voter' })
   const leads = operator.kind === 'replace-replica' && (operator.leads || operator.from === leader)
   return { descriptor: { ...descriptor, replicas }, leader: leads ? operator.to : leader }

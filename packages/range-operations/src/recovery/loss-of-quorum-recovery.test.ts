@@ -6,8 +6,8 @@ import { LossOfQuorumRecovery, type LossOfQuorumRecoveryDeps } from './loss-of-q
 import type { RecoveryDecisionApplier } from './recovery-decision-applier.js'
 
 /** Five voters. Nodes 3 to 5 are lost, and node 1 has a longer log than node 2. */
-const places = [1, 2, 3, 4, 5].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
-const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: places }
+const members = [1, 2, 3, 4, 5].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
+const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: members }
 
 class RecoveryFixture {
   readonly clock = new ManualClock()

@@ -3,8 +3,8 @@ import { describe, expect, it } from 'vitest'
 import { assessRecovery, type PolledReplica, type RecoveryPoll } from './recovery-assessment.js'
 
 /** Three voters. By default, nodes 2 and 3 are lost. */
-const places = [1, 2, 3].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
-const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: places }
+const members = [1, 2, 3].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
+const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: members }
 
 function replicaOn(nodeId: number, some: Partial<PolledReplica> = {}): PolledReplica {
   const ends = { lastTerm: 4, lastIndex: 20, commitIndex: 18, appliedIndex: 18 }
@@ -44,7 +44,7 @@ describe('a possible recovery', () => {
   it('prefers a later term, then a longer log', () => {
     const wide = {
       ...range,
-      replicas: [...places, ...[4, 5, 6].map((n) => ({ replicaId: 10 + n, nodeId: n, type: 'voter' as const }))],
+      replicas: [...members, ...[4, 5, 6].map((n) => ({ replicaId: 10 + n, nodeId: n, type: 'voter' as const }))],
     }
     const of = (nodeId: number, lastTerm: number, lastIndex: number) =>
       replicaOn(nodeId, { descriptor: wide, lastTerm, lastIndex })
@@ -55,7 +55,7 @@ describe('a possible recovery', () => {
   it('prefers the longer log, even if a restart has made it forget what is committed', () => {
     const wide = {
       ...range,
-      replicas: [...places, ...[4, 5].map((n) => ({ replicaId: 10 + n, nodeId: n, type: 'voter' as const }))],
+      replicas: [...members, ...[4, 5].map((n) => ({ replicaId: 10 + n, nodeId: n, type: 'voter' as const }))],
     }
     const of = (nodeId: number, lastIndex: number, commitIndex: number) =>
       replicaOn(nodeId, { descriptor: wide, lastIndex, commitIndex, appliedIndex: commitIndex })
@@ -125,8 +125,8 @@ describe('recovery is refused', () => {
   it('if the newest configuration has a quorum', () => {
     expect(assess([replicaOn(1), replicaOn(2)])).toEqual(refused('most of its replicas'))
     const joint = [
-      ...places.slice(0, 2),
-      { ...places[2]!, type: 'outgoing' as const },
+      ...members.slice(0, 2),
+      { ...members[2]!, type: 'outgoing' as const },
       { replicaId: 14, nodeId: 4, type: 'incoming' as const },
     ]
     const newer = { ...range, epoch: { version: 5, confVersion: 4 }, replicas: joint }

@@ -57,7 +57,7 @@ export function assessRecovery(rangeId: RangeId, poll: RecoveryPoll, confirmed?:
   const { replicas } = poll
   const newest = newestOf(replicas)
   // A replica that was removed may be reported until it is destroyed.
-  const members = replicas.filter(({ replicaId }) => newest?.replicas.some((place) => place.replicaId === replicaId))
+  const members = replicas.filter(({ replicaId }) => newest?.replicas.some((member) => member.replicaId === replicaId))
   if (newest === undefined || members.length === 0) {
     const silent = [...poll.reachable].filter((node) => !poll.answered.has(node))
     if (silent.length > 0) return refuse(rangeId, notYet(`may be on ${listNodes(silent)}, which did not answer`))
@@ -140,11 +140,11 @@ function refusalOf(
 function describeLoss(newest: Descriptor, survivor: PolledReplica, { others }: RecoveryPoll): string {
   const { nodeId, replicaId, isDamaged, lastTerm, lastIndex, appliedIndex } = survivor
   const voters = newest.replicas.filter(({ type }) => type !== 'learner')
-  const lost = voters.filter((place) => place.replicaId !== replicaId)
+  const lost = voters.filter((member) => member.replicaId !== replicaId)
   const base = isDamaged
     ? `the data of replica ${replicaId} on node ${nodeId}, which has applied entry ${lastIndex} but has a damaged log`
     : `replica ${replicaId} on node ${nodeId}, whose log ends with entry ${lastIndex} of term ${lastTerm}`
-  const without = lost.length === 0 ? '' : `, without ${listNodes(lost.map((place) => place.nodeId))}`
+  const without = lost.length === 0 ? '' : `, without ${listNodes(lost.map((member) => member.nodeId))}`
   const unapplied = lastIndex - appliedIndex
   const entries = unapplied === 1 ? '1 entry' : `${unapplied} entries`
   const frozen = others.filter(({ merge }) => merge?.kind === 'frozen' && merge.leftId === newest.rangeId)

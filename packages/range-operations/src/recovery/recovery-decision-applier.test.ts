@@ -5,8 +5,8 @@ import type { OperationDeps } from '../range-leader-rpcs.js'
 import { RecoveryDecisionApplier } from './recovery-decision-applier.js'
 
 /** Range 7 was recovered. In some tests, its lost majority had already absorbed range 8. */
-const places = [1, 2, 3].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
-const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: places }
+const members = [1, 2, 3].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
+const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: members }
 const merged: Descriptor = { ...range, end: 'z', epoch: { version: 9, confVersion: 3 } }
 const recovery: RangeRecovery = {
   rangeId: 7,

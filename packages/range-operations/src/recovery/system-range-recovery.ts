@@ -14,7 +14,7 @@ import type { NodeContext } from '../node-context.js'
 import type { LossOfQuorumRecovery, PossibleRecovery } from './loss-of-quorum-recovery.js'
 import { decideRecovery, recoveriesSchema } from './recoveries.js'
 import type { RecoveryDecisionApplier } from './recovery-decision-applier.js'
-import { idMargin, rowsAfterRecovery, type SeenByStore, type SystemRows } from './system-rows.js'
+import { idMargin, rowsAfterRecovery, type StoreHighWaterMarks, type SystemRows } from './system-rows.js'
 
 export interface SystemRangeRecoveryDeps extends NodeContext {
   readonly lossOfQuorum: LossOfQuorumRecovery
@@ -109,24 +109,24 @@ export class SystemRangeRecovery {
   }
 
   /** Asks every reachable store for the highest timestamp and ids that it has seen. */
-  async #seen(): Promise<SeenByStore[]> {
+  async #seen(): Promise<StoreHighWaterMarks[]> {
     const { rpc, nodes } = this.#deps
     const reachable = [...new Set([rpc.self, ...nodes()])].filter((node) => rpc.canReach(node))
     return Promise.all(reachable.map((node) => rpc.call(node, SEEN, null)))
   }
 
-  #seenHere(): SeenByStore {
+  #seenHere(): StoreHighWaterMarks {
     const { replicas, stateStore, nodes, router, newestTimestamp, applier } = this.#deps
     const descriptors = [...router.descriptors(), ...replicas.descriptors()]
-    const places = descriptors.flatMap((descriptor) => descriptor.replicas)
+    const members = descriptors.flatMap((descriptor) => descriptor.replicas)
     const used = [...replicas.replicas()].map((replica) => replica.newestTimestamp)
     // Only the dedup tables remember timestamps from before the last restart.
     for (const { metadata } of stateStore.replicas.values()) used.push(metadata.dedupTable.newestUse)
     return {
       timestamp: highest([newestTimestamp(), stateStore.safePoint.highest, ...used]),
       rangeId: highest(descriptors.map(({ rangeId }) => rangeId)),
-      replicaId: highest([...places.map(({ replicaId }) => replicaId), ...stateStore.replicas.keys()]),
-      nodeId: highest([...nodes(), ...places.map(({ nodeId }) => nodeId)]),
+      replicaId: highest([...members.map(({ replicaId }) => replicaId), ...stateStore.replicas.keys()]),
+      nodeId: highest([...nodes(), ...members.map(({ nodeId }) => nodeId)]),
       recoveries: applier.known,
     }
   }
@@ -143,7 +143,12 @@ function versionOfNow(clock: Clock): number {
 }
 
 /** Includes the tail of the log, because the range continues with it. */
-function rowsFor(store: StateStore, tail: LogTail, seen: readonly SeenByStore[], recovery: RangeRecovery): SystemRows {
+function rowsFor(
+  store: StateStore,
+  tail: LogTail,
+  seen: readonly StoreHighWaterMarks[],
+  recovery: RangeRecovery,
+): SystemRows {
   const valuesOf = (key: Key): Uint8Array[] => {
     const applied = store.get(key)
     const later = tail.puts.filter((put) => put.key === key)

@@ -2,7 +2,7 @@ import { type RangeRecovery, SafePoint, systemKey } from '@cordillera/ranges'
 import { decodeOracleRecord, encodeOracleRecord, ORACLE_KEY } from '@cordillera/timestamps'
 import { expect, it } from 'vitest'
 import { decodeRecoveries, RECOVERIES_KEY } from './recoveries.js'
-import { rowsAfterRecovery, type SeenByStore } from './system-rows.js'
+import { rowsAfterRecovery, type StoreHighWaterMarks } from './system-rows.js'
 
 const text = (value: string): Uint8Array => new TextEncoder().encode(value)
 const recoveryOf = (version: number, nodeId = 2): RangeRecovery => {
@@ -10,9 +10,13 @@ const recoveryOf = (version: number, nodeId = 2): RangeRecovery => {
 }
 const oracle = (bound: number): Uint8Array =>
   encodeOracleRecord({ bound, safePoint: SafePoint.of(5), clientsAt: 4, holders: [3], skipped: [] })
-const here: SeenByStore = { timestamp: 1_000, rangeId: 20, replicaId: 60, nodeId: 5, recoveries: [] }
+const here: StoreHighWaterMarks = { timestamp: 1_000, rangeId: 20, replicaId: 60, nodeId: 5, recoveries: [] }
 
-function recovered(stored: Readonly<Record<string, readonly Uint8Array[]>>, seen: readonly SeenByStore[], nodeId = 2) {
+function recovered(
+  stored: Readonly<Record<string, readonly Uint8Array[]>>,
+  seen: readonly StoreHighWaterMarks[],
+  nodeId = 2,
+) {
   const { timestamp, rows } = rowsAfterRecovery((key) => stored[key] ?? [], seen, recoveryOf(9_000, nodeId))
   const row = (key: string): Uint8Array => rows.find(([name]) => name === key)![1]
   const next = (name: string): number => Number(new TextDecoder().decode(row(systemKey('next', name))))

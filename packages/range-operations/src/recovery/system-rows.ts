@@ -4,7 +4,7 @@ import { decodeOracleRecord, encodeOracleRecord, ORACLE_KEY, type OracleRecord }
 import { decodeRecoveries, RECOVERIES_KEY } from './recoveries.js'
 
 /** The highest timestamp and ids that a store has seen, and all recoveries that it knows. */
-export interface SeenByStore {
+export interface StoreHighWaterMarks {
   readonly timestamp: Version
   readonly rangeId: RangeId
   readonly replicaId: ReplicaId
@@ -42,7 +42,7 @@ export function idMargin(nodeId: NodeId): number {
  */
 export function rowsAfterRecovery(
   valuesOf: (key: Key) => readonly Uint8Array[],
-  seen: readonly SeenByStore[],
+  seen: readonly StoreHighWaterMarks[],
   recovery: RangeRecovery,
 ): SystemRows {
   const known = [...valuesOf(RECOVERIES_KEY).map(decodeRecoveries), ...seen.map((store) => store.recoveries)]

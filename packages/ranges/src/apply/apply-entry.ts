@@ -42,7 +42,7 @@ import {
   failedGuard,
   fixesVersion,
   isStepWithin,
-  type TransactionView,
+  type TransactionApplyView,
 } from './apply-transaction.js'
 import type { DedupSessionOutcomes } from './dedup-table.js'
 import type { RangeMetadata } from './range-metadata.js'
@@ -256,7 +256,7 @@ class EntryApplyContext {
     if (known !== undefined) return known
     if (isTooLate(guard, version) && fixesVersion(metadata, step)) return OUTCOME_TOO_LATE
     if (isModify(step) && metadata.transactions.closeIfLocked(key)) return OUTCOME_LOCKED
-    const view: TransactionView = {
+    const view: TransactionApplyView = {
       metadata,
       transactionsBytesMax: transactionsBytesMax(this.#view.descriptor.replicas.length),
       newestOf: (asked) => this.#versionOf(asked, this.writes.length),

@@ -12,7 +12,7 @@ import type { ModifyStep } from '../commands/transaction-command.js'
 import type { WriteGuard } from '../commands/write-guard.js'
 import { type Expiring, expiryOf, isExpired } from '../data/expiry.js'
 import { isCounter, MODIFIED_BYTES_MAX } from '../limits.js'
-import { failedGuard, type TransactionView, UNREADABLE } from './apply-transaction.js'
+import { failedGuard, type TransactionApplyView, UNREADABLE } from './apply-transaction.js'
 
 /** The value that an `add` or a `touch` finds. */
 export interface ValueToModify extends Expiring {
@@ -24,7 +24,7 @@ export interface ValueToModify extends Expiring {
 
 /** Turns an `add` or a `touch` into an ordinary write at the command's `version`. */
 export function applyModify(
-  view: TransactionView,
+  view: TransactionApplyView,
   step: ModifyStep,
   stored: ValueToModify | undefined,
   { key, version, guard }: { readonly key: Key; readonly version: Version; readonly guard: WriteGuard | undefined },

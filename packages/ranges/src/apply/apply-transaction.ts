@@ -34,7 +34,7 @@ import type { RangeMetadata } from './range-metadata.js'
 import type { Intent, TransactionRecord, TransactionTable } from './transaction-table.js'
 
 /** The state of a range, including the effects of earlier commands in the same entry. */
-export interface TransactionView {
+export interface TransactionApplyView {
   readonly metadata: RangeMetadata
   /** The range refuses new intents once its intents and records reach this size. */
   readonly transactionsBytesMax: number
@@ -74,7 +74,7 @@ export function fixesVersion({ transactions }: RangeMetadata, step: TransactionS
  * not the lock on the primary key.
  */
 export function applyTransactionStep(
-  view: TransactionView,
+  view: TransactionApplyView,
   step: Exclude<TransactionStep, ModifyStep>,
   version: Version,
   before: Version = EXPIRY_REACHABLE_MAX,
@@ -172,7 +172,7 @@ function isOpen(intents: readonly Intent[]): boolean {
   return intents.length === 0 || (intents.length < INTENTS_PER_KEY_MAX && !intents[0]!.isClosed)
 }
 
-function applyGroup(view: TransactionView, mutations: readonly Mutation[], version: Version): OutcomeCode {
+function applyGroup(view: TransactionApplyView, mutations: readonly Mutation[], version: Version): OutcomeCode {
   const refusal = refusalOf(view, mutations, ({ key }) => view.metadata.transactions.closeIfLocked(key))
   if (refusal !== undefined) return refusal
   inheritHeaders(view, mutations)
@@ -181,7 +181,7 @@ function applyGroup(view: TransactionView, mutations: readonly Mutation[], versi
 }
 
 function writeIntents(
-  view: TransactionView,
+  view: TransactionApplyView,
   { transaction, primaryKey, mutations, secondaryKeys }: Extract<TransactionStep, { step: 'lock' }>,
   version: Version,
   before: Version,
@@ -205,7 +205,7 @@ function writeIntents(
 }
 
 /** Gives the puts their final values. Their intents are exclusive, so the old entries stay. */
-function inheritHeaders(view: TransactionView, mutations: readonly Mutation[]): void {
+function inheritHeaders(view: TransactionApplyView, mutations: readonly Mutation[]): void {
   let isDetached = false
   for (const mutation of mutations) {
     if (!mutation.guard?.inherits || mutation.kind !== 'put') continue
@@ -218,7 +218,7 @@ function inheritHeaders(view: TransactionView, mutations: readonly Mutation[]): 
 }
 
 /** An intent keeps writers away until the commit, but it cannot stop a value from expiring. */
-function conditionsEndOf(view: TransactionView, mutations: readonly Mutation[]): Version {
+function conditionsEndOf(view: TransactionApplyView, mutations: readonly Mutation[]): Version {
   let end = Number.POSITIVE_INFINITY
   for (const { key, guard } of mutations) {
     const needsValue = guard !== undefined && ((guard.ifVersion ?? 0) > 0 || guard.ifPresent !== undefined)
@@ -235,7 +235,7 @@ function mayLock(transactions: TransactionTable, mutation: Mutation, transaction
 }
 
 function refusalOf(
-  view: TransactionView,
+  view: TransactionApplyView,
   mutations: readonly Mutation[],
   isBlocked: (mutation: Mutation) => boolean,
 ): OutcomeCode | undefined {
@@ -256,14 +256,14 @@ function refusalOf(
   return undefined
 }
 
-function failedLease(view: TransactionView, mutation: Mutation): OutcomeCode | undefined {
+function failedLease(view: TransactionApplyView, mutation: Mutation): OutcomeCode | undefined {
   const { key, guard } = mutation
   if (!guard?.inherits || mutation.kind !== 'put') return undefined
   return keepsLease(mutation.value, view.etcdHeaderOf(key)) ? undefined : mismatchOutcome(view.newestOf(key))
 }
 
 function enlist(
-  view: TransactionView,
+  view: TransactionApplyView,
   transaction: TransactionId,
   keys: readonly Key[],
   version: Version,
@@ -276,7 +276,7 @@ function enlist(
   return version
 }
 
-function commit(view: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
+function commit(view: TransactionApplyView, transaction: TransactionId, version: Version): OutcomeCode {
   const record = view.metadata.transactions.recordOf(transaction)
   if (record?.state === 'committed') return record.version
   if (record === undefined || record.state === 'aborted') return OUTCOME_ABORTED
@@ -285,7 +285,7 @@ function commit(view: TransactionView, transaction: TransactionId, version: Vers
   return decided
 }
 
-function stage({ metadata }: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
+function stage({ metadata }: TransactionApplyView, transaction: TransactionId, version: Version): OutcomeCode {
   const record = metadata.transactions.recordOf(transaction)
   if (record === undefined || record.state === 'aborted') return OUTCOME_ABORTED
   if (record.state === 'staged') metadata.transactions.noteHeartbeat(record)
@@ -294,7 +294,12 @@ function stage({ metadata }: TransactionView, transaction: TransactionId, versio
   return version
 }
 
-function abort(view: TransactionView, transaction: TransactionId, begunAfter: Version, version: Version): OutcomeCode {
+function abort(
+  view: TransactionApplyView,
+  transaction: TransactionId,
+  begunAfter: Version,
+  version: Version,
+): OutcomeCode {
   const { metadata } = view
   const record = metadata.transactions.recordOf(transaction)
   if (record?.state === 'committed') return record.version
@@ -310,7 +315,7 @@ function abort(view: TransactionView, transaction: TransactionId, begunAfter: Ve
 }
 
 /** Records the commit or abort, and resolves up to one part of the intents in this range. */
-function decide(view: TransactionView, record: TransactionRecord): void {
+function decide(view: TransactionApplyView, record: TransactionRecord): void {
   const { metadata } = view
   const { transaction, primaryKey, secondaryKeys, version } = record
   metadata.transactions.setRecord(record)
@@ -319,7 +324,7 @@ function decide(view: TransactionView, record: TransactionRecord): void {
   for (const key of keys) resolve(view, transaction, key, version)
 }
 
-function resolve(view: TransactionView, transaction: TransactionId, key: Key, version: Version): void {
+function resolve(view: TransactionApplyView, transaction: TransactionId, key: Key, version: Version): void {
   const { transactions } = view.metadata
   const held = transactions.intentOf(key, transaction)
   if (held === undefined || held.version > 0) return
@@ -336,7 +341,7 @@ function resolve(view: TransactionView, transaction: TransactionId, key: Key, ve
 }
 
 /** Applies the key's committed intents in version order, until an undecided one may come first. */
-function takeEffectInOrder(view: TransactionView, key: Key): void {
+function takeEffectInOrder(view: TransactionApplyView, key: Key): void {
   const { transactions } = view.metadata
   for (;;) {
     const held = transactions.intentsOf(key)
@@ -351,6 +356,6 @@ function takeEffectInOrder(view: TransactionView, key: Key): void {
   }
 }
 
-function takeEffect(view: TransactionView, mutation: Mutation, version: Version): void {
+function takeEffect(view: TransactionApplyView, mutation: Mutation, version: Version): void {
   if (mutation.kind !== 'check') view.write(writeOf(mutation, version))
 }

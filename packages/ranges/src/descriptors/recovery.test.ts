@@ -14,8 +14,8 @@ import {
 } from './recovery.js'
 import { splitDescriptor } from './split.js'
 
-const places = [1, 2, 3].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
-const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: places }
+const members = [1, 2, 3].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
+const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: members }
 const recovery: RangeRecovery = {
   ...{ rangeId: 7, start: 'f', end: 'p', from: 5, version: VERSIONS_PER_RECOVERY },
   ...{ survivor: 11, nodeId: 1, successor: 90 },

@@ -73,9 +73,9 @@ export class LogRetention {
   /** A flush that does not wait for the safe point copies each deleted value to the history. */
   #couldHistoryFillDisk(): boolean {
     const { storeMonitor } = this.#shared
-    const { flusher, cleaner } = this.#shared.stateStore
+    const { flusher, garbageCollector } = this.#shared.stateStore
     const hasDeletes = flusher.hasUnflushedDeletes || flusher.isFlushingDeletes
-    return hasDeletes && storeMonitor.freeBytes < TIGHT_COMPACTIONS * cleaner.compactionBytes
+    return hasDeletes && storeMonitor.freeBytes < TIGHT_COMPACTIONS * garbageCollector.compactionBytes
   }
 
   /** The safe point passes the oracle's own last record only after a newer timestamp is issued. */
@@ -89,8 +89,8 @@ export class LogRetention {
 
   /** The oracle's last records stay unflushed, or each flush would cause the next. */
   #isIdle(): boolean {
-    const { flusher, cleaner, replicas } = this.#shared.stateStore
-    if (flusher.unflushedBytes > IDLE_BYTES_MAX || cleaner.holdsHistory) return false
+    const { flusher, garbageCollector, replicas } = this.#shared.stateStore
+    if (flusher.unflushedBytes > IDLE_BYTES_MAX || garbageCollector.holdsHistory) return false
     return [...replicas.values()].every(
       ({ descriptor, appliedIndex, flushedIndex }) =>
         descriptor.rangeId === SYSTEM_RANGE_ID || appliedIndex === flushedIndex,

@@ -16,14 +16,14 @@ class ReclaimerFixture {
   historyBytes = 0
   compactionMs = 0
   readonly flusher = { hasUnflushedDeletes: false }
-  readonly cleaner = {
+  readonly garbageCollector = {
     compactionBytes: 50 * MIB,
     holdsHistory: false,
     compactions: {
       hasSteps: false,
       isPlanDue: (isShort: boolean, isCoolingDown: boolean) => this.unplanned > 0 && (isShort || !isCoolingDown),
       takeStep: () => {
-        this.cleaner.compactions.hasSteps = --this.planned > 0
+        this.garbageCollector.compactions.hasSteps = --this.planned > 0
         return {}
       },
     },
@@ -31,7 +31,7 @@ class ReclaimerFixture {
       this.jobs.push('plan')
       this.planned += this.unplanned
       this.unplanned = 0
-      this.cleaner.compactions.hasSteps = true
+      this.garbageCollector.compactions.hasSteps = true
     },
     compactStep: async () => {
       this.jobs.push('compact')
@@ -45,7 +45,7 @@ class ReclaimerFixture {
   readonly stateStore = {
     background: new BackgroundTimeBudget(this.clock),
     flusher: this.flusher,
-    cleaner: this.cleaner,
+    garbageCollector: this.garbageCollector,
     flush: async (waitMsMax: number) => {
       this.jobs.push(`flush ${waitMsMax}`)
       this.flusher.hasUnflushedDeletes = false
@@ -70,7 +70,7 @@ class ReclaimerFixture {
   }
 }
 
-it('compacts while space is ample, and pauses between two plans', async () => {
+it('compacts while space is ample, and pauses between two compaction plans', async () => {
   const w = new ReclaimerFixture()
   expect(await w.run()).toEqual([])
   w.unplanned = 2
@@ -110,7 +110,7 @@ it('waits while a compaction would not fit, and while nothing may be flushed', a
   w.storeMonitor.freeBytes = 100 * MIB
   w.storeMonitor.canFlush = false
   w.flusher.hasUnflushedDeletes = true
-  w.cleaner.holdsHistory = true
+  w.garbageCollector.holdsHistory = true
   expect([await w.run(), w.storeMonitor.isRoomWanted]).toEqual([[], true])
   w.storeMonitor.canFlush = true
   expect(new Set(await w.run())).toEqual(new Set(['flush 120000', 'compact', 'sweep']))
@@ -119,13 +119,13 @@ it('waits while a compaction would not fit, and while nothing may be flushed', a
 
 it('sweeps the history of a store that does not flush, in turns with compactions', async () => {
   const w = new ReclaimerFixture()
-  w.cleaner.holdsHistory = true
+  w.garbageCollector.holdsHistory = true
   w.historyPages = 3
   w.unplanned = 2
   expect(await w.run()).toEqual(['plan', 'compact', 'sweep', 'compact', 'sweep', 'sweep'])
   // A snapshot still needs some of it.
   expect(await w.run()).toEqual(['sweep'])
-  w.cleaner.holdsHistory = false
+  w.garbageCollector.holdsHistory = false
   expect([...(await w.run()), ...(await w.run())]).toEqual([])
 })
 
@@ -133,7 +133,7 @@ it('asks for the ballast if only the history can be freed, unless that is small'
   const w = new ReclaimerFixture()
   w.storeMonitor.isCramped = true
   w.storeMonitor.freeBytes = 49 * MIB
-  w.cleaner.holdsHistory = true
+  w.garbageCollector.holdsHistory = true
   w.historyBytes = 10_000
   expect([await w.run(), w.storeMonitor.isRoomWanted]).toEqual([[], false])
   w.historyBytes = 100 * MIB

@@ -5,7 +5,7 @@ import type { StoreMonitor } from './store-monitor.js'
 interface SpaceReclaimSchedulerDeps {
   readonly clock: Clock
   readonly logger: Logger
-  readonly stateStore: Pick<StateStore, 'cleaner' | 'flush' | 'flusher' | 'sizes' | 'background'>
+  readonly stateStore: Pick<StateStore, 'garbageCollector' | 'flush' | 'flusher' | 'sizes' | 'background'>
   readonly storeMonitor: Pick<StoreMonitor, 'isCramped' | 'canFlush' | 'freeBytes' | 'isRoomWanted'>
   readonly onFatal: (error: unknown) => void
 }
@@ -20,8 +20,8 @@ const FULL_BYTES = 1 << 20
 /** Damage lasts until it is repaired, and every new job would report it again. */
 const WARNING_INTERVAL_MS = 600_000
 /**
- * `intervalMs` separates two plans, or two sweeps of the history. A pause follows each job. So
- * cleaning takes about an eighth of the time.
+ * `intervalMs` separates two compaction plans, or two sweeps of the history. A pause follows each
+ * job. So cleaning takes about an eighth of the time.
  */
 const AMPLE = { intervalMs: 15_000, pauseFactor: 7, pauseMsMax: 10_000 }
 /** While space is short, writes depend on cleaning, so it may take half of the time or more. */
@@ -52,21 +52,22 @@ export class SpaceReclaimScheduler {
 
   /** True during a job, and in the pauses between the steps of a longer one. */
   get hasWork(): boolean {
-    const { compactions, holdsHistory } = this.#deps.stateStore.cleaner
+    const { compactions, holdsHistory } = this.#deps.stateStore.garbageCollector
     return this.#isRunning || compactions?.hasSteps === true || (this.#isSweepUnfinished && holdsHistory)
   }
 
   onTick(): void {
     const { clock, stateStore, storeMonitor } = this.#deps
-    const { cleaner } = stateStore
+    const { garbageCollector } = stateStore
     if (this.#isRunning) {
       // Another program has filled the disk during the job, whose next write would wait for it.
       if (storeMonitor.freeBytes < FULL_BYTES) storeMonitor.isRoomWanted = true
       return
     }
     // Most stores have a little history, and that is not worth the ballast.
-    const hasHistory = cleaner.holdsHistory && this.#historyBytes >= FULL_BYTES
-    const hasWork = hasHistory || stateStore.flusher.hasUnflushedDeletes || cleaner.compactions?.hasSteps === true
+    const hasHistory = garbageCollector.holdsHistory && this.#historyBytes >= FULL_BYTES
+    const hasWork =
+      hasHistory || stateStore.flusher.hasUnflushedDeletes || garbageCollector.compactions?.hasSteps === true
     storeMonitor.isRoomWanted = storeMonitor.isCramped && hasWork && !this.#hasRoom
     const nowMs = clock.now()
     for (let tries = 0; tries < this.#jobs.length && !this.#isRunning && nowMs >= this.#pausedUntilMs; tries++) {
@@ -102,31 +103,33 @@ export class SpaceReclaimScheduler {
 
   #tryPlan(): Promise<void> | undefined {
     const { clock, storeMonitor } = this.#deps
-    const { cleaner } = this.#deps.stateStore
-    if (!cleaner.compactions?.isPlanDue(storeMonitor.isCramped, this.#isCoolingDown(this.#plannedAtMs)))
+    const { garbageCollector } = this.#deps.stateStore
+    if (!garbageCollector.compactions?.isPlanDue(storeMonitor.isCramped, this.#isCoolingDown(this.#plannedAtMs)))
       return undefined
     this.#plannedAtMs = clock.now()
-    return cleaner.planCompactions(storeMonitor.isCramped)
+    return garbageCollector.planCompactions(storeMonitor.isCramped)
   }
 
   #tryCompact(): Promise<void> | undefined {
     const { logger } = this.#deps
-    const { cleaner } = this.#deps.stateStore
-    const step = cleaner.compactions?.hasSteps && this.#hasRoom ? cleaner.compactions.takeStep() : undefined
-    return step && cleaner.compactStep(step).then(() => logger.debug('space-reclaimed', { bytes: step.bytes }))
+    const { garbageCollector } = this.#deps.stateStore
+    const step =
+      garbageCollector.compactions?.hasSteps && this.#hasRoom ? garbageCollector.compactions.takeStep() : undefined
+    return step && garbageCollector.compactStep(step).then(() => logger.debug('space-reclaimed', { bytes: step.bytes }))
   }
 
   /** Flushes sweep too, but a quiet store has few. */
   #trySweep(): Promise<void> | undefined {
     const { clock } = this.#deps
-    const { cleaner } = this.#deps.stateStore
-    if (!cleaner.compactions || !cleaner.holdsHistory || this.#isCoolingDown(this.#sweptAtMs)) return undefined
+    const { garbageCollector } = this.#deps.stateStore
+    if (!garbageCollector.compactions || !garbageCollector.holdsHistory || this.#isCoolingDown(this.#sweptAtMs))
+      return undefined
     if (!this.#hasRoom) {
       this.#measureHistory().catch(() => {})
       return undefined
     }
     this.#historyBytes = 0
-    return cleaner.collectHistory().then((hasMore) => {
+    return garbageCollector.collectHistory().then((hasMore) => {
       this.#isSweepUnfinished = hasMore
       if (!hasMore) this.#sweptAtMs = clock.now()
     })
@@ -147,6 +150,6 @@ export class SpaceReclaimScheduler {
 
   get #hasRoom(): boolean {
     const { storeMonitor, stateStore } = this.#deps
-    return storeMonitor.canFlush && storeMonitor.freeBytes > stateStore.cleaner.compactionBytes
+    return storeMonitor.canFlush && storeMonitor.freeBytes > stateStore.garbageCollector.compactionBytes
   }
 }

@@ -60,7 +60,7 @@ class MonitorFixture {
     links: { isUp: (node) => !this.down.has(node) },
     flusher: this.flusher,
     flushes: () => this.flushes,
-    cleaner: { compactionBytes: 0 },
+    garbageCollector: { compactionBytes: 0 },
     onChanged: (report) => this.reports.push(report),
     onFatal: (error) => this.dead.push(error),
   })

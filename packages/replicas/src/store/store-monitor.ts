@@ -40,7 +40,7 @@ interface StoreMonitorDeps {
   readonly flusher: Pick<FlushControl, 'unflushedBytes' | 'intentBytes' | 'isFull'>
   /** The number of flushes that have ended. */
   readonly flushes: () => number
-  readonly cleaner: Pick<StateGarbageCollector, 'compactionBytes'>
+  readonly garbageCollector: Pick<StateGarbageCollector, 'compactionBytes'>
   readonly limits: StoreLimits
   readonly links: { isUp(node: NodeId): boolean }
   readonly onChanged: (report: StoreReport) => void
@@ -328,7 +328,7 @@ export class StoreMonitor {
 
   #needs(): SpaceNeeds {
     const { unflushedBytes, intentBytes } = this.#deps.flusher
-    const { compactionBytes } = this.#deps.cleaner
+    const { compactionBytes } = this.#deps.garbageCollector
     return {
       unflushedBytes: unflushedBytes + intentBytes,
       compactionBytes: compactionBytes + Math.min(compactionBytes, COMPACTION_SLACK_BYTES),

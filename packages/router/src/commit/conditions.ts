@@ -1,7 +1,7 @@
 import { CordilleraError, ignoreCoded, type Key, keyAfter, type Version } from '@cordillera/base'
 import { firstRefusing, type Mutation, type ScanPlan, type ScanResult } from '@cordillera/ranges'
 
-export type Scan = (plan: ScanPlan) => Promise<ScanResult>
+export type ScanFunction = (plan: ScanPlan) => Promise<ScanResult>
 
 /** Saves most round trips, without letting one batch flood the lanes that all scans share. */
 const CONCURRENT_READS = 64
@@ -17,7 +17,7 @@ export function withWriteFirst(mutations: readonly Mutation[]): readonly Mutatio
 }
 
 /** Evaluates conditions at one snapshot, without locks. Resolves to the snapshot. */
-export async function checkAtSnapshot(checks: readonly Mutation[], scan: Scan): Promise<Version> {
+export async function checkAtSnapshot(checks: readonly Mutation[], scan: ScanFunction): Promise<Version> {
   let at = 0
   for (let from = 0; from < checks.length; ) {
     // The first read opens the snapshot.
@@ -42,7 +42,11 @@ export function blameKey(error: CordilleraError, mutations: readonly Mutation[])
 }
 
 /** Completes a VERSION_MISMATCH that lacks its key or its version. Returns other errors unchanged. */
-export async function explainMismatch(error: unknown, sent: () => readonly Mutation[], scan: Scan): Promise<unknown> {
+export async function explainMismatch(
+  error: unknown,
+  sent: () => readonly Mutation[],
+  scan: ScanFunction,
+): Promise<unknown> {
   if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') return error
   // An outcome from an idempotency record comes without the step that caused it.
   const blamed = error.details?.storedKey === undefined ? blameKey(error, sent()) : error

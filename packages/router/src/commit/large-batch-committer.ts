@@ -5,7 +5,7 @@ import { INTENT_WAIT_MS, TransactionCommitter } from './transaction-committer.js
 import { CLEANUP_MS, type DecidedTransaction, type TransactionStepSender } from './transaction-step-sender.js'
 import type { TransactionWrite, TwoPhaseCommitAttempt } from './two-phase-commit-attempt.js'
 
-export interface PartTimes {
+export interface BatchPartTiming {
   readonly partMs: number
   /** How long the batch has waited for others that made no progress. Its first part gets less. */
   readonly lostMs: number
@@ -19,7 +19,7 @@ export class LargeBatchCommitter extends TransactionCommitter {
   readonly #partMs: number
   readonly #onPart: () => void
 
-  constructor(stepSender: TransactionStepSender, write: TransactionWrite, { partMs, lostMs, onPart }: PartTimes) {
+  constructor(stepSender: TransactionStepSender, write: TransactionWrite, { partMs, lostMs, onPart }: BatchPartTiming) {
     super(stepSender, write, new CommitDeadline(stepSender.deps.clock.now() + partMs - lostMs, CLEANUP_MS))
     this.#partMs = partMs
     this.#onPart = onPart

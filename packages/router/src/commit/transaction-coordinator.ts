@@ -8,7 +8,7 @@ import { CONFLICT_TIMEOUT_MS } from '../limits.js'
 import { moveShortestKeyFirst, storedBytesOf } from './batch-parts.js'
 import { checkBatch, checkLargeBatch } from './check-batch.js'
 import { CommitDeadline } from './commit-deadline.js'
-import { checkAtSnapshot, explainMismatch, type Scan, withWriteFirst } from './conditions.js'
+import { checkAtSnapshot, explainMismatch, type ScanFunction, withWriteFirst } from './conditions.js'
 import { LargeBatchCommitter } from './large-batch-committer.js'
 import { TransactionCommitter } from './transaction-committer.js'
 import { CLEANUP_MS, type StepSenderDeps, TransactionStepSender } from './transaction-step-sender.js'
@@ -67,7 +67,7 @@ export class TransactionCoordinator {
     cancellation?: Cancellation,
   ): Promise<Version> {
     const guard = idempotency === undefined ? undefined : { idempotency }
-    const scan: Scan = (plan) => this.#deps.scan(plan, deadlineMs, cancellation)
+    const scan: ScanFunction = (plan) => this.#deps.scan(plan, deadlineMs, cancellation)
     const ordered = withWriteFirst(mutations)
     if (ordered === undefined) {
       const at = await checkAtSnapshot(checkBatch(mutations), scan)

@@ -127,11 +127,11 @@ export class TwoPhaseCommitAttempt {
     const { cancellation } = this.write
     let aborted: StepFailure | undefined
     const heartbeat = every(clock, HEARTBEAT_MS, async () => {
-      const beat = await stepSender
+      const heartbeat = await stepSender
         .send(primaryKey, { step: 'stage', transaction }, clock.now() + CLEANUP_MS)
         .catch(failureOf)
       // A lost heartbeat does no harm, because the commit fails if the record was aborted.
-      if (beat.kind === 'aborted') aborted = beat
+      if (heartbeat.kind === 'aborted') aborted = heartbeat
     })
     const leftMs = deadline.atMs - clock.now()
     const nextDeadline = (): number => {

@@ -1,7 +1,7 @@
 import { assert, type CordilleraError, type Done, type Logger, logInternalError } from '@cordillera/base'
 
 /** Takes over an unanswered operation. */
-export type TakeOperation<Item, Result> = (item: Item, deadlineMs: number, done: Done<Result>, row: number) => void
+export type OperationConsumer<Item, Result> = (item: Item, deadlineMs: number, done: Done<Result>, row: number) => void
 
 /**
  * The operations that travel in one request.
@@ -57,7 +57,7 @@ export class PendingOperations<Item, Result> {
   }
 
   /** Hands over the unanswered operations in order. This request will not answer them. */
-  takeOperations(take: TakeOperation<Item, Result>): void {
+  takeOperations(take: OperationConsumer<Item, Result>): void {
     this.live = 0
     for (const [row, done] of this.#dones.splice(0).entries()) {
       if (done !== undefined) take(this.items[row]!, this.#deadlinesMs[row]!, done, row)
@@ -65,7 +65,7 @@ export class PendingOperations<Item, Result> {
   }
 
   /** Like {@link takeOperations}, but only the rows that `isTaken` selects. Returns their number. */
-  takeWhere(isTaken: (row: number, deadlineMs: number) => boolean, take: TakeOperation<Item, Result>): number {
+  takeWhere(isTaken: (row: number, deadlineMs: number) => boolean, take: OperationConsumer<Item, Result>): number {
     let taken = 0
     this.deadlineMinMs = Number.POSITIVE_INFINITY
     for (let row = 0; row < this.count; row++) {
@@ -80,7 +80,7 @@ export class PendingOperations<Item, Result> {
   }
 
   /** Like {@link takeOperations}, but only the rows for which `results` holds `marker`. */
-  takeMarked(results: readonly Result[], marker: Result, take: TakeOperation<Item, Result>): void {
+  takeMarked(results: readonly Result[], marker: Result, take: OperationConsumer<Item, Result>): void {
     for (let row = results.indexOf(marker); row >= 0; row = results.indexOf(marker, row + 1)) {
       const done = this.settle(row)
       if (done !== undefined) take(this.items[row]!, this.#deadlinesMs[row]!, done, row)

@@ -7,7 +7,7 @@ import {
   upgradePending,
 } from '@cordillera/base'
 import { type ProtocolNeed, unmetNeedOf, type WriteGuard } from '@cordillera/ranges'
-import { isStep, type Payload } from './range-batch.js'
+import { isStep, type WritePayload } from './range-batch.js'
 import { routerClosed } from './refusals.js'
 
 export interface ProtocolGateDeps {
@@ -47,7 +47,7 @@ export class ProtocolGate {
   }
 
   /** Returns undefined if the write may be queued now. Otherwise it must {@link wait}. */
-  needOf(payload: Payload, guard: WriteGuard | undefined): ProtocolNeed | undefined {
+  needOf(payload: WritePayload, guard: WriteGuard | undefined): ProtocolNeed | undefined {
     const { current, release } = this.#deps.protocol
     let need = this.#queue.size === 0 || this.#isPassing ? undefined : TURN
     for (let protocol = current; protocol < release.newest; protocol = need.needed) {

@@ -76,7 +76,7 @@ abstract class RangeBatch<Item, Result> extends PendingOperations<Item, Result> 
 }
 
 /** The value of a put, a step of a transaction, or undefined for a delete. */
-export type Payload = Uint8Array | TransactionStep | undefined
+export type WritePayload = Uint8Array | TransactionStep | undefined
 
 /** An estimate of a command's encoded size without its key and value. */
 const COMMAND_OVERHEAD_BYTES = 64
@@ -87,7 +87,7 @@ export class WriteBatch extends RangeBatch<Key, Version> {
   readonly kind = 'write'
   readonly lane = 'write'
   sequences: number[] = []
-  payloads: Payload[] = []
+  payloads: WritePayload[] = []
   guards: (WriteGuard | undefined)[] = []
   /** The sequence numbers of the writes that must share a request with the row before them. */
   chained: Set<number> | undefined = undefined
@@ -102,7 +102,7 @@ export class WriteBatch extends RangeBatch<Key, Version> {
   }
 
   /** Completes the row that {@link add} has begun. */
-  addCommand(sequence: number, payload: Payload, guard: WriteGuard | undefined): void {
+  addCommand(sequence: number, payload: WritePayload, guard: WriteGuard | undefined): void {
     this.sequences.push(sequence)
     this.payloads.push(payload)
     this.guards.push(guard)
@@ -268,19 +268,19 @@ export class TransactionLookupBatch extends RangeBatch<OutcomeQuery, DecidedRepl
   }
 }
 
-export function isStep(payload: Payload): payload is TransactionStep {
+export function isStep(payload: WritePayload): payload is TransactionStep {
   return payload !== undefined && !ArrayBuffer.isView(payload)
 }
 
-function isInteractive(payload: Payload): boolean {
+function isInteractive(payload: WritePayload): boolean {
   return isStep(payload) && 'mutations' in payload && payload.mutations[0]!.guard?.notAfter !== undefined
 }
 
-export function hasValue(payload: Payload): boolean {
+export function hasValue(payload: WritePayload): boolean {
   return isStep(payload) ? needsDiskSpace(payload) : payload !== undefined
 }
 
-export function payloadBytes(payload: Payload): number {
+export function payloadBytes(payload: WritePayload): number {
   if (!isStep(payload)) return payload?.length ?? 0
   let bytes = 0
   if (payload.step === 'group' || payload.step === 'lock')

@@ -27,7 +27,7 @@ import {
   backoffMs,
   DEFERRED,
   type DecidedReply,
-  type NextStep,
+  type LeaderSearchStep,
   type RangeDirectory,
   type RangeReply,
   type RangeRequest,
@@ -53,12 +53,12 @@ import {
   isStep,
   type OutcomeQuery,
   type PageResult,
-  type Payload,
   payloadBytes,
   ReadBatch,
   ScanBatch,
   TransactionLookupBatch,
   WriteBatch,
+  type WritePayload,
 } from './range-batch.js'
 import { isSlowLane, RangeRoute } from './range-route.js'
 import {
@@ -101,7 +101,7 @@ const LATE_REPLY_MS = 5_000
 interface SequencedWrite {
   readonly sequence: number
   readonly key: Key
-  readonly payload: Payload
+  readonly payload: WritePayload
   readonly guard: WriteGuard | undefined
   readonly deadlineMs: number
   readonly done: Done<Version>
@@ -114,7 +114,7 @@ interface SequencedWrite {
   readonly sentAfter: Version | undefined
 }
 
-export interface DispatcherDeps {
+export interface RequestDispatcherDeps {
   readonly ranges: RangeDirectory
   readonly snapshots: SnapshotSource
   readonly clock: Clock
@@ -134,7 +134,7 @@ export class RequestDispatcher implements PageSource {
   readonly activeReadAheads = new Set<ScanReadAhead>()
   /** Only current routes. A route that is removed has no waiting batch. */
   readonly routes = new Map<RangeId, BatchRoute>()
-  readonly #deps: DispatcherDeps
+  readonly #deps: RequestDispatcherDeps
   /** Operations wait here while their range is unknown. */
   readonly #unrouted: BatchRoute
   /** Every batch that is not `finished`. `stats.operationBytesWaiting` includes their bytes. */
@@ -155,7 +155,7 @@ export class RequestDispatcher implements PageSource {
   #missingKey: Key = ''
   #isMissingReported = false
 
-  constructor(deps: DispatcherDeps) {
+  constructor(deps: RequestDispatcherDeps) {
     this.#deps = deps
     this.#unrouted = new RangeRoute(undefined, deps.ranges.tracker(0))
     const { ranges, clock, limits, stats, admission } = deps
@@ -555,7 +555,7 @@ export class RequestDispatcher implements PageSource {
     this.#wake(route)
   }
 
-  #endAttempt({ route, lane, node, tenure }: AnyBatch, next: NextStep): void {
+  #endAttempt({ route, lane, node, tenure }: AnyBatch, next: LeaderSearchStep): void {
     route.onEnded(lane, tenure)
     route.leader.onEnded(next, node, tenure)
   }

@@ -1,7 +1,7 @@
 import type { NodeId } from '@cordillera/base'
 import {
+  type LeaderSearchStep,
   type LeaderTracker,
-  type NextStep,
   type RangeReply,
   type RefusedReply,
   stepAfterRefusal,
@@ -25,7 +25,7 @@ export interface RequestAttempt {
 export interface RouteDecision {
   /** `may-be-proposed` is a retry, after which a timeout means an unknown outcome. */
   readonly operations: 'answer' | 'expired' | 'denied' | 'disk-full' | 'unreadable' | 'may-be-proposed' | 'retry'
-  readonly next: NextStep
+  readonly next: LeaderSearchStep
 }
 
 const ANSWER: RouteDecision = { operations: 'answer', next: 'settle' }

@@ -2,9 +2,10 @@ import type { Done, Key, NodeId, Timer } from '@cordillera/base'
 import type { Descriptor, VersionedValue } from '@cordillera/ranges'
 import { type RangeReply, SILENT_LEADER_MS } from '@cordillera/rpc'
 import { countSent } from '../router-stats.js'
-import type { DispatcherDeps, RequestDispatcher } from './request-dispatcher.js'
+import type { RequestDispatcher, RequestDispatcherDeps } from './request-dispatcher.js'
 
-interface StaleReadDispatcherDeps extends Pick<DispatcherDeps, 'ranges' | 'clock' | 'limits' | 'stats' | 'admission'> {
+interface StaleReadDispatcherDeps
+  extends Pick<RequestDispatcherDeps, 'ranges' | 'clock' | 'limits' | 'stats' | 'admission'> {
   readonly dispatcher: RequestDispatcher
   readonly distanceTo?: (node: NodeId) => number
 }

@@ -80,7 +80,7 @@ it('after a timeout, the newest waiter goes first, until the oldest has far outl
   expect([await oldest.outcome(), await middle.outcome()]).toEqual([true, 'waits'])
 })
 
-it('a queue ends only when a holder fails long after the last success', async () => {
+it('a queue is emptied only when a holder fails long after the last success', async () => {
   const holder = holding('a')
   const waiters = [waiting(['a']), waiting(['a']), waiting(['a']), waiting(['a'])]
   clock.advance(CONFLICT_TIMEOUT_MS)

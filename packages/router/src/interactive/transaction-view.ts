@@ -32,7 +32,7 @@ export interface TransactionChange {
 }
 
 /** When a buffered value expires. See `WriteGuard`. */
-export interface Lifetime {
+export interface ValueExpiry {
   readonly ttlMs?: number | undefined
   readonly expiresAt?: Version | undefined
 }
@@ -89,7 +89,7 @@ export class TransactionView {
     return this.#buffer.scan(plan, written, (part) => this.#read(part, call))
   }
 
-  write(key: Key, value: Uint8Array | undefined, lifetime?: Lifetime): void {
+  write(key: Key, value: Uint8Array | undefined, lifetime?: ValueExpiry): void {
     this.writeAll([[key, value, lifetime]])
   }
 
@@ -98,7 +98,7 @@ export class TransactionView {
    * must not change afterwards.
    */
   writeAll(
-    writes: readonly (readonly [key: Key, value: Uint8Array | undefined, lifetime?: Lifetime | undefined])[],
+    writes: readonly (readonly [key: Key, value: Uint8Array | undefined, lifetime?: ValueExpiry | undefined])[],
   ): void {
     if (this.#hasEnded) {
       throw badRequest('the transaction has already ended; this write was not applied')
@@ -146,7 +146,7 @@ export class TransactionView {
   }
 }
 
-function lifetimeOf({ ttlMs, expiresAt }: ViewedValue): Lifetime {
+function lifetimeOf({ ttlMs, expiresAt }: ViewedValue): ValueExpiry {
   return ttlMs === undefined ? { expiresAt } : { ttlMs }
 }
 

@@ -6,7 +6,7 @@ import { routerClosed } from '../dispatch/refusals.js'
 import type { RequestDispatcher } from '../dispatch/request-dispatcher.js'
 
 /** Receives the value of `keys[index]`. If it returns an error, the whole read fails with it. */
-export type TakeValue = (index: number, found: VersionedValue) => CordilleraError | undefined
+export type ValueConsumer = (index: number, found: VersionedValue) => CordilleraError | undefined
 
 interface GetManyDeps {
   readonly snapshots: SnapshotSource
@@ -19,7 +19,7 @@ export function getMany(
   { snapshots, admission, dispatcher }: GetManyDeps,
   keys: readonly Key[],
   deadlineMs: number,
-  take: TakeValue,
+  take: ValueConsumer,
 ): Promise<Version> {
   return new Promise((resolve, reject) => {
     const onSnapshot = admission.expectParts(keys.length)

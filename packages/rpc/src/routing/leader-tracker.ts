@@ -21,7 +21,7 @@ const BACKOFF_MAX_MS = 250
  * - `stay`: back off, then ask the same node.
  * - `follow`: ask this node at once.
  */
-export type NextStep = 'settle' | 'keep' | 'rotate' | 'stay' | { readonly follow: NodeId }
+export type LeaderSearchStep = 'settle' | 'keep' | 'rotate' | 'stay' | { readonly follow: NodeId }
 
 export interface LeaderTrackerDeps {
   readonly self: NodeId
@@ -96,7 +96,7 @@ export class LeaderTracker {
   }
 
   /** Must be called for every request, with the node and the tenure in which it was sent. */
-  onEnded(next: NextStep, node: NodeId, tenure: number): void {
+  onEnded(next: LeaderSearchStep, node: NodeId, tenure: number): void {
     if (tenure !== this.tenure) return
     const before = this.#state
     if (next === 'settle') {
@@ -158,7 +158,7 @@ export function stepAfterRefusal(
   { reason, leader }: RefusedReply,
   node: NodeId,
   tracker: Pick<LeaderTracker, 'mayFollow'>,
-): NextStep {
+): LeaderSearchStep {
   if (reason === 'overloaded') return 'stay'
   if (leader === node) return reason === 'closing' || reason === 'no-range' ? 'rotate' : 'stay'
   return leader !== 0 && tracker.mayFollow(leader) ? { follow: leader } : 'rotate'

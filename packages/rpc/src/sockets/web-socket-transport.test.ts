@@ -286,11 +286,11 @@ describe('a one-shot request', () => {
   it('gets its answer, before and after the node has an identity', async () => {
     const [a, b] = [await member(1), await member(2)]
     b.onOneShot = async (body) => Buffer.concat([Buffer.from('answer to '), body])
-    const ask = (): Promise<Uint8Array> => a.transport.sendOneShot(b.address, Buffer.from('question'), 5_000)
-    expect(Buffer.from(await ask()).toString()).toBe('answer to question')
+    const sendOneShot = (): Promise<Uint8Array> => a.transport.sendOneShot(b.address, Buffer.from('question'), 5_000)
+    expect(Buffer.from(await sendOneShot()).toString()).toBe('answer to question')
     b.identify()
-    expect(Buffer.from(await ask()).toString()).toBe('answer to question')
-    const large = await Promise.all(Array.from({ length: 30 }, ask))
+    expect(Buffer.from(await sendOneShot()).toString()).toBe('answer to question')
+    const large = await Promise.all(Array.from({ length: 30 }, sendOneShot))
     expect(large.length).toBe(30)
   })
 

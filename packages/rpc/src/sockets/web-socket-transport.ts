@@ -216,7 +216,7 @@ export class WebSocketTransport implements Transport {
 
   /**
    * The limit for handshakes and for one-shot requests. Unauthenticated senders leave room for
-   * users, and both for nodes.
+   * users, and both leave room for nodes.
    */
   #roomFor({ certificate }: ClientOrigin, login: Login | undefined): number {
     if (certificate === 'node') return Number.POSITIVE_INFINITY

@@ -276,9 +276,10 @@ describe('a state store on classic-level', () => {
 
     store = await open()
     store.advanceSafePoint(SafePoint.of(2))
-    while (await store.cleaner.collectHistory());
-    await store.cleaner.planCompactions(false)
-    while (store.cleaner.compactions!.hasSteps) await store.cleaner.compactStep(store.cleaner.compactions!.takeStep()!)
+    while (await store.garbageCollector.collectHistory());
+    await store.garbageCollector.planCompactions(false)
+    while (store.garbageCollector.compactions!.hasSteps)
+      await store.garbageCollector.compactStep(store.garbageCollector.compactions!.takeStep()!)
     expect(store.get('b100')!.value).toHaveLength(value.length)
     await store.close()
     const tables = (await readdir(directory)).filter((name) => name.endsWith('.ldb'))

@@ -179,7 +179,7 @@ it('a row that is hidden during a Raft snapshot fails its last chunk', async () 
 it('a manual compaction does not make a hidden row look intact', async () => {
   const { store, hideRow } = await openStore()
   hideRow()
-  await expect(store.cleaner.compact(RANGE)).rejects.toMatchObject(DAMAGED)
+  await expect(store.garbageCollector.compact(RANGE)).rejects.toMatchObject(DAMAGED)
 })
 
 it('a store that has found a hidden row neither reads nor writes, so the next start corrects the bit', async () => {

@@ -69,7 +69,7 @@ export class AdminCommandInjector {
   }
 
   #move({ rangeId, replicas }: Descriptor, random: Random): string | undefined {
-    const isFree = (nodeId: number): boolean => replicas.every((place) => place.nodeId !== nodeId)
+    const isFree = (nodeId: number): boolean => replicas.every((member) => member.nodeId !== nodeId)
     const goodNodes = this.#cluster.nodes().flatMap((node) => (node === this.#victim.node ? [] : node.identity.nodeId))
     const sources = replicas.filter(({ nodeId, type }) => type === 'voter' && goodNodes.includes(nodeId))
     const targets = goodNodes.filter(isFree)

@@ -211,7 +211,7 @@ describe('an undrain', () => {
     const { leader, replicas } = ranges.find(({ rangeId }) => rangeId === 1)!
     const node = cluster.machines[3]!.node!
     const { nodeId } = node.identity
-    const successor = replicas.find((place) => place.nodeId !== leader && place.nodeId !== nodeId)!.nodeId
+    const successor = replicas.find((replica) => replica.nodeId !== leader && replica.nodeId !== nodeId)!.nodeId
     await settle(placement().startOperator({ kind: 'drain', nodeId }))
     expect(await cluster.clock.runUntil(() => node.whyUnready() !== undefined, 5_000)).toBe(true)
     const { operatorId } = await settle(placement().startOperator({ kind: 'undrain', nodeId }))
@@ -327,7 +327,7 @@ describe('removing a replica', () => {
     await cluster.clock.run(5_000)
     const { nodeId } = second!.node!.identity
     const range = second!.replicas.find(({ descriptor }) => {
-      const nodes = descriptor.replicas.map((place) => place.nodeId)
+      const nodes = descriptor.replicas.map((replica) => replica.nodeId)
       return descriptor.rangeId !== 1 && nodes.includes(nodeId) && nodes.some((id) => !isUp(id))
     })!.descriptor
     const command = { kind: 'change-replicas', rangeId: range.rangeId, remove: nodeId } as const

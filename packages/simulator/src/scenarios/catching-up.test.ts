@@ -84,7 +84,7 @@ test('a learner that lacks large entries is not promoted', async () => {
   const learner = others.find((machine) => replicaOf(machine) === undefined)!
   const { nodeId } = learner.node!.identity
   const replica = replicaOf(leader)!
-  const typeThere = () => replica.descriptor.replicas.find((place) => place.nodeId === nodeId)?.type
+  const typeThere = () => replica.descriptor.replicas.find((member) => member.nodeId === nodeId)?.type
   const replicaId = 1_000
   replica.proposeChanges([{ kind: 'add-learner', replicaId, nodeId }])
   await until(() => replica.core.progressOf(replicaId)?.state === 'replicate')
@@ -105,7 +105,7 @@ test('a learner that dies while its range is quiescent is promoted only after it
   const learner = others.find((machine) => replicaOf(machine) === undefined)!
   const { nodeId } = learner.node!.identity
   const replica = replicaOf(leader)!
-  const typeThere = () => replica.descriptor.replicas.find((place) => place.nodeId === nodeId)?.type
+  const typeThere = () => replica.descriptor.replicas.find((member) => member.nodeId === nodeId)?.type
   replica.proposeChanges([{ kind: 'add-learner', replicaId: 1_000, nodeId }])
   await until(() => typeThere() === 'learner' && replica.core.quiescent)
   learner.crash('killed')

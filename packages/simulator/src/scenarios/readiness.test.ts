@@ -35,7 +35,7 @@ beforeEach(async () => {
   const pairs = cluster.machines.flatMap((machine) => {
     const { nodeId } = machine.node!.identity
     return [...machine.node!.router.descriptors()]
-      .filter(({ rangeId, replicas }) => rangeId !== 1 && replicas.every((place) => place.nodeId !== nodeId))
+      .filter(({ rangeId, replicas }) => rangeId !== 1 && replicas.every((replica) => replica.nodeId !== nodeId))
       .map((descriptor) => ({ machine, descriptor }))
   })
   gateway = pairs[0]!.machine

@@ -5,7 +5,7 @@ import type { Disk, DiskFile } from './disk.js'
 import { MemoryFile } from './memory-file.js'
 
 /** The unsynced data that survives a crash. `all` means that only the process died. */
-export type CrashKeeps = 'all' | 'none' | Random
+export type CrashRetention = 'all' | 'none' | Random
 
 export type DiskOperation = Exclude<
   keyof Disk | keyof DiskFile,
@@ -145,7 +145,7 @@ export class MemoryDisk implements Disk {
    * `Random` keeps a prefix of the unsynced directory changes. Of each file's unsynced sectors,
    * including writes in flight, it keeps none, all, a prefix or a subset.
    */
-  crash(options: { readonly keep: CrashKeeps }): void {
+  crash(options: { readonly keep: CrashRetention }): void {
     const { keep } = options
     if (keep !== 'none') for (const { file, bytes, position } of this.#inFlightWrites) file.write(bytes, position)
     this.#inFlightWrites.clear()

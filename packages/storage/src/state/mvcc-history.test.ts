@@ -306,7 +306,7 @@ describe('older versions', () => {
     for (const [i, key] of keys.entries()) fixture.write(60_000 + i, key, null)
     await fixture.flush()
     fixture.store.advanceSafePoint(SafePoint.of(60_000 + 49_998))
-    await fixture.clock.run(fixture.store.cleaner.compact({ start: 'k', end: 'l' }))
+    await fixture.clock.run(fixture.store.garbageCollector.compact({ start: 'k', end: 'l' }))
     expect(await fixture.records()).toBe(2)
     expect([await fixture.at('k49999', 109_998), await fixture.at('m', 109_998)]).toEqual(['first', 'first'])
     fixture.engine = fixture.engine.crash()

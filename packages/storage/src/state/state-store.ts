@@ -103,7 +103,7 @@ export class StateStore {
   readonly snapshots: RaftSnapshotStore
   readonly flusher: FlushControl
   readonly sizes: SpanSizeEstimator
-  readonly cleaner: StateGarbageCollector
+  readonly garbageCollector: StateGarbageCollector
   readonly expiries: ExpiredKeyFinder
   readonly idempotency: StoredOutcomes
   readonly changes: RecordedChanges
@@ -163,7 +163,7 @@ export class StateStore {
     this.snapshots = new RaftSnapshotStore(deps, this.#flusher, options.disk, options.logger)
     this.flusher = this.#flusher
     this.sizes = new SpanSizeEstimator(deps, this.#flusher)
-    this.cleaner = new StateGarbageCollector(deps, this.#flusher)
+    this.garbageCollector = new StateGarbageCollector(deps, this.#flusher)
     this.expiries = new ExpiredKeyFinder(deps, (key) => this.read(key))
     this.idempotency = deps.idempotency
     this.changes = deps.changes

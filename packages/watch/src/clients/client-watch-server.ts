@@ -1,9 +1,9 @@
 import { CordilleraError, hasCode, type MemoryReservation, type NodeId, outOfMemory } from '@cordillera/base'
 import { grantedEnd, type Login } from '@cordillera/ranges'
 import type { Infer } from '@cordillera/rpc'
-import { bytesOf, type ChangePage, NO_PROGRESS, type PageSource } from '../messages/change-page.js'
+import { bytesOf, type ChangePage, type ChangePageSource, NO_PROGRESS } from '../messages/change-page.js'
 import type { ChunkedReplies } from '../messages/chunked-replies.js'
-import { CALLER_EXPIRY_MS, LONG_POLL_MS, PAGE_BYTES, WATCH, WATCHES_PER_CLIENT_MAX } from '../messages/watch-calls.js'
+import { CALLER_EXPIRY_MS, LONG_POLL_MS, PAGE_BYTES, WATCH, WATCHES_PER_CLIENT_MAX } from '../messages/watch-rpcs.js'
 import type { WatchContext } from '../watch-context.js'
 
 type Request = Infer<typeof WATCH.request>
@@ -37,11 +37,11 @@ interface Session {
  */
 export class ClientWatchServer {
   readonly #context: WatchContext
-  readonly #feed: PageSource
+  readonly #feed: ChangePageSource
   readonly #replies: ChunkedReplies
   readonly #sessions = new Map<NodeId, Session>()
 
-  constructor(context: WatchContext, feed: PageSource, replies: ChunkedReplies) {
+  constructor(context: WatchContext, feed: ChangePageSource, replies: ChunkedReplies) {
     this.#context = context
     this.#feed = feed
     this.#replies = replies

@@ -9,9 +9,9 @@ import {
   type Timer,
 } from '@cordillera/base'
 import type { RpcEndpoint } from '@cordillera/rpc'
-import { type ChangePage, itemsOf, OUTAGE, type PageRequest, type PageSource } from '../messages/change-page.js'
+import { type ChangePage, type ChangePageSource, itemsOf, OUTAGE, type PageRequest } from '../messages/change-page.js'
 import { unpack } from '../messages/chunked-replies.js'
-import { BACKED_UP_MS_MAX, CALLER_EXPIRY_MS, READS_PER_CALL_MAX, WATCH } from '../messages/watch-calls.js'
+import { BACKED_UP_MS_MAX, CALLER_EXPIRY_MS, READS_PER_CALL_MAX, WATCH } from '../messages/watch-rpcs.js'
 
 interface RemoteChangeFeedDeps {
   readonly rpc: RpcEndpoint
@@ -26,7 +26,7 @@ interface RemoteChangeFeedDeps {
  * Keeps a client from spinning on nodes that refuse it, and adds little to the delay of its events.
  */
 const REFUSED_PAUSE_MS = 100
-/** One call is parked, and the next one replaces it. */
+/** One long poll is open, and the next one replaces it. */
 const CALLS_MAX = 2
 /**
  * A node that reports an outage for this long may itself be cut off. An election would have ended
@@ -50,7 +50,7 @@ interface Session {
  * After any other trouble it ends all reads without progress, and the watches repeat them at the
  * next node.
  */
-export class RemoteChangeFeed implements PageSource {
+export class RemoteChangeFeed implements ChangePageSource {
   readonly #deps: RemoteChangeFeedDeps
   /** Oldest first. */
   readonly #reads = new Map<number, { readonly page: Deferred<ChangePage>; readonly sinceMs: number }>()

@@ -11,12 +11,12 @@ import {
 } from '@cordillera/base'
 import { joinSpans, type KeySpan, shortenBound } from '@cordillera/ranges'
 import { type HeldBy, type Router, spanOfBuckets, type Watch, type WatchItem, type WatchPlan } from '@cordillera/router'
-import { type ChangePage, NO_PROGRESS, OUTAGE, type PageSource } from '../messages/change-page.js'
+import { type ChangePage, type ChangePageSource, NO_PROGRESS, OUTAGE } from '../messages/change-page.js'
 import { type TimestampDeps, tryOpenSnapshot, tryTimestamp } from '../try-timestamp.js'
 import { WatchInitialScan } from './watch-initial-scan.js'
 
 export interface CursorDeps extends TimestampDeps {
-  readonly feed: PageSource
+  readonly feed: ChangePageSource
   readonly router: Router
   readonly random: Random
   /** The open watches of the node or client. Each adds and removes itself. */

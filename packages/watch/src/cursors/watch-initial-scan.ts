@@ -1,7 +1,7 @@
 import { isTransient, type Key, keyAfter, sleep, type Timer, type Version, waitAtMost } from '@cordillera/base'
 import { type ScanResult, type Span, withExpiry } from '@cordillera/ranges'
 import type { Router, WatchItem, WatchPlan } from '@cordillera/router'
-import { BACKED_UP_MS_MAX } from '../messages/watch-calls.js'
+import { BACKED_UP_MS_MAX } from '../messages/watch-rpcs.js'
 import type { TimestampDeps } from '../try-timestamp.js'
 
 type Deps = TimestampDeps & { readonly router: Router }

@@ -2,13 +2,13 @@ import { CordilleraError, countWhile, sleep } from '@cordillera/base'
 import { joinSpans, type KeySpan, subtractSpans } from '@cordillera/ranges'
 import {
   type ChangePage,
+  type ChangePageSource,
   OUTAGE,
   type PageRequest,
-  type PageSource,
   type WatchedSpans,
   withoutRenewals,
 } from '../messages/change-page.js'
-import type { ChangeNotification } from '../messages/watch-calls.js'
+import type { ChangeNotification } from '../messages/watch-rpcs.js'
 import { ChangeNotificationListener } from '../notifications/change-notification-listener.js'
 import type { ChangePoller } from '../polling/change-poller.js'
 import { RequestBatcher } from '../polling/request-batcher.js'
@@ -41,7 +41,7 @@ const SLOW_ROUNDS = { callsMax: 8, requestsPerCallMax: 1 }
 /**
  * Serves all watches of a node and of its clients, with one `SpanChangeFeed` for each watched span.
  */
-export class ChangeFeed implements PageSource {
+export class ChangeFeed implements ChangePageSource {
   readonly #context: FeedContext
   readonly #listener: ChangeNotificationListener
   readonly #lostHistory: LostHistoryDetector

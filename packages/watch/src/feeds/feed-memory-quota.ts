@@ -6,7 +6,7 @@ import {
   type MemoryReservation,
 } from '@cordillera/base'
 import type { PageRequest, WatchedSpans } from '../messages/change-page.js'
-import { CALLER_EXPIRY_MS } from '../messages/watch-calls.js'
+import { CALLER_EXPIRY_MS } from '../messages/watch-rpcs.js'
 
 /** An estimate of the objects of an idle feed, besides its spans. */
 const FEED_BYTES = 4 * 1024

@@ -1,6 +1,6 @@
 import { assert, countWhile, type MemoryReservation, type Version } from '@cordillera/base'
 import { bytesOf, type ChangeItem, type ChangePage } from '../messages/change-page.js'
-import { PAGE_BYTES } from '../messages/watch-calls.js'
+import { PAGE_BYTES } from '../messages/watch-rpcs.js'
 
 /** Room for a few pages, so that a reader that is busy with one does not fall behind. */
 const SPAN_BYTES_MAX = 4 * PAGE_BYTES

@@ -2,7 +2,7 @@ import { CordilleraError, ManualClock, MemoryBudget, NO_BYTES, sleep, type Versi
 import type { Change } from '@cordillera/ranges'
 import { beforeEach, expect, it } from 'vitest'
 import type { ChangePage } from '../messages/change-page.js'
-import { type AnswerPart, CALLER_EXPIRY_MS, LONG_POLL_MS, type QueryAnswer } from '../messages/watch-calls.js'
+import { type AnswerPart, CALLER_EXPIRY_MS, LONG_POLL_MS, type QueryAnswer } from '../messages/watch-rpcs.js'
 import type { PollRound } from '../polling/change-poller.js'
 import { RequestBatcher } from '../polling/request-batcher.js'
 import { ChangeBufferBudget } from './recent-change-buffer.js'

@@ -8,7 +8,7 @@ import {
   PAGE_BYTES,
   type QueryAnswer,
   type StandingQuery,
-} from '../messages/watch-calls.js'
+} from '../messages/watch-rpcs.js'
 import type { ChangePoller } from '../polling/change-poller.js'
 import type { RequestBatcher } from '../polling/request-batcher.js'
 import { backoffMs, tryTimestamp } from '../try-timestamp.js'
@@ -106,7 +106,9 @@ export class SpanChangeFeed {
     if (version > (this.#recent?.through ?? 0)) this.#wakeUp.resolve()
   }
 
-  /** See `PageSource`. Unless the reader `isUrgent`, an empty page may wait for `onSecond`. */
+  /**
+   * See `ChangePageSource`. Unless the reader `isUrgent`, an empty page may wait for `onSecond`.
+   */
   read(since: Version | null, isUrgent = false): Promise<ChangePage> {
     this.#readAtMs = this.#context.clock.now()
     const known = this.#readers.get(since)

@@ -1,7 +1,7 @@
 import { NO_BYTES, SeededRandom } from '@cordillera/base'
 import { type Change, spanContains } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
-import type { AnswerPart, QueryAnswer } from '../messages/watch-calls.js'
+import type { AnswerPart, QueryAnswer } from '../messages/watch-rpcs.js'
 import { SpanFrontier } from './span-frontier.js'
 
 const ALL = { start: '0', end: '6' }
@@ -41,7 +41,7 @@ it('releases each version once and whole, however the answers overlap', () => {
   }
 })
 
-it('stops reading ahead when too much waits for another piece', () => {
+it('stops reading ahead when too much waits for another subspan', () => {
   const frontier = new SpanFrontier([ALL], 0)
   frontier.add(1, answer({ end: '3', through: 5 }), 0)
   expect(frontier.behind(LAST, 1 << 20)).toMatchObject([{ since: 5 }, { since: 0 }])

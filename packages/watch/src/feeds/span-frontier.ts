@@ -14,7 +14,7 @@ import {
 } from '@cordillera/ranges'
 import type { HeldBy, Router } from '@cordillera/router'
 import { bytesOf, type ChangePage, itemsOf } from '../messages/change-page.js'
-import type { AnswerPart, QueryAnswer } from '../messages/watch-calls.js'
+import type { AnswerPart, QueryAnswer } from '../messages/watch-rpcs.js'
 import type { IdleSpan } from './idle-span-index.js'
 
 /**
@@ -24,8 +24,8 @@ import type { IdleSpan } from './idle-span-index.js'
 const MISSING_MS_MAX = 20_000
 
 /** A span whose changes are known up to `since`. */
-export interface FrontierPiece extends SpanSince {
-  /** 0 if it is unknown, or if the piece covers several idle ranges. */
+export interface FrontierSubspan extends SpanSince {
+  /** 0 if it is unknown, or if the subspan covers several idle ranges. */
   readonly rangeId: RangeId
   /** The node to ask next, or 0 for all nodes. */
   leader: NodeId
@@ -35,24 +35,26 @@ export interface FrontierPiece extends SpanSince {
 }
 
 /**
- * Puts answers together into one order of changes. It tracks how far each piece of the watched
+ * Puts answers together into one order of changes. It tracks how far each subspan of the watched
  * spans is known, and releases changes up to the lowest of these versions.
  *
  * Answers may come late, twice, and from any replica. A change counts only when an answer moves its
- * key's piece past its version, which happens exactly once.
+ * key's subspan past its version, which happens exactly once.
  *
  * This is the span frontier of CockroachDB's changefeeds, and its lowest version is the resolved
  * timestamp. Ours also holds changes back until then, so that they leave in version order.
  */
 export class SpanFrontier {
   readonly spans: readonly KeySpan[]
-  /** No replica has the next changes of some piece. */
+  /** No replica has the next changes of some subspan. */
   isCompacted = false
   /** The reason is that a range began to record after the position. */
   hasNewRecording = false
   /** Sorted, disjoint, and together exactly the watched spans. A key's `since` never falls. */
-  #pieces: readonly FrontierPiece[]
-  /** All changes up to here have been released. Invariant: `#position <= since` of every piece. */
+  #subspans: readonly FrontierSubspan[]
+  /**
+   * All changes up to here have been released. Invariant: `#position <= since` of every subspan.
+   */
   #position: Version
   /** The changes above the position, sorted. */
   readonly #pending: Change[] = []
@@ -62,60 +64,60 @@ export class SpanFrontier {
   constructor(spans: readonly KeySpan[], since: Version) {
     this.#position = since
     this.spans = spans
-    this.#pieces = spans.map((span) => plainPiece(span, since))
+    this.#subspans = spans.map((span) => plainSubspan(span, since))
   }
 
   get size(): number {
-    return this.#pieces.length
+    return this.#subspans.length
   }
 
   get isInOneRange(): boolean {
-    return this.#pieces.every(({ rangeId }) => rangeId !== 0 && rangeId === this.#pieces[0]!.rangeId)
+    return this.#subspans.every(({ rangeId }) => rangeId !== 0 && rangeId === this.#subspans[0]!.rangeId)
   }
 
   heldBy(router: Router): HeldBy {
-    const last = this.#pieces.find(({ since }) => since === this.#position)
+    const last = this.#subspans.find(({ since }) => since === this.#position)
     const rangeId = last && (last.rangeId || router.descriptorAt(last.start)?.rangeId)
     return { rangeId: rangeId ?? 0, reason: last?.isLocked ? 'transaction' : 'unavailable' }
   }
 
-  /** The pieces to ask about. With more than `bytesMax` waiting, only those that hold it back. */
-  behind(target: Version, bytesMax: number): FrontierPiece[] {
+  /** The subspans to ask about. With more than `bytesMax` waiting, only those that hold it back. */
+  behind(target: Version, bytesMax: number): FrontierSubspan[] {
     const needed = this.#pendingBytes > bytesMax ? this.#pending[0]!.version : target
-    return this.#pieces.filter(({ since }) => since < needed)
+    return this.#subspans.filter(({ since }) => since < needed)
   }
 
   add(node: NodeId, { parts, changes }: QueryAnswer, nowMs: number): void {
     if (parts.length === 0) return
-    const before = this.#pieces
+    const before = this.#subspans
     const answered = parts.flatMap((part) =>
-      clipSpans(before, part).map((piece) => this.#next(piece, part, node, nowMs)),
+      clipSpans(before, part).map((subspan) => this.#next(subspan, part, node, nowMs)),
     )
-    this.#pieces = coalesce([...subtractSpans(before, parts), ...answered].sort(byStart))
+    this.#subspans = coalesce([...subtractSpans(before, parts), ...answered].sort(byStart))
     for (const change of changes) {
       const { key, version } = change
-      if (version <= spanAt(before, key)!.since || version > spanAt(this.#pieces, key)!.since) continue
+      if (version <= spanAt(before, key)!.since || version > spanAt(this.#subspans, key)!.since) continue
       this.#pending.push(change)
       this.#pendingBytes += changeBytes(change)
     }
     if (changes.length > 0) this.#pending.sort(byVersionAndKey)
   }
 
-  /** Takes a span list that is idle up to `through`. A piece that lacks a change stays behind. */
+  /** Takes a span list that is idle up to `through`. A subspan that lacks a change stays behind. */
   passIdle(spans: readonly IdleSpan[], through: Version): void {
     const passed = spans.flatMap((idle) =>
-      clipSpans(this.#pieces, idle).map((piece) => {
-        if (idle.since <= piece.since) return plainPiece(piece, Math.max(piece.since, through))
+      clipSpans(this.#subspans, idle).map((subspan) => {
+        if (idle.since <= subspan.since) return plainSubspan(subspan, Math.max(subspan.since, through))
         // The leader may have changed since the idle-range poll, so it gets only the first query.
-        return piece.rangeId === 0 ? { ...piece, rangeId: idle.rangeId, leader: idle.leader } : piece
+        return subspan.rangeId === 0 ? { ...subspan, rangeId: idle.rangeId, leader: idle.leader } : subspan
       }),
     )
-    this.#pieces = coalesce([...subtractSpans(this.#pieces, spans), ...passed].sort(byStart))
+    this.#subspans = coalesce([...subtractSpans(this.#subspans, spans), ...passed].sort(byStart))
   }
 
-  /** The version up to which all pieces are known, but at most `target`. */
+  /** The version up to which all subspans are known, but at most `target`. */
   reached(target: Version): Version {
-    return this.#pieces.reduce((lowest, { since }) => Math.min(lowest, since), target)
+    return this.#subspans.reduce((lowest, { since }) => Math.min(lowest, since), target)
   }
 
   tryTake(target: Version): ChangePage | undefined {
@@ -130,14 +132,14 @@ export class SpanFrontier {
     return { items: itemsOf(copyValues(changes)), through }
   }
 
-  #next(piece: FrontierPiece, part: AnswerPart, node: NodeId, nowMs: number): FrontierPiece {
-    const { start, end, since } = piece
+  #next(subspan: FrontierSubspan, part: AnswerPart, node: NodeId, nowMs: number): FrontierSubspan {
+    const { start, end, since } = subspan
     const { rangeId, status } = part
     const isLocked = status === 'locked'
     if (part.since <= since && part.through > since)
-      return { ...plainPiece(piece, part.through), rangeId, leader: part.isLeader ? node : 0, isLocked }
-    if (part.since !== since) return piece
-    let { missing } = piece
+      return { ...plainSubspan(subspan, part.through), rangeId, leader: part.isLeader ? node : 0, isLocked }
+    if (part.since !== since) return subspan
+    let { missing } = subspan
     if (status === 'unrecorded') {
       this.isCompacted = true
       this.hasNewRecording = true
@@ -150,22 +152,22 @@ export class SpanFrontier {
   }
 }
 
-function plainPiece({ start, end }: KeySpan, since: Version): FrontierPiece {
+function plainSubspan({ start, end }: KeySpan, since: Version): FrontierSubspan {
   return { start, end, since, rangeId: 0, leader: 0, isLocked: false, missing: undefined }
 }
 
-/** Joins the pieces of one range again, for example after a merge. */
-function coalesce(pieces: readonly FrontierPiece[]): FrontierPiece[] {
-  const joined: FrontierPiece[] = []
-  for (const piece of pieces) {
+/** Joins the subspans of one range again, for example after a merge. */
+function coalesce(subspans: readonly FrontierSubspan[]): FrontierSubspan[] {
+  const joined: FrontierSubspan[] = []
+  for (const subspan of subspans) {
     const last = joined.at(-1)
     const isAlike =
-      last?.end === piece.start &&
-      last.rangeId === piece.rangeId &&
-      last.since === piece.since &&
-      last.missing === piece.missing
-    if (isAlike) joined[joined.length - 1] = { ...last, end: piece.end, isLocked: last.isLocked || piece.isLocked }
-    else joined.push(piece)
+      last?.end === subspan.start &&
+      last.rangeId === subspan.rangeId &&
+      last.since === subspan.since &&
+      last.missing === subspan.missing
+    if (isAlike) joined[joined.length - 1] = { ...last, end: subspan.end, isLocked: last.isLocked || subspan.isLocked }
+    else joined.push(subspan)
   }
   return joined
 }

@@ -32,7 +32,7 @@ export interface ChangePage {
 }
 
 /** Where watches get their changes: the node's own feed, or that of a node across the network. */
-export interface PageSource {
+export interface ChangePageSource {
   /** Waits for progress, but only for some seconds. A rejection is final. */
   read(request: PageRequest): Promise<ChangePage>
 }

@@ -19,7 +19,7 @@ import {
   PAYLOAD_CHUNK,
   type PackedAnswers,
   type QueryAnswer,
-} from './watch-calls.js'
+} from './watch-rpcs.js'
 
 /**
  * Twice the usual page, so that most payloads need one call. It is well below the limit on a call's
@@ -44,7 +44,7 @@ interface KeptPayload {
 }
 
 /**
- * Carries changes in the replies of calls. One version can be far larger than a reply, so the node
+ * Carries changes in the replies of RPCs. One version can be far larger than a reply, so the node
  * keeps a large payload for a moment, and the caller fetches it in chunks.
  */
 export class ChunkedReplies {

@@ -2,10 +2,10 @@ import { ignoreCoded, type NodeId, sleep } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
 import type { SpanChangeFeed } from '../feeds/span-change-feed.js'
 import { unpackAnswers } from '../messages/chunked-replies.js'
-import { CHANGED, type ChangeNotification } from '../messages/watch-calls.js'
+import { CHANGED, type ChangeNotification } from '../messages/watch-rpcs.js'
 import type { WatchContext } from '../watch-context.js'
 
-/** Under load, the changes of this long share a notification, and with it a query. */
+/** Under load, the changes within this interval share a notification, and with it a query. */
 const CALL_INTERVAL_MS = 2
 /** Calls may run this far ahead of that pace, so that a short burst is not delayed. */
 const BURST_MS = 50

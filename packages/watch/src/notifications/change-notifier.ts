@@ -1,6 +1,6 @@
 import type { Key, NodeId, Version } from '@cordillera/base'
 import { type Change, type ChangeRecording, clipSpans, type KeySpan, spanAt } from '@cordillera/ranges'
-import { CALLER_EXPIRY_MS, type ChangeNotification, LONG_POLL_MS } from '../messages/watch-calls.js'
+import { CALLER_EXPIRY_MS, type ChangeNotification, LONG_POLL_MS } from '../messages/watch-rpcs.js'
 import type { WatchContext } from '../watch-context.js'
 
 /**
@@ -12,7 +12,7 @@ const KEYS_MAX = 512
 interface Subscriber {
   spans: readonly KeySpan[]
   calledAtMs: number
-  parked: ((notification: ChangeNotification) => void) | undefined
+  endLongPoll: ((notification: ChangeNotification) => void) | undefined
   /** The notification that has gathered since the last reply. It is empty while `version` is 0. */
   version: Version
   keys: Set<Key> | null
@@ -49,14 +49,14 @@ export class ChangeNotifier {
   /** Waits for the next notification for a node. See `CHANGED`. */
   park(node: NodeId, spans: readonly KeySpan[], isFirst: boolean): Promise<ChangeNotification> {
     const known = this.#subscribers.get(node)
-    const subscriber = known ?? { spans, calledAtMs: 0, parked: undefined, version: 0, keys: new Set() }
+    const subscriber = known ?? { spans, calledAtMs: 0, endLongPoll: undefined, version: 0, keys: new Set() }
     this.#subscribers.set(node, subscriber)
     reply(subscriber)
     subscriber.spans = spans
     subscriber.calledAtMs = this.#context.clock.now()
     if (isFirst || known === undefined) addAnyKeys(subscriber, this.#lastChange)
     return new Promise((resolve) => {
-      subscriber.parked = resolve
+      subscriber.endLongPoll = resolve
       if (subscriber.version > 0) reply(subscriber)
     })
   }
@@ -77,10 +77,10 @@ function addAnyKeys(subscriber: Subscriber, version: Version): void {
 }
 
 function reply(subscriber: Subscriber): void {
-  const { parked, version, keys } = subscriber
-  if (parked === undefined) return
-  parked({ version, keys: keys && [...keys] })
-  subscriber.parked = undefined
+  const { endLongPoll, version, keys } = subscriber
+  if (endLongPoll === undefined) return
+  endLongPoll({ version, keys: keys && [...keys] })
+  subscriber.endLongPoll = undefined
   subscriber.version = 0
   subscriber.keys = new Set()
 }

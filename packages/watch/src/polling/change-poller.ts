@@ -1,8 +1,8 @@
 import { Deferred, ignoreCoded, type NodeId, type Version, waitAtMost } from '@cordillera/base'
 import { joinSpans } from '@cordillera/ranges'
-import type { FrontierPiece, SpanFrontier } from '../feeds/span-frontier.js'
+import type { FrontierSubspan, SpanFrontier } from '../feeds/span-frontier.js'
 import { unpackAnswers } from '../messages/chunked-replies.js'
-import { CHANGES, type ChangeQuery, NO_ANSWER, type QueryAnswer } from '../messages/watch-calls.js'
+import { CHANGES, type ChangeQuery, NO_ANSWER, type QueryAnswer } from '../messages/watch-rpcs.js'
 import type { ReplicaSpanIndex } from '../replica-span-index.js'
 import type { ChangeQueryHandler } from '../serving/change-query-handler.js'
 import type { WatchContext } from '../watch-context.js'
@@ -21,11 +21,11 @@ export interface PollRound {
   readonly frontier: SpanFrontier
   readonly target: Version
   readonly values: boolean
-  /** The most that the frontier should hold for pieces that are ahead. */
+  /** The most that the frontier should hold for subspans that are ahead. */
   readonly bytesMax: number
 }
 
-/** Asks the nodes of the cluster about the pieces of a frontier that are behind. */
+/** Asks the nodes of the cluster about the subspans of a frontier that are behind. */
 export class ChangePoller {
   queries = 0
   changesReceived = 0
@@ -52,10 +52,10 @@ export class ChangePoller {
     const { clock, rpc, nodes } = this.#context
     const owing = this.#owing.get(frontier) ?? new Set()
     this.#owing.set(frontier, owing)
-    const pieces = frontier.behind(target, bytesMax)
+    const subspans = frontier.behind(target, bytesMax)
     const end = new Deferred<unknown>()
     const askNode = async (node: NodeId): Promise<void> => {
-      const asked = pieces.filter(({ leader }) => leader === node || leader === 0)
+      const asked = subspans.filter(({ leader }) => leader === node || leader === 0)
       if (asked.length === 0 || owing.has(node) || !rpc.canReach(node)) return
       owing.add(node)
       this.queries++
@@ -67,8 +67,8 @@ export class ChangePoller {
       if (frontier.reached(target) === target) end.resolve(undefined)
     }
     Promise.all(nodes().map(askNode)).then(end.resolve, end.reject)
-    // Unless its leader brings a piece further, the next round asks all nodes.
-    for (const piece of pieces) piece.leader = 0
+    // Unless its leader brings a subspan further, the next round asks all nodes.
+    for (const subspan of subspans) subspan.leader = 0
     return waitAtMost(clock, ROUND_MS, end.promise)
   }
 
@@ -90,7 +90,7 @@ export class ChangePoller {
   }
 }
 
-function queryOf(pieces: readonly FrontierPiece[], through: Version, values: boolean): ChangeQuery {
-  const spans = pieces.map(({ start, end, since }) => ({ start, end, since }))
-  return { spans, through, values, asksFollowers: pieces.some(({ missing }) => missing !== undefined) }
+function queryOf(subspans: readonly FrontierSubspan[], through: Version, values: boolean): ChangeQuery {
+  const spans = subspans.map(({ start, end, since }) => ({ start, end, since }))
+  return { spans, through, values, asksFollowers: subspans.some(({ missing }) => missing !== undefined) }
 }

@@ -52,7 +52,7 @@ class FakeNode {
     return this.replicas.get(rangeId)!
   }
 
-  async ask(request: unknown): Promise<unknown> {
+  async handleRpc(request: unknown): Promise<unknown> {
     if (this.delayMs > 0) await sleep(clock, this.delayMs)
     if (this.link === 'hangs') return new Promise(() => {})
     if (this.link === 'down' || this.callsLeft-- <= 0) return undefined
@@ -76,7 +76,7 @@ async function start(ranges: number): Promise<void> {
   leader = new FakeNode(1, ranges)
   peer = new FakeNode(2, ranges)
   third = new FakeNode(3, ranges)
-  const tryCall = (node: NodeId, _: unknown, request: unknown) => [leader, peer, third][node - 1]!.ask(request)
+  const tryCall = (node: NodeId, _: unknown, request: unknown) => [leader, peer, third][node - 1]!.handleRpc(request)
   caller = new IdleRangePoller({ clock, nodes: () => NODES, rpc: { tryCall } } as unknown as WatchContext)
   // Only the peer can confirm the leader.
   third.link = 'down'

@@ -1,6 +1,6 @@
 import { getOrAdd, type NodeId, type RangeId, Semaphore, type Version, waitAtMost } from '@cordillera/base'
 import { type IdleSpan, IdleSpanIndex } from '../feeds/idle-span-index.js'
-import { IDLE_RANGES, type ReplicaActivityReport } from '../messages/watch-calls.js'
+import { IDLE_RANGES, type ReplicaActivityReport } from '../messages/watch-rpcs.js'
 import type { WatchContext } from '../watch-context.js'
 
 /**

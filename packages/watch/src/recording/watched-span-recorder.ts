@@ -11,7 +11,7 @@ import {
   WriteBlockBuilder,
 } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
-import { CALLER_EXPIRY_MS } from '../messages/watch-calls.js'
+import { CALLER_EXPIRY_MS } from '../messages/watch-rpcs.js'
 import type { WatchContext } from '../watch-context.js'
 
 /**

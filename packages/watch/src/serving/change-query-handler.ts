@@ -11,7 +11,7 @@ import {
   PAGE_BYTES,
   type QueryAnswer,
   type StandingQuery,
-} from '../messages/watch-calls.js'
+} from '../messages/watch-rpcs.js'
 import { type WatchedSpanRecorder, withAllLocks } from '../recording/watched-span-recorder.js'
 import type { ReplicaSpanIndex } from '../replica-span-index.js'
 import type { WatchContext } from '../watch-context.js'

@@ -1,7 +1,7 @@
 import type { Version } from '@cordillera/base'
 import { isFrozen } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
-import type { CallerTerm } from '../messages/watch-calls.js'
+import type { CallerTerm } from '../messages/watch-rpcs.js'
 
 /**
  * Tracks and advances the closed timestamp of each range: the range has applied every write up to

@@ -1,7 +1,7 @@
 import type { NodeId, RangeId, Version } from '@cordillera/base'
 import { isFrozen } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
-import { IDLE_RANGES, type ReplicaActivityReport } from '../messages/watch-calls.js'
+import { IDLE_RANGES, type ReplicaActivityReport } from '../messages/watch-rpcs.js'
 import type { WatchContext } from '../watch-context.js'
 
 /** Keeps replies small, and the turns that make them short. */

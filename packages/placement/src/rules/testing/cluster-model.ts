@@ -474,7 +474,7 @@ function withEnd(descriptor: Descriptor, end: Descriptor['end']): Descriptor {
 }
 
 function isOn({ descriptor }: VirtualRange, nodeId: NodeId): boolean {
-  return descriptor.replicas.some((place) => place.nodeId === nodeId)
+  return descriptor.replicas.some((replica) => replica.nodeId === nodeId)
 }
 
 function keyOf(n: number): string {

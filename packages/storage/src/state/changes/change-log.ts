@@ -44,7 +44,7 @@ interface ChangeLogDeps {
   readonly logger: Logger
 }
 
-export interface ChangeQuery {
+export interface ChangeLogQuery {
   /** A span list that is not empty. */
   readonly spans: readonly SpanSince[]
   readonly through: Version
@@ -91,7 +91,7 @@ export interface RecordedChanges {
    * Returns changes in the order of their versions, and the version at which it stopped. Check
    * {@link completeThrough} afterwards, because runs may be removed or found damaged meanwhile.
    */
-  read(query: ChangeQuery): Promise<{ changes: Change[]; through: Version }>
+  read(query: ChangeLogQuery): Promise<{ changes: Change[]; through: Version }>
   /** How far the span's changes after `since` are unbroken: from `since` itself to Infinity. */
   completeThrough(span: SpanSince, gaps?: ChangeManifest['gaps']): Version
   /** True if changes after this version may have been removed for their age or size. */
@@ -238,7 +238,7 @@ export class ChangeLog implements RecordedChanges {
     return Math.max(through, span.since)
   }
 
-  async read(query: ChangeQuery): Promise<{ changes: Change[]; through: Version }> {
+  async read(query: ChangeLogQuery): Promise<{ changes: Change[]; through: Version }> {
     const { spans, values, bytesMax } = query
     let { through } = query
     const since = spans.reduce((least, span) => Math.min(least, span.since), through)

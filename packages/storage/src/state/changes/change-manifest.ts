@@ -8,7 +8,7 @@ export interface ChangeLimits {
 }
 
 /** A Raft snapshot has skipped the span's changes after `since`, up to `through`. */
-export interface Gap extends SpanSince {
+export interface ChangeLogGap extends SpanSince {
   readonly through: Version
 }
 
@@ -17,7 +17,7 @@ export interface FormerSpan extends SpanSince {
   readonly through: Version
   readonly rangeId: RangeId
   /** The gaps at that time. A replica that returns adds a gap which does not concern this span. */
-  readonly gaps: Gap[]
+  readonly gaps: ChangeLogGap[]
 }
 
 /** The one row that describes a change log. */
@@ -29,7 +29,7 @@ export interface ChangeManifest {
   /** Later changes do not go for their age. 0 if all do. */
   keptAfter: Version
   /** They may overlap. */
-  gaps: Gap[]
+  gaps: ChangeLogGap[]
   /** Newest first. They may overlap. */
   former: FormerSpan[]
   /** In the order of their ids. */
@@ -74,11 +74,11 @@ export function decodeManifest(bytes: Uint8Array): ChangeManifest {
   return manifest
 }
 
-function writeSpansThrough(writer: ByteWriter, spans: readonly Gap[]): void {
+function writeSpansThrough(writer: ByteWriter, spans: readonly ChangeLogGap[]): void {
   writeSpansSince(writer, spans)
   for (const { through } of spans) writer.varint(through)
 }
 
-function readSpansThrough(reader: ByteReader): Gap[] {
+function readSpansThrough(reader: ByteReader): ChangeLogGap[] {
   return readSpansSince(reader).map((span) => ({ through: reader.varint(), ...span }))
 }

@@ -65,7 +65,7 @@ export class KeySampler {
 
 /** Tells the host when a compaction is worthwhile, and of which span. */
 export interface CompactionPlan {
-  /** Whether the engine as a whole is dead enough for a compaction. Much cheaper than a plan. */
+  /** Whether the engine as a whole is dead enough for a compaction. Much cheaper than planning. */
   isPlentiful(): Promise<boolean>
   /**
    * Whether a new plan could differ. While `isCoolingDown`, only a lack of space or slow reads

@@ -144,7 +144,7 @@ export class MemtableList {
   /**
    * Returns undefined if the span is known to be empty. Otherwise, call {@link closeScan} later.
    *
-   * The first scan of a span is its *lead scan*. Scans of the same span wait for the lead scan, and
+   * The first scan of a span is its *lead scan*. Other scans of that span wait for it, and
    * then skip the deleted keys that it has passed.
    */
   openScan(requested: ScanPlan, readsHistory: boolean): MemtableScan | undefined {
