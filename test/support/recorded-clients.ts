@@ -106,7 +106,7 @@ export class RecordedClients {
   async #keep(url: string): Promise<boolean> {
     const value = this.#nextValue()
     const key = `${sharedKey(this.#values % SHARED_KEYS)}-${value}`
-    const outcome = await this.#ask(url, key, { method: 'PUT', body: value })
+    const outcome = await this.#sendRequest(url, key, { method: 'PUT', body: value })
     if (outcome.kind === 'done') {
       this.kept.set(key, value)
       this.#acknowledgedWrites++
@@ -120,7 +120,7 @@ export class RecordedClients {
     const kind = oneOf(['put', 'put', 'put', 'delete', 'get', 'get'] as const)
     const value = kind === 'put' ? this.#nextValue() : null
     const invokedAt = performance.now()
-    const outcome = await this.#ask(url, key, { method: METHODS[kind], ...(value !== null && { body: value }) })
+    const outcome = await this.#sendRequest(url, key, { method: METHODS[kind], ...(value !== null && { body: value }) })
     if (outcome.kind === 'nothing') return true
     if (outcome.kind === 'unknown') {
       if (kind === 'get') return true
@@ -134,7 +134,7 @@ export class RecordedClients {
     return true
   }
 
-  async #ask(url: string, key: string, sending: { method: string; body?: string }): Promise<Outcome> {
+  async #sendRequest(url: string, key: string, sending: { method: string; body?: string }): Promise<Outcome> {
     let answer: Answer
     const invokedAt = performance.now()
     try {

@@ -121,7 +121,7 @@ export function restoreBackup(
   })
 }
 
-interface Chosen {
+interface ChosenBackup {
   readonly backup: Backup
   readonly manifest: Manifest
   readonly part: KeyspacePart
@@ -139,7 +139,7 @@ type Pages<T> = AsyncIterable<readonly T[]> | Iterable<readonly T[]>
 
 /** The entries at the chosen version: those of the chunks, and the log's last changes over them. */
 class RestoreSource {
-  readonly chosen: Chosen
+  readonly chosen: ChosenBackup
   /** They cover the part, in order. */
   readonly chunkSpans: readonly ChunkSpan[]
   /** Maps a key or a bound of the backup to the target. */
@@ -147,7 +147,7 @@ class RestoreSource {
   readonly #job: BackupJobContext
   #changes: ScratchMap | undefined
 
-  constructor(job: BackupJobContext, chosen: Chosen, toKeyspace: string | undefined) {
+  constructor(job: BackupJobContext, chosen: ChosenBackup, toKeyspace: string | undefined) {
     const { manifest, part } = chosen
     this.#job = job
     this.chosen = chosen

@@ -7,7 +7,7 @@ import { LeaseRenewer } from './lease.js'
 import { SESSION_KEYS_MAX } from './limits.js'
 import { holderOf, type LockEntry, lockHeld, tooManyWaiters } from './lock-entry.js'
 import { LockLease } from './lock-lease.js'
-import { LockQueueWatcher, type Turn } from './lock-queue-watcher.js'
+import { LockQueueWatcher, type LockWaitOutcome } from './lock-queue-watcher.js'
 
 /**
  * Bridges the gap until a process asks for the same lock again, without keeping unused watches for
@@ -128,7 +128,7 @@ export class LeaseSession {
     const endMs = store.clock.now() + waitMs
     let lease = this.#newLock(prefix, value)
     while (!signal.aborted) {
-      let turn: Turn
+      let turn: LockWaitOutcome
       try {
         await lease.enqueue()
         turn = await queues.awaitTurn(prefix, lease, endMs, signal)

@@ -20,7 +20,7 @@ export interface OwnEntry extends Pick<LockEntry, 'key' | 'token' | 'until'> {
   readonly hasEnded?: boolean
 }
 
-export type Turn =
+export type LockWaitOutcome =
   | { readonly kind: 'first' }
   /** The own entry has ended or was broken. */
   | { readonly kind: 'gone' }
@@ -63,7 +63,7 @@ export class LockQueueWatcher {
    * Waits until an entry is the first of its queue, or until `endMs`. Later entries have higher
    * tokens, so it then stays first until it ends.
    */
-  async awaitTurn(prefix: Key, own: OwnEntry, endMs: number, signal: AbortSignal): Promise<Turn> {
+  async awaitTurn(prefix: Key, own: OwnEntry, endMs: number, signal: AbortSignal): Promise<LockWaitOutcome> {
     const wait = { own, endMs, signal }
     const hasTime = (): boolean => this.#store.clock.now() < endMs && !signal.aborted
     let turn = this.#views.has(prefix) && hasTime() ? await this.#awaitFirst(prefix, wait, WAITERS_MAX + 1) : undefined
@@ -118,9 +118,9 @@ export class LockQueueWatcher {
   }
 
   /** Returns undefined if a scan must decide. */
-  #awaitFirst(prefix: Key, wait: Wait, sizeMax = Number.POSITIVE_INFINITY): Promise<Turn | undefined> {
+  #awaitFirst(prefix: Key, wait: Wait, sizeMax = Number.POSITIVE_INFINITY): Promise<LockWaitOutcome | undefined> {
     const { own } = wait
-    return this.#withView(prefix, prefixEnd(prefix)!, async (view): Promise<Turn | undefined> => {
+    return this.#withView(prefix, prefixEnd(prefix)!, async (view): Promise<LockWaitOutcome | undefined> => {
       const isDecided = (): boolean =>
         view.version >= own.token &&
         (isSame(view.first, own) || !isSame(view.entries.get(own.key), own) || view.entries.size > sizeMax)

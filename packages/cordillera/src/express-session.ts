@@ -16,7 +16,7 @@ export class SessionStore extends Store {
   readonly #level: () => Sublevel
   readonly #byDefault: TimeToLive
   /** Keeps a `set` that the application did not wait for from undoing a later logout. */
-  readonly #order = new PerKeyWriteQueue()
+  readonly #writeQueue = new PerKeyWriteQueue()
 
   constructor(db: AnyLevel, options: SessionStoreOptions = {}) {
     super()
@@ -26,13 +26,13 @@ export class SessionStore extends Store {
 
   /** Passes null for a session that is absent or has expired. */
   get(id: string, done: Callback<SessionData | null>): void {
-    call(done, async () => JSON.parse((await this.#order.read(id, () => this.#level().get(id))) ?? 'null'))
+    call(done, async () => JSON.parse((await this.#writeQueue.read(id, () => this.#level().get(id))) ?? 'null'))
   }
 
   set(id: string, session: SessionData, done?: Callback): void {
     call(done, () => {
       const [value, expiry] = [JSON.stringify(session), this.#expiryOf(session)]
-      return this.#order.write(id, () => this.#level().put(id, value, expiry))
+      return this.#writeQueue.write(id, () => this.#level().put(id, value, expiry))
     })
   }
 
@@ -52,7 +52,7 @@ export class SessionStore extends Store {
   }
 
   destroy(id: string, done?: Callback): void {
-    call(done, () => this.#order.write(id, () => this.#level().del(id)))
+    call(done, () => this.#writeQueue.write(id, () => this.#level().del(id)))
   }
 
   override all(done: Callback<Record<string, SessionData>>): void {
@@ -67,7 +67,7 @@ export class SessionStore extends Store {
   }
 
   override clear(done?: Callback): void {
-    call(done, () => this.#order.clear(() => this.#level().clear()))
+    call(done, () => this.#writeQueue.clear(() => this.#level().clear()))
   }
 
   #expiryOf({ cookie }: SessionData): TimeToLive {

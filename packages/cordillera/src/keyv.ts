@@ -15,7 +15,7 @@ export class KeyvCordillera extends EventEmitter {
   /** Keyv sets this. `clear` and `iterator` cover only this namespace. */
   namespace: string | undefined = undefined
   readonly #level: () => Sublevel
-  readonly #order = new PerKeyWriteQueue()
+  readonly #writeQueue = new PerKeyWriteQueue()
   #isKeyv6 = false
 
   constructor(db: AnyLevel, options: AdapterOptions = {}) {
@@ -34,7 +34,7 @@ export class KeyvCordillera extends EventEmitter {
   }
 
   async get(key: string): Promise<any> {
-    return this.#order.read(this.#prefix + key, (stored) => this.#level().get(stored))
+    return this.#writeQueue.read(this.#prefix + key, (stored) => this.#level().get(stored))
   }
 
   async getMany(keys: string[]): Promise<any[]> {
@@ -42,7 +42,7 @@ export class KeyvCordillera extends EventEmitter {
   }
 
   async has(key: string): Promise<boolean> {
-    return this.#order.read(this.#prefix + key, (stored) => this.#level().has(stored))
+    return this.#writeQueue.read(this.#prefix + key, (stored) => this.#level().has(stored))
   }
 
   // Keyv 6 sets `namespace` only if the store has `hasMany`, `setMany` and `deleteMany`.
@@ -54,7 +54,7 @@ export class KeyvCordillera extends EventEmitter {
   async set(key: string, value: string, ttl?: number): Promise<boolean> {
     if (typeof value !== 'string') throw badRequest("the store takes only strings; leave Keyv's serialization on")
     const expiry = typeof ttl === 'number' && ttl < 0 ? EXPIRED : ttlOf(ttl)
-    await this.#order.write(this.#prefix + key, (stored) => this.#level().put(stored, value, expiry))
+    await this.#writeQueue.write(this.#prefix + key, (stored) => this.#level().put(stored, value, expiry))
     return true
   }
 
@@ -65,7 +65,7 @@ export class KeyvCordillera extends EventEmitter {
 
   /** Resolves to true if the key existed. Of concurrent calls for one entry, only one does. */
   async delete(key: string): Promise<boolean> {
-    return this.#order.alone(this.#prefix + key, async (stored) => {
+    return this.#writeQueue.alone(this.#prefix + key, async (stored) => {
       const entry = await this.#level().getEntry(stored)
       if (entry === undefined) return false
       try {
@@ -87,7 +87,7 @@ export class KeyvCordillera extends EventEmitter {
 
   async clear(): Promise<void> {
     const prefix = this.#prefix
-    await this.#order.clear(() => this.#level().clear({ prefix }))
+    await this.#writeQueue.clear(() => this.#level().clear({ prefix }))
   }
 
   /** Yields `[key, value]` in the order of the keys. */

@@ -17,10 +17,10 @@ function firstNode(up: readonly number[], unhealthy: readonly number[] = []) {
     campaignLimiter: { add: ({ descriptor }: (typeof all)[number]) => campaigns.add(descriptor.rangeId) },
   } as unknown as MultiRaftHost
   const links = { isUp: (node: number) => up.includes(node) } as ReplicaLinks
-  const placement = new StartupCampaigner({ nodeId: 1, replicas, links, clock })
-  placement.onNodeUp()
+  const campaigner = new StartupCampaigner({ nodeId: 1, replicas, links, clock })
+  campaigner.onNodeUp()
   const passSecond = async (): Promise<void> => {
-    clock.after(1_000, () => placement.onSecond())
+    clock.after(1_000, () => campaigner.onSecond())
     await clock.next()
   }
   return { campaigns, passSecond }

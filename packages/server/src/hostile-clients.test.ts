@@ -2,9 +2,9 @@ import { Buffer } from 'node:buffer'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import type { IncomingMessage } from 'node:http'
 import { afterEach, expect, it, vi } from 'vitest'
-import { RawConnection, type Served, serveFake, testClock } from './testing/http-client.js'
+import { RawConnection, serveFake, type TestServer, testClock } from './testing/http-client.js'
 
-let served: Served
+let served: TestServer
 const connections: RawConnection[] = []
 afterEach(async () => {
   for (const connection of connections.splice(0)) connection.destroy()
@@ -121,7 +121,7 @@ it('a batch operation with too many members is refused before it is parsed', asy
   expect(answer.json()).toMatchObject({ status: 400, detail: 'an operation has too many members' })
 })
 
-it.each(['application/json', 'application/x-ndjson'])('a scan escapes a large value in pieces: %s', async (accept) => {
+it.each(['application/json', 'application/x-ndjson'])('a scan escapes a large value in chunks: %s', async (accept) => {
   served = await serveFake()
   const value = '\0'.repeat(200_000) + '"😀'.repeat(20_000)
   served.node.data.set('default\0a', { version: 1, value: Buffer.from(value) })
@@ -130,5 +130,5 @@ it.each(['application/json', 'application/x-ndjson'])('a scan escapes a large va
   const { received } = await send(head('GET /v1/kv', `Accept: ${accept}`))
     .end()
     .until(({ closed }) => closed)
-  expect(Math.max(...received.split('\r\n').map((piece) => piece.length))).toBeLessThan(256 * 1024)
+  expect(Math.max(...received.split('\r\n').map((chunk) => chunk.length))).toBeLessThan(256 * 1024)
 })

@@ -3,9 +3,9 @@ import { getDefaultHighWaterMark, setDefaultHighWaterMark } from 'node:stream'
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { AcceptStarvationGuard } from './connections/accept-starvation-guard.js'
 import { TimeSlicer } from './load/time-slicer.js'
-import { RawConnection, type Served, serveFake } from './testing/http-client.js'
+import { RawConnection, serveFake, type TestServer } from './testing/http-client.js'
 
-let served: Served
+let served: TestServer
 const connections: RawConnection[] = []
 afterEach(async () => {
   for (const connection of connections.splice(0)) connection.destroy()

@@ -76,7 +76,7 @@ export class MaliciousClients {
     return lines.map((line): Target => {
       const { name, request } = JSON.parse(line)
       const weight = request.type === 'null' || name === 'compact' ? 1 : request.type === 'object' ? 16 : 4
-      return { name: `call ${name}`, weight, send: (values) => this.#ask(values, name, request) }
+      return { name: `call ${name}`, weight, send: (values) => this.#callRpc(values, name, request) }
     })
   }
 
@@ -90,7 +90,7 @@ export class MaliciousClients {
   }
 
   /** Asks all nodes, because most calls do their work only on a leader. */
-  async #ask(values: ExtremeValueGenerator, name: string, schema: CallSchema): Promise<Sent> {
+  async #callRpc(values: ExtremeValueGenerator, name: string, schema: CallSchema): Promise<Sent> {
     const { links } = name === 'log-in' ? this.spare : values.pick([this.admin, this.user])
     const request = newBody(values, schema, name)
     const asked = NODE_IDS.filter((to) => links.isUp(to)).map((to) =>

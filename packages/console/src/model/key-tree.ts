@@ -75,10 +75,10 @@ export interface LockQueueEntry {
 /** Reads a place in the queue of a lock. Returns undefined for anything else. */
 export function tryReadLock(key: Bytes, value: Bytes, version: string): LockQueueEntry | undefined {
   const [keyspace, name, id] = key.split('\x00')
-  const [header, ttlMs, ticket, broken] = LOCK_HEADER.exec(value) ?? []
+  const [header, ttlMs, storedToken, broken] = LOCK_HEADER.exec(value) ?? []
   if (keyspace === undefined || name === undefined || id === undefined || header === undefined) return undefined
-  // A new entry stores the ticket 0, which stands for its own version.
-  const token = ticket === '0' ? version : ticket
+  // A new entry stores the token 0, which stands for its own version.
+  const token = storedToken === '0' ? version : storedToken
   return {
     keyspace,
     name,

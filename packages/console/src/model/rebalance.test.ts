@@ -49,10 +49,10 @@ test('nodes are grouped by zone, or else by their outermost tier, but never by h
 })
 
 test('bars share one scale, and show what stays, what leaves and what arrives', () => {
-  const [giver, taker] = [nodeOf(1, { bytes: 400 }, { bytes: 300 }), nodeOf(2, { bytes: 0 }, { bytes: 100 })]
-  const scales = scalesOf([giver, taker])
+  const [giver, receiver] = [nodeOf(1, { bytes: 400 }, { bytes: 300 }), nodeOf(2, { bytes: 0 }, { bytes: 100 })]
+  const scales = scalesOf([giver, receiver])
   expect(barOf(giver, 'bytes', scales)).toEqual({ kept: 0.75, changed: 0.25, direction: 'leaving', target: 0.75 })
-  expect(barOf(taker, 'bytes', scales)).toEqual({ kept: 0, changed: 0.25, direction: 'arriving', target: 0.25 })
+  expect(barOf(receiver, 'bytes', scales)).toEqual({ kept: 0, changed: 0.25, direction: 'arriving', target: 0.25 })
   expect(barOf(giver, 'load', scales)?.kept).toBeCloseTo(2 / 3)
   expect(changeOf(giver, 'bytes')).toEqual({ now: '400', target: '300 B' })
   expect(changeOf(nodeOf(3, { bytes: 0 }, { bytes: 2048 }), 'bytes')).toEqual({ now: '0 B', target: '2 KiB' })

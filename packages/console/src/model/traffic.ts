@@ -16,13 +16,13 @@ export const MARKS = [
   { kind: 'transfer-leader', symbol: '●', label: 'Leader moved' },
 ] as const satisfies readonly { kind: OperatorInfo['kind']; symbol: string; label: string }[]
 
-export interface Mark {
+export interface ChartMarker {
   readonly timeMs: number
   readonly symbol: string
 }
 
 /** Marks the start of each change that is running or done. */
-export function marksOf(operators: readonly Pick<OperatorInfo, 'kind' | 'state' | 'startedAt'>[]): Mark[] {
+export function marksOf(operators: readonly Pick<OperatorInfo, 'kind' | 'state' | 'startedAt'>[]): ChartMarker[] {
   return operators.flatMap(({ kind, state, startedAt }) => {
     const mark = MARKS.find((one) => one.kind === kind)
     return mark && (state === 'running' || state === 'done')
@@ -32,9 +32,9 @@ export function marksOf(operators: readonly Pick<OperatorInfo, 'kind' | 'state' 
 }
 
 /** Leaves out each mark that is within `gapMs` of a rarer or an earlier one, so that none overlap. */
-export function thinMarks(marks: readonly Mark[], gapMs: number): Mark[] {
-  const rank = ({ symbol }: Mark): number => MARKS.findIndex((mark) => mark.symbol === symbol)
-  const kept: Mark[] = []
+export function thinMarks(marks: readonly ChartMarker[], gapMs: number): ChartMarker[] {
+  const rank = ({ symbol }: ChartMarker): number => MARKS.findIndex((mark) => mark.symbol === symbol)
+  const kept: ChartMarker[] = []
   for (const mark of marks.toSorted((a, b) => rank(a) - rank(b) || a.timeMs - b.timeMs))
     if (kept.every(({ timeMs }) => Math.abs(timeMs - mark.timeMs) >= gapMs)) kept.push(mark)
   return kept

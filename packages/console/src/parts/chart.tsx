@@ -4,7 +4,7 @@ import { colorsOf, isDark, useWidth } from '../data/browser.js'
 import { formatBytes, formatClock, formatPercent, formatRate } from '../model/format.js'
 import type { SeriesValues } from '../model/series.js'
 import { timeTicks } from '../model/time-axis.js'
-import { type Mark, thinMarks } from '../model/traffic.js'
+import { type ChartMarker, thinMarks } from '../model/traffic.js'
 import { Card } from './basics.js'
 
 interface ChartProps {
@@ -13,7 +13,7 @@ interface ChartProps {
   /** At most three: solid, dashed and dotted, so that colour is not the only difference. */
   readonly lines: readonly { readonly label: string; readonly values: SeriesValues }[]
   format(value: number | null | undefined): string
-  readonly marks?: readonly Mark[]
+  readonly marks?: readonly ChartMarker[]
 }
 
 const HEIGHT = 170
@@ -67,7 +67,7 @@ export function Chart({ title, timesMs, lines, format, marks }: ChartProps) {
   )
 }
 
-function drawMarks(plot: uPlot, marks: readonly Mark[]): void {
+function drawMarks(plot: uPlot, marks: readonly ChartMarker[]): void {
   const { ctx, bbox } = plot
   const msAt = (x: number): number => 1_000 * plot.posToVal(x, 'x')
   const font = `${MARK_SIZE * devicePixelRatio}px sans-serif`

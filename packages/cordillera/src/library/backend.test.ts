@@ -71,7 +71,7 @@ it('a member does not count the unread page of a closed iterator as a failed req
   }
 })
 
-it('a transaction spends none of its time for retries in a full limiter', async () => {
+it('a transaction spends none of its time for retries while it waits for the limiter', async () => {
   const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
   const backend = await startStandaloneNode(path)
   const store = new RouterBackedStore(backend, backend.stop)

@@ -24,7 +24,7 @@ import { bytesOf, CONCURRENT_READS, readEach } from './call-memory.js'
 import { checkRange, checkTxn } from './check-request.js'
 import { takesLock, tryDirectWrite } from './direct-write.js'
 import { KeyCountCache } from './key-count-cache.js'
-import { type HeldSource, type ListResponse, measureList } from './large-list.js'
+import { type ListResponse, measureList, type SnapshotRangeSource } from './large-list.js'
 import { type RangeSource, readRange } from './read-range.js'
 import { type ReadSet, TxnAttempt, type TxnAttemptDeps } from './txn-attempt.js'
 
@@ -58,7 +58,7 @@ export class KvService {
   }
 
   /** Gives up on a large list, and returns a source that holds its revision. */
-  async #range(request: RangeRequest, call: Call, count: CountBytes): Promise<RangeResponse | HeldSource> {
+  async #range(request: RangeRequest, call: Call, count: CountBytes): Promise<RangeResponse | SnapshotRangeSource> {
     const { deadlineMs, listBytesMax = Number.POSITIVE_INFINITY } = call
     if (!this.#retention.hasBegun) await this.#retention.begin(deadlineMs)
     return this.#backend.read(0, deadlineMs, async (now) => {

@@ -14,10 +14,10 @@ type SendPage = (kvs: KeyValue[], restBytes: number) => Promise<void>
 /** A large list has no `kvs`. The caller must call `sendPages` once instead. See decision 0006. */
 export type ListResponse = RangeResponse & { sendPages?(sendPage: SendPage): Promise<void> }
 /** `close` releases the snapshot of the source. `revision` is for the header. */
-export type HeldSource = RangeSource & { readonly revision: Version; close(): void }
+export type SnapshotRangeSource = RangeSource & { readonly revision: Version; close(): void }
 
 /** Reads a list only for its size. The call keeps the memory for the largest page until it ends. */
-export async function measureList(request: RangeRequest, source: HeldSource, call: Call, count: CountBytes) {
+export async function measureList(request: RangeRequest, source: SnapshotRangeSource, call: Call, count: CountBytes) {
   const read = (from: RangeSource, onPage: OnPage) => readRange(request, from, () => {}, source.revision, onPage)
   let restBytes = 0
   let reserved = RESERVED_BYTES

@@ -315,7 +315,7 @@ describe('a bootstrap node that needs evidence', () => {
     expect(process.error).toBeUndefined()
   })
 
-  it('bootstraps a cluster once an empty node asks, if all known addresses belong to empty nodes', async () => {
+  it('creates a cluster once an empty node asks, if all known addresses belong to empty nodes', async () => {
     const world = new BootstrapSimulation({ seed: 1, machines: 3 })
     const [bootstrapNode, second, third] = world.machines as [
       SimulatedBootstrapMachine,

@@ -8,8 +8,8 @@ type Sample = Infer<typeof sampleSchema>
 
 const isBusy = ({ rates }: Sample): boolean => rates.some((rate) => rate > 0)
 
-const KEEP_COPY = defineRpc({ name: 'keep-traffic', request: sampleSchema, reply: schema.nothing })
-const COPIES = defineRpc({ name: 'traffic-copies', request: v.null(), reply: v.array(copySchema) })
+const CACHE_TRAFFIC = defineRpc({ name: 'cache-traffic', request: sampleSchema, reply: schema.nothing })
+const CACHED_TRAFFIC = defineRpc({ name: 'cached-traffic', request: v.null(), reply: v.array(copySchema) })
 
 /**
  * Keeps copies of the other nodes' traffic samples, so that the past does not change when a node
@@ -26,12 +26,12 @@ export class PeerTrafficCache {
     this.#stepMs = stepMs
     this.#keptMs = keptMs
     this.#rpc = rpc
-    rpc.handle(KEEP_COPY, (sample, from) => {
+    rpc.handle(CACHE_TRAFFIC, (sample, from) => {
       const samples = this.#byNode.get(from) ?? []
       if (samples.push(sample) > keptMs / stepMs) samples.shift()
       this.#byNode.set(from, samples)
     })
-    rpc.handle(COPIES, () =>
+    rpc.handle(CACHED_TRAFFIC, () =>
       [...this.#byNode].flatMap(([nodeId, samples]) => samples.map((sample) => ({ nodeId, sample }))),
     )
   }
@@ -42,7 +42,7 @@ export class PeerTrafficCache {
       if (samples.at(-1)!.timeMs < sample.timeMs - this.#keptMs) this.#byNode.delete(node)
     if (!isBusy(sample) && !this.#wasBusy) return
     this.#wasBusy = isBusy(sample)
-    for (const node of nodes) if (node !== this.#rpc.self) void this.#rpc.tryCall(node, KEEP_COPY, sample)
+    for (const node of nodes) if (node !== this.#rpc.self) void this.#rpc.tryCall(node, CACHE_TRAFFIC, sample)
   }
 
   /**
@@ -57,7 +57,7 @@ export class PeerTrafficCache {
     // Nodes drop their oldest sample at different moments, and that is not worth a large reply.
     const lacksPast = (startsMs[nodes.indexOf(self)] ?? Infinity) > oldestMs + this.#stepMs
     const cachingNodes = lacksPast ? [self, nodes[startsMs.indexOf(oldestMs)]!] : [self]
-    const copies = await Promise.all(cachingNodes.map((node) => this.#rpc.tryCall(node, COPIES, null)))
+    const copies = await Promise.all(cachingNodes.map((node) => this.#rpc.tryCall(node, CACHED_TRAFFIC, null)))
     const originals = nodes.map((nodeId, i) => replies[i]?.map((sample) => ({ nodeId, sample })))
     const all = [...copies, ...originals].flatMap((list) => list ?? [])
     const unique = new Map(all.map(({ nodeId, sample }) => [`${nodeId} ${sample.timeMs}`, sample]))

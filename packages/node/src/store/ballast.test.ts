@@ -8,7 +8,7 @@ const MIB = 1 << 20
 
 let seed = 0
 
-class World {
+class BallastFixture {
   readonly clock = new ManualClock()
   readonly disk = new MemoryDisk({ clock: this.clock, capacityBytes: 100 * MIB })
   readonly storeMonitor = { freeBytes: 0, isShort: false, isRoomWanted: false, isLogBlocked: false }
@@ -35,7 +35,7 @@ class World {
 }
 
 it('grows to what a compaction needs, and only while there is plenty of room', async () => {
-  const w = new World()
+  const w = new BallastFixture()
   expect(await w.measure('ample')).toBe(4)
   expect(await w.measure('ample', 10)).toBe(8)
   expect(await w.measure('short', 10)).toBe(8)
@@ -46,7 +46,7 @@ it('grows to what a compaction needs, and only while there is plenty of room', a
 
 it('consists of blocks that neither compress nor repeat, even in another store', async () => {
   const blocks: Buffer[] = []
-  for (const w of [new World(), new World()]) {
+  for (const w of [new BallastFixture(), new BallastFixture()]) {
     w.state.compactionBytes = MIB / 2
     await w.measure('ample', 3)
     const file = await w.clock.run(w.disk.open('reserved-space', { create: false }))
@@ -59,26 +59,26 @@ it('consists of blocks that neither compress nor repeat, even in another store',
 })
 
 it('gives its space to a log that waits for some', async () => {
-  const w = new World()
+  const w = new BallastFixture()
   expect(await w.measure('ample', 10)).toBe(8)
   w.storeMonitor.isLogBlocked = true
   expect(await w.measure('short')).toBe(0)
 })
 
 it('takes at most a sixteenth of a small volume', async () => {
-  const w = new World()
+  const w = new BallastFixture()
   w.volumeBytes = 80 * MIB
   expect(await w.measure('ample', 30)).toBe(5)
 })
 
 it('stays small for a small database', async () => {
-  const w = new World()
+  const w = new BallastFixture()
   w.state.compactionBytes = 0.6 * MIB
   expect(await w.measure('ample', 10)).toBe(0.75)
 })
 
 it('is removed when deletes need the room, and returns later', async () => {
-  const w = new World()
+  const w = new BallastFixture()
   await w.measure('ample', 10)
   w.disk.capacityBytes = w.disk.usedBytes + 6 * MIB
   expect(await w.measure('short')).toBe(8)
@@ -89,7 +89,7 @@ it('is removed when deletes need the room, and returns later', async () => {
 })
 
 it('shrinks to what a much smaller database needs', async () => {
-  const w = new World()
+  const w = new BallastFixture()
   await w.measure('ample', 10)
   w.state.compactionBytes = 3 * MIB
   expect(await w.measure('ample', 3)).toBe(8)
@@ -98,21 +98,21 @@ it('shrinks to what a much smaller database needs', async () => {
 })
 
 it('is removed if the database has shrunk and room is short', async () => {
-  const w = new World()
+  const w = new BallastFixture()
   await w.measure('ample', 10)
   w.state.compactionBytes = 1 * MIB
   expect(await w.measure('short')).toBe(0)
 })
 
 it('retries after a failed write', async () => {
-  const w = new World()
+  const w = new BallastFixture()
   w.disk.fail({ operation: 'write', code: 'ENOSPC' })
   expect(await w.measure('ample')).toBe(0)
   expect(await w.measure('ample')).toBe(4)
 })
 
 it('is removed before the store opens only if the disk is full', async () => {
-  const w = new World()
+  const w = new BallastFixture()
   await w.measure('ample', 10)
   await w.clock.run(makeRoomToOpen(w.disk))
   expect(w.disk.usedBytes).toBe(8 * MIB)

@@ -35,7 +35,7 @@ export async function repairState(
       [systemKey('next', 'operator'), 1],
       [systemKey('next', 'node'), 2],
     ])
-    // A replica whose log was never compacted can replay it from the bootstrap, splits included.
+    // A replica whose log was never compacted can replay it from the start, splits included.
     // Those replicas come first, because `repairEngine` skips later ones that overlap.
     const initial =
       identity?.phase === 'founded' ? initialReplicasOn(identity.nodeId, identity.document.descriptors) : []

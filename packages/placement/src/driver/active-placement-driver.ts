@@ -14,7 +14,7 @@ import type { Descriptor, Span } from '@cordillera/ranges'
 import type { MultiRaftHost } from '@cordillera/replicas'
 import type { IdAllocator, Router, SystemTable } from '@cordillera/router'
 import type { RpcEndpoint } from '@cordillera/rpc'
-import { HeartbeatCache, type IndexedRange } from '../heartbeats/heartbeat-cache.js'
+import { type CachedRange, HeartbeatCache } from '../heartbeats/heartbeat-cache.js'
 import type { Heartbeat, HeartbeatAnswer } from '../heartbeats/heartbeat-rpc.js'
 import { DrainDecommissionRunner } from '../operators/drain-decommission-runner.js'
 import {
@@ -74,7 +74,7 @@ export interface PlacementDriverDeps {
 }
 
 /** Hears of each operator on a range that succeeds. */
-export type OnOperatorDone = (record: OperatorRecord, range: IndexedRange) => void
+export type OnOperatorDone = (record: OperatorRecord, range: CachedRange) => void
 
 /**
  * The pause before a new driver tries again to read the stored operators. It decides nothing until
@@ -309,7 +309,7 @@ export class ActivePlacementDriver {
   }
 
   /** The ranges as their leaders last reported them, without building the cluster state. */
-  reportedRanges(): Iterable<IndexedRange> {
+  reportedRanges(): Iterable<CachedRange> {
     return this.#index.reported()
   }
 

@@ -46,8 +46,8 @@ function startDriver({ isStandalone = false } = {}): {
   const rows: TableRow[] = []
   const counts = { states: 0, lookups: 0 }
   const store = { isHealthy: true }
-  // Only the first range is not in `initialDescriptors`, so each cluster state looks up exactly
-  // one pin.
+  // Only the first range is not in `initialDescriptors`, so each build of the state looks up
+  // exactly one pin.
   const has = vi.spyOn(PinnedSplitKeys.prototype, 'has').mockImplementation(() => ++counts.states > 0)
   onTestFinished(() => has.mockRestore())
   const driver = new PlacementDriver({
@@ -134,7 +134,7 @@ it('reports pause between their walks over the ranges, and callers share a bottl
   driver.onHeartbeat(1, { incarnation: 1, sequence: 4, isFull: true, ranges, ...figures })
   const state = driver.active.clusterState({ hasRanges: false })
   const nodes = state.nodes.map((node) => ({ ...node, bottlenecks: ['cpu' as const] }))
-  // Every projection calls this once. Each cluster state or projection of all ranges takes 10 ms.
+  // Every projection calls this once. Building the state or a projection of all ranges takes 10 ms.
   const projections = vi.spyOn(slowDisks, 'findOverworked')
   onTestFinished(() => projections.mockRestore())
   const walks = () => counts.states + projections.mock.calls.filter(([one]) => one.ranges.length > 1).length

@@ -7,7 +7,7 @@ import { activityOf, addRates, IDLE, NO_RATES, scaleRates } from '../rules/resou
 import type { Heartbeat, RangeReport } from './heartbeat-rpc.js'
 import { SplitMergeLoadEstimator } from './split-merge-load-estimator.js'
 
-export interface IndexedRange extends Omit<RangeReport, 'unchangedMs'> {
+export interface CachedRange extends Omit<RangeReport, 'unchangedMs'> {
   readonly leader: NodeId
   readonly lastChangedMs: number
 }
@@ -24,7 +24,7 @@ const UNKNOWN_LOAD = { isLoadKnown: false, loadMaxPerSec: 0, ...NO_RATES }
  */
 export class HeartbeatCache {
   readonly #order = new RangeDescriptorCache()
-  readonly #ranges = new Map<RangeId, IndexedRange>()
+  readonly #ranges = new Map<RangeId, CachedRange>()
   readonly #heartbeats = new Map<NodeId, Omit<Heartbeat, 'isFull' | 'ranges'> & { readonly atMs: number }>()
   readonly #inherited = new SplitMergeLoadEstimator()
   /** Replicas that were recently removed, oldest first. */
@@ -57,12 +57,12 @@ export class HeartbeatCache {
     return { utilization, bottlenecks, isGateway, disk, releasedBytes }
   }
 
-  get(rangeId: RangeId): IndexedRange | undefined {
+  get(rangeId: RangeId): CachedRange | undefined {
     return this.#ranges.get(rangeId)
   }
 
   /** In no order, but cheaper than {@link ranges}. */
-  reported(): Iterable<IndexedRange> {
+  reported(): Iterable<CachedRange> {
     return this.#ranges.values()
   }
 
@@ -70,7 +70,7 @@ export class HeartbeatCache {
    * All ranges in key order. An unknown load counts as the mean. Counting it as zero would draw
    * more leaderships to a node that has just received some.
    */
-  ranges(): IndexedRange[] {
+  ranges(): CachedRange[] {
     const ranges = Array.from(this.#order.all(), ({ rangeId }) => this.#ranges.get(rangeId)!)
     const known = ranges.filter(({ isLoadKnown }) => isLoadKnown)
     const busy = known.filter((range) => activityOf(range) > 0)
@@ -78,7 +78,7 @@ export class HeartbeatCache {
     return ranges.map((range) => (range.isLoadKnown ? this.#withDrift(range) : { ...range, ...mean }))
   }
 
-  #withDrift(range: IndexedRange): IndexedRange {
+  #withDrift(range: CachedRange): CachedRange {
     const { loadDrift = 1 } = this.#heartbeats.get(range.leader) ?? {}
     if (loadDrift === 1 || activityOf(range) === 0) return range
     return { ...range, ...scaleRates(range, loadDrift) }
@@ -117,7 +117,7 @@ export class HeartbeatCache {
   }
 
   /** Returns the ranges that the descriptor replaces, or undefined if it is stale. */
-  #tryInsert(descriptor: Descriptor): IndexedRange[] | undefined {
+  #tryInsert(descriptor: Descriptor): CachedRange[] | undefined {
     const replaced = this.#order.tryLearn(descriptor)?.flatMap(({ rangeId }) => this.#ranges.get(rangeId) ?? [])
     for (const range of replaced ?? []) this.#ranges.delete(range.descriptor.rangeId)
     return replaced
@@ -159,7 +159,7 @@ export class HeartbeatCache {
   }
 }
 
-function isRepeated(known: IndexedRange, reported: IndexedRange): boolean {
+function isRepeated(known: CachedRange, reported: CachedRange): boolean {
   return (
     known.leader === reported.leader &&
     known.term === reported.term &&

@@ -49,7 +49,7 @@ it.each<[string, Second, string[]]>([
   expect(meter.bottlenecks).toEqual(bottlenecks)
 })
 
-it('a resource that is full for 25 seconds is no bottleneck yet', async () => {
+it('a resource that is full for 25 seconds is not yet a bottleneck', async () => {
   const { meter, pass } = startMeter()
   await pass(25, { cpu: 1 })
   await pass(25, { isLinkQueued: true, readBytes: 1e6 })

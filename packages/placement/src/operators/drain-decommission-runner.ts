@@ -1,5 +1,5 @@
 import { type Clock, CordilleraError, type NodeId, type RangeId, sleep } from '@cordillera/base'
-import type { HeartbeatCache, IndexedRange } from '../heartbeats/heartbeat-cache.js'
+import type { CachedRange, HeartbeatCache } from '../heartbeats/heartbeat-cache.js'
 import type { ClusterState, Membership } from '../rules/cluster-state.js'
 import { decideDecommission } from '../rules/decommission.js'
 import { drainObstacle } from '../rules/drain-obstacle.js'
@@ -82,7 +82,7 @@ export class DrainDecommissionRunner {
     return [nodeId, ...members.nodeIds().filter(isSibling)]
   }
 
-  #rangesLeft(kind: NodeTask['kind'], nodeId: NodeId): IndexedRange[] {
+  #rangesLeft(kind: NodeTask['kind'], nodeId: NodeId): CachedRange[] {
     const nodes = this.#nodesNamedBy(nodeId)
     return [...this.#deps.index.reported()].filter((range) => nodes.some((id) => isHeldOn(range, kind, id)))
   }
@@ -128,6 +128,6 @@ const MEMBERSHIPS = {
   recommission: 'member',
 } as const satisfies Record<NodeTask['kind'], Membership>
 
-function isHeldOn({ leader, descriptor }: IndexedRange, kind: NodeTask['kind'], nodeId: NodeId): boolean {
+function isHeldOn({ leader, descriptor }: CachedRange, kind: NodeTask['kind'], nodeId: NodeId): boolean {
   return kind === 'drain' ? leader === nodeId : descriptor.replicas.some((replica) => replica.nodeId === nodeId)
 }

@@ -45,7 +45,7 @@ interface Stored {
   version: Version
 }
 
-interface Running extends Stored {
+interface RunningOperator extends Stored {
   readonly ended: Deferred
   isCopying: boolean
 }
@@ -77,9 +77,9 @@ const BUG = { code: 'INTERNAL', detail: 'internal error; look for operator-faile
  */
 export class OperatorController {
   readonly #deps: OperatorControllerDeps
-  readonly #running = new Map<number, Running>()
+  readonly #running = new Map<number, RunningOperator>()
   /** A subject has several only if a deposed driver stored one late. */
-  readonly #bySubject = new Map<OperatorSubject, Running[]>()
+  readonly #bySubject = new Map<OperatorSubject, RunningOperator[]>()
   /** In the order of their ends, because a decommission can outlast many later operators. */
   #finished: OperatorRecord[] = []
   /** The rules need all that ended lately, however many. {@link recent} drops the others. */
@@ -269,7 +269,7 @@ export class OperatorController {
   }
 
   #run(record: OperatorRecord, version: Version): void {
-    const running: Running = { record, version, ended: new Deferred(), isCopying: false }
+    const running: RunningOperator = { record, version, ended: new Deferred(), isCopying: false }
     this.#running.set(record.operatorId, running)
     for (const subject of subjectsOf(record.task))
       this.#bySubject.set(subject, [...(this.#bySubject.get(subject) ?? []), running])
@@ -278,7 +278,7 @@ export class OperatorController {
     })
   }
 
-  async #perform(running: Running): Promise<void> {
+  async #perform(running: RunningOperator): Promise<void> {
     const { clock, actions, logger } = this.#deps
     const { task } = running.record
     // Progress is not stored, so each driver counts from its own start.
@@ -309,7 +309,7 @@ export class OperatorController {
     }
   }
 
-  async #giveUp(running: Running): Promise<void> {
+  async #giveUp(running: RunningOperator): Promise<void> {
     const { record } = running
     await this.#deps.actions.abandon(record.task).catch(ignoreCoded)
     if (record.isCancelled) return this.#end(running, { state: 'cancelled' })
@@ -318,7 +318,7 @@ export class OperatorController {
   }
 
   /** Retries until the final state is durable, and only then wakes the waiters. */
-  async #end(running: Running, end: Partial<OperatorRecord>): Promise<void> {
+  async #end(running: RunningOperator, end: Partial<OperatorRecord>): Promise<void> {
     const { clock, table, logger } = this.#deps
     const ended = { ...running.record, ...end, endedAtMs: clock.wallMs() }
     while (!this.#isClosed) {
@@ -353,7 +353,7 @@ export class OperatorController {
   /**
    * After a version mismatch: true for a concurrent cancellation, false if the operator has ended.
    */
-  async #isStoredAsRunning(running: Running): Promise<boolean> {
+  async #isStoredAsRunning(running: RunningOperator): Promise<boolean> {
     const row = await this.#deps.table.get(keyOf(running.record))
     if (row === undefined || tryReadOperator(row.value)?.state !== 'running') return false
     running.version = row.version

@@ -16,13 +16,13 @@ export const FORECAST_MS_MAX = 25_000
 export class RebalancePlanner {
   readonly #clock: Clock
   readonly #driver: PlacementDriver
-  readonly #dueSplits: PendingSplitFinder
+  readonly #pendingSplits: PendingSplitFinder
   #isBusy = false
 
   constructor(clock: Clock, driver: PlacementDriver) {
     this.#clock = clock
     this.#driver = driver
-    this.#dueSplits = new PendingSplitFinder(clock)
+    this.#pendingSplits = new PendingSplitFinder(clock)
   }
 
   /** True while a forecast runs. */
@@ -63,7 +63,7 @@ export class RebalancePlanner {
     const { settings } = change.state
     const now = new ProjectedCluster({ ...change.state, underWay: [] })
     yield
-    const splits = { bySize: this.#dueSplits.bySize(present), forLoad: this.#dueSplits.forLoad(change.state) }
+    const splits = { bySize: this.#pendingSplits.bySize(present), forLoad: this.#pendingSplits.forLoad(change.state) }
     yield
 
     const forecast = new RebalanceForecast(purpose === 'status' ? withoutDownTargets(present, newcomer) : change.state)

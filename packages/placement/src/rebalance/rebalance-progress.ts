@@ -1,6 +1,6 @@
 import type { RebalancePlan, RebalanceStatus } from '@cordillera/api'
 import type { Clock } from '@cordillera/base'
-import type { IndexedRange } from '../heartbeats/heartbeat-cache.js'
+import type { CachedRange } from '../heartbeats/heartbeat-cache.js'
 import type { OperatorTask } from '../operators/operator.js'
 import { copiedBytes } from '../rules/cluster-state.js'
 
@@ -37,7 +37,7 @@ export class RebalanceProgress {
   }
 
   /** Hears of each operator that succeeds. `left` is the work that the latest status found. */
-  onDone(task: OperatorTask, range: IndexedRange, left: RebalancePlan | undefined): void {
+  onDone(task: OperatorTask, range: CachedRange, left: RebalancePlan | undefined): void {
     const isMove = task.kind === 'change-replicas'
     // Splits, and leaders that follow the load, must not hide that no replica moves.
     if (isMove || left === undefined || !needsMoves(left)) this.#progressAtMs = this.#clock.now()

@@ -333,7 +333,7 @@ it('a forecast lets other work run, refuses a second one, and ends with its driv
   expect((await clock.run(plan)).isComplete).toBe(false)
 })
 
-/** Lets each cluster state or projection of ranges take 10 ms, and counts those in each turn. */
+/** Makes building a cluster state or projection take 10 ms, and counts the builds in each turn. */
 function countWalks({ clock, driver }: ReturnType<typeof setUp>): number[] {
   const turns = [0]
   const [now, after, clusterState] = [clock.now.bind(clock), clock.after.bind(clock), driver.clusterState]
@@ -360,7 +360,7 @@ function countWalks({ clock, driver }: ReturnType<typeof setUp>): number[] {
   return turns
 }
 
-it('a plan lets other work run after each cluster state or projection', async () => {
+it('a plan lets other work run after it builds each cluster state or projection', async () => {
   const parts = withBusyRange()
   parts.cluster.saturate()
   const turns = countWalks(parts)

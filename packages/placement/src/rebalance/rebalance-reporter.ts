@@ -41,7 +41,7 @@ export class RebalanceReporter {
   readonly #planner: RebalancePlanner
   readonly #forecasts: RebalanceForecastCache
   readonly #progress: RebalanceProgress
-  readonly #copies: SnapshotProgressLookup
+  readonly #snapshotProgress: SnapshotProgressLookup
   #sample: RebalanceSample | undefined
   #nextSampleAtMs = 0
 
@@ -51,7 +51,7 @@ export class RebalanceReporter {
     this.#planner = new RebalancePlanner(clock, driver)
     this.#forecasts = new RebalanceForecastCache(clock, driver, this.#planner)
     this.#progress = new RebalanceProgress(clock)
-    this.#copies = new SnapshotProgressLookup(deps)
+    this.#snapshotProgress = new SnapshotProgressLookup(deps)
     rpc.handle(STATUS, () => this.#answerStatus())
     rpc.handle(PLAN, (request) => awaitCommandsReported(clock, driver).then(() => this.#planner.plan(request)))
     rpc.handle(CHECK, (request) => awaitCommandsReported(clock, driver).then(() => this.#answerCheck(request)))
@@ -97,7 +97,10 @@ export class RebalanceReporter {
     const { settings } = nodesOnly
     const bottleneck = await placementReporter.bottleneck(driver.active, nodesOnly)
     const work = await this.#work(nodesOnly)
-    const copying = { copies: await this.#copies.list(driver.active), bytesPerSecMax: settings.snapshotBytesPerSecMax }
+    const copying = {
+      copies: await this.#snapshotProgress.list(driver.active),
+      bytesPerSecMax: settings.snapshotBytesPerSecMax,
+    }
     // The advice has its own look at the cluster, and may see work that the forecast does not.
     const balanced = work.balanced && bottleneck?.remedy !== 'relieving'
     return { ...work, balanced, pause: this.#pauseOf(settings), bottleneck, ...copying }

@@ -38,7 +38,7 @@ it('a bottleneck lasts five minutes after its relief, and a hiccup does not rene
   expect(pass(10)).toEqual([])
 })
 
-it('a queue for half of the time keeps a link a bottleneck, but a CPU may be that busy', () => {
+it('a queue for half of the time renews the bottleneck of a link, but a CPU may be that busy', () => {
   const pass = start()
   pass(30, { cpu: 1, link: 1 })
   expect(pass(3_600, { cpu: 0.6, link: 0.6 })).toEqual(['link'])

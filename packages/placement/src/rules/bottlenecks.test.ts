@@ -52,7 +52,7 @@ const BOTTLENECKS = [
   { name: 'puts on disks of 125 MB/s', capacity: { disk: 125e6 }, writeFraction: 1, valueBytes: 16 << 10 },
 ]
 
-test.each(BOTTLENECKS.flatMap((limit) => [4, 6, 9].map((nodes) => ({ nodes, ...limit }))))(
+test.each(BOTTLENECKS.flatMap((bottleneck) => [4, 6, 9].map((nodes) => ({ nodes, ...bottleneck }))))(
   '$name come near the limit of $nodes nodes, and then converge',
   ({ capacity, writeFraction, valueBytes, nodes }) => {
     for (let seed = 1; seed <= 5; seed++) {

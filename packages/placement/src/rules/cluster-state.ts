@@ -146,7 +146,7 @@ export interface PlacementSettings {
   /** How long a node must be up before leaderships are balanced onto it. */
   readonly leaderGraceMs: number
   /**
-   * How far a node's replicas, data, leaders and load may be from its target, as a fraction of it.
+   * How far a node's replicas, data, leaders and load may be from their targets, as a fraction.
    */
   readonly balanceTolerance: number
   /** Smaller differences in load are not worth a move. The unit is one small request. */

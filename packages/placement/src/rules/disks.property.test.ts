@@ -261,7 +261,7 @@ test('every cost is finite, and an empty node with room always receives', () => 
   )
 })
 
-test('at rest, no single move would relieve a disk that is too full', () => {
+test('once the rules converge, no single move would relieve a disk that is too full', () => {
   fc.assert(
     fc.property(shape, (drawn) => {
       const { cluster } = drawCluster({ ...drawn, racks: 1 }, 0)

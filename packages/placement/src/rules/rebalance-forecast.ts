@@ -9,7 +9,7 @@ import { SnapshotTimeEstimator } from './snapshot-time-estimator.js'
 
 /** After this many real rounds, each round of the model stands for one more of them. */
 const ROUNDS_PER_STRIDE = 16
-/** Ends a forecast whose model never comes to rest. Strides keep real work far below this. */
+/** Ends a forecast whose model never converges. Strides keep real work far below this. */
 const ROUNDS_MAX = 1_000
 /** With fewer replicas, a range cannot lose one. */
 const SAFE_REPLICAS_MIN = 3

@@ -248,7 +248,7 @@ describe('a hot spot among 24 ranges', () => {
   })
 })
 
-it('leaders come to rest with full links, one hot key that is read, and ranges that are written', () => {
+it('leaders converge with full links, one hot key that is read, and ranges that are written', () => {
   const cluster = newCluster(37).addBottleneck('link')
   const stream = (at: number, perSec: number, writeFraction: number) => ({
     ...puts(perSec, at, at + 1),

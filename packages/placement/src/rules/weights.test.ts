@@ -96,9 +96,9 @@ test('what a large node has carried proves less for a small one', () => {
   const admitsAt = (weight: number): boolean => {
     const equal = smallCluster({ nodes: ['', '', ''], ranges })
     const state = { ...equal, nodes: equal.nodes.with(0, { ...equal.nodes[0]!, weight }) }
-    const proven = new NodeCapacityEstimator()
-    for (const laterMs of [0, 20_000]) proven.observe({ ...state, nowMs: state.nowMs + laterMs })
-    return new MergeLoadHeadroom({ ...state, provenUsage: proven.usage }).admits(state.ranges[1]!, state.ranges[2]!)
+    const estimator = new NodeCapacityEstimator()
+    for (const laterMs of [0, 20_000]) estimator.observe({ ...state, nowMs: state.nowMs + laterMs })
+    return new MergeLoadHeadroom({ ...state, provenUsage: estimator.usage }).admits(state.ranges[1]!, state.ranges[2]!)
   }
   expect([admitsAt(1), admitsAt(4)]).toEqual([true, false])
 })

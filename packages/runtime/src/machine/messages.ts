@@ -17,7 +17,7 @@ export interface ProcessPlan {
 export type StopStage = 'http-closed' | 'drained'
 
 /** One process asks, and the supervisor collects an answer from each, including the sender. */
-export type SiblingQuestion =
+export type SiblingRequest =
   /** Why is the process not ready? The answer is empty if it is. */
   | { readonly kind: 'readiness'; readonly balancer: string; readonly needsAllRanges: boolean }
   | { readonly kind: 'metrics' }
@@ -30,10 +30,10 @@ export type SiblingAnswers = readonly (string | null | undefined)[]
 export type ToSupervisor =
   | { readonly kind: 'loaded' }
   | { readonly kind: 'started'; readonly nodeId: NodeId }
-  | { readonly kind: 'ask'; readonly id: number; readonly question: SiblingQuestion; readonly timeoutMs: number }
+  | { readonly kind: 'broadcast'; readonly id: number; readonly request: SiblingRequest; readonly timeoutMs: number }
   | { readonly kind: 'answer'; readonly id: number; readonly answer: string | null }
 
 export type ToProcess =
   | { readonly kind: 'stop'; readonly cause: string }
-  | { readonly kind: 'question'; readonly id: number; readonly question: SiblingQuestion }
+  | { readonly kind: 'request'; readonly id: number; readonly request: SiblingRequest }
   | { readonly kind: 'answers'; readonly id: number; readonly answers: SiblingAnswers }

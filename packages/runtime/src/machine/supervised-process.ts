@@ -4,7 +4,7 @@ import {
   PLAN_VARIABLE,
   type ProcessPlan,
   type SiblingAnswers,
-  type SiblingQuestion,
+  type SiblingRequest,
   type ToProcess,
   type ToSupervisor,
 } from './messages.js'
@@ -12,7 +12,7 @@ import {
 /** Leaves time for a connection that the process has declined to reach a sibling. */
 const LOST_CONNECTION_MS = 1_000
 
-type AskAll = (question: SiblingQuestion, timeoutMs: number) => Promise<SiblingAnswers>
+type Broadcast = (request: SiblingRequest, timeoutMs: number) => Promise<SiblingAnswers>
 
 /** The supervisor's end of one run of a process. */
 export class SupervisedProcess {
@@ -22,17 +22,17 @@ export class SupervisedProcess {
   /** Resolves to the exit status, or to the name of a signal. Rejects if it cannot be spawned. */
   readonly exited: Promise<number | string>
   readonly #worker: Worker
-  readonly #askAll: AskAll
+  readonly #broadcast: Broadcast
   readonly #pending = new Map<number, (answer: string | null) => void>()
   #lastId = 0
-  /** A frozen process gets no more questions, which would pile up in memory. */
+  /** A frozen process gets no more requests, which would pile up in memory. */
   #isOverdue = false
 
-  constructor(mainPath: string, plan: ProcessPlan, askAll: AskAll) {
+  constructor(mainPath: string, plan: ProcessPlan, broadcast: Broadcast) {
     cluster.schedulingPolicy = cluster.SCHED_RR
     // The argument only serves to tell the processes apart in `ps`.
     cluster.setupPrimary({ exec: mainPath, args: [plan.config.dataPath] })
-    this.#askAll = askAll
+    this.#broadcast = broadcast
     this.#worker = cluster.fork({ [PLAN_VARIABLE]: JSON.stringify(plan) })
     closeLostConnection(this.#worker)
     this.#worker.on('message', (message) => this.#onMessage(message))
@@ -51,7 +51,7 @@ export class SupervisedProcess {
   }
 
   /** Resolves to null if there is no answer in time. */
-  async ask(question: SiblingQuestion, timeoutMs: number): Promise<string | null> {
+  async call(request: SiblingRequest, timeoutMs: number): Promise<string | null> {
     if (this.phase === 'loading' || this.#isOverdue) return null
     const id = ++this.#lastId
     const answer = new Promise<string | null>((resolve) => this.#pending.set(id, resolve))
@@ -59,7 +59,7 @@ export class SupervisedProcess {
       this.#isOverdue = true
       this.#pending.get(id)?.(null)
     }, timeoutMs)
-    this.#send({ kind: 'question', id, question })
+    this.#send({ kind: 'request', id, request })
     return await answer.finally(() => {
       clearTimeout(timer)
       this.#pending.delete(id)
@@ -88,8 +88,8 @@ export class SupervisedProcess {
       case 'answer':
         this.#pending.get(message.id)?.(message.answer)
         break
-      case 'ask':
-        void this.#askAll(message.question, message.timeoutMs).then((answers) =>
+      case 'broadcast':
+        void this.#broadcast(message.request, message.timeoutMs).then((answers) =>
           this.#send({ kind: 'answers', id: message.id, answers }),
         )
     }

@@ -7,7 +7,7 @@ import {
   type ProcessPlan,
   RETIRED_STATUS,
   type SiblingAnswers,
-  type SiblingQuestion,
+  type SiblingRequest,
   type StopStage,
   type ToProcess,
   type ToSupervisor,
@@ -44,7 +44,7 @@ export class SupervisorLink {
       process.on('message', async (message: ToProcess) => {
         if (message.kind === 'stop') resolve(message.cause)
         else if (message.kind === 'answers') this.#pending.get(message.id)?.(message.answers)
-        else send({ kind: 'answer', id: message.id, answer: await this.#answer(message.question).catch(() => null) })
+        else send({ kind: 'answer', id: message.id, answer: await this.#answer(message.request).catch(() => null) })
       })
     })
     send({ kind: 'loaded' })
@@ -67,7 +67,7 @@ export class SupervisorLink {
 
   /** Every process sees every check, so all of them wait equally long for the balancer. */
   async whyUnready(balancer: string, needsAllRanges: boolean): Promise<string | undefined> {
-    const answers = await this.#ask({ kind: 'readiness', balancer, needsAllRanges }, READINESS_TIMEOUT_MS)
+    const answers = await this.#broadcast({ kind: 'readiness', balancer, needsAllRanges }, READINESS_TIMEOUT_MS)
     const reasons = Array.from({ length: this.plan.count }, (_, index) => answers[index] ?? SILENT)
     // A silent process may be why the others are not ready. But none starts before the first.
     const isBlamed = this.server?.requestGate.tryNode() !== undefined && reasons.includes(SILENT)
@@ -76,32 +76,32 @@ export class SupervisorLink {
   }
 
   async metrics(): Promise<string> {
-    return mergeMetrics(await this.#ask({ kind: 'metrics' }, METRICS_TIMEOUT_MS), this.plan.count)
+    return mergeMetrics(await this.#broadcast({ kind: 'metrics' }, METRICS_TIMEOUT_MS), this.plan.count)
   }
 
   /** Waits for `work`, and at most `timeoutMs` for the same work of all siblings. */
   async awaitBarrier(stage: StopStage, work: Promise<void>, timeoutMs: number): Promise<void> {
-    await Promise.all([work.finally(this.#stages[stage].resolve), this.#ask({ kind: stage }, timeoutMs)])
+    await Promise.all([work.finally(this.#stages[stage].resolve), this.#broadcast({ kind: stage }, timeoutMs)])
   }
 
-  #ask(question: SiblingQuestion, timeoutMs: number): Promise<SiblingAnswers> {
+  #broadcast(request: SiblingRequest, timeoutMs: number): Promise<SiblingAnswers> {
     const id = ++this.#lastId
-    send({ kind: 'ask', id, question, timeoutMs })
+    send({ kind: 'broadcast', id, request, timeoutMs })
     return new Promise<SiblingAnswers>((resolve) => this.#pending.set(id, resolve)).finally(() =>
       this.#pending.delete(id),
     )
   }
 
-  async #answer(question: SiblingQuestion): Promise<string | null> {
+  async #answer(request: SiblingRequest): Promise<string | null> {
     if (this.server === undefined) return null
-    switch (question.kind) {
+    switch (request.kind) {
       case 'metrics':
         return this.server.metrics.text()
       case 'readiness':
         if (this.plan.role === 'retiring') return ''
-        return this.server.checkReadiness(question.balancer, question.needsAllRanges) ?? (this.#isListening ? '' : null)
+        return this.server.checkReadiness(request.balancer, request.needsAllRanges) ?? (this.#isListening ? '' : null)
       default:
-        await this.#stages[question.kind].promise
+        await this.#stages[request.kind].promise
         return ''
     }
   }

@@ -3,7 +3,7 @@ import type { Logger, NodeId } from '@cordillera/base'
 import type { StartConfig } from '../config/start-config.js'
 import { directoryError } from '../directory/claim-directory.js'
 import { type MachinePlan, siblingConfig } from './machine-plan.js'
-import { type ProcessPlan, RETIRED_STATUS, type SiblingAnswers, type SiblingQuestion } from './messages.js'
+import { type ProcessPlan, RETIRED_STATUS, type SiblingAnswers, type SiblingRequest } from './messages.js'
 import {
   assertFirstStore,
   assertStoresMatch,
@@ -118,8 +118,8 @@ export class Supervisor {
 
   async #runOnce(plan: ProcessPlan): Promise<number | string> {
     const { index } = plan
-    const child = new SupervisedProcess(this.#mainPath, plan, (question, timeoutMs) =>
-      this.#askAll(question, timeoutMs),
+    const child = new SupervisedProcess(this.#mainPath, plan, (request, timeoutMs) =>
+      this.#broadcast(request, timeoutMs),
     )
     this.#running[index] = child
     this.#logger.info('process-started', { process: index, processPid: child.pid })
@@ -135,7 +135,7 @@ export class Supervisor {
     return exit
   }
 
-  #askAll(question: SiblingQuestion, timeoutMs: number): Promise<SiblingAnswers> {
-    return Promise.all(Array.from(this.#running, (child) => child?.ask(question, timeoutMs)))
+  #broadcast(request: SiblingRequest, timeoutMs: number): Promise<SiblingAnswers> {
+    return Promise.all(Array.from(this.#running, (child) => child?.call(request, timeoutMs)))
   }
 }

@@ -2,7 +2,7 @@ import { ManualClock, silentLogger } from '@cordillera/base'
 import { Authenticator } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest'
 import { SerialHttpConnections } from '../connections/serial-http-connection.js'
-import { RawConnection, type SendOptions, type Served, serveFake, testClock } from '../testing/http-client.js'
+import { RawConnection, type SendOptions, serveFake, type TestServer, testClock } from '../testing/http-client.js'
 import { hashToken } from './token-secrets.js'
 
 const authenticator = new Authenticator({ clock: new ManualClock(), logger: silentLogger, hashToken })
@@ -14,7 +14,7 @@ const users = ['admin', 'viewer', 'eu'].map((name) => ({
 }))
 const roles = [{ name: 'eu', grants: [{ access: 'write', keyspace: 'default', prefix: 'eu/' }] }] as const
 
-let served: Served
+let served: TestServer
 beforeAll(async () => {
   served = await serveFake({}, testClock, [], authenticator)
 })
@@ -210,7 +210,7 @@ it('limits the unfinished heads of outsiders, and still serves a large request o
   await small.close()
 })
 
-it("charges a deletion by prefix to its user, not to the outsiders' quota", async () => {
+it('charges a deletion by prefix to its user, not to the unauthenticated pool', async () => {
   const small = await serveFake({ budgetBytes: 8 << 20 }, testClock, [], authenticator)
   const headers = { authorization: 'Bearer eu' }
   expect((await small.send({ method: 'DELETE', path: '/v1/kv?prefix=eu/', headers })).status).toBe(200)

@@ -3,9 +3,9 @@ import type { LostRanges, OperatorInfo } from '@cordillera/api'
 import { CordilleraError, finding } from '@cordillera/base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { FakeNode, range } from '../testing/fake-node.js'
-import { type Answer, type Served, serveFake } from '../testing/http-client.js'
+import { type Answer, serveFake, type TestServer } from '../testing/http-client.js'
 
-let served: Served
+let served: TestServer
 beforeAll(async () => {
   served = await serveFake()
 })

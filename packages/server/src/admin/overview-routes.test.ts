@@ -1,9 +1,9 @@
 import { gunzipSync } from 'node:zlib'
 import { CordilleraError, ManualClock } from '@cordillera/base'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
-import { type Served, serveFake } from '../testing/http-client.js'
+import { serveFake, type TestServer } from '../testing/http-client.js'
 
-let served: Served
+let served: TestServer
 let clock: ManualClock
 beforeEach(async () => {
   clock = new ManualClock()

@@ -1,8 +1,8 @@
 import { hashedKey } from '@cordillera/ranges'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { type Served, serveFake } from '../testing/http-client.js'
+import { serveFake, type TestServer } from '../testing/http-client.js'
 
-let served: Served
+let served: TestServer
 beforeEach(async () => {
   served = await serveFake()
 })

@@ -6,15 +6,15 @@ import { AcceptStarvationGuard } from './accept-starvation-guard.js'
 function accept(connections: number, busyMs: number) {
   const result = { nowMs: 0, heldMs: 0, isPaused: false }
   const deferred: (() => void)[] = []
-  const queue = new AcceptStarvationGuard({
+  const guard = new AcceptStarvationGuard({
     ...testClock,
     now: () => result.nowMs,
     defer: (next) => void deferred.push(next),
   })
   const socket = { resume: () => (result.isPaused = false) }
   for (let left = connections; left >= 0; left--) {
-    if (left > 0) queue.onAccepted()
-    result.isPaused ||= queue.tryHold(socket)
+    if (left > 0) guard.onAccepted()
+    result.isPaused ||= guard.tryHold(socket)
     result.nowMs += result.isPaused ? 0.5 : busyMs
     if (result.isPaused) result.heldMs += 0.5
     for (const next of deferred.splice(0)) next()

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { RawConnection, type Served, serveFake, testClock } from '../testing/http-client.js'
+import { RawConnection, serveFake, type TestServer, testClock } from '../testing/http-client.js'
 import { AllowedHosts } from './cross-site.js'
 
 describe('hosts of a node', () => {
@@ -18,7 +18,7 @@ describe('hosts of a node', () => {
 })
 
 describe('a page of another site', () => {
-  let served: Served
+  let served: TestServer
   beforeAll(async () => {
     served = await serveFake({}, testClock, ['db-1.example'])
     await served.send({ method: 'PUT', path: '/v1/kv/secret', body: 'salary' })

@@ -2,10 +2,10 @@ import { Buffer } from 'node:buffer'
 import { type Clock, CordilleraError } from '@cordillera/base'
 import fc from 'fast-check'
 import { afterEach, describe, expect, it } from 'vitest'
-import { RawConnection, type Served, serveFake, testClock } from '../testing/http-client.js'
+import { RawConnection, serveFake, type TestServer, testClock } from '../testing/http-client.js'
 
 /** Compares the fast path with `node:http`. An extra header forces a request onto the latter. */
-let served: Served
+let served: TestServer
 afterEach(() => served.close())
 
 interface Asked {

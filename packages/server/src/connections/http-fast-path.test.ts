@@ -3,13 +3,13 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import type { IncomingMessage } from 'node:http'
 import { afterEach, expect, it, vi } from 'vitest'
 import { PIPELINE_DEPTH_MAX, PIPELINED_OPERATIONS_MAX } from '../limits.js'
-import { RawConnection, type Served, serveFake, type TestLimits, testClock } from '../testing/http-client.js'
+import { RawConnection, serveFake, type TestLimits, type TestServer, testClock } from '../testing/http-client.js'
 import { AcceptStarvationGuard } from './accept-starvation-guard.js'
 import { AllowedHosts } from './cross-site.js'
 import { readPlainRequest } from './plain-request.js'
 import { SerialHttpConnections } from './serial-http-connection.js'
 
-let served: Served
+let served: TestServer
 let connection: RawConnection
 afterEach(async () => {
   vi.restoreAllMocks()
@@ -140,15 +140,15 @@ it.each([10_000, 40_000])(
   },
 )
 
-it('keeps a connection whose requests arrive in pieces', async () => {
+it('keeps a connection whose requests arrive in chunks', async () => {
   await start()
   served.node.holding = false
   await served.get('/livez')
   const handOver = vi.spyOn(SerialHttpConnections.prototype, 'accept')
-  for (const piece of put('a')
+  for (const chunk of put('a')
     .repeat(3)
     .match(/.{1,19}/gs)!) {
-    connection.write(piece)
+    connection.write(chunk)
     await served.get('/livez')
   }
   connection.write(get('a').repeat(4_000))

@@ -38,7 +38,7 @@ interface PlainHeaders {
 
 /** Ordinary heads are far smaller. Larger ones go to `node:http`, which enforces the limits. */
 const HEAD_BYTES_MAX = 8 * 1024
-/** Node.js reads this much at once. Larger bodies come in pieces, and go to `node:http`. */
+/** Node.js reads this much at once. Larger bodies come in chunks, and go to `node:http`. */
 const BODY_BYTES_MAX = 64 * 1024
 const HEAD_END = Buffer.from('\r\n\r\n')
 

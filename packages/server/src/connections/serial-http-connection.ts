@@ -81,7 +81,7 @@ class SerialHttpConnection {
   #request: IncomingMessage | undefined
   /** Always 0 for a chunked body. */
   #bodyBytesLeft = 0
-  /** The last bytes, in case the end of a head arrives in two pieces. */
+  /** The last bytes, in case the end of a head arrives in two chunks. */
   #tail = ''
   #headBytes = 0
   /** Counts a head until its request is answered. */
@@ -136,13 +136,13 @@ class SerialHttpConnection {
         this.#putBack(chunk.subarray(at))
         return
       }
-      const piece = chunk.subarray(at, this.#endOfPiece(chunk, at))
-      at += piece.length
+      const fragment = chunk.subarray(at, this.#endOfFragment(chunk, at))
+      at += fragment.length
       const isHead = this.#bodyBytesLeft === 0 && this.#request?.complete !== false
-      if (isHead && !this.#tryGrowHead(piece.length)) return
+      if (isHead && !this.#tryGrowHead(fragment.length)) return
       const isChunked = !isHead && this.#bodyBytesLeft === 0
-      this.#bodyBytesLeft = Math.max(0, this.#bodyBytesLeft - piece.length)
-      this.#parse(piece)
+      this.#bodyBytesLeft = Math.max(0, this.#bodyBytesLeft - fragment.length)
+      this.#parse(fragment)
       // Tiny chunks and empty lines take far longer to parse than their size suggests.
       const isCostly = chunk.length > SMALL_CALL_BYTES && (isChunked || this.#headBytes > 0)
       if (isCostly && this.#deps.slicer.isOver()) void this.#yield()
@@ -171,8 +171,8 @@ class SerialHttpConnection {
     return !this.#isRefused
   }
 
-  /** A piece ends with the declared body, or at the next empty line. */
-  #endOfPiece(chunk: Buffer, at: number): number {
+  /** A fragment ends with the declared body, or at the next empty line. */
+  #endOfFragment(chunk: Buffer, at: number): number {
     if (this.#bodyBytesLeft > 0) return Math.min(chunk.length, at + this.#bodyBytesLeft)
     const seam = this.#tail + chunk.toString('latin1', at, at + HEAD_END.length - 1)
     const inSeam = seam.indexOf(HEAD_END)

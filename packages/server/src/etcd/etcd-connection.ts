@@ -51,13 +51,13 @@ class StalledClientDetector<Waiter> {
 }
 
 export interface ResponseOutput {
-  write(piece: Buffer, onSent: () => void): void
-  /** Ends the response after the pieces that were written. */
+  write(chunk: Buffer, onSent: () => void): void
+  /** Ends the response after the chunks that were written. */
   finish(error: EtcdError | undefined): void
 }
 
 /**
- * Writes the response of one call in pieces, so that a slow reader shows its progress. It knows
+ * Writes the response of one call in chunks, so that a slow reader shows its progress. It knows
  * nothing of messages. So a caller can send one in parts, each after the `onSent` of the last.
  */
 export class ResponseWriter {
@@ -97,14 +97,14 @@ export class ResponseWriter {
     const bytesMax = Math.max(FRAME_BYTES, Math.floor(WRITING_BYTES_MAX / stallDetector.waiters.size))
     while (this.#queue.length > 0 && this.#writingBytes < bytesMax) {
       const first = this.#queue[0]!
-      const piece = first.rest.subarray(0, bytesMax - this.#writingBytes)
-      const isLast = piece.length === first.rest.length
+      const chunk = first.rest.subarray(0, bytesMax - this.#writingBytes)
+      const isLast = chunk.length === first.rest.length
       if (isLast) this.#queue.shift()
-      else first.rest = first.rest.subarray(piece.length)
-      this.#writingBytes += piece.length
-      this.#output.write(piece, () => {
+      else first.rest = first.rest.subarray(chunk.length)
+      this.#writingBytes += chunk.length
+      this.#output.write(chunk, () => {
         if (this.#state === 'closed') return
-        this.#writingBytes -= piece.length
+        this.#writingBytes -= chunk.length
         stallDetector.timer.onProgress()
         if (isLast) first.onSent()
         this.#write()

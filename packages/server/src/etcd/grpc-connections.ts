@@ -170,11 +170,11 @@ class GrpcCallFraming implements CallFraming {
     return head ? encodeFrame(type, { ...head, kvs }, restBytes) : encode(type, { kvs })
   }
 
-  write(piece: Buffer, onSent: () => void): void {
+  write(chunk: Buffer, onSent: () => void): void {
     const stream = this.#stream
     if (stream.closed) return
     if (!stream.headersSent) stream.respond(HEADERS, { waitForTrailers: true })
-    stream.write(piece, onSent)
+    stream.write(chunk, onSent)
   }
 
   finish(error: EtcdError | undefined): void {

@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer'
 import { hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { type Served, serveFake } from '../testing/http-client.js'
+import { serveFake, type TestServer } from '../testing/http-client.js'
 
-let served: Served
+let served: TestServer
 beforeAll(async () => {
   served = await serveFake()
 })

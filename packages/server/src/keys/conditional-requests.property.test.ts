@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { type Served, serveFake } from '../testing/http-client.js'
+import { serveFake, type TestServer } from '../testing/http-client.js'
 
-let served: Served
+let served: TestServer
 beforeAll(async () => {
   served = await serveFake()
 })

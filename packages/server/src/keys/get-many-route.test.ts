@@ -1,7 +1,7 @@
 import { afterEach, expect, it } from 'vitest'
-import { type Served, serveFake } from '../testing/http-client.js'
+import { serveFake, type TestServer } from '../testing/http-client.js'
 
-let served: Served
+let served: TestServer
 afterEach(() => served.close())
 
 const getMany = (keys: unknown, query = '') =>

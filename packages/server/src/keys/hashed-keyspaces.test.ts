@@ -3,9 +3,9 @@ import type { ScanAnswer } from '@cordillera/api'
 import { hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { range } from '../testing/fake-node.js'
-import { type Served, serveFake } from '../testing/http-client.js'
+import { serveFake, type TestServer } from '../testing/http-client.js'
 
-let served: Served
+let served: TestServer
 beforeAll(async () => {
   served = await serveFake()
 })

@@ -4,9 +4,9 @@ import { type IncomingMessage, request } from 'node:http'
 import { crc32 } from 'node:zlib'
 import type { ScanAnswer } from '@cordillera/api'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { type Answer, type Served, serveFake } from '../testing/http-client.js'
+import { type Answer, serveFake, type TestServer } from '../testing/http-client.js'
 
-let served: Served
+let served: TestServer
 beforeAll(async () => {
   served = await serveFake()
 })

@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError } from '@cordillera/base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
-import { type Served, serveFake, testClock } from '../testing/http-client.js'
+import { serveFake, type TestServer, testClock } from '../testing/http-client.js'
 
-let served: Served
+let served: TestServer
 beforeAll(async () => {
   served = await serveFake()
 })

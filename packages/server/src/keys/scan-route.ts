@@ -91,17 +91,17 @@ export function sendJson(reply: FastifyReply, json: Iterable<string>, bytes: num
   return reply.type('application/json; charset=utf-8').send(body)
 }
 
-/** Sends the pieces of an answer as fast as the client reads them. A HEAD request gets none. */
+/** Sends the chunks of an answer as fast as the client reads them. A HEAD request gets none. */
 function streamOf(
   { method }: FastifyRequest,
-  pieces: Iterable<string> | AsyncIterable<string>,
+  chunks: Iterable<string> | AsyncIterable<string>,
   slicer: TimeSlicer,
 ): Readable {
   async function* sliced(): AsyncGenerator<string> {
     let length = 0
-    for await (const piece of pieces) {
-      yield piece
-      length += piece.length
+    for await (const chunk of chunks) {
+      yield chunk
+      length += chunk.length
       if (length > SMALL_CALL_BYTES && slicer.isOver()) await slicer.next()
     }
   }

@@ -79,7 +79,7 @@ export function restOf(scan: ScanState, page: ScanResult): ScanState | undefined
 
 export type EntryFormat = Pick<ScanState, 'keyspace' | 'hashed' | 'values' | 'encoding'>
 
-/** Begins an answer with its entries. Yields full pieces, and returns the remainder. */
+/** Begins an answer with its entries. Yields full chunks, and returns the remainder. */
 export function* entriesJson(scan: EntryFormat, entries: readonly (ScanEntry | null)[]): Generator<string, string> {
   let text = '{"entries":['
   let separator = ''
@@ -89,7 +89,7 @@ export function* entriesJson(scan: EntryFormat, entries: readonly (ScanEntry | n
     else if (scan.values && entry.value.length > SMALL_CALL_BYTES) text = yield* largeEntry(text, scan, entry)
     else text += JSON.stringify(answerEntry(scan, entry))
     separator = ','
-    if (text.length >= PIECE_CHARS) {
+    if (text.length >= CHUNK_CHARS) {
       yield text
       text = ''
     }
@@ -97,7 +97,7 @@ export function* entriesJson(scan: EntryFormat, entries: readonly (ScanEntry | n
   return text
 }
 
-/** Serializes a page in pieces. */
+/** Serializes a page in chunks. */
 export function* jsonOf(scan: ScanState, page: ScanResult, isResumable = true): Generator<string> {
   const text = yield* entriesJson(scan, page.entries)
   const rest = restOf(scan, page)
@@ -119,7 +119,7 @@ export async function* linesOf(
       if (scan.values && entry.value.length > SMALL_CALL_BYTES) lines = yield* largeEntry(lines, at, entry)
       else lines += JSON.stringify(answerEntry(at, entry))
       lines += '\n'
-      if (lines.length >= PIECE_CHARS) {
+      if (lines.length >= CHUNK_CHARS) {
         yield lines
         lines = ''
       }
@@ -133,27 +133,27 @@ export async function* linesOf(
 }
 
 /**
- * Appends an entry to `text`, yields full pieces, and returns the remainder. Escaping can make a
+ * Appends an entry to `text`, yields full chunks, and returns the remainder. Escaping can make a
  * value six times larger than the budget assumes, so it happens only as fast as the client reads.
  */
 function* largeEntry(text: string, scan: EntryFormat, entry: ScanEntry): Generator<string, string> {
   const { key, value = '', ...rest } = answerEntry(scan, entry)
-  let piece = `${text}{"key":${JSON.stringify(key)},"value":"`
+  let chunk = `${text}{"key":${JSON.stringify(key)},"value":"`
   for (let at = 0; at < value.length; ) {
     let end = at + SMALL_CALL_BYTES
     // Keep surrogate pairs together.
     if ((value.codePointAt(end - 1) ?? 0) > 0xffff) end++
-    piece += JSON.stringify(value.slice(at, end)).slice(1, -1)
+    chunk += JSON.stringify(value.slice(at, end)).slice(1, -1)
     at = end
-    if (piece.length < PIECE_CHARS) continue
-    yield piece
-    piece = ''
+    if (chunk.length < CHUNK_CHARS) continue
+    yield chunk
+    chunk = ''
   }
-  return `${piece}",${JSON.stringify(rest).slice(1)}`
+  return `${chunk}",${JSON.stringify(rest).slice(1)}`
 }
 
 /** Large enough to need few writes, and small enough that a slow client holds little memory. */
-const PIECE_CHARS = 64 * 1024
+const CHUNK_CHARS = 64 * 1024
 
 const CURSOR_PARAMETERS = [
   'keyspace',

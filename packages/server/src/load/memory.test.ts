@@ -4,9 +4,9 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import {
   RawConnection,
   type SendOptions,
-  type Served,
   serveFake,
   type TestLimits,
+  type TestServer,
   testClock,
 } from '../testing/http-client.js'
 
@@ -23,7 +23,7 @@ const REQUESTS: Record<string, SendOptions> = {
   'streamed scan': { path: '/v1/kv', headers: { accept: 'application/x-ndjson' } },
 }
 
-let served: Served
+let served: TestServer
 afterEach(() => {
   vi.restoreAllMocks()
   return served.close()
@@ -89,7 +89,7 @@ describe('a slow client', () => {
     expect((await connection.until(({ closed }) => closed)).received).toContain('did not arrive in time')
   })
 
-  it.each(['get', 'conditional get'])('shows its progress, because a %s is written in pieces', async (name) => {
+  it.each(['get', 'conditional get'])('shows its progress, because a %s is written in chunks', async (name) => {
     await start()
     const write = vi.spyOn(Socket.prototype, 'write')
     expect((await served.send(REQUESTS[name]!)).text === VALUE).toBe(true)

@@ -5,8 +5,8 @@ const SLICE_MS = 5
 
 /**
  * Splits long synchronous work, such as parsing a batch, into time slices. All such work shares one
- * slice per event loop iteration, so Raft keeps ticking. Call `if (slicer.isOver()) await
- * slicer.next()` between small steps.
+ * slice per event loop iteration, so Raft keeps ticking. Between small steps, call
+ * `if (slicer.isOver()) await slicer.next()`.
  *
  * A small request must never wait here. Only one waiter continues per iteration, and admission does
  * not see the others.

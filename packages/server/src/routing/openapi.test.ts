@@ -6,7 +6,7 @@ import fastify from 'fastify'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { ServerMetrics } from '../metrics/server-metrics.js'
 import { createServerDeps } from '../server-deps.js'
-import { type Served, serveFake, testClock } from '../testing/http-client.js'
+import { serveFake, type TestServer, testClock } from '../testing/http-client.js'
 import { addApiRoutes } from './app.js'
 
 interface Operation {
@@ -24,7 +24,7 @@ interface Document {
   readonly components: { readonly schemas: Record<string, { properties: Record<string, object> }> }
 }
 
-let served: Served
+let served: TestServer
 let document: Document
 beforeAll(async () => {
   served = await serveFake()

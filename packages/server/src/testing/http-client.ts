@@ -10,7 +10,7 @@ import type { HttpLimits } from '../limits.js'
 import { FakeNode } from './fake-node.js'
 
 /** A server with a fake node on a free loopback port, and a client for it. */
-export interface Served {
+export interface TestServer {
   readonly server: HttpServer
   readonly node: FakeNode
   readonly budget: MemoryBudget
@@ -55,7 +55,7 @@ export async function serveFake(
   clock: Clock = testClock,
   hostNames: readonly string[] = [],
   authenticator?: Authenticator,
-): Promise<Served> {
+): Promise<TestServer> {
   const logged: string[] = []
   const log = (event: string): void => void logged.push(event)
   const logger: Logger = { debug: log, info: log, warn: log, error: log }

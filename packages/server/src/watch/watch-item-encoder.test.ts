@@ -36,7 +36,7 @@ test.each(Object.entries(LARGE_VALUES))('a large value with %s arrives whole, in
   for (const encoding of ['text', 'hex', 'base64url'] as const) {
     const encoder = new WatchItemEncoder()
     const encode = () => encoder.chunksOf(items, { ...FORMAT, encoding })
-    // The second stream overtakes the first, which may then find its pieces gone from the cache.
+    // The second stream overtakes the first, which may then find its fragments gone from the cache.
     const slow = encode()
     const first: Buffer = slow.next().value
     const events = entries.map(({ key, value }) => ({ type: 'put', ...encodeEntry(key, value, encoding) }))

@@ -19,12 +19,16 @@ export interface StreamFormat {
 const CHUNK_BYTES = 32 * 1024
 /** A larger value is encoded in slices. A multiple of 3, so that base64url continues seamlessly. */
 const SLICE_BYTES = 6 * 1024
-/** A larger piece is a chunk of its own, because joining pieces copies them for every stream. */
+/**
+ * A larger fragment is a chunk of its own, because joining fragments copies them for every stream.
+ */
 const COPIED_BYTES_MAX = 8 * 1024
 /** Streams that keep up need an item at about the same time, so a small cache is enough. */
 const CACHE_BYTES_MAX = 8 << 20
-/** An estimate of the objects of a piece, so that tiny pieces count towards the cache's limit. */
-const PIECE_OVERHEAD_BYTES = 512
+/**
+ * An estimate of the objects of a fragment, so that tiny fragments count towards the cache's limit.
+ */
+const FRAGMENT_OVERHEAD_BYTES = 512
 
 /** A place in the text of an item. */
 interface Position {
@@ -33,9 +37,9 @@ interface Position {
   readonly slice: { readonly offset: number; readonly encoding: Encoding } | undefined
 }
 
-interface Piece {
+interface Fragment {
   readonly bytes: Buffer
-  /** Undefined for the last piece of an item. */
+  /** Undefined for the last fragment of an item. */
   readonly next: Position | undefined
 }
 
@@ -43,52 +47,52 @@ const START: Position = { event: 0, slice: undefined }
 
 /**
  * Encodes each item once for all streams of the same format. Escaping can make a value six times
- * larger, so a stream holds only the piece that it is sending. Only the cache holds more.
+ * larger, so a stream holds only the fragment that it is sending. Only the cache holds more.
  */
 export class WatchItemEncoder {
-  readonly #caches = new Map<string, WeakMap<WatchItem, Piece[]>>()
+  readonly #caches = new Map<string, WeakMap<WatchItem, Fragment[]>>()
   #cachedBytes = 0;
 
   *chunksOf(items: readonly WatchItem[], format: StreamFormat): Generator<Buffer> {
     const name = `${format.isEventStream} ${format.restartId} ${format.encoding} ${format.values}`
-    const pieces: Buffer[] = []
+    const fragments: Buffer[] = []
     let bytes = 0
     for (const item of items) {
       for (let i = 0, at: Position | undefined = START; at !== undefined; i++) {
-        const piece: Piece =
-          this.#caches.get(name)?.get(item)?.[i] ?? this.#keep(name, item, i, pieceOf(item, format, at))
-        at = piece.next
-        const isLarge = piece.bytes.length > COPIED_BYTES_MAX
-        if (isLarge && bytes > 0) yield join(pieces.splice(0))
-        pieces.push(piece.bytes)
-        bytes += piece.bytes.length
+        const fragment: Fragment =
+          this.#caches.get(name)?.get(item)?.[i] ?? this.#keep(name, item, i, fragmentOf(item, format, at))
+        at = fragment.next
+        const isLarge = fragment.bytes.length > COPIED_BYTES_MAX
+        if (isLarge && bytes > 0) yield join(fragments.splice(0))
+        fragments.push(fragment.bytes)
+        bytes += fragment.bytes.length
         if (!isLarge && bytes < CHUNK_BYTES) continue
-        yield join(pieces.splice(0))
+        yield join(fragments.splice(0))
         bytes = 0
       }
     }
-    if (bytes > 0) yield join(pieces)
+    if (bytes > 0) yield join(fragments)
   }
 
-  #keep(name: string, item: WatchItem, index: number, piece: Piece): Piece {
+  #keep(name: string, item: WatchItem, index: number, fragment: Fragment): Fragment {
     if (this.#cachedBytes > CACHE_BYTES_MAX) {
       this.#caches.clear()
       this.#cachedBytes = 0
     }
-    const cache = this.#caches.get(name) ?? new WeakMap<WatchItem, Piece[]>()
-    const pieces = cache.get(item) ?? []
-    pieces[index] = piece
-    this.#caches.set(name, cache.set(item, pieces))
-    this.#cachedBytes += piece.bytes.length + PIECE_OVERHEAD_BYTES
-    return piece
+    const cache = this.#caches.get(name) ?? new WeakMap<WatchItem, Fragment[]>()
+    const fragments = cache.get(item) ?? []
+    fragments[index] = fragment
+    this.#caches.set(name, cache.set(item, fragments))
+    this.#cachedBytes += fragment.bytes.length + FRAGMENT_OVERHEAD_BYTES
+    return fragment
   }
 }
 
-function join(pieces: readonly Buffer[]): Buffer {
-  return pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces)
+function join(fragments: readonly Buffer[]): Buffer {
+  return fragments.length === 1 ? fragments[0]! : Buffer.concat(fragments)
 }
 
-function pieceOf(item: WatchItem, format: StreamFormat, at: Position): Piece {
+function fragmentOf(item: WatchItem, format: StreamFormat, at: Position): Fragment {
   let text = at === START ? headOf(item, format) : ''
   let { event, slice } = at
   while (event < item.events.length) {

@@ -3,14 +3,14 @@ import { CordilleraError, sleep } from '@cordillera/base'
 import { hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import type { WatchItem, WatchPlan } from '@cordillera/router'
 import { afterEach, expect, it, vi } from 'vitest'
-import { RawConnection, type Served, serveFake, type TestLimits, testClock } from '../testing/http-client.js'
+import { RawConnection, serveFake, type TestLimits, type TestServer, testClock } from '../testing/http-client.js'
 import { WatchItemEncoder } from './watch-item-encoder.js'
 import { WatchStreamRegistry } from './watch-stream-registry.js'
 
 const SSE = { accept: 'text/event-stream' }
 const PREFIX = keyspacePrefix('default')
 const put = (key: string, value = 'v') => ({ type: 'put' as const, key: PREFIX + key, value: Buffer.from(value) })
-let served: Served
+let served: TestServer
 afterEach(() => served.close())
 
 /** `produce` returns the nth item of a watch, `wait` to block, or undefined to close the watch. */

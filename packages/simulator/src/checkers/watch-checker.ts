@@ -11,7 +11,7 @@ export interface WatchLog extends KeySpan {
   through: Version
 }
 
-export interface WatchTruth {
+export interface WatchGroundTruth {
   /** Complete scans of the keyspace, by version. */
   readonly scans: readonly ScanResult[]
   readonly acknowledged: readonly { readonly key: Key; readonly version: Version }[]
@@ -20,7 +20,7 @@ export interface WatchTruth {
 }
 
 /** Returns the first way in which the logs contradict the truth or each other. */
-export function checkWatches(logs: readonly WatchLog[], truth: WatchTruth): string | undefined {
+export function checkWatches(logs: readonly WatchLog[], truth: WatchGroundTruth): string | undefined {
   const seen = logs.flatMap(changesOf)
   for (const log of logs) {
     const fault = checkOrder(log) ?? checkComplete(log, [...truth.acknowledged, ...seen]) ?? replay(log, truth)
@@ -45,7 +45,7 @@ function checkOrder(log: WatchLog): string | undefined {
   return undefined
 }
 
-function checkComplete(log: WatchLog, known: WatchTruth['acknowledged']): string | undefined {
+function checkComplete(log: WatchLog, known: WatchGroundTruth['acknowledged']): string | undefined {
   const yielded = new Set(changesOf(log).map(({ key, version }) => version + key))
   const missed = known.find(
     ({ key, version }) =>
@@ -58,7 +58,7 @@ function checkComplete(log: WatchLog, known: WatchTruth['acknowledged']): string
 }
 
 /** Values with a TTL may be in the replay but not in a scan, until their `expire` comes. */
-function replay(log: WatchLog, { scans, ttlOf }: WatchTruth): string | undefined {
+function replay(log: WatchLog, { scans, ttlOf }: WatchGroundTruth): string | undefined {
   const start = log.items[0]!.version
   const entries = new Map<Key, { readonly value: Uint8Array; readonly endsAt: Version }>()
   const deleted = new Set<Key>()

@@ -32,7 +32,7 @@ class BandwidthLimiter {
   readonly sendBufferBytes: number
   #freeAtMs = 0
 
-  constructor(bytesPerMs: number, { queueMs = 50, sendBufferBytes = 256 << 10 }: Queues) {
+  constructor(bytesPerMs: number, { queueMs = 50, sendBufferBytes = 256 << 10 }: QueueLimits) {
     assert(bytesPerMs > 0, 'a bandwidth is positive')
     this.bytesPerMs = bytesPerMs
     this.queueMs = queueMs
@@ -46,7 +46,7 @@ class BandwidthLimiter {
   }
 }
 
-export interface Queues {
+export interface QueueLimits {
   /** Busy senders keep the wire's queue this long, which delays all connections. Default: 50. */
   readonly queueMs?: number
   /** Unacknowledged bytes that the kernel holds for each connection. Default: 256 KiB. */
@@ -121,12 +121,12 @@ export class VirtualNetwork {
   }
 
   /** Limits the bandwidth in one direction. 125 bytes per ms are 1 Mbit/s. Infinity lifts it. */
-  narrow(from: string, to: string, bytesPerMs: number, queues: Queues = {}): void {
+  narrow(from: string, to: string, bytesPerMs: number, queues: QueueLimits = {}): void {
     this.#link(from, to).limiter = limiterOf(bytesPerMs, queues)
   }
 
   /** Limits all that a host sends, and separately all that it receives. */
-  narrowHost(address: string, bytesPerMs: number, queues: Queues = {}): void {
+  narrowHost(address: string, bytesPerMs: number, queues: QueueLimits = {}): void {
     const host = this.host(address)
     host.egress = limiterOf(bytesPerMs, queues)
     host.ingress = limiterOf(bytesPerMs, queues)
@@ -180,7 +180,7 @@ export class VirtualNetwork {
     if (this.#trace === undefined) return
     this.#trace.noteTime(this.clock.now())
     this.#trace.noteText(link.name)
-    if (item.kind === 'parcel' && item.payload instanceof Uint8Array) this.#trace.noteBytes(item.payload)
+    if (item.kind === 'data' && item.payload instanceof Uint8Array) this.#trace.noteBytes(item.payload)
     else this.#trace.noteText(item.kind)
   }
 
@@ -308,7 +308,7 @@ export class VirtualSocket {
     if (!this.isOpen) return
     const isBytes = payload instanceof Uint8Array
     const copy = isBytes ? Buffer.from(payload) : payload
-    this.#outward.push({ kind: 'parcel', payload: copy, sent: isBytes ? payload : undefined })
+    this.#outward.push({ kind: 'data', payload: copy, sent: isBytes ? payload : undefined })
   }
 
   /** Closes the connection after the messages in flight. Nothing more is received. */
@@ -331,7 +331,7 @@ export class VirtualSocket {
 
   onArrival(item: Item): void {
     if (this.#state !== 'open') {
-      if (this.#state === 'forgotten' && item.kind === 'parcel' && this.#host.isPowered) {
+      if (this.#state === 'forgotten' && item.kind === 'data' && this.#host.isPowered) {
         this.#state = 'closed'
         this.#outward.push({ kind: 'close' })
       }
@@ -341,7 +341,7 @@ export class VirtualSocket {
       case 'accepted':
         this.onConnected()
         break
-      case 'parcel':
+      case 'data':
         this.onMessage(item.payload)
         break
       case 'refused':
@@ -362,7 +362,7 @@ export class VirtualSocket {
 
 type Item =
   | { readonly kind: 'dial' | 'accepted' | 'refused' | 'close' }
-  | { readonly kind: 'parcel'; readonly payload: Payload; readonly sent: Uint8Array | undefined }
+  | { readonly kind: 'data'; readonly payload: Payload; readonly sent: Uint8Array | undefined }
 
 /** Bytes on their way. Only the last segment of an item carries the item. */
 interface Segment {
@@ -477,7 +477,7 @@ class OneWayPipe {
   }
 
   #arrive(item: Item): void {
-    if (item.kind === 'parcel') {
+    if (item.kind === 'data') {
       const { sent, payload } = item
       const isUnchanged = sent === undefined || Buffer.compare(sent, payload as Uint8Array) === 0
       assert(isUnchanged, 'a frame is not modified after it is sent')
@@ -506,7 +506,7 @@ function isBlocked(link: Link, bytes = 0): boolean {
   return link.blocked || link.to.isPaused || (link.dropsLarge && bytes >= PACKET_BYTES)
 }
 
-function limiterOf(bytesPerMs: number, queues: Queues): BandwidthLimiter | undefined {
+function limiterOf(bytesPerMs: number, queues: QueueLimits): BandwidthLimiter | undefined {
   return Number.isFinite(bytesPerMs) ? new BandwidthLimiter(bytesPerMs, queues) : undefined
 }
 
@@ -516,5 +516,5 @@ function limitersOf({ from, limiter, to }: Link): readonly BandwidthLimiter[] {
 }
 
 function sizeOf(item: Item): number {
-  return item.kind === 'parcel' && item.payload instanceof Uint8Array ? item.payload.length : 0
+  return item.kind === 'data' && item.payload instanceof Uint8Array ? item.payload.length : 0
 }

@@ -17,7 +17,7 @@ const nodeIds = (simulated: SimulatedCluster) =>
     .map((node) => node.identity.nodeId)
     .sort()
 
-test('three machines found one cluster, and every range gets a leader', async () => {
+test('three machines bootstrap one cluster, and every range gets a leader', async () => {
   const simulated = cluster({ seed: 1 })
   simulated.startAll()
   expect(await simulated.clock.runUntil(() => simulated.isReady(), 10_000)).toBe(true)
@@ -73,7 +73,7 @@ test('a fourth machine joins while the bootstrap node is down, and receives repl
   expect(simulated.failures).toEqual([])
 })
 
-test('when four machines start at once, three found the cluster and one joins', async () => {
+test('when four machines start at once, three bootstrap the cluster and one joins', async () => {
   const simulated = cluster({ seed: 4, late: 1 })
   for (const machine of simulated.machines) machine.start()
   const isSettled = () => simulated.nodes().length === 4 && simulated.isReady() && simulated.isWhole()

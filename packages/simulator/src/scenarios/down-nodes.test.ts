@@ -13,7 +13,7 @@ class DownNodesFixture extends SimulatedCluster {
     const world = new DownNodesFixture({ seed: nodes, runTurns: eventLoopTurns, nodes, late, ranges: 8 })
     world.startAll()
     expect(await world.clock.runUntil(() => world.isReady(), 60_000)).toBe(true)
-    await world.ask(({ placement }) => placement.setSettings({ rangeMergeBytes: 0, ...settings }))
+    await world.callNode(({ placement }) => placement.setSettings({ rangeMergeBytes: 0, ...settings }))
     await world.clock.run(15_000)
     return world
   }
@@ -28,13 +28,13 @@ class DownNodesFixture extends SimulatedCluster {
     return this.machines.filter((machine) => machine.node !== undefined && machine !== this.driver && isVoter(machine))
   }
 
-  ask<T>(question: (node: CordilleraNode) => Promise<T>): Promise<T> {
-    return this.settle(question(this.nodes()[0]!), 120_000)
+  callNode<T>(call: (node: CordilleraNode) => Promise<T>): Promise<T> {
+    return this.settle(call(this.nodes()[0]!), 120_000)
   }
 
   async command(request: OperatorRequest): Promise<string> {
-    const { operatorId } = await this.ask(({ placement }) => placement.startOperator(request))
-    return (await this.ask(({ placement }) => placement.awaitOperator(operatorId, 30_000))).state
+    const { operatorId } = await this.callNode(({ placement }) => placement.startOperator(request))
+    return (await this.callNode(({ placement }) => placement.awaitOperator(operatorId, 30_000))).state
   }
 
   async moveDriverTo(machine: SimulatedNode): Promise<void> {
@@ -63,12 +63,12 @@ class DownNodesFixture extends SimulatedCluster {
   }
 
   async replicasOn(nodeId: NodeId): Promise<number> {
-    const { ranges } = await this.ask(({ health }) => health.ranges({ node: nodeId }))
+    const { ranges } = await this.callNode(({ health }) => health.ranges({ node: nodeId }))
     return ranges.length
   }
 
   status() {
-    return this.ask(({ health }) => health.rebalances.status())
+    return this.callNode(({ health }) => health.rebalances.status())
   }
 
   expectSound(): void {
@@ -145,10 +145,12 @@ test.for([
   const outsider = world.machines.slice(0, 4).find((machine) => machine !== driver && !deputies.includes(machine))!
   const lost = [...deputies.slice(0, voters), outsider].slice(0, 2).map((machine) => world.kill(machine))
   await world.clock.run(10_000)
-  const { findings } = await world.ask((node) => node.doctor())
+  const { findings } = await world.callNode((node) => node.doctor())
   const stopped = findings.filter(({ code }) => code === 'SYSTEM_RANGE_DOWN' || code === 'RANGE_NO_MAJORITY')
-  const { ranges } = await world.ask(({ placement }) => placement.assessRanges(stopped.flatMap((one) => one.ranges)))
-  const outcomes = await world.ask(({ placement }) => placement.recoverRanges(ranges as readonly ConfirmedRange[]))
+  const { ranges } = await world.callNode(({ placement }) =>
+    placement.assessRanges(stopped.flatMap((one) => one.ranges)),
+  )
+  const outcomes = await world.callNode(({ placement }) => placement.recoverRanges(ranges as readonly ConfirmedRange[]))
   expect(new Set(outcomes.map(({ state }) => state))).toEqual(new Set(['done']))
 
   async function expectNothingPlanned(): Promise<void> {
@@ -175,7 +177,7 @@ test('the decommission of a lost node does not wait for another node that is dow
   const rangesOf = ({ replicas }: SimulatedNode) => replicas.map(({ descriptor }) => descriptor.rangeId)
   // No range may lose its majority.
   const [voter] = deputies as [SimulatedNode]
-  await world.ask(({ placement }) => placement.setSettings({ rebalancePausedUntilMs: 8e15 }))
+  await world.callNode(({ placement }) => placement.setSettings({ rebalancePausedUntilMs: 8e15 }))
   for (const rangeId of rangesOf(voter).filter((id) => rangesOf(outsider).includes(id))) {
     const add = idOf(world.machines.find((machine) => !rangesOf(machine).includes(rangeId))!)
     expect(await world.command({ kind: 'change-replicas', rangeId, add, remove: idOf(voter) })).toBe('done')
@@ -197,7 +199,7 @@ test('an empty node that is down keeps neither replicas from moving nor the clus
   for (const machine of [empty, added]) await world.join(machine)
   world.kill(empty)
   await world.clock.run(3_000)
-  await world.ask(({ placement }) => placement.setSettings({ placementEnabled: true }))
+  await world.callNode(({ placement }) => placement.setSettings({ placementEnabled: true }))
   await world.clock.run(40_000)
   expect(await world.replicasOn(idOf(added))).toBeGreaterThan(3)
   expect(await world.status()).toMatchObject({ balanced: true, blockers: [] })

@@ -68,7 +68,7 @@ test('events outlast their age, splits, merges, moves and restarts, and go after
   await restartAll(etcd)
   await world.pass(5_000)
   expect(await resume(etcd, ALL, { startRevision })).toEqual(['a:>1', 'b:>2', 'a:>', 'c:>3'])
-  await etcd.ask(({ kv }, call) => kv.compact({ revision: revision + 1, physical: false }, call))
+  await etcd.send(({ kv }, call) => kv.compact({ revision: revision + 1, physical: false }, call))
   await world.until(() => world.sum('watch_history_bytes') === 0)
 })
 

@@ -14,7 +14,7 @@ const attach = (key: string): Step => ({ kind: 'put', key, value: '', lease: 7, 
 /** Lease 7 holds the key `a`, and a reaper is elected. */
 async function withLease(ttl: number, nodes = 3): Promise<EtcdFixture> {
   const etcd = await EtcdFixture.start({ nodes, ...LARGE })
-  await etcd.ask(({ leases }, call) => leases.grant({ ttl, ...LEASE }, call))
+  await etcd.send(({ leases }, call) => leases.grant({ ttl, ...LEASE }, call))
   await etcd.run(attach('a'))
   await etcd.world.until(() => etcd.reaper !== undefined)
   return etcd
@@ -50,8 +50,8 @@ async function countRows({ world }: EtcdFixture): Promise<number> {
 
 async function expectHistoryToExpire(etcd: EtcdFixture): Promise<void> {
   const { world } = etcd
-  const revision = await etcd.ask((gateway, call) => gateway.revision(call))
-  await etcd.ask(({ kv }, call) => kv.compact({ revision, physical: false }, call))
+  const revision = await etcd.send((gateway, call) => gateway.revision(call))
+  await etcd.send(({ kv }, call) => kv.compact({ revision, physical: false }, call))
   await world.pass(30_000)
   const old = etcd.up[0]!.node!.router.getAt(ETCD_META_SPAN.start, revision - 2, world.deadlineMs)
   await expect(world.settle(old)).rejects.toMatchObject({ code: 'SNAPSHOT_EXPIRED' })
@@ -67,24 +67,24 @@ test('before the first etcd request, no gateway watches, writes or holds a snaps
 test('every gateway knows the time that is left, and the lease ends just after it', async () => {
   const etcd = await withLease(10)
   await etcd.world.pass(5_000)
-  await etcd.ask(({ leases }, call) => leases.keepAlive(LEASE, call), etcd.up[1])
+  await etcd.send(({ leases }, call) => leases.keepAlive(LEASE, call), etcd.up[1])
   await etcd.world.pass(3_500)
   for (const machine of etcd.up) {
-    const { ttl, grantedTtl, keys } = await etcd.ask(({ leases }, call) => leases.timeToLive(LEASE, call), machine)
+    const { ttl, grantedTtl, keys } = await etcd.send(({ leases }, call) => leases.timeToLive(LEASE, call), machine)
     expect([ttl, grantedTtl, keys.map(keyFromBytes)]).toEqual([6, 10, ['a']])
   }
   await etcd.world.pass(6_300)
   expect(await etcd.keys()).toEqual(['a'])
   await untilExpired(etcd, 1_000)
   expect(await etcd.keys()).toEqual([])
-  expect(await etcd.ask(({ leases }, call) => leases.timeToLive(LEASE, call))).toMatchObject({ ttl: -1 })
-  expect(await etcd.ask(({ leases }, call) => leases.keepAlive(LEASE, call))).toMatchObject({ ttl: 0 })
-  await expect(etcd.ask(({ leases }, call) => leases.revoke(LEASE, call))).rejects.toThrow('lease not found')
+  expect(await etcd.send(({ leases }, call) => leases.timeToLive(LEASE, call))).toMatchObject({ ttl: -1 })
+  expect(await etcd.send(({ leases }, call) => leases.keepAlive(LEASE, call))).toMatchObject({ ttl: 0 })
+  await expect(etcd.send(({ leases }, call) => leases.revoke(LEASE, call))).rejects.toThrow('lease not found')
 })
 
 test('a lease expires although many earlier ones wait for a lost range', async () => {
   const etcd = await withLease(6, 1)
-  const grant = (id: bigint) => etcd.ask(({ leases }, call) => leases.grant({ ttl: 3, id }, call))
+  const grant = (id: bigint) => etcd.send(({ leases }, call) => leases.grant({ ttl: 3, id }, call))
   for (let id = 100n; id < 164n; id++) await grant(id)
   const { transactions, stats } = etcd.world.node.router
   const commit = vi.spyOn(transactions, 'commit').mockReturnValue(new Promise(() => {}))
@@ -97,19 +97,19 @@ test('a lease expires although many earlier ones wait for a lost range', async (
 
 test('a grant checks its id and its TTL', async () => {
   const etcd = await withLease(10, 1)
-  const grant = (id: bigint, ttl: number) => etcd.ask(({ leases }, call) => leases.grant({ id, ttl }, call))
+  const grant = (id: bigint, ttl: number) => etcd.send(({ leases }, call) => leases.grant({ id, ttl }, call))
   await expect(grant(7n, 10)).rejects.toThrow('already exists')
   await expect(grant(8n, 1e10)).rejects.toThrow('too large')
   expect(await grant(-1n, 0)).toMatchObject({ id: -1n, ttl: 2 })
   const { id } = await grant(0n, 9e9)
-  expect((await etcd.ask(({ leases }, call) => leases.list(call))).leases).toEqual([{ id: 7n }, { id }, { id: -1n }])
+  expect((await etcd.send(({ leases }, call) => leases.list(call))).leases).toEqual([{ id: 7n }, { id }, { id: -1n }])
 })
 
 test('a lease gives no access to the keys of others', async () => {
   const etcd = await withLease(10, 1)
   for (const method of ['revoke', 'timeToLive', 'keepAlive'] as const) {
     const login = loginWith(() => false, method !== 'keepAlive')
-    await expect(etcd.ask(({ leases }, call) => leases[method](LEASE, { ...call, login }))).rejects.toMatchObject({
+    await expect(etcd.send(({ leases }, call) => leases[method](LEASE, { ...call, login }))).rejects.toMatchObject({
       code: 'PERMISSION_DENIED',
     })
   }
@@ -131,7 +131,7 @@ test('a reaper whose timers run fast does not end a lease', async () => {
     const { nodeId } = etcd.up.find((machine) => machine !== reaper)!.node!.identity
     await etcd.world.settle(reaper.node!.operations.replicaChanger.transfer(SYSTEM_RANGE_ID, nodeId, 10_000))
   }
-  await etcd.ask(({ leases }, call) => leases.keepAlive(LEASE, call))
+  await etcd.send(({ leases }, call) => leases.keepAlive(LEASE, call))
   expect([etcd.reaper === reaper, reaper.node!.driver.current]).toEqual([true, undefined])
   reaper.clock.drift(1.5)
   await etcd.world.pass(9_500)
@@ -146,7 +146,7 @@ test.for([4_000, 30_000])('an outage of %i ms does not count against a lease', a
   for (const machine of etcd.up) machine.resume()
   await etcd.keys()
   await etcd.world.pass(1_000)
-  expect(await etcd.ask(({ leases }, call) => leases.keepAlive(LEASE, call))).toMatchObject({ ttl: 4 })
+  expect(await etcd.send(({ leases }, call) => leases.keepAlive(LEASE, call))).toMatchObject({ ttl: 4 })
   await untilExpired(etcd, 20_000)
 })
 
@@ -206,7 +206,7 @@ test('a lock needs no snapshot, and reads only when it is first taken', async ()
   const opened = vi.spyOn(snapshots, 'openShared')
   const { readRequests } = router.stats
   for (let turn = 0; turn < 3; turn++) {
-    expect(await etcd.ask((gateway, call) => sendTxn(gateway, LOCK, call))).toMatchObject({ succeeded: true })
+    expect(await etcd.send((gateway, call) => sendTxn(gateway, LOCK, call))).toMatchObject({ succeeded: true })
     await etcd.delete({ key: 'b' })
   }
   expect([opened.mock.calls.length, router.stats.readRequests - readRequests]).toEqual([0, 1])
@@ -214,11 +214,11 @@ test('a lock needs no snapshot, and reads only when it is first taken', async ()
 
 test('deleting a lock that has moved to another lease removes it from that lease', async () => {
   const etcd = await withLease(60)
-  await etcd.ask(({ leases }, call) => leases.grant({ ttl: 60, id: 8n }, call))
-  await etcd.ask((gateway, call) => sendTxn(gateway, LOCK, call))
+  await etcd.send(({ leases }, call) => leases.grant({ ttl: 60, id: 8n }, call))
+  await etcd.send((gateway, call) => sendTxn(gateway, LOCK, call))
   await etcd.put('b', '', 8)
   await etcd.delete({ key: 'b' })
-  const { keys } = await etcd.ask(({ leases }, call) => leases.timeToLive({ id: 8n, keys: true }, call))
+  const { keys } = await etcd.send(({ leases }, call) => leases.timeToLive({ id: 8n, keys: true }, call))
   expect([keys, await etcd.keys()]).toEqual([[], ['a']])
 })
 
@@ -289,7 +289,7 @@ test('a revocation beats clients that keep attaching keys', async () => {
   })
   const ended = Promise.all(writers.map((writer) => expect(writer).rejects.toThrow('lease not found')))
   await etcd.world.pass(100)
-  await etcd.ask(({ leases }, call) => leases.revoke(LEASE, call))
+  await etcd.send(({ leases }, call) => leases.revoke(LEASE, call))
   await etcd.world.settle(ended)
   expect(await etcd.keys()).toEqual([])
 })

@@ -59,7 +59,7 @@ test('a revision of another cluster counts as compacted, although nobody has com
   for (const [id, startRevision] of foreign.entries()) {
     await client.create(ALL, { startRevision })
     expect(client.of(BigInt(id))).toMatchObject([{ canceled: true, events: [] }])
-    const read = etcd.ask(({ kv }, call) => kv.range(rangeRequest(ALL, startRevision), call))
+    const read = etcd.send(({ kv }, call) => kv.range(rangeRequest(ALL, startRevision), call))
     await expect(read).rejects.toThrow(startRevision > revision ? 'future' : 'compacted')
   }
   for (const startRevision of [2, client.of(0n)[0]!.compactRevision]) {
@@ -80,7 +80,7 @@ test('a recovery that loses a write ends the watches that have seen it', async (
   await world.pass(15_000)
   const write = { kind: 'put', key: 'a', value: 'lost', lease: 0, prevKv: false } as const
   const txn = { compare: [], success: [write], failure: [] }
-  const { revision } = await etcd.ask((gateway, call) => sendTxn(gateway, txn, call), lost[0])
+  const { revision } = await etcd.send((gateway, call) => sendTxn(gateway, txn, call), lost[0])
   for (const machine of lost) machine.crash('power-lost')
   await world.pass(20_000)
   const rangeIds = survivor!.replicas.map(({ descriptor }) => descriptor.rangeId).sort()
@@ -103,7 +103,7 @@ test.for(['Compact', 'age'])('a watch of history that is lost to %s names a star
   const startRevision = await etcd.put('a', '1')
   const revision = await etcd.put('a', '2')
   if (cause === 'age') await etcd.world.pass(60_000)
-  else await etcd.ask(({ kv }, call) => kv.compact({ revision, physical: true }, call))
+  else await etcd.send(({ kv }, call) => kv.compact({ revision, physical: true }, call))
   const client = new RecordedWatchStream(etcd)
   await client.create(ALL, { startRevision, prevKv: true })
   await etcd.world.until(() => client.of(0n).length > 0)
@@ -135,7 +135,7 @@ test('progress keeps coming until Kubernetes may ask again, for the watches that
   await etcd.world.pass(500)
   await client.synced(0n)
   for (const machine of etcd.up.slice(1)) {
-    const revision = await etcd.ask((gateway, call) => gateway.revision(call), machine)
+    const revision = await etcd.send((gateway, call) => gateway.revision(call), machine)
     await etcd.world.until(() => client.of(0n).at(-1)!.header.revision >= revision, 40)
   }
   await etcd.world.pass(200)

@@ -26,8 +26,8 @@ class PreferredLeadersFixture extends SimulatedCluster {
     return this.nodes()[0]!
   }
 
-  ask<T>(question: Promise<T>): Promise<T> {
-    return this.settle(question, 30_000)
+  resultOf<T>(call: Promise<T>): Promise<T> {
+    return this.settle(call, 30_000)
   }
 
   zone(name: string): SimulatedNode[] {
@@ -46,17 +46,17 @@ class PreferredLeadersFixture extends SimulatedCluster {
 
 test('leaders leave a preferred zone that is killed, return to it, and then rest', async () => {
   const world = await PreferredLeadersFixture.ready('cbacba')
-  await world.ask(world.admin.placement.setSettings({ leadersIn: 'zone=a zone=b' }))
+  await world.resultOf(world.admin.placement.setSettings({ leadersIn: 'zone=a zone=b' }))
   await world.expectAllIn('a', 15_000)
 
   for (const machine of world.zone('a')) machine.crash('killed')
-  await world.ask(put(world.admin, `${PREFIX}key`, 'value', world.clock.now() + 5_000, {}))
+  await world.resultOf(put(world.admin, `${PREFIX}key`, 'value', world.clock.now() + 5_000, {}))
   await world.expectAllIn('b', 20_000)
 
   for (const machine of world.zone('a')) machine.start()
   await world.expectAllIn('a', 20_000)
   await world.clock.run(30_000)
-  const operators = () => world.ask(world.admin.placement.operators())
+  const operators = () => world.resultOf(world.admin.placement.operators())
   const before = await operators()
   expect(await world.clock.runUntil(() => world.leadersIn('a') < RANGES, 30_000)).toBe(false)
   expect(await operators()).toEqual(before)
@@ -64,7 +64,7 @@ test('leaders leave a preferred zone that is killed, return to it, and then rest
 
 test('a preferred node in a crash loop gets no leaders, although its crashes end the driver', async () => {
   const world = await PreferredLeadersFixture.ready('cba')
-  await world.ask(world.admin.placement.setSettings({ leadersIn: 'zone=a' }))
+  await world.resultOf(world.admin.placement.setSettings({ leadersIn: 'zone=a' }))
   await world.expectAllIn('a', 15_000)
   const [near] = world.zone('a')
   const hasLed: boolean[] = []
@@ -82,9 +82,9 @@ test('a preferred node in a crash loop gets no leaders, although its crashes end
 test('a malformed value is refused, and a plan reports one that matches no node', async () => {
   const world = await PreferredLeadersFixture.ready('cba')
   const { placement, health } = world.admin
-  const plan = (leadersIn: string) => world.ask(health.rebalances.plan({ set: { leadersIn } }))
+  const plan = (leadersIn: string) => world.resultOf(health.rebalances.plan({ set: { leadersIn } }))
   const refusal = { code: 'BAD_REQUEST', message: expect.stringContaining('zone=a zone=b') }
-  await expect(world.ask(placement.setSettings({ leadersIn: 'a' }))).rejects.toMatchObject(refusal)
+  await expect(world.resultOf(placement.setSettings({ leadersIn: 'a' }))).rejects.toMatchObject(refusal)
   await expect(plan('zone=a,zone=b')).rejects.toMatchObject(refusal)
   expect((await plan('zone=a')).nodes.find(({ locality }) => locality === 'zone=a')?.target.leaders).toBe(RANGES)
   expect((await plan('zone=x')).blockers).toMatchObject([{ code: 'no-preferred-node' }])

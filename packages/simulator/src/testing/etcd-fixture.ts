@@ -36,12 +36,12 @@ export class EtcdFixture {
     return this.up.find((machine) => this.gateways.of(machine).streamStats.isReaper)
   }
 
-  ask<T>(act: (gateway: EtcdGateway, call: Call) => Promise<T>, machine = this.up[0]!): Promise<T> {
+  send<T>(act: (gateway: EtcdGateway, call: Call) => Promise<T>, machine = this.up[0]!): Promise<T> {
     return this.world.settle(this.gateways.call(machine, 20_000, act))
   }
 
   run(...success: Step[]): Promise<Answer> {
-    return this.ask((gateway, call) => sendTxn(gateway, { compare: [], success, failure: [] }, call))
+    return this.send((gateway, call) => sendTxn(gateway, { compare: [], success, failure: [] }, call))
   }
 
   async put(key: string, value: string, lease = 0): Promise<Version> {

@@ -89,7 +89,7 @@ export class EtcdWorkload extends Workload {
     while (this.#lastRevision === NEVER) {
       await this.sleep(POLL_MS)
       const plan = { ...FULL_SCAN, ...ETCD_META_SPAN }
-      const rows = await this.#ask((_, { deadlineMs }, { node }) => node!.router.scan(plan, deadlineMs))
+      const rows = await this.#send((_, { deadlineMs }, { node }) => node!.router.scan(plan, deadlineMs))
       const outlastsLeases = (key: string) =>
         key === FIRST_ROW || key === ELECTED_ROW || spanContains(BOOKMARK_ROWS, key)
       if (!(rows instanceof EtcdError) && rows.entries.every(({ key }) => outlastsLeases(key)))
@@ -154,7 +154,7 @@ export class EtcdWorkload extends Workload {
 
   async #transact(txn: Txn): Promise<void> {
     const after = this.#newest
-    const answer = await this.#ask((gateway, call) => sendTxn(gateway, txn, call))
+    const answer = await this.#send((gateway, call) => sendTxn(gateway, txn, call))
     if (answer instanceof EtcdError) {
       if (answer.code === Status.UNAVAILABLE) this.#txns.push({ txn, after, answer: undefined })
       return
@@ -175,7 +175,7 @@ export class EtcdWorkload extends Workload {
     const lease = { safeUntilMs: 0, aliveAt: 0, revokedAtMs: NEVER, goneAtMs: NEVER, goneAt: NEVER }
     const send = async (method: 'grant' | 'keepAlive' | 'timeToLive'): Promise<void> => {
       const [sentAtMs, after] = [cluster.clock.now(), this.#newest]
-      const answer = await this.#ask(({ leases }, call) => leases[method](request, call))
+      const answer = await this.#send(({ leases }, call) => leases[method](request, call))
       if (answer instanceof EtcdError) return
       const { header, ttl } = answer
       this.#leases.set(id, lease)
@@ -193,7 +193,7 @@ export class EtcdWorkload extends Workload {
     }
     if (isAlive() && random.below(3) === 0) {
       lease.revokedAtMs = cluster.clock.now()
-      const answer = await this.#ask(({ leases }, call) => leases.revoke(request, call))
+      const answer = await this.#send(({ leases }, call) => leases.revoke(request, call))
       if (!(answer instanceof EtcdError)) this.#onGone(id, answer.header.revision)
     }
     for (let polls = 0; isAlive() && polls < 10; polls++) {
@@ -228,7 +228,7 @@ export class EtcdWorkload extends Workload {
 
   async #list(shape: WatchShape, at: Version): Promise<WatchRecord> {
     for (; ; at = 0) {
-      const list = await this.#ask(({ kv }, call) => kv.range(rangeRequest(shape, at), call))
+      const list = await this.#send(({ kv }, call) => kv.range(rangeRequest(shape, at), call))
       if (!(list instanceof EtcdError)) {
         const since = at || list.header.revision
         return { listed: list.kvs.map(entryOf), since, through: since, changes: [], ...shape }
@@ -293,7 +293,9 @@ export class EtcdWorkload extends Workload {
     if (revision > this.#newest) this.#seen.push({ revision, atMs: this.cluster.clock.now() })
   }
 
-  async #ask<T>(act: (gateway: EtcdGateway, call: Call, machine: SimulatedNode) => Promise<T>): Promise<T | EtcdError> {
+  async #send<T>(
+    act: (gateway: EtcdGateway, call: Call, machine: SimulatedNode) => Promise<T>,
+  ): Promise<T | EtcdError> {
     const machine = this.pickGateway()
     if (machine === undefined) return etcdError('tooManyRequests')
     return new Promise((resolve) => {

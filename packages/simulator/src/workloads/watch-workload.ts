@@ -2,7 +2,7 @@ import { hasCode, type Key, type Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { keyAtFraction, type ScanResult, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { Watch } from '@cordillera/router'
-import { checkWatches, type WatchLog, type WatchTruth } from '../checkers/watch-checker.js'
+import { checkWatches, type WatchGroundTruth, type WatchLog } from '../checkers/watch-checker.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { FULL_SCAN, PREFIX, put } from './requests.js'
 import { ttlMsIn } from './strict-serializability-workload.js'
@@ -56,7 +56,7 @@ export class WatchWorkload extends Workload {
   }
 
   /** Call once the cluster is healed and the clients are idle. Every watch must catch up. */
-  async check(acknowledged: WatchTruth['acknowledged']): Promise<void> {
+  async check(acknowledged: WatchGroundTruth['acknowledged']): Promise<void> {
     await this.#firstWatcher
     let last: Version | undefined
     while (last === undefined) last = await this.#tryScan()

@@ -34,7 +34,7 @@ export abstract class Workload {
     this.isStopped = true
   }
 
-  /** Runs one client until the group stops. */
+  /** Runs one client until the workload stops. */
   protected async repeat(act: () => Promise<void>): Promise<void> {
     this.busy++
     while (!this.isStopped) await act()

@@ -41,7 +41,8 @@ export class ProcessTree {
   kill(signal: NodeJS.Signals): void {
     const { pid } = this.#child
     if (pid === undefined) return
-    // A terminal sends these to all processes, and many take a second one as an order to hurry.
+    // A terminal sends these to all processes, and many take a second one as an order to exit at
+    // once.
     const isFromKeyboard = !this.#hasSession && (signal === 'SIGINT' || signal === 'SIGQUIT')
     const others = isFromKeyboard
       ? []

@@ -33,7 +33,7 @@ import {
   scaleRates,
   type Utilization,
 } from '../resources.js'
-import { cutWithin, ratesOf, ratesWithin, type Stream, type Stretch, sampleWithin } from './traffic.js'
+import { cutWithin, type KeyInterval, ratesOf, ratesWithin, type Stream, sampleWithin } from './traffic.js'
 
 export interface VirtualNode {
   readonly nodeId: NodeId
@@ -77,12 +77,12 @@ export interface VirtualRange {
   mix?: RequestRates
   /** The peak activity of each recent minute, newest first. */
   peaks: number[]
-  stretch: Stretch
+  stretch: KeyInterval
   isPinned?: boolean
   lastChangedMs: number
 }
 
-export interface Running {
+export interface RunningOperator {
   readonly operator: Operator
   readonly doneAtMs: number
 }
@@ -122,11 +122,11 @@ export class ClusterModel {
   /** Returns the fraction of the load that the left part of a split gets. */
   splitFraction = (): number => 1 / 2
   nowMs = 1_000_000
-  running: Running[] = []
+  running: RunningOperator[] = []
   readonly done = new Map<Operator['kind'], number>()
   #lastId = 1_000_000
   #streams: readonly Stream[] = []
-  readonly #steady = new RangeLoadSmoother()
+  readonly #smoother = new RangeLoadSmoother()
   readonly #capacity = new NodeCapacityEstimator()
   readonly #colocations = new MergeColocationTracker()
   #departed: { readonly nodeId: NodeId; readonly bytes: number; readonly atMs: number }[] = []
@@ -206,8 +206,8 @@ export class ClusterModel {
     this.#elect()
     this.#measure()
     const reported = this.state()
-    const ranges = this.#steady.smooth(reported)
-    const state = { ...reported, ranges, settings: { ...this.settings, isLoadNew: this.#steady.isLoadNew } }
+    const ranges = this.#smoother.smooth(reported)
+    const state = { ...reported, ranges, settings: { ...this.settings, isLoadNew: this.#smoother.isLoadNew } }
     this.#capacity.observe(state)
     const decisions = decideFor(state)
     this.#colocations.onDecided(decisions, this.nowMs)
@@ -432,7 +432,7 @@ export class ClusterModel {
     const leftFraction = this.splitFraction()
     const { from, to } = range.stretch
     const cut = cutWithin(this.#streams, range.stretch, leftFraction)
-    const part = (stretch: Stretch, loadFraction: number) => ({
+    const part = (stretch: KeyInterval, loadFraction: number) => ({
       stretch,
       bytes: (range.bytes * (stretch.to - stretch.from)) / (to - from),
       load: range.load * loadFraction,

@@ -2,7 +2,7 @@ import { SeededRandom } from '@cordillera/base'
 import type { Decision } from '../operator.js'
 import { RESOURCES, type Resource } from '../resources.js'
 import { ClusterModel } from './cluster-model.js'
-import type { Mix, Stream } from './traffic.js'
+import type { RequestMix, Stream } from './traffic.js'
 
 /** The ways in which production is not steady. */
 export const LOAD_PATTERNS = ['steady', 'hiccups', 'waves', 'drifting-spot', 'jumping-spot', 'throttled'] as const
@@ -30,7 +30,7 @@ export class RandomClusterModel {
   readonly initialRanges: number
   readonly #random: SeededRandom
   readonly #streams: Stream[] = []
-  readonly #spotMix: Mix
+  readonly #spotMix: RequestMix
   #seconds = 0
   #spotFrom = 0
 
@@ -84,7 +84,7 @@ export class RandomClusterModel {
     this.#streams.push({ from: key, to: key, ...this.#drawMix(), perSec })
   }
 
-  #drawMix(): Mix {
+  #drawMix(): RequestMix {
     return { writeFraction: this.#pick([0, 0.05, 0.5, 1]), valueBytes: this.#pick([100, 1_000, 16_384]) }
   }
 

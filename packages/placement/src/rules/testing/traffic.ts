@@ -2,12 +2,12 @@ import type { LoadSplit } from '../cluster-state.js'
 import { addRates, NO_RATES, type RequestRates } from '../resources.js'
 
 /** A part of the model's key space, which is a line of numbers. Each initial range is 1 long. */
-export interface Stretch {
+export interface KeyInterval {
   readonly from: number
   readonly to: number
 }
 
-export interface Mix {
+export interface RequestMix {
   /** The fraction of the requests that are writes. */
   readonly writeFraction: number
   /** The size of each request's value. */
@@ -15,11 +15,11 @@ export interface Mix {
 }
 
 /** Requests that spread evenly over a stretch. One without length is a single hot key. */
-export interface Stream extends Stretch, Mix {
+export interface Stream extends KeyInterval, RequestMix {
   readonly perSec: number
 }
 
-export function ratesOf(perSec: number, { writeFraction, valueBytes }: Mix): RequestRates {
+export function ratesOf(perSec: number, { writeFraction, valueBytes }: RequestMix): RequestRates {
   const writesPerSec = perSec * writeFraction
   const readsPerSec = perSec - writesPerSec
   return {
@@ -32,7 +32,7 @@ export function ratesOf(perSec: number, { writeFraction, valueBytes }: Mix): Req
   }
 }
 
-export function ratesWithin(streams: readonly Stream[], stretch: Stretch): RequestRates {
+export function ratesWithin(streams: readonly Stream[], stretch: KeyInterval): RequestRates {
   let rates = NO_RATES
   for (const stream of streams) {
     const perSec = requestsWithin(stream, stretch)
@@ -42,13 +42,13 @@ export function ratesWithin(streams: readonly Stream[], stretch: Stretch): Reque
 }
 
 /** The verdict that a leader would draw from its samples. */
-export function sampleWithin(streams: readonly Stream[], stretch: Stretch): LoadSplit['kind'] {
+export function sampleWithin(streams: readonly Stream[], stretch: KeyInterval): LoadSplit['kind'] {
   const hotKeys = streams.filter(({ from, to }) => from === to)
   return totalWithin(hotKeys, stretch) > totalWithin(streams, stretch) / 2 ? 'one-hot-key' : 'key'
 }
 
 /** The point that has this fraction of the stretch's requests before it. */
-export function cutWithin(streams: readonly Stream[], { from, to }: Stretch, fraction: number): number {
+export function cutWithin(streams: readonly Stream[], { from, to }: KeyInterval, fraction: number): number {
   const wanted = fraction * totalWithin(streams, { from, to })
   if (wanted === 0) return from + fraction * (to - from)
   let [low, high] = [from, to]
@@ -60,11 +60,11 @@ export function cutWithin(streams: readonly Stream[], { from, to }: Stretch, fra
   return low
 }
 
-function totalWithin(streams: readonly Stream[], stretch: Stretch): number {
+function totalWithin(streams: readonly Stream[], stretch: KeyInterval): number {
   return streams.reduce((sum, stream) => sum + requestsWithin(stream, stretch), 0)
 }
 
-function requestsWithin({ from, to, perSec }: Stream, within: Stretch): number {
+function requestsWithin({ from, to, perSec }: Stream, within: KeyInterval): number {
   if (from === to) return within.from <= from && from < within.to ? perSec : 0
   return (perSec * Math.max(0, Math.min(to, within.to) - Math.max(from, within.from))) / (to - from)
 }
