@@ -31,8 +31,15 @@ export class StoreMaintenance {
     this.storeGossip = new StoreHealthGossip({ rpc, nodes, storeMonitor })
     this.intentGossip = new IntentMemoryGossip({ rpc, nodes, replicas })
     this.indexGossip = new ReplicatedIndexGossip(rpc, replicas)
-    const { cleaner } = stateStore
-    this.space = new DiskSpaceMeter({ config, platform, logger: platform.logger, storeMonitor, cleaner, isClosed })
+    const { garbageCollector } = stateStore
+    this.space = new DiskSpaceMeter({
+      config,
+      platform,
+      logger: platform.logger,
+      storeMonitor,
+      garbageCollector,
+      isClosed,
+    })
   }
 
   onSecond(): void {

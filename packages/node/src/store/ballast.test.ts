@@ -19,7 +19,7 @@ class BallastFixture {
     logger: silentLogger,
     random: new SeededRandom(++seed),
     storeMonitor: this.storeMonitor,
-    cleaner: this.state,
+    garbageCollector: this.state,
   })
 
   async measure(level: 'ample' | 'short' | 'wanted', times = 1): Promise<number> {

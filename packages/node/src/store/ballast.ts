@@ -7,7 +7,7 @@ export interface BallastDeps {
   readonly logger: Logger
   readonly random: Random
   readonly storeMonitor: Pick<StoreMonitor, 'freeBytes' | 'isShort' | 'isRoomWanted' | 'isLogBlocked'>
-  readonly cleaner: Pick<StateGarbageCollector, 'compactionBytes'>
+  readonly garbageCollector: Pick<StateGarbageCollector, 'compactionBytes'>
 }
 
 const NAME = 'reserved-space'
@@ -42,10 +42,10 @@ export class Ballast {
 
   /** Takes one step. A failed step is retried after the next measurement. */
   onMeasured(volumeBytes: number): void {
-    const { storeMonitor, cleaner } = this.#deps
+    const { storeMonitor, garbageCollector } = this.#deps
     const { freeBytes, isShort, isRoomWanted, isLogBlocked } = storeMonitor
     const bytesMax = defaultReserveBytes(volumeBytes)
-    const wantedBytes = Math.min(cleaner.compactionBytes, bytesMax)
+    const wantedBytes = Math.min(garbageCollector.compactionBytes, bytesMax)
     const hasPlenty = !isShort && freeBytes > PLENTY_FACTOR * wantedBytes
     const isTooLarge = this.bytes > 2 * wantedBytes + STEP_BYTES
     const isNeeded = (isRoomWanted || isLogBlocked) && this.#bytes !== 0

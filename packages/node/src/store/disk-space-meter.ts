@@ -8,7 +8,7 @@ export interface DiskSpaceMeterDeps {
   readonly platform: Pick<NodePlatform, 'logDisk' | 'identityDisk' | 'random'>
   readonly logger: Logger
   readonly storeMonitor: StoreMonitor
-  readonly cleaner: StateGarbageCollector
+  readonly garbageCollector: StateGarbageCollector
   readonly config: Pick<NodeConfig, 'replicas'>
   isClosed(): boolean
 }
@@ -29,8 +29,14 @@ export class DiskSpaceMeter {
 
   constructor(deps: DiskSpaceMeterDeps) {
     this.#deps = deps
-    const { platform, logger, storeMonitor, cleaner } = deps
-    this.#ballast = new Ballast({ disk: platform.identityDisk, random: platform.random, logger, storeMonitor, cleaner })
+    const { platform, logger, storeMonitor, garbageCollector } = deps
+    this.#ballast = new Ballast({
+      disk: platform.identityDisk,
+      random: platform.random,
+      logger,
+      storeMonitor,
+      garbageCollector,
+    })
   }
 
   get ballastBytes(): number {

@@ -127,11 +127,11 @@ export class TwoPhaseCommitAttempt {
     const { cancellation } = this.write
     let aborted: StepFailure | undefined
     const heartbeat = every(clock, HEARTBEAT_MS, async () => {
-      const heartbeat = await stepSender
+      const heartbeatOutcome = await stepSender
         .send(primaryKey, { step: 'stage', transaction }, clock.now() + CLEANUP_MS)
         .catch(failureOf)
       // A lost heartbeat does no harm, because the commit fails if the record was aborted.
-      if (heartbeat.kind === 'aborted') aborted = heartbeat
+      if (heartbeatOutcome.kind === 'aborted') aborted = heartbeatOutcome
     })
     const leftMs = deadline.atMs - clock.now()
     const nextDeadline = (): number => {

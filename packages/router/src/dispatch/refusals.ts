@@ -1,6 +1,7 @@
 import {
   assert,
   assertNever,
+  type Clock,
   CordilleraError,
   conflict,
   type Key,
@@ -27,6 +28,12 @@ import {
 import type { RangeSender, RefusedReply } from '@cordillera/rpc'
 import type { AnyBatch, BatchRoute } from './range-batch.js'
 import type { RequestOutcome } from './route-decision.js'
+
+/**
+ * After a range reports full disks, puts fail for this long without being sent. That spares the
+ * link values that would be refused, and soon notices freed space.
+ */
+const DISK_FULL_MS = 250
 
 /** A backstop. The gateway checks the exact limit, without the keyspace's prefix. */
 export function refuseKey(keyBytes: number): CordilleraError | undefined {
@@ -191,7 +198,25 @@ export function scattered(): CordilleraError {
   return new CordilleraError('CONFLICT', { detail: 'the range was split', details: { scattered: true } })
 }
 
-export function unreadable({ reason }: RefusedReply, { route, node }: AnyBatch): CordilleraError {
+/** Fails the operations that a final refusal applies to, and returns their number. */
+export function failRefused(batch: AnyBatch, refusal: RefusedReply, clock: Clock): number {
+  if (refusal.reason === 'snapshot-expired') return batch.fail(snapshotExpired(), () => true)
+  if (refusal.reason === 'unauthenticated' || refusal.reason === 'failed')
+    return batch.fail(denied(refusal, batch), () => true)
+  if (refusal.reason === 'forbidden' || refusal.reason === 'memory-full' || refusal.reason === 'value-too-large') {
+    const rows = new Set(refusal.denied)
+    return batch.fail(denied(refusal, batch), (row) => rows.has(row))
+  }
+  if (refusal.reason === 'disk-full') {
+    batch.route.full = { untilMs: clock.now() + DISK_FULL_MS, refusal }
+    return batch.kind === 'write' ? batch.failValues(diskFull(refusal, batch.route)) : 0
+  }
+  const error = refusal.reason === 'internal' ? denied(refusal, batch) : unreadable(refusal, batch)
+  // A replica reports damage or a bug only for the first key of a read. The others may be fine.
+  return batch.fail(error, (row) => row === 0 || batch.kind !== 'read')
+}
+
+function unreadable({ reason }: RefusedReply, { route, node }: AnyBatch): CordilleraError {
   const { rangeId } = route
   const details = { rangeId, node }
   if (reason === 'damaged') {
@@ -203,7 +228,7 @@ export function unreadable({ reason }: RefusedReply, { route, node }: AnyBatch):
 }
 
 /** An earlier attempt of a write may have arrived while it was still allowed. */
-export function denied({ reason, limitBytes }: RefusedReply, batch: AnyBatch): CordilleraError {
+function denied({ reason, limitBytes }: RefusedReply, batch: AnyBatch): CordilleraError {
   const { kind, route, node, mayBeProposed } = batch
   if (reason === 'memory-full') {
     const detail = `a node of range ${route.rangeId} has no memory for more unfinished transactions; nothing was written. Try again later, or use smaller batches`
@@ -227,6 +252,6 @@ export function denied({ reason, limitBytes }: RefusedReply, batch: AnyBatch): C
   return new CordilleraError('PERMISSION_DENIED', { detail })
 }
 
-export function snapshotExpired(): CordilleraError {
+function snapshotExpired(): CordilleraError {
   return new CordilleraError('SNAPSHOT_EXPIRED', { detail: 'the snapshot has expired; start again' })
 }

@@ -61,16 +61,7 @@ import {
   type WritePayload,
 } from './range-batch.js'
 import { isSlowLane, RangeRoute } from './range-route.js'
-import {
-  denied,
-  describeFailure,
-  diskFull,
-  outcomeError,
-  scattered,
-  snapshotExpired,
-  timedOut,
-  unreadable,
-} from './refusals.js'
+import { describeFailure, failRefused, outcomeError, scattered, timedOut } from './refusals.js'
 import { decideNext, isLost, type RequestAttempt, type RequestOutcome } from './route-decision.js'
 import { SlowLeaderCheck } from './slow-leader-check.js'
 
@@ -79,11 +70,6 @@ import { SlowLeaderCheck } from './slow-leader-check.js'
  * calls is cheaper than one for each, and this is 1 % of HTTP's default timeout.
  */
 const SWEEP_MS = 50
-/**
- * After a range reports full disks, puts fail for this long without being sent. That spares the
- * link values that would be refused, and soon notices freed space.
- */
-const DISK_FULL_MS = 250
 /**
  * A lock step waits this long for a leader. Its transaction blocks other ranges' keys meanwhile. So
  * it waits only a little longer than an election, which starts within 2 s.
@@ -549,7 +535,7 @@ export class RequestDispatcher implements PageSource {
       route.lastError = describeFailure(outcome, node, ranges.rangeSender)
       this.#retry(batch)
     } else {
-      this.#onAnswered(batch, this.#failRefused(batch, outcome as RefusedReply))
+      this.#onAnswered(batch, failRefused(batch, outcome as RefusedReply, this.#deps.clock))
       this.#retry(batch)
     }
     this.#wake(route)
@@ -609,24 +595,6 @@ export class RequestDispatcher implements PageSource {
         this.#retryAfterPause(batch)
       })
     } else this.#retryAfterPause(batch)
-  }
-
-  /** Fails the operations that a final refusal applies to, and returns their number. */
-  #failRefused(batch: AnyBatch, refusal: RefusedReply): number {
-    if (refusal.reason === 'snapshot-expired') return batch.fail(snapshotExpired(), () => true)
-    if (refusal.reason === 'unauthenticated' || refusal.reason === 'failed')
-      return batch.fail(denied(refusal, batch), () => true)
-    if (refusal.reason === 'forbidden' || refusal.reason === 'memory-full' || refusal.reason === 'value-too-large') {
-      const rows = new Set(refusal.denied)
-      return batch.fail(denied(refusal, batch), (row) => rows.has(row))
-    }
-    if (refusal.reason === 'disk-full') {
-      batch.route.full = { untilMs: this.#deps.clock.now() + DISK_FULL_MS, refusal }
-      return batch.kind === 'write' ? batch.failValues(diskFull(refusal, batch.route)) : 0
-    }
-    const error = refusal.reason === 'internal' ? denied(refusal, batch) : unreadable(refusal, batch)
-    // A replica reports damage or a bug only for the first key of a read. The others may be fine.
-    return batch.fail(error, (row) => row === 0 || batch.kind !== 'read')
   }
 
   #retryAfterPause(batch: WriteBatch): void {
