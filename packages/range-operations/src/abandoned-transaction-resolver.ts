@@ -70,7 +70,8 @@ export function runningTransactionsOf(router: Router | undefined): number[] {
  * a slow coordinator a retry.
  *
  * This is the lock cleanup of Percolator (Peng and Dabek, 2010), in which the primary key decides.
- * There, a client that meets a lock cleans up. Here, each leader does so in the background.
+ * There, a client that meets a lock cleans up. Here the transaction's record decides, and each
+ * leader cleans up in the background.
  */
 export class AbandonedTransactionResolver {
   readonly #deps: NodeContext

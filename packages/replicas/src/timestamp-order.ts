@@ -7,9 +7,9 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * A read at timestamp S returns each key's newest version at or below S. So the goal is this: once
  * a read at S has been served, the range never gains another version at or below S.
  *
- * This is multiversion timestamp ordering (Reed, 1978), with one read timestamp for a whole range.
- * CockroachDB's timestamp cache keeps one for each span, and pushes a late write above it. Here a
- * late write gets a new timestamp from the oracle.
+ * This is the write rule of multiversion timestamp ordering (Reed, 1978), with one read timestamp
+ * for a whole range. CockroachDB's timestamp cache keeps one for each span, and pushes a late write
+ * above it. Here a late write gets a new timestamp from the oracle.
  *
  * ## Assumptions
  *

@@ -70,8 +70,8 @@ export function fixesVersion({ transactions }: RangeMetadata, step: TransactionS
  * step, `before` is the coordinator's promise to commit below that version.
  *
  * This is the participant's side of Percolator's two-phase commit (Peng and Dabek, OSDI 2010), and
- * the `lock` step is its prewrite. As in CockroachDB, a transaction record holds the outcome, and
- * not the lock on the primary key.
+ * the `lock` step is its prewrite. As in CockroachDB, a transaction record holds the outcome.
+ * Percolator keeps it in the primary key's own row.
  */
 export function applyTransactionStep(
   view: TransactionApplyView,

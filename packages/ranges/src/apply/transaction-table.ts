@@ -64,8 +64,8 @@ const UNLOCKED: readonly Intent[] = []
 /**
  * The intents and transaction records of one range. Part of its replicated state.
  *
- * An intent is a Percolator lock together with its new value. TiKV stores such locks in a column
- * family, whereas this table is all in memory.
+ * An intent is a Percolator lock together with its new value. TiKV looks its locks up in a column
+ * family. Ours are durable too, as part of the range's metadata, but all stay in memory.
  */
 export class TransactionTable {
   #intents: Map<Key, readonly Intent[]> = EMPTY_MAP

@@ -30,8 +30,8 @@ type BegunTransaction = Pick<TwoPhaseCommitAttempt, 'transaction' | 'primaryKey'
  * intent to every key with `lock` steps, which Percolator calls the prewrite, and then commits the
  * transaction's record in the range of the primary key. All changes take effect at that moment, and
  * the intents are resolved in the background. Unlike in Percolator, the record's leader chooses the
- * commit timestamp. So a reader that meets an intent only looks up the record, and does not wait
- * for a pending transaction. The proof is in `ranges/decisions/0003-transactions.md`.
+ * commit timestamp. So a reader that meets an intent only looks up the record, and waits only if
+ * that is staged. The proof is in `ranges/decisions/0003-transactions.md`.
  */
 export class TransactionCommitter {
   protected readonly cleanupMs: number = CLEANUP_MS

@@ -27,7 +27,6 @@ interface Change {
  * explains its reads and follows all calls that had returned when it began. A later place could
  * only make it harder to place the remaining calls, so the check is exact and needs no search.
  *
- * The property is from Papadimitriou, "The Serializability of Concurrent Database Updates" (1979).
  * Unlike Jepsen's Elle, this infers no dependency graph, because the store reports its timestamps.
  */
 export function checkStrictSerializable(calls: readonly Call[]): string | undefined {

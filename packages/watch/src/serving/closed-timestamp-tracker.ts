@@ -10,8 +10,9 @@ import type { CallerTerm } from '../messages/watch-rpcs.js'
  * The caller sends its own terms along, and with three replicas that already makes a quorum.
  * Otherwise the leader starts a confirmation round. Neither wakes a quiescent group.
  *
- * CockroachDB advances its closed timestamps all the time, some seconds behind the clock. Ours
- * advance only when a watch asks, but then right up to the version that it needs.
+ * CockroachDB advances its closed timestamps all the time, by default three seconds behind the
+ * clock, and uses them for follower reads too. Ours serve only watches. They advance when a watch
+ * asks, but then right up to the version that it needs.
  */
 export class ClosedTimestampTracker {
   /** It only rises within an epoch. It is void in the next, because a merge adds open keys. */
