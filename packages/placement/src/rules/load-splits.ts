@@ -26,7 +26,7 @@ const LARGE_BATCH_MIN = 320
  * A split must promise this much more throughput after that cost, because balance is never exact.
  */
 const GAIN_MIN = 0.15
-/** If bytes are the bottleneck, no range keeps more than this part of a node's share. */
+/** If bytes are the bottleneck, no range keeps more than this part of a node's target. */
 const BYTES_PART_MAX = 1 / 3
 /** Smaller nodes count as this size, or one tiny node would multiply the ranges of all. */
 const PART_SIZE_MIN = 1 / 2
@@ -112,7 +112,7 @@ function isShortOfCpu({ bottlenecks, utilization }: ProjectedNode): boolean {
 }
 
 /**
- * Free splits go on until each range is a small enough part of a node's share. The number of busy
+ * Free splits go on until each range is a small enough part of a node's target. The number of busy
  * ranges thus follows from the number of nodes alone, and no slow peer or client can raise it.
  */
 function whySmallEnough(

@@ -5,7 +5,8 @@ import type { CallerTerm } from '../messages/watch-rpcs.js'
 
 /**
  * Tracks and advances the closed timestamp of each range: the range has applied every write up to
- * it, and accepts no further one. These are rules 3 to 5 of `timestamp-order.ts`, as for a read.
+ * it, and accepts no further one, although intents may still resolve below it. These are rules 3 to
+ * 5 of `timestamp-order.ts`, as for a read.
  *
  * The caller sends its own terms along, and with three replicas that already makes a quorum.
  * Otherwise the leader starts a confirmation round. Neither wakes a quiescent group.
