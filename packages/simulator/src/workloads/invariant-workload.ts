@@ -5,7 +5,7 @@ import { keyAtFraction, keyspacePrefix, type WriteGuard } from '@cordillera/rang
 import { checkCounter, checkSnapshot } from '../checkers/invariants.js'
 import { checkPage } from '../checkers/scan-page.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { FULL_SCAN, get, PREFIX, put, type VersionedValue } from './requests.js'
+import { FULL_SCAN, get, PREFIX, put, type VersionedText } from './requests.js'
 import { LOST, Workload } from './workload.js'
 
 /** Think time. Shorter pauses mean more operations and therefore slower runs. */
@@ -154,7 +154,7 @@ export class InvariantWorkload extends Workload {
     return id
   }
 
-  async #read(key: Key): Promise<VersionedValue> {
+  async #read(key: Key): Promise<VersionedText> {
     for (;;) {
       const found = await this.#attempt((node) => get(node, key, this.cluster.clock.now() + 1_000))
       if (!(found instanceof Error)) return found

@@ -9,7 +9,7 @@ import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
 import type { OptionsOf } from '../read-options.js'
-import { FULL_SCAN, PREFIX, seenOf, type VersionedValue } from './requests.js'
+import { FULL_SCAN, PREFIX, seenOf, type VersionedText } from './requests.js'
 import { Workload } from './workload.js'
 
 type OperationKind = Operation['kind'] | 'put-if'
@@ -18,19 +18,19 @@ interface Pending {
   readonly kind: OperationKind
   readonly key: string
   readonly value: string | null
-  readonly condition: VersionedValue | undefined
+  readonly condition: VersionedText | undefined
   readonly staleMs: number
   readonly invokedAt: number
 }
 
 /** Replicas measure staleness with their own clocks, which the fault `drift` slows down. */
 const CLOCK_RATE_MIN = 0.8
-const NOTHING: VersionedValue = { version: 0, value: null }
+const NOTHING: VersionedText = { version: 0, value: null }
 
 /** `seen` holds the version that was read or written, or that made a condition fail. */
 interface End {
   readonly outcome: string
-  readonly seen: VersionedValue
+  readonly seen: VersionedText
 }
 
 /**
@@ -45,7 +45,7 @@ export class RegisterWorkload extends Workload {
   operations = 0
   readonly #options: OptionsOf<'workload'>
   readonly #keys: readonly string[]
-  readonly #lastSeen = new Map<string, VersionedValue>()
+  readonly #lastSeen = new Map<string, VersionedText>()
   readonly #valueOf = new Map<Version, string>()
   /** Failed conditional writes, with the version that each one found. */
   readonly #mismatches: { client: number; pending: Pending; version: Version; returnedAt: number }[] = []

@@ -7,7 +7,7 @@ import { ProcessClock } from '../environment/virtual-clock.js'
 import { VirtualTransport } from '../environment/virtual-transport.js'
 
 /** A key's value as text. An absent key has version 0 and the value null. */
-export interface VersionedValue {
+export interface VersionedText {
   readonly version: Version
   readonly value: string | null
 }
@@ -38,11 +38,11 @@ export function connect(cluster: VirtualCluster, host: string, machines = cluste
   return ClusterClient.connect(addresses, CONNECT_MS, platform)
 }
 
-export function seenOf(found: VersionedValue | undefined): VersionedValue {
+export function seenOf(found: VersionedValue | undefined): VersionedText {
   return { version: found?.version ?? 0, value: found === undefined ? null : Buffer.from(found.value).toString() }
 }
 
-export function get({ router }: Gateway, key: Key, deadlineMs: number): Promise<VersionedValue> {
+export function get({ router }: Gateway, key: Key, deadlineMs: number): Promise<VersionedText> {
   return new Promise((resolve, reject) => {
     router.get(key, deadlineMs, (error, found) => (error ? reject(error) : resolve(seenOf(found))))
   })

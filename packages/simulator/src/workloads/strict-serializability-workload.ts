@@ -6,7 +6,7 @@ import { runTransaction, type TransactionHost } from '@cordillera/router'
 import { type Call, checkStrictSerializable } from '../checkers/strict-serializability.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { oneOf, sample } from '../random-choice.js'
-import { FULL_SCAN, get, PREFIX, put, seenOf, transactionHost, type VersionedValue } from './requests.js'
+import { FULL_SCAN, get, PREFIX, put, seenOf, transactionHost, type VersionedText } from './requests.js'
 import { Workload } from './workload.js'
 
 /** It also bounds the TTLs, so that values expire between one race and the next. */
@@ -188,7 +188,7 @@ export class StrictSerializabilityWorkload extends Workload {
     return { name, invokedAt, returnedAt: FOREVER, at: undefined, reads: new Map(), writes: new Map() }
   }
 
-  #note(call: Recorded, key: Key, { version, value }: VersionedValue): void {
+  #note(call: Recorded, key: Key, { version, value }: VersionedText): void {
     call.reads.set(key, version)
     this.#lastSeen.set(key, version)
     if (value !== null) this.#versionOf.set(value, version)
