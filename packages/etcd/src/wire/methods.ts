@@ -36,7 +36,7 @@ export const METHODS = {
     m.LeaseTimeToLiveRequest,
     m.LeaseTimeToLiveResponse,
   ),
-  leaseLeases: method('Lease/LeaseLeases', 'lease/lease-service', m.Empty, m.LeaseLeasesResponse),
+  leaseLeases: method('Lease/LeaseLeases', 'lease/leases', m.Empty, m.LeaseLeasesResponse),
   memberList: method('Cluster/MemberList', 'cluster/member/list', m.MemberListRequest, m.MemberListResponse),
   status: method('Maintenance/Status', 'maintenance/status', m.Empty, m.StatusResponse),
   alarm: method('Maintenance/Alarm', 'maintenance/alarm', m.AlarmRequest, m.Response),

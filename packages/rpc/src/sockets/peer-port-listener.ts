@@ -68,7 +68,7 @@ export class PeerPortListener {
     this.#server.on('upgrade', (request, socket, head) => this.#onUpgrade(request, socket as Socket, head))
     this.#server.on('request', (request, response) => {
       this.#onGarbage(request.socket, 'plain HTTP')
-      const headers = { Connection: 'close', UpgradeRequest: 'websocket', 'Content-Type': 'text/plain' }
+      const headers = { Connection: 'close', Upgrade: 'websocket', 'Content-Type': 'text/plain' }
       response.writeHead(426, headers).end('This is the peer port of a Cordillera node. Use its HTTP port instead.\n')
     })
     this.#server.on('clientError', (error, socket: Duplex) => {

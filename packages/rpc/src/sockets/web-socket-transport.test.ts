@@ -356,7 +356,7 @@ describe('the transport', () => {
     const [a, b] = await pair()
     const http = tcp(a)
     http.write('GET /v1/kv/x HTTP/1.1\r\nHost: a\r\n\r\n')
-    expect(await closed(http)).toContain('426')
+    expect(await closed(http)).toMatch(/ 426 .*\r\nUpgrade: websocket\r\n/s)
     for (let i = 0; i < 5; i++) {
       const random = tcp(a)
       random.write(Buffer.from([0x16, 0x03, 0x01, 0xff, 0x00, 0x0d, 0x0a, i]))
