@@ -8,7 +8,7 @@ import {
   type ScanPlan,
   type ScanResult,
 } from '@cordillera/ranges'
-import type { MergedScanPlan, RouterPutOptions, RouterWriteOptions, TakeValue, WatchPlan } from '@cordillera/router'
+import type { MergedScanPlan, RouterPutOptions, RouterWriteOptions, ValueConsumer, WatchPlan } from '@cordillera/router'
 import type { ReadDone, ServedRouter, ServedTransactions, ServedWatch, WriteDone } from '../served-node.js'
 
 /** The router as one user may use it. Methods with a callback throw their refusals. */
@@ -50,7 +50,7 @@ export class AuthorizingRouter implements ServedRouter, ServedTransactions {
     this.#router.getStale(key, staleMs, deadlineMs, done)
   }
 
-  async getMany(keys: readonly Key[], deadlineMs: number, take: TakeValue): Promise<Version> {
+  async getMany(keys: readonly Key[], deadlineMs: number, take: ValueConsumer): Promise<Version> {
     for (const key of keys) this.#login.requireAccess('read', key)
     return this.#router.getMany(keys, deadlineMs, take)
   }
