@@ -7,7 +7,7 @@ export const etcdKvMutants = [
   {
     name: 'etcd-read-after-commit',
     row: 'rule: a branch reads the revision just before its commit',
-    file: 'packages/etcd/src/kv/txn-attempt.ts',
+    file: 'packages/etcd/src/kv/etcd-txn-attempt.ts',
     find: 'sourceAt(revision - 1)',
     put: 'sourceAt(view.at)',
     test: SCENARIOS,
@@ -15,7 +15,7 @@ export const etcdKvMutants = [
   {
     name: 'etcd-stale-lease-index',
     row: 'rule: a put takes its key out of the index of the old lease',
-    file: 'packages/etcd/src/kv/txn-attempt.ts',
+    file: 'packages/etcd/src/kv/etcd-txn-attempt.ts',
     find: 'if (old.lease !== 0n) writes',
     put: 'if (old.lease !== 0n && lease !== 0n) writes',
     test: SCENARIOS,

@@ -52,7 +52,7 @@ export const etcdMutants = [
   {
     name: 'etcd-reads-unguarded',
     row: 'rule: a write without a snapshot requires that each row it read is unchanged',
-    file: 'packages/etcd/src/kv/txn-attempt.ts',
+    file: 'packages/etcd/src/kv/etcd-txn-attempt.ts',
     find: 'for (const [key, found] of this.#gets)',
     put: 'for (const [key, found] of [...this.#gets].slice(0, 1))',
     test: 'packages/simulator/src/scenarios/etcd-leases',
@@ -62,7 +62,7 @@ export const etcdMutants = [
   {
     name: 'late-attachment-unnoticed',
     row: 'rule: a key that joins an expired lease conflicts with the reaper',
-    file: 'packages/etcd/src/kv/txn-attempt.ts',
+    file: 'packages/etcd/src/kv/etcd-txn-attempt.ts',
     find: 'writes.push([leaseRow(lease), granted!.value])',
     put: 'void granted',
     test: 'packages/simulator/src/scenarios/etcd-leases',
@@ -71,7 +71,7 @@ export const etcdMutants = [
   {
     name: 'attachment-without-fence',
     row: 'rule: an attachment that began before the expiry also commits before it',
-    file: 'packages/etcd/src/kv/txn-attempt.ts',
+    file: 'packages/etcd/src/kv/etcd-txn-attempt.ts',
     find: 'this.fence = { until: expiry }',
     put: 'this.fence = undefined',
     test: 'packages/simulator/src/scenarios/etcd-leases',

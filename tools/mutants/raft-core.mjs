@@ -73,7 +73,7 @@ export const raftCoreMutants = [
   {
     name: 'stored-commit-lags-over-admin-entries',
     row: 'rule: a restart replays a split without waiting for a leader',
-    file: 'packages/raft-core/src/unstable-log.ts',
+    file: 'packages/raft-core/src/raft-log-view.ts',
     find: 'if (entry.type !== EntryType.command)',
     put: 'if (entry.type !== EntryType.command && entry.type !== EntryType.admin)',
     test: 'packages/replicas/src/unwritten-commits',
@@ -219,7 +219,7 @@ export const raftCoreMutants = [
   {
     name: 'synced-bytes-of-another-term',
     row: '9: the sync of an overwritten entry counts for its replacement',
-    file: 'packages/raft-core/src/unstable-log.ts',
+    file: 'packages/raft-core/src/raft-log-view.ts',
     find: 'for (const sync of this.#syncs) if (sync.lastIndex >= from) sync.lastIndex = from - 1\n',
     put: '\n',
     test: 'packages/raft-core',

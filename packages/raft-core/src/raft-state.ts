@@ -2,15 +2,15 @@ import { type LogIndex, NONE, type ReplicaId, type Term } from '@cordillera/base
 import type { Configuration } from './configuration.js'
 import type { Message } from './message.js'
 import type { RaftOptions } from './options.js'
+import { RaftLogView } from './raft-log-view.js'
 import type { Ready } from './ready.js'
 import type { Role } from './role.js'
-import { UnstableLog } from './unstable-log.js'
 
 /** The private state of a `RaftGroup`. The rules of Raft are functions that operate on it. */
 export class RaftState {
   readonly options: RaftOptions
   readonly id: ReplicaId
-  readonly log: UnstableLog
+  readonly log: RaftLogView
   /** The configuration as of the applied index. */
   configuration: Configuration
   role: Role = { kind: 'follower', leader: NONE }
@@ -38,7 +38,7 @@ export class RaftState {
   constructor(options: RaftOptions) {
     this.options = options
     this.id = options.replicaId
-    this.log = new UnstableLog(options.log)
+    this.log = new RaftLogView(options.log)
     this.configuration = options.configuration
     this.term = options.hardState.term
     this.vote = options.hardState.vote

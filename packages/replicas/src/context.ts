@@ -12,7 +12,7 @@ import type { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { LeadershipConfirmer } from './reads/leadership-confirmer.js'
 import type { RecentGetTracker } from './recent-get-tracker.js'
 import type { StoreMonitor } from './store/store-monitor.js'
-import type { TimestampOrder } from './timestamp-order.js'
+import type { LeaderTimestampOrder } from './timestamp-order.js'
 import type { WriteThrottle } from './write-throttle.js'
 
 /** The services that all replicas of a store share. */
@@ -36,7 +36,7 @@ export interface ReplicaContext {
   readonly shared: StoreContext
   readonly core: RaftGroup
   readonly state: ReplicaState
-  readonly order: TimestampOrder
+  readonly order: LeaderTimestampOrder
   readonly proposals: PendingProposals
   /** Placement derives the range's load from these totals. */
   readonly counts: { readBytes: number }

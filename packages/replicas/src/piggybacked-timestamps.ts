@@ -25,7 +25,7 @@ interface SystemReplica {
  *
  * Either proof dates from when the write left the gateway. The range's leader, or a newer oracle,
  * may have been elected since. So these timestamps do not count as requested in the leader's term;
- * see `TimestampOrder.admitsOlder`.
+ * see `LeaderTimestampOrder.admitsOlder`.
  */
 export class PiggybackedTimestamps {
   readonly #oracle: TimestampIssuer

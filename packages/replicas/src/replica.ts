@@ -51,7 +51,7 @@ import { configurationOf, stepsOf } from './membership.js'
 import { isSoleVoter, openRaftGroup } from './open-raft-group.js'
 import { type PendingBlock, PendingProposals, type ReplyTo } from './pending-proposals.js'
 import { ReplicaReadHandler } from './reads/replica-read-handler.js'
-import { TimestampOrder } from './timestamp-order.js'
+import { LeaderTimestampOrder } from './timestamp-order.js'
 import { WriteProposer } from './write-proposer.js'
 
 /** The store itself answers the requests that name many ranges. */
@@ -124,7 +124,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   readonly log: GroupLog
   readonly state: ReplicaState
   readonly shared: StoreContext
-  readonly order = new TimestampOrder()
+  readonly order = new LeaderTimestampOrder()
   readonly proposals = new PendingProposals()
   readonly #host: ReplicaHost
   readonly #proposer: WriteProposer
@@ -183,7 +183,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.#ticksSinceRecentCommit = 0
     this.#overdueCommit = this.#recentCommit
     this.#recentCommit = this.core.commitIndex
-    if (this.core.role === 'leader') this.#proposer.learnerThrottle.onLag(this.#awaitedLagBytes())
+    if (this.core.role === 'leader') this.#proposer.catchUpThrottle.onLag(this.#awaitedLagBytes())
     this.#awaitedSuccessor = 0
   }
 
@@ -571,7 +571,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   close(): void {
     this.#closed = true
     this.#proposer.refuseAll('closing')
-    this.#proposer.learnerThrottle.reset()
+    this.#proposer.catchUpThrottle.reset()
     this.#reads.refuseAll('closing')
     this.proposals.abandon()
   }
@@ -696,7 +696,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     if (role === 'leader') counts.leaderChanges++
     else {
       this.#proposer.refuseAll('not-leader')
-      this.#proposer.learnerThrottle.reset()
+      this.#proposer.catchUpThrottle.reset()
       this.#reads.refuseAll('not-leader')
       // A replica that cannot apply may never learn the outcomes. The new leader knows them.
       if (this.#applyQueue.isBlocked || storeMonitor.report.condition === 'stalled') this.proposals.abandon()

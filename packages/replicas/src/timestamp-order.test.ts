@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
-import { TimestampOrder } from './timestamp-order.js'
+import { LeaderTimestampOrder } from './timestamp-order.js'
 
 it('keeps the value that a shared max read timestamp had when it stopped sharing it', () => {
-  const order = new TimestampOrder()
+  const order = new LeaderTimestampOrder()
   const shared = { at: 0 }
   order.shareMaxReadTimestamp(shared)
   shared.at = 10

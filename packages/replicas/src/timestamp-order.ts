@@ -179,7 +179,7 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * A transaction's conditions still hold at its version. Its intents keep writers away, and it must
  * commit before a value that it needs expires (`ranges/decisions/0004-entries-that-expire.md`).
  */
-export class TimestampOrder {
+export class LeaderTimestampOrder {
   /** The newest read. No write may be proposed at or below it. Like all fields, it never falls. */
   #maxReadTimestamp: Version = 0
   /** The newest write that was proposed or applied here. Invariant: `#lastApplied <= #last`. */

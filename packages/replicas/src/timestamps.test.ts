@@ -4,7 +4,9 @@ import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it, vi } from 'vitest'
 import { keyIn, readOf, type TestStore, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
-/** One hand-made schedule for each rule of `TimestampOrder`. Each test fails without its rule. */
+/**
+ * One hand-made schedule for each rule of `LeaderTimestampOrder`. Each test fails without its rule.
+ */
 function textOf(reply: RangeReply | undefined): string | undefined {
   if (reply?.kind !== 'values') throw new Error(`a reply of kind ${reply?.kind}`)
   const value = reply.values[0]

@@ -7,7 +7,7 @@ import type { ReplicaContext } from './context.js'
 import { IdempotencyGcHorizon } from './idempotency-gc-horizon.js'
 import { type PendingBlock, PendingProposals } from './pending-proposals.js'
 import { RecentGetTracker } from './recent-get-tracker.js'
-import { TimestampOrder } from './timestamp-order.js'
+import { LeaderTimestampOrder } from './timestamp-order.js'
 import { WriteProposer } from './write-proposer.js'
 
 const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
@@ -32,7 +32,7 @@ function setUp(entryBytesMax = 1 << 20) {
     return { kind: 'proposed', index: core.proposed.length, term: core.term }
   }
   const timestampWaiters: TimestampWaiter[] = []
-  const order = new TimestampOrder()
+  const order = new LeaderTimestampOrder()
   const replies: string[] = []
   const state = { descriptor, metadata: new RangeMetadata() }
   const proposer = new WriteProposer({

@@ -3,8 +3,8 @@ import { ENTRY_HEADER_BYTES } from '@cordillera/raft-core'
 import { type CommitBounds, commitBoundsOf, joinBlocks } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
 import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
+import { CatchUpWriteThrottle } from './catch-up-write-throttle.js'
 import type { ReplicaContext } from './context.js'
-import { LearnerThrottle } from './learner-throttle.js'
 import { keysWrittenBy, type PendingBlock } from './pending-proposals.js'
 
 /**
@@ -22,17 +22,17 @@ const ENTRY_COMMANDS_MAX = 2_048
  * Gets timestamps for a leader's writes and proposes them.
  *
  * Blocks queue up until the next request to the oracle claims them. The blocks of one claim become
- * one entry if they fit. If `TimestampOrder` rejects their timestamps, they return to the front of
- * the queue, and so do those of later claims. Every block is proposed or refused.
+ * one entry if they fit. If `LeaderTimestampOrder` rejects their timestamps, they return to the
+ * front of the queue, and so do those of later claims. Every block is proposed or refused.
  *
  * While the range has transaction records, each claim ends with *spare* timestamps. A commit that
  * arrives later can use one, and so needs no round trip to the oracle (decision 0011).
  *
  * A write that may have a timestamp already must not pass a get of its key unseen. See "Gets" in
- * `TimestampOrder`.
+ * `LeaderTimestampOrder`.
  */
 export class WriteProposer implements TimestampWaiter {
-  readonly learnerThrottle = new LearnerThrottle(() => this.#requestTimestamps())
+  readonly catchUpThrottle = new CatchUpWriteThrottle(() => this.#requestTimestamps())
   readonly #replica: ReplicaContext
   /** A waiting block is in exactly one of `#queued`, `#claims` and `#commits`. */
   #queued: PendingBlock[] = []
@@ -85,8 +85,8 @@ export class WriteProposer implements TimestampWaiter {
    */
   onApplied(): void {
     const { core, state, shared } = this.#replica
-    if (this.learnerThrottle.isHolding && core.commitIndex === core.lastIndex)
-      this.learnerThrottle.onAllCommitted(shared.clock)
+    if (this.catchUpThrottle.isHolding && core.commitIndex === core.lastIndex)
+      this.catchUpThrottle.onAllCommitted(shared.clock)
     const { recordsBegun } = state.metadata.transactions
     if (recordsBegun === this.#recordsBegun) return
     this.#recordsBegun = recordsBegun
@@ -100,7 +100,7 @@ export class WriteProposer implements TimestampWaiter {
    */
   addWithTimestamps(block: PendingBlock, first: Version): void {
     const { order, core, shared } = this.#replica
-    const mayGo = this.#late === undefined && !shared.throttle.isHoldingWrites && !this.learnerThrottle.isHolding
+    const mayGo = this.#late === undefined && !shared.throttle.isHoldingWrites && !this.catchUpThrottle.isHolding
     if (mayGo && order.admitsOlder(first, core.term) && !this.#mayBeMissed(block)) {
       this.propose(first, block.count, [block])
       return
@@ -183,7 +183,7 @@ export class WriteProposer implements TimestampWaiter {
     if (result.kind === 'proposed') {
       order.onProposed(first, first + count - 1, result.term)
       proposals.add(result.index, result.term, blocks)
-      this.learnerThrottle.onProposed(shared.clock)
+      this.catchUpThrottle.onProposed(shared.clock)
       this.#replica.markDirty()
       return
     }
@@ -233,7 +233,7 @@ export class WriteProposer implements TimestampWaiter {
     }
   }
 
-  /** See "Spare timestamps" in `TimestampOrder`. */
+  /** See "Spare timestamps" in `LeaderTimestampOrder`. */
   #tryUseSpares({ block, bounds }: Commit): boolean {
     const { order, core } = this.#replica
     const claim = this.#granted
@@ -247,7 +247,7 @@ export class WriteProposer implements TimestampWaiter {
   }
 
   #requestTimestamps(): void {
-    if (this.#isRequesting || this.learnerThrottle.isHolding || (this.#queued.length === 0 && !this.#wantsSpares))
+    if (this.#isRequesting || this.catchUpThrottle.isHolding || (this.#queued.length === 0 && !this.#wantsSpares))
       return
     this.#isRequesting = this.#replica.shared.throttle.requestForWrites(this)
     if (!this.#isRequesting) this.refuseAll('no-timestamps')

@@ -41,7 +41,7 @@ import { defaultRouterLimits, type RouterLimits } from './limits.js'
 import { newRouterStats } from './router-stats.js'
 import { type CountPlan, countSpan } from './scans/count-span.js'
 import { getMany, type ValueConsumer } from './scans/get-many.js'
-import type { MergedScanPlan } from './scans/merged-scan.js'
+import type { MergedBucketScanPlan } from './scans/merged-bucket-scan.js'
 import { refusePage, refuseSnapshot } from './scans/multi-range-scan.js'
 import { scanAtSnapshot } from './scans/scan-at-snapshot.js'
 import type { Watch, WatchPlan } from './watch.js'
@@ -296,7 +296,7 @@ export class Router {
   }
 
   /** Like {@link scan}, but reads the span under each prefix and merges the results. */
-  scanMerged(plan: MergedScanPlan, deadlineMs: number): Promise<ScanResult> {
+  scanMerged(plan: MergedBucketScanPlan, deadlineMs: number): Promise<ScanResult> {
     return this.scan(plan, deadlineMs)
   }
 

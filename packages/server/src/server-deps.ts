@@ -14,9 +14,9 @@ import { AllowedHosts } from './connections/cross-site.js'
 import type { BuiltConsole } from './console-file-server.js'
 import { defaultHttpLimits, type HttpLimits, UNAUTHENTICATED_FRACTION } from './limits.js'
 import { TimeSlicer } from './load/time-slicer.js'
-import { LoadBalancerMonitor } from './load-balancer-monitor.js'
 import { LockService } from './locks/lock-service.js'
 import { RequestMeter } from './metrics/request-meter.js'
+import { ReadinessProbeMonitor } from './readiness-probe-monitor.js'
 import { RequestGate } from './request-gate.js'
 import type { MetricInfo } from './served-node.js'
 import { WatchStreamRegistry } from './watch/watch-stream-registry.js'
@@ -68,7 +68,7 @@ export interface ServerDeps {
   readonly budget: MemoryBudget
   /** Opens the memory of a call. Before a valid login, the client's address stands for its user. */
   readonly memoryOf: (socket: Socket, pool?: string, exemptBytes?: number) => MemoryReservation
-  readonly balancers: LoadBalancerMonitor
+  readonly balancers: ReadinessProbeMonitor
   readonly streams: WatchStreamRegistry
   readonly locks: LockService
   readonly slicer: TimeSlicer
@@ -112,7 +112,7 @@ export function createServerDeps(options: HttpServerOptions): ServerDeps {
     version: options.version ?? 'unknown',
     history: options.history ?? (() => '{}'),
     loadConsole: options.loadConsole,
-    balancers: new LoadBalancerMonitor(clock),
+    balancers: new ReadinessProbeMonitor(clock),
     streams: new WatchStreamRegistry(clock, budget.pool('watch'), limits.connectionsMax),
     locks: new LockService(clock, requestGate, logins, budget),
     slicer: new TimeSlicer(clock),

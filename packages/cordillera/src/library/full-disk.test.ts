@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import { ClassicLevelEngine, NodeDisk } from '@cordillera/runtime'
+import { ClassicLevelEngine, FileSystemDisk } from '@cordillera/runtime'
 import { ClassicLevel } from 'classic-level'
 import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
@@ -75,7 +75,7 @@ it('takes a directory over once there is room to open it', async () => {
 it('fails the reads that a waiting log holds up, and serves the others', async () => {
   const db = await opened()
   await db.put('expiring', '1', { ttl: 3_600_000 })
-  const file = await (await NodeDisk.open(scratchPath())).open('file', { create: true })
+  const file = await (await FileSystemDisk.open(scratchPath())).open('file', { create: true })
   await file.close()
   const warning = vi.spyOn(process, 'emitWarning').mockReturnValue()
   const full = Object.assign(new Error('full'), { code: 'ENOSPC', syscall: 'write' })

@@ -23,10 +23,10 @@ import { attachedRow, leaseRow, spanOf, storedKey, toKeyValue } from '../rows.js
 import { bytesOf, CONCURRENT_READS, readEach } from './call-memory.js'
 import { checkRange, checkTxn } from './check-request.js'
 import { takesLock, tryDirectWrite } from './direct-write.js'
+import { EtcdTxnAttempt, type EtcdTxnAttemptDeps, type ReadSet } from './etcd-txn-attempt.js'
 import { KeyCountCache } from './key-count-cache.js'
 import { type ListResponse, measureList, type SnapshotRangeSource } from './large-list.js'
 import { type RangeSource, readRange } from './read-range.js'
-import { type ReadSet, TxnAttempt, type TxnAttemptDeps } from './txn-attempt.js'
 
 /**
  * etcd's KV service. Each call takes effect at the revision in its header. After an error that
@@ -152,12 +152,12 @@ export class KvService {
   }
 
   /** Plans with the newest values, which saves a timestamp. Returns undefined if it wrote nothing. */
-  async #tryWithoutSnapshot(request: TxnRequest, call: Call, deps: Omit<TxnAttemptDeps, 'view'>) {
+  async #tryWithoutSnapshot(request: TxnRequest, call: Call, deps: Omit<EtcdTxnAttemptDeps, 'view'>) {
     // No guard can protect a scan. Other refusals may come from reads of different states.
     const view = { ...deps.sourceAt(0).reader, scan: () => Promise.reject(etcdError('timeout')) }
     const put = takesLock(request) ? request.success[0]!.requestPut : undefined
     const lock = put && this.#takeGuess(put)
-    const attempt = new TxnAttempt({ view, ...deps }, lock?.gets)
+    const attempt = new EtcdTxnAttempt({ view, ...deps }, lock?.gets)
     const writes = await attempt.plan(request).catch((e) => (e instanceof EtcdError ? [] : Promise.reject(e)))
     if (writes.length === 0) return undefined
     // Puts that keep their lease leave the index alone, so they need not conflict with other puts.
@@ -216,7 +216,7 @@ export class KvService {
     const { result, revision } = await this.#backend.transact(deadlineMs, async (view, limits) => {
       onSnapshot()
       countBytes(-attemptBytes)
-      const attempt = new TxnAttempt({ login, view, sourceAt, countBytes })
+      const attempt = new EtcdTxnAttempt({ login, view, sourceAt, countBytes })
       const writes = await attempt.plan(request)
       if (writes.length === 0) return attempt.respond(view.at, countBytes)
       view.writeAll(writes)
@@ -226,7 +226,7 @@ export class KvService {
       }
       return attempt
     })
-    if (!(result instanceof TxnAttempt)) return result
+    if (!(result instanceof EtcdTxnAttempt)) return result
     return (count) => result.respond(revision, count)
   }
 

@@ -46,7 +46,7 @@ interface Relay {
   readonly requests: Set<{ readonly sentAtMs: number }>
 }
 
-class DialTarget {
+class TargetLinkState {
   relay: Relay | undefined
   /** Undefined while the link is down, or is being replaced on purpose. */
   upAtMs: number | undefined
@@ -70,7 +70,7 @@ class DialTarget {
  */
 export class RelayChooser {
   readonly #deps: RelayChooserDeps
-  readonly #targets = new Map<NodeId, DialTarget>()
+  readonly #targets = new Map<NodeId, TargetLinkState>()
 
   constructor(deps: RelayChooserDeps) {
     this.#deps = deps
@@ -195,7 +195,7 @@ export class RelayChooser {
     this.#deps.redial(node)
   }
 
-  async #probe(member: NodeAddress, target: DialTarget): Promise<void> {
+  async #probe(member: NodeAddress, target: TargetLinkState): Promise<void> {
     target.isProbeOutdated = false
     const isAnswered = await this.#deps.probe(member)
     const nowMs = this.#deps.clock.now()
@@ -205,7 +205,7 @@ export class RelayChooser {
     target.probeAtMs = isAnswered ? nowMs : nowMs + Math.min(PROBE_PAUSE_MS_MAX, relayedMs / 10)
   }
 
-  #target(node: NodeId): DialTarget {
-    return getOrAdd(this.#targets, node, () => new DialTarget())
+  #target(node: NodeId): TargetLinkState {
+    return getOrAdd(this.#targets, node, () => new TargetLinkState())
   }
 }

@@ -14,8 +14,8 @@ import type { Descriptor, Span } from '@cordillera/ranges'
 import type { MultiRaftHost } from '@cordillera/replicas'
 import type { IdAllocator, Router, SystemTable } from '@cordillera/router'
 import type { RpcEndpoint } from '@cordillera/rpc'
-import { type CachedRange, HeartbeatCache } from '../heartbeats/heartbeat-cache.js'
 import type { Heartbeat, HeartbeatAnswer } from '../heartbeats/heartbeat-rpc.js'
+import { type CachedRange, ReportedRangeIndex } from '../heartbeats/reported-range-index.js'
 import { DrainDecommissionRunner } from '../operators/drain-decommission-runner.js'
 import {
   isNodeTask,
@@ -50,11 +50,11 @@ import { readSettings } from '../tables/cluster-settings.js'
 import { inheritMembership, NodeMembershipTable } from '../tables/node-membership-table.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import { PinnedSplitKeys } from '../tables/pinned-split-keys.js'
+import { IdlePlacementPacer, PAUSE_MS_PER_RANGE } from './idle-placement-pacer.js'
 import { MergeBackoff } from './merge-backoff.js'
 import { NodeLivenessTracker } from './node-liveness-tracker.js'
 import type { NodeOutageHistory } from './node-outage-history.js'
 import { hasLearnerOf, isReported, operatorOf } from './reported-operators.js'
-import { PAUSE_MS_PER_RANGE, SchedulerBackoff } from './scheduler-backoff.js'
 
 export interface PlacementDriverDeps {
   readonly table: SystemTable
@@ -118,8 +118,8 @@ export class ActivePlacementDriver {
   readonly #nodeRunner: DrainDecommissionRunner
   readonly #initialStarts: ReadonlySet<Key>
   readonly #startedAtMs: number
-  readonly #index = new HeartbeatCache()
-  readonly #backoff = new SchedulerBackoff()
+  readonly #index = new ReportedRangeIndex()
+  readonly #pacer = new IdlePlacementPacer()
   readonly #mergeBackoff = new MergeBackoff(BACK_OFF_MS)
   readonly #liveness: NodeLivenessTracker
   readonly #smoother = new RangeLoadSmoother()
@@ -162,7 +162,7 @@ export class ActivePlacementDriver {
     })
     const actions: OperatorActions = {
       perform: (task, ms) => {
-        this.#backoff.wake()
+        this.#pacer.wake()
         return isNodeTask(task) ? this.#nodeRunner.perform(task, ms) : performRangeTask(deps, this.#pins, task, ms)
       },
       abandon: (task) => (isNodeTask(task) ? this.#nodeRunner.abandon(task) : abandonRangeTask(operations, task)),
@@ -216,7 +216,7 @@ export class ActivePlacementDriver {
     if (nowMs - this.#refreshedAtMs >= REFRESH_MS) {
       this.#readTables().catch((error) => logger.debug('settings-not-read', { error: String(error) }))
     }
-    if (!this.#backoff.isDue(nowMs, () => this.fingerprint(nowMs))) return
+    if (!this.#pacer.isDue(nowMs, () => this.fingerprint(nowMs))) return
     this.#lookUpLeaderless(nowMs)
     const state = this.tryClusterState()
     if (state === undefined) return
@@ -235,7 +235,7 @@ export class ActivePlacementDriver {
       ({ membership, liveness }) =>
         isTrusted(liveness, nowMs, state.settings.leaderGraceMs) || membership === 'decommissioned',
     )
-    this.#backoff.pause(nowMs, state.ranges.length, isStable ? this.fingerprint(nowMs) : undefined)
+    this.#pacer.pause(nowMs, state.ranges.length, isStable ? this.fingerprint(nowMs) : undefined)
   }
 
   /**
@@ -294,7 +294,7 @@ export class ActivePlacementDriver {
   /** Once this resolves, decisions follow the stored settings and memberships. */
   async refresh(): Promise<void> {
     await this.#readTables()
-    this.#backoff.wake()
+    this.#pacer.wake()
   }
 
   /** Runs one round of a scatter. True if nothing is left to do, or if placement is off. */

@@ -1,5 +1,5 @@
 import type { Clock, NodeId } from '@cordillera/base'
-import type { HeartbeatCache } from '../heartbeats/heartbeat-cache.js'
+import type { ReportedRangeIndex } from '../heartbeats/reported-range-index.js'
 import { downForMs } from '../heartbeats/unreachable-peers.js'
 import type { OperatorController } from '../operators/operator-controller.js'
 import { type NodeLiveness, nextLiveness } from '../rules/node-liveness.js'
@@ -7,7 +7,7 @@ import type { NodeOutageHistory } from './node-outage-history.js'
 
 export interface NodeLivenessTrackerDeps {
   readonly clock: Clock
-  readonly index: HeartbeatCache
+  readonly index: ReportedRangeIndex
   readonly operators: Pick<OperatorController, 'list'>
   readonly outages: Pick<NodeOutageHistory, 'inherited'>
   canReach(nodeId: NodeId): boolean
@@ -74,7 +74,7 @@ export function recoveredAgoMs(operators: NodeLivenessTrackerDeps['operators'], 
   return ages.length === 0 ? undefined : Math.min(...ages)
 }
 
-function nodesWithVoters(index: HeartbeatCache): Set<NodeId> {
+function nodesWithVoters(index: ReportedRangeIndex): Set<NodeId> {
   const nodeIds = new Set<NodeId>()
   for (const { descriptor } of index.reported()) {
     for (const { nodeId, type } of descriptor.replicas) if (type !== 'learner') nodeIds.add(nodeId)

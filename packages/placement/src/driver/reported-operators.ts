@@ -1,11 +1,11 @@
-import type { HeartbeatCache } from '../heartbeats/heartbeat-cache.js'
+import type { ReportedRangeIndex } from '../heartbeats/reported-range-index.js'
 import type { RangeTask } from '../operators/operator.js'
 import type { Operator } from '../rules/operator.js'
 
 type PlacementTask = Exclude<RangeTask, { kind: 'recover' }>
 
 /** True once heartbeats show the task's effect. */
-export function isReported(task: PlacementTask, index: HeartbeatCache): boolean {
+export function isReported(task: PlacementTask, index: ReportedRangeIndex): boolean {
   const range = index.get(task.rangeId)
   if (task.kind === 'split') return index.get(task.rightId) !== undefined
   if (task.kind === 'merge') return index.get(task.rightId) === undefined
@@ -17,14 +17,14 @@ export function isReported(task: PlacementTask, index: HeartbeatCache): boolean 
 }
 
 /** True if the task adds a replica, and the reports show it as a learner. */
-export function hasLearnerOf(task: PlacementTask, index: HeartbeatCache): boolean {
+export function hasLearnerOf(task: PlacementTask, index: ReportedRangeIndex): boolean {
   if (task.kind !== 'change-replicas') return false
   const replicas = index.get(task.rangeId)?.descriptor.replicas ?? []
   return replicas.some(({ nodeId, type }) => nodeId === task.add && type === 'learner')
 }
 
 /** Converts a task to the form that the rules use. */
-export function operatorOf(task: PlacementTask, index: HeartbeatCache): Operator {
+export function operatorOf(task: PlacementTask, index: ReportedRangeIndex): Operator {
   const { rangeId } = task
   const range = index.get(rangeId)
   switch (task.kind) {

@@ -1,5 +1,5 @@
 import { type Clock, CordilleraError, type NodeId, type RangeId, sleep } from '@cordillera/base'
-import type { CachedRange, HeartbeatCache } from '../heartbeats/heartbeat-cache.js'
+import type { CachedRange, ReportedRangeIndex } from '../heartbeats/reported-range-index.js'
 import type { ClusterState, Membership } from '../rules/cluster-state.js'
 import { decideDecommission } from '../rules/decommission.js'
 import { drainObstacle } from '../rules/drain-obstacle.js'
@@ -11,7 +11,7 @@ export interface DrainDecommissionRunnerDeps {
   readonly clock: Clock
   readonly memberships: NodeMembershipTable
   readonly members: ClusterMembers
-  readonly index: HeartbeatCache
+  readonly index: ReportedRangeIndex
   mayBeLive(nodeId: NodeId): boolean
   isCopying(rangeId: RangeId): boolean
   tryClusterState(): ClusterState | undefined

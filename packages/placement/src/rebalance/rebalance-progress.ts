@@ -1,6 +1,6 @@
 import type { RebalancePlan, RebalanceStatus } from '@cordillera/api'
 import type { Clock } from '@cordillera/base'
-import type { CachedRange } from '../heartbeats/heartbeat-cache.js'
+import type { CachedRange } from '../heartbeats/reported-range-index.js'
 import type { OperatorTask } from '../operators/operator.js'
 import { copiedBytes } from '../rules/cluster-state.js'
 

@@ -34,7 +34,7 @@ interface PeerNode {
 
 /**
  * Confirms a store's leaders by the terms of their peers (decision 0015). All rounds of a turn
- * share one request per node, and no group wakes. The proof is in `TimestampOrder`.
+ * share one request per node, and no group wakes. The proof is in `LeaderTimestampOrder`.
  *
  * A round first asks just enough voters for a quorum. It asks all if one of them fails to confirm,
  * and again at every tick. The clock only decides whom to ask.

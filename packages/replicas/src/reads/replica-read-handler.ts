@@ -29,7 +29,8 @@ import {
 type ValuesRequest = ReadRequest | ScanRequest
 
 /**
- * Decides when a replica may answer a read. The rules and their proof are in `TimestampOrder`.
+ * Decides when a replica may answer a read. The rules and their proof are in
+ * `LeaderTimestampOrder`.
  *
  * 1. The read raises the max read timestamp (rule 3), and notes the writes that it must see (rules
  *    4 and 6).
@@ -109,7 +110,7 @@ export class ReplicaReadHandler {
     })
   }
 
-  /** Serves the gets that `MultiRangeGetHandler` does not. See "Gets" in `TimestampOrder`. */
+  /** Serves the gets that `MultiRangeGetHandler` does not. See "Gets" in `LeaderTimestampOrder`. */
   addGet(request: ReadRequest, reply: ReplyTo): void {
     const { keys } = request
     const proposer = this.#proposer

@@ -12,9 +12,9 @@ import { type CallKeys, type CallKind, firstKeyOf, spansOverlap } from '@cordill
 import { RENEWAL_ROOM_FACTOR, type RouterLimits } from '../limits.js'
 import type { RouterStats } from '../router-stats.js'
 import { AdaptiveQueueLimit, LATE_MS, QUEUE_MS, RECENT_MS } from './adaptive-queue-limit.js'
-import { type LaneLoad, SLOW_MS, type UnfinishedRequest } from './lane-load.js'
 import type { AnyBatch, BatchRoute } from './range-batch.js'
 import { refuseKey, routerClosed } from './refusals.js'
+import { type RequestLaneBacklog, SLOW_MS, type UnfinishedRequest } from './request-lane-backlog.js'
 
 /**
  * The node is *crowded* once this fraction of its room is in use. Lost ranges and lanes that are
@@ -41,7 +41,7 @@ interface LeaderLoad {
   readonly limit: AdaptiveQueueLimit
   operations: number
   /** The lane that it answered last, which stands in for lanes without a recent reply. */
-  lastLane: LaneLoad
+  lastLane: RequestLaneBacklog
 }
 
 function leaderKey(node: NodeId, kind: QueuedKind | AnyBatch['kind']): number {
@@ -55,7 +55,7 @@ export interface AdmissionDeps {
   readonly budget: MemoryBudget | undefined
   routeOf(key: Key): BatchRoute
   /** The backlog that a call of this kind would join. */
-  loadOf(key: Key, kind: QueuedKind): LaneLoad
+  loadOf(key: Key, kind: QueuedKind): RequestLaneBacklog
   distanceMs(rangeId: RangeId): number
 }
 
@@ -75,7 +75,7 @@ export class AdmissionController {
   /** When an operation last waited for each lost range. An entry expires after `RECENT_MS`. */
   readonly #lostAtMs = new Map<BatchRoute, number>()
   readonly #deps: AdmissionDeps
-  readonly #busyLanes = new Set<LaneLoad>()
+  readonly #busyLanes = new Set<RequestLaneBacklog>()
   /** Limits whole calls, which may pass through many lanes without filling any of them. */
   readonly #limit = new AdaptiveQueueLimit()
   /** True if any adaptive limit was active at the last {@link measure}. */
@@ -167,7 +167,7 @@ export class AdmissionController {
   #joinLanes(keys: CallKeys, kind: QueuedKind, isCrowded: boolean): CordilleraError | undefined {
     const { routeOf, loadOf, clock, limits } = this.#deps
     const nowMs = clock.now()
-    const joined: LaneLoad[] = []
+    const joined: RequestLaneBacklog[] = []
     for (const item of typeof keys === 'string' ? [keys] : keys) {
       const key = firstKeyOf(item)
       const route = routeOf(key)

@@ -4,11 +4,11 @@ import { DEFERRED, type RangeDirectory, type RangeReply, REQUEST_GAP_MS, replyBy
 import { joiningCountMin, type RouterLimits } from '../limits.js'
 import { countSent, type RouterStats } from '../router-stats.js'
 import type { AdmissionController } from './admission-controller.js'
-import { LaneLoad, type UnfinishedRequest } from './lane-load.js'
 import { LARGE_REPLY_BYTES, type LargeValueKeys } from './large-value-keys.js'
 import { PendingOperations } from './pending-operations.js'
 import type { BatchRoute } from './range-batch.js'
 import { recentReplyBytes, slotsFor } from './range-route.js'
+import { RequestLaneBacklog, type UnfinishedRequest } from './request-lane-backlog.js'
 
 type Found = VersionedValue | undefined
 
@@ -77,7 +77,7 @@ export class NodeGetQueues {
   }
 
   /** The route must have a settled leader. */
-  loadOf(route: BatchRoute): LaneLoad {
+  loadOf(route: BatchRoute): RequestLaneBacklog {
     return this.#queueOf(route).load
   }
 
@@ -233,7 +233,7 @@ export class NodeGetQueues {
 /** The gets that wait for one node. */
 class NodeGetQueue {
   readonly waiting: NodeGetBatch[] = []
-  readonly load = new LaneLoad()
+  readonly load = new RequestLaneBacklog()
   /** The last waiting batch, if it was never sent. */
   open: NodeGetBatch | undefined = undefined
   inFlight = 0
@@ -269,7 +269,7 @@ class NodeGetBatch extends PendingOperations<Key, Found> implements UnfinishedRe
     super(logger)
   }
 
-  get load(): LaneLoad {
+  get load(): RequestLaneBacklog {
     return this.queue.load
   }
 

@@ -23,11 +23,11 @@ import {
 import type { DecidedReply, OutcomeRequest, RangeRequest, ScannedReply } from '@cordillera/rpc'
 import { blameKey } from '../commit/conditions.js'
 import type { DedupSession } from './dedup-session.js'
-import type { LaneLoad, UnfinishedRequest } from './lane-load.js'
 import { PendingOperations } from './pending-operations.js'
 import type { Lane, RangeRoute } from './range-route.js'
+import type { RequestLaneBacklog, UnfinishedRequest } from './request-lane-backlog.js'
 
-export type AnyBatch = WriteBatch | ReadBatch | ScanBatch | TransactionLookupBatch
+export type AnyBatch = WriteRequestBatch | ReadRequestBatch | ScanRequestBatch | TransactionLookupBatch
 export type BatchRoute = RangeRoute<AnyBatch>
 
 /** Operations of one kind for one range, which travel as one request. */
@@ -65,7 +65,7 @@ abstract class RangeBatch<Item, Result> extends PendingOperations<Item, Result> 
     this.epochVersion = route.epochVersion
   }
 
-  get load(): LaneLoad {
+  get load(): RequestLaneBacklog {
     return this.route.loadOf(this.lane)
   }
 
@@ -83,7 +83,7 @@ const COMMAND_OVERHEAD_BYTES = 64
 /** Charged for each key of a step, so that a request of 1 MiB stays within `BLOCK_KEYS_MAX`. */
 const KEY_OVERHEAD_BYTES = 16
 
-export class WriteBatch extends RangeBatch<Key, Version> {
+export class WriteRequestBatch extends RangeBatch<Key, Version> {
   readonly kind = 'write'
   readonly lane = 'write'
   sequences: number[] = []
@@ -164,7 +164,7 @@ export class WriteBatch extends RangeBatch<Key, Version> {
    */
   answerOutcomes(
     outcomes: readonly OutcomeCode[],
-    errorOf: (outcome: OutcomeCode, batch: WriteBatch) => CordilleraError,
+    errorOf: (outcome: OutcomeCode, batch: WriteRequestBatch) => CordilleraError,
   ): void {
     for (let row = 0; row < outcomes.length; row++) {
       const outcome = outcomes[row]!
@@ -222,13 +222,13 @@ export class WriteBatch extends RangeBatch<Key, Version> {
 }
 
 /** Point reads at the snapshot `at`, or of the latest values if `at` is 0. */
-export class ReadBatch extends RangeBatch<Key, VersionedValue | undefined> {
+export class ReadRequestBatch extends RangeBatch<Key, VersionedValue | undefined> {
   readonly kind = 'read'
   readonly lane: 'point' | 'large'
   readonly at: Version
   protected readonly absent = undefined
 
-  constructor(route: BatchRoute, id: number, logger: Logger, at: Version, lane: ReadBatch['lane']) {
+  constructor(route: BatchRoute, id: number, logger: Logger, at: Version, lane: ReadRequestBatch['lane']) {
     super(route, id, logger)
     this.at = at
     this.lane = lane
@@ -244,7 +244,7 @@ export class ReadBatch extends RangeBatch<Key, VersionedValue | undefined> {
 export type PageResult = { readonly kind: 'page'; readonly span: ScanPlan; readonly page: ScannedReply } | 'moved'
 
 /** A single page of a scan. */
-export class ScanBatch extends RangeBatch<ScanPlan, PageResult> {
+export class ScanRequestBatch extends RangeBatch<ScanPlan, PageResult> {
   readonly kind = 'scan'
   readonly lane = 'bulk'
   protected readonly absent = 'moved'

@@ -3,7 +3,7 @@ import type { Descriptor } from '@cordillera/ranges'
 import type { LeaderTracker, RefusedReply } from '@cordillera/rpc'
 import type { RouterLimits } from '../limits.js'
 import { LATE_MS } from './adaptive-queue-limit.js'
-import { LaneLoad } from './lane-load.js'
+import { RequestLaneBacklog } from './request-lane-backlog.js'
 import type { SlowLeaderCheck } from './slow-leader-check.js'
 
 /**
@@ -81,7 +81,7 @@ export class RangeRoute<Batch extends Queued> {
   readonly #replyBytes = { point: 0, large: REPLY_BYTES_IN_FLIGHT_MAX, bulk: 0 }
   /** How long the last write was in flight, if it came from a long queue that still exists. */
   #lateWriteMs = 0
-  readonly #loads: Partial<Record<Lane, LaneLoad>> = {}
+  readonly #loads: Partial<Record<Lane, RequestLaneBacklog>> = {}
 
   /** The route without a descriptor holds operations whose range is unknown, and sends nothing. */
   constructor(
@@ -100,8 +100,8 @@ export class RangeRoute<Batch extends Queued> {
     return outcome.length + write.length + point.length + large.length + bulk.length === 0
   }
 
-  loadOf(lane: Lane): LaneLoad {
-    this.#loads[lane] ??= new LaneLoad()
+  loadOf(lane: Lane): RequestLaneBacklog {
+    this.#loads[lane] ??= new RequestLaneBacklog()
     return this.#loads[lane]
   }
 

@@ -44,7 +44,6 @@ import type { PageSource, ScanReadAhead } from '../scans/scan-read-ahead.js'
 import { RECENT_MS } from './adaptive-queue-limit.js'
 import type { AdmissionController, QueuedKind } from './admission-controller.js'
 import type { DedupSession } from './dedup-session.js'
-import type { LaneLoad } from './lane-load.js'
 import { LARGE_REPLY_BYTES, LargeValueKeys } from './large-value-keys.js'
 import { NodeGetQueues } from './node-get-queues.js'
 import {
@@ -54,14 +53,15 @@ import {
   type OutcomeQuery,
   type PageResult,
   payloadBytes,
-  ReadBatch,
-  ScanBatch,
+  ReadRequestBatch,
+  ScanRequestBatch,
   TransactionLookupBatch,
-  WriteBatch,
   type WritePayload,
+  WriteRequestBatch,
 } from './range-batch.js'
 import { isSlowLane, RangeRoute } from './range-route.js'
 import { describeFailure, failRefused, outcomeError, scattered, timedOut } from './refusals.js'
+import type { RequestLaneBacklog } from './request-lane-backlog.js'
 import { decideNext, isLost, type RequestAttempt, type RequestOutcome } from './route-decision.js'
 import { SlowLeaderCheck } from './slow-leader-check.js'
 
@@ -168,7 +168,7 @@ export class RequestDispatcher implements PageSource {
   }
 
   /** While a leader defers gets, they pile up in their range's lane and not in their node's queue. */
-  loadOf(key: Key, kind: QueuedKind): LaneLoad {
+  loadOf(key: Key, kind: QueuedKind): RequestLaneBacklog {
     const route = this.routeOf(key)
     if (kind !== 'read' && kind !== 'snapshot') return route.loadOf(kind)
     const isDeferring = this.#deps.clock.now() - route.deferredAtMs < RECENT_MS
@@ -176,7 +176,7 @@ export class RequestDispatcher implements PageSource {
     return isForNode ? this.#gets.loadOf(route) : route.loadOf(this.#readLaneOf(key))
   }
 
-  #readLaneOf(key: Key): ReadBatch['lane'] {
+  #readLaneOf(key: Key): ReadRequestBatch['lane'] {
     return this.#largeValueKeys.has(key) ? 'large' : 'point'
   }
 
@@ -193,7 +193,7 @@ export class RequestDispatcher implements PageSource {
     const bytes = key.length + payloadBytes(payload)
     let batch = route.open.write
     if (batch?.kind !== 'write' || batch.sentAfter !== sentAfter || !(isChained || this.#hasRoom(batch, bytes))) {
-      batch = this.#enqueue(new WriteBatch(route, this.#nextBatchId++, this.#deps.logger, dedup))
+      batch = this.#enqueue(new WriteRequestBatch(route, this.#nextBatchId++, this.#deps.logger, dedup))
       batch.sentAfter = sentAfter
       batch.mayBeProposed = sentAfter !== undefined
       route.open.write = batch
@@ -230,12 +230,12 @@ export class RequestDispatcher implements PageSource {
     at: Version,
     deadlineMs: number,
     done: Done<VersionedValue | undefined>,
-    lane: ReadBatch['lane'] = this.#readLaneOf(key),
+    lane: ReadRequestBatch['lane'] = this.#readLaneOf(key),
   ): void {
     const route = this.routeOf(key)
     let batch = route.open[lane]
     if (batch?.kind !== 'read' || batch.at !== at || !this.#hasRoom(batch, key.length)) {
-      batch = this.#enqueue(new ReadBatch(route, this.#nextBatchId++, this.#deps.logger, at, lane))
+      batch = this.#enqueue(new ReadRequestBatch(route, this.#nextBatchId++, this.#deps.logger, at, lane))
       route.open[batch.lane] = batch
     }
     batch.add(key, key.length, deadlineMs, done)
@@ -249,7 +249,7 @@ export class RequestDispatcher implements PageSource {
     const { start, end, reverse } = span
     const route = reverse ? this.#routeBelow(end) : this.routeOf(start)
     const clipped = route.descriptor === undefined ? span : clip(span, route.descriptor)
-    this.#enqueue(new ScanBatch(route, this.#nextBatchId++, this.#deps.logger)).add(clipped, 0, deadlineMs, done)
+    this.#enqueue(new ScanRequestBatch(route, this.#nextBatchId++, this.#deps.logger)).add(clipped, 0, deadlineMs, done)
   }
 
   tryClip(span: ScanPlan): ScanPlan | undefined {
@@ -573,7 +573,7 @@ export class RequestDispatcher implements PageSource {
     }
   }
 
-  #answerWrites(batch: WriteBatch, outcomes: readonly OutcomeCode[]): void {
+  #answerWrites(batch: WriteRequestBatch, outcomes: readonly OutcomeCode[]): void {
     const { dedup, snapshots, clock, ranges } = this.#deps
     const { live, route } = batch
     route.onWritten(batch, clock.now(), ranges.extraRequests(route.rangeId) * REQUEST_GAP_MS)
@@ -597,7 +597,7 @@ export class RequestDispatcher implements PageSource {
     } else this.#retryAfterPause(batch)
   }
 
-  #retryAfterPause(batch: WriteBatch): void {
+  #retryAfterPause(batch: WriteRequestBatch): void {
     const { clock, random } = this.#deps
     if (batch.state !== 'parked') return
     batch.route.lastError = 'a transaction has locked the key'
@@ -704,7 +704,7 @@ export class RequestDispatcher implements PageSource {
     return cleanups + failed
   }
 
-  #checkLocks(batch: WriteBatch): void {
+  #checkLocks(batch: WriteRequestBatch): void {
     batch.leaderlessMs = batch.route.leader.settledNode === 0 ? batch.leaderlessMs + SWEEP_MS : 0
     if (batch.state !== 'waiting' || batch.leaderlessMs < LOCK_LEADERLESS_MS) return
     const failed = batch.failLocks(timedOut(batch))

@@ -14,7 +14,12 @@ import {
 } from '@cordillera/ranges'
 import { refuseBatch } from '../dispatch/refusals.js'
 import { ReadSet, type ReadSpan } from './read-set.js'
-import { coveredBy, type ViewedValue, WriteBuffer, type WriteBufferSnapshot } from './write-buffer.js'
+import {
+  coveredBy,
+  TransactionWriteBuffer,
+  type ViewedValue,
+  type WriteBufferSnapshot,
+} from './transaction-write-buffer.js'
 
 export type Isolation = 'snapshot' | 'serializable'
 
@@ -59,7 +64,7 @@ export interface TransactionViewDeps {
 export class TransactionView {
   readonly #deps: TransactionViewDeps
   readonly #reads = new ReadSet()
-  readonly #buffer = new WriteBuffer()
+  readonly #buffer = new TransactionWriteBuffer()
   #hasEnded = false
   #bytes = 0
 

@@ -1,6 +1,6 @@
 import { link, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { makeDirectory } from '../platform/node-disk.js'
+import { makeDirectory } from '../platform/file-system-disk.js'
 import { copyReadable } from './salvage-file.js'
 
 /** Backs up a closed database before a repair. Tables are immutable, so hard links suffice. */

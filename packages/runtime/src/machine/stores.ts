@@ -11,8 +11,8 @@ import {
   RETIRING,
   storePath,
 } from '../directory/directory-contents.js'
+import { FileSystemDisk, makeDirectory } from '../platform/file-system-disk.js'
 import { rename } from '../platform/held-by-others.js'
-import { makeDirectory, NodeDisk } from '../platform/node-disk.js'
 
 /** A new first node could be given replicas that the other stores of its machine already hold. */
 export async function assertFirstStore(path: string): Promise<void> {
@@ -48,7 +48,7 @@ export async function assertStoresMatch(path: string): Promise<void> {
 
 /** If a store cannot be read, its own process reports that. */
 async function tryReadMember(store: string): Promise<{ clusterId: string; nodeId: NodeId } | undefined> {
-  const identity = await NodeDisk.open(store)
+  const identity = await FileSystemDisk.open(store)
     .then(readIdentity)
     .catch(() => undefined)
   if (identity === undefined || !('nodeId' in identity)) return undefined
@@ -59,7 +59,7 @@ async function tryReadMember(store: string): Promise<{ clusterId: string; nodeId
 export async function markRetiring(path: string): Promise<void> {
   // If the node never got as far as creating its log, it would take the mark for a foreign file.
   await makeDirectory(join(path, LOG), 0o750)
-  const disk = await NodeDisk.open(path)
+  const disk = await FileSystemDisk.open(path)
   await (await disk.open(RETIRING, { create: true })).close()
   await disk.syncDirectory()
 }
@@ -79,7 +79,7 @@ export function markRetired(path: string): Promise<void> {
  */
 export async function deleteIfRetired(path: string): Promise<boolean> {
   if (!existsSync(join(path, RETIRED))) return false
-  const disk = await NodeDisk.open(path)
+  const disk = await FileSystemDisk.open(path)
   await disk.syncDirectory()
   await deleteOwnEntries(path, { except: RETIRED })
   await disk.syncDirectory()

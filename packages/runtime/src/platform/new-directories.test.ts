@@ -8,7 +8,7 @@ import { markRetiring } from '../machine/stores.js'
 import { DataDirectory } from '../startup/data-directory.js'
 import { scratchPath } from '../testing/scratch-path.js'
 import { createCertificates } from '../tls/ca-directory.js'
-import { makeDirectory, NodeDisk } from './node-disk.js'
+import { FileSystemDisk, makeDirectory } from './file-system-disk.js'
 
 vi.mock('node:fs/promises', { spy: true })
 const { open } = await vi.importActual<typeof files>('node:fs/promises')
@@ -32,8 +32,8 @@ beforeEach(() => {
 // Windows cannot sync a directory.
 describe.skipIf(process.platform === 'win32')('new directories survive a power failure', () => {
   it.each<[string, (path: string) => Promise<unknown>]>([
-    ['a disk', (path) => NodeDisk.open(path)],
-    ['a relative path', (path) => NodeDisk.open(`./${relative('.', path)}/`)],
+    ['a disk', (path) => FileSystemDisk.open(path)],
+    ['a relative path', (path) => FileSystemDisk.open(`./${relative('.', path)}/`)],
     ['a retiring store', markRetiring],
     ['certificates', (path) => createCertificates(path, { days: 1 })],
     ['a repaired database', async (path) => (await ClassicLevelEngine.repair(path, async () => {})).close()],

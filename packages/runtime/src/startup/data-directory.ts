@@ -8,8 +8,8 @@ import type { Unlock } from '../directory/directory-lock.js'
 import { DirectoryLossDetector } from '../directory/directory-loss-detector.js'
 import { type OwnerAddresses, removeOwner, writeOwner } from '../directory/owner-file.js'
 import { backupPath } from '../leveldb/copy-database.js'
+import { FileSystemDisk, makeDirectory } from '../platform/file-system-disk.js'
 import { rename } from '../platform/held-by-others.js'
-import { makeDirectory, NodeDisk } from '../platform/node-disk.js'
 import { release } from '../version.js'
 
 /** The storage of a node: a {@link DataDirectory}, a read-only view of one, or memory. */
@@ -27,8 +27,8 @@ export interface NodeDirectory {
 
 /** A node's locked data directory: the identity files, `state/` (LevelDB) and `log/` (Raft). */
 export class DataDirectory implements NodeDirectory {
-  readonly identityDisk: NodeDisk
-  readonly logDisk: NodeDisk
+  readonly identityDisk: FileSystemDisk
+  readonly logDisk: FileSystemDisk
   readonly lossDetector: DirectoryLossDetector
   readonly #path: string
   readonly #openEngine: OpenEngine
@@ -38,8 +38,8 @@ export class DataDirectory implements NodeDirectory {
 
   private constructor(parts: {
     readonly path: string
-    readonly identityDisk: NodeDisk
-    readonly logDisk: NodeDisk
+    readonly identityDisk: FileSystemDisk
+    readonly logDisk: FileSystemDisk
     readonly openEngine: OpenEngine
     readonly engine: EngineOrDamage
     readonly unlock: Unlock
@@ -58,11 +58,11 @@ export class DataDirectory implements NodeDirectory {
     let unlock: Unlock | undefined
     let engine: EngineOrDamage | undefined
     try {
-      const identityDisk = await NodeDisk.open(path)
+      const identityDisk = await FileSystemDisk.open(path)
       await readProtocol(identityDisk, release)
       unlock = await claimDirectory(path)
       if (owner.supervisorPid === undefined) await refuseSiblingStores(path)
-      const logDisk = await NodeDisk.open(join(path, LOG))
+      const logDisk = await FileSystemDisk.open(join(path, LOG))
       await protectOwnDirectories(path)
       await makeRoomToOpen(identityDisk)
       // If there is an identity or a log, a missing state database means damage.

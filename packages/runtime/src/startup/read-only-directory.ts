@@ -8,7 +8,7 @@ import { isOwnEntry, LOG, refuseForeignContents, refuseSiblingStores, STATE } fr
 import { lockDirectory } from '../directory/directory-lock.js'
 import { tryReadOwner } from '../directory/owner-file.js'
 import { openReadOnlyEngine, type ReadOptions } from '../leveldb/read-only-engine.js'
-import { NodeDisk } from '../platform/node-disk.js'
+import { FileSystemDisk } from '../platform/file-system-disk.js'
 import { release } from '../version.js'
 import type { NodeDirectory } from './data-directory.js'
 
@@ -20,8 +20,8 @@ import type { NodeDirectory } from './data-directory.js'
  * `path` must be absolute. Throws `DIRECTORY_IN_USE` while the directory has an owner.
  */
 export async function openReadOnlyDirectory(path: string, options: ReadOptions): Promise<NodeDirectory> {
-  const identityFiles = NodeDisk.forReading(path)
-  const logFiles = NodeDisk.forReading(join(path, LOG))
+  const identityFiles = FileSystemDisk.forReading(path)
+  const logFiles = FileSystemDisk.forReading(join(path, LOG))
   let lossDetector: NodeDirectory['lossDetector'] | undefined
   let engine: Promise<StateEngine> | undefined
   const close = async (): Promise<void> => {

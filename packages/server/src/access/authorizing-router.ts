@@ -8,7 +8,13 @@ import {
   type ScanPlan,
   type ScanResult,
 } from '@cordillera/ranges'
-import type { MergedScanPlan, RouterPutOptions, RouterWriteOptions, ValueConsumer, WatchPlan } from '@cordillera/router'
+import type {
+  MergedBucketScanPlan,
+  RouterPutOptions,
+  RouterWriteOptions,
+  ValueConsumer,
+  WatchPlan,
+} from '@cordillera/router'
 import type { ReadDone, ServedRouter, ServedTransactions, ServedWatch, WriteDone } from '../served-node.js'
 
 /** The router as one user may use it. Methods with a callback throw their refusals. */
@@ -60,7 +66,7 @@ export class AuthorizingRouter implements ServedRouter, ServedTransactions {
     return this.#router.scan(plan, deadlineMs)
   }
 
-  async scanMerged(plan: MergedScanPlan, deadlineMs: number): Promise<ScanResult> {
+  async scanMerged(plan: MergedBucketScanPlan, deadlineMs: number): Promise<ScanResult> {
     this.#requireSpans(plan)
     return this.#router.scanMerged(plan, deadlineMs)
   }
@@ -93,7 +99,7 @@ export class AuthorizingRouter implements ServedRouter, ServedTransactions {
     return { started: watch.started, next, close: () => watch.close() }
   }
 
-  #requireSpans({ prefixes, start, end }: MergedScanPlan | WatchPlan): void {
+  #requireSpans({ prefixes, start, end }: MergedBucketScanPlan | WatchPlan): void {
     for (const prefix of prefixes) {
       this.#login.requireAccess('read', prefix + start, end === null ? (prefixEnd(prefix) ?? null) : prefix + end)
     }

@@ -16,12 +16,12 @@ import {
 import { type LastFailure, readIdentity, tryOutOfMemory } from '@cordillera/node'
 import { defaultReserveBytes } from '@cordillera/replicas'
 import {
+  FileSystemDisk,
   failureOf,
   holdsDatabase,
   type LastExit,
   LastExitFile,
   listSiblingStores,
-  NodeDisk,
   type Owner,
   readMemoryKills,
   storePath,
@@ -51,7 +51,7 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
     const detail = `${path} is not a data directory; pass the same --data as to cordillera start`
     throw new CordilleraError('DIRECTORY_INVALID', { detail })
   }
-  const disk = NodeDisk.forReading(path)
+  const disk = FileSystemDisk.forReading(path)
   const findings: Finding[] = []
   const identity = await readIdentity(disk).catch((error) => {
     // A disk that cannot be read is a finding. A user who may not read it is not.
@@ -103,7 +103,7 @@ async function tryFindKills(path: string, index: number): Promise<Finding | unde
   const { kills, endedLastRun } = await readMemoryKills(store, owner !== undefined && isRunning(owner))
   const found = tryOutOfMemory(index === 0 ? 'The node' : `Process ${index}`, kills, Date.now())
   if (found === undefined) return undefined
-  const identity = await readIdentity(NodeDisk.forReading(store)).catch(() => undefined)
+  const identity = await readIdentity(FileSystemDisk.forReading(store)).catch(() => undefined)
   const nodes = identity && 'nodeId' in identity ? [identity.nodeId] : []
   if (!endedLastRun) return { ...found, nodes }
   // Nothing records when the last kill happened.

@@ -3,7 +3,7 @@ import type { ScanEntry, ScanPlan, ScanResult, Span } from '@cordillera/ranges'
 import { MultiRangeScan, type ScanDeps } from './multi-range-scan.js'
 
 /** `start` and `end` are relative to each prefix. */
-export interface MergedScanPlan extends ScanPlan {
+export interface MergedBucketScanPlan extends ScanPlan {
   /** At least one. They must be distinct, equally long, and not all `0xff`. */
   readonly prefixes: readonly Key[]
 }
@@ -17,8 +17,8 @@ export interface MergedScanPlan extends ScanPlan {
  * at most 1.5 times `bytesMax` plus one entry per bucket. Even after an error, it ends only when the
  * scans of all buckets have.
  */
-export class MergedScan {
-  readonly #options: ScanDeps<MergedScanPlan>
+export class MergedBucketScan {
+  readonly #options: ScanDeps<MergedBucketScanPlan>
   readonly #buckets: HashBucketCursor[]
   readonly #prefixBytes: number
   readonly #chunkBytesMax: number
@@ -27,7 +27,7 @@ export class MergedScan {
   #inFlight = 0
   #error: CordilleraError | undefined
 
-  constructor(options: ScanDeps<MergedScanPlan>) {
+  constructor(options: ScanDeps<MergedBucketScanPlan>) {
     const { prefixes, start, end, limit, bytesMax } = options.plan
     const chunkEntries = firstChunk(limit, prefixes.length)
     this.#options = options
@@ -165,7 +165,11 @@ function bytesOf({ key, value }: ScanEntry): number {
 }
 
 /** One span that covers the plan's span in every bucket. */
-export function spanOfBuckets({ prefixes, start, end }: Pick<MergedScanPlan, 'prefixes' | 'start' | 'end'>): Span {
+export function spanOfBuckets({
+  prefixes,
+  start,
+  end,
+}: Pick<MergedBucketScanPlan, 'prefixes' | 'start' | 'end'>): Span {
   const sorted = prefixes.toSorted()
   return { start: sorted[0] + start, end: spanEnd(sorted.at(-1)!, end) }
 }

@@ -8,7 +8,7 @@ import { PRIVATE_DIRECTORY } from './private-directory.js'
 import { freeBytesAt, measureVolume } from './volume.js'
 
 /** A real directory as a `Disk`. It ignores subdirectories, and never retries a write or a sync. */
-export class NodeDisk implements Disk {
+export class FileSystemDisk implements Disk {
   readonly #path: string
   #handles: FileHandle[] = []
   #isClosed = false
@@ -21,14 +21,14 @@ export class NodeDisk implements Disk {
   }
 
   /** Creates the directory and its parents if necessary. */
-  static async open(path: string): Promise<NodeDisk> {
+  static async open(path: string): Promise<FileSystemDisk> {
     await makeDirectory(path)
-    return new NodeDisk(path)
+    return new FileSystemDisk(path)
   }
 
   /** Needs no right to write, so it works on a read-only disk. Writes to its files fail. */
-  static forReading(path: string): NodeDisk {
-    return new NodeDisk(path, constants.O_RDONLY)
+  static forReading(path: string): FileSystemDisk {
+    return new FileSystemDisk(path, constants.O_RDONLY)
   }
 
   async list(): Promise<string[]> {
@@ -39,9 +39,9 @@ export class NodeDisk implements Disk {
   async open(name: string, { create, writesThrough = false }: OpenFileOptions): Promise<DiskFile> {
     const path = this.#pathOf(name)
     const handle = await this.#openHandle(path, create ? constants.O_CREAT : 0)
-    if (!writesThrough || !HAS_DSYNC) return new NodeDiskFile(handle)
+    if (!writesThrough || !HAS_DSYNC) return new FileSystemDiskFile(handle)
     try {
-      return new NodeDiskFile(handle, await this.#openHandle(path, constants.O_DSYNC))
+      return new FileSystemDiskFile(handle, await this.#openHandle(path, constants.O_DSYNC))
     } catch (error) {
       await handle.close()
       throw error
@@ -101,7 +101,7 @@ export type DiskHandle = Pick<FileHandle, 'stat' | 'read' | 'write' | 'writev' |
  * On Linux, `through` is a second handle opened with `O_DSYNC`. It writes and syncs in one trip
  * through the thread pool instead of two; see decision 0003.
  */
-export class NodeDiskFile implements DiskFile {
+export class FileSystemDiskFile implements DiskFile {
   readonly #handle: DiskHandle
   readonly #through: DiskHandle | undefined
   #closing: Promise<void> | undefined

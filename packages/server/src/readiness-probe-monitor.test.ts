@@ -1,6 +1,6 @@
 import { ManualClock, sleep } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { LoadBalancerMonitor } from './load-balancer-monitor.js'
+import { ReadinessProbeMonitor } from './readiness-probe-monitor.js'
 
 const STOP_MS = 60_100
 const checks = (intervalMs: number, fromMs = 0): number[] =>
@@ -9,7 +9,7 @@ const checks = (intervalMs: number, fromMs = 0): number[] =>
 /** How long a node waits if it is checked at these times and stops at `STOP_MS`. */
 async function waitMs(timesMs: readonly number[], unreadyFromMs = STOP_MS, balancers = 1): Promise<number> {
   const clock = new ManualClock()
-  const monitor = new LoadBalancerMonitor(clock)
+  const monitor = new ReadinessProbeMonitor(clock)
   for (const [i, atMs] of timesMs.entries())
     clock.after(atMs, () => monitor.onCheck(`10.0.0.${i % balancers}`, atMs < unreadyFromMs))
   const stop = async (): Promise<number> => {

@@ -22,7 +22,7 @@ const UNKNOWN_LOAD = { isLoadKnown: false, loadMaxPerSec: 0, ...NO_RATES }
  * The driver's in-memory view of all ranges, built from heartbeats. Its ranges never overlap. A
  * newer descriptor replaces older ones, and within one epoch the higher term wins.
  */
-export class HeartbeatCache {
+export class ReportedRangeIndex {
   readonly #order = new RangeDescriptorCache()
   readonly #ranges = new Map<RangeId, CachedRange>()
   readonly #heartbeats = new Map<NodeId, Omit<Heartbeat, 'isFull' | 'ranges'> & { readonly atMs: number }>()

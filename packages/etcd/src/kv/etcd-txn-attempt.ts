@@ -62,7 +62,7 @@ interface Branch {
 /** The rows that an attempt has read. It may begin with guesses, because `guard` checks them all. */
 export type ReadSet = Map<Key, Promise<VersionedValue | undefined>>
 
-export interface TxnAttemptDeps extends Caller {
+export interface EtcdTxnAttemptDeps extends Caller {
   /** Reads the transaction's snapshot. The commit fails if any of these reads has changed. */
   readonly view: SnapshotReader
   /** Reads that the commit does not validate. */
@@ -78,17 +78,17 @@ export interface TxnAttemptDeps extends Caller {
  * a lock would conflict, because each reads the whole queue. They see the revision before the
  * commit, with the branch's earlier writes on top.
  */
-export class TxnAttempt {
+export class EtcdTxnAttempt {
   /** The commit must be below this: the first expiry among the leases that get a new key. */
   fence: Fence | undefined
-  readonly #deps: TxnAttemptDeps
+  readonly #deps: EtcdTxnAttemptDeps
   readonly #gets: ReadSet
   readonly #steps: Step[] = []
   readonly #deleted = new Set<Key>()
   readonly #checkedLeases = new Set<bigint>()
   #root!: Branch
 
-  constructor(deps: TxnAttemptDeps, gets: ReadSet = new Map()) {
+  constructor(deps: EtcdTxnAttemptDeps, gets: ReadSet = new Map()) {
     this.#deps = deps
     this.#gets = gets
   }

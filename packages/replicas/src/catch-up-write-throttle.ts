@@ -30,7 +30,7 @@ const OPEN: Phase = { kind: 'open' }
  * The leader then proposes in bursts, and pauses after each for as long as it took to commit. That
  * leaves the learner half of the time, whatever the speed of the link or disk.
  */
-export class LearnerThrottle {
+export class CatchUpWriteThrottle {
   readonly #onOpened: () => void
   #phase = FREE
   /** The lag at the start of this round, or 0 if no learner is behind. */

@@ -1,14 +1,14 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from './entry.js'
+import { RaftLogView } from './raft-log-view.js'
 import { CrashableLog } from './testing/crashable-log.js'
-import { UnstableLog } from './unstable-log.js'
 
 function entry(index: number, term: number): Entry {
   return sealEntry(term, index, EntryType.command, Buffer.alloc(ENTRY_HEADER_BYTES + 1))
 }
 
-describe('UnstableLog', () => {
+describe('RaftLogView', () => {
   it('behaves like an array and never reports unsynced entries as durable', () => {
     const step = fc.record({
       kind: fc.constantFrom('append', 'replace', 'take', 'sync'),
@@ -18,7 +18,7 @@ describe('UnstableLog', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 120, size: 'max' }), (steps) => {
         const disk = new CrashableLog()
-        const log = new UnstableLog(disk)
+        const log = new RaftLogView(disk)
         const tokens: number[] = []
         let twin: number[] = []
         let term = 1
@@ -68,7 +68,7 @@ describe('UnstableLog', () => {
   it('finds where a term ends', () => {
     const terms = [1, 1, 3, 3, 5]
     const entries = terms.map((term, at) => entry(at + 1, term))
-    const log = new UnstableLog(CrashableLog.of(entries, { term: 5, vote: 0, commitIndex: 0 }))
+    const log = new RaftLogView(CrashableLog.of(entries, { term: 5, vote: 0, commitIndex: 0 }))
     expect([5, 4, 3, 2, 1, 0].map((term) => log.findByTerm(9, term))).toEqual([5, 4, 4, 2, 2, 0])
     expect(log.findByTerm(3, 3)).toBe(3)
   })

@@ -1,8 +1,8 @@
 import type { Descriptor } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { IDLE, NO_RATES } from '../rules/resources.js'
-import { HeartbeatCache } from './heartbeat-cache.js'
 import type { Heartbeat, RangeReport } from './heartbeat-rpc.js'
+import { ReportedRangeIndex } from './reported-range-index.js'
 
 function range(rangeId: number, start: string, end: string | null, version = 1, confVersion = 1): Descriptor {
   const replicas = [{ replicaId: rangeId * 10, nodeId: 1, type: 'voter' as const }]
@@ -18,13 +18,13 @@ function reported(sequence: number, isFull: boolean, ranges: readonly RangeRepor
   return { incarnation: 1, sequence, isFull, ranges, loadDrift, utilization: IDLE, bottlenecks: [] }
 }
 
-function idsOf(cache: HeartbeatCache): number[] {
+function idsOf(cache: ReportedRangeIndex): number[] {
   return cache.ranges().map(({ descriptor }) => descriptor.rangeId)
 }
 
 describe('the cluster index', () => {
   it('is complete once it covers every key, and refuses heartbeats out of sequence', () => {
-    const cache = new HeartbeatCache()
+    const cache = new ReportedRangeIndex()
     expect(cache.onHeartbeat(1, reported(5, false, []), 1_000)).toBe(false)
     expect(cache.lastHeartbeatMs(1)).toBeUndefined()
     expect(cache.onHeartbeat(1, reported(6, true, [rangeReport(range(1, '', 'm'))]), 1_000)).toBe(true)
@@ -38,7 +38,7 @@ describe('the cluster index', () => {
   })
 
   it('remembers for two minutes how many bytes have left a node', () => {
-    const cache = new HeartbeatCache()
+    const cache = new ReportedRangeIndex()
     const moved = { ...range(1, '', null, 1, 2), replicas: [{ replicaId: 11, nodeId: 2, type: 'voter' as const }] }
     cache.onHeartbeat(1, reported(1, true, [rangeReport(range(1, '', null))]), 0)
     for (const nowMs of [1_000, 120_000]) cache.onHeartbeat(2, reported(1, true, [rangeReport(moved)]), nowMs)
@@ -48,7 +48,7 @@ describe('the cluster index', () => {
   })
 
   it('prefers newer epochs, then higher terms, and never holds overlapping ranges', () => {
-    const cache = new HeartbeatCache()
+    const cache = new ReportedRangeIndex()
     const full = (nodeId: number, ...ranges: RangeReport[]): boolean =>
       cache.onHeartbeat(nodeId, reported(1, true, ranges), 0)
     full(1, rangeReport(range(1, '', null), 4))
@@ -71,7 +71,7 @@ describe('the cluster index', () => {
   })
 
   it('does not count a repeated report as a change', () => {
-    const cache = new HeartbeatCache()
+    const cache = new ReportedRangeIndex()
     const idle = (over: Partial<RangeReport> = {}): RangeReport => ({
       ...rangeReport(range(1, '', null)),
       behind: [],
@@ -94,7 +94,7 @@ describe('the cluster index', () => {
   })
 
   it('fills gaps with the newest descriptors, but never replaces a range with a leader', () => {
-    const cache = new HeartbeatCache()
+    const cache = new ReportedRangeIndex()
     const full = (nodeId: number, ...ranges: RangeReport[]): boolean =>
       cache.onHeartbeat(nodeId, reported(1, true, ranges), 0)
     full(1, rangeReport(range(1, '', 'c')), rangeReport(range(4, 'p', null, 2)))
@@ -124,7 +124,7 @@ describe('the cluster index', () => {
   })
 
   it('keeps the last load across a leader change, and scales it by the drift', () => {
-    const cache = new HeartbeatCache()
+    const cache = new ReportedRangeIndex()
     const loads = (): number[] => cache.ranges().map(({ readsPerSec, writesPerSec }) => readsPerSec + writesPerSec)
     const [left, right] = [range(1, '', 'm'), range(2, 'm', null)]
     const busy = { readsPerSec: 300, writesPerSec: 100 }
@@ -149,7 +149,7 @@ describe('the cluster index', () => {
   })
 
   it('counts an unknown load as the mean', () => {
-    const cache = new HeartbeatCache()
+    const cache = new ReportedRangeIndex()
     const known = { ...rangeReport(range(1, '', 'm')), isLoadKnown: true, readsPerSec: 400 }
     cache.onHeartbeat(1, reported(1, true, [known, { ...rangeReport(range(2, 'm', null)), isLoadKnown: false }]), 0)
     expect(cache.ranges().map(({ readsPerSec }) => readsPerSec)).toEqual([400, 400])
@@ -157,7 +157,7 @@ describe('the cluster index', () => {
 })
 
 it('a range keeps its age and its peak load when its leader changes', () => {
-  const cache = new HeartbeatCache()
+  const cache = new ReportedRangeIndex()
   const whole = range(1, '', null)
   cache.onHeartbeat(1, reported(1, true, [rangeReport(whole)]), 1_000)
   const idle = { ...rangeReport(whole, 2), loadMaxPerSec: 0 }
@@ -168,7 +168,7 @@ it('a range keeps its age and its peak load when its leader changes', () => {
 })
 
 it('a range keeps its age through a merge, and starts a new cooldown with a split', () => {
-  const cache = new HeartbeatCache()
+  const cache = new ReportedRangeIndex()
   const report = (nowMs: number, ...ranges: Descriptor[]): void => {
     const reports = ranges.map((one) => rangeReport(one, 1, 7))
     cache.onHeartbeat(1, reported(1, true, reports), nowMs)
@@ -184,7 +184,7 @@ it('a range keeps its age through a merge, and starts a new cooldown with a spli
 })
 
 it('a range keeps its age through a freeze and a thaw', () => {
-  const cache = new HeartbeatCache()
+  const cache = new ReportedRangeIndex()
   for (const version of [1, 2, 3]) {
     cache.onHeartbeat(1, reported(1, true, [rangeReport(range(2, 'm', null, version))]), version * 400_000)
   }

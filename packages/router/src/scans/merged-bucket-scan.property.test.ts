@@ -2,7 +2,7 @@ import { CordilleraError, type Key, keyFromBytes, prefixEnd } from '@cordillera/
 import type { ScanEntry, ScanPlan, ScanResult } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
-import { MergedScan, type MergedScanPlan } from './merged-scan.js'
+import { MergedBucketScan, type MergedBucketScanPlan } from './merged-bucket-scan.js'
 import { MultiRangeScan } from './multi-range-scan.js'
 import type { PageSource, ScanReadAhead } from './scan-read-ahead.js'
 
@@ -79,9 +79,9 @@ class FakePageSource implements PageSource {
   }
 }
 
-function run(plan: MergedScanPlan, pages: FakePageSource, pick: (n: number) => number = () => 0): Outcome {
+function run(plan: MergedBucketScanPlan, pages: FakePageSource, pick: (n: number) => number = () => 0): Outcome {
   const outcomes: Outcome[] = []
-  new MergedScan({
+  new MergedBucketScan({
     plan,
     at: 77,
     deadlineMs: 5,
@@ -118,7 +118,7 @@ function storeOf(rows: readonly [Key, Key, number][], borders: readonly Key[]): 
   return { entries: entries.sort((a, b) => (a.key < b.key ? -1 : 1)), borders: [...borders].sort() }
 }
 
-function expected({ entries }: Store, { start, end, reverse, limit, bytesMax }: MergedScanPlan): ScanResult {
+function expected({ entries }: Store, { start, end, reverse, limit, bytesMax }: MergedBucketScanPlan): ScanResult {
   const inside = entries
     .filter(({ key }) => PREFIXES.includes(key.slice(0, 3)))
     .map((one) => ({ one, key: one.key.slice(3) }))

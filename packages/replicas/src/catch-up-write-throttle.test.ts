@@ -1,11 +1,11 @@
 import { ManualClock } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import { LearnerThrottle } from './learner-throttle.js'
+import { CatchUpWriteThrottle } from './catch-up-write-throttle.js'
 
 function setUp() {
   const clock = new ManualClock()
   const counts = { opened: 0 }
-  const throttle = new LearnerThrottle(() => counts.opened++)
+  const throttle = new CatchUpWriteThrottle(() => counts.opened++)
   throttle.onLag(1_000)
   /** Ends a round with this lag, and returns whether a proposal then holds later writes back. */
   const isSlowedAfter = (lagBytes: number): boolean => {

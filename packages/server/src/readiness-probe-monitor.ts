@@ -18,7 +18,7 @@ const WAIT_MS_MAX = 10_000
 const BALANCERS_MAX = 64
 
 /** Tells balancers apart by address. Together, their checks would look like one fast balancer. */
-export class LoadBalancerMonitor {
+export class ReadinessProbeMonitor {
   readonly #clock: Clock
   /** The one that checked last comes last. */
   readonly #byAddress = new Map<string, ReadinessProbeTracker>()

@@ -11,11 +11,11 @@ export interface UnfinishedRequest {
   /** Its unanswered operations. */
   readonly live: number
   readonly bytes: number
-  readonly load: LaneLoad
+  readonly load: RequestLaneBacklog
 }
 
 /** The backlog of one lane, and how fast the lane answers. */
-export class LaneLoad {
+export class RequestLaneBacklog {
   readonly limit = new AdaptiveQueueLimit()
   operations = 0
   bytes = 0

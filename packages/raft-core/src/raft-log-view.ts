@@ -9,7 +9,7 @@ import type { LogReader } from './log-reader.js'
  * indexes, because an earlier sync covers the old entries and not their replacements (the ABA
  * problem). The caller ensures that committed entries are never replaced.
  */
-export class UnstableLog {
+export class RaftLogView {
   readonly #reader: LogReader
   #pending: Entry[] = NO_PENDING
   #pendingFrom: LogIndex = Number.MAX_SAFE_INTEGER

@@ -9,7 +9,7 @@ export interface ViewedValue extends VersionedValue {
   readonly ttlMs?: number
 }
 
-/** A transaction's writes at one moment. Only its `WriteBuffer` can read it. */
+/** A transaction's writes at one moment. Only its `TransactionWriteBuffer` can read it. */
 export interface WriteBufferSnapshot {
   /** How many keys had been written. */
   readonly size: number
@@ -35,7 +35,7 @@ const READ_AHEAD_MAX = 4_096
  * The writes of a transaction. Apart from a logarithm, the cost of a write, a snapshot or a page
  * does not depend on how many there are. Keys are sorted only when a snapshot needs them.
  */
-export class WriteBuffer {
+export class TransactionWriteBuffer {
   readonly #writes = new Map<Key, BufferedWrite>()
   #latest: WriteBufferSnapshot = { size: 0, puts: new SortedMap(), hidden: new SpanSet() }
   /** The keys written since `#latest`. Unused until a snapshot has any, which saves memory. */

@@ -9,7 +9,7 @@ const IDLE_MS_MAX = 180_000
  * Slows the driver down after a round with nothing to do, so that 10,000 idle ranges cost almost
  * nothing. The pause grows with the number of ranges, and is longer while nothing changes.
  */
-export class SchedulerBackoff {
+export class IdlePlacementPacer {
   #pausedUntilMs = Number.NEGATIVE_INFINITY
   #idlesUntilMs = Number.NEGATIVE_INFINITY
   #fingerprint = ''

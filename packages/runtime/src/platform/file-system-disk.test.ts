@@ -3,14 +3,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { type DiskHandle, NodeDisk, NodeDiskFile } from './node-disk.js'
+import { type DiskHandle, FileSystemDisk, FileSystemDiskFile } from './file-system-disk.js'
 
 /** Tests the `Disk` contract on the real file system, except for power loss. */
 let root: string
-let disk: NodeDisk
+let disk: FileSystemDisk
 beforeEach(async () => {
   root = await mkdtemp(join(tmpdir(), 'cordillera-disk-'))
-  disk = await NodeDisk.open(join(root, 'a', 'b'))
+  disk = await FileSystemDisk.open(join(root, 'a', 'b'))
 })
 afterEach(() => rm(root, { recursive: true, force: true }))
 
@@ -18,7 +18,7 @@ const bytes = (text: string) => Buffer.from(text)
 
 describe('a directory', () => {
   it('is created if missing, and can be opened again', async () => {
-    const again = await NodeDisk.open(join(root, 'a', 'b'))
+    const again = await FileSystemDisk.open(join(root, 'a', 'b'))
     expect(await again.list()).toEqual([])
     if (process.platform !== 'win32') expect((await stat(join(root, 'a', 'b'))).mode & 0o007).toBe(0)
   })
@@ -26,7 +26,7 @@ describe('a directory', () => {
   it('lists files, not directories', async () => {
     await (await disk.open('one', { create: true })).close()
     await (await disk.open('two', { create: true })).close()
-    await NodeDisk.open(join(root, 'a', 'b', 'inner'))
+    await FileSystemDisk.open(join(root, 'a', 'b', 'inner'))
     expect((await disk.list()).sort()).toEqual(['one', 'two'])
   })
 
@@ -115,7 +115,7 @@ describe('a file', () => {
         }
         const write = async (chunk: Uint8Array, offset: number, length: number, position: number) =>
           writev([chunk.subarray(offset, offset + length)], position)
-        await new NodeDiskFile({ write, writev } as unknown as DiskHandle).write(chunks, 3)
+        await new FileSystemDiskFile({ write, writev } as unknown as DiskHandle).write(chunks, 3)
         expect(model.subarray(3, 3 + whole.length).equals(whole)).toBe(true)
       }),
     )
@@ -153,7 +153,7 @@ it('tells a synced write that found no space from one whose sync has failed', as
   const full = (syscall: string) => () => Promise.reject(Object.assign(new Error(), { code: 'ENOSPC', syscall }))
   const write = (datasync: () => Promise<void>) => {
     const handle = { datasync, write: full('write') } as unknown as DiskHandle
-    return new NodeDiskFile(handle, handle).writeThrough([bytes('a')], 0)
+    return new FileSystemDiskFile(handle, handle).writeThrough([bytes('a')], 0)
   }
   await expect(write(async () => {})).rejects.toMatchObject({ syscall: 'write' })
   await expect(write(full('fdatasync'))).rejects.toMatchObject({ syscall: 'fdatasync' })
@@ -162,7 +162,7 @@ it('tells a synced write that found no space from one whose sync has failed', as
 it('does not continue a short synced write that hides a failed sync', async () => {
   const datasync = () => Promise.reject(Object.assign(new Error(), { code: 'EIO', syscall: 'fdatasync' }))
   const handle = { datasync, write: async () => ({ bytesWritten: 1 }) } as unknown as DiskHandle
-  const file = new NodeDiskFile(handle, handle)
+  const file = new FileSystemDiskFile(handle, handle)
   await file.writeThrough([bytes('a')], 0)
   await expect(file.writeThrough([bytes('ab')], 0)).rejects.toMatchObject({ syscall: 'fdatasync' })
 })
