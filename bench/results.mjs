@@ -6,7 +6,7 @@ import { readFlags } from './support/flags.mjs'
 
 /** Runs every command whose figures the documents cite. It goes on after a failure. */
 const flags = readFlags('results', {
-  minutes: { help: 'time limit of the whole run', default: 200 },
+  minutes: { help: 'time limit of the whole run', default: 240 },
   each: { help: 'time limit of one command, in minutes', default: 30 },
 })
 

@@ -1,5 +1,8 @@
 /** The commands whose figures the documents cite, most important first. */
 export const COMMANDS = [
+  'ycsb --systems cordillera,postgres',
+  'etcd --via http',
+  'embedded --only put --values random',
   'ycsb',
   'etcd --via client,http',
   'etcd --via grpc',

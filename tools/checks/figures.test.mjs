@@ -64,6 +64,16 @@ test("the README's YCSB rates and winners are those of the page of results", () 
   }
 })
 
+test("the README's HTTP and embedded rates are those of the page of results", () => {
+  const shown = sectionOf('README.md', 'How fast it is').replaceAll('\n', ' ')
+  const measured = sectionOf('bench/RESULTS.md', 'HTTP and embedded')
+  expect(commitsOf(shown)).toEqual(commitsOf(measured))
+  for (const load of ['HTTP puts, to one node', 'embedded puts, 256 in flight']) {
+    const [, ours, , theirs] = rowsOf(measured).find((row) => row[0] === load)
+    expect(shown).toMatch(new RegExp(` ${ours} [^.]* against ${theirs} `))
+  }
+})
+
 test('a rate is bold only if its slowest round beat every round of the others', () => {
   const isBold = (cell) => cell.startsWith('**')
   const rangeOf = (cell) => /\((.+)–(.+)\)/.exec(cell.replaceAll(',', '')).slice(1).map(Number)
@@ -88,7 +98,7 @@ test("the README's ratios of scaling, and their conditions, are those that were 
   const [[, many, , manyRatio], [, few, , fewRatio]] = ['`put`', '`put-64`'].map((name) =>
     cpuRows.find((row) => row[0] === name),
   )
-  expect(shown.match(/\d\.\d(?= times)/g)).toEqual([ratioOf(CHART_CASE), ratioOf('new-keys'), manyRatio])
+  expect(shown.match(/\d\.\d(?= times)/g)).toEqual([ratioOf('new-keys'), manyRatio])
   expect(fewRatio).toBe('1.0')
   const { commit, plan } = recordOf(CHART_CASE)
   const conditions = [
