@@ -41,7 +41,11 @@ export function chartOf(record) {
     marginBottom: 44,
     style: { color: COLOURS.text, fontSize: '14px' },
     x: { label: 'seconds', labelArrow: false, ticks: 6 },
-    y: { label: `${plan.operation}s per second`, labelArrow: false, ticks: 5 },
+    y: {
+      label: `${plan.operation}s of ${plan.valueBytes / 1024} KiB per second, on links of ${plan.linksMbit[0]} Mbit/s`,
+      labelArrow: false,
+      ticks: 5,
+    },
     marks: [
       Plot.gridY({ ticks: 5, strokeOpacity: 0.2 }),
       Plot.ruleY([0]),

@@ -83,6 +83,7 @@ function isReplicaId(id: ReplicaId): boolean {
 export function checkOptions(options: RaftOptions): void {
   const { log, hardState, appliedIndex, configuration, random } = options
   assert(log && hardState && configuration && random, 'log, hardState, configuration and random are required')
+  assert(typeof random.below === 'function', 'random must be a Random, such as a SeededRandom')
   assert(isReplicaId(options.replicaId), 'replicaId must be a positive integer')
   const { voters, outgoing, learners } = configuration
   assert(voters && outgoing && learners, 'a configuration must list voters, outgoing and learners')

@@ -245,6 +245,7 @@ describe('RaftGroup', () => {
   })
 
   it.each<[string, unknown]>([
+    ['random', () => 0.5],
     ...[...Object.keys(defaultRaftLimits), 'replicaId', 'random', 'log'].map((name): [string, unknown] => [
       name,
       undefined,
