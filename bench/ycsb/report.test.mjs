@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { NOT_STEADY } from '../support/rounds.mjs'
 import { report } from './report.mjs'
 import { WORKLOADS } from './workloads.mjs'
 
@@ -11,4 +12,13 @@ test.each([
   const turns = [ours, theirs].map((rates) => rates.map((perSec) => ({ perSec, p99Ms: 1 })))
   const rows = [{ operation: Object.keys(WORKLOADS)[0], inFlight: 1, turns }]
   expect(report(['ours', 'theirs'], rows, { rounds: ours.length, seconds: 1 })).toContain(cells)
+})
+
+test('the report has medians with their spread, and marks only a system whose rates still rise', () => {
+  const turnsOf = (rates) => rates.map((perSec) => ({ perSec, p99Ms: 2, cpuMicros: 30, clientCpuMicros: 10 }))
+  const turns = [turnsOf([1_000, 1_234, 2_000]), turnsOf([100, 50, 105])]
+  const text = report(['cold', 'warm'], [{ operation: 'C', inFlight: 64, turns }], { rounds: 3, seconds: 1 })
+  expect(text).toContain('| C: only reads | 64 | **1,230** (1,000–2,000) | 100 (50–105) |')
+  expect(text).toContain('| C: only reads | 64 | 2 (40) | 2 (40) |')
+  expect(text.split('\n').slice(-2)).toEqual([`- cold: 1.00, 1.23, 2.00, ${NOT_STEADY}`, '- warm: 1.00, 0.50, 1.05'])
 })

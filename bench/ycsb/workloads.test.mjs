@@ -1,6 +1,4 @@
 import { expect, test } from 'vitest'
-import { NOT_STEADY } from '../support/rounds.mjs'
-import { report } from './report.mjs'
 import { newRecord, RECORDS_MIN, WORKLOADS, Workloads } from './workloads.mjs'
 
 /** Runs a workload on a map. A racy store lets other calls run between its read and its write. */
@@ -51,13 +49,4 @@ test('the hottest record gets about 4 % of the calls, as in YCSB', async () => {
   const counts = new Map()
   for (const key of reads) counts.set(key, (counts.get(key) ?? 0) + 1)
   expect(Math.max(...counts.values()) / reads.length).toBeCloseTo(0.039, 2)
-})
-
-test('the report has medians with their spread, and marks only a system whose rates still rise', () => {
-  const turnsOf = (rates) => rates.map((perSec) => ({ perSec, p99Ms: 2, cpuMicros: 30, clientCpuMicros: 10 }))
-  const turns = [turnsOf([1_000, 1_234, 2_000]), turnsOf([100, 50, 105])]
-  const text = report(['cold', 'warm'], [{ operation: 'C', inFlight: 64, turns }], { rounds: 3, seconds: 1 })
-  expect(text).toContain('| C: only reads | 64 | 1,230 (1,000–2,000) | 100 (50–105) |')
-  expect(text).toContain('| C: only reads | 64 | 2 (40) | 2 (40) |')
-  expect(text.split('\n').slice(-2)).toEqual([`- cold: 1.00, 1.23, 2.00, ${NOT_STEADY}`, '- warm: 1.00, 0.50, 1.05'])
 })

@@ -266,7 +266,9 @@ describe('RaftGroup', () => {
       appliedIndex: 0,
       random: new SeededRandom(1),
     }
-    expect(() => new RaftGroup({ ...options, [name]: value })).toThrow(name)
+    const create = () => new RaftGroup({ ...options, [name]: value })
+    expect(create).toThrow(InvariantViolation)
+    expect(create).toThrow(name)
   })
 
   it('hands the same bytes to the log and to every peer', () => {
