@@ -12,7 +12,7 @@ export const containmentMutants = [
     file: 'packages/replicas/src/apply-queue.ts',
     find: 'if (!isSoleVoter(state)) {',
     put: 'if (state.replicaId === 0) {',
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/damaged-values.test.ts',
   },
   {
     name: 'unreadable-condition-answered-before-it-is-durable',
@@ -20,7 +20,7 @@ export const containmentMutants = [
     file: 'packages/replicas/src/apply-queue.ts',
     find: 'store.flush().then(() => {',
     put: 'Promise.resolve().then(() => {',
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/damaged-values.test.ts',
   },
   {
     name: 'half-a-change-is-flushed',
@@ -28,7 +28,7 @@ export const containmentMutants = [
     file: 'packages/storage/src/state/flush/dirty-replica-tracker.ts',
     find: ' && !replica.excluded)',
     put: ')',
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/damaged-values.test.ts',
   },
   {
     name: 'flush-fails-over-a-damaged-value',
@@ -36,7 +36,7 @@ export const containmentMutants = [
     file: 'packages/storage/src/state/flush/replaced-values.ts',
     find: "if (isReadFailure(readFailure(error))) return 'unreadable'",
     put: "if (error === undefined) return 'unreadable'",
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/damaged-values.test.ts',
   },
   {
     name: 'defect-of-one-replica-ends-the-turn',
@@ -44,7 +44,7 @@ export const containmentMutants = [
     file: 'packages/replicas/src/ready-loop.ts',
     find: 'replica.process()\n      } catch (error) {\n        replica.onFailed(error)',
     put: 'replica.process()\n      } catch (error) {\n        this.#shared.onFatal(error)',
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/damaged-values.test.ts',
   },
   {
     name: 'full-follower-drops-the-empty-entry',

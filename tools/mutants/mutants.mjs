@@ -172,7 +172,7 @@ export const mutants = [
     file: 'packages/replicas/src/store/log-retention.ts',
     find: 'Math.min(leader.core.commitIndex, leader.core.durableIndex)',
     put: 'leader.core.commitIndex',
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/multi-raft-host.test.ts',
   },
   {
     name: 'compacted-before-all-have-it',
@@ -180,7 +180,7 @@ export const mutants = [
     file: 'packages/replicas/src/store/log-retention.ts',
     find: 'least = Math.min(least, leader.core.progressOf(member.replicaId)?.matchIndex ?? 0)',
     put: 'least = Math.min(least, leader.core.commitIndex)',
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/multi-raft-host.test.ts',
   },
   {
     name: 'applied-index-apart-from-the-data',
@@ -197,7 +197,7 @@ export const mutants = [
     file: 'packages/replicas/src/timestamp-order.ts',
     find: 'if (timestamp > this.#maxReadTimestamp) this.#maxReadTimestamp = timestamp',
     put: 'if (timestamp > this.#maxReadTimestamp + 2 ** 50) this.#maxReadTimestamp = timestamp',
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/timestamps.test.ts',
   },
   {
     name: 'read-does-not-wait-for-what-was-proposed',
@@ -205,7 +205,7 @@ export const mutants = [
     file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: 'const indexMin = request.at > 0 ? core.lastIndex : 0',
     put: 'const indexMin = request.at > 0 ? 0 : 0',
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/timestamps.test.ts',
   },
   {
     name: 'sole-voter-does-not-raise-its-max-read-timestamp',
@@ -229,7 +229,7 @@ export const mutants = [
     file: 'packages/replicas/src/timestamp-order.ts',
     find: 'askedIn === term',
     put: 'askedIn <= term',
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/write-proposer.test.ts',
   },
   {
     name: 'timestamp-from-before-the-term',

@@ -133,7 +133,7 @@ export const rangeMutants = [
     file: 'packages/placement/src/rules/leader-balancer.ts',
     find: 'if (range.rangeId === SYSTEM_RANGE_ID) return 0',
     put: '',
-    test: 'packages/placement/src/rules',
+    test: 'packages/placement/src/rules/decide.test.ts',
   },
   {
     name: 'minority-condemns',
@@ -141,7 +141,7 @@ export const rangeMutants = [
     file: 'packages/range-operations/src/range-scrubber.ts',
     find: 'count * 2 > voters.length',
     put: 'count * 2 > voters.filter((one) => one.hash !== undefined).length',
-    test: 'packages/range-operations/src',
+    test: 'packages/range-operations/src/range-scrubber.test.ts',
   },
   {
     name: 'quarantine-forgotten',
@@ -165,7 +165,7 @@ export const rangeMutants = [
     file: 'packages/raft-core/src/elections.ts',
     find: 'else if (state.leader !== NONE) becomeFollower',
     put: 'else if (state.term < 0) becomeFollower',
-    test: 'packages/raft-core',
+    test: 'packages/raft-core/src/scripts.test.ts',
   },
   {
     name: 'store-without-record',
@@ -173,7 +173,7 @@ export const rangeMutants = [
     file: 'packages/storage/src/state/replica-catalog.ts',
     find: 'await catalog.write(engine.batch(), [])',
     put: '',
-    test: 'packages/storage/src/state',
+    test: 'packages/storage/src/state/snapshots/raft-snapshot-store.test.ts',
   },
   {
     name: 'small-segment-grows-on-a-full-disk',
@@ -214,7 +214,7 @@ export const rangeMutants = [
     file: 'packages/storage/src/log/segment-pool.ts',
     find: 'if (allocatedBytes >= this.smallBytes) this.spaceShort = false',
     put: 'if (allocatedBytes > from) this.spaceShort = false',
-    test: 'packages/storage/src/log',
+    test: 'packages/storage/src/log/segment-pool.test.ts',
   },
   {
     name: 'history-fills-disk',
@@ -230,7 +230,7 @@ export const rangeMutants = [
     file: 'packages/placement/src/operators/operator-controller.ts',
     find: 'other !== undefined || this.#starting.has(subject)',
     put: 'other !== undefined',
-    test: 'packages/placement/src',
+    test: 'packages/placement/src/operators/operator-controller.test.ts',
   },
   {
     name: 'decommission-without-room',
@@ -238,7 +238,7 @@ export const rangeMutants = [
     file: 'packages/placement/src/rules/decommission.ts',
     find: 'if (effectiveReplicas(settings.replicas, countMachines(staying)) < before) {',
     put: 'if (staying.length < 0) {',
-    test: 'packages/placement/src/rules',
+    test: 'packages/placement/src/rules/decommission.test.ts',
   },
   {
     name: 'elections-all-at-once',
@@ -246,7 +246,7 @@ export const rangeMutants = [
     file: 'packages/raft-core/src/raft-state.ts',
     find: 'electionTimeoutTicks + random.below(electionTimeoutTicks)',
     put: 'electionTimeoutTicks + (random.below(electionTimeoutTicks) >= 0 ? 0 : 1)',
-    test: 'packages/raft-core',
+    test: 'packages/raft-core/src/raft-group.test.ts',
   },
   {
     name: 'restart-forgets-the-freeze',

@@ -75,7 +75,7 @@ export const transactionMutants = [
     file: 'packages/replicas/src/reads/transaction-outcome-cache.ts',
     find: "return state === 'absent'\n",
     put: "return state === 'absent' && version > 0\n",
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/reads/locked-reads.test.ts',
   },
   {
     name: 'record-read-without-raising-the-max-read-timestamp',
@@ -83,7 +83,7 @@ export const transactionMutants = [
     file: 'packages/replicas/src/reads/replica-read-handler.ts',
     find: 'if (request.at > 0) order.raiseMaxReadTimestamp(request.at)',
     put: "if (request.at > 0 && request.kind !== 'outcome') order.raiseMaxReadTimestamp(request.at)",
-    test: 'packages/replicas',
+    test: 'packages/replicas/src/reads/locked-reads.test.ts',
   },
   {
     name: 'record-removed-before-intents',
