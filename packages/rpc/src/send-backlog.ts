@@ -48,7 +48,7 @@ export interface WaitingRecord {
  * The data that waits for room in a link's window. Streams are served round-robin, record by
  * record, in two rotations: one for streams whose next record is small, and one for the others.
  *
- * Like the streams of HTTP/2, this keeps bulk data from blocking the messages behind it.
+ * Like the streams of HTTP/2, this keeps bulk data from blocking later messages.
  */
 export class SendBacklog {
   /** The memory that the records hold. */

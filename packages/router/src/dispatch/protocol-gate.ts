@@ -33,7 +33,7 @@ interface Waiter {
 const TURN: ProtocolNeed = { needed: 0, feature: 'an earlier write' }
 
 /**
- * Keeps a write from the dispatcher until the protocol can express it. Later writes wait behind it
+ * Keeps a write from the dispatcher until the protocol can express it. Later writes wait for it
  * meanwhile, because the library relies on the order of the writes to one key.
  */
 export class ProtocolGate {
