@@ -120,6 +120,7 @@ describe('a split', () => {
     replica.proposeAdmin(commandFor(range), () => {})
     // These requests follow the split but carry the old epoch.
     leader.replicas.execute(writeOf(range, 'y', 'too late'), (reply) => replies.push(reply))
+    await stores.until(() => replica.proposals.size === 2, 'the proposal that the read must wait for')
     leader.replicas.execute(readOf(range, 'y', stores.oracle.take()), (reply) => replies.push(reply))
     await stores.until(() => replies.length === 2, 'answers')
     const [left, right] = halvesAt(leader, range)

@@ -14,6 +14,7 @@ export function requestCost(request: RangeRequest): number {
   const bytes = requestBytes(request)
   if (request.kind === 'write') return REQUEST_BYTES + WRITE_COPIES * bytes + ITEM_BYTES * request.count
   if ('keys' in request) return REQUEST_BYTES + bytes + ITEM_BYTES * request.keys.length
+  if (request.kind === 'terms') return REQUEST_BYTES + ITEM_BYTES * request.rangeIds.length
   return REQUEST_BYTES + bytes
 }
 

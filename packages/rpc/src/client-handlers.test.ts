@@ -90,7 +90,6 @@ it('a client reaches only the client handlers and causes no link events', async 
 
 it.each<[string, (links: PeerLinks) => void]>([
   ['a Raft message', (links) => links.sendRaft(1, 4, { kind: 'timeout-now', from: 1, to: 2, term: 9 })],
-  ['a request for terms', (links) => links.sendRequest(1, { kind: 'terms', rangeId: 4, rangeIds: [4] }, () => {})],
   ['a snapshot message', (links) => links.sendSnapshot(1, { kind: 'snapshot-cancelled', streamId: 1 })],
   [
     'an outdated notice',
@@ -158,6 +157,11 @@ it.each<[string, number, (count: number) => unknown]>([
     'keys in a read',
     CLIENT_KEYS_MAX,
     (n) => client.sendRequest(1, { ...read, keys: new Array(n).fill('k') }, () => {}),
+  ],
+  [
+    'ranges in a request for terms',
+    CLIENT_KEYS_MAX,
+    (n) => client.sendRequest(1, { kind: 'terms', rangeId: 4, rangeIds: new Array(n).fill(4) }, () => {}),
   ],
   ['records in a frame', CLIENT_RECORDS_MAX, sendPings],
 ])('a client is disconnected for too many %s', async (_what, countMax, send) => {

@@ -1,11 +1,4 @@
-import {
-  CLIENT_IDS_FROM,
-  CordilleraError,
-  FIRST_PROTOCOL,
-  ManualClock,
-  PROTOCOL_REHEARSAL,
-  type Version,
-} from '@cordillera/base'
+import { CLIENT_IDS_FROM, FIRST_PROTOCOL, ManualClock, PROTOCOL_REHEARSAL, type Version } from '@cordillera/base'
 import { type DedupSessionId, type Descriptor, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import { type RangeReply, type RangeRequest, RpcEndpoint, type TimestampsRequest } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -50,10 +43,6 @@ beforeEach(() => {
     router: { descriptors: () => descriptors, leaderOf: (rangeId) => (rangeId === 2 ? 3 : 0) },
     snapshots: {
       open: (at, _deadlineMs, done) => {
-        if (at > NEWEST) {
-          done(new CordilleraError('BAD_REQUEST', { detail: 'from the future' }), 0)
-          return
-        }
         held.push(at)
         done(undefined, at === 0 ? NEWEST : at)
       },
@@ -109,7 +98,7 @@ describe('a client', () => {
   it('can read, and write in a client session', () => {
     const requests = [write(own), deletions(512), read, { ...read, keys: Array(512).fill('a\x00k') }]
     expect(requests.map(ask)).toEqual(Array(4).fill(written))
-    expect(executed).toEqual(requests)
+    expect(executed).toMatchObject(requests)
   })
 
   it("cannot use another client's session, or look up transactions", () => {
@@ -131,16 +120,14 @@ describe('a client', () => {
     for (const step of steps) expect(ask(transact(step))).toEqual(written)
   })
 
-  it('can only read at an issued timestamp, which is released afterwards', () => {
-    expect(ask({ ...read, at: NEWEST })).toEqual(written)
-    expect(ask({ ...read, at: NEWEST + 1 })).toMatchObject({ kind: 'refused', reason: 'snapshot-expired' })
-    expect(executed).toHaveLength(1)
-    expect(held).toEqual([])
+  it('has its reads marked, so that replicas do not trust their snapshots', () => {
+    ask({ ...read, at: NEWEST + 1 })
+    expect(executed).toEqual([{ ...read, at: NEWEST + 1, isFromClient: true }])
   })
 
-  it('asks the oracle under its own id and cannot confirm leadership', () => {
+  it('asks the oracle under its own id', () => {
     ask(timestamps)
-    expect(executed).toEqual([{ ...timestamps, nodeId: CLIENT, replicaId: 0, term: 0 }])
+    expect(executed).toEqual([{ ...timestamps, nodeId: CLIENT }])
   })
 
   it.each<[string, RangeRequest]>([

@@ -32,11 +32,14 @@ export class ManualOracle {
   source(): TimestampSource {
     const queued: TimestampWaiter[] = []
     let isInFlight = false
+    let newestKnown: Version = 0
     const leave = (): void => {
       const claims = queued.splice(0).flatMap((waiter) => waiter.claim() ?? [])
       let first = this.next
       for (const { count } of claims) this.next += count
+      const last = this.next - 1
       const arrive = (): void => {
+        newestKnown = last
         for (const claim of claims) {
           claim.grant(first)
           first += claim.count
@@ -56,6 +59,9 @@ export class ManualOracle {
     return {
       get isSilent() {
         return isSilent()
+      },
+      get newestKnown() {
+        return newestKnown
       },
       request: (waiter) => {
         queued.push(waiter)

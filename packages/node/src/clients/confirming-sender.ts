@@ -1,0 +1,235 @@
+import { assert, type Clock, getOrAdd, type NodeId, type RangeId, type Timer } from '@cordillera/base'
+import { type Descriptor, type ReplicaDescriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import {
+  CLIENT_KEYS_MAX,
+  type PeerLinks,
+  type RangeReply,
+  type RangeRequest,
+  type RangeSender,
+  REQUEST_GAP_MS,
+  type ReplicaTerm,
+} from '@cordillera/rpc'
+
+/** The pause between two probes of an avoided node. No read waits for a probe. */
+export const PROBE_PAUSE_MS = 1_000
+/** With more voters, the leader and one follower are no quorum. */
+const VOTERS_MAX = 3
+const NO_RANGES: readonly RangeId[] = []
+
+type OnReply = (reply: RangeReply | undefined) => void
+
+export interface ConfirmingSenderDeps {
+  readonly clock: Clock
+  readonly links: Pick<PeerLinks, 'isUp' | 'roundTripMs' | 'lagMsOf'>
+  readonly send: RangeSender['send']
+  descriptorOf(rangeId: RangeId): Descriptor | undefined
+  /** A node lacks the replica that the range's cached descriptor lists. */
+  onMoved(rangeId: RangeId): void
+}
+
+/** A follower's last answer, and the node that was taken for the leader then. */
+interface ExpectedTerm extends ReplicaTerm {
+  readonly leader: NodeId
+}
+
+/** Asks one follower for its term. */
+interface Question {
+  readonly rangeId: RangeId
+  readonly leader: NodeId
+  readonly follower: ReplicaDescriptor
+  readonly expected: ExpectedTerm | undefined
+  /** Undefined if the answer only tells later reads what to expect. */
+  onAnswer: ((question: Question, isAsExpected: boolean) => void) | undefined
+}
+
+/**
+ * Sends a client's requests, and confirms the leader while it reads. That saves the round trip in
+ * which the leader would ask a follower itself (decision 0015 of `replicas`).
+ *
+ * A read, or a request for timestamps, names a follower and the term that it reported last time.
+ * The client asks that follower again, and passes the leader's reply on only if the answer is the
+ * same. Otherwise it sends the request once more without a term, so that the leader runs a round.
+ *
+ * "Confirming without a round" in `LeaderTimestampOrder` has the proof. The clock only decides whom
+ * to ask, and when to stop waiting.
+ */
+export class ConfirmingSender {
+  readonly #deps: ConfirmingSenderDeps
+  /** An entry goes when its descriptor leaves the client's cache, which bounds the memory. */
+  readonly #expected = new WeakMap<ReplicaDescriptor, ExpectedTerm>()
+  /** A question never joins a request that has left, because the answer may predate its read. */
+  readonly #unsent = new Map<NodeId, Question[]>()
+  /** The nodes that have failed to answer in time, and when to probe each of them. */
+  readonly #avoided = new Map<NodeId, number>()
+
+  constructor(deps: ConfirmingSenderDeps) {
+    this.#deps = deps
+  }
+
+  /** See `RangeSender.send`. Only a request that writes nothing may be sent twice. */
+  send(leader: NodeId, request: RangeRequest, onReply: OnReply): boolean {
+    const questions = this.#tryPlan(leader, rangesToConfirm(request))
+    if (questions === undefined) return this.#deps.send(leader, request, onReply)
+    const { clock, send } = this.#deps
+    const sentAtMs = clock.now()
+    const awaited = new Set(questions.values())
+    let isRefuted = false
+    let unconfirmed: RangeReply | undefined
+    let timer: Timer | undefined
+
+    const end = (): void => {
+      const reply = unconfirmed
+      if (reply === undefined) return
+      unconfirmed = undefined
+      timer?.cancel()
+      for (const { follower } of awaited) this.#avoid(follower.nodeId)
+      if (awaited.size === 0 && !isRefuted) onReply(reply)
+      else if (!send(leader, request, onReply)) onReply(undefined)
+    }
+    const onAnswer: Question['onAnswer'] = (question, isAsExpected) => {
+      assert(awaited.delete(question), 'a question is answered once')
+      isRefuted ||= !isAsExpected
+      if (awaited.size === 0) end()
+    }
+    for (const question of awaited) {
+      question.onAnswer = onAnswer
+      this.#enqueue(question)
+    }
+    return send(leader, withTerms(request, questions), (reply) => {
+      if (reply === undefined || reply.kind === 'refused') return onReply(reply)
+      unconfirmed = reply
+      if (awaited.size === 0) return end()
+      const tookMs = clock.now() - sentAtMs
+      // Timers run before sockets are read, so a busy client takes one more turn to find the answer.
+      timer = clock.after(patienceMs(tookMs) - tookMs, () => clock.defer(end))
+    })
+  }
+
+  /**
+   * Returns one question for each range, or undefined if the leader should confirm itself. If even
+   * one range needs a round, the whole request waits for it, and questions would gain nothing.
+   */
+  #tryPlan(leader: NodeId, rangeIds: readonly RangeId[]): Map<RangeId, Question> | undefined {
+    // A busy leader shares one round among all its clients, which takes less CPU time in total.
+    if (rangeIds.length === 0 || this.#deps.links.lagMsOf(leader) >= REQUEST_GAP_MS) return undefined
+    const questions = new Map<RangeId, Question>()
+    let isComplete = true
+    for (const rangeId of rangeIds) {
+      if (questions.has(rangeId)) continue
+      const follower = this.#chooseFollower(leader, rangeId)
+      if (follower === undefined) return undefined
+      const question = { rangeId, leader, follower, expected: this.#expected.get(follower), onAnswer: undefined }
+      questions.set(rangeId, question)
+      if (question.expected?.leader === leader) continue
+      isComplete = false
+      this.#enqueue(question)
+    }
+    return isComplete ? questions : undefined
+  }
+
+  /** The nearest follower that would make a quorum with the leader, and is likely to be in time. */
+  #chooseFollower(leader: NodeId, rangeId: RangeId): ReplicaDescriptor | undefined {
+    const { links, descriptorOf } = this.#deps
+    let nearest: ReplicaDescriptor | undefined
+    let nearestMs = patienceMs(links.roundTripMs(leader))
+    let voters = 0
+    for (const replica of descriptorOf(rangeId)?.replicas ?? []) {
+      const { type, nodeId } = replica
+      if (type === 'learner') continue
+      if (type !== 'voter' || ++voters > VOTERS_MAX) return undefined
+      if (nodeId === leader || !links.isUp(nodeId)) continue
+      if (this.#avoided.has(nodeId)) this.#probeIfDue(nodeId, rangeId)
+      else if (links.roundTripMs(nodeId) < nearestMs) {
+        nearest = replica
+        nearestMs = links.roundTripMs(nodeId)
+      }
+    }
+    return nearest
+  }
+
+  /** The questions of a turn share one request per node. */
+  #enqueue(question: Question): void {
+    if (this.#unsent.size === 0) this.#deps.clock.defer(() => this.#flush())
+    getOrAdd(this.#unsent, question.follower.nodeId, () => []).push(question)
+  }
+
+  #flush(): void {
+    const unsent = [...this.#unsent]
+    this.#unsent.clear()
+    for (const [node, questions] of unsent) {
+      while (questions.length > 0) {
+        const asked = questions.splice(0, CLIENT_KEYS_MAX)
+        const rangeIds = asked.map(({ rangeId }) => rangeId)
+        this.#askTerms(node, rangeIds, (answers) => {
+          for (let i = 0; i < asked.length; i++) this.#onAnswer(asked[i]!, answers?.[i])
+        })
+      }
+    }
+  }
+
+  #askTerms(node: NodeId, rangeIds: RangeId[], onAnswers: (answers?: readonly ReplicaTerm[]) => void): void {
+    const rangeId = rangeIds.includes(SYSTEM_RANGE_ID) ? SYSTEM_RANGE_ID : rangeIds[0]!
+    const onReply: OnReply = (reply) => onAnswers(reply?.kind === 'terms' ? reply.peers : undefined)
+    if (!this.#deps.send(node, { kind: 'terms', rangeId, rangeIds }, onReply)) onAnswers()
+  }
+
+  #onAnswer(question: Question, answer: ReplicaTerm | undefined): void {
+    const { rangeId, leader, follower, expected } = question
+    const isFromFollower = answer?.replicaId === follower.replicaId
+    const isAsExpected = isFromFollower && answer.term === expected?.term
+    if (!isFromFollower) {
+      this.#expected.delete(follower)
+      this.#avoid(follower.nodeId)
+      if (answer !== undefined) this.#deps.onMoved(rangeId)
+    } else if (!isAsExpected || expected?.leader !== leader) {
+      this.#expected.set(follower, { replicaId: answer.replicaId, term: answer.term, leader })
+    }
+    question.onAnswer?.(question, isAsExpected)
+  }
+
+  #avoid(node: NodeId): void {
+    if (!this.#avoided.has(node)) this.#avoided.set(node, this.#deps.clock.now() + PROBE_PAUSE_MS)
+  }
+
+  /** A node stays avoided until it answers a probe in time, so it delays reads only once. */
+  #probeIfDue(node: NodeId, rangeId: RangeId): void {
+    const { clock, links } = this.#deps
+    const sentAtMs = clock.now()
+    if (sentAtMs < this.#avoided.get(node)!) return
+    this.#avoided.set(node, Number.POSITIVE_INFINITY)
+    this.#askTerms(node, [rangeId], (answers) => {
+      this.#avoided.delete(node)
+      if (answers === undefined || clock.now() - sentAtMs > patienceMs(links.roundTripMs(node))) this.#avoid(node)
+    })
+  }
+}
+
+/** How long a follower may take if the leader takes `tripMs`. After that, a round is quicker. */
+function patienceMs(tripMs: number): number {
+  return 2 * tripMs + REQUEST_GAP_MS
+}
+
+/** Leaves out the requests that no caller waits for, and those that a follower may serve. */
+function rangesToConfirm(request: RangeRequest): readonly RangeId[] {
+  switch (request.kind) {
+    case 'gets':
+      return request.rangeIds
+    case 'timestamps':
+      return [request.rangeId]
+    case 'read':
+      return request.keys.length > 0 && !request.byFollower ? [request.rangeId] : NO_RANGES
+    case 'scan':
+      return request.isBackground || request.byFollower ? NO_RANGES : [request.rangeId]
+    default:
+      return NO_RANGES
+  }
+}
+
+function withTerms(request: RangeRequest, questions: ReadonlyMap<RangeId, Question>): RangeRequest {
+  const termOf = (rangeId: RangeId): ReplicaTerm => questions.get(rangeId)!.expected!
+  if (request.kind === 'gets') return { senderReplicas: request.rangeIds.map(termOf), ...request }
+  const senderReplica = termOf(request.rangeId)
+  if (request.kind === 'timestamps') return { ...request, replicaId: senderReplica.replicaId, term: senderReplica.term }
+  assert(request.kind === 'read' || request.kind === 'scan', 'only a request that writes nothing may be sent twice')
+  return { senderReplica, ...request }
+}
