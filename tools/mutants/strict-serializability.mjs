@@ -1,7 +1,7 @@
 // @ts-check
 
 const waits = {
-  row: 'rule: a get waits for the writes of its key (timestamp rule 6)',
+  row: 'rule: a get waits for the writes of its key (timestamp rules 4 and 6)',
   file: 'packages/replicas/src/write-proposer.ts',
   test: 'packages/replicas/src/reads/ordered-gets',
 }
@@ -30,8 +30,8 @@ export const strictSerializabilityMutants = [
     name: 'get-ignores-writes-in-flight',
     row: waits.row,
     file: reads,
-    find: 'if (!keys.some((key) => proposer.isWriting(key)))',
-    put: 'if (keys.length > 0)',
+    find: 'onGet(key) // Rule 7.\n      this.#enqueueAfterClaims(request, reply)',
+    put: 'onGet(key)\nthis.#enqueue(request, reply, 0)',
     test: 'packages/replicas/src/reads/ordered-gets',
     profile: 'calm',
   },
@@ -43,7 +43,7 @@ export const strictSerializabilityMutants = [
   },
   {
     name: 'get-ignores-proposed-writes',
-    find: 'return this.#replica.proposals.mayWrite(key)',
+    find: 'return this.#replica.proposals.lastWriteOf(key) > 0',
     put: 'return false',
     ...waits,
   },
@@ -58,8 +58,8 @@ export const strictSerializabilityMutants = [
     name: 'get-waits-only-for-the-timestamp',
     ...waits,
     file: reads,
-    find: 'indexMin: this.#replica.core.lastIndex',
-    put: 'indexMin: 0',
+    find: 'return\n      this.#enqueue(request, reply, this.#lastEarlyWrite(request))',
+    put: 'return\nthis.#enqueue(request, reply, 0)',
   },
   {
     name: 'get-waits-beside-a-hot-key',
@@ -71,14 +71,14 @@ export const strictSerializabilityMutants = [
   },
   {
     name: 'piggybacked-write-ignores-gets',
-    find: ' && !this.#mayBeMissed(block)',
+    find: ' && !this.#mayBeMissed(block, first)',
     put: '',
     ...piggybacked,
   },
   {
     name: 'gets-forgotten-at-the-reply',
-    find: 'this.#passedGets = claim.madeAt',
-    put: 'this.#passedGets = this.#lastGet',
+    find: 'this.#passedReads = claim.madeAt',
+    put: 'this.#passedReads = this.#lastGet',
     ...piggybacked,
   },
   {

@@ -81,8 +81,8 @@ export const transactionMutants = [
     name: 'record-read-without-raising-the-max-read-timestamp',
     row: 'rule: a transaction that a read saw as pending commits above that read',
     file: 'packages/replicas/src/reads/replica-read-handler.ts',
-    find: 'if (request.at > 0) order.raiseMaxReadTimestamp(request.at)',
-    put: "if (request.at > 0 && request.kind !== 'outcome') order.raiseMaxReadTimestamp(request.at)",
+    find: 'order.raiseMaxReadTimestamp(request.at) // Rule 3.\n      this.#enqueue(',
+    put: "if (request.kind !== 'outcome') order.raiseMaxReadTimestamp(request.at)\nthis.#enqueue(",
     test: 'packages/replicas/src/reads/locked-reads.test.ts',
   },
   {
