@@ -27,6 +27,7 @@ import { MemoryNetwork, type MemoryTransport } from './testing/memory-network.js
 const CLIENT = CLIENT_IDS_FROM + 3
 const read = { kind: 'read', rangeId: 4, epochVersion: 1, at: 0, byFollower: false, keys: ['k'] } as const
 const values: RangeReply = { kind: 'values', values: [undefined] }
+const follower = { replicaId: 2, term: 5 }
 
 let clock: ManualClock
 let events: unknown[]
@@ -54,9 +55,9 @@ beforeEach(async () => {
     onFatal: (error) => events.push(error),
   }
   const clients: ClientHandlers = {
-    onRangeRequest: (from, _request, reply) => {
+    onRangeRequest: (from, request, reply) => {
       events.push(from === CLIENT ? 'client request' : from)
-      reply(values)
+      reply(request.kind === 'terms' ? { kind: 'terms', peers: request.rangeIds.map(() => follower) } : values)
     },
     onRpc: async (_from, method) => (method === 'large' ? new Uint8Array(4 << 20) : `${method} for a client`),
   }

@@ -2,6 +2,7 @@ import { assert, type Clock, getOrAdd, type NodeId, type RangeId, type Timer } f
 import { type Descriptor, type ReplicaDescriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import {
   CLIENT_KEYS_MAX,
+  DEFERRED,
   type PeerLinks,
   type RangeReply,
   type RangeRequest,
@@ -73,7 +74,7 @@ export class ConfirmingSender {
     const { clock, send } = this.#deps
     const sentAtMs = clock.now()
     const awaited = new Set(questions.values())
-    let isRefuted = false
+    const confirmed = new Set<RangeId>()
     let unconfirmed: RangeReply | undefined
     let timer: Timer | undefined
 
@@ -83,12 +84,16 @@ export class ConfirmingSender {
       unconfirmed = undefined
       timer?.cancel()
       for (const { follower } of awaited) this.#avoid(follower.nodeId)
-      if (awaited.size === 0 && !isRefuted) onReply(reply)
-      else if (!send(leader, request, onReply)) onReply(undefined)
+      if (confirmed.size === questions.size) onReply(reply)
+      else if (confirmed.size > 0 && request.kind === 'gets' && reply.kind === 'values') {
+        // The round of a range that has lost its followers must not hold up the other ranges.
+        const values = reply.values.map((value, row) => (confirmed.has(request.rangeIds[row]!) ? value : DEFERRED))
+        onReply({ kind: 'values', values })
+      } else if (!send(leader, request, onReply)) onReply(undefined)
     }
     const onAnswer: Question['onAnswer'] = (question, isAsExpected) => {
       assert(awaited.delete(question), 'a question is answered once')
-      isRefuted ||= !isAsExpected
+      if (isAsExpected) confirmed.add(question.rangeId)
       if (awaited.size === 0) end()
     }
     for (const question of awaited) {

@@ -1,9 +1,10 @@
 import { sleep } from '@cordillera/base'
-import { expect, test } from 'vitest'
+import { PeerLinks, REQUEST_GAP_MS } from '@cordillera/rpc'
+import { afterEach, expect, test, vi } from 'vitest'
 import { WatchFixture } from '../testing/watch-fixture.js'
 import { get, PREFIX } from '../workloads/requests.js'
 
-/** A healthy get crosses the network four times. */
+/** A healthy get crosses the network at most four times. */
 const HEALTHY_MS = 1
 const delays = { minMs: HEALTHY_MS / 4, maxMs: HEALTHY_MS / 4, rareEvery: 1, rareMs: 0 }
 const TROUBLED = '1'
@@ -30,21 +31,28 @@ async function start(): Promise<WatchFixture> {
   return world
 }
 
+afterEach(() => void vi.restoreAllMocks())
+
 test.each([
-  ['are killed', 0],
-  ['fall silent', 1],
-  ['answer 30 ms late', 1],
-] as const)('if the followers of a range %s, %i gets of another range are delayed', async (fault, delayed) => {
+  ['leader', 'are killed', 0],
+  ['leader', 'fall silent', 1],
+  ['leader', 'answer 30 ms late', 1],
+  ['client', 'are killed', 0],
+  ['client', 'fall silent', 1],
+  ['client', 'answer 30 ms late', 1],
+] as const)('if the %s asks followers that %s, %i gets of another range are delayed', async (asker, fault, delayed) => {
+  // A client leaves the confirmation to a leader that seems busy.
+  if (asker === 'leader') vi.spyOn(PeerLinks.prototype, 'lagMsOf').mockReturnValue(REQUEST_GAP_MS)
   const world = await start()
   const { clock, machines, network } = world.cluster
   const client = await world.connect()
   const read = (key: string) => get(client, PREFIX + key, world.deadlineMs)
   for (const key of [TROUBLED, HEALTHY]) await world.settle(read(key))
-  for (const i of [1, 2]) {
-    const link = [`machine-${i + 1}:7000`, 'machine-1:7000'] as const
-    if (fault === 'are killed') machines[i]!.crash('killed')
-    else if (fault === 'fall silent') network.block(...link)
-    else network.slow(...link, 30)
+  const askers = ['machine-1:7000', 'client-1:1']
+  for (const follower of machines.slice(1, 3)) {
+    if (fault === 'are killed') follower.crash('killed')
+    else if (fault === 'fall silent') for (const to of askers) network.block(follower.address, to)
+    else for (const to of askers) network.slow(follower.address, to, 30)
   }
   const endMs = clock.now() + 1_000
   const durationsMs: number[] = []
