@@ -11,10 +11,8 @@ import {
   type ReplicaTerm,
 } from '@cordillera/rpc'
 
-/** The pause between two probes of an avoided node. No read waits for a probe. */
+/** The pause before a late node or a missing replica is asked again. No read waits for that. */
 export const PROBE_PAUSE_MS = 1_000
-/** With more voters, the leader and one follower are no quorum. */
-const VOTERS_MAX = 3
 const NO_RANGES: readonly RangeId[] = []
 
 type OnReply = (reply: RangeReply | undefined) => void
@@ -38,8 +36,8 @@ interface Question {
   readonly rangeId: RangeId
   readonly leader: NodeId
   readonly follower: ReplicaDescriptor
+  /** Both are undefined if the answer only tells later reads what to expect. */
   readonly expected: ExpectedTerm | undefined
-  /** Undefined if the answer only tells later reads what to expect. */
   onAnswer: ((question: Question, isAsExpected: boolean) => void) | undefined
 }
 
@@ -58,6 +56,8 @@ export class ConfirmingSender {
   readonly #deps: ConfirmingSenderDeps
   /** An entry goes when its descriptor leaves the client's cache, which bounds the memory. */
   readonly #expected = new WeakMap<ReplicaDescriptor, ExpectedTerm>()
+  /** When a follower whose term is unknown may be asked for it. Infinity until it has answered. */
+  readonly #learnAtMs = new WeakMap<ReplicaDescriptor, number>()
   /** A question never joins a request that has left, because the answer may predate its read. */
   readonly #unsent = new Map<NodeId, Question[]>()
   /** The nodes that have failed to answer in time, and when to probe each of them. */
@@ -71,8 +71,7 @@ export class ConfirmingSender {
   send(leader: NodeId, request: RangeRequest, onReply: OnReply): boolean {
     const questions = this.#tryPlan(leader, rangesToConfirm(request))
     if (questions === undefined) return this.#deps.send(leader, request, onReply)
-    const { clock, send } = this.#deps
-    const sentAtMs = clock.now()
+    const { clock, links, send } = this.#deps
     const awaited = new Set(questions.values())
     const confirmed = new Set<RangeId>()
     let unconfirmed: RangeReply | undefined
@@ -104,9 +103,9 @@ export class ConfirmingSender {
       if (reply === undefined || reply.kind === 'refused') return onReply(reply)
       unconfirmed = reply
       if (awaited.size === 0) return end()
-      const tookMs = clock.now() - sentAtMs
+      const tripMs = links.roundTripMs(leader)
       // Timers run before sockets are read, so a busy client takes one more turn to find the answer.
-      timer = clock.after(patienceMs(tookMs) - tookMs, () => clock.defer(end))
+      timer = clock.after(patienceMs(tripMs) - tripMs, () => clock.defer(end))
     })
   }
 
@@ -122,34 +121,43 @@ export class ConfirmingSender {
     for (const rangeId of rangeIds) {
       if (questions.has(rangeId)) continue
       const follower = this.#chooseFollower(leader, rangeId)
-      if (follower === undefined) return undefined
-      const question = { rangeId, leader, follower, expected: this.#expected.get(follower), onAnswer: undefined }
-      questions.set(rangeId, question)
-      if (question.expected?.leader === leader) continue
-      isComplete = false
-      this.#enqueue(question)
+      const expected = follower && this.#expected.get(follower)
+      if (follower === undefined) isComplete = false
+      else questions.set(rangeId, { rangeId, leader, follower, expected, onAnswer: undefined })
     }
     return isComplete ? questions : undefined
   }
 
-  /** The nearest follower that would make a quorum with the leader, and is likely to be in time. */
+  /**
+   * The nearest follower whose term is known, and that is likely to be in time. Asks the others in
+   * the background, so that later reads can choose them.
+   */
   #chooseFollower(leader: NodeId, rangeId: RangeId): ReplicaDescriptor | undefined {
     const { links, descriptorOf } = this.#deps
+    const descriptor = descriptorOf(rangeId)
+    if (descriptor === undefined || !isPairAQuorum(descriptor)) return undefined
+    const limitMs = patienceMs(links.roundTripMs(leader))
     let nearest: ReplicaDescriptor | undefined
-    let nearestMs = patienceMs(links.roundTripMs(leader))
-    let voters = 0
-    for (const replica of descriptorOf(rangeId)?.replicas ?? []) {
-      const { type, nodeId } = replica
-      if (type === 'learner') continue
-      if (type !== 'voter' || ++voters > VOTERS_MAX) return undefined
-      if (nodeId === leader || !links.isUp(nodeId)) continue
-      if (this.#avoided.has(nodeId)) this.#probeIfDue(nodeId, rangeId)
-      else if (links.roundTripMs(nodeId) < nearestMs) {
-        nearest = replica
-        nearestMs = links.roundTripMs(nodeId)
+    let nearestMs = limitMs
+    for (const follower of descriptor.replicas) {
+      const { type, nodeId } = follower
+      if (type === 'learner' || nodeId === leader) continue
+      const tripMs = links.roundTripMs(nodeId)
+      if (tripMs >= nearestMs || !links.isUp(nodeId)) continue
+      if (this.#avoided.has(nodeId)) this.#probeIfDue(nodeId, rangeId, limitMs)
+      else if (this.#expected.get(follower)?.leader !== leader) this.#learnIfDue(leader, rangeId, follower)
+      else {
+        nearest = follower
+        nearestMs = tripMs
       }
     }
     return nearest
+  }
+
+  #learnIfDue(leader: NodeId, rangeId: RangeId, follower: ReplicaDescriptor): void {
+    if (this.#deps.clock.now() < (this.#learnAtMs.get(follower) ?? 0)) return
+    this.#learnAtMs.set(follower, Number.POSITIVE_INFINITY)
+    this.#enqueue({ rangeId, leader, follower, expected: undefined, onAnswer: undefined })
   }
 
   /** The questions of a turn share one request per node. */
@@ -184,9 +192,11 @@ export class ConfirmingSender {
     const isAsExpected = isFromFollower && answer.term === expected?.term
     if (!isFromFollower) {
       this.#expected.delete(follower)
-      this.#avoid(follower.nodeId)
-      if (answer !== undefined) this.#deps.onMoved(rangeId)
-    } else if (!isAsExpected || expected?.leader !== leader) {
+      this.#learnAtMs.set(follower, this.#deps.clock.now() + PROBE_PAUSE_MS)
+      if (answer === undefined) this.#avoid(follower.nodeId)
+      else this.#deps.onMoved(rangeId)
+    } else if (!isAsExpected) {
+      this.#learnAtMs.delete(follower)
       this.#expected.set(follower, { replicaId: answer.replicaId, term: answer.term, leader })
     }
     question.onAnswer?.(question, isAsExpected)
@@ -197,16 +207,26 @@ export class ConfirmingSender {
   }
 
   /** A node stays avoided until it answers a probe in time, so it delays reads only once. */
-  #probeIfDue(node: NodeId, rangeId: RangeId): void {
-    const { clock, links } = this.#deps
+  #probeIfDue(node: NodeId, rangeId: RangeId, limitMs: number): void {
+    const { clock } = this.#deps
     const sentAtMs = clock.now()
     if (sentAtMs < this.#avoided.get(node)!) return
     this.#avoided.set(node, Number.POSITIVE_INFINITY)
     this.#askTerms(node, [rangeId], (answers) => {
       this.#avoided.delete(node)
-      if (answers === undefined || clock.now() - sentAtMs > patienceMs(links.roundTripMs(node))) this.#avoid(node)
+      if (answers === undefined || clock.now() - sentAtMs > limitMs) this.#avoid(node)
     })
   }
+}
+
+/** True if any two voters are a quorum. The leader checks that again, in its own configuration. */
+function isPairAQuorum({ replicas }: Descriptor): boolean {
+  let voters = 0
+  for (const { type } of replicas) {
+    if (type === 'voter') voters++
+    else if (type !== 'learner') return false
+  }
+  return voters <= 3
 }
 
 /** How long a follower may take if the leader takes `tripMs`. After that, a round is quicker. */
@@ -214,7 +234,10 @@ function patienceMs(tripMs: number): number {
   return 2 * tripMs + REQUEST_GAP_MS
 }
 
-/** Leaves out the requests that no caller waits for, and those that a follower may serve. */
+/**
+ * Leaves out background reads, and those that a follower may serve. A mere report to the oracle
+ * counts, because the next request for timestamps may wait behind it.
+ */
 function rangesToConfirm(request: RangeRequest): readonly RangeId[] {
   switch (request.kind) {
     case 'gets':
