@@ -80,6 +80,15 @@ test('faults are counted and can be left out individually', async ({ signal }) =
   expect([...last.faults.values()]).toEqual([1])
 })
 
+test('clients read nothing stale from deposed leaders and oracles', async ({ signal }) => {
+  const { seed, profile, workload, delays, log, state } = drawOptions(1, 'calm')
+  const faults = { frequencies: { depose: 1 }, pauseMsMax: 2_000, durationMsMax: 1 }
+  const small = { nodes: 3, ranges: 2, faultsMs: 7_000, workload: { ...workload, clients: 4, thinkMsMax: 120 } }
+  const report = await runOf({ seed, profile, delays, log, state, faults, sharedClients: 3, ...small }, signal)
+  expect(report.violations).toEqual([])
+  expect(report.faults.get('depose')).toBeGreaterThan(1)
+})
+
 test.for([1, 2])('the model explains the etcd API in seed %i', async (seed, { signal }) => {
   const { violations, etcd } = await run(seed, 'etcd', 10_000, signal)
   expect(violations).toEqual([])

@@ -1,5 +1,8 @@
 import type { Clock, Timer } from '@cordillera/base'
 
+/** Shorter timers pace requests and disks. Longer ones are Raft's ticks, pings and timeouts. */
+const LONG_TIMER_MS = 50
+
 /**
  * A machine's clock, which can pause, drift and jump. Callbacks that fall due during a pause run in
  * order after it, one per turn.
@@ -11,6 +14,7 @@ export class MachineClock implements Clock {
   #nowAtSinceMs: number
   #wallOffsetMs = 0
   #isPaused = false
+  #holdsLongTimers = false
   #held: (() => void)[] = []
 
   /** `originMs` is the initial reading. It differs so that machines do not tick in lockstep. */
@@ -35,7 +39,8 @@ export class MachineClock implements Clock {
   after(delayMs: number, callback: () => void): Timer {
     const timer: MachineTimer = new MachineTimer(
       this.#clock.after(delayMs / this.#rate, () => {
-        if (!this.#isPaused) return callback()
+        const isHeld = this.#isPaused || (this.#holdsLongTimers && delayMs >= LONG_TIMER_MS)
+        if (!isHeld) return callback()
         this.#held.push(() => {
           if (!timer.isCancelled) callback()
         })
@@ -52,7 +57,17 @@ export class MachineClock implements Clock {
     this.#isPaused = true
   }
 
+  /** Until {@link resume}, the machine still answers requests, but notices no timeout. */
+  holdLongTimers(): void {
+    this.#holdsLongTimers = true
+  }
+
+  get holdsLongTimers(): boolean {
+    return this.#holdsLongTimers
+  }
+
   resume(): void {
+    this.#holdsLongTimers = false
     this.#isPaused = false
     for (const callback of this.#held.splice(0)) this.defer(callback)
   }

@@ -26,6 +26,7 @@ export const FAULT_KINDS = [
   ...COMMANDS,
   ...UPGRADE_STEPS,
   ...SLOW_NETWORK_FAULTS,
+  'depose',
 ] as const
 export type FaultKind = (typeof FAULT_KINDS)[number]
 

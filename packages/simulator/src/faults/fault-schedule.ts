@@ -4,6 +4,7 @@ import type { Crash, DiskImage, SimulatedNode } from '../environment/simulated-n
 import { oneOf } from '../random-choice.js'
 import type { OptionsOf } from '../read-options.js'
 import { AdminCommandInjector } from './admin-command-injector.js'
+import { type CheckedKeys, deposeLeader, tryPickLeader } from './depose-leader.js'
 import {
   COMMANDS,
   type DISK_FAULTS,
@@ -51,8 +52,11 @@ export class FaultSchedule {
   readonly counts = new Map<string, number>()
   readonly #commands: AdminCommandInjector
   readonly #onFault: OnFault | undefined
+  readonly #keys: CheckedKeys | undefined
 
-  constructor(cluster: VirtualCluster, mix: OptionsOf<'faults'>, onFault?: OnFault) {
+  /** Only the fault `depose` needs `keys`. */
+  constructor(cluster: VirtualCluster, mix: OptionsOf<'faults'>, onFault?: OnFault, keys?: CheckedKeys) {
+    this.#keys = keys
     this.#onFault = onFault
     this.#cluster = cluster
     this.#random = cluster.fork()
@@ -81,8 +85,9 @@ export class FaultSchedule {
   /** Stops injecting faults, heals the network, clocks and disks, and restarts stopped nodes. */
   heal(): void {
     this.#isStopped = true
-    const { network, machines } = this.#cluster
+    const { network, machines, sharedClients } = this.#cluster
     network.heal()
+    for (const { clock } of sharedClients) clock.resume()
     for (const machine of machines) {
       machine.heal()
       this.#restart(machine)
@@ -122,6 +127,7 @@ export class FaultSchedule {
     const machine = oneOf(random, this.#cluster.machines)
     if (isOneOf(NETWORK_FAULTS, kind)) this.#injectNetwork(random, kind, machine)
     else if (kind === 'narrow') this.#narrow(random, machine)
+    else if (kind === 'depose') this.#depose(random)
     else if (kind === 'slow-lookup') this.#slowLookUps(random, machine)
     else if (isOneOf(PROCESS_FAULTS, kind)) this.#injectProcess(random, kind, machine)
     else if (isOneOf(COMMANDS, kind)) {
@@ -167,7 +173,7 @@ export class FaultSchedule {
         break
       case 'halves':
       case 'bridge':
-        this.#separate(random, kind, others, from)
+        this.#separate(random, kind, [...others, ...this.#cluster.sharedClients.map(({ address }) => address)], from)
         break
       case 'one-way':
         this.#block(random, kind, [[from, to]])
@@ -185,6 +191,17 @@ export class FaultSchedule {
         this.#cluster.network.reset(from, to)
         this.#note(kind, `${from} ${to}`)
     }
+  }
+
+  #depose(random: Random): void {
+    const [cluster, keys] = [this.#cluster, this.#keys]
+    const leader = tryPickLeader(cluster, random)
+    if (leader === undefined || keys === undefined) return
+    this.#note('depose', leader.address)
+    this.#activeFaults++
+    void deposeLeader(leader, { cluster, random, keys, isHealed: () => this.#isStopped }).then(
+      () => this.#activeFaults--,
+    )
   }
 
   /** The clients write small values, so only a very low bandwidth fills a queue. */
