@@ -15,6 +15,7 @@ import { rangeMutants } from './range.mjs'
 import { regressionMutants } from './regressions.mjs'
 import { roundTripMutants } from './round-trip.mjs'
 import { slowReadMutants } from './slow-read.mjs'
+import { snapshotReadMutants } from './snapshot-reads.mjs'
 import { spanHoldMutants } from './span-holds.mjs'
 import { staleReadMutants } from './stale-read.mjs'
 import { stateMutants } from './state.mjs'
@@ -52,6 +53,7 @@ export const mutants = [
   ...regressionMutants,
   ...roundTripMutants,
   ...slowReadMutants,
+  ...snapshotReadMutants,
   ...staleReadMutants,
   ...logMutants,
   ...stateMutants,
