@@ -5,9 +5,28 @@ const stale = { row: '11: a deposed leader serves reads', test }
 const stuck = { row: 'rule: a quiescent leader that cannot be confirmed steps down', test }
 const slow = { row: 'rule: a read waits for no timer while a quorum answers', test }
 const waking = { row: 'rule: a read wakes no group', test }
+const unconfirmed = {
+  file: 'packages/node/src/clients/confirming-sender.ts',
+  find: 'if (confirmed.size === questions.size)',
+  test: 'packages/simulator/src/run-seed.test.ts',
+  title: 'clients read nothing stale',
+  profile: 'swarm',
+}
 
 /** @type {readonly import('./mutants.mjs').Mutant[]} */
 export const confirmationMutants = [
+  {
+    name: 'client-trusts-a-deposed-leader',
+    row: stale.row,
+    put: "if (confirmed.size === questions.size || request.kind !== 'timestamps')",
+    ...unconfirmed,
+  },
+  {
+    name: 'client-trusts-a-deposed-oracle',
+    row: 'rule: a client uses timestamps only if a follower has confirmed the oracle',
+    put: "if (confirmed.size === questions.size || request.kind === 'timestamps')",
+    ...unconfirmed,
+  },
   {
     name: 'later-term-confirms',
     file: 'packages/replicas/src/reads/leadership-confirmer.ts',
