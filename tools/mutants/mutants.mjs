@@ -2,6 +2,7 @@
 import { accessMutants } from './access.mjs'
 import { backupMutants } from './backup.mjs'
 import { confirmationMutants } from './confirmation.mjs'
+import { confirmingClientMutants } from './confirming-client.mjs'
 import { containmentMutants } from './containment.mjs'
 import { coordinationMutants } from './coordination.mjs'
 import { dedupMutants } from './dedup.mjs'
@@ -58,6 +59,7 @@ export const mutants = [
   ...logMutants,
   ...stateMutants,
   ...confirmationMutants,
+  ...confirmingClientMutants,
   ...containmentMutants,
   ...upgradeMutants,
   ...accessMutants,

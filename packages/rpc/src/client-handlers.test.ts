@@ -175,6 +175,20 @@ it.each<[string, number, (count: number) => unknown]>([
   expect([events, budget.pool.bytes]).toEqual([['down 1'], 0])
 })
 
+it('each range in a request for terms counts against the budget', () => {
+  const heldBytes: number[] = []
+  const serve = vi.spyOn(PeerRequestServer.prototype, 'serve')
+  for (const count of [1, 101]) {
+    serve.mockImplementationOnce((_callId, _request, memory) => {
+      heldBytes.push(budget.pool.bytes)
+      memory?.close()
+    })
+    client.sendRequest(1, { kind: 'terms', rangeId: 4, rangeIds: new Array(count).fill(4) }, () => {})
+    clock.turn()
+  }
+  expect((heldBytes[1]! - heldBytes[0]!) / 100).toBeGreaterThan(100)
+})
+
 function sendFragment(restBytes: number, fragment: Uint8Array): void {
   transport.send(1, new ByteWriter().raw(EMPTY_HEAD).u8(RecordKind.fragment).varint(restBytes).bytes(fragment).take())
   clock.turn()

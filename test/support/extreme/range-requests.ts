@@ -34,7 +34,7 @@ type ReadKind = Exclude<RangeRequest['kind'], 'write'>
 
 export const COMMANDS = ['put', 'delete', ...Object.keys(WRITE_SINCE.steps)]
 /** A node closes the connection of a client that sends one of these, so they are sent seldom. */
-export const FOR_NODES = ['record', 'evict', 'index', 'outcome', 'terms']
+export const FOR_NODES = ['record', 'evict', 'index', 'outcome']
 const FOR_PUTS = ['ttlMs', 'expiresAt', 'inherits']
 
 function key({ values, range, session }: Context, keys = OWN_KEYS): string {
@@ -104,7 +104,6 @@ export const READS: { [Kind in ReadKind]: (context: Context) => Extract<RangeReq
     kind: 'read',
     ...readFields(context),
     keys: keys(context),
-    ...(context.values.chance(0.3) && { senderReplica: senderReplica(context) }),
     ...(context.values.chance(0.3) && { staleMs: count(context) }),
   }),
   scan(context) {
@@ -148,7 +147,7 @@ export const READS: { [Kind in ReadKind]: (context: Context) => Extract<RangeReq
   }),
   terms: ({ values, range }) => ({
     kind: 'terms',
-    rangeId: range.rangeId,
+    rangeId: values.count(range.rangeId) || 1,
     rangeIds: values.list(() => values.count() || 1),
   }),
 }
@@ -156,7 +155,8 @@ export const READS: { [Kind in ReadKind]: (context: Context) => Extract<RangeReq
 function readFields(context: Context) {
   const { values, range } = context
   const epochVersion = values.chance(0.9) ? range.epoch.version : values.count()
-  return { rangeId: range.rangeId, epochVersion, at: timestampOrZero(context), byFollower: values.chance() }
+  const sender = values.chance() && { senderReplica: senderReplica(context) }
+  return { rangeId: range.rangeId, epochVersion, at: timestampOrZero(context), byFollower: values.chance(), ...sender }
 }
 
 /** A block with this command, often among others. */

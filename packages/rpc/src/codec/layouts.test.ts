@@ -72,6 +72,7 @@ const requests: RangeRequest[] = [
     reverse: true,
     values: false,
     byFollower: false,
+    senderReplica: { replicaId: 300, term: 70_000 },
   },
   {
     kind: 'scan',
@@ -97,6 +98,7 @@ const requests: RangeRequest[] = [
     at: 2 ** 41,
     primaryKey: 'key',
     transaction: { nodeId: 3, incarnation: 70_000, sequence: 2 ** 40 },
+    senderReplica: { replicaId: 300, term: 70_000 },
   },
   {
     kind: 'timestamps',

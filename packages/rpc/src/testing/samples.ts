@@ -64,6 +64,14 @@ export const messages: fc.Arbitrary<Message> = fc.oneof(
   fc.record({ kind: fc.constant('snapshot-request'), ...addressed, lastIndex: number }),
 )
 
+function withOptionalSender<T extends object>(request: T): fc.Arbitrary<T> {
+  const sender = fc.record({ replicaId: id, term }, { noNullPrototype: true })
+  return fc.oneof(
+    fc.constant(request),
+    sender.map((senderReplica) => ({ senderReplica, ...request })),
+  )
+}
+
 const piggyback = fc.record({ replicaId: id, term, first: number })
 export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
   ofKind('write', { rangeId: id, block: value })
@@ -77,7 +85,7 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
     at: number,
     byFollower: fc.boolean(),
     keys: fc.array(key, { maxLength: 10 }),
-  }),
+  }).chain(withOptionalSender),
   fc.nat(10).chain((count) => {
     const each = { minLength: count, maxLength: count }
     const senderReplicas = fc.array(fc.record({ replicaId: number, term }, { noNullPrototype: true }), each)
@@ -94,7 +102,7 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
     at: number,
     primaryKey: key,
     transaction: fc.record({ nodeId: id, incarnation: number, sequence: number }),
-  }),
+  }).chain(withOptionalSender),
   ofKind('scan', {
     rangeId: id,
     epochVersion: number,
@@ -106,7 +114,7 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
     limit: fc.nat(10_000),
     bytesMax: number,
     values: fc.boolean(),
-  }),
+  }).chain(withOptionalSender),
   ofKind('timestamps', {
     rangeId: id,
     nodeId: id,
