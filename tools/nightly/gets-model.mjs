@@ -12,13 +12,37 @@ const SETTINGS = [
   {
     name: 'three terms',
     defines: ['TERMS=3'],
-    needs: ['ROUND', 'WITNESS_TERM', 'LATE_SAMPLE', 'COMMIT_IN_TERM', 'READ_INDEX'],
+    needs: ['ROUND', 'EXPECTED_TERM', 'LATE_SAMPLE', 'COMMIT_IN_TERM', 'READ_INDEX'],
   },
   { name: 'a split', defines: ['MAY_SPLIT=1'], needs: ['DESCRIPTOR_CHECK'] },
   { name: 'three voters and a learner', defines: ['NODES=4'], needs: ['VOTERS_ONLY'] },
   { name: 'three voters become two', defines: ['NEW_VOTERS=6'], needs: [] },
   { name: 'three voters become one', defines: ['NEW_VOTERS=1'], needs: ['BOTH_MAJORITIES', 'APPLY_BEFORE_CAMPAIGN'] },
   { name: 'a restart during that change', defines: ['NEW_VOTERS=1', 'MAY_RESTART=1'], needs: ['STORED_COMMIT'] },
+  {
+    name: 'a client',
+    defines: ['FROM_CLIENT=1'],
+    needs: ['AWAIT_ANSWER', 'ANSWER_TERM', 'LATE_QUESTION', 'EXPECTED_TERM', 'OWN_REQUEST'],
+  },
+  {
+    name: 'a client and a replaced replica',
+    defines: ['FROM_CLIENT=1', 'MAY_REPLACE=1'],
+    needs: ['ANSWER_REPLICA_ID'],
+  },
+  { name: 'a client and a split', defines: ['FROM_CLIENT=1', 'MAY_SPLIT=1'], needs: [] },
+  { name: 'a client while three voters become two', defines: ['FROM_CLIENT=1', 'NEW_VOTERS=6'], needs: [] },
+  {
+    name: 'a snapshot',
+    defines: ['AT_SNAPSHOT=1'],
+    needs: ['LATE_SAMPLE', 'OWN_TIMESTAMP_FIRST', 'MAX_READ_TIMESTAMP', 'AWAIT_PROPOSED'],
+  },
+  {
+    name: "a client's unchecked snapshot",
+    defines: ['FROM_CLIENT=1', 'AT_SNAPSHOT=1'],
+    needs: ['AWAIT_REQUESTED', 'PIGGYBACK_ABOVE'],
+  },
+  { name: 'an expiring value', defines: ['AT_SNAPSHOT=1', 'MAY_EXPIRE=1'], needs: ['SECOND_ROUND'] },
+  { name: 'an intent whose record disappears', defines: ['FROM_CLIENT=1', 'HAS_INTENT=1'], needs: ['SECOND_ROUND'] },
 ]
 
 const cwd = mkdtempSync(join(tmpdir(), 'cordillera-gets-model-'))

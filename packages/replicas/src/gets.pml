@@ -1,15 +1,21 @@
 /*
- * A model of one get as `MultiRangeGetHandler` serves it, for the model checker spin. It
- * accompanies the proofs "Confirming a leader" and "Gets of many ranges" in timestamp-order.ts.
- * Nothing ties it to the code, so change it when those rules change.
+ * A model of one get, for the model checker spin. A read at a snapshot takes the same path, so it
+ * is called a get here too. The model accompanies the proofs in timestamp-order.ts, and uses their
+ * rule numbers. Nothing ties it to the code, so change it when those rules change.
  * `npm run nightly -- gets-model` checks it.
  *
- * One range holds one key. A run has elections, and at most one put, one change of voters, one
- * split and one restart. Spin tries all orders of the steps, each of which is a `d_step`. The claim
- * is the assertion in `Get`: a get sees every write that was acknowledged before it began.
+ * A run has one range, elections, and at most one put of the key that is read. The settings add
+ * other events, each at most once. Spin tries all orders of the steps, each of which is atomic. It
+ * checks the assertion in `Sender`: a get sees every write that was acknowledged before it began,
+ * and a read at a snapshot S sees every write that ever commits at or below S.
  *
- * The model leaves out timestamps (rules 6 and 7), intents, merges and snapshots. A request arrives
- * at once or never, but its sender acts on the answer in a later step, so answers can be late.
+ * A request arrives at once or never, but its sender acts on the answer in a later step, so answers
+ * can be late. The model leaves out:
+ *
+ * - merges, Raft snapshots, scans, and reads that a follower serves;
+ * - rules 6 and 7 for a get without a snapshot;
+ * - the oracle's own leadership, spare timestamps, and an S that was never issued;
+ * - lock steps, commits, and the range that holds a transaction's record.
  */
 
 /* --- Settings, which `spin -DNAME=value` overrides. A set of nodes has one bit per node. --- */
@@ -30,22 +36,53 @@
 #ifndef MAY_RESTART
 #define MAY_RESTART 0
 #endif
+#ifndef MAY_REPLACE
+#define MAY_REPLACE 0         /* A node may lose its replica, and get a successor with a new id. */
+#endif
+#ifndef FROM_CLIENT
+#define FROM_CLIENT 0         /* The sender is a client (`ConfirmingSender`) instead of a node. */
+#endif
+#ifndef AT_SNAPSHOT
+#define AT_SNAPSHOT 0         /* The get and the writes have timestamps. A client's is unchecked. */
+#endif
+#ifndef MAY_EXPIRE
+#define MAY_EXPIRE 0          /* The key's old value has a TTL. Needs AT_SNAPSHOT. */
+#endif
+#ifndef HAS_INTENT
+#define HAS_INTENT 0          /* The key has a committed intent, and the put resolves it. */
+#endif
 #ifndef WITHOUT
 #define WITHOUT 0             /* A rule to remove, which must lead to a counterexample. */
 #endif
 
-/* The rules. The witness is the gateway's replica, whose term travels with the get. */
+/*
+ * The rules. A request names a follower and its expected term. A node names its own replica and
+ * samples the term, while a client guesses the term and asks the follower whether it was right.
+ */
 mtype = {
-  ROUND,                  /* Unless the witness completes a quorum, a round confirms the leader. */
-  WITNESS_TERM,           /* The witness counts only if it was in the leader's term. */
-  LATE_SAMPLE,            /* The witness's term is sampled after the get began. */
+  ROUND,                  /* Unless the follower completes a quorum, a round confirms the leader. */
+  EXPECTED_TERM,          /* The follower counts only if the expected term is the leader's. */
+  LATE_SAMPLE,            /* A node samples its term after the get began and S was issued. */
   COMMIT_IN_TERM,         /* A leader serves only after it has applied an entry of its term. */
   READ_INDEX,             /* The get waits until the commit index at its arrival is applied. */
   DESCRIPTOR_CHECK,       /* The range must still hold the key then. */
   VOTERS_ONLY,            /* A learner confirms nobody. */
   BOTH_MAJORITIES,        /* In a joint configuration, old and new voters must confirm. */
   APPLY_BEFORE_CAMPAIGN,  /* A replica applies committed changes of voters before it campaigns. */
-  STORED_COMMIT           /* The commit index is stored along with a change of voters. */
+  STORED_COMMIT,          /* The commit index is stored along with a change of voters. */
+
+  AWAIT_ANSWER,           /* A client uses the reply only after the follower has answered. */
+  ANSWER_TERM,            /* That answer must have the expected term. */
+  ANSWER_REPLICA_ID,      /* It must also come from the replica that the request names. */
+  LATE_QUESTION,          /* The client asks after the get began, and reuses no older answer. */
+  OWN_REQUEST,            /* An expected term confirms only the request that carries it. */
+
+  OWN_TIMESTAMP_FIRST,    /* A piggybacked timestamp is above one requested in this term. */
+  MAX_READ_TIMESTAMP,     /* Rule 3: after a read at a checked S, all proposals are above S. */
+  AWAIT_PROPOSED,         /* Rule 4: a read waits for proposed writes of its key at or below S. */
+  AWAIT_REQUESTED,        /* Rule 6: at an unchecked S, it waits for requested timestamps too. */
+  PIGGYBACK_ABOVE,        /* Rule 7: later piggybacked timestamps are above an unchecked S. */
+  SECOND_ROUND            /* A second pass ignores the expected term, and runs a new round. */
 }
 #define removed(rule) (WITHOUT == rule)
 
@@ -54,7 +91,8 @@ mtype = {
 mtype = { FOLLOWER, CANDIDATE, LEADER }
 mtype = { EMPTY, PUT, SPLIT, ENTER_JOINT, LEAVE_JOINT }
 mtype = { OLD, JOINT, NEW }
-mtype = { IDLE, SAMPLED, SENT, CONFIRMING, CONFIRMED }
+mtype = { IDLE, SAMPLED, SENT, SECOND_PASS, CONFIRMING, CONFIRMED, REPLIED }
+mtype = { REQUESTED, PIGGYBACKED, PROPOSED }
 
 /* An empty entry for each term after the first, the put, two for the change, and the split. */
 #define LOG_MAX (TERMS + 2 + MAY_SPLIT)
@@ -73,20 +111,34 @@ typedef Replica {
   byte votes, match[NODES];
   byte termStart;         /* The index of the leader's empty entry. */
   byte lastChange;        /* No change of voters lies above this index. */
+  byte putIndex;          /* Where this leader has proposed the put, if that has a timestamp. */
+  byte lastTimestamp, maxReadTimestamp, uncheckedAt;
 }
 
 typedef Call {
   mtype phase = IDLE;
   bool mustSeePut, mustSeeSplit;
-  byte witness, witnessTerm;
+  byte at;                       /* The snapshot S. */
+  byte follower, expectedTerm;
+  bool isAnswered;               /* The client has accepted the follower's answer. */
+  bool isSecondPass;
   byte leader, term, readIndex;  /* These and `config` are noted when the get arrives. */
   mtype config;
   byte agreeing;                 /* The nodes that have answered the round with `term`. */
 }
 
+typedef Write {
+  mtype phase = IDLE;
+  byte timestamp;
+  byte leader, term;             /* The leader that has requested the timestamp, and its term. */
+}
+
 Replica node[NODES];
 Call get;
-bool isPutProposed, isChangeProposed, isSplitProposed, hasRestarted;
+Write put;
+byte oracle;                     /* The last timestamp that was issued. */
+byte replaced;                   /* The set of nodes whose replica is a successor. */
+bool isOtherKeyWritten, isChangeProposed, isSplitProposed, hasRestarted;
 /* Once any replica has applied the split, the new range may acknowledge a write of the key. */
 bool isPutAcked, isSplitAcked;
 bool hasLeader[TERMS + 1];
@@ -121,7 +173,8 @@ inline becomeFollower(r, newTerm) {
   r.role = FOLLOWER;
   r.term = newTerm;
   for (k : 0 .. NODES - 1) { r.match[k] = 0 }
-  r.votes = 0; r.termStart = 0; r.lastChange = 0
+  r.votes = 0; r.termStart = 0; r.lastChange = 0; r.putIndex = 0;
+  r.lastTimestamp = 0; r.maxReadTimestamp = 0; r.uncheckedAt = 0
 }
 
 /* The stored commit index lags while only puts lie above it (decision 0006 of raft-core). */
@@ -196,6 +249,13 @@ inline restart() {
   me.applied = 0; me.config = OLD; me.hasPut = false; me.isSplit = false
 }
 
+/*
+ * The successor has lost the vote, and is back in the first term. No configuration has its id, so
+ * it takes no part in Raft or in rounds. But it does answer a client that asks its node.
+ */
+inline replace() { replaced = only(i); becomeFollower(me, 1) }
+#define isOriginal(n) (!has(replaced, n))
+
 /* The leader sends its whole log, which must never replace a committed entry. */
 inline replicate() {
   becomeFollower(peer, me.term);
@@ -218,9 +278,10 @@ inline replicate() {
 
 proctype Raft(byte i) {
   do
-  :: d_step { me.role != LEADER && me.term < TERMS && isVoter(i) -> tryCampaign() }
+  :: d_step { me.role != LEADER && me.term < TERMS && isVoter(i) && isOriginal(i) -> tryCampaign() }
   :: d_step { me.role == CANDIDATE && isQuorum(me, me.votes) -> becomeLeader() }
-  :: d_step { me.role == LEADER && !isPutProposed -> isPutProposed = true; propose(PUT) }
+  :: d_step { me.role == LEADER && !AT_SNAPSHOT && put.phase == IDLE ->
+       put.phase = PROPOSED; propose(PUT) }
   :: d_step { me.role == LEADER && MAY_SPLIT && !isSplitProposed ->
        isSplitProposed = true; propose(SPLIT) }
   :: d_step { me.role == LEADER && hasAppliedInTerm(me) &&
@@ -229,65 +290,180 @@ proctype Raft(byte i) {
   :: d_step { me.role == LEADER && me.config == JOINT && me.applied >= me.lastChange ->
        propose(LEAVE_JOINT) }
   :: d_step { me.role == LEADER && me.commit < me.lastIndex -> tryCommit() }
-  :: d_step { me.applied < me.commit -> applyEntry() }
+  :: d_step { me.applied < me.commit && isOriginal(i) -> applyEntry() }
   /* A get would end with its node, so such a restart has nothing to check. */
   :: d_step { MAY_RESTART && !hasRestarted && !isGetAt(i) -> restart() }
+  :: d_step { MAY_REPLACE && replaced == 0 && !isGetAt(i) -> replace() }
   od
 }
 
 proctype Link(byte i; byte j) {
   do
   /* The peer grants its vote. */
-  :: d_step { me.role == CANDIDATE && peer.term < me.term && isUpToDate(me, peer) ->
+  :: d_step { me.role == CANDIDATE && peer.term < me.term && isUpToDate(me, peer) &&
+              isOriginal(j) ->
        becomeFollower(peer, me.term);
        me.votes = me.votes | only(j) }
-  :: d_step { me.role == LEADER && peer.term <= me.term &&
+  :: d_step { me.role == LEADER && peer.term <= me.term && isOriginal(j) &&
               (peer.term < me.term || me.match[j] < me.lastIndex || peer.commit < me.commit) ->
        replicate() }
   od
 }
 
-/* --- The get --- */
+/* --- Writes with timestamps --- */
+
+inline issue(result) { oracle++; result = oracle }
+
+inline proposePut() {
+  propose(PUT);
+  me.putIndex = me.lastIndex; me.lastTimestamp = 0;
+  put.phase = PROPOSED; put.leader = 0; put.term = 0
+}
+
+#define isPutRequestedHere (put.phase == REQUESTED && put.leader == i)
+#define admitsPut (me.role == LEADER && put.timestamp > me.lastTimestamp && \
+  (put.timestamp > me.maxReadTimestamp || removed(MAX_READ_TIMESTAMP)))
+
+/* A rejected put is not retried, because its retry is like a put that arrives later. */
+proctype Writes(byte i) {
+  do
+  :: d_step { me.role == LEADER && put.phase == IDLE ->
+       put.phase = REQUESTED; put.leader = i; put.term = me.term; issue(put.timestamp) }
+  :: d_step { isPutRequestedHere && put.term == me.term && admitsPut -> proposePut() }
+
+  /* The leader writes another key. No get waits for that, so the model keeps only its timestamp. */
+  :: d_step { me.role == LEADER && put.phase == IDLE && !isOtherKeyWritten ->
+       isOtherKeyWritten = true; issue(me.lastTimestamp) }
+
+  /* Rule 7 also admits a timestamp above one requested after the read, which is above S here. */
+  :: d_step { put.phase == IDLE -> put.phase = PIGGYBACKED; issue(put.timestamp) }
+  :: d_step { put.phase == PIGGYBACKED && admitsPut &&
+              (me.lastTimestamp > 0 || removed(OWN_TIMESTAMP_FIRST)) &&
+              (put.timestamp > me.uncheckedAt || removed(PIGGYBACK_ABOVE)) ->
+       proposePut() }
+  od
+}
+
+/* --- The sender of the get --- */
+
+/* To save states, the model follows only a get that may have a write to miss. */
+#define mayBegin (isPutAcked || isSplitAcked || (AT_SNAPSHOT && put.phase != IDLE) || \
+  MAY_EXPIRE || HAS_INTENT)
+#define isPutInSnapshot (AT_SNAPSHOT && put.timestamp <= get.at)
+
+inline beginGet() {
+  get.phase = SENT; get.mustSeePut = isPutAcked; get.mustSeeSplit = isSplitAcked;
+  if
+  :: AT_SNAPSHOT -> issue(get.at)
+  :: else
+  fi
+}
+
+inline sampleTerm() { get.follower = i; get.expectedTerm = me.term }
+
+/* Node `i` has the replica that the request names. It may even be a learner, or the leader. */
+proctype Sender(byte i) {
+  byte guess;
+  do
+  /* The get begins with this node as its gateway. */
+  :: d_step { !FROM_CLIENT && get.phase == IDLE && mayBegin && isOriginal(i) ->
+       beginGet(); sampleTerm() }
+
+  /* Or it begins in a client, with any guess. The follower answers before or after the leader. */
+  :: atomic { FROM_CLIENT && get.phase == IDLE && mayBegin ->
+       select(guess : 1 .. TERMS);
+       beginGet(); get.follower = i; get.expectedTerm = guess }
+  :: d_step { FROM_CLIENT && get.phase != IDLE && get.follower == i && !get.isAnswered &&
+              (me.term == get.expectedTerm || removed(ANSWER_TERM)) &&
+              (isOriginal(i) || removed(ANSWER_REPLICA_ID)) ->
+       get.isAnswered = true }
+
+  /* A faulty sender relies on a term that it learned before the get began. */
+  :: d_step { get.phase == IDLE && (removed(LATE_SAMPLE) || removed(LATE_QUESTION)) ->
+       sampleTerm(); get.isAnswered = FROM_CLIENT; get.phase = SAMPLED }
+  :: d_step { get.phase == SAMPLED && mayBegin -> beginGet() }
+
+  /* The sender uses a reply that lacks a write. This step repeats, as the put may commit later. */
+  :: d_step { get.phase == REPLIED && (!FROM_CLIENT || get.isAnswered || removed(AWAIT_ANSWER)) ->
+       assert(!get.mustSeeSplit && !get.mustSeePut && !(isPutAcked && isPutInSnapshot)) }
+  od
+}
+
+/* --- The get at the leader --- */
 
 #define confirms(set) (isQuorum(me, set) || \
   (removed(VOTERS_ONLY) && count(set) >= 2) || \
   (removed(BOTH_MAJORITIES) && me.config == JOINT && isMajority(set, NEW_VOTERS)))
-#define witnesses (get.witnessTerm == me.term || removed(WITNESS_TERM) -> only(get.witness) : 0)
-/* To save states, the model follows only a get that has a write to miss. */
-#define isAnyWriteAcked (isPutAcked || isSplitAcked)
+#define followerCounts ((get.expectedTerm == me.term || removed(EXPECTED_TERM)) && \
+  (!get.isSecondPass || removed(SECOND_ROUND)))
+#define skipsRound \
+  (confirms(only(i) | (followerCounts -> only(get.follower) : 0)) || removed(ROUND))
 #define couldBeStale (get.mustSeeSplit || !me.hasPut)
+#define isUnchecked (FROM_CLIENT && !get.isSecondPass)
+#define awaitsPut (me.putIndex > me.commit && isPutInSnapshot && !removed(AWAIT_PROPOSED))
+#define mayRead (get.phase == CONFIRMED && get.leader == i && me.config == get.config && \
+  (me.applied >= get.readIndex || removed(READ_INDEX)) && \
+  (!me.isSplit || removed(DESCRIPTOR_CHECK)) && couldBeStale)
 
-inline beginGet() { get.phase = SENT; get.mustSeePut = isPutAcked; get.mustSeeSplit = isSplitAcked }
-inline sampleTerm() { get.witness = i; get.witnessTerm = me.term }
+inline arrive() {
+  get.leader = i; get.term = me.term; get.config = me.config; get.agreeing = only(i);
+  get.readIndex = (awaitsPut -> me.putIndex : me.commit);
+  get.phase = (skipsRound -> CONFIRMED : CONFIRMING);
+  if
+  :: isUnchecked -> me.uncheckedAt = get.at
+  :: else -> me.maxReadTimestamp = get.at
+  fi
+  if
+  :: !FROM_CLIENT && !removed(SECOND_ROUND) -> get.follower = 0; get.expectedTerm = 0
+  :: else
+  fi
+}
+
+inline endPass(nextPhase) {
+  get.phase = nextPhase;
+  get.isSecondPass = (nextPhase == SECOND_PASS);
+  get.term = 0; get.readIndex = 0; get.agreeing = 0
+}
 
 proctype Get(byte i) {
   do
-  /* 1. The get begins with this node as its gateway. */
-  :: d_step { get.phase == IDLE && isAnyWriteAcked -> beginGet(); sampleTerm() }
-  :: d_step { get.phase == IDLE && removed(LATE_SAMPLE) -> sampleTerm(); get.phase = SAMPLED }
-  :: d_step { get.phase == SAMPLED && isAnyWriteAcked -> beginGet() }
+  /*
+   * 1. The get arrives at a node that believes that it leads the key's range. One that waits by
+   * rule 6 is like one that arrives after the wait.
+   */
+  :: d_step { (get.phase == SENT || (get.phase == SECOND_PASS && get.leader == i)) &&
+              me.role == LEADER && !me.isSplit && couldBeStale &&
+              (hasAppliedInTerm(me) || removed(COMMIT_IN_TERM)) &&
+              (!isUnchecked || !isPutRequestedHere || removed(AWAIT_REQUESTED)) ->
+       arrive() }
 
-  /* 2. It arrives at a node that believes that it leads the key's range. */
-  :: d_step { get.phase == SENT && me.role == LEADER && !me.isSplit && couldBeStale &&
-              (hasAppliedInTerm(me) || removed(COMMIT_IN_TERM)) ->
-       get.leader = i; get.term = me.term; get.readIndex = me.commit; get.config = me.config;
-       get.agreeing = only(i);
-       get.phase = (confirms(only(i) | witnesses) || removed(ROUND) -> CONFIRMED : CONFIRMING);
-       get.witness = 0; get.witnessTerm = 0 }
-
-  /* 3. If the witness was not enough, peers answer a round, and the leader counts them. */
-  :: d_step { get.phase == CONFIRMING && me.term == get.term && !has(get.agreeing, i) ->
+  /* 2. If the follower was not enough, peers answer a round, and the leader counts them. */
+  :: d_step { get.phase == CONFIRMING && me.term == get.term && isOriginal(i) &&
+              !has(get.agreeing, i) ->
        get.agreeing = get.agreeing | only(i) }
   :: d_step { get.phase == CONFIRMING && get.leader == i &&
               me.role == LEADER && me.term == get.term && confirms(get.agreeing) ->
        get.phase = CONFIRMED;
        get.agreeing = 0; get.term = 0 }
+  /* A faulty leader also counts this node because another client's request expects the term. */
+  :: d_step { get.phase == CONFIRMING && removed(OWN_REQUEST) ->
+       get.agreeing = get.agreeing | only(i) }
 
-  /* 4. The leader reads the key. A get that never gets here stands for a deferred one. */
-  :: d_step { get.phase == CONFIRMED && get.leader == i && me.config == get.config &&
-              (me.applied >= get.readIndex || removed(READ_INDEX)) &&
-              (!me.isSplit || removed(DESCRIPTOR_CHECK)) ->
-       assert(!get.mustSeeSplit && (me.hasPut || !get.mustSeePut)) }
+  /*
+   * 3. The leader reads the key. A get that never gets here stands for a deferred one, or for one
+   * that has seen the put, whether as a value or through the intent's record.
+   */
+  :: d_step { mayRead && (!HAS_INTENT || get.isSecondPass) -> endPass(REPLIED) }
+
+  /* It reads an expiring value again, at a new timestamp. */
+  :: d_step { MAY_EXPIRE && mayRead && !get.isSecondPass -> issue(get.at); endPass(SECOND_PASS) }
+
+  /*
+   * The record may be absent once any leader has resolved the intent. If the second pass still
+   * found the intent, it would ignore a committed transaction.
+   */
+  :: d_step { HAS_INTENT && mayRead && !get.isSecondPass && isPutAcked ->
+       get.mustSeePut = true; endPass(SECOND_PASS) }
   od
 }
 
@@ -298,7 +474,11 @@ init {
     hasLeader[1] = true;
     for (i : 0 .. NODES - 1) {
       run Raft(i);
+      run Sender(i);
       run Get(i);
+#if AT_SNAPSHOT
+      run Writes(i);
+#endif
       for (j : 0 .. NODES - 1) {
         if
         :: i != j -> run Link(i, j)
