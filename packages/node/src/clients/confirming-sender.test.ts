@@ -9,7 +9,7 @@ import {
   type ReplicaTerm,
 } from '@cordillera/rpc'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { ConfirmingSender, PROBE_PAUSE_MS } from './confirming-sender.js'
+import { CONFIRMED_RANGES_MAX, ConfirmingSender, PROBE_PAUSE_MS } from './confirming-sender.js'
 
 const [LEADER, NEAR, FAR] = [1, 2, 3]
 const TERM = 7
@@ -267,6 +267,14 @@ describe('a follower', () => {
 })
 
 describe('the leader runs its own round', () => {
+  it('if a request covers many ranges', () => {
+    const rangeIds = Array.from({ length: CONFIRMED_RANGES_MAX + 1 }, (_, i) => 2 + i)
+    send(gets(...rangeIds))
+    expect(sent).toEqual([])
+    send(gets(...rangeIds.slice(1), ...rangeIds.slice(1)))
+    expect(take(NEAR).request).toMatchObject({ kind: 'terms', rangeIds: rangeIds.slice(1) })
+  })
+
   it.each<[string, () => unknown]>([
     ['it has five voters', () => types.push('voter', 'voter')],
     ['its configuration is joint', () => types.splice(1, 2, 'outgoing', 'incoming')],

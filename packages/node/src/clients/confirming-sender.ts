@@ -13,6 +13,11 @@ import {
 
 /** The pause before a late node or a missing replica is asked again. No read waits for that. */
 export const PROBE_PAUSE_MS = 1_000
+/**
+ * The most ranges of one request that a client confirms. Each costs it CPU time, and a client with
+ * that many gets in flight is more likely to lack that than to wait for the network.
+ */
+export const CONFIRMED_RANGES_MAX = 16
 const NO_RANGES: readonly RangeId[] = []
 
 type OnReply = (reply: RangeReply | undefined) => void
@@ -116,10 +121,11 @@ export class ConfirmingSender {
   #tryPlan(leader: NodeId, rangeIds: readonly RangeId[]): Map<RangeId, Question> | undefined {
     // A busy leader shares one round among all its clients, which takes less CPU time in total.
     if (rangeIds.length === 0 || this.#deps.links.lagMsOf(leader) >= REQUEST_GAP_MS) return undefined
+    const distinct = new Set<RangeId>()
+    for (const rangeId of rangeIds) if (distinct.add(rangeId).size > CONFIRMED_RANGES_MAX) return undefined
     const questions = new Map<RangeId, Question>()
     let isComplete = true
-    for (const rangeId of rangeIds) {
-      if (questions.has(rangeId)) continue
+    for (const rangeId of distinct) {
       const follower = this.#chooseFollower(leader, rangeId)
       const expected = follower && this.#expected.get(follower)
       if (follower === undefined) isComplete = false
