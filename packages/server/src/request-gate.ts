@@ -103,11 +103,14 @@ export class RequestGate {
     return this.#node().router
   }
 
-  /** Admits a request, whose keys share a keyspace. Throws BAD_REQUEST, UNAVAILABLE or OVERLOADED. */
-  admit(caller: Caller, keys: CallKeys, kind: CallKind): ServedRouter {
+  /**
+   * Admits a request, whose keys share a keyspace. `timeoutMs` is the time that each of its
+   * operations may take. Throws BAD_REQUEST, UNAVAILABLE or OVERLOADED.
+   */
+  admit(caller: Caller, keys: CallKeys, kind: CallKind, timeoutMs: number): ServedRouter {
     const misplaced =
       kind === 'write' ? refuseNativeWrite(firstKeyOf(typeof keys === 'string' ? keys : keys[0]!)) : undefined
-    const refusal = misplaced ?? this.#node().router.admission.tryAdmit(keys, kind)
+    const refusal = misplaced ?? this.#node().router.admission.tryAdmit(keys, kind, timeoutMs)
     if (refusal !== undefined) throw refusal
     return this.router(caller)
   }

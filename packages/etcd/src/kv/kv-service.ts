@@ -49,7 +49,7 @@ export class KvService {
   async range(request: RangeRequest, call: Call): Promise<ListResponse> {
     checkRange(request, call)
     const read = await call.withMemory((count) =>
-      this.#backend.admit([keyOrSpanOf(request)], 'snapshot', () => this.#range(request, call, count)),
+      this.#backend.admit([keyOrSpanOf(request)], 'snapshot', call.deadlineMs, () => this.#range(request, call, count)),
     )
     if (!('reader' in read)) return read
     const measured = call.withMemory((count) => measureList(request, read, call, count))
@@ -98,7 +98,7 @@ export class KvService {
     const keys = keysOf(request)
     // Only reads before the commit use `count`, so running again for memory writes nothing twice.
     const outcome = await call.withMemory((count) =>
-      this.#backend.admit(keys, kind, () => this.#txn(request, call, count, keys.length)),
+      this.#backend.admit(keys, kind, call.deadlineMs, () => this.#txn(request, call, count, keys.length)),
     )
     return typeof outcome === 'function' ? call.withMemory(outcome).catch(failAfterCommit) : outcome
   }

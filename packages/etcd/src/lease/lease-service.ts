@@ -56,7 +56,7 @@ export class LeaseService {
       (key): Mutation => ({ kind: 'put', key, value: encodeNumber(ttl), guard: { ifVersion: 0 } }),
     )
     call.login?.auditWrite('put', leaseRow(id))
-    const revision = await this.#backend.admit(rows, 'write', () =>
+    const revision = await this.#backend.admit(rows, 'write', call.deadlineMs, () =>
       transactions.write(rows, call.deadlineMs).catch(ignoreMismatch),
     )
     if (revision === undefined) throw etcdError('leaseExists')
@@ -73,7 +73,7 @@ export class LeaseService {
       login.auditWrite('delete', leaseRow(id))
       return true
     }
-    const revision = await this.#backend.admit(renewedRow(id), 'write', () =>
+    const revision = await this.#backend.admit(renewedRow(id), 'write', deadlineMs, () =>
       tryRevoke(this.#backend, id, deadlineMs, mayEnd),
     )
     if (revision === undefined) throw etcdError('leaseNotFound')
@@ -82,7 +82,7 @@ export class LeaseService {
 
   /** Answers one message of the stream. The TTL is 0 if the lease is unknown. */
   keepAlive({ id }: LeaseRequest, call: Call): Promise<LeaseResponse> {
-    return this.#backend.admit(renewedRow(id), 'renewal', () => this.#renew(id, call))
+    return this.#backend.admit(renewedRow(id), 'renewal', call.deadlineMs, () => this.#renew(id, call))
   }
 
   async #renew(id: bigint, call: Call): Promise<LeaseResponse> {
@@ -143,7 +143,9 @@ export class LeaseService {
     login?.requireUser()
     await this.#retention.begin(deadlineMs)
     return call.withMemory((count) =>
-      this.#backend.admit(row, 'snapshot', () => this.#backend.read(0, deadlineMs, (reader) => act(reader, count))),
+      this.#backend.admit(row, 'snapshot', deadlineMs, () =>
+        this.#backend.read(0, deadlineMs, (reader) => act(reader, count)),
+      ),
     )
   }
 

@@ -48,7 +48,7 @@ async function getMany(
   const format: EntryFormat = { encoding, values: true, ...(chosenKeyspace(keyspace, hashed) ?? DEFAULT_CHOICE) }
   const keys = keysOf(await readBody(request.raw, memory, BODY_LIMIT, clock.now() + timeoutMs), format)
   refuseTrailers(request.raw)
-  const router = requestGate.admit(request.raw, keys, 'snapshot')
+  const router = requestGate.admit(request.raw, keys, 'snapshot', timeoutMs)
   const deadlineMs = clock.now() + timeoutMs
   await memory.hold(keys.length * ENTRY_BYTES, deadlineMs)
   const json = await memory.holdGrowing(deadlineMs, async (count) => {

@@ -32,7 +32,7 @@ export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
       summary: 'List the keyspaces in which the caller can read an entry',
       answers: { 200: { description: 'The keyspaces, in order.', schema: KeyspacesSchema } },
       handle: async ({ raw }) => {
-        const router = requestGate.admit(raw, [{ start: '', end: null }], 'snapshot')
+        const router = requestGate.admit(raw, [{ start: '', end: null }], 'snapshot', DEFAULT_TIMEOUT_MS)
         const spans = logins?.of(raw).readableSpans()
         return { keyspaces: await listKeyspaces((plan) => router.scan(plan, clock.now() + DEFAULT_TIMEOUT_MS), spans) }
       },
@@ -65,7 +65,7 @@ async function deletePrefix(
     throw badRequest('give either a prefix that is not empty, or all=true to delete every key of the keyspace')
   }
   const span = storedSpanOf(scan)
-  const router = requestGate.admit(raw, [span, span.start], 'write')
+  const router = requestGate.admit(raw, [span, span.start], 'write', timeoutMs)
   // A denied request must not delete the allowed part.
   const byBucket = scan.hashed && !all
   for (const prefix of byBucket ? bucketPrefixes(scan.keyspace) : [keyspacePrefix(scan.keyspace, scan.hashed)]) {

@@ -47,8 +47,8 @@ async function scan(
   const { requestGate, clock, slicer } = deps
   const query = request.query
   const state = scanOf(query)
-  const router = requestGate.admit(request.raw, [storedSpanOf(state)], 'snapshot')
   const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
+  const router = requestGate.admit(request.raw, [storedSpanOf(state)], 'snapshot', timeoutMs)
   const isStream = request.headers.accept?.includes(NDJSON)
   const isResumable = query.resumable ?? true
   if (!isResumable && isStream)

@@ -9,6 +9,8 @@ const REQUESTS = [
   { method: 'PUT', path: '/v1/kv/a', body: 'v' },
   { method: 'PUT', path: '/v1/kv/a?ttlMs=5000', body: 'v' },
   { method: 'DELETE', path: '/v1/kv/a' },
+  { method: 'POST', path: '/v1/kv/a?touch=5000' },
+  { method: 'DELETE', path: '/v1/kv?prefix=a' },
   { path: '/v1/kv?limit=1' },
   { method: 'POST', path: '/v1/get-many', body: '{"keys":["a"]}' },
   {
@@ -53,6 +55,26 @@ test.each([
     served.node.isOverloaded = (keys, kind) => kind === expected && JSON.stringify(keys).includes('lost')
     const headers = { 'content-type': 'application/json' }
     expect((await served.send({ method: 'POST', path, body, headers })).json()).toMatchObject({ code: 'OVERLOADED' })
+  } finally {
+    await served.close()
+  }
+})
+
+test("admission learns the timeout of each request's operations", async () => {
+  const served = await serveFake()
+  try {
+    const tryAdmit = vi.spyOn(served.node.router.admission, 'tryAdmit')
+    const timeoutsOf = async (request: Parameters<typeof served.send>[0]) => {
+      tryAdmit.mockClear()
+      await served.send(request)
+      return [...new Set(tryAdmit.mock.calls.map(([, , timeoutMs]) => timeoutMs))]
+    }
+    for (const request of REQUESTS) {
+      const path = `${request.path}${request.path.includes('?') ? '&' : '?'}timeoutMs=700`
+      expect(await timeoutsOf(request), request.path).toEqual([5_000])
+      expect(await timeoutsOf({ ...request, path }), path).toEqual([700])
+    }
+    expect(await timeoutsOf({ method: 'POST', path: '/v1/locks?name=a&id=1&waitMs=700' })).toEqual([5_000])
   } finally {
     await served.close()
   }

@@ -44,7 +44,7 @@ export class LockService {
 
   /** Admits the request, and returns the store, limited to the caller's grants. */
   admit(req: IncomingMessage, keys: CallKeys, kind: CallKind): CoordinationStore {
-    this.#requestGate.admit(req, keys, kind)
+    this.#requestGate.admit(req, keys, kind, DEFAULT_TIMEOUT_MS)
     return this.#storeOver(() => this.#requestGate.router(req), this.#logins?.of(req).user)
   }
 

@@ -270,6 +270,15 @@ it('refuses a response beyond the memory budget, but never calls a committed wri
   expect(shown((await range('a-z', { keysOnly: true })).kvs)).toBe('a= b=')
 })
 
+it('tells admission how much time a call has left', async () => {
+  const { world, kvs, call } = await start()
+  const tryAdmit = vi.spyOn(world.node.router.admission, 'tryAdmit')
+  const within = (timeoutMs: number): Call => ({ ...call(), deadlineMs: world.cluster.clock.now() + timeoutMs })
+  await world.settle(kvs[0]!.put(put('a').requestPut!, within(3_000)))
+  await world.settle(kvs[0]!.range(get('a').requestRange!, within(700)))
+  expect(tryAdmit.mock.calls.map(([, , timeoutMs]) => timeoutMs)).toEqual([expect.closeTo(3_000), expect.closeTo(700)])
+})
+
 it('refuses only lists while scans are overloaded, also inside a Txn', async () => {
   const { world, write, txn, range } = await start()
   vi.spyOn(world.node.router.admission, 'tryAdmit').mockImplementation((keys) =>
