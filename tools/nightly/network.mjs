@@ -12,6 +12,7 @@ import { keyAtFraction } from '../../packages/ranges/dist/index.js'
 import { sample } from '../../packages/simulator/dist/random-choice.js'
 import { until, within } from '../soak/cluster.mjs'
 import { HistoryChecker } from '../soak/history-checker.mjs'
+import { SKIPPED } from '../soak/outcome-counter.mjs'
 import { dataWorkloads, OUTAGE, placementWorkloads } from '../soak/workloads.mjs'
 import { CLIENTS, createHosts, LabCluster, sentBytes } from './network-lab.mjs'
 
@@ -78,7 +79,7 @@ function startClients(workloads, random) {
         begunMs.set(name, Math.max(startMs, begunMs.get(name) ?? 0))
       } catch (error) {
         counts.failed++
-        if (![...OUTAGE, ...refusals].includes(error.code)) onViolation(`${name}: ${inspect(error)}`)
+        if (![...OUTAGE, SKIPPED, ...refusals].includes(error.code)) onViolation(`${name}: ${inspect(error)}`)
       }
       await pause(random.below(everyMs), undefined, { signal: stop.signal }).catch(() => {})
     }
