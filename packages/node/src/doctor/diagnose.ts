@@ -3,7 +3,7 @@ import { ELECTIONS_WINDOW_MS } from '@cordillera/replicas'
 import { lastBackupOf } from '../status/cluster-view.js'
 import { checkBackup, checkFollows } from './backup-check.js'
 import { checkBottleneck } from './bottleneck-check.js'
-import { checkDiskSpace, checkDiskSpeed, checkLaggingDisks, checkLastExits } from './disk-checks.js'
+import { checkDiskSlowdowns, checkDiskSpace, checkDiskSpeed, checkLaggingDisks, checkLastExits } from './disk-checks.js'
 import type { DoctorInput } from './doctor-input.js'
 import { checkMajorities } from './majority-check.js'
 import { checkMemory } from './memory-checks.js'
@@ -52,6 +52,7 @@ export const CHECKS: readonly ((input: DoctorInput) => Iterable<Finding>)[] = [
   checkSnapshots,
   checkDiskSpace,
   checkDiskSpeed,
+  checkDiskSlowdowns,
   checkLaggingDisks,
   checkLastExits,
   checkCertificates,

@@ -9,7 +9,7 @@ import {
 } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isMajority } from '@cordillera/replicas'
-import type { HealthStatsReport } from '../health-stats/health-stats-report.js'
+import { type HealthStatsReport, SLOWDOWNS_WINDOW_MS } from '../health-stats/health-stats-report.js'
 import { SAMPLES } from '../health-stats/link-monitor.js'
 import type { DoctorInput } from './doctor-input.js'
 
@@ -24,6 +24,8 @@ const FAILURE_SHOWN_MS = 24 * 3_600_000
  * the difference may just be that between two kinds of sound disks.
  */
 const LAGGING_SYNC = { factor: 10, msMin: 50 }
+/** This many recent slowdowns are a finding. A sound disk may have one or two. */
+const SLOWDOWNS_MIN = 3
 
 export function* checkDiskSpace(input: DoctorInput): Iterable<Finding> {
   for (const { nodeId, store, healthStats } of input.reports) {
@@ -86,6 +88,22 @@ export function* checkDiskSpeed(input: DoctorInput): Iterable<Finding> {
   }
 }
 
+/** Finds a disk that stalls now and then, and looks healthy in between. */
+export function* checkDiskSlowdowns(input: DoctorInput): Iterable<Finding> {
+  for (const { nodeId, store, healthStats } of input.reports) {
+    const { slowdowns } = healthStats.disk
+    if (store.condition !== 'healthy' || slowdowns < SLOWDOWNS_MIN) continue
+    yield finding({
+      code: 'DISK_SLOW',
+      severity: 'warning',
+      title: `The disk of node ${nodeId} keeps slowing down`,
+      cause: `It was slow or stalled ${slowdowns} times in the last ${roughDuration(SLOWDOWNS_WINDOW_MS)}. Flushes and compactions may be using up its bandwidth.`,
+      next: slowDiskAdvice(input, nodeId),
+      nodes: [nodeId],
+    })
+  }
+}
+
 /** Finds a disk that is too quick to cost its node the leaderships, and yet delays their writes. */
 export function* checkLaggingDisks(input: DoctorInput): Iterable<Finding> {
   for (const { nodeId, store, healthStats, fsyncP50Ms } of input.reports) {
@@ -111,7 +129,7 @@ export function* checkLaggingDisks(input: DoctorInput): Iterable<Finding> {
 }
 
 function slowDiskAdvice(input: DoctorInput, nodeId: NodeId): string {
-  return `cordillera node drain ${input.machineOf(nodeId)}, then check the disk: iostat -x 1`
+  return `check the disk: iostat -x 1; if writes use up its bandwidth, write less or get a faster disk; otherwise cordillera node drain ${input.machineOf(nodeId)}, and repair it`
 }
 
 function unhealthySince(input: DoctorInput, { disk }: HealthStatsReport): string {

@@ -10,6 +10,7 @@ import {
   KILL_ALERT_MS,
   type MemoryReport,
   type SecurityReport,
+  SLOWDOWNS_WINDOW_MS,
 } from './health-stats-report.js'
 import { LinkMonitor, type LinkMonitorDeps, type OwnLoad } from './link-monitor.js'
 import { WAIT_MS_MAX } from './link-queue.js'
@@ -69,6 +70,7 @@ export class NodeHealthStats {
   #pause: { readonly forMs: number; readonly atMs: number } | undefined
   #diskUnhealthySinceMs: number | undefined
   #diskSlowAtMs: number | undefined
+  #diskSlowdownsAtMs: number[] = []
 
   constructor(deps: NodeHealthStatsDeps) {
     this.#deps = deps
@@ -98,8 +100,17 @@ export class NodeHealthStats {
     this.#lag.onSecond()
     this.#space.add(nowMs, storeMonitor.freeBytes)
     this.#unlinkedSinceMs = new Map(this.#unlinked().map((node) => [node, this.#unlinkedSinceMs.get(node) ?? nowMs]))
+    const { condition, space } = storeMonitor.report
+    // A log that waits for space looks stalled too.
+    if (condition !== 'healthy' && space === 'ample' && this.#diskUnhealthySinceMs === undefined) {
+      this.#diskSlowdownsAtMs = [...this.#recentSlowdowns(nowMs), nowMs]
+    }
     this.#diskUnhealthySinceMs = storeMonitor.isDiskUnhealthy ? (this.#diskUnhealthySinceMs ?? nowMs) : undefined
-    if (storeMonitor.report.condition !== 'healthy') this.#diskSlowAtMs = nowMs
+    if (condition !== 'healthy') this.#diskSlowAtMs = nowMs
+  }
+
+  #recentSlowdowns(nowMs: number): number[] {
+    return this.#diskSlowdownsAtMs.filter((atMs) => nowMs - atMs < SLOWDOWNS_WINDOW_MS)
   }
 
   onLinkDown(node: NodeId, isAnnounced: boolean): void {
@@ -188,6 +199,7 @@ export class NodeHealthStats {
         syncMs: Math.max(fsyncs.last, log.stats.writingForMs),
         unhealthyForMs: ageOf(this.#diskUnhealthySinceMs),
         slowAgoMs: ageOf(this.#diskSlowAtMs),
+        slowdowns: this.#recentSlowdowns(nowMs).length,
       },
       unstable: this.#unstable().map(([rangeId, times]) => ({
         rangeId,

@@ -219,6 +219,25 @@ test('slow and stalled disks are told apart', async () => {
   await world.finds()
 })
 
+test('a disk that keeps stalling is named between its stalls too, until they are long past', async () => {
+  const world = await DoctorFixture.ready({ nodes: 1 })
+  const machine = world.machine(1)
+  for (let stall = 0; stall < 3; stall++) {
+    await world.staysHealthy(1, 0)
+    machine.stallSyncs()
+    const written = put(world.first, `${PREFIX}key`, 'value', world.clock.now() + 10_000, {})
+    await world.clock.run(4_500)
+    machine.releaseSyncs()
+    await world.settle(written, 5_000)
+    await world.clock.run(60_000)
+  }
+  expect((await world.doctor()).findings).toMatchObject([
+    { code: 'DISK_SLOW', nodes: [1], next: expect.stringContaining('bandwidth') },
+  ])
+  await world.clock.run(12 * 60_000)
+  await world.staysHealthy(1, 0)
+})
+
 test('a disk that is far slower than the others is named, although its node may still lead', async () => {
   const world = await DoctorFixture.ready()
   const machine = world.machine(2)
