@@ -260,7 +260,7 @@ export const transactionMutants = [
     name: 'drain-ends-between-cleanup-steps',
     row: 'rule: close() leaves no key locked',
     file: 'packages/router/src/router.ts',
-    find: 'await Promise.all(cleanups)',
+    find: 'await Promise.all(cleanups.keys())',
     put: 'return',
     test: 'packages/simulator/src/scenarios/end-of-commit',
   },

@@ -111,3 +111,16 @@ it.each([
   )
   expect(wasFound).toEqual(expected)
 })
+
+it('leaders leave a slow cleanup to its coordinator', async () => {
+  const { stepSender } = client.router.transactions
+  const resolve = stepSender.resolve.bind(stepSender)
+  vi.spyOn(stepSender, 'resolve').mockImplementation(async (...call) => {
+    await sleep(clientClock, 4_800)
+    return resolve(...call)
+  })
+  const takeovers = cluster.nodes().map(({ router }) => vi.spyOn(router.transactions.stepSender, 'resolve'))
+  await until(writeBoth(client.router, 'commits'))
+  expect(await cluster.clock.runUntil(isClean, 6_000)).toBe(true)
+  for (const takeover of takeovers) expect(takeover).not.toHaveBeenCalled()
+})
