@@ -78,3 +78,9 @@ export const LOOKUP_MS = 2_000
  * waits. A queue counts as stopped after the same time, in which several holds of 2 s can end.
  */
 export const CONFLICT_TIMEOUT_MS = 10_000
+
+/**
+ * How long a request keeps its slot after its last caller has timed out. A slow node then gets no
+ * further work, but a lost reply does not block the lane for ever.
+ */
+export const LATE_REPLY_MS = 5_000

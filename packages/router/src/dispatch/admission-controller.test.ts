@@ -258,5 +258,5 @@ test.each([
   const outcome = router.transactions.stepSender.send('a', { step, transaction }, clock.now() + 2_000)
   clock.advance(2_500)
   expect(await outcome).toMatchObject({ kind: 'unknown' })
-  expect(onTimedOut).toHaveBeenCalledExactlyOnceWith(expect.anything(), count)
+  expect(onTimedOut).toHaveBeenCalledExactlyOnceWith(count)
 })

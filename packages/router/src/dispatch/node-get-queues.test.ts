@@ -1,6 +1,7 @@
 import type { VersionedValue } from '@cordillera/ranges'
 import { DEFERRED, type RangeReply, REQUEST_GAP_MS, SILENT_LEADER_MS } from '@cordillera/rpc'
 import { expect, test } from 'vitest'
+import { LATE_REPLY_MS } from '../limits.js'
 import { codeOf, keysOf, range, refused, setUp, success } from '../testing/recorded-calls.js'
 import { CROWDED_GAP_MS } from './node-get-queues.js'
 
@@ -155,6 +156,27 @@ test('of a slow request, only the gets whose range has another leader are sent a
   expect([a.length, m.length]).toEqual([1, 0])
   slow.reply(valuesOf(VALUE, VALUE))
   expect([a.length, m]).toEqual([1, [VALUE]])
+})
+
+test.each([
+  ['its reply comes', (s: ReturnType<typeof settled>) => s.calls.sent[1]!.reply(valuesOf(VALUE))],
+  ['the reply seems lost', (s: ReturnType<typeof settled>) => s.clock.advance(LATE_REPLY_MS)],
+])('a request whose gets have expired keeps its slot until %s', (_, end) => {
+  const s = settled()
+  const sentGets = () => s.takeSent(200).filter((line) => line.startsWith('gets'))
+  s.calls.script = (_node, request) => (keysOf(request).length === 0 ? refused('not-leader', 2) : undefined)
+  // After a reply of this size, the node gets only two requests at a time.
+  s.get('b')
+  sentGets()
+  s.calls.last.reply(valuesOf({ version: 1, value: new Uint8Array(8 << 20) }))
+  for (const key of 'ac') {
+    const expired = s.get(key, s.clock.now() + 100)
+    expect([sentGets(), codeOf(expired)]).toEqual([[`gets 2 ${key}`], 'UNAVAILABLE'])
+  }
+  s.get('m', Number.POSITIVE_INFINITY)
+  expect(sentGets()).toEqual([])
+  end(s)
+  expect(sentGets()).toEqual(['gets 2 m'])
 })
 
 test('each get keeps its own deadline, and closing fails the rest', () => {

@@ -1,7 +1,7 @@
 import type { Clock, Done, Key, Logger, NodeId, Timer } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import { DEFERRED, type RangeDirectory, type RangeReply, REQUEST_GAP_MS, replyBytes } from '@cordillera/rpc'
-import { joiningCountMin, type RouterLimits } from '../limits.js'
+import { joiningCountMin, LATE_REPLY_MS, type RouterLimits } from '../limits.js'
 import { countSent, type RouterStats } from '../router-stats.js'
 import type { AdmissionController } from './admission-controller.js'
 import { LARGE_REPLY_BYTES, type LargeValueKeys } from './large-value-keys.js'
@@ -87,11 +87,18 @@ export class NodeGetQueues {
     for (const batch of [...this.unfinished]) {
       const isSlow = nowMs - batch.queuedAtMs >= ranges.silentMs(0)
       if (!isSlow && batch.deadlineMinMs > nowMs) continue
-      batch.takeWhere(
-        (row, deadlineMs) => deadlineMs <= nowMs || (isSlow && hasLostLeader(batch.routes[row]!, batch.queue.node)),
-        (key, deadlineMs, done) => handOver(key, deadlineMs, done),
-      )
-      if (batch.live === 0) this.#abandon(batch)
+      const isLost = (route: BatchRoute): boolean => isSlow && hasLostLeader(route, batch.queue.node)
+      if (batch.live > 0) {
+        batch.takeWhere(
+          (row, deadlineMs) => deadlineMs <= nowMs || isLost(batch.routes[row]!),
+          (key, deadlineMs, done) => handOver(key, deadlineMs, done),
+        )
+        if (batch.live > 0) continue
+        batch.deadlineMinMs = nowMs + LATE_REPLY_MS
+      }
+      // The node still works on expired gets, so they keep their slot, and admission counts them.
+      const isAwaited = batch.state === 'in-flight' && batch.deadlineMinMs > nowMs && !batch.routes.every(isLost)
+      if (!isAwaited) this.#abandon(batch)
     }
   }
 

@@ -3,6 +3,8 @@ import type { VirtualCluster } from '../environment/simulated-cluster.js'
 
 /** Starts calls at random times and at a given rate, whether or not earlier ones have ended. */
 export class OpenLoopLoad {
+  /** The duration of the slowest call that was offered, whatever its outcome. */
+  slowestMs = 0
   readonly #cluster: VirtualCluster
   readonly #call: () => Promise<unknown>
   readonly #timeoutMs: number
@@ -17,14 +19,23 @@ export class OpenLoopLoad {
 
   /** Counts the calls that end in this time, by `ok`, `late` or error code. */
   async run(perSec: number, ms: number): Promise<Record<string, number>> {
-    const { clock } = this.#cluster
+    this.offer(perSec, ms)
+    await this.#cluster.clock.run(ms)
+    return this.takeOutcomes()
+  }
+
+  /** Schedules the calls, but leaves it to the caller to run the clock. */
+  offer(perSec: number, ms: number): void {
     const random = this.#cluster.fork()
     const gapMs = 1_000 / perSec
-    this.#outcomes = {}
     for (let atMs = 0; atMs < ms; atMs += gapMs)
-      clock.after(atMs + (gapMs * random.below(100)) / 100, () => void this.#start())
-    await clock.run(ms)
-    return { ...this.#outcomes }
+      this.#cluster.clock.after(atMs + (gapMs * random.below(100)) / 100, () => void this.#start())
+  }
+
+  takeOutcomes(): Record<string, number> {
+    const outcomes = this.#outcomes
+    this.#outcomes = {}
+    return outcomes
   }
 
   /** The successes per second of a fixed number of callers, each of which waits for its answer. */
@@ -42,11 +53,12 @@ export class OpenLoopLoad {
 
   async #start(): Promise<void> {
     const { clock } = this.#cluster
-    const deadlineMs = clock.now() + this.#timeoutMs
+    const startMs = clock.now()
     const outcome = await this.#call().then(
-      () => (clock.now() <= deadlineMs ? 'ok' : 'late'),
+      () => (clock.now() <= startMs + this.#timeoutMs ? 'ok' : 'late'),
       (error) => (error instanceof CordilleraError ? error.code : Promise.reject(error)),
     )
+    this.slowestMs = Math.max(this.slowestMs, clock.now() - startMs)
     this.#outcomes[outcome] = (this.#outcomes[outcome] ?? 0) + 1
   }
 }
