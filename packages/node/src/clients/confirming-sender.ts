@@ -242,7 +242,7 @@ function patienceMs(tripMs: number): number {
 
 /**
  * Leaves out background reads, and those that a follower may serve. A mere report to the oracle
- * counts, because the next request for timestamps may wait behind it.
+ * counts, because the next request for timestamps may wait for its reply.
  */
 function rangesToConfirm(request: RangeRequest): readonly RangeId[] {
   switch (request.kind) {
