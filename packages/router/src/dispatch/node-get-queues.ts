@@ -87,17 +87,18 @@ export class NodeGetQueues {
     for (const batch of [...this.unfinished]) {
       const isSlow = nowMs - batch.queuedAtMs >= ranges.silentMs(0)
       if (!isSlow && batch.deadlineMinMs > nowMs) continue
-      const isLost = (route: BatchRoute): boolean => isSlow && hasLostLeader(route, batch.queue.node)
+      const { node } = batch.queue
       if (batch.live > 0) {
         batch.takeWhere(
-          (row, deadlineMs) => deadlineMs <= nowMs || isLost(batch.routes[row]!),
+          (row, deadlineMs) => deadlineMs <= nowMs || (isSlow && hasLostLeader(batch.routes[row]!, node)),
           (key, deadlineMs, done) => handOver(key, deadlineMs, done),
         )
         if (batch.live > 0) continue
         batch.deadlineMinMs = nowMs + LATE_REPLY_MS
       }
       // The node still works on expired gets, so they keep their slot, and admission counts them.
-      const isAwaited = batch.state === 'in-flight' && batch.deadlineMinMs > nowMs && !batch.routes.every(isLost)
+      const isAtLeader = batch.routes.some(({ isCurrent, leader }) => isCurrent && leader.settledNode === node)
+      const isAwaited = batch.state === 'in-flight' && batch.deadlineMinMs > nowMs && isAtLeader
       if (!isAwaited) this.#abandon(batch)
     }
   }
