@@ -299,7 +299,7 @@ export class StoreMonitor {
     if (entries.every(({ type }) => type === EntryType.empty)) return true
     const hasValue = entries.some(holdsValue)
     if (!hasValue && this.#report.space !== 'out') return true
-    // Reads also wait for the entries before that one, and scans for all that were proposed. If the
+    // Reads also wait for the entries before that one, and for proposed writes of their keys. If the
     // range has no quorum with space, its leader refuses new writes, so the backlog cannot grow.
     return !this.#hasQuorumWith(descriptor, hasValue ? 'ample' : 'short', false) && this.#tryTakeRoom(entries)
   }

@@ -187,6 +187,9 @@ test('a range that a merge has frozen thaws on full disks', async () => {
 async function loseLeaderAfterRefusedPuts(count: number, bytes: number): Promise<void> {
   await startWithTwoRanges()
   const follower = world.cluster.machines.findLast((machine) => machine !== world.leaderOf('a'))!
+  // The count of missed entries assumes that the follower has caught up with the split.
+  const { lastIndex } = world.replicaOf(world.leaderOf('a'), 'a')!.core
+  await world.until(() => world.replicaOf(follower, 'a')?.state.appliedIndex === lastIndex)
   fill([follower])
   for (let i = 0; i < count; i++) await world.put('a', 'v'.repeat(bytes))
   await world.put('a', 'last')
