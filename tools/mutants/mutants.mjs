@@ -236,6 +236,14 @@ export const mutants = [
     test: 'packages/replicas/src/write-proposer.test.ts',
   },
   {
+    name: 'lost-proposal-outlasts-its-term',
+    row: 'rule: a lost record of the oracle does not bind a later oracle (timestamp rule 2)',
+    file: 'packages/replicas/src/timestamp-order.ts',
+    find: 'term === this.#term ? this.#last : this.#lastApplied',
+    put: 'this.#last',
+    test: 'packages/replicas/src/timestamps.test.ts',
+  },
+  {
     name: 'timestamp-from-before-the-term',
     row: 'rule: a piggybacked timestamp must exceed one requested in this term (timestamp rule 1)',
     file: 'packages/replicas/src/timestamp-order.ts',

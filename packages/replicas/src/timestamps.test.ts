@@ -291,6 +291,27 @@ describe('the leader of the system range', () => {
     expect(ends).toEqual([false])
   })
 
+  it('lets a later oracle write below a record that was lost in an earlier term', async () => {
+    const { stores } = await open()
+    const former = stores.leaderOf(1)!
+    const ends: boolean[] = []
+    const propose = (version: Version) =>
+      former.issuer.leadership!.propose(version, '\x00b', new Uint8Array(1), (isApplied) => ends.push(isApplied))
+    cutOff(stores, former)
+    // The clock was ahead for this record. The next oracle starts from the stored bound instead.
+    propose(stores.oracle.take() + 1_000_000)
+    await stores.until(() => stores.leaderOf(1) !== undefined, 'a new leader')
+    stores.cutOff.clear()
+    await stores.until(() => ends.length === 1, 'the record is lost')
+    const successor = stores.leaderOf(1)!.replicas.replica(1)!
+    successor.core.transferLeadership(former.replicas.replica(1)!.replicaId)
+    successor.markDirty()
+    await stores.until(() => former.issuer.leadership !== undefined, 'it leads again')
+    propose(stores.oracle.take())
+    await stores.until(() => ends.length === 2, 'the new record')
+    expect(ends).toEqual([false, true])
+  })
+
   it('is the only leader that issues timestamps', async () => {
     const { stores, descriptor, leader } = await open()
     const replies = begin(leader, { ...requestFrom(leader.nodeId, 1), rangeId: descriptor.rangeId })
