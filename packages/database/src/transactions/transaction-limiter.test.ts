@@ -10,7 +10,8 @@ function slowDatabase() {
   const { db, store } = fakeDatabase()
   const { clock } = store
   const cluster = { readMs: TICK_MS, roundTripMs: 0, freeAtMs: 0 }
-  store.transactions.get = async (_key, _at, call) => {
+  store.transactions.get = async (key, _at, call) => {
+    if (key.endsWith('locked')) await unlessCancelled(call?.cancellation, new Deferred().promise)
     cluster.freeAtMs = Math.max(cluster.freeAtMs, clock.now()) + cluster.readMs
     await unlessCancelled(call?.cancellation, sleep(clock, cluster.freeAtMs - clock.now() + cluster.roundTripMs))
     return undefined
@@ -66,6 +67,18 @@ it.each([0, 500])('transactions keep succeeding in an overload, with round trips
   cluster.roundTripMs = roundTripMs
   await offer(100, 12)
   expect(await offer(100, 8)).toBeGreaterThan(35)
+})
+
+it('transactions that wait for a locked key do not hold up the others', async () => {
+  const { db, offer } = slowDatabase()
+  const controller = new AbortController()
+  const options = { signal: controller.signal }
+  const stuck = Promise.allSettled(Array.from({ length: 8 }, () => db.transaction((tx) => tx.get('locked'), options)))
+  await offer(100, 12)
+  const perSecond = await offer(100, 8)
+  controller.abort()
+  await stuck
+  expect(perSecond).toBeGreaterThan(35)
 })
 
 it('the limit ends after the overload', async () => {

@@ -1,0 +1,30 @@
+import { expect, test } from 'vitest'
+import { AdaptiveQueueLimit } from './adaptive-queue-limit.js'
+
+/** Floods a queue whose calls all take the same time, as they do when the costs are per batch. */
+function flood() {
+  const limit = new AdaptiveQueueLimit()
+  const admittedAtMs: number[] = []
+  let nowMs = 0
+  /** Offers 100 calls a second, and returns how many wait at the end. */
+  return (ms: number, latencyMs: number): number => {
+    for (const endMs = nowMs + ms; nowMs < endMs; nowMs += 10) {
+      for (; nowMs - admittedAtMs[0]! >= latencyMs; admittedAtMs.shift()) limit.onFinished(1, nowMs)
+      limit.delayMs = nowMs < 3_000 ? 0 : nowMs - (admittedAtMs[0] ?? nowMs)
+      if (!limit.refuses(admittedAtMs.length, 5_000, 0, nowMs)) admittedAtMs.push(nowMs)
+    }
+    return admittedAtMs.length
+  }
+}
+
+test('the limit stays up while calls are slow but in time, and falls while they are late', () => {
+  const run = flood()
+  expect(run(5_000, 2_000)).toBe(200)
+  run(5_000, 4_500)
+  const waiting = run(10_000, 2_000)
+  expect(waiting).toBeGreaterThan(50)
+  expect(waiting).toBeLessThan(200)
+  expect(run(60_000, 2_000)).toBeGreaterThanOrEqual(waiting)
+  expect(run(60_000, 4_500)).toBeLessThan(waiting / 2)
+  expect(run(15_000, 500)).toBe(50)
+})
