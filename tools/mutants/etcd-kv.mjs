@@ -92,7 +92,7 @@ export const etcdKvMutants = [
     name: 'overload-is-never-recognized',
     row: 'rule: an overloaded node serves about its capacity',
     file: 'packages/router/src/dispatch/adaptive-queue-limit.ts',
-    find: 'return this.delayMs > 0 || this.isOverloaded(nowMs)',
+    find: 'return this.delayMs > 0 || nowMs < this.#overloadedUntilMs',
     put: 'return false',
     test: 'packages/router/src/dispatch/admission-controller',
     title: 'refuses early too',
