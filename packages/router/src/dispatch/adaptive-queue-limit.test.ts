@@ -28,3 +28,14 @@ test('the limit stays up while calls are slow but in time, and falls while they 
   expect(run(60_000, 4_500)).toBeLessThan(waiting / 2)
   expect(run(15_000, 500)).toBe(50)
 })
+
+test.each([
+  [0, false],
+  [2_000, true],
+])('after an overload of %i ms, the limit still holds a second later: %s', (overloadMs, holds) => {
+  const limit = new AdaptiveQueueLimit()
+  limit.delayMs = 4_000
+  for (let nowMs = 0; nowMs <= overloadMs; nowMs += 100) expect(limit.refuses(20, 5_000, 0, nowMs)).toBe(true)
+  limit.delayMs = 0
+  expect(limit.refuses(20, 5_000, 0, overloadMs + 1_000)).toBe(holds)
+})
