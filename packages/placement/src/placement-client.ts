@@ -153,18 +153,24 @@ export class PlacementClient {
   async hashes(rangeId: RangeId | undefined): Promise<readonly RangeHashes[]> {
     const { operations, router } = this.#deps
     if (rangeId !== undefined) return [await operations.scrubber.compare(rangeId)]
-    await operations.finder.refresh()
-    if (gapsBetween(router.descriptors()).length > 0) throw unavailable('no node that answers has some of the keys')
     const compared: RangeHashes[] = []
-    for (const range of [...router.descriptors()]) {
-      try {
-        compared.push(await operations.scrubber.compare(range.rangeId))
-      } catch (error) {
-        // The range may have been merged away in the meantime.
-        if (!hasCode(error, 'NOT_FOUND')) throw error
+    const seen = new Set<RangeId>()
+    // A split may move keys into a new range before their turn, so repeat until no range is new.
+    for (;;) {
+      await operations.finder.refresh()
+      if (gapsBetween(router.descriptors()).length > 0) throw unavailable('no node that answers has some of the keys')
+      const due = router.descriptors().filter((range) => !seen.has(range.rangeId))
+      if (due.length === 0) return compared
+      for (const range of due) {
+        seen.add(range.rangeId)
+        try {
+          compared.push(await operations.scrubber.compare(range.rangeId))
+        } catch (error) {
+          // The range may have been merged away in the meantime.
+          if (!hasCode(error, 'NOT_FOUND')) throw error
+        }
       }
     }
-    return compared
   }
 
   /**

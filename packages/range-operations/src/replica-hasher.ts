@@ -31,11 +31,20 @@ export interface ReplicaHash {
   readonly hash: string
 }
 
+/** How far a hash has come, so that it can continue in a later turn. */
+interface HashProgress {
+  readonly hash: ReturnType<NodeContext['sha256']>
+  /** The first key of the next page. Undefined for the first page. */
+  start: Key | undefined
+  /** When to give up on that page. Infinite until its first attempt. */
+  deadlineMs: number
+}
+
 /** Hashing one page blocks the event loop for a few milliseconds. */
 const PAGE_BYTES = 128 << 10
 /** Bounds the time of a page of tiny entries in the same way. */
 const PAGE_ENTRIES = 1_000
-/** A page waits about a minute for a store that is busy with the scans of users. */
+/** A page waits about a minute for a busy store, or for the outcome of a transaction. */
 const PAGE_WAIT_MS = 60_000
 /**
  * A store refuses scans once its queue is a second long, so an earlier retry would likely fail too.
@@ -55,18 +64,30 @@ export class ReplicaHasher {
     this.#deps = deps
   }
 
-  /** Hashes one replica at a time. Rejects with `NOT_FOUND` or `UNAVAILABLE`. */
-  hash(request: HashRequest): Promise<ReplicaHash> {
-    return this.#turns.run(() => this.#hash(request))
+  /**
+   * Hashes one replica at a time. A replica whose page is refused gives up its turn until it tries
+   * again, because one undecided transaction would otherwise hold up the hashes of all ranges.
+   * Rejects with `NOT_FOUND` or `UNAVAILABLE`.
+   */
+  async hash(request: HashRequest): Promise<ReplicaHash> {
+    const progress: HashProgress = { hash: this.#deps.sha256(), start: undefined, deadlineMs: Number.POSITIVE_INFINITY }
+    const on = (error: unknown) => error instanceof CordilleraError && error.details?.why === 'overloaded'
+    const isStopped = () => this.#deps.clock.now() >= progress.deadlineMs
+    return retry(this.#deps, { pauseMs: OVERLOADED_PAUSE_MS, on, isStopped }, () =>
+      this.#turns.run(() => this.#hashRest(request, progress)),
+    )
   }
 
-  async #hash(request: HashRequest): Promise<ReplicaHash> {
-    const hash = this.#deps.sha256()
-    const { end, start: first } = this.#replicaOf(request).descriptor
-    for (let start: Key | undefined = first; start !== undefined; ) {
+  async #hashRest(request: HashRequest, progress: HashProgress): Promise<ReplicaHash> {
+    const { hash } = progress
+    const { start: first, end } = this.#replicaOf(request).descriptor
+    for (let start: Key | undefined = progress.start ?? first; start !== undefined; ) {
+      progress.deadlineMs = Math.min(progress.deadlineMs, this.#deps.clock.now() + PAGE_WAIT_MS)
       const { entries, more } = await this.#page(request, start, end)
       await this.#deps.stateStore.background.run('low', async () => hash.update(encode(entries)))
       start = more ? `${entries[entries.length - 1]!.key}\x00` : undefined
+      progress.start = start
+      progress.deadlineMs = Number.POSITIVE_INFINITY
     }
     const { appliedIndex } = this.#replicaOf(request).state
     return { appliedIndex, hash: Buffer.from(hash.digest()).toString('hex') }
@@ -81,20 +102,16 @@ export class ReplicaHasher {
   async #page(request: HashRequest, start: Key, end: Key | null): Promise<ScannedReply> {
     const { rangeId, version: epochVersion, at, isVerified } = request
     const limits = { reverse: false, limit: PAGE_ENTRIES, bytesMax: PAGE_BYTES, values: true }
-    const deadlineMs = this.#deps.clock.now() + PAGE_WAIT_MS
-    const on = (error: unknown) => error instanceof CordilleraError && error.details?.why === 'overloaded'
-    return retry(this.#deps, { pauseMs: OVERLOADED_PAUSE_MS, deadlineMs, on }, async () => {
-      const reply = await new Promise<RangeReply>((resolve) => {
-        const span = { start, end, at, isBackground: true, isVerified, ...limits }
-        this.#deps.replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)
-      })
-      // Throws if the replica was replaced during the scan.
-      this.#replicaOf(request)
-      if (reply.kind === 'scanned') return reply
-      const why = reply.kind === 'refused' ? reply.reason : reply.kind
-      const detail = `range ${rangeId} cannot be read at the snapshot: ${why}`
-      throw new CordilleraError('UNAVAILABLE', { detail, details: { why } })
+    const reply = await new Promise<RangeReply>((resolve) => {
+      const span = { start, end, at, isBackground: true, isVerified, ...limits }
+      this.#deps.replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)
     })
+    // Throws if the replica was replaced during the scan.
+    this.#replicaOf(request)
+    if (reply.kind === 'scanned') return reply
+    const why = reply.kind === 'refused' ? reply.reason : reply.kind
+    const detail = `range ${rangeId} cannot be read at the snapshot: ${why}`
+    throw new CordilleraError('UNAVAILABLE', { detail, details: { why } })
   }
 }
 

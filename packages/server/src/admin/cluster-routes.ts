@@ -114,6 +114,8 @@ export function clusterRoutes(requestGate: RequestGate): ApiRoute[] {
       unstable: true,
       tag: 'ranges',
       summary: 'Compare the replicas of ranges by hash, and replace those that differ from the majority',
+      description:
+        'Ranges are read one at a time, so allow a long timeout. A replica waits up to a minute for a busy store or for a transaction that is committing, and then reports the hash `null`.',
       query: HashQuery,
       answers: { 200: { description: 'The hashes of all ranges, or of one.', schema: HashesSchema } },
       refusals: ['NOT_FOUND'],

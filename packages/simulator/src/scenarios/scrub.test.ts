@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
-import { beforeEach, expect, test } from 'vitest'
+import { beforeEach, expect, test, vi } from 'vitest'
 import { NEXT_RELEASE } from '../environment/releases.js'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
@@ -101,6 +101,18 @@ test('the replicas of every range have equal hashes during writes', async () => 
   }
   await cluster.settle(written, 60_000)
   expect(cluster.failures).toEqual([])
+})
+
+test('hashing all ranges includes one that splits off in the meantime', async () => {
+  const { operations, placement } = cluster.nodes()[0]!
+  const { rangeId, epoch } = rangeOf(cluster.machines[0]!).descriptor
+  const rightId = 99
+  vi.spyOn(operations.scrubber, 'compare').mockImplementationOnce(async (firstId) => {
+    await operations.splitter.split({ rangeId, version: epoch.version, key: LOST, rightId }, 10_000)
+    return operations.scrubber.compare(firstId)
+  })
+  const compared = await cluster.settle(placement.hashes(undefined), 60_000)
+  expect(compared.map((range) => range.rangeId)).toContain(rightId)
 })
 
 test('a follower that lost a row is replaced', async () => {
