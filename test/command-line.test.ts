@@ -45,8 +45,8 @@ test('commands manage ranges, leaders, nodes, settings and keys', async () => {
   const right = await holder()
   expect(right).toMatchObject({ start: 'a8' })
   expect(right.rangeId).not.toBe(rangeId)
-  const again = await cordillera(one, 'range', 'split', `${right.rangeId}`, '--key', 'a8')
-  expect([again.code, again.err]).toEqual([1, expect.stringMatching(/^cordillera: (CONFLICT|BAD_REQUEST): /)])
+  const again = await json(one, 'range', 'split', '--key', 'a8')
+  expect(again.operator.result).toEqual({ left: rangeId, right: right.rangeId })
   await done(two, 'range', 'merge', `${rangeId}`)
   expect((await holder()).rangeId).toBe(rangeId)
 

@@ -138,6 +138,12 @@ export class RangeFinder {
     return this.#locate(HOLDER, key, this.#cachedAt(key)?.rangeId ?? 0)
   }
 
+  /** The range to the left of a boundary, as far as the reachable nodes know. */
+  async findEndingAt(key: Key): Promise<Descriptor | undefined> {
+    await this.refresh()
+    return this.#deps.router.descriptors().find(({ end }) => end === key)
+  }
+
   /** The local replica's descriptor, or else the newest one on other nodes. */
   async find(rangeId: RangeId): Promise<Descriptor | undefined> {
     return this.#deps.replicas.replica(rangeId)?.descriptor ?? this.newest(rangeId)

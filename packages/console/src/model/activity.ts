@@ -9,6 +9,7 @@ export function titleOf({ kind, rangeId, nodeId, goal }: OperatorInfo): string {
   const range = phrase('range', rangeId)
   if (kind === 'transfer-leader') return `Transfer the lead of${range}${phrase('to node', nodeId)}`
   if (kind === 'merge') return `Merge${range}${phrase('with range', goal?.right)}`
+  if (kind === 'split' && goal?.right === rangeId) return `Pin the start of${range}`
   if (kind === 'split') return `Split${range}${phrase('to create range', goal?.right)}`
   if (kind !== 'change-replicas') return `${capitalize(kind)}${range || phrase('node', nodeId)}`
   const [from, to] = [phrase('from node', goal?.remove), phrase('to node', goal?.add)]

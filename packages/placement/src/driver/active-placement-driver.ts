@@ -19,6 +19,7 @@ import { type CachedRange, ReportedRangeIndex } from '../heartbeats/reported-ran
 import { DrainDecommissionRunner } from '../operators/drain-decommission-runner.js'
 import {
   isNodeTask,
+  isPinOnly,
   type OperatorRecord,
   type OperatorSubject,
   type OperatorTask,
@@ -169,7 +170,7 @@ export class ActivePlacementDriver {
     }
     const onDone = (record: OperatorRecord): void => {
       const range = isNodeTask(record.task) ? undefined : this.#index.get(record.task.rangeId)
-      if (range !== undefined) report(record, range)
+      if (range !== undefined && !isPinOnly(record.task)) report(record, range)
       // Start the next copy at once, instead of leaving both nodes idle until the next round.
       if (record.task.kind === 'change-replicas' && clock.now() >= this.#extraRoundFromMs) this.onRound()
     }

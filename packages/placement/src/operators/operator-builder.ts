@@ -13,7 +13,7 @@ import { type Descriptor, type ReplicaDescriptor, SYSTEM_RANGE_ID, spanContains 
 import type { Membership } from '../rules/cluster-state.js'
 import type { Operator } from '../rules/operator.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
-import type { RangeTask } from './operator.js'
+import { isPinOnly, type RangeTask } from './operator.js'
 
 export interface OperatorBuilderDeps {
   readonly operations: RangeOperations
@@ -25,7 +25,7 @@ export type RangeOperatorRequest = Extract<OperatorRequest, { readonly rangeId: 
 
 /**
  * Validates a request and turns it into a task. The task pins down all keys, ids and versions, so
- * that every attempt makes the same change.
+ * that every attempt makes the same change. A request for a state that already holds is valid.
  */
 export class OperatorBuilder {
   readonly #deps: OperatorBuilderDeps
@@ -76,8 +76,15 @@ export class OperatorBuilder {
   async planDecided(operator: Operator): Promise<RangeTask> {
     const { rangeId } = operator
     switch (operator.kind) {
-      case 'split':
-        return this.plan({ kind: 'split', rangeId, ...(operator.key !== undefined && { key: operator.key }) })
+      case 'split': {
+        const task = await this.plan({
+          kind: 'split',
+          rangeId,
+          ...(operator.key !== undefined && { key: operator.key }),
+        })
+        if (isPinOnly(task)) throw conflict(`range ${task.rangeId} already starts at the split key`)
+        return task
+      }
       case 'merge':
         return this.plan({ kind: 'merge', rangeId })
       case 'transfer-leader':
@@ -105,9 +112,10 @@ export class OperatorBuilder {
   async #planSplit(range: Descriptor, wanted: string | undefined): Promise<RangeTask> {
     const { rangeId, epoch, start } = range
     const key = wanted ?? (await this.#deps.operations.splitter.middleKey(rangeId))
-    if (key === undefined) throw conflict(`range ${rangeId} has too little data to pick a split key: specify one`)
-    if (key === start) throw conflict(`range ${rangeId} already starts at ${keyPhrase(key)}`)
-    if (!spanContains(range, key)) throw await this.#keyOutsideError(rangeId, key)
+    if (key === undefined || (wanted === undefined && key === start))
+      throw conflict(`range ${rangeId} has too little data to pick a split key: specify one`)
+    if (key === start) return pinOnlyTask(range)
+    if (!spanContains(range, key)) return this.#planSplitOutside(rangeId, key)
     const rightId = await this.#deps.operations.rangeIds.allocate()
     return { kind: 'split', rangeId, version: epoch.version, key, rightId }
   }
@@ -137,9 +145,19 @@ export class OperatorBuilder {
     }
     if (add !== undefined) this.assertNode(add)
     const hasVoter = replicas.some(({ nodeId, type }) => nodeId === add && type === 'voter')
+    const leaving = replicas.find(({ nodeId }) => nodeId === from)
+    if (leaving === undefined && (add === undefined || hasVoter)) {
+      // Nothing is left to do, but a mistyped node must not look like success.
+      if (from !== undefined) this.assertNode(from)
+      return {
+        kind: 'change-replicas',
+        rangeId,
+        ...(add !== undefined && { add }),
+        ...(from !== undefined && { from }),
+      }
+    }
     if (hasVoter) throw conflict(`range ${rangeId} already has a replica on node ${add}`)
     if (add !== undefined) this.#assertMember(add)
-    const leaving = replicas.find(({ nodeId }) => nodeId === from)
     if (from !== undefined && leaving === undefined) throw conflict(`range ${rangeId} has no replica on node ${from}`)
     if (add !== undefined) assertMachineIsFree(this.#deps.members, { rangeId, replicas }, add, leaving)
     if (add === undefined && replicas.filter(({ type }) => type === 'voter').length === 1) {
@@ -153,13 +171,12 @@ export class OperatorBuilder {
     }
   }
 
-  /** A concurrent, identical command may have just split the range at this key. */
-  async #keyOutsideError(rangeId: RangeId, key: Key): Promise<CordilleraError> {
+  /** An earlier run of the same command may have split the range at this key. */
+  async #planSplitOutside(rangeId: RangeId, key: Key): Promise<RangeTask> {
     const holder = await this.#deps.operations.finder.findHolder(key)
-    if (holder?.start === key)
-      return conflict(`${keyPhrase(key)} is already a boundary: range ${holder.rangeId} begins there`)
+    if (holder?.start === key) return pinOnlyTask(holder)
     const elsewhere = holder === undefined ? '' : `; range ${holder.rangeId} holds it`
-    return new CordilleraError('BAD_REQUEST', { detail: `${keyPhrase(key)} is outside range ${rangeId}${elsewhere}` })
+    throw new CordilleraError('BAD_REQUEST', { detail: `${keyPhrase(key)} is outside range ${rangeId}${elsewhere}` })
   }
 
   /** The rules would undo any move to a node that is draining or leaving. */
@@ -169,6 +186,11 @@ export class OperatorBuilder {
     const remedy = membership === 'draining' ? 'undrain' : 'recommission'
     throw conflict(`node ${nodeId} is ${membership}: ${remedy} it first`)
   }
+}
+
+/** The task occupies the range, so that no merge can remove the boundary meanwhile. */
+function pinOnlyTask({ rangeId, epoch, start }: Descriptor): RangeTask {
+  return { kind: 'split', rangeId, version: epoch.version, key: start, rightId: rangeId }
 }
 
 /** Throws `CONFLICT` if a sibling of the node has a replica other than the one that is replaced. */

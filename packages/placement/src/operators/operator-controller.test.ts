@@ -199,6 +199,13 @@ describe('operators', () => {
     await clock.run(operators.cancel(operatorId))
     expect(await clock.run(operators.await(operatorId, DEADLINE_MS))).toMatchObject({ state: 'cancelled' })
     expect(abandoned).toEqual([merge])
+    expect(await clock.run(operators.cancel(operatorId))).toMatchObject({ state: 'cancelled' })
+  })
+
+  it('cannot be cancelled once they are done', async () => {
+    const { clock, operators } = world()
+    const { operatorId } = await clock.run(start(operators, merge))
+    await clock.run(operators.await(operatorId, DEADLINE_MS))
     await expect(clock.run(operators.cancel(operatorId))).rejects.toMatchObject({ code: 'CONFLICT' })
   })
 

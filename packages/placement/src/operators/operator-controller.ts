@@ -223,6 +223,7 @@ export class OperatorController {
   async cancel(operatorId: number, because?: string): Promise<OperatorRecord> {
     const stored = this.#running.get(operatorId) ?? (await this.#lookUp(operatorId))
     const { state } = stored.record
+    if (state === 'cancelled') return stored.record
     if (state !== 'running') {
       throw new CordilleraError('CONFLICT', { detail: `operator ${operatorId} has already ended: ${state}` })
     }

@@ -67,6 +67,11 @@ export function isNodeTask(task: OperatorTask): task is NodeTask {
   return NODE_TASK_KINDS.some((kind) => kind === task.kind)
 }
 
+/** True for a split at an existing boundary. Both of its ids name the range that begins there. */
+export function isPinOnly(task: OperatorTask): boolean {
+  return task.kind === 'split' && task.rightId === task.rangeId
+}
+
 /** A range or node. At most one operator changes it at a time. */
 export type OperatorSubject = `range ${number}` | `node ${number}`
 

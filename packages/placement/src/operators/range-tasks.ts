@@ -1,10 +1,10 @@
-import { CordilleraError, conflict, hasCode, type NodeId } from '@cordillera/base'
+import { CordilleraError, conflict, hasCode, type NodeId, unavailable } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { areAligned, type Descriptor, describeMergeObstacle } from '@cordillera/ranges'
 import type { MultiRaftHost } from '@cordillera/replicas'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import type { PinnedSplitKeys } from '../tables/pinned-split-keys.js'
-import type { RangeTask } from './operator.js'
+import { isPinOnly, type RangeTask } from './operator.js'
 import { assertMachineIsFree } from './operator-builder.js'
 
 interface RangeTaskDeps {
@@ -29,6 +29,7 @@ export async function performRangeTask(
   try {
     switch (task.kind) {
       case 'split':
+        if (isPinOnly(task)) return await pinBoundary(operations, pins, task)
         await operations.splitter.split(task, timeoutMs)
         if (task.isPinned) await pins.pin(task.key)
         return { left: task.rangeId, right: task.rightId }
@@ -55,6 +56,19 @@ export async function performRangeTask(
 /** Only a merge must be undone. An extra learner or a joint configuration does no harm. */
 export async function abandonRangeTask({ merger }: RangeOperations, task: RangeTask): Promise<void> {
   if (task.kind === 'merge') await merger.abort({ leftId: task.rangeId, ...task }, ABORT_MS)
+}
+
+/** Returns the same result as a split that creates the boundary. */
+async function pinBoundary(
+  { finder }: RangeOperations,
+  pins: PinnedSplitKeys,
+  { key }: Task<'split'>,
+): Promise<object> {
+  const [left, right] = await Promise.all([finder.findEndingAt(key), finder.findHolder(key)])
+  if (right !== undefined && right.start !== key) throw conflict('a merge has just removed the boundary; split again')
+  if (left === undefined || right === undefined) throw unavailable('looking for the ranges beside the boundary')
+  await pins.pin(key)
+  return { left: left.rangeId, right: right.rangeId }
 }
 
 async function changeReplicas(

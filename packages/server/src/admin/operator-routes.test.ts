@@ -358,7 +358,7 @@ describe('operators', () => {
     expect(await waiting).toMatchObject({ status: 200 })
     expect(operatorOf(await waiting).state).toBe('cancelled')
     const again = await served.send({ method: 'DELETE', path: '/v1/admin/operators/1' })
-    expect(again.json()).toMatchObject({ status: 409, code: 'CONFLICT' })
+    expect([again.status, operatorOf(again).state]).toEqual([200, 'cancelled'])
   })
 
   it('return 404 for unknown ids', async () => {

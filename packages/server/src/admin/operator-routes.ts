@@ -98,13 +98,15 @@ const nodeCommands = NODE_COMMANDS.map((kind) => {
   })
 })
 
+const UNDO_NOTE = 'Placement may undo this within seconds, unless rebalancing is paused.'
+
 const rangeCommands = [
   command({
     path: '/v1/admin/ranges/{rangeId}/split',
     operationId: 'splitRange',
     summary: 'Split a range',
     description:
-      '`key` belongs to the keyspace `default`, unless `keyspace` names another. A hash-partitioned keyspace can also be split at the start of a `bucket`. If a range already begins there, the answer is CONFLICT.',
+      '`key` belongs to the keyspace `default`, unless `keyspace` names another. A hash-partitioned keyspace can also be split at the start of a `bucket`. If a range already begins there, the request succeeds too. Either way, automatic merges keep the boundary.',
     query: SplitQuery,
     body: { schema: SplitBody, examples: { 'at a key': { key: 'm' }, 'in the middle': {} } },
     refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
@@ -122,6 +124,7 @@ const rangeCommands = [
     path: '/v1/admin/ranges/{rangeId}/transfer-leader',
     operationId: 'transferLeader',
     summary: 'Make another replica the leader',
+    description: UNDO_NOTE,
     body: { schema: TransferLeaderBody, examples: { 'to node 2': { node: 2 } } },
     start: (node, rangeId, { body }) =>
       node.placement.startOperator({ kind: 'transfer-leader', rangeId, nodeId: body.node }),
@@ -130,6 +133,7 @@ const rangeCommands = [
     path: '/v1/admin/ranges/{rangeId}/replicas',
     operationId: 'changeReplicas',
     summary: 'Add, remove or move a replica',
+    description: UNDO_NOTE,
     body: { schema: ReplicasBody, examples: { 'from node 1 to node 4': { add: 4, remove: 1 } } },
     start: (node, rangeId, { body: change }) => {
       if (change.add === change.remove) throw badRequest('add and remove must be different nodes')

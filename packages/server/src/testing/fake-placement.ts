@@ -103,6 +103,7 @@ export class FakePlacement implements ServedPlacement {
   }
 
   async cancelOperator(operatorId: number): Promise<OperatorInfo> {
+    if (this.find(operatorId).state === 'cancelled') return this.find(operatorId)
     if (this.find(operatorId).state !== 'running') throw new CordilleraError('CONFLICT', { detail: 'it has ended' })
     return this.end(operatorId, { state: 'cancelled' })
   }

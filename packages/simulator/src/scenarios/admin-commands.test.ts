@@ -26,6 +26,11 @@ async function outcomeOf(command: Promise<{ readonly state: string }>): Promise<
   )
 }
 
+async function operate(request: Parameters<ReturnType<typeof placement>['startOperator']>[0]) {
+  const { operatorId } = await settle(placement(3).startOperator(request))
+  return settle(placement().awaitOperator(operatorId, 15_000))
+}
+
 beforeEach(async () => {
   cluster = new SimulatedCluster({ seed: 5, runTurns: eventLoopTurns, nodes: 3, late: 1, ranges: 3 })
   cluster.startAll()
@@ -244,14 +249,44 @@ describe('a draining node', () => {
   })
 })
 
-describe('a repeated split', () => {
-  it('is refused because the boundary exists', async () => {
-    const cut = () => placement(3).startOperator({ kind: 'split', rangeId: 2, key: 'default\x001' })
-    const { operatorId } = await settle(cut())
-    await settle(placement().awaitOperator(operatorId, 15_000))
-    expect(await settle(outcomeOf(cut()))).toMatch(
-      /^CONFLICT: the key in keyspace default is already a boundary: range \d+ begins there$/,
-    )
+describe('a repeated change of replicas', () => {
+  it('succeeds only if all that it asks for holds', async () => {
+    await settle(placement().setSettings({ rebalancePausedUntilMs: 9e15 }))
+    const holders = async () => {
+      const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
+      return ranges.find(({ rangeId }) => rangeId === 2)!.replicas.map(({ nodeId }) => nodeId)
+    }
+    const before = await holders()
+    const add = cluster.nodes().find(({ identity }) => !before.includes(identity.nodeId))!.identity.nodeId
+    const remove = before[0]!
+    const change = (nodes: object) => outcomeOf(operate({ kind: 'change-replicas', rangeId: 2, ...nodes }))
+    for (const nodes of [{ add, remove }, { add, remove }, { add }, { remove }])
+      expect(await change(nodes)).toBe('done')
+    expect(await change({ add, remove: before[1] })).toMatch(/^CONFLICT/)
+    expect(await change({ add, remove: 99 })).toMatch(/^NOT_FOUND/)
+    await cluster.clock.run(3_000)
+    expect(new Set(await holders())).toEqual(new Set([...before.slice(1), add]))
+    expect(cluster.failures).toEqual([])
+  })
+})
+
+describe('a split at an existing boundary', () => {
+  it('pins the boundary of a scatter', async () => {
+    const key = 'default\x001'
+    await settle(cluster.machines[0]!.node!.presplitter.scatter({ keys: [key] }))
+    const codes = async () => (await settle(placement().explain(2))).decisions.map(({ code }) => code)
+    const { rangeId, goal } = await operate({ kind: 'split', rangeId: 2, key })
+    expect(goal?.right, 'no new range').toBe(rangeId)
+    await settle(placement().setSettings({ rangeMergeCooldownMs: 10_000 }))
+    await cluster.clock.run(20_000)
+    expect(await codes()).toContain('PINNED_BOUNDARY')
+  })
+
+  it('has the result of the first split, from either side', async () => {
+    const cut = (rangeId: number) => operate({ kind: 'split', rangeId, key: 'default\x001' })
+    const result = (await cut(2)).result as { left: number; right: number }
+    for (const rangeId of [result.left, result.right])
+      expect(await cut(rangeId)).toMatchObject({ state: 'done', result })
     const outside = placement().startOperator({ kind: 'split', rangeId: 2, key: 'default\x002' })
     expect(await settle(outcomeOf(outside))).toMatch(
       /^BAD_REQUEST: the key in keyspace default is outside range 2; range \d+ holds it$/,
