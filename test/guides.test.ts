@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import type { RangesPage } from '@cordillera/api'
+import type { RangeInfo, RangesPage } from '@cordillera/api'
 import { expect, test } from 'vitest'
 import { bin, freePorts } from '../tools/local-cluster.mjs'
 import { demoFlags, startDemo } from './support/demo.js'
@@ -262,6 +262,40 @@ test("the README's example runs, and its commands work beside the demo", async (
   }
   expect(JSON.parse((await shell('npx cordillera kv scan --limit 1000 -o json')).stdout).entries).toHaveLength(641)
   expect(printed()).toContain(/npx cordillera range scatter( \w)+/.exec(readme)![0])
+})
+
+test('the requests of "Use the admin API" succeed', async () => {
+  const flags = await demoFlags(4)
+  await startDemo([...flags, '--nodes', '4'])
+  const page = readFileSync(join(repository, 'packages/cordillera/docs/admin-api.md'), 'utf8')
+  const env = { ...process.env }
+  let printed = ''
+  const answer = () => JSON.parse(printed)
+  const holders = () => (answer().ranges[0] as RangeInfo).replicas.map(({ nodeId }) => nodeId)
+  // The reader copies the ids from the last answer.
+  const variables: Record<string, (shown: string) => unknown> = {
+    ADMIN: (shown) => shown.replace('7070', flags[flags.indexOf('--http-port') + 1]!),
+    RANGE: () => answer().ranges[0].rangeId,
+    LEFT: () => answer().operator.result.left,
+    RIGHT: () => answer().operator.result.right,
+    FROM: () => holders()[0],
+    TO: () => [1, 2, 3, 4].find((nodeId) => !holders().includes(nodeId)),
+    OPERATOR: () => answer().operator.operatorId,
+    VERSION: () => answer().ranges[0].epoch.version,
+  }
+  for (const [line, name, shown] of page.matchAll(/^curl .*|^([A-Z]+)=(\S+)/gm)) {
+    if (name !== undefined) {
+      env[name] = String(variables[name]!(shown!))
+      continue
+    }
+    const request = () => run('sh', ['-c', `${line} --fail`], { env })
+    printed = (await request()).stdout
+    if (!line.includes('wait=true')) continue
+    expect(answer().operator.state, line).toBe('done')
+    if (line.includes('/merge')) await expect(request()).rejects.toThrow('409')
+    else expect(JSON.parse((await request()).stdout).operator.state, line).toBe('done')
+  }
+  expect(Object.keys(env)).toEqual(expect.arrayContaining(Object.keys(variables)))
 })
 
 /** The ranges that hold keys of the README's load test. */

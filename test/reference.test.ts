@@ -170,6 +170,97 @@ test(`the reference has every metric (${RECORD})`, async ({ skip }) => {
   )
 })
 
+interface Schema {
+  readonly type?: string
+  readonly description?: string
+  readonly const?: unknown
+  readonly enum?: readonly unknown[]
+  readonly anyOf?: readonly Schema[]
+  readonly items?: Schema
+  readonly properties?: Record<string, Schema>
+  readonly required?: readonly string[]
+}
+
+interface Operation {
+  readonly summary: string
+  readonly description?: string
+  readonly parameters?: readonly {
+    name: string
+    in: string
+    required?: boolean
+    description?: string
+    schema: Schema
+  }[]
+  readonly requestBody?: {
+    description?: string
+    content: Record<string, { schema?: Schema; examples?: Record<string, { value: unknown }> }>
+  }
+}
+
+function typeOf(schema: Schema): string {
+  if (schema.const !== undefined) return code(schema.const)
+  if (schema.items !== undefined) return `array of ${typeOf(schema.items)}`
+  return schema.enum?.map(code).join(', ') ?? schema.anyOf?.map(typeOf).join(' or ') ?? schema.type ?? 'any'
+}
+
+function fieldRow(name: string, place: string, schema: Schema, isRequired = false, meaning = schema.description) {
+  return [code(name), place, typeOf(schema) + (isRequired ? ' (required)' : ''), meaning ?? '']
+}
+
+function bodyRows({ properties = {}, required }: Schema = {}, prefix = ''): string[][] {
+  return Object.entries(properties).flatMap(([name, field]) => [
+    fieldRow(prefix + name, 'body', field, required?.includes(name)),
+    ...bodyRows(field.items, `${prefix}${name}[].`),
+  ])
+}
+
+function routeSection(route: string, { summary, description = '', parameters = [], requestBody }: Operation): string {
+  const wrap = (text: string) => text.replace(/(.{1,100})(?: |$)/g, '$1\n').trim()
+  const json = requestBody?.content['application/json']
+  const rows = parameters
+    .filter((one) => one.in !== 'path')
+    .map((one) => fieldRow(one.name, one.in, one.schema, one.required, one.description))
+  const examples = Object.entries(json?.examples ?? {}).map(([name, { value }]) => [
+    name.replaceAll('-', ' '),
+    code(JSON.stringify(value)),
+  ])
+  const body = requestBody?.description ?? json?.schema?.description
+  return paragraphs(
+    `## ${route}`,
+    wrap(`${summary}. ${description}`),
+    body === undefined ? '' : wrap(`Body: ${body}`),
+    table(['name', 'in', 'type', 'meaning'], [...rows, ...bodyRows(json?.schema)]),
+    table(['example', 'body'], examples),
+  )
+}
+
+test(`the reference has every route (${RECORD})`, async () => {
+  const node = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes[0]!
+  const paths: Record<string, Pick<Operation, 'parameters'>> = (await node.json('/v1/openapi.json')).paths
+  const routes = Object.entries(paths).flatMap(([path, { parameters: shared = [], ...methods }]) =>
+    Object.entries(methods as Record<string, Operation>).map(([method, operation]) => {
+      const parameters = [...shared, ...(operation.parameters ?? [])]
+      return [`${method.toUpperCase()} ${path}`, { ...operation, parameters }] as const
+    }),
+  )
+  const anchorOf = (route: string) =>
+    route
+      .toLowerCase()
+      .replace(' ', '-')
+      .replace(/[^\w-]/g, '')
+  await expectPage(
+    'routes',
+    'HTTP routes',
+    `[HTTP API](../http.md) and [Use the admin API](../admin-api.md) show these routes at work. Every node
+also serves them at \`GET /v1/openapi.json\`, together with the schemas of their answers.`,
+    table(
+      ['route', 'purpose'],
+      routes.map(([route, { summary }]) => [`[${route}](#${anchorOf(route)})`, summary]),
+    ),
+    ...routes.map(([route, operation]) => routeSection(route, operation)),
+  )
+})
+
 test(`the reference has every error code (${RECORD})`, async () => {
   const rows = Object.entries(errorKinds).map(([name, kind]) => [code(name), kind.status, kind.retry, kind.title])
   await expectPage(

@@ -171,7 +171,8 @@ describe('a command', () => {
     ['range move 2 --from 1 --to 4', '/ranges/2/replicas', { add: 4, remove: 1 }],
   ])('%s', async (line, target, body) => {
     node.answer = json({ operator: done }, 202)
-    expect(await node.run(line.split(' '))).toMatchObject({ status: 0, err: '' })
+    const err = /^range (move|transfer)/.test(line) ? expect.stringMatching(/may undo.*rebalance pause/s) : ''
+    expect(await node.run(line.split(' '))).toMatchObject({ status: 0, err })
     expect(requests()).toEqual([`POST /v1/admin${target} ${JSON.stringify(body)}`])
     expect(node.receivedHeaders[0]!['content-type']).toBe('application/json')
   })

@@ -25,6 +25,7 @@ import {
   rangeShow,
   rangeSplit,
   rangeTransferLeader,
+  UNDO_NOTE,
 } from './placement/range-commands.js'
 import { addRebalanceCommands } from './placement/rebalance-commands.js'
 import { addWaitCommand } from './placement/wait-command.js'
@@ -116,6 +117,7 @@ function addRanges(add: AddCommand): void {
   const move = add('move <RANGE>', 'move a replica from one node to another', rangeMove)
     .requiredOption('--from <NODE>', 'node that has the replica')
     .requiredOption('--to <NODE>', 'node that receives it')
+  for (const command of [transfer, move]) command.addHelpText('after', `\n${UNDO_NOTE}`)
   const recover = add('recover [RANGE]', 'recover ranges that lost most of their replicas', rangeRecover)
     .option('--all', 'list all such ranges; with --unsafe, recover them')
     .option('--unsafe', 'accept that writes may be lost; asks first')

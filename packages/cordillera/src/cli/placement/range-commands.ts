@@ -143,15 +143,20 @@ function expectedVersion({ flags }: CommandContext): number | undefined {
   return flags.atVersion === undefined ? undefined : parseId('--at-version', flags.atVersion)
 }
 
-export function rangeTransferLeader(context: CommandContext): Promise<void> {
+export const UNDO_NOTE = `Placement may undo a move or a transfer within seconds, unless rebalancing is paused.
+To make your choice last, run "cordillera rebalance pause" first.`
+
+export async function rangeTransferLeader(context: CommandContext): Promise<void> {
   const target = `${rangePath(context)}/transfer-leader`
-  return runOperator(context, { target, body: { node: parseId('--to', context.flags.to) } })
+  await runOperator(context, { target, body: { node: parseId('--to', context.flags.to) } })
+  if (!context.isJson) context.io.err(`${UNDO_NOTE}\n`)
 }
 
-export function rangeMove(context: CommandContext): Promise<void> {
+export async function rangeMove(context: CommandContext): Promise<void> {
   const { from, to } = context.flags
   const target = `${rangePath(context)}/replicas`
-  return runOperator(context, { target, body: { add: parseId('--to', to), remove: parseId('--from', from) } })
+  await runOperator(context, { target, body: { add: parseId('--to', to), remove: parseId('--from', from) } })
+  if (!context.isJson) context.io.err(`${UNDO_NOTE}\n`)
 }
 
 const rangePath = ({ args }: CommandContext): string => `/v1/admin/ranges/${parseId('RANGE', args[0])}`
