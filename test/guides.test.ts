@@ -152,9 +152,19 @@ async function extendRecipe(marker: string, checks: string): Promise<void> {
 
 test('"Model your data" prints what its comments say', async () => {
   const said = recipes.map((code) => code.match(/(?<=^\/\/ ).*\n/gm)!.join(''))
-  expect(said).toHaveLength(6)
+  expect(said).toHaveLength(7)
   expect(await follow('modelling.md')).toEqual(said)
 })
+
+test('the buckets of "Model your data" share ascending keys evenly, and are read back in order', () =>
+  extendRecipe(
+    'const BUCKETS',
+    `const ids = Array.from({ length: 1600 }, (_, i) => 16_000 * (i + 1))
+    await events.batch(ids.map((id) => ({ type: 'put', key: keyOf(id), value: String(id) })))
+    for (let bucket = 0; bucket < BUCKETS; bucket++)
+      assert.ok((await events.keys({ prefix: [bucket] }).all()).length > 50)
+    assert.deepEqual(await readFrom(ids[100], 300), ids.slice(100, 400).map(String))`,
+  ))
 
 test('the compound keys of "Model your data" sort by their parts, and a prefix matches whole parts', () =>
   extendRecipe(

@@ -1,6 +1,8 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
+import { connect } from 'cordillera'
+import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { bin } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
@@ -28,6 +30,37 @@ const parsed = (lines: string) =>
     .split('\n')
     .slice(0, -1)
     .map((line) => JSON.parse(line))
+
+const anyBytes = fc.oneof(
+  fc.uint8Array().map((bytes) => Buffer.from(bytes)),
+  fc.string({ unit: 'binary' }).map((string) => Buffer.from(string)),
+  fc.constantFrom(0, 0x22, 0xff).map((byte) => Buffer.alloc(4_096, byte)),
+)
+const anyPut = (key: fc.Arbitrary<Buffer>) =>
+  fc.record(
+    { key, value: anyBytes, expiresAt: fc.integer({ min: 4e12, max: Math.floor(Number.MAX_SAFE_INTEGER / 1_000) }) },
+    { requiredKeys: ['key', 'value'] },
+  )
+
+/** Each run starts three commands, so there are few runs with many entries. */
+async function expectAnyEntryToRoundTrip({ url, peerAddress }: { url: string; peerAddress: string }): Promise<void> {
+  const options = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
+  const source = connect<Buffer, Buffer>(peerAddress, { keyspace: 'source', ...options })
+  const target = connect<Buffer, Buffer>(peerAddress, { keyspace: 'target', ...options })
+  const puts = fc.array(anyPut(anyBytes), { minLength: 200 })
+  const property = fc.asyncProperty(anyPut(fc.constant(Buffer.alloc(0))), puts, async (ofEmptyKey, others) => {
+    await Promise.all([source.clear(), target.clear()])
+    await source.batch([ofEmptyKey, ...others].map((put) => ({ type: 'put' as const, ...put })))
+    const exported = await kv(url, ['export', '--keyspace', 'source'])
+    await kv(url, ['import', '--keyspace', 'target'], exported)
+    const asHex = { keyEncoding: 'hex', valueEncoding: 'hex' }
+    expect(await target.iterator(asHex).all()).toEqual(await source.iterator(asHex).all())
+    expect(await kv(url, ['export', '--keyspace', 'target'])).toBe(exported)
+  })
+  await fc
+    .assert(property, { numRuns: 2, endOnFailure: true })
+    .finally(() => Promise.all([source.close(), target.close()]))
+}
 
 test('an export and an import keep all bytes and expiries', async () => {
   const node = (await startCluster({ nodes: 1 })).nodes[0]!
@@ -60,6 +93,8 @@ test('an export and an import keep all bytes and expiries', async () => {
   const unread = startKv(node.url, 'export')
   unread.stdout.destroy()
   expect(await unread.ended).toEqual({ code: 0, err: '' })
+
+  await expectAnyEntryToRoundTrip(node)
 })
 
 test('an import and an export outlive their endpoint, and the export stays one snapshot', async () => {

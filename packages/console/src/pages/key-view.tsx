@@ -49,7 +49,7 @@ export function KeyView({ keyspace, entryKey }: KeyProps) {
     gcTime: 0,
   })
   const entry = query.data
-  // Changing a lock by hand would let two holders work at once. HTTP cannot write the empty key.
+  // Changing a lock by hand would let two holders work at once. The empty key has no HTTP path.
   const isEditable = mayWrite(useMe(), keyspace.name, entryKey) && keyspace.name !== LOCKS_KEYSPACE && entryKey !== ''
   const lock =
     keyspace.name === LOCKS_KEYSPACE && entry?.value ? tryReadLock(entryKey, entry.value, entry.version) : undefined

@@ -5,6 +5,7 @@ import type { AddCommand, ClusterAction } from './command-context.js'
 import { runDoctor, showStatus } from './doctor/health-commands.js'
 import { addJsonLinesCommands } from './json-lines/commands.js'
 import { kvAdd, kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './keys/kv-commands.js'
+import { withNamesakeWarning } from './keys/namesake-warning.js'
 import { kvWatch } from './keys/watch-command.js'
 import { withWholeParts } from './keys/whole-parts.js'
 import { addLockCommands } from './locks/lock-commands.js'
@@ -33,8 +34,9 @@ import { addWaitCommand } from './placement/wait-command.js'
 const EXIT_HELP = '\nExit status: 0 nothing serious, 2 warnings, 3 critical, 1 the command failed.'
 
 export function addClusterCommands(program: Command, addTo: (parent: Command) => AddCommand): void {
-  const add = addTo(program)
-  const group = (name: string, description: string) => addTo(program.command(name).description(description))
+  const add = withNamesakeWarning(addTo(program))
+  const group = (name: string, description: string) =>
+    withNamesakeWarning(addTo(program.command(name).description(description)))
   add('status', 'show health, and count nodes and ranges', showStatus).addHelpText('after', EXIT_HELP)
   add('doctor', 'say what is wrong and what to do next', runDoctor)
     .option('--data <DIR>', 'examine the directory of a node that is not running')

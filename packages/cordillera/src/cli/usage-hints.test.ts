@@ -41,6 +41,7 @@ it.each([
   ['rebalance --endpoint a:1', 'Usage: cordillera rebalance'],
   ['--endpoint a:1 status', 'after the command'],
   ['kv import --key id', '--key-field'],
+  ['kv export --data dir', 'cordillera start --data'],
   ['kv export out.jsonl', '> FILE'],
 ])('"%s" fails with a hint', async (line, hint) => {
   expect(await node.run(line.split(' '))).toMatchObject({ status: 1, err: expect.stringContaining(hint) })

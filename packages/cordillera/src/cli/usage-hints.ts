@@ -63,6 +63,7 @@ export function usageError({ code, message }: CommanderError, args: readonly str
   if (isUnknown('--spread')) return withHint('Did you mean --hashed?')
   if (first === '--endpoint') return withHint('Put it after the command.')
   if (first === 'kv' && second === 'import' && isUnknown('--key')) return withHint('Did you mean --key-field?')
+  if (first === 'kv' && isUnknown('--data')) return withHint('It needs a running node: cordillera start --data DIR')
   if (second === 'export' && code === 'commander.excessArguments') return withHint('To write a file, add: > FILE')
   return invalidConfig(problem)
 }

@@ -21,7 +21,7 @@ export interface RunResult {
 }
 
 export interface RunOptions {
-  readonly stdin?: string
+  readonly stdin?: string | AsyncIterable<Uint8Array>
   readonly isTerminal?: boolean
   readonly isOutTerminal?: boolean
   readonly environment?: object
@@ -33,12 +33,15 @@ export type Answer = (res: ServerResponse, req: IncomingMessage) => void
 /** An HTTP server that records requests and sends canned responses. */
 export class FakeNode {
   answer: Answer = (res) => res.end()
+  /** Many commands ask for this list first, so that request is answered without being recorded. */
+  keyspaces: readonly { name: string; hashed: boolean }[] = []
   readonly received: Received[] = []
   readonly receivedHeaders: IncomingHttpHeaders[] = []
   readonly #server: Server
 
   constructor() {
     this.#server = createServer((req, res) => {
+      if (req.url === '/v1/keyspaces') return json({ keyspaces: this.keyspaces })(res, req)
       const chunks: Buffer[] = []
       req.on('data', (chunk) => chunks.push(chunk))
       req.on('end', () => {
@@ -74,7 +77,8 @@ export class FakeNode {
     const status = await runProgram(args, {
       environment: { CORDILLERA_ENDPOINT: this.endpoint, ...options.environment },
       stdin: (async function* () {
-        if (options.stdin !== undefined) yield Buffer.from(options.stdin, 'latin1')
+        if (typeof options.stdin === 'string') yield Buffer.from(options.stdin, 'latin1')
+        else yield* options.stdin ?? []
       })(),
       isTerminal: options.isTerminal ?? false,
       isOutTerminal: options.isOutTerminal ?? false,

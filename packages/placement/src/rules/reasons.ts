@@ -42,7 +42,7 @@ export const REASONS = {
   'one-hot-key':
     'most requests go to one key, so a split would not help; divide that key into several, or cache it if it is mostly read',
   'moving-keys':
-    'the busy keys keep moving, as with sequential inserts, so a split would not help; use a hashed keyspace',
+    'the busy keys keep moving, as with sequential inserts, so a split would not help; begin each key with a bucket, or use a hashed keyspace (HTTP and commands only)',
   'one-machine':
     'all nodes share one machine, so a split for load would not help; add a machine, or set --locality host=NAME if they do not share one',
   'no-room': 'no other node could take that work; add a machine',

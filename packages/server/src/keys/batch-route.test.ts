@@ -31,6 +31,13 @@ describe('a batch', () => {
     expect((await served.get('/v1/kv/a')).headers.etag).toBe(`"${version}"`)
   })
 
+  it('writes and deletes the empty key', async () => {
+    await send({ ops: [put('', '1')] })
+    expect(held()).toEqual({ 'default\0': '1' })
+    await send({ ops: [{ op: 'del', key: '' }] })
+    expect(held()).toEqual({})
+  })
+
   it('honours the keyspace and encoding parameters', async () => {
     const key = Buffer.from([0xff, 0]).toString('base64url')
     await send({ ops: [put(key, Buffer.from([1]).toString('base64url'))] }, '?keyspace=orders&encoding=base64url')
@@ -69,7 +76,6 @@ describe('a batch', () => {
     ['a put without a value', { ops: [{ op: 'put', key: 'a' }] }, 400, 'BAD_REQUEST', 'ops[0] is not'],
     ['an unknown member', { ops: [put('a', '1', { ttl: 5 })] }, 400, 'BAD_REQUEST', 'ops[0] is not'],
     ['a negative version', { ops: [put('a', '1', { ifVersion: -1 })] }, 400, 'BAD_REQUEST', 'ops[0] is not'],
-    ['an empty key', { ops: [put('', '1')] }, 400, 'KEY_EMPTY', ''],
     ['a lone surrogate', '{"ops":[{"op":"put","key":"\\ud800","value":""}]}', 400, 'BAD_ENCODING', 'surrogate'],
     [
       'a lone surrogate as a value',

@@ -19,6 +19,7 @@ it.each(['?', '?keyspace=k', '?keyspace=k&hashed=true'])('answers each key in or
   expect((await getMany(['62'], `${query}&encoding=hex`)).json()).toMatchObject({
     entries: [{ key: '62', value: 'ff' }],
   })
+  expect((await getMany([''], query)).json()).toMatchObject({ entries: [null] })
   expect((await getMany([], query)).json()).toMatchObject({ entries: [] })
 })
 
@@ -27,7 +28,6 @@ it('refuses bad input with a code', async () => {
   for (const [keys, code] of [
     [undefined, 'BAD_REQUEST'],
     [[1], 'BAD_REQUEST'],
-    [[''], 'KEY_EMPTY'],
     [['\ud800'], 'BAD_ENCODING'],
     [['k'.repeat(5_000)], 'KEY_TOO_LARGE'],
     [Array(1_001).fill('a'), 'BATCH_TOO_LARGE'],

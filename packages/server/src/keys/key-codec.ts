@@ -15,9 +15,9 @@ export function decodeKeyPath(raw: string, encoding: Encoding): Key {
   return nonEmpty(decodeKey(decodePercent(raw), encoding))
 }
 
-/** Like {@link decodeKeyPath}, for a string in a JSON body. */
+/** Like {@link decodeKeyPath}, for a string in a JSON body. Unlike a path, it may be empty. */
 export function decodeJsonKey(text: string, encoding: Encoding): Key {
-  return nonEmpty(decodeKey(encoding === 'text' ? utf8Of(text).toString('latin1') : text, encoding))
+  return decodeKey(encoding === 'text' ? utf8Of(text).toString('latin1') : text, encoding)
 }
 
 export function nonEmpty(key: Key): Key {

@@ -12,7 +12,7 @@ import type { ErrorCode } from '@cordillera/base'
 /** Describes `/v1/kv/{key}` by hand, because `KvHandler` is not in the route table. */
 export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object): object {
   const refusals = (...codes: readonly ErrorCode[]): object =>
-    refusalsOf([...LOGIN_ERRORS, ...KEY_ERRORS, 'STATE_DAMAGED', 'LOCK_LOST', ...codes])
+    refusalsOf([...LOGIN_ERRORS, ...KEY_ERRORS, 'KEY_EMPTY', 'STATE_DAMAGED', 'LOCK_LOST', ...codes])
   return {
     parameters: [
       {
@@ -43,7 +43,7 @@ export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object):
 }
 
 export const LOGIN_ERRORS = ['UNAUTHENTICATED', 'PERMISSION_DENIED'] as const
-export const KEY_ERRORS = ['BAD_ENCODING', 'KEY_EMPTY', 'KEY_TOO_LARGE'] as const
+export const KEY_ERRORS = ['BAD_ENCODING', 'KEY_TOO_LARGE'] as const
 export const WRITE_ERRORS = ['VERSION_MISMATCH', 'IDEMPOTENCY_KEY_REUSED', 'OUTCOME_UNKNOWN'] as const
 
 const STRING = { type: 'string' }

@@ -32,8 +32,8 @@ export class RetryingClient {
     await this.#failover.learn()
   }
 
-  /** The request must only read, or have an idempotency key. */
-  async json<T>(target: string, request: ApiRequest = {}): Promise<T> {
+  /** The request must only read, or have an idempotency key. `onError` sees each failed attempt. */
+  async json<T>(target: string, request: ApiRequest = {}, onError?: (error: unknown) => void): Promise<T> {
     const deadlineMs = performance.now() + RETRY_MS_MAX
     for (;;) {
       await this.#moving
@@ -41,6 +41,7 @@ export class RetryingClient {
       try {
         return await client.json<T>(target, { silenceMs: SILENCE_MS, ...request })
       } catch (error) {
+        onError?.(error)
         if (!isTemporary(error) || performance.now() >= deadlineMs) throw error
         this.#note(`Retrying for up to ${RETRY_MS_MAX / 60_000} minutes after ${error.code}`)
         await delay(PAUSE_MS)

@@ -1,8 +1,10 @@
+import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { type Answer, FakeNode, json, problem } from '../../testing/fake-node.js'
 import { ImportBatchQueue } from './import-batch-queue.js'
 import { splitLines } from './parse-line.js'
+import { RepeatCounter } from './repeat-counter.js'
 
 vi.mock('@cordillera/runtime', async (original) => ({ ...(await original<object>()), delay: async () => {} }))
 
@@ -28,7 +30,7 @@ it('stores documents as they are written, without a byte order mark or line endi
   answerWith(json({}))
   const values = ['{"a":"\\"1\\\\", "id":12345678901234567891}', '{"id":7,"n":1.10}', '{"id":"x"}']
   const stdin = `\xef\xbb\xbf${values.join('\r\n\r\n')}`
-  expect((await node.run(['kv', 'import', '--key-field', 'id'], { stdin })).out).toBe('Imported 3 entries.\n')
+  expect((await node.run(['kv', 'import', '--key-field', 'id'], { stdin })).out).toBe('Imported 3 lines.\n')
   expect(sentOps()).toEqual(['12345678901234567891', '7', 'x'].map((key, i) => ({ op: 'put', key, value: values[i] })))
 })
 
@@ -42,7 +44,6 @@ it.each([
   ['BAD_ENCODING', 'base64url', '{"key":"a!","value":"","encoding":"base64url"}'],
   ['BAD_ENCODING', 'not UTF-8', lineOf('\xff')],
   ['BAD_ENCODING', 'surrogate', lineOf('\\ud800')],
-  ['KEY_EMPTY', 'empty', lineOf('')],
   ['KEY_TOO_LARGE', '4097', lineOf('k'.repeat(4_097))],
 ])('writes exactly the lines before a bad one: %s, %s', async (code, word, bad) => {
   answerWith(json({}))
@@ -76,7 +77,7 @@ it('names the first line that the grants do not cover', async () => {
     (requests().at(-1)!.body.includes('secret') ? problem(403, 'PERMISSION_DENIED') : json({}))(res, req),
   )
   const { err } = await node.run(['kv', 'import'], { stdin: ['a', 'b', 'c', 'secret', 'secret2'].map(lineOf).join('') })
-  expect(err).toMatch(/PERMISSION_DENIED: line 4: .*all lines before line 4 are written/)
+  expect(err).toMatch(/PERMISSION_DENIED: line 4: .*exactly the lines before line 4 are written/)
 })
 
 it('holds a batch back only while an earlier one with the same key is in flight', async () => {
@@ -126,3 +127,81 @@ it('points from each import command to the other', async () => {
     expect((await node.run(['import', ...rest])).err).toContain(`cordillera kv import ${rest[0]}`)
   expect((await node.run(['kv', 'import', '.'])).err).toContain('cordillera import .')
 })
+
+it("keeps MongoDB's ids and 64-bit ids with the command of the guide", async () => {
+  answerWith(json({}))
+  const guide = readFileSync(new URL('../../../docs/bulk-load.md', import.meta.url), 'utf8')
+  const args = /^npx cordillera (.*) < documents.jsonl$/m.exec(guide)![1]!.split(' ')
+  const ids = ['{"$oid":"5f1a"}', '9007199254740993', '{"$numberLong":"9007199254740995"}', '{"$numberInt":"7"}']
+  const values = ids.map((id) => `{"_id":${id}}`)
+  await node.run(args, { stdin: values.join('\n') })
+  const keys = ['5f1a', '9007199254740993', '9007199254740995', '7']
+  expect(sentOps()).toEqual(keys.map((key, i) => ({ op: 'put', key, value: values[i] })))
+  expect((await node.run(args, { stdin: '{"_id":{"$oid":"a","b":1}}' })).err).toContain('for other keys')
+  expect((await node.run(args, { stdin: '{"_id":""}' })).err).toContain('KEY_EMPTY')
+})
+
+const manyLines = (count: number) => Array.from({ length: count }, (_, i) => lineOf(`k${i}`)).join('')
+
+it('warns of repeated keys, also in different batches', async () => {
+  answerWith(json({}))
+  const stdin = manyLines(1_500) + manyLines(2)
+  expect((await node.run(['kv', 'import'], { stdin })).err).toMatch(/^At least 2 lines .* line 1501/)
+  expect((await node.run(['kv', 'import', '-o', 'json'], { stdin })).out).toBe('{"entries":1502,"repeats":2}\n')
+})
+
+it('remembers only recent keys to count repeats', () => {
+  const repeats = new RepeatCounter()
+  for (const n of [...Array(5_000).keys(), 0, 3_000]) repeats.add(`${n}`.padEnd(4_096), n)
+  expect(repeats).toMatchObject({ count: 1, firstLine: 3_000 })
+})
+
+it('sends the lines of a pipe that pauses, and reports a refusal without more input', async () => {
+  let resume = () => {}
+  const accept: Answer = (res, req) => {
+    json({})(res, req)
+    resume()
+  }
+  answerWith(accept, problem(507, 'DISK_FULL'))
+  async function* pausing() {
+    for (const key of ['a', 'b']) {
+      yield Buffer.from(lineOf(key))
+      await new Promise<void>((resolve) => {
+        resume = resolve
+      })
+    }
+  }
+  expect((await node.run(['kv', 'import'], { stdin: pausing() })).err).toContain('exactly the lines before line 2')
+})
+
+it.each<[string, string, Answer[]]>([
+  ['no login', 'nothing is written', [problem(401, 'UNAUTHENTICATED')]],
+  ['two refusals', 'nothing is written', [problem(503, 'UNAVAILABLE'), problem(507, 'DISK_FULL')]],
+  ['an internal error', 'may be written', [problem(500, 'INTERNAL')]],
+  ['a lost answer and a refusal', 'may be written', [(res) => res.destroy(), problem(507, 'DISK_FULL')]],
+])('after %s, an import says "%s"', async (_, words, answers) => {
+  answerWith(...answers)
+  expect((await node.run(['kv', 'import'], { stdin: lineOf('a') })).err).toContain(words)
+})
+
+it('admits that a batch after the refused one may be written', async () => {
+  answerWith((res, req) => (requests().at(-1)!.body.includes('"k0"') ? problem(507, 'DISK_FULL') : json({}))(res, req))
+  expect((await node.run(['kv', 'import'], { stdin: manyLines(1_001) })).err).toContain('line 1001 may be written')
+})
+
+it('ends a complete export with its count', async () => {
+  answerWith(page('a', 'one'), page('b'))
+  expect((await node.run(['kv', 'export'])).err).toBe('Exported 2 entries.\n')
+})
+
+it.each(['kv import', 'kv export', 'kv scan', 'kv get a', 'kv put a v', 'kv clear --all', 'range ls'])(
+  '"%s" warns if the other keyspace of its name has entries',
+  async (line) => {
+    const errOf = async (flags: string) => (await node.run(`${line} --keyspace ${flags}`.split(' '))).err
+    node.answer = json({ entries: [], ranges: [] })
+    node.keyspaces = ['h', 'p'].map((name) => ({ name, hashed: name === 'h' }))
+    expect(await errOf('h')).toContain('give --keyspace h --hashed')
+    expect(await errOf('p --hashed')).toContain('leave out --hashed')
+    expect((await errOf('p')) + (await errOf('h --hashed'))).not.toContain('hashed')
+  },
+)

@@ -13,7 +13,8 @@ Each line is one entry, whose key and value are strings:
 const IMPORT_HELP = `${FORMAT_HELP}
 
 With --key-field, each line is any JSON object, and is stored as it is written.
-The named top-level field, a string or a number, becomes its key.
+The named top-level field, a string or a number, becomes its key. 64-bit ids keep
+all their digits, and the {"$oid":"…"} of mongoexport counts as its string.
 
 Existing keys are overwritten, and the last line of a key wins. The import stops
 at a bad line, and says which lines it has written. It is safe to run it again.
@@ -21,6 +22,9 @@ at a bad line, and says which lines it has written. It is safe to run it again.
 Examples:
   cordillera kv import exported.jsonl
   cordillera kv import users.jsonl --key-field id --keyspace users
+  cordillera kv import mongoexport.json --key-field _id
+
+Convert an array only with jq 1.7 or later, because 1.6 rounds 64-bit numbers:
   jq -c '.[]' array.json | cordillera kv import --key-field name`
 
 const EXPORT_HELP = `${FORMAT_HELP}

@@ -1,4 +1,5 @@
 import { isUtf8 } from 'node:buffer'
+import { setImmediate } from 'node:timers/promises'
 import type { ScanAnswer } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import type { CommandContext } from '../command-context.js'
@@ -8,6 +9,7 @@ import { keysForApi } from '../keys/key-arguments.js'
 import { wholePartsOf } from '../keys/whole-parts.js'
 import { progressBar } from '../output/progress-lines.js'
 import { entriesText } from '../output/table.js'
+import { endsWithin } from './ends-within.js'
 import type { Entry } from './parse-line.js'
 import { terminalProgress } from './progress.js'
 
@@ -54,7 +56,12 @@ export async function kvExport(context: CommandContext): Promise<void> {
   } finally {
     bar.clear()
   }
-  if (entries === 0) bar.note('No entries found. To list the keyspaces, run: cordillera kv keyspaces')
+  await io.drained()
+  // If the last write has failed, its error ends the process before the next turn.
+  await setImmediate()
+  if (context.isJson) io.err(`${JSON.stringify({ entries })}\n`)
+  else if (entries > 0) bar.note(`Exported ${entriesText(entries)}.`)
+  else bar.note('No entries found. To list the keyspaces, run: cordillera kv keyspaces')
 }
 
 /** Leaves out the version, and uses text where it can, so that equal data gives equal lines. */
@@ -65,11 +72,4 @@ function entryOf(entry: ScanAnswer['entries'][number], pageEncoding: string | un
   const valueBytes = Buffer.from(value, 'base64url')
   if (!isUtf8(keyBytes) || !isUtf8(valueBytes)) return { key, value, expiresAt, encoding: 'base64url' }
   return { key: keyBytes.toString(), value: valueBytes.toString(), expiresAt }
-}
-
-function endsWithin(work: Promise<void>, ms: number): Promise<boolean> {
-  return new Promise((resolve, reject) => {
-    const timer = setTimeout(resolve, ms, false)
-    void work.finally(() => clearTimeout(timer)).then(() => resolve(true), reject)
-  })
 }

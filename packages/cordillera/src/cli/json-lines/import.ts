@@ -1,16 +1,21 @@
 import { randomUUID } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import { CordilleraError } from '@cordillera/base'
+import type { Readable } from 'node:stream'
+import { CordilleraError, errorKinds } from '@cordillera/base'
 import { invalidConfig, messageOf } from '@cordillera/runtime'
 import type { CommandContext, CommandIo } from '../command-context.js'
 import { queryOf } from '../http/api-client.js'
 import { ATTEMPT_MS, RetryingClient } from '../http/retrying-client.js'
 import { progressBar } from '../output/progress-lines.js'
-import { entriesText } from '../output/table.js'
+import { endsWithin } from './ends-within.js'
 import { ImportBatchQueue } from './import-batch-queue.js'
 import { parseLine, splitLines } from './parse-line.js'
 import { terminalProgress } from './progress.js'
+import { RepeatCounter } from './repeat-counter.js'
+
+/** How long a batch that is not full waits for more input. */
+const LINGER_MS = 500
 
 export async function kvImport(context: CommandContext): Promise<void> {
   const { io, print, args, flags } = context
@@ -23,24 +28,48 @@ export async function kvImport(context: CommandContext): Promise<void> {
   const target = `/v1/batch${queryOf({ keyspace, hashed, timeoutMs: `${ATTEMPT_MS}` })}`
   let entries = 0
   let bytesRead = 0
+  /** No line after this one can have been written. */
+  let lastPossibleLine = 0
   const queue = new ImportBatchQueue(async (puts) => {
     const body = Buffer.from(`{"ops":[${puts.map(({ json }) => json).join()}]}`)
     // Without this key, an attempt that timed out could still overwrite a later line.
     const headers = { 'content-type': 'application/json', 'idempotency-key': randomUUID() }
-    await client.json(target, { method: 'POST', body, headers })
+    const markPossible = () => {
+      lastPossibleLine = Math.max(lastPossibleLine, puts.at(-1)!.line)
+    }
+    await client.json(target, { method: 'POST', body, headers }, (error) => {
+      if (!isRefusal(error)) markPossible()
+    })
+    markPossible()
     entries += puts.length
     showProgress(entries, bytesRead)
   })
 
+  const repeats = new RepeatCounter()
+  const chunks = splitLines(input.open())
   let line = 1
   async function readAll(): Promise<void> {
-    for await (const lines of splitLines(input.open())) {
-      for (const bytes of lines) {
+    let batchDueMs: number | undefined
+    for (;;) {
+      const next = chunks.next()
+      if (batchDueMs !== undefined && !(await endsWithin(next, Math.max(0, batchDueMs - performance.now())))) {
+        await queue.finish()
+        if (queue.failure !== undefined) return
+        batchDueMs = undefined
+      }
+      const chunk = await next
+      if (chunk.done) return
+      for (const bytes of chunk.value) {
         if (queue.failure !== undefined) return
         const put = parseLine(bytes, keyField?.toString())
         if (put !== undefined) {
-          if (!queue.hasRoomFor(put)) await queue.flush()
+          if (!queue.hasRoomFor(put)) {
+            await queue.flush()
+            batchDueMs = undefined
+          }
           queue.add({ line, ...put })
+          repeats.add(put.key, line)
+          batchDueMs ??= performance.now() + LINGER_MS
         }
         bytesRead += bytes.length + 1
         line++
@@ -48,20 +77,35 @@ export async function kvImport(context: CommandContext): Promise<void> {
     }
   }
   const badInput: unknown = await readAll().catch((error) => error)
+  // A read may still be waiting for a silent pipe, which would keep the process alive.
+  ;(io.stdin as Partial<Readable>).destroy?.()
+  void chunks.return(undefined).catch(() => {})
   await queue.finish()
   bar.clear()
 
+  const writtenBefore = (end: number) =>
+    entries === 0 ? 'nothing is written' : `exactly the lines before line ${end} are written`
   if (queue.failure !== undefined) {
     const { cause, firstLine, lastLine } = queue.failure
-    const certain = firstLine === 1 ? '' : `all lines before line ${firstLine} are written, and `
     const place = firstLine === lastLine ? `line ${firstLine}` : `lines ${firstLine} to ${lastLine}`
-    throw importError(cause, place, `${certain}some lines up to line ${line - 1} may be written`)
+    if (lastPossibleLine < firstLine) throw importError(cause, place, writtenBefore(firstLine))
+    const certain = firstLine === 1 ? '' : `all lines before line ${firstLine} are written, and `
+    throw importError(cause, place, `${certain}some lines up to line ${lastPossibleLine} may be written`)
   }
-  if (badInput !== undefined) {
-    const written = entries === 0 ? 'nothing is written' : `exactly the lines before line ${line} are written`
-    throw importError(badInput, `line ${line}`, written)
-  }
-  print({ entries }, `Imported ${entriesText(entries)}.\n`)
+  if (badInput !== undefined) throw importError(badInput, `line ${line}`, writtenBefore(line))
+  print({ entries, repeats: repeats.count }, `Imported ${linesText(entries)}.\n`)
+  if (repeats.count > 0)
+    bar.note(
+      `At least ${linesText(repeats.count)} replaced an earlier line with the same key, for example line ${repeats.firstLine}.`,
+    )
+}
+
+const linesText = (count: number): string => `${count} ${count === 1 ? 'line' : 'lines'}`
+
+/** True if the attempt has certainly written nothing. */
+function isRefusal(error: unknown): boolean {
+  if (!(error instanceof CordilleraError)) return false
+  return error.code === 'UNAVAILABLE' || error.code === 'DISK_FULL' || errorKinds[error.code].status < 500
 }
 
 interface Input {

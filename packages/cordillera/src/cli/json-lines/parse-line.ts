@@ -22,7 +22,10 @@ export interface Put {
 const LINE_BYTES_MAX = 6 * VALUE_BYTES_MAX + (1 << 20)
 const LINE_FEED = 0x0a
 const LONE_SURROGATE = /\p{Surrogate}/u
-const ONE_PER_LINE = "each line must be one JSON object; convert an array with jq -c '.[]'"
+const ONE_PER_LINE =
+  "each line must be one JSON object; convert an array with jq -c '.[]' (jq 1.7 or later, because 1.6 rounds 64-bit ids)"
+/** mongoexport writes an id as an object with one of these fields. */
+const MONGO_ID_TYPES = ['$oid', '$numberLong', '$numberInt']
 
 /** Yields the lines that each chunk completes. `readline` has no limit, and alters invalid UTF-8. */
 export async function* splitLines(input: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer[]> {
@@ -96,11 +99,22 @@ function keyOfDocument(text: string, field: string): string {
     const some = Object.keys(document).slice(0, 10).map(quoted).join(', ')
     throw badRequest(`the document has no field ${quoted(field)}${some && `; its fields include ${some}`}`)
   }
-  const key = document[field]
+  const key = unwrapMongoId(document[field])
+  // The empty key is valid, but in a document it means that the id is missing.
+  if (key === '') throw new CordilleraError('KEY_EMPTY', { detail: `the field ${quoted(field)} is empty` })
   if (typeof key === 'string' || Number.isSafeInteger(key)) return String(key)
   // Parsing rounds a 64-bit id, which would give several documents the same key.
   if (typeof key === 'number') return JSON.parse(quoteNumbers(text))[field]
-  throw badRequest(`the field ${quoted(field)} must be a string or a number`)
+  throw badRequest(
+    `the field ${quoted(field)} must be a string, a number or {"$oid":"…"}; for other keys, write lines with "key" and "value", as --help shows`,
+  )
+}
+
+function unwrapMongoId(id: unknown): unknown {
+  const fields = typeof id === 'object' && id !== null ? Object.entries(id) : []
+  if (fields.length !== 1) return id
+  const [type, text] = fields[0]!
+  return MONGO_ID_TYPES.includes(type) && typeof text === 'string' ? text : id
 }
 
 /** Turns each number of valid JSON into a string with the same digits. */
@@ -115,8 +129,6 @@ function quoteNumbers(json: string): string {
 function putOf(entry: Entry): Put {
   checkField(entry, 'key', KEY_BYTES_MAX)
   checkField(entry, 'value', VALUE_BYTES_MAX)
-  if (entry.key === '')
-    throw new CordilleraError('KEY_EMPTY', { detail: 'the key is empty, which only the library allows' })
   const key = Buffer.from(entry.key, entry.encoding)
   let json = JSON.stringify({ op: 'put', ...entry })
   // Escapes can make a large text six times longer, which the server would refuse.
