@@ -1,5 +1,5 @@
-import { ignoreMismatch } from '@cordillera/base'
-import type { Sublevel, TimeToLive } from '@cordillera/database'
+import { ignoreMismatch, refuseSeconds } from '@cordillera/base'
+import { finishBeforeClose, type Sublevel, type TimeToLive } from '@cordillera/database'
 import { type SessionData, Store } from 'express-session'
 import { type AdapterOptions, type AnyLevel, adapterLevel, EXPIRED, ttlOf } from './adapters/adapter-level.js'
 import { PerKeyWriteQueue } from './adapters/per-key-write-queue.js'
@@ -13,13 +13,16 @@ type Callback<T = void> = (error: unknown, result?: T) => void
 
 /** A store for `express-session`, in the sublevel `sessions`. A session ends with its cookie. */
 export class SessionStore extends Store {
+  readonly #db: AnyLevel
   readonly #level: () => Sublevel
   readonly #byDefault: TimeToLive
   /** Keeps a `set` that the application did not wait for from undoing a later logout. */
-  readonly #writeQueue = new PerKeyWriteQueue()
+  readonly #writeQueue: PerKeyWriteQueue
 
   constructor(db: AnyLevel, options: SessionStoreOptions = {}) {
     super()
+    this.#db = db
+    this.#writeQueue = new PerKeyWriteQueue(db)
     this.#level = adapterLevel(db, 'sessions', options, ['ttl'])
     this.#byDefault = ttlOf(options.ttl ?? 86_400_000)
   }
@@ -41,14 +44,15 @@ export class SessionStore extends Store {
    * process.
    */
   override touch(id: string, session: SessionData, done?: (error?: unknown) => void): void {
-    call(done, async () => {
+    const replaceCookie = async (): Promise<void> => {
       const stored = await this.#level().getEntry(id)
       if (stored === undefined) return
       const touched: SessionData = { ...JSON.parse(stored.value), cookie: session.cookie }
       // If a concurrent call has replaced the cookie or ended the session, it counts as the later one.
       const options = { ifVersion: stored.version, ...this.#expiryOf(touched) }
       await this.#level().put(id, JSON.stringify(touched), options).catch(ignoreMismatch)
-    })
+    }
+    call(done, () => finishBeforeClose(this.#db, replaceCookie))
   }
 
   destroy(id: string, done?: Callback): void {
@@ -72,7 +76,9 @@ export class SessionStore extends Store {
 
   #expiryOf({ cookie }: SessionData): TimeToLive {
     if (!cookie?.expires) return this.#byDefault
-    const leftMs = new Date(cookie.expires).getTime() - Date.now()
+    const expiresMs = new Date(cookie.expires).getTime()
+    refuseSeconds('cookie.expires', expiresMs)
+    const leftMs = expiresMs - Date.now()
     return leftMs <= 0 ? EXPIRED : ttlOf(leftMs)
   }
 }

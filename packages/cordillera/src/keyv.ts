@@ -15,11 +15,12 @@ export class KeyvCordillera extends EventEmitter {
   /** Keyv sets this. `clear` and `iterator` cover only this namespace. */
   namespace: string | undefined = undefined
   readonly #level: () => Sublevel
-  readonly #writeQueue = new PerKeyWriteQueue()
+  readonly #writeQueue: PerKeyWriteQueue
   #isKeyv6 = false
 
   constructor(db: AnyLevel, options: AdapterOptions = {}) {
     super()
+    this.#writeQueue = new PerKeyWriteQueue(db)
     this.#level = adapterLevel(db, 'keyv', options)
   }
 

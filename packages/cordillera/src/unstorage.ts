@@ -1,6 +1,6 @@
 import { types } from 'node:util'
 import { badRequest } from '@cordillera/base'
-import type { Sublevel } from '@cordillera/database'
+import { finishBeforeClose, type Sublevel } from '@cordillera/database'
 import type { Driver, TransactionOptions, WatchCallback } from 'unstorage'
 import { type AdapterOptions, type AnyLevel, adapterLevel, ttlOf } from './adapters/adapter-level.js'
 
@@ -18,6 +18,8 @@ export function cordilleraDriver(db: AnyLevel, options: DriverOptions = {}): Dri
   const byDefault = ttlOf(options.ttl, 1_000)
   const expiry = ({ ttl }: TransactionOptions = {}) =>
     ttl === undefined || ttl === null ? byDefault : ttlOf(ttl, 1_000)
+  // Even a single call has to wait while the driver's sublevel opens.
+  const write = (call: () => Promise<void>) => finishBeforeClose(db, call)
   const watches = new Set<() => Promise<void>>()
   return {
     name: 'cordillera',
@@ -26,16 +28,19 @@ export function cordilleraDriver(db: AnyLevel, options: DriverOptions = {}): Dri
     hasItem: (key) => level().has(key),
     getItem: async (key) => (await level().get(key)) ?? null,
     getItemRaw: async (key) => (await level().get(key, { valueEncoding: 'buffer' })) ?? null,
-    setItem: (key, value, call) => level().put(key, value, expiry(call)),
-    setItemRaw: (key, value, call) => level().put(key, bytesOf(value), { valueEncoding: 'buffer', ...expiry(call) }),
+    setItem: (key, value, call) => write(() => level().put(key, value, expiry(call))),
+    setItemRaw: (key, value, call) =>
+      write(() => level().put(key, bytesOf(value), { valueEncoding: 'buffer', ...expiry(call) })),
     setItems: (items, call) =>
-      level().batch(
-        items.map(({ key, value, options }) => ({ type: 'put', key, value, ...expiry({ ...call, ...options }) })),
+      write(() =>
+        level().batch(
+          items.map(({ key, value, options }) => ({ type: 'put', key, value, ...expiry({ ...call, ...options }) })),
+        ),
       ),
-    removeItem: (key) => level().del(key),
+    removeItem: (key) => write(() => level().del(key)),
     getKeys: (prefix) => level().keys({ prefix }).all(),
     // unstorage passes no prefix when it clears a whole mount.
-    clear: (prefix = '') => level().clear({ prefix }),
+    clear: (prefix = '') => write(() => level().clear({ prefix })),
     async watch(onChange) {
       const { started, close } = watchWhileOpen(db, level, onChange)
       const unwatch = (): Promise<void> => {

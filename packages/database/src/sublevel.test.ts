@@ -75,7 +75,11 @@ it('a hook of the database reaches its sublevels from inside a transaction', asy
 
 it('a transaction refuses a name alone, whether or not the database has such a sublevel', async () => {
   const known = db.sublevel('known', { valueEncoding: 'json' })
-  const refusal = coded('BAD_REQUEST', 'as in tx.sublevel(users)')
+  // The error must not also advise a name with options, because that form skips the hooks.
+  const refusal = expect.objectContaining({
+    code: 'BAD_REQUEST',
+    message: expect.stringMatching(/as in tx\.sublevel\(users\)$/),
+  })
   for (const name of ['known', 'unknown', ['known', 'nested']]) {
     await expect(db.transaction((tx) => tx.sublevel(name))).rejects.toEqual(refusal)
     await expect(db.transaction((tx) => tx.sublevel(name, null as never))).rejects.toEqual(refusal)

@@ -16,6 +16,7 @@ import { KeyvCordillera } from '../keyv.js'
 import { freeAddress } from '../testing/free-address.js'
 import { scratchPath } from '../testing/scratch-path.js'
 import { cordilleraDriver } from '../unstorage.js'
+import type { AnyLevel } from './adapter-level.js'
 
 const HOUR_MS = 3_600_000
 const root = mkdtempSync(join(tmpdir(), 'cordillera-adapters-'))
@@ -212,4 +213,59 @@ it('a watch of unstorage goes on when the database opens again, and ends with di
   await Promise.all([db.open(), storage!.setItem('after', 1)])
   await expect.poll(() => seen).toEqual(['before', 'after'])
   await db.close()
+})
+
+describe('close() finishes the accepted writes', () => {
+  const session = (originalMaxAge: number) => ({ cookie: { originalMaxAge } })
+  /** Each case starts its writes, calls `reopen` without waiting for them, and checks the result. */
+  const cases: Record<string, (level: AnyLevel, reopen: () => Promise<unknown>) => Promise<void>> = {
+    async Keyv(level, reopen) {
+      const store = new KeyvCordillera(level)
+      const writes = [store.clear(), store.set('a', 'old'), store.set('a', 'new'), store.set('b', 'old')]
+      await Promise.all([...writes, store.delete('b'), store.get('b'), reopen()])
+      expect(await store.getMany(['a', 'b'])).toEqual(['new', undefined])
+    },
+    async 'the session store'(level, reopen) {
+      const store = new SessionStore(level)
+      for (const id of ['stays', 'leaves']) store.set(id, session(1))
+      store.destroy('leaves')
+      await reopen()
+      store.touch('stays', session(2))
+      await reopen()
+      expect(await promisify(store.all.bind(store))()).toEqual({ stays: session(2) })
+    },
+    async 'the rate limiter'(level, reopen) {
+      const store = new RateLimitStore(level)
+      await Promise.all([store.increment('ip'), store.increment('ip'), reopen()])
+      await Promise.all([store.decrement('ip'), reopen()])
+      expect(await store.get('ip')).toMatchObject({ totalHits: 1 })
+      await reopen()
+      await Promise.all([store.resetKey('ip'), reopen()])
+      expect(await store.get('ip')).toBeUndefined()
+    },
+    async unstorage(level, reopen) {
+      const storage = createStorage({ driver: cordilleraDriver(level) })
+      await Promise.all([storage.setItem('a', 1), reopen()])
+      expect(await storage.getItem('a')).toBe(1)
+    },
+  }
+
+  it.each(Object.entries(cases))('of %s, on a database or a sublevel', async (_, run) => {
+    const db = open(scratchPath())
+    await run(db, () => Promise.all([db.close(), db.open()]))
+    const own = db.sublevel('own')
+    await run(own, () => Promise.all([own.close(), own.open()]))
+    const child = db.sublevel('child')
+    await run(child, () => Promise.all([db.close(), db.open()]).then(() => child.open()))
+    await db.close()
+  })
+
+  it('and refuses later ones', async () => {
+    const db = open(':memory:')
+    const store = new KeyvCordillera(db)
+    const accepted = [store.set('a', '1'), store.set('a', '2'), db.close()]
+    await expect(store.set('a', '3')).rejects.toMatchObject({ code: 'LEVEL_DATABASE_NOT_OPEN' })
+    await Promise.all(accepted)
+    expect(db.status).toBe('closed')
+  })
 })

@@ -1,4 +1,4 @@
-import { badRequest } from '@cordillera/base'
+import { badRequest, refuseSeconds } from '@cordillera/base'
 import { EXPIRES_AT_MS_MAX, isCounter, type ModifyStep, TIMESTAMPS_PER_MS, TTL_MS_MAX } from '@cordillera/ranges'
 import type { WhileLocked } from '../coordination/fencing.js'
 import type { WriteOptions } from '../store/database-store.js'
@@ -25,6 +25,7 @@ export interface TimeToLive {
   /**
    * Instead of `ttl`: when the entry expires, in milliseconds since 1970 on the cluster's clock.
    * Pass the `expiresAt` of `getEntry` to keep an expiry. A time in the past expires at once.
+   * A time that looks like seconds, from 10^9 to below 10^11, fails with `BAD_REQUEST`.
    */
   readonly expiresAt?: number | undefined
 }
@@ -80,6 +81,7 @@ export function parseWriteOptions({
   ifVersion,
 }: WriteCondition & TimeToLive): WriteOptions | undefined {
   if (ttl === undefined && expiresAt === undefined && ifVersion === undefined) return undefined
+  refuseSeconds('expiresAt', expiresAt)
   if (expiresAt !== undefined && (ttl !== undefined || !isIntegerIn(expiresAt, 1, EXPIRES_AT_MS_MAX)))
     throw badRequest('expiresAt must be a whole number of milliseconds since 1970, and cannot be combined with ttl')
   if (ttl !== undefined && !isIntegerIn(ttl, 1, TTL_MS_MAX))

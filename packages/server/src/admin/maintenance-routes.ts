@@ -7,7 +7,7 @@ import {
   MetricsQuery,
   StrictObject,
 } from '@cordillera/api'
-import { hasCode, unavailable } from '@cordillera/base'
+import { hasCode, refuseSeconds, unavailable } from '@cordillera/base'
 import { keyspaceSpan, spanContains } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
 import { invalidCursor } from '../keys/cursor.js'
@@ -68,6 +68,7 @@ export function maintenanceRoutes({ requestGate, history }: ServerDeps): ApiRout
       answers: { 200: { description: 'The series.', schema: MetricHistorySchema } },
       refusals: ['NOT_FOUND'],
       handle: async ({ query: { node, names, sinceMs = 0 } }, reply) => {
+        refuseSeconds('sinceMs', sinceMs)
         const read = ({ health }: ServedAdmin) => health.diagnostics.metrics(node, names?.split(',') ?? null, sinceMs)
         return reply
           .type(JSON_TYPE)

@@ -1,4 +1,5 @@
 import { ChosenSettingsSchema, ClusterSettingsSchema, ForceQuery, SettingsPatchSchema } from '@cordillera/api'
+import { refuseSeconds } from '@cordillera/base'
 import { DEFAULT_SETTINGS } from '@cordillera/ranges'
 import type { RequestGate } from '../request-gate.js'
 import { type ApiRoute, route } from '../routing/api-route.js'
@@ -42,6 +43,7 @@ export function settingsRoutes(requestGate: RequestGate): ApiRoute[] {
         examples: { off: { placementEnabled: false }, reset: { placementEnabled: null } },
       },
       handle: async ({ query, body }) => {
+        refuseSeconds('rebalancePausedUntilMs', body.rebalancePausedUntilMs)
         const { placement, health } = requestGate.node()
         const replicas = body.replicas === null ? DEFAULT_SETTINGS.replicas : body.replicas
         if (replicas !== undefined && !query.force && replicas !== (await placement.settings()).replicas) {

@@ -69,3 +69,14 @@ it('gets and scans report an expiry, rounded up to milliseconds', async () => {
   const line = await served.send({ path: '/v1/kv?prefix=lease', headers: { accept: 'application/x-ndjson' } })
   expect(line.json()).toMatchObject({ expiresAt: 8 })
 })
+
+it.each([
+  ['PUT', '/v1/kv/a?expiresAt=1893456000', 'v'],
+  ['POST', '/v1/batch', '{"ops":[{"op":"put","key":"a","value":"v","expiresAt":1893456000}]}'],
+  ['PUT', '/v1/admin/settings', '{"rebalancePausedUntilMs":1893456000}'],
+  ['GET', '/v1/admin/metrics?sinceMs=1893456000', undefined],
+])('%s %s refuses a time in seconds', async (method, path, body) => {
+  const answer = await served.send({ method, path, ...(body !== undefined && { body }) })
+  expect(answer.json()).toMatchObject({ status: 400, detail: expect.stringContaining('looks like seconds') })
+  expect(served.node.guards).toEqual([])
+})

@@ -40,6 +40,7 @@ it.each([
   ['BAD_REQUEST', '--key-field', '{"key":"k","value":{}}'],
   ['BAD_REQUEST', '"ttl"', '{"key":"k","value":"","ttl":1}'],
   ['BAD_REQUEST', 'expiresAt', '{"key":"k","value":"","expiresAt":0}'],
+  ['BAD_REQUEST', 'looks like seconds', '{"key":"k","value":"","expiresAt":1893456000}'],
   ['BAD_REQUEST', 'encoding', '{"key":"6b","value":"","encoding":"hex"}'],
   ['BAD_ENCODING', 'base64url', '{"key":"a!","value":"","encoding":"base64url"}'],
   ['BAD_ENCODING', 'not UTF-8', lineOf('\xff')],

@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer'
-import { asBuffer, badRequest, CordilleraError, type Key } from '@cordillera/base'
+import { asBuffer, badRequest, CordilleraError, type Key, refuseSeconds } from '@cordillera/base'
 import { EXPIRES_AT_MS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { messageOf } from '@cordillera/runtime'
 
@@ -89,6 +89,7 @@ function parseEntry(text: string): Entry {
 }
 
 function checkedExpiry(ms: unknown): number {
+  refuseSeconds('"expiresAt"', ms)
   if (typeof ms === 'number' && Number.isInteger(ms) && ms >= 1 && ms <= EXPIRES_AT_MS_MAX) return ms
   throw badRequest(`"expiresAt" must be whole milliseconds since 1970, from 1 to ${EXPIRES_AT_MS_MAX}`)
 }

@@ -8,7 +8,7 @@ import {
   type RestoreTarget,
   restoreBackup,
 } from '@cordillera/backup'
-import { badRequest, keyFromBytes, keyFromText } from '@cordillera/base'
+import { badRequest, isInSeconds, keyFromBytes, keyFromText } from '@cordillera/base'
 import {
   type BackupInfo,
   type BackupOptions,
@@ -184,6 +184,8 @@ function momentOf(at: unknown): PointInTime | undefined {
   // Test frameworks may replace the class `Date`.
   const isDate = typeof (at as Date | null)?.getTime === 'function'
   const earliest = isDate ? (at as Date).getTime() * TIMESTAMPS_PER_MS : (at as number)
+  if (isInSeconds(isDate ? (at as Date).getTime() : at))
+    throw badRequest('at looks like seconds since 1970; give a date, or a version, which is in microseconds')
   if (!Number.isSafeInteger(earliest) || earliest < 1) throw badRequest('at must be a valid Date, or a version')
   return { earliest, latest: isDate ? earliest + TIMESTAMPS_PER_MS - 1 : earliest }
 }
