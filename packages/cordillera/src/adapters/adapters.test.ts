@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import keyvTestSuite, { keyvIteratorTests } from '@keyv/test-suite'
 import type { Options } from 'express-rate-limit'
@@ -257,6 +258,14 @@ describe('close() finishes the accepted writes', () => {
     await run(own, () => Promise.all([own.close(), own.open()]))
     const child = db.sublevel('child')
     await run(child, () => Promise.all([db.close(), db.open()]).then(() => child.open()))
+    // A queued `open()` can rescue late writes, so also close as a shutdown does.
+    await db.clear()
+    const shutDown = async () => {
+      await db.close()
+      await setImmediate()
+      await db.open()
+    }
+    await run(db, shutDown)
     await db.close()
   })
 
