@@ -9,7 +9,7 @@ import { gunzipSync } from 'node:zlib'
 import { connect } from 'cordillera'
 import fc from 'fast-check'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { bin, LocalCluster, type NodeProcess } from '../tools/local-cluster.mjs'
+import { bin, LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
 import { asHttpRequest, grants, isAllowed, KEYSPACES, operations, ROLES, runOnClient } from './support/access-model.js'
 import { afterTest } from './support/scratch.js'
 

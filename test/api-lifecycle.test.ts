@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from 'cordillera'
 import { type SimulatedMachine, type SimulateOptions, type Simulation, simulate } from 'cordillera/simulate'
 import { expect, test } from 'vitest'
+import { compiled } from '../tools/paths.js'
 import { inRealTime, type Outage, runLifecycle, type Target } from './support/lifecycle-model.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
@@ -95,7 +96,7 @@ test('open() tells the truth', OPTIONS, async () => {
 
 test('a sharer tells the truth while its owner stops and leaves', OPTIONS, async () => {
   const location = scratchDirectory()
-  const owner = fork(new URL('support/sharing-process.mjs', import.meta.url), [location], { execArgv: [] })
+  const owner = fork(compiled('test/support/sharing-process.ts'), [location], { execArgv: [] })
   const exited = once(owner, 'exit')
   afterTest(async () => {
     owner.kill('SIGKILL')

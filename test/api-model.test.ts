@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { type Cordillera, connect, open } from 'cordillera'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { compiled } from '../tools/paths.js'
 import { compareWithModel, programs, type Target } from './support/api-model.js'
 import { inRealTime } from './support/lifecycle-model.js'
 import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
@@ -36,7 +37,7 @@ test('a database in memory agrees with the model', { timeout: TIMEOUT_MS }, asyn
 
 test('a sharer agrees with the model', { timeout: TIMEOUT_MS }, async () => {
   const location = scratchDirectory()
-  const owner = fork(new URL('support/sharing-process.mjs', import.meta.url), [location], { execArgv: [] })
+  const owner = fork(compiled('test/support/sharing-process.ts'), [location], { execArgv: [] })
   const exited = once(owner, 'exit')
   afterTest(async () => {
     owner.kill('SIGKILL')

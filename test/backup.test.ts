@@ -7,7 +7,8 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { connect, open, restore } from 'cordillera'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
+import { bin, type NodeProcess } from '../tools/local-cluster.js'
+import { compiled } from '../tools/paths.js'
 import { etcdClient } from './support/etcd.js'
 import { eventually } from './support/eventually.js'
 import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
@@ -203,7 +204,7 @@ test('follow leaves the directory to the application, and waits through its rest
 
 test('a sharer finishes its backup when the owner is killed', async () => {
   const [data, backups] = [scratchDirectory(), scratchDirectory()]
-  const owner = fork(fileURLToPath(new URL('support/sharing-process.mjs', import.meta.url)), [data])
+  const owner = fork(fileURLToPath(compiled('test/support/sharing-process.ts')), [data])
   afterTest(() => void owner.kill('SIGKILL'))
   owner.send('open')
   await once(owner, 'message')
@@ -227,7 +228,7 @@ test('a sharer finishes its backup when the owner is killed', async () => {
 
 test('SIGTERM ends a backup whose database does not answer', async () => {
   const [data, backups] = [scratchDirectory(), scratchDirectory()]
-  const owner = fork(fileURLToPath(new URL('support/sharing-process.mjs', import.meta.url)), [data])
+  const owner = fork(fileURLToPath(compiled('test/support/sharing-process.ts')), [data])
   afterTest(() => void owner.kill('SIGKILL'))
   owner.send('open')
   await once(owner, 'message')

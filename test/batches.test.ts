@@ -1,6 +1,6 @@
 import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
-import type { LocalCluster } from '../tools/local-cluster.mjs'
+import type { LocalCluster } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { exchange, NotSentError, send } from './support/http-client.js'
 import { startCluster } from './support/scratch.js'

@@ -1,6 +1,6 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { bin } from '../tools/local-cluster.mjs'
+import { bin } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { get, put } from './support/http-client.js'
 import { prefixInRange } from './support/range-keys.js'

@@ -1,6 +1,6 @@
 import { cpSync, rmSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { freePorts, type NodeProcess } from '../tools/local-cluster.mjs'
+import { freePorts, type NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { get, put } from './support/http-client.js'
 import { newNode, scratchDirectory, startCluster } from './support/scratch.js'

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { bin, freePorts, type NodeProcess } from '../tools/local-cluster.mjs'
+import { bin, freePorts, type NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { put } from './support/http-client.js'
 import { runScript } from './support/run-script.js'

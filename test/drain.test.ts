@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { NodeProcess } from '../tools/local-cluster.mjs'
+import type { NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { expectValues } from './support/expect-values.js'
 import { put, send } from './support/http-client.js'

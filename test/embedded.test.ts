@@ -8,12 +8,13 @@ import { ClassicLevel } from 'classic-level'
 import { type Cordillera, connect, type OpenOptions, open } from 'cordillera'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { freePorts } from '../tools/local-cluster.mjs'
+import { freePorts } from '../tools/local-cluster.js'
+import { compiled } from '../tools/paths.js'
 import { eventually } from './support/eventually.js'
 import { send } from './support/http-client.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
-const WRITER = fileURLToPath(new URL('support/embedded-writer.mjs', import.meta.url))
+const WRITER = fileURLToPath(compiled('test/support/embedded-writer.ts'))
 
 test('iterators match classic-level for any keys and bounds', async () => {
   const directory = scratchDirectory()

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { bin, freePorts } from '../tools/local-cluster.mjs'
+import { bin, freePorts } from '../tools/local-cluster.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
 const examples = fileURLToPath(new URL('../packages/cordillera/examples', import.meta.url))

@@ -3,7 +3,8 @@ import { join } from 'node:path'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { inspect } from 'node:util'
 import { expect, test } from 'vitest'
-import { LocalCluster, type NodeProcess } from '../tools/local-cluster.mjs'
+import { LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
+import { compiled } from '../tools/paths.js'
 import { eventually } from './support/eventually.js'
 import { etcdTargets } from './support/extreme/etcd-targets.js'
 import { httpTargets } from './support/extreme/http-targets.js'
@@ -25,7 +26,7 @@ const ONLY = new RegExp(CORDILLERA_TARGETS)
 /** Requests to ranges share frames and log entries, so they cost far less than the others. */
 const RANGE_LOAD = { requests: sized(2_500, 44_000), concurrency: 256 }
 const OTHER_LOAD = { requests: sized(1_200, 6_000), concurrency: 48 }
-const PROBE = new URL('support/extreme/node-probe.mjs', import.meta.url).href
+const PROBE = compiled('test/support/extreme/node-probe.ts').href
 
 interface Results {
   /** The number of each outcome, by the target's name. */

@@ -2,9 +2,10 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
+import { compiled } from '../tools/paths.js'
 import { scratchDirectory } from './support/scratch.js'
 
-const script = fileURLToPath(new URL('support/fake-timers.mjs', import.meta.url))
+const script = fileURLToPath(compiled('test/support/fake-timers.ts'))
 
 test.each([
   ['sinon', 'on disk'],

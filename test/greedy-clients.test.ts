@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { beforeEach, expect, test } from 'vitest'
-import type { NodeProcess } from '../tools/local-cluster.mjs'
+import type { NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { put } from './support/http-client.js'
 import { afterTest, startCluster } from './support/scratch.js'

@@ -1,6 +1,6 @@
 import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
-import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
+import type { LocalCluster, NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { expectValues } from './support/expect-values.js'
 import { RecordedClients } from './support/recorded-clients.js'

@@ -4,7 +4,7 @@ import { text } from 'node:stream/consumers'
 import { connect } from 'cordillera'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { bin } from '../tools/local-cluster.mjs'
+import { bin } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { afterTest, startCluster } from './support/scratch.js'
 

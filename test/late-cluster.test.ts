@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
-import { LocalCluster } from '../tools/local-cluster.mjs'
+import { LocalCluster } from '../tools/local-cluster.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
 async function planCluster(tls: boolean) {

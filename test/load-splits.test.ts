@@ -1,6 +1,6 @@
 import { Agent } from 'node:http'
 import { expect, test } from 'vitest'
-import { LocalCluster } from '../tools/local-cluster.mjs'
+import { LocalCluster } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { get, send } from './support/http-client.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'

@@ -5,7 +5,7 @@ import { Agent } from 'node:https'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { bin, createCerts, freePorts, tlsOptions } from '../tools/local-cluster.mjs'
+import { bin, createCerts, freePorts, tlsOptions } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { type SendOptions, send } from './support/http-client.js'
 import {

@@ -1,10 +1,11 @@
 import { fileURLToPath } from 'node:url'
 import { FAULT_KINDS, UPGRADE_STEPS } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
+import { compiled } from '../tools/paths.js'
 import { runScript } from './support/run-script.js'
 import { IS_FULL_SIZE, sized } from './support/sized.js'
 
-const SIM = fileURLToPath(new URL('../tools/sim.mjs', import.meta.url))
+const SIM = fileURLToPath(compiled('tools/sim.ts'))
 
 const sim = (...args: string[]) => runScript(SIM, args)
 

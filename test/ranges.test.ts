@@ -1,7 +1,7 @@
 import { keyAtFraction } from '@cordillera/ranges'
 import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
-import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
+import type { LocalCluster, NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { expectValues } from './support/expect-values.js'
 import { RecordedClients } from './support/recorded-clients.js'

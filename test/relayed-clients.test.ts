@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { pipeline } from 'node:stream'
 import { connect } from 'cordillera'
 import { expect, test, vi } from 'vitest'
-import { LocalCluster } from '../tools/local-cluster.mjs'
+import { LocalCluster } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 

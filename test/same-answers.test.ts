@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import type { ClusterInfo, NodeInfo, RangeInfo, RebalanceNode } from '@cordillera/api'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
+import { bin, type NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { put } from './support/http-client.js'
 import { runScript } from './support/run-script.js'

@@ -4,7 +4,7 @@ import { request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { freePorts, LocalCluster } from '../tools/local-cluster.mjs'
+import { freePorts, LocalCluster } from '../tools/local-cluster.js'
 import { guideBlocks } from './support/manifests.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 

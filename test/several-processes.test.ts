@@ -6,9 +6,10 @@ import { extname, join } from 'node:path'
 import { Worker } from 'node:worker_threads'
 import { open } from 'cordillera'
 import { expect, test } from 'vitest'
+import { compiled } from '../tools/paths.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
-const SCRIPT = new URL('support/sharing-process.mjs', import.meta.url)
+const SCRIPT = compiled('test/support/sharing-process.ts')
 
 async function run(other: ChildProcess | Worker, command: string): Promise<unknown> {
   if (other instanceof Worker) other.postMessage(command)

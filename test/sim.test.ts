@@ -1,8 +1,9 @@
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
+import { compiled } from '../tools/paths.js'
 import { runScript } from './support/run-script.js'
 
-const SIM = fileURLToPath(new URL('../tools/sim.mjs', import.meta.url))
+const SIM = fileURLToPath(compiled('tools/sim.ts'))
 
 test('a seed passes', async () => {
   const { code, out, err } = await runScript(SIM, ['--seed', '61'])

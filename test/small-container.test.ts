@@ -2,13 +2,13 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { describe, expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
+import { bin, type NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { get, put } from './support/http-client.js'
 import { afterTest, newNode } from './support/scratch.js'
 
 const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } }
-/** A real control group needs root. `tools/nightly/hostile-clients.mjs` uses those. */
+/** A real control group needs root. `tools/nightly/hostile-clients.ts` uses those. */
 const SMALL = ['--import', 'data:text/javascript,process.constrainedMemory = () => 2 ** 30']
 
 async function smallNode(...flags: string[]): Promise<NodeProcess> {

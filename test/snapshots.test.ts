@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
+import type { LocalCluster, NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { InvariantWorkload } from './support/invariant-workload.js'
 import { afterTest, startCluster } from './support/scratch.js'

@@ -1,6 +1,6 @@
 import { rmSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
+import { bin, type NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { get, put } from './support/http-client.js'
 import { runScript } from './support/run-script.js'

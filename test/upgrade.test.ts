@@ -3,13 +3,14 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
+import { bin, type NodeProcess } from '../tools/local-cluster.js'
+import { compiled } from '../tools/paths.js'
 import { eventually } from './support/eventually.js'
 import { startCluster } from './support/scratch.js'
 import { startClient } from './support/upgrade-load.js'
 
 const THIS_RELEASE: string[] = []
-const NEXT_RELEASE = ['--import', new URL('support/next-release.mjs', import.meta.url).href]
+const NEXT_RELEASE = ['--import', compiled('test/support/next-release.ts').href]
 
 /** Leaves out `run/`, where a refused start notes its error for `doctor`. */
 function changeTimes(path: string): string[] {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { freePorts } from '../tools/local-cluster.mjs'
+import { freePorts } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { send } from './support/http-client.js'
 import { newNode, startCluster } from './support/scratch.js'

@@ -15,8 +15,11 @@ jobs:
       names: ${{ steps.list.outputs.names }}
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with: { node-version: 20, cache: npm }
+      - run: npm ci
       - id: list
-        run: echo "names=$(node tools/nightly/run.mjs --list)" >> "$GITHUB_OUTPUT"
+        run: echo "names=$(npm run --silent nightly -- --list)" >> "$GITHUB_OUTPUT"
 
   run:
     needs: parts

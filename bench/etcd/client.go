@@ -1,5 +1,5 @@
 // The load generator for etcd, with etcd's own client. It serves the same jobs as
-// ../support/connect-client.mjs, in the protocol of ../support/job-process.mjs.
+// ../support/connect-client.ts, in the protocol of ../support/job-process.ts.
 package main
 
 import (

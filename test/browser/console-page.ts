@@ -1,7 +1,7 @@
 import axe from 'axe-core'
 import type { Browser, BrowserContextOptions, Locator, Page } from 'playwright-core'
 import { afterAll, beforeAll, expect } from 'vitest'
-import { launchChromium } from '../../tools/chromium.mjs'
+import { launchChromium } from '../../tools/chromium.js'
 import { afterTest } from '../support/scratch.js'
 
 export const WAIT_MS = 45_000

@@ -6,7 +6,7 @@ import { text } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect, open, restore } from 'cordillera'
 import { expect, test } from 'vitest'
-import { bin } from '../../tools/local-cluster.mjs'
+import { bin } from '../../tools/local-cluster.js'
 import { eventually } from '../support/eventually.js'
 import { afterTest, scratchDirectory, startCluster } from '../support/scratch.js'
 

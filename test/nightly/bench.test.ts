@@ -2,11 +2,12 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, onTestFinished, test } from 'vitest'
-import { LocalCluster } from '../../tools/local-cluster.mjs'
+import { LocalCluster } from '../../tools/local-cluster.js'
+import { compiled } from '../../tools/paths.js'
 import { scratchDirectory } from '../support/scratch.js'
 
 /** Smoke tests, which judge no speed. They need root, and the packages in `bench/README.md`. */
-const bench = fileURLToPath(new URL('../../bench/run.mjs', import.meta.url))
+const bench = fileURLToPath(compiled('bench/run.ts'))
 const checkout = fileURLToPath(new URL('../..', import.meta.url))
 
 test.each([

@@ -4,7 +4,7 @@ import { promisify } from 'node:util'
 import { ClassicLevel } from 'classic-level'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
-import { bin, LocalCluster } from '../../tools/local-cluster.mjs'
+import { bin, LocalCluster } from '../../tools/local-cluster.js'
 import { afterTest, scratchDirectory } from '../support/scratch.js'
 
 const ENTRIES = 1_000_000

@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { bin, createCerts, freePorts } from '../../tools/local-cluster.mjs'
+import { bin, createCerts, freePorts } from '../../tools/local-cluster.js'
 import { eventually } from '../support/eventually.js'
 import { guideBlocks } from '../support/manifests.js'
 import { shell, startProgram } from '../support/programs.js'

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test, vi } from 'vitest'
-import { freePorts } from '../../tools/local-cluster.mjs'
+import { freePorts } from '../../tools/local-cluster.js'
 import { afterTest, scratchDirectory, startCluster } from '../support/scratch.js'
 
 const BIN = fileURLToPath(new URL('../../packages/cordillera/dist/bin.js', import.meta.url))

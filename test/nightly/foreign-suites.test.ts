@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { open } from 'cordillera'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { LocalCluster } from '../../tools/local-cluster.mjs'
+import { LocalCluster } from '../../tools/local-cluster.js'
 import { install } from '../support/install-packed.js'
 import { scratchDirectory } from '../support/scratch.js'
 

@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
-import type { NodeProcess } from '../../tools/local-cluster.mjs'
+import type { NodeProcess } from '../../tools/local-cluster.js'
 import { eventually } from '../support/eventually.js'
 import { get, put } from '../support/http-client.js'
 import { startCluster } from '../support/scratch.js'

@@ -4,7 +4,7 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { destroy, open } from 'cordillera'
 import { expect, test } from 'vitest'
-import type { NodeProcess } from '../../tools/local-cluster.mjs'
+import type { NodeProcess } from '../../tools/local-cluster.js'
 import { eventually } from '../support/eventually.js'
 import { put, send } from '../support/http-client.js'
 import {

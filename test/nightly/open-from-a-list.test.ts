@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { freePorts } from '../../tools/local-cluster.mjs'
+import { freePorts } from '../../tools/local-cluster.js'
 import { afterTest, scratchDirectory } from '../support/scratch.js'
 
 test('open() bootstraps one cluster from a list, and a node with a new directory rejoins it', async () => {

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { expect, test } from 'vitest'
-import { bin } from '../../tools/local-cluster.mjs'
+import { bin } from '../../tools/local-cluster.js'
 import { demoFlags, startDemo } from '../support/demo.js'
 import { shell } from '../support/programs.js'
 import { afterTest, scratchDirectory } from '../support/scratch.js'

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { freePorts } from '../../tools/local-cluster.mjs'
+import { freePorts } from '../../tools/local-cluster.js'
 import { install, pack } from '../support/install-packed.js'
 import { scratchDirectory } from '../support/scratch.js'
 

@@ -3,7 +3,7 @@ import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { freePorts } from '../../tools/local-cluster.mjs'
+import { freePorts } from '../../tools/local-cluster.js'
 import { install, installPacked } from '../support/install-packed.js'
 import { scratchDirectory } from '../support/scratch.js'
 

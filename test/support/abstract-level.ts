@@ -2,9 +2,10 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect } from 'vitest'
+import { compiled } from '../../tools/paths.js'
 import { scratchDirectory } from './scratch.js'
 
-const SUITE = fileURLToPath(new URL('abstract-level-suite.mjs', import.meta.url))
+const SUITE = fileURLToPath(compiled('test/support/abstract-level-suite.ts'))
 
 export async function expectSuiteToPass(kind: 'embedded' | 'memory' | 'members' | 'connect'): Promise<void> {
   // On Windows, the suite leaves its files in TEMP.

@@ -2,7 +2,7 @@ import type { ChildProcess } from 'node:child_process'
 import { generateKeyPairSync, randomUUID } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { freePorts } from '../../tools/local-cluster.mjs'
+import { freePorts } from '../../tools/local-cluster.js'
 import { eventually } from './eventually.js'
 import { startProgram } from './programs.js'
 

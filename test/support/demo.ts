@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
-import { bin, freePorts } from '../../tools/local-cluster.mjs'
+import { bin, freePorts } from '../../tools/local-cluster.js'
 import { eventually } from './eventually.js'
 import { afterTest, scratchDirectory } from './scratch.js'
 

@@ -1,6 +1,6 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { RangeInfo } from '@cordillera/api'
-import type { NodeProcess } from '../../tools/local-cluster.mjs'
+import type { NodeProcess } from '../../tools/local-cluster.js'
 import { eventually } from './eventually.js'
 import { startCluster } from './scratch.js'
 

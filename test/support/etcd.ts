@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { Etcd3 } from 'etcd3'
-import { type NodeProcess, tlsOptions } from '../../tools/local-cluster.mjs'
+import { type NodeProcess, tlsOptions } from '../../tools/local-cluster.js'
 import { afterTest } from './scratch.js'
 
 /** Clients for the nodes of `startCluster({ etcd: true })`. */

@@ -4,7 +4,7 @@ import { closeSync, openSync, writeFileSync } from 'node:fs'
 import { Agent } from 'node:https'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { bin } from '../../tools/local-cluster.mjs'
+import { bin } from '../../tools/local-cluster.js'
 import { send } from './http-client.js'
 import { kubernetesNodes } from './manifests.js'
 

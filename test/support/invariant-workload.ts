@@ -1,7 +1,7 @@
 import { Agent } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
 import { keyAtFraction } from '@cordillera/ranges'
-import type { LocalCluster } from '../../tools/local-cluster.mjs'
+import type { LocalCluster } from '../../tools/local-cluster.js'
 import { type Answer, type SendOptions, send } from './http-client.js'
 
 /**

@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import type { NodeInfo, RangeInfo } from '@cordillera/api'
-import { bin, createCerts, createMachines, type NodeProcess } from '../../tools/local-cluster.mjs'
+import { bin, createCerts, createMachines, type NodeProcess } from '../../tools/local-cluster.js'
 import { eventually } from './eventually.js'
 import { afterTest, scratchDirectory } from './scratch.js'
 

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect } from 'vitest'
-import { LocalCluster, type NodeProcess } from '../../tools/local-cluster.mjs'
+import { LocalCluster, type NodeProcess } from '../../tools/local-cluster.js'
 import { get, put } from './http-client.js'
 import { INITIAL_RANGES } from './range-keys.js'
 

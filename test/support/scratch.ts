@@ -2,7 +2,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach } from 'vitest'
-import { freePorts, LocalCluster, NodeProcess } from '../../tools/local-cluster.mjs'
+import { freePorts, LocalCluster, NodeProcess } from '../../tools/local-cluster.js'
 import { INITIAL_RANGES } from './range-keys.js'
 
 /**

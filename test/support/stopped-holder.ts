@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Cordillera } from 'cordillera'
 import { expect } from 'vitest'
+import { compiled } from '../../tools/paths.js'
 import { eventually } from './eventually.js'
 import { afterTest } from './scratch.js'
 
@@ -10,7 +11,7 @@ import { afterTest } from './scratch.js'
 export async function outliveStoppedHolder(db: Cordillera, args: [way: string, where: string], stoppedMs = 0) {
   afterTest(() => db.close())
   await db.open()
-  const holder = fork(new URL('lock-holder.mjs', import.meta.url), args, { execArgv: [] })
+  const holder = fork(compiled('test/support/lock-holder.ts'), args, { execArgv: [] })
   afterTest(() => void holder.kill('SIGKILL'))
   const [{ token }] = await once(holder, 'message')
   holder.kill('SIGSTOP')

@@ -1,12 +1,13 @@
 import { fork } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { expect } from 'vitest'
-import type { NodeProcess } from '../../tools/local-cluster.mjs'
+import type { NodeProcess } from '../../tools/local-cluster.js'
+import { compiled } from '../../tools/paths.js'
 import { eventually } from './eventually.js'
 import { afterTest } from './scratch.js'
 import { sized } from './sized.js'
 
-export const CLIENT_SCRIPT = fileURLToPath(new URL('upgrade-client.mjs', import.meta.url))
+export const CLIENT_SCRIPT = fileURLToPath(compiled('test/support/upgrade-client.ts'))
 
 /** Returns a function that waits for more rounds, and fails if any request has failed. */
 export function startClient(nodes: readonly NodeProcess[], execArgv: string[], script = CLIENT_SCRIPT) {

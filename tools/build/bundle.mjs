@@ -4,7 +4,7 @@ import { isAbsolute, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'rolldown'
 import { dts } from 'rolldown-plugin-dts'
-import { packageOf } from '../checks/source-text.mjs'
+import { packageOf } from './source-text.mjs'
 import { licensesOf } from './licenses.mjs'
 
 /**

@@ -1,7 +1,7 @@
 import { type ClientHttp2Session, connect, constants, type IncomingHttpHeaders } from 'node:http2'
 import { join } from 'node:path'
 import { encodeFrame, METHODS, type MessageType, type Method, toJson } from '@cordillera/etcd'
-import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.mjs'
+import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.js'
 import { afterTest } from '../scratch.js'
 import { newAgent, outcomeOf } from './http-targets.js'
 import { answerTimeoutMs, type ExtremeValueGenerator, type Target } from './values.js'

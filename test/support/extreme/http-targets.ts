@@ -1,7 +1,7 @@
 import { Agent } from 'node:https'
 import { join } from 'node:path'
 import { createSecureContext } from 'node:tls'
-import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.mjs'
+import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.js'
 import { type SendOptions, send } from '../http-client.js'
 import { afterTest } from '../scratch.js'
 import { answerTimeoutMs, type ExtremeValueGenerator, OWN_KEYS, type Target } from './values.js'

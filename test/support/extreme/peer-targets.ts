@@ -4,7 +4,7 @@ import { checkWriteBlock, type Descriptor, decodeDescriptor, outcomeKind, spanCo
 import { PeerLinks, type RangeReply, type RangeRequest } from '@cordillera/rpc'
 import { vi } from 'vitest'
 import { startClient } from '../../../packages/cordillera/src/library/connect.js'
-import type { NodeProcess } from '../../../tools/local-cluster.mjs'
+import type { NodeProcess } from '../../../tools/local-cluster.js'
 import { eventually } from '../eventually.js'
 import { afterTest } from '../scratch.js'
 import { COMMANDS, type Context, FOR_NODES, newWrite, READS } from './range-requests.js'

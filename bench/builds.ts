@@ -1,0 +1,90 @@
+import { existsSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { bin, LocalCluster } from '../tools/local-cluster.js'
+import { compare } from './support/compare.js'
+import { readFlags } from './support/flags.js'
+import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient, startHttpClient } from './support/loads.js'
+import { ROUND_OPTIONS } from './support/rounds.js'
+import { makeRunDirectory } from './support/run-directory.js'
+import { formatRows } from './support/summary.js'
+
+/**
+ * Compares this build with other checkouts, using one cluster per build. Ratios are relative to
+ * the first checkout. Name a checkout twice to see the noise. Flags for Node.js may follow a
+ * directory in the same argument: `"../old --max-semi-space-size=48"`.
+ */
+const flags = readFlags('builds BUILT_CHECKOUT…', {
+  ...ROUND_OPTIONS,
+  rounds: { ...ROUND_OPTIONS.rounds, default: 7 },
+  seconds: { help: 'length of each measurement', default: 3, quick: 0.5 },
+  warmup: { help: 'seconds of each load before the first round', default: 5, quick: 0.5 },
+  connections: { help: 'list of connection counts', default: '1,64,256', quick: '16' },
+  targets: { help: 'nodes that get HTTP requests', listOf: ['one', 'all'], default: 'one,all' },
+  methods: { help: 'over HTTP', listOf: ['PUT', 'GET'], default: 'PUT' },
+  connect: { help: 'through connect()', listOf: ['put', 'get', 'scan', 'batch', 'spread'], default: '' },
+  nodes: { help: 'nodes per cluster', default: 3 },
+  ranges: { help: 'number of initial ranges', default: 1 },
+  keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
+})
+const { rounds, seconds } = flags
+
+const COLUMNS = [
+  ['', 'name'],
+  ['req/s', 'perSec', 0],
+  ['p50 ms', 'p50Ms', 2],
+  ['p99 ms', 'p99Ms', 2],
+  ['CPU µs/req', 'cpuMicros', 1],
+  ['frames/req', 'frames', 2],
+  ['rate', 'ratio', 2],
+  ['min', 'ratioMin', 2],
+  ['max', 'ratioMax', 2],
+  ['p50', 'p50Ratio', 2],
+  ['CPU', 'cpuRatio', 2],
+  ['', 'note'],
+]
+
+const data = dataSet(flags.keys)
+const httpClient = startHttpClient()
+const loads = [
+  ...flags.methods.flatMap((method) =>
+    flags.connections
+      .split(',')
+      .flatMap((count) =>
+        flags.targets.map((target) =>
+          httpLoad({ client: httpClient, method, connections: Number(count), target, data }),
+        ),
+      ),
+  ),
+  ...flags.connect.map((operation) =>
+    clientLoad({ operation, inFlight: ['put', 'get'].includes(operation) ? 256 : 16 }),
+  ),
+]
+const builds = [...flags.positionals.map(otherBuild), { name: 'this', bin, runtimeFlags: [] }]
+const directory = makeRunDirectory(flags.data)
+const subjects = []
+try {
+  for (const { name, bin, runtimeFlags } of builds) {
+    const shape = { nodes: flags.nodes, initialRanges: flags.ranges }
+    const cluster = await LocalCluster.create({ directory: join(directory, name), ...shape, bin, runtimeFlags })
+    const subject = { name, cluster, nodes: cluster.nodes, client: undefined }
+    subjects.push(subject)
+    await cluster.start()
+    if (flags.connect.length === 0) await fillOverHttp(subject, data)
+    else subject.client = await openConnectClient(cluster.nodes, data, new URL('index.js', pathToFileURL(bin)).href)
+  }
+  const rows = await compare({ subjects, loads, flags })
+  console.log(`\nMedians of ${rounds} rounds of ${seconds} s; ratios to ${flags.positionals[0]}\n`)
+  console.log(formatRows(rows, COLUMNS))
+} finally {
+  httpClient.stop()
+  for (const { client } of subjects) client?.stop()
+  await Promise.all(subjects.map(({ cluster }) => cluster.close()))
+}
+
+function otherBuild(words, index) {
+  const [checkout, ...runtimeFlags] = words.split(' ')
+  const bin = join(resolve(checkout), 'packages/cordillera/dist/bin.js')
+  if (!existsSync(bin)) throw new Error(`${bin} does not exist. Run "npm run build" in that checkout.`)
+  return { name: `${index + 1}`, bin, runtimeFlags }
+}

@@ -1,0 +1,217 @@
+import { execFileSync } from 'node:child_process'
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { ClassicLevel } from 'classic-level'
+import { open } from 'cordillera'
+import { cpuSecondsOf } from '../tools/local-cluster.js'
+import { compiled } from '../tools/paths.js'
+import { compare } from './support/compare.js'
+import { readFlags } from './support/flags.js'
+import { anyOf, KEY_KINDS } from './support/keys.js'
+import { ROUND_OPTIONS } from './support/rounds.js'
+import { makeRunDirectory } from './support/run-directory.js'
+import { formatRows, median } from './support/summary.js'
+import { diskBytes } from './support/usage.js'
+import { VALUE_KINDS, valuePool } from './support/values.js'
+
+/**
+ * Compares an embedded database with `classic-level` on the same disk and the same keys and values.
+ * Both have their default options, and sync every measured write. Only `unsynced` does not: it
+ * sets our `sync: false` against the default of `classic-level`.
+ */
+const flags = readFlags('embedded', {
+  ...ROUND_OPTIONS,
+  seconds: { help: 'length of each measurement', default: 1, quick: 0.2 },
+  warmup: { help: 'seconds of each load before the first round', default: 2, quick: 0.2 },
+  keys: { help: 'number of keys', default: 100_000, quick: 2_000 },
+  entries: { help: 'number of entries for measuring memory', default: 3_000_000, quick: 10_000 },
+  stored: { help: 'number of entries for measuring the disk', default: 1_000_000, quick: 5_000 },
+  values: { help: 'values for rates and disk', oneOf: Object.keys(VALUE_KINDS), default: 'json' },
+  only: {
+    help: 'what to measure',
+    listOf: ['put', 'unsynced', 'batch', 'get', 'iterate', 'start', 'memory', 'disk'],
+    default: 'put,unsynced,batch,get,iterate,start,memory,disk',
+  },
+  alone: { help: 'measure no rates of classic-level, for --cpu-prof', default: false },
+})
+
+const { values: VALUES, meanBytes } = valuePool(flags.values)
+const CHAINS = 256
+const BATCH = 100
+const DURABLY = { sync: true }
+
+/** `chains` loops call `run` concurrently. It resolves to the number of units that it handled. */
+const SCENARIOS = [
+  { name: 'put-256', unit: 'puts', chains: CHAINS, run: put },
+  { name: 'put-1', unit: 'puts', chains: 1, run: put },
+  { name: 'batch-100', unit: 'puts', chains: 1, run: putBatch },
+  { name: 'get-256', unit: 'gets', chains: CHAINS, run: get },
+  { name: 'get-1', unit: 'gets', chains: 1, run: get },
+  { name: 'iterate', unit: 'entries', chains: 1, run: iterate },
+  { name: 'iterate-all', unit: 'entries', chains: 1, run: iterateAll },
+  { name: 'iterate-10', unit: 'iterators', chains: 1, run: iterateTen },
+]
+const UNSYNCED_SCENARIOS = [{ name: 'unsynced-put-1', unit: 'puts', chains: 1, run: putUnsynced }]
+
+const COSTS = [
+  { name: 'start-new (ms)', rounds: 3 * flags.rounds, folder: (round) => `new-${round}` },
+  { name: 'start-again (ms)', rounds: 3 * flags.rounds, folder: () => 'again' },
+  { name: 'start-many (ms)', rounds: 1, folder: () => 'many', script: 'many-starts', args: [`${30 * flags.rounds}`] },
+  { name: 'memory (MiB)', rounds: 1, folder: () => 'memory', args: [`${flags.entries}`] },
+]
+
+const RATE_COLUMNS = [
+  ['', 'name'],
+  ['per second', 'perSec', 0],
+  ['of classic-level', 'ratio', 2],
+  ['min', 'ratioMin', 2],
+  ['max', 'ratioMax', 2],
+  ['CPU µs', 'cpuMicros', 1],
+  ['of classic-level', 'cpuRatio', 2],
+  ['', 'note'],
+]
+const COST_COLUMNS = [
+  ['', 'name'],
+  ['Cordillera', 'ours', 0],
+  ['classic-level', 'theirs', 0],
+  ['ratio', 'ratio', 2],
+]
+
+async function main() {
+  const directory = makeRunDirectory(flags.data)
+  const costs = [...measureCosts(directory), ...(flags.only.includes('disk') ? measureDisk(directory) : [])]
+  const rates = [
+    ...(await measureRates(join(directory, 'synced'), SCENARIOS, true)),
+    ...(await measureRates(join(directory, 'unsynced'), UNSYNCED_SCENARIOS, false)),
+  ]
+  if (rates.length > 0) console.log(`\n${formatRows(rates, RATE_COLUMNS)}`)
+  if (costs.length > 0) console.log(`\n${formatRows(costs, COST_COLUMNS)}`)
+}
+
+function isSelected({ name }) {
+  return flags.only.some((word) => name.startsWith(word))
+}
+
+async function measureRates(directory, scenarios, sync) {
+  if (!scenarios.some(isSelected)) return []
+  const encodings = { keyEncoding: 'utf8', valueEncoding: 'buffer' }
+  const nodes = [{ cpuSeconds: () => cpuSecondsOf(process.pid) }]
+  const subjects = [
+    { name: 'cordillera', nodes, db: /** @type {any} */ (open(join(directory, 'ours'), { ...encodings, sync })) },
+  ]
+  if (!flags.alone)
+    subjects.unshift({ name: 'classic-level', nodes: [], db: new ClassicLevel(join(directory, 'theirs'), encodings) })
+  const keys = Array.from({ length: flags.keys }, (_, i) => KEY_KINDS.hex(i))
+  const loads = scenarios.filter(isSelected).map((scenario) => ({
+    name: `${scenario.name} (${scenario.unit})`,
+    run: ({ db }, { seconds }) => measure(scenario, db, keys, seconds),
+  }))
+  try {
+    for (const { db } of subjects) await fill(db, keys)
+    return await compare({ subjects, loads, flags })
+  } finally {
+    await Promise.all(subjects.map(({ db }) => db.close()))
+  }
+}
+
+/** Lower is better. Each figure comes from a new process. */
+function measureCosts(directory) {
+  return COSTS.filter(isSelected).map(({ name, rounds, folder, script = 'fresh-process', args = [] }) => {
+    const file = fileURLToPath(new URL(`embedded/${script}.js`, import.meta.url))
+    const costOf = (library, round) =>
+      Number(execFileSync(process.execPath, [file, library, join(directory, library, folder(round)), ...args]))
+    const pairs = Array.from({ length: rounds }, (_, round) => [
+      costOf('cordillera', round),
+      costOf('classic-level', round),
+    ])
+    const [ours, theirs] = [0, 1].map((side) => median(pairs.map((pair) => pair[side])))
+    return { name, ours, theirs, ratio: ours / theirs }
+  })
+}
+
+/** Loads each database in one process, and opens it again in another. */
+function measureDisk(directory) {
+  const script = fileURLToPath(compiled('bench/embedded/disk-process.ts'))
+  const [ours, theirs] = ['cordillera', 'classic-level'].map((library) => {
+    const path = join(directory, library, 'disk')
+    const run = (...args) => Number(execFileSync(process.execPath, [script, library, path, ...args]))
+    const written = run(flags.values, `${flags.stored}`)
+    const bytes = {
+      'keys and values': flags.stored * (KEY_KINDS.user(0).length + meanBytes),
+      'on disk': diskBytes(path),
+      'written by the load': written,
+      'read to open': run(),
+    }
+    rmSync(path, { recursive: true })
+    return bytes
+  })
+  return Object.keys(ours).map((name) => ({
+    name: `${name} (MB)`,
+    ours: ours[name] / 1e6,
+    theirs: theirs[name] / 1e6,
+    ratio: ours[name] / theirs[name],
+  }))
+}
+
+async function fill(db, keys) {
+  for (let at = 0; at < keys.length; at += 1_000) {
+    await db.batch(keys.slice(at, at + 1_000).map((key) => ({ type: 'put', key, value: anyOf(VALUES) })))
+  }
+}
+
+/** Returns the units per second, and the CPU time of all threads per unit. */
+async function measure({ run, chains }, db, keys, seconds) {
+  const cpuBefore = process.cpuUsage()
+  const startedAt = performance.now()
+  const endsAt = startedAt + seconds * 1_000
+  let count = 0
+  const chain = async () => {
+    while (performance.now() < endsAt) {
+      const units = await run(db, keys)
+      count += units
+    }
+  }
+  await Promise.all(Array.from({ length: chains }, chain))
+  const { user, system } = process.cpuUsage(cpuBefore)
+  return { perSec: (count * 1_000) / (performance.now() - startedAt), cpuMicros: (user + system) / count }
+}
+
+async function put(db, keys) {
+  await db.put(anyOf(keys), anyOf(VALUES), DURABLY)
+  return 1
+}
+
+async function putUnsynced(db, keys) {
+  await db.put(anyOf(keys), anyOf(VALUES))
+  return 1
+}
+
+async function putBatch(db, keys) {
+  const operations = Array.from({ length: BATCH }, () => ({ type: 'put', key: anyOf(keys), value: anyOf(VALUES) }))
+  await db.batch(operations, DURABLY)
+  return BATCH
+}
+
+async function get(db, keys) {
+  if ((await db.get(anyOf(keys))) === undefined) throw new Error('A value is missing.')
+  return 1
+}
+
+async function iterate(db) {
+  let count = 0
+  for await (const [key, value] of db.iterator()) count += key.length > 0 && value.length > 0 ? 1 : 0
+  return count
+}
+
+async function iterateAll(db) {
+  return (await db.iterator().all()).length
+}
+
+/** The call of index lookups, queues and triple stores. */
+async function iterateTen(db, keys) {
+  if ((await db.iterator({ gte: anyOf(keys), limit: 10 }).all()).length === 0) throw new Error('A key is missing.')
+  return 1
+}
+
+await main()

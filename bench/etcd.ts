@@ -1,0 +1,109 @@
+import { join } from 'node:path'
+import { LocalCluster } from '../tools/local-cluster.js'
+import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.js'
+import { openGoClient } from './etcd/go-client.js'
+import { compare } from './support/compare.js'
+import { readFlags } from './support/flags.js'
+import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient, startHttpClient } from './support/loads.js'
+import { ROUND_OPTIONS } from './support/rounds.js'
+import { makeRunDirectory } from './support/run-directory.js'
+import { formatRows } from './support/summary.js'
+
+const BULK = 'txn-of-100-puts'
+const GRPC_OPERATIONS = ['compare-and-put', 'put', 'put-one-key', 'get', BULK]
+
+/**
+ * Compares three Cordillera nodes with three etcd nodes on the same disk: `connect()` with etcd's
+ * Go client, and HTTP with etcd's JSON gateway. Both sync writes on a majority and serve
+ * linearizable reads. With `grpc`, the Go client also loads Cordillera's etcd port.
+ */
+const flags = readFlags('etcd', {
+  ...ROUND_OPTIONS,
+  seconds: { help: 'length of each measurement', default: 2, quick: 0.5 },
+  warmup: { help: 'seconds of each load before the first round', default: 5, quick: 0.5 },
+  // With 64 in flight, a transaction of 100 puts can take longer than a quick measurement.
+  'in-flight': { help: 'calls in flight, or HTTP connections', default: 64, quick: 4 },
+  via: { help: 'how to send', listOf: ['client', 'http', 'grpc'], default: 'client,http,grpc' },
+  only: { help: 'the loads over gRPC', listOf: GRPC_OPERATIONS, default: GRPC_OPERATIONS.join() },
+  target: { help: 'nodes that get those loads', oneOf: ['one', 'all'], default: 'all' },
+  keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
+})
+const { rounds, seconds, 'in-flight': inFlight, via } = flags
+
+const COLUMNS = [
+  ['', 'name'],
+  ['req/s', 'perSec', 0],
+  ['p50 ms', 'p50Ms', 1],
+  ['p99 ms', 'p99Ms', 1],
+  ['servers µs', 'cpuMicros', 0],
+  ['client µs', 'clientCpuMicros', 0],
+  ['of etcd', 'ratio', 2],
+  ['min', 'ratioMin', 2],
+  ['max', 'ratioMax', 2],
+]
+const NOTE_COLUMN = ['', 'note']
+
+const data = dataSet(flags.keys)
+const httpClient = startHttpClient()
+const LOADS = {
+  client: ['put', 'get'].map((operation) => clientLoad({ operation, inFlight })),
+  http: ['one', 'all'].flatMap((target) =>
+    ['PUT', 'GET'].map((method) => httpLoad({ client: httpClient, method, connections: inFlight, target, data })),
+  ),
+}
+
+const version = etcdVersion()
+const directory = makeRunDirectory(flags.data)
+const operations = via.includes('grpc') && version !== undefined ? flags.only : []
+const grpcLoad = (operation) => clientLoad({ operation, inFlight, via: 'grpc' })
+
+/**
+ * Each group gets new clusters, because some loads slow down all later ones:
+ * - After large transactions, etcd 3.4 reads several times slower until it restarts.
+ * - After the first etcd request, Cordillera keeps old versions in all keyspaces.
+ */
+const GROUPS = [
+  { name: 'native', isGrpc: false, loads: via.flatMap((one) => LOADS[one] ?? []) },
+  { name: 'grpc', isGrpc: true, loads: operations.filter((one) => one !== BULK).map(grpcLoad) },
+  { name: 'bulk', isGrpc: true, loads: operations.filter((one) => one === BULK).map(grpcLoad) },
+]
+
+const title = `Medians of ${rounds} rounds of ${seconds} s${version === undefined ? '' : `, beside etcd ${version}`}`
+const columns = [...(version === undefined ? COLUMNS.slice(0, -3) : COLUMNS), NOTE_COLUMN]
+for (const group of GROUPS) {
+  if (group.loads.length > 0) console.log(`\n${title}\n\n${formatRows(await measure(group), columns)}\n`)
+}
+httpClient.stop()
+
+async function measure({ name, isGrpc, loads }) {
+  const place = { directory: join(directory, name) }
+  const cluster = await LocalCluster.create({ ...place, etcd: isGrpc })
+  const etcd = version === undefined ? undefined : await EtcdCluster.create(place)
+  const subjects = []
+  const prepare = async (subject, openClient) => {
+    console.log(`writing ${flags.keys} keys to ${subject.name}`)
+    if (isGrpc || via.includes('client')) subject.client = await openClient()
+    else await fillOverHttp(subject, data)
+    subjects.push(subject)
+  }
+  // `connect()` finds the leaders by itself, so it is compared with a client of etcd's leader.
+  const isSpread = isGrpc && flags.target === 'all'
+  const goClient = (urls) => openGoClient(directory, isSpread ? urls : urls.slice(0, 1), data)
+  try {
+    if (etcd !== undefined) {
+      await etcd.start()
+      await prepare({ name: 'etcd', api: 'etcd', nodes: etcd.nodes }, () => goClient(etcd.nodes.map(({ url }) => url)))
+    }
+    await cluster.start()
+    const { nodes } = cluster
+    await prepare({ name: 'cordillera', nodes }, () =>
+      isGrpc ? goClient(nodes.map(({ etcdUrl }) => etcdUrl)) : openConnectClient(nodes, data),
+    )
+    const measured = await compare({ subjects, loads, flags })
+    await etcd?.checkLeader()
+    return measured
+  } finally {
+    for (const { client } of subjects) client?.stop()
+    await Promise.all([cluster.close(), etcd?.close()])
+  }
+}

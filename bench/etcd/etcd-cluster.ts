@@ -1,0 +1,143 @@
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { closeSync, openSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
+import { cpuSecondsOf, freePorts } from '../../tools/local-cluster.js'
+
+/** If etcd is not installed, says so and returns undefined. */
+export function etcdVersion() {
+  try {
+    return /etcd Version: (\S+)/.exec(execFileSync('etcd', ['--version']).toString())?.[1]
+  } catch {
+    console.log('etcd is not installed, so Cordillera runs alone. See bench/README.md.\n')
+    return undefined
+  }
+}
+
+const START_TIMEOUT_MS = 30_000
+
+/** Nodes of etcd, with default settings unless the caller gives flags. */
+export class EtcdCluster {
+  constructor(nodes) {
+    /** After {@link start}, the first node is the leader. */
+    this.nodes = nodes
+  }
+
+  /** Three nodes on loopback. `advertisedPort` can put a proxy in front of a node's peer port. */
+  static async create({ directory, advertisedPort = (port) => port }) {
+    const count = 3
+    const ports = await freePorts(2 * count)
+    const advertised = await Promise.all(Array.from({ length: count }, (_, i) => advertisedPort(ports[2 * i + 1])))
+    const place = (i) => ({
+      name: `etcd-${i + 1}`,
+      url: `http://127.0.0.1:${ports[2 * i]}`,
+      listenUrl: `http://127.0.0.1:${ports[2 * i + 1]}`,
+      peerUrl: `http://127.0.0.1:${advertised[i]}`,
+    })
+    const places = Array.from({ length: count }, (_, i) => place(i))
+    return EtcdCluster.#at(places, directory)
+  }
+
+  /** One node on each of these hosts of the network lab. */
+  static onHosts({ directory, hosts, flags }) {
+    const places = hosts.map(({ name, ip, launcher }) => {
+      const peerUrl = `http://${ip}:2380`
+      return { name: `etcd-${name}`, url: `http://${ip}:2379`, listenUrl: peerUrl, peerUrl, launcher, flags }
+    })
+    return EtcdCluster.#at(places, directory)
+  }
+
+  static #at(places, directory) {
+    const initial = places.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join(',')
+    return new EtcdCluster(places.map((one) => new EtcdProcess(one, directory, initial)))
+  }
+
+  async start() {
+    for (const node of this.nodes) node.start()
+    const deadlineMs = performance.now() + START_TIMEOUT_MS
+    for (;;) {
+      const statuses = await Promise.all(this.nodes.map((node) => node.status()))
+      const leader = this.nodes.findIndex((_, i) => statuses[i] !== undefined && leads(statuses[i]))
+      if (leader !== -1 && statuses.every((status) => status !== undefined)) {
+        this.nodes = [...this.nodes.slice(leader), ...this.nodes.slice(0, leader)]
+        return
+      }
+      if (performance.now() > deadlineMs) throw new Error(`etcd did not start\n${this.nodes[0].log()}`)
+      await pause(100)
+    }
+  }
+
+  /** Throws if the first node no longer leads, because etcd would have been at a disadvantage. */
+  async checkLeader() {
+    const status = await this.nodes[0].status()
+    if (status === undefined || !leads(status)) throw new Error('etcd changed its leader. Repeat on a quieter machine.')
+  }
+
+  close() {
+    return Promise.all(this.nodes.map((node) => node.kill()))
+  }
+}
+
+function leads({ header, leader }) {
+  return leader !== undefined && header.member_id === leader
+}
+
+class EtcdProcess {
+  #child
+  #exited
+
+  constructor({ name, url, listenUrl, peerUrl, launcher = [], flags = {} }, directory, initialCluster) {
+    this.launcher = launcher
+    this.name = name
+    this.url = url
+    this.logPath = join(directory, `${name}.log`)
+    this.flags = {
+      name,
+      'data-dir': join(directory, name),
+      'listen-client-urls': url,
+      'advertise-client-urls': url,
+      'listen-peer-urls': listenUrl,
+      'initial-advertise-peer-urls': peerUrl,
+      'initial-cluster': initialCluster,
+      'initial-cluster-state': 'new',
+      ...flags,
+    }
+  }
+
+  start() {
+    const output = openSync(this.logPath, 'a')
+    const flags = Object.entries(this.flags).flatMap(([flag, value]) => [`--${flag}`, value])
+    const [file, ...args] = [...this.launcher, 'etcd', ...flags]
+    this.#child = spawn(file, args, { stdio: ['ignore', output, output] })
+    closeSync(output)
+    this.#exited = once(this.#child, 'exit')
+    // This must run before the handler that deletes the data.
+    const kill = () => this.#child.kill('SIGKILL')
+    process.prependOnceListener('exit', kill)
+    this.#child.once('exit', () => process.off('exit', kill))
+  }
+
+  async status() {
+    try {
+      const options = { method: 'POST', body: '{}', signal: AbortSignal.timeout(2_000) }
+      const response = await fetch(`${this.url}/v3/maintenance/status`, options)
+      return response.ok ? await response.json() : undefined
+    } catch {
+      return undefined
+    }
+  }
+
+  cpuSeconds() {
+    return cpuSecondsOf(this.#child.pid)
+  }
+
+  log() {
+    return readFileSync(this.logPath, 'utf8').slice(-2_000)
+  }
+
+  kill() {
+    this.#child?.kill('SIGKILL')
+    return this.#exited
+  }
+}

@@ -1,0 +1,160 @@
+import { setTimeout as pause } from 'node:timers/promises'
+import { keyAtFraction } from '@cordillera/ranges'
+import { LocalCluster } from '../tools/local-cluster.js'
+import { readFlags } from './support/flags.js'
+import { httpSender } from './support/http-sender.js'
+import { ROUND_OPTIONS, steadyMedians } from './support/rounds.js'
+import { makeRunDirectory } from './support/run-directory.js'
+import { formatRows, median } from './support/summary.js'
+
+/**
+ * Measures how long writes stall when the node with the most leaders goes down. Clients write to
+ * every range through the other nodes.
+ * - After a kill, the outage lasts until every range has acknowledged a new write.
+ * - During a graceful stop, the slowest write counts. No write may fail.
+ *
+ * A restarted node is cold, so each outage waits until the rate of the writes is steady again.
+ */
+const flags = readFlags('failover', {
+  kills: { help: 'number of kills (SIGKILL)', default: 20, quick: 1 },
+  stops: { help: 'number of graceful stops (SIGTERM)', default: 5, quick: 1 },
+  chains: { help: 'writes in flight per range', default: 4 },
+  ...ROUND_OPTIONS,
+})
+
+const RANGES = 16
+/** Time for leaderships to return to a restarted node. It passes during the warm-up. */
+const SETTLE_MS = 3_000
+const ROUND_MS = 1_000
+const VALUE = Buffer.alloc(256, 'v')
+
+/** Writes to every range in a closed loop. */
+class Writers {
+  /** For each range, the start time of the latest acknowledged write. */
+  #begunAt = new Array(RANGES).fill(0)
+  #written = 0
+  #slowestMs = 0
+  #failure
+  #http
+  #isStopped = false
+  #running
+
+  constructor(nodes, chains) {
+    this.useGateways(nodes)
+    const all = Array.from({ length: RANGES * chains }, (_, i) => this.#run(i % RANGES, i))
+    this.#running = Promise.all(all)
+  }
+
+  useGateways(nodes) {
+    this.#http = httpSender(nodes.map(({ url }) => url))
+  }
+
+  /** Returns the slowest write and the first failure since the last call. */
+  takeWorst() {
+    const worst = { slowestMs: this.#slowestMs, failure: this.#failure }
+    this.#slowestMs = 0
+    this.#failure = undefined
+    return worst
+  }
+
+  async measureRate(ms) {
+    const [before, startMs] = [this.#written, performance.now()]
+    await pause(ms)
+    return { perSec: ((this.#written - before) * 1_000) / (performance.now() - startMs) }
+  }
+
+  async untilAllWrittenSince(ms) {
+    while (this.#begunAt.some((begun) => begun < ms)) await pause(1)
+  }
+
+  async stop() {
+    this.#isStopped = true
+    await this.#running
+  }
+
+  async #run(range, chain) {
+    for (let n = 0; !this.#isStopped; n++) {
+      const begunAt = performance.now()
+      const path = `/v1/kv/${keyAtFraction(range / RANGES)}-${chain}-${n % 100}`
+      try {
+        await this.#http.send('PUT', path, VALUE)
+      } catch (error) {
+        this.#failure ??= error
+        continue
+      }
+      this.#written++
+      this.#begunAt[range] = Math.max(this.#begunAt[range], begunAt)
+      this.#slowestMs = Math.max(this.#slowestMs, performance.now() - begunAt)
+    }
+  }
+}
+
+async function main() {
+  const directory = makeRunDirectory(flags.data)
+  const cluster = await LocalCluster.create({ directory, initialRanges: RANGES })
+  let writers
+  try {
+    await cluster.start()
+    writers = new Writers(cluster.nodes, flags.chains)
+    const kills = []
+    for (let i = 0; i < flags.kills; i++) kills.push(await measureOutage(cluster, writers, 'kill'))
+    const stops = []
+    for (let i = 0; i < flags.stops; i++) stops.push(await measureOutage(cluster, writers, 'stop'))
+    report({ kill: kills, stop: stops })
+  } finally {
+    await writers?.stop()
+    await cluster.close()
+  }
+}
+
+/** Takes one node down and restarts it. Returns how long writes stalled, and the warm-up's note. */
+async function measureOutage(cluster, writers, how) {
+  const [{ note }] = await Promise.all([steadyMedians(() => writers.measureRate(ROUND_MS), flags), pause(SETTLE_MS)])
+  const { node, leads } = await busiestLeader(cluster.nodes)
+  writers.useGateways(cluster.nodes.filter((other) => other !== node))
+  await pause(500)
+  writers.takeWorst()
+  const at = performance.now()
+  const ended = node[how]()
+  await writers.untilAllWrittenSince(at)
+  const outageMs = performance.now() - at
+  await ended
+  const { slowestMs, failure } = writers.takeWorst()
+  if (how === 'stop' && failure !== undefined) throw failure
+  const ms = how === 'kill' ? outageMs : slowestMs
+  console.log(`${how}  ${node.name}, which led ${leads} ranges: ${ms.toFixed(0)} ms  ${note ?? ''}`.trimEnd())
+  node.start()
+  await cluster.waitUntilReady()
+  writers.useGateways(cluster.nodes)
+  return { ms, note }
+}
+
+async function busiestLeader(nodes) {
+  const { ranges } = await nodes[0].json('/v1/admin/ranges?limit=1000')
+  const ids = await Promise.all(nodes.map((node) => node.nodeId()))
+  const counts = ids.map((id) => ranges.filter(({ leader }) => leader === id).length)
+  const leads = Math.max(...counts)
+  return { node: nodes[counts.indexOf(leads)], leads }
+}
+
+function report(outages) {
+  const rows = Object.entries(outages)
+    .filter(([, all]) => all.length > 0)
+    .map(([name, all]) => {
+      const times = all.map(({ ms }) => ms)
+      const marked = all.filter(({ note }) => note !== undefined)
+      const note = marked.length > 0 ? `${marked[0].note} before ${marked.length} of them` : undefined
+      return { name, count: all.length, median: median(times), most: Math.max(...times), note }
+    })
+  console.log(`\n${formatRows(rows, COLUMNS)}`)
+}
+
+const COLUMNS = [
+  ['', 'name'],
+  ['times', 'count', 0],
+  ['median ms', 'median', 0],
+  ['max ms', 'most', 0],
+  ['', 'note'],
+]
+
+await main()

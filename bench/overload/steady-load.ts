@@ -1,0 +1,58 @@
+import { fork } from 'node:child_process'
+import { fileURLToPath } from 'node:url'
+import { compiled } from '../../tools/paths.js'
+import { KEY_KINDS } from '../support/keys.js'
+
+/** Runs `generator.ts` in a child process. */
+const GENERATOR = fileURLToPath(compiled('bench/overload/generator.ts'))
+
+export class SteadyLoad {
+  #child
+  #phases = []
+  #finished
+
+  /** @param options `addresses` of the gateways, `connections`, `keys`, and the kind of `writes` */
+  static async open(options) {
+    const load = new SteadyLoad()
+    await load.#open(options)
+    return load
+  }
+
+  /** Starts a phase. Without `perSec`, it writes as fast as possible. */
+  begin(phase, perSec) {
+    this.#phases.push(phase)
+    this.#child.send({ kind: 'begin', perSec })
+  }
+
+  /** Stops the load and returns the results by phase name. */
+  async finish() {
+    this.#child.send({ kind: 'finish' })
+    const figures = await this.#finished
+    return new Map(this.#phases.map((phase, i) => [phase, figures[i]]))
+  }
+
+  kill() {
+    this.#child.kill('SIGKILL')
+  }
+
+  #open(options) {
+    const child = fork(GENERATOR)
+    this.#child = child
+    return new Promise((resolve, reject) => {
+      this.#finished = new Promise((done, failed) => {
+        child.on('message', (/** @type {any} */ { kind, figures }) => {
+          if (kind === 'opened') resolve(undefined)
+          else done(figures)
+        })
+        child.once('exit', (code) => {
+          const failure = new Error(`the load generator exited with ${code}`)
+          reject(failure)
+          failed(failure)
+        })
+      })
+      this.#finished.catch(() => {}) // finish() reports the error.
+      const keys = Array.from({ length: options.keys }, (_, i) => KEY_KINDS.even(i))
+      child.send({ kind: 'open', ...options, keys })
+    })
+  }
+}

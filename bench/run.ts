@@ -1,0 +1,35 @@
+import { cpus } from 'node:os'
+import { commit } from './support/commit.js'
+
+/** `npm run bench -- [NAME] [options]` runs one benchmark. `--list` shows them all. */
+const BENCHMARKS = {
+  etcd: 'puts and gets on three nodes, beside etcd if it is installed (the default)',
+  ycsb: 'YCSB and bank transfers, beside PostgreSQL, MongoDB and etcd if they are installed',
+  embedded: 'open() against classic-level',
+  latency: 'round trips per operation on a slow network, beside etcd',
+  failover: 'how long writes wait when a node is killed or stops',
+  overload: 'more writes than the cluster can handle',
+  grow: 'speed, memory and disk as the data grows, and a restart at the end',
+  backup: 'backup and restore, and what they cost other requests',
+  scale: 'the rates of a running cluster, and the CPU time of its nodes',
+  'scale-out': 'a cluster grows under load, with a slow link or a CPU quota for each node',
+  ranges: 'the same work on 6, 2,000 and 10,000 ranges',
+  builds: 'this build against other checkouts',
+  profile: 'CPU profile of the nodes under load',
+  results: 'every command whose figures the documents cite',
+}
+
+const args = process.argv.slice(2)
+const name = args[0] === undefined || args[0].startsWith('-') ? 'etcd' : process.argv.splice(2, 1)[0]
+if (args[0] === '--list' || args[0] === '--help') {
+  console.log('npm run bench -- NAME [options | --help]')
+  for (const [each, what] of Object.entries(BENCHMARKS)) console.log(`  ${each.padEnd(11)}${what}`)
+} else if (Object.hasOwn(BENCHMARKS, name)) {
+  // Exit handlers end the nodes and delete their data.
+  for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1))
+  console.log(`Commit ${commit()}, Node.js ${process.version}, ${cpus().length} cores (${cpus()[0]?.model})\n`)
+  await import(`./${name}.js`)
+} else {
+  console.error(`Unknown benchmark "${name}". Use --list to see all benchmarks.`)
+  process.exitCode = 1
+}

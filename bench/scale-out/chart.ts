@@ -1,0 +1,72 @@
+import * as Plot from '@observablehq/plot'
+import { parseHTML } from 'linkedom'
+import { FIRST_NODES } from './cases.js'
+import { figuresOf } from './figures.js'
+import { formatRate } from './report.js'
+
+/** The chart has no background, so its colours must be readable on both white and black. */
+const COLOURS = { text: '#737c87', cordillera: '#2f7de1', etcd: '#c7620f' }
+
+/**
+ * Draws the rate of a record over time, and returns the SVG. etcd runs as a separate cluster of
+ * each size, so it appears as two levels and not as a curve.
+ */
+export function chartOf(record) {
+  const { plan, steps } = record
+  const { before, after, etcdBefore, etcdAfter } = figuresOf(record)
+  const joinSeconds = plan.beforeSeconds
+  const phases = [
+    { from: 0, to: joinSeconds, nodes: FIRST_NODES, cordillera: before, etcd: etcdBefore },
+    { from: joinSeconds, to: joinSeconds + plan.afterSeconds, nodes: plan.nodes, cordillera: after, etcd: etcdAfter },
+  ]
+  const etcdPhases = phases.filter(({ etcd }) => etcd !== undefined)
+  const top = 1.15 * Math.max(...steps.map(({ perSec }) => perSec))
+  const labels = (some, system, name, dy) =>
+    Plot.text(some, {
+      x: 'to',
+      y: (phase) => phase[system].perSec,
+      text: (phase) => `${name}, ${phase.nodes} nodes: ${formatRate(phase[system].perSec)}`,
+      fill: COLOURS[system],
+      fontWeight: 600,
+      textAnchor: 'end',
+      dx: -8,
+      dy,
+    })
+  const svg = Plot.plot({
+    document: parseHTML('<html></html>').document,
+    ariaLabel: `The rate of ${plan.operation}s while ${FIRST_NODES} nodes grow to ${plan.nodes}`,
+    width: 760,
+    height: 320,
+    marginTop: 32,
+    marginBottom: 44,
+    style: { color: COLOURS.text, fontSize: '14px' },
+    x: { label: 'seconds', labelArrow: false, ticks: 6 },
+    y: {
+      label: `${plan.operation}s of ${plan.valueBytes / 1024} KiB per second, on links of ${plan.linksMbit[0]} Mbit/s`,
+      labelArrow: false,
+      ticks: 5,
+    },
+    marks: [
+      Plot.gridY({ ticks: 5, strokeOpacity: 0.2 }),
+      Plot.ruleY([0]),
+      Plot.ruleX([joinSeconds]),
+      Plot.text([[joinSeconds, top]], { text: [`${plan.nodes - FIRST_NODES} nodes join`], dy: -12 }),
+      Plot.ruleY(etcdPhases, {
+        x1: 'from',
+        x2: 'to',
+        y: ({ etcd }) => etcd.perSec,
+        stroke: COLOURS.etcd,
+        strokeWidth: 2,
+        strokeDasharray: '6 4',
+      }),
+      Plot.line(steps, { x: 'atSeconds', y: 'perSec', stroke: COLOURS.cordillera, strokeWidth: 2.5 }),
+      labels(phases, 'cordillera', 'Cordillera', -22),
+      labels(etcdPhases, 'etcd', 'etcd', 12),
+    ],
+  })
+  // Plot makes an element for a web page. A file needs a namespace, but no rules for its layout.
+  svg.querySelector('style').remove()
+  svg.setAttribute('xmlns', 'http://www.w3.org/2000/svg')
+  svg.setAttribute('role', 'img')
+  return `${svg.outerHTML}\n`
+}

@@ -1,0 +1,17 @@
+import { planOf } from './cases.js'
+
+/** Invented records, for tests. */
+export const FLAGS = { before: 30, after: 60, etcd: 30, step: 10, mbit: 8, mtu: 9_000, 'data-mib': 4 }
+
+/** `changes` apply to each of Cordillera's steps. Six nodes have a limit of 121 puts a second. */
+export function exampleRecord(name = 'put', changes = {}) {
+  const stepsOf = (rates) =>
+    rates.map((perSec, i) => {
+      const usage = { into: [0.2, 0.3], out: [0.95, 0.1], cores: 0.5, ran: 0.1, waited: 0.1 }
+      return { atSeconds: 10 * (i + 1), perSec, p99Ms: 900, failures: {}, ...usage }
+    })
+  const plan = planOf(name, FLAGS)
+  const steps = stepsOf([30, 40, 50, 20, 60, 100, 90, 100, 110]).map((step) => ({ ...step, ...changes }))
+  const etcd = plan.etcdSeconds > 0 ? { 3: stepsOf([60, 28, 30]), [plan.nodes]: stepsOf([40, 11, 13]) } : {}
+  return { commit: 'abcdef12', plan, steps, etcd }
+}

@@ -1,0 +1,65 @@
+import { FIRST_NODES } from './cases.js'
+import { limitPerSec } from './limit.js'
+
+/**
+ * Turns the record of a case into figures. A record has the `plan`, Cordillera's `steps`, and the
+ * steps of `etcd` by the number of its members.
+ */
+const WAITED_MAX = 0.5
+const RAN_MAX = 0.8
+const FULL_LINK = 0.8
+const NEAR_LIMIT = 0.8
+
+export const VERDICTS = {
+  links: 'links were the limit',
+  idle: 'no link was full',
+  cores: 'NO VERDICT: the cores were too busy',
+}
+
+const sum = (values) => values.reduce((total, value) => total + value, 0)
+const mean = (values) => sum(values) / values.length
+const lastThirds = (steps, thirds) => steps.slice(-Math.ceil((steps.length * thirds) / 3))
+
+export const failuresIn = (steps) => sum(steps.flatMap((step) => Object.values(step.failures)))
+
+export function figuresOf({ plan, steps, etcd }) {
+  const first = steps.filter((step) => step.atSeconds <= plan.beforeSeconds)
+  const grown = steps.slice(first.length)
+  // Placement needs time to settle. etcd only has to fill its queues.
+  const phaseOf = (some, nodes) => ({ ...average(lastThirds(some, 1)), limit: limitPerSec(plan, nodes) })
+  const etcdOf = (nodes) => etcd[nodes] && average(lastThirds(etcd[nodes], 2))
+  const [before, after] = [phaseOf(first, FIRST_NODES), phaseOf(grown, plan.nodes)]
+  const [etcdBefore, etcdAfter] = [etcdOf(FIRST_NODES), etcdOf(plan.nodes)]
+  const nearLimit = grown.find((step) => step.perSec >= NEAR_LIMIT * after.limit)
+  return {
+    before,
+    after,
+    etcdBefore,
+    etcdAfter,
+    lowestPerSec: Math.min(...grown.map((step) => step.perSec)),
+    secondsToNearLimit: nearLimit && nearLimit.atSeconds - plan.beforeSeconds,
+    failed: failuresIn(steps),
+    etcdFailed: failuresIn(Object.values(etcd).flat()),
+    verdict: verdictOf([before, after, etcdBefore, etcdAfter].filter((phase) => phase !== undefined)),
+  }
+}
+
+/**
+ * Busy cores void even a good rate. A starved leader looks busy, so placement may have split its
+ * range for a reason that separate machines would not give.
+ */
+export function verdictOf(phases) {
+  if (phases.some(({ waited, ran }) => waited > WAITED_MAX || ran > RAN_MAX)) return VERDICTS.cores
+  return phases.every(({ fullestLink }) => fullestLink >= FULL_LINK) ? VERDICTS.links : VERDICTS.idle
+}
+
+function average(steps) {
+  const meanOf = (figure) => mean(steps.map((step) => step[figure]))
+  return {
+    perSec: meanOf('perSec'),
+    cores: meanOf('cores'),
+    ran: meanOf('ran'),
+    waited: meanOf('waited'),
+    fullestLink: mean(steps.map(({ into, out }) => Math.max(...into, ...out))),
+  }
+}

@@ -1,0 +1,139 @@
+import { setTimeout as pause } from 'node:timers/promises'
+import { connect } from 'cordillera'
+import { NodeProcess } from '../../tools/local-cluster.js'
+import { createHosts, limitLink } from '../../tools/nightly/network-lab.js'
+import { until } from '../../tools/soak/cluster.js'
+import { EtcdCluster } from '../etcd/etcd-cluster.js'
+import { serveJobs } from '../support/job-process.js'
+import { FIRST_NODES, IN_FLIGHT_PER_NODE } from './cases.js'
+import { inLab } from './lab.js'
+import { preload, startClientLoad, startHttpLoad } from './loads.js'
+import { Meter } from './meter.js'
+
+/**
+ * Runs one cluster and its load, and sends an event for each step. This process sits on the lab's
+ * bridge, so the load has no limit of its own.
+ */
+const SYSTEM_RANGE_ID = 1
+const REPLICAS = 3
+/** A full link can delay heartbeats beyond the default of a second. Elections would hurt etcd. */
+const ETCD_FLAGS = { 'election-timeout': '5000' }
+
+serveJobs({ cordillera: onHosts(growCordillera), etcd: onHosts(loadEtcd) })
+
+function onHosts(run) {
+  return inLab(({ plan, nodes, directory }, sendStep) =>
+    run({ plan, hosts: createHosts({ count: nodes, mtu: plan.mtu }), directory, sendStep }),
+  )
+}
+
+async function growCordillera({ plan, hosts, directory, sendStep }) {
+  const nodes = hosts.map(({ name, ip, launcher }) =>
+    Object.assign(new NodeProcess({ name, directory, host: ip, httpPort: 7070, peerPort: 7100 }), { launcher }),
+  )
+  const initialNodes = nodes.slice(0, FIRST_NODES)
+  const peers = initialNodes.map((node) => node.peerAddress)
+  const weightOf = (node) => plan.linksMbit[nodes.indexOf(node)] / plan.linksMbit[0]
+  const start = (some) => Promise.all(some.map((node) => startNode(node, peers, weightOf(node))))
+  await start(initialNodes)
+  if (Object.keys(plan.settings).length > 0) {
+    const headers = { 'content-type': 'application/json' }
+    await nodes[0].json('/v1/admin/settings', { method: 'PUT', headers, body: JSON.stringify(plan.settings) })
+  }
+  const db = connect(peers, { valueEncoding: 'buffer' })
+  await preload(plan, db)
+  // The first admin call loads much code, which should not count.
+  await placementOf(nodes)
+
+  const meter = limitLinks(plan, hosts)
+  const loadGateways = (some) =>
+    startHttpLoad(
+      plan,
+      some.map((node) => node.url),
+      meter,
+    )
+  const stopLoad = plan.via === 'http' ? loadGateways(initialNodes) : startClientLoad(plan, db, meter)
+  const grow = async () => {
+    await start(nodes.slice(FIRST_NODES))
+    // `connect()` finds new nodes by itself, but autocannon must be told.
+    if (plan.via !== 'http') return
+    await stopLoad()
+    loadGateways(nodes)
+  }
+
+  const watch = watcher(plan, meter, sendStep, () => placementOf(nodes))
+  await watch(plan.beforeSeconds)
+  await Promise.all([grow(), watch(plan.afterSeconds)])
+  const ended = nodes.find((node) => !node.isRunning)
+  if (ended !== undefined) throw new Error(`${ended.name} has exited.\n${ended.log()}`)
+}
+
+async function startNode(node, peers, weight) {
+  node.start(['--join', peers.join(), '--insecure', ...(weight === 1 ? [] : ['--weight', String(weight)])])
+  await until(`${node.name} to be ready`, async () => !node.isRunning || (await node.fetch('/readyz')).ok)
+  if (!node.isRunning) throw new Error(`${node.name} exited during start-up.\n${node.log()}`)
+}
+
+/** Counts the users' ranges, and those of each host. Returns undefined if the node cannot tell. */
+async function placementOf(nodes) {
+  const ask = (path) => nodes[0].json(`/v1/admin/${path}`)
+  const answers = await Promise.all([ask('ranges?limit=1000'), ask('nodes')]).catch(() => undefined)
+  if (answers === undefined) return undefined
+  const ranges = answers[0].ranges.filter(({ rangeId }) => rangeId !== SYSTEM_RANGE_ID)
+  const ids = nodes.map(
+    (node) => answers[1].nodes.find(({ peerAddress }) => peerAddress === node.peerAddress)?.nodeId ?? -1,
+  )
+  return {
+    ranges: ranges.length,
+    moving: ranges.filter(({ replicas }) => replicas.length > REPLICAS).length,
+    leaders: ids.map((id) => ranges.filter(({ leader }) => leader === id).length),
+    replicas: ids.map((id) => ranges.filter(({ replicas }) => replicas.some(({ nodeId }) => nodeId === id)).length),
+  }
+}
+
+/**
+ * etcd gets the load in the way that suits it best: puts at its leader, and gets at all members.
+ * A few puts in flight fill the leader's link. With 48, the rate of six members fell to a third.
+ */
+async function loadEtcd({ plan, hosts, directory, sendStep }) {
+  const cluster = EtcdCluster.onHosts({ directory, hosts, flags: ETCD_FLAGS })
+  await cluster.start()
+  const { Etcd3 } = await import('etcd3')
+  const clients = cluster.nodes.map(({ url }) => new Etcd3({ hosts: url }))
+  let turn = 0
+  const store = {
+    put: (key, value) => clients[0].put(key).value(value).exec(),
+    get: (key) => clients[turn++ % clients.length].get(key).buffer(),
+  }
+  await preload(plan, store)
+  const meter = limitLinks(plan, hosts)
+  const inFlight = plan.operation === 'put' ? IN_FLIGHT_PER_NODE : plan.inFlight
+  const stopLoad = startClientLoad({ ...plan, inFlight }, store, meter)
+  await watcher(plan, meter, sendStep)(plan.etcdSeconds)
+  await stopLoad()
+  await cluster.checkLeader()
+}
+
+/** Returns a meter whose first step begins now. */
+function limitLinks({ linksMbit, queueMs }, hosts) {
+  for (const [i, host] of hosts.entries()) limitLink(host, { mbitPerSec: linksMbit[i], queueMs })
+  return new Meter(hosts, linksMbit)
+}
+
+/** Returns a function that goes on for a number of seconds, and sends each step. */
+function watcher({ stepSeconds }, meter, sendStep, readPlacement = async () => undefined) {
+  const startMs = performance.now()
+  let atSeconds = 0
+  const pauseUntil = (seconds) => pause(Math.max(0, startMs + seconds * 1_000 - performance.now()))
+  return async (seconds) => {
+    for (const endSeconds = atSeconds + seconds; atSeconds < endSeconds; ) {
+      atSeconds += stepSeconds
+      // The answer crosses a full link. A step does not wait for it, so that all steps are equal.
+      await pauseUntil(atSeconds - stepSeconds / 2)
+      let placement
+      readPlacement().then((answer) => (placement = answer))
+      await pauseUntil(atSeconds)
+      sendStep({ atSeconds, ...meter.takeStep(), placement })
+    }
+  }
+}

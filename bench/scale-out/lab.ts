@@ -1,0 +1,48 @@
+import { execFileSync } from 'node:child_process'
+import { copyFileSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { JobProcess } from '../support/job-process.js'
+import { makeRunDirectory } from '../support/run-directory.js'
+
+/**
+ * A *lab* is a set of new network, mount and process namespaces. All of its hosts and nodes end with
+ * its first process.
+ */
+const NAMESPACES = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc']
+
+/** Runs `script` as the first process of a new lab, and resolves to the result of its job. */
+export async function runInLab({ script, launcher = [], job, dataPath }, onStep) {
+  const directory = makeRunDirectory(dataPath)
+  const lab = new JobProcess('unshare', [...NAMESPACES, ...launcher, process.execPath, fileURLToPath(script)])
+  try {
+    return await lab.do({ ...job, directory }, onStep)
+  } finally {
+    await lab.finish()
+    rmSync(directory, { recursive: true })
+  }
+}
+
+/** Wraps a job inside the lab. It prepares the lab first, and keeps the nodes' logs afterwards. */
+export function inLab(run) {
+  return async (job, sendStep) => {
+    const { plan, directory, logsPath } = job
+    execFileSync('ip', ['link', 'set', 'lo', 'up'])
+    if (plan.isInMemory) execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', directory])
+    try {
+      return await run(job, sendStep)
+    } finally {
+      mkdirSync(logsPath, { recursive: true })
+      const logs = readdirSync(directory).filter((name) => name.endsWith('.log'))
+      for (const name of logs) copyFileSync(join(directory, name), join(logsPath, name))
+    }
+  }
+}
+
+/** Creates a directory that outlasts the run, and is named after its start and its case. */
+export function makeLogsDirectory(dataPath, benchmark, caseName) {
+  const startedAt = new Date().toISOString().slice(0, 19).replaceAll(':', '')
+  const path = resolve(dataPath, benchmark, `${startedAt}-${caseName}`)
+  mkdirSync(path, { recursive: true })
+  return path
+}

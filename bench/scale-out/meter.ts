@@ -1,0 +1,90 @@
+import { readdirSync, readFileSync } from 'node:fs'
+import { linkBytes } from '../../tools/nightly/network-lab.js'
+import { Latencies } from '../support/latencies.js'
+import { bytesPerSec } from './limit.js'
+
+/**
+ * @typedef {object} Step
+ * @property {number} perSec successful requests
+ * @property {number} p99Ms
+ * @property {Record<string, number>} failures by their codes
+ * @property {number[]} into how full each host's link was, from 0 to 1
+ * @property {number[]} out
+ * @property {number} cores the CPU time of the whole lab, in cores
+ * @property {number} ran the largest fraction of the time that a thread ran
+ * @property {number} waited the largest fraction of the time that a thread waited for a core
+ */
+
+/** Measures requests, links and cores, one step after another. It must run inside the lab. */
+export class Meter {
+  #hosts
+  #linksMbit
+  #counters
+  #latencies = new Latencies()
+  /** @type {Record<string, number>} */
+  #failures = {}
+
+  constructor(hosts, linksMbit) {
+    this.#hosts = hosts
+    this.#linksMbit = linksMbit
+    this.#counters = this.#readCounters()
+  }
+
+  onSuccess(ms) {
+    this.#latencies.record(ms)
+  }
+
+  onFailure(code) {
+    this.#failures[code] = (this.#failures[code] ?? 0) + 1
+  }
+
+  /** @returns {Step} the time since the last call */
+  takeStep() {
+    const [from, to] = [this.#counters, this.#readCounters()]
+    const seconds = (to.ms - from.ms) / 1_000
+    const rateOf = (amount) => Number((amount / seconds).toFixed(3))
+    const links = (way) =>
+      to.links.map((link, i) => rateOf((link[way] - from.links[i][way]) / bytesPerSec(this.#linksMbit[i])))
+    const threads = (state) =>
+      Array.from(to.threads, ([id, times]) => times[state] - (from.threads.get(id)?.[state] ?? 0))
+    const step = {
+      perSec: rateOf(this.#latencies.count),
+      p99Ms: Math.round(this.#latencies.percentile(99)),
+      failures: this.#failures,
+      into: links('into'),
+      out: links('out'),
+      cores: rateOf(threads('ran').reduce((sum, each) => sum + each)),
+      ran: rateOf(Math.max(...threads('ran'))),
+      waited: rateOf(Math.max(...threads('waited'))),
+    }
+    this.#counters = to
+    this.#latencies = new Latencies()
+    this.#failures = {}
+    return step
+  }
+
+  #readCounters() {
+    return { ms: performance.now(), links: this.#hosts.map(linkBytes), threads: threadSeconds() }
+  }
+}
+
+/** The lab has its own process namespace, so these are the threads of the nodes and of the load. */
+function threadSeconds() {
+  const threads = new Map()
+  for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
+    for (const id of unlessEnded(() => readdirSync(`/proc/${pid}/task`)) ?? []) {
+      const nanos = unlessEnded(() => readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8'))?.split(' ')
+      if (nanos !== undefined) threads.set(id, { ran: Number(nanos[0]) / 1e9, waited: Number(nanos[1]) / 1e9 })
+    }
+  }
+  return threads
+}
+
+function unlessEnded(read) {
+  try {
+    return read()
+  } catch (error) {
+    if (error.code === 'ENOENT' || error.code === 'ESRCH') return undefined
+    throw error
+  }
+}

@@ -1,0 +1,42 @@
+import { expect, test } from 'vitest'
+import { exampleRecord } from './example-record.js'
+import { publicationOf } from './publication.js'
+
+const PAGE = 'above\n<!-- scale-out: generated -->\nstale\n<!-- scale-out: end -->\nbelow\n'
+const publish = (...records) => publicationOf(records, () => PAGE)
+const withPlan = (changes) => ({ ...exampleRecord(), plan: { ...exampleRecord().plan, ...changes } })
+
+test('the last record of a case replaces the generated part of the page', () => {
+  const files = publish(exampleRecord('put', { waited: 0.9 }), exampleRecord())
+  expect(files['bench/RESULTS.md']).toContain('| `put` | 50 | 105 | 2.1 | 87 % | 30 s | 20 | 0 | 29 | 12 |')
+  expect(files['bench/RESULTS.md']).toMatch(/^above\n.*\nbelow\n$/s)
+  expect(files['bench/RESULTS.md']).not.toContain('stale')
+  expect(JSON.parse(files['bench/results/scale-out.jsonl']).steps).toEqual(exampleRecord().steps)
+})
+
+test('the chart has a point for each step, and names the rates of both systems', () => {
+  const chart = publish(exampleRecord())['bench/results/scale-out.svg']
+  const [, line] = /aria-label="line".*? d="M([^"]+)"/.exec(chart)
+  expect(line.split('L')).toHaveLength(exampleRecord().steps.length)
+  expect(chart.match(/\w+, \d nodes: \d+/g)).toEqual([
+    'Cordillera, 3 nodes: 50',
+    'Cordillera, 6 nodes: 105',
+    'etcd, 3 nodes: 29',
+    'etcd, 6 nodes: 12',
+  ])
+  expect(publish({ ...exampleRecord(), etcd: {} })['bench/results/scale-out.svg']).not.toContain('etcd')
+})
+
+test('a poor result is published, and the text names a run whose links had room', () => {
+  const poor = exampleRecord('slow-link', { perSec: 11, out: [0.5], failures: { TIMEOUT: 1 } })
+  const page = publish(exampleRecord(), poor)['bench/RESULTS.md'].replaceAll('\n', ' ')
+  expect(page).toContain('| `slow-link` | 11 | 11 | 1.0 | 10 % | never | 11 | 9 |')
+  expect(page).toContain('were the limit, except in `slow-link`.')
+})
+
+test.each([
+  ['the cores were too busy', exampleRecord('put-zipf', { waited: 0.9 })],
+  ['it is a smoke test', withPlan({ isQuick: true })],
+])('a record is refused if %s', (reason, record) => {
+  expect(() => publish(record)).toThrow(reason)
+})

@@ -1,0 +1,130 @@
+import { existsSync, readFileSync } from 'node:fs'
+import { ROOT } from '../../tools/paths.js'
+import { CASES, FIRST_NODES } from './cases.js'
+import { chartOf } from './chart.js'
+import { figuresOf, VERDICTS } from './figures.js'
+import { formatRate, percent } from './report.js'
+
+/** Derives the published tables and the chart from records. Paths start at {@link ROOT}. */
+export { ROOT }
+
+const RECORDS_PATH = 'bench/results/scale-out.jsonl'
+const PAGE_PATH = 'bench/RESULTS.md'
+const CHART_PATH = 'bench/results/scale-out.svg'
+/** The main README shows this case. It has its own section, so that it can be measured alone. */
+export const CHART_CASE = 'put'
+/** The main README quotes these cases, so they have a section of their own too. */
+const QUOTED_CASES = ['get', 'new-keys']
+const GENERATED_BLOCK = /(<!-- scale-out: generated -->\n).*?(<!-- scale-out: end -->)/s
+const COLUMNS_MAX = 100
+
+export const readProjectFile = (path) => readFileSync(new URL(path, ROOT), 'utf8')
+
+export function publishedRecords() {
+  if (!existsSync(new URL(RECORDS_PATH, ROOT))) return []
+  return readProjectFile(RECORDS_PATH)
+    .trim()
+    .split('\n')
+    .map((line) => JSON.parse(line))
+}
+
+/**
+ * Returns the text of each file that shows the records, by its path. The last record of a case
+ * replaces earlier ones. Throws if a record would not support what the text says.
+ */
+export function publicationOf(allRecords, read = readProjectFile) {
+  const byName = new Map(allRecords.map((record) => [record.plan.name, record]))
+  const records = Object.keys(CASES).flatMap((name) => byName.get(name) ?? [])
+  for (const record of records) {
+    const reason = whyUnfit(record)
+    if (reason !== undefined) throw new Error(`Cannot publish "${record.plan.name}": ${reason}. Run it again.`)
+  }
+  const charted = byName.get(CHART_CASE)
+  const quoted = records.filter(({ plan }) => QUOTED_CASES.includes(plan.name))
+  const others = records.filter((record) => record !== charted && !quoted.includes(record))
+  const sections = [
+    ...(charted === undefined
+      ? []
+      : ['### Puts', '![Puts per second over time](results/scale-out.svg)', resultsOf([charted])]),
+    ...(quoted.length === 0 ? [] : ['### Gets and new keys', resultsOf(quoted)]),
+    ...(others.length === 0 ? [] : ['### Other loads', resultsOf(others)]),
+  ]
+  const block = sections.join('\n\n') || 'No figures are published yet.'
+  return {
+    [PAGE_PATH]: read(PAGE_PATH).replace(GENERATED_BLOCK, (_, start, end) => `${start}${block}\n${end}`),
+    ...(charted !== undefined && { [CHART_PATH]: chartOf(charted) }),
+    ...(records.length > 0 && { [RECORDS_PATH]: records.map((record) => `${JSON.stringify(record)}\n`).join('') }),
+  }
+}
+
+function whyUnfit(record) {
+  if (record.plan.isQuick) return 'it is a smoke test'
+  const { verdict, etcdFailed } = figuresOf(record)
+  if (verdict === VERDICTS.cores) return 'the cores were too busy'
+  return etcdFailed > 0 ? 'requests to etcd failed' : undefined
+}
+
+function resultsOf(records) {
+  return `${table(records)}\n\n${describeRuns(records)}`
+}
+
+function table(records) {
+  const titles = [
+    'case',
+    `${FIRST_NODES} nodes, per second`,
+    'grown',
+    'against three nodes',
+    'of the limit',
+    '80 % of it after',
+    'slowest step',
+    'failed',
+    `etcd, ${FIRST_NODES} members`,
+    'etcd, grown',
+  ]
+  const rows = records.map((record) => {
+    const { before, after, etcdBefore, etcdAfter, secondsToNearLimit, lowestPerSec, failed } = figuresOf(record)
+    return [
+      `\`${record.plan.name}\``,
+      formatRate(before.perSec),
+      formatRate(after.perSec),
+      (after.perSec / before.perSec).toFixed(1),
+      `${percent(after.perSec / after.limit)} %`,
+      secondsToNearLimit === undefined ? 'never' : `${secondsToNearLimit} s`,
+      formatRate(lowestPerSec),
+      failed,
+      ...[etcdBefore, etcdAfter].map((phase) => (phase === undefined ? '' : formatRate(phase.perSec))),
+    ]
+  })
+  return [titles, titles.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
+}
+
+/** One paragraph for all runs. Where they differ, it lists each value. */
+function describeRuns(records) {
+  const each = (valueIn) => [...new Set(records.map(valueIn))].join(' or ')
+  const waited = Math.max(...records.map((record) => figuresOf(record).after.waited))
+  const namesWhere = (holds) =>
+    records
+      .filter(holds)
+      .map(({ plan }) => `\`${plan.name}\``)
+      .join(', ')
+  const idle = namesWhere((record) => figuresOf(record).verdict === VERDICTS.idle)
+  const inMemory = namesWhere(({ plan }) => plan.isInMemory)
+  const sentences = [
+    `${records.length > 1 ? 'Each row' : 'This'} is one run at commit ${each(({ commit }) => `\`${commit}\``)}, with`,
+    `${each(({ plan }) => plan.beforeSeconds)} s before the join and ${each(({ plan }) => plan.afterSeconds)} s after it.`,
+    `The links had ${each(({ plan }) => plan.linksMbit[0])} Mbit/s, and were the limit${idle && `, except in ${idle}`}.`,
+    `In the last third of a grown cluster's run, a thread waited for a core at most ${percent(waited)} % of the time.`,
+    inMemory && `The data was in memory for ${inMemory}.`,
+  ]
+  return wrap(sentences.join(' ').trim())
+}
+
+function wrap(words) {
+  const [first, ...rest] = words.split(/\s+/)
+  const lines = [first]
+  for (const word of rest) {
+    if (lines.at(-1).length + 1 + word.length > COLUMNS_MAX) lines.push(word)
+    else lines.push(`${lines.pop()} ${word}`)
+  }
+  return lines.join('\n')
+}

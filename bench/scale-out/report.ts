@@ -1,0 +1,80 @@
+import { formatRows } from '../support/summary.js'
+import { FIRST_NODES } from './cases.js'
+import { failuresIn, figuresOf, verdictOf } from './figures.js'
+
+export const percent = (fraction) => Math.round(100 * fraction)
+export const formatRate = (perSec) => Math.round(perSec).toLocaleString('en-US')
+const formatBytes = (bytes) => (bytes % 1_024 === 0 ? `${bytes / 1_024} KiB` : `${bytes} bytes`)
+
+export function describePlan({ operation, valueBytes, via, keys, inFlight, nodes, linksMbit, settings }) {
+  return [
+    `${operation}s of ${formatBytes(valueBytes)} through ${via === 'http' ? 'autocannon' : 'connect()'}`,
+    `${keys === 'zipf' ? 'Zipf' : keys} keys`,
+    `${inFlight} in flight`,
+    `${FIRST_NODES} to ${nodes} nodes`,
+    `links of ${[...new Set(linksMbit)].join(' and ')} Mbit/s`,
+    ...Object.entries(settings).map(([name, value]) => `${name}=${value}`),
+  ].join(', ')
+}
+
+export const STEP_TITLES =
+  '    s  per s  limit %  failed  p99 ms  cores  waited % | links in % | links out % | ranges, moving | leaders | replicas'
+
+/** The lists have an entry for each host. */
+export function formatStep(step, limit) {
+  const list = (values) => values.map((value) => `${value}`.padStart(3)).join('')
+  const figures = [
+    `${step.atSeconds}`.padStart(5),
+    step.perSec.toFixed(0).padStart(7),
+    `${percent(step.perSec / limit)}`.padStart(9),
+    `${failuresIn([step])}`.padStart(8),
+    `${step.p99Ms}`.padStart(8),
+    step.cores.toFixed(2).padStart(7),
+    `${percent(step.waited)}`.padStart(10),
+  ].join('')
+  const links = [step.into, step.out].map((fractions) =>
+    list(fractions.map((fraction) => Math.min(99, percent(fraction)))),
+  )
+  const { ranges, moving, leaders, replicas } = step.placement ?? {}
+  const placement = step.placement === undefined ? [] : [[ranges, moving], leaders, replicas].map(list)
+  const failures = Object.entries(step.failures).map(([code, count]) => ` ${count} × ${code}`)
+  return [figures, ...links, ...placement, ...failures].join(' |')
+}
+
+export function formatSummary(record) {
+  const { name, nodes, stepSeconds } = record.plan
+  const figures = figuresOf(record)
+  const { before, after, secondsToNearLimit } = figures
+  const rowOf = (title, phase, limit) => ({
+    ...phase,
+    title,
+    limit,
+    ofLimit: percent(phase.perSec / limit),
+    fullestLink: percent(phase.fullestLink),
+    waited: percent(phase.waited),
+    verdict: verdictOf([phase]),
+  })
+  const rows = [
+    rowOf(`cordillera, ${FIRST_NODES} nodes`, before, before.limit),
+    rowOf(`cordillera, ${nodes} nodes`, after, after.limit),
+    figures.etcdBefore && rowOf(`etcd, ${FIRST_NODES} members`, figures.etcdBefore, before.limit),
+    figures.etcdAfter && rowOf(`etcd, ${nodes} members`, figures.etcdAfter, after.limit),
+  ].filter((row) => row !== undefined)
+  const columns = [
+    [name, 'title'],
+    ['per second', 'perSec', 1],
+    ['limit', 'limit', 1],
+    ['% of it', 'ofLimit', 0],
+    ['fullest link %', 'fullestLink', 0],
+    ['cores', 'cores', 2],
+    ['waited %', 'waited', 0],
+    ['verdict', 'verdict'],
+  ]
+  const reached = secondsToNearLimit === undefined ? 'never reached' : `reached after ${secondsToNearLimit} s`
+  return [
+    formatRows(rows, columns),
+    `The grown cluster served ${(after.perSec / before.limit).toFixed(2)} times the limit of ${FIRST_NODES} nodes.`,
+    `Its slowest ${stepSeconds} s had ${formatRate(figures.lowestPerSec)} a second. 80 % of its limit: ${reached}.`,
+    `Failed requests: ${figures.failed}${figures.etcdBefore ? `, and ${figures.etcdFailed} of etcd` : ''}.`,
+  ].join('\n')
+}

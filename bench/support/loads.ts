@@ -1,0 +1,83 @@
+import { compiled } from '../../tools/paths.js'
+import { cpuSecondsOfAll } from './compare.js'
+import { JobProcess } from './job-process.js'
+import { KEY_KINDS, randomValues } from './keys.js'
+
+/**
+ * Closed-loop loads for `compare`. A subject is a cluster under test:
+ * - `nodes` have a `url` and `cpuSeconds()`, and may have `metrics()`.
+ * - `api` is `etcd` for etcd's JSON gateway.
+ * - `client` is a process that has opened the subject's client library.
+ *
+ * A load runs unmeasured for `leadInSeconds`, and then for `seconds`. It calls `onWindow` with
+ * `opened` and `closed` around that second part.
+ */
+const HTTP_CLIENT = compiled('bench/support/http-client.ts')
+const VALUES = randomValues().map((value) => value.toString('base64'))
+
+/** Every client gets this, so that all subjects store the same keys and values. */
+export function dataSet(count) {
+  return { keys: Array.from({ length: count }, (_, i) => KEY_KINDS.even(i)), values: VALUES }
+}
+
+/** Starts the process for autocannon. One serves all subjects for a whole run, so it stays warm. */
+export function startHttpClient() {
+  return JobProcess.fork(HTTP_CLIENT)
+}
+
+/** `client` comes from {@link startHttpClient}. `target` is `one` for the first node, or `all`. */
+export function httpLoad({ client, method, connections, target, data }) {
+  return {
+    name: `${method.toLowerCase()}-${connections}-${target}`,
+    run({ nodes, api = undefined }, timing) {
+      const urls = (target === 'one' ? nodes.slice(0, 1) : nodes).map(({ url }) => url)
+      return measure(client, { ...data, api, method, connections, urls }, nodes, timing)
+    },
+  }
+}
+
+export function clientLoad({ operation, inFlight, via = 'client' }) {
+  return {
+    name: `${operation}-${inFlight}-${via}`,
+    run: ({ client, nodes }, timing) => measure(client, { operation, inFlight }, nodes, timing),
+  }
+}
+
+/** Writes every key once. */
+export function fillOverHttp({ nodes, api = undefined }, data) {
+  const job = { ...data, api, method: 'PUT', connections: 64, urls: nodes.map(({ url }) => url) }
+  const client = startHttpClient()
+  return client.do({ kind: 'fill', ...job }).finally(() => client.stop())
+}
+
+/** Starts a `connect()` client, which writes every key once. `library` may name another build. */
+export async function openConnectClient(nodes, data, library = 'cordillera') {
+  const client = JobProcess.fork(compiled('bench/support/connect-client.ts'))
+  await client.do({ kind: 'open', library, addresses: nodes.map((node) => node.peerAddress), ...data })
+  return client
+}
+
+async function measure(client, job, nodes, { onWindow = (_edge) => {}, ...timing }) {
+  const counters = []
+  const { operations, p50Ms, p99Ms } = await client.do({ kind: 'measure', ...job, ...timing }, (edge) => {
+    onWindow(edge)
+    counters.push(readCounters(client, nodes))
+  })
+  const [before, after] = await Promise.all(counters)
+  if (operations === 0) throw new Error('No request was answered in time. Use more --seconds.')
+  const each = (counter) => (after[counter] - before[counter]) / operations
+  return {
+    perSec: operations / timing.seconds,
+    p50Ms,
+    p99Ms,
+    cpuMicros: each('cpuSeconds') * 1e6,
+    clientCpuMicros: each('clientCpuSeconds') * 1e6,
+    frames: each('frames'),
+  }
+}
+
+async function readCounters(client, nodes) {
+  const cpu = { cpuSeconds: cpuSecondsOfAll(nodes), clientCpuSeconds: client.cpuSeconds() }
+  const metrics = await Promise.all(nodes.map((node) => node.metrics?.()))
+  return { ...cpu, frames: metrics.reduce((sum, one) => sum + one?.get('cordillera_peer_frames_sent_total'), 0) }
+}

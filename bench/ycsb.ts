@@ -1,0 +1,106 @@
+import { compiled } from '../tools/paths.js'
+import { waitUntilIdle } from './support/compare.js'
+import { readFlags } from './support/flags.js'
+import { JobProcess } from './support/job-process.js'
+import { clientLoad } from './support/loads.js'
+import { makeRunDirectory } from './support/run-directory.js'
+import { report } from './ycsb/report.js'
+import { RECORDS_MIN, WORKLOADS } from './ycsb/workloads.js'
+
+/**
+ * Runs the YCSB workloads and bank transfers on three replicas of each system that is installed.
+ * A system is a module in `ycsb/`, with three functions:
+ * - `version()` returns its name and version, or undefined if it is not installed.
+ * - `start(directory, flags)` resolves to `{ nodes, address, close }`. It may add `checkLeader`,
+ *   and a `restart` for after the load, which resolves to the new address.
+ * - `connect(address, flags)` runs in a client process, and resolves to a store for `Workloads`.
+ */
+const SYSTEMS = ['cordillera', 'postgres', 'mongodb', 'etcd']
+const NAMES = Object.keys(WORKLOADS)
+/** Twelve idle servers need more than the three or six of the other benchmarks. */
+const IDLE_CORES = 0.4
+const IDLE_WAIT_MS_MAX = 2_000
+/** The warm-up counts its calls after each step of this length. */
+const WARM_UP_STEP_SECONDS = 2
+
+const flags = readFlags('ycsb', {
+  systems: { help: 'what to run, if it is installed', listOf: SYSTEMS, default: SYSTEMS.join() },
+  only: { help: 'the workloads', listOf: NAMES, default: NAMES.join() },
+  callers: { help: 'concurrent callers, besides the runs with one', default: 64, quick: 4 },
+  rounds: { help: 'rounds that count', default: 3, quick: 1 },
+  seconds: { help: 'length of each measurement', default: 1.5, quick: 0.5 },
+  'warmup-calls': { help: 'calls of each workload before the first round', default: 20_000 },
+  'warmup-limit': { help: 'most seconds to wait for those calls', default: 60, quick: 0.5 },
+  records: { help: 'number of records', default: 100_000, quick: RECORDS_MIN },
+  ranges: { help: "Cordillera's ranges for each table", default: 32 },
+  pool: { help: 'connections to PostgreSQL', default: 32 },
+})
+for (const [name, min] of Object.entries({ callers: 1, rounds: 1, records: RECORDS_MIN, ranges: 1, pool: 1 })) {
+  if (!Number.isInteger(flags[name]) || flags[name] < min) throw new Error(`--${name} takes whole numbers from ${min}`)
+}
+
+const directory = makeRunDirectory(flags.data)
+const subjects = []
+try {
+  for (const system of flags.systems) await prepare(system)
+  if (subjects.length === 0) throw new Error('None of the --systems is installed.')
+  await warmUp()
+  const rows = await measureRounds()
+  const names = subjects.map(({ name }) => name)
+  console.log(`\n${report(names, rows, flags)}`)
+  for (const subject of subjects) await subject.checkLeader?.()
+} finally {
+  for (const { client } of subjects) client.stop()
+  await Promise.all(subjects.map((subject) => subject.close()))
+}
+
+async function prepare(system) {
+  const { version, start } = await import(`./ycsb/${system}.js`)
+  const name = version()
+  if (name === undefined) return console.log(`${system} is not installed, so it is left out`)
+  console.log(`writing ${flags.records} records to ${name}`)
+  const { address, ...servers } = await start(directory, flags)
+  const client = JobProcess.fork(compiled('bench/ycsb/client-process.ts'))
+  subjects.push({ name, client, ...servers })
+  await client.do({ kind: 'open', system, address, flags })
+  await client.do({ kind: 'load' })
+  await waitUntilIdle(servers.nodes)
+  if (servers.restart) await client.do({ kind: 'open', system, address: await servers.restart(), flags })
+}
+
+/** V8 optimizes a function after a number of calls, so a slow workload needs a longer warm-up. */
+async function warmUp() {
+  const { 'warmup-calls': callsMin, 'warmup-limit': secondsMax } = flags
+  const step = { leadInSeconds: 0, seconds: Math.min(WARM_UP_STEP_SECONDS, secondsMax) }
+  for (const operation of flags.only) {
+    const load = clientLoad({ operation, inFlight: flags.callers })
+    for (const subject of subjects) {
+      let calls = 0
+      for (let seconds = 0; calls < callsMin && seconds < secondsMax; seconds += step.seconds) {
+        calls += (await load.run(subject, step)).perSec * step.seconds
+      }
+      console.log(`warm-up  ${operation}  ${subject.name}  ${calls.toFixed(0)} calls`)
+    }
+  }
+}
+
+/** A round covers all rows, so that a slow minute of the machine spoils only one turn of each. */
+async function measureRounds() {
+  const rows = [...new Set([flags.callers, 1])].flatMap((inFlight) =>
+    flags.only.map((operation) => ({ operation, inFlight, turns: subjects.map(() => []) })),
+  )
+  const nodes = subjects.flatMap((subject) => subject.nodes)
+  const timing = { leadInSeconds: flags.seconds / 5, seconds: flags.seconds }
+  for (let round = 1; round <= flags.rounds; round++) {
+    for (const row of rows) {
+      for (let turn = 0; turn < subjects.length; turn++) {
+        const i = round % 2 === 1 ? turn : subjects.length - 1 - turn
+        await waitUntilIdle(nodes, IDLE_WAIT_MS_MAX, IDLE_CORES)
+        row.turns[i].push(await clientLoad(row).run(subjects[i], timing))
+      }
+      const rates = row.turns.map((turns) => turns.at(-1).perSec.toFixed(0))
+      console.log(`round ${round}  ${row.operation}-${row.inFlight}  ${rates.join('  ')}`)
+    }
+  }
+  return rows
+}

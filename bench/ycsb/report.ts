@@ -1,0 +1,52 @@
+import { NOT_STEADY, RISE_MAX } from '../support/rounds.js'
+import { median } from '../support/summary.js'
+import { WORKLOADS } from './workloads.js'
+
+/** Returns Markdown. In each row, `turns[i]` has the figures of `names[i]` for every round. */
+export function report(names, rows, flags) {
+  const line = (cells) => `| ${cells.join(' | ')} |`
+  const table = (cellOf) =>
+    [
+      line(['workload', 'callers', ...names]),
+      line(Array(names.length + 2).fill('---')),
+      ...rows.map(({ operation, inFlight, turns }) => line([WORKLOADS[operation], inFlight, ...turns.map(cellOf)])),
+    ].join('\n')
+  return [
+    `Calls per second, as the median of ${flags.rounds} rounds of ${flags.seconds} s, with their range:`,
+    table(rateOf),
+    'A rate is bold if its slowest round beat the fastest round of every other system.',
+    'The p99 in ms, and in brackets the CPU time of servers and client in µs per call:',
+    table(costOf),
+    'The rates of each round against those of the first, as the geometric mean of all rows:',
+    names.map((name, i) => `- ${name}: ${trendOf(rows.map(({ turns }) => turns[i]))}`).join('\n'),
+  ].join('\n\n')
+}
+
+function rateOf(turns, system, turnsBySystem) {
+  const rates = turns.map(({ perSec }) => perSec)
+  const [lowest, highest] = [Math.min(...rates), Math.max(...rates)]
+  const others = turnsBySystem.filter((_, i) => i !== system).flat()
+  const isWinner = rates.length > 1 && others.length > 0 && others.every(({ perSec }) => perSec < lowest)
+  const rate = short(median(rates))
+  return `${isWinner ? `**${rate}**` : rate} (${short(lowest)}–${short(highest)})`
+}
+
+function costOf(turns) {
+  const cpuMicros = median(turns.map((turn) => turn.cpuMicros + turn.clientCpuMicros))
+  return `${short(median(turns.map(({ p99Ms }) => p99Ms)))} (${short(cpuMicros)})`
+}
+
+/** Single turns vary too much to show a warm-up, so this looks at all rows together. */
+function trendOf(turnsByRow) {
+  const trend = turnsByRow[0].map((_, round) => {
+    const product = turnsByRow.reduce((all, turns) => (all * turns[round].perSec) / turns[0].perSec, 1)
+    return product ** (1 / turnsByRow.length)
+  })
+  if (trend.length === 1) return `${NOT_STEADY}, because one round shows no trend`
+  const isRising = trend.at(-1) > RISE_MAX * Math.max(...trend.slice(0, Math.ceil(trend.length / 2)))
+  return `${trend.map((ratio) => ratio.toFixed(2)).join(', ')}${isRising ? `, ${NOT_STEADY}` : ''}`
+}
+
+function short(value) {
+  return value.toLocaleString('en-US', { maximumSignificantDigits: value < 100 ? 2 : 3 })
+}

@@ -1,0 +1,188 @@
+import { randomBytes } from 'node:crypto'
+import { anyOf } from '../support/keys.js'
+
+/** A to F follow Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (2010). */
+export const WORKLOADS = {
+  A: 'A: half reads, half updates',
+  B: 'B: 95 % reads',
+  C: 'C: only reads',
+  D: 'D: reads of new records',
+  E: 'E: short scans',
+  F: 'F: half reads, half read-modify-writes',
+  transfer: 'transfers among 10,000 accounts',
+  'hot-transfer': 'transfers among ten accounts',
+}
+export const FIELDS = Array.from({ length: 10 }, (_, i) => `field${i}`)
+export const RECORDS_MIN = 1_000
+
+const FIELD_BYTES = 100
+const SCAN_MAX = 100
+const ACCOUNTS = 10_000
+const HOT_ACCOUNTS = 10
+const BALANCE = 1_000_000
+/** How many of the most popular records are checked for lost updates. */
+const CHECKED_RECORDS = 10
+const HASHES = 2 ** 32
+const LETTERS = randomBytes(12 * 2 ** 20).toString('base64')
+
+const below = (count) => Math.floor(Math.random() * count)
+const times = (length, make) => Array.from({ length }, (_, i) => make(i))
+
+/** The key at this fraction of a table, which is `user` or `account`. */
+export function keyAt(table, fraction) {
+  return table + `${Math.floor(fraction * HASHES)}`.padStart(10, '0')
+}
+
+/** Fibonacci hashing spreads popular and new records evenly, and never repeats a key. */
+const fractionOf = (n) => (Math.imul(n + 1, 0x9e3779b1) >>> 0) / HASHES
+const recordKey = (n) => keyAt('user', fractionOf(n))
+const accountKey = (n) => keyAt('account', fractionOf(n))
+
+function newText() {
+  const at = below(LETTERS.length - FIELD_BYTES)
+  return LETTERS.slice(at, at + FIELD_BYTES)
+}
+
+/** Workload F raises `changes`, which reveals a lost update. */
+export function newRecord() {
+  const record = { changes: 0 }
+  for (const field of FIELDS) record[field] = newText()
+  return record
+}
+
+const THETA = 0.99
+const zetaOf = (count) => times(count, (i) => (i + 1) ** -THETA).reduce((sum, term) => sum + term)
+
+/** Draws ranks from 0, as YCSB does, with the method of Gray et al. (SIGMOD 1994). */
+function zipfian(count, zeta = zetaOf(count)) {
+  const firstTwo = zetaOf(2)
+  const eta = (1 - (2 / count) ** (1 - THETA)) / (1 - firstTwo / zeta)
+  return () => {
+    const u = Math.random()
+    if (u * zeta < firstTwo) return u * zeta < 1 ? 0 : 1
+    return Math.floor(count * (eta * u - eta + 1) ** (1 / (1 - THETA)))
+  }
+}
+
+/** YCSB folds ten billion ranks onto the records, so the hottest always gets 3.8 % of the calls. */
+const popularRank = zipfian(1e10, 26.469)
+
+/**
+ * The calls of each workload, and a check of their results. The store has these methods:
+ * - `loadRecords(entries)`, `loadAccounts(entries)`, and perhaps `afterLoad()`.
+ * - `read(key)` and `insert(key, record)`.
+ * - `scan(key, limit, end)` returns `limit` records from `key` on, which all lie before `end`.
+ * - `update(key, field, text)` sets a field, or else replaces the whole record.
+ * - `modify(key, field, text)` sets a field and raises `changes`, without losing an update.
+ * - `transfer(keys, decide)` atomically replaces two balances by `decide(balances)`.
+ * - `balances()` returns the entries of all accounts.
+ */
+export class Workloads {
+  #store
+  #records
+  #recentRank
+  #nextInsert
+  /** All records below this number exist. */
+  #inserted
+  #insertedEarly = new Set()
+  #balances = new Map(times(ACCOUNTS, (n) => [accountKey(n), BALANCE]))
+  #changes = []
+
+  constructor(store, records) {
+    this.#store = store
+    this.#records = this.#nextInsert = this.#inserted = records
+    this.#recentRank = zipfian(records)
+  }
+
+  calls = {
+    A: () => (Math.random() < 0.5 ? this.#read(this.#popular()) : this.#update()),
+    B: () => (Math.random() < 0.95 ? this.#read(this.#popular()) : this.#update()),
+    C: () => this.#read(this.#popular()),
+    D: () => (Math.random() < 0.95 ? this.#read(this.#inserted - 1 - this.#recentRank()) : this.#insert()),
+    E: () => (Math.random() < 0.95 ? this.#scan() : this.#insert()),
+    F: () => (Math.random() < 0.5 ? this.#read(this.#popular()) : this.#modify()),
+    transfer: () => this.#transfer(ACCOUNTS),
+    'hot-transfer': () => this.#transfer(HOT_ACCOUNTS),
+  }
+
+  async load() {
+    await loadInOrder(times(this.#records, recordKey), newRecord, this.#store.loadRecords)
+    await loadInOrder([...this.#balances.keys()], () => BALANCE, this.#store.loadAccounts)
+    await this.#store.afterLoad?.()
+  }
+
+  /** Passes one workload's call to `drive`, and throws if the store has lost any of its writes. */
+  async run(name, drive) {
+    // Other workloads may have replaced the records.
+    if (name === 'F') this.#changes = await this.#readChanges()
+    const result = await drive(this.calls[name])
+    if (name === 'F' && `${await this.#readChanges()}` !== `${this.#changes}`) throw new Error('An update was lost.')
+    if (name.endsWith('transfer')) {
+      const found = new Map(await this.#store.balances())
+      for (const [key, balance] of this.#balances) {
+        if (found.get(key) !== balance) throw new Error(`${key} holds ${found.get(key)} instead of ${balance}.`)
+      }
+    }
+    return result
+  }
+
+  #readChanges() {
+    return Promise.all(times(CHECKED_RECORDS, async (n) => (await this.#read(n)).changes))
+  }
+
+  #popular() {
+    return popularRank() % this.#records
+  }
+
+  async #read(n) {
+    const record = await this.#store.read(recordKey(n))
+    if (record?.field9?.length !== FIELD_BYTES) throw new Error('A record is missing or truncated.')
+    return record
+  }
+
+  #update() {
+    return this.#store.update(recordKey(this.#popular()), anyOf(FIELDS), newText())
+  }
+
+  async #insert() {
+    const n = this.#nextInsert++
+    await this.#store.insert(recordKey(n), newRecord())
+    this.#insertedEarly.add(n)
+    while (this.#insertedEarly.delete(this.#inserted)) this.#inserted++
+  }
+
+  async #scan() {
+    const n = this.#popular()
+    const limit = 1 + below(SCAN_MAX)
+    const end = fractionOf(n) + (2 * limit + 5) / this.#records
+    const found = await this.#store.scan(recordKey(n), limit, keyAt('user', end))
+    const isComplete = found.length === limit || (end > 1 && found.length < limit)
+    if (!isComplete || found.at(-1)?.field9?.length !== FIELD_BYTES) throw new Error('A scan has the wrong records.')
+  }
+
+  async #modify() {
+    const n = this.#popular()
+    await this.#store.modify(recordKey(n), anyOf(FIELDS), newText())
+    if (n < CHECKED_RECORDS) this.#changes[n]++
+  }
+
+  async #transfer(accounts) {
+    const first = below(accounts)
+    const [from, to] = [first, (first + 1 + below(accounts - 1)) % accounts].map(accountKey)
+    let amount = 0
+    await this.#store.transfer([from, to], ([source, target]) => {
+      amount = Math.min(source, 1 + below(10))
+      return [source - amount, target + amount]
+    })
+    this.#balances.set(from, this.#balances.get(from) - amount)
+    this.#balances.set(to, this.#balances.get(to) + amount)
+  }
+}
+
+async function loadInOrder(keys, newValue, write) {
+  keys.sort()
+  const chain = async () => {
+    while (keys.length > 0) await write(keys.splice(0, 100).map((key) => [key, newValue()]))
+  }
+  await Promise.all(times(8, chain))
+}

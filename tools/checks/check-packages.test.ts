@@ -1,0 +1,212 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { checkRepository } from './package-checks.js'
+import { readRepository } from './repository.js'
+
+/**
+ * Each test plants one violation in a small, valid repository. Forbidden text is assembled from
+ * pieces, so that this file passes the check itself.
+ */
+let root
+
+beforeEach(async () => {
+  root = mkdtempSync(join(tmpdir(), 'cordillera-check-'))
+  await write('package.json', { version: '1.0.0', engines: { node: '>=20' }, devDependencies: { vitest: '4' } })
+  await write('tsconfig.json', { references: [{ path: 'packages/base' }, { path: 'packages/rpc' }] })
+  await write('packages/README.md', '[base](base/README.md) [rpc](rpc/README.md)')
+  await addPackage('base', { 'src/index.ts': 'export const one = 1\n' })
+  await addPackage(
+    'rpc',
+    {
+      'src/index.ts':
+        "import { one } from '@cordillera/base'\nimport { pack } from 'msgpackr'\nexport * from './two.js'\n",
+      'src/two.ts': "// Math.random would be wrong here\nexport const two = 'Math.random() in words'\n",
+      'src/two.test.ts': "import { test } from 'vitest'\nimport { two } from './two.js'\n",
+    },
+    { '@cordillera/base': '1.0.0', msgpackr: '^2' },
+  )
+})
+
+afterEach(() => rmSync(root, { recursive: true, force: true }))
+
+test('a valid repository has no problems', () => {
+  expect(problems()).toEqual([])
+})
+
+describe('imports', () => {
+  const planted = [
+    ['import-table', 'packages/base/src/index.ts', "import { a } from '@cordillera/rpc'"],
+    ['import-table', 'packages/base/src/index.ts', "export { a } from '@cordillera/rpc'"],
+    ['import-table', 'packages/base/src/index.ts', "import type { A } from '@cordillera/rpc'"],
+    ['import-table', 'packages/base/src/index.ts', "import {\n  a,\n  type B,\n} from '@cordillera/rpc'"],
+    ['import-table', 'packages/base/src/index.ts', "const rpc = await import('@cordillera/rpc')"],
+    ['import-table', 'packages/base/src/index.ts', "import '@cordillera/rpc'"],
+    ['import-table', 'packages/base/src/one.test.ts', "import { a } from '@cordillera/rpc'"],
+    ['import-table', 'packages/rpc/src/index.ts', "import { a } from '@cordillera/rpc'"],
+    ['import-table', 'packages/rpc/src/index.ts', "import { open } from 'cordillera'"],
+    ['import-deep', 'packages/rpc/src/index.ts', "import { a } from '@cordillera/base/dist/bytes.js'"],
+    ['import-path', 'packages/rpc/src/index.ts', "import { a } from '../../base/src/index.js'"],
+    ['import-path', 'packages/rpc/src/index.ts', "import { a } from './two'"],
+    ['import-path', 'packages/rpc/src/index.ts', "import { a } from '/home/two.js'"],
+    ['lazy-load', 'packages/rpc/src/index.ts', "const two = await import('./two.js')"],
+    ['import-test', 'packages/rpc/src/index.ts', "import { a } from './testing/fake.js'"],
+  ]
+  test.each(planted)('%s in %s: %s', async (rule, path, text) => {
+    await append(path, `${text}\n`)
+    expect(rules()).toContain(rule)
+  })
+
+  test('an import in a comment is ignored', async () => {
+    await append('packages/base/src/index.ts', "/*\nimport { a } from '@cordillera/rpc'\n*/\n")
+    expect(problems()).toEqual([])
+  })
+})
+
+describe('the wall inside storage', () => {
+  test.each([
+    ['log/a.ts', 'may not', '@cordillera/ranges'],
+    ['log/a.ts', 'may not', '../state/b.js'],
+    ['state/a.ts', 'may not', '@cordillera/raft-core'],
+    ['state/flush/a.test.ts', 'may not', '../../log/b.js'],
+    ['log/a.ts', 'may', '@cordillera/raft-core'],
+    ['log/a.ts', 'may', './state/b.js'],
+    ['state/a.ts', 'may', '@cordillera/ranges'],
+    ['index.ts', 'may', './log/b.js'],
+  ])('%s %s import %s', async (path, verdict, specifier) => {
+    await addPackage('storage', { [`src/${path}`]: `import type { B } from '${specifier}'\n` })
+    expect(rules().includes('import-wall')).toBe(verdict === 'may not')
+  })
+})
+
+describe('manifests', () => {
+  test('a dependency that nothing imports', async () => {
+    await addPackage('base', { 'src/index.ts': 'export {}\n' }, { ws: '^8' })
+    expect(rules()).toContain('dependency-unused')
+  })
+
+  test('a dependency that only a test imports', async () => {
+    const files = { 'src/index.ts': 'export {}\n', 'src/a.test.ts': "import { WebSocket } from 'ws'\n" }
+    await addPackage('base', files, { ws: '^8' })
+    expect(rules()).toContain('dependency-unused')
+  })
+
+  test('exports other than "."', async () => {
+    await change('packages/base/package.json', { exports: { '.': './dist/index.js', './deep': './dist/deep.js' } })
+    expect(rules()).toEqual(['exports'])
+  })
+
+  test('no exports', async () => {
+    await change('packages/base/package.json', { exports: undefined })
+    expect(rules()).toEqual(['exports'])
+  })
+
+  test('a version that differs from the top-level version', async () => {
+    await change('packages/base/package.json', { version: '1.0.1' })
+    expect(rules()).toContain('version')
+  })
+
+  test('two version ranges of one external package', async () => {
+    await addPackage('base', { 'src/index.ts': "import { pack } from 'msgpackr'\n" }, { msgpackr: '^1' })
+    expect(rules()).toEqual(['version'])
+  })
+
+  test('a missing reference and an extra one', async () => {
+    await change('packages/rpc/tsconfig.json', { references: [{ path: '../ranges' }] })
+    expect(rules()).toEqual(['references', 'references'])
+  })
+
+  test('a new package that is not registered or documented', async () => {
+    await write('packages/extra/package.json', manifest('extra'))
+    expect(rules()).toEqual(['unknown-package', 'readme', 'references', 'readme'])
+  })
+})
+
+test.each([
+  ["const OWNER = join(RUN, 'owner.json')", true],
+  ["const OWNER = join(RUN, 'owner')", false],
+  ["import { a } from './a.js'", false],
+])('%s names a watched file: %s', async (text, isWatched) => {
+  await addPackage('storage', { 'src/index.ts': `${text}\n` })
+  expect(rules().includes('watched-name')).toBe(isWatched)
+})
+
+test('reports a broken link', async () => {
+  await write('test/README.md', '[here](../packages/base/README.md) [web](https://example.org/a) [gone](gone.test.ts)')
+  expect(problems()).toEqual([expect.objectContaining({ rule: 'link', at: 'test/README.md' })])
+})
+
+test('reports a decision until the index lists it', async () => {
+  await write('packages/rpc/decisions/0001-frames.md', '# 0001. Frames')
+  expect(problems()).toEqual([
+    expect.objectContaining({ rule: 'decision', at: 'packages/rpc/decisions/0001-frames.md' }),
+  ])
+  await write('packages/DECISIONS.md', '[0001](rpc/decisions/0001-frames.md)')
+  expect(problems()).toEqual([])
+})
+
+describe('sources', () => {
+  const random = 'Math.random()'
+  const planted = [
+    ['impure', 'packages/rpc/src/two.ts', `const a = ${random}`],
+    ['impure', 'packages/rpc/src/two.ts', `const a = \`a\${${random}}\``],
+    ['impure', 'packages/rpc/src/two.ts', 'const a = AbortSignal.timeout(5)'],
+    ['switched-off', 'packages/rpc/src/two.ts', '// @ts-ignore'],
+    ['switched-off', 'packages/rpc/src/two.ts', '// biome-ignore lint/style/noRestrictedGlobals: because'],
+    ['name', 'packages/rpc/src/string-utils.ts', ''],
+    ['name', 'packages/rpc/src/common/text.ts', ''],
+    ['name', 'tools/helpers.mjs', ''],
+    ['name', 'packages/rpc/src/two.ts', 'export class FrameManager {}'],
+  ]
+  test.each(planted)('%s in %s: %s', async (rule, path, text) => {
+    await append(path, `${text}\n`)
+    expect(rules()).toEqual([rule])
+  })
+
+  test('a string may contain a forbidden comment', async () => {
+    await append('packages/rpc/src/two.ts', "const generated = '// @ts-ignore'\n")
+    expect(rules()).toEqual([])
+  })
+
+  test('tests may use real randomness', async () => {
+    await append('packages/rpc/src/two.test.ts', `const a = ${random}\n`)
+    expect(problems()).toEqual([])
+  })
+})
+
+const problems = () => [...checkRepository(readRepository(root))]
+const rules = () => problems().map(({ rule }) => rule)
+
+const manifest = (directory, dependencies = {}) => ({
+  name: `@cordillera/${directory}`,
+  private: true,
+  version: '1.0.0',
+  engines: { node: '>=20' },
+  exports: { '.': './dist/index.js' },
+  dependencies,
+})
+
+async function addPackage(directory, files, dependencies = {}) {
+  const references = Object.keys(dependencies)
+    .filter((name) => name.startsWith('@cordillera/'))
+    .map((name) => ({ path: `../${name.slice('@cordillera/'.length)}` }))
+  await write(`packages/${directory}/package.json`, manifest(directory, dependencies))
+  await write(`packages/${directory}/tsconfig.json`, { references })
+  await write(`packages/${directory}/README.md`, `# ${directory}\n`)
+  for (const [path, text] of Object.entries(files)) await write(`packages/${directory}/${path}`, text)
+}
+
+async function write(path, content, flag = 'w') {
+  const full = join(root, path)
+  await mkdir(dirname(full), { recursive: true })
+  await writeFile(full, typeof content === 'string' ? content : JSON.stringify(content), { flag })
+}
+
+const append = (path, text) => write(path, text, 'a')
+
+async function change(path, changes) {
+  const known = JSON.parse(await readFile(join(root, path), 'utf8'))
+  await write(path, { ...known, ...changes })
+}

@@ -1,0 +1,17 @@
+import { dirname, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { checkRepository } from './package-checks.js'
+import { readRepository } from './repository.js'
+
+/**
+ * `node dist/tools/checks/check-packages.js [ROOT]` prints each violation of the rules in
+ * `package-checks.ts`, and exits with 1 if it finds any.
+ */
+const here = dirname(fileURLToPath(import.meta.url))
+const repository = readRepository(resolve(process.argv[2] ?? `${here}/../..`))
+const problems = [...checkRepository(repository)]
+for (const { rule, at, detail } of problems) console.log(`${at}  ${rule}: ${detail}`)
+console.log(
+  `Checked ${repository.packages.length} packages: ${problems.length} problem${problems.length === 1 ? '' : 's'}.`,
+)
+process.exitCode = problems.length === 0 ? 0 : 1

@@ -1,0 +1,24 @@
+import { createHash } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { PROTOCOL_NEWEST, PROTOCOLS } from '@cordillera/base'
+import { expect, it } from 'vitest'
+
+/**
+ * Freezes the recorded layouts, so that `npm run record-layouts` cannot hide a forgotten gate. When
+ * a protocol is released, empty its line and fill in the hash from the failure. Never edit a hash.
+ *
+ * @type {Record<number, string>}
+ */
+const HASHES = {
+  1: 'unreleased',
+}
+
+it.each(PROTOCOLS)('protocol %i is frozen, unless it is the newest and unreleased', (protocol) => {
+  const sha = createHash('sha256')
+  for (const name of ['ranges', 'rpc', 'storage']) {
+    sha.update(readFileSync(new URL(`../../packages/${name}/layouts/${protocol}.txt`, import.meta.url)))
+  }
+  const hash = sha.digest('hex').slice(0, 32)
+  const allowed = protocol === PROTOCOL_NEWEST ? [hash, 'unreleased'] : [hash]
+  expect(allowed, `the layouts hash to ${hash}`).toContain(HASHES[protocol] ?? 'unreleased')
+})

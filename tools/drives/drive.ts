@@ -1,0 +1,142 @@
+import { execFileSync } from 'node:child_process'
+import { closeSync, mkdirSync, openSync, readSync, rmSync, truncateSync, writeFileSync, writeSync } from 'node:fs'
+import { join } from 'node:path'
+import { nowMs } from './recording-drive.js'
+
+/** Large enough for a node to stay clear of its reserve of 256 MiB. Unused blocks cost nothing. */
+const DRIVE_BYTES = 768 << 20
+/** `/dev/fuse`, which run.ts shares between this process and the server. */
+const DEVICE_FD = 3
+const ANSWER_CHUNK_BYTES = 1 << 16
+
+/** ext4 would otherwise initialize its tables in the background, during the test. */
+const EXT4 = { type: 'ext4', format: ['-b', '4096', '-m', '0', '-E', 'lazy_itable_init=0,lazy_journal_init=0'] }
+const FILE_SYSTEMS = {
+  ext4: { ...EXT4, options: 'defaults' },
+  'ext4-writeback': { ...EXT4, options: 'data=writeback' },
+  'ext4-nobarrier': { ...EXT4, options: 'barrier=0' },
+  xfs: { type: 'xfs', format: [], options: 'nouuid' },
+  btrfs: { type: 'btrfs', format: [], options: 'nodiscard' },
+}
+/** The file systems that honour a sync. */
+export const SYSTEMS = ['ext4', 'xfs', 'btrfs', 'ext4-writeback']
+
+export const run = (program, ...args) => execFileSync(program, args, { encoding: 'utf8', stdio: 'pipe' })
+
+/** Formats drives, and talks to fuse-server.ts, which holds their contents. */
+export class FuseDriveController {
+  #controlFd
+  /** One freshly formatted drive for each file system, because copying is faster than `mkfs`. */
+  #blanks = new Map()
+
+  constructor(scratch) {
+    this.scratch = scratch
+    this.path = join(scratch, 'drives')
+    mkdirSync(this.path)
+    const options = `fd=${DEVICE_FD},rootmode=40000,user_id=0,group_id=0`
+    execFileSync('mount', ['-i', '-t', 'fuse', '-o', options, 'drives', this.path], {
+      stdio: ['ignore', 'inherit', 'inherit', DEVICE_FD],
+    })
+    // If the server dies while this stays open, the kernel waits for its replies for ever.
+    closeSync(DEVICE_FD)
+    this.#controlFd = openSync(join(this.path, 'control'), 'r+')
+  }
+
+  /** Returns a new drive with an empty file system. */
+  format(system) {
+    if (!this.#blanks.has(system)) {
+      const { type, format } = FILE_SYSTEMS[system]
+      const path = join(this.scratch, 'blank.img')
+      writeFileSync(path, '')
+      truncateSync(path, DRIVE_BYTES)
+      run(`mkfs.${type}`, '-q', ...format, path)
+      this.#blanks.set(system, new Drive(this, this.call('load', { path }), system))
+      rmSync(path)
+    }
+    return this.#blanks.get(system).cut()
+  }
+
+  call(name, fields) {
+    writeSync(this.#controlFd, JSON.stringify({ name, ...fields }), 0)
+    const chunks = []
+    for (let offset = 0; ; offset += ANSWER_CHUNK_BYTES) {
+      const chunk = Buffer.allocUnsafe(ANSWER_CHUNK_BYTES)
+      const bytes = readSync(this.#controlFd, chunk, 0, chunk.length, offset)
+      chunks.push(chunk.subarray(0, bytes))
+      if (bytes < chunk.length) return JSON.parse(Buffer.concat(chunks).toString())
+    }
+  }
+}
+
+/** A real file system on a loop device, whose file is a recording drive. */
+export class Drive {
+  #bay
+  #id
+  /** Where the drive is mounted. @type {string | undefined} */
+  path
+
+  constructor(bay, id, system) {
+    this.#bay = bay
+    this.#id = id
+    this.system = system
+  }
+
+  get mountOptions() {
+    return `loop,${FILE_SYSTEMS[this.system].options}`
+  }
+
+  /** How many requests the latest fault has failed. */
+  get strikes() {
+    return this.#call('strikes')
+  }
+
+  mount() {
+    const path = join(this.#bay.scratch, `mount-${this.#id}`)
+    mkdirSync(path, { recursive: true })
+    const { type } = FILE_SYSTEMS[this.system]
+    run('mount', '-t', type, '-o', this.mountOptions, join(this.#bay.path, `${this.#id}`), path)
+    this.path = path
+    return path
+  }
+
+  /** Throws if a file is still open, because the file system would then keep its cache. */
+  unmount() {
+    run('umount', this.path)
+    this.path = undefined
+  }
+
+  /** Frees the drive, even if a failed test has left files open. */
+  drop() {
+    if (this.path !== undefined) run('umount', '--lazy', this.path)
+    this.path = undefined
+    this.#call('drop')
+  }
+
+  /** @returns {{ atMs: number, bytes: number }[]} */
+  flushes(fromMs, toMs) {
+    return this.#call('flushes').filter(({ atMs }) => atMs >= fromMs && atMs <= toMs)
+  }
+
+  /** Returns a copy as a power cut leaves it. @param {import('./recording-drive.js').Cut} cut */
+  cut(cut = { atMs: nowMs() }) {
+    return new Drive(this.#bay, this.#call('cut', { cut }), this.system)
+  }
+
+  /** @param {import('./recording-drive.js').Fault} fault */
+  fail(fault) {
+    this.#call('setFault', { fault })
+  }
+
+  heal() {
+    this.#call('setFault')
+  }
+
+  /** Writes a sparse image of the drive as it was before its first mount. */
+  save(path) {
+    this.#call('save', { path })
+  }
+
+  #call(name, fields = {}) {
+    return this.#bay.call(name, { id: this.#id, ...fields })
+  }
+}

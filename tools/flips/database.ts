@@ -1,0 +1,54 @@
+import { cpSync } from 'node:fs'
+import { join } from 'node:path'
+import { open } from 'cordillera'
+import { BATCHES } from './model.js'
+import { tablesOf, writeTable } from './tables.js'
+import { BitFlipTrial } from './trial.js'
+
+/** Flips a bit under a standalone database, which has no other copy of its data. */
+
+export async function prepareDatabase(directory, { compression }) {
+  for (const batch of BATCHES) {
+    const db = open(directory, { compression })
+    await db.batch(batch)
+    await db.close()
+    await writeTable(directory, compression)
+  }
+}
+
+export async function flipInDatabase({ prepared, scratch, random, report }, { compression }) {
+  const trial = new BitFlipTrial({ random, intact: prepared, scratch, report, hasPeers: false })
+  const directory = join(scratch, 'data')
+  cpSync(prepared, directory, { recursive: true })
+  const db = open(directory, { compression })
+  await db.open()
+  await trial.flipIn(directory)
+  await trial.runShuffled([
+    () => trial.get(db),
+    () => trial.scanAll(db),
+    () => trial.scanParts(db),
+    () => trial.clear(db),
+    () => trial.backUp(db),
+  ])
+  // This span has no rows, so only a store that has stopped fails here.
+  const probe = db.keys({ gte: '~', lt: '~~' }).all()
+  await probe.catch((error) => trial.onStopped(error.code === 'CLOSED' ? error.cause : error))
+  await db.close().catch((error) => trial.onStopped(error.cause))
+  await checkRestart(trial, directory, { compression })
+  return trial.outcome
+}
+
+/** A start corrects the bit, unless a compaction has copied the damage. */
+async function checkRestart(trial, directory, { compression }) {
+  const isCompacted = !tablesOf(directory).includes(trial.flip.table)
+  const db = open(directory, { compression, verifyTables: true })
+  try {
+    await db.open()
+    await trial.checkRepaired(db)
+  } catch (error) {
+    if (!isCompacted || ![error.code, error.cause?.code].includes('STATE_DAMAGED')) throw error
+    trial.outcome.isLost = true
+  } finally {
+    await db.close()
+  }
+}

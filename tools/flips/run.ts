@@ -1,0 +1,171 @@
+import { execFileSync, fork } from 'node:child_process'
+import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { availableParallelism, tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { parseArgs } from 'node:util'
+import { freePorts } from '../local-cluster.js'
+import { compiled, ROOT } from '../paths.js'
+
+/**
+ * Flips one random bit per seed in the real tables of an open database or of a cluster, uses the
+ * data in every way, and compares the results with a model. See `test/CATALOGUE.md`.
+ */
+const USAGE = `Usage: node dist/tools/flips/run.js [options]
+  --seeds A..B      run seeds A to B, or one seed (default: 1..1000)
+  --checked         compile and use a LevelDB that verifies checksums
+  --prepared DIR    replay on the tables that a failed run has kept
+  --verbose         print a line for every seed`
+
+/** Seeds take these in turn. A `database` has the default options. */
+const KINDS = ['cluster', 'uncompressed', ...Array(6).fill('database')]
+const kindOf = (seed) => KINDS[seed % KINDS.length]
+/** A cluster mostly waits, for elections and repairs. */
+const WORKERS_PER_CORE = 3
+const NODES_PER_CLUSTER = 4
+const CRASHES = ['SIGABRT', 'SIGSEGV', 'SIGBUS']
+const JOB_TIMEOUT_MS = 240_000
+
+/** A child process that is replaced after a failure, which may have left nodes running. */
+class TrialProcess {
+  #child
+
+  constructor(scratch, ports) {
+    this.scratch = scratch
+    this.ports = ports
+  }
+
+  async run(job) {
+    this.#child ??= fork(compiled('tools/flips/worker.ts'))
+    const child = this.#child
+    const outcome = { failures: [], hidden: [], noticed: [], hasCrashed: false, flip: undefined }
+    let timer
+    const failure = await new Promise((resolve) => {
+      timer = setTimeout(resolve, JOB_TIMEOUT_MS, `no end after ${JOB_TIMEOUT_MS} ms`)
+      child.on('message', (message) => {
+        Object.assign(outcome, message.outcome)
+        if (message.isDone) resolve(undefined)
+      })
+      // The guide admits this: LevelDB trusts the keys and lengths in a block.
+      child.on('close', (code, signal) => {
+        outcome.hasCrashed = CRASHES.includes(signal) && outcome.flip?.alters === 'keys'
+        resolve(outcome.hasCrashed ? undefined : `the process ended with ${signal ?? code}`)
+      })
+      child.send({ scratch: this.scratch, ports: this.ports, ...job })
+    })
+    clearTimeout(timer)
+    child.removeAllListeners()
+    if (failure !== undefined) outcome.failures.push(failure)
+    if (flags.checked && outcome.flip?.isInRows && (outcome.hasCrashed || outcome.hidden.length > 0))
+      outcome.failures.push('the checked build has used a damaged block of rows')
+    if (outcome.failures.length > 0 || outcome.hasCrashed) await this.close()
+    return outcome
+  }
+
+  async close() {
+    const child = this.#child
+    this.#child = undefined
+    if (child?.kill('SIGKILL')) await new Promise((resolve) => child.once('exit', resolve))
+    rmSync(this.scratch, { recursive: true, force: true })
+  }
+}
+
+function parseFlags() {
+  const { values } = parseArgs({
+    options: {
+      seeds: { type: 'string', default: '1..1000' },
+      checked: { type: 'boolean' },
+      prepared: { type: 'string' },
+      verbose: { type: 'boolean' },
+    },
+  })
+  const [, from, to = from] = /^(\d+)(?:\.\.(\d+))?$/.exec(values.seeds) ?? []
+  if (!(Number(from) <= Number(to)) || (values.prepared !== undefined && !existsSync(values.prepared))) {
+    console.error(USAGE)
+    process.exit(2)
+  }
+  return { ...values, seeds: Array.from({ length: Number(to) - Number(from) + 1 }, (_, i) => Number(from) + i) }
+}
+
+/** The workers inherit the variable that selects the build. */
+function useCheckedBuild(directory) {
+  const script = new URL('packages/cordillera/deploy/build-checked-leveldb.mjs', ROOT)
+  execFileSync(process.execPath, [fileURLToPath(script), directory], { stdio: 'inherit' })
+  process.env.CLASSIC_LEVEL_PREBUILD = directory
+}
+
+/** Gives each job to the next free worker. */
+async function runAll(workers, jobs, onResult) {
+  const left = [...jobs]
+  const work = async (worker) => {
+    for (let job = left.shift(); job !== undefined; job = left.shift()) onResult(job, await worker.run(job))
+  }
+  await Promise.all(workers.map(work))
+}
+
+const hasFailed = ({ failures }) => failures.length > 0
+
+/** The catalogue explains these. */
+const COLUMNS = {
+  noticed: ({ noticed }) => noticed.length > 0,
+  stopped: ({ hasStopped }) => hasStopped,
+  lost: ({ isLost }) => isLost,
+  crashed: ({ hasCrashed }) => hasCrashed,
+  'silently wrong': ({ hidden }) => hidden.length > 0,
+  failed: hasFailed,
+}
+
+function printResult(result, isVerbose) {
+  const { seed, kind, flip, failures } = result
+  const title = `seed ${seed} (${kind}, bit ${flip?.bit} of ${flip?.table}, alters ${flip?.alters})`
+  const columns = Object.keys(COLUMNS).filter((name) => COLUMNS[name](result))
+  if (isVerbose) console.log(`${title}: ${columns.join(', ') || 'unnoticed'}`)
+  for (const failure of new Set(failures)) console.log(`FAILED ${title}: ${failure}`)
+}
+
+function printSummary(results) {
+  const rowOf = (kind) => {
+    const own = results.filter((result) => result.kind === kind)
+    const counts = Object.fromEntries(Object.entries(COLUMNS).map(([name, is]) => [name, own.filter(is).length]))
+    const percent = Number(((100 * counts['silently wrong']) / own.length).toFixed(1))
+    return [kind, { flips: own.length, ...counts, '% silently wrong': percent }]
+  }
+  console.table(Object.fromEntries([...new Set(results.map(({ kind }) => kind))].sort().map(rowOf)))
+}
+
+const flags = parseFlags()
+const root = mkdtempSync(join(tmpdir(), 'cordillera-flips-'))
+const preparedRoot = resolve(flags.prepared ?? join(root, 'prepared'))
+const jobOf = (kind, seed) => ({ kind, seed, prepared: join(preparedRoot, kind) })
+const workers = []
+// Each worker loads the engine, so a short run takes few.
+while (workers.length < Math.min(WORKERS_PER_CORE * availableParallelism(), flags.seeds.length / 20)) {
+  workers.push(new TrialProcess(join(root, `worker-${workers.length}`), await freePorts(NODES_PER_CLUSTER)))
+}
+const results = []
+try {
+  if (flags.checked) useCheckedBuild(join(root, 'leveldb'))
+  // Every copy of the cluster remembers these ports, so no copy may listen on them.
+  const ports = await freePorts(NODES_PER_CLUSTER)
+  const preparations = [...new Set(flags.seeds.map(kindOf))].map((kind) => ({ ports, ...jobOf(kind) }))
+  const missing = preparations.filter(({ prepared }) => !existsSync(prepared))
+  await runAll(workers, missing, ({ kind }, { failures }) => {
+    if (failures.length > 0) throw new Error(`cannot prepare the ${kind}: ${failures.join('; ')}`)
+  })
+  const flips = flags.seeds.map((seed) => jobOf(kindOf(seed), seed))
+  await runAll(workers, flips, (job, outcome) => {
+    results.push({ ...job, ...outcome })
+    printResult(results.at(-1), flags.verbose)
+  })
+} finally {
+  await Promise.all(workers.map((worker) => worker.close()))
+  // The tables contain versions from the clock, so only the same files replay the same damage.
+  if (!results.some(hasFailed) || flags.prepared !== undefined) rmSync(root, { recursive: true, force: true })
+}
+printSummary(results)
+const failed = results.filter(hasFailed)
+if (failed.length > 0) {
+  const command = `node dist/tools/flips/run.js${flags.checked ? ' --checked' : ''}`
+  console.log(`Replay: ${command} --prepared ${preparedRoot} --seeds ${failed[0].seed}`)
+  process.exitCode = 1
+}

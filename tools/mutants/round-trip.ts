@@ -1,0 +1,85 @@
+const spares = { file: 'packages/replicas/src/write-proposer.ts', test: 'packages/replicas/src/write-proposer' }
+const client = {
+  file: 'packages/timestamps/src/timestamp-client.ts',
+  test: 'packages/timestamps/src/timestamp-client',
+}
+const oracle = {
+  row: 'rule: no timestamp leaves the oracle before its time',
+  file: 'packages/timestamps/src/timestamp-oracle.ts',
+  test: 'packages/timestamps/src/timestamp-oracle',
+}
+
+/** @type {readonly import('./mutants.js').Mutant[]} */
+export const roundTripMutants = [
+  {
+    name: 'spare-below-a-lock-step',
+    row: 'rule: a spare timestamp is above all lock steps of its transaction',
+    find: 'first <= bounds.above || ',
+    put: '',
+    ...spares,
+  },
+  {
+    name: 'spare-below-sent-after',
+    row: 'rule: a spare timestamp is above the sentAfter of its block',
+    file: 'packages/ranges/src/commands/write-block.ts',
+    find: 'let above = sentAfter',
+    put: 'let above = 0',
+    test: spares.test,
+  },
+  {
+    name: 'spare-from-before-a-merge',
+    row: 'rule: a spare timestamp was requested in the epoch of its commit',
+    find: ' || claim.epochVersion !== bounds.epochVersion',
+    put: '',
+    ...spares,
+  },
+  {
+    name: 'spare-of-an-earlier-term',
+    row: 'rule: a spare timestamp obeys timestamp rules 1 to 3',
+    find: 'if (!order.admits(first, claim.term, core.term)) return false',
+    put: 'if (!order.admits(first, core.term, core.term)) return false',
+    ...spares,
+  },
+  {
+    name: 'spare-for-a-put',
+    row: 'rule: only commits use spare timestamps',
+    file: 'packages/ranges/src/commands/write-block.ts',
+    find: '!isCommitTag(block[start]!)) return undefined',
+    put: '!isCommitTag(block[start]!)) continue',
+    test: spares.test,
+  },
+  {
+    name: 'commit-names-one-lock-step',
+    row: 'rule: a commit names the newest of all its lock steps',
+    file: 'packages/router/src/commit/two-phase-commit-attempt.ts',
+    find: 'lockedAt = Math.max(this.#lockedAt, outcome.version)',
+    put: 'lockedAt ||= outcome.version',
+    test: 'packages/router/src/commit/transaction-coordinator',
+  },
+  {
+    name: 'later-claim-overtakes',
+    row: 'rule: the blocks of a rejected claim keep their place',
+    find: 'this.#claims.splice(at).flatMap',
+    put: 'this.#claims.splice(at, 1).flatMap',
+    ...spares,
+  },
+  {
+    name: 'timestamps-of-another-request',
+    row: 'rule: a waiter uses only the reply to its own request',
+    find: 'attempt.reply = reply',
+    put: 'this.#inFlight[0]!.reply = reply',
+    ...client,
+  },
+  {
+    name: 'timestamps-sent-early',
+    find: 'if (waitMs > 0) this.#deps.clock.after',
+    put: 'if (waitMs > 1_000) this.#deps.clock.after',
+    ...oracle,
+  },
+  {
+    name: 'timestamps-piggybacked-early',
+    find: 'waitMsOf(state, count) > 0 ? 0 : this.#take',
+    put: 'this.#take',
+    ...oracle,
+  },
+]

@@ -1,0 +1,21 @@
+const UPDATES = 'packages/database/src/updates/'
+
+/** @type {readonly import('./mutants.js').Mutant[]} */
+export const updateMutants = [
+  {
+    name: 'update-without-condition',
+    row: 'rule: an update writes only if its key still has the version that it read',
+    file: `${UPDATES}read-modify-write-round.ts`,
+    find: 'ifVersion: mutation.key === key ? ifVersion : undefined,',
+    put: 'ifVersion: undefined,',
+    test: UPDATES,
+  },
+  {
+    name: 'update-repeated-after-unknown-outcome',
+    row: 'rule: an update that may have been written is not repeated',
+    file: `${UPDATES}key-update-queues.ts`,
+    find: "if (hasCode(error, 'OUTCOME_UNKNOWN')) return isWriter",
+    put: "if (hasCode(error, 'OUTCOME_UNKNOWN')) return () => false",
+    test: UPDATES,
+  },
+]

@@ -1,0 +1,59 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import { open } from 'cordillera'
+
+/**
+ * Checks that memory does not grow with the data. Writes ten million entries through `open()`, and
+ * measures the live buffers after each million. A million takes about a minute on two cores.
+ *
+ * Usage, after a build: `node dist/tools/nightly/memory.js [MILLIONS]`
+ */
+const BUFFERS_MIB_MAX = 200
+const BATCH = 500
+const millions = Number(process.argv[2] ?? 10)
+
+setFlagsFromString('--expose-gc')
+const collect = runInNewContext('gc')
+const directory = mkdtempSync(join(tmpdir(), 'cordillera-memory-'))
+/** @type {import('cordillera').Cordillera<string, any>} */
+const db = open(join(directory, 'data'), { valueEncoding: 'buffer' })
+const value = Buffer.alloc(256, 'x')
+let written = 0
+let mostMib = 0
+
+/** @param {number} from */
+async function writeBatch(from) {
+  const operations = Array.from({ length: BATCH }, (_, i) => {
+    const n = from + i
+    const key = `${(Math.imul(n, 2_654_435_761) >>> 0).toString(16)}-${n}`
+    return { type: /** @type {const} */ ('put'), key, value }
+  })
+  await db.batch(operations)
+}
+
+try {
+  for (let million = 1; million <= millions; million++) {
+    const worker = async () => {
+      while (written < million * 1e6) {
+        const from = written
+        written += BATCH
+        await writeBatch(from)
+      }
+    }
+    await Promise.all(Array.from({ length: 16 }, worker))
+    collect()
+    const mib = process.memoryUsage().arrayBuffers / 2 ** 20
+    mostMib = Math.max(mostMib, mib)
+    console.log(`${million} million entries written, ${mib.toFixed()} MiB of buffers held`)
+  }
+} finally {
+  await db.close()
+  rmSync(directory, { recursive: true })
+}
+if (mostMib > BUFFERS_MIB_MAX) {
+  console.error(`Live buffers exceeded the limit of ${BUFFERS_MIB_MAX} MiB.`)
+  process.exitCode = 1
+}

@@ -1,0 +1,60 @@
+import { spawnSync } from 'node:child_process'
+import { fileURLToPath } from 'node:url'
+import { ROOT } from '../paths.js'
+
+/** `npm run nightly` runs all of these, or the named ones. A failure does not stop the others. */
+const PARTS = {
+  seeds: 'npm run sim -- --seeds 1..5000',
+  'upgrade-seeds': 'npm run sim -- --profile upgrade --seeds 1..2000',
+  'watch-seeds': 'npm run sim -- --watches --seeds 1..3000',
+  'lock-seeds': 'npm run sim -- --profile locks --seeds 1..2000',
+  'etcd-seeds': 'npm run sim -- --profile etcd --seeds 1..1000',
+  lab: 'npm run lab -- --seeds 1..1000 && npm run lab -- --hunt',
+  'bank-example': 'CORDILLERA_SEEDS=1..1000 node packages/cordillera/examples/bank/bank.test.js',
+  properties: 'CORDILLERA_SEED=random npm run unit',
+  coverage: 'npm run unit -- --coverage',
+  'api-model': 'TEST_FULL_SIZE=1 CORDILLERA_SEED=random npm run process -- test/api-model.test.ts',
+  'api-lifecycle': 'CORDILLERA_SEEDS=1..1000 npm run process -- test/api-lifecycle.test.ts',
+  'raft-schedules': 'CORDILLERA_RUNS=10000 npm run unit -- packages/raft-core/src/cluster',
+  overload: 'for s in 1 2 3 4 5; do CORDILLERA_OVERLOAD_SEED=$s npm run unit -- scenarios/overload || exit 1; done',
+  'gets-model': 'node dist/tools/nightly/gets-model.js',
+  'placement-model': 'CORDILLERA_RUNS=40000 npm run unit -- --testTimeout 14400000 rules/unsteady.property',
+  'full-size': 'TEST_FULL_SIZE=1 npm run process',
+  processes: 'TEST_FULL_SIZE=1 npm run process:nightly -- --exclude "test/nightly/{etcd-*,image.*}"',
+  etcd: 'npm run process:nightly -- test/nightly/etcd-',
+  image: 'npm run process:nightly -- test/nightly/image.test.ts',
+  disk: 'node dist/tools/nightly/disk.js',
+  drives: 'node dist/tools/drives/run.js',
+  flips: 'node dist/tools/flips/run.js --seeds 1..1000',
+  'flips-checked': 'node dist/tools/flips/run.js --checked --seeds 1..1000',
+  network: 'node dist/tools/nightly/network.js',
+  laptops: 'node dist/tools/nightly/laptops.js',
+  memory: 'node dist/tools/nightly/memory.js',
+  'hostile-clients': 'node dist/tools/nightly/hostile-clients.js',
+  'etcd-large': 'node dist/tools/nightly/etcd-large.js',
+  'etcd-lists': 'node dist/tools/nightly/etcd-lists.js',
+  'bug-bank': 'npm run bug-bank',
+  'bug-search': 'npm run bug-bank -- --by-seeds',
+}
+
+const cwd = fileURLToPath(ROOT)
+const passes = (command) => spawnSync(command, { cwd, shell: true, stdio: 'inherit' }).status === 0
+const given = process.argv.slice(2)
+
+if (given[0] === '--list') {
+  console.log(JSON.stringify(Object.keys(PARTS)))
+} else if (given.some((name) => !Object.hasOwn(PARTS, name))) {
+  console.error(`The parts are: ${Object.keys(PARTS).join(', ')}.`)
+  process.exitCode = 2
+} else if (passes('npm run --silent build')) {
+  const names = given.length > 0 ? given : Object.keys(PARTS)
+  const failed = names.filter((name) => {
+    console.log(`\n== ${name}: ${PARTS[name]}`)
+    return !passes(PARTS[name])
+  })
+  for (const name of failed) console.log(`FAILED ${name}`)
+  console.log(`\n${names.length - failed.length} passed, ${failed.length} failed`)
+  process.exitCode = failed.length > 0 ? 1 : 0
+} else {
+  process.exitCode = 1
+}

@@ -1,0 +1,4 @@
+import config from './process.config.js'
+
+/** Tests that drive the console in Chromium, against real nodes. */
+export default { ...config, test: { ...config.test, projects: undefined, include: ['test/browser/*.test.ts'] } }
