@@ -1,5 +1,6 @@
-import { execFile, spawn } from 'node:child_process'
+import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { closeSync, existsSync, mkdirSync, openSync, readFileSync } from 'node:fs'
+import type { IncomingMessage } from 'node:http'
 import { request } from 'node:https'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
@@ -20,8 +21,7 @@ export const bin = fileURLToPath(new URL('packages/cordillera/dist/bin.js', ROOT
 /** The same command from the compiler's files, so that a profile names packages and files. */
 export const unbundledBin = fileURLToPath(new URL('packages/cordillera/dist/cli/main.js', ROOT))
 
-/** @type {Set<import('node:child_process').ChildProcess>} */
-const running = new Set()
+const running = new Set<ChildProcess>()
 process.on('exit', () => {
   for (const child of running) child.kill('SIGKILL')
 })
@@ -32,26 +32,71 @@ const START_TIMEOUT_MS = 30_000
 /** Faster polling takes CPU time from the nodes that are starting. */
 const READY_POLL_MS = 100
 
-/**
- * @typedef {{ code: number | null, signal: NodeJS.Signals | null }} Exit
- *
- * @typedef {object} NodeOptions
- * @property {string} name
- * @property {string} directory holds the node's data directory and output file
- * @property {string} [host] an address of the machine; 127.0.0.1 by default
- * @property {number} httpPort
- * @property {number} peerPort
- * @property {number | undefined} [etcdPort] turns the etcd API on
- * @property {readonly string[]} [flags] for `cordillera start`
- * @property {readonly string[]} [runtimeFlags] for Node.js
- * @property {string | undefined} [bin] the command of another build
- * @property {number} [openFilesMax] for `ulimit -n`
- * @property {string | undefined} [certs] a directory from {@link createCerts}; turns TLS on
- */
+export interface Exit {
+  code: number | null
+  signal: NodeJS.Signals | null
+}
+
+export interface NodeOptions {
+  name: string
+  /** Holds the node's data directory and output file. */
+  directory: string
+  /** An address of the machine. Default: 127.0.0.1. */
+  host?: string
+  httpPort: number
+  peerPort: number
+  /** Turns the etcd API on. */
+  etcdPort?: number | undefined
+  /** For `cordillera start`. */
+  flags?: readonly string[]
+  /** For Node.js. */
+  runtimeFlags?: readonly string[]
+  /** The command of another build. */
+  bin?: string | undefined
+  /** For `ulimit -n`. */
+  openFilesMax?: number
+  /** A directory from {@link createCerts}. Turns TLS on. */
+  certs?: string | undefined
+}
+
+export interface ClusterOptions extends Pick<NodeOptions, 'directory' | 'flags' | 'runtimeFlags' | 'bin'> {
+  nodes?: number
+  initialRanges?: number | undefined
+  tls?: boolean
+  etcd?: boolean
+}
+
+export interface FetchOptions {
+  method?: string
+  headers?: Record<string, string>
+  body?: string
+  signal?: AbortSignal
+  tlsDir?: string
+  origin?: string
+}
 
 /** A node that can be stopped and restarted with the same directory and ports. */
 export class NodeProcess {
-  /** @param {NodeOptions} options */
+  certs: string | undefined
+  bin: string
+  openFilesMax: number | undefined
+  name: string
+  dataPath: string
+  logPath: string
+  httpAddress: string
+  peerAddress: string
+  url: string
+  /** Empty without the etcd API. */
+  etcdAddress: string
+  etcdUrl: string
+  flags: readonly string[]
+  runtimeFlags: readonly string[]
+  /** A command that prepares the process, and then executes its arguments. */
+  launcher: string[] = []
+  child: ChildProcess | undefined
+  /** Resolves when the latest process exits. */
+  exited: Promise<Exit> = Promise.resolve({ code: null, signal: null })
+
   constructor({
     name,
     directory,
@@ -64,7 +109,7 @@ export class NodeProcess {
     bin: command = bin,
     openFilesMax,
     certs,
-  }) {
+  }: NodeOptions) {
     this.certs = certs
     this.bin = command
     this.openFilesMax = openFilesMax
@@ -74,17 +119,10 @@ export class NodeProcess {
     this.httpAddress = `${host}:${httpPort}`
     this.peerAddress = `${host}:${peerPort}`
     this.url = `${certs === undefined ? 'http' : 'https'}://${this.httpAddress}`
-    /** Empty without the etcd API. */
     this.etcdAddress = etcdPort === undefined ? '' : `${host}:${etcdPort}`
     this.etcdUrl = this.url.replace(this.httpAddress, this.etcdAddress)
     this.flags = flags
     this.runtimeFlags = runtimeFlags
-    /** A command that prepares the process, and then executes its arguments. @type {string[]} */
-    this.launcher = []
-    /** @type {import('node:child_process').ChildProcess | undefined} */
-    this.child = undefined
-    /** Resolves when the latest process exits. @type {Promise<Exit>} */
-    this.exited = Promise.resolve({ code: null, signal: null })
     mkdirSync(directory, { recursive: true })
   }
 
@@ -99,7 +137,7 @@ export class NodeProcess {
     return pid
   }
 
-  /** Starts the process; see {@link waitUntilReady}. @param {readonly string[]} [flags] */
+  /** Starts the process; see {@link waitUntilReady}. */
   start(flags = this.flags) {
     if (this.child !== undefined) throw new Error(`${this.name} is already running`)
     const addresses = ['--http', this.httpAddress, '--peer', this.peerAddress]
@@ -129,8 +167,8 @@ export class NodeProcess {
     child.channel?.unref()
   }
 
-  /** Sends a signal and waits for the process to exit. @param {NodeJS.Signals} signal */
-  end(signal) {
+  /** Sends a signal and waits for the process to exit. */
+  end(signal: NodeJS.Signals) {
     const { child, exited } = this
     // Keep the parent alive until the child has exited.
     child?.ref()
@@ -162,27 +200,26 @@ export class NodeProcess {
     }
   }
 
-  /**
-   * Like the global `fetch`. With TLS, it acts as the administrator unless `tlsDir` says otherwise.
-   *
-   * @param {string} path
-   * @param {{ method?: string, headers?: Record<string, string>, body?: string,
-   *   signal?: AbortSignal, tlsDir?: string, origin?: string }} [options]
-   * @returns {Promise<Response>}
-   */
-  async fetch(path, { tlsDir = this.certs && join(this.certs, 'admin'), origin = this.url, ...options } = {}) {
+  /** Like the global `fetch`. With TLS, it acts as the administrator unless `tlsDir` is given. */
+  async fetch(
+    path: string,
+    { tlsDir = this.certs && join(this.certs, 'admin'), origin = this.url, ...options }: FetchOptions = {},
+  ): Promise<Response> {
     if (tlsDir === undefined) return fetch(origin + path, options)
     const sent = request(origin + path, { ...options, ...tlsOptions(tlsDir) })
-    const answer = await new Promise((resolve, reject) =>
+    const answer = await new Promise<IncomingMessage>((resolve, reject) =>
       sent.on('response', resolve).on('error', reject).end(options.body),
     )
     const body = await buffer(answer)
-    return new Response(body.length === 0 ? null : body, { status: answer.statusCode, headers: answer.headers })
+    return new Response(body.length === 0 ? null : body, {
+      status: answer.statusCode!,
+      headers: answer.headers as Record<string, string>,
+    })
   }
 
   async isReady() {
     try {
-      const statusOf = async (/** @type {string} */ path) => {
+      const statusOf = async (path: string) => {
         const response = await this.fetch(path, { signal: AbortSignal.timeout(2_000) })
         await response.arrayBuffer()
         return response.status
@@ -195,18 +232,17 @@ export class NodeProcess {
     }
   }
 
-  /** The parsed body of an admin endpoint. @param {string} path @returns {Promise<any>} */
-  async json(path, init = {}) {
+  /** The parsed body of an admin endpoint. */
+  async json<Body>(path: string, init: FetchOptions = {}): Promise<Body> {
     const response = await this.fetch(path, { signal: AbortSignal.timeout(10_000), ...init })
     if (!response.ok) throw new Error(`${path} of ${this.name}: ${response.status} ${await response.text()}`)
-    return response.json()
+    return response.json() as Promise<Body>
   }
 
   /** Looks up the node's id. Ids follow the order of joining, so they may not match the names. */
   async nodeId() {
-    const { nodes } = await this.json('/v1/admin/nodes')
-    /** @type {{ nodeId: number, httpAddress: string } | undefined} */
-    const self = nodes.find((/** @type {{ httpAddress: string }} */ node) => node.httpAddress === this.httpAddress)
+    const { nodes } = await this.json<{ nodes: { nodeId: number; httpAddress: string }[] }>('/v1/admin/nodes')
+    const self = nodes.find((node) => node.httpAddress === this.httpAddress)
     if (self === undefined) throw new Error(`${this.name} is not a member of the cluster`)
     return self.nodeId
   }
@@ -223,8 +259,7 @@ export class NodeProcess {
 
   /** With `--processes`: the id that each process had at its latest start. */
   processPids() {
-    /** @type {number[]} */
-    const pids = []
+    const pids: number[] = []
     const starts = readFileSync(this.logPath, 'utf8').matchAll(/"process-started","process":(\d+),"processPid":(\d+)/g)
     for (const [, index, pid] of starts) pids[Number(index)] = Number(pid)
     return pids
@@ -242,19 +277,22 @@ export class NodeProcess {
 
 /** The first node starts with `--init`, the others with `--join`. */
 export class LocalCluster {
-  /** @param {NodeProcess[]} nodes */
-  constructor(nodes) {
-    this.nodes = nodes
-  }
+  constructor(readonly nodes: NodeProcess[]) {}
 
   /**
    * Assigns directories and ports without starting any node. With `tls`, it also creates
    * certificates, in the directory that each node has as `certs`.
-   *
-   * @param {{ directory: string, nodes?: number, initialRanges?: number, flags?: readonly string[],
-   *   runtimeFlags?: readonly string[], bin?: string, tls?: boolean, etcd?: boolean }} options
    */
-  static async create({ directory, nodes: count = 3, initialRanges, flags = [], runtimeFlags = [], bin, tls, etcd }) {
+  static async create({
+    directory,
+    nodes: count = 3,
+    initialRanges,
+    flags = [],
+    runtimeFlags = [],
+    bin,
+    tls,
+    etcd,
+  }: ClusterOptions) {
     const certs = tls ? await createCerts(join(directory, 'certs')) : undefined
     const ports = await freePorts(2 * count)
     const etcdPorts = await freePorts(etcd ? count : 0)
@@ -277,8 +315,7 @@ export class LocalCluster {
     await this.waitUntilReady()
   }
 
-  /** @param {number} [timeoutMs] */
-  async waitUntilReady(timeoutMs) {
+  async waitUntilReady(timeoutMs?: number) {
     await Promise.all(this.nodes.map((node) => node.waitUntilReady(timeoutMs)))
   }
 
@@ -287,13 +324,13 @@ export class LocalCluster {
   }
 }
 
-/**
- * Creates nodes that have room for `processesMax` consecutive peer ports each.
- *
- * @param {{ directory: string, machines: number, processesMax: number, certs?: string }} options
- * @returns {Promise<NodeProcess[]>}
- */
-export async function createMachines(options) {
+/** Creates nodes that have room for `processesMax` consecutive peer ports each. */
+export async function createMachines(options: {
+  directory: string
+  machines: number
+  processesMax: number
+  certs?: string
+}): Promise<NodeProcess[]> {
   const { directory, machines, processesMax, certs } = options
   const ports = await freePorts(machines * (processesMax + 1))
   const [first = 0] = ports
@@ -304,15 +341,15 @@ export async function createMachines(options) {
   })
 }
 
-/** Runs `cordillera cert create`, and returns the directory. @param {string} directory */
-export async function createCerts(directory) {
+/** Runs `cordillera cert create`, and returns the directory. */
+export async function createCerts(directory: string) {
   await promisify(execFile)(process.execPath, [bin, 'cert', 'create', directory])
   return directory
 }
 
-/** Reads a directory like `certs/admin` as options for `node:tls`. @param {string} tlsDir */
-export function tlsOptions(tlsDir) {
-  const read = (/** @type {string} */ name) => readFileSync(join(tlsDir, name), 'utf8')
+/** Reads a directory like `certs/admin` as options for `node:tls`. */
+export function tlsOptions(tlsDir: string) {
+  const read = (name: string) => readFileSync(join(tlsDir, name), 'utf8')
   const ca = read('ca.crt')
   return existsSync(join(tlsDir, 'tls.crt')) ? { ca, cert: read('tls.crt'), key: read('tls.key') } : { ca }
 }
@@ -321,12 +358,9 @@ export function tlsOptions(tlsDir) {
  * Finds free loopback ports below the ephemeral range, so that no outgoing connection takes a
  * node's port while the node is down. It returns no port twice, and each test worker has its own
  * ports, because a port that was handed out looks free until its node listens.
- *
- * @param {number} count
  */
-export async function freePorts(count) {
-  /** @type {number[]} */
-  const ports = []
+export async function freePorts(count: number) {
+  const ports: number[] = []
   for (let tries = 0; ports.length < count && tries < LAST_PORT - FIRST_PORT; tries++) {
     const candidate = nextPort
     nextPort = candidate === LAST_PORT ? FIRST_PORT : candidate + 1
@@ -341,8 +375,7 @@ const FIRST_PORT = 18_000 + (Number(process.env.VITEST_POOL_ID ?? 0) % 4) * PORT
 const LAST_PORT = FIRST_PORT + PORTS_PER_WORKER - 1
 let nextPort = FIRST_PORT + Math.floor(Math.random() * PORTS_PER_WORKER)
 
-/** @param {number} port @returns {Promise<boolean>} */
-function isFree(port) {
+function isFree(port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const server = createServer()
     server.once('error', () => resolve(false))
@@ -350,8 +383,8 @@ function isFree(port) {
   })
 }
 
-/** Returns the user and system CPU time of a process. Linux only. @param {number} pid */
-export function cpuSecondsOf(pid) {
+/** Returns the user and system CPU time of a process. Linux only. */
+export function cpuSecondsOf(pid: number) {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
   // The second field is the program name in parentheses, and may contain spaces.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
@@ -363,10 +396,9 @@ function nodeEnvironment() {
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CORDILLERA_')))
 }
 
-/** @param {string} text @returns {Map<string, number>} */
-export function parseMetrics(text) {
-  const metrics = new Map()
+export function parseMetrics(text: string) {
+  const metrics = new Map<string, number>()
   for (const [, name, value] of text.matchAll(/^([a-z_][a-z0-9_]*(?:\{.*\})?) ([0-9.eE+-]+)$/gm))
-    metrics.set(name, Number(value))
+    metrics.set(name!, Number(value))
   return metrics
 }
