@@ -1,5 +1,6 @@
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const accessMutants = [
+import type { Mutant } from './mutant.js'
+
+export const accessMutants: readonly Mutant[] = [
   {
     name: 'span-checked-by-its-start',
     row: 'rule: a grant covers every key of a span',

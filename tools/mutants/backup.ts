@@ -1,5 +1,6 @@
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const backupMutants = [
+import type { Mutant } from './mutant.js'
+
+export const backupMutants: readonly Mutant[] = [
   {
     name: 'restore-keeps-foreign-watches',
     row: "rule: a restore of another database's backup ends the watches of its keys",

@@ -74,7 +74,7 @@ function catchBySeeds() {
 function copyRepository() {
   // Tests need no build. For the simulator, an earlier build saves time.
   const skipped = ['node_modules', '.turbo', ...(bySeeds ? [] : ['dist'])]
-  const filter = (/** @type {string} */ path) => !skipped.includes(basename(path))
+  const filter = (path: string) => !skipped.includes(basename(path))
   for (const name of ['packages', 'tools'])
     cpSync(join(root, name), join(copy, name), { recursive: true, preserveTimestamps: true, filter })
   for (const name of ['package.json', 'tsconfig.json']) cpSync(join(root, name), join(copy, name))

@@ -1,3 +1,5 @@
+import type { Mutant } from './mutant.js'
+
 const test = 'packages/replicas/src/reads/leadership-confirmer'
 const stale = { row: '11: a deposed leader serves reads', test }
 const stuck = { row: 'rule: a quiescent leader that cannot be confirmed steps down', test }
@@ -11,8 +13,7 @@ const unconfirmed = {
   profile: 'swarm',
 }
 
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const confirmationMutants = [
+export const confirmationMutants: readonly Mutant[] = [
   {
     name: 'client-trusts-a-deposed-leader',
     row: stale.row,

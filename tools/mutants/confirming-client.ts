@@ -1,3 +1,5 @@
+import type { Mutant } from './mutant.js'
+
 const file = 'packages/node/src/clients/confirming-sender.ts'
 const test = 'packages/node/src/clients/confirming-sender'
 const scenario = 'packages/simulator/src/scenarios/confirming-clients'
@@ -5,8 +7,7 @@ const stale = { row: '11: a deposed leader serves reads', file, test }
 const slow = { row: 'rule: a slow, dead or removed follower costs a client one short delay', file, test }
 const useless = { row: 'rule: a client asks a follower only if that saves time', file, test }
 
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const confirmingClientMutants = [
+export const confirmingClientMutants: readonly Mutant[] = [
   {
     name: 'client-does-not-wait-for-the-follower',
     find: 'if (awaited.size === 0) return end()',

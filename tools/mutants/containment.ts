@@ -1,9 +1,7 @@
-/**
- * Bugs planted in the containment of faults.
- *
- * @type {readonly import('./mutants.js').Mutant[]}
- */
-export const containmentMutants = [
+import type { Mutant } from './mutant.js'
+
+/** Bugs planted in the containment of faults. */
+export const containmentMutants: readonly Mutant[] = [
   {
     name: 'entry-decided-without-the-value-it-needs',
     row: 'rule: a replica does not apply an entry that depends on an unreadable value',

@@ -1,8 +1,9 @@
+import type { Mutant } from './mutant.js'
+
 const UNIT = 'packages/coordination/'
 const MODIFY = 'packages/ranges/src/apply/apply-modify'
 
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const coordinationMutants = [
+export const coordinationMutants: readonly Mutant[] = [
   {
     name: 'fence-ignored',
     row: 'rule: a write with a fence gets a version below it',

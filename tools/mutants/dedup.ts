@@ -1,9 +1,7 @@
-/**
- * Bugs planted in the dedup table and idempotency records.
- *
- * @type {readonly import('./mutants.js').Mutant[]}
- */
-export const dedupMutants = [
+import type { Mutant } from './mutant.js'
+
+/** Bugs planted in the dedup table and idempotency records. */
+export const dedupMutants: readonly Mutant[] = [
   {
     name: 'evicted-session-runs-again',
     row: '27: a retry applies again after its session was evicted',

@@ -1,7 +1,8 @@
+import type { Mutant } from './mutant.js'
+
 const SCENARIOS = 'packages/simulator/src/scenarios/etcd-kv'
 
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const etcdKvMutants = [
+export const etcdKvMutants: readonly Mutant[] = [
   {
     name: 'etcd-read-after-commit',
     row: 'rule: a branch reads the revision just before its commit',

@@ -1,5 +1,6 @@
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const etcdMutants = [
+import type { Mutant } from './mutant.js'
+
+export const etcdMutants: readonly Mutant[] = [
   {
     name: 'renewal-keeps-countdown',
     row: 'rule: the reaper restarts the countdown of a lease at each renewal',

@@ -1,9 +1,7 @@
-/**
- * Bugs planted in the Raft log. Its own assertions stop most of them.
- *
- * @type {readonly import('./mutants.js').Mutant[]}
- */
-export const logMutants = [
+import type { Mutant } from './mutant.js'
+
+/** Bugs planted in the Raft log. Its own assertions stop most of them. */
+export const logMutants: readonly Mutant[] = [
   {
     name: 'header-omits-a-group',
     row: 'rule: a batch header names the group of every record',

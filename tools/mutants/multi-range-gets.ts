@@ -1,3 +1,5 @@
+import type { Mutant } from './mutant.js'
+
 const onNode = {
   file: 'packages/replicas/src/reads/multi-range-get-handler.ts',
   test: 'packages/replicas/src/reads/multi-range-get-handler',
@@ -10,8 +12,7 @@ const inRouter = {
 const isolation = 'rule: a lost or slow range delays no other'
 const currentRange = 'rule: a get is served by the range that holds its key'
 
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const multiRangeGetMutants = [
+export const multiRangeGetMutants: readonly Mutant[] = [
   {
     name: 'multi-range-get-without-confirmation',
     row: 'rule: a read is served only by a confirmed leader (timestamp rule 5)',

@@ -10,7 +10,7 @@ const { packages } = readRepository(fileURLToPath(new URL('../..', import.meta.u
 const testFiles = packages
   .flatMap(({ directory, files }) => files.map(({ path }) => `packages/${directory}/${path}`))
   .filter((path) => path.endsWith('.test.ts'))
-const read = (/** @type {string} */ path) => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8')
+const read = (path: string) => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8')
 
 test.each(mutants)('$name changes exactly one place', ({ file, find, put }) => {
   expect(read(file).split(find).length).toBe(2)

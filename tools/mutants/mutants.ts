@@ -9,6 +9,7 @@ import { etcdMutants } from './etcd.js'
 import { etcdKvMutants } from './etcd-kv.js'
 import { logMutants } from './log.js'
 import { multiRangeGetMutants } from './multi-range-gets.js'
+import type { Mutant } from './mutant.js'
 import { placementMutants } from './placement.js'
 import { raftCoreMutants } from './raft-core.js'
 import { rangeMutants } from './range.js'
@@ -25,23 +26,7 @@ import { updateMutants } from './update.js'
 import { upgradeMutants } from './upgrade.js'
 import { watchMutants } from './watch.js'
 
-/**
- * A deliberate bug that a test must catch. See `bug-bank.ts`.
- *
- * @typedef {object} Mutant
- * @property {string} name
- * @property {string} row the failure it causes, as numbered in test/CATALOGUE.md, or a broken rule
- * @property {string} file
- * @property {string} find text that occurs exactly once in `file`
- * @property {string} put its replacement
- * @property {string} test the path prefix of the tests that must catch it
- * @property {string} [title] runs only the tests whose names contain this text
- * @property {string} [profile] a simulator profile whose random runs must find it too. Give one only
- *   if a few seeds usually suffice, so that no change of timing can hide the bug in 500.
- */
-
-/** @type {readonly Mutant[]} */
-export const mutants = [
+export const mutants: readonly Mutant[] = [
   ...raftCoreMutants,
   ...rangeMutants,
   ...placementMutants,

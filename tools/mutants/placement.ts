@@ -1,9 +1,7 @@
-/**
- * Bugs planted in placement and operators.
- *
- * @type {readonly import('./mutants.js').Mutant[]}
- */
-export const placementMutants = [
+import type { Mutant } from './mutant.js'
+
+/** Bugs planted in placement and operators. */
+export const placementMutants: readonly Mutant[] = [
   {
     name: 'snapshots-without-credits',
     row: 'rule: a snapshot does not pile up in the memory of its receiver',

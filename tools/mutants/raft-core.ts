@@ -1,9 +1,7 @@
-/**
- * Bugs planted in `raft-core`. See `mutants.ts` for the format.
- *
- * @type {readonly import('./mutants.js').Mutant[]}
- */
-export const raftCoreMutants = [
+import type { Mutant } from './mutant.js'
+
+/** Bugs planted in `raft-core`. See `mutants.ts` for the format. */
+export const raftCoreMutants: readonly Mutant[] = [
   {
     name: 'commit-older-term-by-counting',
     row: '1: an entry of an earlier term commits by counting replicas',

@@ -1,9 +1,7 @@
-/**
- * Bugs planted in snapshots, splits, merges, moves and recovery.
- *
- * @type {readonly import('./mutants.js').Mutant[]}
- */
-export const rangeMutants = [
+import type { Mutant } from './mutant.js'
+
+/** Bugs planted in snapshots, splits, merges, moves and recovery. */
+export const rangeMutants: readonly Mutant[] = [
   {
     name: 'mismatch-without-lookup',
     row: 'rule: a client recovers after its range was merged away and split off again',

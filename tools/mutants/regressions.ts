@@ -1,9 +1,9 @@
+import type { Mutant } from './mutant.js'
+
 /**
  * Bugs that the simulator once found. Each names a test that reaches the bug without a lucky seed.
- *
- * @type {readonly import('./mutants.js').Mutant[]}
  */
-export const regressionMutants = [
+export const regressionMutants: readonly Mutant[] = [
   {
     name: 'log-failure-in-flush-unhandled',
     row: 'rule: a log failure during a flush causes no unhandled rejection',

@@ -1,3 +1,5 @@
+import type { Mutant } from './mutant.js'
+
 const spares = { file: 'packages/replicas/src/write-proposer.ts', test: 'packages/replicas/src/write-proposer' }
 const client = {
   file: 'packages/timestamps/src/timestamp-client.ts',
@@ -9,8 +11,7 @@ const oracle = {
   test: 'packages/timestamps/src/timestamp-oracle',
 }
 
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const roundTripMutants = [
+export const roundTripMutants: readonly Mutant[] = [
   {
     name: 'spare-below-a-lock-step',
     row: 'rule: a spare timestamp is above all lock steps of its transaction',

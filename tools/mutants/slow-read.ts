@@ -1,5 +1,6 @@
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const slowReadMutants = [
+import type { Mutant } from './mutant.js'
+
+export const slowReadMutants: readonly Mutant[] = [
   {
     name: 'slow-read-misses-a-flush',
     row: 'rule: the snapshot of slow reads has every finished batch',

@@ -1,3 +1,5 @@
+import type { Mutant } from './mutant.js'
+
 const handler = 'packages/replicas/src/reads/replica-read-handler.ts'
 const proposals = 'packages/replicas/src/pending-proposals.ts'
 const proposer = 'packages/replicas/src/write-proposer.ts'
@@ -12,8 +14,7 @@ const confirmed = { row: 'rule: a quorum confirms the leader after the read bega
 const future = { row: 'rule: only an issued timestamp raises a max read timestamp', test }
 const liar = { row: 'rule: a client that names a false term misleads only itself', test }
 
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const snapshotReadMutants = [
+export const snapshotReadMutants: readonly Mutant[] = [
   {
     name: 'read-waits-for-its-first-key',
     file: proposals,

@@ -1,3 +1,5 @@
+import type { Mutant } from './mutant.js'
+
 const refused = {
   row: 'rule: a read below the safe point of any of its keys is refused',
   file: 'packages/replicas/src/reads/read-executor.ts',
@@ -15,8 +17,7 @@ const steps = {
   test: 'packages/ranges/src/data/safe-point.property',
 }
 
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const spanHoldMutants = [
+export const spanHoldMutants: readonly Mutant[] = [
   { name: 'scan-leaves-its-held-span', ...refused, find: 'safePoint.highestIn(', put: 'safePoint.lowestIn(' },
   { name: 'read-needs-one-held-key', ...refused, find: 'request.keys.some(', put: 'request.keys.every(' },
   {

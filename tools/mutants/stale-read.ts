@@ -1,9 +1,10 @@
+import type { Mutant } from './mutant.js'
+
 const row = 'rule: a stale read has every write from before its bound'
 const file = 'packages/replicas/src/reads/replica-read-handler.ts'
 const test = 'packages/simulator/src/scenarios/stale-reads'
 
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const staleReadMutants = [
+export const staleReadMutants: readonly Mutant[] = [
   {
     name: 'stale-read-ignores-its-bound',
     row,

@@ -1,9 +1,7 @@
-/**
- * Bugs planted in the state database, mostly in its detection of damaged data.
- *
- * @type {readonly import('./mutants.js').Mutant[]}
- */
-export const stateMutants = [
+import type { Mutant } from './mutant.js'
+
+/** Bugs planted in the state database, mostly in its detection of damaged data. */
+export const stateMutants: readonly Mutant[] = [
   {
     name: 'expiry-row-is-deleted-unchecked',
     row: 'rule: every expiring value keeps its index row',

@@ -1,3 +1,5 @@
+import type { Mutant } from './mutant.js'
+
 const waits = {
   row: 'rule: a get waits for the writes of its key (timestamp rules 4 and 6)',
   file: 'packages/replicas/src/write-proposer.ts',
@@ -14,8 +16,7 @@ const expiry = {
 }
 const reads = 'packages/replicas/src/reads/replica-read-handler.ts'
 
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const strictSerializabilityMutants = [
+export const strictSerializabilityMutants: readonly Mutant[] = [
   {
     name: 'snapshot-joins-a-sent-request',
     row: 'rule: snapshots share only a timestamp that was requested after they began',

@@ -1,9 +1,7 @@
-/**
- * Bugs planted in transactions.
- *
- * @type {readonly import('./mutants.js').Mutant[]}
- */
-export const transactionMutants = [
+import type { Mutant } from './mutant.js'
+
+/** Bugs planted in transactions. */
+export const transactionMutants: readonly Mutant[] = [
   {
     name: 'write-ignores-intent',
     row: 'rule: an intent blocks other writes to its key',

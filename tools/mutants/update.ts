@@ -1,7 +1,8 @@
+import type { Mutant } from './mutant.js'
+
 const UPDATES = 'packages/database/src/updates/'
 
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const updateMutants = [
+export const updateMutants: readonly Mutant[] = [
   {
     name: 'update-without-condition',
     row: 'rule: an update writes only if its key still has the version that it read',

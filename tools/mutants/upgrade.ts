@@ -1,5 +1,6 @@
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const upgradeMutants = [
+import type { Mutant } from './mutant.js'
+
+export const upgradeMutants: readonly Mutant[] = [
   {
     name: 'old-node-reads-new-bytes',
     row: 'rule: a release reads no frame of a later protocol',

@@ -1,5 +1,6 @@
-/** @type {readonly import('./mutants.js').Mutant[]} */
-export const watchMutants = [
+import type { Mutant } from './mutant.js'
+
+export const watchMutants: readonly Mutant[] = [
   {
     name: 'watch-passes-an-intent',
     row: 'rule: an answer ends at the oldest intent',
