@@ -8,7 +8,7 @@ import { setTimeout as pause } from 'node:timers/promises'
  *
  * Groups of version 1 nest in our own. Those of version 2 cannot, as ours has processes.
  */
-export function createMemoryGroup(name, limitBytes) {
+export function createMemoryGroup(name: string, limitBytes: number) {
   const own = /:memory:(.*)/.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1]
   const parent = own === undefined ? '/sys/fs/cgroup' : join('/sys/fs/cgroup/memory', own)
   const path = join(existsSync(parent) ? parent : '/sys/fs/cgroup/memory', name)
@@ -20,12 +20,12 @@ export function createMemoryGroup(name, limitBytes) {
 }
 
 /** The memory of all processes in the group, without the file cache. */
-export function anonymousBytes(path) {
+export function anonymousBytes(path: string) {
   return Number(/^(?:total_rss|anon) (\d+)$/m.exec(readFileSync(join(path, 'memory.stat'), 'utf8'))?.[1])
 }
 
 /** Waits for the group's processes to end. A node may be a child, which ends after its parent. */
-export async function removeMemoryGroup(path) {
+export async function removeMemoryGroup(path: string) {
   while (readFileSync(join(path, 'cgroup.procs'), 'utf8') !== '') await pause(50)
   rmdirSync(path)
 }

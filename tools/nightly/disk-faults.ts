@@ -2,6 +2,7 @@ import { spawn, spawnSync } from 'node:child_process'
 import { closeSync, existsSync, mkdirSync, openSync, readdirSync, rmSync, statfsSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
+import type { NodeProcess } from '../local-cluster.js'
 
 /** Injects disk faults into unmodified processes, using `strace` and small file systems. */
 
@@ -26,10 +27,9 @@ export async function whyNoTracing() {
 /**
  * Makes system calls on a node's log files fail or stall until `end()` is called.
  *
- * @param {import('../local-cluster.js').NodeProcess} node
- * @param {string} what in `strace` syntax, such as `error=EIO` or `delay_enter=MICROSECONDS`
+ * @param what in `strace` syntax, such as `error=EIO` or `delay_enter=MICROSECONDS`
  */
-export async function injectIntoLog(node, what) {
+export async function injectIntoLog(node: NodeProcess, what: string) {
   const log = join(node.dataPath, 'log')
   const files = readdirSync(log).flatMap((name) => ['-P', join(log, name)])
   const { refused, end } = attach(node.pid, [...files, '-e', `trace=${CALLS}`, '-e', `inject=${CALLS}:${what}`])
@@ -38,8 +38,7 @@ export async function injectIntoLog(node, what) {
   return { end }
 }
 
-/** @param {number} pid @param {readonly string[]} options */
-function attach(pid, options) {
+function attach(pid: number, options: readonly string[]) {
   const child = spawn('strace', ['-f', '-qq', '-o', '/dev/null', '-p', String(pid), ...options], {
     stdio: ['ignore', 'ignore', 'pipe'],
   })
@@ -62,16 +61,17 @@ function attach(pid, options) {
 
 /** A small tmpfs mounted at `path`. */
 export class SmallDisk {
-  /** @param {string} path @param {number} mebibytes */
-  constructor(path, mebibytes) {
-    this.path = path
+  constructor(
+    readonly path: string,
+    mebibytes: number,
+  ) {
     mkdirSync(path, { recursive: true })
     const mounted = spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${mebibytes}m,mode=0750`, 'tmpfs', path])
     if (mounted.status !== 0) throw new Error(String(mounted.stderr).trim() || 'mount is not installed')
   }
 
-  /** Returns the reason why mounting fails, or undefined if it works. @param {string} scratch */
-  static whyUnavailable(scratch) {
+  /** Returns the reason why mounting fails, or undefined if it works. */
+  static whyUnavailable(scratch: string) {
     if (process.platform !== 'linux') return 'mounting a tmpfs requires Linux'
     try {
       new SmallDisk(join(scratch, 'probe'), 1).unmount()
@@ -86,8 +86,8 @@ export class SmallDisk {
     return bavail * bsize
   }
 
-  /** Fills the disk until only `leftBytes` are free. @param {number} leftBytes */
-  fill(leftBytes) {
+  /** Fills the disk until only `leftBytes` are free. */
+  fill(leftBytes: number) {
     const file = openSync(join(this.path, 'filler'), 'a')
     try {
       const chunk = Buffer.alloc(1 << 20)

@@ -6,14 +6,20 @@ import { createSecureContext } from 'node:tls'
 import { createCerts, NodeProcess, tlsOptions } from '../local-cluster.js'
 import { SoakCluster } from '../soak/cluster.js'
 
+export interface Host {
+  name: string
+  ip: string
+  launcher: string[]
+}
+
 const NODES = 5
 /** The caller's address. It stands for the clients in {@link LabCluster.drop}. */
 export const CLIENTS = '10.0.0.254'
-const nameOf = (index) => `host-${index + 1}`
-const ipOf = (index) => `10.0.0.${index + 1}`
-const enter = (index) => ['nsenter', `--net=/run/netns/${nameOf(index)}`]
-const hostAt = (index) => ({ name: nameOf(index), ip: ipOf(index), launcher: enter(index) })
-const shell = (script, launcher = []) => {
+const nameOf = (index: number) => `host-${index + 1}`
+const ipOf = (index: number) => `10.0.0.${index + 1}`
+const enter = (index: number) => ['nsenter', `--net=/run/netns/${nameOf(index)}`]
+const hostAt = (index: number): Host => ({ name: nameOf(index), ip: ipOf(index), launcher: enter(index) })
+const shell = (script: string, launcher: string[] = []) => {
   const [file = '', ...args] = [...launcher, 'sh', '-ec', script]
   return execFileSync(file, args, { encoding: 'utf8' })
 }
@@ -46,7 +52,7 @@ export function createHosts({ count = NODES, mtu = 1_500 } = {}) {
  *
  * Returns a function that lifts the limit, and tells whether it has delayed a packet.
  */
-export function limitLink(host, { mbitPerSec, queueMs }) {
+export function limitLink(host: Host, { mbitPerSec, queueMs }: { mbitPerSec: number; queueMs: number }) {
   const ends = [
     { device: host.name, launcher: [] },
     { device: 'eth0', launcher: host.launcher },
@@ -61,23 +67,23 @@ export function limitLink(host, { mbitPerSec, queueMs }) {
 }
 
 /** The bytes that have entered and left a host. */
-export function linkBytes(host) {
+export function linkBytes(host: Host) {
   const [, counters] = readFileSync('/proc/net/dev', 'utf8').split(`${host.name}:`)
-  const fields = counters.trim().split(/\s+/).map(Number)
+  const fields = counters!.trim().split(/\s+/).map(Number)
   // These are the counters of the bridge's end, which receives what the host sends.
-  return { out: fields[0], into: fields[8] }
+  return { out: fields[0]!, into: fields[8]! }
 }
 
 /** The bytes that the caller has sent to all hosts, with headers and retransmissions. */
-export function sentBytes() {
+export function sentBytes(): number {
   return JSON.parse(shell('ip -json -statistics link show bridge0'))[0].stats64.tx.bytes
 }
 
 /** One node on each of the hosts from {@link createHosts}. */
 export class LabCluster extends SoakCluster {
-  #undos = []
+  #undos: (() => boolean)[] = []
 
-  async start(directory, hasTls = false) {
+  override async start(directory: string, hasTls = false) {
     const certs = hasTls ? await createCerts(join(directory, 'certs')) : undefined
     this.nodes = Array.from({ length: NODES }, (_, i) => {
       const node = new NodeProcess({ name: nameOf(i), directory, host: ipOf(i), httpPort: 7070, peerPort: 7100, certs })
@@ -96,7 +102,7 @@ export class LabCluster extends SoakCluster {
   }
 
   /** Silently drops the packets from `senders` to `receivers` that meet an nftables condition. */
-  drop(senders, receivers, condition = '') {
+  drop(senders: (NodeProcess | typeof CLIENTS)[], receivers: NodeProcess[], condition = '') {
     const sources = senders.map((node) => (node === CLIENTS ? node : ipOf(this.nodes.indexOf(node)))).join()
     for (const node of receivers) {
       const launcher = enter(this.nodes.indexOf(node))
@@ -110,7 +116,7 @@ export class LabCluster extends SoakCluster {
   }
 
   /** Limits what the node sends and receives, also to and from clients. */
-  narrow(node, mbitPerSec) {
+  narrow(node: NodeProcess, mbitPerSec: number) {
     this.#undos.push(limitLink(hostAt(this.nodes.indexOf(node)), { mbitPerSec, queueMs: 50 }))
   }
 
