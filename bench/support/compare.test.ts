@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { initialSpans } from '@cordillera/ranges'
 import { expect, onTestFinished, test } from 'vitest'
 import { compare } from './compare.js'
@@ -24,14 +25,14 @@ test('percentiles are in milliseconds', () => {
 })
 
 const timing = { flags: { rounds: 3, 'extra-rounds': 2, seconds: 0.1, warmup: 0.1 }, log: () => {} }
-const subjects = ['a', 'b'].map((name) => ({ name, nodes: [] }))
+const subjects = (['a', 'b'] as const).map((name) => ({ name, nodes: [] }))
 
 test('subjects take turns, the warm-up does not count, and a ratio compares within a round', async () => {
   const rates = { a: [1, 2, 1_000, 1_000, 100, 1_000], b: [1e6, 3, 500, 500, 90, 100] }
   let order = ''
-  const run = ({ name }) => {
+  const run = ({ name }: { name: 'a' | 'b' }) => {
     order += name
-    return { perSec: rates[name].shift() }
+    return { perSec: rates[name].shift()! }
   }
   const rows = await compare({ subjects, loads: [{ name: 'put', run }], ...timing })
   expect(order).toBe('ababbaabbaab')
@@ -42,7 +43,7 @@ test('subjects take turns, the warm-up does not count, and a ratio compares with
 test('a control that is still warming up marks all rows of its load, and no others', async () => {
   let rate = 1
   const loads = [
-    { name: 'put', run: ({ name }) => ({ perSec: name === 'a' ? rate++ : 100 }) },
+    { name: 'put', run: ({ name }: { name: string }) => ({ perSec: name === 'a' ? rate++ : 100 }) },
     { name: 'get', run: () => ({ perSec: 100 }) },
   ]
   const rows = await compare({ subjects, loads, ...timing })
@@ -54,7 +55,7 @@ test('one failed request leaves a load without figures', async () => {
   const server = createServer((_request, response) => response.writeHead(++answers === 1 ? 503 : 200).end())
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => void server.close())
-  const { port } = /** @type {import('node:net').AddressInfo} */ (server.address())
+  const { port } = server.address() as AddressInfo
   const nodes = [{ url: `http://127.0.0.1:${port}`, cpuSeconds: () => 0 }]
   const client = startHttpClient()
   onTestFinished(() => client.stop())
@@ -69,7 +70,7 @@ test('the keys are divided evenly among the connections', () => {
 })
 
 test('etcd gets the same keys and values in its JSON format', () => {
-  const job = { keys: ['key'], values: [Buffer.from('value')], connections: 1, api: 'etcd' }
+  const job = { keys: ['key'], values: [Buffer.from('value')], connections: 1, api: 'etcd' as const }
   const body = JSON.stringify({ key: btoa('key'), value: btoa('value') })
   expect(dealRequests({ ...job, method: 'PUT' })).toEqual([[{ method: 'POST', path: '/v3/kv/put', body }]])
   expect(dealRequests({ ...job, method: 'GET' })).toEqual([
@@ -79,7 +80,7 @@ test('etcd gets the same keys and values in its JSON format', () => {
 
 test('even keys spread evenly over 16 initial ranges', () => {
   const spans = initialSpans(16)
-  const counts = new Map()
+  const counts = new Map<unknown, number>()
   for (let i = 0; i < 16_000; i++) {
     const key = `default\x00${KEY_KINDS.even(i)}`
     const span = spans.findLast(({ start }) => start <= key)

@@ -1,9 +1,31 @@
 import { setTimeout as pause } from 'node:timers/promises'
-import { mediansOf, repeatUntilSteady } from './rounds.js'
+import type { Timing } from './latencies.js'
+import { mediansOf, type Rate, type RoundFlags, repeatUntilSteady } from './rounds.js'
 import { median, summariseRatios } from './summary.js'
 
 /** Nodes that together use less than this many cores count as idle. */
 const IDLE_CORES = 0.2
+
+export interface CpuUser {
+  cpuSeconds(): number
+}
+
+export interface Load<Subject, Figures> {
+  name: string
+  run: (subject: Subject, timing: Timing) => Figures | Promise<Figures>
+}
+
+interface Comparison<Subject, Figures> {
+  subjects: readonly Subject[]
+  loads: readonly Load<NoInfer<Subject>, Figures>[]
+  flags: RoundFlags & { warmup: number; seconds: number }
+  idleCores?: number
+  log?: (line: string) => void
+}
+
+type Compared = Rate & { p50Ms?: number; cpuMicros?: number }
+type Ratios = Partial<Record<'ratio' | 'ratioMin' | 'ratioMax' | 'p50Ratio' | 'cpuRatio', number>>
+export type Row<Figures> = Figures & Ratios & { name: string; note: string | undefined }
 
 /**
  * Runs each load on all subjects back to back, until their rates are steady, and reverses their
@@ -13,17 +35,23 @@ const IDLE_CORES = 0.2
  * Returns a row of medians for each load and subject. Its ratios compare with the first subject in
  * the same round. Loads throw if a request fails, so such a run has no results.
  */
-export async function compare({ subjects, loads, flags, idleCores = IDLE_CORES, log = console.log }) {
+export async function compare<Subject extends { name: string; nodes: readonly CpuUser[] }, Figures extends Compared>({
+  subjects,
+  loads,
+  flags,
+  idleCores = IDLE_CORES,
+  log = console.log,
+}: Comparison<Subject, Figures>) {
   for (const load of loads) {
     log(`warm-up  ${load.name}`)
     for (const subject of subjects) await load.run(subject, { leadInSeconds: 0, seconds: flags.warmup })
   }
   const nodes = subjects.flatMap((subject) => subject.nodes)
   const timing = { leadInSeconds: flags.seconds / 4, seconds: flags.seconds }
-  const rows = []
+  const rows: Row<Figures>[] = []
   for (const load of loads) {
     const { counted, note } = await repeatUntilSteady(async (round) => {
-      const turns = []
+      const turns: Figures[] = []
       for (const subject of round % 2 === 1 ? subjects : [...subjects].reverse()) {
         await waitUntilIdle(nodes, undefined, idleCores)
         turns[subjects.indexOf(subject)] = await load.run(subject, timing)
@@ -32,15 +60,16 @@ export async function compare({ subjects, loads, flags, idleCores = IDLE_CORES, 
       return turns
     }, flags)
     for (const [i, { name }] of subjects.entries()) {
-      rows.push({ name: `${load.name} ${name}`, ...summarise(counted[i], counted[0]), note })
+      rows.push({ name: `${load.name} ${name}`, ...summarise(counted[i]!, counted[0]!), note })
     }
   }
   return rows
 }
 
-function summarise(rounds, baseline) {
+function summarise<Figures extends Compared>(rounds: Figures[], baseline: Figures[]) {
   if (rounds === baseline) return mediansOf(rounds)
-  const ratios = (figure) => rounds.map((round, i) => round[figure] / baseline[i][figure])
+  const ratios = (figure: keyof Compared) =>
+    rounds.map((round, i) => Number(round[figure]) / Number(baseline[i]![figure]))
   return {
     ...mediansOf(rounds),
     ...summariseRatios(ratios('perSec')),
@@ -50,7 +79,7 @@ function summarise(rounds, baseline) {
 }
 
 /** Keeps one subject's flushes and compactions from slowing the next measurement. */
-export async function waitUntilIdle(nodes, waitMsMax = 5_000, idleCores = IDLE_CORES) {
+export async function waitUntilIdle(nodes: readonly CpuUser[], waitMsMax = 5_000, idleCores = IDLE_CORES) {
   const STEP_MS = 200
   for (let waitedMs = 0; nodes.length > 0 && waitedMs < waitMsMax; waitedMs += STEP_MS) {
     const before = cpuSecondsOfAll(nodes)
@@ -59,6 +88,6 @@ export async function waitUntilIdle(nodes, waitMsMax = 5_000, idleCores = IDLE_C
   }
 }
 
-export function cpuSecondsOfAll(nodes) {
+export function cpuSecondsOfAll(nodes: readonly CpuUser[]) {
   return nodes.reduce((sum, node) => sum + node.cpuSeconds(), 0)
 }

@@ -1,6 +1,8 @@
+import type { Database } from 'cordillera'
 import { serveJobs } from './job-process.js'
 import { anyOf, VALUE_BYTES } from './keys.js'
-import { MeasuringWindow } from './latencies.js'
+import { MeasuringWindow, type OnWindow, type Timing } from './latencies.js'
+import type { DataSet } from './loads.js'
 
 /**
  * The load generator for `connect()`. Like a real application it lives for the whole run, so it
@@ -9,9 +11,9 @@ import { MeasuringWindow } from './latencies.js'
 const BATCH = 100
 const SCAN = 50
 
-let db
-let keys
-let values
+let db: Database<string, Buffer>
+let keys: string[]
+let values: Buffer[]
 
 const OPERATIONS = {
   put: { counts: 1, run: () => db.put(anyOf(keys), anyOf(values)) },
@@ -23,16 +25,19 @@ const OPERATIONS = {
   spread: { counts: BATCH, run: () => db.batch(Array.from({ length: BATCH }, () => putOf(anyOf(keys)))) },
 }
 
-serveJobs({
-  async open(job) {
-    const { connect } = await import(job.library)
+export type Operation = keyof typeof OPERATIONS
+export type ConnectJobs = typeof jobs
+
+const jobs = serveJobs({
+  async open(job: DataSet & { library: string; addresses: string[] }) {
+    const { connect }: typeof import('cordillera') = await import(job.library)
     db = connect(job.addresses, { valueEncoding: 'buffer' })
     keys = job.keys.sort()
     values = job.values.map((value) => Buffer.from(value, 'base64'))
     for (let at = 0; at < keys.length; at += 1_000) await db.batch(keys.slice(at, at + 1_000).map(putOf))
   },
 
-  async measure(job, sendEvent) {
+  async measure(job: Timing & { operation: Operation; inFlight: number }, sendEvent: OnWindow) {
     const { run, counts } = OPERATIONS[job.operation]
     const figures = await new MeasuringWindow().drive(run, job, sendEvent)
     return { ...figures, operations: figures.operations * counts }
@@ -49,6 +54,6 @@ function neighbours() {
   return keys.slice(from, from + BATCH)
 }
 
-function putOf(key) {
-  return { type: 'put', key, value: anyOf(values) }
+function putOf(key: string) {
+  return { type: 'put' as const, key, value: anyOf(values) }
 }

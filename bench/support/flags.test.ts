@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { readFlags } from './flags.js'
 
 const options = { rounds: { default: 5, quick: 1 }, via: { default: 'http' }, down: { default: false }, only: {} }
-const read = (...args) => readFlags('name', options, args)
+const read = (...args: string[]) => readFlags('name', options, args)
 
 test('an option has the type of its default', () => {
   expect(read()).toMatchObject({ rounds: 5, via: 'http', down: false, only: undefined, quick: false })

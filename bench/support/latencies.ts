@@ -5,7 +5,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 export class Latencies {
   #micros = createHistogram()
 
-  record(ms) {
+  record(ms: number) {
     this.#micros.record(Math.max(1, Math.round(ms * 1000)))
   }
 
@@ -14,9 +14,22 @@ export class Latencies {
   }
 
   /** Returns milliseconds, or 0 if there are no samples. */
-  percentile(percent) {
+  percentile(percent: number) {
     return this.#micros.percentile(percent) / 1000
   }
+}
+
+export interface Timing {
+  leadInSeconds: number
+  seconds: number
+}
+
+export type OnWindow = (edge: 'opened' | 'closed') => void
+
+export interface WindowFigures {
+  operations: number
+  p50Ms: number
+  p99Ms: number
 }
 
 /** Counts the operations that end after a lead-in, and within the given time. */
@@ -26,12 +39,12 @@ export class MeasuringWindow {
   #endsAt = 0
 
   /** Goes by the clock, because a busy client's timer is late and would lengthen the window. */
-  record(ms) {
+  record(ms: number) {
     if (performance.now() < this.#endsAt) this.#latencies.record(ms)
   }
 
   /** Like {@link run}, while it keeps `job.inFlight` calls going. It waits for the last of them. */
-  async drive(call, job, sendEvent) {
+  async drive(call: () => unknown, job: Timing & { inFlight: number }, sendEvent: OnWindow) {
     const chain = async () => {
       while (!this.hasClosed) {
         const startedAt = performance.now()
@@ -43,7 +56,7 @@ export class MeasuringWindow {
     return figures
   }
 
-  async run({ leadInSeconds, seconds }, sendEvent) {
+  async run({ leadInSeconds, seconds }: Timing, sendEvent: OnWindow): Promise<WindowFigures> {
     await pause(leadInSeconds * 1_000)
     sendEvent('opened')
     this.#endsAt = performance.now() + seconds * 1_000

@@ -1,7 +1,10 @@
 import { compiled } from '../../tools/paths.js'
-import { cpuSecondsOfAll } from './compare.js'
+import { type CpuUser, cpuSecondsOfAll } from './compare.js'
+import type { ConnectJobs } from './connect-client.js'
+import type { HttpJobs } from './http-client.js'
 import { JobProcess } from './job-process.js'
-import { KEY_KINDS, randomValues } from './keys.js'
+import { type Api, KEY_KINDS, type Method, randomValues } from './keys.js'
+import type { OnWindow, Timing, WindowFigures } from './latencies.js'
 
 /**
  * Closed-loop loads for `compare`. A subject is a cluster under test:
@@ -15,57 +18,112 @@ import { KEY_KINDS, randomValues } from './keys.js'
 const HTTP_CLIENT = compiled('bench/support/http-client.ts')
 const VALUES = randomValues().map((value) => value.toString('base64'))
 
+export interface DataSet {
+  keys: string[]
+  /** In base64. */
+  values: string[]
+}
+
+export interface MeasuredNode extends CpuUser {
+  url: string
+  metrics?(): Promise<Map<string, number>>
+}
+
+export interface HttpSubject {
+  nodes: readonly MeasuredNode[]
+  api?: Api | undefined
+}
+
+/** A process that generates load. */
+interface LoadClient<Job> extends CpuUser {
+  do: (job: { kind: 'measure' } & Job & Timing, onEvent: OnWindow) => Promise<WindowFigures>
+}
+
+export interface ClientSubject<Operation> {
+  nodes: readonly MeasuredNode[]
+  client: LoadClient<{ operation: Operation; inFlight: number }>
+}
+
+interface HttpLoadOptions {
+  client: JobProcess<HttpJobs>
+  method: Method
+  connections: number
+  target: 'one' | 'all'
+  data: DataSet
+}
+
+type LoadTiming = Timing & { onWindow?: OnWindow }
+export type LoadFigures = Awaited<ReturnType<typeof measure>>
+
 /** Every client gets this, so that all subjects store the same keys and values. */
-export function dataSet(count) {
+export function dataSet(count: number): DataSet {
   return { keys: Array.from({ length: count }, (_, i) => KEY_KINDS.even(i)), values: VALUES }
 }
 
 /** Starts the process for autocannon. One serves all subjects for a whole run, so it stays warm. */
 export function startHttpClient() {
-  return JobProcess.fork(HTTP_CLIENT)
+  return JobProcess.fork<HttpJobs>(HTTP_CLIENT)
 }
 
 /** `client` comes from {@link startHttpClient}. `target` is `one` for the first node, or `all`. */
-export function httpLoad({ client, method, connections, target, data }) {
+export function httpLoad({ client, method, connections, target, data }: HttpLoadOptions) {
   return {
     name: `${method.toLowerCase()}-${connections}-${target}`,
-    run({ nodes, api = undefined }, timing) {
+    run({ nodes, api }: HttpSubject, timing: LoadTiming) {
       const urls = (target === 'one' ? nodes.slice(0, 1) : nodes).map(({ url }) => url)
       return measure(client, { ...data, api, method, connections, urls }, nodes, timing)
     },
   }
 }
 
-export function clientLoad({ operation, inFlight, via = 'client' }) {
+export function clientLoad<const Operation extends string>({
+  operation,
+  inFlight,
+  via = 'client',
+}: {
+  operation: Operation
+  inFlight: number
+  via?: string
+}) {
   return {
     name: `${operation}-${inFlight}-${via}`,
-    run: ({ client, nodes }, timing) => measure(client, { operation, inFlight }, nodes, timing),
+    run: ({ client, nodes }: ClientSubject<Operation>, timing: LoadTiming) =>
+      measure(client, { operation, inFlight }, nodes, timing),
   }
 }
 
 /** Writes every key once. */
-export function fillOverHttp({ nodes, api = undefined }, data) {
-  const job = { ...data, api, method: 'PUT', connections: 64, urls: nodes.map(({ url }) => url) }
+export function fillOverHttp({ nodes, api }: HttpSubject, data: DataSet) {
+  const job = { ...data, api, method: 'PUT' as const, connections: 64, urls: nodes.map(({ url }) => url) }
   const client = startHttpClient()
   return client.do({ kind: 'fill', ...job }).finally(() => client.stop())
 }
 
 /** Starts a `connect()` client, which writes every key once. `library` may name another build. */
-export async function openConnectClient(nodes, data, library = 'cordillera') {
-  const client = JobProcess.fork(compiled('bench/support/connect-client.ts'))
+export async function openConnectClient(
+  nodes: readonly { peerAddress: string }[],
+  data: DataSet,
+  library = 'cordillera',
+) {
+  const client = JobProcess.fork<ConnectJobs>(compiled('bench/support/connect-client.ts'))
   await client.do({ kind: 'open', library, addresses: nodes.map((node) => node.peerAddress), ...data })
   return client
 }
 
-async function measure(client, job, nodes, { onWindow = (_edge) => {}, ...timing }) {
-  const counters = []
+async function measure<Job extends object>(
+  client: LoadClient<NoInfer<Job>>,
+  job: Job,
+  nodes: readonly MeasuredNode[],
+  { onWindow = () => {}, ...timing }: LoadTiming,
+) {
+  const counters: Promise<Counters>[] = []
   const { operations, p50Ms, p99Ms } = await client.do({ kind: 'measure', ...job, ...timing }, (edge) => {
     onWindow(edge)
     counters.push(readCounters(client, nodes))
   })
   const [before, after] = await Promise.all(counters)
   if (operations === 0) throw new Error('No request was answered in time. Use more --seconds.')
-  const each = (counter) => (after[counter] - before[counter]) / operations
+  const each = (counter: keyof Counters) => (after![counter] - before![counter]) / operations
   return {
     perSec: operations / timing.seconds,
     p50Ms,
@@ -76,8 +134,13 @@ async function measure(client, job, nodes, { onWindow = (_edge) => {}, ...timing
   }
 }
 
-async function readCounters(client, nodes) {
+type Counters = Record<'cpuSeconds' | 'clientCpuSeconds' | 'frames', number>
+
+async function readCounters(client: CpuUser, nodes: readonly MeasuredNode[]): Promise<Counters> {
   const cpu = { cpuSeconds: cpuSecondsOfAll(nodes), clientCpuSeconds: client.cpuSeconds() }
   const metrics = await Promise.all(nodes.map((node) => node.metrics?.()))
-  return { ...cpu, frames: metrics.reduce((sum, one) => sum + one?.get('cordillera_peer_frames_sent_total'), 0) }
+  return {
+    ...cpu,
+    frames: metrics.reduce((sum, one) => sum + (one?.get('cordillera_peer_frames_sent_total') ?? Number.NaN), 0),
+  }
 }

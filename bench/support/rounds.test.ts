@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { hasStoppedRising, NOT_STEADY, repeatUntilSteady, steadyMedians } from './rounds.js'
 
 const FLAGS = { rounds: 3, 'extra-rounds': 5 }
-const replay = (rates) => () => ({ perSec: rates.shift() })
+const replay = (rates: number[]) => () => ({ perSec: rates.shift()! })
 
 test('a slow round in the middle of a warm-up does not end it', () => {
   const rates = [442, 623, 764, 885, 1_287, 632, 1_223, 1_645]
@@ -28,8 +28,8 @@ test('a rate that still rises at the limit is marked', async () => {
 })
 
 test('the rounds go on until the last subject is steady', async () => {
-  const round = (number) => [{ perSec: 100, number }, { perSec: Math.min(number, 4) }]
+  const round = (number: number) => [{ perSec: 100, number }, { perSec: Math.min(number, 4) }]
   const { counted, note } = await repeatUntilSteady(round, FLAGS)
-  expect(counted[0].map(({ number }) => number)).toEqual([5, 6, 7])
+  expect(counted[0]!.map(({ number }) => number)).toEqual([5, 6, 7])
   expect(note).toBeUndefined()
 })

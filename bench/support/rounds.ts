@@ -1,3 +1,4 @@
+import type { Flags } from './flags.js'
 import { median } from './summary.js'
 
 /**
@@ -7,6 +8,13 @@ import { median } from './summary.js'
 export const ROUND_OPTIONS = {
   rounds: { help: 'rounds that count', default: 3, quick: 1 },
   'extra-rounds': { help: 'most rounds to wait for a steady rate', default: 9, quick: 0 },
+}
+
+export type RoundFlags = Flags<typeof ROUND_OPTIONS>
+
+/** The figures of one round. Any others beside the rate must be numbers too. */
+export interface Rate {
+  perSec: number
 }
 
 /** Printed beside a figure whose rate had not stopped rising when its rounds ran out. */
@@ -20,7 +28,7 @@ const EARLIER_ROUNDS_MIN = 2
  * True if the last `count` rates are not clearly better than those before them. It compares the
  * best of each part, because a flush can halve the rate of any one round.
  */
-export function hasStoppedRising(rates, count) {
+export function hasStoppedRising(rates: readonly number[], count: number) {
   if (rates.length < count + EARLIER_ROUNDS_MIN) return false
   return Math.max(...rates.slice(-count)) <= RISE_MAX * Math.max(...rates.slice(0, -count))
 }
@@ -30,12 +38,15 @@ export function hasStoppedRising(rates, count) {
  * their rates have stopped rising. Returns the rounds that count for each subject, and a `note`
  * that is {@link NOT_STEADY} if the limit came first. `flags` has the {@link ROUND_OPTIONS}.
  */
-export async function repeatUntilSteady(measureRound, { rounds: count, 'extra-rounds': extra }) {
+export async function repeatUntilSteady<Figures extends Rate>(
+  measureRound: (round: number) => Figures[] | Promise<Figures[]>,
+  { rounds: count, 'extra-rounds': extra }: RoundFlags,
+) {
   if (!(count >= 1)) throw new Error('Use at least one of --rounds.')
-  const rounds = []
+  const rounds: Figures[][] = []
   for (;;) {
     rounds.push(await measureRound(rounds.length + 1))
-    const bySubject = rounds[0].map((_, i) => rounds.map((round) => round[i]))
+    const bySubject = rounds[0]!.map((_, i) => rounds.map((round) => round[i]!))
     const rates = bySubject.map((all) => all.map(({ perSec }) => perSec))
     const isSteady = rates.every((some) => hasStoppedRising(some, count))
     if (isSteady || rounds.length >= count + extra) {
@@ -44,17 +55,16 @@ export async function repeatUntilSteady(measureRound, { rounds: count, 'extra-ro
   }
 }
 
-/**
- * Like {@link repeatUntilSteady}, for a single subject.
- *
- * @returns {Promise<Record<string, any>>} the median of each figure, and the `note`
- */
-export async function steadyMedians(measure, flags) {
+/** Like {@link repeatUntilSteady}, for one subject. Returns each figure's median, and the note. */
+export async function steadyMedians<Figures extends Rate>(
+  measure: () => Figures | Promise<Figures>,
+  flags: RoundFlags,
+) {
   const { counted, note } = await repeatUntilSteady(async () => [await measure()], flags)
-  return { ...mediansOf(counted[0]), note }
+  return { ...mediansOf(counted[0]!), note }
 }
 
-export function mediansOf(rounds) {
-  const medianOf = (figure) => median(rounds.map((round) => round[figure]))
-  return Object.fromEntries(Object.keys(rounds[0]).map((figure) => [figure, medianOf(figure)]))
+export function mediansOf<Figures extends object>(rounds: readonly Figures[]) {
+  const medianOf = (figure: string) => median(rounds.map((round) => round[figure as keyof Figures] as number))
+  return Object.fromEntries(Object.keys(rounds[0]!).map((figure) => [figure, medianOf(figure)])) as Figures
 }

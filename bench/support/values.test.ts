@@ -1,8 +1,9 @@
 import { deflateRawSync } from 'node:zlib'
 import { expect, test } from 'vitest'
-import { VALUE_KINDS, valuePool } from './values.js'
+import { namesOf } from './flags.js'
+import { VALUE_KINDS, type ValueKind, valuePool } from './values.js'
 
-test.each(Object.keys(VALUE_KINDS))('%s values differ from each other, and can be made again', (kind) => {
+test.each(namesOf(VALUE_KINDS))('%s values differ from each other, and can be made again', (kind) => {
   const { values, valueAt } = valuePool(kind)
   expect(new Set(values.map((value) => value.toString('latin1'))).size).toBe(values.length)
   expect(valueAt(values.length + 7)).toEqual(VALUE_KINDS[kind](7))
@@ -15,7 +16,7 @@ test('a million documents are about a gigabyte', () => {
 })
 
 test('documents compress, and random values do not', () => {
-  const ratioOf = (kind) => {
+  const ratioOf = (kind: ValueKind) => {
     const block = Buffer.concat(Array.from({ length: 16 }, (_, i) => VALUE_KINDS[kind](i)))
     return deflateRawSync(block).length / block.length
   }
