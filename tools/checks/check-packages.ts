@@ -1,5 +1,6 @@
-import { dirname, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { ROOT } from '../paths.js'
 import { checkRepository } from './package-checks.js'
 import { readRepository } from './repository.js'
 
@@ -7,8 +8,7 @@ import { readRepository } from './repository.js'
  * `node dist/tools/checks/check-packages.js [ROOT]` prints each violation of the rules in
  * `package-checks.ts`, and exits with 1 if it finds any.
  */
-const here = dirname(fileURLToPath(import.meta.url))
-const repository = readRepository(resolve(process.argv[2] ?? `${here}/../..`))
+const repository = readRepository(resolve(process.argv[2] ?? fileURLToPath(ROOT)))
 const problems = [...checkRepository(repository)]
 for (const { rule, at, detail } of problems) console.log(`${at}  ${rule}: ${detail}`)
 console.log(

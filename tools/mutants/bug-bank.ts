@@ -72,10 +72,10 @@ function catchBySeeds() {
 
 /** Copies the sources and links the installed dependencies. */
 function copyRepository() {
-  // Tests need no build. For the simulator, an earlier build saves time.
+  // Tests need no build. The simulator's command is in `dist`, and built packages save time.
   const skipped = ['node_modules', '.turbo', ...(bySeeds ? [] : ['dist'])]
   const filter = (path: string) => !skipped.includes(basename(path))
-  for (const name of ['packages', 'tools'])
+  for (const name of ['packages', 'tools', 'dist'])
     cpSync(join(root, name), join(copy, name), { recursive: true, preserveTimestamps: true, filter })
   for (const name of ['package.json', 'tsconfig.json']) cpSync(join(root, name), join(copy, name))
   const modules = join(copy, 'node_modules')
