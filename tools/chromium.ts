@@ -1,17 +1,13 @@
 import { existsSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
-import { chromium } from 'playwright-core'
+import { chromium, type LaunchOptions } from 'playwright-core'
 
 const NAMES = ['chromium', 'chromium-browser', 'google-chrome']
 /** Chromium would otherwise call its maker's servers. */
 const FLAGS = ['--disable-gpu', '--disable-quic', '--disable-background-networking', '--disable-component-update']
 
-/**
- * Starts the browser that `CHROMIUM` names, or else the one on the `PATH`.
- *
- * @param {import('playwright-core').LaunchOptions} [options]
- */
-export function launchChromium(options) {
+/** Starts the browser that `CHROMIUM` names, or else the one on the `PATH`. */
+export function launchChromium(options?: LaunchOptions) {
   const onPath = (process.env.PATH ?? '').split(delimiter).flatMap((folder) => NAMES.map((name) => join(folder, name)))
   const executablePath = process.env.CHROMIUM ?? onPath.find((path) => existsSync(path))
   if (executablePath === undefined)

@@ -23,8 +23,8 @@ const browser = await launchChromium()
 const demo = spawn(process.execPath, [bin, 'demo', ...flags.map(String)], { stdio: ['ignore', 'pipe', 'inherit'] })
 const exited = once(demo, 'exit')
 try {
-  const url = await new Promise((resolve, reject) => {
-    createInterface(demo.stdout).on('line', (line) => line.startsWith('Console: ') && resolve(line.split(' ')[1]))
+  const url = await new Promise<string>((resolve, reject) => {
+    createInterface(demo.stdout).on('line', (line) => line.startsWith('Console: ') && resolve(line.split(' ')[1]!))
     exited.then(() => reject(new Error('the demo has exited')))
   })
   const viewport = { width: 1280, height: 720 }

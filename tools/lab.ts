@@ -20,8 +20,10 @@ const HELP = `npm run lab -- [options]
   --hunt            find the planted bugs with random faults
   --update-page     regenerate the tables and diagrams of why-raft.md`
 
+type Arguments = ReturnType<typeof parse>
+
 function parse() {
-  const [string, boolean] = /** @type {const} */ ([{ type: 'string' }, { type: 'boolean' }])
+  const [string, boolean] = [{ type: 'string' }, { type: 'boolean' }] as const
   const { values } = parseArgs({
     options: {
       row: string,
@@ -37,8 +39,7 @@ function parse() {
   })
   const { row, seed = '1', seeds, protocol } = values
   const given = Object.keys(values)
-  /** @param {string} what @param {string[]} allowed */
-  const allowOnly = (what, ...allowed) => {
+  const allowOnly = (what: string, ...allowed: string[]) => {
     const other = given.find((name) => !allowed.includes(name))
     if (other !== undefined) throw new Error(`--${other} cannot be used ${what}.`)
   }
@@ -55,8 +56,8 @@ function parse() {
   return { ...values, seed: Number(seed), from: Number(from), to: Number(to), protocols }
 }
 
-/** @param {ReturnType<typeof parse>} args @returns {Promise<boolean>} false if a check failed */
-async function main({ row, seed, trace, protocols, ...args }) {
+/** Returns false if a check failed. */
+async function main({ row, seed, trace, protocols, ...args }: Arguments) {
   if (args.seeds !== undefined) return checkSeeds(args.from, args.to, protocols)
   if (args.checks || args.hunt) {
     const table = await (args.hunt ? lab.huntTable() : lab.checkTable())
@@ -78,9 +79,8 @@ async function main({ row, seed, trace, protocols, ...args }) {
 
 /**
  * Consensus must hold in every seed. Primary-backup must fail in some, or the faults are too mild.
- * @param {number} from @param {number} to @param {typeof lab.PROTOCOLS} protocols
  */
-async function checkSeeds(from, to, protocols) {
+async function checkSeeds(from: number, to: number, protocols: typeof lab.PROTOCOLS) {
   const count = (to - from + 1).toLocaleString('en-US')
   let isAsExpected = true
   for (const protocol of protocols) {
@@ -114,14 +114,12 @@ async function checkSeeds(from, to, protocols) {
   return isAsExpected
 }
 
-/** @param {lab.TraceEvent} event */
-function printEvent({ atMs, from, to, isLost, text }) {
+function printEvent({ atMs, from, to, isLost, text }: lab.TraceEvent) {
   const who = to === undefined ? String(from ?? '') : `${from} ${isLost ? '-x' : '->'} ${to}`
   console.log(atMs === undefined ? text : `${(atMs / 1_000).toFixed(3).padStart(8)} s  ${who.padEnd(8)}  ${text}`)
 }
 
-/** @type {ReturnType<typeof parse> | undefined} */
-let args
+let args: Arguments | undefined
 try {
   args = parse()
 } catch (error) {

@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util'
-import { drawOptions, PROFILES, runSeed, shrink } from '@cordillera/simulator'
+import { drawOptions, PROFILES, runSeed, type SeedOptions, type SeedReport, shrink } from '@cordillera/simulator'
 import { eventLoopTurns } from '#simulator/testing/event-loop-turns.js'
 
 /**
@@ -19,11 +19,13 @@ const HELP = `npm run sim -- [options]
 
 const PROGRESS_MS = 5_000
 
-/** Unhandled rejections of the current seed. They would crash a real node. @type {string[]} */
-const unhandled = []
+/** Unhandled rejections of the current seed. They would crash a real node. */
+const unhandled: string[] = []
 process.on('unhandledRejection', (error) =>
   unhandled.push(error instanceof Error ? (error.stack ?? error.message) : String(error)),
 )
+
+type Arguments = Awaited<ReturnType<typeof parse>>
 
 async function parse() {
   const { values } = parseArgs({
@@ -49,13 +51,12 @@ async function parse() {
   return { ...values, profile, seeds: { from, to }, options: options === undefined ? undefined : await read(options) }
 }
 
-/** Loads the validator lazily, because it is large and rarely needed. @param {string} options */
-async function read(options) {
+/** Loads the validator lazily, because it is large and rarely needed. */
+async function read(options: string) {
   const { readOptions } = await import('#simulator/read-options.js')
   return readOptions(options)
 }
 
-/** @param {NonNullable<typeof run>} run */
 async function main({
   profile,
   seeds,
@@ -65,7 +66,7 @@ async function main({
   watches,
   shrink: shrinks,
   'until-failure': untilFailure,
-}) {
+}: Arguments) {
   const count = options === undefined ? seeds.to - seeds.from + 1 : 1
   const all = new SeedStatistics(count)
   for (let i = 0; i < count; i++) {
@@ -86,16 +87,14 @@ async function main({
   return all.failed === 0 ? 0 : 1
 }
 
-/** @param {import('@cordillera/simulator').SeedOptions} options */
-async function runOnce(options, events = false) {
-  const onEvent = events ? { onEvent: (/** @type {string} */ text) => console.error(text) } : {}
+async function runOnce(options: SeedOptions, events = false) {
+  const onEvent = events ? { onEvent: (text: string) => console.error(text) } : {}
   const ended = await runSeed({ options, runTurns: eventLoopTurns, ...onEvent })
   const rejections = unhandled.splice(0).map((error) => `unhandled rejection: ${error}`)
   return { ...ended, violations: [...ended.violations, ...rejections] }
 }
 
-/** @param {import('@cordillera/simulator').SeedOptions} options */
-async function printSmaller(options) {
+async function printSmaller(options: SeedOptions) {
   const smallest = await shrink(options, {
     tryRun: async (candidate) => {
       const { violations, faultsDrawn } = await runOnce(candidate)
@@ -109,8 +108,10 @@ async function printSmaller(options) {
   console.error(`npm run sim -- --options '${JSON.stringify(smallest)}'`)
 }
 
-/** @param {import('@cordillera/simulator').SeedReport} report */
-function resultOf(report) {
+/** One line of `--json`. */
+export type SeedResult = ReturnType<typeof resultOf>
+
+function resultOf(report: SeedReport) {
   const { options, virtualMs, events, operations, faults, traceHash, violations, bank, transactions, watches } = report
   return {
     seed: options.seed,
@@ -130,18 +131,15 @@ function resultOf(report) {
   }
 }
 
-/** @param {import('@cordillera/simulator').SeedReport} report @param {number} ms CPU time */
-function lineOf({ options, virtualMs, operations, faults, traceHash, violations, bank }, ms) {
+/** `ms` is CPU time. */
+function lineOf({ options, virtualMs, operations, faults, traceHash, violations, bank }: SeedReport, ms: number) {
   const kinds = [...faults].map(([kind, times]) => (times === 1 ? kind : `${kind} ×${times}`)).join(', ')
   const verdict = violations.length === 0 ? 'pass' : 'FAIL'
   return `${verdict} ${options.seed} ${traceHash} ${(virtualMs / 1_000).toFixed(0)} s in ${ms.toFixed(0)} ms, ${operations} operations${bank === undefined ? '' : ` (${bank.transfers} transfers)`}; ${kinds || 'no faults'}`
 }
 
-/**
- * @param {import('@cordillera/simulator').SeedReport} report
- * @param {boolean} isGiven true if the run came from `--options`
- */
-function explain({ options, violations }, isGiven) {
+/** `isGiven` is true if the seed alone does not determine the options. */
+function explain({ options, violations }: SeedReport, isGiven: boolean) {
   for (const violation of violations) console.log(`  ${violation}`)
   if (!isGiven) console.log(`  npm run sim -- --profile ${options.profile} --seed ${options.seed}`)
   console.log(`  npm run sim -- --options '${JSON.stringify(options)}'`)
@@ -154,19 +152,17 @@ class SeedStatistics {
   #operations = 0
   #virtualMs = 0
   #leastRate = Number.POSITIVE_INFINITY
-  /** CPU times of busy three-node seeds, to track the simulator's speed. @type {number[]} */
-  #busySeedMs = []
+  /** CPU times of busy three-node seeds, to track the simulator's speed. */
+  #busySeedMs: number[] = []
   #startedAt = performance.now()
   #printedAt = performance.now()
-  #count
+  #count: number
 
-  /** @param {number} count */
-  constructor(count) {
+  constructor(count: number) {
     this.#count = count
   }
 
-  /** @param {import('@cordillera/simulator').SeedReport} report @param {number} ms */
-  add({ options, operations, virtualMs, faults, violations }, ms) {
+  add({ options, operations, virtualMs, faults, violations }: SeedReport, ms: number) {
     this.#done++
     this.#operations += operations
     this.#virtualMs += virtualMs
@@ -197,13 +193,11 @@ class SeedStatistics {
   }
 }
 
-/** @param {number[]} values */
-function median(values) {
+function median(values: number[]) {
   return [...values].sort((a, b) => a - b)[Math.floor(values.length / 2)] ?? 0
 }
 
-/** @type {Awaited<ReturnType<typeof parse>> | undefined} */
-let run
+let run: Arguments | undefined
 try {
   run = await parse()
 } catch (error) {

@@ -1,11 +1,14 @@
+import { fail } from 'node:assert'
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
 import { isAbsolute, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'rolldown'
 import { dts } from 'rolldown-plugin-dts'
-import { packageOf } from './source-text.mjs'
 import { licensesOf } from './licenses.mjs'
+import { packageOf } from './source-text.mjs'
+
+/** @import { CodeSplittingGroup, OutputChunk, OutputOptions, Plugin } from 'rolldown' */
 
 /**
  * Bundles the `cordillera` package, and writes its entry points. Only the declarations need `tsc`,
@@ -19,7 +22,10 @@ const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 /** Foreign packages that go into the bundle. `docs/security.md` must name them for users. */
 const COPIED = ['@noble/hashes', 'fdb-tuple', 'modern-tar', 'typebox', 'valibot']
 
-/** Throws for a package that users would not have. */
+/**
+ * Throws for a package that users would not have.
+ * @param {string} id
+ */
 function external(id) {
   if (isBuiltin(id)) return true
   const name = packageOf(id)
@@ -29,7 +35,10 @@ function external(id) {
   throw new Error(`The bundle imports ${name}. Add it to the dependencies in packages/cordillera/package.json.`)
 }
 
-/** The console is the exception, because `console.mjs` generates its module. */
+/**
+ * The console is the exception, because `console.mjs` generates its module.
+ * @type {Plugin}
+ */
 const fromSources = {
   name: 'from-sources',
   resolveId: {
@@ -44,7 +53,10 @@ const libraries = Object.keys(manifest.exports)
   .map((path) => (path === '.' ? 'index' : path.slice('./'.length)))
 const programs = { bin: 'src/cli/main.ts', 'process-main': 'src/cli/process-main.ts' }
 
-/** One build for all entry points, so that they share one copy of each class. */
+/**
+ * One build for all entry points, so that they share one copy of each class.
+ * @param {{ write: boolean } & OutputOptions} options
+ */
 async function bundle({ write, ...outputOptions }) {
   const { output } = await build({
     cwd: root,
@@ -72,9 +84,15 @@ async function bundle({ write, ...outputOptions }) {
   return output.filter((file) => file.type === 'chunk')
 }
 
-/** The modules in the other chunks that the named ones load at once. */
+/**
+ * The modules in the other chunks that the named ones load at once.
+ * @param {string[]} names
+ * @param {OutputChunk[]} chunks
+ */
 function modulesLoadedBy(names, chunks) {
-  const loaded = new Set(names.map((name) => chunks.find((chunk) => chunk.name === name)))
+  const loaded = new Set(
+    names.map((name) => chunks.find((chunk) => chunk.name === name) ?? fail(`No chunk is named ${name}.`)),
+  )
   for (const { imports } of loaded) for (const chunk of chunks) if (imports.includes(chunk.fileName)) loaded.add(chunk)
   return new Set([...loaded].slice(names.length).flatMap(({ moduleIds }) => moduleIds))
 }
@@ -86,6 +104,7 @@ const trial = await bundle({ write: false })
 const ofLibrary = modulesLoadedBy(['index'], trial)
 const ofCommand = modulesLoadedBy(['bin'], trial)
 const ofLaunchers = modulesLoadedBy(['machine-command', 'lock-run'], trial)
+/** @type {CodeSplittingGroup[]} */
 const groups = [
   { name: 'core', test: (id) => ofLibrary.has(id) && ofCommand.has(id) },
   { name: 'host', test: (id) => ofLibrary.has(id) && ofLaunchers.has(id) },
@@ -100,9 +119,14 @@ const chunks = await bundle({
   minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
 })
 
+/**
+ * @param {string} name
+ * @param {string} text
+ */
 const write = (name, text) => writeFileSync(join(dist, name), text)
 for (const name of libraries) {
-  const names = chunks.find(({ fileName }) => fileName === `${name}.cjs`).exports
+  const { exports: names } =
+    chunks.find(({ fileName }) => fileName === `${name}.cjs`) ?? fail(`${name}.cjs is missing.`)
   // The variable keeps Node.js from scanning the whole bundle for the names of its exports.
   write(`${name}.cjs`, `const library = require('./bundle/${name}.cjs')\nmodule.exports = library\n`)
   write(`${name}.js`, `import library from './${name}.cjs'\nexport const { ${names.join(', ')} } = library\n`)

@@ -8,9 +8,15 @@ import { licensesOf } from './licenses.mjs'
 
 /** Builds the web console into the module that `packages/console/src/index.ts` declares. */
 const root = fileURLToPath(new URL('../../packages/console', import.meta.url))
+/** @param {string} path */
 const read = (path) => readFileSync(join(root, 'src', path), 'utf8')
+/**
+ * @param {string} text
+ * @param {'base64' | 'hex'} encoding
+ */
 const sha256 = (text, encoding) => createHash('sha256').update(text).digest(encoding)
 
+/** @type {Record<string, string>} */
 const TYPES = {
   '.html': 'text/html',
   '.js': 'text/javascript',

@@ -1,7 +1,10 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** Collects the versions and licenses of the foreign packages that a bundle contains. */
+/**
+ * Collects the versions and licenses of the foreign packages that a bundle contains.
+ * @param {string[]} paths
+ */
 export function licensesOf(paths) {
   const folders = new Map()
   for (const path of paths) {

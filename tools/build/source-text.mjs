@@ -7,46 +7,68 @@ const CALL = /\b(?:import|require)\s*\(\s*(['"`])((?:(?!\1)[^\\\n])+)\1/g
 const STRING_OR_COMMENT =
   /'(?:\\.|[^'\\\n])*'|"(?:\\.|[^"\\\n])*"|`(?:\\[\s\S]|[^`\\])*`|\/\*[\s\S]*?\*\/|(?<!\\)\/\/[^\n]*/g
 
-/** Blanks out comments and preserves line numbers. */
+/**
+ * Blanks out comments and preserves line numbers.
+ * @param {string} text
+ */
 export function withoutComments(text) {
   return text.replace(STRING_OR_COMMENT, (part) => (part.startsWith('/') ? part.replace(/[^\n]/g, ' ') : part))
 }
 
-/** Blanks out comments and strings, except template strings, which may contain code. */
+/**
+ * Blanks out comments and strings, except template strings, which may contain code.
+ * @param {string} text
+ */
 export function codeOnly(text) {
   return text.replace(STRING_OR_COMMENT, (part) => (part.startsWith('`') ? part : part.replace(/[^\n'"]/g, ' ')))
 }
 
-/** Blanks out strings and preserves line numbers. */
+/**
+ * Blanks out strings and preserves line numbers.
+ * @param {string} text
+ */
 export function withoutStrings(text) {
   return text.replace(STRING_OR_COMMENT, (part) => (part.startsWith('/') ? part : part.replace(/[^\n]/g, ' ')))
 }
 
-/** Lists the static imports, dynamic imports and re-exports, with 1-based line numbers. */
+/**
+ * Lists the static imports, dynamic imports and re-exports, with 1-based line numbers.
+ * @param {string} text
+ */
 export function importsOf(text) {
   const code = withoutComments(text)
   const found = []
   for (const pattern of [STATEMENT, CALL]) {
     for (const match of code.matchAll(pattern)) {
-      found.push({ specifier: match[2], line: lineAt(code, match.index + match[0].length) })
+      found.push({ specifier: match[2] ?? '', line: lineAt(code, match.index + match[0].length) })
     }
   }
   return found.sort((a, b) => a.line - b.line)
 }
 
-/** Returns the 1-based line number of each match. */
+/**
+ * Returns the 1-based line number of each match.
+ * @param {string} text
+ * @param {RegExp} pattern
+ */
 export function linesWith(text, pattern) {
   return [...text.matchAll(new RegExp(pattern, 'g'))].map(({ index }) => lineAt(text, index))
 }
 
+/**
+ * @param {string} text
+ * @param {number} index
+ */
 function lineAt(text, index) {
   let line = 1
   for (let at = text.indexOf('\n'); at !== -1 && at < index; at = text.indexOf('\n', at + 1)) line++
   return line
 }
 
-/** Strips the subpath: `@scope/name/file` becomes `@scope/name`. */
+/**
+ * Strips the subpath: `@scope/name/file` becomes `@scope/name`.
+ * @param {string} specifier
+ */
 export function packageOf(specifier) {
-  const parts = specifier.split('/')
-  return specifier.startsWith('@') ? parts.slice(0, 2).join('/') : parts[0]
+  return specifier.split('/', specifier.startsWith('@') ? 2 : 1).join('/')
 }

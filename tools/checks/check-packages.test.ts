@@ -10,7 +10,7 @@ import { readRepository } from './repository.js'
  * Each test plants one violation in a small, valid repository. Forbidden text is assembled from
  * pieces, so that this file passes the check itself.
  */
-let root
+let root: string
 
 beforeEach(async () => {
   root = mkdtempSync(join(tmpdir(), 'cordillera-check-'))
@@ -179,7 +179,7 @@ describe('sources', () => {
 const problems = () => [...checkRepository(readRepository(root))]
 const rules = () => problems().map(({ rule }) => rule)
 
-const manifest = (directory, dependencies = {}) => ({
+const manifest = (directory: string, dependencies = {}) => ({
   name: `@cordillera/${directory}`,
   private: true,
   version: '1.0.0',
@@ -188,7 +188,7 @@ const manifest = (directory, dependencies = {}) => ({
   dependencies,
 })
 
-async function addPackage(directory, files, dependencies = {}) {
+async function addPackage(directory: string, files: Record<string, string>, dependencies = {}) {
   const references = Object.keys(dependencies)
     .filter((name) => name.startsWith('@cordillera/'))
     .map((name) => ({ path: `../${name.slice('@cordillera/'.length)}` }))
@@ -198,15 +198,15 @@ async function addPackage(directory, files, dependencies = {}) {
   for (const [path, text] of Object.entries(files)) await write(`packages/${directory}/${path}`, text)
 }
 
-async function write(path, content, flag = 'w') {
+async function write(path: string, content: string | object, flag = 'w') {
   const full = join(root, path)
   await mkdir(dirname(full), { recursive: true })
   await writeFile(full, typeof content === 'string' ? content : JSON.stringify(content), { flag })
 }
 
-const append = (path, text) => write(path, text, 'a')
+const append = (path: string, text: string) => write(path, text, 'a')
 
-async function change(path, changes) {
+async function change(path: string, changes: object) {
   const known = JSON.parse(await readFile(join(root, path), 'utf8'))
   await write(path, { ...known, ...changes })
 }

@@ -16,16 +16,16 @@ const PAGES = [
   ...guides.map((name) => GUIDES + name),
 ]
 
-const read = (path) => readFileSync(new URL(path, root), 'utf8')
-const matchesIn = (path, pattern) => Array.from(read(path).matchAll(pattern), ([, match]) => match)
-const commandsIn = (path) => matchesIn(path, /npm run bench -- ([^`#\n]*[^`#\s])/g)
+const read = (path: string) => readFileSync(new URL(path, root), 'utf8')
+const matchesIn = (path: string, pattern: RegExp) => Array.from(read(path).matchAll(pattern), ([, match]) => match!)
+const commandsIn = (path: string) => matchesIn(path, /npm run bench -- ([^`#\n]*[^`#\s])/g)
 
-const sectionsOf = (path) => read(path).split(/^###? /m)
-const titleOf = (section) => section.split('\n')[0]
-const commitsOf = (section) => new Set(section.match(/`([0-9a-f]{7,12}|[0-9a-f]{40})`/g))
-const sectionOf = (path, title) => sectionsOf(path).find((section) => titleOf(section) === title)
+const sectionsOf = (path: string) => read(path).split(/^###? /m)
+const titleOf = (section: string) => section.split('\n')[0]
+const commitsOf = (section: string) => new Set(section.match(/`([0-9a-f]{7,12}|[0-9a-f]{40})`/g))
+const sectionOf = (path: string, title: string) => sectionsOf(path).find((section) => titleOf(section) === title)!
 /** The cells of all rows that have a figure. */
-const rowsOf = (text) => text.match(/^\|.*\| [*\d].*/gm).map((row) => row.slice(2, -2).split(' | '))
+const rowsOf = (text: string) => text.match(/^\|.*\| [*\d].*/gm)!.map((row) => row.slice(2, -2).split(' | '))
 
 test('the figures of one section come from one commit', () => {
   for (const section of PAGES.flatMap(sectionsOf))
@@ -33,7 +33,7 @@ test('the figures of one section come from one commit', () => {
 })
 
 test('each table of results names its commit', () => {
-  const hasResults = (section) => /^\|.*\| [*\d]/m.test(section) && /npm run bench|RESULTS\.md/.test(section)
+  const hasResults = (section: string) => /^\|.*\| [*\d]/m.test(section) && /npm run bench|RESULTS\.md/.test(section)
   const sections = PAGES.flatMap(sectionsOf).filter(hasResults)
   expect(sections.length).toBeGreaterThan(0)
   expect(sections.filter((section) => commitsOf(section).size === 0).map(titleOf)).toEqual([])
@@ -56,9 +56,9 @@ test("the README's YCSB rates and winners are those of the page of results", () 
   const measured = sectionOf('bench/RESULTS.md', 'YCSB and transfers')
   expect(commitsOf(shown)).toEqual(commitsOf(measured))
   for (const [workload, ...rates] of rowsOf(shown)) {
-    const cellsWith = (callers) =>
+    const cellsWith = (callers: string) =>
       rowsOf(measured)
-        .find((row) => row[0] === workload && row[1] === callers)
+        .find((row) => row[0] === workload && row[1] === callers)!
         .slice(2, 4)
     expect(rates, workload).toEqual(['64', '1'].flatMap(cellsWith).map((cell) => cell.split(' ')[0]))
   }
@@ -69,28 +69,28 @@ test("the README's HTTP and embedded rates are those of the page of results", ()
   const measured = sectionOf('bench/RESULTS.md', 'HTTP and embedded')
   expect(commitsOf(shown)).toEqual(commitsOf(measured))
   for (const load of ['HTTP puts, to one node', 'embedded puts, 256 in flight']) {
-    const [, ours, , theirs] = rowsOf(measured).find((row) => row[0] === load)
+    const [, ours, , theirs] = rowsOf(measured).find((row) => row[0] === load)!
     expect(shown).toMatch(new RegExp(` ${ours} [^.]* against ${theirs} `))
   }
 })
 
 test('a rate is bold only if its slowest round beat every round of the others', () => {
-  const isBold = (cell) => cell.startsWith('**')
-  const rangeOf = (cell) => /\((.+)–(.+)\)/.exec(cell.replaceAll(',', '')).slice(1).map(Number)
+  const isBold = (cell: string) => cell.startsWith('**')
+  const rangeOf = (cell: string) => /\((.+)–(.+)\)/.exec(cell.replaceAll(',', ''))!.slice(1).map(Number)
   const rows = rowsOf(read('bench/RESULTS.md')).filter((row) => row.some(isBold))
   expect(rows.length).toBeGreaterThan(0)
   for (const [workload, , ...cells] of rows) {
     const [winner] = cells.splice(cells.findIndex(isBold), 1)
     expect(cells.filter(isBold), workload).toEqual([])
     // Rounding can make the two equal.
-    expect(rangeOf(winner)[0], workload).toBeGreaterThanOrEqual(Math.max(...cells.flatMap(rangeOf)))
+    expect(rangeOf(winner!)[0], workload).toBeGreaterThanOrEqual(Math.max(...cells.flatMap(rangeOf)))
   }
 })
 
 test("the README's ratios of scaling, and their conditions, are those that were measured", () => {
   const shown = sectionOf('README.md', 'When more nodes help').replaceAll('\n', ' ')
-  const recordOf = (name) => publishedRecords().find(({ plan }) => plan.name === name)
-  const ratioOf = (name) => {
+  const recordOf = (name: string) => publishedRecords().find(({ plan }) => plan.name === name)!
+  const ratioOf = (name: string) => {
     const { before, after } = figuresOf(recordOf(name))
     return (after.perSec / before.perSec).toFixed(1)
   }
@@ -100,7 +100,7 @@ test("the README's ratios of scaling, and their conditions, are those that were 
   const [many, few] = ['`put`', '`put-64`'].map((name) => {
     const rows = cpuRows.filter((row) => row[0] === name)
     const ratios = rows.map((row) => row[3]).sort()
-    return `${ratios.join(' to ')} times with ${rows[0][1]}`
+    return `${ratios.join(' to ')} times with ${rows[0]![1]}`
   })
   expect(shown.match(/\d\.\d( to \d\.\d)? times( with [\d,]+)?/g)).toEqual([`${ratioOf('new-keys')} times`, many, few])
   const { commit, plan } = recordOf(CHART_CASE)

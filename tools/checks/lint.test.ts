@@ -59,15 +59,15 @@ const allowed = [
   ['packages/rpc/src/a.test.ts', 'export const at = Date.now()'],
   ['bench/clock.mjs', 'export const at = Date.now()'],
 ]
-let root
-let reported
+let root: string
+let reported: Set<string>
 
 beforeAll(() => {
   root = mkdtempSync(join(tmpdir(), 'cordillera-lint-'))
   for (const name of ['.biome.json', '.gitignore']) copyFileSync(join(repository, name), join(root, name))
   for (const [path, text] of [...planted, ...allowed]) {
-    mkdirSync(dirname(join(root, path)), { recursive: true })
-    writeFileSync(join(root, path), `${text}\n`)
+    mkdirSync(dirname(join(root, path!)), { recursive: true })
+    writeFileSync(join(root, path!), `${text}\n`)
   }
   reported = new Set(lint().map(({ location }) => location.path.replaceAll('\\', '/')))
 })
@@ -82,7 +82,7 @@ describe('allowed', () => {
   test.each(allowed)('%s: %s', (path) => expect(reported).not.toContain(path))
 })
 
-function lint() {
+function lint(): { location: { path: string } }[] {
   try {
     execFileSync(process.execPath, [biome, 'lint', '--reporter=json', '--max-diagnostics=none', '.'], {
       cwd: root,
@@ -90,6 +90,6 @@ function lint() {
     })
     return []
   } catch (error) {
-    return JSON.parse(error.stdout.toString()).diagnostics
+    return JSON.parse((error as { stdout: Buffer }).stdout.toString()).diagnostics
   }
 }

@@ -1,12 +1,17 @@
 import { posix } from 'node:path'
-import { bannedNames, IMPURE, mayImport, PUBLISHED, packageName, tryPackageDirectory, walls } from './package-table.js'
 import { codeOnly, importsOf, linesWith, packageOf, withoutComments, withoutStrings } from '../build/source-text.mjs'
+import { bannedNames, IMPURE, mayImport, PUBLISHED, packageName, tryPackageDirectory, walls } from './package-table.js'
+import type { Manifest, Package, Repository, SourceFile } from './repository.js'
 
-/**
- * Checks the rules that the compiler and the linter do not enforce. Yields `{ rule, at, detail }`
- * for each violation, where `at` is a path with an optional line number.
- */
-export function* checkRepository(repository) {
+interface Problem {
+  rule: string
+  /** A path with an optional line number. */
+  at: string
+  detail: string
+}
+
+/** Checks the rules that the compiler and the linter do not enforce. */
+export function* checkRepository(repository: Repository): Generator<Problem> {
   for (const one of repository.packages) {
     yield* checkManifest(one, repository)
     yield* checkReferences(one)
@@ -20,7 +25,7 @@ export function* checkRepository(repository) {
   yield* checkDecisionIndex(repository)
 }
 
-function* checkManifest({ directory, manifest, hasReadme }, repository) {
+function* checkManifest({ directory, manifest, hasReadme }: Package, repository: Repository) {
   const at = `packages/${directory}/package.json`
   if (!(directory in mayImport))
     yield { rule: 'unknown-package', at, detail: 'add it to tools/checks/package-table.ts' }
@@ -50,11 +55,11 @@ function* checkManifest({ directory, manifest, hasReadme }, repository) {
 }
 
 /** The published package contains our other packages, so it lists them as `devDependencies`. */
-function dependenciesOf(directory, manifest) {
+function dependenciesOf(directory: string, manifest: Manifest | undefined) {
   return { ...manifest?.dependencies, ...(directory === PUBLISHED && manifest?.devDependencies) }
 }
 
-function* checkReferences({ directory, manifest, tsconfig }) {
+function* checkReferences({ directory, manifest, tsconfig }: Package) {
   const at = `packages/${directory}/tsconfig.json`
   const referenced = (tsconfig?.references ?? []).map(({ path }) => posix.basename(path))
   const depended = Object.keys(dependenciesOf(directory, manifest)).flatMap((name) => tryPackageDirectory(name) ?? [])
@@ -66,7 +71,7 @@ function* checkReferences({ directory, manifest, tsconfig }) {
   }
 }
 
-function* checkImports({ directory, files }) {
+function* checkImports({ directory, files }: Package) {
   const allowed = mayImport[directory] ?? []
   for (const file of files) {
     for (const { specifier, line } of importsOf(file.text)) {
@@ -78,7 +83,7 @@ function* checkImports({ directory, files }) {
   }
 }
 
-function* checkWalls({ directory, files }) {
+function* checkWalls({ directory, files }: Package) {
   for (const [folder, forbidden] of Object.entries(walls[directory] ?? {})) {
     for (const file of files.filter(({ path }) => path.startsWith(folder))) {
       for (const { specifier, line } of importsOf(file.text)) {
@@ -91,11 +96,11 @@ function* checkWalls({ directory, files }) {
 }
 
 /** Resolves a relative import to a path within the package. Leaves other specifiers unchanged. */
-function targetOf(file, specifier) {
+function targetOf(file: SourceFile, specifier: string) {
   return specifier.startsWith('.') ? posix.join(posix.dirname(file.path), specifier) : specifier
 }
 
-function* checkRelativeImport(file, specifier, at) {
+function* checkRelativeImport(file: SourceFile, specifier: string, at: string) {
   const target = targetOf(file, specifier)
   if (!target.startsWith('src/')) {
     yield { rule: 'import-path', at, detail: `${specifier} leaves the package's src` }
@@ -108,7 +113,7 @@ function* checkRelativeImport(file, specifier, at) {
   }
 }
 
-function* checkPackageImport(directory, allowed, specifier, at) {
+function* checkPackageImport(directory: string, allowed: string[], specifier: string, at: string) {
   const target = tryPackageDirectory(packageOf(specifier))
   if (target === undefined) return
   if (specifier !== packageName(target)) {
@@ -121,7 +126,7 @@ function* checkPackageImport(directory, allowed, specifier, at) {
   }
 }
 
-function* checkUnusedDependencies({ directory, manifest, files }) {
+function* checkUnusedDependencies({ directory, manifest, files }: Package) {
   const at = `packages/${directory}/package.json`
   const declared = Object.keys(dependenciesOf(directory, manifest))
   const imports = files.filter(({ isTest }) => !isTest).flatMap(({ text }) => importsOf(text))
@@ -155,7 +160,7 @@ const WATCHED_NAME =
   /(?<!(?:from|import) |(?:import|URL)\()['`](?!\/v1\/|ws\/|index\.js)[^'`\s]*\.(?:json|[cm]?js|ts|html)['`]/
 const BARE_IMPORT = /(?<!loadLazily\(\s*\(\) =>\s+|typeof )\bimport\((?!'node:)/
 
-function* checkText(file, path, directory) {
+function* checkText(file: SourceFile, path: string, directory: string | undefined) {
   if (directory !== undefined && directory !== 'console' && !file.isTest) {
     const detail = 'write loadLazily(() => import(…)): after an upgrade in place, the file is gone'
     for (const line of linesWith(withoutComments(file.text), BARE_IMPORT))
@@ -190,7 +195,7 @@ function* checkText(file, path, directory) {
 /** The pages that users of the package get. */
 const PACKED = /^packages\/cordillera\/(?:README\.md|CHANGELOG\.md|LICENSE|(?:docs|deploy|examples)\b)/
 
-function* checkTopLevel({ tsconfig, readmes, packages }) {
+function* checkTopLevel({ tsconfig, readmes, packages }: Repository) {
   const map = readmes.find(({ path }) => path === 'packages/README.md')?.links ?? []
   const referenced = (tsconfig?.references ?? []).map(({ path }) => posix.basename(path))
   for (const { directory } of packages) {
@@ -216,7 +221,7 @@ function* checkTopLevel({ tsconfig, readmes, packages }) {
 const DECISION_INDEX = 'packages/DECISIONS.md'
 const DECISION = /^packages\/[^/]+\/decisions\//
 
-function* checkDecisionIndex({ readmes }) {
+function* checkDecisionIndex({ readmes }: Repository) {
   const links = readmes.find(({ path }) => path === DECISION_INDEX)?.links ?? []
   const listed = new Set(links.map(({ target }) => posix.join('packages', target)))
   for (const { path } of readmes) {
@@ -227,8 +232,8 @@ function* checkDecisionIndex({ readmes }) {
 }
 
 /** Different version ranges could load two copies of an external package. */
-function* checkExternalVersions(packages) {
-  const first = new Map()
+function* checkExternalVersions(packages: Package[]) {
+  const first = new Map<string, { directory: string; range: string }>()
   for (const { directory, manifest } of packages) {
     for (const [name, range] of Object.entries(manifest?.dependencies ?? {})) {
       const known = first.get(name)

@@ -1,5 +1,5 @@
 /** The packages that each package builds on. It may also import whatever these may import. */
-const buildsOn = {
+const buildsOn: Record<string, string[]> = {
   base: [],
   'raft-core': ['base'],
   ranges: ['base'],
@@ -25,13 +25,13 @@ const buildsOn = {
   cordillera: ['backup', 'runtime', 'simulator'],
 }
 
-const below = (name) => buildsOn[name].flatMap((other) => [other, ...below(other)])
+const below = (name: string): string[] => buildsOn[name]!.flatMap((other) => [other, ...below(other)])
 
 /** For each package, all packages that its sources and tests may import. */
 export const mayImport = Object.fromEntries(Object.keys(buildsOn).map((name) => [name, [...new Set(below(name))]]))
 
 /** Walls inside a package: the packages and sibling folders that a folder may not import. */
-export const walls = {
+export const walls: Record<string, Record<string, string[]>> = {
   storage: {
     'src/log/': ['@cordillera/ranges', 'src/state/'],
     'src/state/': ['@cordillera/raft-core', 'src/log/'],
@@ -44,10 +44,11 @@ export const IMPURE = ['console', 'runtime', 'cordillera']
 /** The only package on npm. It bundles the others, so it lists them as `devDependencies`. */
 export const PUBLISHED = 'cordillera'
 
-export const packageName = (directory) => (directory === 'cordillera' ? 'cordillera' : `@cordillera/${directory}`)
+export const packageName = (directory: string) =>
+  directory === 'cordillera' ? 'cordillera' : `@cordillera/${directory}`
 
 /** Returns the directory of a workspace package, or undefined for an external package. */
-export function tryPackageDirectory(name) {
+export function tryPackageDirectory(name: string) {
   if (name === 'cordillera') return 'cordillera'
   return name.startsWith('@cordillera/') ? name.slice('@cordillera/'.length) : undefined
 }

@@ -2,11 +2,22 @@ import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { parse } from 'yaml'
 
-const workflow = parse(readFileSync(new URL('../../.github/workflows/release.yml', import.meta.url), 'utf8'))
+interface Job {
+  steps: { uses?: string; run?: string }[]
+  needs?: string[]
+  permissions?: unknown
+  environment?: unknown
+}
+
+interface Workflow {
+  permissions: unknown
+  jobs: { [name: string]: Job; pack: Job; publish: Job }
+}
+
+const workflow: Workflow = parse(readFileSync(new URL('../../.github/workflows/release.yml', import.meta.url), 'utf8'))
 const { jobs } = workflow
 
-/** @type {(job: { steps: Record<string, string>[] }, field: string) => string[]} */
-const valuesOf = (job, field) => job.steps.flatMap((step) => step[field] ?? [])
+const valuesOf = (job: Job, field: 'uses' | 'run') => job.steps.flatMap((step) => step[field] ?? [])
 
 it('a release names every action by its commit hash', () => {
   const actions = Object.values(jobs).flatMap((job) => valuesOf(job, 'uses'))
@@ -15,7 +26,7 @@ it('a release names every action by its commit hash', () => {
 
 it('only one job may publish, and it runs nothing from the repository or its dependencies', () => {
   expect(workflow.permissions).toEqual({ contents: 'read' })
-  expect(Object.keys(jobs).filter((name) => jobs[name].permissions || jobs[name].environment)).toEqual(['publish'])
+  expect(Object.keys(jobs).filter((name) => jobs[name]!.permissions || jobs[name]!.environment)).toEqual(['publish'])
   expect(jobs.publish.needs).toEqual(['test', 'pack'])
   expect(valuesOf(jobs.publish, 'run')).toEqual([
     'sha256sum --check --strict <<< "$SHA256"',

@@ -6,10 +6,8 @@ import { expect, it } from 'vitest'
 /**
  * Freezes the recorded layouts, so that `npm run record-layouts` cannot hide a forgotten gate. When
  * a protocol is released, empty its line and fill in the hash from the failure. Never edit a hash.
- *
- * @type {Record<number, string>}
  */
-const HASHES = {
+const HASHES: Record<number, string> = {
   1: 'unreleased',
 }
 

@@ -3,6 +3,7 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs, stripVTControlCharacters } from 'node:util'
+import type { JsonTestResult, JsonTestResults } from 'vitest/node'
 import { ROOT } from '../paths.js'
 
 /**
@@ -18,7 +19,7 @@ const BASIC = ['build', 'check:basic-unit', 'check:basic-process']
 const QUICK = ['lint', 'typecheck', ...BASIC, 'check:unit', 'check:process']
 const FULL = [...QUICK, 'check:slow-unit', 'check:slow-process', 'check:browser']
 
-const LEVELS = {
+const LEVELS: Record<string, { names: string[]; plan: string; leftOut?: string }> = {
   basic: {
     names: BASIC,
     plan: `Running the basic tests. They take about two minutes on two cores.
@@ -53,9 +54,25 @@ Run them with: npm run test:full`,
   },
 }
 
+interface TurboTask {
+  task: string
+  execution?: { exitCode: number | null; startTime: number; endTime: number }
+  cache: { status: 'HIT' | 'MISS' }
+}
+
+interface Outcome {
+  name: string
+  ms: number
+  isCached: boolean
+  passed: number
+  skipped: number
+  failed: number
+  files: JsonTestResult[]
+}
+
 const { values: flags, positionals } = parseArgs({ options: { force: { type: 'boolean' } }, allowPositionals: true })
 if (positionals.length > 1) throw new Error('This command takes no paths. Use "npm run unit -- PATH" instead.')
-const { names, plan, leftOut } = LEVELS[positionals[0]]
+const { names, plan, leftOut } = LEVELS[positionals[0]!]!
 const root = fileURLToPath(ROOT)
 const [runs, reports] = [join(root, '.turbo/runs'), join(root, '.reports')]
 
@@ -65,7 +82,7 @@ const tasks = runTasks()
 process.exitCode = summarise(names.map(outcomeOf))
 
 /** Returns turbo's summary of each task. The suites form a chain, because each uses all cores. */
-function runTasks() {
+function runTasks(): TurboTask[] {
   const options = ['--concurrency=2', '--continue=always', '--summarize', '--ui=stream', '--log-order=stream']
   const output = ['--log-prefix=none', '--output-logs=new-only', ...(flags.force ? ['--force'] : [])]
   spawnSync('npx', ['--no-install', 'turbo', 'run', ...names, ...options, ...output], {
@@ -74,10 +91,10 @@ function runTasks() {
     stdio: 'inherit',
     shell: process.platform === 'win32',
   })
-  return tryRead(() => JSON.parse(readFileSync(join(runs, readdirSync(runs)[0]), 'utf8')).tasks) ?? []
+  return tryRead(() => JSON.parse(readFileSync(join(runs, readdirSync(runs)[0]!), 'utf8')).tasks) ?? []
 }
 
-function outcomeOf(name) {
+function outcomeOf(name: string): Outcome {
   const own = tasks.filter(({ task }) => task === name)
   const isOk = own.length > 0 && own.every(({ execution }) => execution?.exitCode === 0)
   const ms = own.reduce((sum, { execution }) => sum + (execution ? execution.endTime - execution.startTime : 0), 0)
@@ -85,7 +102,9 @@ function outcomeOf(name) {
   const outcome = { name, ms, isCached, passed: 0, skipped: 0, failed: isOk ? 0 : 1, files: [] }
   if (!name.startsWith('check:')) return outcome
 
-  const report = tryRead(() => JSON.parse(readFileSync(join(reports, `${name.slice('check:'.length)}.json`), 'utf8')))
+  const report = tryRead<JsonTestResults>(() =>
+    JSON.parse(readFileSync(join(reports, `${name.slice('check:'.length)}.json`), 'utf8')),
+  )
   if (report === undefined || report.numTotalTests === 0) return { ...outcome, failed: 1 }
   const failed = Math.max(outcome.failed, report.numFailedTests)
   const tests = report.testResults.flatMap(({ assertionResults }) => assertionResults)
@@ -98,7 +117,7 @@ function outcomeOf(name) {
   }
 }
 
-function tryRead(read) {
+function tryRead<T>(read: () => T) {
   try {
     return read()
   } catch {
@@ -107,19 +126,19 @@ function tryRead(read) {
 }
 
 /** Describes each failed test of a file, or why the file did not load. */
-function failuresOf({ name, status, message, assertionResults }) {
-  const describe = (what, text = '') =>
+function failuresOf({ name, status, message, assertionResults }: JsonTestResult) {
+  const describe = (what: string, text = '') =>
     `${what}\n  ${stripVTControlCharacters(text).replace(/\s+/g, ' ').slice(0, 300)}`
   const failed = assertionResults.filter((test) => test.status === 'failed')
   const file = relative(root, name)
   if (failed.length === 0 && status === 'failed') return [describe(file, message)]
-  return failed.map((test) => describe(`${file}: ${test.fullName}`, test.failureMessages[0]))
+  return failed.map((test) => describe(`${file}: ${test.fullName}`, test.failureMessages?.[0]))
 }
 
 /** Prints the summary and returns the exit code. CI reads the last line. */
-function summarise(outcomes) {
-  const seconds = (ms) => `${(ms / 1000).toFixed(0).padStart(4)} s`
-  const msOf = ({ startTime, endTime }) => endTime - startTime
+function summarise(outcomes: Outcome[]) {
+  const seconds = (ms: number) => `${(ms / 1000).toFixed(0).padStart(4)} s`
+  const msOf = ({ startTime, endTime }: JsonTestResult) => endTime - startTime
   const files = outcomes.flatMap(({ files }) => files)
   console.log('The slowest files:')
   for (const file of files.toSorted((a, b) => msOf(b) - msOf(a)).slice(0, 10)) {
@@ -136,8 +155,8 @@ function summarise(outcomes) {
   if (leftOut) console.log(`\n${leftOut}`)
   // Repeat the failures, because CI may show only the end of the log.
   for (const failure of files.flatMap(failuresOf).slice(0, 10)) console.log(`\n${failure}`)
-  const total = (key) => outcomes.reduce((sum, outcome) => sum + outcome[key], 0)
-  const [passed, failed, skipped] = ['passed', 'failed', 'skipped'].map(total)
+  const total = (key: 'passed' | 'failed' | 'skipped') => outcomes.reduce((sum, outcome) => sum + outcome[key], 0)
+  const [passed, failed, skipped] = [total('passed'), total('failed'), total('skipped')]
   console.log(`\n${passed} passed, ${failed} failed${skipped > 0 ? `, ${skipped} skipped` : ''}`)
   return failed === 0 && passed > 0 ? 0 : 1
 }

@@ -4,7 +4,7 @@ import { startVitest } from 'vitest/node'
  * Runs one suite of `run-checks.ts`, and writes the report from which that script counts. Paths
  * after the suite's name select some of its files.
  */
-const SUITES = {
+const SUITES: Record<string, { config: string; project: string[] }> = {
   'basic-unit': { config: 'unit', project: ['basic'] },
   'basic-process': { config: 'process', project: ['basic'] },
   unit: { config: 'unit', project: ['quick', 'isolated'] },
@@ -15,7 +15,7 @@ const SUITES = {
 }
 
 const [name, ...paths] = process.argv.slice(2)
-const { config, project } = SUITES[name]
+const { config, project } = SUITES[name!]!
 const vitest = await startVitest('test', paths, {
   config: `tools/vitest/${config}.config.ts`,
   project,

@@ -12,7 +12,7 @@ import { expect, test } from 'vitest'
 const packages = new URL('../../packages/', import.meta.url)
 
 /** The number that a file gives to a constant or a default. `place` is `package/file-name`. */
-function valueIn(place, name) {
+function valueIn(place: string, name: string) {
   const [packageName, fileName] = place.split('/')
   const sources = new URL(`${packageName}/src/`, packages)
   const definition = new RegExp(`\\b${name}(?: =|:) ([\\d_]+)(?=,| }|$)`, 'gm')
@@ -20,11 +20,11 @@ function valueIn(place, name) {
     .filter((path) => [`${fileName}.ts`, `${fileName}.tsx`].includes(basename(path)))
     .flatMap((path) => [...readFileSync(new URL(path, sources), 'utf8').matchAll(definition)])
   if (values.length !== 1) throw new Error(`${place} must set ${name} to a plain number, exactly once`)
-  return Number(values[0][1].replaceAll('_', ''))
+  return Number(values[0]![1]!.replaceAll('_', ''))
 }
 
-function secondsIn(deployFile, pattern) {
-  return Number(pattern.exec(readFileSync(new URL(`cordillera/deploy/${deployFile}`, packages), 'utf8'))[1])
+function secondsIn(deployFile: string, pattern: RegExp) {
+  return Number(pattern.exec(readFileSync(new URL(`cordillera/deploy/${deployFile}`, packages), 'utf8'))![1])
 }
 
 const tickMs = valueIn('replicas/multi-raft-options', 'tickMs')
@@ -52,11 +52,8 @@ const DOCKER_STOP_MS = 10_000
 /** The default idle timeout of common proxies. */
 const PROXY_IDLE_MS = 60_000
 
-/**
- * Each row has the reason, the shorter time and the longer time.
- * @type {Record<string, [reason: string, shorter: number, longer: number][]>}
- */
-const ORDERS = {
+/** Each row has the reason, the shorter time and the longer time. */
+const ORDERS: Record<string, [title: string, shorter: number, longer: number][]> = {
   elections: [
     [
       'one lost heartbeat starts no election',

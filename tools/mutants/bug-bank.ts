@@ -4,7 +4,10 @@ import { tmpdir } from 'node:os'
 import { basename, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
+import type { JsonTestResults } from 'vitest/node'
 import { ROOT } from '../paths.js'
+import type { SeedResult } from '../sim.js'
+import type { Mutant } from './mutant.js'
 import { mutants } from './mutants.js'
 
 /**
@@ -97,13 +100,8 @@ function build() {
   })
 }
 
-/**
- * Plants one mutant at a time, and returns the failures that they cause.
- *
- * @template {{ text: string }} Failure
- * @param {(mutant: import('./mutants.js').Mutant) => Failure | undefined} findFailure
- */
-function tryMutants(findFailure) {
+/** Plants one mutant at a time, and returns the failures that they cause. */
+function tryMutants<Failure extends { text: string }>(findFailure: (mutant: Mutant) => Failure | undefined) {
   return chosen.flatMap((mutant) => {
     const { name, row, file, find, put } = mutant
     const path = join(copy, file)
@@ -121,10 +119,8 @@ function tryMutants(findFailure) {
 /**
  * Runs the tests whose names contain one of the titles, until one fails. A result's text has the
  * failure's message, which shows if the test merely ran out of time.
- *
- * @param {string[]} paths @param {string[]} titles
  */
-function runTests(paths, titles) {
+function runTests(paths: string[], titles: string[]) {
   const pattern = titles.map((title) => `(?:${title.replace(/[^\w ]/g, '\\$&')})`).join('|')
   const args = [
     'run',
@@ -143,8 +139,7 @@ function runTests(paths, titles) {
     encoding: 'utf8',
     maxBuffer: 1 << 28,
   })
-  /** @type {import('vitest/node').JsonTestResults} */
-  const report = JSON.parse(stdout.slice(stdout.indexOf('{')))
+  const report: JsonTestResults = JSON.parse(stdout.slice(stdout.indexOf('{')))
   return report.testResults.flatMap(({ name, assertionResults }) =>
     assertionResults.map(({ fullName: title, status, failureMessages, duration }) => {
       const path = relative(copy, name)
@@ -154,12 +149,8 @@ function runTests(paths, titles) {
   )
 }
 
-/**
- * Returns the first failing seed and its violation.
- *
- * @param {string} profile @param {string} seeds
- */
-function simulate(profile, seeds) {
+/** Returns the first failing seed and its violation. */
+function simulate(profile: string, seeds: string) {
   const args = ['dist/tools/sim.js', '--profile', profile, '--seeds', seeds, '--json', '--until-failure']
   const { stdout, status, signal, stderr } = spawnSync(process.execPath, args, {
     cwd: copy,
@@ -167,12 +158,12 @@ function simulate(profile, seeds) {
     maxBuffer: 1 << 28,
   })
   if (status === 0) return undefined
-  const last = status === 1 ? JSON.parse(stdout.trim().split('\n').at(-1) ?? '') : undefined
+  const last: SeedResult | undefined = status === 1 ? JSON.parse(stdout.trim().split('\n').at(-1) ?? '') : undefined
   if (last?.verdict !== 'fail')
     throw new Error(`the simulator exited with ${status ?? signal}, without a verdict\n${stderr}`)
   return {
     profile,
     seed: Number(last.seed),
-    text: `seed ${last.seed} of ${profile}; ${last.violations[0].split('\n')[0]}`,
+    text: `seed ${last.seed} of ${profile}; ${last.violations[0]!.split('\n')[0]}`,
   }
 }

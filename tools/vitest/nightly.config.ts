@@ -1,6 +1,6 @@
 import config from './process.config.js'
 
-const { projects, ...test } = config.test
+const { projects, ...test } = config.test!
 
 /** Process tests that take long, or that measure time. Files run one at a time. */
 export default {

@@ -1,9 +1,11 @@
+import type { Plugin } from 'vitest/config'
+
 /**
  * Vitest turns each export into a getter on a dictionary, and calls it at every use of an import.
  * V8 cannot inline such calls, which slows the simulator. Once a module of ours has run, this plugin
  * replaces its getters with their values.
  */
-export function plainExports() {
+export function plainExports(): Plugin {
   return {
     name: 'plain-exports',
     transform: {
@@ -16,7 +18,7 @@ export function plainExports() {
   }
 }
 
-function flatten(namespace) {
+function flatten(namespace: object) {
   for (const [name, value] of Object.entries(namespace)) {
     // In a cycle of imports, a value may not exist yet.
     if (value !== undefined) Object.defineProperty(namespace, name, { value })

@@ -1,4 +1,4 @@
-import { BaseSequencer } from 'vitest/node'
+import { BaseSequencer, type TestSpecification } from 'vitest/node'
 
 /** The longest files of the slow suites. `npm run test:full` prints the current times. */
 const FIRST = [
@@ -19,8 +19,7 @@ const FIRST = [
  * times and starts the largest files first, but several long files are small.
  */
 export class SlowestFirstSequencer extends BaseSequencer {
-  /** @param {import('vitest/node').TestSpecification[]} files */
-  async sort(files) {
+  override async sort(files: TestSpecification[]) {
     const sorted = await super.sort(files)
     const first = FIRST.flatMap((path) => sorted.filter(({ moduleId }) => moduleId.endsWith(`/${path}`)))
     return [...first, ...sorted.filter((file) => !first.includes(file))]

@@ -5,11 +5,7 @@ import { SlowestFirstSequencer } from './slowest-first.js'
 import { sourceAliases } from './source-aliases.js'
 import { TAGS } from './tags.js'
 
-const ALL = [
-  'packages/*/src/**/*.test.{ts,tsx}',
-  'packages/raft-core/examples/*.test.ts',
-  '{tools,bench}/**/*.test.ts',
-]
+const ALL = ['packages/*/src/**/*.test.{ts,tsx}', 'packages/raft-core/examples/*.test.ts', '{tools,bench}/**/*.test.ts']
 /**
  * `npm test` runs the tests of the five parts in `packages/README.md`, unless they are slow.
  * `npm run check` adds the other files that are not slow.
