@@ -64,7 +64,7 @@ test('one failed request leaves a load without figures', async () => {
 }, 30_000)
 
 test('the keys are divided evenly among the connections', () => {
-  const dealt = dealRequests({ method: 'GET', ...dataSet(1_000), connections: 64 })
+  const dealt = dealRequests({ method: 'GET', ...dataSet(1_000), values: [], connections: 64 })
   expect(new Set(dealt.flat().map(({ path }) => path)).size).toBe(1_000)
   expect(new Set(dealt.map((requests) => requests.length))).toEqual(new Set([15, 16]))
 })

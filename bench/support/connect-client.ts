@@ -1,8 +1,7 @@
-import type { Database } from 'cordillera'
+import type { Cordillera } from 'cordillera'
 import { serveJobs } from './job-process.js'
 import { anyOf, VALUE_BYTES } from './keys.js'
 import { MeasuringWindow, type OnWindow, type Timing } from './latencies.js'
-import type { DataSet } from './loads.js'
 
 /**
  * The load generator for `connect()`. Like a real application it lives for the whole run, so it
@@ -11,7 +10,7 @@ import type { DataSet } from './loads.js'
 const BATCH = 100
 const SCAN = 50
 
-let db: Database<string, Buffer>
+let db: Cordillera<string, Buffer>
 let keys: string[]
 let values: Buffer[]
 
@@ -29,7 +28,7 @@ export type Operation = keyof typeof OPERATIONS
 export type ConnectJobs = typeof jobs
 
 const jobs = serveJobs({
-  async open(job: DataSet & { library: string; addresses: string[] }) {
+  async open(job: { keys: string[]; values: string[]; library: string; addresses: string[] }) {
     const { connect }: typeof import('cordillera') = await import(job.library)
     db = connect(job.addresses, { valueEncoding: 'buffer' })
     keys = job.keys.sort()
