@@ -1,6 +1,6 @@
-import { execFileSync, fork, spawn } from 'node:child_process'
+import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import http2 from 'node:http2'
 import https from 'node:https'
 import { tmpdir } from 'node:os'
@@ -8,7 +8,6 @@ import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
 import tls from 'node:tls'
-import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { decode, encode, METHODS } from '@cordillera/etcd'
 import { WHOLE_BATCH_LIMITS, WriteBlockBuilder } from '@cordillera/ranges'
@@ -16,8 +15,8 @@ import { PeerLinks } from '@cordillera/rpc'
 import { connect } from 'cordillera'
 import { startClient } from '#cordillera/library/connect.js'
 import { PeerLink } from '#rpc/peer-link.js'
+import { LocalCluster } from '../local-cluster.js'
 import { anonymousBytes, createMemoryGroup, removeMemoryGroup } from '../memory-group.js'
-import { ROOT } from '../paths.js'
 
 /**
  * Runs three nodes in control groups of 512 MiB, and sends them the worst that clients can send.
@@ -36,18 +35,18 @@ const ROUND_MS = 20_000
 /** A round lasts longer while one of its attacks has not reached a node. */
 const ROUND_MS_MAX = 90_000
 const ATTACKERS = 3
-const BIN = fileURLToPath(new URL('packages/cordillera/dist/bin.js', ROOT))
 const text = /** @type {const} */ ({ type: 'string' })
 /** @type {{ values: Record<string, any> }} */
-const { values: flags } = parseArgs({ options: { seconds: text, only: text, attack: text, directory: text } })
+const { values: flags } = parseArgs({ options: { seconds: text, only: text, attack: text, directory: text, nodes: text } })
 const directory = flags.directory ?? mkdtempSync(join(tmpdir(), 'cordillera-hostile-'))
 const at = (...parts) => join(directory, ...parts)
-/** @type {any[]} Each node also gets its process and control group once it has started. */
-const NODES = [0, 1, 2].map((i) => ({
-  http: 23_410 + 10 * i,
-  etcd: 23_411 + 10 * i,
-  peer: `127.0.0.1:${23_415 + 10 * i}`,
-}))
+/** Empty in an attacker, which gets only the addresses from its parent. */
+const processes = flags.attack ? [] : (await LocalCluster.create({ directory, tls: true, etcd: true })).nodes
+const groups = []
+const portOf = (url) => Number(new URL(url).port)
+const NODES = flags.nodes
+  ? JSON.parse(flags.nodes)
+  : processes.map((node) => ({ http: portOf(node.url), etcd: portOf(node.etcdUrl), peer: node.peerAddress }))
 const NODE_IDS = [1, 2, 3]
 const anyNode = () => NODES[Math.floor(Math.random() * NODES.length)]
 const loginOf = (user) => ({ tlsDir: at('certs/client'), tokenFile: at(user) })
@@ -435,34 +434,19 @@ const ATTACKS = {
 
 function startNode(node, i) {
   const { path, launcher } = createMemoryGroup(`cordillera-hostile-${process.pid}-${i}`, LIMIT_BYTES)
-  node.group = path
-  const role = i === 0 ? ['--init', '--initial-nodes', '3'] : ['--join', NODES[0].peer]
-  const addresses = ['--http', `127.0.0.1:${node.http}`, '--peer', node.peer, '--etcd', `127.0.0.1:${node.etcd}`]
-  const command = [
-    process.execPath,
-    BIN,
-    'start',
-    '--data',
-    at(`n${i}`),
-    '--tls-dir',
-    at('certs/node'),
-    ...addresses,
-    ...role,
-  ]
-  const log = openSync(at(`n${i}.log`), 'a')
-  node.child = spawn(launcher[0], [...launcher.slice(1), ...command], { stdio: ['ignore', log, log] })
-  node.ended = once(node.child, 'exit')
-  node.peakMib = 0
+  groups.push({ path, peakMib: 0 })
+  node.launcher = launcher
+  node.start()
 }
 
-const hasEnded = ({ child }) => child !== undefined && (child.exitCode !== null || child.signalCode !== null)
+const hasNodeEnded = () => processes.some((node) => !node.isRunning)
 
 async function insist(send) {
-  for (const endMs = Date.now() + 90_000; Date.now() < endMs && !NODES.some(hasEnded); await pause(300)) {
+  for (const endMs = Date.now() + 90_000; Date.now() < endMs && !hasNodeEnded(); await pause(300)) {
     const { status, text } = await send()
     if (status >= 200 && status < 300) return text
   }
-  throw new Error(`The cluster does not answer.\n${readFileSync(at('n0.log'), 'utf8').slice(-2_000)}`)
+  throw new Error(`The cluster does not answer.\n${processes[0]?.log() ?? ''}`)
 }
 
 const changeAccess = (body) =>
@@ -474,8 +458,7 @@ async function addUser(user, role) {
 }
 
 async function setUp() {
-  execFileSync(process.execPath, [BIN, 'cert', 'create', at('certs')])
-  NODES.forEach(startNode)
+  processes.forEach(startNode)
   for (const node of NODES) await insist(() => request(node, 'GET', '/readyz', 'admin'))
   for (const [user, kind, prefix] of [
     ['reader', 'read', 'x'],
@@ -535,7 +518,8 @@ function startModestUser() {
 }
 
 function startAttack(name, totals) {
-  return fork(process.argv[1], ['--attack', name, '--directory', directory]).on('message', (reported) => {
+  const args = ['--attack', name, '--directory', directory, '--nodes', JSON.stringify(NODES)]
+  return fork(process.argv[1], args).on('message', (reported) => {
     for (const [sent, answers] of Object.entries(reported)) {
       totals[sent] ??= { sent: 0 }
       for (const [answer, times] of Object.entries(answers)) totals[sent][answer] = (totals[sent][answer] ?? 0) + times
@@ -560,16 +544,16 @@ async function run(attackers) {
   // These first run alone, because a partner can use up the whole quota of their common user.
   const solos = names.filter((name) => name.startsWith('etcd')).map((name) => [name])
   for (const chosen of [...solos, ...Array.from({ length: rounds }, teamOf)]) {
-    if (NODES.some(hasEnded)) break
+    if (hasNodeEnded()) break
     for (const name of chosen) attackers.push(startAttack(name, totals[name]))
     const roundMs = () => (chosen.every(hasReached) ? runMs / rounds : ROUND_MS_MAX)
     for (const startMs = Date.now(); Date.now() - startMs < roundMs(); await pause(100)) {
-      if (NODES.some(hasEnded)) break
-      for (const node of NODES) node.peakMib = Math.max(node.peakMib, Math.round(anonymousBytes(node.group) / MIB))
+      if (hasNodeEnded()) break
+      for (const group of groups) group.peakMib = Math.max(group.peakMib, Math.round(anonymousBytes(group.path) / MIB))
       for (const user of users) user.longestGapMs = Math.max(user.longestGapMs, Date.now() - user.servedAtMs)
     }
     for (const child of attackers.splice(0)) child.kill('SIGKILL')
-    console.log(`${chosen.join(', ')}: peaks so far ${NODES.map(({ peakMib }) => peakMib).join(', ')} MiB`)
+    console.log(`${chosen.join(', ')}: peaks so far ${groups.map(({ peakMib }) => peakMib).join(', ')} MiB`)
   }
   for (const name of names) {
     console.log(hasReached(name) ? name : `${name} NEVER REACHED A NODE`)
@@ -581,17 +565,16 @@ async function run(attackers) {
   for (const { name, served, failed, longestGapMs } of users) {
     console.log(`The modest user over ${name}: ${served} served, ${failed} failed, longest gap ${longestGapMs} ms`)
   }
-  for (const [i, node] of NODES.entries()) {
-    const reasons = readFileSync(at(`n${i}.log`), 'utf8').match(/(?<="link-down".*"reason":")[^"]+/g) ?? []
+  for (const [i, node] of processes.entries()) {
+    const reasons = node.log(Infinity).match(/(?<="link-down".*"reason":")[^"]+/g) ?? []
     const times = (reason) => `${reason} ×${reasons.filter((other) => other === reason).length}`
     console.log(`Links that node ${i + 1} lost: ${[...new Set(reasons)].map(times).join(', ') || 'none'}`)
-    if (!hasEnded(node)) continue
-    console.error(
-      `Node ${i + 1} ended with ${await node.ended}\n${readFileSync(at(`n${i}.log`), 'utf8').slice(-2_000)}`,
-    )
+    if (node.isRunning) continue
+    const { code, signal } = await node.exited
+    console.error(`Node ${i + 1} ended with ${signal ?? code}\n${node.log()}`)
   }
   const wereServed = users.every(({ served, longestGapMs }) => served > 0 && longestGapMs <= UNSERVED_MS_MAX)
-  return !NODES.some(hasEnded) && wereServed && names.every(hasReached)
+  return !hasNodeEnded() && wereServed && names.every(hasReached)
 }
 
 if (flags.attack !== undefined) {
@@ -607,9 +590,9 @@ if (flags.attack !== undefined) {
   const attackers = []
   const interrupted = Promise.race(['SIGINT', 'SIGTERM'].map((signal) => once(process, signal))).then(() => false)
   const hasPassed = await Promise.race([run(attackers), interrupted]).catch(console.error)
-  for (const child of [...attackers, ...NODES.map(({ child }) => child)]) child?.kill('SIGKILL')
-  await Promise.all(NODES.map(({ ended }) => ended))
-  for (const { group } of NODES) if (group !== undefined) await removeMemoryGroup(group)
+  for (const child of attackers) child.kill('SIGKILL')
+  await Promise.all(processes.map((node) => node.kill()))
+  for (const { path } of groups) await removeMemoryGroup(path)
   rmSync(directory, { recursive: true })
   process.exit(hasPassed ? 0 : 1)
 }
