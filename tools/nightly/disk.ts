@@ -1,4 +1,3 @@
-import { spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -9,7 +8,7 @@ import { LocalCluster } from '../local-cluster.js'
 import { injectIntoLog, SmallDisk, whyNoTracing } from './disk-faults.js'
 
 /**
- * Tests the disk failures of test/CATALOGUE.md (22 to 26) on real processes.
+ * Tests the disk failures of test/CATALOGUE.md (22 to 24) on real processes.
  *
  * Usage, after a build: `node dist/tools/nightly/disk.js [NUMBER…] [--strict]`
  *
@@ -402,14 +401,6 @@ async function withCluster(name, options, act) {
   }
 }
 
-/** Runs the tests in `file` whose names match. @param {string} file @param {string} name */
-async function processTest(file, name) {
-  const command = ['--no-install', 'vitest', 'run', '--config', 'tools/vitest/process.config.ts', file, '-t', name]
-  const { status, stdout, stderr } = spawnSync('npx', command, { encoding: 'utf8', timeout: 300_000 })
-  expect(status === 0 && / passed/.test(stdout), `${stdout}${stderr}`)
-  return `${file} passes`
-}
-
 const noTracing = await whyNoTracing()
 const noSmallDisks = SmallDisk.whyUnavailable(scratch)
 try {
@@ -422,8 +413,6 @@ try {
   await row('24', ofValues, noSmallDisks, () => withCluster('values', { small: true }, disksFullOfValues))
   const mixed = { small: true, nodes: 4 }
   await row('24', 'one disk is small', noSmallDisks, () => withCluster('small', mixed, oneSmallDisk))
-  await row('25', 'a log is corrupted', undefined, () => processTest('test/repair.test.ts', 'damaged'))
-  await row('26', 'an old image', undefined, () => processTest('test/directory.test.ts', 'older'))
 } finally {
   rmSync(scratch, { recursive: true, force: true })
 }
