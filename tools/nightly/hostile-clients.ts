@@ -230,7 +230,7 @@ const PROOFS = {
 const ATTACKS = {
   async deafReaders() {
     const clients = []
-    const scan = { start: 'default\0x', end: 'default\0y', limit: 1_000, bytesMax: 16 * MIB, values: true }
+    const scan = { start: 'default\0x', end: 'default\0y', limit: 1_000, bytesMax: 16 * MIB, values: true, reverse: false }
     await forever(async (n) => {
       for (let i = 0; i < 10 && clients.length < 60; i++) clients.push(await rawClient('reader'))
       await clients[0].untilUp()
@@ -238,7 +238,7 @@ const ATTACKS = {
       for (const { links, range, toAll } of clients) {
         for (let i = 0; i < 40; i++) {
           const keys = new Array(1 + (i % 8)).fill('default\0x1')
-          void toAll('reads', { kind: 'read', ...range, at: 0, staleMs: 600_000, keys })
+          void toAll('reads', { kind: 'read', ...range, at: 0, byFollower: false, staleMs: 600_000, keys })
           void toAll('scans', { kind: 'scan', ...range, at: 0, byFollower: true, ...scan })
         }
         links.flush()
