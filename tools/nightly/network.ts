@@ -23,7 +23,7 @@ import { CLIENTS, createHosts, LabCluster, sentBytes } from './network-lab.js'
  * After a build: `node dist/tools/nightly/network.js [--seconds 30] [--seed N] [--only tls|plain]`
  */
 const { values: flags } = parseArgs({
-  options: { seconds: { type: 'string', default: '30' }, seed: { type: 'string' }, only: { type: 'string' } },
+  options: { seconds: { type: 'string', default: '30' }, seed: { type: 'string' }, only: { type: 'string' }, unshared: { type: 'boolean' } },
 })
 const [faultMs, seed] = [1_000 * Number(flags.seconds), Number(flags.seed ?? randomInt(1e6))]
 const modes = ['plain', 'tls'].filter((mode) => mode === (flags.only ?? mode))
@@ -31,10 +31,9 @@ if (!(faultMs > 0) || !Number.isSafeInteger(seed) || modes.length === 0 || proce
   console.error('Run this as root on Linux. --seconds must be positive, --seed an integer, and --only tls or plain.')
   process.exit(2)
 }
-// biome-ignore lint/suspicious/noUndeclaredEnvVars: only this script sets it
-if (process.env.IS_IN_NETWORK_LAB === undefined) {
-  const env = { ...process.env, IS_IN_NETWORK_LAB: '1' }
-  process.exit(spawnSync('unshare', ['--net', '--mount', ...process.argv], { stdio: 'inherit', env }).status ?? 1)
+// The script starts itself again, in namespaces of its own.
+if (!flags.unshared) {
+  process.exit(spawnSync('unshare', ['--net', '--mount', ...process.argv, '--unshared'], { stdio: 'inherit' }).status ?? 1)
 }
 
 const cut = (cluster, some, others, condition) => {
