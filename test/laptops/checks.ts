@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { execFile, fork } from 'node:child_process'
+import { type ChildProcess, execFile, fork } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
@@ -12,7 +12,16 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { ClassicLevel } from 'classic-level'
-import { connect, destroy, importLevel, open, restore } from 'cordillera'
+import {
+  type Cordillera,
+  type CordilleraError,
+  connect,
+  destroy,
+  importLevel,
+  type OpenOptions,
+  open,
+  restore,
+} from 'cordillera'
 import { bin, freePorts, LocalCluster } from '../../tools/local-cluster.js'
 
 /**
@@ -23,17 +32,25 @@ import { bin, freePorts, LocalCluster } from '../../tools/local-cluster.js'
 console.log(`Node.js ${process.version} on ${process.platform} ${release()}`)
 
 const TIMEOUT_MS = 600_000
-const support = (name) => fileURLToPath(new URL(`../support/${name}`, import.meta.url))
-const runNode = async (...args) => (await promisify(execFile)(process.execPath, args)).stdout
+const support = (name: string) => fileURLToPath(new URL(`../support/${name}`, import.meta.url))
+const runNode = async (...args: string[]) => (await promisify(execFile)(process.execPath, args)).stdout
+
+type Entry = [key: string, value: string]
+
+interface CheckContext {
+  directory: string
+  after(cleanup: () => unknown): void
+  signal: AbortSignal
+}
 
 /**
  * Gives the check a directory, and a way to register cleanups. The directory's name is like that of
  * a home directory at its worst, and too long for a socket.
  */
-function check(name, run) {
+function check(name: string, run: (context: CheckContext) => Promise<void>) {
   test(name, { timeout: TIMEOUT_MS }, async (context) => {
     const directory = mkdtempSync(join(tmpdir(), `cordillera José 山 ${'x'.repeat(70)}-`))
-    const cleanups = [() => rmSync(directory, { recursive: true, maxRetries: 5 })]
+    const cleanups: (() => unknown)[] = [() => rmSync(directory, { recursive: true, maxRetries: 5 })]
     context.after(async () => {
       for (const cleanup of cleanups.reverse()) await cleanup()
     })
@@ -42,20 +59,20 @@ function check(name, run) {
 }
 
 /** The check's timeout ends the wait. */
-async function until(holds, signal) {
+async function until(holds: () => boolean | Promise<boolean>, signal: AbortSignal) {
   while (!(await holds())) await pause(50, undefined, { signal })
 }
 
-async function kill(child) {
+async function kill(child: ChildProcess) {
   if (child.kill('SIGKILL')) await once(child, 'exit')
 }
 
 /** Starts a process that opens `path`. A command rejects if the process ends. */
-function startSharer(path, after) {
+function startSharer(path: string, after: CheckContext['after']) {
   const child = fork(support('sharing-process.js'), [path], { execArgv: [] })
   after(() => kill(child))
   const exited = once(child, 'exit').then(([code]) => new Error(`the process ended with ${code}`))
-  async function ask(command) {
+  async function ask(command: string) {
     child.send(command)
     const answer = await Promise.race([once(child, 'message'), exited])
     if (answer instanceof Error) throw answer
@@ -63,7 +80,11 @@ function startSharer(path, after) {
   return { child, ask }
 }
 
-async function withDatabase(path, options, use) {
+async function withDatabase<Result>(
+  path: string,
+  options: OpenOptions<string, string>,
+  use: (db: Cordillera) => Promise<Result>,
+) {
   const db = open(path, options)
   try {
     await db.open()
@@ -73,15 +94,16 @@ async function withDatabase(path, options, use) {
   }
 }
 
-const entriesOf = (path, options = {}) => withDatabase(path, options, (db) => db.iterator().all())
+const entriesOf = (path: string, options: OpenOptions<string, string> = {}) =>
+  withDatabase(path, options, (db) => db.iterator().all())
 
 /** Sorted entries that do not compress. */
-function sampleEntries(count, valueBytes) {
-  const keyOf = (i) => `key-${String(i).padStart(6, '0')}`
+function sampleEntries(count: number, valueBytes: number): Entry[] {
+  const keyOf = (i: number) => `key-${String(i).padStart(6, '0')}`
   return Array.from({ length: count }, (_, i) => [keyOf(i), randomBytes(valueBytes / 2).toString('hex')])
 }
 
-const putsOf = (entries) => entries.map(([key, value]) => ({ type: 'put', key, value }))
+const putsOf = (entries: Entry[]) => entries.map(([key, value]) => ({ type: 'put' as const, key, value }))
 
 check("Level's suite passes", async ({ directory, signal }) => {
   const env = { ...process.env, TMPDIR: directory, TEMP: directory }
@@ -94,20 +116,23 @@ check("Level's suite passes", async ({ directory, signal }) => {
 check('sharers take over from killed owners, and lose no write', async ({ directory, after }) => {
   const path = join(directory, 'data')
   const ownerPid = async () => {
-    const error = await entriesOf(path, { exclusive: true }).then(assert.fail, (error) => error)
+    const error = await entriesOf(path, { exclusive: true }).then(
+      () => assert.fail('the directory has no owner'),
+      (error) => error,
+    )
     assert.equal(error.cause.code, 'LEVEL_LOCKED')
-    return Number(/process (\d+)/.exec(error.cause.message)[1])
+    return Number(/process (\d+)/.exec(error.cause.message)![1])
   }
   // They race for a directory that does not exist yet.
   let sharers = Array.from({ length: 4 }, () => startSharer(path, after))
-  const askAll = (command) => Promise.all(sharers.map(({ ask }) => ask(command)))
+  const askAll = (command: string) => Promise.all(sharers.map(({ ask }) => ask(command)))
   await askAll('write')
   let increments = 0
   for (;;) {
     for (let i = 0; i < 3; i++) increments += (await askAll('increment')).length
     if (sharers.length === 2) break
     const pid = await ownerPid()
-    await kill(sharers.find(({ child }) => child.pid === pid).child)
+    await kill(sharers.find(({ child }) => child.pid === pid)!.child)
     sharers = sharers.filter(({ child }) => child.pid !== pid)
   }
   await askAll('close')
@@ -115,7 +140,8 @@ check('sharers take over from killed owners, and lose no write', async ({ direct
 })
 
 check('a backup restores, also one that a command took beside the owner', async ({ directory }) => {
-  const [path, backups, first, second] = ['data', 'backups', 'first', 'second'].map((name) => join(directory, name))
+  const [path, backups] = [join(directory, 'data'), join(directory, 'backups')]
+  const [first, second] = [join(directory, 'first'), join(directory, 'second')]
   const entries = sampleEntries(2_000, 1_000)
   await withDatabase(path, {}, async (db) => {
     await db.batch(putsOf(entries))
@@ -140,7 +166,7 @@ check('a database is imported, compacted, verified, read and destroyed', async (
   await level.close()
   await importLevel(source, path)
   await withDatabase(path, {}, async (db) => {
-    await db.clear({ gte: entries[1_000][0] })
+    await db.clear({ gte: entries[1_000]![0] })
     await db.compactRange('a', 'z')
     await assert.rejects(destroy(path), { code: 'LEVEL_LOCKED' })
   })
@@ -192,10 +218,10 @@ check('a cluster with TLS loses no acknowledged write to kills', async ({ direct
   }
   await startNodes()
   const addresses = cluster.nodes.map(({ peerAddress }) => peerAddress)
-  const db = connect(addresses, { tlsDir: join(cluster.nodes[0].certs, 'admin') })
+  const db = connect(addresses, { tlsDir: join(cluster.nodes[0]!.certs!, 'admin') })
   after(() => db.close())
 
-  const acknowledged = []
+  const acknowledged: string[] = []
   let isWriting = true
   after(() => {
     isWriting = false
@@ -208,7 +234,8 @@ check('a cluster with TLS loses no acknowledged write to kills', async ({ direct
         await db.batch(putsOf(keys.map((key) => [key, key])))
         acknowledged.push(...keys)
       } catch (error) {
-        if (isWriting && !['UNAVAILABLE', 'OVERLOADED', 'OUTCOME_UNKNOWN'].includes(error.code)) throw error
+        if (isWriting && !['UNAVAILABLE', 'OVERLOADED', 'OUTCOME_UNKNOWN'].includes((error as CordilleraError).code))
+          throw error
       }
     }
   })
@@ -230,7 +257,7 @@ check('a cluster with TLS loses no acknowledged write to kills', async ({ direct
   isWriting = false
   await Promise.all(writers)
   assert.deepEqual(await db.getMany(acknowledged), acknowledged)
-  assert.deepEqual(await cluster.nodes[0].stop(), { code: 0, signal: null })
+  assert.deepEqual(await cluster.nodes[0]!.stop(), { code: 0, signal: null })
 })
 
 check('the demo serves, and stops its nodes in order', async ({ directory, after, signal }) => {
@@ -239,7 +266,7 @@ check('the demo serves, and stops its nodes in order', async ({ directory, after
   const demo = fork(bin, ['demo', '--data', directory, ...flags], { execArgv: [], silent: true })
   after(() => kill(demo))
   let printed = ''
-  for (const stream of [demo.stdout, demo.stderr]) {
+  for (const stream of [demo.stdout!, demo.stderr!]) {
     stream.on('data', (chunk) => {
       printed += chunk
     })
@@ -247,7 +274,7 @@ check('the demo serves, and stops its nodes in order', async ({ directory, after
   await until(() => printed.includes('Ctrl-C stops') || demo.exitCode !== null, signal)
   const [, url] = /Console: (\S+)/.exec(printed) ?? assert.fail(printed)
   // `fetch` cannot connect under Wine 8.
-  const [page] = await once(get(url, { agent: false }), 'response')
+  const [page] = await once(get(url!, { agent: false }), 'response')
   assert.equal(page.resume().statusCode, 200)
   demo.disconnect()
   assert.deepEqual(await once(demo, 'exit'), [0, null])

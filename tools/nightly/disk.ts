@@ -3,8 +3,9 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
+import type { ClusterInfo } from '@cordillera/api'
 import { keyAtFraction } from '@cordillera/ranges'
-import { LocalCluster } from '../local-cluster.js'
+import { LocalCluster, type NodeProcess } from '../local-cluster.js'
 import { injectIntoLog, SmallDisk, whyNoTracing } from './disk-faults.js'
 
 /**
@@ -21,27 +22,30 @@ const DEFAULT_RESERVE_MIB = 256
 /** Two log segments alone take 128 MiB. */
 const DISK_MIB = 320
 
-/** @type {string[]} */
-const failures = []
-/** @type {string[]} */
-const skipped = []
+const failures: string[] = []
+const skipped: string[] = []
 const rows = process.argv.slice(2).filter((argument) => /^\d+$/.test(argument))
 const scratch = mkdtempSync(join(tmpdir(), 'cordillera-disk-'))
 
+interface TrialOptions {
+  small?: boolean
+  nodes?: number
+}
+
 /** A cluster, and a client that remembers its acknowledged writes. */
 class DiskFaultTrial {
-  /** @param {LocalCluster} cluster @param {readonly SmallDisk[]} disks */
-  constructor(cluster, disks) {
-    this.cluster = cluster
+  readonly nodes: NodeProcess[]
+  readonly acknowledged = new Map<string, string>()
+  written = 0
+
+  constructor(
+    readonly cluster: LocalCluster,
+    readonly disks: readonly SmallDisk[],
+  ) {
     this.nodes = cluster.nodes
-    this.disks = disks
-    /** @type {Map<string, string>} */
-    this.acknowledged = new Map()
-    this.written = 0
   }
 
-  /** @param {string} name @param {{ small?: boolean, nodes?: number }} [options] */
-  static async begin(name, { small = false, nodes = 3 } = {}) {
+  static async begin(name: string, { small = false, nodes = 3 }: TrialOptions = {}) {
     const directory = join(scratch, name)
     mkdirSync(directory)
     // Beside three ordinary disks, one is small.
@@ -65,8 +69,8 @@ class DiskFaultTrial {
     for (const disk of this.disks) disk.unmount()
   }
 
-  /** Writes 16 keys across the key space. @param {number} through the index of the gateway */
-  async put(through) {
+  /** Writes 16 keys across the key space. `through` is the index of the gateway. */
+  async put(through: number) {
     const results = []
     for (let i = 0; i < 16; i++)
       results.push(await this.putOne(through, `${keyAtFraction(i / 16)}-${this.written++ % 50}`))
@@ -76,8 +80,7 @@ class DiskFaultTrial {
     }
   }
 
-  /** @param {number} through @param {string} key */
-  async putOne(through, key) {
+  async putOne(through: number, key: string) {
     const value = `${key} ${performance.now()}`
     const began = performance.now()
     const { status } = await this.request(through, 'PUT', key, value)
@@ -87,8 +90,7 @@ class DiskFaultTrial {
     return { status, ms: performance.now() - began }
   }
 
-  /** @param {number} through @param {string} method @param {string} key @param {string} [body] */
-  async request(through, method, key, body) {
+  async request(through: number, method: string, key: string, body?: string) {
     const url = `${this.nodes[through]?.url}/v1/kv/${key}`
     try {
       const response = await fetch(url, { method, ...(body && { body }), signal: AbortSignal.timeout(8_000) })
@@ -110,8 +112,7 @@ class DiskFaultTrial {
     return Promise.all(asked)
   }
 
-  /** @param {() => Promise<boolean> | boolean} holds @param {number} ms @param {string} what */
-  async until(holds, ms, what) {
+  async until(holds: () => Promise<boolean> | boolean, ms: number, what: string) {
     const deadline = performance.now() + ms
     while (!(await holds())) {
       if (performance.now() > deadline) throw new Error(`timed out after ${ms} ms waiting for: ${what}`)
@@ -119,18 +120,16 @@ class DiskFaultTrial {
     }
   }
 
-  /** @param {number} at */
-  leadsNothing(at, ms = 5_000) {
+  leadsNothing(at: number, ms = 5_000) {
     return this.until(async () => (await this.leaders())[at] === 0, ms, `node ${at + 1} gives up its leaderships`)
   }
 
-  /** @param {number} at */
-  leadsAgain(at, ms = 60_000) {
+  leadsAgain(at: number, ms = 60_000) {
     return this.until(async () => ((await this.leaders())[at] ?? 0) > 0, ms, `node ${at + 1} leads again`)
   }
 
-  /** Waits for a node to exit. @param {import('../local-cluster.js').NodeProcess} node */
-  async exitOf(node) {
+  /** Waits for a node to exit. */
+  async exitOf(node: NodeProcess) {
     const { exited } = node
     await this.until(() => !node.isRunning, 30_000, `${node.name} exits`)
     return exited
@@ -149,23 +148,16 @@ class DiskFaultTrial {
   }
 }
 
-/** @param {boolean} holds @param {string} what */
-function expect(holds, what) {
+function expect(holds: boolean, what: string) {
   if (!holds) throw new Error(what)
 }
 
-/**
- * @param {{ statuses: Set<number>, slowestMs: number }} result
- * @param {number} status
- * @param {number} ms
- */
-function expectAll({ statuses, slowestMs }, status, ms) {
+function expectAll({ statuses, slowestMs }: { statuses: Set<number>; slowestMs: number }, status: number, ms: number) {
   expect(statuses.size === 1 && statuses.has(status), `got status ${[...statuses].join(', ')}, not ${status}`)
   expect(slowestMs < ms, `a request took ${Math.round(slowestMs)} ms; the limit is ${ms} ms`)
 }
 
-/** @param {DiskFaultTrial} trial */
-async function failedSync(trial) {
+async function failedSync(trial: DiskFaultTrial) {
   expectAll(await trial.put(0), 204, 3_000)
   const victim = trial.nodes[1]
   if (victim === undefined) throw new Error('expected three nodes')
@@ -181,8 +173,7 @@ async function failedSync(trial) {
   return trial.checkAcknowledged()
 }
 
-/** @param {DiskFaultTrial} trial */
-async function stalledSync(trial) {
+async function stalledSync(trial: DiskFaultTrial) {
   const victim = trial.nodes[2]
   if (victim === undefined) throw new Error('expected three nodes')
   const fault = await injectIntoLog(victim, 'delay_enter=90000000')
@@ -211,8 +202,7 @@ async function stalledSync(trial) {
   return `slowest write ${Math.round(first.slowestMs)} ms at first, ${Math.round(slowestMs)} ms later; gave up its leaderships after ${Math.round(gaveUpMs)} ms, stopped after ${Math.round(stoppedMs)} ms`
 }
 
-/** @param {DiskFaultTrial} trial */
-async function slowSyncs(trial) {
+async function slowSyncs(trial: DiskFaultTrial) {
   const victim = trial.nodes[1]
   if (victim === undefined) throw new Error('expected three nodes')
   const fault = await injectIntoLog(victim, 'delay_exit=400000')
@@ -231,8 +221,7 @@ async function slowSyncs(trial) {
   return `gave up its leaderships after ${Math.round(gaveUpMs)} ms; slowest write then ${Math.round(result.slowestMs)} ms`
 }
 
-/** @param {DiskFaultTrial} trial */
-async function fullDisks(trial) {
+async function fullDisks(trial: DiskFaultTrial) {
   const [first, second, third] = trial.disks
   if (first === undefined || second === undefined || third === undefined) throw new Error('expected three disks')
   expectAll(await trial.put(0), 204, 3_000)
@@ -250,7 +239,7 @@ async function fullDisks(trial) {
   const [gone] = trial.acknowledged.keys()
   trial.acknowledged.delete(gone ?? '')
   expect((await trial.request(2, 'DELETE', gone ?? '')).status === 204, 'a delete failed')
-  const health = String((await trial.nodes[0]?.json('/v1/admin/cluster'))?.health)
+  const { health } = await trial.nodes[0]!.json<ClusterInfo>('/v1/admin/cluster')
   expect(health.includes('nearly full'), `unexpected cluster health: ${health}`)
 
   second.empty()
@@ -266,12 +255,8 @@ async function fullDisks(trial) {
   return `writes resumed ${Math.round(recoveredMs)} ms after space was freed`
 }
 
-/**
- * Another program takes most of one disk. The node sheds replicas, and they stay away.
- *
- * @param {DiskFaultTrial} trial
- */
-async function oneSmallDisk(trial) {
+/** Another program takes most of one disk. The node sheds replicas, and they stay away. */
+async function oneSmallDisk(trial: DiskFaultTrial) {
   const [[disk], [node]] = [trial.disks, trial.nodes]
   if (disk === undefined || node === undefined) throw new Error('expected a disk')
   const value = randomBytes(192 << 10).toString('base64')
@@ -301,16 +286,11 @@ async function oneSmallDisk(trial) {
   return `kept ${left} of ${before} replicas; ${await trial.checkAcknowledged()}`
 }
 
-/**
- * Fills the disks with values, restarts all nodes, and frees space by deleting.
- *
- * @param {DiskFaultTrial} trial
- */
-async function disksFullOfValues(trial) {
+/** Fills the disks with values, restarts all nodes, and frees space by deleting. */
+async function disksFullOfValues(trial: DiskFaultTrial) {
   const value = randomBytes(512 << 10).toString('latin1')
-  /** @type {string[]} */
-  const keys = []
-  const write = async (/** @type {number} */ i) => {
+  const keys: string[] = []
+  const write = async (i: number) => {
     const key = `${keyAtFraction((i % 16) / 16)}-${i}`
     const { status } = await trial.request(i % 3, 'PUT', key, value)
     // Writes with an unknown outcome may exist as well.
@@ -340,12 +320,8 @@ async function disksFullOfValues(trial) {
   return `${keys.length} values; writes resumed ${Math.round(performance.now() - deletedAt)} ms after the deletes`
 }
 
-/**
- * Fills every disk to the last byte under load. Then frees space and restarts any stopped nodes.
- *
- * @param {DiskFaultTrial} trial
- */
-async function completelyFullDisks(trial) {
+/** Fills every disk to the last byte under load. Then frees space and restarts any stopped nodes. */
+async function completelyFullDisks(trial: DiskFaultTrial) {
   expectAll(await trial.put(0), 204, 3_000)
   for (const disk of trial.disks) disk.fill(0)
   const fullAt = performance.now()
@@ -361,13 +337,7 @@ async function completelyFullDisks(trial) {
   return `${stopped.length} nodes stopped; ${await trial.checkAcknowledged()}`
 }
 
-/**
- * @param {string} row
- * @param {string} name
- * @param {string | undefined} why
- * @param {() => Promise<string>} run
- */
-async function row(row, name, why, run) {
+async function row(row: string, name: string, why: string | undefined, run: () => Promise<string>) {
   if (rows.length > 0 && !rows.includes(row)) return
   if (why !== undefined) {
     skipped.push(row)
@@ -384,12 +354,7 @@ async function row(row, name, why, run) {
   }
 }
 
-/**
- * @param {string} name
- * @param {{ small?: boolean, nodes?: number }} options
- * @param {(trial: DiskFaultTrial) => Promise<string>} act
- */
-async function withCluster(name, options, act) {
+async function withCluster(name: string, options: TrialOptions, act: (trial: DiskFaultTrial) => Promise<string>) {
   const trial = await DiskFaultTrial.begin(name, options)
   try {
     return await act(trial)

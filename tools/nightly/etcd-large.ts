@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { Etcd3 } from 'etcd3'
+import { Etcd3, type IKeyValue } from 'etcd3'
 import { LocalCluster } from '../local-cluster.js'
 
 /**
@@ -26,21 +26,23 @@ const keyCount = PUTS_PER_TXN * Math.ceil((Number(flags.gb) * 1e9) / VALUE_BYTES
 assert(keyCount >= SAMPLES, '--gb must be at least 0.005')
 
 const ZEROS = Buffer.alloc(VALUE_BYTES)
-const keyOf = (i) => `/large/${String(i).padStart(9, '0')}`
+const keyOf = (i: number) => `/large/${String(i).padStart(9, '0')}`
 /** Reproducible, and impossible to compress. */
-const bytesOf = (i) =>
+const bytesOf = (i: number) =>
   createCipheriv('aes-256-ctr', createHash('sha256').update(`${i}`).digest(), ZEROS.subarray(0, 16)).update(ZEROS)
-const report = (text) => console.log(`${Math.round(performance.now() / 1_000)} s: ${text}`)
+const report = (text: string) => console.log(`${Math.round(performance.now() / 1_000)} s: ${text}`)
 const withLongestDeadline = () => ({ deadline: Date.now() + 60_000 })
 let slowestMs = 0
 
-async function load(client) {
+async function load(client: Etcd3) {
   let next = 0
   const write = async () => {
     while (next < keyCount) {
       const from = next
       next += PUTS_PER_TXN
-      const put = (_, i) => ({ request_put: { key: Buffer.from(keyOf(from + i)), value: bytesOf(from + i) } })
+      const put = (_: unknown, i: number) => ({
+        request_put: { key: Buffer.from(keyOf(from + i)), value: bytesOf(from + i) },
+      })
       const startMs = performance.now()
       await client.kv.txn({ success: Array.from({ length: PUTS_PER_TXN }, put) }, withLongestDeadline())
       slowestMs = Math.max(slowestMs, Math.round(performance.now() - startMs))
@@ -53,7 +55,7 @@ async function load(client) {
 }
 
 /** Calls `use` for keys from all over the data, one at a time. */
-async function sample(name, use) {
+async function sample(name: string, use: (i: number) => Promise<unknown>) {
   const timesMs = []
   for (let i = 0; i < SAMPLES; i++) {
     const startMs = performance.now()
@@ -61,15 +63,17 @@ async function sample(name, use) {
     timesMs.push(performance.now() - startMs)
   }
   timesMs.sort((a, b) => a - b)
-  report(`${SAMPLES} ${name}: p50 ${timesMs[SAMPLES / 2].toFixed(1)} ms, p99 ${timesMs[SAMPLES * 0.99].toFixed(1)} ms`)
+  report(
+    `${SAMPLES} ${name}: p50 ${timesMs[SAMPLES / 2]!.toFixed(1)} ms, p99 ${timesMs[SAMPLES * 0.99]!.toFixed(1)} ms`,
+  )
 }
 
-async function check(client) {
+async function check(client: Etcd3) {
   await sample('gets', async (i) => assert.deepEqual(await client.get(keyOf(i)).buffer(), bytesOf(i)))
   await sample('puts', (i) => client.put(keyOf(i)).value('second').exec())
   const watcher = await client.watch().prefix('/large/').withPreviousKV().create()
   await sample('puts until a watch of all keys saw them', async (i) => {
-    const seen = once(watcher, 'put', { signal: AbortSignal.timeout(30_000) })
+    const seen = once(watcher, 'put', { signal: AbortSignal.timeout(30_000) }) as Promise<[IKeyValue, IKeyValue]>
     const [[entry, before]] = await Promise.all([seen, client.put(keyOf(i)).value('third').exec()])
     assert.deepEqual([entry.key, entry.version, before.value, entry.value].map(String), [
       keyOf(i),
@@ -81,7 +85,7 @@ async function check(client) {
   await watcher.cancel()
   // A count reads its values from the disk, so one request could not count them all in time.
   for (let from = 0; from < keyCount; from += KEYS_PER_COUNT) {
-    const [key, range_end] = [from, from + KEYS_PER_COUNT].map((i) => Buffer.from(keyOf(i)))
+    const [key, range_end] = [Buffer.from(keyOf(from)), Buffer.from(keyOf(from + KEYS_PER_COUNT))]
     const { count } = await client.kv.range({ key, range_end, count_only: true }, withLongestDeadline())
     assert.equal(Number(count), Math.min(KEYS_PER_COUNT, keyCount - from))
   }
@@ -91,7 +95,7 @@ async function check(client) {
 const directory = mkdtempSync(join(tmpdir(), 'cordillera-etcd-large-'))
 process.on('exit', () => rmSync(directory, { recursive: true, force: true, maxRetries: 5 }))
 const cluster = await LocalCluster.create({ directory, nodes: 1, etcd: true })
-const [node] = cluster.nodes
+const node = cluster.nodes[0]!
 try {
   for (const step of [load, check]) {
     node.start()

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict'
 import { createCipheriv, createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
-import { request } from 'node:http'
+import { type IncomingMessage, request } from 'node:http'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { Etcd3 } from 'etcd3'
+import { Etcd3, type IKeyValue } from 'etcd3'
 import { LocalCluster } from '../local-cluster.js'
 import { anonymousBytes, createMemoryGroup, removeMemoryGroup } from '../memory-group.js'
 
@@ -23,12 +23,12 @@ const CONCURRENT_LISTS = 16
 const keyCount = (Number(flags.mib) * MIB) / VALUE_BYTES
 
 const ZEROS = Buffer.alloc(VALUE_BYTES)
-const keyOf = (i) => Buffer.from(`/secrets/${String(i).padStart(9, '0')}`)
+const keyOf = (i: number) => Buffer.from(`/secrets/${String(i).padStart(9, '0')}`)
 /** Reproducible, and impossible to compress. */
-const bytesOf = (i) =>
+const bytesOf = (i: number) =>
   createCipheriv('aes-256-ctr', createHash('sha256').update(`${i}`).digest(), ZEROS.subarray(0, 16)).update(ZEROS)
 
-function checkEntry({ key, value }, i) {
+function checkEntry({ key, value }: Pick<IKeyValue, 'key' | 'value'>, i: number) {
   assert(key.equals(keyOf(i)) && value.equals(bytesOf(i)), `entry ${i} is wrong`)
 }
 
@@ -43,7 +43,7 @@ async function load() {
 }
 
 /** The node has to count as many keys as it lists, if there are more. */
-async function list(from, limit) {
+async function list(from: number, limit: number) {
   const end = Math.min(keyCount, from + 2 * limit)
   const { kvs, count, more } = await kv.range({ key: keyOf(from), range_end: keyOf(end), limit })
   assert.deepEqual([kvs.length, Number(count), more], [limit, end - from, from + limit < end])
@@ -58,7 +58,8 @@ function listConcurrently() {
 /** The last key is overwritten and compacted once the answer has begun. */
 async function listJson() {
   const body = JSON.stringify({ key: keyOf(0).toString('base64'), range_end: keyOf(keyCount).toString('base64') })
-  const [response] = await once(request(`${node.etcdUrl}/v3/kv/range`, { method: 'POST' }).end(body), 'response')
+  const sent = request(`${node.etcdUrl}/v3/kv/range`, { method: 'POST' }).end(body)
+  const [response] = (await once(sent, 'response')) as [IncomingMessage]
   assert.equal(response.statusCode, 200)
   const { header } = await kv.put({ key: keyOf(keyCount - 1), value: Buffer.from('changed') })
   await kv.compact({ revision: header.revision, physical: true })
@@ -76,7 +77,7 @@ async function listJson() {
   assert.equal(entries, keyCount)
 }
 
-async function measure(name, step) {
+async function measure(name: string, step: () => Promise<unknown>) {
   const startMs = performance.now()
   let peakBytes = 0
   const timer = setInterval(() => (peakBytes = Math.max(peakBytes, anonymousBytes(group.path))), 20)
@@ -89,7 +90,7 @@ const directory = mkdtempSync(join(tmpdir(), 'cordillera-etcd-lists-'))
 process.on('exit', () => rmSync(directory, { recursive: true, force: true, maxRetries: 5 }))
 const group = createMemoryGroup(basename(directory), 1024 * MIB)
 const cluster = await LocalCluster.create({ directory, nodes: 1, etcd: true })
-const [node] = cluster.nodes
+const node = cluster.nodes[0]!
 const client = new Etcd3({ hosts: node.etcdAddress, grpcOptions: { 'grpc.max_receive_message_length': -1 } })
 const { kv } = client
 try {

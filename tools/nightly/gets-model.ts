@@ -47,15 +47,15 @@ const SETTINGS = [
 ]
 
 const cwd = mkdtempSync(join(tmpdir(), 'cordillera-gets-model-'))
-const run = (program, ...args) => execFileSync(program, args, { cwd, encoding: 'utf8' })
+const run = (program: string, ...args: string[]) => execFileSync(program, args, { cwd, encoding: 'utf8' })
 
 /** The search exits with 0 whatever it finds, even if it runs out of memory or depth. */
-function verdictOf(report) {
+function verdictOf(report: string) {
   if (/assertion violated (?!- invalid array index)/.test(report)) return 'counterexample'
   return /errors: 0/.test(report) && !/not completed|too small|out of memory/.test(report) ? 'holds' : 'unfinished'
 }
 
-function check(name, defines, expected) {
+function check(name: string, defines: string[], expected: 'holds' | 'counterexample') {
   const flags = defines.map((define) => `-D${define}`)
   run('spin', ...flags, '-a', 'gets.pml')
   run('gcc', '-O1', '-w', '-DSAFETY', '-DNOREDUCE', '-o', 'pan', 'pan.c')

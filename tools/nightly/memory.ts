@@ -16,20 +16,18 @@ const BATCH = 500
 const millions = Number(process.argv[2] ?? 10)
 
 setFlagsFromString('--expose-gc')
-const collect = runInNewContext('gc')
+const collect: () => void = runInNewContext('gc')
 const directory = mkdtempSync(join(tmpdir(), 'cordillera-memory-'))
-/** @type {import('cordillera').Cordillera<string, any>} */
-const db = open(join(directory, 'data'), { valueEncoding: 'buffer' })
+const db = open<string, Buffer>(join(directory, 'data'), { valueEncoding: 'buffer' })
 const value = Buffer.alloc(256, 'x')
 let written = 0
 let mostMib = 0
 
-/** @param {number} from */
-async function writeBatch(from) {
+async function writeBatch(from: number) {
   const operations = Array.from({ length: BATCH }, (_, i) => {
     const n = from + i
     const key = `${(Math.imul(n, 2_654_435_761) >>> 0).toString(16)}-${n}`
-    return { type: /** @type {const} */ ('put'), key, value }
+    return { type: 'put' as const, key, value }
   })
   await db.batch(operations)
 }

@@ -6,14 +6,16 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { inspect, parseArgs } from 'node:util'
-import { SeededRandom } from '@cordillera/base'
+import type { RangesPage } from '@cordillera/api'
+import { type Random, SeededRandom } from '@cordillera/base'
 import { keyAtFraction } from '@cordillera/ranges'
-import { connect } from 'cordillera'
+import { type Cordillera, connect } from 'cordillera'
 import { sample } from '#simulator/random-choice.js'
-import { until, within } from '../soak/cluster.js'
+import type { NodeProcess } from '../local-cluster.js'
+import { type CodedError, until, within } from '../soak/cluster.js'
 import { HistoryChecker } from '../soak/history-checker.js'
 import { SKIPPED } from '../soak/outcome-counter.js'
-import { dataWorkloads, OUTAGE, placementWorkloads } from '../soak/workloads.js'
+import { dataWorkloads, OUTAGE, placementWorkloads, type Workload } from '../soak/workloads.js'
 import { CLIENTS, createHosts, LabCluster, sentBytes } from './network-lab.js'
 
 /**
@@ -23,7 +25,12 @@ import { CLIENTS, createHosts, LabCluster, sentBytes } from './network-lab.js'
  * After a build: `node dist/tools/nightly/network.js [--seconds 30] [--seed N] [--only tls|plain]`
  */
 const { values: flags } = parseArgs({
-  options: { seconds: { type: 'string', default: '30' }, seed: { type: 'string' }, only: { type: 'string' }, unshared: { type: 'boolean' } },
+  options: {
+    seconds: { type: 'string', default: '30' },
+    seed: { type: 'string' },
+    only: { type: 'string' },
+    unshared: { type: 'boolean' },
+  },
 })
 const [faultMs, seed] = [1_000 * Number(flags.seconds), Number(flags.seed ?? randomInt(1e6))]
 const modes = ['plain', 'tls'].filter((mode) => mode === (flags.only ?? mode))
@@ -33,22 +40,24 @@ if (!(faultMs > 0) || !Number.isSafeInteger(seed) || modes.length === 0 || proce
 }
 // The script starts itself again, in namespaces of its own.
 if (!flags.unshared) {
-  process.exit(spawnSync('unshare', ['--net', '--mount', ...process.argv, '--unshared'], { stdio: 'inherit' }).status ?? 1)
+  process.exit(
+    spawnSync('unshare', ['--net', '--mount', ...process.argv, '--unshared'], { stdio: 'inherit' }).status ?? 1,
+  )
 }
 
-const cut = (cluster, some, others, condition) => {
+const cut = (cluster: LabCluster, some: NodeProcess[], others: NodeProcess[], condition?: string) => {
   cluster.drop(some, others, condition)
   cluster.drop(others, some, condition)
 }
 /** Each gets all nodes, the leader of the system range first. A majority stays connected. */
-const FAULTS = {
-  'two nodes are cut off': (cluster, [a, b, ...rest]) => cut(cluster, [a, b], rest),
-  'one node bridges two halves': (cluster, [a, b, c, d]) => cut(cluster, [a, b], [c, d]),
-  'a link works one way': (cluster, [a, b]) => cluster.drop([a], [b]),
-  'a node hears no other': (cluster, [a, ...rest]) => cluster.drop(rest, [a]),
-  'a node loses 20 % of its packets': (cluster, [a, ...rest]) => cut(cluster, [a], rest, 'numgen random mod 5 0'),
-  'a node loses its large packets': (cluster, [a, ...rest]) => cut(cluster, [a], rest, 'ip length > 1400'),
-  'a node has 2 Mbit/s': (cluster, [a]) => cluster.narrow(a, 2),
+const FAULTS: Record<string, (cluster: LabCluster, nodes: NodeProcess[]) => void> = {
+  'two nodes are cut off': (cluster, [a, b, ...rest]) => cut(cluster, [a!, b!], rest),
+  'one node bridges two halves': (cluster, [a, b, c, d]) => cut(cluster, [a!, b!], [c!, d!]),
+  'a link works one way': (cluster, [a, b]) => cluster.drop([a!], [b!]),
+  'a node hears no other': (cluster, [a, ...rest]) => cluster.drop(rest, [a!]),
+  'a node loses 20 % of its packets': (cluster, [a, ...rest]) => cut(cluster, [a!], rest, 'numgen random mod 5 0'),
+  'a node loses its large packets': (cluster, [a, ...rest]) => cut(cluster, [a!], rest, 'ip length > 1400'),
+  'a node has 2 Mbit/s': (cluster, [a]) => cluster.narrow(a!, 2),
   'all nodes have 10 Mbit/s': (cluster, nodes) => {
     for (const node of nodes) cluster.narrow(node, 10)
   },
@@ -57,19 +66,19 @@ const FAULTS = {
 const ESSENTIAL = ['registers, connect()', 'registers, HTTP']
 
 let violations = 0
-const say = (text) => console.log(`${new Date().toISOString().slice(11, 19)} ${text}`)
-function onViolation(text) {
+const say = (text: string) => console.log(`${new Date().toISOString().slice(11, 19)} ${text}`)
+function onViolation(text: string) {
   violations++
   say(`VIOLATION: ${text}`)
 }
 
 /** Runs the workloads until `stop`, and notes when the latest successful call of each began. */
-function startClients(workloads, random) {
+function startClients(workloads: Record<string, Workload>, random: Random) {
   const counts = { succeeded: 0, failed: 0 }
-  const begunMs = new Map()
+  const begunMs = new Map<string, number>()
   const stop = new AbortController()
   setMaxListeners(0, stop.signal)
-  async function runClient(name, { step, everyMs, refusals = [] }, client) {
+  async function runClient(name: string, { step, everyMs, refusals = [] }: Workload, client: number) {
     while (!stop.signal.aborted) {
       const startMs = performance.now()
       try {
@@ -78,7 +87,8 @@ function startClients(workloads, random) {
         begunMs.set(name, Math.max(startMs, begunMs.get(name) ?? 0))
       } catch (error) {
         counts.failed++
-        if (![...OUTAGE, SKIPPED, ...refusals].includes(error.code)) onViolation(`${name}: ${inspect(error)}`)
+        const { code } = error as CodedError
+        if (![...OUTAGE, SKIPPED, ...refusals].includes(code!)) onViolation(`${name}: ${inspect(error)}`)
       }
       await pause(random.below(everyMs), undefined, { signal: stop.signal }).catch(() => {})
     }
@@ -87,8 +97,8 @@ function startClients(workloads, random) {
     Array.from({ length: workload.clients ?? 1 }, (_, i) => runClient(name, workload, i)),
   )
   return {
-    progressOf(names, sinceMs) {
-      const stalled = () => names.filter((name) => !(begunMs.get(name) > sinceMs))
+    progressOf(names: string[], sinceMs: number) {
+      const stalled = () => names.filter((name) => (begunMs.get(name) ?? 0) <= sinceMs)
       return until(
         () => `progress of ${stalled().join(', ')}`,
         () => stalled().length === 0,
@@ -101,23 +111,26 @@ function startClients(workloads, random) {
   }
 }
 
-async function checkHistory(history, db) {
+async function checkHistory(history: HistoryChecker, db: Cordillera) {
   const scanned = await until('a scan', async () => {
     const snapshot = db.snapshot()
     try {
-      return { at: await snapshot.version(), entries: await db.entries({ snapshot, valueEncoding: 'buffer' }).all() }
+      return {
+        at: await snapshot.version(),
+        entries: await db.entries<string, Buffer>({ snapshot, valueEncoding: 'buffer' }).all(),
+      }
     } finally {
       await snapshot.close()
     }
   })
-  await until(`the feed to reach version ${scanned.at}`, () => history.items.at(-1)?.version >= scanned.at)
+  await until(`the feed to reach version ${scanned.at}`, () => (history.items.at(-1)?.version ?? -1) >= scanned.at)
   history.check(history.items.splice(0), scanned).forEach(onViolation)
 }
 
 /** Fills the narrowest links that we support, while a node reaches only two of the others. */
-async function loadThroughRelays(cluster) {
+async function loadThroughRelays(cluster: LabCluster) {
   const [writers, putsEach, valueBytes] = [6, 10, 100_000]
-  const [hidden, a, b] = cluster.nodes
+  const [hidden, a, b] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
   // A node may start with a relayed link. Its switch to the direct one would count as a drop.
   for (const node of cluster.nodes) {
     await until(`the direct links of ${node.name}`, async () => {
@@ -137,7 +150,7 @@ async function loadThroughRelays(cluster) {
   })
   const countDrops = () => cluster.nodes.flatMap((node) => node.log(Infinity).match(/"link-down"/g) ?? []).length
   const before = { drops: countDrops(), bytes: sentBytes() }
-  const write = async (_, writer) => {
+  const write = async (_: unknown, writer: number) => {
     for (let i = 0; i < putsEach; i++) await db.put(`${keyAtFraction(writer / writers)}${i}`, 'v'.repeat(valueBytes))
   }
   await Promise.all(Array.from({ length: writers }, write))
@@ -152,35 +165,38 @@ async function loadThroughRelays(cluster) {
   await db.close()
 }
 
-async function runFaults(cluster) {
+async function runFaults(cluster: LabCluster) {
   const [history, schedule, random] = [new HistoryChecker(), new SeededRandom(seed), new SeededRandom(seed + 1)]
   // Databases with the same addresses would share one client.
   const dbs = [cluster.peers, cluster.peers.slice(1)].map((peers) => connect(peers, { tlsDir: cluster.tlsDir }))
   for (const db of dbs) await until('a client to connect', () => db.open().then(() => true))
-  const feed = dbs[0].watch({ initial: true, progressMs: 1_000, valueEncoding: 'buffer' })
-  history.version = (await within('the feed to start', feed.next())).value.version
+  const feed = dbs[0]!.watch<string, Buffer>({ initial: true, progressMs: 1_000, valueEncoding: 'buffer' })
+  history.version = (await within('the feed to start', feed.next())).value!.version
   void (async () => {
     for await (const item of feed) history.items.push(item)
-  })().catch((error) => dbs[0].status === 'open' && onViolation(`The feed has ended: ${inspect(error)}`))
+  })().catch((error) => dbs[0]!.status === 'open' && onViolation(`The feed has ended: ${inspect(error)}`))
   const world = { cluster, history, dbs, random, onViolation }
   const workloads = { ...dataWorkloads(world), ...placementWorkloads(world) }
   // It waits ten seconds for a lock to end, and tests nothing about the network.
   delete workloads['late writes fenced off']
-  const regular = Object.keys(workloads).filter((name) => !workloads[name].isRare)
+  const regular = Object.keys(workloads).filter((name) => !workloads[name]!.isRare)
   for (const name of sample(schedule, Object.keys(FAULTS))) {
-    const [gateway] = cluster.nodes
+    const gateway = cluster.nodes[0]!
     const oracle = await until('a leader of the system range', async () => {
-      const [{ ranges }, ids] = await Promise.all([cluster.admin(gateway, 'ranges/1'), cluster.ids(gateway)])
-      return cluster.nodes[ids.indexOf(ranges[0].leader)]
+      const [{ ranges }, ids] = await Promise.all([
+        cluster.admin<RangesPage>(gateway, 'ranges/1'),
+        cluster.ids(gateway),
+      ])
+      return cluster.nodes[ids.indexOf(ranges[0]!.leader!)]
     })
     const clients = startClients(workloads, random)
-    FAULTS[name](cluster, [oracle, ...sample(schedule, cluster.nodes).filter((node) => node !== oracle)])
+    FAULTS[name]!(cluster, [oracle, ...sample(schedule, cluster.nodes).filter((node) => node !== oracle)])
     const halfwayMs = performance.now() + faultMs / 2
     await Promise.all([pause(faultMs), clients.progressOf(ESSENTIAL, halfwayMs)])
     if (!cluster.heal()) onViolation(`"${name}" has touched no packet.`)
     await clients.progressOf(regular, performance.now())
     const { succeeded, failed } = await clients.stop()
-    await checkHistory(history, dbs[0])
+    await checkHistory(history, dbs[0]!)
     say(`${name}: ${succeeded} calls succeeded, ${failed} failed`)
   }
   await cluster.audit()

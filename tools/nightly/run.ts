@@ -3,7 +3,7 @@ import { fileURLToPath } from 'node:url'
 import { ROOT } from '../paths.js'
 
 /** `npm run nightly` runs all of these, or the named ones. A failure does not stop the others. */
-const PARTS = {
+const PARTS: Record<string, string> = {
   seeds: 'npm run sim -- --seeds 1..5000',
   'upgrade-seeds': 'npm run sim -- --profile upgrade --seeds 1..2000',
   'watch-seeds': 'npm run sim -- --watches --seeds 1..3000',
@@ -38,7 +38,7 @@ const PARTS = {
 }
 
 const cwd = fileURLToPath(ROOT)
-const passes = (command) => spawnSync(command, { cwd, shell: true, stdio: 'inherit' }).status === 0
+const passes = (command: string) => spawnSync(command, { cwd, shell: true, stdio: 'inherit' }).status === 0
 const given = process.argv.slice(2)
 
 if (given[0] === '--list') {
@@ -50,7 +50,7 @@ if (given[0] === '--list') {
   const names = given.length > 0 ? given : Object.keys(PARTS)
   const failed = names.filter((name) => {
     console.log(`\n== ${name}: ${PARTS[name]}`)
-    return !passes(PARTS[name])
+    return !passes(PARTS[name]!)
   })
   for (const name of failed) console.log(`FAILED ${name}`)
   console.log(`\n${names.length - failed.length} passed, ${failed.length} failed`)
