@@ -6,16 +6,11 @@ const BENCHMARKS = {
   etcd: 'puts and gets on three nodes, beside etcd if it is installed (the default)',
   ycsb: 'YCSB and bank transfers, beside PostgreSQL, MongoDB and etcd if they are installed',
   embedded: 'open() against classic-level',
-  latency: 'round trips per operation on a slow network, beside etcd',
   failover: 'how long writes wait when a node is killed or stops',
   overload: 'more writes than the cluster can handle',
-  grow: 'speed, memory and disk as the data grows, and a restart at the end',
-  backup: 'backup and restore, and what they cost other requests',
-  scale: 'the rates of a running cluster, and the CPU time of its nodes',
   'scale-out': 'a cluster grows under load, with a slow link or a CPU quota for each node',
   ranges: 'the same work on 6, 2,000 and 10,000 ranges',
   builds: 'this build against other checkouts',
-  profile: 'CPU profile of the nodes under load',
   results: 'every command whose figures the documents cite',
 }
 

@@ -1,13 +1,13 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { compiled } from '../tools/paths.js'
+import { compiled, ROOT } from '../tools/paths.js'
 import { etcdVersion } from './etcd/etcd-cluster.js'
 import { CASES, FIRST_NODES, planOf } from './scale-out/cases.js'
 import { CPU_OPTIONS, runCpuCases } from './scale-out/cpu/run.js'
 import { figuresOf } from './scale-out/figures.js'
 import { makeLogsDirectory, runInLab } from './scale-out/lab.js'
 import { limitPerSec } from './scale-out/limit.js'
-import { publicationOf, publishedRecords, ROOT } from './scale-out/publication.js'
+import { publicationOf, publishedRecords } from './scale-out/publication.js'
 import { describePlan, formatStep, formatSummary, STEP_TITLES } from './scale-out/report.js'
 import { commit } from './support/commit.js'
 import { readFlags } from './support/flags.js'
@@ -28,11 +28,9 @@ const OPTIONS = {
   mbit: { help: "Mbit/s of each node's link, each way", default: 8 },
   mtu: { help: 'bytes in a packet; small ones cost CPU time', default: 9_000 },
   'queue-ms': { help: 'how long a full link holds packets', default: 250 },
-  'value-bytes': { help: 'instead of 16 KiB, or 2 KiB for get-small', default: 0 },
+  'value-bytes': { help: 'instead of 16 KiB', default: 0 },
   'in-flight': { help: 'instead of 8 requests per node of the grown cluster', default: 0 },
   'data-mib': { help: 'data that is written before the links are limited', default: 4, quick: 1 },
-  'in-memory': { help: 'keep the data off the disk', default: false },
-  settings: { help: 'settings of the cluster, as JSON' },
 }
 const PUBLISH = { publish: { help: 'write records into the page of results', default: false } }
 const CPU = { cpu: { help: 'limit CPU time instead of links; add --help for its options', default: false } }

@@ -18,8 +18,6 @@ import { ROOT } from './paths.js'
  */
 
 export const bin = fileURLToPath(new URL('packages/cordillera/dist/bin.js', ROOT))
-/** The same command from the compiler's files, so that a profile names packages and files. */
-export const unbundledBin = fileURLToPath(new URL('packages/cordillera/dist/cli/main.js', ROOT))
 
 const running = new Set<ChildProcess>()
 process.on('exit', () => {

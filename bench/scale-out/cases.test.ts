@@ -2,14 +2,10 @@ import { expect, test } from 'vitest'
 import { planOf } from './cases.js'
 import { FLAGS } from './example-record.js'
 
-test('only the last node has the slower link', () => {
-  expect(planOf('slow-link', FLAGS).linksMbit).toEqual([8, 8, 8, 8, 8, 4])
-})
-
-test('options replace the sizes and settings of a case', () => {
+test('options replace the sizes of a case', () => {
   expect(planOf('put-9', FLAGS)).toMatchObject({ valueBytes: 16_384, keyCount: 256, inFlight: 72 })
-  const flags = { ...FLAGS, 'value-bytes': 1_024, 'in-flight': 10, settings: '{"rangeSplitBytes": 5}' }
-  expect(planOf('new-keys', flags)).toMatchObject({ keyCount: 4_096, inFlight: 10, settings: { rangeSplitBytes: 5 } })
+  const flags = { ...FLAGS, 'value-bytes': 1_024, 'in-flight': 10 }
+  expect(planOf('new-keys', flags)).toMatchObject({ keyCount: 4_096, inFlight: 10 })
 })
 
 test.each([{ after: 65 }, { before: 0 }, { step: 0 }, { etcd: 5 }])('the durations %o are refused', (durations) => {

@@ -7,7 +7,7 @@ import { EtcdCluster } from '../etcd/etcd-cluster.js'
 import { serveJobs } from '../support/job-process.js'
 import { FIRST_NODES, IN_FLIGHT_PER_NODE } from './cases.js'
 import { inLab } from './lab.js'
-import { preload, startClientLoad, startHttpLoad } from './loads.js'
+import { preload, startClientLoad } from './loads.js'
 import { Meter } from './meter.js'
 
 /**
@@ -33,8 +33,7 @@ async function growCordillera({ plan, hosts, directory, sendStep }) {
   )
   const initialNodes = nodes.slice(0, FIRST_NODES)
   const peers = initialNodes.map((node) => node.peerAddress)
-  const weightOf = (node) => plan.linksMbit[nodes.indexOf(node)] / plan.linksMbit[0]
-  const start = (some) => Promise.all(some.map((node) => startNode(node, peers, weightOf(node))))
+  const start = (some) => Promise.all(some.map((node) => startNode(node, peers)))
   await start(initialNodes)
   if (Object.keys(plan.settings).length > 0) {
     const headers = { 'content-type': 'application/json' }
@@ -46,30 +45,16 @@ async function growCordillera({ plan, hosts, directory, sendStep }) {
   await placementOf(nodes)
 
   const meter = limitLinks(plan, hosts)
-  const loadGateways = (some) =>
-    startHttpLoad(
-      plan,
-      some.map((node) => node.url),
-      meter,
-    )
-  const stopLoad = plan.via === 'http' ? loadGateways(initialNodes) : startClientLoad(plan, db, meter)
-  const grow = async () => {
-    await start(nodes.slice(FIRST_NODES))
-    // `connect()` finds new nodes by itself, but autocannon must be told.
-    if (plan.via !== 'http') return
-    await stopLoad()
-    loadGateways(nodes)
-  }
-
+  startClientLoad(plan, db, meter)
   const watch = watcher(plan, meter, sendStep, () => placementOf(nodes))
   await watch(plan.beforeSeconds)
-  await Promise.all([grow(), watch(plan.afterSeconds)])
+  await Promise.all([start(nodes.slice(FIRST_NODES)), watch(plan.afterSeconds)])
   const ended = nodes.find((node) => !node.isRunning)
   if (ended !== undefined) throw new Error(`${ended.name} has exited.\n${ended.log()}`)
 }
 
-async function startNode(node, peers, weight) {
-  node.start(['--join', peers.join(), '--insecure', ...(weight === 1 ? [] : ['--weight', String(weight)])])
+async function startNode(node, peers) {
+  node.start(['--join', peers.join(), '--insecure'])
   await until(`${node.name} to be ready`, async () => !node.isRunning || (await node.fetch('/readyz')).ok)
   if (!node.isRunning) throw new Error(`${node.name} exited during start-up.\n${node.log()}`)
 }

@@ -26,9 +26,9 @@ export async function runInLab({ script, launcher = [], job, dataPath }, onStep)
 /** Wraps a job inside the lab. It prepares the lab first, and keeps the nodes' logs afterwards. */
 export function inLab(run) {
   return async (job, sendStep) => {
-    const { plan, directory, logsPath } = job
+    const { isInMemory, directory, logsPath } = job
     execFileSync('ip', ['link', 'set', 'lo', 'up'])
-    if (plan.isInMemory) execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', directory])
+    if (isInMemory) execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', directory])
     try {
       return await run(job, sendStep)
     } finally {

@@ -1,5 +1,3 @@
-import { hottestFraction } from './key-choice.js'
-
 const REPLICAS = 3
 const ETHERNET_HEADER_BYTES = 14
 /** IPv4, and TCP with timestamps. */
@@ -11,18 +9,12 @@ const TCP_HEADER_BYTES = 52
  *
  * - A put enters three nodes, and leaves only two times, so the inward direction is the limit.
  * - A get leaves one node.
- * - Over HTTP, a value crosses one more link each way, unless the gateway is also the leader.
- * - One key has one leader, whose link must carry all copies that the key sends.
  */
 export function limitPerSec(plan, nodes) {
   const valuesPerSec = plan.linksMbit
     .slice(0, nodes)
     .map((mbit) => payloadBytesPerSec(mbit, plan.mtu) / plan.valueBytes)
-  const isPut = plan.operation === 'put'
-  const crossings = (isPut ? REPLICAS : 1) + (plan.via === 'http' ? 1 - 1 / nodes : 0)
-  const ofAllLinks = valuesPerSec.reduce((sum, each) => sum + each) / crossings
-  const ofHottestKey = Math.max(...valuesPerSec) / (isPut ? REPLICAS - 1 : 1) / hottestFraction(plan)
-  return Math.min(ofAllLinks, ofHottestKey)
+  return valuesPerSec.reduce((sum, each) => sum + each) / (plan.operation === 'put' ? REPLICAS : 1)
 }
 
 export function bytesPerSec(mbitPerSec) {

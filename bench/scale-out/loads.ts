@@ -1,17 +1,9 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
-import autocannon from 'autocannon'
-import { keyAt, keyChooser } from './key-choice.js'
 
-/**
- * Closed-loop loads. Each reports its requests to a meter, and returns a function that stops it.
- * A `store` has `put(key, value)` and `get(key)`.
- */
 const NOISE_BYTES = 8 * 2 ** 20
 const PRELOAD_IN_FLIGHT = 32
 const PAUSE_AFTER_FAILURE_MS = 100
-/** Longer than a node's own deadline, so that the node's error is the one that counts. */
-const HTTP_TIMEOUT_SECONDS = 35
 
 export async function preload(plan, store, inFlight = PRELOAD_IN_FLIGHT) {
   const nextValue = valueChooser(plan)
@@ -22,7 +14,7 @@ export async function preload(plan, store, inFlight = PRELOAD_IN_FLIGHT) {
   await Promise.all(Array.from({ length: inFlight }, chain))
 }
 
-/** Stopping this load waits for the requests in flight. */
+/** Starts a closed loop. Returns a function that stops it, and waits for the requests in flight. */
 export function startClientLoad(plan, store, meter) {
   const [nextKey, nextValue] = [keyChooser(plan), valueChooser(plan)]
   const put = () => store.put(nextKey(), nextValue())
@@ -50,33 +42,19 @@ export function startClientLoad(plan, store, meter) {
   }
 }
 
-/**
- * autocannon deals its connections to the URLs in turn. Stopping it drops the requests in flight.
- */
-export function startHttpLoad(plan, urls, meter) {
-  const [nextKey, nextValue] = [keyChooser(plan), valueChooser(plan)]
-  const setupRequest = (request) => ({
-    ...request,
-    path: `/v1/kv/${nextKey()}`,
-    body: plan.operation === 'put' ? nextValue() : undefined,
-  })
-  const load = autocannon({
-    url: urls,
-    connections: plan.inFlight,
-    duration: 86_400,
-    timeout: HTTP_TIMEOUT_SECONDS,
-    // autocannon stops at its next sample.
-    sampleInt: 100,
-    requests: [{ method: plan.operation.toUpperCase(), setupRequest }],
-  })
-  load.on('response', (_client, status, _bytes, ms) =>
-    status < 300 ? meter.onSuccess(ms) : meter.onFailure(`HTTP ${status}`),
-  )
-  load.on('reqError', (error) => meter.onFailure(error.code ?? error.message))
-  return async () => {
-    load.stop()
-    await load
-  }
+function hexOf(fraction, digits) {
+  return Math.floor(fraction * 16 ** digits)
+    .toString(16)
+    .padStart(digits, '0')
+}
+
+/** The keys that exist before the load starts. They are evenly spaced, and sort like `index`. */
+function keyAt(index, keyCount) {
+  return hexOf(index / keyCount, 8)
+}
+
+function keyChooser({ keys, keyCount }) {
+  return () => (keys === 'new' ? hexOf(Math.random(), 12) : keyAt(Math.floor(Math.random() * keyCount), keyCount))
 }
 
 /** The values do not compress. */

@@ -28,14 +28,14 @@ test('the chart has a point for each step, and names the rates of both systems',
 })
 
 test('a poor result is published, and the text names a run whose links had room', () => {
-  const poor = exampleRecord('slow-link', { perSec: 11, out: [0.5], failures: { TIMEOUT: 1 } })
+  const poor = exampleRecord('new-keys', { perSec: 11, out: [0.5], failures: { TIMEOUT: 1 } })
   const page = publish(exampleRecord(), poor)['bench/RESULTS.md'].replaceAll('\n', ' ')
-  expect(page).toContain('| `slow-link` | 11 | 11 | 1.0 | 10 % | never | 11 | 9 |')
-  expect(page).toContain('were the limit, except in `slow-link`.')
+  expect(page).toContain('| `new-keys` | 11 | 11 | 1.0 | 9 % | never | 11 | 9 |')
+  expect(page).toContain('were the limit, except in `new-keys`.')
 })
 
 test.each([
-  ['the cores were too busy', exampleRecord('put-zipf', { waited: 0.9 })],
+  ['the cores were too busy', exampleRecord('get', { waited: 0.9 })],
   ['it is a smoke test', withPlan({ isQuick: true })],
 ])('a record is refused if %s', (reason, record) => {
   expect(() => publish(record)).toThrow(reason)

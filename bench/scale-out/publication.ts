@@ -1,4 +1,4 @@
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { ROOT } from '../../tools/paths.js'
 import { CASES, FIRST_NODES } from './cases.js'
 import { chartOf } from './chart.js'
@@ -6,8 +6,6 @@ import { figuresOf, VERDICTS } from './figures.js'
 import { formatRate, percent } from './report.js'
 
 /** Derives the published tables and the chart from records. Paths start at {@link ROOT}. */
-export { ROOT }
-
 const RECORDS_PATH = 'bench/results/scale-out.jsonl'
 const PAGE_PATH = 'bench/RESULTS.md'
 const CHART_PATH = 'bench/results/scale-out.svg'
@@ -18,10 +16,9 @@ const QUOTED_CASES = ['get', 'new-keys']
 const GENERATED_BLOCK = /(<!-- scale-out: generated -->\n).*?(<!-- scale-out: end -->)/s
 const COLUMNS_MAX = 100
 
-export const readProjectFile = (path) => readFileSync(new URL(path, ROOT), 'utf8')
+const readProjectFile = (path) => readFileSync(new URL(path, ROOT), 'utf8')
 
 export function publishedRecords() {
-  if (!existsSync(new URL(RECORDS_PATH, ROOT))) return []
   return readProjectFile(RECORDS_PATH)
     .trim()
     .split('\n')
@@ -47,7 +44,7 @@ export function publicationOf(allRecords, read = readProjectFile) {
       ? []
       : ['### Puts', '![Puts per second over time](results/scale-out.svg)', resultsOf([charted])]),
     ...(quoted.length === 0 ? [] : ['### Gets and new keys', resultsOf(quoted)]),
-    ...(others.length === 0 ? [] : ['### Other loads', resultsOf(others)]),
+    ...(others.length === 0 ? [] : ['### Nine nodes', resultsOf(others)]),
   ]
   const block = sections.join('\n\n') || 'No figures are published yet.'
   return {
@@ -108,13 +105,11 @@ function describeRuns(records) {
       .map(({ plan }) => `\`${plan.name}\``)
       .join(', ')
   const idle = namesWhere((record) => figuresOf(record).verdict === VERDICTS.idle)
-  const inMemory = namesWhere(({ plan }) => plan.isInMemory)
   const sentences = [
     `${records.length > 1 ? 'Each row' : 'This'} is one run at commit ${each(({ commit }) => `\`${commit}\``)}, with`,
     `${each(({ plan }) => plan.beforeSeconds)} s before the join and ${each(({ plan }) => plan.afterSeconds)} s after it.`,
     `The links had ${each(({ plan }) => plan.linksMbit[0])} Mbit/s, and were the limit${idle && `, except in ${idle}`}.`,
     `In the last third of a grown cluster's run, a thread waited for a core at most ${percent(waited)} % of the time.`,
-    inMemory && `The data was in memory for ${inMemory}.`,
   ]
   return wrap(sentences.join(' ').trim())
 }

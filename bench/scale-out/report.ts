@@ -6,13 +6,13 @@ export const percent = (fraction) => Math.round(100 * fraction)
 export const formatRate = (perSec) => Math.round(perSec).toLocaleString('en-US')
 const formatBytes = (bytes) => (bytes % 1_024 === 0 ? `${bytes / 1_024} KiB` : `${bytes} bytes`)
 
-export function describePlan({ operation, valueBytes, via, keys, inFlight, nodes, linksMbit, settings }) {
+export function describePlan({ operation, valueBytes, keys, inFlight, nodes, linksMbit, settings }) {
   return [
-    `${operation}s of ${formatBytes(valueBytes)} through ${via === 'http' ? 'autocannon' : 'connect()'}`,
-    `${keys === 'zipf' ? 'Zipf' : keys} keys`,
+    `${operation}s of ${formatBytes(valueBytes)}`,
+    `${keys} keys`,
     `${inFlight} in flight`,
     `${FIRST_NODES} to ${nodes} nodes`,
-    `links of ${[...new Set(linksMbit)].join(' and ')} Mbit/s`,
+    `links of ${linksMbit[0]} Mbit/s`,
     ...Object.entries(settings).map(([name, value]) => `${name}=${value}`),
   ].join(', ')
 }

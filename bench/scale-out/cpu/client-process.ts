@@ -1,8 +1,8 @@
 import { connect } from 'cordillera'
 import { serveJobs } from '../../support/job-process.js'
-import { preload, startClientLoad, startHttpLoad } from '../loads.js'
+import { preload, startClientLoad } from '../loads.js'
 
-/** Sends a part of the load. The same process serves all clusters, so it is equally warm for each. */
+/** Sends the load. The same process serves all clusters, so it is equally warm for each. */
 const databases = new Map()
 const failures = {}
 let successes = 0
@@ -24,11 +24,7 @@ serveJobs({
   /** Replaces the running loads with one for each target. */
   async load({ plan, targets }) {
     await Promise.all(stopLoads.map((stop) => stop()))
-    stopLoads = targets.map(({ peer, urls, inFlight }) =>
-      plan.via === 'http'
-        ? startHttpLoad({ ...plan, inFlight }, urls, meter)
-        : startClientLoad({ ...plan, inFlight }, databaseAt(peer), meter),
-    )
+    stopLoads = targets.map(({ peer, inFlight }) => startClientLoad({ ...plan, inFlight }, databaseAt(peer), meter))
   },
 
   totals: () => ({ successes, failures, atMs: performance.now(), busyMs: performance.eventLoopUtilization().active }),

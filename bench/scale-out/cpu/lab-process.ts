@@ -1,10 +1,8 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { freePorts, NodeProcess } from '../../../tools/local-cluster.js'
 import { compiled } from '../../../tools/paths.js'
-import { until } from '../../../tools/soak/cluster.js'
 import { JobProcess, serveJobs } from '../../support/job-process.js'
 import { FIRST_NODES } from '../cases.js'
-import { keyAt } from '../key-choice.js'
 import { inLab } from '../lab.js'
 import { limitCpu } from './dilation.js'
 import { isWarm } from './figures.js'
@@ -14,6 +12,8 @@ import { isWarm } from './figures.js'
  * have slowed clocks, so all times here are slowed too.
  */
 const STEP_SECONDS = 4
+/** Placement counts as at rest after this time without a change. */
+const REST_SECONDS = 16
 /** The advice that placement gives while it has more to do. */
 const WORKING_REMEDIES = ['relieving', 'no-sample', 'leader-copying']
 /** The start of a turn does not count, because a rested cluster has no flushes to catch up on. */
@@ -24,32 +24,23 @@ serveJobs({ grow: inLab(growBesideControl) })
 
 async function growBesideControl({ plan, directory }, sendStep) {
   const groups = plan.nodes / FIRST_NODES
-  const clients = new Clients(plan)
+  const client = new Client(plan)
   const clusters = Array.from({ length: 1 + groups }, (_, i) => new Cluster(i ? `control${i}` : 'grown', directory))
   const [grown, ...controls] = clusters
-  // The control is placed by hand, in the way that suits three nodes best.
-  const controlRanges = Math.max(plan.ranges / groups, plan.operation === 'get' ? FIRST_NODES : 1)
   await Promise.all(clusters.map((cluster) => cluster.add(FIRST_NODES)))
-  await Promise.all(clusters.map((cluster) => cluster.scatter(cluster === grown ? plan.ranges : controlRanges)))
-  if (Object.keys(plan.settings).length > 0) await grown.admin('PUT', 'settings', plan.settings)
-  for (const cluster of clusters) await clients.preload(cluster)
-  // A node caches its recent writes until it restarts or gives a replica away. The grown cluster
-  // will read from LevelDB, so the control must not read from that cache either.
-  if (plan.operation === 'get') await Promise.all(clusters.map((cluster) => cluster.restart()))
+  for (const cluster of clusters) await client.preload(cluster)
   for (const control of controls) await control.pinLeaders()
   for (const cluster of clusters) cluster.limit(plan.cores)
 
   const whole = (cluster) => ({ cluster, inFlight: plan.inFlight })
   const part = (cluster) => ({ cluster, inFlight: plan.inFlight / groups })
-  await clients.load([whole(grown), ...controls.map(part)])
-  sendStep({ name: 'warm-up', ...(await clients.measure(plan.beforeSeconds)), layout: await grown.layout() })
+  await client.load([whole(grown), ...controls.map(part)])
+  sendStep({ name: 'warm-up', ...(await client.measure(plan.beforeSeconds)), layout: await grown.layout() })
 
-  await clients.load([whole(grown)])
+  await client.load([whole(grown)])
   await grown.add(plan.nodes - FIRST_NODES)
   grown.limit(plan.cores)
-  // `connect()` finds new nodes by itself, but autocannon must be told.
-  await clients.load([whole(grown)])
-  const hasRested = await watchPlacement(grown, clients, plan, sendStep)
+  const hasRested = await watchPlacement(grown, client, plan, sendStep)
   // From now on the load comes and goes, and placement must not follow that.
   await grown.admin('POST', 'rebalance/pause')
 
@@ -59,30 +50,30 @@ async function growBesideControl({ plan, directory }, sendStep) {
     const turns = { three: [whole(one)], alone: [part(other)], grown: [whole(grown)], control: controls.map(part) }
     const round = {}
     for (const [name, loads] of Object.entries(turns)) {
-      await clients.load(loads)
+      await client.load(loads)
       await pause(1_000 * LEAD_IN_SECONDS)
-      round[name] = await clients.measure(TURN_SECONDS)
+      round[name] = await client.measure(TURN_SECONDS)
       sendStep({ name, ...round[name] })
     }
     rounds.push(round)
     // With this pause, every cluster has rested before each of its turns.
-    await clients.load([])
+    await client.load([])
     await pause(1_000 * TURN_SECONDS)
   }
-  return { rounds, hasRested, layout: await grown.layout(), failures: await clients.failures() }
+  return { rounds, hasRested, layout: await grown.layout(), failures: await client.failures() }
 }
 
 /** Returns false if placement was still at work after `afterSeconds`. */
-async function watchPlacement(cluster, clients, { afterSeconds, restSeconds }, sendStep) {
+async function watchPlacement(cluster, client, { afterSeconds }, sendStep) {
   let changed = { layout: [], atSeconds: 0 }
   for (let atSeconds = STEP_SECONDS; atSeconds <= afterSeconds; atSeconds += STEP_SECONDS) {
-    const step = await clients.measure(STEP_SECONDS)
+    const step = await client.measure(STEP_SECONDS)
     const [layout, bottleneck] = await Promise.all([cluster.layout(), cluster.bottleneck()])
     sendStep({ name: `${atSeconds} s`, ...step, layout, remedy: bottleneck?.remedy })
     // Without a bottleneck, placement is still gathering evidence.
     const isAtWork = bottleneck === null || WORKING_REMEDIES.includes(bottleneck.remedy)
     if (isAtWork || `${layout}` !== `${changed.layout}`) changed = { layout, atSeconds }
-    if (atSeconds - changed.atSeconds >= restSeconds) return true
+    if (atSeconds - changed.atSeconds >= REST_SECONDS) return true
   }
   return false
 }
@@ -121,12 +112,6 @@ class Cluster {
     this.nodes.sort((a, b) => idOf(a) - idOf(b))
   }
 
-  async scatter(ranges) {
-    if (ranges === 1) return
-    const keys = Array.from({ length: ranges - 1 }, (_, i) => keyAt(i + 1, ranges))
-    await until('a scatter', async () => (await this.admin('POST', 'ranges/scatter', { keys })).done)
-  }
-
   /** Pauses placement, and deals the leaders to the nodes in turn. The oracle's node comes last. */
   async pinLeaders() {
     await this.admin('POST', 'rebalance/pause')
@@ -135,12 +120,6 @@ class Cluster {
       const node = 1 + ((system.leader + i) % FIRST_NODES)
       if (node !== leader) await this.admin('POST', `ranges/${rangeId}/transfer-leader?wait=true`, { node })
     }
-  }
-
-  async restart() {
-    await Promise.all(this.nodes.map((node) => node.stop()))
-    for (const node of this.nodes) node.start()
-    await Promise.all(this.nodes.map((node) => node.waitUntilReady()))
   }
 
   limit(cores) {
@@ -169,59 +148,47 @@ class Cluster {
   }
 }
 
-/** The processes that send the load. They have no quota. */
-class Clients {
+/** The process that sends the load. It has no quota. */
+class Client {
   #plan
-  #processes
+  #process = JobProcess.fork(compiled('bench/scale-out/cpu/client-process.ts'))
   #loadedNodes = []
 
   constructor(plan) {
     this.#plan = plan
-    const script = compiled('bench/scale-out/cpu/client-process.ts')
-    this.#processes = Array.from({ length: plan.clients }, () => JobProcess.fork(script))
   }
 
   preload({ peer }) {
-    return this.#processes[0].do({ kind: 'preload', plan: this.#plan, peer })
+    return this.#process.do({ kind: 'preload', plan: this.#plan, peer })
   }
 
   async load(loads) {
-    const targets = loads.map(({ cluster, inFlight }) => ({
-      peer: cluster.peer,
-      urls: cluster.nodes.map(({ url }) => url),
-      inFlight: Math.ceil(inFlight / this.#plan.clients),
-    }))
+    const targets = loads.map(({ cluster, inFlight }) => ({ peer: cluster.peer, inFlight }))
     this.#loadedNodes = loads.flatMap(({ cluster }) => cluster.nodes)
-    await this.#all({ kind: 'load', plan: this.#plan, targets })
+    await this.#process.do({ kind: 'load', plan: this.#plan, targets })
   }
 
   /** @returns {Promise<import('./figures.js').Turn>} */
   async measure(seconds) {
     const read = async () => ({
-      clients: await this.#all({ kind: 'totals' }),
+      ...(await this.#process.do({ kind: 'totals' })),
       cpuSeconds: this.#loadedNodes.map((node) => node.cpuSeconds()),
-      atMs: performance.now(),
     })
     const from = await read()
     await pause(1_000 * seconds)
     const to = await read()
-    const perMs = (figure) =>
-      to.clients.map((end, i) => (end[figure] - from.clients[i][figure]) / (end.atMs - from.clients[i].atMs))
+    const perMs = (figure) => (to[figure] - from[figure]) / (to.atMs - from.atMs)
     // The kernel's account of CPU time is not slowed.
     const quotaSeconds = (this.#plan.cores * (to.atMs - from.atMs)) / 1_000 / this.#plan.speed
     return {
-      perSec: 1_000 * perMs('successes').reduce((a, b) => a + b),
-      clientBusy: Math.max(...perMs('busyMs')),
+      perSec: 1_000 * perMs('successes'),
+      clientBusy: perMs('busyMs'),
       quotasUsed: to.cpuSeconds.map((total, i) => (total - from.cpuSeconds[i]) / quotaSeconds),
     }
   }
 
   /** Pairs of an error code and its count, over the whole run. */
   async failures() {
-    return (await this.#all({ kind: 'totals' })).flatMap(({ failures }) => Object.entries(failures))
-  }
-
-  #all(job) {
-    return Promise.all(this.#processes.map((process) => process.do(job)))
+    return Object.entries((await this.#process.do({ kind: 'totals' })).failures)
   }
 }

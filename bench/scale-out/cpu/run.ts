@@ -5,24 +5,23 @@ import { makeRunDirectory } from '../../support/run-directory.js'
 import { formatRows } from '../../support/summary.js'
 import { makeLogsDirectory, runInLab } from '../lab.js'
 import { percent } from '../report.js'
-import { CPU_CASES } from './cases.js'
 import { compileSlowClock, removeCpuLimits } from './dilation.js'
 import { cpuFiguresOf } from './figures.js'
+
+/** The puts in flight in each case. */
+const CPU_CASES = { put: 2_048, 'put-256': 256, 'put-64': 64 }
+const SMALL_PUTS = { operation: 'put', keys: 'uniform', keyCount: 20_000, valueBytes: 100 }
 
 export const CPU_OPTIONS = {
   cases: { help: 'what to run', listOf: Object.keys(CPU_CASES), default: 'put' },
   speed: { help: 'the pace of all clocks', default: 0.25, quick: 0.5 },
-  cores: { help: "each node's CPU quota, instead of that of the case", default: 0 },
-  'in-flight': { help: 'requests in flight, instead of those of the case', default: 0 },
+  cores: { help: "each node's CPU quota", default: 0.15 },
   before: { help: 'slowed seconds of load on three nodes', default: 30, quick: 1 },
   after: { help: 'slowed seconds that placement may take to rest', default: 140, quick: 4 },
   rounds: { help: 'rounds that the rates may take to stop rising', default: 8, quick: 1 },
-  settings: { help: 'settings of the growing cluster, as JSON' },
 }
 
 const LAB_PROCESS = compiled('bench/scale-out/cpu/lab-process.ts')
-/** A step shows only the number of ranges if there are more than this. */
-const LISTED_RANGES_MAX = 12
 const COLUMNS = [
   ['', 'name'],
   ['ranges', 'ranges', 0],
@@ -54,15 +53,14 @@ export async function runCpuCases(flags) {
 function planOf(name, flags) {
   return {
     name,
-    ...CPU_CASES[name],
-    cores: flags.cores || CPU_CASES[name].cores,
-    inFlight: flags['in-flight'] || CPU_CASES[name].inFlight,
+    ...SMALL_PUTS,
+    nodes: 6,
+    cores: flags.cores,
+    inFlight: CPU_CASES[name],
     speed: flags.speed,
     beforeSeconds: flags.before,
     afterSeconds: flags.after,
     roundsMax: flags.rounds,
-    settings: JSON.parse(flags.settings ?? '{}'),
-    isInMemory: true,
   }
 }
 
@@ -70,7 +68,7 @@ async function runCase(plan, dataPath, launcher) {
   const logsPath = makeLogsDirectory(dataPath, 'scale-out-cpu', plan.name)
   console.log(`${plan.name}: ${plan.inFlight} in flight, and ${plan.nodes} nodes with ${plan.cores} cores each`)
   console.log('            rate  client %  % of each quota, leader:replicas of each range, and the advice')
-  const job = { kind: 'grow', plan, logsPath }
+  const job = { kind: 'grow', plan, logsPath, isInMemory: true }
   const result = await runInLab({ script: LAB_PROCESS, launcher, job, dataPath }, printStep).finally(removeCpuLimits)
   const record = { commit: commit(), plan, ...result }
   writeFileSync(`${logsPath}.json`, JSON.stringify(record))
@@ -85,7 +83,7 @@ function printStep({ name, perSec, clientBusy, quotasUsed, layout = [], remedy =
     perSec.toFixed(0).padStart(7),
     `${percent(clientBusy)}`.padStart(8),
     quotasUsed.map((used) => `${percent(used)}`.padStart(3)).join(' '),
-    layout.length > LISTED_RANGES_MAX ? `${layout.length} ranges` : layout.join(' '),
+    layout.join(' '),
     remedy,
   ]
   console.log(cells.join('  ').trimEnd())
