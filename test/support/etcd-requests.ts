@@ -87,7 +87,7 @@ export class EtcdRequestGenerator {
     }
   }
 
-  /** It avoids the overlaps of puts and deletes that etcd fails to refuse; see decision 0001. */
+  /** It avoids the overlaps of puts and deletes that etcd fails to refuse. */
   #txn(depth: number): object {
     const branch = (): object[] => {
       let mayNest = depth > 0

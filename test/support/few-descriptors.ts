@@ -10,7 +10,7 @@ const db = open(process.argv[2], { valueEncoding: 'buffer' })
 const value = Buffer.alloc(1 << 20, 7)
 // Let the log prepare a spare segment, so that the state database hits the limit first.
 for (let i = 0; i < 30; i++) await db.put(`before ${i}`, value)
-// Nothing can hold back a compaction that LevelDB has already begun (runtime decision 0008).
+// Nothing can hold back a compaction that LevelDB has already begun.
 await db.compactRange({ prefix: 'before' })
 
 const taken = []

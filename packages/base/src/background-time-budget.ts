@@ -9,10 +9,7 @@ import { type Clock, sleep } from './clock.js'
  */
 export type BackgroundPriority = 'repair' | 'sweep' | 'normal' | 'low'
 
-/**
- * Leaves users most of the time. With much less, repairs would take too long (decision 0014 of
- * replicas).
- */
+/** Leaves users most of the time. With much less, repairs would take too long. */
 const FRACTION_MAX = 0.25
 /** An overloaded node must still be able to give a range away. */
 const FRACTION_MIN = 0.1

@@ -19,12 +19,15 @@ interface PostponedTimer {
 }
 
 /**
- * The routine timers of a node or client, which slow down while it is idle (decision 0003).
+ * The routine timers of a node or client, which slow down while it is idle.
  *
  * They normally run on time. After {@link allow} and some seconds without work, the owner
  * enters *idle mode*: the timers are coalesced, and run only once per idle interval. They never
  * stop, so a missing call of {@link wake} delays work but cannot lose it. Deadlines and retries
  * belong on the clock instead.
+ *
+ * The idle interval must stay below the timeouts that these timers satisfy, such as the five
+ * seconds after which the oracle forgets a reporter.
  */
 export class IdleTimers {
   readonly #clock: Clock

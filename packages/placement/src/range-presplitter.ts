@@ -15,7 +15,10 @@ const RUNS_PER_NODE = 3
 /** A conflicting split takes only a few round trips, so the pause is short. */
 const SPLIT_RETRY = { pauseMs: 50, on: (error: unknown) => isTransient(error) || hasCode(error, 'CONFLICT') }
 
-/** Splits at many keys, and has the driver scatter the ranges. See decision 0007. */
+/**
+ * Splits at many keys, and has the driver scatter the ranges. The boundaries are not pinned, so an
+ * abandoned load leaves no ranges behind.
+ */
 export class RangePresplitter {
   readonly #deps: RangePresplitterDeps
   readonly #splits = new Semaphore(32)

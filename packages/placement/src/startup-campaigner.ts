@@ -14,7 +14,8 @@ const LATECOMER_MS = 1_000
 
 /**
  * Campaigns in the ranges that prefer this node, as soon as they have a quorum. A starting cluster
- * then need not wait for election timeouts. Only the driver balances leaderships (decision 0002).
+ * then need not wait for election timeouts. Only the driver balances leaderships. A second balancer
+ * here could undo its moves.
  */
 export class StartupCampaigner {
   readonly #deps: StartupCampaignerDeps

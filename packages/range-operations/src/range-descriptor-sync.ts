@@ -30,7 +30,10 @@ interface Source {
   next?: Promise<void> | undefined
 }
 
-/** Exchanges changed descriptors with other nodes. See decision 0003. */
+/**
+ * Exchanges changed descriptors with other nodes. It does not ask the placement driver, because
+ * routing must work while the system range has no leader.
+ */
 export class RangeDescriptorSync {
   readonly #deps: NodeContext
   readonly #sources = new Map<NodeId, Source>()

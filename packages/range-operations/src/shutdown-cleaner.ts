@@ -25,8 +25,7 @@ const START_MS_MIN = 1_000
 
 /**
  * Cleans the store of a standalone node at the end of a run, because the background jobs need
- * seconds to begin (decision 0005). It runs the same jobs, without their pauses and for a limited
- * time.
+ * seconds to begin. It runs the same jobs, without their pauses and for a limited time.
  */
 export class ShutdownCleaner {
   readonly #deps: ShutdownCleanerDeps

@@ -22,12 +22,15 @@ export interface BatchLimits {
 
 /**
  * The limits of an atomic batch. They count keys without keyspace prefix and bucket. Every replica
- * holds the whole batch in memory, and a split copies it in one turn (decision 0005).
+ * holds the whole batch in memory, and a split copies it in one turn.
  */
 export const BATCH_LIMITS: BatchLimits = { operationsMax: 500_000, bytesMax: 40 << 20 }
 /** The same on a node without peers, where a slow step cannot cause an election. */
 export const LONE_BATCH_LIMITS: BatchLimits = { operationsMax: 1_000_000, bytesMax: 128 << 20 }
-/** A larger batch is written in parts (decision 0005). Here and below, prefixes count. */
+/**
+ * A larger batch is written in parts. Here and below, prefixes count. As one log entry, a large
+ * batch could block links and event loops for longer than an election timeout.
+ */
 export const WHOLE_BATCH_LIMITS: BatchLimits = { operationsMax: 32_768, bytesMax: 4 << 20 }
 /** A replica applies one part in a few milliseconds. */
 export const PART_LIMITS: BatchLimits = { operationsMax: 4_096, bytesMax: 1 << 20 }

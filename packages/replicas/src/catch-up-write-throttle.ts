@@ -23,8 +23,8 @@ const FREE: Phase = { kind: 'free' }
 const OPEN: Phase = { kind: 'open' }
 
 /**
- * Slows a leader's writes while a learner cannot catch up with them (decision 0017). A follower
- * that should take over the leadership counts as a learner here.
+ * Slows a leader's writes while a learner cannot catch up with them. A follower that should take
+ * over the leadership counts as a learner here.
  *
  * On a full link or disk, a learner gets no more bandwidth than the voters, so its move never ends.
  * The leader then proposes in bursts, and pauses after each for as long as it took to commit. That

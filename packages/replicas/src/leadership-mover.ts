@@ -24,7 +24,10 @@ interface Attempt {
 /** Minimum interval between attempts. A failing transfer blocks writes for an election timeout. */
 export const TRANSFER_INTERVAL_MS = 3_000
 
-/** Starts every leadership transfer of a store, so that transfers never compete. */
+/**
+ * Starts every leadership transfer of a store, so that transfers never compete. It does not limit
+ * their number, because a stalled or draining store must give up all leaderships at once.
+ */
 export class LeadershipMover {
   /** Peers that have announced a shutdown since their link came up. */
   readonly drainingNodes = new Set<NodeId>()

@@ -69,7 +69,7 @@ export interface MultiRaftLimits {
   readonly entryBytesMax: number
   /** Limits the writes of one replica that wait for timestamps. */
   readonly pendingBytesMax: number
-  /** Memory for unfinished transactions. Other limits follow from it (decision 0010). */
+  /** Memory for unfinished transactions. Other limits follow from it. */
   readonly intentBytesMax: number
   /** A leader refuses larger values, because each is in memory a dozen times while it is written. */
   readonly valueBytesMax: number

@@ -31,7 +31,10 @@ interface User {
   readonly receivers: Set<ClientMemoryAccount>
 }
 
-/** The accounts of the peer port's clients in the node's `MemoryBudget`. See decision 0011. */
+/**
+ * The accounts of the peer port's clients in the node's `MemoryBudget`. Limits per connection would
+ * multiply with the number of clients.
+ */
 export class ClientMemoryBudget {
   readonly pool: MemoryPool
   readonly #users = new Map<string | undefined, User>()

@@ -41,7 +41,7 @@ const NAMES_MAX = 4_096
 const NO_SUCH_NAME = 'ENOTFOUND'
 
 /**
- * Keeps a slow name server from keeping nodes apart (decision 0014).
+ * Keeps a slow name server from keeping nodes apart.
  *
  * - Every dial asks for a fresh answer, because a restarted node may have a new address.
  * - If that answer is late or the look-up fails, the dial gets the last known one.

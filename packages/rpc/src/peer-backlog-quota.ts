@@ -22,8 +22,8 @@ const GROUP_BYTES_MAX = 32 * 1024 * 1024
 const SMALL_RPC_REPLIES = [Stream.rpcReplies(0), Stream.rpcReplies(SMALL_RECORD_BYTES)]
 
 /**
- * One link's part of the {@link BacklogTotals}. Each group of its streams has a quota (decision
- * 0003).
+ * One link's part of the {@link BacklogTotals}. Each group of its streams has a quota. The links
+ * share one total, because a limit for each would multiply with the number of nodes.
  */
 export class PeerBacklogQuota implements LinkMemoryPolicy {
   isOverflowing = false

@@ -36,6 +36,7 @@ export interface RpcMethod<Request, Reply> {
   encodeReply?(reply: NoInfer<Immutable<Reply>>, protocol: number): unknown
 }
 
+/** The schemas use valibot, because every `open()` loads them, and typebox is slow to import. */
 export function defineRpc<Request, Reply>(
   method: RpcMethod<Request, Reply>,
 ): RpcMethod<Immutable<Request>, Immutable<Reply>> {

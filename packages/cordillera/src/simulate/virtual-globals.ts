@@ -30,7 +30,8 @@ let nextTimerId = FIRST_TIMER_ID
 /**
  * Replaces the timers, clocks and randomness of Node.js, and returns the function that restores
  * them. A module that loads during a run may keep a replacement. So each one uses the world of the
- * moment, or the real function between runs.
+ * moment, or the real function between runs. A library of fake timers would be a second queue of
+ * events, whose order the seed could not fix.
  */
 export function replaceGlobals(given: VirtualEnvironment): () => void {
   const undo: (() => void)[] = []

@@ -7,7 +7,6 @@
  *
  * The second one must come last, because the compiler reports why the last signature did not fit.
  * In the first one, `put` takes `V | VDefault`, so that a literal is not widened out of a union.
- * See `decisions/0009-only-an-encoding-changes-a-type.md`.
  */
 import type { AbstractBatchOperation } from 'abstract-level'
 import type { FirstParts, SublevelOf } from '../options/read-options.js'

@@ -22,7 +22,9 @@ const CONCURRENCY = 4
 
 /**
  * Deletes the keys that a snapshot sees in a span. Clears several ranges in parallel, unless a
- * limit makes the order matter; see decision 0006. Settles only after all its writes have.
+ * limit makes the order matter. Settles only after all its writes have. A new snapshot for each
+ * page could chase a writer for ever. Nor can one log entry delete a span, because entries apply
+ * synchronously, and listing the keys needs the disk.
  */
 export async function clearSpan(store: ClearedStore, plan: ClearPlan): Promise<void> {
   const { span, reverse, limit, version } = plan

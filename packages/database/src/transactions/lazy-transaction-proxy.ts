@@ -27,8 +27,9 @@ export interface TransactionProxyDeps<Tx> {
 
 /**
  * Provides the `tx` of one attempt. A whole database costs more to build than the calls of a small
- * transaction, so `tx` is a proxy. It serves plain calls of `get`, `getMany`, `put` and `del` itself.
- * Any other use builds the database, which then gets all calls. Both work on the same buffer.
+ * transaction, so `tx` is a proxy. It serves plain calls of `get`, `getMany`, `put` and `del`
+ * itself. Any other use builds the database, which then gets all calls. Both work on the same
+ * buffer. A pool of databases would let a late call of one transaction end up in another.
  */
 export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   static readonly #traps: ProxyHandler<LazyTransactionProxy<ProxiedDatabase>> = {

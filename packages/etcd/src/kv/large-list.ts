@@ -11,12 +11,16 @@ const RESERVED_BYTES = 2 << 20
 
 /** `restBytes` is the size of all later pages in protobuf. */
 type SendPage = (kvs: KeyValue[], restBytes: number) => Promise<void>
-/** A large list has no `kvs`. The caller must call `sendPages` once instead. See decision 0006. */
+/** A large list has no `kvs`. The caller must call `sendPages` once instead. */
 export type ListResponse = RangeResponse & { sendPages?(sendPage: SendPage): Promise<void> }
 /** `close` releases the snapshot of the source. `revision` is for the header. */
 export type SnapshotRangeSource = RangeSource & { readonly revision: Version; close(): void }
 
-/** Reads a list only for its size. The call keeps the memory for the largest page until it ends. */
+/**
+ * Reads a list only for its size. The call keeps the memory for the largest page until it ends. A
+ * gRPC message begins with its length, so a large list is read twice. Answering with fewer keys and
+ * `more` would make clients that set no limit miss keys.
+ */
 export async function measureList(request: RangeRequest, source: SnapshotRangeSource, call: Call, count: CountBytes) {
   const read = (from: RangeSource, onPage: OnPage) => readRange(request, from, () => {}, source.revision, onPage)
   let restBytes = 0

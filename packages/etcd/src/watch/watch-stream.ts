@@ -19,7 +19,11 @@ const WATCH_BYTES = 6 * 1024
 /** etcd sends the error as Go prints it, and clients compare the text. */
 const DENIED = 'rpc error: code = PermissionDenied desc = etcdserver: permission denied'
 
-/** One `Watch` call, which carries any number of watches. */
+/**
+ * One `Watch` call, which carries any number of watches. They follow different ranges, so each
+ * reports its own progress. No progress message may go to the whole stream, because the Go client
+ * would resume every watch from there.
+ */
 export class WatchStream {
   readonly #context: StreamContext
   readonly #sink: WatchSink

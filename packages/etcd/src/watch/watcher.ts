@@ -164,7 +164,7 @@ export class Watcher {
     this.#pending = eventsOf((await this.#watch.next()) ?? [], startRevision, filters)
   }
 
-  /** Lets the client resume without older history (decision 0005). A failed write does no harm. */
+  /** Lets the client resume without older history. A failed write does no harm. */
   #saveBookmark(): void {
     const { backend, watches, bookmarkWriters } = this.#context.shared
     const quietMs = (this.position - Math.max(this.#quietSince, this.#bookmarked)) / TIMESTAMPS_PER_MS

@@ -63,7 +63,7 @@ class TargetLinkState {
 
 /**
  * Decides which address a client dials for each node: the advertised one, or that of another node,
- * which relays the connection (decision 0015 of `rpc`).
+ * which relays the connection.
  *
  * A relay is chosen only if the advertised address fails a probe or keeps losing its link, and
  * another node hears the node. So a node that is merely down gets no relay.

@@ -80,8 +80,9 @@ export type LinkMonitorDeps = Pick<
 >
 
 /**
- * Judges a node's links, for `doctor` and for the placement of leaders (decision 0004). A node is
- * *flapping* if it keeps losing its links, or many packets, to most other machines.
+ * Judges a node's links, for `doctor` and for the placement of leaders. A node is *flapping* if it
+ * keeps losing its links, or many packets, to most other machines. Each node judges itself, because
+ * its peers cannot tell a bad link from a busy CPU.
  */
 export class LinkMonitor {
   /** True if the node's own link had a standing queue in the last second. */

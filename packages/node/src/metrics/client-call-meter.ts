@@ -47,7 +47,8 @@ const FINAL_OUTCOMES: Record<ReturnType<typeof outcomeKind>, ErrorCode | undefin
 
 /**
  * Counts the calls of `connect()` clients. A call may take several messages to several nodes, so
- * only the reply that ends it counts. All calls of a message share its duration (decision 0005).
+ * only the reply that ends it counts. All calls of a message share its duration. Clients do not
+ * report their own figures, because those could be forged, and would be missing in an outage.
  */
 export class ClientCallMeter {
   readonly #clock: Pick<Clock, 'now'>

@@ -13,7 +13,7 @@ const CACHED_TRAFFIC = defineRpc({ name: 'cached-traffic', request: v.null(), re
 
 /**
  * Keeps copies of the other nodes' traffic samples, so that the past does not change when a node
- * dies or restarts. See decision 0006.
+ * dies or restarts. Storing them in a range would need a majority, which may be lost.
  */
 export class PeerTrafficCache {
   readonly #rpc: RpcEndpoint

@@ -16,7 +16,10 @@ export interface NodeLivenessTrackerDeps {
 /** Heartbeats are up to this old, so smaller corrections of a time would be noise. */
 const JITTER_MS = 2_000
 
-/** Tells the driver since when each node has been up or down. See decision 0016. */
+/**
+ * Tells the driver since when each node has been up or down. The times come from all nodes, so that
+ * a change of the driver does not put repairs off.
+ */
 export class NodeLivenessTracker {
   readonly #deps: NodeLivenessTrackerDeps
   readonly #known = new Map<NodeId, NodeLiveness>()

@@ -47,7 +47,7 @@ export interface ReportedNode extends OnMachine {
   readonly cores?: number | undefined
   readonly peerAddress: string
   readonly locality: Locality
-  /** How much it can carry, compared with the other nodes. Defaults to 1. See decision 0018. */
+  /** How much it can carry, compared with the other nodes. Defaults to 1. */
   readonly weight?: number | undefined
   readonly membership: Membership
   readonly liveness: NodeLiveness
@@ -192,7 +192,10 @@ export function placementSettings(settings: ClusterSettings, rangesMin: number):
 /** For a cluster that was bootstrapped with the system range and one other. */
 export const defaultPlacementSettings = placementSettings(DEFAULT_SETTINGS, 2)
 
-/** Raises the limits on concurrent operators with the cluster's size. See decision 0010. */
+/**
+ * Raises the limits on concurrent operators with the cluster's size. The limit on replica moves
+ * stays fixed per node, because it protects disks and links.
+ */
 export function scaleLimits({ settings, nodes, ranges }: ClusterState): PlacementSettings {
   const live = Math.max(1, nodes.filter(({ liveness }) => liveness.kind === 'up').length)
   const leaders = new Map<NodeId, number>()

@@ -24,7 +24,8 @@ export function decide(state: ClusterState): Decision[] {
 }
 
 /**
- * Runs each rule once, most urgent first. The rules do the work of PD's checkers and schedulers.
+ * Runs each rule once, most urgent first. The rules do the work of PD's checkers and schedulers. A
+ * round keeps no state for the next, so repeating it explains its decisions.
  */
 export class SchedulingRound {
   readonly decisions: Decision[] = []

@@ -7,7 +7,7 @@ import { isWorthwhile } from './tolerance-band.js'
 
 /**
  * Moves followers off overloaded nodes. Every replica does most of the work of a write, so writes
- * gain from more nodes only if the followers spread out too. See decision 0008.
+ * gain from more nodes only if the followers spread out too.
  */
 export function balanceFollowers(
   cluster: ProjectedCluster,

@@ -11,7 +11,8 @@ export interface PlacementRequest {
 /**
  * Picks the nodes for each range of a new cluster, preferred leader first, by rendezvous hashing
  * with bounded loads. Later positions are balanced too, so a dead node's leaderships spread evenly.
- * The order of the inputs does not matter. See decision 0001.
+ * The order of the inputs does not matter. Without the bound, one of three nodes often leads half
+ * of 16 ranges.
  */
 export function initialPlacement(request: PlacementRequest): Map<RangeId, NodeId[]> {
   const rangeIds = [...new Set(request.rangeIds)].sort((a, b) => a - b)

@@ -40,7 +40,7 @@ export function bytesPartMax({ sizes }: ProjectedCluster): number {
  * Splits a range if that relieves a bottleneck. The conditions depend on the resource:
  *
  * - Smaller ranges cost *CPU time*, so there a split must promise more than it costs, and comes after
- *   balancing (decisions 0006 and 0008).
+ *   balancing.
  * - They cost a *link* or a *disk* nothing. A range's batches cross one link after the other, so each
  *   node even needs several ranges to keep its link busy (decision 0014).
  */

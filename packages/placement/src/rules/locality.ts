@@ -12,7 +12,10 @@ export const LOCALITY_TIERS_MAX = 8
 /** Exceeds the number of replica pairs in a range, so inner tiers never outweigh outer ones. */
 const PAIRS_BOUND = 64
 
-/** Indexed by the first tier that differs. Scores are exact integers; see decision 0003. */
+/**
+ * Indexed by the first tier that differs. Scores are exact integers, and no number of racks
+ * outweighs a region.
+ */
 const SCORES = Array.from({ length: LOCALITY_TIERS_MAX }, (_, first) => {
   let score = 0
   for (let tier = first; tier < LOCALITY_TIERS_MAX; tier++) score += PAIRS_BOUND ** (LOCALITY_TIERS_MAX - 1 - tier)

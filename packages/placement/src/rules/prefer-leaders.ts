@@ -16,7 +16,7 @@ import type { RefusalCode } from './reasons.js'
 
 /**
  * Brings a range's leadership to the best locality that `leadersIn` names, after giving the range a
- * voter there if it has none. See decision 0019.
+ * voter there if it has none.
  *
  * This rule also moves the system range, and so the driver that runs it. Every driver finds the
  * same ranks, and a leadership only ever goes to a better one, so no successor moves it back.

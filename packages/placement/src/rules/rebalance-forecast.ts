@@ -24,7 +24,10 @@ export const NO_WAITS = {
 
 type Placed = Pick<ReportedRange, 'descriptor' | 'leader'>
 
-/** Runs the rules on a model until they converge, and counts what they do. See decision 0013. */
+/**
+ * Runs the rules on a model until they converge, and counts what they do. The model skips grace
+ * periods and pauses, so a cluster never looks balanced only because the rules are waiting.
+ */
 export class RebalanceForecast {
   state: ClusterState
   readonly snapshotTime = new SnapshotTimeEstimator()

@@ -98,7 +98,8 @@ export function loadOf({ cpu, written, sent }: Usage): number {
 
 /**
  * The CPU time of one operation in large batches, in microseconds. Placement uses only the ratios,
- * so the speed of the machine does not matter. See decision 0008.
+ * so the speed of the machine does not matter. Measured utilization would mislead: a node with time
+ * to spare makes smaller batches, and so looks almost as busy as a full one.
  */
 const CPU_MICROS = {
   read: 4,

@@ -17,7 +17,10 @@ import { ProjectedCluster, type ProjectedNode, type ProjectedRange } from './pro
 /** Chooses the ranges that overlap `span`, or else those that start at `keys`. */
 export type ScatterRequest = { readonly keys: readonly Key[]; readonly span?: Span }
 
-/** Evens out the replicas and leaders of the chosen ranges alone. See decision 0007. */
+/**
+ * Evens out the replicas and leaders of the chosen ranges alone. Balancing counts all ranges alike,
+ * so it would move full ranges to make up for new, empty ones.
+ */
 export function decideScatter(state: ClusterState, { keys, span }: ScatterRequest): Operator[] | 'done' {
   const cluster = new ProjectedCluster(state)
   const starts = new Set(keys)

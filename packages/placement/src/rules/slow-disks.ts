@@ -4,7 +4,7 @@ import { type ClusterState, type ReportedNode, weightOf } from './cluster-state.
 /**
  * Finds the nodes whose disks are slow because of their load. Placement treats them as healthy,
  * since only moves can relieve them. A disk is at fault itself if a healthy node keeps up with
- * about as many bytes for its weight. See decision 0015.
+ * about as many bytes for its weight.
  */
 export function findOverworked({ nodes, ranges, settings }: ClusterState): ReadonlySet<NodeId> {
   const slow = nodes.filter(({ isOnlySlow }) => isOnlySlow === true)

@@ -64,7 +64,7 @@ const PREFIX = systemKey('node')
  * compare-and-set.
  *
  * The weight of a machine is in `node/<id>/weight`, so that the same scan reads it. A start with a
- * weight and a command both overwrite that row. See decision 0018.
+ * weight and a command both overwrite that row.
  */
 export class NodeRegistry {
   readonly #deps: NodeRegistryDeps

@@ -26,7 +26,7 @@ interface Stream {
   heardAt: number
 }
 
-/** A store receives one snapshot at a time. Waiting offers hold no resources (decision 0002). */
+/** A store receives one snapshot at a time. Waiting offers hold no resources. */
 const STREAMS_MAX = 1
 /**
  * One chunk travels while the other is written to disk. More would take more memory and more of the
@@ -45,11 +45,12 @@ const ALIVE_MS = 5_000
 const IDLE_TIMEOUT_MS = 20_000
 
 /**
- * Receives snapshots for new and lagging replicas, one at a time (decision 0002).
+ * Receives snapshots for new and lagging replicas, one at a time.
  *
  * Each chunk is staged on disk before it earns the sender another credit. Only a complete snapshot
  * is installed. A newer offer for the same replica replaces an older one, unless that is already
  * being installed. Repairs go first, and lend their priority to the snapshot that they wait for.
+ * Staging writes the data twice, but otherwise a lost link would leave the replica with nothing.
  */
 export class SnapshotReceiver {
   readonly #shared: StoreContext

@@ -37,7 +37,7 @@ const LEAST_FRACTION = 1 / 4
  * trigger a flush only at {@link UNFLUSHED_MAX} times the usual size.
  *
  * Replicas receive the same writes, so their stores would all flush, and slow their logs, at once.
- * Each node therefore has its own phase for both size and age (decision 0007).
+ * Each node therefore has its own phase for both size and age.
  */
 export function isFlushDue(
   node: NodeId,

@@ -38,9 +38,9 @@ interface InFlight {
 }
 
 /**
- * Limits the memory of unfinished transactions (decision 0010). Leaders decide before they propose,
- * because all replicas must apply an entry alike, whatever memory they have. Steps that end a
- * transaction are never refused.
+ * Limits the memory of unfinished transactions. Leaders decide before they propose, because all
+ * replicas must apply an entry alike, whatever memory they have. Steps that end a transaction are
+ * never refused.
  */
 export class IntentBudget {
   readonly peers = new Map<NodeId, IntentReport>()

@@ -13,11 +13,12 @@ const IDLE_BYTES_MAX = 4 << 10
 const TIGHT_COMPACTIONS = 4
 
 /**
- * Flushes the state database and compacts the Raft logs (decision 0001).
+ * Flushes the state database and compacts the Raft logs.
  *
  * A log is never compacted past the local flushed index. Below that, it keeps a bounded tail for
  * lagging replicas, and everything after a snapshot in flight. An oversized log keeps neither.
- * Quiescent groups are compacted too, or they would pin the shared segments.
+ * Quiescent groups are compacted too, or they would pin the shared segments. Each store decides
+ * alone, because a truncation command in the log would wake those groups.
  */
 export class LogRetention {
   readonly #shared: StoreContext

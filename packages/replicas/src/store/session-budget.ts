@@ -6,8 +6,8 @@ import type { IntentBudget } from './intent-budget.js'
 export const SESSIONS_FRACTION = 1 / 2
 
 /**
- * Limits the memory of a store's dedup tables (decision 0010). If they are too large together, each
- * range that is led here and exceeds an equal part evicts sessions down to half of that part.
+ * Limits the memory of a store's dedup tables. If they are too large together, each range that is
+ * led here and exceeds an equal part evicts sessions down to half of that part.
  */
 export function shrinkDedupTables(replicas: readonly Replica[], budget: IntentBudget): void {
   const sizes = replicas.map(({ state }) => state.metadata.dedupTable.sessionBytes)

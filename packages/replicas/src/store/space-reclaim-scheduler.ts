@@ -28,7 +28,7 @@ const AMPLE = { intervalMs: 15_000, pauseFactor: 7, pauseMsMax: 10_000 }
 const SHORT = { intervalMs: 2_000, pauseFactor: 1, pauseMsMax: 500 }
 
 /**
- * Frees the space of dead rows in the state database (`storage` decision 0013).
+ * Frees the space of dead rows in the state database.
  *
  * A dead value passes up to three stages. A flush writes its deletion, a sweep deletes its copy in
  * the history, and a compaction drops it from LevelDB's tables. These jobs take turns.

@@ -75,10 +75,12 @@ const UNCHECKED_FRACTION = 1 / 4
 const PROTOCOL_ROOM_BYTES = 64 << 10
 
 /**
- * Tracks the local disk, and the other nodes' disks as they report them (decision 0003).
+ * Tracks the local disk, and the other nodes' disks as they report them.
  *
  * A store is healthy if its disk is fast and has ample space, and its node keeps its links. An
- * unhealthy store avoids leading, except in ranges that have no healthy quorum without it.
+ * unhealthy store avoids leading, except in ranges that have no healthy quorum without it. A leader
+ * applies only entries that are on its own disk, so a stalled disk would stop its ranges while its
+ * heartbeats prevent an election.
  */
 export class StoreMonitor {
   readonly #deps: StoreMonitorDeps

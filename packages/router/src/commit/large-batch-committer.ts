@@ -12,7 +12,11 @@ export interface BatchPartTiming {
   onPart(): void
 }
 
-/** Gives each part of a large batch `partMs`. See `ranges/decisions/0005-large-batches.md`. */
+/**
+ * Gives each part of a large batch `partMs`. The first part creates the transaction's record, and
+ * each later one adds its keys with an `enlist` step. The commit follows all of them, so a
+ * committed record lists every key.
+ */
 export class LargeBatchCommitter extends TransactionCommitter {
   /** Each part may have to wait for a flush. */
   protected override readonly cleanupMs = 10_000

@@ -24,7 +24,7 @@ export interface PageSource {
  * the more it asks at once, so empty and sparse ranges do not cost a round trip each.
  *
  * The pages ahead share the bytes of one page. The scan never waits for a range that it has not
- * reached, and never sees its errors. See decision 0008.
+ * reached, and never sees its errors.
  */
 export class ScanReadAhead {
   /** For the pages that are requested from now on. */

@@ -142,7 +142,7 @@ function readAppend(reader: ByteReader, from: number, to: number, term: number):
   return { kind: 'append-request', from, to, term, prevIndex, prevTerm, commitIndex, entries }
 }
 
-/** Copies small regions, so that a cached entry does not pin a large frame (decision 0001). */
+/** Copies small regions, so that a cached entry does not pin a large frame. */
 export function unpin(region: Buffer): Buffer {
   const pinned = region.buffer.byteLength
   if (pinned <= PINNED_BYTES_MIN || region.length * 2 >= pinned) return region

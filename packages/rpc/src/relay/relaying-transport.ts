@@ -34,7 +34,7 @@ const OPEN_AGAIN_TICKS = 10
 const PROBE_TICKS = 3
 /** A direct connection on trial may be silent for a second, like a link that is in use. */
 const SILENT_TICKS = 10
-/** A failed direct connection is ignored for this long. See decision 0006. */
+/** A failed direct connection is ignored for this long. */
 const AVOID_TICKS = 20
 /** A direct connection must work this long to replace a relay. Each relapse doubles the time. */
 const TRIAL_TICKS_MIN = 20
@@ -90,12 +90,15 @@ interface RelayingTransportDeps {
 
 /**
  * Keeps one connection to each peer, and relays it through other nodes while the direct one is
- * broken (decision 0006). The layers above never see the difference.
+ * broken. The layers above never see the difference.
  *
  * Nodes gossip which links are missing. The lower node id of a disconnected pair opens a relayed
  * connection over the shortest route. Relays keep no state, because each frame carries its route.
  * Frames are numbered, and a gap ends the connection. Once the direct connection is stable again,
  * the lower id switches back, and its first frame there makes the peer follow.
+ *
+ * Without relays, a leader that cannot reach the oracle would fail all writes, yet stay leader
+ * because its followers hear it.
  */
 export class RelayingTransport {
   readonly #deps: RelayingTransportDeps

@@ -61,9 +61,10 @@ export function refuseUpgrade(socket: Socket, status: string): void {
 }
 
 /**
- * Passes a client's connection on to the peer port at `address`, as a reverse proxy does (decision
- * 0015). It reads no frames, and it reads from one side only as fast as the other side takes the
- * bytes. Returns a function that ends the connection.
+ * Passes a client's connection on to the peer port at `address`, as a reverse proxy does. It reads
+ * no frames, and it reads from one side only as fast as the other side takes the bytes. Returns a
+ * function that ends the connection. The wanted node sees an ordinary client, so it checks the
+ * login and the grants itself.
  */
 export function relayClient(
   upgrade: UpgradeRequest,

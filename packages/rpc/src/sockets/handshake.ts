@@ -39,7 +39,7 @@ interface HandshakeHost {
 
 /**
  * One side of a handshake. Both sides send a hello. Then the dialler confirms, and the acceptor
- * confirms in turn. The second round trip settles simultaneous dials (decision 0007).
+ * confirms in turn. The second round trip settles simultaneous dials.
  */
 export class Handshake {
   readonly #side: 'dialler' | 'acceptor'

@@ -22,7 +22,8 @@ export interface DiskPlan {
 
 /**
  * Upper limits for everything that takes space besides the data, as fractions of the volume. From
- * 16 GiB on, none of them binds. Stores that share a volume each pass their part of it.
+ * 16 GiB on, none of them binds. Stores that share a volume each pass their part of it. Fractions
+ * of the free space would not work, because LevelDB's sizes are fixed while it is open.
  */
 export function planDisk(volumeBytes: number, reserveBytes = defaultReserveBytes(volumeBytes)): DiskPlan {
   const fraction = (divisor: number, bytesMin: number): number =>

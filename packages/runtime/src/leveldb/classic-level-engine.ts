@@ -262,9 +262,9 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   /**
-   * LevelDB stops all writes at 12 tables on level 0, which can outlast a request. Its own
-   * slowdown of 1 ms per batch does nothing for large batches, so these pause here. See
-   * `packages/storage/decisions/0004-classic-level-options.md`.
+   * LevelDB stops all writes at 12 tables on level 0, which can outlast a request. Its own slowdown
+   * of 1 ms per batch does nothing for large batches, so these pause here. Without the pause, bulk
+   * loads time out.
    */
   async #yieldToCompactions(bytes: number): Promise<void> {
     const clock = new SystemClock()
@@ -440,7 +440,7 @@ export async function assertUnlocked(directory: string): Promise<void> {
 
 /**
  * Each compaction of level 0 rewrites up to two old tables, so a small write buffer needs small
- * tables. See `packages/storage/decisions/0004-classic-level-options.md`.
+ * tables.
  */
 function tableBytes(writeBufferBytes = WRITE_BUFFER_BYTES): number {
   return Math.min(Math.max(2 * writeBufferBytes, TABLE_BYTES.min), TABLE_BYTES.max)

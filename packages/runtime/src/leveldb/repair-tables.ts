@@ -10,7 +10,7 @@ import { type FlippedBit, findFlippedBits, repairTable, type TableFile } from '.
 import { salvageFile } from './salvage-file.js'
 import { describeSpan, listTables, nameOf, readTable, trySalvageFile } from './verify-tables.js'
 
-/** This file lists the key spans of emptied blocks, so that reads fail there; see decision 0009. */
+/** This file lists the key spans of emptied blocks, so that reads fail there. */
 export const LOST = 'LOST'
 
 /**
@@ -19,6 +19,9 @@ export const LOST = 'LOST'
  * - keys would be lost and `toleratesLoss` is false,
  * - system rows would be lost, or
  * - stale values from an older table could reappear.
+ *
+ * It does not salvage single rows of a damaged block. Their checksums leave out LevelDB's sequence
+ * number, so an old value could become the newest.
  */
 export async function repairTables(directory: string, damage: CordilleraError, toleratesLoss: boolean): Promise<void> {
   const repaired = new Map<string, Buffer>()

@@ -1,6 +1,9 @@
 import { readFileSync } from 'node:fs'
 
-/** Connection limits that leave the log enough file descriptors; see decision 0008. */
+/**
+ * Connection limits that leave the log enough file descriptors. Otherwise idle connections could
+ * keep it from opening its next segment.
+ */
 export interface DescriptorLimits {
   readonly openFilesMax: number
   readonly httpConnectionsMax: number

@@ -99,7 +99,7 @@ export type DiskHandle = Pick<FileHandle, 'stat' | 'read' | 'write' | 'writev' |
 
 /**
  * On Linux, `through` is a second handle opened with `O_DSYNC`. It writes and syncs in one trip
- * through the thread pool instead of two; see decision 0003.
+ * through the thread pool instead of two. On macOS, that flag would not flush the drive.
  */
 export class FileSystemDiskFile implements DiskFile {
   readonly #handle: DiskHandle

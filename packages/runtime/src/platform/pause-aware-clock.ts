@@ -10,7 +10,9 @@ const COUNTED_PAUSE_MS = 100
 
 /**
  * A clock that stands still while the application does not let it run: at a breakpoint, during long
- * synchronous work, or while the process is suspended. See `decisions/0017-pauses.md`.
+ * synchronous work, or while the process is suspended. Otherwise every deadline would pass before
+ * the database could answer. Code that needs an upper bound on elapsed time must not use this
+ * clock.
  */
 export class PauseAwareClock extends SystemClock {
   #readAtMs = super.now()

@@ -15,7 +15,10 @@ import type { NodeDirectory } from './data-directory.js'
 /**
  * Gives a node the contents of a data directory, and keeps the node's writes in memory. It holds no
  * lock. Instead, the directory counts as gone once a writer has touched it, and nothing that the
- * node reads after that may be trusted. See decision 0031.
+ * node reads after that may be trusted.
+ *
+ * The node has to write, because after a crash the last entries are only in the Raft log. No lock
+ * would work for several readers, on a read-only mount, and between containers.
  *
  * `path` must be absolute. Throws `DIRECTORY_IN_USE` while the directory has an owner.
  */

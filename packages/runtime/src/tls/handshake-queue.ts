@@ -23,7 +23,6 @@ interface AddressHandshakes {
  *
  * The newest connection goes first, because in an overload the oldest is about to be given up.
  * Node.js accepts one connection per turn, so the newest is known only after a turn without any.
- * See decision 0018.
  */
 export class HandshakeQueue {
   readonly #clock: Clock

@@ -11,7 +11,10 @@ const WAIT_MS = 10_000
 /** The first byte of every TLS connection. */
 const HANDSHAKE_RECORD = 22
 
-/** Runs the TLS handshakes for the connections of one port. */
+/**
+ * Runs the TLS handshakes for the connections of one port. `node:https` would start a handshake
+ * before we can count it, and cannot tell a plain client what is wrong.
+ */
 export class TlsPortAcceptor implements TlsAcceptor<Socket> {
   /** It never listens. The port hands it each connection. */
   readonly #server: Server

@@ -32,7 +32,10 @@ const ANONYMOUS_CALLS_PER_TURN_MAX = 200
 /** Requests are read at once and charged to the budget, so a large window costs no memory. */
 const WINDOW_BYTES = 1 << 20
 
-/** Serves gRPC on connections that have finished their TLS handshake. See decision 0011. */
+/**
+ * Serves gRPC on connections that have finished their TLS handshake. It uses `node:http2` directly,
+ * because grpc-js buffers requests before we can charge them to the memory budget.
+ */
 export class GrpcConnections {
   readonly #deps: EtcdDeps
   readonly #sessions = new Map<Socket, ServerHttp2Session>()

@@ -37,7 +37,10 @@ interface UnsentItem {
   memory: MemoryReservation | undefined
 }
 
-/** The state that all watch streams of one server share. See decision 0008. */
+/**
+ * The state that all watch streams of one server share. Streams last for days, and thousands wake
+ * at once, so they have other limits than requests.
+ */
 export class WatchStreamRegistry {
   readonly encoder = new WatchItemEncoder()
   readonly open = new Map<Socket, OpenStream>()

@@ -14,7 +14,10 @@ export interface GroupCommitOptions {
 
 const DONE = Promise.resolve()
 
-/** Gives acknowledgements time to leave and new writes time to arrive. See decision 0019. */
+/**
+ * Gives acknowledgements time to leave and new writes time to arrive. Otherwise the batches on a
+ * fast disk shrink until their fixed cost takes all CPU time. More turns gained nothing.
+ */
 const TURNS_BETWEEN_BATCHES = 4
 /**
  * A busy log syncs once its oldest unsynced batch has this age, and an idle one with its seal. Both

@@ -25,8 +25,8 @@ export interface MultiRaftLogOptions {
   /** Segment file size. Every entry must fit in one segment. Default: 64 MiB. */
   readonly segmentBytes?: number
   /**
-   * Segments end at about this size while the log is quiet (decision 0020). Without it, a quiet log
-   * has segments of the full size too.
+   * Segments end at about this size while the log is quiet. Without it, a quiet log has segments of
+   * the full size too. Those would take nearly all the space of a small database.
    */
   readonly smallSegmentBytes?: number
   /** Segments of a busy log double up to this size. Default: `segmentBytes`. */
@@ -283,7 +283,7 @@ export class MultiRaftLog {
     if (!this.#closing) this.#commit.probe()
   }
 
-  /** Takes a step towards small segments, if there is one (decision 0020). Call it every second. */
+  /** Takes a step towards small segments, if there is one. Call it every second. */
   shrinkIfQuiet(): void {
     const { smallBytes, spareBytes } = this.#pool
     const segments = this.#segments

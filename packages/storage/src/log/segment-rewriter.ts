@@ -23,7 +23,7 @@ export interface SegmentRewriterOptions {
  * oldest one's entries, which then need no copy.
  */
 const SEGMENTS_KEPT = 3
-/** A fuller segment stays, or a lagging group would be copied over and over (decision 0017). */
+/** A fuller segment stays, or a lagging group would be copied over and over. */
 const LIVE_FRACTION_MAX = 1 / 8
 /** Bytes rewritten per flush. Other groups wait for these batches, so they must be small. */
 const CHUNK_BYTES = 256 * 1024

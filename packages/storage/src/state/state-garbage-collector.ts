@@ -6,9 +6,8 @@ import type { BoundedSpan } from './engine/state-engine.js'
 import type { MemtableFlusher, StoreDeps } from './flush/memtable-flusher.js'
 
 /**
- * Frees the space of deleted and replaced values (decision 0013). MVCC garbage collection sweeps
- * their copies from the history, and a compaction drops them from the engine's tables. The host
- * decides when.
+ * Frees the space of deleted and replaced values. MVCC garbage collection sweeps their copies from
+ * the history, and a compaction drops them from the engine's tables. The host decides when.
  */
 export class StateGarbageCollector {
   readonly #deps: StoreDeps

@@ -86,7 +86,10 @@ type Found = VersionedValue | undefined
 /** Defaults for `memoryBytesMax` and `budget`. A server derives both from its memory instead. */
 export const STATE_MEMORY_BYTES = 128 << 20
 const BUDGET_BYTES = 256 << 20
-/** `classic-level` copies a batch as it grows, so larger ones cost more. See decision 0007. */
+/**
+ * `classic-level` copies a batch as it grows, so larger ones cost more. Each part holds whole
+ * replicas, or entries that are replayed after a crash would see their own writes.
+ */
 const FLUSH_PART_BYTES_MAX = 8 << 20
 
 /**

@@ -36,7 +36,10 @@ const STOP_TIMEOUT_MS = 20_000
 /** From the reason that `/readyz` gives. A node that has not joined reports nothing else. */
 const BOOTSTRAP_NODE_HAS_ANSWERED = 'cannot admit this node yet'
 
-/** A child process that runs `cordillera start`, and restarts if killed; see decision 0002. */
+/**
+ * A child process that runs `cordillera start`, and restarts if killed. It has its own process
+ * group, because Ctrl-C would otherwise stop it twice, which skips its drain.
+ */
 export class DemoNode {
   readonly number: number
   readonly http: string

@@ -32,7 +32,8 @@ const operatorPath = ({ args }: CommandContext): string => `/v1/admin/operators/
 
 /**
  * Starts an operator and, unless `--no-wait` is set, reports its progress until it ends. The
- * command fails if the operator does. See decision 0004.
+ * command fails if the operator does. Waiting is the default because people write
+ * `cordillera node decommission 3 && poweroff`.
  */
 export async function runOperator(
   context: CommandContext,

@@ -30,7 +30,7 @@ const URGENT_COLLECTING_FRACTION = 0.5
 
 /**
  * Lets a busy node's heap grow further between full garbage collections, which otherwise take a
- * quarter of its CPU time; see decision 0007. This affects the whole process.
+ * quarter of its CPU time. This affects the whole process. The library therefore never calls it.
  */
 export function tuneHeapGrowth(processes = 1): void {
   const targetBytes = Math.min(TARGET_BYTES, (availableBytes() / processes) * MEMORY_FRACTION)

@@ -115,10 +115,11 @@ export interface RecordedChanges {
 }
 
 /**
- * The recent changes in the recorded spans of all replicas of a store (decision 0011).
+ * The recent changes in the recorded spans of all replicas of a store.
  *
  * A change is durable no later than the applied index of its entry. So the log has every recorded
- * change that a replica has applied, except where {@link completeThrough} says otherwise.
+ * change that a replica has applied, except where {@link completeThrough} says otherwise. It stores
+ * sorted runs, because a row per change would cost LevelDB a put and a delete for every write.
  */
 export class ChangeLog implements RecordedChanges {
   added = 0

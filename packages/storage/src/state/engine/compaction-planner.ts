@@ -79,8 +79,9 @@ export interface CompactionPlan {
 }
 
 /**
- * Estimates where the engine keeps deleted and overwritten rows, and plans their compaction
- * (decision 0013). A wrong estimate costs only space or time.
+ * Estimates where the engine keeps deleted and overwritten rows, and plans their compaction. A
+ * wrong estimate costs only space or time. LevelDB compacts only levels that grow too large, and
+ * tombstones are small, so a cleared span could otherwise keep its space for ever.
  */
 export class CompactionPlanner implements CompactionPlan {
   readonly #engine: StateEngine

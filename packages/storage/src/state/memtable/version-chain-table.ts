@@ -42,7 +42,7 @@ export function hashOf(key: Key, seed: number): number {
 
 /**
  * A hash table from keys to version chains. It lives in typed arrays, so that the garbage collector
- * has no object per write to trace (decision 0006). Values stay in their log entries.
+ * has no object per write to trace. Values stay in their log entries.
  */
 export class VersionChainTable {
   /** Open addressing, at most half full. A bucket is `hash, slot + 1`, with 0 for empty. */

@@ -72,7 +72,11 @@ export class RaftSnapshotStore {
     await this.#files.removeAll()
   }
 
-  /** Opens a Raft snapshot as of the last flush, or flushes first if the epoch has changed. */
+  /**
+   * Opens a Raft snapshot as of the last flush, or flushes first if the epoch has changed. A new
+   * replica must find itself in the descriptor. In other cases the log supplies the rest, and a
+   * flush would only delay writes.
+   */
   open(replica: ReplicaState, { isBackground } = { isBackground: false }): Promise<OutgoingSnapshot> {
     const { catalog, reads, writer } = this.#deps
     const refusal = writer.refusal()
