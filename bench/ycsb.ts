@@ -11,14 +11,11 @@ import { RECORDS_MIN, WORKLOADS } from './ycsb/workloads.js'
  * Runs the YCSB workloads and bank transfers on three replicas of each system that is installed.
  * A system is a module in `ycsb/`, with three functions:
  * - `version()` returns its name and version, or undefined if it is not installed.
- * - `start(directory, flags)` resolves to `{ nodes, address, close }`. It may add `checkLeader`,
- *   and a `restart` for after the load, which resolves to the new address.
+ * - `start(directory, flags)` resolves to `{ nodes, address, close }`.
  * - `connect(address, flags)` runs in a client process, and resolves to a store for `Workloads`.
  */
-const SYSTEMS = ['cordillera', 'postgres', 'mongodb', 'etcd']
+const SYSTEMS = ['cordillera', 'postgres']
 const NAMES = Object.keys(WORKLOADS)
-/** Twelve idle servers need more than the three or six of the other benchmarks. */
-const IDLE_CORES = 0.4
 const IDLE_WAIT_MS_MAX = 2_000
 /** The warm-up counts its calls after each step of this length. */
 const WARM_UP_STEP_SECONDS = 2
@@ -48,7 +45,6 @@ try {
   const rows = await measureRounds()
   const names = subjects.map(({ name }) => name)
   console.log(`\n${report(names, rows, flags)}`)
-  for (const subject of subjects) await subject.checkLeader?.()
 } finally {
   for (const { client } of subjects) client.stop()
   await Promise.all(subjects.map((subject) => subject.close()))
@@ -65,7 +61,6 @@ async function prepare(system) {
   await client.do({ kind: 'open', system, address, flags })
   await client.do({ kind: 'load' })
   await waitUntilIdle(servers.nodes)
-  if (servers.restart) await client.do({ kind: 'open', system, address: await servers.restart(), flags })
 }
 
 /** V8 optimizes a function after a number of calls, so a slow workload needs a longer warm-up. */
@@ -95,7 +90,7 @@ async function measureRounds() {
     for (const row of rows) {
       for (let turn = 0; turn < subjects.length; turn++) {
         const i = round % 2 === 1 ? turn : subjects.length - 1 - turn
-        await waitUntilIdle(nodes, IDLE_WAIT_MS_MAX, IDLE_CORES)
+        await waitUntilIdle(nodes, IDLE_WAIT_MS_MAX)
         row.turns[i].push(await clientLoad(row).run(subjects[i], timing))
       }
       const rates = row.turns.map((turns) => turns.at(-1).perSec.toFixed(0))

@@ -1,21 +1,13 @@
-import { execFileSync, spawn } from 'node:child_process'
-import { once } from 'node:events'
-import { closeSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
-import { cpuSecondsOf, freePorts } from '../../tools/local-cluster.js'
+import { freePorts } from '../../tools/local-cluster.js'
+import { ServerProcess, versionOf } from '../support/server-process.js'
 
 /** If etcd is not installed, says so and returns undefined. */
 export function etcdVersion() {
-  try {
-    return /etcd Version: (\S+)/.exec(execFileSync('etcd', ['--version']).toString())?.[1]
-  } catch {
-    console.log('etcd is not installed, so Cordillera runs alone. See bench/README.md.\n')
-    return undefined
-  }
+  const version = versionOf('etcd')
+  if (version === undefined) console.log('etcd is not installed, so Cordillera runs alone. See bench/README.md.\n')
+  return version
 }
-
-const START_TIMEOUT_MS = 30_000
 
 /** Nodes of etcd, with default settings unless the caller gives flags. */
 export class EtcdCluster {
@@ -54,18 +46,14 @@ export class EtcdCluster {
   }
 
   async start() {
-    for (const node of this.nodes) node.start()
-    const deadlineMs = performance.now() + START_TIMEOUT_MS
-    for (;;) {
+    const [first] = this.nodes.map((node) => node.start())
+    await first.waitUntil(async () => {
       const statuses = await Promise.all(this.nodes.map((node) => node.status()))
       const leader = this.nodes.findIndex((_, i) => statuses[i] !== undefined && leads(statuses[i]))
-      if (leader !== -1 && statuses.every((status) => status !== undefined)) {
-        this.nodes = [...this.nodes.slice(leader), ...this.nodes.slice(0, leader)]
-        return
-      }
-      if (performance.now() > deadlineMs) throw new Error(`etcd did not start\n${this.nodes[0].log()}`)
-      await pause(100)
-    }
+      if (leader === -1 || statuses.includes(undefined)) return false
+      this.nodes = [...this.nodes.slice(leader), ...this.nodes.slice(0, leader)]
+      return true
+    })
   }
 
   /** Throws if the first node no longer leads, because etcd would have been at a disadvantage. */
@@ -84,8 +72,7 @@ function leads({ header, leader }) {
 }
 
 class EtcdProcess {
-  #child
-  #exited
+  #server
 
   constructor({ name, url, listenUrl, peerUrl, launcher = [], flags = {} }, directory, initialCluster) {
     this.launcher = launcher
@@ -106,16 +93,10 @@ class EtcdProcess {
   }
 
   start() {
-    const output = openSync(this.logPath, 'a')
     const flags = Object.entries(this.flags).flatMap(([flag, value]) => [`--${flag}`, value])
     const [file, ...args] = [...this.launcher, 'etcd', ...flags]
-    this.#child = spawn(file, args, { stdio: ['ignore', output, output] })
-    closeSync(output)
-    this.#exited = once(this.#child, 'exit')
-    // This must run before the handler that deletes the data.
-    const kill = () => this.#child.kill('SIGKILL')
-    process.prependOnceListener('exit', kill)
-    this.#child.once('exit', () => process.off('exit', kill))
+    this.#server = new ServerProcess(file, args, { logPath: this.logPath, signal: 'SIGKILL' })
+    return this.#server
   }
 
   async status() {
@@ -129,15 +110,10 @@ class EtcdProcess {
   }
 
   cpuSeconds() {
-    return cpuSecondsOf(this.#child.pid)
-  }
-
-  log() {
-    return readFileSync(this.logPath, 'utf8').slice(-2_000)
+    return this.#server.cpuSeconds()
   }
 
   kill() {
-    this.#child?.kill('SIGKILL')
-    return this.#exited
+    return this.#server?.kill()
   }
 }

@@ -1,9 +1,8 @@
 /** The commands whose figures the documents cite, most important first. */
 export const COMMANDS = [
-  'ycsb --systems cordillera,postgres',
+  'ycsb',
   'etcd --via http',
   'embedded --only put --values random',
-  'ycsb',
   'etcd --via client,http',
   'etcd --via grpc',
   'embedded --only put,batch,get,iterate --values random',

@@ -3,7 +3,7 @@ import { appendFileSync, chmodSync, chownSync, existsSync, mkdirSync, readdirSyn
 import { delimiter, dirname, join } from 'node:path'
 import pg from 'pg'
 import { freePorts } from '../../tools/local-cluster.js'
-import { ServerProcess, versionOf } from './server-process.js'
+import { ServerProcess, versionOf } from '../support/server-process.js'
 import { FIELDS } from './workloads.js'
 
 const DEBIAN = '/usr/lib/postgresql'

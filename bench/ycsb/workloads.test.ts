@@ -18,9 +18,9 @@ async function runOnMap(name, { isRacy = false } = {}) {
     afterLoad: () => (sorted = [...map.keys()].filter((key) => key.startsWith('user')).sort()),
     read: (key) => reads.push(key) && map.get(key),
     insert: (key, record) => map.set(key, record),
-    scan: (from, limit, end) =>
+    scan: (from, limit) =>
       sorted
-        .filter((key) => key >= from && key < end)
+        .filter((key) => key >= from)
         .slice(0, limit)
         .map((key) => map.get(key)),
     update: (key) => map.set(key, newRecord()),

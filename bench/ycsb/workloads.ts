@@ -71,7 +71,7 @@ const popularRank = zipfian(1e10, 26.469)
  * The calls of each workload, and a check of their results. The store has these methods:
  * - `loadRecords(entries)`, `loadAccounts(entries)`, and perhaps `afterLoad()`.
  * - `read(key)` and `insert(key, record)`.
- * - `scan(key, limit, end)` returns `limit` records from `key` on, which all lie before `end`.
+ * - `scan(key, limit)` returns `limit` records from `key` on.
  * - `update(key, field, text)` sets a field, or else replaces the whole record.
  * - `modify(key, field, text)` sets a field and raises `changes`, without losing an update.
  * - `transfer(keys, decide)` atomically replaces two balances by `decide(balances)`.
@@ -155,7 +155,7 @@ export class Workloads {
     const n = this.#popular()
     const limit = 1 + below(SCAN_MAX)
     const end = fractionOf(n) + (2 * limit + 5) / this.#records
-    const found = await this.#store.scan(recordKey(n), limit, keyAt('user', end))
+    const found = await this.#store.scan(recordKey(n), limit)
     const isComplete = found.length === limit || (end > 1 && found.length < limit)
     if (!isComplete || found.at(-1)?.field9?.length !== FIELD_BYTES) throw new Error('A scan has the wrong records.')
   }

@@ -5,12 +5,6 @@ import { setTimeout as pause } from 'node:timers/promises'
 
 const START_TIMEOUT_MS = 60_000
 
-const servers = []
-// This must run before the handler that deletes the data.
-process.prependListener('exit', () => {
-  for (const server of servers) server.kill()
-})
-
 /** Returns the version that a program prints, or undefined if it is not installed. */
 export function versionOf(program) {
   try {
@@ -33,7 +27,10 @@ export class ServerProcess {
     closeSync(output)
     this.#exited = once(this.#child, 'exit')
     this.#signal = signal
-    servers.push(this)
+    // This must run before the handler that deletes the data.
+    const kill = () => void this.kill()
+    process.prependOnceListener('exit', kill)
+    this.#child.once('exit', () => process.off('exit', kill))
   }
 
   /** Polls until `isReady` resolves to true. It may reject while the server starts. */
