@@ -4,7 +4,15 @@ import { pathToFileURL } from 'node:url'
 import { bin, LocalCluster } from '../tools/local-cluster.js'
 import { compare } from './support/compare.js'
 import { readFlags } from './support/flags.js'
-import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient, startHttpClient } from './support/loads.js'
+import {
+  type ClusterSubject,
+  clientLoad,
+  dataSet,
+  fillOverHttp,
+  httpLoad,
+  openConnectClient,
+  startHttpClient,
+} from './support/loads.js'
 import { ROUND_OPTIONS } from './support/rounds.js'
 import { makeRunDirectory } from './support/run-directory.js'
 import { formatRows } from './support/summary.js'
@@ -42,7 +50,7 @@ const COLUMNS = [
   ['p50', 'p50Ratio', 2],
   ['CPU', 'cpuRatio', 2],
   ['', 'note'],
-]
+] as const
 
 const data = dataSet(flags.keys)
 const httpClient = startHttpClient()
@@ -62,12 +70,12 @@ const loads = [
 ]
 const builds = [...flags.positionals.map(otherBuild), { name: 'this', bin, runtimeFlags: [] }]
 const directory = makeRunDirectory(flags.data)
-const subjects = []
+const subjects: ClusterSubject[] = []
 try {
   for (const { name, bin, runtimeFlags } of builds) {
     const shape = { nodes: flags.nodes, initialRanges: flags.ranges }
     const cluster = await LocalCluster.create({ directory: join(directory, name), ...shape, bin, runtimeFlags })
-    const subject = { name, cluster, nodes: cluster.nodes, client: undefined }
+    const subject: ClusterSubject = { name, cluster, nodes: cluster.nodes }
     subjects.push(subject)
     await cluster.start()
     if (flags.connect.length === 0) await fillOverHttp(subject, data)
@@ -82,9 +90,9 @@ try {
   await Promise.all(subjects.map(({ cluster }) => cluster.close()))
 }
 
-function otherBuild(words, index) {
+function otherBuild(words: string, index: number) {
   const [checkout, ...runtimeFlags] = words.split(' ')
-  const bin = join(resolve(checkout), 'packages/cordillera/dist/bin.js')
+  const bin = join(resolve(checkout!), 'packages/cordillera/dist/bin.js')
   if (!existsSync(bin)) throw new Error(`${bin} does not exist. Run "npm run build" in that checkout.`)
   return { name: `${index + 1}`, bin, runtimeFlags }
 }

@@ -6,9 +6,10 @@ import { ClassicLevel } from 'classic-level'
 import { open } from 'cordillera'
 import { cpuSecondsOf } from '../tools/local-cluster.js'
 import { compiled } from '../tools/paths.js'
-import { compare } from './support/compare.js'
-import { readFlags } from './support/flags.js'
+import { type CpuUser, compare } from './support/compare.js'
+import { namesOf, readFlags } from './support/flags.js'
 import { anyOf, KEY_KINDS } from './support/keys.js'
+import type { Timing } from './support/latencies.js'
 import { ROUND_OPTIONS } from './support/rounds.js'
 import { makeRunDirectory } from './support/run-directory.js'
 import { formatRows, median } from './support/summary.js'
@@ -27,7 +28,7 @@ const flags = readFlags('embedded', {
   keys: { help: 'number of keys', default: 100_000, quick: 2_000 },
   entries: { help: 'number of entries for measuring memory', default: 3_000_000, quick: 10_000 },
   stored: { help: 'number of entries for measuring the disk', default: 1_000_000, quick: 5_000 },
-  values: { help: 'values for rates and disk', oneOf: Object.keys(VALUE_KINDS), default: 'json' },
+  values: { help: 'values for rates and disk', oneOf: namesOf(VALUE_KINDS), default: 'json' },
   only: {
     help: 'what to measure',
     listOf: ['put', 'unsynced', 'batch', 'get', 'iterate', 'start', 'memory', 'disk'],
@@ -41,8 +42,32 @@ const CHAINS = 256
 const BATCH = 100
 const DURABLY = { sync: true }
 
+/** The calls that both databases get. */
+interface Level {
+  put(key: string, value: Buffer, options?: typeof DURABLY): Promise<unknown>
+  batch(operations: Put[], options?: typeof DURABLY): Promise<unknown>
+  get(key: string): Promise<Buffer | undefined>
+  iterator(options?: { gte: string; limit: number }): AsyncIterable<[string, Buffer]> & { all(): Promise<unknown[]> }
+  close(): Promise<void>
+}
+
+type Put = { type: 'put'; key: string; value: Buffer }
+
+interface Subject {
+  name: string
+  nodes: CpuUser[]
+  db: Level
+}
+
 /** `chains` loops call `run` concurrently. It resolves to the number of units that it handled. */
-const SCENARIOS = [
+interface Scenario {
+  name: string
+  unit: string
+  chains: number
+  run(db: Level, keys: string[]): Promise<number>
+}
+
+const SCENARIOS: Scenario[] = [
   { name: 'put-256', unit: 'puts', chains: CHAINS, run: put },
   { name: 'put-1', unit: 'puts', chains: 1, run: put },
   { name: 'batch-100', unit: 'puts', chains: 1, run: putBatch },
@@ -55,7 +80,7 @@ const SCENARIOS = [
 const UNSYNCED_SCENARIOS = [{ name: 'unsynced-put-1', unit: 'puts', chains: 1, run: putUnsynced }]
 
 const COSTS = [
-  { name: 'start-new (ms)', rounds: 3 * flags.rounds, folder: (round) => `new-${round}` },
+  { name: 'start-new (ms)', rounds: 3 * flags.rounds, folder: (round: number) => `new-${round}` },
   { name: 'start-again (ms)', rounds: 3 * flags.rounds, folder: () => 'again' },
   { name: 'start-many (ms)', rounds: 1, folder: () => 'many', script: 'many-starts', args: [`${30 * flags.rounds}`] },
   { name: 'memory (MiB)', rounds: 1, folder: () => 'memory', args: [`${flags.entries}`] },
@@ -70,13 +95,13 @@ const RATE_COLUMNS = [
   ['CPU µs', 'cpuMicros', 1],
   ['of classic-level', 'cpuRatio', 2],
   ['', 'note'],
-]
+] as const
 const COST_COLUMNS = [
   ['', 'name'],
   ['Cordillera', 'ours', 0],
   ['classic-level', 'theirs', 0],
   ['ratio', 'ratio', 2],
-]
+] as const
 
 async function main() {
   const directory = makeRunDirectory(flags.data)
@@ -89,23 +114,27 @@ async function main() {
   if (costs.length > 0) console.log(`\n${formatRows(costs, COST_COLUMNS)}`)
 }
 
-function isSelected({ name }) {
+function isSelected({ name }: { name: string }) {
   return flags.only.some((word) => name.startsWith(word))
 }
 
-async function measureRates(directory, scenarios, sync) {
+async function measureRates(directory: string, scenarios: Scenario[], sync: boolean) {
   if (!scenarios.some(isSelected)) return []
   const encodings = { keyEncoding: 'utf8', valueEncoding: 'buffer' }
   const nodes = [{ cpuSeconds: () => cpuSecondsOf(process.pid) }]
-  const subjects = [
-    { name: 'cordillera', nodes, db: /** @type {any} */ (open(join(directory, 'ours'), { ...encodings, sync })) },
+  const subjects: Subject[] = [
+    { name: 'cordillera', nodes, db: open<string, Buffer>(join(directory, 'ours'), { ...encodings, sync }) },
   ]
   if (!flags.alone)
-    subjects.unshift({ name: 'classic-level', nodes: [], db: new ClassicLevel(join(directory, 'theirs'), encodings) })
+    subjects.unshift({
+      name: 'classic-level',
+      nodes: [],
+      db: new ClassicLevel<string, Buffer>(join(directory, 'theirs'), encodings),
+    })
   const keys = Array.from({ length: flags.keys }, (_, i) => KEY_KINDS.hex(i))
   const loads = scenarios.filter(isSelected).map((scenario) => ({
     name: `${scenario.name} (${scenario.unit})`,
-    run: ({ db }, { seconds }) => measure(scenario, db, keys, seconds),
+    run: ({ db }: Subject, { seconds }: Timing) => measure(scenario, db, keys, seconds),
   }))
   try {
     for (const { db } of subjects) await fill(db, keys)
@@ -116,26 +145,26 @@ async function measureRates(directory, scenarios, sync) {
 }
 
 /** Lower is better. Each figure comes from a new process. */
-function measureCosts(directory) {
+function measureCosts(directory: string) {
   return COSTS.filter(isSelected).map(({ name, rounds, folder, script = 'fresh-process', args = [] }) => {
     const file = fileURLToPath(new URL(`embedded/${script}.js`, import.meta.url))
-    const costOf = (library, round) =>
+    const costOf = (library: string, round: number) =>
       Number(execFileSync(process.execPath, [file, library, join(directory, library, folder(round)), ...args]))
     const pairs = Array.from({ length: rounds }, (_, round) => [
       costOf('cordillera', round),
       costOf('classic-level', round),
     ])
-    const [ours, theirs] = [0, 1].map((side) => median(pairs.map((pair) => pair[side])))
-    return { name, ours, theirs, ratio: ours / theirs }
+    const [ours, theirs] = [0, 1].map((side) => median(pairs.map((pair) => pair[side]!)))
+    return { name, ours, theirs, ratio: ours! / theirs! }
   })
 }
 
 /** Loads each database in one process, and opens it again in another. */
-function measureDisk(directory) {
+function measureDisk(directory: string) {
   const script = fileURLToPath(compiled('bench/embedded/disk-process.ts'))
   const [ours, theirs] = ['cordillera', 'classic-level'].map((library) => {
     const path = join(directory, library, 'disk')
-    const run = (...args) => Number(execFileSync(process.execPath, [script, library, path, ...args]))
+    const run = (...args: string[]) => Number(execFileSync(process.execPath, [script, library, path, ...args]))
     const written = run(flags.values, `${flags.stored}`)
     const bytes = {
       'keys and values': flags.stored * (KEY_KINDS.user(0).length + meanBytes),
@@ -146,22 +175,22 @@ function measureDisk(directory) {
     rmSync(path, { recursive: true })
     return bytes
   })
-  return Object.keys(ours).map((name) => ({
+  return namesOf(ours!).map((name) => ({
     name: `${name} (MB)`,
-    ours: ours[name] / 1e6,
-    theirs: theirs[name] / 1e6,
-    ratio: ours[name] / theirs[name],
+    ours: ours![name] / 1e6,
+    theirs: theirs![name] / 1e6,
+    ratio: ours![name] / theirs![name],
   }))
 }
 
-async function fill(db, keys) {
+async function fill(db: Level, keys: string[]) {
   for (let at = 0; at < keys.length; at += 1_000) {
-    await db.batch(keys.slice(at, at + 1_000).map((key) => ({ type: 'put', key, value: anyOf(VALUES) })))
+    await db.batch(keys.slice(at, at + 1_000).map((key) => ({ type: 'put' as const, key, value: anyOf(VALUES) })))
   }
 }
 
 /** Returns the units per second, and the CPU time of all threads per unit. */
-async function measure({ run, chains }, db, keys, seconds) {
+async function measure({ run, chains }: Scenario, db: Level, keys: string[], seconds: number) {
   const cpuBefore = process.cpuUsage()
   const startedAt = performance.now()
   const endsAt = startedAt + seconds * 1_000
@@ -177,39 +206,43 @@ async function measure({ run, chains }, db, keys, seconds) {
   return { perSec: (count * 1_000) / (performance.now() - startedAt), cpuMicros: (user + system) / count }
 }
 
-async function put(db, keys) {
+async function put(db: Level, keys: string[]) {
   await db.put(anyOf(keys), anyOf(VALUES), DURABLY)
   return 1
 }
 
-async function putUnsynced(db, keys) {
+async function putUnsynced(db: Level, keys: string[]) {
   await db.put(anyOf(keys), anyOf(VALUES))
   return 1
 }
 
-async function putBatch(db, keys) {
-  const operations = Array.from({ length: BATCH }, () => ({ type: 'put', key: anyOf(keys), value: anyOf(VALUES) }))
+async function putBatch(db: Level, keys: string[]) {
+  const operations = Array.from({ length: BATCH }, () => ({
+    type: 'put' as const,
+    key: anyOf(keys),
+    value: anyOf(VALUES),
+  }))
   await db.batch(operations, DURABLY)
   return BATCH
 }
 
-async function get(db, keys) {
+async function get(db: Level, keys: string[]) {
   if ((await db.get(anyOf(keys))) === undefined) throw new Error('A value is missing.')
   return 1
 }
 
-async function iterate(db) {
+async function iterate(db: Level) {
   let count = 0
   for await (const [key, value] of db.iterator()) count += key.length > 0 && value.length > 0 ? 1 : 0
   return count
 }
 
-async function iterateAll(db) {
+async function iterateAll(db: Level) {
   return (await db.iterator().all()).length
 }
 
 /** The call of index lookups, queues and triple stores. */
-async function iterateTen(db, keys) {
+async function iterateTen(db: Level, keys: string[]) {
   if ((await db.iterator({ gte: anyOf(keys), limit: 10 }).all()).length === 0) throw new Error('A key is missing.')
   return 1
 }

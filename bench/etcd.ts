@@ -1,13 +1,34 @@
 import { join } from 'node:path'
 import { LocalCluster } from '../tools/local-cluster.js'
 import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.js'
-import { openGoClient } from './etcd/go-client.js'
-import { compare } from './support/compare.js'
+import { type GoJobs, openGoClient } from './etcd/go-client.js'
+import { compare, type Load } from './support/compare.js'
 import { readFlags } from './support/flags.js'
-import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient, startHttpClient } from './support/loads.js'
+import type { JobProcess } from './support/job-process.js'
+import {
+  clientLoad,
+  dataSet,
+  fillOverHttp,
+  type HttpSubject,
+  httpLoad,
+  type LoadFigures,
+  openConnectClient,
+  startHttpClient,
+} from './support/loads.js'
 import { ROUND_OPTIONS } from './support/rounds.js'
 import { makeRunDirectory } from './support/run-directory.js'
 import { formatRows } from './support/summary.js'
+
+interface Subject extends HttpSubject {
+  name: string
+  client?: JobProcess<Pick<GoJobs, 'measure'>>
+}
+
+interface Group {
+  name: string
+  isGrpc: boolean
+  loads: Load<Subject, LoadFigures>[]
+}
 
 const BULK = 'txn-of-100-puts'
 const GRPC_OPERATIONS = ['compare-and-put', 'put', 'put-one-key', 'get', BULK]
@@ -40,29 +61,31 @@ const COLUMNS = [
   ['of etcd', 'ratio', 2],
   ['min', 'ratioMin', 2],
   ['max', 'ratioMax', 2],
-]
-const NOTE_COLUMN = ['', 'note']
+] as const
+const NOTE_COLUMN = ['', 'note'] as const
 
 const data = dataSet(flags.keys)
 const httpClient = startHttpClient()
-const LOADS = {
+const LOADS: Record<string, Group['loads']> = {
   client: ['put', 'get'].map((operation) => clientLoad({ operation, inFlight })),
-  http: ['one', 'all'].flatMap((target) =>
-    ['PUT', 'GET'].map((method) => httpLoad({ client: httpClient, method, connections: inFlight, target, data })),
+  http: (['one', 'all'] as const).flatMap((target) =>
+    (['PUT', 'GET'] as const).map((method) =>
+      httpLoad({ client: httpClient, method, connections: inFlight, target, data }),
+    ),
   ),
 }
 
 const version = etcdVersion()
 const directory = makeRunDirectory(flags.data)
 const operations = via.includes('grpc') && version !== undefined ? flags.only : []
-const grpcLoad = (operation) => clientLoad({ operation, inFlight, via: 'grpc' })
+const grpcLoad = (operation: string) => clientLoad({ operation, inFlight, via: 'grpc' })
 
 /**
  * Each group gets new clusters, because some loads slow down all later ones:
  * - After large transactions, etcd 3.4 reads several times slower until it restarts.
  * - After the first etcd request, Cordillera keeps old versions in all keyspaces.
  */
-const GROUPS = [
+const GROUPS: Group[] = [
   { name: 'native', isGrpc: false, loads: via.flatMap((one) => LOADS[one] ?? []) },
   { name: 'grpc', isGrpc: true, loads: operations.filter((one) => one !== BULK).map(grpcLoad) },
   { name: 'bulk', isGrpc: true, loads: operations.filter((one) => one === BULK).map(grpcLoad) },
@@ -75,12 +98,12 @@ for (const group of GROUPS) {
 }
 httpClient.stop()
 
-async function measure({ name, isGrpc, loads }) {
+async function measure({ name, isGrpc, loads }: Group) {
   const place = { directory: join(directory, name) }
   const cluster = await LocalCluster.create({ ...place, etcd: isGrpc })
   const etcd = version === undefined ? undefined : await EtcdCluster.create(place)
-  const subjects = []
-  const prepare = async (subject, openClient) => {
+  const subjects: Subject[] = []
+  const prepare = async (subject: Subject, openClient: () => Promise<Required<Subject>['client']>) => {
     console.log(`writing ${flags.keys} keys to ${subject.name}`)
     if (isGrpc || via.includes('client')) subject.client = await openClient()
     else await fillOverHttp(subject, data)
@@ -88,7 +111,7 @@ async function measure({ name, isGrpc, loads }) {
   }
   // `connect()` finds the leaders by itself, so it is compared with a client of etcd's leader.
   const isSpread = isGrpc && flags.target === 'all'
-  const goClient = (urls) => openGoClient(directory, isSpread ? urls : urls.slice(0, 1), data)
+  const goClient = (urls: string[]) => openGoClient(directory, isSpread ? urls : urls.slice(0, 1), data)
   try {
     if (etcd !== undefined) {
       await etcd.start()

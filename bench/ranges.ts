@@ -2,15 +2,25 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import { connect } from 'cordillera'
-import { bin, LocalCluster } from '../tools/local-cluster.js'
+import type { Overview, SettingsPatch } from '@cordillera/api'
+import { type Cordillera, connect } from 'cordillera'
+import { bin, LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
 import { compare, cpuSecondsOfAll, waitUntilIdle } from './support/compare.js'
 import { readFlags } from './support/flags.js'
-import { anyOf } from './support/keys.js'
-import { clientLoad, dataSet, httpLoad, openConnectClient, startHttpClient } from './support/loads.js'
+import { anyOf, type Method } from './support/keys.js'
+import {
+  type ClusterSubject,
+  clientLoad,
+  dataSet,
+  httpLoad,
+  type LoadFigures,
+  type LoadTiming,
+  openConnectClient,
+  startHttpClient,
+} from './support/loads.js'
 import { ROUND_OPTIONS, steadyMedians } from './support/rounds.js'
 import { makeRunDirectory } from './support/run-directory.js'
-import { formatRows, median } from './support/summary.js'
+import { type Column, formatRows, median } from './support/summary.js'
 
 /**
  * Does the same work on clusters with more and more ranges. The smallest is the control. They all
@@ -35,6 +45,17 @@ const IDLE_CORES_PER_NODE = 0.06
 /** Single calls come this far apart, so that they share no messages. */
 const CALL_PAUSE_MS = 10
 
+/** The figures of one cluster, by the names of their rows. */
+type Figures = Record<string, { value: number; note?: string | undefined }>
+
+/** One figure of all clusters. */
+interface Row {
+  name: string
+  values: number[]
+  ratios: (number | undefined)[]
+  note?: string | undefined
+}
+
 const counts = flags.ranges.split(',').map(Number)
 if (!counts.every((count) => Number.isInteger(count) && count > 0))
   throw new Error('--ranges takes a list such as 6,2000')
@@ -42,16 +63,15 @@ if (flags.nodes < 3) throw new Error('Use at least three --nodes, because one of
 counts.sort((a, b) => a - b)
 const data = dataSet(flags.keys)
 const directory = makeRunDirectory(flags.data)
-/** Each row has a `name`, the `values` of all clusters, their `ratios`, and perhaps a `note`. */
-const rows = []
-const subjects = []
+const rows: Row[] = []
+const subjects: ClusterSubject[] = []
 try {
   for (const [i, count] of counts.entries()) await addCluster(join(directory, `${i}`), count)
   await measureRates()
   await waitUntilAllIdle(SETTLE_MS)
   addRows(await Promise.all(subjects.map(({ nodes }) => measureIdle('idle', nodes))))
   for (const measure of [measureListing, measureSingleCalls, measureKill]) {
-    const figures = []
+    const figures: Figures[] = []
     for (const { nodes } of subjects) figures.push(await measure(nodes))
     addRows(figures)
   }
@@ -62,17 +82,17 @@ try {
   await Promise.all(subjects.map(({ cluster }) => cluster.close()))
 }
 
-async function addCluster(path, initialRanges) {
+async function addCluster(path: string, initialRanges: number) {
   console.log(`starting ${initialRanges} ranges`)
   const cluster = await LocalCluster.create({ directory: path, nodes: flags.nodes, initialRanges })
   const { nodes } = cluster
-  const subject = { name: `${initialRanges}`, cluster, nodes, client: undefined }
+  const subject: ClusterSubject = { name: `${initialRanges}`, cluster, nodes }
   subjects.push(subject)
   for (const node of nodes) node.start()
   await cluster.waitUntilReady(READY_MS)
   // Splits for load would change the number of ranges.
-  const body = JSON.stringify({ placementEnabled: false })
-  await nodes[0].json('/v1/admin/settings', { method: 'PUT', headers: { 'content-type': 'application/json' }, body })
+  const body = JSON.stringify({ placementEnabled: false } satisfies SettingsPatch)
+  await nodes[0]!.json('/v1/admin/settings', { method: 'PUT', headers: { 'content-type': 'application/json' }, body })
   subject.client = await openConnectClient(nodes, data)
 }
 
@@ -80,13 +100,13 @@ function runningNodes() {
   return subjects.flatMap(({ nodes }) => nodes).filter((node) => node.isRunning)
 }
 
-function waitUntilAllIdle(waitMsMax) {
+function waitUntilAllIdle(waitMsMax: number) {
   return waitUntilIdle(runningNodes(), waitMsMax, IDLE_CORES_PER_NODE * runningNodes().length)
 }
 
 async function measureRates() {
   const httpClient = startHttpClient()
-  const overHttp = (method) => httpLoad({ client: httpClient, method, connections: 64, target: 'all', data })
+  const overHttp = (method: Method) => httpLoad({ client: httpClient, method, connections: 64, target: 'all', data })
   const loads = [
     withBystanders('gets/s', clientLoad({ operation: 'get', inFlight: 256 })),
     withBystanders('puts/s', clientLoad({ operation: 'put', inFlight: 256 })),
@@ -97,30 +117,33 @@ async function measureRates() {
   const medians = await compare({ subjects, loads, flags, idleCores }).finally(() => httpClient.stop())
   for (const { name } of loads) {
     const own = medians.splice(0, subjects.length)
-    const all = (figure) => own.map((row) => row[figure])
+    const all = <Figure extends keyof (typeof own)[number]>(figure: Figure) => own.map((row) => row[figure])
     rows.push(
-      { name, values: all('perSec'), ratios: all('ratio'), note: own[0].note },
+      { name, values: all('perSec'), ratios: all('ratio'), note: own[0]!.note },
       { name: '  CPU µs of the nodes for each', values: all('cpuMicros'), ratios: all('cpuRatio') },
       { name: '  other clusters, % of a core', values: all('bystanders'), ratios: [] },
     )
   }
-  for (const { client } of subjects) client.stop()
+  for (const { client } of subjects) client!.stop()
 }
 
 /** Adds the percent of a core that the waiting clusters use during a turn of `load`. */
-function withBystanders(name, load) {
-  const run = async (subject, timing) => {
+function withBystanders(
+  name: string,
+  load: { run(subject: ClusterSubject, timing: LoadTiming): Promise<LoadFigures> },
+) {
+  const run = async (subject: ClusterSubject, timing: LoadTiming) => {
     const others = runningNodes().filter((node) => !subject.nodes.includes(node))
-    const used = []
+    const used: number[] = []
     const figures = await load.run(subject, { ...timing, onWindow: () => used.push(cpuSecondsOfAll(others)) })
-    return { ...figures, bystanders: (100 * (used[1] - used[0])) / timing.seconds }
+    return { ...figures, bystanders: (100 * (used[1]! - used[0]!)) / timing.seconds }
   }
   return { name, run }
 }
 
 /** The first measurement begins as soon as the survivors are ready. Ends the cluster. */
-async function measureKill(nodes) {
-  await nodes.at(-1).kill()
+async function measureKill(nodes: NodeProcess[]) {
+  await nodes.at(-1)!.kill()
   const survivors = nodes.slice(0, -1)
   for (const node of survivors) await node.waitUntilReady(READY_MS)
   const figures = {
@@ -131,7 +154,7 @@ async function measureKill(nodes) {
   return figures
 }
 
-async function measureIdle(name, nodes) {
+async function measureIdle(name: string, nodes: NodeProcess[]) {
   const { cpuSeconds, messages, frames, seconds } = await costOf(nodes, () => pause(flags.idle * 1_000))
   return {
     [`${name}, % of a core per node`]: { value: (100 * cpuSeconds) / seconds / nodes.length },
@@ -141,9 +164,9 @@ async function measureIdle(name, nodes) {
 }
 
 /** The time of `range ls` includes the start of its process. */
-async function measureListing([node]) {
-  const command = [bin, 'range', 'ls', '--endpoint', node.url]
-  const overview = await steadyMs(() => overviewMs(node))
+async function measureListing([node]: NodeProcess[]) {
+  const command = [bin, 'range', 'ls', '--endpoint', node!.url]
+  const overview = await steadyMs(() => overviewMs(node!))
   const list = await steadyMs(() =>
     timeOf(() => promisify(execFile)(process.execPath, command, { maxBuffer: 256 << 20 })),
   )
@@ -155,22 +178,22 @@ async function measureListing([node]) {
 }
 
 /** A node repeats its answer for `refreshMs`, so this waits until the next call needs a new one. */
-async function overviewMs(node) {
+async function overviewMs(node: NodeProcess) {
   const startMs = performance.now()
-  const { refreshMs } = await node.json('/v1/admin/overview')
+  const { refreshMs } = await node.json<Overview>('/v1/admin/overview')
   const ms = performance.now() - startMs
   await pause(refreshMs)
   return ms
 }
 
 /** Repeats `measure`, which resolves to milliseconds, until those have stopped falling. */
-async function steadyMs(measure) {
+async function steadyMs(measure: () => Promise<number>) {
   const { perSec, note } = await steadyMedians(async () => ({ perSec: 1_000 / (await measure()) }), flags)
   return { value: 1_000 / perSec, note }
 }
 
 /** Frames also carry calls, pings and the answers to the client. Idle traffic is not subtracted. */
-async function measureSingleCalls(nodes) {
+async function measureSingleCalls(nodes: NodeProcess[]) {
   const db = connect(nodes.map(({ peerAddress }) => peerAddress))
   try {
     // The client learns its routes first.
@@ -186,10 +209,10 @@ async function measureSingleCalls(nodes) {
   }
 }
 
-async function watchDelayMs(db) {
+async function watchDelayMs(db: Cordillera) {
   const watch = db.watch({ progressMs: 1_000 })[Symbol.asyncIterator]()
   const untilEvent = async () => {
-    while ((await watch.next()).value.events.length === 0);
+    while ((await watch.next()).value!.events.length === 0);
   }
   try {
     // The first item shows that every range records its changes.
@@ -203,8 +226,8 @@ async function watchDelayMs(db) {
 }
 
 /** Repeats a call for the length of a measurement. */
-async function timesOf(call) {
-  const times = []
+async function timesOf(call: () => Promise<unknown>) {
+  const times: number[] = []
   const endMs = performance.now() + flags.seconds * 1_000
   while (performance.now() < endMs) {
     times.push(await timeOf(call))
@@ -213,14 +236,14 @@ async function timesOf(call) {
   return times
 }
 
-async function timeOf(call) {
+async function timeOf(call: () => Promise<unknown>) {
   const startMs = performance.now()
   await call()
   return performance.now() - startMs
 }
 
 /** Adds up what the nodes spend while `work` runs. */
-async function costOf(nodes, work) {
+async function costOf<Result>(nodes: NodeProcess[], work: () => Promise<Result>) {
   const scrape = () => Promise.all(nodes.map((node) => node.metrics()))
   const before = await scrape()
   const [startMs, startCpuSeconds] = [performance.now(), cpuSecondsOfAll(nodes)]
@@ -228,32 +251,32 @@ async function costOf(nodes, work) {
   const cpuSeconds = cpuSecondsOfAll(nodes) - startCpuSeconds
   const seconds = (performance.now() - startMs) / 1_000
   const after = await scrape()
-  const growth = (name) => after.reduce((sum, metrics, i) => sum + metrics.get(name) - before[i].get(name), 0)
+  const growth = (name: string) =>
+    after.reduce((sum, metrics, i) => sum + metrics.get(name)! - before[i]!.get(name)!, 0)
   const messages = growth('cordillera_raft_messages_sent_total')
   return { result, seconds, cpuSeconds, messages, frames: growth('cordillera_peer_frames_sent_total') }
 }
 
-/** `figures` has an object for each cluster, which maps the names of rows to `{ value, note }`. */
-function addRows(figures) {
-  for (const name of Object.keys(figures[0])) {
-    const values = figures.map((one) => one[name].value)
-    const ratios = values[0] > 0 ? values.map((value) => value / values[0]) : []
-    rows.push({ name, values, ratios, note: figures.map((one) => one[name].note).find(Boolean) })
+function addRows(figures: Figures[]) {
+  for (const name of Object.keys(figures[0]!)) {
+    const values = figures.map((one) => one[name]!.value)
+    const ratios = values[0]! > 0 ? values.map((value) => value / values[0]!) : []
+    rows.push({ name, values, ratios, note: figures.map((one) => one[name]!.note).find(Boolean) })
   }
 }
 
 function report() {
   const lines = rows.map(({ name, values, ratios, note }) => {
-    const line = { name, note }
+    const line: Record<string, unknown> = { name, note }
     for (const [i, value] of values.entries()) {
       line[`value${i}`] = value.toFixed(value < 100 ? 1 : 0)
       line[`ratio${i}`] = ratios[i]
     }
     return line
   })
-  const columns = counts.flatMap((count, i) => [
+  const columns = counts.flatMap((count, i): Column<Record<string, unknown>>[] => [
     [`${count}`, `value${i}`],
-    ...(i > 0 ? [['ratio', `ratio${i}`, 2]] : []),
+    ...(i > 0 ? [['ratio', `ratio${i}`, 2] as const] : []),
   ])
   console.log(`\n${flags.nodes} nodes; ratios to ${counts[0]} ranges\n`)
   console.log(formatRows(lines, [['ranges', 'name'], ...columns, ['', 'note']]))

@@ -14,7 +14,7 @@ const flags = readFlags('results', {
 const RUN = fileURLToPath(compiled('bench/run.ts'))
 const endMs = performance.now() + flags.minutes * 60_000
 
-const outcomes = []
+const outcomes: string[] = []
 for (const command of COMMANDS) {
   console.log(`$ npm run bench -- ${command}`)
   const startMs = performance.now()
@@ -27,14 +27,14 @@ for (const command of COMMANDS) {
 }
 console.log(outcomes.join('\n'))
 
-async function run(command, limitMs) {
+async function run(command: string, limitMs: number) {
   const args = [RUN, ...command.split(' '), '--data', flags.data]
   // The signal goes to a process group, because a benchmark may be blocked on a process of its own.
   const child = spawn(process.execPath, args, { stdio: 'inherit', detached: true })
   let isStopped = false
   const stop = () => {
     isStopped = true
-    process.kill(-child.pid, 'SIGTERM')
+    process.kill(-child.pid!, 'SIGTERM')
   }
   const timer = setTimeout(stop, limitMs)
   process.on('exit', stop)

@@ -15,7 +15,7 @@ const BENCHMARKS = {
 }
 
 const args = process.argv.slice(2)
-const name = args[0] === undefined || args[0].startsWith('-') ? 'etcd' : process.argv.splice(2, 1)[0]
+const name = args[0] === undefined || args[0].startsWith('-') ? 'etcd' : process.argv.splice(2, 1)[0]!
 if (args[0] === '--list' || args[0] === '--help') {
   console.log('npm run bench -- NAME [options | --help]')
   for (const [each, what] of Object.entries(BENCHMARKS)) console.log(`  ${each.padEnd(11)}${what}`)

@@ -1,27 +1,22 @@
 import { compiled } from '../tools/paths.js'
-import { waitUntilIdle } from './support/compare.js'
-import { readFlags } from './support/flags.js'
+import { type CpuUser, waitUntilIdle } from './support/compare.js'
+import { namesOf, readFlags } from './support/flags.js'
 import { JobProcess } from './support/job-process.js'
 import { clientLoad } from './support/loads.js'
 import { makeRunDirectory } from './support/run-directory.js'
-import { report } from './ycsb/report.js'
+import type { YcsbJobs } from './ycsb/client-process.js'
+import { type Row, report } from './ycsb/report.js'
+import { SYSTEMS, type SystemName } from './ycsb/systems.js'
 import { RECORDS_MIN, WORKLOADS } from './ycsb/workloads.js'
 
-/**
- * Runs the YCSB workloads and bank transfers on three replicas of each system that is installed.
- * A system is a module in `ycsb/`, with three functions:
- * - `version()` returns its name and version, or undefined if it is not installed.
- * - `start(directory, flags)` resolves to `{ nodes, address, close }`.
- * - `connect(address, flags)` runs in a client process, and resolves to a store for `Workloads`.
- */
-const SYSTEMS = ['cordillera', 'postgres']
-const NAMES = Object.keys(WORKLOADS)
+/** Runs the YCSB workloads and bank transfers on three replicas of each installed system. */
+const NAMES = namesOf(WORKLOADS)
 const IDLE_WAIT_MS_MAX = 2_000
 /** The warm-up counts its calls after each step of this length. */
 const WARM_UP_STEP_SECONDS = 2
 
 const flags = readFlags('ycsb', {
-  systems: { help: 'what to run, if it is installed', listOf: SYSTEMS, default: SYSTEMS.join() },
+  systems: { help: 'what to run, if it is installed', listOf: namesOf(SYSTEMS), default: namesOf(SYSTEMS).join() },
   only: { help: 'the workloads', listOf: NAMES, default: NAMES.join() },
   callers: { help: 'concurrent callers, besides the runs with one', default: 64, quick: 4 },
   rounds: { help: 'rounds that count', default: 3, quick: 1 },
@@ -32,12 +27,14 @@ const flags = readFlags('ycsb', {
   ranges: { help: "Cordillera's ranges for each table", default: 32 },
   pool: { help: 'connections to PostgreSQL', default: 32 },
 })
-for (const [name, min] of Object.entries({ callers: 1, rounds: 1, records: RECORDS_MIN, ranges: 1, pool: 1 })) {
+const MINIMUMS = { callers: 1, rounds: 1, records: RECORDS_MIN, ranges: 1, pool: 1 }
+for (const name of namesOf(MINIMUMS)) {
+  const min = MINIMUMS[name]
   if (!Number.isInteger(flags[name]) || flags[name] < min) throw new Error(`--${name} takes whole numbers from ${min}`)
 }
 
 const directory = makeRunDirectory(flags.data)
-const subjects = []
+const subjects: { name: string; client: JobProcess<YcsbJobs>; nodes: CpuUser[]; close(): Promise<unknown> }[] = []
 try {
   for (const system of flags.systems) await prepare(system)
   if (subjects.length === 0) throw new Error('None of the --systems is installed.')
@@ -50,15 +47,15 @@ try {
   await Promise.all(subjects.map((subject) => subject.close()))
 }
 
-async function prepare(system) {
-  const { version, start } = await import(`./ycsb/${system}.js`)
+async function prepare(system: SystemName) {
+  const { version, start } = await SYSTEMS[system]()
   const name = version()
   if (name === undefined) return console.log(`${system} is not installed, so it is left out`)
   console.log(`writing ${flags.records} records to ${name}`)
-  const { address, ...servers } = await start(directory, flags)
-  const client = JobProcess.fork(compiled('bench/ycsb/client-process.ts'))
+  const { addresses, ...servers } = await start(directory, flags)
+  const client = JobProcess.fork<YcsbJobs>(compiled('bench/ycsb/client-process.ts'))
   subjects.push({ name, client, ...servers })
-  await client.do({ kind: 'open', system, address, flags })
+  await client.do({ kind: 'open', system, addresses, flags })
   await client.do({ kind: 'load' })
   await waitUntilIdle(servers.nodes)
 }
@@ -81,7 +78,7 @@ async function warmUp() {
 
 /** A round covers all rows, so that a slow minute of the machine spoils only one turn of each. */
 async function measureRounds() {
-  const rows = [...new Set([flags.callers, 1])].flatMap((inFlight) =>
+  const rows: Row[] = [...new Set([flags.callers, 1])].flatMap((inFlight) =>
     flags.only.map((operation) => ({ operation, inFlight, turns: subjects.map(() => []) })),
   )
   const nodes = subjects.flatMap((subject) => subject.nodes)
@@ -91,9 +88,9 @@ async function measureRounds() {
       for (let turn = 0; turn < subjects.length; turn++) {
         const i = round % 2 === 1 ? turn : subjects.length - 1 - turn
         await waitUntilIdle(nodes, IDLE_WAIT_MS_MAX)
-        row.turns[i].push(await clientLoad(row).run(subjects[i], timing))
+        row.turns[i]!.push(await clientLoad(row).run(subjects[i]!, timing))
       }
-      const rates = row.turns.map((turns) => turns.at(-1).perSec.toFixed(0))
+      const rates = row.turns.map((turns) => turns.at(-1)!.perSec.toFixed(0))
       console.log(`round ${round}  ${row.operation}-${row.inFlight}  ${rates.join('  ')}`)
     }
   }

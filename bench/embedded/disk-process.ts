@@ -1,24 +1,24 @@
 import { KEY_KINDS } from '../support/keys.js'
 import { requestedBytes, writtenBytes } from '../support/usage.js'
-import { valuePool } from '../support/values.js'
+import { type ValueKind, valuePool } from '../support/values.js'
 
 /**
- * Usage: `node disk-process.ts PACKAGE DIRECTORY [VALUE_KIND ENTRIES]`
+ * Usage: `node disk-process.js PACKAGE DIRECTORY [VALUE_KIND ENTRIES]`
  *
  * With entries, it writes that many in key order, and prints the bytes written until the database
  * is closed. Otherwise it prints the bytes read from opening the database to the first get.
  */
-const [name, directory, kind, count] = process.argv.slice(2)
+const [name = '', directory = '', kind, count] = process.argv.slice(2)
 const BATCH = 500
 
-const { ClassicLevel } = await import(name)
+const { ClassicLevel }: typeof import('classic-level') = await import(name)
 const readBefore = requestedBytes(process.pid)
-const db = new ClassicLevel(directory, { valueEncoding: 'buffer' })
+const db = new ClassicLevel<string, Buffer>(directory, { valueEncoding: 'buffer' })
 console.log(`${await (count === undefined ? reopen() : load(Number(count)))}`)
 
-async function load(entries) {
-  const { valueAt } = valuePool(kind)
-  const put = (i) => ({ type: 'put', key: KEY_KINDS.user(i), value: valueAt(i) })
+async function load(entries: number) {
+  const { valueAt } = valuePool(kind as ValueKind)
+  const put = (i: number) => ({ type: 'put' as const, key: KEY_KINDS.user(i), value: valueAt(i) })
   for (let at = 0; at < entries; at += BATCH) {
     const operations = Array.from({ length: Math.min(BATCH, entries - at) }, (_, i) => put(at + i))
     await db.batch(operations, { sync: true })

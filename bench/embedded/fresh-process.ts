@@ -3,31 +3,31 @@ import { existsSync, readFileSync } from 'node:fs'
 /**
  * Prints a cost that only a new process shows.
  *
- * Usage: `node fresh-process.ts PACKAGE DIRECTORY [ENTRIES]`
+ * Usage: `node fresh-process.js PACKAGE DIRECTORY [ENTRIES]`
  *
  * Without entries, it prints the milliseconds from the import to the first durable put. Otherwise
  * it writes and iterates that many, and prints the peak memory in MiB.
  */
-const [name, directory, count] = process.argv.slice(2)
+const [name = '', directory = '', count] = process.argv.slice(2)
 const entries = count === undefined ? undefined : Number(count)
 const BATCH = 10_000
 
 const startedAt = performance.now()
-const { ClassicLevel } = await import(name)
+const { ClassicLevel }: typeof import('classic-level') = await import(name)
 const db = new ClassicLevel(directory)
 await db.put('first', 'value', { sync: true })
 const startMs = performance.now() - startedAt
-console.log(`${entries === undefined ? startMs : await peakMib()}`)
+console.log(`${entries === undefined ? startMs : await peakMib(entries)}`)
 await db.close()
 
-async function peakMib() {
+async function peakMib(entries: number) {
   let peak = 0
   const sample = () => {
     peak = Math.max(peak, usedMib())
   }
   setInterval(sample, 50).unref()
-  const put = (i) => ({
-    type: 'put',
+  const put = (i: number) => ({
+    type: 'put' as const,
     key: `key:${`${(i * 7_919) % entries}`.padStart(11, '0')}`,
     value: 'v'.repeat(60),
   })
@@ -45,5 +45,5 @@ async function peakMib() {
 /** On Linux, leaves out LevelDB's mapped files, which the kernel can drop at any time. */
 function usedMib() {
   if (!existsSync('/proc/self/status')) return process.memoryUsage.rss() / 2 ** 20
-  return Number(/RssAnon:\s+(\d+)/.exec(readFileSync('/proc/self/status', 'utf8'))[1]) / 1024
+  return Number(/RssAnon:\s+(\d+)/.exec(readFileSync('/proc/self/status', 'utf8'))![1]) / 1024
 }

@@ -9,19 +9,42 @@ export function etcdVersion() {
   return version
 }
 
+interface Place {
+  name: string
+  url: string
+  listenUrl: string
+  peerUrl: string
+  launcher?: readonly string[]
+  flags?: Record<string, string>
+}
+
+interface LoopbackOptions {
+  directory: string
+  advertisedPort?: (port: number) => number | Promise<number>
+}
+
+interface HostOptions {
+  directory: string
+  hosts: readonly { name: string; ip: string; launcher: readonly string[] }[]
+  flags: Record<string, string>
+}
+
+interface Status {
+  header: { member_id: string }
+  leader?: string
+}
+
 /** Nodes of etcd, with default settings unless the caller gives flags. */
 export class EtcdCluster {
-  constructor(nodes) {
-    /** After {@link start}, the first node is the leader. */
-    this.nodes = nodes
-  }
+  /** After {@link start}, the first node is the leader. */
+  constructor(public nodes: EtcdProcess[]) {}
 
   /** Three nodes on loopback. `advertisedPort` can put a proxy in front of a node's peer port. */
-  static async create({ directory, advertisedPort = (port) => port }) {
+  static async create({ directory, advertisedPort = (port) => port }: LoopbackOptions) {
     const count = 3
     const ports = await freePorts(2 * count)
-    const advertised = await Promise.all(Array.from({ length: count }, (_, i) => advertisedPort(ports[2 * i + 1])))
-    const place = (i) => ({
+    const advertised = await Promise.all(Array.from({ length: count }, (_, i) => advertisedPort(ports[2 * i + 1]!)))
+    const place = (i: number) => ({
       name: `etcd-${i + 1}`,
       url: `http://127.0.0.1:${ports[2 * i]}`,
       listenUrl: `http://127.0.0.1:${ports[2 * i + 1]}`,
@@ -32,7 +55,7 @@ export class EtcdCluster {
   }
 
   /** One node on each of these hosts of the network lab. */
-  static onHosts({ directory, hosts, flags }) {
+  static onHosts({ directory, hosts, flags }: HostOptions) {
     const places = hosts.map(({ name, ip, launcher }) => {
       const peerUrl = `http://${ip}:2380`
       return { name: `etcd-${name}`, url: `http://${ip}:2379`, listenUrl: peerUrl, peerUrl, launcher, flags }
@@ -40,14 +63,14 @@ export class EtcdCluster {
     return EtcdCluster.#at(places, directory)
   }
 
-  static #at(places, directory) {
+  static #at(places: Place[], directory: string) {
     const initial = places.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join(',')
     return new EtcdCluster(places.map((one) => new EtcdProcess(one, directory, initial)))
   }
 
   async start() {
     const [first] = this.nodes.map((node) => node.start())
-    await first.waitUntil(async () => {
+    await first!.waitUntil(async () => {
       const statuses = await Promise.all(this.nodes.map((node) => node.status()))
       const leader = this.nodes.findIndex((_, i) => statuses[i] !== undefined && leads(statuses[i]))
       if (leader === -1 || statuses.includes(undefined)) return false
@@ -58,7 +81,7 @@ export class EtcdCluster {
 
   /** Throws if the first node no longer leads, because etcd would have been at a disadvantage. */
   async checkLeader() {
-    const status = await this.nodes[0].status()
+    const status = await this.nodes[0]!.status()
     if (status === undefined || !leads(status)) throw new Error('etcd changed its leader. Repeat on a quieter machine.')
   }
 
@@ -67,14 +90,23 @@ export class EtcdCluster {
   }
 }
 
-function leads({ header, leader }) {
+function leads({ header, leader }: Status) {
   return leader !== undefined && header.member_id === leader
 }
 
 class EtcdProcess {
-  #server
+  readonly launcher: readonly string[]
+  readonly name: string
+  readonly url: string
+  readonly logPath: string
+  readonly flags: Record<string, string>
+  #server: ServerProcess | undefined
 
-  constructor({ name, url, listenUrl, peerUrl, launcher = [], flags = {} }, directory, initialCluster) {
+  constructor(
+    { name, url, listenUrl, peerUrl, launcher = [], flags = {} }: Place,
+    directory: string,
+    initialCluster: string,
+  ) {
     this.launcher = launcher
     this.name = name
     this.url = url
@@ -95,7 +127,7 @@ class EtcdProcess {
   start() {
     const flags = Object.entries(this.flags).flatMap(([flag, value]) => [`--${flag}`, value])
     const [file, ...args] = [...this.launcher, 'etcd', ...flags]
-    this.#server = new ServerProcess(file, args, { logPath: this.logPath, signal: 'SIGKILL' })
+    this.#server = new ServerProcess(file!, args, { logPath: this.logPath, signal: 'SIGKILL' })
     return this.#server
   }
 
@@ -103,14 +135,14 @@ class EtcdProcess {
     try {
       const options = { method: 'POST', body: '{}', signal: AbortSignal.timeout(2_000) }
       const response = await fetch(`${this.url}/v3/maintenance/status`, options)
-      return response.ok ? await response.json() : undefined
+      return response.ok ? ((await response.json()) as Status) : undefined
     } catch {
       return undefined
     }
   }
 
   cpuSeconds() {
-    return this.#server.cpuSeconds()
+    return this.#server!.cpuSeconds()
   }
 
   kill() {

@@ -3,11 +3,19 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { ROOT } from '../../tools/paths.js'
 import { JobProcess } from '../support/job-process.js'
+import type { OnWindow, Timing, WindowFigures } from '../support/latencies.js'
+import type { DataSet } from '../support/loads.js'
+
+/** The jobs that `client.go` serves. */
+export interface GoJobs {
+  open(job: DataSet & { addresses: string[] }): void
+  measure(job: Timing & { operation: string; inFlight: number }, sendEvent: OnWindow): Promise<WindowFigures>
+}
 
 const SOURCE = fileURLToPath(new URL('bench/etcd/client.go', ROOT))
 
 /** Builds and starts `client.go`, which writes every key once. It uses the addresses in turn. */
-export async function openGoClient(directory, addresses, data) {
+export async function openGoClient(directory: string, addresses: string[], data: DataSet) {
   const program = join(directory, 'etcd-client')
   // The distribution's sources match its etcd, and need no download.
   const env = { ...process.env, GO111MODULE: 'off', GOPATH: '/usr/share/gocode' }
@@ -16,7 +24,7 @@ export async function openGoClient(directory, addresses, data) {
   } catch {
     throw new Error("Cannot build etcd's client. Install golang-go and golang-etcd-server-dev, or use --via http.")
   }
-  const client = new JobProcess(program)
+  const client = new JobProcess<GoJobs>(program)
   await client.do({ kind: 'open', addresses, ...data })
   return client
 }

@@ -1,3 +1,4 @@
+import type { LocalCluster, NodeProcess } from '../../tools/local-cluster.js'
 import { compiled } from '../../tools/paths.js'
 import { type CpuUser, cpuSecondsOfAll } from './compare.js'
 import type { ConnectJobs } from './connect-client.js'
@@ -25,12 +26,11 @@ export interface DataSet {
 }
 
 export interface MeasuredNode extends CpuUser {
-  url: string
   metrics?(): Promise<Map<string, number>>
 }
 
 export interface HttpSubject {
-  nodes: readonly MeasuredNode[]
+  nodes: readonly (MeasuredNode & { url: string })[]
   api?: Api | undefined
 }
 
@@ -41,7 +41,16 @@ interface LoadClient<Job> extends CpuUser {
 
 export interface ClientSubject<Operation> {
   nodes: readonly MeasuredNode[]
-  client: LoadClient<{ operation: Operation; inFlight: number }>
+  /** May be missing in a run that has only HTTP loads. */
+  client?: LoadClient<{ operation: Operation; inFlight: number }>
+}
+
+/** A local cluster, whose client comes from {@link openConnectClient}. */
+export interface ClusterSubject {
+  name: string
+  cluster: LocalCluster
+  nodes: NodeProcess[]
+  client?: JobProcess<ConnectJobs>
 }
 
 interface HttpLoadOptions {
@@ -52,7 +61,7 @@ interface HttpLoadOptions {
   data: DataSet
 }
 
-type LoadTiming = Timing & { onWindow?: OnWindow }
+export type LoadTiming = Timing & { onWindow?: OnWindow }
 export type LoadFigures = Awaited<ReturnType<typeof measure>>
 
 /** Every client gets this, so that all subjects store the same keys and values. */
@@ -88,7 +97,7 @@ export function clientLoad<const Operation extends string>({
   return {
     name: `${operation}-${inFlight}-${via}`,
     run: ({ client, nodes }: ClientSubject<Operation>, timing: LoadTiming) =>
-      measure(client, { operation, inFlight }, nodes, timing),
+      measure(client!, { operation, inFlight }, nodes, timing),
   }
 }
 

@@ -1,4 +1,4 @@
-import { execFileSync, spawn } from 'node:child_process'
+import { execFileSync, type SpawnOptions, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, openSync, readFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
@@ -6,7 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 const START_TIMEOUT_MS = 60_000
 
 /** Returns the version that a program prints, or undefined if it is not installed. */
-export function versionOf(program) {
+export function versionOf(program: string) {
   try {
     return /\d+(\.\d+)+/.exec(execFileSync(program, ['--version'], { stdio: 'pipe' }).toString())?.[0]
   } catch {
@@ -16,11 +16,16 @@ export function versionOf(program) {
 
 /** A server of another database, which gets `signal` when the benchmark exits. */
 export class ServerProcess {
+  readonly logPath: string
   #child
   #exited
   #signal
 
-  constructor(program, args, { logPath, signal, ...options }) {
+  constructor(
+    program: string,
+    args: string[],
+    { logPath, signal, ...options }: Omit<SpawnOptions, 'signal'> & { logPath: string; signal: NodeJS.Signals },
+  ) {
     this.logPath = logPath
     const output = openSync(logPath, 'a')
     this.#child = spawn(program, args, { stdio: ['ignore', output, output], ...options })
@@ -34,7 +39,7 @@ export class ServerProcess {
   }
 
   /** Polls until `isReady` resolves to true. It may reject while the server starts. */
-  async waitUntil(isReady) {
+  async waitUntil(isReady: () => Promise<unknown>) {
     const deadlineMs = performance.now() + START_TIMEOUT_MS
     while (!(await isReady().catch(() => false))) {
       if (this.#child.exitCode !== null || performance.now() > deadlineMs) {
@@ -48,7 +53,7 @@ export class ServerProcess {
   cpuSeconds() {
     const { pid } = this.#child
     const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []
-    return [pid, ...children].reduce((sum, each) => sum + cpuSecondsWithEndedChildren(each), 0)
+    return [pid!, ...children].reduce<number>((sum, each) => sum + cpuSecondsWithEndedChildren(each), 0)
   }
 
   kill() {
@@ -57,9 +62,9 @@ export class ServerProcess {
   }
 }
 
-function cpuSecondsWithEndedChildren(pid) {
+function cpuSecondsWithEndedChildren(pid: number | string) {
   try {
-    const ticks = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ').at(-1).split(' ').slice(11, 15)
+    const ticks = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ').at(-1)!.split(' ').slice(11, 15)
     return ticks.reduce((sum, each) => sum + Number(each), 0) / 100
   } catch {
     // The process has just ended.

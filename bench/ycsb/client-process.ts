@@ -1,18 +1,21 @@
 import { serveJobs } from '../support/job-process.js'
-import { MeasuringWindow } from '../support/latencies.js'
-import { Workloads } from './workloads.js'
+import { MeasuringWindow, type OnWindow, type Timing } from '../support/latencies.js'
+import { SYSTEMS, type SystemFlags, type SystemName } from './systems.js'
+import { type WorkloadName, Workloads } from './workloads.js'
 
 /** The load generator for one system. It lives for the whole run, so it stays warm. */
-let workloads
+let workloads: Workloads
 
-serveJobs({
-  async open({ system, address, flags }) {
-    const { connect } = await import(`./${system}.js`)
-    workloads = new Workloads(await connect(address, flags), flags.records)
+export type YcsbJobs = typeof jobs
+
+const jobs = serveJobs({
+  async open({ system, addresses, flags }: { system: SystemName; addresses: string[]; flags: SystemFlags }) {
+    const { connect } = await SYSTEMS[system]()
+    workloads = new Workloads(await connect(addresses, flags), flags.records)
   },
 
   load: () => workloads.load(),
 
-  measure: (job, sendEvent) =>
+  measure: (job: Timing & { operation: WorkloadName; inFlight: number }, sendEvent: OnWindow) =>
     workloads.run(job.operation, (call) => new MeasuringWindow().drive(call, job, sendEvent)),
 })

@@ -4,14 +4,14 @@ import { delimiter, dirname, join } from 'node:path'
 import pg from 'pg'
 import { freePorts } from '../../tools/local-cluster.js'
 import { ServerProcess, versionOf } from '../support/server-process.js'
-import { FIELDS } from './workloads.js'
+import { FIELDS, type Pair, type Store, type UserRecord } from './workloads.js'
 
 const DEBIAN = '/usr/lib/postgresql'
 const NOBODY = 65_534
-const COLUMNS = ['changes', ...FIELDS]
+const COLUMNS = ['changes', ...FIELDS] as const
 
 /** A commit waits until the primary and one of the two standbys have flushed it. */
-const settingsFor = (pool) => `
+const settingsFor = (pool: number) => `
 listen_addresses = '127.0.0.1'
 unix_socket_directories = ''
 max_connections = ${pool + 20}
@@ -33,7 +33,7 @@ create table accounts (key text primary key, balance int) with (fillfactor = 70)
 /** Looks on the PATH, and then for the newest of Debian's versions. */
 function findServer() {
   const majors = existsSync(DEBIAN) ? readdirSync(DEBIAN).sort((a, b) => Number(b) - Number(a)) : []
-  const places = [...process.env.PATH.split(delimiter), ...majors.map((major) => join(DEBIAN, major, 'bin'))]
+  const places = [...process.env.PATH!.split(delimiter), ...majors.map((major) => join(DEBIAN, major, 'bin'))]
   return places.map((place) => join(place, 'postgres')).find(existsSync)
 }
 
@@ -42,19 +42,19 @@ export function version() {
   return server && `PostgreSQL ${versionOf(server)}`
 }
 
-export async function start(directory, { pool }) {
-  const bin = dirname(realpathSync(findServer()))
+export async function start(directory: string, { pool }: { pool: number }) {
+  const bin = dirname(realpathSync(findServer()!))
   const cwd = join(directory, 'postgres')
   mkdirSync(cwd)
   // PostgreSQL refuses to run as root.
-  const user = process.getuid() === 0 ? { uid: NOBODY, gid: NOBODY } : undefined
+  const user = process.getuid!() === 0 ? { uid: NOBODY, gid: NOBODY } : undefined
   if (user !== undefined) {
     chmodSync(directory, 0o711)
     chownSync(cwd, user.uid, user.gid)
   }
-  const run = (tool, ...args) => execFileSync(join(bin, tool), args, { cwd, stdio: 'pipe', ...user })
+  const run = (tool: string, ...args: string[]) => execFileSync(join(bin, tool), args, { cwd, stdio: 'pipe', ...user })
   // After SIGKILL, its shared memory would stay allocated.
-  const serve = (name, port) =>
+  const serve = (name: string, port: number) =>
     new ServerProcess(join(bin, 'postgres'), ['-D', name, '-p', `${port}`], {
       logPath: join(cwd, `${name}.log`),
       signal: 'SIGQUIT',
@@ -66,28 +66,33 @@ export async function start(directory, { pool }) {
   const address = `postgres://ycsb@127.0.0.1:${ports[0]}/postgres`
   run('initdb', '-D', 'primary', '-U', 'ycsb', '-A', 'trust', '--locale=C', '-E', 'UTF8')
   appendFileSync(join(cwd, 'primary/postgresql.conf'), settingsFor(pool))
-  const nodes = [serve('primary', ports[0])]
+  const nodes = [serve('primary', ports[0]!)]
   const admin = new pg.Pool({ connectionString: address })
-  await nodes[0].waitUntil(() => admin.query('select 1'))
+  await nodes[0]!.waitUntil(() => admin.query('select 1'))
   for (const i of [1, 2]) {
     const name = `standby${i}`
     run('pg_basebackup', '-D', name, '-R', '-C', '-S', name, '-c', 'fast', '-d', `${address}?application_name=${name}`)
-    nodes.push(serve(name, ports[i]))
+    nodes.push(serve(name, ports[i]!))
     const inQuorum = "select from pg_stat_replication where sync_state = 'quorum'"
-    await nodes[i].waitUntil(async () => (await admin.query(inQuorum)).rowCount === i)
+    await nodes[i]!.waitUntil(async () => (await admin.query(inQuorum)).rowCount === i)
   }
   await admin.query(SCHEMA)
   await admin.end()
-  return { nodes, address, close: () => Promise.all(nodes.map((node) => node.kill())) }
+  return { nodes, addresses: [address], close: () => Promise.all(nodes.map((node) => node.kill())) }
 }
 
-export async function connect(address, flags) {
+export async function connect([address]: string[], flags: { pool: number }): Promise<Store> {
   const pool = new pg.Pool({ connectionString: address, max: flags.pool, idleTimeoutMillis: 0 })
   // An idle connection breaks when the server stops. Queries report their own errors.
   pool.on('error', () => {})
   /** A connection prepares each named statement once. */
-  const query = async (name, text, values, on = pool) => (await on.query({ name, text, values })).rows
-  const load = (table, rows) =>
+  const query = async <Row extends object = UserRecord>(
+    name: string,
+    text: string,
+    values: unknown[],
+    on: pg.Pool | pg.PoolClient = pool,
+  ) => (await on.query<Row>({ name, text, values })).rows
+  const load = (table: string, rows: object[]) =>
     pool.query(`insert into ${table} select * from json_populate_recordset(null::${table}, $1)`, [JSON.stringify(rows)])
   const insert = `insert into records values ($1, ${COLUMNS.map((_, i) => `$${i + 2}`)})`
   const lock = 'select * from accounts where key in ($1, $2) order by key for update'
@@ -120,12 +125,13 @@ export async function connect(address, flags) {
     async transfer(keys, decide) {
       const tx = await pool.connect()
       await tx.query('begin')
-      const rows = await query('lock', lock, keys, tx)
-      const balances = decide(keys.map((key) => rows.find((row) => row.key === key).balance))
+      const rows = await query<{ key: string; balance: number }>('lock', lock, keys, tx)
+      const balances = decide(keys.map((key) => rows.find((row) => row.key === key)!.balance) as Pair<number>)
       await query('move', move, [...keys, ...balances], tx)
       await tx.query('commit')
       tx.release()
     },
-    balances: async () => (await pool.query({ text: 'select key, balance from accounts', rowMode: 'array' })).rows,
+    balances: async () =>
+      (await pool.query<[string, number]>({ text: 'select key, balance from accounts', rowMode: 'array' })).rows,
   }
 }

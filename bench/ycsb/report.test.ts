@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { NOT_STEADY } from '../support/rounds.js'
 import { report } from './report.js'
-import { WORKLOADS } from './workloads.js'
 
 test.each([
   { ours: [50, 70, 60], theirs: [40, 30, 20], cells: '| **60** (50–70) | 30 (20–40) |' },
@@ -9,13 +8,15 @@ test.each([
   { ours: [35, 70, 60], theirs: [30, 40, 20], cells: '| 60 (35–70) | 30 (20–40) |' },
   { ours: [60], theirs: [30], cells: '| 60 (60–60) | 30 (30–30) |' },
 ])('a winner needs several rounds that all agree: $ours against $theirs', ({ ours, theirs, cells }) => {
-  const turns = [ours, theirs].map((rates) => rates.map((perSec) => ({ perSec, p99Ms: 1 })))
-  const rows = [{ operation: Object.keys(WORKLOADS)[0], inFlight: 1, turns }]
+  const turns = [ours, theirs].map((rates) =>
+    rates.map((perSec) => ({ perSec, p99Ms: 1, cpuMicros: 1, clientCpuMicros: 1 })),
+  )
+  const rows = [{ operation: 'A' as const, inFlight: 1, turns }]
   expect(report(['ours', 'theirs'], rows, { rounds: ours.length, seconds: 1 })).toContain(cells)
 })
 
 test('the report has medians with their spread, and marks only a system whose rates still rise', () => {
-  const turnsOf = (rates) => rates.map((perSec) => ({ perSec, p99Ms: 2, cpuMicros: 30, clientCpuMicros: 10 }))
+  const turnsOf = (rates: number[]) => rates.map((perSec) => ({ perSec, p99Ms: 2, cpuMicros: 30, clientCpuMicros: 10 }))
   const turns = [turnsOf([1_000, 1_234, 2_000]), turnsOf([100, 50, 105])]
   const text = report(['cold', 'warm'], [{ operation: 'C', inFlight: 64, turns }], { rounds: 3, seconds: 1 })
   expect(text).toContain('| C: only reads | 64 | **1,230** (1,000–2,000) | 100 (50–105) |')

@@ -1,11 +1,20 @@
+import type { LoadFigures } from '../support/loads.js'
 import { NOT_STEADY, RISE_MAX } from '../support/rounds.js'
 import { median } from '../support/summary.js'
-import { WORKLOADS } from './workloads.js'
+import { WORKLOADS, type WorkloadName } from './workloads.js'
+
+type Turn = Pick<LoadFigures, 'perSec' | 'p99Ms' | 'cpuMicros' | 'clientCpuMicros'>
+
+export interface Row {
+  operation: WorkloadName
+  inFlight: number
+  turns: Turn[][]
+}
 
 /** Returns Markdown. In each row, `turns[i]` has the figures of `names[i]` for every round. */
-export function report(names, rows, flags) {
-  const line = (cells) => `| ${cells.join(' | ')} |`
-  const table = (cellOf) =>
+export function report(names: string[], rows: Row[], flags: { rounds: number; seconds: number }) {
+  const line = (cells: (string | number)[]) => `| ${cells.join(' | ')} |`
+  const table = (cellOf: typeof rateOf) =>
     [
       line(['workload', 'callers', ...names]),
       line(Array(names.length + 2).fill('---')),
@@ -18,11 +27,11 @@ export function report(names, rows, flags) {
     'The p99 in ms, and in brackets the CPU time of servers and client in µs per call:',
     table(costOf),
     'The rates of each round against those of the first, as the geometric mean of all rows:',
-    names.map((name, i) => `- ${name}: ${trendOf(rows.map(({ turns }) => turns[i]))}`).join('\n'),
+    names.map((name, i) => `- ${name}: ${trendOf(rows.map(({ turns }) => turns[i]!))}`).join('\n'),
   ].join('\n\n')
 }
 
-function rateOf(turns, system, turnsBySystem) {
+function rateOf(turns: Turn[], system: number, turnsBySystem: Turn[][]) {
   const rates = turns.map(({ perSec }) => perSec)
   const [lowest, highest] = [Math.min(...rates), Math.max(...rates)]
   const others = turnsBySystem.filter((_, i) => i !== system).flat()
@@ -31,22 +40,22 @@ function rateOf(turns, system, turnsBySystem) {
   return `${isWinner ? `**${rate}**` : rate} (${short(lowest)}–${short(highest)})`
 }
 
-function costOf(turns) {
+function costOf(turns: Turn[]) {
   const cpuMicros = median(turns.map((turn) => turn.cpuMicros + turn.clientCpuMicros))
   return `${short(median(turns.map(({ p99Ms }) => p99Ms)))} (${short(cpuMicros)})`
 }
 
 /** Single turns vary too much to show a warm-up, so this looks at all rows together. */
-function trendOf(turnsByRow) {
-  const trend = turnsByRow[0].map((_, round) => {
-    const product = turnsByRow.reduce((all, turns) => (all * turns[round].perSec) / turns[0].perSec, 1)
+function trendOf(turnsByRow: Turn[][]) {
+  const trend = turnsByRow[0]!.map((_, round) => {
+    const product = turnsByRow.reduce((all, turns) => (all * turns[round]!.perSec) / turns[0]!.perSec, 1)
     return product ** (1 / turnsByRow.length)
   })
   if (trend.length === 1) return `${NOT_STEADY}, because one round shows no trend`
-  const isRising = trend.at(-1) > RISE_MAX * Math.max(...trend.slice(0, Math.ceil(trend.length / 2)))
+  const isRising = trend.at(-1)! > RISE_MAX * Math.max(...trend.slice(0, Math.ceil(trend.length / 2)))
   return `${trend.map((ratio) => ratio.toFixed(2)).join(', ')}${isRising ? `, ${NOT_STEADY}` : ''}`
 }
 
-function short(value) {
+function short(value: number) {
   return value.toLocaleString('en-US', { maximumSignificantDigits: value < 100 ? 2 : 3 })
 }

@@ -1,32 +1,47 @@
 import { expect, test } from 'vitest'
-import { newRecord, RECORDS_MIN, WORKLOADS, Workloads } from './workloads.js'
+import { namesOf } from '../support/flags.js'
+import {
+  newRecord,
+  RECORDS_MIN,
+  type Store,
+  type UserRecord,
+  WORKLOADS,
+  type WorkloadName,
+  Workloads,
+} from './workloads.js'
 
 /** Runs a workload on a map. A racy store lets other calls run between its read and its write. */
-async function runOnMap(name, { isRacy = false } = {}) {
-  const map = new Map()
-  const reads = []
-  const load = (entries) => entries.map(([key, value]) => map.set(key, value))
-  const swap = async (keys, decide) => {
-    const values = decide(keys.map((key) => map.get(key)))
-    if (isRacy) await null
-    load(keys.map((key, i) => [key, values[i]]))
-  }
-  let sorted
-  const store = {
-    loadRecords: load,
-    loadAccounts: load,
-    afterLoad: () => (sorted = [...map.keys()].filter((key) => key.startsWith('user')).sort()),
-    read: (key) => reads.push(key) && map.get(key),
-    insert: (key, record) => map.set(key, record),
-    scan: (from, limit) =>
+async function runOnMap(name: WorkloadName, { isRacy = false } = {}) {
+  const records = new Map<string, UserRecord>()
+  const accounts = new Map<string, number>()
+  const reads: string[] = []
+  let sorted: string[]
+  const store: Store = {
+    loadRecords: (entries) => entries.map((entry) => records.set(...entry)),
+    loadAccounts: (entries) => entries.map((entry) => accounts.set(...entry)),
+    afterLoad: () => (sorted = [...records.keys()].sort()),
+    async read(key) {
+      reads.push(key)
+      return records.get(key)
+    },
+    insert: (key, record) => records.set(key, record),
+    scan: async (from, limit) =>
       sorted
         .filter((key) => key >= from)
         .slice(0, limit)
-        .map((key) => map.get(key)),
-    update: (key) => map.set(key, newRecord()),
-    modify: (key) => swap([key], ([old]) => [{ ...old, changes: old.changes + 1 }]),
-    transfer: swap,
-    balances: () => map,
+        .map((key) => records.get(key)!),
+    update: (key) => records.set(key, newRecord()),
+    async modify(key) {
+      const old = records.get(key)!
+      if (isRacy) await null
+      records.set(key, { ...old, changes: old.changes + 1 })
+    },
+    async transfer([from, to], decide) {
+      const [source, target] = decide([accounts.get(from)!, accounts.get(to)!])
+      if (isRacy) await null
+      accounts.set(from, source).set(to, target)
+    },
+    balances: async () => accounts,
   }
   const workloads = new Workloads(store, RECORDS_MIN)
   await workloads.load()
@@ -34,7 +49,7 @@ async function runOnMap(name, { isRacy = false } = {}) {
   return reads
 }
 
-test.each(Object.keys(WORKLOADS))('a correct store passes workload %s', async (name) => {
+test.each(namesOf(WORKLOADS))('a correct store passes workload %s', async (name) => {
   await runOnMap(name)
 })
 
@@ -46,7 +61,7 @@ test('a store that loses updates fails the workloads that read before they write
 
 test('the hottest record gets about 4 % of the calls, as in YCSB', async () => {
   const reads = await runOnMap('C')
-  const counts = new Map()
+  const counts = new Map<string, number>()
   for (const key of reads) counts.set(key, (counts.get(key) ?? 0) + 1)
   expect(Math.max(...counts.values()) / reads.length).toBeCloseTo(0.039, 2)
 })

@@ -12,7 +12,13 @@ export const WORKLOADS = {
   transfer: 'transfers among 10,000 accounts',
   'hot-transfer': 'transfers among ten accounts',
 }
-export const FIELDS = Array.from({ length: 10 }, (_, i) => `field${i}`)
+export type WorkloadName = keyof typeof WORKLOADS
+
+type Field = `field${number}`
+export type UserRecord = { changes: number; [field: Field]: string }
+export type Pair<Item> = [Item, Item]
+
+export const FIELDS = Array.from({ length: 10 }, (_, i): Field => `field${i}`)
 export const RECORDS_MIN = 1_000
 
 const FIELD_BYTES = 100
@@ -25,18 +31,18 @@ const CHECKED_RECORDS = 10
 const HASHES = 2 ** 32
 const LETTERS = randomBytes(12 * 2 ** 20).toString('base64')
 
-const below = (count) => Math.floor(Math.random() * count)
-const times = (length, make) => Array.from({ length }, (_, i) => make(i))
+const below = (count: number) => Math.floor(Math.random() * count)
+const times = <Item>(length: number, make: (i: number) => Item) => Array.from({ length }, (_, i) => make(i))
 
 /** The key at this fraction of a table, which is `user` or `account`. */
-export function keyAt(table, fraction) {
+export function keyAt(table: string, fraction: number) {
   return table + `${Math.floor(fraction * HASHES)}`.padStart(10, '0')
 }
 
 /** Fibonacci hashing spreads popular and new records evenly, and never repeats a key. */
-const fractionOf = (n) => (Math.imul(n + 1, 0x9e3779b1) >>> 0) / HASHES
-const recordKey = (n) => keyAt('user', fractionOf(n))
-const accountKey = (n) => keyAt('account', fractionOf(n))
+const fractionOf = (n: number) => (Math.imul(n + 1, 0x9e3779b1) >>> 0) / HASHES
+const recordKey = (n: number) => keyAt('user', fractionOf(n))
+const accountKey = (n: number) => keyAt('account', fractionOf(n))
 
 function newText() {
   const at = below(LETTERS.length - FIELD_BYTES)
@@ -45,16 +51,16 @@ function newText() {
 
 /** Workload F raises `changes`, which reveals a lost update. */
 export function newRecord() {
-  const record = { changes: 0 }
+  const record: UserRecord = { changes: 0 }
   for (const field of FIELDS) record[field] = newText()
   return record
 }
 
 const THETA = 0.99
-const zetaOf = (count) => times(count, (i) => (i + 1) ** -THETA).reduce((sum, term) => sum + term)
+const zetaOf = (count: number) => times(count, (i) => (i + 1) ** -THETA).reduce((sum, term) => sum + term)
 
 /** Draws ranks from 0, as YCSB does, with the method of Gray et al. (SIGMOD 1994). */
-function zipfian(count, zeta = zetaOf(count)) {
+function zipfian(count: number, zeta = zetaOf(count)) {
   const firstTwo = zetaOf(2)
   const eta = (1 - (2 / count) ** (1 - THETA)) / (1 - firstTwo / zeta)
   return () => {
@@ -67,16 +73,24 @@ function zipfian(count, zeta = zetaOf(count)) {
 /** YCSB folds ten billion ranks onto the records, so the hottest always gets 3.8 % of the calls. */
 const popularRank = zipfian(1e10, 26.469)
 
-/**
- * The calls of each workload, and a check of their results. The store has these methods:
- * - `loadRecords(entries)`, `loadAccounts(entries)`, and perhaps `afterLoad()`.
- * - `read(key)` and `insert(key, record)`.
- * - `scan(key, limit)` returns `limit` records from `key` on.
- * - `update(key, field, text)` sets a field, or else replaces the whole record.
- * - `modify(key, field, text)` sets a field and raises `changes`, without losing an update.
- * - `transfer(keys, decide)` atomically replaces two balances by `decide(balances)`.
- * - `balances()` returns the entries of all accounts.
- */
+export interface Store {
+  loadRecords(entries: [string, UserRecord][]): unknown
+  loadAccounts(entries: [string, number][]): unknown
+  afterLoad?(): unknown
+  read(key: string): Promise<UserRecord | undefined>
+  insert(key: string, record: UserRecord): unknown
+  /** Returns `limit` records from `key` on. */
+  scan(key: string, limit: number): Promise<UserRecord[]>
+  /** Sets a field, or else replaces the whole record. */
+  update(key: string, field: Field, text: string): unknown
+  /** Sets a field and raises `changes`, without losing an update. */
+  modify(key: string, field: Field, text: string): unknown
+  /** Replaces two balances atomically. */
+  transfer(keys: Pair<string>, decide: (balances: Pair<number>) => Pair<number>): unknown
+  balances(): Promise<Iterable<[string, number]>>
+}
+
+/** The calls of each workload, and a check of their results. */
 export class Workloads {
   #store
   #records
@@ -84,17 +98,17 @@ export class Workloads {
   #nextInsert
   /** All records below this number exist. */
   #inserted
-  #insertedEarly = new Set()
+  #insertedEarly = new Set<number>()
   #balances = new Map(times(ACCOUNTS, (n) => [accountKey(n), BALANCE]))
-  #changes = []
+  #changes: number[] = []
 
-  constructor(store, records) {
+  constructor(store: Store, records: number) {
     this.#store = store
     this.#records = this.#nextInsert = this.#inserted = records
     this.#recentRank = zipfian(records)
   }
 
-  calls = {
+  calls: Record<WorkloadName, () => unknown> = {
     A: () => (Math.random() < 0.5 ? this.#read(this.#popular()) : this.#update()),
     B: () => (Math.random() < 0.95 ? this.#read(this.#popular()) : this.#update()),
     C: () => this.#read(this.#popular()),
@@ -112,7 +126,7 @@ export class Workloads {
   }
 
   /** Passes one workload's call to `drive`, and throws if the store has lost any of its writes. */
-  async run(name, drive) {
+  async run<Result>(name: WorkloadName, drive: (call: () => unknown) => Promise<Result>) {
     // Other workloads may have replaced the records.
     if (name === 'F') this.#changes = await this.#readChanges()
     const result = await drive(this.calls[name])
@@ -134,7 +148,7 @@ export class Workloads {
     return popularRank() % this.#records
   }
 
-  async #read(n) {
+  async #read(n: number) {
     const record = await this.#store.read(recordKey(n))
     if (record?.field9?.length !== FIELD_BYTES) throw new Error('A record is missing or truncated.')
     return record
@@ -163,23 +177,27 @@ export class Workloads {
   async #modify() {
     const n = this.#popular()
     await this.#store.modify(recordKey(n), anyOf(FIELDS), newText())
-    if (n < CHECKED_RECORDS) this.#changes[n]++
+    if (n < CHECKED_RECORDS) this.#changes[n]!++
   }
 
-  async #transfer(accounts) {
+  async #transfer(accounts: number) {
     const first = below(accounts)
-    const [from, to] = [first, (first + 1 + below(accounts - 1)) % accounts].map(accountKey)
+    const [from, to] = [accountKey(first), accountKey((first + 1 + below(accounts - 1)) % accounts)]
     let amount = 0
     await this.#store.transfer([from, to], ([source, target]) => {
       amount = Math.min(source, 1 + below(10))
       return [source - amount, target + amount]
     })
-    this.#balances.set(from, this.#balances.get(from) - amount)
-    this.#balances.set(to, this.#balances.get(to) + amount)
+    this.#balances.set(from, this.#balances.get(from)! - amount)
+    this.#balances.set(to, this.#balances.get(to)! + amount)
   }
 }
 
-async function loadInOrder(keys, newValue, write) {
+async function loadInOrder<Value>(
+  keys: string[],
+  newValue: () => Value,
+  write: (entries: [string, Value][]) => unknown,
+) {
   keys.sort()
   const chain = async () => {
     while (keys.length > 0) await write(keys.splice(0, 100).map((key) => [key, newValue()]))
