@@ -9,6 +9,7 @@ import { connect, open, restore } from 'cordillera'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../tools/local-cluster.js'
 import { compiled } from '../tools/paths.js'
+import { changeAccess } from './support/change-access.js'
 import { etcdClient } from './support/etcd.js'
 import { eventually } from './support/eventually.js'
 import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
@@ -66,10 +67,9 @@ test('after all disks are lost, an old token reads its keys in a new cluster, an
 test('a restore without the role admin ends the watches of its keys, and no others', async () => {
   const [backups, tokenFile] = ['backups', 'token'].map((name) => join(scratchDirectory(), name)) as [string, string]
   const node = (await startCluster({ nodes: 1, initialRanges: 1, tls: true })).nodes[0]!
-  const change = (body: object) => node.json('/v1/admin/access', { method: 'POST', body: JSON.stringify(body) })
-  await change({ action: 'grant', role: 'own', access: 'write', keyspace: 'default', prefix: 'ada/' })
-  await change({ action: 'set-user', user: 'ada', roles: ['own'] })
-  writeFileSync(tokenFile, (await change({ action: 'create-token', user: 'ada' })).token)
+  await changeAccess(node, { action: 'grant', role: 'own', access: 'write', keyspace: 'default', prefix: 'ada/' })
+  await changeAccess(node, { action: 'set-user', user: 'ada', roles: ['own'] })
+  writeFileSync(tokenFile, (await changeAccess(node, { action: 'create-token', user: 'ada' })).token)
   const ada = closedAfterTest(connect(node.peerAddress, { tlsDir: join(node.certs!, 'client'), tokenFile }))
   const admin = closedAfterTest(connect(node.peerAddress, { tlsDir: join(node.certs!, 'admin') }))
   const keysUntil = async (prefix: string, since: number, last: string) => {
@@ -99,12 +99,11 @@ test('a restore without the role admin ends the watches of its keys, and no othe
 test("a restore without the role admin ends etcd's watches", async () => {
   const [backups, tokenFile] = ['backups', 'token'].map((name) => join(scratchDirectory(), name)) as [string, string]
   const node = (await startCluster({ nodes: 1, initialRanges: 1, tls: true, etcd: true })).nodes[0]!
-  const change = (body: object) => node.json('/v1/admin/access', { method: 'POST', body: JSON.stringify(body) })
   for (const keyspace of ['cordillera.etcd', 'cordillera.etcd-meta']) {
-    await change({ action: 'grant', role: 'etcd', access: 'write', keyspace, all: true })
+    await changeAccess(node, { action: 'grant', role: 'etcd', access: 'write', keyspace, all: true })
   }
-  await change({ action: 'set-user', user: 'ada', roles: ['etcd'] })
-  writeFileSync(tokenFile, (await change({ action: 'create-token', user: 'ada' })).token)
+  await changeAccess(node, { action: 'set-user', user: 'ada', roles: ['etcd'] })
+  writeFileSync(tokenFile, (await changeAccess(node, { action: 'create-token', user: 'ada' })).token)
   const ada = closedAfterTest(connect(node.peerAddress, { tlsDir: join(node.certs!, 'client'), tokenFile }))
   const etcd = etcdClient(node)
   await etcd.put('pod').value('1')

@@ -9,6 +9,7 @@ import { connect as connectTls, type TLSSocket } from 'node:tls'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { bin, freePorts, type NodeProcess, tlsOptions } from '../tools/local-cluster.js'
+import { changeAccess } from './support/change-access.js'
 import { etcdClient, postJson } from './support/etcd.js'
 import { eventually } from './support/eventually.js'
 import { CLEAN_EXIT, newMachines } from './support/machines.js'
@@ -131,10 +132,15 @@ test('malformed and huge gRPC calls get errors, and abandoned ones give their me
 
 test('with TLS, certificates and tokens log in, grants apply, and new files are loaded', async () => {
   const node = await startNode(true)
-  const change = (command: object) => node.json('/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })
-  await change({ action: 'grant', role: 'app', access: 'write', keyspace: 'cordillera.etcd', prefix: 'app/' })
-  await change({ action: 'set-user', user: 'ada', roles: ['app'] })
-  const { token } = await change({ action: 'create-token', user: 'ada' })
+  await changeAccess(node, {
+    action: 'grant',
+    role: 'app',
+    access: 'write',
+    keyspace: 'cordillera.etcd',
+    prefix: 'app/',
+  })
+  await changeAccess(node, { action: 'set-user', user: 'ada', roles: ['app'] })
+  const { token } = await changeAccess(node, { action: 'create-token', user: 'ada' })
 
   await etcdClient(node).put('secret').value('1')
   const ada = etcdClient(node, { username: 'ada', password: token })
@@ -150,7 +156,7 @@ test('with TLS, certificates and tokens log in, grants apply, and new files are 
   expect(members).toEqual([{ ID: '1', name: 'node-1', clientURLs: [node.etcdUrl] }])
   const twice = { token: [token, token] }
   expect(await call(openSession(node), RANGE, GET_A, twice)).toBe('7 etcdserver: permission denied')
-  await change({ action: 'remove-user', user: 'ada' })
+  await changeAccess(node, { action: 'remove-user', user: 'ada' })
   expect(await read(token)).toMatchObject({ error: 'etcdserver: invalid auth token' })
   expect(await call(openSession(node), RANGE, GET_A, { token }), 'a token overrides a certificate').toMatch(/^16 /)
 

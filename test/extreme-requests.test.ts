@@ -5,6 +5,7 @@ import { inspect } from 'node:util'
 import { expect, test } from 'vitest'
 import { LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
 import { compiled } from '../tools/paths.js'
+import { changeAccess } from './support/change-access.js'
 import { eventually } from './support/eventually.js'
 import { etcdTargets } from './support/extreme/etcd-targets.js'
 import { httpTargets } from './support/extreme/http-targets.js'
@@ -69,11 +70,10 @@ test.for(SEEDS)('extreme requests stop no node and no range (seed %i)', { timeou
 
 /** Returns the token of a user who may write below `a/`, and read below `b/`. */
 async function createUser(node: NodeProcess): Promise<string> {
-  const change = (command: object) => node.json('/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })
-  await change({ action: 'grant', role: 'narrow', access: 'write', keyspace: 'default', prefix: 'a/' })
-  await change({ action: 'grant', role: 'narrow', access: 'read', keyspace: 'default', prefix: 'b/' })
-  await change({ action: 'set-user', user: 'narrow', roles: ['narrow'] })
-  return (await change({ action: 'create-token', user: 'narrow' })).token
+  await changeAccess(node, { action: 'grant', role: 'narrow', access: 'write', keyspace: 'default', prefix: 'a/' })
+  await changeAccess(node, { action: 'grant', role: 'narrow', access: 'read', keyspace: 'default', prefix: 'b/' })
+  await changeAccess(node, { action: 'set-user', user: 'narrow', roles: ['narrow'] })
+  return (await changeAccess(node, { action: 'create-token', user: 'narrow' })).token
 }
 
 /** Stops early if a node ends. */

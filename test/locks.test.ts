@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
 import { bin } from '../tools/local-cluster.js'
+import { changeAccess } from './support/change-access.js'
 import { eventually } from './support/eventually.js'
 import { runScript } from './support/run-script.js'
 import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
@@ -19,12 +20,10 @@ test('a sharer that is stopped loses its lock, and cannot write afterwards', asy
 test('the command and connect() share locks, within the grants of their user', async () => {
   const node = (await startCluster({ nodes: 1, tls: true })).nodes[0]!
   const tlsDir = join(node.certs!, 'client')
-  const change = async (command: object) =>
-    (await node.fetch('/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })).json()
-  await change({ action: 'grant', role: 'jobs', access: 'write', keyspace: 'default', prefix: 'jobs/' })
-  await change({ action: 'grant', role: 'jobs', access: 'read', keyspace: 'default', prefix: 'seen/' })
-  await change({ action: 'set-user', user: 'app', roles: ['jobs'] })
-  const { token: secret } = (await change({ action: 'create-token', user: 'app' })) as { token: string }
+  await changeAccess(node, { action: 'grant', role: 'jobs', access: 'write', keyspace: 'default', prefix: 'jobs/' })
+  await changeAccess(node, { action: 'grant', role: 'jobs', access: 'read', keyspace: 'default', prefix: 'seen/' })
+  await changeAccess(node, { action: 'set-user', user: 'app', roles: ['jobs'] })
+  const { token: secret } = (await changeAccess(node, { action: 'create-token', user: 'app' })) as { token: string }
   const tokenFile = join(scratchDirectory(), 'token')
   writeFileSync(tokenFile, secret)
   const db = connect(node.peerAddress, { tlsDir, tokenFile })

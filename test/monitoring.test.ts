@@ -5,7 +5,8 @@ import { expect, test } from 'vitest'
 import { freePorts } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { send } from './support/http-client.js'
-import { alerts, dashboardQueries, deployPath } from './support/monitoring-files.js'
+import { deployPath } from './support/manifests.js'
+import { alerts, dashboardQueries } from './support/monitoring-files.js'
 import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
 
 /** Prometheus adds these labels to every series. */

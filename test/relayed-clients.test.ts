@@ -8,6 +8,7 @@ import { pipeline } from 'node:stream'
 import { connect } from 'cordillera'
 import { expect, test, vi } from 'vitest'
 import { LocalCluster } from '../tools/local-cluster.js'
+import { changeAccess } from './support/change-access.js'
 import { eventually } from './support/eventually.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
@@ -42,10 +43,9 @@ test('a client that reaches one forwarded port gets everything that its grants a
     node.start([...node.flags, '--advertise', node.peerAddress.replace('127.0.0.1', 'localhost')])
   await cluster.waitUntilReady()
   const [first, ...others] = cluster.nodes
-  const change = (command: object) => first!.json('/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })
-  await change({ action: 'grant', role: 'app', access: 'write', keyspace: 'default', all: true })
-  await change({ action: 'set-user', user: 'alice', roles: ['app'] })
-  const { token, tokenId } = await change({ action: 'create-token', user: 'alice' })
+  await changeAccess(first!, { action: 'grant', role: 'app', access: 'write', keyspace: 'default', all: true })
+  await changeAccess(first!, { action: 'set-user', user: 'alice', roles: ['app'] })
+  const { token, tokenId } = await changeAccess(first!, { action: 'create-token', user: 'alice' })
   const login = { tlsDir: join(directory, 'certs/client'), tokenFile: join(directory, 'token') }
   writeFileSync(login.tokenFile, token)
   const relayed = async () =>
@@ -83,9 +83,9 @@ test('a client that reaches one forwarded port gets everything that its grants a
   const { findings } = await first!.json('/v1/admin/doctor')
   expect(findings).toContainEqual(expect.objectContaining({ code: 'CLIENT_RELAYED', nodes: [2, 3] }))
 
-  await change({ action: 'revoke-tokens', user: 'alice', tokenId })
+  await changeAccess(first!, { action: 'revoke-tokens', user: 'alice', tokenId })
   await expect(db.get('a')).rejects.toMatchObject({ code: 'UNAUTHENTICATED' })
-  writeFileSync(login.tokenFile, (await change({ action: 'create-token', user: 'alice' })).token)
+  writeFileSync(login.tokenFile, (await changeAccess(first!, { action: 'create-token', user: 'alice' })).token)
   await db.put('a', 'renewed')
 
   repair()

@@ -330,9 +330,7 @@ export async function createMachines(options: {
   certs?: string
 }): Promise<NodeProcess[]> {
   const { directory, machines, processesMax, certs } = options
-  const ports = await freePorts(machines * (processesMax + 1))
-  const [first = 0] = ports
-  if (ports.some((port, i) => port !== first + i)) return createMachines(options)
+  const first = await consecutivePorts(machines * (processesMax + 1))
   return Array.from({ length: machines }, (_, i) => {
     const httpPort = first + i * (processesMax + 1)
     return new NodeProcess({ name: `machine-${i + 1}`, directory, httpPort, peerPort: httpPort + 1, certs })
@@ -366,6 +364,13 @@ export async function freePorts(count: number) {
   }
   if (ports.length < count) throw new Error(`cannot find ${count} free ports from ${FIRST_PORT} to ${LAST_PORT}`)
   return ports
+}
+
+/** Returns the first of `count` consecutive free ports. */
+export async function consecutivePorts(count: number): Promise<number> {
+  const ports = await freePorts(count)
+  const [first = 0] = ports
+  return ports.every((port, i) => port === first + i) ? first : consecutivePorts(count)
 }
 
 const PORTS_PER_WORKER = 3_500

@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { stringify } from 'yaml'
 import { send } from '../support/http-client.js'
-import { alerts, dashboardQueries, deployPath } from '../support/monitoring-files.js'
+import { deployPath } from '../support/manifests.js'
+import { alerts, dashboardQueries } from '../support/monitoring-files.js'
 import { scratchDirectory, startCluster } from '../support/scratch.js'
 
 /** One value per minute: `1x20` repeats, and `9-1x5` counts down. */

@@ -2,19 +2,16 @@ import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test, vi } from 'vitest'
-import { freePorts } from '../../tools/local-cluster.js'
+import { bin, freePorts } from '../../tools/local-cluster.js'
 import { afterTest, scratchDirectory, startCluster } from '../support/scratch.js'
-
-const BIN = fileURLToPath(new URL('../../packages/cordillera/dist/bin.js', import.meta.url))
 
 test('etcd import copies a real etcd that needs a certificate and a password', async () => {
   const cwd = scratchDirectory()
   const run = (file: string, line: string, ...first: string[]) =>
     promisify(execFile)(file, [...first, ...line.split(' ')], { cwd, maxBuffer: 64 << 20 })
-  const cordillera = (line: string) => run(process.execPath, line, BIN)
+  const cordillera = (line: string) => run(process.execPath, line, bin)
   const etcdctl = (flags: string) => async (line: string) =>
     (await run('etcdctl', `--command-timeout 30s ${flags} ${line}`)).stdout
   await run(

@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
-import { bin, freePorts } from '../../tools/local-cluster.js'
+import { bin, consecutivePorts, freePorts } from '../../tools/local-cluster.js'
 import { eventually } from './eventually.js'
 import { afterTest, scratchDirectory } from './scratch.js'
 
@@ -52,12 +52,4 @@ export async function startDemo(flags: readonly string[], env: Record<string, st
       return ended
     },
   }
-}
-
-/** Returns the first of `count` consecutive free ports. */
-function consecutivePorts(count: number): Promise<number> {
-  return eventually('free ports in a row', async () => {
-    const ports = await freePorts(count)
-    return ports[count - 1] === ports[0]! + count - 1 && ports[0]
-  })
 }

@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs'
+import { fileURLToPath } from 'node:url'
 import { parse, parseAllDocuments } from 'yaml'
 
 /** One node, as a file in `deploy/` would run it. Commands are arguments for `cordillera`. */
@@ -15,8 +16,11 @@ export interface DeployedNode {
   readonly probes?: readonly { readonly path: string; readonly scheme: string }[]
 }
 
+export const deployPath = (name: string): string =>
+  fileURLToPath(new URL(`../../packages/cordillera/deploy/${name}`, import.meta.url))
+
 export function readManifest(name: string): string {
-  return readFileSync(new URL(`../../packages/cordillera/deploy/${name}`, import.meta.url), 'utf8')
+  return readFileSync(deployPath(name), 'utf8')
 }
 
 /** The code blocks between a heading of a guide and the next one. */

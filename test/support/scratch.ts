@@ -2,7 +2,13 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach } from 'vitest'
-import { freePorts, LocalCluster, NodeProcess } from '../../tools/local-cluster.js'
+import {
+  type ClusterOptions,
+  freePorts,
+  LocalCluster,
+  type NodeOptions,
+  NodeProcess,
+} from '../../tools/local-cluster.js'
 import { INITIAL_RANGES } from './range-keys.js'
 
 /**
@@ -41,10 +47,8 @@ function showLogs(directory: string): void {
 
 const LINES_SHOWN = 40
 
-type ClusterOptions = { nodes?: number; initialRanges?: number; tls?: boolean; etcd?: boolean }
-
 /** Creates a cluster without starting it. */
-export async function newCluster(options: ClusterOptions = {}): Promise<LocalCluster> {
+export async function newCluster(options: Partial<ClusterOptions> = {}): Promise<LocalCluster> {
   const cluster = await LocalCluster.create({
     directory: scratchDirectory(),
     initialRanges: INITIAL_RANGES,
@@ -54,21 +58,16 @@ export async function newCluster(options: ClusterOptions = {}): Promise<LocalClu
   return cluster
 }
 
-export async function startCluster(options: ClusterOptions = {}): Promise<LocalCluster> {
+export async function startCluster(options: Partial<ClusterOptions> = {}): Promise<LocalCluster> {
   const cluster = await newCluster(options)
   await cluster.start()
   return cluster
 }
 
 /** Creates a node without starting it. */
-export async function newNode(options: {
-  name: string
-  directory?: string
-  flags: readonly string[]
-  /** `ulimit -n` of the process. */
-  openFilesMax?: number
-  certs?: string | undefined
-}): Promise<NodeProcess> {
+export async function newNode(
+  options: Pick<NodeOptions, 'name' | 'flags' | 'openFilesMax' | 'certs'> & { directory?: string },
+): Promise<NodeProcess> {
   const [httpPort, peerPort] = await freePorts(2)
   const directory = options.directory ?? scratchDirectory()
   const node = new NodeProcess({ ...options, directory, httpPort: httpPort!, peerPort: peerPort! })
