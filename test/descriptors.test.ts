@@ -4,6 +4,7 @@ import { connect } from 'node:net'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
+import { compiled } from '../tools/paths.js'
 import { send } from './support/http-client.js'
 import { afterTest, newNode, scratchDirectory } from './support/scratch.js'
 
@@ -29,18 +30,18 @@ test('a node can open log segments with 500 idle connections to each port', asyn
 })
 
 test('writes say why they wait, and resume after an application frees its file descriptors', async () => {
-  const { stdout, stderr } = await runWithLimit('few-descriptors.mjs')
+  const { stdout, stderr } = await runWithLimit('few-descriptors')
   expect(stdout).toBe('no descriptor is left\n60 written, 1048576 bytes read\n')
   expect(stderr).toMatch(/CORDILLERA_WAITING.*too many open files/)
 })
 
 test('at the limit of open files, open() fails and releases everything, and close() ends', async () => {
-  const { stdout } = await runWithLimit('open-at-file-limit.mjs')
+  const { stdout } = await runWithLimit('open-at-file-limit')
   expect(stdout).toBe('TOO_MANY_OPEN_FILES opened 1 2\n')
 })
 
 function runWithLimit(name: string) {
-  const script = fileURLToPath(new URL(`support/${name}`, import.meta.url))
+  const script = fileURLToPath(compiled(`test/support/${name}.ts`))
   const command = `ulimit -n ${OPEN_FILES_MAX}; exec "$0" "$@"`
   const running = promisify(execFile)('bash', ['-c', command, process.execPath, script, scratchDirectory()])
   afterTest(() => void running.child.kill('SIGKILL'))

@@ -3,7 +3,7 @@ import { devNull } from 'node:os'
 import { setTimeout as pause } from 'node:timers/promises'
 import { open } from 'cordillera'
 
-// Runs out of file descriptors while writing. Usage: `node few-descriptors.ts DIRECTORY`
+// Runs out of file descriptors while writing. Usage: `node few-descriptors.js DIRECTORY`
 
 /** @type {import('cordillera').Cordillera<string, any>} */
 const db = open(process.argv[2], { valueEncoding: 'buffer' })

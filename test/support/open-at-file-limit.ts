@@ -5,7 +5,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { open } from 'cordillera'
 
 // Opens and closes with ever more free file descriptors, and prints the distinct outcomes.
-// Usage: `node open-at-file-limit.ts DIRECTORY`
+// Usage: `node open-at-file-limit.js DIRECTORY`
 
 /** Takes all descriptors but `left`, and returns the function that frees them. */
 function takeAllBut(left) {
