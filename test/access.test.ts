@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { inspect, promisify } from 'node:util'
 import { gunzipSync } from 'node:zlib'
+import type { Keyspaces, RangesPage, ScanAnswer } from '@cordillera/api'
 import { connect } from 'cordillera'
 import fc from 'fast-check'
 import { afterAll, beforeAll, expect, test } from 'vitest'
@@ -205,17 +206,16 @@ test('an update needs a write grant, and a denied one does not fail those that w
 })
 
 /** Without a user, it uses the admin certificate. */
-async function ask(user: string | undefined, method: string, path: string, body?: object, headers = {}) {
+async function ask<Body = object>(user: string | undefined, method: string, path: string, body?: object, headers = {}) {
   const login = user && { tlsDir, headers: { ...headers, authorization: `Bearer ${tokenOf(user)}` } }
   const answer = await first.fetch(path, { method, headers, ...(body && { body: JSON.stringify(body) }), ...login })
-  // biome-ignore lint/suspicious/noExplicitAny: the tests check the shape.
-  return { status: answer.status, ...((await answer.json()) as any) }
+  return { status: answer.status, ...((await answer.json()) as Body) }
 }
 
 /** In a hashed keyspace, which must still lie in one range, `key` names a bucket. */
 async function splitAt(key: string, keyspace: string): Promise<void> {
-  const { ranges } = await ask(undefined, 'GET', `/v1/admin/ranges?${keyspace}&key=${key}`)
-  const path = `/v1/admin/ranges/${ranges[0].rangeId}/split?wait=true&timeoutMs=30000&${keyspace}`
+  const { ranges } = await ask<RangesPage>(undefined, 'GET', `/v1/admin/ranges?${keyspace}&key=${key}`)
+  const path = `/v1/admin/ranges/${ranges[0]!.rangeId}/split?wait=true&timeoutMs=30000&${keyspace}`
   const body = keyspace.includes('hashed') ? { bucket: key } : { key }
   expect(await ask(undefined, 'POST', path, body)).toMatchObject({ operator: { state: 'done' } })
 }
@@ -307,9 +307,15 @@ test('keyspace lists and deletes by prefix keep to the grants, across ranges and
   expect((await cli('kv clear --keyspace logs --hashed --prefix eu/', 'ida')).stdout).toBe('deleted 40\n')
   expect(await ask('ida', 'DELETE', '/v1/kv?keyspace=logs&prefix=eu/')).toEqual({ status: 200, deleted: 40 })
   for (const query of ['keyspace=logs', hashed]) {
-    expect((await ask(undefined, 'GET', `/v1/kv?${query}`)).entries).toMatchObject([{ key: 'eu' }, { key: 'eu0' }])
+    expect((await ask<ScanAnswer>(undefined, 'GET', `/v1/kv?${query}`)).entries).toMatchObject([
+      { key: 'eu' },
+      { key: 'eu0' },
+    ])
   }
-  expect([await db.keyspaces(), (await ask('ida', 'GET', '/v1/keyspaces')).keyspaces]).toEqual([[zone], [zone]])
+  expect([await db.keyspaces(), (await ask<Keyspaces>('ida', 'GET', '/v1/keyspaces')).keyspaces]).toEqual([
+    [zone],
+    [zone],
+  ])
 })
 
 test.for(['keyspace=leases', 'keyspace=leases&hashed=true'])('HTTP reports expiries in %s', SLOW, async (query) => {
@@ -328,7 +334,7 @@ test.for(['keyspace=leases', 'keyspace=leases&hashed=true'])('HTTP reports expir
   afterTest(() => void command.child.kill())
   const lines = createInterface(command.child.stdout!)[Symbol.asyncIterator]()
   await lines.next()
-  const { version } = await ask(undefined, 'POST', `/v1/batch?${query}`, { ops })
+  const { version } = await ask<{ version: number }>(undefined, 'POST', `/v1/batch?${query}`, { ops })
   const expected = keys.map((key, i) => ({
     key,
     expiresAt: i % 2 === 0 ? expiresAt : Math.ceil(version / 1_000) + 600_000,

@@ -57,12 +57,12 @@ test('connect() agrees with the model while ranges split and merge', { timeout: 
     const { ranges } = await gateway.json(`/v1/admin/ranges?${new URLSearchParams({ key })}`)
     const body = JSON.stringify(kind === 'split' ? { key } : {})
     // A range may have no right neighbour.
-    const answer = await gateway.fetch(`/v1/admin/ranges/${ranges[0].rangeId}/${kind}?wait=true`, {
+    const answer = await gateway.fetch(`/v1/admin/ranges/${ranges[0]!.rangeId}/${kind}?wait=true`, {
       method: 'POST',
       body,
     })
     if (((await answer.json()) as { operator?: { state: string } }).operator?.state !== 'done') return
-    if (kind === 'merge' || ranges[0].start !== key) done[kind]++
+    if (kind === 'merge' || ranges[0]!.start !== key) done[kind]++
   }
   await compare({ db: closedAfterTest(connect(gateway.peerAddress)), reshape }, sized(15, 30))
   expect(done.split).toBeGreaterThan(0)

@@ -69,7 +69,7 @@ test('a restore without the role admin ends the watches of its keys, and no othe
   const node = (await startCluster({ nodes: 1, initialRanges: 1, tls: true })).nodes[0]!
   await changeAccess(node, { action: 'grant', role: 'own', access: 'write', keyspace: 'default', prefix: 'ada/' })
   await changeAccess(node, { action: 'set-user', user: 'ada', roles: ['own'] })
-  writeFileSync(tokenFile, (await changeAccess(node, { action: 'create-token', user: 'ada' })).token)
+  writeFileSync(tokenFile, (await changeAccess(node, { action: 'create-token', user: 'ada' })).token!)
   const ada = closedAfterTest(connect(node.peerAddress, { tlsDir: join(node.certs!, 'client'), tokenFile }))
   const admin = closedAfterTest(connect(node.peerAddress, { tlsDir: join(node.certs!, 'admin') }))
   const keysUntil = async (prefix: string, since: number, last: string) => {
@@ -103,7 +103,7 @@ test("a restore without the role admin ends etcd's watches", async () => {
     await changeAccess(node, { action: 'grant', role: 'etcd', access: 'write', keyspace, all: true })
   }
   await changeAccess(node, { action: 'set-user', user: 'ada', roles: ['etcd'] })
-  writeFileSync(tokenFile, (await changeAccess(node, { action: 'create-token', user: 'ada' })).token)
+  writeFileSync(tokenFile, (await changeAccess(node, { action: 'create-token', user: 'ada' })).token!)
   const ada = closedAfterTest(connect(node.peerAddress, { tlsDir: join(node.certs!, 'client'), tokenFile }))
   const etcd = etcdClient(node)
   await etcd.put('pod').value('1')

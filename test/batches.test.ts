@@ -122,7 +122,7 @@ test('the total balance survives kills, splits, merges and leader transfers', as
     await send(two!.url, `${path}?wait=true`, { method: 'POST', body: JSON.stringify(body) }).catch(() => {})
   }
   const rangeOf = async (key: string): Promise<number> =>
-    (await two!.json(`/v1/admin/ranges?key=${key}`)).ranges[0].rangeId
+    (await two!.json(`/v1/admin/ranges?key=${key}`)).ranges[0]!.rangeId
   const idTwo = await two!.nodeId()
   await transfers(TRANSFERS_PER_STEP)
   step('quiet')

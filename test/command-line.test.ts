@@ -98,16 +98,14 @@ test('`range recover --unsafe` revives a range that lost its majority', async ()
   for (let i = 0; i < 32; i++) await put(one!.url, `${prefixInRange(i)}-${i}`, `${i}`)
   const { ranges } = await one!.json('/v1/admin/ranges?limit=100')
   // The system range has five replicas, so it survives the loss of two nodes.
-  const data = ranges.filter(({ rangeId }: { rangeId: number }) => rangeId !== 1)
-  const lost: number[] = data[0].replicas.slice(0, 2).map(({ nodeId }: { nodeId: number }) => nodeId)
-  const stopped = data.filter(({ replicas }: { replicas: { nodeId: number }[] }) =>
-    lost.every((id) => replicas.some(({ nodeId }) => nodeId === id)),
-  )
+  const data = ranges.filter(({ rangeId }) => rangeId !== 1)
+  const lost: number[] = data[0]!.replicas.slice(0, 2).map(({ nodeId }) => nodeId)
+  const stopped = data.filter(({ replicas }) => lost.every((id) => replicas.some(({ nodeId }) => nodeId === id)))
   const ids = await Promise.all(cluster.nodes.map((node) => node.nodeId()))
   const alive = cluster.nodes.find((_, i) => !lost.includes(ids[i]!))!
   const dead = cluster.nodes.filter((_, i) => lost.includes(ids[i]!))
   await Promise.all(dead.map((node) => node.kill()))
-  const { rangeId, start } = stopped[0]
+  const { rangeId, start } = stopped[0]!
   const key = `${start === '' ? '0' : start}-probe`
 
   const asked = await cordillera(alive.url, 'range', 'recover', `${rangeId}`)
@@ -130,7 +128,7 @@ test('`range recover --unsafe` revives a range that lost its majority', async ()
       for (const node of cluster.nodes) {
         expect(await get(node.url, key)).toBe('again')
         const { ranges: shown } = await node.json(`/v1/admin/ranges/${rangeId}`)
-        expect(shown[0].replicas.map(({ type }: { type: string }) => type)).toEqual(['voter', 'voter', 'voter'])
+        expect(shown[0]!.replicas.map(({ type }) => type)).toEqual(['voter', 'voter', 'voter'])
       }
       return true
     },

@@ -97,7 +97,7 @@ test('nodes with the same --join list report missing peers, then form one cluste
   await Promise.all(nodes.map((node) => node.waitUntilReady()))
   const ids = await Promise.all(nodes.map((node) => node.json('/v1/admin/cluster')))
   expect(new Set(ids.map(({ clusterId }) => clusterId)).size).toBe(1)
-  expect(ids[0].nodeCount).toBe(3)
+  expect(ids[0]!.nodeCount).toBe(3)
 })
 
 test('a node can join through any member, and keeps its id across restarts', { tags: 'nightly' }, async () => {
@@ -122,7 +122,7 @@ test('a node can join through any member, and keeps its id across restarts', { t
 /** Looks up a node's id through `member`. */
 async function idOf(member: NodeProcess, { peerAddress }: NodeProcess): Promise<number | undefined> {
   const { nodes } = await member.json('/v1/admin/nodes')
-  return nodes.find((node: { readonly peerAddress: string }) => node.peerAddress === peerAddress)?.nodeId
+  return nodes.find((node) => node.peerAddress === peerAddress)?.nodeId
 }
 
 test('--join reunites a cluster after all its addresses change', async () => {
@@ -140,8 +140,8 @@ test('--join reunites a cluster after all its addresses change', async () => {
   for (const node of cluster.nodes) expect(await get(node.url, 'a')).toBe('kept')
   await eventually('every node knows where the others are now', async () => {
     const lists = await Promise.all(cluster.nodes.map((node) => node.json('/v1/admin/nodes')))
-    const addresses = lists.map(({ nodes }) => nodes.map((node: { peerAddress: string }) => node.peerAddress).sort())
-    const states = lists.flatMap(({ nodes }) => nodes.map((node: { state: string }) => node.state))
+    const addresses = lists.map(({ nodes }) => nodes.map((node) => node.peerAddress).sort())
+    const states = lists.flatMap(({ nodes }) => nodes.map((node) => node.state))
     const now = cluster.nodes.map((node) => node.peerAddress).sort()
     return addresses.every((list) => String(list) === String(now)) && states.every((state) => state === 'live')
   })

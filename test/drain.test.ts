@@ -89,5 +89,5 @@ test('a single node under load exits with 0 and keeps all acknowledged writes', 
 
 async function leadersOf(node: NodeProcess): Promise<(number | null)[]> {
   const { ranges } = await node.json('/v1/admin/ranges?limit=1000')
-  return ranges.map(({ leader }: { leader: number | null }) => leader)
+  return ranges.map(({ leader }) => leader)
 }

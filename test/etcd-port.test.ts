@@ -140,7 +140,7 @@ test('with TLS, certificates and tokens log in, grants apply, and new files are 
     prefix: 'app/',
   })
   await changeAccess(node, { action: 'set-user', user: 'ada', roles: ['app'] })
-  const { token } = await changeAccess(node, { action: 'create-token', user: 'ada' })
+  const token = (await changeAccess(node, { action: 'create-token', user: 'ada' })).token!
 
   await etcdClient(node).put('secret').value('1')
   const ada = etcdClient(node, { username: 'ada', password: token })

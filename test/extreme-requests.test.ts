@@ -73,7 +73,7 @@ async function createUser(node: NodeProcess): Promise<string> {
   await changeAccess(node, { action: 'grant', role: 'narrow', access: 'write', keyspace: 'default', prefix: 'a/' })
   await changeAccess(node, { action: 'grant', role: 'narrow', access: 'read', keyspace: 'default', prefix: 'b/' })
   await changeAccess(node, { action: 'set-user', user: 'narrow', roles: ['narrow'] })
-  return (await changeAccess(node, { action: 'create-token', user: 'narrow' })).token
+  return (await changeAccess(node, { action: 'create-token', user: 'narrow' })).token!
 }
 
 /** Stops early if a node ends. */

@@ -1,3 +1,4 @@
+import type { RangeInfo } from '@cordillera/api'
 import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.js'
@@ -8,13 +9,7 @@ import { afterTest, newNode, startCluster } from './support/scratch.js'
 import { sized } from './support/sized.js'
 
 /** Nodes join and leave under load. No request may fail, and no write may be lost. */
-interface Range {
-  readonly rangeId: number
-  readonly leader: number | null
-  readonly replicas: readonly { readonly nodeId: number; readonly type: string }[]
-}
-
-async function rangesOf(node: NodeProcess): Promise<Range[]> {
+async function rangesOf(node: NodeProcess): Promise<readonly RangeInfo[]> {
   const { ranges } = await node.json('/v1/admin/ranges?limit=1000')
   return ranges
 }
@@ -109,7 +104,7 @@ test('a node that joins through a system-range follower is registered and serves
   await eventually('every node lists four live nodes', async () => {
     for (const node of [first, ...others, fourth]) {
       const { nodes } = await node.json('/v1/admin/nodes')
-      expect(nodes.map((one: { nodeId: number; state: string }) => [one.nodeId, one.state])).toEqual([
+      expect(nodes.map((one) => [one.nodeId, one.state])).toEqual([
         [1, 'live'],
         [2, 'live'],
         [3, 'live'],

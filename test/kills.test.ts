@@ -60,13 +60,13 @@ async function untilLeadsAndFollows(cluster: LocalCluster, node: NodeProcess): P
   const [nodeId, otherId] = await Promise.all([node.nodeId(), others(cluster, node)[0]!.nodeId()])
   await eventually(`${node.name} leads some ranges and follows in others`, async () => {
     const { ranges } = await node.json('/v1/admin/ranges?limit=1000')
-    const led = ranges.filter(({ leader }: { leader: number | null }) => leader === nodeId).length
+    const led = ranges.filter(({ leader }) => leader === nodeId).length
     if (led > 0 && led < ranges.length) {
       console.log(`${node.name} leads ${led} of ${ranges.length} ranges`)
       return true
     }
     const body = JSON.stringify({ node: led === 0 ? nodeId : otherId })
-    await send(node.url, `/v1/admin/ranges/${ranges.at(-1).rangeId}/transfer-leader?wait=true`, {
+    await send(node.url, `/v1/admin/ranges/${ranges.at(-1)!.rangeId}/transfer-leader?wait=true`, {
       method: 'POST',
       body,
     })

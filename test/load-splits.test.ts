@@ -1,15 +1,10 @@
 import { Agent } from 'node:http'
+import type { RangeInfo } from '@cordillera/api'
 import { expect, test } from 'vitest'
 import { LocalCluster } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { get, send } from './support/http-client.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
-
-interface Range {
-  readonly rangeId: number
-  readonly start: string
-  readonly leader: number
-}
 
 const KEYS = 400
 const CLIENTS = 6
@@ -57,7 +52,8 @@ test('a busy range splits within its load, unless it has one hot key', async () 
   expect(settings.status, String(settings.body)).toBe(200)
   const clients = Array.from({ length: CLIENTS }, (_, id) => client(id))
   const startedAt = performance.now()
-  const ranges = async (): Promise<Range[]> => (await cluster.nodes[1]!.json('/v1/admin/ranges?limit=1000')).ranges
+  const ranges = async (): Promise<readonly RangeInfo[]> =>
+    (await cluster.nodes[1]!.json('/v1/admin/ranges?limit=1000')).ranges
 
   expect(await ranges(), 'the system range and one more').toHaveLength(2)
   const { leader } = (await ranges())[1]!
@@ -66,7 +62,7 @@ test('a busy range splits within its load, unless it has one hot key', async () 
     'explain reports the hot key',
     async () => {
       const { decisions } = await cluster.nodes[0]!.json('/v1/admin/ranges/2/explain')
-      return decisions.some(({ code }: { code: string }) => code === 'ONE_HOT_KEY')
+      return decisions.some(({ code }) => code === 'ONE_HOT_KEY')
     },
     // The CPU must first be full for half a minute.
     60_000,
@@ -92,7 +88,7 @@ test('a busy range splits within its load, unless it has one hot key', async () 
 
   await eventually('the halves have different leaders', async () => {
     const [, first, second] = await ranges()
-    return first!.leader > 0 && second!.leader > 0 && first!.leader !== second!.leader
+    return first!.leader !== null && second!.leader !== null && first!.leader !== second!.leader
   })
   isStopped = true
   await Promise.all(clients)

@@ -23,7 +23,7 @@ test('the command and connect() share locks, within the grants of their user', a
   await changeAccess(node, { action: 'grant', role: 'jobs', access: 'write', keyspace: 'default', prefix: 'jobs/' })
   await changeAccess(node, { action: 'grant', role: 'jobs', access: 'read', keyspace: 'default', prefix: 'seen/' })
   await changeAccess(node, { action: 'set-user', user: 'app', roles: ['jobs'] })
-  const { token: secret } = (await changeAccess(node, { action: 'create-token', user: 'app' })) as { token: string }
+  const secret = (await changeAccess(node, { action: 'create-token', user: 'app' })).token!
   const tokenFile = join(scratchDirectory(), 'token')
   writeFileSync(tokenFile, secret)
   const db = connect(node.peerAddress, { tlsDir, tokenFile })

@@ -1,3 +1,4 @@
+import type { Info, OperatorAnswerSchema, OperatorsSchema, RangeInfo, RangesPage } from '@cordillera/api'
 import { keyAtFraction } from '@cordillera/ranges'
 import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
@@ -9,20 +10,11 @@ import { afterTest, startCluster } from './support/scratch.js'
 import { sized } from './support/sized.js'
 
 /** Splits, merges and leader transfers under load. The history must stay linearizable. */
-interface Range {
-  readonly rangeId: number
-  readonly start: string
-  readonly leader: number | null
-  readonly replicas: readonly { readonly nodeId: number }[]
-}
+type OperatorAnswer = Info<typeof OperatorAnswerSchema>
 
-interface OperatorAnswer {
-  readonly operator: { readonly operatorId: number; readonly state: string; readonly error?: unknown }
-}
-
-async function ranges(url: string): Promise<Range[]> {
+async function ranges(url: string): Promise<RangeInfo[]> {
   const answer = await fetch(`${url}/v1/admin/ranges?limit=1000`)
-  const { ranges: all } = (await answer.json()) as { readonly ranges: readonly Range[] }
+  const { ranges: all } = (await answer.json()) as RangesPage
   return all.filter(({ rangeId }) => rangeId !== 1)
 }
 
@@ -117,9 +109,7 @@ test('running operators end after kill -9 of the placement driver, and new ones 
 async function running(url: string, kind: string): Promise<object[]> {
   const answer = await fetch(`${url}/v1/admin/operators`)
   expect(answer.status).toBe(200)
-  const { operators } = (await answer.json()) as {
-    readonly operators: readonly { readonly kind: string; readonly state: string; readonly reason: string }[]
-  }
+  const { operators } = (await answer.json()) as Info<typeof OperatorsSchema>
   return operators.filter((one) => one.reason === 'by command' && one.state === 'running' && one.kind === kind)
 }
 
@@ -128,6 +118,6 @@ async function driverOf({ nodes }: LocalCluster): Promise<NodeProcess> {
   const ids = await Promise.all(nodes.map((node) => node.nodeId()))
   return eventually('a leader of the system range', async () => {
     const [system] = (await nodes[0]!.json('/v1/admin/ranges/1')).ranges
-    return nodes[ids.indexOf(system.leader)]
+    return nodes[ids.indexOf(system!.leader!)]
   })
 }

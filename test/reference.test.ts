@@ -236,7 +236,7 @@ function routeSection(route: string, { summary, description = '', parameters = [
 
 test(`the reference has every route (${RECORD})`, async () => {
   const node = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes[0]!
-  const paths: Record<string, Pick<Operation, 'parameters'>> = (await node.json('/v1/openapi.json')).paths
+  const { paths } = await node.json<{ paths: Record<string, Pick<Operation, 'parameters'>> }>('/v1/openapi.json')
   const routes = Object.entries(paths).flatMap(([path, { parameters: shared = [], ...methods }]) =>
     Object.entries(methods as Record<string, Operation>).map(([method, operation]) => {
       const parameters = [...shared, ...(operation.parameters ?? [])]

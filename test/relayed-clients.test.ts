@@ -47,7 +47,7 @@ test('a client that reaches one forwarded port gets everything that its grants a
   await changeAccess(first!, { action: 'set-user', user: 'alice', roles: ['app'] })
   const { token, tokenId } = await changeAccess(first!, { action: 'create-token', user: 'alice' })
   const login = { tlsDir: join(directory, 'certs/client'), tokenFile: join(directory, 'token') }
-  writeFileSync(login.tokenFile, token)
+  writeFileSync(login.tokenFile, token!)
   const relayed = async () =>
     Promise.all(others.map(async (node) => (await node.metrics()).get('cordillera_clients_relayed')))
 
@@ -83,9 +83,9 @@ test('a client that reaches one forwarded port gets everything that its grants a
   const { findings } = await first!.json('/v1/admin/doctor')
   expect(findings).toContainEqual(expect.objectContaining({ code: 'CLIENT_RELAYED', nodes: [2, 3] }))
 
-  await changeAccess(first!, { action: 'revoke-tokens', user: 'alice', tokenId })
+  await changeAccess(first!, { action: 'revoke-tokens', user: 'alice', tokenId: tokenId! })
   await expect(db.get('a')).rejects.toMatchObject({ code: 'UNAUTHENTICATED' })
-  writeFileSync(login.tokenFile, (await changeAccess(first!, { action: 'create-token', user: 'alice' })).token)
+  writeFileSync(login.tokenFile, (await changeAccess(first!, { action: 'create-token', user: 'alice' })).token!)
   await db.put('a', 'renewed')
 
   repair()

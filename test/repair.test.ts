@@ -1,5 +1,6 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { HashesSchema, Info, RangeInfo, RangesPage } from '@cordillera/api'
 import { ClassicLevel } from 'classic-level'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../tools/local-cluster.js'
@@ -9,25 +10,13 @@ import { prefixInRange } from './support/range-keys.js'
 import { startCluster } from './support/scratch.js'
 
 /** Lagging and damaged replicas are repaired from their peers automatically. */
-interface RangeList {
-  readonly ranges: readonly {
-    readonly rangeId: number
-    readonly leader: number | null
-    readonly replicas: readonly {
-      readonly nodeId: number
-      readonly replicaId: number
-      readonly type: string
-      readonly lag: number | null
-    }[]
-  }[]
-}
 
 /** Waits until every range has a leader, and a caught-up voter on each of the three nodes. */
-async function untilHealthy(node: NodeProcess): Promise<RangeList> {
+async function untilHealthy(node: NodeProcess): Promise<RangesPage> {
   return eventually(
     'all ranges are healthy',
     async () => {
-      const list = (await node.json('/v1/admin/ranges')) as RangeList
+      const list = await node.json('/v1/admin/ranges')
       for (const { rangeId, leader, replicas } of list.ranges) {
         expect(leader, `range ${rangeId}`).not.toBeNull()
         expect(replicas.map(({ nodeId }) => nodeId).sort(), `range ${rangeId}`).toEqual([1, 2, 3])
@@ -103,7 +92,7 @@ test('replicas with a damaged log are replaced under new ids, without data loss'
   expect(damaged.log(1e6)).toContain('"event":"replica-quarantined"')
   await eventually('no quarantined replica', async () => (await metric(damaged, 'replicas_quarantined')) === 0, 60_000)
   const after = await untilHealthy(first)
-  const idsOf = ({ ranges }: RangeList): number[] =>
+  const idsOf = ({ ranges }: RangesPage): number[] =>
     ranges.flatMap(({ replicas }) => replicas.map((one) => one.replicaId))
   const fresh = idsOf(after).filter((id) => !idsOf(before).includes(id))
   expect(fresh.length).toBeGreaterThan(0)
@@ -128,7 +117,9 @@ test('comparing hashes detects a replica that lost a key, and it is replaced', a
   const before = await untilHealthy(first)
   const { rangeId } = (await rangeOf(first, `${prefixInRange(7)}-key`))!
   const hashes = async (): Promise<Set<string | null>> => {
-    const { ranges } = (await first.json(`/v1/admin/hash?range=${rangeId}`, { method: 'POST' })) as Hashes
+    const { ranges } = await first.json<Info<typeof HashesSchema>>(`/v1/admin/hash?range=${rangeId}`, {
+      method: 'POST',
+    })
     return new Set(ranges[0]!.replicas.map(({ hash }) => hash))
   }
   // Hashing also makes every replica apply all writes so far.
@@ -146,7 +137,7 @@ test('comparing hashes detects a replica that lost a key, and it is replaced', a
 
   expect((await hashes()).size).toBe(2)
   expect(cluster.nodes.some((node) => node.log(1e6).includes('"event":"replicas-diverged"'))).toBe(true)
-  const idOnVictim = async ({ ranges }: RangeList): Promise<number> => {
+  const idOnVictim = async ({ ranges }: RangesPage): Promise<number> => {
     const nodeId = await victim.nodeId()
     const range = ranges.find((one) => one.rangeId === rangeId)!
     return range.replicas.find((one) => one.nodeId === nodeId)!.replicaId
@@ -157,14 +148,7 @@ test('comparing hashes detects a replica that lost a key, and it is replaced', a
   expect(await get(victim.url, `${prefixInRange(7)}-key`)).toBe('value 7')
 })
 
-async function rangeOf(node: NodeProcess, key: string): Promise<RangeList['ranges'][number] | undefined> {
-  const { ranges } = (await node.json(`/v1/admin/ranges?key=${key}`)) as RangeList
+async function rangeOf(node: NodeProcess, key: string): Promise<RangeInfo | undefined> {
+  const { ranges } = await node.json(`/v1/admin/ranges?key=${key}`)
   return ranges[0]
-}
-
-interface Hashes {
-  readonly ranges: readonly {
-    readonly rangeId: number
-    readonly replicas: readonly { readonly nodeId: number; readonly hash: string | null }[]
-  }[]
 }

@@ -1,11 +1,13 @@
 import { randomBytes } from 'node:crypto'
-import type { ClusterInfo, NodeInfo, RangeInfo, RebalanceNode } from '@cordillera/api'
+import type { Info, NodeInfo, OperatorAnswerSchema, RangeInfo, RangesPage, RebalancePlan } from '@cordillera/api'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { put } from './support/http-client.js'
 import { runScript } from './support/run-script.js'
 import { startCluster } from './support/scratch.js'
+
+type OperatorAnswer = Info<typeof OperatorAnswerSchema>
 
 const VALUES = 20
 const VALUE_BYTES = 50_000
@@ -32,27 +34,28 @@ class StatusAgreementChecker {
     return runScript(bin, line.split(' '), { CORDILLERA_ENDPOINT: this.#gateway.url })
   }
 
-  admin(path: string, body?: object) {
-    return this.#gateway.json(`/v1/admin/${path}`, body && { method: 'POST', body: JSON.stringify(body) })
+  admin<Body>(path: string, body?: object) {
+    return this.#gateway.json<Body>(`/v1/admin/${path}`, body && { method: 'POST', body: JSON.stringify(body) })
   }
 
   /** Runs an operator to its end. */
   async operate(path: string, body: object = {}): Promise<void> {
-    let { operator } = await this.admin(path, body)
+    let { operator } = await this.admin<OperatorAnswer>(path, body)
     while (operator.state === 'running') {
-      operator = (await this.admin(`operators/${operator.operatorId}?wait=true&timeoutMs=1000`)).operator
+      operator = (await this.admin<OperatorAnswer>(`operators/${operator.operatorId}?wait=true&timeoutMs=1000`))
+        .operator
     }
     expect(operator).toMatchObject({ state: 'done' })
   }
 
-  async ranges(query = ''): Promise<RangeInfo[]> {
-    return (await this.admin(`ranges${query}`)).ranges
+  async ranges(query = ''): Promise<readonly RangeInfo[]> {
+    return (await this.admin<RangesPage>(`ranges${query}`)).ranges
   }
 
   /** The sources are not read at one instant, so this asks again until nothing moves between them. */
   async expectAgreement(unlessLive: Readonly<Record<number, NodeInfo['state']>>): Promise<void> {
     await eventually('all answers agree', async () => {
-      const nodes: NodeInfo[] = (await this.admin('nodes')).nodes
+      const { nodes } = await this.#gateway.json('/v1/admin/nodes')
       for (const { nodeId, state } of nodes) expect(state).toBe(unlessLive[nodeId] ?? 'live')
       const members = nodes.filter(({ state }) => state !== 'decommissioned')
       const ranges = await this.ranges()
@@ -64,8 +67,11 @@ class StatusAgreementChecker {
   }
 
   async #compareApi(members: readonly NodeInfo[], ranges: readonly RangeInfo[]): Promise<void> {
-    expect(await this.admin('cluster')).toMatchObject({ nodeCount: members.length, rangeCount: ranges.length })
-    expect((await this.admin('rebalance')).nodes).toMatchObject(
+    expect(await this.#gateway.json('/v1/admin/cluster')).toMatchObject({
+      nodeCount: members.length,
+      rangeCount: ranges.length,
+    })
+    expect((await this.#gateway.json('/v1/admin/rebalance')).nodes).toMatchObject(
       members.map(({ nodeId, state, replicas, leaders }) => ({ nodeId, state, now: { replicas, leaders } })),
     )
     for (const { nodeId, replicas, leaders } of members) {
@@ -112,7 +118,7 @@ test('the command line, the admin API and the metrics give the same answers', as
 
   // A split shows in the very next plan.
   await ask.operate('ranges/2/split', { key: 'a' })
-  const planned: RebalanceNode[] = (await ask.admin('rebalance/plan', { add: 1 })).nodes
+  const planned = (await ask.admin<RebalancePlan>('rebalance/plan', { add: 1 })).nodes
   const listed = (await ask.ranges()).flatMap(({ replicas }) => replicas)
   expect(sum(planned.map(({ now }) => now.replicas))).toBe(listed.length)
   const { rangeId, replicas } = (await ask.ranges('?key=a'))[0]!
@@ -128,13 +134,13 @@ test('the command line, the admin API and the metrics give the same answers', as
   await ask.expectAgreement({})
   await ask.operate(`ranges/${rangeId}/replicas`, { add: home, remove: away })
   await eventually('the range counts once', async () => {
-    expect((await ask.admin(`nodes/${home}`)).nodes[0].bytes / (VALUES * VALUE_BYTES)).toBeCloseTo(1, 0)
+    expect((await gateway.json(`/v1/admin/nodes/${home}`)).nodes[0]!.bytes / (VALUES * VALUE_BYTES)).toBeCloseTo(1, 0)
     return true
   })
 
   // A decommission shows as soon as it is done.
   await ask.operate('nodes/4/decommission')
-  expect((await ask.admin('nodes/4')).nodes).toMatchObject([{ state: 'decommissioned' }])
+  expect((await gateway.json('/v1/admin/nodes/4')).nodes).toMatchObject([{ state: 'decommissioned' }])
   await processes.get(4)!.kill()
   await ask.expectAgreement({ 4: 'decommissioned' })
 
@@ -143,14 +149,14 @@ test('the command line, the admin API and the metrics give the same answers', as
 
   await processes.get(2)!.kill()
   await eventually('no range has a majority', async () => {
-    const lost: { fingerprint?: string }[] = (await ask.admin('recovery')).ranges
+    const lost = (await gateway.json('/v1/admin/recovery')).ranges
     return lost.filter(({ fingerprint }) => fingerprint).length === (await ask.ranges()).length
   })
   expect(await ask.command('range recover --all --unsafe --yes')).toMatchObject({
     code: 0,
     err: expect.stringContaining('Unreachable: nodes 2, 3.'),
   })
-  const { findings }: ClusterInfo = await ask.admin('cluster')
+  const { findings } = await gateway.json('/v1/admin/cluster')
   const advice = findings.filter(({ code }) => code === 'NODE_DOWN').map(({ next }) => next.split(' ')[0])
   expect(advice).toEqual(['replace', 'replace'])
   expect((await ask.command('doctor')).out).toMatch(/given up node 2.*given up node 3/s)

@@ -53,8 +53,8 @@ async function oracleNode(cluster: LocalCluster): Promise<NodeProcess> {
     const [any] = cluster.nodes
     const { ranges } = await any!.json('/v1/admin/ranges?limit=1000')
     const { nodes } = await any!.json('/v1/admin/nodes')
-    const leader = ranges.find(({ rangeId }: { rangeId: number }) => rangeId === SYSTEM_RANGE)?.leader
-    const address = nodes.find(({ nodeId }: { nodeId: number }) => nodeId === leader)?.httpAddress
+    const leader = ranges.find(({ rangeId }) => rangeId === SYSTEM_RANGE)?.leader
+    const address = nodes.find(({ nodeId }) => nodeId === leader)?.httpAddress
     return cluster.nodes.find(({ httpAddress }) => httpAddress === address)
   })
 }

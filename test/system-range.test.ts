@@ -47,8 +47,8 @@ test('`range recover --all` revives a cluster that lost its system range', { tim
       for (const node of members) {
         const { ranges } = await node.json('/v1/admin/ranges')
         for (const { leader, replicas } of ranges) {
-          const nodes = replicas.map(({ nodeId }: { nodeId: number }) => nodeId)
-          expect([nodes.sort(), ids.includes(leader)]).toEqual([[...ids].sort(), true])
+          const nodes = replicas.map(({ nodeId }) => nodeId)
+          expect([nodes.sort(), ids.includes(leader!)]).toEqual([[...ids].sort(), true])
         }
       }
       return true

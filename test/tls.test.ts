@@ -128,7 +128,7 @@ test('mistakes with TLS are explained, and a plain cluster can switch to TLS', {
     const flags = tlsDir === undefined ? [] : ['--tls-dir', tlsDir]
     await expect(cli('wait', 'ready', '--endpoint', node.httpAddress, ...flags)).rejects.toThrow(clientSays)
     await eventually(joinerSays, async () =>
-      (await joiner.json('/v1/admin/doctor')).findings[0].cause.includes(joinerSays),
+      (await joiner.json('/v1/admin/doctor')).findings[0]!.cause.includes(joinerSays),
     )
     await joiner.kill()
   }

@@ -29,7 +29,7 @@ test('three nodes are upgraded one by one, and no client of either release sees 
 
   async function restart(node: NodeProcess, release: string[]): Promise<void> {
     const id = await node.nodeId()
-    await eventually(`${node.name} can stop`, async () => (await node.json('/v1/admin/upgrade')).nodes[id - 1].canStop)
+    await eventually(`${node.name} can stop`, async () => (await node.json('/v1/admin/upgrade')).nodes[id - 1]!.canStop)
     expect((await node.stop()).code).toBe(0)
     node.runtimeFlags = release
     node.start()

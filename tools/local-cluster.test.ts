@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { expect, it, onTestFinished } from 'vitest'
 import { NodeProcess } from './local-cluster.js'
@@ -12,7 +13,7 @@ it.each([
   const server = createServer(({ url }, answer) => answer.writeHead(url === '/readyz' ? without : withQuery).end())
   onTestFinished(() => void server.close())
   await once(server.listen(0, '127.0.0.1'), 'listening')
-  const { port } = /** @type {import('node:net').AddressInfo} */ (server.address())
+  const { port } = server.address() as AddressInfo
   const node = new NodeProcess({ name: 'older', directory: tmpdir(), httpPort: port, peerPort: 0 })
   expect(await node.isReady()).toBe(isReady)
 })

@@ -8,6 +8,7 @@ import { buffer } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
+import type * as api from '@cordillera/api'
 import { ROOT } from './paths.js'
 
 /**
@@ -71,6 +72,24 @@ export interface FetchOptions {
   signal?: AbortSignal
   tlsDir?: string
   origin?: string
+}
+
+/** The body of the answer to a GET request, by path. */
+interface Bodies {
+  '/v1/admin/cluster': api.ClusterInfo
+  '/v1/admin/doctor': api.Info<typeof api.DiagnosisSchema>
+  '/v1/admin/nodes': api.Info<typeof api.NodesSchema>
+  '/v1/admin/operators': api.Info<typeof api.OperatorsSchema>
+  '/v1/admin/overview': api.Overview
+  '/v1/admin/ranges': api.RangesPage
+  '/v1/admin/rebalance': api.RebalanceStatus
+  '/v1/admin/recovery': api.LostRanges
+  '/v1/admin/upgrade': api.UpgradeInfo
+  [path: `/v1/admin/nodes/${number}`]: api.Info<typeof api.NodesSchema>
+  [path: `/v1/admin/ranges/${number}` | `/v1/admin/ranges?${string}`]: api.RangesPage
+  [path: `/v1/admin/ranges/${number}/explain`]: api.Info<typeof api.ExplanationSchema>
+  [path: `/v1/kv?${string}`]: api.ScanAnswer
+  [path: `/v1/locks?${string}`]: api.LockInfo
 }
 
 /** A node that can be stopped and restarted with the same directory and ports. */
@@ -230,16 +249,18 @@ export class NodeProcess {
     }
   }
 
-  /** The parsed body of an admin endpoint. */
-  async json<Body>(path: string, init: FetchOptions = {}): Promise<Body> {
+  /** The parsed body of an answer. Name its type for a request that {@link Bodies} lacks. */
+  json<Path extends keyof Bodies>(path: Path): Promise<Bodies[Path]>
+  json<Body>(path: string, init?: FetchOptions): Promise<Body>
+  async json(path: string, init: FetchOptions = {}): Promise<unknown> {
     const response = await this.fetch(path, { signal: AbortSignal.timeout(10_000), ...init })
     if (!response.ok) throw new Error(`${path} of ${this.name}: ${response.status} ${await response.text()}`)
-    return response.json() as Promise<Body>
+    return response.json()
   }
 
   /** Looks up the node's id. Ids follow the order of joining, so they may not match the names. */
   async nodeId() {
-    const { nodes } = await this.json<{ nodes: { nodeId: number; httpAddress: string }[] }>('/v1/admin/nodes')
+    const { nodes } = await this.json('/v1/admin/nodes')
     const self = nodes.find((node) => node.httpAddress === this.httpAddress)
     if (self === undefined) throw new Error(`${this.name} is not a member of the cluster`)
     return self.nodeId

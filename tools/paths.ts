@@ -5,6 +5,6 @@ import { pathToFileURL } from 'node:url'
 export const ROOT = new URL('.', pathToFileURL(createRequire(import.meta.url).resolve('#manifest')))
 
 /** Where the build puts a program, such as `tools/sim.ts`. Node.js runs it without a loader. */
-export function compiled(source: `${string}.ts`): URL {
-  return new URL(`dist/${source.replace(/\.ts$/, '.js')}`, ROOT)
+export function compiled(source: `${string}.${'ts' | 'cts'}`): URL {
+  return new URL(`dist/${source.replace(/ts$/, 'js')}`, ROOT)
 }

@@ -266,7 +266,7 @@ test('with 5,000 ranges, the pages stay small, and one broken range can be found
   const ranges = manyRanges(5_000, (i) => (i === 4_999 ? broken : { leader: 1 + (i % 3), load: i % 700 }))
   const json = overviewOf(
     ranges,
-    [1, 2, 3].map((nodeId) => ({ ...first, nodeId })),
+    [1, 2, 3].map((nodeId) => ({ ...first!, nodeId })),
   )
   await page.route('**/v1/admin/overview', (route) => route.fulfill({ json }))
   const elements = () => page.locator('*').count()
@@ -322,7 +322,7 @@ test('a rebalance can be planned, paused and watched, and lost ranges are recove
   const ids = Array.from({ length: 50 }, (_, i) => i + 1)
   const overview = overviewOf(
     manyRanges(10_000, (i) => ({ leader: 1 + (i % 47), nodes: [0, 1, 2].map((j) => 1 + (i % 47) + j) })),
-    ids.map((nodeId) => ({ ...first, nodeId })),
+    ids.map((nodeId) => ({ ...first!, nodeId })),
   )
   const texts = { severity: 'critical', title: 'Ranges have no majority', cause: '', next: 'recover them' }
   const findings = [{ ...texts, code: 'RANGE_NO_MAJORITY', nodes: [], ranges: [], since: null }]

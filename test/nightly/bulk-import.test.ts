@@ -32,7 +32,7 @@ test('an import splits a new cluster first, and copies every entry', { timeout: 
 
   expect((await node.json('/v1/admin/ranges?keyspace=default')).ranges).toHaveLength(6)
   // The import's own splits need no operator, so any would be a range that had grown too large.
-  const { operators }: { operators: { kind: string }[] } = await node.json('/v1/admin/operators')
+  const { operators } = await node.json('/v1/admin/operators')
   expect(operators.filter(({ kind }) => kind === 'split')).toEqual([])
   const db = connect(node.peerAddress)
   afterTest(() => db.close())

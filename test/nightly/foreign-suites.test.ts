@@ -6,6 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { open } from 'cordillera'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { LocalCluster } from '../../tools/local-cluster.js'
+import { compiled } from '../../tools/paths.js'
 import { install } from '../support/install-packed.js'
 import { scratchDirectory } from '../support/scratch.js'
 
@@ -82,7 +83,7 @@ function replaceLevel(): void {
   for (const path of Object.keys(packages)) {
     if (path.endsWith('node_modules/level')) rmSync(join(root, path), { recursive: true })
   }
-  const standIn = fileURLToPath(new URL('foreign/level.cjs', import.meta.url))
+  const standIn = fileURLToPath(compiled('test/nightly/foreign/level.cts'))
   write('node_modules/level/index.js', `exports.Level = require(${JSON.stringify(standIn)}).Level`)
 }
 

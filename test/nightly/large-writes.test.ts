@@ -24,13 +24,13 @@ test('a cluster takes large values and batches without an election', async () =>
   expect((await fetch(`${url}/v1/kv/put?timeoutMs=60000`, { method: 'PUT', body: value })).status).toBe(204)
   expect((await db.values().all()).map((found) => found.equals(value))).toEqual([true, true, true, true])
   const page = (await nodes[1]!.json('/v1/kv?limit=1&timeoutMs=60000')).entries
-  expect(Buffer.from(page[0].value, 'base64url').equals(value)).toBe(true)
+  expect(Buffer.from(page[0]!.value!, 'base64url').equals(value)).toBe(true)
 
   const body = JSON.stringify({ ops: smallOperations().map((operation) => ({ op: 'put', ...operation })) })
   // The list shows term 0 for a range whose leader is too busy to report in time.
   const terms = () =>
     eventually('all leaders report', async () => {
-      const all = (await nodes[0]!.json('/v1/admin/ranges')).ranges.map(({ term }: { term: number }) => term)
+      const all = (await nodes[0]!.json('/v1/admin/ranges')).ranges.map(({ term }) => term)
       return !all.includes(0) && all
     })
   const before = await terms()
@@ -52,9 +52,7 @@ test('a single-node cluster takes larger batches, and passes its data on when it
   for (const node of others) node.start()
   const isReplicated = async (): Promise<boolean> => {
     const { ranges } = await first.json('/v1/admin/ranges')
-    return ranges.every(
-      ({ replicas }: { replicas: { type: string }[] }) => replicas.filter(({ type }) => type === 'voter').length === 3,
-    )
+    return ranges.every(({ replicas }) => replicas.filter(({ type }) => type === 'voter').length === 3)
   }
   await expect.poll(isReplicated, { timeout: 180_000, interval: 1_000 }).toBe(true)
   // A write tells the followers that the last change is committed. Until then they need this node.

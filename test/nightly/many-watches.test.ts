@@ -69,8 +69,8 @@ async function openReaders(
 /** Moves the range of a key to the one node of four that has no replica of it. */
 function moveRange(node: NodeProcess, key: string): Promise<boolean> {
   const tryMove = async (): Promise<boolean> => {
-    const [{ rangeId, leader, replicas }] = (await node.json(`/v1/admin/ranges?key=${key}`)).ranges
-    const add = [1, 2, 3, 4].find((id) => replicas.every(({ nodeId }: { nodeId: number }) => nodeId !== id))
+    const { rangeId, leader, replicas } = (await node.json(`/v1/admin/ranges?key=${key}`)).ranges[0]!
+    const add = [1, 2, 3, 4].find((id) => replicas.every(({ nodeId }) => nodeId !== id))
     const body = JSON.stringify({ add, remove: leader })
     const answer = await node.fetch(`/v1/admin/ranges/${rangeId}/replicas?wait=true`, { method: 'POST', body })
     expect(answer.status, await answer.text()).toBe(200)

@@ -1,3 +1,4 @@
+import type { RangeInfo } from '@cordillera/api'
 import { keyAtFraction } from '@cordillera/ranges'
 import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
@@ -19,13 +20,6 @@ const COMMAND_MS = 150_000
 /** The commands may raise the p99 write latency by this factor. */
 const P99_FACTOR_MAX = 3
 
-interface Range {
-  readonly rangeId: number
-  readonly start: string
-  readonly leader: number | null
-  readonly replicas: readonly { readonly replicaId: number; readonly nodeId: number }[]
-}
-
 class AdminClient {
   readonly #node: NodeProcess
 
@@ -33,19 +27,19 @@ class AdminClient {
     this.#node = node
   }
 
-  async ranges(): Promise<Range[]> {
+  async ranges(): Promise<RangeInfo[]> {
     const { ranges } = await this.#node.json('/v1/admin/ranges?limit=1000')
-    return ranges.filter(({ rangeId }: Range) => rangeId !== 1)
+    return ranges.filter(({ rangeId }) => rangeId !== 1)
   }
 
-  async holderOf(key: string): Promise<Range> {
+  async holderOf(key: string): Promise<RangeInfo> {
     return (await this.ranges()).filter(({ start }) => start <= key).at(-1)!
   }
 
   /** Lists the running operators for a failure message. */
   async #running(): Promise<string> {
     const { operators } = await this.#node.json('/v1/admin/operators')
-    return JSON.stringify(operators.filter(({ state }: { readonly state: string }) => state === 'running'))
+    return JSON.stringify(operators.filter(({ state }) => state === 'running'))
   }
 
   /**
@@ -80,7 +74,7 @@ async function forEachConcurrently<T>(items: readonly T[], work: (item: T) => Pr
 }
 
 const SPLIT_KEYS = Array.from({ length: RANGES - 1 }, (_, i) => keyAtFraction((i + 1) / RANGES))
-const pathOf = ({ rangeId }: Range): string => `/v1/admin/ranges/${rangeId}`
+const pathOf = ({ rangeId }: RangeInfo): string => `/v1/admin/ranges/${rangeId}`
 
 test('clients are unaffected by splits, transfers, moves, a decommission and merges', {
   timeout: 400_000,

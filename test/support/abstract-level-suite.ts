@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { connect, open } from 'cordillera'
+import { type Cordillera, connect, open } from 'cordillera'
 import tape from 'tape'
 import { freePorts, LocalCluster } from '../../tools/local-cluster.js'
 
@@ -13,22 +13,26 @@ import { freePorts, LocalCluster } from '../../tools/local-cluster.js'
  *
  * One cluster serves the whole run. Each database that the suite opens gets its own keyspace.
  */
-const suite = createRequire(import.meta.url)('abstract-level/test')
+const suite: (options: { test: typeof tape; factory: (options?: object) => Cordillera }) => void = createRequire(
+  import.meta.url,
+)('abstract-level/test')
 
 const directory = mkdtempSync(join(tmpdir(), 'cordillera-suite-'))
 const counts = { tests: 0, assertions: 0, failed: 0 }
 let keyspaces = 0
 
+type Opener = (options: { keyspace: string }) => Cordillera
+
 /** The suite uses the openers round-robin. */
-const kinds = {
+const kinds: Record<string, () => Promise<{ openers: Opener[]; stop(): unknown }>> = {
   embedded: async () => ({ openers: [(options) => open(directory, options)], stop: () => {} }),
   memory: async () => ({ openers: [(options) => open(':memory:', options)], stop: () => {} }),
   members: async () => {
     const addresses = (await freePorts(6)).map((port) => `127.0.0.1:${port}`)
     const peers = addresses.slice(3)
-    const openers = peers.map((peer, i) => {
-      const bootstrap = i === 0 ? { init: true, initialNodes: 3, initialRanges: 32 } : { join: [peers[0]] }
-      return (options) => open(join(directory, `${i}`), { http: addresses[i], peer, ...bootstrap, ...options })
+    const openers = peers.map((peer, i): Opener => {
+      const bootstrap = i === 0 ? { init: true, initialNodes: 3, initialRanges: 32 } : { join: [peers[0]!] }
+      return (options) => open(join(directory, `${i}`), { http: addresses[i]!, peer, ...bootstrap, ...options })
     })
     return { openers, stop: () => {} }
   },
@@ -40,19 +44,21 @@ const kinds = {
   },
 }
 
-const { openers, stop } = await kinds[process.argv[2]]()
+const { openers, stop } = await kinds[process.argv[2]!]!()
 /** These keep the nodes running while the suite opens and closes its databases. */
 const keepers = openers.map((opener) => opener({ keyspace: 'keeper' }))
 await Promise.all(keepers.map((keeper) => keeper.open()))
 
-tape.createStream({ objectMode: true }).on('data', (row) => {
-  if (row.type === 'test') counts.tests++
-  if (row.type !== 'assert') return
-  counts.assertions++
-  if (row.ok) return
-  counts.failed++
-  console.log(`not ok: ${row.name}\n${row.error?.stack ?? JSON.stringify(row)}`)
-})
+tape
+  .createStream({ objectMode: true })
+  .on('data', (row: { type: string; name?: string; ok?: boolean; error?: Error }) => {
+    if (row.type === 'test') counts.tests++
+    if (row.type !== 'assert') return
+    counts.assertions++
+    if (row.ok) return
+    counts.failed++
+    console.log(`not ok: ${row.name}\n${row.error?.stack ?? JSON.stringify(row)}`)
+  })
 tape.onFinish(async () => {
   await Promise.all(keepers.map((keeper) => keeper.close()))
   await stop()
@@ -66,5 +72,5 @@ tape.onFinish(async () => {
 
 suite({
   test: tape,
-  factory: (options) => openers[keyspaces % openers.length]({ ...options, keyspace: `suite-${++keyspaces}` }),
+  factory: (options) => openers[keyspaces % openers.length]!({ ...options, keyspace: `suite-${++keyspaces}` }),
 })

@@ -1,7 +1,7 @@
 import { open } from 'cordillera'
 
 /** Writes until it is killed, and prints a line for each acknowledged put or batch. */
-const db = open(process.argv[2])
+const db = open(process.argv[2]!)
 await db.open()
 await Promise.all(
   Array.from({ length: 8 }, async (_, writer) => {

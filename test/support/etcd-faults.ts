@@ -24,7 +24,7 @@ export async function splitAndMove(target: NodeProcess, key: string): Promise<vo
   /** Repeats a command until `bodyFor` sees its effect, and returns false. */
   const command = (name: string, bodyFor: (range: RangeInfo, holders: number[]) => object | false) =>
     eventually(`${name} at ${key}`, async () => {
-      const range: RangeInfo = (await target.json(`/v1/admin/ranges?${KEYSPACE}&key=${key}`)).ranges[0]
+      const range: RangeInfo = (await target.json(`/v1/admin/ranges?${KEYSPACE}&key=${key}`)).ranges[0]!
       const holders = range.replicas.map(({ nodeId }) => nodeId)
       const body = bodyFor(range, holders)
       if (body === false) return true

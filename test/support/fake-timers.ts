@@ -5,13 +5,13 @@ import FakeTimers from '@sinonjs/fake-timers'
 /** Uses a database while timers are fake. Sinon, Jest and Vitest all use `@sinonjs/fake-timers`. */
 const [location, fake] = process.argv.slice(2)
 const { setTimeout } = globalThis
-let clock
+let clock: ReturnType<typeof FakeTimers.install> | undefined
 if (fake === 'sinon before the import') clock = FakeTimers.install()
 const { open } = await import('cordillera')
 if (fake === 'sinon') clock = FakeTimers.install()
 if (fake === 'node:test') mock.timers.enable()
 
-const db = open(location)
+const db = open(location!)
 await db.open()
 await db.put('a', '1', { ttl: 3_600_000 })
 await db.batch([{ type: 'put', key: 'b', value: '2', ttl: 1 }])

@@ -5,15 +5,14 @@ import { open } from 'cordillera'
 
 // Runs out of file descriptors while writing. Usage: `node few-descriptors.js DIRECTORY`
 
-/** @type {import('cordillera').Cordillera<string, any>} */
-const db = open(process.argv[2], { valueEncoding: 'buffer' })
+const db = open<string, Buffer>(process.argv[2]!, { valueEncoding: 'buffer' })
 const value = Buffer.alloc(1 << 20, 7)
 // Let the log prepare a spare segment, so that the state database hits the limit first.
 for (let i = 0; i < 30; i++) await db.put(`before ${i}`, value)
 // Nothing can hold back a compaction that LevelDB has already begun.
 await db.compactRange({ prefix: 'before' })
 
-const taken = []
+const taken: number[] = []
 try {
   for (;;) taken.push(openSync(devNull, 'r'))
 } catch {
@@ -30,4 +29,4 @@ for (const descriptor of taken) closeSync(descriptor)
 await all
 const last = await db.get('after 59')
 await db.close()
-console.log(`${done} written, ${last.length} bytes read`)
+console.log(`${done} written, ${last!.length} bytes read`)

@@ -32,11 +32,11 @@ export async function killMachine(machine: NodeProcess): Promise<void> {
   }
 }
 
-export async function nodesOf(machine: NodeProcess): Promise<NodeInfo[]> {
+export async function nodesOf(machine: NodeProcess): Promise<readonly NodeInfo[]> {
   return (await machine.json('/v1/admin/nodes')).nodes
 }
 
-export async function rangesOf(machine: NodeProcess): Promise<RangeInfo[]> {
+export async function rangesOf(machine: NodeProcess): Promise<readonly RangeInfo[]> {
   return (await machine.json('/v1/admin/ranges')).ranges
 }
 

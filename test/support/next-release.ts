@@ -3,7 +3,7 @@ import { PROTOCOL_REHEARSAL } from '@cordillera/base'
 
 // With `node --import`, this makes the bundle play its successor, which has a later protocol.
 const RELEASE = /^const release = \{[^}]*\}/m
-const loader = /** @type {any} */ (Module.prototype)
+const loader = Module.prototype as Module & { _compile(code: string, file: string, ...rest: unknown[]): unknown }
 const compile = loader._compile
 loader._compile = function (code, file, ...rest) {
   const next = `const release = { name: '99.0.0', newest: ${PROTOCOL_REHEARSAL} }`

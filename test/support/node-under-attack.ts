@@ -36,6 +36,6 @@ export class NodeUnderAttack {
     await put(this.url, 'alive', 'yes')
     expect(await get(this.url, 'alive')).toBe('yes')
     const { entries } = await this.process.json('/v1/kv?prefix=&limit=10000')
-    expect(entries.map(({ key }: { key: string }) => key)).toEqual(['alive'])
+    expect(entries.map(({ key }) => key)).toEqual(['alive'])
   }
 }

@@ -2,14 +2,14 @@ import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { open } from 'cordillera'
+import { type CordilleraError, open } from 'cordillera'
 
 // Opens and closes with ever more free file descriptors, and prints the distinct outcomes.
 // Usage: `node open-at-file-limit.js DIRECTORY`
 
 /** Takes all descriptors but `left`, and returns the function that frees them. */
-function takeAllBut(left) {
-  const taken = []
+function takeAllBut(left: number) {
+  const taken: number[] = []
   try {
     for (;;) taken.push(openSync(devNull, 'r'))
   } catch {}
@@ -17,19 +17,19 @@ function takeAllBut(left) {
   return () => taken.map(closeSync).length
 }
 
-const outcomes = new Set()
-const old = open(join(process.argv[2], 'old'))
+const outcomes = new Set<string>()
+const old = open(join(process.argv[2]!, 'old'))
 await old.put('a', '1')
 await old.close()
 const freeAtFirst = takeAllBut(0)()
 for (let left = 0; left <= 36; left++) {
-  for (const location of [old.location, join(process.argv[2], `new-${left}`)]) {
+  for (const location of [old.location, join(process.argv[2]!, `new-${left}`)]) {
     const free = takeAllBut(left)
     const db = open(location)
     outcomes.add(
       await db.open().then(
         () => 'opened',
-        ({ cause }) => cause.code,
+        ({ cause }: { cause: CordilleraError }) => cause.code,
       ),
     )
     await db.close()

@@ -5,12 +5,11 @@ import { open } from 'cordillera'
 
 // Opens a directory in a process or a worker thread, and runs the commands that it is sent.
 
-/** @type {import('cordillera').Cordillera<string, any>} */
-const db = open(process.argv[2], { valueEncoding: 'json' })
-const reply = (message) => (parentPort ? parentPort.postMessage(message) : process.send(message))
+const db = open<string, number>(process.argv[2]!, { valueEncoding: 'json' })
+const reply = (message: unknown) => (parentPort ? parentPort.postMessage(message) : process.send!(message))
 const increment = () => db.transaction(async (tx) => tx.put('count', ((await tx.get('count')) ?? 0) + 1))
 let isWriting = true
-let writers = []
+let writers: Promise<unknown>[] = []
 
 const commands = {
   open: () => db.open(),
@@ -32,10 +31,10 @@ const commands = {
   },
   /** Like a real disk, this keeps a request pending and sets no timer. */
   slowDisk: async () => {
-    const file = await openFile(process.argv[1])
-    for (const name of ['write', 'writev']) {
-      const write = file[name]
-      Object.getPrototypeOf(file)[name] = async function (...args) {
+    const file = await openFile(process.argv[1]!)
+    for (const name of ['write', 'writev'] as const) {
+      const write: (...args: never[]) => Promise<unknown> = file[name]
+      Object.getPrototypeOf(file)[name] = async function (...args: never[]) {
         for (const untilMs = Date.now() + 30; Date.now() < untilMs; ) await stat('.')
         return write.apply(this, args)
       }
@@ -53,8 +52,8 @@ const commands = {
 
 if (cluster.isWorker) {
   for (let i = 0; i < 10; i++) await increment()
-  cluster.worker.disconnect()
+  cluster.worker!.disconnect()
 } else {
   const channel = parentPort ?? process
-  channel.on('message', async (command) => reply((await commands[command]()) ?? null))
+  channel.on('message', async (command: keyof typeof commands) => reply((await commands[command]()) ?? null))
 }

@@ -47,7 +47,7 @@ const TEXTS: Readonly<Record<string, readonly string[]>> = {
 /** Makes a target of each operation in the nodes' OpenAPI document. */
 export async function httpTargets(nodes: NodeProcess[], token: string, rangeIds: () => number[]): Promise<Target[]> {
   const [admin, user] = [newAgent(nodes[0]!, 'admin'), newAgent(nodes[0]!, 'client')]
-  const paths: Record<string, Operation> = (await nodes[0]!.json('/v1/openapi.json')).paths
+  const { paths } = await nodes[0]!.json<{ paths: Record<string, Operation> }>('/v1/openapi.json')
   return Object.entries(paths).flatMap(([path, { parameters: shared = [], ...operations }]) =>
     Object.entries(operations as Record<string, Operation>).map(([method, operation]): Target => {
       const parameters = [...shared, ...(operation.parameters ?? [])]

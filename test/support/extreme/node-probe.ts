@@ -2,16 +2,22 @@
 
 import { readdirSync, writeSync } from 'node:fs'
 import { createRequire } from 'node:module'
+import type * as base from '@cordillera/base'
+import type * as rpc from '@cordillera/rpc'
 import { ROOT } from '../../../tools/paths.js'
 
 // The classes come from the bundle's chunks, because an unbundled node takes seconds longer to start.
 const bundle = new URL('packages/cordillera/dist/bundle/', ROOT)
 const chunks = readdirSync(bundle).filter((name) => /^(core|engine)-.*\.cjs$/.test(name))
-const exported = chunks.flatMap((name) => Object.values(createRequire(bundle)(`./${name}`)))
-const InvariantViolation = exported.find((value) => value?.name === 'InvariantViolation')
-const RpcEndpoint = exported.find((value) => value?.name === 'RpcEndpoint')
+const exported = chunks.flatMap((name) =>
+  Object.values<{ name?: string } | undefined>(createRequire(bundle)(`./${name}`)),
+)
+const InvariantViolation = exported.find(
+  (value) => value?.name === 'InvariantViolation',
+) as typeof base.InvariantViolation
+const RpcEndpoint = exported.find((value) => value?.name === 'RpcEndpoint') as typeof rpc.RpcEndpoint
 
-const print = (line) => writeSync(1, `${JSON.stringify(line)}\n`)
+const print = (line: object) => writeSync(1, `${JSON.stringify(line)}\n`)
 
 // Every broken assertion, also one that a `catch` drops.
 InvariantViolation.observers.add(({ stack }) => print({ level: 'error', event: 'assertion-broken', stack }))
@@ -21,5 +27,5 @@ const { handle } = RpcEndpoint.prototype
 RpcEndpoint.prototype.handle = function (call, handler) {
   const { name, request, allowed, needs } = call
   if (allowed === 'all-clients' || needs !== undefined) print({ event: 'client-call', name, request })
-  handle.call(this, call, handler)
+  Reflect.apply(handle, this, [call, handler])
 }
