@@ -1,6 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
+import type { RangesPage } from '@cordillera/api'
 import { keyAtFraction } from '@cordillera/ranges'
-import { LocalCluster } from '../tools/local-cluster.js'
+import { LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
 import { readFlags } from './support/flags.js'
 import { httpSender } from './support/http-sender.js'
 import { ROUND_OPTIONS, steadyMedians } from './support/rounds.js'
@@ -28,24 +29,29 @@ const SETTLE_MS = 3_000
 const ROUND_MS = 1_000
 const VALUE = Buffer.alloc(256, 'v')
 
+interface Outage {
+  ms: number
+  note: string | undefined
+}
+
 /** Writes to every range in a closed loop. */
 class Writers {
   /** For each range, the start time of the latest acknowledged write. */
-  #begunAt = new Array(RANGES).fill(0)
+  #begunAt = new Array<number>(RANGES).fill(0)
   #written = 0
   #slowestMs = 0
-  #failure
-  #http
+  #failure: unknown
+  #http!: ReturnType<typeof httpSender>
   #isStopped = false
   #running
 
-  constructor(nodes, chains) {
+  constructor(nodes: NodeProcess[], chains: number) {
     this.useGateways(nodes)
     const all = Array.from({ length: RANGES * chains }, (_, i) => this.#run(i % RANGES, i))
     this.#running = Promise.all(all)
   }
 
-  useGateways(nodes) {
+  useGateways(nodes: NodeProcess[]) {
     this.#http = httpSender(nodes.map(({ url }) => url))
   }
 
@@ -57,13 +63,13 @@ class Writers {
     return worst
   }
 
-  async measureRate(ms) {
+  async measureRate(ms: number) {
     const [before, startMs] = [this.#written, performance.now()]
     await pause(ms)
     return { perSec: ((this.#written - before) * 1_000) / (performance.now() - startMs) }
   }
 
-  async untilAllWrittenSince(ms) {
+  async untilAllWrittenSince(ms: number) {
     while (this.#begunAt.some((begun) => begun < ms)) await pause(1)
   }
 
@@ -72,7 +78,7 @@ class Writers {
     await this.#running
   }
 
-  async #run(range, chain) {
+  async #run(range: number, chain: number) {
     for (let n = 0; !this.#isStopped; n++) {
       const begunAt = performance.now()
       const path = `/v1/kv/${keyAtFraction(range / RANGES)}-${chain}-${n % 100}`
@@ -83,7 +89,7 @@ class Writers {
         continue
       }
       this.#written++
-      this.#begunAt[range] = Math.max(this.#begunAt[range], begunAt)
+      this.#begunAt[range] = Math.max(this.#begunAt[range]!, begunAt)
       this.#slowestMs = Math.max(this.#slowestMs, performance.now() - begunAt)
     }
   }
@@ -92,7 +98,7 @@ class Writers {
 async function main() {
   const directory = makeRunDirectory(flags.data)
   const cluster = await LocalCluster.create({ directory, initialRanges: RANGES })
-  let writers
+  let writers: Writers | undefined
   try {
     await cluster.start()
     writers = new Writers(cluster.nodes, flags.chains)
@@ -108,7 +114,7 @@ async function main() {
 }
 
 /** Takes one node down and restarts it. Returns how long writes stalled, and the warm-up's note. */
-async function measureOutage(cluster, writers, how) {
+async function measureOutage(cluster: LocalCluster, writers: Writers, how: 'kill' | 'stop'): Promise<Outage> {
   const [{ note }] = await Promise.all([steadyMedians(() => writers.measureRate(ROUND_MS), flags), pause(SETTLE_MS)])
   const { node, leads } = await busiestLeader(cluster.nodes)
   writers.useGateways(cluster.nodes.filter((other) => other !== node))
@@ -129,21 +135,21 @@ async function measureOutage(cluster, writers, how) {
   return { ms, note }
 }
 
-async function busiestLeader(nodes) {
-  const { ranges } = await nodes[0].json('/v1/admin/ranges?limit=1000')
+async function busiestLeader(nodes: NodeProcess[]) {
+  const { ranges } = await nodes[0]!.json<RangesPage>('/v1/admin/ranges?limit=1000')
   const ids = await Promise.all(nodes.map((node) => node.nodeId()))
   const counts = ids.map((id) => ranges.filter(({ leader }) => leader === id).length)
   const leads = Math.max(...counts)
-  return { node: nodes[counts.indexOf(leads)], leads }
+  return { node: nodes[counts.indexOf(leads)]!, leads }
 }
 
-function report(outages) {
+function report(outages: Record<string, Outage[]>) {
   const rows = Object.entries(outages)
     .filter(([, all]) => all.length > 0)
     .map(([name, all]) => {
       const times = all.map(({ ms }) => ms)
       const marked = all.filter(({ note }) => note !== undefined)
-      const note = marked.length > 0 ? `${marked[0].note} before ${marked.length} of them` : undefined
+      const note = marked.length > 0 ? `${marked[0]!.note} before ${marked.length} of them` : undefined
       return { name, count: all.length, median: median(times), most: Math.max(...times), note }
     })
   console.log(`\n${formatRows(rows, COLUMNS)}`)
@@ -155,6 +161,6 @@ const COLUMNS = [
   ['median ms', 'median', 0],
   ['max ms', 'most', 0],
   ['', 'note'],
-]
+] as const
 
 await main()

@@ -1,9 +1,10 @@
 import { execFileSync } from 'node:child_process'
 import { setTimeout as pause } from 'node:timers/promises'
-import { LocalCluster } from '../tools/local-cluster.js'
-import { SteadyLoad } from './overload/steady-load.js'
+import { LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
+import type { PhaseFigures } from './overload/generator.js'
+import { type LoadOptions, SteadyLoad } from './overload/steady-load.js'
 import { WRITE_KINDS } from './overload/write-kinds.js'
-import { readFlags } from './support/flags.js'
+import { namesOf, readFlags } from './support/flags.js'
 import { ROUND_OPTIONS, steadyMedians } from './support/rounds.js'
 import { makeRunDirectory } from './support/run-directory.js'
 import { formatRows } from './support/summary.js'
@@ -19,7 +20,7 @@ import { formatRows } from './support/summary.js'
  * Every write must succeed, or get a 429 or 503 with `Retry-After`. Otherwise it exits with 1.
  */
 const flags = readFlags('overload', {
-  writes: { help: 'kind of write', default: 'put', oneOf: Object.keys(WRITE_KINDS) },
+  writes: { help: 'kind of write', default: 'put', oneOf: namesOf(WRITE_KINDS) },
   times: { help: 'offered load, as a multiple of the base rate', default: 5, quick: 1 },
   seconds: { help: 'length of the overload', default: 20, quick: 1 },
   calm: { help: 'seconds of each other phase', default: 10, quick: 0.5 },
@@ -43,7 +44,9 @@ const COLUMNS = [
   ['refused', 'refused', 0],
   ['otherwise failed', 'failed', 0],
   ['', 'note'],
-]
+] as const
+
+type Measured = PhaseFigures & { due?: number; note?: string | undefined }
 
 async function main() {
   const directory = makeRunDirectory(flags.data)
@@ -63,8 +66,10 @@ async function main() {
   }
 }
 
-async function measureAll(nodes) {
-  const addresses = nodes.map(({ url }) => new URL(url)).map(({ hostname, port }) => ({ host: hostname, port }))
+async function measureAll(nodes: NodeProcess[]) {
+  const addresses = nodes
+    .map(({ url }) => new URL(url))
+    .map(({ hostname, port }) => ({ host: hostname, port: Number(port) }))
   const place = { addresses, connections: flags.connections, keys: 100_000, writes: flags.writes }
   // A base rate from cold nodes would make the overload smaller than it claims to be.
   const { note } = await steadyMedians(() => closedLoopRate(place), flags)
@@ -73,10 +78,10 @@ async function measureAll(nodes) {
 
   const connections = Math.min(flags.clients, Math.ceil(flags.times * perSec * TIMEOUT_SECONDS) + 1)
   const open = await SteadyLoad.open({ ...place, connections })
-  const phases = [
+  const phases: (readonly [name: string, times: number, ms: number])[] = [
     ['before', 0.5, CALM_MS],
     ['overload', flags.times, flags.seconds * 1_000],
-    ...[0, 1, 2, 3].map((i) => [`after ${i * flags.calm} s`, 0.5, CALM_MS]),
+    ...[0, 1, 2, 3].map((i) => [`after ${i * flags.calm} s`, 0.5, CALM_MS] as const),
   ]
   for (const [name, times, ms] of phases) {
     open.begin(name, times * perSec)
@@ -84,25 +89,25 @@ async function measureAll(nodes) {
     await pause(ms)
   }
   const figures = await open.finish()
-  const measured = phases.map(([name, times]) => [name, { due: times * perSec, ...figures.get(name) }])
-  return new Map(Object.entries({ base, ...Object.fromEntries(measured) }))
+  const measured = phases.map(([name, times]) => [name, { due: times * perSec, ...figures.get(name)! }] as const)
+  return new Map<string, Measured>([['base', base], ...measured])
 }
 
-async function closedLoopRate(place) {
+async function closedLoopRate(place: LoadOptions) {
   const { writes, seconds } = await runClosedLoop(place, ROUND_MS)
   return { perSec: writes / seconds }
 }
 
-async function runClosedLoop(place, ms) {
+async function runClosedLoop(place: LoadOptions, ms: number) {
   const closed = await SteadyLoad.open(place)
   closed.begin('lead-in')
   await pause(ROUND_MS / 4)
   closed.begin('measured')
   await pause(ms)
-  return (await closed.finish()).get('measured')
+  return (await closed.finish()).get('measured')!
 }
 
-function rowOf(name, { due, seconds, writes, timely, p50Ms, p99Ms, maxMs, failures, note }) {
+function rowOf(name: string, { due, seconds, writes, timely, p50Ms, p99Ms, maxMs, failures, note }: Measured) {
   const refused = (failures[429] ?? 0) + (failures[503] ?? 0)
   const failed = Object.values(failures).reduce((sum, count) => sum + count, 0) - refused
   return {

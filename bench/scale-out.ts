@@ -2,15 +2,17 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { compiled, ROOT } from '../tools/paths.js'
 import { etcdVersion } from './etcd/etcd-cluster.js'
-import { CASES, FIRST_NODES, planOf } from './scale-out/cases.js'
+import { FIRST_NODES, OPTIONS, type Plan, planOf } from './scale-out/cases.js'
 import { CPU_OPTIONS, runCpuCases } from './scale-out/cpu/run.js'
-import { figuresOf } from './scale-out/figures.js'
+import { type CaseRecord, figuresOf, type Step } from './scale-out/figures.js'
 import { makeLogsDirectory, runInLab } from './scale-out/lab.js'
+import type { LabJobs, LinksJob } from './scale-out/lab-process.js'
 import { limitPerSec } from './scale-out/limit.js'
 import { publicationOf, publishedRecords } from './scale-out/publication.js'
 import { describePlan, formatStep, formatSummary, STEP_TITLES } from './scale-out/report.js'
 import { commit } from './support/commit.js'
-import { readFlags } from './support/flags.js'
+import { type Flags, readFlags } from './support/flags.js'
+import type { JobProcess } from './support/job-process.js'
 
 /**
  * Grows a cluster under load. Each node has a slow link of its own in the network lab, so a node
@@ -19,41 +21,24 @@ import { readFlags } from './support/flags.js'
  *
  * Each case leaves a record, and `--publish` writes records into the page of results and the chart.
  */
-const OPTIONS = {
-  cases: { help: 'what to run', listOf: Object.keys(CASES), default: 'put' },
-  before: { help: 'seconds of load on three nodes', default: 120, quick: 4 },
-  after: { help: 'seconds of load after the others start', default: 180, quick: 8 },
-  etcd: { help: 'seconds of load on each size of etcd; 0 skips it', default: 60, quick: 2 },
-  step: { help: 'seconds between two samples', default: 10, quick: 2 },
-  mbit: { help: "Mbit/s of each node's link, each way", default: 8 },
-  mtu: { help: 'bytes in a packet; small ones cost CPU time', default: 9_000 },
-  'queue-ms': { help: 'how long a full link holds packets', default: 250 },
-  'value-bytes': { help: 'instead of 16 KiB', default: 0 },
-  'in-flight': { help: 'instead of 8 requests per node of the grown cluster', default: 0 },
-  'data-mib': { help: 'data that is written before the links are limited', default: 4, quick: 1 },
-}
 const PUBLISH = { publish: { help: 'write records into the page of results', default: false } }
 const CPU = { cpu: { help: 'limit CPU time instead of links; add --help for its options', default: false } }
 
 const LAB_PROCESS = compiled('bench/scale-out/lab-process.ts')
 
 if (process.argv.includes('--publish')) publish(readFlags('scale-out --publish RECORD…', PUBLISH).positionals)
-else {
-  const isCpu = process.argv.includes('--cpu')
-  const flags = readFlags('scale-out', isCpu ? { ...CPU, ...CPU_OPTIONS } : { ...OPTIONS, ...CPU, ...PUBLISH })
-  if (process.getuid() !== 0) throw new Error('The lab needs namespaces. Run this as root.')
-  await (isCpu ? runCpuCases : runCases)(flags)
-}
+else if (process.argv.includes('--cpu')) await runCpuCases(readFlags('scale-out', { ...CPU, ...CPU_OPTIONS }))
+else await runCases(readFlags('scale-out', { ...OPTIONS, ...CPU, ...PUBLISH }))
 
-function publish(paths) {
-  const records = [...publishedRecords(), ...paths.map((path) => JSON.parse(readFileSync(path, 'utf8')))]
+function publish(paths: string[]) {
+  const records = [...publishedRecords(), ...paths.map((path) => JSON.parse(readFileSync(path, 'utf8')) as CaseRecord)]
   for (const [path, text] of Object.entries(publicationOf(records))) {
     writeFileSync(new URL(path, ROOT), text)
     console.log(`Wrote ${path}`)
   }
 }
 
-async function runCases(flags) {
+async function runCases(flags: Flags<typeof OPTIONS> & { data: string }) {
   const plans = flags.cases.map((name) => planOf(name, flags))
   const hasEtcd = plans.some((plan) => plan.etcdSeconds > 0) && etcdVersion() !== undefined
   const summaries = []
@@ -66,20 +51,20 @@ async function runCases(flags) {
   console.log(summaries.join('\n\n'))
 }
 
-async function runCase(plan, dataPath) {
+async function runCase(plan: Plan, dataPath: string) {
   const logsPath = makeLogsDirectory(dataPath, 'scale-out', plan.name)
   const recordPath = `${logsPath}.json`
-  const record = { commit: commit(), plan, steps: [], etcd: {} }
+  const record: CaseRecord = { commit: commit(), plan, steps: [], etcd: {} }
   const save = () => writeFileSync(recordPath, JSON.stringify(record))
 
   console.log(`${plan.name}: ${describePlan(plan)}`)
-  const nodesAt = (step) => (step.atSeconds > plan.beforeSeconds ? plan.nodes : FIRST_NODES)
+  const nodesAt = (step: Step) => (step.atSeconds > plan.beforeSeconds ? plan.nodes : FIRST_NODES)
   record.steps = await runSteps({ kind: 'cordillera', plan, nodes: plan.nodes, logsPath }, dataPath, nodesAt)
   // A failure of etcd should not cost the longer run.
   save()
   for (const nodes of plan.etcdSeconds > 0 ? [FIRST_NODES, plan.nodes] : []) {
     console.log(`etcd with ${nodes} members`)
-    const job = { kind: 'etcd', plan, nodes, logsPath: join(logsPath, `etcd-${nodes}`) }
+    const job = { kind: 'etcd', plan, nodes, logsPath: join(logsPath, `etcd-${nodes}`) } as const
     record.etcd[nodes] = await runSteps(job, dataPath, () => nodes)
     save()
   }
@@ -88,11 +73,18 @@ async function runCase(plan, dataPath) {
 }
 
 /** Runs a job in a new lab. Prints its steps as they come, and returns them. */
-async function runSteps(job, dataPath, nodesAt) {
-  const steps = []
-  await runInLab({ script: LAB_PROCESS, job, dataPath }, (step) => {
+async function runSteps(
+  job: Omit<LinksJob, 'directory'> & { kind: keyof LabJobs },
+  dataPath: string,
+  nodesAt: (step: Step) => number,
+) {
+  const steps: Step[] = []
+  const onStep = (step: Step) => {
     if (steps.push(step) === 1) console.log(STEP_TITLES)
     console.log(formatStep(step, limitPerSec(job.plan, nodesAt(step))))
-  })
+  }
+  await runInLab({ script: LAB_PROCESS, dataPath }, (lab: JobProcess<LabJobs>, directory) =>
+    lab.do({ ...job, directory }, onStep),
+  )
   return steps
 }

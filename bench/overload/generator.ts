@@ -1,6 +1,32 @@
 import { Latencies } from '../support/latencies.js'
-import { WriteConnection } from './write-connection.js'
+import { type Address, WriteConnection } from './write-connection.js'
 import { WRITE_KINDS } from './write-kinds.js'
+
+export interface GeneratorOptions {
+  addresses: Address[]
+  connections: number
+  keys: string[]
+  writes?: keyof typeof WRITE_KINDS
+}
+
+export type Command =
+  | ({ kind: 'open' } & GeneratorOptions)
+  | { kind: 'begin'; perSec: number | undefined }
+  | { kind: 'finish' }
+export type Reply = { kind: 'opened' } | { kind: 'finished'; figures: PhaseFigures[] }
+export type PhaseFigures = ReturnType<typeof figuresOf>
+
+interface Phase {
+  beginMs: number
+  endMs?: number
+  periodMs: number
+  latencies: Latencies
+  maxMs: number
+  timely: number
+  failures: Record<string, number>
+}
+
+type Connection = WriteConnection<{ phase: Phase; dueMs: number }>
 
 /**
  * An open-loop write generator, controlled by `steady-load.ts`.
@@ -12,20 +38,20 @@ import { WRITE_KINDS } from './write-kinds.js'
  */
 class Generator {
   #nextRequest
-  #idle = []
-  #connections
-  #phases = []
+  #idle: Connection[] = []
+  #connections: Connection[]
+  #phases: Phase[] = []
   /** The phase of the next write. A phase that has ended still sends its backlog. */
   #phaseAt = 0
   #dueMs = 0
   #busy = 0
 
-  constructor({ addresses, connections, keys, writes = 'put' }, onConnected) {
+  constructor({ addresses, connections, keys, writes = 'put' }: GeneratorOptions, onConnected: () => void) {
     let missing = connections
     this.#nextRequest = WRITE_KINDS[writes](keys)
     this.#connections = Array.from({ length: connections }, (_, i) => {
       return new WriteConnection({
-        ...addresses[i % addresses.length],
+        ...addresses[i % addresses.length]!,
         onConnected: () => --missing === 0 && onConnected(),
         onAnswer: (connection, status, head) => this.#onAnswer(connection, status, head),
       })
@@ -34,10 +60,10 @@ class Generator {
   }
 
   /** Starts a phase. Without `perSec`, it runs as a closed loop. */
-  begin({ perSec }) {
+  begin({ perSec }: { perSec: number | undefined }) {
     const nowMs = performance.now()
     const periodMs = perSec === undefined ? 0 : 1000 / perSec
-    if (this.#phases.length > 0) this.#phases.at(-1).endMs = nowMs
+    if (this.#phases.length > 0) this.#phases.at(-1)!.endMs = nowMs
     else this.#dueMs = nowMs
     this.#phases.push({ beginMs: nowMs, periodMs, latencies: new Latencies(), maxMs: 0, timely: 0, failures: {} })
     this.pump()
@@ -49,7 +75,7 @@ class Generator {
     while (this.#idle.length > 0) {
       const phase = this.#phaseOfNext(nowMs)
       if (phase === undefined || this.#dueMs > nowMs) return
-      const connection = this.#idle.shift()
+      const connection = this.#idle.shift()!
       connection.tag = { phase, dueMs: this.#dueMs }
       connection.send(this.#nextRequest())
       this.#busy++
@@ -61,7 +87,7 @@ class Generator {
    * Returns the phase of the next write, or undefined if all phases are done. The schedule restarts
    * only when the rate changes.
    */
-  #phaseOfNext(nowMs) {
+  #phaseOfNext(nowMs: number) {
     for (;;) {
       const phase = this.#phases[this.#phaseAt]
       if (phase === undefined) return undefined
@@ -77,12 +103,12 @@ class Generator {
   /** Sends the backlog, waits for the responses, and returns the results of each phase. */
   async finish() {
     const nowMs = performance.now()
-    this.#phases.at(-1).endMs = nowMs
+    this.#phases.at(-1)!.endMs = nowMs
     while (performance.now() < nowMs + FINISH_MS && (this.#busy > 0 || this.#phaseOfNext(nowMs) !== undefined)) {
       await new Promise((done) => setTimeout(done, 10))
     }
     const idle = new Set(this.#idle)
-    for (const one of this.#connections) if (!idle.has(one)) count(one.tag.phase, 'unanswered')
+    for (const one of this.#connections) if (!idle.has(one)) count(one.tag!.phase, 'unanswered')
     for (const connection of this.#connections) connection.close()
     for (let phase = this.#phaseOfNext(nowMs); phase !== undefined; phase = this.#phaseOfNext(nowMs)) {
       count(phase, 'unsent')
@@ -91,18 +117,18 @@ class Generator {
     return this.#phases.map(figuresOf)
   }
 
-  #onAnswer(connection, status, head) {
-    const { phase, dueMs } = connection.tag
+  #onAnswer(connection: Connection, status: number, head: string | undefined) {
+    const { phase, dueMs } = connection.tag!
     const ms = performance.now() - dueMs
     this.#busy--
     this.#idle.push(connection)
     if (status === 204 || status === 200) {
-      const current = this.#phases.at(-1)
+      const current = this.#phases.at(-1)!
       if (ms <= TIMELY_MS && current.endMs === undefined) current.timely++
       phase.latencies.record(ms)
       phase.maxMs = Math.max(phase.maxMs, ms)
     } else {
-      count(phase, status === 0 ? 'broken' : describe(status, head))
+      count(phase, status === 0 ? 'broken' : describe(status, head!))
     }
     this.pump()
   }
@@ -113,19 +139,19 @@ const TIMELY_MS = 10_000
 /** Longer than a node's default request timeout. */
 const FINISH_MS = 15_000
 
-function count({ failures }, kind) {
+function count({ failures }: Phase, kind: string) {
   failures[kind] = (failures[kind] ?? 0) + 1
 }
 
 /** A 429 or 503 must carry `Retry-After`. */
-function describe(status, head) {
+function describe(status: number, head: string) {
   const lacksRetryAfter = (status === 429 || status === 503) && !/^retry-after:/im.test(head)
   return lacksRetryAfter ? `${status} without Retry-After` : `${status}`
 }
 
-function figuresOf({ beginMs, endMs, latencies, maxMs, timely, failures }) {
+function figuresOf({ beginMs, endMs, latencies, maxMs, timely, failures }: Phase) {
   return {
-    seconds: (endMs - beginMs) / 1000,
+    seconds: (endMs! - beginMs) / 1000,
     writes: latencies.count,
     timely,
     p50Ms: latencies.percentile(50),
@@ -135,19 +161,19 @@ function figuresOf({ beginMs, endMs, latencies, maxMs, timely, failures }) {
   }
 }
 
-let generator
+let generator: Generator
 
-process.on('message', async ({ kind, ...message }) => {
-  switch (kind) {
+process.on('message', async (message: Command) => {
+  switch (message.kind) {
     case 'open':
-      generator = new Generator(/** @type {any} */ (message), () => process.send({ kind: 'opened' }))
+      generator = new Generator(message, () => process.send!({ kind: 'opened' } satisfies Reply))
       setInterval(() => generator.pump(), 1)
       break
     case 'begin':
       generator.begin(message)
       break
     case 'finish':
-      process.send({ kind: 'finished', figures: await generator.finish() }, () => process.exit(0))
+      process.send!({ kind: 'finished', figures: await generator.finish() } satisfies Reply, () => process.exit(0))
   }
 })
 process.on('disconnect', () => process.exit(0))

@@ -1,48 +1,50 @@
-import { fork } from 'node:child_process'
+import { type ChildProcess, fork } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { compiled } from '../../tools/paths.js'
 import { KEY_KINDS } from '../support/keys.js'
+import type { Command, GeneratorOptions, PhaseFigures, Reply } from './generator.js'
+
+export type LoadOptions = Omit<GeneratorOptions, 'keys'> & { keys: number }
 
 /** Runs `generator.ts` in a child process. */
 const GENERATOR = fileURLToPath(compiled('bench/overload/generator.ts'))
 
 export class SteadyLoad {
-  #child
-  #phases = []
-  #finished
+  #child!: ChildProcess
+  #phases: string[] = []
+  #finished!: Promise<PhaseFigures[]>
 
-  /** @param options `addresses` of the gateways, `connections`, `keys`, and the kind of `writes` */
-  static async open(options) {
+  static async open(options: LoadOptions) {
     const load = new SteadyLoad()
     await load.#open(options)
     return load
   }
 
   /** Starts a phase. Without `perSec`, it writes as fast as possible. */
-  begin(phase, perSec) {
+  begin(phase: string, perSec?: number) {
     this.#phases.push(phase)
-    this.#child.send({ kind: 'begin', perSec })
+    this.#child.send({ kind: 'begin', perSec } satisfies Command)
   }
 
   /** Stops the load and returns the results by phase name. */
   async finish() {
-    this.#child.send({ kind: 'finish' })
+    this.#child.send({ kind: 'finish' } satisfies Command)
     const figures = await this.#finished
-    return new Map(this.#phases.map((phase, i) => [phase, figures[i]]))
+    return new Map(this.#phases.map((phase, i) => [phase, figures[i]!]))
   }
 
   kill() {
     this.#child.kill('SIGKILL')
   }
 
-  #open(options) {
+  #open(options: LoadOptions) {
     const child = fork(GENERATOR)
     this.#child = child
     return new Promise((resolve, reject) => {
       this.#finished = new Promise((done, failed) => {
-        child.on('message', (/** @type {any} */ { kind, figures }) => {
-          if (kind === 'opened') resolve(undefined)
-          else done(figures)
+        child.on('message', (reply: Reply) => {
+          if (reply.kind === 'opened') resolve(undefined)
+          else done(reply.figures)
         })
         child.once('exit', (code) => {
           const failure = new Error(`the load generator exited with ${code}`)
@@ -52,7 +54,7 @@ export class SteadyLoad {
       })
       this.#finished.catch(() => {}) // finish() reports the error.
       const keys = Array.from({ length: options.keys }, (_, i) => KEY_KINDS.even(i))
-      child.send({ kind: 'open', ...options, keys })
+      child.send({ kind: 'open', ...options, keys } satisfies Command)
     })
   }
 }

@@ -1,4 +1,22 @@
-import { connect } from 'node:net'
+import { connect, type Socket } from 'node:net'
+
+export interface Address {
+  host: string
+  port: number
+}
+
+export interface WriteRequest {
+  method: string
+  path: string
+  body: Buffer
+}
+
+interface ConnectionOptions<Tag> extends Address {
+  /** Called only once. */
+  onConnected: () => void
+  /** Called when the connection is free again. `head` is undefined for a 204. */
+  onAnswer: (connection: WriteConnection<Tag>, status: number, head: string | undefined) => void
+}
 
 /**
  * A minimal keep-alive client that sends one write at a time. It must be cheap, because it shares
@@ -7,23 +25,19 @@ import { connect } from 'node:net'
  * It reconnects when the socket closes. A request in flight then ends with status 0 and is not
  * retried.
  */
-export class WriteConnection {
+export class WriteConnection<Tag> {
   /** The caller's data for the request in flight. */
-  tag
+  tag: Tag | undefined
   #address
-  #onConnected
+  #onConnected: (() => void) | undefined
   #onAnswer
   #requestTail
-  #socket
-  #received = NOTHING
+  #socket!: Socket
+  #received: Buffer = NOTHING
   #isBusy = false
   #isClosed = false
 
-  /**
-   * `onConnected()` is called once. `onAnswer(connection, status, head)` is called when the
-   * connection is free again. `head` is undefined for a 204.
-   */
-  constructor({ host, port, onConnected, onAnswer }) {
+  constructor({ host, port, onConnected, onAnswer }: ConnectionOptions<Tag>) {
     this.#address = { host, port }
     this.#onConnected = onConnected
     this.#onAnswer = onAnswer
@@ -31,7 +45,7 @@ export class WriteConnection {
     this.#connect()
   }
 
-  send({ method, path, body }) {
+  send({ method, path, body }: WriteRequest) {
     this.#isBusy = true
     const head = `${method} ${path}${this.#requestTail}${body.length}\r\n\r\n`
     this.#socket.cork()
@@ -51,7 +65,7 @@ export class WriteConnection {
       this.#onConnected?.()
       this.#onConnected = undefined
     })
-    this.#socket.on('data', (chunk) => this.#onData(chunk))
+    this.#socket.on('data', (chunk: Buffer) => this.#onData(chunk))
     this.#socket.on('error', () => {}) // "close" follows.
     this.#socket.on('close', () => {
       if (this.#isClosed) return
@@ -65,7 +79,7 @@ export class WriteConnection {
     if (this.#isBusy) this.#answer(0)
   }
 
-  #onData(chunk) {
+  #onData(chunk: Buffer) {
     this.#received = this.#received.length === 0 ? chunk : Buffer.concat([this.#received, chunk])
     const headBytes = this.#received.indexOf(HEAD_END) + HEAD_END.length
     if (headBytes < HEAD_END.length) return
@@ -76,7 +90,7 @@ export class WriteConnection {
     if (this.#isBusy) this.#answer(status, head)
   }
 
-  #answer(status, head) {
+  #answer(status: number, head?: string) {
     this.#isBusy = false
     this.#onAnswer(this, status, head)
   }
@@ -88,6 +102,6 @@ const HEAD_END = Buffer.from('\r\n\r\n')
 const STATUS_AT = 9
 const RECONNECT_MS = 10
 
-function contentLength(head) {
+function contentLength(head: string) {
   return Number(/^content-length: *(\d+)/im.exec(head)?.[1] ?? 0)
 }

@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { anyOf, randomValues } from '../support/keys.js'
+import type { WriteRequest } from './write-connection.js'
 
 /** Each kind takes the keys, and returns a function that makes the next request. */
 export const WRITE_KINDS = {
@@ -13,9 +14,9 @@ export const WRITE_KINDS = {
       return { method: 'POST', path: '/v1/batch', body: Buffer.from(JSON.stringify({ ops })) }
     }
   },
-}
+} satisfies Record<string, (keys: string[]) => () => WriteRequest>
 
-function puts(keys, values) {
+function puts(keys: string[], values: Buffer[]) {
   const paths = keys.map((key) => `/v1/kv/${key}`)
   return () => ({ method: 'PUT', path: anyOf(paths), body: anyOf(values) })
 }

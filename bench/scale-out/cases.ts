@@ -1,4 +1,6 @@
-const PUTS = { operation: 'put', keys: 'uniform', valueBytes: 16_384, nodes: 6, hasEtcd: true, settings: {} }
+import { type Flags, namesOf } from '../support/flags.js'
+
+const PUTS = { operation: 'put', keys: 'uniform', valueBytes: 16_384, nodes: 6, hasEtcd: true, settings: {} } as const
 
 /** Every case starts with three nodes, and grows to `nodes`. */
 export const CASES = {
@@ -12,13 +14,30 @@ export const CASES = {
     hasEtcd: false,
     settings: { rangeSplitBytes: 4 * 2 ** 20, rangeMergeBytes: 2 ** 20 },
   },
-}
+} as const
 
 export const FIRST_NODES = 3
 export const IN_FLIGHT_PER_NODE = 8
 
+export const OPTIONS = {
+  cases: { help: 'what to run', listOf: namesOf(CASES), default: 'put' },
+  before: { help: 'seconds of load on three nodes', default: 120, quick: 4 },
+  after: { help: 'seconds of load after the others start', default: 180, quick: 8 },
+  etcd: { help: 'seconds of load on each size of etcd; 0 skips it', default: 60, quick: 2 },
+  step: { help: 'seconds between two samples', default: 10, quick: 2 },
+  mbit: { help: "Mbit/s of each node's link, each way", default: 8 },
+  mtu: { help: 'bytes in a packet; small ones cost CPU time', default: 9_000 },
+  'queue-ms': { help: 'how long a full link holds packets', default: 250 },
+  'value-bytes': { help: 'instead of 16 KiB', default: 0 },
+  'in-flight': { help: 'instead of 8 requests per node of the grown cluster', default: 0 },
+  'data-mib': { help: 'data that is written before the links are limited', default: 4, quick: 1 },
+}
+
+export type CaseName = keyof typeof CASES
+export type Plan = ReturnType<typeof planOf>
+
 /** Combines a case with the command line. The plan holds everything that shapes a run. */
-export function planOf(name, flags) {
+export function planOf(name: CaseName, flags: Omit<Flags<typeof OPTIONS>, 'cases'> & { quick?: boolean }) {
   const { hasEtcd, ...load } = CASES[name]
   const valueBytes = flags['value-bytes'] || load.valueBytes
   const plan = {

@@ -1,7 +1,7 @@
 import * as Plot from '@observablehq/plot'
 import { parseHTML } from 'linkedom'
 import { FIRST_NODES } from './cases.js'
-import { figuresOf } from './figures.js'
+import { type CaseRecord, figuresOf } from './figures.js'
 import { formatRate } from './report.js'
 
 /** The chart has no background, so its colours must be readable on both white and black. */
@@ -11,7 +11,7 @@ const COLOURS = { text: '#737c87', cordillera: '#2f7de1', etcd: '#c7620f' }
  * Draws the rate of a record over time, and returns the SVG. etcd runs as a separate cluster of
  * each size, so it appears as two levels and not as a curve.
  */
-export function chartOf(record) {
+export function chartOf(record: CaseRecord) {
   const { plan, steps } = record
   const { before, after, etcdBefore, etcdAfter } = figuresOf(record)
   const joinSeconds = plan.beforeSeconds
@@ -19,13 +19,14 @@ export function chartOf(record) {
     { from: 0, to: joinSeconds, nodes: FIRST_NODES, cordillera: before, etcd: etcdBefore },
     { from: joinSeconds, to: joinSeconds + plan.afterSeconds, nodes: plan.nodes, cordillera: after, etcd: etcdAfter },
   ]
+  type Span = (typeof phases)[number]
   const etcdPhases = phases.filter(({ etcd }) => etcd !== undefined)
   const top = 1.15 * Math.max(...steps.map(({ perSec }) => perSec))
-  const labels = (some, system, name, dy) =>
+  const labels = (some: Span[], system: 'cordillera' | 'etcd', name: string, dy: number) =>
     Plot.text(some, {
       x: 'to',
-      y: (phase) => phase[system].perSec,
-      text: (phase) => `${name}, ${phase.nodes} nodes: ${formatRate(phase[system].perSec)}`,
+      y: (phase: Span) => phase[system]!.perSec,
+      text: (phase: Span) => `${name}, ${phase.nodes} nodes: ${formatRate(phase[system]!.perSec)}`,
       fill: COLOURS[system],
       fontWeight: 600,
       textAnchor: 'end',
@@ -54,7 +55,7 @@ export function chartOf(record) {
       Plot.ruleY(etcdPhases, {
         x1: 'from',
         x2: 'to',
-        y: ({ etcd }) => etcd.perSec,
+        y: ({ etcd }: Span) => etcd!.perSec,
         stroke: COLOURS.etcd,
         strokeWidth: 2,
         strokeDasharray: '6 4',
@@ -65,7 +66,7 @@ export function chartOf(record) {
     ],
   })
   // Plot makes an element for a web page. A file needs a namespace, but no rules for its layout.
-  svg.querySelector('style').remove()
+  svg.querySelector('style')!.remove()
   svg.setAttribute('xmlns', 'http://www.w3.org/2000/svg')
   svg.setAttribute('role', 'img')
   return `${svg.outerHTML}\n`

@@ -1,11 +1,23 @@
-import { planOf } from './cases.js'
+import { type CaseName, planOf } from './cases.js'
+import type { CaseRecord, Step } from './figures.js'
 
 /** Invented records, for tests. */
-export const FLAGS = { before: 30, after: 60, etcd: 30, step: 10, mbit: 8, mtu: 9_000, 'data-mib': 4 }
+export const FLAGS = {
+  before: 30,
+  after: 60,
+  etcd: 30,
+  step: 10,
+  mbit: 8,
+  mtu: 9_000,
+  'data-mib': 4,
+  'queue-ms': 250,
+  'value-bytes': 0,
+  'in-flight': 0,
+}
 
 /** `changes` apply to each of Cordillera's steps. Six nodes have a limit of 121 puts a second. */
-export function exampleRecord(name = 'put', changes = {}) {
-  const stepsOf = (rates) =>
+export function exampleRecord(name: CaseName = 'put', changes: Partial<Step> = {}): CaseRecord {
+  const stepsOf = (rates: number[]) =>
     rates.map((perSec, i) => {
       const usage = { into: [0.2, 0.3], out: [0.95, 0.1], cores: 0.5, ran: 0.1, waited: 0.1 }
       return { atSeconds: 10 * (i + 1), perSec, p99Ms: 900, failures: {}, ...usage }

@@ -32,6 +32,6 @@ test.each([
 
 test('a starved etcd voids the comparison', () => {
   const record = exampleRecord()
-  for (const step of record.etcd[6]) step.waited = 0.9
+  for (const step of record.etcd[6]!) step.waited = 0.9
   expect(figuresOf(record).verdict).toBe(VERDICTS.cores)
 })

@@ -1,10 +1,24 @@
-import { FIRST_NODES } from './cases.js'
+import { FIRST_NODES, type Plan } from './cases.js'
 import { limitPerSec } from './limit.js'
+import type { Sample } from './meter.js'
 
-/**
- * Turns the record of a case into figures. A record has the `plan`, Cordillera's `steps`, and the
- * steps of `etcd` by the number of its members.
- */
+export interface Step extends Sample {
+  atSeconds: number
+  /** The users' ranges. The lists have an entry for each host. */
+  placement?: { ranges: number; moving: number; leaders: number[]; replicas: number[] } | undefined
+}
+
+/** Everything that a run of one case measured. */
+export interface CaseRecord {
+  commit: string
+  plan: Plan
+  steps: Step[]
+  /** By the number of members. */
+  etcd: Record<number, Step[]>
+}
+
+export type Phase = ReturnType<typeof average>
+
 const WAITED_MAX = 0.5
 const RAN_MAX = 0.8
 const FULL_LINK = 0.8
@@ -16,18 +30,21 @@ export const VERDICTS = {
   cores: 'NO VERDICT: the cores were too busy',
 }
 
-const sum = (values) => values.reduce((total, value) => total + value, 0)
-const mean = (values) => sum(values) / values.length
-const lastThirds = (steps, thirds) => steps.slice(-Math.ceil((steps.length * thirds) / 3))
+const sum = (values: number[]) => values.reduce((total, value) => total + value, 0)
+const mean = (values: number[]) => sum(values) / values.length
+const lastThirds = (steps: Step[], thirds: number) => steps.slice(-Math.ceil((steps.length * thirds) / 3))
 
-export const failuresIn = (steps) => sum(steps.flatMap((step) => Object.values(step.failures)))
+export const failuresIn = (steps: Step[]) => sum(steps.flatMap((step) => Object.values(step.failures)))
 
-export function figuresOf({ plan, steps, etcd }) {
+export function figuresOf({ plan, steps, etcd }: CaseRecord) {
   const first = steps.filter((step) => step.atSeconds <= plan.beforeSeconds)
   const grown = steps.slice(first.length)
   // Placement needs time to settle. etcd only has to fill its queues.
-  const phaseOf = (some, nodes) => ({ ...average(lastThirds(some, 1)), limit: limitPerSec(plan, nodes) })
-  const etcdOf = (nodes) => etcd[nodes] && average(lastThirds(etcd[nodes], 2))
+  const phaseOf = (some: Step[], nodes: number) => ({
+    ...average(lastThirds(some, 1)),
+    limit: limitPerSec(plan, nodes),
+  })
+  const etcdOf = (nodes: number) => etcd[nodes] && average(lastThirds(etcd[nodes], 2))
   const [before, after] = [phaseOf(first, FIRST_NODES), phaseOf(grown, plan.nodes)]
   const [etcdBefore, etcdAfter] = [etcdOf(FIRST_NODES), etcdOf(plan.nodes)]
   const nearLimit = grown.find((step) => step.perSec >= NEAR_LIMIT * after.limit)
@@ -48,13 +65,13 @@ export function figuresOf({ plan, steps, etcd }) {
  * Busy cores void even a good rate. A starved leader looks busy, so placement may have split its
  * range for a reason that separate machines would not give.
  */
-export function verdictOf(phases) {
+export function verdictOf(phases: Phase[]) {
   if (phases.some(({ waited, ran }) => waited > WAITED_MAX || ran > RAN_MAX)) return VERDICTS.cores
   return phases.every(({ fullestLink }) => fullestLink >= FULL_LINK) ? VERDICTS.links : VERDICTS.idle
 }
 
-function average(steps) {
-  const meanOf = (figure) => mean(steps.map((step) => step[figure]))
+function average(steps: Step[]) {
+  const meanOf = (figure: 'perSec' | 'cores' | 'ran' | 'waited') => mean(steps.map((step) => step[figure]))
   return {
     perSec: meanOf('perSec'),
     cores: meanOf('cores'),

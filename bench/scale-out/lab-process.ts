@@ -1,13 +1,15 @@
 import { setTimeout as pause } from 'node:timers/promises'
+import type { ClusterSettings, NodeInfo, RangesPage } from '@cordillera/api'
 import { connect } from 'cordillera'
 import { NodeProcess } from '../../tools/local-cluster.js'
-import { createHosts, limitLink } from '../../tools/nightly/network-lab.js'
+import { createHosts, type Host, limitLink } from '../../tools/nightly/network-lab.js'
 import { until } from '../../tools/soak/cluster.js'
 import { EtcdCluster } from '../etcd/etcd-cluster.js'
 import { serveJobs } from '../support/job-process.js'
-import { FIRST_NODES, IN_FLIGHT_PER_NODE } from './cases.js'
-import { inLab } from './lab.js'
-import { preload, startClientLoad } from './loads.js'
+import { FIRST_NODES, IN_FLIGHT_PER_NODE, type Plan } from './cases.js'
+import type { Step } from './figures.js'
+import { inLab, type LabJob } from './lab.js'
+import { preload, type Store, startClientLoad } from './loads.js'
 import { Meter } from './meter.js'
 
 /**
@@ -19,27 +21,46 @@ const REPLICAS = 3
 /** A full link can delay heartbeats beyond the default of a second. Elections would hurt etcd. */
 const ETCD_FLAGS = { 'election-timeout': '5000' }
 
-serveJobs({ cordillera: onHosts(growCordillera), etcd: onHosts(loadEtcd) })
+export interface LinksJob extends LabJob {
+  plan: Plan
+  nodes: number
+}
 
-function onHosts(run) {
-  return inLab(({ plan, nodes, directory }, sendStep) =>
+type SendStep = (step: Step) => void
+
+interface Run {
+  plan: Plan
+  hosts: Host[]
+  directory: string
+  sendStep: SendStep
+}
+
+export type LabJobs = typeof jobs
+const jobs = serveJobs({ cordillera: onHosts(growCordillera), etcd: onHosts(loadEtcd) })
+
+function onHosts(run: (options: Run) => Promise<void>) {
+  return inLab(({ plan, nodes, directory }: LinksJob, sendStep: SendStep) =>
     run({ plan, hosts: createHosts({ count: nodes, mtu: plan.mtu }), directory, sendStep }),
   )
 }
 
-async function growCordillera({ plan, hosts, directory, sendStep }) {
+async function growCordillera({ plan, hosts, directory, sendStep }: Run) {
   const nodes = hosts.map(({ name, ip, launcher }) =>
     Object.assign(new NodeProcess({ name, directory, host: ip, httpPort: 7070, peerPort: 7100 }), { launcher }),
   )
   const initialNodes = nodes.slice(0, FIRST_NODES)
   const peers = initialNodes.map((node) => node.peerAddress)
-  const start = (some) => Promise.all(some.map((node) => startNode(node, peers)))
+  const start = (some: NodeProcess[]) => Promise.all(some.map((node) => startNode(node, peers)))
   await start(initialNodes)
   if (Object.keys(plan.settings).length > 0) {
     const headers = { 'content-type': 'application/json' }
-    await nodes[0].json('/v1/admin/settings', { method: 'PUT', headers, body: JSON.stringify(plan.settings) })
+    await nodes[0]!.json('/v1/admin/settings', {
+      method: 'PUT',
+      headers,
+      body: JSON.stringify(plan.settings satisfies Partial<ClusterSettings>),
+    })
   }
-  const db = connect(peers, { valueEncoding: 'buffer' })
+  const db = connect<string, Buffer>(peers, { valueEncoding: 'buffer' })
   await preload(plan, db)
   // The first admin call loads much code, which should not count.
   await placementOf(nodes)
@@ -53,16 +74,18 @@ async function growCordillera({ plan, hosts, directory, sendStep }) {
   if (ended !== undefined) throw new Error(`${ended.name} has exited.\n${ended.log()}`)
 }
 
-async function startNode(node, peers) {
+async function startNode(node: NodeProcess, peers: string[]) {
   node.start(['--join', peers.join(), '--insecure'])
   await until(`${node.name} to be ready`, async () => !node.isRunning || (await node.fetch('/readyz')).ok)
   if (!node.isRunning) throw new Error(`${node.name} exited during start-up.\n${node.log()}`)
 }
 
 /** Counts the users' ranges, and those of each host. Returns undefined if the node cannot tell. */
-async function placementOf(nodes) {
-  const ask = (path) => nodes[0].json(`/v1/admin/${path}`)
-  const answers = await Promise.all([ask('ranges?limit=1000'), ask('nodes')]).catch(() => undefined)
+async function placementOf(nodes: NodeProcess[]) {
+  const ask = <Body>(path: string) => nodes[0]!.json<Body>(`/v1/admin/${path}`)
+  const answers = await Promise.all([ask<RangesPage>('ranges?limit=1000'), ask<{ nodes: NodeInfo[] }>('nodes')]).catch(
+    () => undefined,
+  )
   if (answers === undefined) return undefined
   const ranges = answers[0].ranges.filter(({ rangeId }) => rangeId !== SYSTEM_RANGE_ID)
   const ids = nodes.map(
@@ -80,15 +103,15 @@ async function placementOf(nodes) {
  * etcd gets the load in the way that suits it best: puts at its leader, and gets at all members.
  * A few puts in flight fill the leader's link. With 48, the rate of six members fell to a third.
  */
-async function loadEtcd({ plan, hosts, directory, sendStep }) {
+async function loadEtcd({ plan, hosts, directory, sendStep }: Run) {
   const cluster = EtcdCluster.onHosts({ directory, hosts, flags: ETCD_FLAGS })
   await cluster.start()
   const { Etcd3 } = await import('etcd3')
   const clients = cluster.nodes.map(({ url }) => new Etcd3({ hosts: url }))
   let turn = 0
-  const store = {
-    put: (key, value) => clients[0].put(key).value(value).exec(),
-    get: (key) => clients[turn++ % clients.length].get(key).buffer(),
+  const store: Store = {
+    put: (key, value) => clients[0]!.put(key).value(value).exec(),
+    get: (key) => clients[turn++ % clients.length]!.get(key).buffer(),
   }
   await preload(plan, store)
   const meter = limitLinks(plan, hosts)
@@ -100,22 +123,27 @@ async function loadEtcd({ plan, hosts, directory, sendStep }) {
 }
 
 /** Returns a meter whose first step begins now. */
-function limitLinks({ linksMbit, queueMs }, hosts) {
-  for (const [i, host] of hosts.entries()) limitLink(host, { mbitPerSec: linksMbit[i], queueMs })
+function limitLinks({ linksMbit, queueMs }: Plan, hosts: Host[]) {
+  for (const [i, host] of hosts.entries()) limitLink(host, { mbitPerSec: linksMbit[i]!, queueMs })
   return new Meter(hosts, linksMbit)
 }
 
 /** Returns a function that goes on for a number of seconds, and sends each step. */
-function watcher({ stepSeconds }, meter, sendStep, readPlacement = async () => undefined) {
+function watcher(
+  { stepSeconds }: Plan,
+  meter: Meter,
+  sendStep: SendStep,
+  readPlacement = async (): Promise<Step['placement']> => undefined,
+) {
   const startMs = performance.now()
   let atSeconds = 0
-  const pauseUntil = (seconds) => pause(Math.max(0, startMs + seconds * 1_000 - performance.now()))
-  return async (seconds) => {
+  const pauseUntil = (seconds: number) => pause(Math.max(0, startMs + seconds * 1_000 - performance.now()))
+  return async (seconds: number) => {
     for (const endSeconds = atSeconds + seconds; atSeconds < endSeconds; ) {
       atSeconds += stepSeconds
       // The answer crosses a full link. A step does not wait for it, so that all steps are equal.
       await pauseUntil(atSeconds - stepSeconds / 2)
-      let placement
+      let placement: Step['placement']
       readPlacement().then((answer) => (placement = answer))
       await pauseUntil(atSeconds)
       sendStep({ atSeconds, ...meter.takeStep(), placement })

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { JobProcess } from '../support/job-process.js'
+import { JobProcess, type JobTable } from '../support/job-process.js'
 import { makeRunDirectory } from '../support/run-directory.js'
 
 /**
@@ -11,12 +11,23 @@ import { makeRunDirectory } from '../support/run-directory.js'
  */
 const NAMESPACES = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc']
 
-/** Runs `script` as the first process of a new lab, and resolves to the result of its job. */
-export async function runInLab({ script, launcher = [], job, dataPath }, onStep) {
+export interface LabJob {
+  directory: string
+  logsPath: string
+  /** Keeps the nodes' data on tmpfs. */
+  isInMemory?: boolean
+}
+
+/** Runs `script` as the first process of a new lab, which ends when `use` has finished. */
+export async function runInLab<Jobs extends JobTable<Jobs>, Result>(
+  { script, launcher = [], dataPath }: { script: URL; launcher?: string[]; dataPath: string },
+  use: (lab: JobProcess<Jobs>, directory: string) => Promise<Result>,
+) {
+  if (process.getuid?.() !== 0) throw new Error('The lab needs namespaces. Run this as root.')
   const directory = makeRunDirectory(dataPath)
-  const lab = new JobProcess('unshare', [...NAMESPACES, ...launcher, process.execPath, fileURLToPath(script)])
+  const lab = new JobProcess<Jobs>('unshare', [...NAMESPACES, ...launcher, process.execPath, fileURLToPath(script)])
   try {
-    return await lab.do({ ...job, directory }, onStep)
+    return await use(lab, directory)
   } finally {
     await lab.finish()
     rmSync(directory, { recursive: true })
@@ -24,8 +35,10 @@ export async function runInLab({ script, launcher = [], job, dataPath }, onStep)
 }
 
 /** Wraps a job inside the lab. It prepares the lab first, and keeps the nodes' logs afterwards. */
-export function inLab(run) {
-  return async (job, sendStep) => {
+export function inLab<Job extends LabJob, Step, Result>(
+  run: (job: Job, sendStep: (step: Step) => void) => Promise<Result>,
+) {
+  return async (job: Job, sendStep: (step: Step) => void) => {
     const { isInMemory, directory, logsPath } = job
     execFileSync('ip', ['link', 'set', 'lo', 'up'])
     if (isInMemory) execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', directory])
@@ -40,7 +53,7 @@ export function inLab(run) {
 }
 
 /** Creates a directory that outlasts the run, and is named after its start and its case. */
-export function makeLogsDirectory(dataPath, benchmark, caseName) {
+export function makeLogsDirectory(dataPath: string, benchmark: string, caseName: string) {
   const startedAt = new Date().toISOString().slice(0, 19).replaceAll(':', '')
   const path = resolve(dataPath, benchmark, `${startedAt}-${caseName}`)
   mkdirSync(path, { recursive: true })

@@ -1,3 +1,5 @@
+import type { Plan } from './cases.js'
+
 const REPLICAS = 3
 const ETHERNET_HEADER_BYTES = 14
 /** IPv4, and TCP with timestamps. */
@@ -10,17 +12,17 @@ const TCP_HEADER_BYTES = 52
  * - A put enters three nodes, and leaves only two times, so the inward direction is the limit.
  * - A get leaves one node.
  */
-export function limitPerSec(plan, nodes) {
+export function limitPerSec(plan: Pick<Plan, 'linksMbit' | 'mtu' | 'operation' | 'valueBytes'>, nodes: number) {
   const valuesPerSec = plan.linksMbit
     .slice(0, nodes)
     .map((mbit) => payloadBytesPerSec(mbit, plan.mtu) / plan.valueBytes)
   return valuesPerSec.reduce((sum, each) => sum + each) / (plan.operation === 'put' ? REPLICAS : 1)
 }
 
-export function bytesPerSec(mbitPerSec) {
+export function bytesPerSec(mbitPerSec: number) {
   return (mbitPerSec * 1e6) / 8
 }
 
-function payloadBytesPerSec(mbitPerSec, mtu) {
+function payloadBytesPerSec(mbitPerSec: number, mtu: number) {
   return (bytesPerSec(mbitPerSec) * (mtu - TCP_HEADER_BYTES)) / (mtu + ETHERNET_HEADER_BYTES)
 }

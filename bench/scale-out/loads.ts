@@ -1,11 +1,25 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
+import type { Meter } from './meter.js'
+
+export interface Load {
+  operation: 'put' | 'get'
+  keys: 'uniform' | 'new'
+  keyCount: number
+  valueBytes: number
+  inFlight: number
+}
+
+export interface Store {
+  put(key: string, value: Buffer): Promise<unknown>
+  get(key: string): Promise<Buffer | null | undefined>
+}
 
 const NOISE_BYTES = 8 * 2 ** 20
 const PRELOAD_IN_FLIGHT = 32
 const PAUSE_AFTER_FAILURE_MS = 100
 
-export async function preload(plan, store, inFlight = PRELOAD_IN_FLIGHT) {
+export async function preload(plan: Load, store: Store, inFlight = PRELOAD_IN_FLIGHT) {
   const nextValue = valueChooser(plan)
   let next = 0
   const chain = async () => {
@@ -15,7 +29,7 @@ export async function preload(plan, store, inFlight = PRELOAD_IN_FLIGHT) {
 }
 
 /** Starts a closed loop. Returns a function that stops it, and waits for the requests in flight. */
-export function startClientLoad(plan, store, meter) {
+export function startClientLoad(plan: Load, store: Store, meter: Pick<Meter, 'onSuccess' | 'onFailure'>) {
   const [nextKey, nextValue] = [keyChooser(plan), valueChooser(plan)]
   const put = () => store.put(nextKey(), nextValue())
   const get = async () => {
@@ -30,7 +44,8 @@ export function startClientLoad(plan, store, meter) {
         await send()
         meter.onSuccess(performance.now() - startMs)
       } catch (error) {
-        meter.onFailure(error.code ?? error.message)
+        const { code, message } = error as NodeJS.ErrnoException
+        meter.onFailure(code ?? message)
         await pause(PAUSE_AFTER_FAILURE_MS)
       }
     }
@@ -42,23 +57,23 @@ export function startClientLoad(plan, store, meter) {
   }
 }
 
-function hexOf(fraction, digits) {
+function hexOf(fraction: number, digits: number) {
   return Math.floor(fraction * 16 ** digits)
     .toString(16)
     .padStart(digits, '0')
 }
 
 /** The keys that exist before the load starts. They are evenly spaced, and sort like `index`. */
-function keyAt(index, keyCount) {
+function keyAt(index: number, keyCount: number) {
   return hexOf(index / keyCount, 8)
 }
 
-function keyChooser({ keys, keyCount }) {
+function keyChooser({ keys, keyCount }: Load) {
   return () => (keys === 'new' ? hexOf(Math.random(), 12) : keyAt(Math.floor(Math.random() * keyCount), keyCount))
 }
 
 /** The values do not compress. */
-function valueChooser({ valueBytes }) {
+function valueChooser({ valueBytes }: Load) {
   const noise = randomBytes(NOISE_BYTES + valueBytes)
   return () => {
     const at = Math.floor(Math.random() * NOISE_BYTES)

@@ -1,19 +1,24 @@
 import { readdirSync, readFileSync } from 'node:fs'
-import { linkBytes } from '../../tools/nightly/network-lab.js'
+import { type Host, linkBytes } from '../../tools/nightly/network-lab.js'
 import { Latencies } from '../support/latencies.js'
 import { bytesPerSec } from './limit.js'
 
-/**
- * @typedef {object} Step
- * @property {number} perSec successful requests
- * @property {number} p99Ms
- * @property {Record<string, number>} failures by their codes
- * @property {number[]} into how full each host's link was, from 0 to 1
- * @property {number[]} out
- * @property {number} cores the CPU time of the whole lab, in cores
- * @property {number} ran the largest fraction of the time that a thread ran
- * @property {number} waited the largest fraction of the time that a thread waited for a core
- */
+export interface Sample {
+  /** Successful requests. */
+  perSec: number
+  p99Ms: number
+  /** By error code. */
+  failures: Record<string, number>
+  /** How full each host's link was, from 0 to 1. */
+  into: number[]
+  out: number[]
+  /** The CPU time of the whole lab, in cores. */
+  cores: number
+  /** The largest fraction of the time that a thread ran. */
+  ran: number
+  /** The largest fraction of the time that a thread waited for a core. */
+  waited: number
+}
 
 /** Measures requests, links and cores, one step after another. It must run inside the lab. */
 export class Meter {
@@ -21,31 +26,30 @@ export class Meter {
   #linksMbit
   #counters
   #latencies = new Latencies()
-  /** @type {Record<string, number>} */
-  #failures = {}
+  #failures: Sample['failures'] = {}
 
-  constructor(hosts, linksMbit) {
+  constructor(hosts: Host[], linksMbit: number[]) {
     this.#hosts = hosts
     this.#linksMbit = linksMbit
     this.#counters = this.#readCounters()
   }
 
-  onSuccess(ms) {
+  onSuccess(ms: number) {
     this.#latencies.record(ms)
   }
 
-  onFailure(code) {
+  onFailure(code: string) {
     this.#failures[code] = (this.#failures[code] ?? 0) + 1
   }
 
-  /** @returns {Step} the time since the last call */
-  takeStep() {
+  /** Covers the time since the last call. */
+  takeStep(): Sample {
     const [from, to] = [this.#counters, this.#readCounters()]
     const seconds = (to.ms - from.ms) / 1_000
-    const rateOf = (amount) => Number((amount / seconds).toFixed(3))
-    const links = (way) =>
-      to.links.map((link, i) => rateOf((link[way] - from.links[i][way]) / bytesPerSec(this.#linksMbit[i])))
-    const threads = (state) =>
+    const rateOf = (amount: number) => Number((amount / seconds).toFixed(3))
+    const links = (way: 'into' | 'out') =>
+      to.links.map((link, i) => rateOf((link[way] - from.links[i]![way]) / bytesPerSec(this.#linksMbit[i]!)))
+    const threads = (state: 'ran' | 'waited') =>
       Array.from(to.threads, ([id, times]) => times[state] - (from.threads.get(id)?.[state] ?? 0))
     const step = {
       perSec: rateOf(this.#latencies.count),
@@ -70,7 +74,7 @@ export class Meter {
 
 /** The lab has its own process namespace, so these are the threads of the nodes and of the load. */
 function threadSeconds() {
-  const threads = new Map()
+  const threads = new Map<string, { ran: number; waited: number }>()
   for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
     for (const id of unlessEnded(() => readdirSync(`/proc/${pid}/task`)) ?? []) {
       const nanos = unlessEnded(() => readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8'))?.split(' ')
@@ -80,11 +84,12 @@ function threadSeconds() {
   return threads
 }
 
-function unlessEnded(read) {
+function unlessEnded<T>(read: () => T) {
   try {
     return read()
   } catch (error) {
-    if (error.code === 'ENOENT' || error.code === 'ESRCH') return undefined
+    const { code } = error as NodeJS.ErrnoException
+    if (code === 'ENOENT' || code === 'ESRCH') return undefined
     throw error
   }
 }

@@ -1,23 +1,25 @@
 import { expect, test } from 'vitest'
+import type { Plan } from './cases.js'
 import { exampleRecord } from './example-record.js'
+import type { CaseRecord } from './figures.js'
 import { publicationOf } from './publication.js'
 
 const PAGE = 'above\n<!-- scale-out: generated -->\nstale\n<!-- scale-out: end -->\nbelow\n'
-const publish = (...records) => publicationOf(records, () => PAGE)
-const withPlan = (changes) => ({ ...exampleRecord(), plan: { ...exampleRecord().plan, ...changes } })
+const publish = (...records: CaseRecord[]) => publicationOf(records, () => PAGE)
+const withPlan = (changes: Pick<Plan, 'isQuick'>) => ({ ...exampleRecord(), plan: { ...exampleRecord().plan, ...changes } })
 
 test('the last record of a case replaces the generated part of the page', () => {
   const files = publish(exampleRecord('put', { waited: 0.9 }), exampleRecord())
   expect(files['bench/RESULTS.md']).toContain('| `put` | 50 | 105 | 2.1 | 87 % | 30 s | 20 | 0 | 29 | 12 |')
   expect(files['bench/RESULTS.md']).toMatch(/^above\n.*\nbelow\n$/s)
   expect(files['bench/RESULTS.md']).not.toContain('stale')
-  expect(JSON.parse(files['bench/results/scale-out.jsonl']).steps).toEqual(exampleRecord().steps)
+  expect(JSON.parse(files['bench/results/scale-out.jsonl']!).steps).toEqual(exampleRecord().steps)
 })
 
 test('the chart has a point for each step, and names the rates of both systems', () => {
-  const chart = publish(exampleRecord())['bench/results/scale-out.svg']
-  const [, line] = /aria-label="line".*? d="M([^"]+)"/.exec(chart)
-  expect(line.split('L')).toHaveLength(exampleRecord().steps.length)
+  const chart = publish(exampleRecord())['bench/results/scale-out.svg']!
+  const [, line] = /aria-label="line".*? d="M([^"]+)"/.exec(chart)!
+  expect(line!.split('L')).toHaveLength(exampleRecord().steps.length)
   expect(chart.match(/\w+, \d nodes: \d+/g)).toEqual([
     'Cordillera, 3 nodes: 50',
     'Cordillera, 6 nodes: 105',

@@ -1,8 +1,9 @@
 import { readFileSync } from 'node:fs'
 import { ROOT } from '../../tools/paths.js'
+import { namesOf } from '../support/flags.js'
 import { CASES, FIRST_NODES } from './cases.js'
 import { chartOf } from './chart.js'
-import { figuresOf, VERDICTS } from './figures.js'
+import { type CaseRecord, figuresOf, VERDICTS } from './figures.js'
 import { formatRate, percent } from './report.js'
 
 /** Derives the published tables and the chart from records. Paths start at {@link ROOT}. */
@@ -16,22 +17,22 @@ const QUOTED_CASES = ['get', 'new-keys']
 const GENERATED_BLOCK = /(<!-- scale-out: generated -->\n).*?(<!-- scale-out: end -->)/s
 const COLUMNS_MAX = 100
 
-const readProjectFile = (path) => readFileSync(new URL(path, ROOT), 'utf8')
+const readProjectFile = (path: string) => readFileSync(new URL(path, ROOT), 'utf8')
 
 export function publishedRecords() {
   return readProjectFile(RECORDS_PATH)
     .trim()
     .split('\n')
-    .map((line) => JSON.parse(line))
+    .map((line) => JSON.parse(line) as CaseRecord)
 }
 
 /**
  * Returns the text of each file that shows the records, by its path. The last record of a case
  * replaces earlier ones. Throws if a record would not support what the text says.
  */
-export function publicationOf(allRecords, read = readProjectFile) {
+export function publicationOf(allRecords: CaseRecord[], read = readProjectFile) {
   const byName = new Map(allRecords.map((record) => [record.plan.name, record]))
-  const records = Object.keys(CASES).flatMap((name) => byName.get(name) ?? [])
+  const records = namesOf(CASES).flatMap((name) => byName.get(name) ?? [])
   for (const record of records) {
     const reason = whyUnfit(record)
     if (reason !== undefined) throw new Error(`Cannot publish "${record.plan.name}": ${reason}. Run it again.`)
@@ -54,18 +55,18 @@ export function publicationOf(allRecords, read = readProjectFile) {
   }
 }
 
-function whyUnfit(record) {
+function whyUnfit(record: CaseRecord) {
   if (record.plan.isQuick) return 'it is a smoke test'
   const { verdict, etcdFailed } = figuresOf(record)
   if (verdict === VERDICTS.cores) return 'the cores were too busy'
   return etcdFailed > 0 ? 'requests to etcd failed' : undefined
 }
 
-function resultsOf(records) {
+function resultsOf(records: CaseRecord[]) {
   return `${table(records)}\n\n${describeRuns(records)}`
 }
 
-function table(records) {
+function table(records: CaseRecord[]) {
   const titles = [
     'case',
     `${FIRST_NODES} nodes, per second`,
@@ -96,10 +97,10 @@ function table(records) {
 }
 
 /** One paragraph for all runs. Where they differ, it lists each value. */
-function describeRuns(records) {
-  const each = (valueIn) => [...new Set(records.map(valueIn))].join(' or ')
+function describeRuns(records: CaseRecord[]) {
+  const each = (valueIn: (record: CaseRecord) => unknown) => [...new Set(records.map(valueIn))].join(' or ')
   const waited = Math.max(...records.map((record) => figuresOf(record).after.waited))
-  const namesWhere = (holds) =>
+  const namesWhere = (holds: (record: CaseRecord) => boolean) =>
     records
       .filter(holds)
       .map(({ plan }) => `\`${plan.name}\``)
@@ -114,11 +115,11 @@ function describeRuns(records) {
   return wrap(sentences.join(' ').trim())
 }
 
-function wrap(words) {
+function wrap(words: string) {
   const [first, ...rest] = words.split(/\s+/)
   const lines = [first]
   for (const word of rest) {
-    if (lines.at(-1).length + 1 + word.length > COLUMNS_MAX) lines.push(word)
+    if (lines.at(-1)!.length + 1 + word.length > COLUMNS_MAX) lines.push(word)
     else lines.push(`${lines.pop()} ${word}`)
   }
   return lines.join('\n')

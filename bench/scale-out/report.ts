@@ -1,12 +1,12 @@
 import { formatRows } from '../support/summary.js'
-import { FIRST_NODES } from './cases.js'
-import { failuresIn, figuresOf, verdictOf } from './figures.js'
+import { FIRST_NODES, type Plan } from './cases.js'
+import { type CaseRecord, failuresIn, figuresOf, type Phase, type Step, verdictOf } from './figures.js'
 
-export const percent = (fraction) => Math.round(100 * fraction)
-export const formatRate = (perSec) => Math.round(perSec).toLocaleString('en-US')
-const formatBytes = (bytes) => (bytes % 1_024 === 0 ? `${bytes / 1_024} KiB` : `${bytes} bytes`)
+export const percent = (fraction: number) => Math.round(100 * fraction)
+export const formatRate = (perSec: number) => Math.round(perSec).toLocaleString('en-US')
+const formatBytes = (bytes: number) => (bytes % 1_024 === 0 ? `${bytes / 1_024} KiB` : `${bytes} bytes`)
 
-export function describePlan({ operation, valueBytes, keys, inFlight, nodes, linksMbit, settings }) {
+export function describePlan({ operation, valueBytes, keys, inFlight, nodes, linksMbit, settings }: Plan) {
   return [
     `${operation}s of ${formatBytes(valueBytes)}`,
     `${keys} keys`,
@@ -21,8 +21,8 @@ export const STEP_TITLES =
   '    s  per s  limit %  failed  p99 ms  cores  waited % | links in % | links out % | ranges, moving | leaders | replicas'
 
 /** The lists have an entry for each host. */
-export function formatStep(step, limit) {
-  const list = (values) => values.map((value) => `${value}`.padStart(3)).join('')
+export function formatStep(step: Step, limit: number) {
+  const list = (values: number[]) => values.map((value) => `${value}`.padStart(3)).join('')
   const figures = [
     `${step.atSeconds}`.padStart(5),
     step.perSec.toFixed(0).padStart(7),
@@ -35,17 +35,17 @@ export function formatStep(step, limit) {
   const links = [step.into, step.out].map((fractions) =>
     list(fractions.map((fraction) => Math.min(99, percent(fraction)))),
   )
-  const { ranges, moving, leaders, replicas } = step.placement ?? {}
-  const placement = step.placement === undefined ? [] : [[ranges, moving], leaders, replicas].map(list)
+  const { placement } = step
+  const counts = placement ? [[placement.ranges, placement.moving], placement.leaders, placement.replicas] : []
   const failures = Object.entries(step.failures).map(([code, count]) => ` ${count} × ${code}`)
-  return [figures, ...links, ...placement, ...failures].join(' |')
+  return [figures, ...links, ...counts.map(list), ...failures].join(' |')
 }
 
-export function formatSummary(record) {
+export function formatSummary(record: CaseRecord) {
   const { name, nodes, stepSeconds } = record.plan
   const figures = figuresOf(record)
   const { before, after, secondsToNearLimit } = figures
-  const rowOf = (title, phase, limit) => ({
+  const rowOf = (title: string, phase: Phase, limit: number) => ({
     ...phase,
     title,
     limit,
@@ -69,7 +69,7 @@ export function formatSummary(record) {
     ['cores', 'cores', 2],
     ['waited %', 'waited', 0],
     ['verdict', 'verdict'],
-  ]
+  ] as const
   const reached = secondsToNearLimit === undefined ? 'never reached' : `reached after ${secondsToNearLimit} s`
   return [
     formatRows(rows, columns),

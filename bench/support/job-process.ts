@@ -9,7 +9,7 @@ import { cpuSecondsOf } from '../../tools/local-cluster.js'
 const ANSWERS_FD = 3
 
 /** Maps each kind of job to a function of the job and `sendEvent`. */
-type JobTable<Jobs> = Record<keyof Jobs, (job: never, sendEvent: (event: unknown) => void) => unknown>
+export type JobTable<Jobs> = Record<keyof Jobs, (job: never, sendEvent: (event: unknown) => void) => unknown>
 type JobOf<Run> = Run extends (job: infer Job, sendEvent: never) => unknown ? Job : never
 type EventOf<Run extends (...args: never) => unknown> = Parameters<Run>[1] extends (event: infer Event) => void
   ? Event

@@ -1,28 +1,29 @@
 import { connect } from 'cordillera'
 import { serveJobs } from '../../support/job-process.js'
-import { preload, startClientLoad } from '../loads.js'
+import { type Load, preload, type Store, startClientLoad } from '../loads.js'
 
 /** Sends the load. The same process serves all clusters, so it is equally warm for each. */
-const databases = new Map()
-const failures = {}
+const databases = new Map<string, Store>()
+const failures: Record<string, number> = {}
 let successes = 0
-let stopLoads = []
+let stopLoads: (() => Promise<void>)[] = []
 
 const meter = {
   onSuccess: () => successes++,
-  onFailure: (code) => (failures[code] = (failures[code] ?? 0) + 1),
+  onFailure: (code: string) => (failures[code] = (failures[code] ?? 0) + 1),
 }
 
-function databaseAt(peer) {
-  if (!databases.has(peer)) databases.set(peer, connect([peer], { valueEncoding: 'buffer' }))
-  return databases.get(peer)
+function databaseAt(peer: string) {
+  if (!databases.has(peer)) databases.set(peer, connect<string, Buffer>([peer], { valueEncoding: 'buffer' }))
+  return databases.get(peer)!
 }
 
-serveJobs({
-  preload: ({ plan, peer }) => preload(plan, databaseAt(peer), 1_000),
+export type ClientJobs = typeof jobs
+const jobs = serveJobs({
+  preload: ({ plan, peer }: { plan: Load; peer: string }) => preload(plan, databaseAt(peer), 1_000),
 
   /** Replaces the running loads with one for each target. */
-  async load({ plan, targets }) {
+  async load({ plan, targets }: { plan: Load; targets: { peer: string; inFlight: number }[] }) {
     await Promise.all(stopLoads.map((stop) => stop()))
     stopLoads = targets.map(({ peer, inFlight }) => startClientLoad({ ...plan, inFlight }, databaseAt(peer), meter))
   },

@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import type { NodeProcess } from '../../../tools/local-cluster.js'
 import { ROOT } from '../../../tools/paths.js'
 
 /**
@@ -19,7 +20,7 @@ const RUN_ID = randomUUID()
 const PERIOD_MICROS = 20_000
 
 /** Returns a prefix for a command, which slows the clocks of its process and of all children. */
-export function compileSlowClock(directory, speed) {
+export function compileSlowClock(directory: string, speed: number) {
   const library = join(directory, 'slow-clock.so')
   const constants = [`-DSPEED=${speed}`, `-DSTART_SECONDS=${Math.floor(Date.now() / 1_000)}`]
   execFileSync('cc', ['-O2', '-shared', '-fPIC', ...constants, '-o', library, SOURCE, '-ldl'])
@@ -27,7 +28,7 @@ export function compileSlowClock(directory, speed) {
 }
 
 /** Gives a running node a quota of its own, as the CPU limit of a container does. */
-export function limitCpu({ name, pid }, cores) {
+export function limitCpu({ name, pid }: NodeProcess, cores: number) {
   const path = join(GROUPS_PATH, `${GROUP_PREFIX}${RUN_ID}-${name}`)
   const quota = Math.round(cores * PERIOD_MICROS)
   const limit = IS_CGROUP_V1
@@ -46,7 +47,7 @@ export function removeCpuLimits() {
       rmdirSync(join(GROUPS_PATH, name))
     } catch (error) {
       // A group that still has processes belongs to another run.
-      if (error.code !== 'EBUSY') throw error
+      if ((error as NodeJS.ErrnoException).code !== 'EBUSY') throw error
     }
   }
 }

@@ -1,10 +1,15 @@
 import { expect, test } from 'vitest'
-import { CPU_VERDICTS, cpuFiguresOf } from './figures.js'
+import { CPU_VERDICTS, cpuFiguresOf, type Round, type Turn } from './figures.js'
 
-const turn = (perSec, other = {}) => ({ perSec, clientBusy: 0.4, quotasUsed: [1, 0.7, 0.7], ...other })
+const turn = (perSec: number, other: Partial<Turn> = {}) => ({
+  perSec,
+  clientBusy: 0.4,
+  quotasUsed: [1, 0.7, 0.7],
+  ...other,
+})
 const ROUND = { three: turn(100), grown: turn(144), control: turn(180), alone: turn(90) }
-const roundsWith = (turns, count = 4) => Array(count).fill({ ...ROUND, ...turns })
-const figuresOf = (rounds, nodes = 6) => cpuFiguresOf({ plan: { nodes }, rounds, hasRested: true })
+const roundsWith = (turns: Partial<Round>, count = 4) => Array<Round>(count).fill({ ...ROUND, ...turns })
+const figuresOf = (rounds: Round[], nodes = 6) => cpuFiguresOf({ plan: { nodes }, rounds, hasRested: true })
 
 test('the ratios leave out the rounds of the warm-up', () => {
   expect(figuresOf([...roundsWith({ grown: turn(10) }), ...roundsWith({})])).toMatchObject({
@@ -16,7 +21,7 @@ test('the ratios leave out the rounds of the warm-up', () => {
   })
 })
 
-test.each([
+test.each<[keyof typeof CPU_VERDICTS, Round[]]>([
   ['clients', roundsWith({ control: turn(180, { clientBusy: 0.9 }) })],
   ['control', roundsWith({ control: turn(130) })],
   ['idle', roundsWith({ three: turn(100, { quotasUsed: [0.6, 0.4, 0.4] }) })],

@@ -1,18 +1,25 @@
 import { hasStoppedRising } from '../../support/rounds.js'
 import { FIRST_NODES } from '../cases.js'
 
-/**
- * @typedef {object} Turn
- * @property {number} perSec successful requests, per slowed second
- * @property {number} clientBusy the fraction of the time that the busiest client's event loop worked
- * @property {number[]} quotasUsed the fraction of its quota that each loaded node used
- *
- * @typedef {object} Round
- * @property {Turn} grown the grown cluster, with the whole load
- * @property {Turn} control as many nodes in independent clusters of three, which divide the load
- * @property {Turn} three one of those clusters, with the whole load
- * @property {Turn} alone one of them with only its part, which shows whether they disturb each other
- */
+export interface Turn {
+  /** Successful requests, per slowed second. */
+  perSec: number
+  /** The fraction of the time that the client's event loop worked. */
+  clientBusy: number
+  /** The fraction of its quota that each loaded node used. */
+  quotasUsed: number[]
+}
+
+export interface Round {
+  /** The grown cluster, with the whole load. */
+  grown: Turn
+  /** As many nodes in independent clusters of three, which divide the load. */
+  control: Turn
+  /** One of those clusters, with the whole load. */
+  three: Turn
+  /** One of them with only its part, which shows whether they disturb each other. */
+  alone: Turn
+}
 
 /** Only the last rounds count. They are added up, because flushes fall into only some. */
 const COUNTED_ROUNDS = 4
@@ -29,20 +36,27 @@ export const CPU_VERDICTS = {
   cold: 'NO VERDICT: the rates were still rising',
 }
 
-const mean = (values) => values.reduce((a, b) => a + b) / values.length
-const rateOf = (rounds, turn) => mean(rounds.map((round) => round[turn].perSec))
+const mean = (values: number[]) => values.reduce((a, b) => a + b) / values.length
+const rateOf = (rounds: Round[], turn: keyof Round) => mean(rounds.map((round) => round[turn].perSec))
 
-/** @param {Round[]} rounds */
-export function isWarm(rounds) {
-  const ratesOf = (turn) => rounds.map((round) => round[turn].perSec)
-  return ['grown', 'control'].every((turn) => hasStoppedRising(ratesOf(turn), COUNTED_ROUNDS / 2))
+export function isWarm(rounds: Round[]) {
+  const ratesOf = (turn: keyof Round) => rounds.map((round) => round[turn].perSec)
+  return (['grown', 'control'] as const).every((turn) => hasStoppedRising(ratesOf(turn), COUNTED_ROUNDS / 2))
 }
 
 /** Returns only ratios. The rates flatter us, because network, disk and clients are not slowed. */
-export function cpuFiguresOf({ plan, rounds, hasRested }) {
+export function cpuFiguresOf({
+  plan,
+  rounds,
+  hasRested,
+}: {
+  plan: { nodes: number }
+  rounds: Round[]
+  hasRested: boolean
+}) {
   const counted = rounds.slice(-COUNTED_ROUNDS)
-  const ratio = (turn, base) => rateOf(counted, turn) / rateOf(counted, base)
-  const busyIn = (turn) => mean(counted.map((round) => round[turn].clientBusy))
+  const ratio = (turn: keyof Round, base: keyof Round) => rateOf(counted, turn) / rateOf(counted, base)
+  const busyIn = (turn: keyof Round) => mean(counted.map((round) => round[turn].clientBusy))
   const figures = {
     gain: ratio('grown', 'three'),
     controlGain: ratio('control', 'three'),
@@ -54,7 +68,10 @@ export function cpuFiguresOf({ plan, rounds, hasRested }) {
   return { ...figures, verdict: hasRested ? verdictOf(figures, rounds) : CPU_VERDICTS.moving }
 }
 
-function verdictOf({ clientBusy, controlScaling, fullestQuota }, rounds) {
+function verdictOf(
+  { clientBusy, controlScaling, fullestQuota }: Record<'clientBusy' | 'controlScaling' | 'fullestQuota', number>,
+  rounds: Round[],
+) {
   if (clientBusy > CLIENT_BUSY_MAX) return CPU_VERDICTS.clients
   if (controlScaling < CONTROL_SCALING_MIN) return CPU_VERDICTS.control
   if (fullestQuota < FULL_QUOTA) return CPU_VERDICTS.idle

@@ -1,11 +1,14 @@
 import { setTimeout as pause } from 'node:timers/promises'
+import type { NodeInfo, RangesPage, RebalanceStatus } from '@cordillera/api'
 import { freePorts, NodeProcess } from '../../../tools/local-cluster.js'
 import { compiled } from '../../../tools/paths.js'
 import { JobProcess, serveJobs } from '../../support/job-process.js'
 import { FIRST_NODES } from '../cases.js'
-import { inLab } from '../lab.js'
+import { inLab, type LabJob } from '../lab.js'
+import type { Load } from '../loads.js'
+import type { ClientJobs } from './client-process.js'
 import { limitCpu } from './dilation.js'
-import { isWarm } from './figures.js'
+import { isWarm, type Round, type Turn } from './figures.js'
 
 /**
  * Grows a cluster beside its control, and then lets them take turns. This process and its children
@@ -20,20 +23,46 @@ const WORKING_REMEDIES = ['relieving', 'no-sample', 'leader-copying']
 const LEAD_IN_SECONDS = 0.6
 const TURN_SECONDS = 1.5
 
-serveJobs({ grow: inLab(growBesideControl) })
+export interface CpuPlan extends Load {
+  name: string
+  nodes: number
+  /** The quota of each node. */
+  cores: number
+  speed: number
+  beforeSeconds: number
+  afterSeconds: number
+  roundsMax: number
+}
 
-async function growBesideControl({ plan, directory }, sendStep) {
+export interface CpuStep extends Turn {
+  name: string
+  layout?: string[]
+  remedy?: string | undefined
+}
+
+type SendStep = (step: CpuStep) => void
+
+interface Target {
+  cluster: Cluster
+  inFlight: number
+}
+
+export type CpuJobs = typeof jobs
+const jobs = serveJobs({ grow: inLab(growBesideControl) })
+
+async function growBesideControl({ plan, directory }: LabJob & { plan: CpuPlan }, sendStep: SendStep) {
   const groups = plan.nodes / FIRST_NODES
   const client = new Client(plan)
-  const clusters = Array.from({ length: 1 + groups }, (_, i) => new Cluster(i ? `control${i}` : 'grown', directory))
-  const [grown, ...controls] = clusters
+  const grown = new Cluster('grown', directory)
+  const controls = Array.from({ length: groups }, (_, i) => new Cluster(`control${i + 1}`, directory))
+  const clusters = [grown, ...controls]
   await Promise.all(clusters.map((cluster) => cluster.add(FIRST_NODES)))
   for (const cluster of clusters) await client.preload(cluster)
   for (const control of controls) await control.pinLeaders()
   for (const cluster of clusters) cluster.limit(plan.cores)
 
-  const whole = (cluster) => ({ cluster, inFlight: plan.inFlight })
-  const part = (cluster) => ({ cluster, inFlight: plan.inFlight / groups })
+  const whole = (cluster: Cluster) => ({ cluster, inFlight: plan.inFlight })
+  const part = (cluster: Cluster) => ({ cluster, inFlight: plan.inFlight / groups })
   await client.load([whole(grown), ...controls.map(part)])
   sendStep({ name: 'warm-up', ...(await client.measure(plan.beforeSeconds)), layout: await grown.layout() })
 
@@ -44,18 +73,22 @@ async function growBesideControl({ plan, directory }, sendStep) {
   // From now on the load comes and goes, and placement must not follow that.
   await grown.admin('POST', 'rebalance/pause')
 
-  const rounds = []
+  const takeTurn = async (name: keyof Round, loads: Target[]) => {
+    await client.load(loads)
+    await pause(1_000 * LEAD_IN_SECONDS)
+    const turn = await client.measure(TURN_SECONDS)
+    sendStep({ name, ...turn })
+    return turn
+  }
+  const rounds: Round[] = []
   while (rounds.length < plan.roundsMax && !isWarm(rounds)) {
     const [one, other] = [0, 1].map((i) => controls[(rounds.length + i) % groups])
-    const turns = { three: [whole(one)], alone: [part(other)], grown: [whole(grown)], control: controls.map(part) }
-    const round = {}
-    for (const [name, loads] of Object.entries(turns)) {
-      await client.load(loads)
-      await pause(1_000 * LEAD_IN_SECONDS)
-      round[name] = await client.measure(TURN_SECONDS)
-      sendStep({ name, ...round[name] })
-    }
-    rounds.push(round)
+    rounds.push({
+      three: await takeTurn('three', [whole(one!)]),
+      alone: await takeTurn('alone', [part(other!)]),
+      grown: await takeTurn('grown', [whole(grown)]),
+      control: await takeTurn('control', controls.map(part)),
+    })
     // With this pause, every cluster has rested before each of its turns.
     await client.load([])
     await pause(1_000 * TURN_SECONDS)
@@ -64,8 +97,8 @@ async function growBesideControl({ plan, directory }, sendStep) {
 }
 
 /** Returns false if placement was still at work after `afterSeconds`. */
-async function watchPlacement(cluster, client, { afterSeconds }, sendStep) {
-  let changed = { layout: [], atSeconds: 0 }
+async function watchPlacement(cluster: Cluster, client: Client, { afterSeconds }: CpuPlan, sendStep: SendStep) {
+  let changed: { layout: string[]; atSeconds: number } = { layout: [], atSeconds: 0 }
   for (let atSeconds = STEP_SECONDS; atSeconds <= afterSeconds; atSeconds += STEP_SECONDS) {
     const step = await client.measure(STEP_SECONDS)
     const [layout, bottleneck] = await Promise.all([cluster.layout(), cluster.bottleneck()])
@@ -79,26 +112,26 @@ async function watchPlacement(cluster, client, { afterSeconds }, sendStep) {
 }
 
 class Cluster {
-  /** In the order of their ids. @type {NodeProcess[]} */
-  nodes = []
+  /** In the order of their ids. */
+  nodes: NodeProcess[] = []
   #name
   #directory
 
-  constructor(name, directory) {
+  constructor(name: string, directory: string) {
     this.#name = name
     this.#directory = directory
   }
 
   get peer() {
-    return this.nodes[0].peerAddress
+    return this.nodes[0]!.peerAddress
   }
 
   /** Each node claims a host of its own, because nodes that share one do not split for load. */
-  async add(count) {
+  async add(count: number) {
     for (let added = 0; added < count; added++) {
       const [httpPort, peerPort] = await freePorts(2)
       const name = `${this.#name}-${this.nodes.length + 1}`
-      this.nodes.push(new NodeProcess({ name, directory: this.#directory, httpPort, peerPort }))
+      this.nodes.push(new NodeProcess({ name, directory: this.#directory, httpPort: httpPort!, peerPort: peerPort! }))
     }
     const initialNodes = this.nodes.slice(0, FIRST_NODES).map((node) => node.peerAddress)
     const added = this.nodes.slice(-count)
@@ -107,69 +140,68 @@ class Cluster {
       node.start()
     }
     await Promise.all(added.map((node) => node.waitUntilReady()))
-    const { nodes } = await this.admin('GET', 'nodes')
-    const idOf = (node) => nodes.find(({ peerAddress }) => peerAddress === node.peerAddress)?.nodeId
-    this.nodes.sort((a, b) => idOf(a) - idOf(b))
+    const { nodes } = await this.admin<{ nodes: NodeInfo[] }>('GET', 'nodes')
+    const idOf = (node: NodeProcess) => nodes.find(({ peerAddress }) => peerAddress === node.peerAddress)?.nodeId
+    this.nodes.sort((a, b) => idOf(a)! - idOf(b)!)
   }
 
   /** Pauses placement, and deals the leaders to the nodes in turn. The oracle's node comes last. */
   async pinLeaders() {
     await this.admin('POST', 'rebalance/pause')
-    const [system, ...ranges] = (await this.admin('GET', 'ranges?limit=1000')).ranges
+    const [system, ...ranges] = (await this.admin<RangesPage>('GET', 'ranges?limit=1000')).ranges
     for (const [i, { rangeId, leader }] of ranges.entries()) {
-      const node = 1 + ((system.leader + i) % FIRST_NODES)
+      const node = 1 + ((system!.leader! + i) % FIRST_NODES)
       if (node !== leader) await this.admin('POST', `ranges/${rangeId}/transfer-leader?wait=true`, { node })
     }
   }
 
-  limit(cores) {
+  limit(cores: number) {
     for (const node of this.nodes) limitCpu(node, cores)
   }
 
   /** The leader and the replicas of each range, such as `2:123`. The system range comes first. */
   async layout() {
-    const { ranges } = await this.admin('GET', 'ranges?limit=1000')
+    const { ranges } = await this.admin<RangesPage>('GET', 'ranges?limit=1000')
     return ranges.map(({ leader, replicas }) => `${leader}:${replicas.map(({ nodeId }) => nodeId).join('')}`)
   }
 
   /** A saturated node may not finish the status in time. Placement then counts as still at work. */
   async bottleneck() {
     try {
-      return (await this.admin('GET', 'rebalance')).bottleneck
+      return (await this.admin<RebalanceStatus>('GET', 'rebalance')).bottleneck
     } catch (error) {
-      if (error.name !== 'TimeoutError') throw error
+      if ((error as Error).name !== 'TimeoutError') throw error
       return null
     }
   }
 
-  admin(method, path, body = {}) {
+  admin<Body>(method: 'GET' | 'POST', path: string, body = {}) {
     const init = { method, headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) }
-    return this.nodes[0].json(`/v1/admin/${path}`, method === 'GET' ? {} : init)
+    return this.nodes[0]!.json<Body>(`/v1/admin/${path}`, method === 'GET' ? {} : init)
   }
 }
 
 /** The process that sends the load. It has no quota. */
 class Client {
   #plan
-  #process = JobProcess.fork(compiled('bench/scale-out/cpu/client-process.ts'))
-  #loadedNodes = []
+  #process = JobProcess.fork<ClientJobs>(compiled('bench/scale-out/cpu/client-process.ts'))
+  #loadedNodes: NodeProcess[] = []
 
-  constructor(plan) {
+  constructor(plan: CpuPlan) {
     this.#plan = plan
   }
 
-  preload({ peer }) {
+  preload({ peer }: Cluster) {
     return this.#process.do({ kind: 'preload', plan: this.#plan, peer })
   }
 
-  async load(loads) {
+  async load(loads: Target[]) {
     const targets = loads.map(({ cluster, inFlight }) => ({ peer: cluster.peer, inFlight }))
     this.#loadedNodes = loads.flatMap(({ cluster }) => cluster.nodes)
     await this.#process.do({ kind: 'load', plan: this.#plan, targets })
   }
 
-  /** @returns {Promise<import('./figures.js').Turn>} */
-  async measure(seconds) {
+  async measure(seconds: number): Promise<Turn> {
     const read = async () => ({
       ...(await this.#process.do({ kind: 'totals' })),
       cpuSeconds: this.#loadedNodes.map((node) => node.cpuSeconds()),
@@ -177,13 +209,13 @@ class Client {
     const from = await read()
     await pause(1_000 * seconds)
     const to = await read()
-    const perMs = (figure) => (to[figure] - from[figure]) / (to.atMs - from.atMs)
+    const perMs = (figure: 'successes' | 'busyMs') => (to[figure] - from[figure]) / (to.atMs - from.atMs)
     // The kernel's account of CPU time is not slowed.
     const quotaSeconds = (this.#plan.cores * (to.atMs - from.atMs)) / 1_000 / this.#plan.speed
     return {
       perSec: 1_000 * perMs('successes'),
       clientBusy: perMs('busyMs'),
-      quotasUsed: to.cpuSeconds.map((total, i) => (total - from.cpuSeconds[i]) / quotaSeconds),
+      quotasUsed: to.cpuSeconds.map((total, i) => (total - from.cpuSeconds[i]!) / quotaSeconds),
     }
   }
 

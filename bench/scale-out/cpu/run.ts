@@ -1,19 +1,22 @@
 import { writeFileSync } from 'node:fs'
 import { compiled } from '../../../tools/paths.js'
 import { commit } from '../../support/commit.js'
+import { type Flags, namesOf } from '../../support/flags.js'
+import type { JobProcess } from '../../support/job-process.js'
 import { makeRunDirectory } from '../../support/run-directory.js'
 import { formatRows } from '../../support/summary.js'
 import { makeLogsDirectory, runInLab } from '../lab.js'
 import { percent } from '../report.js'
 import { compileSlowClock, removeCpuLimits } from './dilation.js'
 import { cpuFiguresOf } from './figures.js'
+import type { CpuJobs, CpuPlan, CpuStep } from './lab-process.js'
 
 /** The puts in flight in each case. */
 const CPU_CASES = { put: 2_048, 'put-256': 256, 'put-64': 64 }
-const SMALL_PUTS = { operation: 'put', keys: 'uniform', keyCount: 20_000, valueBytes: 100 }
+const SMALL_PUTS = { operation: 'put', keys: 'uniform', keyCount: 20_000, valueBytes: 100 } as const
 
 export const CPU_OPTIONS = {
-  cases: { help: 'what to run', listOf: Object.keys(CPU_CASES), default: 'put' },
+  cases: { help: 'what to run', listOf: namesOf(CPU_CASES), default: 'put' },
   speed: { help: 'the pace of all clocks', default: 0.25, quick: 0.5 },
   cores: { help: "each node's CPU quota", default: 0.15 },
   before: { help: 'slowed seconds of load on three nodes', default: 30, quick: 1 },
@@ -32,10 +35,12 @@ const COLUMNS = [
   ['clients busy', 'clientBusy', 2],
   ['failed', 'failed', 0],
   ['verdict', 'verdict'],
-]
+] as const
+
+type CpuFlags = Flags<typeof CPU_OPTIONS> & { data: string }
 
 /** Grows clusters whose nodes each have a CPU quota. Needs root and a C compiler. */
-export async function runCpuCases(flags) {
+export async function runCpuCases(flags: CpuFlags) {
   if (!(flags.speed > 0 && flags.before > 0 && flags.rounds > 0)) {
     throw new Error('--speed, --before and --rounds must be positive.')
   }
@@ -50,7 +55,7 @@ export async function runCpuCases(flags) {
   console.log(formatRows(rows, COLUMNS))
 }
 
-function planOf(name, flags) {
+function planOf(name: keyof typeof CPU_CASES, flags: CpuFlags) {
   return {
     name,
     ...SMALL_PUTS,
@@ -64,12 +69,14 @@ function planOf(name, flags) {
   }
 }
 
-async function runCase(plan, dataPath, launcher) {
+async function runCase(plan: CpuPlan, dataPath: string, launcher: string[]) {
   const logsPath = makeLogsDirectory(dataPath, 'scale-out-cpu', plan.name)
   console.log(`${plan.name}: ${plan.inFlight} in flight, and ${plan.nodes} nodes with ${plan.cores} cores each`)
   console.log('            rate  client %  % of each quota, leader:replicas of each range, and the advice')
-  const job = { kind: 'grow', plan, logsPath, isInMemory: true }
-  const result = await runInLab({ script: LAB_PROCESS, launcher, job, dataPath }, printStep).finally(removeCpuLimits)
+  const job = { kind: 'grow', plan, logsPath, isInMemory: true } as const
+  const result = await runInLab({ script: LAB_PROCESS, launcher, dataPath }, (lab: JobProcess<CpuJobs>, directory) =>
+    lab.do({ ...job, directory }, printStep),
+  ).finally(removeCpuLimits)
   const record = { commit: commit(), plan, ...result }
   writeFileSync(`${logsPath}.json`, JSON.stringify(record))
   for (const [code, count] of record.failures) console.log(`${count} requests failed with ${code}.`)
@@ -77,7 +84,7 @@ async function runCase(plan, dataPath, launcher) {
   return record
 }
 
-function printStep({ name, perSec, clientBusy, quotasUsed, layout = [], remedy = '' }) {
+function printStep({ name, perSec, clientBusy, quotasUsed, layout = [], remedy = '' }: CpuStep) {
   const cells = [
     name.padEnd(7),
     perSec.toFixed(0).padStart(7),
