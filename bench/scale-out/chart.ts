@@ -1,7 +1,8 @@
 import * as Plot from '@observablehq/plot'
 import { parseHTML } from 'linkedom'
 import { FIRST_NODES } from './cases.js'
-import { type CaseRecord, figuresOf } from './figures.js'
+import { type CaseRecord, figuresOf, type Step } from './figures.js'
+import { singleLeaderPerSec } from './limit.js'
 import { formatRate } from './report.js'
 
 /** The chart has no background, so its colours must be readable on both white and black. */
@@ -22,6 +23,9 @@ export function chartOf(record: CaseRecord) {
   type Span = (typeof phases)[number]
   const etcdPhases = phases.filter(({ etcd }) => etcd !== undefined)
   const top = 1.15 * Math.max(...steps.map(({ perSec }) => perSec))
+  const isPastOneLeader = ({ atSeconds, perSec, placement }: Step) =>
+    atSeconds <= joinSeconds && (placement?.ranges ?? 1) > 1 && perSec > singleLeaderPerSec(plan)
+  const passing = steps.filter(isPastOneLeader).slice(0, 1)
   const labels = (some: Span[], system: 'cordillera' | 'etcd', name: string, dy: number) =>
     Plot.text(some, {
       x: 'to',
@@ -37,7 +41,7 @@ export function chartOf(record: CaseRecord) {
     document: parseHTML('<html></html>').document,
     ariaLabel: `The rate of ${plan.operation}s while ${FIRST_NODES} nodes grow to ${plan.nodes}`,
     width: 760,
-    height: 320,
+    height: 360,
     marginTop: 32,
     marginBottom: 44,
     style: { color: COLOURS.text, fontSize: '14px' },
@@ -51,7 +55,12 @@ export function chartOf(record: CaseRecord) {
       Plot.gridY({ ticks: 5, strokeOpacity: 0.2 }),
       Plot.ruleY([0]),
       Plot.ruleX([joinSeconds]),
-      Plot.text([[joinSeconds, top]], { text: [`${plan.nodes - FIRST_NODES} nodes join`], dy: -12 }),
+      Plot.text([[joinSeconds, top]], {
+        text: [`${plan.nodes - FIRST_NODES} nodes join`],
+        textAnchor: 'start',
+        dx: 8,
+        dy: 6,
+      }),
       Plot.ruleY(etcdPhases, {
         x1: 'from',
         x2: 'to',
@@ -61,8 +70,19 @@ export function chartOf(record: CaseRecord) {
         strokeDasharray: '6 4',
       }),
       Plot.line(steps, { x: 'atSeconds', y: 'perSec', stroke: COLOURS.cordillera, strokeWidth: 2.5 }),
+      Plot.dot(passing, { x: 'atSeconds', y: 'perSec', r: 5, fill: COLOURS.cordillera }),
+      Plot.text(passing, {
+        x: 'atSeconds',
+        y: 'perSec',
+        text: () => `A split takes ${FIRST_NODES} nodes\npast a single leader`,
+        textAnchor: 'end',
+        lineAnchor: 'bottom',
+        lineHeight: 1.15,
+        dx: -6,
+        dy: -9,
+      }),
       labels(phases, 'cordillera', 'Cordillera', -22),
-      labels(etcdPhases, 'etcd', 'etcd', 12),
+      labels(etcdPhases, 'etcd', 'etcd', 16),
     ],
   })
   // Plot makes an element for a web page. A file needs a namespace, but no rules for its layout.

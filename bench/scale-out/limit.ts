@@ -19,6 +19,11 @@ export function limitPerSec(plan: Pick<Plan, 'linksMbit' | 'mtu' | 'operation' |
   return valuesPerSec.reduce((sum, each) => sum + each) / (plan.operation === 'put' ? REPLICAS : 1)
 }
 
+/** The most puts a second that one leader can send to its followers. */
+export function singleLeaderPerSec({ linksMbit, mtu, valueBytes }: Plan) {
+  return payloadBytesPerSec(linksMbit[0]!, mtu) / valueBytes / (REPLICAS - 1)
+}
+
 export function bytesPerSec(mbitPerSec: number) {
   return (mbitPerSec * 1e6) / 8
 }

@@ -6,7 +6,10 @@ import { publicationOf } from './publication.js'
 
 const PAGE = 'above\n<!-- scale-out: generated -->\nstale\n<!-- scale-out: end -->\nbelow\n'
 const publish = (...records: CaseRecord[]) => publicationOf(records, () => PAGE)
-const withPlan = (changes: Pick<Plan, 'isQuick'>) => ({ ...exampleRecord(), plan: { ...exampleRecord().plan, ...changes } })
+const withPlan = (changes: Pick<Plan, 'isQuick'>) => ({
+  ...exampleRecord(),
+  plan: { ...exampleRecord().plan, ...changes },
+})
 
 test('the last record of a case replaces the generated part of the page', () => {
   const files = publish(exampleRecord('put', { waited: 0.9 }), exampleRecord())
@@ -27,6 +30,14 @@ test('the chart has a point for each step, and names the rates of both systems',
     'etcd, 6 nodes: 12',
   ])
   expect(publish({ ...exampleRecord(), etcd: {} })['bench/results/scale-out.svg']).not.toContain('etcd')
+})
+
+test("the chart marks the first step at which several ranges beat one leader's link", () => {
+  const marksOf = (ranges: number, perSec: number) => {
+    const record = exampleRecord('put', { perSec, placement: { ranges, moving: 0, leaders: [], replicas: [] } })
+    return publish(record)['bench/results/scale-out.svg']!.match(/past a single leader/g)?.length ?? 0
+  }
+  expect([marksOf(2, 31), marksOf(2, 30), marksOf(1, 31)]).toEqual([1, 0, 0])
 })
 
 test('a poor result is published, and the text names a run whose links had room', () => {
