@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
+import { bin } from '../local-cluster.js'
 
 /** Cuts the power under real file systems, and makes their drives fail. See `test/CATALOGUE.md`. */
 
@@ -60,7 +61,7 @@ function checkMachine() {
   for (const [program, source] of Object.entries(PROGRAMS)) {
     if (spawnSync(program, ['-V']).error) refuse(`${program} is missing. Install the package ${source}.`)
   }
-  if (!existsSync(pathOf('../../packages/cordillera/dist/bin.js'))) refuse('Run "npm run build" first.')
+  if (!existsSync(bin)) refuse('Run "npm run build" first.')
 }
 
 const interrupt = new AbortController()
