@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { AgeingChecker, PREFIXES } from './ageing-checker.js'
+import { AgeingChecker, type Page, PREFIXES } from './ageing-checker.js'
 
 const { queue, cache, series } = PREFIXES
 const TTL = 100
@@ -11,7 +11,7 @@ const model = new Map([
   [`${series}1`, { version: 10 }],
 ])
 
-function isRight(page, keys) {
+function isRight(page: Partial<Page> & Pick<Page, 'prefix'>, keys: string[]) {
   const checker = newChecker()
   const entries = keys.map((key) => ({ key, version: model.get(key)?.version ?? 1 }))
   checker.pages.push({ at: 50, limit: 10, entries, ...page })
@@ -30,7 +30,7 @@ test('a page must have exactly the first or last live keys', () => {
 })
 
 test('a cache entry is visible until its TTL ends, and no longer', () => {
-  const shownAt = (at) => [[`${cache}a`], []].map((keys) => isRight({ prefix: cache, at }, keys))
+  const shownAt = (at: number) => [[`${cache}a`], []].map((keys) => isRight({ prefix: cache, at }, keys))
   expect(shownAt(10 + TTL - 1)).toEqual([true, false])
   expect(shownAt(10 + TTL)).toEqual([false, true])
 })
@@ -42,7 +42,7 @@ test('a page waits for the changes at its own version, and is checked once', () 
 })
 
 test('only a worker may delete a job, and only once', () => {
-  const [checker, event] = [newChecker(), { type: 'del', key: `${queue}1` }]
+  const [checker, event] = [newChecker(), { type: 'del' as const, key: `${queue}1` }]
   expect(checker.checkRemoval(model, event, 30)).toMatch('no worker took')
   checker.claimedJobs.add(event.key)
   expect(checker.checkRemoval(model, event, 30)).toBeUndefined()
@@ -51,7 +51,7 @@ test('only a worker may delete a job, and only once', () => {
 
 test('only old points may be deleted, and cache entries may only expire', () => {
   const checker = Object.assign(newChecker(), { cutoff: `${series}2` })
-  const check = (type, key) => checker.checkRemoval(model, { type, key }, 30)
+  const check = (type: 'del' | 'expire', key: string) => checker.checkRemoval(model, { type, key }, 30)
   expect(check('del', `${series}1`)).toBeUndefined()
   expect(check('del', `${series}2`)).toMatch('retention keeps it')
   expect(check('expire', `${cache}a`)).toBeUndefined()

@@ -1,9 +1,12 @@
 import { randomUUID } from 'node:crypto'
+import type { RangesPage, ReplicasBody, TransferLeaderBody } from '@cordillera/api'
+import type { TimeToLive } from 'cordillera'
 import { oneOf } from '#simulator/random-choice.js'
+import type { NodeProcess } from '../local-cluster.js'
 import { PREFIXES } from './ageing-checker.js'
-import { until } from './cluster.js'
+import { type OperatorAnswer, type SoakCluster, until } from './cluster.js'
 import { TTL_MS } from './history-checker.js'
-import { paddingOf, versionOf, WAIT } from './workloads.js'
+import { paddingOf, snapshotOf, versionOf, WAIT, type Workload, type World } from './workloads.js'
 
 /**
  * Each workload writes one batch a second. If its dead entries stayed, they would take about
@@ -26,29 +29,30 @@ const CONTROL = { prefix: 'w-unused-', limit: 1 }
 const PROBE_REPEATS = 20
 
 /** Workloads as in `workloads.ts`. They keep writing new keys, but their live data stays small. */
-export function ageingWorkloads({ history, dbs, random, onViolation }) {
+export function ageingWorkloads({ history, dbs, random, onViolation }: World): Record<string, Workload> {
   const anyDb = () => oneOf(random, dbs)
   const { ageing } = history
   let lastNumber = 0
-  const ascendingKeys = (prefix) => Array.from({ length: BATCH }, () => prefix + `${++lastNumber}`.padStart(10, '0'))
-  let cachedKeys = []
+  const ascendingKeys = (prefix: string) =>
+    Array.from({ length: BATCH }, () => prefix + `${++lastNumber}`.padStart(10, '0'))
+  let cachedKeys: string[] = []
   /** The first keys of the newest acknowledged batches of points. */
-  const retained = []
+  const retained: string[] = []
 
   /** Resolves to the version. */
-  async function putAll(keys, options = {}) {
+  async function putAll(keys: string[], options: TimeToLive = {}) {
     const writes = keys.map((key) => history.begin(key, paddingOf(random, VALUE_BYTES)))
-    const puts = writes.map(({ key, value }) => ({ type: 'put', key, value, ...options }))
+    const puts = writes.map(({ key, value }) => ({ type: 'put' as const, key, value, ...options }))
     const sending = versionOf((onVersion) => anyDb().batch(puts, { onVersion }))
     await history.settle(writes, sending)
     return sending
   }
 
-  async function readPage(prefix, limit, reverse = false) {
+  async function readPage(prefix: string, limit: number, reverse = false) {
     const db = anyDb()
-    const snapshot = db.snapshot()
+    const snapshot = snapshotOf(db)
     try {
-      const at = await snapshot.version()
+      const at = await snapshot.version(undefined)
       const found = await db.entries({ snapshot, prefix, limit, reverse }).all()
       const entries = found.map(({ key, version }) => ({ key, version }))
       ageing.pages.push({ at, prefix, limit, reverse, entries })
@@ -62,7 +66,7 @@ export function ageingWorkloads({ history, dbs, random, onViolation }) {
     const jobs = await readPage(PREFIXES.queue, 2 * BATCH)
     if (jobs.length === 0) return
     for (const { key } of jobs) ageing.claimedJobs.add(key)
-    const deletes = jobs.map(({ key, version }) => ({ type: 'del', key, ifVersion: version }))
+    const deletes = jobs.map(({ key, version }) => ({ type: 'del' as const, key, ifVersion: version }))
     const version = await versionOf((onVersion) => anyDb().batch(deletes, { onVersion }))
     history.deletes.push(...jobs.map(({ key }) => ({ key, version })))
   }
@@ -77,13 +81,13 @@ export function ageingWorkloads({ history, dbs, random, onViolation }) {
   async function appendAndTrim() {
     const keys = ascendingKeys(PREFIXES.series)
     const appendedAt = await putAll(keys)
-    if (retained.push(keys[0]) > RETAINED_BATCHES) retained.shift()
-    const [cutoff] = retained
+    if (retained.push(keys[0]!) > RETAINED_BATCHES) retained.shift()
+    const cutoff = retained[0]!
     ageing.cutoff = cutoff
     await anyDb().clear({ prefix: PREFIXES.series, lt: cutoff })
     const [oldest] = await readPage(PREFIXES.series, 1)
     // An earlier batch with an unknown outcome may take effect after the clear.
-    const isLate = oldest?.key < cutoff && oldest.version > appendedAt
+    const isLate = oldest !== undefined && oldest.key < cutoff && oldest.version > appendedAt
     if (oldest?.key !== cutoff && !isLate) onViolation(`The series begins at ${oldest?.key} instead of ${cutoff}.`)
     await readPage(PREFIXES.series, 10, true)
   }
@@ -101,13 +105,13 @@ export function ageingWorkloads({ history, dbs, random, onViolation }) {
  * counts, because a busy machine slows some of them, but dead keys slow all. `node` serves them, as
  * other nodes may have lost their dead keys with their disks.
  */
-export async function measureScans({ cluster, dbs }, node) {
-  async function time(options) {
+export async function measureScans({ cluster, dbs }: World, node: NodeProcess) {
+  async function time(options: { prefix: string; limit?: number }) {
     const startMs = performance.now()
-    await dbs[0].keys(options).all()
+    await dbs[0]!.keys(options).all()
     return performance.now() - startMs
   }
-  const costs = {}
+  const costs: Record<string, number> = {}
   for (const [name, probe] of Object.entries(PROBES)) {
     await until(`a ${name} on ${node.name}`, async () => {
       await moveLeadership(cluster, probe.prefix, node)
@@ -124,16 +128,19 @@ export async function measureScans({ cluster, dbs }, node) {
 }
 
 /** Makes `node` the leader of the range that holds `key`, or throws. */
-async function moveLeadership(cluster, key, node) {
-  const [{ ranges }, ids] = await Promise.all([cluster.admin(node, 'ranges?keyspace=default'), cluster.ids(node)])
-  const nodeId = ids[cluster.nodes.indexOf(node)]
+async function moveLeadership(cluster: SoakCluster, key: string, node: NodeProcess) {
+  const [{ ranges }, ids] = await Promise.all([
+    cluster.admin<RangesPage>(node, 'ranges?keyspace=default'),
+    cluster.ids(node),
+  ])
+  const nodeId = ids[cluster.nodes.indexOf(node)]!
   // The first range starts in an earlier keyspace.
-  const { rangeId, replicas, leader } = ranges.findLast(({ start }, i) => i === 0 || start <= key)
-  const run = async (action, body) => {
-    const { operator } = await cluster.admin(node, `ranges/${rangeId}/${action}?${WAIT}`, body)
+  const { rangeId, replicas, leader } = ranges.findLast(({ start }, i) => i === 0 || start <= key)!
+  const run = async (action: string, body: ReplicasBody | TransferLeaderBody) => {
+    const { operator } = await cluster.admin<OperatorAnswer>(node, `ranges/${rangeId}/${action}?${WAIT}`, body)
     if (operator.state !== 'done') throw new Error(`${action} is ${operator.state}`)
   }
   const holders = replicas.map((replica) => replica.nodeId)
-  if (!holders.includes(nodeId)) await run('replicas', { add: nodeId, remove: holders.find((id) => id !== leader) })
+  if (!holders.includes(nodeId)) await run('replicas', { add: nodeId, remove: holders.find((id) => id !== leader)! })
   if (leader !== nodeId) await run('transfer-leader', { node: nodeId })
 }

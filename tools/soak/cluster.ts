@@ -1,22 +1,34 @@
+import type { ChildProcess } from 'node:child_process'
 import { readFileSync, rmdirSync } from 'node:fs'
 import { Agent } from 'node:https'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { createSecureContext } from 'node:tls'
-import { LocalCluster, tlsOptions } from '../local-cluster.js'
+import type { HashesSchema, Info, NodesSchema, OperatorAnswerSchema } from '@cordillera/api'
+import type { ErrorCode } from 'cordillera'
+import { type FetchOptions, LocalCluster, type NodeProcess, tlsOptions } from '../local-cluster.js'
 import { createMemoryGroup } from '../memory-group.js'
+import type { SKIPPED } from './outcome-counter.js'
 
 const LIMIT_BYTES = 2 ** 30
 /** Nothing has to be fast. The soak only gives up on something that takes this long. */
 const WAIT_TIMEOUT_MS = 180_000
 /** Each node runs with its own group id, so that the firewall can tell whose packet it sees. */
-export const gidOf = (index) => 61_000 + index
+export const gidOf = (index: number) => 61_000 + index
 
-export const codedError = (code, message) => Object.assign(new Error(message), { code })
+export type OnViolation = (text: string) => void
+export type OperatorAnswer = Info<typeof OperatorAnswerSchema>
+export type AskOptions = FetchOptions & { timeoutMs?: number }
+export type CodedError = Error & { code?: Code | undefined }
+/** The codes of the library, and those that only the workloads use. */
+export type Code = ErrorCode | typeof SKIPPED | 'LEASE_NOT_FOUND'
+type Falsy = false | null | undefined
+
+export const codedError = (code: Code | undefined, message: string) => Object.assign(new Error(message), { code })
 
 /** Polls until `check` returns something true. On a timeout, its last error is the cause. */
-export async function until(what, check) {
-  let cause
+export async function until<T>(what: string | (() => string), check: () => T | Falsy | Promise<T | Falsy>): Promise<T> {
+  let cause: unknown
   for (const endMs = performance.now() + WAIT_TIMEOUT_MS; performance.now() < endMs; await pause(250)) {
     try {
       const found = await check()
@@ -31,7 +43,7 @@ export async function until(what, check) {
 }
 
 /** Like `promise`, but fails if it hangs. */
-export async function within(what, promise) {
+export async function within<T>(what: string, promise: Promise<T>) {
   let hasSettled = false
   const settled = promise.finally(() => (hasSettled = true))
   return Promise.race([settled, until(what, () => hasSettled)]).then(() => settled)
@@ -39,23 +51,25 @@ export async function within(what, promise) {
 
 /** Five nodes with TLS, each in a control group of 1 GiB. */
 export class SoakCluster {
-  /** @type {import('../local-cluster.js').NodeProcess[]} */
-  nodes = []
-  #groups = []
+  nodes: NodeProcess[] = []
+  peers: string[] = []
+  tlsDir: string | undefined
+  agent: Agent | undefined
+  #groups: string[] = []
   #onViolation
   /** The processes that a fault has ended. */
-  #ended = new WeakSet()
-  #logLinesRead = new Map()
+  #ended = new WeakSet<ChildProcess>()
+  #logLinesRead = new Map<NodeProcess, number>()
   #isClosed = false
 
-  constructor(onViolation) {
+  constructor(onViolation: OnViolation) {
     this.#onViolation = onViolation
   }
 
-  async start(directory) {
+  async start(directory: string) {
     this.nodes = (await LocalCluster.create({ directory, nodes: 5, tls: true, etcd: true })).nodes
     this.peers = this.nodes.map((node) => node.peerAddress)
-    this.tlsDir = join(this.nodes[0].certs, 'admin')
+    this.tlsDir = join(this.nodes[0]!.certs!, 'admin')
     this.agent = new Agent({ keepAlive: true, secureContext: createSecureContext(tlsOptions(this.tlsDir)) })
     for (const [i, node] of this.nodes.entries()) {
       const { path, launcher } = createMemoryGroup(`cordillera-soak-${process.pid}-${i}`, LIMIT_BYTES)
@@ -78,44 +92,43 @@ export class SoakCluster {
       node.start()
       const { child } = node
       void node.exited.then(({ code, signal }) => {
-        if (this.#ended.has(child) || this.#isClosed) return
+        if (this.#ended.has(child!) || this.#isClosed) return
         this.#onViolation(`${node.name} ended by itself with ${signal ?? code}:\n${node.log(10)}`)
       })
     }
     for (const node of this.nodes) await until(`${node.name} to be ready`, () => this.ask(node, '/readyz?ranges=all'))
   }
 
-  end(node, signal) {
-    if (node.isRunning) this.#ended.add(node.child)
+  end(node: NodeProcess, signal: NodeJS.Signals) {
+    if (node.isRunning) this.#ended.add(node.child!)
     return node.end(signal)
   }
 
-  /**
-   * Sends a request as the administrator. An error has the code that the library would give it.
-   *
-   * @param {any} node
-   * @param {string} path
-   * @param {{ timeoutMs?: number, method?: string, headers?: object, body?: string }} [options]
-   */
-  async ask(node, path, options = {}) {
+  /** Sends a request as the administrator. An error has the code that the library would give it. */
+  async ask(node: NodeProcess, path: string, options: AskOptions = {}) {
     const { timeoutMs = 15_000, ...request } = options
     const sending = { agent: this.agent, signal: AbortSignal.timeout(timeoutMs), ...request }
-    const response = await node.fetch(path, sending).catch((error) => {
+    const response = await node.fetch(path, sending).catch((error: NodeJS.ErrnoException) => {
       throw codedError(error.code === 'ECONNREFUSED' ? 'UNAVAILABLE' : 'OUTCOME_UNKNOWN', `${path}: ${error.message}`)
     })
     const text = await response.text()
     if (response.ok)
       return { status: response.status, text, version: Number(response.headers.get('etag')?.slice(1, -1)) }
-    throw codedError(/"code":"(\w+)"/.exec(text)?.[1], `${path} on ${node.name}: ${response.status} ${text}`)
+    throw codedError(
+      /"code":"(\w+)"/.exec(text)?.[1] as ErrorCode | undefined,
+      `${path} on ${node.name}: ${response.status} ${text}`,
+    )
   }
 
-  async admin(node, path, body, method = body === undefined ? 'GET' : 'POST') {
-    return JSON.parse((await this.ask(node, `/v1/admin/${path}`, { method, body: JSON.stringify(body) })).text)
+  async admin<Answer>(node: NodeProcess, path: string, body?: object, method = body === undefined ? 'GET' : 'POST') {
+    return JSON.parse(
+      (await this.ask(node, `/v1/admin/${path}`, { method, body: JSON.stringify(body) })).text,
+    ) as Answer
   }
 
   /** A node with a replaced disk has joined with a new id, so the last one at its address counts. */
-  async ids(gateway) {
-    const { nodes } = await this.admin(gateway, 'nodes')
+  async ids(gateway: NodeProcess) {
+    const { nodes } = await this.admin<Info<typeof NodesSchema>>(gateway, 'nodes')
     return this.peers.map((peer) => Math.max(...nodes.filter((n) => n.peerAddress === peer).map((n) => n.nodeId)))
   }
 
@@ -123,7 +136,7 @@ export class SoakCluster {
   async audit() {
     const [gateway] = this.nodes
     await until('a scrub of all replicas', async () => {
-      const { ranges } = await this.admin(gateway, 'hash', undefined, 'POST')
+      const { ranges } = await this.admin<Info<typeof HashesSchema>>(gateway!, 'hash', undefined, 'POST')
       const hashes = ranges.map(({ replicas }) => new Set(replicas.map(({ hash }) => hash)))
       if (hashes.some((found) => found.has(null))) return false
       if (hashes.some(({ size }) => size > 1)) this.#onViolation(`Replicas differ: ${JSON.stringify(ranges)}`)

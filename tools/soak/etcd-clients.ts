@@ -1,10 +1,23 @@
+import type { ChildProcess } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
-import { CompareTarget, decode, EventType, encode, METHODS } from '@cordillera/etcd'
-import { Client, credentials, status } from '@grpc/grpc-js'
+import type { RangesPage, SplitBody } from '@cordillera/api'
+import {
+  CompareTarget,
+  decode,
+  type Event,
+  EventType,
+  encode,
+  type KeyValue,
+  METHODS,
+  type Method,
+  type TxnResponse,
+} from '@cordillera/etcd'
+import { Client, credentials, type ServiceError, status } from '@grpc/grpc-js'
 import { oneOf } from '#simulator/random-choice.js'
 import { tlsOptions } from '../local-cluster.js'
-import { codedError, until } from './cluster.js'
+import { type Code, type CodedError, codedError, until } from './cluster.js'
+import type { Workload, World } from './workloads.js'
 
 const KEYS = ['a', 'z']
 const ALL_KEYS = { key: Buffer.of(0), rangeEnd: Buffer.of(0) }
@@ -12,53 +25,65 @@ const CALL_MS = 10_000
 const WATCH_MS = 3_000
 const LEASE_SECONDS = 5
 /** The soak knows errors by the codes of the library. */
-const CODES = {
+const CODES: Partial<Record<status, Code>> = {
   [status.UNAVAILABLE]: 'OUTCOME_UNKNOWN',
   [status.DEADLINE_EXCEEDED]: 'OUTCOME_UNKNOWN',
   [status.RESOURCE_EXHAUSTED]: 'OVERLOADED',
   [status.NOT_FOUND]: 'LEASE_NOT_FOUND',
 }
 
-const textOf = (bytes) => Buffer.from(bytes).toString()
-const describe = (kv) => kv && `"${textOf(kv.value)}", write ${kv.version} at ${kv.modRevision}`
+/** Protobuf lets a sender leave out any field, at any depth. */
+type Sparse<T> = T extends Uint8Array ? T : { [Field in keyof T]?: Sparse<T[Field]> }
+
+interface Put {
+  answer: TxnResponse | undefined
+  seenAt: number | undefined
+}
+
+const textOf = (bytes: Uint8Array) => Buffer.from(bytes).toString()
+const describe = (kv: KeyValue | undefined) => kv && `"${textOf(kv.value)}", write ${kv.version} at ${kv.modRevision}`
 
 /** Workloads as in `workloads.ts`, over gRPC. The watch checks the writes of the other two. */
-export async function etcdWorkloads({ cluster, random, onViolation }) {
-  const { ca, key = '', cert = '' } = tlsOptions(cluster.tlsDir)
+export async function etcdWorkloads({ cluster, random, onViolation }: World): Promise<Record<string, Workload>> {
+  const { ca, key = '', cert = '' } = tlsOptions(cluster.tlsDir!)
   const login = credentials.createSsl(Buffer.from(ca), Buffer.from(key), Buffer.from(cert))
   const options = { 'grpc.ssl_target_name_override': 'localhost', 'grpc.max_reconnect_backoff_ms': 2_000 }
   const clients = cluster.nodes.map((node) => new Client(node.etcdAddress, login, options))
 
   /** Yields the answers of any node. On the wire, a unary call is a stream too. */
-  async function* call({ path, request, response }, message) {
+  async function* call<Request, Response>(
+    { path, request, response }: Method<Request, Response>,
+    message: NoInfer<Sparse<Request>>,
+  ): AsyncGenerator<Response> {
     const stream = oneOf(random, clients).makeBidiStreamRequest(
       path,
-      (sent) => encode(request, sent),
+      (sent: Sparse<Request>) => encode(request, sent as Partial<Request>),
       (bytes) => decode(response, bytes),
       { deadline: Date.now() + CALL_MS },
     )
     try {
       yield* stream.end(message)
     } catch (error) {
-      throw codedError(CODES[error.code], `${path}: ${error.message}`)
+      const { code, message } = error as ServiceError
+      throw codedError(CODES[code], `${path}: ${message}`)
     } finally {
       stream.on('error', () => {}).cancel()
     }
   }
 
-  async function ask(method, message) {
+  async function ask<Request, Response>(method: Method<Request, Response>, message: NoInfer<Sparse<Request>>) {
     const answers = []
     for await (const answer of call(method, message)) answers.push(answer)
-    return answers[0]
+    return answers[0]!
   }
 
-  const get = async (name) => (await ask(METHODS.range, { key: Buffer.from(name) })).kvs[0]
+  const get = async (name: string) => (await ask(METHODS.range, { key: Buffer.from(name) })).kvs[0]
   /** By key, the revision of the newest acknowledged put. */
-  const floors = new Map()
+  const floors = new Map<string, number>()
   /** By value, the puts that the watch has yet to confirm. */
-  const puts = new Map()
+  const puts = new Map<string, Put>()
   /** The entries at `revision` according to the watch, and the processes that ran at that time. */
-  let view
+  let view: { revision: number; entries: Map<string, KeyValue>; processes: (ChildProcess | undefined)[] }
 
   async function list() {
     const processes = cluster.nodes.map(({ child }) => child)
@@ -72,7 +97,7 @@ export async function etcdWorkloads({ cluster, random, onViolation }) {
     const [key, floor] = [Buffer.from(name), floors.get(name) ?? 0]
     const modRevision = (await get(name))?.modRevision ?? 0
     if (modRevision < floor) onViolation(`etcd: a get of ${name} found ${modRevision}, after a put at ${floor}.`)
-    const [value, put] = [`${modRevision} ${randomUUID()}`, { answer: undefined, seenAt: undefined }]
+    const [value, put]: [string, Put] = [`${modRevision} ${randomUUID()}`, { answer: undefined, seenAt: undefined }]
     puts.set(value, put)
     const answer = await ask(METHODS.txn, {
       compare: [{ key, target: CompareTarget.MOD, modRevision }],
@@ -84,12 +109,12 @@ export async function etcdWorkloads({ cluster, random, onViolation }) {
     })
     put.answer = answer
     if (answer.succeeded) floors.set(name, Math.max(floors.get(name) ?? 0, answer.header.revision))
-    else if (!(answer.responses[0].responseRange.kvs[0]?.modRevision > modRevision))
+    else if (!((answer.responses[0]!.responseRange!.kvs[0]?.modRevision ?? 0) > modRevision))
       onViolation(`etcd: a put of ${name} was refused, although the key is still at ${modRevision}.`)
   }
 
   /** Each value begins with the revision that its writer meant to replace. */
-  function checkEvent({ type, kv, prevKv }) {
+  function checkEvent({ type, kv, prevKv }: Event) {
     const [name, value] = [textOf(kv.key), textOf(kv.value)]
     const old = view.entries.get(name)
     const follows =
@@ -102,7 +127,7 @@ export async function etcdWorkloads({ cluster, random, onViolation }) {
     }
     if (type === EventType.DELETE) view.entries.delete(name)
     else view.entries.set(name, kv)
-    if (puts.has(value)) puts.get(value).seenAt = kv.modRevision
+    if (puts.has(value)) puts.get(value)!.seenAt = kv.modRevision
     view.revision = kv.modRevision
   }
 
@@ -145,10 +170,12 @@ export async function etcdWorkloads({ cluster, random, onViolation }) {
     }
     const { id } = await ask(METHODS.leaseGrant, { ttl: LEASE_SECONDS })
     const name = `leased/${id}`
-    await ask(METHODS.put, { key: Buffer.from(name), value: Buffer.from('0 leased'), lease: id }).catch((error) => {
-      if (error.code === 'LEASE_NOT_FOUND') checkEnd()
-      throw error
-    })
+    await ask(METHODS.put, { key: Buffer.from(name), value: Buffer.from('0 leased'), lease: id }).catch(
+      (error: CodedError) => {
+        if (error.code === 'LEASE_NOT_FOUND') checkEnd()
+        throw error
+      },
+    )
     // Some renewals race with the end of the lease.
     await pause(random.below((LEASE_SECONDS + 1) * 1_000))
     const sentMs = performance.now()
@@ -171,9 +198,12 @@ export async function etcdWorkloads({ cluster, random, onViolation }) {
 
   await until('the etcd keys to span two ranges', async () => {
     const [[gateway], keyspace] = [cluster.nodes, 'keyspace=cordillera.etcd']
-    const { ranges } = await cluster.admin(gateway, `ranges?${keyspace}`)
+    const { ranges } = await cluster.admin<RangesPage>(gateway!, `ranges?${keyspace}`)
     if (ranges.length > 1) return list().then(() => true)
-    await cluster.admin(gateway, `ranges/${ranges[0].rangeId}/split?wait=true&${keyspace}`, { key: 'm' })
+    await cluster.admin(gateway!, `ranges/${ranges[0]!.rangeId}/split?wait=true&${keyspace}`, {
+      key: 'm',
+    } satisfies SplitBody)
+    return false
   })
   return {
     'etcd, compare-and-put': { clients: 3, everyMs: 1_000, step: compareAndPut },

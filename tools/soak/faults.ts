@@ -1,10 +1,21 @@
 import { execFileSync } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
-import { gidOf, until } from './cluster.js'
+import type { NodeProcess } from '../local-cluster.js'
+import { gidOf, type OnViolation, type OperatorAnswer, type SoakCluster, until } from './cluster.js'
+import type { BackupFollowProcess } from './observers.js'
+
+interface FaultOptions {
+  cluster: SoakCluster
+  backup: BackupFollowProcess
+  victims: NodeProcess[]
+  mortals: NodeProcess[]
+  ms: number
+  onViolation: OnViolation
+}
 
 const TABLE = `inet cordillera_soak_${process.pid}`
-const nft = (input) => execFileSync('nft', ['-f', '-'], { input, encoding: 'utf8' })
+const nft = (input: string) => execFileSync('nft', ['-f', '-'], { input, encoding: 'utf8' })
 
 /** Adding the table first makes this safe to call when no link is cut. */
 export function mendLinks() {
@@ -12,10 +23,10 @@ export function mendLinks() {
 }
 
 /** Drops the loopback packets that a node of a pair sends to the other one's peer port. */
-async function cutLinks({ nodes }, pairs, ms) {
-  const drop = (from, to) =>
+async function cutLinks({ nodes }: SoakCluster, pairs: NodeProcess[][], ms: number) {
+  const drop = (from: NodeProcess, to: NodeProcess) =>
     `oif lo meta skgid ${gidOf(nodes.indexOf(from))} tcp dport ${to.peerAddress.split(':')[1]} counter drop`
-  const rules = pairs.flatMap(([a, b]) => [drop(a, b), drop(b, a)])
+  const rules = pairs.flatMap(([a, b]) => [drop(a!, b!), drop(b!, a!)])
   nft(`table ${TABLE} {\nchain cut {\ntype filter hook output priority 0\n${rules.join('\n')}\n}\n}`)
   await pause(ms)
   await until('the firewall to drop a packet', () => /packets [1-9]/.test(nft(`list table ${TABLE}`)))
@@ -26,9 +37,9 @@ async function cutLinks({ nodes }, pairs, ms) {
  * Each fault returns when it is over, and the caller then starts the nodes that are down. `victims`
  * has all nodes in random order. `mortals` has those of them whose process may end.
  */
-export const FAULTS = {
+export const FAULTS: Record<string, (options: FaultOptions) => Promise<void>> = {
   async 'kill a node'({ cluster, mortals, ms }) {
-    await cluster.end(mortals[0], 'SIGKILL')
+    await cluster.end(mortals[0]!, 'SIGKILL')
     await pause(ms)
   },
   async 'kill most nodes and the backup'({ cluster, mortals, backup }) {
@@ -36,7 +47,8 @@ export const FAULTS = {
     await cluster.revive()
     backup.start()
   },
-  async 'pause a node'({ victims: [{ child }], ms }) {
+  async 'pause a node'({ victims, ms }) {
+    const child = victims[0]!.child!
     child.kill('SIGSTOP')
     await pause(ms)
     child.kill('SIGCONT')
@@ -46,14 +58,20 @@ export const FAULTS = {
     const pairs = victims.slice(0, 2).flatMap((a) => victims.slice(2).map((b) => [a, b]))
     return cutLinks(cluster, pairs, ms)
   },
-  async 'replace a disk'({ cluster, mortals: [node, gateway] }) {
+  async 'replace a disk'({ cluster, mortals }) {
+    const [node, gateway] = [mortals[0]!, mortals[1]!]
     const lostId = (await until('the ids of the nodes', () => cluster.ids(gateway)))[cluster.nodes.indexOf(node)]
     await cluster.end(node, 'SIGKILL')
     rmSync(node.dataPath, { recursive: true })
     await cluster.revive()
     // The next fault could take a majority away if ranges still counted on the lost disk.
     await until(`node ${lostId} to be decommissioned`, async () => {
-      const { operator } = await cluster.admin(gateway, `nodes/${lostId}/decommission?wait=true`, undefined, 'POST')
+      const { operator } = await cluster.admin<OperatorAnswer>(
+        gateway,
+        `nodes/${lostId}/decommission?wait=true`,
+        undefined,
+        'POST',
+      )
       return operator.state === 'done'
     })
   },

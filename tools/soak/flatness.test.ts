@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { judgeFlatness, MEASURES } from './flatness.js'
+import { judgeFlatness, MEASURES, type Sample } from './flatness.js'
 
 /** Every measure fills up for 20 minutes, and then is a sawtooth. The disk may also leak. */
 function samplesOf({ minutes = 60, logMiBPerMinute = 13, leakMiBPerMinute = 0 }) {
@@ -11,7 +11,8 @@ function samplesOf({ minutes = 60, logMiBPerMinute = 13, leakMiBPerMinute = 0 })
   })
 }
 
-const rising = (samples) => judgeFlatness(samples).flatMap(({ measure, isFlat }) => (isFlat ? [] : [measure]))
+const rising = (samples: Sample[]) =>
+  judgeFlatness(samples)!.flatMap(({ measure, isFlat }) => (isFlat ? [] : [measure]))
 
 test('growth during the warm-up is flat, but a log that is never cut is not', () => {
   expect(rising(samplesOf({}))).toEqual([])
@@ -25,7 +26,7 @@ test('a run that is short, or has written too little, is not judged', () => {
 })
 
 /** An hour with one sample a minute, in which only `measure` changes. The halves meet at 40. */
-function hourOf(measure, valueAt) {
+function hourOf(measure: string, valueAt: (minute: number) => number) {
   const flat = Object.fromEntries(Object.keys(MEASURES).map((name) => [name, 1]))
   return Array.from({ length: 61 }, (_, minutes) => ({
     ...flat,
@@ -42,8 +43,8 @@ describe.each([
   { measure: 'cache scan', base: 2, perMinute: 1 },
   { measure: 'series scan', base: 2, perMinute: 1 },
 ])('$measure', ({ measure, base, perMinute }) => {
-  const judge = (valueAt) => rising(hourOf(measure, valueAt))
-  const sawtooth = (period, phase) => (minute) => base + perMinute * ((minute + phase) % period)
+  const judge = (valueAt: (minute: number) => number) => rising(hourOf(measure, valueAt))
+  const sawtooth = (period: number, phase: number) => (minute: number) => base + perMinute * ((minute + phase) % period)
 
   test('a sawtooth is flat, at any phase and any period that fits into a half', () => {
     for (let period = 2; period <= 20; period++) {
@@ -60,8 +61,8 @@ describe.each([
   })
 
   test('steady growth fails, also under a sawtooth, peaks and a dip', () => {
-    const leak = (minute) => perMinute * minute
-    const noisy = (minute) => (minute % 7 === 0 ? 100 * base : sawtooth(5, 0)(minute)) + leak(minute)
+    const leak = (minute: number) => perMinute * minute
+    const noisy = (minute: number) => (minute % 7 === 0 ? 100 * base : sawtooth(5, 0)(minute)) + leak(minute)
     expect(judge((minute) => base + leak(minute))).toEqual([measure])
     expect(judge((minute) => (minute === 58 ? 0 : noisy(minute)))).toEqual([measure])
   })

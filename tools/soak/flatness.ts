@@ -15,7 +15,7 @@ const HALF_MINUTES_MIN = 10
  * than twice that. Between two cleanings, a scan may come to cost many times its margin, so its
  * floor is closer to the minimum.
  */
-export const MEASURES = {
+export const MEASURES: Record<string, { unit: string; riseMax: number; quantile: number }> = {
   'node memory': { unit: 'MiB', riseMax: 64, quantile: 0.25 },
   'node heap': { unit: 'MiB', riseMax: 16, quantile: 0.25 },
   'node disk': { unit: 'MiB', riseMax: 128, quantile: 0.25 },
@@ -25,27 +25,31 @@ export const MEASURES = {
   'series scan': { unit: 'ms', riseMax: 5, quantile: 0.1 },
 }
 
+/** Also has a value for each of the `MEASURES`. */
+export interface Sample extends Record<string, number> {
+  minutes: number
+  logMiB: number
+}
+
 /**
  * Compares the floors of the two halves. Garbage, faults and compactions make peaks, and a moved
  * range makes a dip, but only a leak lifts the floor. Returns undefined if the run is too short to
- * judge.
- *
- * @param {Record<string, number>[]} samples of one process, with `minutes`, `logMiB` and the measures
+ * judge. All samples must come from one process.
  */
-export function judgeFlatness(samples) {
+export function judgeFlatness(samples: Sample[]) {
   const warm = samples.filter(
-    ({ minutes, logMiB }) => logMiB >= WARM_UP.logMiB && minutes - samples[0].minutes >= WARM_UP.minutes,
+    ({ minutes, logMiB }) => logMiB >= WARM_UP.logMiB && minutes - samples[0]!.minutes >= WARM_UP.minutes,
   )
-  const halfMinutes = warm.length === 0 ? 0 : (warm.at(-1).minutes - warm[0].minutes) / 2
+  const halfMinutes = warm.length === 0 ? 0 : (warm.at(-1)!.minutes - warm[0]!.minutes) / 2
   if (halfMinutes < HALF_MINUTES_MIN) return undefined
-  const middle = warm.findIndex(({ minutes }) => minutes > warm[0].minutes + halfMinutes)
+  const middle = warm.findIndex(({ minutes }) => minutes > warm[0]!.minutes + halfMinutes)
   return Object.entries(MEASURES).map(([measure, { riseMax }]) => {
-    const [first, second] = [warm.slice(0, middle), warm.slice(middle)].map((half) => floorOf(half, measure))
+    const [first, second] = [floorOf(warm.slice(0, middle), measure), floorOf(warm.slice(middle), measure)]
     return { measure, first, second, isFlat: second - first <= riseMax }
   })
 }
 
-function floorOf(samples, measure) {
-  const sorted = samples.map((sample) => sample[measure]).sort((a, b) => a - b)
-  return sorted[Math.floor(sorted.length * MEASURES[measure].quantile)]
+function floorOf(samples: Sample[], measure: string) {
+  const sorted = samples.map((sample) => sample[measure]!).sort((a, b) => a - b)
+  return sorted[Math.floor(sorted.length * MEASURES[measure]!.quantile)]!
 }

@@ -6,16 +6,14 @@ export class OutcomeCounter {
   successes = 0
   skipped = 0
   /** The number of failures for each code. */
-  failures = new Map()
+  failures = new Map<string, number>()
   /** The successes in this window, and the fewest in any earlier one. */
   recent = 0
   fewest = Infinity
   lastMs = 0
   lastError = 'none'
 
-  constructor(isRare = false) {
-    this.isRare = isRare
-  }
+  constructor(readonly isRare = false) {}
 
   onSuccess() {
     this.successes++
@@ -23,7 +21,7 @@ export class OutcomeCounter {
     this.lastMs = performance.now()
   }
 
-  onError({ code = 'no code', message }) {
+  onError({ code = 'no code', message }: { code?: string | undefined; message: string }) {
     this.lastError = message
     if (code === SKIPPED) this.skipped++
     else this.failures.set(code, (this.failures.get(code) ?? 0) + 1)

@@ -7,18 +7,19 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { inspect, parseArgs } from 'node:util'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
+import type { RangesPage, SettingsPatch } from '@cordillera/api'
 import { SeededRandom } from '@cordillera/base'
 import { connect } from 'cordillera'
 import { sample } from '#simulator/random-choice.js'
 import { ageingWorkloads, measureScans } from './ageing-workloads.js'
-import { SoakCluster, until, within } from './cluster.js'
+import { type CodedError, SoakCluster, until, within } from './cluster.js'
 import { etcdWorkloads } from './etcd-clients.js'
 import { FAULTS, mendLinks } from './faults.js'
-import { judgeFlatness, MEASURES } from './flatness.js'
-import { HistoryChecker, hasTtl, textOf } from './history-checker.js'
+import { judgeFlatness, MEASURES, type Sample } from './flatness.js'
+import { type FeedItem, HistoryChecker, hasTtl, textOf } from './history-checker.js'
 import { BackupFollowProcess, ConsoleObserver, HttpWatch } from './observers.js'
 import { OutcomeCounter, SKIPPED } from './outcome-counter.js'
-import { dataWorkloads, OUTAGE, placementWorkloads } from './workloads.js'
+import { dataWorkloads, OUTAGE, placementWorkloads, snapshotOf, type Workload, type World } from './workloads.js'
 
 /** `npm run soak -- [--minutes 60] [--seed N]`. See "The soak" in `test/CATALOGUE.md`. */
 const { values: flags } = parseArgs({ options: { minutes: { type: 'string' }, seed: { type: 'string' } } })
@@ -30,19 +31,21 @@ if (!(minutes > 0) || !Number.isSafeInteger(seed) || process.getuid?.() !== 0) {
 // This fails without `nft`, before there is anything to clean up.
 mendLinks()
 
+type TrackedWorkload = Workload & { name: string; onSuccess(): void }
+
 const MIB = 2 ** 20
 const VIOLATIONS_MAX = 30
 const FAILED_CALL_PAUSE_MS = 1_500
 /** After the first pass, each fault follows a calm time with fewer calls. That saves CPU time. */
 const CALM = { ms: 40_000, slowdown: 5 }
 setFlagsFromString('--expose-gc')
-const collectGarbage = runInNewContext('gc')
+const collectGarbage: () => void = runInNewContext('gc')
 const elapsedMinutes = () => performance.now() / 60_000
-const say = (text) => console.log(`${new Date().toISOString().slice(11, 19)} ${text}`)
+const say = (text: string) => console.log(`${new Date().toISOString().slice(11, 19)} ${text}`)
 
-const violations = []
+const violations: string[] = []
 let isEnding = false
-function onViolation(text) {
+function onViolation(text: string) {
   if (!isEnding && violations.push(text) <= VIOLATIONS_MAX) say(`VIOLATION: ${text}`)
 }
 
@@ -51,16 +54,16 @@ const cluster = new SoakCluster(onViolation)
 const history = new HistoryChecker()
 // The clients draw in an order that depends on timing, so the faults have their own sequence.
 const schedule = new SeededRandom(seed)
-const world = { cluster, history, directory, onViolation, random: new SeededRandom(seed + 1), dbs: [] }
+const world: World = { cluster, history, directory, onViolation, random: new SeededRandom(seed + 1), dbs: [] }
 
 /** The counts of each workload and observer. */
-const tallies = new Map()
+const tallies = new Map<string, OutcomeCounter>()
 const faultCounts = Object.fromEntries(Object.keys(FAULTS).map((name) => [name, 0]))
-const samples = []
+const samples: Sample[] = []
 let restores = 0
 
 /** Returns a function that counts a success. */
-function track(name, isRare = false) {
+function track(name: string, isRare = false) {
   const tally = new OutcomeCounter(isRare)
   tallies.set(name, tally)
   return () => tally.onSuccess()
@@ -70,9 +73,9 @@ const backup = new BackupFollowProcess(world, track('backup log files'))
 const httpWatch = new HttpWatch()
 const openConsole = new ConsoleObserver()
 /** A restart would hide a leak. So after the first pass, no fault ends this node's process. */
-const witness = () => cluster.nodes[0]
+const witness = () => cluster.nodes[0]!
 
-async function readFeed(watch) {
+async function readFeed(watch: AsyncIterable<FeedItem>) {
   const [onEvent, onExpiry] = [track('watch events, connect()'), track('expiries')]
   for await (const item of watch) {
     history.items.push(item)
@@ -83,17 +86,16 @@ async function readFeed(watch) {
 async function setUp() {
   await cluster.start(directory)
   // With the default, the history of changes would grow for much of the run.
-  await cluster.admin(witness(), 'settings', { watchHistoryMs: 240_000 }, 'PUT')
+  await cluster.admin(witness(), 'settings', { watchHistoryMs: 240_000 } satisfies SettingsPatch, 'PUT')
   // Databases with the same addresses would share one client.
-  world.dbs = [cluster.peers, cluster.peers.slice(1)].map((peers) => connect(peers, { tlsDir: cluster.tlsDir }))
+  world.dbs = [cluster.peers, cluster.peers.slice(1)].map((peers) => connect(peers, { tlsDir: cluster.tlsDir! }))
   for (const db of world.dbs) await until('a client to connect', () => db.open().then(() => true))
-  const watch = world.dbs[0].watch({ initial: true, progressMs: 1_000, valueEncoding: 'buffer' })
-  history.version = (await within('the feed to start', watch.next())).value.version
+  const watch = world.dbs[0]!.watch<string, Buffer>({ initial: true, progressMs: 1_000, valueEncoding: 'buffer' })
+  history.version = (await within('the feed to start', watch.next())).value!.version
   void readFeed(watch)
   void httpWatch.run(world, history.version, track('watch events, HTTP'))
   backup.start()
   await openConsole.open(world, witness(), track('console refreshes'))
-  /** @type {[string, any][]} */
   const workloads = Object.entries({
     ...dataWorkloads(world),
     ...ageingWorkloads(world),
@@ -103,16 +105,21 @@ async function setUp() {
   return workloads.map(([name, workload]) => ({ name, onSuccess: track(name, workload.isRare), ...workload }))
 }
 
-async function runClient({ name, step, everyMs, refusals = [], onSuccess }, client, signal) {
-  const tally = tallies.get(name)
+async function runClient(
+  { name, step, everyMs, refusals = [], onSuccess }: TrackedWorkload,
+  client: number,
+  signal: AbortSignal,
+) {
+  const tally = tallies.get(name)!
   while (!signal.aborted) {
     let nextMs = performance.now() + everyMs / 2 + world.random.below(everyMs)
     try {
       await step(client)
       onSuccess()
-    } catch (error) {
+    } catch (thrown) {
+      const error = thrown as CodedError
       tally.onError(error)
-      if (![...OUTAGE, SKIPPED, ...refusals].includes(error.code)) onViolation(`${name}: ${inspect(error)}`)
+      if (![...OUTAGE, SKIPPED, ...refusals].includes(error.code!)) onViolation(`${name}: ${inspect(error)}`)
       nextMs = Math.min(nextMs, performance.now() + FAILED_CALL_PAUSE_MS)
     }
     await pause(Math.max(0, nextMs - performance.now()), undefined, { signal }).catch(() => {})
@@ -124,14 +131,17 @@ async function chooseVictims() {
   const victims = sample(schedule, cluster.nodes)
   if (schedule.below(2) === 0) return victims
   const oracle = await until('a leader of the system range', async () => {
-    const [{ ranges }, ids] = await Promise.all([cluster.admin(witness(), 'ranges/1'), cluster.ids(witness())])
-    return cluster.nodes[ids.indexOf(ranges[0].leader)]
+    const [{ ranges }, ids] = await Promise.all([
+      cluster.admin<RangesPage>(witness(), 'ranges/1'),
+      cluster.ids(witness()),
+    ])
+    return cluster.nodes[ids.indexOf(ranges[0]!.leader!)]
   })
   return [oracle, ...victims.filter((node) => node !== oracle)]
 }
 
 /** Returns a function that stops the clients, and waits for their last calls. */
-function startClients(workloads) {
+function startClients(workloads: TrackedWorkload[]) {
   const stop = new AbortController()
   setMaxListeners(0, stop.signal)
   const clients = workloads.flatMap((workload) =>
@@ -143,15 +153,18 @@ function startClients(workloads) {
   }
 }
 
-async function runCalmly(workloads) {
-  const slowed = (workload) => ({ ...workload, everyMs: workload.everyMs * (workload.isSteady ? 1 : CALM.slowdown) })
+async function runCalmly(workloads: TrackedWorkload[]) {
+  const slowed = (workload: TrackedWorkload) => ({
+    ...workload,
+    everyMs: workload.everyMs * (workload.isSteady ? 1 : CALM.slowdown),
+  })
   const stopClients = startClients(workloads.filter(({ isRare }) => !isRare).map(slowed))
   await pause(CALM.ms)
   await stopClients()
 }
 
 /** Runs all workloads through one fault, and on until each has shown that it still works. */
-async function runWindow(workloads, fault, isFirstPass) {
+async function runWindow(workloads: TrackedWorkload[], fault: string, isFirstPass: boolean) {
   if (!isFirstPass) await runCalmly(workloads)
   const stopClients = startClients(workloads)
   await Promise.all([openConsole.turnPage(), pause(schedule.below(3_000))])
@@ -160,9 +173,9 @@ async function runWindow(workloads, fault, isFirstPass) {
   // The long faults outlast a session's locks.
   const ms = !isFirstPass && schedule.below(4) === 0 ? 20_000 : 3_000 + schedule.below(5_000)
   say(`${fault} (order ${victims.map(({ name }) => name.at(-1)).join('')})`)
-  await FAULTS[fault]({ cluster, backup, victims, mortals, ms, onViolation })
+  await FAULTS[fault]!({ cluster, backup, victims, mortals, ms, onViolation })
   await cluster.revive()
-  faultCounts[fault]++
+  faultCounts[fault]!++
   const healedMs = performance.now()
   const stalled = () => [...tallies].filter(([, t]) => (t.isRare ? t.recent === 0 : t.lastMs < healedMs))
   const describe = () => stalled().map(([name, { lastError }]) => `${name} (last error: ${lastError})`)
@@ -176,10 +189,13 @@ async function runWindow(workloads, fault, isFirstPass) {
 }
 
 async function scan() {
-  const [db] = world.dbs
-  const snapshot = db.snapshot()
+  const db = world.dbs[0]!
+  const snapshot = snapshotOf(db)
   try {
-    return { at: await snapshot.version(), entries: await db.entries({ snapshot, valueEncoding: 'buffer' }).all() }
+    return {
+      at: await snapshot.version(undefined),
+      entries: await db.entries<string, Buffer>({ snapshot, valueEncoding: 'buffer' }).all(),
+    }
   } finally {
     await snapshot.close()
   }
@@ -187,18 +203,20 @@ async function scan() {
 
 async function checkWindow() {
   const scanned = await until('a scan', scan)
-  await until(`the feed to reach version ${scanned.at}`, () => history.items.at(-1)?.version >= scanned.at)
+  await until(`the feed to reach version ${scanned.at}`, () => (history.items.at(-1)?.version ?? -1) >= scanned.at)
   const items = history.items.splice(0)
-  await until('the watch over HTTP to catch up', () => httpWatch.version >= items.at(-1).version)
+  await until('the watch over HTTP to catch up', () => httpWatch.version >= items.at(-1)!.version)
   const { reads, attempts, deletes } = history
   const { pages } = history.ageing
   const evidence = { writes: [...history.writes.values()], reads, attempts, deletes, pages, items, scanned }
   const problems = [httpWatch.compare(items) ?? [], history.check(items, scanned)].flat()
   if (problems.length === 0) return
   problems.forEach(onViolation)
-  const shorten = (key, value) => {
-    if (value?.type === 'Buffer') return textOf(Buffer.from(value.data))
-    return value instanceof Map ? [...value] : key === 'value' ? value?.slice(0, 64) : value
+  const shorten = function (this: Record<string, unknown>, key: string, value: unknown) {
+    const original = this[key]
+    if (Buffer.isBuffer(original)) return textOf(original)
+    if (value instanceof Map) return [...value]
+    return key === 'value' && typeof value === 'string' ? value.slice(0, 64) : value
   }
   appendFileSync(join(directory, 'failed-windows.jsonl'), `${JSON.stringify(evidence, shorten)}\n`)
 }
@@ -209,7 +227,7 @@ async function measure() {
   const files = readdirSync(witness().dataPath, { recursive: true, encoding: 'utf8' }).filter(
     (file) => file !== 'reserved-space',
   )
-  const blocksOf = (file) => statSync(join(witness().dataPath, file), { throwIfNoEntry: false })?.blocks ?? 0
+  const blocksOf = (file: string) => statSync(join(witness().dataPath, file), { throwIfNoEntry: false })?.blocks ?? 0
   collectGarbage()
   const bytes = {
     logMiB: metrics.get('cordillera_log_bytes_total'),
@@ -218,10 +236,10 @@ async function measure() {
     'node disk': 512 * files.reduce((sum, file) => sum + blocksOf(file), 0),
     'client heap': process.memoryUsage().heapUsed,
   }
-  if (!Object.values(bytes).every((count) => count > 0)) throw new Error(`A measure is missing: ${inspect(bytes)}`)
-  const measured = Object.fromEntries(Object.entries(bytes).map(([name, count]) => [name, Math.round(count / MIB)]))
+  if (!Object.values(bytes).every((count) => count! > 0)) throw new Error(`A measure is missing: ${inspect(bytes)}`)
+  const measured = Object.fromEntries(Object.entries(bytes).map(([name, count]) => [name, Math.round(count! / MIB)]))
   const scans = await measureScans(world, witness())
-  samples.push({ minutes: elapsedMinutes(), ...measured, ...scans })
+  samples.push({ minutes: elapsedMinutes(), logMiB: measured.logMiB!, ...measured, ...scans })
   appendFileSync(join(directory, 'samples.jsonl'), `${JSON.stringify(samples.at(-1))}\n`)
 }
 
@@ -229,7 +247,7 @@ async function audit() {
   await cluster.audit()
   await backup.verify(history)
   restores++
-  const sizes = Object.entries(MEASURES).map(([name, { unit }]) => `${name} ${samples.at(-1)[name]} ${unit}`)
+  const sizes = Object.entries(MEASURES).map(([name, { unit }]) => `${name} ${samples.at(-1)![name]} ${unit}`)
   say(`compared replicas and restored ${history.model.size} keys; ${sizes.join(', ')}`)
 }
 
@@ -261,7 +279,7 @@ function summarize() {
   const logged = `${samples.at(-1)?.logMiB ?? 0} MiB`
   if (verdicts === undefined) console.log(`Growth was NOT JUDGED: too short a run, with ${logged} of log.`)
   for (const { measure, first, second, isFlat } of verdicts ?? []) {
-    const { unit, riseMax } = MEASURES[measure]
+    const { unit, riseMax } = MEASURES[measure]!
     const text = `The floor of ${measure} went from ${first} to ${second} ${unit}, and may rise by ${riseMax}.`
     console.log(isFlat ? text : `VIOLATION: ${text}`)
     if (!isFlat) violations.push(text)
@@ -270,7 +288,7 @@ function summarize() {
 
 // The handlers stay, so that a second signal cannot interrupt the clean-up.
 const outcome = await new Promise((resolve) => {
-  const fail = (error) => resolve(onViolation(inspect(error)))
+  const fail = (error: unknown) => resolve(onViolation(inspect(error)))
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) {
     process.on(signal, () => {
       isEnding = true

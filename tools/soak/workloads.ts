@@ -1,10 +1,34 @@
 import { randomBytes, randomUUID } from 'node:crypto'
+import type { GrantedLock, MergeBody, RangeInfo, RangesPage, ReplicasBody, SplitBody } from '@cordillera/api'
+import type { Random } from '@cordillera/base'
+import type { Cordillera, Lock, TimeToLive, Transaction, WhileLocked } from 'cordillera'
+import type { DatabaseSnapshot } from '#database/iterators/database-snapshot.js'
 import { oneOf, sample } from '#simulator/random-choice.js'
-import { codedError, until } from './cluster.js'
-import { keyOf, numbersOf, TTL_MS, textOf } from './history-checker.js'
+import type { NodeProcess } from '../local-cluster.js'
+import {
+  type AskOptions,
+  type Code,
+  type CodedError,
+  codedError,
+  type OnViolation,
+  type OperatorAnswer,
+  type SoakCluster,
+  until,
+} from './cluster.js'
+import { type HistoryChecker, keyOf, numbersOf, TTL_MS, type Write } from './history-checker.js'
 import { SKIPPED } from './outcome-counter.js'
 
-const keysOf = (kind, length) => Array.from({ length }, (_, i) => keyOf(kind, i))
+/** The parts of a run that its workloads and observers share. */
+export interface World {
+  cluster: SoakCluster
+  history: HistoryChecker
+  dbs: Cordillera[]
+  directory: string
+  random: Random
+  onViolation: OnViolation
+}
+
+const keysOf = (kind: string, length: number) => Array.from({ length }, (_, i) => keyOf(kind, i))
 const ACCOUNTS = keysOf('account', 12)
 const REGISTERS = keysOf('register', 3)
 const COUNTERS = keysOf('counter', 3)
@@ -20,16 +44,19 @@ const SHORT_TIMEOUT = { timeoutMs: 3_000 }
 export const WAIT = 'wait=true&timeoutMs=12000'
 
 /** A call may fail with these during a fault. Any other error is a violation. */
-export const OUTAGE = ['UNAVAILABLE', 'OVERLOADED', 'OUTCOME_UNKNOWN', 'SNAPSHOT_EXPIRED']
+export const OUTAGE: readonly Code[] = ['UNAVAILABLE', 'OVERLOADED', 'OUTCOME_UNKNOWN', 'SNAPSHOT_EXPIRED']
 
 /** Calls `write` with the option `onVersion`, and resolves to that version. */
-export async function versionOf(write) {
-  let found
+export async function versionOf(write: (onVersion: (version: number) => void) => Promise<unknown>) {
+  let found: number | undefined
   await write((version) => (found = version))
-  return found
+  return found!
 }
 
-export function paddingOf(random, bytes) {
+/** The public type of a snapshot hides its version, which the checks need. */
+export const snapshotOf = (db: Cordillera) => db.snapshot() as DatabaseSnapshot
+
+export function paddingOf(random: Random, bytes: number) {
   const from = random.below(PADDING.length - bytes)
   return PADDING.slice(from, from + bytes)
 }
@@ -40,28 +67,43 @@ export function paddingOf(random, bytes) {
  * each fault, or anywhere in each window if it `isRare`. One that `isSteady` keeps its pace between
  * faults.
  */
-export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
-  const any = (items) => oneOf(random, items)
+export interface Workload {
+  clients?: number
+  everyMs: number
+  refusals?: readonly Code[]
+  isRare?: boolean
+  isSteady?: boolean
+  step(client: number): Promise<unknown>
+}
+
+export function dataWorkloads({
+  cluster,
+  history,
+  dbs,
+  random,
+  onViolation,
+}: Omit<World, 'directory'>): Record<string, Workload> {
+  const any = <T>(items: readonly T[]) => oneOf(random, items)
   const sessions = dbs.map((db) => db.session())
   let abandoningId = randomUUID()
 
-  function put(db, key, payload, options) {
+  function put(db: Cordillera, key: string, payload: string, options?: TimeToLive & WhileLocked) {
     const write = history.begin(key, payload)
     const sending = versionOf((onVersion) => db.put(key, write.value, { ...options, onVersion }))
     return history.settle([write], sending)
   }
 
   /** Moves money from the first key to the second, and only reads the others. */
-  function transact(keys, amounts) {
-    const isolation = any(['snapshot', 'serializable'])
-    const writes = []
-    const attempt = async (tx) => {
+  function transact(keys: string[], amounts: number[]) {
+    const isolation = any(['snapshot', 'serializable'] as const)
+    const writes: Write[] = []
+    const attempt = async (tx: Transaction<string, string>) => {
       history.refuse(writes.splice(0))
       const entries = await Promise.all(keys.map((key) => tx.getEntry(key)))
       const seen = new Map(keys.map((key, i) => [key, entries[i]?.value]))
       // A snapshot has the same entries as the moment of the newest one among them.
       const at = Math.max(...entries.map((entry) => entry?.version ?? 0))
-      writes.push(...amounts.map((amount, i) => history.begin(keys[i], numbersOf(entries[i]?.value)[0] + amount)))
+      writes.push(...amounts.map((amount, i) => history.begin(keys[i]!, numbersOf(entries[i]?.value)[0]! + amount)))
       history.attempts.push({ name: `a transaction on ${keys}`, isolation, at, seen, writes: [...writes] })
       for (const { key, value } of writes) await tx.put(key, value)
     }
@@ -69,12 +111,12 @@ export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
     return history.settle(writes, sending)
   }
 
-  async function addOne(add) {
+  async function addOne(add: (key: string) => Promise<number>) {
     const key = any(COUNTERS)
     if (!history.counters.has(key)) history.counters.set(key, { acknowledged: 0, unknown: 0, highest: 0 })
-    const counter = history.counters.get(key)
+    const counter = history.counters.get(key)!
     const floor = counter.highest
-    const sum = await add(key).catch((error) => {
+    const sum = await add(key).catch((error: CodedError) => {
       if (error.code === 'OUTCOME_UNKNOWN') counter.unknown++
       throw error
     })
@@ -83,7 +125,7 @@ export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
     counter.highest = Math.max(counter.highest, sum)
   }
 
-  async function useRegister(get, set) {
+  async function useRegister(get: (key: string) => Promise<string | undefined>, set: (key: string) => Promise<void>) {
     const [key, invokedAt] = [any(REGISTERS), performance.now()]
     if (random.below(2) === 0) return set(key)
     const value = (await get(key)) ?? null
@@ -91,12 +133,13 @@ export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
   }
 
   /** Without a working lock, two of these would write the same number. */
-  async function incrementUnder(db, key, fence, token) {
-    const [number] = numbersOf(textOf(await db.get(key, { while: fence })))
-    await put(db, key, `${number + 1} ${token}`, { while: fence })
+  async function incrementUnder(db: Cordillera, key: string, fence: Lock | number, token: number) {
+    const [number] = numbersOf(await db.get(key, { while: fence }))
+    await put(db, key, `${number! + 1} ${token}`, { while: fence })
   }
 
-  const overHttp = (path, options) => cluster.ask(any(cluster.nodes), path, { ...SHORT_TIMEOUT, ...options })
+  const overHttp = (path: string, options?: AskOptions) =>
+    cluster.ask(any(cluster.nodes), path, { ...SHORT_TIMEOUT, ...options })
 
   return {
     transfers: {
@@ -123,7 +166,7 @@ export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
           (key) =>
             overHttp(`/v1/kv/${key}`).then(
               ({ text }) => text,
-              (error) => (error.code === 'KEY_NOT_FOUND' ? undefined : Promise.reject(error)),
+              (error: CodedError) => (error.code === 'KEY_NOT_FOUND' ? undefined : Promise.reject(error)),
             ),
           (key) => {
             const write = history.begin(key, '')
@@ -140,7 +183,8 @@ export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
       everyMs: 1_200,
       step() {
         const options = { method: 'POST', headers: { 'idempotency-key': randomUUID() } }
-        const send = (key) => until('the outcome of an addition', () => overHttp(`/v1/kv/${key}?add=1`, options))
+        const send = (key: string) =>
+          until('the outcome of an addition', () => overHttp(`/v1/kv/${key}?add=1`, options))
         return addOne(async (key) => Number((await send(key)).text))
       },
     },
@@ -148,7 +192,7 @@ export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
       clients: dbs.length,
       everyMs: 3_000,
       refusals: ['LOCK_LOST'],
-      step: (i) => sessions[i].withLock('contended', (lock) => incrementUnder(dbs[i], CONTENDED, lock, lock.token)),
+      step: (i) => sessions[i]!.withLock('contended', (lock) => incrementUnder(dbs[i]!, CONTENDED, lock, lock.token)),
     },
     'late writes fenced off': {
       isRare: true,
@@ -157,13 +201,13 @@ export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
       async step() {
         // This holder never renews. It keeps its id only while it waits in the queue.
         const path = `/v1/locks?name=abandoned&id=${abandoningId}&ttlMs=10000&waitMs=2000`
-        const old = JSON.parse((await overHttp(path, { method: 'POST' })).text)
+        const old = JSON.parse((await overHttp(path, { method: 'POST' })).text) as GrantedLock
         abandoningId = randomUUID()
-        await incrementUnder(dbs[0], ABANDONED, old.until, old.token)
-        await sessions[1].withLock('abandoned', (lock) => incrementUnder(dbs[1], ABANDONED, lock, lock.token))
-        await put(dbs[0], ABANDONED, `0 ${old.token}`, { while: old.until }).then(
+        await incrementUnder(dbs[0]!, ABANDONED, old.until, old.token)
+        await sessions[1]!.withLock('abandoned', (lock) => incrementUnder(dbs[1]!, ABANDONED, lock, lock.token))
+        await put(dbs[0]!, ABANDONED, `0 ${old.token}`, { while: old.until }).then(
           () => onViolation(`A write with ${JSON.stringify(old)} took effect after the lock had passed on.`),
-          (error) => error.code === 'LOCK_LOST' || Promise.reject(error),
+          (error: CodedError) => error.code === 'LOCK_LOST' || Promise.reject(error),
         )
       },
     },
@@ -182,23 +226,38 @@ export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
   }
 }
 
+interface RangeCommand {
+  /** Undefined if no range fits. */
+  range: RangeInfo | undefined
+  action: string
+  query?: string
+  body: SplitBody | MergeBody | ReplicasBody
+}
+
 /** Changes of placement run during every fault. */
-export function placementWorkloads({ cluster, random }) {
-  const any = (items) => oneOf(random, items)
-  const change = (choose, keyspaces = ['default']) => ({
+export function placementWorkloads({ cluster, random }: Pick<World, 'cluster' | 'random'>): Record<string, Workload> {
+  const any = <T>(items: readonly T[]) => oneOf(random, items)
+  const change = (
+    choose: (ranges: readonly RangeInfo[], gateway: NodeProcess) => RangeCommand | Promise<RangeCommand>,
+    keyspaces = ['default'],
+  ): Workload => ({
     isRare: true,
     everyMs: 20_000,
     // The list of ranges may be outdated when the command arrives.
     refusals: ['CONFLICT', 'NOT_FOUND', 'BAD_REQUEST'],
     async step() {
       const gateway = any(cluster.nodes)
-      const { ranges } = await cluster.admin(gateway, `ranges?keyspace=${any(keyspaces)}`)
+      const { ranges } = await cluster.admin<RangesPage>(gateway, `ranges?keyspace=${any(keyspaces)}`)
       const { range, action, query = '', body } = await choose(ranges, gateway)
       if (range === undefined) throw codedError(SKIPPED, 'no range fits')
-      let { operator } = await cluster.admin(gateway, `ranges/${range.rangeId}/${action}?${WAIT}${query}`, body)
+      let { operator } = await cluster.admin<OperatorAnswer>(
+        gateway,
+        `ranges/${range.rangeId}/${action}?${WAIT}${query}`,
+        body,
+      )
       // A merge first moves replicas together, so it can outlast one wait.
       while (operator.state === 'running')
-        operator = (await cluster.admin(gateway, `operators/${operator.operatorId}?${WAIT}`)).operator
+        operator = (await cluster.admin<OperatorAnswer>(gateway, `operators/${operator.operatorId}?${WAIT}`)).operator
       if (operator.state !== 'done') throw codedError('OUTCOME_UNKNOWN', `${action} is ${operator.state}`)
     },
   })
@@ -219,7 +278,7 @@ export function placementWorkloads({ cluster, random }) {
         const range = any(ranges)
         const holders = range.replicas.map(({ nodeId }) => nodeId)
         const add = any((await cluster.ids(gateway)).filter((id) => !holders.includes(id)))
-        return { range: add && range, action: 'replicas', body: { add, remove: any(holders) } }
+        return { range: add ? range : undefined, action: 'replicas', body: { add, remove: any(holders) } }
       },
       ['default', 'cordillera.etcd'],
     ),
