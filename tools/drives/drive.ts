@@ -1,7 +1,8 @@
 import { execFileSync } from 'node:child_process'
 import { closeSync, mkdirSync, openSync, readSync, rmSync, truncateSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
-import { nowMs } from './recording-drive.js'
+import type { Commands } from './fuse-server.js'
+import { type Cut, type Fault, nowMs } from './recording-drive.js'
 
 /** Large enough for a node to stay clear of its reserve of 256 MiB. Unused blocks cost nothing. */
 const DRIVE_BYTES = 768 << 20
@@ -18,19 +19,21 @@ const FILE_SYSTEMS = {
   xfs: { type: 'xfs', format: [], options: 'nouuid' },
   btrfs: { type: 'btrfs', format: [], options: 'nodiscard' },
 }
+export type FileSystem = keyof typeof FILE_SYSTEMS
 /** The file systems that honour a sync. */
-export const SYSTEMS = ['ext4', 'xfs', 'btrfs', 'ext4-writeback']
+export const SYSTEMS: FileSystem[] = ['ext4', 'xfs', 'btrfs', 'ext4-writeback']
 
-export const run = (program, ...args) => execFileSync(program, args, { encoding: 'utf8', stdio: 'pipe' })
+export const run = (program: string, ...args: string[]) =>
+  execFileSync(program, args, { encoding: 'utf8', stdio: 'pipe' })
 
 /** Formats drives, and talks to fuse-server.ts, which holds their contents. */
 export class FuseDriveController {
+  readonly path
   #controlFd
   /** One freshly formatted drive for each file system, because copying is faster than `mkfs`. */
-  #blanks = new Map()
+  #blanks = new Map<FileSystem, Drive>()
 
-  constructor(scratch) {
-    this.scratch = scratch
+  constructor(readonly scratch: string) {
     this.path = join(scratch, 'drives')
     mkdirSync(this.path)
     const options = `fd=${DEVICE_FD},rootmode=40000,user_id=0,group_id=0`
@@ -43,7 +46,7 @@ export class FuseDriveController {
   }
 
   /** Returns a new drive with an empty file system. */
-  format(system) {
+  format(system: FileSystem): Drive {
     if (!this.#blanks.has(system)) {
       const { type, format } = FILE_SYSTEMS[system]
       const path = join(this.scratch, 'blank.img')
@@ -53,10 +56,10 @@ export class FuseDriveController {
       this.#blanks.set(system, new Drive(this, this.call('load', { path }), system))
       rmSync(path)
     }
-    return this.#blanks.get(system).cut()
+    return this.#blanks.get(system)!.cut()
   }
 
-  call(name, fields) {
+  call<Name extends keyof Commands>(name: Name, fields: Parameters<Commands[Name]>[0]): ReturnType<Commands[Name]> {
     writeSync(this.#controlFd, JSON.stringify({ name, ...fields }), 0)
     const chunks = []
     for (let offset = 0; ; offset += ANSWER_CHUNK_BYTES) {
@@ -72,13 +75,16 @@ export class FuseDriveController {
 export class Drive {
   #bay
   #id
-  /** Where the drive is mounted. @type {string | undefined} */
-  path
+  /** Where the drive is mounted. */
+  path: string | undefined
 
-  constructor(bay, id, system) {
+  constructor(
+    bay: FuseDriveController,
+    id: number,
+    readonly system: FileSystem,
+  ) {
     this.#bay = bay
     this.#id = id
-    this.system = system
   }
 
   get mountOptions() {
@@ -87,7 +93,7 @@ export class Drive {
 
   /** How many requests the latest fault has failed. */
   get strikes() {
-    return this.#call('strikes')
+    return this.#bay.call('strikes', { id: this.#id })
   }
 
   mount() {
@@ -101,7 +107,7 @@ export class Drive {
 
   /** Throws if a file is still open, because the file system would then keep its cache. */
   unmount() {
-    run('umount', this.path)
+    run('umount', this.path!)
     this.path = undefined
   }
 
@@ -109,34 +115,28 @@ export class Drive {
   drop() {
     if (this.path !== undefined) run('umount', '--lazy', this.path)
     this.path = undefined
-    this.#call('drop')
+    this.#bay.call('drop', { id: this.#id })
   }
 
-  /** @returns {{ atMs: number, bytes: number }[]} */
-  flushes(fromMs, toMs) {
-    return this.#call('flushes').filter(({ atMs }) => atMs >= fromMs && atMs <= toMs)
+  flushes(fromMs: number, toMs: number) {
+    return this.#bay.call('flushes', { id: this.#id }).filter(({ atMs }) => atMs >= fromMs && atMs <= toMs)
   }
 
-  /** Returns a copy as a power cut leaves it. @param {import('./recording-drive.js').Cut} cut */
-  cut(cut = { atMs: nowMs() }) {
-    return new Drive(this.#bay, this.#call('cut', { cut }), this.system)
+  /** Returns a copy as a power cut leaves it. */
+  cut(cut: Cut = { atMs: nowMs() }): Drive {
+    return new Drive(this.#bay, this.#bay.call('cut', { id: this.#id, cut }), this.system)
   }
 
-  /** @param {import('./recording-drive.js').Fault} fault */
-  fail(fault) {
-    this.#call('setFault', { fault })
+  fail(fault: Fault) {
+    this.#bay.call('setFault', { id: this.#id, fault })
   }
 
   heal() {
-    this.#call('setFault')
+    this.#bay.call('setFault', { id: this.#id })
   }
 
   /** Writes a sparse image of the drive as it was before its first mount. */
-  save(path) {
-    this.#call('save', { path })
-  }
-
-  #call(name, fields = {}) {
-    return this.#bay.call(name, { id: this.#id, ...fields })
+  save(path: string) {
+    this.#bay.call('save', { id: this.#id, path })
   }
 }

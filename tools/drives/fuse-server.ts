@@ -1,6 +1,6 @@
 import { closeSync, fstatSync, ftruncateSync, openSync, readSync, writeSync } from 'node:fs'
 import { constants } from 'node:os'
-import { BLOCK_BYTES, RecordingDrive, ZERO_BLOCK } from './recording-drive.js'
+import { BLOCK_BYTES, type Cut, type Fault, RecordingDrive, ZERO_BLOCK } from './recording-drive.js'
 
 /**
  * A process that serves each recording drive as a file, named after its id. It speaks the FUSE
@@ -52,21 +52,21 @@ const WRITE_BYTES_MAX = 1 << 20
 const MOUNT_POLL_MS = 10
 const EMPTY = Buffer.alloc(0)
 
-/** @type {Map<number, RecordingDrive>} */
-const drives = new Map()
+const drives = new Map<number, RecordingDrive>()
 let lastId = CONTROL_ID
 let controlAnswer = EMPTY
 
-function add(drive) {
+function add(drive: RecordingDrive) {
   drives.set(++lastId, drive)
   return lastId
 }
 
+export type Commands = typeof COMMANDS
 const COMMANDS = {
-  load({ path }) {
+  load({ path }: { path: string }) {
     const fd = openSync(path, 'r')
     const { size } = fstatSync(fd)
-    const blocks = new Map()
+    const blocks = new Map<number, Buffer>()
     const [chunk, zeros] = [Buffer.alloc(WRITE_BYTES_MAX), Buffer.alloc(WRITE_BYTES_MAX)]
     for (let offset = 0; offset < size; offset += chunk.length) {
       readSync(fd, chunk, 0, chunk.length, offset)
@@ -79,52 +79,52 @@ const COMMANDS = {
     closeSync(fd)
     return add(new RecordingDrive(size, blocks))
   },
-  save({ id, path }) {
-    const { bytes, initialBlocks } = drives.get(id)
+  save({ id, path }: { id: number; path: string }) {
+    const { bytes, initialBlocks } = drives.get(id)!
     const fd = openSync(path, 'w')
     ftruncateSync(fd, bytes)
     for (const [number, block] of initialBlocks) writeSync(fd, block, 0, BLOCK_BYTES, number * BLOCK_BYTES)
     closeSync(fd)
   },
-  cut: ({ id, cut }) => add(drives.get(id).cut(cut)),
-  flushes: ({ id }) => drives.get(id).flushes(),
-  setFault: ({ id, fault }) => drives.get(id).setFault(fault),
-  strikes: ({ id }) => drives.get(id).strikes,
-  drop: ({ id }) => drives.delete(id),
+  cut: ({ id, cut }: { id: number; cut: Cut }) => add(drives.get(id)!.cut(cut)),
+  flushes: ({ id }: { id: number }) => drives.get(id)!.flushes(),
+  setFault: ({ id, fault }: { id: number; fault?: Fault }) => drives.get(id)!.setFault(fault),
+  strikes: ({ id }: { id: number }) => drives.get(id)!.strikes,
+  drop: ({ id }: { id: number }) => drives.delete(id),
 }
 
 /** Builds a structure from its 32-bit fields, which are given by their offsets. */
-function struct(bytes, fields = {}) {
+function struct(bytes: number, fields: Record<number, number> = {}) {
   const result = Buffer.alloc(bytes)
   for (const [offset, value] of Object.entries(fields)) result.writeUInt32LE(value, Number(offset))
   return result
 }
 
-function attributesOf(id) {
+function attributesOf(id: number) {
   const [size, mode, links] = [drives.get(id)?.bytes ?? 0, id === ROOT_ID ? DIRECTORY_MODE : FILE_MODE, 1]
   return struct(BYTES.attr, { 0: id, 8: size, 60: mode, 64: links, 80: BLOCK_BYTES })
 }
 
-const rangeOf = (body) => ({ offset: Number(body.readBigUInt64LE(8)), bytes: body.readUInt32LE(16) })
+const rangeOf = (body: Buffer) => ({ offset: Number(body.readBigUInt64LE(8)), bytes: body.readUInt32LE(16) })
 
-function read(id, body) {
+function read(id: number, body: Buffer) {
   const { offset, bytes } = rangeOf(body)
   if (id === CONTROL_ID) return controlAnswer.subarray(offset, offset + bytes)
   return drives.get(id)?.read(offset, bytes) ?? EIO
 }
 
-function write(id, body) {
+function write(id: number, body: Buffer) {
   const { offset, bytes } = rangeOf(body)
   const data = Buffer.from(body.subarray(BYTES.writeIn, BYTES.writeIn + bytes))
   const written = struct(BYTES.writeOut, { 0: bytes })
-  if (id !== CONTROL_ID) return drives.has(id) ? (drives.get(id).write(offset, data) ?? written) : EIO
+  if (id !== CONTROL_ID) return drives.has(id) ? (drives.get(id)!.write(offset, data) ?? written) : EIO
   const command = JSON.parse(data.toString())
-  controlAnswer = Buffer.from(JSON.stringify(COMMANDS[command.name](command) ?? null))
+  controlAnswer = Buffer.from(JSON.stringify(COMMANDS[command.name as keyof Commands](command) ?? null))
   return written
 }
 
 /** Returns the body of the reply, the number of an error, or undefined if no reply is due. */
-function serve(opcode, id, body) {
+function serve(opcode: number, id: number, body: Buffer) {
   switch (opcode) {
     case OPCODES.init: {
       const [flags, pagesMax] = [FUSE_BIG_WRITES | FUSE_MAX_PAGES, WRITE_BYTES_MAX / BLOCK_BYTES]
@@ -164,7 +164,7 @@ function serve(opcode, id, body) {
   }
 }
 
-function reply(request, result) {
+function reply(request: Buffer, result: Buffer | number) {
   const isError = typeof result === 'number'
   const message = Buffer.concat([struct(BYTES.outHeader), isError ? EMPTY : result])
   message.writeUInt32LE(message.length, 0)
@@ -182,9 +182,10 @@ for (;;) {
     const result = serve(opcode, id, request.subarray(BYTES.inHeader, length))
     if (result !== undefined) reply(request, result)
   } catch (error) {
+    const { code } = error as NodeJS.ErrnoException
     // ENODEV follows the unmount, EPERM precedes the mount, and ENOENT means a withdrawn request.
-    if (error.code === 'ENODEV' || error.code === 'ECONNABORTED') break
-    if (error.code === 'EPERM') Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, MOUNT_POLL_MS)
-    else if (error.code !== 'ENOENT' && error.code !== 'EINTR') throw error
+    if (code === 'ENODEV' || code === 'ECONNABORTED') break
+    if (code === 'EPERM') Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, MOUNT_POLL_MS)
+    else if (code !== 'ENOENT' && code !== 'EINTR') throw error
   }
 }

@@ -2,6 +2,8 @@ import { createCipheriv } from 'node:crypto'
 import { openSync, readFileSync, writeSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { SeededRandom } from '@cordillera/base'
+import type { Cordillera, Durability, VersionListener } from 'cordillera'
+import type { CodedError } from '../soak/cluster.js'
 import { nowMs } from './recording-drive.js'
 
 /**
@@ -28,14 +30,42 @@ const PAUSE_AFTER_FAILURE_MS = 50
 /** Bytes that do not compress, and that are the same in every process. */
 const NOISE = createCipheriv('aes-128-ctr', Buffer.alloc(16), Buffer.alloc(16)).update(Buffer.alloc(1 << 20))
 
+export type Database = Cordillera<string, Buffer>
+export type Plan = ReturnType<typeof planOf>
+type Size = keyof typeof SIZES
+type WriteId = { lane: number; number: number }
+export type WriteEnding =
+  | { is: 'done'; isDurable: boolean; version?: number | undefined }
+  | { is: 'failed'; code: string }
+
+type Note =
+  | (WriteId & ({ is: 'begin'; size?: Size } | WriteEnding))
+  | { is: 'phase'; name: string; sinceMs: number }
+  | { is: 'durable'; name: string; sinceMs: number }
+  | { is: 'locked'; version: number }
+  | { is: 'killed'; lanes: number[] }
+  | { is: 'fault'; name: string }
+  | { is: `${'open' | 'compact' | 'close'}-failed`; code: string | undefined; message: string }
+export type JournalEvent = Note & { atMs: number }
+
+export interface LoadOptions {
+  lanes: number[]
+  size: Size
+  pauseMs: number
+  /** True if the database syncs every write. */
+  isDurable?: boolean
+  /** Makes some writes ask for a sync. */
+  syncEvery?: number | undefined
+}
+
 /** A value starts with the number of the write that has stored it. */
-export function valueFor(number, bytes) {
+export function valueFor(number: number, bytes: number) {
   const start = (number * 977) % (NOISE.length - bytes)
   return Buffer.concat([Buffer.from(`${number} `), NOISE.subarray(start, start + bytes)])
 }
 
 /** Returns the kind of a write, and its changes. A change without `bytes` deletes its key. */
-export function planOf({ lane, number, size = 'small' }) {
+export function planOf({ lane, number, size = 'small' }: WriteId & { size?: Size }) {
   const { valueBytesMax, hasLargeBatches } = SIZES[size]
   const random = new SeededRandom(lane * 1_000_003 + number)
   const isLarge = hasLargeBatches && random.below(LARGE_BATCH.everyWrites) === 0
@@ -54,39 +84,38 @@ export function planOf({ lane, number, size = 'small' }) {
 
 /** The events of a run. With a path, they also go to a file, which outlives a killed process. */
 export class EventJournal {
-  events = []
-  #fd
+  events: JournalEvent[] = []
+  #fd: number | undefined
 
-  /** @param {string} [path] */
-  constructor(path) {
+  constructor(path?: string) {
     if (path !== undefined) this.#fd = openSync(path, 'a')
   }
 
-  static read(path) {
+  static read(path: string) {
     const lines = readFileSync(path, 'utf8').split('\n').slice(0, -1)
-    return lines.map((line) => JSON.parse(line))
+    return lines.map((line) => JSON.parse(line) as JournalEvent)
   }
 
-  note(is, fields = {}) {
-    const event = { atMs: nowMs(), is, ...fields }
+  note(note: Note) {
+    const event = { atMs: nowMs(), ...note }
     this.events.push(event)
     if (this.#fd !== undefined) writeSync(this.#fd, `${JSON.stringify(event)}\n`)
   }
 
   /** Notes when `work` began and ended, so that power cuts can aim at it. */
-  async phase(name, work) {
+  async phase<T>(name: string, work: () => Promise<T>) {
     const sinceMs = nowMs()
     const result = await work()
-    this.note('phase', { name, sinceMs })
+    this.note({ is: 'phase', name, sinceMs })
     return result
   }
 }
 
-function write(db, { kind, changes }, number, options) {
+function write(db: Database, { kind, changes }: Plan, number: number, options: Durability & VersionListener) {
   const operations = changes.map(({ key, bytes }) =>
-    bytes === undefined ? { type: 'del', key } : { type: 'put', key, value: valueFor(number, bytes) },
+    bytes === undefined ? { type: 'del' as const, key } : { type: 'put' as const, key, value: valueFor(number, bytes) },
   )
-  if (kind === 'put') return db.put(operations[0].key, operations[0].value, options)
+  if (kind === 'put') return db.put(operations[0]!.key, operations[0]!.value!, options)
   if (kind === 'batch') return db.batch(operations, options)
   return db.transaction(async (tx) => {
     for (const { type, key, value } of operations) await (type === 'put' ? tx.put(key, value) : tx.del(key))
@@ -97,31 +126,31 @@ function write(db, { kind, changes }, number, options) {
 export class WriteLoad {
   acknowledged = 0
   /** The errors of the writes that have failed. */
-  errors = []
+  errors: unknown[] = []
+  /** The average pause between the writes of a lane. */
+  pauseMs: number
   #isStopped = false
   #lanes
 
-  /**
-   * @param {any} db
-   * @param {EventJournal} journal
-   * @param {{ lanes: number[], size: string, pauseMs: number, isDurable?: boolean, syncEvery?: number }} options
-   *   `isDurable` says that the database syncs every write, and `syncEvery` makes some ask for it.
-   */
-  constructor(db, journal, { lanes, size, pauseMs, isDurable = true, syncEvery = Infinity }) {
-    /** The average pause between the writes of a lane. */
+  constructor(
+    db: Database,
+    journal: EventJournal,
+    { lanes, size, pauseMs, isDurable = true, syncEvery = Infinity }: LoadOptions,
+  ) {
     this.pauseMs = pauseMs
     this.#lanes = lanes.map(async (lane) => {
       for (let number = 1; !this.#isStopped; number++) {
         const sync = number % syncEvery === 0
-        let version
-        const options = { onVersion: (given) => (version = given), ...(sync && { sync }) }
-        journal.note('begin', { lane, number, size })
+        let version: number | undefined
+        const options = { onVersion: (given: number) => (version = given), ...(sync && { sync }) }
+        journal.note({ is: 'begin', lane, number, size })
         try {
           await write(db, planOf({ lane, number, size }), number, options)
-          journal.note('done', { lane, number, version, isDurable: isDurable || sync })
+          journal.note({ is: 'done', lane, number, version, isDurable: isDurable || sync })
           this.acknowledged++
         } catch (error) {
-          journal.note('failed', { lane, number, code: error.code ?? error.message })
+          const { code, message } = error as CodedError
+          journal.note({ is: 'failed', lane, number, code: code ?? message })
           this.errors.push(error)
           await pause(PAUSE_AFTER_FAILURE_MS)
         }

@@ -6,45 +6,50 @@ export const ZERO_BLOCK = Buffer.alloc(BLOCK_BYTES)
 /** A monotonic clock that all processes share, so that their records can be compared. */
 export const nowMs = () => Number(process.hrtime.bigint()) / 1e6
 
-/**
- * @typedef {object} Fault
- * @property {'read' | 'write'} on
- * @property {number} count how many requests fail
- * @property {number} errno
- * @property {string} [holding] only requests that contain this Latin-1 text fail
- *
- * @typedef {object} Cut
- * @property {number} atMs when the power fails; a flush at this very time does not complete
- * @property {number} [keptPercent] the chance of each piece in the cache to survive
- * @property {number} [pieceBytes] the unit that the drive writes atomically
- * @property {number} [seed] decides which pieces survive
- */
+export interface Fault {
+  on: 'read' | 'write'
+  /** How many requests fail. */
+  count: number
+  errno: number
+  /** Only requests that contain this Latin-1 text fail. */
+  holding?: string | undefined
+}
+
+export interface Cut {
+  /** When the power fails. A flush at this very time does not complete. */
+  atMs: number
+  /** The chance of each piece in the cache to survive. */
+  keptPercent?: number
+  /** The unit that the drive writes atomically. */
+  pieceBytes?: number
+  /** Decides which pieces survive. */
+  seed?: number
+}
+
+type Write = { atMs: number; offset: number; data: Buffer }
+type Flush = { atMs: number; data?: undefined }
 
 /**
  * A drive in memory, with a volatile write cache. It records every write and every flush of the
  * cache, so that any moment of a run can become a power cut afterwards.
  */
 export class RecordingDrive {
-  /** @type {{ atMs: number, offset?: number, data?: Buffer }[]} An entry without data is a flush. */
-  #record = []
+  #record: (Write | Flush)[] = []
   #blocks
-  /** @type {Fault | undefined} */
-  #fault
+  #fault: Fault | undefined
   /** How many requests the latest fault has failed. */
   strikes = 0
 
-  /**
-   * @param {number} bytes
-   * @param {Map<number, Buffer>} initialBlocks by number; drives share them, so they never change
-   */
-  constructor(bytes, initialBlocks) {
-    this.bytes = bytes
-    this.initialBlocks = initialBlocks
+  /** `initialBlocks` has the blocks by number. Drives share them, so they never change. */
+  constructor(
+    readonly bytes: number,
+    readonly initialBlocks: ReadonlyMap<number, Buffer>,
+  ) {
     this.#blocks = new Map(initialBlocks)
   }
 
   /** Returns the data, or the number of an error. */
-  read(offset, bytes) {
+  read(offset: number, bytes: number) {
     const data = Buffer.allocUnsafe(Math.max(0, Math.min(bytes, this.bytes - offset)))
     for (let done = 0; done < data.length; ) {
       const block = this.#blocks.get(Math.floor((offset + done) / BLOCK_BYTES)) ?? ZERO_BLOCK
@@ -54,19 +59,20 @@ export class RecordingDrive {
   }
 
   /** Keeps `data` without copying it. Returns the number of an error if the write fails. */
-  write(offset, data) {
+  write(offset: number, data: Buffer) {
     const errno = this.#strike('write', data)
     if (errno !== undefined) return errno
     this.#record.push({ atMs: nowMs(), offset, data })
     store(this.#blocks, offset, data)
+    return undefined
   }
 
   flush() {
     this.#record.push({ atMs: nowMs() })
   }
 
-  /** Replaces the drive's fault. @param {Fault | undefined} fault */
-  setFault(fault) {
+  /** Replaces the drive's fault. */
+  setFault(fault: Fault | undefined) {
     this.#fault = fault
     if (fault !== undefined) this.strikes = 0
   }
@@ -82,10 +88,10 @@ export class RecordingDrive {
     return found
   }
 
-  /** Returns a new drive with all that was flushed, and a part of the cache. @param {Cut} cut */
-  cut({ atMs, keptPercent = 0, pieceBytes = BLOCK_BYTES, seed = 1 }) {
+  /** Returns a new drive with all that was flushed, and a part of the cache. */
+  cut({ atMs, keptPercent = 0, pieceBytes = BLOCK_BYTES, seed = 1 }: Cut) {
     const blocks = new Map(this.initialBlocks)
-    const cache = []
+    const cache: Write[] = []
     for (const entry of this.#record) {
       if (entry.atMs >= atMs) break
       if (entry.data !== undefined) cache.push(entry)
@@ -100,7 +106,7 @@ export class RecordingDrive {
     return new RecordingDrive(this.bytes, blocks)
   }
 
-  #strike(on, data) {
+  #strike(on: Fault['on'], data: Buffer) {
     const fault = this.#fault
     if (fault?.on !== on || this.strikes >= fault.count) return undefined
     if (fault.holding !== undefined && !data.includes(fault.holding, 0, 'latin1')) return undefined
@@ -109,7 +115,7 @@ export class RecordingDrive {
   }
 }
 
-function store(blocks, offset, data) {
+function store(blocks: Map<number, Buffer>, offset: number, data: Buffer) {
   for (let done = 0; done < data.length; ) {
     const number = Math.floor((offset + done) / BLOCK_BYTES)
     const start = (offset + done) % BLOCK_BYTES

@@ -1,4 +1,4 @@
-import { spawn, spawnSync } from 'node:child_process'
+import { type SpawnOptions, spawn, spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { once } from 'node:events'
 import { closeSync, existsSync, mkdtempSync, openSync, rmSync } from 'node:fs'
@@ -11,7 +11,7 @@ import { bin } from '../local-cluster.js'
 /** Cuts the power under real file systems, and makes their drives fail. See `test/CATALOGUE.md`. */
 
 /** Each scenario is the file of its name. The number is its default for `--count`. */
-const SCENARIOS = {
+const SCENARIOS: Record<string, number> = {
   controls: 3,
   embedded: 64,
   'embedded-no-sync': 64,
@@ -37,10 +37,9 @@ const DEVICES = ['/dev/fuse', '/dev/loop-control']
 /** When a scenario ends, the kernel removes its processes, mounts, loop devices and ports. */
 const NAMESPACES = ['--mount', '--net', '--pid', '--fork', '--kill-child', '--mount-proc']
 
-const pathOf = (name) => fileURLToPath(new URL(name, import.meta.url))
+const pathOf = (name: string) => fileURLToPath(new URL(name, import.meta.url))
 
-/** @returns {never} */
-function refuse(message) {
+function refuse(message: string): never {
   console.error(message)
   process.exit(2)
 }
@@ -54,7 +53,7 @@ function parseCommandLine() {
 }
 
 function checkMachine() {
-  if (process.platform !== 'linux' || process.getuid() !== 0) refuse('Run this as root on Linux. It mounts drives.')
+  if (process.platform !== 'linux' || process.getuid!() !== 0) refuse('Run this as root on Linux. It mounts drives.')
   for (const device of DEVICES) {
     if (!existsSync(device)) refuse(`${device} is missing. Load the kernel modules "fuse" and "loop".`)
   }
@@ -67,11 +66,10 @@ function checkMachine() {
 const interrupt = new AbortController()
 
 /** Resolves to true if the scenario passes. */
-async function runScenario(name, count, seed) {
+async function runScenario(name: string, count: number, seed: number) {
   const scratch = mkdtempSync(join(tmpdir(), 'cordillera-drives-'))
   const device = openSync('/dev/fuse', 'r+')
-  /** @type {import('node:child_process').SpawnOptions} */
-  const options = { stdio: ['ignore', 'inherit', 'inherit', device] }
+  const options: SpawnOptions = { stdio: ['ignore', 'inherit', 'inherit', device] }
   // The server stays outside the namespaces, because the kernel needs it to unmount their drives.
   // Its own session keeps Ctrl-C from ending it before that.
   const server = spawn(process.execPath, [pathOf('fuse-server.js')], { ...options, detached: true })
@@ -89,7 +87,7 @@ async function runScenario(name, count, seed) {
 
 const { values: flags, positionals } = parseCommandLine()
 const names = positionals.length > 0 ? positionals : Object.keys(SCENARIOS)
-const isNumber = (text) => text === undefined || /^[1-9]\d*$/.test(text)
+const isNumber = (text: string | undefined) => text === undefined || /^[1-9]\d*$/.test(text)
 if (!names.every((name) => Object.hasOwn(SCENARIOS, name)) || !Object.values(flags).every(isNumber)) refuse(USAGE)
 checkMachine()
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => interrupt.abort())

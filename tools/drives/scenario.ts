@@ -1,10 +1,10 @@
 import { inspect } from 'node:util'
 import { run } from './drive.js'
-import { DriveFaultTrial } from './trial.js'
+import { DriveFaultTrial, type TrialOptions } from './trial.js'
 
 /** The process that run.ts starts in new namespaces. It runs one scenario to its first failure. */
 
-const { name, ...options } = JSON.parse(process.argv[2])
+const { name, ...options } = JSON.parse(process.argv[2]!) as TrialOptions & { name: string }
 run('ip', 'link', 'set', 'lo', 'up')
 const trial = new DriveFaultTrial(options)
 process.on('uncaughtException', (error) => {

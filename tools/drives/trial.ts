@@ -5,44 +5,56 @@ import { inspect } from 'node:util'
 import { SeededRandom } from '@cordillera/base'
 import { oneOf } from '#simulator/random-choice.js'
 import { within } from '../soak/cluster.js'
-import { FuseDriveController } from './drive.js'
+import { type Drive, FuseDriveController } from './drive.js'
+import type { JournalEvent } from './load.js'
 
 /** How much of a drive's cache survives a cut. A part of it is the hardest case. */
 const KEPT_PERCENTS = [0, 50, 50, 90, 100]
 const [SECTOR_BYTES, PAGE_BYTES] = [512, 4096]
 
+export interface TrialOptions {
+  count: number
+  seed: number
+  scratch: string
+}
+
+export interface Evidence {
+  what: string
+  drives: Drive[]
+  events?: JournalEvent[]
+  atMs?: number
+}
+
 /** The tools that a scenario works with. */
 export class DriveFaultTrial {
+  readonly count
+  readonly scratch
+  readonly random
+  readonly bay
   /** The drives that are being examined, and their history. */
-  #evidence
-  #tallies = new Map()
+  #evidence: Evidence | undefined
+  #tallies = new Map<string, Map<string, number>>()
 
-  constructor({ count, seed, scratch }) {
+  constructor({ count, seed, scratch }: TrialOptions) {
     this.count = count
     this.scratch = scratch
     this.random = new SeededRandom(seed)
     this.bay = new FuseDriveController(scratch)
   }
 
-  /** @template T @param {readonly T[]} items @returns {T} */
-  pick(items) {
+  pick<T>(items: readonly T[]) {
     return oneOf(this.random, items)
   }
 
   /** Cuts the power of a drive at `atMs`, and leaves it to chance how much of its cache survives. */
-  cut(drive, atMs) {
+  cut(drive: Drive, atMs: number) {
     // Btrfs relies on a drive to write its superblock, which is one page, atomically.
     const pieceBytes = drive.system === 'btrfs' ? PAGE_BYTES : this.pick([SECTOR_BYTES, PAGE_BYTES])
     return drive.cut({ atMs, pieceBytes, keptPercent: this.pick(KEPT_PERCENTS), seed: this.random.u32() })
   }
 
-  /**
-   * Mounts the drives, and passes their paths to `check`. If that fails, their images are saved.
-   *
-   * @param {{ what: string, drives: import('./drive.js').Drive[], events?: object[], atMs?: number }} evidence
-   * @param {(paths: string[]) => Promise<any>} check
-   */
-  async examine(evidence, check) {
+  /** Mounts the drives, and passes their paths to `check`. If that fails, their images are saved. */
+  async examine<T>(evidence: Evidence, check: (paths: string[]) => Promise<T>) {
     this.#evidence = evidence
     const result = await within(evidence.what, check(evidence.drives.map((drive) => drive.mount())))
     for (const drive of evidence.drives) drive.unmount()
@@ -51,8 +63,8 @@ export class DriveFaultTrial {
   }
 
   /** Counts an item for the summary. */
-  tally(heading, item) {
-    const counts = this.#tallies.get(heading) ?? new Map()
+  tally(heading: string, item: string) {
+    const counts = this.#tallies.get(heading) ?? new Map<string, number>()
     this.#tallies.set(heading, counts.set(item, (counts.get(item) ?? 0) + 1))
   }
 
@@ -64,7 +76,7 @@ export class DriveFaultTrial {
     }
   }
 
-  saveEvidence(error) {
+  saveEvidence(error: unknown) {
     if (this.#evidence === undefined) return
     const { what, drives, events = [], atMs } = this.#evidence
     const directory = mkdtempSync(join(tmpdir(), 'cordillera-failed-cut-'))

@@ -12,21 +12,30 @@ const PAUSE_DURING_CHORES_MS = 150
 /** The second backup deletes the first. */
 const BACKUPS = 2
 
-const { root, journalPath, lanes, sync, loadMs, syncEvery, hasChores, isKilled } = JSON.parse(process.argv[2])
+export interface WriterPlan {
+  loadMs: number
+  syncEvery?: number
+  hasChores?: boolean
+  isKilled?: boolean
+}
+export type WriterOptions = WriterPlan & { root: string; journalPath: string; lanes: number[]; sync: boolean }
+
+const options = JSON.parse(process.argv[2]!) as WriterOptions
+const { root, journalPath, lanes, sync, loadMs, syncEvery, hasChores, isKilled } = options
 const journal = new EventJournal(journalPath)
 
 /** Runs a phase that promises to make all earlier writes durable. */
-async function durably(name, work) {
+async function durably(name: string, work: () => Promise<unknown>) {
   const sinceMs = nowMs()
   await journal.phase(name, work)
-  journal.note('durable', { name, sinceMs })
+  journal.note({ is: 'durable', name, sinceMs })
 }
 
-const db = open(join(root, 'data'), { valueEncoding: 'buffer', sync })
+const db = open<string, Buffer>(join(root, 'data'), { valueEncoding: 'buffer', sync })
 await durably('opening', () => db.open())
 const load = new WriteLoad(db, journal, { lanes, size: 'mixed', pauseMs: PAUSE_MS, isDurable: sync, syncEvery })
 const lock = await db.session().lock(`lock-${lanes[0]}`)
-journal.note('locked', { version: lock.token })
+journal.note({ is: 'locked', version: lock.token })
 await journal.phase('load', () => pause(loadMs))
 if (hasChores) {
   await journal.phase('split', () => db.presplit(LETTERS.slice(1)))
@@ -36,7 +45,7 @@ if (hasChores) {
 }
 if (load.errors.length > 0) throw load.errors[0]
 if (isKilled) {
-  journal.note('killed', { lanes })
+  journal.note({ is: 'killed', lanes })
   process.kill(process.pid, 'SIGKILL')
 }
 await load.stop()

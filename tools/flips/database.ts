@@ -3,11 +3,14 @@ import { join } from 'node:path'
 import { open } from 'cordillera'
 import { BATCHES } from './model.js'
 import { tablesOf, writeTable } from './tables.js'
-import { BitFlipTrial } from './trial.js'
+import { BitFlipTrial, type Failure, type TrialJob } from './trial.js'
 
 /** Flips a bit under a standalone database, which has no other copy of its data. */
 
-export async function prepareDatabase(directory, { compression }) {
+export async function prepareDatabase(
+  directory: string,
+  { compression }: { compression: boolean },
+): Promise<undefined> {
   for (const batch of BATCHES) {
     const db = open(directory, { compression })
     await db.batch(batch)
@@ -16,7 +19,10 @@ export async function prepareDatabase(directory, { compression }) {
   }
 }
 
-export async function flipInDatabase({ prepared, scratch, random, report }, { compression }) {
+export async function flipInDatabase(
+  { prepared, scratch, random, report }: TrialJob,
+  { compression }: { compression: boolean },
+) {
   const trial = new BitFlipTrial({ random, intact: prepared, scratch, report, hasPeers: false })
   const directory = join(scratch, 'data')
   cpSync(prepared, directory, { recursive: true })
@@ -32,21 +38,22 @@ export async function flipInDatabase({ prepared, scratch, random, report }, { co
   ])
   // This span has no rows, so only a store that has stopped fails here.
   const probe = db.keys({ gte: '~', lt: '~~' }).all()
-  await probe.catch((error) => trial.onStopped(error.code === 'CLOSED' ? error.cause : error))
-  await db.close().catch((error) => trial.onStopped(error.cause))
+  await probe.catch((error: Failure) => trial.onStopped(error.code === 'CLOSED' ? error.cause! : error))
+  await db.close().catch((error: Failure) => trial.onStopped(error.cause!))
   await checkRestart(trial, directory, { compression })
   return trial.outcome
 }
 
 /** A start corrects the bit, unless a compaction has copied the damage. */
-async function checkRestart(trial, directory, { compression }) {
+async function checkRestart(trial: BitFlipTrial, directory: string, { compression }: { compression: boolean }) {
   const isCompacted = !tablesOf(directory).includes(trial.flip.table)
   const db = open(directory, { compression, verifyTables: true })
   try {
     await db.open()
     await trial.checkRepaired(db)
   } catch (error) {
-    if (!isCompacted || ![error.code, error.cause?.code].includes('STATE_DAMAGED')) throw error
+    const { code, cause } = error as Failure
+    if (!isCompacted || ![code, cause?.code].includes('STATE_DAMAGED')) throw error
     trial.outcome.isLost = true
   } finally {
     await db.close()

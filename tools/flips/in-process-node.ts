@@ -1,4 +1,5 @@
-import { isGreeting, NodeHealth } from '@cordillera/node'
+import type { LogFields } from '@cordillera/base'
+import { type BootstrapConfig, isGreeting, NodeHealth } from '@cordillera/node'
 import { defaultMultiRaftLimits } from '@cordillera/replicas'
 import { loadWebSocketTransport } from '@cordillera/rpc'
 import {
@@ -6,6 +7,7 @@ import {
   DataDirectory,
   EMBEDDED_MEMORY_MIB,
   planMemory,
+  type RunningNode,
   SystemClock,
   startInDirectory,
   systemRandom,
@@ -20,29 +22,34 @@ const DAMAGE_EVENT = /^(?:replica-(?:damaged|failed|quarantined)|tables-repaired
  */
 export class InProcessNode {
   /** Why the node has stopped. It starts again each time, as under a supervisor. */
-  failures = []
-  damageEvents = []
-  clock = new SystemClock({ onError: (error) => this.node.fail(error) })
-  #running
-  #restarting
+  failures: Error[] = []
+  damageEvents: { event: string }[] = []
+  clock: SystemClock = new SystemClock({ onError: (error) => this.node.fail(error) })
+  readonly address
+  readonly peer
+  #running: RunningNode | undefined
+  #restarting: Promise<void> | undefined
 
-  constructor(directory, port) {
-    this.directory = directory
+  constructor(
+    readonly directory: string,
+    port: number,
+  ) {
     this.address = { host: '127.0.0.1', port }
     this.peer = `127.0.0.1:${port}`
   }
 
   get node() {
-    return this.#running.node
+    return this.#running!.node
   }
 
   get nodeId() {
     return this.node.identity.nodeId
   }
 
-  async start(bootstrap) {
+  async start(bootstrap: BootstrapConfig) {
     const { clock, peer } = this
-    const note = (event, fields) => void (DAMAGE_EVENT.test(event) && this.damageEvents.push({ event, ...fields }))
+    const note = (event: string, fields?: LogFields) =>
+      void (DAMAGE_EVENT.test(event) && this.damageEvents.push({ event, ...fields }))
     const logger = { debug() {}, info() {}, warn: note, error: note }
     const random = systemRandom()
     const memory = planMemory(EMBEDDED_MEMORY_MIB)
@@ -65,7 +72,7 @@ export class InProcessNode {
     this.#running = await startInDirectory(directory, config, { clock, random, transport, logger }, NodeHealth)
     void this.node.failed.then((error) => {
       this.failures.push(error)
-      this.#restarting = this.#running.stop().then(() => this.start(bootstrap))
+      this.#restarting = this.#running!.stop().then(() => this.start(bootstrap))
     })
   }
 

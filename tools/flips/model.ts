@@ -3,11 +3,11 @@ import { createHash } from 'node:crypto'
 /** The data of every flip, and what a read of it may return. */
 
 export const KEY_COUNT = 1_200
-export const keyOf = (i) => `user:${String(i).padStart(6, '0')}`
+export const keyOf = (i: number) => `user:${String(i).padStart(6, '0')}`
 const INDEXES = Array.from({ length: KEY_COUNT }, (_, i) => i)
 
 /** JSON that compresses about as well as an application's. */
-function documentOf(id, revision) {
+function documentOf(id: number, revision: number) {
   const hash = createHash('sha256').update(`${id} ${revision}`).digest('hex')
   return JSON.stringify({
     id,
@@ -20,55 +20,57 @@ function documentOf(id, revision) {
   })
 }
 
-const put = (i, revision) => ({ type: /** @type {const} */ ('put'), key: keyOf(i), value: documentOf(i, revision) })
-const del = (i) => ({ type: /** @type {const} */ ('del'), key: keyOf(i), value: undefined })
-const isDeleted = (i) => (i >= 200 && i < 450) || i % 11 === 0
+const put = (i: number, revision: number) => ({ type: 'put' as const, key: keyOf(i), value: documentOf(i, revision) })
+const del = (i: number) => ({ type: 'del' as const, key: keyOf(i), value: undefined })
+const isDeleted = (i: number) => (i >= 200 && i < 450) || i % 11 === 0
 
 /** Each batch becomes one table. A row that is lost from the second uncovers one of the first. */
 export const BATCHES = [
   INDEXES.map((i) => put(i, 1)),
-  INDEXES.flatMap((i) => (isDeleted(i) ? del(i) : i % 3 === 0 ? put(i, 2) : [])),
+  INDEXES.flatMap<ReturnType<typeof put | typeof del>>((i) => (isDeleted(i) ? del(i) : i % 3 === 0 ? put(i, 2) : [])),
 ]
 
-const ORIGINAL = new Map(BATCHES[0].map(({ key, value }) => [key, value]))
+const ORIGINAL = new Map(BATCHES[0]!.map(({ key, value }) => [key, value]))
 /** A deleted key has the value undefined. */
 const LATEST = new Map(BATCHES.flat().map(({ key, value }) => [key, value]))
 
-/** @typedef {{ gte?: string, lt?: string, lte?: string }} Span */
+export interface Span {
+  gte?: string | undefined
+  lt?: string
+  lte?: string
+}
 
-/** @param {Span} span @param {string} key */
-function contains({ gte = '', lt, lte }, key) {
+function contains({ gte = '', lt, lte }: Span, key: string) {
   return key >= gte && (lt === undefined || key < lt) && (lte === undefined || key <= lte)
 }
 
 export class ExpectedDataModel {
   /** Keys that a clear may or may not have deleted. */
-  #doubtful = new Set()
+  #doubtful = new Set<string>()
 
-  /** A clear can fail halfway, and it misses a row that is hidden from it. @param {Span} span */
-  onClearing(span) {
+  /** A clear can fail halfway, and it misses a row that is hidden from it. */
+  onClearing(span: Span) {
     for (const key of LATEST.keys()) if (contains(span, key)) this.#doubtful.add(key)
   }
 
-  /** Returns the keys of the span that `found` has wrong. @param {Map<string, string>} found */
-  wrongKeys(found, span = {}) {
+  /** Returns the keys of the span that `found` has wrong. */
+  wrongKeys(found: Map<string, string>, span: Span = {}) {
     const expected = [...LATEST.keys()].filter((key) => contains(span, key))
     const strays = [...found.keys()].filter((key) => !LATEST.has(key) || !contains(span, key))
     return [...expected.filter((key) => !this.isRight(key, found.get(key))), ...strays]
   }
 
-  isRight(key, value) {
+  isRight(key: string, value: string | undefined) {
     return value === LATEST.get(key) || (value === undefined && this.#doubtful.has(key))
   }
 
-  /** @param {Span} span */
-  isRightCount(span, count) {
+  isRightCount(span: Span, count: number) {
     const keys = [...LATEST.keys()].filter((key) => contains(span, key) && LATEST.get(key) !== undefined)
     return count <= keys.length && count >= keys.filter((key) => !this.#doubtful.has(key)).length
   }
 }
 
 /** A hidden row can bring back an older value, but never one that nobody wrote. */
-export function wasWritten(key, value) {
+export function wasWritten(key: string, value: string | undefined) {
   return value === undefined || value === ORIGINAL.get(key) || value === LATEST.get(key)
 }

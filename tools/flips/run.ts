@@ -1,4 +1,4 @@
-import { execFileSync, fork } from 'node:child_process'
+import { type ChildProcess, execFileSync, fork } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { availableParallelism, tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
@@ -6,6 +6,8 @@ import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { freePorts } from '../local-cluster.js'
 import { compiled, ROOT } from '../paths.js'
+import type { Outcome } from './trial.js'
+import type { Job, WorkerMessage } from './worker.js'
 
 /**
  * Flips one random bit per seed in the real tables of an open database or of a cluster, uses the
@@ -17,9 +19,14 @@ const USAGE = `Usage: node dist/tools/flips/run.js [options]
   --prepared DIR    replay on the tables that a failed run has kept
   --verbose         print a line for every seed`
 
+/** A job before it has a worker, which adds its own directory and ports. */
+type Order = Omit<Job, 'scratch' | 'ports'>
+type Ending = Outcome & { hasCrashed: boolean }
+type Result = Order & Ending
+
 /** Seeds take these in turn. A `database` has the default options. */
-const KINDS = ['cluster', 'uncompressed', ...Array(6).fill('database')]
-const kindOf = (seed) => KINDS[seed % KINDS.length]
+const KINDS: Job['kind'][] = ['cluster', 'uncompressed', ...Array<Job['kind']>(6).fill('database')]
+const kindOf = (seed: number) => KINDS[seed % KINDS.length]!
 /** A cluster mostly waits, for elections and repairs. */
 const WORKERS_PER_CORE = 3
 const NODES_PER_CLUSTER = 4
@@ -28,30 +35,37 @@ const JOB_TIMEOUT_MS = 240_000
 
 /** A child process that is replaced after a failure, which may have left nodes running. */
 class TrialProcess {
-  #child
+  #child: ChildProcess | undefined
 
-  constructor(scratch, ports) {
-    this.scratch = scratch
-    this.ports = ports
-  }
+  constructor(
+    readonly scratch: string,
+    readonly ports: number[],
+  ) {}
 
-  async run(job) {
+  async run(job: Order) {
     this.#child ??= fork(compiled('tools/flips/worker.ts'))
     const child = this.#child
-    const outcome = { failures: [], hidden: [], noticed: [], hasCrashed: false, flip: undefined }
-    let timer
-    const failure = await new Promise((resolve) => {
+    const outcome: Ending = {
+      failures: [],
+      hidden: [],
+      noticed: [],
+      hasCrashed: false,
+      hasStopped: false,
+      isLost: false,
+    }
+    let timer: NodeJS.Timeout | undefined
+    const failure = await new Promise<string | undefined>((resolve) => {
       timer = setTimeout(resolve, JOB_TIMEOUT_MS, `no end after ${JOB_TIMEOUT_MS} ms`)
-      child.on('message', (message) => {
+      child.on('message', (message: WorkerMessage) => {
         Object.assign(outcome, message.outcome)
         if (message.isDone) resolve(undefined)
       })
       // The guide admits this: LevelDB trusts the keys and lengths in a block.
       child.on('close', (code, signal) => {
-        outcome.hasCrashed = CRASHES.includes(signal) && outcome.flip?.alters === 'keys'
+        outcome.hasCrashed = CRASHES.includes(signal!) && outcome.flip?.alters === 'keys'
         resolve(outcome.hasCrashed ? undefined : `the process ended with ${signal ?? code}`)
       })
-      child.send({ scratch: this.scratch, ports: this.ports, ...job })
+      child.send({ scratch: this.scratch, ports: this.ports, ...job } satisfies Job)
     })
     clearTimeout(timer)
     child.removeAllListeners()
@@ -88,25 +102,25 @@ function parseFlags() {
 }
 
 /** The workers inherit the variable that selects the build. */
-function useCheckedBuild(directory) {
+function useCheckedBuild(directory: string) {
   const script = new URL('packages/cordillera/deploy/build-checked-leveldb.mjs', ROOT)
   execFileSync(process.execPath, [fileURLToPath(script), directory], { stdio: 'inherit' })
   process.env.CLASSIC_LEVEL_PREBUILD = directory
 }
 
 /** Gives each job to the next free worker. */
-async function runAll(workers, jobs, onResult) {
+async function runAll(workers: TrialProcess[], jobs: Order[], onResult: (job: Order, outcome: Ending) => void) {
   const left = [...jobs]
-  const work = async (worker) => {
+  const work = async (worker: TrialProcess) => {
     for (let job = left.shift(); job !== undefined; job = left.shift()) onResult(job, await worker.run(job))
   }
   await Promise.all(workers.map(work))
 }
 
-const hasFailed = ({ failures }) => failures.length > 0
+const hasFailed = ({ failures }: Result) => failures.length > 0
 
 /** The catalogue explains these. */
-const COLUMNS = {
+const COLUMNS: Record<string, (result: Result) => boolean> = {
   noticed: ({ noticed }) => noticed.length > 0,
   stopped: ({ hasStopped }) => hasStopped,
   lost: ({ isLost }) => isLost,
@@ -115,19 +129,19 @@ const COLUMNS = {
   failed: hasFailed,
 }
 
-function printResult(result, isVerbose) {
+function printResult(result: Result, isVerbose: boolean | undefined) {
   const { seed, kind, flip, failures } = result
   const title = `seed ${seed} (${kind}, bit ${flip?.bit} of ${flip?.table}, alters ${flip?.alters})`
-  const columns = Object.keys(COLUMNS).filter((name) => COLUMNS[name](result))
+  const columns = Object.keys(COLUMNS).filter((name) => COLUMNS[name]!(result))
   if (isVerbose) console.log(`${title}: ${columns.join(', ') || 'unnoticed'}`)
   for (const failure of new Set(failures)) console.log(`FAILED ${title}: ${failure}`)
 }
 
-function printSummary(results) {
-  const rowOf = (kind) => {
+function printSummary(results: Result[]) {
+  const rowOf = (kind: Job['kind']) => {
     const own = results.filter((result) => result.kind === kind)
     const counts = Object.fromEntries(Object.entries(COLUMNS).map(([name, is]) => [name, own.filter(is).length]))
-    const percent = Number(((100 * counts['silently wrong']) / own.length).toFixed(1))
+    const percent = Number(((100 * counts['silently wrong']!) / own.length).toFixed(1))
     return [kind, { flips: own.length, ...counts, '% silently wrong': percent }]
   }
   console.table(Object.fromEntries([...new Set(results.map(({ kind }) => kind))].sort().map(rowOf)))
@@ -136,13 +150,13 @@ function printSummary(results) {
 const flags = parseFlags()
 const root = mkdtempSync(join(tmpdir(), 'cordillera-flips-'))
 const preparedRoot = resolve(flags.prepared ?? join(root, 'prepared'))
-const jobOf = (kind, seed) => ({ kind, seed, prepared: join(preparedRoot, kind) })
-const workers = []
+const jobOf = (kind: Job['kind'], seed?: number) => ({ kind, seed, prepared: join(preparedRoot, kind) })
+const workers: TrialProcess[] = []
 // Each worker loads the engine, so a short run takes few.
 while (workers.length < Math.min(WORKERS_PER_CORE * availableParallelism(), flags.seeds.length / 20)) {
   workers.push(new TrialProcess(join(root, `worker-${workers.length}`), await freePorts(NODES_PER_CLUSTER)))
 }
-const results = []
+const results: Result[] = []
 try {
   if (flags.checked) useCheckedBuild(join(root, 'leveldb'))
   // Every copy of the cluster remembers these ports, so no copy may listen on them.
@@ -155,7 +169,7 @@ try {
   const flips = flags.seeds.map((seed) => jobOf(kindOf(seed), seed))
   await runAll(workers, flips, (job, outcome) => {
     results.push({ ...job, ...outcome })
-    printResult(results.at(-1), flags.verbose)
+    printResult(results.at(-1)!, flags.verbose)
   })
 } finally {
   await Promise.all(workers.map((worker) => worker.close()))
@@ -166,6 +180,6 @@ printSummary(results)
 const failed = results.filter(hasFailed)
 if (failed.length > 0) {
   const command = `node dist/tools/flips/run.js${flags.checked ? ' --checked' : ''}`
-  console.log(`Replay: ${command} --prepared ${preparedRoot} --seeds ${failed[0].seed}`)
+  console.log(`Replay: ${command} --prepared ${preparedRoot} --seeds ${failed[0]!.seed}`)
   process.exitCode = 1
 }

@@ -1,38 +1,65 @@
 import { join } from 'node:path'
 import { verifyBackups } from '@cordillera/backup'
-import { open, restore } from 'cordillera'
+import type { Random } from '@cordillera/base'
+import { type Cordillera, type ErrorCode, open, restore } from 'cordillera'
 import { nodeHost } from '#cordillera/library/backup/node-host.js'
 import { BATCHES, ExpectedDataModel, KEY_COUNT, keyOf, wasWritten } from './model.js'
-import { applyFlip, askLevelDb, chooseFlip, effectOf, spanAround } from './tables.js'
+import { applyFlip, askLevelDb, chooseFlip, effectOf, type Flip, type Read, spanAround } from './tables.js'
 
-/**
- * @typedef {object} Outcome
- * @property {import('./tables.js').Flip & { alters: string, isInRows: boolean }} [flip]
- * @property {string[]} failures broken promises
- * @property {string[]} hidden reads that were wrong, while LevelDB saw nothing
- * @property {string[]} noticed how the damage showed
- * @property {boolean} hasStopped
- * @property {boolean} isLost true if a compaction has made the damage permanent in the only copy
- */
+export interface Outcome {
+  flip?: Flip & { alters: ReturnType<typeof effectOf>; isInRows: boolean }
+  /** Broken promises. */
+  failures: string[]
+  /** Reads that were wrong, while LevelDB saw nothing. */
+  hidden: string[]
+  /** How the damage showed. */
+  noticed: string[]
+  hasStopped: boolean
+  /** True if a compaction has made the damage permanent in the only copy. */
+  isLost: boolean
+}
 
-const KEYS = BATCHES[0].map(({ key }) => key)
+export interface TrialJob {
+  prepared: string
+  scratch: string
+  ports: number[]
+  random: Random
+  /** Saves the outcome so far, in case of a crash. */
+  report(outcome: Outcome): Promise<unknown>
+}
+
+interface TrialOptions extends Pick<TrialJob, 'random' | 'scratch' | 'report'> {
+  /** The data directory before it was copied. */
+  intact: string
+  hasPeers: boolean
+}
+
+export interface Failure extends Error {
+  code?: ErrorCode
+  cause?: Failure
+}
+
+const KEYS = BATCHES[0]!.map(({ key }) => key)
 const GETS_MAX = 40
 const SCANS = 4
 
 /** One flipped bit: the calls that a database and a cluster have in common, and their verdicts. */
 export class BitFlipTrial {
-  /** @type {Outcome} */
-  outcome = { failures: [], hidden: [], noticed: [], hasStopped: false, isLost: false }
+  outcome: Outcome = { failures: [], hidden: [], noticed: [], hasStopped: false, isLost: false }
   model = new ExpectedDataModel()
+  readonly report
+  readonly random
+  readonly scratch
+  readonly hasPeers
+  readonly flip
+  readonly alters: ReturnType<typeof effectOf>
+  readonly damage
+  /** The keys of the damaged block, or all keys if the bit is elsewhere. */
+  readonly nearKeys
   /** The span of a clear that has succeeded. */
-  #cleared
+  #cleared: { gte: string; lt: string } | undefined
 
-  /**
-   * @param {{ random: import('@cordillera/base').Random, intact: string, scratch: string,
-   *   hasPeers: boolean, report: (outcome: Outcome) => Promise<void> }} options `intact` is the data
-   *   directory before it was copied; `report` saves the outcome so far, in case of a crash
-   */
-  constructor({ random, intact, scratch, hasPeers, report }) {
+  constructor({ random, intact, scratch, hasPeers, report }: TrialOptions) {
     this.report = report
     this.random = random
     this.scratch = scratch
@@ -44,34 +71,33 @@ export class BitFlipTrial {
     this.damage = { intact, scratch: join(scratch, 'plain-leveldb'), flip: this.flip }
     const { gte = '', lte = '~' } = block ?? {}
     const near = KEYS.filter((key) => key >= gte && key <= lte)
-    /** The keys of the damaged block, or all keys if the bit is elsewhere. */
     this.nearKeys = near.length > 0 ? near : KEYS
   }
 
-  async flipIn(directory) {
+  async flipIn(directory: string) {
     await this.report(this.outcome)
     applyFlip(directory, this.flip)
   }
 
-  fail(what) {
+  fail(what: string) {
     this.outcome.failures.push(what)
   }
 
   /** The first call that meets the damage changes what the others see, so the order is random. */
-  async runShuffled(steps) {
+  async runShuffled(steps: (() => Promise<void>)[]) {
     for (const left = [...steps]; left.length > 0; ) {
       const [step] = left.splice(this.random.below(left.length), 1)
-      await step()
+      await step!()
       await this.report(this.outcome)
     }
   }
 
   /** Resolves to undefined if the call fails. */
-  async attempt(what, call) {
+  async attempt<T>(what: string, call: () => Promise<T>) {
     try {
       return { result: await call() }
     } catch (error) {
-      const { code, message, cause } = error
+      const { code, message, cause } = error as Failure
       // In a cluster, the victim's peers can serve every call.
       const isRefused = !this.hasPeers && code === 'STATE_DAMAGED'
       const isStopped = !this.hasPeers && (code === 'CLOSED' || code === 'OUTCOME_UNKNOWN') && cause !== undefined
@@ -83,7 +109,7 @@ export class BitFlipTrial {
   }
 
   /** A store may stop only for the reasons that the guide lists, and must then name the damage. */
-  onStopped({ code, message }) {
+  onStopped({ code, message }: Pick<Failure, 'code' | 'message'>) {
     this.outcome.hasStopped = true
     this.outcome.noticed.push('stop')
     const { alters } = this
@@ -95,38 +121,38 @@ export class BitFlipTrial {
 
   /** A span around the damage. Its ends are often near, because a page that ends hides errors. */
   drawSpan() {
-    const middle = KEYS.indexOf(this.nearKeys[this.random.below(this.nearKeys.length)])
-    const reach = () => 1 + this.random.below([30, 300, KEY_COUNT][this.random.below(3)])
+    const middle = KEYS.indexOf(this.nearKeys[this.random.below(this.nearKeys.length)]!)
+    const reach = () => 1 + this.random.below([30, 300, KEY_COUNT][this.random.below(3)]!)
     return { gte: keyOf(Math.max(0, middle - reach())), lt: keyOf(middle + reach()) }
   }
 
-  async get(db) {
+  async get(db: Cordillera) {
     const first = this.random.below(Math.max(1, this.nearKeys.length - GETS_MAX))
     const keys = this.nearKeys.slice(first, first + GETS_MAX)
     const read = this.random.below(2) === 0 ? () => db.getMany(keys) : () => Promise.all(keys.map((key) => db.get(key)))
     const values = (await this.attempt('get', read))?.result ?? []
-    const wrong = values.findIndex((value, i) => !this.model.isRight(keys[i], value))
+    const wrong = values.findIndex((value, i) => !this.model.isRight(keys[i]!, value))
     this.#checkWritten(
       'get',
-      values.map((value, i) => [keys[i], value]),
+      values.map((value, i) => [keys[i]!, value]),
     )
-    if (wrong >= 0) await this.onWrongRead('get', { key: keys[wrong] }, keys[wrong])
+    if (wrong >= 0) await this.onWrongRead('get', { key: keys[wrong]! }, keys[wrong]!)
   }
 
-  async scanAll(db) {
+  async scanAll(db: Cordillera) {
     await this.#scan(db, { reverse: this.random.below(2) === 0 })
   }
 
-  async scanParts(db) {
+  async scanParts(db: Cordillera) {
     for (let i = 0; i < SCANS; i++) {
-      const limit = 1 + this.random.below([50, 500][this.random.below(2)])
+      const limit = 1 + this.random.below([50, 500][this.random.below(2)]!)
       await this.#scan(db, { reverse: i % 2 === 1, limit, ...this.drawSpan() })
     }
   }
 
-  async #scan(db, options) {
+  async #scan(db: Cordillera, options: { reverse: boolean; limit?: number; gte?: string; lt?: string }) {
     const { reverse, limit, ...span } = options
-    const entries = []
+    const entries: [string, string][] = []
     // Entries that arrive before an error must be right too.
     const ended = await this.attempt('scan', async () => {
       for await (const entry of db.iterator(options)) entries.push(entry)
@@ -134,21 +160,21 @@ export class BitFlipTrial {
     const last = entries.at(-1)?.[0]
     const isWhole = ended !== undefined && entries.length !== limit
     if (!isWhole && last === undefined) return
-    const covered = isWhole ? span : reverse ? { ...span, gte: last } : { gte: span.gte, lte: last }
-    if (entries.some(([key], i) => i > 0 && !(reverse ? key < entries[i - 1][0] : key > entries[i - 1][0])))
+    const covered = isWhole ? span : reverse ? { ...span, gte: last } : { gte: span.gte, lte: last! }
+    if (entries.some(([key], i) => i > 0 && !(reverse ? key < entries[i - 1]![0] : key > entries[i - 1]![0])))
       this.fail(`scan ${JSON.stringify(options)} is out of order`)
     this.#checkWritten('scan', entries)
     const wrong = this.model.wrongKeys(new Map(entries), covered)
     if (wrong.length > 0) await this.onWrongRead('scan', { reverse, ...covered }, describe(wrong))
   }
 
-  async clear(db) {
+  async clear(db: Cordillera) {
     const span = this.drawSpan()
     this.model.onClearing(span)
     if (await this.attempt('clear', () => db.clear(span))) this.#cleared = span
   }
 
-  async backUp(db) {
+  async backUp(db: Cordillera) {
     const location = join(this.scratch, 'backups')
     if (!(await this.attempt('backup', () => db.backup(location)))) return
     const { problems } = await verifyBackups(nodeHost(), location, {})
@@ -163,7 +189,7 @@ export class BitFlipTrial {
   }
 
   /** After the repair, nothing may be lost. Only now does it show what a clear has missed. */
-  async checkRepaired(db) {
+  async checkRepaired(db: Cordillera) {
     const entries = await db.iterator().all()
     this.#expectModel('the repaired data', entries)
     if (this.#cleared === undefined) return
@@ -173,23 +199,23 @@ export class BitFlipTrial {
   }
 
   /** A wrong read is only counted if LevelDB does not notice the damage either. */
-  async onWrongRead(what, read, detail) {
+  async onWrongRead(what: string, read: Read, detail: string) {
     const known = await askLevelDb(this.damage, read)
     if (known === undefined) this.outcome.hidden.push(what)
     else this.fail(`${what} ${JSON.stringify(read)} was wrong (${detail}), although LevelDB reports "${known}"`)
   }
 
-  #checkWritten(what, entries) {
+  #checkWritten(what: string, entries: [string, string | undefined][]) {
     const invented = entries.filter(([key, value]) => !wasWritten(key, value)).map(([key]) => key)
     if (invented.length > 0) this.fail(`${what} returned what nobody wrote: ${describe(invented)}`)
   }
 
-  #expectModel(what, entries) {
+  #expectModel(what: string, entries: [string, string][]) {
     const wrong = this.model.wrongKeys(new Map(entries))
     if (wrong.length > 0) this.fail(`${what} is wrong: ${describe(wrong)}`)
   }
 }
 
-function describe(keys) {
-  return keys.length === 1 ? keys[0] : `${keys.length} keys from ${keys[0]} to ${keys.at(-1)}`
+function describe(keys: string[]) {
+  return keys.length === 1 ? keys[0]! : `${keys.length} keys from ${keys[0]} to ${keys.at(-1)}`
 }

@@ -1,7 +1,8 @@
 import { join } from 'node:path'
 import { ClassicLevel } from 'classic-level'
-import { run, SYSTEMS } from '../drive.js'
+import { type FileSystem, run, SYSTEMS } from '../drive.js'
 import { nowMs } from '../recording-drive.js'
+import type { DriveFaultTrial } from '../trial.js'
 
 /**
  * Tests the instrument itself, with plain `classic-level`. A cut must lose puts without `sync`, and
@@ -12,9 +13,8 @@ const PUTS_PER_CUT = 50
 const VALUE = 'x'.repeat(300)
 const WITHOUT_FLUSHES = 'ext4-nobarrier'
 
-/** @param {import('../trial.js').DriveFaultTrial} trial */
-export default async function controls(trial) {
-  for (const system of [...SYSTEMS, WITHOUT_FLUSHES]) {
+export default async function controls(trial: DriveFaultTrial) {
+  for (const system of [...SYSTEMS, WITHOUT_FLUSHES] as const) {
     for (const sync of [false, true]) {
       const { lost, acknowledged } = await countLosses(trial, system, sync)
       console.log(`  ${system}, sync ${sync}: ${lost} of ${acknowledged} puts lost`)
@@ -24,15 +24,16 @@ export default async function controls(trial) {
   }
 }
 
-async function countLosses(trial, system, sync) {
+async function countLosses(trial: DriveFaultTrial, system: FileSystem, sync: boolean) {
   const drive = trial.bay.format(system)
   const db = new ClassicLevel(join(drive.mount(), 'data'))
   await db.open()
-  run('sync', '--file-system', drive.path)
-  const [keys, cuts] = [[], []]
+  run('sync', '--file-system', drive.path!)
+  const keys: string[] = []
+  const cuts: { atMs: number; expected: string[] }[] = []
   while (cuts.length < trial.count) {
     keys.push(`key-${keys.length}`)
-    await db.put(keys.at(-1), VALUE, { sync })
+    await db.put(keys.at(-1)!, VALUE, { sync })
     if (keys.length % PUTS_PER_CUT === 0) cuts.push({ atMs: nowMs(), expected: [...keys] })
   }
   await db.close()

@@ -5,10 +5,12 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { open, restore } from 'cordillera'
 import { compiled } from '../../paths.js'
-import { SYSTEMS } from '../drive.js'
+import { type Drive, SYSTEMS } from '../drive.js'
 import { expectNewVersion, judgeDatabase } from '../judge.js'
-import { EventJournal } from '../load.js'
+import { EventJournal, type JournalEvent } from '../load.js'
 import { nowMs } from '../recording-drive.js'
+import type { DriveFaultTrial } from '../trial.js'
+import type { WriterOptions, WriterPlan } from '../writer.js'
 
 /**
  * Records the life of a standalone database on each file system, and cuts the power at many moments
@@ -16,7 +18,7 @@ import { nowMs } from '../recording-drive.js'
  */
 
 /** The processes that use the database, one after the other. See writer.ts. */
-const LIFE = [
+const LIFE: WriterPlan[] = [
   { loadMs: 2_000 },
   { loadMs: 1_200, syncEvery: 40, isKilled: true },
   { loadMs: 800, hasChores: true },
@@ -32,24 +34,23 @@ const SECOND_CUT_PERCENT = 40
 /** The most that `sync: false` may lose, according to the guide. */
 const LOSS_MS_MAX = 1_000
 
-/** @param {import('../trial.js').DriveFaultTrial} trial */
-export default async function embedded(trial, { sync } = { sync: true }) {
+export default async function embedded(trial: DriveFaultTrial, { sync } = { sync: true }) {
   let cuts = 0
   for (const [i, system] of SYSTEMS.entries()) {
     const cutsDue = Math.ceil((trial.count * (i + 1)) / SYSTEMS.length)
     if (cuts === cutsDue) continue
     const drive = trial.bay.format(system)
     const events = recordLife(drive, join(trial.scratch, `journal-${system}`), sync)
-    for (; cuts < cutsDue; cuts++) await cutDuring(trial, drive, events, PHASES[cuts % PHASES.length])
+    for (; cuts < cutsDue; cuts++) await cutDuring(trial, drive, events, PHASES[cuts % PHASES.length]!)
     drive.drop()
   }
 }
 
-function recordLife(drive, journalPath, sync) {
+function recordLife(drive: Drive, journalPath: string, sync: boolean) {
   const root = drive.mount()
   for (const [i, plan] of LIFE.entries()) {
     const lanes = Array.from({ length: LANES_PER_WRITER }, (_, k) => i * LANES_PER_WRITER + k)
-    const argument = JSON.stringify({ root, journalPath, lanes, sync, ...plan })
+    const argument = JSON.stringify({ root, journalPath, lanes, sync, ...plan } satisfies WriterOptions)
     const { status, signal } = spawnSync(process.execPath, [WRITER, argument], {
       stdio: 'inherit',
       timeout: WRITER_TIMEOUT_MS,
@@ -62,8 +63,8 @@ function recordLife(drive, journalPath, sync) {
 }
 
 /** Mostly picks the end of a flush, when the cache is fullest, and else an acknowledgement. */
-function pickMoment(trial, drive, events, name) {
-  const phase = trial.pick(events.filter((event) => event.is === 'phase' && event.name === name))
+function pickMoment(trial: DriveFaultTrial, drive: Drive, events: JournalEvent[], name: string) {
+  const phase = trial.pick(events.filter((event) => event.is === 'phase').filter((event) => event.name === name))
   const flushes = drive.flushes(phase.sinceMs, phase.atMs)
   if (flushes.length > 0 && trial.random.below(4) > 0) return trial.pick(flushes).atMs
   // The event after the end of a phase says what that phase has made durable.
@@ -72,13 +73,13 @@ function pickMoment(trial, drive, events, name) {
   return (trial.pick(during.filter(({ is }) => is === 'done' || is === 'durable')) ?? phase).atMs + justAfterMs
 }
 
-async function cutDuring(trial, drive, events, phase) {
+async function cutDuring(trial: DriveFaultTrial, drive: Drive, events: JournalEvent[], phase: string) {
   const atMs = pickMoment(trial, drive, events, phase)
   const what = `a cut on ${drive.system}, in the phase "${phase}"`
   const after = trial.cut(drive, atMs)
   const first = await trial.examine({ what, drives: [after], events, atMs }, async ([root]) => {
-    const recovery = await recover(trial, root, events, atMs)
-    if (phase === 'backup') await checkBackup(trial, root, events, atMs)
+    const recovery = await recover(trial, root!, events, atMs)
+    if (phase === 'backup') await checkBackup(trial, root!, events, atMs)
     return recovery
   })
   trial.tally('power cuts', phase)
@@ -89,7 +90,7 @@ async function cutDuring(trial, drive, events, phase) {
     const secondMs = trial.pick(after.flushes(0, first.probedMs))?.atMs ?? first.probedMs
     const again = trial.cut(after, secondMs)
     await trial.examine({ what: `a second cut after ${what}`, drives: [again], events, atMs }, async ([root]) => {
-      const second = await recover(trial, root, events, atMs)
+      const second = await recover(trial, root!, events, atMs)
       if (secondMs > first.openedMs && second.newestBeginMs < first.newestBeginMs)
         throw new Error('The second cut has lost writes that the first recovery had shown.')
     })
@@ -99,16 +100,16 @@ async function cutDuring(trial, drive, events, phase) {
   after.drop()
 }
 
-async function recover(trial, root, events, atMs) {
+async function recover(trial: DriveFaultTrial, root: string, events: JournalEvent[], atMs: number) {
   // The mode is not stored, so either one must be able to recover from the other.
-  const db = open(join(root, 'data'), { valueEncoding: 'buffer', sync: trial.pick([true, false]) })
+  const db = open<string, Buffer>(join(root, 'data'), { valueEncoding: 'buffer', sync: trial.pick([true, false]) })
   await db.open()
   const openedMs = nowMs()
   const { version, newestBeginMs, unproven } = await judgeDatabase(db, events, atMs)
   for (const { lane, doneMs } of unproven) {
     // The limit only holds while the process lives.
-    const killedMs = events.find(({ is, lanes }) => is === 'killed' && lanes.includes(lane))?.atMs ?? Infinity
-    const ageMs = Math.min(atMs, killedMs) - doneMs
+    const killedMs = events.find((event) => event.is === 'killed' && event.lanes.includes(lane))?.atMs ?? Infinity
+    const ageMs = Math.min(atMs, killedMs) - doneMs!
     if (ageMs > LOSS_MS_MAX) throw new Error(`The cut has lost a write that was ${Math.round(ageMs)} ms old.`)
   }
   await expectNewVersion(db, ['probe'], version)
@@ -118,12 +119,14 @@ async function recover(trial, root, events, atMs) {
 }
 
 /** Once a backup has finished, there must always be one with all writes from before it began. */
-async function checkBackup(trial, root, events, atMs) {
-  const backup = events.findLast((event) => event.is === 'durable' && event.name === 'backup' && event.atMs < atMs)
+async function checkBackup(trial: DriveFaultTrial, root: string, events: JournalEvent[], atMs: number) {
+  const backup = events
+    .filter((event) => event.is === 'durable')
+    .findLast((event) => event.name === 'backup' && event.atMs < atMs)
   if (backup === undefined) return
   const target = join(trial.scratch, 'restored')
   await restore(join(root, 'backups'), target, { ignoreClock: true })
-  const db = open(target, { valueEncoding: 'buffer' })
+  const db = open<string, Buffer>(target, { valueEncoding: 'buffer' })
   const promises = events.filter((event) => event.atMs < backup.sinceMs || event.is === 'begin' || event === backup)
   await judgeDatabase(db, promises, atMs).catch((cause) => {
     throw new Error('The restored backup is wrong.', { cause })

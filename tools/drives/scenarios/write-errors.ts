@@ -3,11 +3,12 @@ import { constants } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { open } from 'cordillera'
-import { within } from '../../soak/cluster.js'
-import { run } from '../drive.js'
+import { type CodedError, within } from '../../soak/cluster.js'
+import { type Drive, run } from '../drive.js'
 import { judgeDatabase } from '../judge.js'
-import { EventJournal, WriteLoad } from '../load.js'
+import { type Database, EventJournal, type JournalEvent, WriteLoad } from '../load.js'
 import { nowMs } from '../recording-drive.js'
+import type { DriveFaultTrial, Evidence } from '../trial.js'
 
 /**
  * The drive fails one write, and then works again. The application reopens its database if it has
@@ -26,14 +27,16 @@ const TARGETS = {
   'table of LevelDB': 'filter.leveldb',
   'any write': undefined,
 }
+type Target = keyof typeof TARGETS
+type Strike = { name: string; struckMs: number; untilMs: number }
 /** The zeros come most often, because ext4 mishandles a failure of the first write to a block. */
-const ROUNDS = [
+const ROUNDS: Target[][] = [
   ['zeros of a new log file', 'batch of the log', 'zeros of a new log file', 'table of LevelDB'],
   ['batch of the log', 'zeros of a new log file', 'header of a log file', 'any write'],
   ['header of a log file', 'table of LevelDB', 'zeros of a new log file', 'batch of the log'],
 ]
 /** The rounds take these in turn. Their number has no factor in common with that of `ROUNDS`. */
-const SYSTEMS = ['ext4', 'ext4-writeback', 'xfs', 'ext4', 'btrfs']
+const SYSTEMS = ['ext4', 'ext4-writeback', 'xfs', 'ext4', 'btrfs'] as const
 /** A fault that has not struck after this many writes is withdrawn, and does not count. */
 const WRITES_UNTIL_WITHDRAWAL = 150
 /** About 1 MB, which fills a small log file, and so reaches the blocks of the failed write. */
@@ -43,11 +46,10 @@ const MISSED_ROUNDS_MAX = 5
 const LANES = 2
 const POLL_MS = 20
 
-/** @param {import('../trial.js').DriveFaultTrial} trial */
-export default async function writeErrors(trial) {
+export default async function writeErrors(trial: DriveFaultTrial) {
   for (let round = 0, errors = 0, missedRounds = 0; errors < trial.count; round++) {
-    const drive = trial.bay.format(SYSTEMS[round % SYSTEMS.length])
-    const targets = ROUNDS[round % ROUNDS.length].slice(0, trial.count - errors)
+    const drive = trial.bay.format(SYSTEMS[round % SYSTEMS.length]!)
+    const targets = ROUNDS[round % ROUNDS.length]!.slice(0, trial.count - errors)
     const recording = record(trial, drive, targets, round % 2 === 0)
     const { events, strikes } = await within('the application to recover', recording)
     for (const strike of strikes) await cutAfter(trial, drive, events, strike)
@@ -67,25 +69,27 @@ class ReopeningWriter {
   journal = new EventJournal()
   /** True once the file system has given up, which only a remount mends. */
   hasLostFileSystem = false
-  #loads = []
+  /** Exists after the first write. */
+  db!: Database
+  #loads: WriteLoad[] = []
   #isOpen = false
 
   /** With `losesCache`, the kernel forgets the cached files before each opening. */
-  constructor(root, losesCache) {
-    this.root = root
-    this.losesCache = losesCache
-  }
+  constructor(
+    readonly root: string,
+    readonly losesCache: boolean,
+  ) {}
 
   get #acknowledged() {
     return this.#loads.reduce((sum, { acknowledged }) => sum + acknowledged, 0)
   }
 
   /** Runs until `count` more writes are acknowledged, or until `isDone` returns true. */
-  async write(count, isDone = () => false) {
+  async write(count: number, isDone = () => false) {
     const goal = this.#acknowledged + count
     while (this.#acknowledged < goal && !isDone() && !this.hasLostFileSystem) {
       if (!this.#isOpen) await this.#open()
-      else if (this.#loads.at(-1).errors.length > 0) await this.close()
+      else if (this.#loads.at(-1)!.errors.length > 0) await this.close()
       await pause(POLL_MS)
     }
   }
@@ -98,17 +102,17 @@ class ReopeningWriter {
   async close() {
     if (!this.#isOpen) return
     this.#isOpen = false
-    await this.#loads.at(-1).stop()
+    await this.#loads.at(-1)!.stop()
     await this.db.close().catch((error) => this.#noteError('close', error))
   }
 
   async #open() {
     if (this.losesCache) evictFilesIn(this.root)
-    this.db = open(join(this.root, 'data'), { valueEncoding: 'buffer' })
+    this.db = open<string, Buffer>(join(this.root, 'data'), { valueEncoding: 'buffer' })
     try {
       await this.db.open()
     } catch (error) {
-      this.#noteError('open', error.cause ?? error)
+      this.#noteError('open', (error as Error).cause ?? error)
       this.hasLostFileSystem = !canWriteIn(this.root)
       // The one error may strike while the database opens, but the next attempt must then succeed.
       if (this.hasLostFileSystem || this.journal.events.at(-2)?.is !== 'open-failed') return
@@ -119,13 +123,14 @@ class ReopeningWriter {
     this.#loads.push(new WriteLoad(this.db, this.journal, { lanes, size: 'medium', pauseMs: 4 }))
   }
 
-  #noteError(call, { code, message }) {
-    this.journal.note(`${call}-failed`, { code, message })
+  #noteError(call: 'open' | 'compact' | 'close', error: unknown) {
+    const { code, message } = error as CodedError
+    this.journal.note({ is: `${call}-failed`, code, message })
   }
 }
 
 /** Does what a shortage of memory would. Some kernels then fail reads where a write has failed. */
-function evictFilesIn(root) {
+function evictFilesIn(root: string) {
   try {
     run('find', root, '-type', 'f', '-exec', 'dd', 'if={}', 'iflag=nocache', 'count=0', ';')
   } catch (error) {
@@ -133,8 +138,8 @@ function evictFilesIn(root) {
   }
 }
 
-function canWriteIn(root) {
-  let fd
+function canWriteIn(root: string) {
+  let fd: number | undefined
   try {
     fd = openSync(join(root, 'probe'), 'w')
     writeSync(fd, 'probe')
@@ -148,15 +153,15 @@ function canWriteIn(root) {
 }
 
 /** Returns the journal, and for each error that has struck, the time until the next fault. */
-async function record(trial, drive, targets, losesCache) {
+async function record(trial: DriveFaultTrial, drive: Drive, targets: Target[], losesCache: boolean) {
   const application = new ReopeningWriter(drive.mount(), losesCache)
-  const strikes = []
+  const strikes: Strike[] = []
   await application.write(1)
   for (const target of targets) {
     if (application.hasLostFileSystem) break
-    const code = trial.pick(Object.keys(ERRORS))
+    const code = trial.pick(['EIO', 'ENOSPC'] as const)
     const name = `${code} (${target})`
-    application.journal.note('fault', { name })
+    application.journal.note({ is: 'fault', name })
     drive.fail({ on: 'write', count: 1, errno: ERRORS[code], holding: TARGETS[target] })
     if (target === 'table of LevelDB') await application.compact()
     await application.write(WRITES_UNTIL_WITHDRAWAL, () => drive.strikes > 0)
@@ -179,7 +184,12 @@ async function record(trial, drive, targets, losesCache) {
 }
 
 /** Cuts the power at the end of the writes that followed an error, and at random among them. */
-async function cutAfter(trial, drive, events, { name, struckMs, untilMs }) {
+async function cutAfter(
+  trial: DriveFaultTrial,
+  drive: Drive,
+  events: JournalEvent[],
+  { name, struckMs, untilMs }: Strike,
+) {
   const flushes = drive.flushes(struckMs, untilMs)
   for (let i = 0; i < CUTS_PER_ERROR; i++) {
     const atMs = i === 0 ? untilMs : (trial.pick(flushes)?.atMs ?? struckMs)
@@ -193,12 +203,12 @@ async function cutAfter(trial, drive, events, { name, struckMs, untilMs }) {
   }
 }
 
-async function check(trial, evidence) {
+async function check(trial: DriveFaultTrial, evidence: Evidence & { events: JournalEvent[] }) {
   await trial.examine(evidence, async ([root]) => {
-    const db = open(join(root, 'data'), { valueEncoding: 'buffer' })
+    const db = open<string, Buffer>(join(root!, 'data'), { valueEncoding: 'buffer' })
     await db.open()
     await judgeDatabase(db, evidence.events, evidence.atMs ?? Infinity)
     await db.close()
   })
-  evidence.drives[0].drop()
+  evidence.drives[0]!.drop()
 }
