@@ -95,6 +95,19 @@ describe('batching', () => {
     expect(s.router.stats.operationsWaiting).toBe(0)
   })
 
+  test.each(['close the router', 'learn descriptors'])('the timeout of a queued write may %s', (action) => {
+    const s = setUp({}, [])
+    s.calls.script = (_node, request) => written(request)
+    s.router.put('a', Buffer.from('v'), s.clock.now() + 100, () => {
+      if (action === 'close the router') s.router.close()
+      else s.ranges.learn(halves)
+    })
+    const other = s.put('b')
+    s.clock.advance(200)
+    expect(other).toMatchObject([action === 'close the router' ? { code: 'UNAVAILABLE' } : expect.any(Number)])
+    expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0 })
+  })
+
   test('a request is bounded in operations and in bytes', () => {
     const s = setUp({ requestOperationsMax: 3, requestBytesMax: 100, requestsInFlightMax: 99 })
     settle(s, 'a')

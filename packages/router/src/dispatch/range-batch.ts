@@ -1,4 +1,6 @@
 import {
+  assert,
+  type Clock,
   CordilleraError,
   type Done,
   type Key,
@@ -30,31 +32,25 @@ import type { RequestLaneBacklog, UnfinishedRequest } from './request-lane-backl
 export type AnyBatch = WriteRequestBatch | ReadRequestBatch | ScanRequestBatch | TransactionLookupBatch
 export type BatchRoute = RangeRoute<AnyBatch>
 
+/** `RequestDispatcher` describes these states. */
+type BatchState = 'held' | 'waiting' | 'in-flight' | 'parked' | 'finished'
+
 /** Operations of one kind for one range, which travel as one request. */
 abstract class RangeBatch<Item, Result> extends PendingOperations<Item, Result> implements UnfinishedRequest {
   abstract readonly lane: Lane
-  /** A `parked` batch is in no queue. It pauses before a retry, usually because of an intent. */
-  state: 'waiting' | 'in-flight' | 'parked' | 'finished' = 'waiting'
   /** The epoch in which all keys were in the route's range. The batch is sent in no other. */
   readonly epochVersion: number
-  /** When it first joined a queue. */
-  queuedAtMs = 0
-  /** Target node, leader tenure and send time of the latest attempt. */
-  node: NodeId = 0
-  tenure = 0
-  sentAtMs = 0
-  /** Only the reply to the latest attempt counts, and only while the batch is in flight. */
-  attempts = 0
-  /** The attempts that got no reply in time. */
-  silences = 0
-  /** For how long its range has had no known leader. */
-  leaderlessMs = 0
-  /** An earlier attempt of this write may have been proposed. Once true, it stays true. */
-  mayBeProposed = false
-  /** The node of the latest such attempt. Later attempts may have gone to nodes that refused it. */
-  proposedTo: NodeId = 0
   /** The result that accompanies an error. */
   protected abstract readonly absent: Result
+  #state: BatchState = 'held'
+  #queuedAtMs = 0
+  #node: NodeId = 0
+  #tenure = 0
+  #sentAtMs = 0
+  #attempts = 0
+  #silences = 0
+  #mayBeProposed = false
+  #proposedTo: NodeId = 0
 
   constructor(
     readonly route: BatchRoute,
@@ -65,8 +61,100 @@ abstract class RangeBatch<Item, Result> extends PendingOperations<Item, Result> 
     this.epochVersion = route.epochVersion
   }
 
+  get state(): BatchState {
+    return this.#state
+  }
+
+  /** When it first joined a queue. */
+  get queuedAtMs(): number {
+    return this.#queuedAtMs
+  }
+
+  /** The target of the latest attempt, which `tenure` and `sentAtMs` describe too. */
+  get node(): NodeId {
+    return this.#node
+  }
+
+  get tenure(): number {
+    return this.#tenure
+  }
+
+  get sentAtMs(): number {
+    return this.#sentAtMs
+  }
+
+  /** Only the reply to the latest attempt counts, and only while the batch is in flight. */
+  get attempts(): number {
+    return this.#attempts
+  }
+
+  /** The attempts that got no reply in time. */
+  get silences(): number {
+    return this.#silences
+  }
+
+  /** An earlier attempt of this write may have been proposed. Once true, it stays true. */
+  get mayBeProposed(): boolean {
+    return this.#mayBeProposed
+  }
+
+  /** The node of the latest such attempt. Later attempts may have gone to nodes that refused it. */
+  get proposedTo(): NodeId {
+    return this.#proposedTo
+  }
+
   get load(): RequestLaneBacklog {
     return this.route.loadOf(this.lane)
+  }
+
+  /** Only the route calls this and {@link onDequeued}, so that the state agrees with its queues. */
+  onQueued(clock: Clock): void {
+    assert(this.#state !== 'waiting' && this.#state !== 'finished', 'a batch is queued once, and never when finished')
+    this.#state = 'waiting'
+    if (this.#attempts === 0) this.#queuedAtMs = clock.now()
+  }
+
+  onDequeued(): void {
+    assert(this.#state === 'waiting', 'a queued batch is waiting')
+    this.#state = 'held'
+  }
+
+  /** Returns the attempt's number. */
+  startAttempt(node: NodeId, nowMs: number): number {
+    assert(this.#state === 'held', 'only a batch that was taken from its queue is sent')
+    this.#state = 'in-flight'
+    this.#node = node
+    this.#tenure = this.route.leader.tenure
+    this.#sentAtMs = nowMs
+    return ++this.#attempts
+  }
+
+  onSilence(): void {
+    assert(this.#silences < this.#attempts, 'an attempt is given up at most once')
+    this.#silences++
+  }
+
+  markMayBeProposed(node: NodeId): void {
+    assert(this.lane === 'write', 'only writes are proposed')
+    this.#mayBeProposed = true
+    this.#proposedTo = node
+  }
+
+  park(): void {
+    assert(this.#state === 'in-flight' && this.live > 0, 'a batch is parked by a reply that leaves work to do')
+    this.#state = 'parked'
+  }
+
+  /** A batch may be finished already, because one of its callbacks can close the router. */
+  finish(): void {
+    assert(this.#state !== 'waiting', 'a batch leaves its queue before it finishes')
+    this.#state = 'finished'
+  }
+
+  /** Keeps a request that nobody waits for in flight until `untilMs`. */
+  awaitLateReply(untilMs: number): void {
+    assert(this.live === 0, 'the deadline of an unanswered operation is never postponed')
+    this.deadlineMinMs = untilMs
   }
 
   /** Fails the unanswered rows that `isAffected` selects, and returns their number. */
@@ -89,20 +177,44 @@ export class WriteRequestBatch extends RangeBatch<Key, Version> {
   sequences: number[] = []
   payloads: WritePayload[] = []
   guards: (WriteGuard | undefined)[] = []
-  /** The sequence numbers of the writes that must share a request with the row before them. */
-  chained: Set<number> | undefined = undefined
-  /** See `WriteBlockHeader.sentAfter`. It must not change once the batch may have been proposed. */
-  sentAfter: Version | undefined
   protected readonly absent = 0
   readonly #dedup: DedupSession
+  #chained: Set<number> | undefined = undefined
+  #sentAfter: Version | undefined
+  #leaderlessMs = 0
 
-  constructor(route: BatchRoute, id: number, logger: Logger, dedup: DedupSession) {
+  /** `sentAfter` is set only for rerouted writes that may have been proposed. */
+  constructor(route: BatchRoute, id: number, logger: Logger, dedup: DedupSession, sentAfter: Version | undefined) {
     super(route, id, logger)
     this.#dedup = dedup
+    this.#sentAfter = sentAfter
+    if (sentAfter !== undefined) this.markMayBeProposed(0)
+  }
+
+  /** See `WriteBlockHeader.sentAfter`. */
+  get sentAfter(): Version | undefined {
+    return this.#sentAfter
+  }
+
+  renewSentAfter(): void {
+    assert(!this.mayBeProposed, 'sentAfter never changes once a batch may have been proposed')
+    this.#sentAfter = this.#dedup.latestSeen
+  }
+
+  /** Returns for how long the range has had no known leader, given the time since the last call. */
+  trackLeaderlessMs(elapsedMs: number): number {
+    this.#leaderlessMs = this.route.leader.settledNode === 0 ? this.#leaderlessMs + elapsedMs : 0
+    return this.#leaderlessMs
+  }
+
+  /** True if the write must share a request with the row before it. */
+  isChained(sequence: number): boolean {
+    return this.#chained?.has(sequence) ?? false
   }
 
   /** Completes the row that {@link add} has begun. */
-  addCommand(sequence: number, payload: WritePayload, guard: WriteGuard | undefined): void {
+  addCommand(sequence: number, payload: WritePayload, guard: WriteGuard | undefined, isChained: boolean): void {
+    if (isChained) this.#chained = (this.#chained ?? new Set()).add(sequence)
     this.sequences.push(sequence)
     this.payloads.push(payload)
     this.guards.push(guard)
@@ -113,8 +225,8 @@ export class WriteRequestBatch extends RangeBatch<Key, Version> {
     const { route, count } = this
     const builder = this.#dedup.builder(route.epochVersion, this.bytes + count * COMMAND_OVERHEAD_BYTES)
     this.#encode(builder, 0, count)
-    this.sentAfter ??= latestSeen
-    return { kind: 'write', rangeId: route.rangeId, count, block: builder.take(outstanding.lowest, this.sentAfter) }
+    this.#sentAfter ??= latestSeen
+    return { kind: 'write', rangeId: route.rangeId, count, block: builder.take(outstanding.lowest, this.#sentAfter) }
   }
 
   #encode(builder: WriteBlockBuilder, start: number, end: number): void {

@@ -1,4 +1,4 @@
-import { assert, type Key, type NodeId, type RangeId } from '@cordillera/base'
+import { assert, type Clock, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { LeaderTracker, RefusedReply } from '@cordillera/rpc'
 import type { RouterLimits } from '../limits.js'
@@ -24,6 +24,8 @@ interface Queued {
   readonly id: number
   readonly epochVersion: number
   readonly count: number
+  onQueued(clock: Clock): void
+  onDequeued(): void
 }
 
 interface SentWrite {
@@ -48,12 +50,8 @@ const REPLY_BYTES_IN_FLIGHT_MAX = 8 << 20
 /** The batches that wait for one range: a queue per lane, oldest first. */
 export class RangeRoute<Batch extends Queued> {
   readonly rangeId: RangeId
-  /** True if the route will be flushed at the end of this turn. */
-  isAwake = false
-  /** True for `REQUEST_GAP_MS` after an extra request was sent. */
-  isInGap = false
-  /** False once the range is gone. Its batches in flight still refer to this route. */
-  isCurrent = true
+
+  // These fields are observations, which may be replaced in any state.
   /** A key that this router has written. If set, the range may hold the router's session. */
   writtenKey: Key | undefined = undefined
   /** The latest failure, for error messages. */
@@ -66,12 +64,15 @@ export class RangeRoute<Batch extends Queued> {
   hasOnlyExpiringValues = false
   /** Puts fail with DISK_FULL until this time, because of this refusal. */
   full: { readonly untilMs: number; readonly refusal: RefusedReply } | undefined = undefined
-  /** Lowers `RouterLimits.requestBytesMax` while large writes are slow. */
-  requestBytesMax = Number.POSITIVE_INFINITY
   /** The latest check of each node that has been slow to reply. */
   checks: Map<NodeId, SlowLeaderCheck> | undefined = undefined
-  /** The batch of each lane that still accepts operations. It is queued, and was never sent. */
-  readonly open = perLane<Batch | undefined>(() => undefined)
+
+  #descriptor: Descriptor | undefined
+  #isCurrent = true
+  #isAwake = false
+  #isInGap = false
+  #requestBytesMax = Number.POSITIVE_INFINITY
+  readonly #open = perLane<Batch | undefined>(() => undefined)
   /** Each queue is sorted by id. All its batches belong to the current epoch. */
   readonly #waiting = perLane<Batch[]>(() => [])
   /** Counts only the requests that were sent since the leader's tenure `#inFlightTenure`. */
@@ -85,10 +86,40 @@ export class RangeRoute<Batch extends Queued> {
 
   /** The route without a descriptor holds operations whose range is unknown, and sends nothing. */
   constructor(
-    public descriptor: Descriptor | undefined,
+    descriptor: Descriptor | undefined,
     readonly leader: LeaderTracker,
   ) {
+    this.#descriptor = descriptor
     this.rangeId = descriptor?.rangeId ?? 0
+  }
+
+  get descriptor(): Descriptor | undefined {
+    return this.#descriptor
+  }
+
+  /** False once the range is gone. Its batches in flight still refer to this route. */
+  get isCurrent(): boolean {
+    return this.#isCurrent
+  }
+
+  /** True if the route will be flushed at the end of this turn. */
+  get isAwake(): boolean {
+    return this.#isAwake
+  }
+
+  /** True for `REQUEST_GAP_MS` after an extra request was sent. */
+  get isInGap(): boolean {
+    return this.#isInGap
+  }
+
+  /** Lowers `RouterLimits.requestBytesMax` while large writes are slow. */
+  get requestBytesMax(): number {
+    return this.#requestBytesMax
+  }
+
+  /** The batch of each lane that still accepts operations. It is queued, and was never sent. */
+  get open(): Readonly<Record<Lane, Batch | undefined>> {
+    return this.#open
   }
 
   get epochVersion(): number {
@@ -105,11 +136,32 @@ export class RangeRoute<Batch extends Queued> {
     return this.#loads[lane]
   }
 
+  wake(): void {
+    assert(!this.#isAwake, 'a route is woken once per flush')
+    this.#isAwake = true
+  }
+
+  onFlush(): void {
+    assert(this.#isAwake, 'only an awake route is flushed')
+    this.#isAwake = false
+  }
+
+  startGap(): void {
+    assert(!this.#isInGap, 'no extra request is sent during a gap')
+    this.#isInGap = true
+  }
+
+  endGap(): void {
+    assert(this.#isInGap, 'a gap ends once')
+    this.#isInGap = false
+  }
+
   /** Takes the new descriptor, or undefined if the range is gone. Returns the stale batches. */
   update(descriptor: Descriptor | undefined): Batch[] {
+    assert(this.#isCurrent, 'a removed route is never updated')
     const isSameSpan = descriptor?.epoch.version === this.epochVersion
-    if (descriptor === undefined) this.isCurrent = false
-    else this.descriptor = descriptor
+    if (descriptor === undefined) this.#isCurrent = false
+    else this.#descriptor = descriptor
     return isSameSpan ? [] : this.takeWaiting()
   }
 
@@ -119,14 +171,20 @@ export class RangeRoute<Batch extends Queued> {
   }
 
   /** A retried batch returns to its old position, so that writes keep their order. */
-  enqueue(batch: Batch): void {
+  enqueue(batch: Batch, clock: Clock): void {
     assert(!this.isStale(batch), 'a queued batch matches the epoch of its route')
     const queue = this.#waiting[batch.lane]
     let at = queue.length
     while (at > 0 && queue[at - 1]!.id > batch.id) at--
-    assert(at === 0 || queue[at - 1] !== batch, 'a batch is queued once')
+    batch.onQueued(clock)
     if (at === queue.length) queue.push(batch)
     else queue.splice(at, 0, batch)
+  }
+
+  /** Lets further operations join a new batch until it leaves its queue. */
+  keepOpen(batch: Batch): void {
+    assert(this.#waiting[batch.lane].at(-1) === batch, 'only the newest batch of a lane accepts operations')
+    this.#open[batch.lane] = batch
   }
 
   remove(batch: Batch): void {
@@ -134,7 +192,7 @@ export class RangeRoute<Batch extends Queued> {
     const at = queue.indexOf(batch)
     assert(at >= 0, 'a waiting batch is in its queue')
     queue.splice(at, 1)
-    this.#close(batch)
+    this.#release(batch)
   }
 
   /**
@@ -160,7 +218,7 @@ export class RangeRoute<Batch extends Queued> {
 
   takeWaiting(): Batch[] {
     const batches = Object.values(this.#waiting).flatMap((queue) => queue.splice(0))
-    for (const batch of batches) this.#close(batch)
+    for (const batch of batches) this.#release(batch)
     return batches
   }
 
@@ -180,7 +238,7 @@ export class RangeRoute<Batch extends Queued> {
     this.#lateWriteMs = hasQueued && this.#waiting.write.length > 0 ? tookMs : 0
     if (2 * bytes < REQUEST_BYTES_MIN) return
     const fittingBytes = (bytes * (REQUEST_MS_MAX + distanceMs)) / Math.max(1, tookMs)
-    this.requestBytesMax = Math.max(REQUEST_BYTES_MIN, fittingBytes)
+    this.#requestBytesMax = Math.max(REQUEST_BYTES_MIN, fittingBytes)
   }
 
   /** The time that a write must have left to be sent, after it has waited this long in the queue. */
@@ -194,12 +252,13 @@ export class RangeRoute<Batch extends Queued> {
 
   #tryTake(queue: Batch[], hasSlot: boolean): Batch | undefined {
     if (!hasSlot || queue.length === 0) return undefined
-    this.#close(queue[0]!)
+    this.#release(queue[0]!)
     return queue.shift()
   }
 
-  #close(batch: Batch): void {
-    if (this.open[batch.lane] === batch) this.open[batch.lane] = undefined
+  #release(batch: Batch): void {
+    if (this.#open[batch.lane] === batch) this.#open[batch.lane] = undefined
+    batch.onDequeued()
   }
 
   /** Requests to a former leader do not count, so they cannot hold up requests to the new one. */
