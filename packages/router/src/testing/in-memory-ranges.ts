@@ -72,7 +72,7 @@ export class InMemoryRanges {
       dedup,
       isLone: () => false,
       rangeOf: (key) => (key < this.#border ? 1 : 2),
-      admission: { tryBegin: () => undefined, onAnswered: () => {} },
+      admission: { tryBegin: () => undefined, onAnswered: () => {}, trackAge: (call) => call },
       gate: { needOf: () => undefined, wait: () => {} },
       send: (command, deadlineMs, done) => {
         const answer: typeof done = (error, version) => {
