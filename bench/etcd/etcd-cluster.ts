@@ -18,11 +18,6 @@ interface Place {
   flags?: Record<string, string>
 }
 
-interface LoopbackOptions {
-  directory: string
-  advertisedPort?: (port: number) => number | Promise<number>
-}
-
 interface HostOptions {
   directory: string
   hosts: readonly { name: string; ip: string; launcher: readonly string[] }[]
@@ -39,16 +34,15 @@ export class EtcdCluster {
   /** After {@link start}, the first node is the leader. */
   constructor(public nodes: EtcdProcess[]) {}
 
-  /** Three nodes on loopback. `advertisedPort` can put a proxy in front of a node's peer port. */
-  static async create({ directory, advertisedPort = (port) => port }: LoopbackOptions) {
+  /** Three nodes on loopback. */
+  static async create({ directory }: { directory: string }) {
     const count = 3
     const ports = await freePorts(2 * count)
-    const advertised = await Promise.all(Array.from({ length: count }, (_, i) => advertisedPort(ports[2 * i + 1]!)))
     const place = (i: number) => ({
       name: `etcd-${i + 1}`,
       url: `http://127.0.0.1:${ports[2 * i]}`,
       listenUrl: `http://127.0.0.1:${ports[2 * i + 1]}`,
-      peerUrl: `http://127.0.0.1:${advertised[i]}`,
+      peerUrl: `http://127.0.0.1:${ports[2 * i + 1]}`,
     })
     const places = Array.from({ length: count }, (_, i) => place(i))
     return EtcdCluster.#at(places, directory)

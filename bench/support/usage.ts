@@ -1,19 +1,9 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** Leaves out mapped files, such as LevelDB's tables, which the kernel can evict. */
-export function anonymousMiB(pid: number) {
-  return Number(/RssAnon:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))![1]) / 1024
-}
-
 /** The bytes that a process has written to files since it started. */
 export function writtenBytes(pid: number) {
   return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))![1])
-}
-
-/** The bytes that a process has read from the disk, as opposed to the page cache. */
-export function readBytes(pid: number) {
-  return Number(/^read_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))![1])
 }
 
 /** The bytes of all read calls, even from the page cache or a socket. Mapped files do not count. */

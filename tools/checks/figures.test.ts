@@ -94,9 +94,7 @@ test("the README's ratios of scaling, and their conditions, are those that were 
     const { before, after } = figuresOf(recordOf(name))
     return (after.perSec / before.perSec).toFixed(1)
   }
-  const cpuRows = ['Growing when CPU time is the limit', 'A later run of the puts'].flatMap((title) =>
-    rowsOf(sectionOf('bench/RESULTS.md', title)),
-  )
+  const cpuRows = rowsOf(sectionOf('bench/RESULTS.md', 'Growing when CPU time is the limit'))
   const [many, few] = ['`put`', '`put-64`'].map((name) => {
     const rows = cpuRows.filter((row) => row[0] === name)
     const ratios = rows.map((row) => row[3]).sort()
