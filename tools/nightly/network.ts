@@ -15,7 +15,7 @@ import type { NodeProcess } from '../local-cluster.js'
 import { type CodedError, until, within } from '../soak/cluster.js'
 import { HistoryChecker } from '../soak/history-checker.js'
 import { SKIPPED } from '../soak/outcome-counter.js'
-import { dataWorkloads, OUTAGE, placementWorkloads, type Workload } from '../soak/workloads.js'
+import { dataWorkloads, OUTAGE, placementWorkloads, snapshotOf, type Workload } from '../soak/workloads.js'
 import { CLIENTS, createHosts, LabCluster, sentBytes } from './network-lab.js'
 
 /**
@@ -113,10 +113,10 @@ function startClients(workloads: Record<string, Workload>, random: Random) {
 
 async function checkHistory(history: HistoryChecker, db: Cordillera) {
   const scanned = await until('a scan', async () => {
-    const snapshot = db.snapshot()
+    const snapshot = snapshotOf(db)
     try {
       return {
-        at: await snapshot.version(),
+        at: await snapshot.version(undefined),
         entries: await db.entries<string, Buffer>({ snapshot, valueEncoding: 'buffer' }).all(),
       }
     } finally {
