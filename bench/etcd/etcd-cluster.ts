@@ -12,7 +12,6 @@ export function etcdVersion() {
 interface Place {
   name: string
   url: string
-  listenUrl: string
   peerUrl: string
   launcher?: readonly string[]
   flags?: Record<string, string>
@@ -41,7 +40,6 @@ export class EtcdCluster {
     const place = (i: number) => ({
       name: `etcd-${i + 1}`,
       url: `http://127.0.0.1:${ports[2 * i]}`,
-      listenUrl: `http://127.0.0.1:${ports[2 * i + 1]}`,
       peerUrl: `http://127.0.0.1:${ports[2 * i + 1]}`,
     })
     const places = Array.from({ length: count }, (_, i) => place(i))
@@ -52,7 +50,7 @@ export class EtcdCluster {
   static onHosts({ directory, hosts, flags }: HostOptions) {
     const places = hosts.map(({ name, ip, launcher }) => {
       const peerUrl = `http://${ip}:2380`
-      return { name: `etcd-${name}`, url: `http://${ip}:2379`, listenUrl: peerUrl, peerUrl, launcher, flags }
+      return { name: `etcd-${name}`, url: `http://${ip}:2379`, peerUrl, launcher, flags }
     })
     return EtcdCluster.#at(places, directory)
   }
@@ -96,11 +94,7 @@ class EtcdProcess {
   readonly flags: Record<string, string>
   #server: ServerProcess | undefined
 
-  constructor(
-    { name, url, listenUrl, peerUrl, launcher = [], flags = {} }: Place,
-    directory: string,
-    initialCluster: string,
-  ) {
+  constructor({ name, url, peerUrl, launcher = [], flags = {} }: Place, directory: string, initialCluster: string) {
     this.launcher = launcher
     this.name = name
     this.url = url
@@ -110,7 +104,7 @@ class EtcdProcess {
       'data-dir': join(directory, name),
       'listen-client-urls': url,
       'advertise-client-urls': url,
-      'listen-peer-urls': listenUrl,
+      'listen-peer-urls': peerUrl,
       'initial-advertise-peer-urls': peerUrl,
       'initial-cluster': initialCluster,
       'initial-cluster-state': 'new',
