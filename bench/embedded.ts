@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { ClassicLevel } from 'classic-level'
 import { open } from 'cordillera'
@@ -77,6 +78,7 @@ const SCENARIOS: Scenario[] = [
   { name: 'iterate-all', unit: 'entries', chains: 1, run: iterateAll },
   { name: 'iterate-10', unit: 'iterators', chains: 1, run: iterateTen },
 ]
+const BATCHED_SCENARIOS = [{ name: 'put-256-batched', unit: 'puts', chains: CHAINS, run: putBatched }]
 const UNSYNCED_SCENARIOS = [{ name: 'unsynced-put-1', unit: 'puts', chains: 1, run: putUnsynced }]
 
 const COSTS = [
@@ -108,6 +110,7 @@ async function main() {
   const costs = [...measureCosts(directory), ...(flags.only.includes('disk') ? measureDisk(directory) : [])]
   const rates = [
     ...(await measureRates(join(directory, 'synced'), SCENARIOS, true)),
+    ...(await measureRates(join(directory, 'batched'), BATCHED_SCENARIOS, true)),
     ...(await measureRates(join(directory, 'unsynced'), UNSYNCED_SCENARIOS, false)),
   ]
   if (rates.length > 0) console.log(`\n${formatRows(rates, RATE_COLUMNS)}`)
@@ -208,6 +211,20 @@ async function measure({ run, chains }: Scenario, db: Level, keys: string[], sec
 
 async function put(db: Level, keys: string[]) {
   await db.put(anyOf(keys), anyOf(VALUES), DURABLY)
+  return 1
+}
+
+const nextBatch: Put[] = []
+let lastWrite: Promise<unknown> = Promise.resolve()
+
+/** For `classic-level`, the puts that wait for a write share the next. Cordillera gets no help. */
+async function putBatched(db: Level, keys: string[]) {
+  if (!(db instanceof ClassicLevel)) return put(db, keys)
+  nextBatch.push({ type: 'put', key: anyOf(keys), value: anyOf(VALUES) })
+  // Waiting for the event loop lets all callers of the last batch join this one.
+  if (nextBatch.length === 1)
+    lastWrite = lastWrite.then(() => nextTurn()).then(() => db.batch(nextBatch.splice(0), DURABLY))
+  await lastWrite
   return 1
 }
 
