@@ -6,6 +6,7 @@ import { compare, type Load } from './support/compare.js'
 import { readFlags } from './support/flags.js'
 import type { JobProcess } from './support/job-process.js'
 import {
+  changeSettings,
   clientLoad,
   dataSet,
   fillOverHttp,
@@ -45,8 +46,9 @@ const flags = readFlags('etcd', {
   // With 64 in flight, a transaction of 100 puts can take longer than a quick measurement.
   'in-flight': { help: 'calls in flight, or HTTP connections', default: 64, quick: 4 },
   via: { help: 'how to send', listOf: ['client', 'http', 'grpc'], default: 'client,http,grpc' },
-  only: { help: 'the loads over gRPC', listOf: GRPC_OPERATIONS, default: GRPC_OPERATIONS.join() },
-  target: { help: 'nodes that get those loads', oneOf: ['one', 'all'], default: 'all' },
+  only: { help: 'the loads; only gRPC has all of them', listOf: GRPC_OPERATIONS, default: GRPC_OPERATIONS.join() },
+  target: { help: 'nodes that get the loads over gRPC', oneOf: ['one', 'all'], default: 'all' },
+  ranges: { help: "Cordillera's initial ranges, which do not merge", default: 1 },
   keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
 })
 const { rounds, seconds, 'in-flight': inFlight, via } = flags
@@ -66,12 +68,12 @@ const NOTE_COLUMN = ['', 'note'] as const
 
 const data = dataSet(flags.keys)
 const httpClient = startHttpClient()
+const basics = flags.only.filter((one) => one === 'put' || one === 'get')
+const methods = basics.map((one) => (one === 'put' ? 'PUT' : 'GET'))
 const LOADS: Record<string, Group['loads']> = {
-  client: ['put', 'get'].map((operation) => clientLoad({ operation, inFlight })),
+  client: basics.map((operation) => clientLoad({ operation, inFlight })),
   http: (['one', 'all'] as const).flatMap((target) =>
-    (['PUT', 'GET'] as const).map((method) =>
-      httpLoad({ client: httpClient, method, connections: inFlight, target, data }),
-    ),
+    methods.map((method) => httpLoad({ client: httpClient, method, connections: inFlight, target, data })),
   ),
 }
 
@@ -100,7 +102,7 @@ httpClient.stop()
 
 async function measure({ name, isGrpc, loads }: Group) {
   const place = { directory: join(directory, name) }
-  const cluster = await LocalCluster.create({ ...place, etcd: isGrpc })
+  const cluster = await LocalCluster.create({ ...place, etcd: isGrpc, initialRanges: flags.ranges })
   const etcd = version === undefined ? undefined : await EtcdCluster.create(place)
   const subjects: Subject[] = []
   const prepare = async (subject: Subject, openClient: () => Promise<Required<Subject>['client']>) => {
@@ -118,6 +120,7 @@ async function measure({ name, isGrpc, loads }: Group) {
       await prepare({ name: 'etcd', api: 'etcd', nodes: etcd.nodes }, () => goClient(etcd.nodes.map(({ url }) => url)))
     }
     await cluster.start()
+    if (flags.ranges > 1) await changeSettings(cluster, { rangeMergeBytes: 0 })
     const { nodes } = cluster
     await prepare({ name: 'cordillera', nodes }, () =>
       isGrpc ? goClient(nodes.map(({ etcdUrl }) => etcdUrl)) : openConnectClient(nodes, data),

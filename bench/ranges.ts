@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import type { Overview, SettingsPatch } from '@cordillera/api'
+import type { Overview } from '@cordillera/api'
 import { type Cordillera, connect } from 'cordillera'
 import { bin, LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
 import { compare, cpuSecondsOfAll, waitUntilIdle } from './support/compare.js'
@@ -10,6 +10,7 @@ import { readFlags } from './support/flags.js'
 import { anyOf, type Method } from './support/keys.js'
 import {
   type ClusterSubject,
+  changeSettings,
   clientLoad,
   dataSet,
   httpLoad,
@@ -91,8 +92,7 @@ async function addCluster(path: string, initialRanges: number) {
   for (const node of nodes) node.start()
   await cluster.waitUntilReady(READY_MS)
   // Splits for load would change the number of ranges.
-  const body = JSON.stringify({ placementEnabled: false } satisfies SettingsPatch)
-  await nodes[0]!.json('/v1/admin/settings', { method: 'PUT', headers: { 'content-type': 'application/json' }, body })
+  await changeSettings(cluster, { placementEnabled: false })
   subject.client = await openConnectClient(nodes, data)
 }
 

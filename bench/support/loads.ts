@@ -1,3 +1,4 @@
+import type { SettingsPatch } from '@cordillera/api'
 import type { LocalCluster, NodeProcess } from '../../tools/local-cluster.js'
 import { compiled } from '../../tools/paths.js'
 import { type CpuUser, cpuSecondsOfAll } from './compare.js'
@@ -99,6 +100,11 @@ export function clientLoad<const Operation extends string>({
     run: ({ client, nodes }: ClientSubject<Operation>, timing: LoadTiming) =>
       measure(client!, { operation, inFlight }, nodes, timing),
   }
+}
+
+export async function changeSettings({ nodes }: LocalCluster, patch: SettingsPatch) {
+  const headers = { 'content-type': 'application/json' }
+  await nodes[0]!.json('/v1/admin/settings', { method: 'PUT', headers, body: JSON.stringify(patch) })
 }
 
 /** Writes every key once. */

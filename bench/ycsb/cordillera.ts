@@ -1,7 +1,7 @@
 import { join } from 'node:path'
-import type { SettingsPatch } from '@cordillera/api'
 import { connect as connectTo } from 'cordillera'
 import { LocalCluster } from '../../tools/local-cluster.js'
+import { changeSettings } from '../support/loads.js'
 import { keyAt, newRecord, type Pair, type Store, type UserRecord } from './workloads.js'
 
 export const version = () => 'Cordillera'
@@ -11,12 +11,7 @@ export async function start(directory: string) {
   await cluster.start()
   const { nodes } = cluster
   // The ranges stand for those of a larger data set, so they must not merge again.
-  const headers = { 'content-type': 'application/json' }
-  await nodes[0]!.json('/v1/admin/settings', {
-    method: 'PUT',
-    headers,
-    body: JSON.stringify({ rangeMergeBytes: 0 } satisfies SettingsPatch),
-  })
+  await changeSettings(cluster, { rangeMergeBytes: 0 })
   return { nodes, addresses: nodes.map((node) => node.peerAddress), close: () => cluster.close() }
 }
 
