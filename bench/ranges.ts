@@ -31,6 +31,7 @@ import { type Column, formatRows, median } from './support/summary.js'
 const flags = readFlags('ranges', {
   ranges: { help: 'list of range counts', default: '6,2000,10000', quick: '6,20' },
   nodes: { help: 'nodes per cluster', default: 3 },
+  'puts-only': { help: 'measure only puts through connect()', default: false },
   ...ROUND_OPTIONS,
   seconds: { help: 'length of each measurement', default: 2, quick: 0.3 },
   warmup: { help: 'seconds of each load before the first round', default: 8, quick: 0.2 },
@@ -69,13 +70,7 @@ const subjects: ClusterSubject[] = []
 try {
   for (const [i, count] of counts.entries()) await addCluster(join(directory, `${i}`), count)
   await measureRates()
-  await waitUntilAllIdle(SETTLE_MS)
-  addRows(await Promise.all(subjects.map(({ nodes }) => measureIdle('idle', nodes))))
-  for (const measure of [measureListing, measureSingleCalls, measureKill]) {
-    const figures: Figures[] = []
-    for (const { nodes } of subjects) figures.push(await measure(nodes))
-    addRows(figures)
-  }
+  if (!flags['puts-only']) await measureCosts()
 } finally {
   // A large cluster may fail, so print what is known.
   report()
@@ -112,7 +107,7 @@ async function measureRates() {
     withBystanders('puts/s', clientLoad({ operation: 'put', inFlight: 256 })),
     withBystanders('HTTP gets/s', overHttp('GET')),
     withBystanders('HTTP puts/s', overHttp('PUT')),
-  ]
+  ].filter(({ name }) => name === 'puts/s' || !flags['puts-only'])
   const idleCores = IDLE_CORES_PER_NODE * runningNodes().length
   const medians = await compare({ subjects, loads, flags, idleCores }).finally(() => httpClient.stop())
   for (const { name } of loads) {
@@ -125,6 +120,16 @@ async function measureRates() {
     )
   }
   for (const { client } of subjects) client!.stop()
+}
+
+async function measureCosts() {
+  await waitUntilAllIdle(SETTLE_MS)
+  addRows(await Promise.all(subjects.map(({ nodes }) => measureIdle('idle', nodes))))
+  for (const measure of [measureListing, measureSingleCalls, measureKill]) {
+    const figures: Figures[] = []
+    for (const { nodes } of subjects) figures.push(await measure(nodes))
+    addRows(figures)
+  }
 }
 
 /** Adds the percent of a core that the waiting clusters use during a turn of `load`. */
