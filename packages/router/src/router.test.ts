@@ -108,6 +108,18 @@ describe('batching', () => {
     expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0 })
   })
 
+  test('a write keeps its epoch if the timeout of its neighbour learns of a split', () => {
+    const s = setUp()
+    const { epoch } = range()
+    const split = halves.map((half) => ({ ...half, epoch: { ...epoch, version: epoch.version + 1 } }))
+    s.router.put('a', Buffer.from('v'), s.clock.now(), () => s.ranges.learn(split))
+    s.put('z')
+    s.clock.turn()
+    const { request } = s.calls.last
+    expect(s.ranges.cache.find('z')?.rangeId).toBe(6)
+    expect([request.rangeId, keysOf(request), epochOf(request)]).toEqual([5, ['z'], epoch.version])
+  })
+
   test('a request is bounded in operations and in bytes', () => {
     const s = setUp({ requestOperationsMax: 3, requestBytesMax: 100, requestsInFlightMax: 99 })
     settle(s, 'a')

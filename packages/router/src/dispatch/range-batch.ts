@@ -223,7 +223,7 @@ export class WriteRequestBatch extends RangeBatch<Key, Version> {
   toRequest(): RangeRequest {
     const { outstanding, latestSeen } = this.#dedup
     const { route, count } = this
-    const builder = this.#dedup.builder(route.epochVersion, this.bytes + count * COMMAND_OVERHEAD_BYTES)
+    const builder = this.#dedup.builder(this.epochVersion, this.bytes + count * COMMAND_OVERHEAD_BYTES)
     this.#encode(builder, 0, count)
     this.#sentAfter ??= latestSeen
     return { kind: 'write', rangeId: route.rangeId, count, block: builder.take(outstanding.lowest, this.#sentAfter) }
