@@ -327,6 +327,14 @@ export const transactionMutants: readonly Mutant[] = [
     test: 'packages/database/src/transactions/transaction-limiter',
   },
   {
+    name: 'stuck-transaction-keeps-its-room',
+    row: 'rule: transactions that wait for a locked key do not hold up the others',
+    file: 'packages/database/src/transactions/transaction-limiter.ts',
+    find: 'this.#runningSinceMs.delete(transaction)',
+    put: '',
+    test: 'packages/database/src/transactions/transaction-limiter',
+  },
+  {
     name: 'queued-transaction-starves',
     row: 'rule: newer transactions do not overtake a queued one for ever',
     file: 'packages/database/src/transactions/transaction-limiter.ts',
