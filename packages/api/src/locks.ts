@@ -47,7 +47,10 @@ export const LockQuery = StrictObject({
   keyspace,
   name,
   not: Type.Optional(
-    Type.Integer({ minimum: 0, description: 'Wait while the holder has this token; 0: while there is none.' }),
+    Type.Integer({
+      minimum: 0,
+      description: 'Wait while the holder has this token. With 0, wait while the lock is free.',
+    }),
   ),
   waitMs: Type.Optional(
     Type.Integer({ minimum: 0, maximum: TIMEOUT_MS_MAX, description: 'With `not`: how long to wait.' }),
