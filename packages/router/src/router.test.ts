@@ -110,7 +110,7 @@ describe('batching', () => {
 
   test('a write keeps its epoch if the timeout of its neighbour learns of a split', () => {
     const s = setUp()
-    const { epoch } = range()
+    const { epoch } = range({})
     const split = halves.map((half) => ({ ...half, epoch: { ...epoch, version: epoch.version + 1 } }))
     s.router.put('a', Buffer.from('v'), s.clock.now(), () => s.ranges.learn(split))
     s.put('z')
