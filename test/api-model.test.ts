@@ -1,12 +1,12 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import { type Cordillera, connect, open } from 'cordillera'
+import { connect, open } from 'cordillera'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compiled } from '../tools/paths.js'
 import { compareWithModel, programs, type Target } from './support/api-model.js'
 import { inRealTime } from './support/lifecycle-model.js'
-import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
+import { afterTest, closedAfterTest, scratchDirectory, startCluster } from './support/scratch.js'
 import { sized } from './support/sized.js'
 
 /** Every way to reach a database must behave like the same naive model; see `api-model.ts`. */
@@ -14,11 +14,6 @@ import { sized } from './support/sized.js'
 /** `npm run nightly` draws other programs, and more of them. */
 const SCALE = process.env.CORDILLERA_SEED === 'random' ? 10 : 1
 const TIMEOUT_MS = 180_000 * SCALE
-
-function closedAfterTest(db: Cordillera): Cordillera {
-  afterTest(() => db.close())
-  return db
-}
 
 function compare(target: Target, runs: number): Promise<void> {
   const property = fc.asyncProperty(programs, (program) => compareWithModel(target, program))

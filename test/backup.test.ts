@@ -1,10 +1,9 @@
-import { execFile, fork, spawn } from 'node:child_process'
+import { fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { promisify } from 'node:util'
 import { connect, open, restore } from 'cordillera'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../tools/local-cluster.js'
@@ -12,16 +11,8 @@ import { compiled } from '../tools/paths.js'
 import { changeAccess } from './support/change-access.js'
 import { etcdClient } from './support/etcd.js'
 import { eventually } from './support/eventually.js'
-import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
-
-async function cli(...args: string[]): Promise<string> {
-  return (await promisify(execFile)(process.execPath, [bin, ...args])).stdout
-}
-
-function closedAfterTest<Db extends { close(): Promise<void> }>(db: Db): Db {
-  afterTest(() => db.close())
-  return db
-}
+import { cli } from './support/run-script.js'
+import { afterTest, closedAfterTest, scratchDirectory, startCluster } from './support/scratch.js'
 
 test('after all disks are lost, an old token reads its keys in a new cluster, and no others', async () => {
   const [backups, tokenFile] = ['backups', 'token'].map((name) => join(scratchDirectory(), name)) as [string, string]

@@ -4,14 +4,13 @@ import { bin } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { get, put } from './support/http-client.js'
 import { prefixInRange } from './support/range-keys.js'
-import { runScript } from './support/run-script.js'
+import { cordillera } from './support/run-script.js'
 import { scratchDirectory, startCluster } from './support/scratch.js'
 
 /** Runs the admin commands against a real cluster, and checks their output and exit codes. */
-const cordillera = (url: string, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: url })
 
 async function done(url: string, ...args: string[]): Promise<string> {
-  const { code, out, err } = await cordillera(url, ...args)
+  const { code, out, err } = await cordillera({ url }, ...args)
   expect([args, code, err]).toEqual([args, 0, expect.anything()])
   return out
 }
@@ -34,7 +33,7 @@ test('commands manage ranges, leaders, nodes, settings and keys', async () => {
 
   await done(one, 'kv', 'put', 'a8/key', 'value')
   expect(await done(two, 'kv', 'get', 'a8/key')).toBe('value')
-  expect(await cordillera(one, 'kv', 'get', 'nothing')).toMatchObject({
+  expect(await cordillera({ url: one }, 'kv', 'get', 'nothing')).toMatchObject({
     code: 1,
     err: expect.stringContaining('KEY_NOT_FOUND'),
   })
@@ -58,17 +57,17 @@ test('commands manage ranges, leaders, nodes, settings and keys', async () => {
   expect(explained.decisions.map(({ kind }: { kind: string }) => kind)).toEqual(
     expect.arrayContaining(['split', 'merge']),
   )
-  expect(await cordillera(one, 'range', 'show', '4711')).toMatchObject({
+  expect(await cordillera({ url: one }, 'range', 'show', '4711')).toMatchObject({
     code: 1,
     err: expect.stringContaining('NOT_FOUND'),
   })
-  expect(await cordillera(one, 'range', 'move', `${rangeId}`, '--from', '1', '--to', '9')).toMatchObject({
+  expect(await cordillera({ url: one }, 'range', 'move', `${rangeId}`, '--from', '1', '--to', '9')).toMatchObject({
     code: 1,
     err: expect.stringMatching(/^cordillera: (NOT_FOUND|BAD_REQUEST|CONFLICT): /),
   })
   expect((await json(one, 'operator', 'ls')).operators.length).toBeGreaterThan(2)
 
-  const refused = await cordillera(one, 'node', 'decommission', second)
+  const refused = await cordillera({ url: one }, 'node', 'decommission', second)
   expect([refused.code, refused.err]).toEqual([
     1,
     expect.stringContaining('3 replicas on 3 nodes: add a node or lower the replicas setting'),
@@ -81,7 +80,7 @@ test('commands manage ranges, leaders, nodes, settings and keys', async () => {
 
   await done(one, 'settings', 'set', 'rangeSplitBytes=33554432')
   expect((await json(two, 'settings', 'show')).rangeSplitBytes).toBe(33_554_432)
-  expect(await cordillera(one, 'settings', 'set', 'nonsense=1')).toMatchObject({
+  expect(await cordillera({ url: one }, 'settings', 'set', 'nonsense=1')).toMatchObject({
     code: 1,
     err: expect.stringContaining('nonsense'),
   })
@@ -108,12 +107,12 @@ test('`range recover --unsafe` revives a range that lost its majority', async ()
   const { rangeId, start } = stopped[0]!
   const key = `${start === '' ? '0' : start}-probe`
 
-  const asked = await cordillera(alive.url, 'range', 'recover', `${rangeId}`)
+  const asked = await cordillera(alive, 'range', 'recover', `${rangeId}`)
   expect([asked.code, asked.err]).toEqual([1, expect.stringContaining('--unsafe')])
   await eventually(
     'the recovery succeeds',
     async () => {
-      const { code, err } = await cordillera(alive.url, 'range', 'recover', `${rangeId}`, '--unsafe', '--yes')
+      const { code, err } = await cordillera(alive, 'range', 'recover', `${rangeId}`, '--unsafe', '--yes')
       expect([code, err]).toEqual([0, expect.stringContaining('What may be lost')])
       return true
     },

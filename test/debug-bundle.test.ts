@@ -2,13 +2,11 @@ import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.js'
+import type { NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { put, send } from './support/http-client.js'
-import { runScript } from './support/run-script.js'
+import { cordillera } from './support/run-script.js'
 import { newCluster, scratchDirectory } from './support/scratch.js'
-
-const cordillera = (node: NodeProcess, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: node.url })
 
 function filesIn(directory: string): string[] {
   return readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter((name) => /\.\w+$/.test(name))

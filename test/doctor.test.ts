@@ -1,13 +1,12 @@
 import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { bin, freePorts, type NodeProcess } from '../tools/local-cluster.js'
+import { freePorts, type NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { put } from './support/http-client.js'
-import { runScript } from './support/run-script.js'
+import { cordillera } from './support/run-script.js'
 import { newNode, startCluster } from './support/scratch.js'
 
 /** The incidents that need real processes. The simulator's `doctor.test.ts` has all others. */
-const cordillera = ({ url }: NodeProcess, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: url })
 const examine = (node: NodeProcess) => cordillera(node, 'doctor', '--data', node.dataPath)
 const printed = (code: number, pattern: RegExp) => ({ code, out: expect.stringMatching(pattern) })
 

@@ -1,19 +1,14 @@
-import { execFile } from 'node:child_process'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { Agent } from 'node:https'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { promisify } from 'node:util'
 import { connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { bin, createCerts, type NodeProcess, tlsOptions } from '../tools/local-cluster.js'
+import { createCerts, type NodeProcess, tlsOptions } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { send } from './support/http-client.js'
+import { cli } from './support/run-script.js'
 import { afterTest, newCluster, newNode, scratchDirectory, startCluster } from './support/scratch.js'
-
-async function cli(...args: string[]): Promise<string> {
-  return (await promisify(execFile)(process.execPath, [bin, ...args])).stdout
-}
 
 function copy(from: string, to = scratchDirectory()): string {
   cpSync(from, to, { recursive: true })

@@ -2,12 +2,10 @@ import { randomBytes } from 'node:crypto'
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../../tools/local-cluster.js'
+import type { NodeProcess } from '../../tools/local-cluster.js'
 import { get, put, send } from '../support/http-client.js'
-import { runScript } from '../support/run-script.js'
+import { cordillera } from '../support/run-script.js'
 import { startCluster } from '../support/scratch.js'
-
-const cordillera = (node: NodeProcess, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: node.url })
 
 function tableBytes({ dataPath }: NodeProcess): number {
   const tables = readdirSync(dataPath, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.ldb'))

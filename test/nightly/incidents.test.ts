@@ -8,10 +8,9 @@ import { bin, type NodeProcess } from '../../tools/local-cluster.js'
 import { eventually } from '../support/eventually.js'
 import { put, send } from '../support/http-client.js'
 import { newMachines } from '../support/machines.js'
-import { runScript } from '../support/run-script.js'
+import { cordillera } from '../support/run-script.js'
 import { afterTest, newNode, startCluster } from '../support/scratch.js'
 
-const cordillera = ({ url }: NodeProcess, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: url })
 const printed = (code: number, pattern: RegExp) => ({ code, out: expect.stringMatching(pattern) })
 
 test('scrub verifies every range, and fails while a voter is down', async () => {

@@ -6,7 +6,7 @@ const VALUES = ['', '0', '1', '10', '\xff', 'v'.repeat(300)].map(bytes)
 const LEASES = [1n, 2n, -5n, 2n ** 63n - 1n]
 const NO_END = bytes('\x00')
 /** Beyond the revisions of both stores. */
-export const FUTURE = 2 ** 52
+const FUTURE = 2 ** 52
 
 /** Random requests over a few keys, some of them invalid. Revisions are in etcd's numbers. */
 export class EtcdRequestGenerator {

@@ -27,6 +27,11 @@ export function afterTest(cleanup: Cleanup): void {
   cleanups.push(cleanup)
 }
 
+export function closedAfterTest<Db extends { close(): Promise<void> }>(db: Db): Db {
+  afterTest(() => db.close())
+  return db
+}
+
 export function scratchDirectory(): string {
   const directory = mkdtempSync(join(tmpdir(), 'cordillera-test-'))
   afterTest((hasFailed) => {
