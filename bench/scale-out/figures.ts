@@ -1,3 +1,4 @@
+import { mean, sum } from '../support/summary.js'
 import { FIRST_NODES, type Plan } from './cases.js'
 import { limitPerSec } from './limit.js'
 import type { Sample } from './meter.js'
@@ -30,8 +31,6 @@ export const VERDICTS = {
   cores: 'NO VERDICT: the cores were too busy',
 }
 
-const sum = (values: number[]) => values.reduce((total, value) => total + value, 0)
-const mean = (values: number[]) => sum(values) / values.length
 const lastThirds = (steps: Step[], thirds: number) => steps.slice(-Math.ceil((steps.length * thirds) / 3))
 
 export const failuresIn = (steps: Step[]) => sum(steps.flatMap((step) => Object.values(step.failures)))

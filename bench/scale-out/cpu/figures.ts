@@ -1,4 +1,5 @@
 import { hasStoppedRising } from '../../support/rounds.js'
+import { mean } from '../../support/summary.js'
 import { FIRST_NODES } from '../cases.js'
 
 export interface Turn {
@@ -36,7 +37,6 @@ export const CPU_VERDICTS = {
   cold: 'NO VERDICT: the rates were still rising',
 }
 
-const mean = (values: number[]) => values.reduce((a, b) => a + b) / values.length
 const rateOf = (rounds: Round[], turn: keyof Round) => mean(rounds.map((round) => round[turn].perSec))
 
 export function isWarm(rounds: Round[]) {
