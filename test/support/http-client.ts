@@ -1,5 +1,6 @@
 import { type Agent, type IncomingHttpHeaders, type OutgoingHttpHeaders, request } from 'node:http'
 import { connect } from 'node:net'
+import type { Problem } from '@cordillera/api'
 
 /**
  * A raw HTTP client. Unlike `fetch`, it does not normalize the request target, and its errors show
@@ -68,7 +69,7 @@ export function exchange(address: string, bytes: string | Uint8Array): Promise<s
 
 function problemCode(headers: IncomingHttpHeaders, body: Buffer): string | undefined {
   if (!headers['content-type']?.startsWith('application/problem+json') || body.length === 0) return undefined
-  return JSON.parse(body.toString('utf8')).code
+  return (JSON.parse(body.toString('utf8')) as Problem).code
 }
 
 export async function put(base: string, key: string, value: string | Uint8Array): Promise<void> {

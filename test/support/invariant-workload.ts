@@ -1,5 +1,6 @@
 import { Agent } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
+import type { ScanAnswer } from '@cordillera/api'
 import { keyAtFraction } from '@cordillera/ranges'
 import type { LocalCluster } from '../../tools/local-cluster.js'
 import { type Answer, type SendOptions, send } from './http-client.js'
@@ -93,7 +94,7 @@ export class InvariantWorkload {
     const seen = new Map<string, number>()
     for (let query = 'limit=3'; ; ) {
       const { body } = await this.#untilAnswered(undefined, {}, [200], query)
-      const page = JSON.parse(body.toString()) as { entries: { key: string; value: string }[]; cursor?: string }
+      const page = JSON.parse(body.toString()) as ScanAnswer
       for (const { key, value } of page.entries) seen.set(key, Number(value))
       if (page.cursor === undefined) break
       query = `limit=3&cursor=${page.cursor}`

@@ -1,5 +1,6 @@
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
+import type { CordilleraError } from '@cordillera/base'
 import { checkWriteBlock, type Descriptor, decodeDescriptor, outcomeKind, spanContains } from '@cordillera/ranges'
 import { PeerLinks, type RangeReply, type RangeRequest } from '@cordillera/rpc'
 import { vi } from 'vitest'
@@ -74,7 +75,7 @@ export class MaliciousClients {
   callTargets(node: NodeProcess): Target[] {
     const lines = node.log(Number.POSITIVE_INFINITY).match(/^{"event":"client-call".*/gm)!
     return lines.map((line): Target => {
-      const { name, request } = JSON.parse(line)
+      const { name, request } = JSON.parse(line) as { name: string; request: CallSchema }
       const weight = request.type === 'null' || name === 'compact' ? 1 : request.type === 'object' ? 16 : 4
       return { name: `call ${name}`, weight, send: (values) => this.#callRpc(values, name, request) }
     })
@@ -96,7 +97,9 @@ export class MaliciousClients {
     const asked = NODE_IDS.filter((to) => links.isUp(to)).map((to) =>
       links.callRpc(to, name, request, answerTimeoutMs(name)),
     )
-    const codes = (await Promise.allSettled(asked)).map((one) => (one.status === 'rejected' ? one.reason.code : 'ok'))
+    const codes = (await Promise.allSettled(asked)).map((one) =>
+      one.status === 'rejected' ? (one.reason as CordilleraError).code : 'ok',
+    )
     return { request, outcome: codes.includes('INTERNAL') ? 'INTERNAL' : (codes[0] ?? 'unsent') }
   }
 
