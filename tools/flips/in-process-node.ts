@@ -14,7 +14,8 @@ import {
 } from '@cordillera/runtime'
 
 const LOG = { segmentBytes: 1 << 20, smallSegmentBytes: 256 << 10 }
-const DAMAGE_EVENT = /^(?:replica-(?:damaged|failed|quarantined)|tables-repaired|state-damaged)$/
+/** `replicas-diverged` does not count, because a healthy node may log it about a peer. */
+const DAMAGE_EVENT = /^(?:replica-(?:damaged|failed|quarantined)|tables-repaired|(?:log|state)-damaged)$/
 
 /**
  * A node of a cluster inside this process, with a real disk and real sockets. It has no HTTP server
