@@ -10,9 +10,9 @@ import { bin, freePorts } from './local-cluster.js'
 import { ROOT } from './paths.js'
 
 /**
- * `node dist/tools/console-picture.js` makes the picture at the top of the README. It runs the built
- * demo, and takes the picture during the tour, when the survivors have taken over from the killed
- * node. It looks best with the fonts Inter and JetBrains Mono.
+ * `node dist/tools/console-picture.js` makes the picture of the console in the README. It runs the
+ * built demo, and takes the picture during the tour, when the survivors have taken over from the
+ * killed node. It looks best with the fonts Inter and JetBrains Mono.
  */
 const path = fileURLToPath(new URL('packages/console/picture.png', ROOT))
 const data = mkdtempSync(join(tmpdir(), 'cordillera-picture-'))

@@ -1,8 +1,10 @@
 /** The commands whose figures the documents cite, most important first. */
 export const COMMANDS = [
-  'ycsb',
-  'etcd --via http',
-  'embedded --only put --values random',
+  'ycsb --seconds 5',
+  'etcd --via http --only put --warmup 10',
+  'etcd --via http --only put --ranges 64 --warmup 10',
+  'embedded --only put --values random --seconds 2',
+  'ranges --puts-only --ranges 1,6,32,128 --warmup 10',
   'etcd --via client,http',
   'etcd --via grpc',
   'embedded --only put,batch,get,iterate --values random',

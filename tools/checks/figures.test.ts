@@ -24,6 +24,7 @@ const sectionsOf = (path: string) => read(path).split(/^###? /m)
 const titleOf = (section: string) => section.split('\n')[0]
 const commitsOf = (section: string) => new Set(section.match(/`([0-9a-f]{7,12}|[0-9a-f]{40})`/g))
 const sectionOf = (path: string, title: string) => sectionsOf(path).find((section) => titleOf(section) === title)!
+const unwrapped = (text: string) => text.replace(/\s+/g, ' ')
 /** The cells of all rows that have a figure. */
 const rowsOf = (text: string) => text.match(/^\|.*\| [*\d].*/gm)!.map((row) => row.slice(2, -2).split(' | '))
 
@@ -65,13 +66,26 @@ test("the README's YCSB rates and winners are those of the page of results", () 
 })
 
 test("the README's HTTP and embedded rates are those of the page of results", () => {
-  const shown = sectionOf('README.md', 'How fast it is').replaceAll('\n', ' ')
+  const shown = unwrapped(sectionOf('README.md', 'How fast it is'))
   const measured = sectionOf('bench/RESULTS.md', 'HTTP and embedded')
   expect(commitsOf(shown)).toEqual(commitsOf(measured))
-  for (const load of ['HTTP puts, to one node', 'embedded puts, 256 in flight']) {
-    const [, ours, , theirs] = rowsOf(measured).find((row) => row[0] === load)!
-    expect(shown).toMatch(new RegExp(` ${ours} [^.]* against ${theirs} `))
+  const ratesOf = (load: string, baseline: string) => {
+    const [, ours, , theirs] = rowsOf(measured).find((row) => row[0] === load && row[2]!.endsWith(baseline))!
+    return { ours, theirs }
   }
+  const one = ratesOf('HTTP puts, one range, to all nodes', 'gateway')
+  const many = ratesOf('HTTP puts, 64 ranges, to all nodes', 'gateway')
+  expect(shown).toContain(` ${many.ours} puts a second on 64 ranges, against ${many.theirs} `)
+  expect(shown).toContain(`On one range, they made ${one.ours}.`)
+  const plain = ratesOf('embedded puts, 256 in flight', '`classic-level`')
+  const batched = ratesOf('embedded puts, 256 in flight', 'batched')
+  expect(shown).toContain(` ${batched.ours} synced puts a second, against ${batched.theirs} `)
+  expect(shown).toContain(`if you batch its puts, and ${plain.theirs} if you do not`)
+})
+
+test("the README's cost of ranges is that of the page of results", () => {
+  const [, one, , some, many] = rowsOf(sectionOf('bench/RESULTS.md', 'CPU time per put')).at(-1)!
+  expect(unwrapped(read('README.md'))).toContain(` ${one} µs on one range, ${some} on 32 ranges, and ${many} on 128`)
 })
 
 test('a rate is bold only if its slowest round beat every round of the others', () => {
@@ -88,7 +102,7 @@ test('a rate is bold only if its slowest round beat every round of the others', 
 })
 
 test("the README's ratios of scaling, and their conditions, are those that were measured", () => {
-  const shown = sectionOf('README.md', 'When more nodes help').replaceAll('\n', ' ')
+  const shown = unwrapped(read('README.md'))
   const recordOf = (name: string) => publishedRecords().find(({ plan }) => plan.name === name)!
   const ratioOf = (name: string) => {
     const { before, after } = figuresOf(recordOf(name))
@@ -100,7 +114,8 @@ test("the README's ratios of scaling, and their conditions, are those that were 
     const ratios = rows.map((row) => row[3]).sort()
     return `${ratios.join(' to ')} times with ${rows[0]![1]}`
   })
-  expect(shown.match(/\d\.\d( to \d\.\d)? times( with [\d,]+)?/g)).toEqual([`${ratioOf('new-keys')} times`, many, few])
+  expect(shown.match(/\d\.\d( to \d\.\d)? times( with [\d,]+)?/g)).toEqual([`${ratioOf('new-keys')} times`, many])
+  expect(shown).toContain(few!.replace('1.0 times', 'not at all'))
   const { commit, plan } = recordOf(CHART_CASE)
   const conditions = [`${plan.valueBytes / 1_024} KiB`, `${plan.linksMbit[0]} Mbit/s`, `${many} in flight`]
   for (const text of [commit, ...conditions]) expect(shown).toContain(text)
