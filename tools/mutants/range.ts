@@ -8,7 +8,8 @@ export const rangeMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/route-decision.ts',
     find: "(outcome.reason === 'epoch-mismatch' && !isRouteStale)",
     put: '(isRouteStale && !isRouteStale)',
-    test: 'packages/simulator/src/scenarios/stale-caches.test.ts',
+    test: 'packages/router/src/router.test.ts',
+    title: 'an epoch mismatch without newer descriptors',
   },
   {
     name: 'reverse-scan-looks-up-its-end',

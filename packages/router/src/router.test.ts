@@ -943,13 +943,14 @@ describe('ranges that change', () => {
     ])
   })
 
-  test('an epoch mismatch without newer descriptors backs off', () => {
+  test('an epoch mismatch without newer descriptors backs off, and has the range looked up', () => {
     const s = setUp()
     settle(s, 'a')
     s.calls.script = () => refused('epoch-mismatch', 1, [range({ rangeId: 5, version: 1 })])
     const answers = s.put('a')
     s.clock.advance(2000)
     expect(s.calls.sent.length).toBeLessThan(20)
+    expect(s.lost).toContain(5)
     s.clock.advance(3100)
     expect(codeOf(answers)).toBe('UNAVAILABLE')
   })
