@@ -115,7 +115,7 @@ test("the README's ratios of scaling, and their conditions, are those that were 
     return `${ratios.join(' to ')} times with ${rows[0]![1]}`
   })
   expect(shown.match(/\d\.\d( to \d\.\d)? times( with [\d,]+)?/g)).toEqual([`${ratioOf('new-keys')} times`, many])
-  expect(shown).toContain(few!.replace('1.0 times', 'not at all'))
+  expect(shown).toContain(few!.replace('1.0 times', 'hardly at all'))
   const { commit, plan } = recordOf(CHART_CASE)
   const conditions = [`${plan.valueBytes / 1_024} KiB`, `${plan.linksMbit[0]} Mbit/s`, `${many} in flight`]
   for (const text of [commit, ...conditions]) expect(shown).toContain(text)
