@@ -87,7 +87,7 @@ test('a restore without the role admin ends the watches of its keys, and no othe
   expect(await keysUntil('bob/', since, 'bob/name')).toEqual(['bob/name'])
 })
 
-test("a restore without the role admin ends etcd's watches", async () => {
+test("a restore without the role admin ends etcd's watches", { tags: 'nightly' }, async () => {
   const [backups, tokenFile] = ['backups', 'token'].map((name) => join(scratchDirectory(), name)) as [string, string]
   const node = (await startCluster({ nodes: 1, initialRanges: 1, tls: true, etcd: true })).nodes[0]!
   for (const keyspace of ['cordillera.etcd', 'cordillera.etcd-meta']) {

@@ -132,7 +132,7 @@ test('the total balance survives kills, splits, merges and leader transfers', as
   }
   await transfers(TRANSFERS_PER_STEP)
   step('splits and leader transfers')
-  for (const node of sized([three!, one!], [three!, one!, three!, one!])) {
+  for (const node of sized([one!], [three!, one!, three!, one!])) {
     await node.kill()
     await transfers(10)
     node.start()

@@ -91,7 +91,7 @@ test('commands manage ranges, leaders, nodes, settings and keys', async () => {
   ).toBeGreaterThan(0)
 })
 
-test('`range recover --unsafe` revives a range that lost its majority', async () => {
+test('`range recover --unsafe` revives a range that lost its majority', { tags: 'nightly' }, async () => {
   const cluster = await startCluster({ nodes: 5 })
   const [one] = cluster.nodes
   for (let i = 0; i < 32; i++) await put(one!.url, `${prefixInRange(i)}-${i}`, `${i}`)

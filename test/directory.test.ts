@@ -28,7 +28,7 @@ test('an empty directory requires --init or --join', async () => {
   expect(node.log()).toMatch(/^cordillera: CONFIG_INVALID: .*--init/m)
 })
 
-test('--init and --join do not change an existing identity', async () => {
+test('--init and --join do not change an existing identity', { tags: 'nightly' }, async () => {
   const first = await startCluster({ nodes: 1 })
   const other = await startCluster({ nodes: 1 })
   const node = first.nodes[0]!

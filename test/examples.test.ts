@@ -33,7 +33,7 @@ test('the cache reads once for each change of another process', async () => {
   expect(await linesOf('cache')).toEqual(['tea costs 3.00; database reads: 1', 'tea costs 3.50; database reads: 2'])
 })
 
-test('the Express app grows into a cluster, and survives its first process', async () => {
+test('the Express app grows into a cluster, and survives its first process', { tags: 'nightly' }, async () => {
   const shown = ['3000', '3001', '3002', '7070', '7071', '7072', '7100', '7101', '7102']
   const free = await freePorts(shown.length)
   const page = readFileSync(join(examples, 'README.md'), 'utf8').replace(/\b[37][01]\d\d\b/g, (port) =>

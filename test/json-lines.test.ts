@@ -97,7 +97,9 @@ test('an export and an import keep all bytes and expiries', async () => {
   await expectAnyEntryToRoundTrip(node)
 })
 
-test('an import and an export outlive their endpoint, and the export stays one snapshot', async () => {
+test('an import and an export outlive their endpoint, and the export stays one snapshot', {
+  tags: 'nightly',
+}, async () => {
   const cluster = await startCluster()
   const [one, two] = [cluster.nodes[0]!, cluster.nodes[1]!]
   const all = (value: string) => linesOf(Array.from({ length: 12_000 }, (_, i) => ({ key: `k${10_000 + i}`, value })))

@@ -82,7 +82,7 @@ test('the image, the compose file and the systemd unit start working clusters', 
   await Promise.all(deployments.map(async (nodes) => expectWorkingCluster(await onLoopback(nodes, ports.splice(0, 6)))))
 })
 
-test('the StatefulSet starts a cluster that survives a lost volume', async () => {
+test('the StatefulSet starts a cluster that survives a lost volume', { tags: 'nightly' }, async () => {
   const pods = await onLoopback(kubernetesNodes(), await freePorts(6))
   await expectWorkingCluster(pods)
   const [first, second, third] = [pods[0]!, pods[1]!, pods[2]!]

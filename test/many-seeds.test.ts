@@ -9,7 +9,7 @@ const SIM = fileURLToPath(compiled('tools/sim.ts'))
 
 const sim = (...args: string[]) => runScript(SIM, args)
 
-const SEEDS = sized(10, 60)
+const SEEDS = sized(4, 60)
 const REPEATED = sized(1, 10)
 
 test(`${SEEDS} seeds pass, and other processes replay them by number and by options`, {
@@ -29,7 +29,7 @@ test(`${SEEDS} seeds pass, and other processes replay them by number and by opti
     expect(result.operations).toBeGreaterThan(50)
   }
   const faults = new Set(results.flatMap((result) => Object.keys(result.faults)))
-  // Ten seeds are too few to draw every kind.
+  // Four seeds are too few to draw every kind.
   if (IS_FULL_SIZE) expect(faults.size).toBe(FAULT_KINDS.length - UPGRADE_STEPS.length)
   expect(err.trim().split('\n').at(-1)).toMatch(
     /^\d+ seeds, 0 failed; median \d+ ms of CPU over \d+ busy three-node seeds; .* [\d.]+ in the idlest seed$/,
@@ -37,7 +37,7 @@ test(`${SEEDS} seeds pass, and other processes replay them by number and by opti
 
   const byNumber = await sim('--seeds', `${SEEDS - REPEATED + 1}..${SEEDS}`, '--json')
   expect(byNumber.out.trim().split('\n')).toEqual(lines.slice(-REPEATED))
-  const { options, traceHash } = results[6]
+  const { options, traceHash } = results[1]
   const byOptions = await sim('--options', JSON.stringify(options), '--json')
   expect(JSON.parse(byOptions.out).traceHash).toBe(traceHash)
 })

@@ -68,7 +68,9 @@ test('no request fails while ranges split, change leaders and merge', async () =
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
 
-test('running operators end after kill -9 of the placement driver, and new ones work', async () => {
+test('running operators end after kill -9 of the placement driver, and new ones work', {
+  tags: 'nightly',
+}, async () => {
   const cluster = await startCluster()
   const clients = new RecordedClients(cluster, { timeoutMs: 2_000 })
   afterTest(() => clients.stop().catch(() => {}))

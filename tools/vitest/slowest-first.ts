@@ -2,16 +2,18 @@ import { BaseSequencer, type TestSpecification } from 'vitest/node'
 
 /** The longest files of the slow suites. `npm run test:full` prints the current times. */
 const FIRST = [
+  'test/upgrade.test.ts',
+  'test/packed.test.ts',
   'test/directory.test.ts',
   'test/abstract-level-cluster.test.ts',
-  'test/packed.test.ts',
-  'test/extreme-requests.test.ts',
   'test/many-seeds.test.ts',
-  'test/upgrade.test.ts',
-  'test/snapshots.test.ts',
+  'test/load-splits.test.ts',
+  'test/extreme-requests.test.ts',
   'test/system-range.test.ts',
+  'test/all-cores.test.ts',
   'packages/simulator/src/run-seed.test.ts',
   'packages/simulator/src/scenarios/load-splits.test.ts',
+  'packages/simulator/src/scenarios/full-links.test.ts',
 ]
 
 /**

@@ -22,7 +22,7 @@ const runOf = (options: SeedOptions, signal: AbortSignal) => {
 const run = (seed: number, profile: Profile, faultsMs: number, signal: AbortSignal) =>
   runOf({ ...drawOptions(seed, profile), faultsMs }, signal)
 
-test('equal seeds give identical runs, and different seeds do not', async ({ signal }) => {
+test('equal seeds give identical runs, and different seeds do not', { tags: 'nightly' }, async ({ signal }) => {
   const [first, again, other] = [
     await run(77, 'swarm', 5_000, signal),
     await run(77, 'swarm', 5_000, signal),

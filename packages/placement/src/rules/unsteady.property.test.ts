@@ -68,7 +68,9 @@ test('a move for load names a giver that carries more than the receiver', () => 
   )
 })
 
-test('ranges and operators stay bounded under any load pattern, and the rules converge after it', () => {
+test('ranges and operators stay bounded under any load pattern, and the rules converge after it', {
+  tags: 'nightly',
+}, () => {
   fc.assert(
     fc.property(seeds, patterns, (seed, pattern) => {
       const cluster = new RandomClusterModel(seed)

@@ -46,7 +46,9 @@ test("a follower's disk that is slow for 15 seconds splits nothing", async () =>
   expect(userRanges()).toBe(1)
 })
 
-test('ranges that slow links have split merge under the same load, although the driver changes', async () => {
+test('ranges that slow links have split merge under the same load, although the driver changes', {
+  tags: 'nightly',
+}, async () => {
   const { cluster, awaitRanges } = await start(3, 20)
   const { clock, machines, network } = cluster
   for (const { address } of machines) network.narrowHost(address, 300, { queueMs: 250 })

@@ -56,7 +56,7 @@ async function start(late: number, keyCount: number) {
 
 const dataOf = ({ replicas }: SimulatedNode) => replicas.filter(({ descriptor }) => descriptor.rangeId !== 1)
 
-test('puts on full disks gain from growing to six nodes', async () => {
+test('puts on full disks gain from growing to six nodes', { tags: 'nightly' }, async () => {
   const { cluster, outcomes, startLoad, countPuts } = await start(3, 32)
   for (const machine of cluster.machines) machine.diskBytesPerMs = BYTES_PER_MS
   // Together they take 0.4 s to write, so the disks count as slow.
