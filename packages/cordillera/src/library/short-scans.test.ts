@@ -22,7 +22,7 @@ it('a short scan takes two turns and one trip to LevelDB, and sets no timer', as
   await db.open()
   const scans: Map<string, number>[] = []
   for (let i = 0; i < 50; i++) scans.push(await resourcesOf(() => db.iterator({ gte: '3', limit: 10 }).all()))
-  // Background work adds to some of them.
-  const fewest = (type: string): number => Math.min(...scans.map((counts) => counts.get(type) ?? 0))
-  expect(['Immediate', 'classic_level.iterator.next', 'Timeout'].map(fewest)).toEqual([2, 1, 0])
+  // Background work adds to some scans, and may have scheduled a turn that a scan then shares.
+  const median = (type: string) => scans.map((counts) => counts.get(type) ?? 0).sort((a, b) => a - b)[scans.length / 2]
+  expect(['Immediate', 'classic_level.iterator.next', 'Timeout'].map(median)).toEqual([2, 1, 0])
 })
