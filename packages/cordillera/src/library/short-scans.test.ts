@@ -22,7 +22,10 @@ it('a short scan takes two turns and one trip to LevelDB, and sets no timer', as
   await db.open()
   const scans: Map<string, number>[] = []
   for (let i = 0; i < 50; i++) scans.push(await resourcesOf(() => db.iterator({ gte: '3', limit: 10 }).all()))
-  // Background work adds to some scans, and may have scheduled a turn that a scan then shares.
-  const median = (type: string) => scans.map((counts) => counts.get(type) ?? 0).sort((a, b) => a - b)[scans.length / 2]
-  expect(['Immediate', 'classic_level.iterator.next', 'Timeout'].map(median)).toEqual([2, 1, 0])
+  const sorted = (type: string) => scans.map((counts) => counts.get(type) ?? 0).sort((a, b) => a - b)
+  // A scan may share a turn with background work, so the median counts.
+  expect(sorted('Immediate')[scans.length / 2]).toBe(2)
+  // Background work only adds trips and timers, so the fewest count.
+  expect(sorted('classic_level.iterator.next')[0]).toBe(1)
+  expect(sorted('Timeout')[0]).toBe(0)
 })
