@@ -3,6 +3,7 @@ import {
   asBuffer,
   badRequest,
   CordilleraError,
+  copyBytes,
   type Key,
   keyFromBytes,
   keyFromText,
@@ -72,17 +73,20 @@ export function keyOf(prefix: Key, key: Formatted): Key {
 
 export function formatKey(key: Key, prefixLength: number, format: Format): Formatted {
   const own = key.slice(prefixLength)
-  if (format !== 'utf8') return Buffer.from(own, 'latin1')
   // Invalid UTF-8 decodes to replacement characters.
-  return keyToText(own) ?? Buffer.from(own, 'latin1').toString('utf8')
+  if (format === 'utf8') return keyToText(own) ?? Buffer.from(own, 'latin1').toString('utf8')
+  // The application may keep the key, so it must not be a view of Node's pool.
+  const bytes = Buffer.allocUnsafeSlow(own.length)
+  bytes.write(own, 'latin1')
+  return bytes
 }
 
-/** Always copies, because other readers may share `value`. */
+/** Always copies, because other readers may share `value`, and the application may keep the result. */
 export function formatValue(value: Uint8Array, format: Format): Formatted {
-  return format === 'utf8' ? asBuffer(value).toString('utf8') : Buffer.from(value)
+  return format === 'utf8' ? asBuffer(value).toString('utf8') : copyBytes(value)
 }
 
-/** The result never shares memory with `value`. */
+/** The result never shares memory with `value`. It may be in Node's pool, so copy it to keep it. */
 export function ownBytesOf(value: Formatted): Uint8Array {
   const bytes = typeof value === 'string' ? Buffer.from(value, 'utf8') : value
   if (bytes.length > VALUE_BYTES_MAX) {

@@ -1,6 +1,13 @@
 /// <reference lib="es2024.string" />
 import { Buffer } from 'node:buffer'
-import { badRequest, MSGPACK_DEPTH_MAX, MSGPACK_MAP_TYPE, MSGPACK_SET_TYPE, readMsgpack } from '@cordillera/base'
+import {
+  badRequest,
+  copyBytes,
+  MSGPACK_DEPTH_MAX,
+  MSGPACK_MAP_TYPE,
+  MSGPACK_SET_TYPE,
+  readMsgpack,
+} from '@cordillera/base'
 import { addExtension, Packr } from 'msgpackr/index-no-eval'
 
 /**
@@ -119,7 +126,7 @@ function cannotStore(what: string, path: Path): Error {
 }
 
 /** Copies binary data, so that a value shares no memory with the stored bytes. */
-const READING = { toBinary: (view: Uint8Array) => Buffer.from(view) }
+const READING = { toBinary: copyBytes }
 
 function decode(bytes: Buffer): unknown {
   return readMsgpack(bytes, READING)

@@ -17,7 +17,7 @@ function pageOf(sorted: readonly ScanEntry[], plan: ScanBounds): ScanPage {
   for (const entry of plan.reverse ? within.reverse() : within) {
     bytes += entry.key.length + (plan.values ? entry.value.length : 0)
     if (entries.length === plan.limit || (bytes > plan.bytesMax && entries.length > 0)) return { entries, more: true }
-    entries.push(plan.values ? entry : { ...entry, value: new Uint8Array(0) })
+    entries.push(plan.values ? entry : { ...entry, value: entry.value.subarray(0, 0) })
   }
   return { entries, more: false }
 }
@@ -42,6 +42,12 @@ class TransactionFixture {
   }
 }
 
+it('keeps no more memory alive than the values that were written', async () => {
+  const { view } = new TransactionFixture([])
+  view.write('a', new Uint8Array(65_536).subarray(0, 100))
+  expect((await view.get('a'))?.value.buffer.byteLength).toBe(100)
+})
+
 it('reads like a map that is copied for each snapshot, and records all that it depends on', async () => {
   const key = fc.constantFrom(...'abcdefghij', 'c\0', 'j\0')
   const plan = fc.record({
@@ -57,17 +63,17 @@ it('reads like a map that is copied for each snapshot, and records all that it d
     const snapshots = [{ written: view.written, entries: stored }]
     const seen: Key[] = []
     for (const { key, length, plan, age } of drawn) {
-      const value = length === null ? undefined : new Uint8Array(length)
+      const value = length === null ? undefined : Buffer.alloc(length, snapshots.length)
       view.write(key, value)
       if (value === undefined) model.delete(key)
       else model.set(key, { key, version: 0, value })
-      expect((await view.get(key))?.value).toBe(value)
+      expect((await view.get(key))?.value).toEqual(value)
       snapshots.push({ written: view.written, entries: [...model.keys()].sort().map((one) => model.get(one)!) })
       const { written, entries } = snapshots.at(-1 - age) ?? snapshots[0]!
       const [page, expected] = [await view.scan(plan, written), pageOf(entries, plan)]
       expect(page.entries).toEqual(expected.entries)
       if (expected.more || page.entries.length === 0) expect(page.more).toBe(expected.more)
-      expect((await view.get(plan.start, written))?.value).toBe(entries.find((one) => one.key === plan.start)?.value)
+      expect((await view.get(plan.start, written))?.value).toEqual(entries.find((one) => one.key === plan.start)?.value)
       seen.push(...page.entries.filter(({ version }) => version > 0).map((entry) => entry.key))
       if (!page.more && spanContains(plan, 'd\0')) seen.push('d\0')
     }

@@ -1,4 +1,4 @@
-import { badRequest, type Cancellation, type Key, type Version } from '@cordillera/base'
+import { badRequest, type Cancellation, copyBytes, type Key, type Version } from '@cordillera/base'
 import {
   expiryOfPut,
   type Fence,
@@ -99,8 +99,8 @@ export class TransactionView {
   }
 
   /**
-   * Buffers all writes, or none if it throws BATCH_TOO_LARGE. Undefined deletes the key. The values
-   * must not change afterwards.
+   * Buffers all writes, or none if it throws BATCH_TOO_LARGE. Undefined deletes the key. It copies
+   * the values, because a view would keep its whole buffer alive until the commit.
    */
   writeAll(
     writes: readonly (readonly [key: Key, value: Uint8Array | undefined, lifetime?: ValueExpiry | undefined])[],
@@ -122,7 +122,8 @@ export class TransactionView {
     if (refusal !== undefined) throw refusal
     for (const [key, value, { ttlMs, expiresAt } = {}] of writes) {
       // A time to live counts from the commit. Until then, reads see it counted from the snapshot.
-      const written = value && withExpiry({ version: 0, value }, expiryOfPut(this.at, ttlMs, expiresAt))
+      const written =
+        value && withExpiry({ version: 0, value: copyBytes(value) }, expiryOfPut(this.at, ttlMs, expiresAt))
       this.#buffer.set(key, written && ttlMs !== undefined ? { ...written, ttlMs } : written)
     }
     this.#bytes = bytes

@@ -1,0 +1,41 @@
+import { expect, it, onTestFinished } from 'vitest'
+import { open } from '../index.js'
+
+const KEY = Buffer.alloc(100, 'k')
+const VALUE = Buffer.alloc(100, 'v')
+
+/** The size of the memory that stays alive for as long as an application keeps `bytes`. */
+const keptBy = (bytes: Uint8Array | undefined) => bytes?.buffer.byteLength
+
+function openWith<V>(valueEncoding: string) {
+  const db = open<Uint8Array, V>(':memory:', { keyEncoding: 'buffer', valueEncoding })
+  onTestFinished(() => db.close())
+  return db
+}
+
+it.each(['buffer', 'view'])('a key or value in the encoding %s keeps only its own bytes alive', async (encoding) => {
+  const db = openWith<Uint8Array>(encoding)
+  const watch = db.watch()
+  await watch.started
+  await db.put(KEY, VALUE)
+  const { events } = (await watch.next()).value!
+  const kept = [
+    await db.get(KEY),
+    db.getSync(KEY),
+    ...(await db.getMany([KEY])),
+    ...(await db.iterator().all()).flat(),
+    ...events.flatMap((event) => (event.type === 'put' ? [event.key, event.value] : [])),
+    ...[...(await db.mirror())].flat(),
+    await db.transaction((tx) => tx.get(KEY)),
+    await db.update(KEY, (value) => value),
+  ]
+  expect(kept.map(keptBy)).toEqual(Array(11).fill(100))
+})
+
+it('so does a buffer inside a msgpack value or a tuple', async () => {
+  const db = openWith<{ photo: Buffer }>('msgpack')
+  const level = db.sublevel<[Buffer], { photo: Buffer }>('a', { keyEncoding: 'tuple', valueEncoding: 'msgpack' })
+  await level.put([KEY], { photo: VALUE })
+  const [key, value] = (await level.iterator().all())[0]!
+  expect([key[0], value.photo].map(keptBy)).toEqual([100, 100])
+})
