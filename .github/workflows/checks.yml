@@ -13,7 +13,7 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  # Together with "quick" on Node.js 20, these jobs run all of .ci/run.
+  # Together with "quick", these jobs run all of .ci/run.
   slow:
     strategy:
       fail-fast: false
@@ -24,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
-        with: { node-version: 20, cache: npm }
+        with: { node-version: 'lts/*', check-latest: true, cache: npm }
       - run: bash .ci/run ${{ matrix.suite }}
 
   quick:
@@ -47,12 +47,12 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: ${{ matrix.node }}
+          check-latest: true
           cache: npm
       - run: npm ci
       - run: npm run check
       # These cover our uses of Node.js beyond its documented API, which CONTRIBUTING.md lists.
-      # The job "slow" runs them on Node.js 20.
-      - if: runner.os == 'Linux' && matrix.node != 20
+      - if: runner.os == 'Linux'
         run: |
           npm test -w packages/server
           npm run unit -- packages/cordillera/src/simulate

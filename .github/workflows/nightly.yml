@@ -16,7 +16,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
-        with: { node-version: 20, cache: npm }
+        with: { node-version: 'lts/*', check-latest: true, cache: npm }
       - run: npm ci
       - id: list
         run: echo "names=$(npm run --silent nightly -- --list)" >> "$GITHUB_OUTPUT"
@@ -32,7 +32,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
-        with: { node-version: 20, cache: npm }
+        with: { node-version: 'lts/*', check-latest: true, cache: npm }
       - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
       - if: matrix.part == 'drives'
         run: |

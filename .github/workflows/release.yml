@@ -17,7 +17,7 @@ jobs:
       - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
         with: { persist-credentials: false }
       - uses: actions/setup-node@49933ea5288caeca8642d1e84afbd3f7d6820020 # v4.4.0
-        with: { node-version: 24 }
+        with: { node-version: 'lts/*', check-latest: true }
       - name: Compare the tag with the version and the changelog
         run: |
           version=$(node -p "require('./packages/cordillera/package.json').version")
