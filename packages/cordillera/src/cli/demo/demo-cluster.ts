@@ -1,10 +1,11 @@
-import { Agent, type IncomingMessage, request } from 'node:http'
+import { Agent, type IncomingMessage } from 'node:http'
 import { createServer } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import type { RebalanceStatus } from '@cordillera/api'
 import { CordilleraError, conflict, ignoreCoded, Semaphore, unavailable } from '@cordillera/base'
 import { invalidConfig, makeDirectory } from '@cordillera/runtime'
 import { problemError } from '../http/api-client.js'
+import { directRequest } from '../http/direct-request.js'
 import { DemoNode, type DemoNodeOptions } from './demo-node.js'
 
 export const HOST = '127.0.0.1'
@@ -106,7 +107,7 @@ export class DemoCluster {
   ): Promise<string> {
     if (node === undefined) throw noNodeRuns()
     const options = { method, agent: this.#agent, timeout: SILENCE_MS, ...(signal && { signal }) }
-    const sent = request(`http://${node.http}${path}`, options).on('timeout', () => sent.destroy())
+    const sent = directRequest(`http://${node.http}${path}`, options).on('timeout', () => sent.destroy())
     const exchange = async () => {
       const response = await new Promise<IncomingMessage>((resolve, reject) => {
         sent.on('response', resolve).on('error', reject)

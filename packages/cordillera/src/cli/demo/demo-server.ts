@@ -1,11 +1,12 @@
 import { once } from 'node:events'
-import { createServer, type IncomingHttpHeaders, type IncomingMessage, request, type ServerResponse } from 'node:http'
+import { createServer, type IncomingHttpHeaders, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { pipeline } from 'node:stream'
 import type { DemoState } from '@cordillera/api'
 import { CordilleraError, conflict, Deferred, hasCode } from '@cordillera/base'
 import { messageOf } from '@cordillera/runtime'
 import { AllowedHosts, crossSiteRefusal, problemOf, sendProblem } from '@cordillera/server'
+import { directRequest } from '../http/direct-request.js'
 import { type DemoCluster, HOST, NODES_MAX, noNodeRuns, portError } from './demo-cluster.js'
 import type { DemoLoad } from './demo-load.js'
 import type { DemoNode } from './demo-node.js'
@@ -133,8 +134,8 @@ export class DemoServer {
 /** Tries the next node only if that cannot repeat a change. */
 async function forward(req: IncomingMessage, res: ServerResponse, nodes: readonly DemoNode[]): Promise<void> {
   for (const { http } of nodes) {
-    const options = { method: req.method, path: req.url, headers: endToEnd(req.headers), agent: false }
-    const sent = request(`http://${http}`, options)
+    const options = { method: req.method, path: req.url, headers: endToEnd(req.headers) }
+    const sent = directRequest(`http://${http}`, options)
     // The node must not close before it has read a body that it refuses.
     sent.setHeader('connection', 'keep-alive')
     res.once('close', () => sent.destroy())

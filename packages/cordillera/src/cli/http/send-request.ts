@@ -4,6 +4,7 @@ import type { RequestOptions } from 'node:https'
 import { buffer } from 'node:stream/consumers'
 import { CordilleraError, tlsMistake } from '@cordillera/base'
 import { messageOf } from '@cordillera/runtime'
+import { directRequest } from './direct-request.js'
 
 export interface ApiRequest {
   /** Default: GET. Any other request counts as one that may change something. */
@@ -44,9 +45,7 @@ export async function sendRequest(
 ): Promise<ApiAnswer> {
   const { origin, protocol } = new URL(url)
   const isTls = protocol === 'https:'
-  // Only a command that needs these modules should wait for them to load.
-  const client = isTls ? process.getBuiltinModule('node:https') : process.getBuiltinModule('node:http')
-  const request = client.request(url, { ...options, ...tls, agent: false, timeout: CONNECT_MS })
+  const request = directRequest(url, { ...options, ...tls, timeout: CONNECT_MS })
   // Without keep-alive, the node closes the connection as soon as it refuses a request. While a
   // large body is still being sent, the caller would then see EPIPE instead of the refusal.
   request.setHeader('connection', 'keep-alive')
