@@ -36,8 +36,8 @@ export function answerOfError(address: string, error: unknown): JoinAnswer {
   if (!(error instanceof CordilleraError)) return joinAnswer(address, 'unreachable', String(error))
   const cause: NodeJS.ErrnoException | undefined = error.cause instanceof Error ? error.cause : undefined
   const reason = String(error.details?.reason ?? cause?.code ?? error.code)
-  // An HTTP server has answered, or a server whose answer the HTTP parser rejects.
-  if (/^(?:HTTP_[234]|HPE_)/.test(reason)) return joinAnswer(address, 'wrong-port', reason)
+  // An HTTP server has answered, or a server that speaks another protocol.
+  if (/^(?:HTTP_[234]|NOT_HTTP)/.test(reason)) return joinAnswer(address, 'wrong-port', reason)
   const kind = KINDS.get(reason) ?? (error.code.endsWith('_REFUSED') ? 'refused' : 'unreachable')
   return joinAnswer(address, kind, cause?.code ?? cause?.message ?? error.message.replace(`${address}: `, ''))
 }

@@ -2,31 +2,17 @@ import dns, { type LookupAddress, type LookupOptions } from 'node:dns'
 import { connect, isIP, type LookupFunction, type Socket } from 'node:net'
 import { platform } from 'node:os'
 import { type Clock, type Timer, TLS_UPGRADE, type Tls, tlsMistake } from '@cordillera/base'
-import { FRAME_BYTES_MAX } from '../codec/record.js'
 import type { DnsCache, LookUpResult } from '../dns-cache.js'
 import { parseAddress } from './address.js'
 import { type ClientToken, loginHeaders } from './client-login.js'
 import { HANDSHAKE_BYTES_MAX, type HandshakeRefusal } from './hello.js'
 import { MessageSocket } from './message-socket.js'
-import { WebSocket } from './ws.js'
+import { requestUpgrade } from './request-upgrade.js'
 
 /** The most that a peer may send during a handshake, including WebSocket framing. */
 export const UNAUTHENTICATED_BYTES_MAX = 4 * HANDSHAKE_BYTES_MAX
 export const PEER_PATH = '/cordillera/peer'
 export const CLIENT_PATH = '/cordillera/client'
-
-export const SOCKET_OPTIONS = {
-  perMessageDeflate: false,
-  maxPayload: FRAME_BYTES_MAX,
-  skipUTF8Validation: true,
-  // Links have their own pings. Pongs would pile up for a peer that does not read them.
-  autoPong: false,
-  /**
-   * A live peer answers within a round trip. With the default of `ws`, a dead one keeps its socket
-   * for 30 s.
-   */
-  closeTimeout: 1_000,
-} as const
 
 export interface DialDeps {
   readonly clock: Clock
@@ -62,8 +48,8 @@ export interface DialEvents {
   onResolved?(): void
   onOpen(socket: MessageSocket): void
   /**
-   * A refused connection has the code `ECONNREFUSED`, and an HTTP answer one like `HTTP_404`.
-   * `refusal` is set if the TLS settings of the two sides do not match.
+   * A refused connection has the code `ECONNREFUSED`, an HTTP answer one like `HTTP_404`, and any
+   * other answer `NOT_HTTP`. `refusal` is set if the TLS settings of the two sides do not match.
    */
   onFailed(error: Error, refusal?: HandshakeRefusal): void
 }
@@ -80,7 +66,6 @@ export function dial(
   path = PEER_PATH,
 ): () => void {
   const { host, port } = parseAddress(address)
-  let tcp: Socket | undefined
   let isOver = false
   let timer: Timer | undefined
   let cancelLookUp: (() => void) | undefined
@@ -91,13 +76,14 @@ export function dial(
     cancelLookUp?.()
     return !wasOver
   }
+  const fail = (error: Error, refusal?: HandshakeRefusal): void => {
+    if (!end()) return
+    socket.destroy()
+    events.onFailed(error, refusal)
+  }
   const onResolved = (): void => {
     events.onResolved?.()
-    timer = clock.after(timeoutMs, () => {
-      if (!end()) return
-      ws.terminate()
-      events.onFailed(new Error(`no connection within ${timeoutMs} ms`))
-    })
+    timer = clock.after(timeoutMs, () => fail(new Error(`no connection within ${timeoutMs} ms`)))
   }
   const lookup: LookupFunction = (name, options, callback) => {
     cancelLookUp = dnsCache.resolve(name, (result) => {
@@ -105,31 +91,19 @@ export function dial(
       answerLookUp(result, options, callback)
     })
   }
-  const secure = tls?.connect(host, port, { lookup })
-  const ws = new WebSocket(`${secure ? 'wss' : 'ws'}://${address}${path}`, {
-    ...SOCKET_OPTIONS,
-    headers: secure ? loginHeaders(token) : {},
-    createConnection: () => secure ?? connect({ host, port, lookup }),
-  })
+  const socket = tls?.connect(host, port, { lookup }) ?? connect({ host, port, lookup })
   if (isIP(host) !== 0) onResolved()
-  ws.on('upgrade', (response) => {
-    tcp = response.socket
-  })
-  ws.on('unexpected-response', (_, { statusCode, headers }) => {
-    if (!end()) return
-    ws.terminate()
-    events.onFailed(
-      Object.assign(new Error(`it answered with HTTP status ${statusCode}`), { code: `HTTP_${statusCode}` }),
-      headers.upgrade === TLS_UPGRADE ? NEEDS_TLS : undefined,
-    )
-  })
-  ws.on('open', () => {
-    if (end()) events.onOpen(new MessageSocket(ws, tcp!, UNAUTHENTICATED_BYTES_MAX))
-  })
-  ws.on('error', (error) => {
-    if (end()) events.onFailed(error, secure && tlsMistake(error, secure))
-  })
+  socket.on('error', (error) => fail(error, tls && tlsMistake(error, socket)))
+  socket.on('close', () => fail(Object.assign(new Error('it closed the connection'), { code: 'ECONNRESET' })))
+  socket.once(tls === undefined ? 'connect' : 'secureConnect', () =>
+    requestUpgrade(socket, new URL(`ws://${address}${path}`), tls === undefined ? {} : loginHeaders(token), {
+      onUpgraded: (ws) => {
+        if (end()) events.onOpen(new MessageSocket(ws, socket, UNAUTHENTICATED_BYTES_MAX))
+      },
+      onFailed: (error, upgrade) => fail(error, upgrade === TLS_UPGRADE ? NEEDS_TLS : undefined),
+    }),
+  )
   return () => {
-    if (end()) ws.terminate()
+    if (end()) socket.destroy()
   }
 }

@@ -6,10 +6,10 @@ import { type Clock, CordilleraError, type Tls, type TlsAcceptor } from '@cordil
 import { CLIENT_FRAME_BYTES_MAX } from '../codec/record.js'
 import { type Address, formatAddress } from './address.js'
 import { refuseUpgrade, type UpgradeRequest } from './client-relay.js'
-import { CLIENT_PATH, PEER_PATH, SOCKET_OPTIONS, UNAUTHENTICATED_BYTES_MAX } from './dial.js'
+import { CLIENT_PATH, PEER_PATH, UNAUTHENTICATED_BYTES_MAX } from './dial.js'
 import { MessageSocket } from './message-socket.js'
 import type { ThrottledLogger } from './throttled-logger.js'
-import { WebSocketServer } from './ws.js'
+import { SOCKET_OPTIONS, WebSocketServer } from './ws.js'
 
 interface ListenerOptions {
   readonly log: ThrottledLogger
@@ -51,10 +51,9 @@ export class PeerPortListener {
   constructor({ log, connectionsMax, tls, events }: ListenerOptions) {
     this.#log = log
     this.#events = events
-    const options = { noServer: true, clientTracking: false, ...SOCKET_OPTIONS }
     this.#webSocketServers = new Map([
-      [PEER_PATH, new WebSocketServer(options)],
-      [CLIENT_PATH, new WebSocketServer({ ...options, ...CLIENT_OPTIONS })],
+      [PEER_PATH, new WebSocketServer(SOCKET_OPTIONS)],
+      [CLIENT_PATH, new WebSocketServer({ ...SOCKET_OPTIONS, ...CLIENT_OPTIONS })],
     ])
     this.#server = createServer({
       maxHeaderSize: HEADER_BYTES_MAX,

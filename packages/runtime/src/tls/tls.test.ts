@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { cpSync, mkdtempSync, rmSync, statSync } from 'node:fs'
+import https from 'node:https'
 import { type AddressInfo, connect as connectTcp, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -32,6 +33,7 @@ beforeEach(async () => {
 })
 afterEach(() => {
   vi.unstubAllEnvs()
+  vi.restoreAllMocks()
   rmSync(root, { recursive: true })
 })
 
@@ -232,3 +234,33 @@ it('lets only holders of a node certificate join or act as a node', async () => 
   transport.setPeers(new Map([[1, address]]))
   await vi.waitFor(() => expect(node.onUp.mock.calls).toEqual([[3, 1]]), 30_000)
 })
+
+it.for(['foreign/node', 'certs/node'])(
+  'sends a token to %s only if the CA has signed it, although an application forces its agent',
+  async (path) => {
+    // The agent trusts every server, as a machine trusts its company's proxy.
+    const [agent, { request }] = [new https.Agent({ rejectUnauthorized: false }), https]
+    vi.spyOn(https, 'request').mockImplementation((options) => request({ ...(options as object), agent }))
+    const tokens: unknown[] = []
+    const server = https.createServer(await readTlsFiles(at(path)), ({ headers }, response) => {
+      tokens.push(headers.authorization)
+      response.writeHead(404).end()
+    })
+    onTestFinished(() => void server.close())
+    await once(server.listen(0, host), 'listening')
+    const transport = new WebSocketTransport({
+      listen: { host, port: 0 },
+      tls: (await load('certs/client')).tls,
+      token: { sessionSecret: 'secret', read: () => 'token' },
+      clock: new SystemClock(),
+      logger: silentLogger,
+    })
+    onTestFinished(() => transport.close())
+    await transport.start({ onUp() {}, onDown() {}, onRefused() {}, onFrame() {}, onOneShot: async (body) => body })
+    const address = `${host}:${(server.address() as AddressInfo).port}`
+    const { code } = await transport.sendOneShot(address, Buffer.of(1), 10_000).catch((error) => error)
+    expect([code, tokens]).toEqual(
+      path === 'certs/node' ? ['UNAVAILABLE', ['Bearer token']] : ['HANDSHAKE_REFUSED', []],
+    )
+  },
+)
