@@ -51,7 +51,8 @@ class StalledClientDetector<Waiter> {
 }
 
 export interface ResponseOutput {
-  write(chunk: Buffer, onSent: () => void): void
+  /** If the client has left, `onWritten` gets an error or is never called. */
+  write(chunk: Buffer, onWritten: (error?: Error | null) => void): void
   /** Ends the response after the chunks that were written. */
   finish(error: EtcdError | undefined): void
 }
@@ -102,8 +103,9 @@ export class ResponseWriter {
       if (isLast) this.#queue.shift()
       else first.rest = first.rest.subarray(chunk.length)
       this.#writingBytes += chunk.length
-      this.#output.write(chunk, () => {
-        if (this.#state === 'closed') return
+      this.#output.write(chunk, (error) => {
+        // Each further write would fail too, so quickly that `close` would never get its turn.
+        if (error || this.#state === 'closed') return
         this.#writingBytes -= chunk.length
         stallDetector.timer.onProgress()
         if (isLast) first.onSent()

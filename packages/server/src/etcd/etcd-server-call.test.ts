@@ -2,9 +2,10 @@ import { Buffer } from 'node:buffer'
 import { once } from 'node:events'
 import { createServer as createHttpServer, request } from 'node:http'
 import { connect } from 'node:http2'
-import { type AddressInfo, createServer } from 'node:net'
+import { type AddressInfo, connect as connectTcp, createServer, type Socket } from 'node:net'
 import type { Readable, Writable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
+import { connect as connectTls, createServer as createTlsServer } from 'node:tls'
 import { Deferred, ManualClock, MemoryBudget, STALLED_CLIENT_MS, silentLogger } from '@cordillera/base'
 import {
   decode,
@@ -23,13 +24,17 @@ import { createServerDeps } from '../server-deps.js'
 import { testClock } from '../testing/http-client.js'
 import { EtcdCallMeter } from './etcd-call-meter.js'
 import { EtcdConnection } from './etcd-connection.js'
-import type { EtcdDeps, EtcdRoute, EtcdServerCall } from './etcd-server-call.js'
+import type { EtcdDeps, EtcdRoute, EtcdServerCall, StreamHandler } from './etcd-server-call.js'
 import { GrpcConnections } from './grpc-connections.js'
 import { serveJson } from './json-gateway.js'
 
 const MIB = 2 ** 20
 /** More than the buffers of the kernel hold. */
 const LARGE = 24 * MIB
+/** With a shared key, TLS needs no certificates. */
+const psk = Buffer.alloc(32)
+const TLS_SERVER = { pskCallback: () => psk, ALPNProtocols: ['h2'] }
+const TLS_CLIENT = { pskCallback: () => ({ psk, identity: 'test' }), checkServerIdentity: () => undefined }
 const ignore = () => {}
 const until = (condition: () => unknown) => vi.waitUntil(condition, { interval: 2, timeout: 20_000 })
 
@@ -39,18 +44,19 @@ async function answer({ limit }: RangeRequest, call: EtcdServerCall) {
   return { kvs: [{ value: Buffer.alloc(limit) }] }
 }
 
-function open(call: EtcdServerCall) {
+function answerOnce(call: EtcdServerCall): StreamHandler {
   const receive = async (asked: RangeRequest) => void call.send(await answer(asked, call))
   return { receive, onDrain: () => call.end(), close: ignore }
 }
 
 /** Serves the methods `unary` and `stream` on a real socket, with a manual clock. */
-async function serve(protocol: string) {
+async function serve(protocol: string, isTls = false) {
   const clock = Object.assign(new ManualClock(), { defer: testClock.defer })
   const budget = new MemoryBudget(clock, 256 * MIB)
   const warn = vi.fn()
   const shared = createServerDeps({ clock, logger: { ...silentLogger, warn }, budget })
   const unary = vi.fn(answer)
+  const open = vi.fn(answerOnce)
   const deps: EtcdDeps = {
     ...shared,
     calls: new EtcdCallMeter(shared.meter),
@@ -68,13 +74,24 @@ async function serve(protocol: string) {
   }
   const grpc = new GrpcConnections(deps)
   const isGrpc = protocol === 'gRPC'
-  const server = isGrpc ? createServer((socket) => grpc.accept(socket)) : createHttpServer(serveJson.bind(null, deps))
-  server.prependListener('connection', (socket) =>
-    deps.connections.set(socket, new EtcdConnection(socket, clock, STALLED_CLIENT_MS)),
-  )
+  const json = createHttpServer(serveJson.bind(null, deps))
+  function accept(socket: Socket): void {
+    deps.connections.set(socket, new EtcdConnection(socket, clock, STALLED_CLIENT_MS))
+    if (isGrpc) grpc.accept(socket)
+    else json.emit('connection', socket)
+  }
+  const server = isTls ? createTlsServer(TLS_SERVER, accept) : createServer({ allowHalfOpen: true }, accept)
   await once(server.listen(0, '127.0.0.1'), 'listening')
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
-  const session = isGrpc ? connect(url).on('error', ignore) : undefined
+  const { port } = server.address() as AddressInfo
+  const url = `http://127.0.0.1:${port}`
+  const clients: { tcp: Socket; socket: Socket }[] = []
+  function createConnection(): Socket {
+    const tcp = connectTcp(port, '127.0.0.1').on('error', ignore)
+    const socket = isTls ? connectTls({ socket: tcp, ALPNProtocols: isGrpc ? ['h2'] : [], ...TLS_CLIENT }) : tcp
+    clients.push({ tcp, socket })
+    return socket
+  }
+  const session = isGrpc ? connect(url, { createConnection }).on('error', ignore) : undefined
   const sockets = () => [...deps.connections.keys()]
   onTestFinished(async () => {
     for (const socket of sockets()) socket.destroy()
@@ -92,7 +109,7 @@ async function serve(protocol: string) {
       ':path': `/${method}`,
       'content-type': 'application/grpc',
     })
-    const sent: Writable = stream ?? request(`${url}/v3/${method}`, { method: 'POST', agent: false })
+    const sent: Writable = stream ?? request(`${url}/v3/${method}`, { method: 'POST', createConnection })
     const response = new Promise<{ body: Readable; isOk: boolean }>((resolve) => {
       sent.on('error', ignore).on('response', (head) => {
         resolve({ body: stream ?? head, isOk: stream ? !head['grpc-status'] : head.statusCode === 200 })
@@ -111,8 +128,20 @@ async function serve(protocol: string) {
     sent.write(bytes)
     await until(() => (sockets()[0]?.bytesRead ?? 0) >= wanted)
   }
+  /** Ends the first call from the client's side. In HTTP/1.1, a cancel closes the connection. */
+  function leave(way: 'cancel' | 'FIN' | 'RST', body: Readable): void {
+    const { tcp, socket } = clients[0]!
+    body.on('error', ignore)
+    if (way === 'cancel') body.destroy()
+    else if (way === 'RST') tcp.resetAndDestroy()
+    else {
+      socket.end()
+      body.resume()
+    }
+  }
   const { answers } = deps.etcdBudget
-  return { clock, budget, answers, meter: shared.meter, grpc, unary, sockets, bytesOf, begin, call, write, warn }
+  const { meter } = shared
+  return { clock, budget, answers, meter, grpc, unary, open, sockets, bytesOf, begin, call, write, leave, warn }
 }
 
 /** A list of `pages` values of 1 MiB, which throws `failure` instead of its last page. */
@@ -183,18 +212,41 @@ describe.each(['gRPC', 'JSON'])('over %s', (protocol) => {
     expect([kvs.length, Number(count), warn.mock.calls]).toEqual([3, 3, []])
   })
 
-  it('a large list waits for its client, and stops when the client leaves', async () => {
-    const { clock, budget, call, unary } = await serve(protocol)
-    const { state, response } = largeList(200)
-    unary.mockResolvedValueOnce(response)
-    const { body } = await call('unary', {})
-    const serverCall = unary.mock.lastCall![1]
-    clock.advance(10_000)
-    expect(serverCall.pageDeadlineMs()).toBe(clock.now() + 7_000)
-    body.on('error', ignore).destroy()
-    await until(() => state.isDone && budget.bytes === 0)
-    expect(state.pagesRead).toBeLessThan(LARGE / MIB)
-    expect(() => serverCall.pageDeadlineMs()).toThrow('timed out')
+  describe.each([
+    ['cancel', false],
+    ['cancel', true],
+    ['FIN', false],
+    ['FIN', true],
+    ['RST', false],
+    ['RST', true],
+  ] as const)('when the client leaves by %s (TLS: %s)', (way, isTls) => {
+    it('a stream of messages stops', async () => {
+      const { budget, call, open, leave } = await serve(protocol, isTls)
+      const response = { kvs: [{ value: Buffer.alloc(MIB) }] }
+      const close = vi.fn()
+      let sent = 0
+      open.mockImplementationOnce((serverCall) => {
+        const sendNext = () => void (++sent < 200 && serverCall.send(response))
+        return { receive: async () => sendNext(), onDrain: sendNext, close }
+      })
+      leave(way, (await call('stream', {})).body)
+      await until(() => close.mock.calls.length > 0 && budget.bytes === 0)
+      expect(sent).toBeLessThan(LARGE / MIB)
+    })
+
+    it('a large list that waits for it stops', async () => {
+      const { clock, budget, call, unary, leave } = await serve(protocol, isTls)
+      const { state, response } = largeList(200)
+      unary.mockResolvedValueOnce(response)
+      const { body } = await call('unary', {})
+      const serverCall = unary.mock.lastCall![1]
+      clock.advance(10_000)
+      expect(serverCall.pageDeadlineMs()).toBe(clock.now() + 7_000)
+      leave(way, body)
+      await until(() => state.isDone && budget.bytes === 0)
+      expect(state.pagesRead).toBeLessThan(LARGE / MIB)
+      expect(() => serverCall.pageDeadlineMs()).toThrow('timed out')
+    })
   })
 
   it('a list that fails in the middle of its message fails for the client, and is logged', async () => {

@@ -173,11 +173,11 @@ class GrpcCallFraming implements CallFraming {
     return head ? encodeFrame(type, { ...head, kvs }, restBytes) : encode(type, { kvs })
   }
 
-  write(chunk: Buffer, onSent: () => void): void {
+  write(chunk: Buffer, onWritten: (error?: Error | null) => void): void {
     const stream = this.#stream
     if (stream.closed) return
     if (!stream.headersSent) stream.respond(HEADERS, { waitForTrailers: true })
-    stream.write(chunk, onSent)
+    stream.write(chunk, onWritten)
   }
 
   finish(error: EtcdError | undefined): void {

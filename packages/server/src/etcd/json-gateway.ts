@@ -87,7 +87,7 @@ function startCall(deps: EtcdDeps, route: EtcdRoute, head: CallHead, res: Server
       const entries = kvs.map((kv) => JSON.stringify(toJson(KeyValue, kv))).join()
       return Buffer.from(start + entries + (restBytes === 0 ? ']}\n' : ''))
     },
-    write: (chunk, onSent) => res.write(chunk, onSent),
+    write: (chunk, onWritten) => res.write(chunk, onWritten),
     finish: (error) => (error === undefined ? res.end() : sendError(res, error, route)),
   })
   res.once('close', () => call.onClosed())

@@ -146,6 +146,11 @@ export class RawConnection {
     this.#socket.destroy()
   }
 
+  /** Sends RST, even if everything has been read. */
+  reset(): void {
+    this.#socket.resetAndDestroy()
+  }
+
   async until(condition: (connection: RawConnection) => boolean): Promise<this> {
     while (!condition(this)) await new Promise<void>((resolve) => this.#waiting.push(resolve))
     return this
