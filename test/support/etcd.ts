@@ -10,8 +10,9 @@ export function etcdClient({ certs, etcdUrl }: NodeProcess, auth?: { username: s
   const tls = certs === undefined ? undefined : tlsOptions(join(certs, auth ? 'client' : 'admin'))
   const own = tls?.cert === undefined ? {} : { certChain: Buffer.from(tls.cert), privateKey: Buffer.from(tls.key) }
   const client = new Etcd3({
-    hosts: etcdUrl,
-    grpcOptions: { 'grpc.ssl_target_name_override': 'localhost', 'grpc.enable_http_proxy': 0 },
+    // Node.js 26 refuses an IP address as the TLS server name, and logins ignore any override.
+    hosts: tls ? etcdUrl.replace('127.0.0.1', 'localhost') : etcdUrl,
+    grpcOptions: { 'grpc.enable_http_proxy': 0 },
     ...(tls && { credentials: { rootCertificate: Buffer.from(tls.ca), ...own } }),
     ...(auth && { auth }),
   })
