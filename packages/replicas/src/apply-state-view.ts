@@ -1,5 +1,4 @@
-import { Buffer } from 'node:buffer'
-import { assert, type CordilleraError, type Key, type Version } from '@cordillera/base'
+import { assert, type CordilleraError, type Key, unpooledCopy, type Version } from '@cordillera/base'
 import {
   type ApplyView,
   type Descriptor,
@@ -132,7 +131,7 @@ export class ApplyStateView implements ApplyView {
     this.#modified ??= new Map()
     if (found === 'unreadable') this.#modified.set(key, { version: UNREADABLE, value: undefined })
     else {
-      const value = found.value.length > MODIFIED_BYTES_MAX ? undefined : Buffer.from(found.value)
+      const value = found.value.length > MODIFIED_BYTES_MAX ? undefined : unpooledCopy(found.value)
       this.#modified.set(key, { version: found.version, value, expiresAt: found.expiresAt })
     }
   }

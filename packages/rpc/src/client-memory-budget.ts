@@ -1,10 +1,10 @@
-import { Buffer } from 'node:buffer'
 import {
   type Clock,
   MemoryBudget,
   type MemoryPool,
   type MemoryReservation,
   type NodeId,
+  requestSlab,
   SMALL_CALL_BYTES,
   STALLED_CLIENT_MS,
   WRITE_BYTES_MAX,
@@ -163,7 +163,7 @@ export class ClientMemoryAccount implements LinkMemoryPolicy {
       return
     }
     // A view would keep the whole frame in memory.
-    const copy = request.kind === 'write' ? { ...request, block: Buffer.from(request.block) } : request
+    const copy = request.kind === 'write' ? { ...request, block: requestSlab.copy(request.block) } : request
     void this.#serveLater(callId, copy, server, memory)
   }
 

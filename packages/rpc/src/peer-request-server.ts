@@ -1,4 +1,3 @@
-import { Buffer } from 'node:buffer'
 import {
   assert,
   CordilleraError,
@@ -6,6 +5,7 @@ import {
   logInternalError,
   type MemoryReservation,
   type NodeId,
+  requestSlab,
 } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { rpcCost } from './client-costs.js'
@@ -127,7 +127,7 @@ export class PeerRequestServer implements RequestServer {
         if (memory?.tryHold(rpcCost(body)) === false) throw noRoom('OVERLOADED')
       }
       // Byte strings are views, which would keep the whole frame in memory.
-      void this.#serveRpc(callId, method, decodeBody(Buffer.from(body), limits.bodyItemsMax), memory)
+      void this.#serveRpc(callId, method, decodeBody(requestSlab.copy(body), limits.bodyItemsMax), memory)
     } catch (error) {
       memory?.close()
       if (!(error instanceof CordilleraError) || error.code === 'CORRUPT') throw error

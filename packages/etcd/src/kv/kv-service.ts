@@ -1,4 +1,4 @@
-import { hasCode, ignoreMismatch, type Key, type Version } from '@cordillera/base'
+import { hasCode, ignoreMismatch, type Key, unpooledCopy, type Version } from '@cordillera/base'
 import { ETCD_SPAN, type Fence, type KeySpan, type Mutation, spanContains } from '@cordillera/ranges'
 import type { Call, CountBytes } from '../call.js'
 import { EtcdError, etcdError, Status, toEtcdError } from '../errors.js'
@@ -28,6 +28,12 @@ import { KeyCountCache } from './key-count-cache.js'
 import { type ListResponse, measureList, type SnapshotRangeSource } from './large-list.js'
 import { type RangeSource, readRange } from './read-range.js'
 
+interface LockGuess {
+  readonly lease: bigint
+  readonly gets: ReadSet
+  readonly readAtMs: number
+}
+
 /**
  * etcd's KV service. Each call takes effect at the revision in its header. After an error that
  * translates to UNAVAILABLE or INTERNAL, the outcome is unknown. After others, nothing was written.
@@ -37,7 +43,7 @@ export class KvService {
   readonly #retention: RevisionRetention
   readonly #counter: KeyCountCache
   /** The locks that were taken through this gateway. They are guesses, which each commit checks. */
-  readonly #locks = new Map<Key, { lease: bigint; gets: ReadSet; readAtMs: number }>()
+  readonly #locks = new Map<Key, LockGuess>()
 
   constructor(backend: EtcdBackend, retention: RevisionRetention) {
     this.#backend = backend
@@ -170,12 +176,21 @@ export class KvService {
     if (mutations.some(({ kind }) => kind === 'check') && !stepSender.isInOneRange(mutations)) return undefined
     const written = this.#write(mutations, call, attempt.fence)
     const revision = await written.catch((error) => (hasCode(error, 'LOCK_LOST') ? undefined : ignoreMismatch(error)))
-    if (lock && revision !== undefined) this.#locks.set(storedKey(put.key), lock)
+    if (lock && revision !== undefined) this.#keepGuess(put, lock)
     return revision === undefined ? undefined : (count: CountBytes) => attempt.respond(revision, count)
   }
 
+  /** Copies the values, because each is a view of a reply or of a memtable. */
+  #keepGuess({ key }: PutRequest, guess: LockGuess): void {
+    for (const [row, read] of guess.gets) {
+      const copied = read.then((found) => found && { ...found, value: unpooledCopy(found.value) })
+      guess.gets.set(row, copied)
+    }
+    this.#locks.set(storedKey(key), guess)
+  }
+
   /** Only a commit puts the guess back, so a wrong one fails once. */
-  #takeGuess({ key, lease }: PutRequest) {
+  #takeGuess({ key, lease }: PutRequest): LockGuess {
     const [last, nowMs] = [this.#locks.get(storedKey(key)), this.#backend.clock.now()]
     if (!this.#locks.delete(storedKey(key)) && this.#locks.size >= LOCKS.max) this.#locks.clear()
     const isFresh = last?.lease === lease && nowMs - last.readAtMs < LOCKS.freshMs

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, requestSlab } from '@cordillera/base'
 import { EtcdError, Status } from '../errors.js'
 import { type MessageType, malformed } from './message-type.js'
 import { encode } from './protobuf.js'
@@ -34,7 +34,7 @@ export class GrpcFrameReader {
   #prefixBytes = 0
   #length = 0
   #receivedBytes = 0
-  #message = NO_MESSAGE
+  #message: Buffer = NO_MESSAGE
 
   constructor(bytesMax: number, listener: FrameListener) {
     this.#bytesMax = bytesMax
@@ -52,7 +52,7 @@ export class GrpcFrameReader {
       if (this.#prefixBytes < PREFIX_BYTES) continue
       const end = Math.min(this.#length, this.#receivedBytes + chunk.length - at)
       if (end > this.#message.length) {
-        const grown = Buffer.allocUnsafe(Math.min(this.#length, GROWTH * end))
+        const grown = requestSlab.allocate(Math.min(this.#length, GROWTH * end))
         this.#message.copy(grown, 0, 0, this.#receivedBytes)
         this.#message = grown
       }

@@ -1,5 +1,4 @@
-import { Buffer } from 'node:buffer'
-import { ByteReader, type Key, type Version } from '@cordillera/base'
+import { ByteReader, type Key, unpooledCopy, type Version } from '@cordillera/base'
 import type { Change } from '../changes/change.js'
 import { advanceRecording, changesOf } from '../changes/change-recording.js'
 import { type IdempotencyRecord, splitIdempotency } from '../commands/idempotency-record.js'
@@ -329,7 +328,7 @@ class EntryApplyContext {
   #inherit(put: MvccWrite, kept: number): MvccWrite {
     const old = this.#etcdHeaderOf(put.key, kept)
     if (old === undefined || !keepsLease(put.value!, old)) return put
-    const value = Buffer.from(put.value!)
+    const value = unpooledCopy(put.value!)
     inheritHeader(value, old)
     return MvccWrite.of(put.key, put.version, value)
   }

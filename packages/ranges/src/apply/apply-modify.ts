@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, type Key, type Version } from '@cordillera/base'
+import { asBuffer, type Key, unpooledCopy, type Version } from '@cordillera/base'
 import { MvccWrite, TtlRenewalWrite } from '../commands/mvcc-write.js'
 import {
   counterOutcome,
@@ -44,7 +44,7 @@ export function applyModify(
   }
   const sum = (old === undefined ? 0 : parseCounter(value)) + step.by
   if (!isCounter(sum)) return OUTCOME_NOT_AN_INTEGER
-  const text = Buffer.from(String(sum), 'latin1')
+  const text = unpooledCopy(Buffer.from(String(sum), 'latin1'))
   view.write(MvccWrite.of(key, version, text, old === undefined ? step.ttlMs : undefined, old?.expiresAt))
   return counterOutcome(sum)
 }

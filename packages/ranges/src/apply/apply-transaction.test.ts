@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Key, PROTOCOL_NEWEST, type Version } from '@cordillera/base'
+import { ByteReader, ByteWriter, type Key, PROTOCOL_NEWEST, type Version } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { OUTCOME_ABORTED, OUTCOME_EXPIRED, OUTCOME_LOCKED } from '../commands/outcome.js'
@@ -16,6 +16,7 @@ import type { Descriptor } from '../descriptors/descriptor.js'
 import { applyEntry } from './apply-entry.js'
 import { meetsOnlyClosedIntents } from './apply-transaction.js'
 import { RangeMetadata } from './range-metadata.js'
+import { TransactionTable } from './transaction-table.js'
 
 const whole: Descriptor = {
   rangeId: 2,
@@ -560,6 +561,14 @@ describe('a forging client', () => {
       'one in 6',
       'two in 6',
     ])
+  })
+
+  it('keeps only its values after it was decoded from a larger buffer', () => {
+    const range = new TestRange()
+    range.step('b', lockOf([put('b', 'one'), put('c', 'two')]))
+    const writer = new ByteWriter(65_536)
+    range.metadata.transactions.encode(writer)
+    expect(TransactionTable.decode(new ByteReader(writer.view())).memory).toEqual(range.metadata.transactions.memory)
   })
 
   it('pays for a buffer of values until its last intent is gone', () => {

@@ -1,6 +1,7 @@
 import { assert, type ByteReader, type ByteWriter, type Key, type NodeId, type Version } from '@cordillera/base'
 import { malformed, readKey, readList, writeKeys } from '../codec.js'
 import {
+  detachValues,
   type Mutation,
   memoryOfIntent,
   memoryOfKeys,
@@ -278,19 +279,23 @@ export class TransactionTable {
     this.#deletions.encode(writer)
   }
 
-  /** Values are views of the reader's bytes. */
+  /** Values are views of the reader's bytes only if they fill most of its buffer. */
   static decode(reader: ByteReader): TransactionTable {
     const table = new TransactionTable()
-    const intents = reader.varint()
-    for (let i = 0; i < intents; i++) {
+    const intents: Intent[] = []
+    for (let left = reader.varint(); left > 0; left--) {
       const transaction = readTransactionId(reader)
       const primaryKey = readKey(reader)
       const since = reader.varint()
       const version = reader.varint()
       const isClosed = reader.u8() === 1
-      const mutation = readMutation(reader)
-      if (table.intentOf(mutation.key, transaction)) throw malformed('transaction table', 'duplicate intent')
-      table.addIntent({ transaction, primaryKey, since, version, isClosed, mutation })
+      intents.push({ transaction, primaryKey, since, version, isClosed, mutation: readMutation(reader) })
+    }
+    detachValues(intents.map(({ mutation }) => mutation))
+    for (const intent of intents) {
+      if (table.intentOf(intent.mutation.key, intent.transaction))
+        throw malformed('transaction table', 'duplicate intent')
+      table.addIntent(intent)
     }
     const records = reader.varint()
     for (let i = 0; i < records; i++) {

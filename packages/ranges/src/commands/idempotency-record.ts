@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { assert, ByteReader, ByteWriter, type Key, type Version } from '@cordillera/base'
+import { assert, ByteReader, ByteWriter, type Key, unpooledConcat, type Version } from '@cordillera/base'
 import { type OutcomeCode, readOutcome, writeOutcome } from './outcome.js'
 
 /**
@@ -44,7 +44,7 @@ export function makeIdempotency(
 ): Uint8Array {
   // The separator is unambiguous, because an idempotency key has no zero bytes.
   const id = sha256(Buffer.from(`${key}\x00${idempotencyKey}`, 'latin1'))
-  return Buffer.concat([id.subarray(0, ID_BYTES), request.subarray(0, ID_BYTES)])
+  return unpooledConcat([id.subarray(0, ID_BYTES), request.subarray(0, ID_BYTES)])
 }
 
 /**
@@ -58,7 +58,7 @@ export function idempotencyForUser(
 ): Uint8Array {
   const id = Buffer.from(hexSha256(splitIdempotency(idempotency).id + user), 'hex')
   assert(id.length >= ID_BYTES, 'the digest fills an operation id')
-  return Buffer.concat([id.subarray(0, ID_BYTES), idempotency.subarray(ID_BYTES)])
+  return unpooledConcat([id.subarray(0, ID_BYTES), idempotency.subarray(ID_BYTES)])
 }
 
 /** Omits `key` and `id`, which form the row's key. */

@@ -1,19 +1,20 @@
-import { Buffer } from 'node:buffer'
+import type { Buffer } from 'node:buffer'
 import {
   ByteReader,
   ByteWriter,
+  entrySlab,
   type Key,
   keyFromBytes,
   type NodeId,
   PROTOCOL_REHEARSAL,
   Protocol,
+  requestSlab,
   type Version,
 } from '@cordillera/base'
 import { malformed } from '../codec.js'
 import { ETCD_META_SPAN } from '../data/etcd-value.js'
 import { userKeyBytes } from '../data/keyspace.js'
 import { BLOCK_KEYS_MAX, COMMAND_BYTES_MAX, KEY_BYTES_MAX, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
-import { allocateEntry } from './allocate-entry.js'
 import { splitIdempotency } from './idempotency-record.js'
 import {
   addsIntents,
@@ -147,7 +148,7 @@ export class WriteBlockBuilder {
     if (this.protocol === PROTOCOL_REHEARSAL) header.unshift(0)
     let length = 1 + this.#commands.length
     for (const field of header) length += varintBytes(field)
-    const block = Buffer.allocUnsafe(length)
+    const block = requestSlab.allocate(length)
     block[0] = this.protocol
     let at = 1
     for (const field of header) at = writeVarint(block, at, field)
@@ -483,7 +484,7 @@ export function joinBlocks(
 ): Uint8Array {
   let length = headerBytes + varintBytes(timestamp) + varintBytes(tenMinutesAgo)
   for (const block of blocks) length += BLOCK_LENGTH_BYTES + block.length
-  const entry = allocateEntry(length)
+  const entry = entrySlab.allocate(length)
   entry.fill(0, 0, headerBytes)
   let at = writeVarint(entry, writeVarint(entry, headerBytes, timestamp), tenMinutesAgo)
   for (const block of blocks) {

@@ -1,5 +1,4 @@
-import { Buffer } from 'node:buffer'
-import { asBuffer, badRequest, type CordilleraError, type Key, type Version } from '@cordillera/base'
+import { asBuffer, badRequest, type CordilleraError, type Key, requestSlab, type Version } from '@cordillera/base'
 import { malformed } from '../codec.js'
 import { keyspaceSpan } from './keyspace.js'
 
@@ -45,7 +44,7 @@ const LEASE_AT = 17
 
 /** Copies the value. A new key has a `createRevision` of 0 and a `writeCount` of 1. */
 export function encodeEtcdValue({ createRevision, writeCount, lease, value }: EtcdValue): Uint8Array {
-  const stored = Buffer.allocUnsafe(ETCD_HEADER_BYTES + value.length)
+  const stored = requestSlab.allocate(ETCD_HEADER_BYTES + value.length)
   stored[0] = FORMAT
   stored.writeDoubleBE(createRevision, CREATE_REVISION_AT)
   stored.writeDoubleBE(writeCount, WRITE_COUNT_AT)

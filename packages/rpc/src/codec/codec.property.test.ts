@@ -180,6 +180,17 @@ describe('the entries of an append', () => {
     expect(Buffer.compare(bytes, append(50_000).entries[0]!.bytes)).toBe(0)
   })
 
+  it.each([8_192, 65_536])('share little memory, even if each arrives in a pool of %i bytes', (poolBytes) => {
+    const [frame] = framesOf(({ out }) => writeMessage(out, 1, append(100)))
+    const buffers = Array.from({ length: 200 }, () => {
+      const pool = Buffer.alloc(poolBytes)
+      pool.set(frame!)
+      Buffer.allocUnsafe(3_000)
+      return decoded(pool.subarray(0, frame!.length)).buffer
+    })
+    expect([...new Set(buffers)].reduce((sum, { byteLength }) => sum + byteLength, 0)).toBeLessThan(50_000)
+  })
+
   it('are rejected if indexes have gaps or terms are out of order', () => {
     const entry = (term: number, index: number) => sealEntry(term, index, 0, Buffer.alloc(20))
     const bad = [

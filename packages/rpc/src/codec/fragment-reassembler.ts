@@ -1,5 +1,5 @@
-import { Buffer } from 'node:buffer'
-import { unpin } from './raft-codec.js'
+import type { Buffer } from 'node:buffer'
+import { requestSlab, unpooledConcat } from '@cordillera/base'
 import { malformed } from './record.js'
 
 /** Each fragment costs an object, so only the last one may be shorter. */
@@ -22,10 +22,10 @@ export class FragmentReassembler {
     if (this.bytes + restBytes > this.#bytesMax) throw malformed('too many fragments')
     if (restBytes > 0) {
       if (fragment.length < FRAGMENT_BYTES_MIN) throw malformed('fragment is too short')
-      this.#fragments.push(unpin(fragment))
+      this.#fragments.push(requestSlab.unpin(fragment))
       return undefined
     }
-    const frame = Buffer.concat([...this.#fragments, fragment])
+    const frame = unpooledConcat([...this.#fragments, fragment])
     this.#fragments = []
     this.bytes = 0
     return frame

@@ -1,5 +1,4 @@
-import { Buffer } from 'node:buffer'
-import { assert, assertNever, type ByteReader, type ByteWriter, type RangeId } from '@cordillera/base'
+import { assert, assertNever, type ByteReader, type ByteWriter, entrySlab, type RangeId } from '@cordillera/base'
 import { type AppendRequest, decodeEntry, ENTRY_HEADER_BYTES, type Entry, type Message } from '@cordillera/raft-core'
 import { malformed, RECORD_BYTES_MAX, RecordKind, readFlags, readId } from './record.js'
 
@@ -13,8 +12,6 @@ const TRANSFER = 2
 const GRANTED = 2
 const ACCEPTED = 1
 const QUIESCE = 1
-/** Copying cannot pin less than this, because it is the size of Node's buffer pool. */
-const PINNED_BYTES_MIN = 8192
 
 export function writeMessage(out: ByteWriter, rangeId: RangeId, message: Message): void {
   switch (message.kind) {
@@ -126,7 +123,7 @@ function readAppend(reader: ByteReader, from: number, to: number, term: number):
   const count = reader.varint()
   const bytes = reader.varint()
   if (count * ENTRY_HEADER_BYTES > bytes) throw malformed('more entries than bytes')
-  const region = unpin(reader.raw(bytes))
+  const region = entrySlab.unpin(reader.raw(bytes))
   const entries: Entry[] = []
   let lastTerm = prevTerm
   let offset = 0
@@ -140,13 +137,4 @@ function readAppend(reader: ByteReader, from: number, to: number, term: number):
   }
   if (offset !== bytes) throw malformed('trailing bytes after the entries')
   return { kind: 'append-request', from, to, term, prevIndex, prevTerm, commitIndex, entries }
-}
-
-/** Copies small regions, so that a cached entry does not pin a large frame. */
-export function unpin(region: Buffer): Buffer {
-  const pinned = region.buffer.byteLength
-  if (pinned <= PINNED_BYTES_MIN || region.length * 2 >= pinned) return region
-  const own = Buffer.allocUnsafe(region.length)
-  region.copy(own)
-  return own
 }

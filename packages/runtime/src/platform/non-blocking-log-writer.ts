@@ -1,5 +1,5 @@
 import { constants, fstatSync, openSync, writeSync } from 'node:fs'
-import { escapeControls } from '@cordillera/base'
+import { escapeControls, unpooledCopy } from '@cordillera/base'
 import { setTimeout } from './host-timers.js'
 
 /** Thousands of lines bridge a slow reader, and a stuck one cannot exhaust the memory. */
@@ -33,7 +33,7 @@ export class NonBlockingLogWriter {
 
   /** Escapes control characters, because a line may quote what a client has sent. */
   write(line: string): void {
-    const bytes = Buffer.from(escapeControls(line))
+    const bytes = unpooledCopy(Buffer.from(escapeControls(line)))
     this.#queue.push(bytes)
     this.#queuedBytes += bytes.length
     if (this.#queuedBytes > QUEUED_BYTES_MAX) this.flush()

@@ -7,6 +7,7 @@ import {
   type MemoryReservation,
   NO_BYTES,
   promised,
+  requestSlab,
 } from '@cordillera/base'
 import { DISCARDED_BYTES_MAX } from '../limits.js'
 
@@ -75,7 +76,7 @@ export function collectBody(
     isDone = true
     req.off('data', onData).off('end', finish).off('close', onClose)
     // The router keeps a value until it has answered, and does not count spare capacity.
-    if (error === undefined) done(undefined, length < body.length ? Buffer.from(body.subarray(0, length)) : body)
+    if (error === undefined) done(undefined, length < body.length ? requestSlab.copy(body.subarray(0, length)) : body)
     else {
       discardBody(req.resume())
       done(error, NO_BYTES)

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer } from '@cordillera/base'
+import { asBuffer, Slab } from '@cordillera/base'
 import { withExpiryMs, withoutEtcdHeader } from '@cordillera/ranges'
 import type { WatchItem } from '@cordillera/router'
 import { type Encoding, encodeEntry, encodeKeyOf } from '../keys/key-codec.js'
@@ -51,6 +51,7 @@ const START: Position = { event: 0, slice: undefined }
  */
 export class WatchItemEncoder {
   readonly #caches = new Map<string, WeakMap<WatchItem, Fragment[]>>()
+  readonly #slab = new Slab()
   #cachedBytes = 0;
 
   *chunksOf(items: readonly WatchItem[], format: StreamFormat): Generator<Buffer> {
@@ -74,7 +75,8 @@ export class WatchItemEncoder {
     if (bytes > 0) yield join(fragments)
   }
 
-  #keep(name: string, item: WatchItem, index: number, fragment: Fragment): Fragment {
+  #keep(name: string, item: WatchItem, index: number, { bytes, next }: Fragment): Fragment {
+    const fragment = { bytes: this.#slab.unpin(bytes), next }
     if (this.#cachedBytes > CACHE_BYTES_MAX) {
       this.#caches.clear()
       this.#cachedBytes = 0

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { assert, type Clock, getOrAdd, type Random } from '@cordillera/base'
+import { assert, type Clock, getOrAdd, type Random, requestSlab } from '@cordillera/base'
 import type { TraceHasher } from './trace-hasher.js'
 
 interface VirtualNetworkOptions {
@@ -307,7 +307,7 @@ export class VirtualSocket {
   send(payload: Payload): void {
     if (!this.isOpen) return
     const isBytes = payload instanceof Uint8Array
-    const copy = isBytes ? Buffer.from(payload) : payload
+    const copy = isBytes ? requestSlab.copy(payload) : payload
     this.#outward.push({ kind: 'data', payload: copy, sent: isBytes ? payload : undefined })
   }
 

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Random } from '@cordillera/base'
+import { type Random, unpooledCopy } from '@cordillera/base'
 import { SECTOR_BYTES } from './disk.js'
 
 const PAGE_BYTES = 4096
@@ -161,7 +161,7 @@ export class MemoryFile {
   }
 
   #sector(sector: number): Buffer {
-    const bytes = Buffer.allocUnsafe(SECTOR_BYTES)
+    const bytes = Buffer.allocUnsafeSlow(SECTOR_BYTES)
     const page = this.#current.get(Math.floor(sector / SECTORS_PER_PAGE)) ?? ZEROS
     const at = (sector % SECTORS_PER_PAGE) * SECTOR_BYTES
     page.copy(bytes, 0, at, at + SECTOR_BYTES)
@@ -197,7 +197,7 @@ function truncatePages(pages: Map<number, Buffer>, size: number): void {
 }
 
 function clonePages(pages: Map<number, Buffer>): Map<number, Buffer> {
-  return new Map(Array.from(pages, ([number, page]) => [number, Buffer.from(page)]))
+  return new Map(Array.from(pages, ([number, page]) => [number, unpooledCopy(page)]))
 }
 
 const ZEROS = Buffer.alloc(PAGE_BYTES)

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { assert, type Clock, CordilleraError, type LogIndex } from '@cordillera/base'
+import { assert, type Clock, CordilleraError, entrySlab, type LogIndex } from '@cordillera/base'
 import { decodeEntry, type Entry } from '@cordillera/raft-core'
 import { readAroundBadSectors } from '../disk/bad-sectors.js'
 import type { BufferedGroupLog } from './buffered-group-log.js'
@@ -134,7 +134,8 @@ export class EntryLoader {
           assert(entry.index === from + entries.length && entry.term === run.term, 'a run describes its record')
           bytes += entry.bytes.length
           if (bytes > bytesMax && entries.length > 0) return entries
-          entries.push(entry)
+          // The cache counts only the entries, but a read also covers those of other groups.
+          entries.push(decodeEntry(entrySlab.unpin(entry.bytes)))
         }
       }
       start = end

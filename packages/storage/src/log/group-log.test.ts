@@ -82,6 +82,21 @@ describe('a group’s log', () => {
     expect(read).toBeGreaterThanOrEqual(50 * 15)
   })
 
+  it('keeps no entries of other groups alive with those that it loads', async () => {
+    const first = await openFixture()
+    const [quiet, busy] = [first.log.createGroup(1), first.log.createGroup(2)]
+    for (let index = 1; index <= 20; index++) {
+      quiet.append(entries(index, index, 1, 100), undefined)
+      busy.append(entries(index, index, 1, 2_000), undefined)
+      await flushed(first)
+    }
+    const fixture = await openCopy(first)
+    const group = fixture.log.groups.get(1)!
+    await fixture.clock.run(group.load(1, 20, 1e6))
+    const buffers = new Set(group.entries(1, 20, 1e6)!.map(({ bytes }) => bytes.buffer))
+    expect([...buffers].reduce((sum, { byteLength }) => sum + byteLength, 0)).toBeLessThanOrEqual(16_384)
+  })
+
   it('discards a load if the log was truncated meanwhile', async () => {
     const fixture = await openCopy(await withEntries(1, 20))
     const group = fixture.log.groups.get(1)!

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { assert, countWhile, type NodeId, type RangeId, type Version } from '@cordillera/base'
+import { assert, countWhile, NO_BYTES, type NodeId, type RangeId, type Version } from '@cordillera/base'
 import {
   byStart,
   byVersionAndKey,
@@ -175,7 +175,8 @@ function coalesce(subspans: readonly FrontierSubspan[]): FrontierSubspan[] {
 /** Items are kept for a while, and must not keep whole blocks and replies in memory. */
 function copyValues(changes: readonly Change[]): readonly Change[] {
   const length = changes.reduce((sum, { value }) => sum + value.length, 0)
-  if (length === 0) return changes
+  // Even an empty view keeps its buffer alive.
+  if (length === 0) return changes.map((change) => withValue(change, NO_BYTES))
   const buffer = Buffer.allocUnsafeSlow(length)
   let end = 0
   return changes.map((change) => {

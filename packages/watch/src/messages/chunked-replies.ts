@@ -120,7 +120,7 @@ export async function unpack(
   from: NodeId,
   { bytes, length, ticket }: PackedAnswers['payload'],
 ): Promise<ChangeLists> {
-  const whole = Buffer.allocUnsafe(length)
+  const whole = Buffer.allocUnsafeSlow(length)
   whole.set(bytes)
   for (let offset = bytes.length; offset < length; ) {
     const chunk = await rpc.call(from, PAYLOAD_CHUNK, { ticket, offset })

@@ -1,5 +1,4 @@
-import { Buffer } from 'node:buffer'
-import { type Clock, hasCode, type Logger, NO_BYTES, nextTurn, type Version } from '@cordillera/base'
+import { type Clock, hasCode, type Logger, NO_BYTES, nextTurn, Slab, type Version } from '@cordillera/base'
 import {
   byVersionAndKey,
   type Change,
@@ -135,8 +134,7 @@ export class ChangeLog implements RecordedChanges {
   #openSinceMs = 0
   #frozen: readonly SortedChangeRun[] = []
   #frozenBytes = 0
-  #slab = NO_BYTES
-  #slabUsed = 0
+  readonly #slab = new Slab(SLAB_BYTES)
   /** The manifest was lost, so rows may exist that no run owns. */
   #hasOrphans = false
   #isCollecting = false
@@ -391,15 +389,7 @@ export class ChangeLog implements RecordedChanges {
 
   /** A view would keep its whole log entry in memory. */
   #copy(value: Uint8Array): Uint8Array {
-    if (value.length === 0) return NO_BYTES
-    if (value.length > SLAB_BYTES / 8) return Buffer.from(value)
-    if (this.#slabUsed + value.length > this.#slab.length) {
-      this.#slab = Buffer.allocUnsafeSlow(SLAB_BYTES)
-      this.#slabUsed = 0
-    }
-    this.#slab.set(value, this.#slabUsed)
-    this.#slabUsed += value.length
-    return this.#slab.subarray(this.#slabUsed - value.length, this.#slabUsed)
+    return value.length === 0 ? NO_BYTES : this.#slab.copy(value)
   }
 
   #putManifest(batch: EngineBatch): void {

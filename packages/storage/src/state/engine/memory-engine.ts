@@ -1,5 +1,4 @@
-import { Buffer } from 'node:buffer'
-import { assert, type Clock, CordilleraError, type Key, nextTurn, sleep } from '@cordillera/base'
+import { assert, type Clock, CordilleraError, type Key, nextTurn, sleep, unpooledCopy } from '@cordillera/base'
 import { lowerBound } from '../memtable/sorted-runs.js'
 import type {
   BoundedSpan,
@@ -105,7 +104,7 @@ export class MemoryEngine implements StateEngine {
   withFlippedBit(fraction: number): MemoryEngine {
     const { keys, values } = this.#visible
     const at = Math.floor(fraction * keys.length)
-    const value = Buffer.from(values[at]!)
+    const value = unpooledCopy(values[at]!)
     value[value.length >> 1]! ^= 1
     return this.#withTable({ keys, values: values.with(at, value) })
   }
@@ -125,7 +124,7 @@ export class MemoryEngine implements StateEngine {
     const failure = this.#readFailureOf?.(key)
     if (failure !== undefined) throw failure
     const at = lowerBound(keys, key)
-    return keys[at] === key ? Buffer.from(values[at]!) : undefined
+    return keys[at] === key ? unpooledCopy(values[at]!) : undefined
   }
 
   snapshot(): EngineSnapshot {
@@ -154,7 +153,7 @@ export class MemoryEngine implements StateEngine {
     const writes = new Map<Key, Uint8Array | undefined>()
     let written = false
     return {
-      put: (key, value) => void writes.set(key, Buffer.from(value)),
+      put: (key, value) => void writes.set(key, unpooledCopy(value)),
       delete: (key) => void writes.set(key, undefined),
       write: () => {
         assert(!written, 'a batch is written once')
@@ -240,7 +239,7 @@ export class MemoryEngine implements StateEngine {
       const rows: EngineRow[] = []
       while (rows.length < count && from < to) {
         const at = reverse ? --to : from++
-        rows.push([keys[at]!, Buffer.from(values[at]!)])
+        rows.push([keys[at]!, unpooledCopy(values[at]!)])
       }
       return rows
     }

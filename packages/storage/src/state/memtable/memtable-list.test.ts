@@ -18,8 +18,21 @@ it('counts the log entries that tiny values pin', () => {
 it('counts a buffer once, however its entries alternate with others', () => {
   const memtables = new MemtableList(8 * MIB, 0)
   const frames = [new Uint8Array(MIB), new Uint8Array(MIB)]
-  for (let i = 0; i < 100; i++) putTiny(memtables, `k${i}`, frames[i % 2]!.subarray(i, i + 1))
+  for (let i = 0; i < 100; i++) putTiny(memtables, `k${i}`, frames[i % 2]!.subarray(i, i + 4_096))
   expect(memtables.unflushedBytes).toBeLessThan(MIB)
+})
+
+it('keeps small values close together, whatever shared their buffers and however often it flushes', () => {
+  const memtables = new MemtableList(8 * MIB, 0)
+  const keys = Array.from({ length: 200 }, (_, i) => `k${i}`)
+  for (const [i, key] of keys.entries()) {
+    putTiny(memtables, key, new Uint8Array(8_192).fill(i).subarray(100, 200))
+    memtables.freeze()
+    memtables.onFlushed()
+  }
+  const values = keys.map((key) => memtables.get(key)!.value!)
+  expect(values.map((value) => [...value])).toEqual(keys.map((_, i) => [i]))
+  expect(new Set(values.map(({ buffer }) => buffer)).size).toBe(1)
 })
 
 it('drops cached values that pin too much, even if each flush adds little', () => {

@@ -4,7 +4,7 @@ import {
   type Descriptor,
   joinSpans,
   type KeySpan,
-  type MvccWrite,
+  MvccWrite,
   type SafePoint,
   type Span,
   spanAt,
@@ -28,8 +28,8 @@ const END_OF_KEYS: Key = '\u0100'
 /**
  * The writes between two flushes, including all versions visible at or above the safe point.
  *
- * Values are views into log entries. Keys are sorted on demand and per descriptor, so a scan sorts
- * only the ranges that it reads.
+ * Values are views into log entries, or into copies of small ones. Keys are sorted on demand and
+ * per descriptor, so a scan sorts only the ranges that it reads.
  */
 export class Memtable {
   readonly writes: VersionChainTable
@@ -158,8 +158,11 @@ export class Memtable {
       const key = writes.keyOf(slot)
       const hash = hashOf(key, this.#hashSeed)
       const before = this.writes.find(key, hash)
-      if (before === NO_SLOT) this.writes.add(key, hash, writes.writeOf(slot, key))
-      else this.writes.replace(before, writes.writeOf(slot, key))
+      // With only its value as the source, a small write is copied and frees the other's slab.
+      const { version, value, expiresAt } = writes.writeOf(slot, key)
+      const write = MvccWrite.of(key, version, value, undefined, expiresAt)
+      if (before === NO_SLOT) this.writes.add(key, hash, write)
+      else this.writes.replace(before, write)
     }
     this.#bytes += later.#bytes
     this.#pinnedBytes += later.#pinnedBytes

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Key, Version } from '@cordillera/base'
+import { type Key, Slab, type Version } from '@cordillera/base'
 import { ExpiringWrite, MvccWrite } from '@cordillera/ranges'
 
 /**
@@ -42,7 +42,7 @@ export function hashOf(key: Key, seed: number): number {
 
 /**
  * A hash table from keys to version chains. It lives in typed arrays, so that the garbage collector
- * has no object per write to trace. Values stay in their log entries.
+ * has no object per write to trace. Values stay in their log entries, unless those are small.
  */
 export class VersionChainTable {
   /** Open addressing, at most half full. A bucket is `hash, slot + 1`, with 0 for empty. */
@@ -60,6 +60,9 @@ export class VersionChainTable {
   #uses: number[] = []
   /** Consecutive writes from one entry share their source. */
   #lastSource: Uint8Array | undefined
+  /** Where {@link #lastSource}, or its copy, starts in the last of the sources. */
+  #lastOffset = 0
+  readonly #slab = new Slab()
   #pinnedBytes = 0
   /** Buffers with several log entries. Each of them counts only once. */
   #sharedBuffers = new WeakSet<ArrayBufferLike>()
@@ -249,18 +252,25 @@ export class VersionChainTable {
     const held = this.#sources.length - 1
     this.#uses[held]!++
     fields[field + SOURCE] = held
-    fields[field + START] = source.byteOffset + write.start
-    fields[field + END] = source.byteOffset + write.end
+    fields[field + START] = this.#lastOffset + write.start
+    fields[field + END] = this.#lastOffset + write.end
   }
 
-  /** Retains the underlying buffer, once for consecutive views of it. */
+  /**
+   * Retains the underlying buffer, once for consecutive views of it.
+   *
+   * A small source is copied, because it shares its buffer with bytes that die sooner. Charging for
+   * that buffer would not do: its contents differ between runs, and a simulation must not depend on
+   * them.
+   */
   #retain(source: Uint8Array): void {
     this.#lastSource = source
-    const { buffer } = source
+    const isSmall = source.length <= this.#slab.sharedBytesMax
+    const { buffer, byteOffset } = isSmall ? this.#slab.copy(source) : source
+    this.#lastOffset = byteOffset
     const last = this.#sources.length - 1
     const isRetained = this.#sources[last]?.buffer === buffer
-    // The contents of Node's pool differ between runs, and a simulation must not depend on them.
-    if (buffer.byteLength === Buffer.poolSize) this.#pinnedBytes += source.length
+    if (isSmall) this.#pinnedBytes += source.length
     else if (!isRetained && !this.#sharedBuffers.has(buffer)) {
       this.#pinnedBytes += buffer.byteLength
       if (buffer.byteLength > 2 * source.length) this.#sharedBuffers.add(buffer)

@@ -1,6 +1,13 @@
-import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { ByteReader, ByteWriter, CordilleraError, type LogIndex, type Term } from '@cordillera/base'
+import {
+  ByteReader,
+  ByteWriter,
+  CordilleraError,
+  type LogIndex,
+  type Term,
+  unpooledConcat,
+  unpooledCopy,
+} from '@cordillera/base'
 import {
   type Descriptor,
   decodeIdempotencyRecord,
@@ -98,7 +105,7 @@ export class SnapshotDecoder {
 
   /** The encoded bytes received so far. */
   get metadata(): Uint8Array {
-    return Buffer.concat(this.#metadata)
+    return unpooledConcat(this.#metadata)
   }
 
   get isComplete(): boolean {
@@ -112,7 +119,7 @@ export class SnapshotDecoder {
     if ((kind === HEAD) !== (this.#head === undefined)) throw malformed('a head that is not the first chunk')
     if (kind === HEAD) this.#head = readHead(reader)
     else if (kind === ROWS) checkRows(chunk, this.#head!.descriptor)
-    else if (kind === METADATA) this.#metadata.push(Buffer.from(chunk.subarray(1)))
+    else if (kind === METADATA) this.#metadata.push(unpooledCopy(chunk.subarray(1)))
     else if (kind !== END || reader.varint() !== this.#chunks || reader.u32() !== this.#checksum) {
       throw malformed('the end chunk does not match the earlier chunks')
     } else {
