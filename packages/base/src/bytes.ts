@@ -254,16 +254,6 @@ export function asBuffer(bytes: Uint8Array): Buffer {
   return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }
 
-/**
- * Returns a copy that shares memory with nothing, for bytes that may be kept for long. A small copy
- * from `Buffer.from` would be a view of Node's pool, and keep all of that pool alive.
- */
-export function copyBytes(bytes: Uint8Array): Buffer {
-  const copy = Buffer.allocUnsafeSlow(bytes.length)
-  copy.set(bytes)
-  return copy
-}
-
 export const NO_BYTES: Uint8Array = Buffer.alloc(0)
 
 function corrupt(what: string): CordilleraError {

@@ -4,12 +4,12 @@ import {
   assert,
   badRequest,
   CordilleraError,
-  copyBytes,
   ignoreMismatch,
   type Key,
   keyToText,
   NO_BYTES,
   prefixEnd,
+  unpooledCopy,
   type Version,
 } from '@cordillera/base'
 import { expiryOf, locksPrefix, type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
@@ -70,7 +70,7 @@ export function tryDecodeEntry({ key, value, expiresAt }: Omit<ScanEntry, 'versi
   const token = Number(header[2]) || version
   if (token > version) return undefined
   // A view would keep a whole page in memory while its reader waits.
-  const rest = value.length === header[0].length ? NO_BYTES : copyBytes(value.subarray(header[0].length))
+  const rest = value.length === header[0].length ? NO_BYTES : unpooledCopy(value.subarray(header[0].length))
   return { key, version, token, ttlMs, until: expiresAt, isBroken: header[3] === 'true', value: rest }
 }
 

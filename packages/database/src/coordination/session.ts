@@ -1,4 +1,4 @@
-import { badRequest, type Clock, CordilleraError, copyBytes, type Key, NO_BYTES, withinWait } from '@cordillera/base'
+import { badRequest, type Clock, CordilleraError, type Key, NO_BYTES, unpooledCopy, withinWait } from '@cordillera/base'
 import {
   type CoordinationClient,
   LeaseSession,
@@ -326,7 +326,7 @@ function encodingOf<V>(host: SessionHost, { sublevel, valueEncoding }: ObserveOp
 function encodeValue(host: SessionHost, value: unknown, options: ObserveOptions<unknown>): Uint8Array {
   if (value === null || value === undefined)
     throw new LevelError('LEVEL_INVALID_VALUE', 'Value cannot be null or undefined')
-  return copyBytes(ownBytesOf(encodingOf(host, options).encode(value)))
+  return unpooledCopy(ownBytesOf(encodingOf(host, options).encode(value)))
 }
 
 function decodeValue<V>(encoding: Encoding<V>, bytes: Uint8Array): V | undefined {

@@ -3,12 +3,12 @@ import {
   asBuffer,
   badRequest,
   CordilleraError,
-  copyBytes,
   type Key,
   keyFromBytes,
   keyFromText,
   keyToText,
   prefixEnd,
+  unpooledCopy,
 } from '@cordillera/base'
 import { KEY_BYTES_MAX, type Span, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { LevelError } from './level-error.js'
@@ -83,7 +83,7 @@ export function formatKey(key: Key, prefixLength: number, format: Format): Forma
 
 /** Always copies, because other readers may share `value`, and the application may keep the result. */
 export function formatValue(value: Uint8Array, format: Format): Formatted {
-  return format === 'utf8' ? asBuffer(value).toString('utf8') : copyBytes(value)
+  return format === 'utf8' ? asBuffer(value).toString('utf8') : unpooledCopy(value)
 }
 
 /** The result never shares memory with `value`. It may be in Node's pool, so copy it to keep it. */

@@ -2,11 +2,11 @@
 import { Buffer } from 'node:buffer'
 import {
   badRequest,
-  copyBytes,
   MSGPACK_DEPTH_MAX,
   MSGPACK_MAP_TYPE,
   MSGPACK_SET_TYPE,
   readMsgpack,
+  unpooledCopy,
 } from '@cordillera/base'
 import { addExtension, Packr } from 'msgpackr/index-no-eval'
 
@@ -126,7 +126,7 @@ function cannotStore(what: string, path: Path): Error {
 }
 
 /** Copies binary data, so that a value shares no memory with the stored bytes. */
-const READING = { toBinary: copyBytes }
+const READING = { toBinary: unpooledCopy }
 
 function decode(bytes: Buffer): unknown {
   return readMsgpack(bytes, READING)

@@ -1,4 +1,4 @@
-import { badRequest, type Cancellation, copyBytes, type Key, type Version } from '@cordillera/base'
+import { badRequest, type Cancellation, type Key, unpooledCopy, type Version } from '@cordillera/base'
 import {
   expiryOfPut,
   type Fence,
@@ -123,7 +123,7 @@ export class TransactionView {
     for (const [key, value, { ttlMs, expiresAt } = {}] of writes) {
       // A time to live counts from the commit. Until then, reads see it counted from the snapshot.
       const written =
-        value && withExpiry({ version: 0, value: copyBytes(value) }, expiryOfPut(this.at, ttlMs, expiresAt))
+        value && withExpiry({ version: 0, value: unpooledCopy(value) }, expiryOfPut(this.at, ttlMs, expiresAt))
       this.#buffer.set(key, written && ttlMs !== undefined ? { ...written, ttlMs } : written)
     }
     this.#bytes = bytes
