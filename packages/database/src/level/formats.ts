@@ -8,6 +8,7 @@ import {
   keyFromText,
   keyToText,
   prefixEnd,
+  requestSlab,
   unpooledCopy,
 } from '@cordillera/base'
 import { KEY_BYTES_MAX, type Span, VALUE_BYTES_MAX } from '@cordillera/ranges'
@@ -86,12 +87,12 @@ export function formatValue(value: Uint8Array, format: Format): Formatted {
   return format === 'utf8' ? asBuffer(value).toString('utf8') : unpooledCopy(value)
 }
 
-/** The result never shares memory with `value`. It may be in Node's pool, so copy it to keep it. */
+/** The result shares no memory with `value`, or with Node's pool, because a write may wait long. */
 export function ownBytesOf(value: Formatted): Uint8Array {
   const bytes = typeof value === 'string' ? Buffer.from(value, 'utf8') : value
   if (bytes.length > VALUE_BYTES_MAX) {
     const detail = `the value has ${bytes.length} bytes; the limit is ${VALUE_BYTES_MAX}`
     throw new CordilleraError('VALUE_TOO_LARGE', { detail })
   }
-  return bytes === value ? Buffer.from(bytes) : bytes
+  return requestSlab.unpin(bytes === value ? Buffer.from(bytes) : bytes)
 }
