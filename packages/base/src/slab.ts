@@ -45,7 +45,7 @@ export class Slab {
 
 /** For log entries, which stay in the entry cache until the log is compacted. */
 export const entrySlab = new Slab()
-/** For the parts of a request, which may wait until its deadline. */
+/** For the parts of a request or its answer, which may wait until a deadline. */
 export const requestSlab = new Slab()
 
 /** Copies into a buffer that nothing else shares, for bytes with a lifetime of their own. */

@@ -23,7 +23,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createServerDeps } from '../server-deps.js'
 import { testClock } from '../testing/http-client.js'
 import { EtcdCallMeter } from './etcd-call-meter.js'
-import { EtcdConnection } from './etcd-connection.js'
+import { EtcdConnection, ResponseWriter } from './etcd-connection.js'
 import type { EtcdDeps, EtcdRoute, EtcdServerCall, StreamHandler } from './etcd-server-call.js'
 import { GrpcConnections } from './grpc-connections.js'
 import { serveJson } from './json-gateway.js'
@@ -178,6 +178,19 @@ describe.each(['gRPC', 'JSON'])('over %s', (protocol) => {
     await until(() => meter.totals().reads > 0)
     outage.resolve()
     expect(meter.totals()).toMatchObject({ reads: 1, errors })
+  })
+
+  it("a message that waits for its client does not keep Node's buffer pool alive", async () => {
+    const { poolSize } = Buffer
+    const send = vi.spyOn(ResponseWriter.prototype, 'send')
+    onTestFinished(() => {
+      Buffer.poolSize = poolSize
+      send.mockRestore()
+    })
+    Buffer.poolSize = MIB
+    const { call } = await serve(protocol)
+    await buffer((await call('stream', { limit: 100_000 })).body)
+    expect(send.mock.calls.map(([bytes]) => bytes.buffer.byteLength - bytes.length)).toEqual([0])
   })
 
   it.each(['unary', 'stream'])('a slow, steady reader gets all of a %s answer', async (method) => {

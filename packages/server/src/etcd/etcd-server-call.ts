@@ -5,6 +5,7 @@ import {
   hasCode,
   type MemoryReservation,
   outOfMemory,
+  requestSlab,
   SMALL_CALL_BYTES,
   type Timer,
 } from '@cordillera/base'
@@ -177,7 +178,7 @@ export class EtcdServerCall implements Call {
    */
   send(response: object): boolean {
     if (this.isEnded) return false
-    const encoded = this.#framing.encode(response)
+    const encoded = requestSlab.unpin(this.#framing.encode(response))
     const bytes = encoded.length + (this.route.isStream ? MESSAGE_BYTES : 0)
     this.#answers.charge(bytes)
     this.#writer.send(encoded, () => {
