@@ -89,10 +89,13 @@ export function formatValue(value: Uint8Array, format: Format): Formatted {
 
 /** The result shares no memory with `value`, or with Node's pool, because a write may wait long. */
 export function ownBytesOf(value: Formatted): Uint8Array {
-  const bytes = typeof value === 'string' ? Buffer.from(value, 'utf8') : value
-  if (bytes.length > VALUE_BYTES_MAX) {
-    const detail = `the value has ${bytes.length} bytes; the limit is ${VALUE_BYTES_MAX}`
+  const length = typeof value === 'string' ? Buffer.byteLength(value) : value.length
+  if (length > VALUE_BYTES_MAX) {
+    const detail = `the value has ${length} bytes; the limit is ${VALUE_BYTES_MAX}`
     throw new CordilleraError('VALUE_TOO_LARGE', { detail })
   }
-  return requestSlab.unpin(bytes === value ? Buffer.from(bytes) : bytes)
+  if (typeof value !== 'string') return requestSlab.copy(value)
+  const bytes = requestSlab.allocate(length)
+  bytes.write(value)
+  return bytes
 }

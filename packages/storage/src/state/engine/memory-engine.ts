@@ -1,3 +1,4 @@
+import { Buffer } from 'node:buffer'
 import { assert, type Clock, CordilleraError, type Key, nextTurn, sleep, unpooledCopy } from '@cordillera/base'
 import { lowerBound } from '../memtable/sorted-runs.js'
 import type {
@@ -239,7 +240,7 @@ export class MemoryEngine implements StateEngine {
       const rows: EngineRow[] = []
       while (rows.length < count && from < to) {
         const at = reverse ? --to : from++
-        rows.push([keys[at]!, unpooledCopy(values[at]!)])
+        rows.push([keys[at]!, Buffer.from(values[at]!)])
       }
       return rows
     }
