@@ -86,7 +86,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
-        with: { node-version: 24, cache: npm }
+        with: { node-version: 'lts/*', check-latest: true, cache: npm }
       - run: npm ci
       # PowerShell would swallow the two dashes.
       - run: npm run nightly -- laptops
