@@ -27,6 +27,11 @@ const COLLECTING_FRACTION = 0.1
  */
 const URGENT_MEMORY_FRACTION = 0.4
 const URGENT_COLLECTING_FRACTION = 0.5
+/**
+ * From Node.js 22 on, V8 keeps the pages of a heap that has shrunk, and no statistic counts them.
+ * This slower kind of collection returns them to the kernel. Node.js 20 does not need it.
+ */
+const RELEASE_PAGES = { type: 'major', execution: 'sync', flavor: 'last-resort' }
 
 /**
  * Lets a busy node's heap grow further between full garbage collections, which otherwise take a
@@ -60,25 +65,33 @@ export function isMemoryTight(processes: number): boolean {
 }
 
 /**
- * In a small container, collects garbage as soon as buffers pile up. A large value leaves a dozen
- * dead copies behind. This affects the whole process.
+ * In a small container, collects garbage as soon as buffers or unused pages of the heap pile up. A
+ * large value leaves a dozen dead copies behind. This affects the whole process.
  */
 export function releaseBuffersEarly(processes = 1): void {
   if (!isMemoryTight(processes)) return
   const bytesMax = availableBytes() / processes
   setFlagsFromString('--expose-gc')
-  const collect: () => void = runInNewContext('gc')
+  const collect: (options?: typeof RELEASE_PAGES) => void = runInNewContext('gc')
   let leastBytes = Number.POSITIVE_INFINITY
+  const unusedBytesMax = bytesMax * BUFFER_FRACTION
+  let mostHeapBytes = 0
   let last = { startMs: 0, tookMs: 0 }
   const sample = (): void => {
     const { external_memory: bytes, total_heap_size: heapBytes } = getHeapStatistics()
     const fraction =
       bytes + heapBytes > bytesMax * URGENT_MEMORY_FRACTION ? URGENT_COLLECTING_FRACTION : COLLECTING_FRACTION
     leastBytes = Math.min(leastBytes, bytes)
+    mostHeapBytes = Math.max(mostHeapBytes, heapBytes)
+    const hasHeapShrunk = mostHeapBytes - heapBytes >= unusedBytesMax
+    if (bytes - leastBytes < unusedBytesMax && !hasHeapShrunk) return
     const startMs = performance.now()
-    if (bytes - leastBytes < bytesMax * BUFFER_FRACTION || startMs < last.startMs + last.tookMs / fraction) return
-    if (process.memoryUsage.rss() < bytesMax / 3) return
+    if (startMs < last.startMs + last.tookMs / fraction || process.memoryUsage.rss() < bytesMax / 3) return
     collect()
+    if (hasHeapShrunk) {
+      collect(RELEASE_PAGES)
+      mostHeapBytes = 0
+    }
     leastBytes = Number.POSITIVE_INFINITY
     last = { startMs, tookMs: performance.now() - startMs }
   }
