@@ -206,8 +206,9 @@ const watchMessage = (fields: Partial<typeof WatchCreateRequest.empty>) =>
  * Returns a function that begins a gRPC call to the first node, and reconnects if it must. The
  * call's `answered` resolves as soon as the headers of the response arrive.
  */
-function grpcClient(user?: string) {
-  const headers = { ':method': 'POST', 'content-type': 'application/grpc', token: user && bearer(user) }
+function grpcClient(user?: string, timeout?: string) {
+  const token = user && bearer(user)
+  const headers = { ':method': 'POST', 'content-type': 'application/grpc', 'grpc-timeout': timeout, token }
   const options = { servername: 'localhost', rejectUnauthorized: false, maxSessionMemory: 4_000 }
   let session: http2.ClientHttp2Session | undefined
   return (sent: string, method: EtcdMethod): GrpcCall => {
@@ -442,7 +443,8 @@ const ATTACKS = {
     })
   },
   async etcdPreviousValues() {
-    const [reader, writer] = [grpcClient('reader'), grpcClient('writer')]
+    // The attack begins when the delete commits. On a slow machine, the default deadline ends first.
+    const [reader, writer] = [grpcClient('reader'), grpcClient('writer', '60S')]
     const span = { key: Buffer.from('xp'), rangeEnd: Buffer.from('xq') }
     const write = <Name extends EtcdMethod>(sent: string, method: Name, request: EtcdRequest<Name>) =>
       writer(sent, method).end(etcdMessage(method, request)).resume().answered
