@@ -57,9 +57,13 @@ test('the service of "Run it in an application" starts, times out and stops as t
   await Promise.all([first.untilReady(), second.untilReady()])
   expect([await second.send('/ada', 'b'), await first.send('/ada')]).toEqual(['200 2', '200 2'])
 
-  // Concurrent transactions refund the credit only once.
+  // One transaction too many is refused at once, and the others refund the credit only once.
   await first.send('/grace', 'a')
-  await Promise.all([first, second].map((service) => service.send('/grace', undefined, 'DELETE')))
+  process.kill(node.pid, 'SIGSTOP')
+  const refunds = Array.from({ length: 33 }, () => first.send('/grace', undefined, 'DELETE'))
+  expect(await Promise.race(refunds)).toBe('503 OVERLOADED')
+  process.kill(node.pid, 'SIGCONT')
+  await Promise.all(refunds)
   expect([await first.send('/grace', undefined, 'DELETE'), await first.send('/grace')]).toEqual(['200 1', '200 0'])
 
   // A request that has begun before SIGTERM still succeeds.

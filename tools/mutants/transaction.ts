@@ -318,28 +318,4 @@ export const transactionMutants: readonly Mutant[] = [
     put: 'if (step.version < 0) return OUTCOME_ABORTED',
     test: 'packages/ranges/src/apply/apply-transaction',
   },
-  {
-    name: 'transactions-never-queue',
-    row: 'rule: transactions with a signal keep committing in an overload',
-    file: 'packages/database/src/transactions/transaction-limiter.ts',
-    find: 'if (overload !== undefined) await this.#wait(overload, cancellation)',
-    put: '',
-    test: 'packages/database/src/transactions/transaction-limiter',
-  },
-  {
-    name: 'stuck-transaction-keeps-its-room',
-    row: 'rule: transactions that wait for a locked key do not hold up the others',
-    file: 'packages/database/src/transactions/transaction-limiter.ts',
-    find: 'this.#runningSinceMs.delete(transaction)',
-    put: '',
-    test: 'packages/database/src/transactions/transaction-limiter',
-  },
-  {
-    name: 'queued-transaction-starves',
-    row: 'rule: newer transactions do not overtake a queued one for ever',
-    file: 'packages/database/src/transactions/transaction-limiter.ts',
-    find: 'after(waitMsMax(overload), start)',
-    put: 'after(waitMsMax(overload), () => {})',
-    test: 'packages/database/src/transactions/transaction-limiter',
-  },
 ]

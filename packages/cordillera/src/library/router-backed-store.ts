@@ -148,10 +148,6 @@ export class RouterBackedStore implements DatabaseStore {
     return this.#backend.isStandalone === true
   }
 
-  get hasLostRange(): boolean {
-    return !this.isStandalone && this.#backend.node.router.admission.lost.operations > 0
-  }
-
   /** A client has no {@link config} until this resolves. It waits as long as any other call. */
   async reachCluster(signal: AbortSignal): Promise<void> {
     const { client, clock } = this.#backend

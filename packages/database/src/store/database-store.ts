@@ -27,8 +27,6 @@ export interface DatabaseStore {
   readonly spans: SpanAdminClient | undefined
   /** Undefined inside a transaction. */
   readonly coordination: CoordinationClient | undefined
-  /** True while operations of this source wait for a range that has lost its leader. */
-  readonly hasLostRange?: boolean
   /** Keeps the process alive during a wait that involves no operation. */
   keepAlive<Result>(wait: Promise<Result>): Promise<Result>
   /** Reads at an open snapshot, or linearizably if `at` is 0. The value's memory may be shared. */

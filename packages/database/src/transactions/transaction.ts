@@ -15,11 +15,7 @@ import type { Call, DatabaseStore, StoreTransactions } from '../store/database-s
 import { unlessCancelled, untilAborted } from '../waiting.js'
 import { LazyTransactionProxy, type ProxiedDatabase, type TransactionProxyDeps } from './lazy-transaction-proxy.js'
 import { SelfConflictDetector } from './self-conflict-detector.js'
-import { TransactionLimiter } from './transaction-limiter.js'
 import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
-
-/** Databases with the same source share a limiter. */
-const limiters = new WeakMap<object, TransactionLimiter>()
 
 export interface TransactionDeps<Tx> extends TransactionProxyDeps<Tx> {
   readonly store: DatabaseStore
@@ -55,8 +51,8 @@ export async function transact<Tx extends ProxiedDatabase, Result>(
   if (transactions === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Transactions cannot be nested')
   const fencing = fencingOf(options, source)
   let version = 0
-  const retry = async (store: StoreTransactions, cancellation?: Cancellation): Promise<Result> => {
-    const host = hostOf(store, fencing, cancellation)
+  const retry = async (cancellation: Cancellation | undefined): Promise<Result> => {
+    const host = hostOf(transactions, fencing, cancellation)
     let mayHaveCommitted = false
     const commit: TransactionHost['commit'] = async (change) => {
       assert(!mayHaveCommitted, 'a transaction that may have committed is not repeated')
@@ -82,20 +78,9 @@ export async function transact<Tx extends ProxiedDatabase, Result>(
     scope.emitEvents()
     return result
   }
-  // Without a signal, a transaction needs no limit, because each step has its own deadline.
-  const start = (cancellation?: Cancellation): Promise<Result> =>
-    cancellation === undefined
-      ? retry(transactions)
-      : limiterOf(deps.store).run(transactions, cancellation, (store) => retry(store, cancellation))
-  const result = await untilAborted(signal, (cancellation) => deps.track(start(cancellation)))
+  const result = await untilAborted(signal, (cancellation) => deps.track(retry(cancellation)))
   if (version > 0) onVersion?.(version)
   return result
-}
-
-function limiterOf(store: DatabaseStore): TransactionLimiter {
-  const { source, clock } = store
-  if (!limiters.has(source)) limiters.set(source, new TransactionLimiter(clock, () => store.hasLostRange === true))
-  return limiters.get(source)!
 }
 
 /**
