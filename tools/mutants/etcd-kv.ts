@@ -114,13 +114,12 @@ export const etcdKvMutants: readonly Mutant[] = [
     title: 'does not starve',
   },
   {
-    name: 'tiny-timeout-sets-the-queue',
+    name: 'short-timeout-sets-the-queue',
     row: 'rule: a call that would be in time is not refused',
     file: 'packages/router/src/dispatch/adaptive-queue-limit.ts',
-    find: 'PROTECTED_TIMEOUT_MS_MIN = 900',
-    put: 'PROTECTED_TIMEOUT_MS_MIN = 0',
-    test: 'packages/simulator/src/scenarios/overload',
-    title: 'another client',
+    find: 'Math.max(timeoutMs, USUAL_TIMEOUT_MS)',
+    put: 'timeoutMs',
+    test: 'packages/router/src/dispatch/adaptive-queue-limit',
   },
   {
     name: 'expired-gets-free-their-slot',

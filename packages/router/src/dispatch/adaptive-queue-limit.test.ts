@@ -39,3 +39,14 @@ test.each([
   limit.delayMs = 0
   expect(limit.refuses(20, 5_000, 0, overloadMs + 1_000)).toBe(holds)
 })
+
+test.each([50, 1_000, 4_000, 4_600])('a caller with a timeout of %i ms gets no usual caller refused', (timeoutMs) => {
+  const limit = new AdaptiveQueueLimit()
+  for (let nowMs = 0; nowMs < 20_000; nowMs += 10) {
+    // Each call waits for 2.9 s, which is just in time for a timeout of 5 s.
+    limit.onFinished(1, nowMs)
+    limit.delayMs = nowMs < 10_000 ? 0 : 2_900
+    limit.refuses(290, timeoutMs, 0, nowMs)
+    if (nowMs % 100 === 0) expect(limit.refuses(290, 5_000, 0, nowMs)).toBe(false)
+  }
+})
