@@ -1,5 +1,5 @@
-import { CordilleraError, type Key, needsNewSnapshot, type Version } from '@cordillera/base'
-import { RESERVATION_MS_MAX, type ReservationTicket } from '@cordillera/ranges'
+import { CordilleraError, type Key, keyAfter, needsNewSnapshot, type Version } from '@cordillera/base'
+import { RESERVATION_MS_MAX, type ReservationTicket, type Span, spanContains } from '@cordillera/ranges'
 import { transactionConflict } from '../commit/two-phase-commit-attempt.js'
 import type { Reservation, ReservationPlan } from './key-reserver.js'
 import { LOCKED_KEYS_MAX, type LockWaiter } from './lock-wait-queues.js'
@@ -70,8 +70,9 @@ interface Attempt {
  * up. Any other error ends the transaction. In particular, OUTCOME_UNKNOWN is never retried.
  *
  * Before it runs again, a transaction waits in its router's lock wait queues for the keys that it
- * wrote. If it keeps losing to other writers, or loses to a reservation, it also reserves its keys
- * at their leaders. These waits do not count as time spent on retries.
+ * wrote, and for the spans that it both read and wrote into. If it keeps losing to other writers, or
+ * loses to a reservation, it also reserves its keys at their leaders. These waits do not count as
+ * time spent on retries.
  */
 export async function runTransaction<Result>(
   host: TransactionHost,
@@ -189,14 +190,34 @@ function isQuick({ ended }: Attempt, startMs: number): boolean {
 
 /** A reservation covers reads too. Locking those lets only one waiter poll their leader. */
 function keysOf({ mutations, reads }: TransactionChange, withReads: boolean): Key[] {
-  // A large transaction usually writes its busy key first or last, such as the total of new rows.
+  const written = bothEnds(mutations).map(({ key }) => key)
+  if (reads.length === 0) return written
+  const spans = reads.slice(0, LOCKED_KEYS_MAX)
+  // Transactions that scan a span and write into it conflict, even if they write different keys.
+  const scanned = spans.filter(
+    (span) => span.end !== keyAfter(span.start) && written.some((key) => spanContains(span, key)),
+  )
+  const keys = bothEnds([...new Set([...scanned.map(enclosingPrefix), ...written])])
+  return withReads ? [...new Set([...keys, ...spans.map(({ start }) => start)])].slice(0, LOCKED_KEYS_MAX) : keys
+}
+
+/** A large transaction usually writes its busy key first or last, such as the total of new rows. */
+function bothEnds<Item>(items: readonly Item[]): Item[] {
   const half = LOCKED_KEYS_MAX / 2
-  const locked =
-    mutations.length > LOCKED_KEYS_MAX ? [...mutations.slice(0, half), ...mutations.slice(-half)] : mutations
-  const keys = locked.map(({ key }) => key)
-  if (!withReads) return keys
-  for (const { start } of reads.slice(0, LOCKED_KEYS_MAX)) keys.push(start)
-  return [...new Set(keys)].slice(0, LOCKED_KEYS_MAX)
+  return items.length > LOCKED_KEYS_MAX ? [...items.slice(0, half), ...items.slice(-half)] : [...items]
+}
+
+/**
+ * The longest prefix of all keys in the span. It names the span's queue, because transactions with
+ * the same rule may have different bounds, as those of a sliding window do.
+ */
+function enclosingPrefix({ start, end }: Span): Key {
+  if (end === null) return ''
+  let length = 0
+  while (length < start.length && start[length] === end[length]) length++
+  // The span of the prefix `user1` ends at `user2`, and must not share a queue with that user.
+  const endsWithPrefix = end.length === length + 1 && end.charCodeAt(length) === start.charCodeAt(length) + 1
+  return start.slice(0, endsWithPrefix ? length + 1 : length)
 }
 
 function metReservation(error: unknown): boolean {

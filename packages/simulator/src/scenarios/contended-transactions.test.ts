@@ -28,11 +28,10 @@ beforeEach(async () => {
   node = cluster.machines[0]!.node!
 })
 
-async function connectFromAfar(): Promise<{ client: Gateway; kill(): void }> {
-  const address = 'client:1'
+async function connectFromAfar(address = 'client:1', delayMs = 30): Promise<{ client: Gateway; kill(): void }> {
   const [own, host] = [new ProcessClock(cluster.clock), cluster.network.host(address)]
   host.powerOn()
-  for (const machine of cluster.machines) cluster.network.slow(address, machine.address, 30)
+  for (const machine of cluster.machines) cluster.network.slow(address, machine.address, delayMs)
   const transport = new VirtualTransport({ host, clock: own })
   const platform = { clock: own, random: cluster.fork(), logger: silentLogger, transport }
   const client = await until(ClusterClient.connect([cluster.machines[0]!.address], TIMEOUT_MS, platform))
@@ -252,6 +251,111 @@ it('a queue of serializable scans that each insert a key fails no transaction', 
   }
   const outcomes = await all(40, (i) => transact(node, insert(i), 'serializable'))
   expect(failuresOf(outcomes)).toEqual([])
+})
+
+const CALLERS = 200
+const SEATS = 10
+const ROW = Buffer.from('0')
+const spanOf = (start: Key, end: Key) => ({
+  start,
+  end,
+  reverse: false,
+  limit: 1_000,
+  bytesMax: 1 << 20,
+  values: false,
+})
+const keysIn = async (view: TransactionView, start: Key, end: Key): Promise<Key[]> =>
+  (await view.scan(spanOf(start, end))).entries.map(({ key }) => key)
+
+interface SpanRule {
+  /** The rows under the prefix before the burst. */
+  readonly rows: number
+  /** Checks the rule and writes. Returns false if the rule forbids the write. */
+  act(view: TransactionView, prefix: Key, caller: number): Promise<boolean>
+  readonly winners: number
+}
+
+async function insertIfFree(view: TransactionView, start: Key, end: Key, key: Key, seats = SEATS): Promise<boolean> {
+  if ((await keysIn(view, start, end)).length >= seats) return false
+  view.write(key, ROW)
+  return true
+}
+
+const SPAN_RULES: Record<string, SpanRule> = {
+  'the last ten seats': {
+    rows: 0,
+    act: (view, prefix, caller) => insertIfFree(view, `${prefix}/`, `${prefix}0`, `${prefix}/user${caller}`),
+    winners: SEATS,
+  },
+  'a sliding window': {
+    rows: 0,
+    act: (view, prefix, caller) =>
+      insertIfFree(view, `${prefix}/${1_000 + caller}`, `${prefix}/~`, `${prefix}/${2_000 + caller}`),
+    winners: SEATS,
+  },
+  'seats for everybody': {
+    rows: 0,
+    act: (view, prefix, caller) => insertIfFree(view, `${prefix}/`, `${prefix}0`, `${prefix}/user${caller}`, CALLERS),
+    winners: CALLERS,
+  },
+  'the last doctor on call': {
+    rows: CALLERS,
+    async act(view, prefix, caller) {
+      if ((await keysIn(view, `${prefix}/`, `${prefix}0`)).length < 2) return false
+      view.write(`${prefix}/${caller}`, undefined)
+      return true
+    },
+    winners: CALLERS - 1,
+  },
+}
+
+it.for(Object.keys(SPAN_RULES).flatMap((name) => [1, 8].map((clients) => ({ name, clients }))))(
+  'a burst on $name from $clients clients is not much slower than one on a shared key',
+  async ({ name, clients }) => {
+    const { rows, act, winners } = SPAN_RULES[name]!
+    const gateways: Gateway[] = []
+    for (let i = 0; i < clients; i++) gateways.push((await connectFromAfar(`client${i}:1`, 1)).client)
+    const burst = async (prefix: Key, writesSharedKey: boolean): Promise<number> => {
+      await all(rows, (row) => put(node, `${prefix}/${row}`))
+      const startMs = clock.now()
+      const outcomes = await all(CALLERS, (caller) => {
+        const run = async (view: TransactionView): Promise<boolean> => {
+          const hasWon = await act(view, prefix, caller)
+          if (hasWon && writesSharedKey) view.write(prefix, ROW)
+          return hasWon
+        }
+        return transact(gateways[caller % clients]!, run, 'serializable')
+      })
+      expect(failuresOf(outcomes)).toEqual([])
+      expect(outcomes.filter((outcome) => outcome.status === 'fulfilled' && outcome.value)).toHaveLength(winners)
+      return clock.now() - startMs
+    }
+    const sharedMs = await burst(`${LEFT}shared`, true)
+    const commits = gateways.map(({ router }) => vi.spyOn(router.transactions, 'commit'))
+    expect(await burst(`${LEFT}plain`, false)).toBeLessThan(5 * sharedMs)
+    // Simulated nodes need no CPU time, so the doomed commits show what real ones would suffer.
+    expect(commits.flatMap(({ mock }) => mock.calls).length).toBeLessThan(clients * (winners + SEATS))
+  },
+)
+
+it.for<[string, (user: number) => [Key, Key]]>([
+  ['with a separator', (user) => [`user${user}/`, `user${user}0`]],
+  [
+    'without a separator',
+    (user) => [`user${1_000 + user}`, `user${100 + Math.floor(user / 10)}${'123456789:'[user % 10]}`],
+  ],
+  ['and a time window in it', (user) => [`user${user}/1`, `user${user}/~`]],
+])('transactions on a prefix for each user, %s, do not wait for each other', async ([, boundsOf]) => {
+  let attempts = 0
+  const outcomes = await all(CALLERS, (user) => {
+    const [start, end] = boundsOf(user).map((bound) => LEFT + bound) as [Key, Key]
+    const insert = (view: TransactionView): Promise<boolean> => {
+      attempts++
+      return insertIfFree(view, start, end, `${start}row`)
+    }
+    return transact(node, insert, 'serializable')
+  })
+  expect([failuresOf(outcomes), attempts]).toEqual([[], CALLERS])
 })
 
 it('long queues of several routers fail no transaction', async () => {
