@@ -77,8 +77,9 @@ export class SessionStore extends Store {
   #expiryOf({ cookie }: SessionData): TimeToLive {
     if (!cookie?.expires) return this.#byDefault
     const expiresMs = new Date(cookie.expires).getTime()
-    refuseSeconds('cookie.expires', expiresMs)
     const leftMs = expiresMs - Date.now()
+    // A test's fake clock may begin in 1970, so only a time in the past can be one in seconds.
+    if (leftMs <= 0) refuseSeconds('cookie.expires', expiresMs)
     return leftMs <= 0 ? EXPIRED : ttlOf(leftMs)
   }
 }

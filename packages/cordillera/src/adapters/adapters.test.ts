@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { promisify } from 'node:util'
+import { unavailable } from '@cordillera/base'
 import keyvTestSuite, { keyvIteratorTests } from '@keyv/test-suite'
 import type { Options } from 'express-rate-limit'
 import type { SessionData } from 'express-session'
@@ -14,6 +15,7 @@ import { RateLimitStore } from '../express-rate-limit.js'
 import { SessionStore } from '../express-session.js'
 import { connect, open } from '../index.js'
 import { KeyvCordillera } from '../keyv.js'
+import { RouterBackedStore } from '../library/router-backed-store.js'
 import { freeAddress } from '../testing/free-address.js'
 import { scratchPath } from '../testing/scratch-path.js'
 import { cordilleraDriver } from '../unstorage.js'
@@ -277,4 +279,38 @@ describe('close() finishes the accepted writes', () => {
     await Promise.all(accepted)
     expect(db.status).toBe('closed')
   })
+})
+
+it.each(['database', 'sublevel'])('in an outage, close() waits for one queued call on a %s', async (kind) => {
+  const db = open(':memory:')
+  await db.open()
+  const level = kind === 'database' ? db : db.sublevel('own')
+  await level.open()
+  const store = new KeyvCordillera(level)
+  await store.set('page', 'old')
+  const outage = vitest.vi.spyOn(RouterBackedStore.prototype, 'get').mockImplementation((_key, _at, done) => {
+    void setImmediate().then(() => done(unavailable('no node answers'), undefined))
+  })
+  vitest.onTestFinished(() => outage.mockRestore())
+  const calls = Promise.allSettled([
+    store.delete('page'),
+    store.delete('page'),
+    store.set('page', 'new'),
+    store.clear(),
+  ])
+  await db.close()
+  const codes = (await calls).map((outcome) => outcome.status === 'rejected' && outcome.reason.code)
+  expect(codes).toEqual(['UNAVAILABLE', ...new Array(3).fill('LEVEL_DATABASE_NOT_OPEN')])
+})
+
+it('a cookie is taken for seconds only if it lies in the past', async () => {
+  const db = open(':memory:')
+  vitest.onTestFinished(() => db.close())
+  const store = new SessionStore(db)
+  const save = () =>
+    promisify(store.set.bind(store))('id', { cookie: { expires: new Date(30 * 24 * HOUR_MS) } } as never)
+  await expect(save()).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+  const now = vitest.vi.spyOn(Date, 'now').mockReturnValue(0)
+  await save().finally(() => now.mockRestore())
+  expect(await db.sublevel('sessions').has('id')).toBe(true)
 })

@@ -1,5 +1,6 @@
 // An adapter's call may wait in a queue, or take several calls of the database. `abstract-level`
 // refuses every call once it is closing, so `close()` begins only when such work has ended.
+import { isTransientOrUnknown } from '@cordillera/base'
 import { notOpen } from './not-open.js'
 
 interface Closable {
@@ -8,6 +9,7 @@ interface Closable {
 }
 
 interface Work {
+  readonly level: Closable
   running: number
   /** A `close()`, and the calls of `open()` and `close()` that followed it. */
   readonly postponed: (() => void)[]
@@ -19,17 +21,23 @@ const unfinished = new WeakMap<Closable, Work>()
 /**
  * Runs `call` at once, and keeps `level` and its parents open until it ends. Rejects with
  * `LEVEL_DATABASE_NOT_OPEN` after a `close()`, so that steady traffic cannot postpone it for ever.
+ *
+ * In an outage, each queued call would use up a deadline of its own. So the first call that the
+ * cluster fails lets a waiting `close()` begin, and the calls that have not started are refused.
  */
 export async function finishBeforeClose<Result>(level: Closable, call: () => Promise<Result>): Promise<Result> {
   if (level.status !== 'open' && level.status !== 'opening') throw notOpen(level)
   const levels: Closable[] = []
   for (let next: Closable['parent'] = level; next; next = next.parent) levels.push(next)
   if (levels.some(isClosePostponed)) throw notOpen({ status: 'closing' })
-  for (const each of levels) beginWork(each)
+  const works = levels.map(beginWork)
   try {
     return await call()
+  } catch (error) {
+    if (isTransientOrUnknown(error) && levels.some(isClosePostponed)) works.forEach(stopPostponing)
+    throw error
   } finally {
-    for (const each of levels) endWork(each)
+    for (const work of works) if (--work.running === 0) stopPostponing(work)
   }
 }
 
@@ -54,15 +62,16 @@ function isClosePostponed(level: Closable): boolean {
   return (unfinished.get(level)?.postponed.length ?? 0) > 0
 }
 
-function beginWork(level: Closable): void {
-  const work = unfinished.get(level)
-  if (work === undefined) unfinished.set(level, { running: 1, postponed: [] })
-  else work.running++
+function beginWork(level: Closable): Work {
+  const work = unfinished.get(level) ?? { level, running: 0, postponed: [] }
+  unfinished.set(level, work)
+  work.running++
+  return work
 }
 
-function endWork(level: Closable): void {
-  const work = unfinished.get(level)!
-  if (--work.running > 0) return
-  unfinished.delete(level)
+/** Idempotent. */
+function stopPostponing(work: Work): void {
+  if (unfinished.get(work.level) !== work) return
+  unfinished.delete(work.level)
   for (const call of work.postponed) call()
 }
