@@ -94,7 +94,7 @@ function createClient<K, V>(
 ): Cordillera<K, V> {
   checkDatabaseOptions(options, CONNECT_OPTIONS)
   const { keyspace = DEFAULT_KEYSPACE, tlsDir, tokenFile, ...rest } = options
-  const known = checkAddresses(typeof addresses === 'string' ? [addresses] : addresses)
+  const known = checkAddresses([addresses].flat())
   checkKeyspace(keyspace)
   if (tokenFile !== undefined && tlsDir === undefined) throw badRequest('the option "tokenFile" needs "tlsDir"')
   const paths = { tokenPath: checkPath('tokenFile', tokenFile), tlsPath: checkPath('tlsDir', tlsDir) }

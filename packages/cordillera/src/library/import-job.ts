@@ -30,7 +30,7 @@ export async function importInto<K, V>(
 ): Promise<ImportResult> {
   checkLocation(source)
   refuseInMemory(target)
-  if (!target) throw new TypeError("The second argument 'target' must be a path or a database")
+  if (!target) throw badRequest('the target must be a path or a database')
   checkOnlyOptions('importLevel()', ['keyspace', 'overwrite', 'bytesPerSecMax'], options)
   checkBytesPerSec(options.bytesPerSecMax)
   if (typeof (options.overwrite ?? false) !== 'boolean') throw badRequest('overwrite must be true or false')

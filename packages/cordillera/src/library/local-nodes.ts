@@ -1,5 +1,6 @@
 import { realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
+import { inspect } from 'node:util'
 import { badRequest, CordilleraError, hasCode, loadLazily } from '@cordillera/base'
 import { LevelError } from '@cordillera/database'
 import {
@@ -137,5 +138,5 @@ export function refuseInMemory(location: unknown): void {
 export function checkLocation(location: string): void {
   refuseInMemory(location)
   if (typeof location === 'string' && location !== '') return
-  throw new TypeError("The first argument 'location' must be a non-empty string")
+  throw badRequest(`the location must be the path of a directory, not ${inspect(location)}`)
 }

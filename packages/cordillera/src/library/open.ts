@@ -73,8 +73,8 @@ const OPEN_OPTIONS = ['keyspace', 'exclusive', 'readOnly', 'sync', 'cacheSize', 
  * `createIfMissing` and `errorIfExists` apply to the keyspace, which exists if it was opened before
  * or has an entry.
  *
- * @throws Only for invalid arguments: `TypeError` for the location, `BAD_REQUEST` for an invalid or
- * misspelt option. Any other unknown option makes opening fail.
+ * @throws `BAD_REQUEST` for an invalid location, and for an invalid or misspelt option. Any other
+ * unknown option makes opening fail.
  */
 export function open<KDefault = string, VDefault = string>(
   location: string,

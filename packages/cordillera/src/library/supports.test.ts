@@ -20,6 +20,11 @@ it('supports the features of classic-level, except getSync and creation options 
 it.each([
   ['an invalid address', () => connect('nowhere'), 'BAD_REQUEST'],
   ['no address', () => connect([]), 'BAD_REQUEST'],
+  ['an unset address', () => connect(undefined as never), 'BAD_REQUEST'],
+  ['a list with an unset address', () => connect([undefined as never]), 'BAD_REQUEST'],
+  ['an unset location', () => open(undefined as never), 'BAD_REQUEST'],
+  ['an empty location', () => open(''), 'BAD_REQUEST'],
+  ['an unset address to join', () => open('nowhere', { join: [undefined as never] }), 'BAD_REQUEST'],
   ['an invalid keyspace name', () => connect('nowhere:1', { keyspace: '-' }), 'BAD_REQUEST'],
   ['an invalid peer address', () => open('nowhere', { peer: 'here' }), 'BAD_REQUEST'],
   ['init together with join', () => open('nowhere', { init: true, join: ['a:1'] }), 'BAD_REQUEST'],

@@ -10,6 +10,15 @@ beforeEach(() => {
 
 it.each<[string, (options: never) => Promise<unknown>, unknown]>([
   ['did you mean "ttl"', (options) => db.put('k', 'v', options), { ttlMs: 1 }],
+  ['milliseconds as "ttl"', (options) => db.put('k', 'v', options), { expiresIn: 3_600_000 }],
+  ['milliseconds as "ttl"', async (options) => db.batch().put('k', 'v', options), { EX: 60 }],
+  ['or 0 if the key must be absent', (options) => db.put('k', 'v', options), { ifNotExists: true }],
+  ['as "ifVersion"', (options) => db.sublevel('s').del('k', options), { 'If-Match': '"1"' }],
+  ['as "ifVersion"', (operation) => db.batch([operation]), { type: 'del', key: 'k', ConditionExpression: 'a' }],
+  ['as "while"', (options) => db.batch(puts('k'), options), { lock: {} }],
+  ['as "signal"', (options) => db.get('k', options), { timeoutMs: 1 }],
+  ['use "lte"', (options) => db.clear(options), { le: 'a' }],
+  ['no option "maxAge"; it takes', (options) => db.del('k', options), { maxAge: 1 }],
   ['no option "ttl"', (options) => db.sublevel('s').del('k', options), { ttl: 1 }],
   ['no option "ttl"', (options) => db.batch().put('k', 'v').write(options), { ttl: 1 }],
   ['"ifVersion"', (operation) => db.batch([operation]), { type: 'del', key: 'k', ifversion: 1 }],

@@ -46,8 +46,39 @@ export const OPTIONS = {
 const OURS = new Set(listed([...Object.values(OPTIONS).flat(), 'keyspace', 'start', 'end']))
 
 /**
- * Throws `BAD_REQUEST` for an option of another call, and for a misspelling of one in `allowed`.
- * Other names pass, because Level hands them to hooks and event listeners.
+ * What the HTTP API, Redis, etcd, DynamoDB and caches call our options, in lower case. A write that
+ * ignored one would lose its expiry, condition, lock or time limit. The advice names the unit, and
+ * comes before the nearest spelling, which for `expiresIn` is the time `expiresAt`.
+ */
+const SYNONYMS = [
+  {
+    ours: 'ttl',
+    advice: 'pass a duration in milliseconds as "ttl", or a time as "expiresAt"',
+    names: `expire expires expiry expiration expiresin expirein expiresafter expireafter expirationttl maxage
+      timetolive ttls ttlsec ttlsecs ttlseconds ex px exat pxat keepttl lease`,
+  },
+  {
+    ours: 'ifVersion',
+    advice: 'pass the version from getEntry() as "ifVersion", or 0 if the key must be absent',
+    names: `ifmatch ifnonematch ifexists ifnotexists ifabsent ifpresent ifvalue ifeq nx xx cas condition
+      conditionexpression expected expectedversion prevexist prevvalue previndex modrevision createrevision`,
+  },
+  { ours: 'while', advice: 'pass a lock as "while"', names: 'lock withlock iflock fence fencingtoken locktoken' },
+  {
+    ours: 'signal',
+    advice: 'pass AbortSignal.timeout(milliseconds) as "signal"',
+    names: 'timeout timeoutms requesttimeout deadline deadlinems abortsignal',
+  },
+  { ours: 'idempotencyKey', advice: 'use "idempotencyKey"', names: 'clientrequesttoken' },
+  { ours: 'gte', advice: 'use "gte"', names: 'ge' },
+  { ours: 'lte', advice: 'use "lte"', names: 'le' },
+]
+const SYNONYM_OF = new Map(SYNONYMS.flatMap((synonym) => synonym.names.split(/\s+/).map((name) => [name, synonym])))
+
+/**
+ * Throws `BAD_REQUEST` for an option of another call, for another store's name for one of ours, and
+ * for a misspelling of one in `allowed`. Other names pass, because Level hands them to hooks and
+ * event listeners.
  *
  * `inherited` holds the options of a batch, which `abstract-level` copies into its operations.
  */
@@ -58,7 +89,7 @@ export function checkOptions(method: string, allowed: readonly string[], options
     if (value === undefined) continue
     if (allowed.includes(name)) checkValue(name, value)
     else if (inherited && value === Reflect.get(inherited, name)) continue
-    else if (OURS.has(name) || meantBy(name, allowed) !== undefined) throw refusal(method, name, allowed)
+    else if (OURS.has(name) || synonymOf(name) || meantBy(name, allowed)) throw refusal(method, name, allowed)
   }
 }
 
@@ -112,9 +143,18 @@ function checkValue(name: string, value: unknown): void {
 }
 
 function refusal(method: string, name: string, allowed: readonly string[]): Error {
-  const meant = OURS.has(name) ? undefined : meantBy(name, allowed)
-  const advice = meant ? `did you mean "${meant}"?` : `it takes ${listed(allowed).join(', ') || 'none'}`
-  return badRequest(`${method} has no option "${name}"; ${advice}`)
+  return badRequest(`${method} has no option "${name}"; ${adviceFor(name, allowed)}`)
+}
+
+function adviceFor(name: string, allowed: readonly string[]): string {
+  const synonym = synonymOf(name)
+  if (synonym !== undefined && allowed.includes(synonym.ours)) return synonym.advice
+  const meant = OURS.has(name) || synonym !== undefined ? undefined : meantBy(name, allowed)
+  return meant ? `did you mean "${meant}"?` : `it takes ${listed(allowed).join(', ') || 'none'}`
+}
+
+function synonymOf(name: string) {
+  return SYNONYM_OF.get(name.toLowerCase().replace(/[-_]/g, ''))
 }
 
 /** A short name must be closer, or an application's own `tag` would count as a misspelt `ttl`. */

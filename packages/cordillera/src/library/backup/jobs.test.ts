@@ -146,7 +146,7 @@ it('refuses bad options and places', async () => {
       code: 'BAD_REQUEST',
     })
   }
-  await expect(restore(backups, db.sublevel('a') as never)).rejects.toThrow(TypeError)
+  await expect(restore(backups, db.sublevel('a') as never)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
   await expect(restore(backups, db)).rejects.toMatchObject({ code: 'NOT_FOUND' })
   await expect(db.transaction((tx: typeof db) => tx.backup(backups))).rejects.toMatchObject({
     code: 'LEVEL_NOT_SUPPORTED',

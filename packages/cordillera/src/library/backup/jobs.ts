@@ -81,7 +81,7 @@ export async function restoreInto(
   checkLocation(location)
   refuseInMemory(target)
   if (typeof target === 'string' ? target === '' : !(target instanceof Cordillera)) {
-    throw new TypeError("The second argument 'target' must be a path or a database, and not a sublevel")
+    throw badRequest('the target must be a path or a database, and not a sublevel')
   }
   checkOnlyOptions('restore()', RESTORE_OPTIONS, given)
   const request = {
