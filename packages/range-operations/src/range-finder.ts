@@ -149,6 +149,11 @@ export class RangeFinder {
     return this.#deps.replicas.replica(rangeId)?.descriptor ?? this.newest(rangeId)
   }
 
+  /** True if the node answers that it leads the range. */
+  async isLedBy(rangeId: RangeId, node: NodeId): Promise<boolean> {
+    return (await this.#deps.rpc.tryCall(node, RANGE, rangeId))?.isLeader === true
+  }
+
   /** The newest descriptor on any reachable node, including this one. */
   async newest(rangeId: RangeId): Promise<Descriptor | undefined> {
     return (await this.#locate(RANGE, rangeId, rangeId)) ?? this.#deps.replicas.replica(rangeId)?.descriptor

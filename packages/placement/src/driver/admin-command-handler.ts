@@ -87,7 +87,7 @@ export class AdminCommandHandler {
     const target: OperatorSubject = isRangeRequest(request) ? `range ${request.rangeId}` : `node ${request.nodeId}`
     // The same task, if another caller started it first. A second merge would take the next range.
     let twin: OperatorTask | undefined
-    for (;;) {
+    for (let isFirstTry = true; ; isFirstTry = false) {
       const { operators } = driver.active
       const joined = twin && operators.list().find(({ task }) => task === twin)
       if (joined !== undefined) return joined
@@ -97,8 +97,10 @@ export class AdminCommandHandler {
         ? await driver.builder.plan(request)
         : this.#planNodeTask(request, drained)
       const task: OperatorTask = planned.kind === 'split' ? { ...planned, isPinned: true } : planned
+      // Later, the state may hold only because this command has cancelled another operator.
+      const alreadyHolds = isFirstTry ? await driver.builder.describeIfHolds(task) : undefined
       try {
-        return await operators.start(task, BY_COMMAND)
+        return await operators.start(task, BY_COMMAND, alreadyHolds)
       } catch (error) {
         if (!hasCode(error, 'CONFLICT')) throw error
         if (clock.now() >= deadlineMs) rejectAsPassing(error)

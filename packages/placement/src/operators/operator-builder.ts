@@ -13,7 +13,7 @@ import { type Descriptor, type ReplicaDescriptor, SYSTEM_RANGE_ID, spanContains 
 import type { Membership } from '../rules/cluster-state.js'
 import type { Operator } from '../rules/operator.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
-import { isPinOnly, type RangeTask } from './operator.js'
+import { isNodeTask, isPinOnly, type NodeTask, type OperatorTask, type RangeTask } from './operator.js'
 
 export interface OperatorBuilderDeps {
   readonly operations: RangeOperations
@@ -22,6 +22,13 @@ export interface OperatorBuilderDeps {
 }
 
 export type RangeOperatorRequest = Extract<OperatorRequest, { readonly rangeId: RangeId }>
+
+const FINAL_MEMBERSHIPS: Record<NodeTask['kind'], Membership> = {
+  drain: 'draining',
+  undrain: 'member',
+  decommission: 'decommissioned',
+  recommission: 'member',
+}
 
 /**
  * Validates a request and turns it into a task. The task pins down all keys, ids and versions, so
@@ -59,6 +66,28 @@ export class OperatorBuilder {
       default:
         return this.#planChange(range, request.add, request.remove)
     }
+  }
+
+  /**
+   * Describes the state that the task asks for, if that holds already. A repeated command succeeds,
+   * but one with swapped or mistyped nodes must not look as if it had changed something.
+   */
+  async describeIfHolds(task: OperatorTask): Promise<string | undefined> {
+    const { operations, membershipOf } = this.#deps
+    if (isNodeTask(task)) {
+      const membership = membershipOf(task.nodeId)
+      if (membership !== FINAL_MEMBERSHIPS[task.kind]) return undefined
+      return `node ${task.nodeId} is already ${membership === 'member' ? 'in service' : membership}`
+    }
+    const { rangeId } = task
+    if (task.kind === 'transfer-leader' && (await operations.finder.isLedBy(rangeId, task.nodeId)))
+      return `node ${task.nodeId} already leads range ${rangeId}`
+    if (task.kind !== 'change-replicas' || task.remove !== undefined) return undefined
+    if (task.add === undefined) return `range ${rangeId} has no replica on node ${task.from}`
+    const { replicas } = await operations.finder.require(rangeId)
+    if (!replicas.some(({ nodeId, type }) => nodeId === task.add && type === 'voter')) return undefined
+    const absent = task.from === undefined ? '' : `, and none on node ${task.from}`
+    return `range ${rangeId} already has a replica on node ${task.add}${absent}`
   }
 
   /** A task names the replica to remove, whereas a request names its node. */

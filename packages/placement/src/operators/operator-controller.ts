@@ -186,7 +186,7 @@ export class OperatorController {
   }
 
   /** Resolves once the operator is durable. Rejects with `CONFLICT` if a subject is busy. */
-  async start(task: OperatorTask, reason: string): Promise<OperatorRecord> {
+  async start(task: OperatorTask, reason: string, alreadyHolds?: string): Promise<OperatorRecord> {
     const subjects = subjectsOf(task)
     for (const subject of subjects) {
       const other = this.of(subject)
@@ -194,7 +194,7 @@ export class OperatorController {
     }
     for (const subject of subjects) this.#starting.set(subject, task)
     try {
-      return await this.#begin(task, reason)
+      return await this.#begin(task, reason, alreadyHolds)
     } finally {
       for (const subject of subjects) this.#starting.delete(subject)
     }
@@ -244,7 +244,7 @@ export class OperatorController {
     for (const { ended } of this.#running.values()) ended.resolve()
   }
 
-  async #begin(task: OperatorTask, reason: string): Promise<OperatorRecord> {
+  async #begin(task: OperatorTask, reason: string, alreadyHolds: string | undefined): Promise<OperatorRecord> {
     const { ids, clock, table, logger } = this.#deps
     const startedAtMs = clock.wallMs()
     const operatorId = await ids.allocate(1)
@@ -257,6 +257,7 @@ export class OperatorController {
       startedAtMs,
       deadlineMs: startedAtMs + stallLimitMs(task),
       endedAtMs: null,
+      ...(alreadyHolds !== undefined && { alreadyHolds }),
     }
     this.#writing.add(operatorId)
     try {
@@ -281,7 +282,7 @@ export class OperatorController {
 
   async #perform(running: RunningOperator): Promise<void> {
     const { clock, actions, logger } = this.#deps
-    const { task } = running.record
+    const { task, alreadyHolds } = running.record
     // Progress is not stored, so each driver counts from its own start.
     let stalledAtMs = clock.now() + stallLimitMs(task)
     let fewestLeft = Number.POSITIVE_INFINITY
@@ -289,7 +290,8 @@ export class OperatorController {
       if (running.record.isCancelled || clock.now() >= stalledAtMs) return this.#giveUp(running)
       try {
         const result = await actions.perform(task, ATTEMPT_MS)
-        return this.#end(running, { state: 'done', step: 'done', ...(result && { result }) })
+        const step = alreadyHolds === undefined ? 'done' : `nothing to do: ${alreadyHolds}`
+        return this.#end(running, { state: 'done', step, ...(result && { result }) })
       } catch (error) {
         if (!(error instanceof CordilleraError)) {
           // Even after a bug the operator must end, or nothing could change its subjects again.

@@ -52,6 +52,8 @@ export const operatorSchema = v.object({
   /** When it fails unless it makes progress, for display. */
   deadlineMs: v.number(),
   endedAtMs: v.nullable(v.number()),
+  /** Set if the cluster was as the command asked from the start. It describes that state. */
+  alreadyHolds: v.exactOptional(v.string()),
   isCancelled: v.exactOptional(v.literal(true)),
   error: v.exactOptional(v.object({ code: v.string(), detail: v.string() })),
   result: v.exactOptional(v.custom<object>((value) => typeof value === 'object' && value !== null)),

@@ -260,14 +260,35 @@ describe('a repeated change of replicas', () => {
     const add = cluster.nodes().find(({ identity }) => !before.includes(identity.nodeId))!.identity.nodeId
     const remove = before[0]!
     const change = (nodes: object) => outcomeOf(operate({ kind: 'change-replicas', rangeId: 2, ...nodes }))
-    for (const nodes of [{ add, remove }, { add, remove }, { add }, { remove }])
-      expect(await change(nodes)).toBe('done')
+    const steps = []
+    for (const nodes of [{ add, remove }, { add, remove }, { add }, { remove }]) {
+      const { state, step } = await operate({ kind: 'change-replicas', rangeId: 2, ...nodes })
+      expect(state).toBe('done')
+      steps.push(step)
+    }
+    expect(steps).toEqual([
+      'done',
+      `nothing to do: range 2 already has a replica on node ${add}, and none on node ${remove}`,
+      `nothing to do: range 2 already has a replica on node ${add}`,
+      `nothing to do: range 2 has no replica on node ${remove}`,
+    ])
     expect(await change({ add, remove: before[1] })).toMatch(/^CONFLICT/)
     expect(await change({ add, remove: 99 })).toMatch(/^NOT_FOUND/)
     await cluster.clock.run(3_000)
     expect(new Set(await holders())).toEqual(new Set([...before.slice(1), add]))
     expect(cluster.failures).toEqual([])
   })
+})
+
+it('a repeated transfer, drain or undrain says that it had nothing to do', async () => {
+  await settle(placement().setSettings({ rebalancePausedUntilMs: 9e15 }))
+  const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
+  const { leader, replicas } = ranges.find(({ rangeId }) => rangeId === 2)!
+  const { nodeId } = replicas.find((replica) => replica.nodeId !== leader)!
+  for (const request of [{ kind: 'transfer-leader', rangeId: 2 }, { kind: 'drain' }, { kind: 'undrain' }] as const) {
+    expect((await operate({ nodeId, ...request })).step).toBe('done')
+    expect((await operate({ nodeId, ...request })).step).toMatch(`nothing to do: node ${nodeId} `)
+  }
 })
 
 describe('a split at an existing boundary', () => {
