@@ -37,6 +37,7 @@ export {
 } from './commands/transaction-command.js'
 export {
   addWrittenKeys,
+  blockEpochVersion,
   blockProtocol,
   type Command,
   type CommitBounds,

@@ -301,3 +301,11 @@ describe('a store that missed a merge', () => {
     expect(away.fatal).toEqual([])
   })
 })
+
+it('a leader refuses a write that names the epoch after a merge, without proposing it', async () => {
+  const { stores, left } = await open()
+  const replies: RangeReply[] = []
+  const future = { ...left, epoch: { ...left.epoch, version: left.epoch.version + 2 } }
+  stores.leaderOf(LEFT)!.replicas.execute(writeOf(future, 'b', 'forged'), (reply) => replies.push(reply))
+  expect(replies).toMatchObject([{ kind: 'refused', reason: 'epoch-mismatch', descriptors: [left] }])
+})

@@ -178,6 +178,11 @@ export function blockProtocol(block: Uint8Array): number {
   return block[0] ?? 0
 }
 
+/** The `epoch.version` of the descriptor by which the block was routed. */
+export function blockEpochVersion(block: Uint8Array): number {
+  return readWriteBlockHeader(new ByteReader(block)).epochVersion
+}
+
 export function decodeWriteBlock(block: Uint8Array): WriteBlock {
   const reader = new ByteReader(block)
   const { firstSequence, ...header } = readWriteBlockHeader(reader)
