@@ -99,13 +99,13 @@ export const confirmingClientMutants: readonly Mutant[] = [
   },
   {
     name: 'client-asks-one-of-five-voters',
-    find: 'voters <= 3',
-    put: 'voters <= 5',
+    find: '.length <= 3',
+    put: '.length <= 5',
     ...useless,
   },
   {
-    name: 'client-asks-in-a-joint-configuration',
-    find: "else if (type !== 'learner') return false",
+    name: 'client-ignores-an-incoming-voter',
+    find: " || type === 'incoming'",
     put: '',
     ...useless,
   },

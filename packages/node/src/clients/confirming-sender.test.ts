@@ -266,6 +266,13 @@ describe('a follower', () => {
   })
 })
 
+it('a client that has cached a joint configuration still asks a follower', () => {
+  types.splice(2, 1, 'outgoing', 'incoming')
+  learnTerms()
+  send()
+  expect(take(NEAR).request).toMatchObject({ kind: 'terms' })
+})
+
 describe('the leader runs its own round', () => {
   it('if a request covers many ranges', () => {
     const rangeIds = Array.from({ length: CONFIRMED_RANGES_MAX + 1 }, (_, i) => 2 + i)
@@ -277,7 +284,7 @@ describe('the leader runs its own round', () => {
 
   it.each<[string, () => unknown]>([
     ['it has five voters', () => types.push('voter', 'voter')],
-    ['its configuration is joint', () => types.splice(1, 2, 'outgoing', 'incoming')],
+    ['it is getting a fourth voter', () => types.push('incoming')],
     [
       'it is busy',
       () => {

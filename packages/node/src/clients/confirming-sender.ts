@@ -225,14 +225,12 @@ export class ConfirmingSender {
   }
 }
 
-/** True if any two voters are a quorum. The leader checks that again, in its own configuration. */
+/**
+ * True if any two voters are a quorum, or will be after a joint configuration, which the client may
+ * have cached long ago. The leader checks that again, in its own configuration.
+ */
 function isPairAQuorum({ replicas }: Descriptor): boolean {
-  let voters = 0
-  for (const { type } of replicas) {
-    if (type === 'voter') voters++
-    else if (type !== 'learner') return false
-  }
-  return voters <= 3
+  return replicas.filter(({ type }) => type === 'voter' || type === 'incoming').length <= 3
 }
 
 /** How long a follower may take if the leader takes `tripMs`. After that, a round is quicker. */
