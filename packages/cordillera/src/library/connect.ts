@@ -1,4 +1,5 @@
 import { resolve } from 'node:path'
+import { inspect } from 'node:util'
 import { badRequest, type Clock, silentLogger, waitAtMost } from '@cordillera/base'
 import {
   type Cordillera,
@@ -194,5 +195,5 @@ function checkPath(option: string, path: unknown): string | undefined {
 function checkAddresses(addresses: readonly string[]): readonly string[] {
   const areValid = addresses.length > 0 && addresses.every((address) => tryParseAddress(address) !== undefined)
   if (areValid) return [...addresses].sort()
-  throw badRequest(`connect() needs peer addresses like 127.0.0.1:7100, not "${addresses}"`)
+  throw badRequest(`connect() needs peer addresses like 127.0.0.1:7100, not ${inspect(addresses)}`)
 }

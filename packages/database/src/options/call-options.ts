@@ -55,8 +55,9 @@ const SYNONYMS = [
     ours: 'ttl',
     advice: 'pass a duration in milliseconds as "ttl", or a time as "expiresAt"',
     names: `expire expires expiry expiration expiresin expirein expiresafter expireafter expirationttl maxage
-      timetolive ttls ttlsec ttlsecs ttlseconds ex px exat pxat keepttl lease`,
+      timetolive ttl ttls ttlsec ttlsecs ttlseconds ex px exat pxat lease`,
   },
+  { ours: 'expiresAt', advice: 'pass the "expiresAt" from getEntry()', names: 'keepttl' },
   {
     ours: 'ifVersion',
     advice: 'pass the version from getEntry() as "ifVersion", or 0 if the key must be absent',
@@ -70,6 +71,8 @@ const SYNONYMS = [
     names: 'timeout timeoutms requesttimeout deadline deadlinems abortsignal',
   },
   { ours: 'idempotencyKey', advice: 'use "idempotencyKey"', names: 'clientrequesttoken' },
+  { ours: 'snapshot', advice: 'to read earlier values, pass a "snapshot"', names: 'revision' },
+  { ours: 'prefix', advice: 'use "prefix", or "gte" and "lt"', names: 'rangeend recursive' },
   { ours: 'gte', advice: 'use "gte"', names: 'ge' },
   { ours: 'lte', advice: 'use "lte"', names: 'le' },
 ]
