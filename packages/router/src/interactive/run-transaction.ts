@@ -1,6 +1,7 @@
 import { CordilleraError, type Key, keyAfter, needsNewSnapshot, type Version } from '@cordillera/base'
-import { RESERVATION_MS_MAX, type ReservationTicket, type Span, spanContains } from '@cordillera/ranges'
+import { RESERVATION_MS_MAX, type ReservationTicket, spanContains } from '@cordillera/ranges'
 import { transactionConflict } from '../commit/two-phase-commit-attempt.js'
+import { forkKeyOf } from './fork-key.js'
 import type { Reservation, ReservationPlan } from './key-reserver.js'
 import { LOCKED_KEYS_MAX, type LockWaiter } from './lock-wait-queues.js'
 import {
@@ -197,7 +198,7 @@ function keysOf({ mutations, reads }: TransactionChange, withReads: boolean): Ke
   const scanned = spans.filter(
     (span) => span.end !== keyAfter(span.start) && written.some((key) => spanContains(span, key)),
   )
-  const keys = bothEnds([...new Set([...scanned.map(enclosingPrefix), ...written])])
+  const keys = bothEnds([...new Set([...scanned.map(forkKeyOf), ...written])])
   return withReads ? [...new Set([...keys, ...spans.map(({ start }) => start)])].slice(0, LOCKED_KEYS_MAX) : keys
 }
 
@@ -205,19 +206,6 @@ function keysOf({ mutations, reads }: TransactionChange, withReads: boolean): Ke
 function bothEnds<Item>(items: readonly Item[]): Item[] {
   const half = LOCKED_KEYS_MAX / 2
   return items.length > LOCKED_KEYS_MAX ? [...items.slice(0, half), ...items.slice(-half)] : [...items]
-}
-
-/**
- * The longest prefix of all keys in the span. It names the span's queue, because transactions with
- * the same rule may have different bounds, as those of a sliding window do.
- */
-function enclosingPrefix({ start, end }: Span): Key {
-  if (end === null) return ''
-  let length = 0
-  while (length < start.length && start[length] === end[length]) length++
-  // The span of the prefix `user1` ends at `user2`, and must not share a queue with that user.
-  const endsWithPrefix = end.length === length + 1 && end.charCodeAt(length) === start.charCodeAt(length) + 1
-  return start.slice(0, endsWithPrefix ? length + 1 : length)
 }
 
 function metReservation(error: unknown): boolean {

@@ -293,6 +293,12 @@ const SPAN_RULES: Record<string, SpanRule> = {
       insertIfFree(view, `${prefix}/${1_000 + caller}`, `${prefix}/~`, `${prefix}/${2_000 + caller}`),
     winners: SEATS,
   },
+  'a window whose end slides too': {
+    rows: 0,
+    act: (view, prefix, caller) =>
+      insertIfFree(view, `${prefix}/${1_900 + caller}`, `${prefix}/${7_900 + caller}`, `${prefix}/${7_000 + caller}`),
+    winners: SEATS,
+  },
   'seats for everybody': {
     rows: 0,
     act: (view, prefix, caller) => insertIfFree(view, `${prefix}/`, `${prefix}0`, `${prefix}/user${caller}`, CALLERS),
@@ -339,13 +345,10 @@ it.for(Object.keys(SPAN_RULES).flatMap((name) => [1, 8].map((clients) => ({ name
 )
 
 it.for<[string, (user: number) => [Key, Key]]>([
-  ['with a separator', (user) => [`user${user}/`, `user${user}0`]],
-  [
-    'without a separator',
-    (user) => [`user${1_000 + user}`, `user${100 + Math.floor(user / 10)}${'123456789:'[user % 10]}`],
-  ],
-  ['and a time window in it', (user) => [`user${user}/1`, `user${user}/~`]],
-])('transactions on a prefix for each user, %s, do not wait for each other', async ([, boundsOf]) => {
+  ['a prefix', (user) => [`user${user}/`, `user${user}0`]],
+  ['a window under a prefix', (user) => [`user${user}/1`, `user${user}/~`]],
+  ['a slot beside the next one', (user) => [`slot${10_000 + 36 * user}`, `slot${10_036 + 36 * user}`]],
+])('transactions that each have %s of their own do not wait for each other', async ([, boundsOf]) => {
   let attempts = 0
   const outcomes = await all(CALLERS, (user) => {
     const [start, end] = boundsOf(user).map((bound) => LEFT + bound) as [Key, Key]
