@@ -34,7 +34,8 @@ export async function finishBeforeClose<Result>(level: Closable, call: () => Pro
   try {
     return await call()
   } catch (error) {
-    if (isTransientOrUnknown(error) && levels.some(isClosePostponed)) works.forEach(stopPostponing)
+    const closing = works.slice(0, levels.findLastIndex(isClosePostponed) + 1)
+    if (isTransientOrUnknown(error)) closing.forEach(stopPostponing)
     throw error
   } finally {
     for (const work of works) if (--work.running === 0) stopPostponing(work)
