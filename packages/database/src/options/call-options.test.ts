@@ -9,7 +9,9 @@ beforeEach(() => {
 })
 
 it.each<[string, (options: never) => Promise<unknown>, unknown]>([
-  ['did you mean "ttl"', (options) => db.put('k', 'v', options), { ttlMs: 1 }],
+  ['milliseconds as "ttl"', (options) => db.put('k', 'v', options), { ttlMs: 1 }],
+  ['milliseconds as "ttl"', (options) => db.put('k', 'v', options), { expiresInSeconds: 1 }],
+  ['"sync: false" to open()', (options) => db.put('k', 'v', options), { noSync: true }],
   ['milliseconds as "ttl"', (options) => db.put('k', 'v', options), { expiresIn: 3_600_000 }],
   ['milliseconds as "ttl"', async (options) => db.batch().put('k', 'v', options), { EX: 60 }],
   ['or 0 if the key must be absent', (options) => db.put('k', 'v', options), { ifNotExists: true }],

@@ -46,33 +46,35 @@ export const OPTIONS = {
 const OURS = new Set(listed([...Object.values(OPTIONS).flat(), 'keyspace', 'start', 'end']))
 
 /**
- * What the HTTP API, Redis, etcd, DynamoDB and caches call our options, in lower case. A write that
- * ignored one would lose its expiry, condition, lock or time limit. The advice names the unit, and
+ * What the HTTP API, Redis, etcd, DynamoDB and caches call our options, in lower case and without
+ * a unit. A write that ignored one would lose its expiry, condition, lock or time limit. The advice
  * comes before the nearest spelling, which for `expiresIn` is the time `expiresAt`.
  */
 const SYNONYMS = [
   {
     ours: 'ttl',
-    advice: 'pass a duration in milliseconds as "ttl", or a time as "expiresAt"',
-    names: `expire expires expiry expiration expiresin expirein expiresafter expireafter expirationttl maxage
-      timetolive ttl ttls ttlsec ttlsecs ttlseconds ex px exat pxat lease`,
+    advice: 'pass a duration in milliseconds as "ttl"',
+    names: `ttl ttls timetolive expire expires expiry expiration expiresin expirein expiresafter expireafter
+      expirationttl maxage ex px lease leaseid`,
   },
+  { ours: 'expiresAt', advice: 'pass milliseconds since 1970 as "expiresAt"', names: 'expiresat exat pxat' },
   { ours: 'expiresAt', advice: 'pass the "expiresAt" from getEntry()', names: 'keepttl' },
   {
     ours: 'ifVersion',
     advice: 'pass the version from getEntry() as "ifVersion", or 0 if the key must be absent',
-    names: `ifmatch ifnonematch ifexists ifnotexists ifabsent ifpresent ifvalue ifeq nx xx cas condition
+    names: `ifmatch ifnonematch ifexists ifnotexists ifnotexist ifabsent ifpresent ifvalue ifeq nx xx cas condition
       conditionexpression expected expectedversion prevexist prevvalue previndex modrevision createrevision`,
   },
   { ours: 'while', advice: 'pass a lock as "while"', names: 'lock withlock iflock fence fencingtoken locktoken' },
   {
     ours: 'signal',
     advice: 'pass AbortSignal.timeout(milliseconds) as "signal"',
-    names: 'timeout timeoutms requesttimeout deadline deadlinems abortsignal',
+    names: 'timeout requesttimeout deadline abortsignal',
   },
   { ours: 'idempotencyKey', advice: 'use "idempotencyKey"', names: 'clientrequesttoken' },
   { ours: 'snapshot', advice: 'to read earlier values, pass a "snapshot"', names: 'revision' },
   { ours: 'prefix', advice: 'use "prefix", or "gte" and "lt"', names: 'rangeend recursive' },
+  { ours: 'sync', advice: 'to skip syncs, pass "sync: false" to open()', names: 'async nosync' },
   { ours: 'gte', advice: 'use "gte"', names: 'ge' },
   { ours: 'lte', advice: 'use "lte"', names: 'le' },
 ]
@@ -157,7 +159,12 @@ function adviceFor(name: string, allowed: readonly string[]): string {
 }
 
 function synonymOf(name: string) {
-  return SYNONYM_OF.get(name.toLowerCase().replace(/[-_]/g, ''))
+  return SYNONYM_OF.get(
+    name
+      .toLowerCase()
+      .replace(/[-_]/g, '')
+      .replace(/(in)?(ms|millis|secs?|(milli)?seconds)$/, ''),
+  )
 }
 
 /** A short name must be closer, or an application's own `tag` would count as a misspelt `ttl`. */

@@ -20,7 +20,8 @@ export function checkDatabaseOptions(options: object, own: readonly string[]): v
     if (name === 'multithreading' && !value)
       throw badRequest('threads share a database by default; replace "multithreading: false" with "exclusive: true"')
     const meant = known.includes(name) ? undefined : nearest(name, known)
-    if (meant !== undefined) throw badRequest(`unknown option "${name}"; did you mean "${meant}"?`)
+    const unit = meant?.endsWith('Size') ? ', in bytes' : ''
+    if (meant !== undefined) throw badRequest(`unknown option "${name}"; did you mean "${meant}"${unit}?`)
   }
 }
 
