@@ -207,6 +207,7 @@ export class NodeGetQueues {
       // Free the capacity first, because callbacks often start new operations.
       this.#finish(batch)
       admission.onAnswered(batch.live)
+      admission.onExpiredAnswered(batch.count - batch.live)
       batch.answer(values)
     }
   }
