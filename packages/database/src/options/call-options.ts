@@ -46,9 +46,9 @@ export const OPTIONS = {
 const OURS = new Set(listed([...Object.values(OPTIONS).flat(), 'keyspace', 'start', 'end']))
 
 /**
- * What the HTTP API, Redis, etcd, DynamoDB and caches call our options, in lower case and without
- * a unit. A write that ignored one would lose its expiry, condition, lock or time limit. The advice
- * comes before the nearest spelling, which for `expiresIn` is the time `expiresAt`.
+ * The names that the HTTP API, Redis, etcd, DynamoDB and caches have for our options, in lower case
+ * and without a unit. A write that ignored one would lose its expiry, condition, lock or time limit.
+ * The advice comes before the nearest spelling, which for `expiresIn` is the time `expiresAt`.
  */
 const SYNONYMS = [
   {

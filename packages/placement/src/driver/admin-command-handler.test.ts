@@ -13,7 +13,7 @@ it.each(['balance-replicas', BY_COMMAND])('a split may be retried if an operator
   const other = { operatorId: 1, reason, task: { kind: 'change-replicas', rangeId: 2, add: 4 } }
   const start = () => Promise.reject(conflict('busy'))
   const operators = { of: () => other, taskOf: () => other.task, start, await: async () => other }
-  const driver = { active: { operators }, builder: { plan: async (request: object) => request } }
+  const driver = { active: { operators }, builder: { plan: async (request: object) => request, describeIfHolds() {} } }
   new AdminCommandHandler({ rpc, clock, driver } as unknown as AdminCommandHandlerDeps)
   const split = clock.run(rpc.call(1, commands.start, { kind: 'split', rangeId: 2 }))
   await expect(split).rejects.toMatchObject({ code: 'UNAVAILABLE', message: 'busy' })
@@ -25,7 +25,7 @@ it('a merge joins the same merge if that began first, even if it ends meanwhile'
   const first = { operatorId: 1, state: 'done', task: { kind: 'merge', rangeId: 2, rightId: 3 } }
   const start = vi.fn().mockRejectedValueOnce(conflict('busy')).mockResolvedValue({ operatorId: 2 })
   const operators = { of: () => undefined, taskOf: () => first.task, list: () => [first], start }
-  const driver = { active: { operators }, builder: { plan: async (request: object) => request } }
+  const driver = { active: { operators }, builder: { plan: async (request: object) => request, describeIfHolds() {} } }
   new AdminCommandHandler({ rpc, clock, driver } as unknown as AdminCommandHandlerDeps)
   expect(await clock.run(rpc.call(1, commands.start, { kind: 'merge', rangeId: 2 }))).toBe(first)
 })
@@ -41,7 +41,7 @@ function decommissionIn(cluster: ClusterModel) {
     decommissionOf: (nodeId: NodeId) => decideDecommission(cluster.state(), nodeId),
   }
   const members = { machineOf: (nodeId: NodeId) => nodeId }
-  const driver = { active, builder: { assertNode: () => {} } }
+  const driver = { active, builder: { assertNode() {}, describeIfHolds() {} } }
   new AdminCommandHandler({ rpc, clock, members, driver } as unknown as AdminCommandHandlerDeps)
   return (nodeId: NodeId, force = false) =>
     clock.run(rpc.call(1, commands.start, { kind: 'decommission', nodeId, force }))

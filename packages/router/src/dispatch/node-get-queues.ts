@@ -24,7 +24,7 @@ export interface NodeGetQueuesDeps {
   readonly logger: Logger
   readonly limits: RouterLimits
   readonly stats: RouterStats
-  readonly admission: Pick<AdmissionController, 'onAnswered'>
+  readonly admission: Pick<AdmissionController, 'onAnswered' | 'onExpiredAnswered'>
   readonly largeValueKeys: LargeValueKeys
   /** Asks for a call of `flush` at the end of this turn. */
   scheduleFlush(): void
