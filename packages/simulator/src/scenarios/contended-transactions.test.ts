@@ -273,6 +273,8 @@ interface SpanRule {
   /** Checks the rule and writes. Returns false if the rule forbids the write. */
   act(view: TransactionView, prefix: Key, caller: number): Promise<boolean>
   readonly winners: number
+  /** The queues on each client. A window that slides over a rounder key has two. Default: 1. */
+  readonly queues?: number
 }
 
 async function insertIfFree(view: TransactionView, start: Key, end: Key, key: Key, seats = SEATS): Promise<boolean> {
@@ -294,6 +296,7 @@ const SPAN_RULES: Record<string, SpanRule> = {
     winners: SEATS,
   },
   'a window whose end slides too': {
+    queues: 2,
     rows: 0,
     act: (view, prefix, caller) =>
       insertIfFree(view, `${prefix}/${1_900 + caller}`, `${prefix}/${7_900 + caller}`, `${prefix}/${7_000 + caller}`),
@@ -318,7 +321,7 @@ const SPAN_RULES: Record<string, SpanRule> = {
 it.for(Object.keys(SPAN_RULES).flatMap((name) => [1, 8].map((clients) => ({ name, clients }))))(
   'a burst on $name from $clients clients is not much slower than one on a shared key',
   async ({ name, clients }) => {
-    const { rows, act, winners } = SPAN_RULES[name]!
+    const { rows, act, winners, queues = 1 } = SPAN_RULES[name]!
     const gateways: Gateway[] = []
     for (let i = 0; i < clients; i++) gateways.push((await connectFromAfar(`client${i}:1`, 1)).client)
     const burst = async (prefix: Key, writesSharedKey: boolean): Promise<number> => {
@@ -340,7 +343,7 @@ it.for(Object.keys(SPAN_RULES).flatMap((name) => [1, 8].map((clients) => ({ name
     const commits = gateways.map(({ router }) => vi.spyOn(router.transactions, 'commit'))
     expect(await burst(`${LEFT}plain`, false)).toBeLessThan(5 * sharedMs)
     // Simulated nodes need no CPU time, so the doomed commits show what real ones would suffer.
-    expect(commits.flatMap(({ mock }) => mock.calls).length).toBeLessThan(clients * (winners + SEATS))
+    expect(commits.flatMap(({ mock }) => mock.calls).length).toBeLessThan(queues * clients * (winners + SEATS))
   },
 )
 
