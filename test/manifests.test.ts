@@ -115,6 +115,26 @@ test('applying the StatefulSet keeps its size, and only one service leads Promet
   expect(ports.filter(({ port }) => port === 7070)).toHaveLength(1)
 })
 
+test('a drain is accepted, and cannot put two pods on one worker', () => {
+  const { metadata, spec } = kubernetesObjects('StatefulSet')[0].spec.template
+  expect(spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution).toEqual([
+    { topologyKey: 'kubernetes.io/hostname', labelSelector: { matchLabels: metadata.labels } },
+  ])
+  for (const volume of spec.volumes) expect(volume).not.toHaveProperty('emptyDir')
+})
+
+test('the pods for backups may reach the nodes, but are not taken for nodes', () => {
+  const [{ from }] = kubernetesObjects('NetworkPolicy')[0].spec.ingress
+  const [nodes, clients] = from.map(
+    ({ podSelector }: { podSelector: { matchLabels: object } }) => podSelector.matchLabels,
+  )
+  const backup = kubernetesObjects('CronJob', 'kubernetes-backup.yaml')[0].spec.jobTemplate.spec.template
+  for (const { metadata } of [backup, ...kubernetesObjects('Pod', 'kubernetes-restore.yaml')]) {
+    expect(metadata.labels).toMatchObject(clients)
+    expect(metadata.labels).not.toMatchObject(nodes)
+  }
+})
+
 test('containers listen beyond their loopback on every port that the image exposes', () => {
   const ports = /^EXPOSE (.*)/m.exec(readManifest('Dockerfile'))![1]!.split(' ')
   for (const { args } of [...dockerNodes(), ...composeNodes(), ...kubernetesNodes()])
@@ -124,5 +144,6 @@ test('containers listen beyond their loopback on every port that the image expos
 test('the manifests name this release', () => {
   const { version } = JSON.parse(readManifest('../package.json'))
   expect(readManifest('Dockerfile')).toContain(`ARG VERSION=${version}\n`)
-  expect(readManifest('kubernetes.yaml')).toContain(`image: cordillera:${version}\n`)
+  for (const name of ['kubernetes.yaml', 'kubernetes-backup.yaml', 'kubernetes-restore.yaml'])
+    expect(readManifest(name)).toContain(`image: cordillera:${version}\n`)
 })

@@ -32,6 +32,13 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
     quiet: ['0+995x30', '0+1000x10 10000+1000x19'],
   },
   CordilleraNodeDown: { metric: 'up', firing: ['0x30'], quiet: ['1x10 0x3 1x20'] },
+  CordilleraNodeMissing: { metric: 'cordillera_links_down', firing: ['0x10 2x20'], quiet: ['1x30', '1x10 2x3 1x16'] },
+  CordilleraNodeRestarting: {
+    metric: 'process_start_time_seconds',
+    firing: ['1x10 2 3 4x17', '1x5 _x4 2 _x4 3 _x4 4 _x10'],
+    quiet: ['1x10 2x5 3x13'],
+  },
+  CordilleraZoneLossUnsafe: { metric: 'cordillera_ranges_zone_loss_unsafe', firing: ['3x30'], quiet: ['3x10 0x20'] },
   CordilleraNotReady: { metric: 'cordillera_ready', firing: ['0x30'], quiet: ['0x3 1x30'] },
   CordilleraNoLeader: { metric: 'cordillera_replicas_without_leader', firing: ['0x25 2x5'], quiet: ['0x10 2 0x20'] },
   CordilleraUnderReplicated: { metric: 'cordillera_ranges_under_replicated', firing: ['3x30'], quiet: ['3x10 0x20'] },
@@ -111,6 +118,8 @@ function ruleTest(alert: string, metric: string, values: string, fires: boolean)
   // The disk and both memory limits are 1,000 bytes. All gauges are 0 while the node starts.
   const sizes = values.replace(/\S+x/g, (run) => (run === '0x' ? run : '1000x'))
   const ready = metric === 'cordillera_ready' ? 'up' : 'cordillera_ready'
+  // One of the links that are down is relayed, so its node is not missing.
+  const relayed = metric === 'cordillera_links_down' ? 'cordillera_peer_links_relayed' : 'unused'
   // There are 1,000 requests a minute, all within 1 s. An example counts those within 0.5 s.
   const bound = metric.endsWith('_bucket') ? ',le="0.5"' : ''
   return `
@@ -126,6 +135,7 @@ function ruleTest(alert: string, metric: string, values: string, fires: boolean)
       - { series: 'cordillera_memory_limit_bytes{job="cordillera",instance="a"}', values: '${sizes}' }
       - { series: 'cordillera_heap_limit_bytes{job="cordillera",instance="a"}', values: '${sizes}' }
       - { series: 'cordillera_protocol{job="cordillera",instance="a"}', values: '1x${minutes}' }
+      - { series: '${relayed}{job="cordillera",instance="a"}', values: '1x30' }
       - { series: '${ready}{job="cordillera",instance="a"}', values: '1x${minutes}' }
     promql_expr_test:
       - expr: count(count_over_time(ALERTS{alertname="${alert}",alertstate="firing"}[7d])) or vector(0)
@@ -138,6 +148,19 @@ test.each(alerts)('$alert fires in an incident, and is quiet otherwise', ({ aler
   const tests = [...firing, ...quiet].map((values) => ruleTest(alert, metric, values, firing.includes(values)))
   promtool(['test', 'rules', scratchFile(`rule_files: ['${deployPath('alerts.yaml')}']\ntests:${tests.join('')}`)])
 })
+
+function expectFiring(nodes: Record<string, string>[], severity: string, time: string, expected: string[]): void {
+  const input_series = nodes.flatMap((node, i) =>
+    Object.entries(node).map(([metric, values]) => ({ series: `${metric}{job="cordillera",instance="${i}"}`, values })),
+  )
+  const check = {
+    expr: `count by (alertname) (ALERTS{job="cordillera",severity="${severity}",alertstate="firing"})`,
+    eval_time: time,
+    exp_samples: expected.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })),
+  }
+  const tests = [{ interval: '1m', input_series, promql_expr_test: [check] }]
+  promtool(['test', 'rules', scratchFile(stringify({ rule_files: [deployPath('alerts.yaml')], tests }))])
+}
 
 const HEALTHY = { up: '1x30', cordillera_ready: '1x30', cordillera_ranges_unreachable: '0x30' }
 const DOWN = { up: '1x10 0x19', cordillera_ready: '1x10 stale' }
@@ -156,16 +179,15 @@ test.each([
   ['no node gets ready', [STARTING, DOWN, GONE], ['CordilleraClusterDown']],
   ['all replicas of a range are down', [MISSES_RANGES, MISSES_RANGES, STARTING, DOWN], ['CordilleraRangesUnreachable']],
 ])('the right critical alerts fire if %s', (_, nodes, expected) => {
-  const input_series = nodes.flatMap((node, i) =>
-    Object.entries(node).map(([metric, values]) => ({ series: `${metric}{job="cordillera",instance="${i}"}`, values })),
-  )
-  const check = {
-    expr: 'count by (alertname) (ALERTS{job="cordillera",severity="critical",alertstate="firing"})',
-    eval_time: '13m',
-    exp_samples: expected.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })),
-  }
-  const tests = [{ interval: '1m', input_series, promql_expr_test: [check] }]
-  promtool(['test', 'rules', scratchFile(stringify({ rule_files: [deployPath('alerts.yaml')], tests }))])
+  expectFiring(nodes, 'critical', '13m', expected)
+})
+
+test.each([
+  ['a pod that is Pending', GONE, 'CordilleraNodeMissing'],
+  ['a node that Prometheus cannot scrape', DOWN, 'CordilleraNodeDown'],
+])('%s raises exactly one alert', (_, lost, expected) => {
+  const peer = { ...HEALTHY, cordillera_links_down: '0x10 1x19', cordillera_peer_links_relayed: '0x30' }
+  expectFiring([peer, peer, lost], 'warning', '20m', [expected])
 })
 
 test('Prometheus accepts the queries of the dashboard', () => {

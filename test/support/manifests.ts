@@ -55,8 +55,8 @@ export function composeNodes(): DeployedNode[] {
   })
 }
 
-export function kubernetesObjects(kind: string) {
-  const objects = parseAllDocuments(readManifest('kubernetes.yaml')).map((document) => document.toJS())
+export function kubernetesObjects(kind: string, file = 'kubernetes.yaml') {
+  const objects = parseAllDocuments(readManifest(file)).map((document) => document.toJS())
   return objects.filter((object) => object.kind === kind)
 }
 

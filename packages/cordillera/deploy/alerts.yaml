@@ -28,6 +28,28 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           runbook_url: runbook.md#node_down
 
+      - alert: CordilleraNodeMissing
+        # Prometheus does not scrape a pod that is Pending, so only the other nodes notice it.
+        expr: |
+          max by (job) (cordillera_links_down - cordillera_peer_links_relayed) > 0
+          unless on (job) up == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A member of the cluster does not answer the others; doctor names it"
+          runbook_url: runbook.md#node_down
+
+      - alert: CordilleraNodeRestarting
+        # Each scrape sees at most one restart. The window is long, because Kubernetes waits up to
+        # five minutes before it restarts a container that keeps failing.
+        expr: changes(process_start_time_seconds{job="cordillera"}[30m]) >= 3
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has restarted three times or more in half an hour"
+          runbook_url: runbook.md#a-node-keeps-restarting
+
       - alert: CordilleraNotReady
         expr: cordillera_ready == 0
         for: 5m
@@ -101,6 +123,16 @@ groups:
         annotations:
           summary: "{{ $value }} ranges have too few replicas"
           runbook_url: runbook.md#under_replicated
+
+      - alert: CordilleraZoneLossUnsafe
+        # Only --locality tells nodes that they share a machine or zone. kubernetes.yaml sets it.
+        expr: sum by (job) (cordillera_ranges_zone_loss_unsafe) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} ranges would not survive the loss of one machine or zone"
+          runbook_url: runbook.md#zone_loss_unsafe
 
       - alert: CordilleraRebalanceStuck
         # The gauge stays at 0 during a pause, and while placement is off.

@@ -1,4 +1,5 @@
-# A cluster of three nodes. Push the image of the Dockerfile to your registry, name it below, and:
+# A cluster of three nodes, which needs three workers. Push the image of the Dockerfile to your
+# registry, name it below, and run:
 #
 #   cordillera cert create certs --host cordillera-client
 #   kubectl create secret generic cordillera --from-file=certs/node
@@ -56,13 +57,14 @@ spec:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor
-          labelSelector:
-            matchLabels: { app.kubernetes.io/name: cordillera }
+      # Each pod needs a worker of its own, because two pods on one worker can be a majority. A
+      # spread constraint would allow that during a drain. For a trial on one worker, delete this.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app.kubernetes.io/name: cordillera }
       containers:
         - name: cordillera
           image: cordillera:0.1.0
@@ -123,12 +125,10 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: tls, mountPath: /etc/cordillera/tls, readOnly: true }
-            - { name: tmp, mountPath: /tmp }
+      # A node needs no /tmp. With an emptyDir here, a plain `kubectl drain` would be refused.
       volumes:
         - name: tls
           secret: { secretName: cordillera }
-        - name: tmp
-          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -67,7 +67,8 @@ function noMajority(input: DoctorInput, descriptors: readonly Descriptor[]): Fin
     ...about(stalled, 'check the disk of'),
     ...about(damaged, 'check the disk and then restart'),
   ]
-  const lastResort = '. Only if their data is lost for good: cordillera range recover --all --unsafe'
+  const elsewhere = down.length === 0 ? '' : '. The disk of a dead machine may work in another one (see the runbook)'
+  const lastResort = `${elsewhere}. Only if their data is lost for good: cordillera range recover --all --unsafe`
   const search = isSystem ? input.view.reports.get(input.self)?.healthStats.failedSearch : undefined
   const moved = search ? `. Since node ${input.self} started, ${search}` : ''
   return finding({

@@ -33,3 +33,9 @@ test('a cluster without zones, or with only one left, has no finding', () => {
   expect(findingsOf(['', '', ''], [[1, 2, 3]])).toEqual([])
   expect(findingsOf(inZones('aaab'), [[1, 2, 3]], [4])).toEqual([])
 })
+
+test('nodes that all name the same host would not survive its loss', () => {
+  expect(findingsOf(Array(3).fill('zone=a,host=w1'), [[1, 2, 3]])).toMatchObject([
+    { cause: expect.stringContaining('host=w1.') },
+  ])
+})

@@ -1,27 +1,15 @@
 import { type Finding, finding, listIds, type RangeId } from '@cordillera/base'
-import { parseLocality, ZoneTopology } from '@cordillera/placement'
-import type { ReplicaDescriptor } from '@cordillera/ranges'
 import { nodesIn } from '../status/cluster-view.js'
+import { tryVitalZone, zonesOf } from '../status/vital-zone.js'
 import type { DoctorInput } from './doctor-input.js'
-
-/** With fewer voters, a range does not even survive the loss of a node. */
-const VOTERS_MIN = 3
-
-const isVoter = ({ type }: ReplicaDescriptor): boolean => type === 'voter' || type === 'incoming'
 
 /** Finds the ranges that would lose their majority with one zone. */
 export function* checkZones({ view }: DoctorInput): Iterable<Finding> {
-  const gone = nodesIn(view, 'decommissioned')
-  const nodes = view.registered
-    .filter(({ nodeId }) => !gone.includes(nodeId))
-    .map(({ nodeId, locality }) => ({ nodeId, locality: parseLocality(locality) ?? [] }))
-  const zones = new ZoneTopology(nodes)
-  if (!zones.areSeveral) return
+  const zones = zonesOf(view.registered, nodesIn(view, 'decommissioned'))
   const ranges: RangeId[] = []
   const vital = new Set<string>()
   for (const { rangeId, replicas } of view.descriptors) {
-    const voters = replicas.every(isVoter) ? replicas : replicas.filter(isVoter)
-    const zone = voters.length < VOTERS_MIN ? undefined : zones.vitalZoneOf(voters)
+    const zone = tryVitalZone(zones, replicas)
     if (zone === undefined) continue
     ranges.push(rangeId)
     vital.add(zone)
@@ -32,7 +20,7 @@ export function* checkZones({ view }: DoctorInput): Iterable<Finding> {
     severity: 'warning',
     title: `${listIds('Range', ranges)} would not survive the loss of a zone`,
     cause: `Half or more of the replicas of each are in ${[...vital].sort().join(' or ')}.`,
-    next: 'if cordillera rebalance status shows no moves, start a node with --join and --locality in a new or the smallest zone',
+    next: 'if cordillera rebalance status shows no moves, move a node to a new or the smallest zone, or start one there with --join and --locality',
     ranges,
   })
 }

@@ -123,6 +123,11 @@ export const NODE_METRICS = [
     statusCount('underReplicated'),
   ),
   gauge(
+    'ranges_zone_loss_unsafe',
+    'Ranges led by this node that have their majority in one zone or on one host',
+    statusCount('zoneLossUnsafe'),
+  ),
+  gauge(
     'replica_lag_entries',
     'Largest lag of a follower in the ranges that this node leads',
     statusCount('lagEntriesMax'),

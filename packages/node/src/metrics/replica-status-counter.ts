@@ -2,6 +2,7 @@ import { effectiveReplicas } from '@cordillera/placement'
 import type { Replica } from '@cordillera/replicas'
 import type { HealthContext } from '../health-context.js'
 import type { NodeHealthStats } from '../health-stats/node-health-stats.js'
+import { tryVitalZone, zonesOf } from '../status/vital-zone.js'
 
 interface ReplicaStatusCounterDeps extends Pick<HealthContext, 'clock' | 'rpc' | 'members' | 'replicas'> {
   readonly healthStats: NodeHealthStats
@@ -12,8 +13,9 @@ export interface ReplicaCounts {
   readonly quiescent: number
   /** Replicas that have had no leader for {@link LEADERLESS_MS}. */
   readonly withoutLeader: number
-  /** This and the lag cover only the ranges that this node leads. */
+  /** This and the next two cover only the ranges that this node leads. */
   readonly underReplicated: number
+  readonly zoneLossUnsafe: number
   readonly lagEntriesMax: number
 }
 
@@ -52,7 +54,15 @@ export class ReplicaStatusCounter {
     const staying = members.nodeIds().filter((nodeId) => !healthStats.decommissioned.includes(nodeId))
     const machines = new Set(staying.map((nodeId) => members.machineOf(nodeId)))
     const votersWanted = effectiveReplicas(this.replicasSetting, machines.size)
-    const counts = { leaders: 0, quiescent: 0, withoutLeader: 0, underReplicated: 0, lagEntriesMax: 0 }
+    const zones = zonesOf(members.registered(), healthStats.decommissioned)
+    const counts = {
+      leaders: 0,
+      quiescent: 0,
+      withoutLeader: 0,
+      underReplicated: 0,
+      zoneLossUnsafe: 0,
+      lagEntriesMax: 0,
+    }
     for (const sinceMs of this.#leaderlessSinceMs.values()) {
       if (clock.now() - sinceMs >= LEADERLESS_MS) counts.withoutLeader++
     }
@@ -61,6 +71,7 @@ export class ReplicaStatusCounter {
       if (replica.core.role !== 'leader') continue
       counts.leaders++
       if (this.#isUnderReplicated(replica, votersWanted)) counts.underReplicated++
+      if (tryVitalZone(zones, replica.descriptor.replicas) !== undefined) counts.zoneLossUnsafe++
       counts.lagEntriesMax = Math.max(counts.lagEntriesMax, largestLag(replica))
     }
     return counts

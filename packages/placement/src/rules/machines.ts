@@ -34,7 +34,7 @@ export function isSameHost(a: Located, b: Located): boolean {
   return hostA !== undefined && hostB !== undefined ? hostA === hostB : addressHost(a) === addressHost(b)
 }
 
-function hostTier({ locality }: Located): string | undefined {
+export function hostTier({ locality }: Pick<Located, 'locality'>): string | undefined {
   return locality.find(({ key }) => key === 'host')?.value
 }
 

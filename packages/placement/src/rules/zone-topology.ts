@@ -1,6 +1,6 @@
 import type { NodeId } from '@cordillera/base'
 import { LOCALITY_TIERS_MAX, type Locality } from './locality.js'
-import { machineOf, type OnMachine } from './machines.js'
+import { hostTier, machineOf, type OnMachine } from './machines.js'
 
 export interface LocatedNode extends OnMachine {
   readonly locality: Locality
@@ -9,6 +9,7 @@ export interface LocatedNode extends OnMachine {
 /**
  * The *zones* of a cluster are its largest failure domains: the values of the outermost tier in
  * which its nodes differ, whatever that tier is called. A node without that tier is in no zone.
+ * If the nodes differ in no tier, but name their `host`, that host is the only zone.
  */
 export class ZoneTopology {
   readonly #nodes: readonly LocatedNode[]
@@ -17,11 +18,6 @@ export class ZoneTopology {
   constructor(nodes: readonly LocatedNode[]) {
     this.#nodes = nodes
     this.#zoneOf = nameZones(nodes)
-  }
-
-  /** False if no tier tells any nodes apart. */
-  get areSeveral(): boolean {
-    return this.#zoneOf.size > 0
   }
 
   /** The zone without which these voters would have no majority, such as `zone=a`. */
@@ -38,7 +34,7 @@ export class ZoneTopology {
 
   /** True if this many voters can be placed so that they survive the loss of any zone. */
   canProtect(voters: number): boolean {
-    if (!this.areSeveral) return false
+    if (this.#zoneOf.size === 0) return false
     const machines = new Map(this.#nodes.map((node) => [machineOf(node), this.#zoneOf.get(node.nodeId)]))
     const placedByZone = new Map<string, number>()
     let placed = 0
@@ -66,5 +62,10 @@ function nameZones(nodes: readonly LocatedNode[]): Map<NodeId, string> {
     }
     if (new Set(names.values()).size > 1) return names
   }
-  return new Map()
+  const hosts = new Map<NodeId, string>()
+  for (const node of nodes) {
+    const host = hostTier(node)
+    if (host !== undefined) hosts.set(node.nodeId, `host=${host}`)
+  }
+  return hosts
 }

@@ -1,6 +1,7 @@
+import dns from 'node:dns'
 import { once } from 'node:events'
 import { CLIENT_IDS_FROM, ManualClock } from '@cordillera/base'
-import { afterEach, describe, expect, it, onTestFinished } from 'vitest'
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { WebSocket } from 'ws'
 import { clientPathTo, originOf } from './client-relay.js'
 import { until } from './testing/real-clock.js'
@@ -76,6 +77,22 @@ describe('a relay', () => {
     expect([await statusOf(relay, 3), await statusOf(relay, 2)]).toEqual([502, 503])
     await client.transport.close()
     await expect.poll(() => statusOf(relay, 2)).toBe(101)
+  })
+
+  it.each([
+    ['still gives its old address', null, [{ address: '127.0.0.9', family: 4 }]],
+    ['does not know its name yet', Object.assign(new Error('no such name'), { code: 'ENOTFOUND' }), []],
+  ])('reaches a node that has connected to it, although DNS %s', async (_, error, found) => {
+    const [relay, target] = [await member(1), await member(2)]
+    const { mockRestore } = vi.spyOn(dns, 'lookup').mockImplementation(((...args: unknown[]) => {
+      const done = args.at(-1) as (error: Error | null, found: dns.LookupAddress[]) => void
+      setImmediate(done, error, found)
+    }) as typeof dns.lookup)
+    onTestFinished(mockRestore)
+    relay.transport.setPeers(new Map([[2, `moved.test:${target.transport.address!.port}`]]))
+    target.knows(relay)
+    await until(() => relay.up.has(2), 'the nodes are connected')
+    expect(await statusOf(relay, 2)).toBe(101)
   })
 
   it('ends a loop between nodes that name each other as the next hop', async () => {

@@ -1,7 +1,9 @@
 import type { Buffer } from 'node:buffer'
+import type { LookupAddress } from 'node:dns'
 import type { IncomingHttpHeaders } from 'node:http'
-import { connect, type LookupFunction, type Socket } from 'node:net'
+import { connect, isIP, type LookupFunction, type Socket } from 'node:net'
 import { type CertificateName, type MemoryReservation, type NodeId, StallTimer } from '@cordillera/base'
+import type { LookUpResult } from '../dns-cache.js'
 import { parseAddress } from './address.js'
 import { SESSION_HEADER } from './client-login.js'
 import { answerLookUp, CLIENT_PATH, type DialDeps } from './dial.js'
@@ -22,6 +24,14 @@ export interface UpgradeRequest {
   readonly node: NodeId
 }
 
+/** The node that a relay passes a client on to. Nothing in it comes from the client. */
+export interface NextHop {
+  /** The peer address that the node advertises. */
+  readonly address: string
+  /** The IP address at the other end of this node's own connection to it, if there is one. */
+  readonly connectedHost: string | undefined
+}
+
 interface RelayDeps extends DialDeps {
   readonly memory: MemoryReservation
   /** Runs once, when both sockets are destroyed. */
@@ -34,6 +44,11 @@ const FORWARDED_HEADERS = ['sec-websocket-key', 'sec-websocket-version', 'author
 const ACCEPTED = 'HTTP/1.1 101 '
 /** A direction that waits holds the chunk that is being written, and the next one. */
 const WAITING_BYTES = 2 * 64 * 1024
+/**
+ * Makes `node:net` try several IP addresses in turn. Each but the last gets twice the longest
+ * round trip that we support.
+ */
+const IN_TURN = { autoSelectFamily: true, autoSelectFamilyAttemptTimeout: 500 }
 
 /** A client names the node that it wants, so it may dial any node's address for it. */
 export function clientPathTo(node: NodeId): string {
@@ -61,7 +76,7 @@ export function refuseUpgrade(socket: Socket, status: string): void {
 }
 
 /**
- * Passes a client's connection on to the peer port at `address`, as a reverse proxy does. It reads
+ * Passes a client's connection on to the next hop's peer port, as a reverse proxy does. It reads
  * no frames, and it reads from one side only as fast as the other side takes the bytes. Returns a
  * function that ends the connection. The wanted node sees an ordinary client, so it checks the
  * login and the grants itself.
@@ -69,7 +84,7 @@ export function refuseUpgrade(socket: Socket, status: string): void {
 export function relayClient(
   upgrade: UpgradeRequest,
   origin: ClientOrigin,
-  address: string,
+  { address, connectedHost }: NextHop,
   deps: RelayDeps,
 ): () => void {
   const { clock, dnsCache, tls, memory } = deps
@@ -77,9 +92,10 @@ export function relayClient(
   const client = upgrade.socket.setNoDelay()
   let cancelLookUp: (() => void) | undefined
   const lookup: LookupFunction = (name, options, callback) => {
-    cancelLookUp = dnsCache.resolve(name, (result) => answerLookUp(result, options, callback))
+    cancelLookUp = dnsCache.resolve(name, (result) => answerLookUp(withHost(result, connectedHost), options, callback))
   }
-  const node = (tls?.connect(host, port, { lookup }) ?? connect({ host, port, lookup })).setNoDelay()
+  const dialling = { lookup, ...IN_TURN }
+  const node = (tls?.connect(host, port, dialling) ?? connect({ host, port, ...dialling })).setNoDelay()
   let state: 'opening' | 'open' | 'ended' = 'opening'
 
   const end = (): void => {
@@ -116,6 +132,17 @@ export function relayClient(
   node.on('error', () => {}).on('close', () => client.end(end))
   client.on('end', end).on('close', end)
   return end
+}
+
+/**
+ * A restarted pod connects to its peers from a new IP address, while caches of DNS still give the
+ * old one. So this adds the connection's address to the answer. It goes last, because behind a NAT
+ * it is not where the node listens.
+ */
+function withHost(result: LookUpResult<LookupAddress[]>, address = ''): LookUpResult<LookupAddress[]> {
+  const family = isIP(address)
+  if (family === 0) return result
+  return { answer: [...('answer' in result ? result.answer : []), { address, family }] }
 }
 
 function requestFor({ node, headers }: UpgradeRequest, { address, certificate, through }: ClientOrigin): string {

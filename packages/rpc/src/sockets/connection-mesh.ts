@@ -2,7 +2,7 @@ import type { Buffer } from 'node:buffer'
 import { Deferred, getOrAdd, isClientId, NONE, type NodeId, type Random, waitAtMost } from '@cordillera/base'
 import type { NodeIdentity } from '../transport.js'
 import { tryParseAddress } from './address.js'
-import { clientPathTo } from './client-relay.js'
+import { clientPathTo, type NextHop } from './client-relay.js'
 import { type DialDeps, type DialEvents, dial, PEER_PATH } from './dial.js'
 import { checkFrame } from './frame-checksum.js'
 import { Handshake, type HandshakeFailure } from './handshake.js'
@@ -54,8 +54,10 @@ export class ConnectionMesh {
     }
   }
 
-  addressOf(nodeId: NodeId): string | undefined {
-    return this.#peers.get(nodeId)?.address
+  /** Where a relay can dial this node. Undefined if its address is unknown. */
+  tryHopTo(nodeId: NodeId): NextHop | undefined {
+    const { address, connection } = this.#peers.get(nodeId) ?? {}
+    return address === undefined ? undefined : { address, connectedHost: connection?.socket.remoteHost }
   }
 
   send(to: NodeId, frame: Uint8Array): boolean {

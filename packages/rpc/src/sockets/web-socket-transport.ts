@@ -204,12 +204,12 @@ export class WebSocketTransport implements Transport {
     const former = originOf(own, headers, tls !== undefined)
     const origin = { ...former, through: [...former.through, this.#nodeId] }
     const login = this.#newLogin(origin, headers)
-    const hop = origin.through.length < ROUTE_NODES_MAX ? this.#deps!.handlers.nextHop?.(node) : undefined
-    const address = hop === undefined ? undefined : this.#mesh.addressOf(hop)
+    const next = origin.through.length < ROUTE_NODES_MAX ? this.#deps!.handlers.nextHop?.(node) : undefined
+    const hop = next === undefined ? undefined : this.#mesh.tryHopTo(next)
     const start: StartRelay = (memory, onEnded) =>
-      relayClient(upgrade, origin, address!, { clock, dnsCache: this.#dnsCache, tls, memory, onEnded })
+      relayClient(upgrade, origin, hop!, { clock, dnsCache: this.#dnsCache, tls, memory, onEnded })
     if (login !== undefined && refuseUser(login) !== undefined) refuseUpgrade(socket, '401 Unauthorized')
-    else if (address === undefined) refuseUpgrade(socket, '502 Bad Gateway')
+    else if (hop === undefined) refuseUpgrade(socket, '502 Bad Gateway')
     else if (!this.#clients!.tryAddRelay(login, start)) refuseUpgrade(socket, '503 Service Unavailable')
     return true
   }

@@ -45,6 +45,21 @@ test('lost nodes show as lag and missing replicas, and then as missing leaders',
   expect([...gauges(), sum('replica_lag_entries')]).toEqual([0, 0, 0, 0])
 })
 
+test('ranges count as unsafe while a node runs on the host of another one', async () => {
+  const moveTo = async (hosts: string[]) => {
+    for (const [at, machine] of cluster.machines.entries()) {
+      machine.crash('killed')
+      machine.locality = `host=${hosts[at]}`
+      machine.start()
+    }
+    await cluster.clock.run(30_000)
+    return sum('ranges_zone_loss_unsafe')
+  }
+  expect(sum('ranges_zone_loss_unsafe')).toBe(0)
+  expect(await moveTo(['w1', 'w3', 'w3'])).toBe(3)
+  expect(await moveTo(['w1', 'w2', 'w3'])).toBe(0)
+})
+
 test('the safe point ages while a snapshot is held, but not while the cluster is idle', async () => {
   const node = cluster.nodes()[0]!
   await writeAndWait(60_000)

@@ -182,7 +182,10 @@ function notRunning({ at, startedAt }: LastExit, host: string | undefined): Find
   const common = { code: 'NODE_DOWN', title: 'The node is not running on this machine' } as const
   if (host === undefined || (at !== undefined && startedAt === undefined)) {
     const cause = 'It shut down, and recorded no fault.'
-    return finding({ ...common, severity: 'info', cause, next: 'start it with the same flags', since: at ?? null })
+    // A start with a wrong flag or variable ends before it can write to the directory.
+    const next =
+      'start it with the same flags. If that fails, its log says why (journalctl -u cordillera, kubectl logs)'
+    return finding({ ...common, severity: 'info', cause, next, since: at ?? null })
   }
   return finding({
     ...common,
