@@ -95,3 +95,13 @@ test('a node does not start on the root disk if its data disk is missing', async
   await expect(run(stepsOf('systemd')[0]!)).rejects.toThrow('dependency')
   expect(await run('ls -A /var/lib/cordillera')).toBe('')
 })
+
+test('a backup that finds no cluster is tried again', async () => {
+  const run = await boot()
+  await run(`
+    ${PREPARE}
+    ${stepsOf('Schedule backups')[1]!.replace('systemctl start', '$& --no-block')}`)
+  await eventually('systemd plans another try', () =>
+    run('systemctl show cordillera-backup | grep SubState=auto-restart'),
+  )
+})
