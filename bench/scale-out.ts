@@ -2,7 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { compiled, ROOT } from '../tools/paths.js'
 import { etcdVersion } from './etcd/etcd-cluster.js'
-import { FIRST_NODES, OPTIONS, type Plan, planOf } from './scale-out/cases.js'
+import { etcdSizesOf, FIRST_NODES, OPTIONS, type Plan, planOf } from './scale-out/cases.js'
 import { CPU_OPTIONS, runCpuCases } from './scale-out/cpu/run.js'
 import { type CaseRecord, figuresOf, type Step } from './scale-out/figures.js'
 import { makeLogsDirectory, runInLab } from './scale-out/lab.js'
@@ -62,7 +62,7 @@ async function runCase(plan: Plan, dataPath: string) {
   record.steps = await runSteps({ kind: 'cordillera', plan, nodes: plan.nodes, logsPath }, dataPath, nodesAt)
   // A failure of etcd should not cost the longer run.
   save()
-  for (const nodes of plan.etcdSeconds > 0 ? [FIRST_NODES, plan.nodes] : []) {
+  for (const nodes of etcdSizesOf(plan)) {
     console.log(`etcd with ${nodes} members`)
     const job = { kind: 'etcd', plan, nodes, logsPath: join(logsPath, `etcd-${nodes}`) } as const
     record.etcd[nodes] = await runSteps(job, dataPath, () => nodes)

@@ -63,3 +63,12 @@ export function planOf(name: CaseName, flags: Omit<Flags<typeof OPTIONS>, 'cases
   if (plan.inFlight < plan.nodes) throw new Error('--in-flight must be at least the number of nodes.')
   return plan
 }
+
+/**
+ * The numbers of members with which etcd runs. Each member keeps a copy, so more of them serve more
+ * gets. They only slow puts down, which would be an unfair comparison with our three copies.
+ */
+export function etcdSizesOf({ etcdSeconds, operation, nodes }: Plan): number[] {
+  if (etcdSeconds === 0) return []
+  return operation === 'get' ? [FIRST_NODES, nodes] : [FIRST_NODES]
+}

@@ -1,37 +1,30 @@
 import * as Plot from '@observablehq/plot'
 import { parseHTML } from 'linkedom'
 import { FIRST_NODES } from './cases.js'
-import { type CaseRecord, figuresOf, type Step } from './figures.js'
+import { type CaseRecord, figuresOf, type Phase, type Step } from './figures.js'
 import { singleLeaderPerSec } from './limit.js'
-import { formatRate } from './report.js'
 
 /** The chart has no background, so its colours must be readable on both white and black. */
 const COLOURS = { text: '#737c87', cordillera: '#2f7de1', etcd: '#c7620f' }
 
 /**
- * Draws the rate of a record over time, and returns the SVG. etcd runs as a separate cluster of
- * each size, so it appears as two levels and not as a curve.
+ * Draws the rate of a record over time, and returns the SVG. The unit is the most that one leader
+ * can do, because absolute rates would only show how slow the lab's links are. etcd keeps its three
+ * members throughout, since more would store more copies than we do.
  */
 export function chartOf(record: CaseRecord) {
   const { plan, steps } = record
-  const { before, after, etcdBefore, etcdAfter } = figuresOf(record)
-  const joinSeconds = plan.beforeSeconds
-  const phases = [
-    { from: 0, to: joinSeconds, nodes: FIRST_NODES, cordillera: before, etcd: etcdBefore },
-    { from: joinSeconds, to: joinSeconds + plan.afterSeconds, nodes: plan.nodes, cordillera: after, etcd: etcdAfter },
-  ]
-  type Span = (typeof phases)[number]
-  const etcdPhases = phases.filter(({ etcd }) => etcd !== undefined)
-  const top = 1.15 * Math.max(...steps.map(({ perSec }) => perSec))
-  const isPastOneLeader = ({ atSeconds, perSec, placement }: Step) =>
-    atSeconds <= joinSeconds && (placement?.ranges ?? 1) > 1 && perSec > singleLeaderPerSec(plan)
+  const { before, after, etcdBefore } = figuresOf(record)
+  const inLeaders = ({ perSec }: { perSec: number }) => perSec / singleLeaderPerSec(plan)
+  const [joinSeconds, endSeconds] = [plan.beforeSeconds, plan.beforeSeconds + plan.afterSeconds]
+  const top = 1.15 * Math.max(...steps.map(inLeaders))
+  const isPastOneLeader = (step: Step) =>
+    step.atSeconds <= joinSeconds && (step.placement?.ranges ?? 1) > 1 && inLeaders(step) > 1
   const passing = steps.filter(isPastOneLeader).slice(0, 1)
-  const labels = (some: Span[], system: 'cordillera' | 'etcd', name: string, dy: number) =>
-    Plot.text(some, {
-      x: 'to',
-      y: (phase: Span) => phase[system]!.perSec,
-      text: (phase: Span) => `${name}, ${phase.nodes} nodes: ${formatRate(phase[system]!.perSec)}`,
-      fill: COLOURS[system],
+  const label = (x: number, phase: Phase, name: string, fill: string, dy: number) =>
+    Plot.text([[x, inLeaders(phase)]], {
+      text: [`${name}: ${inLeaders(phase).toFixed(1)}×`],
+      fill,
       fontWeight: 600,
       textAnchor: 'end',
       dx: -8,
@@ -45,14 +38,15 @@ export function chartOf(record: CaseRecord) {
     marginTop: 32,
     marginBottom: 44,
     style: { color: COLOURS.text, fontSize: '14px' },
-    x: { label: 'seconds', labelArrow: false, ticks: 6 },
+    x: { label: 'seconds', labelArrow: false, ticks: 6, domain: [0, endSeconds] },
     y: {
-      label: `${plan.operation}s of ${plan.valueBytes / 1024} KiB per second, on links of ${plan.linksMbit[0]} Mbit/s`,
+      label: `${plan.operation}s per second, as multiples of what one leader can do`,
       labelArrow: false,
-      ticks: 5,
+      tickFormat: (multiple: number) => `${multiple}×`,
+      ticks: Array.from({ length: Math.ceil(top) }, (_, i) => i),
     },
     marks: [
-      Plot.gridY({ ticks: 5, strokeOpacity: 0.2 }),
+      Plot.gridY({ interval: 1, strokeOpacity: 0.2 }),
       Plot.ruleY([0]),
       Plot.ruleX([joinSeconds]),
       Plot.text([[joinSeconds, top]], {
@@ -61,19 +55,15 @@ export function chartOf(record: CaseRecord) {
         dx: 8,
         dy: 6,
       }),
-      Plot.ruleY(etcdPhases, {
-        x1: 'from',
-        x2: 'to',
-        y: ({ etcd }: Span) => etcd!.perSec,
-        stroke: COLOURS.etcd,
-        strokeWidth: 2,
-        strokeDasharray: '6 4',
-      }),
-      Plot.line(steps, { x: 'atSeconds', y: 'perSec', stroke: COLOURS.cordillera, strokeWidth: 2.5 }),
-      Plot.dot(passing, { x: 'atSeconds', y: 'perSec', r: 5, fill: COLOURS.cordillera }),
+      etcdBefore && [
+        Plot.ruleY([inLeaders(etcdBefore)], { stroke: COLOURS.etcd, strokeWidth: 2, strokeDasharray: '6 4' }),
+        label(endSeconds, etcdBefore, `etcd, ${FIRST_NODES} nodes`, COLOURS.etcd, 16),
+      ],
+      Plot.line(steps, { x: 'atSeconds', y: inLeaders, stroke: COLOURS.cordillera, strokeWidth: 2.5 }),
+      Plot.dot(passing, { x: 'atSeconds', y: inLeaders, r: 5, fill: COLOURS.cordillera }),
       Plot.text(passing, {
         x: 'atSeconds',
-        y: 'perSec',
+        y: inLeaders,
         text: () => `A split takes ${FIRST_NODES} nodes\npast a single leader`,
         textAnchor: 'end',
         lineAnchor: 'bottom',
@@ -81,8 +71,8 @@ export function chartOf(record: CaseRecord) {
         dx: -6,
         dy: -9,
       }),
-      labels(phases, 'cordillera', 'Cordillera', -22),
-      labels(etcdPhases, 'etcd', 'etcd', 16),
+      label(joinSeconds, before, `Cordillera, ${FIRST_NODES} nodes`, COLOURS.cordillera, -22),
+      label(endSeconds, after, `Cordillera, ${plan.nodes} nodes`, COLOURS.cordillera, -22),
     ],
   })
   // Plot makes an element for a web page. A file needs a namespace, but no rules for its layout.

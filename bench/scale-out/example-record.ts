@@ -1,4 +1,4 @@
-import { type CaseName, planOf } from './cases.js'
+import { type CaseName, etcdSizesOf, planOf } from './cases.js'
 import type { CaseRecord, Step } from './figures.js'
 
 /** Invented records, for tests. */
@@ -24,6 +24,10 @@ export function exampleRecord(name: CaseName = 'put', changes: Partial<Step> = {
     })
   const plan = planOf(name, FLAGS)
   const steps = stepsOf([30, 40, 50, 20, 60, 100, 90, 100, 110]).map((step) => ({ ...step, ...changes }))
-  const etcd = plan.etcdSeconds > 0 ? { 3: stepsOf([60, 28, 30]), [plan.nodes]: stepsOf([40, 11, 13]) } : {}
+  const etcdRates = [
+    [60, 28, 30],
+    [40, 11, 13],
+  ]
+  const etcd = Object.fromEntries(etcdSizesOf(plan).map((size, i) => [size, stepsOf(etcdRates[i]!)]))
   return { commit: 'abcdef12', plan, steps, etcd }
 }

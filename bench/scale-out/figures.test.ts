@@ -7,11 +7,15 @@ test('the rates come from the end of each phase', () => {
     before: { perSec: 50 },
     after: { perSec: 105 },
     etcdBefore: { perSec: 29 },
-    etcdAfter: { perSec: 12 },
+    etcdAfter: undefined,
     lowestPerSec: 20,
     secondsToNearLimit: 30,
     verdict: VERDICTS.links,
   })
+})
+
+test('etcd grows only for gets', () => {
+  expect(figuresOf(exampleRecord('get')).etcdAfter).toMatchObject({ perSec: 12 })
 })
 
 test('a cluster that stays slow never nears its limit', () => {
@@ -32,6 +36,6 @@ test.each([
 
 test('a starved etcd voids the comparison', () => {
   const record = exampleRecord()
-  for (const step of record.etcd[6]!) step.waited = 0.9
+  for (const step of record.etcd[3]!) step.waited = 0.9
   expect(figuresOf(record).verdict).toBe(VERDICTS.cores)
 })

@@ -13,21 +13,20 @@ const withPlan = (changes: Pick<Plan, 'isQuick'>) => ({
 
 test('the last record of a case replaces the generated part of the page', () => {
   const files = publish(exampleRecord('put', { waited: 0.9 }), exampleRecord())
-  expect(files['bench/RESULTS.md']).toContain('| `put` | 50 | 105 | 2.1 | 87 % | 30 s | 20 | 0 | 29 | 12 |')
+  expect(files['bench/RESULTS.md']).toContain('| `put` | 50 | 105 | 2.1 | 87 % | 30 s | 20 | 0 | 29 |  |')
   expect(files['bench/RESULTS.md']).toMatch(/^above\n.*\nbelow\n$/s)
   expect(files['bench/RESULTS.md']).not.toContain('stale')
   expect(JSON.parse(files['bench/results/scale-out.jsonl']!).steps).toEqual(exampleRecord().steps)
 })
 
-test('the chart has a point for each step, and names the rates of both systems', () => {
+test('the chart has a point for each step, and gives rates in multiples of one leader', () => {
   const chart = publish(exampleRecord())['bench/results/scale-out.svg']!
   const [, line] = /aria-label="line".*? d="M([^"]+)"/.exec(chart)!
   expect(line!.split('L')).toHaveLength(exampleRecord().steps.length)
-  expect(chart.match(/\w+, \d nodes: \d+/g)).toEqual([
-    'Cordillera, 3 nodes: 50',
-    'Cordillera, 6 nodes: 105',
-    'etcd, 3 nodes: 29',
-    'etcd, 6 nodes: 12',
+  expect(chart.match(/\w+, \d nodes: [\d.]+×/g)).toEqual([
+    'etcd, 3 nodes: 1.0×',
+    'Cordillera, 3 nodes: 1.7×',
+    'Cordillera, 6 nodes: 3.5×',
   ])
   expect(publish({ ...exampleRecord(), etcd: {} })['bench/results/scale-out.svg']).not.toContain('etcd')
 })

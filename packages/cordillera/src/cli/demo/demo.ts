@@ -122,7 +122,8 @@ Try:
 The nodes also serve the experimental etcd API, from port ${etcdPort} upward:
   etcdctl --endpoints ${HOST}:${etcdPort} put hello world
 
-Run a load test on nine ranges, and watch it in the console:
+Run a load test on nine ranges, and watch it in the console. If you adapt it, note that [<id>] works
+neither in a body nor at the very end of a URL:
   npx cordillera range scatter A G M S a g m s --endpoint ${first}
   npx autocannon -c 64 -d 120 -m PUT -b world -I ${quoted(`${first}/v1/kv/[<id>].txt`)}
 
