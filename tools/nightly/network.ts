@@ -9,7 +9,9 @@ import { inspect, parseArgs } from 'node:util'
 import type { RangesPage } from '@cordillera/api'
 import { type Random, SeededRandom } from '@cordillera/base'
 import { keyAtFraction } from '@cordillera/ranges'
-import { type Cordillera, connect } from 'cordillera'
+import { PeerLinks } from '@cordillera/rpc'
+import type { Cordillera } from 'cordillera'
+import { connect } from '#cordillera/library/connect.js'
 import { sample } from '#simulator/random-choice.js'
 import type { NodeProcess } from '../local-cluster.js'
 import { type CodedError, until, within } from '../soak/cluster.js'
@@ -70,6 +72,29 @@ const say = (text: string) => console.log(`${new Date().toISOString().slice(11, 
 function onViolation(text: string) {
   violations++
   say(`VIOLATION: ${text}`)
+}
+
+/**
+ * Counts the clients' requests for keys, and those that name a follower and so take one round trip.
+ * Clients fall back to two when a leader is busy, and a run with only those would not test the first
+ * kind. This is why `connect` comes from the sources here, and not from the bundle.
+ */
+const reads = { all: 0, inOneTrip: 0 }
+const { sendRequest } = PeerLinks.prototype
+PeerLinks.prototype.sendRequest = function (to, request, onReply) {
+  if (request.kind === 'gets' || request.kind === 'read' || request.kind === 'scan') {
+    reads.all++
+    if (request.kind === 'gets' ? request.senderReplicas : request.senderReplica) reads.inOneTrip++
+  }
+  return sendRequest.call(this, to, request, onReply)
+}
+
+function reportReads() {
+  const { all, inOneTrip } = reads
+  const report = inOneTrip === 0 ? onViolation : say
+  report(
+    `${inOneTrip} of ${all} read requests (${Math.round((100 * inOneTrip) / all)} %) took the path of one round trip`,
+  )
 }
 
 /** Runs the workloads until `stop`, and notes when the latest successful call of each began. */
@@ -180,6 +205,7 @@ async function runFaults(cluster: LabCluster) {
   // It waits ten seconds for a lock to end, and tests nothing about the network.
   delete workloads['late writes fenced off']
   const regular = Object.keys(workloads).filter((name) => !workloads[name]!.isRare)
+  Object.assign(reads, { all: 0, inOneTrip: 0 })
   for (const name of sample(schedule, Object.keys(FAULTS))) {
     const gateway = cluster.nodes[0]!
     const oracle = await until('a leader of the system range', async () => {
@@ -199,6 +225,7 @@ async function runFaults(cluster: LabCluster) {
     await checkHistory(history, dbs[0]!)
     say(`${name}: ${succeeded} calls succeeded, ${failed} failed`)
   }
+  reportReads()
   await cluster.audit()
   await within('the clients to close', Promise.all(dbs.map((db) => db.close())))
 }
