@@ -16,7 +16,7 @@ const ATTEMPT_MS = 1_000
  * A move is abandoned after this time. It bypasses the placement driver, which removes learners
  * that it did not add, so the two could otherwise undo each other's work forever.
  */
-const MOVE_MS_MAX = 30_000
+export const MOVE_MS_MAX = 30_000
 /** Spreads the recommission over all stages of a decommission, which takes seconds. */
 const RECOMMISSION_MS_MAX = 8_000
 /** More ranges slow a run down without finding more bugs. */
@@ -32,11 +32,17 @@ export class AdminCommandInjector {
   readonly #victim: SimulatedNode
   readonly #splitKeys: readonly Key[] | undefined
   readonly #running = new Map<string, Attempt>()
+  readonly #moves = new WeakSet<Attempt>()
 
   constructor(cluster: VirtualCluster, victim: SimulatedNode, splitKeys?: readonly Key[]) {
     this.#cluster = cluster
     this.#victim = victim
     this.#splitKeys = splitKeys
+  }
+
+  /** True while a move may still add a learner. */
+  get isMoving(): boolean {
+    return [...this.#running.values()].some((attempt) => this.#moves.has(attempt))
   }
 
   /** Starts a command and returns its description, or undefined if it does not apply. */
@@ -78,9 +84,11 @@ export class AdminCommandInjector {
     const nodeId = oneOf(random, targets)
     const { clock } = this.#cluster
     const untilMs = clock.now() + MOVE_MS_MAX
-    this.#attempt(rangeName(rangeId), async (node) => {
+    const move: Attempt = async (node) => {
       if (clock.now() < untilMs) await node.operations.replicaChanger.replace(rangeId, replicaId, nodeId, ATTEMPT_MS)
-    })
+    }
+    this.#moves.add(move)
+    this.#attempt(rangeName(rangeId), move)
     return `replica ${replicaId} of range ${rangeId} to node ${nodeId}`
   }
 

@@ -3,7 +3,7 @@ import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { Crash, DiskImage, SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
 import type { OptionsOf } from '../read-options.js'
-import { AdminCommandInjector } from './admin-command-injector.js'
+import { AdminCommandInjector, MOVE_MS_MAX } from './admin-command-injector.js'
 import { type CheckedKeys, deposeLeader, tryPickLeader } from './depose-leader.js'
 import {
   COMMANDS,
@@ -93,6 +93,11 @@ export class FaultSchedule {
       this.#restart(machine)
       this.#supervise(machine, this.#cluster.clock.now() + SUPERVISED_MS)
     }
+  }
+
+  /** Moves go on after `heal`. Their learners would come and go while replicas are compared. */
+  async waitForMoves(): Promise<void> {
+    await this.#cluster.clock.runUntil(() => !this.#commands.isMoving, MOVE_MS_MAX)
   }
 
   /** Restarts a node that a disk fault stops shortly after healing. */
