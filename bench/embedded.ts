@@ -168,20 +168,22 @@ function measureDisk(directory: string) {
   const [ours, theirs] = ['cordillera', 'classic-level'].map((library) => {
     const path = join(directory, library, 'disk')
     const run = (...args: string[]) => Number(execFileSync(process.execPath, [script, library, path, ...args]))
+    const startMs = performance.now()
     const written = run(flags.values, `${flags.stored}`)
-    const bytes = {
-      'keys and values': flags.stored * (KEY_KINDS.user(0).length + meanBytes),
-      'on disk': diskBytes(path),
-      'written by the load': written,
-      'read to open': run(),
+    const figures = {
+      'sorted load (s)': (performance.now() - startMs) / 1_000,
+      'keys and values (MB)': (flags.stored * (KEY_KINDS.user(0).length + meanBytes)) / 1e6,
+      'on disk (MB)': diskBytes(path) / 1e6,
+      'written by the load (MB)': written / 1e6,
+      'read to open (MB)': run() / 1e6,
     }
     rmSync(path, { recursive: true })
-    return bytes
+    return figures
   })
   return namesOf(ours!).map((name) => ({
-    name: `${name} (MB)`,
-    ours: ours![name] / 1e6,
-    theirs: theirs![name] / 1e6,
+    name,
+    ours: ours![name],
+    theirs: theirs![name],
     ratio: ours![name] / theirs![name],
   }))
 }
