@@ -30,7 +30,8 @@ test(`${SEEDS} seeds pass, and other processes replay them by number and by opti
   }
   const faults = new Set(results.flatMap((result) => Object.keys(result.faults)))
   // Four seeds are too few to draw every kind.
-  if (IS_FULL_SIZE) expect(faults.size).toBe(FAULT_KINDS.length - UPGRADE_STEPS.length)
+  const kinds = [...FAULT_KINDS, 'sick-follower'].filter((kind) => UPGRADE_STEPS.every((step) => step !== kind))
+  if (IS_FULL_SIZE) expect(faults).toEqual(new Set(kinds))
   expect(err.trim().split('\n').at(-1)).toMatch(
     /^\d+ seeds, 0 failed; median \d+ ms of CPU over \d+ busy three-node seeds; .* [\d.]+ in the idlest seed$/,
   )
