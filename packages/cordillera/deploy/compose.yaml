@@ -14,8 +14,6 @@ x-node: &node
     - --http=0.0.0.0:7070
     - --peer=0.0.0.0:7100
     - --join=node-1:7100,node-2:7100,node-3:7100
-    # The containers share processors, so splitting ranges for load would not help.
-    - --locality=host=compose
   restart: unless-stopped
   stop_grace_period: 30s
   ulimits:
