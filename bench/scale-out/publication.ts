@@ -6,14 +6,12 @@ import { chartOf } from './chart.js'
 import { type CaseRecord, figuresOf, VERDICTS } from './figures.js'
 import { formatRate, percent } from './report.js'
 
-/** Derives the published tables and the chart from records. Paths start at {@link ROOT}. */
+/** Derives the published table and the chart from records. Paths start at {@link ROOT}. */
 const RECORDS_PATH = 'bench/results/scale-out.jsonl'
 const PAGE_PATH = 'bench/RESULTS.md'
 const CHART_PATH = 'bench/results/scale-out.svg'
-/** The main README shows this case. It has its own section, so that it can be measured alone. */
+/** The main README shows this case. */
 export const CHART_CASE = 'put'
-/** The main README quotes these cases, so they have a section of their own too. */
-const QUOTED_CASES = ['get', 'new-keys']
 const GENERATED_BLOCK = /(<!-- scale-out: generated -->\n).*?(<!-- scale-out: end -->)/s
 const COLUMNS_MAX = 100
 
@@ -38,20 +36,11 @@ export function publicationOf(allRecords: CaseRecord[], read = readProjectFile) 
     if (reason !== undefined) throw new Error(`Cannot publish "${record.plan.name}": ${reason}. Run it again.`)
   }
   const charted = byName.get(CHART_CASE)
-  const quoted = records.filter(({ plan }) => QUOTED_CASES.includes(plan.name))
-  const others = records.filter((record) => record !== charted && !quoted.includes(record))
-  const sections = [
-    ...(charted === undefined
-      ? []
-      : ['### Puts', '![Puts per second over time](results/scale-out.svg)', resultsOf([charted])]),
-    ...(quoted.length === 0 ? [] : ['### Gets and new keys', resultsOf(quoted)]),
-    ...(others.length === 0 ? [] : ['### Nine nodes', resultsOf(others)]),
-  ]
-  const block = sections.join('\n\n') || 'No figures are published yet.'
+  const block = `${table(records)}\n\n${describeRuns(records)}`
   return {
     [PAGE_PATH]: read(PAGE_PATH).replace(GENERATED_BLOCK, (_, start, end) => `${start}${block}\n${end}`),
     ...(charted !== undefined && { [CHART_PATH]: chartOf(charted) }),
-    ...(records.length > 0 && { [RECORDS_PATH]: records.map((record) => `${JSON.stringify(record)}\n`).join('') }),
+    [RECORDS_PATH]: records.map((record) => `${JSON.stringify(record)}\n`).join(''),
   }
 }
 
@@ -62,18 +51,14 @@ function whyUnfit(record: CaseRecord) {
   return etcdFailed > 0 ? 'requests to etcd failed' : undefined
 }
 
-function resultsOf(records: CaseRecord[]) {
-  return `${table(records)}\n\n${describeRuns(records)}`
-}
-
 function table(records: CaseRecord[]) {
   const titles = [
     'case',
     `${FIRST_NODES} nodes, per second`,
     'grown',
-    'against three nodes',
-    'of the limit',
-    '80 % of it after',
+    'gain',
+    "of the links' capacity",
+    'time to 80 % of it',
     'slowest step',
     'failed',
     `etcd, ${FIRST_NODES} members`,
