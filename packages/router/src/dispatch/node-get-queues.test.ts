@@ -1,6 +1,6 @@
 import type { VersionedValue } from '@cordillera/ranges'
 import { DEFERRED, type RangeReply, REQUEST_GAP_MS, SILENT_LEADER_MS } from '@cordillera/rpc'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { LATE_REPLY_MS } from '../limits.js'
 import { codeOf, keysOf, range, refused, setUp, success } from '../testing/recorded-calls.js'
 import { CROWDED_GAP_MS } from './node-get-queues.js'
@@ -48,6 +48,15 @@ test("a deferred get takes its range's queue, and the others are answered at onc
   expect(s.takeSent()).toEqual(['read 2 a'])
   s.calls.last.reply(valuesOf(VALUE))
   expect(a).toEqual([VALUE])
+})
+
+test('a deferred get does not count as finished work', () => {
+  const s = settled()
+  const counted = vi.spyOn(s.router.admission, 'onExpiredAnswered')
+  for (const key of 'am') s.get(key)
+  s.takeSent()
+  s.calls.last.reply(valuesOf(DEFERRED, VALUE))
+  expect(counted.mock.calls).toEqual([[0]])
 })
 
 test.each([

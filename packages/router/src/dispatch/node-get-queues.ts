@@ -194,6 +194,8 @@ export class NodeGetQueues {
     const nowMs = clock.now()
     queue.replyBytes = recentReplyBytes(queue.replyBytes, bytes)
     largeValueKeys.onRead(batch.items, values, false)
+    // Deferred gets leave the batch too, but their work is still to come.
+    const expired = batch.count - batch.live
     batch.takeMarked(values, DEFERRED, (key, deadlineMs, done, row) => {
       batch.routes[row]!.deferredAtMs = nowMs
       handOver(key, deadlineMs, done)
@@ -207,7 +209,7 @@ export class NodeGetQueues {
       // Free the capacity first, because callbacks often start new operations.
       this.#finish(batch)
       admission.onAnswered(batch.live)
-      admission.onExpiredAnswered(batch.count - batch.live)
+      admission.onExpiredAnswered(expired)
       batch.answer(values)
     }
   }
