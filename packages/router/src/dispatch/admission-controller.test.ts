@@ -2,6 +2,7 @@ import { OUTCOME_LOCKED } from '@cordillera/ranges'
 import type { WriteRequest } from '@cordillera/rpc'
 import { expect, test, vi } from 'vitest'
 import { keysOf, range, setUp, success } from '../testing/recorded-calls.js'
+import { AdaptiveQueueLimit } from './adaptive-queue-limit.js'
 
 /** A gateway to the ranges 5 (key `a`) and 6 (key `z`). Range 6 and all reads answer at once. */
 function gateway() {
@@ -124,6 +125,13 @@ test('a queued write that cannot finish in time is not sent', () => {
   clock.advance(2_000)
   const unsent = { code: 'UNAVAILABLE' }
   expect(answers.flat()).toMatchObject([1, 1, 1, unsent, unsent, unsent])
+})
+
+test('an overload of callers with a short timeout counts for them, and not for others', () => {
+  const limit = new AdaptiveQueueLimit()
+  limit.delayMs = 800
+  expect(limit.refuses(100, 1_000, 0, 0)).toBe(true)
+  expect([limit.isOverloaded(1_000, 0), limit.isOverloaded(5_000, 0)]).toEqual([true, false])
 })
 
 test('a pause that ends shortly before the deadline fails no queued write', () => {
@@ -259,4 +267,19 @@ test.each([
   clock.advance(2_500)
   expect(await outcome).toMatchObject({ kind: 'unknown' })
   expect(onTimedOut).toHaveBeenCalledExactlyOnceWith(count)
+})
+
+test('a late answer counts as a finished call for a put, but not for a step of a transaction', () => {
+  const { clock, slow, router } = gateway()
+  const counted = vi.spyOn(router.admission, 'onExpiredAnswered')
+  const total = () => counted.mock.calls.reduce((sum, [operations]) => sum + operations, 0)
+  clock.advance(100)
+  slow.delayMs = 400
+  router.put('a', Uint8Array.of(1), clock.now() + 100, () => {})
+  clock.advance(1_000)
+  expect(total()).toBe(1)
+  const transaction = { nodeId: 1, incarnation: 1, sequence: 1 }
+  void router.transactions.stepSender.send('a', { step: 'forget', transaction }, clock.now() + 100)
+  clock.advance(1_000)
+  expect(total()).toBe(1)
 })

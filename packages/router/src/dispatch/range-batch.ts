@@ -196,6 +196,11 @@ export class WriteRequestBatch extends RangeBatch<Key, Version> {
     return this.#sentAfter
   }
 
+  /** True if any row, answered or not, is a step of a transaction. */
+  get hasSteps(): boolean {
+    return this.payloads.some(isStep)
+  }
+
   renewSentAfter(): void {
     assert(!this.mayBeProposed, 'sentAfter never changes once a batch may have been proposed')
     this.#sentAfter = this.#dedup.latestSeen
