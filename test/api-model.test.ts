@@ -1,12 +1,9 @@
-import { fork } from 'node:child_process'
-import { once } from 'node:events'
 import { connect, open } from 'cordillera'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { compiled } from '../tools/paths.js'
 import { compareWithModel, programs, type Target } from './support/api-model.js'
 import { inRealTime } from './support/lifecycle-model.js'
-import { afterTest, closedAfterTest, scratchDirectory, startCluster } from './support/scratch.js'
+import { closedAfterTest, scratchDirectory, startCluster, startOwner } from './support/scratch.js'
 import { sized } from './support/sized.js'
 
 /** Every way to reach a database must behave like the same naive model; see `api-model.ts`. */
@@ -31,16 +28,7 @@ test('a database in memory agrees with the model', { timeout: TIMEOUT_MS }, asyn
 })
 
 test('a sharer agrees with the model', { timeout: TIMEOUT_MS }, async () => {
-  const location = scratchDirectory()
-  const owner = fork(compiled('test/support/sharing-process.ts'), [location], { execArgv: [] })
-  const exited = once(owner, 'exit')
-  afterTest(async () => {
-    owner.kill('SIGKILL')
-    await exited
-  })
-  owner.send('open')
-  await once(owner, 'message')
-  await compare({ db: closedAfterTest(open(location)) }, sized(15, 40))
+  await compare({ db: closedAfterTest(open(await startOwner())) }, sized(15, 40))
 })
 
 test('connect() agrees with the model while ranges split and merge', { timeout: TIMEOUT_MS }, async () => {

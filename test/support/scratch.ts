@@ -1,3 +1,5 @@
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,6 +11,7 @@ import {
   type NodeOptions,
   NodeProcess,
 } from '../../tools/local-cluster.js'
+import { compiled } from '../../tools/paths.js'
 import { INITIAL_RANGES } from './range-keys.js'
 
 /**
@@ -51,6 +54,20 @@ function showLogs(directory: string): void {
 }
 
 const LINES_SHOWN = 40
+
+/** Returns a new directory that another process owns, so that `open()` shares it. */
+export async function startOwner(): Promise<string> {
+  const location = scratchDirectory()
+  const owner = fork(compiled('test/support/sharing-process.ts'), [location], { execArgv: [] })
+  const exited = once(owner, 'exit')
+  afterTest(async () => {
+    owner.kill('SIGKILL')
+    await exited
+  })
+  owner.send('open')
+  await once(owner, 'message')
+  return location
+}
 
 /** Creates a cluster without starting it. */
 export async function newCluster(options: Partial<ClusterOptions> = {}): Promise<LocalCluster> {

@@ -22,6 +22,12 @@ test.each([0, 8_192, 1 << 20])('small pieces keep little other memory alive besi
   expect(buffers.reduce((sum, { byteLength }) => sum + byteLength, 0)).toBeLessThan(120_000)
 })
 
+test.each([Number.NaN, undefined, -1, 0.5])('the size %s is refused, and does not spoil later pieces', (size) => {
+  const slab = new Slab()
+  expect(() => slab.allocate(size as number)).toThrow('whole number')
+  expect(slab.copy(Buffer.from('abc')).toString()).toBe('abc')
+})
+
 test('pieces of any size never overlap', () => {
   const slab = new Slab()
   const pieces = Array.from({ length: 250 }, (_, i) => slab.allocate(1 + 13 * i).fill(i))

@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { assert } from './assert.js'
 
 /**
  * Hands out memory for bytes that outlive the current turn, which must stay out of Node's buffer
@@ -22,6 +23,8 @@ export class Slab {
 
   /** The memory is not initialized. */
   allocate(bytes: number): Buffer {
+    // All databases of a thread share a slab, so one wrong size must not spoil its position.
+    assert(Number.isInteger(bytes) && bytes >= 0, 'a slab allocates a whole number of bytes')
     if (bytes > this.sharedBytesMax) return Buffer.allocUnsafeSlow(bytes)
     if (this.#usedBytes + bytes > this.#buffer.length) {
       this.#buffer = Buffer.allocUnsafeSlow(this.#bufferBytes)

@@ -1,4 +1,4 @@
-import { Cancellation, CordilleraError } from '@cordillera/base'
+import { badRequest, Cancellation, CordilleraError } from '@cordillera/base'
 import type { AbstractLevel } from 'abstract-level'
 import { AbortError } from './level/level-error.js'
 
@@ -26,6 +26,11 @@ export function untilAborted<Result>(
   const stopListening = onAbort(signal, () => abort(cancellation, signal.reason))
   const started = new Promise<Result>((resolve) => resolve(start(cancellation)))
   return cancellation.race(started).finally(stopListening)
+}
+
+export function checkSignal(signal: AbortSignal): void {
+  if (typeof signal.addEventListener !== 'function' || typeof signal.removeEventListener !== 'function')
+    throw badRequest('signal must be an AbortSignal')
 }
 
 class AbortListeners extends Set<() => void> {

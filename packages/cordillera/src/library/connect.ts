@@ -93,7 +93,7 @@ function createClient<K, V>(
   options: ConnectOptions<K, V>,
   untilOpen: UntilOpen,
 ): Cordillera<K, V> {
-  checkDatabaseOptions(options, CONNECT_OPTIONS)
+  options = checkDatabaseOptions(options, CONNECT_OPTIONS)
   const { keyspace = DEFAULT_KEYSPACE, tlsDir, tokenFile, ...rest } = options
   const known = checkAddresses([addresses].flat())
   checkKeyspace(keyspace)

@@ -31,7 +31,7 @@ export async function importInto<K, V>(
   checkLocation(source)
   refuseInMemory(target)
   if (!target) throw badRequest('the target must be a path or a database')
-  checkOnlyOptions('importLevel()', ['keyspace', 'overwrite', 'bytesPerSecMax'], options)
+  options = checkOnlyOptions('importLevel()', ['keyspace', 'overwrite', 'bytesPerSecMax'], options)
   checkBytesPerSec(options.bytesPerSecMax)
   if (typeof (options.overwrite ?? false) !== 'boolean') throw badRequest('overwrite must be true or false')
   if (typeof target !== 'string' && (options.keyspace ?? target.keyspace) !== target.keyspace)

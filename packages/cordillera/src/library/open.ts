@@ -87,7 +87,7 @@ export function open<KDefault = string, VDefault = string>(
 export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>): [DatabaseDeps, DatabaseOptions<K, V>] {
   const isInMemory = location === IN_MEMORY
   if (!isInMemory) checkLocation(location)
-  checkDatabaseOptions(options, OPEN_OPTIONS)
+  options = checkDatabaseOptions(options, OPEN_OPTIONS)
   const { cacheSize, writeBufferSize, ...others } = options
   const memoryMiB = asBadRequest(() => memoryMiBOf(options))
   const { config, isMember, rest } = asBadRequest(() => splitMemberOptions(location, { ...others, memoryMiB }))

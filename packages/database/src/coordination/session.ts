@@ -9,7 +9,7 @@ import {
 } from '@cordillera/coordination'
 import { refuseNativeWrite } from '@cordillera/ranges'
 import type { Encoded, Fixed, Typed, ValueEncoded } from '../level/call-types.js'
-import { boundOf, type Encoding, type Encodings, formatValue, ownBytesOf } from '../level/formats.js'
+import { boundOf, type Encoding, type Encodings, formatValue, storedValueOf } from '../level/formats.js'
 import { AbortError, LevelError, notInTransaction } from '../level/level-error.js'
 import { checkOnlyOptions } from '../options/call-options.js'
 import type { SublevelOf } from '../options/read-options.js'
@@ -124,7 +124,7 @@ export class Session<KDefault = string, VDefault = string> {
     options?: Typed<SessionPutOptions<K, V>, K, V> | null,
   ): Promise<void>
   async put<K, V>(key: K, value: V, options?: SessionPutOptions<K, V> | null): Promise<void> {
-    checkOnlyOptions('put() of a session', ['sublevel', 'keyEncoding', 'valueEncoding', 'onLost'], options)
+    options = checkOnlyOptions('put() of a session', ['sublevel', 'keyEncoding', 'valueEncoding', 'onLost'], options)
     const onLost = options?.onLost
     if (onLost !== undefined && typeof onLost !== 'function') throw badRequest('onLost must be a function')
     // An error of the application must not reach the store's timer, where it would stop the store.
@@ -154,7 +154,7 @@ export class Session<KDefault = string, VDefault = string> {
   lock<V = VDefault>(name: string, options: LockOptions<V> & ValueEncoded): Promise<Lock>
   lock<V = VDefault>(name: string, options?: Typed<LockOptions<V>, unknown, V> | null): Promise<Lock>
   async lock<V>(name: string, options?: LockOptions<V> | null): Promise<Lock> {
-    checkOnlyOptions('lock()', [...OBSERVE_OPTIONS, 'wait', 'value'], options)
+    options = checkOnlyOptions('lock()', [...OBSERVE_OPTIONS, 'wait', 'value'], options)
     const { wait: waitMs = Number.POSITIVE_INFINITY, signal, value } = options ?? {}
     if (typeof waitMs !== 'number' || !(waitMs >= 0)) throw badRequest('wait must be a number of at least 0')
     const host = this.#host
@@ -216,7 +216,7 @@ export class Session<KDefault = string, VDefault = string> {
     options?: Typed<Omit<LockOptions<V>, 'value'>, unknown, V> | null,
   ): Promise<Lock>
   async campaign<V>(name: string, value: V, options?: Omit<LockOptions<V>, 'value'> | null): Promise<Lock> {
-    checkOnlyOptions('campaign()', [...OBSERVE_OPTIONS, 'wait'], options)
+    options = checkOnlyOptions('campaign()', [...OBSERVE_OPTIONS, 'wait'], options)
     return this.lock<V>(name, { ...options, value: value ?? (null as V) })
   }
 
@@ -326,7 +326,7 @@ function encodingOf<V>(host: SessionHost, { sublevel, valueEncoding }: ObserveOp
 function encodeValue(host: SessionHost, value: unknown, options: ObserveOptions<unknown>): Uint8Array {
   if (value === null || value === undefined)
     throw new LevelError('LEVEL_INVALID_VALUE', 'Value cannot be null or undefined')
-  return unpooledCopy(ownBytesOf(encodingOf(host, options).encode(value)))
+  return unpooledCopy(storedValueOf(encodingOf(host, options).encode(value)))
 }
 
 function decodeValue<V>(encoding: Encoding<V>, bytes: Uint8Array): V | undefined {

@@ -10,7 +10,7 @@ import { ScanPageReader } from './scan-page-reader.js'
 
 /** An internal option of reads, which gives `getEntry` and `entries` the version and the expiry. */
 // Not a symbol, because `abstract-level` drops those from the options of an iterator.
-export const ON_FOUND = 'onFound'
+export const ON_FOUND = 'cordillera:onFound'
 
 /** The options after `abstract-level` has normalized them. */
 export interface IteratorOptions {

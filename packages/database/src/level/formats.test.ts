@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { expect, onTestFinished, test } from 'vitest'
-import { ownBytesOf } from './formats.js'
+import { storedValueOf } from './formats.js'
 
 test.each([
   ['a short text', 'é\ud800'.repeat(20)],
@@ -15,7 +15,7 @@ test.each([
   Buffer.poolSize = 1 << 20
   // This does not fit into the old pool, so Node.js starts a large one.
   Buffer.allocUnsafe(1 << 18)
-  const bytes = ownBytesOf(value)
+  const bytes = storedValueOf(value)
   expect(Buffer.compare(bytes, Buffer.from(value))).toBe(0)
   expect(bytes.buffer.byteLength).toBeLessThanOrEqual(Math.max(8_192, bytes.length))
 })

@@ -87,14 +87,17 @@ export function formatValue(value: Uint8Array, format: Format): Formatted {
   return format === 'utf8' ? asBuffer(value).toString('utf8') : unpooledCopy(value)
 }
 
-/** The result shares no memory with `value`, or with Node's pool, because a write may wait long. */
-export function ownBytesOf(value: Formatted): Uint8Array {
+/**
+ * Checks the size of a value that `strictEncoding` has returned. The result shares no memory with
+ * Node's pool, because a write may wait long.
+ */
+export function storedValueOf(value: Formatted): Uint8Array {
   const length = typeof value === 'string' ? Buffer.byteLength(value) : value.length
   if (length > VALUE_BYTES_MAX) {
     const detail = `the value has ${length} bytes; the limit is ${VALUE_BYTES_MAX}`
     throw new CordilleraError('VALUE_TOO_LARGE', { detail })
   }
-  if (typeof value !== 'string') return requestSlab.copy(value)
+  if (typeof value !== 'string') return requestSlab.unpin(value)
   const bytes = requestSlab.allocate(length)
   bytes.write(value)
   return bytes

@@ -2,6 +2,7 @@ import { badRequest, type Cancellation } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { AbstractChainedBatch } from 'abstract-level'
 import {
+  BOUNDS,
   checkOnlyOptions,
   checkOptions,
   hasBound,
@@ -9,12 +10,14 @@ import {
   OPTIONS,
   refuseUnset,
 } from '../options/call-options.js'
+import { ENCODED_PREFIX } from '../options/key-span.js'
 import { isCheck } from '../options/write-options.js'
 import { isTraced, trace } from '../tracing.js'
 import type { TransactionScope } from '../transactions/transaction-scope.js'
 import { afterOpening, type Lifecycle, untilAborted, withCancellation, withoutCancellation } from '../waiting.js'
 import { decodeEach, namingKey, namingKeys, withKey } from './decode-errors.js'
 import { type Encoding, type Encodings, encodePrefix } from './formats.js'
+import { copyIfDeferred, strictEncoding } from './own-bytes.js'
 import { findEncoding } from './own-encodings.js'
 
 /** The transaction that a database or sublevel belongs to, if any. */
@@ -31,7 +34,7 @@ interface Options {
   readonly signal?: AbortSignal | null | undefined
   readonly sync?: boolean | undefined
   readonly prefix?: unknown
-  readonly encodedPrefix?: Span
+  readonly [ENCODED_PREFIX]?: Span
   readonly keyEncoding?: unknown
   readonly valueEncoding?: unknown
   readonly [CHECKS]?: readonly Options[]
@@ -95,11 +98,11 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
     declare readonly _batch: Level['_batch']
 
     override keyEncoding<K>(encoding?: unknown): Encoding<K> {
-      return findEncoding(this, super.keyEncoding<K>, encoding)
+      return strictEncoding(findEncoding(this, super.keyEncoding<K>, encoding))
     }
 
     override valueEncoding<V>(encoding?: unknown): Encoding<V> {
-      return findEncoding(this, super.valueEncoding<V>, encoding)
+      return strictEncoding(findEncoding(this, super.valueEncoding<V>, encoding))
     }
 
     override emit(event: string | symbol, ...args: unknown[]): boolean {
@@ -113,37 +116,46 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
     override get(key: unknown, options?: Options): Promise<unknown> {
       if (isPlain(this, options)) return namingKey(this, key, undefined, super.get(key))
       return guard(this, 'read', 'get', key, options, (level, own) =>
-        namingKey(level, key, own, super.get.call(level, key, own)),
+        namingKey(level, key, own, super.get.call(level, copyIfDeferred(level, key), own)),
       )
     }
 
     override getMany(keys: unknown[], options?: Options): Promise<unknown> {
       return guard(this, 'read', 'getMany', undefined, options, (level, own) =>
-        decodeEach(level, keys, own, (raw) => super.getMany.call(level, keys, raw)),
+        decodeEach(level, keys, own, (raw) => super.getMany.call(level, keysIfDeferred(level, keys), raw)),
       )
     }
 
     override has(key: unknown, options?: Options): Promise<unknown> {
-      return guard(this, 'read', 'has', key, options, (level, own) => super.has.call(level, key, own))
+      return guard(this, 'read', 'has', key, options, (level, own) =>
+        super.has.call(level, copyIfDeferred(level, key), own),
+      )
     }
 
     override hasMany(keys: unknown[], options?: Options): Promise<unknown> {
-      return guard(this, 'read', 'hasMany', undefined, options, (level, own) => super.hasMany.call(level, keys, own))
+      return guard(this, 'read', 'hasMany', undefined, options, (level, own) =>
+        super.hasMany.call(level, keysIfDeferred(level, keys), own),
+      )
     }
 
     override put(key: unknown, value: unknown, options?: Options): Promise<void> {
       if (isPlain(this, options)) return super.put(key, value)
-      return guard(this, 'write', 'put', key, options, (level, own) => super.put.call(level, key, value, own))
+      return guard(this, 'write', 'put', key, options, (level, own) =>
+        super.put.call(level, copyIfDeferred(level, key), copyIfDeferred(level, value), own),
+      )
     }
 
     override del(key: unknown, options?: Options): Promise<void> {
-      return guard(this, 'write', 'del', key, options, (level, own) => super.del.call(level, key, own))
+      return guard(this, 'write', 'del', key, options, (level, own) =>
+        super.del.call(level, copyIfDeferred(level, key), own),
+      )
     }
 
     override getSync(key: unknown, options?: Options): unknown {
-      checkOptions('getSync()', OPTIONS.getSync, options)
+      options = checkOptions('getSync()', OPTIONS.getSync, options)
       try {
-        if (!options?.sublevel) return super.getSync(key, options)
+        // Without options, `abstract-level` would not ask `keyEncoding()` for the encoding.
+        if (!options?.sublevel) return super.getSync(key, options ?? {})
         const [level, own] = targetOf(this, options)
         return super.getSync.call(level, key, own)
       } catch (error) {
@@ -155,20 +167,20 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
     override batch(operations: Options[] | undefined, options?: Options): Promise<void>
     override batch(...args: [operations?: Options[] | undefined, options?: Options | undefined]): object {
       if (args.length === 0) return super.batch()
-      const [given, options] = args
+      const [given] = args
       return reported(this, () => {
-        checkOptions('batch()', OPTIONS.put, options)
+        const options = checkOptions('batch()', OPTIONS.put, args[1])
         // `abstract-level` refuses anything but an array.
         if (!Array.isArray(given)) return super.batch(given, options)
         const operations = checkOperations(this, given, options)
-        if (!options && !operations.some(isCheck) && !isTraced()) return super.batch(operations)
+        if (!options && !operations.some(isCheck) && !isTraced()) return withHooks(() => super.batch(operations))
         const { signal, ...rest } = resolved(this, options ?? {})
         const [writes, withChecks] = splitChecks(this, operations, rest)
         return startWrite(this, 'batch', undefined, signal, (cancellation) => {
           // `abstract-level` spreads the options into each operation. Unless they are frozen,
           // Node.js 20 gives every copy a new shape, which costs about 8 µs.
           const own = Object.freeze(withCancellation(withChecks, cancellation))
-          if (writes.length > 0 || !(own[CHECKS] || own.sync)) return super.batch(writes, own)
+          if (writes.length > 0 || !(own[CHECKS] || own.sync)) return withHooks(() => super.batch(writes, own))
           // `abstract-level` would skip a batch that only checks or syncs.
           return afterOpening(this, () => this._batch([], own))
         })
@@ -186,9 +198,10 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
         const isHeard = this.listenerCount('clear') > 0 || this.db?.listenerCount('clear')
         const takesAnyName = options && (forwarded.has(options) || (isHeard && hasBound(options)))
         const check = takesAnyName ? checkOptions : checkOnlyOptions
-        check('clear()', OPTIONS.clear, options)
+        options = check('clear()', OPTIONS.clear, options)
         refuseUnset('clear()', NARROW_CLEAR, options)
-        const [level, own] = rangeOf(this, options)
+        const [level, range] = rangeOf(this, options)
+        const own = range && membersIfDeferred(level, range)
         const { signal, ...rest } = own ?? {}
         const clear = (cancellation?: Cancellation) =>
           super.clear.call(level, cancellation === undefined ? own : withCancellation(rest, cancellation))
@@ -245,9 +258,40 @@ export function hasFunctions(hook: object): boolean {
   return 'noop' in hook && !hook.noop
 }
 
+/** How deep the writes that hooks make may nest. The default stack holds about 500 of them. */
+const NESTED_WRITES_MAX = 100
+let nestedWrites = 0
+
+/**
+ * Starts a write that runs prewrite hooks, which may write in turn. An endless recursion must end
+ * here, because a stack that overflowed inside the engine would leave a call half started.
+ */
+function withHooks<Result>(write: () => Result): Result {
+  if (nestedWrites === NESTED_WRITES_MAX)
+    throw badRequest('a prewrite hook keeps triggering itself; add its operations with batch.add() instead')
+  nestedWrites++
+  try {
+    return write()
+  } finally {
+    nestedWrites--
+  }
+}
+
 /** True if there is nothing to guard. This saves the hottest calls a closure. */
 function isPlain(level: Level, options: Options | undefined): boolean {
-  return options === undefined && level[SCOPE] === undefined && !isTraced()
+  return options === undefined && level[SCOPE] === undefined && !isTraced() && level.status === 'open'
+}
+
+function keysIfDeferred(level: Level, keys: unknown[]): unknown[] {
+  return level.status === 'opening' && Array.isArray(keys) ? keys.map((key) => copyIfDeferred(level, key)) : keys
+}
+
+/** Applies `copyIfDeferred` to the bounds of a `clear`, or to the key and value of an operation. */
+function membersIfDeferred(level: Level, options: Options): Options {
+  if (level.status !== 'opening') return options
+  const copy: Record<string, unknown> = { ...options }
+  for (const name of ['key', 'value', ...BOUNDS]) if (name in copy) copy[name] = copyIfDeferred(level, copy[name])
+  return copy
 }
 
 /** Guards a call on single keys. `run` is the inherited method. */
@@ -260,7 +304,7 @@ function guard<Result>(
   run: (level: Level, options: Options | undefined) => Promise<Result>,
 ): Promise<Result> {
   try {
-    if (options !== undefined) checkOptions(`${method}()`, OPTIONS[method], options)
+    if (options !== undefined) options = checkOptions(`${method}()`, OPTIONS[method], options)
     if (!options?.sublevel && !options?.signal && !isTraced()) return tracked(level, run(level, options))
     const { signal, ...rest } = options ?? {}
     // With a hook of its own, `abstract-level` makes a write a batch, and its suite checks that.
@@ -320,14 +364,14 @@ function targetOf(level: Level, options: Options): [Level, Options] {
 function rangeOf(level: Level, options: Options | undefined): [Level, Options | undefined] {
   if (!options) return [level, options]
   const [target, own] = targetOf(level, options)
-  if (own.prefix === undefined || own.encodedPrefix !== undefined) return [target, own]
+  if (own.prefix === undefined || own[ENCODED_PREFIX] !== undefined) return [target, own]
   const encodedPrefix = encodePrefix(target.prefix ?? '', target.keyEncoding(own.keyEncoding), own.prefix)
-  return [target, { ...own, encodedPrefix }]
+  return [target, { ...own, [ENCODED_PREFIX]: encodedPrefix }]
 }
 
 /** Wraps each iterator's methods, because `abstract-level` does not export most of the classes. */
 function guardIterator(level: Level, method: string, options: Options | undefined, open: Level['iterator']): Iterator {
-  checkOnlyOptions(method, OPTIONS.iterator, options)
+  options = checkOnlyOptions(method, OPTIONS.iterator, options)
   const [target, own] = rangeOf(level, options)
   const create = (given: Options | undefined) => open.call(target, given)
   const iterator = method === 'keys()' ? create(own) : namingKeys(target, own, create)
@@ -342,7 +386,7 @@ function guardIterator(level: Level, method: string, options: Options | undefine
     }
   }
   iterator.seek = (target, options) => {
-    checkOnlyOptions('seek()', OPTIONS.seek, options)
+    options = checkOnlyOptions('seek()', OPTIONS.seek, options)
     seek.call(iterator, target, options)
   }
   iterator.nextv = async (size, options) => {
@@ -366,11 +410,14 @@ function checkOperations(level: Level, operations: Options[], options: Options |
   return operations.map((operation) => {
     // `abstract-level` reports these.
     if (typeof operation !== 'object' || operation === null) return operation
-    if (operation.type === 'put') checkOptions('a put operation', OPTIONS.putOperation, operation, options)
-    else if (operation.type === 'check') checkOptions('a check operation', OPTIONS.checkOperation, operation, options)
-    else checkOptions('this batch operation', OPTIONS.delOperation, operation, options)
-    return resolved(level, operation)
+    return membersIfDeferred(level, resolved(level, checkOperation(operation, options)))
   })
+}
+
+function checkOperation(operation: Options, options: Options | undefined): Options {
+  if (operation.type === 'put') return checkOptions('a put operation', OPTIONS.putOperation, operation, options)
+  if (operation.type === 'check') return checkOptions('a check operation', OPTIONS.checkOperation, operation, options)
+  return checkOptions('this batch operation', OPTIONS.delOperation, operation, options)
 }
 
 /** Returns the writes of a batch, and its options with the checks. */
@@ -411,24 +458,24 @@ class ChainedBatch extends BaseBatch {
   }
 
   override put(key: unknown, value: unknown, options?: Options): unknown {
-    checkOptions('put() of a chained batch', OPTIONS.putOperation, options)
+    options = checkOptions('put() of a chained batch', OPTIONS.putOperation, options)
     requireType('put', options)
-    return super.put(key, value, options && resolved(this.#level, options))
+    return withHooks(() => super.put(key, value, options && resolved(this.#level, options)))
   }
 
   override del(key: unknown, options?: Options): unknown {
     // The suite of `abstract-level` passes a value here.
-    if (typeof options !== 'string') checkOptions('del() of a chained batch', OPTIONS.delOperation, options)
+    if (typeof options !== 'string') options = checkOptions('del() of a chained batch', OPTIONS.delOperation, options)
     requireType('del', options)
     // `abstract-level` would put this sublevel's prefix before that of the other one.
     if (options?.sublevel && !isWithin(this.#level[RESOLVE](options.sublevel), this.#level))
       throw badRequest('del() of a chained batch cannot reach outside its sublevel; use a batch of the database')
-    return super.del(key, options && resolved(this.#level, options))
+    return withHooks(() => super.del(key, options && resolved(this.#level, options)))
   }
 
   override write(options?: Options): Promise<void> {
     return reported(this.#level, () => {
-      checkOptions('write() of a chained batch', OPTIONS.write, options)
+      options = checkOptions('write() of a chained batch', OPTIONS.write, options)
       const { signal, ...rest } = options ?? {}
       // `abstract-level` skips an empty batch, but the earlier writes still need their sync.
       const onlySyncs = rest.sync && this.length === 0

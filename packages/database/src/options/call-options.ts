@@ -1,17 +1,19 @@
 import { badRequest, nearest } from '@cordillera/base'
 import { IDEMPOTENCY_KEY_CHARS_MAX, isIdempotencyKey } from '@cordillera/ranges'
-import { CANCELLATION } from '../waiting.js'
+import { ON_FOUND } from '../iterators/database-iterator.js'
+import { CANCELLATION, checkSignal } from '../waiting.js'
+import { ENCODED_PREFIX } from './key-span.js'
 
 /** Hints of `classic-level` and `leveldown`, which cannot change a result. */
 const HINTS = ['sync', 'fillCache', 'highWaterMarkBytes', 'highWaterMark']
 /** A call adds these for itself, and `abstract-level` passes them to the next public method. */
-const INTERNAL = ['encodedPrefix', 'onFound', CANCELLATION]
+const INTERNAL = [ENCODED_PREFIX, ON_FOUND, CANCELLATION]
 const UNLISTED = [...HINTS, ...INTERNAL]
 
 const ENCODINGS = ['keyEncoding', 'valueEncoding']
 const CALL = [...ENCODINGS, 'sublevel', 'signal']
 const GET = [...CALL, 'snapshot', 'maxStalenessMs', 'while', ...UNLISTED]
-const BOUNDS = ['prefix', 'gt', 'gte', 'lt', 'lte']
+export const BOUNDS = ['prefix', 'gt', 'gte', 'lt', 'lte']
 const RANGE = [...CALL, 'snapshot', ...BOUNDS, 'reverse', 'limit', ...UNLISTED]
 const OPERATION = ['type', 'key', ...ENCODINGS, 'sublevel', 'ifVersion']
 const SELECTION = [...CALL, 'key', ...BOUNDS, 'values', 'progressMs', 'onDecodeError']
@@ -83,29 +85,51 @@ const SYNONYM_OF = new Map(SYNONYMS.flatMap((synonym) => synonym.names.split(/\s
 /**
  * Throws `BAD_REQUEST` for an option of another call, for another store's name for one of ours, and
  * for a misspelling of one in `allowed`. Other names pass, because Level hands them to hooks and
- * event listeners.
+ * event listeners. The call must go on with the result; see {@link ownOptions}.
  *
- * `inherited` holds the options of a batch, which `abstract-level` copies into its operations.
+ * `ofBatch` holds the options of a batch, which `abstract-level` copies into its operations.
  */
-export function checkOptions(method: string, allowed: readonly string[], options: unknown, inherited?: object): void {
-  if (!isGiven(method, options)) return
+export function checkOptions<T>(method: string, allowed: readonly string[], given: T, ofBatch?: object): T {
+  if (!isGiven(method, given)) return given
+  const options = ownOptions(given, allowed)
   for (const name in options) {
     const value = options[name]
     if (value === undefined) continue
     if (allowed.includes(name)) checkValue(name, value)
-    else if (inherited && value === Reflect.get(inherited, name)) continue
+    else if (ofBatch && value === Reflect.get(ofBatch, name)) continue
     else if (OURS.has(name) || synonymOf(name) || meantBy(name, allowed)) throw refusal(method, name, allowed)
   }
+  return options
 }
 
-/** Throws `BAD_REQUEST` for every name that is not in `allowed`. */
-export function checkOnlyOptions(method: string, allowed: readonly string[], options: unknown): void {
-  if (!isGiven(method, options)) return
+/** Like {@link checkOptions}, but throws `BAD_REQUEST` for every name that is not in `allowed`. */
+export function checkOnlyOptions<T>(method: string, allowed: readonly string[], given: T): T {
+  if (!isGiven(method, given)) return given
+  const options = ownOptions(given, allowed)
   for (const name in options) {
     if (options[name] === undefined) continue
     if (!allowed.includes(name)) throw refusal(method, name, allowed)
     checkValue(name, options[name])
   }
+  return options
+}
+
+/**
+ * Returns options that can be copied, which both we and `abstract-level` do. A copy has only own
+ * properties, so it would lose the defaults of `Object.create(defaults)`, and the getters of a class.
+ * Getters cannot be enumerated, so this looks for `names`, and for the options of all other calls.
+ */
+export function ownOptions<T extends object>(options: T, names: readonly string[] = []): T {
+  if (Object.getPrototypeOf(options) === Object.prototype) return options
+  const own = { ...options }
+  for (const name in options) own[name] = options[name]
+  for (const name of names) if (name in options) Reflect.set(own, name, Reflect.get(options, name))
+  for (const name of OURS) {
+    const value = Reflect.get(options, name)
+    // A class may have an unrelated method, such as `values`.
+    if (value !== undefined && (typeof value !== 'function' || name.startsWith('on'))) Reflect.set(own, name, value)
+  }
+  return own
 }
 
 /** Without one of these, `clear` deletes more. */
@@ -129,7 +153,7 @@ export function hasBound(options: object): boolean {
   return Object.entries(options).some(([name, value]) => value !== undefined && BOUNDS.includes(name))
 }
 
-function isGiven(method: string, options: unknown): options is Record<string, unknown> {
+function isGiven<T>(method: string, options: T): options is T & Record<string, unknown> {
   if (options === undefined || options === null) return false
   if (typeof options === 'object' && !Array.isArray(options)) return true
   throw badRequest(`the options of ${method} must be an object`)
@@ -140,8 +164,7 @@ function checkValue(name: string, value: unknown): void {
   if (name === 'idempotencyKey' && !isIdempotencyKey(value))
     throw badRequest(`idempotencyKey must be a string of 1 to ${IDEMPOTENCY_KEY_CHARS_MAX} visible ASCII characters`)
   if (value === null) return
-  if (name === 'signal' && typeof (value as AbortSignal).addEventListener !== 'function')
-    throw badRequest('signal must be an AbortSignal')
+  if (name === 'signal') checkSignal(value as AbortSignal)
   // Level would read any other value as "no limit".
   if (name === 'limit' && !Number.isInteger(value) && value !== Number.POSITIVE_INFINITY)
     throw badRequest('limit must be a whole number, or Infinity')

@@ -2,6 +2,9 @@ import { type Key, keyAfter } from '@cordillera/base'
 import type { KeySpan, Span } from '@cordillera/ranges'
 import { boundOf, type Formatted } from '../level/formats.js'
 
+/** An internal option. It is not a symbol, because `abstract-level` drops those from range options. */
+export const ENCODED_PREFIX = 'cordillera:prefix'
+
 /** Encoded range options. `gte` and `lte` take precedence over `gt` and `lt`. */
 export interface RangeBounds {
   readonly gt?: Formatted
@@ -9,7 +12,7 @@ export interface RangeBounds {
   readonly lt?: Formatted
   readonly lte?: Formatted
   /** The span of the option `prefix`, with the prefix of its sublevel. It narrows the bounds. */
-  readonly encodedPrefix?: Span
+  readonly [ENCODED_PREFIX]?: Span
 }
 
 export function spanOf(within: KeySpan, bounds: RangeBounds): KeySpan {
@@ -19,9 +22,10 @@ export function spanOf(within: KeySpan, bounds: RangeBounds): KeySpan {
   else if (bounds.gt !== undefined) start = keyAfter(boundOf(prefix, bounds.gt))
   if (bounds.lte !== undefined) end = keyAfter(boundOf(prefix, bounds.lte))
   else if (bounds.lt !== undefined) end = boundOf(prefix, bounds.lt)
-  if (bounds.encodedPrefix === undefined) return { start, end }
-  const first = prefix + bounds.encodedPrefix.start
-  const after = bounds.encodedPrefix.end === null ? end : prefix + bounds.encodedPrefix.end
+  const selected = bounds[ENCODED_PREFIX]
+  if (selected === undefined) return { start, end }
+  const first = prefix + selected.start
+  const after = selected.end === null ? end : prefix + selected.end
   return { start: first > start ? first : start, end: after < end ? after : end }
 }
 

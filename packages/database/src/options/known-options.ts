@@ -1,4 +1,5 @@
 import { badRequest, CordilleraError, nearest } from '@cordillera/base'
+import { ownOptions } from './call-options.js'
 
 const LEVEL_OPTIONS = ['keyEncoding', 'valueEncoding', 'createIfMissing', 'errorIfExists', 'passive', 'multithreading']
 const LEVELDB_TUNING = ['blockRestartInterval', 'blockSize', 'maxFileSize', 'maxOpenFiles']
@@ -6,10 +7,12 @@ const LEVELDB_TUNING = ['blockRestartInterval', 'blockSize', 'maxFileSize', 'max
 /**
  * Checks the options of a new database. Throws `BAD_REQUEST` for an option of `classic-level` that
  * Cordillera cannot honour, and for a name that is close to one of Level's or to one in `own`.
+ * Returns the options, with the inherited ones as own properties.
  */
-export function checkDatabaseOptions(options: object, own: readonly string[]): void {
-  if (typeof options !== 'object' || options === null) throw badRequest('the options must be an object')
+export function checkDatabaseOptions<Options extends object>(given: Options, own: readonly string[]): Options {
+  if (typeof given !== 'object' || given === null) throw badRequest('the options must be an object')
   const known = [...own, ...LEVEL_OPTIONS]
+  const options = ownOptions(given, known)
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined) continue
     if (LEVELDB_TUNING.includes(name)) throw badRequest(`Cordillera tunes LevelDB itself; remove the option "${name}"`)
@@ -23,6 +26,7 @@ export function checkDatabaseOptions(options: object, own: readonly string[]): v
     const unit = meant?.endsWith('Size') ? ', in bytes' : ''
     if (meant !== undefined) throw badRequest(`unknown option "${name}"; did you mean "${meant}"${unit}?`)
   }
+  return options
 }
 
 /**

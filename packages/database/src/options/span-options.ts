@@ -3,7 +3,7 @@ import type { Fixed } from '../level/call-types.js'
 import { encodePrefix } from '../level/formats.js'
 import type { Level } from '../level/guarded-level.js'
 import { checkOnlyOptions, OPTIONS } from './call-options.js'
-import type { RangeBounds } from './key-span.js'
+import { ENCODED_PREFIX, type RangeBounds } from './key-span.js'
 import type { FirstParts, KeyCallOptions, SublevelOf } from './read-options.js'
 
 /** A key, or the first parts of a compound key. */
@@ -34,9 +34,9 @@ type GivenOptions<K> = Partial<PrefixOptions<K>> | undefined
 
 /** Finds the options among the arguments, and checks them. */
 export function spanOptionsOf<K>(method: string, bounds: SpanArguments<K>): GivenOptions<K> {
-  const options = (bounds.length === 1 ? bounds[0] : bounds[2]) as GivenOptions<K>
-  if (bounds.length > 1) checkOnlyOptions(method, OPTIONS.onDisk, options)
-  else if (typeof options === 'object') checkOnlyOptions(method, [...OPTIONS.onDisk, 'prefix'], options)
+  let options = (bounds.length === 1 ? bounds[0] : bounds[2]) as GivenOptions<K>
+  if (bounds.length > 1) options = checkOnlyOptions(method, OPTIONS.onDisk, options)
+  else if (typeof options === 'object') options = checkOnlyOptions(method, [...OPTIONS.onDisk, 'prefix'], options)
   if (bounds.length < 2 && options?.prefix === undefined && !options?.sublevel)
     throw new TypeError("The arguments 'start' and 'end' are required")
   return options
@@ -48,6 +48,6 @@ export function encodeSpan<K>(level: Level, bounds: SpanArguments<K>, options: G
   const stored = (key: unknown) => level.prefixKey(encoding.encode(key), encoding.format, false)
   if (bounds.length !== 1) return { gte: stored(bounds[0]), lt: stored(bounds[1]) }
   const within = level.prefixKey('', 'utf8', false) as string
-  if (options?.prefix === undefined) return { encodedPrefix: encodePrefix(within, level.keyEncoding('utf8'), '') }
-  return { encodedPrefix: encodePrefix(within, encoding, options.prefix) }
+  if (options?.prefix === undefined) return { [ENCODED_PREFIX]: encodePrefix(within, level.keyEncoding('utf8'), '') }
+  return { [ENCODED_PREFIX]: encodePrefix(within, encoding, options.prefix) }
 }

@@ -1,5 +1,4 @@
-import { badRequest } from '@cordillera/base'
-import { type Lifecycle, untilAborted } from '../waiting.js'
+import { checkSignal, type Lifecycle, untilAborted } from '../waiting.js'
 import type { DatabaseStore } from './database-store.js'
 
 /** Selects keys by the rules of a grant: in both the plain and the hashed keyspace of the name. */
@@ -88,7 +87,7 @@ export async function runStoreJob<Result>(
   job: StoreJob<Result>,
   signal: AbortSignal | undefined,
 ): Promise<Result> {
-  if (signal && typeof signal.addEventListener !== 'function') throw badRequest('signal must be an AbortSignal')
+  if (signal) checkSignal(signal)
   if (db.status === 'opening') await untilAborted(signal, () => db.deferAsync(async () => {}))
   const closing = new AbortController()
   const result = job(opened(), closing.signal)

@@ -2,7 +2,7 @@ import type { Key } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import type { TransactionView } from '@cordillera/router'
 import { decodeError } from '../level/decode-errors.js'
-import { type Encodings, formatValue, keyOf, ownBytesOf } from '../level/formats.js'
+import { type Encodings, formatValue, keyOf, storedValueOf } from '../level/formats.js'
 import { hasFunctions } from '../level/guarded-level.js'
 import type { DatabaseStore } from '../store/database-store.js'
 import { isTraced } from '../tracing.js'
@@ -118,7 +118,7 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
 
   #write(key: unknown, value: unknown): Promise<void> {
     try {
-      const bytes = value === undefined ? undefined : ownBytesOf(this.#deps.db.valueEncoding().encode(value))
+      const bytes = value === undefined ? undefined : storedValueOf(this.#deps.db.valueEncoding().encode(value))
       this.#buffer.write(this.#keyOf(key), bytes)
       return Promise.resolve()
     } catch (error) {

@@ -2,7 +2,7 @@ import { Cancellation, hasCode, type Key, promised, type Version } from '@cordil
 import { type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { runTransaction, type TransactionChange, TransactionView, type ViewedValue } from '@cordillera/router'
 import { fencingOf } from '../coordination/fencing.js'
-import { ownBytesOf } from '../level/formats.js'
+import { storedValueOf } from '../level/formats.js'
 import { hasFunctions, type Level } from '../level/guarded-level.js'
 import { AbortError } from '../level/level-error.js'
 import { parseWriteOptions } from '../options/write-options.js'
@@ -132,7 +132,7 @@ export class ReadModifyWriteRound {
             const { tx } = hooked.lazy
             const options = { ...call.putOptions, ...lifetime, sublevel: level }
             await context.runInAsyncScope(() => tx.put(call.key(), value, options))
-          } else view.write(this.#key, ownBytesOf(call.valueEncoding.encode(value)), parseWriteOptions(lifetime))
+          } else view.write(this.#key, storedValueOf(call.valueEncoding.encode(value)), parseWriteOptions(lifetime))
           // A hook may have changed the value or its expiry.
           found = await view.get(this.#key)
           this.outcomes.set(call, { kind: 'written', value, events: hooked?.scope.takeEvents() ?? NO_EVENTS })

@@ -1,4 +1,5 @@
 import type { AsyncResource } from 'node:async_hooks'
+import { types } from 'node:util'
 import { badRequest, type Cancellation, type Key, type Version } from '@cordillera/base'
 import { expiryMs, type VersionedValue } from '@cordillera/ranges'
 import type { ViewedValue } from '@cordillera/router'
@@ -70,7 +71,7 @@ export function runChange(call: UpdateCall, found: VersionedValue | undefined): 
   if (value === null) throw new LevelError('LEVEL_INVALID_VALUE', 'Value cannot be null; use del() to delete a key')
   if (!isThenable(value)) return value
   // Nobody else would handle its rejection.
-  if (value instanceof Promise) value.catch(() => {})
+  if (types.isPromise(value)) value.catch(() => {})
   throw badRequest('the function of update() must not be async; use transaction() if it has to wait')
 }
 

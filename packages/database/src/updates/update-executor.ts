@@ -4,6 +4,7 @@ import { fencingOf } from '../coordination/fencing.js'
 import { formatKey } from '../level/formats.js'
 import { type Level, reported, SCOPE, startWrite } from '../level/guarded-level.js'
 import { notOpen } from '../level/not-open.js'
+import { copyIfDeferred } from '../level/own-bytes.js'
 import { checkOptions, OPTIONS } from '../options/call-options.js'
 import { parseWriteOptions } from '../options/write-options.js'
 import type { CallSequencer } from '../store/call-sequencer.js'
@@ -42,11 +43,10 @@ export class UpdateExecutor {
     const { db, levelOf } = this.#host
     return reported(db, async () => {
       if (typeof change !== 'function') throw badRequest('the second argument of update() must be a function')
-      checkOptions('update()', OPTIONS.update, given)
-      // A getter, such as that of an `AbortController`, would not be copied.
-      const options = { ...given, signal: given?.signal }
+      const options = { ...checkOptions('update()', OPTIONS.update, given) }
       this.#check(options)
       const level = levelOf(options.sublevel)
+      key = copyIfDeferred(level, key)
       const start = (cancellation?: Cancellation) => {
         const context = new AsyncResource('CordilleraUpdate')
         // A new sublevel defers its other calls, and this one must not overtake them.

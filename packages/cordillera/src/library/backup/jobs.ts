@@ -54,8 +54,7 @@ export async function backUp(
   { keyspace, closing }: { keyspace: string; closing: AbortSignal },
 ): Promise<BackupInfo> {
   checkLocation(location)
-  checkOnlyOptions('backup()', [...COPY_OPTIONS, 'keep'], given)
-  const options = given ?? {}
+  const options = checkOnlyOptions('backup()', [...COPY_OPTIONS, 'keep'], given) ?? {}
   const { keep } = options
   if (keep !== undefined && !(Number.isSafeInteger(keep) && keep >= 1))
     throw badRequest('keep must be a whole number of at least 1')
@@ -83,9 +82,9 @@ export async function restoreInto(
   if (typeof target === 'string' ? target === '' : !(target instanceof Cordillera)) {
     throw badRequest('the target must be a path or a database, and not a sublevel')
   }
-  checkOnlyOptions('restore()', RESTORE_OPTIONS, given)
+  const options = checkOnlyOptions('restore()', RESTORE_OPTIONS, given) ?? {}
   const request = {
-    ...requestOf(given ?? {}, typeof target === 'string' ? DEFAULT_KEYSPACE : target.keyspace),
+    ...requestOf(options, typeof target === 'string' ? DEFAULT_KEYSPACE : target.keyspace),
     onVerifyProgress,
   }
   const run = (into: RestoreTarget, signal: AbortSignal | undefined) =>
@@ -192,7 +191,6 @@ function momentOf(at: unknown): PointInTime | undefined {
 
 function checkCopyOptions({ signal, bytesPerSecMax, onProgress }: CopyOptions): CopyOptions {
   if (onProgress !== undefined && typeof onProgress !== 'function') throw badRequest('onProgress must be a function')
-  if (signal && typeof signal.addEventListener !== 'function') throw badRequest('signal must be an AbortSignal')
   checkBytesPerSec(bytesPerSecMax)
   return { signal: signal ?? undefined, bytesPerSecMax, onProgress }
 }

@@ -1,0 +1,179 @@
+// `test/stored-bytes.test.ts` crosses each way to write with each encoding. These are the other cases.
+import { runInNewContext } from 'node:vm'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { open } from '../index.js'
+
+// biome-ignore lint/suspicious/noExplicitAny: the point is to pass what the types forbid.
+type Any = any
+
+async function opened(options: object = {}): Promise<Any> {
+  const db = open(':memory:', options)
+  onTestFinished(() => db.close())
+  await db.open()
+  return db
+}
+
+const encodingOf = (encode: (data: Any) => unknown) => ({ format: 'buffer', encode, decode: String })
+const BAD_REQUEST = { code: 'BAD_REQUEST' }
+
+describe('a reused buffer', () => {
+  it('does not change a write that is queued', async () => {
+    const db = await opened({ valueEncoding: 'buffer' })
+    const keys = Array.from({ length: 6_000 }, (_, i) => String(1_000 + i))
+    const value = Buffer.alloc(4)
+    await Promise.all(keys.map((key) => db.put(key, value.fill(key))))
+    expect((await db.values().all()).map(String)).toEqual(keys)
+  })
+
+  it('may serve an encoding for all keys, values and bounds of one call', async () => {
+    const scratch = Buffer.alloc(1)
+    const encoding = encodingOf((letter) => scratch.fill(letter))
+    const db = await opened({ keyEncoding: encoding, valueEncoding: encoding })
+    await db.put('a', 'A')
+    await db.batch(['b', 'c', 'd'].map((key) => ({ type: 'put', key, value: key.toUpperCase() })))
+    await db.batch().put('e', 'E').del('d').put('f', 'F').write()
+    expect(await db.getMany(['a', 'b', 'd', 'e'])).toEqual(['A', 'B', undefined, 'E'])
+    expect(await db.keys({ gte: 'b', lt: 'f' }).all()).toEqual(['b', 'c', 'e'])
+  })
+
+  const key = Buffer.alloc(1)
+  it.each<[string, (level: Any) => Promise<unknown>, unknown, string?]>([
+    ['get', (level) => level.get(key), '1', '1'],
+    ['getMany', (level) => level.getMany([key]), ['1'], '1'],
+    ['has', (level) => level.has(key), true, '1'],
+    ['hasMany', (level) => level.hasMany([key]), [true], '1'],
+    ['values', (level) => level.values({ gte: key }).all(), ['1'], '1'],
+    ['add', (level) => level.add(key), 2, '2'],
+    ['del', (level) => level.del(key), undefined],
+    ['clear', (level) => level.clear({ gte: key }), undefined],
+  ])('does not change %s while its sublevel opens', async (_, call, result, left) => {
+    const db = await opened()
+    await db.put('!s!a', '1')
+    key.fill('a')
+    const called = call(db.sublevel('s', { keyEncoding: 'buffer' }))
+    key.fill('z')
+    expect(await called).toEqual(result)
+    expect(await db.get('!s!a')).toBe(left)
+  })
+})
+
+describe('bytes', () => {
+  it('are refused once their buffer is detached', async () => {
+    const db = await opened({ valueEncoding: 'view' })
+    const value = new Uint8Array(8)
+    structuredClone(value.buffer, { transfer: [value.buffer] })
+    for (const detached of [value, value.buffer]) await expect(db.put('k', detached)).rejects.toMatchObject(BAD_REQUEST)
+  })
+
+  it('keep their true length', async () => {
+    const db = await opened({ valueEncoding: 'buffer' })
+    await db.put('k', Object.defineProperty(Buffer.from('abc'), 'length', { value: 100 }))
+    expect(String(await db.get('k'))).toBe('abc')
+  })
+
+  it('are required of an encoding by every call', async () => {
+    const junk = encodingOf((data) => data.length)
+    const db = await opened({ keyEncoding: junk })
+    const session = db.session()
+    const calls = [
+      () => db.getSync('k'),
+      () => db.get('k'),
+      () => db.add('k'),
+      () => db.clear({ gte: 'k' }),
+      () => db.keys({ prefix: 'k' }).all(),
+      () => db.watch({ key: 'k' }),
+      () => db.approximateSize('a', 'z'),
+      () => db.transaction((tx: Any) => tx.put('k', 'v')),
+      () => db.update('k', () => 'v', { keyEncoding: 'utf8', valueEncoding: junk }),
+      () => session.put('k', 'v', { keyEncoding: 'utf8', valueEncoding: junk }),
+    ]
+    for (const call of calls) await expect(async () => call(), String(call)).rejects.toThrow(/returned the type number/)
+  })
+
+  it('are not required for a bound that is undefined', async () => {
+    const db = await opened({ keyEncoding: 'json' })
+    await db.put(1, 'v')
+    expect(await db.iterator({ gte: undefined, lt: undefined }).all()).toEqual([[1, 'v']])
+  })
+})
+
+it('handles the rejection of an async encoding or update, also from another realm', async () => {
+  const db = await opened()
+  const fail = runInNewContext('async () => { throw new Error("unhandled") }')
+  await expect(db.put('k', 'v', { valueEncoding: encodingOf(fail) })).rejects.toThrow(/returned a promise/)
+  await expect(db.update('k', fail)).rejects.toThrow(/must not be async/)
+})
+
+describe.each<[string, (options: object) => object]>([
+  ['defaults', (options) => Object.create(options)],
+  [
+    'the getters of a class',
+    (options) => {
+      class Options {}
+      for (const [name, value] of Object.entries(options))
+        Object.defineProperty(Options.prototype, name, { get: () => value })
+      return new Options()
+    },
+  ],
+])('options that are inherited from %s', (_, inherit) => {
+  it('keep their condition', async () => {
+    const db = await opened({ valueEncoding: 'json' })
+    const sublevel = db.sublevel('s')
+    await db.put('k', 1)
+    await sublevel.put('k', '1')
+    const absent = inherit({ ifVersion: 0 })
+    for (const level of [db, sublevel]) {
+      const calls = [
+        () => level.put('k', 2, absent),
+        () => level.del('k', absent),
+        () => level.touch('k', 1_000, absent),
+        () => level.batch([{ type: 'del', key: 'k' }], absent),
+        () => level.batch([inherit({ type: 'del', key: 'k', ifVersion: 0 })]),
+        () => level.batch().put('k', 2, absent).write(),
+        () => level.batch().del('k', absent).write(),
+      ]
+      for (const call of calls) await expect(call(), String(call)).rejects.toMatchObject({ code: 'VERSION_MISMATCH' })
+      await expect(level.update('k', () => 2, absent)).rejects.toMatchObject(BAD_REQUEST)
+    }
+  })
+
+  it('keep their bounds and expiry', async () => {
+    const db = await opened()
+    for (const key of ['a', 'b', 'c']) await db.put(key, 'v', inherit({ ttl: 60_000 }))
+    await db.clear(inherit({ lt: 'b' }))
+    expect(await db.keys().all()).toEqual(['b', 'c'])
+    expect(await db.entries(inherit({ gt: 'b' })).all()).toMatchObject([{ key: 'c', expiresAt: expect.any(Number) }])
+  })
+
+  it('apply to a database and a sublevel', async () => {
+    const db = await opened(inherit({ keyspace: 'other', valueEncoding: 'json' }))
+    expect([db.keyspace, db.valueEncoding().name]).toEqual(['other', 'json'])
+    expect(db.sublevel('s', inherit({ keyEncoding: 'tuple' })).keyEncoding().commonName).toBe('tuple')
+  })
+})
+
+it('does not take the names of an application for its internal options', async () => {
+  const db = await opened()
+  await db.put('k', 'v')
+  expect(await db.get('k', { onFound: true })).toBe('v')
+  expect(await db.getEntry('k', { onFound: () => {} })).toMatchObject({ value: 'v' })
+})
+
+it('refuses half a signal before it writes', async () => {
+  const db = await opened()
+  await expect(db.put('k', 'v', { signal: { addEventListener() {} } })).rejects.toMatchObject(BAD_REQUEST)
+  expect(await db.has('k')).toBe(false)
+})
+
+it.each<[string, (db: Any, key: string) => Promise<void>]>([
+  ['put', (db, key) => db.put(key, 'v')],
+  ['a chained batch', (db, key) => db.batch().put(key, 'v').write()],
+])('ends a hook that keeps calling %s before the stack overflows', async (_, write) => {
+  const db = await opened()
+  const writes: Promise<unknown>[] = []
+  const outcomeOf = async (key: string) => write(db, key)
+  db.hooks.prewrite.add(({ key }: Any) => writes.push(outcomeOf(`${key}+`).catch((error) => error)))
+  await db.put('k', 'v')
+  expect((await Promise.all(writes)).filter(Boolean)).toMatchObject([BAD_REQUEST])
+  await db.close()
+})

@@ -1,0 +1,78 @@
+// The one place where an application's keys, values and bounds become bytes of our own. It lies
+// directly after the encoding, because `abstract-level` then adds prefixes that take the result on
+// trust, and collects a whole batch before it hands us any of it.
+import { Buffer, isUtf8 } from 'node:buffer'
+import { types } from 'node:util'
+import { badRequest } from '@cordillera/base'
+import { VALUE_BYTES_MAX } from '@cordillera/ranges'
+import type { Encoding, Formatted } from './formats.js'
+
+type Bytes = ArrayBufferView | ArrayBufferLike
+
+/** Level's encodings that take a `Buffer` as it is, but some other bytes as their `String()`. */
+const TAKE_BUFFERS = ['utf8', 'buffer', 'view', 'hex', 'base64']
+
+const strictEncodings = new WeakMap<Encoding, Encoding>()
+
+/**
+ * Returns `encoding` with an `encode` whose result can be trusted: a string in the format `utf8`,
+ * and otherwise a `Buffer` that the application cannot change. Any view or `ArrayBuffer` counts by
+ * its bytes. For other results, `encode` throws `BAD_REQUEST`.
+ */
+export function strictEncoding<T>(encoding: Encoding<T>): Encoding<T> {
+  return (strictEncodings.get(encoding) ?? createStrict(encoding)) as Encoding<T>
+}
+
+/** Level's encodings are shared with other libraries, so this inherits from one instead of changing it. */
+function createStrict(encoding: Encoding): Encoding {
+  const takesBuffers = TAKE_BUFFERS.includes(encoding.name)
+  const encode = (data: unknown): Formatted | undefined => {
+    const encoded = encoding.encode(takesBuffers && isBytes(data) ? viewOf(data) : data)
+    // Level also encodes a bound that is undefined. It then stays unset, for example in JSON.
+    return data === undefined && encoded === undefined ? undefined : toOwnBytes(encoded, encoding)
+  }
+  const strict: Encoding = Object.assign(Object.create(encoding), { encode })
+  strictEncodings.set(encoding, strict).set(strict, strict)
+  return strict
+}
+
+function toOwnBytes(encoded: unknown, { format, commonName }: Encoding): Formatted {
+  if (typeof encoded === 'string') return format === 'utf8' ? encoded : Buffer.from(encoded)
+  if (!isBytes(encoded)) {
+    // Nobody else would handle its rejection.
+    if (types.isPromise(encoded)) encoded.catch(() => {})
+    const what = types.isPromise(encoded) ? 'a promise' : encoded === null ? 'null' : `the type ${typeof encoded}`
+    throw badRequest(`the encoding "${commonName}" must return a string or bytes, but it returned ${what}`)
+  }
+  const bytes = viewOf(encoded)
+  // The limits on sizes refuse a larger one later, and its copy could exhaust the memory.
+  if (format !== 'utf8') return bytes.length > VALUE_BYTES_MAX ? bytes : Buffer.from(bytes)
+  if (isUtf8(bytes)) return bytes.toString()
+  throw badRequest(`the encoding "${commonName}" returned bytes that are not UTF-8; give it the format "buffer"`)
+}
+
+/**
+ * `abstract-level` defers a call while its level opens, and encodes the arguments only then. This
+ * copies an argument that is a buffer, and keeps its class for the encoding and the hooks.
+ */
+export function copyIfDeferred<T>(level: { readonly status: string }, data: T): T {
+  if (level.status !== 'opening' || !isBytes(data)) return data
+  const { buffer } = new Uint8Array(viewOf(data))
+  if (!ArrayBuffer.isView(data)) return buffer as T
+  return (Buffer.isBuffer(data) ? Buffer.from(buffer) : Reflect.construct(data.constructor, [buffer])) as T
+}
+
+/** It avoids `instanceof`, because Jest runs its tests with another set of classes. */
+function isBytes(data: unknown): data is Bytes {
+  return typeof data === 'object' && (ArrayBuffer.isView(data) || types.isAnyArrayBuffer(data))
+}
+
+/** The result has a true `length`, in bytes. */
+function viewOf(bytes: Bytes): Buffer {
+  try {
+    if (ArrayBuffer.isView(bytes)) return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+    return Buffer.from(bytes)
+  } catch (cause) {
+    throw badRequest('a buffer has been detached, so its bytes are gone; transfer it only after the call', cause)
+  }
+}
