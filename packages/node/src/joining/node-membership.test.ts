@@ -25,8 +25,8 @@ class Network {
   /** Undefined while the registry is unavailable. */
   registry: readonly object[] | undefined
 
-  add(nodeId: number, addresses: readonly string[] = []): NodeMembership {
-    const identity = { clusterId, nodeId, incarnation: 2, document, replicasCreated: true }
+  add(nodeId: number, addresses: readonly string[] = [], initial = document): NodeMembership {
+    const identity = { clusterId, nodeId, incarnation: 2, document: initial, replicasCreated: true }
     const limits = defaultMultiRaftLimits
     const log = { segmentBytes: 1 << 20, cacheBytesMax: 1 << 20 }
     const at = { peerAddress: `new-${nodeId}:1`, httpAddress: '', locality: '' }
@@ -197,4 +197,15 @@ it.each([
   network.up.add('1 3')
   expect(await view()).toEqual({ dialled: [2, 3], serving: [1, 2, 3], isProbed: false })
   node.close()
+})
+
+it('a joiner neither dials nor probes the empty address of a node that began as a standalone database', async () => {
+  const network = new Network()
+  const standalone = bootstrapDocument(clusterId, [{ nodeId: 1, peerAddress: '', httpAddress: '', locality: '' }], 1)
+  const joiner = network.add(2, ['new-1:1'], standalone)
+  joiner.start()
+  await network.pass(1)
+  expect([network.addresses.get(2), network.probes.length]).toEqual([new Map(), 1])
+  joiner.onGossip([{ nodeId: 1, incarnation: 2, peerAddress: 'new-1:1' }])
+  expect(network.addresses.get(2)).toEqual(new Map([[1, 'new-1:1']]))
 })

@@ -267,7 +267,7 @@ export class NodeMembership {
     this.#distances = new Map(
       this.registered().map(({ nodeId, locality }) => [nodeId, pairDiversity(own, parseLocality(locality) ?? [])]),
     )
-    const dialled = [...this.#peerAddresses()].filter(([nodeId]) => !this.#hasLeft(nodeId))
+    const dialled = [...this.#peerAddresses()].filter(([nodeId, address]) => address !== '' && !this.#hasLeft(nodeId))
     if (!this.#isClosed) this.#deps.links.setPeers(new Map(dialled))
   }
 
@@ -277,6 +277,10 @@ export class NodeMembership {
     return node !== identity.nodeId && !links.isUp(node) && decommissioned().includes(node)
   }
 
+  /**
+   * The bootstrap document has an empty address for a node that began as a standalone database. It
+   * stays empty here until a probe, gossip or the registry has given the present one.
+   */
   #peerAddresses(): Map<NodeId, string> {
     const nodes = [...this.registered(), ...this.memberAddresses()]
     const addresses = new Map(nodes.map(({ nodeId, peerAddress }) => [nodeId, peerAddress]))

@@ -39,7 +39,7 @@ export class PeerFinder {
     const { clusterId } = identity.document
     const sought = new Map<string, NodeId | undefined>(addresses.map((address) => [address, undefined]))
     for (const address of linked) sought.delete(address)
-    for (const [nodeId, address] of missing) sought.set(address, nodeId)
+    for (const [nodeId, address] of missing) if (address !== '') sought.set(address, nodeId)
     const failures = await Promise.all(
       Array.from(sought, async ([address, seeks]) => {
         const request = encodeJoinMessage({ token: PROBE_TOKEN, clusterId, ...(seeks && { seeks }), ...own })
