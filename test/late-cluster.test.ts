@@ -45,7 +45,7 @@ test('only a pending call keeps a script alive while its cluster is late', async
   expect((await idle).stdout).toBe('open\n')
   expect((await failed).stdout).toMatch(`UNAVAILABLE no cluster node answers at ${node.peerAddress}: `)
   expect(await aborted).toEqual({ stdout: 'LEVEL_ABORTED\n'.repeat(3), stderr: '' })
-  await expect.poll(() => warnings, { timeout: 25_000 }).toMatch(/CORDILLERA_WAITING.*ECONNREFUSED.*--peer addresses/)
+  await expect.poll(() => warnings, { timeout: 25_000 }).toMatch(/CORDILLERA_WAITING.*ECONNREFUSED.*peer addresses/)
   node.start()
   expect((await waiting).stdout).toBe('v\n')
 })

@@ -119,7 +119,9 @@ test('mistakes with TLS are explained, and a plain cluster can switch to TLS', {
     joiner.start()
     const tlsDir = own && join(own, 'admin')
     const cause = { code: 'HANDSHAKE_REFUSED', message: expect.stringContaining(clientSays) }
-    await expect(connect(node.peerAddress, { tlsDir }).open()).rejects.toMatchObject({ cause })
+    const opening = connect(node.peerAddress, { tlsDir }).open()
+    await expect(opening).rejects.toMatchObject({ cause })
+    await expect(opening).rejects.not.toMatchObject({ cause: { message: expect.stringContaining('--tls-dir') } })
     const flags = tlsDir === undefined ? [] : ['--tls-dir', tlsDir]
     await expect(cli('wait', 'ready', '--endpoint', node.httpAddress, ...flags)).rejects.toThrow(clientSays)
     await eventually(joinerSays, async () =>

@@ -174,7 +174,7 @@ it('waits until versions rise, and refuses a clock that is far behind', async ()
   far.clockOffsetMs = -70_000
   await expect(fixture.restore(far)).rejects.toMatchObject({
     code: 'CONFLICT',
-    message: expect.stringMatching(/clock/),
+    message: expect.stringMatching(/clock.*or set "ignoreClock"$/),
   })
   const { at } = await fixture.restore(near)
   expect(near.items[0]!.version).toBeGreaterThan(at)

@@ -292,8 +292,8 @@ class RestoreWriter {
       if (behindMs <= CLOCK_BEHIND_MS_MAX) return behindMs
     }
     if (this.#request.ignoresClock) return 0
-    const detail = `the target's clock is ${roughDuration(behindMs)} behind the backup, so versions would go back. Correct the clock. If the backup's time is wrong, choose an earlier moment, or add --ignore-clock (ignoreClock)`
-    throw new CordilleraError('CONFLICT', { detail })
+    const detail = `the target's clock is ${roughDuration(behindMs)} behind the backup, so versions would go back. Correct the clock. If the backup's time is wrong, choose an earlier moment, or set "ignoreClock"`
+    throw new CordilleraError('CONFLICT', { detail, details: { remedy: 'the flag for that is --ignore-clock' } })
   }
 
   async run(): Promise<RestoreResult> {

@@ -92,6 +92,11 @@ export class CordilleraError extends Error {
   }
 }
 
+/** One error can fail many calls, so a call that needs another message or stack takes a copy. */
+export function copyError({ code, message, details, cause }: CordilleraError, detail = message): CordilleraError {
+  return new CordilleraError(code, { detail, cause, ...(details && { details }) })
+}
+
 function withCode(code: ErrorCode) {
   return (detail: string, cause?: unknown): CordilleraError => new CordilleraError(code, { detail, cause })
 }

@@ -150,7 +150,9 @@ export class MemoryReservation {
     if (this.#isClosed) throw new CordilleraError('CLOSED')
     const { pool } = this
     if (this.#bytes + more > pool.callBytesMax) {
-      const detail = 'the request needs more memory than this node has; divide it, or raise --memory-mib'
+      // The caller may be on another machine, and cannot know how this node was started.
+      const raise = 'give the node more with "cordillera start --memory-mib" or the option "memoryMiB"'
+      const detail = `the request needs more memory than this node has; divide it, or ${raise}`
       throw new CordilleraError('BATCH_TOO_LARGE', { detail })
     }
     const waitingBytes = this.#bytes + WAITER_BYTES

@@ -25,6 +25,7 @@ import { type Backend, IN_FLIGHT_LIMITS, keepingAlive } from './backend.js'
 import { BackendPool } from './backend-pool.js'
 import { InFlightLimiter } from './in-flight-limiter.js'
 import { checkKeyspace } from './open-keyspace.js'
+import { throwWithOptionNames } from './option-names.js'
 import { backUp } from './restore.js'
 import { RouterBackedStore } from './router-backed-store.js'
 import { warnOfWait } from './wait-warnings.js'
@@ -75,7 +76,9 @@ export function connect<KDefault = string, VDefault = string>(
   addresses: string | readonly string[],
   options: ConnectOptions<KDefault, VDefault> = {},
 ): Cordillera<KDefault, VDefault> {
-  return createClient(addresses, options, (client, closing) => Promise.race([client.untilTried(), closing]))
+  return createClient(addresses, options, (client, closing) =>
+    Promise.race([client.untilTried(), closing]).catch(throwWithOptionNames),
+  )
 }
 
 /** For commands, whose user is waiting. Opening fails unless the cluster answers within 10 s. */
@@ -125,7 +128,7 @@ function warnIfLate(backend: Backend): void {
   const { client, clock } = backend
   if (client?.unreached === undefined || warned.has(backend)) return
   warned.add(backend)
-  const advice = "Check that the cluster is running, and that you passed its nodes' --peer addresses, not --http"
+  const advice = 'Check that the cluster is running, and that you passed peer addresses, not HTTP addresses'
   const warn = () =>
     client.unreached && warnOfWait(`connect() keeps trying, but ${client.unreached.message}. ${advice}`)
   waitAtMost(clock, LATE_MS, client.served).then(warn, () => {})

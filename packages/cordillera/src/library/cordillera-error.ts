@@ -8,6 +8,8 @@ export interface ErrorDetails {
    * outage kept the database from looking it up.
    */
   readonly VERSION_MISMATCH: { readonly key: string | Buffer; readonly version: number | undefined }
+  readonly NOT_AN_INTEGER: { readonly key: string | Buffer }
+  readonly KEY_NOT_FOUND: { readonly key: string | Buffer }
   /** `holder` is missing while a lock that was broken runs out. */
   readonly LOCK_HELD: { readonly holder?: { readonly id: string; readonly token: number } }
   /** If a backup is damaged, `files` names its damaged or missing files. */

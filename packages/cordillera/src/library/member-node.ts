@@ -11,6 +11,7 @@ import {
 } from '@cordillera/runtime'
 import { type Backend, embedNode } from './backend.js'
 import type { MemoryOptions } from './memory-options.js'
+import { MEMBER_OPTIONS, throwWithOptionNames } from './option-names.js'
 import { waitLogger } from './wait-warnings.js'
 
 /**
@@ -65,8 +66,6 @@ export interface MemberOptions extends MemoryOptions {
   readonly logLevel?: LogLevel | undefined
 }
 
-export const MEMBER_OPTIONS = Object.keys(startSettings).filter((name) => name !== 'data' && name !== 'processes')
-
 const STANDALONE_OPTIONS = ['acceptDamage', 'compression', 'diskReserveMiB', 'logLevel', 'memoryMiB', 'verifyTables']
 
 /** Separates node options from database options. A standalone node uses only a part of `config`. */
@@ -80,10 +79,18 @@ export function splitMemberOptions<Options extends MemberOptions>(
     if (!MEMBER_OPTIONS.includes(name)) rest[name] = value
     else if (value !== undefined) settings[name] = value
   }
-  const sources = { flags: {}, environment: {}, file: { logLevel: 'silent', ...settings, data: location } }
-  const config = startConfigOf(resolveSettings(startSettings, { ...sources, fileName: 'the options' }, settingNames))
+  const config = configOf({ logLevel: 'silent', ...settings, data: location })
   const isMember = Object.keys(settings).some((name) => !STANDALONE_OPTIONS.includes(name))
   return { config, isMember, rest: rest as Omit<Options, keyof MemberOptions> }
+}
+
+function configOf(settings: Record<string, unknown>): StartConfig {
+  const sources = { flags: {}, environment: {}, file: settings, fileName: 'the options' }
+  try {
+    return startConfigOf(resolveSettings(startSettings, sources, settingNames))
+  } catch (error) {
+    throwWithOptionNames(error)
+  }
 }
 
 /** A silent node does not load pino. */

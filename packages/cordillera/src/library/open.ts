@@ -14,9 +14,10 @@ import { explainOpenFailure, PauseAwareClock } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import type { BackendHandle } from './backend-pool.js'
 import { checkLocation, IN_MEMORY, useNode } from './local-nodes.js'
-import { MEMBER_OPTIONS, type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
+import { type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
 import { memoryMiBOf } from './memory-options.js'
 import { checkKeyspace, openKeyspace } from './open-keyspace.js'
+import { MEMBER_OPTIONS, throwWithOptionNames } from './option-names.js'
 import { ReadOnlyStore } from './read-only-store.js'
 import { backUp } from './restore.js'
 import { RouterBackedStore } from './router-backed-store.js'
@@ -127,7 +128,7 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
     if (isInMemory) refuseConflicts(`'${IN_MEMORY}'`, storeOptions, ['compression'])
     const createIfMissing = storeOptions.createIfMissing && !readOnly
     const { backend, release } = await use(createIfMissing).catch((error) => {
-      throw explainOpenFailure(error)
+      throwWithOptionNames(explainOpenFailure(error))
     })
     const store = readOnly
       ? new ReadOnlyStore(backend, release)
@@ -139,7 +140,7 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
       return store
     } catch (error) {
       await store.close()
-      throw explainOpenFailure(error)
+      throwWithOptionNames(explainOpenFailure(error))
     }
   }
   const clock = new PauseAwareClock()

@@ -1,6 +1,7 @@
 import {
   type Clock,
   CordilleraError,
+  copyError,
   type Done,
   type ErrorCode,
   hasCode,
@@ -49,6 +50,7 @@ import type { TransactionChange, WatchPlan } from '@cordillera/router'
 import { type Backend, keepingAlive } from './backend.js'
 import { idempotencyOfBatch, idempotencyOfStep } from './idempotency.js'
 import type { QueuedOperation } from './in-flight-limiter.js'
+import { throwWithOptionNames, withOptionNames } from './option-names.js'
 
 /**
  * How long a call may take in a cluster. It outlasts several elections, so that an application
@@ -67,6 +69,15 @@ const VERDICTS: readonly ErrorCode[] = [
   'IDEMPOTENCY_KEY_REUSED',
   'LOCK_LOST',
   'PERMISSION_DENIED',
+]
+
+/** With these errors, a write fails because of its entry, so they name the key. */
+const ENTRY_ERRORS: readonly ErrorCode[] = [
+  'VERSION_MISMATCH',
+  'NOT_AN_INTEGER',
+  'KEY_NOT_FOUND',
+  'VALUE_TOO_LARGE',
+  'STATE_DAMAGED',
 ]
 
 /** An operation counts as a request in the node's metrics. An urgent call skips the queue. */
@@ -153,7 +164,7 @@ export class RouterBackedStore implements DatabaseStore {
     const { client, clock } = this.#backend
     if (client?.unreached === undefined) return
     await untilAborted(signal, () => waitAtMost(clock, TIMEOUT_MS, client.served))
-    if (client.unreached !== undefined) throw client.unreached
+    if (client.unreached !== undefined) throwWithOptionNames(client.unreached)
   }
 
   /** The calls that only backups need. */
@@ -265,7 +276,7 @@ export class RouterBackedStore implements DatabaseStore {
       const done: WriteDone = (error, result) => {
         if (error === undefined) resolve(result!)
         else if (error.code !== 'VERSION_MISMATCH' || ifVersion !== undefined) reject(error)
-        else reject(new CordilleraError('KEY_NOT_FOUND'))
+        else reject(namingKey(new CordilleraError('KEY_NOT_FOUND', { detail: 'it does not exist' }), key))
       }
       const answer = call?.cancellation?.raceCallback(done) ?? done
       const start: Start = (end, deadlineMs) => {
@@ -507,11 +518,7 @@ export class RouterBackedStore implements DatabaseStore {
   /** Copies the reason why a client has never reached its cluster, because calls must not share it. */
   #unreached(reason: unknown = this.#backend.client?.unreached): CordilleraError | undefined {
     if (this.#backend.client?.unreached === undefined || !(reason instanceof CordilleraError)) return undefined
-    return new CordilleraError(reason.code, {
-      detail: reason.message,
-      details: reason.details ?? {},
-      cause: reason.cause,
-    })
+    return copyError(reason, withOptionNames(reason.message))
   }
 
   #refusal(failure: Error): CordilleraError {
@@ -548,12 +555,17 @@ function rethrowNamingKey(error: CordilleraError): never {
   throw namingKey(error, error.details?.storedKey as Key | undefined)
 }
 
-/** Adds the key to a VERSION_MISMATCH, without the prefix of its keyspace. */
+/** Adds the key to an error that is about its entry, without the prefix of its keyspace. */
 function namingKey(error: CordilleraError, storedKey: Key | undefined): CordilleraError {
-  if (error.code !== 'VERSION_MISMATCH' || storedKey === undefined) return error
+  const { code, message, details, cause } = error
+  if (!ENTRY_ERRORS.includes(code) || storedKey === undefined) return error
   const own = splitKeyspace(storedKey)?.key ?? storedKey
   const text = keyToText(own)
-  const detail = `the condition on ${JSON.stringify(text ?? own)} failed: ${error.message}`
-  const details = { key: text ?? Buffer.from(own, 'latin1'), version: error.details?.version }
-  return new CordilleraError('VERSION_MISMATCH', { detail, details })
+  const [key, quoted] = [text ?? Buffer.from(own, 'latin1'), JSON.stringify(text ?? own)]
+  if (code !== 'VERSION_MISMATCH') {
+    const detail = `cannot change the key ${quoted}: ${message}`
+    return new CordilleraError(code, { detail, details: { ...details, key }, cause })
+  }
+  const detail = `the condition on ${quoted} failed: ${message}`
+  return new CordilleraError(code, { detail, details: { key, version: details?.version } })
 }

@@ -1,8 +1,9 @@
 import { type Logger, MAKE_ROOM, silentLogger } from '@cordillera/base'
+import { withOptionNames } from './option-names.js'
 
 /** Says why the library waits, where giving up would be wrong. See `docs/limits.md`. */
 export function warnOfWait(message: string): void {
-  process.emitWarning(message, { code: 'CORDILLERA_WAITING' })
+  process.emitWarning(withOptionNames(message), { code: 'CORDILLERA_WAITING' })
 }
 
 /** Without this, an application would never learn why it died of SIGBUS, or that its drive fails. */

@@ -1,3 +1,5 @@
+import type { TransactionScope } from '../transactions/transaction-scope.js'
+import { SCOPE } from './guarded-level.js'
 import { LevelError } from './level-error.js'
 
 /** Why the latest attempt to open a database failed. A sublevel has none of its own. */
@@ -6,8 +8,11 @@ export const OPEN_FAILURE = Symbol('open failure')
 interface Openable {
   readonly status: string
   readonly parent?: Openable | null
+  readonly [SCOPE]?: TransactionScope | undefined
   [OPEN_FAILURE]?: unknown
 }
+
+const TRANSACTION_ENDED = 'The transaction has ended. Its function must await all work that uses tx'
 
 const READS = ['next', 'nextv', 'all'] as const
 type Reader = Record<(typeof READS)[number], (...args: unknown[]) => Promise<unknown>>
@@ -34,6 +39,7 @@ interface Inherited extends Openable {
 
 /** The error for a call on a database or sublevel that is not open. It says why. */
 export function notOpen(level: Openable): LevelError {
+  if (level[SCOPE]?.hasEnded) return new LevelError('LEVEL_DATABASE_NOT_OPEN', TRANSACTION_ENDED)
   const cause = level.status === 'opening' ? undefined : failureOf(level)
   return new LevelError('LEVEL_DATABASE_NOT_OPEN', `Database is not open${hintFor(level, cause)}`, cause)
 }
@@ -100,7 +106,10 @@ export function withNotOpenErrors<Base extends new (...args: any[]) => object>(b
     }
 
     override batch(...args: unknown[]): unknown {
-      if (args.length === 0) requireOpen(this)
+      if (args.length === 0) {
+        requireOpen(this)
+        return explainLateCalls(this, super.batch(), 'LEVEL_BATCH_NOT_OPEN', ['write'], ['put', 'del', 'clear'])
+      }
       if (this.status === 'open') return super.batch(...args)
       // Unlike other deferred calls, a batch would not come through here again.
       const write = async () => (isShut(this) ? Promise.reject(notOpen(this)) : super.batch(...args))
@@ -140,7 +149,7 @@ function requireOpen(level: Openable): void {
 function explainReads(level: Openable, create: () => Reader): Reader {
   if (isShut(level)) throw notOpen(level)
   const iterator = create()
-  if (level.status === 'open') return iterator
+  if (level.status === 'open') return explainLateCalls(level, iterator, 'LEVEL_ITERATOR_NOT_OPEN', READS)
   const explain = (error: LevelError): never => {
     const hasFailed = error.code === 'LEVEL_ITERATOR_NOT_OPEN' && failureOf(level) !== undefined
     throw hasFailed && isShut(level) ? notOpen(level) : error
@@ -150,6 +159,29 @@ function explainReads(level: Openable, create: () => Reader): Reader {
     iterator[name] = (...args) => read.apply(iterator, args).catch(explain)
   }
   return iterator
+}
+
+/** After its transaction, an iterator or a chained batch would only report that it is closed. */
+function explainLateCalls<Resource>(
+  level: Openable,
+  resource: Resource,
+  code: string,
+  rejecting: readonly string[],
+  throwing: readonly string[] = [],
+): Resource {
+  const scope = level[SCOPE]
+  if (scope === undefined) return resource
+  const methods = resource as Record<string, (...args: unknown[]) => unknown>
+  for (const name of [...rejecting, ...throwing]) {
+    const method = methods[name]!
+    methods[name] = (...args) => {
+      if (!scope.hasEnded) return method.apply(resource, args)
+      const error = new LevelError(code, TRANSACTION_ENDED)
+      if (throwing.includes(name)) throw error
+      return scope.track(Promise.reject(error))
+    }
+  }
+  return resource
 }
 
 /**

@@ -88,7 +88,7 @@ export class CallSequencer {
     cancellation: Cancellation | undefined,
   ): Promise<void> {
     const store = this.#opened()
-    if (!this.#isInTransaction) noteWrite(key)
+    if (!this.#isInTransaction) noteWrite(store.source, key)
     if (this.#isFree(key)) return writeKey(store, key, value, options, cancellation && { cancellation })
     return this.whenFree([key], cancellation, (call) => writeKey(store, key, value, options, call))
   }

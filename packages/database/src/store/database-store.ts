@@ -10,6 +10,7 @@ import type {
   Watch,
   WatchPlan,
 } from '@cordillera/router'
+import { rejectWithCallerStack } from './caller-stack.js'
 
 /**
  * The storage under a `Cordillera`: a node, a cluster client or a transaction.
@@ -144,7 +145,8 @@ export function writeKey(
   call?: Call,
 ): Promise<void> {
   return new Promise((resolve, reject) => {
-    const done: WriteDone = (error) => (error === undefined ? resolve() : reject(error))
+    const done: WriteDone = (error) =>
+      error === undefined ? resolve() : rejectWithCallerStack(error).then(resolve, reject)
     if (value === undefined) store.delete(key, done, options, call)
     else store.put(key, value, done, options, call)
   })

@@ -47,7 +47,6 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   readonly #buffer: TransactionView
   readonly #scope: TransactionScope
   #built: Tx | undefined
-  #isClosed = false
 
   constructor(deps: TransactionProxyDeps<Tx>, buffer: TransactionView, scope: TransactionScope) {
     this.#deps = deps
@@ -61,7 +60,7 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   }
 
   close(): Promise<void> | undefined {
-    this.#isClosed = true
+    this.#scope.hasEnded = true
     return this.#built?.close()
   }
 
@@ -90,7 +89,7 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   #member(name: string | symbol): unknown {
     if (this.#built === undefined) {
       if (name === 'get' || name === 'getMany' || name === 'put' || name === 'del') return this[name].bind(this)
-      if (name === 'status') return this.#isClosed ? 'closed' : 'open'
+      if (name === 'status') return this.#scope.hasEnded ? 'closed' : 'open'
     }
     const built = this.#build()
     const member: unknown = Reflect.get(built, name)
@@ -106,7 +105,7 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   }
 
   #isPlain(options: object | undefined): boolean {
-    if (options !== undefined || this.#built !== undefined || this.#isClosed) return false
+    if (options !== undefined || this.#built !== undefined || this.#scope.hasEnded) return false
     const { db } = this.#deps
     return !isTraced() && !hasFunctions(db.hooks.prewrite) && db.listenerCount('write') === 0
   }
@@ -143,7 +142,7 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
     if (this.#built !== undefined) return this.#built
     const { db, createView } = this.#deps
     const built = createView(new TransactionStore(this.#buffer, this.#scope.clock), this.#scope)
-    if (this.#isClosed) void built.close()
+    if (this.#scope.hasEnded) void built.close()
     else openAtOnce(built)
     // `postopen` is not shared, because it must not run for every transaction.
     built.hooks.prewrite = db.hooks.prewrite

@@ -2,17 +2,24 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { CordilleraError, type Key, keyAfter } from '@cordillera/base'
 import type { TransactionHost } from '@cordillera/router'
 
-const tracedWrites = new AsyncLocalStorage<Set<Key>>()
+const tracedWrites = new AsyncLocalStorage<{ readonly source: object; readonly written: Set<Key> }>()
+// All databases share these counters, which only decide when to trace, and never what was found.
 let tracedAttempts = 0
 let plainWrites = 0
 
 /** A transaction that keeps losing is traced this often, even without a plain write in sight. */
 const TRACE_EVERY_ATTEMPTS = 6
 
-/** Call this for every write outside a transaction. */
-export function noteWrite(key: Key): void {
+/** Call this for every write outside a transaction, with the `source` of its store. */
+export function noteWrite(source: object, key: Key): void {
   plainWrites++
-  if (tracedAttempts > 0) tracedWrites.getStore()?.add(key)
+  if (tracedAttempts > 0) traceWrite(source, key)
+}
+
+/** The databases of one directory in a thread have one source, and keys include their keyspace. */
+function traceWrite(source: object, key: Key): void {
+  const trace = tracedWrites.getStore()
+  if (trace?.source === source) trace.written.add(key)
 }
 
 /**
@@ -25,13 +32,15 @@ export function noteWrite(key: Key): void {
  */
 export class SelfConflictDetector {
   readonly host: TransactionHost
+  readonly #source: object
   #attempts = 0
   #plainWritesAtStart = 0
   #wasTraced = false
   #trace: { written: Set<Key>; read: { start: Key; end: Key | null }[] } | undefined
   #isFound = false
 
-  constructor(host: TransactionHost, checksReads: boolean) {
+  constructor(host: TransactionHost, source: object, checksReads: boolean) {
+    this.#source = source
     this.host = {
       ...host,
       get: (key, ...rest) => {
@@ -45,7 +54,7 @@ export class SelfConflictDetector {
       commit: (change) =>
         host.commit(change).then(
           (version) => {
-            if (tracedAttempts > 0) for (const { key } of change.mutations) tracedWrites.getStore()?.add(key)
+            if (tracedAttempts > 0) for (const { key } of change.mutations) traceWrite(source, key)
             return version
           },
           (error) => Promise.reject(this.#explain(error, change.mutations)),
@@ -62,7 +71,7 @@ export class SelfConflictDetector {
     this.#wasTraced = true
     this.#trace = { written: new Set(), read: [] }
     tracedAttempts++
-    return tracedWrites.run(this.#trace.written, run).finally(() => {
+    return tracedWrites.run({ source: this.#source, written: this.#trace.written }, run).finally(() => {
       if (--tracedAttempts === 0) tracedWrites.disable()
     })
   }

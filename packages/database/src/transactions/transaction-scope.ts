@@ -64,6 +64,8 @@ export class TransactionScope {
   tx: object | undefined
   /** One of the calls had `sync: true`, which then applies to the commit. */
   wantsSync = false
+  /** The attempt is over, so `tx` and everything that came from it are closed. */
+  hasEnded = false
   readonly #events: (() => void)[] = []
   readonly #failures: { error: unknown; isHandled(): boolean }[] = []
   #pending = 0

@@ -65,6 +65,43 @@ it('a transaction that conflicts with its own write through db ends with a hint'
   expect(attempts).toBe(2)
 })
 
+it('a write of the same key to another database is not taken for a conflict with itself', async () => {
+  const cache = fakeDatabase().db
+  await db.put('k', '0')
+  const [rivalWrite] = store.writes[0]!
+  let attempts = 0
+  await db.transaction(async (tx) => {
+    await tx.put('k', 'mine')
+    await cache.put('k', 'cached')
+    await cache.transaction((other) => other.put('k', 'cached'))
+    if (++attempts <= 2) await store.write([rivalWrite!])
+  })
+  expect([attempts, await db.get('k')]).toEqual([3, 'mine'])
+})
+
+it('a call after the end of its transaction points to a missing await', async () => {
+  const ended = (code: string) => coded(code, 'must await all work that uses tx')
+  const unused = await db.transaction((tx) => ({ tx }))
+  const used = await db.transaction((tx) => {
+    const sublevel = tx.sublevel('s', {})
+    return { tx, sublevel, iterators: [tx.iterator(), sublevel.keys()], batches: [tx.batch(), sublevel.batch()] }
+  })
+  for (const level of [unused.tx, used.tx, used.sublevel, used.tx.sublevel('late', {})] as Cordillera[]) {
+    const calls = [level.get('a'), level.put('a', '1'), level.batch(puts('a')), level.update('a', () => '1')]
+    for (const call of calls) await expect(call).rejects.toEqual(ended('LEVEL_DATABASE_NOT_OPEN'))
+    expect(() => level.iterator()).toThrow(ended('LEVEL_DATABASE_NOT_OPEN'))
+    expect(() => level.batch()).toThrow(ended('LEVEL_DATABASE_NOT_OPEN'))
+  }
+  for (const iterator of used.iterators) {
+    await expect(iterator.next()).rejects.toEqual(ended('LEVEL_ITERATOR_NOT_OPEN'))
+    await expect(iterator.all()).rejects.toEqual(ended('LEVEL_ITERATOR_NOT_OPEN'))
+  }
+  for (const batch of used.batches) {
+    expect(() => batch.put('a', '1')).toThrow(ended('LEVEL_BATCH_NOT_OPEN'))
+    await expect(batch.write()).rejects.toEqual(ended('LEVEL_BATCH_NOT_OPEN'))
+  }
+})
+
 it.each([
   ['snapshot', 1],
   ['serializable', 2],

@@ -68,7 +68,7 @@ export async function transact<Tx extends ProxiedDatabase, Result>(
       }
     }
     let scope!: TransactionScope
-    const selfConflicts = new SelfConflictDetector({ ...host, commit }, isolation === 'serializable')
+    const selfConflicts = new SelfConflictDetector({ ...host, commit }, source, isolation === 'serializable')
     const act = (view: TransactionView): Promise<Result> => {
       scope = new TransactionScope(deps.db, clock)
       return selfConflicts.attempt(() => attempt(deps, view, scope, cancellation, run))

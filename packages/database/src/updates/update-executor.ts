@@ -86,7 +86,7 @@ export class UpdateExecutor {
     if (db[SCOPE] !== undefined) return syncIf(sync, this.#inTransaction(store, call))
     store.assertWritable?.()
     fencingOf(options, store.source)
-    noteWrite(storedKey)
+    noteWrite(store.source, storedKey)
     return syncIf(sync, this.#queues.add(store, call))
   }
 

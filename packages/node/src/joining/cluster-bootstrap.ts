@@ -221,7 +221,7 @@ export class ClusterBootstrap {
     }
     if (places.length < nodes - 1) return `waiting for nodes to join: ${nodes - 1 - places.length}`
     if (evidence !== 'none' && places.length === 0) {
-      return 'waiting for another empty node, as evidence that this is a new cluster; for a cluster of one node, add --initial-nodes 1'
+      return 'waiting for another empty node, as evidence that this is a new cluster; for a cluster of one node, set --initial-nodes to 1'
     }
     return undefined
   }
@@ -243,7 +243,7 @@ export class ClusterBootstrap {
     this.#failure ??= new CordilleraError('CONFIG_INVALID', {
       detail:
         `refusing to bootstrap a second cluster: ${peerAddress} in cluster ${clusterId} expects node ${seeks} here. ` +
-        `If this node's disk was replaced, empty the directory and start with --join ${peerAddress}. ` +
+        `If this node's disk was replaced, empty the directory and set --join to ${peerAddress}. ` +
         'To bootstrap a separate cluster, choose another --peer',
     })
     this.#bootstrapped.reject(this.#failure)

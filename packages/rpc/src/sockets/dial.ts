@@ -40,7 +40,7 @@ export function answerLookUp(
 
 const NEEDS_TLS: HandshakeRefusal = {
   reason: 'needs-tls',
-  detail: 'it requires TLS; set --tls-dir, or the option tlsDir',
+  detail: 'it requires TLS; set --tls-dir',
 }
 
 export interface DialEvents {

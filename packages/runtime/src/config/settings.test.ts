@@ -222,7 +222,7 @@ describe('start', () => {
     ['a fixed port', { data: '/d', etcd: '127.0.0.1:0' }],
     ['--tls-dir', { data: '/d', http: '[::]:7070' }],
     ['--tls-dir', { data: '/d', peer: '127.evil.example:7100' }],
-    ['start --tls-dir certs/node', { data: '/d', peer: '0.0.0.0:7100', advertise: '127.0.0.1:7100' }],
+    ['set --tls-dir to certs/node', { data: '/d', peer: '0.0.0.0:7100', advertise: '127.0.0.1:7100' }],
     ['cert create certs --host 10.0.0.1', { data: '/d', advertise: '10.0.0.1:7100' }],
   ])('mentions %s if the settings are incomplete or contradictory', (word, flags) => {
     expect(refusal(() => config(flags))).toContain(word)

@@ -92,7 +92,7 @@ function tlsRequired(exposed: Address): Error {
   const create = `cordillera cert create certs --host ${isUnspecified(exposed.host) ? 'NAME' : exposed.host}`
   return invalidConfig(
     `other machines can reach ${formatAddress(exposed)}, so the node needs TLS. Run "${create}" once for the cluster, ` +
-      'then "cordillera start --tls-dir certs/node" with your other flags. Or pass --insecure to let everybody in',
+      'then set --tls-dir to certs/node. Or pass --insecure to let everybody in',
   )
 }
 

@@ -38,7 +38,7 @@ it('refuses bad input with a code', async () => {
 
 it.each([
   [64 << 20, 'ask for fewer keys'],
-  [8 << 20, 'raise --memory-mib'],
+  [8 << 20, 'start --memory-mib'],
 ])('limits the values under a budget of %i bytes, and frees them', async (budgetBytes, advice) => {
   served = await serveFake({ budgetBytes })
   const value = 'x'.repeat(1 << 20)

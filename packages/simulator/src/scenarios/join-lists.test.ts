@@ -119,7 +119,7 @@ test('a bootstrap node that waits for evidence can be told that it is alone', as
   const flags = { kind: 'init', nodes: 1, ranges: 1, listenMs: 0, addresses: [] } as const
   machine.start({ ...flags, evidence: 'others' })
   await cluster.clock.run(6_000)
-  expect(events.at(-1)).toContain('--initial-nodes 1')
+  expect(events.at(-1)).toContain('--initial-nodes to 1')
   machine.crash('killed')
   machine.start({ ...flags, evidence: 'none' })
   await untilReady([machine])
