@@ -1,5 +1,7 @@
 import cluster from 'node:cluster'
-import { open as openFile, stat } from 'node:fs/promises'
+import fs from 'node:fs'
+import { stat } from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
 import { parentPort } from 'node:worker_threads'
 import { open } from 'cordillera'
 
@@ -30,16 +32,14 @@ const commands = {
     const timer = setInterval(() => (isWriting ? writers.push(db.put('flood', 1)) : clearInterval(timer)), 2)
   },
   /** Like a real disk, this keeps a request pending and sets no timer. */
-  slowDisk: async () => {
-    const file = await openFile(process.argv[1]!)
-    for (const name of ['write', 'writev'] as const) {
-      const write: (...args: never[]) => Promise<unknown> = file[name]
-      Object.getPrototypeOf(file)[name] = async function (...args: never[]) {
-        for (const untilMs = Date.now() + 30; Date.now() < untilMs; ) await stat('.')
-        return write.apply(this, args)
-      }
+  slowDisk: () => {
+    const { writev } = fs
+    const slowWritev = async (...args: Parameters<typeof writev>) => {
+      for (const untilMs = Date.now() + 30; Date.now() < untilMs; ) await stat('.')
+      writev(...args)
     }
-    await file.close()
+    Object.assign(fs, { writev: slowWritev })
+    syncBuiltinESMExports()
   },
   close: async () => {
     isWriting = false

@@ -50,6 +50,7 @@ export { assertFirstStore, deleteIfRetired, markRetired, markRetiring } from './
 export { Supervisor } from './machine/supervisor.js'
 export { SupervisorLink } from './machine/supervisor-link.js'
 export { availableCores, busyMeter, readText } from './platform/available-cores.js'
+export { syncFile } from './platform/descriptor-handle.js'
 export { FileSystemDisk, makeDirectory, syncDirectory } from './platform/file-system-disk.js'
 export { rename } from './platform/held-by-others.js'
 export { clearInterval, clearTimeout, delay, setImmediate, setInterval, setTimeout } from './platform/host-timers.js'

@@ -3,6 +3,7 @@ import { open, readdir, rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { LostKeys } from '@cordillera/storage'
+import { syncFile } from '../platform/descriptor-handle.js'
 import { syncDirectory } from '../platform/file-system-disk.js'
 import { rename } from '../platform/held-by-others.js'
 import { copyDatabase } from './copy-database.js'
@@ -66,7 +67,7 @@ export async function tryRepairOpenTable(directory: string, table: TableFile, ha
   const handle = await open(join(directory, nameOf(table.number)), 'r+')
   try {
     for (const { position, byte } of flips) await handle.write(Buffer.of(byte), 0, 1, position)
-    await handle.datasync()
+    await syncFile(handle)
   } finally {
     await handle.close()
   }
@@ -130,7 +131,7 @@ export async function replaceFile(path: string, content: Uint8Array): Promise<vo
   const file = await open(`${path}.new`, 'w')
   try {
     await file.writeFile(content)
-    await file.datasync()
+    await syncFile(file)
   } finally {
     await file.close()
   }

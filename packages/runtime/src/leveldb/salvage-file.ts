@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import { constants } from 'node:fs'
 import { copyFile, open, readFile, writeFile } from 'node:fs/promises'
 import { readAroundBadSectors } from '@cordillera/storage'
+import { DescriptorHandle } from '../platform/descriptor-handle.js'
 import { FileSystemDiskFile } from '../platform/file-system-disk.js'
 
 export interface SalvagedFile {
@@ -20,7 +21,11 @@ export async function salvageFile(path: string): Promise<SalvagedFile> {
   const handle = await open(path)
   try {
     const bytes = Buffer.alloc((await handle.stat()).size)
-    const { length, badPages } = await readAroundBadSectors(new FileSystemDiskFile(handle), bytes, 0)
+    const { length, badPages } = await readAroundBadSectors(
+      new FileSystemDiskFile(new DescriptorHandle(handle)),
+      bytes,
+      0,
+    )
     return { bytes: bytes.subarray(0, length), hasBadSector: badPages.length > 0 }
   } finally {
     await handle.close()

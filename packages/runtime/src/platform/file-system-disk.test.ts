@@ -102,20 +102,30 @@ describe('a file', () => {
     await file.close()
   })
 
+  it('is closed only after its pending calls, and refuses later ones', async () => {
+    const file = await disk.open('f', { create: true })
+    const ended: string[] = []
+    await Promise.all([
+      file.write([Buffer.alloc(2 ** 22)], 0),
+      file.sync().then(() => ended.push('sync')),
+      disk.closeFiles().then(() => ended.push('close')),
+      expect(file.write([bytes('late')], 0)).rejects.toMatchObject({ code: 'EBADF' }),
+    ])
+    expect(ended).toEqual(['sync', 'close'])
+  })
+
   it('continues after a short write', async () => {
     const lengths = fc.infiniteStream(fc.integer({ min: 1, max: 9 }))
     await fc.assert(
       fc.asyncProperty(fc.array(fc.uint8Array({ maxLength: 12 }), { maxLength: 6 }), lengths, async (chunks, taken) => {
         const whole = Buffer.concat(chunks)
         const model = Buffer.alloc(100)
-        const writev = async (given: readonly Uint8Array[], position: number) => {
+        const write = async (given: readonly Uint8Array[], position: number) => {
           const some = Buffer.concat(given).subarray(0, taken.next().value)
           some.copy(model, position)
-          return { bytesWritten: some.length, buffers: given }
+          return some.length
         }
-        const write = async (chunk: Uint8Array, offset: number, length: number, position: number) =>
-          writev([chunk.subarray(offset, offset + length)], position)
-        await new FileSystemDiskFile({ write, writev } as unknown as DiskHandle).write(chunks, 3)
+        await new FileSystemDiskFile({ write } as unknown as DiskHandle).write(chunks, 3)
         expect(model.subarray(3, 3 + whole.length).equals(whole)).toBe(true)
       }),
     )
@@ -161,7 +171,7 @@ it('tells a synced write that found no space from one whose sync has failed', as
 
 it('does not continue a short synced write that hides a failed sync', async () => {
   const datasync = () => Promise.reject(Object.assign(new Error(), { code: 'EIO', syscall: 'fdatasync' }))
-  const handle = { datasync, write: async () => ({ bytesWritten: 1 }) } as unknown as DiskHandle
+  const handle = { datasync, write: async () => 1 } as unknown as DiskHandle
   const file = new FileSystemDiskFile(handle, handle)
   await file.writeThrough([bytes('a')], 0)
   await expect(file.writeThrough([bytes('ab')], 0)).rejects.toMatchObject({ syscall: 'fdatasync' })

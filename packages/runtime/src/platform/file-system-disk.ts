@@ -1,8 +1,9 @@
 import { constants } from 'node:fs'
-import { type FileHandle, mkdir, open, readdir, rename, unlink } from 'node:fs/promises'
+import { mkdir, open, readdir, rename, unlink } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { assert, CordilleraError, isOutOfSpace } from '@cordillera/base'
 import type { Disk, DiskFile, OpenFileOptions } from '@cordillera/storage'
+import { DescriptorHandle, syncFile } from './descriptor-handle.js'
 import { retryWhileHeld } from './held-by-others.js'
 import { PRIVATE_DIRECTORY } from './private-directory.js'
 import { freeBytesAt, measureVolume } from './volume.js'
@@ -10,7 +11,7 @@ import { freeBytesAt, measureVolume } from './volume.js'
 /** A real directory as a `Disk`. It ignores subdirectories, and never retries a write or a sync. */
 export class FileSystemDisk implements Disk {
   readonly #path: string
-  #handles: FileHandle[] = []
+  #handles: DescriptorHandle[] = []
   #isClosed = false
 
   readonly #access: number
@@ -79,9 +80,9 @@ export class FileSystemDisk implements Disk {
     await Promise.allSettled(this.#handles.splice(0).map((handle) => handle.close()))
   }
 
-  async #openHandle(path: string, flags: number): Promise<FileHandle> {
-    const handle = await open(path, this.#access | flags, 0o600)
-    this.#handles = [...this.#handles.filter(({ fd }) => fd !== -1), handle]
+  async #openHandle(path: string, flags: number): Promise<DescriptorHandle> {
+    const handle = new DescriptorHandle(await open(path, this.#access | flags, 0o600))
+    this.#handles = [...this.#handles.filter(({ isClosed }) => !isClosed), handle]
     if (this.#isClosed) await handle.close()
     return handle
   }
@@ -95,7 +96,7 @@ export class FileSystemDisk implements Disk {
 
 const HAS_DSYNC = process.platform === 'linux'
 
-export type DiskHandle = Pick<FileHandle, 'stat' | 'read' | 'write' | 'writev' | 'datasync' | 'truncate' | 'close'>
+export type DiskHandle = Pick<DescriptorHandle, 'size' | 'read' | 'write' | 'datasync' | 'truncate' | 'close'>
 
 /**
  * On Linux, `through` is a second handle opened with `O_DSYNC`. It writes and syncs in one trip
@@ -104,21 +105,20 @@ export type DiskHandle = Pick<FileHandle, 'stat' | 'read' | 'write' | 'writev' |
 export class FileSystemDiskFile implements DiskFile {
   readonly #handle: DiskHandle
   readonly #through: DiskHandle | undefined
-  #closing: Promise<void> | undefined
 
   constructor(handle: DiskHandle, through?: DiskHandle) {
     this.#handle = handle
     this.#through = through
   }
 
-  async size(): Promise<number> {
-    return (await this.#handle.stat()).size
+  size(): Promise<number> {
+    return this.#handle.size()
   }
 
   async read(target: Uint8Array, position: number): Promise<number> {
     let done = 0
     while (done < target.length) {
-      const { bytesRead } = await this.#handle.read(target, done, target.length - done, position + done)
+      const bytesRead = await this.#handle.read(target.subarray(done), position + done)
       if (bytesRead === 0) break
       done += bytesRead
     }
@@ -148,12 +148,7 @@ export class FileSystemDiskFile implements DiskFile {
     return this.#handle.truncate(size)
   }
 
-  close(): Promise<void> {
-    this.#closing ??= this.#close()
-    return this.#closing
-  }
-
-  async #close(): Promise<void> {
+  async close(): Promise<void> {
     await Promise.all([this.#handle.close(), this.#through?.close()])
   }
 }
@@ -171,19 +166,11 @@ async function writeAll(
   let rest = chunks
   let at = position
   while (rest.length > 0) {
-    const written = await writeSome(handle, rest, at)
+    const written = await handle.write(rest, at)
     at += written
     rest = skipBytes(rest, written)
     if (rest.length > 0) await witness?.datasync()
   }
-}
-
-async function writeSome(handle: DiskHandle, chunks: readonly Uint8Array[], position: number): Promise<number> {
-  if (chunks.length === 1) {
-    const chunk = chunks[0]!
-    return (await handle.write(chunk, 0, chunk.length, position)).bytesWritten
-  }
-  return (await handle.writev(chunks as Uint8Array[], position)).bytesWritten
 }
 
 /** Drops the first `count` bytes, and any empty chunks that follow them. */
@@ -213,7 +200,7 @@ export async function syncDirectory(path: string): Promise<void> {
   if (process.platform === 'win32') return
   const directory = await open(path, constants.O_RDONLY)
   try {
-    await directory.sync()
+    await syncFile(directory)
   } finally {
     await directory.close()
   }

@@ -1,4 +1,4 @@
-import { mkdirSync, readdirSync } from 'node:fs'
+import { fstatSync, fsync, mkdirSync, readdirSync } from 'node:fs'
 import * as files from 'node:fs/promises'
 import { dirname, join, relative, resolve } from 'node:path'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
@@ -10,6 +10,7 @@ import { scratchPath } from '../testing/scratch-path.js'
 import { createCertificates } from '../tls/ca-directory.js'
 import { FileSystemDisk, makeDirectory } from './file-system-disk.js'
 
+vi.mock('node:fs', { spy: true })
 vi.mock('node:fs/promises', { spy: true })
 const { open } = await vi.importActual<typeof files>('node:fs/promises')
 
@@ -20,12 +21,16 @@ let durable: Record<string, string[]>
 beforeEach(() => {
   root = dirname(scratchPath())
   durable = {}
+  const paths = new Map<number, string>()
   vi.mocked(files.open).mockImplementation(async (path, ...rest) => {
     const handle = await open(path, ...rest)
-    handle.sync = async () => {
-      durable[relative(root, resolve(`${path}`)) || '.'] = readdirSync(path)
-    }
+    paths.set(handle.fd, resolve(`${path}`))
     return handle
+  })
+  vi.mocked(fsync).mockImplementation((fd, done) => {
+    const path = paths.get(fd)
+    if (path && fstatSync(fd).isDirectory()) durable[relative(root, path) || '.'] = readdirSync(path)
+    done(null)
   })
 })
 

@@ -16,6 +16,7 @@ import {
   PauseAwareClock,
   rename,
   syncDirectory,
+  syncFile,
   systemRandom,
   type TemporaryFolder,
 } from '@cordillera/runtime'
@@ -61,7 +62,7 @@ const plainFiles: BackupFiles = {
     const file = await open(path, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW, 0o600)
     try {
       await file.writeFile(bytes)
-      await file.sync()
+      await syncFile(file)
     } finally {
       await file.close()
     }
