@@ -3,7 +3,7 @@ import { badRequest, CordilleraError } from '@cordillera/base'
 import { type Cordillera, checkOnlyOptions } from '@cordillera/database'
 import { invalidConfig, isLevelDb, listEntries, withForeignDatabase } from '@cordillera/runtime'
 import { BulkImporter, BYTES, checkBytesPerSec } from './bulk-importer.js'
-import { checkLocation, realPath, refuseInMemory } from './local-nodes.js'
+import { checkLocation, realPath } from './local-nodes.js'
 import { fillNewDirectory, pathExists } from './new-directory.js'
 import { open } from './open.js'
 
@@ -29,8 +29,8 @@ export async function importInto<K, V>(
   options: ImportOptions,
 ): Promise<ImportResult> {
   checkLocation(source)
-  refuseInMemory(target)
   if (!target) throw badRequest('the target must be a path or a database')
+  if (typeof target === 'string' || target instanceof URL) checkLocation(target)
   options = checkOnlyOptions('importLevel()', ['keyspace', 'overwrite', 'bytesPerSecMax'], options)
   checkBytesPerSec(options.bytesPerSecMax)
   if (typeof (options.overwrite ?? false) !== 'boolean') throw badRequest('overwrite must be true or false')

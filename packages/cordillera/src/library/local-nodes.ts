@@ -130,13 +130,13 @@ export function realPath(path: string): string {
   }
 }
 
-/** Keeps a call from using a directory by that name. */
-export function refuseInMemory(location: unknown): void {
+/** Refuses anything but a path, and strings that would create a folder named `file:` or `~`. */
+export function checkLocation(location: unknown): void {
   if (location === IN_MEMORY) throw badRequest(`'${IN_MEMORY}' is not a directory, and only open() accepts it`)
-}
-
-export function checkLocation(location: string): void {
-  refuseInMemory(location)
-  if (typeof location === 'string' && location !== '') return
-  throw badRequest(`the location must be the path of a directory, not ${inspect(location)}`)
+  const refusal = (remedy: string) =>
+    badRequest(`the location must be the path of a directory, not ${inspect(location)}${remedy}`)
+  if (location instanceof URL && location.protocol === 'file:') checkLocation(location.href)
+  if (typeof location !== 'string' || location === '') throw refusal('')
+  if (/^file:/i.test(location)) throw refusal('; convert it with fileURLToPath() from node:url')
+  if (/^~([/\\]|$)/.test(location)) throw refusal('; only a shell expands "~", so write out the home directory')
 }

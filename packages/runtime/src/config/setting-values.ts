@@ -137,8 +137,9 @@ function parseSize(value: string): number {
 }
 
 function parsePath(value: string): string {
-  if (value !== '') return value
-  throw new Error('a path')
+  if (value === '') throw new Error('a path')
+  if (/^(file:|~([/\\]|$))/i.test(value)) throw new Error('a full or relative path, without a leading "~" or "file:"')
+  return value
 }
 
 function parseBoolean(value: string): boolean {

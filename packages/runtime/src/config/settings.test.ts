@@ -119,6 +119,8 @@ describe('an unknown setting', () => {
 
 describe('validation', () => {
   it.each([
+    ['data', '~/data'],
+    ['data', 'file:///data'],
     ['initialNodes', '0'],
     ['initialNodes', '1.5'],
     ['initialRanges', '999999'],

@@ -34,7 +34,7 @@ import {
 import { holdsDatabase, invalidConfig, listEntries, RUN } from '@cordillera/runtime'
 import { type Backend, keepingAlive } from '../backend.js'
 import { checkBytesPerSec } from '../bulk-importer.js'
-import { checkLocation, realPath, refuseInMemory, useNode } from '../local-nodes.js'
+import { checkLocation, realPath, useNode } from '../local-nodes.js'
 import { fillNewDirectory, pathExists } from '../new-directory.js'
 import { checkKeyspace } from '../open-keyspace.js'
 import type { RestoreOptions } from '../restore-options.js'
@@ -53,7 +53,6 @@ export async function backUp(
   given: BackupOptions | null | undefined,
   { keyspace, closing }: { keyspace: string; closing: AbortSignal },
 ): Promise<BackupInfo> {
-  checkLocation(location)
   const options = checkOnlyOptions('backup()', [...COPY_OPTIONS, 'keep'], given) ?? {}
   const { keep } = options
   if (keep !== undefined && !(Number.isSafeInteger(keep) && keep >= 1))
@@ -78,10 +77,10 @@ export async function restoreInto(
   onVerifyProgress?: RestoreRequest['onVerifyProgress'],
 ): Promise<RestoreResult> {
   checkLocation(location)
-  refuseInMemory(target)
   if (typeof target === 'string' ? target === '' : !(target instanceof Cordillera)) {
     throw badRequest('the target must be a path or a database, and not a sublevel')
   }
+  if (typeof target === 'string') checkLocation(target)
   const options = checkOnlyOptions('restore()', RESTORE_OPTIONS, given) ?? {}
   const request = {
     ...requestOf(options, typeof target === 'string' ? DEFAULT_KEYSPACE : target.keyspace),
@@ -141,6 +140,7 @@ async function withLocalStore<T>(
 
 /** A backup inside a data directory would be lost together with it. */
 export async function writableLocation(location: string): Promise<string> {
+  checkLocation(location)
   const folder = realPath(resolve(location))
   for (let above = folder; above !== dirname(above); above = dirname(above)) {
     const names = await listEntries(above).catch((): string[] => [])
