@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -44,6 +44,7 @@ const planted = [
   ['packages/rpc/src/skipped.test.ts', "it.skip('waits', () => {})"],
   ['packages/rpc/src/egg.ts', "import type { Hen } from './hen.js'\nexport type Egg = { hen: Hen }"],
   ['packages/rpc/src/hen.ts', "import type { Egg } from './egg.js'\nexport type Hen = { egg: Egg }"],
+  ['packages/storage/src/slow.ts', 'export const isSlow = (found: unknown) => found instanceof Promise'],
   ['packages/rpc/src/CamelCase.ts', 'export const one = 1'],
   ['packages/rpc/src/long.ts', `export function long(): void {\n${'  long()\n'.repeat(160)}}`],
 ]
@@ -57,6 +58,7 @@ const allowed = [
   ['packages/cordillera/src/files.ts', "export { open } from 'node:fs'"],
   ['packages/rpc/src/sockets/net.ts', "export { connect } from 'node:net'"],
   ['packages/rpc/src/a.test.ts', 'export const at = Date.now()'],
+  ['packages/storage/src/failed.ts', 'export const isFailure = (found: unknown) => found instanceof Error'],
   ['bench/clock.mjs', 'export const at = Date.now()'],
 ]
 let root: string
@@ -64,7 +66,9 @@ let reported: Set<string>
 
 beforeAll(() => {
   root = mkdtempSync(join(tmpdir(), 'cordillera-lint-'))
-  for (const name of ['.biome.json', '.gitignore']) copyFileSync(join(repository, name), join(root, name))
+  for (const path of ['.biome.json', '.gitignore', 'tools/checks/no-instanceof-promise.grit']) {
+    cpSync(join(repository, path), join(root, path))
+  }
   for (const [path, text] of [...planted, ...allowed]) {
     mkdirSync(dirname(join(root, path!)), { recursive: true })
     writeFileSync(join(root, path!), `${text}\n`)

@@ -3,6 +3,14 @@ import type { CordilleraError } from './errors.js'
 /** The callback of calls on hot paths, where a promise would cost too much. */
 export type Done<Result> = (error: CordilleraError | undefined, result: Result) => void
 
+/**
+ * Replaces `instanceof Promise`, which is false for the result of an async function once the
+ * application has replaced the global `Promise`, as zone.js does.
+ */
+export function isPromise(value: unknown): value is Promise<unknown> {
+  return typeof (value as Promise<unknown> | undefined)?.then === 'function'
+}
+
 export function promised<Result>(start: (done: Done<Result>) => void): Promise<Result> {
   return new Promise((resolve, reject) => start((error, result) => (error ? reject(error) : resolve(result))))
 }

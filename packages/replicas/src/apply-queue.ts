@@ -1,4 +1,4 @@
-import { assert, type CordilleraError } from '@cordillera/base'
+import { assert, type CordilleraError, isPromise } from '@cordillera/base'
 import type { Entry } from '@cordillera/raft-core'
 import type { ReplicaContext } from './context.js'
 import { EntryApplier } from './entry-applier.js'
@@ -55,7 +55,7 @@ export class ApplyQueue {
       const obstacle = this.#applier.apply(committed[i]!)
       if (obstacle === undefined) continue
       this.#onApplied(committed, i)
-      if (obstacle instanceof Promise) this.#pause(obstacle, committed.slice(i))
+      if (isPromise(obstacle)) this.#pause(obstacle, committed.slice(i))
       else this.#block(obstacle, committed.slice(i))
       return
     }

@@ -1,4 +1,4 @@
-import { assert, type CordilleraError, type Key, unpooledCopy, type Version } from '@cordillera/base'
+import { assert, type CordilleraError, isPromise, type Key, unpooledCopy, type Version } from '@cordillera/base'
 import {
   type ApplyView,
   type Descriptor,
@@ -90,7 +90,7 @@ export class ApplyStateView implements ApplyView {
     if (!spanContains(this.descriptor, key)) return undefined
     try {
       const found = this.#store.read(key)
-      if (found instanceof Promise) return this.#whenRead(found, key, this.#setVersion)
+      if (isPromise(found)) return this.#whenRead(found, key, this.#setVersion)
       this.#setVersion(key, found)
     } catch (error) {
       this.#setVersion(key, this.#unreadable(error))
@@ -102,7 +102,7 @@ export class ApplyStateView implements ApplyView {
     if (!spanContains(this.descriptor, key)) return undefined
     try {
       const found = this.#store.idempotency.find(key, id)
-      if (found instanceof Promise) return this.#whenRead(found, id + key, this.#setRecord)
+      if (isPromise(found)) return this.#whenRead(found, id + key, this.#setRecord)
       this.#setRecord(id + key, found)
     } catch (error) {
       this.#setRecord(id + key, this.#unreadable(error))

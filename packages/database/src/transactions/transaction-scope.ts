@@ -30,18 +30,26 @@ const STAY_OPEN = new Error('the view stays open')
  * A new database or sublevel defers its calls until it has opened. In a transaction, later calls
  * would overtake them, and the wrong write would win. `abstract-level` cannot open synchronously,
  * but a `close()` that fails sets the status to 'open' at once. A view has nothing else to open.
+ *
+ * The close fails when it emits 'closing'. A listener cannot do this job, because zone.js runs
+ * microtasks while one is added, and the view would start to open by itself.
  */
-export function openAtOnce(view: { once(name: string, listener: () => void): unknown; close(): Promise<void> }): void {
-  view.once('closing', () => {
+export function openAtOnce(view: Pick<Emitter, 'emit'> & { close(): Promise<void> }): void {
+  const { emit } = view
+  view.emit = () => {
     throw STAY_OPEN
-  })
+  }
   view.close().catch(() => {})
+  view.emit = emit
 }
 
+/** The application may replace the global `Promise`, before or after it loads this module. */
+const NativePromise = (async () => {})().constructor as PromiseConstructor
+
 /** A promise that knows whether the application has awaited it or attached a handler. */
-class ObservedPromise<T> extends Promise<T> {
+class ObservedPromise<T> extends NativePromise<T> {
   static override get [Symbol.species](): PromiseConstructor {
-    return Promise
+    return NativePromise
   }
 
   isObserved = false
@@ -84,7 +92,7 @@ export class TransactionScope {
     const onEnd = (): void => {
       if (--this.#pending === 0) this.#onIdle?.()
     }
-    Promise.prototype.then.call(tracked, onEnd, (error) => {
+    NativePromise.prototype.then.call(tracked, onEnd, (error) => {
       const isLate = this.#hasReturned
       this.#failures.push({ error, isHandled: () => tracked.isObserved && !isLate })
       onEnd()

@@ -1,6 +1,5 @@
 import type { AsyncResource } from 'node:async_hooks'
-import { types } from 'node:util'
-import { badRequest, type Cancellation, type Key, type Version } from '@cordillera/base'
+import { badRequest, type Cancellation, isPromise, type Key, type Version } from '@cordillera/base'
 import { expiryMs, type VersionedValue } from '@cordillera/ranges'
 import type { ViewedValue } from '@cordillera/router'
 import type { WhileLocked } from '../coordination/fencing.js'
@@ -69,9 +68,9 @@ export function runChange(call: UpdateCall, found: VersionedValue | undefined): 
   const { change } = call
   const value = change(found && decode(call, found))
   if (value === null) throw new LevelError('LEVEL_INVALID_VALUE', 'Value cannot be null; use del() to delete a key')
-  if (!isThenable(value)) return value
-  // Nobody else would handle its rejection.
-  if (types.isPromise(value)) value.catch(() => {})
+  if (!isPromise(value)) return value
+  // Nobody else would handle its rejection. Other thenables, such as queries, would start to run.
+  if (value[Symbol.toStringTag] === 'Promise') value.catch(() => {})
   throw badRequest('the function of update() must not be async; use transaction() if it has to wait')
 }
 
@@ -89,8 +88,4 @@ function decode({ key, valueEncoding: encoding }: UpdateCall, { value }: Version
   } catch (cause) {
     throw decodeError(key(), cause)
   }
-}
-
-function isThenable(value: unknown): boolean {
-  return typeof (value as PromiseLike<unknown> | undefined)?.then === 'function'
 }

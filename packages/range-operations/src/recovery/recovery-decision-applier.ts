@@ -1,6 +1,7 @@
 import {
   CordilleraError,
   ignoreCoded,
+  isPromise,
   type Key,
   logInternalError,
   type NodeId,
@@ -78,7 +79,7 @@ export class RecoveryDecisionApplier {
     if (replica === undefined || replica.isRestoring) return
     try {
       const found = mayBlock ? stateStore.get(RECOVERIES_KEY) : stateStore.read(RECOVERIES_KEY)
-      const row = found instanceof Promise ? await found : found
+      const row = isPromise(found) ? await found : found
       if (row === undefined || row.version === this.#readVersion) return
       this.#readVersion = row.version
       const recoveries = decodeRecoveries(row.value)

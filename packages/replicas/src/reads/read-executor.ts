@@ -1,4 +1,4 @@
-import { hasCode, type Key, type Version } from '@cordillera/base'
+import { hasCode, isPromise, type Key, type Version } from '@cordillera/base'
 import { type ScanOverrides, type ScanPage, scanThrough, spanContains, type VersionedValue } from '@cordillera/ranges'
 import type { ReadRequest, ScannedReply, ScanRequest } from '@cordillera/rpc'
 import { isReadFailure, ReadBatchSizer, type StateStore } from '@cordillera/storage'
@@ -50,7 +50,7 @@ export class ReadExecutor {
         this.#onReadFailed(error, reply, values)
         return
       }
-      if (value instanceof Promise) {
+      if (isPromise(value)) {
         this.#readNewestSlowly(request, reply, [...values, value.catch(toFailedRead)], seen)
         return
       }
@@ -74,7 +74,7 @@ export class ReadExecutor {
     for (const key of request.keys.slice(lookUps.length)) {
       if (slow === this.#window.keys || !spanContains(this.#replica.state.descriptor, key)) break
       const found = this.#lookUp(key, 0, seen)
-      if (found instanceof Promise) slow++
+      if (isPromise(found)) slow++
       lookUps.push(found)
     }
     this.slowReadsInFlight += slow
@@ -107,7 +107,7 @@ export class ReadExecutor {
       const part = keys.slice(from, from + Math.min(from + 1, LOOK_UPS_MAX))
       const lookUps = part.map((key) => this.#lookUp(key, at, seen))
       // If every read yielded here, all reads of a turn would hold their values at the same time.
-      const found = lookUps.some((one) => one instanceof Promise) ? await Promise.all(lookUps) : (lookUps as LookedUp[])
+      const found = lookUps.some(isPromise) ? await Promise.all(lookUps) : (lookUps as LookedUp[])
       const added = addValues(values, bytes, found)
       if (added instanceof FailedRead) return this.#onReadFailed(added.error, reply, values)
       bytes = added
@@ -126,7 +126,7 @@ export class ReadExecutor {
     try {
       const { stateStore } = this.#replica.shared
       const found = at === 0 ? stateStore.read(key) : stateStore.getAt(key, at)
-      return found instanceof Promise ? found.catch(toFailedRead) : found
+      return isPromise(found) ? found.catch(toFailedRead) : found
     } catch (error) {
       return new FailedRead(error)
     }

@@ -1,4 +1,4 @@
-import { type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
+import { isPromise, type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
 import { expiryOfStored, isExpired, type VersionedValue } from '@cordillera/ranges'
 import type { ChecksummedEngine } from './engine/checksummed-engine.js'
 import { dataKey, EXPIRIES, type ExpiryRow, expiryKey, readExpiryKey } from './engine/engine-keys.js'
@@ -89,7 +89,7 @@ export class ExpiryIndex {
       if (isStale) return stale.push(row)
       this.#note(row.expiresAt)
       const found = newestOf(row.key)
-      return isExpired((found instanceof Promise ? await found : found) ?? {}, at) && keys.push(row.key)
+      return isExpired((isPromise(found) ? await found : found) ?? {}, at) && keys.push(row.key)
     })
     if (stale.length > 0) await writer.enqueue(() => this.#deleteStale(writer, stale))
     if (checked === count || checked < due.length) return { keys, next: keyAfter(rows[checked - 1]![0]) }
@@ -112,7 +112,7 @@ export class ExpiryIndex {
       try {
         // Awaiting a plain value would keep the values of all checks in memory at once.
         const read = this.#engine.read(dataKey(row.key))
-        const stored = read instanceof Promise ? await read : read
+        const stored = isPromise(read) ? await read : read
         bytes += stored?.length ?? 0
         await onChecked(row, stored === undefined || expiryOfStored(stored) !== row.expiresAt)
       } catch (error) {

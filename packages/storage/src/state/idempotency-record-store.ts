@@ -1,4 +1,4 @@
-import { type Key, keyAfter, type RangeId, type ReplicaId, type Version } from '@cordillera/base'
+import { isPromise, type Key, keyAfter, type RangeId, type ReplicaId, type Version } from '@cordillera/base'
 import {
   decodeIdempotencyRecord,
   encodeIdempotencyRecord,
@@ -77,7 +77,7 @@ export class IdempotencyRecordStore implements StoredOutcomes {
     if (applied !== undefined) return applied
     try {
       const row = this.#deps.engine.read(idempotencyKey(key, id))
-      if (row instanceof Promise) return this.#deps.reads.trackSlow(decodeWhenRead(key, id, row))
+      if (isPromise(row)) return this.#deps.reads.trackSlow(decodeWhenRead(key, id, row))
       return row === undefined ? undefined : decodeIdempotencyRecord(key, id, row)
     } catch (error) {
       throw readFailure(error)

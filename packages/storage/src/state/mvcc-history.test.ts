@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Key, ManualClock, nextTurn, silentLogger, sleep } from '@cordillera/base'
+import { isPromise, type Key, ManualClock, nextTurn, silentLogger, sleep } from '@cordillera/base'
 import { type Descriptor, MvccWrite, SafePoint, type VersionedValue } from '@cordillera/ranges'
 import { describe, expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../disk/overlay-disk.js'
@@ -55,7 +55,7 @@ class Fixture {
 
   async at(key: Key, timestamp: number): Promise<string | undefined> {
     const found = this.store.getAt(key, timestamp)
-    const value: VersionedValue | undefined = found instanceof Promise ? await this.clock.run(found) : found
+    const value: VersionedValue | undefined = isPromise(found) ? await this.clock.run(found) : found
     return value && Buffer.from(value.value).toString()
   }
 

@@ -1,4 +1,4 @@
-import { type Key, keyAfter, type MemoryReservation } from '@cordillera/base'
+import { isPromise, type Key, keyAfter, type MemoryReservation } from '@cordillera/base'
 import {
   decodeStoredValue,
   isExpired,
@@ -66,7 +66,7 @@ export async function scanPage(
     const { span } = unflushed
     if (span.end !== null && span.start >= span.end) return { entries: [], more: false }
     const turn = queue.take(memoryOf(engine, plan, span, readsHistory))
-    memory = turn instanceof Promise ? await turn : turn
+    memory = isPromise(turn) ? await turn : turn
     newest = new ColumnCursor(snapshot, span, 'data', plan, page)
     if (readsHistory) older = new ColumnCursor(snapshot, span, 'history', plan, page)
     await fillPage(page, unflushed, newest, older, plan, onHeadFound)

@@ -85,6 +85,13 @@ it('flushes old versions without blocking, and loses only the damaged one', asyn
   expect(engine.blockingReads).toBe(0)
 })
 
+it.each(Object.entries({ TypeError, RangeError, ReferenceError }))('a %s is no sign of damage', async (_, Fault) => {
+  const { engine, store, versionOf } = await open()
+  engine.failReads(() => new Fault('a bug'))
+  await expect(versionOf(store.read('a'))).rejects.toBeInstanceOf(Fault)
+  expect(() => store.get('a')).toThrow(Fault)
+})
+
 it('finds expired keys without blocking', async () => {
   const { clock, engine, store, write } = await open()
   await clock.run(write(['a', 'b'], 20, 1))

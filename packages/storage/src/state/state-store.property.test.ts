@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Key, ManualClock, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
+import { isPromise, type Key, ManualClock, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
 import {
   type Descriptor,
   type IdempotencyRecord,
@@ -460,7 +460,7 @@ class StoreModel {
   }
 
   #found(read: Read): Read {
-    return read instanceof Promise ? this.clock.run(read) : read
+    return isPromise(read) ? this.clock.run(read) : read
   }
 
   /** Leaves the reads running, and the engine slow until the next check of records. */

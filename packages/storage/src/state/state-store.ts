@@ -5,6 +5,7 @@ import {
   type CurrentProtocol,
   FIRST_PROTOCOL,
   hasCode,
+  isPromise,
   type Key,
   type Logger,
   type LogIndex,
@@ -236,8 +237,7 @@ export class StateStore {
     if (engine.isSlow && memtables.getAt(key, at) === 'engine') {
       this.#deps.writer.assertServing()
       const newest = this.#readSlowly(key)
-      if (newest instanceof Promise || !isAtOrBelow(newest, at))
-        return this.#deps.reads.track(this.#findAt(key, at, newest))
+      if (isPromise(newest) || !isAtOrBelow(newest, at)) return this.#deps.reads.track(this.#findAt(key, at, newest))
       return isExpired(newest, at) ? undefined : newest
     }
     const found = this.tryGetAt(key, at)
@@ -273,7 +273,7 @@ export class StateStore {
     this.stats.engineReads++
     try {
       const stored = this.#deps.engine.read(dataKey(key))
-      return stored instanceof Promise ? this.#deps.reads.trackSlow(stored.then(decodeRow)) : decodeRow(stored)
+      return isPromise(stored) ? this.#deps.reads.trackSlow(stored.then(decodeRow)) : decodeRow(stored)
     } catch (error) {
       throw readFailure(error)
     }

@@ -1,4 +1,4 @@
-import { type Key, keyAfter, SingleFlight, type Version } from '@cordillera/base'
+import { isPromise, type Key, keyAfter, SingleFlight, type Version } from '@cordillera/base'
 import { isExpired, spanAt, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { ReplicaSpanIndex } from '../replica-span-index.js'
 import { tryTimestamp } from '../try-timestamp.js'
@@ -89,6 +89,6 @@ export class WatchedKeyExpirer {
   /** Drops the value at once, because many of these calls run together. */
   async #hasExpired(key: Key, at: Version): Promise<boolean> {
     const found = this.#context.stateStore.read(key)
-    return isExpired((found instanceof Promise ? await found : found) ?? {}, at)
+    return isExpired((isPromise(found) ? await found : found) ?? {}, at)
   }
 }

@@ -1,4 +1,4 @@
-import { type Clock, hasCode, type Logger, NO_BYTES, nextTurn, Slab, type Version } from '@cordillera/base'
+import { type Clock, hasCode, isPromise, type Logger, NO_BYTES, nextTurn, Slab, type Version } from '@cordillera/base'
 import {
   byVersionAndKey,
   type Change,
@@ -250,7 +250,7 @@ export class ChangeLog implements RecordedChanges {
       if (run.oldest > through) break
       if (i > 0 && i % RUNS_PER_TURN === 0) await nextTurn(this.#deps.clock)
       const found = this.#find(run, spans)
-      for (const change of found instanceof Promise ? await found : found) {
+      for (const change of isPromise(found) ? await found : found) {
         if (change.version > through) continue
         changes.push(values ? change : withValue(change, NO_BYTES))
         bytes += changeBytes(changes.at(-1)!)
@@ -358,7 +358,7 @@ export class ChangeLog implements RecordedChanges {
   #find(run: SortedChangeRun, spans: readonly SpanSince[]): readonly Change[] | Promise<readonly Change[]> {
     if (!this.#isReadable(run)) return []
     const found = run.find(this.#deps.engine, spans)
-    if (!(found instanceof Promise)) return found
+    if (!isPromise(found)) return found
     return found.catch((error) => {
       // The run may have been removed between two of its rows.
       if (!this.#isReadable(run)) return []
