@@ -1,8 +1,9 @@
-import { type ChildProcess, fork } from 'node:child_process'
+import { type ChildProcess, execFile, fork, spawnSync } from 'node:child_process'
 import { type EventEmitter, once } from 'node:events'
 import { cpSync, readdirSync, readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { extname, join } from 'node:path'
+import { promisify } from 'node:util'
 import { Worker } from 'node:worker_threads'
 import { open } from 'cordillera'
 import { expect, test } from 'vitest'
@@ -108,6 +109,32 @@ test('the lock outlasts a second thread, a terminated thread and a copy of its f
   cpSync(join(location, 'state', 'LOCK'), join(scratchDirectory(), 'LOCK'))
   await run(await startProcess(location), 'increment')
   expect(await db.get('count')).toBe(4)
+})
+
+test('an owner that has read its own files keeps the directory against another container', async ({ skip }) => {
+  const container = ['--map-root-user', '--net']
+  if (spawnSync('unshare', [...container, 'flock', '-n', scratchDirectory(), 'true']).status !== 0) {
+    skip('needs flock and network namespaces')
+  }
+  const location = scratchDirectory()
+  const db = openHere(location)
+  await db.put('count', 1)
+  readFileSync(join(location, 'state', 'LOCK'))
+  const program = `
+    const db = require('cordillera').open(process.argv[1], { valueEncoding: 'json' })
+    db.put('count', 2).then(() => db.close())`
+  await promisify(execFile)('unshare', [...container, process.execPath, '-e', program, location])
+  expect(await db.get('count')).toBe(2)
+})
+
+test('a process that restarts with execve does not wait for itself', async ({ skip }) => {
+  if (!('execve' in process) || spawnSync('flock').error) skip('needs flock and process.execve')
+  const program = `
+    const [location, again] = process.argv.slice(1)
+    const restart = () => process.execve(process.execPath, [process.execPath, ...process.execArgv, location, 'again'])
+    require('cordillera').open(location, { exclusive: true }).put('a', 'b').then(again ? () => console.log('written') : restart)`
+  const { stdout } = await promisify(execFile)(process.execPath, ['-e', program, scratchDirectory()])
+  expect(stdout).toBe('written\n')
 })
 
 test('a directory that was deleted under another process opens empty', async () => {

@@ -12,13 +12,14 @@ import {
   tryReadOwner,
 } from '@cordillera/runtime'
 import { type Backend, IN_FLIGHT_LIMITS, keepingAlive, STANDALONE_TIMEOUTS } from './backend.js'
+import { ClaimBackoff } from './claim-backoff.js'
 import { InFlightLimiter } from './in-flight-limiter.js'
 import { IpcClientTransport, REDIAL_MS } from './sharing/ipc-client-transport.js'
 import { tryConnect } from './sharing/local-socket.js'
 import { warnOfWait } from './wait-warnings.js'
 
-/** An owner that does not share may slip in during a takeover. Sharers wait about 10 s for it. */
-const REFUSALS_MAX = 10_000 / REDIAL_MS
+/** An owner that does not share may slip in during a takeover. Sharers wait this long for it. */
+const EXCLUSIVE_WAIT_MS = 10_000
 /** Only causes a warning, so it is longer than the ordinary pauses of a busy owner. */
 const SILENCE_MS = 10_000
 
@@ -63,7 +64,8 @@ export class DirectorySharingClient implements Backend {
   #stopping: Promise<void> | undefined
   #failure: Error | undefined
   #ownerSkipsSyncs = false
-  #refusals = 0
+  #backoff = new ClaimBackoff()
+  #exclusiveSinceMs: number | undefined
   #ownerlessSinceMs: number | undefined
   readonly #failed = new Deferred<unknown>()
   readonly failed = this.#failed.promise
@@ -117,6 +119,8 @@ export class DirectorySharingClient implements Backend {
       tryReachOwner: () => this.#tryReachOwner(),
       onOwner: ({ skipsSyncs = false }) => {
         this.#ownerSkipsSyncs = skipsSyncs
+        this.#backoff = new ClaimBackoff()
+        this.#exclusiveSinceMs = undefined
       },
       onHeard: () => this.#restartSilence(),
       onFatal,
@@ -171,7 +175,7 @@ export class DirectorySharingClient implements Backend {
     const socket = await tryConnect(this.#path)
     // A takeover must not create a deleted directory again.
     if (socket !== undefined || this.#owned || this.#stopping || this.#lossDetector.isGone()) return socket
-    this.#takingOver ??= this.#tryTakeOver(this.#ifOwnerless)
+    if (this.#backoff.isDue(this.clock.now())) this.#takingOver ??= this.#tryTakeOver(this.#ifOwnerless)
     await this.#takingOver
     return undefined
   }
@@ -189,11 +193,18 @@ export class DirectorySharingClient implements Backend {
     try {
       this.#owned = await startNode()
     } catch (error) {
-      if (!(error instanceof CordilleraError) || error.code !== 'DIRECTORY_IN_USE') this.#fail(error)
-      else if (error.details?.pid === undefined || error.details.isShared) this.#refusals = 0
-      else if (++this.#refusals > REFUSALS_MAX) this.#fail(error)
+      if (error instanceof CordilleraError && error.code === 'DIRECTORY_IN_USE') this.#onRefused(error)
+      else this.#fail(error)
     }
     this.#takingOver = undefined
+  }
+
+  #onRefused(error: CordilleraError): void {
+    const nowMs = this.clock.now()
+    this.#backoff.onRefused(nowMs)
+    const isExclusive = error.details?.pid !== undefined && !error.details.isShared
+    this.#exclusiveSinceMs = isExclusive ? (this.#exclusiveSinceMs ?? nowMs) : undefined
+    if (nowMs - (this.#exclusiveSinceMs ?? nowMs) > EXCLUSIVE_WAIT_MS) this.#fail(error)
   }
 
   #fail(error: unknown): void {

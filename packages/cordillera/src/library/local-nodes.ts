@@ -14,6 +14,7 @@ import {
 } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import { type BackendHandle, BackendPool } from './backend-pool.js'
+import { ClaimBackoff } from './claim-backoff.js'
 import type { DirectorySharingClient, IfOwnerless } from './directory-sharing-client.js'
 import { ReopeningBackend } from './reopening-backend.js'
 import { REDIAL_MS } from './sharing/ipc-client-transport.js'
@@ -71,16 +72,19 @@ export async function ownOrShare(
 ): Promise<Backend> {
   const clock = new PauseAwareClock()
   const deadlineMs = clock.now() + OWNER_WAIT_MS
-  for (let attempts = 0; clock.now() < deadlineMs; attempts++) {
+  const backoff = new ClaimBackoff()
+  let refusals = 0
+  while (clock.now() < deadlineMs) {
     try {
-      return await start(path)
+      if (backoff.isDue(clock.now())) return await start(path)
     } catch (error) {
       if (!(error instanceof CordilleraError) || error.code !== 'DIRECTORY_IN_USE') throw error
       // An unknown owner is starting or stopping, or has yet to notice that its directory is gone.
       const { pid, isShared } = error.details ?? {}
       const mayWait = pid === undefined || (isShared === true && sharedWith === 'processes')
       // The first attempt may still have seen the file of a dead owner.
-      if (!mayWait && attempts >= 5) throw locked(error)
+      if (++refusals > 5 && !mayWait) throw locked(error)
+      backoff.onRefused(clock.now())
     }
     const sharer = sharedWith === 'processes' ? await tryShare(path, ifOwnerless) : undefined
     if (sharer !== undefined) return sharer

@@ -4,6 +4,7 @@ import { causeChain, messageOf } from '../errors.js'
 import { assertUnlocked } from '../leveldb/classic-level-engine.js'
 import { refuseForeignContents, STATE, userAtRiskFromRoot } from './directory-contents.js'
 import { isOpenInThisProcess, lockDirectory, type Unlock } from './directory-lock.js'
+import { tryFlock } from './flock.js'
 import { describeOwner, removeOwner, tryReadOwner } from './owner-file.js'
 
 /**
@@ -13,17 +14,26 @@ import { describeOwner, removeOwner, tryReadOwner } from './owner-file.js'
  * {@link directoryError} turns a rejection into an error for the user.
  */
 export async function claimDirectory(path: string): Promise<Unlock> {
-  const unlock = await lockDirectory(path)
+  const unlockFirst = await lockDirectory(path)
+  let unlockFlock: Unlock | undefined
+  const unlock = (): void => {
+    unlockFlock?.()
+    unlockFirst()
+  }
   try {
     refuseRoot(path)
+    // This comes second because it costs a process, which a rival in the same container never pays.
+    unlockFlock = await tryFlock(path)
     const [formerOwner] = await Promise.all([tryReadOwner(path), refuseForeignContents(path)])
     if (formerOwner === undefined) return unlock
-    // We hold the directory's lock, but in two cases the former owner still uses the database.
-    // First, a worker thread that is ending loses that lock before its LevelDB has closed.
+    // Without `flock`, the former owner may still use the database in two cases. First, a worker
+    // thread that is ending loses the first lock before its LevelDB has closed. With `flock`, an
+    // open LOCK is only left over from before `process.execve`.
     const statePath = join(path, STATE)
-    const isThreadEnding = formerOwner.pid === process.pid && isOpenInThisProcess(join(statePath, 'LOCK'))
+    const isThreadEnding =
+      unlockFlock === undefined && formerOwner.pid === process.pid && isOpenInThisProcess(join(statePath, 'LOCK'))
     if (isThreadEnding) throw new CordilleraError('DIRECTORY_IN_USE')
-    // Second, the owner may run in another container. Only LevelDB's own lock shows that.
+    // Second, the owner may run in another container, and either of us may lack `flock`.
     await assertUnlocked(statePath)
     await removeOwner(path)
     return unlock

@@ -14,15 +14,16 @@ const O_EXLOCK = 0x20
 /** libuv's flags on Windows: nobody else can open the file, and closing it deletes it. */
 const [UV_FS_O_EXLOCK, UV_FS_O_TEMPORARY] = [0x1000_0000, 0x40]
 /**
- * Releases of Node.js differ in how they pad a shorter name. Bun refuses the full length, so between
- * Bun and Node.js, LevelDB's lock decides.
+ * Releases of Node.js differ in how they pad a shorter name. Bun refuses the full length, so Bun
+ * and Node.js see each other's locks only as two containers do.
  */
 const SOCKET_NAME_BYTES = process.versions.bun === undefined ? 108 : 107
 const SANDBOX_CODES = ['EPERM', 'EACCES', 'EAFNOSUPPORT']
 
 /**
- * Locks an existing directory against all other callers: processes, threads, and other copies of
- * this package. It creates no file in it. The kernel unlocks when the thread ends. See decision 0001.
+ * Locks an existing directory against other processes, threads and copies of this package, but not
+ * against other containers. It creates no file in the directory. The kernel unlocks when the thread
+ * ends. See decision 0001.
  *
  * Throws `DIRECTORY_IN_USE`.
  */
