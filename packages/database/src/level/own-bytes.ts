@@ -23,11 +23,11 @@ export function strictEncoding<T>(encoding: Encoding<T>): Encoding<T> {
   return (strictEncodings.get(encoding) ?? createStrict(encoding)) as Encoding<T>
 }
 
-/** Level's encodings are shared with other libraries, so this inherits from one instead of changing it. */
+/** Other libraries share Level's encodings, so this inherits from one instead of changing it. */
 function createStrict(encoding: Encoding): Encoding {
   const takesBuffers = TAKE_BUFFERS.includes(encoding.name)
   const encode = (data: unknown): Formatted | undefined => {
-    const encoded = encoding.encode(takesBuffers && isBytes(data) ? viewOf(data) : data)
+    const encoded = encoding.encode(takesBuffers && isBytes(data) ? bufferOf(data) : data)
     // Level also encodes a bound that is undefined. It then stays unset, for example in JSON.
     return data === undefined && encoded === undefined ? undefined : toOwnBytes(encoded, encoding)
   }
@@ -36,19 +36,27 @@ function createStrict(encoding: Encoding): Encoding {
   return strict
 }
 
-function toOwnBytes(encoded: unknown, { format, commonName }: Encoding): Formatted {
+function toOwnBytes(encoded: unknown, encoding: Encoding): Formatted {
+  const { format } = encoding
   if (typeof encoded === 'string') return format === 'utf8' ? encoded : Buffer.from(encoded)
   if (!isBytes(encoded)) {
     // Nobody else would handle its rejection.
     if (types.isPromise(encoded)) encoded.catch(() => {})
     const what = types.isPromise(encoded) ? 'a promise' : encoded === null ? 'null' : `the type ${typeof encoded}`
-    throw badRequest(`the encoding "${commonName}" must return a string or bytes, but it returned ${what}`)
+    throw badRequest(`the encoding "${encoding.commonName}" must return a string or bytes, but it returned ${what}`)
   }
-  const bytes = viewOf(encoded)
-  // The limits on sizes refuse a larger one later, and its copy could exhaust the memory.
-  if (format !== 'utf8') return bytes.length > VALUE_BYTES_MAX ? bytes : Buffer.from(bytes)
-  if (isUtf8(bytes)) return bytes.toString()
-  throw badRequest(`the encoding "${commonName}" returned bytes that are not UTF-8; give it the format "buffer"`)
+  const bytes = bufferOf(encoded)
+  if (format === 'utf8') {
+    if (isUtf8(bytes)) return bytes.toString()
+    throw badRequest(
+      `the encoding "${encoding.commonName}" returned bytes that are not UTF-8; give it the format "buffer"`,
+    )
+  }
+  // The limits on sizes refuse it later, and its copy could exhaust the memory.
+  if (bytes.length > VALUE_BYTES_MAX) return bytes
+  const copy = Buffer.allocUnsafe(bytes.length)
+  copy.set(bytes)
+  return copy
 }
 
 /**
@@ -57,7 +65,7 @@ function toOwnBytes(encoded: unknown, { format, commonName }: Encoding): Formatt
  */
 export function copyIfDeferred<T>(level: { readonly status: string }, data: T): T {
   if (level.status !== 'opening' || !isBytes(data)) return data
-  const { buffer } = new Uint8Array(viewOf(data))
+  const { buffer } = new Uint8Array(bufferOf(data))
   if (!ArrayBuffer.isView(data)) return buffer as T
   return (Buffer.isBuffer(data) ? Buffer.from(buffer) : Reflect.construct(data.constructor, [buffer])) as T
 }
@@ -67,8 +75,10 @@ function isBytes(data: unknown): data is Bytes {
   return typeof data === 'object' && (ArrayBuffer.isView(data) || types.isAnyArrayBuffer(data))
 }
 
-/** The result has a true `length`, in bytes. */
-function viewOf(bytes: Bytes): Buffer {
+/** Wraps the bytes without copying them. */
+function bufferOf(bytes: Bytes): Buffer {
+  // An empty `Buffer` may be detached, and a `length` can be forged.
+  if (Buffer.isBuffer(bytes) && bytes.length > 0 && bytes.length === bytes.byteLength) return bytes
   try {
     if (ArrayBuffer.isView(bytes)) return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
     return Buffer.from(bytes)
