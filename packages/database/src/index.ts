@@ -15,15 +15,13 @@ export {
 export {
   Cordillera,
   createDatabase,
-  type DatabaseDeps,
   type DatabaseOptions,
   type EntryOptions,
-  type OpenStore,
+  isStandalone,
   runJob,
-  type StoreOptions,
-  seal,
   type Transaction,
 } from './database.js'
+export { type DatabaseDeps, type OpenStore, type StoreOptions, seal } from './database-deps.js'
 export { EntryIterator, type KeyedEntry } from './iterators/database-iterator.js'
 export { AbortError, LevelError, noSyncRead } from './level/level-error.js'
 export { MSGPACK } from './level/msgpack.js'

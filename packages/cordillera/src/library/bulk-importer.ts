@@ -52,7 +52,7 @@ export class BulkImporter {
     this.#rateLimiter = new CopyRateLimiter(new SystemClock(), limits.bytesPerSecMax)
   }
 
-  /** For a single-node cluster, which has nowhere to spread ranges to. */
+  /** For a standalone database, which stays in one range. */
   copyInOrder(): Promise<void> {
     return this.#copyAll([{ gte: Buffer.alloc(0) }])
   }

@@ -1,6 +1,6 @@
 import { join, resolve, sep } from 'node:path'
 import { badRequest, CordilleraError } from '@cordillera/base'
-import { type Cordillera, checkOnlyOptions } from '@cordillera/database'
+import { Cordillera, checkOnlyOptions, isStandalone } from '@cordillera/database'
 import { invalidConfig, isLevelDb, listEntries, withForeignDatabase } from '@cordillera/runtime'
 import { BulkImporter, BYTES, checkBytesPerSec } from './bulk-importer.js'
 import { checkLocation, realPath } from './local-nodes.js'
@@ -40,8 +40,10 @@ export async function importInto<K, V>(
   if (!isLevelDb(await listEntries(from))) {
     throw new CordilleraError('DIRECTORY_INVALID', { detail: `${source} holds no classic-level (LevelDB) database` })
   }
-  // A sublevel has no `presplit`.
-  if (typeof target !== 'string') return copyEntries(from, target, options, { presplits: 'presplit' in target })
+  if (typeof target !== 'string') {
+    // A sublevel has no `presplit`, and a standalone database has no nodes to spread ranges over.
+    return copyEntries(from, target, options, { presplits: target instanceof Cordillera && !isStandalone(target) })
+  }
   const to = realPath(resolve(target))
   if (join(to, sep).startsWith(join(from, sep))) throw invalidConfig(`choose a target outside of ${source}`)
   if (!(await pathExists(to))) {

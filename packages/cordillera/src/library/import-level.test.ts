@@ -105,10 +105,11 @@ it('leaves nothing behind if it fails', async () => {
 })
 
 it('names an entry that is too large before it writes the wave', async () => {
-  const db = open(scratchPath())
+  const db = open<unknown, unknown>(scratchPath())
   onTestFinished(() => db.close())
   const small = Array.from({ length: 3_000 }, (_, i) => (0x1000 + i).toString(16))
-  const imported = importLevel(await classicWith([...small, '7a'.repeat(5_000)]), db)
+  const source = await classicWith([...small, '7a'.repeat(5_000)])
+  const imported = withForeignDatabase(source, (read) => new BulkImporter(read, db).copyInWaves())
   await expect(imported).rejects.toMatchObject({ code: 'KEY_TOO_LARGE', message: expect.stringContaining('"zzz') })
   expect(await db.keys().all()).toEqual([])
 })

@@ -9,7 +9,8 @@ import {
 } from '@cordillera/ranges'
 import type { WatchItem, WatchPlan } from '@cordillera/router'
 import { expect, onTestFinished } from 'vitest'
-import { type Cordillera, createDatabase, type DatabaseDeps, type DatabaseOptions } from '../database.js'
+import { type Cordillera, createDatabase, type DatabaseOptions } from '../database.js'
+import type { DatabaseDeps } from '../database-deps.js'
 import type {
   BatchOptions,
   Call,

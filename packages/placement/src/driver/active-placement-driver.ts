@@ -34,6 +34,7 @@ import {
   type PlacementSettings,
   placementSettings,
   type ReportedRange,
+  STANDALONE_LIMITS,
 } from '../rules/cluster-state.js'
 import { decide } from '../rules/decide.js'
 import { type DecommissionAnswer, decideDecommission } from '../rules/decommission.js'
@@ -67,7 +68,7 @@ export interface PlacementDriverDeps {
   readonly storeMonitor: Pick<MultiRaftHost['storeMonitor'], 'isHealthy' | 'isOnlySlow' | 'wouldDecline'>
   /** The initial ranges of the cluster. Automatic merges keep their boundaries. */
   readonly initialDescriptors: readonly Descriptor[]
-  /** A standalone node takes no commands, so its driver can wait for the first heartbeat. */
+  /** A standalone node keeps one range. It takes no commands, so its driver starts with a heartbeat. */
   readonly isStandalone?: boolean
   readonly clock: Clock
   readonly idleTimers?: Pick<IdleTimers, 'idleUntilMs'>
@@ -385,7 +386,7 @@ export class ActivePlacementDriver {
 
   /** Undefined while the driver is still collecting heartbeats. */
   tryClusterState({ hasRanges } = { hasRanges: true }): ClusterState | undefined {
-    const { clock, members, storeMonitor, initialDescriptors } = this.#deps
+    const { clock, members, storeMonitor, initialDescriptors, isStandalone } = this.#deps
     const nowMs = clock.now()
     if (this.#settings === undefined || !this.#hasAllReports(nowMs)) return undefined
     const reported = (hasRanges ? this.#index.ranges() : []).map((range, i, all): ReportedRange => {
@@ -450,7 +451,11 @@ export class ActivePlacementDriver {
       if (!isOver && state === 'done') copied.add(task.rangeId)
     }
     const failedMerges = this.#mergeBackoff.at(nowMs)
-    const settings = { ...placementSettings(this.#settings, initialDescriptors.length), ...this.#pauses() }
+    const settings = {
+      ...placementSettings(this.#settings, initialDescriptors.length),
+      ...this.#pauses(),
+      ...(isStandalone && STANDALONE_LIMITS),
+    }
     const { usage: provenUsage, lastBottlenecks } = this.#capacity
     const memory = { provenUsage, lastBottlenecks, aligning: this.#colocations.at(nowMs) }
     return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied, failedMerges, ...memory }

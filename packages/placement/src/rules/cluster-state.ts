@@ -189,6 +189,18 @@ export function placementSettings(settings: ClusterSettings, rangesMin: number):
   }
 }
 
+/**
+ * The ranges of a standalone node share one process, log and LevelDB, so a boundary between them
+ * only makes commits dearer. With these limits, every range counts as small and cold: none splits,
+ * and all merge. See decision 0021.
+ */
+export const STANDALONE_LIMITS = {
+  rangeSplitBytes: Number.POSITIVE_INFINITY,
+  rangeMergeBytes: Number.POSITIVE_INFINITY,
+  splitLoadPerSec: Number.POSITIVE_INFINITY,
+  balanceLoadMinPerSec: Number.POSITIVE_INFINITY,
+} satisfies Partial<PlacementSettings>
+
 /** For a cluster that was bootstrapped with the system range and one other. */
 export const defaultPlacementSettings = placementSettings(DEFAULT_SETTINGS, 2)
 

@@ -1,0 +1,49 @@
+import { randomBytes } from 'node:crypto'
+import { runJob } from '@cordillera/database'
+import { DEFAULT_SETTINGS, keyspaceSpan } from '@cordillera/ranges'
+import { ClassicLevel } from 'classic-level'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { type Cordillera, importLevel, open } from '../index.js'
+import { scratchPath } from '../testing/scratch-path.js'
+
+function opened(location: string): Cordillera {
+  const db = open(location)
+  onTestFinished(() => db.close())
+  return db
+}
+
+function countRanges(db: Cordillera): Promise<number> {
+  return runJob(db, async (store) => (await store.splitByRange(keyspaceSpan(db.keyspace))).length)
+}
+
+test('the ranges of a standalone database merge, however large and busy they are', async () => {
+  const location = scratchPath()
+  const keys = Array.from({ length: 4_000 }, (_, i) => String(1_000 + i))
+  const before = opened(location)
+  await before.presplit(['2000', '3000', '4000'])
+  await before.batch(keys.map((key) => ({ type: 'put', key, value: randomBytes(500).toString('hex') })))
+  expect(await countRanges(before)).toBe(4)
+  await before.close()
+
+  // In a cluster, these settings would split each range, both for its size and for its load.
+  const defaults = { ...DEFAULT_SETTINGS }
+  onTestFinished(() => void Object.assign(DEFAULT_SETTINGS, defaults))
+  const limits = { rangeSplitBytes: 256 << 10, rangeMergeBytes: 1, rangeSplitLoadPerSec: 10, rangeSplitEagerly: true }
+  Object.assign(DEFAULT_SETTINGS, { ...limits, rangeMergeCooldownMs: 0 })
+  const db = opened(location)
+  const readAndCount = async (): Promise<number> => {
+    expect(await Promise.all(keys.map((key) => db.has(key)))).not.toContain(false)
+    return countRanges(db)
+  }
+  await expect.poll(readAndCount).toBe(1)
+})
+
+test('an import does not split a standalone database', async () => {
+  const source = new ClassicLevel(scratchPath())
+  await source.put('a', '1')
+  await source.close()
+  const db = opened(scratchPath())
+  const presplit = vi.spyOn(db, 'presplit')
+  expect(await importLevel(source.location, db)).toMatchObject({ entries: 1 })
+  expect(presplit).not.toHaveBeenCalled()
+})
