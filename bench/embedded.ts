@@ -28,12 +28,12 @@ const flags = readFlags('embedded', {
   warmup: { help: 'seconds of each load before the first round', default: 2, quick: 0.2 },
   keys: { help: 'number of keys', default: 100_000, quick: 2_000 },
   entries: { help: 'number of entries for measuring memory', default: 3_000_000, quick: 10_000 },
-  stored: { help: 'number of entries for measuring the disk', default: 1_000_000, quick: 5_000 },
+  stored: { help: 'number of documents for disk and indexed', default: 1_000_000, quick: 5_000 },
   values: { help: 'values for rates and disk', oneOf: namesOf(VALUE_KINDS), default: 'json' },
   only: {
     help: 'what to measure',
-    listOf: ['put', 'unsynced', 'batch', 'get', 'iterate', 'start', 'memory', 'disk'],
-    default: 'put,unsynced,batch,get,iterate,start,memory,disk',
+    listOf: ['put', 'unsynced', 'batch', 'indexed', 'get', 'iterate', 'start', 'memory', 'disk'],
+    default: 'put,unsynced,batch,indexed,get,iterate,start,memory,disk',
   },
   alone: { help: 'measure no rates of classic-level, for --cpu-prof', default: false },
 })
@@ -41,6 +41,8 @@ const flags = readFlags('embedded', {
 const { values: VALUES, meanBytes } = valuePool(flags.values)
 const CHAINS = 256
 const BATCH = 100
+const OWNERS = 5_000
+const NO_VALUE = Buffer.alloc(0)
 const DURABLY = { sync: true }
 
 /** The calls that both databases get. */
@@ -81,6 +83,13 @@ const SCENARIOS: Scenario[] = [
 const BATCHED_SCENARIOS = [{ name: 'put-256-batched', unit: 'puts', chains: CHAINS, run: putBatched }]
 const UNSYNCED_SCENARIOS = [{ name: 'unsynced-put-1', unit: 'puts', chains: 1, run: putUnsynced }]
 
+const INDEXED_SCENARIOS = [1, 64].map((chains) => ({
+  name: `indexed-${chains}`,
+  unit: 'documents',
+  chains,
+  run: putIndexed,
+}))
+
 const COSTS = [
   { name: 'start-new (ms)', rounds: 3 * flags.rounds, folder: (round: number) => `new-${round}` },
   { name: 'start-again (ms)', rounds: 3 * flags.rounds, folder: () => 'again' },
@@ -112,6 +121,7 @@ async function main() {
     ...(await measureRates(join(directory, 'synced'), SCENARIOS, true)),
     ...(await measureRates(join(directory, 'batched'), BATCHED_SCENARIOS, true)),
     ...(await measureRates(join(directory, 'unsynced'), UNSYNCED_SCENARIOS, false)),
+    ...(await measureRates(join(directory, 'indexed'), INDEXED_SCENARIOS, true, fillIndexed)),
   ]
   if (rates.length > 0) console.log(`\n${formatRows(rates, RATE_COLUMNS)}`)
   if (costs.length > 0) console.log(`\n${formatRows(costs, COST_COLUMNS)}`)
@@ -121,7 +131,7 @@ function isSelected({ name }: { name: string }) {
   return flags.only.some((word) => name.startsWith(word))
 }
 
-async function measureRates(directory: string, scenarios: Scenario[], sync: boolean) {
+async function measureRates(directory: string, scenarios: Scenario[], sync: boolean, fill = fillPlain) {
   if (!scenarios.some(isSelected)) return []
   const encodings = { keyEncoding: 'utf8', valueEncoding: 'buffer' }
   const nodes = [{ cpuSeconds: () => cpuSecondsOf(process.pid) }]
@@ -188,9 +198,25 @@ function measureDisk(directory: string) {
   }))
 }
 
-async function fill(db: Level, keys: string[]) {
+async function fillPlain(db: Level, keys: string[]) {
   for (let at = 0; at < keys.length; at += 1_000) {
     await db.batch(keys.slice(at, at + 1_000).map((key) => ({ type: 'put' as const, key, value: anyOf(VALUES) })))
+  }
+}
+
+/** A document under a random id, with entries in an index by owner and one by time, as sublevels store them. */
+function indexedDocument(number: number): Put[] {
+  const id = KEY_KINDS.hex(number)
+  return [
+    { type: 'put', key: `!documents!${id}`, value: anyOf(VALUES) },
+    { type: 'put', key: `!by-owner!${KEY_KINDS.hex(number % OWNERS)}/${id}`, value: NO_VALUE },
+    { type: 'put', key: `!by-time!${String(number).padStart(14, '0')}/${id}`, value: NO_VALUE },
+  ]
+}
+
+async function fillIndexed(db: Level) {
+  for (let at = 0; at < flags.stored; at += 500) {
+    await db.batch(Array.from({ length: 500 }, (_, i) => indexedDocument(at + i)).flat())
   }
 }
 
@@ -243,6 +269,13 @@ async function putBatch(db: Level, keys: string[]) {
   }))
   await db.batch(operations, DURABLY)
   return BATCH
+}
+
+let nextDocument = flags.stored
+
+async function putIndexed(db: Level) {
+  await db.batch(indexedDocument(nextDocument++), DURABLY)
+  return 1
 }
 
 async function get(db: Level, keys: string[]) {
