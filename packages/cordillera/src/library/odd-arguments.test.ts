@@ -87,7 +87,7 @@ describe('bytes', () => {
       () => db.update('k', () => 'v', { keyEncoding: 'utf8', valueEncoding: junk }),
       () => session.put('k', 'v', { keyEncoding: 'utf8', valueEncoding: junk }),
     ]
-    for (const call of calls) await expect(async () => call(), String(call)).rejects.toThrow(/returned the type number/)
+    for (const call of calls) await expect(async () => call(), String(call)).rejects.toThrow(/returned a number/)
   })
 
   it('are not required for a bound that is undefined', async () => {

@@ -36,13 +36,19 @@ function createStrict(encoding: Encoding): Encoding {
   return strict
 }
 
+function describe(result: unknown): string {
+  if (result === undefined || result === null) return String(result)
+  if (types.isPromise(result)) return 'a promise'
+  return typeof result === 'object' ? 'an object' : `a ${typeof result}`
+}
+
 function toOwnBytes(encoded: unknown, encoding: Encoding): Formatted {
   const { format } = encoding
   if (typeof encoded === 'string') return format === 'utf8' ? encoded : Buffer.from(encoded)
   if (!isBytes(encoded)) {
     // Nobody else would handle its rejection.
     if (types.isPromise(encoded)) encoded.catch(() => {})
-    const what = types.isPromise(encoded) ? 'a promise' : encoded === null ? 'null' : `the type ${typeof encoded}`
+    const what = describe(encoded)
     throw badRequest(`the encoding "${encoding.commonName}" must return a string or bytes, but it returned ${what}`)
   }
   const bytes = bufferOf(encoded)

@@ -167,7 +167,8 @@ export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraE
       return new CordilleraError('LOCK_LOST')
     case 'not-an-integer':
       return new CordilleraError('NOT_AN_INTEGER', {
-        detail: 'the value is not a decimal integer, or the sum is not between -2^52 and 2^52; nothing was written',
+        detail:
+          'the stored value is not a decimal integer, or the sum is not between -2^52 and 2^52; nothing was written',
       })
     case 'too-large':
       return new CordilleraError('VALUE_TOO_LARGE', {

@@ -261,7 +261,7 @@ function listenError(error: unknown, address: string, flag: string): unknown {
 }
 
 const LISTEN_ERRORS: Readonly<Record<string, string>> = {
-  EADDRINUSE: 'is in use by another process',
+  EADDRINUSE: 'is in use',
   EADDRNOTAVAIL: 'is not an address of this machine',
   EACCES: 'needs privileges that this user lacks',
   ENOTFOUND: 'has an unknown host name',
