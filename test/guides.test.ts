@@ -55,11 +55,10 @@ async function stop(node: ChildProcess, signal: NodeJS.Signals): Promise<void> {
   if (node.kill(signal)) await once(node, 'exit')
 }
 
-test('"Coming from classic-level" moves the data, and its tests pass', async () => {
-  const [moved, inMemory, inKeyspaces] = (await follow('classic-level.md')).slice(-3)
+test('"Coming from classic-level" moves the data, and its test passes', async () => {
+  const [moved, inMemory] = (await follow('classic-level.md')).slice(-2)
   expect(moved).toBe('{ born: 1815 }\n')
   expect(inMemory).toContain(' pass 1')
-  expect(inKeyspaces).toContain(' pass 2')
 })
 
 test.each([
@@ -81,10 +80,9 @@ test('"Read and write" prints what it says', async () => {
   expect(await follow('reading-and-writing.md')).toEqual([
     "cart:ada [ 'tea' ] expires\ncart:grace [ 'coffee' ] stays\n",
     "{ likes: 1000 }\n{ likes: 1000, title: 'Hello' }\nundefined\n",
-    'true\ntrue\n',
+    'Float32Array(2) [ 0.5, 2 ]\n',
     '10\n10\n',
-    'VERSION_MISMATCH\n7\n',
-    '[ 2, 2 ]\n',
+    '[ 5, 5 ]\n',
   ])
 })
 
@@ -153,7 +151,7 @@ async function extendRecipe(marker: string, checks: string): Promise<void> {
 
 test('"Model your data" prints what its comments say', async () => {
   const said = recipes.map((code) => code.match(/(?<=^\/\/ ).*\n/gm)!.join(''))
-  expect(said).toHaveLength(7)
+  expect(said).toHaveLength(6)
   expect(await follow('modelling.md')).toEqual(said)
 })
 
