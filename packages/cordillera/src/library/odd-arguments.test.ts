@@ -71,6 +71,20 @@ describe('bytes', () => {
     expect(String(await db.get('k'))).toBe('abc')
   })
 
+  it('of a subclass are stored as they are while the database opens', async () => {
+    class Id extends Uint8Array {
+      constructor(id: number) {
+        super([0, id])
+      }
+    }
+    const db = open<Uint8Array, Uint8Array>(':memory:', { keyEncoding: 'view', valueEncoding: 'view' })
+    onTestFinished(() => db.close())
+    await Promise.all([1, 2].map((id) => db.put(new Id(id), new Id(id))))
+    expect((await db.iterator({ keyEncoding: 'hex', valueEncoding: 'hex' }).all()).join(' ')).toBe(
+      '0001,0001 0002,0002',
+    )
+  })
+
   it('are required of an encoding by every call', async () => {
     const junk = encodingOf((data) => data.length)
     const db = await opened({ keyEncoding: junk })
@@ -95,6 +109,14 @@ describe('bytes', () => {
     await db.put(1, 'v')
     expect(await db.iterator({ gte: undefined, lt: undefined }).all()).toEqual([[1, 'v']])
   })
+})
+
+// Another copy of `level-transcoder` does this to the encodings in a forwarded `write` event.
+it('has encodings that can be copied', async () => {
+  const db = await opened({ valueEncoding: 'json' })
+  const valueEncoding = { ...db.valueEncoding() }
+  await db.put('k', [1], { valueEncoding })
+  expect(await db.get('k', { valueEncoding })).toEqual([1])
 })
 
 it('handles the rejection of an async encoding or update, also from another realm', async () => {
@@ -143,6 +165,12 @@ describe.each<[string, (options: object) => object]>([
     await db.clear(inherit({ lt: 'b' }))
     expect(await db.keys().all()).toEqual(['b', 'c'])
     expect(await db.entries(inherit({ gt: 'b' })).all()).toMatchObject([{ key: 'c', expiresAt: expect.any(Number) }])
+  })
+
+  it('apply when a database opens again', async () => {
+    const db = await opened()
+    await db.close()
+    await expect(db.open(inherit({ errorIfExists: true }))).rejects.toMatchObject({ cause: { code: 'LEVEL_EXISTS' } })
   })
 
   it('apply to a database and a sublevel', async () => {

@@ -101,8 +101,7 @@ export class SimulatedDatabases {
 }
 
 function newDatabase<K, V>(deps: Omit<DatabaseDeps, 'keyspace'>, options: Options<K, V> = {}): Cordillera<K, V> {
-  checkDatabaseOptions(options, OPTION_NAMES)
-  const { keyspace = DEFAULT_KEYSPACE, ...rest } = options
+  const { keyspace = DEFAULT_KEYSPACE, ...rest } = checkDatabaseOptions(options, OPTION_NAMES)
   checkKeyspace(keyspace)
   return createDatabase({ ...deps, keyspace, optionNames: OPTION_NAMES }, rest)
 }

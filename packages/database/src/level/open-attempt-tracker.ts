@@ -1,5 +1,7 @@
 import { Deferred } from '@cordillera/base'
 import type { AbstractOpenOptions } from 'abstract-level'
+import { ownOptions } from '../options/call-options.js'
+import { LEVEL_OPTIONS } from '../options/known-options.js'
 
 interface Failure {
   readonly error: unknown
@@ -23,7 +25,10 @@ export class OpenAttemptTracker {
 
   /** Returns the options to pass on to `abstract-level`. */
   onOpen(options: AbstractOpenOptions | undefined): MarkedOptions {
-    return { ...options, ...(this.#failure && { [KNOWN_FAILURE]: this.#failure }) }
+    return {
+      ...(options && ownOptions(options, LEVEL_OPTIONS)),
+      ...(this.#failure && { [KNOWN_FAILURE]: this.#failure }),
+    }
   }
 
   onClose(): void {

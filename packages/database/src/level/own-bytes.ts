@@ -23,7 +23,10 @@ export function strictEncoding<T>(encoding: Encoding<T>): Encoding<T> {
   return (strictEncodings.get(encoding) ?? createStrict(encoding)) as Encoding<T>
 }
 
-/** Other libraries share Level's encodings, so this inherits from one instead of changing it. */
+/**
+ * Other libraries share Level's encodings, so this changes a copy. Its members must be its own,
+ * because a database with another copy of `level-transcoder` spreads the encodings that it is given.
+ */
 function createStrict(encoding: Encoding): Encoding {
   const takesBuffers = TAKE_BUFFERS.includes(encoding.name)
   const encode = (data: unknown): Formatted | undefined => {
@@ -31,7 +34,7 @@ function createStrict(encoding: Encoding): Encoding {
     // Level also encodes a bound that is undefined. It then stays unset, for example in JSON.
     return data === undefined && encoded === undefined ? undefined : toOwnBytes(encoded, encoding)
   }
-  const strict: Encoding = Object.assign(Object.create(encoding), { encode })
+  const strict: Encoding = Object.assign(Object.create(Object.getPrototypeOf(encoding)), encoding, { encode })
   strictEncodings.set(encoding, strict).set(strict, strict)
   return strict
 }
@@ -70,10 +73,15 @@ function toOwnBytes(encoded: unknown, encoding: Encoding): Formatted {
  * copies an argument that is a buffer, and keeps its class for the encoding and the hooks.
  */
 export function copyIfDeferred<T>(level: { readonly status: string }, data: T): T {
-  if (level.status !== 'opening' || !isBytes(data)) return data
+  if (level.status !== 'opening' || !isBytes(data) || isOfSubclass(data)) return data
   const { buffer } = new Uint8Array(bufferOf(data))
   if (!ArrayBuffer.isView(data)) return buffer as T
   return (Buffer.isBuffer(data) ? Buffer.from(buffer) : Reflect.construct(data.constructor, [buffer])) as T
+}
+
+/** We cannot copy these, because a subclass may have other arguments and fields of its own. */
+function isOfSubclass(bytes: Bytes): boolean {
+  return bytes.constructor !== Buffer && bytes.constructor.name !== Reflect.get(bytes, Symbol.toStringTag)
 }
 
 /** It avoids `instanceof`, because Jest runs its tests with another set of classes. */

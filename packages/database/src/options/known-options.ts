@@ -1,7 +1,14 @@
 import { badRequest, CordilleraError, nearest } from '@cordillera/base'
 import { ownOptions } from './call-options.js'
 
-const LEVEL_OPTIONS = ['keyEncoding', 'valueEncoding', 'createIfMissing', 'errorIfExists', 'passive', 'multithreading']
+export const LEVEL_OPTIONS = [
+  'keyEncoding',
+  'valueEncoding',
+  'createIfMissing',
+  'errorIfExists',
+  'passive',
+  'multithreading',
+]
 const LEVELDB_TUNING = ['blockRestartInterval', 'blockSize', 'maxFileSize', 'maxOpenFiles']
 
 /**
