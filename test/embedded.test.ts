@@ -219,6 +219,37 @@ test('a standalone database grows into a cluster and keeps its data', async () =
   })
 })
 
+test('a large range with one replica splits before it is copied to new nodes', async () => {
+  const directory = scratchDirectory()
+  const [http, peer, ...free] = (await freePorts(6)).map((port) => `127.0.0.1:${port}`) as [string, string]
+  const admin = async (path: string) => JSON.parse((await send(`http://${http}`, `/v1/admin/${path}`)).body.toString())
+  const setPlacement = async (placementEnabled: boolean) => {
+    const request = { method: 'PUT', headers: { 'content-type': 'application/json' } }
+    const reply = await fetch(`http://${http}/v1/admin/settings`, {
+      ...request,
+      body: JSON.stringify({ placementEnabled }),
+    })
+    expect(reply.status).toBe(200)
+  }
+  const first = open(join(directory, 'first'), { http, peer, init: true })
+  const others = [0, 2].map((i) => open(join(directory, `${i}`), { http: free[i]!, peer: free[i + 1]!, join: [peer] }))
+  afterTest(() => Promise.all([first, ...others].map((one) => one.close())).then(() => {}))
+  // A former standalone database may split before the others have joined. This order is certain.
+  await first.open()
+  await setPlacement(false)
+  const value = 'v'.repeat(1 << 20)
+  for (let i = 0; i < 140; i++) await first.put(`${i}`, value)
+  await first.compactRange('', '~')
+  await Promise.all(others.map((one) => one.open()))
+  await setPlacement(true)
+  await eventually('every range has a second replica', async () => {
+    const { ranges } = await admin('ranges?keyspace=default')
+    return ranges.every(({ replicas }: { replicas: unknown[] }) => replicas.length > 1)
+  })
+  const { operators } = await admin('operators')
+  expect(operators.findLast(({ rangeId }: { rangeId: number }) => rangeId === 2).kind).toBe('split')
+})
+
 test('a write that exceeds a limit fails with a code and changes nothing', async () => {
   const db = open<Buffer, Buffer>(join(scratchDirectory(), 'db'), { keyEncoding: 'buffer', valueEncoding: 'buffer' })
   afterTest(() => db.close())

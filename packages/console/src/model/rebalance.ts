@@ -7,6 +7,7 @@ const ROUTINE: Readonly<Record<string, string>> = {
   'node-joining': 'Joining',
   scattering: 'Scattering',
   splitting: 'Splitting',
+  'split-first': 'Splitting',
 }
 
 /** Amber means that something is wrong, which a join or a pause is not. */

@@ -2,6 +2,7 @@ import type { ClusterSettings } from '@cordillera/api'
 import {
   type Clock,
   CordilleraError,
+  hasCode,
   type IdleTimers,
   ignoreCoded,
   type Key,
@@ -129,6 +130,8 @@ export class ActivePlacementDriver {
   readonly #colocations = new MergeColocationTracker()
   /** Decisions whose operators are not durable yet. */
   readonly #planning = new Map<RangeId, Operator>()
+  /** A new driver finds these again, because the rules try to split them in every round. */
+  readonly #unsplittable = new Set<RangeId>()
   #settings: ClusterSettings | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
   #shiftingUntilMs = Number.NEGATIVE_INFINITY
@@ -457,7 +460,12 @@ export class ActivePlacementDriver {
       ...(isStandalone && STANDALONE_LIMITS),
     }
     const { usage: provenUsage, lastBottlenecks } = this.#capacity
-    const memory = { provenUsage, lastBottlenecks, aligning: this.#colocations.at(nowMs) }
+    const memory = {
+      provenUsage,
+      lastBottlenecks,
+      aligning: this.#colocations.at(nowMs),
+      unsplittable: this.#unsplittable,
+    }
     return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied, failedMerges, ...memory }
   }
 
@@ -519,13 +527,25 @@ export class ActivePlacementDriver {
     if (this.#planning.has(rangeId) || this.operators.of(`range ${rangeId}`) !== undefined) return
     this.#planning.set(rangeId, operator)
     try {
-      const task = await this.#builder.planDecided(operator)
+      const task = await (code === 'size' ? this.#planSizeSplit(operator) : this.#builder.planDecided(operator))
       const isStillWanted = !this.#isClosed && (this.#settings?.placementEnabled === true || code === 'drain')
       if (isStillWanted) await this.operators.start(task, `${code}: ${detail}`)
     } catch (error) {
       this.#deps.logger.debug('operator-not-started', { ...operator, error: String(error) })
     } finally {
       this.#planning.delete(rangeId)
+    }
+  }
+
+  /** Only `CONFLICT` means that there is no split key. A search that times out is no answer. */
+  async #planSizeSplit(operator: Operator): Promise<OperatorTask> {
+    try {
+      const task = await this.#builder.planDecided(operator)
+      this.#unsplittable.delete(operator.rangeId)
+      return task
+    } catch (error) {
+      if (hasCode(error, 'CONFLICT')) this.#unsplittable.add(operator.rangeId)
+      throw error
     }
   }
 

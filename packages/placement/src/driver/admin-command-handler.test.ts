@@ -4,6 +4,7 @@ import { expect, it, vi } from 'vitest'
 import { BY_COMMAND } from '../operators/operator-controller.js'
 import { decideDecommission } from '../rules/decommission.js'
 import { ClusterModel } from '../rules/testing/cluster-model.js'
+import { smallCluster } from '../rules/testing/small-cluster.js'
 import { AdminCommandHandler, type AdminCommandHandlerDeps } from './admin-command-handler.js'
 import { commands } from './commands.js'
 
@@ -28,6 +29,30 @@ it('a merge joins the same merge if that began first, even if it ends meanwhile'
   const driver = { active: { operators }, builder: { plan: async (request: object) => request, describeIfHolds() {} } }
   new AdminCommandHandler({ rpc, clock, driver } as unknown as AdminCommandHandlerDeps)
   expect(await clock.run(rpc.call(1, commands.start, { kind: 'merge', rangeId: 2 }))).toBe(first)
+})
+
+it('a move waits until a large range with one replica has split, unless placement is off', async () => {
+  const move = (placementEnabled: boolean) => {
+    const clock = new ManualClock()
+    const rpc = new RpcEndpoint(1, { isUp: () => false, callRpc: () => expect.unreachable() })
+    const state = smallCluster({
+      nodes: ['', ''],
+      ranges: [{ on: [1], bytes: 2 ** 32 }],
+      settings: { placementEnabled },
+    })
+    const active = {
+      operators: { of: () => undefined, start: async () => ({ operatorId: 1 }) },
+      tryClusterState: () => state,
+    }
+    const driver = { active, builder: { plan: async (request: object) => request, describeIfHolds() {} } }
+    new AdminCommandHandler({ rpc, clock, driver } as unknown as AdminCommandHandlerDeps)
+    return clock.run(rpc.call(1, commands.start, { kind: 'change-replicas', rangeId: 2, add: 2, remove: 1 }))
+  }
+  await expect(move(true)).rejects.toMatchObject({
+    code: 'UNAVAILABLE',
+    message: expect.stringContaining('splits first'),
+  })
+  expect(await move(false)).toEqual({ operatorId: 1 })
 })
 
 function decommissionIn(cluster: ClusterModel) {

@@ -6,6 +6,7 @@ import {
   type Incarnation,
   ignoreCoded,
   type NodeId,
+  type RangeId,
   sleep,
   unavailable,
 } from '@cordillera/base'
@@ -25,7 +26,9 @@ import type { PlacementContext } from '../placement-context.js'
 import { assertFeasible, withChange } from '../rebalance/blockers.js'
 import type { DecommissionAnswer } from '../rules/decommission.js'
 import { explainRange } from '../rules/explain.js'
+import { REASONS } from '../rules/reasons.js'
 import { isSilent } from '../rules/rebalance-forecast.js'
+import { mustSplitFirst } from '../rules/split-first.js'
 import { stopObstacle } from '../rules/stop-obstacle.js'
 import { awaitCommandsReported } from './await-commands-reported.js'
 import { commands, type RecoveryRequest } from './commands.js'
@@ -96,6 +99,7 @@ export class AdminCommandHandler {
       const planned = isRangeRequest(request)
         ? await driver.builder.plan(request)
         : this.#planNodeTask(request, drained)
+      if (planned.kind === 'change-replicas' && planned.add !== undefined) this.#assertCopyable(planned.rangeId)
       const task: OperatorTask = planned.kind === 'split' ? { ...planned, isPinned: true } : planned
       // Later, the state may hold only because this command has cancelled another operator.
       const alreadyHolds = isFirstTry ? await driver.builder.describeIfHolds(task) : undefined
@@ -113,6 +117,13 @@ export class AdminCommandHandler {
       }
       await sleep(clock, PAUSE_MS)
     }
+  }
+
+  /** A copy would keep the range from splitting, so a command waits for that as the rules do. */
+  #assertCopyable(rangeId: RangeId): void {
+    const state = this.#deps.driver.active.tryClusterState()
+    const range = state?.ranges.find(({ descriptor }) => descriptor.rangeId === rangeId)
+    if (state && range && mustSplitFirst(state, range)) throw unavailable(`range ${rangeId}: ${REASONS['split-first']}`)
   }
 
   /** Cancels any other operator on the range, because it cannot finish without a leader. */

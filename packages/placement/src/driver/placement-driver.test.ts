@@ -1,4 +1,4 @@
-import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { type Key, ManualClock, silentLogger, sleep, unavailable } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, systemKey } from '@cordillera/ranges'
 import type { SystemTable, TableRow } from '@cordillera/router'
@@ -33,7 +33,7 @@ function rangeReport(at: number, bytes = 0): RangeReport {
 }
 
 /** The driver of a single-node cluster. */
-function startDriver({ isStandalone = false } = {}): {
+function startDriver({ isStandalone = false, middleKey = unexpected as () => Promise<Key | undefined> } = {}): {
   readonly driver: PlacementDriver
   readonly clock: ManualClock
   readonly rows: TableRow[]
@@ -66,7 +66,13 @@ function startDriver({ isStandalone = false } = {}): {
     },
     storeMonitor: { isHealthy: () => store.isHealthy, isOnlySlow: () => false, wouldDecline: () => !store.isHealthy },
     router: { descriptors: () => [] },
-    operations: { finder: { fetchCached: async () => counts.lookups++ } } as unknown as RangeOperations,
+    operations: {
+      finder: {
+        fetchCached: async () => counts.lookups++,
+        require: async (id: number) => rangeReport(id - 1).descriptor,
+      },
+      splitter: { middleKey },
+    } as unknown as RangeOperations,
     initialDescriptors: Array.from({ length: RANGES - 1 }, (_, at) => rangeReport(at + 1).descriptor),
     isStandalone,
   })
@@ -102,6 +108,18 @@ it('starts with the first heartbeat on a standalone node', async () => {
   expect(counts.states).toBeGreaterThan(0)
   driver.onLeadingEnded()
   await expect(roundsIn(1)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+})
+
+it('a range counts as unsplittable while its leader finds no split key, but not after a timeout', async () => {
+  const middleKey = vi.fn<() => Promise<Key | undefined>>().mockRejectedValue(unavailable('no leader answers'))
+  const { driver, roundsIn } = startDriver({ middleKey })
+  const ranges = Array.from({ length: RANGES }, (_, at) => rangeReport(at, at === 1 ? 2 ** 32 : 0))
+  await roundsIn(4, ranges)
+  expect(middleKey).toHaveBeenCalled()
+  expect(driver.active.clusterState().unsplittable).toEqual(new Set())
+  middleKey.mockResolvedValue(undefined)
+  await roundsIn(1)
+  expect(driver.active.clusterState().unsplittable).toEqual(new Set([2]))
 })
 
 it('tells the health of complete ranges without building their state', async () => {

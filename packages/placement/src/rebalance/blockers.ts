@@ -12,6 +12,7 @@ import { isNamedBy } from '../rules/machines.js'
 import { ProjectedCluster, type ProjectedRange } from '../rules/projected-cluster.js'
 import { REASONS } from '../rules/reasons.js'
 import { isSilent } from '../rules/rebalance-forecast.js'
+import { mustSplitFirst } from '../rules/split-first.js'
 import { withAddedNodes } from './added-nodes.js'
 import { zoneBlocker } from './zone-blocker.js'
 
@@ -24,6 +25,7 @@ const PASSING = [
   'no-leader',
   'scattering',
   'splitting',
+  'split-first',
   'no-preferred-node',
 ]
 
@@ -139,6 +141,12 @@ function rangeBlocker(
   const first = ranges[0]!
   const rule = chooseDrain(cluster, first) === code ? 'drain-leaders' : 'keep-replicas'
   return { code, detail: `${listRanges(ranges)}: ${describeRefusal(cluster, rule, code, first)}` }
+}
+
+/** A forecast counts the copies of these ranges as if they were not split, which gives too few. */
+export function* splitFirstBlockers(now: ProjectedCluster): Iterable<RebalanceBlocker> {
+  const large = now.ranges.filter(({ reported }) => mustSplitFirst(now.state, reported))
+  if (large.length > 0) yield { code: 'split-first', detail: `${listRanges(large)}: ${REASONS['split-first']}` }
 }
 
 /** The ranges that are about to split. */

@@ -5,7 +5,7 @@ import type { PlacementDriver } from '../driver/placement-driver.js'
 import type { ClusterState } from '../rules/cluster-state.js'
 import { ProjectedCluster } from '../rules/projected-cluster.js'
 import { isSilent, RebalanceForecast } from '../rules/rebalance-forecast.js'
-import { faultBlockers, holdOf, isLasting, waitBlockers, withChange } from './blockers.js'
+import { faultBlockers, holdOf, isLasting, splitFirstBlockers, waitBlockers, withChange } from './blockers.js'
 import { nodeFigures } from './node-figures.js'
 import { PendingSplitFinder } from './pending-split-finder.js'
 
@@ -83,6 +83,7 @@ export class RebalancePlanner {
       ...(hold === undefined ? [] : [hold]),
       ...change.blockers,
       ...[...faultBlockers(now, end, newcomer)].filter(({ code }) => code !== 'no-target' || !onlyRemovesReplicas),
+      ...(moves > 0 ? splitFirstBlockers(now) : []),
       ...waitBlockers(settings, newcomer, splits),
     ]
     return {

@@ -456,6 +456,16 @@ it('a cluster is not balanced while large ranges split, unless they never do', a
   expect(codesOf(await rebalances.status())).not.toContain('splitting')
 })
 
+it('shows no percentage while a large range must split before it is copied', async () => {
+  const { cluster, rebalances, copy } = setUp(3, 0)
+  cluster.addRange([1], { bytes: 5_000 * MIB })
+  copy(MIB)
+  const status = await rebalances.status()
+  expect(status).toMatchObject({ balanced: false, bytes: 10_000 * MIB, percentDone: 0 })
+  expect(codesOf(status)).toContain('split-first')
+  expect(await rebalances.plan({})).toMatchObject({ feasible: true })
+})
+
 /** Three nodes and one range, whose puts will fill its leader's link. */
 function withBusyRange() {
   const parts = setUp(3, 1)

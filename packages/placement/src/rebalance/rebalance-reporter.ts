@@ -112,7 +112,8 @@ export class RebalanceReporter {
     const { settings, underWay } = nodesOnly
     const { plan, isBalanced } = await this.#forecasts.current(nodesOnly)
     const isCopying = underWay.some(({ rangeId }) => driver.active.operators.isCopying(`range ${rangeId}`))
-    const stepsLeft = plan.moves + plan.transfers
+    // Until large ranges have split, a percentage of the moves would be far too high.
+    const stepsLeft = plan.blockers.some(({ code }) => code === 'split-first') ? 0 : plan.moves + plan.transfers
     const progress = this.#progress.report({ isBalanced, stepsLeft, isCopying, isHeld: holdOf(settings) !== undefined })
     const { feasible, ...left } = plan
     return { balanced: isBalanced, ...left, ...progress }

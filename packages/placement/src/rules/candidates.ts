@@ -2,6 +2,7 @@ import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
 import { bestRank } from './leader-preference.js'
 import type { ProjectedCluster, ProjectedNode, ProjectedRange, SnapshotTraffic } from './projected-cluster.js'
 import type { RefusalCode } from './reasons.js'
+import { mustSplitFirst } from './split-first.js'
 
 /** Returns undefined if the range's replicas may be changed. */
 export function whyBlocked(range: ProjectedRange): RefusalCode | undefined {
@@ -26,6 +27,12 @@ export function whyNotMovable(
   if (blocked !== undefined) return blocked
   for (const { isUp, at } of range.voters) if (!isUp || at < 0) return 'node-down'
   if (goal === 'balance' && range.partner !== undefined) return 'may-merge'
+  return whyNotSent(cluster, range)
+}
+
+/** Returns undefined if the leader may send a snapshot of the range now. Repairs ask this too. */
+export function whyNotSent(cluster: ProjectedCluster, range: ProjectedRange): RefusalCode | undefined {
+  if (mustSplitFirst(cluster.state, range.reported)) return 'split-first'
   return canSend(cluster, range) ? undefined : 'enough-under-way'
 }
 

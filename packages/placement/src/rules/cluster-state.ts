@@ -18,6 +18,8 @@ export interface ClusterState {
   readonly underWay: readonly Operator[]
   /** The merges that wait after a failure, by their right range. */
   readonly failedMerges?: ReadonlyMap<RangeId, FailedMerge>
+  /** The ranges in which the latest search found no split key. */
+  readonly unsplittable?: ReadonlySet<RangeId>
   /** Ranges whose operator is listed although it has succeeded. It sends no more data. */
   readonly copied?: ReadonlySet<RangeId>
   /**

@@ -9,6 +9,7 @@ import { choosePreferred } from './prefer-leaders.js'
 import { ProjectedCluster, type ProjectedRange } from './projected-cluster.js'
 import { ReplicaBalancer, shedReplicas } from './replica-balancer.js'
 import { chooseMerge, chooseSizeSplit, pairForMerges } from './split-and-merge.js'
+import { mustSplitFirst } from './split-first.js'
 import { chooseSpread } from './spread-replicas.js'
 
 /** A forecast can pause only at a yield. Yielding for each range would slow down every round. */
@@ -55,6 +56,10 @@ export class SchedulingRound {
     if (this.pause === undefined) pairForMerges(this.cluster)
     yield* this.#repair()
     yield* this.#runRule('drain-leaders', chooseDrain)
+    // Copies wait for these splits, so ranges without a split key must not use up the limit first.
+    yield* this.#runRule('split', (cluster, range) =>
+      mustSplitFirst(state, range.reported) ? chooseSizeSplit(cluster, range) : 'decided',
+    )
     yield* this.#runRule('split', chooseSizeSplit)
     const wait = this.whyReplicasWait()
     const mayMoveReplicas = wait === undefined
@@ -108,7 +113,7 @@ export class SchedulingRound {
     for (const range of ranges) {
       if (range.at % STEP_RANGES === 0) yield
       const choice = chooseRepair(this.cluster, range)
-      if (choice === 'enough-under-way' || choice === 'leads') this.#isRepairing = true
+      if (choice === 'enough-under-way' || choice === 'leads' || choice === 'split-first') this.#isRepairing = true
       if (typeof choice !== 'string' && (mayQueue || !isQueued(choice))) this.#take('keep-replicas', choice)
     }
   }

@@ -27,6 +27,7 @@ import { REASONS, type RefusalCode, verdictOf } from './reasons.js'
 import { chooseShed } from './replica-balancer.js'
 import { FULL_UTILIZATION } from './resources.js'
 import { chooseMerge, chooseSizeSplit, findMergeObstacle } from './split-and-merge.js'
+import { mustSplitFirst } from './split-first.js'
 import { chooseSpread } from './spread-replicas.js'
 
 /** Runs the same round as {@link decide}, and reports what each rule says about one range. */
@@ -58,8 +59,11 @@ function explainRound(round: SchedulingRound, rangeId: RangeId): RuleExplanation
   const { cluster, pause: paused } = round
   const range = cluster.range(rangeId)!
   const bySize = chooseSizeSplit(cluster, range)
+  // That its split is running would not say why the range's copies wait.
+  const isSplitting = range.status === 'decided' || range.status === 'under-way'
+  const status = isSplitting && mustSplitFirst(cluster.state, range.reported) ? 'free' : range.status
   const answers: readonly (readonly [DecisionKind, RuleChoice])[] = [
-    ['keep-replicas', chooseRepair(cluster, range)],
+    ['keep-replicas', chooseRepair(cluster, { ...range, status })],
     ['spread-replicas', paused ?? chooseSpread(cluster, range)],
     ['balance-replicas', paused ?? whyReplicasStay(round, range)],
     ['drain-leaders', chooseDrain(cluster, range)],

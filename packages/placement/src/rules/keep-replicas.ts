@@ -1,7 +1,6 @@
 import type { NodeId, ReplicaId } from '@cordillera/base'
 import { type ReplicaDescriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import {
-  canSend,
   canTakeOver,
   canTransfer,
   chooseTarget,
@@ -12,6 +11,7 @@ import {
   transfer,
   voterOn,
   whyBlocked,
+  whyNotSent,
 } from './candidates.js'
 import { countMachines } from './machines.js'
 import type { ActionCode, RuleChoice } from './operator.js'
@@ -58,8 +58,7 @@ export function chooseRepair(cluster: ProjectedCluster, range: ProjectedRange): 
 }
 
 function replace(cluster: ProjectedCluster, range: ProjectedRange, from: ProjectedNode, code: ActionCode): RuleChoice {
-  if (!canSend(cluster, range)) return 'enough-under-way'
-  const to = chooseTarget(cluster, range, from)
+  const to = whyNotSent(cluster, range) ?? chooseTarget(cluster, range, from)
   return typeof to === 'string' ? to : { code, operator: replacement(range, from, to) }
 }
 
@@ -67,8 +66,7 @@ function replace(cluster: ProjectedCluster, range: ProjectedRange, from: Project
 function chooseAddition(cluster: ProjectedCluster, range: ProjectedRange): RuleChoice {
   const free = countMachines(cluster.receivers.filter((node) => mayHold(range, node)))
   if (free < (range.voters.length % 2 === 0 ? 1 : 2)) return 'no-target'
-  if (!canSend(cluster, range)) return 'enough-under-way'
-  const to = chooseTarget(cluster, range)
+  const to = whyNotSent(cluster, range) ?? chooseTarget(cluster, range)
   if (typeof to === 'string') return to
   return { code: 'under-replicated', operator: { kind: 'add-replica', rangeId: range.rangeId, to: to.nodeId } }
 }

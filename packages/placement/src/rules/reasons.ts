@@ -10,6 +10,7 @@ const WAIT_REASONS = {
   'enough-under-way': 'the limit on concurrent changes is reached',
   leads: 'the replica must hand over its leadership first',
   'repairs-first': 'missing replicas are restored first',
+  'split-first': 'the range is too large to copy in one piece, so it splits first and its pieces are copied',
   'may-merge': 'the range is about to merge with a neighbour',
   'no-sample': 'no split key has been found yet; if none divides the requests evenly, run cordillera range split RANGE',
   'leader-copying': 'the leader may be busy only because it is copying replicas',

@@ -3,6 +3,7 @@ import type { ReplicaDescriptor } from '@cordillera/ranges'
 import type { ClusterState, ReportedRange } from './cluster-state.js'
 import { listRanges } from './describe.js'
 import { machineOf } from './machines.js'
+import { mustSplitFirst } from './split-first.js'
 
 /** Nodes and replicas that cannot be counted on, although the cluster state may show them as up. */
 export interface Unavailability {
@@ -49,6 +50,8 @@ export function stopObstacle(state: ClusterState, nodeId: NodeId, unavailability
       const voters = range.descriptor.replicas.filter(({ type }) => type !== 'learner' && type !== excluded)
       const others = voters.filter((voter) => machineAt(voter.nodeId) !== machine)
       if (others.length === voters.length) continue
+      if (mustSplitFirst(state, range))
+        return 'no other node has a replica, and large ranges split before they are copied'
       if (2 * others.length <= voters.length) return 'too few other nodes have a replica'
       const unfit = others.flatMap((voter) => whyUnfit(range, voter) ?? [])
       if (2 * (others.length - unfit.length) <= voters.length) return unfit.join(' and ')

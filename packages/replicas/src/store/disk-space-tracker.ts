@@ -41,7 +41,7 @@ const OUT_FRACTION = 0.25
  */
 const LEAVE_FACTOR = 1.5
 /** A snapshot is staged, then installed, and LevelDB merges it. */
-const WRITES_OF_SNAPSHOT = 3
+export const WRITES_OF_SNAPSHOT = 3
 /** A value goes to the Raft log, to LevelDB's log, to a table, and through a compaction. */
 const WRITES_OF_VALUE = 4
 /** LevelDB keeps its log of a flush until the tables are written: two memtables at most. */
