@@ -76,6 +76,12 @@ export interface PlacementDriverDeps {
   readonly logger: Logger
 }
 
+interface StateParts {
+  readonly hasRanges: boolean
+  /** After a split, one half may be reported before the other. Decisions must wait for both. */
+  readonly mayHaveGaps?: boolean
+}
+
 /** Hears of each operator on a range that succeeds. */
 export type OnOperatorDone = (record: OperatorRecord, range: CachedRange) => void
 
@@ -381,17 +387,18 @@ export class ActivePlacementDriver {
     return { pausedForMs, isScattering: clock.now() < this.#scatteringUntilMs, isLoadNew: this.#smoother.isLoadNew }
   }
 
-  clusterState(parts?: { hasRanges: boolean }): ClusterState {
+  clusterState(parts?: StateParts): ClusterState {
     const state = this.tryClusterState(parts)
     if (state !== undefined) return state
     throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver is still collecting heartbeats' })
   }
 
   /** Undefined while the driver is still collecting heartbeats. */
-  tryClusterState({ hasRanges } = { hasRanges: true }): ClusterState | undefined {
+  tryClusterState({ hasRanges, mayHaveGaps }: StateParts = { hasRanges: true }): ClusterState | undefined {
     const { clock, members, storeMonitor, initialDescriptors, isStandalone } = this.#deps
     const nowMs = clock.now()
-    if (this.#settings === undefined || !this.#hasAllReports(nowMs)) return undefined
+    if (this.#settings === undefined || !this.#hasHeardAllNodes(nowMs)) return undefined
+    if (!mayHaveGaps && !this.#index.isComplete(this.#missing)) return undefined
     const reported = (hasRanges ? this.#index.ranges() : []).map((range, i, all): ReportedRange => {
       const { start } = range.descriptor
       const followsGap = all[i - 1]?.descriptor.end !== start
@@ -477,9 +484,8 @@ export class ActivePlacementDriver {
     return nodes.some((a) => a.machine !== undefined || nodes.some((b) => !isSameHost(a, b)))
   }
 
-  #hasAllReports(nowMs: number): boolean {
+  #hasHeardAllNodes(nowMs: number): boolean {
     const { members, rpc } = this.#deps
-    if (!this.#index.isComplete(this.#missing)) return false
     if (nowMs - this.#startedAtMs >= SILENT_MS) return true
     const reachable = members.registered().filter(({ nodeId }) => rpc.canReach(nodeId))
     return reachable.every(({ nodeId }) => this.#index.lastHeartbeatMs(nodeId) !== undefined)

@@ -122,6 +122,13 @@ it('a range counts as unsplittable while its leader finds no split key, but not 
   expect(driver.active.clusterState().unsplittable).toEqual(new Set([2]))
 })
 
+it('tells the health while half of a split is not reported yet', async () => {
+  const { driver, clock, roundsIn } = startDriver()
+  await roundsIn(3, [rangeReport(0), rangeReport(1)])
+  expect(driver.active.tryClusterState()).toBeUndefined()
+  expect(await new PlacementHealthReporter(clock, driver).health()).toMatchObject({ replicas: 1 })
+})
+
 it('tells the health of complete ranges without building their state', async () => {
   const { driver, clock, counts, roundsIn } = startDriver()
   await roundsIn(

@@ -38,12 +38,13 @@ export class PlacementHealthReporter {
     }
   }
 
-  /** Undefined on other nodes, and while the driver is still collecting heartbeats. */
+  /** Undefined on other nodes, and while the driver still waits for a node's first heartbeat. */
   async health(): Promise<PlacementHealth | undefined> {
     const active = this.#driver.current
-    const nodesOnly = active?.tryClusterState({ hasRanges: false })
+    const nodesOnly = active?.tryClusterState({ hasRanges: false, mayHaveGaps: true })
     if (active === undefined || nodesOnly === undefined) return undefined
-    const steps = placementHealth(nodesOnly, active.reportedRanges(), () => active.clusterState())
+    const fullState = () => active.clusterState({ hasRanges: true, mayHaveGaps: true })
+    const steps = placementHealth(nodesOnly, active.reportedRanges(), fullState)
     const health = await inSlices(this.#clock, steps)
     return { ...health, bottleneck: await this.bottleneck(active, nodesOnly) }
   }

@@ -12,7 +12,6 @@ import { isNamedBy } from '../rules/machines.js'
 import { ProjectedCluster, type ProjectedRange } from '../rules/projected-cluster.js'
 import { REASONS } from '../rules/reasons.js'
 import { isSilent } from '../rules/rebalance-forecast.js'
-import { mustSplitFirst } from '../rules/split-first.js'
 import { withAddedNodes } from './added-nodes.js'
 import { zoneBlocker } from './zone-blocker.js'
 
@@ -143,14 +142,10 @@ function rangeBlocker(
   return { code, detail: `${listRanges(ranges)}: ${describeRefusal(cluster, rule, code, first)}` }
 }
 
-/** A forecast counts the copies of these ranges as if they were not split, which gives too few. */
-export function* splitFirstBlockers(now: ProjectedCluster): Iterable<RebalanceBlocker> {
-  const large = now.ranges.filter(({ reported }) => mustSplitFirst(now.state, reported))
-  if (large.length > 0) yield { code: 'split-first', detail: `${listRanges(large)}: ${REASONS['split-first']}` }
-}
-
 /** The ranges that are about to split. */
 export interface PendingSplits {
+  /** A forecast counts the copies of these ranges as if they were not split, which gives too few. */
+  readonly beforeCopy: readonly RangeId[]
   readonly bySize: readonly RangeId[]
   readonly forLoad: readonly RangeId[]
 }
@@ -159,11 +154,14 @@ export interface PendingSplits {
 export function* waitBlockers(
   { isScattering }: PlacementSettings,
   newcomer: NodeId | undefined,
-  { bySize, forLoad }: PendingSplits,
+  { beforeCopy, bySize, forLoad }: PendingSplits,
 ): Iterable<RebalanceBlocker> {
   if (newcomer !== undefined) yield { code: 'node-joining', detail: `node ${newcomer} has just joined` }
   if (isScattering) yield { code: 'scattering', detail: REASONS.scattering }
-  if (bySize.length > 0) yield { code: 'splitting', detail: `${listIds('range', bySize)}: waiting to split by size` }
+  if (beforeCopy.length > 0)
+    yield { code: 'split-first', detail: `${listIds('range', beforeCopy)}: ${REASONS['split-first']}` }
+  else if (bySize.length > 0)
+    yield { code: 'splitting', detail: `${listIds('range', bySize)}: waiting to split by size` }
   if (forLoad.length > 0) yield { code: 'splitting', detail: `${listIds('range', forLoad)}: waiting to split for load` }
 }
 

@@ -5,7 +5,8 @@ import type { PlacementDriver } from '../driver/placement-driver.js'
 import type { ClusterState } from '../rules/cluster-state.js'
 import { ProjectedCluster } from '../rules/projected-cluster.js'
 import { isSilent, RebalanceForecast } from '../rules/rebalance-forecast.js'
-import { faultBlockers, holdOf, isLasting, splitFirstBlockers, waitBlockers, withChange } from './blockers.js'
+import { mustSplitFirst } from '../rules/split-first.js'
+import { faultBlockers, holdOf, isLasting, waitBlockers, withChange } from './blockers.js'
 import { nodeFigures } from './node-figures.js'
 import { PendingSplitFinder } from './pending-split-finder.js'
 
@@ -79,12 +80,13 @@ export class RebalancePlanner {
     const hold = hasWork ? holdOf(settings) : undefined
     // Fewer replicas need no new ones, and are a way out for a cluster that is short of nodes.
     const onlyRemovesReplicas = settings.replicas < present.settings.replicas && !request.remove?.length
+    const large = moves > 0 ? now.ranges.filter(({ reported }) => mustSplitFirst(now.state, reported)) : []
+    const beforeCopy = large.map(({ rangeId }) => rangeId)
     const blockers = [
       ...(hold === undefined ? [] : [hold]),
       ...change.blockers,
       ...[...faultBlockers(now, end, newcomer)].filter(({ code }) => code !== 'no-target' || !onlyRemovesReplicas),
-      ...(moves > 0 ? splitFirstBlockers(now) : []),
-      ...waitBlockers(settings, newcomer, splits),
+      ...waitBlockers(settings, newcomer, { ...splits, beforeCopy }),
     ]
     return {
       feasible: !blockers.some(isLasting),

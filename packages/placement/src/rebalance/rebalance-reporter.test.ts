@@ -462,7 +462,7 @@ it('shows no percentage while a large range must split before it is copied', asy
   copy(MIB)
   const status = await rebalances.status()
   expect(status).toMatchObject({ balanced: false, bytes: 10_000 * MIB, percentDone: 0 })
-  expect(codesOf(status)).toContain('split-first')
+  expect(codesOf(status)).toEqual(['split-first'])
   expect(await rebalances.plan({})).toMatchObject({ feasible: true })
 })
 
