@@ -1,5 +1,5 @@
-import { LocalProtocolVersion, ManualClock } from '@cordillera/base'
-import { decodeWriteBlock, type KeySpan } from '@cordillera/ranges'
+import { keyAfter, LocalProtocolVersion, ManualClock } from '@cordillera/base'
+import { byStart, decodeWriteBlock, type KeySpan, type SpanSince, spanAt, subtractSpans } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { expect, it } from 'vitest'
 import type { WatchContext } from '../watch-context.js'
@@ -30,8 +30,75 @@ function resetAmong(otherCount: number, granted: KeySpan | undefined) {
 
 it.each([
   ['only its span', 0, GRANTED, RESTORED],
-  ['a whole recorded span if there are too many', 128, undefined, { start: WIDE.start, end: WIDE.end }],
-  ["nothing outside of the user's grant even then", 128, GRANTED, GRANTED],
+  ['a whole recorded span if there are too many', 512, undefined, { start: WIDE.start, end: WIDE.end }],
+  ["nothing outside of the user's grant even then", 512, GRANTED, GRANTED],
 ])('a reset covers %s', (_, otherCount, granted, reset) => {
   expect(resetAmong(otherCount, granted)).toMatchObject({ step: { added: [reset], dropped: [reset] } })
+})
+
+/** A range of all keyspaces, which applies each step at once. */
+function oneRange() {
+  const recording = { spans: [] as SpanSince[] }
+  const leader = {
+    descriptor: { rangeId: 2, epoch: { version: 1 }, start: '\x01', end: null },
+    shared: { protocol: new LocalProtocolVersion() },
+    state: { metadata: { recording } },
+    isReadyLeader: true,
+  } as unknown as Replica
+  let version = 0
+  const execute = ({ block }: { block: Uint8Array }, done: () => void): void => {
+    const { step } = decodeWriteBlock(block).commands[0] as unknown as { step: Record<'added' | 'dropped', KeySpan[]> }
+    const since = ++version
+    const kept = subtractSpans(recording.spans, step.dropped)
+    recording.spans = [...kept, ...subtractSpans(step.added, kept).map((span) => ({ ...span, since }))].sort(byStart)
+    done()
+  }
+  let nowMs = 0
+  const recorder = new WatchedSpanRecorder({
+    clock: { now: () => nowMs },
+    replicas: { execute, replicas: () => [leader] },
+    stateStore: { changes: { limits: { watchHistoryMs: 0 } } },
+  } as unknown as WatchContext)
+  return {
+    recorded: () => recording.spans,
+    record: (spans: readonly KeySpan[]) => recorder.record(leader, spans),
+    endPeriod(watched: readonly KeySpan[]): void {
+      recorder.onWatched(watched)
+      nowMs += 3_600_000
+      recorder.onSecond()
+    },
+  }
+}
+
+const only = (key: string): KeySpan => ({ start: key, end: keyAfter(key) })
+const counted = (i: number): string => String(i).padStart(8, '0')
+const scattered = (i: number): string => (Math.imul(i, 2654435761) >>> 0).toString(16).padStart(8, '0')
+/** It sorts between the watched keys of each test. */
+const DOCUMENT = 'k\0!docs!1'
+
+it.each<[string, number, (i: number) => string]>([
+  ['in twenty keyspaces', 20, (i) => `${String.fromCharCode(97 + i)}\0!index!1`],
+  ['of counted keys in two indexes', 2_000, (i) => `k\0!${i % 2 ? 'age' : 'owner'}!${counted(i >> 1)}`],
+  ['of scattered keys in two indexes', 2_000, (i) => `k\0!${i % 2 ? 'age' : 'owner'}!${scattered(i)}`],
+])('watches %s keep their history, and record no documents', async (_, count, keyOf) => {
+  const { record, recorded } = oneRange()
+  const keys = [...Array.from({ length: count }, (_, i) => keyOf(i)), 'k\0config', 'other\0a']
+  const since: number[] = []
+  for (const key of keys) {
+    await record([only(key)])
+    since.push(spanAt(recorded(), key)!.since)
+  }
+  expect(keys.map((key) => spanAt(recorded(), key)!.since)).toEqual(since)
+  expect(spanAt(recorded(), DOCUMENT)).toBeUndefined()
+  expect(recorded().length).toBeLessThan(256)
+})
+
+it('stops recording the keys of an ended watch while many others go on', async () => {
+  const { record, recorded, endPeriod } = oneRange()
+  const watched = Array.from({ length: 100 }, (_, i) => only(`k\0!${i < 50 ? 'age' : 'owner'}!${counted(i)}`))
+  await record([{ start: 'k\0', end: 'k\x01' }])
+  endPeriod(watched)
+  expect(spanAt(recorded(), DOCUMENT)).toBeUndefined()
+  expect(subtractSpans(watched, recorded())).toEqual([])
+  expect(new Set(recorded().map(({ since }) => since))).toEqual(new Set([1]))
 })

@@ -1,5 +1,6 @@
-import type { Version } from '@cordillera/base'
+import { type Key, prefixEnd, type Version } from '@cordillera/base'
 import {
+  byStart,
   clipSpans,
   ETCD_SPAN,
   joinSpans,
@@ -14,16 +15,13 @@ import type { Replica } from '@cordillera/replicas'
 import { CALLER_EXPIRY_MS } from '../messages/watch-rpcs.js'
 import type { WatchContext } from '../watch-context.js'
 
+/** A range records this many spans exactly. Beyond that, {@link widen} joins the nearest ones. */
+const EXACT_SPANS_MAX = 32
 /**
- * Beyond this many spans, a range records all its keys. The spans are replicated state, and every
- * write is checked against them.
+ * Beyond this many spans, a range records all its keys, and resets are less exact. The spans are
+ * replicated state, and neighbours stay separate because each has its own `since`.
  */
-const SPANS_MAX = 16
-/**
- * Each clip can add a span to the range's replicated state. From here on, resets are less exact
- * instead.
- */
-const CLIPPED_SPANS_MAX = 128
+const SPANS_MAX = 512
 /**
  * Each new watch goes through this list. Further spans are joined, which at worst records too many
  * keys.
@@ -59,8 +57,8 @@ export class WatchedSpanRecorder {
     const recorded = leader.state.metadata.recording?.spans ?? []
     const added = subtractSpans(clipSpans(spans, leader.descriptor), recorded)
     if (added.length === 0 || this.#steps.size >= STEPS_MAX) return undefined
-    if (recorded.length + added.length <= SPANS_MAX) return this.#propose(leader, added, [])
-    return this.#propose(leader, clipSpans([ALL_KEYSPACES], leader.descriptor), [])
+    const wanted = recorded.length < SPANS_MAX ? widen(added, recorded) : [ALL_KEYSPACES]
+    return this.#propose(leader, clipSpans(wanted, leader.descriptor), [])
   }
 
   /**
@@ -72,7 +70,7 @@ export class WatchedSpanRecorder {
     const old = recorded.filter((one) => one.since < before && spansOverlap(one, span))
     if (old.length === 0) return true
     // Clipping spares the watches of other keys, but leaves more spans each time.
-    const reset = clipSpans(old, recorded.length < CLIPPED_SPANS_MAX ? span : granted)
+    const reset = clipSpans(old, recorded.length < SPANS_MAX ? span : granted)
     if (!this.#steps.has(leader) && this.#steps.size < STEPS_MAX) void this.#propose(leader, reset, reset)
     return false
   }
@@ -84,10 +82,10 @@ export class WatchedSpanRecorder {
     for (const replica of replicas.replicas()) {
       const { recording } = replica.state.metadata
       if (recording === undefined || !replica.isReadyLeader || this.#steps.has(replica)) continue
-      const watched = clipSpans(this.#watched, replica.descriptor)
+      const watched = widen(clipSpans(this.#watched, replica.descriptor), [])
       // An etcd client may start its first watch at an old revision.
       const dropped = subtractSpans(subtractSpans(recording.spans, watched), [ETCD_SPAN])
-      if (dropped.length === 0 || watched.length > SPANS_MAX) continue
+      if (dropped.length === 0) continue
       if (this.#steps.size >= STEPS_MAX) return
       void this.#propose(replica, [], dropped)
     }
@@ -108,7 +106,32 @@ export class WatchedSpanRecorder {
   }
 }
 
-/** Locks come and go. As spans of their own, they would soon make a range record all its keys. */
+/**
+ * Returns a list that covers the `added` spans. If there are too many spans with the `recorded`
+ * ones, it also covers the prefix that an added span shares with a near neighbour. The longer that
+ * prefix, the nearer they are. So a crowd of watches on an index records only that index, and
+ * later watches there need no further span.
+ */
+function widen(added: readonly KeySpan[], recorded: readonly KeySpan[]): readonly KeySpan[] {
+  if (recorded.length + added.length <= EXACT_SPANS_MAX) return added
+  const all = [...recorded, ...added].sort(byStart)
+  const shared = all.slice(1).map(({ start }, i) => commonPrefix(all[i]!.start, start))
+  const nearLength = shared.map(({ length }) => length).sort((a, b) => a - b)[EXACT_SPANS_MAX - 1]!
+  const fresh = new Set(added)
+  const prefixes = shared.filter(
+    ({ length }, i) => length >= nearLength && (fresh.has(all[i]!) || fresh.has(all[i + 1]!)),
+  )
+  const covered = prefixes.map((start) => (start === '' ? ALL_KEYSPACES : { start, end: prefixEnd(start)! }))
+  return joinSpans([...added, ...covered])
+}
+
+function commonPrefix(a: Key, b: Key): Key {
+  let length = 0
+  while (length < a.length && a[length] === b[length]) length++
+  return a.slice(0, length)
+}
+
+/** Locks come and go. As spans of their own, each would cost a step and lengthen the list. */
 export function withAllLocks(spans: readonly KeySpan[]): readonly KeySpan[] {
   const hasLocks = spans.some(({ start, end }) => start < LOCKS_SPAN.end && LOCKS_SPAN.start < end)
   return hasLocks ? joinSpans([...spans, LOCKS_SPAN]) : spans

@@ -142,12 +142,12 @@ export class ChangeQueryHandler {
 
   #draftsOf(replica: Replica, spans: readonly SpanSince[], target: Version): Draft[] {
     const { recording, transactions } = replica.state.metadata
-    if (recording === undefined) return []
+    if (recording === undefined || spans.length === 0) return []
     const { lastChange } = recording
     const { rangeId } = replica.descriptor
     const replicas = replica.descriptor.replicas.length
     const closedAt = Math.min(target, this.#closedTimestamps.closedAt(replica))
-    return recording.spans.flatMap((recorded) =>
+    return clipSpans(recording.spans, { start: spans[0]!.start, end: spans.at(-1)!.end }).flatMap((recorded) =>
       clipSpans(spans, recorded).map((span): Draft => {
         const { start, end, since } = span
         const reached = Math.min(closedAt, oldestIntent(transactions, span))
