@@ -1,4 +1,5 @@
-import { CordilleraError, ManualClock, type RangeId, silentLogger, sleep } from '@cordillera/base'
+import { createHash } from 'node:crypto'
+import { BackgroundTimeBudget, CordilleraError, ManualClock, type RangeId, silentLogger, sleep } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import type { OperationDeps } from './range-leader-rpcs.js'
 import { outliers, RangeScrubber, type VoterHash } from './range-scrubber.js'
@@ -84,4 +85,38 @@ it('replaces no replica on the word of a voter whose tables are damaged', async 
   const { replicas } = await scrub.compare(2)
   expect(replicas.map(({ hash }) => hash)).toEqual(['right', null, 'wrong'])
   expect(asked).not.toContain('quarantine')
+})
+
+it('reads all rows of a lone replica, and holds each snapshot for only one page', async () => {
+  const clock = new ManualClock()
+  const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1 }, replicas: [voters('')[0]!.member] }
+  const keys = ['a', 'b', 'c']
+  const events: string[] = []
+  let version = 0
+  const execute = ({ start, at }: { start: string; at: number }, reply: (answer: object) => void): void => {
+    const key = keys.find((one) => one >= start)
+    events.push(`${key} at ${at}`)
+    reply({ kind: 'scanned', entries: [{ key, version: 1, value: Uint8Array.of(1) }], more: key !== 'c' })
+  }
+  const handlers = new Map<object, (request: object) => unknown>()
+  const scrub = new RangeScrubber({
+    nodeId: 11,
+    clock,
+    rpc: {
+      handle: handlers.set.bind(handlers),
+      call: (_: number, method: object, request: object) => handlers.get(method)!(request),
+    },
+    finder: { require: async () => descriptor },
+    sha256: () => createHash('sha256'),
+    replicas: { replica: () => ({ replicaId: 1, descriptor, state: { appliedIndex: 7 } }), execute },
+    stateStore: { background: new BackgroundTimeBudget(clock) },
+    snapshots: {
+      open: (_at: number, _deadlineMs: number, done: (error: undefined, at: number) => void) =>
+        done(undefined, ++version),
+      close: (at: number) => events.push(`close ${at}`),
+    },
+  } as unknown as OperationDeps)
+  const { replicas } = await clock.run(scrub.compare(2))
+  expect(replicas).toEqual([{ nodeId: 11, appliedIndex: 7, hash: expect.any(String) }])
+  expect(events).toEqual(['a at 1', 'close 1', 'b at 2', 'close 2', 'c at 3', 'close 3'])
 })

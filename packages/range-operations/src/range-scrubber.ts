@@ -28,6 +28,8 @@ const QUARANTINE = defineRpc({
   timeoutMs: 5_000,
 })
 
+type HashRead = Pick<HashRequest, 'at' | 'isVerified'>
+
 export interface VoterHash {
   readonly member: ReplicaDescriptor
   readonly hash: ReplicaHash | undefined
@@ -42,12 +44,16 @@ export interface VoterHash {
  * majority both times is quarantined, so a good majority always remains. If no majority agrees, the
  * scrub only logs. During an upgrade, it holds the upgrade and quarantines nothing.
  *
+ * A lone voter has nothing to compare, but reading its rows verifies their checksums, which a check
+ * of its tables does not. It may hold a whole database, so it gets no deadline and no long snapshot.
+ *
  * CockroachDB's consistency checker hashes at a log index. We hash at an MVCC timestamp, so the
  * hashes cover only the values that are visible then.
  */
 export class RangeScrubber {
   readonly counts = { diverged: 0 }
   readonly #deps: OperationDeps
+  readonly #hasher: ReplicaHasher
   readonly #dueMs = new Map<RangeId, number>()
   readonly #sweeps = new SweepSchedule()
   readonly #scrubbing = new SingleFlight<RangeHashes>()
@@ -55,8 +61,8 @@ export class RangeScrubber {
   constructor(deps: OperationDeps) {
     this.#deps = deps
     const { rpc, replicas } = deps
-    const hasher = new ReplicaHasher(deps)
-    rpc.handle(HASH, (request) => hasher.hash(request))
+    this.#hasher = new ReplicaHasher(deps)
+    rpc.handle(HASH, (request) => this.#hasher.hash(request))
     rpc.handle(QUARANTINE, ({ rangeId, replicaId }) => replicas.quarantine.add(rangeId, replicaId, 'diverged'))
   }
 
@@ -117,17 +123,16 @@ export class RangeScrubber {
   }
 
   async #hashVoters(rangeId: RangeId, { isVerified }: Pick<HashRequest, 'isVerified'>): Promise<VoterHash[]> {
-    const { finder, snapshots } = this.#deps
+    const { finder, snapshots, nodeId } = this.#deps
     const descriptor = await finder.require(rangeId)
+    const members = descriptor.replicas.filter(({ type }) => type !== 'learner')
+    const hashAll = (read: HashRead): Promise<VoterHash[]> =>
+      Promise.all(members.map(async (member) => ({ member, hash: await this.#tryHash(descriptor, member, read) })))
+    if (members.every((member) => member.nodeId === nodeId)) return hashAll({ isVerified })
     const spans = [descriptor]
     const at = await openSnapshot(this.#deps, spans)
     try {
-      const members = descriptor.replicas.filter(({ type }) => type !== 'learner')
-      const asked = members.map(async (member) => ({
-        member,
-        hash: await this.#tryHash(descriptor, member, { at, isVerified }),
-      }))
-      return await Promise.all(asked)
+      return await hashAll({ at, isVerified })
     } finally {
       snapshots.close(at, false, spans)
     }
@@ -136,12 +141,13 @@ export class RangeScrubber {
   async #tryHash(
     { rangeId, epoch }: Descriptor,
     member: ReplicaDescriptor,
-    read: Pick<HashRequest, 'at' | 'isVerified'>,
+    { at, isVerified }: HashRead,
   ): Promise<ReplicaHash | undefined> {
     const { rpc, logger } = this.#deps
     const { nodeId, replicaId } = member
     try {
-      return await rpc.call(nodeId, HASH, { rangeId, replicaId, version: epoch.version, ...read })
+      const request = { rangeId, replicaId, version: epoch.version, isVerified }
+      return await (at === undefined ? this.#hasher.hash(request) : rpc.call(nodeId, HASH, { at, ...request }))
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       logger.debug('replica-not-hashed', { rangeId, replicaId, nodeId, detail: error.message })

@@ -12,15 +12,15 @@ import {
 import type { ScanEntry } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import type { RangeReply, ScannedReply } from '@cordillera/rpc'
-import type { NodeContext } from './node-context.js'
+import { type NodeContext, openSnapshot } from './node-context.js'
 
 export interface HashRequest {
   readonly rangeId: RangeId
   readonly replicaId: ReplicaId
   /** The epoch version, which fixes the span. */
   readonly version: number
-  /** An open snapshot. */
-  readonly at: Version
+  /** An open snapshot. Without one, each page has its own, so the hash cannot be compared. */
+  readonly at?: Version
   /** See `ScanPlan.isVerified`. */
   readonly isVerified: boolean
 }
@@ -100,12 +100,15 @@ export class ReplicaHasher {
   }
 
   async #page(request: HashRequest, start: Key, end: Key | null): Promise<ScannedReply> {
-    const { rangeId, version: epochVersion, at, isVerified } = request
+    const { rangeId, version: epochVersion, isVerified } = request
+    const spans = [{ start, end }]
+    const at = request.at ?? (await openSnapshot(this.#deps, spans))
     const limits = { reverse: false, limit: PAGE_ENTRIES, bytesMax: PAGE_BYTES, values: true }
     const reply = await new Promise<RangeReply>((resolve) => {
       const span = { start, end, at, isBackground: true, isVerified, ...limits }
       this.#deps.replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)
     })
+    if (request.at === undefined) this.#deps.snapshots.close(at, false, spans)
     // Throws if the replica was replaced during the scan.
     this.#replicaOf(request)
     if (reply.kind === 'scanned') return reply

@@ -21,7 +21,7 @@ beforeEach(async () => {
   await bootstrap({})
 })
 
-async function bootstrap(options: { readonly scrubMs?: number; readonly finalizeAfterMs?: number }): Promise<void> {
+async function bootstrap(options: Partial<Record<'nodes' | 'scrubMs' | 'finalizeAfterMs', number>>): Promise<void> {
   cluster = new SimulatedCluster({ seed: 11, runTurns: eventLoopTurns, ranges: RANGES, ...options })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
@@ -191,6 +191,17 @@ test('the periodic scrub finds a lost row', async () => {
   await lose(follower, LOST)
   expect(await cluster.clock.runUntil(() => events().includes('replica-quarantined'), 60_000)).toBe(true)
   await expectReplaced(follower, replicaId)
+})
+
+test('the scrub of a lone replica finds a value with a wrong checksum', async () => {
+  await bootstrap({ nodes: 1, scrubMs: 20_000 })
+  const [machine] = cluster.machines
+  expect(await hashes()).toEqual([expect.any(String)])
+  const batch = machine!.engine.batch()
+  batch.put(`d${LOST}`, Buffer.alloc(40, 1))
+  await cluster.settle(batch.write(), 1_000)
+  expect(await cluster.clock.runUntil(() => events().includes('replica-damaged'), 60_000)).toBe(true)
+  expect(await hashes()).toEqual([null])
 })
 
 test('an unknown range is an error, and an unreachable voter has no hash', async () => {
