@@ -1,9 +1,18 @@
-import { CLIENT_IDS_FROM, CordilleraError, type Key, ManualClock, type NodeId, SeededRandom } from '@cordillera/base'
+import {
+  Cancellation,
+  CLIENT_IDS_FROM,
+  CordilleraError,
+  type Key,
+  ManualClock,
+  type NodeId,
+  SeededRandom,
+} from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { COMPACTION_STEP_BYTES, SpanAdminClient, SpanAdminHandler, type SpanAdminHandlerDeps } from './span-admin.js'
+import { COMPACTION_STEP_BYTES } from './compaction-step.js'
+import { SpanAdminClient, SpanAdminHandler, type SpanAdminHandlerDeps } from './span-admin.js'
 
 /** Three nodes hold every range. A span's size is its width in letters times the node id. */
 const RANGES: readonly Span[] = [
@@ -26,6 +35,7 @@ let freeBytes: number
 let safePoint: number
 let superseded: number
 let onRefresh: () => void
+let onCompact: () => void
 let spans: SpanAdminClient
 beforeEach(() => {
   clock = new ManualClock()
@@ -37,6 +47,7 @@ beforeEach(() => {
   safePoint = NOW
   superseded = NOW
   onRefresh = () => {}
+  onCompact = () => {}
   const stores = new Map(NODES.map((node) => [node, storeOf(node)]))
   spans = new SpanAdminClient({
     random: new SeededRandom(1),
@@ -56,7 +67,7 @@ beforeEach(() => {
 function storeOf(node: NodeId): RpcEndpoint {
   const replicas = (): Replica[] =>
     RANGES.map((descriptor, i) => ({ descriptor, isReadyLeader: leaders[i]!.includes(node) }) as Replica).reverse()
-  const width = ({ start, end }: Span): number => end!.charCodeAt(0) - start.charCodeAt(0)
+  const width = ({ start, end }: Span): number => end!.charCodeAt(0) - (start.charCodeAt(0) || 0)
   const stateStore = {
     expiries: { expiringWrites: 0 },
     safePoint: { lowestIn: () => safePoint },
@@ -64,7 +75,10 @@ function storeOf(node: NodeId): RpcEndpoint {
     garbageCollector: {
       compactionBytes: 10,
       supersededThrough: async () => superseded,
-      compact: async ({ start, end }: Span) => void compacted.push(`${node} ${start}-${end}`),
+      compact: async ({ start, end }: Span) => {
+        compacted.push(`${node} ${start}-${end}`)
+        onCompact()
+      },
     },
   }
   const rpc = new RpcEndpoint(node, { isUp: () => false, callRpc: () => expect.unreachable() })
@@ -115,28 +129,26 @@ describe('approximateBytes', () => {
 })
 
 describe('compact', () => {
-  beforeEach(() => {
-    letterBytes = COMPACTION_STEP_BYTES
-  })
-
-  it.each([
-    [14, ['1 b-p']],
-    [13, ['1 b-n', '1 n-p']],
-  ])('lets small ranges share a step that has room for %i letters', async (letters, steps) => {
-    down = [2, 3]
-    letterBytes = Math.floor(COMPACTION_STEP_BYTES / letters)
-    await spans.compact({ start: 'b', end: 'p' })
-    expect(compacted).toEqual(steps)
-  })
-
-  it('compacts range by range, in key order, on every reachable store', async () => {
+  it('lets small ranges share a step, on every reachable store', async () => {
     down = [2]
     await spans.compact({ start: 'b', end: 'p' })
-    const parts = ['b-g', 'g-n', 'n-p']
-    for (const node of [1, 3]) {
-      expect(compacted.filter((one) => one.startsWith(`${node}`))).toEqual(parts.map((part) => `${node} ${part}`))
-    }
-    expect(compacted).toHaveLength(6)
+    expect(compacted).toEqual(['1 b-p', '3 b-p'])
+  })
+
+  it('takes several steps through a large range', async () => {
+    down = [2, 3]
+    letterBytes = COMPACTION_STEP_BYTES / 2
+    await spans.compact({ start: 'n', end: 'u' })
+    expect(compacted).toEqual(['1 n-p', '1 p-r', '1 r-t', '1 t-u'])
+  })
+
+  it('begins no step after an abort', async () => {
+    down = [2, 3]
+    letterBytes = COMPACTION_STEP_BYTES
+    const cancellation = new Cancellation()
+    onCompact = () => cancellation.abort(() => new Error('aborted'))
+    await spans.compact({ start: 'b', end: 'p' }, cancellation)
+    expect(compacted).toEqual(['1 b-c'])
   })
 
   it('is refused if it could fill the disk', async () => {
@@ -147,9 +159,11 @@ describe('compact', () => {
 
   it('waits once for a held safe point, but not for ever', async () => {
     safePoint = NOW - 1
+    down = [2, 3]
+    letterBytes = COMPACTION_STEP_BYTES
     const startMs = clock.now()
-    await clock.run(spans.compact({ start: 'b', end: 'p' }))
-    expect([compacted.length, clock.now() - startMs]).toEqual([9, 5_000])
+    await clock.run(spans.compact({ start: 'b', end: 'd' }))
+    expect([compacted.length, clock.now() - startMs]).toEqual([2, 5_000])
   })
 
   it('does not wait if nothing in the span was replaced after the safe point', async () => {

@@ -1,4 +1,5 @@
 import {
+  type Cancellation,
   CordilleraError,
   isClientId,
   isDenial,
@@ -14,6 +15,7 @@ import { type KeySpan, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/
 import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { awaitSafePoint, type SafePointDeps } from './await-safe-point.js'
+import { endOfCompactionStep } from './compaction-step.js'
 import type { ExpiredKeyDeleter } from './expired-key-deleter.js'
 import type { NodeContext } from './node-context.js'
 
@@ -44,7 +46,7 @@ export const RESET_HISTORY = defineRpc({
 })
 
 /**
- * Compacts the node's first ranges in the span, and replies with the start of its next one. A store
+ * Compacts the first part of the span, and replies with the start of the rest, if any. A store
  * therefore stops compacting soon after the caller stops asking.
  */
 const COMPACT = defineRpc({
@@ -55,12 +57,6 @@ const COMPACT = defineRpc({
   // Other compactions may be queued before this one.
   timeoutMs: 600_000,
 })
-
-/**
- * Small ranges share a step of a compaction, up to this size on disk. Each step rewrites whole
- * tables, so one step per range would rewrite the same ones again and again.
- */
-export const COMPACTION_STEP_BYTES = 64 << 20
 
 /** Measuring a range takes a turn. One by one, thousands would take a busy node many seconds. */
 export const MEASUREMENTS_MAX = 16
@@ -126,10 +122,13 @@ export class SpanAdminClient {
     })
   }
 
-  /** Rejects with `DISK_FULL` or `UNAVAILABLE` if no store could compact the span. */
-  async compact(span: KeySpan): Promise<void> {
+  /**
+   * Rejects with `DISK_FULL` or `UNAVAILABLE` if no store could compact the span. After an abort,
+   * it begins no further step.
+   */
+  async compact(span: KeySpan, cancellation?: Cancellation): Promise<void> {
     const stopReporting = this.#keepReporting()
-    const asked = Array.from(this.#deps.nodes(), (node) => this.#compactOn(node, span))
+    const asked = Array.from(this.#deps.nodes(), (node) => this.#compactOn(node, span, cancellation))
     const failures = (await Promise.allSettled(asked)).flatMap((one) => (one.status === 'rejected' ? [one.reason] : []))
     stopReporting()
     if (failures.length < asked.length) return
@@ -153,7 +152,7 @@ export class SpanAdminClient {
     return () => timer?.cancel()
   }
 
-  /** Compacts the node's first ranges in the span. Returns the start of its next one, if any. */
+  /** Compacts the first part of the span on a node. Returns the start of the rest, if any. */
   compactStep(node: NodeId, span: KeySpan, isFirst: boolean): Promise<Key | null> {
     return this.#deps.rpc.call(node, COMPACT, { span, isFirst })
   }
@@ -182,8 +181,8 @@ export class SpanAdminClient {
     })
   }
 
-  async #compactOn(node: NodeId, { start, end }: KeySpan): Promise<void> {
-    for (let from = start; from < end; ) {
+  async #compactOn(node: NodeId, { start, end }: KeySpan, cancellation: Cancellation | undefined): Promise<void> {
+    for (let from = start; from < end && !cancellation?.isAborted; ) {
       const next = await this.compactStep(node, { start: from, end }, from === start)
       from = typeof next === 'string' && next > from ? next : end
     }
@@ -220,21 +219,10 @@ export class SpanAdminHandler {
     const { replicas, stateStore } = this.#deps
     if (isFirst) await this.#makeGarbage(span)
     this.#assertRoom()
-    const here = Array.from(replicas.replicas(), ({ descriptor }) => descriptor)
-      .filter((descriptor) => spansOverlap(span, descriptor))
-      .map((descriptor) => within(span, descriptor))
-      .sort((a, b) => (a.start < b.start ? -1 : 1))
-    if (here.length === 0) return null
-    const firstRanges = (count: number): KeySpan => ({ start: here[0]!.start, end: here[count - 1]!.end })
-    let count = 1
-    // Doubling needs few measurements, even for thousands of ranges.
-    while (count < here.length) {
-      const more = Math.min(2 * count, here.length)
-      if ((await stateStore.sizes.approximateBytes(firstRanges(more))) > COMPACTION_STEP_BYTES) break
-      count = more
-    }
-    await this.#compactions.run(() => stateStore.garbageCollector.compact(firstRanges(count)))
-    return here[count]?.start ?? null
+    if (![...replicas.replicas()].some(({ descriptor }) => spansOverlap(span, descriptor))) return null
+    const end = await endOfCompactionStep(span, (part) => stateStore.sizes.approximateBytes(part))
+    await this.#compactions.run(() => stateStore.garbageCollector.compact({ start: span.start, end }))
+    return end < span.end ? end : null
   }
 
   /** A replaced value stays on disk until the safe point has passed the write that replaced it. */

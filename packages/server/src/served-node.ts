@@ -90,7 +90,7 @@ export interface ServedDiagnostics {
 }
 
 export interface ServedCompaction {
-  /** Compacts the node's first ranges in the span. Returns the start of its next one, if any. */
+  /** Compacts the first part of the span on a node. Returns the start of the rest, if any. */
   compactStep(node: NodeId, span: KeySpan, isFirst: boolean): Promise<Key | null>
 }
 

@@ -49,7 +49,7 @@ export class DirectorySharingClient implements Backend {
   })
   readonly spans: Backend['spans'] = {
     approximateBytes: (span) => this.#untilAnswered(() => this.#client!.spans.approximateBytes(span, 0)),
-    compact: (span) => this.#untilAnswered(() => this.#client!.spans.compact(span)),
+    compact: (span, cancellation) => this.#untilAnswered(() => this.#client!.spans.compact(span, cancellation)),
     presplit: (keys) => this.#client!.spans.presplit(keys),
     resetHistory: (span, before) => this.#untilAnswered(() => this.#client!.spans.resetHistory(span, before, 0)),
   }

@@ -94,7 +94,8 @@ export class RouterBackedStore implements DatabaseStore {
       const deadlineMs = this.#backend.clock.now() + TIMEOUT_MS
       return this.#run([], 0, 'other', () => this.#backend.spans.approximateBytes(span, deadlineMs), call)
     },
-    compact: (span, call) => this.#run([], 0, 'other', () => this.#backend.spans.compact(span), call),
+    compact: (span, call) =>
+      this.#run([], 0, 'other', () => this.#backend.spans.compact(span, call?.cancellation), call),
     presplit: (keys, call) => this.#run([], 0, 'other', () => this.#backend.spans.presplit(keys), call),
     resetHistory: (span, before) =>
       this.#run([], 0, 'other', () =>
