@@ -72,3 +72,9 @@ it('passes an idle span only if it has its last change, and asks the reported le
   frontier.passIdle(idle, LAST)
   expect(frontier.behind(LAST, 0)).toMatchObject([{ leader: 0 }])
 })
+
+it('counts a range once, however many separate spans it has recorded', () => {
+  const frontier = new SpanFrontier([ALL], 0)
+  for (const start of [0, 2, 4]) frontier.add(1, answer({ start: `${start}`, end: `${start + 1}`, through: 1 }), 0)
+  expect(frontier.rangeCount).toBe(1)
+})

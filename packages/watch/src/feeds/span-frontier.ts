@@ -67,8 +67,9 @@ export class SpanFrontier {
     this.#subspans = spans.map((span) => plainSubspan(span, since))
   }
 
-  get size(): number {
-    return this.#subspans.length
+  /** The number of ranges that have answered. One range may hold many subspans. */
+  get rangeCount(): number {
+    return new Set(this.#subspans.map(({ rangeId }) => rangeId).filter((rangeId) => rangeId !== 0)).size
   }
 
   get isInOneRange(): boolean {

@@ -63,7 +63,7 @@ export class ChangePoller {
       owing.delete(node)
       this.changesReceived += answer.changes.length
       frontier.add(node, answer, clock.now())
-      if (frontier.size > this.#context.narrowRangesMax) this.#wide.add(frontier.spans)
+      if (frontier.rangeCount > this.#context.narrowRangesMax) this.#wide.add(frontier.spans)
       if (frontier.reached(target) === target) end.resolve(undefined)
     }
     Promise.all(nodes().map(askNode)).then(end.resolve, end.reject)
