@@ -2,10 +2,11 @@ import type { NodeId } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { MultiRaftHost, SyncLocalReader } from '@cordillera/replicas'
-import { Router, type RouterOptions } from '@cordillera/router'
+import { defaultRouterLimits, Router, type RouterOptions } from '@cordillera/router'
 import { RangeDirectory } from '@cordillera/rpc'
 import { type SystemRange, TimestampClient, TimestampOracle } from '@cordillera/timestamps'
 import type { WatchService } from '@cordillera/watch'
+import { isStandalone } from './config.js'
 import type { NodeMembership } from './joining/node-membership.js'
 import type { NodeHealth } from './node-health.js'
 import { nodeRangeSender } from './node-range-sender.js'
@@ -81,6 +82,7 @@ export class DataPath {
     const { snapshots } = this.timestamps
     this.router = new Router({
       ...config.router,
+      limits: { hasLocalScans: isStandalone(config), ...(config.router?.limits ?? defaultRouterLimits) },
       ranges,
       distanceTo: deps.distanceTo,
       protocol,

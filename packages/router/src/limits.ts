@@ -21,6 +21,11 @@ export interface RouterLimits {
    * snapshot and transaction lookups. It is higher, because fewer of them can share a request.
    */
   readonly slowRequestsInFlightMax: number
+  /**
+   * Lifts the limit on the size of the scan pages in flight to one range. A standalone node's pages
+   * cross no link, and eight large ones would make all other scans of the database wait.
+   */
+  readonly hasLocalScans?: boolean
 }
 
 export const defaultRouterLimits: RouterLimits = {

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { runJob } from '@cordillera/database'
 import { DEFAULT_SETTINGS, keyspaceSpan } from '@cordillera/ranges'
+import { StateStore } from '@cordillera/storage'
 import { ClassicLevel } from 'classic-level'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { type Cordillera, importLevel, open } from '../index.js'
@@ -46,4 +47,31 @@ test('an import does not split a standalone database', async () => {
   const presplit = vi.spyOn(db, 'presplit')
   expect(await importLevel(source.location, db)).toMatchObject({ entries: 1 })
   expect(presplit).not.toHaveBeenCalled()
+})
+
+test('a short scan does not wait for a dozen scans of large pages', async () => {
+  const db = opened(scratchPath())
+  await db.batch([
+    { type: 'put', key: 'large', value: 'x'.repeat(1 << 20) },
+    { type: 'put', key: 'small', value: 'x' },
+  ])
+  const scanLarge = () => db.values({ lte: 'large' }).all()
+  await scanLarge()
+
+  let resume = (): void => {}
+  const resumed = new Promise<void>((resolve) => (resume = resolve))
+  const { scan } = StateStore.prototype
+  const spy = vi.spyOn(StateStore.prototype, 'scan').mockImplementation(function (this: StateStore, plan) {
+    const page = scan.call(this, plan)
+    return plan.start.endsWith('small') ? page : resumed.then(() => page)
+  })
+  onTestFinished(() => {
+    resume()
+    spy.mockRestore()
+  })
+  const largeScans = Array.from({ length: 12 }, scanLarge)
+  expect(await db.keys({ gte: 'small' }).all()).toEqual(['small'])
+  expect(spy.mock.calls.length).toBeGreaterThan(largeScans.length)
+  resume()
+  await Promise.all(largeScans)
 })
