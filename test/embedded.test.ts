@@ -15,6 +15,7 @@ import { send } from './support/http-client.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
 const WRITER = fileURLToPath(compiled('test/support/embedded-writer.ts'))
+const MERGING_WRITER = fileURLToPath(compiled('test/support/merging-writer.ts'))
 
 test('iterators match classic-level for any keys and bounds', async () => {
   const directory = scratchDirectory()
@@ -70,6 +71,43 @@ test('acknowledged writes survive kill -9, and batches stay atomic', async () =>
     await db.clear()
     await db.close()
   }
+})
+
+test('ranges merge into one and lose nothing, despite kill -9 at each step of a merge', async () => {
+  const location = join(scratchDirectory(), 'db')
+  const prefixes = [...'abc']
+  const before = open(location)
+  await before.presplit(prefixes.slice(1))
+  await before.put('z-expiring', '', { ttl: 3_600_000 })
+  const expiring = await before.getEntry('z-expiring')
+  await before.add('z-counter', 1, { idempotencyKey: 'once' })
+  await before.close()
+
+  const acknowledged: string[] = []
+  const killLines = [/"step":"begin"/, /"step":"freeze"/, /range-merged/, /"ranges":1}/]
+  for (const [round, killLine] of killLines.entries()) {
+    const writer = spawn(process.execPath, [MERGING_WRITER, location, `${round}`, ...prefixes])
+    afterTest(() => void writer.kill('SIGKILL'))
+    let lastLine = ''
+    for (const input of [writer.stdout, writer.stderr]) {
+      createInterface({ input }).on('line', (line) => {
+        lastLine = line
+        if (killLine.test(line)) writer.kill('SIGKILL')
+        if (line.startsWith('{"acknowledged"')) acknowledged.push(JSON.parse(line).acknowledged)
+      })
+    }
+    expect(await once(writer, 'close'), lastLine).toEqual([null, 'SIGKILL'])
+  }
+
+  const db = open(location)
+  afterTest(() => db.close())
+  const namesUnder = async (prefix: string) => (await db.keys({ prefix }).all()).map((key) => key.slice(1))
+  const names = await namesUnder('a')
+  const found = new Set(names)
+  expect(acknowledged.filter((name) => !found.has(name))).toEqual([])
+  for (const prefix of prefixes) expect(await namesUnder(prefix)).toEqual(names)
+  expect(await db.getEntry('z-expiring')).toEqual(expiring)
+  expect(await db.add('z-counter', 1, { idempotencyKey: 'once' })).toBe(1)
 })
 
 test('databases at one location share a node', async () => {
