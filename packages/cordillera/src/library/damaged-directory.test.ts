@@ -198,6 +198,17 @@ it('opens with a damaged log once the loss is accepted', async () => {
   }
 })
 
+it('loses only the damaged write of a log after a crash', async () => {
+  const [running, crashed] = [join(root, 'unflushed'), join(root, 'unflushed-copy')]
+  const db = open<string, Buffer>(running, { valueEncoding: 'buffer' })
+  for (let n = 0; n < KEYS; n++) await db.put(`key ${n}`, contentOf(n))
+  await cp(running, crashed, { recursive: true })
+  await db.close()
+  for (const name of await readdir(join(crashed, 'log'))) await flipInEntry(join(crashed, 'log', name))
+  for (let i = 0; i < 2; i++) expect(await outcome(crashed)).toBe('LOG_DAMAGED')
+  for (const acceptDamage of [true, false]) expect(await outcome(crashed, acceptDamage)).toBe(`${KEYS - 1} left`)
+})
+
 it('notices a log that was cut off or deleted after a crash', async () => {
   const running = join(root, 'running')
   const db = open<string, Buffer>(running, { valueEncoding: 'buffer' })

@@ -1,4 +1,6 @@
 import { randomBytes } from 'node:crypto'
+import { cp, rm } from 'node:fs/promises'
+import { join } from 'node:path'
 import { runJob } from '@cordillera/database'
 import { DEFAULT_SETTINGS, keyspaceSpan } from '@cordillera/ranges'
 import { StateStore } from '@cordillera/storage'
@@ -37,6 +39,30 @@ test('the ranges of a standalone database merge, however large and busy they are
     return countRanges(db)
   }
   await expect.poll(readAndCount).toBe(1)
+})
+
+test('a state database from before the merges serves all its keys once the loss is accepted', async () => {
+  const [location, older] = [scratchPath(), scratchPath()]
+  const state = join(location, 'state')
+  const keys = ['a', 'b', 'c']
+  const before = opened(location)
+  await before.presplit(keys.slice(1))
+  await before.batch(keys.map((key) => ({ type: 'put', key, value: key })))
+  await before.close()
+  await cp(state, older, { recursive: true })
+
+  const defaults = { ...DEFAULT_SETTINGS }
+  onTestFinished(() => void Object.assign(DEFAULT_SETTINGS, defaults))
+  Object.assign(DEFAULT_SETTINGS, { rangeMergeCooldownMs: 0 })
+  const merging = opened(location)
+  await expect.poll(() => merging.getMany(keys).then(() => countRanges(merging))).toBe(1)
+  await merging.close()
+  await rm(state, { recursive: true })
+  await cp(older, state, { recursive: true })
+
+  const db = open(location, { acceptDamage: true })
+  onTestFinished(() => db.close())
+  expect(await db.getMany(keys)).toEqual(keys)
 })
 
 test('an import does not split a standalone database', async () => {

@@ -1,11 +1,22 @@
 import type { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import type { LogIndex, ReplicaId } from '@cordillera/base'
+import { decodeEntry, type Entry } from '@cordillera/raft-core'
 import { type BatchSummary, bodySeed } from './batch-header.js'
 import type { EntryRun } from './entry-location-table.js'
 import { OnDiskGroupState } from './on-disk-group-state.js'
-import { decodeRecords, type EntriesRecord, type LogRecord, LogRecordKind, type RewrittenState } from './record.js'
+import {
+  decodeRecords,
+  type EntriesRecord,
+  type LogRecord,
+  LogRecordKind,
+  RECORD_HEAD_BYTES,
+  type RewrittenState,
+} from './record.js'
 import type { SegmentTable } from './segment-table.js'
+
+/** Gets each intact entry, even one that the replay ignores. Its bytes are valid during the call. */
+export type EntryObserver = (group: ReplicaId, entry: Entry) => void
 
 /**
  * Rebuilds the groups' on-disk states from intact batches, and tracks damage.
@@ -17,11 +28,13 @@ import type { SegmentTable } from './segment-table.js'
 export class LogReplayer {
   readonly groupStates = new Map<ReplicaId, OnDiskGroupState>()
   readonly #segments: SegmentTable
+  readonly #observer: EntryObserver | undefined
   readonly #progress = new Map<ReplicaId, Progress>()
   hasUnattributedDamage = false
 
-  constructor(segments: SegmentTable) {
+  constructor(segments: SegmentTable, observer?: EntryObserver) {
     this.#segments = segments
+    this.#observer = observer
   }
 
   /** Throws `CORRUPT`, without changing anything, if the body is malformed. */
@@ -49,6 +62,11 @@ export class LogReplayer {
         crcBefore,
         crcAfter: crc,
       })
+      for (let next = record.start + RECORD_HEAD_BYTES; this.#observer && next < recordEnd; ) {
+        const entry = decodeEntry(bytes, next)
+        next += entry.bytes.length
+        this.#observer(record.group, entry)
+      }
     }
   }
 

@@ -9,6 +9,7 @@ import { GroupCommit } from './group-commit.js'
 import type { GroupLog } from './group-log.js'
 import { entryBytesMax, LogBatchWriter, type SyncSample } from './log-batch-writer.js'
 import { logFailure } from './log-failure.js'
+import type { EntryObserver } from './log-replayer.js'
 import { OnDiskGroupState } from './on-disk-group-state.js'
 import type { PendingRecord, RecordOwner } from './pending-record.js'
 import { LogRecordKind } from './record.js'
@@ -53,6 +54,8 @@ export interface MultiRaftLogOptions {
   readonly syncObserver?: (sample: SyncSample) => void
   /** Reports the groups that pin the oldest segment, once per segment. */
   readonly onLogBytesMax?: (groups: readonly ReplicaId[]) => void
+  /** Lets a repair salvage the entries that follow damage. Called only while the log opens. */
+  readonly entryObserver?: EntryObserver
 }
 
 /** The fields up to `loads` are totals since the log was opened. The rest are current values. */
@@ -134,7 +137,7 @@ export class MultiRaftLog {
     const settings = parse(options)
     try {
       await settings.disk.syncDirectory()
-      const recovered = await recover(settings.disk, settings.logger)
+      const recovered = await recover(settings.disk, settings.logger, settings.entryObserver)
       let log: MultiRaftLog | undefined
       const wait = new DiskResourceWaiter(settings)
       const pool = newPool({ ...settings, wait }, recovered, (error) => {

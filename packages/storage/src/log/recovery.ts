@@ -4,7 +4,7 @@ import { PAGE_BYTES } from '../disk/bad-sectors.js'
 import { type Disk, SECTOR_BYTES } from '../disk/disk.js'
 import { auditGroupStates } from './audit.js'
 import { BatchKind, type BatchSummary, tryReadBatchHeader } from './batch-header.js'
-import { LogReplayer } from './log-replayer.js'
+import { type EntryObserver, LogReplayer } from './log-replayer.js'
 import type { OnDiskGroupState } from './on-disk-group-state.js'
 import { openSegmentFiles, type SegmentFile, SegmentReader } from './segment-files.js'
 import { SEGMENT_HEADER_BYTES, segmentName, writeSyncedSize } from './segment-format.js'
@@ -34,9 +34,9 @@ export interface RecoveredLog {
  * Recovery writes only to the tail of the log, to make what it has found there durable. It also
  * frees all blocks whose first sync may have failed (decision 0023).
  */
-export async function recover(disk: Disk, logger: Logger): Promise<RecoveredLog> {
+export async function recover(disk: Disk, logger: Logger, observer?: EntryObserver): Promise<RecoveredLog> {
   await finishRenewal(disk)
-  const recovered = await replaySegments(disk, logger)
+  const recovered = await replaySegments(disk, logger, observer)
   const spares: SegmentFile[] = []
   for (const spare of recovered.spares) {
     if (spare.syncedBytes < spare.bytes) await spare.file.truncate(spare.syncedBytes)
@@ -45,7 +45,7 @@ export async function recover(disk: Disk, logger: Logger): Promise<RecoveredLog>
   return { ...recovered, spares }
 }
 
-async function replaySegments(disk: Disk, logger: Logger): Promise<RecoveredLog> {
+async function replaySegments(disk: Disk, logger: Logger, observer?: EntryObserver): Promise<RecoveredLog> {
   const reader = new SegmentReader()
   const files = await openSegmentFiles(disk, reader)
   const bySequence = await filesBySequence(files, reader)
@@ -57,7 +57,7 @@ async function replaySegments(disk: Disk, logger: Logger): Promise<RecoveredLog>
   const { headSequence, lastSequence } = newest
   const inLog = new Map([...bySequence].filter(([sequence]) => sequence >= headSequence && sequence <= lastSequence))
   const spares = files.filter((file) => inLog.get(file.sequence ?? 0) !== file)
-  const reading = new LogRecovery(disk, inLog, newest, logger)
+  const reading = new LogRecovery(disk, inLog, newest, logger, observer)
   for (let sequence = headSequence; sequence <= lastSequence; sequence++) await reading.read(sequence)
   return reading.finish(lastSequence, spares)
 }
@@ -131,7 +131,7 @@ class LogRecovery {
   readonly #disk: Disk
   readonly #files: ReadonlyMap<number, SegmentFile>
   readonly #segments = new SegmentTable()
-  readonly #replay = new LogReplayer(this.#segments)
+  readonly #replay: LogReplayer
   readonly #reader = new SegmentReader()
   readonly #newest: Newest
   readonly #logger: Logger
@@ -140,7 +140,14 @@ class LogRecovery {
   /** In the file of `#last`, no batch from this offset on is known to be durable. */
   #unprovenAt = SEGMENT_HEADER_BYTES
 
-  constructor(disk: Disk, files: ReadonlyMap<number, SegmentFile>, newest: Newest, logger: Logger) {
+  constructor(
+    disk: Disk,
+    files: ReadonlyMap<number, SegmentFile>,
+    newest: Newest,
+    logger: Logger,
+    observer?: EntryObserver,
+  ) {
+    this.#replay = new LogReplayer(this.#segments, observer)
     this.#disk = disk
     this.#files = files
     this.#newest = newest
