@@ -101,3 +101,17 @@ test('a short scan does not wait for a dozen scans of large pages', async () => 
   resume()
   await Promise.all(largeScans)
 })
+
+test('a queue does not fail a transaction that creates keys elsewhere', async () => {
+  const db = opened(scratchPath())
+  const randomKeys = (prefix: string, count: number) =>
+    Array.from({ length: count }, () => prefix + randomBytes(8).toString('hex'))
+  const remove = (keys: string[]) => db.batch(keys.map((key) => ({ type: 'del', key })))
+  await remove(randomKeys('documents/', 20_000))
+  let attempts = 0
+  await db.transaction(async (tx) => {
+    await tx.batch(randomKeys('documents/', 1_000).map((key) => ({ type: 'put', key, value: '' })))
+    if (++attempts === 1) await remove([...randomKeys('documents/', 40), ...randomKeys('queue/', 5_000)])
+  })
+  expect(attempts).toBe(1)
+})

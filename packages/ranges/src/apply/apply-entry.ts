@@ -44,6 +44,7 @@ import {
   type TransactionApplyView,
 } from './apply-transaction.js'
 import type { DedupSessionOutcomes } from './dedup-table.js'
+import { recentDeletionsMax } from './deletion-timestamp-bounds.js'
 import type { RangeMetadata } from './range-metadata.js'
 import { transactionsBytesMax } from './transaction-table.js'
 
@@ -99,7 +100,10 @@ export function applyEntry(view: ApplyView, entry: Uint8Array, start = 0, wantRe
   const reader = new ByteReader(entry, start)
   const { timestamp, tenMinutesAgo } = readTimestamps(reader)
   // A frozen range must not change, because its left neighbour inherits the dedup table.
-  if (!isFrozen(view.descriptor)) view.metadata.dedupTable.advance(tenMinutesAgo)
+  if (!isFrozen(view.descriptor)) {
+    view.metadata.dedupTable.advance(tenMinutesAgo)
+    view.metadata.transactions.advance(timestamp)
+  }
   const application = new EntryApplyContext(view, entry, timestamp)
   const results: BlockResult[] = []
   while (reader.remaining > 0) {
@@ -266,9 +270,8 @@ class EntryApplyContext {
         this.writes.push(write)
         // A committed value may expire before its intent is resolved.
         const { expiresAt } = write
-        if (write.isDeletion) metadata.transactions.noteDeletion(write.key, write.version)
-        else if (expiresAt !== undefined && expiresAt <= this.#timestamp)
-          metadata.transactions.noteDeletion(write.key, expiresAt)
+        if (write.isDeletion) this.#noteDeletion(write.key, write.version)
+        else if (expiresAt !== undefined && expiresAt <= this.#timestamp) this.#noteDeletion(write.key, expiresAt)
         this.#written?.set(write.key, write)
       },
     }
@@ -297,7 +300,7 @@ class EntryApplyContext {
       if (write.isDeletion) {
         // Collecting an expired value is not a change: the key disappeared when it expired.
         const changedAt = guard?.ifVersion === 0 ? this.#view.endOf(write.key, this.#timestamp) : write.version
-        this.#view.metadata.transactions.noteDeletion(write.key, changedAt)
+        this.#noteDeletion(write.key, changedAt)
         if (guard?.ifVersion === 0 && this.#view.metadata.recording !== undefined) {
           this.#cleanups ??= new Map()
           this.#cleanups.set(write, changedAt > 0)
@@ -346,6 +349,11 @@ class EntryApplyContext {
     const { id, fingerprint } = splitIdempotency(idempotency)
     this.#records ??= new Map()
     this.#records.set(id + key, { key, id, fingerprint, outcome, madeAt: this.#timestamp })
+  }
+
+  #noteDeletion(key: Key, version: Version): void {
+    const { metadata, descriptor } = this.#view
+    metadata.transactions.noteDeletion(key, version, recentDeletionsMax(descriptor))
   }
 
   #absentSince(key: Key): Version {

@@ -28,3 +28,21 @@ it('blames no new key, even among the keys of a long history of deletions', () =
   }
   expect(conflicts).toBe(0)
 })
+
+it('keeps more exact deletions only while they are new, also after a restart', () => {
+  const encoded = (times: DeletionTimestampBounds): Uint8Array => {
+    const writer = new ByteWriter()
+    times.encode(writer)
+    return writer.view()
+  }
+  const times = new DeletionTimestampBounds()
+  for (let i = 1; i <= 10_000; i++) times.note(`job:${10_000 + 2 * i}`, i, 16_384)
+  const restarted = DeletionTimestampBounds.decode(new ByteReader(encoded(times)))
+  for (const one of [times, restarted]) {
+    expect([one.advance(30_000_000), one.of('job:10003')]).toEqual([false, 0])
+    expect([one.advance(31_000_000), one.advance(32_000_000)]).toEqual([true, false])
+    for (let i = 1; i <= 10_000; i++) expect(one.of(`job:${10_000 + 2 * i}`)).toBeGreaterThanOrEqual(i)
+    expect(encoded(one).length).toBeLessThan(20_000)
+  }
+  expect(encoded(restarted)).toEqual(encoded(times))
+})

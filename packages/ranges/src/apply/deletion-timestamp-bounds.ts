@@ -1,6 +1,9 @@
 import { Buffer } from 'node:buffer'
 import type { ByteReader, ByteWriter, Key, Version } from '@cordillera/base'
 import { malformed } from '../codec.js'
+import { TIMESTAMPS_PER_MS } from '../data/expiry.js'
+import { SYSTEM_SPAN } from '../data/keyspace.js'
+import type { Descriptor } from '../descriptors/descriptor.js'
 
 /**
  * An upper bound on when each key was last deleted. This lets a transaction notice that a key was
@@ -26,25 +29,38 @@ export class DeletionTimestampBounds {
     return Math.min(Math.max(older, this.#recent?.get(head) ?? 0), this.#cells[cellOf(key)]!)
   }
 
-  note(key: Key, version: Version): void {
+  /** `recentMax` comes from {@link recentDeletionsMax}. */
+  note(key: Key, version: Version, recentMax = RECENT_MAX): void {
     if (version === 0) return
     this.#cells ??= new Float64Array(CELLS)
     const cell = cellOf(key)
     if (version > this.#cells[cell]!) this.#cells[cell] = version
     // A slice would keep the whole key in memory.
     const head = key.length > HEAD_LENGTH ? Buffer.from(key, 'latin1').toString('latin1', 0, HEAD_LENGTH) : key
-    this.#noteRecent(head, version)
+    this.#noteRecent(head, version, recentMax)
   }
 
-  #noteRecent(head: Key, version: Version): void {
+  /** Keeps more exact deletions than usual only while they are new. True if it has evicted any. */
+  advance(now: Version): boolean {
+    const size = this.#recent?.size ?? 0
+    if (size > RECENT_MAX) this.#evict(RECENT_MAX, now - EXTRA_RECENT_MS * TIMESTAMPS_PER_MS)
+    return size > (this.#recent?.size ?? 0)
+  }
+
+  #noteRecent(head: Key, version: Version, recentMax: number): void {
     this.#recent ??= new Map()
     const recent = this.#recent
     const earlier = recent.get(head)
     if (earlier !== undefined) recent.delete(head)
     recent.set(head, Math.max(version, earlier ?? 0))
-    if (recent.size <= RECENT_MAX) return
+    if (recent.size > recentMax) this.#evict(recentMax / 2, Number.POSITIVE_INFINITY)
+  }
+
+  /** Moves the oldest exact deletions into spans, until `keep` are left or one is not `before`. */
+  #evict(keep: number, before: Version): void {
+    const recent = this.#recent!
     for (const [oldest, deletedAt] of recent) {
-      if (recent.size <= RECENT_MAX / 2) break
+      if (recent.size <= keep || deletedAt >= before) break
       recent.delete(oldest)
       this.#noteInSpans(oldest, deletedAt)
     }
@@ -80,7 +96,7 @@ export class DeletionTimestampBounds {
     united.#spans = joined(spans, (previous, i) => spans[i]!.first <= previous.last)
     while (united.#spans.length > SPANS_MAX) united.#spans = coarsened(united.#spans)
     const recent = [...(this.#recent ?? []), ...(other.#recent ?? [])].sort((a, b) => a[1] - b[1])
-    for (const [head, version] of recent) united.#noteRecent(head, version)
+    for (const [head, version] of recent) united.#noteRecent(head, version, RECENT_MAX)
     return united
   }
 
@@ -110,7 +126,7 @@ export class DeletionTimestampBounds {
       times.#spans.push({ first, last: reader.key(HEAD_LENGTH) || first, version: reader.varint() })
     }
     for (let left = count === 0 ? 0 : reader.varint(); left > 0; left--)
-      times.#noteRecent(reader.key(HEAD_LENGTH), reader.varint())
+      times.#noteRecent(reader.key(HEAD_LENGTH), reader.varint(), STANDALONE_RECENT_MAX)
     return times
   }
 }
@@ -128,8 +144,20 @@ interface DeletedSpan {
  */
 const RECENT_MAX = 256
 const SPANS_MAX = 512
+/** As many as 64 ranges keep, which would hold about 3 GB. */
+const STANDALONE_RECENT_MAX = 64 * RECENT_MAX
+/** Few transactions last longer. After this time, the metadata shrinks to its usual size. */
+const EXTRA_RECENT_MS = 30_000
 /** The *head* of a key is this many leading bytes. Keeping only heads bounds the size. */
 const HEAD_LENGTH = 160
+
+/**
+ * How many deletions a range may keep exactly. The one range of a standalone database keeps more,
+ * or a queue anywhere in it would push out the deletions that other transactions depend on.
+ */
+export function recentDeletionsMax({ start, end, replicas }: Descriptor): number {
+  return replicas.length === 1 && start === SYSTEM_SPAN.end && end === null ? STANDALONE_RECENT_MAX : RECENT_MAX
+}
 
 /** Joins a quarter of the spans to the neighbours most like them. */
 function coarsened(spans: readonly DeletedSpan[]): DeletedSpan[] {

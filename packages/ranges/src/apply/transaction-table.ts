@@ -114,9 +114,14 @@ export class TransactionTable {
     return this.#deletions.of(key)
   }
 
-  noteDeletion(key: Key, version: Version): void {
-    this.#deletions.note(key, version)
+  noteDeletion(key: Key, version: Version, recentMax?: number): void {
+    this.#deletions.note(key, version, recentMax)
     this.#changes++
+  }
+
+  /** Call this with the timestamp of each entry. */
+  advance(now: Version): void {
+    if (this.#deletions.advance(now)) this.#changes++
   }
 
   /** The returned array never changes. */
