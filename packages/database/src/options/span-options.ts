@@ -10,7 +10,7 @@ import type { FirstParts, KeyCallOptions, SublevelOf } from './read-options.js'
 export type Bound<K> = Fixed<K | FirstParts<K>>
 
 export interface SpanOptions<K> extends StartEndOptions<K> {
-  /** Stop waiting once this is aborted, with `LEVEL_ABORTED`. The nodes may finish the work. */
+  /** Stop waiting once this is aborted, with `LEVEL_ABORTED`. Work in progress may finish. */
   readonly signal?: AbortSignal | undefined
   /** The keys belong to this sublevel, and have its encoding. */
   readonly sublevel?: KeyCallOptions<K>['sublevel']
