@@ -29,16 +29,25 @@ export class SalvagedEntries {
     return this.#inOrder(replica).some((entry) => this.#isBrokenMerge(replica, entry))
   }
 
-  /** Returns the entries that the replica can apply, renumbered to follow its applied index. */
+  /**
+   * Returns the entries that the replica can apply, renumbered to follow its applied index. Those
+   * that move get a new term, because the same index and term must always mean the same entry. The
+   * originals may still be on a learner, and a later repair may find them in this log.
+   */
   take(replica: ReplicaState): Entry[] {
     const kept: Entry[] = []
-    for (const entry of this.#inOrder(replica)) {
+    const found = this.#inOrder(replica)
+    const newTerm = found.reduce((highest, { term }) => Math.max(highest, term), 0) + 1
+    let lastTerm = replica.appliedTerm
+    for (const entry of found) {
       const index = replica.appliedIndex + kept.length + 1
       // A change of members builds on the one before it, which may be among the lost entries.
       if (entry.index !== index && isConfChange(entry.type)) break
-      const isReplaced = entry.term < (kept.at(-1)?.term ?? replica.appliedTerm)
+      const isReplaced = entry.term < lastTerm
       if (isReplaced || this.#isBrokenMerge(replica, entry)) continue
-      kept.push(sealEntry(entry.term, index, entry.type, entry.bytes, entryProtocol(entry)))
+      lastTerm = entry.term
+      const term = entry.index === index ? entry.term : newTerm
+      kept.push(sealEntry(term, index, entry.type, entry.bytes, entryProtocol(entry)))
     }
     return kept
   }
