@@ -57,6 +57,11 @@ async function outcome(directory: string, acceptDamage = false): Promise<string>
   }
 }
 
+/** Skips the temporary files, which an open database may rename during the copy. */
+function copyRunning(from: string, to: string): Promise<void> {
+  return cp(from, to, { recursive: true, filter: (path) => !path.endsWith('.next') })
+}
+
 const corrupt = {
   flip: async (path: string) => {
     const bytes = await readFile(path)
@@ -202,7 +207,7 @@ it('loses only the damaged write of a log after a crash', async () => {
   const [running, crashed] = [join(root, 'unflushed'), join(root, 'unflushed-copy')]
   const db = open<string, Buffer>(running, { valueEncoding: 'buffer' })
   for (let n = 0; n < KEYS; n++) await db.put(`key ${n}`, contentOf(n))
-  await cp(running, crashed, { recursive: true })
+  await copyRunning(running, crashed)
   await db.close()
   for (const name of await readdir(join(crashed, 'log'))) await flipInEntry(join(crashed, 'log', name))
   for (let i = 0; i < 2; i++) expect(await outcome(crashed)).toBe('LOG_DAMAGED')
@@ -216,7 +221,7 @@ it('notices a log that was cut off or deleted after a crash', async () => {
   await untilProgressIsSaved(running)
   // The running database soon flushes, and then no longer needs its log.
   const crashed = join(root, 'before-the-flush')
-  await cp(running, crashed, { recursive: true })
+  await copyRunning(running, crashed)
   await db.close()
   const cutOff = async (path: string): Promise<void> => {
     const at = (await readFile(path)).indexOf(contentOf(45))
