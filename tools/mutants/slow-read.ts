@@ -75,6 +75,15 @@ export const slowReadMutants: readonly Mutant[] = [
     test: 'packages/router/src/router.test',
   },
   {
+    name: 'timeouts-end-the-probe',
+    row: 'rule: slow is not dead',
+    file: 'packages/router/src/dispatch/request-dispatcher.ts',
+    find: ' || route.leader.probedNode',
+    put: '',
+    test: 'packages/router/src/router.test',
+    title: 'a probe whose callers',
+  },
+  {
     name: 'large-gets-delay-small-ones',
     row: 'rule: gets of large values have their own lane',
     file: 'packages/router/src/dispatch/request-dispatcher.ts',

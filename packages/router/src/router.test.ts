@@ -829,6 +829,30 @@ describe('outcomes', () => {
     expect(s.router.leaderOf(5)).toBe(1)
     expect(s.calls.sent).toHaveLength(20)
   })
+
+  test('a probe whose callers have timed out still finds a slow leader', () => {
+    const s = setUp()
+    for (let i = 0; i < 8; i++) {
+      s.get(`${i}`, s.clock.now() + 50)
+      s.clock.advance(100)
+    }
+    expect(s.calls.sent).toHaveLength(1)
+    s.calls.last.reply(success(s.calls.last.request))
+    expect(s.router.leaderOf(5)).toBe(1)
+  })
+
+  test('a probe whose callers have timed out still gives up on a silent node', () => {
+    const s = setUp()
+    s.calls.script = (node, request) => {
+      if (node === 1) return undefined
+      return isCheck(request) ? refused('not-leader', 2) : success(request)
+    }
+    for (let i = 0; i < 15; i++) {
+      s.put(`${i}`, 'v', s.clock.now() + 50)
+      s.clock.advance(100)
+    }
+    expect(s.router.leaderOf(5)).toBe(2)
+  })
 })
 
 describe('limits', () => {
