@@ -61,6 +61,28 @@ test('five times the sustainable rate is refused from its first second, and noth
   expect(refused).toEqual([])
 })
 
+test('one slow reply gets a lane refused for two seconds at most while others are overloaded', () => {
+  const { clock, calls, slow, router } = gateway()
+  clock.advance(8_000)
+  slow.perSec = 30
+  const { script } = calls
+  calls.script = (node, request) => {
+    if (request.kind !== 'read' || request.rangeId !== 6) return script!(node, request)
+    const { reply } = calls.last
+    clock.after(300, () => reply(success(request)))
+    return undefined
+  }
+  const isRefused = (): boolean => {
+    for (let i = 0; i < 10; i++) router.put('a', Uint8Array.of(1), clock.now() + 60_000, () => {})
+    clock.advance(100)
+    return router.admission.tryAdmit(['y', 'z'], 'snapshot') !== undefined
+  }
+  expect(Array.from({ length: 50 }, isRefused)).not.toContain(true)
+  void router.getAt('z', 7, clock.now() + 5_000)
+  expect(Array.from({ length: 23 }, isRefused)).toContain(true)
+  expect(Array.from({ length: 10 }, isRefused)).not.toContain(true)
+})
+
 test('a burst is accepted', () => {
   const { refused, put } = gateway()
   for (let i = 0; i < 4_000; i++) put('a')

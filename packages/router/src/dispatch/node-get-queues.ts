@@ -244,7 +244,7 @@ export class NodeGetQueues {
 /** The gets that wait for one node. */
 class NodeGetQueue {
   readonly waiting: NodeGetBatch[] = []
-  readonly load = new RequestLaneBacklog()
+  readonly load = new RequestLaneBacklog('point')
   /** The last waiting batch, if it was never sent. */
   open: NodeGetBatch | undefined = undefined
   inFlight = 0

@@ -26,8 +26,8 @@ import type { DecidedReply, OutcomeRequest, RangeRequest, ScannedReply } from '@
 import { blameKey } from '../commit/conditions.js'
 import type { DedupSession } from './dedup-session.js'
 import { PendingOperations } from './pending-operations.js'
-import type { Lane, RangeRoute } from './range-route.js'
-import type { RequestLaneBacklog, UnfinishedRequest } from './request-lane-backlog.js'
+import type { RangeRoute } from './range-route.js'
+import type { Lane, RequestLaneBacklog, UnfinishedRequest } from './request-lane-backlog.js'
 
 export type AnyBatch = WriteRequestBatch | ReadRequestBatch | ScanRequestBatch | TransactionLookupBatch
 export type BatchRoute = RangeRoute<AnyBatch>
