@@ -1,6 +1,7 @@
 import type { Cancellation, Clock, Key, Timer } from '@cordillera/base'
-import { RESERVATION_MS_MAX } from '@cordillera/ranges'
+import { RESERVATION_MS_MAX, type Span, spanContains } from '@cordillera/ranges'
 import { CONFLICT_TIMEOUT_MS } from '../limits.js'
+import { SortedMap } from './sorted-map.js'
 
 /** A transaction locks at most this many of its keys, so that a large one stays cheap. */
 export const LOCKED_KEYS_MAX = 64
@@ -26,10 +27,21 @@ export interface LockWaiterOptions extends WaitLimits {
   readonly whileWaiting?: <Result>(wait: Promise<Result>) => Promise<Result>
 }
 
+/** The spans that a serializable transaction has both scanned and written into. */
+export interface SpanWrites {
+  readonly spans: readonly Span[]
+  /** The written keys that lie in those spans. */
+  readonly keys: readonly Key[]
+  /** Slow functions take turns only with each other, so that one cannot hold up many quick ones. */
+  readonly pace: 'quick' | 'slow'
+}
+
 /** Exists while its key is held or waited for. */
 interface WaitQueue {
   readonly key: Key
   isHeld: boolean
+  /** Set once a holder has written the key into a span that it had scanned. */
+  pace: SpanWrites['pace'] | undefined
   /** A linked list, because a `Set` finds its first item slowly after many deletions. */
   first: Link | undefined
   last: Link | undefined
@@ -63,6 +75,9 @@ interface QueuedWaiter {
  * Unlike the lock wait queues of TiKV and CockroachDB, these live in the router and not on the
  * leader.
  *
+ * Transactions that scan a span and write into it conflict even if they write different keys. So
+ * such a transaction also queues for one key that another of them has written into its span.
+ *
  * - The locks are advisory. The commit checks for conflicts as always.
  * - A waiter holds nothing, and gets all its keys at once. So waiters cannot deadlock.
  * - The oldest waiter is first in all its queues, and is passed only so often. So none starves.
@@ -73,6 +88,8 @@ interface QueuedWaiter {
  */
 export class LockWaitQueues {
   readonly #queues = new Map<Key, WaitQueue>()
+  /** The queues that have a `pace`, in key order. */
+  readonly #inSpans = { quick: new SortedMap<WaitQueue>(), slow: new SortedMap<WaitQueue>() }
   #isClosed = false
 
   constructor(readonly clock: Clock) {}
@@ -89,6 +106,28 @@ export class LockWaitQueues {
     }
     for (const key of keys) hold(this.#queueOf(key), undefined)
     return true
+  }
+
+  /** Lets other transactions find these keys by span. The caller holds them. */
+  publish(keys: readonly Key[], pace: SpanWrites['pace']): void {
+    for (const key of keys) {
+      const queue = this.#queues.get(key)!
+      if (queue.pace !== undefined) continue
+      queue.pace = pace
+      this.#inSpans[pace] = this.#inSpans[pace].with(key, queue)
+    }
+  }
+
+  /** Finds a published key in the span. It prefers one with waiters, so that all join one queue. */
+  tryFindIn(span: Span, pace: SpanWrites['pace']): Key | undefined {
+    let found: Key | undefined
+    let looks = 0
+    for (const { key, value: queue } of this.#inSpans[pace].within(span)) {
+      if (queue.first !== undefined) return key
+      found ??= key
+      if (++looks === OFFERS_MAX) break
+    }
+    return found
   }
 
   /**
@@ -157,7 +196,16 @@ export class LockWaitQueues {
   #queueOf(key: Key): WaitQueue {
     let queue = this.#queues.get(key)
     if (queue === undefined) {
-      queue = { key, isHeld: false, first: undefined, last: undefined, movedAtMs: 0, readers: 0, timeout: undefined }
+      queue = {
+        key,
+        isHeld: false,
+        pace: undefined,
+        first: undefined,
+        last: undefined,
+        movedAtMs: 0,
+        readers: 0,
+        timeout: undefined,
+      }
       this.#queues.set(key, queue)
     }
     return queue
@@ -166,7 +214,10 @@ export class LockWaitQueues {
   #offer(queue: WaitQueue): void {
     if (this.#isFirstAboutToLeave(queue)) this.#offerFrom(queue, 'last')
     this.#offerFrom(queue, 'first')
-    if (!queue.isHeld && queue.first === undefined) this.#queues.delete(queue.key)
+    if (queue.isHeld || queue.first !== undefined) return
+    const { key, pace } = queue
+    this.#queues.delete(key)
+    if (pace !== undefined) this.#inSpans[pace] = this.#inSpans[pace].with(key, undefined)
   }
 
   /**
@@ -224,6 +275,22 @@ export class LockWaiter {
   /** True once an attempt has lost the keys to its time limit. */
   get hasOverrun(): boolean {
     return this.#hasOverrun
+  }
+
+  /** For each span in which it holds no key yet, returns a key that another transaction writes there. */
+  rivalKeys({ spans, pace }: SpanWrites): Key[] {
+    const held = this.#isHolder ? this.#keys : []
+    const unheld = spans.filter((span) => !held.some((key) => spanContains(span, key)))
+    return unheld.flatMap((span) => this.#queues.tryFindIn(span, pace) ?? [])
+  }
+
+  /** Makes those of the keys that it holds the `rivalKeys` of other transactions. */
+  publish({ keys, pace }: SpanWrites): void {
+    if (this.#isHolder)
+      this.#queues.publish(
+        keys.filter((key) => this.#keys.includes(key)),
+        pace,
+      )
   }
 
   /**

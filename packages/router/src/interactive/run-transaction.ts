@@ -1,9 +1,8 @@
 import { CordilleraError, type Key, keyAfter, needsNewSnapshot, type Version } from '@cordillera/base'
 import { RESERVATION_MS_MAX, type ReservationTicket, spanContains } from '@cordillera/ranges'
 import { transactionConflict } from '../commit/two-phase-commit-attempt.js'
-import { forkKeyOf } from './fork-key.js'
 import type { Reservation, ReservationPlan } from './key-reserver.js'
-import { LOCKED_KEYS_MAX, type LockWaiter } from './lock-wait-queues.js'
+import { LOCKED_KEYS_MAX, type LockWaiter, type SpanWrites } from './lock-wait-queues.js'
 import {
   type Isolation,
   type TransactionChange,
@@ -23,6 +22,11 @@ const SLACK_MS = 100
  * two, but one that loses whenever its wait is over must end too.
  */
 const FREE_WAITS = 16
+/**
+ * Functions that take this long have their own queue for a span. A quicker one holds up the others
+ * for no longer than a reservation does, even if it loses until it gets one.
+ */
+const SLOW_FUNCTION_MS = RESERVATION_MS_MAX / (TRIES_UNRESERVED + 1)
 
 /**
  * See `ReadSnapshotTracker.open`, `TransactionCoordinator`, `LockWaitQueues` and
@@ -54,10 +58,18 @@ interface Attempt {
   readonly lockWaiter: LockWaiter | undefined
   /** How long the previous attempt took, or 0. */
   readonly expectedMs: number
+  readonly startMs: number
   /** Set when the function has returned, and has written something. */
-  ended?: { readonly change: TransactionChange; readonly atMs: number }
+  ended?: Ended
   /** The commit was not sent, because another transaction holds or awaits one of its keys. */
   hasYielded?: true
+}
+
+interface Ended {
+  readonly change: TransactionChange
+  /** From the start of the attempt until its function returned. */
+  readonly tookMs: number
+  readonly spanWrites: SpanWrites | undefined
 }
 
 /**
@@ -73,7 +85,7 @@ interface Attempt {
  * Before it runs again, a transaction waits in its router's lock wait queues for the keys that it
  * wrote, and for the spans that it both read and wrote into. If it keeps losing to other writers, or
  * loses to a reservation, it also reserves its keys at their leaders. These waits do not count as
- * time spent on retries.
+ * time spent on retries. Nor does the longest retry, which may have waited through an outage.
  */
 export async function runTransaction<Result>(
   host: TransactionHost,
@@ -87,10 +99,10 @@ export async function runTransaction<Result>(
   let tries = 0
   let waits = 0
   let expectedMs = 0
+  let longestRetryMs = 0
   try {
     for (;;) {
-      const attempt: Attempt = { ticket: reservation?.ticket, lockWaiter, expectedMs }
-      const startMs = host.now()
+      const attempt: Attempt = { ticket: reservation?.ticket, lockWaiter, expectedMs, startMs: host.now() }
       let plan: ReservationPlan | undefined
       counts.attempts++
       try {
@@ -102,15 +114,17 @@ export async function runTransaction<Result>(
         counts.conflicts++
         reservation?.release()
         reservation = undefined
+        expectedMs = host.now() - attempt.startMs
+        if (sinceMs !== undefined) longestRetryMs = Math.max(longestRetryMs, expectedMs)
         sinceMs ??= host.now()
-        expectedMs = host.now() - startMs
         // Luck cannot beat a queue, and further tries would only take time from the holder.
         if (metReservation(error)) tries = Math.max(tries, TRIES_UNRESERVED - 1)
         if (!attempt.hasYielded) tries++
-        plan = host.reserve && planReservation(attempt, tries - TRIES_UNRESERVED, startMs, host.now())
+        plan = host.reserve && planReservation(attempt, tries - TRIES_UNRESERVED, host.now())
         // A slow function cannot reserve its keys and may lose again, so the others go first.
-        if (attempt.hasYielded || !isQuick(attempt, startMs)) lockWaiter?.release()
-        if (!(await host.backOff(plan !== undefined || attempt.hasYielded ? 0 : tries - 1, sinceMs))) throw error
+        if (attempt.hasYielded || !isQuick(attempt)) lockWaiter?.release()
+        const pauses = plan !== undefined || attempt.hasYielded ? 0 : tries - 1
+        if (!(await host.backOff(pauses, sinceMs + longestRetryMs))) throw error
       }
       if (attempt.ended === undefined || lockWaiter?.hasOverrun) {
         lockWaiter = undefined
@@ -118,11 +132,14 @@ export async function runTransaction<Result>(
       }
 
       const waitStartMs = host.now()
-      const keys = keysOf(attempt.ended.change, plan !== undefined)
       lockWaiter ??= host.newLockWaiter?.()
+      const keys = lockWaiter === undefined ? [] : keysOf(attempt.ended, lockWaiter, plan !== undefined)
       const mustWait = lockWaiter !== undefined && !lockWaiter.tryHold(keys)
       if (mustWait && !(await lockWaiter!.wait(keys))) lockWaiter = undefined
-      else if (plan !== undefined) reservation = await host.reserve?.(plan)
+      else {
+        if (attempt.ended.spanWrites) lockWaiter?.publish(attempt.ended.spanWrites)
+        if (plan !== undefined) reservation = await host.reserve?.(plan)
+      }
       const waitedMs = host.now() - waitStartMs
       counts.waitedMs += waitedMs
       if ((mustWait || plan !== undefined) && waits++ < FREE_WAITS) sinceMs += waitedMs
@@ -153,12 +170,19 @@ async function runOnce<Result>(
     limit?.cancel()
     const change = view.end()
     if (change === undefined) return result
-    attempt.ended = { change, atMs: host.now() }
+    const tookMs = host.now() - attempt.startMs
+    const spanWrites = spanWritesOf(change, tookMs)
+    attempt.ended = { change, tookMs, spanWrites }
     // If slow functions yielded to those that got the keys from them, none would ever commit.
-    if (lockWaiter !== undefined && !lockWaiter.hasOverrun && !lockWaiter.tryHold(keysOf(change, false))) {
+    if (
+      lockWaiter !== undefined &&
+      !lockWaiter.hasOverrun &&
+      !lockWaiter.tryHold(keysOf(attempt.ended, lockWaiter, false))
+    ) {
       attempt.hasYielded = true
       throw transactionConflict(undefined)
     }
+    if (spanWrites) lockWaiter?.publish(spanWrites)
     // A commit may follow earlier calls of its database, and one of those may wait in this queue.
     limit = lockWaiter?.limitHold()
     await host.commit(ticket === undefined ? change : { ticket, ...change })
@@ -171,35 +195,39 @@ async function runOnce<Result>(
 }
 
 /** `earlier` counts the transaction's reservations, and is negative while it relies on luck. */
-function planReservation(
-  attempt: Attempt,
-  earlier: number,
-  startMs: number,
-  nowMs: number,
-): ReservationPlan | undefined {
-  const { ended } = attempt
+function planReservation(attempt: Attempt, earlier: number, nowMs: number): ReservationPlan | undefined {
+  const { ended, startMs } = attempt
   // If the function outlasts every reservation, one would only delay the other writers.
-  if (ended === undefined || earlier < 0 || !isQuick(attempt, startMs)) return undefined
+  if (ended === undefined || earlier < 0 || !isQuick(attempt)) return undefined
   const holdMs = (2 * (nowMs - startMs) + SLACK_MS) * 2 ** earlier
   return { change: ended.change, holdMs: Math.min(Math.ceil(holdMs), RESERVATION_MS_MAX) }
 }
 
 /** True if the function has returned its writes within the time of a reservation. */
-function isQuick({ ended }: Attempt, startMs: number): boolean {
-  return ended !== undefined && ended.atMs - startMs < RESERVATION_MS_MAX
+function isQuick({ ended }: Attempt): boolean {
+  return ended !== undefined && ended.tookMs < RESERVATION_MS_MAX
 }
 
 /** A reservation covers reads too. Locking those lets only one waiter poll their leader. */
-function keysOf({ mutations, reads }: TransactionChange, withReads: boolean): Key[] {
-  const written = bothEnds(mutations).map(({ key }) => key)
-  if (reads.length === 0) return written
-  const spans = reads.slice(0, LOCKED_KEYS_MAX)
-  // Transactions that scan a span and write into it conflict, even if they write different keys.
-  const scanned = spans.filter(
-    (span) => span.end !== keyAfter(span.start) && written.some((key) => spanContains(span, key)),
-  )
-  const keys = bothEnds([...new Set([...scanned.map(forkKeyOf), ...written])])
-  return withReads ? [...new Set([...keys, ...spans.map(({ start }) => start)])].slice(0, LOCKED_KEYS_MAX) : keys
+function keysOf({ change, spanWrites }: Ended, lockWaiter: LockWaiter, withReads: boolean): Key[] {
+  const written = writtenKeysOf(change)
+  if (change.reads.length === 0) return written
+  const keys = bothEnds([...new Set([...(spanWrites ? lockWaiter.rivalKeys(spanWrites) : []), ...written])])
+  if (!withReads) return keys
+  const read = change.reads.slice(0, LOCKED_KEYS_MAX).map(({ start }) => start)
+  return [...new Set([...keys, ...read])].slice(0, LOCKED_KEYS_MAX)
+}
+
+function spanWritesOf(change: TransactionChange, tookMs: number): SpanWrites | undefined {
+  const scanned = change.reads.slice(0, LOCKED_KEYS_MAX).filter(({ start, end }) => end !== keyAfter(start))
+  if (scanned.length === 0) return undefined
+  const keys = writtenKeysOf(change).filter((key) => scanned.some((span) => spanContains(span, key)))
+  const spans = scanned.filter((span) => keys.some((key) => spanContains(span, key)))
+  return { spans, keys, pace: tookMs < SLOW_FUNCTION_MS ? 'quick' : 'slow' }
+}
+
+function writtenKeysOf({ mutations }: TransactionChange): Key[] {
+  return bothEnds(mutations).map(({ key }) => key)
 }
 
 /** A large transaction usually writes its busy key first or last, such as the total of new rows. */

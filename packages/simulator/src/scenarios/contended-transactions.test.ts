@@ -273,8 +273,6 @@ interface SpanRule {
   /** Checks the rule and writes. Returns false if the rule forbids the write. */
   act(view: TransactionView, prefix: Key, caller: number): Promise<boolean>
   readonly winners: number
-  /** The queues on each client. A window that slides over a rounder key has two. Default: 1. */
-  readonly queues?: number
 }
 
 async function insertIfFree(view: TransactionView, start: Key, end: Key, key: Key, seats = SEATS): Promise<boolean> {
@@ -296,11 +294,18 @@ const SPAN_RULES: Record<string, SpanRule> = {
     winners: SEATS,
   },
   'a window whose end slides too': {
-    queues: 2,
     rows: 0,
     act: (view, prefix, caller) =>
       insertIfFree(view, `${prefix}/${1_900 + caller}`, `${prefix}/${7_900 + caller}`, `${prefix}/${7_000 + caller}`),
     winners: SEATS,
+  },
+  'bookings that each keep a distance': {
+    rows: 0,
+    act(view, prefix, caller) {
+      const time = 5_000 + ((caller * 37) % 200) * 10
+      return insertIfFree(view, `${prefix}/${time - 1_000}`, `${prefix}/${time + 1_000}`, `${prefix}/${time}`, 1)
+    },
+    winners: 2,
   },
   'seats for everybody': {
     rows: 0,
@@ -321,7 +326,7 @@ const SPAN_RULES: Record<string, SpanRule> = {
 it.for(Object.keys(SPAN_RULES).flatMap((name) => [1, 8].map((clients) => ({ name, clients }))))(
   'a burst on $name from $clients clients is not much slower than one on a shared key',
   async ({ name, clients }) => {
-    const { rows, act, winners, queues = 1 } = SPAN_RULES[name]!
+    const { rows, act, winners } = SPAN_RULES[name]!
     const gateways: Gateway[] = []
     for (let i = 0; i < clients; i++) gateways.push((await connectFromAfar(`client${i}:1`, 1)).client)
     const burst = async (prefix: Key, writesSharedKey: boolean): Promise<number> => {
@@ -343,7 +348,7 @@ it.for(Object.keys(SPAN_RULES).flatMap((name) => [1, 8].map((clients) => ({ name
     const commits = gateways.map(({ router }) => vi.spyOn(router.transactions, 'commit'))
     expect(await burst(`${LEFT}plain`, false)).toBeLessThan(5 * sharedMs)
     // Simulated nodes need no CPU time, so the doomed commits show what real ones would suffer.
-    expect(commits.flatMap(({ mock }) => mock.calls).length).toBeLessThan(queues * clients * (winners + SEATS))
+    expect(commits.flatMap(({ mock }) => mock.calls).length).toBeLessThan(clients * (winners + SEATS))
   },
 )
 
@@ -362,6 +367,102 @@ it.for<[string, (user: number) => [Key, Key]]>([
     return transact(node, insert, 'serializable')
   })
   expect([failuresOf(outcomes), attempts]).toEqual([[], CALLERS])
+})
+
+/** Starts calls at a steady rate. Returns the milliseconds that the slowest one took. */
+async function offer(count: number, gapMs: number, call: (i: number) => Promise<unknown>): Promise<number> {
+  let slowestMs = 0
+  const outcomes = await all(count, async (i) => {
+    await sleep(clock, i * gapMs)
+    const startMs = clock.now()
+    await call(i)
+    slowestMs = Math.max(slowestMs, clock.now() - startMs)
+  })
+  expect(failuresOf(outcomes)).toEqual([])
+  return slowestMs
+}
+
+const rising = (i: number): Key => `${RIGHT}/${1_000 + i}`
+const falling = (i: number): Key => `${RIGHT}/${9_000 - i}`
+
+/** Each checks that no entry is newer than its own. The scans overlap, but miss the earlier keys. */
+const APPENDS = {
+  'rising keys': { keyOf: rising, scanOf: (key: Key) => spanOf(key, `${RIGHT}0`) },
+  'rising keys with an open end': { keyOf: rising, scanOf: (key: Key) => spanOf(key, 'default\x01') },
+  'rising keys and a reverse scan': {
+    keyOf: rising,
+    scanOf: (key: Key) => ({ ...spanOf(key, `${RIGHT}0`), reverse: true }),
+  },
+  'falling keys': { keyOf: falling, scanOf: (key: Key) => spanOf(`${RIGHT}/`, keyAfter(key)) },
+  'falling keys and a reverse scan with an open end': {
+    keyOf: falling,
+    scanOf: (key: Key) => ({ ...spanOf('default\x00', keyAfter(key)), reverse: true }),
+  },
+}
+
+/** Resolves to the number of attempts. */
+async function append(pattern: keyof typeof APPENDS, i: number, workMs: number): Promise<number> {
+  const { keyOf, scanOf } = APPENDS[pattern]
+  let attempts = 0
+  const run = async (view: TransactionView): Promise<number> => {
+    await view.scan({ ...scanOf(keyOf(i)), limit: 1 })
+    await sleep(clock, workMs)
+    view.write(keyOf(i), ROW)
+    return ++attempts
+  }
+  return transact(node, run, 'serializable')
+}
+
+it.for(Object.keys(APPENDS) as (keyof typeof APPENDS)[])('appends of %s do not queue', async (pattern) => {
+  let repeated = 0
+  // Their commits overlap. Only the network's jitter lets a few overtake each other.
+  await offer(100, 5, async (i) => (await append(pattern, i, 100)) > 1 && repeated++)
+  expect(repeated).toBeLessThan(10)
+})
+
+it.for(['rising keys', 'falling keys and a reverse scan with an open end'] as const)(
+  'appends of %s that overtake their neighbours form no convoy',
+  async (pattern) => {
+    // One after the other, they would take 10 s.
+    expect(await offer(100, 20, (i) => append(pattern, i, 50 + ((i * 37) % 100)))).toBeLessThan(2_000)
+  },
+)
+
+const countAndInsert = (key: Key, workMs = 0): Promise<void> => {
+  const run = async (view: TransactionView): Promise<void> => {
+    await keysIn(view, `${RIGHT}/`, `${RIGHT}0`)
+    await sleep(clock, workMs)
+    view.write(key, ROW)
+  }
+  return transact(node, run, 'serializable')
+}
+
+it.for([1_500, 3_500])('a job of %i ms that loses to plain puts does not hold up the span', async (jobMs) => {
+  const job = countAndInsert(`${RIGHT}/total`, jobMs).catch(() => {})
+  const slowestMs = await offer(70, 200, (i) => (i % 5 ? countAndInsert(rising(i)) : put(node, `${RIGHT}/seen`)))
+  // The quicker job wins in the end, with one reservation.
+  expect(slowestMs).toBeLessThan(jobMs < RESERVATION_MS_MAX ? RESERVATION_MS_MAX + 500 : 500)
+  await until(job)
+})
+
+it('slow jobs on one span take turns', async () => {
+  expect(failuresOf(await all(10, (i) => countAndInsert(rising(i), 3_000)))).toEqual([])
+})
+
+it('an outage between two conflicts does not use up the time for retries', async () => {
+  let attempts = 0
+  const run = async (view: TransactionView): Promise<void> => {
+    view.write(LEFT, ROW)
+    if (++attempts <= 2) await put(node, LEFT)
+    if (attempts !== 2) return
+    const others = cluster.machines.slice(1)
+    for (const machine of others) machine.pause()
+    clock.after(11_000, () => {
+      for (const machine of others) machine.resume()
+    })
+  }
+  await until(transact(node, run))
+  expect(attempts).toBeGreaterThanOrEqual(3)
 })
 
 it('long queues of several routers fail no transaction', async () => {
