@@ -19,7 +19,7 @@ export interface BackupStore extends SourceStore, Pick<DatabaseStore, 'checkWrit
   readonly restore: DatabaseStore['write']
 }
 
-/** With TLS, the calls need the role `admin`. Each makes one attempt. */
+/** With TLS, the calls need the role `admin`. They do not wait through an outage. */
 export interface ClusterConfig {
   readonly clusterId: string
   nodeCount(): number

@@ -72,7 +72,7 @@ const backupRow = v.object({ at: v.number(), follows: v.array(followMark) })
 
 type CallRpc = <Request, Reply>(method: RpcMethod<Request, Reply>, request: Request) => Promise<Reply>
 
-/** The calls of {@link ClusterConfigBackup}, for a node or a client. Each makes one attempt. */
+/** The calls of {@link ClusterConfigBackup}, for a node or a client. An outage fails them. */
 export interface ConfigRpcs {
   readonly clusterId: string
   readonly nodeCount: () => number

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type BackupStore, createBackup, followChanges, MemoryBackupHost, restoreBackup } from '@cordillera/backup'
-import { ignoreCoded, sleep } from '@cordillera/base'
+import { ignoreCoded, isTransientOrUnknown, sleep } from '@cordillera/base'
 import { hashedKey } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { dump, FOR_LARGE_VALUES, RESTORE, restoreElsewhere, storeOf } from '../testing/backups.js'
@@ -124,6 +124,65 @@ it("a restore of another cluster's backup ends the watches of its keys, and one 
   stop.abort()
   await world.settle(following)
   expect(world.cluster.failures).toEqual([])
+})
+
+it('a backup, a log and a restore pass over a node that is stopping', async () => {
+  const world = await WatchFixture.start()
+  await world.put('k', 'saved')
+  const client = await world.connect()
+  const stopping = world.cluster.machines[2]!.node!
+  // It refuses new work from now on, but stays connected.
+  await world.settle(stopping.drain(5_000))
+  const refused = new Set<string>()
+  /** A client asks the nodes in turn, so one of three calls at once goes to the stopping node. */
+  const atEachNode =
+    <Request, Reply>(name: string, call: (request: Request) => Promise<Reply>) =>
+    async (request: Request): Promise<Reply> => {
+      const replies = Promise.all([call(request), call(request), call(request)])
+      replies.catch(() => refused.add(name))
+      return (await replies)[0]
+    }
+  const { config } = client
+  const store: BackupStore = {
+    ...storeOf(world, client),
+    config: {
+      ...config,
+      readConfig: atEachNode('read', config.readConfig),
+      writeConfig: atEachNode('write', config.writeConfig),
+      recordBackup: atEachNode('record', config.recordBackup),
+    },
+  }
+  const scans = vi.spyOn(stopping.router, 'scan')
+  const host = new MemoryBackupHost(world.cluster.clock)
+  await world.settle(createBackup(host, store, '/b', { part: null }))
+  expect(scans.mock.settledResults[0]).toMatchObject({ type: 'rejected', value: { code: 'CLOSED' } })
+
+  const stop = new AbortController()
+  const onEvent = ({ kind }: { kind: string }) => kind === 'base' && stop.abort()
+  const options = { intervalMs: 1_000, baseEveryMs: 1e9, signal: stop.signal, onEvent }
+  await world.settle(followChanges(host, store, '/f', options))
+
+  await world.put('k', 'wrong')
+  const request = { ...RESTORE, existing: 'replace', config: 'replace' } as const
+  expect(await world.settle(restoreBackup(host, '/b', store, request))).toMatchObject({ written: 1 })
+  expect([...refused, ...world.cluster.failures]).toEqual([])
+})
+
+it('a call that finds only stopping nodes reports an outage, and ends when its client closes', async () => {
+  const world = await WatchFixture.start({ nodes: 1 })
+  const client = await world.connect()
+  await world.settle(world.node.drain(5_000))
+  const { clock } = world.cluster
+  const failure = async (): Promise<{ error: unknown; ms: number }> => {
+    const startMs = clock.now()
+    const error = await client.config.recordBackup(1).catch((error) => error)
+    return { error, ms: clock.now() - startMs }
+  }
+  const patient = await world.settle(failure())
+  expect(patient.error).toMatchObject({ code: 'UNAVAILABLE' })
+  const [closed] = await world.settle(Promise.all([failure(), client.close()]))
+  expect(closed.error).toSatisfy(isTransientOrUnknown)
+  expect(closed.ms).toBeLessThan(patient.ms / 2)
 })
 
 it('a backup that garbage collection overtakes fails, and leaves nothing', async () => {
