@@ -1,9 +1,11 @@
 import { Buffer } from 'node:buffer'
+import { basename } from 'node:path'
 import { CordilleraError, sleep } from '@cordillera/base'
 import { expect, it, vi } from 'vitest'
 import type { JobProgress } from './backup-job-context.js'
 import { verifyBackups } from './catalog.js'
 import { createBackup } from './create.js'
+import { folderName } from './format.js'
 import { BackupFixture, FakeMvccStore, LOCATION } from './testing/fake-mvcc-store.js'
 
 /** 100 entries fill 6.4 MB. */
@@ -102,6 +104,82 @@ it('counts only backups of the same cluster and part for keep', async () => {
     kept.map(({ path }) => path).sort(),
   )
   expect(fixture.source.recorded).toHaveLength(3)
+})
+
+/** Gives the location room for this number of backups. Unfinished ones take room too. */
+function limitRoom({ host }: BackupFixture, backups: number): void {
+  host.files.measureVolume = async () => {
+    const isFull = (await host.files.list(LOCATION)).length > backups
+    return { sizeBytes: 1 << 30, freeBytes: isFull ? 0 : 1 << 30 }
+  }
+}
+
+/** Changes the data after each backup, so that the next one needs room. Resolves to the names. */
+async function backUpTimes(fixture: BackupFixture, count: number, keep?: number): Promise<string[]> {
+  const names: string[] = []
+  while (names.length < count) {
+    const { path } = await fixture.backUp({ keep })
+    fixture.source.set({ 'k\0a': path })
+    names.push(basename(path))
+  }
+  return names
+}
+
+it('says how to make room in a full location, and a lower keep then makes it', async () => {
+  const fixture = smallRig()
+  const foreign = basename((await fixture.backUp({}, fixture.newStore())).path)
+  const own = await backUpTimes(fixture, 3)
+  limitRoom(fixture, 4)
+  await expect(fixture.backUp({ keep: 14 })).rejects.toMatchObject({
+    code: 'DISK_FULL',
+    message: expect.stringMatching(`keep fewer than 3.* 1 of the folders, such as ${foreign}`),
+  })
+  expect(await fixture.folders()).toEqual([foreign, ...own])
+  const later = await backUpTimes(fixture, 3, 2)
+  expect(await fixture.folders()).toEqual([foreign, ...later.slice(1)])
+})
+
+it('gives no advice on the location if the disk of the database is full', async () => {
+  const fixture = smallRig()
+  await backUpTimes(fixture, 2)
+  const full = new CordilleraError('DISK_FULL')
+  fixture.source.onCall = () => Promise.reject(full)
+  await expect(fixture.backUp({ keep: 2 })).rejects.toBe(full)
+})
+
+it('leaves as many intact backups as keep says, even if the new one fails', async () => {
+  const fixture = smallRig()
+  const own = await backUpTimes(fixture, 5)
+  const chunk = fixture.files().find((path) => path.includes(own[3]!) && path.endsWith('.gz'))!
+  fixture.host.paths.set(chunk, Buffer.from('damaged'))
+  const unfinished = `${folderName(fixture.source.now())}.partial`
+  await fixture.host.files.makeFolder(`${LOCATION}/${unfinished}`)
+  limitRoom(fixture, 1)
+  await expect(fixture.backUp({ keep: 2 })).rejects.toMatchObject({ code: 'DISK_FULL' })
+  expect(await fixture.folders()).toEqual([...own.slice(2), unfinished])
+  limitRoom(fixture, 9)
+  const { path } = await fixture.backUp({ keep: 2 })
+  expect(await fixture.folders()).toEqual([own[4], unfinished, basename(path)])
+})
+
+it('does not let a backup that it has found damaged push out an intact one', async () => {
+  const fixture = smallRig()
+  const own = await backUpTimes(fixture, 3)
+  fixture.host.paths.delete(fixture.files().find((path) => path.includes(own[2]!) && path.endsWith('.gz'))!)
+  const { path } = await fixture.backUp({ keep: 2 })
+  expect(await fixture.folders()).toEqual([...own.slice(1), basename(path)])
+})
+
+it('neither counts nor deletes a base when it makes room', async () => {
+  const fixture = smallRig()
+  const takeBase = () =>
+    fixture.backUp({ base: { log: `${'0'.repeat(16)}-${fixture.source.now()}`, from: 1, logged: async () => {} } })
+  const first = await takeBase()
+  const own = await backUpTimes(fixture, 2)
+  const last = await takeBase()
+  limitRoom(fixture, 1)
+  await expect(fixture.backUp({ keep: 1 })).rejects.toMatchObject({ code: 'DISK_FULL' })
+  expect(await fixture.folders()).toEqual([basename(first.path), own[1], basename(last.path)])
 })
 
 it('refuses a part without entries, unless it has had some', async () => {

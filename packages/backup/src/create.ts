@@ -27,7 +27,7 @@ import {
   scanPage,
   scanSpan,
 } from './backup-job-context.js'
-import { inSeries, listBackups } from './catalog.js'
+import { type Backup, inSeries, listBackups } from './catalog.js'
 import {
   bytesOf,
   type Chunk,
@@ -85,14 +85,28 @@ export function createBackup(
   location: string,
   options: CreateOptions,
 ): Promise<CreatedBackup> {
+  const { part, keep, base } = options
+  let advice = ''
   return BackupJobContext.run(host, options, async (job) => {
-    const { part, keep, base } = options
     const { clusterId } = store.config
     await job.files.makeFolder(location)
     const now = await freshVersion(job, store)
     await deleteLeftovers(job, location, now)
+    const listSeries = async () => inSeries(await listBackups(job, location), clusterId, part)
+    let series = await listSeries()
+    const damaged = new Set<string>()
+    // A full location has no room for this backup, so `keep` must apply before it too.
+    if (keep !== undefined && plainBefore(series, now).length > keep) {
+      // The new backup may fail, so the ones that stay must be intact.
+      await keepNewest(job, location, plainBefore(series, now), keep, async ({ name, path }) => {
+        if (!(await isIntact(job, path))) damaged.add(name)
+        return !damaged.has(name)
+      })
+      series = await listSeries()
+    }
+    if (base === undefined) advice = adviseOnSpace(await job.files.list(location), plainBefore(series, now), keep)
     await requireSpace(job, location)
-    const last = inSeries(await listBackups(job, location), clusterId, part).at(-1)
+    const last = series.at(-1)
     if (last !== undefined) await waitUntilAfter(job, store, last.first, now)
     const manifest = last && (await tryReadManifest(job, last.path))
     const previous = {
@@ -135,8 +149,17 @@ export function createBackup(
     await job.files.syncFolder(location)
     // A cluster with full disks cannot record it, and still needs its backups.
     if (part === null) await store.config.recordBackup(created.at).catch(ignoreCoded)
-    if (keep !== undefined) await applyKeep(job, location, { clusterId, part, keep, at: created.at })
+    if (keep !== undefined) {
+      // Only older backups go. Two that end together would otherwise delete each other.
+      const older = plainBefore(await listSeries(), created.at)
+      await keepNewest(job, location, older, keep - 1, ({ name }) => !damaged.has(name))
+    }
     return created
+  }).catch((error) => {
+    // Without a path, it is the database's disk that is full.
+    if (advice === '' || !hasCode(error, 'DISK_FULL') || error.details?.path === undefined) throw error
+    const { message, details } = error
+    throw new CordilleraError('DISK_FULL', { detail: `${message}. ${advice}`, details, cause: error })
   })
 }
 
@@ -164,15 +187,53 @@ async function deleteLeftovers(job: BackupJobContext, location: string, now: Ver
   }
 }
 
-/** Deletes only older backups. Two that end together would otherwise delete each other. */
-async function applyKeep(
+/** The backups of a series that `keep` applies to, newest first. */
+function plainBefore(series: readonly Backup[], version: Version): Backup[] {
+  return series.filter(({ log, first }) => log === undefined && first < version).reverse()
+}
+
+/** Deletes the backups that follow the first `keep` that count. */
+async function keepNewest(
   job: BackupJobContext,
   location: string,
-  rule: { clusterId: string; part: KeyspacePart; keep: number; at: Version },
-) {
-  const series = inSeries(await listBackups(job, location), rule.clusterId, rule.part)
-  const older = series.filter(({ log, first }) => log === undefined && first < rule.at)
-  for (const { name } of older.reverse().slice(rule.keep - 1)) await deleteFolder(job, location, name)
+  newestFirst: readonly Backup[],
+  keep: number,
+  counts: (backup: Backup) => boolean | Promise<boolean>,
+): Promise<void> {
+  let kept = 0
+  for (const backup of newestFirst) {
+    if (kept === keep) await deleteFolder(job, location, backup.name)
+    else if (await counts(backup)) kept++
+  }
+}
+
+/** Reads every file of a backup, and compares its checksum. */
+async function isIntact(job: BackupJobContext, folder: string): Promise<boolean> {
+  const manifest = await tryReadManifest(job, folder)
+  if (isProblem(manifest)) return false
+  for (const chunk of manifest.chunks) {
+    if (isProblem(await tryFile(job, chunkPath(folder, chunk), () => readChunkFile(job, folder, chunk)))) return false
+  }
+  return true
+}
+
+/** Says how to make room in a location, given its names and the backups that `keep` applies to. */
+function adviseOnSpace(names: readonly string[], own: readonly Backup[], keep = own.length): string {
+  const kept = Math.min(keep, own.length)
+  const ownNames = new Set(own.map(({ name }) => name))
+  const others = names.filter((name) => FOLDER_NAME.test(name) && !ownNames.has(name)).sort()
+  const advice: string[] = []
+  if (kept > 0) {
+    const orFewer = kept > 1 ? `, or keep fewer than ${kept}` : ''
+    advice.push(`The volume needs room for one backup more than --keep, so enlarge it${orFewer}`)
+  }
+  if (others.length > 0) {
+    advice.push(
+      `--keep does not apply to ${others.length} of the folders, such as ${others[0]}`,
+      'Delete those that are unfinished, damaged or from an earlier database, if you no longer need them',
+    )
+  }
+  return advice.join('. ')
 }
 
 function overtaken(cause: unknown): CordilleraError {

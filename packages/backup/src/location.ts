@@ -115,7 +115,7 @@ export async function requireSpace(job: BackupJobContext, folder: string): Promi
   const leftBytes = Math.min(LEFT_FREE.bytesMax, sizeBytes * LEFT_FREE.fraction)
   if (freeBytes >= leftBytes) return
   const detail = `${folder} has only ${mebibytes(freeBytes)} free, and a backup leaves ${mebibytes(leftBytes)}. Free some space, or choose another disk`
-  throw new CordilleraError('DISK_FULL', { detail })
+  throw new CordilleraError('DISK_FULL', { detail, details: { path: folder } })
 }
 
 /** The folder loses its name first, so that a kill cannot leave half a backup. */

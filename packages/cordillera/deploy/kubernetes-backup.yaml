@@ -9,6 +9,7 @@ metadata:
 spec:
   accessModes: [ReadWriteOnce]
   resources:
+    # It needs room for one full backup more than --keep, plus 512 MiB.
     requests: { storage: 20Gi }
 ---
 apiVersion: batch/v1

@@ -27,8 +27,8 @@ export interface CopyOptions {
 
 export interface BackupOptions extends PartOptions, CopyOptions {
   /**
-   * Afterwards, delete all but the newest `keep` (1 or more) backups of this cluster and these
-   * keys. By default nothing is deleted.
+   * Delete all but the newest `keep` (1 or more) backups of this cluster and these keys, before the
+   * backup and after it. The location needs room for one more. By default nothing is deleted.
    */
   readonly keep?: number | undefined
 }

@@ -31,7 +31,7 @@ export function addBackupCommands(program: Command, withSettings: WithSettings, 
 
   withPart(add('create', 'write a backup while the database runs', 'create')).option(
     '--keep <N>',
-    'afterwards, delete all but the newest N backups',
+    'delete all but the newest N backups',
   )
   add('ls', 'list the backups, and the times they restore', 'list', { output })
   add('verify', 'read every file, and name the damaged ones', 'verify', { output })

@@ -152,7 +152,8 @@ function failAt(path: string): (cause: NodeJS.ErrnoException) => never {
   return (cause) => {
     if (cause instanceof CordilleraError) throw cause
     const detail = `cannot use ${path}: ${messageOf(cause)}`
-    if (lackOfSpaceIn(cause)) throw new CordilleraError('DISK_FULL', { detail: `${detail}. ${MAKE_ROOM}`, cause })
+    if (lackOfSpaceIn(cause))
+      throw new CordilleraError('DISK_FULL', { detail: `${detail}. ${MAKE_ROOM}`, details: { path }, cause })
     throw new CordilleraError(UNUSABLE.includes(cause.code ?? '') ? 'CONFIG_INVALID' : 'DISK_FAILED', { detail, cause })
   }
 }
