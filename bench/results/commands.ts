@@ -7,6 +7,8 @@ export const COMMANDS = [
   'etcd --via grpc --only compare-and-put,put,get',
   'embedded --only put,batch,get,iterate --values random',
   'embedded --only put,get --values random',
+  'embedded --only indexed',
+  'embedded --only indexed',
   'embedded --only start,memory,disk --entries 1000000',
   'ranges --puts-only --ranges 1,32,2000,10000',
   'scale-out --cases put,get,new-keys',

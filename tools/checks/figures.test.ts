@@ -34,10 +34,12 @@ const rowsOf = (text: string) =>
       .map((cell) => cell.trim()),
   )
 
-test('all pages and records together name one commit', () => {
-  const named = PAGES.flatMap((path) => matchesIn(path, /commit\s+`([0-9a-f]{7,40})`/g))
-  expect(named.length).toBeGreaterThan(0)
-  expect(new Set([...named, ...publishedRecords().map(({ commit }) => commit)])).toEqual(new Set([named[0]]))
+test('all pages and records name only the commits that the page of results begins with', () => {
+  const COMMIT = /commit\s+`([0-9a-f]{7,40})`/g
+  const introduced = Array.from(sectionsOf(RESULTS)[0]!.matchAll(COMMIT), ([, commit]) => commit)
+  const named = PAGES.flatMap((path) => matchesIn(path, COMMIT))
+  expect(introduced.length).toBeGreaterThan(0)
+  expect(new Set([...named, ...publishedRecords().map(({ commit }) => commit)])).toEqual(new Set(introduced))
 })
 
 test('the page of results names the commands that repeat it, and no others', () => {
