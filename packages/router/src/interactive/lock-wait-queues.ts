@@ -42,6 +42,8 @@ interface WaitQueue {
   isHeld: boolean
   /** Set once a holder has written the key into a span that it had scanned. */
   pace: SpanWrites['pace'] | undefined
+  /** True if the current holder has published the key, instead of only taking its turn there. */
+  isWritten: boolean
   /** A linked list, because a `Set` finds its first item slowly after many deletions. */
   first: Link | undefined
   last: Link | undefined
@@ -112,22 +114,29 @@ export class LockWaitQueues {
   publish(keys: readonly Key[], pace: SpanWrites['pace']): void {
     for (const key of keys) {
       const queue = this.#queues.get(key)!
+      queue.isWritten = true
       if (queue.pace !== undefined) continue
       queue.pace = pace
       this.#inSpans[pace] = this.#inSpans[pace].with(key, queue)
     }
   }
 
-  /** Finds a published key in the span. It prefers one with waiters, so that all join one queue. */
+  /**
+   * Finds a published key in the span, if a holder is writing there. It prefers one with waiters,
+   * so that all join one queue. Waiters alone are no reason to join, because their key may have
+   * been written long ago, and each newcomer would keep the queue alive for the next.
+   */
   tryFindIn(span: Span, pace: SpanWrites['pace']): Key | undefined {
-    let found: Key | undefined
+    let written: Key | undefined
+    let awaited: Key | undefined
     let looks = 0
     for (const { key, value: queue } of this.#inSpans[pace].within(span)) {
-      if (queue.first !== undefined) return key
-      found ??= key
+      if (queue.isWritten) written ??= key
+      if (queue.first !== undefined) awaited ??= key
+      if (written !== undefined && awaited !== undefined) return awaited
       if (++looks === OFFERS_MAX) break
     }
-    return found
+    return written
   }
 
   /**
@@ -181,7 +190,10 @@ export class LockWaitQueues {
       if (queue.first !== undefined && this.clock.now() - queue.movedAtMs >= CONFLICT_TIMEOUT_MS)
         this.#dismiss(waitersOf(queue))
     }
-    for (const queue of queues) queue.isHeld = false
+    for (const queue of queues) {
+      queue.isHeld = false
+      queue.isWritten = false
+    }
     // A waiter takes all its keys, so the queue that is served first decides for the others too.
     if (queues.some(({ first }) => first !== undefined)) queues.sort(byOldestWaiter)
     for (const queue of queues) this.#offer(queue)
@@ -200,6 +212,7 @@ export class LockWaitQueues {
         key,
         isHeld: false,
         pace: undefined,
+        isWritten: false,
         first: undefined,
         last: undefined,
         movedAtMs: 0,

@@ -428,6 +428,11 @@ it.for(['rising keys', 'falling keys and a reverse scan with an open end'] as co
   },
 )
 
+it('one append that is far ahead leaves no convoy behind', async () => {
+  // Its key lies in the scans of all others. One after the other, they would take 20 s.
+  expect(await offer(200, 5, (i) => append('rising keys', i === 20 ? 5_000 : i, 100))).toBeLessThan(5_000)
+})
+
 const countAndInsert = (key: Key, workMs = 0): Promise<void> => {
   const run = async (view: TransactionView): Promise<void> => {
     await keysIn(view, `${RIGHT}/`, `${RIGHT}0`)
