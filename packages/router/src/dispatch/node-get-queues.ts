@@ -193,6 +193,7 @@ export class NodeGetQueues {
     const { queue } = batch
     const nowMs = clock.now()
     queue.replyBytes = recentReplyBytes(queue.replyBytes, bytes)
+    queue.load.replyBytes = bytes
     largeValueKeys.onRead(batch.items, values, false)
     // Deferred gets leave the batch too, but their work is still to come.
     const expired = batch.count - batch.live
