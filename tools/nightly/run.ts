@@ -16,7 +16,7 @@ const PARTS: Record<string, string> = {
   'api-model': 'TEST_FULL_SIZE=1 CORDILLERA_SEED=random npm run process -- test/api-model.test.ts',
   'api-lifecycle': 'CORDILLERA_SEEDS=1..1000 npm run process -- test/api-lifecycle.test.ts',
   'raft-schedules': 'CORDILLERA_RUNS=10000 npm run unit -- packages/raft-core/src/cluster',
-  overload: 'for s in 1 2 3 4 5; do CORDILLERA_OVERLOAD_SEED=$s npm run unit -- scenarios/overload || exit 1; done',
+  overload: 'for s in $(seq 12); do CORDILLERA_OVERLOAD_SEED=$s npm run unit -- scenarios/overload || exit 1; done',
   'gets-model': 'node dist/tools/nightly/gets-model.js',
   'placement-model': 'CORDILLERA_RUNS=40000 npm run unit -- --testTimeout 14400000 rules/unsteady.property',
   'full-size': 'TEST_FULL_SIZE=1 npm run process',
