@@ -117,7 +117,7 @@ export const etcdKvMutants: readonly Mutant[] = [
     name: 'scans-get-puts-refused',
     row: 'rule: no caller starves another',
     file: 'packages/router/src/dispatch/admission-controller.ts',
-    find: ' && !isSmall',
+    find: ' && !isSpared',
     put: '',
     test: 'packages/simulator/src/scenarios/overload',
     title: 'a flood of scans',
