@@ -1,4 +1,4 @@
-// What the creator of a database, such as `open()` or `connect()`, gives it.
+// The parts that a database gets from its creator, such as `open()` or `connect()`.
 import type { Clock } from '@cordillera/base'
 import type { DatabaseStore } from './store/database-store.js'
 import type { BackUp } from './store/store-job.js'
