@@ -231,8 +231,14 @@ it('notices a log that was cut off or deleted after a crash', async () => {
     const copy = join(root, how.name)
     await cp(crashed, copy, { recursive: true })
     for (const name of await readdir(join(copy, 'log'))) await how(join(copy, 'log', name))
+    // The last puts may have gone into a later segment, and the repair keeps those too.
+    const files = await Promise.all((await readdir(join(copy, 'log'))).map((name) => readFile(join(copy, 'log', name))))
+    const intact = Array.from({ length: KEYS }, (_, n) => n).filter((n) =>
+      files.some((file) => file.includes(contentOf(n))),
+    )
+    expect(intact.indexOf(44)).toBe(how === cutOff ? 44 : -1)
     for (let i = 0; i < 2; i++) expect(await outcome(copy)).toBe('LOG_DAMAGED')
-    expect(await outcome(copy, true)).toBe(how === cutOff ? '45 left' : '0 left')
+    expect(await outcome(copy, true)).toBe(`${intact.length} left`)
   }
 })
 
