@@ -37,6 +37,29 @@ function table(header: readonly string[], rows: readonly (readonly unknown[])[])
 }
 
 const code = (text: unknown): string => `\`${text}\``
+const wrap = (text: string): string => text.replace(/(.{1,100})(?: |$)/g, '$1\n').trim()
+
+/**
+ * Moves the rows that occur seven times or more on a page into a section of their own.
+ * `tableOf` leaves those rows out of a table, and names them after it.
+ */
+function shareRows(title: string, header: readonly string[], all: readonly string[][]) {
+  const isShared = (row: string[]) => all.filter((other) => `${other}` === `${row}`).length >= 7
+  const shared = new Map(all.filter(isShared).map((row) => [`${row}`, row]))
+  const link = `[${title}](#${title.toLowerCase().replace(' ', '-')})`
+  return {
+    section: paragraphs(
+      `## ${title}`,
+      'These have the same meaning wherever a section below names them.',
+      table(header, [...shared.values()]),
+    ),
+    tableOf(rows: string[][]): string {
+      const own = rows.filter((row) => !isShared(row))
+      const names = rows.filter(isShared).map(([name]) => name!.replace(/ <.*>/, ''))
+      return paragraphs(table(header, own), names.length === 0 ? '' : wrap(`${link}: ${names.join(', ')}`))
+    },
+  }
+}
 
 test(`the reference has every export (${RECORD})`, async () => {
   const intro = `A database also has the methods of [abstract-level](https://github.com/Level/abstract-level), such
@@ -55,21 +78,27 @@ test(`the reference has every command (${RECORD})`, async () => {
     command.commands.length === 0 ? [command] : command.commands.flatMap(leavesOf)
   const nameOf = (command: Command): string =>
     command.parent === program ? command.name() : `${nameOf(command.parent!)} ${command.name()}`
-  const flagTable = (options: Command['options']): string =>
-    table(
-      ['flag', 'meaning'],
-      options.map((option) => [
-        code(option.flags),
-        program.createHelp().optionDescription(option) + (option.mandatory ? ' (required)' : ''),
-      ]),
-    )
+  const header = ['flag', 'meaning']
+  const flagRow = (option: Command['options'][number]): string[] => [
+    code(option.flags),
+    program.createHelp().optionDescription(option) + (option.mandatory ? ' (required)' : ''),
+  ]
   const isShown = ({ hidden }: Command['options'][number]): boolean => !hidden
   const commands = leavesOf(program)
   const common = commands.find((command) => command.name() === 'status')!.options.filter(isShown)
-  const sections = commands.map((command) => {
+  const flagsOf = (command: Command) => {
     const shown = command.options.filter(isShown)
     const isClient = common.every(({ flags }) => shown.some((option) => option.flags === flags))
     const own = shown.filter((option) => !isClient || !common.some(({ flags }) => flags === option.flags))
+    return { isClient, rows: own.map(flagRow) }
+  }
+  const commonRows = common.map(flagRow)
+  const otherRows = commands
+    .flatMap((command) => flagsOf(command).rows)
+    .filter(([flags]) => !commonRows.some(([other]) => other === flags))
+  const { section, tableOf } = shareRows('Shared flags', header, otherRows)
+  const sections = commands.map((command) => {
+    const { isClient, rows } = flagsOf(command)
     const described = command.registeredArguments.filter(({ description }) => description !== '')
     command.outputHelp()
     return paragraphs(
@@ -79,7 +108,7 @@ test(`the reference has every command (${RECORD})`, async () => {
         (isClient ? '. Takes the [common flags](#common-flags).' : '.'),
       ...(command.aliases().length > 0 ? [`Also called ${command.aliases().map(code).join(' or ')}.`] : []),
       ...described.map((argument) => `${code(argument.name())}: ${program.createHelp().argumentDescription(argument)}`),
-      flagTable(own),
+      tableOf(rows),
       // The text that `--help` prints after the flags.
       output.splice(0).join('').slice(command.helpInformation().length).trim(),
     )
@@ -94,7 +123,8 @@ default. Many flags can also come from [the environment or a file](settings.md).
     table(['command', 'purpose'], overview),
     '## Common flags',
     'The commands that ask a running node take these.',
-    flagTable(common),
+    table(header, commonRows),
+    section,
     ...sections,
   )
 })
@@ -214,12 +244,15 @@ function bodyRows({ properties = {}, required }: Schema = {}, prefix = ''): stri
   ])
 }
 
-function routeSection(route: string, { summary, description = '', parameters = [], requestBody }: Operation): string {
-  const wrap = (text: string) => text.replace(/(.{1,100})(?: |$)/g, '$1\n').trim()
-  const json = requestBody?.content['application/json']
+function routeRows({ parameters = [], requestBody }: Operation): string[][] {
   const rows = parameters
     .filter((one) => one.in !== 'path')
     .map((one) => fieldRow(one.name, one.in, one.schema, one.required, one.description))
+  return [...rows, ...bodyRows(requestBody?.content['application/json']?.schema)]
+}
+
+function routeSection(route: string, { summary, description = '', requestBody }: Operation, fields: string): string {
+  const json = requestBody?.content['application/json']
   const examples = Object.entries(json?.examples ?? {}).map(([name, { value }]) => [
     name.replaceAll('-', ' '),
     code(JSON.stringify(value)),
@@ -229,7 +262,7 @@ function routeSection(route: string, { summary, description = '', parameters = [
     `## ${route}`,
     wrap(`${summary}. ${description}`),
     body === undefined ? '' : wrap(`Body: ${body}`),
-    table(['name', 'in', 'type', 'meaning'], [...rows, ...bodyRows(json?.schema)]),
+    fields,
     table(['example', 'body'], examples),
   )
 }
@@ -248,6 +281,8 @@ test(`the reference has every route (${RECORD})`, async () => {
       .toLowerCase()
       .replace(' ', '-')
       .replace(/[^\w-]/g, '')
+  const tables = routes.map(([, operation]) => routeRows(operation))
+  const { section, tableOf } = shareRows('Shared parameters', ['name', 'in', 'type', 'meaning'], tables.flat())
   await expectPage(
     'routes',
     'HTTP routes',
@@ -257,7 +292,8 @@ also serves them at \`GET /v1/openapi.json\`, together with the schemas of their
       ['route', 'purpose'],
       routes.map(([route, { summary }]) => [`[${route}](#${anchorOf(route)})`, summary]),
     ),
-    ...routes.map(([route, operation]) => routeSection(route, operation)),
+    section,
+    ...routes.map(([route, operation], i) => routeSection(route, operation, tableOf(tables[i]!))),
   )
 })
 
