@@ -170,6 +170,15 @@ it('does not let a backup that it has found damaged push out an intact one', asy
   expect(await fixture.folders()).toEqual([...own.slice(1), basename(path)])
 })
 
+it('still makes backups while an old one cannot be deleted, and reports that', async () => {
+  const fixture = smallRig()
+  const own = await backUpTimes(fixture, 3)
+  const denied = new CordilleraError('CONFIG_INVALID')
+  fixture.host.onCall = (name, path) => name === 'rename' && path.endsWith(own[0]!) && Promise.reject(denied)
+  await expect(fixture.backUp({ keep: 2 })).rejects.toBe(denied)
+  expect(await fixture.restored()).toEqual(fixture.source.dump())
+})
+
 it('neither counts nor deletes a base when it makes room', async () => {
   const fixture = smallRig()
   const takeBase = () =>

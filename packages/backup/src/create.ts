@@ -97,11 +97,12 @@ export function createBackup(
     const damaged = new Set<string>()
     // A full location has no room for this backup, so `keep` must apply before it too.
     if (keep !== undefined && plainBefore(series, now).length > keep) {
-      // The new backup may fail, so the ones that stay must be intact.
+      // The new backup may fail, so the ones that stay must be intact. A folder that cannot be
+      // deleted must not prevent it, so only the second attempt below reports that.
       await keepNewest(job, location, plainBefore(series, now), keep, async ({ name, path }) => {
         if (!(await isIntact(job, path))) damaged.add(name)
         return !damaged.has(name)
-      })
+      }).catch(ignoreCoded)
       series = await listSeries()
     }
     if (base === undefined) advice = adviseOnSpace(await job.files.list(location), plainBefore(series, now), keep)
