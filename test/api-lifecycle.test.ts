@@ -1,12 +1,10 @@
-import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from 'cordillera'
 import { type SimulatedMachine, type SimulateOptions, type Simulation, simulate } from 'cordillera/simulate'
 import { expect, test } from 'vitest'
-import { compiled } from '../tools/paths.js'
 import { inRealTime, type Outage, runLifecycle, type Target } from './support/lifecycle-model.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { forkOwner, scratchDirectory } from './support/scratch.js'
 
 /**
  * Calls stay truthful while an application opens, aborts and closes; see `lifecycle-model.ts`.
@@ -96,12 +94,7 @@ test('open() tells the truth', OPTIONS, async () => {
 
 test('a sharer tells the truth while its owner stops and leaves', OPTIONS, async () => {
   const location = scratchDirectory()
-  const owner = fork(compiled('test/support/sharing-process.ts'), [location], { execArgv: [] })
-  const exited = once(owner, 'exit')
-  afterTest(async () => {
-    owner.kill('SIGKILL')
-    await exited
-  })
+  const owner = forkOwner(location)
   const ask = (command: string) => owner.send(command) && once(owner, 'message')
   const outages: Outage[] = [{ name: 'the owner has closed', begin: () => ask('close'), end: () => ask('open') }]
   if (process.platform !== 'win32')

@@ -1,4 +1,4 @@
-import { fork } from 'node:child_process'
+import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -55,15 +55,21 @@ function showLogs(directory: string): void {
 
 const LINES_SHOWN = 40
 
-/** Returns a new directory that another process owns, so that `open()` shares it. */
-export async function startOwner(): Promise<string> {
-  const location = scratchDirectory()
+/** Starts `sharing-process.ts` on a directory, and kills it after the test. */
+export function forkOwner(location: string): ChildProcess {
   const owner = fork(compiled('test/support/sharing-process.ts'), [location], { execArgv: [] })
   const exited = once(owner, 'exit')
   afterTest(async () => {
     owner.kill('SIGKILL')
     await exited
   })
+  return owner
+}
+
+/** Returns a new directory that another process owns, so that `open()` shares it. */
+export async function startOwner(): Promise<string> {
+  const location = scratchDirectory()
+  const owner = forkOwner(location)
   owner.send('open')
   await once(owner, 'message')
   return location
