@@ -67,6 +67,16 @@ it('destroys the stores of a machine only together, and only if none is in use',
   expect(existsSync(path)).toBe(false)
 })
 
+it('destroys a closed database whose lock a forked child keeps for a moment', async () => {
+  const path = directoryWith(...STORE)
+  const unlock = await lockDirectory(path)
+  const destroying = destroy(path)
+  // The first attempt has already met the lock.
+  unlock()
+  await destroying
+  expect(existsSync(path)).toBe(false)
+})
+
 it('does not destroy a directory that only has the name of a store', async () => {
   const path = directoryWith(...STORE, 'process-1/notes.txt')
   await destroy(path)

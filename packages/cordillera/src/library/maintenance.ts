@@ -1,4 +1,5 @@
 import { rmdir } from 'node:fs/promises'
+import { type CordilleraError, retry } from '@cordillera/base'
 import { checkOnlyOptions } from '@cordillera/database'
 import {
   claimDirectory,
@@ -6,10 +7,15 @@ import {
   directoryError,
   listSiblingStores,
   refuseInnerStore,
+  SystemClock,
   storePath,
+  systemRandom,
 } from '@cordillera/runtime'
 import { checkLocation, locked, useNode } from './local-nodes.js'
 import { startStandaloneNode } from './standalone-node.js'
+
+/** A child that another thread forks, as `open()` does, keeps our old locks until it has started. */
+const UNKNOWN_OWNER_WAIT_MS = 1_000
 
 /**
  * Deletes a closed database with all its keyspaces, like `ClassicLevel.destroy`. Other files stay,
@@ -22,13 +28,20 @@ export function destroy(location: string): Promise<void>
 export async function destroy(location: string, options?: unknown): Promise<void> {
   checkLocation(location)
   refuseOptions('destroy()', options)
-  try {
-    await deleteStores(location)
-  } catch (cause) {
-    if ((cause as NodeJS.ErrnoException).code === 'ENOENT') return
-    const error = await directoryError(location, cause)
-    throw error.code === 'DIRECTORY_IN_USE' ? locked(error) : error
-  }
+  const clock = new SystemClock()
+  const plan = { pauseMs: 100, deadlineMs: clock.now() + UNKNOWN_OWNER_WAIT_MS, on: hasUnknownOwner }
+  await retry({ clock, random: systemRandom() }, plan, () =>
+    deleteStores(location).catch(async (cause) => {
+      if (cause.code === 'ENOENT') return
+      const error = await directoryError(location, cause)
+      throw error.code === 'DIRECTORY_IN_USE' ? locked(error) : error
+    }),
+  )
+}
+
+function hasUnknownOwner(error: unknown): boolean {
+  const { code, cause } = error as Error & { code: string; cause: CordilleraError }
+  return code === 'LEVEL_LOCKED' && cause.details?.pid === undefined
 }
 
 /** Locks all stores first, because the other processes keep running while the first restarts. */
