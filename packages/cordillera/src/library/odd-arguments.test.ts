@@ -187,6 +187,12 @@ it('does not take the names of an application for its internal options', async (
   expect(await db.getEntry('k', { onFound: () => {} })).toMatchObject({ value: 'v' })
 })
 
+it('refuses a location in place of the options of db.open(), and stays open', async () => {
+  const db = await opened()
+  await expect(db.open('./data')).rejects.toMatchObject(BAD_REQUEST)
+  expect(db.status).toBe('open')
+})
+
 it('refuses half a signal before it writes', async () => {
   const db = await opened()
   await expect(db.put('k', 'v', { signal: { addEventListener() {} } })).rejects.toMatchObject(BAD_REQUEST)
