@@ -123,6 +123,15 @@ export const etcdKvMutants: readonly Mutant[] = [
     title: 'a flood of scans',
   },
   {
+    name: 'flood-of-small-calls-is-spared',
+    row: 'rule: no caller starves another',
+    file: 'packages/router/src/dispatch/admission-controller.ts',
+    find: ' && !isFlood',
+    put: '',
+    test: 'packages/simulator/src/scenarios/overload',
+    title: 'a flood of puts',
+  },
+  {
     name: 'slow-reply-is-never-forgotten',
     row: 'rule: a call that would be in time is not refused',
     file: 'packages/router/src/dispatch/admission-controller.ts',
