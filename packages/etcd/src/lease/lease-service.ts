@@ -1,5 +1,5 @@
 import { ignoreMismatch, type Key, type Version } from '@cordillera/base'
-import { type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { type CallKeys, type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { Call, CountBytes } from '../call.js'
 import { etcdError } from '../errors.js'
 import { type EtcdBackend, pagesOf, type SnapshotReader } from '../etcd-backend.js'
@@ -124,7 +124,7 @@ export class LeaseService {
   }
 
   list(call: Call): Promise<LeaseLeasesResponse> {
-    return this.#read(LEASE_ROWS.start, call, async (reader, count) => {
+    return this.#read([LEASE_ROWS.start, LEASE_ROWS], call, async (reader, count) => {
       const leases: { id: bigint }[] = []
       for await (const page of pagesOf(reader, LEASE_ROWS, { values: false })) {
         count(page.length * ELEMENT_BYTES)
@@ -135,7 +135,7 @@ export class LeaseService {
   }
 
   async #read<Result>(
-    row: Key,
+    keys: CallKeys,
     call: Call,
     act: (reader: SnapshotReader, count: CountBytes) => Promise<Result>,
   ): Promise<Result> {
@@ -143,7 +143,7 @@ export class LeaseService {
     login?.requireUser()
     await this.#retention.begin(deadlineMs)
     return call.withMemory((count) =>
-      this.#backend.admit(row, 'snapshot', deadlineMs, () =>
+      this.#backend.admit(keys, 'snapshot', deadlineMs, () =>
         this.#backend.read(0, deadlineMs, (reader) => act(reader, count)),
       ),
     )

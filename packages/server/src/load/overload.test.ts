@@ -60,6 +60,16 @@ test.each([
   }
 })
 
+test.each(['/v1/kv/a?while=7', '/v1/locks?name=a'])('GET %s is admitted as the scan that it is', async (path) => {
+  const served = await serveFake()
+  try {
+    served.node.isOverloaded = (keys) => JSON.stringify(keys).includes('"start"')
+    expect((await served.get(path)).json()).toMatchObject({ code: 'OVERLOADED' })
+  } finally {
+    await served.close()
+  }
+})
+
 test("admission learns the timeout of each request's operations", async () => {
   const served = await serveFake()
   try {

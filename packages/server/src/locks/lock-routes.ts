@@ -91,7 +91,7 @@ export function lockRoutes(deps: ServerDeps): ApiRoute[] {
         const { not, waitMs = 0 } = query
         if (not === undefined && query.waitMs !== undefined) throw badRequest('waitMs requires not')
         const prefix = prefixOf(query)
-        const store = deps.locks.admit(raw, prefix, 'snapshot')
+        const store = deps.locks.admit(raw, [prefix, { start: prefix, end: prefixEnd(prefix)! }], 'snapshot')
         const isKnown = (holder: LockEntry | undefined): boolean => (holder?.token ?? 0) === not
         const queue = deps.locks.wait(raw, reply.raw, prefix, async (queues, signal) => {
           const found = await queues.awaitOtherHolder(prefix, isKnown, deps.clock.now() + waitMs, signal)
