@@ -15,7 +15,7 @@ test.each([
   { args: ['embedded'], row: /^iterate-all \(entries\) cordillera +\d[\s\S]*^on disk \(MB\) +\d/m },
   { args: ['failover'], row: /^stop +1 +\d/m },
   { args: ['overload'], row: /^after 0 s +\d/m },
-  { args: ['scale-out', '--cases', 'put,get'], row: /^etcd, 6 members +\d[\s\S]*^cordillera, 6 nodes +\d/m },
+  { args: ['scale-out', '--cases', 'put,get'], row: /(^cordillera, 6 nodes +\d[\s\S]*){2}^etcd, 6 members +\d/m },
   { args: ['scale-out', '--cpu'], row: /^put +1 +\d/m },
   { args: ['ranges'], row: /^one node down, frames\/s +\d/m },
   { args: ['builds', checkout, '--connect', 'batch'], row: /^batch-16-client this +\d/m },
