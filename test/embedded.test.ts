@@ -279,6 +279,9 @@ test('a large range with one replica splits before it is copied to new nodes', a
   for (let i = 0; i < 140; i++) await first.put(`${i}`, value)
   await first.compactRange('', '~')
   await Promise.all(others.map((one) => one.open()))
+  // The driver's size of the range lags behind the writes. A new driver starts with the true size.
+  await first.close()
+  await first.open()
   await setPlacement(true)
   await eventually('every range has a second replica', async () => {
     const { ranges } = await admin('ranges?keyspace=default')
