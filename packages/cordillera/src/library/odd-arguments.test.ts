@@ -159,6 +159,29 @@ describe.each<[string, (options: object) => object]>([
     }
   })
 
+  it.each([{ ifVersion: 0 }, { while: {} }, { idempotencyKey: 'once' }])(
+    'are refused by a call that does not take the condition %j',
+    async (condition) => {
+      const db = await opened()
+      for (const level of [db, db.sublevel('s')]) {
+        await expect(level.clear(inherit(condition))).rejects.toMatchObject(BAD_REQUEST)
+        await expect(async () => level.entries(inherit(condition))).rejects.toMatchObject(BAD_REQUEST)
+      }
+    },
+  )
+
+  it.each([{ start: 'x' }, { end: 'a' }, { key: 'x' }, { prefix: undefined }])(
+    'do not let clear() take %o for everything',
+    async (range) => {
+      const db = await opened()
+      for (const level of [db, db.sublevel('s')]) {
+        await level.put('k', 'v')
+        await expect(level.clear(inherit(range))).rejects.toMatchObject(BAD_REQUEST)
+        expect(await level.has('k')).toBe(true)
+      }
+    },
+  )
+
   it('keep their bounds and expiry', async () => {
     const db = await opened()
     for (const key of ['a', 'b', 'c']) await db.put(key, 'v', inherit({ ttl: 60_000 }))
@@ -177,6 +200,77 @@ describe.each<[string, (options: object) => object]>([
     const db = await opened(inherit({ keyspace: 'other', valueEncoding: 'json' }))
     expect([db.keyspace, db.valueEncoding().name]).toEqual(['other', 'json'])
     expect(db.sublevel('s', inherit({ keyEncoding: 'tuple' })).keyEncoding().commonName).toBe('tuple')
+  })
+})
+
+describe.each<[string, (db: Any) => Any]>([
+  ['a database', (db) => db],
+  ['a sublevel', (db) => db.sublevel('s')],
+])('an instance of a class that is passed to %s', (_, levelOf) => {
+  it('may have members that are named like options', async () => {
+    class Unrelated {
+      get start() {
+        return 'a'
+      }
+      get isolation() {
+        return 'none'
+      }
+      reverse() {}
+      limit() {}
+      onDecodeError() {}
+    }
+    const instance = (fields = {}) => Object.assign(new Unrelated(), fields)
+    const level = levelOf(await opened())
+    await level.batch([instance({ type: 'put', key: 'a', value: 'v' })], instance())
+    await level.batch().put('b', 'v', instance()).write(instance())
+    await level.sublevel('inner', instance()).del('k', instance())
+    await level.put('c', 'v', instance())
+    await level.update('c', () => 'w', instance())
+    await level.touch('c', 60_000, instance())
+    await level.add('d', 1, instance())
+    await level.session(instance()).close()
+    await level.clear(instance({ gte: 'd' }))
+    expect(await level.getEntry('c', instance())).toMatchObject({ value: 'w' })
+    expect(await level.keys(instance()).all()).toEqual(['a', 'b', 'c'])
+    expect(await level.entries(instance()).all()).toHaveLength(3)
+  })
+
+  it('does not clear everything if its only bound is a method', async () => {
+    class Range {
+      prefix() {
+        return 'x'
+      }
+    }
+    await expect(levelOf(await opened()).clear(new Range())).rejects.toMatchObject(BAD_REQUEST)
+  })
+
+  it('is the `this` of its callbacks', async () => {
+    class Listener {
+      readonly #heard: string[]
+      constructor(heard: string[]) {
+        this.#heard = heard
+      }
+      onVersion() {
+        this.#heard.push('version')
+      }
+      onDecodeError() {
+        this.#heard.push('undecodable')
+      }
+    }
+    const heard: string[] = []
+    const listener = new Listener(heard)
+    const level = levelOf(await opened())
+    await level.put('k', 'v', listener)
+    await level.del('k', listener)
+    await level.batch([{ type: 'put', key: 'k', value: 'v' }], listener)
+    await level.batch().put('k', 'v').write(listener)
+    await level.update('k', () => 'w', listener)
+    await level.transaction((tx: Any) => tx.put('k', 'not JSON'), listener)
+    expect(heard.splice(0)).toEqual(Array(6).fill('version'))
+
+    const mirror = await level.mirror(Object.assign(new Listener(heard), { valueEncoding: 'json' }))
+    await mirror.close()
+    expect(heard).toEqual(['undecodable'])
   })
 })
 

@@ -11,7 +11,7 @@ import { refuseNativeWrite } from '@cordillera/ranges'
 import type { Encoded, Fixed, Typed, ValueEncoded } from '../level/call-types.js'
 import { boundOf, type Encoding, type Encodings, formatValue, storedValueOf } from '../level/formats.js'
 import { AbortError, LevelError, notInTransaction } from '../level/level-error.js'
-import { checkOnlyOptions } from '../options/call-options.js'
+import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
 import type { SublevelOf } from '../options/read-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
 import { afterOpening, type Lifecycle, untilAborted } from '../waiting.js'
@@ -81,8 +81,6 @@ export interface SessionHost {
   afterEarlierReads(key: Key, write: () => Promise<void>): Promise<void>
 }
 
-const OBSERVE_OPTIONS = ['sublevel', 'valueEncoding', 'signal']
-
 /** Keeps keys and locks alive while this process runs. See `Cordillera.session`. */
 export class Session<KDefault = string, VDefault = string> {
   /** How long its keys and locks outlive the process, in milliseconds. */
@@ -94,7 +92,7 @@ export class Session<KDefault = string, VDefault = string> {
 
   /** @internal */
   constructor(host: SessionHost, options: SessionOptions<KDefault, VDefault> | null | undefined) {
-    checkOnlyOptions('session()', ['ttl', 'sublevel'], options)
+    checkOnlyOptions('session()', OPTIONS.session, options)
     const { ttl = SESSION_TTL_MS.default, sublevel } = options ?? {}
     if (!Number.isInteger(ttl) || ttl < SESSION_TTL_MS.min || ttl > SESSION_TTL_MS.max)
       throw badRequest(
@@ -154,7 +152,7 @@ export class Session<KDefault = string, VDefault = string> {
   lock<V = VDefault>(name: string, options: LockOptions<V> & ValueEncoded): Promise<Lock>
   lock<V = VDefault>(name: string, options?: Typed<LockOptions<V>, unknown, V> | null): Promise<Lock>
   async lock<V>(name: string, options?: LockOptions<V> | null): Promise<Lock> {
-    options = checkOnlyOptions('lock()', [...OBSERVE_OPTIONS, 'wait', 'value'], options)
+    options = checkOnlyOptions('lock()', [...OPTIONS.observe, 'wait', 'value'], options)
     const { wait: waitMs = Number.POSITIVE_INFINITY, signal, value } = options ?? {}
     if (typeof waitMs !== 'number' || !(waitMs >= 0)) throw badRequest('wait must be a number of at least 0')
     const host = this.#host
@@ -216,7 +214,7 @@ export class Session<KDefault = string, VDefault = string> {
     options?: Typed<Omit<LockOptions<V>, 'value'>, unknown, V> | null,
   ): Promise<Lock>
   async campaign<V>(name: string, value: V, options?: Omit<LockOptions<V>, 'value'> | null): Promise<Lock> {
-    options = checkOnlyOptions('campaign()', [...OBSERVE_OPTIONS, 'wait'], options)
+    options = checkOnlyOptions('campaign()', [...OPTIONS.observe, 'wait'], options)
     return this.lock<V>(name, { ...options, value: value ?? (null as V) })
   }
 
@@ -254,7 +252,7 @@ export class Observer<V> implements AsyncIterableIterator<Leader<V> | undefined>
 
   /** @internal */
   constructor(host: SessionHost, name: string, options: ObserveOptions<V> | null | undefined) {
-    checkOnlyOptions('observe()', OBSERVE_OPTIONS, options)
+    checkOnlyOptions('observe()', OPTIONS.observe, options)
     this.#host = host
     this.#signal = options?.signal
     this.#leaders = this.#read(prefixOf(host, name, options ?? {}), encodingOf(host, options ?? {}))

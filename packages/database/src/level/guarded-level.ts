@@ -8,6 +8,7 @@ import {
   hasBound,
   NARROW_CLEAR,
   OPTIONS,
+  refuseLostBound,
   refuseUnset,
 } from '../options/call-options.js'
 import { ENCODED_PREFIX } from '../options/key-span.js'
@@ -198,8 +199,10 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
         const isHeard = this.listenerCount('clear') > 0 || this.db?.listenerCount('clear')
         const takesAnyName = options && (forwarded.has(options) || (isHeard && hasBound(options)))
         const check = takesAnyName ? checkOptions : checkOnlyOptions
+        const given = options
         options = check('clear()', OPTIONS.clear, options)
         refuseUnset('clear()', NARROW_CLEAR, options)
+        if (options && options !== given) refuseLostBound(given!, options)
         const [level, range] = rangeOf(this, options)
         const own = range && membersIfDeferred(level, range)
         const { signal, ...rest } = own ?? {}

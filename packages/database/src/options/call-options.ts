@@ -17,6 +17,8 @@ export const BOUNDS = ['prefix', 'gt', 'gte', 'lt', 'lte']
 const RANGE = [...CALL, 'snapshot', ...BOUNDS, 'reverse', 'limit', ...UNLISTED]
 const OPERATION = ['type', 'key', ...ENCODINGS, 'sublevel', 'ifVersion']
 const SELECTION = [...CALL, 'key', ...BOUNDS, 'values', 'progressMs', 'onDecodeError']
+/** A call that does not take one of these must refuse it, even as a member of a class. */
+const CONDITIONS = ['ifVersion', 'while', 'idempotencyKey']
 
 /** The options that each call takes. */
 export const OPTIONS = {
@@ -41,6 +43,8 @@ export const OPTIONS = {
   transaction: ['isolation', 'signal', 'onVersion', 'while', 'sync'],
   watch: [...SELECTION, 'since', 'initial'],
   mirror: [...SELECTION, 'maxBytes'],
+  session: ['ttl', 'sublevel'],
+  observe: ['sublevel', 'valueEncoding', 'signal'],
   onDisk: CALL,
 } satisfies Record<string, string[]>
 
@@ -117,17 +121,18 @@ export function checkOnlyOptions<T>(method: string, allowed: readonly string[], 
 /**
  * Returns options that can be copied, which both we and `abstract-level` do. A copy has only own
  * properties, so it would lose the defaults of `Object.create(defaults)`, and the getters of a class.
- * Getters cannot be enumerated, so this looks for `names`, and for the options of all other calls.
+ * Getters and methods cannot be enumerated, so this looks for the call's `names` and for conditions.
  */
-export function ownOptions<T extends object>(options: T, names: readonly string[] = []): T {
+export function ownOptions<T extends object>(options: T, names: readonly string[]): T {
   if (Object.getPrototypeOf(options) === Object.prototype) return options
   const own = { ...options }
   for (const name in options) own[name] = options[name]
-  for (const name of names) if (name in options) Reflect.set(own, name, Reflect.get(options, name))
-  for (const name of OURS) {
+  for (const name of [...names, ...CONDITIONS]) {
+    if (!(name in options)) continue
     const value = Reflect.get(options, name)
-    // A class may have an unrelated method, such as `values`.
-    if (value !== undefined && (typeof value !== 'function' || name.startsWith('on'))) Reflect.set(own, name, value)
+    // A method is a callback, such as `onVersion`, or it is unrelated, such as `reverse`.
+    if (typeof value !== 'function' || CONDITIONS.includes(name)) Reflect.set(own, name, value)
+    else if (name.startsWith('on')) Reflect.set(own, name, value.bind(options))
   }
   return own
 }
@@ -147,6 +152,13 @@ export function refuseUnset(method: string, names: readonly string[], options: u
       `${name} is ${options[name]}, so ${method} could delete too much; give it a value, or leave it out`,
     )
   }
+}
+
+/** Throws `BAD_REQUEST` if {@link ownOptions} may have dropped the only bound of a `clear`. */
+export function refuseLostBound(given: object, own: object): void {
+  const name = [...BOUNDS, 'start', 'end', 'key'].find((name) => Reflect.get(given, name) !== undefined)
+  if (name && !hasBound(own))
+    throw badRequest(`clear() cannot use "${name}" as a bound; set "prefix", or "gte" and "lt"`)
 }
 
 export function hasBound(options: object): boolean {

@@ -29,14 +29,16 @@ export interface TransactionDeps<Tx> extends TransactionProxyDeps<Tx> {
   track<Result>(call: Promise<Result>): Promise<Result>
 }
 
-export function checkTransaction(run: unknown, options: TransactionOptions | null | undefined): void {
+/** Returns the options that the transaction must go on with. */
+export function checkTransaction(run: unknown, options: TransactionOptions | null | undefined): typeof options {
   if (typeof run !== 'function') throw badRequest('the first argument of transaction() must be a function')
   if (options && Reflect.get(Object(options), 'idempotencyKey') !== undefined) throw idempotencyInTransaction()
-  checkOnlyOptions('transaction()', OPTIONS.transaction, options)
+  options = checkOnlyOptions('transaction()', OPTIONS.transaction, options)
   const { isolation = 'snapshot', onVersion } = options ?? {}
   if (isolation !== 'snapshot' && isolation !== 'serializable')
     throw badRequest("isolation must be 'snapshot' or 'serializable'")
   if (onVersion !== undefined && typeof onVersion !== 'function') throw badRequest('onVersion must be a function')
+  return options
 }
 
 /** Implements `Cordillera.transaction` for an open database. */
