@@ -52,7 +52,9 @@ export class RangePresplitter {
   async #bisect(keys: readonly Key[]): Promise<void> {
     if (keys.length === 0) return
     const middle = keys.length >> 1
-    const plan = { ...SPLIT_RETRY, deadlineMs: this.#deps.clock.now() + PRESPLIT_WAIT_MS }
+    const { clock, operations } = this.#deps
+    const isStopped = () => operations.leaders.isClosed
+    const plan = { ...SPLIT_RETRY, deadlineMs: clock.now() + PRESPLIT_WAIT_MS, isStopped }
     await retry(this.#deps, plan, () => this.#splits.run(() => this.#split(keys[middle]!)))
     await Promise.all([this.#bisect(keys.slice(0, middle)), this.#bisect(keys.slice(middle + 1))])
   }

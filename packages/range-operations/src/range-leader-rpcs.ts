@@ -67,6 +67,10 @@ export class RangeLeaderRpcs {
     this.#deps = deps
   }
 
+  get isClosed(): boolean {
+    return this.#isClosed
+  }
+
   /** The handler runs only on a leader that has applied the entries of all earlier terms. */
   handle<Request, Outcome>(
     step: LeaderStep<Request, Outcome>,

@@ -1,4 +1,4 @@
-import { unavailable } from '@cordillera/base'
+import { CordilleraError, type NodeId, unavailable } from '@cordillera/base'
 import { IdAllocator, SystemTable } from '@cordillera/router'
 import { AbandonedTransactionResolver } from './abandoned-transaction-resolver.js'
 import { ExpiredKeyDeleter } from './expired-key-deleter.js'
@@ -48,7 +48,12 @@ export class RangeOperations {
     this.merger = new RangeMerger(shared)
     this.replicaChanger = new ReplicaChanger(shared)
     this.scrubber = new RangeScrubber(shared)
-    this.spans = new SpanAdminClient(deps)
+    const nodes = (): Iterable<NodeId> => {
+      // On a stopped node, the calls on spans would otherwise go on trying until their deadlines.
+      if (this.leaders.isClosed) throw new CordilleraError('CLOSED')
+      return deps.nodes()
+    }
+    this.spans = new SpanAdminClient({ ...deps, nodes })
     const abandoned = new AbandonedTransactionResolver(deps)
     const expired = new ExpiredKeyDeleter(deps)
     new SpanAdminHandler({ ...deps, expired })

@@ -1,9 +1,11 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { CordilleraError } from '@cordillera/base'
 import { createDatabase, writeKey } from '@cordillera/database'
+import type { CordilleraNode } from '@cordillera/node'
 import { WATCH_HISTORY } from '@cordillera/ranges'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
 import { startClient } from './connect.js'
 import { splitMemberOptions, startMemberNode } from './member-node.js'
@@ -32,6 +34,20 @@ it.each([
   } finally {
     await rm(path, { recursive: true, force: true })
   }
+})
+
+it('a presplit fails at once if its store stops', async () => {
+  const backend = await startStandaloneNode(scratchPath())
+  const store = new RouterBackedStore(backend, backend.stop)
+  onTestFinished(() => store.close())
+  const cause = new Error('a bug')
+  const node = backend.node as CordilleraNode
+  const split = vi.spyOn(node.operations.splitter, 'split').mockImplementation(async () => {
+    node.fail(cause)
+    throw new CordilleraError('UNAVAILABLE')
+  })
+  await expect(store.spans.presplit(['a\x00m'])).rejects.toMatchObject({ code: 'CLOSED', cause })
+  expect(split).toHaveBeenCalledOnce()
 })
 
 it('a standalone database keeps changes for as long as the running release says', async () => {

@@ -61,13 +61,17 @@ export async function embedNode(
   // An error in one of the node's timers stops the store, not the application.
   void uncaught.promise.then((error) => node.fail(error))
   let stopping: Promise<void> | undefined
-  const stop = (): Promise<void> => {
-    clearInterval(keepAlive)
+  const stopOnce = (): Promise<void> => {
     stopping ??= keepingAlive(stopNode())
     return stopping
   }
-  // A failed node frees its directory for the next owner.
-  node.failed.then(stop).catch(() => {})
+  const stop = (): Promise<void> => {
+    clearInterval(keepAlive)
+    return stopOnce()
+  }
+  // A failed node frees its directory for the next owner. Its pending calls still keep the process
+  // alive, because some of them get their error only after a timer.
+  node.failed.then(stopOnce).catch(() => {})
   return {
     node,
     spans: node.operations.spans,
