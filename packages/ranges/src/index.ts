@@ -55,6 +55,7 @@ export {
   joinBlocks,
   keyOfCommand,
   needsDiskSpace,
+  readTimestamps,
   type WriteBlock,
   WriteBlockBuilder,
 } from './commands/write-block.js'

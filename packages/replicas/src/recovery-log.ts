@@ -1,4 +1,12 @@
-import { assert, CordilleraError, type CurrentProtocol, type Key, type LogIndex, type Version } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  type CurrentProtocol,
+  type Key,
+  type LogIndex,
+  type Term,
+  type Version,
+} from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryProtocol, sealEntry } from '@cordillera/raft-core'
 import { checkWriteBlock, decodeCommands, encodeAdminCommand, joinBlocks, type RangeRecovery } from '@cordillera/ranges'
 import type { GroupLog, MultiRaftLog, ReplicaState } from '@cordillera/storage'
@@ -49,15 +57,15 @@ export async function writeRecoveryLog(
   group.append([], { term, vote: 0, commitIndex: 0 })
   group.reset(appliedIndex, appliedTerm)
   const entries = [...tail, sealEntry(term, appliedIndex + 1 + tail.length, EntryType.admin, command, protocol)]
-  if (firstWrite !== undefined) {
-    const { timestamp, block } = firstWrite
-    checkWriteBlock(block)
-    const bytes = joinBlocks(ENTRY_HEADER_BYTES, timestamp, [block])
-    entries.push(sealEntry(term, appliedIndex + 1 + entries.length, EntryType.command, bytes, protocol))
-  }
+  if (firstWrite !== undefined) entries.push(sealWrite(term, appliedIndex + 1 + entries.length, firstWrite, protocol))
   group.append(entries, undefined)
   await log.flush()
   return tail.length
+}
+
+export function sealWrite(term: Term, index: LogIndex, { timestamp, block }: FirstWrite, protocol: number): Entry {
+  checkWriteBlock(block)
+  return sealEntry(term, index, EntryType.command, joinBlocks(ENTRY_HEADER_BYTES, timestamp, [block]), protocol)
 }
 
 /** Reads the entries after the applied index, up to the first damaged one. */
@@ -75,7 +83,7 @@ async function tailOf(log: GroupLog, appliedIndex: LogIndex): Promise<Entry[]> {
   return tail
 }
 
-function writtenIn(tail: readonly Entry[]): LogTail {
+export function writtenIn(tail: readonly Entry[]): LogTail {
   const commands = tail.filter(({ type }) => type === EntryType.command)
   const written = commands.map(({ bytes }) => decodeCommands(bytes, ENTRY_HEADER_BYTES))
   const last = written.at(-1)

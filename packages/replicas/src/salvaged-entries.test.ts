@@ -1,26 +1,39 @@
 import { Buffer } from 'node:buffer'
-import { type Entry, EntryType, entryPayload, sealEntry, withHeaderRoom } from '@cordillera/raft-core'
+import { type Entry, EntryType, sealEntry, withHeaderRoom } from '@cordillera/raft-core'
+import { RangeMetadata } from '@cordillera/ranges'
 import type { ReplicaState } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { SalvagedEntries } from './salvaged-entries.js'
 
-const REPLICA = { replicaId: 1, appliedIndex: 10, appliedTerm: 2, descriptor: { rangeId: 2 } } as ReplicaState
-/** Entry 12 is lost. */
-const INTACT = [11, 13, 14].map((index) =>
-  sealEntry(2, index, EntryType.command, withHeaderRoom(Buffer.from(`write ${index}`))),
-)
+const REPLICA = {
+  replicaId: 1,
+  appliedIndex: 10,
+  appliedTerm: 2,
+  descriptor: { rangeId: 2, replicas: [{ replicaId: 1, nodeId: 1, type: 'voter' }] },
+  metadata: new RangeMetadata(),
+} as unknown as ReplicaState
 
-function salvage(log: readonly Entry[]): Entry[] {
+/** Takes the readable entries, each as `index@term`, in the order in which they were written. */
+function salvage(readable: string): { kept: string; dropped: number } {
   const salvaged = new SalvagedEntries(new Map([[REPLICA.replicaId, REPLICA]]))
-  for (const entry of log) salvaged.add(REPLICA.replicaId, entry)
-  return salvaged.take(REPLICA)
+  for (const name of readable.split(' ')) salvaged.add(REPLICA.replicaId, entryOf(name))
+  const { entries, dropped } = salvaged.logs()[0]!
+  return { kept: entries.map(({ index, term }) => `${index}@${term}`).join(' '), dropped }
 }
 
-it('gives a new term to the entries that move, because a learner may have their indexes', () => {
-  expect(salvage(INTACT).map(({ index, term }) => `${index}@${term}`)).toEqual(['11@2', '12@3', '13@3'])
+function entryOf(name: string): Entry {
+  const [index, term] = name.split('@').map(Number)
+  return sealEntry(term!, index!, EntryType.empty, withHeaderRoom(Buffer.alloc(0)))
+}
+
+it('stops at the first missing entry, and counts those after it', () => {
+  expect(salvage('11@2 13@2 14@2')).toEqual({ kept: '11@2', dropped: 2 })
 })
 
-it('keeps each write once if the log still has the entries from before an earlier repair', () => {
-  const writes = salvage([...INTACT, ...salvage(INTACT)]).map((entry) => String(entryPayload(entry)))
-  expect(writes).toEqual(['write 11', 'write 13', 'write 14'])
+it('loses nothing if the missing entry is already applied', () => {
+  expect(salvage('8@2 10@2 11@2 12@2')).toEqual({ kept: '11@2 12@2', dropped: 0 })
+})
+
+it('does not bring back an entry that an earlier repair has dropped', () => {
+  expect(salvage('11@2 13@2 14@2 11@2 12@4')).toEqual({ kept: '11@2 12@4', dropped: 0 })
 })

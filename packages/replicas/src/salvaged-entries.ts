@@ -1,12 +1,43 @@
 import { Buffer } from 'node:buffer'
-import type { LogIndex, ReplicaId } from '@cordillera/base'
-import { type Entry, EntryType, entryPayload, entryProtocol, isConfChange, sealEntry } from '@cordillera/raft-core'
-import { decodeAdminCommand, isFrozenBy } from '@cordillera/ranges'
-import type { ReplicaState } from '@cordillera/storage'
+import {
+  ByteReader,
+  type CurrentProtocol,
+  type LogIndex,
+  type RangeId,
+  type ReplicaId,
+  type Term,
+  type Version,
+} from '@cordillera/base'
+import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryPayload } from '@cordillera/raft-core'
+import { type AdminCommand, decodeAdminCommand, isFrozenBy, readTimestamps } from '@cordillera/ranges'
+import type { MultiRaftLog, ReplicaState } from '@cordillera/storage'
+import { isSoleVoter, SPLIT_BASE } from './open-raft-group.js'
+import { type FirstWrite, type LogTail, sealWrite, writtenIn } from './recovery-log.js'
+
+/** Where the unapplied part of a replica's log begins. */
+interface LogStart {
+  readonly rangeId: RangeId
+  readonly replicaId: ReplicaId
+  readonly base: { readonly index: LogIndex; readonly term: Term }
+  /** The timestamp of the range's last write up to there, or 0 if it is unknown. */
+  readonly lastWrite: Version
+}
+
+/** The entries that a replica can still apply. `lastWrite` includes them. */
+export interface SalvagedLog extends LogStart {
+  readonly entries: readonly Entry[]
+  /** The number of readable entries after them. */
+  readonly dropped: number
+  /** The replica would fail at the next entry, a merge whose freeze the state database has lost. */
+  readonly endsAtMerge: boolean
+}
 
 /**
- * Collects the unapplied entries of a damaged log, for replicas without peers. A standalone database
- * has all its writes in one Raft log, so one damaged entry must not cost all the later ones.
+ * Collects the readable entries of a damaged log, for replicas without peers.
+ *
+ * A replica keeps its entries only up to the first one that is missing, like the point-in-time
+ * recovery of RocksDB. A log also holds the writes that were refused when they were applied, and
+ * after a gap those could succeed. Damage to entries that are already applied costs nothing.
  */
 export class SalvagedEntries {
   readonly #replicas: ReadonlyMap<ReplicaId, ReplicaState>
@@ -18,47 +49,86 @@ export class SalvagedEntries {
 
   /** Copies the entry. It replaces an earlier one with the same index. */
   add(replicaId: ReplicaId, entry: Entry): void {
-    const replica = this.#replicas.get(replicaId)
-    if (replica === undefined || entry.index <= replica.appliedIndex) return
+    if (entry.index <= (this.#replicas.get(replicaId)?.appliedIndex ?? 0)) return
     const found = this.#found.get(replicaId) ?? new Map()
     this.#found.set(replicaId, found.set(entry.index, { ...entry, bytes: Buffer.from(entry.bytes) }))
   }
 
-  /** Whether the replica would fail at a merge, because the state database has lost its freeze. */
-  hasBrokenMerge(replica: ReplicaState): boolean {
-    return this.#inOrder(replica).some((entry) => this.#isBrokenMerge(replica, entry))
+  /** The logs of all sole voters, and of the right halves of the splits that those logs keep. */
+  logs(): SalvagedLog[] {
+    const starts = [...this.#replicas.values()].filter(isSoleVoter).map(startOf)
+    const logs: SalvagedLog[] = []
+    for (const start of starts) logs.push(this.#salvage(start, (half) => starts.push(half)))
+    return logs
   }
 
-  /**
-   * Returns the entries that the replica can apply, renumbered to follow its applied index. Those
-   * that move get a new term, because the same index and term must always mean the same entry. The
-   * originals may still be on a learner, and a later repair may find them in this log.
-   */
-  take(replica: ReplicaState): Entry[] {
-    const kept: Entry[] = []
-    const found = this.#inOrder(replica)
-    const newTerm = found.reduce((highest, { term }) => Math.max(highest, term), 0) + 1
-    let lastTerm = replica.appliedTerm
-    for (const entry of found) {
-      const index = replica.appliedIndex + kept.length + 1
-      // A change of members builds on the one before it, which may be among the lost entries.
-      if (entry.index !== index && isConfChange(entry.type)) break
-      const isReplaced = entry.term < lastTerm
-      if (isReplaced || this.#isBrokenMerge(replica, entry)) continue
-      lastTerm = entry.term
-      const term = entry.index === index ? entry.term : newTerm
-      kept.push(sealEntry(term, index, entry.type, entry.bytes, entryProtocol(entry)))
+  count(replicaId: ReplicaId): number {
+    return this.#found.get(replicaId)?.size ?? 0
+  }
+
+  /** All readable puts of a replica, kept or not, and the newest timestamp in any log. */
+  tailOf(replicaId: ReplicaId): LogTail {
+    let newest = 0
+    for (const found of this.#found.values()) {
+      for (const entry of found.values()) newest = Math.max(newest, timestampOf(entry) ?? 0)
     }
-    return kept
+    return { newest, puts: writtenIn(this.#inOrder(replicaId)).puts }
   }
 
-  #inOrder({ replicaId }: ReplicaState): Entry[] {
+  /** Replaces the group's log. The `added` write becomes its last entry. */
+  rebuild(log: MultiRaftLog, salvaged: SalvagedLog, added?: { write: FirstWrite; protocol: CurrentProtocol }): void {
+    const { replicaId, base, entries } = salvaged
+    // The dropped entries stay on the disk for a while. A later repair knows them by their lower term.
+    const formerTerm = Math.max(base.term, log.groups.get(replicaId)?.hardState.term ?? 0)
+    const term = 1 + this.#inOrder(replicaId).reduce((highest, entry) => Math.max(highest, entry.term), formerTerm)
+    log.removeGroup(replicaId)
+    const group = log.createGroup(replicaId)
+    group.append([], { term, vote: 0, commitIndex: base.index })
+    group.reset(base.index, base.term)
+    const last = added ? [sealWrite(term, base.index + entries.length + 1, added.write, added.protocol.current)] : []
+    group.append([...entries, ...last], undefined)
+  }
+
+  #salvage(start: LogStart, onSplit: (half: LogStart) => void): SalvagedLog {
+    const { rangeId, replicaId, base } = start
+    const found = this.#inOrder(replicaId)
+    const entries: Entry[] = []
+    let { lastWrite } = start
+    let endsAtMerge = false
+    for (const entry of found) {
+      const last = entries.at(-1) ?? base
+      if (entry.index !== last.index + 1 || entry.term < last.term) break
+      const command = entry.type === EntryType.admin ? decodeAdminCommand(entryPayload(entry)) : undefined
+      endsAtMerge = this.#isBrokenMerge(rangeId, command)
+      if (endsAtMerge) break
+      entries.push(entry)
+      lastWrite = timestampOf(entry) ?? lastWrite
+      if (command?.kind !== 'split') continue
+      // Only one of these ids is on this store, and the others have no log here.
+      for (const id of command.replicaIds) {
+        if (!this.#replicas.has(id)) onSplit({ rangeId: command.rangeId, replicaId: id, base: SPLIT_BASE, lastWrite })
+      }
+    }
+    const { term } = entries.at(-1) ?? base
+    const dropped = found.slice(entries.length).filter((entry) => entry.term >= term).length
+    return { ...start, lastWrite, entries, dropped, endsAtMerge }
+  }
+
+  #inOrder(replicaId: ReplicaId): Entry[] {
     return [...(this.#found.get(replicaId)?.values() ?? [])].sort((a, b) => a.index - b.index)
   }
 
-  #isBrokenMerge({ descriptor: { rangeId } }: ReplicaState, entry: Entry): boolean {
-    const command = entry.type === EntryType.admin ? decodeAdminCommand(entryPayload(entry)) : undefined
+  #isBrokenMerge(rangeId: RangeId, command: AdminCommand | undefined): boolean {
     if (command?.kind !== 'merge') return false
     return ![...this.#replicas.values()].some(({ descriptor }) => isFrozenBy(descriptor, rangeId, command.attempt))
   }
+}
+
+function startOf({ descriptor, replicaId, appliedIndex, appliedTerm, metadata }: ReplicaState): LogStart {
+  const base = { index: appliedIndex, term: appliedTerm }
+  return { rangeId: descriptor.rangeId, replicaId, base, lastWrite: metadata.dedupTable.newestUse }
+}
+
+function timestampOf({ type, bytes }: Entry): Version | undefined {
+  return type === EntryType.command ? readTimestamps(new ByteReader(bytes, ENTRY_HEADER_BYTES)).timestamp : undefined
 }

@@ -4,6 +4,7 @@ import { cp, mkdtemp, readdir, readFile, rm, truncate, writeFile } from 'node:fs
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { repair } from './maintenance.js'
 import { open } from './open.js'
 
 /** Damages the real files of a standalone node, and checks that no value is lost silently. */
@@ -203,15 +204,41 @@ it('opens with a damaged log once the loss is accepted', async () => {
   }
 })
 
-it('loses only the damaged write of a log after a crash', async () => {
+it('keeps the writes before the damage in a log, and says what it has dropped', async () => {
   const [running, crashed] = [join(root, 'unflushed'), join(root, 'unflushed-copy')]
   const db = open<string, Buffer>(running, { valueEncoding: 'buffer' })
   for (let n = 0; n < KEYS; n++) await db.put(`key ${n}`, contentOf(n))
   await copyRunning(running, crashed)
+  const lastKeptWrite = new Date(Math.floor((await db.getEntry('key 44'))!.version / 1_000))
   await db.close()
   for (const name of await readdir(join(crashed, 'log'))) await flipInEntry(join(crashed, 'log', name))
   for (let i = 0; i < 2; i++) expect(await outcome(crashed)).toBe('LOG_DAMAGED')
-  for (const acceptDamage of [true, false]) expect(await outcome(crashed, acceptDamage)).toBe(`${KEYS - 1} left`)
+  expect(await repair(crashed)).toEqual({ droppedEntries: KEYS - 46, lastKeptWrite })
+  expect(await outcome(crashed)).toBe('45 left')
+  expect(await repair(crashed)).toEqual({ droppedEntries: 0, lastKeptWrite: undefined })
+})
+
+it('keeps the writes before the damage in the log of a range whose split was not flushed', async () => {
+  const [running, crashed] = [join(root, 'split'), join(root, 'split-copy')]
+  const db = open<string, Buffer>(running, { valueEncoding: 'buffer' })
+  await db.presplit(['k'])
+  for (let n = 0; n < KEYS; n++) await db.put(`key ${n}`, contentOf(n))
+  await copyRunning(running, crashed)
+  await db.close()
+  for (const name of await readdir(join(crashed, 'log'))) await flipInEntry(join(crashed, 'log', name))
+  expect(await outcome(crashed)).toBe('LOG_DAMAGED')
+  for (const acceptDamage of [true, false]) expect(await outcome(crashed, acceptDamage)).toBe('45 left')
+})
+
+it('repairs a database that has lost its whole log before its first flush', async () => {
+  const [running, crashed] = [join(root, 'new'), join(root, 'new-copy')]
+  const db = open(running)
+  await db.put('key', 'value')
+  await copyRunning(running, crashed)
+  await db.close()
+  for (const name of ['log', 'progress']) await rm(join(crashed, name), { recursive: true, force: true })
+  expect(await outcome(crashed)).toBe('LOG_DAMAGED')
+  expect(await outcome(crashed, true)).toBe('0 left')
 })
 
 it('notices a log that was cut off or deleted after a crash', async () => {
@@ -231,14 +258,8 @@ it('notices a log that was cut off or deleted after a crash', async () => {
     const copy = join(root, how.name)
     await cp(crashed, copy, { recursive: true })
     for (const name of await readdir(join(copy, 'log'))) await how(join(copy, 'log', name))
-    // The last puts may have gone into a later segment, and the repair keeps those too.
-    const files = await Promise.all((await readdir(join(copy, 'log'))).map((name) => readFile(join(copy, 'log', name))))
-    const intact = Array.from({ length: KEYS }, (_, n) => n).filter((n) =>
-      files.some((file) => file.includes(contentOf(n))),
-    )
-    expect(intact.indexOf(44)).toBe(how === cutOff ? 44 : -1)
     for (let i = 0; i < 2; i++) expect(await outcome(copy)).toBe('LOG_DAMAGED')
-    expect(await outcome(copy, true)).toBe(`${intact.length} left`)
+    expect(await outcome(copy, true)).toBe(how === cutOff ? '45 left' : '0 left')
   }
 })
 

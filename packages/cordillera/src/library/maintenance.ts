@@ -1,6 +1,7 @@
 import { rmdir } from 'node:fs/promises'
-import { type CordilleraError, retry } from '@cordillera/base'
+import { type CordilleraError, dateOf, retry } from '@cordillera/base'
 import { checkOnlyOptions } from '@cordillera/database'
+import type { RepairedLogs } from '@cordillera/node'
 import {
   claimDirectory,
   deleteOwnEntries,
@@ -66,19 +67,32 @@ async function deleteStores(path: string): Promise<void> {
   }
 }
 
+/** What a repair of the Raft log has cost. A repair of tables is not counted here. */
+export interface RepairResult {
+  /** Readable log entries that were dropped after a damaged one. An entry may hold many writes. */
+  readonly droppedEntries: number
+  /** The time of the last write that was kept. Undefined if it is unknown or the log was intact. */
+  readonly lastKeptWrite: Date | undefined
+}
+
 /**
- * Salvages a closed database that is damaged, like `ClassicLevel.repair`. Keys may then be missing
- * or have older values. It has the effect of opening the database once with `acceptDamage`.
+ * Salvages a closed database that is damaged, like `ClassicLevel.repair`, or like opening it once
+ * with `acceptDamage`. It loses data for good, so copy the directory first.
  *
  * Rejects with `LEVEL_LOCKED` if the database is open, or with `LEVEL_MISSING` if it is absent.
  */
-export function repair(location: string): Promise<void>
-export async function repair(location: string, options?: unknown): Promise<void> {
+export function repair(location: string): Promise<RepairResult>
+export async function repair(location: string, options?: unknown): Promise<RepairResult> {
   checkLocation(location)
   refuseOptions('repair()', options)
-  const start = (path: string) => startStandaloneNode(path, { acceptsDamage: true })
+  let result: RepairResult = { droppedEntries: 0, lastKeptWrite: undefined }
+  const onLogsRepaired = ({ droppedEntries, lastKeptWriteMs: keptMs }: RepairedLogs): void => {
+    result = { droppedEntries, lastKeptWrite: keptMs === undefined ? undefined : dateOf(keptMs) }
+  }
+  const start = (path: string) => startStandaloneNode(path, { acceptsDamage: true, onLogsRepaired })
   const { release } = await useNode(location, { createIfMissing: false, sharedWith: 'nobody', start })
   await release()
+  return result
 }
 
 /** An ignored `keyspace` would cost all other keyspaces. A number is the index from `Array.map`. */

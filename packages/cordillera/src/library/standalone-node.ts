@@ -1,4 +1,5 @@
 import { type Clock, CordilleraError, type Logger, silentLogger, waitAtMost } from '@cordillera/base'
+import type { RepairedLogs } from '@cordillera/node'
 import { defaultMultiRaftLimits } from '@cordillera/replicas'
 import {
   ClassicLevelEngine,
@@ -31,6 +32,7 @@ const CLEANING_WAIT_MS = 5_000
 
 export interface StandaloneOptions {
   readonly acceptsDamage?: boolean | undefined
+  readonly onLogsRepaired?: (repaired: RepairedLogs) => void
   readonly compression?: boolean
   readonly verifiesTables?: boolean
   readonly diskReserveBytes?: number | undefined
@@ -63,8 +65,9 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
     )
   const start = async (clock: SystemClock) =>
     startOnce(await take(), clock, { path, memory, isShared, skipsSyncs, disk, logger })
+  const repair = { path, acceptsDamage, log: LOG, onLogsRepaired: options.onLogsRepaired }
   const backend = await embedStandalone(async (clock) =>
-    cleaningAtStop(await startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => start(clock)), clock),
+    cleaningAtStop(await startWithRepair(repair, logger, () => start(clock)), clock),
   )
   await keepingAlive(clean(backend.node, backend.clock, 'afterStart'))
   if (skipsSyncs) syncBeforeExit(backend.node)

@@ -1,6 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import { isOutdated, isPartialSplitLog, isRightHalf, isSoleVoter } from '@cordillera/replicas'
-import type { Disk, MultiRaftLog, ReplicaState, StateEngine, StateStore } from '@cordillera/storage'
+import type { Disk, GroupLog, MultiRaftLog, ReplicaState, StateEngine, StateStore } from '@cordillera/storage'
 import type { NodePlatform } from '../config.js'
 import { IDENTITY_FILE, type Identity, readIdentity } from '../joining/identity.js'
 import { initialReplicasOn } from '../joining/initial-replicas.js'
@@ -10,6 +10,8 @@ export interface OpenedState {
   readonly stateStore: StateStore
   /** The replicas to recreate, or undefined if the database was intact. */
   readonly lost: ReplicaList | undefined
+  /** False during the first start, when replicas may exist before their logs. */
+  readonly hadLogs: boolean
 }
 
 /**
@@ -22,6 +24,7 @@ export async function openState(
 ): Promise<OpenedState> {
   const identity = await readIdentity(identityDisk)
   const replicaList = await readExpectedReplicas(identityDisk, identity)
+  const hadLogs = replicaList.replicas.length > 0
   let stateStore: StateStore | undefined
   const openStore = async ({ replace }: { readonly replace: boolean }): Promise<StateStore> => {
     const engine = await openEngine({ replace })
@@ -46,7 +49,8 @@ export async function openState(
       stateStore = undefined
       throw stateDamaged('the state database is older than some of its replicas')
     }
-    if (!stateStore.replicaRecords.isEmpty || replicaList.replicas.length === 0) return { stateStore, lost: undefined }
+    if (!stateStore.replicaRecords.isEmpty || replicaList.replicas.length === 0)
+      return { stateStore, lost: undefined, hadLogs }
     throw stateDamaged('the state database is empty')
   } catch (error) {
     if (!(error instanceof CordilleraError) || error.code !== 'STATE_DAMAGED') throw error
@@ -60,7 +64,7 @@ export async function openState(
     else logger.error('state-damaged', { detail: error.message, replicas: replicaList.replicas.length })
     // Reuse the empty database if an earlier start crashed after creating it.
     stateStore ??= await openStore({ replace: true })
-    return { stateStore, lost: replicaList }
+    return { stateStore, lost: replicaList, hadLogs }
   }
 }
 
@@ -72,7 +76,7 @@ export async function openState(
  * lacks entries that its log has dropped, and `LOG_DAMAGED` if its log is damaged or missing.
  */
 export async function restoreReplicas(
-  { stateStore, lost }: OpenedState,
+  { stateStore, lost, hadLogs }: OpenedState,
   log: MultiRaftLog,
   knownBatch = 0,
 ): Promise<void> {
@@ -92,8 +96,9 @@ export async function restoreReplicas(
     await stateStore.close()
     throw unrepairable(outdated, stateDamaged('the state database has lost its last writes'))
   }
-  const unlogged = [...stateStore.replicas.values()].filter((replica) => hasLostLog(replica, log))
-  if (unlogged.length > 0) {
+  const hasDamagedHalf = logsOfUnflushedHalves(stateStore, log).some(({ damaged }) => damaged)
+  const unlogged = [...stateStore.replicas.values()].filter((replica) => hasDamagedHalf || hasLostLog(replica, log))
+  if (hadLogs && unlogged.length > 0) {
     await log.close()
     await stateStore.close()
     const detail = 'the Raft log, which has the latest writes, is damaged or gone'
@@ -124,9 +129,17 @@ function hasLostReplicas(stateStore: StateStore, { replicas }: ReplicaList): boo
 export function hasLostLog(replica: ReplicaState, log: MultiRaftLog): boolean {
   if (!isSoleVoter(replica)) return false
   const group = log.groups.get(replica.replicaId)
-  // A replica that has applied nothing may have no log yet.
-  if (group === undefined) return replica.appliedIndex > 0 && !isRightHalf(replica)
+  if (group === undefined) return !isRightHalf(replica)
   return group.damaged || (group.hardState.term < replica.appliedTerm && !isPartialSplitLog(replica, group))
+}
+
+/**
+ * The logs of right halves whose splits have yet to be replayed. It is empty if any replica has
+ * peers, because a log without a state does not say whether its range has them.
+ */
+export function logsOfUnflushedHalves({ replicas, replicaRecords }: StateStore, log: MultiRaftLog): GroupLog[] {
+  if (replicas.size === 0 || ![...replicas.values()].every(isSoleVoter)) return []
+  return [...log.groups.values()].filter(({ replicaId }) => replicaRecords.mayCreate(replicaId))
 }
 
 /** The replicas that the state database had, according to the files beside it. */
@@ -144,7 +157,7 @@ function unrepairable(alone: ReplicaList['replicas'], cause: CordilleraError): C
   const rangeIds = alone.map(({ descriptor }) => descriptor.rangeId)
   const ranges = rangeIds.length === 1 ? `range ${rangeIds[0]}` : `ranges ${rangeIds.join(', ')}`
   const detail =
-    `${cause.message}. There is no other replica to repair ${ranges} from: restore a backup (see docs/backup.md), or open what is left with ` +
+    `${cause.message}. There is no other replica to repair ${ranges} from: restore a backup (see docs/backup.md), or copy the directory and then open what is left with ` +
     '"cordillera start --accept-damage" or the option "acceptDamage"'
   const remedy = 'see "Damaged data" in docs/operating.md in the cordillera package'
   return new CordilleraError(cause.code, { detail, details: { ...cause.details, rangeIds, remedy }, cause })

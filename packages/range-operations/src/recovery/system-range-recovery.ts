@@ -1,20 +1,13 @@
-import { type Clock, type Key, SingleFlight, sleep, unavailable } from '@cordillera/base'
-import {
-  type RangeRecovery,
-  recoveredVersion,
-  SYSTEM_RANGE_ID,
-  VERSIONS_PER_RECOVERY,
-  WriteBlockBuilder,
-} from '@cordillera/ranges'
+import { type Clock, SingleFlight, sleep, unavailable } from '@cordillera/base'
+import { type RangeRecovery, recoveredVersion, SYSTEM_RANGE_ID, VERSIONS_PER_RECOVERY } from '@cordillera/ranges'
 import type { FirstWrite, LogTail } from '@cordillera/replicas'
 import { defineRpc, schema } from '@cordillera/rpc'
-import type { StateStore } from '@cordillera/storage'
 import * as v from 'valibot'
 import type { NodeContext } from '../node-context.js'
 import type { LossOfQuorumRecovery, PossibleRecovery } from './loss-of-quorum-recovery.js'
 import { decideRecovery, recoveriesSchema } from './recoveries.js'
 import type { RecoveryDecisionApplier } from './recovery-decision-applier.js'
-import { idMargin, rowsAfterRecovery, type StoreHighWaterMarks, type SystemRows } from './system-rows.js'
+import { idMargin, rowsAfterRecovery, type StoreHighWaterMarks, valuesIn, writeOf } from './system-rows.js'
 
 export interface SystemRangeRecoveryDeps extends NodeContext {
   readonly lossOfQuorum: LossOfQuorumRecovery
@@ -95,11 +88,11 @@ export class SystemRangeRecovery {
     let recoveries: readonly RangeRecovery[] = []
     logger.warn('system-range-recovering', { replicaId, successor, version })
     const write = (tail: LogTail): FirstWrite => {
-      const rows = rowsFor(store, tail, seen, recovery)
+      const [here, ...others] = seen
+      const all = [{ ...here!, timestamp: Math.max(here!.timestamp, tail.newest) }, ...others]
+      const rows = rowsAfterRecovery(valuesIn(store, tail), all, recovery)
       recoveries = rows.recoveries
-      const block = new WriteBlockBuilder(version)
-      for (const [key, value] of rows.rows) block.put(0, key, value)
-      return { timestamp: rows.timestamp, block: block.take() }
+      return writeOf(rows, version)
     }
     if (!(await replicas.lifecycle.recover(state, recovery, write))) {
       throw unavailable('the system range has not applied all committed entries yet; try again')
@@ -140,23 +133,6 @@ const LOSS =
  */
 function versionOfNow(clock: Clock): number {
   return Math.floor(clock.wallMs() / 1_000) * VERSIONS_PER_RECOVERY
-}
-
-/** Includes the tail of the log, because the range continues with it. */
-function rowsFor(
-  store: StateStore,
-  tail: LogTail,
-  seen: readonly StoreHighWaterMarks[],
-  recovery: RangeRecovery,
-): SystemRows {
-  const valuesOf = (key: Key): Uint8Array[] => {
-    const applied = store.get(key)
-    const later = tail.puts.filter((put) => put.key === key)
-    return [applied, ...later].flatMap((found) => found?.value ?? [])
-  }
-  const [here, ...others] = seen
-  const all = [{ ...here!, timestamp: Math.max(here!.timestamp, tail.newest) }, ...others]
-  return rowsAfterRecovery(valuesOf, all, recovery)
 }
 
 /** There may be too many numbers to spread into `Math.max`. */

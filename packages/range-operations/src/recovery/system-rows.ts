@@ -1,5 +1,7 @@
 import type { Key, NodeId, RangeId, ReplicaId, Version } from '@cordillera/base'
-import { type RangeRecovery, SafePoint, systemKey, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { type RangeRecovery, SafePoint, systemKey, TIMESTAMPS_PER_MS, WriteBlockBuilder } from '@cordillera/ranges'
+import type { FirstWrite, LogTail } from '@cordillera/replicas'
+import type { ReplicaState, StateStore } from '@cordillera/storage'
 import { decodeOracleRecord, encodeOracleRecord, ORACLE_KEY, type OracleRecord } from '@cordillera/timestamps'
 import { decodeRecoveries, RECOVERIES_KEY } from './recoveries.js'
 
@@ -22,11 +24,12 @@ const ID_MARGIN = 2 ** 20
 /** Far more nodes than could have joined without the survivors' knowledge. */
 const NODE_ID_MARGIN = 1_000
 
-export interface SystemRows {
+type Row = readonly [Key, Uint8Array]
+
+interface SystemRows {
   /** The version of the first row. The others have the versions after it. */
   readonly timestamp: Version
-  readonly rows: readonly (readonly [Key, Uint8Array])[]
-  readonly recoveries: readonly RangeRecovery[]
+  readonly rows: readonly Row[]
 }
 
 /** The margin depends on the node, so two recoveries unaware of each other use different ids. */
@@ -34,39 +37,71 @@ export function idMargin(nodeId: NodeId): number {
   return nodeId * ID_MARGIN
 }
 
-/**
- * Builds the first rows of a recovered system range. The survivor may lack acknowledged writes, so
- * timestamps and ids must also exceed everything that reachable stores have seen.
- *
- * `valuesOf` returns the survivor's applied value of a key, and any later values in its log.
- */
+/** The applied value of a key, and any later values in the log. */
+type ValuesOf = (key: Key) => readonly Uint8Array[]
+
+export function valuesIn(store: Pick<StateStore, 'get'>, tail: LogTail): ValuesOf {
+  return (key) => [store.get(key), ...tail.puts.filter((put) => put.key === key)].flatMap((found) => found?.value ?? [])
+}
+
+/** Builds the first rows of a recovered system range, whose survivor may lack acknowledged writes. */
 export function rowsAfterRecovery(
-  valuesOf: (key: Key) => readonly Uint8Array[],
+  valuesOf: ValuesOf,
   seen: readonly StoreHighWaterMarks[],
   recovery: RangeRecovery,
-): SystemRows {
+): SystemRows & Pick<StoreHighWaterMarks, 'recoveries'> {
   const known = [...valuesOf(RECOVERIES_KEY).map(decodeRecoveries), ...seen.map((store) => store.recoveries)]
   const byVersion = new Map([...known.flat(), recovery].map((one) => [one.version, one]))
   const recoveries = [...byVersion.values()].sort((a, b) => a.version - b.version)
+  const successor = { timestamp: 0, rangeId: 0, replicaId: recovery.successor, nodeId: 0 }
+  const listed: Row = [RECOVERIES_KEY, text(JSON.stringify(recoveries))]
+  return { recoveries, ...rowsAfterLoss(valuesOf, [...seen, successor], recovery.nodeId, [listed]) }
+}
+
+/** The write that follows the end of a repaired log of the system range, which has no peers. */
+export function writeAfterLoss(
+  store: Pick<StateStore, 'get' | 'safePoint'>,
+  { descriptor, replicaId }: ReplicaState,
+  tail: LogTail,
+  ids: Pick<StoreHighWaterMarks, 'rangeId' | 'replicaId'>,
+): FirstWrite {
+  const { nodeId } = descriptor.replicas.find((member) => member.replicaId === replicaId)!
+  const seen = { timestamp: Math.max(tail.newest, store.safePoint.highest), nodeId, ...ids }
+  return writeOf(rowsAfterLoss(valuesIn(store, tail), [seen], nodeId), descriptor.epoch.version)
+}
+
+export function writeOf({ timestamp, rows }: SystemRows, epochVersion: number): FirstWrite {
+  const block = new WriteBlockBuilder(epochVersion)
+  for (const [key, value] of rows) block.put(0, key, value)
+  return { timestamp, block: block.take() }
+}
+
+/** Moves the next timestamp and the next ids above all that lost writes may have given out. */
+function rowsAfterLoss(
+  valuesOf: ValuesOf,
+  seen: readonly Omit<StoreHighWaterMarks, 'recoveries'>[],
+  nodeId: NodeId,
+  otherRows: readonly Row[] = [],
+): SystemRows {
   const record = valuesOf(ORACLE_KEY).flatMap(oracleRecord).reduce(newerRecord, NO_RECORD)
   const timestamp = 1 + TIMESTAMP_MARGIN + Math.max(record.bound, ...seen.map((store) => store.timestamp))
   const highest = (kind: 'rangeId' | 'replicaId' | 'nodeId'): number => Math.max(...seen.map((store) => store[kind]))
   const highestIds = {
     range: highest('rangeId'),
-    replica: Math.max(highest('replicaId'), recovery.successor),
+    replica: highest('replicaId'),
     node: highest('nodeId'),
     operator: 0,
     merge: 0,
   }
-  const rows: [Key, Uint8Array][] = ID_NAMES.map((name) => {
+  const rows: Row[] = ID_NAMES.map((name) => {
     const key = systemKey('next', name)
-    const margin = name === 'node' ? NODE_ID_MARGIN : idMargin(recovery.nodeId)
+    const margin = name === 'node' ? NODE_ID_MARGIN : idMargin(nodeId)
     return [key, text(String(Math.max(highestIds[name], ...valuesOf(key).map(numberIn)) + margin))]
   })
-  rows.push([RECOVERIES_KEY, text(JSON.stringify(recoveries))])
+  rows.push(...otherRows)
   // The next oracle begins above this bound, which also leaves room for the versions of these rows.
   rows.push([ORACLE_KEY, encodeOracleRecord({ ...record, bound: timestamp + rows.length })])
-  return { timestamp, rows, recoveries }
+  return { timestamp, rows }
 }
 
 /** Empty if the value is damaged. Then only the reports of the stores count. */

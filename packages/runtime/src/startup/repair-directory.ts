@@ -1,7 +1,7 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Logger } from '@cordillera/base'
-import { DamageHistory, type NodeConfig, repairLogs, repairState } from '@cordillera/node'
+import { isoTime, type Logger } from '@cordillera/base'
+import { DamageHistory, type NodeConfig, type RepairedLogs, repairLogs, repairState } from '@cordillera/node'
 import type { OwnerAddresses } from '../directory/owner-file.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import { copyDatabase } from '../leveldb/copy-database.js'
@@ -12,11 +12,12 @@ import { PROGRESS_FILE } from './progress-file.js'
 export interface RepairOptions extends Pick<NodeConfig, 'log'>, Pick<OwnerAddresses, 'supervisorPid'> {
   readonly path: string
   readonly acceptsDamage: boolean
+  readonly onLogsRepaired?: ((repaired: RepairedLogs) => void) | undefined
 }
 
 export async function repairDirectory(
   part: 'log' | 'state',
-  { path, log, supervisorPid }: RepairOptions,
+  { path, log, supervisorPid, onLogsRepaired }: RepairOptions,
   output: Logger,
 ): Promise<void> {
   const openEngine: OpenEngine =
@@ -28,9 +29,13 @@ export async function repairDirectory(
     const damage = await DamageHistory.open(directory.identityDisk, clock)
     const logger = damage.wrap(output)
     const platform = { ...directory, clock, logger }
-    if (part === 'log') await rm(join(path, PROGRESS_FILE), { force: true })
-    if (part === 'log') logger.warn('log-repaired', { replicas: await repairLogs(engine, { log }, platform) })
-    else logger.warn('state-repaired', { ...(await repairState(engine, { log }, platform)) })
+    if (part === 'log') {
+      await rm(join(path, PROGRESS_FILE), { force: true })
+      const repaired = await repairLogs(engine, { log }, platform)
+      const { lastKeptWriteMs: keptMs, ...counts } = repaired
+      logger.warn('log-repaired', { ...counts, lastKeptWrite: keptMs === undefined ? undefined : isoTime(keptMs) })
+      onLogsRepaired?.(repaired)
+    } else logger.warn('state-repaired', { ...(await repairState(engine, { log }, platform)) })
     await damage.save()
   } finally {
     await directory.close()

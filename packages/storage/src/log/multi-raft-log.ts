@@ -54,7 +54,7 @@ export interface MultiRaftLogOptions {
   readonly syncObserver?: (sample: SyncSample) => void
   /** Reports the groups that pin the oldest segment, once per segment. */
   readonly onLogBytesMax?: (groups: readonly ReplicaId[]) => void
-  /** Lets a repair salvage the entries that follow damage. Called only while the log opens. */
+  /** Shows a repair the entries that follow damage. Called only while the log opens. */
   readonly entryObserver?: EntryObserver
 }
 
