@@ -111,6 +111,19 @@ test('the lock outlasts a second thread, a terminated thread and a copy of its f
   expect(await db.get('count')).toBe(4)
 })
 
+test('a sharer takes over from a thread whose descriptors are not tracked, as in a pino transport', async ({
+  skip,
+}) => {
+  if (process.platform !== 'linux') skip('other systems lock a bare descriptor')
+  const location = scratchDirectory()
+  const worker = new Worker(SCRIPT, { argv: [location], execArgv: [], trackUnmanagedFds: false })
+  await run(worker, 'increment')
+  const db = openHere(location)
+  await db.open()
+  await worker.terminate()
+  expect(await db.get('count')).toBe(1)
+})
+
 test('an owner that has read its own files keeps the directory against another container', async ({ skip }) => {
   const container = ['--map-root-user', '--net']
   if (spawnSync('unshare', [...container, 'flock', '-n', scratchDirectory(), 'true']).status !== 0) {

@@ -63,7 +63,7 @@ async function deleteStores(path: string): Promise<void> {
       await rmdir(store).catch(() => {})
     }
   } finally {
-    for (const unlock of unlocks) unlock()
+    await Promise.all(unlocks.map((unlock) => unlock()))
   }
 }
 

@@ -1,10 +1,11 @@
 import { join } from 'node:path'
+import { performance } from 'node:perf_hooks'
 import { CordilleraError } from '@cordillera/base'
 import { causeChain, messageOf } from '../errors.js'
 import { assertUnlocked } from '../leveldb/classic-level-engine.js'
 import { refuseForeignContents, STATE, userAtRiskFromRoot } from './directory-contents.js'
-import { isOpenInThisProcess, lockDirectory, type Unlock } from './directory-lock.js'
-import { tryFlock } from './flock.js'
+import { isOpenInThisProcess, lockDirectory } from './directory-lock.js'
+import { type AsyncUnlock, flockHint, tryFlock } from './flock.js'
 import { describeOwner, removeOwner, tryReadOwner } from './owner-file.js'
 
 /**
@@ -13,12 +14,15 @@ import { describeOwner, removeOwner, tryReadOwner } from './owner-file.js'
  *
  * {@link directoryError} turns a rejection into an error for the user.
  */
-export async function claimDirectory(path: string): Promise<Unlock> {
+export async function claimDirectory(path: string): Promise<AsyncUnlock> {
   const unlockFirst = await lockDirectory(path)
-  let unlockFlock: Unlock | undefined
-  const unlock = (): void => {
-    unlockFlock?.()
-    unlockFirst()
+  let unlockFlock: AsyncUnlock | undefined
+  const unlock = async (): Promise<void> => {
+    try {
+      await unlockFlock?.()
+    } finally {
+      unlockFirst()
+    }
   }
   try {
     refuseRoot(path)
@@ -26,19 +30,20 @@ export async function claimDirectory(path: string): Promise<Unlock> {
     unlockFlock = await tryFlock(path)
     const [formerOwner] = await Promise.all([tryReadOwner(path), refuseForeignContents(path)])
     if (formerOwner === undefined) return unlock
-    // Without `flock`, the former owner may still use the database in two cases. First, a worker
-    // thread that is ending loses the first lock before its LevelDB has closed. With `flock`, an
-    // open LOCK is only left over from before `process.execve`.
+    // The former owner may still use the database in two cases. First, a worker thread that is
+    // ending loses its locks before its LevelDB has closed. But an owner from before
+    // `process.execve` has only left LOCK open.
     const statePath = join(path, STATE)
+    const isBeforeExecve = unlockFlock !== undefined && Date.parse(formerOwner.started) < performance.timeOrigin
     const isThreadEnding =
-      unlockFlock === undefined && formerOwner.pid === process.pid && isOpenInThisProcess(join(statePath, 'LOCK'))
+      !isBeforeExecve && formerOwner.pid === process.pid && isOpenInThisProcess(join(statePath, 'LOCK'))
     if (isThreadEnding) throw new CordilleraError('DIRECTORY_IN_USE')
     // Second, the owner may run in another container, and either of us may lack `flock`.
     await assertUnlocked(statePath)
     await removeOwner(path)
     return unlock
   } catch (error) {
-    unlock()
+    await unlock()
     throw error
   }
 }
@@ -58,7 +63,7 @@ export async function directoryError(path: string, error: unknown): Promise<Cord
   const codes = causeChain(error).map(({ code }) => code)
   if (codes.includes('LEVEL_LOCKED') || codes.includes('DIRECTORY_IN_USE')) {
     const owner = await tryReadOwner(path)
-    const detail = `${path} is in use by ${describeOwner(owner)}; stop it, or choose another directory`
+    const detail = `${path} is in use by ${describeOwner(owner)}; stop it, or choose another directory${flockHint(error)}`
     return new CordilleraError('DIRECTORY_IN_USE', { detail, details: { path, ...owner }, cause: error })
   }
   const isReadOnly = codes.includes('EROFS')

@@ -1,11 +1,15 @@
-import childProcess, { spawn, spawnSync } from 'node:child_process'
+import childProcess, { ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest'
-import { claimDirectory } from './claim-directory.js'
+import { PauseAwareClock } from '../platform/pause-aware-clock.js'
+import { SystemClock } from '../platform/system-clock.js'
+import { claimDirectory, directoryError } from './claim-directory.js'
+import { LOG, STATE } from './directory-contents.js'
 import { tryFlock } from './flock.js'
+import { writeOwner } from './owner-file.js'
 
 const hasFlock = process.platform === 'linux' && spawnSync('flock').error === undefined
 
@@ -25,9 +29,10 @@ describe.runIf(hasFlock)('with the program flock', () => {
 
   test('a claim is refused while another holds only flock, as an owner in another container does', async () => {
     const unlock = await tryFlock(path)
-    await expect(claimDirectory(path)).rejects.toMatchObject({ code: 'DIRECTORY_IN_USE' })
-    unlock!()
-    ;(await claimDirectory(path))()
+    const error = await directoryError(path, await claimDirectory(path).catch((cause) => cause))
+    expect(error).toMatchObject({ code: 'DIRECTORY_IN_USE', message: expect.stringContaining('holds flock') })
+    await unlock!()
+    await (await claimDirectory(path))()
   })
 
   test('a claim holds flock until it ends, and a child of the application does not keep it', async () => {
@@ -36,8 +41,8 @@ describe.runIf(hasFlock)('with the program flock', () => {
     onTestFinished(() => void child.kill())
     await once(child, 'spawn')
     await expect(tryFlock(path)).rejects.toMatchObject({ code: 'DIRECTORY_IN_USE' })
-    unlock()
-    ;(await tryFlock(path))!()
+    await unlock()
+    await (await tryFlock(path))!()
   })
 
   test('a rival in the same container is refused without starting a process', async () => {
@@ -47,17 +52,78 @@ describe.runIf(hasFlock)('with the program flock', () => {
     expect(spy).not.toHaveBeenCalled()
   })
 
-  test.each<[string, () => unknown]>([
-    ['the program is missing', () => realSpawn(join(path, 'flock'))],
-    ['BusyBox finds no such lock on the file system', shell('echo "flock: No locks available" >&2; exit 1')],
-    ['the program is killed', shell('kill -9 $$')],
-    ['starting it throws', () => realSpawn('')],
-    ['a mock of spawn returns nothing', () => undefined],
-    ['a mock of spawn never ends', () => Object.assign(new EventEmitter(), { pid: 1 })],
-  ])('a claim does without flock if %s', async (_, fake) => {
+  test('a claim waits while an ending thread has lost flock, but not yet closed LevelDB', async () => {
+    await writeOwner(path, { http: '', peer: '' })
+    for (const name of [LOG, STATE]) mkdirSync(join(path, name))
+    const fd = openSync(join(path, STATE, 'LOCK'), 'w')
+    onTestFinished(() => closeSync(fd))
+    await expect(claimDirectory(path)).rejects.toMatchObject({ code: 'DIRECTORY_IN_USE' })
+  })
+
+  test('the program gets only the standard descriptors, because Bun 1.3.13 closes any other', async () => {
+    const spy = vi.spyOn(childProcess, 'spawn')
+    await (await tryFlock(path))!()
+    expect(spy.mock.calls[0]![2].stdio).toHaveLength(3)
+  })
+
+  /** Makes the time limit pass once `condition` has resolved. */
+  const expireAfter = (condition: () => Promise<unknown>) =>
+    vi.spyOn(PauseAwareClock.prototype, 'after').mockImplementation((_, callback) => {
+      void condition().then(callback)
+      return { cancel() {} }
+    })
+
+  test('a program that never ends is killed, and the claim does without flock', async () => {
+    const child = realSpawn('cat')
+    onTestFinished(() => void child.kill())
+    replaceSpawn(() => child)
+    expireAfter(async () => {})
+    vi.spyOn(process, 'emitWarning').mockReturnValue()
+    expect(await tryFlock(path)).toBeUndefined()
+    await expect.poll(() => child.signalCode).toBe('SIGKILL')
+  })
+
+  test('a taken lock is refused even if the program has exited without a close event', async () => {
+    let child: ChildProcess
+    replaceSpawn(() => (child = shell('exit 1')()))
+    expireAfter(async () => {
+      await Promise.resolve()
+      await once(child.removeAllListeners('close'), 'exit')
+    })
+    await expect(tryFlock(path)).rejects.toMatchObject({ code: 'DIRECTORY_IN_USE' })
+  })
+
+  test('a blocked event loop does not use up the time limit', async () => {
+    const now = vi.spyOn(SystemClock.prototype, 'now').mockReturnValue(0)
+    // The first timer fires an hour late, before the exit is noticed.
+    vi.spyOn(SystemClock.prototype, 'after').mockImplementationOnce((_, callback) => {
+      now.mockReturnValue(3_600_000)
+      queueMicrotask(callback)
+      return { cancel() {} }
+    })
+    const unlock = await tryFlock(path)
+    expect(unlock).toBeDefined()
+    await unlock!()
+  })
+
+  test.each<[string, () => unknown, number]>([
+    ['the program is missing', () => realSpawn(join(path, 'flock')), 0],
+    ['the program cannot start', () => realSpawn(path), 1],
+    ['BusyBox finds no such lock on the file system', shell('echo "flock: No locks available" >&2; exit 1'), 1],
+    ['the program is killed', shell('kill -9 $$'), 1],
+    ['starting it throws', () => realSpawn(''), 1],
+    ['a mock of spawn returns nothing', () => undefined, 0],
+    ['a mock of spawn never ends', () => Object.assign(new EventEmitter(), { pid: 1 }), 0],
+    ['a mock of spawn returns a real ChildProcess', () => Object.assign(new ChildProcess(), { pid: 1 }), 0],
+  ])('a claim does without flock if %s, and warns at most once', async (_, fake, warnings) => {
+    vi.resetModules()
+    const { tryFlock } = await import('./flock.js')
+    const { claimDirectory } = await import('./claim-directory.js')
+    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
     const spy = replaceSpawn(fake)
     expect(await tryFlock(path)).toBeUndefined()
-    ;(await claimDirectory(path))()
+    await (await claimDirectory(path))()
     expect(spy).toHaveBeenCalledTimes(2)
+    expect(warn).toHaveBeenCalledTimes(warnings)
   })
 })

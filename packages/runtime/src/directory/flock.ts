@@ -1,10 +1,23 @@
 import { closeSync, openSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { isMainThread } from 'node:worker_threads'
 import { CordilleraError } from '@cordillera/base'
-import type { Unlock } from './directory-lock.js'
+import { causeChain, messageOf } from '../errors.js'
+import { PauseAwareClock } from '../platform/pause-aware-clock.js'
 
-/** One for the directory, and two pairs that `spawn` needs for a moment. */
-const DESCRIPTORS_NEEDED = 5
+/** Unlike the first lock, `flock` is released asynchronously. Call exactly once. */
+export type AsyncUnlock = () => Promise<void>
+
+type Outcome = 'locked' | 'taken' | 'unavailable'
+
+/** Two pairs that `spawn` needs for a moment. */
+const DESCRIPTORS_NEEDED = 4
+/** How long the program may run. It needs a few milliseconds, but the machine may be starved. */
+const RUN_MS_MAX = 20_000
+
+class FlockTakenError extends CordilleraError {}
+
+let hasWarned = false
 
 /**
  * Takes `flock` on a directory under Linux, which also holds against other containers. Returns
@@ -12,17 +25,37 @@ const DESCRIPTORS_NEEDED = 5
  *
  * Throws `DIRECTORY_IN_USE`. Each call forks this process, so a caller that retries must back off.
  */
-export async function tryFlock(path: string): Promise<Unlock | undefined> {
+export async function tryFlock(path: string): Promise<AsyncUnlock | undefined> {
   // Bun does not close the files of a terminated thread, so the lock would stay.
   if (process.platform !== 'linux' || (process.versions.bun !== undefined && !isMainThread)) return undefined
-  requireDescriptors(path)
-  const fd = openSync(path, 'r')
-  // `spawn` throws if it is forbidden, as under `--permission`.
-  const outcome = await runFlock(fd).catch(() => 'unavailable')
-  if (outcome === 'locked') return () => closeSync(fd)
-  closeSync(fd)
-  if (outcome === 'taken') throw new CordilleraError('DIRECTORY_IN_USE')
-  return undefined
+  // A thread that ends always closes a `FileHandle`, but not always a bare descriptor.
+  const directory = await open(path, 'r')
+  let outcome: Outcome | undefined
+  try {
+    requireDescriptors(path)
+    const onFailure = (error: unknown) => warnOnce(path, error)
+    outcome = await runFlock(directory.fd, onFailure).catch(onFailure)
+    if (outcome === 'taken') throw new FlockTakenError('DIRECTORY_IN_USE')
+    return outcome === 'locked' ? () => directory.close() : undefined
+  } finally {
+    if (outcome !== 'locked') await directory.close()
+  }
+}
+
+/** A sentence to append to the message for `error`. Empty unless `flock` caused the refusal. */
+export function flockHint(error: unknown): string {
+  if (!causeChain(error).some((cause) => cause instanceof FlockTakenError)) return ''
+  return '. Another container, or a command such as "flock DIRECTORY node app.js", holds flock on it'
+}
+
+/** A missing program is normal in some images, so it gets no warning. */
+function warnOnce(path: string, error: unknown): undefined {
+  if (hasWarned || (error as NodeJS.ErrnoException | undefined)?.code === 'ENOENT') return
+  hasWarned = true
+  process.emitWarning(`Cordillera could not lock ${path} with flock. Do not let two containers open it at once`, {
+    code: 'CORDILLERA_FLOCK_FAILED',
+    detail: messageOf(error),
+  })
 }
 
 /** Throws `EMFILE` early, because `spawn` leaks a descriptor if it runs out of them halfway. */
@@ -38,27 +71,43 @@ function requireDescriptors(path: string): void {
 /**
  * Node.js has no `flock`, so the system's program takes it. The lock belongs to the open directory,
  * which the program shares with us. Once the program has exited, closing `fd` therefore unlocks.
+ *
+ * Rejects if the program fails, or if `spawn` throws, as it does under `--permission`.
  */
-function runFlock(fd: number): Promise<'locked' | 'taken' | 'unavailable'> {
-  return new Promise((resolve) => {
+function runFlock(fd: number, onSpawnError: (error: Error) => void): Promise<Outcome> {
+  return new Promise((resolve, reject) => {
     // Unlike an import, this costs nothing until a directory opens, and ignores a mocked module.
     const { ChildProcess, spawn } = process.getBuiltinModule('node:child_process')
-    const child = spawn('flock', ['-n', '3'], {
+    const child = spawn('flock', ['-n', '0'], {
       cwd: '/',
       // The system's program goes before a package's command of the same name.
       env: { PATH: `/usr/bin:/bin:${process.env.PATH ?? ''}` },
-      stdio: ['ignore', 'ignore', 'pipe', fd],
+      // Bun 1.3.13 would close a descriptor that comes after the standard three.
+      stdio: [fd, 'ignore', 'pipe'],
     })
-    child.on('error', () => {})
-    // The program is missing, or an application's test has replaced `spawn`.
-    if (!(child instanceof ChildProcess) || child.pid === undefined) return resolve('unavailable')
-    let hasComplained = false
-    child.stderr?.on('data', () => {
-      hasComplained = true
+    child?.on('error', onSpawnError)
+    // The program has not started, or an application's test has replaced `spawn`.
+    if (!(child instanceof ChildProcess && child.spawnfile && child.pid)) return resolve('unavailable')
+    let complaint = ''
+    child.stderr?.on('data', (chunk) => {
+      complaint ||= `${chunk}`.trim()
+    })
+    const finish = (): void => {
+      timer.cancel()
+      const status = child.exitCode ?? child.signalCode
+      if (status === 0) resolve('locked')
+      // BusyBox exits with 1 after any failure, but is silent only if the lock is taken.
+      else if (status === 1 && complaint === '') resolve('taken')
+      else reject(new Error(complaint || (status === null ? 'flock did not end' : `flock ended with ${status}`)))
+    }
+    // A blocked event loop has yet to hear of the exit, so that time must not count.
+    const timer = new PauseAwareClock().after(RUN_MS_MAX, () => {
+      finish()
+      child.kill('SIGKILL')
+      child.stderr?.destroy()
     })
     // Success does not wait for `close`, because that needs `process.nextTick`, which may be faked.
-    child.on('exit', (status) => status === 0 && resolve('locked'))
-    // BusyBox exits with 1 after any failure, but is silent only if the lock is taken.
-    child.on('close', (status) => resolve(status === 1 && !hasComplained ? 'taken' : 'unavailable'))
+    child.on('exit', (status) => status === 0 && finish())
+    child.on('close', finish)
   })
 }

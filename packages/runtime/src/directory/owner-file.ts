@@ -2,6 +2,7 @@ import { mkdir, readFile, rm, unlink, writeFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { rename } from '../platform/held-by-others.js'
+import { wallMs } from '../platform/host-timers.js'
 import { RUN } from './directory-contents.js'
 
 /** How others can reach the owner. The addresses are empty for a standalone node. */
@@ -26,7 +27,7 @@ export const SHARING = join(RUN, 'sharing')
 
 export async function writeOwner(path: string, addresses: OwnerAddresses): Promise<void> {
   await mkdir(join(path, RUN), { recursive: true, mode: 0o750 })
-  const owner: Owner = { pid: process.pid, host: hostname(), started: new Date().toISOString(), ...addresses }
+  const owner: Owner = { pid: process.pid, host: hostname(), started: new Date(wallMs()).toISOString(), ...addresses }
   await writeFile(join(path, `${OWNER}.new`), `${JSON.stringify(owner)}\n`)
   await rename(join(path, `${OWNER}.new`), join(path, OWNER))
 }

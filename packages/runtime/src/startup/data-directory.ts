@@ -4,8 +4,8 @@ import { IDENTITY_FILE, makeRoomToOpen, readProtocol } from '@cordillera/node'
 import type { Disk, StateEngine } from '@cordillera/storage'
 import { claimDirectory, directoryError } from '../directory/claim-directory.js'
 import { LOG, protectOwnDirectories, RUN, refuseSiblingStores, STATE } from '../directory/directory-contents.js'
-import type { Unlock } from '../directory/directory-lock.js'
 import { DirectoryLossDetector } from '../directory/directory-loss-detector.js'
+import type { AsyncUnlock } from '../directory/flock.js'
 import { type OwnerAddresses, removeOwner, writeOwner } from '../directory/owner-file.js'
 import { backupPath } from '../leveldb/copy-database.js'
 import { FileSystemDisk, makeDirectory } from '../platform/file-system-disk.js'
@@ -32,7 +32,7 @@ export class DataDirectory implements NodeDirectory {
   readonly lossDetector: DirectoryLossDetector
   readonly #path: string
   readonly #openEngine: OpenEngine
-  readonly #unlock: Unlock
+  readonly #unlock: AsyncUnlock
   #engine: EngineOrDamage
   #closing: Promise<void> | undefined
 
@@ -42,7 +42,7 @@ export class DataDirectory implements NodeDirectory {
     readonly logDisk: FileSystemDisk
     readonly openEngine: OpenEngine
     readonly engine: EngineOrDamage
-    readonly unlock: Unlock
+    readonly unlock: AsyncUnlock
   }) {
     this.#path = parts.path
     this.identityDisk = parts.identityDisk
@@ -55,7 +55,7 @@ export class DataDirectory implements NodeDirectory {
 
   /** Creates the directory if necessary, and locks it. */
   static async take(path: string, owner: OwnerAddresses, openEngine: OpenEngine): Promise<DataDirectory> {
-    let unlock: Unlock | undefined
+    let unlock: AsyncUnlock | undefined
     let engine: EngineOrDamage | undefined
     try {
       const identityDisk = await FileSystemDisk.open(path)
