@@ -4,9 +4,9 @@ import { CordilleraError } from '@cordillera/base'
 import { causeChain, messageOf } from '../errors.js'
 import { assertUnlocked } from '../leveldb/classic-level-engine.js'
 import { refuseForeignContents, STATE, userAtRiskFromRoot } from './directory-contents.js'
-import { isOpenInThisProcess, lockDirectory } from './directory-lock.js'
+import { isLockedByThisProcess, isOpenInThisProcess, lockDirectory } from './directory-lock.js'
 import { type AsyncUnlock, flockHint, tryFlock } from './flock.js'
-import { describeOwner, removeOwner, tryReadOwner } from './owner-file.js'
+import { describeOwner, type Owner, removeOwner, tryReadOwner } from './owner-file.js'
 
 /**
  * Makes this process the only user of an existing data directory. It refuses a directory with
@@ -31,13 +31,10 @@ export async function claimDirectory(path: string): Promise<AsyncUnlock> {
     const [formerOwner] = await Promise.all([tryReadOwner(path), refuseForeignContents(path)])
     if (formerOwner === undefined) return unlock
     // The former owner may still use the database in two cases. First, a worker thread that is
-    // ending loses its locks before its LevelDB has closed. But an owner from before
-    // `process.execve` has only left LOCK open.
+    // ending loses its locks before its LevelDB has closed.
     const statePath = join(path, STATE)
-    const isBeforeExecve = unlockFlock !== undefined && Date.parse(formerOwner.started) < performance.timeOrigin
-    const isThreadEnding =
-      !isBeforeExecve && formerOwner.pid === process.pid && isOpenInThisProcess(join(statePath, 'LOCK'))
-    if (isThreadEnding) throw new CordilleraError('DIRECTORY_IN_USE')
+    if (isThreadEnding(formerOwner, join(statePath, 'LOCK'), unlockFlock !== undefined))
+      throw new CordilleraError('DIRECTORY_IN_USE')
     // Second, the owner may run in another container, and either of us may lack `flock`.
     await assertUnlocked(statePath)
     await removeOwner(path)
@@ -46,6 +43,14 @@ export async function claimDirectory(path: string): Promise<AsyncUnlock> {
     await unlock()
     throw error
   }
+}
+
+function isThreadEnding({ pid, started }: Owner, lockFile: string, hasFlock: boolean): boolean {
+  if (pid !== process.pid) return false
+  if (!hasFlock) return isOpenInThisProcess(lockFile)
+  // LevelDB's descriptor survives `process.execve`, and keeps its lock until the next owner opens.
+  // A child process inherits it too, but without the lock.
+  return Date.parse(started) >= performance.timeOrigin && isLockedByThisProcess(lockFile)
 }
 
 /** Throws if this process runs as root in another user's directory. */

@@ -3,6 +3,7 @@ import { EventEmitter, once } from 'node:events'
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { ClassicLevel } from 'classic-level'
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { PauseAwareClock } from '../platform/pause-aware-clock.js'
 import { SystemClock } from '../platform/system-clock.js'
@@ -52,12 +53,18 @@ describe.runIf(hasFlock)('with the program flock', () => {
     expect(spy).not.toHaveBeenCalled()
   })
 
-  test('a claim waits while an ending thread has lost flock, but not yet closed LevelDB', async () => {
+  test('a claim waits for the LevelDB of an ending thread, but not for an inherited descriptor', async () => {
     await writeOwner(path, { http: '', peer: '' })
     for (const name of [LOG, STATE]) mkdirSync(join(path, name))
     const fd = openSync(join(path, STATE, 'LOCK'), 'w')
     onTestFinished(() => closeSync(fd))
-    await expect(claimDirectory(path)).rejects.toMatchObject({ code: 'DIRECTORY_IN_USE' })
+    const db = new ClassicLevel(join(path, STATE))
+    await db.open()
+    // LevelDB's own refusal would have a cause. Another copy of LevelDB would not refuse at all.
+    const error = await claimDirectory(path).catch((cause) => cause)
+    await db.close()
+    expect([error.code, error.cause]).toEqual(['DIRECTORY_IN_USE', undefined])
+    await (await claimDirectory(path))()
   })
 
   test('the program gets only the standard descriptors, because Bun 1.3.13 closes any other', async () => {
