@@ -2,6 +2,7 @@ import type { NodeId } from '@cordillera/base'
 import { type Descriptor, type SplitCommand, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it, vi } from 'vitest'
+import { SPLIT_BASE } from './open-raft-group.js'
 import type { Replica } from './replica.js'
 import { readOf, type TestStore, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
@@ -314,4 +315,29 @@ it('a store without room for a snapshot of the right half declines it after the 
   await untilEqual(stores, RIGHT, leader, late)
   await stores.pass(6_000)
   expect(stores.snapshotMessages).toMatchObject([{ kind: 'snapshot-offer' }, { outcome: 'unwanted' }])
+})
+
+describe('after damage to the log that could not be traced to a range', () => {
+  it('a later split gives every store a working right half', async () => {
+    const { stores, range } = await open()
+    for (const { log } of stores.stores.values()) Object.assign(log, { hasUnattributedDamage: true })
+    await split(stores, range)
+    await untilSplit(stores, range)
+  })
+
+  it.each([
+    [1, 'opens'],
+    [3, 'is quarantined'],
+  ])('a right half without a log and with %i voters %s', async (nodes, outcome) => {
+    const stores = await TestStoreCluster.open(nodes, 1)
+    const { log, stateStore, replicas } = stores.stores.get(1)!
+    Object.assign(log, { hasUnattributedDamage: true })
+    const range = stores.descriptors[1]!
+    await stores.clock.run(replicas.lifecycle.destroy(replicas.replica(range.rangeId)!.state))
+    const members = range.replicas.map((member, i) => ({ ...member, replicaId: REPLICAS[i]! }))
+    const descriptor = { ...range, rangeId: RIGHT, replicas: members }
+    const created = stateStore.replicaRecords.create([{ replicaId: REPLICAS[0]!, descriptor, applied: SPLIT_BASE }])
+    const [half] = await stores.clock.run(created)
+    expect(replicas.lifecycle.open(half!) ? 'opens' : 'is quarantined').toBe(outcome)
+  })
 })
