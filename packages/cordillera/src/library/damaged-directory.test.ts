@@ -3,7 +3,8 @@ import { createHash } from 'node:crypto'
 import { cp, mkdtemp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { SystemClock } from '@cordillera/runtime'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { repair } from './maintenance.js'
 import { open } from './open.js'
 
@@ -228,6 +229,30 @@ it('keeps the writes before the damage in the log of a range whose split was not
   for (const name of await readdir(join(crashed, 'log'))) await flipInEntry(join(crashed, 'log', name))
   expect(await outcome(crashed)).toBe('LOG_DAMAGED')
   for (const acceptDamage of [true, false]) expect(await outcome(crashed, acceptDamage)).toBe('45 left')
+})
+
+it('reuses no version and no id after the system range has lost its log, even if the clock is behind', async () => {
+  const [running, crashed] = [join(root, 'system'), join(root, 'system-copy')]
+  const before = open(running)
+  await before.presplit(['m'])
+  await before.put('z', 'before')
+  const { version } = (await before.getEntry('z'))!
+  await copyRunning(running, crashed)
+  await before.close()
+  for (const name of await readdir(join(crashed, 'log'))) {
+    const bytes = await readFile(join(crashed, 'log', name))
+    if (bytes.includes('oracle')) bytes[bytes.indexOf('oracle')]! ^= 1
+    await writeFile(join(crashed, 'log', name), bytes)
+  }
+  const clock = vi.spyOn(SystemClock.prototype, 'wallMs').mockImplementation(() => Date.now() - 3_600_000)
+  onTestFinished(() => clock.mockRestore())
+  expect(await outcome(crashed)).toBe('LOG_DAMAGED')
+  const db = open(crashed, { acceptDamage: true })
+  onTestFinished(() => db.close())
+  expect(await db.iterator().all()).toEqual([['z', 'before']])
+  await db.presplit(['f'])
+  await db.put('g', 'after')
+  expect((await db.getEntry('g'))!.version).toBeGreaterThan(version)
 })
 
 it('repairs a database that has lost its whole log before its first flush', async () => {
