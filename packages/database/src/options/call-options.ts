@@ -154,11 +154,11 @@ export function refuseUnset(method: string, names: readonly string[], options: u
   }
 }
 
-/** Throws `BAD_REQUEST` if {@link ownOptions} may have dropped the only bound of a `clear`. */
+/** Throws `BAD_REQUEST` if {@link ownOptions} has dropped what may be a bound of a `clear`. */
 export function refuseLostBound(given: object, own: object): void {
-  const name = [...BOUNDS, 'start', 'end', 'key'].find((name) => Reflect.get(given, name) !== undefined)
-  if (name && !hasBound(own))
-    throw badRequest(`clear() cannot use "${name}" as a bound; set "prefix", or "gte" and "lt"`)
+  const isLost = (name: string): boolean => Reflect.get(given, name) !== undefined && !(name in own)
+  const name = [...BOUNDS, 'limit', 'start', 'end', 'key'].find(isLost)
+  if (name) throw badRequest(`clear() cannot use "${name}" as a bound; set "prefix", or "gte" and "lt"`)
 }
 
 export function hasBound(options: object): boolean {
