@@ -68,10 +68,8 @@ export class SalvagedEntries {
 
   /** All readable puts of a replica, kept or not, and the newest timestamp in any log. */
   tailOf(replicaId: ReplicaId): LogTail {
-    let newest = 0
-    for (const found of this.#found.values()) {
-      for (const entry of found.values()) newest = Math.max(newest, timestampOf(entry) ?? 0)
-    }
+    const all = [...this.#found.values()].flatMap((found) => [...found.values()])
+    const newest = all.reduce((most, entry) => Math.max(most, writtenIn([entry]).newest), 0)
     return { newest, puts: writtenIn(this.#inOrder(replicaId)).puts }
   }
 

@@ -233,6 +233,7 @@ it('keeps the writes before the damage in the log of a range whose split was not
 
 it('reuses no version and no id after the system range has lost its log, even if the clock is behind', async () => {
   const [running, crashed] = [join(root, 'system'), join(root, 'system-copy')]
+  const startMs = Date.now()
   const before = open(running)
   await before.presplit(['m'])
   await before.put('z', 'before')
@@ -252,7 +253,10 @@ it('reuses no version and no id after the system range has lost its log, even if
   expect(await db.iterator().all()).toEqual([['z', 'before']])
   await db.presplit(['f'])
   await db.put('g', 'after')
-  expect((await db.getEntry('g'))!.version).toBeGreaterThan(version)
+  const next = (await db.getEntry('g'))!.version
+  expect(next).toBeGreaterThan(version)
+  // A version is also a time, and a jump would make entries expire early.
+  expect(next - version).toBeLessThan(5_000_000 + 1_000 * (Date.now() - startMs))
 })
 
 it('repairs a database that has lost its whole log before its first flush', async () => {

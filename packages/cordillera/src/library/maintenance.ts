@@ -69,9 +69,12 @@ async function deleteStores(path: string): Promise<void> {
 
 /** What a repair of the Raft log has cost. A repair of tables is not counted here. */
 export interface RepairResult {
-  /** Readable log entries that were dropped after a damaged one. An entry may hold many writes. */
+  /** Readable log entries that were dropped. Damaged ones are not counted, so 0 may still be a loss. */
   readonly droppedEntries: number
-  /** The time of the last write that was kept. Undefined if it is unknown or the log was intact. */
+  /**
+   * The time of the last write that was kept. With several ranges, some later ones may be kept too.
+   * It is undefined if the log was intact, or if the time is unknown.
+   */
   readonly lastKeptWrite: Date | undefined
 }
 

@@ -158,7 +158,7 @@ function unrepairable(alone: ReplicaList['replicas'], cause: CordilleraError): C
   const ranges = rangeIds.length === 1 ? `range ${rangeIds[0]}` : `ranges ${rangeIds.join(', ')}`
   const detail =
     `${cause.message}. There is no other replica to repair ${ranges} from: restore a backup (see docs/backup.md), or copy the directory and then open what is left with ` +
-    '"cordillera start --accept-damage" or the option "acceptDamage"'
+    '"cordillera start --accept-damage", repair() or the option "acceptDamage"'
   const remedy = 'see "Damaged data" in docs/operating.md in the cordillera package'
   return new CordilleraError(cause.code, { detail, details: { ...cause.details, rangeIds, remedy }, cause })
 }

@@ -55,7 +55,7 @@ export function rowsAfterRecovery(
   const recoveries = [...byVersion.values()].sort((a, b) => a.version - b.version)
   const successor = { timestamp: 0, rangeId: 0, replicaId: recovery.successor, nodeId: 0 }
   const listed: Row = [RECOVERIES_KEY, text(JSON.stringify(recoveries))]
-  return { recoveries, ...rowsAfterLoss(valuesOf, [...seen, successor], recovery.nodeId, [listed]) }
+  return { recoveries, ...rowsAfterLoss(valuesOf, [...seen, successor], recovery.nodeId, TIMESTAMP_MARGIN, [listed]) }
 }
 
 /** The write that follows the end of a repaired log of the system range, which has no peers. */
@@ -67,7 +67,8 @@ export function writeAfterLoss(
 ): FirstWrite {
   const { nodeId } = descriptor.replicas.find((member) => member.replicaId === replicaId)!
   const seen = { timestamp: Math.max(tail.newest, store.safePoint.highest), nodeId, ...ids }
-  return writeOf(rowsAfterLoss(valuesIn(store, tail), [seen], nodeId), descriptor.epoch.version)
+  // The tail has all timestamps that are kept, so time need not jump.
+  return writeOf(rowsAfterLoss(valuesIn(store, tail), [seen], nodeId, 0), descriptor.epoch.version)
 }
 
 export function writeOf({ timestamp, rows }: SystemRows, epochVersion: number): FirstWrite {
@@ -81,10 +82,11 @@ function rowsAfterLoss(
   valuesOf: ValuesOf,
   seen: readonly Omit<StoreHighWaterMarks, 'recoveries'>[],
   nodeId: NodeId,
+  timestampMargin: number,
   otherRows: readonly Row[] = [],
 ): SystemRows {
   const record = valuesOf(ORACLE_KEY).flatMap(oracleRecord).reduce(newerRecord, NO_RECORD)
-  const timestamp = 1 + TIMESTAMP_MARGIN + Math.max(record.bound, ...seen.map((store) => store.timestamp))
+  const timestamp = 1 + timestampMargin + Math.max(record.bound, ...seen.map((store) => store.timestamp))
   const highest = (kind: 'rangeId' | 'replicaId' | 'nodeId'): number => Math.max(...seen.map((store) => store[kind]))
   const highestIds = {
     range: highest('rangeId'),
