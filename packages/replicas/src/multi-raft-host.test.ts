@@ -532,6 +532,28 @@ describe('Replicas', () => {
     expect(quiescent()).toEqual([5, 5, 5])
   })
 
+  it('tells a follower to quiesce again if a full link refused the heartbeat', async () => {
+    const stores = await TestStoreCluster.open(3, 1)
+    await stores.untilLedBy(1)
+    const { rangeId } = stores.descriptors[1]!
+    const replicas = [...stores.stores.values()].map((store) => store.replicas.replica(rangeId)!)
+    const follower = replicas[2]!
+    let isRefused = false
+    stores.refusesRaft = (message) => {
+      if (isRefused || message.kind !== 'heartbeat' || !message.quiesce || message.to !== follower.replicaId)
+        return false
+      isRefused = true
+      return true
+    }
+    await stores.until(() => isRefused, 'the refusal')
+    const hasCampaigned = (): boolean => follower.core.role !== 'follower'
+    await stores.until(
+      () => hasCampaigned() || replicas.every(({ core }) => core.quiescent),
+      'quiescence or a campaign',
+    )
+    expect(follower.core.role).toBe('follower')
+  })
+
   it('replaces a quarantined leader at once, even in a quiescent group', async () => {
     const stores = await TestStoreCluster.open(3, 3)
     const replicas = await stores.untilLedBy(1)
