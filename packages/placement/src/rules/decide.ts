@@ -58,7 +58,7 @@ export class SchedulingRound {
     yield* this.#runRule('drain-leaders', chooseDrain)
     // Copies wait for these splits, so ranges without a split key must not use up the limit first.
     yield* this.#runRule('split', (cluster, range) =>
-      mustSplitFirst(state, range.reported) ? chooseSizeSplit(cluster, range) : 'decided',
+      mustSplitFirst(state, range.reported) ? chooseSizeSplit(cluster, range) : undefined,
     )
     yield* this.#runRule('split', chooseSizeSplit)
     const wait = this.whyReplicasWait()
@@ -88,12 +88,12 @@ export class SchedulingRound {
 
   *#runRule(
     kind: DecisionKind,
-    choose: (cluster: ProjectedCluster, range: ProjectedRange) => RuleChoice,
+    choose: (cluster: ProjectedCluster, range: ProjectedRange) => RuleChoice | undefined,
   ): Generator<void> {
     for (const range of this.cluster.ranges) {
       if (range.at % STEP_RANGES === 0) yield
       const choice = choose(this.cluster, range)
-      if (typeof choice !== 'string') this.#take(kind, choice)
+      if (typeof choice === 'object') this.#take(kind, choice)
     }
   }
 
@@ -114,7 +114,7 @@ export class SchedulingRound {
       if (range.at % STEP_RANGES === 0) yield
       const choice = chooseRepair(this.cluster, range)
       if (choice === 'enough-under-way' || choice === 'leads' || choice === 'split-first') this.#isRepairing = true
-      if (typeof choice !== 'string' && (mayQueue || !isQueued(choice))) this.#take('keep-replicas', choice)
+      if (typeof choice === 'object' && (mayQueue || !isQueued(choice))) this.#take('keep-replicas', choice)
     }
   }
 
