@@ -4,11 +4,11 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import type { OnOperatorDone } from '../driver/active-placement-driver.js'
 import type { OperatorRecord } from '../operators/operator.js'
 import { OperatorBuilder, type OperatorBuilderDeps } from '../operators/operator-builder.js'
-import { reportBottleneck } from '../rules/bottleneck-report.js'
 import type { ReportedDisk } from '../rules/cluster-state.js'
 import { decideDecommission } from '../rules/decommission.js'
 import * as slowDisks from '../rules/slow-disks.js'
 import { ClusterModel } from '../rules/testing/cluster-model.js'
+import { reportBottleneck } from '../rules/testing/report-bottleneck.js'
 import { RebalanceReporter, type RebalanceReporterDeps } from './rebalance-reporter.js'
 
 const MIB = 1 << 20

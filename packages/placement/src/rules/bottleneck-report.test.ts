@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { reportBottleneck } from './bottleneck-report.js'
 import { explainRange } from './explain.js'
+import { reportBottleneck } from './testing/report-bottleneck.js'
 import { type SmallCluster, type SmallRange, smallCluster } from './testing/small-cluster.js'
 
 const key = 'default\x00m'

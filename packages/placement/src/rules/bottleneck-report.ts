@@ -40,12 +40,6 @@ const ADVICE = {
   none: () => 'nothing, because the resource has room again',
 }
 
-/** Runs {@link bottleneckSteps} without a pause. */
-export function reportBottleneck(state: ClusterState): BottleneckReport | null {
-  const steps = bottleneckSteps(state)
-  for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value
-}
-
 /** Costs a round of the rules if there is a bottleneck, so it yields often. */
 export function* bottleneckSteps(state: ClusterState): Generator<void, BottleneckReport | null> {
   // The caller has just built the cluster state.

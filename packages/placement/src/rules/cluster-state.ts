@@ -1,5 +1,5 @@
 import type { Key, NodeId, RangeId } from '@cordillera/base'
-import { type ClusterSettings, DEFAULT_SETTINGS, type Descriptor } from '@cordillera/ranges'
+import type { ClusterSettings, Descriptor } from '@cordillera/ranges'
 import type { Locality } from './locality.js'
 import type { OnMachine } from './machines.js'
 import type { NodeLiveness } from './node-liveness.js'
@@ -202,9 +202,6 @@ export const STANDALONE_LIMITS = {
   splitLoadPerSec: Number.POSITIVE_INFINITY,
   balanceLoadMinPerSec: Number.POSITIVE_INFINITY,
 } satisfies Partial<PlacementSettings>
-
-/** For a cluster that was bootstrapped with the system range and one other. */
-export const defaultPlacementSettings = placementSettings(DEFAULT_SETTINGS, 2)
 
 /**
  * Raises the limits on concurrent operators with the cluster's size. The limit on replica moves

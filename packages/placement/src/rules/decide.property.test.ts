@@ -10,7 +10,7 @@ import { countMachines } from './machines.js'
 import type { ActionCode, Decision, Operator } from './operator.js'
 import { ProjectedCluster } from './projected-cluster.js'
 import { ClusterModel, type VirtualRange } from './testing/cluster-model.js'
-import { countBand, isOutside, isOutsideInner, loadBand, movableLoad } from './tolerance-band.js'
+import { countBand, isOutside, loadBand, movableLoad, type ToleranceBand } from './tolerance-band.js'
 
 const numRuns = Number(process.env.CORDILLERA_RUNS ?? 120)
 
@@ -24,6 +24,10 @@ const shape = fc.record({
 })
 
 type Shape = typeof shape extends fc.Arbitrary<infer T> ? T : never
+
+function isOutsideInner(band: ToleranceBand, value: number): boolean {
+  return value < band.innerLow || value > band.innerHigh
+}
 
 function build({ racks, nodeCount, ranges, setting, picks, loads }: Shape, settings: Partial<PlacementSettings> = {}) {
   const localities = Array.from({ length: nodeCount }, (_, i) => `rack=${i % racks}`)

@@ -1,11 +1,11 @@
 import { expect, it } from 'vitest'
-import { reportBottleneck } from './bottleneck-report.js'
 import { decide } from './decide.js'
 import { explainRange } from './explain.js'
 import { tryParsePreference, unmatchedLocalities } from './leader-preference.js'
 import { ProjectedCluster } from './projected-cluster.js'
 import { decideScatter } from './scatter.js'
 import { ClusterModel } from './testing/cluster-model.js'
+import { reportBottleneck } from './testing/report-bottleneck.js'
 import { type SmallCluster, smallCluster } from './testing/small-cluster.js'
 
 const zones = (names: string): string[] => [...names].map((name) => `zone=${name}`)

@@ -41,10 +41,6 @@ export function isOutside(band: ToleranceBand, value: number): boolean {
   return value < band.low || value > band.high
 }
 
-export function isOutsideInner(band: ToleranceBand, value: number): boolean {
-  return value < band.innerLow || value > band.innerHigh
-}
-
 export function costOf(band: ToleranceBand, value: number): number {
   const excess = Math.max(0, value - band.innerHigh, band.innerLow - value) / band.unit
   return excess * excess

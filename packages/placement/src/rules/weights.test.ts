@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { reportBottleneck } from './bottleneck-report.js'
 import type { ClusterState } from './cluster-state.js'
 import { MergeLoadHeadroom } from './merge-load-headroom.js'
 import { NodeCapacityEstimator } from './node-capacity-estimator.js'
 import type { Decision } from './operator.js'
 import { decideScatter } from './scatter.js'
 import { ClusterModel } from './testing/cluster-model.js'
+import { reportBottleneck } from './testing/report-bottleneck.js'
 import { smallCluster } from './testing/small-cluster.js'
 
 function clusterOf(weights: readonly number[], ranges: number, load = 0): ClusterModel {

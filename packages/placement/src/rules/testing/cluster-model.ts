@@ -1,14 +1,7 @@
 import type { NodeId, RangeId } from '@cordillera/base'
 import { type Descriptor, type ReplicaDescriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { BottleneckDetector, LASTING_SECONDS, PEAK_MINUTES } from '../bottleneck-detector.js'
-import {
-  type ClusterState,
-  defaultPlacementSettings,
-  type Membership,
-  type PlacementSettings,
-  type ReportedNode,
-  type ReportedRange,
-} from '../cluster-state.js'
+import type { ClusterState, Membership, PlacementSettings, ReportedNode, ReportedRange } from '../cluster-state.js'
 import { decide } from '../decide.js'
 import { parseLocality } from '../locality.js'
 import { machineOf } from '../machines.js'
@@ -33,6 +26,7 @@ import {
   scaleRates,
   type Utilization,
 } from '../resources.js'
+import { defaultPlacementSettings } from './small-cluster.js'
 import { cutWithin, type KeyInterval, ratesOf, ratesWithin, type Stream, sampleWithin } from './traffic.js'
 
 export interface VirtualNode {

@@ -1,15 +1,18 @@
 import type { NodeId, RangeId } from '@cordillera/base'
-import type { ReplicaType } from '@cordillera/ranges'
+import { DEFAULT_SETTINGS, type ReplicaType } from '@cordillera/ranges'
 import {
   type ClusterState,
-  defaultPlacementSettings,
   type PlacementSettings,
+  placementSettings,
   type ReportedNode,
   type ReportedRange,
 } from '../cluster-state.js'
 import { parseLocality } from '../locality.js'
 import type { Operator } from '../operator.js'
 import { FULL_UTILIZATION, IDLE, NO_RATES, RESOURCES, type Utilization } from '../resources.js'
+
+/** For a cluster that was bootstrapped with the system range and one other. */
+export const defaultPlacementSettings = placementSettings(DEFAULT_SETTINGS, 2)
 
 /** Shorthand for tests. Nodes count from 1. A range is a list of nodes, leader first. */
 export interface SmallCluster {
