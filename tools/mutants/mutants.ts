@@ -199,7 +199,7 @@ export const mutants: readonly Mutant[] = [
     name: 'sole-voter-does-not-raise-its-max-read-timestamp',
     row: 'rule: a write gets a higher timestamp than all earlier reads (timestamp rule 3)',
     file: 'packages/replicas/src/reads/replica-read-handler.ts',
-    find: 'order.raiseMaxReadTimestamp(request.at) // Rule 3.\n      this.#enqueue(',
+    find: 'order.raiseMaxReadTimestamp(request.at)\n      this.#enqueue(',
     put: 'this.#enqueue(',
     test: 'packages/replicas/src/reads/sole-voter-reads',
   },

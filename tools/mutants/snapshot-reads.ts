@@ -162,7 +162,7 @@ export const snapshotReadMutants: readonly Mutant[] = [
   {
     name: 'follower-read-skips-rule-3',
     file: handler,
-    find: 'order.raiseMaxReadTimestamp(request.at) // Rule 3.\n      this.#waiting',
+    find: 'order.raiseMaxReadTimestamp(request.at)\n      this.#waiting',
     put: 'this.#waiting',
     title: 'raises no max read timestamp',
     ...early,

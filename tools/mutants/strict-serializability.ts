@@ -29,7 +29,7 @@ export const strictSerializabilityMutants: readonly Mutant[] = [
     name: 'get-ignores-writes-in-flight',
     row: waits.row,
     file: reads,
-    find: 'onGet(key) // Rule 7.\n      this.#enqueueAfterClaims(request, reply)',
+    find: 'onGet(key)\n      this.#enqueueAfterClaims(request, reply)',
     put: 'onGet(key)\nthis.#enqueue(request, reply, 0)',
     test: 'packages/replicas/src/reads/ordered-gets',
     profile: 'calm',

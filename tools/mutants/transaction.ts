@@ -77,7 +77,7 @@ export const transactionMutants: readonly Mutant[] = [
     name: 'record-read-without-raising-the-max-read-timestamp',
     row: 'rule: a transaction that a read saw as pending commits above that read',
     file: 'packages/replicas/src/reads/replica-read-handler.ts',
-    find: 'order.raiseMaxReadTimestamp(request.at) // Rule 3.\n      this.#enqueue(',
+    find: 'order.raiseMaxReadTimestamp(request.at)\n      this.#enqueue(',
     put: "if (request.kind !== 'outcome') order.raiseMaxReadTimestamp(request.at)\nthis.#enqueue(",
     test: 'packages/replicas/src/reads/locked-reads.test.ts',
   },

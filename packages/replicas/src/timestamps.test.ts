@@ -5,7 +5,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { keyIn, readOf, type TestStore, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 /**
- * One hand-made schedule for each rule of `LeaderTimestampOrder`. Each test fails without its rule.
+ * One hand-made schedule for each rule of `timestamp-order.ts`. Each test fails without its rule.
  */
 function textOf(reply: RangeReply | undefined): string | undefined {
   if (reply?.kind !== 'values') throw new Error(`a reply of kind ${reply?.kind}`)

@@ -253,7 +253,7 @@ describe.each(KINDS)("a client's %s at a future snapshot", (kind) => {
     expect(await ask(requestOf(kind, FUTURE, fields), node)).toEqual([answer])
     for (const one of [1, 2]) expect(replica(one).newestTimestamp).toBeLessThan(oracle.next)
     expect(await ask(writeOf(range, OTHER_KEY, 'new'))).toEqual(['written'])
-    // An issued snapshot passes the same check, and then follows rule 3.
+    // An issued snapshot passes the same check, and then raises the max read timestamp.
     const issued = oracle.take()
     expect(await ask(requestOf(kind, issued, fields), node)).toEqual(['old'])
     expect(replica().newestTimestamp === issued).toBe(answer === 'snapshot-expired')
