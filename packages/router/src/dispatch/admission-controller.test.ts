@@ -1,8 +1,12 @@
 import { OUTCOME_LOCKED } from '@cordillera/ranges'
 import type { WriteRequest } from '@cordillera/rpc'
 import { expect, test, vi } from 'vitest'
+import { defaultRouterLimits } from '../limits.js'
 import { keysOf, range, setUp, success } from '../testing/recorded-calls.js'
 import { AdaptiveQueueLimit } from './adaptive-queue-limit.js'
+import { AdmissionController } from './admission-controller.js'
+import type { AnyBatch, BatchRoute } from './range-batch.js'
+import { RequestLaneBacklog } from './request-lane-backlog.js'
 
 /** A gateway to the ranges 5 (key `a`) and 6 (key `z`). Range 6 and all reads answer at once. */
 function gateway() {
@@ -249,6 +253,14 @@ test.each([1, 40])('a flood for %i lost ranges leaves healthy ones their room, w
   expect([admission.tryAdmit(lostKeys, 'write'), router.stats.operationsLeaderless]).toEqual([undefined, 0])
 })
 
+test('parts that wait for a lost range leave room for calls with several keys', () => {
+  const { router, admission, clock } = outage(1)
+  for (let i = 0; i < 1_000; i++) void router.getAt('z', 7, clock.now() + 5_000)
+  expect(admission.tryAdmit(['a', 'b'], 'snapshot')?.code).toBe('OVERLOADED')
+  clock.advance(600)
+  expect(admission.tryAdmit(['a', 'b'], 'snapshot')).toBeUndefined()
+})
+
 test('calls for a lost range may not use up the memory of clients', () => {
   const { admission, budget, clock, put } = outage(1)
   const calls = ['a', [{ start: 'a', end: 'b' }], ['a', 'z'], [{ start: 'z', end: null }]]
@@ -304,4 +316,58 @@ test('a late answer counts as a finished call for a put, but not for a step of a
   void router.transactions.stepSender.send('a', { step: 'forget', transaction }, clock.now() + 100)
   clock.advance(1_000)
   expect(total()).toBe(1)
+})
+
+/**
+ * A node with ten waiting calls, of which a transaction is the oldest. Its one lane takes 600 ms
+ * for a step, which is too quick for the lane itself to refuse anything.
+ */
+function slowSteps(transactionAgeMs: number) {
+  const { clock, router } = setUp()
+  const load = new RequestLaneBacklog('write')
+  const route = { rangeId: 5, leader: { settledNode: 1 } } as BatchRoute
+  const admission = new AdmissionController({
+    clock,
+    limits: defaultRouterLimits,
+    stats: router.stats,
+    budget: undefined,
+    routeOf: () => route,
+    loadOf: () => load,
+    distanceMs: () => 0,
+  })
+  for (let i = 0; i < 10; i++) admission.tryBegin('a')
+  void admission.trackAge(new Promise(() => {}))
+  clock.advance(transactionAgeMs)
+  const nowMs = clock.now()
+  const step = { id: 1, kind: 'write', route, load, live: 1, count: 1, bytes: 1, queuedAtMs: nowMs - 600 }
+  const batch = step as AnyBatch
+  // The lane has been answering slowly for a second.
+  load.onAnswered({ ...step, state: 'in-flight', queuedAtMs: nowMs - 2_000 }, 1, nowMs - 1_000)
+  load.onAnswered({ ...step, state: 'in-flight', queuedAtMs: nowMs - 1_000 }, 1, nowMs)
+  const measure = () => admission.measure([batch], [])
+  return { admission, measure, refusal: () => admission.tryAdmit(['a', 'b'], 'write')?.code }
+}
+
+test.each([
+  { ageMs: 600, code: undefined },
+  { ageMs: 1_800, code: 'OVERLOADED' },
+])('a transaction that is $ageMs ms old after slow steps makes admission return $code', (row) => {
+  const { measure, refusal } = slowSteps(row.ageMs)
+  measure()
+  expect(refusal()).toBe(row.code)
+})
+
+test.each([
+  { timeouts: 0, code: undefined },
+  { timeouts: 100, code: 'OVERLOADED' },
+])('calls that end just after $timeouts of their steps timed out make admission return $code', (row) => {
+  const { admission, measure, refusal } = slowSteps(1_800)
+  // The node's rate starts with its first answer.
+  admission.onExpiredAnswered(1)
+  for (let i = 0; i < 100; i++) admission.tryBegin('a')
+  admission.onTimedOut(row.timeouts)
+  measure()
+  admission.onAnswered(100)
+  measure()
+  expect(refusal()).toBe(row.code)
 })
