@@ -3,7 +3,7 @@ import { ExpiresAtSchema, StrictObject, TtlSchema } from '@cordillera/api'
 import { asBuffer, badRequest, CordilleraError } from '@cordillera/base'
 import { BATCH_LIMITS, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
-import { Compile } from 'typebox/compile'
+import { Compile } from 'typebox/schema'
 import { COMMAND_BODY_BYTES_MAX } from '../limits.js'
 import type { TimeSlicer } from '../load/time-slicer.js'
 import {

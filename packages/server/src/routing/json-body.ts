@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import { asBuffer, badRequest, type CordilleraError } from '@cordillera/base'
 import type { TObject, TSchema } from 'typebox'
-import { Value } from 'typebox/value'
+import { Check } from 'typebox/schema'
 import { quoteInput } from '../problem.js'
 
 export interface RouteBody<Schema extends TObject = TObject> {
@@ -75,7 +75,7 @@ export function checkedBody({ schema, required }: RouteBody, body: unknown): obj
   }
   for (const [name, value] of members) {
     const member = schema.properties[name]!
-    if (Value.Check(member, value)) continue
+    if (Check(member, value)) continue
     // Name the bad member of a nested object.
     if ('properties' in member && value?.constructor === Object)
       checkedBody({ schema: member as TObject, examples: {} }, value)
@@ -105,7 +105,7 @@ function refusalOf(name: string, member: TSchema, value: unknown): CordilleraErr
   if (items === undefined) return badRequest(`${name} must be ${expectation(member)}, not ${quoteInput(value)}`)
   if (!Array.isArray(value)) return badRequest(`${name} must be a list, not ${quoteInput(value)}`)
   if (value.length < minItems) return badRequest(`${name} must have at least ${minItems} item(s)`)
-  const at = value.findIndex((item) => !Value.Check(items, item))
+  const at = value.findIndex((item) => !Check(items, item))
   return at < 0 ? badRequest(`${name} has too many or repeated items`) : refusalOfItem(name, at, items, value[at])
 }
 
