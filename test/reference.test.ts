@@ -103,7 +103,8 @@ test(`the reference has every command (${RECORD})`, async () => {
     command.outputHelp()
     return paragraphs(
       `## ${nameOf(command)}`,
-      `\`\`\`text\ncordillera ${nameOf(command)} ${command.usage()}\n\`\`\``,
+      // Without arguments, the usage line would only repeat the heading.
+      command.usage() === '[options]' ? '' : `\`\`\`text\ncordillera ${nameOf(command)} ${command.usage()}\n\`\`\``,
       command.description().replace(/^./, (letter) => letter.toUpperCase()) +
         (isClient ? '. Takes the [common flags](#common-flags).' : '.'),
       ...(command.aliases().length > 0 ? [`Also called ${command.aliases().map(code).join(' or ')}.`] : []),
@@ -119,7 +120,8 @@ test(`the reference has every command (${RECORD})`, async () => {
     'Commands',
     `Every command takes \`--help\`, and \`cordillera --version\` prints the release. A command that fails
 prints its [error code](errors.md) to standard error, and exits with 1. A value in parentheses is the
-default. Many flags can also come from [the environment or a file](settings.md).`,
+default. Many flags can also come from [the environment or a file](settings.md). A command takes
+arguments only if its section begins with a usage line.`,
     table(['command', 'purpose'], overview),
     '## Common flags',
     'The commands that ask a running node take these.',
