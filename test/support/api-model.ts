@@ -460,7 +460,8 @@ class ModelTestRun {
   ): Promise<void> {
     let version: number | undefined
     const lock = view.attempt ? undefined : this.#lastLock
-    const written = start(view.attempt ? {} : { onVersion: (given: number) => (version = given), while: lock })
+    const fence = lock && { while: lock }
+    const written = start(view.attempt ? {} : { onVersion: (given: number) => (version = given), ...fence })
     if (lock !== undefined && ![...this.#held.values()].includes(lock)) {
       await expect(written).rejects.toMatchObject({ code: 'LOCK_LOST' })
       this.#lastLock = undefined

@@ -187,7 +187,10 @@ describe('in a cluster', { timeout: 120_000 }, () => {
       const write = async (through: Cordillera, idempotencyKey: string, ifVersion?: number) => {
         let version = 0
         const onVersion = (written: number) => (version = written)
-        await through.batch([put('z'), { ifVersion, ...put('a') }], { idempotencyKey, onVersion })
+        await through.batch([put('z'), { ...(ifVersion !== undefined && { ifVersion }), ...put('a') }], {
+          idempotencyKey,
+          onVersion,
+        })
         return version
       }
       const beforeSplit = await write(db, 'one')

@@ -7,9 +7,9 @@ import { LEASE, Lock, SOURCE } from './lock.js'
 export interface WhileLocked {
   /**
    * A lock, or its `until`. The call takes effect before anybody else can get the lock. Otherwise
-   * it fails with `LOCK_LOST` and writes nothing.
+   * it fails with `LOCK_LOST` and writes nothing. An `undefined` fails with `BAD_REQUEST`.
    */
-  readonly while?: Lock | number | undefined
+  readonly while?: Lock | number
 }
 
 /** Runs calls under the option `while`. */
@@ -20,7 +20,10 @@ export interface Fencing {
 }
 
 /** Returns undefined without the option. `source` is that of the database's store. */
-export function fencingOf({ while: lock }: WhileLocked, source: object): Fencing | undefined {
+export function fencingOf(
+  { while: lock }: { readonly while?: WhileLocked['while'] },
+  source: object,
+): Fencing | undefined {
   if (lock === undefined) return undefined
   if (lock instanceof Lock) {
     // The timestamps of two clusters cannot be compared.

@@ -374,7 +374,7 @@ function rangeOf(level: Level, options: Options | undefined): [Level, Options | 
 
 /** Wraps each iterator's methods, because `abstract-level` does not export most of the classes. */
 function guardIterator(level: Level, method: string, options: Options | undefined, open: Level['iterator']): Iterator {
-  options = checkOnlyOptions(method, OPTIONS.iterator, options)
+  options = checkOptions(method, OPTIONS.iterator, options)
   const [target, own] = rangeOf(level, options)
   const create = (given: Options | undefined) => open.call(target, given)
   const iterator = method === 'keys()' ? create(own) : namingKeys(target, own, create)

@@ -53,8 +53,79 @@ it.each<[string, (options: never) => Promise<unknown>, unknown]>([
   await expect(call(options as never)).rejects.toEqual(coded('BAD_REQUEST', text))
 })
 
+it.each(['noOverwrite', 'onlyIfNew', 'onlyIf', 'overwrite', 'etag'])('a put refuses the condition %s', async (name) => {
+  await expect(db.put('k', 'v', { [name]: false })).rejects.toEqual(coded('BAD_REQUEST', 'as "ifVersion"'))
+})
+
+it.each(['ifVersion', 'while'])('every call refuses %s if it is present but undefined', async (name) => {
+  await db.open()
+  const unset: object = { [name]: undefined }
+  const instance: object = Object.create(Object.defineProperty({}, name, { get: () => undefined }))
+  const refused = coded('BAD_REQUEST', name)
+  for (const level of [db, db.sublevel('s') as unknown as Cordillera]) {
+    await level.open()
+    for (const options of [unset, instance]) {
+      const calls = [
+        () => level.get('k', options),
+        () => level.getEntry('k', options),
+        () => level.put('k', 'v', options),
+        () => level.del('k', options),
+        () => level.batch(puts('k'), options),
+        () => level.batch([{ type: 'put', key: 'k', value: 'v', ...unset }], { sync: true }),
+        async () => level.batch().put('k', 'v', options),
+        async () => level.batch().del('k', options),
+        () => level.batch().put('k', 'v').write(options),
+        () => level.update('k', () => 'v', options),
+        () => level.add('k', 1, options),
+        () => level.touch('k', 1_000, options),
+        () => level.clear(options),
+        () => level.transaction((tx) => tx.put('k', 'v'), options),
+        () => level.transaction((tx) => tx.put('k', 'v', options)),
+      ]
+      for (const call of calls) await expect(call(), String(call)).rejects.toEqual(refused)
+    }
+  }
+  expect(await db.keys().all()).toEqual([])
+})
+
+it.each(['database', 'sublevel'])('a hook of a %s cannot add an operation with an undefined version', async (kind) => {
+  const level = kind === 'database' ? db : (db.sublevel('s') as unknown as Cordillera)
+  const unset: object = { ifVersion: undefined }
+  level.hooks.prewrite.add((_, batch) => batch.add({ type: 'put', key: 'index', value: '', ...unset }))
+  await expect(level.put('k', 'v')).rejects.toEqual(coded('BAD_REQUEST', 'pass 0 if the key must be absent'))
+})
+
+it("the condition of a sublevel's write holds for its key, and not for what a hook adds", async () => {
+  const sublevel = db.sublevel('s').sublevel('t')
+  sublevel.hooks.prewrite.add((_, batch) => batch.add({ type: 'put', key: 'index', value: '' }))
+  await sublevel.put('a', 'v', { ifVersion: 0 })
+  await sublevel.put('b', 'v', { ifVersion: 0, ttl: 60_000 })
+  await expect(sublevel.put('b', 'v', { ifVersion: 0 })).rejects.toMatchObject({ code: 'VERSION_MISMATCH' })
+})
+
+it('the only negative limit is -1, which means no limit', async () => {
+  await db.batch(puts('a', 'b'))
+  await expect(db.clear({ limit: -2 })).rejects.toEqual(coded('BAD_REQUEST', 'limit must be'))
+  await expect(db.sublevel('s').clear({ limit: -30 })).rejects.toEqual(coded('BAD_REQUEST', 'limit must be'))
+  expect(() => db.keys({ limit: -2 })).toThrow(coded('BAD_REQUEST', 'limit must be'))
+  expect(await db.keys({ limit: -1 }).all()).toEqual(['a', 'b'])
+})
+
+it.each(['iterator', 'keys', 'values', 'entries'] as const)(
+  '%s accepts unrelated names, but none that resembles an option or a bound',
+  async (method) => {
+    await db.batch(puts('!s!a'))
+    for (const level of [db, db.sublevel('s')]) {
+      const scan = (options: object) => (level as Cordillera)[method as 'keys'](options)
+      expect(await scan({ bucketId: 'blocks' }).all()).toHaveLength(1)
+      for (const name of ['start', 'end', 'from', 'to', 'startAfter', 'end_key', 'prefx', 'reversed', 'ttl'])
+        expect(() => scan({ [name]: 'a' })).toThrow(coded('BAD_REQUEST', `"${name}"`))
+    }
+  },
+)
+
 it('a write hands unrelated names to hooks, even short ones', async () => {
-  const own = { tag: 1, ts: 2, id: 3, user: 'ada' }
+  const own = { tag: 1, ts: 2, id: 3, user: 'ada', from: 'a', to: 'b' }
   const seen: object[] = []
   db.hooks.prewrite.add((operation) => seen.push(operation))
   await db.sublevel('s').put('k', 'v', { sync: true, ...own })

@@ -17,8 +17,10 @@ export const BOUNDS = ['prefix', 'gt', 'gte', 'lt', 'lte']
 const RANGE = [...CALL, 'snapshot', ...BOUNDS, 'reverse', 'limit', ...UNLISTED]
 const OPERATION = ['type', 'key', ...ENCODINGS, 'sublevel', 'ifVersion']
 const SELECTION = [...CALL, 'key', ...BOUNDS, 'values', 'progressMs', 'onDecodeError']
+/** A call that took an `undefined` for "no condition" would overwrite what they should protect. */
+const NEVER_UNSET = ['ifVersion', 'while']
 /** A call that does not take one of these must refuse it, even as a member of a class. */
-const CONDITIONS = ['ifVersion', 'while', 'idempotencyKey']
+const CONDITIONS = [...NEVER_UNSET, 'idempotencyKey']
 
 /** The options that each call takes. */
 export const OPTIONS = {
@@ -69,7 +71,8 @@ const SYNONYMS = [
     ours: 'ifVersion',
     advice: 'pass the version from getEntry() as "ifVersion", or 0 if the key must be absent',
     names: `ifmatch ifnonematch ifexists ifnotexists ifnotexist ifabsent ifpresent ifvalue ifeq nx xx cas condition
-      conditionexpression expected expectedversion prevexist prevvalue previndex modrevision createrevision`,
+      conditionexpression expected expectedversion prevexist prevvalue previndex modrevision createrevision
+      overwrite nooverwrite onlyif onlyifnew etag`,
   },
   { ours: 'while', advice: 'pass a lock as "while"', names: 'lock withlock iflock fence fencingtoken locktoken' },
   {
@@ -87,6 +90,13 @@ const SYNONYMS = [
 const SYNONYM_OF = new Map(SYNONYMS.flatMap((synonym) => synonym.names.split(/\s+/).map((name) => [name, synonym])))
 
 /**
+ * Other stores' names for the bounds and the order of a scan. Only calls that take bounds refuse
+ * them, because on a write, `from` and `to` may well be the application's own options.
+ */
+const LIKE_A_BOUND =
+  /^((start|begin|end|stop|from|to|min|max|lower|upper)_?(key|at|after|before|bound)?|after|before|until|range|cursor|offset|skip|match|descending)$/i
+
+/**
  * Throws `BAD_REQUEST` for an option of another call, for another store's name for one of ours, and
  * for a misspelling of one in `allowed`. Other names pass, because Level hands them to hooks and
  * event listeners. The call must go on with the result; see {@link ownOptions}.
@@ -98,10 +108,10 @@ export function checkOptions<T>(method: string, allowed: readonly string[], give
   const options = ownOptions(given, allowed)
   for (const name in options) {
     const value = options[name]
-    if (value === undefined) continue
+    if (value === undefined && !NEVER_UNSET.includes(name)) continue
     if (allowed.includes(name)) checkValue(name, value)
-    else if (ofBatch && value === Reflect.get(ofBatch, name)) continue
-    else if (OURS.has(name) || synonymOf(name) || meantBy(name, allowed)) throw refusal(method, name, allowed)
+    else if (ofBatch && name in ofBatch && value === Reflect.get(ofBatch, name)) continue
+    else if (resemblesOurs(name, allowed)) throw refusal(method, name, allowed)
   }
   return options
 }
@@ -111,7 +121,7 @@ export function checkOnlyOptions<T>(method: string, allowed: readonly string[], 
   if (!isGiven(method, given)) return given
   const options = ownOptions(given, allowed)
   for (const name in options) {
-    if (options[name] === undefined) continue
+    if (options[name] === undefined && !NEVER_UNSET.includes(name)) continue
     if (!allowed.includes(name)) throw refusal(method, name, allowed)
     checkValue(name, options[name])
   }
@@ -171,15 +181,30 @@ function isGiven<T>(method: string, options: T): options is T & Record<string, u
   throw badRequest(`the options of ${method} must be an object`)
 }
 
+/** The error for an `ifVersion` or a `while` that is present but `undefined`. */
+export function unsetCondition(name: string): Error {
+  const advice = name === 'while' ? 'pass a lock' : 'pass 0 if the key must be absent'
+  return badRequest(`${name} is undefined; ${advice}, or leave the option out`)
+}
+
 function checkValue(name: string, value: unknown): void {
+  if (value === undefined) throw unsetCondition(name)
   if (name === 'prefix' && value === null) throw badRequest('prefix must be a key, not null')
   if (name === 'idempotencyKey' && !isIdempotencyKey(value))
     throw badRequest(`idempotencyKey must be a string of 1 to ${IDEMPOTENCY_KEY_CHARS_MAX} visible ASCII characters`)
   if (value === null) return
   if (name === 'signal') checkSignal(value as AbortSignal)
-  // Level would read any other value as "no limit".
-  if (name === 'limit' && !Number.isInteger(value) && value !== Number.POSITIVE_INFINITY)
-    throw badRequest('limit must be a whole number, or Infinity')
+  if (name === 'limit' && !isLimit(value)) throw badRequest('limit must be a whole number from 0 to Infinity')
+}
+
+/** Level would read any other value as "no limit". Its test suite requires that -1 means that. */
+function isLimit(value: unknown): boolean {
+  return value === Number.POSITIVE_INFINITY || (Number.isInteger(value) && (value as number) >= -1)
+}
+
+function resemblesOurs(name: string, allowed: readonly string[]): boolean {
+  if (allowed.includes('gte') && LIKE_A_BOUND.test(name)) return true
+  return OURS.has(name) || synonymOf(name) !== undefined || meantBy(name, allowed) !== undefined
 }
 
 function refusal(method: string, name: string, allowed: readonly string[]): Error {

@@ -11,8 +11,9 @@ export interface WriteCondition {
    * Write only if the entry has this version (see `getEntry`). Use 0 to require that it does not
    * exist. Otherwise fails with `VERSION_MISMATCH`, with the current version in `details.version`.
    * `details.key` is the encoded key with its sublevel prefix: a string, or a Buffer if not UTF-8.
+   * An `undefined` fails with `BAD_REQUEST`, so write `entry?.version ?? 0`.
    */
-  readonly ifVersion?: number | undefined
+  readonly ifVersion?: number
 }
 
 /** Options of `put` and of the `put` operations of a batch. */
@@ -79,7 +80,7 @@ export function parseWriteOptions({
   ttl,
   expiresAt,
   ifVersion,
-}: WriteCondition & TimeToLive): WriteOptions | undefined {
+}: TimeToLive & { readonly ifVersion?: number | undefined }): WriteOptions | undefined {
   if (ttl === undefined && expiresAt === undefined && ifVersion === undefined) return undefined
   refuseSeconds('expiresAt', expiresAt)
   if (expiresAt !== undefined && (ttl !== undefined || !isIntegerIn(expiresAt, 1, EXPIRES_AT_MS_MAX)))
