@@ -70,15 +70,22 @@ export interface LockRequest {
 export class LeaseSession {
   readonly #coordination: CoordinationClient
   readonly #ttlMs: number
+  readonly #onLeaseEnd: (() => void) | undefined
   readonly #keys = new Map<Key, KeyLease>()
   readonly #locks = new Set<LockLease>()
   /** The running calls of {@link lock}. */
   readonly #waits = new Map<AbortController, Promise<unknown>>()
   #closing: Promise<void> | undefined
 
-  constructor(coordination: CoordinationClient, ttlMs: number) {
+  /** `onLeaseEnd` runs whenever the session has let go of a key or a lock. */
+  constructor(coordination: CoordinationClient, ttlMs: number, onLeaseEnd?: () => void) {
     this.#coordination = coordination
     this.#ttlMs = ttlMs
+    this.#onLeaseEnd = onLeaseEnd
+  }
+
+  get hasLeases(): boolean {
+    return this.#keys.size > 0 || this.#locks.size > 0
   }
 
   /** `onLost` must not throw. */
@@ -92,7 +99,11 @@ export class LeaseSession {
       if (this.#keys.size >= SESSION_KEYS_MAX) {
         throw badRequest(`a session keeps at most ${SESSION_KEYS_MAX} keys; open another one`)
       }
-      this.#keys.set(key, new KeyLease(this.#coordination.renewer, this.#ttlMs, key, () => this.#keys.delete(key)))
+      const lease = new KeyLease(this.#coordination.renewer, this.#ttlMs, key, () => {
+        this.#keys.delete(key)
+        this.#onLeaseEnd?.()
+      })
+      this.#keys.set(key, lease)
     }
     return this.#keys.get(key)!.put(value, onLost)
   }
@@ -156,9 +167,10 @@ export class LeaseSession {
   #newLock(prefix: Key, value: Uint8Array): LockLease {
     const { renewer, random } = this.#coordination
     const id = [0, 1, 2].map(() => random.u32().toString(16).padStart(8, '0')).join('')
-    const lease: LockLease = new LockLease(renewer, { key: prefix + id, ttlMs: this.#ttlMs, value }, () =>
-      this.#locks.delete(lease),
-    )
+    const lease: LockLease = new LockLease(renewer, { key: prefix + id, ttlMs: this.#ttlMs, value }, () => {
+      this.#locks.delete(lease)
+      this.#onLeaseEnd?.()
+    })
     this.#locks.add(lease)
     return lease
   }

@@ -143,3 +143,47 @@ it('a session tells the application that it has lost a key', async () => {
   expect(await lost).toBe('taken')
   await session.close()
 })
+
+it('the database lets go of a session that has no keys, locks or pending calls', async () => {
+  const level = open(':memory:')
+  const attached = new Set<unknown>()
+  vi.spyOn(level, 'attachResource').mockImplementation((resource) => void attached.add(resource))
+  vi.spyOn(level, 'detachResource').mockImplementation((resource) => void attached.delete(resource))
+  const [holder, refused, tooLarge] = [level.session(), level.session(), level.session()]
+  await holder.withLock('a', async () => {
+    expect(await codeOf(refused.lock('a', { wait: 0 }))).toBe('LOCK_HELD')
+    expect(await codeOf(tooLarge.put('k', 'x'.repeat(5_000)))).toBe('VALUE_TOO_LARGE')
+    expect([holder, refused, tooLarge].map((session) => attached.has(session))).toEqual([true, false, false])
+  })
+  expect(attached.has(holder)).toBe(false)
+  await level.close()
+})
+
+it('db.close() closes the sessions that are in use, and an idle one works again after open()', async () => {
+  const level = open(':memory:')
+  const [idle, holder, owner, waiter] = [level.session(), level.session(), level.session(), level.session()]
+  await owner.put('key', 'v')
+  for (const session of [idle, holder, owner, waiter]) await session.withLock('a', () => {})
+  const lock = await holder.lock('a')
+  const waiting = codeOf(waiter.lock('a'))
+  await level.close()
+  expect([lock.signal.aborted, await waiting]).toEqual([true, 'CLOSED'])
+  expect(await codeOf(idle.lock('a'))).toBe('LEVEL_DATABASE_NOT_OPEN')
+  await level.open()
+  expect(await level.get('key')).toBeUndefined()
+  for (const session of [holder, owner, waiter]) expect(await codeOf(session.lock('a'))).toBe('CLOSED')
+  const again = await idle.lock('a', { wait: 0 })
+  await level.close()
+  expect(again.signal.aborted).toBe(true)
+})
+
+it('a session stays in use while its put waits for an earlier call', async () => {
+  const level = open(':memory:')
+  const session = level.session()
+  await level.open()
+  const calls = [level.update('key', () => 'old'), session.put('key', 'new'), session.put('k', 'x'.repeat(5_000))]
+  expect(await Promise.all(calls.map(codeOf))).toEqual(['resolved', 'resolved', 'VALUE_TOO_LARGE'])
+  await session.close()
+  expect(await level.get('key')).toBeUndefined()
+  await level.close()
+})

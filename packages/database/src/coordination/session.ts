@@ -87,7 +87,9 @@ export class Session<KDefault = string, VDefault = string> {
   readonly ttl: number
   readonly #host: SessionHost
   readonly #sublevel: SessionOptions<KDefault, VDefault>['sublevel']
+  /** Undefined while the session is idle: without keys, locks or pending calls. */
   #leases: LeaseSession | undefined
+  #pendingCalls = 0
   #isClosed = false
 
   /** @internal */
@@ -133,10 +135,9 @@ export class Session<KDefault = string, VDefault = string> {
     const refusal = refuseNativeWrite(stored)
     if (refusal !== undefined) throw refusal
     const bytes = encodeValue(host, value, within)
-    return whenOpen(host, (store) => {
-      const leases = this.#leasesIn(store)
-      return host.afterEarlierReads(stored, () => leases.put(stored, bytes, report))
-    })
+    return whenOpen(host, (store) =>
+      this.#withLeases(store, (leases) => host.afterEarlierReads(stored, () => leases.put(stored, bytes, report))),
+    )
   }
 
   /**
@@ -164,7 +165,7 @@ export class Session<KDefault = string, VDefault = string> {
     let acquiring: Promise<LockLease> | undefined
     const acquire = async (store: DatabaseStore): Promise<[LockLease, object]> => {
       const request = { value: bytes, waitMs: Math.max(0, endMs - host.clock.now()), signal: givenUp.signal }
-      acquiring = this.#leasesIn(store).lock(prefix, request)
+      acquiring = this.#withLeases(store, (leases) => leases.lock(prefix, request))
       return [await store.keepAlive(acquiring), store.source]
     }
     try {
@@ -231,13 +232,27 @@ export class Session<KDefault = string, VDefault = string> {
     return this.close()
   }
 
-  #leasesIn(store: DatabaseStore): LeaseSession {
+  async #withLeases<Result>(store: DatabaseStore, call: (leases: LeaseSession) => Promise<Result>): Promise<Result> {
     if (this.#isClosed) throw new CordilleraError('CLOSED', { detail: 'the session is closed' })
     if (this.#leases === undefined) {
-      this.#leases = new LeaseSession(coordinationOf(store), this.ttl)
+      this.#leases = new LeaseSession(coordinationOf(store), this.ttl, () => this.#detachIfIdle())
       this.#host.db.attachResource(this)
     }
-    return this.#leases
+    this.#pendingCalls++
+    try {
+      return await call(this.#leases)
+    } finally {
+      this.#pendingCalls--
+      this.#detachIfIdle()
+    }
+  }
+
+  /** The database must not keep an idle session, because many are used once and never closed. */
+  #detachIfIdle(): void {
+    if (this.#pendingCalls > 0 || this.#leases?.hasLeases) return
+    // The database may have another store by the next call.
+    this.#leases = undefined
+    this.#host.db.detachResource(this)
   }
 }
 
