@@ -57,6 +57,13 @@ describe('a lock', () => {
     expect(send).not.toHaveBeenCalled()
   })
 
+  it('has an aborted signal after a pause, even before any timer has run', async () => {
+    const lock = await cluster.run(a.lock())
+    expect(lock.signal.aborted).toBe(false)
+    cluster.clock.stall(5_000)
+    expect(lock.signal.reason).toMatchObject({ code: 'LOCK_LOST' })
+  })
+
   it('is lost, without harm to its session, if a renewal breaks an invariant', async () => {
     const { signal } = await cluster.run(a.lock())
     vi.spyOn(a.store, 'put').mockResolvedValueOnce(1)

@@ -55,6 +55,8 @@ export class LockLease extends Lease implements Fence {
   }
 
   get signal(): AbortSignal {
+    // After a blocked event loop, the timer has not yet noticed that the lock is lost.
+    this.#isSafeAt(this.store.clock.upMs())
     this.#controller ??= new AbortController()
     if (this.#end !== undefined && !this.#controller.signal.aborted) this.#controller.abort(lockLost(this.#end))
     return this.#controller.signal
