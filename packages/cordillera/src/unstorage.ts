@@ -74,7 +74,16 @@ function watchWhileOpen(db: AnyLevel, level: () => Sublevel, onChange: WatchCall
   let watch = level().watch({ values: false })
   const follow = async (): Promise<void> => {
     for await (const { events } of watch) {
-      for (const { type, key } of events) onChange(type === 'put' ? 'update' : 'remove', key)
+      for (const { type, key } of events) {
+        try {
+          onChange(type === 'put' ? 'update' : 'remove', key)
+        } catch (error) {
+          // As in a mirror, a listener's error is an uncaught exception, and the watch goes on.
+          process.nextTick(() => {
+            throw error
+          })
+        }
+      }
     }
   }
   const restart = async (): Promise<void> => {

@@ -218,6 +218,20 @@ it('a watch of unstorage goes on when the database opens again, and ends with di
   await db.close()
 })
 
+it('a watch of unstorage goes on after its listener has thrown an uncaught exception', async () => {
+  const db = open(':memory:')
+  const storage = createStorage({ driver: cordilleraDriver(db) })
+  const uncaught: string[] = []
+  process.setUncaughtExceptionCaptureCallback((error) => uncaught.push((error as Error).message))
+  vitest.onTestFinished(() => process.setUncaughtExceptionCaptureCallback(null))
+  await storage.watch((_, key) => {
+    throw new Error(key)
+  })
+  for (const key of ['a', 'b']) await storage.setItem(key, 1)
+  await expect.poll(() => uncaught).toEqual(['a', 'b'])
+  await db.close()
+})
+
 describe('close() finishes the accepted writes', () => {
   const session = (originalMaxAge: number) => ({ cookie: { originalMaxAge } })
   /** Each case starts its writes, calls `reopen` without waiting for them, and checks the result. */
