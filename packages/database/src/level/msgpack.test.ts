@@ -36,6 +36,43 @@ it('returns nested values as they went in', () => {
   )
 })
 
+it.each<[new (...args: never[]) => object]>([[Array], [Map], [Set], [Date], [Uint8Array]])(
+  'stores the result of the toJSON of a subclass of %o',
+  (Base) => {
+    class Secret extends Base {
+      toJSON() {
+        return 'hidden'
+      }
+    }
+    expect(copyOf([new Secret(), new (class extends Secret {})()])).toEqual(['hidden', 'hidden'])
+  },
+)
+
+it('stores a subclass without a toJSON of its own as the type that it extends', () => {
+  class Stack extends Array {
+    constructor(...items: unknown[]) {
+      super()
+      this.push(...items)
+    }
+  }
+  const value = [new Stack(), new (class extends Date {})(5), new (class extends Set {})([1])]
+  expect(copyOf(value)).toStrictEqual([[], new Date(5), new Set([1])])
+})
+
+it('calls toJSON only once if it returns an instance of the same class', () => {
+  class Tail extends Array<number> {
+    toJSON() {
+      return this.slice(1)
+    }
+  }
+  expect(copyOf(Tail.of(1, 2, 3))).toEqual([2, 3])
+})
+
+it('keeps a Map although a polyfill has given all maps a toJSON', () => {
+  const map = runInNewContext('Map.prototype.toJSON = () => []; new Map([[1, 2]])')
+  expect(copyOf(map)).toEqual(new Map([[1, 2]]))
+})
+
 it.each<[unknown, string]>([
   [{ a: [100, null] }, '81 a161 92 64 c0'],
   [Buffer.from([7]), 'c4 01 07'],

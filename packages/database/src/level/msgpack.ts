@@ -22,6 +22,11 @@ const ZERO_TIMESTAMP = Uint8Array.of(0xd6, 0xff, 0, 0, 0, 0)
 const KEPT_BYTES_MAX = 1024 * 1024
 /** An error shows at most this many steps of a path, because that of a cycle has hundreds. */
 const SHOWN_STEPS_MAX = 16
+const KEPT_CLASSES = new Set(['Array', 'Buffer', 'Date', 'Map', 'Set', 'Uint8Array'])
+
+interface Convertible {
+  toJSON(): unknown
+}
 
 /** The names and indexes that lead from a value to one of its members. */
 type Path = (string | number)[]
@@ -70,14 +75,42 @@ function prepare(value: unknown, path: Path, depth: number): unknown {
   if (typeof value !== 'object' || value === null || Buffer.isBuffer(value)) return value
   if (depth >= MSGPACK_DEPTH_MAX)
     throw cannotStore(`a cycle, or more than ${MSGPACK_DEPTH_MAX} levels of nesting,`, path)
+  if (hasCustomToJSON(value)) {
+    const json = value.toJSON()
+    // A result of the same class, such as that of `this.slice()`, is not converted again.
+    if ((json as Partial<Convertible> | null)?.toJSON !== value.toJSON) return prepare(json, path, depth + 1)
+    return prepareObject(json as object, path, depth)
+  }
+  return prepareObject(value, path, depth)
+}
+
+/** The `toJSON` of a type that we keep, be it built in or a polyfill, would lose that type. */
+function hasCustomToJSON(value: object): value is Convertible {
+  if (!('toJSON' in value) || typeof value.toJSON !== 'function') return false
+  if (!KEPT_CLASSES.has(typeOf(value))) return true
+  let owner: object | null = value
+  while (owner !== null && !Object.hasOwn(owner, 'toJSON')) owner = Object.getPrototypeOf(owner)
+  return owner === null || owner === value || !KEPT_CLASSES.has(owner.constructor.name)
+}
+
+function typeOf(value: object): string {
+  return Object.prototype.toString.call(value).slice('[object '.length, -1)
+}
+
+function prepareObject(value: object, path: Path, depth: number): unknown {
   const inner = (member: unknown, step: Path[number]) => {
     path.push(step)
     const prepared = prepare(member, path, depth + 1)
     path.pop()
     return prepared
   }
-  if (Array.isArray(value)) return value.map(inner)
-  const type = Object.prototype.toString.call(value).slice('[object '.length, -1)
+  if (Array.isArray(value)) {
+    // `map` would call the constructor of a subclass.
+    const members: unknown[] = []
+    for (let index = 0; index < value.length; index++) members.push(inner(value[index], index))
+    return members
+  }
+  const type = typeOf(value)
   if (type === 'Date') return packableDate(Number(value), path)
   if (type === 'Uint8Array') return new Uint8Array(value as Uint8Array)
   if (type === 'Set') {
@@ -93,8 +126,6 @@ function prepare(value: unknown, path: Path, depth: number): unknown {
     if (new Map(entries).size < entries.length) throw cannotStore('two keys that would become the same', path)
     return new MsgpackMap(entries)
   }
-  const json = 'toJSON' in value && typeof value.toJSON === 'function' ? value.toJSON() : value
-  if (json !== value) return prepare(json, path, depth + 1)
   if (type !== 'Object') throw cannotStore(`an object of type ${type}`, path)
   const copy: Record<string, unknown> = {}
   for (const [name, member] of Object.entries(value)) {
