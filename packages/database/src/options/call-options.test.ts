@@ -118,7 +118,19 @@ it.each(['iterator', 'keys', 'values', 'entries'] as const)(
     for (const level of [db, db.sublevel('s')]) {
       const scan = (options: object) => (level as Cordillera)[method as 'keys'](options)
       expect(await scan({ bucketId: 'blocks' }).all()).toHaveLength(1)
-      for (const name of ['start', 'end', 'from', 'to', 'startAfter', 'end_key', 'prefx', 'reversed', 'ttl'])
+      for (const name of [
+        'start',
+        'end',
+        'from',
+        'to',
+        'startsWith',
+        'take',
+        'startAfter',
+        'end_key',
+        'prefx',
+        'reversed',
+        'ttl',
+      ])
         expect(() => scan({ [name]: 'a' })).toThrow(coded('BAD_REQUEST', `"${name}"`))
     }
   },

@@ -90,11 +90,14 @@ const SYNONYMS = [
 const SYNONYM_OF = new Map(SYNONYMS.flatMap((synonym) => synonym.names.split(/\s+/).map((name) => [name, synonym])))
 
 /**
- * Other stores' names for the bounds and the order of a scan. Only calls that take bounds refuse
+ * Other stores' names for a scan's bounds, limit and order. Only calls that take bounds refuse
  * them, because on a write, `from` and `to` may well be the application's own options.
  */
-const LIKE_A_BOUND =
-  /^((start|begin|end|stop|from|to|min|max|lower|upper)_?(key|at|after|before|bound)?|after|before|until|range|cursor|offset|skip|match|descending)$/i
+const LIKE_A_BOUND = [
+  /^(exclusive_?)?(start|begin|end|stop|from|to|min|max|lower|upper|gte?|lte?)_?(key|at|after|before|bound)?$/i,
+  /^((starts|begins)_?with|key_?prefix|(greater|less)_?than|after|before|until|range|match|pattern|where|filter)$/i,
+  /^(cursor|offset|skip|take|count|first|last|page_?size|max_?(keys|results)|order|desc(ending)?|direction)$/i,
+]
 
 /**
  * Throws `BAD_REQUEST` for an option of another call, for another store's name for one of ours, and
@@ -203,7 +206,7 @@ function isLimit(value: unknown): boolean {
 }
 
 function resemblesOurs(name: string, allowed: readonly string[]): boolean {
-  if (allowed.includes('gte') && LIKE_A_BOUND.test(name)) return true
+  if (allowed.includes('gte') && LIKE_A_BOUND.some((pattern) => pattern.test(name))) return true
   return OURS.has(name) || synonymOf(name) !== undefined || meantBy(name, allowed) !== undefined
 }
 
