@@ -123,6 +123,15 @@ export const stateMutants: readonly Mutant[] = [
     test: 'packages/cordillera/src/library/damaged-directory.test.ts',
   },
   {
+    name: 'repair-skips-a-gap',
+    row: 'rule: the repair of a log stops at its first gap',
+    file: 'packages/replicas/src/salvaged-entries.ts',
+    find: 'entry.index !== last.index + 1 || entry.term < last.term',
+    put: 'entry.term < last.term',
+    test: 'packages/replicas/src/salvaged-entries',
+    title: 'stops at the first missing entry, and counts those after it',
+  },
+  {
     name: 'lost-state-made-anew',
     row: 'rule: a lost state database is never silently replaced by an empty one',
     file: 'packages/node/src/store/open-state.ts',

@@ -311,6 +311,15 @@ export const transactionMutants: readonly Mutant[] = [
     title: 'in an outage, a queue ends after two deadlines',
   },
   {
+    name: 'turn-outlives-its-queue',
+    row: 'rule: a turn remembers its keys only while somebody holds or awaits it',
+    file: 'packages/router/src/interactive/lock-wait-queues.ts',
+    find: 'this.turns.forget(queue.lock)',
+    put: 'void queue.lock',
+    test: 'packages/simulator/src/scenarios/span-turns',
+    title: 'transactions that take turns meet no trouble, and leave no queue',
+  },
+  {
     name: 'resolved-in-the-future',
     row: 'rule: an intent never resolves to a future version',
     file: 'packages/ranges/src/apply/apply-transaction.ts',
