@@ -317,7 +317,7 @@ export const transactionMutants: readonly Mutant[] = [
     find: 'this.turns.forget(queue.lock)',
     put: 'void queue.lock',
     test: 'packages/simulator/src/scenarios/span-turns',
-    title: 'transactions that take turns meet no trouble, and leave no queue',
+    title: 'and leave no queue',
   },
   {
     name: 'resolved-in-the-future',

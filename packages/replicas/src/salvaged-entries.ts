@@ -76,7 +76,7 @@ export class SalvagedEntries {
   /** Replaces the group's log. The `added` write becomes its last entry. */
   rebuild(log: MultiRaftLog, salvaged: SalvagedLog, added?: { write: FirstWrite; protocol: CurrentProtocol }): void {
     const { replicaId, base, entries } = salvaged
-    // The dropped entries stay on the disk for a while. A later repair knows them by their lower term.
+    // Dropped entries stay on the disk for a while. A later repair knows them by their lower term.
     const formerTerm = Math.max(base.term, log.groups.get(replicaId)?.hardState.term ?? 0)
     const term = 1 + this.#inOrder(replicaId).reduce((highest, entry) => Math.max(highest, entry.term), formerTerm)
     log.removeGroup(replicaId)

@@ -67,9 +67,9 @@ async function deleteStores(path: string): Promise<void> {
   }
 }
 
-/** What a repair of the Raft log has cost. A repair of tables is not counted here. */
+/** The losses from a repair of the Raft log. A repair of tables is not counted here. */
 export interface RepairResult {
-  /** Readable log entries that were dropped. Damaged ones are not counted, so 0 may still be a loss. */
+  /** Readable log entries that were dropped. Damaged ones do not count, so 0 may hide a loss. */
   readonly droppedEntries: number
   /**
    * The time of the last write that was kept. With several ranges, some later ones may be kept too.
