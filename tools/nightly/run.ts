@@ -15,6 +15,7 @@ const PARTS: Record<string, string> = {
   coverage: 'npm run unit -- --coverage',
   'api-model': 'TEST_FULL_SIZE=1 CORDILLERA_SEED=random npm run process -- test/api-model.test.ts',
   'api-lifecycle': 'CORDILLERA_SEEDS=1..1000 npm run process -- test/api-lifecycle.test.ts',
+  'transaction-patterns': 'CORDILLERA_SEEDS=1..10 npm run process -- --testTimeout 1800000 transaction-patterns',
   'raft-schedules': 'CORDILLERA_RUNS=10000 npm run unit -- packages/raft-core/src/cluster',
   overload: 'for s in $(seq 12); do CORDILLERA_OVERLOAD_SEED=$s npm run unit -- scenarios/overload || exit 1; done',
   'gets-model': 'node dist/tools/nightly/gets-model.js',
