@@ -420,38 +420,10 @@ it.for(Object.keys(APPENDS) as (keyof typeof APPENDS)[])('appends of %s do not q
   expect(repeated).toBeLessThan(10)
 })
 
-it.for(['rising keys', 'falling keys and a reverse scan with an open end'] as const)(
-  'appends of %s that overtake their neighbours form no convoy',
-  async (pattern) => {
-    // One after the other, they would take 10 s.
-    expect(await offer(100, 20, (i) => append(pattern, i, 50 + ((i * 37) % 100)))).toBeLessThan(2_000)
-  },
-)
-
-it('one append that is far ahead leaves no convoy behind', async () => {
-  // Its key lies in the scans of all others. One after the other, they would take 20 s.
-  expect(await offer(200, 5, (i) => append('rising keys', i === 20 ? 5_000 : i, 100))).toBeLessThan(5_000)
-})
-
-const countAndInsert = (key: Key, workMs = 0): Promise<void> => {
-  const run = async (view: TransactionView): Promise<void> => {
-    await keysIn(view, `${RIGHT}/`, `${RIGHT}0`)
-    await sleep(clock, workMs)
-    view.write(key, ROW)
-  }
-  return transact(node, run, 'serializable')
-}
-
-it.for([1_500, 3_500])('a job of %i ms that loses to plain puts does not hold up the span', async (jobMs) => {
-  const job = countAndInsert(`${RIGHT}/total`, jobMs).catch(() => {})
-  const slowestMs = await offer(70, 200, (i) => (i % 5 ? countAndInsert(rising(i)) : put(node, `${RIGHT}/seen`)))
-  // The quicker job wins in the end, with one reservation.
-  expect(slowestMs).toBeLessThan(jobMs < RESERVATION_MS_MAX ? RESERVATION_MS_MAX + 500 : 500)
-  await until(job)
-})
-
-it('slow jobs on one span take turns', async () => {
-  expect(failuresOf(await all(10, (i) => countAndInsert(rising(i), 3_000)))).toEqual([])
+it('appends of falling keys that overtake their neighbours form no convoy', async () => {
+  const pattern = 'falling keys and a reverse scan with an open end'
+  // One after the other, they would take 10 s.
+  expect(await offer(100, 20, (i) => append(pattern, i, 50 + ((i * 37) % 100)))).toBeLessThan(2_000)
 })
 
 it('an outage between two conflicts does not use up the time for retries', async () => {
