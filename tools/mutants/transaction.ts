@@ -320,6 +320,15 @@ export const transactionMutants: readonly Mutant[] = [
     title: 'and leave no queue',
   },
   {
+    name: 'validation-waits-behind-readers',
+    row: 'rule: a validation never waits for the readers that wait for its commit',
+    file: 'packages/router/src/commit/two-phase-commit-attempt.ts',
+    find: 'validations.add(at)',
+    put: '',
+    test: 'packages/simulator/src/scenarios/contended-transactions',
+    title: 'that wait for its commit',
+  },
+  {
     name: 'resolved-in-the-future',
     row: 'rule: an intent never resolves to a future version',
     file: 'packages/ranges/src/apply/apply-transaction.ts',

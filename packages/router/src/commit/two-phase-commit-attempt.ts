@@ -123,7 +123,7 @@ export class TwoPhaseCommitAttempt {
    */
   async #validate(at: Version): Promise<StepFailure | undefined> {
     const { stepSender, deadline, transaction, primaryKey } = this
-    const { clock, get, scan } = stepSender.deps
+    const { clock, get, scan, validations } = stepSender.deps
     const { cancellation } = this.write
     let aborted: StepFailure | undefined
     const heartbeat = every(clock, HEARTBEAT_MS, async () => {
@@ -139,6 +139,7 @@ export class TwoPhaseCommitAttempt {
       if (clock.now() + leftMs >= deadline.atMs + HEARTBEAT_MS) deadline.atMs = clock.now() + leftMs
       return deadline.atMs
     }
+    validations.add(at)
     try {
       const isValid = await this.write.validateReads!(at, {
         get: async (key) => get(key, at, nextDeadline(), cancellation),
@@ -150,6 +151,7 @@ export class TwoPhaseCommitAttempt {
     } catch (error) {
       return failureOf(error)
     } finally {
+      validations.delete(at)
       heartbeat.cancel()
     }
   }

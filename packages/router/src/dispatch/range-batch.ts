@@ -341,7 +341,7 @@ export class WriteRequestBatch extends RangeBatch<Key, Version> {
 /** Point reads at the snapshot `at`, or of the latest values if `at` is 0. */
 export class ReadRequestBatch extends RangeBatch<Key, VersionedValue | undefined> {
   readonly kind = 'read'
-  readonly lane: 'point' | 'large'
+  readonly lane: 'point' | 'large' | 'validation'
   readonly at: Version
   protected readonly absent = undefined
 
@@ -363,8 +363,13 @@ export type PageResult = { readonly kind: 'page'; readonly span: ScanPlan; reado
 /** A single page of a scan. */
 export class ScanRequestBatch extends RangeBatch<ScanPlan, PageResult> {
   readonly kind = 'scan'
-  readonly lane = 'bulk'
+  readonly lane: 'bulk' | 'validation'
   protected readonly absent = 'moved'
+
+  constructor(route: BatchRoute, id: number, logger: Logger, lane: ScanRequestBatch['lane']) {
+    super(route, id, logger)
+    this.lane = lane
+  }
 
   toRequest(): RangeRequest {
     const { rangeId } = this.route

@@ -87,6 +87,7 @@ export class InMemoryRanges {
         return (await this.scan(plan)).entries[0]
       },
       scan: (plan) => this.scan(plan),
+      validations: new Set(),
       lookUpOutcome: ({ transaction }, _deadlineMs, done) => {
         this.#later(() => {
           const record = this.#records().find(

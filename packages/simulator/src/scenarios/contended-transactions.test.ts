@@ -483,3 +483,44 @@ it('in an outage, a queue ends after two deadlines', async () => {
   expect(failuresOf(outcomes)).toEqual(new Array(47).fill('UNAVAILABLE'))
   expect(clock.now() - stoppedAtMs).toBeLessThan(2.5 * TIMEOUT_MS)
 })
+
+it.for(['scans', 'gets'])('a validation does not queue behind the %s that wait for its commit', async (kind) => {
+  const key = `${RIGHT}/new`
+  const read = (view: TransactionView): Promise<unknown> =>
+    kind === 'scans' ? keysIn(view, `${RIGHT}/`, `${RIGHT}0`) : view.get(key)
+  const readers: Promise<unknown>[] = []
+  const { deps } = node.router.transactions.stepSender
+  const { get, scan } = deps
+  // Each reader has a snapshot of its own, above the commit, and so waits in a request of its own.
+  const startReaders = async (): Promise<void> => {
+    while (readers.length < 50) {
+      readers.push(transact(node, read))
+      await sleep(clock, 10)
+    }
+  }
+  vi.spyOn(deps, 'get').mockImplementation((...args) => startReaders().then(() => get(...args)))
+  vi.spyOn(deps, 'scan').mockImplementation((...args) => startReaders().then(() => scan(...args)))
+  const insert = async (view: TransactionView): Promise<void> => {
+    await (kind === 'scans' ? read(view) : view.get(`${RIGHT}/other`))
+    // A write in a second range keeps the commit from checking its get in the same step.
+    for (const written of [key, LEFT]) view.write(written, ROW)
+  }
+  await until(transact(node, insert, 'serializable').then(() => Promise.all(readers)))
+  expect(readers).toHaveLength(50)
+})
+
+it('a transaction with many spans still queues for a busy key that it writes first', async () => {
+  let attempts = 0
+  const outcomes = await all(5, (caller) => {
+    const run = async (view: TransactionView): Promise<void> => {
+      attempts++
+      view.write(LEFT, ROW)
+      for (let span = 0; span < 40; span++) {
+        const prefix = `${LEFT} ${caller} ${span}`
+        await insertIfFree(view, `${prefix}/`, `${prefix}0`, `${prefix}/row`)
+      }
+    }
+    return transact(node, run, 'serializable')
+  })
+  expect([failuresOf(outcomes), attempts]).toEqual([[], 9])
+})
