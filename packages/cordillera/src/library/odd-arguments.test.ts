@@ -170,7 +170,7 @@ describe.each<[string, (options: object) => object]>([
     },
   )
 
-  it.each([{ start: 'x' }, { end: 'a' }, { key: 'x' }, { prefix: undefined }])(
+  it.each([{ start: 'x' }, { end: 'a' }, { key: 'x' }, { keyspace: 'other' }, { prefix: undefined }])(
     'do not let clear() take %o for everything',
     async (range) => {
       const db = await opened()
@@ -236,9 +236,9 @@ describe.each<[string, (db: Any) => Any]>([
     expect(await level.entries(instance()).all()).toHaveLength(3)
   })
 
-  it('does not clear everything if its only bound is a method', async () => {
+  it.each(['prefix', 'sublevel', 'snapshot'])('does not clear everything if its %s is a method', async (name) => {
     class Range {
-      prefix() {
+      [name]() {
         return 'x'
       }
     }

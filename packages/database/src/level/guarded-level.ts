@@ -8,7 +8,7 @@ import {
   hasBound,
   NARROW_CLEAR,
   OPTIONS,
-  refuseLostBound,
+  refuseDroppedMember,
   refuseUnset,
 } from '../options/call-options.js'
 import { ENCODED_PREFIX } from '../options/key-span.js'
@@ -202,7 +202,7 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
         const given = options
         options = check('clear()', OPTIONS.clear, options)
         refuseUnset('clear()', NARROW_CLEAR, options)
-        if (options && options !== given) refuseLostBound(given!, options)
+        if (options && options !== given) refuseDroppedMember(given!, options)
         const [level, range] = rangeOf(this, options)
         const own = range && membersIfDeferred(level, range)
         const { signal, ...rest } = own ?? {}

@@ -94,9 +94,10 @@ const SYNONYM_OF = new Map(SYNONYMS.flatMap((synonym) => synonym.names.split(/\s
  * them, because on a write, `from` and `to` may well be the application's own options.
  */
 const LIKE_A_BOUND = [
-  /^(exclusive_?)?(start|begin|end|stop|from|to|min|max|lower|upper|gte?|lte?)_?(key|at|after|before|bound)?$/i,
-  /^((starts|begins)_?with|key_?prefix|(greater|less)_?than|after|before|until|range|match|pattern|where|filter)$/i,
-  /^(cursor|offset|skip|take|count|first|last|page_?size|max_?(keys|results)|order|desc(ending)?|direction)$/i,
+  /^(exclusive|range)?_?(start|begin|end|stop|from|to|min|max|lower|upper|gte?|lte?)(ing)?_?(key|at|after|before|bound)?$/i,
+  /^(key_?)?(after|before|until|first|last|prefix|range|marker|cursor)(_?key)?$/i,
+  /^((starts|begins)_?with|(greater|less)_?than.*|match|pattern|where|filter)$/i,
+  /^(offset|skip|take|count|page_?size|per_?page|max_?(keys|results)|order|desc(ending)?|backwards?|direction)$/i,
 ]
 
 /**
@@ -167,11 +168,13 @@ export function refuseUnset(method: string, names: readonly string[], options: u
   }
 }
 
-/** Throws `BAD_REQUEST` if {@link ownOptions} has dropped what may be a bound of a `clear`. */
-export function refuseLostBound(given: object, own: object): void {
-  const isLost = (name: string): boolean => Reflect.get(given, name) !== undefined && !(name in own)
-  const name = [...BOUNDS, 'limit', 'start', 'end', 'key'].find(isLost)
-  if (name) throw badRequest(`clear() cannot use "${name}" as a bound; set "prefix", or "gte" and "lt"`)
+/**
+ * Throws `BAD_REQUEST` if {@link ownOptions} has dropped a member that is named like one of our
+ * options. It may have been meant to narrow a `clear`, which would then delete too much.
+ */
+export function refuseDroppedMember(given: object, own: object): void {
+  const name = [...OURS].find((name) => Reflect.get(given, name) !== undefined && !(name in own))
+  if (name) throw badRequest(`clear() cannot use the member "${name}"; pass its options in a plain object`)
 }
 
 export function hasBound(options: object): boolean {
