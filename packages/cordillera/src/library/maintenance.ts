@@ -72,7 +72,7 @@ export interface RepairResult {
   /** Readable log entries that were dropped. Damaged ones do not count, so 0 may hide a loss. */
   readonly droppedEntries: number
   /**
-   * The time of the last write that was kept. With several ranges, some later ones may be kept too.
+   * The time of the last write that was kept. With several damaged ranges, it is their earliest.
    * It is undefined if the log was intact, or if the time is unknown.
    */
   readonly lastKeptWrite: Date | undefined
