@@ -364,10 +364,12 @@ export type PageResult = { readonly kind: 'page'; readonly span: ScanPlan; reado
 export class ScanRequestBatch extends RangeBatch<ScanPlan, PageResult> {
   readonly kind = 'scan'
   readonly lane: 'bulk' | 'validation'
+  readonly at: Version
   protected readonly absent = 'moved'
 
-  constructor(route: BatchRoute, id: number, logger: Logger, lane: ScanRequestBatch['lane']) {
+  constructor(route: BatchRoute, id: number, logger: Logger, at: Version, lane: ScanRequestBatch['lane']) {
     super(route, id, logger)
+    this.at = at
     this.lane = lane
   }
 

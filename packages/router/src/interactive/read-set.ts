@@ -94,7 +94,7 @@ async function isSame(
 
 /** Gets share requests, which makes them cheap. This stays far below a router's limit on calls. */
 const CONCURRENT_GETS = 256
-/** The lane of validations has no limit, so each keeps to that of the lane of scans. */
+/** Matches the default of `slowRequestsInFlightMax`. More scans of one range would only queue. */
 const CONCURRENT_SCANS = 32
 /** A page has no values, so it can be long. Its leader still reads it without a long turn. */
 const PAGE_ENTRIES = 4_096
