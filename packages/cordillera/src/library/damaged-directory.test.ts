@@ -205,6 +205,19 @@ it('opens with a damaged log once the loss is accepted', async () => {
   }
 })
 
+it('says how to go on if no part of a long log is readable', async () => {
+  const [path, log] = [join(root, 'long'), join(root, 'long', 'log')]
+  await cp(whole, path, { recursive: true })
+  const db = open(path)
+  for (let n = 0; n < 60; n++) await db.put('large', 'x'.repeat(200_000))
+  await db.close()
+  for (const name of await readdir(log)) await truncate(join(log, name), 4_100)
+  await expect(repair(path)).rejects.toThrow('delete the files in its folder "log"')
+  for (const name of await readdir(log)) await rm(join(log, name))
+  expect(await repair(path)).toMatchObject({ wasLogDamaged: true, droppedEntries: 0 })
+  expect(await outcome(path)).toBe('whole')
+})
+
 it('keeps the writes before the damage in a log, and says what it has dropped', async () => {
   const [running, crashed] = [join(root, 'unflushed'), join(root, 'unflushed-copy')]
   const db = open<string, Buffer>(running, { valueEncoding: 'buffer' })
@@ -214,9 +227,9 @@ it('keeps the writes before the damage in a log, and says what it has dropped', 
   await db.close()
   for (const name of await readdir(join(crashed, 'log'))) await flipInEntry(join(crashed, 'log', name))
   for (let i = 0; i < 2; i++) expect(await outcome(crashed)).toBe('LOG_DAMAGED')
-  expect(await repair(crashed)).toEqual({ droppedEntries: KEYS - 46, lastKeptWrite })
+  expect(await repair(crashed)).toEqual({ wasLogDamaged: true, droppedEntries: KEYS - 46, lastKeptWrite })
   expect(await outcome(crashed)).toBe('45 left')
-  expect(await repair(crashed)).toEqual({ droppedEntries: 0, lastKeptWrite: undefined })
+  expect(await repair(crashed)).toEqual({ wasLogDamaged: false, droppedEntries: 0, lastKeptWrite: undefined })
 })
 
 it('keeps the writes before the damage in the log of a range whose split was not flushed', async () => {

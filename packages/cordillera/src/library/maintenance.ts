@@ -69,11 +69,13 @@ async function deleteStores(path: string): Promise<void> {
 
 /** The losses from a repair of the Raft log. A repair of tables is not counted here. */
 export interface RepairResult {
-  /** Readable log entries that were dropped. Damaged ones do not count, so 0 may hide a loss. */
+  /** If true, the latest writes may be lost, even if no readable entry was dropped. */
+  readonly wasLogDamaged: boolean
+  /** The number of readable log entries that were dropped. Damaged ones cannot be counted. */
   readonly droppedEntries: number
   /**
    * The time of the last write that was kept. With several damaged ranges, it is their earliest.
-   * It is undefined if the log was intact, or if the time is unknown.
+   * It can be a few seconds late. It is undefined if the log was intact, or if it is unknown.
    */
   readonly lastKeptWrite: Date | undefined
 }
@@ -88,9 +90,9 @@ export function repair(location: string): Promise<RepairResult>
 export async function repair(location: string, options?: unknown): Promise<RepairResult> {
   checkLocation(location)
   refuseOptions('repair()', options)
-  let result: RepairResult = { droppedEntries: 0, lastKeptWrite: undefined }
+  let result: RepairResult = { wasLogDamaged: false, droppedEntries: 0, lastKeptWrite: undefined }
   const onLogsRepaired = ({ droppedEntries, lastKeptWriteMs: keptMs }: RepairedLogs): void => {
-    result = { droppedEntries, lastKeptWrite: keptMs === undefined ? undefined : dateOf(keptMs) }
+    result = { wasLogDamaged: true, droppedEntries, lastKeptWrite: keptMs === undefined ? undefined : dateOf(keptMs) }
   }
   const start = (path: string) => startStandaloneNode(path, { acceptsDamage: true, onLogsRepaired })
   const { release } = await useNode(location, { createIfMissing: false, sharedWith: 'nobody', start })

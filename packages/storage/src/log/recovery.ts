@@ -71,7 +71,9 @@ function emptyLog(files: readonly SegmentFile[]): RecoveredLog {
   const lastSequence = files.reduce((highest, { sequence }) => Math.max(highest, sequence ?? 0), 0)
   if (lastSequence > 2) {
     throw new CordilleraError('LOG_DAMAGED', {
-      detail: `the Raft log is lost: none of its ${files.length} segments has a readable batch`,
+      detail:
+        `the Raft log is lost: none of its ${files.length} segments has a readable batch. If other nodes have ` +
+        'the data, decommission this one; otherwise copy the data directory, delete the files in its folder "log", and try again',
     })
   }
   return {
