@@ -341,7 +341,7 @@ export class WriteRequestBatch extends RangeBatch<Key, Version> {
 /** Point reads at the snapshot `at`, or of the latest values if `at` is 0. */
 export class ReadRequestBatch extends RangeBatch<Key, VersionedValue | undefined> {
   readonly kind = 'read'
-  readonly lane: 'point' | 'large' | 'validation'
+  readonly lane: 'point' | 'large'
   readonly at: Version
   protected readonly absent = undefined
 
@@ -363,14 +363,13 @@ export type PageResult = { readonly kind: 'page'; readonly span: ScanPlan; reado
 /** A single page of a scan. */
 export class ScanRequestBatch extends RangeBatch<ScanPlan, PageResult> {
   readonly kind = 'scan'
-  readonly lane: 'bulk' | 'validation'
+  readonly lane = 'bulk'
   readonly at: Version
   protected readonly absent = 'moved'
 
-  constructor(route: BatchRoute, id: number, logger: Logger, at: Version, lane: ScanRequestBatch['lane']) {
+  constructor(route: BatchRoute, id: number, logger: Logger, at: Version) {
     super(route, id, logger)
     this.at = at
-    this.lane = lane
   }
 
   toRequest(): RangeRequest {
