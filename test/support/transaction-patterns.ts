@@ -268,21 +268,6 @@ const CONTENDED = {
     (call) => (call % 25 === 0 ? ALL : `${ALL}${call % 4}/`),
     (call) => `${ALL}${call % 4}/${call}`,
   ),
-  // That call puts all tenants into one queue, which is too slow for them. They must part again.
-  'eight busy tenants after one call that covers them all': {
-    act(call, work) {
-      const tenants = call === 75 ? [0, 1, 2, 3, 4, 5, 6, 7] : [randomBelow(8)]
-      return async (tx) => {
-        await count(tx, { prefix: tenants.length > 1 ? ALL : `${ALL}${tenants[0]}/` })
-        await work(randomBelow(400))
-        for (const tenant of tenants) await tx.put(`${ALL}${tenant}/${call}`, '')
-      }
-    },
-    holds: async (db, commits) => (await count(db)) === commits + 7,
-    modes: ['uneven'],
-    arrivals: { calls: 1_500, gapMs: 40 },
-    slowestMs: 10_000,
-  },
 } satisfies Record<string, Pattern>
 
 const NO_WAITING = { arrivals: { calls: 200, gapMs: 5 }, runsMax: 1, slowestMs: 500 }

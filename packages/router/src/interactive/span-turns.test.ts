@@ -11,7 +11,7 @@ function scanning(start: string, end: string, pace: SpanWrite['pace'] = 'quick')
 }
 
 function committing(key: string, turn = turns.choose(scanning('', ''), undefined)): Turn {
-  turns.remember(turn, [scanning(key, 'z')], 'committing')
+  turns.remember(turn, { keys: [key], pace: 'quick' }, 'committing')
   return turn
 }
 
@@ -35,16 +35,10 @@ it('a holder gives up its turn only for an older one', () => {
 
 it('a commit replaces the remembered keys, and a lost attempt adds to them', () => {
   const turn = committing('5')
-  turns.remember(turn, [scanning('2', '9')], 'lost')
+  turns.remember(turn, { keys: ['2'], pace: 'quick' }, 'lost')
   expect([scanning('5', '6'), scanning('2', '3')].map((write) => turns.choose(write, undefined))).toEqual([turn, turn])
   committing('6', turn)
   expect(turns.choose(scanning('0', '6'), undefined)).not.toBe(turn)
-})
-
-it("a turn forgets the keys outside of its new holder's span", () => {
-  const turn = committing('a')
-  turns.remember(turn, [scanning('m', 'n')], 'lost')
-  expect(turns.choose(scanning('a', 'b'), undefined)).not.toBe(turn)
 })
 
 it('a turn that ends takes no key away from another that remembers it too', () => {

@@ -1,5 +1,5 @@
 import type { Key } from '@cordillera/base'
-import { type Span, spanContains } from '@cordillera/ranges'
+import type { Span } from '@cordillera/ranges'
 import { SortedMap } from './sorted-map.js'
 
 /** Names the lock that transactions take for a span. An older turn has a lower number. */
@@ -47,15 +47,13 @@ export class SpanTurns {
   }
 
   /**
-   * Notes what the holder writes under a turn. The keys of a commit replace the remembered ones.
-   * Those of a lost attempt may be out of date, so the remembered keys in its spans stay too. Any
-   * others would draw transactions into the queue that do not conflict with the holder.
+   * The keys of a commit replace the remembered ones. Those of an attempt that has lost may be out
+   * of date, so they are only added.
    */
-  remember(turn: Turn, writes: readonly SpanWrite[], attempt: AttemptState): void {
-    const earlier = attempt === 'lost' ? (this.#written.get(turn)?.keys.slice(0, KEYS_MAX) ?? []) : []
-    const kept = earlier.filter((key) => writes.some(({ span }) => spanContains(span, key)))
+  remember(turn: Turn, { keys, pace }: Written, attempt: AttemptState): void {
+    const kept = attempt === 'lost' ? (this.#written.get(turn)?.keys.slice(0, KEYS_MAX) ?? []) : []
     this.forget(turn)
-    const written = { keys: [...new Set([...kept, ...writes.flatMap(({ keys }) => keys)])], pace: writes[0]!.pace }
+    const written = { keys: [...new Set([...kept, ...keys])], pace }
     this.#written.set(turn, written)
     this.#index(written, (turns) => [...turns, turn])
   }
