@@ -33,7 +33,7 @@ function workIn(mode: Mode): Work {
   return (ms = vary(WORK_MS, mode)) => sleep(ms)
 }
 
-/** Runs one row of the table. Returns what happened, the row's bounds, and whether its invariant holds. */
+/** Runs one row. Returns what happened, the row's bounds, and whether its invariant holds. */
 export async function runPattern(sim: Simulation, pattern: Pattern, mode: Mode) {
   const clients = times(pattern.clients ?? 1, () => sim.connect())
   const db = clients[0]!

@@ -87,7 +87,7 @@ async function isSerial(db: Database, commits: number): Promise<boolean> {
   return sorted.length === commits && sorted.every((n, i) => n === i + 1)
 }
 
-/** Checks only that no two transactions saw the same count, because the background adds rows too. */
+/** Checks only that no two transactions saw the same count, as the background adds rows too. */
 async function areCountsDistinct(db: Database, commits: number): Promise<boolean> {
   const counts = (await numbers(db)).filter((n) => n > 0)
   return counts.length >= commits && new Set(counts).size === counts.length

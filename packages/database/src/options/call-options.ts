@@ -135,7 +135,7 @@ export function checkOnlyOptions<T>(method: string, allowed: readonly string[], 
 /**
  * Returns options that can be copied, which both we and `abstract-level` do. A copy has only own
  * properties, so it would lose the defaults of `Object.create(defaults)`, and the getters of a class.
- * Getters and methods cannot be enumerated, so this looks for the call's `names` and for conditions.
+ * Getters and methods cannot be enumerated, so this looks for `names` and for conditions.
  */
 export function ownOptions<T extends object>(options: T, names: readonly string[]): T {
   if (Object.getPrototypeOf(options) === Object.prototype) return options

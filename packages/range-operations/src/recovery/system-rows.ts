@@ -44,7 +44,7 @@ export function valuesIn(store: Pick<StateStore, 'get'>, tail: LogTail): ValuesO
   return (key) => [store.get(key), ...tail.puts.filter((put) => put.key === key)].flatMap((found) => found?.value ?? [])
 }
 
-/** Builds the first rows of a recovered system range, whose survivor may lack acknowledged writes. */
+/** The first rows of a recovered system range, whose survivor may lack acknowledged writes. */
 export function rowsAfterRecovery(
   valuesOf: ValuesOf,
   seen: readonly StoreHighWaterMarks[],
