@@ -45,9 +45,9 @@ export const slowReadMutants: readonly Mutant[] = [
   {
     name: 'scans-delay-snapshot-reads',
     row: 'rule: scans have their own lane',
-    file: 'packages/router/src/dispatch/request-dispatcher.ts',
-    find: "? 'validation' : 'bulk'",
-    put: "? 'validation' : 'point'",
+    file: 'packages/router/src/dispatch/range-batch.ts',
+    find: "readonly lane = 'bulk'",
+    put: "readonly lane = 'point'",
     test: 'packages/router/src/router.test',
   },
   {
