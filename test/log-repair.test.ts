@@ -59,7 +59,8 @@ test.each([
     await repair(location)
     await startAsNode(location)
   })
-  await fc.assert(property, { numRuns: sized(10, 200) })
+  // Each run starts processes, so shrinking would outlast the test and hide the failure.
+  await fc.assert(property, { numRuns: sized(10, 200), endOnFailure: true })
 })
 
 async function runAndCrash(location: string, round: number, calls: readonly Call[]): Promise<State[]> {

@@ -155,6 +155,15 @@ export const logMutants: readonly Mutant[] = [
     title: 'an unreadable last batch',
   },
   {
+    name: 'replaced-log-reuses-sequence',
+    row: 'rule: damage to the log is told apart from a torn tail',
+    file: 'packages/storage/src/log/recovery.ts',
+    find: 'wasUsed ? lastSequence + 1 : 1',
+    put: '1',
+    test: 'packages/storage/src/log/recovery',
+    title: 'never revives its stale batches',
+  },
+  {
     name: 'crash-starts-no-search',
     row: 'rule: the start after a crash searches the tables for a bad sector',
     file: 'packages/runtime/src/leveldb/classic-level-engine.ts',

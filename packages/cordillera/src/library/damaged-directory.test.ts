@@ -205,15 +205,15 @@ it('opens with a damaged log once the loss is accepted', async () => {
   }
 })
 
-it('says how to go on if no part of a long log is readable', async () => {
-  const [path, log] = [join(root, 'long'), join(root, 'long', 'log')]
+it.each(['intact', 'damaged'])('repairs a long log without any readable part, beside %s tables', async (tables) => {
+  const [path, log] = [join(root, tables), join(root, tables, 'log')]
   await cp(whole, path, { recursive: true })
   const db = open(path)
   for (let n = 0; n < 60; n++) await db.put('large', 'x'.repeat(200_000))
   await db.close()
   for (const name of await readdir(log)) await truncate(join(log, name), 4_100)
-  await expect(repair(path)).rejects.toThrow('delete the files in its folder "log"')
-  for (const name of await readdir(log)) await rm(join(log, name))
+  expect(await outcome(path)).toBe('LOG_DAMAGED')
+  if (tables === 'damaged') await rm(join(path, 'state', 'CURRENT'))
   expect(await repair(path)).toMatchObject({ wasLogDamaged: true, droppedEntries: 0 })
   expect(await outcome(path)).toBe('whole')
 })

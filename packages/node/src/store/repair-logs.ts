@@ -32,7 +32,7 @@ export async function repairLogs(
   const stateStore = await StateStore.open({ engine, disk: logDisk, protocol, clock, logger })
   const salvaged = new SalvagedEntries(stateStore.replicas)
   const entryObserver = salvaged.add.bind(salvaged)
-  const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, entryObserver, ...options })
+  const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, entryObserver, acceptsLoss: true, ...options })
   try {
     const logs = salvaged.logs()
     const damaged = logs.filter(({ replicaId, endsAtMerge }) => {

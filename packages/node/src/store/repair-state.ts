@@ -19,7 +19,7 @@ export async function repairState(
   const identity = await readIdentity(identityDisk)
   const replicaList = await readExpectedReplicas(identityDisk, identity)
   if (!replicaList.replicas.every(isSoleVoter)) throw stateDamaged('this node has replicas that their peers can repair')
-  const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, ...options })
+  const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, acceptsLoss: true, ...options })
   try {
     const known = [
       ...replicaList.replicas.map(({ replicaId }) => replicaId),

@@ -1,5 +1,4 @@
-import { assert, type Clock, CordilleraError, type Logger, type ReplicaId } from '@cordillera/base'
-import type { Disk } from '../disk/disk.js'
+import { assert, type Clock, CordilleraError, type ReplicaId } from '@cordillera/base'
 import { auditGroupStates } from './audit.js'
 import { BufferedGroupLog, type LogServices } from './buffered-group-log.js'
 import { type DiskResource, DiskResourceWaiter } from './disk-resource-waiter.js'
@@ -9,20 +8,17 @@ import { GroupCommit } from './group-commit.js'
 import type { GroupLog } from './group-log.js'
 import { entryBytesMax, LogBatchWriter, type SyncSample } from './log-batch-writer.js'
 import { logFailure } from './log-failure.js'
-import type { EntryObserver } from './log-replayer.js'
 import { OnDiskGroupState } from './on-disk-group-state.js'
 import type { PendingRecord, RecordOwner } from './pending-record.js'
 import { LogRecordKind } from './record.js'
-import { type RecoveredLog, recover } from './recovery.js'
+import { type RecoveredLog, type RecoveryOptions, recover } from './recovery.js'
 import { SEGMENT_HEADER_BYTES } from './segment-format.js'
 import { SegmentPool } from './segment-pool.js'
 import { SegmentRewriter } from './segment-rewriter.js'
 import { closeWhenIdle, type Segment, type SegmentTable } from './segment-table.js'
 
-export interface MultiRaftLogOptions {
-  readonly disk: Disk
+export interface MultiRaftLogOptions extends RecoveryOptions {
   readonly clock: Clock
-  readonly logger: Logger
   /** Segment file size. Every entry must fit in one segment. Default: 64 MiB. */
   readonly segmentBytes?: number
   /**
@@ -54,8 +50,6 @@ export interface MultiRaftLogOptions {
   readonly syncObserver?: (sample: SyncSample) => void
   /** Reports the groups that pin the oldest segment, once per segment. */
   readonly onLogBytesMax?: (groups: readonly ReplicaId[]) => void
-  /** Shows a repair the entries that follow damage. Called only while the log opens. */
-  readonly entryObserver?: EntryObserver
 }
 
 /** The fields up to `loads` are totals since the log was opened. The rest are current values. */
@@ -137,7 +131,7 @@ export class MultiRaftLog {
     const settings = parse(options)
     try {
       await settings.disk.syncDirectory()
-      const recovered = await recover(settings.disk, settings.logger, settings.entryObserver)
+      const recovered = await recover(settings)
       let log: MultiRaftLog | undefined
       const wait = new DiskResourceWaiter(settings)
       const pool = newPool({ ...settings, wait }, recovered, (error) => {

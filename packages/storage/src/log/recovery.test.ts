@@ -315,6 +315,19 @@ describe('recovery', () => {
     await expect(newer).rejects.toMatchObject({ code: 'DIRECTORY_INVALID' })
   })
 
+  it('replaces a completely unreadable log if asked to, and never revives its stale batches', async () => {
+    const { fixture } = await openWithBatches()
+    const accepting = { ...fixture, options: { ...fixture.options, acceptsLoss: true } }
+    expect(await logsOf(await openCopy(accepting))).toEqual(INTACT)
+    // With a later header, each file looks recycled.
+    const copy = await openCopy(accepting, (disk) => {
+      for (const { name, sequence } of batchesOf(disk)) disk.overwrite(name, 0, encodeSegmentHeader(20 - sequence))
+    })
+    expect(await logsOf(copy)).toEqual({})
+    await write(copy, 60, 1, 1, 1)
+    expect(await logsOf(await openCopy({ ...copy, options: fixture.options }))).toEqual({ 60: '1@1' })
+  })
+
   it('rejects a log whose last batch starts it in a later segment', async () => {
     const { fixture, batches } = await openWithBatches()
     const { name, at, byteLength, sequence, number } = batches[3]!

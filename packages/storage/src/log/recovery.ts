@@ -25,6 +25,15 @@ export interface RecoveredLog {
   readonly spares: readonly SegmentFile[]
 }
 
+export interface RecoveryOptions {
+  readonly disk: Disk
+  readonly logger: Logger
+  /** Shows a repair the entries that follow damage. Called only while the log opens. */
+  readonly entryObserver?: EntryObserver
+  /** Lets a repair open a used log without any readable batch, as an empty one. Default: false. */
+  readonly acceptsLoss?: boolean
+}
+
 /**
  * Finds the log's segments and replays them, following the rules of decision 0016.
  *
@@ -34,9 +43,9 @@ export interface RecoveredLog {
  * Recovery writes only to the tail of the log, to make what it has found there durable. It also
  * frees all blocks whose first sync may have failed (decision 0023).
  */
-export async function recover(disk: Disk, logger: Logger, observer?: EntryObserver): Promise<RecoveredLog> {
-  await finishRenewal(disk)
-  const recovered = await replaySegments(disk, logger, observer)
+export async function recover(options: RecoveryOptions): Promise<RecoveredLog> {
+  await finishRenewal(options.disk)
+  const recovered = await replaySegments(options)
   const spares: SegmentFile[] = []
   for (const spare of recovered.spares) {
     if (spare.syncedBytes < spare.bytes) await spare.file.truncate(spare.syncedBytes)
@@ -45,7 +54,8 @@ export async function recover(disk: Disk, logger: Logger, observer?: EntryObserv
   return { ...recovered, spares }
 }
 
-async function replaySegments(disk: Disk, logger: Logger, observer?: EntryObserver): Promise<RecoveredLog> {
+async function replaySegments(options: RecoveryOptions): Promise<RecoveredLog> {
+  const { disk, logger, entryObserver, acceptsLoss = false } = options
   const reader = new SegmentReader()
   const files = await openSegmentFiles(disk, reader)
   const bySequence = await filesBySequence(files, reader)
@@ -53,34 +63,36 @@ async function replaySegments(disk: Disk, logger: Logger, observer?: EntryObserv
   let newest = await findNewest(used, reader)
   // A lost write can leave the mark in a used segment. Then the previous one has ended, or is gone.
   if (!newest || newest.lastSequence !== newest.file.sequence) newest = await findNewest([...bySequence], reader)
-  if (!newest) return emptyLog(files)
+  if (!newest) return emptyLog(files, { acceptsLoss })
   const { headSequence, lastSequence } = newest
   const inLog = new Map([...bySequence].filter(([sequence]) => sequence >= headSequence && sequence <= lastSequence))
   const spares = files.filter((file) => inLog.get(file.sequence ?? 0) !== file)
-  const reading = new LogRecovery(disk, inLog, newest, logger, observer)
+  const reading = new LogRecovery(disk, inLog, newest, logger, entryObserver)
   for (let sequence = headSequence; sequence <= lastSequence; sequence++) await reading.read(sequence)
   return reading.finish(lastSequence, spares)
 }
 
-function emptyLog(files: readonly SegmentFile[]): RecoveredLog {
+function emptyLog(files: readonly SegmentFile[], { acceptsLoss }: { readonly acceptsLoss: boolean }): RecoveredLog {
   const hasBadSector = files.some(({ badPages }) => badPages.size > 0)
   // Such a disk may come back, so its files must not be taken for spares.
   if (hasBadSector && files.every(({ badPages, bytes }) => badPages.size * PAGE_BYTES >= bytes)) {
     throw new CordilleraError('DISK_FAILED', { detail: 'the disk cannot read any part of the Raft log (EIO)' })
   }
   const lastSequence = files.reduce((highest, { sequence }) => Math.max(highest, sequence ?? 0), 0)
-  if (lastSequence > 2) {
+  const wasUsed = lastSequence > 2
+  if (wasUsed && !acceptsLoss) {
     throw new CordilleraError('LOG_DAMAGED', {
       detail:
         `the Raft log is lost: none of its ${files.length} segments has a readable batch. If other nodes have ` +
-        'the data, decommission this one; otherwise copy the data directory, delete the files in its folder "log", and try again',
+        'the data, decommission this one; otherwise see "Damaged data" in docs/operating.md',
     })
   }
   return {
     segments: new SegmentTable(),
     groupStates: new Map(),
     position: undefined,
-    nextSequence: 1,
+    // The files may hold stale batches, which would count again in a segment with their number.
+    nextSequence: wasUsed ? lastSequence + 1 : 1,
     nextNumber: 1,
     previous: undefined,
     hasUnattributedDamage: hasBadSector,
