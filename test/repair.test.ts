@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { HashesSchema, Info, RangeInfo, RangesPage } from '@cordillera/api'
 import { ClassicLevel } from 'classic-level'
@@ -108,6 +108,27 @@ test('replicas with a damaged log are replaced under new ids, without data loss'
     const key = `${prefixInRange(i)}${i}`
     await eventually(`the value of ${key}`, async () => (await get(damaged.url, key)) === `value ${i}`)
   }
+})
+
+test('accepting damage leaves an unreadable log alone if all its replicas have peers', async () => {
+  const cluster = await startCluster({ initialRanges: 1 })
+  const [first, second, damaged] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
+  await untilHealthy(first)
+  // Every write now needs the log that will be damaged.
+  await second.kill()
+  await eventually('a leader', () => put(first.url, 'small', '').then(() => true))
+  // These fill more than two segments.
+  for (let i = 0; i < 40; i++) await put(first.url, 'large', 'v'.repeat(1_000_000))
+  await damaged.kill()
+  const logs = join(damaged.dataPath, 'log')
+  const contents = () => readdirSync(logs).map((name) => [name, readFileSync(join(logs, name), 'hex')])
+  for (const name of readdirSync(logs)) truncateSync(join(logs, name), 4_100)
+  const before = contents()
+  damaged.start(['--accept-damage'])
+  await damaged.exited
+  expect(damaged.log()).toMatch(/the Raft log is lost.*decommission/)
+  expect(damaged.log()).not.toContain('log-repaired')
+  expect(contents()).toEqual(before)
 })
 
 test('comparing hashes detects a replica that lost a key, and it is replaced', async () => {

@@ -1,7 +1,7 @@
 import { Protocol } from '@cordillera/base'
 import { writeAfterLoss } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import { SalvagedEntries, type SalvagedLog } from '@cordillera/replicas'
+import { isSoleVoter, SalvagedEntries, type SalvagedLog } from '@cordillera/replicas'
 import { MultiRaftLog, type StateEngine, StateStore } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from '../config.js'
 import { readIdentity } from '../joining/identity.js'
@@ -32,7 +32,9 @@ export async function repairLogs(
   const stateStore = await StateStore.open({ engine, disk: logDisk, protocol, clock, logger })
   const salvaged = new SalvagedEntries(stateStore.replicas)
   const entryObserver = salvaged.add.bind(salvaged)
-  const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, entryObserver, acceptsLoss: true, ...options })
+  // If all replicas have peers, there is nothing to rebuild, so an unreadable log stays an error.
+  const acceptsLoss = [...stateStore.replicas.values()].some(isSoleVoter)
+  const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, entryObserver, acceptsLoss, ...options })
   try {
     const logs = salvaged.logs()
     const damaged = logs.filter(({ replicaId, endsAtMerge }) => {
