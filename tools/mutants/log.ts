@@ -141,7 +141,7 @@ export const logMutants: readonly Mutant[] = [
     name: 'interrupted-move-forgotten',
     row: 'rule: a copy protects the tail while it moves',
     file: 'packages/storage/src/log/recovery.ts',
-    find: 'await finishRenewal(disk)',
+    find: 'await finishRenewal(options.disk)',
     put: '',
     test: 'packages/storage/src/log/failed-sync',
   },
