@@ -316,16 +316,16 @@ describe('recovery', () => {
   })
 
   it('replaces a completely unreadable log if asked to, and never revives its stale batches', async () => {
-    const { fixture } = await openWithBatches()
-    const accepting = { ...fixture, options: { ...fixture.options, acceptsLoss: true } }
-    expect(await logsOf(await openCopy(accepting))).toEqual(INTACT)
-    // With a later header, each file looks recycled.
-    const copy = await openCopy(accepting, (disk) => {
-      for (const { name, sequence } of batchesOf(disk)) disk.overwrite(name, 0, encodeSegmentHeader(20 - sequence))
-    })
+    // The delay keeps all batches in the first segment.
+    const fixture = await openFixture({ acceptsLoss: true, prepareAfterMs: 60_000 })
+    for (let group = 1; group <= 8; group++) await write(fixture, group, 1, 1, 1)
+    expect((await openCopy(fixture)).log.groups.size).toBe(8)
+    // With a later header, the file looks recycled.
+    const { name, at, byteLength } = batchesOf(fixture.disk).at(-1)!
+    const copy = await openCopy(fixture, (disk) => disk.overwrite(name, 0, encodeSegmentHeader(5, at + byteLength)))
     expect(await logsOf(copy)).toEqual({})
     await write(copy, 60, 1, 1, 1)
-    expect(await logsOf(await openCopy({ ...copy, options: fixture.options }))).toEqual({ 60: '1@1' })
+    expect(await logsOf(await openCopy(copy))).toEqual({ 60: '1@1' })
   })
 
   it('rejects a log whose last batch starts it in a later segment', async () => {
