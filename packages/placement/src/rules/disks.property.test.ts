@@ -57,6 +57,16 @@ test.each([1, 3])('a small disk sheds just enough, and gets nothing back (compre
   expect(cluster.fillOf(1)).toBeCloseTo(0.79, 1)
 })
 
+test('a tight disk gets nothing back until the space of its departed replicas no longer counts twice', () => {
+  const cluster = withDisks([200, 500, 500, 500], 80)
+  cluster.node(1).disk = diskOf(200, 140)
+  expect(movesFrom(1, copies(run(cluster, 50))).length).toBeGreaterThan(5)
+  // The room grows from 60 ranges to 79, so that a few of them fit again.
+  cluster.node(1).disk = diskOf(200, 121)
+  expect(movesTo(1, copies(run(cluster, 65)))).toEqual([])
+  expect(movesTo(1, settle(cluster))).not.toEqual([])
+})
+
 test('a disk sheds although it is so full that its node is unhealthy', () => {
   const cluster = withDisks([60, 500, 500, 500], 80)
   expect(cluster.state().nodes[0]!.isUnhealthy).toBe(true)
