@@ -255,7 +255,10 @@ async function fullDisks(trial: DiskFaultTrial) {
   return `writes resumed ${Math.round(recoveredMs)} ms after space was freed`
 }
 
-/** Another program takes most of one disk. The node sheds replicas, and they stay away. */
+/**
+ * Another program takes most of one disk. The node sheds replicas, and they stay away while its
+ * room does not grow.
+ */
 async function oneSmallDisk(trial: DiskFaultTrial) {
   const [[disk], [node]] = [trial.disks, trial.nodes]
   if (disk === undefined || node === undefined) throw new Error('expected a disk')
@@ -271,12 +274,16 @@ async function oneSmallDisk(trial: DiskFaultTrial) {
   await pause(15_000)
   expect(!(await hasShed()), 'a disk with room shed replicas')
   const before = await replicas()
-  disk.fill((DEFAULT_RESERVE_MIB + 20) * MIB)
+  const freeBytes = (DEFAULT_RESERVE_MIB + 20) * MIB
+  disk.fill(freeBytes)
   await trial.until(async () => (await hasShed()) && (await replicas()) < before, 60_000, 'the node sheds a replica')
   let left = before
   // Longer than the driver counts the space of departed replicas as free.
   for (let round = 0; round < 30; round++) {
     await pause(5_000)
+    // Shedding two replicas of 27 MiB is enough. If the log, the ballast or a compaction frees
+    // more, a replica rightly fits again. So the other program takes that space.
+    disk.fill(freeBytes + 2 * 27 * MIB)
     expectAll(await trial.put(1), 204, 8_000)
     const now = await replicas()
     expect(now <= left, 'a replica came back')
