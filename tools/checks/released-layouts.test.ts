@@ -8,7 +8,7 @@ import { expect, it } from 'vitest'
  * a protocol is released, empty its line and fill in the hash from the failure. Never edit a hash.
  */
 const HASHES: Record<number, string> = {
-  1: 'unreleased',
+  1: '218bdd1c5dbdfbb8d9c57e499bbec2f2',
 }
 
 it.each(PROTOCOLS)('protocol %i is frozen, unless it is the newest and unreleased', (protocol) => {

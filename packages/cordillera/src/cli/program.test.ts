@@ -4,6 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
+import { version } from '@cordillera/runtime'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { locked, MissingDatabaseError } from '../library/local-nodes.js'
 import { FakeNode, json, problem } from '../testing/fake-node.js'
@@ -305,7 +306,7 @@ describe('errors', () => {
 
   it('are not raised for --help and --version', async () => {
     expect((await node.run(['--help'])).out).toContain('kv')
-    expect(await node.run(['--version'])).toMatchObject({ status: 0, out: '0.1.0\n' })
+    expect(await node.run(['--version'])).toMatchObject({ status: 0, out: `${version}\n` })
     expect((await node.run(['start', '--help'])).out).toContain('--initial-ranges <N>')
   })
 })
