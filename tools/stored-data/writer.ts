@@ -1,0 +1,95 @@
+import { subscribe } from 'node:diagnostics_channel'
+import { once } from 'node:events'
+import type { Socket } from 'node:net'
+import type * as Library from 'cordillera'
+import { KEYSPACES, type OpenKeyspace } from './contents.js'
+
+/** `writer.js LIBRARY_URL closed|killed|cluster LOCATION` is the application in `record.ts`. */
+const [libraryUrl, mode, location] = process.argv.slice(2) as [string, string, string]
+const { open, connect }: typeof Library = await import(libraryUrl)
+
+const HOUR_MS = 3_600_000
+/** Entries with this TTL outlive every run of the test. */
+const CENTURY_MS = 100 * 365 * 24 * HOUR_MS
+const BINARY = { keyEncoding: 'buffer', valueEncoding: 'buffer' }
+
+const sockets: Socket[] = []
+subscribe('net.client.socket', (message) => sockets.push((message as { socket: Socket }).socket))
+
+const openKeyspace: OpenKeyspace = (keyspace) =>
+  mode === 'cluster' ? connect(location, { keyspace }) : open(location, { keyspace })
+const databases = KEYSPACES.map(openKeyspace)
+const [db, shop, tenant] = databases as [Library.Cordillera, Library.Cordillera, Library.Cordillera]
+
+/** Makes every kind of write. Each round overwrites some keys of the one before. */
+async function write(round: number): Promise<void> {
+  const rows = Array.from({ length: 30 }, (_, i) => ({ key: `row/${round}/${i}`, value: `${i}`.repeat(i) }))
+  await db.batch(rows.map((row) => ({ type: 'put', ...row })))
+  await db.put(Buffer.of(0, 255, round), Buffer.alloc(5_000, round), BINARY)
+  await db.put('überschrieben', `${round}`)
+  await db.put('row/1/0', 'refused', { ifVersion: 0 }).catch(() => {})
+  await db.del(`row/1/${round}`)
+  await db.clear({ prefix: `row/${round}/2` })
+  const orders = shop.sublevel<unknown[], unknown>('orders', { keyEncoding: 'tuple', valueEncoding: 'msgpack' })
+  for (const n of [-1.5, 9, 10]) {
+    await orders.put(['ada', round, n], { at: new Date(1e12), tags: new Set(['a']), sums: new Map([[1, 2n ** 60n]]) })
+  }
+  await db.put(`ttl/${round}`, '', { ttl: CENTURY_MS })
+  await db.put(`expires-at/${round}`, '', { expiresAt: Date.UTC(2200, 0) })
+  await db.put(`touched/${round}`, '', { ttl: HOUR_MS })
+  await db.touch(`touched/${round}`, CENTURY_MS)
+  await db.put(`expired/${round}`, '', { ttl: 1 })
+  await tenant.add('counter', 5, { ttl: CENTURY_MS })
+  await tenant.add('once', 1, { idempotencyKey: `once-${round}` })
+  await db.transaction(
+    async (tx) => {
+      await tx.put('a/total', `${(await tx.keys({ prefix: 'row/' }).all()).length}`)
+      await tx.put('z/total', `${round}`)
+    },
+    { isolation: 'serializable' },
+  )
+}
+
+/** The two keys are in different ranges, so the write leaves intents. */
+function writeAcrossRanges(client: Library.Cordillera, name: string): Promise<void> {
+  return client.batch(['a', 'z'].map((side) => ({ type: 'put', key: `${side}/${name}`, value: name })))
+}
+
+async function letParentAct(): Promise<void> {
+  process.send!('waiting')
+  await once(process, 'message')
+}
+
+await db.presplit(['row/2'])
+await write(1)
+// The watch makes the ranges record their changes, and the snapshot makes them keep old versions.
+await db.watch({ initial: true }).next()
+const snapshot = db.snapshot()
+await db.get('überschrieben', { snapshot })
+if (mode === 'cluster') await letParentAct()
+await write(2)
+// Moves everything so far from the log into LevelDB's tables.
+await db.compactRange({ prefix: '' })
+await write(3)
+// A standalone database is opened by today's clock, so its lock must end soon.
+await db.session({ ttl: mode === 'cluster' ? HOUR_MS : 10_000 }).campaign('leader', 'the recorded one')
+
+if (mode === 'closed') {
+  await Promise.all(databases.map((one) => one.close()))
+  process.disconnect()
+} else {
+  if (mode === 'cluster') {
+    await letParentAct()
+    // A coordinator that hears no answers writes its intents, but never commits.
+    const first = sockets.length
+    const deaf = openKeyspace('default')
+    await writeAcrossRanges(deaf, 'warm-up')
+    await deaf.keys().all()
+    for (const socket of sockets.slice(first)) socket.pause()
+    writeAcrossRanges(deaf, 'uncommitted').catch(() => {})
+    await letParentAct()
+  }
+  // The process ends before it can resolve the intents of this commit.
+  await writeAcrossRanges(db, 'committed')
+  process.kill(process.pid, 'SIGKILL')
+}
