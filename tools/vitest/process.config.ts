@@ -5,7 +5,7 @@ import { SlowestFirstSequencer } from './slowest-first.js'
 import { TAGS } from './tags.js'
 
 /** `npm test` runs these. */
-const BASIC = ['test/{abstract-level,api-lifecycle,kills,sim,stored-bytes,stored-data}.test.ts']
+const BASIC = ['test/{abstract-level,api-lifecycle,damaged-block,kills,sim,stored-bytes,stored-data}.test.ts']
 /** `npm run check` adds these, and leaves the other files to `npm run test:full`. */
 const QUICK = ['test/{demo,etcd,reference,start-up}.test.ts']
 
