@@ -151,7 +151,7 @@ async function count({ trial, witness }: Roles) {
   const deadlineMs = witness.clock.now() + WAIT_MS
   const counted = await trial.attempt('count', () => witness.node.router.count(plan, () => deadlineMs))
   if (counted !== undefined && !trial.model.isRightCount(span, counted.result))
-    await trial.onWrongRead('count', span, `${counted.result} keys`)
+    trial.onWrongRead('count', span, `${counted.result} keys`)
 }
 
 /**

@@ -30,7 +30,6 @@ export const BATCHES = [
   INDEXES.flatMap<ReturnType<typeof put | typeof del>>((i) => (isDeleted(i) ? del(i) : i % 3 === 0 ? put(i, 2) : [])),
 ]
 
-const ORIGINAL = new Map(BATCHES[0]!.map(({ key, value }) => [key, value]))
 /** A deleted key has the value undefined. */
 const LATEST = new Map(BATCHES.flat().map(({ key, value }) => [key, value]))
 
@@ -48,7 +47,7 @@ export class ExpectedDataModel {
   /** Keys that a clear may or may not have deleted. */
   #doubtful = new Set<string>()
 
-  /** A clear can fail halfway, and it misses a row that is hidden from it. */
+  /** A clear can fail halfway. */
   onClearing(span: Span) {
     for (const key of LATEST.keys()) if (contains(span, key)) this.#doubtful.add(key)
   }
@@ -68,9 +67,4 @@ export class ExpectedDataModel {
     const keys = [...LATEST.keys()].filter((key) => contains(span, key) && LATEST.get(key) !== undefined)
     return count <= keys.length && count >= keys.filter((key) => !this.#doubtful.has(key)).length
   }
-}
-
-/** A hidden row can bring back an older value, but never one that nobody wrote. */
-export function wasWritten(key: string, value: string | undefined) {
-  return value === undefined || value === ORIGINAL.get(key) || value === LATEST.get(key)
 }
