@@ -6,7 +6,7 @@ export function warnOfWait(message: string): void {
   process.emitWarning(withOptionNames(message), { code: 'CORDILLERA_WAITING' })
 }
 
-/** Without this, an application would never learn why it died of SIGBUS, or that its drive fails. */
+/** Without this, an application would never learn that its drive fails. */
 function warnOfBadSector(detail: string): void {
   const next = 'Check the drive, and see "Unreadable sectors" in docs/operating.md'
   process.emitWarning(`A Cordillera database is damaged: ${detail}. ${next}`, { code: 'CORDILLERA_SECTOR_UNREADABLE' })
