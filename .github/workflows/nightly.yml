@@ -31,6 +31,9 @@ jobs:
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
+        # The part last-release builds an earlier commit. A depth of 0 fetches the whole history.
+        with:
+          fetch-depth: ${{ matrix.part == 'last-release' && '0' || '1' }}
       - uses: actions/setup-node@v4
         with: { node-version: 'lts/*', check-latest: true, cache: npm }
       - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
