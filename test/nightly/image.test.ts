@@ -69,7 +69,7 @@ async function readOverHttps(port: number): Promise<number> {
 /** The builds of LevelDB that the container's processes have in memory. */
 async function loadedLevelDbs(container: string): Promise<string[]> {
   const maps = await podman.run(`docker exec ${container} sh -c 'cat /proc/[0-9]*/maps'`)
-  return [...new Set(maps.match(/\S*classic.level\S*\.node$/gm))]
+  return [...new Set(maps.match(/\S*(?:classic|checked).level\S*\.node$/gm))]
 }
 
 test('a single node answers on both ports, and its volume outlives a killed container', async () => {
@@ -88,11 +88,13 @@ test('a node without certificates answers on a port other than the one it advert
   expect(await countThrough(17100, {})).toBe(1)
 })
 
-test('a node loads the checked build of LevelDB, even with as few rights as in Kubernetes', async () => {
+test('a node loads only the checked LevelDB, even with as few rights as in Kubernetes', async () => {
   const restricted = 'docker run --read-only --cap-drop=ALL --security-opt=no-new-privileges'
   const container = await startContainer(dockerRun!.replace('docker run', restricted))
   expect(await countThrough(7100)).toBe(1)
-  expect(await loadedLevelDbs(container)).toEqual(['/opt/cordillera/leveldb/build/Release/classic_level.node'])
+  expect(await loadedLevelDbs(container)).toEqual([
+    expect.stringContaining('/cordillera/dist/checked-level/prebuilds/'),
+  ])
 })
 
 test('the compose file starts a cluster that answers on all ports, and survives new containers', async () => {

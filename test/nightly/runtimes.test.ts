@@ -37,6 +37,27 @@ const PROGRAM = `
   await node.close()
   console.log(words.join(' '))`
 
+/** Changes a key in a table, and reads it with the application's LevelDB and then with ours. */
+const DAMAGED_READ = `
+  const { readdirSync, readFileSync, realpathSync, writeFileSync } = require('node:fs')
+  const { ClassicLevel } = require('classic-level')
+  const checked = require(realpathSync('node_modules/cordillera') + '/dist/checked-level/index.js')
+  async function main(path) {
+    const db = new ClassicLevel(path, { compression: false })
+    await db.batch(['apple', 'melon', 'zebra'].map((key) => ({ type: 'put', key, value: '1' })))
+    await db.compactRange('a', 'zz')
+    await db.close()
+    const table = path + '/' + readdirSync(path).find((name) => name.endsWith('.ldb'))
+    writeFileSync(table, readFileSync(table, 'latin1').replace('melon', 'lemon'), 'latin1')
+    for (const Level of [ClassicLevel, checked.ClassicLevel]) {
+      const db = new Level(path)
+      console.log(await db.get('melon').then(String, (error) => error.code))
+      await db.close()
+    }
+  }
+  main(process.argv[2])`
+const ONLY_OURS_VERIFIES = 'undefined\nLEVEL_CORRUPTION\n'
+
 const run = promisify(execFile)
 const root = mkdtempSync(join(tmpdir(), 'cordillera-runtimes-'))
 const app = join(root, 'app')
@@ -47,7 +68,9 @@ beforeAll(async () => {
   mkdirSync(app)
   writeFileSync(join(app, 'package.json'), '{ "private": true }')
   writeFileSync(join(app, 'main.mjs'), PROGRAM)
-  await pnpm('add', await pack(app))
+  writeFileSync(join(app, 'damaged-read.cjs'), DAMAGED_READ)
+  const linked = ['--store-dir', join(root, 'store'), '--package-import-method', 'hardlink']
+  await pnpm('add', ...linked, await pack(app), 'classic-level@3')
 }, 600_000)
 afterAll(() => rmSync(root, { recursive: true, force: true }))
 
@@ -55,7 +78,7 @@ test('pnpm installs the command', async () => {
   expect((await pnpm('exec', 'cordillera', 'cert', 'create', 'certs')).stdout).toContain('certs')
 })
 
-test.each(RUNTIMES)('%s runs a database, a node and a client', async (_, name, command) => {
+test.each(RUNTIMES)('%s runs a database, a node and a client, and verifies reads', async (_, name, command) => {
   const folder = scratchDirectory()
   await install(folder, [name], ['--ignore-scripts'])
   const [program, ...flags] = command.split(' ')
@@ -64,4 +87,21 @@ test.each(RUNTIMES)('%s runs a database, a node and a client', async (_, name, c
   const addresses = (await freePorts(2)).map((port) => `127.0.0.1:${port}`)
   const { stdout } = await run(path, [...flags, 'main.mjs', join(folder, 'data'), ...addresses], { cwd: app })
   expect(stdout).toBe('it works a b\n')
+  const read = await run(path, [...flags, 'damaged-read.cjs', join(folder, 'damaged')], { cwd: app })
+  expect(read.stdout).toBe(ONLY_OURS_VERIFIES)
 })
+
+test('without a binary, the command in the error compiles one and leaves the store of pnpm alone', async () => {
+  const hashOfStore = async () =>
+    (await run('sh', ['-c', 'find store -type f | sort | xargs cat | sha256sum'], { cwd: root })).stdout
+  const before = await hashOfStore()
+  rmSync(join(app, 'node_modules/cordillera/dist/checked-level/prebuilds'), { recursive: true })
+  const addresses = (await freePorts(2)).map((port) => `127.0.0.1:${port}`)
+  const node = (script: string) => run(process.execPath, [script, scratchDirectory(), ...addresses], { cwd: app })
+  const { stderr } = await node('main.mjs').catch((error) => error)
+  await run('sh', ['-c', /compile one with: (node ".*?")/.exec(stderr)![1]!])
+
+  expect((await node('main.mjs')).stdout).toBe('it works a b\n')
+  expect((await node('damaged-read.cjs')).stdout).toBe(ONLY_OURS_VERIFIES)
+  expect(await hashOfStore()).toBe(before)
+}, 600_000)

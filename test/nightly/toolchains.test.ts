@@ -1,31 +1,47 @@
-import { spawnSync } from 'node:child_process'
-import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePorts } from '../../tools/local-cluster.js'
+import { eventually } from '../support/eventually.js'
 import { install, installPacked } from '../support/install-packed.js'
-import { scratchDirectory } from '../support/scratch.js'
+import { afterTest, scratchDirectory } from '../support/scratch.js'
 
 /** Uses the packed packages with the tools that applications are built and tested with. */
-const TOOLS = ['@types/node@20.19.43', 'esbuild@0.28.2', 'jest@30.5.2', 'typescript@5.9.3', 'webpack@5.114.2']
+const TOOLS = [
+  '@types/node@20.19.43',
+  'esbuild@0.28.2',
+  'jest@30.5.2',
+  'typescript@5.9.3',
+  'webpack@5.114.2',
+  '@vercel/ncc@0.45.0',
+  'next@16.5.3',
+  'react@19.3.1',
+  'react-dom@19.3.1',
+]
 
 const root = mkdtempSync(join(tmpdir(), 'cordillera-toolchains-'))
 const tools = join(root, 'tools')
 const app = join(tools, 'app')
-/** Has only the native addon, which no bundle can contain. */
+/** Has the package, and none of the tools. */
 const deployed = join(root, 'deployed')
+/** Has only `classic-level`, which release 0.1.0 told users to keep external. */
+const outdated = join(root, 'outdated')
 
 beforeAll(async () => {
   await install(tools, TOOLS, ['--ignore-scripts'])
-  await installPacked(app)
-  await install(deployed, ['classic-level@3'], [])
+  await install(deployed, [await installPacked(app)], [])
+  await install(outdated, ['classic-level@3'], [])
 }, 600_000)
 afterAll(() => rmSync(root, { recursive: true, force: true }))
 
+const env = { ...process.env, NEXT_TELEMETRY_DISABLED: '1' }
+
 function run(command: string, args: readonly string[], cwd = app): string {
   const path = command === 'node' ? process.execPath : join(tools, 'node_modules/.bin', command)
-  const { status, stdout, stderr } = spawnSync(path, args, { cwd, encoding: 'utf8', timeout: 200_000 })
+  const { status, stdout, stderr } = spawnSync(path, args, { cwd, env, encoding: 'utf8', timeout: 200_000 })
   expect(status, stdout + stderr).toBe(0)
   return stdout + stderr
 }
@@ -64,29 +80,80 @@ async function writeProgram(name: string, more = ''): Promise<void> {
 
 const BANNER = "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);"
 
-test.each([
-  ['out.cjs', ['--minify']],
-  ['out.mjs', ['--format=esm', `--banner:js=${BANNER}`]],
-])('esbuild bundles an application as %s', async (name, flags) => {
-  await writeProgram('main.mjs')
-  const outfile = `--outfile=${join(deployed, name)}`
-  run('esbuild', ['main.mjs', '--bundle', '--platform=node', '--external:classic-level', outfile, ...flags])
-  expect(run('node', [name], deployed)).toBe('it works\n')
+function esbuild(external: string, outfile: string, ...flags: string[]): string {
+  run('esbuild', [
+    'main.mjs',
+    '--bundle',
+    '--platform=node',
+    `--external:${external}`,
+    `--outfile=${outfile}`,
+    ...flags,
+  ])
+  return outfile
+}
+
+/** Each bundles `main.mjs` into a folder without the package `external`, and returns the bundle's path. */
+const BUNDLERS: Record<string, (external: string, folder: string) => string> = {
+  esbuild: (external, folder) => esbuild(external, join(folder, 'out.cjs'), '--minify'),
+  'esbuild for ES modules': (external, folder) => {
+    const banner = external === 'cordillera' ? [] : [`--banner:js=${BANNER}`]
+    return esbuild(external, join(folder, 'out.mjs'), '--format=esm', ...banner)
+  },
+  ncc: (external, folder) => {
+    run('ncc', ['build', 'main.mjs', '--external', external, '--out', join(folder, 'ncc')])
+    return join(folder, 'ncc/index.mjs')
+  },
+  webpack: (external, folder) => {
+    const config = String.raw`{
+      mode: 'production', entry: './main.mjs', optimization: { minimize: false },
+      target: 'node', externalsType: 'commonjs', externals: /^${external}(\/.*)?$/,
+    }`
+    const report = "(error, stats) => console.log(error ?? stats.toString('errors-only'))"
+    expect(run('node', ['-e', `require('webpack')(${config}, ${report})`]).trim()).toBe('')
+    cpSync(join(app, 'dist'), folder, { recursive: true })
+    return join(folder, 'main.js')
+  },
+}
+
+test.each(Object.entries(BUNDLERS))('%s bundles an application', async (_, bundle) => {
+  await writeProgram('main.mjs', "import * as simulate from 'cordillera/simulate'\nglobalThis.subpath = simulate")
+  expect(run('node', [bundle('cordillera', deployed)], deployed)).toBe('it works\n')
 })
 
-test('webpack bundles an application', async () => {
+test.each(Object.entries(BUNDLERS))('%s with the setting of release 0.1.0 names the new one', async (_, bundle) => {
   await writeProgram('main.mjs')
-  const config = {
-    mode: 'production',
-    target: 'node',
-    entry: './main.mjs',
-    externals: { 'classic-level': 'commonjs classic-level' },
-    optimization: { minimize: false },
-  }
-  const report = "(error, stats) => console.log(error ?? stats.toString('errors-only'))"
-  expect(run('node', ['-e', `require('webpack')(${JSON.stringify(config)}, ${report})`]).trim()).toBe('')
-  cpSync(join(app, 'dist'), deployed, { recursive: true })
-  expect(run('node', ['main.js'], deployed)).toBe('it works\n')
+  const path = bundle('classic-level', outdated)
+  const { status, stderr } = spawnSync(process.execPath, [path], { cwd: outdated, encoding: 'utf8' })
+  expect(status).toBe(1)
+  expect(stderr).toMatch(/\[cause\]: .*Keep "cordillera" external/)
+})
+
+test('Next.js traces the addon into a standalone server', async () => {
+  const config = { serverExternalPackages: ['cordillera'], output: 'standalone', outputFileTracingRoot: tools }
+  writeFileSync(join(app, 'next.config.js'), `module.exports = ${JSON.stringify(config)}`)
+  mkdirSync(join(app, 'app'))
+  const handler = 'export const POST = async () => new Response(await main())'
+  writeFileSync(
+    join(app, 'app/route.js'),
+    [`import ${NAMES} from 'cordillera'`, await mainFunction(), handler].join('\n'),
+  )
+  run('next', ['build'])
+
+  const standalone = scratchDirectory()
+  cpSync(join(app, '.next/standalone'), standalone, { recursive: true, verbatimSymlinks: true })
+  rmSync(join(app, '.next'), { recursive: true })
+  const [port] = await freePorts(1)
+  const server = spawn(process.execPath, [join(standalone, 'app/server.js')], {
+    env: { ...env, HOSTNAME: '127.0.0.1', PORT: String(port) },
+    stdio: ['ignore', 'ignore', 'inherit'],
+  })
+  const exited = once(server, 'exit')
+  afterTest(async () => {
+    server.kill('SIGKILL')
+    await exited
+  })
+  const response = await eventually('the server answers', () => fetch(`http://127.0.0.1:${port}`, { method: 'POST' }))
+  expect(await response.text()).toBe('it works')
 })
 
 test.each([

@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
 import { CordilleraError } from '@cordillera/base'
 import { causeChain, messageOf } from '../errors.js'
+import { assertLevelDbLoaded } from '../leveldb/checked-level.js'
 import { assertUnlocked } from '../leveldb/classic-level-engine.js'
 import { refuseForeignContents, STATE, userAtRiskFromRoot } from './directory-contents.js'
 import { isLockedByThisProcess, isOpenInThisProcess, lockDirectory } from './directory-lock.js'
@@ -15,6 +16,7 @@ import { describeOwner, type Owner, removeOwner, tryReadOwner } from './owner-fi
  * {@link directoryError} turns a rejection into an error for the user.
  */
 export async function claimDirectory(path: string): Promise<AsyncUnlock> {
+  assertLevelDbLoaded()
   const unlockFirst = await lockDirectory(path)
   let unlockFlock: AsyncUnlock | undefined
   const unlock = async (): Promise<void> => {

@@ -6,6 +6,7 @@ import { basename, join } from 'node:path'
 import { ClassicLevel } from 'classic-level'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
+import { CheckedLevel } from './checked-level.js'
 import { withForeignDatabase } from './foreign-database.js'
 import { findDamagedBlocks } from './leveldb-files.js'
 
@@ -108,7 +109,7 @@ it('does not blame the source for a full temporary directory', async () => {
   // The copy fits, but the table that LevelDB makes of its log does not.
   rmSync(join(source, 'LOCK'))
   const cause = new Error('IO error: 000005.ldb: No space left on device')
-  const opening = vi.spyOn(ClassicLevel.prototype, 'open').mockRejectedValue(new Error('failed to open', { cause }))
+  const opening = vi.spyOn(CheckedLevel.prototype, 'open').mockRejectedValue(new Error('failed to open', { cause }))
   onTestFinished(() => opening.mockRestore())
   await expect(countEntries(source)).rejects.toMatchObject(refusal)
 })

@@ -4,9 +4,9 @@ import { copyFile, mkdir, open, readdir, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError, MAKE_ROOM } from '@cordillera/base'
-import { ClassicLevel } from 'classic-level'
 import { isOpenInThisProcess } from '../directory/directory-lock.js'
 import { causeChain, invalidConfig, lackOfSpaceIn, messageOf } from '../errors.js'
+import { assertLevelDbLoaded, CheckedLevel } from './checked-level.js'
 import { createTemporaryFolder } from './temporary-folder.js'
 import { verifyForeignFiles } from './verify-foreign-files.js'
 
@@ -16,7 +16,7 @@ const PAGE_ENTRIES = 1_000
 /** A copy holds several pages at once, so large values must not make them large. */
 const PAGE_BYTES = 512 << 10
 
-type Database = ClassicLevel<Buffer, Buffer>
+type Database = CheckedLevel<Buffer, Buffer>
 type Lock = { close(): Promise<void> }
 export type ForeignSpan = { readonly gte: Buffer; readonly lt?: Buffer }
 /** The entries of a span in key order, one page at a time. */
@@ -32,6 +32,7 @@ export type ReadPages = (span: ForeignSpan, pageBytesMax?: number) => ForeignPag
  * `DISK_FULL` for the temporary directory.
  */
 export async function withForeignDatabase<T>(source: string, use: (read: ReadPages) => Promise<T>): Promise<T> {
+  assertLevelDbLoaded()
   const scratch = await createTemporaryFolder('import').catch((cause) => {
     if (lackOfSpaceIn(cause)) throw noRoomFor(source, cause)
     const problem = `the temporary directory ${tmpdir()} cannot be used (${cause.code})`
@@ -68,7 +69,7 @@ async function openCopy(source: string, scratch: string): Promise<Database> {
     if (DATA_FILE.test(name)) await copyFile(join(source, name), join(scratch, name), constants.COPYFILE_FICLONE)
   }
   await verifyForeignFiles(scratch, source)
-  const copy: Database = new ClassicLevel(scratch, {
+  const copy: Database = new CheckedLevel(scratch, {
     createIfMissing: false,
     keyEncoding: 'buffer',
     valueEncoding: 'buffer',
@@ -107,7 +108,7 @@ async function tryLock(source: string, scratch: string): Promise<Lock | undefine
   try {
     await mkdir(scratch)
     await symlink(join(source, 'LOCK'), join(scratch, 'LOCK'))
-    const lock = new ClassicLevel(scratch)
+    const lock = new CheckedLevel(scratch)
     await lock.open()
     return lock
   } catch (error) {

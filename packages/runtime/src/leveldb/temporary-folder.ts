@@ -1,8 +1,8 @@
 import { access, lstat, mkdir, mkdtemp, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { ClassicLevel } from 'classic-level'
 import { isOpenInThisProcess } from '../directory/directory-lock.js'
+import { assertLevelDbLoaded, CheckedLevel } from './checked-level.js'
 
 export interface TemporaryFolder {
   /** Empty at first. */
@@ -19,12 +19,13 @@ const IN_USE = 'in-use'
  * processes have left. Rejects with the system's error.
  */
 export async function createTemporaryFolder(purpose: 'import' | 'restore'): Promise<TemporaryFolder> {
+  assertLevelDbLoaded()
   for (const name of await readdir(tmpdir()).catch(() => [])) {
     if (NAME.test(name)) await removeIfAbandoned(join(tmpdir(), name)).catch(() => {})
   }
   const folder = await mkdtemp(join(tmpdir(), `cordillera-${purpose}-`))
   const path = join(folder, 'data')
-  const lock = new ClassicLevel(join(folder, IN_USE))
+  const lock = new CheckedLevel(join(folder, IN_USE))
   const remove = () => removeLocked(folder, lock)
   // Without the lock, the folder is only never seen as abandoned.
   await lock.open().catch(() => {})
@@ -39,13 +40,13 @@ async function removeIfAbandoned(folder: string): Promise<void> {
   // LevelDB writes this file only once it has the lock.
   await access(join(folder, IN_USE, 'CURRENT'))
   if (isOpenInThisProcess(join(folder, IN_USE, 'LOCK'))) return
-  const lock = new ClassicLevel(join(folder, IN_USE))
+  const lock = new CheckedLevel(join(folder, IN_USE))
   await lock.open()
   await removeLocked(folder, lock)
 }
 
 /** The data goes first, so that a kill in between cannot leave it without its lock. */
-async function removeLocked(folder: string, lock: ClassicLevel): Promise<void> {
+async function removeLocked(folder: string, lock: CheckedLevel): Promise<void> {
   await rm(join(folder, 'data'), { recursive: true, force: true }).finally(() => lock.close())
   await rm(folder, { recursive: true, force: true, maxRetries: 3 })
 }

@@ -8,6 +8,7 @@ import * as zlib from 'node:zlib'
 import type { BackupCodec, BackupFiles, BackupHost, ScratchMap } from '@cordillera/backup'
 import { CordilleraError, MAKE_ROOM } from '@cordillera/base'
 import {
+  CheckedLevel,
   createTemporaryFolder,
   lackOfSpaceIn,
   makeDirectory,
@@ -20,7 +21,6 @@ import {
   systemRandom,
   type TemporaryFolder,
 } from '@cordillera/runtime'
-import { ClassicLevel } from 'classic-level'
 
 const { O_CREAT, O_NOFOLLOW = 0, O_NONBLOCK = 0, O_RDONLY, O_TRUNC, O_WRONLY } = constants
 /** Each step frees its thread, which the database may need for its own reads and syncs. */
@@ -110,7 +110,7 @@ export function makeTemporaryFolder(): Promise<TemporaryFolder> {
 async function openScratch(): Promise<ScratchMap> {
   const { path: folder, remove } = await makeTemporaryFolder()
   const fail = failAt(`${folder} (TMPDIR)`)
-  const db = new ClassicLevel<Buffer, Uint8Array>(folder, { keyEncoding: 'buffer', valueEncoding: 'view' })
+  const db = new CheckedLevel<Buffer, Uint8Array>(folder, { keyEncoding: 'buffer', valueEncoding: 'view' })
   const bytesOf = (key: string): Buffer => Buffer.from(key, 'latin1')
   return {
     write: (entries) =>
