@@ -112,10 +112,13 @@ export function tooManyOpenFiles(what: string, cause?: unknown): CordilleraError
   return new CordilleraError('TOO_MANY_OPEN_FILES', { detail, cause })
 }
 
-/** For an error of the operating system. */
+/** LevelDB reports only the system's message. The second wording is that of musl. */
+const NO_DESCRIPTORS_TEXT = /: (?:Too many open files|No file descriptors available)/
+
+/** True if the system or LevelDB reports that file descriptors have run out. */
 export function isOutOfDescriptors(error: unknown): boolean {
-  const { code } = error as { code?: unknown }
-  return code === 'EMFILE' || code === 'ENFILE'
+  const { code, message } = (error ?? {}) as { code?: unknown; message?: unknown }
+  return code === 'EMFILE' || code === 'ENFILE' || NO_DESCRIPTORS_TEXT.test(String(message))
 }
 
 /** EDQUOT on Linux, and on macOS and the BSDs. Node.js 20 has no name for it. */

@@ -7,6 +7,7 @@ const systemError = (code: string) => Object.assign(new Error(code), { code })
 it.each([
   [systemError('EMFILE'), 'TOO_MANY_OPEN_FILES'],
   [new Error('IO error: state/CURRENT: Too many open files'), 'TOO_MANY_OPEN_FILES'],
+  [new Error('IO error: state/CURRENT: No file descriptors available'), 'TOO_MANY_OPEN_FILES'],
   [systemError('ENOSPC'), 'DISK_FULL'],
   [new Error('IO error: state/000003.log: No space left on device'), 'DISK_FULL'],
   [systemError('EDQUOT'), 'DISK_FULL'],

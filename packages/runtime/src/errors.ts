@@ -24,10 +24,7 @@ export function causeChain(error: unknown): NodeJS.ErrnoException[] {
 /** Gives one code to all the ways in which opening fails for lack of file descriptors or space. */
 export function explainOpenFailure(error: unknown): unknown {
   if (hasCode(error, 'TOO_MANY_OPEN_FILES') || hasCode(error, 'DISK_FULL')) return error
-  // LevelDB has no error codes for these, only messages.
-  const causes = causeChain(error)
-  if (causes.some((cause) => isOutOfDescriptors(cause) || cause.message.includes(': Too many open files')))
-    return tooManyOpenFiles('the database cannot be opened', error)
+  if (causeChain(error).some(isOutOfDescriptors)) return tooManyOpenFiles('the database cannot be opened', error)
   const full = lackOfSpaceIn(error)
   // `CONFIG_INVALID` already names the temporary directory.
   if (full === undefined || hasCode(error, 'CONFIG_INVALID')) return error

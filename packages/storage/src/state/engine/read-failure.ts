@@ -1,7 +1,7 @@
-import { CordilleraError, InvariantViolation } from '@cordillera/base'
+import { CordilleraError, InvariantViolation, isOutOfDescriptors } from '@cordillera/base'
 
-/** Messages for temporary shortages. The same read may succeed later. */
-const SHORTAGE = /too many open files|cannot allocate memory|resource temporarily unavailable/i
+/** Messages for a shortage of memory or threads, from glibc and musl. A later read may succeed. */
+const SHORTAGE = /cannot allocate memory|: out of memory|resource temporarily unavailable/i
 
 /** JavaScript throws these for a bug or a lack of memory. They say nothing about the stored data. */
 const PROGRAM_ERRORS = ['TypeError', 'RangeError', 'ReferenceError']
@@ -16,7 +16,8 @@ export function readFailure(cause: unknown): unknown {
   const why = cause instanceof Error ? cause.message : String(cause)
   const detail = `stored data cannot be read: ${why}`
   // LevelDB uses one code for all I/O errors, so only the message distinguishes them.
-  return new CordilleraError(SHORTAGE.test(why) ? 'UNAVAILABLE' : 'STATE_DAMAGED', { detail, cause })
+  const isShortage = isOutOfDescriptors(cause) || SHORTAGE.test(why)
+  return new CordilleraError(isShortage ? 'UNAVAILABLE' : 'STATE_DAMAGED', { detail, cause })
 }
 
 /** Whether one read failed, temporarily or permanently, while the store still works. */
