@@ -24,7 +24,13 @@ test('memory for transactions follows the heap and the container, whichever is t
   expect([mibOf(512, 256), mibOf(600, 4_096), mibOf(8_192, 2_048)]).toEqual([64, 100, 896])
 })
 
-test('a small container keeps fewer tables open, because their indexes take memory', () => {
-  const tablesOf = (mib: number) => planMemory(16, { bytes: mib * MIB, heapBytes: 256 * MIB }).engine.maxOpenFiles
-  expect([512, 1_024, 2_048, 65_536].map(tablesOf)).toEqual([256, 512, 1_000, 1_000])
+const tablesOf = (memoryMiB: number, mib: number) =>
+  planMemory(memoryMiB, { bytes: mib * MIB, heapBytes: 256 * MIB }).engine.maxOpenFiles
+
+test('a small container keeps fewer tables open, because their indexes and filters take memory', () => {
+  expect([512, 1_024, 2_048, 65_536].map((mib) => tablesOf(16, mib))).toEqual([227, 455, 910, 1_000])
+})
+
+test('a server keeps half as many tables open, because they are twice as large', () => {
+  expect([512, 2_048, 65_536].map((mib) => tablesOf(serverMemoryMiB(mib * MIB), mib))).toEqual([113, 455, 1_000])
 })

@@ -2,6 +2,7 @@ import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import { SESSIONS_FRACTION } from '@cordillera/replicas'
 import { type RouterLimits, routerLimitsWithin } from '@cordillera/router'
+import { tableBytes } from '../leveldb/table-bytes.js'
 import { UNLIMITED_DISK } from './disk-plan.js'
 
 const MIB = 2 ** 20
@@ -15,9 +16,9 @@ export const EMBEDDED_MEMORY_MIB = 16
 const SERVER_MEMORY_MIB = 256
 /** The rest is for the JavaScript heap, requests, and garbage that is not collected yet. */
 const SERVER_FRACTION = 1 / 8
-/** Measured for a table of 8 MiB with JSON documents. */
-const TABLE_INDEX_BYTES = 160 * 1024
-/** Beyond this, LevelDB would need a file descriptor for each table. */
+/** The size of a table's index and Bloom filter in memory: 360 KiB for 8 MiB of JSON documents. */
+const TABLE_INDEX_FRACTION = 360 / 8_192
+/** The default of `classic-level`. Without a limit, memory would grow with the data. */
 const OPEN_TABLES_MAX = 1_000
 /** On a small volume, the memtables hold this many flushes, as they do by default. */
 const MEMTABLE_FLUSHES = 4
@@ -47,8 +48,8 @@ export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMem
     writeBuffers: Math.min(caches / 4, 64 * MIB),
     blockCache: Math.min((caches * 3) / 16, 1024 * MIB),
     logCache: Math.min(caches / 16, 16 * MIB),
-    /** An open table keeps its index in memory, outside the block cache. */
-    tableIndexes: Math.min(Math.floor(bytes / (2 * MIB)), OPEN_TABLES_MAX) * TABLE_INDEX_BYTES,
+    /** An open table keeps its index and its filter in memory, outside the block cache. */
+    tableIndexes: Math.floor((bytes * 5) / 64),
     intents,
     dedupTables: intents * SESSIONS_FRACTION,
     /**
@@ -88,7 +89,8 @@ export function planMemory(memoryMiB: number, available = processMemory(), disk 
   const flushBytes = Math.min(limits.writeBuffers / 2, disk.flushBytes)
   // Everything in the memtables is also in the log, and needs room for its flush.
   const memoryBytesMax = flushBytes < limits.writeBuffers / 2 ? MEMTABLE_FLUSHES * flushBytes : limits.memtables
-  const maxOpenFiles = limits.tableIndexes / TABLE_INDEX_BYTES
+  const indexBytes = Math.min(tableBytes(flushBytes), disk.tableBytes) * TABLE_INDEX_FRACTION
+  const maxOpenFiles = Math.min(Math.floor(limits.tableIndexes / indexBytes), OPEN_TABLES_MAX)
   return {
     replicas: { stateFlushBytes: flushBytes, intentBytesMax: limits.intents },
     state: { memoryBytesMax },
