@@ -1,6 +1,6 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
@@ -100,7 +100,8 @@ const BUNDLERS: Record<string, (external: string, folder: string) => string> = {
     return esbuild(external, join(folder, 'out.mjs'), '--format=esm', ...banner)
   },
   ncc: (external, folder) => {
-    run('ncc', ['build', 'main.mjs', '--external', external, '--out', join(folder, 'ncc')])
+    const externals = [external, `${external}/simulate`].flatMap((name) => ['--external', name])
+    run('ncc', ['build', 'main.mjs', ...externals, '--out', join(folder, 'ncc')])
     return join(folder, 'ncc/index.mjs')
   },
   webpack: (external, folder) => {
@@ -117,7 +118,9 @@ const BUNDLERS: Record<string, (external: string, folder: string) => string> = {
 
 test.each(Object.entries(BUNDLERS))('%s bundles an application', async (_, bundle) => {
   await writeProgram('main.mjs', "import * as simulate from 'cordillera/simulate'\nglobalThis.subpath = simulate")
-  expect(run('node', [bundle('cordillera', deployed)], deployed)).toBe('it works\n')
+  const path = bundle('cordillera', deployed)
+  expect(statSync(path).size, 'no part of the package is in the bundle').toBeLessThan(50_000)
+  expect(run('node', [path], deployed)).toBe('it works\n')
 })
 
 test.each(Object.entries(BUNDLERS))('%s with the setting of release 0.1.0 names the new one', async (_, bundle) => {
