@@ -1,32 +1,57 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { ScanAnswer } from '@cordillera/api'
+import { decodeOracleRecord } from '@cordillera/timestamps'
 import { connect, open, restore } from 'cordillera'
 import { describe, expect, test } from 'vitest'
-import { LocalCluster } from '../tools/local-cluster.js'
 import { ARCHIVES, extractArchive } from '../tools/stored-data/archive.js'
 import {
   type Entry,
   type Expected,
+  HASHED,
   KEYSPACES,
   type OpenKeyspace,
+  readChanges,
   readEntries,
+  readEtcd,
   runCommand,
+  SETTINGS,
 } from '../tools/stored-data/contents.js'
-import { closedAfterTest, newCluster, newNode, scratchDirectory } from './support/scratch.js'
+import { findStoredRecords, oracleFields } from '../tools/stored-data/stored-records.js'
+import { eventually } from './support/eventually.js'
+import { closedAfterTest, newCluster, scratchDirectory, startCluster } from './support/scratch.js'
 
 /**
  * Opens the data that each release has written; see `tools/stored-data/record.ts`. A failure means
  * that users would lose their data. Mend the code, and never record a release again.
  */
-const RELEASES = readdirSync(ARCHIVES).map((name) => name.replace(/\.tar\.gz$/, ''))
+const RELEASES = readdirSync(ARCHIVES).map((name) => name.replace(/\.tar\.br$/, ''))
+
+/**
+ * What each release's files must hold. `column` names the tags of `engine-keys.ts`. The files lack
+ * rare steps of transactions, and what damage, a recovery or an interrupted operation leaves.
+ */
+const KINDS = {
+  'log record': 'entries hardState flushed compaction removal reset creation rewrittenState rewrittenEntries',
+  entry: 'command empty change leave admin',
+  'admin command': 'split begin freeze merge',
+  command: 'put delete add touch group lock stage commit resolve forget record',
+  column: 'd h i m r s t u w x',
+  value: 'lasting expiring',
+  replica: 'live removed',
+  metadata: 'intent transaction watches',
+  keyspace: 'default shop hashed cordillera.locks cordillera.etcd cordillera.etcd-meta',
+  'system key': 'access backup join keyspace membership next node operator oracle pins settings upgrade',
+  "oracle's format": '1 2',
+}
 
 async function extract(release: string): Promise<{ directory: string; expected: Expected }> {
   const directory = scratchDirectory()
-  await extractArchive(new URL(`${release}.tar.gz`, ARCHIVES), directory)
+  await extractArchive(new URL(`${release}.tar.br`, ARCHIVES), directory)
   return { directory, expected: JSON.parse(readFileSync(join(directory, 'expected.json'), 'utf8')) }
 }
 
-const withoutVersions = (entries: Entry[]) => entries.map(({ version, ...entry }) => entry)
+const withoutVersions = (entries: readonly { version: number }[]) => entries.map(({ version, ...entry }) => entry)
 
 /** Uses the old entries, and writes to every range. */
 async function writeOn(openKeyspace: OpenKeyspace, entries: Entry[]): Promise<void> {
@@ -59,31 +84,68 @@ describe.each(RELEASES)('release %s', (release) => {
 
   test('the directories of three nodes form their cluster again', async () => {
     const { directory, expected } = await extract(release)
-    const cluster = await newCluster({ directory: join(directory, 'cluster'), etcd: true })
+    // The clocks go on where they stopped, so locks, leases and idempotency keys are still in force.
+    const clock = `const { now } = Date; Date.now = () => now() + ${expected.stoppedAtMs - Date.now()}`
+    const runtimeFlags = ['--import', `data:text/javascript,${encodeURIComponent(clock)}`]
+    const cluster = await newCluster({ directory: join(directory, 'cluster'), etcd: true, runtimeFlags })
     const peers = cluster.nodes.map(({ peerAddress }) => peerAddress)
     for (const node of cluster.nodes) node.start(['--join', peers.join()])
     await cluster.waitUntilReady()
-    const openKeyspace: OpenKeyspace = (keyspace) => connect(peers, { keyspace })
+
+    const openKeyspace: OpenKeyspace = (keyspace) => closedAfterTest(connect(peers, { keyspace }))
     expect(await readEntries(openKeyspace)).toEqual(expected.cluster)
+    expect(await readChanges(openKeyspace('default'))).toEqual(expected.changes)
+    const node = cluster.nodes[0]!
+    expect(await readEtcd(node)).toEqual(expected.etcd)
+    for (const [path, answer] of Object.entries(expected.answers)) expect(await node.json(path, {})).toEqual(answer)
+
+    // The transactions whose intents were stored have ended whole.
+    const db = openKeyspace('default')
+    expect(await db.hasMany(['a/committed', 'z/committed'])).toEqual([true, true])
+    expect(await db.hasMany(['a/uncommitted', 'z/uncommitted'])).toEqual([false, false])
+    await expect(db.session().lock('leader', { wait: 0 })).rejects.toMatchObject({ code: 'LOCK_HELD' })
+    for (const round of [1, 3]) {
+      expect(await openKeyspace('tenant-2').add('once', 1, { idempotencyKey: `once-${round}` })).toBe(round)
+    }
     await writeOn(openKeyspace, expected.cluster)
   })
 
-  test('a backup restores, with its change log', async () => {
+  test('a backup restores, with its change log, users and settings', async () => {
     const { directory, expected } = await extract(release)
-    const target = join(directory, 'restored')
-    await restore(join(directory, 'backup'), target, { ignoreClock: true })
-    const entries = await readEntries((keyspace) => open(target, { keyspace }))
-    expect(withoutVersions(entries)).toEqual(withoutVersions(expected.backup))
+    const node = (await startCluster({ nodes: 1, initialRanges: 1, tls: true })).nodes[0]!
+    const openKeyspace: OpenKeyspace = (keyspace) =>
+      closedAfterTest(connect(node.peerAddress, { keyspace, tlsDir: join(node.certs!, 'admin') }))
+    await restore(join(directory, 'backup'), openKeyspace('default'), { ignoreClock: true })
+    expect(withoutVersions(await readEntries(openKeyspace))).toEqual(withoutVersions(expected.backup))
+    expect(await node.json(SETTINGS, {})).toEqual(expected.answers[SETTINGS])
+    const hashed = expected.answers[HASHED] as ScanAnswer
+    expect(withoutVersions((await node.json(HASHED)).entries)).toEqual(withoutVersions(hashed.entries))
+
+    const asAda = { method: 'PUT', headers: { authorization: `Bearer ${expected.token}` } }
+    const put = async (key: string) => (await node.fetch(`/v1/kv/${key}?keyspace=shop`, asAda)).status
+    await eventually('the node knows the token', async () => (await put('eu/1')) === 204)
+    expect(await put('us/1')).toBe(403)
   })
 
   test('an export imports', async () => {
     const { directory, expected } = await extract(release)
-    const node = await newNode({ name: 'node', flags: ['--init'] })
-    await new LocalCluster([node]).start()
+    const node = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes[0]!
     await runCommand(node, 'kv', 'import', join(directory, 'export.jsonl'))
     const entries = await readEntries((keyspace) => connect(node.peerAddress, { keyspace }))
-    expect(withoutVersions(entries)).toEqual(
-      withoutVersions(expected.backup.filter(({ keyspace }) => keyspace === 'default')),
+    const exported = expected.backup.filter(({ keyspace }) => keyspace === 'default')
+    expect(withoutVersions(entries)).toEqual(withoutVersions(exported))
+  })
+
+  test("the files hold each kind of record, and the oracle's keep their meaning", async () => {
+    const { directory, expected } = await extract(release)
+    const { kinds, oracleRecords } = await findStoredRecords(directory)
+    const wanted = Object.entries(KINDS).flatMap(([group, names]) =>
+      names.split(' ').map((name) => `${group}: ${name}`),
     )
+    expect(wanted.filter((kind) => !kinds.has(kind))).toEqual([])
+    // A node would start even if it took one of these fields for another.
+    for (const hex of oracleRecords) {
+      expect(oracleFields(decodeOracleRecord(Buffer.from(hex, 'hex')))).toEqual(expected.oracleRecords[hex])
+    }
   })
 })

@@ -1,10 +1,10 @@
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join, sep } from 'node:path'
-import { gunzipSync, gzipSync } from 'node:zlib'
+import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib'
 import { packTar, type TarEntry, unpackTar } from 'modern-tar'
 import { ROOT } from '../paths.js'
 
-/** Holds `VERSION.tar.gz` for each release. Compression removes the zeros of the log files. */
+/** Holds `VERSION.tar.br` for each release. Unlike gzip, Brotli leaves nothing of the logs' zeros. */
 export const ARCHIVES = new URL('test/testdata/', ROOT)
 
 /** The reserve is ballast, and the others describe the machine. No release needs them to open. */
@@ -20,13 +20,18 @@ export function readFolder(root: string, folder: string): Map<string, Buffer> {
 
 export async function writeArchive(archive: URL, files: ReadonlyMap<string, Buffer>): Promise<void> {
   const entries = [...files].map(([name, body]): TarEntry => ({ header: { name, size: body.length }, body }))
-  writeFileSync(archive, gzipSync(await packTar(entries), { level: 9 }))
+  const params = { [constants.BROTLI_PARAM_QUALITY]: 9, [constants.BROTLI_PARAM_LGWIN]: 24 }
+  writeFileSync(archive, brotliCompressSync(await packTar(entries), { params }))
 }
 
-export async function extractArchive(archive: URL, directory: string): Promise<void> {
-  for (const { header, data = '' } of await unpackTar(gunzipSync(readFileSync(archive)))) {
-    const path = join(directory, header.name)
-    mkdirSync(dirname(path), { recursive: true })
-    writeFileSync(path, data)
+export async function extractArchive(archive: URL, root: string): Promise<void> {
+  const entries = await unpackTar(brotliDecompressSync(readFileSync(archive)))
+  writeFiles(root, new Map(entries.map(({ header, data }) => [header.name, data ?? new Uint8Array()])))
+}
+
+export function writeFiles(root: string, files: ReadonlyMap<string, Uint8Array>): void {
+  for (const [name, bytes] of files) {
+    mkdirSync(dirname(join(root, name)), { recursive: true })
+    writeFileSync(join(root, name), bytes)
   }
 }

@@ -23,6 +23,9 @@ export interface Expected {
   readonly answers: Record<string, unknown>
   /** The answer of the etcd API to a request for all keys. */
   readonly etcd: unknown
+  readonly changes: unknown
+  /** The fields of the oracle's records, by their bytes in hex. */
+  readonly oracleRecords: Record<string, object>
   /** Logs in as `ada`, in this data alone. */
   readonly token: string
   /** The wall clock when the cluster had stopped. */
@@ -32,6 +35,8 @@ export interface Expected {
 export type OpenKeyspace = (keyspace: string) => Cordillera
 
 export const KEYSPACES = ['default', 'shop', 'tenant-2']
+export const HASHED = '/v1/kv?keyspace=events&hashed=true'
+export const SETTINGS = '/v1/admin/settings/chosen'
 
 export async function readEntries(openKeyspace: OpenKeyspace): Promise<Entry[]> {
   const databases = KEYSPACES.map(openKeyspace)
@@ -48,6 +53,16 @@ export async function readEntries(openKeyspace: OpenKeyspace): Promise<Entry[]> 
     await Promise.all(databases.map((db) => db.close()))
   }
   return entries
+}
+
+/** Reads the last two changes of a key from the history of watches. */
+export async function readChanges(db: Cordillera): Promise<unknown> {
+  const watch = db.watch({ key: 'z/total', since: (await db.getEntry('row/2/0'))!.version })
+  try {
+    return [(await watch.next()).value, (await watch.next()).value]
+  } finally {
+    await db.close()
+  }
 }
 
 /** Calls the JSON gateway of the etcd API. */

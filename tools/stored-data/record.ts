@@ -5,12 +5,24 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
+import type * as Timestamps from '@cordillera/timestamps'
 import type * as Library from 'cordillera'
 import { eventually } from '../../test/support/eventually.js'
 import { LocalCluster, NodeProcess } from '../local-cluster.js'
 import { compiled, ROOT } from '../paths.js'
-import { ARCHIVES, readFolder, writeArchive } from './archive.js'
-import { callEtcd, type Entry, type Expected, readEntries, readEtcd, runCommand } from './contents.js'
+import { ARCHIVES, readFolder, writeArchive, writeFiles } from './archive.js'
+import {
+  callEtcd,
+  type Entry,
+  type Expected,
+  HASHED,
+  readChanges,
+  readEntries,
+  readEtcd,
+  runCommand,
+  SETTINGS,
+} from './contents.js'
+import { findStoredRecords, oracleFields } from './stored-records.js'
 
 /**
  * `npm run record-data -- [CHECKOUT]` lets a built checkout write the data of its release, for
@@ -21,18 +33,13 @@ const bin = join(checkout, 'packages/cordillera/dist/bin.js')
 const libraryUrl = pathToFileURL(join(checkout, 'packages/cordillera/dist/index.js')).href
 const { open, connect, restore }: typeof Library = await import(libraryUrl)
 const { version } = JSON.parse(readFileSync(join(checkout, 'packages/cordillera/package.json'), 'utf8'))
-const archive = new URL(`${version}.tar.gz`, ARCHIVES)
+const archive = new URL(`${version}.tar.br`, ARCHIVES)
 if (existsSync(archive)) throw new Error(`${fileURLToPath(archive)} exists, and a release's data must never change`)
 
 /** Nodes remember their peers' addresses, so these lie below the ports that tests use. */
 const FIRST_PORT = 17_100
 /** Requests whose answers depend only on what is stored. */
-const PATHS = [
-  '/v1/kv?keyspace=events&hashed=true',
-  '/v1/admin/access',
-  '/v1/admin/settings/chosen',
-  '/v1/locks?name=leader',
-]
+const PATHS = [HASHED, '/v1/admin/access', SETTINGS, '/v1/locks?name=leader']
 
 const scratch = mkdtempSync(join(tmpdir(), 'cordillera-record-'))
 const children: ChildProcess[] = []
@@ -59,7 +66,7 @@ function startWriter(mode: string, location: string) {
     writer.send('go on')
     return result
   }
-  return { ended, inPause }
+  return { writer, ended, inPause }
 }
 
 async function recordStandalone(mode: 'closed' | 'killed'): Promise<Entry[]> {
@@ -70,37 +77,49 @@ async function recordStandalone(mode: 'closed' | 'killed'): Promise<Entry[]> {
 
 /** Fills the system range's tables, a hashed keyspace and the etcd API. Returns a token. */
 async function administer(node: NodeProcess): Promise<string> {
-  const run = (command: string) => runCommand(node, ...command.split(' '))
-  await run('settings set watchHistoryMs=3600000 deadNodeAfterMs=600000')
-  await run('role grant billing write --keyspace shop --prefix eu/')
-  await run('user set ada --role billing')
-  await run('range split --keyspace events --hashed --bucket 8')
+  const send = <Body>(method: string, path: string, body?: object) =>
+    node.json<Body>(`/v1/admin/${path}`, { method, ...(body && { body: JSON.stringify(body) }) })
+  await send('PUT', 'settings', { watchHistoryMs: 3_600_000, deadNodeAfterMs: 600_000 })
+  await send('POST', 'access', { action: 'grant', role: 'billing', access: 'write', keyspace: 'shop', prefix: 'eu/' })
+  await send('POST', 'access', { action: 'set-user', user: 'ada', roles: ['billing'] })
+  await send('POST', 'ranges/2/split?wait=true&keyspace=events&hashed=true', { bucket: '8' })
   // The merge leaves the tombstones of a range's replicas.
-  await run('range split --key merged')
-  await run('range merge 2')
-  await run('node weight 2 2')
-  await run('node drain 3')
-  await run('node undrain 3')
-  await run('upgrade hold')
+  await send('POST', 'ranges/2/split?wait=true', { key: 'merged' })
+  await send('POST', 'ranges/2/merge?wait=true', {})
+  await send('PUT', 'nodes/2/weight', { weight: 2 })
+  await send('POST', 'nodes/3/drain')
+  await send('POST', 'nodes/3/undrain')
+  await send('POST', 'upgrade/hold')
   for (let i = 0; i < 20; i++)
     await node.fetch(`/v1/kv/${i}?keyspace=events&hashed=true`, { method: 'PUT', body: `${i}` })
   const { ID } = await callEtcd<{ ID: string }>(node, 'lease/grant', { TTL: 3600 })
   for (const value of ['old', 'new']) await callEtcd(node, 'kv/put', { key: btoa('plain'), value: btoa(value) })
   await callEtcd(node, 'kv/put', { key: btoa('leased'), value: btoa('x'), lease: ID })
-  return (await run('user token ada')).trim()
+  return (await send<{ token: string }>('POST', 'access', { action: 'create-token', user: 'ada' })).token
 }
 
-async function recordCluster(): Promise<Omit<Expected, 'closed' | 'killed'>> {
+async function recordCluster(): Promise<Omit<Expected, 'closed' | 'killed' | 'oracleRecords'>> {
   const ports = [0, 1, 2].map((i) => FIRST_PORT + 3 * i)
-  const flags = ['--join', ports.map((port) => `127.0.0.1:${port}`).join()]
   const nodes = ports.map((port, i) => {
     const place = { directory: join(scratch, 'cluster'), peerPort: port, httpPort: port + 1, etcdPort: port + 2 }
+    // Growing from one node leaves snapshots and changes of membership in the logs.
+    const flags = i === 0 ? ['--init'] : ['--join', `127.0.0.1:${FIRST_PORT}`]
     return new NodeProcess({ name: `node-${i + 1}`, ...place, flags, bin })
   })
   const [node, ...others] = nodes as [NodeProcess, ...NodeProcess[]]
   const read = () => readEntries((keyspace) => connect(node.peerAddress, { keyspace }))
   const cluster = new LocalCluster(nodes)
+  // The oracle's record lists the time between two runs.
+  node.start()
+  await node.waitUntilReady()
+  await node.stop()
   await cluster.start()
+  await eventually('three voters in each range', async () => {
+    const { ranges } = await node.json('/v1/admin/ranges')
+    const { operators } = await node.json('/v1/admin/operators')
+    const isFull = ranges.every(({ replicas }) => replicas.filter(({ type }) => type === 'voter').length === 3)
+    return isFull && operators.every(({ state }) => state !== 'running')
+  })
   const token = await administer(node)
 
   const { ended, inPause } = startWriter('cluster', node.peerAddress)
@@ -121,13 +140,13 @@ async function recordCluster(): Promise<Omit<Expected, 'closed' | 'killed'>> {
     follow.kill('SIGTERM')
     await once(follow, 'exit')
     keep('backup')
+    const deaf = startWriter('deaf', node.peerAddress)
+    const hasIntents = ({ name }: NodeProcess) =>
+      ['a', 'z'].every((side) => holds(`cluster/${name}/log`, `${side}/uncommitted`))
+    await eventually('the intents', () => nodes.every(hasIntents))
+    deaf.writer.kill('SIGKILL')
     return entries
   })
-  await inPause(() =>
-    eventually('the intents', () =>
-      nodes.every(({ name }) => ['a', 'z'].every((side) => holds(`cluster/${name}/log`, `${side}/uncommitted`))),
-    ),
-  )
   await ended
   // Without a quorum, nobody resolves the intents. The last node flushes them as it shuts down.
   await Promise.all(others.map((other) => other.kill()))
@@ -137,7 +156,8 @@ async function recordCluster(): Promise<Omit<Expected, 'closed' | 'killed'>> {
 
   await cluster.start()
   const answers = Object.fromEntries(await Promise.all(PATHS.map(async (path) => [path, await node.json(path, {})])))
-  const expected = { cluster: await read(), backup, answers, etcd: await readEtcd(node), token, stoppedAtMs }
+  const changes = await readChanges(connect(node.peerAddress))
+  const expected = { cluster: await read(), backup, changes, answers, etcd: await readEtcd(node), token, stoppedAtMs }
   await cluster.close()
   return expected
 }
@@ -148,10 +168,20 @@ async function savedUntil(): Promise<number> {
   return (await restore(location, join(scratch, 'unused'), { dryRun: true })).at
 }
 
+async function readOracleRecords(): Promise<Expected['oracleRecords']> {
+  const url = pathToFileURL(join(checkout, 'packages/timestamps/dist/index.js'))
+  const { decodeOracleRecord }: typeof Timestamps = await import(url.href)
+  writeFiles(join(scratch, 'kept'), files)
+  const { oracleRecords } = await findStoredRecords(join(scratch, 'kept'))
+  const decode = (hex: string) => oracleFields(decodeOracleRecord(Buffer.from(hex, 'hex')))
+  return Object.fromEntries([...oracleRecords].map((hex) => [hex, decode(hex)]))
+}
+
 const expected: Expected = {
   closed: await recordStandalone('closed'),
   killed: await recordStandalone('killed'),
   ...(await recordCluster()),
+  oracleRecords: await readOracleRecords(),
 }
 files.set('expected.json', Buffer.from(JSON.stringify(expected, undefined, 2)))
 await writeArchive(archive, files)

@@ -1,10 +1,13 @@
 import { subscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
+import { readdirSync } from 'node:fs'
 import type { Socket } from 'node:net'
+import { join } from 'node:path'
 import type * as Library from 'cordillera'
+import { eventually } from '../../test/support/eventually.js'
 import { KEYSPACES, type OpenKeyspace } from './contents.js'
 
-/** `writer.js LIBRARY_URL closed|killed|cluster LOCATION` is the application in `record.ts`. */
+/** `writer.js LIBRARY_URL closed|killed|cluster|deaf LOCATION` is the application in `record.ts`. */
 const [libraryUrl, mode, location] = process.argv.slice(2) as [string, string, string]
 const { open, connect }: typeof Library = await import(libraryUrl)
 
@@ -17,7 +20,7 @@ const sockets: Socket[] = []
 subscribe('net.client.socket', (message) => sockets.push((message as { socket: Socket }).socket))
 
 const openKeyspace: OpenKeyspace = (keyspace) =>
-  mode === 'cluster' ? connect(location, { keyspace }) : open(location, { keyspace })
+  mode === 'closed' || mode === 'killed' ? open(location, { keyspace }) : connect(location, { keyspace })
 const databases = KEYSPACES.map(openKeyspace)
 const [db, shop, tenant] = databases as [Library.Cordillera, Library.Cordillera, Library.Cordillera]
 
@@ -51,8 +54,8 @@ async function write(round: number): Promise<void> {
 }
 
 /** The two keys are in different ranges, so the write leaves intents. */
-function writeAcrossRanges(client: Library.Cordillera, name: string): Promise<void> {
-  return client.batch(['a', 'z'].map((side) => ({ type: 'put', key: `${side}/${name}`, value: name })))
+function writeAcrossRanges(name: string): Promise<void> {
+  return db.batch(['a', 'z'].map((side) => ({ type: 'put', key: `${side}/${name}`, value: name })))
 }
 
 async function letParentAct(): Promise<void> {
@@ -60,36 +63,44 @@ async function letParentAct(): Promise<void> {
   await once(process, 'message')
 }
 
-await db.presplit(['row/2'])
-await write(1)
-// The watch makes the ranges record their changes, and the snapshot makes them keep old versions.
-await db.watch({ initial: true }).next()
-const snapshot = db.snapshot()
-await db.get('überschrieben', { snapshot })
-if (mode === 'cluster') await letParentAct()
-await write(2)
-// Moves everything so far from the log into LevelDB's tables.
-await db.compactRange({ prefix: '' })
-await write(3)
-// A standalone database is opened by today's clock, so its lock must end soon.
-await db.session({ ttl: mode === 'cluster' ? HOUR_MS : 10_000 }).campaign('leader', 'the recorded one')
+async function writeEverything(): Promise<void> {
+  await db.presplit(['row/2'])
+  await write(1)
+  if (mode === 'killed') {
+    // Fills segments, so that the log rewrites what it still needs from the first.
+    await eventually('two spare segments', () => readdirSync(join(location, 'log')).length >= 3)
+    for (let i = 0; i < 4; i++) await db.put('filler', 'x'.repeat(100_000))
+    await db.del('filler')
+  } else if (mode === 'closed') {
+    // The oracle's record lists the time between two runs.
+    await Promise.all(databases.map((one) => one.close()))
+    await Promise.all(databases.map((one) => one.open()))
+  }
+  // The watch makes the ranges record their changes, and the snapshot makes them keep old versions.
+  await db.watch({ initial: true }).next()
+  await db.get('überschrieben', { snapshot: db.snapshot() })
+  if (mode === 'cluster') await letParentAct()
+  await write(2)
+  // Moves everything so far from the log into LevelDB's tables.
+  await db.compactRange({ prefix: '' })
+  await write(3)
+  await db.session({ ttl: HOUR_MS }).campaign('leader', 'the recorded one')
+  if (mode === 'cluster') await letParentAct()
+}
 
-if (mode === 'closed') {
+if (mode === 'deaf') {
+  // A coordinator that hears no answers writes its intents, but never commits.
+  await writeAcrossRanges('warm-up')
+  await db.keys().all()
+  for (const socket of sockets) socket.pause()
+  await writeAcrossRanges('uncommitted')
+} else if (mode === 'closed') {
+  await writeEverything()
   await Promise.all(databases.map((one) => one.close()))
   process.disconnect()
 } else {
-  if (mode === 'cluster') {
-    await letParentAct()
-    // A coordinator that hears no answers writes its intents, but never commits.
-    const first = sockets.length
-    const deaf = openKeyspace('default')
-    await writeAcrossRanges(deaf, 'warm-up')
-    await deaf.keys().all()
-    for (const socket of sockets.slice(first)) socket.pause()
-    writeAcrossRanges(deaf, 'uncommitted').catch(() => {})
-    await letParentAct()
-  }
+  await writeEverything()
   // The process ends before it can resolve the intents of this commit.
-  await writeAcrossRanges(db, 'committed')
+  await writeAcrossRanges('committed')
   process.kill(process.pid, 'SIGKILL')
 }
