@@ -128,7 +128,7 @@ test.each(Object.entries(BUNDLERS))('%s with the setting of release 0.1.0 names 
   const path = bundle('classic-level', outdated)
   const { status, stderr } = spawnSync(process.execPath, [path], { cwd: outdated, encoding: 'utf8' })
   expect(status).toBe(1)
-  expect(stderr).toMatch(/\[cause\]: .*Keep "cordillera" external/)
+  expect(stderr).toMatch(/^ +cause: .*Keep "cordillera" external/m)
 })
 
 test('Next.js traces the addon into a standalone server', async () => {
