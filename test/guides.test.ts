@@ -22,7 +22,7 @@ const run = promisify(execFile)
  */
 async function follow(page: string, until?: string): Promise<string[]> {
   const cwd = scratchDirectory()
-  // This stands in for `npm install`, which `packed.test.ts` covers.
+  // This stands in for `npm install`, which `git-url.test.ts` covers.
   symlinkSync(join(repository, 'node_modules'), join(cwd, 'node_modules'))
   const shown = ['7070', '7071', '7072', '7100', '7101', '7102']
   const free = await freePorts(shown.length)
@@ -38,7 +38,7 @@ async function follow(page: string, until?: string): Promise<string[]> {
       printed.push((await run(process.execPath, ['--input-type=module', '-e', code], options)).stdout)
     if (language !== 'sh') continue
     for (const line of code.trim().split('\n')) {
-      if (line === 'npm install cordillera') continue
+      if (line === 'npm install git+file:///path/to/checkout') continue
       expect(line).toMatch(/^npx cordillera /)
       const args = [bin, ...line.split(' ').slice(2)]
       if (args[1] === 'start') {

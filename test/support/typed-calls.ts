@@ -2,7 +2,6 @@
  * Calls that must compile in an application, and mistakes that must not. `npm run typecheck` checks
  * this file against the sources, and `packed.test.ts` against the installed package. It never runs.
  */
-// biome-ignore lint/correctness/noUndeclaredDependencies: it is installed with `cordillera`.
 import type { AbstractBatchOperation, AbstractChainedBatch, AbstractLevel, AbstractSublevel } from 'abstract-level'
 import {
   type BatchOperation,

@@ -113,6 +113,22 @@ describe('manifests', () => {
     expect(rules()).toEqual(['version'])
   })
 
+  test.each([
+    { name: 'monorepo' },
+    { bin: { cordillera: 'other.js' } },
+    { dependencies: { msgpackr: '^1' } },
+    { optionalDependencies: { bufferutil: '^4' } },
+    { peerDependencies: { keyv: '^5' } },
+    { peerDependenciesMeta: { keyv: { optional: true } } },
+  ])('a top level that differs from the published package in %j', async (difference) => {
+    const shared = { name: 'cordillera', dependencies: { msgpackr: '^2' } }
+    await write('packages/cordillera/package.json', shared)
+    await change('package.json', shared)
+    expect(rules()).not.toContain('git-install')
+    await change('package.json', difference)
+    expect(rules()).toContain('git-install')
+  })
+
   test('a missing reference and an extra one', async () => {
     await change('packages/rpc/tsconfig.json', { references: [{ path: '../ranges' }] })
     expect(rules()).toEqual(['references', 'references'])

@@ -1,4 +1,5 @@
 import { posix } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import { codeOnly, importsOf, linesWith, packageOf, withoutComments, withoutStrings } from '../build/source-text.mjs'
 import { bannedNames, IMPURE, mayImport, PUBLISHED, packageName, tryPackageDirectory, walls } from './package-table.js'
 import type { Manifest, Package, Repository, SourceFile } from './repository.js'
@@ -22,6 +23,7 @@ export function* checkRepository(repository: Repository): Generator<Problem> {
   }
   for (const file of repository.otherFiles) yield* checkText(file, file.path, undefined)
   yield* checkTopLevel(repository)
+  yield* checkGitInstall(repository)
   yield* checkDecisionIndex(repository)
 }
 
@@ -216,6 +218,25 @@ function* checkTopLevel({ tsconfig, readmes, packages }: Repository) {
     }
   }
   yield* checkExternalVersions(packages)
+}
+
+/** npm reads these from the top level of a git URL, before the published package takes its place. */
+const READ_BEFORE_BUILD = [
+  'name',
+  'bin',
+  'dependencies',
+  'optionalDependencies',
+  'peerDependencies',
+  'peerDependenciesMeta',
+] as const
+
+function* checkGitInstall({ manifest, packages }: Repository) {
+  const published = packages.find(({ directory }) => directory === PUBLISHED)?.manifest
+  if (published === undefined) return
+  for (const field of READ_BEFORE_BUILD.filter((one) => !isDeepStrictEqual(manifest[one], published[one]))) {
+    const detail = `copy "${field}" from packages/${PUBLISHED}/package.json, and run npm install`
+    yield { rule: 'git-install', at: 'package.json', detail }
+  }
 }
 
 const DECISION_INDEX = 'packages/DECISIONS.md'

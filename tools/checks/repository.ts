@@ -11,7 +11,11 @@ export interface Manifest {
   private?: boolean
   engines?: { node?: string }
   exports?: Record<string, unknown>
+  bin?: Record<string, string>
   dependencies?: Record<string, string>
+  optionalDependencies?: Record<string, string>
+  peerDependencies?: Record<string, string>
+  peerDependenciesMeta?: Record<string, unknown>
   devDependencies?: Record<string, string>
 }
 

@@ -4,6 +4,7 @@ import { BaseSequencer, type TestSpecification } from 'vitest/node'
 const FIRST = [
   'test/upgrade.test.ts',
   'test/packed.test.ts',
+  'test/git-url.test.ts',
   'test/directory.test.ts',
   'test/abstract-level-cluster.test.ts',
   'test/many-seeds.test.ts',
