@@ -121,7 +121,7 @@ test('pnpm asks for approval, and then installs the whole package', {
   const [tools, app] = [scratchDirectory(), scratchDirectory()]
   await install(tools, ['pnpm@10'], [])
   writeFileSync(join(app, 'package.json'), '{ "private": true }')
-  const options = { cwd: app, env: { ...process.env, NODE_ENV: 'production', npm_config_loglevel: 'info' } }
+  const options = { cwd: app, env: { ...process.env, NODE_ENV: 'production', npm_config_loglevel: 'warn' } }
   // The checked calls import its types, and pnpm shows an application only its own dependencies.
   const level = `abstract-level@${dependencies['abstract-level']}`
   const add = () => run(join(tools, 'node_modules/.bin/pnpm'), ['add', url, level, ...PEERS], options)

@@ -35,7 +35,7 @@ function refuse(message) {
 
 function build() {
   // pnpm lets NODE_ENV=production leave out the tools.
-  if (!existsSync('node_modules/typescript')) execSync('npm ci --include=dev --ignore-scripts', { stdio: 'inherit' })
+  if (!existsSync('node_modules/rolldown')) execSync('npm ci --include=dev --ignore-scripts', { stdio: 'inherit' })
   execSync('npm run --silent build', { stdio: 'inherit' })
 }
 
