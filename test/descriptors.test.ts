@@ -1,8 +1,10 @@
 import { execFile } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { Agent } from 'node:http'
 import { connect } from 'node:net'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
+import { open } from 'cordillera'
 import { expect, test } from 'vitest'
 import { compiled } from '../tools/paths.js'
 import { send } from './support/http-client.js'
@@ -38,6 +40,16 @@ test('writes say why they wait, and resume after an application frees its file d
 test('at the limit of open files, open() fails and releases everything, and close() ends', async () => {
   const { stdout } = await runWithLimit('open-at-file-limit')
   expect(stdout).toBe('TOO_MANY_OPEN_FILES opened 1 2\n')
+})
+
+test.runIf(process.platform === 'linux')('a child process inherits no table, whose space it would keep', async () => {
+  const db = open<string, Buffer>(scratchDirectory(), { valueEncoding: 'buffer' })
+  afterTest(() => db.close())
+  await db.put('key', randomBytes(1 << 20))
+  await db.compactRange({ prefix: '' })
+  const filesOf = async (pid: number | 'self') => (await promisify(execFile)('ls', ['-l', `/proc/${pid}/fd`])).stdout
+  expect(await filesOf(process.pid)).toContain('.ldb')
+  expect(await filesOf('self')).not.toContain('.ldb')
 })
 
 function runWithLimit(name: string) {

@@ -56,8 +56,19 @@ function checkJump(name: string, { jump }: Image, stock: Instruction[], edited: 
   const skipped = stock.slice(index + 1, index + 13).map(({ text }) => text)
   assert.match(skipped.join('\n'), /\bror.*0x11\b|\bror.*#17\b|\brol.*\$0xf\b/)
   assert.match(edited[index]!.text, /^(nop|mov r0, r0)/)
-  assert.deepEqual(edited.toSpliced(index, 1), stock.toSpliced(index, 1), 'Another instruction has changed.')
 }
+
+/** The first instruction passes `O_CLOEXEC`, and the others only move or get shorter. */
+function checkOpenFlags(edit: NonNullable<Image['openFlags']>, stock: Instruction[], edited: Instruction[]): void {
+  const [before, after] = [stock, edited].map((code) => code.filter((one) => isIn(edit, one)).map(({ text }) => text))
+  assert.equal(before![0], edit.instruction)
+  assert.match(after![0]!, /^(movl \$0x80000, %esi|mov w1, #0x80000)\b/)
+  const shortened = before!.slice(1).map((text) => text.replace('movq $0x0, (%rcx)', 'andq $0x0, (%rcx)'))
+  assert.deepEqual(after!.slice(1), shortened)
+}
+
+const isIn = (edit: Image['openFlags'], { address }: Instruction): boolean =>
+  edit !== undefined && address >= edit.address && address < edit.address + edit.to.length / 2
 
 /** The variable has no symbol, but LevelDB has a function for tests that does nothing but set it. */
 function checkMmapLimit({ arch }: Image, address: number, paths: string[], code: Instruction[]): void {
@@ -101,7 +112,11 @@ for (const [name, { images }] of Object.entries(BINARIES)) {
       const stockImage = writeImage('stock', name, readFileSync(stockPath(name)), image.arch)
       const editedImage = writeImage('edited', name, checkedBinary(name), image.arch)
       const stock = disassemble(stockImage)
-      checkJump(name, image, stock, disassemble(editedImage))
+      const edited = disassemble(editedImage)
+      checkJump(name, image, stock, edited)
+      if (image.openFlags) checkOpenFlags(image.openFlags, stock, edited)
+      const isOther = (one: Instruction) => !isIn(image.jump, one) && !isIn(image.openFlags, one)
+      assert.deepEqual(edited.filter(isOther), stock.filter(isOther), 'Another instruction has changed.')
       const mapsTables = image.arch.endsWith('64') && !name.startsWith('win32')
       assert.equal(image.mmapLimit !== undefined, mapsTables, 'Exactly the 64-bit Unix systems map tables.')
       if (image.mmapLimit) checkMmapLimit(image, image.mmapLimit.address, [stockImage, editedImage], stock)
