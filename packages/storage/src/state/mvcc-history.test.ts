@@ -577,3 +577,35 @@ describe.each([null, 'small'])('a flush that replaces many large values with %s'
     expect(await oldKeys(fixture)).toEqual(keys)
   })
 })
+
+it('a sweep that skips a damaged block leaves its records readable', async () => {
+  const fixture = await Fixture.start()
+  for (const key of ['a', 'b']) fixture.write(10, key, 'old')
+  await fixture.flush()
+  fixture.write(20, 'b', 'new')
+  fixture.write(40, 'a', 'new')
+  await fixture.flush()
+  // Like LevelDB, this skips the block of "a", and reports that only at the end.
+  const open = fixture.engine.snapshot.bind(fixture.engine)
+  const damaged = vi.spyOn(fixture.engine, 'snapshot').mockImplementation(() => {
+    const snapshot = open()
+    const iterate: typeof snapshot.iterate = (span) => {
+      const iterator = snapshot.iterate(span)
+      if (span.start !== HISTORY.start) return iterator
+      const next = async (count: number) => {
+        const rows = await iterator.next(count)
+        if (rows.length === 0) throw new Error('Corruption: block checksum mismatch')
+        return rows.slice(1)
+      }
+      return { next, close: () => iterator.close() }
+    }
+    return { getMany: snapshot.getMany, iterate, close: () => snapshot.close() }
+  })
+  for (const safePoint of [25, 26]) {
+    fixture.store.advanceSafePoint(SafePoint.of(safePoint))
+    fixture.write(100 + safePoint, `z${safePoint}`, 'later')
+    await fixture.flush()
+    damaged.mockRestore()
+  }
+  expect(await fixture.at('a', 30)).toBe('old')
+})

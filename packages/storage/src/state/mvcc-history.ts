@@ -130,6 +130,8 @@ export class MvccHistory {
     } catch (error) {
       // An unreadable record must not fail the flush. Retry when the safe point has moved.
       if (!isReadFailure(readFailure(error))) throw error
+      // The sweep may have passed a damaged block, whose records return once it is corrected.
+      this.#sweep.hasKept = true
     } finally {
       await this.#delete(garbage, writer)
     }
