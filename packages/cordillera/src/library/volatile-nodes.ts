@@ -14,7 +14,7 @@ export async function startReadOnlyNode(path: string, memoryMiB: number, verifie
     return await startReader(path, memoryMiB, verifiesTables)
   } catch (error) {
     if (verifiesTables || !hasCode(error, 'STATE_DAMAGED')) throw error
-    // The start may have read a table whose check was postponed. A check can correct its bits.
+    // The start may have read a table that it trusted. A check can correct its bits.
     return startReader(path, memoryMiB, true)
   }
 }

@@ -9,7 +9,7 @@ const RESTORE_OR_DROP = `${RESTORE}, or open it once with classic-level to drop 
 
 /**
  * Verifies the checksums of `copy`, a copy of the database in `source` that LevelDB has not opened
- * yet. LevelDB would read a damaged table as it is, and silently skip damaged log records.
+ * yet. LevelDB would refuse a table only in mid-import, and silently skip damaged log records.
  *
  * Ignores files that the manifest does not need, because a crash can leave them half written.
  * Throws `DIRECTORY_INVALID` with the name of the first damaged file.
