@@ -38,8 +38,8 @@ export function cordilleraDriver(db: AnyLevel, options: DriverOptions = {}): Dri
         ),
       ),
     removeItem: (key) => write(() => level().del(key)),
-    getKeys: (prefix) => level().keys({ prefix }).all(),
-    // unstorage passes no prefix when it clears a whole mount.
+    // unstorage passes no prefix when it means a whole mount.
+    getKeys: (prefix = '') => level().keys({ prefix }).all(),
     clear: (prefix = '') => write(() => level().clear({ prefix })),
     async watch(onChange) {
       const { started, close } = watchWhileOpen(db, level, onChange)

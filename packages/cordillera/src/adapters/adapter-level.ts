@@ -1,5 +1,5 @@
 import { badRequest } from '@cordillera/base'
-import type { Cordillera, Sublevel, TimeToLive } from '@cordillera/database'
+import { type Cordillera, requireValue, type Sublevel, type TimeToLive } from '@cordillera/database'
 import { TTL_MS_MAX } from '@cordillera/ranges'
 
 /** A database from `open()` or `connect()`, or one of its sublevels. */
@@ -11,7 +11,7 @@ export type AnyLevel = Cordillera<any, any> | Sublevel<any, any>
  */
 export interface AdapterOptions {
   /** The name of the sublevel that holds the entries. Each adapter names its default. */
-  readonly sublevel?: string | undefined
+  readonly sublevel?: string
 }
 
 /**
@@ -27,6 +27,7 @@ export function adapterLevel(
   if (typeof db?.sublevel !== 'function') throw badRequest('pass a database from open() or connect()')
   const unknown = Object.keys(options).find((option) => option !== 'sublevel' && !known.includes(option))
   if (unknown !== undefined) throw badRequest(`unknown option "${unknown}"; remove it`)
+  requireValue('sublevel', options)
   const create = (): Sublevel => (db as Cordillera).sublevel(options.sublevel ?? name, { valueEncoding: 'utf8' })
   let level = create()
   return () => {

@@ -55,6 +55,7 @@ describe.each([
     await new Promise((resolve) => new SessionStore(db).clear(resolve))
     expect(await db.get('own')).toBe('data')
     expect(() => new KeyvCordillera(db, { ttl: 1 } as never)).toThrow('unknown option "ttl"')
+    expect(() => new SessionStore(db, { sublevel: undefined } as never)).toThrow('sublevel is undefined')
   })
 
   it('only one of several stores is told that it deleted an entry', async () => {

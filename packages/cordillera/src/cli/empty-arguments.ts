@@ -1,16 +1,14 @@
 import { invalidConfig } from '@cordillera/runtime'
 import type { Command } from 'commander'
 
-/** Values, and filters of commands that change no keys. `kv clear` has a better error. */
+/** Values, bounds, and filters that show no data. `kv clear` has a better error. */
 const MAY_BE_EMPTY: Readonly<Record<string, readonly string[]>> = {
   'kv put': ['value'],
-  'kv scan': ['--prefix', '--start', '--end', '--cursor'],
-  'kv watch': ['--prefix', '--start', '--end'],
-  'kv export': ['--prefix'],
+  'kv scan': ['--start', '--end', '--cursor'],
+  'kv watch': ['--start', '--end'],
   'kv clear': ['--prefix'],
   'range ls': ['--key', '--cursor'],
   'range scatter': ['--prefix'],
-  'lock ls': ['PREFIX'],
   'lock run': ['--value', 'COMMAND'],
 }
 
@@ -29,6 +27,6 @@ export function refuseEmptyArguments(command: Command): void {
   ]
   for (const [name, value] of given) {
     if ([value].flat().includes('') && !allowed.includes(name))
-      throw invalidConfig(`${name} must not be empty; is a shell variable unset?`)
+      throw invalidConfig(`${name} must not be empty; is a shell variable unset? Give it a value, or leave it out`)
   }
 }

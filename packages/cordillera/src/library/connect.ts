@@ -36,7 +36,7 @@ export interface ConnectOptions<K, V>
     'createIfMissing' | 'errorIfExists' | 'cacheSize' | 'writeBufferSize' | 'compression'
   > {
   /** The keyspace to use; see `open()`. The first write creates it. Defaults to `'default'`. */
-  readonly keyspace?: string | undefined
+  readonly keyspace?: string
   /** Use TLS. The directory holds `ca.crt`, and may hold `tls.crt` and `tls.key`. */
   readonly tlsDir?: string | undefined
   /**

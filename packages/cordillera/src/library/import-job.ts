@@ -1,6 +1,7 @@
 import { join, resolve, sep } from 'node:path'
 import { badRequest, CordilleraError } from '@cordillera/base'
 import { Cordillera, checkOnlyOptions, isStandalone } from '@cordillera/database'
+import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { invalidConfig, isLevelDb, listEntries, withForeignDatabase } from '@cordillera/runtime'
 import { BulkImporter, BYTES, checkBytesPerSec } from './bulk-importer.js'
 import { checkLocation, realPath } from './local-nodes.js'
@@ -9,7 +10,7 @@ import { open } from './open.js'
 
 export interface ImportOptions {
   /** The keyspace to fill if the target is a path. Defaults to `'default'`. */
-  readonly keyspace?: string | undefined
+  readonly keyspace?: string
   /** Also import into a keyspace with entries, and replace equal keys. Defaults to false. */
   readonly overwrite?: boolean | undefined
   /** Writes at most this many bytes of keys and values a second. No limit by default. */
@@ -46,13 +47,14 @@ export async function importInto<K, V>(
   }
   const to = realPath(resolve(target))
   if (join(to, sep).startsWith(join(from, sep))) throw invalidConfig(`choose a target outside of ${source}`)
+  const { keyspace = DEFAULT_KEYSPACE } = options
   if (!(await pathExists(to))) {
     return fillNewDirectory(to, 'importing', (staging) => {
-      const db = open(staging, { keyspace: options.keyspace, exclusive: true })
+      const db = open(staging, { keyspace, exclusive: true })
       return copyEntries(from, db, options, { isStaged: true }).finally(() => db.close())
     })
   }
-  const db = open(to, { keyspace: options.keyspace })
+  const db = open(to, { keyspace })
   return copyEntries(from, db, options).finally(() => db.close())
 }
 

@@ -1,7 +1,7 @@
 // `test/stored-bytes.test.ts` crosses each way to write with each encoding. These are the other cases.
 import { runInNewContext } from 'node:vm'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { open } from '../index.js'
+import { connect, importLevel, open } from '../index.js'
 
 // biome-ignore lint/suspicious/noExplicitAny: the point is to pass what the types forbid.
 type Any = any
@@ -286,6 +286,15 @@ it('refuses a location in place of the options of db.open(), and stays open', as
   const db = await opened()
   await expect(db.open('./data')).rejects.toMatchObject(BAD_REQUEST)
   expect(db.status).toBe('open')
+})
+
+it.each([undefined, null])('does not take the keyspace %s for the default one', async (keyspace: Any) => {
+  const calls = [
+    () => open(':memory:', { keyspace }),
+    () => connect([], { keyspace }),
+    () => importLevel('source', 'target', { keyspace }),
+  ]
+  for (const call of calls) await expect(async () => call()).rejects.toThrow(`keyspace is ${keyspace}`)
 })
 
 it('refuses half a signal before it writes', async () => {

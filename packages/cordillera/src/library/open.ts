@@ -29,7 +29,7 @@ export interface OpenOptions<K, V> extends Omit<DatabaseOptions<K, V>, keyof Mem
    * Selects an independent set of keys. The name is a letter or digit, followed by up to 63
    * letters, digits, dots, underscores or hyphens. Defaults to `'default'`.
    */
-  readonly keyspace?: string | undefined
+  readonly keyspace?: string
   /**
    * Do not share the directory. As in `classic-level`, opening fails with `LEVEL_LOCKED` if it is
    * already open, and so does every other `open()` until this database closes. Defaults to false.

@@ -31,7 +31,7 @@ export interface SimulateOptions {
 export interface SimulatedOptions<K, V>
   extends Omit<DatabaseOptions<K, V>, 'cacheSize' | 'writeBufferSize' | 'compression'> {
   /** Defaults to `'default'`. */
-  readonly keyspace?: string | undefined
+  readonly keyspace?: string
 }
 
 /** A new cluster that is ready for requests. It ends with the scenario, so close nothing. */

@@ -191,10 +191,65 @@ it.each(['prefix', 'gt', 'gte', 'lt', 'lte', 'limit', 'sublevel', 'snapshot'])(
   },
 )
 
-it('other options may be undefined in clear, and so may the prefix of a read', async () => {
+it.each(['prefix', 'sublevel'])('no call on many keys takes an unset %s for all keys', async (name) => {
+  await db.open()
+  for (const level of [db, db.sublevel('s') as unknown as Cordillera]) {
+    for (const value of [undefined, null]) {
+      const unset: object = { [name]: value }
+      for (const options of [unset, Object.create(Object.defineProperty({}, name, { get: () => value }))]) {
+        const calls = [
+          ...(['iterator', 'keys', 'values', 'entries', 'watch', 'mirror'] as const).map(
+            (method) => async () => level[method as 'keys'](options),
+          ),
+          () => level.transaction((tx) => tx.keys(options).all()),
+          () => db.approximateSize({ prefix: 'a', sublevel: db.sublevel('s'), ...unset }),
+        ]
+        for (const call of calls) await expect(call()).rejects.toEqual(coded('BAD_REQUEST', `${name} is ${value}`))
+      }
+    }
+  }
+})
+
+it.each(['watch', 'mirror'] as const)('%s does not take an unset key for all keys', async (method) => {
+  const unset: object = { key: undefined }
+  for (const level of [db, db.sublevel('s')])
+    await expect(async () => level[method](unset)).rejects.toEqual(coded('BAD_REQUEST', 'key is undefined'))
+})
+
+it.each([
+  ...['transaction', 'transacting', 'tx', 'txn', 'trx', 'session'].map((name) => [name, 'as in tx.put(']),
+  ['namespace', 'has no option "namespace"'],
+  ['lifetime', 'has no option "lifetime"'],
+])('no read or write ignores the option %s', async (name, text) => {
+  await db.open()
+  const options: object = { [name]: {} }
+  for (const level of [db, db.sublevel('s') as unknown as Cordillera]) {
+    await level.open()
+    const calls = [
+      () => level.get('k', options),
+      () => level.getMany(['k'], options),
+      () => level.has('k', options),
+      () => level.getEntry('k', options),
+      async () => level.keys(options),
+      () => level.put('k', 'v', options),
+      () => level.del('k', options),
+      () => level.batch(puts('k'), options),
+      () => level.batch([{ type: 'put', key: 'k', value: 'v', ...options }]),
+      async () => level.batch().put('k', 'v', options),
+      () => level.batch().put('k', 'v').write(options),
+      () => level.update('k', () => 'v', options),
+      () => level.add('k', 1, options),
+      () => level.clear(options),
+    ]
+    for (const call of calls) await expect(call(), String(call)).rejects.toEqual(coded('BAD_REQUEST', text))
+  }
+  expect(await db.keys().all()).toEqual([])
+})
+
+it('other options may be undefined in clear', async () => {
   await db.batch(puts('a', 'b'))
   await db.clear({ prefix: 'a', reverse: undefined, signal: undefined })
-  expect(await db.keys({ prefix: undefined }).all()).toEqual(['b'])
+  expect(await db.keys().all()).toEqual(['b'])
 })
 
 it('a sublevel needs a name, or it would clear its parent', () => {

@@ -1,5 +1,5 @@
 import { badRequest, CordilleraError, nearest } from '@cordillera/base'
-import { ownOptions } from './call-options.js'
+import { ownOptions, requireValue } from './call-options.js'
 
 export const LEVEL_OPTIONS = [
   'keyEncoding',
@@ -20,6 +20,7 @@ export function checkDatabaseOptions<Options extends object>(given: Options, own
   if (typeof given !== 'object' || given === null) throw badRequest('the options must be an object')
   const known = [...own, ...LEVEL_OPTIONS]
   const options = ownOptions(given, known)
+  requireValue('keyspace', options)
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined) continue
     if (LEVELDB_TUNING.includes(name)) throw badRequest(`Cordillera tunes LevelDB itself; remove the option "${name}"`)

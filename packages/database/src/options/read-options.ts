@@ -79,10 +79,9 @@ export interface KeyPrefix<K> {
   /**
    * Only the keys that start with this, compared after encoding. The bounds narrow it further. With
    * the encoding `'tuple'` it matches whole parts, so `['u1']` does not select `['u10', 2]`, and
-   * `[]` selects every key. `clear` refuses a prefix that is present but undefined, with
-   * `BAD_REQUEST`.
+   * `[]` selects every key. An `undefined` fails with `BAD_REQUEST`.
    */
-  readonly prefix?: K | FirstParts<K> | undefined
+  readonly prefix?: K | FirstParts<K>
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: these calls do not involve values.

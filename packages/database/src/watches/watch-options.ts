@@ -24,8 +24,8 @@ type FromIterators = 'values' | 'signal' | 'keyEncoding' | 'valueEncoding'
  * `signal` and the encodings work as for iterators.
  */
 interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, FromIterators>, KeyBounds<K>, KeyPrefix<K> {
-  /** Only this key. With `prefix` or a bound, the call fails with `BAD_REQUEST`. */
-  readonly key?: K | undefined
+  /** Only this key. An `undefined` fails with `BAD_REQUEST`, as does a `prefix` or bound beside it. */
+  readonly key?: K
   /** Use the keys and encodings of this sublevel. */
   readonly sublevel?: SublevelOf<K, V> | null | undefined
   /** Report the version after this many milliseconds without a change. By default never. */

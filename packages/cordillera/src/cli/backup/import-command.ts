@@ -1,5 +1,6 @@
 import { CordilleraError, notFound } from '@cordillera/base'
 import { LevelError } from '@cordillera/database'
+import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { formatAddress, type importSettings, invalidConfig, type SettingValues } from '@cordillera/runtime'
 import { connectOrFail } from '../../library/connect.js'
 import type { ImportResult } from '../../library/import-job.js'
@@ -18,7 +19,7 @@ export async function runImport(source: string, settings: Settings, flags: Comma
 
 async function copy(source: string, settings: Settings, flags: CommandFlags): Promise<ImportResult> {
   const options = {
-    keyspace: flags.keyspace as string | undefined,
+    keyspace: (flags.keyspace as string | undefined) ?? DEFAULT_KEYSPACE,
     overwrite: flags.overwrite === true,
     bytesPerSecMax: settings.bytesPerSecMax,
   }

@@ -75,9 +75,9 @@ it('restores keyspaces, sublevels, binary keys and expiries into a new directory
 it('a part that is undefined widens neither replace nor keep', async () => {
   const [db, backups] = [opened(), scratchPath('backups')]
   await db.put('old', '')
-  const { path } = await db.backup(backups, { prefix: undefined })
+  const { path } = await db.backup(backups)
   await db.put('new', '')
-  const refusal = { code: 'BAD_REQUEST', message: expect.stringContaining('could delete too much') }
+  const refusal = { code: 'BAD_REQUEST', message: expect.stringContaining('is undefined') }
   for (const part of [{ prefix: undefined }, { keyspace: undefined }, { keyspace: 'default', toKeyspace: undefined }])
     await expect(restore(backups, db, { ...part, existing: 'replace' })).rejects.toMatchObject(refusal)
   for (const part of [{ prefix: undefined }, { keyspace: undefined }])
