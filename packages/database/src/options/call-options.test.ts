@@ -103,6 +103,22 @@ it("the condition of a sublevel's write holds for its key, and not for what a ho
   await expect(sublevel.put('b', 'v', { ifVersion: 0 })).rejects.toMatchObject({ code: 'VERSION_MISMATCH' })
 })
 
+it.each(['ttl', 'expiresAt'])('a write never ignores a getter for %s', async (name) => {
+  await db.open()
+  const options: object = Object.create(Object.defineProperty({}, name, { get: () => Date.now() }))
+  for (const level of [db, db.sublevel('s') as unknown as Cordillera]) {
+    await level.open()
+    const calls = [
+      () => level.transaction((tx) => tx.put('k', 'v'), options),
+      () => level.batch().put('k', 'v').write(options),
+      () => level.touch('k', 1_000, options),
+      ...(name === 'ttl' ? [] : [() => level.add('k', 1, options)]),
+    ]
+    for (const call of calls) await expect(call(), String(call)).rejects.toEqual(coded('BAD_REQUEST', name))
+    expect(await level.get('k', options)).toBeUndefined()
+  }
+})
+
 it('the only negative limit is -1, which means no limit', async () => {
   await db.batch(puts('a', 'b'))
   await expect(db.clear({ limit: -2 })).rejects.toEqual(coded('BAD_REQUEST', 'limit must be'))
