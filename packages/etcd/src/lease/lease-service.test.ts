@@ -1,3 +1,5 @@
+import { silentLogger } from '@cordillera/base'
+import { Authenticator, ETCD_KEYSPACE, type Grant, Login } from '@cordillera/ranges'
 import { beforeEach, expect, test } from 'vitest'
 import { attachedRows } from '../rows.js'
 import { del, put, refusalOf, txn, userWith } from '../testing/requests.js'
@@ -125,4 +127,38 @@ test('a user who may only read cannot change leases', async () => {
   expect(await refusalOf(() => etcd.leases.grant({ ttl: 60, id: 0n }, call))).toBe(DENIED)
   expect(await refusalOf(() => renew(id, call))).toBe(DENIED)
   expect(await refusalOf(() => revoke(id, call))).toBe(DENIED)
+})
+
+function loginWith(grants: Grant[]): Login {
+  const authenticator = new Authenticator({ clock: etcd.cluster.clock, logger: silentLogger, hashToken: String })
+  const tokens = [{ hash: 't', createdMs: 0, expiresMs: Number.MAX_SAFE_INTEGER }]
+  authenticator.load({ users: [{ name: 'u', roles: ['r'], tokens }], roles: [{ name: 'r', grants }] })
+  return new Login(authenticator, { address: '', authorization: 'Bearer t', certificate: undefined })
+}
+
+test.each([
+  ['write', 'a', '', ''],
+  ['write', 'default', '', ''],
+  ['read', ETCD_KEYSPACE, 'mine', 'ttl'],
+  ['read', ETCD_KEYSPACE, '', 'ttl keys list'],
+  ['write', ETCD_KEYSPACE, 'mine', 'grant renewEmpty revokeEmpty ttl'],
+  ['write', ETCD_KEYSPACE, 'leader', 'grant renewEmpty revokeEmpty ttl keys renew revoke'],
+  ['write', ETCD_KEYSPACE, '', 'grant renewEmpty revokeEmpty ttl keys list renew revoke'],
+] as const)('a grant to %s in %s, prefix "%s", allows these calls: %s', async (access, keyspace, prefix, expected) => {
+  const [id, empty] = [await etcd.grant(60), await etcd.grant(60)]
+  await etcd.put('leader', '', { lease: id })
+  const call = etcd.call(loginWith([{ access, keyspace, prefix }]))
+  const calls = {
+    grant: () => etcd.leases.grant({ ttl: 60, id: 0n }, call),
+    renewEmpty: () => renew(empty, call),
+    revokeEmpty: () => revoke(empty, call),
+    ttl: () => etcd.leases.timeToLive({ id, keys: false }, call),
+    keys: () => etcd.leases.timeToLive({ id, keys: true }, call),
+    list: () => etcd.leases.list(call),
+    renew: () => renew(id, call),
+    revoke: () => revoke(id, call),
+  }
+  for (const [name, act] of Object.entries(calls)) {
+    expect(await refusalOf(act), name).toBe(expected.split(' ').includes(name) ? undefined : DENIED)
+  }
 })

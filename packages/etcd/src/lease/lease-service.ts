@@ -1,5 +1,5 @@
 import { ignoreMismatch, type Key, type Version } from '@cordillera/base'
-import { type CallKeys, type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { type CallKeys, ETCD_SPAN, type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { Call, CountBytes } from '../call.js'
 import { etcdError } from '../errors.js'
 import { type EtcdBackend, pagesOf, type SnapshotReader } from '../etcd-backend.js'
@@ -50,7 +50,7 @@ export class LeaseService {
     if (request.ttl > TTL_SECONDS.max) throw etcdError('leaseTtlTooLarge')
     const { random, transactions } = this.#backend.router
     const id = request.id || (BigInt(1 + random.below(2 ** 31 - 1)) << 32n) | BigInt(random.u32())
-    await this.#beginWrite(id, call)
+    await this.#beginWrite(call)
     const ttl = Math.max(request.ttl, TTL_SECONDS.min)
     const rows = [renewedRow(id), leaseRow(id)].map(
       (key): Mutation => ({ kind: 'put', key, value: encodeNumber(ttl), guard: { ifVersion: 0 } }),
@@ -66,7 +66,7 @@ export class LeaseService {
   /** The caller must be allowed to write all attached keys. Fails with `leaseNotFound`. */
   async revoke({ id }: LeaseRequest, call: Call): Promise<Response> {
     const { login, deadlineMs } = call
-    await this.#beginWrite(id, call)
+    await this.#beginWrite(call)
     const mayEnd = async (_: Version, at: Version): Promise<boolean> => {
       if (login === undefined) return true
       await forEachKey(this.#backend.readerAt(at, deadlineMs), id, (key) => login.requireAccess('write', key))
@@ -80,16 +80,22 @@ export class LeaseService {
     return { header: { revision } }
   }
 
-  /** Answers one message of the stream. The TTL is 0 if the lease is unknown. */
+  /**
+   * Answers one message of the stream. The TTL is 0 if the lease is unknown. The caller must be
+   * allowed to write all attached keys, because a renewal keeps them alive.
+   */
   keepAlive({ id }: LeaseRequest, call: Call): Promise<LeaseResponse> {
     return this.#backend.admit(renewedRow(id), 'renewal', call.deadlineMs, () => this.#renew(id, call))
   }
 
   async #renew(id: bigint, call: Call): Promise<LeaseResponse> {
-    const { deadlineMs } = call
+    const { login, deadlineMs } = call
     const backend = this.#backend
     const key = renewedRow(id)
-    await this.#beginWrite(id, call)
+    await this.#beginWrite(call)
+    if (login?.allows('write', ETCD_SPAN.start, ETCD_SPAN.end) === false) {
+      await backend.read(0, deadlineMs, (reader) => forEachKey(reader, id, (key) => login.requireAccess('write', key)))
+    }
     const row = await backend.get(key, deadlineMs)
     if (row !== undefined && ttlOf(row) > 0) {
       const revision = await backend.write(key, row.value, deadlineMs, { ifVersion: row.version }).catch(ignoreMismatch)
@@ -123,7 +129,9 @@ export class LeaseService {
     })
   }
 
-  list(call: Call): Promise<LeaseLeasesResponse> {
+  /** Needs a grant to read all keys, because the leases of all users are listed. */
+  async list(call: Call): Promise<LeaseLeasesResponse> {
+    call.login?.requireAccess('read', ETCD_SPAN.start, ETCD_SPAN.end)
     return this.#read([LEASE_ROWS.start, LEASE_ROWS], call, async (reader, count) => {
       const leases: { id: bigint }[] = []
       for await (const page of pagesOf(reader, LEASE_ROWS, { values: false })) {
@@ -140,7 +148,7 @@ export class LeaseService {
     act: (reader: SnapshotReader, count: CountBytes) => Promise<Result>,
   ): Promise<Result> {
     const { login, deadlineMs } = call
-    login?.requireUser()
+    login?.requireSomeAccess('read', ETCD_SPAN)
     await this.#retention.begin(deadlineMs)
     return call.withMemory((count) =>
       this.#backend.admit(keys, 'snapshot', deadlineMs, () =>
@@ -149,10 +157,9 @@ export class LeaseService {
     )
   }
 
-  /** A lease has no owner, so every user who may write some key may change it. */
-  #beginWrite(id: bigint, { login, deadlineMs }: Call): Promise<void> {
-    // This check fails, with the right error and an entry in the audit log.
-    if (login?.isWriter === false) login.requireAccess('write', leaseRow(id))
+  /** A lease has no owner. Until it has keys, any user who may write some etcd key may change it. */
+  #beginWrite({ login, deadlineMs }: Call): Promise<void> {
+    login?.requireSomeAccess('write', ETCD_SPAN)
     return this.#retention.begin(deadlineMs)
   }
 }

@@ -92,6 +92,14 @@ export function userWith(grants: { read?: string; write?: string }): Login {
   const requireAccess = (access: Access, start: string, end?: string): void => {
     if (!allows(access, start, end)) throw new CordilleraError('PERMISSION_DENIED')
   }
-  const isWriter = grants.write !== undefined
-  return { user: 'ada', isWriter, allows, requireAccess, requireUser: () => 'ada', auditWrite() {} } as unknown as Login
+  const requireSomeAccess = (access: Access): void =>
+    requireAccess(access, ETCD_SPAN.start + (grants.write ?? grants.read ?? ''))
+  return {
+    user: 'ada',
+    allows,
+    requireSomeAccess,
+    requireAccess,
+    requireUser: () => 'ada',
+    auditWrite() {},
+  } as unknown as Login
 }

@@ -56,6 +56,13 @@ export class AccessGrants {
     return granted !== undefined && (end ?? NO_END) <= granted.end
   }
 
+  /** True if at least one key of the span is granted. */
+  allowsSome(access: Access, { start, end }: KeySpan): boolean {
+    const spans = this.#spans[access]
+    const next = spans[countWhile(spans, (span) => span.end <= start)]
+    return next !== undefined && next.start < end
+  }
+
   /** The widest granted span that contains the key. */
   spanAround(access: Access, key: Key): KeySpan | undefined {
     const spans = this.#spans[access]

@@ -7,6 +7,7 @@ import {
   quoteKey,
   showKey,
 } from '@cordillera/base'
+import type { KeySpan } from '../changes/span-list.js'
 import { idempotencyForUser } from '../commands/idempotency-record.js'
 import type { ModifyStep, Mutation } from '../commands/transaction-command.js'
 import { BUCKET_BYTES } from '../data/hashed-keyspace.js'
@@ -102,6 +103,12 @@ export class Login {
     const what = end === keyAfter(start) ? 'the key' : 'the whole span that starts at'
     const detail = `user ${user} may not ${access} ${what} ${quoteKey(key)} in keyspace ${keyspace}`
     throw new CordilleraError('PERMISSION_DENIED', { detail })
+  }
+
+  /** Requires a grant for at least one key of the span. */
+  requireSomeAccess(access: Access, span: KeySpan): void {
+    this.requireUser()
+    if (this.principal?.grants.allowsSome(access, span) !== true) this.requireAccess(access, span.start, span.end)
   }
 
   /** Like {@link requireAccess}, but returns the decision. Call `requireUser` first. */

@@ -108,7 +108,7 @@ test('a grant checks its id and its TTL', async () => {
 test('a lease gives no access to the keys of others', async () => {
   const etcd = await withLease(10, 1)
   for (const method of ['revoke', 'timeToLive', 'keepAlive'] as const) {
-    const login = loginWith(() => false, method !== 'keepAlive')
+    const login = loginWith(() => false)
     await expect(etcd.send(({ leases }, call) => leases[method](LEASE, { ...call, login }))).rejects.toMatchObject({
       code: 'PERMISSION_DENIED',
     })

@@ -112,9 +112,16 @@ export class RecordedWatchStream {
 }
 
 /** A user who may access the stored keys for which `allows` holds at that moment. */
-export function loginWith(allows: (key: string) => boolean, isWriter = true): Caller['login'] {
+export function loginWith(allows: (key: string) => boolean): Caller['login'] {
   const requireAccess = (_: unknown, key: string): void => {
     if (!allows(key)) throw new CordilleraError('PERMISSION_DENIED')
   }
-  return { isWriter, requireAccess, requireUser: () => 'user', auditWrite: () => {} } as unknown as Caller['login']
+  const login = {
+    allows: () => false,
+    requireAccess,
+    requireSomeAccess() {},
+    requireUser: () => 'user',
+    auditWrite() {},
+  }
+  return login as unknown as Caller['login']
 }
