@@ -78,7 +78,7 @@ test('a busy range splits within its load, unless it has one hot key', async () 
     30_000,
   )
   console.log(`split at ${right.start} after ${((performance.now() - startedAt) / 1_000).toFixed(1)} s`)
-  const at = Number(right.start.slice(4, 12))
+  const at = Number(right.start.slice(4, 12).padEnd(8, '0'))
   expect(at).toBeGreaterThan(KEYS / 8)
   expect(at).toBeLessThan((KEYS * 7) / 8)
   const { operators } = await cluster.nodes[2]!.json('/v1/admin/operators')

@@ -8,6 +8,7 @@ import {
   ignoreCoded,
   isTransientOrUnknown,
   type Key,
+  shortestBetween,
   type Version,
 } from '@cordillera/base'
 import type { BackupInfo, CopyOptions } from '@cordillera/database'
@@ -341,6 +342,7 @@ class BackupChunkWriter {
           buffered -= pages[0]!.rows.length
           taken.push(pages.shift()!)
         }
+        // A restore may split here, and a short bound also keeps the manifest small.
         const end = shortestBetween(taken.at(-1)!.last, pages[0]!.first)
         await writing
         writing = inBackground(this.#write({ start, end }, taken))
@@ -392,13 +394,6 @@ class BackupChunkWriter {
     if (isProblem(await tryFile(job, path, () => readChunkFile(job, folder, same)))) return undefined
     return (await job.files.tryLink(path, chunkPath(this.#folder, same))) ? same.crc32 : undefined
   }
-}
-
-/** The shortest key that is above `a` and not above `b`. It keeps the manifest small. */
-function shortestBetween(a: Key, b: Key): Key {
-  let length = 0
-  while (a[length] === b[length]) length++
-  return b.slice(0, length + 1)
 }
 
 /** Stores know only compressed sizes, so finished chunks show how these relate to the data. */

@@ -35,6 +35,16 @@ export function keyAfter(key: Key): Key {
   return `${key}\x00`
 }
 
+/**
+ * The shortest prefix of `high` that is above `low`, or all of `high` if the two are equal. It ends
+ * with a whole UTF-8 character, so that a bound between texts is text.
+ */
+export function shortestBetween(low: Key, high: Key): Key {
+  let at = 0
+  while (at < high.length && low[at] === high[at]) at++
+  return high.slice(0, at) + (/^(?:[\x80-\xff][\x80-\xbf]{0,3}|.)/s.exec(high.slice(at))?.[0] ?? '')
+}
+
 export interface PrefixMatch {
   /**
    * The prefix is a tuple, and selects only the keys that begin with its parts. Its bytes alone

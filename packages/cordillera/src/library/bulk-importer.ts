@@ -1,7 +1,16 @@
 import { Buffer } from 'node:buffer'
-import { badRequest, CopyRateLimiter, CordilleraError, type ErrorCode, hasCode, mapLimited } from '@cordillera/base'
+import {
+  badRequest,
+  CopyRateLimiter,
+  CordilleraError,
+  type ErrorCode,
+  hasCode,
+  keyFromBytes,
+  mapLimited,
+  shortestBetween,
+} from '@cordillera/base'
 import type { Cordillera } from '@cordillera/database'
-import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
+import { KEY_BYTES_MAX, SPLIT_TOLERANCE, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { delay, type ForeignPages, type ForeignSpan, type ReadPages, SystemClock } from '@cordillera/runtime'
 
 export const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
@@ -28,6 +37,12 @@ const COPY_LIMITS: CopyLimits = {
   rangeBytes: 48 << 20,
   rangesPerWave: 48,
   lanes: 4,
+}
+
+interface Wave {
+  readonly spans: ForeignSpan[]
+  /** Each lies at or shortly before the end of a span. It is no whole key, because viewers see it. */
+  readonly boundaries: Buffer[]
 }
 
 type Target = Pick<Cordillera<unknown, unknown>, 'batch' | 'presplit'>
@@ -59,8 +74,7 @@ export class BulkImporter {
 
   async copyInWaves(): Promise<void> {
     for (let start: Buffer | undefined = Buffer.alloc(0); start !== undefined; ) {
-      const spans: ForeignSpan[] = await this.#planWave(start)
-      const boundaries = spans.flatMap(({ lt }) => (lt === undefined ? [] : [lt]))
+      const { spans, boundaries }: Wave = await this.#planWave(start)
       await this.#target.presplit(boundaries, BYTES).catch((error) => {
         // The ranges will then split as they grow.
         if (!hasCode(error, 'PERMISSION_DENIED') && !hasCode(error, 'UNAVAILABLE')) throw error
@@ -71,22 +85,27 @@ export class BulkImporter {
   }
 
   /** Reads the entries, because the source's own estimates count compressed bytes. */
-  async #planWave(gte: Buffer): Promise<ForeignSpan[]> {
+  async #planWave(gte: Buffer): Promise<Wave> {
     const { rangeBytes, rangesPerWave } = this.#limits
     const spans: ForeignSpan[] = []
+    const boundaries: Buffer[] = []
+    // The last key that must stay before the next boundary.
+    let low = gte
     let bytes = 0
     for await (const page of this.#read({ gte })) {
       for (const [key, value] of page) {
         checkEntry(key, value)
         if (bytes >= rangeBytes) {
-          if (spans.push({ gte, lt: key }) === rangesPerWave) return spans
+          boundaries.push(Buffer.from(shortestBetween(keyFromBytes(low), keyFromBytes(key)), 'latin1'))
+          if (spans.push({ gte, lt: key }) === rangesPerWave) return { spans, boundaries }
           gte = key
           bytes = 0
         }
+        if (bytes < rangeBytes * (1 - SPLIT_TOLERANCE)) low = key
         bytes += ROW_OVERHEAD_BYTES + key.length + value.length
       }
     }
-    return [...spans, { gte }]
+    return { spans: [...spans, { gte }], boundaries }
   }
 
   /** Even after a failure, no batch is in flight once this settles. */

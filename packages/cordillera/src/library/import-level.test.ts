@@ -45,8 +45,8 @@ it('copies every entry, and changes no byte of the source', async () => {
   expect(files()).toEqual(before)
 })
 
-it('splits each wave before it fills it, and carries on if it may not split', async () => {
-  const keys = Array.from({ length: 55 }, (_, i) => `${10 + i}`)
+it('splits each wave at short bounds before it fills it, and carries on if it may not split', async () => {
+  const keys = Array.from({ length: 55 }, (_, i) => `${10 + i}5ec2e7`)
   const db = open<unknown, unknown>(scratchPath(), HEX)
   onTestFinished(() => db.close())
   const presplit = db.presplit.bind(db)
@@ -56,7 +56,7 @@ it('splits each wave before it fills it, and carries on if it may not split', as
     if (waves.length === 2) throw new CordilleraError('PERMISSION_DENIED')
     await presplit(boundaries, options)
   })
-  const limits = { rangeBytes: 260, rangesPerWave: 2, lanes: 2 }
+  const limits = { rangeBytes: 320, rangesPerWave: 2, lanes: 2 }
   await withForeignDatabase(await classicWith(keys), (read) => new BulkImporter(read, db, limits).copyInWaves())
   expect(waves).toEqual([
     [0, '20,30'],

@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto'
 import { type Key, SeededRandom } from '@cordillera/base'
 import { PREFIXED_KEY_BYTES_MAX, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeRequest } from '@cordillera/rpc'
@@ -84,7 +85,7 @@ it('samples about 80 keys a second, evenly across large requests', () => {
     for (let i = 0; i < 100; i++) sampler.onRequest(request)
     const verdict = sampler.verdict(span)
     expect(verdict?.kind).toBe('key')
-    const at = keys.indexOf(verdict!.key)
+    const at = keys.findIndex((key) => key >= verdict!.key)
     expect(at).toBeGreaterThan(350)
     expect(at).toBeLessThan(650)
     const sooner = new LoadSplitSampler(new SeededRandom(5))
@@ -117,4 +118,16 @@ it('a range with few requests gets a split key from fewer samples, after the usu
     return sampler.verdict({ start: '', end: null })?.kind
   })
   expect(kindsBySecond.indexOf('key')).toBe(6)
+})
+
+it.each([
+  ['many secrets', 1_000, 1],
+  ['two hot secrets', 2, 1],
+  ['secrets with fields', 40, 20],
+])('the split key for %s is no whole key', (_, secrets, fields) => {
+  const secretOf = (i: number) => createHash('md5').update(`${i}`).digest('hex')
+  const request = (_: number, random: SeededRandom) =>
+    read(`default\x00api/${secretOf(random.below(secrets))}/${random.below(fields)}`)
+  const verdict = sampled(1_000, request).verdict(span)
+  expect(verdict).toEqual({ kind: 'key', key: expect.stringMatching(/^default\0api\/.{1,3}$/) })
 })

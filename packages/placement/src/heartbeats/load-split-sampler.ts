@@ -1,5 +1,13 @@
 import { countWhile, type Key, keyAfter, type Random } from '@cordillera/base'
-import { keyOfCommand, PREFIXED_KEY_BYTES_MAX, type Span, spanContains } from '@cordillera/ranges'
+import {
+  type BoundCandidate,
+  chooseBound,
+  keyOfCommand,
+  PREFIXED_KEY_BYTES_MAX,
+  type Span,
+  spanContains,
+  splitBound,
+} from '@cordillera/ranges'
 import type { RequestSampler } from '@cordillera/replicas'
 import type { RangeRequest } from '@cordillera/rpc'
 import type { LoadSplit } from '../rules/cluster-state.js'
@@ -74,7 +82,7 @@ export class LoadSplitSampler implements RequestSampler {
     }
   }
 
-  /** Returns a split key strictly inside `span`, or else the obstacle, if the samples show one. */
+  /** Returns a short bound strictly inside `span`, or else the obstacle, if the samples show one. */
   verdict(span: Span): LoadSplit | undefined {
     const count = this.#starts.length
     if (count < (this.#seconds * SAMPLES_PER_SEC > SAMPLES ? SAMPLES_MIN : SAMPLES)) return undefined
@@ -84,16 +92,22 @@ export class LoadSplitSampler implements RequestSampler {
     const ends = inOrder(this.#ends, oldest)
     const older = smallerSide(starts.slice(0, half), ends.slice(0, half))
     const newer = smallerSide(starts.slice(half), ends.slice(half))
-    let best = { key: '', least: SIDE_FRACTION_MIN * half }
+    const sortedEnds = ends.filter((end) => end !== null).sort()
+    const candidates: BoundCandidate[] = []
     // Keys nearer to either end leave too little load on that side.
     const sorted = [...starts].sort()
     const middle = sorted.slice(SIDE_FRACTION_MIN * count, count - SIDE_FRACTION_MIN * count + 1)
     for (const key of new Set(middle)) {
       if (!maySplit(span, key)) continue
       const least = Math.min(older(key), newer(key))
-      if (least > best.least) best = { key, least }
+      if (least <= SIDE_FRACTION_MIN * half) continue
+      // Every sample that ends before the key also ends before the bound.
+      const lastEnd = sortedEnds[countWhile(sortedEnds, (end) => end <= key) - 1]!
+      const bound = splitBound(lastEnd < span.start ? span.start : lastEnd, key)
+      candidates.push({ key: bound, offBy: 1 / 2 - least / half })
     }
-    if (best.key !== '') return { kind: 'key', key: best.key }
+    const best = chooseBound(candidates)
+    if (best !== undefined) return { kind: 'key', key: best }
     const hot = hotKey(starts, ends)
     if (hot !== undefined && spanContains(span, hot)) return { kind: 'one-hot-key', key: hot }
     const latest = starts.at(-1)!

@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { createHash } from 'node:crypto'
 import { BackgroundTimeBudget, ManualClock } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
@@ -18,7 +19,7 @@ async function middleOf(lengths: readonly number[]): Promise<number | undefined>
   await clock.run(batch.write())
   const found = await clock.run(scanForMiddleKey(engine, new BackgroundTimeBudget(clock), { start: '', end: 'z' }))
   expect(engine.openSnapshots).toBe(0)
-  return found === undefined ? undefined : Number(found)
+  return found === undefined ? undefined : Number(found.padEnd(4, '0'))
 }
 
 function keyAt(i: number): string {
@@ -38,8 +39,10 @@ describe('the middle of a span', () => {
         const weights = lengths.map((length) => length + 5)
         const sum = (to: number): number => weights.slice(0, to).reduce((all, one) => all + one, 0)
         const total = sum(lengths.length)
-        // Allow for one value plus the sampling error.
-        expect(Math.abs(sum(middle!) - total / 2)).toBeLessThanOrEqual(Math.max(...weights) + total / 128)
+        // Allow for the gap between two samples, plus the tolerance.
+        expect(Math.abs(sum(middle!) - total / 2)).toBeLessThanOrEqual(
+          2 * Math.max(...weights) + total / 64 + total / 32,
+        )
       }),
       { numRuns: 60 },
     )
@@ -63,11 +66,29 @@ it('estimates the middle of any keys from a few rows', async () => {
     expect(middle === undefined).toBe(rows.length < 2)
     if (middle === undefined) return
     const keys = rows.map(([key]) => key).sort()
-    expect(keys.indexOf(middle)).toBeGreaterThan(0)
+    expect(keys.findIndex((key) => key >= middle)).toBeGreaterThan(0)
     const total = await engine.approximateBytes({ start: 'd', end: 'e' })
     const before = await engine.approximateBytes({ start: 'd', end: dataKey(middle) })
     // Allow for one row plus the tolerance.
     expect(Math.abs(before - total / 2)).toBeLessThanOrEqual(2_304 + total / 32)
   })
   await fc.assert(property, { numRuns: 60 })
+})
+
+const secretOf = (i: number) => createHash('md5').update(`${i}`).digest('hex')
+
+it.each([
+  ['secrets', (i: number) => `k\0api/${secretOf(i)}`, /^k\0api\/.{1,3}$/],
+  ['secrets with fields', (i: number) => `k\0api/${secretOf(Math.floor(i / 7))}/${i}`, /^k\0api\/.{1,3}$/],
+  ['ascending keys', (i: number) => `k\0event/${keyAt(i)}`, /^k\0event\/\d{1,3}$/],
+  ['a hashed keyspace', (i: number) => `k\x01${(i % 16).toString(16)}${secretOf(i)}`, /^k.[78]$/],
+])('the middle of %s is no whole key', async (_, keyOf, expected) => {
+  const clock = new ManualClock()
+  const engine = new MemoryEngine({ clock })
+  const batch = engine.batch()
+  for (let i = 0; i < 1_234; i++) batch.put(dataKey(keyOf(i)), Buffer.alloc(100))
+  await clock.run(batch.write())
+  const span = { start: '', end: null }
+  expect(await clock.run(estimateMiddleKey(engine, span))).toMatch(expected)
+  expect(await clock.run(scanForMiddleKey(engine, new BackgroundTimeBudget(clock), span))).toMatch(expected)
 })

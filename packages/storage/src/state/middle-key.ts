@@ -1,19 +1,14 @@
 import { type BackgroundTimeBudget, type Key, keyAfter } from '@cordillera/base'
-import type { Span } from '@cordillera/ranges'
+import { chooseBound, SPLIT_TOLERANCE, type Span, splitBound } from '@cordillera/ranges'
 import { dataSpan, keyOfData } from './engine/engine-keys.js'
 import { closeAll, edgeKey } from './engine/read-rows.js'
 import { type StateEngine, uncompressedBytes } from './engine/state-engine.js'
 
 /** The rows of one background step, which must take no more than a few milliseconds. */
 const ROWS_MAX = 512
-/** With this many samples, the result is off by at most 1/256 of the span. */
+/** With this many samples, about 1/256 of the span lies between two of them. */
 const SAMPLES_MAX = 512
 
-/**
- * An estimate may miss the middle by this fraction of the span. A split needs no more precision,
- * and each halving costs another probe.
- */
-const TOLERANCE = 1 / 32
 /**
  * Only a safeguard. Each probe halves the keys in question, but estimates may never come close
  * enough.
@@ -21,8 +16,8 @@ const TOLERANCE = 1 / 32
 const PROBES_MAX = 64
 
 /**
- * Finds a key near the middle by bisection, from the engine's size estimates and one row per step.
- * The time does not depend on the span's size. Never returns the first key.
+ * Finds a bound near the middle by bisection, from the engine's size estimates and one row per step.
+ * The time does not depend on the span's size. Short probes come first, so the bound is short too.
  */
 export async function estimateMiddleKey(engine: StateEngine, span: Span): Promise<Key | undefined> {
   const { start, end } = dataSpan(span)
@@ -38,17 +33,19 @@ export async function estimateMiddleKey(engine: StateEngine, span: Span): Promis
   for (let probes = 0; probes < PROBES_MAX && low < high; probes++) {
     const probe = keyBetween(low, high)
     const excess = (await uncompressedBytes(engine, { start, end: probe })) / total - 1 / 2
-    if (excess > TOLERANCE) {
+    if (excess > SPLIT_TOLERANCE) {
       const before = await edgeKey(engine, { start, end: probe, reverse: true })
       if (before === undefined || before <= first) break
       high = before
     } else {
       low = (await edgeKey(engine, { start: probe, end, reverse: false })) ?? high
-      if (excess >= -TOLERANCE) break
+      if (excess >= -SPLIT_TOLERANCE) break
     }
   }
   const middle = low > first ? low : await edgeKey(engine, { start: keyAfter(first), end, reverse: false })
-  return middle === undefined ? undefined : keyOfData(middle)
+  if (middle === undefined) return undefined
+  const before = (await edgeKey(engine, { start, end: middle, reverse: true })) ?? first
+  return splitBound(keyOfData(before), keyOfData(middle))
 }
 
 /** Returns a key in `(low, high]`, halfway between the first bytes in which they differ. */
@@ -63,9 +60,10 @@ interface Sample {
   readonly key: Key
   /** The size of all rows before the key. */
   readonly bytes: number
+  readonly rowBytes: number
 }
 
-/** Finds the key that best halves the span's bytes, in one paced scan. Never the first key. */
+/** Finds a bound that about halves the span's bytes, in one paced scan. It is above the first key. */
 export async function scanForMiddleKey(
   engine: StateEngine,
   budget: BackgroundTimeBudget,
@@ -82,19 +80,25 @@ export async function scanForMiddleKey(
       if (rows.length === 0) break
       for (const [key, value] of rows) {
         const last = samples[samples.length - 1]
-        if (bytes > 0 && (last === undefined || bytes - last.bytes >= step)) {
-          samples.push({ key: keyOfData(key), bytes })
+        const rowBytes = key.length + value.length
+        if (last === undefined || bytes - last.bytes >= step) {
+          samples.push({ key: keyOfData(key), bytes, rowBytes })
           if (samples.length >= SAMPLES_MAX) {
             step = (2 * bytes) / SAMPLES_MAX
             samples = samples.filter((_, i) => i % 2 === 0)
           }
         }
-        bytes += key.length + value.length
+        bytes += rowBytes
       }
     }
   } finally {
     await closeAll(iterator, snapshot)
   }
-  const distance = (sample: Sample): number => Math.abs(sample.bytes - bytes / 2)
-  return samples.sort((a, b) => distance(a) - distance(b))[0]?.key
+  const candidates = samples.slice(1).map((high, i) => {
+    const low = samples[i]!
+    // The rows between the two samples may fall on either side of the bound.
+    const offBy = Math.max(high.bytes / bytes - 1 / 2, 1 / 2 - (low.bytes + low.rowBytes) / bytes)
+    return { key: splitBound(low.key, high.key), offBy }
+  })
+  return chooseBound(candidates)
 }

@@ -69,7 +69,7 @@ export class SpanSizeEstimator {
     return this.#deps.reads.track(this.#deps.engine.approximateBytes(COLUMNS.history))
   }
 
-  /** A key that roughly halves the span's bytes. Undefined with fewer than two keys. */
+  /** A short bound that roughly halves the span's bytes. Undefined with fewer than two keys. */
   async middleKey(span: Span): Promise<Key | undefined> {
     const { engine, writer, reads, background } = this.#deps
     if ((await this.uncompressedBytes(span)) > SCANNED_BYTES_MAX) {
