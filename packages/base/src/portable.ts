@@ -2,4 +2,5 @@
 
 export * from './key-spelling.js'
 export * from './keyspace-labels.js'
+export * from './replica-count.js'
 export * from './show-decoded.js'

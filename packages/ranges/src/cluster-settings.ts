@@ -17,7 +17,8 @@ export const CLUSTER_SETTINGS = {
     default: 3,
     minimum: 1,
     maximum: 9,
-    description: 'Replicas of each range. Rounded down to an odd number, and limited by the number of nodes.',
+    description:
+      'Replicas of each range. An odd number, which the number of nodes limits. Going down to 1 needs force.',
   },
   leadersIn: {
     type: 'string',

@@ -86,7 +86,7 @@ export async function outcomeOf(url: string, target: string, options: SendOption
 
 /** With force, or with fewer than three replicas, decommissioning would rightly end a node. */
 function removesMember(target: string, body: string | Buffer): boolean {
-  const lowersReplicas = target.startsWith('/v1/admin/settings') && /"replicas":[12]\b/.test(`${body}`)
+  const lowersReplicas = target.startsWith('/v1/admin/settings') && /"replicas":1\b/.test(`${body}`)
   return lowersReplicas || /\/[123]\/decommission.*force=true/.test(target)
 }
 

@@ -1,5 +1,5 @@
 import type { AccessInfo, UpgradeInfo } from '@cordillera/api'
-import { showKey } from '@cordillera/base'
+import { showKey, whyNotReplicaCount } from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { LockOpen } from 'lucide-react'
 import { useState } from 'react'
@@ -80,7 +80,10 @@ function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
   const changes = Object.entries(drafts)
     .map(([name, draft]) => [name, parse(name, draft)] as const)
     .filter(([name, value]) => value !== settings[name])
-  const invalid = changes.filter(([name, value]) => !isValid(schemas[name]!, value)).map(([name]) => name)
+  const evenReplicas = whyNotReplicaCount(Object.fromEntries(changes).replicas)
+  const invalid = changes
+    .filter(([name, value]) => !isValid(schemas[name]!, value) || (name === 'replicas' && evenReplicas !== undefined))
+    .map(([name]) => name)
   return (
     <form
       onSubmit={(event) => {
@@ -142,7 +145,9 @@ function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
       {changes.length > 0 && (
         <footer className="card-foot unsaved">
           <span className="grow">
-            {invalid.length > 0 ? `Not valid: ${invalid.join(', ')}` : plural(changes.length, 'unsaved change')}
+            {invalid.length > 0
+              ? (evenReplicas ?? `Not valid: ${invalid.join(', ')}`)
+              : plural(changes.length, 'unsaved change')}
           </span>
           <Button onClick={() => setDrafts({})}>Discard</Button>
           <Button type="submit" kind="primary" disabled={invalid.length > 0}>
@@ -171,7 +176,11 @@ function SaveDialog({ before, changes, isReset = false, onSaved }: SaveDialogPro
   return (
     <ActionDialog
       title={`${isReset ? 'Reset' : 'Change'} ${plural(entries.length, 'setting')}`}
-      effect="All nodes use the new values at once. Placement may then split, merge or move ranges."
+      effect={
+        changes.replicas === 1
+          ? 'Each range keeps only one copy of its data, so a lost disk means lost data. You must force this change.'
+          : 'All nodes use the new values at once. Placement may then split, merge or move ranges.'
+      }
       command={`settings ${isReset ? 'reset' : 'set'} ${args.join(' ')}${isForced ? ' --force' : ''}`}
       verb="Save"
       run={async () => {

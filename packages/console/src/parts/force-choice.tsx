@@ -6,7 +6,7 @@ export function ForceChoice({ isForced, onChange }: { isForced: boolean; onChang
   return (
     <label className="row">
       <input className="switch" type="checkbox" checked={isForced} onChange={() => onChange(!isForced)} />
-      Force it, even if zones or disk space do not suffice
+      Force it, even if zones, disk space or copies do not suffice
     </label>
   )
 }

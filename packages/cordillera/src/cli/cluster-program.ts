@@ -143,7 +143,10 @@ function addSettings(add: AddCommand): void {
     '--chosen',
     'show only those that were set',
   )
-  add('set <name=value...>', 'change settings', settingsSet).option('--force', 'change replicas even if the plan fails')
+  add('set <name=value...>', 'change settings', settingsSet).option(
+    '--force',
+    'change replicas even to 1, or if the plan fails',
+  )
   add('reset <name...>', 'return settings to their defaults', settingsReset).option(
     '--force',
     'reset replicas even if the plan fails',

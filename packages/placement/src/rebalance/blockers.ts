@@ -74,6 +74,9 @@ export function withChange(present: ClusterState, request: RebalancePlanRequest)
   if (set?.replicas !== undefined && replicas < effectiveReplicas(set.replicas, Number.POSITIVE_INFINITY)) {
     blockers.push({ code: 'too-few-nodes', detail: 'each replica of a range needs a node of its own: add nodes' })
   }
+  if (settings.replicas === 1 && present.settings.replicas > 1) {
+    blockers.push({ code: 'single-copy', detail: 'with one replica of each range, a lost disk means lost data' })
+  }
   if (blockers.length > 0) return { state, blockers }
   const ofZones = zoneBlocker(layoutOf(present), layoutOf(state))
   if (ofZones !== undefined) blockers.push(ofZones)

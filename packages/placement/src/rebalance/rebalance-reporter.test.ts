@@ -102,7 +102,7 @@ it('a plan follows its settings, and changes nothing', async () => {
   expect(plan.nodes.map(({ target }) => target.replicas)).toEqual([50, 50, 50, 50, 50])
   const slower = await rebalances.plan({ set: { replicas: 5, snapshotBytesPerSecMax: MIB } })
   expect(slower.durationMsMin).toBeGreaterThan(10 * plan.durationMsMin)
-  expect(await rebalances.plan({ set: { replicas: 1 } })).toMatchObject({ feasible: true, bytes: 0 })
+  expect(await rebalances.plan({ set: { replicas: 1 } })).toMatchObject({ feasible: false, bytes: 0 })
   expect(cluster.state()).toEqual(before)
 })
 
@@ -138,7 +138,7 @@ it.each([
   ['aaabc', { set: { replicas: 5 } }, 'ranges with 5 replicas would no longer survive'],
   ['aabbc', { set: { replicas: 5 } }, undefined],
   ['abc', { set: { replicas: 5 } }, 'needs a node of its own'],
-  ['abc', { set: { replicas: 1 } }, undefined],
+  ['abc', { set: { replicas: 1 } }, 'a lost disk means lost data'],
 ])('in the zones %s, the command for %j agrees with its plan', async (zones, request, reason) => {
   const { rebalances } = setUp(inZones(zones), 12)
   expect((await rebalances.plan(request)).feasible).toBe(reason === undefined)
@@ -182,14 +182,13 @@ it('a plan to remove a node that has not registered yet can be repeated', async 
   await expect(rebalances.plan({ remove: [4] })).rejects.toMatchObject({ code: 'UNAVAILABLE' })
 })
 
-it('three nodes can go down to one replica, and then remove a dead node', async () => {
+it('three nodes can be forced down to one replica, and then remove a dead node', async () => {
   const { cluster, rebalances } = setUp(3, 6)
   const system = cluster.ranges[0]!
   system.descriptor = { ...system.descriptor, rangeId: SYSTEM_RANGE_ID }
   cluster.setUp([3], false)
   cluster.nowMs += cluster.settings.deadAfterMs
-  expect((await rebalances.plan({ set: { replicas: 1 } })).feasible).toBe(true)
-  await rebalances.check({ set: { replicas: 1 } })
+  expect(codesOf(await rebalances.plan({ set: { replicas: 1 } }))).toEqual(['single-copy'])
   Object.assign(cluster.settings, { replicas: 1 })
   expect(await rebalances.plan({ remove: [3] })).toMatchObject({ feasible: true, blockers: [] })
 })

@@ -5,7 +5,7 @@ import { defineRpc, type Infer, parse, type RpcMethod, schema } from '@cordiller
 import * as v from 'valibot'
 import { ACCESS_KEY, type AccessControlTable, checkAccessRecord } from '../access/access-control-table.js'
 import type { PlacementContext } from '../placement-context.js'
-import { checkSettings, hasChoices, SETTINGS_KEY, withPauseOf } from './cluster-settings.js'
+import { checkSettings, hasChoices, restoredOver, SETTINGS_KEY } from './cluster-settings.js'
 import { retryOnConflict } from './retry-on-conflict.js'
 import type { SystemRowRefresher } from './system-row-refresher.js'
 
@@ -192,7 +192,7 @@ export class ClusterConfigBackup {
       retryOnConflict(async () => {
         const row = await table.get(key)
         if (row !== undefined && !mayReplace(row.value)) return false
-        const next = key === SETTINGS_KEY ? withPauseOf(row?.value, value) : value
+        const next = key === SETTINGS_KEY ? restoredOver(row?.value, value) : value
         if (!isDryRun) await table.put(key, next, row?.version ?? 0)
         return true
       })

@@ -5,8 +5,9 @@ import {
   checkSettings,
   hasChoices,
   readChosenSettings,
+  readSettings,
+  restoredOver,
   SETTINGS_KEY,
-  withPauseOf,
 } from './cluster-settings.js'
 
 function tableWith(stored: unknown) {
@@ -52,7 +53,7 @@ it('a size that contradicts the default of a later release blocks neither other 
 })
 
 it('a restore adds no setting of its own, and may overwrite settings that were all reset', () => {
-  expect(withPauseOf(undefined, { replicas: 5, rebalancePausedUntilMs: 7 })).toEqual({ replicas: 5 })
+  expect(restoredOver(undefined, { replicas: 5, rebalancePausedUntilMs: 7 })).toEqual({ replicas: 5 })
   expect([null, {}, { rebalancePausedUntilMs: 7 }, { replicas: 3 }].map(hasChoices)).toEqual([
     false,
     false,
@@ -64,4 +65,23 @@ it('a restore adds no setting of its own, and may overwrite settings that were a
 it('a restore keeps leadersIn, and refuses a malformed one', () => {
   expect(checkSettings({ leadersIn: 'zone=a zone=b' })).toEqual({ leadersIn: 'zone=a zone=b' })
   expect(() => checkSettings({ leadersIn: 'zone' })).toThrow(expect.objectContaining({ code: 'CORRUPT' }))
+})
+
+it.each([
+  [2, 3],
+  [4, 3],
+  [6, 5],
+  [8, 7],
+])('%i replicas in a stored row or a backup mean %i', async (even, replicas) => {
+  const stored = { replicas: even }
+  expect(await readSettings(tableWith(stored))).toMatchObject({ replicas })
+  expect(await readChosenSettings(tableWith(stored))).toEqual({ replicas })
+  expect(await changeSettings(tableWith(stored), { movesPerNodeMax: 4 })).toMatchObject({ replicas })
+  expect(restoredOver(undefined, checkSettings(stored))).toEqual({ replicas })
+})
+
+it('a restore never goes down to one replica', () => {
+  const backup = { replicas: 1, movesPerNodeMax: 4 }
+  expect(restoredOver(undefined, backup)).toEqual({ movesPerNodeMax: 4 })
+  for (const replicas of [1, 5]) expect(restoredOver({ replicas }, backup)).toEqual({ ...backup, replicas })
 })

@@ -8,6 +8,12 @@ import { retryOnConflict } from './retry-on-conflict.js'
 /** The row holds only the chosen values, so that a later release can improve the other defaults. */
 export const SETTINGS_KEY = systemKey('settings')
 
+/**
+ * What a stored even number of replicas means, which release 0.1.0 accepted and rounded down. Only
+ * 2 is rounded up, because whoever asked for two copies must not be left with one.
+ */
+const ODD_REPLICAS: Readonly<Record<number, number>> = { 2: 3, 4: 3, 6: 5, 8: 7 }
+
 type SettingsTable = Pick<SystemTable, 'get' | 'put'>
 
 export async function readSettings(table: SettingsTable): Promise<ClusterSettings> {
@@ -65,9 +71,16 @@ export function hasChoices(stored: unknown): boolean {
   return Object.keys(asRecord(stored)).some((name) => name !== 'rebalancePausedUntilMs')
 }
 
-/** A pause belongs to its cluster, so a restore neither brings one along nor ends one. */
-export function withPauseOf(stored: unknown, restored: object): object {
-  return patched(restored, { rebalancePausedUntilMs: chosenIn(stored).rebalancePausedUntilMs ?? null })
+/**
+ * The row that a restore writes over `stored`. A pause belongs to its cluster, so a restore neither
+ * brings one along nor ends one. Nor does it go down to one replica, because that needs force.
+ */
+export function restoredOver(stored: unknown, restored: object): object {
+  const [own, { replicas }] = [chosenIn(stored), chosenIn(restored)]
+  return patched(restored, {
+    rebalancePausedUntilMs: own.rebalancePausedUntilMs ?? null,
+    replicas: (replicas === 1 ? own.replicas : replicas) ?? null,
+  })
 }
 
 function patched(stored: unknown, patch: SettingsPatch): object {
@@ -92,7 +105,8 @@ function asRecord(stored: unknown): Record<string, unknown> {
 
 /** Ignores unknown settings and values of the wrong type. */
 function chosenIn(stored: unknown): Partial<ClusterSettings> {
-  const found = asRecord(stored)
+  const found = { ...asRecord(stored) }
+  if (typeof found.replicas === 'number') found.replicas = ODD_REPLICAS[found.replicas] ?? found.replicas
   const chosen = Object.entries(DEFAULT_SETTINGS).filter(([name, value]) => typeof found[name] === typeof value)
   return Object.fromEntries(chosen.map(([name]) => [name, found[name]]))
 }

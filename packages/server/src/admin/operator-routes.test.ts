@@ -77,6 +77,20 @@ describe('commands', () => {
     check.mockRestore()
   })
 
+  it.each([2, 4, 6, 8])('%i replicas are refused in settings and plans, even with force', async (replicas) => {
+    const before = await served.node.placement.settings()
+    const put = (query: string) =>
+      served.send({ method: 'PUT', path: `/v1/admin/settings${query}`, body: JSON.stringify({ replicas }) })
+    for (const answer of [
+      await put(''),
+      await put('?force=true'),
+      await post('/rebalance/plan', { set: { replicas } }),
+    ]) {
+      expect([answer.status, answer.json().detail]).toEqual([400, expect.stringMatching(/odd number.*majority/)])
+    }
+    expect(await served.node.placement.settings()).toEqual(before)
+  })
+
   it('return the running operator when repeated', async () => {
     const first = operatorOf(await post('/nodes/2/drain'))
     expect(operatorOf(await post('/nodes/2/drain'))).toEqual(first)

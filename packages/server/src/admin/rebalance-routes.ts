@@ -8,6 +8,7 @@ import {
 import { isoTime } from '@cordillera/base'
 import { type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
+import { refuseEvenReplicas } from './settings-routes.js'
 
 export function rebalanceRoutes({ requestGate, clock }: ServerDeps): ApiRoute[] {
   const answers = { 200: { description: 'The pause that now applies.', schema: PauseStateSchema } }
@@ -38,7 +39,10 @@ export function rebalanceRoutes({ requestGate, clock }: ServerDeps): ApiRoute[] 
       refusals: ['NOT_FOUND'],
       body: { schema: RebalancePlanRequestSchema, examples: { join: { add: 1 }, replicas: { set: { replicas: 5 } } } },
       answers: { 200: { description: 'The plan, even if it cannot work.', schema: RebalancePlanSchema } },
-      handle: (request) => requestGate.node().health.rebalances.plan(request.body),
+      handle: async ({ body }) => {
+        refuseEvenReplicas(body.set?.replicas)
+        return requestGate.node().health.rebalances.plan(body)
+      },
     }),
     route({
       ...common,

@@ -1,5 +1,5 @@
 import { ChosenSettingsSchema, ClusterSettingsSchema, ForceQuery, SettingsPatchSchema } from '@cordillera/api'
-import { refuseSeconds } from '@cordillera/base'
+import { badRequest, refuseSeconds, whyNotReplicaCount } from '@cordillera/base'
 import { DEFAULT_SETTINGS } from '@cordillera/ranges'
 import type { RequestGate } from '../request-gate.js'
 import { type ApiRoute, route } from '../routing/api-route.js'
@@ -34,7 +34,7 @@ export function settingsRoutes(requestGate: RequestGate): ApiRoute[] {
       operationId: 'setSettings',
       summary: 'Change or reset some settings',
       description:
-        'Null returns a setting to its default. A change of `replicas` gets CONFLICT if its plan is not feasible, unless it is forced.',
+        'Null returns a setting to its default. A change of `replicas` gets CONFLICT if it goes down to 1 or its plan is not feasible, unless it is forced.',
       query: ForceQuery,
       refusals: ['CONFLICT', 'OUTCOME_UNKNOWN'],
       body: {
@@ -44,6 +44,7 @@ export function settingsRoutes(requestGate: RequestGate): ApiRoute[] {
       },
       handle: async ({ query, body }) => {
         refuseSeconds('rebalancePausedUntilMs', body.rebalancePausedUntilMs)
+        refuseEvenReplicas(body.replicas)
         const { placement, health } = requestGate.node()
         const replicas = body.replicas === null ? DEFAULT_SETTINGS.replicas : body.replicas
         if (replicas !== undefined && !query.force && replicas !== (await placement.settings()).replicas) {
@@ -53,4 +54,9 @@ export function settingsRoutes(requestGate: RequestGate): ApiRoute[] {
       },
     }),
   ]
+}
+
+export function refuseEvenReplicas(replicas: number | null | undefined): void {
+  const reason = whyNotReplicaCount(replicas)
+  if (reason !== undefined) throw badRequest(reason)
 }
