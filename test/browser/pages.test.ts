@@ -378,7 +378,7 @@ test('a rebalance can be planned, paused and watched, and lost ranges are recove
   tab.expectNoFaults()
 })
 
-test('a chosen setting is marked, and can be reset', async () => {
+test('a chosen setting is marked and can be reset, and even replicas are refused', async () => {
   const node = await startNode()
   await node.json('/v1/admin/settings', { method: 'PUT', body: '{"movesPerNodeMax":4}' })
   const tab = await ConsolePage.open(node.url)
@@ -394,5 +394,10 @@ test('a chosen setting is marked, and can be reset', async () => {
   await tab.press('Save', page.getByRole('dialog'))
   await mark.waitFor({ state: 'detached' })
   expect(await node.json('/v1/admin/settings/chosen')).toEqual({})
+
+  await page.getByLabel('replicas', { exact: true }).fill('2')
+  await tab.sees('replicas must be an odd number')
+  expect(await page.getByRole('button', { name: 'Review' }).isDisabled()).toBe(true)
+  expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(360)
   tab.expectNoFaults()
 })
