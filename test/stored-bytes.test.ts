@@ -125,7 +125,10 @@ const CASES = ENCODINGS.flatMap((encoding) =>
     // These are the deliberate differences. Here, `classic-level` stores an empty or a lossy value.
     const isJunk = typeof create() !== 'string' && bytesOf(create()) === undefined
     const isRefused =
-      encoding.name.startsWith('unchanged') && (isJunk || (encoding.name.endsWith('utf8') && /not UTF-8/.test(sample)))
+      sample === 'promise' ||
+      (/hex|base64/.test(encoding.name) && /surrogate/.test(sample)) ||
+      (encoding.name.startsWith('unchanged') &&
+        (isJunk || (encoding.name.endsWith('utf8') && /not UTF-8/.test(sample))))
     // And here, it stores a text such as `[object ArrayBuffer]`, unless it gets the bytes as a `Buffer`.
     const needsBuffer = encoding.name !== 'json' && (sample === 'ArrayBuffer' || /hex|base64/.test(encoding.name))
     return { name, create, writeOf, isRefused, classic: (needsBuffer && bytesOf(create())) || create() }

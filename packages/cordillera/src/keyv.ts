@@ -2,7 +2,14 @@
 import { EventEmitter } from 'node:events'
 import { badRequest, hasCode } from '@cordillera/base'
 import type { Sublevel } from '@cordillera/database'
-import { type AdapterOptions, type AnyLevel, adapterLevel, EXPIRED, ttlOf } from './adapters/adapter-level.js'
+import {
+  type AdapterOptions,
+  type AnyLevel,
+  adapterLevel,
+  EXPIRED,
+  keyTextOf,
+  ttlOf,
+} from './adapters/adapter-level.js'
 import { PerKeyWriteQueue } from './adapters/per-key-write-queue.js'
 
 /**
@@ -34,8 +41,12 @@ export class KeyvCordillera extends EventEmitter {
     return `${this.namespace ?? ''}\0`
   }
 
+  #storedKeyOf(key: string): string {
+    return this.#prefix + keyTextOf(this.#level(), key)
+  }
+
   async get(key: string): Promise<any> {
-    return this.#writeQueue.read(this.#prefix + key, (stored) => this.#level().get(stored))
+    return this.#writeQueue.read(this.#storedKeyOf(key), (stored) => this.#level().get(stored))
   }
 
   async getMany(keys: string[]): Promise<any[]> {
@@ -43,7 +54,7 @@ export class KeyvCordillera extends EventEmitter {
   }
 
   async has(key: string): Promise<boolean> {
-    return this.#writeQueue.read(this.#prefix + key, (stored) => this.#level().has(stored))
+    return this.#writeQueue.read(this.#storedKeyOf(key), (stored) => this.#level().has(stored))
   }
 
   // Keyv 6 sets `namespace` only if the store has `hasMany`, `setMany` and `deleteMany`.
@@ -55,7 +66,7 @@ export class KeyvCordillera extends EventEmitter {
   async set(key: string, value: string, ttl?: number): Promise<boolean> {
     if (typeof value !== 'string') throw badRequest("the store takes only strings; leave Keyv's serialization on")
     const expiry = typeof ttl === 'number' && ttl < 0 ? EXPIRED : ttlOf(ttl)
-    await this.#writeQueue.write(this.#prefix + key, (stored) => this.#level().put(stored, value, expiry))
+    await this.#writeQueue.write(this.#storedKeyOf(key), (stored) => this.#level().put(stored, value, expiry))
     return true
   }
 
@@ -66,7 +77,7 @@ export class KeyvCordillera extends EventEmitter {
 
   /** Resolves to true if the key existed. Of concurrent calls for one entry, only one does. */
   async delete(key: string): Promise<boolean> {
-    return this.#writeQueue.alone(this.#prefix + key, async (stored) => {
+    return this.#writeQueue.alone(this.#storedKeyOf(key), async (stored) => {
       const entry = await this.#level().getEntry(stored)
       if (entry === undefined) return false
       try {

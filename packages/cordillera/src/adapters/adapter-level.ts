@@ -36,6 +36,12 @@ export function adapterLevel(
   }
 }
 
+/** Returns a key as text that can be joined with other text. Throws BAD_REQUEST for an object. */
+export function keyTextOf(level: Sublevel, key: string): string {
+  if (key === undefined || key === null) throw badRequest(`the key is ${key}; pass a string`)
+  return String(level.keyEncoding().encode(key))
+}
+
 /**
  * Other libraries use fractions, and 0 or a huge number for entries that never expire. Throws
  * BAD_REQUEST.

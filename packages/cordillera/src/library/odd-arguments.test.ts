@@ -111,6 +111,115 @@ describe('bytes', () => {
   })
 })
 
+describe('data that an encoding would lose', () => {
+  const promise = Promise.resolve('text')
+  // biome-ignore lint/suspicious/noThenProperty: the queries of ORMs look like this.
+  const query = { then() {}, toString: () => '00', toJSON: () => '00' }
+
+  it.each<[string, unknown, string]>([
+    ['an object', { user: 1 }, '"json"'],
+    ['an object without a prototype', Object.create(null), '"json"'],
+    ['an object with a field toString', { toString: 'a' }, '"json"'],
+    ['an object of another realm', runInNewContext('({})'), '"json"'],
+    ['an instance of a class', new (class User {})(), '"json"'],
+    ['an iterator', new Map().keys(), '"json"'],
+    ['a Map', new Map([['a', 1]]), 'valueEncoding "msgpack"'],
+    ['a Date', new Date(1), 'toISOString()'],
+    ['a promise', promise, 'await it'],
+    ['a query', query, 'await it'],
+    ['a function', () => 'a', 'a function'],
+    ['a symbol', Symbol('a'), 'a symbol'],
+    ['an array of objects', [{}], '"json"'],
+    ['an array of arrays', [[1], [2]], '"tuple"'],
+    ['an array of buffers', [Buffer.of(255)], '"tuple"'],
+    ['an array with an unset member', ['user', undefined], '"tuple"'],
+    ['an array with a comma', ['a,b', 'c'], '"tuple"'],
+  ])('is refused if it is %s', async (_, data, advice) => {
+    const db = await opened()
+    const refusal = { ...BAD_REQUEST, message: expect.stringContaining(advice) }
+    for (const encoding of ['utf8', 'buffer', 'view', 'hex', 'base64']) {
+      await expect(db.put('k', data, { valueEncoding: encoding })).rejects.toMatchObject(refusal)
+      await expect(db.put(data, 'v', { keyEncoding: encoding })).rejects.toMatchObject(refusal)
+    }
+    expect(await db.keys().all()).toEqual([])
+  })
+
+  it.each<[string, (db: Any) => Any]>([
+    ['a database', (db) => db],
+    ['a plain sublevel of a json database', (db) => db.sublevel('s')],
+  ])('is refused by every call of %s', async (name, levelOf) => {
+    const db = await opened(name.includes('json') ? { keyEncoding: 'json', valueEncoding: 'json' } : {})
+    const level = levelOf(db)
+    const session = level.session()
+    const object = { user: 1 }
+    const calls = [
+      () => level.put('k', object),
+      () => level.batch([{ type: 'put', key: 'k', value: object }]),
+      () => level.batch().put('k', object),
+      () => db.put('k', object, { sublevel: level }),
+      () => level.transaction((tx: Any) => tx.put('k', object)),
+      () => level.transaction((tx: Any) => tx.get(object)),
+      () => level.update('k', () => object),
+      () => level.update(object, () => 'v'),
+      ...['get', 'getSync', 'getEntry', 'has', 'del', 'add'].map((method) => () => level[method](object)),
+      () => level.getMany([object]),
+      () => level.touch(object, 1_000),
+      () => level.batch([{ type: 'check', key: object, ifVersion: 0 }]),
+      ...['keys', 'clear', 'watch', 'mirror'].flatMap((method) =>
+        ['prefix', 'gte'].map((option) => () => level[method]({ [option]: object })),
+      ),
+      () => level.keys().seek(object),
+      () => level.watch({ key: object }),
+      () => db.compactRange(object, 'z', { sublevel: level }),
+      () => session.put('k', object),
+      () => session.put(object, 'v'),
+      () => session.lock('name', { value: object }),
+      () => session.campaign('name', object),
+      () => {
+        level.hooks.prewrite.add((_: Any, batch: Any) => batch.add({ type: 'put', key: 'index', value: object }))
+        return level.put('k', 'v').catch((error: Error) => Promise.reject(error.cause))
+      },
+    ]
+    for (const call of calls) await expect(async () => call(), String(call)).rejects.toThrow('cannot store an object')
+    expect(await db.keys().all()).toEqual([])
+  })
+
+  it.each(['json', 'msgpack'])('is refused if it is a promise anywhere in a %s value', async (valueEncoding) => {
+    const db = await opened({ valueEncoding })
+    for (const value of [promise, query, [promise], { user: { name: promise } }])
+      await expect(db.put('k', value)).rejects.toMatchObject({
+        ...BAD_REQUEST,
+        message: expect.stringMatching(/promise/i),
+      })
+    await db.put('k', { empty: {}, hidden: { promise, toJSON: () => 1 } })
+    expect(await db.get('k')).toEqual({ empty: {}, hidden: 1 })
+  })
+
+  it.each([
+    ['hex', '0x1234'],
+    ['hex', 'abc'],
+    ['base64', '{"a":1}'],
+    ['base64', 'YQ==YQ=='],
+    ['base64', '\n'],
+  ])('is refused if it is not %s, like %j', async (keyEncoding, key) => {
+    await expect((await opened({ keyEncoding })).put(key, 'v')).rejects.toThrow('whole bytes')
+  })
+
+  it.each<[string, unknown, string]>([
+    ['utf8', 1n, '1'],
+    ['utf8', ['user', 1, true], 'user,1,true'],
+    ['utf8', new URL('https://example.org/a,b'), 'https://example.org/a,b'],
+    ['utf8', '[object Object]', '[object Object]'],
+    ['hex', 'FF00', 'ff00'],
+    ['base64', '-_8', '+/8='],
+    ['base64', 'YWJj\r\nYQ==\n', 'YWJjYQ=='],
+  ])('does not include the %s value %o', async (valueEncoding, value, read) => {
+    const db = await opened({ valueEncoding })
+    await db.put('k', value)
+    expect(await db.get('k')).toBe(read)
+  })
+})
+
 // Another copy of `level-transcoder` does this to the encodings in a forwarded `write` event.
 it('has encodings that can be copied', async () => {
   const db = await opened({ valueEncoding: 'json' })

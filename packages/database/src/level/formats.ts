@@ -1,7 +1,6 @@
 import { Buffer } from 'node:buffer'
 import {
   asBuffer,
-  badRequest,
   CordilleraError,
   type Key,
   keyFromBytes,
@@ -48,15 +47,7 @@ export function requireKey(key: unknown): void {
 
 /** Returns the span of the keys that the option `prefix` selects. They all start with `within`. */
 export function encodePrefix<K>(within: Key, encoding: Encoding<K>, prefix: K): Span {
-  const encoded = encoding.encode(prefix)
-  const name = encoding.commonName
-  // Node.js drops characters that it cannot decode. That would widen a prefix, even to all keys.
-  if (typeof prefix === 'string' && (name === 'hex' || name === 'base64')) {
-    const digits = (text: string): number => text.replaceAll('=', '').length
-    if (digits(Buffer.from(prefix, name).toString(name)) !== digits(prefix))
-      throw badRequest(`prefix must be whole bytes in ${name}`)
-  }
-  const start = boundOf(within, encoded)
+  const start = boundOf(within, encoding.encode(prefix))
   // No part of a tuple starts with 0xff. That byte continues a string after a zero byte instead.
   if (encoding.name === TUPLE.name) return { start, end: `${start}\xff` }
   return { start, end: prefixEnd(start) ?? null }

@@ -6,10 +6,11 @@ import { types } from 'node:util'
 import { badRequest } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import type { Encoding, Formatted } from './formats.js'
+import { refuseDroppedDigits, refusePromise, refusePromiseInJson, textOf } from './lossy-input.js'
 
 type Bytes = ArrayBufferView | ArrayBufferLike
 
-/** Level's encodings that take a `Buffer` as it is, but some other bytes as their `String()`. */
+/** Level's encodings that take a `Buffer` as it is, but most other data as its `String()`. */
 const TAKE_BUFFERS = ['utf8', 'buffer', 'view', 'hex', 'base64']
 
 const strictEncodings = new WeakMap<Encoding, Encoding>()
@@ -17,7 +18,7 @@ const strictEncodings = new WeakMap<Encoding, Encoding>()
 /**
  * Returns `encoding` with an `encode` whose result can be trusted: a string in the format `utf8`,
  * and otherwise a `Buffer` that the application cannot change. Any view or `ArrayBuffer` counts by
- * its bytes. For other results, `encode` throws `BAD_REQUEST`.
+ * its bytes. `encode` throws `BAD_REQUEST` for other results, and for data that it would lose.
  */
 export function strictEncoding<T>(encoding: Encoding<T>): Encoding<T> {
   return (strictEncodings.get(encoding) ?? createStrict(encoding)) as Encoding<T>
@@ -28,9 +29,25 @@ export function strictEncoding<T>(encoding: Encoding<T>): Encoding<T> {
  * because a database with another copy of `level-transcoder` spreads the encodings that it is given.
  */
 function createStrict(encoding: Encoding): Encoding {
-  const takesBuffers = TAKE_BUFFERS.includes(encoding.name)
+  const { name, commonName } = encoding
+  const encodeTextOrBytes = (data: unknown): Formatted => {
+    if (isBytes(data)) return encoding.encode(bufferOf(data))
+    const text = typeof data === 'string' ? data : textOf(data, name)
+    const encoded = encoding.encode(text)
+    // Level takes `undefined` and `null` as bounds.
+    if ((name === 'hex' || name === 'base64') && data !== undefined && data !== null)
+      refuseDroppedDigits(text, encoded.length, name)
+    return encoded
+  }
+  const encodeAnything = (data: unknown): Formatted => {
+    refusePromise(data, commonName)
+    const encoded = encoding.encode(data)
+    if (name === 'json') refusePromiseInJson(data, encoded)
+    return encoded
+  }
+  const encodeChecked = TAKE_BUFFERS.includes(name) ? encodeTextOrBytes : encodeAnything
   const encode = (data: unknown): Formatted | undefined => {
-    const encoded = encoding.encode(takesBuffers && isBytes(data) ? bufferOf(data) : data)
+    const encoded = encodeChecked(data)
     // Level also encodes a bound that is undefined. It then stays unset, for example in JSON.
     return data === undefined && encoded === undefined ? undefined : toOwnBytes(encoded, encoding)
   }

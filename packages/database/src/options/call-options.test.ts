@@ -229,7 +229,7 @@ it.each(['prefix', 'sublevel'])('no call on many keys takes an unset %s for all 
 it.each(['watch', 'mirror'] as const)('%s does not take an unset key for all keys', async (method) => {
   const unset: object = { key: undefined }
   for (const level of [db, db.sublevel('s')])
-    await expect(async () => level[method](unset)).rejects.toEqual(coded('BAD_REQUEST', 'key is undefined'))
+    await expect(async () => level[method as 'watch'](unset)).rejects.toEqual(coded('BAD_REQUEST', 'key is undefined'))
 })
 
 it.each([
