@@ -58,6 +58,17 @@ describe.each([
     expect(() => new SessionStore(db, { sublevel: undefined } as never)).toThrow('sublevel is undefined')
   })
 
+  it('no adapter takes objects for one key', async () => {
+    const key = { user: 1 } as never
+    const calls = [
+      () => new KeyvCordillera(db).set(key, 'secret'),
+      () => new KeyvCordillera(db).get(key),
+      () => new RateLimitStore(db).increment(key),
+      () => new Promise((_, reject) => new SessionStore(db).get(key, reject)),
+    ]
+    for (const call of calls) await expect(call(), String(call)).rejects.toThrow('cannot store an object')
+  })
+
   it('only one of several stores is told that it deleted an entry', async () => {
     const stores = [1, 2, 3].map(() => new KeyvCordillera(db))
     await stores[0]!.set('once', 'token')
@@ -143,7 +154,64 @@ describe.each([
     await store.decrement('absent')
     expect(await store.get('ip')).toMatchObject({ totalHits: 49 })
     expect(await store.get('absent')).toBeUndefined()
-    expect(Math.round((await leftMs('rate-limits', 'ip')) / HOUR_MS)).toBe(1)
+    expect(Math.round((await leftMs('rate-limits', `ip\0any/${HOUR_MS}ms/0`)) / HOUR_MS)).toBe(1)
+  })
+})
+
+describe('rate limiters', () => {
+  function limiter(db: AnyLevel, rule: Partial<Options> = {}, options = {}): RateLimitStore {
+    const store = new RateLimitStore(db, options)
+    store.init({ windowMs: HOUR_MS, limit: 3, ...rule } as Options)
+    return store
+  }
+  /** Two of them are equal, and so are two others with a computed limit. */
+  const application = (db: AnyLevel) =>
+    [{}, {}, { limit: 4 }, { windowMs: 2 * HOUR_MS }, { limit: () => 3 }, { limit: () => 4 }].map((rule) =>
+      limiter(db, rule),
+    )
+  const hit = (stores: RateLimitStore[], key = 'ip') =>
+    Promise.all(stores.map(async (store) => (await store.increment(key)).totalHits))
+  function opened(path = ':memory:'): AnyLevel {
+    const db = open(path)
+    vitest.onTestFinished(() => db.close())
+    return db
+  }
+
+  it('count apart, but together with their counterparts in another instance of the application', async () => {
+    const path = scratchPath()
+    const [first, second] = [application(opened(path)), application(opened(path))]
+    expect(await hit(first)).toEqual([1, 1, 1, 1, 1, 1])
+    await hit(first.slice(1, 2))
+    expect(await hit(second)).toEqual([2, 3, 2, 2, 2, 2])
+    // With equal prefixes, the library would report a request that is counted twice.
+    expect(new Set(first.map(({ prefix }) => prefix)).size).toBe(first.length)
+  })
+
+  it('keep their counters when they are created again', async () => {
+    const db = opened()
+    await hit(application(db))
+    expect(await hit(application(db))).toEqual([2, 2, 2, 2, 2, 2])
+    for (const count of [1, 2, 3]) expect(await hit([limiter(db, { limit: 9 })])).toEqual([count])
+  })
+
+  it('with one sublevel count together only if their rules are equal', async () => {
+    const db = opened()
+    const stores = [{}, {}, { limit: 4 }].map((rule) => limiter(db, rule, { sublevel: 'login' }))
+    expect((await hit(stores)).sort()).toEqual([1, 1, 2])
+  })
+
+  it('reset only their own counters, and a store without a limiter resets those of all', async () => {
+    const db = opened()
+    const stores = application(db).slice(0, 3)
+    for (const key of ['ip', 'ip2']) await hit(stores, key)
+    await stores[0]!.resetKey('ip')
+    await stores[1]!.resetAll()
+    expect(await hit(stores)).toEqual([1, 1, 2])
+    const admin = new RateLimitStore(db)
+    expect(await admin.get('ip')).toMatchObject({ totalHits: 2 })
+    await admin.resetKey('ip')
+    expect(await hit(stores)).toEqual([1, 1, 1])
+    expect(await hit(stores, 'ip2')).toEqual([2, 1, 2])
   })
 })
 
