@@ -6,7 +6,7 @@ export const containmentMutants: readonly Mutant[] = [
     name: 'entry-decided-without-the-value-it-needs',
     row: 'rule: a replica does not apply an entry that depends on an unreadable value',
     file: 'packages/replicas/src/apply-queue.ts',
-    find: 'if (!isSoleVoter(state)) {',
+    find: 'if (!isAlone(state)) {',
     put: 'if (state.replicaId === 0) {',
     test: 'packages/replicas/src/damaged-values.test.ts',
   },

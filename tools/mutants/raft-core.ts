@@ -79,7 +79,7 @@ export const raftCoreMutants: readonly Mutant[] = [
     name: 'recovery-drops-unwritten-commits',
     row: 'rule: a recovery keeps acknowledged writes beyond the stored commit index',
     file: 'packages/replicas/src/recovery-log.ts',
-    find: 'former === undefined || former.damaged ? []',
+    find: 'former === undefined ? []',
     put: 'former === undefined || former.hardState.commitIndex < former.lastIndex - 1 ? []',
     test: 'packages/replicas/src/unwritten-commits',
   },

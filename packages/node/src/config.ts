@@ -7,6 +7,7 @@ import type { RouterOptions } from '@cordillera/router'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
 import type { LastFailure, MemoryReport, SecurityReport } from './health-stats/health-stats-report.js'
+import type { RepairedPart } from './store/repair-marks.js'
 
 export interface NodeConfig {
   /** `host:port` at which other nodes reach this one. */
@@ -49,6 +50,8 @@ export interface NodeConfig {
   }
   /** A batch of the log that was durable before this start. */
   readonly knownBatch?: number
+  /** The node refuses to start until this repair has been repeated. */
+  readonly unfinishedRepair?: RepairedPart | undefined
   /** For `doctor`. */
   readonly lastFailure?: LastFailure | undefined
   readonly state?: Pick<StateStoreOptions, 'flushPartBytesMax' | 'memoryBytesMax' | 'cachedMemtablesMax'>
@@ -127,6 +130,8 @@ export interface Diagnostics {
 /** These callbacks must return quickly and must not throw. */
 export interface NodeObserver {
   onLogSync?(sample: SyncSample): void
+  /** Gets each batch of the log whose entries have become durable, before they are acknowledged. */
+  readonly onEntriesDurable?: (batch: number) => void
   /** Reports why the node has not joined a cluster yet. */
   onWaiting?(status: JoinStatus): void
   readonly replicas?: ReplicaObserver

@@ -41,3 +41,9 @@ export async function replaceSmallFile(disk: Disk, name: string, bytes: Uint8Arr
   await disk.rename(next, name)
   await disk.syncDirectory()
 }
+
+/** Removes a file durably. It may be missing. */
+export async function removeSmallFile(disk: Disk, name: string): Promise<void> {
+  if ((await disk.list()).includes(name)) await disk.remove(name)
+  await disk.syncDirectory()
+}

@@ -2,7 +2,7 @@ import { assert, type CordilleraError, isPromise } from '@cordillera/base'
 import type { Entry } from '@cordillera/raft-core'
 import type { ReplicaContext } from './context.js'
 import { EntryApplier } from './entry-applier.js'
-import { isSoleVoter } from './open-raft-group.js'
+import { isAlone } from './open-raft-group.js'
 
 /**
  * The pause before a replica tries again to apply entries that need an unreadable row. The replica
@@ -87,7 +87,7 @@ export class ApplyQueue {
     this.#phase = 'waiting'
     this.#waiting = entries
     this.#replica.onUnreadable(failure)
-    if (!isSoleVoter(state)) {
+    if (!isAlone(state)) {
       this.#isBlocked = true
       this.#applier.forgetReads()
       clock.after(UNREADABLE_PAUSE_MS, () => this.#release())

@@ -31,7 +31,7 @@ import type { StateStore } from '@cordillera/storage'
 import { ApplyStateView } from './apply-state-view.js'
 import type { ReplicaContext } from './context.js'
 import { changeDescriptor, leaveDescriptor } from './membership.js'
-import { isSoleVoter, SPLIT_BASE } from './open-raft-group.js'
+import { isAlone, SPLIT_BASE } from './open-raft-group.js'
 import type { PendingBlock } from './pending-proposals.js'
 import { WAITING_FLUSHES_MAX } from './store/flush-schedule.js'
 
@@ -214,7 +214,7 @@ export class EntryApplier {
    */
   #hasLostFreeze(command: MergeCommand): boolean {
     const plan = this.#planMerge(command)
-    return plan !== undefined && plan.frozen === undefined && !isSoleVoter(this.#replica.state)
+    return plan !== undefined && plan.frozen === undefined && !isAlone(this.#replica.state)
   }
 
   /** Returns undefined if the command has no effect. */

@@ -1,3 +1,4 @@
+export { AddedMembers } from './added-members.js'
 export { ELECTIONS_WINDOW_MS } from './election-history.js'
 export { isMajority, isQuorumOf, isSurelyRemoved, type KnownDescriptor, newestOf } from './membership.js'
 export { MultiRaftHost } from './multi-raft-host.js'
@@ -6,7 +7,7 @@ export {
   type MultiRaftLimits,
   type ReplicaLinks,
 } from './multi-raft-options.js'
-export { isOutdated, isPartialSplitLog, isRightHalf, isSoleVoter } from './open-raft-group.js'
+export { isAlone, isOutdated, isPartialSplitLog, isRightHalf, isSoleVoter } from './open-raft-group.js'
 export { SyncLocalReader } from './reads/sync-local-reader.js'
 export type { FirstWrite, LogTail } from './recovery-log.js'
 export type { Replica, ReplicaObserver, RequestSampler } from './replica.js'

@@ -70,6 +70,17 @@ export function isOutdated(state: ReplicaState, log: GroupLog): boolean {
   return log.compactedIndex > state.appliedIndex
 }
 
+/**
+ * Whether the range has no other replica, not even a learner. Only such a replica may decide about
+ * damage by itself.
+ *
+ * A flushed descriptor is good enough for this, because a learner's first snapshot follows a flush.
+ * It is not for {@link isSoleVoter}: the learner's promotion may be only in the log.
+ */
+export function isAlone({ descriptor, replicaId: own }: Pick<ReplicaState, 'descriptor' | 'replicaId'>): boolean {
+  return descriptor.replicas.every(({ replicaId }) => replicaId === own)
+}
+
 /** Whether the range has no other voter. */
 export function isSoleVoter({ descriptor, replicaId: own }: Pick<ReplicaState, 'descriptor' | 'replicaId'>): boolean {
   return descriptor.replicas.every(({ type, replicaId }) => type === 'learner' || replicaId === own)

@@ -7,10 +7,18 @@ import {
   type Term,
   type Version,
 } from '@cordillera/base'
-import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryProtocol, sealEntry } from '@cordillera/raft-core'
+import {
+  ENTRY_HEADER_BYTES,
+  type Entry,
+  EntryType,
+  entryProtocol,
+  isConfChange,
+  sealEntry,
+} from '@cordillera/raft-core'
 import { checkWriteBlock, decodeCommands, encodeAdminCommand, joinBlocks, type RangeRecovery } from '@cordillera/ranges'
 import type { GroupLog, MultiRaftLog, ReplicaState } from '@cordillera/storage'
 import { checkProposal } from './check-proposal.js'
+import { isOutdated, isSoleVoter } from './open-raft-group.js'
 
 /** The commands in the log after the applied index. They may still take effect. */
 export interface LogTail {
@@ -39,13 +47,14 @@ export type ChooseFirstWrite = (tail: LogTail) => FirstWrite
  */
 export async function writeRecoveryLog(
   log: MultiRaftLog,
-  { replicaId, appliedIndex, appliedTerm }: ReplicaState,
+  state: ReplicaState,
   { successor, version }: RangeRecovery,
   own: CurrentProtocol,
   chooseFirstWrite?: ChooseFirstWrite,
 ): Promise<number> {
+  const { replicaId, appliedIndex, appliedTerm } = state
   const former = log.groups.get(replicaId)
-  const tail = former === undefined || former.damaged ? [] : await tailOf(former, appliedIndex)
+  const tail = former === undefined ? [] : (await trustedTailOf(former, state)).map(withoutConfiguration)
   const written = chooseFirstWrite && writtenIn(tail)
   const firstWrite = written && chooseFirstWrite(written)
   if (firstWrite !== undefined) assert(firstWrite.timestamp > written!.newest, 'a recovery writes above the old log')
@@ -68,6 +77,17 @@ export function sealWrite(term: Term, index: LogIndex, { timestamp, block }: Fir
   return sealEntry(term, index, EntryType.command, joinBlocks(ENTRY_HEADER_BYTES, timestamp, [block]), protocol)
 }
 
+/**
+ * A damaged log may hold entries that its lost records had replaced. But nothing replaces the
+ * entries of a sole voter before its next membership change, and they may be the only copy.
+ */
+async function trustedTailOf(log: GroupLog, state: ReplicaState): Promise<Entry[]> {
+  if (isOutdated(state, log) || (log.damaged && !isSoleVoter(state))) return []
+  const tail = await tailOf(log, state.appliedIndex)
+  const changeAt = log.damaged ? tail.findIndex(({ type }) => isConfChange(type)) : -1
+  return changeAt < 0 ? tail : tail.slice(0, changeAt)
+}
+
 /** Reads the entries after the applied index, up to the first damaged one. */
 async function tailOf(log: GroupLog, appliedIndex: LogIndex): Promise<Entry[]> {
   const tail: Entry[] = []
@@ -75,7 +95,7 @@ async function tailOf(log: GroupLog, appliedIndex: LogIndex): Promise<Entry[]> {
     for (let next = appliedIndex + 1; next <= log.lastIndex; next = appliedIndex + 1 + tail.length) {
       const entries = log.entries(next, log.lastIndex, READ_BYTES)
       if (entries === undefined) await log.load(next, log.lastIndex, READ_BYTES)
-      else tail.push(...entries.map(withoutConfiguration))
+      else tail.push(...entries)
     }
   } catch (error) {
     if (!(error instanceof CordilleraError) || error.code !== 'LOG_DAMAGED') throw error

@@ -3,7 +3,7 @@ import { isFrozen, isSurvivor, type RangeRecovery, SYSTEM_RANGE_ID, succeededDes
 import type { ReplicaState } from '@cordillera/storage'
 import type { RangeChange, StoreContext } from './context.js'
 import type { LeadershipMover } from './leadership-mover.js'
-import { beginSplitLog, isOutdated, isPartialSplitLog, isRightHalf, isSoleVoter } from './open-raft-group.js'
+import { beginSplitLog, isAlone, isOutdated, isPartialSplitLog, isRightHalf } from './open-raft-group.js'
 import type { ReadyLoop } from './ready-loop.js'
 import { type ChooseFirstWrite, writeRecoveryLog } from './recovery-log.js'
 import { Replica, type ReplicaHost, type ReplicaObserver } from './replica.js'
@@ -39,9 +39,9 @@ export class ReplicaLifecycle {
   open(state: ReplicaState): Replica | undefined {
     const { log } = this.#shared
     const { descriptor, replicaId } = state
-    // If damage could not be traced to a group, it may have destroyed this replica's log. A sole
-    // voter gets this far only after the user has accepted that loss.
-    const mayBeLost = log.hasUnattributedDamage && !isSoleVoter(state)
+    // If damage could not be traced to a group, it may have destroyed this replica's log. One that
+    // is alone gets this far only after the user has accepted that loss.
+    const mayBeLost = log.hasUnattributedDamage && !isAlone(state)
     if (isRightHalf(state) && !log.groups.has(replicaId) && !mayBeLost) beginSplitLog(log, replicaId)
     const group = log.groups.get(replicaId)
     if (group !== undefined && isPartialSplitLog(state, group)) beginSplitLog(log, replicaId)

@@ -4,7 +4,7 @@ import type { RefusedReply } from '@cordillera/rpc'
 import { isReadFailure, type ReplicaState } from '@cordillera/storage'
 import type { StoreContext } from './context.js'
 import type { LeadershipMover } from './leadership-mover.js'
-import { isSoleVoter } from './open-raft-group.js'
+import { isAlone, isSoleVoter } from './open-raft-group.js'
 import type { Replica } from './replica.js'
 import type { QuarantinedReplica, ReplicaRegistry } from './replica-registry.js'
 
@@ -38,11 +38,16 @@ export class ReplicaQuarantine {
     this.#deps = deps
   }
 
-  /** Throws `LOG_DAMAGED` or `STATE_DAMAGED` if there is no peer to repair the replica from. */
+  /**
+   * Throws `LOG_DAMAGED` or `STATE_DAMAGED` if the replica needs a repair at the start. That holds
+   * for the state of a sole voter, which may be the only copy, and for the log of a replica that is
+   * alone. A repair would not find a right half that has never been flushed.
+   */
   addDamaged(state: ReplicaState, reason: Exclude<QuarantinedReplica['reason'], 'failed' | 'given-up'>): void {
     const { descriptor, replicaId } = state
     const { rangeId } = descriptor
-    if (isSoleVoter(state)) {
+    const needsRepair = reason === 'state-damaged' ? isSoleVoter(state) : isAlone(state)
+    if (needsRepair && this.#shared.stateStore.replicaRecords.isDurable(replicaId)) {
       const [code, what] =
         reason === 'state-damaged' ? (['STATE_DAMAGED', 'state'] as const) : (['LOG_DAMAGED', 'log'] as const)
       throw new CordilleraError(code, {

@@ -11,7 +11,7 @@ import {
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryPayload } from '@cordillera/raft-core'
 import { type AdminCommand, decodeAdminCommand, isFrozenBy, readTimestamps } from '@cordillera/ranges'
 import type { MultiRaftLog, ReplicaState } from '@cordillera/storage'
-import { isSoleVoter, SPLIT_BASE } from './open-raft-group.js'
+import { isAlone, SPLIT_BASE } from './open-raft-group.js'
 import { type FirstWrite, type LogTail, sealWrite, writtenIn } from './recovery-log.js'
 
 /** Where the unapplied part of a replica's log begins. */
@@ -54,9 +54,9 @@ export class SalvagedEntries {
     this.#found.set(replicaId, found.set(entry.index, { ...entry, bytes: Buffer.from(entry.bytes) }))
   }
 
-  /** The logs of all sole voters, and of the right halves of the splits that those logs keep. */
+  /** The logs of the replicas that are alone, and of the right halves of the splits they keep. */
   logs(): SalvagedLog[] {
-    const starts = [...this.#replicas.values()].filter(isSoleVoter).map(startOf)
+    const starts = [...this.#replicas.values()].filter(isAlone).map(startOf)
     const logs: SalvagedLog[] = []
     for (const start of starts) logs.push(this.#salvage(start, (half) => starts.push(half)))
     return logs

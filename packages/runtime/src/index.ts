@@ -30,6 +30,7 @@ export {
   deleteOwnEntries,
   holdsDatabase,
   isLevelDb,
+  LOG,
   listEntries,
   listSiblingStores,
   RUN,

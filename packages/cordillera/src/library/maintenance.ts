@@ -1,11 +1,14 @@
 import { rmdir } from 'node:fs/promises'
+import { join } from 'node:path'
 import { type CordilleraError, dateOf, retry } from '@cordillera/base'
 import { checkOnlyOptions } from '@cordillera/database'
-import type { RepairedLogs } from '@cordillera/node'
+import { takeRepairReport } from '@cordillera/node'
 import {
   claimDirectory,
   deleteOwnEntries,
   directoryError,
+  FileSystemDisk,
+  LOG,
   listSiblingStores,
   refuseInnerStore,
   SystemClock,
@@ -90,14 +93,18 @@ export function repair(location: string): Promise<RepairResult>
 export async function repair(location: string, options?: unknown): Promise<RepairResult> {
   checkLocation(location)
   refuseOptions('repair()', options)
-  let result: RepairResult = { wasLogDamaged: false, droppedEntries: 0, lastKeptWrite: undefined }
-  const onLogsRepaired = ({ droppedEntries, lastKeptWriteMs: keptMs }: RepairedLogs): void => {
-    result = { wasLogDamaged: true, droppedEntries, lastKeptWrite: keptMs === undefined ? undefined : dateOf(keptMs) }
+  let directory = location
+  const start = (path: string) => {
+    directory = path
+    return startStandaloneNode(path, { acceptsDamage: true, keepsReport: true })
   }
-  const start = (path: string) => startStandaloneNode(path, { acceptsDamage: true, onLogsRepaired })
   const { release } = await useNode(location, { createIfMissing: false, sharedWith: 'nobody', start })
   await release()
-  return result
+  // This comes last, so that the next call reports the loss if this process is killed earlier.
+  const report = await takeRepairReport(FileSystemDisk.forReading(join(directory, LOG)))
+  const { droppedEntries = 0, lastKeptWriteMs: keptMs } = report ?? {}
+  const lastKeptWrite = keptMs === undefined ? undefined : dateOf(keptMs)
+  return { wasLogDamaged: report !== undefined, droppedEntries, lastKeptWrite }
 }
 
 /** An ignored `keyspace` would cost all other keyspaces. A number is the index from `Array.map`. */

@@ -1,5 +1,4 @@
 import { type Clock, CordilleraError, type Logger, silentLogger, waitAtMost } from '@cordillera/base'
-import type { RepairedLogs } from '@cordillera/node'
 import { defaultMultiRaftLimits } from '@cordillera/replicas'
 import {
   ClassicLevelEngine,
@@ -32,7 +31,8 @@ const CLEANING_WAIT_MS = 5_000
 
 export interface StandaloneOptions {
   readonly acceptsDamage?: boolean | undefined
-  readonly onLogsRepaired?: (repaired: RepairedLogs) => void
+  /** See `RepairOptions`. */
+  readonly keepsReport?: boolean
   readonly compression?: boolean
   readonly verifiesTables?: boolean
   readonly diskReserveBytes?: number | undefined
@@ -65,7 +65,7 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
     )
   const start = async (clock: SystemClock) =>
     startOnce(await take(), clock, { path, memory, isShared, skipsSyncs, disk, logger })
-  const repair = { path, acceptsDamage, log: LOG, onLogsRepaired: options.onLogsRepaired }
+  const repair = { path, acceptsDamage, log: LOG, keepsReport: options.keepsReport }
   const backend = await embedStandalone(async (clock) =>
     cleaningAtStop(await startWithRepair(repair, logger, () => start(clock)), clock),
   )

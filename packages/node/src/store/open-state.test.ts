@@ -2,7 +2,7 @@ import { ManualClock, silentLogger } from '@cordillera/base'
 import { MemoryDisk, MultiRaftLog, type ReplicaState, type StateEngine, type StateStore } from '@cordillera/storage'
 import { expect, it, vi } from 'vitest'
 import { writeIdentity } from '../joining/identity.js'
-import { hasLostLog, openState, stateDamaged } from './open-state.js'
+import { hasLostLog, markIfEndIsLost, openState, stateDamaged } from './open-state.js'
 
 function replicaAt(appliedIndex: number, version: number): ReplicaState {
   const descriptor = { epoch: { version, confVersion: 1 }, replicas: [{ replicaId: 7, nodeId: 1, type: 'voter' }] }
@@ -19,6 +19,18 @@ it('accepts a log without a term only for the new right half of a split', async 
   expect(hasLostLog(replicaAt(1, 1), log)).toBe(true)
   group.markDamaged()
   expect(hasLostLog(replicaAt(1, 2), log)).toBe(true)
+})
+
+it('marks a right half with peers if the whole log is lost, because a new log would forget its vote', async () => {
+  const clock = new ManualClock()
+  const disk = new MemoryDisk({ clock })
+  const log = await clock.run(MultiRaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 14 }))
+  const half = replicaAt(1, 2)
+  const replicas = [...half.descriptor.replicas, { replicaId: 8, nodeId: 2, type: 'voter' as const }]
+  markIfEndIsLost(log, 0, { replicas: [{ replicaId: 7, descriptor: { ...half.descriptor, replicas } }], removed: [] })
+  await clock.run(log.close())
+  const again = await clock.run(MultiRaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 14 }))
+  expect(again.groups.get(7)?.damaged).toBe(true)
 })
 
 it('reports a broken state database as damage, unless the first start never finished', async () => {

@@ -1,46 +1,47 @@
-import { Protocol } from '@cordillera/base'
+import { isoTime, Protocol, type ReplicaId } from '@cordillera/base'
 import { writeAfterLoss } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { isSoleVoter, SalvagedEntries, type SalvagedLog } from '@cordillera/replicas'
 import { MultiRaftLog, type StateEngine, StateStore } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from '../config.js'
 import { readIdentity } from '../joining/identity.js'
-import { hasLostLog, logsOfUnflushedHalves } from './open-state.js'
-
-export interface RepairedLogs {
-  /** The number of logs that were rebuilt. */
-  readonly replicas: number
-  /** Readable entries that followed a missing one. Nobody knows how many were unreadable. */
-  readonly droppedEntries: number
-  /**
-   * When the last write that was kept was made, in milliseconds since 1970. With several rebuilt
-   * ranges, it is the earliest of their times. The system range does not count.
-   */
-  readonly lastKeptWriteMs: number | undefined
-}
+import { hasLostLog, logsOfUnflushedHalves, markIfEndIsLost, readExpectedReplicas } from './open-state.js'
+import { forgetProgress, restoreProgress } from './progress-file.js'
+import { findUnfinishedRepair, type LogRepair, markLogRepair, readLogRepair, unmarkLogRepair } from './repair-marks.js'
 
 /**
  * Rebuilds the lost logs of replicas without peers, offline, once the user has accepted the loss.
- * Each new log starts at the applied index, and ends before the first entry that is missing.
+ * Each new log starts at the applied index, and ends before the first entry that is missing. Damaged
+ * replicas that may have peers stay marked, so that the next start quarantines them.
+ *
+ * It can be repeated after a crash. It stores its plan before the log changes, and the log keeps
+ * all its old segments meanwhile, so the next attempt finds the same entries.
  */
 export async function repairLogs(
   engine: StateEngine,
   { log: options }: Pick<NodeConfig, 'log'>,
   { identityDisk, logDisk, clock, logger }: Pick<NodePlatform, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
-): Promise<RepairedLogs> {
-  const protocol = { current: (await readIdentity(identityDisk))?.mark?.protocol ?? Protocol.first }
+): Promise<void> {
+  const knownBatch = await restoreProgress(identityDisk)
+  const identity = await readIdentity(identityDisk)
+  const replicaList = await readExpectedReplicas(identityDisk, identity)
+  const protocol = { current: identity?.mark?.protocol ?? Protocol.first }
   const stateStore = await StateStore.open({ engine, disk: logDisk, protocol, clock, logger })
   const salvaged = new SalvagedEntries(stateStore.replicas)
-  const entryObserver = salvaged.add.bind(salvaged)
-  // If all replicas have peers, there is nothing to rebuild, so an unreadable log stays an error.
-  const acceptsLoss = [...stateStore.replicas.values()].some(isSoleVoter)
-  const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, entryObserver, acceptsLoss, ...options })
-  try {
+  let repair!: LogRepair
+  const onRecovered = async (log: MultiRaftLog): Promise<void> => {
+    markIfEndIsLost(log, knownBatch, replicaList, stateStore.replicas.values())
     const logs = salvaged.logs()
-    const damaged = logs.filter(({ replicaId, endsAtMerge }) => {
-      const state = stateStore.replicas.get(replicaId)
-      return endsAtMerge || (state === undefined ? log.groups.get(replicaId)?.damaged : hasLostLog(state, log))
-    })
+    const earlier = await readLogRepair(logDisk)
+    // If the plan of an earlier attempt is unreadable, any log may be half rebuilt.
+    const isPlanLost = earlier === undefined && (await findUnfinishedRepair(logDisk)) === 'log'
+    const begun = new Set(earlier?.replicaIds)
+    const damaged = logs.filter((one) => isPlanLost || begun.has(one.replicaId) || isDamaged(one, stateStore, log))
+    const kept = new Set(logs.map(({ replicaId }) => replicaId))
+    // The splits of these halves were dropped, so nothing will apply their logs.
+    const orphans = logsOfUnflushedHalves(stateStore, log).flatMap(({ replicaId: id }) => (kept.has(id) ? [] : [id]))
+    repair = describeRepair(damaged, orphans, salvaged, earlier)
+    await markLogRepair(logDisk, repair)
     const highestIds = {
       rangeId: highest([...logs, ...Array.from(stateStore.replicas.values(), (one) => one.descriptor)], 'rangeId'),
       replicaId: highest([...logs, ...log.groups.values()], 'replicaId'),
@@ -51,19 +52,43 @@ export async function repairLogs(
       const write = system && writeAfterLoss(stateStore, system, salvaged.tailOf(one.replicaId), highestIds)
       salvaged.rebuild(log, one, write && { write, protocol })
     }
-    let droppedEntries = damaged.reduce((sum, { dropped }) => sum + dropped, 0)
-    const kept = new Set(logs.map(({ replicaId }) => replicaId))
-    for (const { replicaId } of logsOfUnflushedHalves(stateStore, log)) {
-      // The half's split was dropped, so nothing will apply its log.
-      if (kept.has(replicaId)) continue
-      droppedEntries += salvaged.count(replicaId)
-      log.removeGroup(replicaId)
-    }
-    await log.flush()
-    return { replicas: damaged.length, droppedEntries, lastKeptWriteMs: lastKeptWriteMs(damaged) }
-  } finally {
+    for (const replicaId of orphans) log.removeGroup(replicaId)
+  }
+  try {
+    const entryObserver = salvaged.add.bind(salvaged)
+    // If all ranges have other voters, nothing here is needed, so an unreadable log stays an error.
+    const acceptsLoss = [...stateStore.replicas.values()].some(isSoleVoter)
+    const repairing = { entryObserver, acceptsLoss, onRecovered, keepsSegments: true }
+    const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, ...repairing, ...options })
     await log.close()
+    await forgetProgress(identityDisk)
+    const { replicaIds, droppedEntries, lastKeptWriteMs: keptMs } = repair
+    const lastKeptWrite = keptMs === undefined ? undefined : isoTime(keptMs)
+    logger.warn('log-repaired', { replicas: replicaIds.length, droppedEntries, lastKeptWrite })
+    await unmarkLogRepair(logDisk)
+  } finally {
     await stateStore.close()
+  }
+}
+
+function isDamaged({ replicaId, endsAtMerge }: SalvagedLog, { replicas }: StateStore, log: MultiRaftLog): boolean {
+  const state = replicas.get(replicaId)
+  return endsAtMerge || (state === undefined ? log.groups.get(replicaId)?.damaged === true : hasLostLog(state, log))
+}
+
+function describeRepair(
+  damaged: readonly SalvagedLog[],
+  orphans: readonly ReplicaId[],
+  salvaged: SalvagedEntries,
+  earlier: LogRepair | undefined,
+): LogRepair {
+  const counts = [...damaged.map(({ dropped }) => dropped), ...orphans.map((replicaId) => salvaged.count(replicaId))]
+  const dropped = counts.reduce((sum, count) => sum + count, 0)
+  return {
+    replicaIds: damaged.map(({ replicaId }) => replicaId),
+    // An earlier attempt may have removed logs whose entries it has counted.
+    droppedEntries: Math.max(dropped, earlier?.droppedEntries ?? 0),
+    lastKeptWriteMs: lastKeptWriteMs(damaged),
   }
 }
 

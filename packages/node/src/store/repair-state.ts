@@ -1,25 +1,55 @@
-import { type Key, Protocol } from '@cordillera/base'
-import { systemKey } from '@cordillera/ranges'
-import { isSoleVoter } from '@cordillera/replicas'
+import { type Key, Protocol, type ReplicaId } from '@cordillera/base'
+import { type Descriptor, SYSTEM_RANGE_ID, spansOverlap, systemKey } from '@cordillera/ranges'
+import { AddedMembers, isAlone } from '@cordillera/replicas'
 import { MultiRaftLog, type RepairedRows, repairEngine, type StateEngine } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from '../config.js'
 import { readIdentity } from '../joining/identity.js'
 import { initialReplicasOn } from '../joining/initial-replicas.js'
-import { readExpectedReplicas, stateDamaged } from './open-state.js'
+import { PeerAddressFile } from '../joining/peer-address-file.js'
+import { markDamaged, markIfEndIsLost, readExpectedReplicas, stateDamaged } from './open-state.js'
+import { restoreProgress } from './progress-file.js'
+import { markStateRepair, unmarkStateRepair } from './repair-marks.js'
+import { type ReplicaList, readReplicaList } from './replica-list-file.js'
+
+type Replica = ReplicaList['replicas'][number]
+type Disks = Pick<NodePlatform, 'identityDisk' | 'logDisk' | 'logger'>
+
+/** Call this before the files of the state database change. Only {@link repairState} may follow. */
+export async function beginStateRepair({ identityDisk, logDisk, logger }: Disks): Promise<void> {
+  const isUnlisted = (await readReplicaList(identityDisk)) === undefined
+  if (isUnlisted && (await new PeerAddressFile(identityDisk, logger).read()).length > 0) {
+    throw stateDamaged(
+      'this node has also lost the file "replicas", so it cannot tell which of its replicas have peers. Move the directory aside and start an empty node with --join, or restore a backup (see docs/backup.md)',
+    )
+  }
+  await markStateRepair(logDisk)
+}
 
 /**
  * Salvages a damaged state database offline. The next start replays unflushed writes from the log.
- * Refuses if any replica has peers, because a normal start restores it from them.
+ *
+ * A replica that may have peers could now differ from them, so the next start quarantines it. Its
+ * range replaces it, or else can be recovered from it.
  */
 export async function repairState(
   engine: StateEngine,
   { log: options }: Pick<NodeConfig, 'log'>,
-  { identityDisk, logDisk, clock, logger }: Pick<NodePlatform, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
+  { identityDisk, logDisk, clock, logger }: Disks & Pick<NodePlatform, 'clock'>,
 ): Promise<RepairedRows> {
+  const knownBatch = await restoreProgress(identityDisk)
   const identity = await readIdentity(identityDisk)
   const replicaList = await readExpectedReplicas(identityDisk, identity)
-  if (!replicaList.replicas.every(isSoleVoter)) throw stateDamaged('this node has replicas that their peers can repair')
-  const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, acceptsLoss: true, ...options })
+  const added = new AddedMembers()
+  const log = await MultiRaftLog.open({
+    disk: logDisk,
+    clock,
+    logger,
+    acceptsLoss: true,
+    keepsSegments: true,
+    entryObserver: added.add.bind(added),
+    onRecovered: (recovered) => markIfEndIsLost(recovered, knownBatch, replicaList),
+    ...options,
+  })
   try {
     const known = [
       ...replicaList.replicas.map(({ replicaId }) => replicaId),
@@ -40,18 +70,42 @@ export async function repairState(
     const initial =
       identity?.phase === 'founded' ? initialReplicasOn(identity.nodeId, identity.document.descriptors) : []
     const whole = initial.filter(({ replicaId }) => log.groups.get(replicaId)?.compactedIndex === 0)
-    return await repairEngine(engine, {
-      replicas: [...whole, ...replicaList.replicas],
+    const shared = replicaList.replicas.filter((replica) => !isAlone(replica))
+    const rows = await repairEngine(engine, {
+      replicas: [...whole.filter((replica) => isAlone(withPeers(replica, shared, added))), ...replicaList.replicas],
       removed: replicaList.removed,
-      counters,
+      counters: rangeIds.includes(SYSTEM_RANGE_ID) ? counters : new Map(),
       protocol: { current: identity?.mark?.protocol ?? Protocol.first },
+      descriptorOf: (stored) => {
+        const replica = withPeers(stored, shared, added)
+        if (!isAlone(replica)) markDamaged(log, replica.replicaId)
+        return replica.descriptor
+      },
       compacted: (replicaId) => {
         const group = log.groups.get(replicaId)
         const index = group?.compactedIndex ?? 0
         return { index, term: group?.termAt(index) ?? 0 }
       },
     })
+    await log.flush()
+    await unmarkStateRepair(logDisk)
+    return rows
   } finally {
     await log.close()
   }
+}
+
+/**
+ * A record in a damaged database may be from before its range had peers, and the list lags a little.
+ * So this adds the peers that the list or the log knows for the replica's keys, as learners.
+ */
+function withPeers(replica: Replica, shared: readonly Replica[], added: AddedMembers): Replica {
+  if (!isAlone(replica)) return replica
+  const { replicaId: own, descriptor } = replica
+  const listed = shared.filter((one) => spansOverlap(one.descriptor, descriptor))
+  const peers = new Map<ReplicaId, Descriptor['replicas'][number]>()
+  for (const { replicaId, nodeId } of [...listed.flatMap((one) => one.descriptor.replicas), ...added.of(own)]) {
+    if (replicaId !== own) peers.set(replicaId, { replicaId, nodeId, type: 'learner' })
+  }
+  return { replicaId: own, descriptor: { ...descriptor, replicas: [...descriptor.replicas, ...peers.values()] } }
 }

@@ -1,4 +1,4 @@
-import { fdatasync, fsync, writev } from 'node:fs'
+import { fdatasync, fsync, writeSync, writev } from 'node:fs'
 import type { FileHandle } from 'node:fs/promises'
 import { Deferred } from '@cordillera/base'
 
@@ -40,6 +40,12 @@ export class DescriptorHandle {
     return this.#call((fd, done) => writev(fd, chunks, position, done))
   }
 
+  /** Returns the number of bytes written. */
+  writeNow(bytes: Uint8Array, position: number): number {
+    this.#assertOpen()
+    return writeSync(this.#file.fd, bytes, 0, bytes.length, position)
+  }
+
   datasync(): Promise<void> {
     return this.#call(fdatasync)
   }
@@ -62,9 +68,13 @@ export class DescriptorHandle {
     await this.#file.close()
   }
 
+  #assertOpen(): void {
+    if (this.#closing !== undefined) throw Object.assign(new Error('file closed'), { code: 'EBADF' })
+  }
+
   #call<Result>(start: (fd: number, done: (error: Error | null, result?: Result) => void) => void): Promise<Result> {
     return new Promise((resolve, reject) => {
-      if (this.#closing !== undefined) throw Object.assign(new Error('file closed'), { code: 'EBADF' })
+      this.#assertOpen()
       start(this.#file.fd, (error, result) => {
         if (--this.#pending === 0) this.#idle?.resolve()
         if (error) reject(error)

@@ -1,12 +1,18 @@
 import { tooManyOpenFiles, waitAtMost } from '@cordillera/base'
-import { CordilleraNode, type NodeConfig, type NodeHealth, type NodePlatform } from '@cordillera/node'
-import type { SyncSample } from '@cordillera/storage'
+import {
+  CordilleraNode,
+  findUnfinishedRepair,
+  type NodeConfig,
+  type NodeHealth,
+  type NodePlatform,
+  restoreProgress,
+  trackProgress,
+} from '@cordillera/node'
 import { busyMeter } from '../platform/available-cores.js'
 import { logLinesDropped } from '../platform/non-blocking-log-writer.js'
 import { hasSpareDescriptors } from '../platform/spare-descriptors.js'
 import { release } from '../version.js'
 import type { NodeDirectory } from './data-directory.js'
-import { restoreProgress, trackProgress } from './progress-file.js'
 
 export interface RunningNode {
   readonly node: CordilleraNode
@@ -35,16 +41,13 @@ export async function startInDirectory(
 ): Promise<RunningNode> {
   const { identityDisk, logDisk, lossDetector } = directory
   const knownBatch = await restoreProgress(identityDisk)
-  let onProgress: (() => void) | undefined
-  const onLogSync = (sample: SyncSample): void => {
-    if (sample.entries > 0) onProgress?.()
-    platform.observer?.onLogSync?.(sample)
-  }
-  const observer = { ...platform.observer, onLogSync }
+  let onProgress: ((batch: number) => void) | undefined
+  const observer = { ...platform.observer, onEntriesDurable: (batch: number) => onProgress?.(batch) }
   const node = await CordilleraNode.start(
     {
       ...config,
       knownBatch,
+      unfinishedRepair: await findUnfinishedRepair(logDisk),
       scrubMs: SCRUB_MS,
       release,
     },
@@ -60,7 +63,7 @@ export async function startInDirectory(
     },
     Health,
   )
-  onProgress = await trackProgress(identityDisk, node, platform.clock)
+  onProgress = await trackProgress(identityDisk, node, knownBatch)
   const checkDirectory = (): void => {
     if (lossDetector.isGone()) node.fail(lossDetector.goneError())
   }

@@ -9,7 +9,7 @@ export type CrashRetention = 'all' | 'none' | Random
 
 export type DiskOperation = Exclude<
   keyof Disk | keyof DiskFile,
-  'freeBytes' | 'freeBytesNow' | 'sizeBytes' | 'writeThrough' | 'close'
+  'freeBytes' | 'freeBytesNow' | 'sizeBytes' | 'writeNow' | 'writeThrough' | 'close'
 >
 
 export interface DiskFault {
@@ -271,6 +271,7 @@ export class MemoryDisk implements Disk {
           return file.read(target, position)
         }),
       write,
+      writeNow: (bytes, position) => file.write(Buffer.from(bytes), position),
       writeThrough: async (chunks, position) => {
         const at = { name, begun: this.#begun.get(name) ?? 0, position }
         this.lastWrittenThrough = at

@@ -122,6 +122,11 @@ class OverlayFile implements DiskFile {
     }
   }
 
+  /** The bytes show a moment later, once their page is loaded. */
+  writeNow(bytes: Uint8Array, position: number): void {
+    this.write([bytes], position).catch(() => {})
+  }
+
   writeThrough(chunks: readonly Uint8Array[], position: number): Promise<void> {
     return this.write(chunks, position)
   }

@@ -46,6 +46,7 @@ export interface LogBatchWriterOptions {
   readonly segments: SegmentTable
   readonly pool: SegmentPool
   readonly wait: DiskResourceWaiter
+  readonly onEntriesDurable: ((batch: number) => void) | undefined
   readonly segmentBytes: number
   readonly batchBytesMax: number
   readonly onSync: (sample: SyncSample) => void
@@ -82,6 +83,8 @@ export class LogBatchWriter {
   /** The oldest segment that the last batch names. 0 until this writer has written one. */
   #declaredHead = 0
   #isWriting = false
+  /** The last batch with entries, until it is durable. Otherwise 0. */
+  #unsyncedEntriesBatch = 0
   /** The bytes written since `#windowStartMs`. */
   #windowBytes = 0
   #windowStartMs = 0
@@ -193,6 +196,8 @@ export class LogBatchWriter {
   #onSynced(): void {
     this.unsyncedSinceMs = undefined
     this.durableBatch = this.#number - 1
+    if (this.#unsyncedEntriesBatch > 0) this.#options.onEntriesDurable?.(this.#unsyncedEntriesBatch)
+    this.#unsyncedEntriesBatch = 0
   }
 
   /**
@@ -319,6 +324,7 @@ export class LogBatchWriter {
     this.#position += byteLength
     active.allocatedBytes = Math.max(active.allocatedBytes, this.#position)
     if (this.#options.pool.smallBytes < this.#options.segmentBytes) this.#growIfBusy(byteLength)
+    if (layout.entries > 0) this.#unsyncedEntriesBatch = this.#number
     this.#number++
     this.#previous = summary
     if (isSynced) {

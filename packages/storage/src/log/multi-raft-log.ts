@@ -48,6 +48,15 @@ export interface MultiRaftLogOptions extends RecoveryOptions {
   readonly freeBytesMin?: () => number
   /** Called after every batch, even an empty one. */
   readonly syncObserver?: (sample: SyncSample) => void
+  /** Gets the last batch with entries as soon as it is durable, before its flush resolves. */
+  readonly onEntriesDurable?: ((batch: number) => void) | undefined
+  /**
+   * Runs before the first batch is written, which could hide a lost end or free the segments that a
+   * repair needs. It may enqueue records, but not flush. If it throws, `open` fails.
+   */
+  readonly onRecovered?: (log: MultiRaftLog) => void | Promise<void>
+  /** Frees no segment, so that an interrupted repair finds all entries again. Default: false. */
+  readonly keepsSegments?: boolean
   /** Reports the groups that pin the oldest segment, once per segment. */
   readonly onLogBytesMax?: (groups: readonly ReplicaId[]) => void
 }
@@ -139,6 +148,7 @@ export class MultiRaftLog {
       })
       if (recovered.position === undefined) recovered.segments.push(await pool.take(recovered.nextSequence))
       log = new MultiRaftLog(settings, recovered, pool, wait)
+      await settings.onRecovered?.(log)
       await log.#begin()
       wait.allow(true)
       return log
@@ -153,6 +163,7 @@ export class MultiRaftLog {
     const { segments } = recovered
     this.#settings = settings
     this.#segments = segments
+    segments.keepsAll = settings.keepsSegments ?? false
     this.#pool = pool
     this.#wait = wait
     this.#cache = new EntryCache(settings.cacheBytesMax)
@@ -170,6 +181,7 @@ export class MultiRaftLog {
         wait,
         segmentBytes,
         batchBytesMax: settings.batchBytesMax,
+        onEntriesDurable: settings.onEntriesDurable,
         onSync: (sample) => this.#onSync(sample),
         onFreed: (segment) => this.#assertUnneeded(segment),
       },

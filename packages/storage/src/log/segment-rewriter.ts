@@ -51,8 +51,8 @@ export class SegmentRewriter {
   }
 
   tryBegin(): void {
-    if (this.#running || this.#isStopped) return
     const { segments, pool } = this.#options
+    if (this.#running || this.#isStopped || segments.keepsAll) return
     const oldest = segments.find(segments.headSequence)
     const kept = pool.isOversized(oldest) ? 2 : SEGMENTS_KEPT
     if (segments.active.sequence - oldest.sequence + 1 < kept || oldest.sequence === this.#stuckSequence) return

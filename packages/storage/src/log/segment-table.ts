@@ -40,6 +40,8 @@ export function newSegment(sequence: number, slot: number, file: DiskFile, alloc
 export class SegmentTable {
   readonly #segments: Segment[] = []
   readonly #bySequence = new Map<number, Segment>()
+  /** Even segments without a live record count as needed. */
+  keepsAll = false
 
   get count(): number {
     return this.#segments.length
@@ -86,7 +88,7 @@ export class SegmentTable {
 
   /** The oldest segment that recovery needs. */
   get headSequence(): number {
-    for (const segment of this.#segments) if (segment.references > 0) return segment.sequence
+    for (const segment of this.#segments) if (segment.references > 0 || this.keepsAll) return segment.sequence
     return this.active.sequence
   }
 

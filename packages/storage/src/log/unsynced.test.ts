@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { sleep } from '@cordillera/base'
+import { SeededRandom, sleep } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { SECTOR_BYTES } from '../disk/disk.js'
 import { encodeSegmentHeader, SEGMENT_HEADER_BYTES } from './segment-format.js'
@@ -35,6 +35,33 @@ it('counts only synced batches as durable', async () => {
   const fixture = await logOf(9)
   expect(fixture.log.durableBatch).toBe(1)
   expect(await lastIndexAfterPowerFailure(fixture)).toBe(1)
+})
+
+it('reports entries as durable before their sync resolves, and only if a power failure keeps them', async () => {
+  for (let seed = 1; seed <= 40; seed++) {
+    const random = new SeededRandom(seed)
+    let reported = 0
+    const onEntriesDurable = (batch: number) => {
+      reported = batch
+    }
+    const fixture = await openFixture({ onEntriesDurable })
+    const { log, clock, disk } = fixture
+    const group = log.createGroup(1)
+    for (let i = random.below(30); i >= 0; i--) {
+      const before = reported
+      group.append([entry(group.lastIndex + 1, 1, random.below(9_000))], undefined)
+      const how = random.below(4)
+      await clock.run(how === 0 ? log.flush() : log.flushUnsynced())
+      if (how === 1) await clock.run(log.sync())
+      if (how <= 1) expect(reported).toBeGreaterThan(before)
+    }
+    group.append([entry(group.lastIndex + 1, 1)], undefined)
+    void log.flush()
+    for (let steps = random.below(8); steps > 0; steps--) await clock.next()
+    disk.crash({ keep: random })
+    const known = reported
+    expect((await openCopy(fixture)).log.recoveredBatch).toBeGreaterThanOrEqual(known)
+  }
 })
 
 it.each(['sync', 'flush', 'close'] as const)('makes the unsynced batches durable in %s()', async (call) => {

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { CurrentProtocol, Key, LogIndex, ReplicaId, Term } from '@cordillera/base'
-import { decodeStoredValue, encodeStoredValue, RangeMetadata, spansOverlap } from '@cordillera/ranges'
+import { type Descriptor, decodeStoredValue, encodeStoredValue, RangeMetadata, spansOverlap } from '@cordillera/ranges'
 import { ChecksummedEngine } from './engine/checksummed-engine.js'
 import {
   CHANGES,
@@ -26,6 +26,8 @@ export interface EngineRepair {
   readonly protocol: CurrentProtocol
   /** The keys of the id counters, each with a lower bound on its value. */
   readonly counters: ReadonlyMap<Key, number>
+  /** The descriptor to store for a replica. Its record may be older than the store's other files. */
+  descriptorOf(replica: ReplicaIdentity): Descriptor
   /** The last entry that the replica's log has dropped. */
   compacted(replicaId: ReplicaId): { readonly index: LogIndex; readonly term: Term }
 }
@@ -37,7 +39,7 @@ export interface RepairedRows {
 
 /**
  * Makes a damaged engine openable. Values may be lost, and old ones may reappear. Use it only
- * for replicas without peers, after the operator has accepted the loss.
+ * after the operator has accepted the loss, and quarantine the replicas that may have peers.
  */
 export async function repairEngine(engine: StateEngine, repair: EngineRepair): Promise<RepairedRows> {
   const rows = await removeDamagedRows(engine)
@@ -75,6 +77,7 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
     return {
       ...record,
       ...applied,
+      descriptor: repair.descriptorOf(record),
       metadataChecksum: isIntact ? stopRecording(batch, replicaId, metadata, repair.protocol) : 0,
     }
   })

@@ -1,0 +1,70 @@
+import { tryParseJson } from '@cordillera/router'
+import type { Disk } from '@cordillera/storage'
+import * as v from 'valibot'
+import { readSmallFile, removeSmallFile, replaceSmallFile } from '../small-file.js'
+
+export type RepairedPart = 'state' | 'log'
+
+/**
+ * A repair takes many writes, and a store can look intact between any two. So it first creates one
+ * of these files beside the log. Until the file is gone, only another repair opens the store.
+ */
+const MARKS = { state: 'repairing-state', log: 'repairing-log' } as const
+/** The mark of a finished repair of the log, until its loss has been reported. */
+const REPORT = 'repaired-log'
+
+const logRepairSchema = v.object({
+  /** The logs to rebuild. One that is half rebuilt does not look damaged. */
+  replicaIds: v.array(v.number()),
+  /** Readable entries that followed a missing one. Nobody knows how many were unreadable. */
+  droppedEntries: v.number(),
+  /**
+   * When the last write that was kept was made, in milliseconds since 1970. With several rebuilt
+   * ranges, it is the earliest of their times. The system range does not count.
+   */
+  lastKeptWriteMs: v.optional(v.number()),
+})
+export type LogRepair = v.InferOutput<typeof logRepairSchema>
+
+export async function findUnfinishedRepair(logDisk: Disk): Promise<RepairedPart | undefined> {
+  const names = await logDisk.list()
+  return (['state', 'log'] as const).find((part) => names.includes(MARKS[part]))
+}
+
+export function markStateRepair(logDisk: Disk): Promise<void> {
+  return replaceSmallFile(logDisk, MARKS.state, new Uint8Array())
+}
+
+export function unmarkStateRepair(logDisk: Disk): Promise<void> {
+  return removeSmallFile(logDisk, MARKS.state)
+}
+
+export function markLogRepair(logDisk: Disk, repair: LogRepair): Promise<void> {
+  return replaceSmallFile(logDisk, MARKS.log, new TextEncoder().encode(JSON.stringify(repair)))
+}
+
+/** Returns undefined if the mark is missing or damaged. */
+export function readLogRepair(logDisk: Disk): Promise<LogRepair | undefined> {
+  return read(logDisk, MARKS.log)
+}
+
+/** Lets the store start again, and keeps the figures for {@link takeRepairReport}. */
+export async function unmarkLogRepair(logDisk: Disk): Promise<void> {
+  await logDisk.rename(MARKS.log, REPORT)
+  await logDisk.syncDirectory()
+}
+
+/** Returns the last finished repair of the log, once. Call it just before the loss is reported. */
+export async function takeRepairReport(logDisk: Disk): Promise<LogRepair | undefined> {
+  const report = await read(logDisk, REPORT)
+  if (report !== undefined) await logDisk.remove(REPORT)
+  return report
+}
+
+async function read(disk: Disk, name: string): Promise<LogRepair | undefined> {
+  const bytes = await readSmallFile(disk, name).catch((error) => {
+    if (error.code !== 'CORRUPT') throw error
+  })
+  const json = bytes && tryParseJson(bytes)
+  return v.is(logRepairSchema, json) ? json : undefined
+}
