@@ -8,33 +8,26 @@ import { initialReplicasOn } from '../joining/initial-replicas.js'
 import { PeerAddressFile } from '../joining/peer-address-file.js'
 import { markDamaged, markIfEndIsLost, readExpectedReplicas, stateDamaged } from './open-state.js'
 import { restoreProgress } from './progress-file.js'
-import { markStateRepair, unmarkStateRepair } from './repair-marks.js'
+import { unmarkStateRepair } from './repair-marks.js'
 import { type ReplicaList, readReplicaList } from './replica-list-file.js'
 
 type Replica = ReplicaList['replicas'][number]
-type Disks = Pick<NodePlatform, 'identityDisk' | 'logDisk' | 'logger'>
 
-/** Call this before the files of the state database change. Only {@link repairState} may follow. */
-export async function beginStateRepair({ identityDisk, logDisk, logger }: Disks): Promise<void> {
-  const isUnlisted = (await readReplicaList(identityDisk)) === undefined
-  if (isUnlisted && (await new PeerAddressFile(identityDisk, logger).read()).length > 0) {
-    throw stateDamaged(
-      'this node has also lost the file "replicas", so it cannot tell which of its replicas have peers. Move the directory aside and start an empty node with --join, or restore a backup (see docs/backup.md)',
-    )
-  }
-  await markStateRepair(logDisk)
-}
+const UNKNOWN_PEERS =
+  'this node has also lost the file "replicas", so it cannot tell which of its replicas have peers. Move the directory aside and start an empty node with --join, or restore a backup (see docs/backup.md)'
 
 /**
  * Salvages a damaged state database offline. The next start replays unflushed writes from the log.
  *
  * A replica that may have peers could now differ from them, so the next start quarantines it. Its
  * range replaces it, or else can be recovered from it.
+ *
+ * Call `markStateRepair` before any file of the database changes. This removes that mark at its end.
  */
 export async function repairState(
   engine: StateEngine,
   { log: options }: Pick<NodeConfig, 'log'>,
-  { identityDisk, logDisk, clock, logger }: Disks & Pick<NodePlatform, 'clock'>,
+  { identityDisk, logDisk, clock, logger }: Pick<NodePlatform, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
 ): Promise<RepairedRows> {
   const knownBatch = await restoreProgress(identityDisk)
   const identity = await readIdentity(identityDisk)
@@ -69,7 +62,15 @@ export async function repairState(
     // Those replicas come first, because `repairEngine` skips later ones that overlap.
     const initial =
       identity?.phase === 'founded' ? initialReplicasOn(identity.nodeId, identity.document.descriptors) : []
-    const whole = initial.filter(({ replicaId }) => log.groups.get(replicaId)?.compactedIndex === 0)
+    const whole = initial.filter(({ replicaId }) => {
+      const group = log.groups.get(replicaId)
+      return group?.compactedIndex === 0 && group.lastIndex > 0
+    })
+    // Without the list, only a complete log can show that a member's replicas are still alone.
+    const isLogComplete = whole.length === initial.length && ![...log.groups.values()].some(({ damaged }) => damaged)
+    if (!isLogComplete && (await readReplicaList(identityDisk)) === undefined) {
+      if ((await new PeerAddressFile(identityDisk, logger).read()).length > 0) throw stateDamaged(UNKNOWN_PEERS)
+    }
     const shared = replicaList.replicas.filter((replica) => !isAlone(replica))
     const rows = await repairEngine(engine, {
       replicas: [...whole.filter((replica) => isAlone(withPeers(replica, shared, added))), ...replicaList.replicas],

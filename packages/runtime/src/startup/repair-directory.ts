@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import type { Logger } from '@cordillera/base'
 import {
-  beginStateRepair,
   DamageHistory,
+  markStateRepair,
   type NodeConfig,
   type RepairedPart,
   repairLogs,
@@ -31,8 +31,7 @@ export async function repairDirectory(
 ): Promise<void> {
   const repairEngine: OpenEngine = (state) =>
     ClassicLevelEngine.repair(state, async () => {
-      const logDisk = await FileSystemDisk.open(join(path, LOG))
-      await beginStateRepair({ identityDisk: FileSystemDisk.forReading(path), logDisk, logger: output })
+      await markStateRepair(await FileSystemDisk.open(join(path, LOG)))
       await copyDatabase(state)
     })
   const openEngine = part === 'log' ? ClassicLevelEngine.open : repairEngine

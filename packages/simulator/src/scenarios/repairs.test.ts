@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { SeededRandom, silentLogger } from '@cordillera/base'
-import { beginStateRepair, findUnfinishedRepair, repairLogs, repairState, takeRepairReport } from '@cordillera/node'
+import { findUnfinishedRepair, markStateRepair, repairLogs, repairState, takeRepairReport } from '@cordillera/node'
 import { keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
@@ -80,7 +80,7 @@ class Fixture {
     const done: Promise<unknown> =
       part === 'log'
         ? repairLogs(engine, LOG, platform)
-        : beginStateRepair(platform).then(() => repairState(engine, LOG, platform))
+        : markStateRepair(logDisk).then(() => repairState(engine, LOG, platform))
     return { clock, done }
   }
 
@@ -227,11 +227,13 @@ test('a repair of the state finds a peer in the log that the list of replicas la
   expect(fixture.openRanges).toEqual([SYSTEM_RANGE_ID])
 })
 
-test('a member that has lost its state and its list of replicas is not repaired', async () => {
+test('a member that has lost its state, its list of replicas and a part of its log is not repaired', async () => {
   const fixture = await started()
   await fixture.growUntil(USER_RANGE_ID, 'voter')
+  await fixture.put(3)
   await fixture.cluster.clock.run(10_000)
   fixture.first.rotState(fixture.cluster.fork(), 'lost')
+  fixture.flip('<put 1>')
   fixture.first.identityDisk.truncateFile('replicas', 0)
   await expect(fixture.repair('state')).rejects.toThrow(/cannot tell which of its replicas have peers/)
 })
