@@ -42,6 +42,14 @@ export const backupMutants: readonly Mutant[] = [
     test: 'packages/backup/src/create',
   },
   {
+    name: 'restore-guesses-the-database',
+    row: 'rule: a restore never chooses among the backups of several databases',
+    file: 'packages/backup/src/catalog.ts',
+    find: 'moment === undefined && newestByCluster(related).size > 1',
+    put: 'false',
+    test: 'packages/backup/src/restore',
+  },
+  {
     name: 'watch-resumes-in-a-lost-history',
     row: 'rule: a watch never resumes at a version that the database did not have',
     file: 'packages/watch/src/feeds/change-feed.ts',

@@ -91,22 +91,24 @@ export interface PointInTime {
 }
 
 /** The source of a restore. */
-interface ChosenBackup {
+export interface BackupChoice {
   readonly backup: Backup
   readonly part: KeyspacePart
   /** The version to restore. */
   readonly at: Version
-  /** The clusters of all fitting backups that had begun by the wanted moment. */
-  readonly clusterIds: Set<string>
+  /** All fitting backups that had begun by the wanted moment. */
+  readonly begun: readonly Backup[]
+  /** The caller gave this backup's own time or version, and not just one that its log covers. */
+  readonly isNamed: boolean
 }
 
-/** Chooses what to restore. It never falls back to another moment without being told to. */
+/** Chooses what to restore. It never guesses the database, or falls back to another moment. */
 export function chooseBackup(
   backups: readonly Backup[],
   location: string,
   wanted: KeyspacePart,
   moment: PointInTime | undefined,
-): ChosenBackup {
+): BackupChoice {
   if (backups.length === 0) throw noBackups(location)
   const parts = backups.flatMap(({ summary }) => (summary === undefined ? [] : [summary.part]))
   // A location with backups of only one part needs no selection.
@@ -117,27 +119,52 @@ export function chooseBackup(
     const held = [...new Set(parts.map(describePart))].slice(0, NAMED_TIMES_MAX).join('; ')
     throw notFound(`${location} has no backup of ${describePart(part)}. It has backups of ${held}`)
   }
+  // Even the target's own backup may be the wrong one, if it was saved before it got its data.
+  const related = backups.filter(({ summary }) => summary && (covers(summary.part, part) || covers(part, summary.part)))
+  if (moment === undefined && newestByCluster(related).size > 1) {
+    throw ambiguous(`${location} has backups of several databases`, related)
+  }
   const newest = fitting.reduce((highest, { promised }) => Math.max(highest, promised), 0)
   const { earliest, latest } = moment ?? { earliest: newest, latest: newest }
   const begun = fitting.filter(({ first }) => first <= latest)
   const reaching = begun.filter(({ first, last }) => last >= Math.max(first, earliest))
-  if (clusterIdsOf(reaching).size > 1) throw ambiguous(`${location} has backups of several databases for that moment`)
+  if (newestByCluster(reaching).size > 1) {
+    throw ambiguous(`${location} has backups of several databases for that moment`, reaching)
+  }
   const backup = reaching.at(-1)
   // The version just before the millisecond excludes every write that began in it.
   const at = backup && Math.max(backup.first, earliest === latest ? earliest : earliest - 1)
-  if (backup !== undefined) return { backup, part, at: at!, clusterIds: clusterIdsOf(begun) }
+  if (backup !== undefined) return { backup, part, at: at!, begun, isNamed: backup.first >= earliest }
   const others = `These times can be restored: ${describeTimes(fitting)}`
   const broken = begun.findLast(({ promised }) => promised >= earliest)
   if (broken !== undefined) throw damaged(broken.problems, others)
   throw notFound(`no backup in ${location} reaches ${timeOf(earliest)}. ${others}`)
 }
 
-function clusterIdsOf(backups: readonly Backup[]): Set<string> {
-  return new Set(backups.flatMap(({ summary }) => summary?.clusterId ?? []))
+/** Throws `CONFLICT` if the caller may have meant the backup of another database. */
+export function checkOrigin({ backup, begun, isNamed }: BackupChoice, targetId: string): void {
+  if (backup.summary?.clusterId === targetId) return
+  const clusters = newestByCluster(begun)
+  // If two databases share a location, `replace` would give one of them the data of the other.
+  if (clusters.has(targetId)) {
+    throw ambiguous(`${backup.path} is from another database, and the target has its own backups beside it`, begun)
+  }
+  if (clusters.size > 1 && !isNamed) {
+    throw ambiguous(`${backup.path} reaches that moment, but there are backups of another database beside it`, begun)
+  }
 }
 
-export function ambiguous(reason: string): CordilleraError {
-  return conflict(`${reason}. Choose a backup with "cordillera backup ls", and give its folder as the location`)
+function newestByCluster(oldestFirst: readonly Backup[]): Map<string, Backup> {
+  return new Map(oldestFirst.flatMap((backup) => (backup.summary ? [[backup.summary.clusterId, backup] as const] : [])))
+}
+
+function ambiguous(reason: string, candidates: readonly Backup[]): CordilleraError {
+  const named = [...newestByCluster(candidates)].map(
+    ([id, { path, summary }]) => `${path} (cluster ${id.slice(0, 8)}, entries: ${summary!.entries})`,
+  )
+  return conflict(
+    `${reason}. The newest of each: ${listLast(named)}. Give one of these folders as the location, or another one from "cordillera backup ls"`,
+  )
 }
 
 /** The periods that can be restored, oldest first. A plain backup is a period of one version. */
@@ -155,8 +182,12 @@ function describeTimes(backups: readonly Backup[]): string {
   const times = periodsOf(backups).map(({ first, last }) =>
     first === last ? timeOf(first) : `${timeOf(first)} to ${timeOf(last)}`,
   )
-  const older = times.length > NAMED_TIMES_MAX ? [`${times.length - NAMED_TIMES_MAX} older ones`] : []
-  return [...older, ...times.slice(-NAMED_TIMES_MAX)].join(', ') || 'none'
+  return listLast(times)
+}
+
+function listLast(items: readonly string[]): string {
+  const older = items.length > NAMED_TIMES_MAX ? [`${items.length - NAMED_TIMES_MAX} older ones`] : []
+  return [...older, ...items.slice(-NAMED_TIMES_MAX)].join(', ') || 'none'
 }
 
 export function noBackups(location: string): CordilleraError {

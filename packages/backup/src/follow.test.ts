@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { BackupJobContext } from './backup-job-context.js'
 import { listBackups, periodsOf, verifyBackups } from './catalog.js'
 import { type FollowEvent, type FollowOptions, followChanges } from './follow.js'
-import { BackupFixture, LOCATION } from './testing/fake-mvcc-store.js'
+import { BackupFixture, FakeMvccStore, LOCATION } from './testing/fake-mvcc-store.js'
 
 function follow(fixture: BackupFixture, options: Partial<FollowOptions> = {}) {
   const stopping = new AbortController()
@@ -157,6 +157,19 @@ it('refuses a moment that the backups of two databases reach', async () => {
   await expect(fixture.restored(at)).rejects.toMatchObject({ code: 'CONFLICT' })
   const [base] = await list(fixture)
   expect(await fixture.restored(at, base!.path)).toEqual(fixture.source.dump(at))
+})
+
+it('gives a third database no moment of a log beside the backups of another one', async () => {
+  const fixture = new BackupFixture()
+  await fixture.backUp({}, new FakeMvccStore(fixture.clock, 'c'))
+  const following = follow(fixture)
+  const at = (await count(fixture, 6)).at(-1)!
+  await following.stop()
+  await expect(fixture.restored(at)).rejects.toMatchObject({ code: 'CONFLICT' })
+  const { first } = (await list(fixture))[1]!
+  expect(await fixture.restored(first)).toEqual(fixture.source.dump(first))
+  const inPlace = { moment: { earliest: at, latest: at }, existing: 'keep' } as const
+  expect(await fixture.restore(fixture.source, inPlace)).toMatchObject({ at })
 })
 
 it('spreads a large batch over several files', async () => {

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { verifyBackups } from './catalog.js'
 import { bytesOf, type Row, writeRow } from './format.js'
 import { spansOf } from './part.js'
-import { BackupFixture, LOCATION } from './testing/fake-mvcc-store.js'
+import { BackupFixture, FakeMvccStore, LOCATION } from './testing/fake-mvcc-store.js'
 
 const HASHED = hashedKey('k\x01', 'user:1')
 
@@ -128,6 +128,34 @@ it('does not take the backup of another database that shares the location, unles
   expect(fixture.source.dump()).toEqual(before)
   await fixture.restore(fixture.source, { existing: 'replace' }, path)
   expect(fixture.source.dump()).toEqual(other.dump())
+})
+
+it('lists the candidates instead of taking the newest backup of several databases', async () => {
+  const fixture = new BackupFixture()
+  fixture.source.set({ 'k\0a': '1' })
+  await fixture.backUp()
+  const [lost, next] = [await fixture.backUp(), fixture.newStore()]
+  const empty = await fixture.backUp({}, next)
+  const message = expect.stringContaining(
+    `${lost.path} (cluster aaaaaaaa, entries: 1), ${empty.path} (cluster bbbbbbbb, entries: 0). Give one of these`,
+  )
+  for (const target of [next, new FakeMvccStore(fixture.clock, 'c')]) {
+    await expect(fixture.restore(target)).rejects.toMatchObject({ code: 'CONFLICT', message })
+    await fixture.restore(target, {}, lost.path)
+    expect(target.dump()).toEqual(['k\0a=1'])
+  }
+})
+
+it('needs no folder for a part that only one of the databases has saved', async () => {
+  const [fixture, part] = [new BackupFixture(), { keyspace: 'k', prefix: '' }]
+  const other = fixture.newStore()
+  fixture.source.set({ 'k\0a': '1' })
+  other.set({ 'z\0a': '2' })
+  await fixture.backUp({ part })
+  await fixture.backUp({ part: { keyspace: 'z', prefix: '' } }, other)
+  expect(await fixture.restore(other, { part })).toMatchObject({ written: 1 })
+  await fixture.backUp({}, other)
+  await expect(fixture.restore(fixture.newStore())).rejects.toMatchObject({ code: 'CONFLICT' })
 })
 
 it('restores a lost cluster into a new one that has already saved itself, given the moment', async () => {

@@ -28,7 +28,7 @@ import {
   TIMESTAMPS_PER_MS,
 } from '@cordillera/ranges'
 import { BackupJobContext, freshVersion, inBackground, type JobProgress, scanSpan } from './backup-job-context.js'
-import { ambiguous, type Backup, chooseBackup, listBackups, type PointInTime } from './catalog.js'
+import { type BackupChoice, checkOrigin, chooseBackup, listBackups, type PointInTime } from './catalog.js'
 import { compactEtcd, ETCD_DERIVED, ETCD_LEASES, RestoreLeaseLookup, withCreateRevision } from './etcd-restore.js'
 import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, timeOf, writeRow } from './format.js'
 import type { BackupHost, BackupStore, ScratchMap } from './host.js'
@@ -121,13 +121,8 @@ export function restoreBackup(
   })
 }
 
-interface ChosenBackup {
-  readonly backup: Backup
+interface ChosenBackup extends BackupChoice {
   readonly manifest: Manifest
-  readonly part: KeyspacePart
-  readonly at: Version
-  /** The clusters that had written backups to the location by then. */
-  readonly clusterIds: ReadonlySet<string>
 }
 
 /** A span of the backup's keys, and the one chunk that has rows in it, if any. */
@@ -267,12 +262,8 @@ class RestoreWriter {
 
   /** Rejects if the restore cannot succeed. Resolves to how long to wait for the target's clock. */
   async checkTarget(): Promise<number> {
-    const [job, store, { part, backup, manifest, clusterIds, at }] = [this.#job, this.#store, this.#source.chosen]
-    const { clusterId } = store.config
-    // If two databases share a location, `replace` would give one of them the data of the other.
-    if (manifest.clusterId !== clusterId && clusterIds.has(clusterId)) {
-      throw ambiguous(`${backup.path} is from another database, and the target has its own backups beside it`)
-    }
+    const [job, store, { part, backup, at }] = [this.#job, this.#store, this.#source.chosen]
+    checkOrigin(this.#source.chosen, store.config.clusterId)
     await this.#writeConfig(true)
     // A restore that could write, but not end the watches afterwards, must not begin.
     const etcdSpans = part?.keyspace === ETCD_KEYSPACE ? [ETCD_SPAN, ETCD_META_SPAN] : []
