@@ -135,6 +135,14 @@ test('the pods for backups may reach the nodes, but are not taken for nodes', ()
   }
 })
 
+test('deleting the schedule or the pod for restores leaves the backups', () => {
+  const [claim] = kubernetesObjects('PersistentVolumeClaim', 'kubernetes-backup-claim.yaml')
+  for (const file of ['kubernetes-backup.yaml', 'kubernetes-restore.yaml']) {
+    expect(kubernetesObjects('PersistentVolumeClaim', file)).toEqual([])
+    expect(readManifest(file)).toContain(`claimName: ${claim.metadata.name} `)
+  }
+})
+
 test('containers listen beyond their loopback on every port that the image exposes', () => {
   const ports = /^EXPOSE (.*)/m.exec(readManifest('Dockerfile'))![1]!.split(' ')
   for (const { args } of [...dockerNodes(), ...composeNodes(), ...kubernetesNodes()])

@@ -209,11 +209,14 @@ export function verifyBackups(host: BackupHost, location: string, options: CopyO
     const backups = await listBackups(job, location)
     if (backups.length === 0) throw noBackups(location)
     job.totalBytes = backups.reduce((sum, { summary }) => sum + (summary?.bytes ?? 0), 0)
-    const problems = backups.flatMap((backup) => backup.problems)
-    const logFiles = new Map<LogFile, KeyspacePart>()
+    const problemsOf = new Map(backups.map(({ name, problems }) => [name, [...problems]]))
+    /** A log file belongs to the newest base that needs it, because that one is deleted last. */
+    const logFiles = new Map<LogFile, Backup>()
     let files = 0
-    for (const { path, summary, log } of backups) {
+    for (const backup of backups) {
+      const { path, name, summary, log } = backup
       if (summary === undefined) continue
+      const problems = problemsOf.get(name)!
       const manifest = await tryReadManifest(job, path)
       if (isProblem(manifest)) problems.push(manifest)
       else {
@@ -226,16 +229,20 @@ export function verifyBackups(host: BackupHost, location: string, options: CopyO
         })
       }
       for (const segment of log?.segments ?? []) {
-        if (segment.upTo > summary.from) for (const file of segment.files) logFiles.set(file, summary.part)
+        if (segment.upTo > summary.from) for (const file of segment.files) logFiles.set(file, backup)
       }
     }
-    for (const [file, part] of logFiles) {
+    for (const [file, { name, summary }] of logFiles) {
       const problem = await tryFile(job, file.path, async () => {
-        for await (const _ of readLogFile(job, file, part));
+        for await (const _ of readLogFile(job, file, summary!.part));
       })
-      if (problem !== undefined) problems.push(problem)
+      if (problem !== undefined) problemsOf.get(name)!.push(problem)
     }
+    // The files of a backup that `keep` has deleted meanwhile are not damaged.
+    const remaining = (await listBackups(job, location)).filter(({ name }) => problemsOf.has(name))
+    if (remaining.length === 0) throw notFound(`the backups in ${location} were deleted during the check; try again`)
+    const problems = remaining.flatMap(({ name }) => problemsOf.get(name)!)
     const distinct = [...new Map(problems.map((problem) => [problem.path, problem])).values()]
-    return { backups: backups.length, files: files + logFiles.size, problems: distinct }
+    return { backups: remaining.length, files: files + logFiles.size, problems: distinct }
   })
 }

@@ -51,6 +51,7 @@ import {
   tryReadManifest,
 } from './location.js'
 import { cutAt, emptyPart, type KeyspacePart, spansOf } from './part.js'
+import { deleteUnlessPinned } from './pin.js'
 
 export interface CreateOptions extends CopyOptions {
   readonly part: KeyspacePart
@@ -204,7 +205,7 @@ async function keepNewest(
 ): Promise<void> {
   let kept = 0
   for (const backup of newestFirst) {
-    if (kept === keep) await deleteFolder(job, location, backup.name)
+    if (kept === keep) await deleteUnlessPinned(job, location, backup.name)
     else if (await counts(backup)) kept++
   }
 }

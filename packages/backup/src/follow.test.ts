@@ -199,6 +199,36 @@ it('keeps every moment of its window, and deletes what is older', async () => {
   expect(fixture.source.recorded.at(-2)).toBeGreaterThan(versions.at(-24)!)
 })
 
+it('keeps its window through jumps of the clock, and moves it on afterwards', async () => {
+  const fixture = new BackupFixture()
+  const following = follow(fixture, { intervalMs: 10_000, baseEveryMs: 60_000, keepMs: 600_000 })
+  const at = await fixture.pass(5_000).then(() => fixture.source.set({ 'k\0a': 'early' }))
+  for (const years of [1, 2]) {
+    await fixture.pass(70_000)
+    fixture.source.clockOffsetMs = years * 365 * 86_400_000
+  }
+  await fixture.pass(70_000)
+  expect(await fixture.restored(at)).toEqual(['k\0a=early'])
+  await fixture.pass(400_000)
+  await following.stop()
+  await expect(fixture.restored(at)).rejects.toMatchObject({ code: 'NOT_FOUND' })
+})
+
+it('keeps the base and the log of an interrupted restore', async () => {
+  const fixture = new BackupFixture()
+  const following = follow(fixture, { baseEveryMs: 500, keepMs: 500 })
+  const at = (await count(fixture, 8))[4]!
+  const target = fixture.newStore()
+  target.spans.resetHistory = () => Promise.reject(new Error('interrupted'))
+  await expect(fixture.restore(target, { moment: { earliest: at, latest: at } })).rejects.toThrow('interrupted')
+  await count(fixture, 40)
+  await following.stop()
+  expect([await fixture.restored(at), (await list(fixture)).length < following.count('base')]).toEqual([
+    fixture.source.dump(at),
+    true,
+  ])
+})
+
 it('makes room in a full location before it writes', async () => {
   const fixture = new BackupFixture()
   let following = follow(fixture, { baseEveryMs: 300 })

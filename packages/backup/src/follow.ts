@@ -16,9 +16,9 @@ import { type Backup, inSeries, listBackups } from './catalog.js'
 import { type CreatedBackup, createBackup } from './create.js'
 import { LOG_NAME } from './format.js'
 import type { BackupHost, BackupStore } from './host.js'
-import { deleteFolder } from './location.js'
 import { BackupLogWriter, trimLog } from './log.js'
 import { isWithin, type KeyspacePart, spansOf } from './part.js'
+import { deleteUnlessPinned } from './pin.js'
 
 /** `bytesPerSecMax` and `onProgress` apply to bases. `signal` ends it after a last log file. */
 export interface FollowOptions extends CopyOptions {
@@ -147,7 +147,7 @@ class ContinuousBackup {
       this.#log = new BackupLogWriter(job, `${location}/log/${this.#logName}`, this.reached)
       this.#lastMs.flush = job.host.clock.now()
       // A full location has no room for the next base, so a shorter `keepMs` must apply before it.
-      if (options.keepMs !== undefined) await this.#prune(this.reached)
+      if (options.keepMs !== undefined) await this.#prune()
       await job.files.makeFolder(this.#log.folder)
       while (this.reached < this.#stopAt && job.host.clock.now() < this.#stopByMs) await this.#step()
       await this.#flush()
@@ -273,7 +273,7 @@ class ContinuousBackup {
       this.#baseAt = backup.at
       this.#record()
       options.onEvent({ kind: 'base', backup })
-      await this.#prune(backup.at)
+      await this.#prune()
     } catch (error) {
       // The log goes on through a long outage, and the next step tries again.
       if (!signal.aborted && !isTransient(error) && !needsNewSnapshot(error)) this.#baseFailure = error
@@ -282,13 +282,15 @@ class ContinuousBackup {
   }
 
   /** Deletes the bases before the one that reaches the start of the window, and then their logs. */
-  async #prune(now: Version): Promise<void> {
+  async #prune(): Promise<void> {
     const { job, store, location, part, series, options } = this.#deps
-    const windowStart = now - (options.keepMs ?? Number.POSITIVE_INFINITY) * TIMESTAMPS_PER_MS
     const all = await listBackups(job, location)
     const bases = inSeries(all, store.config.clusterId, part).filter(({ log }) => log !== undefined)
+    const windowStart = startOfWindow(bases, options)
     const oldest = bases.findLastIndex(({ first, problems }) => first <= windowStart && problems.length === 0)
-    for (const { name } of bases.splice(0, Math.max(0, oldest))) await deleteFolder(job, location, name)
+    for (const base of bases.splice(0, Math.max(0, oldest))) {
+      if (!(await deleteUnlessPinned(job, location, base.name))) bases.push(base)
+    }
     // A manifest that cannot be read now may need any log.
     if (all.some(({ summary, first }) => summary === undefined && first > windowStart)) return
     for (const name of await job.files.list(`${location}/log`)) {
@@ -298,4 +300,25 @@ class ContinuousBackup {
       else if (name !== this.#logName) await job.files.remove(`${location}/log/${name}`)
     }
   }
+}
+
+/**
+ * The version that lies `keepMs` before the end of the logs. A running `follow` writes segments at a
+ * steady pace. So a far longer one spans a pause or a jump of the clock, and counts only in part.
+ */
+function startOfWindow(bases: readonly Backup[], options: FollowOptions): Version {
+  const { keepMs = Number.POSITIVE_INFINITY, intervalMs } = options
+  const countedMax = 2 * Math.max(intervalMs, QUIET_MS_MAX) * TIMESTAMPS_PER_MS
+  const segments = [...new Set(bases.map(({ log }) => log!))].flatMap((log) => log.segments)
+  let left = keepMs * TIMESTAMPS_PER_MS
+  let start = Number.POSITIVE_INFINITY
+  for (const { after, upTo } of segments.sort((a, b) => b.after - a.after)) {
+    // Segments overlap if two processes have followed by mistake.
+    const end = Math.min(start, upTo)
+    const counted = Math.min(end - after, countedMax)
+    if (counted >= left) return end - left
+    left -= counted
+    start = after
+  }
+  return 0
 }

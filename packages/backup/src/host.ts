@@ -39,6 +39,11 @@ export interface BackupHost {
   readonly files: BackupFiles
   readonly codec: BackupCodec
   openScratch(): Promise<ScratchMap>
+  /**
+   * Lets `files.read` find these files even after their deletion, until the returned function is
+   * called. It skips those that it cannot open, and never rejects.
+   */
+  holdOpen(paths: readonly string[]): Promise<() => Promise<void>>
 }
 
 /** All calls reject with coded errors. Changed names are durable only after `syncFolder`. */

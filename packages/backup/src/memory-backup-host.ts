@@ -12,6 +12,7 @@ export class MemoryBackupHost implements BackupHost {
   freeBytes = Number.POSITIVE_INFINITY
   readonly random = new SeededRandom(1)
   openScratches = 0
+  readonly held = new Map<string, Buffer | null | undefined>()
   /** Runs before each call of `files`, and may fail or delay it. */
   onCall: (name: keyof BackupFiles, path: string) => unknown = () => {}
   readonly files: BackupFiles
@@ -51,6 +52,11 @@ export class MemoryBackupHost implements BackupHost {
     }
   }
 
+  async holdOpen(paths: readonly string[]): Promise<() => Promise<void>> {
+    for (const path of paths) this.held.set(path, this.paths.get(path))
+    return async () => this.held.clear()
+  }
+
   #calls(): BackupFiles {
     const { paths } = this
     const under = (folder: string) => [...paths].filter(([path]) => `${path}/`.startsWith(`${folder}/`))
@@ -62,7 +68,7 @@ export class MemoryBackupHost implements BackupHost {
       list: async (folder) =>
         [...paths.keys()].filter((path) => parentOf(path) === folder).map((path) => path.slice(folder.length + 1)),
       read: async (path, bytesMax) => {
-        const bytes = paths.get(path)
+        const bytes = this.held.get(path) ?? paths.get(path)
         if (bytes === null || (bytes?.length ?? 0) > bytesMax) throw new CordilleraError('CORRUPT')
         return bytes
       },

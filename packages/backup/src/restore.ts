@@ -44,6 +44,7 @@ import {
 } from './location.js'
 import { readLogFile, unbrokenFrom } from './log.js'
 import { cutAt, describePart, emptyPart, isSamePart, isWithin, type KeyspacePart, spansOf } from './part.js'
+import { BackupPin } from './pin.js'
 
 export interface RestoreRequest extends CopyOptions {
   readonly part: KeyspacePart
@@ -105,7 +106,11 @@ export function restoreBackup(
     const manifest = await tryReadManifest(job, chosen.backup.path)
     if (isProblem(manifest)) throw damaged([manifest], UNTOUCHED)
     const source = new RestoreSource(job, { ...chosen, manifest }, request.toKeyspace)
+    const pin = new BackupPin(job, chosen.backup.path)
+    let writer: RestoreWriter | undefined
+    let mustRepeat = false
     try {
+      await pin.take(source.chunks.map((chunk) => chunkPath(chosen.backup.path, chunk)))
       if (typeof target !== 'function') await new RestoreWriter(job, source, target, request).checkTarget()
       await source.prepare(request.onVerifyProgress)
       // Only a `replace` in place has a use for an empty part. Otherwise its name is mistyped.
@@ -113,10 +118,16 @@ export function restoreBackup(
       if (!mayBeEmpty && !isSamePart(chosen.part, manifest.part) && (await source.isEmpty())) {
         throw emptyPart(`the backup of ${timeOf(chosen.at)}`, chosen.part)
       }
-      const copy = (store: BackupStore) => new RestoreWriter(job, source, store, request).run()
+      const copy = (store: BackupStore): Promise<RestoreResult> => {
+        writer = new RestoreWriter(job, source, store, request)
+        return writer.run()
+      }
       return await (typeof target === 'function' ? target(copy) : copy(target))
+    } catch (error) {
+      mustRepeat = writer?.hasWritten === true
+      throw error
     } finally {
-      await source.close()
+      await Promise.all([pin.release({ mustRepeat }), source.close()])
     }
   })
 }
@@ -154,10 +165,15 @@ class RestoreSource {
     })
   }
 
+  /** The chunks that have rows of the part. */
+  get chunks(): Chunk[] {
+    return [...new Set(this.chunkSpans.flatMap(({ chunk }) => chunk ?? []))]
+  }
+
   /** Rejects with `CORRUPT`, and names all files that are wrong. */
   async prepare(onProgress: RestoreRequest['onVerifyProgress']): Promise<void> {
     const [job, { backup, manifest }] = [this.#job, this.chosen]
-    const chunks = [...new Set(this.chunkSpans.flatMap(({ chunk }) => chunk ?? []))]
+    const { chunks } = this
     const problems: FileProblem[] = []
     const totalBytes = chunks.reduce((sum, { bytes }) => sum + bytes, 0)
     let entries = 0
@@ -258,6 +274,10 @@ class RestoreWriter {
     this.#source = source
     this.#store = store
     this.#request = request
+  }
+
+  get hasWritten(): boolean {
+    return this.#hasWritten
   }
 
   /** Rejects if the restore cannot succeed. Resolves to how long to wait for the target's clock. */

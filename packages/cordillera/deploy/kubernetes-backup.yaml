@@ -1,17 +1,5 @@
-# Backs up the cluster of kubernetes.yaml every night. Name your image below, and give the claim a
-# storageClassName whose volumes would outlive the disks of the nodes.
-#
-# To end the schedule, delete only the CronJob. Deleting the claim deletes the backups.
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: cordillera-backups
-spec:
-  accessModes: [ReadWriteOnce]
-  resources:
-    # It needs room for one full backup more than --keep, plus 512 MiB.
-    requests: { storage: 20Gi }
----
+# Backs up the cluster of kubernetes.yaml every night, into the volume of
+# kubernetes-backup-claim.yaml. Name your image below.
 apiVersion: batch/v1
 kind: CronJob
 metadata:

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { webcrypto } from 'node:crypto'
 import { constants } from 'node:fs'
-import { link, open, readdir, rm } from 'node:fs/promises'
+import { type FileHandle, link, open, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
@@ -15,6 +15,7 @@ import {
   measureVolume,
   messageOf,
   PauseAwareClock,
+  readOpenFilesMax,
   rename,
   syncDirectory,
   syncFile,
@@ -29,34 +30,52 @@ const ZLIB_STEP = { chunkSize: 64 << 10 }
 const SAMPLE_BYTES = 8 << 10
 /** A file may hold several kinds of values, so its start alone could mislead. */
 const SAMPLES = 4
+/** The part of the process's file descriptors that a restore may hold. The database needs the rest. */
+const HELD_FILES_FRACTION = 1 / 5
 
 /** The real disk. Its clock keeps the process alive while a job waits. */
 export function nodeHost(): BackupHost {
-  return { clock: new PauseAwareClock(), random: systemRandom(), files, codec, openScratch }
+  const held = new Map<string, FileHandle>()
+  const read: BackupFiles['read'] = async (path, bytesMax) => {
+    if (held.has(path)) return readWhole(held.get(path)!, bytesMax)
+    const file = await openToRead(path).catch(ifMissing(undefined))
+    return file && readWhole(file, bytesMax).finally(() => file.close())
+  }
+  const holdOpen: BackupHost['holdOpen'] = async (paths) => {
+    for (const path of paths.slice(0, readOpenFilesMax() * HELD_FILES_FRACTION)) {
+      // A later read reports what is wrong with the file.
+      const file = await openToRead(path).catch(() => undefined)
+      if (file !== undefined) held.set(path, file)
+    }
+    return async () => {
+      await Promise.allSettled([...held.values()].map((file) => file.close()))
+      held.clear()
+    }
+  }
+  const files = withCodedErrors({ ...plainFiles, read })
+  return { clock: new PauseAwareClock(), random: systemRandom(), files, codec, openScratch, holdOpen }
 }
 
-const plainFiles: BackupFiles = {
-  list: (folder) => readdir(folder).catch(ifMissing([])),
+/** A link or a pipe in a crafted backup must not be followed or waited for. */
+function openToRead(path: string): Promise<FileHandle> {
+  return open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK)
+}
 
-  async read(path, bytesMax) {
-    // A link or a pipe in a crafted backup must not be followed or waited for.
-    const file = await open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK).catch(ifMissing(undefined))
-    if (file === undefined) return undefined
-    try {
-      const stats = await file.stat()
-      if (!stats.isFile()) throw new CordilleraError('CORRUPT', { detail: 'it is not a regular file' })
-      if (stats.size > bytesMax) throw new CordilleraError('CORRUPT', { detail: 'it is too large' })
-      const bytes = Buffer.allocUnsafeSlow(stats.size)
-      let length = 0
-      for (;;) {
-        const { bytesRead } = await file.read(bytes, length, bytes.length - length, length)
-        length += bytesRead
-        if (bytesRead === 0 || length === bytes.length) return bytes.subarray(0, length)
-      }
-    } finally {
-      await file.close()
-    }
-  },
+async function readWhole(file: FileHandle, bytesMax: number): Promise<Buffer> {
+  const stats = await file.stat()
+  if (!stats.isFile()) throw new CordilleraError('CORRUPT', { detail: 'it is not a regular file' })
+  if (stats.size > bytesMax) throw new CordilleraError('CORRUPT', { detail: 'it is too large' })
+  const bytes = Buffer.allocUnsafeSlow(stats.size)
+  let length = 0
+  for (;;) {
+    const { bytesRead } = await file.read(bytes, length, bytes.length - length, length)
+    length += bytesRead
+    if (bytesRead === 0 || length === bytes.length) return bytes.subarray(0, length)
+  }
+}
+
+const plainFiles: Omit<BackupFiles, 'read'> = {
+  list: (folder) => readdir(folder).catch(ifMissing([])),
 
   async write(path, bytes) {
     const file = await open(path, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW, 0o600)
@@ -81,12 +100,14 @@ const plainFiles: BackupFiles = {
   measureVolume,
 }
 
-const files = Object.fromEntries(
-  Object.entries(plainFiles).map(([name, call]) => [
-    name,
-    (path: string, ...rest: unknown[]) => call(path, ...rest).catch(failAt(path)),
-  ]),
-) as unknown as BackupFiles
+function withCodedErrors(files: BackupFiles): BackupFiles {
+  return Object.fromEntries(
+    Object.entries(files).map(([name, call]) => [
+      name,
+      (path: string, ...rest: unknown[]) => call(path, ...rest).catch(failAt(path)),
+    ]),
+  ) as unknown as BackupFiles
+}
 
 const [gzip, gunzip] = [promisify(zlib.gzip), promisify(zlib.gunzip)]
 
