@@ -74,6 +74,14 @@ export const backupMutants: readonly Mutant[] = [
     test: 'packages/backup/src/follow',
   },
   {
+    name: 'restore-keeps-the-users-of-the-base',
+    row: 'rule: a log restores the users of the chosen moment',
+    file: 'packages/backup/src/config-log.ts',
+    find: 'this.config = period.config || this.config',
+    put: '',
+    test: 'packages/backup/src/follow',
+  },
+  {
     name: 'watch-resumes-in-a-lost-history',
     row: 'rule: a watch never resumes at a version that the database did not have',
     file: 'packages/watch/src/feeds/change-feed.ts',

@@ -119,13 +119,76 @@ it('restores a moment before the clock of the source jumped ahead', async () => 
   await expect(fixture.restored()).rejects.toMatchObject({ code: 'CONFLICT' })
 })
 
-it('says that the configuration is that of the base', async () => {
-  const fixture = new BackupFixture()
-  const following = follow(fixture)
-  const versions = await count(fixture, 3)
+/** The users after a restore, and the version that it reports for them if that is another one. */
+async function usersAt(fixture: BackupFixture, at: Version) {
+  const target = fixture.newStore()
+  const { configAt } = await fixture.restore(target, { moment: { earliest: at, latest: at } })
+  return [JSON.parse(target.configWrites[0]!).users, configAt]
+}
+
+it.each([1, 2])('restores the users of every version, through bases and failed reads (seed %i)', async (seed) => {
+  const [fixture, random] = [new BackupFixture(), new SeededRandom(seed)]
+  const { source } = fixture
+  const changes = [source.setUsers('0')]
+  const { readConfig } = source.config
+  const following = follow(fixture, { baseEveryMs: 300, keepMs: 1e6 })
+  await fixture.pass(100)
+  source.config.readConfig = (at) =>
+    random.below(6) === 0 ? Promise.reject(new CordilleraError('UNAVAILABLE')) : readConfig(at)
+  while (changes.length < 40) {
+    changes.push(source.setUsers(`${changes.length % 3}`))
+    await count(fixture, random.below(3))
+  }
+  source.config.readConfig = readConfig
   await following.stop()
-  expect((await fixture.restore(fixture.newStore())).configAt).toBeLessThan(versions[1]!)
+  for (let i = 1; i < changes.length; i++) {
+    expect(await usersAt(fixture, changes[i]! - 1)).toEqual([`${(i - 1) % 3}`, undefined])
+    expect(await usersAt(fixture, changes[i]!)).toEqual([`${i % 3}`, undefined])
+  }
+  expect([source.openSnapshots, (await verify(fixture)).problems]).toEqual([0, []])
+})
+
+it('restores the later users, and says so, for a moment in which it was down', async () => {
+  const fixture = new BackupFixture()
+  const { source } = fixture
+  source.setUsers('former')
+  let following = follow(fixture)
+  await count(fixture, 3)
+  await following.stop()
+  const [removed, added] = [source.setUsers(''), source.setUsers('next')]
+  source.safePoint = added
+  following = follow(fixture)
+  await count(fixture, 3)
+  await following.stop()
+  expect([await usersAt(fixture, removed), await usersAt(fixture, added)]).toEqual([
+    ['next', added],
+    ['next', undefined],
+  ])
+})
+
+it('saves the entries while the users cannot be read, and a restore says how old those are', async () => {
+  const fixture = new BackupFixture()
+  fixture.source.setUsers('ada')
+  const following = follow(fixture)
+  await count(fixture, 3)
+  fixture.source.config.readConfig = () => new Promise(() => {})
+  const at = (await count(fixture, 3)).at(-1)!
+  await following.stop()
+  expect(await usersAt(fixture, at)).toEqual(['ada', expect.toSatisfy((version) => version < at)])
+  expect(await fixture.restored(at)).toEqual(fixture.source.dump(at))
   expect(await fixture.restore(fixture.newStore(), { config: 'skip' })).not.toHaveProperty('configAt')
+})
+
+it('saves the users of a node that does not say when they changed', async () => {
+  const fixture = new BackupFixture()
+  let users = 'former'
+  fixture.source.config.readConfig = async () => JSON.stringify({ users })
+  const following = follow(fixture)
+  await count(fixture, 3)
+  users = ''
+  const [at] = await count(fixture, 3)
+  await following.stop()
+  expect(await usersAt(fixture, at!)).toEqual(['', expect.toSatisfy((version) => version > at!)])
 })
 
 it("logs no heartbeats of etcd's reaper", async () => {
@@ -179,7 +242,7 @@ it('spreads a large batch over several files', async () => {
   fixture.source.set(Object.fromEntries([...'abc'].map((key) => [`k\0${key}`, Buffer.alloc(9 << 20, key)])))
   await following.stop()
   expect((await fixture.restored()).join() === fixture.source.dump().join()).toBe(true)
-  fixture.host.paths.delete(fixture.files().find((path) => path.includes('2of3'))!)
+  fixture.host.paths.delete(fixture.files().find((path) => path.includes('2of4'))!)
   await expect(fixture.restored()).rejects.toMatchObject({ code: 'CORRUPT' })
 })
 

@@ -13,6 +13,7 @@ import { type KeySpan, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { HeldBy, WatchItem } from '@cordillera/router'
 import { BackupJobContext, inBackground } from './backup-job-context.js'
 import { type Backup, inSeries, listBackups } from './catalog.js'
+import { ConfigChangeReader } from './config-log.js'
 import { type CreatedBackup, createBackup } from './create.js'
 import { LOG_NAME } from './format.js'
 import type { BackupHost, BackupStore } from './host.js'
@@ -55,6 +56,8 @@ const TICK_MS_MAX = 1_000
  * stop.
  */
 const STOP_MS = 5_000
+/** How long a log file waits for the configuration. A stop may wait this long after `STOP_MS`. */
+const CONFIG_WAIT_MS = 2_000
 
 /** Writes every change to a log, and takes bases. Resolves once the signal has stopped it. */
 export function followChanges(
@@ -112,6 +115,8 @@ class ContinuousBackup {
   readonly #endBase = new AbortController()
   #logName: string | undefined
   #log!: BackupLogWriter
+  /** Undefined for a part, which has no configuration. */
+  #config: ConfigChangeReader | undefined
   /** The version of the newest base of this log, or 0. */
   #baseAt: Version
   #takingBase: Promise<void> | undefined
@@ -138,13 +143,16 @@ class ContinuousBackup {
   }
 
   async run(): Promise<void> {
-    const { job, location, series, options } = this.#deps
+    const { job, store, location, part, series, options } = this.#deps
     const onStop = (): void => this.#stop()
     options.signal?.addEventListener('abort', onStop)
     try {
       this.reached = await this.#watch.started
       this.#logName ??= `${series}-${this.reached}`
       this.#log = new BackupLogWriter(job, `${location}/log/${this.#logName}`, this.reached)
+      if (part === null) this.#config = new ConfigChangeReader(store, this.reached)
+      // The first read opens the snapshot that the later ones need.
+      void this.#config?.readUpTo(this.reached + 1)
       this.#lastMs.flush = job.host.clock.now()
       // A full location has no room for the next base, so a shorter `keepMs` must apply before it.
       if (options.keepMs !== undefined) await this.#prune()
@@ -157,6 +165,7 @@ class ContinuousBackup {
     } finally {
       options.signal?.removeEventListener('abort', onStop)
       this.#watch.close()
+      this.#config?.close()
       this.#endBase.abort()
       await this.#takingBase
     }
@@ -228,6 +237,7 @@ class ContinuousBackup {
     const [upTo, { changes }] = [this.reached, this.#log]
     if (upTo > this.#log.upTo) {
       this.#lastMs.flush = job.host.clock.now()
+      const configRead = this.#config && waitAtMost(job.host.clock, CONFIG_WAIT_MS, this.#config.readUpTo(upTo))
       // If the database lost a logged change, every later restore would differ from it. But if its
       // owner is gone, the changes are safer in this log than outside of it.
       if (changes > 0 && store.sync)
@@ -236,6 +246,8 @@ class ContinuousBackup {
           STOP_MS,
           store.sync().catch(() => {}),
         )
+      await configRead
+      for (const row of this.#config?.takeRows(upTo) ?? []) this.#log.add(row)
       await this.#log.flush(upTo)
       const hasBase = this.#baseAt > 0
       options.onEvent({ kind: 'log', upTo, changes, hasBase })

@@ -23,4 +23,6 @@ it('restores a recorded base and log of format 1', async () => {
     'k\0renewed=d@2000000001000000',
     'k\0\xff=\0',
   ])
+  // Its log has no users, so they are those of the base.
+  expect(await fixture.restore(fixture.newStore())).toMatchObject({ configAt: 1_800_000_000_000_002 })
 })

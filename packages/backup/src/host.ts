@@ -23,7 +23,10 @@ export interface BackupStore extends SourceStore, Pick<DatabaseStore, 'checkWrit
 export interface ClusterConfig {
   readonly clusterId: string
   nodeCount(): number
-  /** Settings, users, roles and keyspaces at an open snapshot, as JSON. */
+  /**
+   * Settings, users, roles and keyspaces at a version that an open snapshot keeps, as JSON. Its field
+   * `changedAt` is the version of the last change to the first three. Nodes of 0.1.0 leave it out.
+   */
   readConfig(at: Version): Promise<string>
   /** Resolves to the names of the things that it wrote, or would have written. */
   writeConfig(write: { config: string; replaces: boolean; isDryRun: boolean }): Promise<readonly string[]>

@@ -1,6 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import { assert, ByteReader, ByteWriter, getOrAdd, type Version } from '@cordillera/base'
 import type { BackupJobContext } from './backup-job-context.js'
+import { configPeriodIn } from './config-log.js'
 import { corrupt, FILE_BYTES, FILE_BYTES_MAX, pagesOf, ROWS_BYTES_MAX, type Row, writeRow } from './format.js'
 import { type FileProblem, readFile, requireSpace } from './location.js'
 import { isWithin, type KeyspacePart, spansOf } from './part.js'
@@ -97,9 +98,12 @@ export async function* readLogFile(job: BackupJobContext, file: LogFile, part: K
   const spans = spansOf(part)
   let last = file.after + 1
   for (const page of pagesOf(reader.raw(reader.remaining), FILE_BYTES / 16)) {
-    for (const { key, version } of page) {
+    for (const row of page) {
+      const { key, version } = row
       if (version < last || version > file.upTo) throw corrupt('a change is out of order')
       if (!isWithin(spans, key)) throw corrupt('a key does not belong into it')
+      // This throws for a malformed period, so that a log that verifies also restores.
+      configPeriodIn(row)
       last = version
     }
     yield page

@@ -29,6 +29,7 @@ import {
 } from '@cordillera/ranges'
 import { BackupJobContext, freshVersion, inBackground, type JobProgress, scanSpan } from './backup-job-context.js'
 import { type BackupChoice, checkOrigin, chooseBackup, listBackups, type PointInTime } from './catalog.js'
+import { ConfigFinder } from './config-log.js'
 import { compactEtcd, ETCD_DERIVED, ETCD_LEASES, RestoreLeaseLookup, withCreateRevision } from './etcd-restore.js'
 import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, timeOf, writeRow } from './format.js'
 import type { BackupHost, BackupStore, ScratchMap } from './host.js'
@@ -150,6 +151,8 @@ class RestoreSource {
   readonly chunkSpans: readonly ChunkSpan[]
   /** Maps a key or a bound of the backup to the target. */
   readonly toTarget: (key: Key) => Key
+  /** Has the configuration of the base until `prepare` has read the log. */
+  readonly configFinder: ConfigFinder
   readonly #job: BackupJobContext
   #changes: ScratchMap | undefined
 
@@ -157,6 +160,7 @@ class RestoreSource {
     const { manifest, part } = chosen
     this.#job = job
     this.chosen = chosen
+    this.configFinder = new ConfigFinder(manifest, chosen.at)
     this.toTarget = toKeyspace === undefined ? (key) => key : (key) => toKeyspace + key.slice(part!.keyspace.length)
     this.chunkSpans = spansOf(part).flatMap((span) => {
       const chunks = manifest.chunks.filter((chunk) => spansOverlap(chunk, span))
@@ -202,11 +206,12 @@ class RestoreSource {
       return [row.key, writer.take()]
     }
     const problems: FileProblem[] = []
-    const segments = unbrokenFrom(backup.log, manifest.from).segments.filter(({ after }) => after < at)
-    for (const file of segments.flatMap(({ files }) => files)) {
+    const { configFinder } = this
+    for (const file of unbrokenFrom(backup.log, manifest.from).segments.flatMap(({ files }) => files)) {
+      if (file.after >= at && file.index === 1 && !configFinder.needsSegmentAfter(file.after)) break
       const problem = await tryFile(job, file.path, async () => {
         for await (const page of readLogFile(job, file, manifest.part)) {
-          const rows = page.filter(({ key, version }) => version <= at && isWithin(spans, key))
+          const rows = page.filter((row) => !configFinder.tryAdd(row) && row.version <= at && isWithin(spans, row.key))
           // A full temporary disk is not the fault of the file.
           await changes.write(rows.map(encode)).catch((error) => job.fail(error))
           job.check()
@@ -325,13 +330,11 @@ class RestoreWriter {
           this.#fill(subtractSpans(range, [ETCD_META_SPAN])),
         )
       }
-      const { at, manifest } = this.#source.chosen
       if (!isDryRun) await this.#resetHistory()
       if (this.#hasEtcdKeys && !isDryRun) await compactEtcd(job, store)
       const config = await this.#writeConfig(isDryRun)
-      // A log holds only entries, so the configuration is that of its base.
-      const isConfigOlder = config.length > 0 && manifest.from < at
-      return { at, ...this.#counts, config, ...(isConfigOlder && { configAt: manifest.from }) }
+      const configAt = config.length > 0 ? this.#source.configFinder.otherVersion : undefined
+      return { at: this.#source.chosen.at, ...this.#counts, config, ...(configAt !== undefined && { configAt }) }
     } catch (error) {
       // The watches have seen a part of the restore. The caller needs the first error, not this
       // one.
@@ -478,7 +481,7 @@ class RestoreWriter {
   async #writeConfig(isDryRun: boolean): Promise<readonly string[]> {
     const { manifest, part, backup } = this.#source.chosen
     const { config: mode = part === null ? 'missing' : 'skip' } = this.#request
-    const { config } = manifest
+    const { config } = this.#source.configFinder
     if (mode === 'skip') return []
     if (config === null) {
       throw notFound(`the backup holds ${describePart(manifest.part)}, and no users or settings`)

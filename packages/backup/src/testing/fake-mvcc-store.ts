@@ -20,6 +20,8 @@ export class FakeMvccStore implements BackupStore {
   openSnapshots = 0
   /** Watches fail at or below this version. */
   compacted = 0
+  /** The configuration cannot be read below this version. */
+  safePoint = 0
   clockOffsetMs = 0
   boundaries: Key[] = []
   /** Runs before each scan and write, and may fail it. */
@@ -38,6 +40,7 @@ export class FakeMvccStore implements BackupStore {
   readonly config: BackupStore['config']
   readonly #clock: ManualClock
   readonly #versions = new Map<Key, (WatchEvent & { version: Version })[]>()
+  readonly #users: { users: string; changedAt: Version }[] = []
   #last = 0
 
   constructor(clock: ManualClock, id: string) {
@@ -45,7 +48,11 @@ export class FakeMvccStore implements BackupStore {
     this.config = {
       clusterId: id.repeat(32),
       nodeCount: () => 3,
-      readConfig: async () => `config of ${id}`,
+      readConfig: async (at) => {
+        if (at < this.safePoint) throw new CordilleraError('SNAPSHOT_EXPIRED')
+        const found = this.#users.findLast(({ changedAt }) => changedAt <= at)
+        return found === undefined ? `config of ${id}` : JSON.stringify(found)
+      },
       writeConfig: async ({ config, isDryRun }) => {
         if (!isDryRun) this.configWrites.push(config)
         return ['settings']
@@ -68,6 +75,12 @@ export class FakeMvccStore implements BackupStore {
         : { type, key, value: Buffer.from(value), expiresAt },
     )
     return this.#commit(events)
+  }
+
+  setUsers(users: string): Version {
+    const changedAt = this.now()
+    this.#users.push({ users, changedAt })
+    return changedAt
   }
 
   /** `key=value`, and `@expiry` if there is one. */

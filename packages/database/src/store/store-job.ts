@@ -60,8 +60,8 @@ export interface RestoreResult {
   /** The configuration that was written: `settings`, `keyspace NAME`, `role NAME` and `user NAME`. */
   readonly config: readonly string[]
   /**
-   * Set if `config` is older than `at`. The log of `backup follow` holds only entries, so changes
-   * to users, roles and settings after this version may be missing.
+   * Set if the users, roles and settings are those of this version instead of `at`, because
+   * `backup follow` has not saved them for that moment.
    */
   readonly configAt?: number
 }

@@ -170,12 +170,16 @@ export class ClusterConfigBackup {
     const span = { start: KEYSPACE_PREFIX, end: prefixEnd(KEYSPACE_PREFIX)! }
     const plan = { at, isVerified: true, reverse: false, limit: KEYSPACES_MAX, bytesMax: CONFIG_CHARS_MAX }
     const { entries, more } = await router.scan({ values: false, ...span, ...plan }, deadlineMs)
+    // `backup follow` reads again just before this version, and so finds every earlier change.
+    let changedAt: Version = 0
     const read = async (key: Key): Promise<unknown> => {
       const [found] = (await router.scan({ start: key, end: keyAfter(key), values: true, ...plan }, deadlineMs)).entries
+      changedAt = Math.max(changedAt, found?.version ?? 0)
       return found === undefined ? null : tryParseJson(found.value)
     }
     const keyspaces = entries.map(({ key }) => key.slice(KEYSPACE_PREFIX.length))
-    const text = JSON.stringify({ settings: await read(SETTINGS_KEY), access: await read(ACCESS_KEY), keyspaces })
+    const [settings, access] = [await read(SETTINGS_KEY), await read(ACCESS_KEY)]
+    const text = JSON.stringify({ settings, access, keyspaces, changedAt })
     if (!more && text.length <= CONFIG_CHARS_MAX) return text
     throw new CordilleraError('CONFLICT', { detail: 'there are too many keyspaces for one backup; back up each one' })
   }

@@ -267,6 +267,33 @@ it('carries settings and users, merges nothing, and tells every node when it was
   }
 })
 
+it('a log restores the users of each moment, also between two of its files', async () => {
+  const world = await WatchFixture.start({ nodes: 1 })
+  const [host, stop, kinds] = [new MemoryBackupHost(world.cluster.clock), new AbortController(), new Set<string>()]
+  const options = { intervalMs: 30_000, baseEveryMs: 1e9, signal: stop.signal }
+  const { access } = world.node
+  await world.settle(access.change({ action: 'set-user', user: 'former', roles: ['admin'] }))
+  const store = storeOf(world, await world.connect())
+  const following = followChanges(host, store, '/b', { ...options, onEvent: ({ kind }) => kinds.add(kind) })
+  await world.until(() => kinds.has('base'))
+  const before = await world.put('k', 'before')
+  await world.settle(access.change({ action: 'remove-user', user: 'former' }))
+  const after = await world.put('k', 'after')
+  await world.settle(access.change({ action: 'set-user', user: 'next', roles: ['admin'] }))
+  // Only the snapshot of `follow` keeps the earlier users for this long.
+  for (let i = 0; i < 20; i++) await world.pass(1_000).then(() => world.put('k', 'later'))
+  stop.abort()
+  await world.settle(following)
+  for (const [at, config] of [
+    [before, ['user former']],
+    [after, []],
+    [undefined, ['user next']],
+  ] as const) {
+    const { result } = await restoreElsewhere(host, 1, at)
+    expect([result.config, result.configAt]).toEqual([config, undefined])
+  }
+})
+
 it.each([
   ['time', undefined],
   ['space', 'default'],

@@ -186,9 +186,7 @@ async function restore(context: Context): Promise<void> {
   ]
   if (config.length > 0) lines.push(`${wrote} the configuration: ${config.join(', ')}.`)
   if (configAt !== undefined) {
-    lines.push(
-      `The configuration is that of the base. Repeat your changes to users, roles and settings since ${timeOf(configAt)}.`,
-    )
+    lines.push(`The log lacks the users, roles and settings of that moment, so they are those of ${timeOf(configAt)}.`)
   }
   if (config.some((name) => name.startsWith('user '))) {
     lines.push(
