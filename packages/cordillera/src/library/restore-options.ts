@@ -4,7 +4,7 @@ export interface RestoreOptions extends PartOptions, CopyOptions {
   /** A time, or a version such as `at` of a backup. Defaults to the newest saved moment. */
   readonly at?: Date | number | undefined
   /** Write the selected keyspace under this name. Needs `keyspace` or `prefix`. */
-  readonly toKeyspace?: string | undefined
+  readonly toKeyspace?: string
   /**
    * If the target has keys among the selected ones: `refuse` (the default) fails with `CONFLICT`,
    * `keep` writes only the missing keys, and `replace` also overwrites and deletes.

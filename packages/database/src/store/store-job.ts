@@ -1,12 +1,15 @@
 import { checkSignal, type Lifecycle, untilAborted } from '../waiting.js'
 import type { DatabaseStore } from './database-store.js'
 
-/** Selects keys by the rules of a grant: in both the plain and the hashed keyspace of the name. */
+/**
+ * Selects keys by the rules of a grant: in both the plain and the hashed keyspace of the name. A
+ * `keyspace` or `prefix` that is `undefined` fails with `BAD_REQUEST`.
+ */
 export interface PartOptions {
   /** Only this keyspace. With `prefix`, it defaults to that of the database. Otherwise to all. */
-  readonly keyspace?: string | undefined
+  readonly keyspace?: string
   /** Only keys that begin with these bytes, or with this text in UTF-8. No key encoding applies. */
-  readonly prefix?: string | Uint8Array | undefined
+  readonly prefix?: string | Uint8Array
   /**
    * Set this if `prefix` holds the bytes of a tuple. It then matches whole parts, so that `['a']`
    * does not select `['a\0b']`. False by default. Fails with `BAD_REQUEST` without a `prefix`.

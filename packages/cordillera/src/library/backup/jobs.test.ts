@@ -72,17 +72,19 @@ it('restores keyspaces, sublevels, binary keys and expiries into a new directory
   expect(await opened(target, { keyspace: 'other' }).get('')).toBe('')
 })
 
-it('a part that is undefined widens neither replace nor keep', async () => {
+it('takes no part that is undefined for everything', async () => {
   const [db, backups] = [opened(), scratchPath('backups')]
-  await db.put('old', '')
-  const { path } = await db.backup(backups)
-  await db.put('new', '')
+  await db.put('deleted', '')
+  await db.backup(backups)
+  await db.clear()
   const refusal = { code: 'BAD_REQUEST', message: expect.stringContaining('is undefined') }
-  for (const part of [{ prefix: undefined }, { keyspace: undefined }, { keyspace: 'default', toKeyspace: undefined }])
-    await expect(restore(backups, db, { ...part, existing: 'replace' })).rejects.toMatchObject(refusal)
-  for (const part of [{ prefix: undefined }, { keyspace: undefined }])
-    await expect(db.backup(backups, { ...part, keep: 1 })).rejects.toMatchObject(refusal)
-  expect([await db.has('new'), existsSync(path)]).toEqual([true, true])
+  const parts: object[] = [{ prefix: undefined }, { keyspace: undefined }]
+  for (const part of parts) await expect(db.backup(backups, part)).rejects.toMatchObject(refusal)
+  for (const part of [...parts, { keyspace: 'default', toKeyspace: undefined }]) {
+    for (const existing of ['refuse', 'keep', 'replace'] as const)
+      await expect(restore(backups, db, { ...part, existing })).rejects.toMatchObject(refusal)
+  }
+  expect([await db.has('deleted'), readdirSync(backups).length]).toEqual([false, 1])
 })
 
 it('restores a sublevel into an open database, where a mirror sees it', async () => {

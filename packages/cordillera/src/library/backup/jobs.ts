@@ -18,7 +18,7 @@ import {
   type DatabaseStore,
   type PartOptions,
   type RestoreResult,
-  refuseUnset,
+  requireValue,
   runJob,
   untilAborted,
 } from '@cordillera/database'
@@ -57,7 +57,6 @@ export async function backUp(
   const { keep } = options
   if (keep !== undefined && !(Number.isSafeInteger(keep) && keep >= 1))
     throw badRequest('keep must be a whole number of at least 1')
-  if (keep !== undefined) refuseUnset('backup() with keep', ['keyspace', 'prefix'], options)
   const request = { ...checkCopyOptions(options), part: partOf(options, keyspace), keep }
   const folder = await writableLocation(location)
   const create = async (signal: AbortSignal) =>
@@ -158,7 +157,7 @@ function requestOf(options: RestoreOptions, ownKeyspace: string): RestoreRequest
     throw badRequest('config must be missing, replace or skip')
   if (typeof dryRun !== 'boolean') throw badRequest('dryRun must be true or false')
   if (typeof ignoreClock !== 'boolean') throw badRequest('ignoreClock must be true or false')
-  if (existing === 'replace') refuseUnset('restore() with replace', ['keyspace', 'prefix', 'toKeyspace'], options)
+  requireValue('toKeyspace', options)
   const part = partOf(options, ownKeyspace)
   if (toKeyspace !== undefined) {
     checkBackedUpKeyspace(toKeyspace)
