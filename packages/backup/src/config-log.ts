@@ -16,8 +16,8 @@ interface ConfigPeriod {
 }
 
 /**
- * A period is a row of the log that looks like an expired entry, so release 0.1.0 skips it. No write
- * can imitate it, because a real entry expires after its own version.
+ * A period is a row of the log that looks like an expired entry, so release 0.1.0 skips it. No
+ * write can imitate it, because a real entry expires after its own version.
  */
 const CONFIG_ROW = { key: SYSTEM_SPAN.end, expiresAt: 1 }
 /** Stands for a read that was too late for its segment. A later segment has the period. */
@@ -53,7 +53,7 @@ export class ConfigChangeReader {
     this.#readAt = after
   }
 
-  /** Never rejects, because the changes of entries must be saved anyway. The next call catches up. */
+  /** Never rejects, because the entries must be saved anyway. The next call catches up. */
   async readUpTo(version: Version): Promise<void> {
     try {
       while (this.#readAt < version && !this.#isClosed) {

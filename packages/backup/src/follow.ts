@@ -315,8 +315,8 @@ class ContinuousBackup {
 }
 
 /**
- * The version that lies `keepMs` before the end of the logs. A running `follow` writes segments at a
- * steady pace. So a far longer one spans a pause or a jump of the clock, and counts only in part.
+ * The version that lies `keepMs` before the end of the logs. A running `follow` writes segments at
+ * a steady pace. So a far longer one spans a pause or a jump of the clock, and counts only in part.
  */
 function startOfWindow(bases: readonly Backup[], options: FollowOptions): Version {
   const { keepMs = Number.POSITIVE_INFINITY, intervalMs } = options

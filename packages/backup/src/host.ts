@@ -24,7 +24,7 @@ export interface ClusterConfig {
   readonly clusterId: string
   nodeCount(): number
   /**
-   * Settings, users, roles and keyspaces at a version that an open snapshot keeps, as JSON. Its field
+   * Settings, users, roles and keyspaces at a version that an open snapshot keeps, as JSON. Its
    * `changedAt` is the version of the last change to the first three. Nodes of 0.1.0 leave it out.
    */
   readConfig(at: Version): Promise<string>

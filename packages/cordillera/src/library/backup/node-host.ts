@@ -30,7 +30,7 @@ const ZLIB_STEP = { chunkSize: 64 << 10 }
 const SAMPLE_BYTES = 8 << 10
 /** A file may hold several kinds of values, so its start alone could mislead. */
 const SAMPLES = 4
-/** The part of the process's file descriptors that a restore may hold. The database needs the rest. */
+/** The share of the file descriptors that a restore may hold. The database needs the rest. */
 const HELD_FILES_FRACTION = 1 / 5
 
 /** The real disk. Its clock keeps the process alive while a job waits. */
