@@ -86,6 +86,14 @@ export const coordinationMutants: readonly Mutant[] = [
     test: UNIT,
   },
   {
+    name: 'with-lock-hides-a-loss',
+    row: 'rule: withLock resolves only if the lock was held throughout',
+    file: 'packages/database/src/coordination/lock.ts',
+    find: '||= this[LEASE].endReason === undefined',
+    put: '= true',
+    test: 'packages/cordillera/src/library/sessions',
+  },
+  {
     name: 'holder-reads-without-a-timestamp',
     row: 'rule: a new holder waits for the writes of the old one',
     file: 'packages/database/src/store/call-sequencer.ts',

@@ -33,7 +33,7 @@ const kinds = {
   SNAPSHOT_EXPIRED: { status: 410, retry: 'never', title: 'The snapshot has expired' },
   COMPACTED: { status: 410, retry: 'never', title: 'The history does not reach back to this version' },
   VERSION_MISMATCH: { status: 412, retry: 'never', title: 'The value has another version' },
-  LOCK_LOST: { status: 412, retry: 'never', title: 'The lock has ended; nothing was written' },
+  LOCK_LOST: { status: 412, retry: 'never', title: 'The lock has ended' },
   KEY_TOO_LARGE: { status: 413, retry: 'never', title: 'The key is too large' },
   VALUE_TOO_LARGE: { status: 413, retry: 'never', title: 'The value is too large' },
   BATCH_TOO_LARGE: { status: 413, retry: 'never', title: 'The batch is too large' },

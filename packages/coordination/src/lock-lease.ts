@@ -54,11 +54,17 @@ export class LockLease extends Lease implements Fence {
     return this.#end !== undefined
   }
 
-  get signal(): AbortSignal {
+  /** Why the lock has ended, in words that follow "the lock". Undefined while it is held. */
+  get endReason(): string | undefined {
     // After a blocked event loop, the timer has not yet noticed that the lock is lost.
     this.#isSafeAt(this.store.clock.upMs())
+    return this.#end
+  }
+
+  get signal(): AbortSignal {
+    const { endReason } = this
     this.#controller ??= new AbortController()
-    if (this.#end !== undefined && !this.#controller.signal.aborted) this.#controller.abort(lockLost(this.#end))
+    if (endReason !== undefined && !this.#controller.signal.aborted) this.#controller.abort(lockLost(endReason))
     return this.#controller.signal
   }
 
@@ -94,8 +100,8 @@ export class LockLease extends Lease implements Fence {
   /** Throws LOCK_LOST unless the lock is certainly held now. */
   check(): void {
     assert(this.#isHeld, 'a waiter does not act as the holder')
-    this.#isSafeAt(this.store.clock.upMs())
-    if (this.#end !== undefined) throw lockLost(this.#end)
+    const { endReason } = this
+    if (endReason !== undefined) throw lockLost(endReason)
   }
 
   /** Runs a write that carries the fence. `release` waits for it. */

@@ -3,6 +3,8 @@ import type { LockLease } from '@cordillera/coordination'
 export const LEASE = Symbol('lease')
 /** The `source` of the store that granted the lock. */
 export const SOURCE = Symbol('source')
+/** Why the lock ended before its holder released it, if it did. */
+export const LOSS = Symbol('loss')
 
 const heldBySource = new WeakMap<object, number>()
 /** Saves the reads of a process without locks a lookup. */
@@ -29,6 +31,7 @@ export class Lock {
   readonly [LEASE]: LockLease
   /** @internal */
   readonly [SOURCE]: object
+  #wasReleasedWhileHeld = false
 
   /** @internal */
   constructor(lease: LockLease, source: object) {
@@ -38,6 +41,11 @@ export class Lock {
     if (lease.hasEnded) return
     countHeld(source, 1)
     lease.onEnd = () => countHeld(source, -1)
+  }
+
+  /** @internal */
+  get [LOSS](): string | undefined {
+    return this.#wasReleasedWhileHeld ? undefined : this[LEASE].endReason
   }
 
   /**
@@ -66,6 +74,7 @@ export class Lock {
    * rejects: after an outage or an unknown outcome, the lock ends with its time to live instead.
    */
   release(): Promise<void> {
+    this.#wasReleasedWhileHeld ||= this[LEASE].endReason === undefined
     return this[LEASE].release()
   }
 

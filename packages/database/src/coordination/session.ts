@@ -15,7 +15,7 @@ import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
 import type { SublevelOf } from '../options/read-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
 import { afterOpening, type Lifecycle, untilAborted } from '../waiting.js'
-import { Lock } from './lock.js'
+import { LOSS, Lock } from './lock.js'
 
 interface InLevel<K, V> {
   /** Use the keys, lock names and encodings of this sublevel. */
@@ -181,7 +181,9 @@ export class Session<KDefault = string, VDefault = string> {
 
   /**
    * Runs `run` with the lock, releases it, and returns the result. It fails like {@link lock}.
-   * Losing the lock does not stop `run`, so pass the lock as `while` to your writes.
+   * If the lock is lost or its session closes before `run` returns or calls `lock.release()`, it
+   * fails with `LOCK_LOST` afterwards. That neither stops `run` nor undoes its work, so pass the
+   * lock as `while` to your writes.
    */
   withLock<Result, V = VDefault>(
     name: string,
@@ -201,7 +203,12 @@ export class Session<KDefault = string, VDefault = string> {
     if (typeof run !== 'function') throw badRequest('the second argument of withLock() must be a function')
     const lock = await this.lock<V>(name, options)
     try {
-      return await run(lock)
+      const result = await run(lock)
+      const loss = lock[LOSS]
+      if (loss === undefined) return result
+      throw new CordilleraError('LOCK_LOST', {
+        detail: `the function of withLock() has finished, but its lock ${loss}, so another holder may have run meanwhile; if that does no harm, catch this error`,
+      })
     } finally {
       await lock.release()
     }
