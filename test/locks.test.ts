@@ -1,8 +1,10 @@
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, writeFileSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { constants } from 'node:os'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
 import { bin } from '../tools/local-cluster.js'
@@ -62,3 +64,43 @@ test.each(['SIGTERM', 'SIGUSR2'] as const)('lock run passes %s on, and waits for
   expect(await once(run, 'exit')).toEqual([128 + constants.signals[signal], null])
   expect(existsSync(finished)).toBe(true)
 })
+
+test.runIf(process.platform === 'linux')(
+  'the job of lock run ends with its children if lock run is killed or suspended, and only then',
+  async () => {
+    const node = (await startCluster({ nodes: 1 })).nodes[0]!
+    function run(name: string, script: string) {
+      const args = [bin, 'lock', 'run', name, '--ttl-ms', '10000', '--endpoint', node.url, '--', 'sh', '-c', script]
+      const child = spawn(process.execPath, args, { stdio: ['pipe', 'pipe', 'ignore'] })
+      afterTest(() => void child.kill('SIGKILL'))
+      // The output ends only when every process that has inherited it has ended.
+      return { child, output: text(child.stdout), exit: once(child, 'exit') }
+    }
+    const healthy = run('healthy', 'read line; echo $line')
+    await eventually(
+      'the first job has its lock',
+      async () => (await node.json('/v1/locks?name=healthy')).holder !== null,
+    )
+    const polite = run('polite', 'trap "echo terminated; exit" TERM; sleep 100 & kill -KILL $PPID; wait')
+    const stubborn = run(
+      'stubborn',
+      'trap "" TERM; timeout -s KILL 100 sh -c \'trap "" TERM; kill -KILL $0; sleep 100\' $PPID; echo late',
+    )
+    // A suspended `lock run` keeps its output open, so this job writes to a pipe of its own.
+    const fifo = join(scratchDirectory(), 'fifo')
+    execFileSync('mkfifo', [fifo])
+    const suspended = run('suspended', `exec > ${fifo}; sleep 100 & kill -STOP $PPID; wait; echo late`)
+
+    expect(await Promise.all([polite.output, stubborn.output, readFile(fifo, 'utf8')])).toEqual([
+      'terminated\n',
+      '',
+      '',
+    ])
+    for (const name of ['stubborn', 'suspended'])
+      expect((await node.json(`/v1/locks?name=${name}`)).holder).not.toBeNull()
+    suspended.child.kill('SIGCONT')
+    healthy.child.stdin.end('done\n')
+    expect(await suspended.exit).toEqual([75, null])
+    expect([await healthy.exit, await healthy.output]).toEqual([[0, null], 'done\n'])
+  },
+)

@@ -3,11 +3,21 @@ import { createServer as createHttpServer } from 'node:http'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { SystemClock } from '@cordillera/runtime'
 import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { type Cordillera, open } from '../../index.js'
 import { freeAddress } from '../../testing/free-address.js'
 import type { CommandIo } from '../command-context.js'
 import { runProgram } from '../program.js'
+import { JobProcesses } from './job-processes.js'
+
+// The watchdog's script exists only in a build, so `test/locks.test.ts` covers it.
+vi.mock('./watchdog.js', () => ({
+  Watchdog: class {
+    send() {}
+    close() {}
+  },
+}))
 
 const path = mkdtempSync(join(tmpdir(), 'cordillera-locks-'))
 let db: Cordillera
@@ -154,6 +164,18 @@ it('lock break stops the command at its next renewal', async () => {
   expect(await cli('lock break stuck')).toMatchObject({ status: 0, out: expect.stringContaining('It passes on at') })
   expect(await http('GET', '/v1/locks?name=stuck')).toMatchObject({ holder: null, queue: [{ broken: true }] })
   expect(await running).toMatchObject({ status: 75, err: expect.stringContaining('LOCK_LOST') })
+})
+
+it('lock run fails if its job ended during a suspension that outlasted the lock', async () => {
+  const upMs = vi.spyOn(SystemClock.prototype, 'upMs')
+  const ended = vi.spyOn(JobProcesses.prototype, 'ended').mockImplementation(async () => {
+    upMs.mockReturnValue(new SystemClock().upMs() + 15_000)
+  })
+  onTestFinished(() => [upMs, ended].forEach((spy) => void spy.mockRestore()))
+  expect(await cli('lock run suspended', 'true')).toMatchObject({
+    status: 75,
+    err: expect.stringContaining('LOCK_LOST'),
+  })
 })
 
 it('lock run keeps to --wait-ms when the node does not answer', async () => {

@@ -8,7 +8,7 @@ const RUN_HELP = `
 The command gets LOCK_TOKEN, and LOCK_UNTIL for "kv put --while" within the first time to live.
 If it fails within that time, the lock is not released but ends, as a write may be in flight.
 The lock is held until the command's children have ended too.
-If renewals fail, the job gets SIGTERM and then SIGKILL, before the lock can pass on.
+If renewals fail or this process dies, the job gets SIGTERM, and SIGKILL before the lock passes on.
 Exit status: that of the command; 75 if the lock was held or lost; 1 for other errors.`
 
 export function addLockCommands(add: AddCommand): void {

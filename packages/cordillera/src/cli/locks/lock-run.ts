@@ -10,10 +10,11 @@ import { queryOf } from '../http/api-client.js'
 import { EndpointFailover } from '../http/endpoint-failover.js'
 import { errorLine } from '../output/print-error.js'
 import { ProcessTree, statusOf } from './process-tree.js'
+import { Watchdog } from './watchdog.js'
 
 /** `EX_TEMPFAIL` of sysexits.h. */
 const TRY_AGAIN = 75
-/** These would end this process and leave the job without its lock, so the job gets them instead. */
+/** These would end this process, so the job gets them instead, and keeps its lock until it ends. */
 const SIGNALS = [
   'SIGINT',
   'SIGTERM',
@@ -48,12 +49,14 @@ export async function lockRun(context: CommandContext): Promise<void> {
   // Without a terminal, the job would not be suspended together with this process.
   const staysAwake = (): void => {}
   if (!context.io.isTerminal) process.on('SIGTSTP', staysAwake)
+  let watchdog: Watchdog | undefined
   try {
     const granted = await lock.acquire(parseMs('--wait-ms', context.flags.waitMs), interrupt.signal)
     interrupt.signal.throwIfAborted()
-    const job = start(context, granted)
+    watchdog = new Watchdog((reason) => context.io.err(`cordillera: the job's watchdog has failed: ${reason}\n`))
+    const job = start(context, granted, lock, watchdog)
     onSignal = (signal) => job.kill(signal)
-    const status = await supervise(lock, job, context)
+    const status = await supervise(lock, job, watchdog, context)
     // The command may have failed because a write with `LOCK_UNTIL` got no answer.
     if (status !== 0 && !lock.hasPassed(granted.until)) {
       lock.abandon()
@@ -66,19 +69,36 @@ export async function lockRun(context: CommandContext): Promise<void> {
     context.io.err(`cordillera: ${errorLine(error)}\n`)
     throw new ExitStatus(TRY_AGAIN)
   } finally {
+    watchdog?.close()
     await lock.release()
     for (const signal of SIGNALS) process.off(signal, listener)
     process.off('SIGTSTP', staysAwake)
   }
 }
 
-function start({ args, io }: CommandContext, { token, until }: GrantedLock): ProcessTree {
+function start(
+  { args, io }: CommandContext,
+  { token, until }: GrantedLock,
+  lock: HttpLock,
+  watchdog: Watchdog,
+): ProcessTree {
+  watchdog.send({ deadlineMs: lock.safeUntilMs })
   const environment = { ...io.environment, LOCK_TOKEN: String(token), LOCK_UNTIL: String(until) }
-  return new ProcessTree(args.slice(1) as string[], { environment, marker: 'LOCK_TOKEN', isTerminal: io.isTerminal })
+  return new ProcessTree(args.slice(1) as string[], {
+    environment,
+    marker: 'LOCK_TOKEN',
+    isTerminal: io.isTerminal,
+    watchdog,
+  })
 }
 
 /** Renews the lock until the whole job has ended, and stops the job before the lock can pass on. */
-async function supervise(lock: HttpLock, job: ProcessTree, { io }: CommandContext): Promise<number> {
+async function supervise(
+  lock: HttpLock,
+  job: ProcessTree,
+  watchdog: Watchdog,
+  { io }: CommandContext,
+): Promise<number> {
   let loss: unknown
   const stop = (error: unknown): void => {
     if (loss !== undefined) return
@@ -87,11 +107,11 @@ async function supervise(lock: HttpLock, job: ProcessTree, { io }: CommandContex
     job.kill('SIGTERM')
   }
   const done = new AbortController()
-  lock.keepRenewing(done.signal).catch((error) => done.signal.aborted || stop(error))
+  const onRenewed = (): void => watchdog.send({ deadlineMs: lock.safeUntilMs })
+  lock.keepRenewing(done.signal, onRenewed).catch((error) => done.signal.aborted || stop(error))
   const look = (): void => {
     const usedFraction = lock.ageMs / safeMs(lock.ttlMs)
-    if (usedFraction >= 2 / 3)
-      stop(new CordilleraError('LOCK_LOST', { detail: 'the lock could not be renewed in time' }))
+    if (usedFraction >= 2 / 3) stop(notRenewed())
     if (usedFraction >= 1) job.kill('SIGKILL')
   }
   const timer = every(lock.clock, TICK_MS, look)
@@ -109,9 +129,15 @@ async function supervise(lock: HttpLock, job: ProcessTree, { io }: CommandContex
     timer.cancel()
     done.abort()
   })
+  // After a suspension, the end of the job can arrive before the timer has noticed the loss.
+  if (lock.clock.upMs() >= lock.safeUntilMs) loss ??= notRenewed()
   if (loss === undefined) return status
   lock.abandon()
   throw loss
+}
+
+function notRenewed(): CordilleraError {
+  return new CordilleraError('LOCK_LOST', { detail: 'the lock could not be renewed in time' })
 }
 
 /** A place in the queue of a lock, through the HTTP API. */
@@ -139,6 +165,11 @@ class HttpLock {
 
   get ageMs(): number {
     return this.clock.upMs() - this.#sentAtMs
+  }
+
+  /** When the safe time ends, by `upMs`. */
+  get safeUntilMs(): number {
+    return this.#sentAtMs + safeMs(this.ttlMs)
   }
 
   acquire(waitMs: number, signal: AbortSignal): Promise<GrantedLock> {
@@ -179,13 +210,13 @@ class HttpLock {
     }
   }
 
-  async keepRenewing(signal: AbortSignal): Promise<void> {
+  async keepRenewing(signal: AbortSignal, onRenewed: () => void): Promise<void> {
     // With the shortest time to live, a quarter of it would leave too little time for a retry.
     const periodMs = Math.min(renewalMs(this.ttlMs), safeMs(this.ttlMs) / 4)
     while (!signal.aborted) {
       if (this.ageMs < periodMs) await delay(TICK_MS)
       else {
-        await this.#post({ token: this.#token! }, signal).catch((error) => {
+        await this.#post({ token: this.#token! }, signal).then(onRenewed, (error) => {
           if (!mayRepeat(error)) throw error
           return signal.aborted ? undefined : this.#moveOn()
         })
