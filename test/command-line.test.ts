@@ -1,11 +1,14 @@
 import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { open } from 'node:fs/promises'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { bin } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { get, put } from './support/http-client.js'
 import { prefixInRange } from './support/range-keys.js'
 import { cordillera } from './support/run-script.js'
-import { scratchDirectory, startCluster } from './support/scratch.js'
+import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
 
 /** Runs the admin commands against a real cluster, and checks their output and exit codes. */
 
@@ -155,4 +158,21 @@ test('a command fails if only a part of its last output fits into the file', () 
   const args = ['-c', 'ulimit -f 1; "$@" > output', 'sh', process.execPath, bin, 'range', 'ls', '--help']
   const { status, stderr } = spawnSync('sh', args, { cwd: scratchDirectory(), encoding: 'utf8' })
   expect([status, stderr]).toEqual([1, expect.stringContaining('cannot write to standard output')])
+})
+
+test.skipIf(process.platform === 'win32')('a file that gets a token is closed to other users', async () => {
+  const { url } = (await startCluster({ nodes: 1 })).nodes[0]!
+  const file = join(scratchDirectory(), 'output')
+  async function modeAfter(...args: string[]): Promise<number> {
+    const output = await open(file, 'w')
+    afterTest(() => output.close())
+    await output.chmod(0o644)
+    const child = spawn(process.execPath, [bin, 'user', ...args, '--endpoint', url], {
+      stdio: ['ignore', output.fd, 'ignore'],
+    })
+    expect(await once(child, 'exit')).toEqual([0, null])
+    return (await output.stat()).mode & 0o777
+  }
+  expect(await modeAfter('set', 'ada')).toBe(0o644)
+  expect([await modeAfter('token', 'ada'), await modeAfter('token', 'ada', '--json')]).toEqual([0o600, 0o600])
 })

@@ -14,6 +14,8 @@ export interface CommandIo {
   readonly isOutTerminal?: boolean
   /** Takes text, or the bytes of a stored value. `escapingIo` makes both safe for a terminal. */
   out(content: string | Uint8Array): void
+  /** Call this before fetching a secret to print. Throws if the output file cannot be private. */
+  makeOutPrivate?(): void
   /** Resolves when standard output has room again. */
   drained(): Promise<void>
   /** For a command that only prints. Others go on, and their output is dropped. */

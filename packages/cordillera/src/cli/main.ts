@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { fstatSync, writeFileSync } from 'node:fs'
+import { makePrivate } from './output/private-output.js'
 import { runProgram } from './program.js'
 
 let exitsWithOutput = false
@@ -34,6 +35,7 @@ void runProgram(process.argv.slice(2), {
   isTerminal: process.stdin.isTTY === true,
   isOutTerminal: process.stdout.isTTY === true,
   out: fstatSync(1).isFile() ? writeToFile : (content) => void process.stdout.write(content),
+  makeOutPrivate: () => makePrivate(1),
   drained: async () => {
     if (process.stdout.writableNeedDrain) await once(process.stdout, 'drain')
   },

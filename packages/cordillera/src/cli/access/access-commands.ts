@@ -77,6 +77,7 @@ function changeTokens(context: CommandContext): Promise<void> {
   if (typeof revoke === 'string')
     return change(context, { action: 'revoke-tokens', user, tokenId: revoke }, 'Revoked the token.')
   const lifetime = expires === undefined ? {} : { expiresInMs: parseDurationMs('--expires', String(expires)) }
+  context.io.makeOutPrivate?.()
   return change(context, { action: 'create-token', user, ...lifetime })
 }
 
