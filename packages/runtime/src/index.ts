@@ -22,8 +22,16 @@ export {
   settingNames,
   startSettings,
 } from './config/setting-values.js'
-export { CONFIG_SETTING, flagOf, resolveSettings, type SettingTable, type SettingValues } from './config/settings.js'
+export {
+  CONFIG_SETTING,
+  flagOf,
+  readVariable,
+  resolveSettings,
+  type SettingTable,
+  type SettingValues,
+} from './config/settings.js'
 export { type StartConfig, startConfigOf } from './config/start-config.js'
+export { refuseStrayCharacters } from './config/stray-characters.js'
 export { readToken, TokenFile } from './config/token-file.js'
 export { claimDirectory, directoryError } from './directory/claim-directory.js'
 export {

@@ -174,7 +174,7 @@ function addKv(add: AddCommand): void {
     .addOption(whileLocked())
     .option('--max-staleness-ms <ms>', 'ask the nearest replica, which may lag this much')
     .addOption(new Option('--decode <encoding>', 'decode the value, and print it as JSON').choices(['msgpack']))
-  write('put <key> [value]', 'write a key; without a value, read standard input', kvPut)
+  write('put <key> [value]', 'write a key; with - or no value, read standard input', kvPut)
     .addOption(new Option('--if-none-match', 'only if the key does not exist').conflicts('ifMatch'))
     .option('--ttl-ms <ms>', 'delete the key after this many milliseconds')
     .addOption(

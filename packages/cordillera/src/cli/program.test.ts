@@ -63,6 +63,32 @@ describe('an empty argument', () => {
   })
 })
 
+describe('a stray character', () => {
+  it.each([
+    ['--data has a stray carriage return', ['import', 'missing', '--data', 'data\r']],
+    ['--data has a stray space', ['backup', 'create', 'backups', '--data', 'data ']],
+    ['LOCATION has a stray carriage return', ['backup', 'ls', 'root\r/backups']],
+    ['DIR has a stray character U+00A0', ['cert', 'retire-ca', '\u00a0certs']],
+    ['key has a stray carriage return', ['kv', 'del', 'a\r']],
+    ['NAME has a stray carriage return', ['lock', 'show', 'job\r']],
+  ])('is refused: %s', async (words, args) => {
+    const { status, err } = await node.run(args)
+    expect([status, node.received]).toEqual([1, []])
+    expect(err).toContain(`CONFIG_INVALID: ${words}`)
+  })
+
+  it('is refused in the variable of the configuration file', async () => {
+    const { err } = await node.run(['status'], { environment: { CORDILLERA_CONFIG: 'a.json\r' } })
+    expect(err).toContain('CORDILLERA_CONFIG has a stray carriage return in "a.json\\r"')
+  })
+
+  it('stays in a value, as does a space in a key', async () => {
+    node.answer = written
+    await node.run(['kv', 'put', 'a ', ' v\r'])
+    expect(node.received).toEqual([{ method: 'PUT', url: '/v1/kv/a%20', body: ' v\r' }])
+  })
+})
+
 describe('kv', () => {
   it('get prints the raw bytes and nothing else', async () => {
     node.answer = (res) => res.end(Buffer.from([0, 255, 10, 128]))
@@ -101,6 +127,21 @@ describe('kv', () => {
     expect(node.received.map(({ body }) => body)).toEqual(['v \xc3\xa9', '', '\x00\xff'])
     expect((await node.run(['kv', 'put', 'a'], { stdin: 'x'.repeat((12 << 20) + 1) })).err).toContain('VALUE_TOO_LARGE')
     expect(node.received).toHaveLength(3)
+  })
+
+  it('put reads standard input for -', async () => {
+    node.answer = written
+    await node.run(['kv', 'put', 'a', '-'], { stdin: 'piped' })
+    expect(node.received.map(({ body }) => body)).toEqual(['piped'])
+  })
+
+  it.each([
+    [[], 'for an empty value, pass ""'],
+    [['-'], 'for an empty value, pass ""'],
+    [['caf\ufffd'], 'pass it on standard input'],
+  ])('put refuses the value %j with empty input', async (value, advice) => {
+    const { status, err } = await node.run(['kv', 'put', 'a', ...value])
+    expect([status, node.received, err]).toEqual([1, [], expect.stringContaining(advice)])
   })
 
   it.each([

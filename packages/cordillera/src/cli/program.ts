@@ -8,6 +8,7 @@ import {
   importSettings,
   invalidConfig,
   messageOf,
+  readVariable,
   resolveSettings,
   type SettingTable,
   type SettingValues,
@@ -18,6 +19,7 @@ import {
 } from '@cordillera/runtime'
 import { Command, CommanderError, Option } from 'commander'
 import { addCertCommands } from './access/cert-commands.js'
+import { checkArguments } from './argument-checks.js'
 import { addBackupCommands } from './backup/backup-program.js'
 import { addClusterCommands } from './cluster-program.js'
 import {
@@ -28,7 +30,6 @@ import {
   ExitStatus,
   outputOf,
 } from './command-context.js'
-import { refuseEmptyArguments } from './empty-arguments.js'
 import { ApiClient } from './http/api-client.js'
 import { refuseFileSource } from './json-lines/commands.js'
 import { escapingIo } from './output/escaping-io.js'
@@ -64,7 +65,7 @@ export function buildProgram(io: CommandIo): Command {
     .version(version)
     .exitOverride()
     .configureOutput({ writeOut: (text) => io.out(text), writeErr: (text) => io.err(text), outputError: () => {} })
-    .hook('preAction', (_, command) => refuseEmptyArguments(command))
+    .hook('preAction', (_, command) => checkArguments(command))
   addNodeCommands(program, io)
   const withSettings = (command: Command, table: SettingTable) => {
     addOptions(command, table)
@@ -148,7 +149,7 @@ function readSettings<Table extends SettingTable>(
   flags: CommandFlags,
   io: CommandIo,
 ): SettingValues<Table> {
-  const path = flags[CONFIG_SETTING] ?? io.environment.CORDILLERA_CONFIG
+  const path = flags[CONFIG_SETTING] ?? readVariable(io.environment, CONFIG_SETTING, 'FILE')
   const file = path === undefined ? {} : readConfigFile(String(path))
   return resolveSettings(table, { flags, environment: io.environment, file }, settingNames)
 }

@@ -1,5 +1,8 @@
+import { mkdtempSync, renameSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { type CordilleraError, nearest } from '@cordillera/base'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { clientSettings, settingNames, startSettings } from './setting-values.js'
 import { resolveSettings, type SettingSources, type SettingTable } from './settings.js'
 import { advertised, startConfigOf } from './start-config.js'
@@ -86,6 +89,34 @@ describe('precedence', () => {
 
   it('accepts a boolean flag without a value', () => {
     expect(resolve(startSettings, { flags: { init: true } }).init).toBe(true)
+  })
+})
+
+describe('white space around a variable', () => {
+  const withData = (text: string) => () => resolve(startSettings, { environment: { CORDILLERA_DATA: text } })
+
+  it.each([
+    ['data\r', 'carriage return'],
+    ['/srv\r/data', 'carriage return'],
+    ['data\n', 'line feed'],
+    ['data ', 'space'],
+    [' data', 'space'],
+    ['\ufeffdata', 'character U+FEFF'],
+  ])('is refused in the path %j', (text, name) => {
+    expect(refusal(withData(text))).toContain(`CORDILLERA_DATA has a stray ${name}`)
+    expect(refusal(withData(text))).not.toContain('rename')
+  })
+
+  it.skipIf(process.platform === 'win32')('is refused with a warning if the path exists', () => {
+    const clean = mkdtempSync(join(tmpdir(), 'cordillera-stray-'))
+    renameSync(clean, `${clean}\r`)
+    onTestFinished(() => rmSync(`${clean}\r`, { recursive: true }))
+    expect(refusal(withData(`${clean}\r`))).toContain('may hold your data, so rename it first')
+  })
+
+  it('is dropped from other values, and a space within a path stays', () => {
+    const environment = { CORDILLERA_INIT: 'true\r', CORDILLERA_LOG_LEVEL: 'warn ', CORDILLERA_DATA: 'my data' }
+    expect(resolve(startSettings, { environment })).toMatchObject({ init: true, logLevel: 'warn', data: 'my data' })
   })
 })
 

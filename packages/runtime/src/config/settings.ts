@@ -1,5 +1,6 @@
 import { nearest } from '@cordillera/base'
 import { invalidConfig, messageOf } from '../errors.js'
+import { isPathArgument, refuseStrayCharacters } from './stray-characters.js'
 
 /**
  * In order of precedence, a setting comes from a flag, `CORDILLERA_<FLAG>`, the configuration file
@@ -43,7 +44,7 @@ export function resolveSettings<Table extends SettingTable>(
   refuseUnknownKeys(sources, names)
   const values: Record<string, unknown> = {}
   for (const [name, setting] of Object.entries(table)) {
-    const given = findValue(name, sources)
+    const given = findValue(name, setting, sources)
     values[name] = given === undefined ? setting.default : parseValue(setting, given)
   }
   return values as SettingValues<Table>
@@ -60,6 +61,17 @@ export function flagOf(name: string): string {
 /** `initialNodes` is `CORDILLERA_INITIAL_NODES`. */
 export function variableOf(name: string): string {
   return flagOf(name).replace('--', VARIABLE_PREFIX).replaceAll('-', '_').toUpperCase()
+}
+
+/** The variable of a setting. White space around a path is refused, and around the rest dropped. */
+export function readVariable(
+  environment: SettingSources['environment'],
+  name: string,
+  argument?: string,
+): string | undefined {
+  const text = environment[variableOf(name)]
+  if (text !== undefined && isPathArgument(argument)) refuseStrayCharacters(variableOf(name), text, argument)
+  return text?.trim()
 }
 
 /** A unit is one word: `memoryMiB` is `--memory-mib`. */
@@ -82,11 +94,12 @@ interface GivenValue {
 
 function findValue(
   name: string,
+  { argument }: Setting<unknown>,
   { flags, environment, file, fileName = FILE_NAME }: SettingSources,
 ): GivenValue | undefined {
   const flag = flags[camelCase(name)]
   if (flag !== undefined) return { text: String(flag), place: flagOf(name) }
-  const variable = environment[variableOf(name)]
+  const variable = readVariable(environment, name, argument)
   if (variable !== undefined) return { text: variable, place: variableOf(name) }
   const entry = Object.hasOwn(file, name) ? file[name] : undefined
   return entry === undefined

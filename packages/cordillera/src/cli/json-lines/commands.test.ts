@@ -1,6 +1,8 @@
-import { readFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
+import { afterAll, afterEach, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type Answer, FakeNode, json, problem } from '../../testing/fake-node.js'
 import { ImportBatchQueue } from './import-batch-queue.js'
 import { splitLines } from './parse-line.js'
@@ -193,6 +195,18 @@ it('admits that a batch after the refused one may be written', async () => {
 it('ends a complete export with its count', async () => {
   answerWith(page('a', 'one'), page('b'))
   expect((await node.run(['kv', 'export'])).err).toBe('Exported 2 entries.\n')
+})
+
+it('import refuses an empty pipe, but not an empty file', async () => {
+  for (const args of [[], ['-']])
+    expect(await node.run(['kv', 'import', ...args])).toMatchObject({
+      status: 1,
+      err: expect.stringContaining('is empty'),
+    })
+  const file = join(mkdtempSync(join(tmpdir(), 'cordillera-import-')), 'empty.jsonl')
+  onTestFinished(() => rmSync(dirname(file), { recursive: true }))
+  writeFileSync(file, '')
+  expect(await node.run(['kv', 'import', file])).toMatchObject({ status: 0, out: 'Imported 0 lines.\n' })
 })
 
 it.each(['kv import', 'kv export', 'kv scan', 'kv get a', 'kv put a v', 'kv clear --all', 'range ls'])(

@@ -93,6 +93,9 @@ export async function kvImport(context: CommandContext): Promise<void> {
     throw importError(cause, place, `${certain}some lines up to line ${lastPossibleLine} may be written`)
   }
   if (badInput !== undefined) throw importError(badInput, `line ${line}`, writtenBefore(line))
+  // An empty pipe usually means that the command before this one has failed.
+  if (entries === 0 && input.bytes === undefined)
+    throw invalidConfig('the input is empty; if it may be, save it to a file and name that file')
   print({ entries, repeats: repeats.count }, `Imported ${linesText(entries)}.\n`)
   if (repeats.count > 0)
     bar.note(

@@ -23,8 +23,10 @@ export async function kvGet({ client, isJson, print, io, args: [key], flags }: C
 
 export async function kvPut(context: CommandContext): Promise<void> {
   const headers = headersOf(context.flags)
-  const value = context.args[1]
-  const body = value === undefined ? await readInput(context.io) : Buffer.from(value, 'utf8')
+  const [, value = '-'] = context.args
+  // Node.js puts this character in place of the bytes of an argument that are not UTF-8.
+  if (value.includes('\ufffd')) throw invalidConfig('the value is not UTF-8, or has U+FFFD; pass it on standard input')
+  const body = value === '-' ? await readInput(context.io) : Buffer.from(value, 'utf8')
   await write(context, { method: 'PUT', body, headers })
 }
 
@@ -162,5 +164,7 @@ async function readInput(io: CommandIo): Promise<Uint8Array> {
     }
     chunks.push(chunk)
   }
+  // The usual causes are an unset shell variable, and a command that failed earlier in the pipe.
+  if (length === 0) throw invalidConfig('no value was given, and standard input is empty; for an empty value, pass ""')
   return Buffer.concat(chunks, length)
 }
