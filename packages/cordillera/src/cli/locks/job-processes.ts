@@ -5,7 +5,7 @@ import { delay, readText } from '@cordillera/runtime'
 const POLL_MS = 50
 const HAS_PROC = process.platform === 'linux' && existsSync('/proc/self/stat')
 
-/** Tells the processes of a job from all others. It is plain data, so another process can use it. */
+/** Tells the processes of a job from all others. It is plain data, which a pipe can carry. */
 export interface JobIdentity {
   /** The process id of the command. */
   readonly pid?: number | undefined

@@ -13,8 +13,8 @@ export interface ProcessTreeOptions {
 }
 
 /**
- * Starts the command of a job in a new session. On a terminal it stays in this one, or it would lose
- * the terminal, and the marker tells its processes from the others.
+ * Starts the command of a job in a new session. On a terminal it stays in this one, or it would
+ * lose the terminal, and the marker tells its processes from the others.
  */
 export class ProcessTree {
   /** Resolves to the status of the command, which other processes of the job may outlive. */
