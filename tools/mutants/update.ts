@@ -12,6 +12,14 @@ export const updateMutants: readonly Mutant[] = [
     test: UPDATES,
   },
   {
+    name: 'update-reports-a-later-result',
+    row: 'rule: the version that an update reports belongs to its own result',
+    file: `${UPDATES}key-update-queues.ts`,
+    find: 'if (call.update.reportsVersion) break',
+    put: '',
+    test: UPDATES,
+  },
+  {
     name: 'update-repeated-after-unknown-outcome',
     row: 'rule: an update that may have been written is not repeated',
     file: `${UPDATES}key-update-queues.ts`,

@@ -42,8 +42,8 @@ interface UpdateQueue {
 
 /**
  * The calls of `update` on one database, in one queue per key. A queue runs one round at a time,
- * and each round takes all the calls that are waiting. So the busier a key is, the less a call
- * costs.
+ * and each round takes the waiting calls, up to the first that reports its version. So the busier a
+ * key is, the less a call costs.
  */
 export class KeyUpdateQueues {
   readonly #calls: CallSequencer
@@ -129,6 +129,8 @@ function nextRound({ waiting, callsMax }: UpdateQueue): QueuedUpdate[] {
     if (!call.hasEnded) {
       if (calls.length > 0 && call.update.while !== calls[0]!.update.while) break
       calls.push(call)
+      // A round writes only its last result, so that is the one that its version names.
+      if (call.update.reportsVersion) break
     } else if (calls.length === 0) ended++
   }
   waiting.splice(0, ended)

@@ -51,6 +51,8 @@ export interface UpdateCall {
   /** The options that hooks and listeners see, as they would for a `put`. */
   readonly putOptions: TimeToLive
   readonly while: WhileLocked['while']
+  /** True if the caller will learn the version of the write, which must then hold its own result. */
+  readonly reportsVersion: boolean
   readonly cancellation: Cancellation | undefined
   /** The caller's `AsyncLocalStorage` context, in which its function, hooks and listeners run. */
   readonly context: AsyncResource

@@ -99,13 +99,22 @@ describe('one call', () => {
 })
 
 describe('calls that wait for one key', () => {
-  test('share one read, one write and one version', async () => {
+  test('share one read and one write', async () => {
     const { db, store } = await opened()
     const get = vi.spyOn(store, 'get')
-    const onVersion = vi.fn()
-    const results = await Promise.all([...'abc'].map((text) => db.update('k', append(text), { onVersion })))
+    const results = await Promise.all([...'abc'].map((text) => db.update('k', append(text))))
     expect(results).toEqual(['a', 'ab', 'abc'])
-    expect([get.mock.calls.length, store.writes.length, onVersion.mock.calls]).toEqual([1, 1, [[1], [1], [1]]])
+    expect([get.mock.calls.length, store.writes.length]).toEqual([1, 1])
+  })
+
+  test('report only a version that holds their own result', async () => {
+    const { db, store } = await opened()
+    const versions: number[] = []
+    const onVersion = (version: number) => versions.push(version)
+    await Promise.all([...'abcde'].map((text, i) => db.update('k', append(text), i % 2 ? { onVersion } : {})))
+    const written = store.writes.map(([write]) => Buffer.from(write!.value!).toString())
+    expect(written).toEqual(['ab', 'abcd', 'abcde'])
+    expect(versions.map((version) => written[version - 1])).toEqual(['ab', 'abcd'])
   })
 
   test("run their functions, hooks and listeners in their own caller's context", async () => {

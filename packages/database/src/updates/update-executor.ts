@@ -73,7 +73,7 @@ export class UpdateExecutor {
     const { db, prefix, opened, storedKeyOf, syncIf } = this.#host
     const store = opened()
     if (level.status !== 'open') throw notOpen(level)
-    const { signal: _signal, sublevel: _sublevel, onVersion: _onVersion, while: lock, sync, ...putOptions } = options
+    const { signal: _signal, sublevel: _sublevel, onVersion, while: lock, sync, ...putOptions } = options
     const storedKey = storedKeyOf(given, options)
     const valueEncoding = level.valueEncoding(options.valueEncoding)
     const key = (): unknown => {
@@ -82,7 +82,19 @@ export class UpdateExecutor {
       const encoding = level.keyEncoding(options.keyEncoding)
       return encoding.decode(formatKey(storedKey, prefix.length + (level.prefix?.length ?? 0), encoding.format))
     }
-    const call = { level, key, storedKey, change, valueEncoding, putOptions, while: lock, cancellation, context }
+    const reportsVersion = onVersion !== undefined
+    const call = {
+      level,
+      key,
+      storedKey,
+      change,
+      valueEncoding,
+      putOptions,
+      while: lock,
+      reportsVersion,
+      cancellation,
+      context,
+    }
     if (db[SCOPE] !== undefined) return syncIf(sync, this.#inTransaction(store, call))
     store.assertWritable?.()
     fencingOf(options, store.source)
