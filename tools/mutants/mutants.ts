@@ -304,9 +304,8 @@ export const mutants: readonly Mutant[] = [
     row: 'rule: a new oracle starts above the stored bound',
     file: 'packages/timestamps/src/timestamp-oracle.ts',
     find: 'next: record.bound + 1,',
-    put: 'next: (stored?.version ?? 0) + 1,',
+    put: 'next: record.safePoint.highest + 1,',
     test: 'packages/timestamps/src/timestamp-oracle',
-    profile: 'crash',
   },
   {
     name: 'operations-forgotten',

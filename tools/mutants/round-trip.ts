@@ -78,6 +78,12 @@ export const roundTripMutants: readonly Mutant[] = [
     ...oracle,
   },
   {
+    name: 'new-oracle-skips-reserved-time',
+    find: 'waitMs > 1 && ',
+    put: 'false && ',
+    ...oracle,
+  },
+  {
     name: 'timestamps-piggybacked-early',
     find: 'waitMsOf(state, count) > 0 ? 0 : this.#take',
     put: 'this.#take',

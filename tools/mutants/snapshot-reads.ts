@@ -13,6 +13,12 @@ const forwarded = {
 const confirmed = { row: 'rule: a quorum confirms the leader after the read began (timestamp rule 5)', test }
 const future = { row: 'rule: only an issued timestamp raises a max read timestamp', test }
 const liar = { row: 'rule: a client that names a false term misleads only itself', test }
+const syncRead = {
+  row: early.row,
+  file: 'packages/replicas/src/reads/sync-local-reader.ts',
+  test: 'packages/cordillera/src/library/classic-level',
+  title: 'agrees with all other reads of a snapshot',
+}
 
 export const snapshotReadMutants: readonly Mutant[] = [
   {
@@ -22,6 +28,18 @@ export const snapshotReadMutants: readonly Mutant[] = [
     put: 'written.has(read.keys[0]!)',
     title: 'any of its keys',
     ...early,
+  },
+  {
+    name: 'sync-read-ignores-writes-in-flight',
+    find: 'replica.proposals.lastWriteOf(key, at) > 0',
+    put: 'false',
+    ...syncRead,
+  },
+  {
+    name: 'sync-read-ignores-commits-in-flight',
+    find: 'return proposals.hasAnyUpTo(at)',
+    put: 'return false',
+    ...syncRead,
   },
   {
     name: 'scan-ignores-writes-in-flight',

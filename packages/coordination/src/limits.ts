@@ -16,7 +16,8 @@ export const LOCK_VALUE_BYTES_MAX = 4_000
 
 /**
  * How long after sending a successful renewal a holder can be sure of its lock. The oracle's time
- * can gain 3 s when it crashes, 0.5 s through clients, and 10 % through the drift of clocks.
+ * can gain 3 s when a node of 0.1.0 takes it over, 0.5 s through clients, and 10 % through the
+ * drift of clocks.
  */
 export function safeMs(ttlMs: number): number {
   return 0.9 * ttlMs - 4_000

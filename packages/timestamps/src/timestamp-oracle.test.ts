@@ -19,7 +19,7 @@ class FakeRange {
   isDiskFull = false
   nodes = [1]
 
-  oracle(span = 100, returnMs = 0): TimestampOracle {
+  oracle(span = 100, returnMs = 0, startsSmall = false): TimestampOracle {
     const onFatal = (error: unknown) => expect.unreachable(String(error))
     return new TimestampOracle({
       clock: this.clock,
@@ -28,6 +28,7 @@ class FakeRange {
       knownNodes: () => this.nodes,
       span,
       returnMs,
+      startsSmall,
     })
   }
 
@@ -134,9 +135,12 @@ describe('the oracle', () => {
     range.isPrompt = false
     const oracle = range.oracle()
     oracle.onLeading(range.leadership(1))
+    // Two slow writes make the third bound reach far. A client then causes a fourth one.
     await range.pass(100)
     range.proposals.shift()!.end(true)
-    // The slow write makes the second bound reach far. A client then causes a third one.
+    oracle.issue(requestFor(1))
+    await range.pass(100)
+    range.proposals.shift()!.end(true)
     oracle.issue(requestFor(1))
     range.proposals.shift()!.end(true)
     oracle.issue(requestFor(1, CLIENT_IDS_FROM))
@@ -270,35 +274,89 @@ describe('timestamps', () => {
     expect(read() + range.clock.wallMs() - version).toBeCloseTo(0, 0)
   })
 
-  it('never go back under a new leader, and jump by at most three seconds', () => {
-    const { range, read } = timed()
-    const last = read() + range.clock.wallMs()
-    const next = range.oracle(3_000_000)
-    next.onLeading(range.leadership(2))
-    const first = next.issue(requestFor(1))!.first / 1_000
-    expect(first).toBeGreaterThan(last)
-    expect(first - last).toBeLessThan(3_001)
+  /** Replaces a crashed oracle, and lets time pass until the new one issues timestamps. */
+  async function succeed(range: ClockedRange, crashed: TimestampOracle) {
+    crashed.close()
+    const oracle = range.oracle(3_000_000)
+    const sinceMs = range.clock.now()
+    oracle.onLeading(range.leadership(2))
+    while (oracle.issue(requestFor(0)) === undefined) await range.pass(10)
+    return { oracle, waitedMs: range.clock.now() - sinceMs }
+  }
+
+  it.each([0, -500, -3_600_000])('gain no time from crashes, with the clock off by %i ms', async (offMs) => {
+    let { range, oracle } = timed()
+    let last = oracle.issue(requestFor(1))!.first
+    const aheadMs = () => last / 1_000 - range.clock.now()
+    const before = aheadMs()
+    range.wallMs += offMs
+    for (let crash = 0; crash < 10; crash++) {
+      await range.pass(300 * crash)
+      const next = await succeed(range, oracle)
+      oracle = next.oracle
+      const { first } = oracle.issue(requestFor(1))!
+      expect(first).toBeGreaterThan(last)
+      last = first
+      expect(aheadMs() - before).toBeLessThan(1)
+      expect(next.waitedMs).toBeLessThanOrEqual(3_010)
+    }
   })
 
-  it.each([0, -3_600_000])(
-    'gain three seconds at most from many crashes, with the clock off by %i ms',
-    async (offMs) => {
-      let { range, oracle } = timed()
-      const aheadMs = () => oracle.issue(requestFor(1))!.first / 1_000 - range.clock.now()
-      const before = aheadMs()
-      range.wallMs += offMs
-      for (let term = 2; term < 60; term++) {
-        oracle.close()
-        await range.pass(20)
-        oracle = range.oracle(3_000_000)
-        oracle.onLeading(range.leadership(term))
-        for (let i = 0; i < term % 7; i++) {
-          await range.pass(100)
-          expect(aheadMs() - before).toBeLessThan(3_001)
-        }
-      }
-    },
-  )
+  it('gain no time if an oracle is replaced while it waits', async () => {
+    const { range, oracle } = timed()
+    oracle.close()
+    const waiting = range.oracle(3_000_000)
+    waiting.onLeading(range.leadership(2))
+    await range.pass(1_000)
+    expect([waiting.peek(), waiting.issueForWrites(1)]).toEqual([undefined, 0])
+    const next = await succeed(range, waiting)
+    expect(next.waitedMs).toBeCloseTo(2_000, -2)
+    expect(next.oracle.peek()! / 1_000 - range.clock.wallMs()).toBeLessThan(1)
+    expect(waiting.peek()).toBeUndefined()
+  })
+
+  it('are reserved only briefly by a young process', async () => {
+    const range = new ClockedRange()
+    const oracle = range.oracle(1_000_000, 0, true)
+    oracle.onLeading(range.leadership(1))
+    const reservedMs = () => (range.record.bound - range.stored!.version) / 1_000
+    expect(reservedMs()).toBe(250)
+    await range.pass(10_000)
+    oracle.issue(requestFor(1))
+    expect(reservedMs()).toBe(1_000)
+  })
+
+  it('are issued at once to a caller that pauses for longer than a span', async () => {
+    const range = new ClockedRange()
+    const oracle = range.oracle(1_000_000)
+    oracle.onLeading(range.leadership(1))
+    for (let i = 0; i < 3; i++) {
+      range.isPrompt = false
+      expect(oracle.issue(requestFor(1))).toBeDefined()
+      range.isPrompt = true
+      range.proposals.shift()?.end(true)
+      await range.pass(2_200)
+    }
+  })
+
+  it('are reserved no further than usual after one long pause', async () => {
+    const { range, oracle } = timed()
+    range.isPrompt = false
+    await range.pass(2_000)
+    oracle.issue(requestFor(1))
+    await range.pass(60_000)
+    range.isPrompt = true
+    range.proposals.shift()!.end(true)
+    expect(oracle.issue(requestFor(1))).toBeDefined()
+    expect(range.record.bound / 1_000 - range.clock.wallMs()).toBeLessThan(3_001)
+  })
+
+  it('need no wait after a release, even if the clock is set back', async () => {
+    const { range, oracle } = timed()
+    oracle.release()
+    range.wallMs -= 2_000
+    expect((await succeed(range, oracle)).waitedMs).toBe(0)
+  })
 
   it.each(['release', 'resign'] as const)('do not jump after %s()', async (stop) => {
     const { range, oracle } = timed()
@@ -408,7 +466,7 @@ describe('timestamps', () => {
     const { range, oracle } = timed()
     range.isPrompt = false
     await range.pass(10_000)
-    for (let i = 0; i < 2; i++) {
+    for (let i = 0; i < 3; i++) {
       expect(oracle.issue(requestFor(1))).toBeUndefined()
       await range.pass(10_000)
       range.proposals.splice(0)[0]!.end(true)

@@ -56,25 +56,31 @@ export interface OracleDeps {
   readonly peerClocks?: () => PeerClocks | undefined
   /** See `SafePointCalculatorOptions.returnMs`. Defaults to 0. */
   readonly returnMs?: number
-  /** How far ahead the bound is set. Timestamps may jump this far after a crash. */
+  /** How far ahead the bound is set. After a crash, the next oracle waits for what is left. */
   readonly span?: number
+  /** A process that may be short-lived begins with a smaller span, so that the next need not wait. */
+  readonly startsSmall?: boolean
 }
 
 export const ORACLE_KEY: Key = systemKey('oracle')
 /** Under load this costs no extra writes, because the safe point is written more often. */
-const SPAN = 3_000 * TIMESTAMPS_PER_MS
+const SPAN = 1_000 * TIMESTAMPS_PER_MS
+/** With `startsSmall`, the span is this fraction of the oracle's age, but no less than `msMin`. */
+const EARLY_SPAN = { fraction: 1 / 4, msMin: 250 }
+/** The bound is renewed for this long after a request, so that occasional ones need not wait. */
+const RENEW_MS = 2_000
+/** A longer wait for the previous oracle's bound would be an outage, so that time is skipped. */
+const START_WAIT_MS_MAX = 10_000
 /** The span doubles while the oracle keeps missing its bounds, up to this factor. */
 const SPANS_MAX = 32
 /**
  * On a full disk, the span grows to a fraction of the time for which the disk has been full. So the
- * log's last file lasts for days. A crash skips the span, but that is at most this fraction of any
- * TTL that is still running, because no new value could be written meanwhile.
+ * log's last file lasts for days. A crash may skip the span, but that is at most this fraction of
+ * any TTL that is still running, because no new value could be written meanwhile.
  */
-const FULL_DISK_SPAN = { fraction: 1 / 10, msMax: 3_600_000 }
-/** Replaces the span during a leadership transfer, because the successor skips what is left. */
+const FULL_DISK_SPAN = { fraction: 1 / 10, msMin: 3_000, msMax: 3_600_000 }
+/** Replaces the span during a leadership transfer, because the successor waits for what is left. */
 const TRANSFER_SPAN = 50 * TIMESTAMPS_PER_MS
-/** The least that a new oracle reserves, even if it starts ahead of its clock. */
-const RESERVE_MIN = 10 * TIMESTAMPS_PER_MS
 /**
  * A timestamp leaves the oracle at most this long before its time. So a burst of 10,000 need not
  * wait, and expiries stay accurate.
@@ -120,8 +126,9 @@ const SKIPPED_MIN = 20 * TIMESTAMPS_PER_MS
  *
  * Timestamps are also microseconds since 1970, so that entries can expire without any other node
  * reading a clock. Only the moment of expiry depends on the oracle's clock. If the clock is behind,
- * timestamps keep rising at half speed. An oracle that stops on purpose gives back the unused part
- * of its bound, so that time does not jump (`ranges/decisions/0004-entries-that-expire.md`).
+ * timestamps keep rising at half speed. A new oracle waits until the time of the stored bound has
+ * come, so that time does not jump. One that stops on purpose gives back the unused part of its
+ * bound, which saves the next one that wait (`ranges/decisions/0004-entries-that-expire.md`).
  *
  * A second has only a million timestamps. If callers take more, their replies wait for the clock.
  *
@@ -132,10 +139,16 @@ export class TimestampOracle {
   readonly #deps: OracleDeps
   readonly #span: number
   #state: LeaderState | undefined
+  /** Set while this node leads, but waits for the time of the stored bound. */
+  #startTimer: Timer | undefined
 
   constructor(deps: OracleDeps) {
     this.#deps = deps
     this.#span = deps.span ?? SPAN
+  }
+
+  get isWaitingToStart(): boolean {
+    return this.#startTimer !== undefined
   }
 
   onLeading(range: SystemRange): void {
@@ -144,14 +157,26 @@ export class TimestampOracle {
     const none = { bound: 0, safePoint: SafePoint.ZERO, clientsAt: 0, holders: [], skipped: [] }
     const record = stored === undefined ? none : decodeOracleRecord(stored.value)
     assert(record.bound >= (stored?.version ?? 0), "the oracle's record is within its own bound")
+    // All the reserved time has passed after that long a wait, however slow this node's clock is.
+    const reserved = record.bound - (stored?.version ?? 0)
+    const waitMs = Math.min(record.bound - this.#wallTime(record.bound + 1), reserved) / TIMESTAMPS_PER_MS
+    if (waitMs > 1 && waitMs <= START_WAIT_MS_MAX) {
+      this.#startTimer = this.#after(Math.ceil(waitMs), undefined, () => this.#start(range, record))
+    } else this.#start(range, record)
+  }
+
+  #start(range: SystemRange, record: OracleRecord): void {
+    this.#startTimer = undefined
     this.#state = {
       range,
       next: record.bound + 1,
       lastIssued: record.bound,
+      issuedAtMs: Number.NEGATIVE_INFINITY,
       onTime: record.bound + 1,
       clockTime: 0,
       sinceMs: this.#deps.clock.now(),
       atMs: this.#deps.clock.now(),
+      lastWriteMs: 0,
       writeMs: 0,
       missedBounds: 0,
       fullSinceMs: undefined,
@@ -176,7 +201,7 @@ export class TimestampOracle {
     this.#advanceToClock(this.#state)
     this.#state.clientsMissedAt = Math.min(record.clientsAt, this.#state.next)
     const gap = { after: record.bound + 1, before: this.#state.next }
-    if (stored !== undefined && gap.before - gap.after >= SKIPPED_MIN) {
+    if (record.bound > 0 && gap.before - gap.after >= SKIPPED_MIN) {
       this.#state.skipped = withinLimit([...record.skipped, gap])
     }
     this.#persist(this.#state)
@@ -184,6 +209,8 @@ export class TimestampOracle {
   }
 
   onLeadingEnded(): void {
+    this.#startTimer?.cancel()
+    this.#startTimer = undefined
     this.#state?.timer?.cancel()
     this.#state = undefined
   }
@@ -264,6 +291,15 @@ export class TimestampOracle {
     return this.#state?.next
   }
 
+  /**
+   * Takes a timestamp at once, although it may be above the bound. So the next oracle could issue
+   * it again, unless this one has issued a later one. Undefined unless this node runs the oracle.
+   */
+  takeProvisional(): Version | undefined {
+    if (this.#state !== undefined) this.#advanceToClock(this.#state)
+    return this.#state && this.#state.next++
+  }
+
   /** Writes the record if the reports have outdated it. `onDurable` runs only after that write. */
   advanceSafePoint(onDurable?: () => void): void {
     const state = this.#state
@@ -277,8 +313,8 @@ export class TimestampOracle {
   }
 
   /**
-   * Lowers the bound to the present, so that the next oracle does not skip the reserved time. Call
-   * it just before a leadership transfer. If the transfer fails, the next request raises the bound.
+   * Lowers the bound to the present, so that the next oracle need not wait for its time. Call it
+   * just before a leadership transfer. If the transfer fails, the next request raises the bound.
    */
   release(): void {
     if (this.#state !== undefined) this.#release(this.#state)
@@ -314,7 +350,7 @@ export class TimestampOracle {
     this.#releaseIfRoomIsBack(state)
     if (state.next + count - 1 > state.bound && state.writing === 0) {
       state.missedBounds++
-      this.#persist(state, undefined, count)
+      this.#persist(state)
     }
     if (state.next + count - 1 > state.bound) return 0
     state.missedBounds = 0
@@ -322,6 +358,7 @@ export class TimestampOracle {
     assert(first > state.lastIssued, 'no timestamp is issued twice')
     state.next += count
     state.lastIssued = state.next - 1
+    state.issuedAtMs = state.atMs
     if (state.next > state.renewAt) this.#persist(state)
     return first
   }
@@ -329,7 +366,7 @@ export class TimestampOracle {
   #advanceToClock(state: LeaderState): void {
     const { clock } = this.#deps
     const nowMs = clock.now()
-    const time = this.#wallTime(state)
+    const time = this.#wallTime(state.next)
     const elapsed = (nowMs - state.atMs) * TIMESTAMPS_PER_MS
     state.onTime = Math.max(time, Math.min(state.onTime, state.next) + elapsed)
     const slow = Math.floor(Math.min(state.next + elapsed / 2, state.onTime))
@@ -343,7 +380,7 @@ export class TimestampOracle {
   /**
    * Time must not stay behind with a slow clock. It would catch up later, and end new TTLs early.
    */
-  #wallTime({ next }: LeaderState): Version {
+  #wallTime(next: Version): Version {
     const time = this.#timeWithoutLeap(next)
     const agreedMs = this.#deps.peerClocks?.()?.agreedWallMs(next / TIMESTAMPS_PER_MS) ?? 0
     const agreed = Math.floor(agreedMs * TIMESTAMPS_PER_MS)
@@ -361,32 +398,34 @@ export class TimestampOracle {
     return time - peerTime > LEAP_MAX && next - peerTime <= LEAP_MAX ? peerTime : time
   }
 
-  /** Raises the bound, with room for `wanted` timestamps if a span can hold them. */
-  #persist(state: LeaderState, onDurable?: () => void, wanted = 0): void {
+  /** Raises the bound. */
+  #persist(state: LeaderState, onDurable?: () => void): void {
     if (state.writing !== 0) return
     this.#advanceToClock(state)
     const version = state.next++
-    const usual = state.range.isTransferring ? Math.min(this.#span, TRANSFER_SPAN) : this.#span
-    // A process that pauses again and again would otherwise miss every bound. One miss is normal.
-    const span = usual * Math.min(2 ** Math.max(0, state.missedBounds - 1), SPANS_MAX)
-    // On a slow disk the bound must reach further, or it would expire before it is durable.
-    const reach = Math.max(span, 2 * state.writeMs * TIMESTAMPS_PER_MS, this.#spanOnFullDisk(state))
-    // An oracle that is ahead of its clock runs at half speed, and reserves only the time that it
-    // has lost that way. So its crash leaves the next oracle no further ahead than it began itself.
-    const lostMs = Math.ceil(Math.max((state.atMs - state.sinceMs) / 2, state.writeMs))
-    const reserve = Math.min(reach, Math.max(RESERVE_MIN, lostMs * TIMESTAMPS_PER_MS) + wanted)
     // The old bound stays in use during the write, so the new one must not be lower.
-    const bound = Math.max(state.bound, this.#wallTime(state) + reach, version + reserve)
+    const bound = Math.max(state.bound, version + Math.max(this.#spanOf(state), this.#spanOnFullDisk(state)))
     this.#write(state, version, bound, (isApplied) => {
       if (isApplied) onDurable?.()
     })
   }
 
+  #spanOf({ range, sinceMs, atMs, missedBounds, writeMs }: LeaderState): number {
+    const earlyMs = Math.max(EARLY_SPAN.msMin, Math.floor(EARLY_SPAN.fraction * (atMs - sinceMs)))
+    let span = this.#deps.startsSmall ? Math.min(this.#span, earlyMs * TIMESTAMPS_PER_MS) : this.#span
+    if (range.isTransferring) span = Math.min(span, TRANSFER_SPAN)
+    // A process that pauses again and again would otherwise miss every bound. One miss is normal.
+    span *= Math.min(2 ** Math.max(0, missedBounds - 1), SPANS_MAX)
+    // On a slow disk the bound must reach further, or it would expire before the next is durable.
+    return Math.max(span, 3 * writeMs * TIMESTAMPS_PER_MS)
+  }
+
   #spanOnFullDisk(state: LeaderState): number {
     if (!state.range.isDiskFull || state.range.isTransferring) return 0
     state.fullSinceMs ??= state.atMs
-    const { fraction, msMax } = FULL_DISK_SPAN
-    return Math.floor(Math.min(fraction * (state.atMs - state.fullSinceMs), msMax)) * TIMESTAMPS_PER_MS
+    const { fraction, msMin, msMax } = FULL_DISK_SPAN
+    const spanMs = Math.floor(fraction * (state.atMs - state.fullSinceMs))
+    return Math.min(Math.max(spanMs, msMin), msMax) * TIMESTAMPS_PER_MS
   }
 
   /** Gives a long span back, so that a crash cannot end the TTLs of new values early. */
@@ -414,11 +453,13 @@ export class TimestampOracle {
     state.range.propose(version, ORACLE_KEY, record, (isApplied) => {
       if (this.#state !== state || state.writing !== version) return onEnd?.(false)
       state.writing = 0
-      state.writeMs = Math.ceil(this.#deps.clock.now() - startedMs)
+      const tookMs = Math.ceil(this.#deps.clock.now() - startedMs)
+      state.writeMs = Math.min(tookMs, state.lastWriteMs)
+      state.lastWriteMs = tookMs
       if (isApplied) {
         if (hasClients) state.clients = 'recorded'
         state.bound = bound
-        state.renewAt = bound - Math.min(bound - version, this.#span) / 2
+        state.renewAt = bound - Math.min(bound - version, this.#spanOf(state)) / 2
         state.safePoint = safePoint
         state.holders = holders
       } else {
@@ -433,14 +474,16 @@ export class TimestampOracle {
   #scheduleTick(state: LeaderState): void {
     const tick = (): void => {
       this.#releaseIfRoomIsBack(state)
-      this.advanceSafePoint()
+      const isInUse = this.#deps.clock.now() - state.issuedAtMs < RENEW_MS
+      if (isInUse && !state.range.isDiskFull) this.#persist(state)
+      else this.advanceSafePoint()
       this.#scheduleTick(state)
     }
     state.timer = this.#after(SAFE_POINT_MS, state, tick, this.#deps.idleTimers)
   }
 
   /** Runs `action` only if the oracle still leads in the same term. */
-  #after(delayMs: number, state: LeaderState, action: () => void, idleTimers?: IdleTimers): Timer {
+  #after(delayMs: number, state: LeaderState | undefined, action: () => void, idleTimers?: IdleTimers): Timer {
     return (idleTimers ?? this.#deps.clock).after(delayMs, () => {
       try {
         if (this.#state === state) action()
@@ -485,12 +528,15 @@ interface LeaderState {
   /** The clock's time at `atMs`, or 0. */
   clockTime: Version
   /** Duration of the last write of the record. */
+  lastWriteMs: number
+  /** The shorter of the last two, because one pause of the process does not make the disk slow. */
   writeMs: number
   /** How many bounds in a row had already expired when a request arrived. */
   missedBounds: number
   /** When the first bound was written on the full disk. Undefined if there is room. */
   fullSinceMs: number | undefined
   lastIssued: Version
+  issuedAtMs: number
   /** 0 until a record is applied in this term. */
   bound: Version
   /** The bound is raised once `next` passes this. */

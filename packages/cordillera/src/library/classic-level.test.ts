@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { ClassicLevel, Cordillera, Level } from '../index.js'
 
@@ -91,6 +92,46 @@ describe('getSync', () => {
     await crashed.open()
     expect(crashed.getSync('a')?.trim()).toBe('20')
     await crashed.close()
+  })
+
+  it.each<[string, (value: string) => Promise<unknown>]>([
+    ['a put', (value) => db.put('z', value)],
+    ['a batch over two ranges', (value) => db.batch().put('a', value).put('z', value).write()],
+  ])('agrees with all other reads of a snapshot that was taken during %s', async (_, write) => {
+    await db.presplit(['m'])
+    const tryRead = (snapshot: ReturnType<typeof db.snapshot>) => {
+      try {
+        return { value: db.getSync('z', { snapshot }) }
+      } catch (error) {
+        expect(error).toEqual(notSupported)
+        return undefined
+      }
+    }
+    for (let round = 0; round < 10; round++) {
+      let isWritten = false
+      const written = write(`${round}`).then(() => (isWritten = true))
+      const reads = []
+      for (; !isWritten; await setImmediate()) {
+        const snapshot = db.snapshot()
+        reads.push({ snapshot, first: tryRead(snapshot) })
+      }
+      await written
+      // The write had no version yet, so the snapshot leaves it out.
+      expect(reads[0]!.first).toBeDefined()
+      for (const { snapshot, first } of reads) {
+        const value = await db.get('z', { snapshot })
+        expect([first ?? { value }, tryRead(snapshot)]).toEqual([{ value }, { value }])
+        await snapshot.close()
+      }
+    }
+  })
+
+  it('judges expiry at the moment of a snapshot, although the event loop has not run', async () => {
+    await db.put('a', '1', { ttl: 200 })
+    const snapshot = db.snapshot()
+    const first = db.getSync('a', { snapshot })
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 250)
+    expect([db.getSync('a', { snapshot }), await db.get('a', { snapshot })]).toEqual([first, first])
   })
 
   it('reads a snapshot until the old value has moved to the disk', async () => {

@@ -1,4 +1,4 @@
-import { readdirSync, statSync } from 'node:fs'
+import { cpSync, readdirSync, statSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -17,6 +17,19 @@ it('skips no time when a database is closed and opened again', async () => {
     await db.close()
     expect(aheadMs).toBeLessThan(100)
   }
+})
+
+it('skips no time when a database is opened after a crash', async () => {
+  const [db, crashed] = [open(scratchPath(), { exclusive: true }), scratchPath()]
+  onTestFinished(() => db.close())
+  await db.put('key', 'value', { ttl: 600_000 })
+  cpSync(db.location, crashed, { recursive: true })
+  const next = open(crashed)
+  onTestFinished(() => next.close())
+  await next.open()
+  expect(next.getSync('key')).toBe('value')
+  await next.put('key', 'later')
+  expect((await next.getEntry('key'))!.version / 1_000 - Date.now()).toBeLessThan(10)
 })
 
 it('takes less than 5 MB for one key, with its next log segment and its ballast', async () => {

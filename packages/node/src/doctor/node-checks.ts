@@ -10,7 +10,7 @@ import { hasBadLink } from './network-checks.js'
 const UNLINKED_MS = 5_000
 /** A jump is over at once, so it stays visible until someone has had time to run `doctor`. */
 const JUMP_SHOWN_MS = 15 * 60_000
-/** More than crashes of the oracle can skip. */
+/** More than an oracle of 0.1.0 skips after a crash. */
 const TIME_AHEAD_MS = 120_000
 /** Ordinary reads end far sooner. The alert `CordilleraSnapshotHeld` has the same limit. */
 const SNAPSHOT_HELD_MS = 3_600_000

@@ -153,3 +153,22 @@ test('transfers of the system range skip no time', async () => {
   }
   expect(cluster.failures).toEqual([])
 })
+
+test.each(['the oracle', 'all nodes'])('crashes of %s skip no time', async (victim) => {
+  const aheadMs = async () =>
+    (await put(KEYS[0]!, { ttlMs: 3_000 })) / 1_000 - Math.max(...cluster.machines.map(({ clock }) => clock.wallMs()))
+  for (let i = 0; i < 3; i++) {
+    await aheadMs()
+    const crashed = cluster.machines.filter(
+      ({ replicas }) =>
+        victim === 'all nodes' ||
+        replicas.some(({ descriptor, isReadyLeader }) => descriptor.rangeId === SYSTEM_RANGE_ID && isReadyLeader),
+    )
+    for (const machine of crashed) machine.crash('killed')
+    expect(await cluster.clock.runUntil(() => crashed.every(({ status }) => status.kind === 'down'), 10_000)).toBe(true)
+    for (const machine of crashed) machine.start()
+    expect(await cluster.clock.runUntil(() => cluster.nodes().length === 3, 10_000)).toBe(true)
+    expect(await aheadMs()).toBeLessThanOrEqual(1)
+  }
+  expect(cluster.failures).toEqual([])
+})
