@@ -124,16 +124,15 @@ test('a sharer takes over from a thread whose descriptors are not tracked, as in
   expect(await db.get('count')).toBe(1)
 })
 
-test('an owner that has read its own files keeps the directory against another container', async ({ skip }) => {
+test('an owner that has read its files keeps them against a container without flock', async ({ skip }) => {
   const container = ['--map-root-user', '--net']
-  if (spawnSync('unshare', [...container, 'flock', '-n', scratchDirectory(), 'true']).status !== 0) {
-    skip('needs flock and network namespaces')
-  }
+  if (spawnSync('unshare', [...container, 'true']).status !== 0) skip('needs network namespaces')
   const location = scratchDirectory()
   const db = openHere(location)
   await db.put('count', 1)
-  readFileSync(join(location, 'state', 'LOCK'))
+  for (const folder of ['owner-lock', 'state']) readFileSync(join(location, folder, 'LOCK'))
   const program = `
+    require('node:child_process').spawn = () => undefined
     const db = require('cordillera').open(process.argv[1], { valueEncoding: 'json' })
     db.put('count', 2).then(() => db.close())`
   await promisify(execFile)('unshare', [...container, process.execPath, '-e', program, location])
@@ -141,7 +140,7 @@ test('an owner that has read its own files keeps the directory against another c
 })
 
 test('a process that restarts with execve does not wait for itself', async ({ skip }) => {
-  if (!('execve' in process) || spawnSync('flock').error) skip('needs flock and process.execve')
+  if (!('execve' in process) || process.platform !== 'linux') skip('needs Linux and process.execve')
   const program = `
     const [location, again] = process.argv.slice(1)
     const restart = () => process.execve(process.execPath, [process.execPath, ...process.execArgv, location, 'again'])

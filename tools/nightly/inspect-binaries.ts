@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { BINARIES, checkedBinary, type Image, stockPath } from '../build/leveldb-edits.mjs'
+import { BINARIES, checkedBinary, type Edit, type Image, stockPath } from '../build/leveldb-edits.mjs'
 
 /**
  * Checks the edits of LevelDB's binaries with tools that we did not write, also for systems that
@@ -67,7 +67,24 @@ function checkOpenFlags(edit: NonNullable<Image['openFlags']>, stock: Instructio
   assert.deepEqual(after!.slice(1), shortened)
 }
 
-const isIn = (edit: Image['openFlags'], { address }: Instruction): boolean =>
+/** Each command becomes `F_OFD_SETLK`, and the flags of the lock file gain `O_CLOEXEC`. */
+function checkLock({ lockCommands = [], lockFlags }: Image, stock: Instruction[], edited: Instruction[]): void {
+  const textIn = (code: Instruction[], edit: Edit | undefined) =>
+    code.filter((one) => isIn(edit, one)).map(({ text }) => text.replace(/ (#|\/\/|@) .*/, ''))
+  assert.equal(lockCommands.length, 2)
+  for (const edit of lockCommands) {
+    assert.match(`${textIn(stock, edit)}`, /^(movl \$0x6, %esi|mov w1, #0x6|mov r1, #(0xd|13))$/)
+    assert.match(`${textIn(edited, edit)}`, /^(movl \$0x25, %esi|mov [wr]1, #(0x25|37))$/)
+  }
+  const [before, after] = [textIn(stock, lockFlags), textIn(edited, lockFlags)]
+  const removed = before.filter((text) => !after.includes(text))
+  assert.match(`${removed}`, /^(movl \$0x42, %esi|str xzr, \[x25\]|str r8, \[r3\])$/)
+  assert.match(after.pop()!, /^(movl \$0x80042, %esi|movk w1, #0x8, lsl #16|orr r1, r1, #(0x80000|524288))$/)
+  const kept = before.filter((text) => !removed.includes(text))
+  assert.deepEqual(after, kept)
+}
+
+const isIn = (edit: Edit | undefined, { address }: Instruction): boolean =>
   edit !== undefined && address >= edit.address && address < edit.address + edit.to.length / 2
 
 /** The variable has no symbol, but LevelDB has a function for tests that does nothing but set it. */
@@ -115,7 +132,9 @@ for (const [name, { images }] of Object.entries(BINARIES)) {
       const edited = disassemble(editedImage)
       checkJump(name, image, stock, edited)
       if (image.openFlags) checkOpenFlags(image.openFlags, stock, edited)
-      const isOther = (one: Instruction) => !isIn(image.jump, one) && !isIn(image.openFlags, one)
+      if (name.startsWith('linux')) checkLock(image, stock, edited)
+      const edits = [image.jump, image.openFlags, image.lockFlags, ...(image.lockCommands ?? [])]
+      const isOther = (one: Instruction) => !edits.some((edit) => isIn(edit, one))
       assert.deepEqual(edited.filter(isOther), stock.filter(isOther), 'Another instruction has changed.')
       const mapsTables = image.arch.endsWith('64') && !name.startsWith('win32')
       assert.equal(image.mmapLimit !== undefined, mapsTables, 'Exactly the 64-bit Unix systems map tables.')

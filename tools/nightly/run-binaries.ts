@@ -20,6 +20,22 @@ import { fetchNode, Wine } from './other-systems.js'
  */
 const { values: flags } = parseArgs({ options: { step: { type: 'string', default: '1' } } })
 const PROGRAM = fileURLToPath(compiled('test/support/flip-table-bits.ts'))
+/** Reads the lock file of an open database, and tries to open that again by another path. */
+const LOCK_PROGRAM = `
+  const { readdirSync, readFileSync } = require('node:fs')
+  const [binding, path] = [require(process.argv[1]), process.argv[2]]
+  const databases = [0, 1, 2].map(() => binding.db_init())
+  const opens = (i) => binding.db_open(databases[i], path + '/.'.repeat(i), {}).then(() => true, () => false)
+  opens(0).then(async () => {
+    const infos = readdirSync('/proc/self/fdinfo').map((fd) => {
+      try { return readFileSync('/proc/self/fdinfo/' + fd, 'utf8') } catch { return '' }
+    })
+    const flags = Number.parseInt(/flags:\\s+(\\d+)/.exec(infos.find((info) => info.includes('lock:')))[1], 8)
+    readFileSync(path + '/LOCK')
+    const afterRead = (await opens(1)) ? 'lost' : 'held'
+    await binding.db_close(databases[0])
+    console.log(flags & 0x80000 ? 'private' : 'inherited', afterRead, (await opens(2)) ? 'free' : 'stuck')
+  })`
 const scratch = mkdtempSync(join(tmpdir(), 'cordillera-binaries-'))
 const wine = new Wine(scratch)
 after(() => {
@@ -74,7 +90,9 @@ const RUNNERS: Record<string, (() => RunNode) | string> = {
 
 for (const [name, { images }] of Object.entries(BINARIES)) {
   const runner = RUNNERS[name]
-  test(`a damaged block fails a read: ${name}`, { skip: typeof runner === 'string' && runner }, (t) => {
+  test(`a damaged block fails a read, and a lock holds: ${name}`, {
+    skip: typeof runner === 'string' && runner,
+  }, (t) => {
     assert(typeof runner === 'function', 'Add this binary to RUNNERS.')
     const runNode = runner()
     const flipBits = (...args: string[]): FlipReport => JSON.parse(runNode([PROGRAM, ...args]))
@@ -89,5 +107,10 @@ for (const [name, { images }] of Object.entries(BINARIES)) {
     const refused = ['getSync', 'get', 'getMany', 'has', 'iterator']
     assert.deepEqual(result, { refused, wrong: [], isMapped: false })
     t.diagnostic(`${flips} flips`)
+
+    if (!name.startsWith('linux')) return
+    const lockOf = (binary: string) => runNode(['--eval', LOCK_PROGRAM, binary, mkdtempSync(join(scratch, 'lock-'))])
+    assert.equal(lockOf(stockPath(name)), 'inherited lost free\n')
+    assert.equal(lockOf(edited), 'private held free\n')
   })
 }

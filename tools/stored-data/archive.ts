@@ -8,7 +8,7 @@ import { ROOT } from '../paths.js'
 export const ARCHIVES = new URL('test/testdata/', ROOT)
 
 /** The reserve is ballast, and the others describe the machine. No release needs them to open. */
-const LEFT_OUT = /\/(?:reserved-space|run\/.*|state\/LOG(?:\.old)?)$/
+const LEFT_OUT = /\/(?:reserved-space|(?:run|owner-lock)\/.*|state\/LOG(?:\.old)?)$/
 
 /** Reads the files below `root/folder`, and names them relative to `root`. */
 export function readFolder(root: string, folder: string): Map<string, Buffer> {

@@ -50,13 +50,13 @@ function hasUnknownOwner(error: unknown): boolean {
 
 /** Locks all stores first, because the other processes keep running while the first restarts. */
 async function deleteStores(path: string): Promise<void> {
-  const unlocks = [await claimDirectory(path)]
+  const unlocks = [await claimDirectory(path, { isDeleting: true })]
   try {
     refuseInnerStore(path)
     const stores = (await listSiblingStores(path)).map((index) => storePath(path, index))
     for (const store of stores) {
       try {
-        unlocks.push(await claimDirectory(store))
+        unlocks.push(await claimDirectory(store, { isDeleting: true }))
       } catch (error) {
         throw await directoryError(store, error)
       }

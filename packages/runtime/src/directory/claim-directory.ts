@@ -1,43 +1,47 @@
 import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, hasCode } from '@cordillera/base'
 import { causeChain, messageOf } from '../errors.js'
 import { assertLevelDbLoaded } from '../leveldb/checked-level.js'
 import { assertUnlocked } from '../leveldb/classic-level-engine.js'
 import { refuseForeignContents, STATE, userAtRiskFromRoot } from './directory-contents.js'
 import { isLockedByThisProcess, isOpenInThisProcess, lockDirectory } from './directory-lock.js'
-import { type AsyncUnlock, flockHint, tryFlock } from './flock.js'
+import { flockHint, tryFlock } from './flock.js'
 import { describeOwner, type Owner, removeOwner, tryReadOwner } from './owner-file.js'
+import { type AsyncUnlock, takeOwnerLock } from './owner-lock.js'
 
 /**
  * Makes this process the only user of an existing data directory. It refuses a directory with
- * another program's files, and removes the owner file that a dead process has left.
+ * another program's files, and removes the owner file that a dead process has left. With
+ * `isDeleting`, it also succeeds on a disk that is too full for anybody to become the owner.
  *
  * {@link directoryError} turns a rejection into an error for the user.
  */
-export async function claimDirectory(path: string): Promise<AsyncUnlock> {
+export async function claimDirectory(path: string, { isDeleting = false } = {}): Promise<AsyncUnlock> {
   assertLevelDbLoaded()
   const unlockFirst = await lockDirectory(path)
   let unlockFlock: AsyncUnlock | undefined
+  let unlockOwner: AsyncUnlock | undefined
   const unlock = async (): Promise<void> => {
-    try {
-      await unlockFlock?.()
-    } finally {
-      unlockFirst()
-    }
+    await Promise.resolve(unlockOwner?.()).finally(unlockFlock).finally(unlockFirst)
   }
   try {
     refuseRoot(path)
     // This comes second because it costs a process, which a rival in the same container never pays.
     unlockFlock = await tryFlock(path)
-    const [formerOwner] = await Promise.all([tryReadOwner(path), refuseForeignContents(path)])
+    await refuseForeignContents(path)
+    unlockOwner = await takeOwnerLock(path).catch((error) => {
+      if (isDeleting && hasCode(error, 'DISK_FULL')) return undefined
+      throw error
+    })
+    const formerOwner = await tryReadOwner(path)
     if (formerOwner === undefined) return unlock
     // The former owner may still use the database in two cases. First, a worker thread that is
     // ending loses its locks before its LevelDB has closed.
     const statePath = join(path, STATE)
     if (isThreadEnding(formerOwner, join(statePath, 'LOCK'), unlockFlock !== undefined))
       throw new CordilleraError('DIRECTORY_IN_USE')
-    // Second, the owner may run in another container, and either of us may lack `flock`.
+    // Second, it may run release 0.1.0 in another container, and either of us may lack `flock`.
     await assertUnlocked(statePath)
     await removeOwner(path)
     return unlock

@@ -9,6 +9,8 @@ export const LOG = 'log'
 export const STATE = 'state'
 /** Holds the files that matter only while the directory is open. */
 export const RUN = 'run'
+/** Holds the lock against other containers. It precedes all other entries, and marks no store. */
+export const OWNER_LOCK = 'owner-lock'
 /** Marks a store whose node must decommission itself. */
 export const RETIRING = 'retiring'
 /** Replaces that mark while the store is being deleted. */
@@ -36,6 +38,8 @@ export async function deleteOwnEntries(path: string, { except = '' } = {}): Prom
   const names = (await listEntries(path)).filter((name) => OWN.test(name) && name !== except)
   names.sort((a, b) => DELETED_LAST.indexOf(a) - DELETED_LAST.indexOf(b))
   for (const name of names) await rm(join(path, name), { recursive: true, force: true })
+  // NFS cannot remove a folder with open files. It then stays behind empty, which does no harm.
+  await rm(join(path, OWNER_LOCK), { recursive: true, force: true }).catch(() => {})
 }
 
 /** Closes the node's own subdirectories to other users. A restored backup may have any modes. */
@@ -122,7 +126,7 @@ export function listEntries(path: string): Promise<string[]> {
 }
 
 function isHarmless(name: string): boolean {
-  return HARMLESS.some((pattern) => pattern.test(name))
+  return name === OWNER_LOCK || HARMLESS.some((pattern) => pattern.test(name))
 }
 
 /**

@@ -28,7 +28,7 @@ describe.runIf(hasFlock)('with the program flock', () => {
   const shell = (script: string) => () => realSpawn('sh', ['-c', script])
   const replaceSpawn = (fake: () => unknown) => vi.spyOn(childProcess, 'spawn').mockImplementation(fake as never)
 
-  test('a claim is refused while another holds only flock, as an owner in another container does', async () => {
+  test('a claim is refused while another holds only flock, as 0.1.0 in another container does', async () => {
     const unlock = await tryFlock(path)
     const error = await directoryError(path, await claimDirectory(path).catch((cause) => cause))
     expect(error).toMatchObject({ code: 'DIRECTORY_IN_USE', message: expect.stringContaining('holds flock') })
@@ -85,7 +85,6 @@ describe.runIf(hasFlock)('with the program flock', () => {
     onTestFinished(() => void child.kill())
     replaceSpawn(() => child)
     expireAfter(async () => {})
-    vi.spyOn(process, 'emitWarning').mockReturnValue()
     expect(await tryFlock(path)).toBeUndefined()
     await expect.poll(() => child.signalCode).toBe('SIGKILL')
   })
@@ -113,24 +112,19 @@ describe.runIf(hasFlock)('with the program flock', () => {
     await unlock!()
   })
 
-  test.each<[string, () => unknown, number]>([
-    ['the program is missing', () => realSpawn(join(path, 'flock')), 0],
-    ['the program cannot start', () => realSpawn(path), 1],
-    ['BusyBox finds no such lock on the file system', shell('echo "flock: No locks available" >&2; exit 1'), 1],
-    ['the program is killed', shell('kill -9 $$'), 1],
-    ['starting it throws', () => realSpawn(''), 1],
-    ['a mock of spawn returns nothing', () => undefined, 0],
-    ['a mock of spawn never ends', () => Object.assign(new EventEmitter(), { pid: 1 }), 0],
-    ['a mock of spawn returns a real ChildProcess', () => Object.assign(new ChildProcess(), { pid: 1 }), 0],
-  ])('a claim does without flock if %s, and warns at most once', async (_, fake, warnings) => {
-    vi.resetModules()
-    const { tryFlock } = await import('./flock.js')
-    const { claimDirectory } = await import('./claim-directory.js')
-    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  test.each<[string, () => unknown]>([
+    ['the program is missing', () => realSpawn(join(path, 'flock'))],
+    ['the program cannot start', () => realSpawn(path)],
+    ['BusyBox finds no such lock on the file system', shell('echo "flock: No locks available" >&2; exit 1')],
+    ['the program is killed', shell('kill -9 $$')],
+    ['starting it throws', () => realSpawn('')],
+    ['a mock of spawn returns nothing', () => undefined],
+    ['a mock of spawn never ends', () => Object.assign(new EventEmitter(), { pid: 1 })],
+    ['a mock of spawn returns a real ChildProcess', () => Object.assign(new ChildProcess(), { pid: 1 })],
+  ])('a claim does without flock if %s', async (_, fake) => {
     const spy = replaceSpawn(fake)
     expect(await tryFlock(path)).toBeUndefined()
     await (await claimDirectory(path))()
     expect(spy).toHaveBeenCalledTimes(2)
-    expect(warn).toHaveBeenCalledTimes(warnings)
   })
 })

@@ -2,11 +2,9 @@ import { closeSync, openSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { isMainThread } from 'node:worker_threads'
 import { CordilleraError } from '@cordillera/base'
-import { causeChain, messageOf } from '../errors.js'
+import { causeChain } from '../errors.js'
 import { PauseAwareClock } from '../platform/pause-aware-clock.js'
-
-/** Unlike the first lock, `flock` is released asynchronously. Call exactly once. */
-export type AsyncUnlock = () => Promise<void>
+import type { AsyncUnlock } from './owner-lock.js'
 
 type Outcome = 'locked' | 'taken' | 'unavailable'
 
@@ -17,11 +15,9 @@ const RUN_MS_MAX = 20_000
 
 class FlockTakenError extends CordilleraError {}
 
-let hasWarned = false
-
 /**
- * Takes `flock` on a directory under Linux, which also holds against other containers. Returns
- * undefined if that lock cannot be had here. See decision 0001.
+ * Takes `flock` on a directory under Linux, because release 0.1.0 relies on it between containers.
+ * Returns undefined if that lock cannot be had here. See decision 0001.
  *
  * Throws `DIRECTORY_IN_USE`. Each call forks this process, so a caller that retries must back off.
  */
@@ -33,8 +29,7 @@ export async function tryFlock(path: string): Promise<AsyncUnlock | undefined> {
   let outcome: Outcome | undefined
   try {
     requireDescriptors(path)
-    const onFailure = (error: unknown) => warnOnce(path, error)
-    outcome = await runFlock(directory.fd, onFailure).catch(onFailure)
+    outcome = await runFlock(directory.fd).catch(() => undefined)
     if (outcome === 'taken') throw new FlockTakenError('DIRECTORY_IN_USE')
     return outcome === 'locked' ? () => directory.close() : undefined
   } finally {
@@ -46,16 +41,6 @@ export async function tryFlock(path: string): Promise<AsyncUnlock | undefined> {
 export function flockHint(error: unknown): string {
   if (!causeChain(error).some((cause) => cause instanceof FlockTakenError)) return ''
   return '. Another container, or a command such as "flock DIRECTORY node app.js", holds flock on it'
-}
-
-/** A missing program is normal in some images, so it gets no warning. */
-function warnOnce(path: string, error: unknown): undefined {
-  if (hasWarned || (error as NodeJS.ErrnoException | undefined)?.code === 'ENOENT') return
-  hasWarned = true
-  process.emitWarning(`Cordillera could not lock ${path} with flock. Do not let two containers open it at once`, {
-    code: 'CORDILLERA_FLOCK_FAILED',
-    detail: messageOf(error),
-  })
 }
 
 /** Throws `EMFILE` early, because `spawn` leaks a descriptor if it runs out of them halfway. */
@@ -72,10 +57,10 @@ function requireDescriptors(path: string): void {
  * Node.js has no `flock`, so the system's program takes it. The lock belongs to the open directory,
  * which the program shares with us. Once the program has exited, closing `fd` therefore unlocks.
  *
- * Rejects if the program fails, or if `spawn` throws, as it does under `--permission`.
+ * Rejects if `spawn` throws, as it does under `--permission`.
  */
-function runFlock(fd: number, onSpawnError: (error: Error) => void): Promise<Outcome> {
-  return new Promise((resolve, reject) => {
+function runFlock(fd: number): Promise<Outcome> {
+  return new Promise((resolve) => {
     // Unlike an import, this costs nothing until a directory opens, and ignores a mocked module.
     const { ChildProcess, spawn } = process.getBuiltinModule('node:child_process')
     const child = spawn('flock', ['-n', '0'], {
@@ -85,20 +70,18 @@ function runFlock(fd: number, onSpawnError: (error: Error) => void): Promise<Out
       // Bun 1.3.13 would close a descriptor that comes after the standard three.
       stdio: [fd, 'ignore', 'pipe'],
     })
-    child?.on('error', onSpawnError)
+    child?.on('error', () => {})
     // The program has not started, or an application's test has replaced `spawn`.
     if (!(child instanceof ChildProcess && child.spawnfile && child.pid)) return resolve('unavailable')
-    let complaint = ''
-    child.stderr?.on('data', (chunk) => {
-      complaint ||= `${chunk}`.trim()
+    let hasComplained = false
+    child.stderr?.on('data', () => {
+      hasComplained = true
     })
     const finish = (): void => {
       timer.cancel()
-      const status = child.exitCode ?? child.signalCode
-      if (status === 0) resolve('locked')
+      if (child.exitCode === 0) resolve('locked')
       // BusyBox exits with 1 after any failure, but is silent only if the lock is taken.
-      else if (status === 1 && complaint === '') resolve('taken')
-      else reject(new Error(complaint || (status === null ? 'flock did not end' : `flock ended with ${status}`)))
+      else resolve(child.exitCode === 1 && !hasComplained ? 'taken' : 'unavailable')
     }
     // A blocked event loop has yet to hear of the exit, so that time must not count.
     const timer = new PauseAwareClock().after(RUN_MS_MAX, () => {

@@ -32,7 +32,8 @@ async function take(path: string): Promise<DataDirectory> {
 describe('a data directory', () => {
   it('is created with its subdirectories and without an identity', async () => {
     const directory = await take(join(root, 'new'))
-    expect((await readdir(join(root, 'new'))).sort()).toEqual(['log', 'run', 'state'])
+    const lock = process.platform === 'linux' ? ['owner-lock'] : []
+    expect((await readdir(join(root, 'new'))).sort()).toEqual(['log', ...lock, 'run', 'state'])
     expect(await directory.identityDisk.list()).toEqual([])
     expect(await directory.logDisk.list()).toEqual([])
   })
