@@ -45,7 +45,8 @@ export function scratchDirectory(): string {
 }
 
 function showLogs(directory: string): void {
-  const isOutput = (name: string): boolean => name.endsWith('.log') && !/(?:^|[\\/])(?:log|state|owner-lock)[\\/]/.test(name)
+  const isOutput = (name: string): boolean =>
+    name.endsWith('.log') && !/(?:^|[\\/])(?:log|state|owner-lock)[\\/]/.test(name)
   const names = readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter(isOutput)
   for (const name of names) {
     const lines = readFileSync(join(directory, name), 'utf8').trimEnd().split('\n')

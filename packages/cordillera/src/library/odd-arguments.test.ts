@@ -57,6 +57,42 @@ describe('a reused buffer', () => {
   })
 })
 
+describe('an object that is used while the database opens', () => {
+  it('is stored as it was at each call', async () => {
+    const db: Any = open(':memory:', { keyEncoding: 'tuple', valueEncoding: 'msgpack' })
+    onTestFinished(() => db.close())
+    const valueAt = (n: number) => ({
+      list: [{ n }],
+      at: new Date(n),
+      map: new Map([['set', new Set([n])]]),
+      bytes: Buffer.from([n]),
+    })
+    const [key, value] = [[1], valueAt(1)]
+    const first = db.put(key, value)
+    key[0] = value.list[0]!.n = value.bytes[0] = value.at.setTime(2)
+    value.map.get('set')!.add(2).delete(1)
+    const second = db.batch([{ type: 'put', key, value }])
+    key[0] = value.list[0]!.n = 3
+    await Promise.all([first, second])
+    expect(await db.iterator().all()).toEqual([1, 2].map((n) => [[n], valueAt(n)]))
+  })
+
+  it('keeps its private fields, and is refused if it contains itself', async () => {
+    class Price {
+      #cents = 5
+      toJSON() {
+        return this.#cents
+      }
+    }
+    const db: Any = open(':memory:', { valueEncoding: 'msgpack' })
+    onTestFinished(() => db.close())
+    const cycle: Any = {}
+    cycle.left = cycle.right = cycle
+    await Promise.all([db.put('a', [new Price()]), expect(db.put('b', cycle)).rejects.toMatchObject(BAD_REQUEST)])
+    expect(await db.get('a')).toEqual([5])
+  })
+})
+
 describe('bytes', () => {
   it('are refused once their buffer is detached', async () => {
     const db = await opened({ valueEncoding: 'view' })

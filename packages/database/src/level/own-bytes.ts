@@ -3,12 +3,15 @@
 // trust, and collects a whole batch before it hands us any of it.
 import { Buffer, isUtf8 } from 'node:buffer'
 import { types } from 'node:util'
-import { badRequest } from '@cordillera/base'
+import { badRequest, dateOf } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import type { Encoding, Formatted } from './formats.js'
 import { refuseDroppedDigits, refusePromise, refusePromiseInJson, textOf } from './lossy-input.js'
 
 type Bytes = ArrayBufferView | ArrayBufferLike
+
+/** The levels of an argument that are copied. More could overflow the stack. */
+const COPY_DEPTH_MAX = 256
 
 /** Level's encodings that take a `Buffer` as it is, but most other data as its `String()`. */
 const TAKE_BUFFERS = ['utf8', 'buffer', 'view', 'hex', 'base64']
@@ -87,13 +90,46 @@ function toOwnBytes(encoded: unknown, encoding: Encoding): Formatted {
 
 /**
  * `abstract-level` defers a call while its level opens, and encodes the arguments only then. This
- * copies an argument that is a buffer, and keeps its class for the encoding and the hooks.
+ * copies an argument, and keeps its classes for the encoding and the hooks. Only instances of the
+ * application's own classes stay as they are.
  */
 export function copyIfDeferred<T>(level: { readonly status: string }, data: T): T {
-  if (level.status !== 'opening' || !isBytes(data) || isOfSubclass(data)) return data
-  const { buffer } = new Uint8Array(bufferOf(data))
-  if (!ArrayBuffer.isView(data)) return buffer as T
-  return (Buffer.isBuffer(data) ? Buffer.from(buffer) : Reflect.construct(data.constructor, [buffer])) as T
+  return level.status === 'opening' ? (copyOf(data, new Map()) as T) : data
+}
+
+/** `copies` keeps a cycle a cycle, for the encoding to refuse. */
+function copyOf(data: unknown, copies: Map<object, object>, depth = 0): unknown {
+  if (typeof data !== 'object' || data === null || types.isProxy(data) || depth > COPY_DEPTH_MAX) return data
+  if (isBytes(data)) return isOfSubclass(data) ? data : copyOfBytes(data)
+  if (copies.has(data)) return copies.get(data)
+  const copy = emptyLike(data)
+  if (copy === undefined) return data
+  copies.set(data, copy)
+  const inner = (member: unknown): unknown => copyOf(member, copies, depth + 1)
+  if (copy instanceof Map) for (const [key, value] of data as typeof copy) copy.set(inner(key), inner(value))
+  if (copy instanceof Set) for (const member of data as typeof copy) copy.add(inner(member))
+  for (const name of Reflect.ownKeys(data)) {
+    const property = Object.getOwnPropertyDescriptor(data, name)!
+    Object.defineProperty(copy, name, 'value' in property ? { ...property, value: inner(property.value) } : property)
+  }
+  return copy
+}
+
+/** Returns undefined for an object that may have private fields. */
+function emptyLike(data: object): object | undefined {
+  const prototype = Object.getPrototypeOf(data)
+  if (prototype === null || Object.getPrototypeOf(prototype) === null) return Object.create(prototype)
+  const name = prototype.constructor?.name
+  if (name === 'Array' && Array.isArray(data)) return []
+  if (name === 'Map' && types.isMap(data)) return new Map()
+  if (name === 'Set' && types.isSet(data)) return new Set()
+  return name === 'Date' && types.isDate(data) ? dateOf(data.getTime()) : undefined
+}
+
+function copyOfBytes(bytes: Bytes): Bytes {
+  const { buffer } = new Uint8Array(bufferOf(bytes))
+  if (!ArrayBuffer.isView(bytes)) return buffer
+  return Buffer.isBuffer(bytes) ? Buffer.from(buffer) : Reflect.construct(bytes.constructor, [buffer])
 }
 
 /** We cannot copy these, because a subclass may have other arguments and fields of its own. */

@@ -27,7 +27,8 @@ export async function takeOwnerLock(path: string): Promise<AsyncUnlock | undefin
   const db = await open().catch(async (error) => {
     if (hasCode(error, 'DISK_FULL')) await makeRoomToOpen(await FileSystemDisk.open(path))
     // Without this file, LevelDB begins a new database.
-    else if (hasCode(error, 'STATE_DAMAGED') || hasCode(error, 'DISK_FAILED')) await rm(join(folder, 'CURRENT'), { force: true })
+    else if (hasCode(error, 'STATE_DAMAGED') || hasCode(error, 'DISK_FAILED'))
+      await rm(join(folder, 'CURRENT'), { force: true })
     else throw error
     return open()
   })
