@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
-import { CordilleraError, hasCode } from '@cordillera/base'
+import { CordilleraError, hasCode, Protocol } from '@cordillera/base'
 import { causeChain, messageOf } from '../errors.js'
 import { assertLevelDbLoaded } from '../leveldb/checked-level.js'
 import { assertUnlocked } from '../leveldb/classic-level-engine.js'
@@ -10,14 +10,21 @@ import { flockHint, tryFlock } from './flock.js'
 import { describeOwner, type Owner, removeOwner, tryReadOwner } from './owner-file.js'
 import { type AsyncUnlock, takeOwnerLock } from './owner-lock.js'
 
+interface ClaimOptions {
+  /** The directory's protocol, if it is known. Release 0.1.0 can own only those with the first. */
+  readonly protocol?: number
+  /** Also succeed on a disk that is too full for anybody to become the owner. */
+  readonly isDeleting?: boolean
+}
+
 /**
  * Makes this process the only user of an existing data directory. It refuses a directory with
- * another program's files, and removes the owner file that a dead process has left. With
- * `isDeleting`, it also succeeds on a disk that is too full for anybody to become the owner.
+ * another program's files, and removes the owner file that a dead process has left.
  *
  * {@link directoryError} turns a rejection into an error for the user.
  */
-export async function claimDirectory(path: string, { isDeleting = false } = {}): Promise<AsyncUnlock> {
+export async function claimDirectory(path: string, options: ClaimOptions = {}): Promise<AsyncUnlock> {
+  const { protocol = Protocol.first, isDeleting = false } = options
   assertLevelDbLoaded()
   const unlockFirst = await lockDirectory(path)
   let unlockFlock: AsyncUnlock | undefined
@@ -28,7 +35,7 @@ export async function claimDirectory(path: string, { isDeleting = false } = {}):
   try {
     refuseRoot(path)
     // This comes second because it costs a process, which a rival in the same container never pays.
-    unlockFlock = await tryFlock(path)
+    if (protocol === Protocol.first) unlockFlock = await tryFlock(path)
     await refuseForeignContents(path)
     unlockOwner = await takeOwnerLock(path).catch((error) => {
       if (isDeleting && hasCode(error, 'DISK_FULL')) return undefined

@@ -53,6 +53,12 @@ describe.runIf(hasFlock)('with the program flock', () => {
     expect(spy).not.toHaveBeenCalled()
   })
 
+  test('a directory that 0.1.0 refuses is claimed without starting a process', async () => {
+    const spy = vi.spyOn(childProcess, 'spawn')
+    await (await claimDirectory(path, { protocol: 2 }))()
+    expect(spy).not.toHaveBeenCalled()
+  })
+
   test('a claim waits for the LevelDB of an ending thread, but not for an inherited descriptor', async () => {
     await writeOwner(path, { http: '', peer: '' })
     for (const name of [LOG, STATE]) mkdirSync(join(path, name))
