@@ -11,7 +11,7 @@ function scanning(start: string, end: string, pace: SpanWrite['pace'] = 'quick')
 }
 
 function committing(key: string, turn = turns.choose(scanning('', ''), undefined)): Turn {
-  turns.remember(turn, { keys: [key], pace: 'quick' }, 'committing')
+  turns.remember(turn, [{ ...scanning('', '~'), keys: [key] }], 'committing')
   return turn
 }
 
@@ -35,7 +35,7 @@ it('a holder gives up its turn only for an older one', () => {
 
 it('a commit replaces the remembered keys, and a lost attempt adds to them', () => {
   const turn = committing('5')
-  turns.remember(turn, { keys: ['2'], pace: 'quick' }, 'lost')
+  turns.remember(turn, [{ ...scanning('', '~'), keys: ['2'] }], 'lost')
   expect([scanning('5', '6'), scanning('2', '3')].map((write) => turns.choose(write, undefined))).toEqual([turn, turn])
   committing('6', turn)
   expect(turns.choose(scanning('0', '6'), undefined)).not.toBe(turn)
@@ -47,4 +47,14 @@ it('a turn that ends takes no key away from another that remembers it too', () =
   expect(turns.choose(scanning('a', 'z'), undefined)).toBe(older)
   turns.forget(older)
   expect(turns.choose(scanning('a', 'z'), undefined)).toBeGreaterThan(newer)
+})
+
+it('a holder that writes into many spans does not draw the others into its queue', () => {
+  const turn = turns.choose(scanning('a', 'b'), undefined)
+  turns.remember(turn, [scanning('a', 'b')], 'committing')
+  for (const attempt of ['lost', 'committing'] as const) {
+    turns.remember(turn, [{ ...scanning('a', 'z'), keys: ['a1', 'b1', 'c1'] }], attempt)
+    expect(turns.choose(scanning('a', 'b'), undefined)).toBe(turn)
+    expect(turns.choose(scanning('b', 'c'), undefined)).not.toBe(turn)
+  }
 })

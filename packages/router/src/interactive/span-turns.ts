@@ -1,5 +1,5 @@
 import type { Key } from '@cordillera/base'
-import type { Span } from '@cordillera/ranges'
+import { type Span, spanContains } from '@cordillera/ranges'
 import { SortedMap } from './sorted-map.js'
 
 /** Names the lock that transactions take for a span. An older turn has a lower number. */
@@ -16,7 +16,10 @@ export interface SpanWrite {
 
 export type AttemptState = 'committing' | 'lost'
 
-type Written = Pick<SpanWrite, 'keys' | 'pace'>
+interface Written extends Pick<SpanWrite, 'keys' | 'pace'> {
+  /** The spans that the turn serves, which are usually those of its last holder. */
+  readonly spans: readonly Span[]
+}
 
 /**
  * A search looks at this many remembered keys, and a turn keeps this many when it gets more. So a
@@ -48,12 +51,15 @@ export class SpanTurns {
 
   /**
    * The keys of a commit replace the remembered ones. Those of an attempt that has lost may be out
-   * of date, so they are only added.
+   * of date, so they are only added. `writes` is not empty.
    */
-  remember(turn: Turn, { keys, pace }: Written, attempt: AttemptState): void {
-    const kept = attempt === 'lost' ? (this.#written.get(turn)?.keys.slice(0, KEYS_MAX) ?? []) : []
+  remember(turn: Turn, writes: readonly SpanWrite[], attempt: AttemptState): void {
+    const earlier = this.#written.get(turn)
+    const kept = attempt === 'lost' ? (earlier?.keys.slice(0, KEYS_MAX) ?? []) : []
+    const parts = writes.map((write) => partToRemember(write, earlier?.spans ?? []))
     this.forget(turn)
-    const written = { keys: [...new Set([...kept, ...keys])], pace }
+    const keys = [...new Set([...kept, ...parts.flatMap((part) => part.keys)])]
+    const written = { keys, spans: [...new Set(parts.flatMap((part) => part.spans))], pace: writes[0]!.pace }
     this.#written.set(turn, written)
     this.#index(written, (turns) => [...turns, turn])
   }
@@ -73,4 +79,13 @@ export class SpanTurns {
       this.#byKey[pace] = this.#byKey[pace].with(key, turns.length > 0 ? turns : undefined)
     }
   }
+}
+
+/**
+ * If a write lies only partly in the spans that a turn serves, the turn keeps those spans and that
+ * part. The other keys would draw the transactions of unrelated spans into its queue.
+ */
+function partToRemember({ span, keys }: SpanWrite, served: readonly Span[]): Omit<Written, 'pace'> {
+  const inside = keys.filter((key) => served.some((own) => spanContains(own, key)))
+  return inside.length > 0 && inside.length < keys.length ? { keys: inside, spans: served } : { keys, spans: [span] }
 }
