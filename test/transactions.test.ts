@@ -19,35 +19,38 @@ test('a transaction reads one snapshot plus its own writes, which stay private u
   db.on('write', (operations) =>
     events.push(...operations.map(({ type, key }: { type: string; key: string }) => `${type} ${key}`)),
   )
-  const result = await db.transaction(async (tx) => {
-    await tx.put('b', 10)
-    await tx.batch([
-      { type: 'del', key: 'c' },
-      { type: 'put', key: 'bb', value: 11 },
-      { type: 'put', key: 'of the database’s sublevel', value: 12, sublevel: sub as never },
-    ])
-    await tx.sublevel<string, number>('sub', same).put('of its own', 13)
-    await db.put('a', 99)
-    const iterator = tx.iterator({ lt: 'z', gte: 'a' })
-    await tx.put('e', 14)
-    expect(await iterator.all()).toEqual([
-      ['a', 0],
-      ['b', 10],
-      ['bb', 11],
-      ['d', 3],
-    ])
-    expect(await tx.keys({ reverse: true, limit: 2 }).all()).toEqual(['e', 'd'])
-    expect([await tx.get('a'), await tx.getMany(['b', 'c', 'e']), await tx.has('c')]).toEqual([
-      0,
-      [10, undefined, 14],
-      false,
-    ])
-    const entryOf = (key: string) => tx.getEntry(key, { sublevel: sub })
-    expect([await entryOf('of its own'), await entryOf('b')]).toEqual([{ value: 13, version: 0 }, undefined])
-    expect([await db.get('b'), await sub.keys().all()]).toEqual([1, []])
-    expect(events).toEqual(['put a'])
-    return 'returned'
-  })
+  const result = await db.transaction(
+    async (tx) => {
+      await tx.put('b', 10)
+      await tx.batch([
+        { type: 'del', key: 'c' },
+        { type: 'put', key: 'bb', value: 11 },
+        { type: 'put', key: 'of the database’s sublevel', value: 12, sublevel: sub as never },
+      ])
+      await tx.sublevel<string, number>('sub', same).put('of its own', 13)
+      await db.put('a', 99)
+      const iterator = tx.iterator({ lt: 'z', gte: 'a' })
+      await tx.put('e', 14)
+      expect(await iterator.all()).toEqual([
+        ['a', 0],
+        ['b', 10],
+        ['bb', 11],
+        ['d', 3],
+      ])
+      expect(await tx.keys({ reverse: true, limit: 2 }).all()).toEqual(['e', 'd'])
+      expect([await tx.get('a'), await tx.getMany(['b', 'c', 'e']), await tx.has('c')]).toEqual([
+        0,
+        [10, undefined, 14],
+        false,
+      ])
+      const entryOf = (key: string) => tx.getEntry(key, { sublevel: sub })
+      expect([await entryOf('of its own'), await entryOf('b')]).toEqual([{ value: 13, version: 0 }, undefined])
+      expect([await db.get('b'), await sub.keys().all()]).toEqual([1, []])
+      expect(events).toEqual(['put a'])
+      return 'returned'
+    },
+    { isolation: 'snapshot' },
+  )
   expect(result).toBe('returned')
   expect(await db.iterator({ gte: 'a' }).all()).toEqual([
     ['a', 99],
@@ -107,9 +110,9 @@ test('no update is lost', async () => {
   expect(await db.get('counter')).toBe(30 - failures.length)
 })
 
-test('snapshot isolation allows write skew, and serializable isolation prevents it', async () => {
+test('snapshot isolation allows write skew, and the default prevents it', async () => {
   const db = database()
-  for (const isolation of ['snapshot', 'serializable'] as const) {
+  for (const isolation of ['snapshot', undefined] as const) {
     await db.batch([
       { type: 'put', key: 'alice', value: 1 },
       { type: 'put', key: 'bob', value: 1 },

@@ -6,9 +6,9 @@ import type { Durability, VersionListener } from '../options/write-options.js'
 /** These apply to the whole transaction. Calls on `tx` refuse `while` and `onVersion`. */
 export interface TransactionOptions extends VersionListener, WhileLocked, Durability {
   /**
-   * Defaults to `'snapshot'`, which commits only if no one else has changed the keys that it
-   * writes. `'serializable'` also checks the keys and ranges that it has read, including absent
-   * keys.
+   * Defaults to `'serializable'`, which commits only if no one else has changed the keys and ranges
+   * that it has read or written, including absent keys. `'snapshot'` checks only the written keys,
+   * so choose it only if the others may be out of date at the commit.
    */
   readonly isolation?: Isolation | undefined
   /**

@@ -65,6 +65,22 @@ it('a transaction that conflicts with its own write through db ends with a hint'
   expect(attempts).toBe(2)
 })
 
+it('a conflict advises snapshot isolation only if that would check less', async () => {
+  const messageOf = (read: (tx: Cordillera) => Promise<unknown>, written: string, options?: object) =>
+    db
+      .transaction(async (tx) => {
+        await read(tx)
+        await db.add('id')
+        await tx.put(written, '1')
+      }, options)
+      .catch(({ code, message }) => `${code}: ${message}`)
+  const advice = /^TRANSACTION_CONFLICT: .* pass { isolation: 'snapshot' }$/
+  expect(await messageOf((tx) => tx.get('id'), 'order')).toMatch(advice)
+  expect(await messageOf((tx) => tx.keys().all(), 'order')).toMatch(advice)
+  expect(await messageOf((tx) => tx.get('id'), 'id')).toMatch(/write through tx$/)
+  expect(await messageOf((tx) => tx.get('id'), 'order', { isolation: 'snapshot' })).toBeUndefined()
+})
+
 it('a write of the same key to another database is not taken for a conflict with itself', async () => {
   const cache = fakeDatabase().db
   await db.put('k', '0')
@@ -105,6 +121,7 @@ it('a call after the end of its transaction points to a missing await', async ()
 it.each([
   ['snapshot', 1],
   ['serializable', 2],
+  [undefined, 2],
 ] as const)(
   'with %s isolation, a change of a read key leads to %i attempts and one event',
   async (isolation, expected) => {

@@ -1,4 +1,14 @@
-import { assert, badRequest, type Cancellation, hasCode, type Key, type Version } from '@cordillera/base'
+import {
+  assert,
+  badRequest,
+  type Cancellation,
+  type CordilleraError,
+  copyError,
+  hasCode,
+  type Key,
+  keyAfter,
+  type Version,
+} from '@cordillera/base'
 import {
   type LockWaiter,
   runTransaction,
@@ -34,8 +44,8 @@ export function checkTransaction(run: unknown, options: TransactionOptions | nul
   if (typeof run !== 'function') throw badRequest('the first argument of transaction() must be a function')
   if (options && Reflect.get(Object(options), 'idempotencyKey') !== undefined) throw idempotencyInTransaction()
   options = checkOnlyOptions('transaction()', OPTIONS.transaction, options)
-  const { isolation = 'snapshot', onVersion } = options ?? {}
-  if (isolation !== 'snapshot' && isolation !== 'serializable')
+  const { isolation, onVersion } = options ?? {}
+  if (isolation !== undefined && isolation !== 'snapshot' && isolation !== 'serializable')
     throw badRequest("isolation must be 'snapshot' or 'serializable'")
   if (onVersion !== undefined && typeof onVersion !== 'function') throw badRequest('onVersion must be a function')
   return options
@@ -48,7 +58,7 @@ export async function transact<Tx extends ProxiedDatabase, Result>(
   options: TransactionOptions,
   counts: TransactionCounts,
 ): Promise<Result> {
-  const { isolation = 'snapshot', signal, onVersion } = options
+  const { isolation = 'serializable', signal, onVersion } = options
   const { transactions, clock, source } = deps.store
   if (transactions === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Transactions cannot be nested')
   const fencing = fencingOf(options, source)
@@ -56,9 +66,11 @@ export async function transact<Tx extends ProxiedDatabase, Result>(
   const retry = async (cancellation: Cancellation | undefined): Promise<Result> => {
     const host = hostOf(transactions, fencing, cancellation)
     let mayHaveCommitted = false
+    let latest: TransactionChange | undefined
     const commit: TransactionHost['commit'] = async (change) => {
       assert(!mayHaveCommitted, 'a transaction that may have committed is not repeated')
       mayHaveCommitted = true
+      latest = change
       try {
         // Like any write, a commit waits for earlier reads of its keys.
         const write = (call?: Call) => host.commit(change, call)
@@ -75,7 +87,11 @@ export async function transact<Tx extends ProxiedDatabase, Result>(
       scope = new TransactionScope(deps.db, clock)
       return selfConflicts.attempt(() => attempt(deps, view, scope, cancellation, run))
     }
-    const result = await runTransaction(selfConflicts.host, isolation, act, counts)
+    const result = await runTransaction(selfConflicts.host, isolation, act, counts).catch((error) => {
+      throw hasCode(error, 'TRANSACTION_CONFLICT') && latest && hasUnwrittenReads(latest)
+        ? adviseSnapshot(error)
+        : error
+    })
     if (options.sync || scope.wantsSync) await deps.store.sync?.()
     scope.emitEvents()
     return result
@@ -83,6 +99,17 @@ export async function transact<Tx extends ProxiedDatabase, Result>(
   const result = await untilAborted(signal, (cancellation) => deps.track(retry(cancellation)))
   if (version > 0) onVersion?.(version)
   return result
+}
+
+/** True if snapshot isolation would check less than this commit does. */
+function hasUnwrittenReads({ reads, mutations }: TransactionChange): boolean {
+  const written = new Set(mutations.map(({ key }) => key))
+  return reads.some(({ start, end }) => end !== keyAfter(start) || !written.has(start))
+}
+
+function adviseSnapshot(conflict: CordilleraError): CordilleraError {
+  const advice = "If the keys that it only reads may change before it commits, pass { isolation: 'snapshot' }"
+  return copyError(conflict, `${conflict.message}. ${advice}`)
 }
 
 /**

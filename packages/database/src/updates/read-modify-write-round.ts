@@ -109,7 +109,8 @@ export class ReadModifyWriteRound {
       )
       return version
     }
-    await runTransaction({ ...host, commit }, 'snapshot', (view) => this.#apply(view))
+    // Snapshot isolation would miss that the key has expired, or changed if a hook writes another.
+    await runTransaction({ ...host, commit }, 'serializable', (view) => this.#apply(view))
     return version
   }
 

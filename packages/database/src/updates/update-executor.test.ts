@@ -361,6 +361,22 @@ describe('hooks and listeners', () => {
     expect(await index.keys().all()).toEqual(['Ab', 'a'])
   })
 
+  test.each([{}, { while: Number.MAX_SAFE_INTEGER }])(
+    'may move the write, and its read is checked (%o)',
+    async (options) => {
+      const { db, store } = await opened()
+      await db.put('k', 'old')
+      const [rival] = store.writes[0]!
+      db.hooks.prewrite.add((operation) => Object.assign(operation, { key: 'moved' }))
+      const change = (value?: string): string => {
+        if (value === 'old') void store.write([{ ...rival!, value: Buffer.from('new') }])
+        return `${value}!`
+      }
+      await db.update('k', change, options)
+      expect(await db.get('moved')).toBe('new!')
+    },
+  )
+
   test('may set an expiry, which later calls keep', async () => {
     const { db, store } = await opened()
     db.hooks.prewrite.add((operation) => operation.value === 'a' && Object.assign(operation, { ttl: 70 }))
