@@ -83,20 +83,18 @@ test('a transaction that throws writes nothing, and transactions do not nest', a
   expect(await db.keys().all()).toEqual([])
 })
 
-test('a batch that is too large leaves nothing in its transaction', async () => {
+test('a batch that is too large ends its transaction', async () => {
   const db = database()
   const large = Array.from({ length: 135 }, (_, i) => {
     return { type: 'put' as const, key: `${i}`, value: 'x'.repeat(1_000_000), valueEncoding: 'utf8' }
   })
-  await db.transaction(async (tx) => {
+  const outcome = db.transaction(async (tx) => {
     await tx.put('before', 1)
     await expect(tx.batch(large as never)).rejects.toMatchObject({ code: 'BATCH_TOO_LARGE' })
     await tx.put('after', 2)
   })
-  expect(await db.iterator().all()).toEqual([
-    ['after', 2],
-    ['before', 1],
-  ])
+  await expect(outcome).rejects.toMatchObject({ code: 'BATCH_TOO_LARGE' })
+  expect(await db.keys().all()).toEqual([])
 })
 
 test('no update is lost', async () => {
@@ -195,9 +193,8 @@ test('a transaction that waits to retry keeps the process alive', async () => {
 test('writes in a transaction reject ifVersion', async () => {
   const db = database()
   const refused = expect.objectContaining({ code: 'BAD_REQUEST' })
-  await db.transaction(async (tx) => {
-    await expect(tx.del('a', { ifVersion: 0 })).rejects.toEqual(refused)
-    await expect(tx.batch([{ type: 'put', key: 'a', value: 1, ifVersion: 0 }])).rejects.toEqual(refused)
-  })
+  await expect(db.transaction((tx) => tx.del('a', { ifVersion: 0 }))).rejects.toEqual(refused)
+  const put = { type: 'put', key: 'a', value: 1, ifVersion: 0 } as const
+  await expect(db.transaction((tx) => tx.batch([put]))).rejects.toEqual(refused)
   expect(await db.get('a')).toBeUndefined()
 })

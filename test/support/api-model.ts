@@ -166,7 +166,7 @@ type Writes = Map<string, Entry | undefined>
 interface View {
   readonly levels: Levels
   readonly data: Map<string, Entry>
-  readonly attempt?: { readonly writes: Writes; readonly reads: Set<string> }
+  readonly attempt?: { readonly writes: Writes; readonly reads: Set<string>; hasFailed?: true }
 }
 
 export interface Target {
@@ -328,6 +328,7 @@ class ModelTestRun {
     let version: number | undefined
     const listener = view.attempt ? {} : { onVersion: (given: number) => (version = given) }
     view.attempt?.reads.add(stored)
+    if (view.attempt !== undefined && call.changes.includes('throws')) view.attempt.hasFailed = true
     const checks = call.changes.map((change, i) => {
       const before = entry && decodeValue(level, entry)
       const value = JSON.stringify({ n: i, after: entry?.value.length })
@@ -565,9 +566,12 @@ class ModelTestRun {
     }
     const outcome = await main.levels.root
       .transaction(run, { isolation, onVersion: (given) => (version = given) })
-      .catch((error) => (error === rollback ? 'rolled back' : Promise.reject(error)))
-    expect(outcome).toBe(throws ? 'rolled back' : 'result')
-    if (throws) return
+      .catch((error) => {
+        if (error === rollback) return 'rolled back'
+        return error.cause?.message === 'throws' ? 'ended by a call' : Promise.reject(error)
+      })
+    expect(outcome).toBe(throws ? 'rolled back' : attempts[0]!.hasFailed ? 'ended by a call' : 'result')
+    if (outcome !== 'result') return
 
     const { writes, reads } = attempts[0]!
     const contested = rival && storedKeyOf(rival.level, rival.key)

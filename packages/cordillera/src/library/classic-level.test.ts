@@ -69,7 +69,6 @@ describe('getSync', () => {
   it('sees a transaction as soon as it is acknowledged', async () => {
     for (const value of ['1', '2', '3']) {
       const write = async (tx: Cordillera): Promise<void> => {
-        expect(() => tx.getSync('a')).toThrow(notSupported)
         await tx.keys().all()
         await tx.batch().put('a', value).put('z', value).write()
       }

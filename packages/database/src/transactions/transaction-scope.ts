@@ -1,6 +1,7 @@
-import { badRequest, type Clock, nextTurn } from '@cordillera/base'
+import { badRequest, type Clock, CordilleraError, copyError, nextTurn } from '@cordillera/base'
 import type { Isolation } from '@cordillera/router'
 import type { WhileLocked } from '../coordination/fencing.js'
+import { LevelError } from '../level/level-error.js'
 import type { Durability, VersionListener } from '../options/write-options.js'
 
 /** These apply to the whole transaction. Calls on `tx` refuse `while` and `onVersion`. */
@@ -43,27 +44,6 @@ export function openAtOnce(view: Pick<Emitter, 'emit'> & { close(): Promise<void
   view.emit = emit
 }
 
-/** The application may replace the global `Promise`, before or after it loads this module. */
-const NativePromise = (async () => {})().constructor as PromiseConstructor
-
-/** A promise that knows whether the application has awaited it or attached a handler. */
-class ObservedPromise<T> extends NativePromise<T> {
-  static override get [Symbol.species](): PromiseConstructor {
-    return NativePromise
-  }
-
-  isObserved = false
-
-  // biome-ignore lint/suspicious/noThenProperty: this is a promise.
-  override then<A = T, B = never>(
-    onValue?: ((value: T) => A | PromiseLike<A>) | null,
-    onError?: ((error: unknown) => B | PromiseLike<B>) | null,
-  ): Promise<A | B> {
-    this.isObserved = true
-    return super.then(onValue, onError)
-  }
-}
-
 /** Follows the calls of one attempt of a transaction, so that it commits all its writes or none. */
 export class TransactionScope {
   /** The chained batches that are neither written nor closed. */
@@ -75,10 +55,10 @@ export class TransactionScope {
   /** The attempt is over, so `tx` and everything that came from it are closed. */
   hasEnded = false
   readonly #events: (() => void)[] = []
-  readonly #failures: { error: unknown; isHandled(): boolean }[] = []
+  /** The first call that failed. */
+  #failure: { readonly error: unknown } | undefined
   #pending = 0
   #onIdle: (() => void) | undefined
-  #hasReturned = false
 
   /** `origin` is the database that started the transaction. */
   constructor(
@@ -86,32 +66,42 @@ export class TransactionScope {
     readonly clock: Clock,
   ) {}
 
+  /** Makes the commit wait for the call, and prevents it if the call fails. */
   track<Result>(call: Promise<Result>): Promise<Result> {
-    this.#pending++
-    const tracked = new ObservedPromise<Result>((resolve, reject) => call.then(resolve, reject))
     const onEnd = (): void => {
       if (--this.#pending === 0) this.#onIdle?.()
     }
-    NativePromise.prototype.then.call(tracked, onEnd, (error) => {
-      const isLate = this.#hasReturned
-      this.#failures.push({ error, isHandled: () => tracked.isObserved && !isLate })
+    this.#pending++
+    call.then(onEnd, (error) => {
+      this.#failure ??= { error }
       onEnd()
     })
-    return tracked
+    return call
   }
 
-  /** Like `track`, for a read ahead, whose failure the application may never ask for. */
-  wait<Result>(call: Promise<Result>): Promise<Result> {
-    void this.track(call.catch(() => {}))
-    return call
+  /** Tracks all calls of these methods of `target`, which may also throw or return no promise. */
+  trackMethods(target: object, names: readonly string[]): void {
+    const methods = target as Record<string, (...args: unknown[]) => unknown>
+    for (const name of names) {
+      const method = methods[name]!
+      methods[name] = (...args) => {
+        try {
+          const result = method.apply(target, args)
+          return isThenable(result) ? this.track(result) : result
+        } catch (error) {
+          this.#failure ??= { error }
+          throw error
+        }
+      }
+    }
   }
 
   /**
    * Waits for the calls that the function did not await, and for those that they lead to. Throws if
-   * a call failed and the function could not react, or if a chained batch was left unwritten.
+   * a chained batch was left unwritten, or if any call failed. A handler on that call proves nothing,
+   * because an async function that nobody awaits has one too.
    */
   async finish(): Promise<void> {
-    this.#hasReturned = true
     do {
       if (this.#pending > 0) {
         await new Promise<void>((resolve) => {
@@ -120,7 +110,7 @@ export class TransactionScope {
       }
       await nextTurn(this.clock)
     } while (this.#pending > 0)
-    for (const { error, isHandled } of this.#failures) if (!isHandled()) throw error
+    if (this.#failure !== undefined) throw endedBy(this.#failure.error)
     for (const { length } of this.batches) {
       if (length > 0) throw badRequest('the transaction left a chained batch open; call its write() or close()')
     }
@@ -141,4 +131,19 @@ export class TransactionScope {
   emitEvents(): void {
     for (const emit of this.#events) emit()
   }
+}
+
+/** The application may replace the global `Promise`, so `instanceof` would not do. */
+function isThenable(value: unknown): value is Promise<unknown> {
+  return typeof (value as Promise<unknown> | undefined)?.then === 'function'
+}
+
+/** The error of a function that returned although a call had failed. It keeps a code of ours. */
+function endedBy(error: unknown): Error {
+  const { code, message = String(error) } = Object(error) as Partial<LevelError>
+  const text =
+    `${message}. A failed call on tx ends the transaction, even if its error is caught; ` +
+    'avoid the failure, or catch it outside of transaction()'
+  if (error instanceof CordilleraError) return copyError(error, text)
+  return String(code).startsWith('LEVEL_') ? new LevelError(code!, text, error) : badRequest(text, error)
 }

@@ -1,4 +1,4 @@
-import { Deferred, ManualClock } from '@cordillera/base'
+import { CordilleraError, Deferred, ManualClock } from '@cordillera/base'
 import { TransactionView } from '@cordillera/router'
 import { beforeEach, expect, it, vi } from 'vitest'
 import { Cordillera } from '../database.js'
@@ -141,17 +141,73 @@ it.each([
   },
 )
 
-it.each<[string, (tx: Cordillera) => Promise<unknown>]>([
-  ['getEntry', (tx) => tx.getEntry(null as never)],
-  ['getEntry of a sublevel', (tx) => tx.sublevel('s', {}).getEntry(null as never)],
-  ['add', (tx) => tx.add('k')],
-  ['batch', (tx) => tx.batch([{ type: 'check', key: 'k', ifVersion: 0 }])],
-  ['clear', (tx) => tx.clear({ limit: 0.5 })],
-])('a failed %s stops the commit, unless the function handles it', async (_, fail) => {
-  const run = (tx: Cordillera): void => void [tx.put('a', '1'), fail(tx)]
-  await expect(db.transaction(run)).rejects.toThrow()
-  await db.transaction((tx) => fail(tx).catch(() => tx.put('b', '1')))
-  expect(await db.keys().all()).toEqual(['b'])
+const json = { valueEncoding: 'json' }
+
+it.each<[string, string, (tx: Cordillera) => unknown]>([
+  ['put', 'LEVEL_INVALID_VALUE', (tx) => tx.put('k', undefined as never)],
+  ['get', 'LEVEL_DECODE_ERROR', (tx) => tx.get('!s!text', json)],
+  ['get that is aborted', 'LEVEL_ABORTED', (tx) => tx.get('k', { signal: AbortSignal.abort() })],
+  ['getEntry', 'LEVEL_INVALID_KEY', (tx) => tx.getEntry(null as never)],
+  ['add', 'LEVEL_NOT_SUPPORTED', (tx) => tx.add('k')],
+  ['batch', 'BAD_REQUEST', (tx) => tx.batch([{ type: 'check', key: 'k', ifVersion: 0 }])],
+  ['clear', 'BAD_REQUEST', (tx) => tx.clear({ limit: 0.5 })],
+  ['function of update', 'BAD_REQUEST', (tx) => tx.update('k', () => JSON.parse('{'))],
+  ['hook', 'LEVEL_HOOK_ERROR', (tx) => tx.put('refused', '')],
+  ['put of a chained batch', 'LEVEL_INVALID_VALUE', (tx) => tx.batch().put('k', undefined as never)],
+  ['del of a chained batch', 'LEVEL_HOOK_ERROR', (tx) => tx.batch().del('refused')],
+  ['iterator', 'BAD_REQUEST', (tx) => tx.keys({ limit: 0.5 })],
+  ['entries', 'BAD_REQUEST', (tx) => tx.entries({ limit: 0.5 })],
+  ['next', 'LEVEL_DECODE_ERROR', (tx) => tx.iterator({ ...json, sublevel: db.sublevel('s') } as object).next()],
+  ['nextv', 'LEVEL_ABORTED', (tx) => tx.keys({ signal: AbortSignal.abort() }).nextv(1)],
+  ['all', 'LEVEL_DECODE_ERROR', (tx) => tx.entries({ ...json, sublevel: db.sublevel('s') } as never).all()],
+  ['seek', 'BAD_REQUEST', (tx) => tx.keys().seek('a', { reverse: true } as object)],
+  ['sublevel', 'BAD_REQUEST', (tx) => tx.sublevel('s')],
+  ['getSync', 'LEVEL_NOT_SUPPORTED', (tx) => tx.getSync('k')],
+  ['nested transaction', 'LEVEL_NOT_SUPPORTED', (tx) => tx.transaction(() => {})],
+  ['session', 'LEVEL_NOT_SUPPORTED', (tx) => tx.session().put('k', 'v')],
+])('a failed %s ends the transaction, whoever catches its error', async (name, code, fail) => {
+  await db.batch(puts('!s!text', '!t!!s!text'))
+  for (const level of [db, db.sublevel('t') as unknown as Cordillera]) {
+    if (code === 'LEVEL_HOOK_ERROR') level.hooks.prewrite.add(({ key }) => expect(key).not.toBe('refused'))
+    for (const isAwaited of [true, false]) {
+      const outcome = level.transaction(async (tx) => {
+        const caught = (async () => fail(tx))().catch(() => {})
+        if (isAwaited) await caught
+        await tx.put('a', '1')
+      })
+      await expect(outcome, name).rejects.toEqual(coded(code, 'catch it outside of transaction()'))
+    }
+  }
+  expect(await db.keys().all()).toEqual(['!s!text', '!t!!s!text'])
+})
+
+it('a function that throws after a failed call keeps its own error', async () => {
+  const own = new Error('own')
+  const outcome = db.transaction((tx) => tx.del(null as never).catch(() => Promise.reject(own)))
+  await expect(outcome).rejects.toBe(own)
+})
+
+it('a transaction runs again if its function has caught an expired snapshot', async () => {
+  vi.spyOn(store.transactions, 'get').mockRejectedValueOnce(new CordilleraError('SNAPSHOT_EXPIRED'))
+  await db.transaction(async (tx) => tx.put('k', (await tx.get('k').catch(() => 'guessed')) ?? 'absent'))
+  expect(await db.get('k')).toBe('absent')
+})
+
+it('a transaction may leave an iterator while it reads ahead', async () => {
+  await db.batch(puts(...Array.from({ length: 400 }, (_, i) => `${1_000 + i}`)))
+  await db.transaction(async (tx) => {
+    const [open, closed] = [tx.keys(), tx.keys()]
+    for (const keys of [open, closed]) await keys.nextv(16)
+    const pages = [open.next(), closed.next()]
+    const scan = store.scan.bind(store)
+    vi.spyOn(store, 'scan').mockImplementation((plan, call) =>
+      plan.limit > 128 ? new Promise(() => {}) : scan(plan, call),
+    )
+    await Promise.all(pages)
+    await closed.close()
+    await tx.put('a', '1')
+  })
+  expect(await db.get('a')).toBe('1')
 })
 
 it.each<[string, (tx: Cordillera) => unknown]>([
