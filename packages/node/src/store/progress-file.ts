@@ -6,8 +6,8 @@ import { readSmallFile, removeSmallFile } from '../small-file.js'
 
 /**
  * Holds the node's incarnation and the last durable batch of its log that has entries. A node
- * without peers has no other way to notice that its log lost its end, or that an older identity file
- * was restored.
+ * without peers has no other way to notice that its log lost its end, or that an older identity
+ * file was restored.
  *
  * Both numbers are lower bounds, so the file is ignored if it is damaged. It needs a sync only when
  * the batch goes back, because a power failure could otherwise bring back the higher one.

@@ -11,8 +11,8 @@ import { findUnfinishedRepair, type LogRepair, markLogRepair, readLogRepair, unm
 
 /**
  * Rebuilds the lost logs of replicas without peers, offline, once the user has accepted the loss.
- * Each new log starts at the applied index, and ends before the first entry that is missing. Damaged
- * replicas that may have peers stay marked, so that the next start quarantines them.
+ * Each new log starts at the applied index, and ends before the first entry that is missing.
+ * Damaged replicas that may have peers stay marked, so that the next start quarantines them.
  *
  * It can be repeated after a crash. It stores its plan before the log changes, and the log keeps
  * all its old segments meanwhile, so the next attempt finds the same entries.

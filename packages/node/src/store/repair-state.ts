@@ -22,7 +22,8 @@ const UNKNOWN_PEERS =
  * A replica that may have peers could now differ from them, so the next start quarantines it. Its
  * range replaces it, or else can be recovered from it.
  *
- * Call `markStateRepair` before any file of the database changes. This removes that mark at its end.
+ * Call `markStateRepair` before any file of the database changes. This removes that mark at its
+ * end.
  */
 export async function repairState(
   engine: StateEngine,
@@ -97,8 +98,9 @@ export async function repairState(
 }
 
 /**
- * A record in a damaged database may be from before its range had peers, and the list lags a little.
- * So this adds the peers that the list or the log knows for the replica's keys, as learners.
+ * A record in a damaged database may be from before its range had peers, and the list lags a
+ * little. So this adds the peers that the list or the log knows for the replica's keys, as
+ * learners.
  */
 function withPeers(replica: Replica, shared: readonly Replica[], added: AddedMembers): Replica {
   if (!isAlone(replica)) return replica

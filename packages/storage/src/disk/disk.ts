@@ -33,7 +33,7 @@ export interface DiskFile {
   read(target: Uint8Array, position: number): Promise<number>
   /** The chunks must not change until the promise resolves. */
   write(chunks: readonly Uint8Array[], position: number): Promise<void>
-  /** Like {@link write}, but blocks. It is for a few bytes whose page stays in the system's cache. */
+  /** Like {@link write}, but blocks. It is for a few bytes whose page is cached. */
   writeNow(bytes: Uint8Array, position: number): void
   /**
    * Writes and syncs these bytes. Does not sync other writes. The `syscall` of an error is

@@ -26,7 +26,7 @@ export interface EngineRepair {
   readonly protocol: CurrentProtocol
   /** The keys of the id counters, each with a lower bound on its value. */
   readonly counters: ReadonlyMap<Key, number>
-  /** The descriptor to store for a replica. Its record may be older than the store's other files. */
+  /** The descriptor to store for a replica. Its record may be outdated. */
   descriptorOf(replica: ReplicaIdentity): Descriptor
   /** The last entry that the replica's log has dropped. */
   compacted(replicaId: ReplicaId): { readonly index: LogIndex; readonly term: Term }
