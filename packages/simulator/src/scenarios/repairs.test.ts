@@ -118,6 +118,8 @@ test.each(['a kill', 'a power failure'])('a repair of the log that %s interrupts
   await fixture.put(40, 4_000)
   first.crash('killed')
   fixture.flip('<put 35>')
+  // The log of an intact system range would keep the oldest segment anyway.
+  fixture.flip('oracle')
   expect(await fixture.start()).toMatchObject({ code: 'LOG_DAMAGED' })
   const image = first.image()
   const random = new SeededRandom(1)
@@ -146,7 +148,7 @@ test.each(['a kill', 'a power failure'])('a repair of the log that %s interrupts
     reports.push(await cluster.settle(takeRepairReport(first.logDisk), 1_000))
   }
   expect(reports.length).toBeGreaterThan(10)
-  expect(reports.at(-1)).toMatchObject({ droppedEntries: 4 })
+  expect(reports.at(-1)).toMatchObject({ replicaIds: [1, 2], droppedEntries: 5 })
   for (const report of reports) expect(report).toEqual(reports.at(-1))
 })
 
