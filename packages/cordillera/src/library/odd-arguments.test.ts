@@ -77,6 +77,18 @@ describe('an object that is used while the database opens', () => {
     expect(await db.iterator().all()).toEqual([1, 2].map((n) => [[n], valueAt(n)]))
   })
 
+  it('stays the same object if it is a constant, but not if a frozen one has members that change', async () => {
+    const constant = Object.freeze({ inner: Object.freeze([Number.NaN]) })
+    const encode = (value: Any) => (value[0] === constant && value[1] === constant ? 'same' : JSON.stringify(value))
+    const db: Any = open(':memory:', { valueEncoding: { name: 'marks', format: 'utf8', encode, decode: String } })
+    onTestFinished(() => db.close())
+    const [list, date] = [[1], Object.freeze(new Date(0))]
+    const writes = [db.put('a', [constant, constant]), db.put('b', Object.freeze({ list })), db.put('c', date)]
+    list[0] = date.setTime(2)
+    await Promise.all(writes)
+    expect(await db.values().all()).toEqual(['same', '{"list":[1]}', '"1970-01-01T00:00:00.000Z"'])
+  })
+
   it('keeps its private fields, and is refused if it contains itself', async () => {
     class Price {
       #cents = 5

@@ -91,7 +91,7 @@ function toOwnBytes(encoded: unknown, encoding: Encoding): Formatted {
 /**
  * `abstract-level` defers a call while its level opens, and encodes the arguments only then. This
  * copies an argument, and keeps its classes for the encoding and the hooks. Only instances of the
- * application's own classes stay as they are.
+ * application's own classes, and constants, stay as they are.
  */
 export function copyIfDeferred<T>(level: { readonly status: string }, data: T): T {
   return level.status === 'opening' ? (copyOf(data, new Map()) as T) : data
@@ -108,11 +108,16 @@ function copyOf(data: unknown, copies: Map<object, object>, depth = 0): unknown 
   const inner = (member: unknown): unknown => copyOf(member, copies, depth + 1)
   if (copy instanceof Map) for (const [key, value] of data as typeof copy) copy.set(inner(key), inner(value))
   if (copy instanceof Set) for (const member of data as typeof copy) copy.add(inner(member))
+  // A copy would lose what marks a constant, such as a sentinel or the result of `JSON.rawJSON`.
+  let isConstant = Object.isFrozen(data) && !(copy instanceof Map || copy instanceof Set || types.isDate(copy))
   for (const name of Reflect.ownKeys(data)) {
     const property = Object.getOwnPropertyDescriptor(data, name)!
-    Object.defineProperty(copy, name, 'value' in property ? { ...property, value: inner(property.value) } : property)
+    const value = inner(property.value)
+    isConstant &&= Object.is(value, property.value)
+    Object.defineProperty(copy, name, 'value' in property ? { ...property, value } : property)
   }
-  return copy
+  if (isConstant) copies.set(data, data)
+  return copies.get(data)
 }
 
 /** Returns undefined for an object that may have private fields. */
