@@ -8,7 +8,8 @@ let cluster: SimulatedCluster
 let clients: CpuBoundClients
 
 const KINDS = ['order', 'product', 'session', 'user']
-const KEYS = Array.from({ length: 987 }, (_, i) => `${PREFIX}${KINDS[Math.floor(i / 250)]}:${1_000 + i}`)
+/** Splits prefer the short bounds between kinds, so equal kinds let a split halve the load. */
+const KEYS = Array.from({ length: 987 }, (_, i) => `${PREFIX}${KINDS[Math.floor((4 * i) / 987)]}:${1_000 + i}`)
 /** Cycles through the keys in a scattered order. */
 const ordinaryKey = (turn: number): string => KEYS[(turn * 377) % KEYS.length]!
 
