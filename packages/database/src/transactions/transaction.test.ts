@@ -74,7 +74,7 @@ it('a conflict advises snapshot isolation only if that would check less', async 
         await tx.put(written, '1')
       }, options)
       .catch(({ code, message }) => `${code}: ${message}`)
-  const advice = /^TRANSACTION_CONFLICT: .* pass { isolation: 'snapshot' }$/
+  const advice = /^TRANSACTION_CONFLICT: .* change or expire .* pass { isolation: 'snapshot' }$/
   expect(await messageOf((tx) => tx.get('id'), 'order')).toMatch(advice)
   expect(await messageOf((tx) => tx.keys().all(), 'order')).toMatch(advice)
   expect(await messageOf((tx) => tx.get('id'), 'id')).toMatch(/write through tx$/)

@@ -108,7 +108,7 @@ function hasUnwrittenReads({ reads, mutations }: TransactionChange): boolean {
 }
 
 function adviseSnapshot(conflict: CordilleraError): CordilleraError {
-  const advice = "If the keys that it only reads may change before it commits, pass { isolation: 'snapshot' }"
+  const advice = "If the keys that it only reads may change or expire before it commits, pass { isolation: 'snapshot' }"
   return copyError(conflict, `${conflict.message}. ${advice}`)
 }
 
