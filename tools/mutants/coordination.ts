@@ -32,7 +32,7 @@ export const coordinationMutants: readonly Mutant[] = [
   {
     name: 'counter-outlives-its-end',
     row: 'rule: an add judges expiry at its own version',
-    file: `${MODIFY}.ts`,
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'isExpired(stored, version)',
     put: 'isExpired(stored, version - 2)',
     test: MODIFY,

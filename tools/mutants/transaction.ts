@@ -118,8 +118,8 @@ export const transactionMutants: readonly Mutant[] = [
     name: 'partial-batch',
     row: 'rule: a batch is atomic',
     file: 'packages/ranges/src/apply/apply-transaction.ts',
-    find: 'if (refusal !== undefined) return refusal\n  inheritHeaders(view, mutations)',
-    put: 'if (refusal === undefined || mutations.length > 1) takeEffect(view, mutations[0]!, version)\n  if (refusal !== undefined) return refusal\n  inheritHeaders(view, mutations)',
+    find: 'view.metadata.transactions.closeIfLocked(key))\n  if (refusal !== undefined) return refusal',
+    put: 'view.metadata.transactions.closeIfLocked(key))\n  if (refusal !== undefined && mutations.length > 1) takeEffect(view, mutations[0]!, version)\n  if (refusal !== undefined) return refusal',
     test: 'packages/ranges',
   },
   {

@@ -53,6 +53,10 @@ const mutations = [
   { kind: 'delete', key: 'l' },
   { kind: 'check', key: 'm', guard: { ifVersion: 0 } },
 ] as const
+const additions = [
+  { kind: 'add', key: 'n', by: -7, ttlMs: 8 },
+  { kind: 'add', key: 'o', by: 300, guard: { ifVersion: 0 } },
+] as const
 const steps: Record<TransactionStep['step'], TransactionStep> = {
   group: { step: 'group', mutations },
   lock: { step: 'lock', transaction, begunAfter: 5, primaryKey: 'k', mutations, secondaryKeys: ['zz'] },
@@ -139,6 +143,12 @@ function layouts(protocol: number): string[] {
       const stored = encodeEtcdValue({ createRevision: 2 ** 40, writeCount: 3, lease: 0n, value })
       return entry((block, n) => block.put(n, 'b', stored, { inherits: true }))
     }),
+    line('group add', () => entry((block, n) => block.transact(n, 'n', { step: 'group', mutations: additions }))),
+    line('lock add', () => {
+      const lock = { step: 'lock', begunAfter: 5, primaryKey: 'n', mutations: additions, secondaryKeys: [] } as const
+      return entry((block, n) => block.transact(n, 'n', { transaction: { ...session, sequence: n }, ...lock }))
+    }),
+    line('recall add', () => entry((block, n) => block.transact(n, 'k', { step: 'recall', notAnIntegerAt: 1 }))),
   ]
 }
 

@@ -5,7 +5,6 @@ import {
   type EntryConditions,
   type EtcdHeader,
   type IdempotencyRecord,
-  MODIFIED_BYTES_MAX,
   spanContains,
   tryEtcdHeader,
   UNREADABLE,
@@ -131,7 +130,7 @@ export class ApplyStateView implements ApplyView {
     this.#modified ??= new Map()
     if (found === 'unreadable') this.#modified.set(key, { version: UNREADABLE, value: undefined })
     else {
-      const value = found.value.length > MODIFIED_BYTES_MAX ? undefined : unpooledCopy(found.value)
+      const value = found.value.length > this.#conditions!.modified!.get(key)! ? undefined : unpooledCopy(found.value)
       this.#modified.set(key, { version: found.version, value, expiresAt: found.expiresAt })
     }
   }

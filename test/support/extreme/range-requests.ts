@@ -85,6 +85,7 @@ const STEP_FIELDS: Generators<Exclude<KeyOfAny<TransactionStep>, 'step'>> = {
   keys,
   others: ({ values }) => values.list(() => values.count(), 63),
   mismatch: ({ values }) => (values.chance() ? { version: values.timestamp() } : { position: values.count() }),
+  notAnIntegerAt: count,
   added: spans,
   dropped: spans,
   bytesMax: count,
@@ -205,5 +206,6 @@ function mutation(context: Context, index: number): Mutation {
   const { idempotency, before, ...allowed } = guard(context, kind) ?? {}
   // A step may name each key only once.
   const own = index < 2 ? { key: chosen, guard: allowed } : { key: chosen + index }
+  if (kind === 'add') return { kind, by: STEP_FIELDS.by(context), ttlMs: ttlMs(context), ...own } as Mutation
   return { kind, value: values.value(), ...own } as Mutation
 }

@@ -124,7 +124,7 @@ describe('add', () => {
 
   it('is read once per entry, and needs disk space, unlike touch', () => {
     const entry = joinBlocks(0, 100, [blockOf([add(1), add(1), touch(1)])])
-    expect(conditionsOf(entry, 0)).toMatchObject({ keys: ['k'], modified: new Set(['k']) })
+    expect(conditionsOf(entry, 0)).toMatchObject({ keys: ['k'], modified: new Map([['k', 4_096]]) })
     expect([holdsPut(blockOf([add(1)])), holdsPut(blockOf([touch(1)]))]).toEqual([true, false])
   })
 

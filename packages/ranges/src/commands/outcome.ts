@@ -60,6 +60,7 @@ export function outcomeKind(outcome: OutcomeCode) {
   if (outcome > 0) return 'written'
   const failure = outcome < MISMATCH_AT ? FAILURES[outcome - Number.MIN_SAFE_INTEGER] : undefined
   if (failure !== undefined) return failure === 'reserved' ? 'locked' : failure
+  if (positionOfNotAnInteger(outcome) !== undefined) return 'not-an-integer'
   return expiryOfOutcome(outcome) === undefined ? 'mismatch' : 'expiring'
 }
 
@@ -89,8 +90,9 @@ export function readOutcome(reader: ByteReader): OutcomeCode {
 
 /** Leaves room for the failures of later releases, because stored outcomes fix this number. */
 const MISMATCH_AT = Number.MIN_SAFE_INTEGER + 256
-/** A command has fewer bytes than this, and so fewer mutations. */
-const POSITIONS_MAX = 2 ** 24
+/** A batch has fewer mutations than this. */
+const POSITIONS_MAX = 2 ** 23
+const NOT_AN_INTEGER_AT = MISMATCH_AT + POSITIONS_MAX
 
 /**
  * The condition of a step's mutation at this position failed. An outcome has no room for both the
@@ -105,7 +107,17 @@ export function positionOfMismatch(outcome: OutcomeCode): number | undefined {
   return outcome >= MISMATCH_AT && outcome < MISMATCH_AT + POSITIONS_MAX ? outcome - MISMATCH_AT : undefined
 }
 
-const EXPIRING = MISMATCH_AT + POSITIONS_MAX
+/** Like {@link OUTCOME_NOT_AN_INTEGER}, for a step's mutation at this position. */
+export function notAnIntegerAtOutcome(position: number): OutcomeCode {
+  return NOT_AN_INTEGER_AT + position
+}
+
+/** Returns undefined unless the outcome is a {@link notAnIntegerAtOutcome}. */
+export function positionOfNotAnInteger(outcome: OutcomeCode): number | undefined {
+  return outcome >= NOT_AN_INTEGER_AT && outcome < EXPIRING ? outcome - NOT_AN_INTEGER_AT : undefined
+}
+
+const EXPIRING = NOT_AN_INTEGER_AT + POSITIONS_MAX
 /** About the year 2112, where timestamps end. A later expiry is never reached. */
 export const EXPIRY_REACHABLE_MAX: Version = 2 ** 52 - 2 ** 25
 

@@ -12,9 +12,17 @@ import {
   type Version,
 } from '@cordillera/base'
 import { malformed } from '../codec.js'
+import { COUNTER_BYTES_MAX } from '../data/counter.js'
 import { ETCD_META_SPAN } from '../data/etcd-value.js'
 import { userKeyBytes } from '../data/keyspace.js'
-import { BLOCK_KEYS_MAX, COMMAND_BYTES_MAX, KEY_BYTES_MAX, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
+import {
+  BLOCK_KEYS_MAX,
+  COMMAND_BYTES_MAX,
+  KEY_BYTES_MAX,
+  MODIFIED_BYTES_MAX,
+  PREFIXED_KEY_BYTES_MAX,
+  VALUE_BYTES_MAX,
+} from '../limits.js'
 import { splitIdempotency } from './idempotency-record.js'
 import {
   addsIntents,
@@ -23,6 +31,7 @@ import {
   isCommitTag,
   isModify,
   isReservationTag,
+  type Mutation,
   memoryOfStep,
   type TransactionStep,
 } from './transaction-command.js'
@@ -226,7 +235,8 @@ export function checkWriteBlock(block: Uint8Array, steps?: (TransactionStep | un
     } else if ((flags & KIND_MASK) === TRANSACTION) {
       const step = readStep(reader)
       if (isModify(step)) checkStorable(longKey)
-      if ('mutations' in step) for (const { kind, key } of step.mutations) if (kind === 'put') checkStorable(key)
+      if ('mutations' in step)
+        for (const mutation of step.mutations) if (storesValue(mutation)) checkStorable(mutation.key)
       needsState ||= header.needsState || readsState(step)
       if ('mutations' in step) keys += step.mutations.length
       if ('secondaryKeys' in step) keys += step.secondaryKeys.length
@@ -400,8 +410,8 @@ export function readWriteBlockHeader(reader: ByteReader): WriteBlockHeader & { r
 
 export interface EntryConditions {
   readonly keys: readonly Key[]
-  /** The keys among `keys` whose values are needed too. */
-  readonly modified: ReadonlySet<Key> | undefined
+  /** The keys among `keys` whose values are needed too, each up to a length in bytes. */
+  readonly modified: ReadonlyMap<Key, number> | undefined
   readonly requests: readonly { readonly key: Key; readonly id: string }[]
   readonly timestamp: Version
 }
@@ -414,7 +424,7 @@ export function conditionsOf(entry: Uint8Array, start: number): EntryConditions 
   const reader = new ByteReader(entry, start)
   const { timestamp } = readTimestamps(reader)
   let keys: Key[] | undefined
-  let modified: Set<Key> | undefined
+  let modified: Map<Key, number> | undefined
   const requests: { key: Key; id: string }[] = []
   while (reader.remaining > 0) {
     const length = reader.u32()
@@ -426,31 +436,31 @@ export function conditionsOf(entry: Uint8Array, start: number): EntryConditions 
       if (guard !== undefined && isConditional(guard)) keys.push(key)
       if (guard?.idempotency !== undefined) requests.push({ key, id: splitIdempotency(guard.idempotency).id })
       if (command.kind !== 'transaction') continue
-      for (const guarded of guardedKeys(command.step)) keys.push(guarded)
-      if (!isModify(command.step) || modified?.has(key)) continue
-      modified ??= new Set()
-      modified.add(key)
-      keys.push(key)
+      const { step } = command
+      if (isModify(step)) {
+        modified ??= new Map()
+        if (!modified.has(key)) keys.push(key)
+        modified.set(key, MODIFIED_BYTES_MAX)
+      } else if ('mutations' in step) {
+        for (const mutation of step.mutations) {
+          if (!readsKey(mutation) || modified?.has(mutation.key)) continue
+          keys.push(mutation.key)
+          if (mutation.kind !== 'add') continue
+          modified ??= new Map()
+          modified.set(mutation.key, COUNTER_BYTES_MAX)
+        }
+      }
     }
   }
   return keys && { keys, modified, requests, timestamp }
 }
 
 function readsState(step: TransactionStep): boolean {
-  return isModify(step) || guardedKeys(step).length > 0
+  return isModify(step) || ('mutations' in step && step.mutations.some(readsKey))
 }
 
-const NO_KEYS: readonly Key[] = []
-
-function guardedKeys(step: TransactionStep): readonly Key[] {
-  if (step.step !== 'group' && step.step !== 'lock') return NO_KEYS
-  let keys: Key[] | undefined
-  for (const { key, guard } of step.mutations) {
-    if (guard === undefined || !isConditional(guard)) continue
-    keys ??= []
-    keys.push(key)
-  }
-  return keys ?? NO_KEYS
+function readsKey({ kind, guard }: Mutation): boolean {
+  return kind === 'add' || (guard !== undefined && isConditional(guard))
 }
 
 export function readFlags(reader: ByteReader): number {
@@ -477,7 +487,11 @@ export function readStep(reader: ByteReader): TransactionStep {
  */
 export function needsDiskSpace(step: TransactionStep): boolean {
   if (step.step === 'add') return true
-  return (step.step === 'group' || step.step === 'lock') && step.mutations.some(({ kind }) => kind === 'put')
+  return (step.step === 'group' || step.step === 'lock') && step.mutations.some(storesValue)
+}
+
+function storesValue({ kind }: Mutation): boolean {
+  return kind === 'put' || kind === 'add'
 }
 
 /** Copies blocks into a new entry. Leaves `headerBytes` free at the front, for its header. */

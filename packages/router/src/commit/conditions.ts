@@ -33,25 +33,32 @@ export async function checkAtSnapshot(checks: readonly Mutation[], scan: ScanFun
   return at
 }
 
-/** Adds the key to the VERSION_MISMATCH of a step with these mutations. */
+/** Adds the key to the VERSION_MISMATCH or NOT_AN_INTEGER of a step with these mutations. */
 export function blameKey(error: CordilleraError, mutations: readonly Mutation[]): CordilleraError {
-  if (error.code !== 'VERSION_MISMATCH') return error
+  if (!isAboutKey(error)) return error
   const { version, position } = error.details as { version?: Version; position?: number }
   const blamed = mutations[position ?? firstRefusing(mutations, version!)]
-  return blamed === undefined ? error : mismatch(blamed.key, version)
+  if (blamed === undefined) return error
+  if (error.code === 'VERSION_MISMATCH') return mismatch(blamed.key, version)
+  return new CordilleraError(error.code, { detail: error.message, details: { storedKey: blamed.key } })
 }
 
-/** Completes a VERSION_MISMATCH that lacks its key or its version. Returns other errors unchanged. */
+/** True if what one key holds has failed a batch. */
+export function isAboutKey(error: unknown): error is CordilleraError {
+  return error instanceof CordilleraError && (error.code === 'VERSION_MISMATCH' || error.code === 'NOT_AN_INTEGER')
+}
+
+/** Completes an error that lacks its key, or a mismatch's version. Returns others unchanged. */
 export async function explainMismatch(
   error: unknown,
   sent: () => readonly Mutation[],
   scan: ScanFunction,
 ): Promise<unknown> {
-  if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') return error
+  if (!isAboutKey(error)) return error
   // An outcome from an idempotency record comes without the step that caused it.
   const blamed = error.details?.storedKey === undefined ? blameKey(error, sent()) : error
   const { storedKey, version } = blamed.details as { storedKey?: Key; version?: Version }
-  if (storedKey === undefined || version !== undefined) return blamed
+  if (storedKey === undefined || version !== undefined || blamed.code !== 'VERSION_MISMATCH') return blamed
   const page = await scan(pointScan(storedKey, 0)).catch(ignoreCoded)
   return page === undefined ? blamed : mismatch(storedKey, page.entries[0]?.version ?? 0)
 }

@@ -37,6 +37,8 @@ export class TwoPhaseCommitAttempt {
   #lockedAt: Version = 0
   /** The first expiry among the values that the conditions need. The commit must be below it. */
   #expiresAt = Number.POSITIVE_INFINITY
+  /** The outcome of a commit that went with a lock step, if it has or may have taken effect. */
+  #earlyCommit: StepOutcome | undefined
 
   constructor(
     readonly stepSender: TransactionStepSender,
@@ -63,7 +65,25 @@ export class TwoPhaseCommitAttempt {
    * blocked step, so all tries share one sequence number. Otherwise a delayed copy could write
    * intents after the transaction has ended.
    */
-  async lock(mutations: readonly Mutation[], listed: readonly Key[], waitsUntilMs: number): Promise<StepOutcome> {
+  lock(mutations: readonly Mutation[], listed: readonly Key[], waitsUntilMs: number): Promise<StepOutcome> {
+    return this.#lock(mutations, listed, waitsUntilMs, false)
+  }
+
+  /**
+   * Like {@link lock}, for the primary key's range, once all other intents are written. A commit
+   * follows each try at once. It finds no record, and so does nothing, unless the try has succeeded.
+   * {@link commit} reports its outcome. The write must have no reads to validate.
+   */
+  lockAndCommit(mutations: readonly Mutation[], listed: readonly Key[], waitsUntilMs: number): Promise<StepOutcome> {
+    return this.#lock(mutations, listed, waitsUntilMs, true)
+  }
+
+  async #lock(
+    mutations: readonly Mutation[],
+    listed: readonly Key[],
+    waitsUntilMs: number,
+    commits: boolean,
+  ): Promise<StepOutcome> {
     const { stepSender, transaction, primaryKey, begunAfter, write } = this
     const { key } = mutations[0]!
     const secondaryKeys = key === primaryKey ? listed : []
@@ -72,11 +92,18 @@ export class TwoPhaseCommitAttempt {
     stepSender.recordCleaner.sendWith(key)
     for (;;) {
       const guard = Number.isFinite(this.#expiresAt) ? { before: this.#expiresAt } : undefined
-      const outcome = await stepSender.send(key, step, this.deadline.atMs, {
+      const locking = stepSender.send(key, step, this.deadline.atMs, {
         sequence,
         guard,
         cancellation: write.cancellation,
       })
+      const committed = commits ? await this.commit() : undefined
+      const outcome = await locking
+      // Whatever the lock step's answer, a copy of it may have been applied before the commit.
+      if (committed?.kind === 'done' || committed?.kind === 'unknown') {
+        this.#earlyCommit = committed
+        return { kind: 'done', version: 0 }
+      }
       if (outcome.kind === 'expiring') this.#expiresAt = Math.min(this.#expiresAt, outcome.expiresAt)
       else if (outcome.kind === 'locked' && stepSender.deps.clock.now() < waitsUntilMs) await stepSender.pause(0)
       else return outcome
@@ -95,6 +122,7 @@ export class TwoPhaseCommitAttempt {
 
   /** Call this once all intents are written. */
   async commit(): Promise<StepOutcome> {
+    if (this.#earlyCommit !== undefined) return this.#earlyCommit
     const { transaction, write } = this
     const lockedAt = this.#lockedAt
     const expiresFirst = this.#expiresAt < (write.fence?.until ?? Number.POSITIVE_INFINITY)

@@ -10,6 +10,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import {
+  isUnconditionalAdd,
   needsDiskSpace,
   OUTCOME_FORGOTTEN,
   OUTCOME_LOCKED,
@@ -277,7 +278,8 @@ export class WriteRequestBatch extends RangeBatch<Key, Version> {
    * are always answered, because their coordinator decides how long to wait.
    *
    * An interactive commit that meets a reservation fails at once, because the holder is about to
-   * change its keys. It must wait instead if an earlier attempt may have been applied.
+   * change its keys. It must wait instead if an earlier attempt may have been applied, or if the
+   * reserved key may be a counter that it only adds to.
    */
   answerOutcomes(
     outcomes: readonly OutcomeCode[],
@@ -396,7 +398,8 @@ export function isStep(payload: WritePayload): payload is TransactionStep {
 }
 
 function isInteractive(payload: WritePayload): boolean {
-  return isStep(payload) && 'mutations' in payload && payload.mutations[0]!.guard?.notAfter !== undefined
+  if (!isStep(payload) || !('mutations' in payload)) return false
+  return payload.mutations[0]!.guard?.notAfter !== undefined && !payload.mutations.some(isUnconditionalAdd)
 }
 
 export function hasValue(payload: WritePayload): boolean {

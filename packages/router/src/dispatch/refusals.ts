@@ -22,6 +22,7 @@ import {
   outcomeKind,
   PREFIXED_KEY_BYTES_MAX,
   positionOfMismatch,
+  positionOfNotAnInteger,
   userKeyBytes,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
@@ -166,10 +167,7 @@ export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraE
     case 'too-late':
       return new CordilleraError('LOCK_LOST')
     case 'not-an-integer':
-      return new CordilleraError('NOT_AN_INTEGER', {
-        detail:
-          'the stored value is not a decimal integer, or the sum is not between -2^52 and 2^52; nothing was written',
-      })
+      return notAnInteger({ position: positionOfNotAnInteger(outcome) })
     case 'too-large':
       return new CordilleraError('VALUE_TOO_LARGE', {
         detail: `only a value of up to ${MODIFIED_BYTES_MAX} bytes can be touched; put a larger one again`,
@@ -192,6 +190,14 @@ export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraE
     default:
       return assertNever(kind)
   }
+}
+
+/** In a batch, `where` has the position or the key of the addition. */
+export function notAnInteger(where: { position?: number | undefined; storedKey?: Key }): CordilleraError {
+  const detail =
+    'the stored value is not a decimal integer, or the sum is not between -2^52 and 2^52; nothing was written'
+  const isKnown = where.position !== undefined || where.storedKey !== undefined
+  return new CordilleraError('NOT_AN_INTEGER', { detail, ...(isKnown && { details: where }) })
 }
 
 /** The keys of a transaction step are no longer in one range. */

@@ -28,7 +28,7 @@ const QUEUED_MS_MAX = 256 * RESERVATION_MS_MAX
 
 export interface ReservationPlan {
   /** The lost attempt, whose reads and writes are reserved. */
-  readonly change: TransactionChange
+  readonly change: Pick<TransactionChange, 'mutations' | 'reads'>
   readonly holdMs: number
 }
 
@@ -110,7 +110,7 @@ export class KeyReserver {
 }
 
 /** Leaves out reads without an end, which no keyspace can make. */
-function spansOf({ mutations, reads }: TransactionChange): KeySpan[] {
+function spansOf({ mutations, reads }: ReservationPlan['change']): KeySpan[] {
   const spans = mutations.map(({ key }) => ({ start: key, end: keyAfter(key) }))
   for (const { start, end } of reads) if (end !== null) spans.push({ start, end })
   const shortened = spans.map(({ start, end }) => ({ start: shortenBound(start), end: shortenBound(end) }))

@@ -23,6 +23,10 @@ export class ReadSet {
     return spans
   }
 
+  has(key: Key): boolean {
+    return this.#keys.has(key) || this.#scanned.has(key)
+  }
+
   addKey(key: Key, isFound: boolean): void {
     this.#keys.set(key, isFound)
   }

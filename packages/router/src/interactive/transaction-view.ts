@@ -1,18 +1,22 @@
 import { badRequest, type Cancellation, type Key, unpooledCopy, type Version } from '@cordillera/base'
 import {
+  addToCounter,
+  COUNTER_BYTES_MAX,
   expiryOfPut,
   type Fence,
   guardedBy,
+  isCounter,
   LONE_BATCH_LIMITS,
   type Mutation,
   type ReservationTicket,
+  type ScanEntry,
   type ScanPage,
   type ScanPlan,
   userKeyBytes,
   type VersionedValue,
   withExpiry,
 } from '@cordillera/ranges'
-import { refuseBatch } from '../dispatch/refusals.js'
+import { notAnInteger, refuseBatch } from '../dispatch/refusals.js'
 import { ReadSet, type ReadSpan } from './read-set.js'
 import {
   coveredBy,
@@ -42,6 +46,12 @@ export interface ValueExpiry {
   readonly expiresAt?: Version | undefined
 }
 
+/** A value, an amount to add to a counter, or undefined for a delete. */
+export type BufferedChange = Uint8Array | number | undefined
+
+/** Takes the place and the room of a sum that is not known yet. */
+const UNKNOWN_SUM = new Uint8Array(COUNTER_BYTES_MAX)
+
 type ViewPlan = Omit<ScanPlan, 'at'>
 
 /** Lets the caller of a single read abort it. */
@@ -59,12 +69,13 @@ export interface TransactionViewDeps {
 
 /**
  * An interactive transaction's snapshot, with its own buffered writes on top. It takes no locks and
- * sends only reads. A serializable transaction also records its read set.
+ * sends only reads. It records its read set, which a serializable transaction validates.
  */
 export class TransactionView {
   readonly #deps: TransactionViewDeps
   readonly #reads = new ReadSet()
   readonly #buffer = new TransactionWriteBuffer()
+  #hasAdded = false
   #hasEnded = false
   #bytes = 0
 
@@ -82,49 +93,56 @@ export class TransactionView {
   }
 
   async get(key: Key, written?: WriteBufferSnapshot, call?: ReadCall): Promise<ViewedValue | undefined> {
-    if (this.#buffer.has(key, written)) return this.#buffer.get(key, written)
-    const { at, isolation, get } = this.#deps
-    const found = await get(key, at, call)
-    if (isolation === 'serializable') this.#reads.addKey(key, found !== undefined)
-    return found
+    if (!this.#buffer.has(key, written)) return this.#getStored(key, call)
+    const own = this.#buffer.get(key, written)
+    return own?.by === undefined ? own : this.#readSum(key, own, call)
   }
 
   /** After a full page, `more` may be true although the transaction has deleted all other keys. */
-  scan(plan: ViewPlan, written: WriteBufferSnapshot = this.written, call?: ReadCall): Promise<ScanPage> {
-    return this.#buffer.scan(plan, written, (part) => this.#read(part, call))
+  async scan(plan: ViewPlan, written: WriteBufferSnapshot = this.written, call?: ReadCall): Promise<ScanPage> {
+    const page = await this.#buffer.scan(plan, written, (part) => this.#read(part, call))
+    if (!this.#hasAdded) return page
+    const withSum = async (entry: ScanEntry & ViewedValue): Promise<ScanEntry> => {
+      if (entry.by === undefined) return entry
+      const sum = await this.#readSum(entry.key, entry, call)
+      return { ...sum, key: entry.key, value: plan.values ? sum.value : entry.value }
+    }
+    return { ...page, entries: await Promise.all(page.entries.map(withSum)) }
   }
 
-  write(key: Key, value: Uint8Array | undefined, lifetime?: ValueExpiry): void {
-    this.writeAll([[key, value, lifetime]])
+  write(key: Key, change: BufferedChange, lifetime?: ValueExpiry): void {
+    this.writeAll([[key, change, lifetime]])
   }
 
   /**
-   * Buffers all writes, or none if it throws BATCH_TOO_LARGE. Undefined deletes the key. It copies
-   * the values, because a view would keep its whole buffer alive until the commit.
+   * Buffers all writes, or none if it throws BATCH_TOO_LARGE or NOT_AN_INTEGER. It copies the
+   * values, because a view would keep its whole buffer alive until the commit.
    */
-  writeAll(
-    writes: readonly (readonly [key: Key, value: Uint8Array | undefined, lifetime?: ValueExpiry | undefined])[],
-  ): void {
+  writeAll(writes: readonly (readonly [key: Key, change: BufferedChange, lifetime?: ValueExpiry | undefined])[]): void {
     if (this.#hasEnded) {
       throw badRequest('the transaction has already ended; this write was not applied')
     }
-    // Only the last write of a key counts.
-    const changes = writes.length === 1 ? writes : new Map(writes.map(([key, value]) => [key, value]))
+    const changes = new Map<Key, ViewedValue | undefined>()
+    for (const [key, change, lifetime = {}] of writes) {
+      const value =
+        typeof change === 'number'
+          ? this.#add(key, change, lifetime, changes.has(key) ? changes : this.#buffer)
+          : change && this.#valueOf(change, lifetime)
+      changes.set(key, value)
+    }
     let bytes = this.#bytes
     let operations = this.#buffer.writes.size
-    for (const [key, value] of changes) {
+    for (const [key, written] of changes) {
       if (this.#buffer.has(key)) bytes -= bytesOf(key, this.#buffer.get(key)?.value)
       else operations++
-      bytes += bytesOf(key, value)
+      bytes += bytesOf(key, written?.value)
     }
     // In a cluster, the commit applies the lower limits.
     const refusal = refuseBatch(operations, bytes, LONE_BATCH_LIMITS)
     if (refusal !== undefined) throw refusal
-    for (const [key, value, { ttlMs, expiresAt } = {}] of writes) {
-      // A time to live counts from the commit. Until then, reads see it counted from the snapshot.
-      const written =
-        value && withExpiry({ version: 0, value: unpooledCopy(value) }, expiryOfPut(this.at, ttlMs, expiresAt))
-      this.#buffer.set(key, written && ttlMs !== undefined ? { ...written, ttlMs } : written)
+    for (const [key, written] of changes) {
+      const isShared = written !== undefined && written.by === undefined
+      this.#buffer.set(key, isShared ? { ...written, value: unpooledCopy(written.value) } : written)
     }
     this.#bytes = bytes
   }
@@ -138,18 +156,59 @@ export class TransactionView {
     const mutations: Mutation[] = []
     for (const [key, { value: written }] of this.#buffer.writes) {
       if (written === undefined) mutations.push({ kind: 'delete', key })
-      else if (written.expiresAt === undefined) mutations.push({ kind: 'put', key, value: written.value })
+      else if (written.by !== undefined) {
+        // The function may have acted on what it read, so at any isolation the first committer wins.
+        const guard = this.#reads.has(key) ? { notAfter: this.at } : undefined
+        mutations.push({ kind: 'add', key, by: written.by, ttlMs: written.ttlMs, guard })
+      } else if (written.expiresAt === undefined) mutations.push({ kind: 'put', key, value: written.value })
       else mutations.push({ kind: 'put', key, value: written.value, ...guardedBy(lifetimeOf(written)) })
     }
-    return { at: this.#deps.at, mutations, reads: this.#reads.spans }
+    return { at: this.at, mutations, reads: this.#deps.isolation === 'serializable' ? this.#reads.spans : [] }
+  }
+
+  /** A time to live counts from the commit. Until then, reads see it counted from the snapshot. */
+  #valueOf(value: Uint8Array, { ttlMs, expiresAt }: ValueExpiry): ViewedValue {
+    const written = withExpiry({ version: 0, value }, expiryOfPut(this.at, ttlMs, expiresAt))
+    return ttlMs === undefined ? written : { ...written, ttlMs }
+  }
+
+  /** The time to live counts only if the addition creates the key. */
+  #add(key: Key, by: number, lifetime: ValueExpiry, writes: EarlierWrites): ViewedValue {
+    this.#hasAdded = true
+    if (!writes.has(key)) return { ...this.#valueOf(UNKNOWN_SUM, lifetime), by }
+    const earlier = writes.get(key)
+    if (earlier?.by === undefined) {
+      const value = sumOf(key, earlier, by)
+      return earlier === undefined ? this.#valueOf(value, lifetime) : { ...earlier, value }
+    }
+    if (!isCounter(earlier.by + by)) throw notAnInteger({ storedKey: key })
+    return { ...earlier, by: earlier.by + by }
+  }
+
+  async #readSum(key: Key, { by, ttlMs }: ViewedValue, call: ReadCall | undefined): Promise<ViewedValue> {
+    const stored = await this.#getStored(key, call)
+    return this.#valueOf(sumOf(key, stored, by!), stored ?? { ttlMs })
+  }
+
+  async #getStored(key: Key, call: ReadCall | undefined): Promise<VersionedValue | undefined> {
+    const found = await this.#deps.get(key, this.at, call)
+    this.#reads.addKey(key, found !== undefined)
+    return found
   }
 
   async #read(plan: ViewPlan, call: ReadCall | undefined): Promise<ScanPage> {
-    const { at, isolation, scan } = this.#deps
-    const page = await scan({ ...plan, at }, call)
-    if (isolation === 'serializable') this.#reads.addSpan(coveredBy(plan, page), page.entries)
+    const page = await this.#deps.scan({ ...plan, at: this.at }, call)
+    this.#reads.addSpan(coveredBy(plan, page), page.entries)
     return page
   }
+}
+
+type EarlierWrites = Pick<ReadonlyMap<Key, ViewedValue | undefined>, 'has' | 'get'>
+
+function sumOf(key: Key, old: VersionedValue | undefined, by: number): Uint8Array {
+  const sum = addToCounter(old, by)
+  if (sum === undefined) throw notAnInteger({ storedKey: key })
+  return sum
 }
 
 function lifetimeOf({ ttlMs, expiresAt }: ViewedValue): ValueExpiry {

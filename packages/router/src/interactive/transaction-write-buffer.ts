@@ -7,6 +7,8 @@ import { SpanSet } from './span-set.js'
 export interface ViewedValue extends VersionedValue {
   /** Only for the transaction's own write. It counts from the commit, so `expiresAt` is an estimate. */
   readonly ttlMs?: number
+  /** Set while the write only adds this to the stored counter. The `value` then stands for the sum. */
+  readonly by?: number
 }
 
 /** A transaction's writes at one moment. Only its `TransactionWriteBuffer` can read it. */

@@ -1,8 +1,10 @@
+import { Buffer } from 'node:buffer'
 import {
   CordilleraError,
   type Key,
   keyAfter,
   type ManualClock,
+  PROTOCOL_NEWEST,
   type Random,
   silentLogger,
   type Version,
@@ -72,6 +74,7 @@ export class InMemoryRanges {
       dedup,
       isLone: () => false,
       rangeOf: (key) => (key < this.#border ? 1 : 2),
+      endOfRange: (key) => (key < this.#border ? this.#border : null),
       admission: { tryBegin: () => undefined, onAnswered: () => {}, trackAge: (call) => call },
       gate: { needOf: () => undefined, wait: () => {} },
       send: (command, deadlineMs, done) => {
@@ -216,7 +219,7 @@ export class InMemoryRanges {
     if (command.kind !== 'transaction') throw new Error('transactions alone')
     const isRight = command.key >= this.#border
     if (keysOfStep(command.step).some((key) => key >= this.#border !== isRight)) return 'scattered'
-    const builder = new WriteBlockBuilder(this.#epochVersion, { nodeId, incarnation })
+    const builder = new WriteBlockBuilder(this.#epochVersion, { nodeId, incarnation }, 64, PROTOCOL_NEWEST)
     builder.transact(command.sequence, command.key, command.step, command.guard)
     const descriptor: Descriptor = {
       rangeId: isRight ? 2 : 1,
@@ -235,7 +238,10 @@ export class InMemoryRanges {
       metadata,
       versionOf,
       endOf: () => 0,
-      modifiedOf: () => undefined,
+      modifiedOf: (key: Key) => {
+        const last = this.history.get(key)?.at(-1)
+        return last?.value === undefined ? undefined : { version: last.version, value: Buffer.from(last.value) }
+      },
       etcdHeaderOf: () => undefined,
       idempotencyRecordOf,
     }
