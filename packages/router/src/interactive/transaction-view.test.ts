@@ -176,3 +176,54 @@ it('keeps a sorted map balanced, so that sorted keys do not overflow the stack',
     expect([...map.within(ALL)]).toMatchObject([{ key: keyOf(0), value: 0 }])
   }
 })
+
+describe('an addition', () => {
+  const stored = [{ key: 'c', version: 3, value: Buffer.from('40'), expiresAt: 9_000 }]
+  const viewOf = (isolation: 'snapshot' | 'serializable' = 'serializable') =>
+    new TransactionView({
+      at: 5,
+      isolation,
+      get: async (key) => stored.find((entry) => entry.key === key),
+      scan: async (plan) => pageOf(stored, plan),
+    })
+
+  it('reads nothing, and has no condition', () => {
+    const view = viewOf()
+    view.writeAll([
+      ['c', 1, { ttlMs: 7 }],
+      ['c', 2],
+    ])
+    expect(view.end()).toEqual({ at: 5, mutations: [{ kind: 'add', key: 'c', by: 3, ttlMs: 7 }], reads: [] })
+  })
+
+  it.each(['snapshot', 'serializable'] as const)('shows its sum, and then conflicts under %s', async (isolation) => {
+    const view = viewOf(isolation)
+    view.write('c', 2, { ttlMs: 1 })
+    view.write('d', -1, { ttlMs: 1 })
+    const before = view.written
+    view.write('c', 100)
+    const { entries } = await view.scan({ ...ALL, limit: 10 }, before)
+    expect(entries.map(({ key, value, expiresAt }) => [key, String(value), expiresAt])).toEqual([
+      ['c', '42', 9_000],
+      ['d', '-1', 1_005],
+    ])
+    expect(String((await view.get('c'))!.value)).toBe('142')
+    expect(view.end()!.mutations.map(({ guard }) => guard)).toEqual([{ notAfter: 5 }, { notAfter: 5 }])
+  })
+
+  it('builds on an earlier put or delete, and buffers nothing if that is no counter', () => {
+    const view = viewOf()
+    view.writeAll([
+      ['c', undefined],
+      ['c', 2],
+      ['d', Buffer.from('text')],
+    ])
+    const fails = () =>
+      view.writeAll([
+        ['c', 1],
+        ['d', 1],
+      ])
+    expect(fails).toThrow(expect.objectContaining({ code: 'NOT_AN_INTEGER', details: { storedKey: 'd' } }))
+    expect(view.end()!.mutations[0]).toEqual({ kind: 'put', key: 'c', value: Buffer.from('2') })
+  })
+})
