@@ -265,6 +265,30 @@ test('a check in another range needs only a read grant, and reveals nothing with
   }
 })
 
+test('an add in an HTTP batch needs a write grant, and acts like a single one', SLOW, async () => {
+  await change({ action: 'grant', role: 'meter', access: 'read', keyspace: 'meter', all: true })
+  await change({ action: 'grant', role: 'meter', access: 'write', keyspace: 'meter', prefix: 'own/' })
+  await Promise.all([issueToken('meg', 'meter'), splitAt('own/m', 'keyspace=meter')])
+  const admin = client('meter')
+  const batch = (ops: object[], headers = {}) => ask('meg', 'POST', '/v1/batch?keyspace=meter', { ops }, headers)
+  const event = { op: 'put', key: 'own/event', value: 'text' }
+  const add = { op: 'add', key: 'own/total', by: 3 }
+  expect(await batch([event, { ...add, key: 'other' }])).toMatchObject({ code: 'PERMISSION_DENIED' })
+  expect(await admin.keys().all()).toEqual([])
+
+  for (let i = 0; i < 2; i++)
+    expect(await batch([event, { ...add, ttlMs: 600_000 }], { 'idempotency-key': 'a' })).toMatchObject({ status: 200 })
+  const { version, expiresAt } = (await admin.getEntry(add.key))!
+  expect(expiresAt).toBeDefined()
+  const mismatch = { index: 1, key: add.key, version }
+  expect(await batch([event, { ...add, ifVersion: 0 }])).toMatchObject({ status: 412, mismatch })
+  const counter = { index: 1, key: event.key }
+  for (let i = 0; i < 2; i++)
+    expect(await batch([add, { ...add, key: event.key }], { 'idempotency-key': 'b' })).toMatchObject({ counter })
+  expect(await batch([event, { ...add, ifVersion: version, ttlMs: 1 }])).toMatchObject({ status: 200 })
+  expect(await admin.getEntry(add.key)).toMatchObject({ value: '6', expiresAt })
+})
+
 test('keyspace lists and deletes by prefix keep to the grants, across ranges and buckets', SLOW, async () => {
   const hashed = 'keyspace=logs&hashed=true'
   const fill = (query: string, keys: string[]) =>

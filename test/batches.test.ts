@@ -21,6 +21,8 @@ interface Entry {
   readonly version: number
 }
 
+const COUNTER = `${keyAtFraction(0.5)}-transfers`
+
 const keyOf = (i: number): string => `${keyAtFraction(i / ACCOUNTS)}-account`
 
 class BankWorkload {
@@ -83,7 +85,12 @@ class BankWorkload {
     const write = ({ key, value, version }: Entry, change: number) => {
       return { op: 'put', key, value: `${Number(value) + change}`, ifVersion: version }
     }
-    const ops = [write(from, -amount), write(to, amount), { op: 'put', key: mark, value: '' }]
+    const ops = [
+      write(from, -amount),
+      write(to, amount),
+      { op: 'put', key: mark, value: '' },
+      { op: 'add', key: COUNTER, by: 1 },
+    ]
     const sending = { method: 'POST', body: JSON.stringify({ ops }) }
     const answer = await send(url, '/v1/batch?timeoutMs=3000', sending).catch((error) => error)
     if (answer instanceof NotSentError) this.counts.refused++
@@ -153,4 +160,8 @@ test('the total balance survives kills, splits, merges and leader transfers', as
   expect(bank.counts.pipelined).toBeGreaterThan(0)
   expect(bank.wrong).toEqual([])
   for (const mark of bank.marks) expect((await send(one!.url, `/v1/kv/${mark}`)).status).toBe(200)
+  // Each transfer has left one mark, also if its outcome was unknown.
+  const { entries } = JSON.parse((await send(one!.url, '/v1/kv?limit=10000')).body.toString()) as { entries: Entry[] }
+  const marks = entries.filter(({ key }) => key.includes('-mark-'))
+  expect(entries.find(({ key }) => key === COUNTER)?.value).toBe(`${marks.length}`)
 })

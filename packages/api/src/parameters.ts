@@ -1,4 +1,4 @@
-import { EXPIRES_AT_MS_MAX, TTL_MS_MAX } from '@cordillera/ranges'
+import { COUNTER_BOUND, EXPIRES_AT_MS_MAX, TTL_MS_MAX } from '@cordillera/ranges'
 import { type Static, type TNull, type TObject, type TProperties, type TSchema, type TUnion, Type } from 'typebox'
 
 /** A waiting request holds memory, and proxies commonly give up after a minute anyway. */
@@ -31,6 +31,11 @@ export const ExpiresAtSchema = positiveUpTo(
   EXPIRES_AT_MS_MAX,
   'When the entry expires, in milliseconds since 1970 on the clock of the cluster.',
 )
+export const IncrementSchema = Type.Integer({
+  minimum: 1 - COUNTER_BOUND,
+  maximum: COUNTER_BOUND - 1,
+  description: 'Add this number to the counter. An absent key counts as 0.',
+})
 export const WhileSchema = positiveUpTo(
   Number.MAX_SAFE_INTEGER,
   'The `until` of a lock. The request takes effect before anybody else can get that lock, or never.',

@@ -5,6 +5,12 @@ import type { Info } from './parameters.js'
 
 const codes = Object.keys(errorKinds) as ErrorCode[]
 
+const batchOperation = {
+  index: Type.Integer({ description: 'The position in `ops`.' }),
+  key: Type.String(),
+  encoding: Type.Optional(Type.String()),
+}
+
 export const ProblemSchema = Type.Object(
   {
     type: Type.String({ description: 'A URN for the code. It cannot be opened.' }),
@@ -24,13 +30,14 @@ export const ProblemSchema = Type.Object(
     mismatch: Type.Optional(
       Type.Object(
         {
-          index: Type.Integer({ description: 'The position in `ops`.' }),
-          key: Type.String(),
-          encoding: Type.Optional(Type.String()),
+          ...batchOperation,
           version: Type.Optional(Type.Integer({ description: 'The version of the key; 0 if it is absent.' })),
         },
         { description: 'The operation of a batch whose condition failed.' },
       ),
+    ),
+    counter: Type.Optional(
+      Type.Object(batchOperation, { description: 'With `NOT_AN_INTEGER` from a batch: the last `add` of the key.' }),
     ),
     holder: Type.Optional(
       Type.Object({ id: Type.String(), token: Type.Integer() }, { description: 'With `LOCK_HELD`: the holder.' }),

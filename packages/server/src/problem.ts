@@ -29,9 +29,20 @@ export function clientError(error: unknown, logger: Logger): CordilleraError {
 export function problemOf({ code, message, retry, details }: CordilleraError): Problem {
   const { status, title } = errorKinds[code]
   const mismatch = details?.mismatch as Problem['mismatch']
+  const counter = details?.counter as Problem['counter']
   const lock = code === 'LOCK_HELD' ? (details as Pick<Problem, 'holder' | 'token'>) : undefined
   const type = `urn:cordillera:problem:${code.toLowerCase().replaceAll('_', '-')}`
-  return { type, title, status, detail: message, code, retry, ...(mismatch && { mismatch }), ...lock }
+  return {
+    type,
+    title,
+    status,
+    detail: message,
+    code,
+    retry,
+    ...(mismatch && { mismatch }),
+    ...(counter && { counter }),
+    ...lock,
+  }
 }
 
 /** Does nothing if the answer has begun. `extraHeaders` alternates names and values. */

@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { ExpiresAtSchema, StrictObject, TtlSchema } from '@cordillera/api'
+import { ExpiresAtSchema, IncrementSchema, StrictObject, TtlSchema } from '@cordillera/api'
 import { asBuffer, badRequest, CordilleraError } from '@cordillera/base'
 import { BATCH_LIMITS, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
@@ -48,6 +48,14 @@ const BatchOp = Type.Union([
   }),
   StrictObject({ op: Type.Literal('del'), key: Type.String(), ifVersion: IfVersion, encoding: OpEncoding }),
   StrictObject({
+    op: Type.Literal('add'),
+    key: Type.String(),
+    by: IncrementSchema,
+    ifVersion: IfVersion,
+    ttlMs: Type.Optional({ ...TtlSchema, description: 'The time to live of a counter that this operation creates.' }),
+    encoding: OpEncoding,
+  }),
+  StrictObject({
     op: Type.Literal('check'),
     key: Type.String(),
     ifVersion: Type.Integer({
@@ -64,7 +72,7 @@ export const BatchBody = StrictObject({
   ops: Type.Array(BatchOp, {
     minItems: 1,
     maxItems: BATCH_LIMITS.operationsMax,
-    description: 'Executed in order. If a key occurs twice, the last operation wins.',
+    description: 'Executed in order, also if a key occurs twice.',
   }),
 })
 

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { hashedKey, keyspacePrefix } from '@cordillera/ranges'
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { serveFake, type TestServer } from '../testing/http-client.js'
 
 let served: TestServer
@@ -18,8 +18,15 @@ const send = (body: unknown, query = '', headers: Record<string, string> = {}) =
     body: typeof body === 'string' ? body : JSON.stringify(body),
   })
 const put = (key: string, value: string, more: object = {}) => ({ op: 'put', key, value, ...more })
+const add = (key: string, by: unknown, more: object = {}) => ({ op: 'add', key, by, ...more })
 const held = () =>
   Object.fromEntries([...served.node.data].map(([key, { value }]) => [key, Buffer.from(value).toString()]))
+
+function spyOnWrites() {
+  const write = vi.spyOn(served.node.router.transactions, 'write')
+  onTestFinished(() => write.mockRestore())
+  return write
+}
 
 describe('a batch', () => {
   it('writes all keys at the version that it returns', async () => {
@@ -68,6 +75,51 @@ describe('a batch', () => {
     expect((await send({ ops: [put('a', 'other')] }, '', once)).status).toBe(422)
   })
 
+  it('keeps the fingerprint of release 0.1.0, so that a retry may cross an upgrade', async () => {
+    const write = spyOnWrites()
+    const ops = [{ op: 'check', key: 'c', ifVersion: 0 }, put('a', '1', { ttlMs: 5 }), { op: 'del', key: 'b' }]
+    await send({ ops }, '?keyspace=orders', { 'idempotency-key': 'old' })
+    expect(Buffer.from(write.mock.calls[0]![2]!).toString('hex')).toBe(
+      '3e4f05748af93664900809ffb2691a05bc2388fe2f540d08660e5b2e2316738a',
+    )
+  })
+
+  it('passes on the amount, time to live and condition of an add', async () => {
+    const write = spyOnWrites()
+    const ops = [add('a', -2), add('_w', 3, { ttlMs: 5, ifVersion: 0, encoding: 'base64url' })]
+    expect((await send({ ops })).json()).toEqual({ version: expect.any(Number) })
+    expect(write.mock.calls[0]![0]).toEqual([
+      { kind: 'add', key: 'default\0a', by: -2 },
+      { kind: 'add', key: 'default\0\xff', by: 3, ttlMs: 5, guard: { ifVersion: 0 } },
+    ])
+  })
+
+  it('adds once per Idempotency-Key, which belongs to the first counter', async () => {
+    const statusOf = async (...ops: object[]) => (await send({ ops }, '', { 'idempotency-key': 'event-7' })).status
+    for (let i = 0; i < 2; i++) expect(await statusOf(put('event', ''), add('total', 3))).toBe(200)
+    expect(await statusOf(put('event', ''), add('total', 4))).toBe(422)
+    expect(await statusOf(put('other', ''), add('total', 3))).toBe(422)
+    expect(held()).toEqual({ 'default\0event': '', 'default\0total': '3' })
+  })
+
+  it.each(['', '?keyspace=orders&hashed=true'])('names the add that finds no counter, with "%s"', async (query) => {
+    const binary = { encoding: 'base64url' }
+    await send({ ops: [put('_w', 'eA', binary)] }, query)
+    const before = held()
+    expect((await send({ ops: [add('fine', 1), add('_w', 1, binary), put('b', '')] }, query)).json()).toMatchObject({
+      status: 409,
+      code: 'NOT_AN_INTEGER',
+      detail: expect.stringContaining('ops[1] on "_w"'),
+      counter: { index: 1, key: '_w', ...binary },
+    })
+    expect(held()).toEqual(before)
+  })
+
+  it('names the operation with the condition, and not a later add of its key', async () => {
+    const refused = await send({ ops: [put('a', '1', { ifVersion: 9 }), add('a', 1)] })
+    expect(refused.json()).toMatchObject({ status: 412, mismatch: { index: 0, key: 'a', version: 0 } })
+  })
+
   it.each([
     ['no operations', { ops: [] }, 400, 'BAD_REQUEST', 'ops must have at least one'],
     ['no list', { ops: 'all' }, 400, 'BAD_REQUEST', 'ops must be a list'],
@@ -76,6 +128,12 @@ describe('a batch', () => {
     ['a put without a value', { ops: [{ op: 'put', key: 'a' }] }, 400, 'BAD_REQUEST', 'ops[0] is not'],
     ['an unknown member', { ops: [put('a', '1', { ttl: 5 })] }, 400, 'BAD_REQUEST', 'ops[0] is not'],
     ['a negative version', { ops: [put('a', '1', { ifVersion: -1 })] }, 400, 'BAD_REQUEST', 'ops[0] is not'],
+    ['an add without an amount', { ops: [add('a', undefined)] }, 400, 'BAD_REQUEST', 'by is missing'],
+    ['an amount in a string', { ops: [add('a', '1')] }, 400, 'BAD_REQUEST', 'by must be an integer'],
+    ['a fraction', { ops: [add('a', 0.5)] }, 400, 'BAD_REQUEST', 'by must be an integer'],
+    ['too large an amount', { ops: [add('a', -(2 ** 52))] }, 400, 'BAD_REQUEST', 'from -4503599627370495 to'],
+    ['an add with expiresAt', { ops: [add('a', 1, { expiresAt: 2e12 })] }, 400, 'BAD_REQUEST', '"expiresAt"'],
+    ['an add with no time to live', { ops: [add('a', 1, { ttlMs: 0 })] }, 400, 'BAD_REQUEST', 'ttlMs must be'],
     ['a lone surrogate', '{"ops":[{"op":"put","key":"\\ud800","value":""}]}', 400, 'BAD_ENCODING', 'surrogate'],
     [
       'a lone surrogate as a value',

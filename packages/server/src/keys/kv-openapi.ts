@@ -3,6 +3,7 @@ import {
   EncodingSchema,
   ExpiresAtSchema,
   HashedSchema,
+  IncrementSchema,
   TimeoutSchema,
   TtlSchema,
   WhileSchema,
@@ -71,7 +72,7 @@ function read(operationId: string, summary: string, refusals: object): object {
 
 function modify(refusals: object): object {
   const operation = write('modifyKey', 'Add to a counter, or renew a time to live', refusals, [
-    parameter('query', 'add', 'Add this number to the counter. An absent key counts as 0.', { type: 'integer' }),
+    parameter('query', 'add', 'Add this number to the counter. An absent key counts as 0.', IncrementSchema),
     parameter('query', 'ttlMs', 'With `add`: the time to live of a counter that this call creates.', TtlSchema),
     parameter('query', 'touch', 'Instead of `add`: the new time to live of a value of up to 4 KiB.', TtlSchema),
   ])

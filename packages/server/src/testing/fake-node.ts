@@ -3,6 +3,7 @@ import type { ClusterInfo, NodeInfo, RangeFilter, RangeInfo, RangeList } from '@
 import { type Overview, OverviewSchema } from '@cordillera/api'
 import { CordilleraError, type Diagnosis, type Key, localDiagnosis, type Version } from '@cordillera/base'
 import {
+  addToCounter,
   type CallKeys,
   type CallKind,
   keyspacePrefix,
@@ -218,14 +219,25 @@ export class FakeNode implements ServedNode {
     for (const { key, guard } of mutations) {
       const version = this.data.get(key)?.version ?? 0
       const isMet = (guard?.ifVersion ?? version) === version
-      if (!isMet) return new CordilleraError('VERSION_MISMATCH', { details: { version } })
+      if (!isMet) return new CordilleraError('VERSION_MISMATCH', { details: { version, storedKey: key } })
     }
-    const written = ++this.#version
+    const version = ++this.#version
+    const written = new Map<Key, VersionedValue | undefined>()
     for (const mutation of mutations) {
-      if (mutation.kind === 'put') this.data.set(mutation.key, { version: written, value: mutation.value })
-      else if (mutation.kind === 'delete') this.data.delete(mutation.key)
+      const { key } = mutation
+      if (mutation.kind === 'put') written.set(key, { version, value: mutation.value })
+      else if (mutation.kind === 'delete') written.set(key, undefined)
+      else if (mutation.kind === 'add') {
+        const value = addToCounter((written.has(key) ? written : this.data).get(key), mutation.by)
+        if (value === undefined) return new CordilleraError('NOT_AN_INTEGER', { details: { storedKey: key } })
+        written.set(key, { version, value })
+      }
     }
-    return written
+    for (const [key, entry] of written) {
+      if (entry === undefined) this.data.delete(key)
+      else this.data.set(key, entry)
+    }
+    return version
   }
 
   #run(key: Key, value: Uint8Array | undefined, guard: WriteGuard | undefined): Outcome {
