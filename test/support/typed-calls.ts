@@ -262,6 +262,25 @@ db.batch([{ type: 'put', sublevel: links, key: 'a', value: link, tll: ttl }])
 // @ts-expect-error
 db.batch([{ type: 'put', key: 'a' }])
 
+// An add fits into every kind of batch.
+db.batch([
+  putLink,
+  { type: 'add', key: 'n', by: 1, ttl, ifVersion: 0 },
+  { type: 'add', sublevel: names, key: 1, by: -1 },
+])
+db.batch().add('n').add(1, 2, { sublevel: names, ttl }).add(bytes, 1, { keyEncoding: 'buffer' }).put('a', 'b')
+links.hooks.prewrite.add((_, batch) => batch.add({ type: 'add', sublevel: names, key: 1, by: 1 }))
+// @ts-expect-error
+db.batch([{ type: 'add', key: 'n' }])
+// @ts-expect-error
+db.batch([{ type: 'add', key: 'n', by: '1' }])
+// @ts-expect-error
+db.batch([{ type: 'add', sublevel: names, key: 'n', by: 1 }])
+// @ts-expect-error
+db.batch().add('n', 1, { sublevel: names })
+// @ts-expect-error
+db.batch().add('n', 1, { expiresAt: 1 })
+
 // The methods that Cordillera adds, on a database.
 remote.getEntry('a', null)
 typeOf((await remote.getEntry('a', { snapshot }))?.value).is<Link | undefined>()
@@ -392,8 +411,12 @@ db.transaction(async (tx) => {
   tx.sublevel(links) satisfies typeof links
   typeOf(await tx.sublevel(links).get('a')).is<Link | undefined>()
   await tx.batch([putName, { ...putLink, sublevel: tx.sublevel(links) }])
+  typeOf(tx.add('n')).is<Promise<void>>()
+  typeOf(tx.sublevel(names).add(1, 2, { ttl })).is<Promise<void>>()
+  typeOf(tx.add(1, 2, { sublevel: names })).is<Promise<void>>()
+  typeOf(tx.add(bytes, 2, { keyEncoding: 'buffer' })).is<Promise<void>>()
   // @ts-expect-error
-  tx.add('n')
+  tx.sublevel(names).add('a')
   // @ts-expect-error
   tx.transaction(() => {})
   // @ts-expect-error

@@ -1,9 +1,11 @@
 /** The public API. `exports.test.ts` pins this list. The command starts in `cli/main.ts`. */
 export type { ErrorCode } from '@cordillera/base'
 export {
+  type AddOperation,
   type AddOptions,
   type BackupInfo,
   type BackupOptions,
+  type BatchAddOptions,
   type CallOptions,
   type Change,
   type Changes,

@@ -42,7 +42,7 @@ it('add and touch refuse what they cannot do', async () => {
     KEY_NOT_FOUND: [db.touch('absent', 1_000)],
     VERSION_MISMATCH: [db.touch('absent', 1_000, { ifVersion: 1 }), db.touch('text', 1_000, { ifVersion: 1 })],
     LEVEL_INVALID_KEY: [db.add(null as never)],
-    LEVEL_NOT_SUPPORTED: [db.transaction((tx: typeof db) => void tx.add('n'))],
+    LEVEL_NOT_SUPPORTED: [db.transaction((tx: typeof db) => void tx.touch('n', 1_000))],
     LEVEL_ABORTED: [db.add('n', 1, { signal: AbortSignal.abort() })],
     BAD_REQUEST: [
       db.add('n', 0.5),
@@ -73,6 +73,9 @@ it('every call with while works before that timestamp, and fails after it', asyn
     () => db.batch([{ type: 'check', key: 'absent', ifVersion: 0 }], options),
     () => sub.batch().put('a', '1').write(options),
     () => db.add('a', 1, options),
+    () => db.batch([{ type: 'add', key: 'a', by: 1 }], options),
+    () => db.batch().add('a').add('z').write(options),
+    () => db.transaction((tx) => tx.add('a'), options),
     () => db.touch('a', 600_000, options),
     () => sub.get('a', options),
     () => db.getEntry('a', options),

@@ -8,9 +8,9 @@
  * The second one must come last, because the compiler reports why the last signature did not fit.
  * In the first one, `put` takes `V | VDefault`, so that a literal is not widened out of a union.
  */
-import type { AbstractBatchOperation } from 'abstract-level'
+import type { AbstractBatchOperation, AbstractDatabaseHooks, AbstractOpenOptions } from 'abstract-level'
 import type { FirstParts, SublevelOf } from '../options/read-options.js'
-import type { CheckOperation } from '../options/write-options.js'
+import type { AddOperation, CheckOperation } from '../options/write-options.js'
 
 /**
  * The type `T`. The compiler checks an argument against it, but does not infer `T` from the
@@ -52,8 +52,18 @@ export type Encoded<K, V, KDefault, VDefault> = (KeyEncoded | ValueEncoded) &
  */
 type Unchanged<T, Default> = [T] extends [Default] ? unknown : [Default] extends [T] ? unknown : { sublevel: object }
 
-/** An operation of a batch: a `put`, a `del` or a `check`. */
-export type Operation<K, V> = AbstractBatchOperation<any, K, V> | CheckOperation<K>
+/** An operation of a batch: a `put`, a `del`, an `add` or a `check`. */
+export type Operation<K, V> = AbstractBatchOperation<any, K, V> | AddOperation<K> | CheckOperation<K>
+
+/**
+ * The hooks of `abstract-level`, whose `prewrite` may also add an `add`. `any` keeps databases and
+ * sublevels assignable to the classes of `abstract-level`.
+ */
+export type Hooks = AbstractDatabaseHooks<
+  any,
+  AbstractOpenOptions,
+  AbstractBatchOperation<any, any, any> | AddOperation<any>
+>
 
 /**
  * The operation that `Given` must be. It has the types of its own `sublevel`, or else `K` and `V`.

@@ -108,7 +108,7 @@ export function withNotOpenErrors<Base extends new (...args: any[]) => object>(b
     override batch(...args: unknown[]): unknown {
       if (args.length === 0) {
         requireOpen(this)
-        return explainLateCalls(this, super.batch(), 'LEVEL_BATCH_NOT_OPEN', ['write'], ['put', 'del', 'clear'])
+        return explainLateCalls(this, super.batch(), 'LEVEL_BATCH_NOT_OPEN', ['write'], ['put', 'del', 'add', 'clear'])
       }
       if (this.status === 'open') return super.batch(...args)
       // Unlike other deferred calls, a batch would not come through here again.

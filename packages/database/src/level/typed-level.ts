@@ -17,6 +17,7 @@ import type {
   AbstractValueIterator,
   AbstractValueIteratorOptions,
 } from 'abstract-level'
+import type { BatchAddOptions } from '../options/write-options.js'
 import type { Encoded, Fixed, KeyEncoded, Typed } from './call-types.js'
 import type { Formatted } from './formats.js'
 
@@ -135,4 +136,7 @@ export interface TypedChainedBatch<Database, KDefault, VDefault>
   del(key: KDefault): this
   del<K = KDefault>(key: K, options: AbstractChainedBatchDelOptions<Database, K> & KeyEncoded): this
   del<K = KDefault>(key: Fixed<K>, options?: Typed<AbstractChainedBatchDelOptions<Database, K>, K, unknown>): this
+  /** Adds the integer `by` (default 1) to a counter. See `AddOperation`. */
+  add<K = KDefault>(key: K, by: number | undefined, options: BatchAddOptions & KeyEncoded): this
+  add<K = KDefault>(key: Fixed<K>, by?: number, options?: Typed<BatchAddOptions, K, unknown>): this
 }

@@ -4,7 +4,10 @@ import type { TransactionView } from '@cordillera/router'
 import { decodeError } from '../level/decode-errors.js'
 import { type Encodings, formatValue, keyOf, storedValueOf } from '../level/formats.js'
 import { hasFunctions } from '../level/guarded-level.js'
+import { refuseMsgpackCounter } from '../level/own-encodings.js'
+import { checkIncrement } from '../options/write-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
+import { namingEntry } from '../store/entry-errors.js'
 import { isTraced } from '../tracing.js'
 import { type Emitter, openAtOnce, type TransactionScope } from './transaction-scope.js'
 import { TransactionStore } from './transaction-store.js'
@@ -27,8 +30,8 @@ export interface TransactionProxyDeps<Tx> {
 
 /**
  * Provides the `tx` of one attempt. A whole database costs more to build than the calls of a small
- * transaction, so `tx` is a proxy. It serves plain calls of `get`, `getMany`, `put` and `del`
- * itself. Any other use builds the database, which then gets all calls. Both work on the same
+ * transaction, so `tx` is a proxy. It serves plain calls of `get`, `getMany`, `put`, `del` and
+ * `add` itself. Any other use builds the database, which then gets all calls. Both work on the same
  * buffer. A pool of databases would let a late call of one transaction end up in another.
  */
 export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
@@ -78,17 +81,26 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
 
   put(key: unknown, value: unknown, options?: object): Promise<void> {
     if (!this.#isPlain(options) || isAbsent(key) || isAbsent(value)) return this.#forward('put', key, value, options)
-    return this.#write(key, value)
+    return this.#write(key, () => storedValueOf(this.#deps.db.valueEncoding().encode(value)))
   }
 
   del(key: unknown, options?: object): Promise<void> {
     if (!this.#isPlain(options) || isAbsent(key)) return this.#forward('del', key, options)
-    return this.#write(key, undefined)
+    return this.#write(key, () => undefined)
+  }
+
+  add(key: unknown, by: unknown = 1, options?: object): Promise<void> {
+    if (!this.#isPlain(options) || isAbsent(key)) return this.#forward('add', key, by, options)
+    return this.#write(key, () => {
+      refuseMsgpackCounter(this.#deps.db.valueEncoding())
+      return checkIncrement(by)
+    })
   }
 
   #member(name: string | symbol): unknown {
     if (this.#built === undefined) {
-      if (name === 'get' || name === 'getMany' || name === 'put' || name === 'del') return this[name].bind(this)
+      if (name === 'get' || name === 'getMany' || name === 'put' || name === 'del' || name === 'add')
+        return this[name].bind(this)
       if (name === 'status') return this.#scope.hasEnded ? 'closed' : 'open'
     }
     const built = this.#build()
@@ -111,17 +123,24 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   }
 
   async #read(key: unknown): Promise<unknown> {
-    const found = await this.#buffer.get(this.#keyOf(key))
+    const storedKey = this.#keyOf(key)
+    let found: VersionedValue | undefined
+    try {
+      found = await this.#buffer.get(storedKey)
+    } catch (error) {
+      throw namingEntry(error)
+    }
     return found && this.#decode(key, found)
   }
 
-  #write(key: unknown, value: unknown): Promise<void> {
+  /** `changeOf` returns the new value, the amount to add, or undefined to delete the key. */
+  #write(key: unknown, changeOf: () => Uint8Array | number | undefined): Promise<void> {
     try {
-      const bytes = value === undefined ? undefined : storedValueOf(this.#deps.db.valueEncoding().encode(value))
-      this.#buffer.write(this.#keyOf(key), bytes)
+      const change = changeOf()
+      this.#buffer.write(this.#keyOf(key), change)
       return Promise.resolve()
     } catch (error) {
-      return this.#scope.track(Promise.reject(error))
+      return this.#scope.track(Promise.reject(namingEntry(error)))
     }
   }
 

@@ -1,5 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { CordilleraError, type Key, keyAfter } from '@cordillera/base'
+import { isUnconditionalAdd, type Mutation } from '@cordillera/ranges'
 import type { TransactionHost } from '@cordillera/router'
 
 const tracedWrites = new AsyncLocalStorage<{ readonly source: object; readonly written: Set<Key> }>()
@@ -76,11 +77,12 @@ export class SelfConflictDetector {
     })
   }
 
-  #explain(cause: CordilleraError, mutations: readonly { readonly key: Key }[]): CordilleraError {
+  #explain(cause: CordilleraError, mutations: readonly Mutation[]): CordilleraError {
     if (this.#trace === undefined || cause.code !== 'TRANSACTION_CONFLICT') return cause
     const { written, read } = this.#trace
     const wasRead = (key: Key): boolean => read.some(({ start, end }) => key >= start && (end === null || key < end))
-    this.#isFound = mutations.some(({ key }) => written.has(key)) || [...written].some(wasRead)
+    const isOverwritten = (mutation: Mutation): boolean => !isUnconditionalAdd(mutation) && written.has(mutation.key)
+    this.#isFound = mutations.some(isOverwritten) || [...written].some(wasRead)
     if (!this.#isFound) return cause
     const detail = 'the transaction conflicts with a write that its own function made through db; write through tx'
     return new CordilleraError('TRANSACTION_CONFLICT', { detail, cause })

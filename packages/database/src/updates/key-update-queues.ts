@@ -14,7 +14,14 @@ const LOSSES_MAX = 3
 /** Calls that were made within this time of each other share a deadline. */
 const SAME_DEADLINE_MS = 100
 /** A single call can cause these errors, for example through the operations that a hook adds. */
-const ONE_CALLS_FAULT: readonly ErrorCode[] = ['BATCH_TOO_LARGE', 'VALUE_TOO_LARGE', 'PERMISSION_DENIED', 'BAD_REQUEST']
+const ONE_CALLS_FAULT: readonly ErrorCode[] = [
+  'BATCH_TOO_LARGE',
+  'VALUE_TOO_LARGE',
+  'PERMISSION_DENIED',
+  'BAD_REQUEST',
+  'NOT_AN_INTEGER',
+  'UPGRADE_PENDING',
+]
 
 interface QueuedUpdate {
   readonly update: UpdateCall

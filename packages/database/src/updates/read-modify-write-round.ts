@@ -169,7 +169,8 @@ export class ReadModifyWriteRound {
       (mutation): WriteOperation => ({
         key: mutation.key,
         value: mutation.kind === 'put' ? mutation.value : undefined,
-        ttlMs: mutation.guard?.ttlMs,
+        by: mutation.kind === 'add' ? mutation.by : undefined,
+        ttlMs: mutation.kind === 'add' ? mutation.ttlMs : mutation.guard?.ttlMs,
         expiresAt: mutation.guard?.expiresAt,
         ifVersion: mutation.key === key ? ifVersion : undefined,
       }),

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { CLIENT_IDS_FROM, ManualClock, silentLogger } from '@cordillera/base'
+import { CLIENT_IDS_FROM, ManualClock, Protocol, silentLogger } from '@cordillera/base'
 import { Authenticator, decodeWriteBlock, Login, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeRequest } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
@@ -50,7 +50,7 @@ function deniedIn(request: RangeRequest) {
 }
 
 function writeOf(add: Add): RangeRequest {
-  const builder = new WriteBlockBuilder(1, transaction)
+  const builder = new WriteBlockBuilder(Protocol.addInBatches, transaction)
   for (const key of KEYS) add(builder, key)
   return { kind: 'write', rangeId: 2, count: KEYS.length, block: builder.take() }
 }
@@ -68,6 +68,12 @@ it.each<[string, keyof typeof DENIED, Add]>([
   ['a plain put', 'write', (builder, key) => builder.put(1, key, value)],
   ['a conditional delete', 'write', (builder, key) => builder.delete(1, key, { ifVersion: 3 })],
   ['a put in a group', 'write', inStep((key) => ({ step: 'group', mutations: [allowed, { ...allowed, key }] }))],
+  [
+    'an add in a group',
+    'write',
+    inStep((key) => ({ step: 'group', mutations: [allowed, { kind: 'add', key, by: 1 }] })),
+  ],
+  ['an intent to add', 'write', inStep((key) => ({ ...lock, mutations: [allowed, { kind: 'add', key, by: 1 }] }))],
   ['a check in a group', 'read', inStep((key) => ({ step: 'group', mutations: [allowed, { kind: 'check', key }] }))],
   ['an intent to delete', 'write', inStep((key) => ({ ...lock, mutations: [allowed, { kind: 'delete', key }] }))],
   ['an intent to check', 'read', inStep((key) => ({ ...lock, mutations: [{ kind: 'check', key }] }))],
