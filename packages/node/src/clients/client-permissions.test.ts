@@ -50,7 +50,7 @@ function deniedIn(request: RangeRequest) {
 }
 
 function writeOf(add: Add): RangeRequest {
-  const builder = new WriteBlockBuilder(Protocol.addInBatches, transaction)
+  const builder = new WriteBlockBuilder(1, transaction, 512, Protocol.addInBatches)
   for (const key of KEYS) add(builder, key)
   return { kind: 'write', rangeId: 2, count: KEYS.length, block: builder.take() }
 }
