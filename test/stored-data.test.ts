@@ -2,7 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ScanAnswer } from '@cordillera/api'
 import { decodeOracleRecord } from '@cordillera/timestamps'
-import { connect, open, restore } from 'cordillera'
+import { type Cordillera, connect, open, restore } from 'cordillera'
 import { describe, expect, test } from 'vitest'
 import { ARCHIVES, extractArchive } from '../tools/stored-data/archive.js'
 import {
@@ -70,6 +70,15 @@ async function writeOn(openKeyspace: OpenKeyspace, entries: Entry[]): Promise<vo
   await Promise.all([db, shop, tenant].map((one) => one!.close()))
 }
 
+/** This needs a later protocol than that of 0.1.0. */
+async function addInBatch(tenant: Cordillera): Promise<void> {
+  await tenant.batch([
+    { type: 'put', key: 'event', value: '', ifVersion: 0 },
+    { type: 'add', key: 'counter', by: 4 },
+  ])
+  expect(await tenant.get('counter')).toBe('20')
+}
+
 test('the data of the first release is there', () => {
   expect(RELEASES).toContain('0.1.0')
 })
@@ -80,6 +89,7 @@ describe.each(RELEASES)('release %s', (release) => {
     const openKeyspace: OpenKeyspace = (keyspace) => open(join(directory, name), { keyspace })
     expect(await readEntries(openKeyspace)).toEqual(expected[name])
     await writeOn(openKeyspace, expected[name])
+    await addInBatch(closedAfterTest(openKeyspace(KEYSPACES[2]!)))
   })
 
   test('the directories of three nodes form their cluster again', async () => {
@@ -108,6 +118,8 @@ describe.each(RELEASES)('release %s', (release) => {
       expect(await openKeyspace('tenant-2').add('once', 1, { idempotencyKey: `once-${round}` })).toBe(round)
     }
     await writeOn(openKeyspace, expected.cluster)
+    await runCommand(node, 'upgrade', 'finalize')
+    await addInBatch(openKeyspace(KEYSPACES[2]!))
   })
 
   test('a backup restores, with its change log, users and settings', async () => {

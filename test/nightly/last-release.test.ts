@@ -18,7 +18,22 @@ import { closedAfterTest, scratchDirectory, startCluster } from '../support/scra
  * with `UPGRADE_PENDING` and write nothing before finalizing, and succeed afterwards. Each call
  * gets an empty keyspace, and may check its own result with `expect`.
  */
-const GATED_CALLS: Record<string, (db: Cordillera) => Promise<unknown>> = {}
+const GATED_CALLS: Record<string, (db: Cordillera) => Promise<unknown>> = {
+  'an add in a batch': async (db) => {
+    await db.batch([
+      { type: 'put', key: 'event', value: '3', ifVersion: 0 },
+      { type: 'add', key: 'total', by: 3 },
+    ])
+    expect(await db.getMany(['event', 'total'])).toEqual(['3', '3'])
+  },
+  'an add in a transaction': async (db) => {
+    await db.transaction(async (tx) => {
+      await tx.put('event', '3')
+      await tx.add('total', 3)
+    })
+    expect(await db.getMany(['event', 'total'])).toEqual(['3', '3'])
+  },
+}
 
 const HAS_NEW_PROTOCOL = PROTOCOL_NEWEST > LAST_RELEASE.protocol
 
@@ -135,6 +150,15 @@ test('a cluster under load is upgraded, goes back, and is upgraded for good', as
   await compare()
   // A scrub compares the replicas, so it also covers those that served no read.
   await command(current, first, 'scrub')
+})
+
+test('an old client works with a cluster that began with the newest protocol', async () => {
+  const [node] = (await startCluster({ nodes: 1, initialRanges: 4 })).nodes as [NodeProcess]
+  expect(await command(old, node, 'upgrade', 'status')).toContain(`Protocol ${PROTOCOL_NEWEST} is finalized`)
+  const writes = new AcknowledgedWrites([node.peerAddress])
+  await Promise.all([writes.start(old), writes.start(current)])
+  await expectGates('open', (keyspace) => connect(node.peerAddress, { keyspace }))
+  await writes.compare()
 })
 
 test('processes of both builds share a directory, and take over from each other', async () => {

@@ -18,7 +18,19 @@ export const grants = fc.record({
   prefix: text(0),
 })
 export const operations = fc.record({
-  kind: fc.constantFrom('get', 'put', 'del', 'batch', 'check', 'transaction', 'scan', 'size', 'clear', 'compact'),
+  kind: fc.constantFrom(
+    'get',
+    'put',
+    'del',
+    'batch',
+    'check',
+    'add',
+    'transaction',
+    'scan',
+    'size',
+    'clear',
+    'compact',
+  ),
   keyspace,
   hashed: fc.boolean(),
   keys: fc.uniqueArray(text(1), { minLength: 2, maxLength: 2 }).map((keys) => keys.sort() as [string, string]),
@@ -38,6 +50,7 @@ export function isAllowed(held: readonly Drawn<typeof grants>[], { kind, keyspac
     del: writes(a),
     batch: writes(a) && writes(b),
     check: reads(a) && writes(b),
+    add: writes(a) && writes(b),
     transaction: reads(a) && writes(b),
     scan: span.every(reads),
     size: span.every(reads),
@@ -57,6 +70,11 @@ export function runOnClient(db: Cordillera, { kind, keys: [a, b] }: Operation, v
         { type: 'check', key: `${a}!`, ifVersion: 0 },
         { type: 'put', key: b, value },
       ]),
+    add: () =>
+      db.batch([
+        { type: 'put', key: a, value },
+        { type: 'add', key: b, by: 1 },
+      ]),
     transaction: () => db.transaction(async (tx) => tx.get(a).then(() => tx.put(b, value))),
     scan: () => db.iterator({ gte: a, lt: b }).all(),
     size: () => db.approximateSize(a, b),
@@ -71,12 +89,14 @@ export function asHttpRequest({ kind, keyspace, hashed, keys: [a, b] }: Operatio
   const path = `/v1/kv/${a}${keyspace === 'default' ? '' : `?${query}`}`
   const ops = [a, b].map((key) => ({ op: 'put', key, value }))
   const checked = [{ op: 'check', key: `${a}!`, ifVersion: 0 }, ops[1]]
+  const added = [ops[0], { op: 'add', key: b, by: 1 }]
   const requests: Partial<Record<Operation['kind'], { path: string; method?: string; body?: string }>> = {
     get: { path },
     put: { path, method: 'PUT', body: value },
     del: { path, method: 'DELETE' },
     batch: { path: `/v1/batch?${query}`, method: 'POST', body: JSON.stringify({ ops }) },
     check: { path: `/v1/batch?${query}`, method: 'POST', body: JSON.stringify({ ops: checked }) },
+    add: { path: `/v1/batch?${query}`, method: 'POST', body: JSON.stringify({ ops: added }) },
     scan: { path: `/v1/kv?${query}&start=${a}&end=${b}` },
   }
   return requests[kind]
