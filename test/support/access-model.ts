@@ -27,6 +27,7 @@ export const operations = fc.record({
     'add',
     'transaction',
     'scan',
+    'count',
     'size',
     'clear',
     'compact',
@@ -53,6 +54,7 @@ export function isAllowed(held: readonly Drawn<typeof grants>[], { kind, keyspac
     add: writes(a) && writes(b),
     transaction: reads(a) && writes(b),
     scan: span.every(reads),
+    count: span.every(reads),
     size: span.every(reads),
     clear: span.every(writes),
     compact: span.every(writes),
@@ -77,6 +79,7 @@ export function runOnClient(db: Cordillera, { kind, keys: [a, b] }: Operation, v
       ]),
     transaction: () => db.transaction(async (tx) => tx.get(a).then(() => tx.put(b, value))),
     scan: () => db.iterator({ gte: a, lt: b }).all(),
+    count: () => db.count({ gte: a, lt: b }),
     size: () => db.approximateSize(a, b),
     clear: () => db.clear({ gte: a, lt: b }),
     compact: () => db.compactRange(a, b),
@@ -98,6 +101,7 @@ export function asHttpRequest({ kind, keyspace, hashed, keys: [a, b] }: Operatio
     check: { path: `/v1/batch?${query}`, method: 'POST', body: JSON.stringify({ ops: checked }) },
     add: { path: `/v1/batch?${query}`, method: 'POST', body: JSON.stringify({ ops: added }) },
     scan: { path: `/v1/kv?${query}&start=${a}&end=${b}` },
+    count: { path: `/v1/count?${query}&start=${a}&end=${b}` },
   }
   return requests[kind]
 }

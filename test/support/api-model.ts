@@ -99,6 +99,7 @@ const scan = fc.record({
   /** Written after the iterator is created, so it must not see this. */
   meanwhile: maybe(operation),
 })
+const count = fc.record({ kind: kind('count'), ...place, range, atSnapshot: fc.boolean() })
 const clear = fc.record({ kind: kind('clear'), ...place, range })
 /** The changes start together, so outside a transaction they share a write. */
 const update = fc.record({
@@ -107,7 +108,7 @@ const update = fc.record({
   key,
   changes: fc.array(kind('adds', 'adds', 'renews', 'declines', 'throws'), { minLength: 1, maxLength: 4 }),
 })
-const simple = fc.oneof(write, write, batch, batch, read, read, scan, scan, clear, update)
+const simple = fc.oneof(write, write, batch, batch, read, read, scan, scan, count, clear, update)
 const transaction = fc.record({
   kind: kind('transaction'),
   isolation: kind('snapshot', 'serializable'),
@@ -289,6 +290,8 @@ class ModelTestRun {
       case 'values':
       case 'entries':
         return this.#scan(view, call)
+      case 'count':
+        return this.#count(view, call)
       case 'clear': {
         const [db, options] = receiverOf(view, call)
         await db.clear({ ...options, ...rangeOptionsOf(call) })
@@ -539,6 +542,16 @@ class ModelTestRun {
     expect(await iterator.all()).toEqual(
       kind === 'iterator' ? pairs : pairs.map((pair) => pair[kind === 'keys' ? 0 : 1]),
     )
+  }
+
+  async #count(view: View, call: Drawn<typeof count>): Promise<void> {
+    const [db, sublevel] = receiverOf(view, call)
+    const [data, snapshot] = this.#sourceOf(view, call.atSnapshot)
+    const selection = { level: call.level, range: { ...call.range, limit: undefined } }
+    const rows = select(data, selection)
+    for (const [stored] of rows) view.attempt?.reads.add(stored)
+    const options = { ...sublevel, ...snapshot, ...rangeOptionsOf(selection), reverse: undefined }
+    expect(await db.count(options as object)).toBe(rows.length)
   }
 
   async #transact({ isolation, sublevels, calls, throws, rival }: Drawn<typeof transaction>): Promise<void> {

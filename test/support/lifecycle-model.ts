@@ -398,12 +398,14 @@ class RandomLifecycleTest {
   }
 
   #read(level: LevelName = this.#oneOf(LEVEL_NAMES), key = this.#oneOf(SHARED_KEYS)): Running {
-    const kind = this.#oneOf(['get', 'get', 'getEntry', 'getMany'] as const)
+    const kind = this.#oneOf(['get', 'get', 'getEntry', 'getMany', 'count'] as const)
     const db = this.#levels[level]
     return this.#call(`${kind} ${level} ${key}`, {}, async ({ call, options }) => {
       if (kind === 'get') noteRead(call, level, key, await db.get(key, options))
       if (kind === 'getEntry') noteRead(call, level, key, (await db.getEntry(key, options))?.value)
       if (kind === 'getMany') noteRead(call, level, key, (await db.getMany([key, 'other'], options))[0])
+      if (kind === 'count' && (await db.count({ gte: key, lte: key, ...options })) === 0)
+        noteRead(call, level, key, undefined)
     })
   }
 

@@ -100,6 +100,12 @@ orders.watch({ gte: ['a'] })
 orders.mirror({ gte: ['a'] })
 db.keys({ sublevel: orders, gte: ['a'] })
 db.approximateSize({ sublevel: orders, prefix: ['ada'] })
+typeOf(await orders.count({ prefix: ['ada'], gte: ['a'] })).is<number>()
+db.count({ sublevel: orders, lt: ['b'] })
+// @ts-expect-error
+orders.count({ prefix: [1] })
+// @ts-expect-error
+orders.count({ limit: 1 })
 type OrderKey = [customer: string, order: number]
 const page: IteratorOptions<OrderKey, Link> = { gte: ['a'], lt: ['b'], highWaterMarkBytes: 1 }
 typeOf(await orders.iterator(page).all()).is<[OrderKey, Link][]>()

@@ -60,6 +60,10 @@ export const KeyspacesSchema = Type.Object({
 
 const { keyspace, hashed, prefix, wholeParts, start, end, encoding, timeoutMs } = ScanQuery.properties
 
+export const CountQuery = StrictObject({ keyspace, hashed, prefix, wholeParts, start, end, encoding, timeoutMs })
+export const CountSchema = Type.Object({ count: Count })
+export type CountAnswer = Info<typeof CountSchema>
+
 /** As many as a default page of a scan. The answer is not paged, so it needs a bound. */
 export const GET_MANY_KEYS_MAX = 1_000
 export const GetManyQuery = StrictObject({ keyspace, hashed, encoding, timeoutMs })

@@ -65,9 +65,8 @@ export class SessionStore extends Store {
     )
   }
 
-  /** Reads all keys to count them. */
   override length(done: Callback<number>): void {
-    call(done, async () => (await this.#level().keys().all()).length)
+    call(done, () => this.#level().count())
   }
 
   override clear(done?: Callback): void {

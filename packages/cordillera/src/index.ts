@@ -11,6 +11,7 @@ export {
   type Changes,
   type CheckOperation,
   Cordillera,
+  type CountOptions,
   type DatabaseEntry,
   type DatabaseOptions,
   type DatabaseWatch,

@@ -13,6 +13,7 @@ export {
 export type { ViewedValue, WriteBufferSnapshot } from './interactive/transaction-write-buffer.js'
 export { defaultRouterLimits, joiningCountMin, type RouterLimits, routerLimitsWithin } from './limits.js'
 export { Router, type RouterOptions, type RouterPutOptions, type RouterWriteOptions } from './router.js'
+export type { CountPlan } from './scans/count-span.js'
 export type { ValueConsumer } from './scans/get-many.js'
 export type { MergedBucketScanPlan } from './scans/merged-bucket-scan.js'
 export { spanOfBuckets } from './scans/merged-bucket-scan.js'

@@ -142,7 +142,7 @@ interface RouterLoad {
 
 /** Deadlines use the server's clock. Keys include their keyspace prefix. */
 export interface ServedRouter
-  extends Pick<Router, 'put' | 'delete' | 'modify' | 'get' | 'getStale' | 'getMany' | 'scan' | 'scanMerged'> {
+  extends Pick<Router, 'put' | 'delete' | 'modify' | 'get' | 'getStale' | 'getMany' | 'scan' | 'scanMerged' | 'count'> {
   readonly transactions: ServedTransactions
   watch(plan: WatchPlan): ServedWatch
 }

@@ -5,6 +5,7 @@ import type { Command } from 'commander'
 const MAY_BE_EMPTY: Readonly<Record<string, readonly string[]>> = {
   'kv put': ['value'],
   'kv scan': ['--start', '--end', '--cursor'],
+  'kv count': ['--start', '--end'],
   'kv watch': ['--start', '--end'],
   'kv clear': ['--prefix'],
   'range ls': ['--key', '--cursor'],

@@ -4,7 +4,7 @@ import { addRoleCommands, addUserCommands } from './access/access-commands.js'
 import type { AddCommand, ClusterAction } from './command-context.js'
 import { runDoctor, showStatus } from './doctor/health-commands.js'
 import { addJsonLinesCommands } from './json-lines/commands.js'
-import { kvAdd, kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './keys/kv-commands.js'
+import { kvAdd, kvClear, kvCount, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './keys/kv-commands.js'
 import { withNamesakeWarning } from './keys/namesake-warning.js'
 import { kvWatch } from './keys/watch-command.js'
 import { withWholeParts } from './keys/whole-parts.js'
@@ -185,15 +185,18 @@ function addKv(add: AddCommand): void {
   count.option('--ttl-ms <ms>', 'time to live, if this creates the counter')
   const touch = write('touch <key>', 'give a key a new time to live', kvTouch)
   touch.requiredOption('--ttl-ms <ms>', 'delete the key after this many milliseconds')
-  withWholeParts(onKeys('scan', 'list keys in order', kvScan))
-    .option('--prefix <prefix>', 'only keys with this prefix')
-    .option('--start <key>', 'begin at this key')
-    .option('--end <key>', 'end before this key')
+  const onSpan: AddCommand = (...command) =>
+    withWholeParts(onKeys(...command))
+      .option('--prefix <prefix>', 'only keys with this prefix')
+      .option('--start <key>', 'begin at this key')
+      .option('--end <key>', 'end before this key')
+  onSpan('scan', 'list keys in order', kvScan)
     .option('--limit <n>', 'maximum number of keys')
     .option('--reverse', 'list in descending order')
     .option('--no-values', 'print only keys and versions')
     .addOption(decodeEntries())
     .option('--cursor <cursor>', 'continue a previous list')
+  onSpan('count', 'print the number of keys', kvCount)
   withWholeParts(onKeys('clear', 'delete the keys with a prefix', kvClear))
     .option('--prefix <prefix>', 'delete the keys with this prefix')
     .option('--all', 'delete every key of the keyspace')

@@ -29,6 +29,7 @@ const CALLS: ((db: Cordillera, options: { signal: AbortSignal }) => Promise<unkn
   (db, options) => db.sublevel('s').values(options).all(),
   (db, options) => drain(db.keys(options)),
   (db, options) => drain(db.entries(options)),
+  (db, options) => db.count(options),
   (db, options) => db.keyspaces(options),
   (db, options) => db.approximateSize('a', 'z', options),
   (db, options) => db.transaction((tx) => tx.get('k'), options),

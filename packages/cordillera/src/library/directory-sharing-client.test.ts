@@ -33,6 +33,7 @@ it('keeps snapshots, iterators and transactions through a takeover', async () =>
   })
   expect([runs, await db.get('1'), await db.get('1', { snapshot })]).toEqual([1, 'new new', 'old'])
   expect(await iterator.all()).toEqual(keys.slice(1).map(() => 'old'))
+  expect([await db.count({ prefix: '2' }), await db.count({ snapshot })]).toEqual([1_111, 3_000])
   await owner.open()
   const large = 'x'.repeat(1 << 20)
   await owner.put('large', large)

@@ -143,6 +143,7 @@ describe('bytes', () => {
       () => db.add('k'),
       () => db.clear({ gte: 'k' }),
       () => db.keys({ prefix: 'k' }).all(),
+      () => db.count({ gte: 'k' }),
       () => db.watch({ key: 'k' }),
       () => db.approximateSize('a', 'z'),
       () => db.transaction((tx: Any) => tx.put('k', 'v')),

@@ -10,7 +10,7 @@ import {
   type WriteDone,
 } from '@cordillera/database'
 import type { KeySpan, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
-import type { WatchPlan } from '@cordillera/router'
+import type { CountPlan, WatchPlan } from '@cordillera/router'
 import type { Backend } from './backend.js'
 import { RouterBackedStore } from './router-backed-store.js'
 
@@ -67,6 +67,10 @@ export class ReadOnlyStore extends RouterBackedStore {
 
   override scan(plan: ScanPlan, call?: Call): Promise<ScanPage> {
     return this.#checked(super.scan(plan, call))
+  }
+
+  override count(plan: CountPlan, call?: Call): Promise<number> {
+    return this.#checked(super.count(plan, call))
   }
 
   override async openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[], call?: Call): Promise<OpenSnapshot> {

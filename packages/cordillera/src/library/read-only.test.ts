@@ -44,7 +44,7 @@ it('sees the writes that are only in the Raft log, backs them up, and changes no
   const before = describeFiles(crashed)
   const readers = [opened(crashed, { readOnly: true }), opened(crashed, { readOnly: true })]
   for (const reader of readers) {
-    expect(await reader.keys().all()).toEqual(['b', 'c'])
+    expect([await reader.keys().all(), await reader.count()]).toEqual([['b', 'c'], 2])
     expect([await reader.get('a'), reader.getSync('c')]).toEqual([undefined, '3'])
     expect(await reader.transaction((tx) => tx.get('b'), { isolation: 'serializable' })).toBe('1')
   }
@@ -84,11 +84,12 @@ it('stops reading as soon as a writer opens the directory, until it is opened ag
   const path = await filled()
   const reader = opened(path, { readOnly: true })
   await reader.open()
-  const iterator = reader.iterator()
+  const [iterator, snapshot] = [reader.iterator(), reader.snapshot()]
   const writer = opened(path)
   await writer.put('a', '2')
   const reads = [reader.get('a'), reader.getMany(['a', 'b']), iterator.all(), (async () => reader.getSync('a'))()]
   expect(await Promise.all(reads.map(failureOf))).toEqual(['CLOSED', 'CLOSED', 'CLOSED', 'CLOSED'])
+  expect(await failureOf(reader.count({ snapshot }))).toBe('CLOSED')
   await reader.close()
   expect(await causeOf(reader.open())).toBe('LEVEL_LOCKED')
   await writer.close()

@@ -214,7 +214,7 @@ it.each(['prefix', 'sublevel'])('no call on many keys takes an unset %s for all 
       const unset: object = { [name]: value }
       for (const options of [unset, Object.create(Object.defineProperty({}, name, { get: () => value }))]) {
         const calls = [
-          ...(['iterator', 'keys', 'values', 'entries', 'watch', 'mirror'] as const).map(
+          ...(['iterator', 'keys', 'values', 'entries', 'count', 'watch', 'mirror'] as const).map(
             (method) => async () => level[method as 'keys'](options),
           ),
           () => level.transaction((tx) => tx.keys(options).all()),

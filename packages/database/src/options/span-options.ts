@@ -1,10 +1,11 @@
-import type { StartEndOptions } from 'classic-level'
+import type { Span } from '@cordillera/ranges'
+import type { Snapshot, StartEndOptions } from 'classic-level'
 import type { Fixed } from '../level/call-types.js'
-import { encodePrefix } from '../level/formats.js'
+import { type Encoding, encodePrefix, type Formatted } from '../level/formats.js'
 import type { Level } from '../level/guarded-level.js'
-import { checkOnlyOptions, OPTIONS } from './call-options.js'
+import { BOUNDS, checkOnlyOptions, OPTIONS, requireValue } from './call-options.js'
 import { ENCODED_PREFIX, type RangeBounds } from './key-span.js'
-import type { FirstParts, KeyCallOptions, SublevelOf } from './read-options.js'
+import type { FirstParts, KeyBounds, KeyCallOptions, KeyPrefix, SublevelOf } from './read-options.js'
 
 /** A key, or the first parts of a compound key. */
 export type Bound<K> = Fixed<K | FirstParts<K>>
@@ -19,6 +20,12 @@ export interface SpanOptions<K> extends StartEndOptions<K> {
 export interface PrefixOptions<K> extends SpanOptions<K> {
   /** The keys that start with this, as for iterators. */
   readonly prefix: K | FirstParts<K>
+}
+
+/** The options of `count`, which select keys as those of an iterator do. */
+export interface CountOptions<K> extends SpanOptions<K>, KeyPrefix<K>, KeyBounds<K> {
+  /** Count the keys of this snapshot, instead of the present ones. */
+  readonly snapshot?: Snapshot | undefined
 }
 
 /** Selects all keys of a sublevel. */
@@ -42,12 +49,30 @@ export function spanOptionsOf<K>(method: string, bounds: SpanArguments<K>): Give
   return options
 }
 
+/** Encodes the prefix together with `gt`, `gte`, `lt` and `lte`, and refuses any that is unset. */
+export function encodeBounds<K>(level: Level, options: CountOptions<K>): RangeBounds {
+  for (const name of BOUNDS) requireValue(name, options)
+  const { prefix, gt, gte, lt, lte, keyEncoding } = options
+  const encoding = level.keyEncoding(keyEncoding)
+  const given = Object.entries({ gt, gte, lt, lte }).filter(([, key]) => key !== undefined)
+  const bounds = given.map(([name, key]) => [name, storedBound(level, encoding, key)])
+  return { [ENCODED_PREFIX]: spanOfPrefix(level, encoding, prefix), ...Object.fromEntries(bounds) }
+}
+
 /** Encodes the bounds or the prefix as keys of `level`, which is the database or a sublevel. */
 export function encodeSpan<K>(level: Level, bounds: SpanArguments<K>, options: GivenOptions<K>): RangeBounds {
   const encoding = level.keyEncoding(options?.keyEncoding)
-  const stored = (key: unknown) => level.prefixKey(encoding.encode(key), encoding.format, false)
-  if (bounds.length !== 1) return { gte: stored(bounds[0]), lt: stored(bounds[1]) }
+  if (bounds.length === 1) return { [ENCODED_PREFIX]: spanOfPrefix(level, encoding, options?.prefix) }
+  return { gte: storedBound(level, encoding, bounds[0]), lt: storedBound(level, encoding, bounds[1]) }
+}
+
+function storedBound(level: Level, encoding: Encoding, key: unknown): Formatted {
+  return level.prefixKey(encoding.encode(key), encoding.format, false)
+}
+
+/** Without a prefix, the span has all keys of `level`. */
+function spanOfPrefix(level: Level, encoding: Encoding, prefix: unknown): Span {
   const within = level.prefixKey('', 'utf8', false) as string
-  if (options?.prefix === undefined) return { [ENCODED_PREFIX]: encodePrefix(within, level.keyEncoding('utf8'), '') }
-  return { [ENCODED_PREFIX]: encodePrefix(within, encoding, options.prefix) }
+  if (prefix === undefined) return encodePrefix(within, level.keyEncoding('utf8'), '')
+  return encodePrefix(within, encoding, prefix)
 }

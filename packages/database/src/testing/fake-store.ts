@@ -7,7 +7,7 @@ import {
   spanContains,
   type VersionedValue,
 } from '@cordillera/ranges'
-import type { WatchItem, WatchPlan } from '@cordillera/router'
+import type { CountPlan, WatchItem, WatchPlan } from '@cordillera/router'
 import { expect, onTestFinished } from 'vitest'
 import { type Cordillera, createDatabase, type DatabaseOptions } from '../database.js'
 import type { DatabaseDeps } from '../database-deps.js'
@@ -52,6 +52,7 @@ export class FakeStore implements DatabaseStore {
     openSnapshot: (call) => this.openSnapshot('shared', undefined, call),
     get: async (key, at) => this.getSync(key, at),
     scan: (plan, call) => this.scan(plan, call),
+    count: (plan, call) => this.count(plan, call),
     commit: async ({ at, mutations, reads }, call) => {
       const conflicts = ({ key }: WriteOperation): boolean =>
         mutations.some((mutation) => mutation.key === key) || reads.some((span) => spanContains(span, key))
@@ -88,6 +89,11 @@ export class FakeStore implements DatabaseStore {
       return entry === undefined ? [] : { key, ...entry }
     })
     return { entries: found.slice(0, plan.limit), more: found.length > plan.limit }
+  }
+
+  async count(plan: CountPlan, call?: Call): Promise<number> {
+    const all = { reverse: false, values: false, limit: Number.MAX_SAFE_INTEGER, bytesMax: Number.MAX_SAFE_INTEGER }
+    return (await this.scan({ ...plan, ...all }, call)).entries.length
   }
 
   async openSnapshot(_sharing?: 'shared', _spans?: readonly KeySpan[], call?: Call): Promise<OpenSnapshot> {

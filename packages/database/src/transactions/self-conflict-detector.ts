@@ -2,6 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { CordilleraError, type Key, keyAfter } from '@cordillera/base'
 import { isUnconditionalAdd, type Mutation } from '@cordillera/ranges'
 import type { TransactionHost } from '@cordillera/router'
+import type { StoreTransactions } from '../store/database-store.js'
 
 const tracedWrites = new AsyncLocalStorage<{ readonly source: object; readonly written: Set<Key> }>()
 // All databases share these counters, which only decide when to trace, and never what was found.
@@ -40,7 +41,7 @@ export class SelfConflictDetector {
   #trace: { written: Set<Key>; read: { start: Key; end: Key | null }[] } | undefined
   #isFound = false
 
-  constructor(host: TransactionHost, source: object, checksReads: boolean) {
+  constructor(host: StoreTransactions, source: object, checksReads: boolean) {
     this.#source = source
     this.host = {
       ...host,
@@ -51,6 +52,10 @@ export class SelfConflictDetector {
       scan: (plan, call) => {
         if (checksReads) this.#trace?.read.push(plan)
         return host.scan(plan, call)
+      },
+      count: (plan, call) => {
+        if (checksReads) this.#trace?.read.push(plan)
+        return host.count(plan, call)
       },
       commit: (change) =>
         host.commit(change).then(

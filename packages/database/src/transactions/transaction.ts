@@ -150,6 +150,7 @@ function cancellable(host: StoreTransactions, cancellation: Cancellation): Store
     openSnapshot: () => host.openSnapshot(call),
     get: (key, at, ofRead) => read(ofRead, (call) => host.get(key, at, call)),
     scan: (plan, ofRead) => read(ofRead, (call) => host.scan(plan, call)),
+    count: (plan, ofRead) => read(ofRead, (call) => host.count(plan, call)),
     ...(newLockWaiter && { newLockWaiter: () => newLockWaiter(call) }),
     ...(reserve && { reserve: (plan) => reserve(plan, call) }),
   }

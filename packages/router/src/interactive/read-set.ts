@@ -14,21 +14,31 @@ export class ReadSet {
   /** Whether each key was found. */
   readonly #keys = new Map<Key, boolean>()
   #scanned = new SpanSet()
+  /** By their bounds. A count does not tell where its keys lie, so it cannot be joined with others. */
+  #counts: Map<string, ReadSpan> | undefined
+  #counted = new SpanSet()
 
-  /** They do not overlap. */
+  /** Only the spans of counts can overlap others. */
   get spans(): readonly ReadSpan[] {
     const spans: ReadSpan[] = this.#scanned.spans()
+    for (const counted of this.#counts?.values() ?? []) spans.push(counted)
     for (const [key, isFound] of this.#keys)
       if (!this.#scanned.has(key)) spans.push({ start: key, end: keyAfter(key), keys: Number(isFound) })
     return spans
   }
 
   has(key: Key): boolean {
-    return this.#keys.has(key) || this.#scanned.has(key)
+    return this.#keys.has(key) || this.#scanned.has(key) || this.#counted.has(key)
   }
 
   addKey(key: Key, isFound: boolean): void {
     this.#keys.set(key, isFound)
+  }
+
+  addCount({ start, end }: Span, keys: number): void {
+    this.#counts ??= new Map()
+    this.#counts.set(JSON.stringify([start, end]), { start, end, keys })
+    this.#counted = this.#counted.with({ start, end })
   }
 
   /** `entries` are all entries of the span. */

@@ -1,5 +1,5 @@
 import { type Key, keyAfter } from '@cordillera/base'
-import { type ScanBounds, type ScanEntry, type ScanPage, spanContains } from '@cordillera/ranges'
+import { type ScanBounds, type ScanEntry, type ScanPage, type Span, spanContains } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { isUnchanged } from './read-set.js'
@@ -35,7 +35,17 @@ class TransactionFixture {
     this.reads += 1 + page.entries.length
     return { ...page, at: 5 }
   }
-  readonly view = new TransactionView({ at: 5, isolation: 'serializable', get: this.get, scan: this.scan })
+  readonly count = async (span: Span) => {
+    this.reads++
+    return this.stored.filter(({ key }) => spanContains(span, key)).length
+  }
+  readonly view = new TransactionView({
+    at: 5,
+    isolation: 'serializable',
+    get: this.get,
+    scan: this.scan,
+    count: this.count,
+  })
 
   constructor(keys: readonly Key[]) {
     this.stored = keys.toSorted().map((key) => ({ key, version: 1, value: VALUE }))
@@ -82,6 +92,39 @@ it('reads like a map that is copied for each snapshot, and records all that it d
     for (const one of seen) expect(reads.filter((span) => spanContains(span, one))).toHaveLength(1)
   })
   await fc.assert(matchesModel, { numRuns: 500 })
+})
+
+it('counts its own puts, deletes and adds, and records each counted span as a read', async () => {
+  const key = fc.constantFrom(...'abcdefgh', 'c\0')
+  const span = fc.record({ start: fc.oneof(fc.constant(''), key), end: fc.option(key, { freq: 2 }) })
+  const step = fc.record({ key, change: fc.constantFrom(Buffer.from('1'), 1, undefined), span, age: fc.nat(3) })
+  const matchesModel = fc.asyncProperty(fc.uniqueArray(key), fc.array(step, { minLength: 1 }), async (keys, steps) => {
+    const { view } = new TransactionFixture(keys)
+    const within = (all: readonly Key[], span: Span) => all.filter((one) => spanContains(span, one)).length
+    const snapshots = [{ written: view.written, present: keys }]
+    for (const { key, change, span, age } of steps) {
+      view.write(key, change)
+      const others = snapshots.at(-1)!.present.filter((one) => one !== key)
+      snapshots.push({ written: view.written, present: change === undefined ? others : [...others, key] })
+      const { written, present } = snapshots.at(-1 - age) ?? snapshots[0]!
+      expect(await view.count(span, written)).toBe(within(present, span))
+    }
+    const { reads, mutations } = view.end()!
+    for (const { span } of steps) expect(reads).toContainEqual({ ...span, keys: within(keys, span) })
+    for (const { key, guard } of mutations.filter(({ kind }) => kind === 'add'))
+      expect(guard !== undefined).toBe(steps.some(({ span }) => spanContains(span, key)))
+  })
+  await fc.assert(matchesModel, { numRuns: 300 })
+})
+
+it('a count fetches only the stored keys near its own writes', async () => {
+  const fixture = new TransactionFixture(Array.from({ length: 9_000 }, (_, i) => `${1_000 + i}`))
+  const { view } = fixture
+  expect([await view.count(ALL), fixture.reads]).toEqual([9_000, 1])
+  for (const key of ['1000', '1001', '9999']) view.write(key, undefined)
+  for (const key of ['1002', '1002a']) view.write(key, VALUE)
+  expect(await view.count(ALL)).toBe(8_998)
+  expect(fixture.reads).toBeLessThan(1_100)
 })
 
 describe('the work of a transaction is linear in its size', () => {

@@ -1,4 +1,4 @@
-import { badRequest, type Cancellation, type Key, unpooledCopy, type Version } from '@cordillera/base'
+import { assert, badRequest, type Cancellation, type Key, unpooledCopy, type Version } from '@cordillera/base'
 import {
   addToCounter,
   COUNTER_BYTES_MAX,
@@ -12,11 +12,14 @@ import {
   type ScanEntry,
   type ScanPage,
   type ScanPlan,
+  type Span,
   userKeyBytes,
   type VersionedValue,
   withExpiry,
 } from '@cordillera/ranges'
 import { notAnInteger, refuseBatch } from '../dispatch/refusals.js'
+import type { CountPlan } from '../scans/count-span.js'
+import { BufferedKeyCounter } from './buffered-key-counter.js'
 import { ReadSet, type ReadSpan } from './read-set.js'
 import {
   coveredBy,
@@ -65,6 +68,8 @@ export interface TransactionViewDeps {
   readonly isolation: Isolation
   readonly get: (key: Key, at: Version, call?: ReadCall) => Promise<VersionedValue | undefined>
   readonly scan: (plan: ScanPlan, call?: ReadCall) => Promise<ScanPage>
+  /** Only for a transaction that counts. */
+  readonly count?: ((plan: CountPlan, call?: ReadCall) => Promise<number>) | undefined
 }
 
 /**
@@ -75,6 +80,7 @@ export class TransactionView {
   readonly #deps: TransactionViewDeps
   readonly #reads = new ReadSet()
   readonly #buffer = new TransactionWriteBuffer()
+  #counter: BufferedKeyCounter | undefined
   #hasAdded = false
   #hasEnded = false
   #bytes = 0
@@ -108,6 +114,16 @@ export class TransactionView {
       return { ...sum, key: entry.key, value: plan.values ? sum.value : entry.value }
     }
     return { ...page, entries: await Promise.all(page.entries.map(withSum)) }
+  }
+
+  /** The number of entries that {@link scan} would return. It reads the whole span. */
+  async count(span: Span, written: WriteBufferSnapshot = this.written, call?: ReadCall): Promise<number> {
+    const { at, count, scan } = this.#deps
+    assert(count !== undefined, 'the host of the transaction can count')
+    const stored = await count({ at, start: span.start, end: span.end }, call)
+    this.#reads.addCount(span, stored)
+    this.#counter ??= new BufferedKeyCounter(this.#buffer)
+    return stored + (await this.#counter.netChange(span, written, (page) => scan({ at, ...page }, call)))
   }
 
   write(key: Key, change: BufferedChange, lifetime?: ValueExpiry): void {

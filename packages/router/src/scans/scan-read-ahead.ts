@@ -51,7 +51,12 @@ export class ScanReadAhead {
     const ahead = this.#tryTake(rest)
     if (ahead === undefined) readNow()
     if (this.#crossed > 1) this.#readAhead(rest)
-    ahead?.whenDone((error, result) => (error !== undefined || isWhole(result) ? onPage(error, result) : readNow()))
+    ahead?.whenDone((error, result) => {
+      // A count renews its deadline, so a page that timed out while it was ahead may still succeed.
+      const isFinal = error === undefined ? isWhole(result) : ahead.deadlineMs === this.deadlineMs
+      if (isFinal) onPage(error, result)
+      else readNow()
+    })
   }
 
   close(): void {
@@ -74,7 +79,7 @@ export class ScanReadAhead {
       const next = spanAfter(rest, span)
       span = next && source.tryClip({ isAhead: true, ...next, bytesMax: Math.ceil(this.#bytesMax / width) })
       if (span === undefined) return
-      const page = new ReadAheadPage(span)
+      const page = new ReadAheadPage(span, this.deadlineMs)
       this.#pages.push(page)
       source.readPage(span, this.deadlineMs, page.done)
     }
@@ -90,7 +95,10 @@ class ReadAheadPage {
   outcome: Parameters<Done<PageResult>> | undefined
   #onDone: Done<PageResult> | undefined
 
-  constructor(readonly span: ScanPlan) {}
+  constructor(
+    readonly span: ScanPlan,
+    readonly deadlineMs: number,
+  ) {}
 
   readonly done: Done<PageResult> = (...outcome) => {
     this.outcome = outcome

@@ -9,6 +9,7 @@ import {
   type ScanResult,
 } from '@cordillera/ranges'
 import type {
+  CountPlan,
   MergedBucketScanPlan,
   RouterPutOptions,
   RouterWriteOptions,
@@ -71,6 +72,11 @@ export class AuthorizingRouter implements ServedRouter, ServedTransactions {
     return this.#router.scanMerged(plan, deadlineMs)
   }
 
+  async count(plan: CountPlan, nextDeadlineMs: () => number): Promise<number> {
+    this.#requireSpans({ prefixes: [''], ...plan })
+    return this.#router.count(plan, nextDeadlineMs)
+  }
+
   async write(
     mutations: readonly Mutation[],
     deadlineMs: number,
@@ -99,7 +105,7 @@ export class AuthorizingRouter implements ServedRouter, ServedTransactions {
     return { started: watch.started, next, close: () => watch.close() }
   }
 
-  #requireSpans({ prefixes, start, end }: MergedBucketScanPlan | WatchPlan): void {
+  #requireSpans({ prefixes, start, end }: Pick<MergedBucketScanPlan, 'prefixes' | 'start' | 'end'>): void {
     for (const prefix of prefixes) {
       this.#login.requireAccess('read', prefix + start, end === null ? (prefixEnd(prefix) ?? null) : prefix + end)
     }

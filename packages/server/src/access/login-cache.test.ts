@@ -32,7 +32,7 @@ it('opens each route to its audience and to nobody else', async () => {
     if (path === '/v1/locks') return [401, 'in', 'in', 'in']
     if (['/v1/openapi.json', '/v1/batch', '/v1/get-many', '/v1/keyspaces'].includes(path))
       return [401, 'in', 'in', 'in']
-    const isForViewers = method === 'get' && !/kv|locks|watch|history|access/.test(path)
+    const isForViewers = method === 'get' && !/kv|count|locks|watch|history|access/.test(path)
     return [401, 403, isForViewers ? 'in' : 403, 'in']
   }
   for (const [template, item] of Object.entries(paths)) {
@@ -105,6 +105,15 @@ it('checks each pipelined request against its own login, and runs none after a 4
   const { statuses } = await new RawConnection(served.port).write(requests.join('')).until(({ closed }) => closed)
   expect(statuses.slice(8)).toEqual([200, 403, 401])
   expect(served.node.data.delete('default\0us/large')).toBe(true)
+})
+
+it('needs a grant for the whole span of a count', async () => {
+  const hashed = '&keyspace=default&hashed=true'
+  const count = async (query: string) => (await as('eu', `/v1/count?${query}`)).status
+  const allowed = ['prefix=eu/', 'start=eu/1&end=eu/2', `prefix=eu/${hashed}`]
+  const denied = ['', 'prefix=eu', 'start=eu/', `prefix=eu${hashed}`, `start=eu/${hashed}`, 'prefix=eu/&keyspace=b']
+  for (const query of allowed) expect(await count(query), query).toBe(200)
+  for (const query of denied) expect(await count(query), query).toBe(403)
 })
 
 it('needs a grant for each of many keys', async () => {

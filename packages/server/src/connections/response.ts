@@ -1,5 +1,5 @@
-import type { ServerResponse } from 'node:http'
-import { type MemoryReservation, WRITE_BYTES_MAX } from '@cordillera/base'
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { CordilleraError, type MemoryReservation, WRITE_BYTES_MAX } from '@cordillera/base'
 
 /** Closes `memory` once the answer is sent or its client has left. */
 export function closingWith(res: ServerResponse, memory: MemoryReservation): MemoryReservation {
@@ -13,4 +13,9 @@ export function endInChunks(res: ServerResponse, body: Uint8Array | undefined): 
   if (body === undefined || body.length <= WRITE_BYTES_MAX) res.end(body)
   else
     res.write(body.subarray(0, WRITE_BYTES_MAX), (error) => error ?? endInChunks(res, body.subarray(WRITE_BYTES_MAX)))
+}
+
+/** A long request calls this between its steps, so that it stops once its connection is gone. */
+export function requireConnected({ socket }: IncomingMessage): void {
+  if (socket.destroyed) throw new CordilleraError('UNAVAILABLE', { detail: 'the client has disconnected' })
 }

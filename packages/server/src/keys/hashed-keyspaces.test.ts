@@ -193,6 +193,7 @@ it.each([
   ['DELETE', '/v1/kv'],
   ['POST', '/v1/batch'],
   ['POST', '/v1/get-many'],
+  ['GET', '/v1/count'],
   ['GET', '/v1/watch'],
   ['GET', '/v1/admin/ranges'],
   ['POST', '/v1/admin/ranges/2/split'],

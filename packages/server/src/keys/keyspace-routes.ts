@@ -2,6 +2,7 @@ import { Count, KeyspacesSchema, ScanQuery, StrictObject } from '@cordillera/api
 import { badRequest, CordilleraError, type MemoryReservation, prefixEnd } from '@cordillera/base'
 import { bucketPrefixes, keyspacePrefix, listKeyspaces } from '@cordillera/ranges'
 import { Type } from 'typebox'
+import { requireConnected } from '../connections/response.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { clientError } from '../problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
@@ -77,7 +78,7 @@ async function deletePrefix(
     for (let rest: typeof scan | undefined = scan; rest !== undefined; ) {
       const part = await scanPart(router, rest, clock.now() + timeoutMs)
       // A user who interrupts a mistaken command expects it to stop.
-      if (raw.socket.destroyed) throw new CordilleraError('UNAVAILABLE', { detail: 'the client has disconnected' })
+      requireConnected(raw)
       const deletes = part.entries.map(({ key }) => ({ kind: 'delete', key }) as const)
       if (deletes.length > 0) await router.transactions.write(deletes, clock.now() + timeoutMs)
       deleted += deletes.length

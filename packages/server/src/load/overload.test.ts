@@ -12,6 +12,7 @@ const REQUESTS = [
   { method: 'POST', path: '/v1/kv/a?touch=5000' },
   { method: 'DELETE', path: '/v1/kv?prefix=a' },
   { path: '/v1/kv?limit=1' },
+  { path: '/v1/count' },
   { method: 'POST', path: '/v1/get-many', body: '{"keys":["a"]}' },
   {
     method: 'POST',

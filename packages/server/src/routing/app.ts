@@ -21,6 +21,7 @@ import { upgradeRoutes } from '../admin/upgrade-routes.js'
 import { answerUnparsable } from '../connections/request-head.js'
 import { closingWith } from '../connections/response.js'
 import { batchRoute } from '../keys/batch-route.js'
+import { countRoute } from '../keys/count-route.js'
 import { getManyRoute } from '../keys/get-many-route.js'
 import { badEncoding } from '../keys/key-codec.js'
 import { keyspaceRoutes } from '../keys/keyspace-routes.js'
@@ -36,6 +37,7 @@ import { openApiDocument } from './openapi.js'
 /** The routes that count as requests for keys. */
 const OPERATIONS: Readonly<Record<string, RequestOperation>> = {
   '/v1/batch': 'write',
+  '/v1/count': 'scan',
   '/v1/get-many': 'read',
   '/v1/kv': 'scan',
 }
@@ -82,6 +84,7 @@ function translateError(error: FastifyError, logger: Logger): CordilleraError {
 export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: ServerMetrics): void {
   const routes = [
     scanRoute(deps),
+    countRoute(deps),
     getManyRoute(deps),
     batchRoute(deps),
     ...keyspaceRoutes(deps),

@@ -141,6 +141,10 @@ export class FakeNode implements ServedNode {
         return outcome
       },
     },
+    count: async ({ prefixes = [''], ...span }, nextDeadlineMs) => {
+      const all = { reverse: false, values: false, limit: Number.MAX_SAFE_INTEGER, bytesMax: Number.MAX_SAFE_INTEGER }
+      return this.#scan({ ...span, ...all }, nextDeadlineMs(), prefixes).entries.length
+    },
     watch: (plan) => this.openWatch(plan),
     scanMerged: async (page, deadlineMs) => this.#scan(page, deadlineMs, page.prefixes),
   }

@@ -1,5 +1,5 @@
 import { promised } from '@cordillera/base'
-import { keyAtFraction, type ScanPlan } from '@cordillera/ranges'
+import { keyAtFraction, type ScanPlan, spanContains } from '@cordillera/ranges'
 import { beforeAll, expect, test, vi } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
 import { eventLoopTurns } from '../testing/event-loop-turns.js'
@@ -38,6 +38,36 @@ test('scans and counts cross empty and sparse ranges in a few round trips', asyn
   expect(await scan({ limit: 1, reverse: true })).toMatchObject({ entries: [{ key: keyIn(129) }], more: true })
   expect(await scan({ limit: 60 })).toMatchObject({ entries: keysIn(70, 60).map((key) => ({ key })), more: false })
   expect(await settle(router().count(FULL_SCAN, () => cluster.clock.now() + TIMEOUT_MS))).toBe(60)
+})
+
+test('a count asks again for a page that timed out while it was ahead', async () => {
+  const replicas = cluster.machines.flatMap(({ replicas }) => replicas)
+  const late = replicas.filter(({ descriptor }) => spanContains(descriptor, keyIn(100)))
+  const { clock } = cluster
+  // Each deadline is short until the range has been asked, and it ignores that request.
+  const spies = late.map((replica) => vi.spyOn(replica, 'execute').mockImplementation(() => {}))
+  let wasAsked = false
+  const nextDeadlineMs = (): number => {
+    wasAsked ||= spies.some(({ mock }) => mock.calls.length > 0)
+    if (wasAsked) for (const spy of spies) spy.mockRestore()
+    return clock.now() + (wasAsked ? 8_000 : TIMEOUT_MS)
+  }
+  expect([await settle(router().count(FULL_SCAN, nextDeadlineMs)), wasAsked]).toEqual([60, true])
+})
+
+test('a count adds up the same span under each prefix', async () => {
+  await put(
+    ['0a', '0b', '1a', '1ab', '2a'].map((key) => `hashed\x01${key}`),
+    1,
+  )
+  const count = (start: string, end: string | null) =>
+    settle(
+      router().count(
+        { prefixes: ['hashed\x010', 'hashed\x011'], start, end, at: 0 },
+        () => cluster.clock.now() + 5_000,
+      ),
+    )
+  expect([await count('', null), await count('a', 'b'), await count('ab', null)]).toEqual([4, 3, 2])
 })
 
 test('a silent range after the last key of a page does not delay it', async () => {

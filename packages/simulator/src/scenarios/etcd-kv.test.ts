@@ -416,8 +416,8 @@ it('stops a count whose client has left, also inside a Txn', async () => {
   await write(put('a'), put('x'))
   const options = { countOnly: true }
   for (const count of [() => range('a-z', options), () => txn({ success: [get('a-y', options)] })]) {
-    // The count opens its snapshot, and reads the first of two ranges.
-    let stepsLeft = 2
+    // The count reads the first of two ranges.
+    let stepsLeft = 1
     callWith({
       pageDeadlineMs() {
         if (stepsLeft-- === 0) throw new CordilleraError('CLOSED')

@@ -53,7 +53,7 @@ export function put({ router }: Gateway, key: Key, value: string, deadlineMs: nu
 }
 
 /** The workload adds `commit`, because it records the outcome. */
-type Host = Omit<TransactionHost, 'commit'>
+type Host = Omit<TransactionHost, 'commit'> & { count: NonNullable<TransactionHost['count']> }
 
 /** Runs transactions on a node or a client. */
 export function transactionHost(
@@ -68,6 +68,7 @@ export function transactionHost(
     reserve: (plan) => router.reserver.reserve(plan, { deadlineMs }),
     get: (key, at) => router.getAt(key, at, deadlineMs),
     scan: (plan) => router.scan(plan, deadlineMs),
+    count: (plan) => router.count(plan, () => deadlineMs),
     openSnapshot: async () => {
       const version = await promised<Version>((done) => snapshots.openShared(deadlineMs, done))
       return { version, close: () => snapshots.close(version, false) }

@@ -14,6 +14,8 @@ const COMMANDS = [
   'kv add',
   'kv scan --prefix',
   'kv scan --start a --end',
+  'kv count --prefix',
+  'kv count --start a --end',
   'kv clear --prefix',
   'kv watch --key',
   'range ls --key',
@@ -50,7 +52,7 @@ it('refuses an argument whose bytes were not UTF-8', async () => {
   expect([err, node.received]).toEqual([expect.stringContaining('BAD_ENCODING'), []])
 })
 
-it.each(['kv scan', 'kv watch', 'kv clear', 'role grant tenant write'])(
+it.each(['kv scan', 'kv count', 'kv watch', 'kv clear', 'role grant tenant write'])(
   '"%s" matches whole parts if the prefix is a tuple, and says so',
   async (command) => {
     const run = async (...flags: string[]) => {

@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer'
-import type { Keyspaces, ScanAnswer } from '@cordillera/api'
+import type { CountAnswer, Keyspaces, ScanAnswer } from '@cordillera/api'
 import { CordilleraError, isoTime } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { invalidConfig } from '@cordillera/runtime'
@@ -79,18 +79,41 @@ export async function kvScan(context: CommandContext): Promise<void> {
 /** Without `--encoding`, each entry of the result is either text or names its encoding. */
 async function scanPage(context: CommandContext): Promise<ScanAnswer> {
   const { client, flags } = context
-  const { keyspace, hashed, limit, reverse } = flags
-  const { keys, encoding } = keysForApi([flags.prefix, flags.start, flags.end], flags.encoding)
-  const [prefix, start, end] = keys
+  const { limit, reverse } = flags
+  const span = spanQueryOf(context)
   const cursor = flags.cursor?.toString().replace(BINARY_CURSOR, '')
   // commander defaults `values` to true. Sending that would contradict the options in a cursor.
   const values = flags.values === false ? false : undefined
-  const wholeParts = wholePartsOf(context)
-  const query = queryOf({ keyspace, hashed, prefix, wholeParts, start, end, limit, reverse, values, cursor, encoding })
-  const page = await client.json<ScanAnswer>(`/v1/kv${query}`)
-  if (encoding === flags.encoding && cursor === flags.cursor) return page
+  const page = await client.json<ScanAnswer>(`/v1/kv${queryOf({ ...span, limit, reverse, values, cursor })}`)
+  if (span.encoding === flags.encoding && cursor === flags.cursor) return page
   const entries = page.entries.map((entry) => ({ ...entry, encoding: 'base64url' as const }))
   return { ...page, entries, ...(page.cursor !== undefined && { cursor: BINARY_CURSOR + page.cursor }) }
+}
+
+/** The parameters with which a scan or a count selects its keys. */
+function spanQueryOf(context: CommandContext): CommandFlags {
+  const { flags } = context
+  const { keys, encoding } = keysForApi([flags.prefix, flags.start, flags.end], flags.encoding)
+  const [prefix, start, end] = keys
+  return {
+    keyspace: flags.keyspace,
+    hashed: flags.hashed,
+    prefix,
+    wholeParts: wholePartsOf(context),
+    start,
+    end,
+    encoding,
+  }
+}
+
+/** The node sends nothing while it counts, and fails by itself if it makes no progress. */
+const COUNT_SILENCE_MS = 3_600_000
+
+export async function kvCount(context: CommandContext): Promise<void> {
+  const target = `/v1/count${queryOf(spanQueryOf(context))}`
+  const count = () => context.client.json<CountAnswer>(target, { silenceMs: COUNT_SILENCE_MS })
+  const value = await withRemedy('upgrade this node, or give --endpoint one that is upgraded', count, 'NOT_FOUND')
+  context.print(value, `${value.count}\n`)
 }
 
 export async function kvClear(context: CommandContext): Promise<void> {

@@ -1,0 +1,29 @@
+import type { Cancellation } from '@cordillera/base'
+import type { KeySpan } from '@cordillera/ranges'
+import { type Level, RESOLVE, traced } from '../level/guarded-level.js'
+import { notOpen } from '../level/not-open.js'
+import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
+import { spanOf } from '../options/key-span.js'
+import { type CountOptions, encodeBounds } from '../options/span-options.js'
+import type { CallSequencer } from '../store/call-sequencer.js'
+import { afterOpening, untilAborted } from '../waiting.js'
+import { holdingSnapshot } from './database-snapshot.js'
+
+/** Implements `Cordillera.count`. It throws at once for invalid options. */
+export function countKeys<K>(
+  db: Level,
+  keyspace: KeySpan,
+  calls: CallSequencer,
+  given: CountOptions<K> | null | undefined,
+): Promise<number> {
+  const options = checkOnlyOptions('count()', OPTIONS.count, given) ?? {}
+  const { sublevel, snapshot, signal } = options
+  const level = sublevel === undefined ? db : db[RESOLVE](sublevel)
+  const span = spanOf(keyspace, encodeBounds(level, options))
+  const count = async (cancellation: Cancellation | undefined): Promise<number> => {
+    if (level.status !== 'open') throw notOpen(level)
+    return calls.track(holdingSnapshot({ snapshot }, () => calls.count(span, { snapshot }, cancellation)))
+  }
+  const start = () => untilAborted(signal, (cancellation) => afterOpening(level, () => count(cancellation)))
+  return traced(db, 'count', undefined, start)
+}
