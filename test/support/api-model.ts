@@ -332,6 +332,8 @@ class ModelTestRun {
     const listener = view.attempt ? {} : { onVersion: (given: number) => (version = given) }
     view.attempt?.reads.add(stored)
     if (view.attempt !== undefined && call.changes.includes('throws')) view.attempt.hasFailed = true
+    // A call with `onVersion` would share its write with no later call.
+    const lastWrite = call.changes.findLastIndex((change) => change === 'adds' || change === 'renews')
     const checks = call.changes.map((change, i) => {
       const before = entry && decodeValue(level, entry)
       const value = JSON.stringify({ n: i, after: entry?.value.length })
@@ -348,7 +350,8 @@ class ModelTestRun {
         if (change === 'throws') throw new Error(change)
         return result
       }
-      const options = { ...sublevel, ...listener, ...(change === 'renews' && EXPIRIES.ttl.options) }
+      const expiry = change === 'renews' && EXPIRIES.ttl.options
+      const options = { ...sublevel, ...(i === lastWrite && listener), ...expiry }
       const updated = db.update(keyOf(level, key), run, options)
       return change === 'throws'
         ? expect(updated).rejects.toThrow(/^throws$/)
