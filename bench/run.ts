@@ -4,7 +4,7 @@ import { commit } from './support/commit.js'
 /** `npm run bench -- [NAME] [options]` runs one benchmark. `--list` shows them all. */
 const BENCHMARKS = {
   etcd: 'puts and gets on three nodes, beside etcd if it is installed (the default)',
-  ycsb: 'YCSB and bank transfers, beside PostgreSQL if it is installed',
+  ycsb: 'YCSB, bank transfers and metering, beside PostgreSQL if it is installed',
   embedded: 'open() against classic-level',
   failover: 'how long writes wait when a node is killed or stops',
   overload: 'more writes than the cluster can handle',

@@ -5,26 +5,33 @@ import { JobProcess } from './support/job-process.js'
 import { clientLoad } from './support/loads.js'
 import { makeRunDirectory } from './support/run-directory.js'
 import type { YcsbJobs } from './ycsb/client-process.js'
+import { METERING } from './ycsb/metering.js'
 import { type Row, report } from './ycsb/report.js'
 import { SYSTEMS, type SystemName } from './ycsb/systems.js'
-import { RECORDS_MIN, WORKLOADS } from './ycsb/workloads.js'
+import { needsRecords, RECORDS_MIN, WORKLOADS, type WorkloadName } from './ycsb/workloads.js'
 
-/** Runs the YCSB workloads and bank transfers on three replicas of each installed system. */
+/** Runs the YCSB workloads, bank transfers and metering on each chosen system that is installed. */
 const NAMES = namesOf(WORKLOADS)
 const IDLE_WAIT_MS_MAX = 2_000
 /** The warm-up counts its calls after each step of this length. */
 const WARM_UP_STEP_SECONDS = 2
 
+/** Metering has few workloads to warm a system up, so each of them must run longer. */
+const DEFAULTS = process.argv.includes('--metering')
+  ? { systems: namesOf(SYSTEMS), only: namesOf(METERING), warmUpCalls: 300_000, warmUpSeconds: 8 }
+  : { systems: ['cordillera', 'postgres'], only: NAMES, warmUpCalls: 20_000, warmUpSeconds: 60 }
+
 const flags = readFlags('ycsb', {
-  systems: { help: 'what to run, if it is installed', listOf: namesOf(SYSTEMS), default: namesOf(SYSTEMS).join() },
-  only: { help: 'the workloads', listOf: NAMES, default: NAMES.join() },
+  metering: { help: 'default to all systems and only metering, without the runs with one caller', default: false },
+  systems: { help: 'what to run, if it is installed', listOf: namesOf(SYSTEMS), default: DEFAULTS.systems.join() },
+  only: { help: 'the workloads', listOf: NAMES, default: DEFAULTS.only.join() },
   callers: { help: 'concurrent callers, besides the runs with one', default: 64, quick: 4 },
   rounds: { help: 'rounds that count', default: 3, quick: 1 },
   seconds: { help: 'length of each measurement', default: 1.5, quick: 0.5 },
-  'warmup-calls': { help: 'calls of each workload before the first round', default: 20_000 },
-  'warmup-limit': { help: 'most seconds to wait for those calls', default: 60, quick: 0.5 },
+  'warmup-calls': { help: 'calls of each workload before the first round', default: DEFAULTS.warmUpCalls },
+  'warmup-limit': { help: 'most seconds to wait for those calls', default: DEFAULTS.warmUpSeconds, quick: 0.5 },
   records: { help: 'number of records', default: 100_000, quick: RECORDS_MIN },
-  ranges: { help: "Cordillera's ranges for each table", default: 32 },
+  ranges: { help: "the cluster's ranges for each table", default: 32 },
   pool: { help: 'connections to PostgreSQL', default: 32 },
 })
 const MINIMUMS = { callers: 1, rounds: 1, records: RECORDS_MIN, ranges: 1, pool: 1 }
@@ -33,31 +40,44 @@ for (const name of namesOf(MINIMUMS)) {
   if (!Number.isInteger(flags[name]) || flags[name] < min) throw new Error(`--${name} takes whole numbers from ${min}`)
 }
 
+interface Subject {
+  name: string
+  replicas: number
+  operations: WorkloadName[]
+  client: JobProcess<YcsbJobs>
+  nodes: CpuUser[]
+  close(): Promise<unknown>
+}
+
 const directory = makeRunDirectory(flags.data)
-const subjects: { name: string; client: JobProcess<YcsbJobs>; nodes: CpuUser[]; close(): Promise<unknown> }[] = []
+const subjects: Subject[] = []
 try {
   for (const system of flags.systems) await prepare(system)
   if (subjects.length === 0) throw new Error('None of the --systems is installed.')
   await warmUp()
   const rows = await measureRounds()
-  const names = subjects.map(({ name }) => name)
-  console.log(`\n${report(names, rows, flags)}`)
+  for (const replicas of new Set(subjects.map((subject) => subject.replicas))) printReport(rows, replicas)
 } finally {
-  for (const { client } of subjects) client.stop()
+  await Promise.all(subjects.map(({ client }) => client.finish()))
   await Promise.all(subjects.map((subject) => subject.close()))
 }
 
 async function prepare(system: SystemName) {
-  const { version, start } = await SYSTEMS[system]()
+  const { replicas, version, start } = await SYSTEMS[system]()
   const name = version()
   if (name === undefined) return console.log(`${system} is not installed, so it is left out`)
-  console.log(`writing ${flags.records} records to ${name}`)
+  console.log(`starting ${name}`)
   const { addresses, ...servers } = await start(directory, flags)
   const client = JobProcess.fork<YcsbJobs>(compiled('bench/ycsb/client-process.ts'))
-  subjects.push({ name, client, ...servers })
-  await client.do({ kind: 'open', system, addresses, flags })
-  await client.do({ kind: 'load' })
-  await waitUntilIdle(servers.nodes)
+  const subject: Subject = { name, replicas, operations: [], client, ...servers }
+  subjects.push(subject)
+  subject.operations = await client.do({ kind: 'open', system, addresses, flags })
+  if (subject.operations.length === 0) throw new Error(`${name} has none of these workloads. Remove it from --systems.`)
+  if (needsRecords(flags.only)) {
+    console.log(`writing ${flags.records} records to ${name}`)
+    await client.do({ kind: 'load' })
+  }
+  await waitUntilIdle([client, ...servers.nodes])
 }
 
 /** V8 optimizes a function after a number of calls, so a slow workload needs a longer warm-up. */
@@ -66,7 +86,7 @@ async function warmUp() {
   const step = { leadInSeconds: 0, seconds: Math.min(WARM_UP_STEP_SECONDS, secondsMax) }
   for (const operation of flags.only) {
     const load = clientLoad({ operation, inFlight: flags.callers })
-    for (const subject of subjects) {
+    for (const subject of subjects.filter(({ operations }) => operations.includes(operation))) {
       let calls = 0
       for (let seconds = 0; calls < callsMin && seconds < secondsMax; seconds += step.seconds) {
         calls += (await load.run(subject, step)).perSec * step.seconds
@@ -76,23 +96,36 @@ async function warmUp() {
   }
 }
 
-/** A round covers all rows, so that a slow minute of the machine spoils only one turn of each. */
+/**
+ * A round covers all rows, so that a slow minute of the machine spoils only one turn of each. Every
+ * second round goes backwards.
+ */
 async function measureRounds() {
-  const rows: Row[] = [...new Set([flags.callers, 1])].flatMap((inFlight) =>
+  const callers = flags.metering ? [flags.callers] : [...new Set([flags.callers, 1])]
+  const rows: Row[] = callers.flatMap((inFlight) =>
     flags.only.map((operation) => ({ operation, inFlight, turns: subjects.map(() => []) })),
   )
-  const nodes = subjects.flatMap((subject) => subject.nodes)
+  // An embedded database flushes and compacts in its client's process.
+  const processes = subjects.flatMap(({ client, nodes }) => [client, ...nodes])
   const timing = { leadInSeconds: flags.seconds / 5, seconds: flags.seconds }
   for (let round = 1; round <= flags.rounds; round++) {
-    for (const row of rows) {
-      for (let turn = 0; turn < subjects.length; turn++) {
-        const i = round % 2 === 1 ? turn : subjects.length - 1 - turn
-        await waitUntilIdle(nodes, IDLE_WAIT_MS_MAX)
-        row.turns[i]!.push(await clientLoad(row).run(subjects[i]!, timing))
+    const inOrder = <Item>(items: Item[]) => (round % 2 === 1 ? items : [...items].reverse())
+    for (const row of inOrder(rows)) {
+      for (const [i, subject] of inOrder([...subjects.entries()])) {
+        if (!subject.operations.includes(row.operation)) continue
+        await waitUntilIdle(processes, IDLE_WAIT_MS_MAX)
+        row.turns[i]!.push(await clientLoad(row).run(subject, timing))
       }
-      const rates = row.turns.map((turns) => turns.at(-1)!.perSec.toFixed(0))
+      const rates = row.turns.map((turns) => turns.at(-1)?.perSec.toFixed(0) ?? '-')
       console.log(`round ${round}  ${row.operation}-${row.inFlight}  ${rates.join('  ')}`)
     }
   }
   return rows
+}
+
+function printReport(rows: Row[], replicas: number) {
+  const isCompared = (_: unknown, i: number) => subjects[i]!.replicas === replicas
+  const names = subjects.filter(isCompared).map(({ name }) => name)
+  const compared = rows.map((row) => ({ ...row, turns: row.turns.filter(isCompared) }))
+  console.log(`\n${report(names, compared, flags)}`)
 }

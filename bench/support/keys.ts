@@ -21,8 +21,11 @@ export function randomValues() {
   return Array.from({ length: 1_024 }, () => randomBytes(VALUE_BYTES))
 }
 
+/** A random whole number from 0. */
+export const below = (count: number) => Math.floor(Math.random() * count)
+
 export function anyOf<Item>(items: readonly Item[]) {
-  return items[Math.floor(Math.random() * items.length)]!
+  return items[below(items.length)]!
 }
 
 export type Method = 'PUT' | 'GET'

@@ -9,9 +9,11 @@ let workloads: Workloads
 export type YcsbJobs = typeof jobs
 
 const jobs = serveJobs({
+  /** Resolves to the chosen workloads that this system can run. */
   async open({ system, addresses, flags }: { system: SystemName; addresses: string[]; flags: SystemFlags }) {
     const { connect } = await SYSTEMS[system]()
     workloads = new Workloads(await connect(addresses, flags), flags.records)
+    return flags.only.filter((name) => workloads.canRun(name))
   },
 
   load: () => workloads.load(),

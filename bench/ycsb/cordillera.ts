@@ -2,12 +2,16 @@ import { join } from 'node:path'
 import { connect as connectTo } from 'cordillera'
 import { LocalCluster } from '../../tools/local-cluster.js'
 import { changeSettings } from '../support/loads.js'
-import { keyAt, newRecord, type Pair, type Store, type UserRecord } from './workloads.js'
+import { METERING_TABLES, RECORD_TABLES, storeOf, type Value } from './cordillera-store.js'
+import { isMetering } from './metering.js'
+import { keyAt, needsRecords, type WorkloadName } from './workloads.js'
+
+export const replicas = 3
 
 export const version = () => 'Cordillera'
 
 export async function start(directory: string) {
-  const cluster = await LocalCluster.create({ directory: join(directory, 'cordillera') })
+  const cluster = await LocalCluster.create({ directory: join(directory, 'cordillera'), nodes: replicas })
   await cluster.start()
   const { nodes } = cluster
   // The ranges stand for those of a larger data set, so they must not merge again.
@@ -15,29 +19,10 @@ export async function start(directory: string) {
   return { nodes, addresses: nodes.map((node) => node.peerAddress), close: () => cluster.close() }
 }
 
-export async function connect(addresses: string[], { ranges }: { ranges: number }): Promise<Store> {
-  // Each key holds the kind of JSON value that belongs to its table.
-  const db = connectTo<string, UserRecord | number>(addresses, { valueEncoding: 'json' })
+export async function connect(addresses: string[], { ranges, only }: { ranges: number; only: WorkloadName[] }) {
+  const db = connectTo<string, Value>(addresses, { valueEncoding: 'json' })
+  const tables = [...(needsRecords(only) ? RECORD_TABLES : []), ...(only.some(isMetering) ? METERING_TABLES : [])]
   const startsOf = (table: string) => Array.from({ length: ranges }, (_, i) => keyAt(table, i / ranges))
-  await db.presplit(['account', 'user'].flatMap(startsOf))
-  const load = (entries: [string, UserRecord | number][]) =>
-    db.batch(entries.map(([key, value]) => ({ type: 'put', key, value })))
-  return {
-    loadRecords: load,
-    loadAccounts: load,
-    read: (key) => db.get(key) as Promise<UserRecord | undefined>,
-    insert: (key, record) => db.put(key, record),
-    scan: async (key, limit) =>
-      (await db.iterator({ gte: key, limit }).all()).map(([, record]) => record as UserRecord),
-    update: (key) => db.put(key, newRecord()),
-    modify: (key, field, text) =>
-      db.update(key, (old) => ({ ...(old as UserRecord), [field]: text, changes: (old as UserRecord).changes + 1 })),
-    transfer: (keys, decide) =>
-      db.transaction(async (tx) => {
-        const [source, target] = decide((await tx.getMany(keys)) as Pair<number>)
-        await tx.put(keys[0], source)
-        await tx.put(keys[1], target)
-      }),
-    balances: () => db.iterator<string, number>({ prefix: 'account' }).all(),
-  }
+  await db.presplit(tables.flatMap(startsOf))
+  return storeOf(db)
 }

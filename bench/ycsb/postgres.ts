@@ -4,14 +4,17 @@ import { delimiter, dirname, join } from 'node:path'
 import pg from 'pg'
 import { freePorts } from '../../tools/local-cluster.js'
 import { ServerProcess, versionOf } from '../support/server-process.js'
+import type { Usage } from './metering.js'
 import { FIELDS, type Pair, type Store, type UserRecord } from './workloads.js'
 
 const DEBIAN = '/usr/lib/postgresql'
 const NOBODY = 65_534
 const COLUMNS = ['changes', ...FIELDS] as const
 
-/** A commit waits until the primary and one of the two standbys have flushed it. */
-const settingsFor = (pool: number) => `
+export const replicas = 3
+
+/** A commit waits until the primary and one of the standbys, if there are any, have flushed it. */
+const settingsFor = (pool: number, standbys: string[]) => `
 listen_addresses = '127.0.0.1'
 unix_socket_directories = ''
 max_connections = ${pool + 20}
@@ -21,14 +24,29 @@ checkpoint_timeout = 30min
 random_page_cost = 1.1
 jit = off
 synchronous_commit = on
-synchronous_standby_names = 'ANY 1 (standby1, standby2)'
+synchronous_standby_names = '${standbys.length > 0 ? `ANY 1 (${standbys})` : ''}'
 `
 
 /** The free space in each page lets an update leave the index alone. */
 const SCHEMA = `
 create table records (key text primary key, changes int, ${FIELDS.map((field) => `${field} text`)})
   with (fillfactor = 85);
-create table accounts (key text primary key, balance int) with (fillfactor = 70)`
+create table accounts (key text primary key, balance int) with (fillfactor = 70);
+create table events (tenant int, hour int, id uuid, units int, primary key (tenant, hour, id));
+create table totals (tenant int, hour int, units int, primary key (tenant, hour))
+  with (fillfactor = 10)`
+
+/** Changes no row if the event is a repeat. */
+const RECORD_EVENT = `
+with stored as (
+  insert into events values ($1, $2, $3, $4) on conflict do nothing returning tenant, hour, units
+)
+insert into totals select * from stored
+  on conflict (tenant, hour) do update set units = totals.units + excluded.units`
+
+const READ_USAGE = `
+select coalesce((select units from totals where tenant = $1 and hour = $2), 0) as total,
+  coalesce(sum(units), 0)::int as "sumOfEvents" from events where tenant = $1 and hour = $2`
 
 /** Looks on the PATH, and then for the newest of Debian's versions. */
 function findServer() {
@@ -42,9 +60,9 @@ export function version() {
   return server && `PostgreSQL ${versionOf(server)}`
 }
 
-export async function start(directory: string, { pool }: { pool: number }) {
+export async function start(directory: string, { pool }: { pool: number }, servers: number = replicas) {
   const bin = dirname(realpathSync(findServer()!))
-  const cwd = join(directory, 'postgres')
+  const cwd = join(directory, `postgres-${servers}`)
   mkdirSync(cwd)
   // PostgreSQL refuses to run as root.
   const user = process.getuid!() === 0 ? { uid: NOBODY, gid: NOBODY } : undefined
@@ -62,15 +80,16 @@ export async function start(directory: string, { pool }: { pool: number }) {
       ...user,
     })
 
-  const ports = await freePorts(3)
+  const ports = await freePorts(servers)
+  const standbys = ports.slice(1).map((_, i) => `standby${i + 1}`)
   const address = `postgres://ycsb@127.0.0.1:${ports[0]}/postgres`
   run('initdb', '-D', 'primary', '-U', 'ycsb', '-A', 'trust', '--locale=C', '-E', 'UTF8')
-  appendFileSync(join(cwd, 'primary/postgresql.conf'), settingsFor(pool))
+  appendFileSync(join(cwd, 'primary/postgresql.conf'), settingsFor(pool, standbys))
   const nodes = [serve('primary', ports[0]!)]
   const admin = new pg.Pool({ connectionString: address })
   await nodes[0]!.waitUntil(() => admin.query('select 1'))
-  for (const i of [1, 2]) {
-    const name = `standby${i}`
+  for (const name of standbys) {
+    const i = nodes.length
     run('pg_basebackup', '-D', name, '-R', '-C', '-S', name, '-c', 'fast', '-d', `${address}?application_name=${name}`)
     nodes.push(serve(name, ports[i]!))
     const inQuorum = "select from pg_stat_replication where sync_state = 'quorum'"
@@ -133,5 +152,13 @@ export async function connect([address]: string[], flags: { pool: number }): Pro
     },
     balances: async () =>
       (await pool.query<[string, number]>({ text: 'select key, balance from accounts', rowMode: 'array' })).rows,
+    meters: {
+      metering: {
+        keepsTotals: true,
+        record: async ({ tenant, hour, id, units }) =>
+          (await pool.query({ name: 'record', text: RECORD_EVENT, values: [tenant, hour, id, units] })).rowCount === 1,
+        read: async (tenant, hour) => (await query<Usage>('usage', READ_USAGE, [tenant, hour]))[0]!,
+      },
+    },
   }
 }

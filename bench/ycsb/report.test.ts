@@ -23,3 +23,19 @@ test('the report has medians with their spread, and marks only a system whose ra
   expect(text).toContain('| C: only reads | 64 | 2 (40) | 2 (40) |')
   expect(text.split('\n').slice(-2)).toEqual([`- cold: 1.00, 1.23, 2.00, ${NOT_STEADY}`, '- warm: 1.00, 0.50, 1.05'])
 })
+
+test('ratios pair the rounds, and a system that lacks a workload has an empty cell', () => {
+  const turnsOf = (...rates: number[]) =>
+    rates.map((perSec) => ({ perSec, p99Ms: 2, cpuMicros: 3, clientCpuMicros: 1 }))
+  const rows = [
+    { operation: 'metering' as const, inFlight: 64, turns: [turnsOf(60, 90, 80), turnsOf(30, 10, 20)] },
+    { operation: 'metering-puts' as const, inFlight: 64, turns: [turnsOf(120, 90, 100), []] },
+  ]
+  const text = report(['ours', 'theirs'], rows, { rounds: 3, seconds: 1 })
+  expect(text).toContain('| 64 | 100 (90–120) |  |')
+  expect(text.match(/^- .* over .*/gm)).toEqual([
+    '- metering-64 over theirs: 4.00 (2.00 to 9.00)',
+    '- metering-64 over metering-puts: 0.80 (0.50 to 1.00)',
+  ])
+  expect(text).toContain('- theirs: 1.00, 0.33, 0.67')
+})

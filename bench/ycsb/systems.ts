@@ -1,13 +1,16 @@
 import type { CpuUser } from '../support/compare.js'
-import type { Store } from './workloads.js'
+import type { Store, WorkloadName } from './workloads.js'
 
 export interface SystemFlags {
+  only: WorkloadName[]
   records: number
   ranges: number
   pool: number
 }
 
 interface System {
+  /** Only systems with the same number are compared, because they are equally durable. */
+  replicas: number
   /** Returns its name and version, or undefined if it is not installed. */
   version(): string | undefined
   start(
@@ -18,10 +21,12 @@ interface System {
   connect(addresses: string[], flags: SystemFlags): Promise<Store>
 }
 
-export type SystemName = 'cordillera' | 'postgres'
+export type SystemName = 'cordillera' | 'postgres' | 'embedded' | 'postgres-alone'
 
 /** A client's process loads only the library of its own system. */
 export const SYSTEMS: Record<SystemName, () => Promise<System>> = {
   cordillera: () => import('./cordillera.js'),
   postgres: () => import('./postgres.js'),
+  embedded: () => import('./cordillera-embedded.js'),
+  'postgres-alone': () => import('./postgres-alone.js'),
 }

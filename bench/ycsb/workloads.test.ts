@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { namesOf } from '../support/flags.js'
+import { isMetering } from './metering.js'
 import {
   newRecord,
   RECORDS_MIN,
@@ -42,6 +43,7 @@ async function runOnMap(name: WorkloadName, { isRacy = false } = {}) {
       accounts.set(from, source).set(to, target)
     },
     balances: async () => accounts,
+    meters: {},
   }
   const workloads = new Workloads(store, RECORDS_MIN)
   await workloads.load()
@@ -49,9 +51,12 @@ async function runOnMap(name: WorkloadName, { isRacy = false } = {}) {
   return reads
 }
 
-test.each(namesOf(WORKLOADS))('a correct store passes workload %s', async (name) => {
-  await runOnMap(name)
-})
+test.each(namesOf(WORKLOADS).filter((name) => !isMetering(name)))(
+  'a correct store passes workload %s',
+  async (name) => {
+    await runOnMap(name)
+  },
+)
 
 test('a store that loses updates fails the workloads that read before they write', async () => {
   await expect(runOnMap('F', { isRacy: true })).rejects.toThrow('An update was lost')

@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
-import { anyOf } from '../support/keys.js'
+import { anyOf, below } from '../support/keys.js'
+import { isMetering, METERING, type Meter, type MeteringName, runMetering } from './metering.js'
 
 /** A to F follow Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (2010). */
 export const WORKLOADS = {
@@ -11,8 +12,12 @@ export const WORKLOADS = {
   F: 'F: half reads, half read-modify-writes',
   transfer: 'transfers among 10,000 accounts',
   'hot-transfer': 'transfers among ten accounts',
+  ...METERING,
 }
 export type WorkloadName = keyof typeof WORKLOADS
+
+/** Metering starts with empty tables. All other workloads need the records or the accounts. */
+export const needsRecords = (names: WorkloadName[]) => !names.every(isMetering)
 
 type Field = `field${number}`
 export type UserRecord = { changes: number; [field: Field]: string }
@@ -31,10 +36,9 @@ const CHECKED_RECORDS = 10
 const HASHES = 2 ** 32
 const LETTERS = randomBytes(12 * 2 ** 20).toString('base64')
 
-const below = (count: number) => Math.floor(Math.random() * count)
 const times = <Item>(length: number, make: (i: number) => Item) => Array.from({ length }, (_, i) => make(i))
 
-/** The key at this fraction of a table, which is `user` or `account`. */
+/** The key at this fraction of a table, such as `user` or `account`. */
 export function keyAt(table: string, fraction: number) {
   return table + `${Math.floor(fraction * HASHES)}`.padStart(10, '0')
 }
@@ -88,6 +92,8 @@ export interface Store {
   /** Replaces two balances atomically. */
   transfer(keys: Pair<string>, decide: (balances: Pair<number>) => Pair<number>): unknown
   balances(): Promise<Iterable<[string, number]>>
+  /** A system runs only the kinds of metering that it has here. */
+  meters: Partial<Record<MeteringName, Meter>>
 }
 
 /** The calls of each workload, and a check of their results. */
@@ -101,6 +107,7 @@ export class Workloads {
   #insertedEarly = new Set<number>()
   #balances = new Map(times(ACCOUNTS, (n) => [accountKey(n), BALANCE]))
   #changes: number[] = []
+  #hours = 0
 
   constructor(store: Store, records: number) {
     this.#store = store
@@ -108,7 +115,7 @@ export class Workloads {
     this.#recentRank = zipfian(records)
   }
 
-  calls: Record<WorkloadName, () => unknown> = {
+  calls: Record<Exclude<WorkloadName, MeteringName>, () => unknown> = {
     A: () => (Math.random() < 0.5 ? this.#read(this.#popular()) : this.#update()),
     B: () => (Math.random() < 0.95 ? this.#read(this.#popular()) : this.#update()),
     C: () => this.#read(this.#popular()),
@@ -119,6 +126,10 @@ export class Workloads {
     'hot-transfer': () => this.#transfer(HOT_ACCOUNTS),
   }
 
+  canRun(name: WorkloadName) {
+    return !isMetering(name) || name in this.#store.meters
+  }
+
   async load() {
     await loadInOrder(times(this.#records, recordKey), newRecord, this.#store.loadRecords)
     await loadInOrder([...this.#balances.keys()], () => BALANCE, this.#store.loadAccounts)
@@ -127,6 +138,7 @@ export class Workloads {
 
   /** Passes one workload's call to `drive`, and throws if the store has lost any of its writes. */
   async run<Result>(name: WorkloadName, drive: (call: () => unknown) => Promise<Result>) {
+    if (isMetering(name)) return runMetering(this.#store.meters[name]!, ++this.#hours, drive)
     // Other workloads may have replaced the records.
     if (name === 'F') this.#changes = await this.#readChanges()
     const result = await drive(this.calls[name])

@@ -12,6 +12,7 @@ const checkout = fileURLToPath(new URL('../..', import.meta.url))
 test.each([
   { args: ['etcd'], row: /^get-4-client etcd +\d[\s\S]*^get-4-all cordillera +\d/m },
   { args: ['ycsb', '--systems', 'cordillera'], row: /^\| transfers among ten accounts \| 1 \| \d/m },
+  { args: ['ycsb', '--metering', '--systems', 'embedded'], row: /^- metering-across-4 over metering-transaction: \d/m },
   { args: ['embedded'], row: /^iterate-all \(entries\) cordillera +\d[\s\S]*^on disk \(MB\) +\d/m },
   { args: ['failover'], row: /^stop +1 +\d/m },
   { args: ['overload'], row: /^after 0 s +\d/m },
