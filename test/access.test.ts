@@ -162,8 +162,8 @@ test('a grant of its prefix covers a sublevel', SLOW, async () => {
   expect(await carts.keys({ reverse: true }).all()).toEqual([])
 })
 
-test('the printed bytes of a tuple select whole parts in a grant, a backup and a clear', SLOW, async () => {
-  const prefix = '--keyspace tuples --prefix !orders!\\x02ada\\x00'
+test('a tuple selects whole parts in a grant, a backup, an export and a clear', SLOW, async () => {
+  const prefix = '--keyspace tuples --tuple --prefix !orders!["ada"]'
   await cli(`role grant ada write ${prefix}`)
   expect((await cli('role ls')).stdout).toContain('"!orders!\\x02ada\\x00" (whole parts)')
   await issueToken('ada', 'ada')
@@ -188,8 +188,10 @@ test('the printed bytes of a tuple select whole parts in a grant, a backup and a
   await own.clear({ prefix: ['ada'] })
   await backup(`restore ${prefix} --existing replace --yes`)
   expect(await all.values().all()).toEqual(['ink', 'secret'])
-  expect((await cli(`kv clear ${prefix}`)).stdout).toBe('deleted 1\n')
-  await cli(`role revoke ada ${prefix}`)
+  expect(JSON.parse((await cli(`kv export ${prefix}`)).stdout).value).toBe('ink')
+  const printed = '--keyspace tuples --prefix !orders!\\x02ada\\x00'
+  expect((await cli(`kv clear ${printed}`)).stdout).toBe('deleted 1\n')
+  await cli(`role revoke ada ${printed}`)
 })
 
 test('an update needs a write grant, and a denied one does not fail those that wait with it', SLOW, async () => {

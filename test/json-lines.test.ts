@@ -69,8 +69,10 @@ test('an export and an import keep all bytes and expiries', async () => {
     { key: '\x00\n', value: '\x1b[2J\x7f\x9b\u2028\u202e\r\n😀' },
     { key: 'empty', value: '' },
     { key: 'expires', value: 'v', expiresAt },
+    { key: 'photo', value: 'gAE', valueEncoding: 'base64url' },
     { key: '\ufeffmark', value: '\ufeff' },
-    { key: '_wA', value: 'gAE', expiresAt, encoding: 'base64url' },
+    { key: '_gA', value: '{"qty":17}', keyEncoding: 'base64url' },
+    { key: '_wA', value: 'gAE', expiresAt, keyEncoding: 'base64url', valueEncoding: 'base64url' },
   ]
   const gone = [
     { key: 'empty', value: 'replaced', expiresAt },
@@ -80,7 +82,7 @@ test('an export and an import keep all bytes and expiries', async () => {
   const exported = await kv(node.url, ['export'])
   expect(parsed(exported)).toEqual(entries)
   expect(exported).not.toContain('\x9b')
-  expect(parsed(await kv(node.url, ['export', '--prefix', '\\xef']))).toEqual([entries[3]])
+  expect(parsed(await kv(node.url, ['export', '--prefix', '\\xef']))).toEqual([entries[4]])
 
   const hashed = ['--keyspace', 'copy', '--hashed']
   // The largest value, with more escapes than the server takes in one operation.

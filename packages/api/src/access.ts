@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox'
 import {
+  AdminEncodingSchema,
   Count,
-  EncodingSchema,
   type Info,
   KeyspaceSchema,
   Nullable,
@@ -23,7 +23,7 @@ const keys = {
   keyspace: Type.Optional(KeyspaceSchema),
   prefix: Type.Optional(Type.String({ description: 'Only the keys with this prefix. It must not be empty.' })),
   all: Type.Optional(Type.Boolean({ description: 'true, instead of `prefix`: the whole keyspace.' })),
-  encoding: Type.Optional(EncodingSchema),
+  encoding: Type.Optional(AdminEncodingSchema),
 }
 const wholeParts = Type.Optional(WholePartsSchema)
 

@@ -3,9 +3,9 @@ import type { Span } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
 import { FindingsSchema, LastBackupSchema } from './doctor.js'
 import {
+  AdminEncodingSchema,
   Count,
   CursorSchema,
-  EncodingSchema,
   HashedSchema,
   type Info,
   LimitSchema,
@@ -150,7 +150,7 @@ export const RangesSchema = Type.Object({
 
 export const RangesQuery = StrictObject({
   key: Type.Optional(Type.String({ description: 'Only the range of this key.' })),
-  encoding: Type.Optional(EncodingSchema),
+  encoding: Type.Optional(AdminEncodingSchema),
   node: Type.Optional(Type.Integer({ minimum: 1, description: 'Only ranges with a replica on this node.' })),
   keyspace: Type.Optional(
     Type.String({ description: 'Only ranges of this keyspace. With `key`: the keyspace of the key.' }),

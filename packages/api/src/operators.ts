@@ -1,6 +1,14 @@
 import type { Key } from '@cordillera/base'
 import { type Static, Type } from 'typebox'
-import { Count, EncodingSchema, HashedSchema, type Info, Nullable, StrictObject, TimeoutSchema } from './parameters.js'
+import {
+  AdminEncodingSchema,
+  Count,
+  HashedSchema,
+  type Info,
+  Nullable,
+  StrictObject,
+  TimeoutSchema,
+} from './parameters.js'
 
 const Id = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER })
 
@@ -101,7 +109,7 @@ export const SplitQuery = StrictObject({
   ...waitParameters,
   keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`; `default` if absent.' })),
   hashed: Type.Optional(HashedSchema),
-  encoding: Type.Optional(EncodingSchema),
+  encoding: Type.Optional(AdminEncodingSchema),
 })
 export type SplitQuery = Static<typeof SplitQuery>
 
@@ -130,7 +138,7 @@ export type SplitBody = Static<typeof SplitBody>
 export const ScatterQuery = StrictObject({
   keyspace: Type.Optional(Type.String({ description: 'By default `default`.' })),
   hashed: Type.Optional(HashedSchema),
-  encoding: Type.Optional(EncodingSchema),
+  encoding: Type.Optional(AdminEncodingSchema),
 })
 export const ScatterBody = StrictObject({
   keys: Type.Optional(Type.Array(Type.String(), { minItems: 1, maxItems: 1_000, description: 'Where to split.' })),

@@ -43,6 +43,11 @@ export const WhileSchema = positiveUpTo(
 export const EncodingSchema = Type.Enum(['hex', 'base64url'], {
   description: 'Encoding of the keys; by default text.',
 })
+export const AdminEncodingSchema = Type.Enum(['text', 'escaped', 'tuple', 'hex', 'base64url'], {
+  description:
+    'Encoding of the keys; by default text without `\\xNN`. `escaped` reads `\\xNN` as a byte, and `tuple` reads `!orders! ["ada", 17]`.',
+})
+export type AdminEncoding = Static<typeof AdminEncodingSchema>
 export const HashedSchema = Type.Boolean({
   description: 'true: use the hash-partitioned keyspace of this name, which is separate from the plain one.',
 })

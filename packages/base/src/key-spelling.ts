@@ -4,9 +4,6 @@
  */
 import type { Key } from './key.js'
 
-/** What to tell a user whose text {@link tryParseKey} refuses. */
-export const KEY_ESCAPE_RULE = 'a backslash in a key must begin an escape such as \\x00; write a backslash as \\x5c'
-
 /**
  * The backslash, characters that are invisible or reorder others, and a space at either end. U+FFFD
  * is escaped because the commands refuse it.
@@ -18,7 +15,7 @@ const ESCAPED_IN_BYTES = /[^ -~]|\\|^ | $/g
 export function showKey(key: Key): string {
   const text = tryUtf8Text(key)
   if (text === undefined) return key.replace(ESCAPED_IN_BYTES, escapeBytes)
-  return text.replace(ESCAPED_IN_TEXT, (char) => escapeBytes(utf8Of(char)))
+  return text.replace(ESCAPED_IN_TEXT, (char) => escapeBytes(utf8KeyOf(char)))
 }
 
 /** Spells a key within a message. A debug bundle hides it only up to the next quote. */
@@ -38,7 +35,12 @@ export function tryUtf8Text(bytes: Key): string | undefined {
 /** Returns undefined if a backslash is not followed by `x` and two hex digits. */
 export function tryParseKey(text: string): Key | undefined {
   if (/\\(?!x[\da-fA-F]{2})/.test(text)) return undefined
-  return utf8Of(text).replace(/\\x(..)/g, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)))
+  return utf8KeyOf(text).replace(/\\x(..)/g, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)))
+}
+
+/** True if the text has something that {@link tryParseKey} would read as an escape. */
+export function hasKeyEscape(text: string): boolean {
+  return /\\x[\da-fA-F]{2}/.test(text)
 }
 
 function hexOf(byte: string): string {
@@ -49,6 +51,7 @@ function escapeBytes(bytes: string): string {
   return Array.from(bytes, (byte) => `\\x${hexOf(byte)}`).join('')
 }
 
-function utf8Of(text: string): string {
+/** Like `keyFromText`, but it also works in a browser. */
+export function utf8KeyOf(text: string): Key {
   return Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join('')
 }

@@ -17,11 +17,21 @@ const PART = /[\x00\x26\x27]|\x21.{8}|[\x01\x02](?:[^\x00]|\x00\xff)*\x00/gsy
 
 /**
  * Shows a compound key after the prefixes of its sublevels, as in `!orders! ["ada",2]`. Returns
- * undefined for any other key.
+ * undefined for any other key. `tryReadKey` reverses it.
  */
 export function tryShowTuple(key: Key): string | undefined {
   const tuple = tryFindTuple(key)
-  return tuple && `${tuple.sublevels} ${decodedToJson(tuple.parts)}`.trimStart()
+  return tuple && `${tuple.sublevels} [${tuple.parts.map(showPart)}]`.trimStart()
+}
+
+/** Characters that are invisible or reorder others, and U+FFFD, which the commands refuse. */
+const ESCAPED_IN_PART = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\ufffd]/gu
+
+function showPart(part: unknown): string {
+  // JSON has no infinity, but a number this large is parsed as one.
+  if (typeof part === 'number') return String(part).replace('Infinity', '1e999')
+  const escapeUnit = (unit: string): string => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`
+  return decodedToJson(part).replace(ESCAPED_IN_PART, (char) => char.split('').map(escapeUnit).join(''))
 }
 
 /**

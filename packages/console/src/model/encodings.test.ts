@@ -1,5 +1,6 @@
+import { tryShowTuple } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { tryMsgpackJson, tryTupleText } from './encodings.js'
+import { tryMsgpackJson } from './encodings.js'
 
 it.each([
   ['!orders!\x02ada\0!\xc0\0\0\0\0\0\0\0', '!orders! ["ada",2]'],
@@ -12,7 +13,7 @@ it.each([
   ['\x02ada', undefined],
   ['\x02\xff\0', undefined],
 ])('the key %j is the tuple %s', (key, text) => {
-  expect(tryTupleText(key)).toBe(text)
+  expect(tryShowTuple(key)).toBe(text)
 })
 
 it.each([

@@ -1,5 +1,7 @@
-import { tryParseKey } from '@cordillera/base'
+import { tryReadKey } from '@cordillera/base'
+import type { Bytes } from './bytes.js'
 import { RANGE_STATES, type Range } from './cluster.js'
+import { syntaxOf } from './encodings.js'
 import {
   contains,
   DEFAULT_KEYSPACE,
@@ -31,6 +33,14 @@ export function keyspacesOf(ranges: readonly Range[]): Keyspace[] {
   return [...new Map(named.map((keyspace) => [showKeyspace(keyspace), keyspace])).values()]
 }
 
+/** Returns undefined if the parameter `key` breaks the rule of the parameter `syntax`. */
+export function tryFilterKey(params: URLSearchParams): Bytes | undefined {
+  const text = params.get('key') ?? ''
+  const bucket = params.get('keyspace')?.endsWith('(hashed)') ? (/^[\da-f]/.exec(text)?.[0] ?? '') : ''
+  const key = tryReadKey(text.slice(bucket.length), syntaxOf(params))
+  return key === undefined ? undefined : bucket + key
+}
+
 /** Applies the parameters of `#/ranges`: `keyspace`, `key`, `node`, `attention`, `sort`, `reverse`. */
 export function selectRanges(ranges: readonly Range[], params: URLSearchParams): Range[] {
   const [name, key, node] = [params.get('keyspace'), params.get('key'), params.get('node')]
@@ -38,7 +48,7 @@ export function selectRanges(ranges: readonly Range[], params: URLSearchParams):
   // The range of a hashed key depends on its hash. In a chosen keyspace, `key` begins with a bucket.
   const plain = known.filter(({ hashed }) => !hashed)
   const keyspaces = name === null ? plain : [known.find((one) => showKeyspace(one) === name) ?? { name, hashed: false }]
-  const parsed = tryParseKey(key ?? '')
+  const parsed = tryFilterKey(params)
   const keys = parsed === undefined ? [] : keyspaces.map((keyspace) => storedKey(keyspace, parsed))
   const span = keyspaceSpan(keyspaces[0]!)
   const selected = ranges.filter(

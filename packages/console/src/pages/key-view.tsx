@@ -1,4 +1,4 @@
-import { showKey, tryParseKey } from '@cordillera/base'
+import { type KeySyntax, showKey, tryReadKey, tryShowTuple } from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { Download, FileQuestionMark, Pencil, Trash2, Weight } from 'lucide-react'
 import { useMemo, useState } from 'react'
@@ -18,14 +18,14 @@ import {
   tryIndentJson,
   tryText,
 } from '../model/bytes.js'
-import { tryMsgpackJson, tryTupleText } from '../model/encodings.js'
+import { tryMsgpackJson } from '../model/encodings.js'
 import { formatBytes, formatDate, formatMs } from '../model/format.js'
 import { LOCKS_KEYSPACE, type LockQueueEntry, tryReadLock } from '../model/key-tree.js'
 import { ETCD_KEYSPACES, mayWrite } from '../model/rights.js'
 import type { Keyspace } from '../model/spans.js'
-import { BadEscape } from '../parts/bad-escape.js'
 import { Button, Choice, CopyButton, Empty, Field, Loaded, Notice, Scroll } from '../parts/basics.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
+import { KeySyntaxChoice } from '../parts/key-syntax-choice.js'
 
 /** A browser needs seconds to lay out more than this. */
 const SHOWN_BYTES_MAX = 128 * 1024
@@ -84,7 +84,7 @@ export function KeyView({ keyspace, entryKey }: KeyProps) {
             <>
               <Facts
                 entry={entry}
-                tuple={tryTupleText(entryKey)}
+                tuple={tryShowTuple(entryKey)}
                 lock={lock}
                 isEtcd={ETCD_KEYSPACES.includes(keyspace.name)}
               />
@@ -187,7 +187,8 @@ export function EditDialog({ keyspace, entryKey, entry }: KeyProps & { entry?: E
   const [keyText, setKeyText] = useState(showKey(entryKey))
   const [ttlSeconds, setTtlSeconds] = useState('')
   const [draft, setDraft] = useState(() => draftOf(entry?.value ?? '', 'text'))
-  const parsed = tryParseKey(keyText)
+  const [syntax, setSyntax] = useState<KeySyntax>('escaped')
+  const parsed = tryReadKey(keyText, syntax)
   const key = parsed ?? ''
   const value = useMemo(() => (draft.mode === 'text' ? fromText(draft.text) : tryFromHex(draft.text)), [draft])
   const ttlMs = ttlSeconds === '' ? undefined : 1_000 * Number(ttlSeconds)
@@ -220,14 +221,14 @@ export function EditDialog({ keyspace, entryKey, entry }: KeyProps & { entry?: E
         <Field label="Key">
           <input
             className="input mono"
-            placeholder="users/42. Write any byte as \xNN."
+            placeholder={syntax === 'tuple' ? '!orders! ["ada", 17]' : 'users/42. Write any byte as \\xNN.'}
             aria-invalid={parsed === undefined}
             value={keyText}
             onChange={({ target }) => setKeyText(target.value)}
           />
         </Field>
       )}
-      {parsed === undefined && <BadEscape />}
+      {entry === undefined && <KeySyntaxChoice syntax={syntax} isValid={parsed !== undefined} onChange={setSyntax} />}
       <Field label="Value">
         <textarea
           className="input mono"

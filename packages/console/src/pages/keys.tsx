@@ -1,5 +1,5 @@
 import type { Keyspaces } from '@cordillera/api'
-import { needsWholeParts, showKey, tryParseKey } from '@cordillera/base'
+import { type KeySyntax, needsWholeParts, showKey, tryReadKey, tryShowTuple } from '@cordillera/base'
 import { useInfiniteQuery, useQuery } from '@tanstack/react-query'
 import {
   Brackets,
@@ -19,13 +19,13 @@ import { getJson } from '../data/http.js'
 import { keyParam, keysHref, listKeys, useLiveKeys } from '../data/keys.js'
 import { useMe } from '../data/queries.js'
 import { type Bytes, fromBase64url, toBase64url } from '../model/bytes.js'
-import { tryTupleText } from '../model/encodings.js'
+import { syntaxOf } from '../model/encodings.js'
 import { LOCKS_KEYSPACE, type TreeItem } from '../model/key-tree.js'
 import { ETCD_KEYSPACES, grantedPrefixes, isGrantedByParts, mayReadKeys } from '../model/rights.js'
 import { DEFAULT_KEYSPACE, type Keyspace, showKeyspace } from '../model/spans.js'
-import { BadEscape } from '../parts/bad-escape.js'
 import { Button, Empty, Failure, Loaded, PageHead } from '../parts/basics.js'
 import { dialog } from '../parts/dialog.js'
+import { KeySyntaxChoice } from '../parts/key-syntax-choice.js'
 import { EditDialog, KeyView } from './key-view.js'
 
 function bytesOf(params: URLSearchParams, name: string): Bytes {
@@ -94,7 +94,7 @@ export function KeysPage() {
           icon={Brackets}
           aria-pressed={params.has('tuples')}
           title="Decode compound keys"
-          onClick={() => setParams({ tuples: !params.has('tuples') })}
+          onClick={() => setParams({ tuples: !params.has('tuples'), syntax: undefined })}
         >
           Tuples
         </Button>
@@ -130,8 +130,19 @@ function useWholeParts({ name }: Keyspace, prefix: Bytes, showsTuples: boolean):
 function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchParams }) {
   const [prefix, from] = [bytesOf(params, 'prefix'), bytesOf(params, 'from')]
   const selected = params.has('key') ? bytesOf(params, 'key') : undefined
-  const [typed, setTyped] = useState(showKey(prefix))
-  useEffect(() => setTyped((typed) => (tryParseKey(typed) === prefix ? typed : showKey(prefix))), [prefix])
+  const syntax = syntaxOf(params)
+  const shown = (syntax === 'tuple' && prefix !== '' && tryShowTuple(prefix)) || showKey(prefix)
+  const [typed, setTyped] = useState(shown)
+  useEffect(() => setTyped((typed) => (tryReadKey(typed, syntax) === prefix ? typed : shown)), [prefix, syntax, shown])
+  function filter(text: string, syntax: KeySyntax): void {
+    const parsed = tryReadKey(text, syntax)
+    if (parsed !== undefined) setParams({ prefix: toBase64url(parsed), from: undefined })
+  }
+  function chooseSyntax(syntax: KeySyntax): void {
+    // `tuples` makes the filter match whole parts.
+    setParams(syntax === 'tuple' ? { syntax, tuples: true } : { syntax: undefined })
+    if (syntax === 'tuple') filter(typed, syntax)
+  }
   // A scan must lie within a grant, so a user with narrower grants starts from those.
   const grants = grantedPrefixes(useMe(), 'read', keyspace.name)
   const narrower = grants.filter((granted) => granted !== prefix && granted.startsWith(prefix))
@@ -152,11 +163,10 @@ function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchPa
             value={typed}
             onChange={({ target }) => {
               setTyped(target.value)
-              const parsed = tryParseKey(target.value)
-              if (parsed !== undefined) setParams({ prefix: toBase64url(parsed), from: undefined })
+              filter(target.value, syntax)
             }}
           />
-          {tryParseKey(typed) === undefined && <BadEscape />}
+          <KeySyntaxChoice syntax={syntax} isValid={tryReadKey(typed, syntax) !== undefined} onChange={chooseSyntax} />
           {from !== '' && (
             <p className="muted">
               From <code>{showKey(from)}</code>.{' '}
@@ -256,7 +266,7 @@ function Item({ item: { key, isFolder }, isAlone, ...tree }: TreeProps & { item:
   const isLock = tree.keyspace.name === LOCKS_KEYSPACE
   const own = key.slice(tree.nameAt) || key
   // A folder may end within a part, so a tuple is always shown with all its parts.
-  const tuple = tree.showsTuples && !isFolder ? tryTupleText(key) : undefined
+  const tuple = tree.showsTuples && !isFolder ? tryShowTuple(key) : undefined
   const shown =
     tuple?.replace(/^!\S*! /, (sublevels) => sublevels.slice(tree.nameAt).trimStart()) ??
     showKey(isLock ? own.split('\x00').filter(Boolean).join(' › ') : own)

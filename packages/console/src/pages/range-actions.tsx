@@ -1,13 +1,13 @@
-import { tryParseKey } from '@cordillera/base'
+import { type KeySyntax, tryReadKey } from '@cordillera/base'
 import { useState } from 'react'
 import { sendJson } from '../data/http.js'
 import { shellKey, shellWord, toBase64url } from '../model/bytes.js'
 import type { Cluster, Range } from '../model/cluster.js'
 import { formatBytes } from '../model/format.js'
 import { DEFAULT_KEYSPACE, tryKeyspaceOf } from '../model/spans.js'
-import { BadEscape } from '../parts/bad-escape.js'
 import { Field } from '../parts/basics.js'
 import { ActionDialog } from '../parts/dialog.js'
+import { KeySyntaxChoice } from '../parts/key-syntax-choice.js'
 
 const pathOf = ({ rangeId }: Range, action: string): string => `/v1/admin/ranges/${rangeId}/${action}`
 
@@ -16,7 +16,9 @@ export function SplitDialog({ range }: { range: Range }) {
   const own = tryKeyspaceOf(range) ?? DEFAULT_KEYSPACE
   const [text, setText] = useState('')
   const [name, setName] = useState(own.name)
-  const parsed = tryParseKey(text)
+  const [syntax, setSyntax] = useState<KeySyntax>('escaped')
+  // Only an empty field means the middle, and not the tuple `[]`.
+  const parsed = text === '' ? '' : tryReadKey(text, syntax) || undefined
   const [key, hashed] = [parsed ?? '', own.hashed && name === own.name]
   const flags = key === '' ? '' : ` --key ${shellKey(key)} --keyspace ${shellWord(name)}${hashed ? ' --hashed' : ''}`
   return (
@@ -56,7 +58,7 @@ export function SplitDialog({ range }: { range: Range }) {
           />
         </Field>
       </div>
-      {parsed === undefined && <BadEscape />}
+      <KeySyntaxChoice syntax={syntax} isValid={parsed !== undefined} onChange={setSyntax} />
     </ActionDialog>
   )
 }

@@ -1,16 +1,16 @@
-import { tryParseKey } from '@cordillera/base'
 import { useVirtualizer } from '@tanstack/react-virtual'
 import { ArrowDown, ArrowUp, SearchX, TriangleAlert } from 'lucide-react'
 import { useMemo, useRef } from 'react'
 import { route, setParams } from '../data/browser.js'
 import { type Cluster, RANGE_STATES, type Range } from '../model/cluster.js'
+import { syntaxOf } from '../model/encodings.js'
 import { formatBytes, formatCount, formatRate, plural } from '../model/format.js'
 import { heatColor, heatOf, scaleTop } from '../model/load-scale.js'
-import { keyspacesOf, type RangeOrder, selectRanges } from '../model/range-list.js'
+import { keyspacesOf, type RangeOrder, selectRanges, tryFilterKey } from '../model/range-list.js'
 import { showKeyspace } from '../model/spans.js'
-import { BadEscape } from '../parts/bad-escape.js'
 import { Badge, Button, Empty, PageHead } from '../parts/basics.js'
 import { Bounds } from '../parts/cluster-parts.js'
+import { KeySyntaxChoice } from '../parts/key-syntax-choice.js'
 
 const ROW_HEIGHT = 40
 
@@ -72,7 +72,13 @@ export function RangesPage({ cluster }: { cluster: Cluster }) {
           Needs attention
         </Button>
       </div>
-      {tryParseKey(params.get('key') ?? '') === undefined && <BadEscape />}
+      {params.has('key') && (
+        <KeySyntaxChoice
+          syntax={syntaxOf(params)}
+          isValid={tryFilterKey(params) !== undefined}
+          onChange={(syntax) => setParams({ syntax: syntax === 'tuple' && syntax })}
+        />
+      )}
       <div className="card">
         {shown.length === 0 ? (
           <Empty

@@ -1,15 +1,15 @@
 import type { LostRanges, RecoveryOutcome } from '@cordillera/api'
-import { tryParseKey } from '@cordillera/base'
+import { type KeySyntax, tryReadKey } from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { getJson, sendJson } from '../data/http.js'
 import { shellKey, shellWord, toBase64url } from '../model/bytes.js'
 import { capitalize, parseSetting, plural } from '../model/format.js'
 import { DEFAULT_KEYSPACE } from '../model/spans.js'
-import { BadEscape } from '../parts/bad-escape.js'
 import { Field, Loaded, Notice, Scroll } from '../parts/basics.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
 import { REBALANCE_PATH } from '../parts/forecast.js'
+import { KeySyntaxChoice } from '../parts/key-syntax-choice.js'
 
 const RECOVERY_PATH = '/v1/admin/recovery'
 /** The most ranges that the API recovers in one request. */
@@ -60,9 +60,10 @@ export function ResumeDialog() {
 
 export function ScatterDialog() {
   const [lines, prefix, keyspace] = [useText(), useText(), useText(DEFAULT_KEYSPACE.name)]
+  const [syntax, setSyntax] = useState<KeySyntax>('escaped')
   const keys = lines.value.split('\n').filter(Boolean)
   const isPrefix = keys.length === 0
-  const parsed = (isPrefix ? [prefix.value] : keys).map(tryParseKey)
+  const parsed = (isPrefix ? [prefix.value] : keys).map((text) => tryReadKey(text, syntax))
   const given = parsed.filter((key) => key !== undefined)
   const isReady = given.length === parsed.length
   const words = isReady ? given.map(shellKey) : ['KEY']
@@ -96,7 +97,7 @@ export function ScatterDialog() {
           <input {...keyspace} required />
         </Field>
       </div>
-      {!isReady && <BadEscape />}
+      <KeySyntaxChoice syntax={syntax} isValid={isReady} onChange={setSyntax} />
     </ActionDialog>
   )
 }

@@ -1,10 +1,11 @@
 import type { Whoami } from '@cordillera/api'
-import { tryParseKey } from '@cordillera/base'
+import { type KeySyntax, tryReadKey } from '@cordillera/base'
 import { CornerDownLeft, KeyRound, Layers, type LucideIcon, Search, Server } from 'lucide-react'
 import { type KeyboardEvent, useState } from 'react'
 import { keysHref } from '../data/keys.js'
 import { useMe } from '../data/queries.js'
 import type { Cluster } from '../model/cluster.js'
+import { capitalize } from '../model/format.js'
 import { keyspacesOf } from '../model/range-list.js'
 import { mayReadKeys } from '../model/rights.js'
 import { DEFAULT_KEYSPACE, indexOfKey, showKeyspace, storedKey } from '../model/spans.js'
@@ -39,21 +40,33 @@ function resultsOf(text: string, me: Whoami, cluster: Cluster | undefined): Resu
   for (const { nodeId, httpAddress } of members.filter(({ nodeId }) => matches('node', nodeId)).slice(0, OF_A_KIND_MAX))
     results.push({ icon: Server, label: `Node ${nodeId}`, note: httpAddress, href: `#/nodes/${nodeId}` })
 
-  const key = tryParseKey(text)
-  if (key === undefined) return results
+  return [...results, ...keyResultsOf(text, 'escaped', me, ranges), ...keyResultsOf(text, 'tuple', me, ranges)]
+}
+
+function keyResultsOf(text: string, syntax: KeySyntax, me: Whoami, ranges: Cluster['ranges']): Result[] {
+  const key = tryReadKey(text, syntax)
+  if (key === undefined) return []
+  const noun = syntax === 'tuple' ? 'tuple' : 'key'
+  const params = syntax === 'tuple' ? '&syntax=tuple&tuples=true' : ''
+  const results: Result[] = []
   const granted = me.grants.map(({ keyspace }) => ({ name: keyspace, hashed: false }))
   const keyspaces = new Map(
     [...granted, ...keyspacesOf(ranges), DEFAULT_KEYSPACE].map((one) => [showKeyspace(one), one]),
   )
   for (const [note, keyspace] of [...keyspaces].slice(0, OF_A_KIND_MAX)) {
     if (mayReadKeys(me))
-      results.push({ icon: KeyRound, label: `Key ${text}`, note, href: keysHref(keyspace, { prefix: key, key }) })
+      results.push({
+        icon: KeyRound,
+        label: `${capitalize(noun)} ${text}`,
+        note,
+        href: keysHref(keyspace, { prefix: key, key }) + params,
+      })
     // The range of a hashed key depends on its hash.
     const range = keyspace.hashed ? undefined : ranges[indexOfKey(ranges, storedKey(keyspace, key))]
     if (range)
       results.push({
         icon: Layers,
-        label: `Range ${range.rangeId}, which holds this key`,
+        label: `Range ${range.rangeId}, which holds this ${noun}`,
         note,
         href: `#/ranges/${range.rangeId}`,
       })

@@ -4,6 +4,7 @@ import { addRoleCommands, addUserCommands } from './access/access-commands.js'
 import type { AddCommand, ClusterAction } from './command-context.js'
 import { runDoctor, showStatus } from './doctor/health-commands.js'
 import { addJsonLinesCommands } from './json-lines/commands.js'
+import { tupleOption } from './keys/key-arguments.js'
 import { kvAdd, kvClear, kvCount, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './keys/kv-commands.js'
 import { withNamesakeWarning } from './keys/namesake-warning.js'
 import { kvWatch } from './keys/watch-command.js'
@@ -92,6 +93,7 @@ function addRanges(add: AddCommand): void {
   add('ls', 'list ranges with their size and load', rangeList)
     .option('--key <key>', 'only the range of this key')
     .addOption(keyEncoding())
+    .addOption(tupleOption())
     .option('--node <id>', 'only ranges with a replica on this node')
     .option('--keyspace <name>', 'only ranges of this keyspace')
     .option('--hashed', 'use the hash-partitioned keyspace of this name')
@@ -105,12 +107,14 @@ function addRanges(add: AddCommand): void {
   const split = add('split [RANGE]', 'split at --key, or split RANGE in the middle', rangeSplit)
     .option('--key <key>', 'first key of the right half')
     .addOption(keyEncoding())
+    .addOption(tupleOption())
     .option('--keyspace <name>', 'use this keyspace instead of "default"')
     .option('--hashed', 'use the hash-partitioned keyspace of this name')
     .option('--bucket <0-f>', 'with --hashed: first bucket of the right half')
   add('scatter [KEY...]', 'split at many keys, and spread ranges over the nodes', rangeScatter)
     .option('--prefix <prefix>', "instead of keys: the ranges of this prefix; '' for all")
     .addOption(keyEncoding())
+    .addOption(tupleOption())
     .option('--keyspace <name>', 'use this keyspace instead of "default"')
     .option('--hashed', 'use the hash-partitioned keyspace of this name')
   const merge = add('merge <RANGE>', 'merge a range with its right neighbour', rangeMerge)
@@ -165,6 +169,7 @@ function addKv(add: AddCommand): void {
       .option('--keyspace <name>', 'use this keyspace')
       .option('--hashed', 'use the hash-partitioned keyspace of this name')
       .addOption(keyEncoding())
+      .addOption(tupleOption())
   const write: AddCommand = (...command) =>
     onKeys(...command)
       .option('--if-match <version>', 'only if the key has this version; *: if it exists')

@@ -9,10 +9,11 @@ import {
   type Whoami,
   WhoamiSchema,
 } from '@cordillera/api'
-import { badRequest, hasCode, isoTime } from '@cordillera/base'
+import { badRequest, hasCode, isoTime, needsWholeParts } from '@cordillera/base'
 import { type AccessChange, DEFAULT_KEYSPACE, type Grant, type StoredToken, tokenIdOf } from '@cordillera/ranges'
 import type { FastifyRequest } from 'fastify'
-import { decodeKey, encodeEntry, utf8Of } from '../keys/key-codec.js'
+import { decodeAdminJsonKey } from '../admin/admin-key.js'
+import { encodeEntry } from '../keys/key-codec.js'
 import { type ApiRoute, route } from '../routing/api-route.js'
 import { checkedBody } from '../routing/json-body.js'
 import type { ServerDeps } from '../server-deps.js'
@@ -105,7 +106,9 @@ function describeToken({ hash, createdMs, expiresMs }: StoredToken) {
 
 function describeGrant({ access, keyspace, prefix, wholeParts }: Grant) {
   const { key, encoding } = encodeEntry(prefix, undefined, 'text')
-  return { access, keyspace, prefix: key, ...(wholeParts && { wholeParts }), ...(encoding && { encoding }) }
+  // Such a prefix can only be granted again together with `wholeParts`.
+  const match = (wholeParts || needsWholeParts(prefix)) && { wholeParts: wholeParts === true }
+  return { access, keyspace, prefix: key, ...match, ...(encoding && { encoding }) }
 }
 
 async function runCommand(request: FastifyRequest, { requestGate, logins, clock }: ServerDeps): Promise<AccessChanged> {
@@ -128,11 +131,16 @@ function changeOf(command: AccessCommand, nowMs: number): { change: AccessChange
   }
   if (command.action !== 'grant' && command.action !== 'revoke') return { change: command }
   const { all = false, ...rest } = command
-  const { keyspace = DEFAULT_KEYSPACE, encoding = 'text' } = rest
-  const prefix = decodeKey(utf8Of(rest.prefix ?? '').toString('latin1'), encoding)
+  const { keyspace = DEFAULT_KEYSPACE, encoding } = rest
+  const prefix = decodeAdminJsonKey(rest.prefix ?? '', encoding)
   // An unset variable in a script must not grant the whole keyspace.
   if (all ? rest.prefix !== undefined : prefix === '')
     throw badRequest('give either a prefix that is not empty, or "all": true for every key of the keyspace')
-  if (all && command.action === 'grant' && command.wholeParts) throw badRequest('wholeParts needs a prefix')
-  return { change: { ...rest, keyspace, prefix } }
+  if (rest.action === 'revoke') return { change: { ...rest, keyspace, prefix } }
+  if (all && rest.wholeParts) throw badRequest('wholeParts needs a prefix')
+  const wholeParts = rest.wholeParts ?? (encoding === 'tuple' && !all)
+  // By its bytes, the prefix of the tenant 'ada' would also cover the tenant 'ada\0m'.
+  if (!wholeParts && rest.wholeParts === undefined && needsWholeParts(prefix))
+    throw badRequest('the prefix may be a tuple; if it is, set wholeParts to true, and otherwise to false')
+  return { change: { ...rest, keyspace, prefix, ...(wholeParts && { wholeParts }) } }
 }

@@ -180,6 +180,7 @@ it.each([
   [{ action: 'grant', role: 'r', access: 'write', all: true, wholeParts: true }, 'needs a prefix'],
   [{ action: 'grant', role: 'r', access: 'write', all: false }, 'give either a prefix'],
   [{ action: 'grant', role: 'r', access: 'write', prefix: 'p', all: true }, 'give either a prefix'],
+  [{ action: 'grant', role: 'r', access: 'write', prefix: '!t!\x02ada\0' }, 'set wholeParts'],
   [{ action: 'revoke', role: 'r' }, 'give either a prefix'],
   [{ action: 'create-token', user: 'u', prefix: 'p' }, 'unknown member'],
 ])('explains the mistake in %j', async (command, text) => {

@@ -3,10 +3,11 @@ import type { RangeFilter, RangeInfo, RangesPage, RangesQuery } from '@cordiller
 import { badRequest, CordilleraError, type Key, keyToText } from '@cordillera/base'
 import { keyspacePrefix, keyspaceSpan } from '@cordillera/ranges'
 import { invalidCursor } from '../keys/cursor.js'
-import { decodeKey, encodeEntry } from '../keys/key-codec.js'
+import { encodeEntry } from '../keys/key-codec.js'
 import { DEFAULT_CHOICE, namedKeyspace, storedKey } from '../keys/keyspace-parameter.js'
 import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
 import type { ServedAdmin } from '../served-node.js'
+import { decodeAdminKey } from './admin-key.js'
 
 /** A cursor holds a key, so paging can continue after any split or merge. */
 const CURSOR_PREFIX = 'from:'
@@ -18,7 +19,7 @@ function rangeFilterOf(query: RangesQuery): RangeFilter {
   const { keyspace, hashed } = chosen ?? DEFAULT_CHOICE
   const prefix = keyspacePrefix(keyspace, hashed)
   return {
-    ...(key === undefined ? {} : { key: storedKey(prefix, hashed, decodeKey(key, encoding ?? 'text')) }),
+    ...(key === undefined ? {} : { key: storedKey(prefix, hashed, decodeAdminKey(key, encoding)) }),
     ...(node === undefined ? {} : { node }),
     ...(chosen === undefined ? {} : { span: keyspaceSpan(keyspace, hashed) }),
   }

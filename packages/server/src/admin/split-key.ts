@@ -1,13 +1,13 @@
 import type { SplitQuery } from '@cordillera/api'
 import { badRequest, type Key, prefixEnd } from '@cordillera/base'
 import { keyspacePrefix } from '@cordillera/ranges'
-import { decodeKey, utf8Of } from '../keys/key-codec.js'
 import { DEFAULT_CHOICE, namedKeyspace, storedKey } from '../keys/keyspace-parameter.js'
+import { decodeAdminJsonKey } from './admin-key.js'
 
 /** Turns the split key of a request into a stored key, as a lookup does. */
 export function splitKeyOf(text: string, query: SplitQuery): Key {
   const { keyspace, hashed } = namedKeyspace(query) ?? DEFAULT_CHOICE
-  return storedKey(keyspacePrefix(keyspace, hashed), hashed, userKeyOf(text, query))
+  return storedKey(keyspacePrefix(keyspace, hashed), hashed, decodeAdminJsonKey(text, query.encoding))
 }
 
 /** The stored key at which a bucket of a hashed keyspace begins. */
@@ -27,10 +27,6 @@ export function scatterOf({ keys, prefix }: { keys?: string[]; prefix?: string }
   if (keys !== undefined && prefix !== undefined) throw badRequest('prefix cannot be combined with keys')
   if (hashed && prefix) throw badRequest('in a hashed keyspace, the prefix must be empty')
   if (keys !== undefined) return { keys: keys.map((key) => splitKeyOf(key, query)) }
-  const start = keyspacePrefix(keyspace, hashed) + userKeyOf(prefix ?? '', query)
+  const start = keyspacePrefix(keyspace, hashed) + decodeAdminJsonKey(prefix ?? '', query.encoding)
   return { keys: [], span: { start, end: prefixEnd(start)! } }
-}
-
-function userKeyOf(text: string, { encoding }: SplitQuery): Key {
-  return decodeKey(utf8Of(text).toString('latin1'), encoding ?? 'text')
 }

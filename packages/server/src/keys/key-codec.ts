@@ -27,7 +27,10 @@ export function nonEmpty(key: Key): Key {
 
 /** Decodes a key or a bound, which may be empty. Throws KEY_TOO_LARGE or BAD_ENCODING. */
 export function decodeKey(text: Key, encoding: Encoding, bytesMax = KEY_BYTES_MAX): Key {
-  const key = decodeBytes(text, encoding)
+  return checkKeySize(decodeBytes(text, encoding), bytesMax)
+}
+
+export function checkKeySize(key: Key, bytesMax = KEY_BYTES_MAX): Key {
   if (key.length <= bytesMax) return key
   throw new CordilleraError('KEY_TOO_LARGE', { detail: `a key can have at most ${bytesMax} bytes, not ${key.length}` })
 }

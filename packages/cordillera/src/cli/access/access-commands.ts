@@ -4,7 +4,7 @@ import { parseDurationMs } from '@cordillera/runtime'
 import { Argument, type Command, Option } from 'commander'
 import { type AddCommand, type CommandContext, show } from '../command-context.js'
 import { jsonBody, withRemedy } from '../http/api-client.js'
-import { keysForApi, showApiKey } from '../keys/key-arguments.js'
+import { keysForAdminApi, showApiKey, tupleOption } from '../keys/key-arguments.js'
 import { wholePartsOf, withWholeParts } from '../keys/whole-parts.js'
 import { formatTable } from '../output/table.js'
 
@@ -31,7 +31,8 @@ export function addRoleCommands(add: AddCommand): void {
   const grant = add('grant <ROLE>', 'give a new or existing role access to keys', (context) => {
     const [name, access] = context.args as [string, 'read' | 'write']
     const { keys, text } = keysOf(context)
-    const grant = { role: name, access, ...keys, ...(wholePartsOf(context) && { wholeParts: true }) }
+    const wholeParts = wholePartsOf(context) ?? (context.flags.wholeParts as false | undefined)
+    const grant = { role: name, access, ...keys, ...(wholeParts !== undefined && { wholeParts }) }
     return change(context, { action: 'grant', ...grant }, `Role ${name} may ${access} ${text}.`)
   })
   withWholeParts(withKeys(grant)).addArgument(
@@ -52,11 +53,12 @@ function withKeys(command: Command): Command {
     .option('--keyspace <name>', 'keyspace, both plain and hashed ("default")')
     .option('--prefix <key>', 'only keys with this prefix')
     .addOption(new Option('--encoding <name>', 'encoding of the prefix').choices(['hex', 'base64url']))
+    .addOption(tupleOption())
 }
 
 function keysOf({ flags }: CommandContext) {
   const keyspace = String(flags.keyspace ?? 'default')
-  const given = keysForApi([flags.prefix], flags.encoding)
+  const given = keysForAdminApi([flags.prefix], flags)
   const [prefix, encoding] = [given.keys[0] ?? '', given.encoding as 'hex' | 'base64url' | undefined]
   const text = `${prefix === '' ? 'all keys' : `the prefix "${showApiKey(prefix, encoding)}"`} in keyspace ${keyspace}`
   return { keys: { keyspace, ...(prefix === '' ? { all: true } : { prefix }), ...(encoding && { encoding }) }, text }

@@ -41,7 +41,7 @@ import {
   prompt,
 } from '../command-context.js'
 import { parseKey } from '../keys/key-arguments.js'
-import { wholePartsOf } from '../keys/whole-parts.js'
+import { statedWholePartsOf } from '../keys/whole-parts.js'
 import { progressLines } from '../output/progress-lines.js'
 import { cellText, entriesText, formatTable } from '../output/table.js'
 import { asCommandError } from './import-command.js'
@@ -292,12 +292,12 @@ function printEvent({ print }: Context, event: FollowEvent): void {
   }
 }
 
-function copyOptions({ flags, io, settings, signal }: Context) {
+function copyOptions({ flags, settings, signal }: Context) {
   const { keyspace, prefix } = flags as Record<string, string | undefined>
   const part = {
     ...(keyspace !== undefined && { keyspace }),
-    ...(prefix !== undefined && { prefix: keyToBytes(parseKey(prefix)) }),
-    ...(wholePartsOf({ flags, io }) && { wholeParts: true }),
+    ...(prefix !== undefined && { prefix: keyToBytes(parseKey(prefix, flags)) }),
+    ...(statedWholePartsOf(flags) && { wholeParts: true }),
   }
   return { ...part, bytesPerSecMax: settings.bytesPerSecMax, signal }
 }

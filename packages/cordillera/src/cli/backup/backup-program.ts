@@ -2,6 +2,7 @@ import { loadLazily } from '@cordillera/base'
 import { backupSettings, type SettingTable } from '@cordillera/runtime'
 import type { Command } from 'commander'
 import type { CommandFlags, CommandIo } from '../command-context.js'
+import { tupleOption } from '../keys/key-arguments.js'
 import { withWholeParts } from '../keys/whole-parts.js'
 
 type WithSettings = (command: Command, table: SettingTable) => (flags: CommandFlags) => object
@@ -28,6 +29,7 @@ export function addBackupCommands(program: Command, withSettings: WithSettings, 
     withWholeParts(command)
       .option('--keyspace <NAME>', 'only this keyspace')
       .option('--prefix <TEXT>', 'only keys that begin with this')
+      .addOption(tupleOption())
 
   withPart(add('create', 'write a backup while the database runs', 'create')).option(
     '--keep <N>',

@@ -66,10 +66,10 @@ export function queryOf(parameters: Query): string {
 /** A URL normalizes "." and ".." even if they are escaped, so these keys are sent as hex. */
 export function keyTarget(
   text: string,
-  { encoding: named, keyspace, hashed, ttlMs, expiresAt, maxStalenessMs, add, touch, while: until }: Query,
+  { encoding: named, tuple, keyspace, hashed, ttlMs, expiresAt, maxStalenessMs, add, touch, while: until }: Query,
 ): string {
   const options = { keyspace, hashed, ttlMs, expiresAt, maxStalenessMs, add, touch, while: until }
-  const { keys, encoding } = keysForApi([text], named)
+  const { keys, encoding } = keysForApi([text], { encoding: named, tuple })
   const key = keys[0]!
   if (encoding === undefined && (key === '.' || key === '..')) {
     return `/v1/kv/${Buffer.from(key).toString('hex')}${queryOf({ encoding: 'hex', ...options })}`

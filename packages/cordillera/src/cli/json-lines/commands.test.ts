@@ -45,6 +45,11 @@ it.each([
   ['BAD_REQUEST', 'looks like seconds', '{"key":"k","value":"","expiresAt":1893456000}'],
   ['BAD_REQUEST', 'encoding', '{"key":"6b","value":"","encoding":"hex"}'],
   ['BAD_ENCODING', 'base64url', '{"key":"a!","value":"","encoding":"base64url"}'],
+  ['BAD_REQUEST', 'keyEncoding', '{"key":"6b","value":"","keyEncoding":"hex"}'],
+  ['BAD_REQUEST', 'valueEncoding', '{"key":"k","value":"[1]","valueEncoding":"tuple"}'],
+  ['BAD_REQUEST', 'leave out', '{"key":"aw","value":"","encoding":"base64url","keyEncoding":"base64url"}'],
+  ['BAD_ENCODING', 'value is not valid', '{"key":"k","value":"a!","valueEncoding":"base64url"}'],
+  ['BAD_ENCODING', 'JSON array', '{"key":"k","value":"","keyEncoding":"tuple"}'],
   ['BAD_ENCODING', 'not UTF-8', lineOf('\xff')],
   ['BAD_ENCODING', 'surrogate', lineOf('\\ud800')],
   ['KEY_TOO_LARGE', '4097', lineOf('k'.repeat(4_097))],
@@ -54,6 +59,16 @@ it.each([
   expect(status).toBe(1)
   expect(err).toMatch(new RegExp(`${code}: line 3: .*${word}.*exactly the lines before line 3 are written`))
   expect(sentOps()).toMatchObject([{ key: 'a' }])
+})
+
+it.each([
+  { key: 'Af8A', value: 'dg', encoding: 'base64url' },
+  { key: 'Af8A', value: 'v', keyEncoding: 'base64url', valueEncoding: null },
+  { key: '[{"hex":"ff"}]', value: 'dg', keyEncoding: 'tuple', valueEncoding: 'base64url' },
+])('imports the binary key of %j', async (line) => {
+  answerWith(json({}))
+  await node.run(['kv', 'import'], { stdin: JSON.stringify(line) })
+  expect(sentOps()).toEqual([{ op: 'put', key: 'Af8A', value: 'dg', encoding: 'base64url' }])
 })
 
 it('refuses a line that never ends', async () => {

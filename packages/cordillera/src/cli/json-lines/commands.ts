@@ -2,15 +2,18 @@ import { existsSync, statSync } from 'node:fs'
 import { loadLazily } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
 import type { AddCommand, ClusterAction } from '../command-context.js'
+import { tupleOption } from '../keys/key-arguments.js'
 import { withWholeParts } from '../keys/whole-parts.js'
 
 const FORMAT_HELP = `
 Each line is one entry, whose key and value are strings:
   {"key":"user/1","value":"Ada"}
   {"key":"session/7","value":"x","expiresAt":1893456000000}  in ms since 1970
-  {"key":"_wA","value":"gAE","encoding":"base64url"}         both are binary`
+  {"key":"_wA","value":"Ada","keyEncoding":"base64url"}      a binary key
+  {"key":"photo","value":"gAE","valueEncoding":"base64url"}  a binary value`
 
 const IMPORT_HELP = `${FORMAT_HELP}
+  {"key":"!t! [17]","value":"Ada","keyEncoding":"tuple"}     as with --tuple
 
 With --key-field, each line is any JSON object, and is stored as it is written.
 The named top-level field, a string or a number, becomes its key. 64-bit ids keep
@@ -50,6 +53,7 @@ export function addJsonLinesCommands(add: AddCommand): void {
     .addHelpText('after', IMPORT_HELP)
   withWholeParts(inKeyspace('export', 'print a keyspace or a prefix as JSON Lines', kvExport))
     .option('--prefix <prefix>', 'only keys with this prefix')
+    .addOption(tupleOption())
     .addHelpText('after', EXPORT_HELP)
 }
 

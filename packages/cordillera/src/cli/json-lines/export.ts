@@ -6,7 +6,7 @@ import type { CommandContext } from '../command-context.js'
 import { queryOf } from '../http/api-client.js'
 import { ATTEMPT_MS, RetryingClient } from '../http/retrying-client.js'
 import { keysForApi } from '../keys/key-arguments.js'
-import { wholePartsOf } from '../keys/whole-parts.js'
+import { statedWholePartsOf } from '../keys/whole-parts.js'
 import { progressBar } from '../output/progress-lines.js'
 import { entriesText } from '../output/table.js'
 import { endsWithin } from './ends-within.js'
@@ -21,8 +21,8 @@ const RENEW_MS = 15_000
 export async function kvExport(context: CommandContext): Promise<void> {
   const { io, flags } = context
   const { keyspace, hashed } = flags
-  const { keys, encoding } = keysForApi([flags.prefix], undefined)
-  const span = { keyspace, hashed, prefix: keys[0], wholeParts: wholePartsOf(context), encoding }
+  const { keys, encoding } = keysForApi([flags.prefix], flags)
+  const span = { keyspace, hashed, prefix: keys[0], wholeParts: statedWholePartsOf(flags), encoding }
   io.exitWhenOutputCloses?.()
   const bar = progressBar(context)
   const client = new RetryingClient(context.client, bar.note)
@@ -66,10 +66,20 @@ export async function kvExport(context: CommandContext): Promise<void> {
 
 /** Leaves out the version, and uses text where it can, so that equal data gives equal lines. */
 function entryOf(entry: ScanAnswer['entries'][number], pageEncoding: string | undefined): Entry {
-  const { key, value = '', expiresAt } = entry
-  if (pageEncoding === undefined) return { key, value, expiresAt, encoding: entry.encoding as Entry['encoding'] }
-  const keyBytes = Buffer.from(key, 'base64url')
-  const valueBytes = Buffer.from(value, 'base64url')
-  if (!isUtf8(keyBytes) || !isUtf8(valueBytes)) return { key, value, expiresAt, encoding: 'base64url' }
-  return { key: keyBytes.toString(), value: valueBytes.toString(), expiresAt }
+  const { key, value = '', expiresAt, encoding = pageEncoding } = entry
+  if (encoding === undefined) return { key, value, expiresAt }
+  // The HTTP API encodes both fields if either is binary.
+  const [keyText, valueText] = [tryText(key), tryText(value)]
+  return {
+    key: keyText ?? key,
+    value: valueText ?? value,
+    expiresAt,
+    keyEncoding: keyText === undefined ? 'base64url' : undefined,
+    valueEncoding: valueText === undefined ? 'base64url' : undefined,
+  }
+}
+
+function tryText(base64url: string): string | undefined {
+  const bytes = Buffer.from(base64url, 'base64url')
+  return isUtf8(bytes) ? bytes.toString() : undefined
 }

@@ -1,5 +1,13 @@
 import { isUtf8 } from 'node:buffer'
-import { asBuffer, badRequest, CordilleraError, type Key, refuseSeconds } from '@cordillera/base'
+import {
+  asBuffer,
+  badRequest,
+  CordilleraError,
+  KEY_SYNTAX_RULES,
+  type Key,
+  refuseSeconds,
+  tryReadKey,
+} from '@cordillera/base'
 import { EXPIRES_AT_MS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { messageOf } from '@cordillera/runtime'
 
@@ -8,7 +16,8 @@ export interface Entry {
   readonly key: string
   readonly value: string
   readonly expiresAt?: number | undefined
-  readonly encoding?: 'base64url' | undefined
+  readonly keyEncoding?: 'base64url' | undefined
+  readonly valueEncoding?: 'base64url' | undefined
 }
 
 export interface Put {
@@ -72,20 +81,36 @@ function parseObject(text: string): Record<string, unknown> {
 
 function parseEntry(text: string): Entry {
   // The lines of an HTTP scan have a version, but every write gets a new one.
-  const { key, value, expiresAt, encoding, version: _, ...others } = parseObject(text)
+  const { key, value, expiresAt, encoding, keyEncoding, valueEncoding, version: _, ...others } = parseObject(text)
   const [other] = Object.keys(others)
   if (other !== undefined || typeof key !== 'string' || typeof value !== 'string') {
     const fault = other === undefined ? '"key" and "value" must be strings' : `unknown field ${quoted(other)}`
     throw badRequest(`${fault}; to import plain documents, name their key with --key-field`)
   }
-  if (encoding != null && encoding !== 'base64url') throw badRequest('"encoding" must be "base64url", or be left out')
   // jq writes null for a field that its input lacks.
+  if (encoding != null && (keyEncoding ?? valueEncoding) != null)
+    throw badRequest('"encoding" is for both key and value, so leave out "keyEncoding" and "valueEncoding"')
+  const both = checkedEncoding('encoding', encoding)
+  const isTuple = keyEncoding === 'tuple'
   return {
-    key,
+    key: isTuple ? tupleAsBase64url(key) : key,
     value,
     expiresAt: expiresAt == null ? undefined : checkedExpiry(expiresAt),
-    encoding: encoding == null ? undefined : 'base64url',
+    keyEncoding: isTuple ? 'base64url' : (both ?? checkedEncoding('keyEncoding', keyEncoding)),
+    valueEncoding: both ?? checkedEncoding('valueEncoding', valueEncoding),
   }
+}
+
+function checkedEncoding(name: string, encoding: unknown): 'base64url' | undefined {
+  if (encoding == null) return undefined
+  if (encoding === 'base64url') return encoding
+  throw badRequest(`"${name}" must be "base64url"${name === 'keyEncoding' ? ' or "tuple"' : ''}, or be left out`)
+}
+
+function tupleAsBase64url(text: string): string {
+  const key = tryReadKey(text, 'tuple')
+  if (key === undefined) throw badEncoding(KEY_SYNTAX_RULES.tuple)
+  return Buffer.from(key, 'latin1').toString('base64url')
 }
 
 function checkedExpiry(ms: unknown): number {
@@ -130,26 +155,29 @@ function quoteNumbers(json: string): string {
 function putOf(entry: Entry): Put {
   checkField(entry, 'key', KEY_BYTES_MAX)
   checkField(entry, 'value', VALUE_BYTES_MAX)
-  const key = Buffer.from(entry.key, entry.encoding)
-  let json = JSON.stringify({ op: 'put', ...entry })
-  // Escapes can make a large text six times longer, which the server would refuse.
-  if (entry.encoding === undefined && json.length > VALUE_BYTES_MAX / 2) {
-    const value = Buffer.from(entry.value).toString('base64url')
-    json = JSON.stringify({ op: 'put', ...entry, key: key.toString('base64url'), value, encoding: 'base64url' })
+  const { expiresAt, keyEncoding, valueEncoding } = entry
+  const key = Buffer.from(entry.key, keyEncoding)
+  let json = (keyEncoding ?? valueEncoding) ? undefined : JSON.stringify({ op: 'put', ...entry })
+  // An operation has one encoding for both fields. Also, escapes can make a large text six times
+  // longer, which the server would refuse.
+  if (json === undefined || json.length > VALUE_BYTES_MAX / 2) {
+    const value = valueEncoding ? entry.value : Buffer.from(entry.value).toString('base64url')
+    json = JSON.stringify({ op: 'put', key: key.toString('base64url'), value, expiresAt, encoding: 'base64url' })
   }
   return { key: key.toString('latin1'), json }
 }
 
 function checkField(entry: Entry, name: 'key' | 'value', bytesMax: number): void {
   const text = entry[name]
-  if (entry.encoding === undefined) {
+  const encoding = entry[`${name}Encoding`]
+  if (encoding === undefined) {
     if (LONE_SURROGATE.test(text)) throw badEncoding(`the ${name} has a lone surrogate, which UTF-8 cannot hold`)
   } else {
     const digits = text.length % 4 === 0 ? text.replace(/={1,2}$/, '') : text
     if (Buffer.from(digits, 'base64url').toString('base64url') !== digits)
       throw badEncoding(`the ${name} is not valid base64url`)
   }
-  const bytes = Buffer.byteLength(text, entry.encoding)
+  const bytes = Buffer.byteLength(text, encoding)
   if (bytes <= bytesMax) return
   const detail = `a ${name} can have at most ${bytesMax} bytes, not ${bytes}`
   throw new CordilleraError(name === 'key' ? 'KEY_TOO_LARGE' : 'VALUE_TOO_LARGE', { detail })

@@ -1,4 +1,4 @@
-import { decodedToJson, needsWholeParts, tryShowTuple } from '@cordillera/base'
+import { decodedToJson, needsWholeParts, tryReadKey, tryShowTuple } from '@cordillera/base'
 import { decodeTuple, encodeTuple, MSGPACK } from '@cordillera/database'
 import fc from 'fast-check'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
@@ -21,7 +21,7 @@ it.each([
   expect(tryShowTuple(key)).toBe(text)
 })
 
-it('the tools show the parts of every tuple that the library writes', () => {
+it('the tools show and read the parts of every tuple that the library writes', () => {
   const text = fc.string({ unit: fc.constantFrom(...'\0\x01\x02!%a\xff\ufeff😀') })
   const bytes = fc.array(fc.constantFrom(0, 1, 2, 0x21, 0xff)).map((list) => Buffer.from(list))
   const part = fc.oneof(fc.constant(null), fc.boolean(), fc.double({ noNaN: true }), text, bytes)
@@ -29,7 +29,10 @@ it('the tools show the parts of every tuple that the library writes', () => {
   const tuples = fc.array(part, { minLength: 1 }).filter(([first]) => typeof first !== 'number')
   const property = fc.property(tuples, (parts) => {
     const key = `!orders!${encodeTuple(parts).toString('latin1')}`
-    expect(tryShowTuple(key)).toBe(`!orders! ${decodedToJson(parts)}`)
+    const [, json] = /^!orders! (.*)$/.exec(tryShowTuple(key)!)!
+    const shown = parts.map((part) => (Buffer.isBuffer(part) ? { hex: part.toString('hex') } : part === 0 ? 0 : part))
+    expect(JSON.parse(json!)).toEqual(shown)
+    expect(tryReadKey(`!orders! ${json}`, 'tuple')).toBe(key)
     expect(needsWholeParts(key)).toBe(typeof parts.at(-1) === 'string' || Buffer.isBuffer(parts.at(-1)))
   })
   fc.assert(property, { numRuns: 1_000 })
@@ -42,7 +45,7 @@ it('the tools take bytes for a tuple exactly if the library does', () => {
     const decode = () => decodedToJson(decodeTuple(Buffer.from(key, 'latin1')))
     const shown = tryShowTuple(key)
     if (shown === undefined) expect(decode).toThrow()
-    else expect(shown).toBe(decode())
+    else expect([shown, tryReadKey(shown, 'tuple')]).toEqual([decode(), key])
   })
   fc.assert(property, { numRuns: 3_000 })
 })

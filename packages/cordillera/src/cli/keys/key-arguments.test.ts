@@ -47,6 +47,54 @@ it.each([
   expect(err).toMatch(/^cordillera: BAD_ENCODING: .*\\x5c/)
 })
 
+async function sentBy(command: string, ...rest: string[]) {
+  node.forget()
+  node.answer = (res) => res.writeHead(400).end()
+  const { err } = await node.run([...command.split(' '), ...rest])
+  return { err, sent: node.received.map(({ url, body }) => url + body).find((sent) => !sent.includes('/admin/nodes')) }
+}
+
+it.each(COMMANDS.map((command) => command.replace(/ a( |$)/, ' [true]$1')))(
+  '"%s" reads a tuple with --tuple, and only then',
+  async (command) => {
+    const text = '!t! ["acme", 17]'
+    expect((await sentBy(command, text, '--tuple')).sent).toContain(base64url('!t!\x02acme\0!\xc01\0\0\0\0\0\0'))
+    expect((await sentBy(command, text)).sent).toMatch(/acme(%22|\\")/)
+    for (const bad of ['acme', 't ["acme"]', '[]'])
+      expect(await sentBy(command, bad, '--tuple')).toEqual({ err: expect.stringContaining('BAD_ENCODING') })
+    expect((await sentBy(command, '00', '--tuple', '--encoding', 'hex')).err).toContain('cannot be used with')
+  },
+)
+
+it.each(['kv scan', 'kv watch', 'kv clear', 'role grant tenant write'])(
+  '"%s" matches whole parts of a --tuple in any sublevel',
+  async (command) => {
+    const { err, sent } = await sentBy(command, '--tuple', '--prefix', '#orders# ["ada"]')
+    expect(sent).toMatch(/wholeParts(=|":)true/)
+    expect(err).not.toContain('--no-whole-parts')
+  },
+)
+
+it.each(['kv export', 'backup create /nowhere --data /nowhere/data', 'backup restore /nowhere --data /nowhere/data'])(
+  '"%s" does not guess whether bytes are a tuple',
+  async (command) => {
+    const err = expect.stringMatching(/CONFIG_INVALID: .*\["a"\].*--tuple.*--no-whole-parts/)
+    expect(await sentBy(command, '--prefix', '\\x02a\\x00')).toEqual({ err })
+  },
+)
+
+it('a grant tells the node that a prefix which looks like a tuple is none', async () => {
+  const { sent } = await sentBy('role grant tenant write --no-whole-parts --prefix \\x02a\\x00')
+  expect(sent).toContain('"wholeParts":false')
+})
+
+it.each(COMMANDS.filter((command) => !command.startsWith('kv')))(
+  '"%s" sends a backslash so that the admin API does not take it for an escape',
+  async (command) => {
+    expect((await sentBy(command, 'a\\x5cx00')).sent).toContain(base64url('a\\x00'))
+  },
+)
+
 it('refuses an argument whose bytes were not UTF-8', async () => {
   const { err } = await node.run(['kv', 'clear', '--prefix', Buffer.of(0xff).toString()])
   expect([err, node.received]).toEqual([expect.stringContaining('BAD_ENCODING'), []])

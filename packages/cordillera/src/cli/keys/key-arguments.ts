@@ -1,39 +1,60 @@
 import {
   CordilleraError,
-  KEY_ESCAPE_RULE,
+  hasKeyEscape,
+  KEY_SYNTAX_RULES,
   type Key,
   keyFromText,
   keyToText,
   showKey,
-  tryParseKey,
+  tryReadKey,
 } from '@cordillera/base'
+import { Option } from 'commander'
 
 type Flag = string | boolean | undefined
+/** The flags that say how the keys of a command are written. */
+type KeyFlags = Readonly<Partial<Record<'encoding' | 'tuple', Flag>>>
 
-/** Reads a key or prefix of the command line. Throws BAD_ENCODING for a bad escape. */
-export function parseKey(text: string): Key {
+interface ApiKeys {
+  readonly keys: (string | undefined)[]
+  readonly encoding: string | undefined
+}
+
+export function tupleOption(): Option {
+  return new Option('--tuple', `keys are tuples, such as '!orders! ["ada", 17]'`).conflicts('encoding')
+}
+
+/** Reads a key or prefix of the command line. Throws BAD_ENCODING if it breaks its syntax. */
+export function parseKey(text: string, { tuple }: KeyFlags): Key {
+  const refusal = (rule: string) => new CordilleraError('BAD_ENCODING', { detail: `cannot read '${text}': ${rule}` })
   // Node.js puts this character in place of the bytes of an argument that are not UTF-8.
-  if (text.includes('\ufffd')) {
-    const detail = `cannot read '${text}': write bytes that are not UTF-8 as escapes such as \\xff`
-    throw new CordilleraError('BAD_ENCODING', { detail })
-  }
-  const key = tryParseKey(text)
-  if (key !== undefined) return key
-  throw new CordilleraError('BAD_ENCODING', { detail: `cannot read '${text}': ${KEY_ESCAPE_RULE}` })
+  if (text.includes('\ufffd'))
+    throw refusal(`write bytes that are not UTF-8 as ${tuple ? '{"hex": "ff"}' : 'escapes such as \\xff'}`)
+  const syntax = tuple ? 'tuple' : 'escaped'
+  const key = tryReadKey(text, syntax)
+  if (key === undefined) throw refusal(KEY_SYNTAX_RULES[syntax])
+  // In a script, "[$TENANT]" with an unset variable must not select the whole keyspace.
+  if (key === '' && text !== '') throw refusal('a tuple without a sublevel needs at least one part')
+  return key
 }
 
 /**
  * Turns the keys of one request into strings for the HTTP API: text if all of them are UTF-8, and
  * base64url otherwise. If the user has named an `encoding`, they are passed on as they are.
  */
-export function keysForApi(
-  texts: readonly Flag[],
-  encoding: Flag,
-): { keys: (string | undefined)[]; encoding: string | undefined } {
+export function keysForApi(texts: readonly Flag[], flags: KeyFlags): ApiKeys {
+  return encodeKeys(texts, flags, (key) => keyToText(key) !== undefined)
+}
+
+/** Like {@link keysForApi}, for the admin API, which refuses text that looks like an escape. */
+export function keysForAdminApi(texts: readonly Flag[], flags: KeyFlags): ApiKeys {
+  return encodeKeys(texts, flags, (key) => keyToText(key) !== undefined && !hasKeyEscape(key))
+}
+
+function encodeKeys(texts: readonly Flag[], flags: KeyFlags, isText: (key: Key) => boolean): ApiKeys {
   const given = texts.map((text) => text?.toString())
-  if (encoding !== undefined) return { keys: given, encoding: String(encoding) }
-  const keys = given.map((text) => text && parseKey(text))
-  if (keys.every((key) => keyToText(key ?? '') !== undefined))
+  if (flags.encoding !== undefined) return { keys: given, encoding: String(flags.encoding) }
+  const keys = given.map((text) => text && parseKey(text, flags))
+  if (keys.every((key) => isText(key ?? '')))
     return { keys: keys.map((key) => key && keyToText(key)), encoding: undefined }
   return { keys: keys.map((key) => key && Buffer.from(key, 'latin1').toString('base64url')), encoding: 'base64url' }
 }

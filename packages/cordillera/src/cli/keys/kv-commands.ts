@@ -93,7 +93,7 @@ async function scanPage(context: CommandContext): Promise<ScanAnswer> {
 /** The parameters with which a scan or a count selects its keys. */
 function spanQueryOf(context: CommandContext): CommandFlags {
   const { flags } = context
-  const { keys, encoding } = keysForApi([flags.prefix, flags.start, flags.end], flags.encoding)
+  const { keys, encoding } = keysForApi([flags.prefix, flags.start, flags.end], flags)
   const [prefix, start, end] = keys
   return {
     keyspace: flags.keyspace,
@@ -119,7 +119,7 @@ export async function kvCount(context: CommandContext): Promise<void> {
 export async function kvClear(context: CommandContext): Promise<void> {
   const { client, print, flags } = context
   const { keyspace, hashed, all } = flags
-  const { keys, encoding } = keysForApi([flags.prefix], flags.encoding)
+  const { keys, encoding } = keysForApi([flags.prefix], flags)
   const [prefix] = keys
   if (all === true ? prefix !== undefined : !prefix) {
     throw invalidConfig('give either a --prefix that is not empty, or --all to delete every key of the keyspace')
@@ -167,10 +167,11 @@ function versionOf(etag = ''): number {
 }
 
 /** As in a scan, both key and value use base64url if either is not UTF-8. */
-function entryOf(key: string, body: Uint8Array, version: number, { encoding }: CommandFlags) {
+function entryOf(key: string, body: Uint8Array, version: number, flags: CommandFlags) {
+  const { encoding } = flags
   const value = Buffer.from(body)
   if (encoding !== undefined) return { key, value: value.toString(encoding as BufferEncoding), version }
-  const bytes = Buffer.from(parseKey(key), 'latin1')
+  const bytes = Buffer.from(parseKey(key, flags), 'latin1')
   if (isUtf8(bytes) && isUtf8(value)) return { key: bytes.toString('utf8'), value: value.toString('utf8'), version }
   return { key: bytes.toString('base64url'), value: value.toString('base64url'), version, encoding: 'base64url' }
 }

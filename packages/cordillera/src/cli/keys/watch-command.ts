@@ -42,7 +42,7 @@ export async function kvWatch(context: CommandContext): Promise<void> {
 
 async function follow({ isJson, io, flags }: CommandContext, failover: EndpointFailover): Promise<never> {
   const { keyspace, hashed, initial, values } = flags
-  const { keys, encoding } = keysForApi([flags.key, flags.prefix, flags.start, flags.end], flags.encoding)
+  const { keys, encoding } = keysForApi([flags.key, flags.prefix, flags.start, flags.end], flags)
   const [key, prefix, start, end] = keys
   const wholeParts = wholePartsOf({ flags, io })
   const { decode, hasFailed } = entryDecoderOf(flags)

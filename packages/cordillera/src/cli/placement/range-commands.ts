@@ -3,7 +3,7 @@ import { conflict, mebibytes, showKeyspace, unavailable } from '@cordillera/base
 import { invalidConfig } from '@cordillera/runtime'
 import { type CommandContext, parseId, prompt, show } from '../command-context.js'
 import { jsonBody, queryOf, withRemedy } from '../http/api-client.js'
-import { bytesFromApi, keysForApi, showApiKey } from '../keys/key-arguments.js'
+import { bytesFromApi, keysForAdminApi, showApiKey } from '../keys/key-arguments.js'
 import { progressBar } from '../output/progress-lines.js'
 import { type Cell, formatFields, formatTable } from '../output/table.js'
 import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'
@@ -11,7 +11,7 @@ import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'
 /** A table without `--limit` includes all pages. JSON output is always a single page. */
 export async function rangeList({ client, isJson, print, io, flags }: CommandContext): Promise<void> {
   const { node, keyspace, hashed, limit, cursor } = flags
-  const { keys, encoding } = keysForApi([flags.key], flags.encoding)
+  const { keys, encoding } = keysForAdminApi([flags.key], flags)
   const [key] = keys
   const list = (at: string | boolean | undefined) =>
     client.json<RangesPage>(`/v1/admin/ranges${queryOf({ key, encoding, node, keyspace, hashed, limit, cursor: at })}`)
@@ -88,7 +88,7 @@ export function rangeExplain(context: CommandContext): Promise<void> {
 
 export async function rangeSplit(context: CommandContext): Promise<void> {
   const { keyspace, hashed, bucket } = context.flags
-  const { keys, encoding } = keysForApi([context.flags.key], context.flags.encoding)
+  const { keys, encoding } = keysForAdminApi([context.flags.key], context.flags)
   const [key] = keys
   const body = { key, bucket, version: expectedVersion(context) }
   const [given] = context.args
@@ -123,7 +123,7 @@ async function findRangeToSplit({ client, flags }: CommandContext, key?: string,
 export async function rangeScatter(context: CommandContext): Promise<void> {
   const { client, print, args, flags } = context
   const { keyspace, hashed } = flags
-  const { keys: given, encoding } = keysForApi([flags.prefix, ...args], flags.encoding)
+  const { keys: given, encoding } = keysForAdminApi([flags.prefix, ...args], flags)
   const [prefix, ...keys] = given
   const target = `/v1/admin/ranges/scatter${queryOf({ encoding, keyspace, hashed })}`
   const request = { method: 'POST', ...jsonBody({ prefix, ...(keys.length > 0 && { keys }) }) }
