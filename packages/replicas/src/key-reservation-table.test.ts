@@ -31,7 +31,7 @@ function send(nodeId: number, ...commands: (Key | TransactionStep)[]): readonly 
   const builder = new WriteBlockBuilder(1, { nodeId, incarnation: 1 })
   for (const [i, command] of commands.entries()) {
     if (typeof command === 'string') builder.delete(i + 1, command)
-    else builder.transact(i + 1, 'step', command)
+    else builder.transact(command.step === 'lock' ? command.transaction.sequence : i + 1, 'step', command)
   }
   const request = { kind: 'write', rangeId: 2, count: commands.length, block: builder.take() } as const
   let outcomes: readonly number[] = []
@@ -74,6 +74,19 @@ it('serves reservations and polling writers in order of arrival', () => {
   release(1)
   expect([reserve(3), ...send(5, 'k'), ...send(2, 'k')]).toEqual([OUTCOME_RESERVED, OUTCOME_RESERVED, LOGGED])
   expect([reserve(4), reserve(3)]).toEqual([OUTCOME_RESERVED, HELD])
+})
+
+it('keeps the place of each lock step, in whichever block it returns', () => {
+  const [first, second] = [11, 12].map((sequence): TransactionStep => {
+    const transaction = { nodeId: 2, incarnation: 1, sequence }
+    const mutations = [{ kind: 'delete', key: 'k' }] as const
+    return { step: 'lock', transaction, begunAfter: 1, primaryKey: 'k', mutations, secondaryKeys: [] }
+  })
+  reserve(1)
+  for (const step of [first, second, first, second]) expect(send(2, step!)).toEqual([OUTCOME_RESERVED])
+  expect(reserve(3)).toBe(OUTCOME_RESERVED)
+  release(1)
+  expect([...send(2, second!, first!), reserve(3)]).toEqual([LOGGED, LOGGED, HELD])
 })
 
 it('skips a waiter that has fallen silent', () => {

@@ -68,16 +68,19 @@ interface Reservation {
   untilMs: number
 }
 
-/** The writes of one block that a reservation has turned away. */
-interface BlockedWriter {
+interface WriterPlace {
+  readonly position: number
+  readonly sinceMs: number
+  /** False until it has asked again. Many never do, so reservations do not wait for those. */
+  readonly isPolling: boolean
+}
+
+/** A lock step, or the other writes of one block, that a reservation has turned away. */
+interface BlockedWriter extends WriterPlace {
   readonly rangeId: RangeId
   /** The first key that was in the way. */
   readonly key: Key
-  readonly position: number
-  readonly sinceMs: number
   readonly untilMs: number
-  /** False until it has asked again. Many never do, so reservations do not wait for those. */
-  readonly isPolling: boolean
 }
 
 export interface ReservedRange {
@@ -142,15 +145,10 @@ export class KeyReservationTable {
   #answer(range: ReservedRange, rangeId: RangeId, { session, commands }: WriteBlock): (OutcomeCode | undefined)[] {
     const nowMs = this.#clock.now()
     // A router repeats only the blocked commands, so the first of them identifies the retry.
-    const writerId = idOf(session, commands[0]?.sequence ?? 0)
-    const waited = this.#writers.get(writerId)
-    this.#writers.delete(writerId)
-    const { position, sinceMs } = waited ?? { position: ++this.#lastPosition, sinceMs: nowMs }
-    // Without a position, a write could wait forever.
-    const mayWait = nowMs - sinceMs < WRITE_WAIT_MS_MAX && this.#writers.size < WRITERS_MAX
+    const ofBlock = this.#takePlace(session, commands[0]?.sequence ?? 0, nowMs)
     let isWaiting = false
     let { hasUnproposedWrites } = range
-    return commands.map((command) => {
+    return commands.map((command, row) => {
       const step = command.kind === 'transaction' ? command.step : undefined
       const id = step !== undefined && 'ticket' in step ? idOf(session, step.ticket) : undefined
       const own =
@@ -171,19 +169,31 @@ export class KeyReservationTable {
         return hasUnproposedWrites ? undefined : DONE
       }
       const isHolder = own?.isHeld === true
-      const key = mayWait && !isHolder ? this.#findReserved(rangeId, command, position) : undefined
+      // A coordinator repeats each lock step by itself, in whichever block is next.
+      const isLock = step?.step === 'lock'
+      const place = isLock && row > 0 ? this.#takePlace(session, command.sequence, nowMs) : ofBlock
+      // Without a position, a write could wait forever.
+      const mayWait = nowMs - place.sinceMs < WRITE_WAIT_MS_MAX && this.#writers.size < WRITERS_MAX
+      const key = mayWait && !isHolder ? this.#findReserved(rangeId, command, place.position) : undefined
       if (key === undefined) {
         if (isHolder && step?.step === 'group') this.#remove(own)
         hasUnproposedWrites = true
         return undefined
       }
-      if (!isWaiting) {
-        const writer = { rangeId, key, position, sinceMs, untilMs: nowMs + SILENCE_MS, isPolling: waited !== undefined }
-        this.#writers.set(idOf(session, command.sequence), writer)
-      }
-      isWaiting = true
+      if (isLock || !isWaiting)
+        this.#writers.set(idOf(session, command.sequence), { rangeId, key, untilMs: nowMs + SILENCE_MS, ...place })
+      isWaiting ||= !isLock
       return OUTCOME_RESERVED
     })
+  }
+
+  /** Takes a writer out of the queue, and returns its place. A new one gets the last place. */
+  #takePlace(session: DedupSessionId, sequence: number, nowMs: number): WriterPlace {
+    const id = idOf(session, sequence)
+    const waited = this.#writers.get(id)
+    if (waited === undefined) return { position: ++this.#lastPosition, sinceMs: nowMs, isPolling: false }
+    this.#writers.delete(id)
+    return { position: waited.position, sinceMs: waited.sinceMs, isPolling: true }
   }
 
   /** Returns a key of the command that is held, or requested from an earlier position. */
