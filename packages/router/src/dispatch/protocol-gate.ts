@@ -18,6 +18,8 @@ export interface ProtocolGateDeps {
    * Without this function, a write that needs more is refused at once.
    */
   readonly seekProtocol?: ((need: ProtocolNeed, deadlineMs: number) => Promise<void>) | undefined
+  /** True while the cluster may have a later protocol than this node, which has not reached it. */
+  readonly mayLag?: (() => boolean) | undefined
 }
 
 type OnPassed = (refusal: CordilleraError | undefined) => void
@@ -60,13 +62,13 @@ export class ProtocolGate {
 
   /** Calls `done` once. Unless it gets a refusal, it should queue the write before it returns. */
   wait(need: ProtocolNeed, deadlineMs: number, cancellation: Cancellation | undefined, done: OnPassed): void {
-    const { clock, protocol, seekProtocol } = this.#deps
+    const { clock, protocol, seekProtocol, mayLag } = this.#deps
     const verdict = () =>
       protocol.current >= need.needed ? undefined : upgradePending(protocol.current, need.needed, need.feature)
     const notReached = (cause?: unknown) =>
       unavailable(`${need.feature} needs newer formats, which could not be enabled in time; nothing was written`, cause)
     if (seekProtocol === undefined || cancellation?.isAborted) {
-      done(seekProtocol === undefined ? verdict() : notReached())
+      done(seekProtocol === undefined && !mayLag?.() ? verdict() : notReached())
       return
     }
     const waiter: Waiter = {
