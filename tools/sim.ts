@@ -126,6 +126,7 @@ function resultOf(report: SeedReport) {
     ...(bank === undefined ? {} : { bank }),
     ...(report.locks === undefined ? {} : { locks: report.locks }),
     ...(report.etcd === undefined ? {} : { etcd: report.etcd }),
+    ...(report.counters === undefined ? {} : { counters: report.counters }),
     ...(watches === undefined ? {} : { watches }),
     ...(transactions === undefined ? {} : { transactions }),
   }

@@ -4,6 +4,7 @@ import { confirmationMutants } from './confirmation.js'
 import { confirmingClientMutants } from './confirming-client.js'
 import { containmentMutants } from './containment.js'
 import { coordinationMutants } from './coordination.js'
+import { counterMutants } from './counter.js'
 import { dedupMutants } from './dedup.js'
 import { etcdMutants } from './etcd.js'
 import { etcdKvMutants } from './etcd-kv.js'
@@ -32,6 +33,7 @@ export const mutants: readonly Mutant[] = [
   ...placementMutants,
   ...transactionMutants,
   ...dedupMutants,
+  ...counterMutants,
   ...strictSerializabilityMutants,
   ...multiRangeGetMutants,
   ...spanHoldMutants,

@@ -1,7 +1,6 @@
 import type { LogFields, Release } from '@cordillera/base'
 import { decodeIdentity } from '@cordillera/node'
 import { type Entry, entryProtocol } from '@cordillera/raft-core'
-import { THIS_RELEASE } from '../environment/releases.js'
 
 interface Process {
   readonly release: Release
@@ -19,8 +18,13 @@ export class UpgradeChecker {
   readonly violations: string[] = []
   /** From now on, the cluster and its directories may refuse the older release. */
   isFinalizing = false
+  readonly #oldRelease: Release
   readonly #byAddress = new Map<string, Process>()
   readonly #byIncarnation = new Map<string, Process>()
+
+  constructor(oldRelease: Release) {
+    this.#oldRelease = oldRelease
+  }
 
   onEvent(address: string, release: Release, event: string, fields: LogFields = {}): void {
     if (event === 'node-started') {
@@ -42,7 +46,7 @@ export class UpgradeChecker {
   /** `readIdentity` returns the contents of the identity file. */
   onEntries(address: string, entries: readonly Entry[], readIdentity: () => Uint8Array): void {
     const newest = entries.reduce((most, entry) => Math.max(most, entryProtocol(entry)), 0)
-    if (newest <= THIS_RELEASE.newest) return
+    if (newest <= this.#oldRelease.newest) return
     const marked = decodeIdentity(readIdentity()).mark!.protocol
     if (newest > marked)
       this.violations.push(`${address} stores an entry of protocol ${newest} in a directory of protocol ${marked}`)

@@ -1,5 +1,5 @@
 import { ignoreCoded, type Random, type Release } from '@cordillera/base'
-import { NEXT_RELEASE, THIS_RELEASE } from '../environment/releases.js'
+import { NEXT_RELEASE } from '../environment/releases.js'
 import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
@@ -13,17 +13,17 @@ const FINISH_MS = 30_000
  * Returns the machine that the step concerns, if any. The caller restarts it if it has stopped.
  */
 export function takeUpgradeStep(
-  { machines }: VirtualCluster,
+  { machines, oldRelease }: VirtualCluster,
   step: (typeof UPGRADE_STEPS)[number],
   random: Random,
 ): SimulatedNode | undefined {
   if (step === 'upgrade') return install(machines, NEXT_RELEASE, random)
-  if (step === 'step-back') return install(machines, THIS_RELEASE, random)
+  if (step === 'step-back') return install(machines, oldRelease, random)
   const machine = oneOf(random, machines)
   if (machine.node === undefined) return undefined
   void machine.node.upgrades[step]().catch(ignoreCoded)
   // The last old node may die just now, and return to a finalized cluster.
-  const [last, ...more] = machines.filter(({ node, release }) => node !== undefined && release === THIS_RELEASE)
+  const [last, ...more] = machines.filter(({ node, release }) => node !== undefined && release === oldRelease)
   if (step === 'hold' || last === undefined || last.isOutdated || more.length > 0 || random.below(2) === 0)
     return machine
   last.crash('killed')

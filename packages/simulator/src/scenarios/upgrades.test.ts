@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer'
-import { promised, type Release, silentLogger } from '@cordillera/base'
+import { promised, type Release, silentLogger, sleep } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
 import { keyspacePrefix, WRITE_SINCE } from '@cordillera/ranges'
 import { afterEach, expect, onTestFinished, test } from 'vitest'
-import { NEXT_RELEASE, THIS_RELEASE } from '../environment/releases.js'
+import { FIRST_RELEASE, NEXT_RELEASE, THIS_RELEASE } from '../environment/releases.js'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { ProcessClock } from '../environment/virtual-clock.js'
@@ -235,4 +235,35 @@ test('a client that does not know the protocol yet asks a node before it refuses
   await command('finalize')
   await putAtOnce('late')
   expect(await get(machine(2).node!)).toBe('late')
+})
+
+test('a batch may add only once an upgrade from the first release is finalized', async () => {
+  await bootstrap({ oldRelease: FIRST_RELEASE })
+  const [old, client] = [await connect('old', FIRST_RELEASE), await connect('new', THIS_RELEASE)]
+  const add = ({ router }: Asked) =>
+    settle(router.transactions.write([{ kind: 'add', key: KEY, by: 2 }], cluster.clock.now() + 9_000))
+  for (const number of [1, 2, 3]) {
+    await restart(THIS_RELEASE, number)
+    for (const asked of [machine(number).node!, client])
+      await expect(add(asked)).rejects.toMatchObject({ code: 'UPGRADE_PENDING' })
+  }
+  await command('finalize')
+  for (const asked of [machine(2).node!, client]) await add(asked)
+  expect(await get(old)).toBe('4')
+})
+
+test('a node that has just joined reports no pending upgrade', async () => {
+  await bootstrap({ late: 1 })
+  machine(4).start()
+  await until(() => machine(4).node !== undefined)
+  const { protocol, router } = machine(4).node!
+  expect(protocol.current).toBe(FIRST_RELEASE.newest)
+  const add = () => router.transactions.write([{ kind: 'add', key: KEY, by: 2 }], cluster.clock.now() + 9_000)
+  const addOnceReached = (): Promise<number> =>
+    add().catch((error) => {
+      expect(error.code).toBe('UNAVAILABLE')
+      return sleep(cluster.clock, 0.1).then(addOnceReached)
+    })
+  await settle(addOnceReached())
+  expect(await get(machine(1).node!)).toBe('2')
 })

@@ -1,0 +1,167 @@
+import type { Mutant } from './mutant.js'
+
+const ROUTER = 'packages/router/src/'
+const APPLY = 'packages/ranges/src/apply/apply-transaction.ts'
+const test = 'packages/simulator/src/scenarios/counters.test'
+const profile = 'counters'
+
+const once = {
+  row: '93: a retried batch raises its counter twice',
+  file: `${ROUTER}commit/two-phase-commit-attempt.ts`,
+  find: "committed?.kind === 'done' || committed?.kind === 'unknown'",
+  test,
+  title: 'a counter rises once',
+}
+const neverConflicts = {
+  row: 'rule: an addition conflicts only if its transaction has read the key',
+  test,
+  title: 'runs once if it only adds',
+  profile,
+}
+const folded = {
+  row: 'rule: the operations on one key apply in order',
+  file: 'packages/ranges/src/commands/fold-mutation.ts',
+  test,
+  title: 'on one key in order',
+}
+
+/** The invariants of `packages/ranges/decisions/0007-counters-and-fences.md`, in their order. */
+export const counterMutants: readonly Mutant[] = [
+  {
+    name: 'additions-share-a-key',
+    row: 'rule: a sum builds on the value that precedes it',
+    file: 'packages/ranges/src/commands/transaction-command.ts',
+    find: "kind !== 'check' && kind !== 'add' &&",
+    put: "kind !== 'check' &&",
+    test,
+    title: 'builds on the sums',
+    profile,
+  },
+  {
+    name: 'sum-outlives-its-counter',
+    row: 'rule: the value that a sum builds on is alive at the commit',
+    file: APPLY,
+    find: 'liveValueOf(view, key, version)?.expiresAt ?? end',
+    put: 'end',
+    test,
+    title: 'expires between its lock step and the commit',
+    profile,
+  },
+  {
+    name: 'addition-renews-its-counter',
+    row: 'rule: an addition keeps the expiry of its counter',
+    file: APPLY,
+    find: 'old === undefined ? { ttlMs } : { expiresAt: old.expiresAt }',
+    put: '{ ttlMs }',
+    test,
+    title: 'keeps the expiry',
+    profile,
+  },
+  {
+    name: 'failed-addition-skipped',
+    row: 'rule: a value that is no counter fails the whole batch',
+    file: APPLY,
+    find: 'return notAnIntegerAtOutcome(fixed.length)',
+    put: 'continue',
+    test,
+    title: 'fails as a whole',
+    profile,
+  },
+  {
+    name: 'failed-addition-forgotten',
+    row: 'rule: an idempotency id stores the failure of an addition',
+    file: `${ROUTER}commit/transaction-committer.ts`,
+    find: "attempt.sendToRecord({ step: 'recall', notAnIntegerAt: position }, guard)",
+    put: 'failure',
+    test,
+    title: 'fails as a whole',
+  },
+  {
+    name: 'counter-commits-without-its-event',
+    row: '93: a counter rises without the other writes',
+    file: `${ROUTER}commit/counter-committer.ts`,
+    find: 'if (failures.length > 0) return failures',
+    put: '',
+    test,
+    title: 'raises nothing for an event that exists',
+    profile,
+  },
+  { name: 'early-commit-ignored', ...once, put: "committed?.kind === 'unknown'" },
+  { name: 'lost-early-commit-repeated', ...once, put: "committed?.kind === 'done'" },
+  {
+    name: 'read-counter-never-conflicts',
+    row: 'rule: a transaction that has read a counter conflicts with its other writers',
+    file: `${ROUTER}interactive/transaction-view.ts`,
+    find: 'this.#reads.has(key) ? { notAfter: this.at } : undefined',
+    put: 'undefined',
+    test,
+    title: 'runs again if a counter that it has read changes',
+    profile,
+  },
+  {
+    name: 'addition-conflicts-at-the-leader',
+    ...neverConflicts,
+    file: `${ROUTER}commit/transaction-coordinator.ts`,
+    find: 'if (isUnconditionalAdd(mutation)) return mutation',
+    put: '',
+  },
+  {
+    name: 'addition-conflicts-in-the-router',
+    ...neverConflicts,
+    file: `${ROUTER}interactive/run-transaction.ts`,
+    find: '!isUnconditionalAdd(mutation)',
+    put: 'true',
+  },
+  {
+    name: 'addition-loses-to-a-reservation',
+    row: neverConflicts.row,
+    file: `${ROUTER}dispatch/range-batch.ts`,
+    find: ' && !payload.mutations.some(isUnconditionalAdd)',
+    put: '',
+    test,
+    title: 'waits for the reservation',
+  },
+  { name: 'second-addition-replaces-the-first', ...folded, find: 'by: earlier.by + by', put: 'by', profile },
+  {
+    name: 'addition-ignores-an-earlier-put',
+    ...folded,
+    find: "'put' ? earlier : undefined",
+    put: "'put' ? undefined : undefined",
+  },
+  {
+    name: 'counter-turns-without-reservations',
+    row: 'rule: callers on a busy counter wait in order',
+    file: `${ROUTER}commit/counter-committer.ts`,
+    find: 'if (isContended && ',
+    put: 'if (false && ',
+    test: 'packages/simulator/src/scenarios/busy-counters',
+  },
+  {
+    name: 'lock-step-leaves-its-place-occupied',
+    row: 'rule: callers on a busy counter wait in order',
+    file: 'packages/replicas/src/key-reservation-table.ts',
+    find: 'isLock && row > 0',
+    put: 'isLock && row < 0',
+    test: 'packages/replicas/src/key-reservation-table',
+    title: 'keeps the place of each lock step',
+  },
+  {
+    name: 'addition-passes-the-gate',
+    row: '46: an old release meets a new log entry',
+    file: 'packages/ranges/src/commands/write-since.ts',
+    find: 'add: addInBatches',
+    put: 'add: first',
+    test: 'packages/simulator/src/scenarios/upgrades',
+    title: 'a batch may add',
+    profile: 'upgrade',
+  },
+  {
+    name: 'joiner-reports-a-pending-upgrade',
+    row: 'rule: a node learns the protocol of its cluster before it refuses a feature',
+    file: 'packages/node/src/cordillera-node.ts',
+    find: 'mayLag: () => this.#mayLag',
+    put: 'mayLag: () => false',
+    test: 'packages/simulator/src/scenarios/upgrades',
+    title: 'a node that has just joined',
+  },
+]
