@@ -59,6 +59,12 @@ function client(keyspace: string, user?: string) {
   return db
 }
 
+function auditLines(): unknown[] {
+  return cluster.nodes
+    .flatMap((node) => node.log(1e6).match(/^.*"audit":true.*$/gm) ?? [])
+    .map((line) => JSON.parse(line))
+}
+
 async function statusOf(node: NodeProcess, user: string, path: string, options = {}): Promise<number> {
   return (await node.fetch(path, { ...options, tlsDir, headers: { authorization: `Bearer ${tokenOf(user)}` } })).status
 }
@@ -102,7 +108,7 @@ test('the commands set up a user, whose actions are limited and audited', SLOW, 
   expect(String(gunzipSync(readFileSync(join(directory, 'bundle.tar.gz'))))).not.toMatch(/alice|cordillera_\w{64}/)
   const log = cluster.nodes.map((node) => node.log(1e6)).join('\n')
   expect(log).not.toMatch(/top-secret|cordillera_\w{64}/)
-  const audited = log.match(/^.*"audit":true.*$/gm)!.map((line) => JSON.parse(line))
+  const audited = auditLines()
   for (const line of [
     { event: 'write', user: 'alice', keyspace: 'orders', key: 'eu/7' },
     { event: 'permission-denied', user: 'alice', key: 'us/7' },
@@ -289,6 +295,28 @@ test('an add in an HTTP batch needs a write grant, and acts like a single one', 
     expect(await batch([add, { ...add, key: event.key }], { 'idempotency-key': 'b' })).toMatchObject({ counter })
   expect(await batch([event, { ...add, ifVersion: version, ttlMs: 1 }])).toMatchObject({ status: 200 })
   expect(await admin.getEntry(add.key)).toMatchObject({ value: '6', expiresAt })
+})
+
+test("an add in a client's batch or transaction needs a write grant, and is audited", SLOW, async () => {
+  await change({ action: 'grant', role: 'tally', access: 'read', keyspace: 'tally', all: true })
+  await change({ action: 'grant', role: 'tally', access: 'write', keyspace: 'tally', prefix: 'own/' })
+  await Promise.all([issueToken('tim', 'tally'), splitAt('own/m', 'keyspace=tally')])
+  const db = client('tally', 'tim')
+  await db.open()
+  const addTo = (key: string) => [
+    codeOf(db.batch().put('own/event', key).add(key).write()),
+    codeOf(db.transaction((tx) => tx.put('own/event', key).then(() => tx.add(key)))),
+  ]
+  // One counter of each pair shares the range of the event.
+  expect(await Promise.all(['other', 'public'].flatMap(addTo))).toEqual(Array(4).fill('PERMISSION_DENIED'))
+  expect(await db.keys().all()).toEqual([])
+  const counters = ['own/count', 'own/total']
+  expect(await Promise.all(counters.flatMap(addTo))).toEqual(Array(4).fill('ok'))
+  expect(await db.getMany(counters)).toEqual(['2', '2'])
+  for (const key of counters) {
+    const line = expect.objectContaining({ event: 'write', user: 'tim', kind: 'add', keyspace: 'tally', key })
+    await expect.poll(auditLines).toContainEqual(line)
+  }
 })
 
 test('keyspace lists and deletes by prefix keep to the grants, across ranges and buckets', SLOW, async () => {

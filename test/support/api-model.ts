@@ -26,7 +26,7 @@ const HEX: Codec = { name: 'hex', decode: (bytes) => bufferOf(bytes).toString('h
 const TEXT_KEYS = ['', 'a', 'a\0', 'ab', 'b', '\xc3\xa9']
 const BINARY_KEYS = ['', 'a', 'a\xff', 'a\xff\xff', 'b', '\xff']
 
-/** A `prewrite` hook on `users` keeps the same keys in `index`. */
+/** A `prewrite` hook on `users` keeps the same keys in `index`, and counts the writes there. */
 const LEVELS = {
   root: { prefix: '', keys: TEXT_KEYS, key: UTF8, value: UTF8 },
   users: { prefix: '!users!', keys: TEXT_KEYS, key: UTF8, value: JSON_TEXT },
@@ -34,6 +34,10 @@ const LEVELS = {
   bytes: { prefix: '!bytes!', keys: BINARY_KEYS, key: BUFFER, value: BUFFER },
   nested: { prefix: '!bytes!!nested!', keys: BINARY_KEYS, key: HEX, value: JSON_TEXT },
 } as const
+
+/** The value of the hook's keys. It is a counter, so that any add to it succeeds. */
+const INDEXED = '1'
+const WRITES_KEY = 'writes'
 
 type LevelName = keyof typeof LEVELS
 type Levels = Record<LevelName, Database>
@@ -72,9 +76,10 @@ const range = fc.record({
   limit: maybe(fc.nat(3)),
 })
 const operation = fc.record({
-  type: kind('put', 'put', 'put', 'del'),
+  type: kind('put', 'put', 'put', 'del', 'add', 'add'),
   level,
   key,
+  /** An even value is stored as a counter. An add takes its amount from this. */
   value: fc.nat(999),
   expiry: kind('never', 'never', 'never', 'ttl', 'later', 'past'),
   condition: maybe(kind('holds', 'holds', 'fails')),
@@ -158,6 +163,13 @@ interface Entry {
   /** Undefined until its transaction commits. */
   readonly version: number | undefined
   readonly days: number | undefined
+  /** Set if a transaction has only added to the key. The commit adds these to the newest value. */
+  readonly additions?: readonly Addition[] | undefined
+}
+
+interface Addition {
+  readonly by: number
+  readonly days: number | undefined
 }
 
 /** The final state of each written key. */
@@ -207,9 +219,11 @@ class ModelTestRun {
       sublevelOf(root, 'index'),
       sublevelOf(root, 'bytes'),
     ]
-    users.hooks.prewrite.add(({ type, key }, added) =>
-      added.add({ type, key, value: 'indexed', sublevel: index as never }),
-    )
+    users.hooks.prewrite.add(({ type, key }, added) => {
+      const sublevel = index as never
+      added.add(type === 'del' ? { type, key, sublevel } : { type: 'put', key, value: INDEXED, sublevel })
+      added.add({ type: 'add', key: WRITES_KEY, by: 1, sublevel })
+    })
     this.#target = target
     this.#main = { levels: { root, users, index, bytes, nested: sublevelOf(bytes, 'nested') }, data: new Map() }
     this.#session = root.session({ ttl: 3_600_000 })
@@ -341,8 +355,7 @@ class ModelTestRun {
       if (isWrite) {
         entry = { value, version: undefined, days: change === 'renews' ? EXPIRIES.ttl.days : entry?.days }
         writes.set(stored, entry)
-        if (level === 'users')
-          writes.set(storedKeyOf('index', key), { value: 'indexed', version: undefined, days: undefined })
+        if (level === 'users') runHook(view, writes, { type: 'put', key })
       }
       const result = isWrite ? decodeValue(level, { value }) : undefined
       const run = (old: unknown): unknown => {
@@ -417,30 +430,36 @@ class ModelTestRun {
     expect((await leaders.next()).value).toEqual(token && { value: level, token })
   }
 
-  #writeOne(view: View, { operation, byOption }: Drawn<typeof write>): Promise<void> {
+  async #writeOne(view: View, { operation, byOption }: Drawn<typeof write>): Promise<void> {
+    if (operation.type === 'add' && view.attempt === undefined) {
+      const { by, days } = additionOf(operation)
+      return this.#modify({ ...operation, kind: 'add', byOption, by, hasTtl: days !== undefined })
+    }
+    if (withoutDoubtfulAdds(view, [operation]).length === 0) return
     const [db, sublevel] = receiverOf(view, { level: operation.level, byOption })
     const { key, value, options } = argumentsOf(view, operation)
-    const indexed = { ...operation, level: 'index', expiry: 'never', condition: undefined } as const
-    const writes = writesOf([operation])
-    if (operation.level === 'users')
-      for (const [stored, entry] of writesOf([indexed])) writes.set(stored, entry && { ...entry, value: 'indexed' })
+    const writes = writesOf(view, [operation])
+    if (operation.level === 'users') runHook(view, writes, operation)
     return this.#write(view, writes, [operation], (listener) => {
       const all = { ...sublevel, ...options, ...listener }
+      if (operation.type === 'add') return db.add(key, additionOf(operation).by, all)
       return operation.type === 'put' ? db.put(key, value, all) : db.del(key, all)
     })
   }
 
   /** As in Level, a batch on the database skips the hooks of its operations' sublevels. */
-  #batch(view: View, call: Drawn<typeof batch>): Promise<void> {
+  async #batch(view: View, call: Drawn<typeof batch>): Promise<void> {
     const { root } = view.levels
     // A key with a condition may appear only once in a batch.
     const named = [...call.operations, ...call.checks].map(({ level, key }) => storedKeyOf(level, key))
     const isAlone = ({ level, key }: Drawn<typeof check> | Operation) =>
       named.filter((stored) => stored === storedKeyOf(level, key)).length === 1
     const checks = call.kind === 'batch' && view.attempt === undefined ? call.checks.filter(isAlone) : []
-    const operations = call.operations.map((one) => (isAlone(one) ? one : { ...one, condition: undefined }))
+    const drawn = call.operations.map((one) => (isAlone(one) ? one : { ...one, condition: undefined }))
+    const operations = withoutDoubtfulAdds(view, drawn)
+    if (operations.length === 0) return
     const sublevelOf = ({ level }: { level: LevelName }) => receiverOf(view, { level, byOption: true })[1]
-    return this.#write(view, writesOf(operations), [...operations, ...checks], (listener) => {
+    return this.#write(view, writesOf(view, operations), [...operations, ...checks], (listener) => {
       const chained = call.kind === 'chained' ? root.batch() : undefined
       const listed: object[] = checks.map((one) => ({
         type: 'check',
@@ -451,7 +470,10 @@ class ModelTestRun {
       for (const one of operations) {
         const { key, value, options } = argumentsOf(view, one)
         const all = { ...sublevelOf(one), ...options }
-        if (chained === undefined) listed.push({ type: one.type, key, ...(one.type === 'put' && { value }), ...all })
+        const { by } = additionOf(one)
+        const operand = { put: { value }, add: { by }, del: {} }[one.type]
+        if (chained === undefined) listed.push({ type: one.type, key, ...operand, ...all })
+        else if (one.type === 'add') chained.add(key, by, all)
         else if (one.type === 'put') chained.put(key, value, all)
         else chained.del(key, all)
       }
@@ -463,7 +485,7 @@ class ModelTestRun {
     view: View,
     writes: Writes,
     conditions: readonly Pick<Operation, 'level' | 'key' | 'condition'>[],
-    start: (listener: object) => Promise<void>,
+    start: (listener: object) => Promise<unknown>,
   ): Promise<void> {
     let version: number | undefined
     const lock = view.attempt ? undefined : this.#lastLock
@@ -475,14 +497,16 @@ class ModelTestRun {
       return this.#write(view, writes, conditions, start)
     }
     const failing = view.attempt ? [] : conditions.filter(({ condition }) => condition === 'fails')
-    if (failing.length === 0) {
+    const spoiled = [...writes].flatMap(([stored, entry]) => (entry?.value === 'NaN' ? stored : []))
+    if (failing.length === 0 && spoiled.length === 0) {
       await written
       if (view.attempt === undefined) expect(version).toBeGreaterThan(this.#version)
       return this.#apply(view, writes, version)
     }
-    const error = await written.catch((thrown) => thrown)
-    expect(error).toMatchObject({ code: 'VERSION_MISMATCH' })
+    const error = await written.then(() => undefined).catch((thrown) => thrown)
+    expect(error).toMatchObject({ code: expect.stringMatching(/^(VERSION_MISMATCH|NOT_AN_INTEGER)$/) })
     const named = Buffer.from(error.details.key).toString('latin1')
+    if (error.code === 'NOT_AN_INTEGER') return expect(spoiled).toContain(named)
     expect(failing.map(({ level, key }) => storedKeyOf(level, key))).toContain(named)
     expect(error.details.version).toBe(view.data.get(named)?.version ?? 0)
   }
@@ -490,7 +514,8 @@ class ModelTestRun {
   #apply(view: View, writes: Writes, version: number | undefined): void {
     this.#version = version ?? this.#version
     for (const [stored, written] of writes) {
-      const entry = written && { ...written, version }
+      const newest = view.attempt ? undefined : written?.additions?.reduce(sumOf, view.data.get(stored))
+      const entry = written && { ...(newest ?? written), version }
       // A transaction sees all its own writes, because none expires before the commit.
       if (entry === undefined || (isExpired(entry) && view.attempt === undefined)) view.data.delete(stored)
       else view.data.set(stored, entry)
@@ -573,7 +598,14 @@ class ModelTestRun {
       await opened(levels)
       const view = { levels, data: new Map(main.data), attempt: { writes: new Map(), reads: new Set<string>() } }
       if (attempts.push(view.attempt) === 1 && rival !== undefined) {
-        const operation = { ...rival, type: 'put', expiry: 'never', condition: undefined } as const
+        // It writes a counter, so that the transaction's adds still succeed.
+        const operation = {
+          ...rival,
+          type: 'put',
+          value: 2 * rival.value,
+          expiry: 'never',
+          condition: undefined,
+        } as const
         await this.#writeOne(main, { kind: 'write', byOption: false, operation })
       }
       for (const call of calls) await this.#perform(view, call)
@@ -591,7 +623,10 @@ class ModelTestRun {
 
     const { writes, reads } = attempts[0]!
     const contested = rival && storedKeyOf(rival.level, rival.key)
-    const isChecked = (stored: string) => writes.has(stored) || (isolation === 'serializable' && reads.has(stored))
+    const isChecked = (stored: string) =>
+      writes.has(stored)
+        ? writes.get(stored)?.additions === undefined || reads.has(stored)
+        : isolation === 'serializable' && reads.has(stored)
     if (contested === undefined) expect(attempts).toHaveLength(1)
     else if (writes.size > 0 && isChecked(contested)) expect(attempts).toHaveLength(2)
     const committed = attempts.at(-1)!.writes
@@ -605,7 +640,7 @@ const decodeKey = (level: LevelName, stored: string) =>
   LEVELS[level].key.decode(stored.slice(LEVELS[level].prefix.length))
 const decodeValue = (level: LevelName, { value }: Pick<Entry, 'value'>) => LEVELS[level].value.decode(value)
 const keyOf = (level: LevelName, key: number): unknown => decodeKey(level, storedKeyOf(level, key))
-const storedValueOf = ({ value }: Operation): string => JSON.stringify({ n: value })
+const storedValueOf = ({ value }: Operation): string => JSON.stringify(value % 2 === 0 ? value : { n: value })
 const isExpired = (entry: Entry | undefined): boolean => entry?.days === 0
 
 /** As in Level, an iterator of a sublevel that is still opening takes its snapshot only later. */
@@ -626,19 +661,57 @@ function conditionOf(view: View, { level, key, condition }: Pick<Operation, 'lev
 
 function argumentsOf(view: View, operation: Operation) {
   const { type, level, key, expiry } = operation
-  const options = { ...(type === 'put' && EXPIRIES[expiry].options), ...conditionOf(view, operation) }
+  const hasExpiry = type === 'put' || (type === 'add' && expiry === 'ttl')
+  const options = { ...(hasExpiry && EXPIRIES[expiry].options), ...conditionOf(view, operation) }
   return { key: keyOf(level, key), value: decodeValue(level, { value: storedValueOf(operation) }), options }
 }
 
-function writesOf(operations: readonly Operation[]): Writes {
-  const entryOf = (put: Operation) => ({
-    value: storedValueOf(put),
-    version: undefined,
-    days: EXPIRIES[put.expiry].days,
-  })
-  return new Map(
-    operations.map((one) => [storedKeyOf(one.level, one.key), one.type === 'put' ? entryOf(one) : undefined]),
-  )
+function writesOf(view: View, operations: readonly Operation[]): Writes {
+  const writes: Writes = new Map()
+  for (const one of operations) {
+    const stored = storedKeyOf(one.level, one.key)
+    const entry = { value: storedValueOf(one), version: undefined, days: EXPIRIES[one.expiry].days }
+    if (one.type === 'add') addTo(view, writes, stored, additionOf(one))
+    else writes.set(stored, one.type === 'put' ? entry : undefined)
+  }
+  return writes
+}
+
+/** Adds what the hook of `users` does for one operation. */
+function runHook(view: View, writes: Writes, { type, key }: Pick<Operation, 'type' | 'key'>): void {
+  const indexed = { value: INDEXED, version: undefined, days: undefined }
+  writes.set(storedKeyOf('index', key), type === 'del' ? undefined : indexed)
+  addTo(view, writes, LEVELS.index.prefix + WRITES_KEY, { by: 1, days: undefined })
+}
+
+function additionOf({ value, expiry }: Operation): Addition {
+  return { by: value - 500, days: expiry === 'ttl' ? EXPIRIES.ttl.days : undefined }
+}
+
+/** The value is `NaN` if the old one is not a counter. */
+function sumOf(old: Entry | undefined, { by, days }: Addition): Entry {
+  return { value: String(Number(old?.value ?? 0) + by), version: undefined, days: old ? old.days : days }
+}
+
+function addTo(view: View, writes: Writes, stored: string, addition: Addition): void {
+  const old = writes.has(stored) ? writes.get(stored) : view.data.get(stored)
+  const earlier = writes.has(stored) || view.attempt?.writes.has(stored) ? old?.additions : []
+  writes.set(stored, { ...sumOf(old, addition), additions: view.attempt && earlier && [...earlier, addition] })
+}
+
+/**
+ * Leaves out the adds that would fail at a moment that the model cannot tell: in a transaction, or
+ * before another operation on their key.
+ */
+function withoutDoubtfulAdds(view: View, operations: readonly Operation[]): Operation[] {
+  const kept: Operation[] = []
+  for (const [i, one] of operations.entries()) {
+    const stored = storedKeyOf(one.level, one.key)
+    const fails = writesOf(view, [...kept, one]).get(stored)?.value === 'NaN'
+    const isLast = operations.findLastIndex(({ level, key }) => storedKeyOf(level, key) === stored) === i
+    if (!fails || (isLast && view.attempt === undefined)) kept.push(one)
+  }
+  return kept
 }
 
 interface Selection {

@@ -69,6 +69,8 @@ interface Operation {
   readonly key: string
   /** Undefined for a deletion. */
   readonly value: unknown
+  /** Adds the value to a counter that nobody else writes, so a second effect would double it. */
+  readonly isAdd?: true
 }
 
 /** A call while it runs. */
@@ -458,6 +460,7 @@ class RandomLifecycleTest {
       const level = this.#oneOf(LEVEL_NAMES)
       const oldKey = this.#chance(0.1) ? this.#oldKeys.pop() : undefined
       if (oldKey !== undefined) return { level: 'root', key: oldKey, value: undefined }
+      if (this.#chance(0.15)) return { level: 'nested', key: `counter-${id}-${i}`, value: 1, isAdd: true }
       if (this.#chance(0.6)) return { level, key: `own-${id}-${i}`, value: LEVELS[level].valueOf(id) }
       return { level, key: this.#oneOf(SHARED_KEYS), value: this.#chance(0.2) ? undefined : LEVELS[level].valueOf(id) }
     })
@@ -563,23 +566,24 @@ function writeTo(
   kind: 'single' | 'batch' | 'chained',
   operations: readonly Operation[],
   options: object,
-): Promise<void> {
+): Promise<unknown> {
   if (kind === 'single') {
-    const { level, key, value } = operations[0]!
+    const { level, key, value, isAdd } = operations[0]!
+    if (isAdd) return levels[level].add(key, 1, options)
     return value === undefined ? levels[level].del(key, options) : levels[level].put(key, value, options)
   }
   const sublevelOf = (level: LevelName) => ({ sublevel: levels[level] as never })
   if (kind === 'batch') {
-    const listed = operations.map(({ level, key, value }) =>
-      value === undefined
-        ? { type: 'del', key, ...sublevelOf(level) }
-        : { type: 'put', key, value, ...sublevelOf(level) },
-    )
+    const listed = operations.map(({ level, key, value, isAdd }) => {
+      if (isAdd) return { type: 'add', key, by: 1, ...sublevelOf(level) }
+      return { ...(value === undefined ? { type: 'del' } : { type: 'put', value }), key, ...sublevelOf(level) }
+    })
     return levels.root.batch(listed as never[], options)
   }
   const batch = levels.root.batch()
-  for (const { level, key, value } of operations) {
-    if (value === undefined) batch.del(key, sublevelOf(level))
+  for (const { level, key, value, isAdd } of operations) {
+    if (isAdd) batch.add(key, 1, sublevelOf(level))
+    else if (value === undefined) batch.del(key, sublevelOf(level))
     else batch.put(key, value, sublevelOf(level))
   }
   return batch.write(options)
@@ -608,6 +612,8 @@ function noteRead(call: Call, level: LevelName, key: string, value: unknown): vo
 }
 
 function describe(kind: string, operations: readonly Operation[]): string {
-  const parts = operations.map(({ level, key, value }) => `${value === undefined ? 'del' : 'put'} ${level} ${key}`)
+  const parts = operations.map(
+    ({ level, key, value, isAdd }) => `${isAdd ? 'add' : value === undefined ? 'del' : 'put'} ${level} ${key}`,
+  )
   return `${kind} [${parts.join(', ')}]`
 }

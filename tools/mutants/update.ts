@@ -12,6 +12,14 @@ export const updateMutants: readonly Mutant[] = [
     test: UPDATES,
   },
   {
+    name: 'update-drops-an-add',
+    row: "rule: the add of a hook stays an add in an update's write",
+    file: `${UPDATES}read-modify-write-round.ts`,
+    find: "by: mutation.kind === 'add' ? mutation.by : undefined,",
+    put: '',
+    test: 'packages/cordillera/src/library/batch-adds',
+  },
+  {
     name: 'update-reports-a-later-result',
     row: 'rule: the version that an update reports belongs to its own result',
     file: `${UPDATES}key-update-queues.ts`,

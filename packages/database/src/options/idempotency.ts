@@ -9,8 +9,8 @@ export interface Idempotent {
    *
    * It belongs to the user, and to the key of the call's first `add`, or else to the first key that
    * it writes. A different write to that key with the same idempotency key fails with
-   * `IDEMPOTENCY_KEY_REUSED`. A repeat runs hooks and emits `write` again. Inside a transaction, the
-   * option fails with `BAD_REQUEST`. See `docs/reading-and-writing.md`.
+   * `IDEMPOTENCY_KEY_REUSED`. A repeat runs hooks and emits `write` again. Inside a transaction,
+   * the option fails with `BAD_REQUEST`. See `docs/reading-and-writing.md`.
    */
   readonly idempotencyKey?: string | undefined
 }

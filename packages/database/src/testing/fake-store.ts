@@ -1,5 +1,6 @@
 import { CordilleraError, type Key, ManualClock, NO_BYTES, type Version } from '@cordillera/base'
 import {
+  isUnconditionalAdd,
   type KeySpan,
   type ModifyStep,
   type ScanPage,
@@ -55,9 +56,14 @@ export class FakeStore implements DatabaseStore {
     count: (plan, call) => this.count(plan, call),
     commit: async ({ at, mutations, reads }, call) => {
       const conflicts = ({ key }: WriteOperation): boolean =>
-        mutations.some((mutation) => mutation.key === key) || reads.some((span) => spanContains(span, key))
+        mutations.some((mutation) => mutation.key === key && !isUnconditionalAdd(mutation)) ||
+        reads.some((span) => spanContains(span, key))
       if (this.writes.slice(at).flat().some(conflicts)) throw new CordilleraError('TRANSACTION_CONFLICT')
-      const writes = mutations.map((one) => ({ key: one.key, value: one.kind === 'put' ? one.value : undefined }))
+      const writes = mutations.map((one) => ({
+        key: one.key,
+        value: one.kind === 'put' ? one.value : undefined,
+        ...(one.kind === 'add' && { by: one.by }),
+      }))
       return this.write(writes, undefined, call)
     },
     backOff: async (tries) => tries < 20,
@@ -118,7 +124,13 @@ export class FakeStore implements DatabaseStore {
       const version = this.getSync(key, 0)?.version ?? 0
       if ((ifVersion ?? version) !== version) throw new CordilleraError('VERSION_MISMATCH')
     }
-    this.writes.push(operations.filter(({ isCheck }) => !isCheck))
+    const written: WriteOperation[] = []
+    this.writes.push(written)
+    for (const operation of operations) {
+      const { key, by, isCheck } = operation
+      if (by !== undefined) written.push({ key, value: Buffer.from(`${this.#counterOf(key) + by}`) })
+      else if (!isCheck) written.push(operation)
+    }
     call?.cancellation?.noteWrite()
     for (const wake of this.#onWrite.splice(0)) wake()
     return this.writes.length
@@ -127,9 +139,13 @@ export class FakeStore implements DatabaseStore {
   async modify(key: Key, step: ModifyStep, { ifVersion }: ModifyOptions, call?: Call): Promise<number> {
     const value = this.getSync(key, 0)?.value
     if (step.step !== 'add') return this.write([{ key, value, ifVersion }], undefined, call)
-    const sum = Number(`${value ?? 0}`) + step.by
-    await this.write([{ key, value: Buffer.from(`${sum}`) }], undefined, call)
+    const sum = this.#counterOf(key) + step.by
+    await this.write([{ key, value: undefined, by: step.by }], undefined, call)
     return sum
+  }
+
+  #counterOf(key: Key): number {
+    return Number(`${this.getSync(key, 0)?.value ?? 0}`)
   }
 
   watch({ prefixes: [prefix], start, end, initial }: WatchPlan): StoreWatch {
