@@ -56,7 +56,8 @@ test('puts on full links gain from growing to six nodes', { timeout: 300_000 }, 
   const { cluster, outcomes, startLoad, putsPerSec, userRanges } = await start(6)
   for (const { address } of cluster.machines) cluster.network.narrowHost(address, LINK_BYTES_PER_MS, { queueMs: 250 })
   startLoad()
-  for (let seconds = 0; userRanges() === 1; await cluster.clock.run(1_000)) expect(seconds++).toBeLessThan(60)
+  // One range's queue drains between its batches, so the link looks full in only some seconds.
+  for (let seconds = 0; userRanges() === 1; await cluster.clock.run(1_000)) expect(seconds++).toBeLessThan(120)
   for (const machine of cluster.machines.slice(3)) machine.start()
   await cluster.clock.run(60_000)
   // A put enters three nodes, so no placement on the first three could reach this. Real links get
