@@ -153,7 +153,6 @@ export const counterMutants: readonly Mutant[] = [
     put: 'add: first',
     test: 'packages/simulator/src/scenarios/upgrades',
     title: 'a batch may add',
-    profile: 'upgrade',
   },
   {
     name: 'joiner-reports-a-pending-upgrade',
