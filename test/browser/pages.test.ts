@@ -1,10 +1,10 @@
-import type { LostRanges, RebalanceStatus } from '@cordillera/api'
+import type { LostRanges, RangeInfo, RebalanceStatus } from '@cordillera/api'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
 import { manyRanges, overviewOf } from '../../packages/console/src/testing/overviews.js'
 import { copyOf, nodeOf } from '../../packages/console/src/testing/rebalances.js'
-import { startCluster } from '../support/scratch.js'
-import { ConsolePage } from './console-page.js'
+import { afterTest, startCluster } from '../support/scratch.js'
+import { ConsolePage, WAIT_MS } from './console-page.js'
 
 const IMAGE = '<img src=x onerror=alert(1)>'
 const SCRIPT = `${IMAGE}<script>alert(2)</script>`
@@ -125,6 +125,71 @@ test('keys and values stay text, and an edit keeps the expiry and overwrites not
     return new Promise((resolve) => addEventListener('securitypolicyviolation', (event) => resolve(event.blockedURI)))
   })
   expect(violated).toContain('/v1/kv/script.js')
+})
+
+test('each field for a key reads a tuple when asked to, and text otherwise', async () => {
+  const node = await startNode()
+  const db = connect(node.peerAddress)
+  afterTest(() => db.close())
+  const usage = db.sublevel<(string | number)[], string>('t', { keyEncoding: 'tuple' })
+  await usage.put(['acme\0x', 1], 'of another tenant')
+  await db.put('!t! ["acme"]', 'of a text key')
+  const tab = await ConsolePage.open(node.url)
+  const { page, dialog } = tab
+  const asTuple = (within = dialog) => within.getByRole('checkbox', { name: 'Read as a tuple' }).check()
+  const main = page.getByRole('main')
+  const rangeOf = async (tuple: string): Promise<RangeInfo> =>
+    (await (await node.fetch(`/v1/admin/ranges?encoding=tuple&key=${encodeURIComponent(tuple)}`)).json()).ranges[0]
+
+  await tab.visit('keys', 'Choose a key')
+  await tab.press('New key')
+  await asTuple()
+  await dialog.getByRole('textbox', { name: 'Key' }).fill('t ["acme", 17]')
+  await tab.sees('as a JSON array', dialog)
+  expect(await dialog.getByRole('button', { name: 'Save' }).isDisabled()).toBe(true)
+  await dialog.getByRole('textbox', { name: 'Key' }).fill('!t! ["acme", 17]')
+  await dialog.getByRole('textbox', { name: 'Value' }).fill('typed')
+  await tab.press('Save', dialog)
+  await tab.sees('typed', page.getByRole('region', { name: 'Content' }))
+  expect(await usage.get(['acme', 17])).toBe('typed')
+
+  const filter = page.getByRole('searchbox', { name: 'Prefix' })
+  const listed = () => page.locator('.tree code').allTextContents()
+  await filter.fill('!t! ["acme"]')
+  await expect.poll(listed, { timeout: WAIT_MS }).toEqual(['!t! ["acme"]'])
+  await asTuple(main)
+  await expect.poll(listed, { timeout: WAIT_MS }).toEqual(['!t! ["acme",17]'])
+  await page.reload()
+  expect(await filter.inputValue()).toBe('!t! ["acme"]')
+  await tab.expectAccessible()
+
+  await tab.visit(`ranges/${(await rangeOf('!t! ["acme"]')).rangeId}`, 'Commit index')
+  await tab.press('Split')
+  await dialog.getByLabel('First key on the right').fill('!t! ["acme"]')
+  await asTuple()
+  await tab.confirm('Split')
+  expect((await rangeOf('!t! ["acme", 17]')).start).toBe('!t!\x02acme\0')
+
+  await tab.visit('rebalance', 'Leaders')
+  await tab.press('Split and scatter')
+  await dialog.getByLabel('Keys, one on each line').fill('!t! ["b"]\n!t! ["c"]')
+  await asTuple()
+  await tab.confirm('Scatter', 'The ranges are scattered')
+  const { rangeId, start, end } = await rangeOf('!t! ["b", 1]')
+  expect([start, end]).toEqual(['!t!\x02b\0', '!t!\x02c\0'])
+
+  await tab.visit('ranges', 'Healthy')
+  await page.getByRole('searchbox', { name: 'Key' }).fill('!t! ["b", 1]')
+  await asTuple(main)
+  await main.locator(`a[href="#/ranges/${rangeId}"]`).first().waitFor()
+  await tab.sees(/^1 of \d+ ranges/)
+
+  await page.keyboard.press('Control+k')
+  await page.keyboard.type('!t! ["acme",17]')
+  await tab.sees('Key !t! ["acme",17]', dialog)
+  await dialog.getByText('Tuple !t! ["acme",17]').click()
+  await tab.sees('typed', page.getByRole('region', { name: 'Content' }))
+  tab.expectNoFaults()
 })
 
 test('each user sees only what the roles allow, and a revoked token leads back to the login', async () => {
