@@ -43,7 +43,7 @@ test('three nodes are upgraded one by one, and no client of either release sees 
   await restart(first, NEXT_RELEASE)
   await restart(second, NEXT_RELEASE)
   expect(await upgrade('hold')).toMatch(
-    /→ 99\.0\.0: 2 of 3 nodes are done.*Upgrades are held.*CLIENTS.* 1 {2}99\.0\.0/s,
+    /→ 99\.0\.0-dev: 2 of 3 nodes are done.*Upgrades are held.*CLIENTS.* 1 {2}99\.0\.0/s,
   )
   await expect(upgrade('finalize')).rejects.toThrow(`node ${await third.nodeId()} still runs`)
   await restart(third, NEXT_RELEASE)
@@ -57,7 +57,7 @@ test('three nodes are upgraded one by one, and no client of either release sees 
   const before = changeTimes(third.dataPath)
   third.runtimeFlags = THIS_RELEASE
   third.start()
-  await expect(third.waitUntilReady()).rejects.toThrow('Start 99.0.0')
+  await expect(third.waitUntilReady()).rejects.toThrow('Start 99.0.0-dev')
   expect(changeTimes(third.dataPath)).toEqual(before)
   third.runtimeFlags = NEXT_RELEASE
   third.start()

@@ -15,7 +15,8 @@ import { CLIENT_SCRIPT, startClient } from '../support/upgrade-load.js'
 
 /** Rehearses a release on a registry that listens on loopback. Nothing leaves this machine. */
 const VERDACCIO = 'verdaccio@6.2.1'
-const NEXT = '99.0.0'
+/** Without `-dev`, it would refuse the directories of a build between releases. */
+const NEXT = '99.0.0-dev'
 
 const run = promisify(execFile)
 const repository = fileURLToPath(new URL('../..', import.meta.url))
@@ -83,7 +84,7 @@ async function publishNext(npm: Npm, app: string): Promise<void> {
     )
     writeFileSync(join(bundle, name), code)
   }
-  await npm(next, 'publish', '--ignore-scripts')
+  await npm(next, 'publish', '--ignore-scripts', '--tag', 'next')
 }
 
 test('a release installs and runs, and a cluster under load moves to the next one and back', async () => {
