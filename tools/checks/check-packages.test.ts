@@ -115,7 +115,6 @@ describe('manifests', () => {
 
   test.each([
     { name: 'monorepo' },
-    { bin: { cordillera: 'other.js' } },
     { dependencies: { msgpackr: '^1' } },
     { optionalDependencies: { bufferutil: '^4' } },
     { peerDependencies: { keyv: '^5' } },

@@ -223,7 +223,6 @@ function* checkTopLevel({ tsconfig, readmes, packages }: Repository) {
 /** npm reads these from the top level of a git URL, before the published package takes its place. */
 const READ_BEFORE_BUILD = [
   'name',
-  'bin',
   'dependencies',
   'optionalDependencies',
   'peerDependencies',

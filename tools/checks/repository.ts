@@ -11,7 +11,6 @@ export interface Manifest {
   private?: boolean
   engines?: { node?: string }
   exports?: Record<string, unknown>
-  bin?: Record<string, string>
   dependencies?: Record<string, string>
   optionalDependencies?: Record<string, string>
   peerDependencies?: Record<string, string>

@@ -7,6 +7,7 @@ import { join } from 'node:path'
  * git URL, it builds the published package and puts it in the top level's place. See README.md.
  */
 const PACKAGE = 'packages/cordillera'
+const COMMAND = 'tools/git-install/command.js'
 const { npm_command, npm_config_global, npm_config_location, npm_config_user_agent = '' } = process.env
 
 if (isTemporaryClone()) {
@@ -44,7 +45,10 @@ function replaceTopLevel() {
     rmSync(name, { recursive: true, force: true })
     cpSync(join(PACKAGE, name), name, { recursive: true })
   }
+  // npm may link the command that the top level named before this script ran.
+  writeFileSync(COMMAND, "#!/usr/bin/env node\nimport '../../cordillera.js'\n")
   // The scripts would look for the top level two folders further up.
   const { scripts, ...manifest } = JSON.parse(readFileSync('package.json', 'utf8'))
+  manifest.files.push(COMMAND)
   writeFileSync('package.json', `${JSON.stringify(manifest, null, 2)}\n`)
 }
