@@ -9,8 +9,8 @@ import { retryOnConflict } from './retry-on-conflict.js'
 export const SETTINGS_KEY = systemKey('settings')
 
 /**
- * What a stored even number of replicas means, which release 0.1.0 accepted and rounded down. Only
- * 2 is rounded up, because whoever asked for two copies must not be left with one.
+ * The meaning of a stored even number of replicas, which release 0.1.0 accepted and rounded down.
+ * Only 2 is rounded up, because whoever asked for two copies must not be left with one.
  */
 const ODD_REPLICAS: Readonly<Record<number, number>> = { 2: 3, 4: 3, 6: 5, 8: 7 }
 

@@ -99,7 +99,7 @@ export class TwoPhaseCommitAttempt {
       })
       const committed = commits ? await this.commit() : undefined
       const outcome = await locking
-      // Whatever the lock step's answer, a copy of it may have been applied before the commit.
+      // Even if the lock step has failed, a copy of it may have been applied before the commit.
       if (committed?.kind === 'done' || committed?.kind === 'unknown') {
         this.#earlyCommit = committed
         return { kind: 'done', version: 0 }

@@ -11,7 +11,7 @@ export const BARE_AMOUNT = 1_000_000
 export interface StoredEvent {
   readonly key: Key
   readonly version: Version
-  /** What its call added to each counter. */
+  /** The amount that its call added to each counter. */
   readonly amounts: ReadonlyMap<Key, number>
 }
 
