@@ -15,7 +15,12 @@ export function endInChunks(res: ServerResponse, body: Uint8Array | undefined): 
     res.write(body.subarray(0, WRITE_BYTES_MAX), (error) => error ?? endInChunks(res, body.subarray(WRITE_BYTES_MAX)))
 }
 
-/** A long request calls this between its steps, so that it stops once its connection is gone. */
+/**
+ * A long request calls this between its steps, so that it stops once its client has left. A process
+ * that exits sends only a FIN, which looks like a half-close, so a half-close counts as leaving.
+ */
 export function requireConnected({ socket }: IncomingMessage): void {
-  if (socket.destroyed) throw new CordilleraError('UNAVAILABLE', { detail: 'the client has disconnected' })
+  if (!socket.destroyed && !socket.readableEnded) return
+  const detail = 'the client has disconnected; keep both sides of the connection open until the answer comes'
+  throw new CordilleraError('UNAVAILABLE', { detail })
 }

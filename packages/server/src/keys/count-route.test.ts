@@ -35,12 +35,15 @@ it.each(['limit=1', 'reverse=true', 'cursor=a', 'prefix=a&start=a', 'wholeParts=
   },
 )
 
-it('stops once its client has reset the connection', async () => {
-  const count = vi.spyOn(served.node.router, 'count').mockReturnValueOnce(new Promise(() => {}))
+it.each(['reset', 'end'] as const)('stops once its client has left with %s()', async (leave) => {
+  const count = vi
+    .spyOn(served.node.router, 'count')
+    .mockClear()
+    .mockReturnValueOnce(new Promise(() => {}))
   const connection = new RawConnection(served.port).write('GET /v1/count HTTP/1.1\r\nHost: localhost\r\n\r\n')
   await vi.waitFor(() => expect(count).toHaveBeenCalled())
   const [, nextDeadlineMs] = count.mock.calls[0]!
   expect(nextDeadlineMs).not.toThrow()
-  connection.reset()
+  connection[leave]()
   await vi.waitFor(() => expect(nextDeadlineMs).toThrow('disconnected'))
 })

@@ -85,6 +85,21 @@ it('a delete stops when its caller disconnects, and holds its memory until then'
   expect(served.node.router.transactions.write).toHaveBeenCalledOnce()
 })
 
+it('a delete stops when its caller closes the connection without a reset, as at Ctrl-C', async () => {
+  fillTwoPages()
+  const accept = vi.spyOn(HttpFastPath.prototype, 'accept')
+  const connection = new RawConnection(served.port)
+  const write = vi.spyOn(served.node.router.transactions, 'write').mockClear().mockResolvedValue(1)
+  write.mockImplementationOnce(async () => {
+    connection.end()
+    await new Promise((resolve) => accept.mock.lastCall![0].once('end', resolve))
+    return 1
+  })
+  await connection.write('DELETE /v1/kv?prefix=n HTTP/1.1\r\nHost: a\r\n\r\n').until(({ closed }) => closed)
+  expect(connection.statuses).toEqual([504])
+  expect(write).toHaveBeenCalledOnce()
+})
+
 it('a batch with only checks refuses an Idempotency-Key, which it could not store', async () => {
   const body = JSON.stringify({ ops: [{ op: 'check', key: 'a', ifVersion: 1 }] })
   const send = (headers = {}) => served.send({ method: 'POST', path: '/v1/batch', body, headers })
