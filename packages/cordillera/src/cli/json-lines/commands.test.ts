@@ -40,6 +40,7 @@ it.each([
   ['BAD_REQUEST', 'complete JSON', '{"key":'],
   ['BAD_REQUEST', 'jq -c', '[1]'],
   ['BAD_REQUEST', '--key-field', '{"key":"k","value":{}}'],
+  ['BAD_REQUEST', 'tuple inside a string', '{"key":["a",1],"value":"v","keyEncoding":"tuple"}'],
   ['BAD_REQUEST', '"ttl"', '{"key":"k","value":"","ttl":1}'],
   ['BAD_REQUEST', 'expiresAt', '{"key":"k","value":"","expiresAt":0}'],
   ['BAD_REQUEST', 'looks like seconds', '{"key":"k","value":"","expiresAt":1893456000}'],

@@ -83,6 +83,8 @@ function parseEntry(text: string): Entry {
   // The lines of an HTTP scan have a version, but every write gets a new one.
   const { key, value, expiresAt, encoding, keyEncoding, valueEncoding, version: _, ...others } = parseObject(text)
   const [other] = Object.keys(others)
+  if (other === undefined && Array.isArray(key))
+    throw badRequest('write a tuple inside a string, as in "key":"[\\"ada\\", 17]", with "keyEncoding":"tuple"')
   if (other !== undefined || typeof key !== 'string' || typeof value !== 'string') {
     const fault = other === undefined ? '"key" and "value" must be strings' : `unknown field ${quoted(other)}`
     throw badRequest(`${fault}; to import plain documents, name their key with --key-field`)
