@@ -322,3 +322,18 @@ describe.each(['serializable', 'snapshot'] as const)('a transaction with the iso
     expect([attempts, await db.get('n')]).toEqual([3, '11'])
   })
 })
+
+it.each([[[]], [['f']]])('runs again if an outdated read led to a failed add, with ranges from %j', async (splits) => {
+  const db = opened()
+  await db.presplit(splits)
+  await db.batch([put('type', 'counter'), put('a', '1')])
+  let runs = 0
+  await db.transaction(async (tx) => {
+    const type = await tx.get('type')
+    if (runs++ === 0) await db.batch([put('type', 'text'), put('a', 'one')])
+    if (type === 'counter') await tx.add('a')
+  })
+  expect(runs).toBe(2)
+  const readAndAdd = db.transaction((tx) => tx.get('type').then(() => tx.add('a')))
+  await expect(readAndAdd).rejects.toMatchObject(notACounter('a'))
+})

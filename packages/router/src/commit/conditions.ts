@@ -63,7 +63,7 @@ export async function explainMismatch(
   return page === undefined ? blamed : mismatch(storedKey, page.entries[0]?.version ?? 0)
 }
 
-function pointScan(key: Key, at: Version): ScanPlan {
+export function pointScan(key: Key, at: Version): ScanPlan {
   return { start: key, end: keyAfter(key), reverse: false, limit: 1, bytesMax: 1, values: false, at }
 }
 
