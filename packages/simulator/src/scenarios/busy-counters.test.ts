@@ -137,3 +137,47 @@ describe.for(Object.keys(LAYOUTS) as (keyof typeof LAYOUTS)[])('with %s', (layou
     expect(await countOf(LEFT)).toBe(calls.length)
   })
 })
+
+describe('a batch that locks a shared key before its counter', () => {
+  const add = (key: Key): Mutation => ({ kind: 'add', key, by: 1 })
+  const reset = (key: Key): Mutation => ({ kind: 'put', key, value: Buffer.from('0') })
+  const batchOf =
+    (...mutations: Mutation[]) =>
+    ({ router }: Caller) =>
+      router.transactions.write(mutations, deadlineMs())
+  const rivals = {
+    'its mirror image': batchOf(reset(LEFT), add(RIGHT)),
+    'a batch that adds to both': batchOf(add(LEFT), add(RIGHT)),
+    'a batch that puts both': batchOf(reset(LEFT), reset(RIGHT)),
+    'a transaction that reads both': (gateway: Caller) =>
+      transact(gateway, async (view) => {
+        for (const key of [LEFT, RIGHT]) await view.get(key).then(() => view.write(key, Buffer.from('0')))
+      }),
+  }
+
+  it.for(Object.entries(rivals))('does not deadlock with %s', async ([_, rival]) => {
+    const { clock } = cluster
+    const own = batchOf(reset(RIGHT), add(LEFT))
+    await settle(own(gateways[0]!))
+    const endMs = clock.now() + LOAD_MS
+    const tookMs: number[] = []
+    const callers = [own, rival, own, rival, own, own].map(async (act, i) => {
+      for (let startMs = clock.now(); startMs < endMs; startMs = clock.now()) {
+        await act(gateways[i % gateways.length]!)
+        tookMs.push(clock.now() - startMs)
+      }
+    })
+    await settle(Promise.all(callers))
+    // A deadlock ends only when a lock step gives up, which takes at least a second.
+    expect(Math.max(...tookMs)).toBeLessThan(1_000)
+  })
+})
+
+it('batches that create a later key without a condition do not take turns', async () => {
+  const meter = ({ router }: Caller, id: number) => {
+    const event: Mutation = { kind: 'put', key: `${MIDDLE}/${id}`, value: Buffer.from('event') }
+    return router.transactions.write([event, { kind: 'add', key: LEFT, by: 1 }], deadlineMs())
+  }
+  // In turns, each caller would get about three calls through.
+  expect((await runLoad(meter, [])).length).toBeGreaterThan(8 * CALLERS)
+})
