@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter } from '@cordillera/base'
+import { ByteReader, ByteWriter, PROTOCOL_NEWEST } from '@cordillera/base'
 import {
   COUNTER_BOUND,
   type DedupSessionId,
@@ -166,7 +166,7 @@ export function newWrite(context: Context, command: string): WriteRequest {
   const { rangeId, epochVersion } = readFields(context)
   const other = () => values.pick(COMMANDS.filter((name) => !FOR_NODES.includes(name)))
   const commands = values.pick([[command], ['lock', command], ['lock', other(), command], [other(), command, other()]])
-  const builder = new WriteBlockBuilder(epochVersion, session)
+  const builder = new WriteBlockBuilder(epochVersion, session, undefined, PROTOCOL_NEWEST)
   // This is nearly the longest distance between two sequence numbers that a block can express.
   const distance = values.isExtreme() && values.chance(0.3) ? 2 ** 52 - 2 ** 20 : 0
   const commandKey = key(context)
