@@ -221,19 +221,20 @@ test('the index of "Model your data" stays right under concurrent moves and dele
     assert.deepEqual(claims.map(({ reason }) => reason?.message).sort(), ['taken', 'taken', undefined])`,
   ))
 
-test('the spread total of "Model your data" matches the orders in every snapshot', () =>
+test('the total of "Model your data" matches the orders in every snapshot', () =>
   extendRecipe(
     'function placeOrder',
     `await Promise.all(Array.from({ length: 20 }, async (_, caller) => {
       for (let i = 0; i < 10; i++) {
-        await placeOrder('new-' + (caller >> 1) + '-' + i, 250) // two callers place each order
+        await placeOrder('shop', 'new-' + (caller >> 1) + '-' + i, 250) // two callers place each order
         const snapshot = db.snapshot()
-        const [sums, placed] = await Promise.all([revenue, orders].map((level) => level.values({ snapshot }).all()))
+        const total = await db.get(['shop', 'revenue'], { snapshot })
+        const placed = await db.count({ prefix: ['shop', 'order'], snapshot })
         await snapshot.close()
-        assert.equal(sums.reduce((a, b) => a + b), placed.length * 250)
+        assert.equal(total, placed * 250)
       }
     }))
-    assert.equal(await totalRevenue(), 120 * 250)`,
+    assert.equal(await db.get(['shop', 'revenue']), 100 * 250)`,
   ))
 
 test("the README's example runs, and its commands work beside the demo", async () => {
