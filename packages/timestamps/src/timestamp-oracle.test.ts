@@ -397,6 +397,30 @@ describe('timestamps', () => {
     }
   })
 
+  it('do not make the target of a transfer wait on a slow disk', async () => {
+    const { range, oracle } = timed()
+    const syncMs = 400
+    const writeSlowly = async (): Promise<void> => {
+      await range.pass(syncMs)
+      range.proposals.shift()!.end(true)
+    }
+    range.isPrompt = false
+    range.isTransferring = true
+    oracle.release()
+    // Two slow writes show that the disk is slow.
+    for (let i = 0; i < 2; i++) {
+      await writeSlowly()
+      oracle.issue(requestFor(1))
+    }
+    await writeSlowly()
+    oracle.close()
+    // The target leads once its first entry is durable.
+    await range.pass(syncMs)
+    const successor = range.oracle()
+    successor.onLeading(range.leadership(2))
+    expect(successor.isWaitingToStart).toBe(false)
+  })
+
   it('are reserved no further than usual after a transfer has refused many writes', async () => {
     const { range, oracle } = timed()
     oracle.release()

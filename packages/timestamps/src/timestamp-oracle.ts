@@ -417,7 +417,8 @@ export class TimestampOracle {
     // A process that pauses again and again would otherwise miss every bound. One miss is normal.
     span *= Math.min(2 ** Math.max(0, missedBounds - 1), SPANS_MAX)
     // On a slow disk the bound must reach further, or it would expire before the next is durable.
-    return Math.max(span, 3 * writeMs * TIMESTAMPS_PER_MS)
+    // A successor starts after this write and one of its own, and would have to wait for a third.
+    return Math.max(span, (range.isTransferring ? 2 : 3) * writeMs * TIMESTAMPS_PER_MS)
   }
 
   #spanOnFullDisk(state: LeaderState): number {
