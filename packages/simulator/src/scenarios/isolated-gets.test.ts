@@ -54,6 +54,8 @@ test.each([
     else if (fault === 'fall silent') for (const to of askers) network.block(follower.address, to)
     else for (const to of askers) network.slow(follower.address, to, 30)
   }
+  // Until the resets of their connections have arrived, killed followers only seem silent.
+  if (fault === 'are killed') await world.pass(HEALTHY_MS)
   const endMs = clock.now() + 1_000
   const durationsMs: number[] = []
   const readHealthy = async (): Promise<void> => {
