@@ -148,7 +148,6 @@ export class MultiRaftLog {
       })
       if (recovered.position === undefined) recovered.segments.push(await pool.take(recovered.nextSequence))
       log = new MultiRaftLog(settings, recovered, pool, wait)
-      await settings.onRecovered?.(log)
       await log.#begin()
       wait.allow(true)
       return log
@@ -354,10 +353,12 @@ export class MultiRaftLog {
 
   /** Makes the damage marks durable and seals the log before it is used. */
   async #begin(): Promise<void> {
-    this.#pool.prepare(this.#segments.active.sequence + 1, this.#settings.prepareAfterMs)
+    // A group may have lost its base, so its mark must precede all its other records.
     for (const group of this.#groups.values()) {
       if (group.damaged) this.#services.enqueue({ kind: LogRecordKind.rewrittenState, group })
     }
+    await this.#settings.onRecovered?.(this)
+    this.#pool.prepare(this.#segments.active.sequence + 1, this.#settings.prepareAfterMs)
     await this.#commit.seal()
   }
 

@@ -107,6 +107,16 @@ describe('recovery', () => {
     }
   })
 
+  it('lets onRecovered remove a group that has lost its creation record', async () => {
+    const { fixture, batches } = await openWithBatches()
+    const { name, at, headerBytes } = batches[0]!
+    const onRecovered = (log: MultiRaftLog) => log.removeGroup(1)
+    const repairing = { ...fixture, options: { ...fixture.options, onRecovered } }
+    const copy = await openCopy(repairing, (disk) => disk.flipBit(name, at + headerBytes, 0))
+    const { 1: _, ...others } = INTACT
+    expect(await logsOf(await closeAndReopen({ ...copy, options: fixture.options }))).toEqual(others)
+  })
+
   it('discards a bad last batch as a torn write', async () => {
     const { fixture, batches } = await openWithBatches()
     const last = batches[3]!
