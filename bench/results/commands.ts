@@ -3,7 +3,6 @@ export const COMMANDS = [
   'ycsb --only A,C,E,F,transfer,hot-transfer --seconds 3',
   'ycsb --only A,C --seconds 3',
   'ycsb --metering',
-  'ycsb --metering --only metering --warmup-limit 20',
   'etcd --via http --ranges 64',
   'etcd --via http --ranges 64',
   'etcd --via grpc --only compare-and-put,put,get',
