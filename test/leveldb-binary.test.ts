@@ -7,7 +7,7 @@ import { expect, test } from 'vitest'
 import { runScript } from './support/run-script.js'
 import { newNode, scratchDirectory } from './support/scratch.js'
 
-/** Which binary of LevelDB the package loads, and what users see if there is none. */
+/** Tests the choice of LevelDB's binary, and the error if no binary fits. */
 const inRepository = (path: string) => fileURLToPath(new URL(`../${path}`, import.meta.url))
 const STOCK = inRepository('node_modules/classic-level')
 const COMPILE = /CONFIG_INVALID.*compile one with: node ".*deploy.build-checked-leveldb\.mjs"/

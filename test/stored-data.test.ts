@@ -28,8 +28,8 @@ import { closedAfterTest, newCluster, scratchDirectory, startCluster } from './s
 const RELEASES = readdirSync(ARCHIVES).map((name) => name.replace(/\.tar\.br$/, ''))
 
 /**
- * What each release's files must hold. `column` names the tags of `engine-keys.ts`. The files lack
- * rare steps of transactions, and what damage, a recovery or an interrupted operation leaves.
+ * The records that each release's files must hold. `column` names the tags of `engine-keys.ts`. The
+ * files lack rare steps of transactions, and the traces of damage, recoveries and interruptions.
  */
 const KINDS = {
   'log record': 'entries hardState flushed compaction removal reset creation rewrittenState rewrittenEntries',

@@ -56,7 +56,7 @@ export interface OracleDeps {
   readonly peerClocks?: () => PeerClocks | undefined
   /** See `SafePointCalculatorOptions.returnMs`. Defaults to 0. */
   readonly returnMs?: number
-  /** How far ahead the bound is set. After a crash, the next oracle waits for what is left. */
+  /** How far ahead the bound is set. After a crash, the next oracle waits for that time. */
   readonly span?: number
   /** A process that may be short-lived begins with a smaller span, so that the next need not wait. */
   readonly startsSmall?: boolean
@@ -79,7 +79,7 @@ const SPANS_MAX = 32
  * any TTL that is still running, because no new value could be written meanwhile.
  */
 const FULL_DISK_SPAN = { fraction: 1 / 10, msMin: 3_000, msMax: 3_600_000 }
-/** Replaces the span during a leadership transfer, because the successor waits for what is left. */
+/** Replaces the span during a leadership transfer, because the successor waits for the bound. */
 const TRANSFER_SPAN = 50 * TIMESTAMPS_PER_MS
 /**
  * A timestamp leaves the oracle at most this long before its time. So a burst of 10,000 need not
