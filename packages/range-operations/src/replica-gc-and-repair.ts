@@ -160,24 +160,34 @@ export class ReplicaGcAndRepair {
     if (found !== undefined && compareEpochs(found.epoch, epoch) > 0) this.#reported.set(state, found)
   }
 
-  /**
-   * True if another, newer range holds this range's first key, which only a merge can cause. A
-   * frozen replica is still needed until the local left replica exists and has applied the merge.
-   */
+  /** True if another, newer range holds this range's first key, which only a merge can cause. */
   async #isMergedAway({ descriptor }: ReplicaState): Promise<boolean> {
-    const { finder, replicas, router, stateStore, nodeId: self } = this.#deps
+    const { finder, router } = this.#deps
     const { merge, rangeId, start, epoch } = descriptor
     // In an outage, thousands of replicas get here. They share the refresh.
     await finder.refresh()
     if (router.descriptorOf(rangeId) !== undefined) return false
     const holder = await finder.findHolder(start)
     if (holder === undefined || holder.rangeId === rangeId || holder.epoch.version <= epoch.version) return false
-    if (merge?.kind !== 'frozen') return true
-    const left = replicas.replica(merge.leftId) ?? replicas.registry.quarantined.get(merge.leftId)?.state
-    if (left !== undefined)
-      return (left.descriptor.lastMerge ?? 0) >= merge.attempt && !isRunning(left.descriptor, merge.attempt)
-    return !holder.replicas.some(
-      (replica) => replica.nodeId === self && stateStore.replicaRecords.mayCreate(replica.replicaId),
+    return merge?.kind !== 'frozen' || !(await this.#mayApplyMerge(merge.leftId, merge.attempt))
+  }
+
+  /**
+   * True if this store may yet apply the merge, which needs the frozen replica. Its replica of the
+   * left range then lags, or is still to be created by a split or a snapshot.
+   *
+   * Only the left range counts. One that has taken over the keys since cannot get its replica here
+   * before the frozen one has gone.
+   */
+  async #mayApplyMerge(leftId: RangeId, attempt: number): Promise<boolean> {
+    const { finder, replicas, stateStore, nodeId: self } = this.#deps
+    const localLeft = (): Descriptor | undefined =>
+      (replicas.replica(leftId) ?? replicas.registry.quarantined.get(leftId)?.state)?.descriptor
+    const newest = localLeft() ?? (await finder.newestOrAbsent(leftId))
+    const local = localLeft()
+    if (local !== undefined) return (local.lastMerge ?? 0) < attempt || isRunning(local, attempt)
+    return (newest?.replicas ?? []).some(
+      ({ nodeId, replicaId }) => nodeId === self && stateStore.replicaRecords.mayCreate(replicaId),
     )
   }
 
