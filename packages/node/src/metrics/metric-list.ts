@@ -99,6 +99,13 @@ export const NODE_METRICS = [
     ({ stateStore }) => stateStore.flusher.unflushedBytes,
   ),
   counter('state_slow_reads_total', 'Point reads that used the thread pool', stateStat('slowReads')),
+  counter('row_cache_hits_total', 'Pages of scans that came from the row cache', stateStat('rowCacheHits')),
+  counter('row_cache_misses_total', 'Pages of scans that the row cache lacked', stateStat('rowCacheMisses')),
+  gauge(
+    'row_cache_bytes',
+    'Memory of the rows that are cached for scans',
+    ({ stateStore }) => stateStore.rowCacheBytes,
+  ),
   gauge('safe_point_age_seconds', 'Time from the oldest readable version to the newest one', safePointAgeSeconds),
 
   gauge('replicas', 'Active replicas on this node', ({ replicas }) => replicas.size),

@@ -27,6 +27,11 @@ export class ScanPageBuilder {
     return this.#full
   }
 
+  /** The size of the entries' keys and values. */
+  get bytes(): number {
+    return this.#bytes
+  }
+
   /** An estimate of how many more entries will fit. */
   get room(): number {
     const { limit, bytesMax } = this.#limits

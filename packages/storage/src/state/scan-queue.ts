@@ -7,6 +7,8 @@ const SCANS_FRACTION = 1 / 2
  * timeout of 5 s left.
  */
 const BACKLOG_MS = 1_000
+/** The most memory that the answers from the row cache may take in one turn. */
+const HIT_BYTES_MAX = 16 << 20
 
 interface WaitingScan {
   readonly bytes: number
@@ -24,9 +26,32 @@ export class ScanQueue {
   readonly #pool: MemoryPool
   readonly #waiting = new Set<WaitingScan>()
   #running = 0
+  readonly #hitBytesMax: number
+  /** The memory of recent answers from the row cache, including all of this turn. */
+  #hitBytes = 0
 
   constructor(budget: MemoryBudget) {
     this.#pool = budget.pool('scans', SCANS_FRACTION)
+    this.#hitBytesMax = Math.min(HIT_BYTES_MAX, this.#pool.callBytesMax)
+  }
+
+  /**
+   * A scan of the row cache has no iterators, so it need not queue. But callers count an answer only
+   * once they have it. So after too many in one turn, further scans queue for the engine.
+   */
+  get allowsHit(): boolean {
+    return this.#hitBytes < this.#hitBytesMax
+  }
+
+  onHit(bytes: number): void {
+    // The count starts again only once it matters, so that most turns need no callback.
+    const resetAt = this.#hitBytesMax / 8
+    if (this.#hitBytes < resetAt && this.#hitBytes + bytes >= resetAt) {
+      this.#pool.node.clock.defer(() => {
+        this.#hitBytes = 0
+      })
+    }
+    this.#hitBytes += bytes
   }
 
   get hasBacklog(): boolean {
