@@ -1,7 +1,6 @@
-import { existsSync } from 'node:fs'
-import { join, resolve } from 'node:path'
-import { pathToFileURL } from 'node:url'
-import { bin, LocalCluster } from '../tools/local-cluster.js'
+import { join } from 'node:path'
+import { LocalCluster } from '../tools/local-cluster.js'
+import { moduleUrlOf, otherBuilds, THIS_BUILD } from './support/checkouts.js'
 import { compare } from './support/compare.js'
 import { readFlags } from './support/flags.js'
 import {
@@ -20,7 +19,7 @@ import { formatRows } from './support/summary.js'
 /**
  * Compares this build with other checkouts, using one cluster per build. Ratios are relative to
  * the first checkout. Name a checkout twice to see the noise. Flags for Node.js may follow a
- * directory in the same argument: `"../old --max-semi-space-size=48"`.
+ * directory in the same argument, as {@link otherBuilds} shows.
  */
 const flags = readFlags('builds BUILT_CHECKOUT…', {
   ...ROUND_OPTIONS,
@@ -68,18 +67,19 @@ const loads = [
     clientLoad({ operation, inFlight: ['put', 'get'].includes(operation) ? 256 : 16 }),
   ),
 ]
-const builds = [...flags.positionals.map(otherBuild), { name: 'this', bin, runtimeFlags: [] }]
+const builds = [...otherBuilds(flags.positionals), THIS_BUILD]
 const directory = makeRunDirectory(flags.data)
 const subjects: ClusterSubject[] = []
 try {
-  for (const { name, bin, runtimeFlags } of builds) {
+  for (const build of builds) {
+    const { name, bin, runtimeFlags } = build
     const shape = { nodes: flags.nodes, initialRanges: flags.ranges }
     const cluster = await LocalCluster.create({ directory: join(directory, name), ...shape, bin, runtimeFlags })
     const subject: ClusterSubject = { name, cluster, nodes: cluster.nodes }
     subjects.push(subject)
     await cluster.start()
     if (flags.connect.length === 0) await fillOverHttp(subject, data)
-    else subject.client = await openConnectClient(cluster.nodes, data, new URL('index.js', pathToFileURL(bin)).href)
+    else subject.client = await openConnectClient(cluster.nodes, data, moduleUrlOf(build, 'index'))
   }
   const rows = await compare({ subjects, loads, flags })
   console.log(`\nMedians of ${rounds} rounds of ${seconds} s; ratios to ${flags.positionals[0]}\n`)
@@ -88,11 +88,4 @@ try {
   httpClient.stop()
   for (const { client } of subjects) client?.stop()
   await Promise.all(subjects.map(({ cluster }) => cluster.close()))
-}
-
-function otherBuild(words: string, index: number) {
-  const [checkout, ...runtimeFlags] = words.split(' ')
-  const bin = join(resolve(checkout!), 'packages/cordillera/dist/bin.js')
-  if (!existsSync(bin)) throw new Error(`${bin} does not exist. Run "npm run build" in that checkout.`)
-  return { name: `${index + 1}`, bin, runtimeFlags }
 }

@@ -11,6 +11,7 @@ import { type CpuUser, compare } from './support/compare.js'
 import { namesOf, readFlags } from './support/flags.js'
 import { anyOf, KEY_KINDS } from './support/keys.js'
 import type { Timing } from './support/latencies.js'
+import { measureOwnRate } from './support/own-rate.js'
 import { ROUND_OPTIONS } from './support/rounds.js'
 import { makeRunDirectory } from './support/run-directory.js'
 import { formatRows, median } from './support/summary.js'
@@ -147,7 +148,8 @@ async function measureRates(directory: string, scenarios: Scenario[], sync: bool
   const keys = Array.from({ length: flags.keys }, (_, i) => KEY_KINDS.hex(i))
   const loads = scenarios.filter(isSelected).map((scenario) => ({
     name: `${scenario.name} (${scenario.unit})`,
-    run: ({ db }: Subject, { seconds }: Timing) => measure(scenario, db, keys, seconds),
+    run: ({ db }: Subject, { seconds }: Timing) =>
+      measureOwnRate(() => scenario.run(db, keys), scenario.chains, seconds),
   }))
   try {
     for (const { db } of subjects) await fill(db, keys)
@@ -218,23 +220,6 @@ async function fillIndexed(db: Level) {
   for (let at = 0; at < flags.stored; at += 500) {
     await db.batch(Array.from({ length: 500 }, (_, i) => indexedDocument(at + i)).flat())
   }
-}
-
-/** Returns the units per second, and the CPU time of all threads per unit. */
-async function measure({ run, chains }: Scenario, db: Level, keys: string[], seconds: number) {
-  const cpuBefore = process.cpuUsage()
-  const startedAt = performance.now()
-  const endsAt = startedAt + seconds * 1_000
-  let count = 0
-  const chain = async () => {
-    while (performance.now() < endsAt) {
-      const units = await run(db, keys)
-      count += units
-    }
-  }
-  await Promise.all(Array.from({ length: chains }, chain))
-  const { user, system } = process.cpuUsage(cpuBefore)
-  return { perSec: (count * 1_000) / (performance.now() - startedAt), cpuMicros: (user + system) / count }
 }
 
 async function put(db: Level, keys: string[]) {

@@ -6,6 +6,8 @@ const BENCHMARKS = {
   etcd: 'puts and gets on three nodes, beside etcd if it is installed (the default)',
   ycsb: 'YCSB, bank transfers and metering, beside PostgreSQL if it is installed',
   embedded: 'open() against classic-level',
+  peers: 'open() against lmdb and SQLite if they are installed, and other checkouts',
+  features: 'the CPU time of every feature, through every interface',
   failover: 'how long writes wait when a node is killed or stops',
   overload: 'more writes than the cluster can handle',
   'scale-out': 'a cluster grows under load, with a slow link or a CPU quota for each node',

@@ -1,4 +1,5 @@
 import { compiled } from '../tools/paths.js'
+import { type Build, otherBuilds, THIS_BUILD } from './support/checkouts.js'
 import { type CpuUser, waitUntilIdle } from './support/compare.js'
 import { namesOf, readFlags } from './support/flags.js'
 import { JobProcess } from './support/job-process.js'
@@ -21,7 +22,7 @@ const DEFAULTS = process.argv.includes('--metering')
   ? { systems: namesOf(SYSTEMS), only: namesOf(METERING), warmUpCalls: 300_000, warmUpSeconds: 8 }
   : { systems: ['cordillera', 'postgres'], only: NAMES, warmUpCalls: 20_000, warmUpSeconds: 60 }
 
-const flags = readFlags('ycsb', {
+const flags = readFlags('ycsb [BUILT_CHECKOUT…]', {
   metering: { help: 'default to all systems and only metering, without the runs with one caller', default: false },
   systems: { help: 'what to run, if it is installed', listOf: namesOf(SYSTEMS), default: DEFAULTS.systems.join() },
   only: { help: 'the workloads', listOf: NAMES, default: DEFAULTS.only.join() },
@@ -49,10 +50,14 @@ interface Subject {
   close(): Promise<unknown>
 }
 
+const builds = [THIS_BUILD, ...otherBuilds(flags.positionals)]
 const directory = makeRunDirectory(flags.data)
 const subjects: Subject[] = []
 try {
-  for (const system of flags.systems) await prepare(system)
+  for (const system of flags.systems) {
+    const { usesBuild } = await SYSTEMS[system]()
+    for (const build of usesBuild ? builds : [THIS_BUILD]) await prepare(system, build)
+  }
   if (subjects.length === 0) throw new Error('None of the --systems is installed.')
   await warmUp()
   const rows = await measureRounds()
@@ -62,16 +67,16 @@ try {
   await Promise.all(subjects.map((subject) => subject.close()))
 }
 
-async function prepare(system: SystemName) {
+async function prepare(system: SystemName, build: Build) {
   const { replicas, version, start } = await SYSTEMS[system]()
-  const name = version()
+  const name = build === THIS_BUILD ? version() : `${version()}, build ${build.name}`
   if (name === undefined) return console.log(`${system} is not installed, so it is left out`)
   console.log(`starting ${name}`)
-  const { addresses, ...servers } = await start(directory, flags)
-  const client = JobProcess.fork<YcsbJobs>(compiled('bench/ycsb/client-process.ts'))
+  const { addresses, ...servers } = await start(directory, { ...flags, build })
+  const client = JobProcess.fork<YcsbJobs>(compiled('bench/ycsb/client-process.ts'), build.runtimeFlags)
   const subject: Subject = { name, replicas, operations: [], client, ...servers }
   subjects.push(subject)
-  subject.operations = await client.do({ kind: 'open', system, addresses, flags })
+  subject.operations = await client.do({ kind: 'open', system, addresses, flags: { ...flags, build } })
   if (subject.operations.length === 0) throw new Error(`${name} has none of these workloads. Remove it from --systems.`)
   if (needsRecords(flags.only)) {
     console.log(`writing ${flags.records} records to ${name}`)

@@ -11,6 +11,8 @@ export const COMMANDS = [
   'embedded --only indexed',
   'embedded --only indexed',
   'embedded --only start,memory,disk --entries 1000000',
+  'peers',
+  'features',
   'ranges --puts-only --ranges 1,32,2000,10000',
   'scale-out --cases put,get,new-keys',
   'failover --kills 10',

@@ -42,8 +42,8 @@ export function namesOf<Table extends object>(table: Table) {
  *
  * Each option is `{ help, default, quick }`, and has the type of its default. `--quick` switches to
  * the `quick` defaults. An option with `oneOf` takes one of those words, and one with `listOf`
- * becomes an array of them. Positional arguments are allowed, and required, if `usage` ends
- * with "…".
+ * becomes an array of them. Positional arguments are required if `usage` ends with "…", and
+ * optional if it ends with "…]".
  */
 export function readFlags<const Options extends Record<string, Option>>(
   usage: string,
@@ -58,13 +58,13 @@ export function readFlags<const Options extends Record<string, Option>>(
     all.push(['quick', { help: 'run a smoke test, whose figures mean nothing', default: false }])
   }
   const types = all.map(([name, option]) => [name, { type: option.default === false ? 'boolean' : 'string' }])
-  const allowPositionals = usage.endsWith('…')
+  const allowPositionals = usage.includes('…')
   const { values, positionals }: { values: Record<string, unknown>; positionals: string[] } = parseArgs({
     args,
     allowPositionals,
     options: { help: { type: 'boolean' }, ...Object.fromEntries(types) },
   })
-  if (values.help || (allowPositionals && positionals.length === 0)) {
+  if (values.help || (usage.endsWith('…') && positionals.length === 0)) {
     console.log([`npm run bench -- ${usage} [options]`, ...all.map(helpLine)].join('\n'))
     process.exit(0)
   }

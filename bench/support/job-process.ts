@@ -35,8 +35,8 @@ export class JobProcess<Jobs extends JobTable<Jobs>> {
   #lines: AsyncIterator<string>
 
   /** `script` must call {@link serveJobs}. */
-  static fork<Jobs extends JobTable<Jobs>>(script: URL) {
-    return new JobProcess<Jobs>(process.execPath, [fileURLToPath(script)])
+  static fork<Jobs extends JobTable<Jobs>>(script: URL, runtimeFlags: string[] = []) {
+    return new JobProcess<Jobs>(process.execPath, [...runtimeFlags, fileURLToPath(script)])
   }
 
   constructor(command: string, args: string[] = []) {

@@ -1,5 +1,6 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
+import { sum } from './summary.js'
 
 /** The bytes that a process has written to files since it started. */
 export function writtenBytes(pid: number) {
@@ -19,4 +20,10 @@ export function diskBytes(directory: string): number {
     bytes += entry.isDirectory() ? diskBytes(path) : 512 * (statSync(path, { throwIfNoEntry: false })?.blocks ?? 0)
   }
   return bytes
+}
+
+/** The CPU time of a process's running threads. Unlike its total, it has no steps of 10 ms. */
+export function threadsCpuMicros(pid: number): number {
+  const nanosOf = (thread: string) => Number.parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8'), 10)
+  return sum(readdirSync(`/proc/${pid}/task`).map(nanosOf)) / 1_000
 }

@@ -1,4 +1,4 @@
-import { type Cordillera, CordilleraError } from 'cordillera'
+import type { Cordillera, CordilleraError } from 'cordillera'
 import { sum } from '../support/summary.js'
 import { type Meter, type MeteredEvent, TENANTS } from './metering.js'
 import { keyAt, newRecord, type Pair, type Store, type UserRecord } from './workloads.js'
@@ -95,7 +95,7 @@ async function wasNew(write: Promise<void>) {
     await write
     return true
   } catch (error) {
-    if (error instanceof CordilleraError && error.code === 'VERSION_MISMATCH') return false
+    if ((error as CordilleraError).code === 'VERSION_MISMATCH') return false
     throw error
   }
 }

@@ -1,3 +1,4 @@
+import type { Build } from '../support/checkouts.js'
 import type { CpuUser } from '../support/compare.js'
 import type { Store, WorkloadName } from './workloads.js'
 
@@ -6,11 +7,14 @@ export interface SystemFlags {
   records: number
   ranges: number
   pool: number
+  build: Build
 }
 
 interface System {
   /** Only systems with the same number are compared, because they are equally durable. */
   replicas: number
+  /** True if it runs the `build` of its flags, so that other checkouts can run beside it. */
+  usesBuild?: boolean
   /** Returns its name and version, or undefined if it is not installed. */
   version(): string | undefined
   start(

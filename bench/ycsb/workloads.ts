@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto'
+import { times } from '../support/documents.js'
 import { anyOf, below } from '../support/keys.js'
 import { isMetering, METERING, type Meter, type MeteringName, runMetering } from './metering.js'
 
@@ -35,8 +36,6 @@ const BALANCE = 1_000_000
 const CHECKED_RECORDS = 10
 const HASHES = 2 ** 32
 const LETTERS = randomBytes(12 * 2 ** 20).toString('base64')
-
-const times = <Item>(length: number, make: (i: number) => Item) => Array.from({ length }, (_, i) => make(i))
 
 /** The key at this fraction of a table, such as `user` or `account`. */
 export function keyAt(table: string, fraction: number) {
