@@ -53,7 +53,7 @@ export class InProcessNode {
       void (DAMAGE_EVENT.test(event) && this.damageEvents.push({ event, ...fields }))
     const logger = { debug() {}, info() {}, warn: note, error: note }
     const random = systemRandom()
-    const memory = planMemory(EMBEDDED_MEMORY_MIB)
+    const memory = planMemory({ memoryMiB: EMBEDDED_MEMORY_MIB })
     const WebSocketTransport = await loadWebSocketTransport()
     const sockets = { listen: this.address, advertise: peer, isAllowedForClients: isGreeting }
     const transport = new WebSocketTransport({ ...sockets, clock, random, logger })

@@ -1,18 +1,17 @@
 /** The parts that run a node on a real machine. See the README. */
 export { type Address, formatAddress, tryParseAddress } from '@cordillera/rpc'
+export {
+  type CacheSizes,
+  EMBEDDED_MEMORY_MIB,
+  embeddedCacheSizes,
+  MEMORY_MIB_MAX,
+  MEMORY_MIB_MIN,
+  serverCacheSizes,
+} from './config/cache-sizes.js'
 export { type DiskPlan, planDisk, UNLIMITED_DISK } from './config/disk-plan.js'
 export { parseDurationMs } from './config/duration.js'
 export type { LogLevel } from './config/log-level.js'
-export {
-  availableBytes,
-  EMBEDDED_MEMORY_MIB,
-  MEMORY_MIB_MAX,
-  MEMORY_MIB_MIN,
-  type MemoryPlan,
-  planMemory,
-  processMemory,
-  serverMemoryMiB,
-} from './config/memory-plan.js'
+export { type MemoryPlan, planMemory } from './config/memory-plan.js'
 export {
   backupSettings,
   certSettings,
@@ -69,6 +68,7 @@ export { clearInterval, clearTimeout, delay, setImmediate, setInterval, setTimeo
 export { logWriterTo } from './platform/non-blocking-log-writer.js'
 export { PauseAwareClock } from './platform/pause-aware-clock.js'
 export { createPinoLogger } from './platform/pino-logger.js'
+export { availableBytes, processMemory } from './platform/process-memory.js'
 export { hasSpareDescriptors } from './platform/spare-descriptors.js'
 export { SystemClock } from './platform/system-clock.js'
 export { systemRandom } from './platform/system-random.js'

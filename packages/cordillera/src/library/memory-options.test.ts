@@ -1,13 +1,15 @@
-import { flagOf, resolveSettings, serverMemoryMiB, settingNames, startSettings } from '@cordillera/runtime'
+import { flagOf, resolveSettings, settingNames, startSettings } from '@cordillera/runtime'
 import { expect, test } from 'vitest'
 import { splitMemberOptions } from './member-node.js'
-import { memoryMiBOf } from './memory-options.js'
+import { cacheSizesOf } from './memory-options.js'
 
 test('the sizes of classic-level raise the default, and memoryMiB overrides them', () => {
   const sizes = { cacheSize: 100 << 20, writeBufferSize: 10 << 20 }
-  expect([{}, { cacheSize: 0 }, sizes, { memoryMiB: 16, ...sizes }].map(memoryMiBOf)).toEqual([16, 16, 120, 16])
-  for (const memoryMiB of [0, 20.5, 64 << 20]) expect(() => memoryMiBOf({ memoryMiB })).toThrow('from 16 to')
-  expect(() => memoryMiBOf({ cacheSize: -1 })).toThrow('"cacheSize"')
+  expect(
+    [{}, { cacheSize: 0 }, sizes, { memoryMiB: 16, ...sizes }].map((options) => cacheSizesOf(options).memoryMiB),
+  ).toEqual([16, 16, 120, 16])
+  for (const memoryMiB of [0, 20.5, 64 << 20]) expect(() => cacheSizesOf({ memoryMiB })).toThrow('from 16 to')
+  expect(() => cacheSizesOf({ cacheSize: -1 })).toThrow('"cacheSize"')
 })
 
 test('memoryMiB alone opens no ports, and reaches a member', () => {
@@ -18,7 +20,7 @@ test('memoryMiB alone opens no ports, and reaches a member', () => {
   })
 })
 
-test('a server takes the setting from a flag, a variable, a file or its container', () => {
+test('a server takes the setting from a flag, a variable or a file', () => {
   expect(flagOf('memoryMiB')).toBe('--memory-mib')
   for (const source of [
     { flags: { memoryMib: '99' } },
@@ -29,5 +31,4 @@ test('a server takes the setting from a flag, a variable, a file or its containe
       resolveSettings(startSettings, { flags: {}, environment: {}, file: {}, ...source }, settingNames).memoryMiB,
     ).toBe(99)
   }
-  expect([64, 512, 65_536].map((mib) => serverMemoryMiB(mib * 2 ** 20))).toEqual([16, 64, 256])
 })

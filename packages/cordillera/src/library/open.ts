@@ -15,7 +15,7 @@ import type { Backend } from './backend.js'
 import type { BackendHandle } from './backend-pool.js'
 import { checkLocation, IN_MEMORY, useNode } from './local-nodes.js'
 import { type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
-import { memoryMiBOf } from './memory-options.js'
+import { cacheSizesOf } from './memory-options.js'
 import { checkKeyspace, openKeyspace } from './open-keyspace.js'
 import { MEMBER_OPTIONS, throwWithOptionNames } from './option-names.js'
 import { ReadOnlyStore } from './read-only-store.js'
@@ -90,8 +90,10 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   if (!isInMemory) checkLocation(location)
   options = checkDatabaseOptions(options, OPEN_OPTIONS)
   const { cacheSize, writeBufferSize, ...others } = options
-  const memoryMiB = asBadRequest(() => memoryMiBOf(options))
-  const { config, isMember, rest } = asBadRequest(() => splitMemberOptions(location, { ...others, memoryMiB }))
+  const sizes = asBadRequest(() => cacheSizesOf(options))
+  const { config, isMember, rest } = asBadRequest(() =>
+    splitMemberOptions(location, { ...others, memoryMiB: sizes.memoryMiB }),
+  )
   const { keyspace = DEFAULT_KEYSPACE, exclusive = false, readOnly = false, sync = true, ...database } = rest
   checkKeyspace(keyspace)
   checkBooleans({ exclusive, readOnly, sync })
@@ -106,11 +108,12 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
     if (readOnly)
       return (await loadLazily(() => import('./volatile-nodes.js'))).startReadOnlyNode(
         path,
-        memoryMiB,
+        sizes,
         config.verifiesTables,
       )
-    if (isMember) return startMemberNode({ ...config, compression })
-    return startStandaloneNode(path, { ...config, compression, isShared: !exclusive, skipsSyncs: !sync })
+    const node = { ...config, ...sizes, compression }
+    if (isMember) return startMemberNode(node)
+    return startStandaloneNode(path, { ...node, isShared: !exclusive, skipsSyncs: !sync })
   }
   let started: Backend | undefined
   const startHere = async (path: string): Promise<Backend> => (started = await start(path))
@@ -118,7 +121,7 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   const use = async (createIfMissing: boolean): Promise<BackendHandle> => {
     if (!isInMemory)
       return useNode(location, { createIfMissing, sharedWith, reopens: !isMember && !readOnly, start: startHere })
-    startInMemory ??= (await loadLazily(() => import('./volatile-nodes.js'))).memoryNodeStarter(memoryMiB)
+    startInMemory ??= (await loadLazily(() => import('./volatile-nodes.js'))).memoryNodeStarter(sizes.memoryMiB)
     const backend = await startInMemory()
     return { backend, release: () => backend.stop() }
   }

@@ -1,6 +1,7 @@
 import { type Clock, CordilleraError, type Logger, silentLogger, waitAtMost } from '@cordillera/base'
 import { defaultMultiRaftLimits } from '@cordillera/replicas'
 import {
+  type CacheSizes,
   ClassicLevelEngine,
   DataDirectory,
   type DiskPlan,
@@ -29,7 +30,7 @@ const LOG = { segmentBytes: 16 << 20, smallSegmentBytes: 256 << 10, prepareAfter
 /** Cleaning limits its own time, but a write may wait for space or descriptors until the node stops. */
 const CLEANING_WAIT_MS = 5_000
 
-export interface StandaloneOptions {
+export interface StandaloneOptions extends Partial<CacheSizes> {
   readonly acceptsDamage?: boolean | undefined
   /** See `RepairOptions`. */
   readonly keepsReport?: boolean
@@ -39,7 +40,6 @@ export interface StandaloneOptions {
   readonly logLevel?: LogLevel
   /** Serve the other processes that open the directory. */
   readonly isShared?: boolean
-  readonly memoryMiB?: number
   readonly skipsSyncs?: boolean
 }
 
@@ -51,7 +51,7 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
   const { acceptsDamage = false, isShared = false, skipsSyncs = false, diskReserveBytes, logLevel = 'silent' } = options
   const logger = await loggerOf(logLevel)
   const disk = planDisk(await volumeBytesAt(path), diskReserveBytes)
-  const memory = planMemory(options.memoryMiB ?? EMBEDDED_MEMORY_MIB, processMemory(), disk)
+  const memory = planMemory({ memoryMiB: EMBEDDED_MEMORY_MIB, ...options }, processMemory(), disk)
   const engine = {
     memory: memory.engine,
     tableBytesMax: disk.tableBytes,

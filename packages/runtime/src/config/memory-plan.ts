@@ -1,21 +1,12 @@
-import { totalmem } from 'node:os'
-import { getHeapStatistics } from 'node:v8'
 import { SESSIONS_FRACTION } from '@cordillera/replicas'
 import { type RouterLimits, routerLimitsWithin } from '@cordillera/router'
+import { RowCacheBudget } from '@cordillera/storage'
 import { tableBytes } from '../leveldb/table-bytes.js'
+import { type ProcessMemory, processMemory } from '../platform/process-memory.js'
+import { type CacheSizes, clamp } from './cache-sizes.js'
 import { UNLIMITED_DISK } from './disk-plan.js'
 
 const MIB = 2 ** 20
-/** Gives LevelDB two write buffers of 2 MiB. Each flush is that small, and costs a sync. */
-export const MEMORY_MIB_MIN = 16
-/** Long before this, all caches but the memtables have reached their own limits. */
-export const MEMORY_MIB_MAX = 16_384
-/** The default of a node inside an application. The caches of `classic-level` take the same. */
-export const EMBEDDED_MEMORY_MIB = 16
-/** With this much, the write buffers and the log cache reach their limits; see decision 0016. */
-const SERVER_MEMORY_MIB = 256
-/** The rest is for the JavaScript heap, requests, and garbage that is not collected yet. */
-const SERVER_FRACTION = 1 / 8
 /** The size of a table's index and Bloom filter in memory: 360 KiB for 8 MiB of JSON documents. */
 const TABLE_INDEX_FRACTION = 360 / 8_192
 /** The default of `classic-level`. Without a limit, memory would grow with the data. */
@@ -23,22 +14,11 @@ const OPEN_TABLES_MAX = 1_000
 /** On a small volume, the memtables hold this many flushes, as they do by default. */
 const MEMTABLE_FLUSHES = 4
 
-/** The memory that one process may use. */
-interface ProcessMemory {
-  readonly bytes: number
-  readonly heapBytes: number
-}
-
-/** `processes` divide the container among them. */
-export function processMemory(processes = 1): ProcessMemory {
-  return { bytes: availableBytes() / processes, heapBytes: getHeapStatistics().heap_size_limit }
-}
-
 /**
  * Every limit on the memory of a node, in bytes. With a server's defaults and at least 512 MiB,
  * they leave a sixth for Node.js, connections and garbage. See decision 0016.
  */
-export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMemory) {
+export function memoryLimits({ memoryMiB, rowCacheMiB = 0 }: CacheSizes, { bytes, heapBytes }: ProcessMemory) {
   const caches = memoryMiB * MIB
   // Flushing and resolving intents takes as much again. A large heap can spare more than a quarter.
   const intents = Math.floor(Math.min(Math.max(heapBytes / 4, (heapBytes - 256 * MIB) / 2), bytes / 6))
@@ -48,6 +28,8 @@ export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMem
     writeBuffers: Math.min(caches / 4, 64 * MIB),
     blockCache: Math.min((caches * 3) / 16, 1024 * MIB),
     logCache: Math.min(caches / 16, 16 * MIB),
+    /** Without this, cached rows take a part of `memtables`. */
+    rowCache: rowCacheMiB * MIB,
     /** An open table keeps its index and its filter in memory, outside the block cache. */
     tableIndexes: Math.floor((bytes * 5) / 64),
     intents,
@@ -66,8 +48,8 @@ export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMem
 /** The options of a node's parts that depend on its memory. */
 export interface MemoryPlan {
   readonly replicas: { readonly stateFlushBytes: number; readonly intentBytesMax: number }
-  /** For the memtables. */
-  readonly state: { readonly memoryBytesMax: number }
+  /** For the memtables and the row cache. */
+  readonly state: { readonly memoryBytesMax: number; readonly rowCacheBudget?: RowCacheBudget }
   /** For LevelDB, under the names of its own options. */
   readonly engine: { readonly writeBufferSize: number; readonly cacheSize: number; readonly maxOpenFiles: number }
   readonly logCacheBytes: number
@@ -84,8 +66,8 @@ export interface MemoryPlan {
 }
 
 /** Turns {@link memoryLimits} into the options of a node's parts. A small volume lowers some. */
-export function planMemory(memoryMiB: number, available = processMemory(), disk = UNLIMITED_DISK): MemoryPlan {
-  const limits = memoryLimits(memoryMiB, available)
+export function planMemory(sizes: CacheSizes, available = processMemory(), disk = UNLIMITED_DISK): MemoryPlan {
+  const limits = memoryLimits(sizes, available)
   const flushBytes = Math.min(limits.writeBuffers / 2, disk.flushBytes)
   // Everything in the memtables is also in the log, and needs room for its flush.
   const memoryBytesMax = flushBytes < limits.writeBuffers / 2 ? MEMTABLE_FLUSHES * flushBytes : limits.memtables
@@ -93,7 +75,7 @@ export function planMemory(memoryMiB: number, available = processMemory(), disk 
   const maxOpenFiles = Math.min(Math.floor(limits.tableIndexes / indexBytes), OPEN_TABLES_MAX)
   return {
     replicas: { stateFlushBytes: flushBytes, intentBytesMax: limits.intents },
-    state: { memoryBytesMax },
+    state: { memoryBytesMax, ...(limits.rowCache > 0 && { rowCacheBudget: sharedRowCacheBudget(limits.rowCache) }) },
     engine: { writeBufferSize: flushBytes, cacheSize: limits.blockCache, maxOpenFiles },
     logCacheBytes: limits.logCache,
     router: routerLimitsWithin(limits.router),
@@ -105,15 +87,10 @@ export function planMemory(memoryMiB: number, available = processMemory(), disk 
   }
 }
 
-/** The memory of the container, or else of the machine. */
-export function availableBytes(): number {
-  return Math.min(process.constrainedMemory() || Number.POSITIVE_INFINITY, totalmem())
-}
+let rowCacheBudget: RowCacheBudget | undefined
 
-export function serverMemoryMiB(bytes = availableBytes()): number {
-  return clamp((bytes * SERVER_FRACTION) / MIB, MEMORY_MIB_MIN, SERVER_MEMORY_MIB)
-}
-
-function clamp(value: number, min: number, max: number): number {
-  return Math.max(min, Math.min(max, Math.floor(value)))
+/** All nodes of the process share one budget. The first of them sets its size. */
+function sharedRowCacheBudget(bytesMax: number): RowCacheBudget {
+  rowCacheBudget ??= new RowCacheBudget(bytesMax)
+  return rowCacheBudget
 }

@@ -1,8 +1,8 @@
 import { isIP } from 'node:net'
 import { WEIGHT_MAX, WEIGHT_MIN } from '@cordillera/base'
 import { type Address, tryParseAddress } from '@cordillera/rpc'
+import { MEMORY_MIB_MAX, MEMORY_MIB_MIN } from './cache-sizes.js'
 import { LOG_LEVELS } from './log-level.js'
-import { MEMORY_MIB_MAX, MEMORY_MIB_MIN } from './memory-plan.js'
 import type { Setting } from './settings.js'
 
 /** Each process is a node with links to all others, so the links grow with the square of this. */
@@ -32,11 +32,7 @@ export const startSettings = {
     integer(0, 1_048_576),
   ),
   drainWaitMs: optional('N', 'keep serving this long after /readyz fails (automatic)', integer(0, 3_600_000)),
-  memoryMiB: optional(
-    'MIB',
-    'memory for caches (256; less in a small container)',
-    integer(MEMORY_MIB_MIN, MEMORY_MIB_MAX),
-  ),
+  memoryMiB: optional('MIB', 'memory for all caches (automatic)', integer(MEMORY_MIB_MIN, MEMORY_MIB_MAX)),
   compression: withDefault('BOOL', 'compress stored data (true)', parseBoolean, 'true'),
   verifyTables: toggle('verify all stored data before starting'),
   acceptDamage: toggle('open damaged data and accept the loss'),

@@ -2,13 +2,13 @@ import { resolve } from 'node:path'
 import { BOOTSTRAP_LISTEN_MS, type BootstrapConfig, bootstrapConfigFromList, type NodeConfig } from '@cordillera/node'
 import { type Address, formatAddress, isLoopback } from '@cordillera/rpc'
 import { invalidConfig } from '../errors.js'
+import { type CacheSizes, serverCacheSizes } from './cache-sizes.js'
 import type { LogLevel } from './log-level.js'
-import { serverMemoryMiB } from './memory-plan.js'
 import type { startSettings } from './setting-values.js'
 import type { SettingValues } from './settings.js'
 
 /** The validated configuration of a node. Paths are absolute. */
-export interface StartConfig {
+export interface StartConfig extends CacheSizes {
   readonly dataPath: string
   readonly http: Address
   /** Host names that HTTP requests may use, besides IP addresses and names without a dot. */
@@ -35,7 +35,6 @@ export interface StartConfig {
   readonly isEmbedded?: boolean
   /** By default, a fraction of the volume. */
   readonly diskReserveBytes: number | undefined
-  readonly memoryMiB: number
   readonly compression: boolean
   readonly verifiesTables: boolean
   /** Open what is left of a damaged state database that no other node can repair. */
@@ -74,7 +73,7 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     locality: settings.locality,
     ...(settings.weight !== undefined && { weight: settings.weight }),
     diskReserveBytes: settings.diskReserveMiB === undefined ? undefined : settings.diskReserveMiB * 2 ** 20,
-    memoryMiB: settings.memoryMiB ?? serverMemoryMiB(),
+    ...(settings.memoryMiB === undefined ? serverCacheSizes() : { memoryMiB: settings.memoryMiB }),
     compression: settings.compression,
     verifiesTables: settings.verifyTables,
     acceptsDamage: settings.acceptDamage,

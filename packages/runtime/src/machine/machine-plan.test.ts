@@ -14,7 +14,7 @@ function plan(file: object, { cores = 16, memoryGiB = 64, stored = [] as number[
   return planMachine(
     startConfigOf(settings),
     { processes, memoryMiB },
-    { cores, memoryBytes: memoryGiB * 2 ** 30 },
+    { cores, memoryBytes: memoryGiB * 2 ** 30, heapBytes: 2 ** 32 },
     stored,
   )
 }
@@ -24,6 +24,15 @@ test('auto runs one process per core, as far as the memory allows', () => {
   expect(plan({}, { memoryGiB: 2 })).toMatchObject({ count: 4, first: { memoryMiB: 64 } })
   expect(plan({}, { memoryGiB: 0.25 }).count).toBe(1)
   expect(plan({ memoryMiB: 50 })).toMatchObject({ count: 3, first: { memoryMiB: 16 } })
+})
+
+test('a process has memory for rows only if its part of the machine is large, and --memory-mib is unset', () => {
+  const rowCacheMiB = (...args: Parameters<typeof plan>) => siblingConfig(plan(...args), 2, 7).rowCacheMiB
+  expect(rowCacheMiB({ processes: 4 }, { memoryGiB: 12 })).toBe(96)
+  expect(rowCacheMiB({ processes: 8 }, { memoryGiB: 12 })).toBeUndefined()
+  expect(rowCacheMiB({ processes: 4, memoryMiB: 1000 })).toBeUndefined()
+  // This process only runs until its store is empty.
+  expect(rowCacheMiB({ processes: 2 }, { stored: [1, 2] })).toBeUndefined()
 })
 
 test('a later process has its own store and ports, and joins through the first', () => {

@@ -1,6 +1,6 @@
 import type { NodeId } from '@cordillera/base'
 import { type Address, formatAddress } from '@cordillera/rpc'
-import { MEMORY_MIB_MIN, serverMemoryMiB } from '../config/memory-plan.js'
+import { MEMORY_MIB_MIN, serverCacheSizes } from '../config/cache-sizes.js'
 import { PROCESSES_MAX } from '../config/setting-values.js'
 import type { StartConfig } from '../config/start-config.js'
 import { storePath } from '../directory/directory-contents.js'
@@ -24,6 +24,8 @@ export interface MachineSettings {
 export interface Hardware {
   readonly cores: number
   readonly memoryBytes: number
+  /** The limit of each process's heap. */
+  readonly heapBytes: number
 }
 
 /** `auto` leaves each process at least this much of the machine's memory. */
@@ -38,7 +40,7 @@ export function planMachine(
   stored: readonly number[],
 ): MachinePlan {
   const { processes, memoryMiB: totalMiB } = settings
-  const { cores, memoryBytes } = hardware
+  const { cores, memoryBytes, heapBytes } = hardware
   const affordable = Math.floor((totalMiB ?? Number.POSITIVE_INFINITY) / MEMORY_MIB_MIN)
   const fitting = Math.min(cores, Math.floor(memoryBytes / PROCESS_BYTES_MIN), affordable, PROCESSES_MAX)
   const count = processes === 'auto' ? Math.max(1, fitting) : processes
@@ -48,8 +50,9 @@ export function planMachine(
   const surplus = stored.filter((index) => index >= count)
   const lastIndex = Math.max(count - 1, ...surplus)
   if (lastIndex > 0) checkPorts(config, lastIndex)
-  const memoryMiB = totalMiB === undefined ? serverMemoryMiB(memoryBytes / count) : Math.floor(totalMiB / count)
-  return { first: { ...config, memoryMiB }, count, surplus, cores }
+  const share = { bytes: memoryBytes / count, heapBytes }
+  const sizes = totalMiB === undefined ? serverCacheSizes(share) : { memoryMiB: Math.floor(totalMiB / count) }
+  return { first: { ...config, ...sizes }, count, surplus, cores }
 }
 
 /** A later process joins only through the first one, so it cannot end up in another cluster. */
@@ -60,7 +63,7 @@ export function siblingConfig({ first, surplus, cores }: MachinePlan, index: num
     peer: shifted(first.peer, index),
     advertise: shifted(first.advertise, index),
     bootstrap: { kind: 'join', addresses: [formatAddress(first.advertise)] },
-    memoryMiB: surplus.includes(index) ? MEMORY_MIB_MIN : first.memoryMiB,
+    ...(surplus.includes(index) && { memoryMiB: MEMORY_MIB_MIN, rowCacheMiB: undefined }),
     sibling: { machine, cores },
   }
 }

@@ -11,12 +11,13 @@ import {
 } from '@cordillera/rpc'
 import type { HttpServer } from '@cordillera/server'
 import { planDisk } from '../config/disk-plan.js'
-import { planMemory, processMemory } from '../config/memory-plan.js'
+import { planMemory } from '../config/memory-plan.js'
 import { advertised, type StartConfig } from '../config/start-config.js'
 import { causeChain } from '../errors.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import type { SupervisorLink } from '../machine/supervisor-link.js'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
+import { processMemory } from '../platform/process-memory.js'
 import { processMetrics } from '../platform/process-metrics.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
@@ -75,10 +76,11 @@ async function startOnce(
   // The server takes as long to load as everything else, and most library users never need it.
   const { HttpServer, hashToken } = await loadLazily(() => import('@cordillera/server'))
   const WebSocketTransport = await loadWebSocketTransport()
-  logger.info('starting', { version, data: config.dataPath, node: process.version, memoryMiB: config.memoryMiB })
+  const { memoryMiB, rowCacheMiB } = config
+  logger.info('starting', { version, data: config.dataPath, node: process.version, memoryMiB, rowCacheMiB })
   const processes = supervisor?.plan.count ?? 1
   const disk = planDisk((await volumeBytesAt(config.dataPath)) / processes, config.diskReserveBytes)
-  const memory = planMemory(config.memoryMiB, processMemory(processes), disk)
+  const memory = planMemory(config, processMemory(processes), disk)
   const budget = new MemoryBudget(clock, memory.budgetBytes)
   const random = systemRandom()
   const advertise = formatAddress(config.advertise)

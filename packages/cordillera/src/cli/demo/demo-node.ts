@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { NodeInfo } from '@cordillera/api'
 import { CordilleraError, type Diagnosis, type ErrorCode, errorKinds, ignoreCoded, unavailable } from '@cordillera/base'
+import { serverCacheSizes } from '@cordillera/runtime'
 import { sendRequest } from '../http/send-request.js'
 import { allocatorVariables } from '../start/relaunch.js'
 
@@ -86,12 +87,18 @@ export class DemoNode {
     this.failure = undefined
     // The demo's own settings must not leak into its nodes.
     const inherited = Object.entries(environment).filter(([name]) => !name.startsWith('CORDILLERA_'))
-    const child = spawn(process.execPath, [bin, 'start', '--data', this.dataPath, '--http', this.http, ...args], {
-      detached: true,
-      windowsHide: true,
-      stdio: ['ignore', log, log, 'ipc'],
-      env: { ...Object.fromEntries(inherited), ...allocatorVariables() },
-    })
+    // The nodes share a machine, so none of them takes memory for rows on top of this.
+    const memory = ['--memory-mib', String(serverCacheSizes().memoryMiB)]
+    const child = spawn(
+      process.execPath,
+      [bin, 'start', '--data', this.dataPath, '--http', this.http, ...memory, ...args],
+      {
+        detached: true,
+        windowsHide: true,
+        stdio: ['ignore', log, log, 'ipc'],
+        env: { ...Object.fromEntries(inherited), ...allocatorVariables() },
+      },
+    )
     closeSync(log)
     this.#child = child
     this.#exited = new Promise<string>((resolve) => {

@@ -1,13 +1,13 @@
 import cluster from 'node:cluster'
 import { loadLazily } from '@cordillera/base'
 import {
-  availableBytes,
   availableCores,
   createPinoLogger,
   invalidConfig,
   listSiblingStores,
   type MachineSettings,
   planMachine,
+  processMemory,
   refuseInnerStore,
   type StartConfig,
   Supervisor,
@@ -19,7 +19,8 @@ import { allocatorVariables } from './relaunch.js'
 /** Runs `start --processes`. Signals and exit statuses mean the same as for a single node. */
 export async function runMachine(config: StartConfig, settings: MachineSettings): Promise<void> {
   refuseInnerStore(config.dataPath)
-  const hardware = { cores: availableCores(), memoryBytes: availableBytes() }
+  const { bytes: memoryBytes, heapBytes } = processMemory()
+  const hardware = { cores: availableCores(), memoryBytes, heapBytes }
   const plan = planMachine(config, settings, hardware, await listSiblingStores(config.dataPath))
   if (plan.count === 1 && plan.surplus.length === 0)
     return (await loadLazily(() => import('./start-command.js'))).runStart(config)

@@ -34,7 +34,7 @@ export async function readThroughOwner<T>(location: string, read: Read<T>): Prom
  */
 export async function readWithoutOwning<T>(location: string, read: Read<T>): Promise<T> {
   const path = realPath(resolve(location))
-  const start = () => startReadOnlyNode(path, EMBEDDED_MEMORY_MIB)
+  const start = () => startReadOnlyNode(path, { memoryMiB: EMBEDDED_MEMORY_MIB })
   let hasOwnerCome = false
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     let backend: Backend | undefined
