@@ -13,6 +13,7 @@ const LOAD_STEP = 1_000
 let store: Store
 let keys: string[]
 let document: Document
+let puts = 0
 
 /** Each resolves to 1, the number of calls. */
 const OPERATIONS = {
@@ -25,7 +26,8 @@ const OPERATIONS = {
     return 1
   },
   async put() {
-    await store.put(anyOf(keys), document)
+    // SQLite would not write a document that has not changed.
+    await store.put(anyOf(keys), documentOf(++puts, document.text))
     return 1
   },
   async transfer() {
