@@ -16,6 +16,7 @@ import { raftCoreMutants } from './raft-core.js'
 import { rangeMutants } from './range.js'
 import { regressionMutants } from './regressions.js'
 import { roundTripMutants } from './round-trip.js'
+import { rowCacheMutants } from './row-cache.js'
 import { slowReadMutants } from './slow-read.js'
 import { snapshotReadMutants } from './snapshot-reads.js'
 import { spanHoldMutants } from './span-holds.js'
@@ -39,6 +40,7 @@ export const mutants: readonly Mutant[] = [
   ...spanHoldMutants,
   ...regressionMutants,
   ...roundTripMutants,
+  ...rowCacheMutants,
   ...slowReadMutants,
   ...snapshotReadMutants,
   ...staleReadMutants,

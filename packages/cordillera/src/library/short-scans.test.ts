@@ -13,19 +13,23 @@ async function resourcesOf(call: () => Promise<unknown>): Promise<Map<string, nu
   return counts
 }
 
-it('a short scan takes two turns and one trip to LevelDB, and sets no timer', async () => {
+it.each([
+  { trips: 1, what: 'new rows', startOf: (i: number) => 1_000 + 20 * i },
+  { trips: 0, what: 'cached rows', startOf: () => 1_000 },
+])('a short scan of $what takes two turns, $trips trips to LevelDB, and no timer', async ({ trips, startOf }) => {
   const path = mkdtempSync(join(tmpdir(), 'cordillera-short-scans-'))
   const db = open(path)
   onTestFinished(() => db.close().then(() => rmSync(path, { recursive: true })))
-  await db.batch(Array.from({ length: 100 }, (_, i) => ({ type: 'put', key: `${i}`, value: 'v' })))
+  await db.batch(Array.from({ length: 1_000 }, (_, i) => ({ type: 'put', key: `${1_000 + i}`, value: 'v' })))
   await db.close()
   await db.open()
   const scans: Map<string, number>[] = []
-  for (let i = 0; i < 50; i++) scans.push(await resourcesOf(() => db.iterator({ gte: '3', limit: 10 }).all()))
+  for (let i = 0; i < 50; i++)
+    scans.push(await resourcesOf(() => db.iterator({ gte: `${startOf(i)}`, limit: 10 }).all()))
   const sorted = (type: string) => scans.map((counts) => counts.get(type) ?? 0).sort((a, b) => a - b)
   // A scan may share a turn with background work, so the median counts.
   expect(sorted('Immediate')[scans.length / 2]).toBe(2)
   // Background work only adds trips and timers, so the fewest count.
-  expect(sorted('classic_level.iterator.next')[0]).toBe(1)
+  expect(sorted('classic_level.iterator.next')[0]).toBe(trips)
   expect(sorted('Timeout')[0]).toBe(0)
 })

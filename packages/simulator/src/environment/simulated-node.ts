@@ -2,7 +2,7 @@ import { CordilleraError, type LogFields, type Logger, MemoryBudget, type Random
 import { type BootstrapConfig, CordilleraNode, IDENTITY_FILE, NodeHealth } from '@cordillera/node'
 import type { Descriptor } from '@cordillera/ranges'
 import type { MultiRaftLimits, Replica, ReplicaObserver } from '@cordillera/replicas'
-import { MemoryDisk, MemoryEngine, type WrittenAt } from '@cordillera/storage'
+import { MemoryDisk, MemoryEngine, RowCacheBudget, type WrittenAt } from '@cordillera/storage'
 import { sha256 } from '@noble/hashes/sha2.js'
 import type { RaftChecker } from '../checkers/raft-checker.js'
 import type { UpgradeChecker } from '../checkers/upgrade-checker.js'
@@ -65,6 +65,8 @@ export interface DiskImage {
 const LOG_CACHE_BYTES_MAX = 16 << 10
 /** Small, so that nodes often crash in the middle of a flush. */
 const FLUSH_PART_BYTES_MAX = 1 << 10
+/** Room for a few pages, so that scans often evict some. */
+const ROW_CACHE_BYTES_MAX = 4 << 10
 /** Zeroing a large segment in advance would cost more real time than most runs take. */
 const PREPARE_AFTER_MS = 2 ** 31
 /** Not zero, so that reads and crashes can happen while a write is under way. */
@@ -187,7 +189,10 @@ export class SimulatedNode {
           ...(checks ? { cacheBytesMax: LOG_CACHE_BYTES_MAX } : { prepareAfterMs: PREPARE_AFTER_MS }),
         },
         state: {
-          ...(checks && { flushPartBytesMax: FLUSH_PART_BYTES_MAX }),
+          ...(checks && {
+            flushPartBytesMax: FLUSH_PART_BYTES_MAX,
+            rowCacheBudget: new RowCacheBudget(ROW_CACHE_BYTES_MAX),
+          }),
           ...(this.#options.slowReadMsMax && { cachedMemtablesMax: 0 }),
         },
         release: this.release,
