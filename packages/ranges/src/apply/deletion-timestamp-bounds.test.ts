@@ -1,3 +1,4 @@
+import { crc32 } from 'node:zlib'
 import { ByteReader, ByteWriter, SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { DeletionTimestampBounds } from './deletion-timestamp-bounds.js'
@@ -45,4 +46,15 @@ it('keeps more exact deletions only while they are new, also after a restart', (
     expect(encoded(one).length).toBeLessThan(20_000)
   }
   expect(encoded(restarted)).toEqual(encoded(times))
+})
+
+it('joins the same spans as release 0.1.0, because replicas must agree', () => {
+  const [scattered, ascending] = [new DeletionTimestampBounds(), new DeletionTimestampBounds()]
+  for (let i = 1; i <= 20_000; i++) {
+    scattered.note(`${'k'.repeat((i % 5) * 50)}${(i * 7919) % 10_007}`, i)
+    ascending.note(`${i >> 12}/${100_000 + i}`, i)
+  }
+  const writer = new ByteWriter()
+  for (const one of [scattered.unite(ascending), scattered, ascending]) one.encode(writer)
+  expect(crc32(writer.view())).toBe(4255268453)
 })

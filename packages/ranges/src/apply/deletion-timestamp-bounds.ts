@@ -70,12 +70,15 @@ export class DeletionTimestampBounds {
     const index = this.#indexOf(head)
     const span = this.#spans[index]
     if (span !== undefined && span.first <= head) span.version = Math.max(span.version, version)
+    else if (span === undefined) this.#spans.push({ first: head, last: head, version })
     else this.#spans.splice(index, 0, { first: head, last: head, version })
     if (this.#spans.length > SPANS_MAX) this.#spans = coarsened(this.#spans)
   }
 
   /** The index of the first span that does not end before `head`. */
   #indexOf(head: Key): number {
+    // A `clear` deletes in ascending order.
+    if (this.#spans.length > 0 && this.#spans[this.#spans.length - 1]!.last < head) return this.#spans.length
     let low = 0
     for (let high = this.#spans.length; low < high; ) {
       const middle = (low + high) >>> 1
@@ -90,9 +93,9 @@ export class DeletionTimestampBounds {
     const united = new DeletionTimestampBounds()
     const [cells, others] = [this.#cells ?? other.#cells, other.#cells ?? this.#cells]
     if (cells !== undefined) united.#cells = cells.map((version, cell) => Math.max(version, others![cell]!))
-    const spans = [...this.#spans, ...other.#spans].sort(
-      (a, b) => Number(a.first > b.first) - Number(a.first < b.first),
-    )
+    const spans = [...this.#spans, ...other.#spans]
+      .map((span) => ({ ...span }))
+      .sort((a, b) => Number(a.first > b.first) - Number(a.first < b.first))
     united.#spans = joined(spans, (previous, i) => spans[i]!.first <= previous.last)
     while (united.#spans.length > SPANS_MAX) united.#spans = coarsened(united.#spans)
     const recent = [...(this.#recent ?? []), ...(other.#recent ?? [])].sort((a, b) => a[1] - b[1])
@@ -159,32 +162,43 @@ export function recentDeletionsMax({ start, end, replicas }: Descriptor): number
   return replicas.length === 1 && start === SYSTEM_SPAN.end && end === null ? STANDALONE_RECENT_MAX : RECENT_MAX
 }
 
-/** Joins a quarter of the spans to the neighbours most like them. */
+/**
+ * Joins a quarter of the spans to the neighbours most like them. Among equal ones, it joins the
+ * first. It runs once for every 128 deleted keys, so it counts the gaps instead of sorting them.
+ */
 function coarsened(spans: readonly DeletedSpan[]): DeletedSpan[] {
-  const gaps: { index: number; shared: number }[] = []
-  for (let index = 1; index < spans.length; index++) {
-    const [before, after] = [spans[index - 1]!, spans[index]!]
-    let shared = 0
-    while (shared < before.last.length && before.last[shared] === after.first[shared]) shared++
-    gaps.push({ index, shared })
-  }
-  gaps.sort((a, b) => b.shared - a.shared)
-  const closed = new Set(gaps.slice(0, spans.length >> 2).map(({ index }) => index))
-  return joined(spans, (_, index) => closed.has(index))
+  const shared = spans.map(({ first }, index) => (index === 0 ? -1 : sharedLength(spans[index - 1]!.last, first)))
+  const counts = new Array<number>(HEAD_LENGTH + 1).fill(0)
+  for (let index = 1; index < spans.length; index++) counts[shared[index]!]!++
+  let least = HEAD_LENGTH
+  let ties = spans.length >> 2
+  while (ties > counts[least]!) ties -= counts[least--]!
+  return joined(spans, (_, index) => shared[index]! > least || (shared[index] === least && ties-- > 0))
 }
 
-/** Copies sorted spans, and joins each one that `joins` selects to the one before it. */
+function sharedLength(a: Key, b: Key): number {
+  const lengthMax = Math.min(a.length, b.length)
+  let length = 0
+  while (length < lengthMax && a.charCodeAt(length) === b.charCodeAt(length)) length++
+  return length
+}
+
+/** Joins each of the sorted spans that `joins` selects to the one before it, which it changes. */
 function joined(
   spans: readonly DeletedSpan[],
   joins: (previous: DeletedSpan, index: number) => boolean,
 ): DeletedSpan[] {
   const result: DeletedSpan[] = []
-  for (const [index, { first, last, version }] of spans.entries()) {
-    const previous = result.at(-1)
+  let previous: DeletedSpan | undefined
+  for (let index = 0; index < spans.length; index++) {
+    const span = spans[index]!
     if (previous !== undefined && joins(previous, index)) {
-      if (last > previous.last) previous.last = last
-      previous.version = Math.max(previous.version, version)
-    } else result.push({ first, last, version })
+      if (span.last > previous.last) previous.last = span.last
+      previous.version = Math.max(previous.version, span.version)
+    } else {
+      previous = span
+      result.push(span)
+    }
   }
   return result
 }
