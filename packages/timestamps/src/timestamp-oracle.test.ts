@@ -749,11 +749,20 @@ describe('refreshing the safe point', () => {
         safePoints.push(reply.safePoint.highest)
         claim.grant(reply.first)
       }
-      refreshSafePoint(oracle, { request: answer })
+      refreshSafePoint(oracle, { request: answer, recountSnapshots: () => {} })
       return safePoints
     }
     return { range, oracle, first, refresh }
   }
+
+  it('leaves closed snapshots out of its report', () => {
+    const calls: string[] = []
+    refreshSafePoint(setUp().oracle, {
+      request: () => calls.push('request'),
+      recountSnapshots: () => calls.push('recount'),
+    })
+    expect(calls).toEqual(['recount', 'request'])
+  })
 
   it('fetches it as soon as it is durable', () => {
     const { range, first, refresh } = setUp()

@@ -63,6 +63,7 @@ export class ManualOracle {
       get newestKnown() {
         return newestKnown
       },
+      recountSnapshots: () => {},
       request: (waiter) => {
         queued.push(waiter)
         ask()
