@@ -2,6 +2,10 @@ import { Buffer } from 'node:buffer'
 import { CordilleraError } from './errors.js'
 import type { Key } from './key.js'
 import { isProtocol, Protocol } from './protocol.js'
+import type { SpareBuffers } from './spare-buffers.js'
+
+/** A few small fields usually follow a large value. They should not double the buffer. */
+const SLACK_BYTES = 64
 
 /** Writes little-endian binary formats into a buffer that grows by doubling. */
 export class ByteWriter {
@@ -9,10 +13,13 @@ export class ByteWriter {
   readonly protocol: number
   #buffer: Buffer
   #length = 0
+  readonly #spares: SpareBuffers | undefined
 
-  constructor(capacity = 256, protocol: number = Protocol.first) {
+  /** With `spares`, the writer takes its memory from there, and returns what it has outgrown. */
+  constructor(capacity = 256, protocol: number = Protocol.first, spares?: SpareBuffers) {
     this.protocol = protocol
-    this.#buffer = Buffer.allocUnsafeSlow(capacity)
+    this.#spares = spares
+    this.#buffer = this.#allocate(capacity)
   }
 
   get length(): number {
@@ -110,13 +117,21 @@ export class ByteWriter {
     this.#length = Math.min(this.#length, length)
   }
 
+  /** Moves the bytes to a buffer of this size, which must hold them. */
+  resize(capacity: number): void {
+    const previous = this.#buffer
+    this.#buffer = this.#allocate(capacity)
+    previous.copy(this.#buffer, 0, 0, this.#length)
+    this.#spares?.release(previous)
+  }
+
+  #allocate(bytes: number): Buffer {
+    return this.#spares?.allocate(bytes) ?? Buffer.allocUnsafeSlow(bytes)
+  }
+
   #reserve(count: number): Buffer {
     const needed = this.#length + count
-    if (needed > this.#buffer.length) {
-      const grown = Buffer.allocUnsafeSlow(Math.max(needed, this.#buffer.length * 2))
-      this.#buffer.copy(grown, 0, 0, this.#length)
-      this.#buffer = grown
-    }
+    if (needed > this.#buffer.length) this.resize(Math.max(needed + SLACK_BYTES, this.#buffer.length * 2))
     return this.#buffer
   }
 }

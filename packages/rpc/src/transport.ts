@@ -18,8 +18,9 @@ export interface Transport {
    */
   setPeers(addresses: ReadonlyMap<NodeId, string>): void
   /**
-   * Queues the frame and takes ownership of it. May overwrite its first `CHECKSUM_BYTES`. Returns
-   * false, and queues nothing, if there is no connection or its queue is full.
+   * Queues the frame and takes ownership of it. May overwrite its first `CHECKSUM_BYTES`, and
+   * release it to `frameBuffers` once it is sent. Returns false, and queues nothing, if there is no
+   * connection or its queue is full.
    */
   send(to: NodeId, frame: Uint8Array): boolean
   /** The bytes that the current connection has received, including those of an incomplete frame. */

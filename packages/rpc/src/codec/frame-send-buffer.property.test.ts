@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { frameBuffers } from '@cordillera/base'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { RecordingSink, recordsOf } from '../testing/frames.js'
@@ -18,7 +19,12 @@ it('delivers every record once and in the order of its stream, however the echoe
       const marks: number[] = []
       const sink = Object.assign(new RecordingSink(), { onMark: (bytes: number) => void marks.push(bytes) })
       const frames = new FrameSendBuffer({
-        send: (frame) => recordsOf([frame], sink) !== undefined,
+        send: (frame) => {
+          recordsOf([Buffer.from(frame)], sink)
+          frameBuffers.release(frame.fill(0))
+          return true
+        },
+        writerBytesMax: 32 * 1024,
         durableBatch: () => 0,
         now: () => nowMs,
         roundTripMs: () => 0,

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { assert, ByteWriter, Protocol } from '@cordillera/base'
+import { assert, ByteWriter, frameBuffers, Protocol } from '@cordillera/base'
 import { SendBacklog, type StreamId, type WaitingRecord } from '../send-backlog.js'
 import { SendWindow } from '../send-window.js'
 import {
@@ -13,10 +13,11 @@ import {
 } from './record.js'
 
 /**
- * A writer that grew beyond this is replaced, to release its memory. A frame leaves once it has a
+ * A writer that grew beyond this shrinks again, to release its memory. A frame leaves once it has a
  * quarter of this size, so only large records cause that.
  */
 const WRITER_BYTES_MAX = 1024 * 1024
+const WRITER_BYTES_MIN = 16 * 1024
 
 export interface FrameSendBufferDeps {
   send(frame: Uint8Array): boolean
@@ -107,7 +108,8 @@ export class FrameSendBuffer {
       return undefined
     }
     // A slice of the shared pool would keep all of it in memory.
-    const frame = Buffer.allocUnsafeSlow(FRAME_HEAD_BYTES + bytes)
+    const length = FRAME_HEAD_BYTES + bytes
+    const frame = length < WRITER_BYTES_MIN ? Buffer.allocUnsafeSlow(length) : frameBuffers.allocate(length)
     frame.set(EMPTY_HEAD)
     writer.view().copy(frame, FRAME_HEAD_BYTES, start)
     frame[PROTOCOL_AT] = writer.protocol
@@ -194,6 +196,7 @@ export class FrameSendBuffer {
       this.#writer.u8(RecordKind.fragment).varint(frame.length - record.sentBytes)
       this.#writer.bytes(frame.subarray(sentBytes, record.sentBytes))
     }
+    if (record.sentBytes === frame.length) frameBuffers.release(frame)
     this.#onData(bytes)
   }
 
@@ -215,7 +218,7 @@ export class FrameSendBuffer {
   #takeFrame(): Uint8Array {
     const { length } = this.#writer
     assert(length <= FRAME_BYTES_MAX, 'a frame is within its limit')
-    const frame = Buffer.allocUnsafe(length)
+    const frame = frameBuffers.allocate(length)
     this.#writer.view().copy(frame)
     frame.writeUIntBE(this.#deps.durableBatch(), CHECKSUM_BYTES, PROTOCOL_AT - CHECKSUM_BYTES)
     frame[PROTOCOL_AT] = this.#writer.protocol
@@ -225,11 +228,12 @@ export class FrameSendBuffer {
 
   #truncate(length: number): void {
     const writer = this.#writer
-    if (writer.length <= (this.#deps.writerBytesMax ?? WRITER_BYTES_MAX)) writer.truncate(length)
-    else this.#writer = newWriter(writer.protocol).raw(writer.view().subarray(FRAME_HEAD_BYTES, length))
+    const isLarge = writer.length > (this.#deps.writerBytesMax ?? WRITER_BYTES_MAX)
+    writer.truncate(length)
+    if (isLarge) writer.resize(Math.max(length, WRITER_BYTES_MIN))
   }
 }
 
 function newWriter(protocol: number): ByteWriter {
-  return new ByteWriter(16 * 1024, protocol).raw(EMPTY_HEAD)
+  return new ByteWriter(WRITER_BYTES_MIN, protocol, frameBuffers).raw(EMPTY_HEAD)
 }

@@ -1,6 +1,6 @@
 import type { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
-import { type CertificateName, certificateError, certificateName } from '@cordillera/base'
+import { type CertificateName, certificateError, certificateName, frameBuffers } from '@cordillera/base'
 import type { WebSocket } from 'ws'
 import { writeFrameChecksum } from './frame-checksum.js'
 
@@ -95,12 +95,18 @@ export class MessageSocket {
     if (this.#isOpen) this.#ws.send(message, SEND_OPTIONS)
   }
 
-  /** Adds the checksum and sends. Returns false if the socket is closed or its queue is full. */
+  /**
+   * Adds the checksum, sends the frame, and then releases its memory. Returns false, and leaves the
+   * frame to the caller, if the socket is closed or its queue is full.
+   */
   sendFrame(frame: Uint8Array, queueBytesMax: number, onSent?: () => void): boolean {
     const queuedBytes = this.#ws.bufferedAmount
     if (!this.#isOpen || (queuedBytes > 0 && queuedBytes + frame.length > queueBytesMax)) return false
     writeFrameChecksum(frame)
-    this.#ws.send(frame, SEND_OPTIONS, onSent)
+    this.#ws.send(frame, SEND_OPTIONS, (error) => {
+      if (!error) frameBuffers.release(frame)
+      onSent?.()
+    })
     return true
   }
 

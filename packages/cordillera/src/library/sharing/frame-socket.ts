@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
+import { frameBuffers } from '@cordillera/base'
 import { FRAME_BYTES_MAX } from '@cordillera/rpc'
 
 const LENGTH_BYTES = 4
@@ -21,7 +22,10 @@ export class FrameSocket {
     socket.on('data', (chunk: Buffer) => this.#onData(chunk))
   }
 
-  /** Returns false, and sends nothing, if the socket is closed or its queue is full. */
+  /**
+   * Sends the frame, and then releases its memory. Returns false, and leaves the frame to the
+   * caller, if the socket is closed or its queue is full.
+   */
   send(frame: Uint8Array, onSent?: () => void): boolean {
     const { socket } = this
     if (!socket.writable || socket.writableLength > QUEUE_BYTES_MAX) return false
@@ -29,7 +33,10 @@ export class FrameSocket {
     length.writeUInt32BE(frame.length)
     socket.cork()
     socket.write(length)
-    socket.write(frame, onSent)
+    socket.write(frame, (error) => {
+      if (!error) frameBuffers.release(frame)
+      onSent?.()
+    })
     socket.uncork()
     return true
   }
