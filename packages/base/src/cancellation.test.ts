@@ -40,3 +40,18 @@ it('a result that comes after the abort is discarded', async () => {
   await expect(raced).rejects.toEqual(errorOf(false))
   expect(discard).toHaveBeenCalledWith('snapshot')
 })
+
+it('an abort calls the remaining listeners in order, although they remove others', () => {
+  const cancellation = new Cancellation()
+  const called: number[] = []
+  const stops: (() => void)[] = [0, 1, 2, 3, 4].map((i) =>
+    cancellation.onEnd(() => {
+      called.push(i)
+      stops[i]!()
+      stops[3]!()
+    }),
+  )
+  for (const i of [1, 0, 1]) stops[i]!()
+  cancellation.abort(errorOf)
+  expect(called).toEqual([2, 4])
+})

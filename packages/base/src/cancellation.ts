@@ -14,8 +14,8 @@ export class Cancellation {
   #error: Error | undefined
   #mayHaveWritten = false
   /** The unanswered writes: a function that withdraws each, and one that tells if it was sent. */
-  readonly #writes = new Map<() => void, (() => boolean) | undefined>()
-  readonly #listeners = new Set<(error: Error) => void>()
+  #writes: Map<() => void, (() => boolean) | undefined> | undefined
+  readonly #listeners = new ListenerLink(undefined)
 
   get isAborted(): boolean {
     return this.#errorOf !== undefined
@@ -23,14 +23,14 @@ export class Cancellation {
 
   /** False if an abort at this moment would end the call without any write. */
   get mayHaveWritten(): boolean {
-    return this.#mayHaveWritten || [...this.#writes.values()].some((wasSent) => wasSent?.() ?? true)
+    return this.#mayHaveWritten || [...(this.#writes?.values() ?? [])].some((wasSent) => wasSent?.() ?? true)
   }
 
   /** `errorOf` builds the call's error. Only the first abort has an effect. */
   abort(errorOf: (mayHaveWritten: boolean) => Error): void {
     if (this.isAborted) return
     this.#errorOf = errorOf
-    for (const withdraw of this.#writes.keys()) withdraw()
+    if (this.#writes !== undefined) for (const withdraw of this.#writes.keys()) withdraw()
     this.#tryEnd()
   }
 
@@ -39,10 +39,11 @@ export class Cancellation {
    * sent, and must be answered soon. Report its answer to the returned function.
    */
   beginWrite(withdraw: () => void, wasSent?: () => boolean): (mayHaveWritten: boolean) => void {
+    this.#writes ??= new Map()
     this.#writes.set(withdraw, wasSent)
     if (this.isAborted) withdraw()
     return (mayHaveWritten) => {
-      this.#writes.delete(withdraw)
+      this.#writes!.delete(withdraw)
       this.#mayHaveWritten ||= mayHaveWritten
       this.#tryEnd()
     }
@@ -62,9 +63,10 @@ export class Cancellation {
    * removes the listener.
    */
   onEnd(listener: (error: Error) => void): () => void {
+    const link = new ListenerLink(listener)
     if (this.#hasEnded) listener(this.#errorOfCall())
-    else this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
+    else link.insertBefore(this.#listeners)
+    return () => link.remove()
   }
 
   /**
@@ -101,14 +103,42 @@ export class Cancellation {
   }
 
   #tryEnd(): void {
-    if (!this.isAborted || this.#hasEnded || this.#writes.size > 0) return
+    if (!this.isAborted || this.#hasEnded || this.#writes?.size) return
     this.#hasEnded = true
-    for (const listener of this.#listeners) listener(this.#errorOfCall())
-    this.#listeners.clear()
+    for (let link = this.#listeners.next; link.listener !== undefined; link = this.#listeners.next) {
+      link.remove()
+      link.listener(this.#errorOfCall())
+    }
   }
 
   #errorOfCall(): Error {
     this.#error ??= this.#errorOf!(this.#mayHaveWritten)
     return this.#error
+  }
+}
+
+/**
+ * A member of a circular list, whose head has no listener. Every scan adds and removes several
+ * listeners, and a `Set` would hash each one and keep resizing its table.
+ */
+class ListenerLink {
+  next: ListenerLink = this
+  previous: ListenerLink = this
+
+  constructor(readonly listener: ((error: Error) => void) | undefined) {}
+
+  insertBefore(next: ListenerLink): void {
+    this.next = next
+    this.previous = next.previous
+    next.previous.next = this
+    next.previous = this
+  }
+
+  /** Idempotent. */
+  remove(): void {
+    this.previous.next = this.next
+    this.next.previous = this.previous
+    this.next = this
+    this.previous = this
   }
 }

@@ -75,7 +75,7 @@ export function formatKey(key: Key, prefixLength: number, format: Format): Forma
 
 /** Always copies, because other readers may share `value`, and the application may keep the result. */
 export function formatValue(value: Uint8Array, format: Format): Formatted {
-  return format === 'utf8' ? asBuffer(value).toString('utf8') : unpooledCopy(value)
+  return format === 'utf8' ? asBuffer(value).toString() : unpooledCopy(value)
 }
 
 /**
