@@ -42,6 +42,12 @@ export const snapshotReadMutants: readonly Mutant[] = [
     ...syncRead,
   },
   {
+    name: 'sync-read-ignores-staged-commits',
+    find: 'return record.version <= at',
+    put: 'return false',
+    ...syncRead,
+  },
+  {
     name: 'scan-ignores-writes-in-flight',
     file: proposals,
     find: 'if (spanContains(read, key)) return true',

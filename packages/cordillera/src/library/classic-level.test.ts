@@ -96,6 +96,10 @@ describe('getSync', () => {
   it.each<[string, (value: string) => Promise<unknown>]>([
     ['a put', (value) => db.put('z', value)],
     ['a batch over two ranges', (value) => db.batch().put('a', value).put('z', value).write()],
+    [
+      'a transaction that validates a read',
+      (value) => db.transaction((tx) => Promise.all([tx.get('b'), tx.put('z', value)])),
+    ],
   ])('agrees with all other reads of a snapshot that was taken during %s', async (_, write) => {
     await db.presplit(['m'])
     const tryRead = (snapshot: ReturnType<typeof db.snapshot>) => {
