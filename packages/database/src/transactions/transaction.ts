@@ -25,6 +25,7 @@ import type { Call, DatabaseStore, StoreTransactions } from '../store/database-s
 import { unlessCancelled, untilAborted } from '../waiting.js'
 import { LazyTransactionProxy, type ProxiedDatabase, type TransactionProxyDeps } from './lazy-transaction-proxy.js'
 import { SelfConflictDetector } from './self-conflict-detector.js'
+import { TransactionReader } from './transaction-reader.js'
 import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
 
 export interface TransactionDeps<Tx> extends TransactionProxyDeps<Tx> {
@@ -82,10 +83,12 @@ export async function transact<Tx extends ProxiedDatabase, Result>(
       }
     }
     let scope!: TransactionScope
-    const selfConflicts = new SelfConflictDetector({ ...host, commit }, source, isolation === 'serializable')
+    const reader = new TransactionReader(host)
+    const get: TransactionHost['get'] = (key, at, call) => reader.get(key, at, call)
+    const selfConflicts = new SelfConflictDetector({ ...host, get, commit }, source, isolation === 'serializable')
     const act = (view: TransactionView): Promise<Result> => {
       scope = new TransactionScope(deps.db, clock)
-      return selfConflicts.attempt(() => attempt(deps, view, scope, cancellation, run))
+      return selfConflicts.attempt(() => attempt(deps, view, scope, reader, cancellation, run))
     }
     const result = await runTransaction(selfConflicts.host, isolation, act, counts).catch((error) => {
       throw hasCode(error, 'TRANSACTION_CONFLICT') && latest && hasUnwrittenReads(latest)
@@ -170,6 +173,7 @@ async function attempt<Tx extends ProxiedDatabase, Result>(
   deps: TransactionDeps<Tx>,
   view: TransactionView,
   scope: TransactionScope,
+  reader: TransactionReader,
   cancellation: Cancellation | undefined,
   run: (tx: Tx) => Result | Promise<Result>,
 ): Promise<Result> {
@@ -185,6 +189,7 @@ async function attempt<Tx extends ProxiedDatabase, Result>(
     if (tx.status === 'open') return result
     throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'The transaction was closed before its function ended')
   } finally {
+    reader.endAttempt()
     await lazy.close()
   }
 }
