@@ -25,7 +25,7 @@ export const rowCacheMutants: readonly Mutant[] = [
     row: 'rule: keys become stale when their batch has finished',
     file: `${STATE}/engine/checksummed-engine.ts`,
     find: 'this.#putMarker(batch, bytes)\n',
-    put: 'this.#putMarker(batch, bytes)\n      rowCache?.onWritten(written)\n      written.listed.length = 0\n',
+    put: 'this.#putMarker(batch, bytes)\n      rowCache?.onWritten(written)\n      written.listed.length = 0\n      written.others = undefined\n',
     test,
     title: 'while a flush',
   },
