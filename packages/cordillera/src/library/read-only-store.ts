@@ -35,7 +35,11 @@ export class ReadOnlyStore extends RouterBackedStore {
       presplit: refuse,
       resetHistory: refuse,
     }
-    this.transactions = { ...transactions, get: (...read) => this.#checked(transactions.get(...read)), commit: refuse }
+    const tryGetSync: StoreTransactions['tryGetSync'] = (key, at) => {
+      const found = transactions.tryGetSync!(key, at)
+      return this.#changedError() === undefined ? found : 'deferred'
+    }
+    this.transactions = { ...transactions, tryGetSync, commit: refuse }
   }
 
   override get config(): Backend['node']['config'] {

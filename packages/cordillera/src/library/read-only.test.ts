@@ -1,10 +1,13 @@
 import { createHash } from 'node:crypto'
 import { cpSync, existsSync, lstatSync, readdirSync, readFileSync, rmSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
+import { DEFAULT_KEYSPACE, keyspacePrefix } from '@cordillera/ranges'
 import { expect, it, onTestFinished } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
 import { type OpenOptions, open } from './open.js'
+import { ReadOnlyStore } from './read-only-store.js'
 import { restore } from './restore.js'
+import { startReadOnlyNode } from './volatile-nodes.js'
 
 function opened(path: string, options: OpenOptions<string, string> = {}) {
   const db = open(path, options)
@@ -95,6 +98,20 @@ it('stops reading as soon as a writer opens the directory, until it is opened ag
   await writer.close()
   await reader.open()
   expect(await reader.get('a')).toBe('2')
+})
+
+it('stops the direct reads of a large transaction too', async () => {
+  const path = await filled()
+  const backend = await startReadOnlyNode(path, { memoryMiB: 16 })
+  onTestFinished(() => backend.stop())
+  const { transactions } = new ReadOnlyStore(backend, async () => {})
+  const key = `${keyspacePrefix(DEFAULT_KEYSPACE)}a`
+  const { version } = await transactions.openSnapshot()
+  const found = await transactions.get(key, version)
+  expect(transactions.tryGetSync!(key, version)).toMatchObject({ version: found!.version })
+  await opened(path).open()
+  expect(transactions.tryGetSync!(key, version)).toBe('deferred')
+  expect(await failureOf(transactions.get(key, version))).toBe('CLOSED')
 })
 
 it('creates nothing, and reports damage without repairing it', async () => {
