@@ -13,10 +13,10 @@ const FILL_MAX = { rows: 256, bytes: 256 << 10 }
 /** A page that is written more often between two scans is dropped. So a refresh takes few reads. */
 const STALE_KEYS_MAX = 16
 /**
- * A full cache takes the misses that began in one of its pages, and one in this many of the others.
- * So misses stay cheap, and rare spans evict little.
+ * A full cache takes only one in this many misses, so that misses stay cheap and rare spans evict
+ * little. A scan that began in one of its pages is more likely to come again.
  */
-const MISSES_PER_FILL = 16
+const MISSES_PER_FILL = { inPage: 4, elsewhere: 64 }
 /** A batch may list keys of this part of the cache's size. */
 const LISTED_KEYS_FRACTION = 1 / 4
 
@@ -72,7 +72,7 @@ export class RowCache implements PageOwner {
   #pages: RowPage[] = []
   /** Counts the finished batches that had data rows. */
   #batches = 0
-  #misses = 0
+  #fillCredit = 0
   #isClosed = false
 
   /** `engine` must verify its rows. */
@@ -100,9 +100,12 @@ export class RowCache implements PageOwner {
   /** Call together with `engine.snapshot()`. Returns undefined if the scan's rows are not wanted. */
   startFill(bound: Key, reverse: boolean): RowCacheFill | undefined {
     if (this.#budget.bytesMax === 0) return undefined
-    const isWanted =
-      !this.#budget.isFull || ++this.#misses % MISSES_PER_FILL === 0 || this.#pageAt(bound, reverse) !== undefined
-    return isWanted ? new RowCacheFill(this.#batches) : undefined
+    if (this.#budget.isFull) {
+      this.#fillCredit += 1 / MISSES_PER_FILL[this.#pageAt(bound, reverse) === undefined ? 'elsewhere' : 'inPage']
+      if (this.#fillCredit < 1) return undefined
+      this.#fillCredit = 0
+    }
+    return new RowCacheFill(this.#batches)
   }
 
   /** `fill` must have all rows of the span. It is joined with the pages that it touches. */
