@@ -1,6 +1,6 @@
 /** The commands whose figures `RESULTS.md` has. A lead counts only if a second run shows it too. */
 export const COMMANDS = [
-  'ycsb --only A,C,E,F,transfer,hot-transfer --seconds 3',
+  'ycsb --only A,C,F,transfer,hot-transfer --seconds 3',
   'ycsb --only A,C --seconds 3',
   'ycsb --metering',
   'etcd --via http --ranges 64',
@@ -11,7 +11,9 @@ export const COMMANDS = [
   'embedded --only indexed',
   'embedded --only indexed',
   'embedded --only start,memory,disk --entries 1000000',
-  'peers',
+  'peers --only scan --seconds 0.7 --warmup 6 --rounds 5',
+  'peers --peers= --keys 640000 --text 1000 --only scan --callers 64 --seconds 0.7 --warmup 7 --rounds 7',
+  'ycsb --only E --warmup-limit 12',
   'features',
   'ranges --puts-only --ranges 1,32,2000,10000',
   'scale-out --cases put,get,new-keys',
