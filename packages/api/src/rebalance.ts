@@ -1,3 +1,4 @@
+import { PAUSE_BOUNDS_MS } from '@cordillera/base'
 import { type Static, Type } from 'typebox'
 import { WeightSchema } from './cluster.js'
 import { Count, type Info, Nullable, StrictObject } from './parameters.js'
@@ -7,8 +8,6 @@ import { ChosenSettingsSchema } from './settings.js'
 const PLAN_NODES_MAX = 100
 const { replicas, leadersIn, balanceTolerance, movesPerNodeMax, snapshotBytesPerSecMax } =
   ChosenSettingsSchema.properties
-/** Longer than any maintenance. A pause without an end is asked for by leaving the duration out. */
-const PAUSE_MS_MAX = 30 * 24 * 3_600_000
 
 const HoldingsSchema = Type.Object({
   replicas: Count,
@@ -92,7 +91,9 @@ const forecast = {
 
 /** The body of `POST /v1/admin/rebalance/pause` */
 export const PauseRequestSchema = StrictObject({
-  durationMs: Type.Optional(Type.Integer({ minimum: 1_000, maximum: PAUSE_MS_MAX, description: 'Default: no end.' })),
+  durationMs: Type.Optional(
+    Type.Integer({ minimum: PAUSE_BOUNDS_MS.min, maximum: PAUSE_BOUNDS_MS.max, description: 'Default: no end.' }),
+  ),
 })
 
 export type PauseState = Info<typeof PauseStateSchema>

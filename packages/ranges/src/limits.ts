@@ -40,8 +40,7 @@ export const PART_LIMITS: BatchLimits = { operationsMax: 4_096, bytesMax: 1 << 2
  */
 export const BLOCK_KEYS_MAX = 2 * WHOLE_BATCH_LIMITS.operationsMax
 
-/** 100 years. Added to any timestamp, this still gives a safe integer. */
-export const TTL_MS_MAX = 100 * 365 * 86_400_000
+export { TTL_MS_MAX } from '@cordillera/base'
 
 /** The heap that an intent takes besides its keys and its value. */
 export const INTENT_OVERHEAD_BYTES = 256

@@ -9,7 +9,6 @@ export {
   serverCacheSizes,
 } from './config/cache-sizes.js'
 export { type DiskPlan, planDisk, UNLIMITED_DISK } from './config/disk-plan.js'
-export { parseDurationMs } from './config/duration.js'
 export type { LogLevel } from './config/log-level.js'
 export { type MemoryPlan, planMemory } from './config/memory-plan.js'
 export {
@@ -24,6 +23,7 @@ export {
 export {
   CONFIG_SETTING,
   flagOf,
+  parseValue,
   readVariable,
   resolveSettings,
   type SettingTable,

@@ -1,17 +1,9 @@
+import { BYTE_UNITS, TIME_UNITS, type Units } from '@cordillera/base'
+
 /** Numbers and times for people. An unknown value shows as a dash, never as 0. */
 export const UNKNOWN = '–'
 
 type Maybe = number | null | undefined
-type Units = readonly (readonly [name: string, size: number])[]
-
-const BYTE_UNITS: Units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'].map((name, i) => [name, 1024 ** i])
-const TIME_UNITS: Units = [
-  ['ms', 1],
-  ['s', 1_000],
-  ['min', 60_000],
-  ['h', 3_600_000],
-  ['d', 86_400_000],
-]
 
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
 const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 })
@@ -47,23 +39,3 @@ export const formatAge = ifKnown((ms) => {
 export const plural = (count: number, noun: string): string => `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`
 
 export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1)
-
-/** The name of a setting says what it measures. */
-function unitsOf(setting: string): Units {
-  if (setting.includes('Bytes')) return BYTE_UNITS
-  return setting.endsWith('Ms') ? TIME_UNITS : []
-}
-
-/** Uses the largest unit that loses nothing, so that {@link parseSetting} returns the same value. */
-export function formatSetting(setting: string, value: number): string {
-  const unit = unitsOf(setting).findLast(([, size]) => value >= size && value % size === 0)
-  return unit === undefined ? `${value}` : `${value / unit[1]} ${unit[0]}`
-}
-
-/** Returns NaN unless the text is a number, with an optional unit that fits the setting. */
-export function parseSetting(setting: string, text: string): number {
-  const [, digits, unit] = /^(\d*\.?\d+)\s*([a-z]*)$/.exec(text.trim().toLowerCase()) ?? []
-  if (!unit) return Number(digits)
-  const size = unitsOf(setting).find(([name]) => name.toLowerCase() === unit)?.[1]
-  return Math.round(Number(digits) * Number(size))
-}

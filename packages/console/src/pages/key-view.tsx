@@ -1,4 +1,4 @@
-import { type KeySyntax, showKey, tryReadKey, tryShowTuple } from '@cordillera/base'
+import { duration, type KeySyntax, readField, showKey, TTL_MS_MAX, tryReadKey, tryShowTuple } from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { Download, FileQuestionMark, Pencil, Trash2, Weight } from 'lucide-react'
 import { useMemo, useState } from 'react'
@@ -182,16 +182,18 @@ function Value({ value }: { value: Bytes }) {
   )
 }
 
+const parseTtl = duration({ bareUnit: 's', min: 1, max: TTL_MS_MAX })
+
 /** Without `entry`, it creates a key, and `entryKey` is the beginning of its name. */
 export function EditDialog({ keyspace, entryKey, entry }: KeyProps & { entry?: Entry }) {
   const [keyText, setKeyText] = useState(showKey(entryKey))
-  const [ttlSeconds, setTtlSeconds] = useState('')
+  const [ttlText, setTtlText] = useState('')
   const [draft, setDraft] = useState(() => draftOf(entry?.value ?? '', 'text'))
   const [syntax, setSyntax] = useState<KeySyntax>('escaped')
   const parsed = tryReadKey(keyText, syntax)
   const key = parsed ?? ''
   const value = useMemo(() => (draft.mode === 'text' ? fromText(draft.text) : tryFromHex(draft.text)), [draft])
-  const ttlMs = ttlSeconds === '' ? undefined : 1_000 * Number(ttlSeconds)
+  const { value: ttlMs, problem: ttlProblem } = ttlText === '' ? {} : readField('The expiry', ttlText, parseTtl)
   const expiresAt = ttlMs === undefined ? entry?.expiresAt : undefined
   const isShort = draft.mode === 'text' && draft.text.length <= COMMAND_VALUE_CHARS_MAX && !/^-|\n/.test(draft.text)
   const flags = [
@@ -210,7 +212,7 @@ export function EditDialog({ keyspace, entryKey, entry }: KeyProps & { entry?: E
       }
       command={[commandOf('put', keyspace, key), ...flags].filter(Boolean).join(' ')}
       verb="Save"
-      isReady={key !== '' && value !== undefined}
+      isReady={key !== '' && value !== undefined && ttlProblem === undefined}
       run={async () => {
         await writeEntry(keyspace, key, value!, { version: entry?.version, expiresAt, ttlMs })
         if (entry === undefined) location.assign(keysHref(keyspace, { key }))
@@ -240,14 +242,13 @@ export function EditDialog({ keyspace, entryKey, entry }: KeyProps & { entry?: E
       </Field>
       {value === undefined && <Notice tone="neutral">Hex needs pairs of the digits 0–9 and a–f.</Notice>}
       <div className="row ends">
-        <Field label="Expires after, in seconds">
+        <Field label="Expires after, such as 90 s or 10 min">
           <input
             className="input"
-            type="number"
-            min={1}
+            aria-invalid={ttlProblem !== undefined}
             placeholder={entry?.expiresAt === undefined ? 'Never' : `Keep ${formatDate(entry.expiresAt)}`}
-            value={ttlSeconds}
-            onChange={({ target }) => setTtlSeconds(target.value)}
+            value={ttlText}
+            onChange={({ target }) => setTtlText(target.value)}
           />
         </Field>
         <Choice
@@ -257,6 +258,7 @@ export function EditDialog({ keyspace, entryKey, entry }: KeyProps & { entry?: E
           onChange={(mode) => value !== undefined && setDraft(draftOf(value, mode))}
         />
       </div>
+      {ttlProblem && <Notice tone="neutral">{ttlProblem}.</Notice>}
     </ActionDialog>
   )
 }

@@ -1,10 +1,10 @@
 import type { LostRanges, RecoveryOutcome } from '@cordillera/api'
-import { type KeySyntax, tryReadKey } from '@cordillera/base'
+import { duration, type KeySyntax, PAUSE_BOUNDS_MS, readField, tryReadKey } from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { getJson, sendJson } from '../data/http.js'
 import { shellKey, shellWord, toBase64url } from '../model/bytes.js'
-import { capitalize, parseSetting, plural } from '../model/format.js'
+import { capitalize, plural } from '../model/format.js'
 import { DEFAULT_KEYSPACE } from '../model/spans.js'
 import { Field, Loaded, Notice, Scroll } from '../parts/basics.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
@@ -28,13 +28,14 @@ function useText(initial = '') {
 
 export function PauseDialog() {
   const time = useText()
-  const durationMs = time.value === '' ? undefined : parseSetting('durationMs', time.value)
-  const isReady = durationMs === undefined || (durationMs > 0 && /[a-z]/i.test(time.value))
+  const { value: durationMs, problem } =
+    time.value === '' ? {} : readField('The pause', time.value, duration(PAUSE_BOUNDS_MS))
+  const isReady = problem === undefined
   return (
     <ActionDialog
       title="Pause rebalancing"
       effect="No new move, merge or split for load begins. Repairs, drains, decommissions and splits by size go on, and so do moves off a filling disk."
-      command={`rebalance pause${isReady && durationMs ? ` --for ${durationMs / 1_000}s` : ''}`}
+      command={`rebalance pause${durationMs ? ` --for ${durationMs / 1_000}s` : ''}`}
       verb="Pause"
       isReady={isReady}
       run={() => sendJson('POST', `${REBALANCE_PATH}/pause`, { durationMs }).then(() => undefined)}
@@ -42,6 +43,7 @@ export function PauseDialog() {
       <Field label="For how long, such as 30 min or 2 h">
         <input {...time} aria-invalid={!isReady} placeholder="Until it is resumed" />
       </Field>
+      {problem && <Notice tone="neutral">{problem}.</Notice>}
     </ActionDialog>
   )
 }

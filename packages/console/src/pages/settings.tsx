@@ -1,11 +1,11 @@
 import type { AccessInfo, UpgradeInfo } from '@cordillera/api'
-import { showKey, whyNotReplicaCount } from '@cordillera/base'
+import { formatSetting, readField, settingParser, showKey, whyNotReplicaCount } from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { LockOpen } from 'lucide-react'
 import { useState } from 'react'
 import { getJson, sendJson } from '../data/http.js'
 import { queryClient, SLOW_POLL_MS, useMe, usePoll } from '../data/queries.js'
-import { formatDate, formatSetting, parseSetting, plural } from '../model/format.js'
+import { formatDate, plural } from '../model/format.js'
 import { prefixOf } from '../model/rights.js'
 import { Badge, Button, Card, Command, Empty, Loaded, PageHead } from '../parts/basics.js'
 import { Advice, IdLink } from '../parts/cluster-parts.js'
@@ -66,24 +66,20 @@ const show = (name: string, value: Value | undefined): string =>
 /** Quotes text, which may be empty or have spaces. */
 const quoted = (value: Value | undefined): Value | undefined => (typeof value === 'string' ? `"${value}"` : value)
 
-function isValid({ type, minimum = 0, maximum = Infinity }: SettingSchema, value: Value): boolean {
-  if (typeof value !== 'number') return true
-  return value >= minimum && value <= maximum && (type === 'number' || Number.isInteger(value))
-}
-
 function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
   const { isAdmin } = useMe()
   const chosen = usePoll<Settings>(CHOSEN_PATH, { everyMs: SLOW_POLL_MS }).data ?? {}
   const [drafts, setDrafts] = useState<Readonly<Record<string, string | boolean>>>({})
-  const parse = (name: string, draft: string | boolean): Value =>
-    typeof draft === 'boolean' || schemas[name]!.type === 'string' ? draft : parseSetting(name, draft)
-  const changes = Object.entries(drafts)
-    .map(([name, draft]) => [name, parse(name, draft)] as const)
-    .filter(([name, value]) => value !== settings[name])
-  const evenReplicas = whyNotReplicaCount(Object.fromEntries(changes).replicas)
-  const invalid = changes
-    .filter(([name, value]) => !isValid(schemas[name]!, value) || (name === 'replicas' && evenReplicas !== undefined))
-    .map(([name]) => name)
+  const fields = Object.entries(drafts).map(([name, draft]) => ({
+    name,
+    ...readField(name, `${draft}`, settingParser(name, schemas[name]!)),
+  }))
+  const changes = fields.filter(({ name, value }) => value !== settings[name]).map(({ name, value }) => [name, value])
+  const problems = fields.flatMap(({ name, value, problem }) => {
+    const reason = problem ?? (name === 'replicas' ? whyNotReplicaCount(value) : undefined)
+    return reason === undefined ? [] : { name, reason }
+  })
+  const invalid = problems.map(({ name }) => name)
   return (
     <form
       onSubmit={(event) => {
@@ -144,11 +140,7 @@ function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
       </ul>
       {changes.length > 0 && (
         <footer className="card-foot unsaved">
-          <span className="grow">
-            {invalid.length > 0
-              ? (evenReplicas ?? `Not valid: ${invalid.join(', ')}`)
-              : plural(changes.length, 'unsaved change')}
-          </span>
+          <span className="grow">{problems[0]?.reason ?? plural(changes.length, 'unsaved change')}</span>
           <Button onClick={() => setDrafts({})}>Discard</Button>
           <Button type="submit" kind="primary" disabled={invalid.length > 0}>
             Review

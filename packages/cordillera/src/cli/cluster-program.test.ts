@@ -430,6 +430,8 @@ describe('settings', () => {
     replicas: { type: 'integer', minimum: 1, maximum: 9, description: 'how many' },
     balanceTolerance: { type: 'number', minimum: 0, maximum: 1 },
     leadersIn: { type: 'string' },
+    rangeSplitBytes: { type: 'integer', minimum: 65_536, maximum: 2 ** 34 },
+    watchHistoryMs: { type: 'integer', minimum: 1_000, maximum: 604_800_000 },
   }
   beforeEach(() => {
     node.answer = (res, req) =>
@@ -473,15 +475,23 @@ describe('settings', () => {
     expect(requests()).toContain(`PUT /v1/admin/settings ${JSON.stringify(body)}`)
   })
 
+  it('set takes units, percentages and any letter case', async () => {
+    const pairs = ['placementEnabled=True', 'balanceTolerance=20%', 'rangeSplitBytes=100 MB', 'watchHistoryMs=1h30m']
+    await node.run(['settings', 'set', ...pairs])
+    const body = { placementEnabled: true, balanceTolerance: 0.2, rangeSplitBytes: 1e8, watchHistoryMs: 5_400_000 }
+    expect(requests()).toContain(`PUT /v1/admin/settings ${JSON.stringify(body)}`)
+  })
+
   it.each([
     ['replica=5', 'did you mean replicas?'],
     ['xyz=5', 'settings show'],
     ['__proto__=5', 'settings show'],
     ['replicas', 'name=value'],
-    ['replicas=five', 'replicas must be a number'],
-    ['replicas=64MiB', 'without a unit'],
-    ['replicas=', 'replicas must be a number'],
-    ['placementEnabled=1', 'true or false'],
+    ['replicas=five', 'replicas must be a whole number from 1 to 9'],
+    ['replicas=64MiB', 'replicas must be a whole number from 1 to 9'],
+    ['replicas=', 'replicas must be a whole number from 1 to 9'],
+    ['placementEnabled=2', 'true or false'],
+    ['rangeSplitBytes=100', 'rangeSplitBytes must be a size from 64KiB to 16GiB, not "100"'],
     ['replicas=3 replicas=5', 'twice'],
   ])('set %s is refused', async (pairs, word) => {
     const { status, err } = await node.run(['settings', 'set', ...pairs.split(' ')])

@@ -3,6 +3,7 @@ import { type Command, Option } from 'commander'
 import { addRoleCommands, addUserCommands } from './access/access-commands.js'
 import type { AddCommand, ClusterAction } from './command-context.js'
 import { runDoctor, showStatus } from './doctor/health-commands.js'
+import { choiceOption } from './flag-values.js'
 import { addJsonLinesCommands } from './json-lines/commands.js'
 import { tupleOption } from './keys/key-arguments.js'
 import { kvAdd, kvClear, kvCount, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './keys/kv-commands.js'
@@ -178,18 +179,18 @@ function addKv(add: AddCommand): void {
   onKeys('get <key>', 'print the value of a key', kvGet)
     .addOption(whileLocked())
     .option('--max-staleness-ms <ms>', 'ask the nearest replica, which may lag this much')
-    .addOption(new Option('--decode <encoding>', 'decode the value, and print it as JSON').choices(['msgpack']))
+    .addOption(choiceOption('--decode <encoding>', 'decode the value, and print it as JSON', ['msgpack']))
   write('put <key> [value]', 'write a key; with - or no value, read standard input', kvPut)
     .addOption(new Option('--if-none-match', 'only if the key does not exist').conflicts('ifMatch'))
-    .option('--ttl-ms <ms>', 'delete the key after this many milliseconds')
+    .option('--ttl-ms <ms>', 'delete the key after this long, such as 500 or 10m')
     .addOption(
-      new Option('--expires-at <ms>', 'delete the key at this time, in milliseconds since 1970').conflicts('ttlMs'),
+      new Option('--expires-at <time>', 'delete the key at 2030-12-22T03:09Z, or at ms since 1970').conflicts('ttlMs'),
     )
   write('del <key>', 'delete a key', kvDel)
   const count = write('add <key> [number]', 'add to a counter and print the sum; by default 1', kvAdd)
   count.option('--ttl-ms <ms>', 'time to live, if this creates the counter')
   const touch = write('touch <key>', 'give a key a new time to live', kvTouch)
-  touch.requiredOption('--ttl-ms <ms>', 'delete the key after this many milliseconds')
+  touch.requiredOption('--ttl-ms <ms>', 'delete the key after this long, such as 500 or 10m')
   const onSpan: AddCommand = (...command) =>
     withWholeParts(onKeys(...command))
       .option('--prefix <prefix>', 'only keys with this prefix')
@@ -235,5 +236,5 @@ function decodeEntries(): Option {
 }
 
 function keyEncoding(): Option {
-  return new Option('--encoding <encoding>', 'instead of text with escapes such as \\x00').choices(['hex', 'base64url'])
+  return choiceOption('--encoding <encoding>', 'instead of text with escapes such as \\x00', ['hex', 'base64url'])
 }

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { Readable } from 'node:stream'
-import { invalidConfig, messageOf, startSettings } from '@cordillera/runtime'
+import { invalidConfig, parseValue, startSettings } from '@cordillera/runtime'
 import type { Command } from 'commander'
 import type { ApiClient, ApiRequest } from './http/api-client.js'
 
@@ -80,11 +80,7 @@ export function parseId(name: string, text: string | boolean | undefined): numbe
 }
 
 export function parseWeight(name: string, text: string | boolean | undefined): number {
-  try {
-    return startSettings.weight.parse(String(text))
-  } catch (cause) {
-    throw invalidConfig(`${name} must be ${messageOf(cause)}, not "${text}"`, cause)
-  }
+  return parseValue(name, String(text), startSettings.weight.parse)
 }
 
 /** Prints the question, and reads one line. Standard input is closed afterwards. */

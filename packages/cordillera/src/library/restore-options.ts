@@ -1,7 +1,10 @@
 import type { CopyOptions, PartOptions } from '@cordillera/database'
 
 export interface RestoreOptions extends PartOptions, CopyOptions {
-  /** A time, or a version such as `at` of a backup. Defaults to the newest saved moment. */
+  /**
+   * A time as a `Date` or in milliseconds since 1970, or a version such as `at` of a backup.
+   * Defaults to the newest saved moment.
+   */
   readonly at?: Date | number | undefined
   /** Write the selected keyspace under this name. Needs `keyspace` or `prefix`. */
   readonly toKeyspace?: string

@@ -1,5 +1,16 @@
 import { isIP } from 'node:net'
-import { WEIGHT_MAX, WEIGHT_MIN } from '@cordillera/base'
+import {
+  duration,
+  listOf,
+  oneOf,
+  type Parse,
+  parseBoolean,
+  size,
+  sizeInMiB,
+  WEIGHT_MAX,
+  WEIGHT_MIN,
+  wholeNumber,
+} from '@cordillera/base'
 import { type Address, tryParseAddress } from '@cordillera/rpc'
 import { MEMORY_MIB_MAX, MEMORY_MIB_MIN } from './cache-sizes.js'
 import { LOG_LEVELS } from './log-level.js'
@@ -20,8 +31,8 @@ export const startSettings = {
   auditWrites: toggle('with --tls-dir: log the key of every write'),
   insecure: toggle('listen beyond loopback without TLS'),
   init: toggle('create a cluster; ignored if the directory has data'),
-  initialNodes: optional('N', 'with --init: size of the new cluster (1)', integer(1, 100)),
-  initialRanges: optional('N', 'number of ranges of a new cluster (1)', integer(1, 10_000)),
+  initialNodes: optional('N', 'with --init: size of the new cluster (1)', wholeNumber({ min: 1, max: 100 })),
+  initialRanges: optional('N', 'number of ranges of a new cluster (1)', wholeNumber({ min: 1, max: 10_000 })),
   join: optional('H:P,…', 'peer addresses of a cluster to join; list all nodes to create one', listOf(parseAddress)),
   locality: withDefault('k=v,…', 'failure domains, outermost first: region=a,zone=b', parseLocality, ''),
   weight: optional('W', 'relative share of data and load (1, or as last set)', parseWeight),
@@ -29,10 +40,14 @@ export const startSettings = {
   diskReserveMiB: optional(
     'MIB',
     'refuse puts below this much free space (256; less on a small disk)',
-    integer(0, 1_048_576),
+    sizeInMiB(0, 1_048_576),
   ),
-  drainWaitMs: optional('N', 'keep serving this long after /readyz fails (automatic)', integer(0, 3_600_000)),
-  memoryMiB: optional('MIB', 'memory for all caches (automatic)', integer(MEMORY_MIB_MIN, MEMORY_MIB_MAX)),
+  drainWaitMs: optional(
+    'MS',
+    'keep serving this long after /readyz fails (automatic)',
+    duration({ bareUnit: 'ms', max: 3_600_000 }),
+  ),
+  memoryMiB: optional('MIB', 'memory for all caches (automatic)', sizeInMiB(MEMORY_MIB_MIN, MEMORY_MIB_MAX)),
   compression: withDefault('BOOL', 'compress stored data (true)', parseBoolean, 'true'),
   verifyTables: toggle('verify all stored data before starting'),
   acceptDamage: toggle('open damaged data and accept the loss'),
@@ -40,12 +55,26 @@ export const startSettings = {
 } as const
 
 export const demoSettings = {
-  nodes: optional('N', 'number of nodes (3, or as many as before)', integer(1, 9)),
+  nodes: optional('N', 'number of nodes (3, or as many as before)', wholeNumber({ min: 1, max: 9 })),
   data: optional('DIR', 'data directory of all nodes (./data/demo)', parsePath),
-  httpPort: withDefault('PORT', 'HTTP port of the first node; others follow (7070)', integer(1, 65_535), '7070'),
-  peerPort: withDefault('PORT', 'peer port of the first node; others follow (7100)', integer(1, 65_535), '7100'),
-  etcdPort: optional('PORT', 'first port of the experimental etcd API (2379, if free)', integer(1, 65_535)),
-  consolePort: optional('PORT', 'port of the console (the first HTTP port + 10)', integer(1, 65_535)),
+  httpPort: withDefault(
+    'PORT',
+    'HTTP port of the first node; others follow (7070)',
+    wholeNumber({ min: 1, max: 65_535 }),
+    '7070',
+  ),
+  peerPort: withDefault(
+    'PORT',
+    'peer port of the first node; others follow (7100)',
+    wholeNumber({ min: 1, max: 65_535 }),
+    '7100',
+  ),
+  etcdPort: optional(
+    'PORT',
+    'first port of the experimental etcd API (2379, if free)',
+    wholeNumber({ min: 1, max: 65_535 }),
+  ),
+  consolePort: optional('PORT', 'port of the console (the first HTTP port + 10)', wholeNumber({ min: 1, max: 65_535 })),
   open: toggle('open the console in a browser'),
   logLevel: startSettings.logLevel,
 } as const
@@ -56,7 +85,7 @@ const clientTlsDir = optional('DIR', 'use TLS, with the certificates in this dir
 /** These exist only as flags. The default stays below the 825 days that macOS accepts. */
 export const certSettings = {
   host: optional('NAME,…', 'names and IP addresses that HTTPS clients use', listOf(parseCertificateHost)),
-  days: withDefault('N', 'lifetime of the certificates (800)', integer(1, 3_650), '800'),
+  days: withDefault('N', 'lifetime of the certificates (800)', wholeNumber({ min: 1, max: 3_650 }), '800'),
 } as const
 
 export const importSettings = {
@@ -64,7 +93,7 @@ export const importSettings = {
   connect: optional('H:P,…', 'import into the cluster at these peer addresses', listOf(parseAddress)),
   tlsDir: clientTlsDir,
   tokenFile,
-  bytesPerSecMax: optional('SIZE', 'copy at most this much a second, like 5MiB', parseSize),
+  bytesPerSecMax: optional('SIZE', 'copy at most this much a second, like 5MiB', size({ min: 1, isRate: true })),
 } as const
 
 export const backupSettings = {
@@ -86,8 +115,6 @@ export const settingNames: readonly string[] = [
   ...new Set([startSettings, demoSettings, importSettings, clientSettings].flatMap((table) => Object.keys(table))),
 ]
 
-type Parse<T> = Setting<T>['parse']
-
 function optional<T>(argument: string, description: string, parse: Parse<T>): Setting<T> {
   return { argument, description, parse }
 }
@@ -100,48 +127,16 @@ function toggle(description: string) {
   return { description, parse: parseBoolean, default: false }
 }
 
-function integer(min: number, max: number): Parse<number> {
-  return (value) => {
-    const number = /^\d{1,9}$/.test(value) ? Number(value) : Number.NaN
-    if (number >= min && number <= max) return number
-    throw new Error(`a whole number from ${min} to ${max}`)
-  }
-}
-
-function oneOf<const T extends string>(values: readonly T[]): Parse<T> {
-  return (value) => {
-    if (values.includes(value as T)) return value as T
-    throw new Error(`one of ${values.join(', ')}`)
-  }
-}
-
-function listOf<T>(parse: Parse<T>): Parse<readonly T[]> {
-  return (value) => value.split(',').map((part) => parse(part.trim()))
-}
-
 function parseProcesses(value: string): number | 'auto' {
-  if (value === 'auto') return value
+  if (value.toLowerCase() === 'auto') return 'auto'
   if (/^[1-9]\d*$/.test(value) && Number(value) <= PROCESSES_MAX) return Number(value)
   throw new Error(`auto, or a whole number from 1 to ${PROCESSES_MAX}`)
-}
-
-function parseSize(value: string): number {
-  const [, amount, prefix = '', binary] = /^(\d{1,12}(?:\.\d+)?)(?:([kKMG])(i)?B)?$/.exec(value) ?? []
-  const bytes = Number(amount) * (binary ? 1_024 : 1_000) ** ['', 'K', 'M', 'G'].indexOf(prefix.toUpperCase())
-  if (bytes >= 1) return Math.round(bytes)
-  throw new Error('a number of bytes, like 500000, 500kB or 5MiB')
 }
 
 function parsePath(value: string): string {
   if (value === '') throw new Error('a path')
   if (/^(file:|~([/\\]|$))/i.test(value)) throw new Error('a full or relative path, without a leading "~" or "file:"')
   return value
-}
-
-function parseBoolean(value: string): boolean {
-  if (value === 'true' || value === '1') return true
-  if (value === 'false' || value === '0') return false
-  throw new Error('true or false')
 }
 
 function parseHostName(value: string): string {

@@ -149,6 +149,18 @@ describe('an unknown setting', () => {
 })
 
 describe('validation', () => {
+  it('takes units and any letter case from every source', () => {
+    const flags = { memoryMib: '2 GiB', processes: 'Auto' }
+    const environment = { CORDILLERA_INIT: 'True', CORDILLERA_LOG_LEVEL: 'DEBUG' }
+    expect(resolve(startSettings, { flags, environment, file: { drainWaitMs: '1m30s' } })).toMatchObject({
+      memoryMiB: 2_048,
+      processes: 'auto',
+      init: true,
+      logLevel: 'debug',
+      drainWaitMs: 90_000,
+    })
+  })
+
   it.each([
     ['data', '~/data'],
     ['data', 'file:///data'],

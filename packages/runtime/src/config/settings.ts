@@ -1,5 +1,5 @@
-import { nearest } from '@cordillera/base'
-import { invalidConfig, messageOf } from '../errors.js'
+import { nearest, type Parse, readField } from '@cordillera/base'
+import { invalidConfig } from '../errors.js'
 import { isPathArgument, refuseStrayCharacters } from './stray-characters.js'
 
 /**
@@ -10,8 +10,7 @@ export interface Setting<T> {
   /** Placeholder in the help text. Undefined for a boolean flag. */
   readonly argument?: string
   readonly description: string
-  /** Throws an Error whose message completes "--flag must be …". */
-  parse(text: string): T
+  readonly parse: Parse<T>
   readonly default?: T
 }
 
@@ -45,7 +44,7 @@ export function resolveSettings<Table extends SettingTable>(
   const values: Record<string, unknown> = {}
   for (const [name, setting] of Object.entries(table)) {
     const given = findValue(name, setting, sources)
-    values[name] = given === undefined ? setting.default : parseValue(setting, given)
+    values[name] = given === undefined ? setting.default : parseValue(given.place, given.text, setting.parse)
   }
   return values as SettingValues<Table>
 }
@@ -113,12 +112,11 @@ function jsonValueText(name: string, entry: unknown, fileName: string): string {
   throw invalidConfig(`"${name}" in ${fileName} must be a string, a number, true, false or a list of strings`)
 }
 
-function parseValue(setting: Setting<unknown>, { text, place }: GivenValue): unknown {
-  try {
-    return setting.parse(text)
-  } catch (cause) {
-    throw invalidConfig(`${place} must be ${messageOf(cause)}, not "${text}"`, cause)
-  }
+/** Throws CONFIG_INVALID with a message that begins with `place`, such as the name of a flag. */
+export function parseValue<T>(place: string, text: string, parse: Parse<T>): T {
+  const field = readField(place, text, parse)
+  if (field.problem !== undefined) throw invalidConfig(field.problem)
+  return field.value
 }
 
 function refuseUnknownVariables(environment: Readonly<Record<string, string | undefined>>, names: string[]): void {

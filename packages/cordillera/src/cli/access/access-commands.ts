@@ -1,14 +1,16 @@
 import type { AccessChanged, AccessCommand, AccessInfo } from '@cordillera/api'
-import { listIds } from '@cordillera/base'
-import { parseDurationMs } from '@cordillera/runtime'
-import { Argument, type Command, Option } from 'commander'
+import { duration, listIds, TTL_MS_MAX } from '@cordillera/base'
+import { parseValue } from '@cordillera/runtime'
+import { type Command, Option } from 'commander'
 import { type AddCommand, type CommandContext, show } from '../command-context.js'
+import { choiceArgument, choiceOption } from '../flag-values.js'
 import { jsonBody, withRemedy } from '../http/api-client.js'
 import { keysForAdminApi, showApiKey, tupleOption } from '../keys/key-arguments.js'
 import { wholePartsOf, withWholeParts } from '../keys/whole-parts.js'
 import { formatTable } from '../output/table.js'
 
 const TARGET = '/v1/admin/access'
+const parseLifetime = duration({ bareUnit: 's', min: 1, max: TTL_MS_MAX })
 
 export function addUserCommands(add: AddCommand): void {
   add('ls', 'list users, their roles and tokens', (context) => show(context, TARGET, formatUsers))
@@ -35,9 +37,7 @@ export function addRoleCommands(add: AddCommand): void {
     const grant = { role: name, access, ...keys, ...(wholeParts !== undefined && { wholeParts }) }
     return change(context, { action: 'grant', ...grant }, `Role ${name} may ${access} ${text}.`)
   })
-  withWholeParts(withKeys(grant)).addArgument(
-    new Argument('<ACCESS>', 'write includes read').choices(['read', 'write']),
-  )
+  withWholeParts(withKeys(grant)).addArgument(choiceArgument('<ACCESS>', 'write includes read', ['read', 'write']))
   const revoke = add('revoke <ROLE>', 'remove one grant of a role', (context) => {
     const { keys, text } = keysOf(context)
     return change(context, { action: 'revoke', role: context.args[0]!, ...keys }, `Revoked the grant for ${text}.`)
@@ -52,7 +52,7 @@ function withKeys(command: Command): Command {
   return command
     .option('--keyspace <name>', 'keyspace, both plain and hashed ("default")')
     .option('--prefix <key>', 'only keys with this prefix')
-    .addOption(new Option('--encoding <name>', 'encoding of the prefix').choices(['hex', 'base64url']))
+    .addOption(choiceOption('--encoding <name>', 'encoding of the prefix', ['hex', 'base64url']))
     .addOption(tupleOption())
 }
 
@@ -78,7 +78,7 @@ function changeTokens(context: CommandContext): Promise<void> {
   if (revokeAll === true) return change(context, { action: 'revoke-tokens', user }, `Revoked all tokens of ${user}.`)
   if (typeof revoke === 'string')
     return change(context, { action: 'revoke-tokens', user, tokenId: revoke }, 'Revoked the token.')
-  const lifetime = expires === undefined ? {} : { expiresInMs: parseDurationMs('--expires', String(expires)) }
+  const lifetime = expires === undefined ? {} : { expiresInMs: parseValue('--expires', String(expires), parseLifetime) }
   context.io.makeOutPrivate?.()
   return change(context, { action: 'create-token', user, ...lifetime })
 }

@@ -12,16 +12,19 @@ import {
   timeOf,
   verifyBackups,
 } from '@cordillera/backup'
-import { CordilleraError, keyToBytes, loadLazily, mebibytes, roughDuration, showKey } from '@cordillera/base'
+import {
+  CordilleraError,
+  duration,
+  keyToBytes,
+  loadLazily,
+  mebibytes,
+  roughDuration,
+  showKey,
+  tryParseTime,
+} from '@cordillera/base'
 import { type BackupInfo, type Cordillera, runJob } from '@cordillera/database'
 import { DEFAULT_KEYSPACE, ETCD_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import {
-  type backupSettings,
-  formatAddress,
-  invalidConfig,
-  parseDurationMs,
-  type SettingValues,
-} from '@cordillera/runtime'
+import { type backupSettings, formatAddress, invalidConfig, parseValue, type SettingValues } from '@cordillera/runtime'
 import { keepingAlive } from '../../library/backend.js'
 import { backUp, checkBackedUpKeyspace, infoOf, restoreInto, writableLocation } from '../../library/backup/jobs.js'
 import { makeTemporaryFolder, nodeHost } from '../../library/backup/node-host.js'
@@ -40,6 +43,7 @@ import {
   parseId,
   prompt,
 } from '../command-context.js'
+import { parseFlag } from '../flag-values.js'
 import { parseKey } from '../keys/key-arguments.js'
 import { statedWholePartsOf } from '../keys/whole-parts.js'
 import { progressLines } from '../output/progress-lines.js'
@@ -164,7 +168,7 @@ async function restore(context: Context): Promise<void> {
   const dryRun = flags.dryRun === true
   const options = {
     ...copyOptions(context),
-    at: parseMoment(flags.at as string | undefined),
+    at: parseFlag('--at', flags.at, parseMoment),
     ...(flags.toKeyspace !== undefined && { toKeyspace: flags.toKeyspace }),
     existing: flags.existing,
     config: flags.clusterConfig,
@@ -238,30 +242,23 @@ async function confirm({ io, signal }: Context): Promise<void> {
   if (answer !== 'yes') throw invalidConfig('nothing was restored, because the answer was not "yes"')
 }
 
-/** A time must name its zone. A guess could restore the wrong hour. */
-function parseMoment(text: string | undefined): Date | number | undefined {
-  if (text === undefined) return undefined
+function parseMoment(text: string): Date | number {
   if (/^\d{1,16}$/.test(text)) return Number(text)
-  const [, day] = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d(?::\d\d(?:\.\d{1,3})?)?(?:Z|[+-]\d\d:\d\d)$/.exec(text) ?? []
-  // `Date` turns February 30 into a day in March.
-  if (day !== undefined && Date.parse(text) > 0 && new Date(day).toISOString().startsWith(day)) return new Date(text)
-  throw invalidConfig(`--at must be a time with its zone, like 2026-12-22T03:09:30Z, or a version, not "${text}"`)
+  const wallMs = tryParseTime(text)
+  if (wallMs !== undefined) return new Date(wallMs)
+  throw new Error('a time with its zone, like 2026-12-22T03:09:30Z, or a version')
 }
 
 async function follow(context: Context): Promise<void> {
   const { flags, settings, signal } = context
-  const duration = (flag: string, text: string | boolean): number => {
-    const ms = parseDurationMs(flag, String(text))
-    // `--keep 7` counts backups for `create`, and must not mean seven seconds here.
-    if (ms >= 10 && /[a-z]$/.test(String(text))) return ms
-    throw invalidConfig(`${flag} must be a duration with a unit, like 10s or 14d, not "${text}"`)
-  }
+  // `--keep 7` counts backups for `create`, and must not mean seven seconds here.
+  const withUnit = duration({ min: 10 })
   let onProgress = progressLines(context, 'base')
   const options = {
     keyspace: flags.keyspace === undefined ? undefined : checkBackedUpKeyspace(String(flags.keyspace)),
-    keepMs: flags.keep === undefined ? undefined : duration('--keep', flags.keep),
-    intervalMs: duration('--interval', flags.interval ?? '10s'),
-    baseEveryMs: duration('--base-every', flags.baseEvery ?? '24h'),
+    keepMs: parseFlag('--keep', flags.keep, withUnit),
+    intervalMs: parseValue('--interval', String(flags.interval ?? '10s'), withUnit),
+    baseEveryMs: parseValue('--base-every', String(flags.baseEvery ?? '24h'), withUnit),
     bytesPerSecMax: settings.bytesPerSecMax,
     signal,
     onProgress: (progress: Parameters<typeof onProgress>[0]) => onProgress(progress),

@@ -2,11 +2,14 @@ import { loadLazily } from '@cordillera/base'
 import { backupSettings, type SettingTable } from '@cordillera/runtime'
 import type { Command } from 'commander'
 import type { CommandFlags, CommandIo } from '../command-context.js'
+import { choiceOption } from '../flag-values.js'
 import { tupleOption } from '../keys/key-arguments.js'
 import { withWholeParts } from '../keys/whole-parts.js'
 
 type WithSettings = (command: Command, table: SettingTable) => (flags: CommandFlags) => object
 type Action = 'create' | 'list' | 'verify' | 'restore' | 'follow' | 'import'
+
+const EXISTING_MODES = ['refuse', 'keep', 'replace']
 
 export function addBackupCommands(program: Command, withSettings: WithSettings, io: CommandIo): void {
   const backup = program.command('backup').description('create, check and restore backups')
@@ -40,8 +43,8 @@ export function addBackupCommands(program: Command, withSettings: WithSettings, 
   withPart(add('restore', 'write a backup into a directory or cluster', 'restore'))
     .option('--at <TIME>', 'a time like 2026-12-22T03:09Z, or a version (the newest)')
     .option('--to-keyspace <NAME>', 'write the keyspace under this name')
-    .option('--existing <MODE>', 'if keys exist: refuse, keep or replace (refuse)')
-    .option('--cluster-config <MODE>', 'users and settings: missing, replace or skip')
+    .addOption(choiceOption('--existing <MODE>', 'what to do if keys exist (refuse)', EXISTING_MODES))
+    .addOption(choiceOption('--cluster-config <MODE>', 'users and settings', ['missing', 'replace', 'skip']))
     .option('--dry-run', 'check and compare, but write nothing')
     .option('--ignore-clock', 'restore even a moment that is in the future')
     .option('--yes', 'do not ask before replacing')
@@ -59,6 +62,6 @@ export function addBackupCommands(program: Command, withSettings: WithSettings, 
     .option('--key <FILE>', 'the private key of that certificate')
     .option('--user <NAME>', 'an etcd user who may read all keys')
     .option('--password-file <FILE>', 'the password of that user')
-    .option('--existing <MODE>', 'if etcd keys exist: refuse, keep or replace (refuse)')
+    .addOption(choiceOption('--existing <MODE>', 'what to do if etcd keys exist (refuse)', EXISTING_MODES))
     .option('--yes', 'do not ask before replacing')
 }

@@ -1,7 +1,7 @@
 import { open } from 'node:fs/promises'
 import { gzipSync } from 'node:zlib'
-import { escapeControls, loadLazily } from '@cordillera/base'
-import { invalidConfig, messageOf, parseDurationMs } from '@cordillera/runtime'
+import { duration, escapeControls, loadLazily } from '@cordillera/base'
+import { invalidConfig, messageOf, parseValue } from '@cordillera/runtime'
 import type { CommandContext } from '../command-context.js'
 
 export async function debugBundle({ client, args, flags, print }: CommandContext): Promise<void> {
@@ -28,9 +28,7 @@ export async function debugBundle({ client, args, flags, print }: CommandContext
 }
 
 function shortDuration(flag: string, text: string | boolean | undefined): number {
-  const ms = parseDurationMs(flag, String(text))
-  if (ms >= 1 && ms <= 60_000) return ms
-  throw invalidConfig(`${flag} must be between 1ms and 60s, not "${text}"`)
+  return parseValue(flag, String(text), duration({ bareUnit: 's', min: 1, max: 60_000 }))
 }
 
 /** The mode of `open` does not apply to a file that exists. */

@@ -1,6 +1,7 @@
-import { CordilleraError, tryShowMsgpack, tryShowTuple } from '@cordillera/base'
+import { CordilleraError, listOf, oneOf, tryShowMsgpack, tryShowTuple } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
 import type { CommandFlags } from '../command-context.js'
+import { parseFlag } from '../flag-values.js'
 import { bytesFromApi } from './key-arguments.js'
 
 export const NOT_MSGPACK = 'Some values are not MessagePack or are too large, so they are shown as they are stored\n'
@@ -20,9 +21,7 @@ export interface Decoded {
 
 /** Reads `--decode` of a scan or watch. Throws CONFIG_INVALID. */
 export function entryDecoderOf({ decode, values }: CommandFlags) {
-  const names = decode?.toString().split(',') ?? []
-  if (names.some((name) => name !== 'tuple' && name !== 'msgpack'))
-    throw invalidConfig(`--decode must be tuple, msgpack or tuple,msgpack, not "${decode}"`)
+  const names = parseFlag('--decode', decode, listOf(oneOf(['tuple', 'msgpack']))) ?? []
   if (names.includes('msgpack') && values === false)
     throw invalidConfig('--decode msgpack needs the values; leave out --no-values')
   const tuples = names.includes('tuple')

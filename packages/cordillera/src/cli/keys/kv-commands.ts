@@ -1,9 +1,10 @@
 import { isUtf8 } from 'node:buffer'
 import type { CountAnswer, Keyspaces, ScanAnswer } from '@cordillera/api'
-import { CordilleraError, isoTime } from '@cordillera/base'
+import { CordilleraError, duration, isoTime, parseWallMs, TTL_MS_MAX } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { invalidConfig } from '@cordillera/runtime'
 import type { CommandContext, CommandFlags, CommandIo } from '../command-context.js'
+import { parseFlag, parseMs } from '../flag-values.js'
 import { type ApiRequest, keyTarget, queryOf, withRemedy } from '../http/api-client.js'
 import { formatTable } from '../output/table.js'
 import { entryDecoderOf, msgpackJson, NOT_MSGPACK } from './entry-decoder.js'
@@ -11,7 +12,7 @@ import { keysForApi, parseKey, showApiKey, showApiValue } from './key-arguments.
 import { wholePartsOf } from './whole-parts.js'
 
 export async function kvGet({ client, isJson, print, io, args: [key], flags }: CommandContext): Promise<void> {
-  const { body, headers } = await client.request(keyTarget(key!, flags))
+  const { body, headers } = await client.request(keyTarget(key!, withTimes(flags)))
   const decoded = flags.decode === undefined ? undefined : msgpackJson(body)
   if (!isJson) return io.out(decoded === undefined ? body : `${decoded}\n`)
   const expiresAt = headers['expires-at'] && Number(headers['expires-at'])
@@ -35,7 +36,7 @@ export function kvDel(context: CommandContext): Promise<void> {
 }
 
 export async function kvAdd({ client, print, args: [key, add = '1'], flags }: CommandContext): Promise<void> {
-  const { body } = await client.request(keyTarget(key!, { ...flags, add }), {
+  const { body } = await client.request(keyTarget(key!, { ...withTimes(flags), add }), {
     method: 'POST',
     headers: headersOf(flags),
   })
@@ -44,12 +45,12 @@ export async function kvAdd({ client, print, args: [key, add = '1'], flags }: Co
 }
 
 export function kvTouch(context: CommandContext): Promise<void> {
-  const { ttlMs, ...flags } = context.flags
+  const { ttlMs, ...flags } = withTimes(context.flags)
   return write({ ...context, flags: { ...flags, touch: ttlMs } }, { method: 'POST', headers: headersOf(flags) })
 }
 
 async function write({ client, print, args: [key], flags }: CommandContext, request: ApiRequest): Promise<void> {
-  const { headers } = await client.request(keyTarget(key!, flags), request)
+  const { headers } = await client.request(keyTarget(key!, withTimes(flags)), request)
   const version = versionOf(headers.etag)
   print({ version }, `version ${version}\n`)
 }
@@ -142,6 +143,16 @@ const VALUE_CHARS_SHOWN = 60
 
 function shorten(value: string): string {
   return value.length <= VALUE_CHARS_SHOWN ? value : `${value.slice(0, VALUE_CHARS_SHOWN)}…`
+}
+
+/** Converts the flags that hold times to the milliseconds of the HTTP API. */
+function withTimes(flags: CommandFlags): CommandFlags {
+  return {
+    ...flags,
+    ttlMs: parseFlag('--ttl-ms', flags.ttlMs, duration({ bareUnit: 'ms', min: 1, max: TTL_MS_MAX }))?.toString(),
+    expiresAt: parseFlag('--expires-at', flags.expiresAt, parseWallMs)?.toString(),
+    maxStalenessMs: parseFlag('--max-staleness-ms', flags.maxStalenessMs, parseMs)?.toString(),
+  }
 }
 
 function headersOf({ ifMatch, ifNoneMatch, idempotencyKey }: CommandFlags): Record<string, string> {

@@ -4,8 +4,9 @@ import type { GrantedLock } from '@cordillera/api'
 import { CordilleraError, every, hasCode, roughDuration, withinWait } from '@cordillera/base'
 import { lockUnanswered, mayRepeat, renewalMs, safeMs } from '@cordillera/coordination'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import { delay, invalidConfig, PauseAwareClock, SystemClock } from '@cordillera/runtime'
+import { delay, PauseAwareClock, parseValue, SystemClock } from '@cordillera/runtime'
 import { type CommandContext, ExitStatus } from '../command-context.js'
+import { parseFlag, parseMs } from '../flag-values.js'
 import { queryOf } from '../http/api-client.js'
 import { EndpointFailover } from '../http/endpoint-failover.js'
 import { errorLine } from '../output/print-error.js'
@@ -51,7 +52,8 @@ export async function lockRun(context: CommandContext): Promise<void> {
   if (!context.io.isTerminal) process.on('SIGTSTP', staysAwake)
   let watchdog: Watchdog | undefined
   try {
-    const granted = await lock.acquire(parseMs('--wait-ms', context.flags.waitMs), interrupt.signal)
+    const waitMs = parseFlag('--wait-ms', context.flags.waitMs, parseMs) ?? Number.POSITIVE_INFINITY
+    const granted = await lock.acquire(waitMs, interrupt.signal)
     interrupt.signal.throwIfAborted()
     watchdog = new Watchdog((reason) => context.io.err(`cordillera: the job's watchdog has failed: ${reason}\n`))
     const job = start(context, granted, lock, watchdog)
@@ -154,7 +156,7 @@ class HttpLock {
   #renewedAt = 0
 
   constructor({ client, args: [name], flags }: CommandContext) {
-    this.ttlMs = parseMs('--ttl-ms', flags.ttlMs)
+    this.ttlMs = parseValue('--ttl-ms', String(flags.ttlMs), parseMs)
     this.#failover = new EndpointFailover(client)
     const id = `${hostname()
       .replace(/[^!-~]/g, '')
@@ -267,10 +269,4 @@ class HttpLock {
     await delay(FAILOVER_PAUSE_MS)
     await this.#failover.moveOn()
   }
-}
-
-function parseMs(flag: string, text: string | boolean | undefined): number {
-  if (text === undefined) return Number.POSITIVE_INFINITY
-  if (/^\d{1,15}$/.test(String(text))) return Number(text)
-  throw invalidConfig(`${flag} must be a whole number of milliseconds, not "${text}"`)
 }

@@ -1,6 +1,6 @@
 import type { ClusterSettings } from '@cordillera/api'
-import { nearest } from '@cordillera/base'
-import { invalidConfig } from '@cordillera/runtime'
+import { nearest, type SettingSchema, type SettingValue, settingParser } from '@cordillera/base'
+import { invalidConfig, parseValue } from '@cordillera/runtime'
 import { type CommandContext, show } from '../command-context.js'
 import { type ApiClient, jsonBody, withRemedy } from '../http/api-client.js'
 import { type Cell, formatTable } from '../output/table.js'
@@ -37,14 +37,6 @@ async function change(context: CommandContext, patch: object, schemas: SettingSc
   await withRemedy(RETRY_IS_SAFE, () => show(context, target, format, request))
 }
 
-interface SettingSchema {
-  readonly description?: string
-  readonly type?: string
-  readonly minimum?: number
-  readonly maximum?: number
-}
-
-type SettingValue = boolean | number | string
 type SettingSchemas = Readonly<Record<string, SettingSchema>>
 
 /** Uses the node's OpenAPI document, so that an older command works with a newer node. */
@@ -79,19 +71,9 @@ export function patchOf(pairs: readonly string[], schemas: SettingSchemas): Reco
     if (name === '') throw invalidConfig(`expected name=value, not "${pair}"`)
     checkName(name, schemas)
     if (Object.hasOwn(patch, name)) throw invalidConfig(`${name} is given twice`)
-    patch[name] = settingOf(name, text, schemas[name]!)
+    patch[name] = parseValue(name, text, settingParser(name, schemas[name]!))
   }
   return patch
-}
-
-function settingOf(name: string, text: string, { type }: SettingSchema): SettingValue {
-  if (type === 'string') return text
-  if (type === 'boolean') {
-    if (text === 'true' || text === 'false') return text === 'true'
-    throw invalidConfig(`${name} must be true or false, not "${text}"`)
-  }
-  if (/^\d+(?:\.\d+)?$/.test(text)) return Number(text)
-  throw invalidConfig(`${name} must be a number without a unit, not "${text}"`)
 }
 
 function checkName(name: string, schemas: SettingSchemas): void {

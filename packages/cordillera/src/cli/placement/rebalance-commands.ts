@@ -1,7 +1,7 @@
 import type { PauseState, RebalanceNode, RebalancePlan, RebalanceStatus } from '@cordillera/api'
-import { mebibytes, roughDuration } from '@cordillera/base'
-import { parseDurationMs } from '@cordillera/runtime'
+import { duration, mebibytes, PAUSE_BOUNDS_MS, roughDuration } from '@cordillera/base'
 import { type AddCommand, type CommandContext, ExitStatus, parseId, parseWeight, show } from '../command-context.js'
+import { parseFlag } from '../flag-values.js'
 import { jsonBody } from '../http/api-client.js'
 import { fetchSchemas, patchOf } from '../maintenance/settings-commands.js'
 import { cellText, formatFields, formatTable } from '../output/table.js'
@@ -29,7 +29,8 @@ export function addRebalanceCommands(add: AddCommand): void {
 }
 
 const post = (command: 'pause' | 'resume') => async (context: CommandContext) => {
-  const body = jsonBody({ durationMs: context.flags.for && parseDurationMs('--for', String(context.flags.for)) })
+  const durationMs = parseFlag('--for', context.flags.for, duration({ bareUnit: 's', ...PAUSE_BOUNDS_MS }))
+  const body = jsonBody({ durationMs })
   const { pause } = await context.client.json<PauseState>(`${REBALANCE_PATH}/${command}`, { method: 'POST', ...body })
   context.print({ pause }, `rebalancing is ${pause === null ? 'on' : `paused until ${pause.until ?? RESUME}`}\n`)
 }

@@ -1,8 +1,8 @@
 import type { RebalanceStatus } from '@cordillera/api'
-import { hasCode, retry, unavailable } from '@cordillera/base'
-import { messageOf, parseDurationMs, SystemClock, systemRandom } from '@cordillera/runtime'
-import { Argument } from 'commander'
+import { duration, hasCode, retry, unavailable } from '@cordillera/base'
+import { messageOf, SystemClock, systemRandom } from '@cordillera/runtime'
 import { type AddCommand, type CommandContext, ExitStatus } from '../command-context.js'
+import { choiceArgument, parseFlag } from '../flag-values.js'
 import { progressBar } from '../output/progress-lines.js'
 import { REBALANCE_PATH, withTime, workText } from './rebalance-commands.js'
 
@@ -22,7 +22,7 @@ const CHECK_MS_MAX = 10_000
 
 export function addWaitCommand(add: AddCommand): void {
   add('wait', 'wait until a node is alive, ready or stoppable, or the cluster is balanced', waitForState)
-    .addArgument(new Argument('<STATE>', 'the state to wait for').choices(Object.keys(CHECKS)))
+    .addArgument(choiceArgument('<STATE>', 'the state to wait for', Object.keys(CHECKS)))
     .option('--timeout <duration>', 'give up after this long; 0 checks once (60s; no limit for balanced)')
 }
 
@@ -34,7 +34,7 @@ async function waitForState(context: CommandContext): Promise<void> {
   const clock = new SystemClock()
   // A rebalance can take hours.
   const timeout = flags.timeout ?? (state === 'balanced' ? undefined : '60s')
-  const deadlineMs = timeout === undefined ? Infinity : clock.now() + parseDurationMs('--timeout', String(timeout))
+  const deadlineMs = clock.now() + (parseFlag('--timeout', timeout, duration({ bareUnit: 's' })) ?? Infinity)
   const bar = progressBar(context)
   let reason: string | undefined
   function expectBalanced(status: RebalanceStatus): void {

@@ -53,6 +53,7 @@ it('restores keyspaces, sublevels, binary keys and expiries into a new directory
   expect((await db.backup(backups)).writtenBytes).toBeLessThan(2_000)
 
   expect(await restore(backups, target, { at: info.time, dryRun: true })).toMatchObject({ written: 3 })
+  expect(await restore(backups, target, { at: info.time.getTime(), dryRun: true })).toMatchObject({ at: info.at })
   expect(readdirSync(dirname(target))).toEqual([])
   const config = ['keyspace default', 'keyspace empty', 'keyspace other']
   expect(await restore(backups, target, { at: info.time })).toEqual({
@@ -209,6 +210,10 @@ it('the commands create, list and restore, and ask before they replace', async (
   })
   for (const answer of [undefined, '', 'no\n']) {
     expect(await cli(`restore ${data} --existing replace`, answer)).toMatchObject(failure('CONFIG_INVALID'))
+  }
+  expect(await cli(`restore ${data} --existing REPLACE`)).toMatchObject({ err: expect.stringContaining('add --yes') })
+  for (const at of [Date.parse(time), time.replace('Z', '000+0000')]) {
+    expect(await cli(`restore ${data} --existing Keep --dry-run --at ${at}`)).toMatchObject({ status: 0 })
   }
   expect(await db.get('a')).toBe('new')
   expect(await cli(`restore ${data} --existing replace --at ${time}`, 'yes\n')).toMatchObject({

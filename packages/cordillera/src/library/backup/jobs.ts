@@ -181,11 +181,13 @@ function momentOf(at: unknown): PointInTime | undefined {
   if (at === undefined) return undefined
   // Test frameworks may replace the class `Date`.
   const isDate = typeof (at as Date | null)?.getTime === 'function'
-  const earliest = isDate ? (at as Date).getTime() * TIMESTAMPS_PER_MS : (at as number)
-  if (isInSeconds(isDate ? (at as Date).getTime() : at))
-    throw badRequest('at looks like seconds since 1970; give a date, or a version, which is in microseconds')
+  const given = isDate ? (at as Date).getTime() : (at as number)
+  // These are the years 2001 to 2286 in milliseconds. As versions, they would lie in 1970.
+  const isTime = isDate || (typeof at === 'number' && at >= 1e12 && at < 1e13)
+  const earliest = isTime ? given * TIMESTAMPS_PER_MS : given
+  if (isInSeconds(given)) throw badRequest('at looks like seconds since 1970; multiply it by 1000, or give a date')
   if (!Number.isSafeInteger(earliest) || earliest < 1) throw badRequest('at must be a valid Date, or a version')
-  return { earliest, latest: isDate ? earliest + TIMESTAMPS_PER_MS - 1 : earliest }
+  return { earliest, latest: isTime ? earliest + TIMESTAMPS_PER_MS - 1 : earliest }
 }
 
 function checkCopyOptions({ signal, bytesPerSecMax, onProgress }: CopyOptions): CopyOptions {
