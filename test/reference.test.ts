@@ -120,8 +120,9 @@ test(`the reference has every command (${RECORD})`, async () => {
     'Commands',
     `Every command takes \`--help\`, and \`cordillera --version\` prints the release. A command that fails
 prints its [error code](errors.md) to standard error, and exits with 1. A value in parentheses is the
-default. Many flags can also come from [the environment or a file](settings.md). A command takes
-arguments only if its section begins with a usage line.`,
+default. Sizes and durations take [units](../operating.md#units). Many flags can also come from
+[the environment or a file](settings.md). A command takes arguments only if its section begins with a
+usage line.`,
     table(['command', 'purpose'], overview),
     '## Common flags',
     'The commands that ask a running node take these.',
@@ -156,8 +157,8 @@ test(`the reference has every setting (${RECORD})`, async () => {
     'Settings',
     '## Settings of a cluster',
     `These apply to all nodes, and change while they run: \`cordillera settings set replicas=5\`. Sizes are
-in bytes, and times in milliseconds. A setting follows the default of the running release until you
-set it, and again after \`cordillera settings reset NAME\`.`,
+in bytes and times in milliseconds, unless you [give a unit](../operating.md#units). A setting follows
+the default of the running release until you set it, and again after \`cordillera settings reset NAME\`.`,
     table(['setting', 'default', 'bounds', 'meaning'], clusterRows),
     '## Settings of a command',
     `A flag overrides a variable, which overrides the JSON file that \`--config\` or \`CORDILLERA_CONFIG\`

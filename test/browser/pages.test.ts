@@ -443,6 +443,59 @@ test('a rebalance can be planned, paused and watched, and lost ranges are recove
   tab.expectNoFaults()
 })
 
+test('settings, a pause and an expiry take units, and a refusal says what to type', async () => {
+  const node = await startNode()
+  const tab = await ConsolePage.open(node.url)
+  const { page, dialog } = tab
+  const isDisabled = (name: string) => page.getByRole('button', { name, exact: true }).last().isDisabled()
+
+  await tab.visit('settings', 'rangeSplitBytes')
+  for (const [name, wrong, reason, right] of [
+    ['movesPerNodeMax', '2.5', 'a whole number from 1 to 64', '3'],
+    ['rebalancePausedUntilMs', '1 h', 'a time with its zone', '0'],
+    ['rangeSplitBytes', '100', 'a size from 64KiB to 16GiB', '100 MB'],
+    ['deadNodeAfterMs', '10', 'a duration from 1s to 7d', '10m'],
+    ['balanceTolerance', '20', 'a number from 0 to 1, like 0.2 or 20%', '20%'],
+  ] as const) {
+    await page.getByLabel(name, { exact: true }).fill(wrong)
+    await tab.sees(`${name} must be ${reason}`)
+    expect(await isDisabled('Review')).toBe(true)
+    await page.getByLabel(name, { exact: true }).fill(right)
+  }
+  await tab.press('Review')
+  await tab.press('Save', dialog)
+  await dialog.waitFor({ state: 'detached' })
+  expect(await node.json('/v1/admin/settings/chosen')).toEqual({
+    movesPerNodeMax: 3,
+    rangeSplitBytes: 100_000_000,
+    deadNodeAfterMs: 600_000,
+    balanceTolerance: 0.2,
+  })
+
+  await tab.visit('rebalance', 'Nodes to add')
+  await tab.press('Pause')
+  await dialog.getByRole('textbox').fill('40d')
+  await tab.sees('The pause must be a duration with a unit from 1s to 30d', dialog)
+  expect(await isDisabled('Pause')).toBe(true)
+  await dialog.getByRole('textbox').fill('30m')
+  const pause = page.waitForRequest('**/rebalance/pause*')
+  await tab.press('Pause', dialog)
+  expect((await pause).postDataJSON()).toEqual({ durationMs: 1_800_000 })
+  await dialog.waitFor({ state: 'detached' })
+
+  await tab.visit('keys', 'Choose a key')
+  await tab.press('New key')
+  await dialog.getByLabel('Key', { exact: true }).fill('session')
+  await dialog.getByLabel('Expires after').fill('0')
+  await tab.sees('The expiry must be a duration from 1ms to 36500d', dialog)
+  expect(await isDisabled('Save')).toBe(true)
+  await dialog.getByLabel('Expires after').fill('10m')
+  const write = page.waitForResponse((response) => response.request().method() === 'PUT')
+  await tab.press('Save', dialog)
+  expect([(await write).ok(), new URL((await write).url()).searchParams.get('ttlMs')]).toEqual([true, '600000'])
+  tab.expectNoFaults()
+})
+
 test('a chosen setting is marked and can be reset, and even replicas are refused', async () => {
   const node = await startNode()
   await node.json('/v1/admin/settings', { method: 'PUT', body: '{"movesPerNodeMax":4}' })

@@ -184,7 +184,7 @@ function addKv(add: AddCommand): void {
     .addOption(new Option('--if-none-match', 'only if the key does not exist').conflicts('ifMatch'))
     .option('--ttl-ms <ms>', 'delete the key after this long, such as 500 or 10m')
     .addOption(
-      new Option('--expires-at <time>', 'delete the key at 2030-12-22T03:09Z, or at ms since 1970').conflicts('ttlMs'),
+      new Option('--expires-at <time>', 'delete the key at this time, such as 2030-12-22T03:09Z').conflicts('ttlMs'),
     )
   write('del <key>', 'delete a key', kvDel)
   const count = write('add <key> [number]', 'add to a counter and print the sum; by default 1', kvAdd)
