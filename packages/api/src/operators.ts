@@ -26,7 +26,7 @@ export type OperatorRequest =
       /** The expected `epoch.version`. */
       readonly version?: number
     }
-  | { readonly kind: 'merge'; readonly rangeId: number; readonly version?: number }
+  | { readonly kind: 'merge'; readonly rangeId: number; readonly version?: number; readonly rightVersion?: number }
   | { readonly kind: 'transfer-leader'; readonly rangeId: number; readonly nodeId: number }
   | { readonly kind: 'change-replicas'; readonly rangeId: number; readonly add?: number; readonly remove?: number }
   | {
@@ -119,7 +119,10 @@ const VersionSchema = Type.Integer({
   description: 'Expected `epoch.version` of the range. If it was split or merged since, the answer is CONFLICT.',
 })
 
-export const MergeBody = StrictObject({ version: Type.Optional(VersionSchema) })
+export const MergeBody = StrictObject({
+  version: Type.Optional(VersionSchema),
+  rightVersion: Type.Optional(Type.Integer({ ...Id, description: 'Like `version`, for the right neighbour.' })),
+})
 export type MergeBody = Static<typeof MergeBody>
 
 export const SplitBody = StrictObject({

@@ -85,9 +85,18 @@ export class ControlPlane {
       logger,
     })
     this.safeStop = new SafeStopCheck({ rpc, links, members, replicas, clock })
-    const placement = new PlacementClient({ rpc, router, table, operations, safeStop: this.safeStop, clock })
+    const placement = new PlacementClient({ rpc, router, table, operations, safeStop: this.safeStop, protocol, clock })
     this.placement = placement
-    this.presplitter = new RangePresplitter({ rpc, operations, finder, members, placement, clock, random })
+    this.presplitter = new RangePresplitter({
+      rpc,
+      operations,
+      finder,
+      members,
+      placement,
+      isStandalone: isStandalone(config),
+      clock,
+      random,
+    })
     const rows = new SystemRowRefresher({ rpc, logger, nodes })
     this.#rows = rows
     this.access = new AccessControlTable({ table, rows, authenticator })

@@ -12,12 +12,14 @@ import type {
 } from '@cordillera/api'
 import {
   CordilleraError,
+  type CurrentProtocol,
   hasCode,
   ignoreCoded,
   isInterruption,
   isoTime,
   mapLimited,
   type NodeId,
+  Protocol,
   type RangeId,
   sleep,
   unavailable,
@@ -26,6 +28,7 @@ import { gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RpcMethod } from '@cordillera/rpc'
 import { COMMAND_MS, commands } from './driver/commands.js'
 import { NOT_HERE } from './driver/placement-driver.js'
+import { requireRightNeighbour } from './operators/operator-builder.js'
 import { describeOperator } from './operators/operator-info.js'
 import type { PlacementContext } from './placement-context.js'
 import type { ScatterRequest } from './rules/scatter.js'
@@ -35,6 +38,7 @@ import { changeSettings, readChosenSettings, readSettings } from './tables/clust
 export interface PlacementClientDeps
   extends Pick<PlacementContext, 'rpc' | 'router' | 'table' | 'operations' | 'clock'> {
   readonly safeStop: SafeStopCheck
+  readonly protocol: CurrentProtocol
 }
 
 /** Well below an election timeout, so that a command finds a new driver soon. */
@@ -58,6 +62,10 @@ export class PlacementClient {
   }
 
   async startOperator(request: OperatorRequest): Promise<OperatorInfo> {
+    const { operations, protocol } = this.#deps
+    // During an upgrade, the driver may run a release that ignores `rightVersion`.
+    if (request.kind === 'merge' && request.rightVersion !== undefined && protocol.current < Protocol.rightVersion)
+      await requireRightNeighbour(operations, await operations.finder.require(request.rangeId), request.rightVersion)
     const record = await this.call(commands.start, request)
     // A drain often deposes the driver, which may store the next command after its successor has
     // read the table. Asking for that operator makes the successor judge later commands by it.

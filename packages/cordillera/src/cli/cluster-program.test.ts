@@ -167,6 +167,7 @@ describe('a command', () => {
     ['range split 2 --at-version 3', '/ranges/2/split', { version: 3 }],
     ['range merge 2', '/ranges/2/merge', {}],
     ['range merge 2 --at-version 3', '/ranges/2/merge', { version: 3 }],
+    ['range merge 2 --right-version 4', '/ranges/2/merge', { rightVersion: 4 }],
     ['range transfer-leader 2 --to 3', '/ranges/2/transfer-leader', { node: 3 }],
     ['range move 2 --from 1 --to 4', '/ranges/2/replicas', { add: 4, remove: 1 }],
   ])('%s', async (line, target, body) => {

@@ -129,7 +129,8 @@ function addRanges(add: AddCommand): void {
     .option('--all', 'list all such ranges; with --unsafe, recover them')
     .option('--unsafe', 'accept that writes may be lost; asks first')
     .option('--yes', 'do not ask')
-  for (const command of [withAtVersion(split), withAtVersion(merge), transfer, move, recover]) withWait(command)
+  withAtVersion(merge).option('--right-version <N>', 'only if the right neighbour is at this version')
+  for (const command of [withAtVersion(split), merge, transfer, move, recover]) withWait(command)
 }
 
 /** `--at-version` keeps a repeated command from splitting or merging twice. */

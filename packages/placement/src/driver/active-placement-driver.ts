@@ -48,7 +48,7 @@ import { NodeCapacityEstimator } from '../rules/node-capacity-estimator.js'
 import { isTrusted, wasDownSince } from '../rules/node-liveness.js'
 import type { Decision, Operator } from '../rules/operator.js'
 import { RangeLoadSmoother } from '../rules/range-load-smoother.js'
-import { decideScatter, type ScatterRequest } from '../rules/scatter.js'
+import { decideScatter, SCATTER_REASON, type ScatterRequest } from '../rules/scatter.js'
 import { readSettings } from '../tables/cluster-settings.js'
 import { inheritMembership, NodeMembershipTable } from '../tables/node-membership-table.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
@@ -314,8 +314,8 @@ export class ActivePlacementDriver {
     const state = this.tryClusterState()
     const operators = state ? decideScatter(state, request) : []
     if (operators === 'done' || this.#settings?.placementEnabled === false) return true
-    const reason = { kind: 'balance-replicas', code: 'scatter', detail: 'by command, import or restore' } as const
-    for (const operator of operators) void this.#startOperator({ ...reason, operator })
+    for (const operator of operators)
+      void this.#startOperator({ kind: 'balance-replicas', operator, ...SCATTER_REASON })
     return false
   }
 

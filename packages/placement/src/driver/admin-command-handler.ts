@@ -28,6 +28,7 @@ import type { DecommissionAnswer } from '../rules/decommission.js'
 import { explainRange } from '../rules/explain.js'
 import { REASONS } from '../rules/reasons.js'
 import { isSilent } from '../rules/rebalance-forecast.js'
+import { SCATTER_REASON } from '../rules/scatter.js'
 import { mustSplitFirst } from '../rules/split-first.js'
 import { stopObstacle } from '../rules/stop-obstacle.js'
 import { awaitCommandsReported } from './await-commands-reported.js'
@@ -71,6 +72,9 @@ export class AdminCommandHandler {
       obstacle: stopObstacle(driver.active.clusterState(), nodeId, unavailability) ?? null,
     }))
     rpc.handle(commands.scatter, (request) => driver.active.scatter(request))
+    rpc.handle(commands.recordSplits, (splits) =>
+      driver.active.operators.recordSplits(splits, `${SCATTER_REASON.code}: ${SCATTER_REASON.detail}`),
+    )
     rpc.handle(commands.refresh, () => driver.active.refresh())
     rpc.handle(commands.recover, (request) => this.#recover(request))
     rpc.handle(commands.systemRecovered, ({ version }) => {

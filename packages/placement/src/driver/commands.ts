@@ -1,6 +1,6 @@
 import { type RpcMethod, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { type OperatorRecord, operatorSchema } from '../operators/operator.js'
+import { finishedSplitSchema, type OperatorRecord, operatorSchema } from '../operators/operator.js'
 import { operatorRequestSchema } from '../operators/operator-info.js'
 
 /** Longer than the driver waits within a command, so that its own answer arrives first. */
@@ -46,6 +46,7 @@ export const commands = {
   explain: command('explain-range', schema.id, v.array(explanation)),
   stopObstacle: command('stop-obstacle', stopCheck, v.object({ obstacle: v.nullable(v.string()) }), STOP_CHECK_MS),
   scatter: command('scatter', scatter, v.boolean()),
+  recordSplits: command('record-splits', v.array(finishedSplitSchema), schema.nothing),
   refresh: command('refresh-settings', v.null(), schema.nothing),
   recover: command('recover-range', recovery, operator, RECOVER_COMMAND_MS),
   systemRecovered: command('system-recovered', v.object({ version: schema.id }), operator, RECOVER_COMMAND_MS),

@@ -50,17 +50,12 @@ export class OperatorBuilder {
     if (range.rangeId === SYSTEM_RANGE_ID && (request.kind === 'split' || request.kind === 'merge')) {
       throw conflict('the system range cannot be split or merged')
     }
-    const wanted = request.kind === 'split' || request.kind === 'merge' ? request.version : undefined
-    if (wanted !== undefined && wanted !== range.epoch.version) {
-      throw conflict(
-        `range ${range.rangeId} is at version ${range.epoch.version}, not ${wanted}: it has split or merged`,
-      )
-    }
+    if (request.kind === 'split' || request.kind === 'merge') assertVersion(range, request.version)
     switch (request.kind) {
       case 'split':
         return this.#planSplit(range, request.key)
       case 'merge':
-        return this.#planMerge(range)
+        return this.#planMerge(range, request.rightVersion)
       case 'transfer-leader':
         return this.#planTransfer(range, request.nodeId)
       default:
@@ -149,14 +144,10 @@ export class OperatorBuilder {
     return { kind: 'split', rangeId, version: epoch.version, key, rightId }
   }
 
-  async #planMerge({ rangeId, end }: Descriptor): Promise<RangeTask> {
-    if (end === null) throw conflict(`range ${rangeId} is the last one and has no right neighbour`)
-    const right = await this.#deps.operations.finder.findHolder(end)
-    if (right === undefined || right.start !== end) {
-      throw new CordilleraError('UNAVAILABLE', { detail: `the right neighbour of range ${rangeId} could not be found` })
-    }
+  async #planMerge(left: Descriptor, rightVersion: number | undefined): Promise<RangeTask> {
+    const right = await requireRightNeighbour(this.#deps.operations, left, rightVersion)
     const attempt = await this.#deps.operations.mergeAttempts.allocate()
-    return { kind: 'merge', rangeId, rightId: right.rangeId, key: end, attempt }
+    return { kind: 'merge', rangeId: left.rangeId, rightId: right.rangeId, key: right.start, attempt }
   }
 
   #planTransfer({ rangeId, replicas }: Descriptor, nodeId: NodeId): RangeTask {
@@ -215,6 +206,24 @@ export class OperatorBuilder {
     const remedy = membership === 'draining' ? 'undrain' : 'recommission'
     throw conflict(`node ${nodeId} is ${membership}: ${remedy} it first`)
   }
+}
+
+function assertVersion({ rangeId, epoch }: Descriptor, wanted: number | undefined): void {
+  if (wanted === undefined || wanted === epoch.version) return
+  throw conflict(`range ${rangeId} is at version ${epoch.version}, not ${wanted}: it has split or merged`)
+}
+
+/** Rejects with `CONFLICT` if there is no such range, or if it is not at the given version. */
+export async function requireRightNeighbour(
+  { finder }: RangeOperations,
+  { rangeId, end }: Descriptor,
+  version: number | undefined,
+): Promise<Descriptor> {
+  if (end === null) throw conflict(`range ${rangeId} is the last one and has no right neighbour`)
+  const right = await finder.findHolder(end)
+  if (right?.start !== end) throw unavailable(`the right neighbour of range ${rangeId} could not be found`)
+  assertVersion(right, version)
+  return right
 }
 
 /** The task occupies the range, so that no merge can remove the boundary meanwhile. */

@@ -14,6 +14,7 @@ import {
 import { systemKey } from '@cordillera/ranges'
 import type { IdAllocator, SystemTable } from '@cordillera/router'
 import {
+  type FinishedSplit,
   type OperatorRecord,
   type OperatorSubject,
   type OperatorTask,
@@ -61,7 +62,7 @@ const ATTEMPT_MS = 5_000
 /** Keeps a failing step from spinning. With `ATTEMPT_MS`, it fits into `CONFLICT_WAIT_MS`. */
 const PAUSE_MS = 300
 /** Commands count separately, so that a wave of automatic operators cannot displace them. */
-const FINISHED_MAX = 200
+export const FINISHED_MAX = 200
 const FINAL_CODES: readonly string[] = ['CONFLICT', 'BAD_REQUEST', 'NOT_FOUND']
 const BUG = { code: 'INTERNAL', detail: 'internal error; look for operator-failed in the logs of the nodes' }
 
@@ -198,6 +199,31 @@ export class OperatorController {
     } finally {
       for (const subject of subjects) this.#starting.delete(subject)
     }
+  }
+
+  /** Lists splits that needed no operator among the finished ones. A repeated call adds nothing. */
+  async recordSplits(splits: readonly FinishedSplit[], reason: string): Promise<undefined> {
+    const { ids, table } = this.#deps
+    const known = new Set(this.#finished.map(({ task }) => task.kind === 'split' && task.rightId))
+    const unknown = splits.filter(({ rightId }) => !known.has(rightId))
+    if (unknown.length === 0) return
+    const firstId = await ids.allocate(unknown.length)
+    const records = unknown.map(
+      ({ startedAtMs, endedAtMs, ...split }, i): OperatorRecord => ({
+        operatorId: firstId + i,
+        state: 'done',
+        task: { kind: 'split', ...split },
+        reason,
+        step: 'done',
+        startedAtMs,
+        deadlineMs: endedAtMs,
+        endedAtMs,
+        result: { left: split.rangeId, right: split.rightId },
+      }),
+    )
+    this.#finished.push(...records)
+    await Promise.all(records.map((record) => table.put(keyOf(record), record, 0)))
+    await this.#pruneFinished()
   }
 
   /** Resolves when the operator ends, or with its current state within `timeoutMs`. */

@@ -11,7 +11,7 @@ const version = v.exactOptional(v.number())
 
 export const operatorRequestSchema: v.GenericSchema<OperatorRequest> = v.variant('kind', [
   v.object({ kind: v.literal('split'), rangeId, key: v.exactOptional(v.string()), version }),
-  v.object({ kind: v.literal('merge'), rangeId, version }),
+  v.object({ kind: v.literal('merge'), rangeId, version, rightVersion: version }),
   v.object({ kind: v.literal('transfer-leader'), rangeId, nodeId }),
   v.object({
     kind: v.literal('change-replicas'),

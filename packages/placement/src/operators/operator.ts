@@ -7,13 +7,16 @@ const { id, nodeId, rangeId } = schema
 /** `drain` moves all leaders off a node and `decommission` all replicas. The others undo that. */
 export const NODE_TASK_KINDS = ['drain', 'undrain', 'decommission', 'recommission'] as const
 
+const split = { rangeId, version: id, key: v.string(), rightId: rangeId }
+
+/** A split that a scatter has made without an operator. The times are wall-clock times. */
+export const finishedSplitSchema = v.object({ ...split, startedAtMs: v.number(), endedAtMs: v.number() })
+export type FinishedSplit = Infer<typeof finishedSplitSchema>
+
 const task = v.variant('kind', [
   v.object({
     kind: v.literal('split'),
-    rangeId,
-    version: id,
-    key: v.string(),
-    rightId: rangeId,
+    ...split,
     /** A user asked for this split, so only a user can merge the halves again. */
     isPinned: v.exactOptional(v.literal(true)),
   }),

@@ -1,5 +1,5 @@
 import type { RebalanceBlocker, RebalancePlanRequest } from '@cordillera/api'
-import { CordilleraError, conflict, listIds, type NodeId, type RangeId } from '@cordillera/base'
+import { CordilleraError, conflict, listIds, type NodeId, type RangeId, roughDuration } from '@cordillera/base'
 import { hasQuorum } from '../rules/candidates.js'
 import type { ClusterState, PlacementSettings, ReportedNode } from '../rules/cluster-state.js'
 import { decideDecommission } from '../rules/decommission.js'
@@ -112,7 +112,8 @@ export function* faultBlockers(
     // The rules do not wait for a node without voters, but the copies that have begun do.
     const holdsUpCopies = node.liveness.writtenOff === 'empty' && now.nodes[at]!.replicas > 0
     if (isSilent(now.state, node) || holdsUpCopies) {
-      yield { code: 'node-down', detail: `node ${node.nodeId} is down; placement waits up to deadNodeAfterMs` }
+      const wait = roughDuration(now.state.settings.deadAfterMs)
+      yield { code: 'node-down', detail: `node ${node.nodeId} is down; placement waits up to ${wait} for it to return` }
     }
     if (lacksSpace(node, end.state.nodes[at]!, stuck)) {
       yield { code: 'disk-space', detail: `node ${node.nodeId} runs out of disk space: add a node or free space` }

@@ -17,6 +17,12 @@ import { ProjectedCluster, type ProjectedNode, type ProjectedRange } from './pro
 /** Chooses the ranges that overlap `span`, or else those that start at `keys`. */
 export type ScatterRequest = { readonly keys: readonly Key[]; readonly span?: Span }
 
+/** The reason of the splits and moves of a scatter. */
+export const SCATTER_REASON = {
+  code: 'scatter',
+  detail: 'a command, an import or a restore asked for a scatter',
+} as const
+
 /**
  * Evens out the replicas and leaders of the chosen ranges alone. Balancing counts all ranges alike,
  * so it would move full ranges to make up for new, empty ones.

@@ -20,8 +20,10 @@ import {
   TransferLeaderBody,
   WaitQuery,
 } from '@cordillera/api'
-import { badRequest, conflict } from '@cordillera/base'
+import { badRequest, conflict, notFound } from '@cordillera/base'
+import { listKeyspaces, type Span } from '@cordillera/ranges'
 import type { TObject } from 'typebox'
+import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { type ApiRequest, type ApiRoute, idOf, route } from '../routing/api-route.js'
 import type { ServedAdmin } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
@@ -202,7 +204,13 @@ function recovery({ requestGate }: ServerDeps): ApiRoute[] {
   ]
 }
 
-function scatter({ requestGate }: ServerDeps): ApiRoute {
+function scatter({ requestGate, clock }: ServerDeps): ApiRoute {
+  /** Empty ranges are worth spreading before a load, but one empty range means a mistyped name. */
+  async function holdsNothing(caller: ApiRequest['raw'], span: Span): Promise<boolean> {
+    if ((await requestGate.node().ranges({ span, limit: 2 })).ranges.length > 1) return false
+    const router = requestGate.router(caller)
+    return (await listKeyspaces((plan) => router.scan(plan, clock.now() + DEFAULT_TIMEOUT_MS), [span])).length === 0
+  }
   return route({
     method: 'POST',
     path: '/v1/admin/ranges/scatter',
@@ -213,9 +221,13 @@ function scatter({ requestGate }: ServerDeps): ApiRoute {
     query: ScatterQuery,
     body: { schema: ScatterBody, examples: { 'new ranges': { keys: ['g', 'p'] }, 'a prefix': { prefix: 'user/' } } },
     answers: { 200: { description: 'Moves run for 30 s. Repeat the request until `done`.', schema: ScatterSchema } },
-    refusals: ['CONFLICT', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
-    handle: async ({ query, body }) => {
+    refusals: ['NOT_FOUND', 'CONFLICT', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
+    handle: async ({ raw, query, body }) => {
       const [wanted, node] = [scatterOf(body, query), requestGate.node()]
+      if (wanted.span !== undefined && (await holdsNothing(raw, wanted.span))) {
+        const cause = `the keyspace ${query.keyspace ?? 'default'} holds no keys${body.prefix ? ' with this prefix' : ''}`
+        throw notFound(`${cause}, so there is nothing to scatter; to prepare for a load, give keys to split at`)
+      }
       if ((await node.placement.settings()).placementEnabled) return { done: await node.presplitter.scatter(wanted) }
       throw conflict('placementEnabled is off; turn it on, and pause rebalancing instead')
     },

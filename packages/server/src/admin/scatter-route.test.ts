@@ -28,6 +28,16 @@ it('says so while ranges are still moving', async () => {
   expect([answer.status, answer.json()]).toEqual([200, { done: false }])
 })
 
+it('refuses a prefix that has neither keys nor several ranges', async () => {
+  served.node.rangeList.splice(1)
+  expect((await post('?keyspace=ordres', { prefix: '' })).json()).toMatchObject({
+    code: 'NOT_FOUND',
+    detail: expect.stringContaining('the keyspace ordres holds no keys,'),
+  })
+  await served.send({ method: 'PUT', path: '/v1/kv/a', body: 'v' })
+  expect([(await post('', { prefix: 'b' })).status, (await post('', { prefix: 'a' })).status]).toEqual([404, 200])
+})
+
 it('a refused request changes nothing', async () => {
   const codeOf = async (query: string, body: object) => (await post(query, body)).json().code
   expect(await codeOf('', {})).toBe('BAD_REQUEST')

@@ -325,6 +325,29 @@ describe('a merge that names a range version', () => {
     await settle(placement().awaitOperator(operatorId, 15_000))
     expect(await settle(outcomeOf(merge()))).toBe('CONFLICT: range 2 is at version 3, not 1: it has split or merged')
   })
+
+  it('is refused if the right neighbour changes while it waits', async () => {
+    await settle(placement().startOperator({ kind: 'merge', rangeId: 3 }))
+    const merge = (rightVersion: number) => ({ kind: 'merge', rangeId: 2, version: 1, rightVersion }) as const
+    expect(await settle(outcomeOf(placement(3).startOperator(merge(1))))).toMatch(/^CONFLICT: range 3 is at version/)
+    await cluster.clock.run(10_000)
+    expect((await operate(merge(3))).state).toBe('done')
+  })
+})
+
+it('a scatter lists each of its splits once, also under the next driver', async () => {
+  const { presplitter } = cluster.machines[3]!.node!
+  const keys = [...'abc'].map((key) => `${keyspacePrefix('default')}~${key}`)
+  for (const _ of [1, 2]) await settle(presplitter.scatter({ keys }))
+  const { leader, replicas } = (await settle(cluster.machines[0]!.node!.ranges({}))).ranges[0]!
+  const { nodeId } = replicas.find((replica) => replica.nodeId !== leader)!
+  await operate({ kind: 'transfer-leader', rangeId: 1, nodeId })
+  const splits = (await settle(placement().operators())).filter(({ kind }) => kind === 'split')
+  expect(splits.map(({ goal, state, reason }) => `${goal?.key} ${state} ${reason.split(':')[0]}`).sort()).toEqual([
+    '~a done scatter',
+    '~b done scatter',
+    '~c done scatter',
+  ])
 })
 
 describe('settings', () => {

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { promised, type Release, silentLogger, sleep } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
 import { keyspacePrefix, WRITE_SINCE } from '@cordillera/ranges'
-import { afterEach, expect, onTestFinished, test } from 'vitest'
+import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 import { FIRST_RELEASE, NEXT_RELEASE, THIS_RELEASE } from '../environment/releases.js'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
@@ -266,4 +266,13 @@ test('a node that has just joined reports no pending upgrade', async () => {
     })
   await settle(addOnceReached())
   expect(await get(machine(1).node!)).toBe('2')
+})
+
+test('the gateway checks the right neighbour of a merge while the driver may be too old to', async () => {
+  await bootstrap({}, [FIRST_RELEASE, FIRST_RELEASE, FIRST_RELEASE])
+  const { placement } = machine(1).node!
+  const call = vi.spyOn(placement, 'call')
+  const refusal = placement.startOperator({ kind: 'merge', rangeId: 2, rightVersion: 7 }).catch((error) => error)
+  expect(await settle(refusal)).toMatchObject({ code: 'CONFLICT' })
+  expect(call.mock.calls.map(([{ name }]) => name)).not.toContain('start-operator')
 })

@@ -90,7 +90,7 @@ export async function rangeSplit(context: CommandContext): Promise<void> {
   const { keyspace, hashed, bucket } = context.flags
   const { keys, encoding } = keysForAdminApi([context.flags.key], context.flags)
   const [key] = keys
-  const body = { key, bucket, version: expectedVersion(context) }
+  const body = { key, bucket, version: tryVersion('--at-version', context.flags.atVersion) }
   const [given] = context.args
   const rangeId = given === undefined ? await findRangeToSplit(context, key, encoding) : parseId('RANGE', given)
   const target = `/v1/admin/ranges/${rangeId}/split${queryOf({ encoding, keyspace, hashed })}`
@@ -135,12 +135,13 @@ export async function rangeScatter(context: CommandContext): Promise<void> {
 
 export function rangeMerge(context: CommandContext): Promise<void> {
   const target = `${rangePath(context)}/merge`
-  const version = expectedVersion(context)
-  return runOperator(context, { target, body: { version }, isRepeatable: version !== undefined })
+  const version = tryVersion('--at-version', context.flags.atVersion)
+  const rightVersion = tryVersion('--right-version', context.flags.rightVersion)
+  return runOperator(context, { target, body: { version, rightVersion }, isRepeatable: version !== undefined })
 }
 
-function expectedVersion({ flags }: CommandContext): number | undefined {
-  return flags.atVersion === undefined ? undefined : parseId('--at-version', flags.atVersion)
+function tryVersion(flag: string, given: CommandContext['flags'][string]): number | undefined {
+  return given === undefined ? undefined : parseId(flag, given)
 }
 
 export const UNDO_NOTE = `Placement may undo a move or a transfer within seconds, unless rebalancing is paused.
