@@ -23,8 +23,8 @@ export interface RequestOptions {
   readonly signal?: AbortSignal
 }
 
-/** Longer than the five seconds after which a node answers with its own error. */
-const TIMEOUT_MS = 8_000
+/** A node's own error names the cause, but may take two waits of eight seconds for the driver. */
+export const TIMEOUT_MS = 30_000
 
 export const isDemo = createStore(false)
 
@@ -51,7 +51,8 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
     cache: 'no-store',
   }).catch(() => {
     const outcome = (options.method ?? 'GET') === 'GET' ? '' : '; the change may have taken effect'
-    throw new ApiRequestError({ code: 'NO_ANSWER', status: 0, detail: `the node did not answer${outcome}` })
+    const cause = signal.aborted ? 'the node did not answer in time' : 'the node could not be reached'
+    throw new ApiRequestError({ code: 'NO_ANSWER', status: 0, detail: cause + outcome })
   })
   if (response.headers.has('Cordillera-Demo')) isDemo.set(true)
   if (response.ok) return response
@@ -61,8 +62,14 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
   throw new ApiRequestError({ code: 'NO_ANSWER', detail: `the answer had status ${status}`, ...problem, status })
 }
 
-export async function getJson<T>(path: string, params: Params = {}, timeoutMs = TIMEOUT_MS): Promise<T> {
-  return (await send(path, { params, signal: AbortSignal.timeout(timeoutMs) })).json()
+export async function getJson<T>(
+  path: string,
+  params: Params = {},
+  timeoutMs = TIMEOUT_MS,
+  cancel?: AbortSignal,
+): Promise<T> {
+  const signal = AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(cancel ? [cancel] : [])])
+  return (await send(path, { params, signal })).json()
 }
 
 export async function sendJson<T>(

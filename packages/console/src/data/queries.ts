@@ -1,9 +1,9 @@
 import type { OperatorInfo, Overview, Whoami } from '@cordillera/api'
 import { QueryCache, QueryClient, type UseQueryResult, useQuery } from '@tanstack/react-query'
-import { createContext, useContext, useState } from 'react'
+import { createContext, useContext, useEffect, useState } from 'react'
 import { type Cluster, clusterOf } from '../model/cluster.js'
 import { isPaused, type Params } from './browser.js'
-import { ApiRequestError, getJson } from './http.js'
+import { ApiRequestError, getJson, TIMEOUT_MS } from './http.js'
 
 export const WHOAMI_PATH = '/v1/whoami'
 
@@ -27,6 +27,10 @@ export const queryClient: QueryClient = new QueryClient({
 export const SLOW_POLL_MS = 10_000
 /** The shortest interval that an overview asks for. It applies until the first one arrives. */
 const FAST_POLL_MS = 1_000
+/** The overview needs no majority, so a node that takes this long has stopped answering. */
+const OVERVIEW_TIMEOUT_MS = 8_000
+/** Once a poll has taken this long, the page says how old its last answer is. */
+const LATE_MS = 4_000
 
 export const MeContext = createContext<Whoami | undefined>(undefined)
 export const useMe = (): Whoami => useContext(MeContext)!
@@ -41,18 +45,34 @@ interface PollOptions<T> {
 
 /** Polls a route, by default as often as the overview. */
 export function usePoll<T>(path: string, { params = {}, everyMs, enabled = true, update }: PollOptions<T> = {}) {
-  const get = (more: Params = {}): Promise<T> => getJson<T>(path, { ...params, ...more })
   const refreshMs = (): number => queryClient.getQueryData<Cluster>(['overview'])?.refreshMs ?? FAST_POLL_MS
   const query = useQuery({
     queryKey: [path, params],
-    queryFn: ({ queryKey }) => {
+    // A browser opens only six connections, so the slow polls of a closed page must give up theirs.
+    queryFn: ({ queryKey, signal }) => {
+      const get = (more: Params = {}): Promise<T> => getJson<T>(path, { ...params, ...more }, TIMEOUT_MS, signal)
       const last = queryClient.getQueryData<T>(queryKey)
       return update === undefined || last === undefined ? get() : update(last, get)
     },
     refetchInterval: isPaused.use() ? false : (everyMs ?? refreshMs),
     enabled,
   })
-  return { data: query.data, error: useLastingError(query) }
+  return {
+    data: query.data,
+    error: useLastingError(query),
+    receivedAtMs: query.dataUpdatedAt,
+    isLate: useIsLate(query),
+  }
+}
+
+function useIsLate({ isFetching }: UseQueryResult): boolean {
+  const [isLate, setLate] = useState(false)
+  useEffect(() => {
+    setLate(false)
+    const timer = isFetching ? setTimeout(() => setLate(true), LATE_MS) : undefined
+    return () => clearTimeout(timer)
+  }, [isFetching])
+  return isFetching && isLate
 }
 
 /** A query without data forgets its error at each new attempt, and the page would flicker. */
@@ -65,7 +85,7 @@ function useLastingError({ error, errorUpdateCount, isSuccess }: UseQueryResult)
 export function useOverview() {
   const query = useQuery({
     queryKey: ['overview'],
-    queryFn: async () => clusterOf(await getJson<Overview>('/v1/admin/overview')),
+    queryFn: async () => clusterOf(await getJson<Overview>('/v1/admin/overview', {}, OVERVIEW_TIMEOUT_MS)),
     refetchInterval: isPaused.use() ? false : ({ state }) => state.data?.refreshMs ?? FAST_POLL_MS,
     // Comparing thousands of ranges takes longer than drawing them.
     structuralSharing: false,
@@ -75,6 +95,6 @@ export function useOverview() {
 }
 
 export function useOperators() {
-  const { data, error } = usePoll<{ operators: readonly OperatorInfo[] }>('/v1/admin/operators')
-  return { data: data?.operators, error }
+  const query = usePoll<{ operators: readonly OperatorInfo[] }>('/v1/admin/operators')
+  return { ...query, data: query.data?.operators }
 }

@@ -65,7 +65,7 @@ export function RangeMap({ cluster }: { cluster: Cluster }) {
       <div className="card-body map">
         <ul className={rowHeight < 30 ? 'map-nodes dense' : 'map-nodes'}>
           {members.map((node) => {
-            const { label, tone } = nodeStatus(node, cluster.atMs)
+            const { label, tone } = nodeStatus(node, cluster)
             return (
               <li key={node.nodeId} style={{ height: rowHeight }} data-tone={tone}>
                 <a href={`#/nodes/${node.nodeId}`}>

@@ -1,4 +1,6 @@
 import type { OperatorInfo } from '@cordillera/api'
+import { showKey, showKeyspace } from '@cordillera/base'
+import { fromBase64url, fromText } from './bytes.js'
 import { capitalize } from './format.js'
 
 const PAGE_ROWS = 20
@@ -16,10 +18,48 @@ export function titleOf({ kind, rangeId, nodeId, goal }: OperatorInfo): string {
   return `${from && to ? 'Move' : from ? 'Remove' : 'Copy'}${range}${from}${to}`
 }
 
-/** Ignores case. A number at the end must match in full, so "range 2" does not find range 20. */
+/** The key at which a split cuts, such as "orders › eu/". Undefined for other operators. */
+export function splitKeyOf({ goal }: OperatorInfo): string | undefined {
+  if (goal?.key === undefined) return undefined
+  const key = showKey(goal.encoding === 'base64url' ? fromBase64url(goal.key) : fromText(goal.key))
+  if (goal.keyspace === undefined) return key
+  return `${showKeyspace({ name: goal.keyspace, hashed: goal.hashed === true })} › ${key}`
+}
+
+/** The reason of an operator that an administrator has started. */
+const BY_COMMAND = 'by command'
+
+/**
+ * The range's last command, and the operator with which placement has undone it, if it has.
+ * `operators` must be newest first.
+ */
+export function lastUndoOf(
+  operators: readonly OperatorInfo[],
+  rangeId: number,
+): { command: OperatorInfo; undo: OperatorInfo } | undefined {
+  const own = operators.filter((one) => one.rangeId === rangeId && (one.state === 'done' || one.state === 'running'))
+  const at = own.findIndex(({ reason }) => reason === BY_COMMAND)
+  const command = own[at]
+  const undo = command && own.slice(0, at).findLast((later) => undoes(later, command))
+  return command && undo && { command, undo }
+}
+
+function undoes({ kind, nodeId, goal }: OperatorInfo, command: OperatorInfo): boolean {
+  if (goal?.remove === command.nodeId) return true
+  if (command.kind === 'transfer-leader') return kind === 'transfer-leader' && nodeId !== command.nodeId
+  return goal?.add !== undefined && goal.add === command.goal?.remove
+}
+
+/**
+ * True if the text has every word of the filter, in any order and case. "range 2" and "node 2" are
+ * one word. A number at the end of a word must match in full, so "range 2" does not find range 20.
+ */
 export function matches(text: string, filter: string): boolean {
-  const literal = filter.trim().replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
-  return new RegExp(/\d$/.test(literal) ? `${literal}(?!\\d)` : literal, 'i').test(text)
+  const words = filter.match(/(?:range|node)\s+\d+|\S+/gi) ?? []
+  return words.every((word) => {
+    const literal = word.replace(/\s+/, ' ').replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
+    return new RegExp(/\d$/.test(literal) ? `${literal}(?!\\d)` : literal, 'i').test(text)
+  })
 }
 
 /** Pages count from 1. An address that asks for a page beyond the end gets the last one. */

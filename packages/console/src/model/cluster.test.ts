@@ -101,7 +101,7 @@ it('zooms the heatmap by keys and times, and keeps gaps apart from idle times', 
     columns: [null, [8]],
     peak: 8,
   })
-  expect(hottestRows(gridOf(heat, 'all'))).toMatchObject([
+  expect(hottestRows(gridOf(heat, 'all'), 'peak')).toMatchObject([
     { span: { start: 'm' }, peak: 9, peakAtMs: 20, mean: 6 },
     { peak: 3 },
   ])

@@ -92,13 +92,17 @@ export function total(ranges: readonly Range[], figure: 'bytes' | 'reads' | 'wri
   return sum
 }
 
-export function nodeStatus(node: OverviewNode, atMs: number): { label: string; tone: Tone } {
+export function nodeStatus(node: OverviewNode, { atMs, nodes }: Cluster): { label: string; tone: Tone } {
   if (node.state === 'decommissioned') return { label: 'Decommissioned', tone: 'neutral' }
   if (node.isSilent) {
     const duration = node.silentSince === null ? '' : ` for ${formatAge(atMs - Date.parse(node.silentSince))}`
     return { label: `Down${duration}`, tone: 'critical' }
   }
-  if (node.state === 'draining') return { label: 'Draining', tone: 'neutral' }
+  if (node.state === 'draining') {
+    // A drain covers all processes of a machine.
+    const leads = nodes.some((one) => (one === node || one.machine === node.nodeId) && one.leaders > 0)
+    return { label: leads ? 'Draining' : 'Drained', tone: 'neutral' }
+  }
   if (node.state === 'decommissioning') return { label: 'Decommissioning', tone: 'neutral' }
   return { label: 'Live', tone: 'good' }
 }

@@ -39,16 +39,25 @@ export function gridOf(heat: Heat, measure: HeatMeasure, zoom?: HeatZoom): HeatG
   }
 }
 
-/** The rows that had any load, with the highest peak first. */
-export function hottestRows({ rows, columns, timesMs }: HeatGrid) {
-  const measured = columns.filter((column) => column !== null).length
+export type HeatOrder = 'recent' | 'peak'
+
+/**
+ * The rows that had any load. The order `recent` begins with those that are busiest in the last
+ * sample, and goes on with those that fell idle last.
+ */
+export function hottestRows({ rows, columns, timesMs }: HeatGrid, order: HeatOrder) {
+  const measured = columns.filter((column) => column !== null)
   return rows
     .map((span, row) => {
       const rates = columns.map((column) => column?.[row] ?? 0)
       const peak = Math.max(0, ...rates)
-      const mean = rates.reduce((sum, rate) => sum + rate, 0) / measured
-      return { span, peak, peakAtMs: timesMs[rates.lastIndexOf(peak)], mean }
+      const mean = rates.reduce((sum, rate) => sum + rate, 0) / measured.length
+      const lastBusyColumn = rates.findLastIndex((rate) => rate > 0)
+      const [latest, lastBusyRate] = [measured.at(-1)?.[row], rates[lastBusyColumn] ?? 0]
+      return { span, latest, mean, peak, peakAtMs: timesMs[rates.lastIndexOf(peak)], lastBusyColumn, lastBusyRate }
     })
     .filter(({ peak }) => peak > 0)
-    .sort((a, b) => b.peak - a.peak)
+    .sort((a, b) =>
+      order === 'peak' ? b.peak - a.peak : b.lastBusyColumn - a.lastBusyColumn || b.lastBusyRate - a.lastBusyRate,
+    )
 }

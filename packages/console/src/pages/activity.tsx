@@ -5,11 +5,11 @@ import type { ReactNode } from 'react'
 import { route, setParams } from '../data/browser.js'
 import { getJson } from '../data/http.js'
 import { useMe, useOperators } from '../data/queries.js'
-import { matches, pageOf, titleOf } from '../model/activity.js'
+import { matches, pageOf, splitKeyOf, titleOf } from '../model/activity.js'
 import { showText } from '../model/bytes.js'
 import type { Cluster, Tone } from '../model/cluster.js'
 import { capitalize, formatClock, formatDate, formatMs } from '../model/format.js'
-import { Badge, Button, Card, Choice, Empty, Loaded, PageHead, Scroll } from '../parts/basics.js'
+import { Age, Badge, Button, Card, Choice, Empty, Loaded, PageHead, Scroll } from '../parts/basics.js'
 import { CancelDialog, dialog } from '../parts/dialog.js'
 import { OPERATOR_TONES, OperatorIcon, OperatorTitle, reasonOf } from '../parts/operators.js'
 
@@ -82,7 +82,15 @@ function Paged<T>({ all, children }: { all: readonly T[]; children(rows: readonl
 
 function textOf(operator: OperatorInfo): string {
   const { operatorId, state, error } = operator
-  return [titleOf(operator), reasonOf(operator), state, error?.detail, error?.code, `#${operatorId}`].join('\n')
+  return [
+    titleOf(operator),
+    splitKeyOf(operator),
+    reasonOf(operator),
+    state,
+    error?.detail,
+    error?.code,
+    `#${operatorId}`,
+  ].join('\n')
 }
 
 function Operators({ atMs, filter }: { atMs: number; filter: string }) {
@@ -191,9 +199,14 @@ function Log({ cluster, params }: { cluster: Cluster; params: URLSearchParams })
             </option>
           ))}
         </select>
-        <Button icon={RefreshCw} onClick={() => query.refetch()}>
-          Reload
+        <Button disabled={query.isFetching} onClick={() => query.refetch()}>
+          <RefreshCw className={query.isFetching ? 'spin' : ''} /> Reload
         </Button>
+        {query.data && (
+          <span className="muted">
+            Loaded <Age sinceMs={query.dataUpdatedAt} /> ago
+          </span>
+        )}
       </div>
       <div className="card">
         <Loaded query={query}>

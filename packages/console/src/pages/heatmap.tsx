@@ -5,13 +5,21 @@ import { clearCanvas, colorsOf, isDark, route, setParams, useWidth } from '../da
 import { SLOW_POLL_MS, usePoll } from '../data/queries.js'
 import type { Cluster, Range } from '../model/cluster.js'
 import { formatClock, formatRate } from '../model/format.js'
-import { gridOf, type HeatGrid, type HeatMeasure, type HeatZoom, hottestRows } from '../model/heat-grid.js'
+import {
+  gridOf,
+  type HeatGrid,
+  type HeatMeasure,
+  type HeatOrder,
+  type HeatZoom,
+  hottestRows,
+} from '../model/heat-grid.js'
 import { heatColor, heatOf, scaleTop } from '../model/load-scale.js'
 import { indexOfKey, type Span, showBounds, spanLabel, spanParam, tryParseSpan } from '../model/spans.js'
 import { Badge, Button, Card, Choice, Empty, Loaded, Notice, PageHead, Scroll } from '../parts/basics.js'
 import { Bounds, IdLink, LoadScale } from '../parts/cluster-parts.js'
 
 const MEASURES: readonly HeatMeasure[] = ['all', 'reads', 'writes']
+const ORDERS: readonly HeatOrder[] = ['recent', 'peak']
 const HEIGHT = 420
 const KEY_LABELS_MAX = 18
 const TIME_LABEL_WIDTH = 80
@@ -40,7 +48,8 @@ export function HeatmapPage({ cluster }: { cluster: Cluster }) {
   const { params } = route.use()
   const measure = MEASURES.find((one) => one === params.get('measure')) ?? 'all'
   const zoom = useMemo(() => zoomOf(params), [params])
-  const { data: heat, error } = usePoll<Heat>('/v1/admin/heat', { everyMs: SLOW_POLL_MS })
+  const query = usePoll<Heat>('/v1/admin/heat', { everyMs: SLOW_POLL_MS })
+  const heat = query.data
   const grid = useMemo(() => heat && gridOf(heat, measure, zoom), [heat, measure, zoom])
   const unit = measure === 'all' ? 'requests' : measure
   return (
@@ -61,7 +70,7 @@ export function HeatmapPage({ cluster }: { cluster: Cluster }) {
           The load of these nodes before their restart is missing: {heat.restarted.join(', ')}.
         </Notice>
       )}
-      <Loaded query={{ data: grid, error }}>
+      <Loaded query={{ ...query, data: grid }}>
         {(grid) =>
           grid.rows.length === 0 || grid.columns.length === 0 ? (
             <div className="card">
@@ -253,23 +262,29 @@ function paint(context: CanvasRenderingContext2D, { rows, columns, peak }: HeatG
 }
 
 function Hottest({ cluster, grid }: { cluster: Cluster; grid: HeatGrid }) {
-  const hottest = useMemo(() => hottestRows(grid).slice(0, HOTTEST_SHOWN), [grid])
+  const { params } = route.use()
+  const order = ORDERS.find((one) => one === params.get('order')) ?? 'recent'
+  const hottest = useMemo(() => hottestRows(grid, order).slice(0, HOTTEST_SHOWN), [grid, order])
   if (hottest.length === 0) return null
   return (
-    <Card title="Hottest keys">
+    <Card
+      title="Hottest keys"
+      tools={<Choice label="Order" options={ORDERS} value={order} onChange={(order) => setParams({ order })} />}
+    >
       <Scroll label="Table of the hottest keys">
         <table>
           <thead>
             <tr>
               <th>Keys</th>
               <th>Now in</th>
+              <th className="number">Latest/s</th>
               <th className="number">Mean/s</th>
               <th className="number">Peak/s</th>
               <th className="number">Peak at</th>
             </tr>
           </thead>
           <tbody>
-            {hottest.map(({ span, peak, peakAtMs, mean }) => (
+            {hottest.map(({ span, latest, peak, peakAtMs, mean }) => (
               <tr key={span.start}>
                 <td>
                   <div className="keys-cell">
@@ -279,6 +294,7 @@ function Hottest({ cluster, grid }: { cluster: Cluster; grid: HeatGrid }) {
                 <td>
                   <IdLink kind="range" id={rangeAt(cluster, span)?.rangeId ?? 1} />
                 </td>
+                <td className="number">{formatRate(latest)}</td>
                 <td className="number">{formatRate(mean)}</td>
                 <td className="number">{formatRate(peak)}</td>
                 <td className="number muted">{formatClock(peakAtMs)}</td>

@@ -16,25 +16,37 @@ import {
   UNKNOWN,
 } from '../model/format.js'
 import { meanMsOf, rateOf, type SeriesValues, sumOf, updateHistory } from '../model/series.js'
-import { Badge, Button, Choice, Empty, Field, IconBadge, Loaded, PageHead, Stat } from '../parts/basics.js'
+import { Badge, Button, Card, Choice, Empty, Field, IconBadge, Loaded, PageHead, Stat } from '../parts/basics.js'
 import { Chart } from '../parts/chart.js'
-import { ConsoleLink, Findings } from '../parts/cluster-parts.js'
+import { ConsoleLink, Findings, IdLink } from '../parts/cluster-parts.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
 import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force-choice.js'
 
 export function NodesPage({ cluster }: { cluster: Cluster }) {
   const machines = cluster.members.filter(({ machine }) => machine === undefined)
   const up = cluster.members.filter(({ isSilent }) => !isSilent).length
-  const gone = cluster.nodes.filter((node) => !cluster.members.includes(node)).map(({ nodeId }) => nodeId)
-  const lead = `${up} of ${cluster.members.length} up.${gone.length > 0 ? ` Decommissioned: ${gone.join(', ')}.` : ''}`
+  const gone = cluster.nodes.filter((node) => !cluster.members.includes(node))
   return (
     <>
-      <PageHead title="Nodes" lead={`${lead} Open a node for its last six hours.`} />
+      <PageHead title="Nodes" lead={`${up} of ${cluster.members.length} up. Open a node for its last six hours.`} />
       <div className="machines">
         {machines.map((node) => (
           <Machine key={node.nodeId} cluster={cluster} node={node} />
         ))}
       </div>
+      {gone.length > 0 && (
+        <Card title="Decommissioned">
+          <ul className="list">
+            {gone.map((node) => (
+              <li key={node.nodeId}>
+                <IdLink kind="node" id={node.nodeId} label={`Node ${node.nodeId}`} />
+                <code className="grow muted">{node.peerAddress}</code>
+                <Actions node={node} />
+              </li>
+            ))}
+          </ul>
+        </Card>
+      )}
     </>
   )
 }
@@ -42,7 +54,7 @@ export function NodesPage({ cluster }: { cluster: Cluster }) {
 /** A machine has the id of its first process. */
 function Machine({ cluster, node }: { cluster: Cluster; node: OverviewNode }) {
   const processes = [node, ...cluster.members.filter(({ machine }) => machine === node.nodeId)]
-  const status = nodeStatus(node, cluster.atMs)
+  const status = nodeStatus(node, cluster)
   return (
     <section className="card machine">
       <header className="row">
@@ -68,7 +80,7 @@ function Machine({ cluster, node }: { cluster: Cluster; node: OverviewNode }) {
               <span className="grow muted">
                 {!process.isSilent && `leads ${formatCount(process.leaders)} of ${formatCount(process.replicas)}`}
               </span>
-              <Badge {...nodeStatus(process, cluster.atMs)} />
+              <Badge {...nodeStatus(process, cluster)} />
             </li>
           ))}
         </ul>
@@ -148,14 +160,16 @@ function Facts({ node, atMs }: { node: OverviewNode; atMs: number }) {
 const EFFECTS: Record<NodeCommand, string> = {
   drain: 'Its leaderships move to other nodes. It keeps its replicas, and leads again after an undrain or a restart.',
   undrain: 'The node may lead ranges again.',
-  decommission: 'All of its replicas move to other nodes, and it leaves the cluster for good.',
-  recommission: 'The decommissioning stops, and the node may receive replicas again.',
+  decommission: 'All of its replicas move to other nodes, and it leaves the cluster.',
+  recommission: 'The node is a member again, and may receive replicas while it runs.',
 }
 
 function Actions({ node: { nodeId, state } }: { node: OverviewNode }) {
-  if (!useMe().isAdmin || state === 'decommissioned') return null
-  const kinds: NodeCommand[] =
-    state === 'decommissioning' ? ['recommission'] : [state === 'draining' ? 'undrain' : 'drain', 'decommission']
+  if (!useMe().isAdmin) return null
+  const isLeaving = state === 'decommissioning' || state === 'decommissioned'
+  const kinds: NodeCommand[] = isLeaving
+    ? ['recommission']
+    : [state === 'draining' ? 'undrain' : 'drain', 'decommission']
   return kinds.map((kind) => (
     <Button key={kind} onClick={() => dialog.set(<NodeDialog nodeId={nodeId} kind={kind} />)}>
       {capitalize(kind)}
@@ -219,7 +233,7 @@ export function NodePage({ cluster, id }: { cluster: Cluster; id: number }) {
   }
   const lead = (
     <span className="row">
-      <Badge {...nodeStatus(node, cluster.atMs)} />
+      <Badge {...nodeStatus(node, cluster)} />
       {node.machine !== undefined && `A process on the machine of node ${node.machine}.`} Peers reach it at
       <code>{node.peerAddress}</code>
     </span>

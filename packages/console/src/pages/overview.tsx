@@ -7,7 +7,7 @@ import { type Cluster, healthTone, total } from '../model/cluster.js'
 import { capitalize, formatAge, formatBytes, formatCount, formatMs, formatRate, UNKNOWN } from '../model/format.js'
 import { furthestFromTarget } from '../model/rebalance.js'
 import { MARKS, marksOf, withGaps } from '../model/traffic.js'
-import { Card, Empty, IconBadge, Loaded, PageHead, Stat, TONE_ICONS } from '../parts/basics.js'
+import { Card, Empty, IconBadge, Loaded, PageHead, QueryNotice, Stat, TONE_ICONS } from '../parts/basics.js'
 import { Chart } from '../parts/chart.js'
 import { Findings } from '../parts/cluster-parts.js'
 import { REBALANCE_PATH, StatusCard } from '../parts/forecast.js'
@@ -74,7 +74,8 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
 
 /** Shows only while there is work or a pause. The findings say why a status is missing. */
 function Rebalance() {
-  const { data: status, error } = usePoll<RebalanceStatus>(REBALANCE_PATH)
+  const query = usePoll<RebalanceStatus>(REBALANCE_PATH)
+  const { data: status, error } = query
   if (status === undefined || error !== undefined || (status.balanced && status.pause === null)) return null
   const furthest = furthestFromTarget(status.nodes, NODES_SHOWN)
   const all = (
@@ -84,6 +85,7 @@ function Rebalance() {
   )
   return (
     <StatusCard status={status} tools={all}>
+      <QueryNotice query={query} />
       {furthest.length > 0 && (
         <NodeBars label="Furthest from target" forecast={status} bottleneck={status.bottleneck} only={furthest} />
       )}
@@ -92,8 +94,8 @@ function Rebalance() {
 }
 
 function TrafficCharts() {
-  const { data } = usePoll<Traffic>('/v1/admin/traffic', { everyMs: TRAFFIC_POLL_MS })
-  const samples = data === undefined ? [] : withGaps(data)
+  const query = usePoll<Traffic>('/v1/admin/traffic', { everyMs: TRAFFIC_POLL_MS })
+  const samples = query.data === undefined ? [] : withGaps(query.data)
   const shared = { timesMs: samples.map(({ timeMs }) => timeMs), marks: marksOf(useOperators().data ?? []) }
   const line = (label: string, name: keyof Traffic['samples'][number]) => ({
     label,
@@ -101,6 +103,7 @@ function TrafficCharts() {
   })
   return (
     <>
+      <QueryNotice query={query} />
       <div className="columns traffic">
         <Chart
           title="Requests/s"

@@ -9,6 +9,8 @@ import { Field } from '../parts/basics.js'
 import { ActionDialog } from '../parts/dialog.js'
 import { KeySyntaxChoice } from '../parts/key-syntax-choice.js'
 
+const UNDO_NOTE = 'Placement may undo this within seconds, unless rebalancing is paused.'
+
 const pathOf = ({ rangeId }: Range, action: string): string => `/v1/admin/ranges/${rangeId}/${action}`
 
 export function SplitDialog({ range }: { range: Range }) {
@@ -69,9 +71,9 @@ export function MergeDialog({ range, right }: { range: Range; right: Range }) {
     <ActionDialog
       title={`Merge range ${rangeId}`}
       effect={`It takes over the keys of its right neighbour, range ${right.rangeId}. Their sizes are ${formatBytes(range.bytes)} and ${formatBytes(right.bytes)}. Requests to the neighbour wait briefly.`}
-      command={`range merge ${rangeId} --at-version ${version}`}
+      command={`range merge ${rangeId} --at-version ${version} --right-version ${right.version}`}
       verb="Merge"
-      run={() => sendJson('POST', pathOf(range, 'merge'), { version })}
+      run={() => sendJson('POST', pathOf(range, 'merge'), { version, rightVersion: right.version })}
     />
   )
 }
@@ -82,7 +84,7 @@ export function TransferDialog({ range }: { range: Range }) {
   return (
     <ActionDialog
       title={`Transfer the lead of range ${range.rangeId}`}
-      effect="A follower becomes the leader. No data is copied. Placement may move the lead again to keep the nodes balanced."
+      effect={`A follower becomes the leader. No data is copied. ${UNDO_NOTE}`}
       command={`range transfer-leader ${range.rangeId} --to ${node ?? 'NODE'}`}
       verb="Transfer"
       isReady={node !== undefined}
@@ -103,7 +105,7 @@ export function MoveDialog({ range, cluster }: { range: Range; cluster: Cluster 
   return (
     <ActionDialog
       title={`Move a replica of range ${range.rangeId}`}
-      effect="The new node receives a copy and catches up. Only then is the old replica removed, so the range stays available."
+      effect={`The new node receives a copy and catches up. Only then is the old replica removed, so the range stays available. ${UNDO_NOTE}`}
       command={`range move ${range.rangeId} --from ${remove} --to ${add ?? 'NODE'}`}
       verb="Move"
       isReady={add !== undefined}

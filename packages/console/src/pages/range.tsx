@@ -7,10 +7,22 @@ import { type Cluster, RANGE_STATES, type Range, type Replica } from '../model/c
 import { capitalize, formatBytes, formatCount, formatRate } from '../model/format.js'
 import { mayReadKeys } from '../model/rights.js'
 import { isSystem, tryKeyspaceOf, tryLocate } from '../model/spans.js'
-import { Badge, Button, Card, Command, Empty, Loaded, Notice, PageHead, Scroll, Stat } from '../parts/basics.js'
+import {
+  Badge,
+  Button,
+  Card,
+  Command,
+  Empty,
+  Loaded,
+  Notice,
+  PageHead,
+  QueryNotice,
+  Scroll,
+  Stat,
+} from '../parts/basics.js'
 import { Bounds, Findings, IdLink } from '../parts/cluster-parts.js'
 import { dialog } from '../parts/dialog.js'
-import { OperatorList } from '../parts/operators.js'
+import { OperatorList, UndoNotice } from '../parts/operators.js'
 import { MergeDialog, MoveDialog, SplitDialog, TransferDialog } from './range-actions.js'
 
 /** Slower than the overview, because each poll makes the node ask other nodes. */
@@ -50,6 +62,7 @@ export function RangePage({ cluster, id }: { cluster: Cluster; id: number }) {
         <Actions cluster={cluster} range={range} />
       </PageHead>
       <Findings findings={findings} atMs={cluster.atMs} />
+      <UndoNotice rangeId={id} />
       {range.state === 'no-majority' && !findings.some(({ code }) => code === 'REPLICA_FAILED') && (
         <Notice tone="neutral">
           <div className="stack">
@@ -119,8 +132,8 @@ function Actions({ cluster, range }: { cluster: Cluster; range: Range }) {
 }
 
 function Replicas({ range }: { range: Range }) {
-  const { data, error } = usePoll<RangesPage>(`/v1/admin/ranges/${range.rangeId}`, { everyMs: DETAILS_POLL_MS })
-  const details = error === undefined ? data?.ranges[0]?.replicas : undefined
+  const query = usePoll<RangesPage>(`/v1/admin/ranges/${range.rangeId}`, { everyMs: DETAILS_POLL_MS })
+  const details = query.data?.ranges[0]?.replicas
   const row = (label: string, cell: (replica: Replica, detail: RangeReplicaInfo | undefined) => ReactNode) => (
     <tr>
       <th scope="row" className="muted">
@@ -138,6 +151,7 @@ function Replicas({ range }: { range: Range }) {
   )
   return (
     <Card title="Replicas">
+      <QueryNotice query={query} />
       <Scroll label="Table of replicas">
         <table className="replicas">
           <thead>

@@ -1,10 +1,10 @@
 import type { RebalancePlan, RebalanceStatus } from '@cordillera/api'
 import { useMutation } from '@tanstack/react-query'
-import { LifeBuoy, Pause, Play, Split } from 'lucide-react'
+import { LifeBuoy, LoaderCircle, Pause, Play, Split } from 'lucide-react'
 import { sendJson } from '../data/http.js'
 import { useMe, usePoll } from '../data/queries.js'
 import type { Cluster } from '../model/cluster.js'
-import { Badge, Button, Card, Failure, Field, Loaded, PageHead } from '../parts/basics.js'
+import { Age, Badge, Button, Card, Failure, Field, Loaded, PageHead } from '../parts/basics.js'
 import { Findings } from '../parts/cluster-parts.js'
 import { dialog } from '../parts/dialog.js'
 import { PLANNED_TIMEOUT_MS } from '../parts/force-choice.js'
@@ -42,13 +42,24 @@ export function RebalancePage({ cluster }: { cluster: Cluster }) {
           </>
         )}
       </Loaded>
-      {isAdmin && <Plan />}
+      {isAdmin && <Plan cluster={cluster} />}
     </>
   )
 }
 
-function Plan() {
-  const { mutate, data, error, isPending } = useMutation({
+/** A plan is dropped as soon as its form or the cluster's nodes change, because it no longer holds. */
+function Plan({ cluster }: { cluster: Cluster }) {
+  const nodes = cluster.members.map(({ nodeId, state, weight }) => `${nodeId} ${state} ${weight}`).join()
+  const {
+    mutate,
+    reset,
+    data: answer,
+    context: plannedNodes,
+    submittedAt,
+    error,
+    isPending,
+  } = useMutation({
+    onMutate: () => nodes,
     mutationFn(form: FormData) {
       const numbers = (name: string) => `${form.get(name)}`.match(/\d+/g)?.map(Number)
       const [add, replicas] = [numbers('add')?.[0], numbers('replicas')?.[0]]
@@ -56,13 +67,23 @@ function Plan() {
       return sendJson<RebalancePlan>('POST', `${REBALANCE_PATH}/plan`, change, {}, PLANNED_TIMEOUT_MS)
     },
   })
+  const data = plannedNodes === nodes ? answer : undefined
   const verdict = data && (
-    <Badge tone={data.feasible ? 'good' : 'critical'} label={data.feasible ? 'Feasible' : 'Not feasible'} />
+    <>
+      <span className="muted">
+        Planned <Age sinceMs={submittedAt} /> ago
+      </span>
+      <Badge tone={data.feasible ? 'good' : 'critical'} label={data.feasible ? 'Feasible' : 'Not feasible'} />
+      <Button kind="quiet" onClick={reset}>
+        Clear
+      </Button>
+    </>
   )
   return (
     <Card title="Plan a change, without making it" tools={verdict}>
       <form
         className="card-body row plan"
+        onChange={reset}
         onSubmit={(event) => {
           event.preventDefault()
           mutate(new FormData(event.currentTarget))
@@ -78,10 +99,12 @@ function Plan() {
           <input className="input" name="replicas" pattern="\d+" placeholder="As now" />
         </Field>
         <Button type="submit" kind="primary" disabled={isPending}>
+          {isPending && <LoaderCircle className="spin" />}
           Plan
         </Button>
       </form>
       {error && <Failure error={error} />}
+      {answer && !data && <p className="card-body muted">The nodes have changed since the last plan. Plan again.</p>}
       {data && <RemainingWork forecast={data} />}
       {data && <NodeBars label="Node in the plan" forecast={data} />}
     </Card>

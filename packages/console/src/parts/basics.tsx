@@ -2,7 +2,7 @@ import { Check, CircleAlert, Copy, Info, LoaderCircle, type LucideIcon, Triangle
 import { type ButtonHTMLAttributes, type ReactNode, useEffect, useState } from 'react'
 import { ApiRequestError } from '../data/http.js'
 import type { Tone } from '../model/cluster.js'
-import { capitalize } from '../model/format.js'
+import { capitalize, formatAge } from '../model/format.js'
 
 interface Children {
   readonly children?: ReactNode
@@ -142,24 +142,54 @@ export function Notice({ tone, children }: { tone: Tone } & Children) {
 }
 
 /** Shows the server's own error text. */
-export function Failure({ error, tone = 'critical' }: { error: Error; tone?: Tone }) {
+export function Failure({ error, tone = 'critical', children }: { error: Error; tone?: Tone } & Children) {
   return (
     <Notice tone={tone}>
       {capitalize(error.message).replace(/\.?$/, '.')}{' '}
-      {error instanceof ApiRequestError && <code className="toned">{error.code}</code>}
+      {error instanceof ApiRequestError && <code className="toned">{error.code}</code>} {children}
     </Notice>
   )
 }
 
+/** The time since a moment on the browser's clock. It counts on by itself. */
+export function Age({ sinceMs }: { sinceMs: number }) {
+  const [, setTick] = useState(0)
+  useEffect(() => {
+    const timer = setInterval(() => setTick((tick) => tick + 1), 1_000)
+    return () => clearInterval(timer)
+  }, [])
+  return <span aria-live="off">{formatAge(Date.now() - sinceMs)}</span>
+}
+
+interface Answer<T> {
+  readonly data: T | undefined
+  readonly error: Error | null | undefined
+  readonly receivedAtMs?: number
+  /** The request for a newer answer has been waiting for seconds. */
+  readonly isLate?: boolean
+}
+
+/** Says why a query has no newer answer, and how old the last one is. Empty while all is well. */
+export function QueryNotice({ query: { data, error, receivedAtMs, isLate } }: { query: Answer<unknown> }) {
+  const age = data !== undefined && receivedAtMs !== undefined && (
+    <>
+      What you see is <Age sinceMs={receivedAtMs} /> old.
+    </>
+  )
+  if (!error) return isLate && age && <Notice tone="neutral">Waiting for the cluster. {age}</Notice>
+  return (
+    <Failure error={error} tone="warning">
+      {age}
+    </Failure>
+  )
+}
+
 /** Renders the latest answer of a query, and says so if a newer one could not be had. */
-export function Loaded<T>(props: {
-  query: { data: T | undefined; error: Error | null | undefined }
-  children(data: T): ReactNode
-}) {
+export function Loaded<T>(props: { query: Answer<T>; children(data: T): ReactNode }) {
   const { data, error } = props.query
   return (
     <>
-      {error && <Failure error={error} tone="warning" />}
+      <QueryNotice query={props.query} />
       {data !== undefined && props.children(data)}
       {data === undefined && !error && (
         <div className="empty muted" role="status" aria-label="Loading" aria-busy>

@@ -7,7 +7,7 @@ import { queryClient } from '../data/queries.js'
 import { createStore } from '../data/store.js'
 import { capitalize } from '../model/format.js'
 import { Badge, Button, Command, Failure, Notice } from './basics.js'
-import { OPERATOR_TONES, OperatorIcon, OperatorTitle } from './operators.js'
+import { OPERATOR_TONES, OperatorIcon, OperatorTitle, UndoNotice } from './operators.js'
 
 /** The open dialog. It keeps the props that it was opened with, so it sends the versions shown. */
 export const dialog = createStore<ReactNode>(null)
@@ -130,6 +130,7 @@ function Progress({ started }: { started: OperatorInfo }) {
           />
         </li>
       </ul>
+      {operator.rangeId !== null && <UndoNotice rangeId={operator.rangeId} commandId={operator.operatorId} />}
       {error && <Failure error={error} tone="warning" />}
     </>
   )

@@ -66,7 +66,7 @@ export function RemainingWork({ forecast }: { forecast: Omit<RebalancePlan, 'fea
       </dl>
       {blockers.map((blocker) => (
         <Notice key={`${blocker.code} ${blocker.detail}`} tone={toneOfBlocker(blocker)}>
-          <Advice text={blocker.detail} /> <code className="toned">{blocker.code}</code>
+          <Advice text={blocker.detail} />
         </Notice>
       ))}
     </div>

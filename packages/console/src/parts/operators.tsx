@@ -11,10 +11,11 @@ import {
   Server,
   Split,
 } from 'lucide-react'
-import { titleOf } from '../model/activity.js'
+import { useOperators } from '../data/queries.js'
+import { lastUndoOf, splitKeyOf, titleOf } from '../model/activity.js'
 import type { Tone } from '../model/cluster.js'
-import { capitalize, formatAge, formatDate } from '../model/format.js'
-import { IconBadge } from './basics.js'
+import { capitalize, formatAge, formatClock, formatDate } from '../model/format.js'
+import { IconBadge, Notice } from './basics.js'
 import { IdLink } from './cluster-parts.js'
 
 export const OPERATOR_TONES = { running: 'good', done: 'neutral', failed: 'critical', cancelled: 'neutral' } as const
@@ -37,14 +38,44 @@ export function OperatorIcon({ operator: { kind, state } }: { operator: Operator
   return <IconBadge icon={STATE_ICONS[state] ?? KIND_ICONS[kind] ?? Server} tone={tone} />
 }
 
-/** Links each range and node that the title names. */
+/** Links each range and node that the title names, and adds the key of a split. */
 export function OperatorTitle({ operator }: { operator: OperatorInfo }) {
-  return titleOf(operator)
+  const key = splitKeyOf(operator)
+  const words = titleOf(operator)
     .split(/((?:range|node) \d+)/)
     .map((part) => {
       const [kind, id] = part.split(' ')
       return kind === 'range' || kind === 'node' ? <IdLink key={part} kind={kind} id={Number(id)} /> : part
     })
+  if (key === undefined) return words
+  return (
+    <>
+      {words} at{' '}
+      <code className="clip split-key" title={key}>
+        {key}
+      </code>
+    </>
+  )
+}
+
+/** Says so if placement has undone the range's last command, or else the given one. */
+export function UndoNotice({ rangeId, commandId }: { rangeId: number; commandId?: number }) {
+  const found = lastUndoOf(useOperators().data ?? [], rangeId)
+  if (found === undefined || (commandId !== undefined && commandId !== found.command.operatorId)) return null
+  const { command, undo } = found
+  return (
+    <Notice tone="warning">
+      <strong>
+        Placement undid the {command.kind === 'transfer-leader' ? 'transfer' : 'move'} of{' '}
+        {formatClock(Date.parse(command.startedAt))}.
+      </strong>{' '}
+      {reasonOf(undo)}. To make such a choice last,{' '}
+      <a className="link" href="#/rebalance">
+        pause rebalancing
+      </a>{' '}
+      first.
+    </Notice>
+  )
 }
 
 export function OperatorList({ operators, atMs }: { operators: readonly OperatorInfo[]; atMs: number }) {

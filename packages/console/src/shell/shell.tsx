@@ -5,7 +5,7 @@ import { isDark, isPaused, type Route, route, toggleTheme } from '../data/browse
 import { isDemo, setToken } from '../data/http.js'
 import { queryClient, useMe, useOverview, usePoll } from '../data/queries.js'
 import { type Cluster, healthTone } from '../model/cluster.js'
-import { capitalize, formatAge, formatClock, formatCount } from '../model/format.js'
+import { capitalize, formatClock, formatCount } from '../model/format.js'
 import { ActivityPage } from '../pages/activity.js'
 import { HeatmapPage } from '../pages/heatmap.js'
 import { KeysPage } from '../pages/keys.js'
@@ -15,7 +15,7 @@ import { RangePage } from '../pages/range.js'
 import { RangesPage } from '../pages/ranges.js'
 import { RebalancePage } from '../pages/rebalance.js'
 import { SettingsPage } from '../pages/settings.js'
-import { Brand, Button, Empty, Failure, Loaded, Notice, PageHead } from '../parts/basics.js'
+import { Age, Brand, Button, Empty, Failure, Loaded, Notice, PageHead } from '../parts/basics.js'
 import { ConsoleLink, Findings } from '../parts/cluster-parts.js'
 import { closeDialog, dialog } from '../parts/dialog.js'
 import { DemoBar } from './demo-bar.js'
@@ -23,6 +23,9 @@ import { MENU_PAGES, menuPagesOf } from './menu-pages.js'
 import { SearchDialog } from './search.js'
 
 const openSearch = (): void => dialog.set(<SearchDialog cluster={queryClient.getQueryData(['overview'])} />)
+
+/** These pages show the whole finding of an outage. */
+const PAGES_WITH_FINDINGS = ['', 'rebalance']
 
 export function Shell() {
   const { isViewer } = useMe()
@@ -62,6 +65,7 @@ export function Shell() {
       <main ref={main} className="main stack" tabIndex={-1}>
         {isDemo.use() && <DemoBar />}
         {cluster && error && <Stale cluster={cluster} error={error} receivedAtMs={receivedAtMs} />}
+        {cluster && !error && !PAGES_WITH_FINDINGS.includes(page) && <Outage cluster={cluster} />}
         {isPaused.use() && cluster && (
           <Notice tone="neutral">Updates are paused. This is the state of {formatClock(cluster.atMs)}.</Notice>
         )}
@@ -174,8 +178,8 @@ function Stale({ cluster, error, receivedAtMs }: { cluster: Cluster; error: Erro
   )
   return (
     <Notice tone="critical">
-      <strong>{capitalize(error.message)}.</strong> The console keeps trying.{' '}
-      <span aria-live="off">What you see is {formatAge(Date.now() - receivedAtMs)} old.</span>
+      <strong>{capitalize(error.message)}.</strong> The console keeps trying. What you see is{' '}
+      <Age sinceMs={receivedAtMs} /> old.
       {others.length > 0 && (
         <p className="row">
           Other consoles:{' '}
@@ -184,6 +188,20 @@ function Stale({ cluster, error, receivedAtMs }: { cluster: Cluster; error: Erro
           ))}
         </p>
       )}
+    </Notice>
+  )
+}
+
+/** Without the system range most requests time out, and their errors do not say why. */
+function Outage({ cluster }: { cluster: Cluster }) {
+  const finding = cluster.cluster.findings.find(({ code }) => code === 'SYSTEM_RANGE_DOWN')
+  if (finding === undefined) return null
+  return (
+    <Notice tone="critical">
+      <strong>{finding.title}.</strong> {finding.cause}{' '}
+      <a className="link" href="#/">
+        See the next step
+      </a>
     </Notice>
   )
 }
