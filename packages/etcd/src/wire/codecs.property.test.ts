@@ -35,6 +35,10 @@ function messagesOf({ fields, empty }: MessageType, depth = 0): fc.Arbitrary<obj
 const types = Object.values(METHODS).flatMap(({ request, response }): MessageType[] => [request, response])
 const samples = fc.oneof(...types.map((type) => messagesOf(type).map((message) => ({ type, message }))))
 
+test('a JSON body may begin with a byte order mark', () => {
+  expect(parse(types[0]!, '\ufeff{}')).toEqual(parse(types[0]!, '{}'))
+})
+
 test('every message survives protobuf and JSON', () => {
   const property = fc.property(samples, ({ type, message }) => {
     expect(decodeRequest(type, encode(type, message), count)).toEqual(message)

@@ -39,7 +39,7 @@ function valueToJson({ kind, type, names }: Field, value: unknown): unknown {
  * INVALID_ARGUMENT, also for an unknown member.
  */
 export function parseRequests<Message>(type: MessageType<Message>, body: Uint8Array, count: CountBytes): Message[] {
-  const { list, fieldCount } = toList(asBuffer(body).toString('utf8'))
+  const { list, fieldCount } = toList(new TextDecoder().decode(body))
   count(fieldCount * FIELD_BYTES)
   let parsed: unknown[]
   try {

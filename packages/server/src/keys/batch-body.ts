@@ -137,7 +137,8 @@ function whole(bytes: Buffer): readonly BatchOp[] {
   return (checkedBody({ schema: BatchBody, examples: {} }, parseJsonBody(bytes)) as Static<typeof BatchBody>).ops
 }
 
-const START = /^[ \t\r\n]*\{[ \t\r\n]*"ops"[ \t\r\n]*:[ \t\r\n]*\[/
+/** Matches bytes, of which the first three may be a byte order mark. */
+const START = /^(?:\xef\xbb\xbf)?[ \t\r\n]*\{[ \t\r\n]*"ops"[ \t\r\n]*:[ \t\r\n]*\[/
 /** Bytes allowed before and after the list of operations. */
 const MARGIN_BYTES_MAX = 1024
 const END = /^[ \t\r\n]*\}[ \t\r\n]*$/

@@ -38,6 +38,13 @@ describe('a batch', () => {
     expect((await served.get('/v1/kv/a')).headers.etag).toBe(`"${version}"`)
   })
 
+  it.each(['ops', '\\u006fps'])('may begin with a byte order mark, before "%s"', async (name) => {
+    // The first body is too long to be parsed in one piece.
+    const value = '\ufeff'.repeat(name === 'ops' ? 1 << 16 : 1)
+    expect((await send(`\ufeff{"${name}":[${JSON.stringify(put('a', value))}]}`)).status).toBe(200)
+    expect(held()['default\0a'] === value).toBe(true)
+  })
+
   it('writes and deletes the empty key', async () => {
     await send({ ops: [put('', '1')] })
     expect(held()).toEqual({ 'default\0': '1' })

@@ -18,7 +18,8 @@ const NESTING_MAX = 32
 export function parseJsonBody(bytes: Uint8Array): unknown {
   if (bytes.length === 0) return undefined
   if (isNestedDeeper(bytes, NESTING_MAX)) throw badRequest(`the body is nested more than ${NESTING_MAX} levels deep`)
-  return parseJson(decodeUtf8(bytes))
+  // RFC 8259 lets a parser ignore a byte order mark, which a file from Windows may have.
+  return parseJson(decodeUtf8(bytes).replace(/^\ufeff/, ''))
 }
 
 export function decodeUtf8(bytes: Uint8Array): string {
