@@ -8,6 +8,7 @@ export {
   MEMORY_MIB_MIN,
   serverCacheSizes,
 } from './config/cache-sizes.js'
+export { decodeText, decodeTextStream } from './config/decode-text.js'
 export { type DiskPlan, planDisk, UNLIMITED_DISK } from './config/disk-plan.js'
 export type { LogLevel } from './config/log-level.js'
 export { type MemoryPlan, planMemory } from './config/memory-plan.js'

@@ -3,6 +3,7 @@ import { loadLazily } from '@cordillera/base'
 import {
   CONFIG_SETTING,
   clientSettings,
+  decodeText,
   demoSettings,
   flagOf,
   importSettings,
@@ -157,7 +158,7 @@ function readSettings<Table extends SettingTable>(
 function readConfigFile(path: string): Record<string, unknown> {
   let parsed: unknown
   try {
-    parsed = JSON.parse(readFileSync(path, 'utf8'))
+    parsed = JSON.parse(decodeText(readFileSync(path)))
   } catch (cause) {
     throw invalidConfig(`cannot read the configuration file ${path}: ${messageOf(cause)}`, cause)
   }

@@ -1,7 +1,9 @@
 import { readFileSync } from 'node:fs'
+import { hasCode } from '@cordillera/base'
 import { TOKEN_PATTERN } from '@cordillera/ranges'
 import type { ClientToken } from '@cordillera/rpc'
-import { invalidConfig } from '../errors.js'
+import { invalidConfig, messageOf } from '../errors.js'
+import { decodeText } from './decode-text.js'
 
 /** A token lives in a file, so that it never shows in a process list and can be replaced. */
 export class TokenFile implements ClientToken {
@@ -30,9 +32,10 @@ export function readToken(path: string): string {
   if (TOKEN_PATTERN.test(path)) throw invalidConfig('pass the path of a file that holds the token, not the token')
   let text: string
   try {
-    text = readFileSync(path, 'utf8').trim()
+    text = decodeText(readFileSync(path)).trim()
   } catch (cause) {
-    throw invalidConfig(`cannot read the token file ${path}: ${(cause as NodeJS.ErrnoException).code}`, cause)
+    const reason = hasCode(cause, 'BAD_ENCODING') ? messageOf(cause) : (cause as NodeJS.ErrnoException).code
+    throw invalidConfig(`cannot read the token file ${path}: ${reason}`, cause)
   }
   if (/^[!-~]{1,256}$/.test(text)) return text
   throw invalidConfig(`${path} does not hold a token; write one to it with cordillera user token`)

@@ -2,7 +2,8 @@ import { constants, createPrivateKey, type X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createSecureContext, type PeerCertificate, type SecureContext, type SecureContextOptions } from 'node:tls'
-import { isoTime } from '@cordillera/base'
+import { hasCode, isoTime } from '@cordillera/base'
+import { decodeText } from '../config/decode-text.js'
 import { invalidConfig, messageOf } from '../errors.js'
 import { CLIENT_AUTH, commonName, expiryMs, parseCertificates, pathToRoot, SERVER_AUTH } from './certificates.js'
 
@@ -34,11 +35,14 @@ export async function readTlsFiles(directory: string): Promise<TlsFiles> {
 }
 
 /** Resolves to undefined if the file does not exist. */
-export function tryRead(directory: string, name: string): Promise<string | undefined> {
-  return readFile(join(directory, name), 'utf8').catch((cause) => {
-    if (cause.code === 'ENOENT') return undefined
-    throw invalidConfig(`cannot read ${join(directory, name)}: ${messageOf(cause)}`, cause)
-  })
+export async function tryRead(directory: string, name: string): Promise<string | undefined> {
+  try {
+    return decodeText(await readFile(join(directory, name)))
+  } catch (cause) {
+    if ((cause as NodeJS.ErrnoException).code === 'ENOENT') return undefined
+    const format = hasCode(cause, 'BAD_ENCODING') ? ' in PEM format' : ''
+    throw invalidConfig(`cannot read ${join(directory, name)}${format}: ${messageOf(cause)}`, cause)
+  }
 }
 
 /** Resolves to an empty list if the file does not exist. */

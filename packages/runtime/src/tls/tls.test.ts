@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { cpSync, mkdtempSync, rmSync, statSync } from 'node:fs'
+import { cpSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import https from 'node:https'
 import { type AddressInfo, connect as connectTcp, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -264,3 +264,13 @@ it.for(['foreign/node', 'certs/node'])(
     )
   },
 )
+
+it('reads certificates and keys in UTF-16, and asks for PEM instead of DER', async () => {
+  const directory = at('certs/node')
+  const files = await readTlsFiles(directory)
+  for (const path of ['ca.crt', 'tls.crt', 'tls.key'].map((name) => join(directory, name)))
+    writeFileSync(path, `\ufeff${readFileSync(path, 'utf8')}`, 'utf16le')
+  expect(await readTlsFiles(directory)).toEqual(files)
+  writeFileSync(join(directory, 'ca.crt'), (await readCertificates(directory, 'ca.crt'))[0]!.raw)
+  await expect(readTlsFiles(directory)).rejects.toThrow('ca.crt in PEM format')
+})

@@ -6,7 +6,7 @@ import { connect as connectTls, createSecureContext } from 'node:tls'
 import type { CallEtcd } from '@cordillera/backup'
 import { CordilleraError } from '@cordillera/base'
 import { decode, EtcdError, encodeFrame, GrpcFrameReader, METHODS, type Method, Status } from '@cordillera/etcd'
-import { invalidConfig, messageOf } from '@cordillera/runtime'
+import { decodeText, invalidConfig, messageOf } from '@cordillera/runtime'
 
 /** The flags of `etcd import` that describe its source. All but `user` name files. */
 export type EtcdAccess = Partial<Record<'cacert' | 'cert' | 'key' | 'user' | 'passwordFile', string>>
@@ -28,7 +28,7 @@ export async function withEtcd<T>(
   const { user: name, passwordFile } = access
   if ((name === undefined) !== (passwordFile === undefined))
     throw invalidConfig('give --user and --password-file together')
-  const password = (await readGiven(passwordFile))?.toString().replace(/\r?\n$/, '') ?? ''
+  const password = (await readGiven(passwordFile))?.replace(/\r?\n$/, '') ?? ''
   const secureContext = await secureContextOf(scheme, access)
   // node:http2 would send an IP address as the server's name, which TLS forbids.
   const target = { host, port: Number(port), servername: isIP(host) ? '' : host, ALPNProtocols: ['h2'] }
@@ -90,11 +90,11 @@ async function secureContextOf(scheme: string | undefined, { cacert, cert, key }
   }
 }
 
-async function readGiven(path: string | undefined): Promise<Buffer | undefined> {
+async function readGiven(path: string | undefined): Promise<string | undefined> {
   if (path === undefined) return undefined
-  return readFile(path).catch((cause) =>
-    Promise.reject(invalidConfig(`cannot read ${path}: ${messageOf(cause)}`, cause)),
-  )
+  return readFile(path)
+    .then(decodeText)
+    .catch((cause) => Promise.reject(invalidConfig(`cannot read ${path}: ${messageOf(cause)}`, cause)))
 }
 
 function toCoded(cause: unknown, address: string): CordilleraError {

@@ -5,7 +5,6 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type Answer, FakeNode, json, problem } from '../../testing/fake-node.js'
 import { ImportBatchQueue } from './import-batch-queue.js'
-import { splitLines } from './parse-line.js'
 import { RepeatCounter } from './repeat-counter.js'
 
 vi.mock('@cordillera/runtime', async (original) => ({ ...(await original<object>()), delay: async () => {} }))
@@ -38,7 +37,7 @@ it('stores documents as they are written, without a byte order mark or line endi
 
 it.each([
   ['BAD_REQUEST', 'complete JSON', '{"key":'],
-  ['BAD_REQUEST', 'jq -c', '[1]'],
+  ['BAD_REQUEST', 'one JSON object', '[1]'],
   ['BAD_REQUEST', '--key-field', '{"key":"k","value":{}}'],
   ['BAD_REQUEST', 'tuple inside a string', '{"key":["a",1],"value":"v","keyEncoding":"tuple"}'],
   ['BAD_REQUEST', '"ttl"', '{"key":"k","value":"","ttl":1}'],
@@ -72,15 +71,40 @@ it.each([
   expect(sentOps()).toEqual([{ op: 'put', key: 'Af8A', value: 'dg', encoding: 'base64url' }])
 })
 
-it('refuses a line that never ends', async () => {
-  const chunk = Buffer.alloc(1 << 20)
-  async function* endless() {
-    for (;;) yield chunk
-  }
-  const read = async () => {
-    for await (const lines of splitLines(endless())) expect(lines).toEqual([])
-  }
-  await expect(read()).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+it('imports an array, counts its objects, and takes an empty one from a pipe', async () => {
+  answerWith(json({}))
+  const { out, err } = await node.run(['kv', 'import'], { stdin: `[${['a', 'b', 'a'].map(lineOf)}]` })
+  expect(out + err).toMatch(/^Imported 3 objects.\nAt least 1 object .* object 3/)
+  expect(sentOps()).toMatchObject([{ key: 'a' }, { key: 'b' }, { key: 'a' }])
+  expect((await node.run(['kv', 'import'], { stdin: '[]' })).out).toBe('Imported 0 objects.\n')
+})
+
+it.each([
+  [`line 5 is not valid JSON near '"id":2}]'`, '{"a":1\n"id":2}]'],
+  ["line 4 is not valid JSON near ':NaN}]'", '{"id":NaN}]'],
+  ["line 4 is not valid JSON near ']'", ']'],
+  ['each item must be a JSON object', '[{"id":2}]]'],
+  ['each item must be a JSON object', '2]'],
+  ['the input ends before its JSON is complete', '{"id":\n"2'],
+  ['the input ends before its JSON is complete', ''],
+  ['the document has no field "id"', '{\n"a":1},\n{"id":3}]'],
+  ['the text is not UTF-8', '{"id":"M\xfcller"}]'],
+])('writes exactly the objects before a bad one: %s', async (fault, rest) => {
+  answerWith(json({}))
+  const { err } = await node.run(['kv', 'import', '--key-field', 'id'], { stdin: `\n[\n{"id":1},\n${rest}` })
+  expect(err).toContain(`object 2 (line 4): ${fault}`)
+  expect(err).toContain('exactly the objects before object 2 are written')
+  expect(sentOps()).toMatchObject([{ key: '1' }])
+})
+
+it.each([
+  ['id,name\r\n1,Ada\r\n', /looks like CSV.* mlr -S --icsv --ojsonl cat/],
+  ['Users\n"id";"price"\n1;2,5\n', /looks like CSV.* --ifs semicolon/],
+  ['id\tname\n1\tM\xfcller\n', /looks like CSV.* --ifs tab/],
+  ['// users\n{"id":1,"a":2}', /begins with '\/\/ users'/],
+  ['\x1f\x8b\x08\x00', /decompress/],
+])('says what is wrong with %j', async (stdin, fault) => {
+  expect((await node.run(['kv', 'import'], { stdin })).err).toMatch(fault)
 })
 
 it('repeats a batch with one idempotency key, and uses another in the next import', async () => {
@@ -102,8 +126,8 @@ it('names the first line that the grants do not cover', async () => {
 it('holds a batch back only while an earlier one with the same key is in flight', async () => {
   const ends: (() => void)[] = []
   const queue = new ImportBatchQueue(() => new Promise<void>((resolve) => ends.push(resolve)))
-  const send = (key: string, line: number) => {
-    queue.add({ key, line, json: '' })
+  const send = (key: string, number: number) => {
+    queue.add({ key, number, json: '' })
     return queue.flush()
   }
   await send('a', 1)
@@ -172,7 +196,7 @@ it('warns of repeated keys, also in different batches', async () => {
 it('remembers only recent keys to count repeats', () => {
   const repeats = new RepeatCounter()
   for (const n of [...Array(5_000).keys(), 0, 3_000]) repeats.add(`${n}`.padEnd(4_096), n)
-  expect(repeats).toMatchObject({ count: 1, firstLine: 3_000 })
+  expect(repeats).toMatchObject({ count: 1, first: 3_000 })
 })
 
 it('sends the lines of a pipe that pauses, and reports a refusal without more input', async () => {

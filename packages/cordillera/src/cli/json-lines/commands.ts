@@ -19,6 +19,9 @@ With --key-field, each line is any JSON object, and is stored as it is written.
 The named top-level field, a string or a number, becomes its key. 64-bit ids keep
 all their digits, and the {"$oid":"…"} of mongoexport counts as its string.
 
+The input may also be a JSON array, or indented objects as "jq ." prints them, in
+UTF-8 or in UTF-16 with a byte order mark.
+
 Existing keys are overwritten, and the last line of a key wins. The import stops
 at a bad line, and says which lines it has written. It is safe to run it again.
 
@@ -27,8 +30,8 @@ Examples:
   cordillera kv import users.jsonl --key-field id --keyspace users
   cordillera kv import mongoexport.json --key-field _id
 
-Convert an array only with jq 1.7 or later, because 1.6 rounds 64-bit numbers:
-  jq -c '.[]' array.json | cordillera kv import --key-field name`
+Convert CSV with Miller, which makes every field a string:
+  mlr -S --icsv --ojsonl cat users.csv | cordillera kv import --key-field id`
 
 const EXPORT_HELP = `${FORMAT_HELP}
 
@@ -48,7 +51,7 @@ export function addJsonLinesCommands(add: AddCommand): void {
     add(...command)
       .option('--keyspace <name>', 'use this keyspace instead of "default"')
       .option('--hashed', 'use the hash-partitioned keyspace of this name')
-  inKeyspace('import [FILE]', 'load JSON Lines from a file or standard input', kvImport)
+  inKeyspace('import [FILE]', 'load JSON Lines or an array from a file or a pipe', kvImport)
     .option('--key-field <name>', 'read plain documents, with this field as the key')
     .addHelpText('after', IMPORT_HELP)
   withWholeParts(inKeyspace('export', 'print a keyspace or a prefix as JSON Lines', kvExport))
@@ -59,6 +62,6 @@ export function addJsonLinesCommands(add: AddCommand): void {
 
 /** Points a user who gives `cordillera import` a file to `kv import`. */
 export function refuseFileSource(source = ''): void {
-  if (existsSync(source) ? statSync(source).isDirectory() : !/^-$|^[^-].*\.(jsonl|ndjson)$/.test(source)) return
+  if (existsSync(source) ? statSync(source).isDirectory() : !/^-$|^[^-].*\.(jsonl?|ndjson)$/.test(source)) return
   throw invalidConfig(`import takes a classic-level directory; for JSON Lines, run: cordillera kv import ${source}`)
 }

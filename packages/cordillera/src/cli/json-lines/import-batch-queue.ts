@@ -1,5 +1,5 @@
 import { hasCode, type Key } from '@cordillera/base'
-import type { Put } from './parse-line.js'
+import type { Put } from './parse-record.js'
 
 /** With these limits, a batch is written in one part, and suits the smallest node. */
 const BATCH_ENTRIES_MAX = 1_000
@@ -8,7 +8,8 @@ const BATCH_CHARS_MAX = 1_000_000
 const IN_FLIGHT_MAX = 4
 
 export interface NumberedPut extends Put {
-  readonly line: number
+  /** The number of its line, or of its object if the input is not JSON Lines. */
+  readonly number: number
 }
 
 interface SentBatch {
@@ -23,8 +24,8 @@ interface SentBatch {
  * share a key with it, so the last put of each key wins. No batch starts after one has failed.
  */
 export class ImportBatchQueue {
-  /** The earliest batch that has failed. After {@link finish}, all lines before it are written. */
-  failure: { readonly cause: unknown; readonly firstLine: number; readonly lastLine: number } | undefined
+  /** The earliest batch that has failed. After {@link finish}, all puts before it are written. */
+  failure: { readonly cause: unknown; readonly first: number; readonly last: number } | undefined
   readonly #send: (puts: readonly NumberedPut[]) => Promise<void>
   readonly #sent: SentBatch[] = []
   #puts: NumberedPut[] = []
@@ -63,20 +64,20 @@ export class ImportBatchQueue {
   }
 
   async #write(puts: readonly NumberedPut[]): Promise<void> {
-    const firstLine = puts[0]!.line
-    if (this.#hasFailedBefore(firstLine)) return
+    const first = puts[0]!.number
+    if (this.#hasFailedBefore(first)) return
     try {
       await this.#send(puts)
     } catch (cause) {
       if (hasCode(cause, 'PERMISSION_DENIED') && puts.length > 1) {
-        // Halving finds the first line that the user's grants do not cover.
+        // Halving finds the first put that the user's grants do not cover.
         await this.#write(puts.slice(0, puts.length >> 1))
         await this.#write(puts.slice(puts.length >> 1))
-      } else if (!this.#hasFailedBefore(firstLine)) this.failure = { cause, firstLine, lastLine: puts.at(-1)!.line }
+      } else if (!this.#hasFailedBefore(first)) this.failure = { cause, first, last: puts.at(-1)!.number }
     }
   }
 
-  #hasFailedBefore(line: number): boolean {
-    return this.failure !== undefined && this.failure.firstLine < line
+  #hasFailedBefore(number: number): boolean {
+    return this.failure !== undefined && this.failure.first < number
   }
 }

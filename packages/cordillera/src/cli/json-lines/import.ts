@@ -10,8 +10,10 @@ import { ATTEMPT_MS, RetryingClient } from '../http/retrying-client.js'
 import { progressBar } from '../output/progress-lines.js'
 import { endsWithin } from './ends-within.js'
 import { ImportBatchQueue } from './import-batch-queue.js'
-import { parseLine, splitLines } from './parse-line.js'
+import { parseRecord, recordSizeMax } from './parse-record.js'
 import { terminalProgress } from './progress.js'
+import { RecordReader } from './record-reader.js'
+import type { Place } from './record-splitter.js'
 import { RepeatCounter } from './repeat-counter.js'
 
 /** How long a batch that is not full waits for more input. */
@@ -19,7 +21,8 @@ const LINGER_MS = 500
 
 export async function kvImport(context: CommandContext): Promise<void> {
   const { io, print, args, flags } = context
-  const { keyspace, hashed, keyField } = flags
+  const { keyspace, hashed } = flags
+  const keyField = flags.keyField?.toString()
   const input = await inputOf(args[0], io)
   const bar = progressBar(context)
   const client = new RetryingClient(context.client, bar.note)
@@ -28,14 +31,14 @@ export async function kvImport(context: CommandContext): Promise<void> {
   const target = `/v1/batch${queryOf({ keyspace, hashed, timeoutMs: `${ATTEMPT_MS}` })}`
   let entries = 0
   let bytesRead = 0
-  /** No line after this one can have been written. */
-  let lastPossibleLine = 0
+  /** No record after this one can have been written. */
+  let lastPossible = 0
   const queue = new ImportBatchQueue(async (puts) => {
     const body = Buffer.from(`{"ops":[${puts.map(({ json }) => json).join()}]}`)
-    // Without this key, an attempt that timed out could still overwrite a later line.
+    // Without this key, an attempt that timed out could still overwrite a later record.
     const headers = { 'content-type': 'application/json', 'idempotency-key': randomUUID() }
     const markPossible = () => {
-      lastPossibleLine = Math.max(lastPossibleLine, puts.at(-1)!.line)
+      lastPossible = Math.max(lastPossible, puts.at(-1)!.number)
     }
     await client.json(target, { method: 'POST', body, headers }, (error) => {
       if (!isRefusal(error)) markPossible()
@@ -46,8 +49,16 @@ export async function kvImport(context: CommandContext): Promise<void> {
   })
 
   const repeats = new RepeatCounter()
-  const chunks = splitLines(input.open())
-  let line = 1
+  async function* countedInput(): AsyncGenerator<Uint8Array> {
+    for await (const bytes of input.open()) {
+      bytesRead += bytes.length
+      yield bytes
+    }
+  }
+  const reader = new RecordReader(recordSizeMax(keyField))
+  const chunks = reader.read(countedInput())
+  /** The record that is being parsed. Any other fault is at the place of the splitter. */
+  let current: Place | undefined
   async function readAll(): Promise<void> {
     let batchDueMs: number | undefined
     for (;;) {
@@ -59,20 +70,18 @@ export async function kvImport(context: CommandContext): Promise<void> {
       }
       const chunk = await next
       if (chunk.done) return
-      for (const bytes of chunk.value) {
+      for (const record of chunk.value) {
         if (queue.failure !== undefined) return
-        const put = parseLine(bytes, keyField?.toString())
-        if (put !== undefined) {
-          if (!queue.hasRoomFor(put)) {
-            await queue.flush()
-            batchDueMs = undefined
-          }
-          queue.add({ line, ...put })
-          repeats.add(put.key, line)
-          batchDueMs ??= performance.now() + LINGER_MS
+        current = record
+        const put = parseRecord(record.text, keyField)
+        current = undefined
+        if (!queue.hasRoomFor(put)) {
+          await queue.flush()
+          batchDueMs = undefined
         }
-        bytesRead += bytes.length + 1
-        line++
+        queue.add({ number: record.number, ...put })
+        repeats.add(put.key, record.number)
+        batchDueMs ??= performance.now() + LINGER_MS
       }
     }
   }
@@ -83,27 +92,31 @@ export async function kvImport(context: CommandContext): Promise<void> {
   await queue.finish()
   bar.clear()
 
+  const { unit } = reader.splitter
   const writtenBefore = (end: number) =>
-    entries === 0 ? 'nothing is written' : `exactly the lines before line ${end} are written`
+    entries === 0 ? 'nothing is written' : `exactly the ${unit}s before ${unit} ${end} are written`
   if (queue.failure !== undefined) {
-    const { cause, firstLine, lastLine } = queue.failure
-    const place = firstLine === lastLine ? `line ${firstLine}` : `lines ${firstLine} to ${lastLine}`
-    if (lastPossibleLine < firstLine) throw importError(cause, place, writtenBefore(firstLine))
-    const certain = firstLine === 1 ? '' : `all lines before line ${firstLine} are written, and `
-    throw importError(cause, place, `${certain}some lines up to line ${lastPossibleLine} may be written`)
+    const { cause, first, last } = queue.failure
+    const place = first === last ? `${unit} ${first}` : `${unit}s ${first} to ${last}`
+    if (lastPossible < first) throw importError(cause, place, writtenBefore(first))
+    const certain = first === 1 ? '' : `all ${unit}s before ${unit} ${first} are written, and `
+    throw importError(cause, place, `${certain}some ${unit}s up to ${unit} ${lastPossible} may be written`)
   }
-  if (badInput !== undefined) throw importError(badInput, `line ${line}`, writtenBefore(line))
-  // An empty pipe usually means that the command before this one has failed.
-  if (entries === 0 && input.bytes === undefined)
+  if (badInput !== undefined) {
+    const { number, line } = current ?? reader.splitter
+    const place = unit === 'line' ? `line ${line}` : `object ${number} (line ${line})`
+    throw importError(badInput, place, writtenBefore(number))
+  }
+  // An empty pipe usually means that the command before this one has failed. An empty array does not.
+  if (entries === 0 && unit === 'line' && input.bytes === undefined)
     throw invalidConfig('the input is empty; if it may be, save it to a file and name that file')
-  print({ entries, repeats: repeats.count }, `Imported ${linesText(entries)}.\n`)
+  const counted = (count: number) => `${count} ${unit}${count === 1 ? '' : 's'}`
+  print({ entries, repeats: repeats.count }, `Imported ${counted(entries)}.\n`)
   if (repeats.count > 0)
     bar.note(
-      `At least ${linesText(repeats.count)} replaced an earlier line with the same key, for example line ${repeats.firstLine}.`,
+      `At least ${counted(repeats.count)} replaced an earlier ${unit} with the same key, for example ${unit} ${repeats.first}.`,
     )
 }
-
-const linesText = (count: number): string => `${count} ${count === 1 ? 'line' : 'lines'}`
 
 /** True if the attempt has certainly written nothing. */
 function isRefusal(error: unknown): boolean {
@@ -118,7 +131,7 @@ interface Input {
 }
 
 async function inputOf(path: string | undefined, io: CommandIo): Promise<Input> {
-  if (path === undefined && io.isTerminal) throw invalidConfig('name a file, or pipe JSON Lines into the command')
+  if (path === undefined && io.isTerminal) throw invalidConfig('name a file, or pipe JSON into the command')
   if (path === undefined || path === '-') return { bytes: undefined, open: () => io.stdin }
   const file = await stat(path).catch((cause) => {
     throw invalidConfig(`cannot read ${path}: ${messageOf(cause)}`, cause)

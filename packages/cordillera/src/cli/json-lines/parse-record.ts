@@ -1,13 +1,4 @@
-import { isUtf8 } from 'node:buffer'
-import {
-  asBuffer,
-  badRequest,
-  CordilleraError,
-  KEY_SYNTAX_RULES,
-  type Key,
-  refuseSeconds,
-  tryReadKey,
-} from '@cordillera/base'
+import { badRequest, CordilleraError, KEY_SYNTAX_RULES, type Key, refuseSeconds, tryReadKey } from '@cordillera/base'
 import { EXPIRES_AT_MS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { messageOf } from '@cordillera/runtime'
 
@@ -27,59 +18,39 @@ export interface Put {
   readonly json: string
 }
 
-/** Fits the largest entry, even if each of its bytes is written as `\u0000`. */
-const LINE_BYTES_MAX = 6 * VALUE_BYTES_MAX + (1 << 20)
-const LINE_FEED = 0x0a
 const LONE_SURROGATE = /\p{Surrogate}/u
-const ONE_PER_LINE =
-  "each line must be one JSON object; convert an array with jq -c '.[]' (jq 1.7 or later, because 1.6 rounds 64-bit ids)"
+/** A valid entry has seven members at most, and none is nested. */
+const ENTRY_MEMBERS_MAX = 16
 /** mongoexport writes an id as an object with one of these fields. */
 const MONGO_ID_TYPES = ['$oid', '$numberLong', '$numberInt']
 
-/** Yields the lines that each chunk completes. `readline` has no limit, and alters invalid UTF-8. */
-export async function* splitLines(input: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer[]> {
-  const pieces: Buffer[] = []
-  let pieceBytes = 0
-  for await (const bytes of input) {
-    const chunk = asBuffer(bytes)
-    const lines: Buffer[] = []
-    let start = 0
-    for (let end = chunk.indexOf(LINE_FEED); end >= 0; end = chunk.indexOf(LINE_FEED, start)) {
-      const last = chunk.subarray(start, end)
-      lines.push(pieces.length === 0 ? last : Buffer.concat([...pieces.splice(0), last]))
-      pieceBytes = 0
-      start = end + 1
-    }
-    yield lines
-    pieces.push(chunk.subarray(start))
-    pieceBytes += chunk.length - start
-    if (pieceBytes > LINE_BYTES_MAX) throw badRequest(`the line has over ${LINE_BYTES_MAX} bytes; ${ONE_PER_LINE}`)
-  }
-  if (pieceBytes > 0) yield [Buffer.concat(pieces)]
+/** No longer text can be a record. An entry may write each of its bytes as `\u0000`. */
+export function recordSizeMax(keyField: string | undefined): number {
+  return (keyField === undefined ? 6 : 1) * VALUE_BYTES_MAX + (1 << 20)
 }
 
-/**
- * Returns undefined for a blank line. It repeats the checks of the server, because the server
- * refuses a whole batch without naming the entry.
- */
-export function parseLine(line: Buffer, keyField: string | undefined): Put | undefined {
-  if (!isUtf8(line)) throw badEncoding('the line is not UTF-8; decompress or convert the file first')
-  // This also removes a carriage return and a byte order mark.
-  const text = line.toString().trim()
-  if (text === '') return undefined
-  return putOf(keyField === undefined ? parseEntry(text) : { key: keyOfDocument(text, keyField), value: text })
+/** Repeats the checks of the server, because that refuses a whole batch without naming the entry. */
+export function parseRecord(text: string, keyField: string | undefined): Put {
+  if (keyField === undefined) return putOf(parseEntry(text))
+  const key = keyOfDocument(text, keyField)
+  return putOf({ key, value: text.includes('\n') ? withoutWhiteSpace(text) : text })
 }
 
 function parseObject(text: string): Record<string, unknown> {
-  if (!text.startsWith('{')) throw badRequest(ONE_PER_LINE)
+  if (!text.startsWith('{')) throw badRequest('each line must be one JSON object, like the first')
   try {
     return JSON.parse(text)
   } catch (cause) {
-    throw badRequest(`the line is not a complete JSON object: ${messageOf(cause)}`, cause)
+    throw badRequest(`the line is not one complete JSON object: ${messageOf(cause)}`, cause)
   }
 }
 
 function parseEntry(text: string): Entry {
+  // Parsing a large document would take over ten times its size in memory.
+  if (text.length > VALUE_BYTES_MAX && hasManyMembers(text))
+    throw new CordilleraError('VALUE_TOO_LARGE', {
+      detail: `this is a document of over ${VALUE_BYTES_MAX} bytes, and not an entry with "key" and "value"`,
+    })
   // The lines of an HTTP scan have a version, but every write gets a new one.
   const { key, value, expiresAt, encoding, keyEncoding, valueEncoding, version: _, ...others } = parseObject(text)
   const [other] = Object.keys(others)
@@ -147,11 +118,36 @@ function unwrapMongoId(id: unknown): unknown {
 
 /** Turns each number of valid JSON into a string with the same digits. */
 function quoteNumbers(json: string): string {
+  return replaceOutsideStrings(json, /\\.|"|-?\d[\d.eE+-]*/g, (number) => `"${number}"`)
+}
+
+function withoutWhiteSpace(json: string): string {
+  return replaceOutsideStrings(json, /\\.|"|[ \t\r\n]+/g, () => '')
+}
+
+function hasManyMembers(json: string): boolean {
+  let count = 0
+  for (const _ of matchesOutsideStrings(json, /\\.|"|[[{,]/g)) if (++count > ENTRY_MEMBERS_MAX) return true
+  return false
+}
+
+function replaceOutsideStrings(json: string, tokens: RegExp, replace: (token: string) => string): string {
+  let result = ''
+  let copied = 0
+  for (const { 0: token, index } of matchesOutsideStrings(json, tokens)) {
+    result += json.slice(copied, index) + replace(token)
+    copied = index + token.length
+  }
+  return result + json.slice(copied)
+}
+
+/** `tokens` must also match escapes and quotes. A pattern for whole strings would overflow the stack. */
+function* matchesOutsideStrings(json: string, tokens: RegExp): Generator<RegExpExecArray> {
   let isInString = false
-  return json.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
-    if (token === '"') isInString = !isInString
-    return isInString || token === '"' ? token : `"${token}"`
-  })
+  for (let match = tokens.exec(json); match !== null; match = tokens.exec(json)) {
+    if (match[0] === '"') isInString = !isInString
+    else if (!isInString) yield match
+  }
 }
 
 function putOf(entry: Entry): Put {

@@ -7,17 +7,17 @@ const BYTES_MAX = 8 << 20
 /** Counts keys that occur again. It forgets old keys, so the count is a lower bound. */
 export class RepeatCounter {
   count = 0
-  /** The first line that was seen to repeat a key. */
-  firstLine: number | undefined
+  /** The number of the first record that was seen to repeat a key. */
+  first: number | undefined
   #older = new Set<Key>()
   #newer = new Set<Key>()
   #newerBytes = 0
 
-  add(key: Key, line: number): void {
+  add(key: Key, number: number): void {
     const isInNewer = this.#newer.has(key)
     if (isInNewer || this.#older.has(key)) {
       this.count++
-      this.firstLine ??= line
+      this.first ??= number
     }
     if (isInNewer) return
     this.#newer.add(key)
