@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { demoFlags, startDemo } from './support/demo.js'
+import { demoFlags, startDemo, untilConsoleListens } from './support/demo.js'
 import { eventually } from './support/eventually.js'
 import { send } from './support/http-client.js'
 
@@ -30,16 +30,15 @@ test('the commands that the demo prints work, and Ctrl-C stops all nodes', async
 
 test('a tour that an early visitor starts waits for the demo, and keeps its settings', async () => {
   const flags = await demoFlags(3)
-  const url = `http://127.0.0.1:${flags[flags.indexOf('--console-port') + 1]}`
   const visit = async (): Promise<void> => {
-    await eventually('the port of the console opens', () => fetch(`${url}/demo/state`).catch(() => false), 65_000)
+    const url = await untilConsoleListens(flags)
     expect((await fetch(`${url}/demo/tour/start`, { method: 'POST' })).status).toBe(200)
   }
   const [demo] = await Promise.all([startDemo(flags), visit()])
   await eventually('the tour begins', () => demo.printed().includes('Tour:'))
   expect(demo.printed()).toMatch(/Ready\..*Tour:/s)
   await eventually('the tour has its settings', async () =>
-    (await (await fetch(`${url}/v1/admin/settings`)).text()).includes(`"rangeSplitBytes":${1 << 20},`),
+    (await (await fetch(`${demo.url}/v1/admin/settings`)).text()).includes(`"rangeSplitBytes":${1 << 20},`),
   )
   expect(await demo.interrupt()).toBe(0)
 })

@@ -1,13 +1,15 @@
 import { randomBytes } from 'node:crypto'
 import type { DemoState, OperatorInfo, Overview } from '@cordillera/api'
 import { expect, test } from 'vitest'
-import { demoFlags, startDemo } from '../support/demo.js'
+import { demoFlags, startDemo, untilConsoleListens } from '../support/demo.js'
 import { eventually } from '../support/eventually.js'
 import { ConsolePage, WAIT_MS } from './console-page.js'
 
 test('the tour loses no write, every action works, and an outage is explained', { timeout: 400_000 }, async () => {
-  const { url } = await startDemo(await demoFlags(4))
-  const tab = await ConsolePage.open(url, { reducedMotion: 'no-preference' })
+  const flags = await demoFlags(4)
+  // The page opens while the nodes are still starting.
+  const visit = async () => ConsolePage.open(await untilConsoleListens(flags), { reducedMotion: 'no-preference' })
+  const [{ url }, tab] = await Promise.all([startDemo(flags), visit()])
   const { page, dialog } = tab
   const admin = async <T>(path: string): Promise<T> => (await fetch(`${url}/v1/admin/${path}`)).json()
   const overview = () => admin<Overview>('overview')
@@ -101,7 +103,7 @@ test('the tour loses no write, every action works, and an outage is explained', 
 
   await tab.visit('', 'Ranges on nodes')
   for (const nodeId of [1, 2, 3]) {
-    await tab.press('Kill or start')
+    await tab.press('Kill a node')
     await tab.press(`Kill node ${nodeId}`)
   }
   await page.reload()

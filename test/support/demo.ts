@@ -22,6 +22,13 @@ export async function demoFlags(nodes: number): Promise<string[]> {
   return ['--data', join(scratchDirectory(), 'demo'), ...ports.map(String)]
 }
 
+/** Resolves to the origin of the console as soon as its port opens, before the nodes are ready. */
+export async function untilConsoleListens(flags: readonly string[]): Promise<string> {
+  const url = `http://127.0.0.1:${flags[flags.indexOf('--console-port') + 1]}`
+  await eventually('the port of the console opens', () => fetch(`${url}/demo/state`).catch(() => false), 65_000)
+  return url
+}
+
 /** Runs `cordillera demo` until it has printed its welcome. */
 export async function startDemo(flags: readonly string[], env: Record<string, string> = {}, command = bin) {
   const demo = spawn(process.execPath, [command, 'demo', ...flags], {

@@ -7,16 +7,21 @@
  * | -------------------------------- | -------------------------------------------------------- |
  * | `GET /demo/state`                | none                                                     |
  * | `POST /demo/tour/start`          | starts the tour, unless it runs                          |
- * | `POST /demo/tour/stop`           | ends or skips the tour, and restores the settings        |
+ * | `POST /demo/tour/stop`           | ends the tour, and restores its settings and its node    |
  * | `POST /demo/load/start`          | starts 500 operations a second on the keyspace `tour`    |
  * | `POST /demo/load/stop`           | stops them                                               |
  * | `POST /demo/check`               | reads every acknowledged write back                      |
+ * | `POST /demo/dismiss`             | forgets the results of the tour and of the check         |
  * | `POST /demo/nodes`               | adds a node, and waits until the cluster knows it        |
  * | `POST /demo/nodes/{id}/kill`     | kills it with SIGKILL; it stays down until it is started |
  * | `POST /demo/nodes/{id}/start`    | starts a node that is down                               |
  *
  * While the tour runs, all other commands are refused with `CONFLICT`. So is a node beyond
  * `nodesMax`. A command that arrives while the demo is still starting waits until it is ready.
+ * A request for a node while one is being added waits for that one, and adds no other.
+ *
+ * Each command outdates the results of the tour and of the check, so the state forgets them. Only
+ * lost writes stay, until they are dismissed or checked again.
  */
 import { Type } from 'typebox'
 import { Count, type Info, Nullable } from './parameters.js'
@@ -48,6 +53,7 @@ export type DemoState = Info<typeof DemoStateSchema>
 export const DemoStateSchema = Type.Object({
   nodes: Type.Array(DemoNodeSchema),
   nodesMax: Count,
+  isAddingNode: Type.Boolean(),
   tour: TourSchema,
   load: Type.Object({
     isRunning: Type.Boolean(),
@@ -58,9 +64,9 @@ export const DemoStateSchema = Type.Object({
   check: Nullable(
     Type.Object({
       state: Type.Enum(['running', 'done', 'failed'], { description: '`failed`: the cluster could not be read.' }),
-      checkedWrites: Type.Integer({ description: 'The acknowledged writes that were looked for.' }),
+      checkedWrites: Type.Integer({ description: 'The writes that this run of the demo has had acknowledged.' }),
       lostWrites: Type.Integer({ description: 'Those that are missing or differ. Final only when `done`.' }),
     }),
-    'The latest check. Null before the first.',
+    'The latest check. Null before the first, and once it is outdated.',
   ),
 })

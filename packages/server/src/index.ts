@@ -1,4 +1,5 @@
 export { hashToken } from './access/token-secrets.js'
 export { AllowedHosts, crossSiteRefusal } from './connections/cross-site.js'
+export { ConsoleFileServer, isConsoleVisit } from './console-file-server.js'
 export { HttpServer } from './http-server.js'
 export { problemOf, sendProblem } from './problem.js'

@@ -1,34 +1,49 @@
 import type { DemoState } from '@cordillera/api'
-import { useMutation } from '@tanstack/react-query'
-import { ChevronDown, CirclePlay, Gauge, ListChecks, Plus, Power, SkipForward, Zap } from 'lucide-react'
-import { useEffect } from 'react'
+import { useMutation, useMutationState } from '@tanstack/react-query'
+import {
+  ChevronDown,
+  CirclePlay,
+  Gauge,
+  ListChecks,
+  LoaderCircle,
+  type LucideIcon,
+  Plus,
+  Power,
+  SkipForward,
+  X,
+  Zap,
+} from 'lucide-react'
+import { type ComponentProps, useEffect, useState } from 'react'
 import { send } from '../data/http.js'
 import { queryClient, usePoll } from '../data/queries.js'
 import { formatCount, plural } from '../model/format.js'
-import { Button, Failure } from '../parts/basics.js'
+import { Button, Failure, Notice } from '../parts/basics.js'
 
 const STATE_PATH = '/demo/state'
+const MUTATION_KEY = ['demo']
 /** The demo waits up to a minute for a new node to join. */
 const COMMAND_TIMEOUT_MS = 70_000
 
 /** The buttons and captions of `cordillera demo`. Only its supervisor has these routes. */
 export function DemoBar() {
   const { data: state } = usePoll<DemoState>(STATE_PATH)
-  const { mutate: post, error } = useMutation({
-    mutationFn: async (path: string) => {
-      const signal = AbortSignal.timeout(COMMAND_TIMEOUT_MS)
-      return (await send(`/demo/${path}`, { method: 'POST', signal })).json()
-    },
-    onSuccess: (next: DemoState) => queryClient.setQueryData([STATE_PATH, {}], next),
-  })
+  const { post, pendingPaths, error } = useCommands()
   const isWaiting = state?.tour.state === 'waiting'
   useEffect(() => {
     if (isWaiting) post('tour/start')
   }, [isWaiting, post])
   if (state === undefined) return null
 
-  const { tour, load, nodes } = state
+  const { tour, load, nodes, check } = state
   const step = tour.state === 'running' ? tour.steps[tour.step ?? 0] : undefined
+  const joined = nodes.filter(({ nodeId }) => nodeId !== null)
+  const down = joined.filter(({ state }) => state === 'down')
+  const up = joined.filter(({ state }) => state !== 'down')
+  const hasResult = tour.state === 'failed' || (check !== null && check.state !== 'running')
+  const command = (path: string, isRunning = false) => ({
+    isBusy: isRunning || pendingPaths.includes(path),
+    onClick: () => post(path),
+  })
   return (
     <>
       <section className="demo" aria-label="Demo">
@@ -40,63 +55,128 @@ export function DemoBar() {
             {step !== undefined &&
               tour.steps.map(({ id }, i) => <i key={id} className={i <= (tour.step ?? 0) ? 'reached' : ''} />)}
           </div>
-          <p className="caption">{step?.caption ?? captionOf(state)}</p>
+          {(step === undefined ? captionsOf(state) : [step.caption]).map((caption) => (
+            <p key={caption} className="caption">
+              {caption}
+            </p>
+          ))}
         </div>
         {step !== undefined ? (
-          <Button icon={SkipForward} onClick={() => post('tour/stop')}>
+          <CommandButton icon={SkipForward} {...command('tour/stop')}>
             Skip the tour
-          </Button>
+          </CommandButton>
         ) : (
           <div className="row">
-            <Button
+            {hasResult && <Button icon={X} title="Dismiss the result" onClick={() => post('dismiss')} />}
+            <CommandButton
               icon={Gauge}
               aria-pressed={load.isRunning}
-              onClick={() => post(load.isRunning ? 'load/stop' : 'load/start')}
+              {...command(load.isRunning ? 'load/stop' : 'load/start')}
             >
               Load
-            </Button>
-            <Button icon={Plus} disabled={nodes.length >= state.nodesMax} onClick={() => post('nodes')}>
+            </CommandButton>
+            <CommandButton
+              icon={Plus}
+              disabled={nodes.length >= state.nodesMax}
+              {...command('nodes', state.isAddingNode)}
+            >
               Add a node
-            </Button>
-            <Button icon={Zap} popoverTarget="demo-nodes">
-              Kill or start <ChevronDown />
+            </CommandButton>
+            <Button icon={Zap} popoverTarget="demo-nodes" disabled={up.length === 0}>
+              Kill a node <ChevronDown />
             </Button>
             <div id="demo-nodes" popover="auto">
-              {nodes.map(
-                ({ nodeId, state }) =>
-                  nodeId !== null && (
-                    <Button
-                      key={nodeId}
-                      kind="quiet"
-                      icon={state === 'down' ? Power : Zap}
-                      popoverTarget="demo-nodes"
-                      onClick={() => post(`nodes/${nodeId}/${state === 'down' ? 'start' : 'kill'}`)}
-                    >
-                      {state === 'down' ? 'Start' : 'Kill'} node {nodeId}
-                    </Button>
-                  ),
-              )}
+              {up.map(({ nodeId }) => (
+                <Button
+                  key={nodeId}
+                  kind="quiet"
+                  icon={Zap}
+                  popoverTarget="demo-nodes"
+                  onClick={() => post(`nodes/${nodeId}/kill`)}
+                >
+                  Kill node {nodeId}
+                </Button>
+              ))}
             </div>
-            <Button icon={ListChecks} disabled={state.check?.state === 'running'} onClick={() => post('check')}>
+            <CommandButton icon={ListChecks} {...command('check', check?.state === 'running')}>
               Check writes
-            </Button>
-            <Button icon={CirclePlay} onClick={() => post('tour/start')}>
+            </CommandButton>
+            <CommandButton icon={CirclePlay} {...command('tour/start')}>
               Tour
-            </Button>
+            </CommandButton>
+          </div>
+        )}
+        {step === undefined && down.length > 0 && (
+          <div className="row down-nodes">
+            {down.map(({ nodeId }) => (
+              <CommandButton key={nodeId} icon={Power} {...command(`nodes/${nodeId}/start`)}>
+                Start node {nodeId}
+              </CommandButton>
+            ))}
           </div>
         )}
       </section>
+      {check !== null && check.lostWrites > 0 && (
+        <Notice tone="critical">
+          <strong>{plural(check.lostWrites, 'write')} lost,</strong> of {formatCount(check.checkedWrites)} that were
+          acknowledged. A key of the keyspace <code>tour</code> that you have changed or deleted counts too.
+        </Notice>
+      )}
       {error && <Failure error={error} tone="warning" />}
     </>
   )
 }
 
-function captionOf({ tour, check }: DemoState): string {
-  if (check?.state === 'running') return 'Reading every acknowledged write back…'
-  if (tour.state === 'waiting') return 'The tour begins as soon as all nodes are ready.'
-  if (tour.state === 'failed') return `The tour has stopped: ${tour.error}`
-  if (check === null) return 'These are real processes on your machine. Try to break them.'
-  if (check.state === 'failed')
-    return 'The writes could not be read back. Start the nodes that are down, and check again.'
-  return `${plural(check.lostWrites, 'write')} lost. ${formatCount(check.checkedWrites)} acknowledged writes were read back.`
+/** Several commands can run at once, and `error` is the latest failure of any of them. */
+function useCommands() {
+  const [error, setError] = useState<Error>()
+  const { mutate: post } = useMutation({
+    mutationKey: MUTATION_KEY,
+    mutationFn: async (path: string) => {
+      const signal = AbortSignal.timeout(COMMAND_TIMEOUT_MS)
+      return (await send(`/demo/${path}`, { method: 'POST', signal })).json()
+    },
+    onMutate: () => setError(undefined),
+    onError: (error) => setError(error),
+    onSuccess: (next: DemoState) => queryClient.setQueryData([STATE_PATH, {}], next),
+  })
+  const pendingPaths = useMutationState({
+    filters: { mutationKey: MUTATION_KEY, status: 'pending' },
+    select: ({ state }) => state.variables,
+  })
+  return { post, pendingPaths, error }
+}
+
+/** Shows a spinner and takes no click while its command runs. */
+function CommandButton(props: ComponentProps<typeof Button> & { icon: LucideIcon; isBusy: boolean }) {
+  const { icon: Icon, isBusy, disabled, children, ...rest } = props
+  return (
+    <Button disabled={isBusy || disabled} {...rest}>
+      {isBusy ? <LoaderCircle className="spin" /> : <Icon />}
+      {children}
+    </Button>
+  )
+}
+
+/** Each thing that runs or has a result gets its own line, so that none hides another. */
+function captionsOf({ tour, check, nodes, isAddingNode }: DemoState): string[] {
+  const starting = nodes.filter(({ state }) => state === 'starting').length
+  const captions = [
+    tour.state === 'waiting' && 'The tour begins as soon as all nodes are ready.',
+    tour.state === 'failed' && `The tour has stopped: ${tour.error}.`,
+    check !== null && captionOfCheck(check),
+    isAddingNode
+      ? 'A new node is starting, and will join the cluster…'
+      : starting > 0 && `Starting ${plural(starting, 'node')}…`,
+  ].filter((caption) => caption !== false)
+  return captions.length > 0 ? captions : ['These are real processes on your machine. Try to break them.']
+}
+
+function captionOfCheck({ state, checkedWrites, lostWrites }: NonNullable<DemoState['check']>): string {
+  if (state === 'running') return 'Reading every acknowledged write back…'
+  if (state === 'failed') return 'The writes could not be read back. Start the nodes that are down, and check again.'
+  if (checkedWrites === 0)
+    return 'Nothing was checked, because this run of the demo has made no writes. Press Load first.'
+  if (lostWrites > 0) return 'The check has found writes that are missing or differ.'
+  return `0 writes lost. ${plural(checkedWrites, 'acknowledged write')} read back.`
 }

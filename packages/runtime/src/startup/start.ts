@@ -28,6 +28,7 @@ import { startWithRepair } from './accept-damage.js'
 import { DataDirectory } from './data-directory.js'
 import { DiagnosticsRecorder } from './diagnostics-recorder.js'
 import { LastExitFile } from './last-exit.js'
+import { loadConsole } from './load-console.js'
 import { MemoryMonitor } from './memory-monitor.js'
 import { DRAIN_TIMEOUT_MS, type RunningNode, startInDirectory } from './start-in-directory.js'
 
@@ -110,7 +111,7 @@ async function startOnce(
     machine: supervisor,
     servesEtcd: config.etcd !== undefined,
     history: () => recorder.history(),
-    loadConsole: () => loadLazily(() => import('@cordillera/console')),
+    loadConsole,
     limits: {
       connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax),
     },

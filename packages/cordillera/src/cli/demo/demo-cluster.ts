@@ -37,7 +37,6 @@ export class DemoCluster {
   readonly #options: DemoClusterOptions
   readonly #agent = new Agent({ keepAlive: true })
   readonly #adding = new Semaphore(1)
-  #joining: DemoNode | undefined
   #hasStarted = false
   #isStopping = false
 
@@ -79,17 +78,15 @@ export class DemoCluster {
 
   /**
    * Resolves once the status of rebalancing includes the new node, so that `wait balanced` waits
-   * for its share. If an earlier call has failed, this one continues with the same node.
+   * for its share. If the node of an earlier call has not joined, this one continues with it.
    */
   add(signal: AbortSignal): Promise<DemoNode> {
     return this.#adding.run(async () => {
       if (!this.#hasStarted) throw unavailable('the demo is still starting')
-      const node = this.#joining ?? (await this.#createJoiner())
-      this.#joining = node
+      const node = this.nodes.find(({ nodeId }) => nodeId === undefined) ?? (await this.#createJoiner())
       node.start()
       await node.until('a member', () => this.#isInStatus(node, signal), signal)
       signal.throwIfAborted()
-      this.#joining = undefined
       return node
     })
   }

@@ -106,7 +106,7 @@ export class DemoLoad {
     this.check = { state: 'running', checkedWrites, lostWrites: 0 }
     try {
       await retryRequest(signal, async () => {
-        for (let query: string | undefined = `keyspace=${KEYSPACE}`; query !== undefined; ) {
+        for (let query: string | undefined = `keyspace=${KEYSPACE}`; query !== undefined && missing.size > 0; ) {
           const page: ScanAnswer = await this.#cluster.json(`/v1/kv?${query}`, { signal })
           for (const { key, value = '' } of page.entries) if (missing.get(key) === digest(value)) missing.delete(key)
           query = page.cursor && `cursor=${page.cursor}`
@@ -118,6 +118,15 @@ export class DemoLoad {
     }
     this.check = { state: 'done', checkedWrites, lostWrites: missing.size }
     return this.check
+  }
+
+  /** Forgets the result of the last check. Lost writes are never outdated, so they stay. */
+  outdateCheck(): void {
+    if (this.check?.lostWrites === 0) this.dismissCheck()
+  }
+
+  dismissCheck(): void {
+    if (this.check?.state !== 'running') this.check = null
   }
 
   async #operate(): Promise<void> {

@@ -3,6 +3,7 @@ import { createServer, request, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import type { TourState } from '@cordillera/api'
+import { Deferred } from '@cordillera/base'
 import { afterEach, expect, test, vi } from 'vitest'
 import { DemoLoad } from './demo-load.js'
 import type { DemoNode } from './demo-node.js'
@@ -41,6 +42,7 @@ async function serveWhileStarting(...kinds: Parameters<typeof fakeNode>[0][]) {
     state: { state: 'idle', steps: [], step: null, error: null } as TourState,
     start: vi.fn(),
     stop: vi.fn(),
+    dismissFailure: vi.fn(),
   }
   const server = new DemoServer({ cluster, tour, load: new DemoLoad(cluster) })
   const port = await server.listen(0, true)
@@ -73,7 +75,7 @@ test('while the demo starts, reads are served and changes wait', async () => {
     send('PUT', '/v1/admin/settings', {}, '{}'),
   ]
   for (const change of changes) change.then(onAnswer, onAnswer)
-  for (const path of ['/console/', '/demo/state']) expect((await send('GET', path)).status).toBe(200)
+  for (const path of ['/v1/whoami', '/demo/state']) expect((await send('GET', path)).status).toBe(200)
   for (const action of [tour.start, node.halt, onAnswer]) expect(action).not.toHaveBeenCalled()
   server.allowChanges()
   expect(await Promise.all(changes)).toMatchObject([
@@ -111,6 +113,20 @@ test('unknown routes and nodes are refused, and so are the buttons during the to
   tour.state = { ...tour.state, state: 'running' }
   expect((await send('POST', '/demo/nodes/1/kill')).status).toBe(409)
   expect((await send('POST', '/demo/tour/stop')).status).toBe(200)
+})
+
+test('requests for a node share the one that is being added', async () => {
+  const { send, cluster, tour } = await serve('echo')
+  const joined = new Deferred<DemoNode>()
+  cluster.add.mockReturnValueOnce(joined.promise)
+  const answers = [send('POST', '/demo/nodes'), send('POST', '/demo/nodes')]
+  await expect.poll(() => tour.dismissFailure).toHaveBeenCalledTimes(2)
+  expect((await send('GET', '/demo/state')).body).toContain('"isAddingNode":true')
+  joined.resolve(cluster.nodes[0]!)
+  for (const { body } of await Promise.all(answers)) expect(body).toContain('"isAddingNode":false')
+  expect(cluster.add).toHaveBeenCalledOnce()
+  await send('POST', '/demo/nodes')
+  expect(cluster.add).toHaveBeenCalledTimes(2)
 })
 
 test('the check counts acknowledged writes that are missing or differ', async () => {

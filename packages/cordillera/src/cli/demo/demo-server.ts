@@ -3,9 +3,16 @@ import { createServer, type IncomingHttpHeaders, type IncomingMessage, type Serv
 import type { AddressInfo } from 'node:net'
 import { pipeline } from 'node:stream'
 import type { DemoState } from '@cordillera/api'
-import { CordilleraError, conflict, Deferred, hasCode } from '@cordillera/base'
-import { messageOf } from '@cordillera/runtime'
-import { AllowedHosts, crossSiteRefusal, problemOf, sendProblem } from '@cordillera/server'
+import { CordilleraError, conflict, Deferred, hasCode, silentLogger } from '@cordillera/base'
+import { loadConsole, messageOf } from '@cordillera/runtime'
+import {
+  AllowedHosts,
+  ConsoleFileServer,
+  crossSiteRefusal,
+  isConsoleVisit,
+  problemOf,
+  sendProblem,
+} from '@cordillera/server'
 import { directRequest } from '../http/direct-request.js'
 import { type DemoCluster, HOST, NODES_MAX, noNodeRuns, portError } from './demo-cluster.js'
 import type { DemoLoad } from './demo-load.js'
@@ -14,8 +21,8 @@ import type { DemoTour } from './demo-tour.js'
 
 export interface DemoServerDeps {
   readonly cluster: Pick<DemoCluster, 'nodes' | 'running' | 'add'>
-  readonly load: Pick<DemoLoad, 'state' | 'check' | 'start' | 'stop' | 'verify'>
-  readonly tour: Pick<DemoTour, 'state' | 'start' | 'stop'>
+  readonly load: Pick<DemoLoad, 'state' | 'check' | 'start' | 'stop' | 'verify' | 'outdateCheck' | 'dismissCheck'>
+  readonly tour: Pick<DemoTour, 'state' | 'start' | 'stop' | 'dismissFailure'>
 }
 
 const HOSTS = new AllowedHosts()
@@ -23,8 +30,8 @@ const STATE_PATH = '/demo/state'
 const NODE_PATH = /^\/demo\/nodes\/(\d{1,16})\/(kill|start)$/
 
 /**
- * The console's port. It serves the routes in `api/src/demo.ts`, and forwards all other requests to
- * a running node, so that the page survives every kill.
+ * The console's port. It serves the console's files and the routes in `api/src/demo.ts` itself, so
+ * that the page loads even if no node runs. It forwards all other requests to a running node.
  */
 export class DemoServer {
   readonly #deps: DemoServerDeps
@@ -32,6 +39,8 @@ export class DemoServer {
   readonly #server = createServer({ maxHeaderSize: 64 * 1024 }, (req, res) => void this.#serve(req, res))
   readonly #closing = new AbortController()
   readonly #ready = new Deferred<void>()
+  readonly #files = new ConsoleFileServer(loadConsole, silentLogger)
+  #adding: Promise<unknown> | undefined
 
   constructor(deps: DemoServerDeps) {
     this.#deps = deps
@@ -67,6 +76,7 @@ export class DemoServer {
     try {
       const refusal = crossSiteRefusal(req, HOSTS)
       if (refusal !== undefined) throw refusal
+      if (isConsoleVisit(req)) return this.#files.serve(res, req.url!.split('?', 1)[0]!)
       if (!isRead(req)) await this.#ready.promise
       if (!req.url!.startsWith('/demo/')) return await forward(req, res, this.#deps.cluster.running)
       await this.#command(req, res)
@@ -89,11 +99,15 @@ export class DemoServer {
     }
     const isOfTour = url === STATE_PATH || url!.startsWith('/demo/tour/')
     if (!isOfTour && this.#deps.tour.state.state === 'running') throw conflict('the tour is running; stop it first')
+    if (url !== STATE_PATH) {
+      this.#deps.tour.dismissFailure()
+      this.#deps.load.outdateCheck()
+    }
     await run()
   }
 
   #commandAt(path: string): (() => unknown) | undefined {
-    const { cluster, load, tour } = this.#deps
+    const { load, tour } = this.#deps
     const [, nodeId, action] = NODE_PATH.exec(path) ?? []
     if (action === 'kill') return () => this.#node(Number(nodeId)).halt()
     if (action === 'start') return () => this.#node(Number(nodeId)).start()
@@ -104,11 +118,20 @@ export class DemoServer {
       '/demo/load/stop': () => load.stop(),
       // The state shows a failure.
       '/demo/check': () => load.check?.state === 'running' || void load.verify(this.#closing.signal).catch(() => {}),
-      '/demo/nodes': () =>
-        cluster
-          .add(this.#closing.signal)
-          .catch((error) => Promise.reject(hasCode(error, 'CONFIG_INVALID') ? conflict(error.message) : error)),
+      '/demo/dismiss': () => load.dismissCheck(),
+      '/demo/nodes': () => this.#addNode(),
     }[path]
+  }
+
+  /** A double click, or a click in another tab, waits for the same node. */
+  #addNode(): Promise<unknown> {
+    this.#adding ??= this.#deps.cluster
+      .add(this.#closing.signal)
+      .catch((error) => Promise.reject(hasCode(error, 'CONFIG_INVALID') ? conflict(error.message) : error))
+      .finally(() => {
+        this.#adding = undefined
+      })
+    return this.#adding
   }
 
   #node(nodeId: number): DemoNode {
@@ -124,6 +147,7 @@ export class DemoServer {
         return { nodeId, httpAddress: http, pid, state: isReady ? 'running' : isRunning ? 'starting' : 'down' }
       }),
       nodesMax: NODES_MAX,
+      isAddingNode: this.#adding !== undefined,
       tour: tour.state,
       load: load.state,
       check: load.check,
@@ -158,7 +182,8 @@ async function forward(req: IncomingMessage, res: ServerResponse, nodes: readonl
     if (res.destroyed) return
     if (wasSent && !isRead(req)) throw new CordilleraError('OUTCOME_UNKNOWN', { detail: `no answer from ${http}` })
   }
-  throw noNodeRuns()
+  const isStarting = nodes.some(({ isRunning, isReady }) => isRunning && !isReady)
+  throw isStarting ? new CordilleraError('UNAVAILABLE', { detail: 'the nodes of the demo are starting' }) : noNodeRuns()
 }
 
 function isRead({ method }: IncomingMessage): boolean {

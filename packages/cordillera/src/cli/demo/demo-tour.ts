@@ -67,6 +67,8 @@ export class DemoTour {
   readonly #savedPath: string
   #stopping = new AbortController()
   #ended: Promise<void> = Promise.resolve()
+  /** The node that the tour has killed, until the tour ends. */
+  #victim: DemoNode | undefined
 
   constructor(options: TourOptions) {
     this.#options = options
@@ -81,11 +83,22 @@ export class DemoTour {
     this.#ended = this.#run(this.#stopping.signal)
   }
 
-  /** Resolves when the settings are restored. */
+  /** Starts the node that the tour has killed, and resolves when the settings are restored. */
   stop(): Promise<void> {
     if (this.state.state === 'waiting') this.state = { ...this.state, state: 'idle' }
     this.#stopping.abort()
     return this.#ended
+  }
+
+  /** Like {@link stop}, but for the end of the demo, when no node should start. */
+  close(): Promise<void> {
+    this.#victim = undefined
+    return this.stop()
+  }
+
+  /** Forgets why the tour has failed. */
+  dismissFailure(): void {
+    if (this.state.state === 'failed') this.state = { ...this.state, state: 'idle', step: null, error: null }
   }
 
   /** If the cluster does not answer, the next start of the demo tries again. */
@@ -103,19 +116,16 @@ export class DemoTour {
 
   async #run(signal: AbortSignal): Promise<void> {
     const { cluster, load, print } = this.#options
-    let victim: DemoNode | undefined
     const actions = {
       split: () => this.#split(signal),
       grow: () => this.#grow(signal),
-      kill: async () => {
-        victim = await this.#kill(signal)
-      },
-      recover: () => this.#recover(victim!, signal),
+      kill: () => this.#kill(signal),
+      recover: () => this.#recover(this.#victim!, signal),
     }
     let end: Partial<TourState> = { state: 'done', step: null }
     try {
-      load.check = null
       for (const node of cluster.nodes) node.start()
+      await this.#checkPlacement(signal)
       for (const [step, { id, title }] of STEPS.entries()) {
         this.state = { ...this.state, step }
         print(`Tour: ${title}.`)
@@ -128,6 +138,8 @@ export class DemoTour {
       if (!signal.aborted) print(`The tour has failed: ${end.error}`)
     }
     load.stop()
+    this.#victim?.start()
+    this.#victim = undefined
     await this.restoreSettings()
     this.state = { ...this.state, ...end }
   }
@@ -185,15 +197,16 @@ export class DemoTour {
     })
   }
 
-  async #kill(signal: AbortSignal): Promise<DemoNode> {
+  async #kill(signal: AbortSignal): Promise<void> {
     const before = await this.#until(signal, 'all replicas', ({ ranges }) => ranges.state.every((one) => one === 'ok'))
     const leadersOf = (node: DemoNode): number => infoOf(node, before)?.leaders ?? 0
     const victim = this.#options.cluster.running.sort((a, b) => leadersOf(b) - leadersOf(a))[0]!
+    signal.throwIfAborted()
+    this.#victim = victim
     victim.halt()
     await this.#until(signal, 'the elections', (overview) => {
       return infoOf(victim, overview)?.isSilent === true && !overview.ranges.leader.includes(null)
     })
-    return victim
   }
 
   async #recover(victim: DemoNode, signal: AbortSignal): Promise<void> {
@@ -211,9 +224,19 @@ export class DemoTour {
     while (performance.now() < deadlineMs) {
       const overview = await cluster.json<Overview>('/v1/admin/overview', { signal }).catch(ignoreCoded)
       if (overview !== undefined && holds(overview)) return overview
+      await this.#checkPlacement(signal)
       await delay(POLL_MS, undefined, { signal })
     }
     throw new Error(`waited ${WAIT_MS_MAX / 1_000} s for ${what}; cordillera doctor may say why`)
+  }
+
+  /** Throws if the user has stopped placement, for whose moves the tour would wait in vain. */
+  async #checkPlacement(signal: AbortSignal): Promise<void> {
+    const settings = await this.#options.cluster.json<ClusterSettings>(SETTINGS_PATH, { signal }).catch(ignoreCoded)
+    if (settings === undefined) return
+    if (!settings.placementEnabled) throw new Error('placementEnabled is off; turn it on in Settings')
+    if (settings.rebalancePausedUntilMs > Date.now())
+      throw new Error('rebalancing is paused; resume it on the page Rebalance')
   }
 }
 

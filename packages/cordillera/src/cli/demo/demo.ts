@@ -53,7 +53,7 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
     await ended
   } finally {
     server.close()
-    await tour.stop()
+    await tour.close()
     load.stop()
     await cluster.stop()
   }

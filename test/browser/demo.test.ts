@@ -1,0 +1,67 @@
+import type { DemoState, ScanAnswer } from '@cordillera/api'
+import { expect, test } from 'vitest'
+import { demoFlags, startDemo } from '../support/demo.js'
+import { eventually } from '../support/eventually.js'
+import { ConsolePage } from './console-page.js'
+
+test('the demo shows what runs, hides no result, and can start its nodes when all are down', async () => {
+  const { url } = await startDemo([...(await demoFlags(3)), '--nodes', '1'])
+  const tab = await ConsolePage.open(url)
+  const { page } = tab
+  const bar = page.getByRole('region', { name: 'Demo' })
+  const state = async (): Promise<DemoState> => (await fetch(`${url}/demo/state`)).json()
+  const admin = async (method: string, path: string, body = {}) =>
+    expect((await fetch(`${url}/v1/admin/${path}`, { method, body: JSON.stringify(body) })).ok).toBe(true)
+
+  await tab.press('Check writes')
+  await tab.sees('Nothing was checked', bar)
+  await tab.press('Dismiss the result')
+  await tab.sees('Try to break them', bar)
+
+  await admin('PUT', 'settings', { placementEnabled: false })
+  await tab.press('Tour')
+  await tab.sees('The tour has stopped: placementEnabled is off', bar)
+  await admin('PUT', 'settings', { placementEnabled: true })
+
+  await tab.press('Load')
+  await eventually('the load has written', async () => (await state()).load.acknowledgedWrites > 10)
+  await tab.press('Load')
+  await tab.press('Check writes')
+  await tab.sees(/^0 writes lost\. [\d,]{2,} acknowledged/, bar)
+
+  // The next command ends the last result, and the result of a check replaces the tour's error.
+  await admin('POST', 'rebalance/pause')
+  await tab.press('Tour')
+  await tab.sees('The tour has stopped: rebalancing is paused', bar)
+  expect(await bar.innerText()).not.toContain('lost')
+  const { entries }: ScanAnswer = await (await fetch(`${url}/v1/kv?keyspace=tour&limit=2`)).json()
+  await fetch(`${url}/v1/kv/${entries[0]!.key}?keyspace=tour`, { method: 'DELETE' })
+  await fetch(`${url}/v1/kv/${entries[1]!.key}?keyspace=tour`, { method: 'PUT', body: 'other' })
+  await tab.press('Check writes')
+  const loss = page.getByRole('alert').filter({ hasText: '2 writes lost' })
+  await loss.waitFor()
+  expect(await bar.innerText()).not.toContain('paused')
+  await tab.expectAccessible()
+
+  const add = bar.getByRole('button', { name: 'Add a node' })
+  await add.dblclick()
+  await add.and(page.locator(':disabled')).waitFor()
+  await add.and(page.locator(':enabled')).waitFor()
+  expect((await state()).nodes.map(({ nodeId }) => nodeId)).toEqual([1, 2])
+
+  for (const nodeId of [1, 2]) {
+    await tab.press('Kill a node')
+    await tab.press(`Kill node ${nodeId}`)
+    await bar.getByRole('button', { name: `Start node ${nodeId}` }).waitFor()
+  }
+  await page.goto(url)
+  await tab.sees('No node of the demo answers')
+  // Lost writes outlast other commands and a reload.
+  await loss.waitFor()
+  await tab.expectAccessible()
+  for (const nodeId of [1, 2]) await tab.press(`Start node ${nodeId}`)
+  await tab.sees('Ranges on nodes')
+  await tab.press('Dismiss the result')
+  await loss.waitFor({ state: 'detached' })
+  tab.expectNoFaults()
+})
