@@ -20,6 +20,35 @@ it('leaves visible text as it is', () => {
   expect(showKey('!orders!\x02ada\x00\xff')).toBe('!orders!\\x02ada\\x00\\xff')
 })
 
+it.each([
+  '👩\u200d💻',
+  '👩🏽\u200d💻/❤\ufe0f/1\ufe0f\u20e3',
+  '🏴\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}',
+  'می\u200cخواهم',
+  'ශ්\u200dරී',
+  'a  b',
+])('shows %s as it is', (text) => {
+  expect(showKey(keyFromText(text))).toBe(text)
+})
+
+it.each([
+  'ad\u200dmin',
+  'ad\u200cmin',
+  '1\ufe0f',
+  '1\u200d2',
+  '😀\u200d😀',
+  '👩\u200d💻\u200d',
+  '🏴\u{e0061}\u{e007f}',
+  'رو\u200cز',
+  'می\u200c',
+  'می\u200c\u200cخواهم',
+  'می\u200dخواهم',
+  'می\u202eخواهم',
+  'a\u094d\u200d',
+])('escapes the character that would disguise %j', (text) => {
+  expect(showKey(keyFromText(text))).toContain('\\x')
+})
+
 it.each(['\\', 'a\\0', '\\x0', '\\xzz', '\\X00', '\\u0000', '\\\\x00', 'C:\\dir'])('refuses %s', (text) => {
   expect(tryParseKey(text)).toBeUndefined()
 })

@@ -2,20 +2,18 @@
  * The one spelling of keys that people read and type, in commands and in the console. It is the
  * key's text, with `\xNN` for each byte that cannot be seen, and for the backslash itself.
  */
+import { HIDDEN_CHARACTER, replaceHidden } from './hidden-characters.js'
 import type { Key } from './key.js'
 
-/**
- * The backslash, characters that are invisible or reorder others, and a space at either end. U+FFFD
- * is escaped because the commands refuse it.
- */
-const ESCAPED_IN_TEXT = /[\\\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}\ufffd]|[^\P{Zs} ]|^ | $/gu
+/** Also the backslash, a space at either end, and U+FFFD, which the commands refuse. */
+const ESCAPED_IN_TEXT = new RegExp(String.raw`${HIDDEN_CHARACTER.source}|[\\\ufffd]|^ | $`, 'gu')
 const ESCAPED_IN_BYTES = /[^ -~]|\\|^ | $/g
 
 /** If the key is not UTF-8, all bytes beyond ASCII are escaped. {@link tryParseKey} reverses it. */
 export function showKey(key: Key): string {
   const text = tryUtf8Text(key)
   if (text === undefined) return key.replace(ESCAPED_IN_BYTES, escapeBytes)
-  return text.replace(ESCAPED_IN_TEXT, (char) => escapeBytes(utf8KeyOf(char)))
+  return replaceHidden(text, ESCAPED_IN_TEXT, (char) => escapeBytes(utf8KeyOf(char)))
 }
 
 /** Spells a key within a message. A debug bundle hides it only up to the next quote. */

@@ -37,7 +37,7 @@ it.each(['["ada", 2]', '!orders! ["ada"]'])('%s stays text unless the user asks 
   expect(tryReadKey(text, 'escaped')).toBe(text)
 })
 
-it.each(['[1e999,-1e999,"Infinity"]', '!a! ["\\u007f\\u202e\\ufffd\\udb40\\udc01"]'])(
+it.each(['[1e999,-1e999,"Infinity"]', '!a! ["\\u007f\\u202e\\ufffd\\udb40\\udc01\\u3164\\u00a0"]', '["👩\u200d💻"]'])(
   'shows %s as it reads it',
   (text) => {
     expect(tryShowTuple(tryReadKey(text, 'tuple')!)).toBe(text)

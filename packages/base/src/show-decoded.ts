@@ -1,4 +1,5 @@
 /** How the commands and the console show keys and values that they have decoded. */
+import { HIDDEN_CHARACTER, replaceHidden } from './hidden-characters.js'
 import type { Key } from './key.js'
 import { tryUtf8Text } from './key-spelling.js'
 import { bigintText, hexDigitsOf, readMsgpack } from './msgpack-reader.js'
@@ -24,14 +25,14 @@ export function tryShowTuple(key: Key): string | undefined {
   return tuple && `${tuple.sublevels} [${tuple.parts.map(showPart)}]`.trimStart()
 }
 
-/** Characters that are invisible or reorder others, and U+FFFD, which the commands refuse. */
-const ESCAPED_IN_PART = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\ufffd]/gu
+/** Also U+FFFD, which the commands refuse. */
+const ESCAPED_IN_PART = new RegExp(String.raw`${HIDDEN_CHARACTER.source}|\ufffd`, 'gu')
 
 function showPart(part: unknown): string {
   // JSON has no infinity, but a number this large is parsed as one.
   if (typeof part === 'number') return String(part).replace('Infinity', '1e999')
   const escapeUnit = (unit: string): string => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`
-  return decodedToJson(part).replace(ESCAPED_IN_PART, (char) => char.split('').map(escapeUnit).join(''))
+  return replaceHidden(decodedToJson(part), ESCAPED_IN_PART, (char) => char.split('').map(escapeUnit).join(''))
 }
 
 /**
