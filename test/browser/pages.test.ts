@@ -80,6 +80,7 @@ test('keys and values stay text, and an edit keeps the expiry and overwrites not
   await dialog.getByRole('textbox', { name: 'Value' }).fill('mine')
   await tab.expectAccessible()
   await tab.confirm('Save', 'VERSION_MISMATCH')
+  await tab.press('Discard the draft')
   await tab.sees('newer', value)
   await tab.press('Edit')
   await dialog.getByRole('textbox', { name: 'Value' }).fill('{"mine":1}')
@@ -186,7 +187,6 @@ test('each field for a key reads a tuple when asked to, and text otherwise', asy
 
   await page.keyboard.press('Control+k')
   await page.keyboard.type('!t! ["acme",17]')
-  await tab.sees('Key !t! ["acme",17]', dialog)
   await dialog.getByText('Tuple !t! ["acme",17]').click()
   await tab.sees('typed', page.getByRole('region', { name: 'Content' }))
   tab.expectNoFaults()
@@ -228,6 +228,7 @@ test('each user sees only what the roles allow, and a revoked token leads back t
   await tab.visit(`keys?key=${encoded('eu/1')}`, 'You may not read any keys')
   await access({ action: 'revoke-tokens', user: 'ada' })
   await tab.sees('does not accept the token')
+  expect(await page.getByLabel('Token').and(page.locator(':focus')).count()).toBe(1)
   await tab.expectAccessible()
 
   await logIn('bob', 'eu')
@@ -245,6 +246,19 @@ test('each user sees only what the roles allow, and a revoked token leads back t
   await tab.sees('\\x02ada\\x00\\x02pen\\x00')
   await page.getByRole('searchbox', { name: 'Prefix' }).fill('ada\\0')
   await tab.sees('must begin an escape')
+
+  // The search and the editor offer only what the grants cover.
+  await access({ action: 'grant', role: 'eu', access: 'write', keyspace: 'notes', prefix: 'eu/' })
+  await page.reload()
+  await tab.press('New key')
+  expect(await tab.dialog.getByRole('option').allTextContents()).toEqual(['notes'])
+  await tab.press('Close', tab.dialog)
+  await page.keyboard.press('Control+k')
+  await tab.dialog.getByRole('combobox').fill('us/1')
+  await tab.sees('No key in 3 keyspaces', tab.dialog)
+  await tab.dialog.getByRole('combobox').fill('e')
+  await tab.sees('Keys that begin with e', tab.dialog)
+  expect(await tab.dialog.locator('.notice').count()).toBe(0)
   tab.expectNoFaults()
 })
 

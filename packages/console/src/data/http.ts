@@ -33,8 +33,10 @@ export const readToken = (): string | null => sessionStorage.getItem('token')
 
 /** Reloads the page, so that nothing that one user has seen is left for the next. */
 export function setToken(token: string | null): void {
-  if (token === null) sessionStorage.removeItem('token')
-  else sessionStorage.setItem('token', token)
+  // A user with an unsaved draft can still cancel the reload, and then needs the old token.
+  addEventListener('pagehide', () =>
+    token === null ? sessionStorage.removeItem('token') : sessionStorage.setItem('token', token),
+  )
   location.reload()
 }
 

@@ -1,11 +1,13 @@
-import type { ScanAnswer } from '@cordillera/api'
+import type { Keyspaces, ScanAnswer } from '@cordillera/api'
+import { useQuery } from '@tanstack/react-query'
 import { useEffect, useState } from 'react'
 import { type Bytes, fromArray, fromBase64url, toArray, toBase64url } from '../model/bytes.js'
 import { KEYS_PER_SCAN, type Listing, listFolder } from '../model/key-tree.js'
-import type { Keyspace } from '../model/spans.js'
+import { grantedPrefixes, mayReadKeys } from '../model/rights.js'
+import { DEFAULT_KEYSPACE, type Keyspace, sortKeyspaces, storedKey } from '../model/spans.js'
 import { isHidden, isPaused, withParams } from './browser.js'
-import { ApiRequestError, getJson, send } from './http.js'
-import { queryClient } from './queries.js'
+import { ApiRequestError, getJson, type RequestOptions, send } from './http.js'
+import { queryClient, useMe } from './queries.js'
 
 export interface Entry {
   /** The `ETag` without its quotes. */
@@ -36,6 +38,34 @@ export function keysHref({ name, hashed }: Keyspace, shown: { prefix?: Bytes; ke
 
 /** An address drops empty parameters, so the empty key is written as bare padding. */
 export const keyParam = (key: Bytes): string => toBase64url(key) || '='
+
+/** The keyspaces that the user may read. The default one and granted ones may still be empty. */
+export function useKeyspaces(): { keyspaces: Keyspace[]; isLoading: boolean; error: Error | null } {
+  const me = useMe()
+  const { data, error, isFetching } = useQuery({
+    queryKey: ['keyspaces'],
+    queryFn: () => getJson<Keyspaces>('/v1/keyspaces'),
+    enabled: mayReadKeys(me),
+    refetchOnWindowFocus: false,
+  })
+  const granted = me.grants.map(({ keyspace }) => ({ name: keyspace, hashed: false }))
+  const known = sortKeyspaces([...(data?.keyspaces ?? []), ...granted, DEFAULT_KEYSPACE])
+  const keyspaces = known.filter(({ name }) => grantedPrefixes(me, 'read', name).length > 0)
+  return { keyspaces, isLoading: isFetching, error }
+}
+
+/** Resolves to undefined if no key has the prefix. */
+export async function readFirstKey(keyspace: Keyspace, prefix: Bytes, wholeParts: boolean): Promise<Bytes | undefined> {
+  const page = { limit: 1, values: 'false', resumable: 'false' }
+  const params = { ...paramsOf(keyspace), prefix: toBase64url(prefix), wholeParts, ...page }
+  const [entry] = (await getJson<ScanAnswer>('/v1/kv', params)).entries
+  return entry && fromBase64url(entry.key)
+}
+
+/** Reads a key again, if it is on the screen. */
+export function reloadEntry(keyspace: Keyspace, key: Bytes): void {
+  void queryClient.invalidateQueries({ queryKey: ['keys', keyspace, 'entry', key] })
+}
 
 export function listKeys(keyspace: Keyspace, prefix: Bytes, wholeParts: boolean, from: Bytes): Promise<Listing> {
   return listFolder({ keyspace: keyspace.name, prefix, wholeParts, start: from }, async (start, end) => {
@@ -76,6 +106,35 @@ async function readEmptyKey(keyspace: Keyspace): Promise<Entry | null> {
   return { version: `${entry.version}`, expiresAt: entry.expiresAt, size: value.length, value }
 }
 
+/** A write was refused, because the key no longer is as the user saw it. */
+export class KeyConflictError extends ApiRequestError {
+  readonly storedKey: Bytes
+  /** The entry after the other write. It is null if the key no longer exists. */
+  readonly current: Entry | null
+
+  constructor({ code, status }: ApiRequestError, storedKey: Bytes, current: Entry | null, wasExpected: boolean) {
+    const change = wasExpected ? 'another write changed the key after you loaded it' : 'the key exists already'
+    const cause = current === null ? 'the key has expired, or another write has deleted it' : change
+    super({ code, status, detail: `${cause}, so this request changed nothing` })
+    this.storedKey = storedKey
+    this.current = current
+  }
+}
+
+/** Throws a {@link KeyConflictError} unless the key has `version`, or, without one, is missing. */
+async function sendIfUnchanged(keyspace: Keyspace, key: Bytes, version: string | undefined, request: RequestOptions) {
+  const headers = version === undefined ? { 'If-None-Match': '*' } : { 'If-Match': `"${version}"` }
+  try {
+    await send(pathOf(key), { ...request, headers, params: { ...paramsOf(keyspace), ...request.params } })
+  } catch (error) {
+    if (!(error instanceof ApiRequestError) || error.code !== 'VERSION_MISMATCH') throw error
+    const current = await readEntry(keyspace, key, false).catch(() => undefined)
+    throw current === undefined
+      ? error
+      : new KeyConflictError(error, storedKey(keyspace, key), current, version !== undefined)
+  }
+}
+
 /** Writes only if the key still has `version`, or, without one, only if it does not exist. */
 export async function writeEntry(
   keyspace: Keyspace,
@@ -83,13 +142,11 @@ export async function writeEntry(
   value: Bytes,
   { version, ...expiry }: { version: string | undefined; expiresAt?: number | undefined; ttlMs?: number | undefined },
 ): Promise<void> {
-  const headers = version === undefined ? { 'If-None-Match': '*' } : { 'If-Match': `"${version}"` }
-  const params = { ...paramsOf(keyspace), ...expiry }
-  await send(pathOf(key), { method: 'PUT', params, headers, body: toArray(value) })
+  await sendIfUnchanged(keyspace, key, version, { method: 'PUT', params: expiry, body: toArray(value) })
 }
 
 export async function deleteEntry(keyspace: Keyspace, key: Bytes, version: string): Promise<void> {
-  await send(pathOf(key), { method: 'DELETE', params: paramsOf(keyspace), headers: { 'If-Match': `"${version}"` } })
+  await sendIfUnchanged(keyspace, key, version, { method: 'DELETE' })
 }
 
 /**

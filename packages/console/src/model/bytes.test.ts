@@ -26,7 +26,7 @@ it('encodes bytes as Node.js does, and edits as text only what survives it', () 
       expect(bytes.fromBase64url(bytes.toBase64url(value))).toBe(value)
       expect(bytes.tryFromHex(bytes.toHex(value))).toBe(value)
       const text = bytes.tryEditableText(value)
-      if (text !== undefined) expect(bytes.fromText(text.replaceAll('\r', ''))).toBe(value)
+      if (text !== undefined) expect(bytes.fromText(text)).toBe(value)
     }),
   )
   expect(['abc', 'zz'].map(bytes.tryFromHex)).toEqual([undefined, undefined])

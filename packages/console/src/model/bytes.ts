@@ -1,4 +1,4 @@
-import { showKey } from '@cordillera/base'
+import { replaceHidden, showKey } from '@cordillera/base'
 
 /** Keys and values are byte strings here, as in the engine: each character is one byte. */
 export type Bytes = string
@@ -48,14 +48,16 @@ export function tryFromHex(text: string): Bytes | undefined {
   return digits.length % 2 === 0 && !/[^\da-f]/i.test(digits) ? digits.replace(/../g, byteOf) : undefined
 }
 
-/** Escapes hidden characters, except for line feeds and tabs. */
+/** Escapes hidden characters, except for tabs and the line ends LF and CRLF. */
 export const showText = (text: string): string =>
-  text.replace(HIDDEN, (char) => (char === '\n' || char === '\t' ? char : escaped(fromText(char))))
+  replaceHidden(text.replaceAll('\r\n', '\n'), HIDDEN, (char) =>
+    char === '\n' || char === '\t' ? char : escaped(fromText(char)),
+  )
 
-/** Returns the text of a value if a text field would keep it intact. It would drop a `\r`. */
+/** Returns undefined if the value is not UTF-8, or has a control character that cannot be typed. */
 export function tryEditableText(value: Bytes): string | undefined {
   const text = tryText(value)
-  return text === undefined || /[^\P{Cc}\n\t]/u.test(text) ? undefined : text
+  return text === undefined || /[^\P{Cc}\r\n\t]/u.test(text) ? undefined : text
 }
 
 /** The first key after all keys with this prefix, or undefined if no such key exists. */

@@ -16,7 +16,8 @@ export const isGrantedByParts = (me: Whoami, keyspace: string, prefix: Bytes): b
 
 /** The prefixes of a keyspace that the user may read or write, without those that others cover. */
 export function grantedPrefixes(me: Whoami, access: 'read' | 'write', keyspace: string): Bytes[] {
-  if (access === 'write' && ETCD_KEYSPACES.includes(keyspace)) return []
+  // Changing a lock by hand would let two holders work at once.
+  if (access === 'write' && [...ETCD_KEYSPACES, LOCKS_KEYSPACE].includes(keyspace)) return []
   if (access === 'read' ? me.canReadAll : me.canWriteAll) return ['']
   const prefixes = me.grants.flatMap((grant) => {
     if (access === 'write' && grant.access !== 'write') return []
@@ -32,5 +33,14 @@ export function grantedPrefixes(me: Whoami, access: 'read' | 'write', keyspace: 
 
 export const mayWrite = (me: Whoami, keyspace: string, key: Bytes): boolean =>
   grantedPrefixes(me, 'write', keyspace).some((prefix) => key.startsWith(prefix))
+
+export const mayWriteIn = (me: Whoami, keyspace: string): boolean => grantedPrefixes(me, 'write', keyspace).length > 0
+
+/** The prefixes to scan for all keys that begin with `prefix` and that the user may read. */
+export const readablePrefixes = (me: Whoami, keyspace: string, prefix: Bytes): Bytes[] =>
+  grantedPrefixes(me, 'read', keyspace).flatMap((granted) => {
+    if (prefix.startsWith(granted)) return [prefix]
+    return granted.startsWith(prefix) ? [granted] : []
+  })
 
 export const mayReadKeys = (me: Whoami): boolean => me.canReadAll || me.grants.length > 0

@@ -46,6 +46,19 @@ export function tryKeyspaceOf({ start, end }: Span): Keyspace | undefined {
   return first?.keyspace ?? (last?.key ? last.keyspace : undefined)
 }
 
+/** The keyspace that an action on a span starts with: the default one, if the span has its keys. */
+export function tryMainKeyspaceOf(span: Span): Keyspace | undefined {
+  return overlaps(span, keyspaceSpan(DEFAULT_KEYSPACE)) ? DEFAULT_KEYSPACE : tryKeyspaceOf(span)
+}
+
+/** Lists each keyspace once: the default one, then the users' others, and then the store's own. */
+export function sortKeyspaces(keyspaces: readonly Keyspace[]): Keyspace[] {
+  const rank = ({ name }: Keyspace): number =>
+    name === DEFAULT_KEYSPACE.name ? 0 : name.startsWith('cordillera.') ? 2 : 1
+  const distinct = new Map(keyspaces.map((keyspace) => [showKeyspace(keyspace), keyspace]))
+  return [...distinct.values()].sort((a, b) => rank(a) - rank(b) || (storedKey(a, '') < storedKey(b, '') ? -1 : 1))
+}
+
 /** Shows both bounds, with their keyspaces if the heading names several. An open one is undefined. */
 export function showBounds(span: Span): [start: string | undefined, end: string | undefined] {
   const isAmbiguous = knownKeyspaces(span).length > 1

@@ -1,13 +1,15 @@
 import { type KeySyntax, tryReadKey } from '@cordillera/base'
 import { useState } from 'react'
 import { sendJson } from '../data/http.js'
+import { useKeyspaces } from '../data/keys.js'
 import { shellKey, shellWord, toBase64url } from '../model/bytes.js'
 import type { Cluster, Range } from '../model/cluster.js'
 import { formatBytes } from '../model/format.js'
-import { DEFAULT_KEYSPACE, tryKeyspaceOf } from '../model/spans.js'
+import { DEFAULT_KEYSPACE, keyspaceSpan, overlaps, tryKeyspaceOf, tryMainKeyspaceOf } from '../model/spans.js'
 import { Field } from '../parts/basics.js'
 import { ActionDialog } from '../parts/dialog.js'
 import { KeySyntaxChoice } from '../parts/key-syntax-choice.js'
+import { KeyspaceField } from '../parts/keyspace-field.js'
 
 const UNDO_NOTE = 'Placement may undo this within seconds, unless rebalancing is paused.'
 
@@ -15,13 +17,13 @@ const pathOf = ({ rangeId }: Range, action: string): string => `/v1/admin/ranges
 
 export function SplitDialog({ range }: { range: Range }) {
   const { rangeId, version } = range
-  const own = tryKeyspaceOf(range) ?? DEFAULT_KEYSPACE
+  const known = [...useKeyspaces().keyspaces, tryKeyspaceOf(range) ?? DEFAULT_KEYSPACE]
   const [text, setText] = useState('')
-  const [name, setName] = useState(own.name)
+  const [keyspace, setKeyspace] = useState(tryMainKeyspaceOf(range) ?? DEFAULT_KEYSPACE)
   const [syntax, setSyntax] = useState<KeySyntax>('escaped')
   // Only an empty field means the middle, and not the tuple `[]`.
   const parsed = text === '' ? '' : tryReadKey(text, syntax) || undefined
-  const [key, hashed] = [parsed ?? '', own.hashed && name === own.name]
+  const [key, { name, hashed }] = [parsed ?? '', keyspace]
   const flags = key === '' ? '' : ` --key ${shellKey(key)} --keyspace ${shellWord(name)}${hashed ? ' --hashed' : ''}`
   return (
     <ActionDialog
@@ -50,15 +52,14 @@ export function SplitDialog({ range }: { range: Range }) {
             onChange={({ target }) => setText(target.value)}
           />
         </Field>
-        <Field label="Keyspace of that key">
-          <input
-            className="input mono"
-            required
-            disabled={key === ''}
-            value={name}
-            onChange={({ target }) => setName(target.value)}
-          />
-        </Field>
+        <KeyspaceField
+          label="Keyspace of that key"
+          choices={known.filter((one) => overlaps(range, keyspaceSpan(one)))}
+          mayNameAnother
+          disabled={key === ''}
+          value={keyspace}
+          onChange={setKeyspace}
+        />
       </div>
       <KeySyntaxChoice syntax={syntax} isValid={parsed !== undefined} onChange={setSyntax} />
     </ActionDialog>

@@ -6,7 +6,7 @@ import { useMe, useOperators, usePoll } from '../data/queries.js'
 import { type Cluster, RANGE_STATES, type Range, type Replica } from '../model/cluster.js'
 import { capitalize, formatBytes, formatCount, formatRate } from '../model/format.js'
 import { mayReadKeys } from '../model/rights.js'
-import { isSystem, tryKeyspaceOf, tryLocate } from '../model/spans.js'
+import { isSystem, tryLocate, tryMainKeyspaceOf } from '../model/spans.js'
 import {
   Badge,
   Button,
@@ -95,9 +95,10 @@ export function RangePage({ cluster, id }: { cluster: Cluster; id: number }) {
 function Actions({ cluster, range }: { cluster: Cluster; range: Range }) {
   const me = useMe()
   const right = cluster.ranges[cluster.ranges.indexOf(range) + 1]
-  const keyspace = tryKeyspaceOf(range)
+  const keyspace = tryMainKeyspaceOf(range)
+  const first = tryLocate(range.start)
   // The bounds of a hashed keyspace begin with a bucket, so they say nothing about its order.
-  const from = keyspace?.hashed ? '' : (tryLocate(range.start)?.key ?? '')
+  const from = first && !first.keyspace.hashed && first.keyspace.name === keyspace?.name ? first.key : ''
   return (
     <>
       {mayReadKeys(me) && !isSystem(range) && (

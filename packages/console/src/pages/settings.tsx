@@ -2,15 +2,17 @@ import type { AccessInfo, UpgradeInfo } from '@cordillera/api'
 import { formatSetting, readField, settingParser, showKey, whyNotReplicaCount } from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { LockOpen } from 'lucide-react'
-import { useState } from 'react'
+import { useEffect, useState } from 'react'
 import { getJson, sendJson } from '../data/http.js'
 import { queryClient, SLOW_POLL_MS, useMe, usePoll } from '../data/queries.js'
+import { createStore } from '../data/store.js'
 import { formatDate, plural } from '../model/format.js'
 import { prefixOf } from '../model/rights.js'
 import { Badge, Button, Card, Command, Empty, Loaded, PageHead } from '../parts/basics.js'
 import { Advice, IdLink } from '../parts/cluster-parts.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
 import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force-choice.js'
+import { useUnfinished } from '../parts/unfinished.js'
 
 const PATH = '/v1/admin/settings'
 const CHOSEN_PATH = `${PATH}/chosen`
@@ -66,10 +68,13 @@ const show = (name: string, value: Value | undefined): string =>
 /** Quotes text, which may be empty or have spaces. */
 const quoted = (value: Value | undefined): Value | undefined => (typeof value === 'string' ? `"${value}"` : value)
 
+/** The changed fields. They are kept outside the form, so that a notice can bring them back. */
+const settingDrafts = createStore<Readonly<Record<string, string | boolean>>>({})
+
 function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
   const { isAdmin } = useMe()
   const chosen = usePoll<Settings>(CHOSEN_PATH, { everyMs: SLOW_POLL_MS }).data ?? {}
-  const [drafts, setDrafts] = useState<Readonly<Record<string, string | boolean>>>({})
+  const [drafts, setDrafts] = [settingDrafts.use(), settingDrafts.set]
   const fields = Object.entries(drafts).map(([name, draft]) => ({
     name,
     ...readField(name, `${draft}`, settingParser(name, schemas[name]!)),
@@ -80,6 +85,12 @@ function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
     return reason === undefined ? [] : { name, reason }
   })
   const invalid = problems.map(({ name }) => name)
+  function reopen(): void {
+    setDrafts(drafts)
+    location.assign('#/settings')
+  }
+  useUnfinished(() => (changes.length === 0 ? undefined : { title: 'Settings', reopen }))
+  useEffect(() => () => settingDrafts.set({}), [])
   return (
     <form
       onSubmit={(event) => {
@@ -93,7 +104,7 @@ function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
           const edit = (draft: string | boolean) => setDrafts({ ...drafts, [name]: draft })
           const isChecked = (drafts[name] ?? settings[name]) === true
           const askToReset = () => {
-            const onSaved = () => setDrafts(({ [name]: _, ...others }) => others)
+            const onSaved = () => setDrafts(Object.fromEntries(Object.entries(drafts).filter(([one]) => one !== name)))
             dialog.set(<SaveDialog before={settings} changes={{ [name]: byDefault }} isReset onSaved={onSaved} />)
           }
           return (

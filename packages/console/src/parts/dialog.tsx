@@ -1,13 +1,14 @@
 import type { OperatorInfo } from '@cordillera/api'
 import { useMutation, useQuery } from '@tanstack/react-query'
 import { LoaderCircle } from 'lucide-react'
-import { type ReactNode, useLayoutEffect, useRef } from 'react'
+import { type MouseEvent, type ReactNode, useLayoutEffect, useRef } from 'react'
 import { getJson, sendJson } from '../data/http.js'
 import { queryClient } from '../data/queries.js'
 import { createStore } from '../data/store.js'
 import { capitalize } from '../model/format.js'
 import { Badge, Button, Command, Failure, Notice } from './basics.js'
 import { OPERATOR_TONES, OperatorIcon, OperatorTitle, UndoNotice } from './operators.js'
+import { useUnfinished } from './unfinished.js'
 
 /** The open dialog. It keeps the props that it was opened with, so it sends the versions shown. */
 export const dialog = createStore<ReactNode>(null)
@@ -43,6 +44,10 @@ interface ActionProps {
   readonly isReady?: boolean
   /** The dialog follows the operator that this starts, or shows the outcome, or else closes. */
   run(): Promise<StartedAction | { readonly outcome: string } | undefined>
+  /** Given while the fields hold a draft. It opens the dialog again with that draft. */
+  readonly reopen?: ((error: Error | undefined) => void) | undefined
+  /** The failure of an attempt before the dialog was reopened. */
+  readonly earlierError?: Error | undefined
   readonly children?: ReactNode
 }
 
@@ -55,19 +60,36 @@ export function ActionDialog({
   isDangerous,
   isReady = true,
   run,
+  reopen,
+  earlierError,
   children,
 }: ActionProps) {
-  const { mutate, data, error, isPending } = useMutation({
+  // React renders `isPending` too late to stop a second submit.
+  const request = useRef<Promise<unknown>>(undefined)
+  const isDone = useRef(false)
+  const mutation = useMutation({
     mutationFn: run,
+    onSuccess() {
+      isDone.current = true
+    },
     onSettled: () => void queryClient.invalidateQueries(),
   })
+  const { data, isPending } = mutation
+  const error = mutation.isIdle ? earlierError : (mutation.error ?? undefined)
+  useUnfinished(() => (isDone.current ? undefined : { title, error, reopen, request: request.current }))
+  function start(): void {
+    request.current = mutation.mutateAsync(undefined, { onSuccess: (started) => started ?? closeDialog() })
+    request.current.catch(() => {
+      request.current = undefined
+    })
+  }
   const canRun = isReady && !isPending && data === undefined
   return (
     <Modal label={title}>
       <form
         onSubmit={(event) => {
           event.preventDefault()
-          if (canRun) mutate(undefined, { onSuccess: (started) => started ?? closeDialog() })
+          if (canRun && request.current === undefined) start()
         }}
       >
         <div className="stack">
@@ -81,13 +103,14 @@ export function ActionDialog({
             </fieldset>
           )}
           <Command text={`cordillera ${command}`} />
-          {error && <Failure error={error} />}
-          <div className="progress stack" aria-live="polite">
-            {data &&
-              ('outcome' in data ? <Notice tone="good">{data.outcome}</Notice> : <Progress started={data.operator} />)}
-          </div>
         </div>
-        <footer className="row">
+        <div className="progress stack" aria-live="polite">
+          {data &&
+            ('outcome' in data ? <Notice tone="good">{data.outcome}</Notice> : <Progress started={data.operator} />)}
+        </div>
+        {error && <Failure error={error} />}
+        {/* The second click of a double click would confirm whatever the first one's answer offers. */}
+        <footer className="row" onClickCapture={ignoreRepeatedClick}>
           <Button onClick={closeDialog}>Close</Button>
           {data === undefined && (
             <Button type="submit" kind={isDangerous ? 'danger' : 'primary'} disabled={!canRun}>
@@ -99,6 +122,12 @@ export function ActionDialog({
       </form>
     </Modal>
   )
+}
+
+function ignoreRepeatedClick(event: MouseEvent): void {
+  if (event.detail < 2) return
+  event.preventDefault()
+  event.stopPropagation()
 }
 
 function Progress({ started }: { started: OperatorInfo }) {

@@ -32,6 +32,8 @@ export function Login({ isRefused }: { isRefused: boolean }) {
           <input
             className="input mono"
             type="password"
+            // biome-ignore lint/a11y/noAutofocus: this field is all that the page offers
+            autoFocus
             required
             pattern="\s*[!-~]+\s*"
             autoComplete="off"

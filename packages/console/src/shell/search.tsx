@@ -1,28 +1,17 @@
 import type { Whoami } from '@cordillera/api'
-import { type KeySyntax, tryReadKey } from '@cordillera/base'
-import { CornerDownLeft, KeyRound, Layers, type LucideIcon, Search, Server } from 'lucide-react'
-import { type KeyboardEvent, useState } from 'react'
-import { keysHref } from '../data/keys.js'
-import { useMe } from '../data/queries.js'
+import { CornerDownLeft, Layers, Search, Server } from 'lucide-react'
+import { type KeyboardEvent, useEffect, useRef, useState } from 'react'
+import { queryClient, useMe } from '../data/queries.js'
 import type { Cluster } from '../model/cluster.js'
-import { capitalize } from '../model/format.js'
-import { keyspacesOf } from '../model/range-list.js'
-import { mayReadKeys } from '../model/rights.js'
-import { DEFAULT_KEYSPACE, indexOfKey, showKeyspace, storedKey } from '../model/spans.js'
+import { Failure } from '../parts/basics.js'
 import { closeDialog, Modal } from '../parts/dialog.js'
+import { type Result, useKeyResults } from './key-search.js'
 import { menuPagesOf } from './menu-pages.js'
-
-interface Result {
-  readonly icon: LucideIcon
-  readonly label: string
-  readonly note?: string
-  readonly href: string
-}
 
 /** One digit matches many ranges, which must not push the other results out of view. */
 const OF_A_KIND_MAX = 3
 
-function resultsOf(text: string, me: Whoami, cluster: Cluster | undefined): Result[] {
+function placesOf(text: string, me: Whoami, cluster: Cluster | undefined): Result[] {
   const { ranges = [], members = [] } = cluster ?? {}
   const words = text.trim().toLowerCase()
   const results: Result[] = menuPagesOf(me)
@@ -39,52 +28,41 @@ function resultsOf(text: string, me: Whoami, cluster: Cluster | undefined): Resu
     results.push({ icon: Layers, label: `Range ${rangeId}`, note: group, href: `#/ranges/${rangeId}` })
   for (const { nodeId, httpAddress } of members.filter(({ nodeId }) => matches('node', nodeId)).slice(0, OF_A_KIND_MAX))
     results.push({ icon: Server, label: `Node ${nodeId}`, note: httpAddress, href: `#/nodes/${nodeId}` })
-
-  return [...results, ...keyResultsOf(text, 'escaped', me, ranges), ...keyResultsOf(text, 'tuple', me, ranges)]
+  return results
 }
 
-function keyResultsOf(text: string, syntax: KeySyntax, me: Whoami, ranges: Cluster['ranges']): Result[] {
-  const key = tryReadKey(text, syntax)
-  if (key === undefined) return []
-  const noun = syntax === 'tuple' ? 'tuple' : 'key'
-  const params = syntax === 'tuple' ? '&syntax=tuple&tuples=true' : ''
-  const results: Result[] = []
-  const granted = me.grants.map(({ keyspace }) => ({ name: keyspace, hashed: false }))
-  const keyspaces = new Map(
-    [...granted, ...keyspacesOf(ranges), DEFAULT_KEYSPACE].map((one) => [showKeyspace(one), one]),
-  )
-  for (const [note, keyspace] of [...keyspaces].slice(0, OF_A_KIND_MAX)) {
-    if (mayReadKeys(me))
-      results.push({
-        icon: KeyRound,
-        label: `${capitalize(noun)} ${text}`,
-        note,
-        href: keysHref(keyspace, { prefix: key, key }) + params,
-      })
-    // The range of a hashed key depends on its hash.
-    const range = keyspace.hashed ? undefined : ranges[indexOfKey(ranges, storedKey(keyspace, key))]
-    if (range)
-      results.push({
-        icon: Layers,
-        label: `Range ${range.rangeId}, which holds this ${noun}`,
-        note,
-        href: `#/ranges/${range.rangeId}`,
-      })
-  }
-  return results
+function onChosen(): void {
+  closeDialog()
+  // The result may be the key that is on the screen already.
+  void queryClient.invalidateQueries({ queryKey: ['keys'] })
 }
 
 export function SearchDialog({ cluster }: { cluster: Cluster | undefined }) {
   const [text, setText] = useState('')
   const [active, setActive] = useState(0)
-  const results = resultsOf(text, useMe(), cluster)
+  const [isEntered, setEntered] = useState(false)
+  const places = placesOf(text, useMe(), cluster)
+  const keys = useKeyResults(text, cluster?.ranges ?? [])
+  const results = [...places, ...keys.results]
+  // Enter waits for the keys, because they will come before the ranges that hold them.
+  const isWaiting = keys.isSearching && active >= places.length
+  const href = results[active]?.href
+  useEffect(() => {
+    if (!isEntered || isWaiting) return
+    setEntered(false)
+    if (href === undefined) return
+    location.assign(href)
+    onChosen()
+  }, [isEntered, isWaiting, href])
+  const list = useRef<HTMLDivElement>(null)
+  useEffect(() => {
+    list.current!.children[active]?.scrollIntoView({ block: 'nearest' })
+  }, [active])
   const onKeyDown = (event: KeyboardEvent): void => {
     const step = { ArrowDown: 1, ArrowUp: results.length - 1 }[event.key]
     if (step !== undefined) setActive((active + step) % Math.max(1, results.length))
-    else if (event.key === 'Enter' && results[active] !== undefined) {
-      location.assign(results[active].href)
-      closeDialog()
-    } else return
+    else if (event.key === 'Enter') setEntered(true)
+    else return
     event.preventDefault()
   }
   return (
@@ -103,20 +81,21 @@ export function SearchDialog({ cluster }: { cluster: Cluster | undefined }) {
           onChange={({ target }) => {
             setText(target.value)
             setActive(0)
+            setEntered(false)
           }}
         />
         <kbd>Esc</kbd>
       </label>
-      <div id="results" role="listbox" aria-label="Results">
+      <div ref={list} id="results" role="listbox" aria-label="Results">
         {results.map(({ icon: Icon, label, note, href }, i) => (
           <a
-            key={`${label} ${note}`}
+            key={`${label} ${note} ${href}`}
             id={`result-${i}`}
             role="option"
             aria-selected={i === active}
             tabIndex={-1}
             href={href}
-            onClick={closeDialog}
+            onClick={onChosen}
             onPointerMove={() => setActive(i)}
           >
             <Icon className="muted" />
@@ -126,6 +105,10 @@ export function SearchDialog({ cluster }: { cluster: Cluster | undefined }) {
           </a>
         ))}
       </div>
+      <p className="muted" role="status">
+        {keys.status}
+      </p>
+      {keys.error && <Failure error={keys.error} tone="warning" />}
     </Modal>
   )
 }

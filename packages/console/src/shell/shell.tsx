@@ -18,6 +18,7 @@ import { SettingsPage } from '../pages/settings.js'
 import { Age, Brand, Button, Empty, Failure, Loaded, Notice, PageHead } from '../parts/basics.js'
 import { ConsoleLink, Findings } from '../parts/cluster-parts.js'
 import { closeDialog, dialog } from '../parts/dialog.js'
+import { UnfinishedNotices } from '../parts/unfinished.js'
 import { DemoBar } from './demo-bar.js'
 import { MENU_PAGES, menuPagesOf } from './menu-pages.js'
 import { SearchDialog } from './search.js'
@@ -63,6 +64,7 @@ export function Shell() {
       <title>{`${problems.length > 0 ? `(${problems.length}) ` : ''}${label} · Cordillera`}</title>
       <Sidebar cluster={cluster} page={page} problemCount={problems.length} isFailing={error !== undefined} />
       <main ref={main} className="main stack" tabIndex={-1}>
+        <UnfinishedNotices />
         {isDemo.use() && <DemoBar />}
         {cluster && error && <Stale cluster={cluster} error={error} receivedAtMs={receivedAtMs} />}
         {cluster && !error && !PAGES_WITH_FINDINGS.includes(page) && <Outage cluster={cluster} />}
