@@ -100,6 +100,7 @@ test('a page names the true cause and the age of its data', async () => {
   await tab.sees(/^Drained$/)
 
   await tab.visit('rebalance', 'Leaders')
+  await tab.sees(/^Drained$/, page.getByRole('region', { name: 'Node', exact: true }))
   await tab.press('Plan')
   await tab.sees(/^Planned /)
   await nodes[2]!.kill()

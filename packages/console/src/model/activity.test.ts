@@ -25,6 +25,7 @@ test('only a later operator that reverses the last command has undone it', () =>
   expect(undoIdOf(byCommand(move(1, 4)), move(2, 1))).toBe(1)
   expect(undoIdOf(transfer(2), byCommand(transfer(1)), { ...transfer(2), state: 'failed' })).toBeUndefined()
   expect(undoIdOf(byCommand(transfer(1)), transfer(2), byCommand(transfer(3)))).toBeUndefined()
+  expect(undoIdOf(byCommand(transfer(1)), { ...transfer(2), reason: 'drain: node 1 is draining' })).toBeUndefined()
   expect(undoIdOf(byCommand({ kind: 'split', nodeId: null }), transfer(2), move(1, 4))).toBeUndefined()
 })
 

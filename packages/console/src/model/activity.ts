@@ -28,9 +28,11 @@ export function splitKeyOf({ goal }: OperatorInfo): string | undefined {
 
 /** The reason of an operator that an administrator has started. */
 const BY_COMMAND = 'by command'
+/** The reasons of changes that go on during a pause. They are no matter of balance. */
+const NECESSARY = /^(?:dead-node|decommission|drain|disk-space|under-replicated|over-replicated|scatter):/
 
 /**
- * The range's last command, and the operator with which placement has undone it, if it has.
+ * The range's last command, and the operator with which rebalancing has undone it, if it has.
  * `operators` must be newest first.
  */
 export function lastUndoOf(
@@ -41,7 +43,7 @@ export function lastUndoOf(
   const at = own.findIndex(({ reason }) => reason === BY_COMMAND)
   const command = own[at]
   const undo = command && own.slice(0, at).findLast((later) => undoes(later, command))
-  return command && undo && { command, undo }
+  return command && undo && !NECESSARY.test(undo.reason) ? { command, undo } : undefined
 }
 
 function undoes({ kind, nodeId, goal }: OperatorInfo, command: OperatorInfo): boolean {

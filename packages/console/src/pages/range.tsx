@@ -27,6 +27,8 @@ import { MergeDialog, MoveDialog, SplitDialog, TransferDialog } from './range-ac
 
 /** Slower than the overview, because each poll makes the node ask other nodes. */
 const DETAILS_POLL_MS = 3_000
+/** After this long, only the list of operators shows that a command was undone. */
+const UNDO_SHOWN_MS = 900_000
 
 export function RangePage({ cluster, id }: { cluster: Cluster; id: number }) {
   const range = cluster.ranges.find(({ rangeId }) => rangeId === id)
@@ -62,7 +64,7 @@ export function RangePage({ cluster, id }: { cluster: Cluster; id: number }) {
         <Actions cluster={cluster} range={range} />
       </PageHead>
       <Findings findings={findings} atMs={cluster.atMs} />
-      <UndoNotice rangeId={id} />
+      <UndoNotice rangeId={id} isShown={({ startedAt }) => cluster.atMs - Date.parse(startedAt) < UNDO_SHOWN_MS} />
       {range.state === 'no-majority' && !findings.some(({ code }) => code === 'REPLICA_FAILED') && (
         <Notice tone="neutral">
           <div className="stack">

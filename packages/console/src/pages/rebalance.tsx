@@ -49,7 +49,7 @@ export function RebalancePage({ cluster }: { cluster: Cluster }) {
 
 /** A plan is dropped as soon as its form or the cluster's nodes change, because it no longer holds. */
 function Plan({ cluster }: { cluster: Cluster }) {
-  const nodes = cluster.members.map(({ nodeId, state, weight }) => `${nodeId} ${state} ${weight}`).join()
+  const nodes = cluster.members.map(({ nodeId, state, isSilent, weight }) => [nodeId, state, isSilent, weight]).join()
   const {
     mutate,
     reset,

@@ -159,7 +159,9 @@ function Progress({ started }: { started: OperatorInfo }) {
           />
         </li>
       </ul>
-      {operator.rangeId !== null && <UndoNotice rangeId={operator.rangeId} commandId={operator.operatorId} />}
+      {operator.rangeId !== null && (
+        <UndoNotice rangeId={operator.rangeId} isShown={({ operatorId }) => operatorId === operator.operatorId} />
+      )}
       {error && <Failure error={error} tone="warning" />}
     </>
   )

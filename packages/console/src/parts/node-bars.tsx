@@ -21,10 +21,11 @@ import { IdLink } from './cluster-parts.js'
 const ROOMY_NODES_MAX = 12
 const COLUMNS = 6
 
-const STATE_BADGES: Partial<Record<RebalanceNode['state'], { label: string; tone: Tone }>> = {
+const STATE_BADGES: Partial<Record<RebalanceNode['state'] | 'drained', { label: string; tone: Tone }>> = {
   new: { label: 'New', tone: 'good' },
   down: { label: 'Down', tone: 'critical' },
   draining: { label: 'Draining', tone: 'neutral' },
+  drained: { label: 'Drained', tone: 'neutral' },
   decommissioning: { label: 'Leaving', tone: 'neutral' },
 }
 
@@ -84,7 +85,8 @@ export function NodeBars({ label, forecast, bottleneck = null, only }: NodeBarsP
 function NodeRow(props: { node: RebalanceNode; scales: Scales; bottleneck: RebalanceStatus['bottleneck'] }) {
   const { node, scales, bottleneck } = props
   const { nodeId, state, weight } = node
-  const [badge, mark] = [STATE_BADGES[state], bottleneckMark(bottleneck, nodeId)]
+  const badge = STATE_BADGES[state === 'draining' && node.now.leaders === 0 ? 'drained' : state]
+  const mark = bottleneckMark(bottleneck, nodeId)
   return (
     <tr>
       <th scope="row">

@@ -58,10 +58,10 @@ export function OperatorTitle({ operator }: { operator: OperatorInfo }) {
   )
 }
 
-/** Says so if placement has undone the range's last command, or else the given one. */
-export function UndoNotice({ rangeId, commandId }: { rangeId: number; commandId?: number }) {
+/** Says so if placement has undone the range's last command, provided that it passes `isShown`. */
+export function UndoNotice({ rangeId, isShown }: { rangeId: number; isShown(command: OperatorInfo): boolean }) {
   const found = lastUndoOf(useOperators().data ?? [], rangeId)
-  if (found === undefined || (commandId !== undefined && commandId !== found.command.operatorId)) return null
+  if (found === undefined || !isShown(found.command)) return null
   const { command, undo } = found
   return (
     <Notice tone="warning">
