@@ -110,7 +110,7 @@ it('leaves nothing open if it is closed during a scan', async () => {
 
 it('needs plenty of free space, and counts the descriptors that are already in use', async () => {
   const canAfford = async (freeGiB: number, freeDescriptors: number): Promise<boolean> => {
-    vi.mocked(statfs).mockResolvedValueOnce({ bavail: freeGiB, bsize: 2 ** 30 } as never)
+    vi.mocked(statfs).mockResolvedValueOnce({ blocks: 99, bavail: freeGiB, bsize: 2 ** 38, frsize: 2 ** 30 } as never)
     return hasSpaceAndDescriptors(directory, descriptorLimits(readdirSync('/dev/fd').length + freeDescriptors))
   }
   expect([await canAfford(9, 1_100), await canAfford(7, 1_100), await canAfford(9, 1_020)]).toEqual([

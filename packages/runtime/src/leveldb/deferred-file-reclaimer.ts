@@ -1,7 +1,8 @@
-import { type FileHandle, open, readdir, statfs } from 'node:fs/promises'
+import { type FileHandle, open, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock, Timer } from '@cordillera/base'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
+import { measureVolume } from '../platform/volume.js'
 
 /** Enough for the logs and for levels 0 and 1, whose compactions delete the most at once. */
 export const HELD_FILES_MAX = 48
@@ -99,6 +100,6 @@ export async function hasSpaceAndDescriptors(
   directory: string,
   { openFilesMax } = descriptorLimits(),
 ): Promise<boolean> {
-  const { bavail, bsize } = await statfs(directory)
-  return bavail * bsize >= FREE_BYTES_MIN && openFilesMax - (await readdir('/dev/fd')).length >= FREE_DESCRIPTORS_MIN
+  const { freeBytes } = await measureVolume(directory)
+  return freeBytes >= FREE_BYTES_MIN && openFilesMax - (await readdir('/dev/fd')).length >= FREE_DESCRIPTORS_MIN
 }

@@ -1,6 +1,7 @@
 import { type StatsFs, statfsSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { blockBytesOf } from './block-size.js'
 
 export interface Volume {
   readonly sizeBytes: number
@@ -11,21 +12,23 @@ export interface Volume {
 const UNKNOWN: Volume = { sizeBytes: Number.POSITIVE_INFINITY, freeBytes: Number.POSITIVE_INFINITY }
 
 export async function measureVolume(path: string): Promise<Volume> {
-  return volumeOf(await statfs(path))
+  return volumeOf(path, await statfs(path))
 }
 
 /** Blocks, and never throws. A volume that cannot be measured counts as unlimited. */
 export function freeBytesAt(path: string): number {
   try {
-    return volumeOf(statfsSync(path)).freeBytes
+    return volumeOf(path, statfsSync(path)).freeBytes
   } catch {
     return UNKNOWN.freeBytes
   }
 }
 
 /** ramfs and some FUSE and network file systems report a size of 0. They count as unlimited. */
-function volumeOf({ blocks, bavail, bsize }: StatsFs): Volume {
-  return blocks === 0 ? UNKNOWN : { sizeBytes: blocks * bsize, freeBytes: bavail * bsize }
+function volumeOf(path: string, stats: StatsFs): Volume {
+  if (stats.blocks === 0) return UNKNOWN
+  const blockBytes = blockBytesOf(path, stats)
+  return { sizeBytes: stats.blocks * blockBytes, freeBytes: stats.bavail * blockBytes }
 }
 
 /** The size of the volume on which a directory is, or would be created. Never rejects. */
