@@ -9,7 +9,8 @@ import { afterTest, newNode } from './support/scratch.js'
 
 const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } }
 /** A real control group needs root. `tools/nightly/hostile-clients.ts` uses those. */
-const SMALL = ['--import', 'data:text/javascript,process.constrainedMemory = () => 2 ** 30']
+const SHRINK = `process.getBuiltinModule('os').totalmem = () => 2 ** 30; process.getBuiltinModule('module').syncBuiltinESMExports()`
+const SMALL = ['--import', `data:text/javascript,${SHRINK}`]
 
 async function smallNode(...flags: string[]): Promise<NodeProcess> {
   const node = await newNode({ name: 'small', flags: ['--init', ...flags] })

@@ -1,5 +1,5 @@
 import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { tmpdir, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { planMemory } from '@cordillera/runtime'
 import { expect, onTestFinished, test, vi } from 'vitest'
@@ -12,7 +12,7 @@ vi.mock('node:worker_threads', async (original) => ({
     return thread.isMain
   },
 }))
-vi.mock('node:os', async (original) => ({ ...(await original<object>()), totalmem: () => 2 ** 31 }))
+vi.mock('node:os', async (original) => ({ ...(await original<object>()), totalmem: vi.fn(() => 2 ** 31) }))
 
 const MIB = 2 ** 20
 /** The first plan sets the size of the process's budget, so the databases below get this one. */
@@ -53,8 +53,8 @@ test('a database with memoryMiB takes none of it', async () => {
 })
 
 test('a database in a small container takes none of it', async () => {
-  const limit = vi.spyOn(process, 'constrainedMemory').mockReturnValue(256 * MIB)
-  onTestFinished(() => limit.mockRestore())
+  const memory = vi.mocked(totalmem).mockReturnValue(256 * MIB)
+  onTestFinished(() => void memory.mockReset())
   await openScanned()
   expect(budget.bytes).toBe(0)
 })

@@ -2,6 +2,8 @@ import { runInNewContext } from 'node:vm'
 import { describe, expect, it, vi } from 'vitest'
 import { growingPercent, releaseBuffersEarly } from './heap-growth.js'
 
+vi.mock('node:os', async (original) => ({ ...(await original<object>()), totalmem: () => 256 * 2 ** 20 }))
+
 const MIB = 1 << 20
 
 describe('growingPercent', () => {
@@ -14,7 +16,6 @@ describe('growingPercent', () => {
 })
 
 it.runIf(process.platform === 'linux')('a node in a small container returns the pages of a shrunken heap', () => {
-  vi.spyOn(process, 'constrainedMemory').mockReturnValue(256 * MIB)
   vi.useFakeTimers({ toFake: ['setInterval'] })
   releaseBuffersEarly()
   const collect: () => void = runInNewContext('gc')
