@@ -105,9 +105,9 @@ export class ConnectionMesh {
     return decideHello(this.#deps.identity, hello, expected)
   }
 
-  decideAdmission(hello: Hello, side: 'dialler' | 'acceptor'): HandshakeRefusal | undefined {
+  decideAdmission(hello: Hello, side: 'dialler' | 'acceptor', acceptedMs?: number): HandshakeRefusal | undefined {
     if (this.#isClosed) return { reason: 'closing', detail: 'the node is closing' }
-    return decideAdmission(this.#deps.identity.nodeId, this.#peer(hello.nodeId), hello, side)
+    return decideAdmission(this.#deps.identity.nodeId, this.#peer(hello.nodeId), hello, side, acceptedMs)
   }
 
   /** Replaces any existing connection to the peer. */
@@ -118,7 +118,13 @@ export class ConnectionMesh {
     if (peer.connection !== undefined) this.#endConnection(peer)
     this.#reportDown(peer)
     const { nodeId, incarnation } = hello
-    const connection: Connection = { socket, incarnation, peerLosses: hello.losses, sinceMs: clock.now() }
+    const connection: Connection = {
+      socket,
+      incarnation,
+      peerLosses: hello.losses,
+      sinceMs: clock.now(),
+      firstFrameMs: undefined,
+    }
     peer.connection = connection
     socket.allow(Number.POSITIVE_INFINITY)
     socket.listen({
@@ -138,6 +144,7 @@ export class ConnectionMesh {
       connection.socket.terminate()
       return
     }
+    connection.firstFrameMs ??= this.#deps.clock.now()
     this.#deps.handlers.onFrame(peer.nodeId, frame)
   }
 

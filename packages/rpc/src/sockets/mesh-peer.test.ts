@@ -36,7 +36,7 @@ describe('decideHello', () => {
 })
 
 describe('decideAdmission', () => {
-  const connection = { socket: undefined as never, incarnation: 3, peerLosses: 4, sinceMs: 0 }
+  const connection = { socket: undefined as never, incarnation: 3, peerLosses: 4, sinceMs: 0, firstFrameMs: undefined }
   const peerWith = (more: Partial<MeshPeer>): MeshPeer => Object.assign(new MeshPeer(1), more)
   const reasonOf = (peer: MeshPeer, more: Partial<Hello>, side: 'dialler' | 'acceptor', self = 2): string | undefined =>
     decideAdmission(self, peer, hello(more), side)?.reason
@@ -49,6 +49,15 @@ describe('decideAdmission', () => {
     expect(reasonOf(peer, { incarnation: 4, losses: 0 }, 'acceptor')).toBeUndefined()
     expect(reasonOf(peer, { incarnation: 4, losses: 0 }, 'dialler')).toBeUndefined()
     expect(reasonOf(peer, { incarnation: 2, losses: 9 }, 'acceptor')).toBe('stale-incarnation')
+  })
+
+  it('takes a dial for a clone only if the peer was using its connection before the dial arrived', () => {
+    const reasonAt = (acceptedMs: number, firstFrameMs: number | undefined, losses = 4): string | undefined => {
+      const peer = peerWith({ connection: { ...connection, firstFrameMs } })
+      return decideAdmission(2, peer, hello({ losses }), 'acceptor', acceptedMs)?.reason
+    }
+    expect([reasonAt(11, 10), reasonAt(11, 10, 0), reasonAt(11, 10, 5)]).toEqual(['clone', 'clone', undefined])
+    expect([reasonAt(9, 10), reasonAt(10, 10), reasonAt(11, undefined)]).toEqual(Array(3).fill('duplicate'))
   })
 
   it('prefers the dial of the higher node id when confirmations cross', () => {

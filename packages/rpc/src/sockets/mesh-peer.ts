@@ -10,6 +10,8 @@ export interface Connection {
   /** The `losses` in the peer's hello. */
   readonly peerLosses: number
   readonly sinceMs: number
+  /** When its first frame arrived, which proves that the peer had established it too. */
+  firstFrameMs: number | undefined
 }
 
 export class MeshPeer {
@@ -64,12 +66,17 @@ export function decideHello(own: NodeIdentity, hello: Hello, expected: NodeId): 
  * An older incarnation is refused only while a newer one is connected. Otherwise
  * `PeerRollbackDetector` stops it after the handshake, because an unauthenticated refusal must
  * never stop a node.
+ *
+ * `acceptedMs` is when the acceptor got the socket. If the peer was already using its connection
+ * then, rule 1 keeps it from confirming this dial, unless it has counted a loss. So the dial is no
+ * race, and comes from a second process with the same identity.
  */
 export function decideAdmission(
   ownNodeId: NodeId,
   peer: MeshPeer,
   hello: Hello,
   side: 'dialler' | 'acceptor',
+  acceptedMs = Number.NEGATIVE_INFINITY,
 ): HandshakeRefusal | undefined {
   const { connection, handshake } = peer
   if (connection !== undefined && hello.incarnation < connection.incarnation) {
@@ -77,11 +84,19 @@ export function decideAdmission(
   }
   if (connection !== undefined && hello.incarnation === connection.incarnation) {
     const isLostThere = side === 'acceptor' && hello.losses > connection.peerLosses
-    if (!isLostThere) return { reason: 'duplicate', detail: 'already connected' }
+    const isClone = connection.firstFrameMs !== undefined && connection.firstFrameMs < acceptedMs
+    if (!isLostThere) return isClone ? cloneOf(hello.nodeId) : { reason: 'duplicate', detail: 'already connected' }
   }
   if (side === 'acceptor' && handshake?.hasConfirmed === true && ownNodeId > hello.nodeId) {
     const isSame = handshake.peer?.incarnation === hello.incarnation
     if (isSame) return { reason: 'duplicate', detail: 'the dial from the higher node id wins' }
   }
   return undefined
+}
+
+function cloneOf(nodeId: NodeId): HandshakeRefusal {
+  const detail =
+    `node ${nodeId} is already connected from another process, so its data directory was copied. ` +
+    'Stop the copy. To add a node, start it with an empty directory'
+  return { reason: 'clone', detail }
 }

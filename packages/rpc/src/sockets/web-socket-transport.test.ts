@@ -243,6 +243,22 @@ describe('a handshake', () => {
     expect(a.events.length).toBe(3)
   })
 
+  it('with a clone is refused and logged on both sides, and the original stays connected', async () => {
+    const a = (await member(1)).identify()
+    const original = (await member(2)).identify()
+    original.knows(a)
+    await until(() => original.up.has(1), 'the original is up')
+    original.transport.send(1, frameOf('hello'))
+    await until(() => a.frames.length === 1, 'it uses its connection')
+    const clone = (await member(2)).identify()
+    clone.knows(a)
+    await until(() => clone.warned('handshake-refused').length > 0, 'the clone was refused')
+    const detail = expect.stringContaining('its data directory was copied')
+    expect(clone.warned('handshake-refused')).toMatchObject([{ reason: 'clone', by: 'peer', detail }])
+    expect(a.warned('handshake-refused')).toMatchObject([{ reason: 'clone', by: 'us', peerNodeId: 2 }])
+    expect([a.events, clone.events]).toEqual([['up 2/1'], []])
+  })
+
   it('between clusters is refused and logged once on both sides', async () => {
     const a = (await member(1)).identify()
     const b = (await member(2)).identify(1, 'cluster-b')

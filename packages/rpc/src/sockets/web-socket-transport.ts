@@ -164,6 +164,7 @@ export class WebSocketTransport implements Transport {
       socket.terminate()
       return
     }
+    const acceptedMs = clock.now()
     const handshake: Handshake = new Handshake('acceptor', socket, {
       clock,
       handshakeMs: this.#limits.handshakeMs,
@@ -172,7 +173,7 @@ export class WebSocketTransport implements Transport {
         (hello.role === 'node' ? this.#decideCertificate(socket) : undefined) ??
         this.#decideHello(hello, isClient) ??
         (isClient && login !== undefined ? decideLogin(login, hello.nodeId, headers) : undefined),
-      decideAdmission: (hello) => this.#decideAdmission(hello, room, login),
+      decideAdmission: (hello) => this.#decideAdmission(hello, room, login, acceptedMs),
       onEstablished: (hello) => {
         this.#handshakes.delete(handshake)
         if (hello.role === 'one-shot') this.#onOneShot(socket, login)
@@ -240,8 +241,13 @@ export class WebSocketTransport implements Transport {
     return this.#mesh.decideHello(hello, 0)
   }
 
-  #decideAdmission(hello: Hello, room: number, login: Login | undefined): HandshakeRefusal | undefined {
-    if (hello.role === 'node') return this.#mesh!.decideAdmission(hello, 'acceptor')
+  #decideAdmission(
+    hello: Hello,
+    room: number,
+    login: Login | undefined,
+    acceptedMs: number,
+  ): HandshakeRefusal | undefined {
+    if (hello.role === 'node') return this.#mesh!.decideAdmission(hello, 'acceptor', acceptedMs)
     if (hello.role === 'client') return this.#clients!.decideAdmission(login)
     if (this.#oneShots < room) return undefined
     return { reason: 'overloaded', detail: 'too many one-shot requests are running' }
