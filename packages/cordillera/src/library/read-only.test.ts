@@ -1,5 +1,15 @@
 import { createHash } from 'node:crypto'
-import { cpSync, existsSync, lstatSync, readdirSync, readFileSync, rmSync, truncateSync } from 'node:fs'
+import {
+  cpSync,
+  existsSync,
+  lstatSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  truncateSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { DEFAULT_KEYSPACE, keyspacePrefix } from '@cordillera/ranges'
 import { expect, it, onTestFinished } from 'vitest'
@@ -58,6 +68,19 @@ it('sees the writes that are only in the Raft log, backs them up, and changes no
   const restored = opened(':memory:')
   await restore(backups, restored)
   expect(await restored.keys().all()).toEqual(['b', 'c'])
+})
+
+it.skipIf(process.platform === 'win32')('a directory of symbolic links can be read, but not written', async () => {
+  const [path, links] = [await filled(), scratchPath()]
+  for (const name of ['.', ...readdirSync(path, { recursive: true, encoding: 'utf8' }).sort()]) {
+    if (lstatSync(join(path, name)).isDirectory()) mkdirSync(join(links, name))
+    else symlinkSync(join(path, name), join(links, name))
+  }
+  const before = describeFiles(path)
+  const cause = { code: 'DIRECTORY_INVALID', message: expect.stringContaining('is a symbolic link') }
+  await expect(opened(links).open()).rejects.toMatchObject({ cause })
+  expect(await opened(links, { readOnly: true }).keys().all()).toEqual(['a', 'b'])
+  expect(describeFiles(path)).toEqual(before)
 })
 
 it('refuses every kind of write with LEVEL_READONLY', async () => {

@@ -4,7 +4,7 @@ import { CordilleraError, hasCode, Protocol } from '@cordillera/base'
 import { causeChain, messageOf } from '../errors.js'
 import { assertLevelDbLoaded } from '../leveldb/checked-level.js'
 import { assertUnlocked } from '../leveldb/classic-level-engine.js'
-import { refuseForeignContents, STATE, userAtRiskFromRoot } from './directory-contents.js'
+import { refuseForeignContents, refuseLinkedFiles, STATE, userAtRiskFromRoot } from './directory-contents.js'
 import { isLockedByThisProcess, isOpenInThisProcess, lockDirectory } from './directory-lock.js'
 import { flockHint, tryFlock } from './flock.js'
 import { describeOwner, type Owner, removeOwner, tryReadOwner } from './owner-file.js'
@@ -37,6 +37,7 @@ export async function claimDirectory(path: string, options: ClaimOptions = {}): 
     // This comes second because it costs a process, which a rival in the same container never pays.
     if (protocol === Protocol.first) unlockFlock = await tryFlock(path)
     await refuseForeignContents(path)
+    if (!isDeleting) await refuseLinkedFiles(path)
     unlockOwner = await takeOwnerLock(path).catch((error) => {
       if (isDeleting && hasCode(error, 'DISK_FULL')) return undefined
       throw error

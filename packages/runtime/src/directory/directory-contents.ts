@@ -18,8 +18,9 @@ export const RETIRED = 'store-retired'
 
 /** These mark a directory as ours. They go last, so an interrupted deletion can be repeated. */
 const DELETED_LAST = [IDENTITY_FILE, RUN, LOG]
-const OWN =
-  /^(?:log|run|retiring|store-retired|state|state\.damaged-.*|(?:damage|identity|peers|progress|replicas|reserved-space)(?:\.next)?)$/
+const OWN_FILE = /^(?:damage|identity|peers|progress|replicas|reserved-space)(?:\.next)?$/
+const OWN = new RegExp(`^(?:log|run|retiring|store-retired|state|state\\.damaged-.*)$|${OWN_FILE.source}`)
+const LOG_SEGMENT_PREFIX = 'raft-log-'
 const SIBLING_STORE = /^process-([1-9]\d?)$/
 /** File systems, desktops and version control put these into otherwise empty directories. */
 const HARMLESS = [
@@ -102,7 +103,7 @@ export async function refuseForeignContents(path: string): Promise<void> {
   const has = (name: string): boolean => names.includes(name)
   if ((has(IDENTITY_FILE) && has(RUN)) || has(RETIRED)) return
   const logs = has(LOG) ? await listEntries(join(path, LOG)) : []
-  if (logs.some((name) => name.startsWith('raft-log-'))) return
+  if (logs.some((name) => name.startsWith(LOG_SEGMENT_PREFIX))) return
   // A node creates `log` first. Without an empty one, names like `state` are a coincidence.
   const isBegun = has(LOG) ? logs.every(isHarmless) : has(IDENTITY_FILE) && has(STATE)
   const hasStores = (await listSiblingStores(path)).length > 0
@@ -115,6 +116,22 @@ export async function refuseForeignContents(path: string): Promise<void> {
     ? `${path} holds a classic-level (LevelDB) database; copy it into a new directory with "cordillera import ${path} --data NEW_DIR" or importLevel()`
     : `${path} holds other files (${examples}); choose a new or empty directory`
   throw new CordilleraError('DIRECTORY_INVALID', { detail, details: { path } })
+}
+
+/**
+ * A node changes these files in place. Through a link, as `cp -rs` makes it, it would damage the
+ * database that they belong to. A link to a whole folder is fine.
+ */
+export async function refuseLinkedFiles(path: string): Promise<void> {
+  for (const folder of [path, join(path, LOG)]) {
+    // A later step reports a folder that cannot be read.
+    for (const entry of await readdir(folder, { withFileTypes: true }).catch(() => [])) {
+      const isOwnFile = OWN_FILE.test(entry.name) || entry.name.startsWith(LOG_SEGMENT_PREFIX)
+      if (!isOwnFile || !entry.isSymbolicLink()) continue
+      const detail = `${join(folder, entry.name)} is a symbolic link, so writes could damage another database; copy the directory with "cp -RL", or read it with open(path, { readOnly: true })`
+      throw new CordilleraError('DIRECTORY_INVALID', { detail, details: { path } })
+    }
+  }
 }
 
 /** A missing directory has no entries. Other failures throw `DIRECTORY_INVALID`. */

@@ -1,6 +1,6 @@
 import { link, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { makeDirectory } from '../platform/file-system-disk.js'
+import { isFile, makeDirectory } from '../platform/file-system-disk.js'
 import { copyReadable } from './salvage-file.js'
 
 /** Backs up a closed database before a repair. Tables are immutable, so hard links suffice. */
@@ -8,7 +8,7 @@ export async function copyDatabase(directory: string): Promise<void> {
   const copy = backupPath(directory)
   await makeDirectory(copy)
   for (const entry of await readdir(directory, { withFileTypes: true })) {
-    if (!entry.isFile() || entry.name === 'LOCK') continue
+    if (!(await isFile(directory, entry)) || entry.name === 'LOCK') continue
     const [source, target] = [join(directory, entry.name), join(copy, entry.name)]
     const copyIt = (): Promise<void> => copyReadable(source, target)
     if (entry.name.endsWith('.ldb')) await link(source, target).catch(copyIt)

@@ -58,7 +58,11 @@ export function nodeHost(): BackupHost {
 
 /** A link or a pipe in a crafted backup must not be followed or waited for. */
 function openToRead(path: string): Promise<FileHandle> {
-  return open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK)
+  return open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK).catch((cause) => {
+    if (cause.code !== 'ELOOP') throw cause
+    const detail = `${path} is a symbolic link, which a backup must not contain; copy the backup with "cp -RL"`
+    throw new CordilleraError('CONFIG_INVALID', { detail, cause })
+  })
 }
 
 async function readWhole(file: FileHandle, bytesMax: number): Promise<Buffer> {
