@@ -2,13 +2,14 @@ import { once } from 'node:events'
 import { fstatSync, writeFileSync } from 'node:fs'
 import { makePrivate } from './output/private-output.js'
 import { runProgram } from './program.js'
+import { hasHungUp, setSignalDefaults } from './signals.js'
 
 let exitsWithOutput = false
 
 function onOutputError(error: NodeJS.ErrnoException): void {
-  // The reader has closed the pipe, as in `cordillera kv scan | head`. The command must still finish
-  // its work, and report how that went.
-  if (error.code === 'EPIPE') {
+  // The reader has closed the pipe, as in `cordillera kv scan | head`, or the terminal is gone. The
+  // command must still finish its work, and report how that went.
+  if (error.code === 'EPIPE' || hasHungUp(1)) {
     if (exitsWithOutput) process.exit()
     return
   }
@@ -25,6 +26,7 @@ function writeToFile(content: string | Uint8Array): void {
   }
 }
 
+setSignalDefaults()
 process.stdout.on('error', onOutputError)
 // There is nowhere left to report this error.
 process.stderr.on('error', () => {})

@@ -48,6 +48,7 @@ import { parseKey } from '../keys/key-arguments.js'
 import { statedWholePartsOf } from '../keys/whole-parts.js'
 import { progressLines } from '../output/progress-lines.js'
 import { cellText, entriesText, formatTable } from '../output/table.js'
+import { onHangUp } from '../signals.js'
 import { asCommandError } from './import-command.js'
 
 interface BackupContext {
@@ -58,7 +59,7 @@ interface BackupContext {
 }
 
 interface Context extends BackupContext, Output {
-  /** Aborted by Ctrl-C or SIGTERM. */
+  /** Aborted by Ctrl-C, SIGTERM or a hang-up. */
   readonly signal: AbortSignal
 }
 
@@ -85,6 +86,7 @@ export async function runBackupCommand(action: keyof typeof ACTIONS, context: Ba
     setTimeout(() => process.exit(process.exitCode ?? reportInterrupt()), STOP_MS).unref()
   }
   process.on('SIGINT', onSignal).on('SIGTERM', onSignal)
+  onHangUp(() => stop.signal.aborted || onSignal())
   try {
     await keepingAlive(ACTIONS[action]({ ...context, ...output, signal: stop.signal }))
   } catch (error) {

@@ -5,6 +5,7 @@ import type { CordilleraError } from '@cordillera/base'
 import { type demoSettings, invalidConfig, makeDirectory, type SettingValues } from '@cordillera/runtime'
 import type { CommandIo } from '../command-context.js'
 import { COMMAND_SCRIPT } from '../package-files.js'
+import { onHangUp } from '../signals.js'
 import { chooseEtcdPort, DemoCluster, HOST, NODES_MAX } from './demo-cluster.js'
 import { DemoLoad } from './demo-load.js'
 import type { DemoNode } from './demo-node.js'
@@ -80,7 +81,8 @@ function endOnSignal(cluster: DemoCluster, ending: AbortController, io: CommandI
     io.out('\nStopping …\n')
     ending.abort()
   }
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, onSignal)
+  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, onSignal)
+  onHangUp(() => ending.abort())
   // On Windows, this is the only way for a parent process to ask for an orderly stop.
   process.on('disconnect', () => ending.abort())
   process.channel?.unref()

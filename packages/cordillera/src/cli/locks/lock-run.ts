@@ -10,6 +10,7 @@ import { parseFlag, parseMs } from '../flag-values.js'
 import { queryOf } from '../http/api-client.js'
 import { EndpointFailover } from '../http/endpoint-failover.js'
 import { errorLine } from '../output/print-error.js'
+import { outlivesTerminal } from '../signals.js'
 import { ProcessTree, statusOf } from './process-tree.js'
 import { Watchdog } from './watchdog.js'
 
@@ -47,6 +48,7 @@ export async function lockRun(context: CommandContext): Promise<void> {
   let onSignal = (signal: NodeJS.Signals): void => interrupt.abort(signal)
   const listener = (signal: NodeJS.Signals): void => onSignal(signal)
   for (const signal of SIGNALS) process.on(signal, listener)
+  if (outlivesTerminal()) process.off('SIGHUP', listener)
   // Without a terminal, the job would not be suspended together with this process.
   const staysAwake = (): void => {}
   if (!context.io.isTerminal) process.on('SIGTSTP', staysAwake)

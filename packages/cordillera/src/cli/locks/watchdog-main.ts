@@ -1,6 +1,7 @@
 import { createInterface } from 'node:readline'
 import { every } from '@cordillera/base'
 import { SystemClock } from '@cordillera/runtime'
+import { setSignalDefaults } from '../signals.js'
 import { JobProcesses } from './job-processes.js'
 import type { WatchdogMessage } from './watchdog.js'
 
@@ -9,8 +10,9 @@ const TICK_MS = 100
 
 // A command that kills `lock run` by name, such as `killall node`, must not match this process.
 process.title = 'job-watchdog'
+setSignalDefaults()
 // systemd signals all processes at once. `lock run` decides what follows.
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {})
+for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => {})
 
 const clock = new SystemClock()
 let job: JobProcesses | undefined

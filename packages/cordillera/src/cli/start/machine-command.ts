@@ -14,6 +14,7 @@ import {
 } from '@cordillera/runtime'
 import { printError } from '../output/print-error.js'
 import { PROCESS_SCRIPT } from '../package-files.js'
+import { onHangUp } from '../signals.js'
 import { allocatorVariables } from './relaunch.js'
 
 /** Runs `start --processes`. Signals and exit statuses mean the same as for a single node. */
@@ -37,6 +38,7 @@ export async function runMachine(config: StartConfig, settings: MachineSettings)
   for (const signal of ['SIGINT', 'SIGTERM']) {
     process.on(signal, () => (supervisor.isStopping ? supervisor.kill('stopped-by-force') : supervisor.stop(signal)))
   }
+  onHangUp(() => supervisor.stop('SIGHUP'))
   process.on('disconnect', () => supervisor.stop('disconnect'))
   try {
     process.exit(await supervisor.run())

@@ -1,5 +1,6 @@
 import { spawn } from 'node:child_process'
 import { constants } from 'node:os'
+import { onHangUp } from '../signals.js'
 import { isMemoryTight } from './heap-growth.js'
 
 /** A fixed threshold makes glibc return each large buffer to the kernel as soon as it is freed. */
@@ -35,11 +36,21 @@ export function relaunch(variables: Record<string, string>): void {
   const child = spawn(process.execPath, args, { env: envFor('child'), stdio: [0, 1, 2, 'ipc'] })
   // A message fails only if the child is about to exit.
   for (const cause of [...SIGNALS, 'disconnect']) process.on(cause, () => child.send(cause, () => {}))
+  onHangUp(() => child.send('SIGHUP', () => {}))
   child.on('exit', (status, signal) => process.exit(status ?? 128 + constants.signals[signal!]))
 }
 
-/** Reports SIGINT, SIGTERM and `disconnect`, also those that reach the parent from {@link relaunch}. */
+/** A repeated signal means that somebody is impatient. A lost terminal or parent does not. */
+export function mayForceStop(cause: string): boolean {
+  return SIGNALS.some((signal) => signal === cause)
+}
+
+/**
+ * Reports SIGINT, SIGTERM, a hang-up and `disconnect`, also those that reach the parent from
+ * {@link relaunch}.
+ */
 export function onStopRequest(stop: (cause: string) => void): void {
+  onHangUp(() => stop('SIGHUP'))
   if (process.env[RELAUNCHED] !== 'child') {
     for (const cause of [...SIGNALS, 'disconnect']) process.on(cause, () => stop(cause))
     // The channel may have closed while this process was loading.
@@ -49,7 +60,7 @@ export function onStopRequest(stop: (cause: string) => void): void {
   // Terminals and systemd signal both processes at once, which must count as one request.
   const counts = { own: 0, parent: 0 }
   for (const signal of SIGNALS) process.on(signal, () => ++counts.own > counts.parent && stop(signal))
-  process.on('message', (cause: string) => (cause === 'disconnect' || ++counts.parent > counts.own) && stop(cause))
+  process.on('message', (cause: string) => (!mayForceStop(cause) || ++counts.parent > counts.own) && stop(cause))
   // The parent was killed, and that was meant for the node. A drain would keep the directory locked.
   const die = () => process.kill(process.pid, 'SIGKILL')
   if (process.connected) process.on('disconnect', die)

@@ -11,14 +11,14 @@ import {
 } from '@cordillera/runtime'
 import { printError } from '../output/print-error.js'
 import { releaseBuffersEarly, tuneHeapGrowth } from './heap-growth.js'
-import { allocatorVariables, onStopRequest, relaunch } from './relaunch.js'
+import { allocatorVariables, mayForceStop, onStopRequest, relaunch } from './relaunch.js'
 
 /**
  * Runs a node until the process exits.
  *
- * SIGINT, SIGTERM or the loss of the parent's IPC channel drains the node and exits with 0. A
- * second signal, a slow drain, a failed store or an unexpected error exits with 1. A node with
- * siblings leaves the signals to its supervisor.
+ * SIGINT, SIGTERM, or the loss of the terminal or of the parent's IPC channel drains the node and
+ * exits with 0. A second signal, a slow drain, a failed store or an unexpected error exits with 1.
+ * A node with siblings leaves the signals to its supervisor.
  */
 export async function runStart(config: StartConfig, supervisor?: SupervisorLink): Promise<void> {
   const variables = supervisor === undefined ? allocatorVariables() : undefined
@@ -38,15 +38,15 @@ export async function runStart(config: StartConfig, supervisor?: SupervisorLink)
 
   async function stop(cause: string): Promise<void> {
     if (isStopping) {
-      if (cause === 'disconnect') return
+      if (!mayForceStop(cause)) return
       lastExit.onExit('stopped-by-force')
       logger.warn('stopped-by-force', { cause })
       process.exit(1)
     }
     isStopping = true
     logger.info('stopping', { cause })
-    // Supervisors send SIGTERM. A person who presses Ctrl-C does not want to wait.
-    await started?.leaveBalancers(cause === 'SIGTERM' ? 'auto' : 0)
+    // A person who presses Ctrl-C does not want to wait. After the other signals, nobody is waiting.
+    await started?.leaveBalancers(cause === 'SIGTERM' || cause === 'SIGHUP' ? 'auto' : 0)
     setTimeout(() => {
       lastExit.onExit('stop-timed-out')
       logger.error('stop-timed-out', { afterMs: STOP_TIMEOUT_MS })
