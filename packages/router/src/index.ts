@@ -1,4 +1,5 @@
 export type { AdmissionController } from './dispatch/admission-controller.js'
+export { refuseBatch } from './dispatch/refusals.js'
 export { IdAllocator } from './id-allocator.js'
 export type { Reservation, ReservationPlan } from './interactive/key-reserver.js'
 export type { LockWaiter } from './interactive/lock-wait-queues.js'

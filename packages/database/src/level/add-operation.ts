@@ -4,6 +4,7 @@
 import { badRequest } from '@cordillera/base'
 import { checkOptions, OPTIONS } from '../options/call-options.js'
 import { checkIncrement } from '../options/write-options.js'
+import { currentMeter, withMeter } from './batch-meter.js'
 import type { Encodings } from './formats.js'
 import { refuseMsgpackCounter } from './own-encodings.js'
 
@@ -91,8 +92,7 @@ export class PrewriteHook implements Hook {
     this.noop = noop
     this.run = (operation, batch) => {
       const added = new PrewriteBatch(this.#level, operation, batch)
-      if (isCarrier(operation)) runOnCarrier(run, operation, added)
-      else run(operation, added)
+      withMeter(undefined, () => (isCarrier(operation) ? runOnCarrier(run, operation, added) : run(operation, added)))
     }
   }
 }
@@ -116,6 +116,7 @@ class PrewriteBatch implements AddedOperations {
   readonly #level: Encodings
   readonly #hooked: Operation
   readonly #batch: AddedOperations
+  readonly #meter = currentMeter()
 
   /** A function may copy the members of `hooked`, which include the options of its batch. */
   constructor(level: Encodings, hooked: Operation, batch: AddedOperations) {
@@ -125,10 +126,15 @@ class PrewriteBatch implements AddedOperations {
   }
 
   add(operation: Operation): this {
+    this.#meter?.count(1, 0)
+    withMeter(this.#meter, () => this.#add(operation))
+    return this
+  }
+
+  #add(operation: Operation): void {
     if (operation.type === 'add') {
       const add = checkOptions('an add operation', OPTIONS.addOperation, operation, this.#hooked)
       this.#batch.add(carrierOf((add.sublevel as Encodings | null | undefined) ?? this.#level, add))
     } else this.#batch.add(operation)
-    return this
   }
 }

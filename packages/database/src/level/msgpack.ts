@@ -9,6 +9,7 @@ import {
   unpooledCopy,
 } from '@cordillera/base'
 import { addExtension, Packr } from 'msgpackr/index-no-eval'
+import { refuseOversized } from './oversized-data.js'
 
 /**
  * The encoding `'msgpack'`. Each value is standard MessagePack, and can be decoded by itself.
@@ -30,6 +31,13 @@ interface Convertible {
 
 /** The names and indexes that lead from a value to one of its members. */
 type Path = (string | number)[]
+
+/** The state of a pass over one value. */
+interface Walk {
+  readonly path: Path
+  /** The packed value has at least this size. */
+  bytesMin: number
+}
 
 /** A collection whose entries are packed already. msgpackr picks an extension by its class. */
 class MsgpackCollection {
@@ -55,7 +63,7 @@ function createPackr(): Packr {
 
 function encode(value: unknown): Buffer {
   packr ??= createPackr()
-  return pack(prepare(value, [], 0))
+  return pack(prepare(value, { path: [], bytesMin: 0 }, 0))
 }
 
 function pack(prepared: unknown): Buffer {
@@ -68,7 +76,10 @@ function pack(prepared: unknown): Buffer {
  * Returns a copy of `value` that msgpackr packs without loss, or throws `BAD_REQUEST`. It compares
  * tags instead of using `instanceof`, because Jest runs its tests with another set of classes.
  */
-function prepare(value: unknown, path: Path, depth: number): unknown {
+function prepare(value: unknown, walk: Walk, depth: number): unknown {
+  const { path } = walk
+  if (typeof value === 'string') count(walk, value.length)
+  else if (typeof value === 'object' && ArrayBuffer.isView(value)) count(walk, value.byteLength)
   // msgpackr would write half of a surrogate pair as invalid UTF-8.
   if (typeof value === 'string') return value.toWellFormed()
   if (typeof value === 'function' || typeof value === 'symbol') throw cannotStore(`a ${typeof value}`, path)
@@ -78,10 +89,15 @@ function prepare(value: unknown, path: Path, depth: number): unknown {
   if (hasCustomToJSON(value)) {
     const json = value.toJSON()
     // A result of the same class, such as that of `this.slice()`, is not converted again.
-    if ((json as Partial<Convertible> | null)?.toJSON !== value.toJSON) return prepare(json, path, depth + 1)
-    return prepareObject(json as object, path, depth)
+    if ((json as Partial<Convertible> | null)?.toJSON !== value.toJSON) return prepare(json, walk, depth + 1)
+    return prepareObject(json as object, walk, depth)
   }
-  return prepareObject(value, path, depth)
+  return prepareObject(value, walk, depth)
+}
+
+function count(walk: Walk, bytes: number): void {
+  walk.bytesMin += bytes
+  refuseOversized(walk.bytesMin)
 }
 
 /** The `toJSON` of a type that we keep, be it built in or a polyfill, would lose that type. */
@@ -97,14 +113,16 @@ function typeOf(value: object): string {
   return Object.prototype.toString.call(value).slice('[object '.length, -1)
 }
 
-function prepareObject(value: object, path: Path, depth: number): unknown {
+function prepareObject(value: object, walk: Walk, depth: number): unknown {
+  const { path } = walk
   const inner = (member: unknown, step: Path[number]) => {
     path.push(step)
-    const prepared = prepare(member, path, depth + 1)
+    const prepared = prepare(member, walk, depth + 1)
     path.pop()
     return prepared
   }
   if (Array.isArray(value)) {
+    count(walk, value.length)
     // `map` would call the constructor of a subclass.
     const members: unknown[] = []
     for (let index = 0; index < value.length; index++) members.push(inner(value[index], index))

@@ -5,8 +5,10 @@ import { Buffer, isUtf8 } from 'node:buffer'
 import { types } from 'node:util'
 import { badRequest, dateOf } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
+import { currentMeter, withMeter } from './batch-meter.js'
 import type { Encoding, Formatted } from './formats.js'
 import { refuseDroppedDigits, refusePromise, refusePromiseInJson, textOf } from './lossy-input.js'
+import { jsonBytesMin, refuseOversized } from './oversized-data.js'
 
 type Bytes = ArrayBufferView | ArrayBufferLike
 
@@ -34,8 +36,13 @@ export function strictEncoding<T>(encoding: Encoding<T>): Encoding<T> {
 function createStrict(encoding: Encoding): Encoding {
   const { name, commonName } = encoding
   const encodeTextOrBytes = (data: unknown): Formatted => {
-    if (isBytes(data)) return encoding.encode(bufferOf(data))
+    if (isBytes(data)) {
+      const bytes = bufferOf(data)
+      if (encoding.format === 'utf8') refuseFarOversized(bytes)
+      return encoding.encode(bytes)
+    }
     const text = typeof data === 'string' ? data : textOf(data, name)
+    refuseFarOversized(text)
     const encoded = encoding.encode(text)
     // Level takes `undefined` and `null` as bounds.
     if ((name === 'hex' || name === 'base64') && data !== undefined && data !== null)
@@ -44,19 +51,30 @@ function createStrict(encoding: Encoding): Encoding {
   }
   const encodeAnything = (data: unknown): Formatted => {
     refusePromise(data, commonName)
+    if (name === 'json') refuseOversized(jsonBytesMin(data))
     const encoded = encoding.encode(data)
     if (name === 'json') refusePromiseInJson(data, encoded)
     return encoded
   }
   const encodeChecked = TAKE_BUFFERS.includes(name) ? encodeTextOrBytes : encodeAnything
   const encode = (data: unknown): Formatted | undefined => {
-    const encoded = encodeChecked(data)
+    const meter = currentMeter()
+    const encoded = meter === undefined ? encodeChecked(data) : withMeter(undefined, encodeChecked, data)
     // Level also encodes a bound that is undefined. It then stays unset, for example in JSON.
-    return data === undefined && encoded === undefined ? undefined : toOwnBytes(encoded, encoding)
+    if (data === undefined && encoded === undefined) return undefined
+    const own = toOwnBytes(encoded, encoding)
+    // A single value that is too large must not be called a large batch.
+    meter?.count(0, Math.min(own.length, VALUE_BYTES_MAX))
+    return own
   }
   const strict: Encoding = Object.assign(Object.create(Object.getPrototypeOf(encoding)), encoding, { encode })
   strictEncodings.set(encoding, strict).set(strict, strict)
   return strict
+}
+
+/** Leaves the sizes near the limit to the exact checks. Hex takes two characters for a byte. */
+function refuseFarOversized({ length }: Formatted): void {
+  refuseOversized(length / 2)
 }
 
 function describe(result: unknown): string {

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer, badRequest } from '@cordillera/base'
 import { pack, type TupleItem, unpack } from 'fdb-tuple'
+import { refuseOversized } from './oversized-data.js'
 
 /**
  * A part of a key in the encoding `'tuple'`. Parts of different types sort in this order: `null`,
@@ -17,6 +18,8 @@ export const TUPLE = { name: 'tuple+buffer', format: 'buffer', encode: encodeTup
 
 /** An error shows at most this many of the bytes that it could not decode. */
 const SHOWN_BYTES_MAX = 128
+/** A number with its type code. */
+const DOUBLE_BYTES = 9
 
 /**
  * Returns the bytes of a compound key in the tuple layer of FoundationDB. Throws `BAD_REQUEST` if
@@ -24,8 +27,16 @@ const SHOWN_BYTES_MAX = 128
  */
 export function encodeTuple(parts: readonly TuplePart[]): Buffer {
   if (!Array.isArray(parts)) throw badRequest(`a tuple must be an array of parts, not ${describe(parts)}`)
+  let bytesMin = 0
   // Unlike `map`, this visits the holes of an array.
-  return pack(Array.from(parts, itemOf))
+  const items = Array.from(parts, (part, index) => {
+    const item = itemOf(part, index)
+    if (typeof part === 'string' || Buffer.isBuffer(part)) bytesMin += part.length
+    bytesMin += typeof part === 'number' ? DOUBLE_BYTES : 1
+    refuseOversized(bytesMin)
+    return item
+  })
+  return pack(items)
 }
 
 /** Returns the parts of a compound key. Throws unless `encodeTuple` gives exactly these bytes. */

@@ -10,6 +10,7 @@ import {
   type NodeId,
 } from '@cordillera/base'
 import {
+  BATCH_LIMITS,
   type BatchLimits,
   expiryOfOutcome,
   isStorableKey,
@@ -57,8 +58,11 @@ export function refusePut(key: Key, valueBytes: number): CordilleraError | undef
 export function refuseBatch(operations: number, bytes: number, limits: BatchLimits): CordilleraError | undefined {
   const { operationsMax, bytesMax } = limits
   if (operations <= operationsMax && bytes <= bytesMax) return undefined
-  const limit = bytes > bytesMax ? `${bytesMax} bytes of keys and values` : `${operationsMax} operations`
-  const detail = `a batch or transaction can have at most ${limit}; divide it into smaller ones`
+  const name = bytes > bytesMax ? 'bytesMax' : 'operationsMax'
+  const limit = `${limits[name]} ${bytes > bytesMax ? 'bytes of keys and values' : 'operations'}`
+  // The early checks use the limits of a node without peers, wherever they run.
+  const inCluster = limits[name] > BATCH_LIMITS[name] ? `, or ${BATCH_LIMITS[name]} in a cluster` : ''
+  const detail = `a batch or transaction can have at most ${limit}${inCluster}; divide it into smaller ones`
   return new CordilleraError('BATCH_TOO_LARGE', { detail })
 }
 
