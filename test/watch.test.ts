@@ -4,6 +4,7 @@ import { readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { runInNewContext } from 'node:vm'
 import { type Cordillera, connect, open } from 'cordillera'
 import { EventSource } from 'eventsource'
 import { expect, test } from 'vitest'
@@ -148,4 +149,24 @@ test('a watch keeps its process alive, and continues when the owner of the direc
   for (const key of 'ab') expect((await watch.next()).value?.events).toMatchObject([{ key }])
   await mirror.sync()
   expect(Object.fromEntries(mirror)).toEqual({ a: '1', b: '2' })
+})
+
+test('the EventSource of the guide goes on after the 502 of a proxy', async () => {
+  const { nodes } = await startCluster({ nodes: 1 })
+  const { url } = nodes[0]!
+  await put(url, 'flags/a', 'on')
+  let requests = 0
+  const proxy: typeof fetch = async (...args) => (requests++ === 0 ? new Response('', { status: 502 }) : fetch(...args))
+  class Proxied extends EventSource {
+    constructor(path: string) {
+      super(url + path, { fetch: proxy })
+      afterTest(() => this.close())
+    }
+  }
+  const guide = readFileSync(new URL('../packages/cordillera/docs/watch.md', import.meta.url), 'utf8')
+  const example = guide.split(/```(?:js)?\n/).find((code) => code.includes('new EventSource('))!
+  const shown = await new Promise((log) =>
+    runInNewContext(example, { EventSource: Proxied, console: { log }, setTimeout: setImmediate }),
+  )
+  expect(shown).toMatchObject({ reset: true, events: [{ key: 'flags/a', value: 'on' }] })
 })
