@@ -22,7 +22,9 @@ export const ScanQuery = StrictObject({
   ),
   wholeParts: Type.Optional(WholePartsSchema),
   start: Type.Optional(Type.String({ description: 'First key, inclusive.' })),
-  end: Type.Optional(Type.String({ description: 'End of the span, exclusive.' })),
+  end: Type.Optional(
+    Type.String({ description: 'End of the span, exclusive. It must not be empty; by default there is none.' }),
+  ),
   limit: Type.Optional(LimitSchema),
   reverse: Type.Optional(Type.Boolean()),
   values: Type.Optional(Type.Boolean({ description: 'false: return only keys and versions.' })),

@@ -12,7 +12,9 @@ const { replicas, leadersIn, balanceTolerance, movesPerNodeMax, snapshotBytesPer
 const HoldingsSchema = Type.Object({
   replicas: Count,
   leaders: Count,
-  bytes: Type.Number({ description: 'The estimated size of its replicas, without those that are still being copied.' }),
+  bytes: Type.Integer({
+    description: 'The estimated size of its replicas, without those that are still being copied.',
+  }),
   diskFill: Nullable(
     Type.Number(),
     'The used fraction of its disk, without the reserve. Above 1 if the data would not fit. Null if it is not measured.',
@@ -67,8 +69,8 @@ const CopySchema = Type.Object({
   stage: Type.Enum(['waiting', 'sending', 'finishing', 'unknown'], {
     description: '`finishing`: the snapshot has arrived. `unknown`: the leader of the range did not answer.',
   }),
-  bytes: Type.Number({ description: 'The estimated size of the range.' }),
-  bytesSent: Type.Number({ description: 'Only counted while it is `sending`. It can exceed the estimate.' }),
+  bytes: Type.Integer({ description: 'The estimated size of the range.' }),
+  bytesSent: Type.Integer({ description: 'Only counted while it is `sending`. It can exceed the estimate.' }),
 })
 export type RebalanceCopy = Info<typeof CopySchema>
 
@@ -79,7 +81,7 @@ const forecast = {
       'What `load` measures: the resources that have lately been full, or else CPU time. Of several, the one that a node uses most counts.',
   }),
   moves: Type.Integer({ description: 'Replicas that have yet to be copied or removed.' }),
-  bytes: Type.Number({ description: 'The estimated size of those copies.' }),
+  bytes: Type.Integer({ description: 'The estimated size of those copies.' }),
   transfers: Type.Integer({ description: 'Leaderships that have yet to move.' }),
   durationMsMin: Type.Number({
     description:
@@ -112,11 +114,11 @@ export const RebalanceStatusSchema = Type.Object({
   bottleneck: Nullable(BottleneckSchema, 'The fullest resource of any node. Null if none has lately been full.'),
   ...forecast,
   copies: Type.Array(CopySchema, { description: 'The replicas that are being copied now, oldest first.' }),
-  bytesPerSecMax: Type.Number({
+  bytesPerSecMax: Type.Integer({
     description: 'The setting `snapshotBytesPerSecMax`, which caps the moves that each node sends.',
   }),
   movesDone: Type.Integer({ description: 'Since the cluster was last balanced, or the placement driver moved.' }),
-  bytesDone: Type.Number({ description: 'The estimated size of those moves.' }),
+  bytesDone: Type.Integer({ description: 'The estimated size of those moves.' }),
   percentDone: Type.Integer({
     description: 'Of the moves and transfers in that time. If work is added, it stands still instead of falling.',
   }),

@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { gunzipSync } from 'node:zlib'
 import { CordilleraError, type Logger } from '@cordillera/base'
+import { NO_STORE } from './connections/response.js'
 import { clientError, problemOf, sendProblem } from './problem.js'
 
 /** The module that the package `console` is built into. */
@@ -49,9 +50,8 @@ export class ConsoleFileServer {
       this.#send(res, path).catch((error) => sendProblem(res, problemOf(clientError(error, this.#logger))))
     } else {
       // A relative address also works behind a proxy that adds a prefix.
-      res
-        .writeHead(302, { Location: 'console/', 'Content-Type': 'text/plain', 'Content-Length': REDIRECT_TEXT.length })
-        .end(REDIRECT_TEXT)
+      const headers = { Location: 'console/', 'Content-Type': 'text/plain', 'Cache-Control': NO_STORE }
+      res.writeHead(302, { ...headers, 'Content-Length': REDIRECT_TEXT.length }).end(REDIRECT_TEXT)
     }
   }
 

@@ -4,6 +4,7 @@ import type { Socket } from 'node:net'
 import type { Problem } from '@cordillera/api'
 import { CordilleraError, errorKinds, type Logger } from '@cordillera/base'
 import { discardBody } from './connections/request-body.js'
+import { NO_STORE } from './connections/response.js'
 import { RETRY_AFTER_MS } from './limits.js'
 
 /** Every error leaves the server through this file, as a problem document (RFC 9457). */
@@ -77,7 +78,7 @@ export function closeWithProblem(socket: Socket, error: CordilleraError): void {
 
 function headersOf({ status }: Problem, body: Buffer): string[] {
   const headers = ['Content-Type', PROBLEM_TYPE, 'X-Content-Type-Options', 'nosniff']
-  headers.push('Content-Length', String(body.length))
+  headers.push('Cache-Control', NO_STORE, 'Content-Length', String(body.length))
   if (status === 429 || status === 503) headers.push('Retry-After', String(RETRY_AFTER_MS / 1_000))
   // `Basic` makes a browser ask for the token as a password.
   if (status === 401)

@@ -1,12 +1,12 @@
 import { invalidConfig, refuseStrayCharacters } from '@cordillera/runtime'
 import type { Command } from 'commander'
 
-/** Values, bounds, and filters that show no data. `kv clear` has a better error. */
+/** Values, lower bounds, and filters that show no data. `kv clear` has a better error. */
 const MAY_BE_EMPTY: Readonly<Record<string, readonly string[]>> = {
   'kv put': ['value'],
-  'kv scan': ['--start', '--end', '--cursor'],
-  'kv count': ['--start', '--end'],
-  'kv watch': ['--start', '--end'],
+  'kv scan': ['--start', '--cursor'],
+  'kv count': ['--start'],
+  'kv watch': ['--start'],
   'kv clear': ['--prefix'],
   'range ls': ['--key', '--cursor'],
   'range scatter': ['--prefix'],

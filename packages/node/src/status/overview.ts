@@ -112,7 +112,7 @@ function addRange(ranges: Columns, view: ClusterView, descriptor: Descriptor): v
   ranges.confVersion.push(epoch.confVersion)
   ranges.leader.push(leader?.nodeId ?? null)
   ranges.term.push(term < 0 ? null : term)
-  ranges.bytes.push(bytes === null ? null : roughly(bytes))
+  ranges.bytes.push(bytes === null ? null : roughly(Math.round(bytes)))
   ranges.readsPerSec.push(leader ? roughly(leader.report.readsPerSec) : null)
   ranges.writesPerSec.push(leader ? roughly(leader.report.writesPerSec) : null)
   pushShared(ranges.replicaNodes, nodes)

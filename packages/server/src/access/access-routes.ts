@@ -40,7 +40,7 @@ export function accessRoutes(deps: ServerDeps): ApiRoute[] {
       operationId: 'whoami',
       summary: 'Show whether a login is needed, and the rights of the caller',
       answers: { 200: { description: 'Without a valid login, `user` is null.', schema: WhoamiSchema } },
-      handle: (request, reply) => reply.header('Cache-Control', 'no-store').send(whoami(request, deps)),
+      handle: (request, reply) => reply.send(whoami(request, deps)),
     },
     {
       ...resource,

@@ -41,7 +41,7 @@ export function cachedAnswer<T>(
       answer.catch(forget)
     }
     const gzipped = await answer
-    reply.type(JSON_TYPE).header('Vary', 'Accept-Encoding').header('Cache-Control', 'no-store')
+    reply.type(JSON_TYPE).header('Vary', 'Accept-Encoding')
     if (acceptsGzip(reply.request.headers['accept-encoding']))
       return reply.header('Content-Encoding', 'gzip').send(gzipped)
     return reply.send((await promisify(gunzip)(gzipped)).toString())

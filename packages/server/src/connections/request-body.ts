@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { IncomingMessage } from 'node:http'
+import { finished } from 'node:stream/promises'
 import {
   CordilleraError,
   type Done,
@@ -127,6 +128,17 @@ function bodyTooLarge({ bytesMax, code }: BodyLimit): CordilleraError {
 
 export function hasBody(req: IncomingMessage): boolean {
   return req.headers['transfer-encoding'] !== undefined || (declaredBytes(req) ?? 0) > 0
+}
+
+/** True if the body is known to have a byte. A chunked one must have been read to tell. */
+export function isBodyFilled(req: IncomingMessage): boolean {
+  return req.readableDidRead || (declaredBytes(req) ?? 0) > 0
+}
+
+/** Waits for the end of a chunked body, which it discards. */
+export async function isBodyEmpty(req: IncomingMessage): Promise<boolean> {
+  if (!isBodyFilled(req)) await finished(req.resume()).catch(() => Promise.reject(incompleteRequest()))
+  return !isBodyFilled(req)
 }
 
 /** Drains the rest of a body, so that the client sees the answer instead of a reset. */

@@ -1,6 +1,12 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { CordilleraError, type MemoryReservation, WRITE_BYTES_MAX } from '@cordillera/base'
 
+/**
+ * The `Cache-Control` of every answer but the console's files. Without one, a proxy may choose a
+ * lifetime (RFC 9111), and then serves old values. Unlike `no-cache`, this keeps them off its disk.
+ */
+export const NO_STORE = 'no-store'
+
 /** Closes `memory` once the answer is sent or its client has left. */
 export function closingWith(res: ServerResponse, memory: MemoryReservation): MemoryReservation {
   if (res.destroyed || res.req.socket.destroyed) memory.close()

@@ -5,6 +5,7 @@ import { checkReadiness } from '../admin/health-routes.js'
 import { splitTarget } from '../connections/query.js'
 import { collectBody, discardBody } from '../connections/request-body.js'
 import { headRefusal } from '../connections/request-head.js'
+import { NO_STORE } from '../connections/response.js'
 import {
   type CallHead,
   type EtcdDeps,
@@ -16,7 +17,7 @@ import {
 } from './etcd-server-call.js'
 import { ETCD_VERSION } from './etcd-services.js'
 
-const HEADERS = { 'Content-Type': 'application/json', 'X-Content-Type-Options': 'nosniff' }
+const HEADERS = { 'Content-Type': 'application/json', 'X-Content-Type-Options': 'nosniff', 'Cache-Control': NO_STORE }
 /** Fits the largest request in base64. */
 const BODY_LIMIT = { bytesMax: 1.5 * REQUEST_BYTES_MAX, code: 'VALUE_TOO_LARGE' } as const
 const VERSIONS = { etcdserver: ETCD_VERSION, etcdcluster: ETCD_VERSION.replace(/\d+$/, '0') }

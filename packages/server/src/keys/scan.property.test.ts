@@ -62,7 +62,7 @@ describe('pages', () => {
         ),
         fc.oneof(
           fc.record({ prefix: key.map(hex) }),
-          fc.record({ start: key.map(hex), end: key.map(hex) }, { requiredKeys: [] }),
+          fc.record({ start: key.map(hex), end: key.filter(Boolean).map(hex) }, { requiredKeys: [] }),
         ),
         fc.boolean(),
         fc.integer({ min: 1, max: 7 }),

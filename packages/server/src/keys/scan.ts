@@ -41,11 +41,10 @@ export function scanOf(query: ScanQuery): ScanState {
     const prefix = decodeKey(query.prefix, encoding)
     return { start: prefix, end: prefixEnd(prefix, query) ?? null, ...options }
   }
-  return {
-    start: query.start === undefined ? '' : decodeKey(query.start, encoding),
-    end: query.end === undefined ? null : decodeKey(query.end, encoding),
-    ...options,
-  }
+  const end = query.end === undefined ? null : decodeKey(query.end, encoding)
+  // No key lies below it. If it meant "no end", an unset variable would select all further keys.
+  if (end === '') throw badRequest('end must not be empty; leave it out to go on to the last key')
+  return { start: query.start === undefined ? '' : decodeKey(query.start, encoding), end, ...options }
 }
 
 /** A span of stored keys that holds every entry of the scan. */

@@ -5,7 +5,7 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { type Static, type TObject, type TSchema, Type } from 'typebox'
 import type { Audience } from '../access/login-cache.js'
 import { parseQuery, splitTarget } from '../connections/query.js'
-import { type BodyLimit, hasBody, readBody } from '../connections/request-body.js'
+import { type BodyLimit, hasBody, isBodyEmpty, readBody } from '../connections/request-body.js'
 import { closingWith } from '../connections/response.js'
 import { refuseConditions, refuseTrailers } from '../keys/conditions.js'
 import { COMMAND_BODY_BYTES_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
@@ -97,7 +97,10 @@ function addRoute(app: FastifyInstance, route: ApiRoute, { clock, memoryOf, logi
   )
   const serve = async (request: FastifyRequest, reply: FastifyReply, memory: MemoryReservation): Promise<unknown> => {
     refuseConditions(request.headers, method === 'GET', route.takesIdempotencyKey === true)
-    if (method === 'GET' && hasBody(request.raw)) throw badRequest('a GET request takes no body; use query parameters')
+    if (method === 'GET' && hasBody(request.raw)) {
+      if (!(await isBodyEmpty(request.raw))) throw badRequest('a GET request takes no body; use query parameters')
+      refuseTrailers(request.raw)
+    }
     if (method !== 'GET' && !route.readsBody) {
       const bytes = await readBody(request.raw, memory, BODY_LIMIT, clock.now() + DEFAULT_TIMEOUT_MS)
       refuseTrailers(request.raw)

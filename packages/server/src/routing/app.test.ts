@@ -46,7 +46,6 @@ describe('GET /v1/kv', () => {
     ['?start=a/1&end=b', ['a/1', 'a/2']],
     ['?start=b', ['b', 'c d', '\u00e9']],
     ['?end=a/1', ['a']],
-    ['?end=', []],
     ['?start=b&end=a', []],
     ['?start=a/1&end=c&reverse=true', ['b', 'a/2', 'a/1']],
     ['?prefix=c+d', ['c d']],

@@ -19,7 +19,7 @@ import { rebalanceRoutes } from '../admin/rebalance-routes.js'
 import { settingsRoutes } from '../admin/settings-routes.js'
 import { upgradeRoutes } from '../admin/upgrade-routes.js'
 import { answerUnparsable } from '../connections/request-head.js'
-import { closingWith } from '../connections/response.js'
+import { closingWith, NO_STORE } from '../connections/response.js'
 import { batchRoute } from '../keys/batch-route.js'
 import { countRoute } from '../keys/count-route.js'
 import { getManyRoute } from '../keys/get-many-route.js'
@@ -66,7 +66,7 @@ export function createApp(server: Server, { logger, meter, memoryOf }: ServerDep
     if (typeof payload === 'string' && payload.length > SMALL_CALL_BYTES) {
       if (!closingWith(reply.raw, memoryOf(request.raw.socket, 'admin')).tryHold(payload.length)) throw outOfMemory()
     }
-    reply.header('X-Content-Type-Options', 'nosniff')
+    reply.header('X-Content-Type-Options', 'nosniff').header('Cache-Control', NO_STORE)
     return payload
   })
   app.addHook('onResponse', async (request, reply) => count(request, reply))

@@ -110,6 +110,16 @@ describe('the OpenAPI document', () => {
     }
   })
 
+  it('gives every number 64 bits, and calls sizes integers', () => {
+    const formats = new Set<string>()
+    JSON.stringify(document, (_, value) => {
+      if (value?.type === 'integer' || value?.type === 'number') formats.add(`${value.type} ${value.format}`)
+      return value
+    })
+    expect([...formats].sort()).toEqual(['integer int64', 'number double'])
+    expect(document.components.schemas.Range!.properties.bytes).toEqual({ type: 'integer', format: 'int64' })
+  })
+
   it('documents every error code', () => {
     const text = JSON.stringify(document.components.schemas.Problem)
     for (const [code, { status }] of Object.entries(errorKinds)) expect(text).toContain(`\`${code}\` (${status})`)
@@ -123,7 +133,7 @@ describe('the OpenAPI document', () => {
 
   it('documents the bounds and meaning of each setting', () => {
     const { ClusterSettings } = document.components.schemas
-    expect(ClusterSettings).toEqual(JSON.parse(JSON.stringify(ClusterSettingsSchema)))
+    expect(ClusterSettings).toMatchObject(JSON.parse(JSON.stringify(ClusterSettingsSchema)))
     for (const setting of Object.values(ClusterSettings!.properties)) expect(setting).toHaveProperty('description')
     const put = document.paths['/v1/admin/settings']!.put!.requestBody!.content['application/json']!.schema
     // A setting that a request leaves out keeps its value, so the request has no defaults.

@@ -153,6 +153,12 @@ function merged(
   return all
 }
 
+/** Without a format, generators of clients choose 32 bits, but versions and sizes need more. */
+function withFormat(value: { type?: unknown } | null | undefined): unknown {
+  if (value?.type === 'integer') return { ...value, format: 'int64' }
+  return value?.type === 'number' ? { ...value, format: 'double' } : value
+}
+
 function plain(value: object): unknown {
   return JSON.parse(JSON.stringify(value))
 }
@@ -171,7 +177,7 @@ function withReferences(document: object): object {
   const referWithin = (root: object): object => {
     const text = JSON.stringify(root, (_, value) => {
       const name = value === root ? undefined : nameOf(value)
-      return name === undefined ? value : { $ref: `#/components/schemas/${name}` }
+      return name === undefined ? withFormat(value) : { $ref: `#/components/schemas/${name}` }
     })
     return JSON.parse(text)
   }

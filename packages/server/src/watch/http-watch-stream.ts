@@ -2,6 +2,7 @@ import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { CordilleraError, isTransient, type Timer, type Version } from '@cordillera/base'
 import type { WatchItem, WatchPlan } from '@cordillera/router'
+import { NO_STORE } from '../connections/response.js'
 import { RETRY_AFTER_MS } from '../limits.js'
 import { clientError, problemOf, sendProblem } from '../problem.js'
 import type { ServedWatch } from '../served-node.js'
@@ -110,7 +111,7 @@ export class HttpWatchStream implements OpenStream {
     this.#res.writeHead(200, {
       'Content-Type': type,
       'X-Content-Type-Options': 'nosniff',
-      'Cache-Control': 'no-store, no-transform',
+      'Cache-Control': `${NO_STORE}, no-transform`,
       'X-Accel-Buffering': 'no',
     })
     this.#res.flushHeaders()
