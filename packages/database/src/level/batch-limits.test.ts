@@ -107,7 +107,7 @@ it('counts the bytes of text, and not only its characters', async () => {
 
 it.each(['getMany', 'hasMany'] as const)('%s refuses a large key before it encodes the next', async (method) => {
   await db.open()
-  const read = db[method](Array(100).fill(TEXT), { keyEncoding: valueEncoding })
+  const read = Reflect.apply(db[method], db, [Array(100).fill(TEXT), { keyEncoding: valueEncoding }])
   await expect(read).rejects.toEqual(coded('KEY_TOO_LARGE'))
   expect(encode).toHaveBeenCalledTimes(1)
 })
