@@ -4,6 +4,7 @@ import { Agent, createServer, get } from 'node:https'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { bin, createCerts, freePorts, tlsOptions } from '../../tools/local-cluster.js'
+import { ConsolePage } from '../browser/console-page.js'
 import { eventually } from '../support/eventually.js'
 import { type SendOptions, send } from '../support/http-client.js'
 import { readManifest } from '../support/manifests.js'
@@ -65,6 +66,19 @@ test('keys, large values, watches and the console pass the proxy, although a nod
   await ask('/v1/kv/watched-key', { method: 'PUT' })
   await eventually('the event arrives', () => events.includes('watched-key'))
   stream.destroy()
+})
+
+test('an administrator logs in to the console through the proxy, and splits a range', async () => {
+  const { url, login } = await proxiedNode()
+  const tab = await ConsolePage.open(url, { ignoreHTTPSErrors: true })
+  await tab.page.getByLabel('Token').fill(login.authorization.replace('Bearer ', ''))
+  await tab.press('Log in')
+  await tab.sees('Ranges on nodes')
+  await tab.visit('ranges/2', 'Commit index')
+  await tab.press('Split')
+  await tab.dialog.getByLabel('First key on the right').fill('m')
+  await tab.confirm('Split')
+  tab.expectNoFaults()
 })
 
 test('with common settings the console acts too, but a path in proxy_pass changes keys', async () => {

@@ -44,6 +44,7 @@ export function setToken(token: string | null): void {
 export async function send(path: string, options: RequestOptions = {}): Promise<Response> {
   const { params, headers, signal = AbortSignal.timeout(TIMEOUT_MS), ...rest } = options
   const token = readToken()
+  const outcome = (options.method ?? 'GET') === 'GET' ? '' : '; the change may have taken effect'
   const response = await fetch(withParams(`..${path}`, params), {
     ...rest,
     signal,
@@ -52,7 +53,6 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
     credentials: 'omit',
     cache: 'no-store',
   }).catch(() => {
-    const outcome = (options.method ?? 'GET') === 'GET' ? '' : '; the change may have taken effect'
     const cause = signal.aborted ? 'the node did not answer in time' : 'the node could not be reached'
     throw new ApiRequestError({ code: 'NO_ANSWER', status: 0, detail: cause + outcome })
   })
@@ -61,7 +61,12 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
   // A proxy may answer with something other than a problem document.
   const problem: Partial<Problem> | null = await response.json().catch(() => null)
   const { status } = response
-  throw new ApiRequestError({ code: 'NO_ANSWER', detail: `the answer had status ${status}`, ...problem, status })
+  throw new ApiRequestError({
+    code: 'NO_ANSWER',
+    detail: `the answer had status ${status}${status >= 500 ? outcome : ''}`,
+    ...problem,
+    status,
+  })
 }
 
 export async function getJson<T>(

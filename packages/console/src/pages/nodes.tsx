@@ -13,6 +13,7 @@ import {
   formatMs,
   formatPercent,
   formatRate,
+  plural,
   UNKNOWN,
 } from '../model/format.js'
 import { meanMsOf, rateOf, type SeriesValues, sumOf, updateHistory } from '../model/series.js'
@@ -25,10 +26,13 @@ import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force-choice.js'
 export function NodesPage({ cluster }: { cluster: Cluster }) {
   const machines = cluster.members.filter(({ machine }) => machine === undefined)
   const up = cluster.members.filter(({ isSilent }) => !isSilent).length
+  const ofMachines =
+    machines.length < cluster.members.length ? ` processes on ${plural(machines.length, 'machine')}` : ''
+  const lead = `${up} of ${cluster.members.length}${ofMachines} up. Open a node for its last six hours.`
   const gone = cluster.nodes.filter((node) => !cluster.members.includes(node))
   return (
     <>
-      <PageHead title="Nodes" lead={`${up} of ${cluster.members.length} up. Open a node for its last six hours.`} />
+      <PageHead title="Nodes" lead={lead} />
       <div className="machines">
         {machines.map((node) => (
           <Machine key={node.nodeId} cluster={cluster} node={node} />
@@ -54,7 +58,10 @@ export function NodesPage({ cluster }: { cluster: Cluster }) {
 /** A machine has the id of its first process. */
 function Machine({ cluster, node }: { cluster: Cluster; node: OverviewNode }) {
   const processes = [node, ...cluster.members.filter(({ machine }) => machine === node.nodeId)]
-  const status = nodeStatus(node, cluster)
+  const down = processes.filter(({ isSilent }) => isSilent).length
+  const isPartlyDown = down > 0 && down < processes.length
+  const status = isPartlyDown ? ({ label: 'Partly down', tone: 'warning' } as const) : nodeStatus(node, cluster)
+  const bytes = processes.reduce((sum, process) => sum + process.bytes, 0)
   return (
     <section className="card machine">
       <header className="row">
@@ -69,7 +76,7 @@ function Machine({ cluster, node }: { cluster: Cluster; node: OverviewNode }) {
       <dl className="stats">
         <Figures nodes={processes} />
       </dl>
-      <Facts node={node} atMs={cluster.atMs} />
+      <Facts node={{ ...node, bytes }} atMs={cluster.atMs} />
       {processes.length > 1 && (
         <ul className="list">
           {processes.map((process) => (
@@ -86,9 +93,12 @@ function Machine({ cluster, node }: { cluster: Cluster; node: OverviewNode }) {
         </ul>
       )}
       <footer className="card-foot">
-        <a className="button quiet" href={`#/ranges?node=${node.nodeId}`}>
-          <Layers /> Ranges
-        </a>
+        {/* The list of ranges filters by one process, whose own page links to it. */}
+        {processes.length === 1 && (
+          <a className="button quiet" href={`#/ranges?node=${node.nodeId}`}>
+            <Layers /> Ranges
+          </a>
+        )}
         <span className="grow" />
         <Actions node={node} />
       </footer>
