@@ -180,6 +180,8 @@ it('does not read a link, a pipe or a huge file in the place of a chunk', async 
     expect(await cli(`verify ${backups}`)).toMatchObject({ status: 1, out: expect.stringContaining(chunk) })
     rmSync(chunk)
   }
+  symlinkSync(`${chunk}.moved`, chunk)
+  await expect(restore(backups, target)).rejects.toThrow('it is a symbolic link')
   expect(readdirSync(dirname(target))).toEqual([])
 })
 

@@ -60,7 +60,7 @@ export function nodeHost(): BackupHost {
 function openToRead(path: string): Promise<FileHandle> {
   return open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK).catch((cause) => {
     if (cause.code !== 'ELOOP') throw cause
-    const detail = `${path} is a symbolic link, which a backup must not contain; copy the backup with "cp -RL"`
+    const detail = 'it is a symbolic link, which a backup must not contain; copy the backup with "cp -RL"'
     throw new CordilleraError('CONFIG_INVALID', { detail, cause })
   })
 }
