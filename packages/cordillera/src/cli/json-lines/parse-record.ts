@@ -33,7 +33,8 @@ export function recordSizeMax(keyField: string | undefined): number {
 export function parseRecord(text: string, keyField: string | undefined): Put {
   if (keyField === undefined) return putOf(parseEntry(text))
   const key = keyOfDocument(text, keyField)
-  return putOf({ key, value: text.includes('\n') ? withoutWhiteSpace(text) : text })
+  const spansLines = text.includes('\n') || text.includes('\r')
+  return putOf({ key, value: spansLines ? withoutWhiteSpace(text) : text })
 }
 
 function parseObject(text: string): Record<string, unknown> {

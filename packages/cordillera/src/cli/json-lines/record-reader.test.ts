@@ -18,6 +18,7 @@ const layouts: ((objects: string[][]) => string)[] = [
   (objects) => objects.map((tokens) => tokens.join('')).join('\r\n'),
   (objects) => objects.map((tokens) => tokens.join('')).join('\r'),
   (objects) => objects.map((tokens) => tokens.join('\n  ')).join('\n'),
+  (objects) => objects.map((tokens) => tokens.join('\r  ')).join('\r'),
   (objects) => `[${objects.map((tokens) => tokens.join(''))}]`,
   (objects) => `\n [\r\n${objects.map((tokens) => tokens.join(' \r\n\t'))}\r\n]\r\n`,
   (objects) => objects.map((tokens) => `[${tokens.join('')}]`).join(''),
