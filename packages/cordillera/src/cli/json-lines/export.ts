@@ -10,7 +10,7 @@ import { statedWholePartsOf } from '../keys/whole-parts.js'
 import { progressBar } from '../output/progress-lines.js'
 import { entriesText } from '../output/table.js'
 import { endsWithin } from './ends-within.js'
-import type { Entry } from './parse-line.js'
+import type { Entry } from './parse-record.js'
 import { terminalProgress } from './progress.js'
 
 /** The node ends a page earlier if its values are large. */
