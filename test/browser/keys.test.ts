@@ -116,7 +116,7 @@ test('a key can be found, created and split at in any keyspace', async () => {
   expect(await read('eu/11', '&keyspace=fresh')).toBe('first')
   expect(await page.getByRole('searchbox', { name: 'Prefix' }).inputValue()).toBe('eu/1')
 
-  // After the first split, the only bound of range 2 lies in `tour`, but `default` still comes first.
+  // After the first split, the only bound of range 2 lies in `tour`, but `default` comes first.
   for (const key of ['m', 'k']) {
     await tab.visit('ranges/2', 'Commit index')
     await tab.press('Split')

@@ -25,7 +25,7 @@ export interface KeyProps {
 const commandOf = (verb: string, { name, hashed }: Keyspace, key: Bytes): string =>
   `kv ${verb} --keyspace ${shellWord(name)}${hashed ? ' --hashed' : ''} ${key === '' ? 'KEY' : shellKey(key)}`
 
-/** A command takes a value without escapes, so it shows only one that is short and hides nothing. */
+/** A command takes a value without escapes, so it shows only a short one that hides nothing. */
 function commandValueOf({ mode, text }: ValueDraft): string {
   const isShown = mode === 'text' && text.length <= COMMAND_VALUE_CHARS_MAX && !/^-|[\n\t\ufffd]/.test(text)
   return isShown && showText(text) === text ? shellWord(text) : '< FILE'

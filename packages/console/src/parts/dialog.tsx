@@ -109,7 +109,7 @@ export function ActionDialog({
             ('outcome' in data ? <Notice tone="good">{data.outcome}</Notice> : <Progress started={data.operator} />)}
         </div>
         {error && <Failure error={error} />}
-        {/* The second click of a double click would confirm whatever the first one's answer offers. */}
+        {/* The second click of a double click would confirm what the first answer offers. */}
         <footer className="row" onClickCapture={ignoreRepeatedClick}>
           <Button onClick={closeDialog}>Close</Button>
           {data === undefined && (
