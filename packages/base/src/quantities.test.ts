@@ -73,9 +73,9 @@ it('reads what the commands print', () => {
 it.each([
   [seconds, 'a duration, like 90s or 1h30m'],
   [duration({ min: 10 }), 'a duration with a unit from 10ms up, like 90s or 1h30m'],
-  [duration({ bareUnit: 'ms', min: 1_000, max: 7 * 86_400_000 }), 'a duration from 1s to 7d'],
+  [duration({ bareUnit: 'ms', min: 1_000, max: 7 * 86_400_000 }), 'a duration from 1s to 7d (a plain number is in ms)'],
   [bytes, 'a size, like 500kB or 5MiB'],
-  [sizeInMiB(16, 16_384), 'a size from 16MiB to 16GiB'],
+  [sizeInMiB(16, 16_384), 'a size from 16MiB to 16GiB (a plain number is in MiB)'],
   [wholeNumber({ min: 1, max: 9 }), 'a whole number from 1 to 9'],
   [fraction({ max: 1 }), 'a number from 0 to 1, like 0.2 or 20%'],
 ])('a refusal shows forms that work (%#)', (parse, expected) => {

@@ -42,8 +42,9 @@ export interface Bounds {
 
 /** Parses `90s`, `30 min` or `1h30m` into whole milliseconds. Only `bareUnit` allows `90` alone. */
 export function duration({ bareUnit, ...bounds }: Bounds & { readonly bareUnit?: 'ms' | 's' }): Parse<number> {
-  const example = bounds.max === undefined ? ', like 90s or 1h30m' : ''
-  const expected = `a duration${bareUnit === undefined ? ' with a unit' : ''}${boundsText(bounds, TIME_UNITS)}${example}`
+  const bareNote = bareUnit === undefined ? '' : ` (a plain number is in ${bareUnit === 's' ? 'seconds' : 'ms'})`
+  const hint = bounds.max === undefined ? ', like 90s or 1h30m' : bareNote
+  const expected = `a duration${bareUnit === undefined ? ' with a unit' : ''}${boundsText(bounds, TIME_UNITS)}${hint}`
   return bounded(bounds, expected, (text) => {
     const parts = text.split(/(?<=[a-z])\s*(?=\d)/i).map(splitUnit)
     // Elsewhere "1M" is a month. As a minute, it would make `--keep 1M` delete backups.
@@ -70,7 +71,7 @@ export function size({ isRate = false, ...bounds }: Bounds & { readonly isRate?:
 
 /** For an option that counts MiB. It rounds up, so that a small size does not turn into 0. */
 export function sizeInMiB(min: number, max: number): Parse<number> {
-  const expected = `a size${boundsText({ min: min * MIB, max: max * MIB }, BYTE_UNITS)}`
+  const expected = `a size${boundsText({ min: min * MIB, max: max * MIB }, BYTE_UNITS)} (a plain number is in MiB)`
   return bounded({ min, max }, expected, (text) => Math.ceil(bytesOf(text, MIB) / MIB))
 }
 
