@@ -6,11 +6,11 @@ import { afterTest } from '../support/scratch.js'
 
 export const WAIT_MS = 45_000
 
-let chromium: Browser
+let browser: Browser
 beforeAll(async () => {
-  chromium = await launchChromium()
+  browser = await launchChromium()
 })
-afterAll(() => chromium?.close())
+afterAll(() => browser?.close())
 
 /** A tab with the console. Its test fails on a script error, a policy violation or a foreign request. */
 export class ConsolePage {
@@ -19,7 +19,7 @@ export class ConsolePage {
   readonly #faults: string[] = []
 
   /** Opens `/`, as a user would. */
-  static async open(origin: string, options: BrowserContextOptions = {}, browser = chromium): Promise<ConsolePage> {
+  static async open(origin: string, options: BrowserContextOptions = {}): Promise<ConsolePage> {
     const context = await browser.newContext({
       viewport: { width: 1280, height: 800 },
       reducedMotion: 'reduce',

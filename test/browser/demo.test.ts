@@ -5,7 +5,7 @@ import { eventually } from '../support/eventually.js'
 import { ConsolePage } from './console-page.js'
 
 test('the demo shows what runs, hides no result, and can start its nodes when all are down', async () => {
-  const { url } = await startDemo([...(await demoFlags(3)), '--nodes', '1'])
+  const { url, interrupt } = await startDemo([...(await demoFlags(3)), '--nodes', '1'])
   const tab = await ConsolePage.open(url)
   const { page } = tab
   const bar = page.getByRole('region', { name: 'Demo' })
@@ -64,4 +64,5 @@ test('the demo shows what runs, hides no result, and can start its nodes when al
   await tab.press('Dismiss the result')
   await loss.waitFor({ state: 'detached' })
   tab.expectNoFaults()
+  expect(await interrupt()).toBe(0)
 })

@@ -1,47 +1,12 @@
 import { once } from 'node:events'
-import { writeFileSync } from 'node:fs'
-import { Agent, createServer, get } from 'node:https'
+import { createServer, get } from 'node:https'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { bin, createCerts, freePorts, tlsOptions } from '../../tools/local-cluster.js'
-import { ConsolePage } from '../browser/console-page.js'
+import { createCerts, freePorts, tlsOptions } from '../../tools/local-cluster.js'
 import { eventually } from '../support/eventually.js'
-import { type SendOptions, send } from '../support/http-client.js'
-import { readManifest } from '../support/manifests.js'
-import { shell, startProgram } from '../support/programs.js'
-import { afterTest, scratchDirectory, startCluster } from '../support/scratch.js'
-
-/** Runs `deploy/nginx.conf` in front of three addresses. */
-async function startNginx(certs: string, upstreams: readonly string[], edit = (text: string) => text) {
-  const directory = scratchDirectory()
-  const [port] = await freePorts(1)
-  const site = edit(readManifest('nginx.conf'))
-    .replace(/n(\d):7070/g, (_, number) => upstreams[number - 1]!)
-    .replace('listen 443', `listen 127.0.0.1:${port}`)
-    .replaceAll('/etc/nginx/cordillera', join(certs, 'node'))
-  const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`)
-  const main = 'daemon off; master_process off; pid pid; error_log stderr; events {}'
-  writeFileSync(join(directory, 'nginx.conf'), `${main} http { access_log off; ${paths.join(' ')}\n${site} }`)
-  await startProgram(directory, 'nginx', ['-p', directory, '-c', 'nginx.conf'])
-  const url = `https://127.0.0.1:${port}`
-  const agent = new Agent({ ...tlsOptions(join(certs, 'client')), servername: 'localhost' })
-  // nginx refuses this path itself, so it learns nothing about the nodes.
-  await eventually('nginx listens', () => send(url, '/..', { agent }))
-  return { url, agent }
-}
-
-/** Only the second and third address lead to the node. */
-async function proxiedNode(edit?: (text: string) => string) {
-  const { certs, httpAddress } = (await startCluster({ nodes: 1, initialRanges: 1, tls: true })).nodes[0]!
-  const env = { ...process.env, CORDILLERA_ENDPOINT: httpAddress, CORDILLERA_TLS_DIR: join(certs!, 'admin') }
-  const token = await shell(`node '${bin}' user set ada --role admin >&2; node '${bin}' user token ada`, { env })
-  const [closedPort] = await freePorts(1)
-  const { url, agent } = await startNginx(certs!, [`127.0.0.1:${closedPort}`, httpAddress, httpAddress], edit)
-  const login = { authorization: `Bearer ${token.trim()}` }
-  const ask = (path: string, options: SendOptions = {}) =>
-    send(url, path, { ...options, agent, headers: { ...login, ...options.headers } })
-  return { url, agent, login, ask }
-}
+import { send } from '../support/http-client.js'
+import { proxiedNode, startNginx } from '../support/nginx.js'
+import { afterTest, scratchDirectory } from '../support/scratch.js'
 
 test('keys, large values, watches and the console pass the proxy, although a node is down', async () => {
   const { url, agent, login, ask } = await proxiedNode()
@@ -66,19 +31,6 @@ test('keys, large values, watches and the console pass the proxy, although a nod
   await ask('/v1/kv/watched-key', { method: 'PUT' })
   await eventually('the event arrives', () => events.includes('watched-key'))
   stream.destroy()
-})
-
-test('an administrator logs in to the console through the proxy, and splits a range', async () => {
-  const { url, login } = await proxiedNode()
-  const tab = await ConsolePage.open(url, { ignoreHTTPSErrors: true })
-  await tab.page.getByLabel('Token').fill(login.authorization.replace('Bearer ', ''))
-  await tab.press('Log in')
-  await tab.sees('Ranges on nodes')
-  await tab.visit('ranges/2', 'Commit index')
-  await tab.press('Split')
-  await tab.dialog.getByLabel('First key on the right').fill('m')
-  await tab.confirm('Split')
-  tab.expectNoFaults()
 })
 
 test('with common settings the console acts too, but a path in proxy_pass changes keys', async () => {
