@@ -1,3 +1,4 @@
+import { isAscii } from 'node:buffer'
 import { CordilleraError } from '@cordillera/base'
 import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js'
 
@@ -31,7 +32,8 @@ export async function* decodeTextStream(input: AsyncIterable<Uint8Array>): Async
       yield validStartOf(trailing, bytes)
       throw error
     }
-    trailing.decode(bytes, { stream: true })
+    // After the start, ASCII does not change the state of a decoder for UTF-8.
+    if (bytes === start || trailing.encoding !== 'utf-8' || !isAscii(bytes)) trailing.decode(bytes, { stream: true })
     yield text
   }
   yield decoders === undefined ? decodeText(start) : decode(decoders[0], undefined, { stream: false })
