@@ -58,6 +58,16 @@ it('refuses a batch while the database opens, before it is copied', async () => 
   await expect(refused).rejects.toEqual(TOO_LARGE)
 })
 
+it('a hook may shrink a huge value, also while the database opens', async () => {
+  const { db } = fakeDatabase()
+  db.hooks.prewrite.add((operation) => Object.assign(operation, { value: 'small' }))
+  const value = TEXT.repeat(3)
+  const writes = [db.put('a', value), db.batch([{ type: 'put', key: 'b', value }])]
+  expect(db.status).toBe('opening')
+  await Promise.all(writes)
+  expect(await db.values().all()).toEqual(['small', 'small'])
+})
+
 it('a chained batch counts its operations, and starts over after clear()', async () => {
   await db.open()
   const batch = db.batch()

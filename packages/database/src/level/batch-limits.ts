@@ -39,22 +39,24 @@ export function withBatchLimits<Base extends new (...args: any[]) => object>(bas
 
 /**
  * Refuses a batch before `batch()` makes its own copy of the operations. While `level` opens, that
- * copy includes their data, so this encodes them once just to learn their size.
+ * copy includes their data, so this encodes them once just to learn their size. A hook may still
+ * change that size, for example by compressing values.
  */
 export function refuseLargeBatch(
   level: Encodings & { readonly status: string },
   operations: readonly Members[],
   options: Members | undefined,
+  isHooked: boolean,
 ): void {
   const meter = new BatchMeter()
   meter.count(operations.length, 0)
-  if (level.status !== 'opening') return
+  if (level.status !== 'opening' || isHooked) return
   try {
     withMeter(meter, () => {
       for (const operation of operations) encode(level, operation, options)
     })
   } catch (error) {
-    // Any other error comes again when the batch runs, unless a hook mends the operation.
+    // Any other error comes again when the batch runs.
     if (isAboutSize(error)) throw error
   }
 }
