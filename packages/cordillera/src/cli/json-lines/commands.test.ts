@@ -100,11 +100,16 @@ it.each([
 it.each([
   ['id,name\r\n1,Ada\r\n', /looks like CSV.* mlr -S --icsv --ojsonl cat/],
   ['Users\n"id";"price"\n1;2,5\n', /looks like CSV.* --ifs semicolon/],
-  ['id\tname\n1\tM\xfcller\n', /looks like CSV.* --ifs tab/],
+  ['id\tname\n1\tM\xfcller\n', /looks like CSV.* save it as UTF-8.* --ifs tab/],
   ['// users\n{"id":1,"a":2}', /begins with '\/\/ users'/],
   ['\x1f\x8b\x08\x00', /decompress/],
 ])('says what is wrong with %j', async (stdin, fault) => {
   expect((await node.run(['kv', 'import'], { stdin })).err).toMatch(fault)
+})
+
+it('suggests quotes if the shell has split a value', async () => {
+  const { err } = await node.run(['kv', 'import', '--key-field', 'user', 'id', 'users.jsonl'])
+  expect(err).toMatch(/too many arguments.*put it in quotes/)
 })
 
 it('repeats a batch with one idempotency key, and uses another in the next import', async () => {

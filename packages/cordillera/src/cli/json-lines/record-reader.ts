@@ -81,6 +81,6 @@ function notJson(sample: string): CordilleraError {
   }
   const separator = { '\t': ' --ifs tab', ';': ' --ifs semicolon' }[delimiter] ?? ''
   return badRequest(
-    `the input looks like CSV, but must be JSON; install Miller, and convert it with: mlr -S --icsv${separator} --ojsonl cat FILE`,
+    `the input looks like CSV, but must be JSON; save it as UTF-8, install Miller, and import the output of: mlr -S --icsv${separator} --ojsonl cat FILE`,
   )
 }
