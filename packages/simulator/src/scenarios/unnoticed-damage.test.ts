@@ -1,3 +1,4 @@
+import { isRightHalf } from '@cordillera/replicas'
 import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { WatchFixture } from '../testing/watch-fixture.js'
@@ -58,5 +59,32 @@ test('a replica is replaced if the state database is older than its first snapsh
   const { replicaId, shared } = world.replicaOf(machine, 'a')!
   expect(replicaId).toBeGreaterThan(lost)
   expect(shared.stateStore.get(`${PREFIX}a`)?.version).toBe(version)
+  expect([...world.cluster.failures, ...world.cluster.checker.violations]).toEqual([])
+})
+
+test('an older state database does not revive a removed replica, whose votes are gone with its log', async () => {
+  const world = await WatchFixture.start({ ranges: 1, limits: { stateFlushMs: 1e9 } })
+  const machine = world.cluster.machines[2]!
+  const left = world.rangeOf('a')
+  const split = world.node.placement.startOperator({ kind: 'split', rangeId: left, key: `${PREFIX}a` })
+  await world.until(() => world.replicaOf(machine, 'a')?.descriptor.rangeId !== left)
+  const { replicaId, descriptor, state, shared } = world.replicaOf(machine, 'a')!
+  // A right half that has applied nothing may start with a new log.
+  expect(isRightHalf(state)).toBe(true)
+  await world.settle(shared.stateStore.flush())
+  const older = machine.engine.clone()
+  await world.settle(split)
+  await world.put('a', 'kept')
+  await removeReplica(world, machine, descriptor.rangeId)
+  // The node updates its replica list file at least once a second.
+  await world.pass(3_000)
+
+  machine.crash('killed')
+  machine.hasBadDisk = true
+  machine.engine = older
+  machine.start()
+  await world.until(() => machine.status.kind === 'up')
+  expect(machine.replicas.map((replica) => replica.replicaId)).not.toContain(replicaId)
+  await world.until(() => machine.replicas.length > 0)
   expect([...world.cluster.failures, ...world.cluster.checker.violations]).toEqual([])
 })
