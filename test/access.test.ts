@@ -8,7 +8,7 @@ import { inspect, promisify } from 'node:util'
 import { gunzipSync } from 'node:zlib'
 import type { Keyspaces, RangesPage, ScanAnswer } from '@cordillera/api'
 import { connect } from 'cordillera'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { bin, LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
 import { asHttpRequest, grants, isAllowed, KEYSPACES, operations, ROLES, runOnClient } from './support/access-model.js'
@@ -131,7 +131,7 @@ test('HTTP and connect() allow what a naive model allows, and a denial changes n
     ops: fc.array(operations, { minLength: 8 }),
   })
   let count = 0
-  const property = fc.asyncProperty(drawnGrants, fc.tuple(user, user), async (given, drawnUsers) => {
+  const property = fc.property(drawnGrants, fc.tuple(user, user), async (given, drawnUsers) => {
     const known = new Set(given.map(({ role }) => role))
     await Promise.all(
       given.map(({ prefix, ...grant }) =>

@@ -1,5 +1,5 @@
 import { connect, open } from 'cordillera'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compareWithModel, programs, type Target } from './support/api-model.js'
 import { inRealTime } from './support/lifecycle-model.js'
@@ -13,7 +13,7 @@ const SCALE = process.env.CORDILLERA_SEED === 'random' ? 10 : 1
 const TIMEOUT_MS = 180_000 * SCALE
 
 function compare(target: Target, runs: number): Promise<void> {
-  const property = fc.asyncProperty(programs, (program) => compareWithModel(target, program))
+  const property = fc.property(programs, (program) => compareWithModel(target, program))
   // The time limit ends the shrinking of a failed program, so that the test can still print it.
   const limit = { interruptAfterTimeLimit: TIMEOUT_MS * 0.8, markInterruptAsFailure: true }
   return fc.assert(property, { numRuns: runs * SCALE, ...limit })

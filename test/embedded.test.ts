@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { ClassicLevel } from 'classic-level'
 import { type Cordillera, connect, type OpenOptions, open } from 'cordillera'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { freePorts } from '../tools/local-cluster.js'
 import { compiled } from '../tools/paths.js'
@@ -30,7 +30,7 @@ test('iterators match classic-level for any keys and bounds', async () => {
     { requiredKeys: [] },
   )
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.uniqueArray(key, { maxLength: 20, selector: (k) => k.toString('hex') }),
       fc.array(options, { maxLength: 6 }),
       async (keys, all) => {

@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
 import { connect } from 'cordillera'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { bin } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
@@ -48,7 +48,7 @@ async function expectAnyEntryToRoundTrip({ url, peerAddress }: { url: string; pe
   const source = connect<Buffer, Buffer>(peerAddress, { keyspace: 'source', ...options })
   const target = connect<Buffer, Buffer>(peerAddress, { keyspace: 'target', ...options })
   const puts = fc.array(anyPut(anyBytes), { minLength: 200 })
-  const property = fc.asyncProperty(anyPut(fc.constant(Buffer.alloc(0))), puts, async (ofEmptyKey, others) => {
+  const property = fc.property(anyPut(fc.constant(Buffer.alloc(0))), puts, async (ofEmptyKey, others) => {
     await Promise.all([source.clear(), target.clear()])
     await source.batch([ofEmptyKey, ...others].map((put) => ({ type: 'put' as const, ...put })))
     const exported = await kv(url, ['export', '--keyspace', 'source'])

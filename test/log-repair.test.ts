@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import { open, repair } from 'cordillera'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compiled } from '../tools/paths.js'
 import type { Call } from './support/crashing-writer.js'
@@ -45,7 +45,7 @@ test.each([
   ['one range gives back a state that once existed', ['reopen']],
   ['several ranges gives a database that works', ['reopen', 'split', 'split']],
 ] as const)('the repair of a damaged log with %s', { timeout: sized(180_000, 3_600_000) }, async (_, rare) => {
-  const property = fc.asyncProperty(roundsOf(rare), async ([first, second, third]) => {
+  const property = fc.property(roundsOf(rare), async ([first, second, third]) => {
     const location = scratchDirectory()
     const split: Call[] = (['put', 'split', 'put'] as const).map((kind) => ({ kind, key: 'b/', other: '' }))
     let allowed = ['[]']

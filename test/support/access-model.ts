@@ -1,5 +1,5 @@
 import type { Cordillera } from 'cordillera'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 /** Random grants and operations, how to run them, and a naive model of their permissions. */
 

@@ -1,5 +1,5 @@
 import type { Changes, Cordillera, Lock } from 'cordillera'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect } from 'vitest'
 
 /**

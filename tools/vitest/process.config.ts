@@ -20,7 +20,7 @@ export default defineConfig({
     // A test waits for about a third of its time. `freePorts` has ports for four workers.
     maxWorkers: Math.min(4, availableParallelism() + 1),
     sequence: { sequencer: SlowestFirstSequencer },
-    experimental: { fsModuleCache: true },
+    fsModuleCache: true,
     testTimeout: 180_000,
     hookTimeout: 60_000,
     teardownTimeout: 20_000,

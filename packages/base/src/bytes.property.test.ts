@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { ByteReader, ByteWriter } from './bytes.js'
 import { CordilleraError } from './errors.js'
@@ -15,8 +15,8 @@ const field = fc.oneof(
 )
 
 describe('ByteWriter and ByteReader', () => {
-  it('round-trip any sequence of fields', () => {
-    fc.assert(
+  it('round-trip any sequence of fields', async () => {
+    await fc.assert(
       fc.property(fc.array(field, { maxLength: 30 }), (fields) => {
         const writer = new ByteWriter(1)
         for (const { kind, value } of fields) (writer[kind] as (v: unknown) => unknown).call(writer, value)
@@ -36,9 +36,9 @@ describe('ByteWriter and ByteReader', () => {
     )
   })
 
-  it('throw only CORRUPT on malformed input and never read past the end', () => {
+  it('throw only CORRUPT on malformed input and never read past the end', async () => {
     const kinds = ['u8', 'u32', 'u53', 'varint', 'bytes', 'key', 'text'] as const
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 60 }),
         fc.array(fc.constantFrom(...kinds), { maxLength: 20 }),

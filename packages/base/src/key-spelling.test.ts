@@ -1,12 +1,12 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { keyFromBytes, keyFromText } from './key.js'
 import { showKey, tryParseKey } from './key-spelling.js'
 
 const pieces = fc.constantFrom(...'\\x41X% \x00\xff\r/', '\xc3\xa9', '\xc2\xa0', '\xe2\x80\xae', '\xef\xbb\xbf')
 
-it('reads back every key that it shows, and shows no hidden character', () => {
-  fc.assert(
+it('reads back every key that it shows, and shows no hidden character', async () => {
+  await fc.assert(
     fc.property(fc.oneof(fc.string({ unit: pieces }), fc.uint8Array().map(keyFromBytes)), (key) => {
       expect(tryParseKey(showKey(key))).toBe(key)
       expect(showKey(key)).not.toMatch(/[\p{Cc}\p{Cf}]|^\s|\s$/u)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { ManualClock } from './manual-clock.js'
 import { MemoryBudget, type MemoryPool, type MemoryReservation, SMALL_CALL_BYTES } from './memory-budget.js'
@@ -103,7 +103,7 @@ describe('calls that grow in steps, without a deadline,', () => {
 
   const check = (run: (memory: MemoryReservation, steps: number[]) => Promise<void>) =>
     fc.assert(
-      fc.asyncProperty(calls, async (calls) => {
+      fc.property(calls, async (calls) => {
         const { budget } = setUp()
         const running = calls.map(async ({ pool, user, steps }) => {
           const memory = budget.pool(String(pool)).open(user)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { type Parse, readField } from './parse-input.js'
 import { mebibytes, roughDuration } from './phrases.js'
@@ -85,8 +85,8 @@ it.each([
 })
 
 describe('the forms of release 0.1.0 keep their meaning', () => {
-  function expectSame(amounts: RegExp, units: Record<string, number>, parse: Parse<number>): void {
-    fc.assert(
+  async function expectSame(amounts: RegExp, units: Record<string, number>, parse: Parse<number>): Promise<void> {
+    await fc.assert(
       fc.property(fc.stringMatching(amounts), fc.constantFrom(...Object.keys(units)), (amount, unit) => {
         expect(parse(amount + unit)).toBe(Math.round(Number(amount) * units[unit]!))
       }),
@@ -94,20 +94,20 @@ describe('the forms of release 0.1.0 keep their meaning', () => {
     )
   }
 
-  it('in flags', () => {
+  it('in flags', async () => {
     const timeUnits = { '': 1_000, ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 }
-    expectSame(/^\d{1,9}(\.\d+)?$/, timeUnits, seconds)
+    await expectSame(/^\d{1,9}(\.\d+)?$/, timeUnits, seconds)
     const sizeUnits = { '': 1, kB: 1e3, KB: 1e3, MB: 1e6, GB: 1e9, kiB: 1_024, KiB: 1_024, MiB: MIB, GiB: 2 ** 30 }
-    expectSame(/^\d{1,12}(\.\d+)?$/, sizeUnits, size({ isRate: true }))
-    expectSame(/^\d{1,15}$/, { '': 1 }, duration({ bareUnit: 'ms' }))
-    expectSame(/^\d{1,9}$/, { '': 1 }, sizeInMiB(0, 1e9))
-    expectSame(/^\d{1,9}$/, { '': 1 }, wholeNumber({}))
+    await expectSame(/^\d{1,12}(\.\d+)?$/, sizeUnits, size({ isRate: true }))
+    await expectSame(/^\d{1,15}$/, { '': 1 }, duration({ bareUnit: 'ms' }))
+    await expectSame(/^\d{1,9}$/, { '': 1 }, sizeInMiB(0, 1e9))
+    await expectSame(/^\d{1,9}$/, { '': 1 }, wholeNumber({}))
   })
 
-  it('in the console', () => {
+  it('in the console', async () => {
     const amounts = /^\d{0,6}\.?\d{1,4}$/
     const timeUnits = { ' MS': 1, S: 1_000, ' min': 60_000, MIN: 60_000, '  H': 3_600_000, ' d ': 86_400_000 }
-    expectSame(amounts, timeUnits, duration({}))
-    expectSame(amounts, { ' b': 1, B: 1, kib: 1_024, ' Mib': MIB, GIB: 2 ** 30, ' TiB': 2 ** 40 }, size({}))
+    await expectSame(amounts, timeUnits, duration({}))
+    await expectSame(amounts, { ' b': 1, B: 1, kib: 1_024, ' Mib': MIB, GIB: 2 ** 30, ' TiB': 2 ** 40 }, size({}))
   })
 })

@@ -1,13 +1,13 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { formatSetting, settingParser } from './setting-text.js'
 
 const parse = (name: string, text: string) => settingParser(name, { type: 'integer' })(text)
 
-it('reads back every setting that it shows, and reads a bare number as the HTTP API does', () => {
+it('reads back every setting that it shows, and reads a bare number as the HTTP API does', async () => {
   const names = fc.constantFrom('splitBytes', 'copyBytesPerSec', 'afterMs', 'pausedUntilMs', 'replicas')
   const scaled = fc.tuple(fc.nat(5_000), fc.constantFrom(1, 1_000, 1_024, 60_000, 2 ** 30)).map(([a, b]) => a * b)
-  fc.assert(
+  await fc.assert(
     fc.property(names, fc.oneof(scaled, fc.maxSafeNat()), (name, value) => {
       expect(parse(name, formatSetting(name, value))).toBe(value)
       expect(parse(name, `${value}`)).toBe(value)

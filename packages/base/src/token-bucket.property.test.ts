@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { BURST_MS, TokenBucket } from './token-bucket.js'
 
@@ -7,8 +7,8 @@ const pieces = fc.array(fc.record({ bytes: fc.integer({ min: 1, max: 5_000 }), p
   maxLength: 60,
 })
 
-it('keeps order, and never exceeds the rate by more than a burst and a chunk', () => {
-  fc.assert(
+it('keeps order, and never exceeds the rate by more than a burst and a chunk', async () => {
+  await fc.assert(
     fc.property(pieces, fc.integer({ min: 100, max: 20_000 }), (list, bytesPerSec) => {
       const bucket = new TokenBucket(bytesPerSec)
       let nowMs = 0

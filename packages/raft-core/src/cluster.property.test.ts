@@ -1,5 +1,5 @@
 import { SeededRandom } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { EntryType } from './entry.js'
 import { membersOf, recover, runSchedule, scheduleOf } from './testing/schedule.js'
@@ -94,9 +94,11 @@ function clusterOf({
 }
 
 describe('a group in a virtual network', () => {
-  it('keeps every invariant under any schedule, and serves again when the faults stop', { timeout: 900_000 }, () => {
+  it('keeps every invariant under any schedule, and serves again when the faults stop', {
+    timeout: 900_000,
+  }, async () => {
     const seen = { committed: 0, reads: 0, terms: 0, replaced: 0, changes: 0, snapshots: 0 }
-    fc.assert(
+    await fc.assert(
       fc.property(scenario, (input) => {
         const cluster = clusterOf(input)
         runSchedule(cluster, input.actions)

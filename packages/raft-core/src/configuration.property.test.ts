@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   type ConfChangeStep,
@@ -54,9 +54,9 @@ function sorted(configuration: Configuration | string): Configuration | string {
 }
 
 describe('a configuration change', () => {
-  it('matches the reference implementation over random sequences of changes', () => {
+  it('matches the reference implementation over random sequences of changes', async () => {
     const seen = new Set<string>()
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.tuple(fc.array(step, { maxLength: 4 }), fc.boolean()), { maxLength: 12 }), (changes) => {
         let configuration: Configuration = { voters: [1, 2, 3], outgoing: [], learners: [] }
         for (const [steps, leaves] of changes) {
@@ -105,8 +105,8 @@ describe('a configuration change', () => {
     }
   })
 
-  it('keeps the quorums of adjacent configurations intersecting', () => {
-    fc.assert(
+  it('keeps the quorums of adjacent configurations intersecting', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { minLength: 1, maxLength: 4 }), fc.nat(63), fc.nat(63), (steps, a, b) => {
         const old: Configuration = { voters: [1, 2, 3], outgoing: [], learners: [4, 5] }
         const joint = changeConfiguration(old, steps)

@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { decodeEntry, ENTRY_HEADER_BYTES, EntryType, entryPayload, sealEntry } from './entry.js'
 
@@ -18,8 +18,8 @@ const sealed = fc
   })
 
 describe('an entry', () => {
-  it('round-trips in a sequence of concatenated entries', () => {
-    fc.assert(
+  it('round-trips in a sequence of concatenated entries', async () => {
+    await fc.assert(
       fc.property(fc.array(sealed, { maxLength: 5 }), (all) => {
         const bytes = Buffer.concat(all.map(({ entry }) => entry.bytes))
         let offset = 0
@@ -35,13 +35,13 @@ describe('an entry', () => {
     )
   })
 
-  it('either decodes within bounds or throws CORRUPT, for any input', () => {
+  it('either decodes within bounds or throws CORRUPT, for any input', async () => {
     const mutated = fc.tuple(sealed, fc.nat(80), fc.nat(255), fc.nat(80)).map(([{ entry }, at, value, length]) => {
       const bytes = Buffer.from(entry.bytes)
       bytes[at % bytes.length] = value
       return bytes.subarray(0, length)
     })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(fc.uint8Array({ maxLength: 60 }), mutated), fc.nat(70), (bytes, offset) => {
         try {
           const { bytes: own } = decodeEntry(bytes, offset)

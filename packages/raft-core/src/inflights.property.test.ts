@@ -1,14 +1,14 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { Inflights } from './inflights.js'
 
 describe('Inflights', () => {
-  it('behaves like a plain list of unacknowledged messages', () => {
+  it('behaves like a plain list of unacknowledged messages', async () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant('add' as const), by: fc.integer({ min: 1, max: 3 }), bytes: fc.nat(100) }),
       fc.record({ kind: fc.constant('free' as const), by: fc.nat(8), bytes: fc.constant(0) }),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 200, size: 'max' }), (steps) => {
         const inflights = new Inflights()
         let twin: { index: number; bytes: number }[] = []

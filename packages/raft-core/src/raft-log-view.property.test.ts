@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from './entry.js'
 import { RaftLogView } from './raft-log-view.js'
@@ -9,13 +9,13 @@ function entry(index: number, term: number): Entry {
 }
 
 describe('RaftLogView', () => {
-  it('behaves like an array and never reports unsynced entries as durable', () => {
+  it('behaves like an array and never reports unsynced entries as durable', async () => {
     const step = fc.record({
       kind: fc.constantFrom('append', 'replace', 'take', 'sync'),
       a: fc.nat(20),
       b: fc.integer({ min: 1, max: 4 }),
     })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 120, size: 'max' }), (steps) => {
         const disk = new CrashableLog()
         const log = new RaftLogView(disk)
@@ -43,7 +43,7 @@ describe('RaftLogView', () => {
           }
           expect([log.lastIndex, log.lastTerm]).toEqual([twin.length, twin.at(-1) ?? 0])
           for (let index = 1; index <= twin.length + 1; index++) expect(log.termAt(index)).toBe(twin[index - 1])
-          for (let from = 1; from <= twin.length; ) {
+          for (let from = 1; from <= twin.length;) {
             const found = log.slice(from, twin.length, a * 10)!
             found.forEach((each, at) => {
               expect([each.index, each.term]).toEqual([from + at, twin[from + at - 1]])

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, PROTOCOL_NEWEST } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { applyEntry } from './apply/apply-entry.js'
 import { RangeMetadata } from './apply/range-metadata.js'
@@ -120,16 +120,16 @@ function decoded<T>(decode: () => T): T | undefined {
 const runs = { numRuns: 2000 }
 
 describe('codecs', () => {
-  it('round-trip descriptors', () => {
-    fc.assert(
+  it('round-trip descriptors', async () => {
+    await fc.assert(
       fc.property(descriptor, (d) => {
         expect(decodeDescriptor(encodeDescriptor(d, PROTOCOL_NEWEST))).toEqual(d)
       }),
     )
   })
 
-  it('round-trip write blocks', () => {
-    fc.assert(
+  it('round-trip write blocks', async () => {
+    await fc.assert(
       fc.property(block, (b) => {
         const guards = b.commands.flatMap((command) => {
           const step = command.kind === 'transaction' ? command.step : undefined
@@ -147,16 +147,16 @@ describe('codecs', () => {
     )
   })
 
-  it('detect whether a block has a put', () => {
-    fc.assert(
+  it('detect whether a block has a put', async () => {
+    await fc.assert(
       fc.property(block, (b) => {
         expect(holdsPut(encodeBlock(b))).toBe(b.commands.some(({ kind }) => kind === 'put'))
       }),
     )
   })
 
-  it('reject malformed descriptors, and accept only those that round-trip', () => {
-    fc.assert(
+  it('reject malformed descriptors, and accept only those that round-trip', async () => {
+    await fc.assert(
       fc.property(spoilt(descriptor.map((d) => encodeDescriptor(d, PROTOCOL_NEWEST))), (bytes) => {
         const d = decoded(() => decodeDescriptor(bytes))
         if (d !== undefined) expect(decodeDescriptor(encodeDescriptor(d, PROTOCOL_NEWEST))).toEqual(d)
@@ -165,8 +165,8 @@ describe('codecs', () => {
     )
   })
 
-  it('reject the same write blocks when checking and when decoding', () => {
-    fc.assert(
+  it('reject the same write blocks when checking and when decoding', async () => {
+    await fc.assert(
       fc.property(spoilt(block.map(encodeBlock)), (bytes) => {
         const b = decoded(() => decodeWriteBlock(bytes))
         const header = decoded(() => checkWriteBlock(bytes))
@@ -177,11 +177,11 @@ describe('codecs', () => {
     )
   })
 
-  it('reject malformed stored values', () => {
+  it('reject malformed stored values', async () => {
     const stored = fc
       .tuple(fc.integer({ min: 1, max: 2 ** 52 }), value, fc.option(fc.nat(2 ** 52 - 1), { nil: undefined }))
       .map(([version, bytes, lives]) => encodeStoredValue(version, bytes, lives && version + lives))
-    fc.assert(
+    await fc.assert(
       fc.property(spoilt(stored), (bytes) => {
         const v = decoded(() => decodeStoredValue(bytes))
         if (v !== undefined) expect(Buffer.compare(encodeStoredValue(v.version, v.value, v.expiresAt), bytes)).toBe(0)
@@ -202,8 +202,8 @@ describe('applying an entry', () => {
     idempotencyRecordOf: () => undefined,
   })
 
-  it('matches a naive model that filters whole blocks and concatenates them', () => {
-    fc.assert(
+  it('matches a naive model that filters whole blocks and concatenates them', async () => {
+    await fc.assert(
       fc.property(fc.array(plainBlock, { maxLength: 5 }), (blocks) => {
         const { writes, results } = applyEntry(newView(), joinBlocks(0, 4, blocks.map(encodeBlock)))
         const accepted = blocks.filter(
@@ -232,8 +232,8 @@ describe('applying an entry', () => {
     )
   })
 
-  it('gives the same writes and dedup table on every replica', () => {
-    fc.assert(
+  it('gives the same writes and dedup table on every replica', async () => {
+    await fc.assert(
       fc.property(fc.array(block, { maxLength: 5 }), (blocks) => {
         const payload = joinBlocks(0, 4, blocks.map(encodeBlock))
         const [here, there] = [newView(), newView()]
@@ -243,9 +243,9 @@ describe('applying an entry', () => {
     )
   })
 
-  it('refuses a malformed payload', () => {
+  it('refuses a malformed payload', async () => {
     const payload = fc.array(block, { maxLength: 3 }).map((blocks) => joinBlocks(0, 4, blocks.map(encodeBlock)))
-    fc.assert(
+    await fc.assert(
       fc.property(spoilt(payload), (bytes) => {
         decoded(() => applyEntry(newView(), bytes))
       }),

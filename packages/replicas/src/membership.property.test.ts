@@ -1,6 +1,6 @@
 import { type ConfChangeStep, changeConfiguration, isJoint, leaveJoint } from '@cordillera/raft-core'
 import type { Descriptor, ReplicaChange } from '@cordillera/ranges'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { changeDescriptor, configurationOf, isSurelyRemoved, leaveDescriptor, stepsOf } from './membership.js'
 
@@ -21,9 +21,9 @@ function sorted(ids: readonly number[]): number[] {
   return [...ids].sort((a, b) => a - b)
 }
 
-it('a descriptor follows its configuration, keeps its nodes, and counts every change', () => {
+it('a descriptor follows its configuration, keeps its nodes, and counts every change', async () => {
   let joint = 0
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.array(step, { maxLength: 4 }), { maxLength: 10 }), (all) => {
       let descriptor = first
       let configuration = configurationOf(first)

@@ -1,7 +1,7 @@
 import { CordilleraError, ManualClock, SeededRandom, silentLogger, type Version } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import { RangeDirectory } from '@cordillera/rpc'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { defaultRouterLimits, Router } from './index.js'
 import { RecordedSnapshots, range } from './testing/recorded-calls.js'
@@ -55,8 +55,8 @@ function setUp(seed: number, chosen: Faults) {
   return { clock, random, cluster, router }
 }
 
-test('a write runs at most once, and its answer is correct', () => {
-  fc.assert(
+test('a write runs at most once, and its answer is correct', async () => {
+  await fc.assert(
     fc.property(fc.integer(), faults, (seed, chosen) => {
       const { clock, random, cluster, router } = setUp(seed, chosen)
       const answers: (CordilleraError | Version)[][] = []
@@ -96,8 +96,8 @@ test('a write runs at most once, and its answer is correct', () => {
   )
 })
 
-test('chained puts take effect in order, through retries and splits', () => {
-  fc.assert(
+test('chained puts take effect in order, through retries and splits', async () => {
+  await fc.assert(
     fc.property(fc.integer(), faults, (seed, chosen) => {
       const { clock, random, cluster, router } = setUp(seed, chosen)
       const chains = Array.from({ length: 25 }, () => {
@@ -122,8 +122,8 @@ test('chained puts take effect in order, through retries and splits', () => {
   )
 })
 
-test('a cluster that has recovered serves everything again', () => {
-  fc.assert(
+test('a cluster that has recovered serves everything again', async () => {
+  await fc.assert(
     fc.property(fc.integer(), faults, (seed, chosen) => {
       const { clock, random, cluster, router } = setUp(seed, chosen)
       const put = (deadlineMs: number): unknown[] => {
@@ -151,7 +151,7 @@ test('a cluster that has recovered serves everything again', () => {
 test('a scan over ranges agrees with a sorted map', async () => {
   const bound = fc.option(fc.string({ unit: fc.constantFrom('a', 'f', 'm', 'z'), maxLength: 2 }))
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.record({
         seed: fc.integer(),
         chosen: faults,

@@ -1,5 +1,5 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { PeerHandlers } from './peer-handlers.js'
 import { PeerLinks } from './peer-links.js'
@@ -166,7 +166,7 @@ describe('two nodes', () => {
     let answered = 0
     let lost = 0
     await fc.assert(
-      fc.asyncProperty(fc.array(steps, { minLength: 20, maxLength: 150 }), async (all) => {
+      fc.property(fc.array(steps, { minLength: 20, maxLength: 150 }), async (all) => {
         const model = new LinkModel()
         await model.start()
         for (const step of all) model.run(step)

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import * as bytes from './bytes.js'
 
@@ -19,8 +19,8 @@ const pieces = fc.constantFrom(
 )
 const anyBytes = fc.oneof(fc.string({ unit: pieces }), fc.uint8Array().map(bytes.fromArray))
 
-it('encodes bytes as Node.js does, and edits as text only what survives it', () => {
-  fc.assert(
+it('encodes bytes as Node.js does, and edits as text only what survives it', async () => {
+  await fc.assert(
     fc.property(anyBytes, (value) => {
       expect(bytes.toBase64url(value)).toBe(Buffer.from(value, 'latin1').toString('base64url'))
       expect(bytes.fromBase64url(bytes.toBase64url(value))).toBe(value)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { itemOf, KEYS_PER_SCAN, LOCKS_KEYSPACE, listFolder, type TreeItem, tryReadLock } from './key-tree.js'
 
@@ -6,7 +6,7 @@ async function listAll(keys: readonly string[], prefix: string, limit: number) {
   const sorted = [...new Set(keys)].sort()
   const items: TreeItem[] = []
   let scans = 0
-  for (let start: string | undefined = prefix; start !== undefined; ) {
+  for (let start: string | undefined = prefix; start !== undefined;) {
     const listing = await listFolder({ keyspace: 'default', prefix, start }, async (from, end) => {
       scans++
       const found = sorted.filter((key) => key >= from && (end === undefined || key < end))
@@ -27,7 +27,7 @@ it('makes folders of sublevels, slashes, colons and the parts of a lock', () => 
 it('reaches every key exactly once, whatever the size of a scan', () => {
   const key = fc.string({ unit: fc.constantFrom('a', '/', ':', '!', '\xff', '\x00'), minLength: 1, maxLength: 5 })
   return fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.uniqueArray(key, { maxLength: 40, size: 'max' }),
       fc.integer({ min: 1, max: 5 }),
       async (keys, limit) => {

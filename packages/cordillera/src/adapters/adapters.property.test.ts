@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { MemoryStore as MemoryLimits, type Options, type Store } from 'express-rate-limit'
 import type { Store as Sessions } from 'express-session'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import Keyv5 from 'keyv'
 import { createStorage, type Storage } from 'unstorage'
 import fsDriver from 'unstorage/drivers/fs-lite'
@@ -70,7 +70,7 @@ async function compare<Subject>(
 ): Promise<void> {
   await db.open()
   await pause()
-  for (const [step, run] of fc.sample(fc.oneof(...calls), { seed: 1, numRuns: STEPS }).entries()) {
+  for (const [step, run] of (await fc.sample(fc.oneof(...calls), { seed: 1, numRuns: STEPS })).entries()) {
     expect(await run(ours), `step ${step}: ${run}`).toEqual(await run(control))
     if (step % 20 === 19) await pause()
     if (step % 90 === 89) await db.close().then(() => db.open())

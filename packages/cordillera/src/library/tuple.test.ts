@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it, onTestFinished } from 'vitest'
 import { type Cordillera, connect, open, type Sublevel } from '../index.js'
 import { freeAddress } from '../testing/free-address.js'
@@ -53,7 +53,7 @@ it.each(Object.keys(databases))('a prefix matches whole parts in every call of %
 it('a prefix selects exactly the keys that start with its parts', async () => {
   const db = await opened(open<Key>(':memory:', tuple))
   const key = fc.array(fc.constantFrom<Key>('', '\0', 'a', 'a\0', 'a\0a', 'aa', 0, -1, 0.5), { maxLength: 3 })
-  const selects = fc.asyncProperty(fc.array(key, { minLength: 20 }), key, async (keys, prefix) => {
+  const selects = fc.property(fc.array(key, { minLength: 20 }), key, async (keys, prefix) => {
     await fill(db, keys)
     const expected = (await db.keys().all()).filter((one) => prefix.every((part, i) => part === one[i]))
     expect(await db.keys({ prefix }).all()).toEqual(expected)

@@ -1,6 +1,6 @@
 import { inspect } from 'node:util'
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { addExtension } from 'msgpackr'
 import { expect, it, vi } from 'vitest'
 import { MSGPACK } from './msgpack.js'
@@ -9,7 +9,7 @@ const { encode, decode } = MSGPACK
 const copyOf = (value: unknown) => decode(encode(value))
 const fromHex = (hex: string) => decode(Buffer.from(hex.replaceAll(' ', ''), 'hex'))
 
-it('returns nested values as they went in', () => {
+it('returns nested values as they went in', async () => {
   const name = fc.oneof(fc.string(), fc.constantFrom('constructor', 'toJSON', 'hasOwnProperty'))
   const { value } = fc.letrec((tie) => ({
     value: fc.oneof(
@@ -30,7 +30,7 @@ it('returns nested values as they went in', () => {
   }))
   // Unlike a deep comparison, the printed form also shows the order of entries.
   const print = (value: unknown) => inspect(value, { depth: null, maxArrayLength: null, maxStringLength: null })
-  fc.assert(
+  await fc.assert(
     fc.property(value, (value) => void expect(print(copyOf(value))).toBe(print(value))),
     { numRuns: 500 },
   )

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { decodeTuple, encodeTuple, type TuplePart } from './tuple.js'
 
@@ -25,15 +25,15 @@ function compare(a: TuplePart[], b: TuplePart[]): number {
   return orders.find((order) => order !== 0) ?? Math.sign(a.length - b.length)
 }
 
-it('returns every key as it was written', () => {
-  fc.assert(
+it('returns every key as it was written', async () => {
+  await fc.assert(
     fc.property(tuple, (key) => void expect(decodeTuple(encodeTuple(key))).toStrictEqual(key)),
     { numRuns: 1000 },
   )
 })
 
-it('sorts keys part by part and numbers by value, and never confuses two keys', () => {
-  fc.assert(
+it('sorts keys part by part and numbers by value, and never confuses two keys', async () => {
+  await fc.assert(
     fc.property(tuple, tuple, tuple, (shared, ...ends) => {
       const [a, b] = [shared.concat(ends[0]), shared.concat(ends[1])]
       expect(Buffer.compare(encodeTuple(a), encodeTuple(b))).toBe(compare(a, b))

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { CallLatches, type ClearLatch } from './call-latches.js'
 
@@ -84,12 +84,12 @@ it('a clear waits for reads in it and for spans that overlap it', () => {
   expect(started).toEqual(['span'])
 })
 
-it('orders clears and writes as if each waited for all earlier clears that it overlaps', () => {
+it('orders clears and writes as if each waited for all earlier clears that it overlaps', async () => {
   const letter = fc.constantFrom(...'abcdefgh')
   const calls = fc.array(fc.record({ kind: fc.constantFrom('clear', 'write', 'end'), a: letter, b: letter }), {
     size: 'medium',
   })
-  fc.assert(
+  await fc.assert(
     fc.property(calls, (steps) => {
       const latches = new CallLatches()
       const all: { start: string; end: string; latch?: ClearLatch; phase: 'waiting' | 'started' | 'ended' }[] = []

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Status } from '../errors.js'
 import { parseRequests, toJson } from './json.js'
@@ -39,15 +39,15 @@ test('a JSON body may begin with a byte order mark', () => {
   expect(parse(types[0]!, '\ufeff{}')).toEqual(parse(types[0]!, '{}'))
 })
 
-test('every message survives protobuf and JSON', () => {
+test('every message survives protobuf and JSON', async () => {
   const property = fc.property(samples, ({ type, message }) => {
     expect(decodeRequest(type, encode(type, message), count)).toEqual(message)
     expect(parse(type, JSON.stringify(toJson(type, message)))).toEqual([message])
   })
-  fc.assert(property, { numRuns: 300 })
+  await fc.assert(property, { numRuns: 300 })
 })
 
-test('a damaged message decodes or is an invalid argument', () => {
+test('a damaged message decodes or is an invalid argument', async () => {
   const property = fc.property(samples, fc.nat(), fc.nat(255), fc.boolean(), ({ type, message }, at, byte, isJson) => {
     const bytes = isJson ? Buffer.from(JSON.stringify(toJson(type, message))) : encode(type, message)
     bytes[at % bytes.length] = byte
@@ -58,7 +58,7 @@ test('a damaged message decodes or is an invalid argument', () => {
       expect(error).toMatchObject({ code: Status.INVALID_ARGUMENT })
     }
   })
-  fc.assert(property, { numRuns: 500 })
+  await fc.assert(property, { numRuns: 500 })
 })
 
 test('negative numbers take ten bytes, and filters may be packed', () => {

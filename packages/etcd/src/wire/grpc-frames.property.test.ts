@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { encodeFrame, GrpcFrameReader } from './grpc-frames.js'
 import { METHODS } from './methods.js'
@@ -7,9 +7,9 @@ import { encode } from './protobuf.js'
 
 const { request } = METHODS.put
 
-test('the reader finds the same messages, however the bytes are cut', () => {
+test('the reader finds the same messages, however the bytes are cut', async () => {
   const puts = fc.array(fc.constantFrom(0, 1, 300).map((length) => ({ value: Buffer.alloc(length, 7) })))
-  fc.assert(
+  await fc.assert(
     fc.property(puts, fc.integer({ min: 1, max: 700 }), (sent, step) => {
       const bytes = Buffer.concat(sent.map((put) => encodeFrame(request, put)))
       const messages: Buffer[] = []

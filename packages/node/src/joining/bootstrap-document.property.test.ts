@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import * as v from 'valibot'
 import { describe, expect, it } from 'vitest'
 import { type BootstrapDocument, bootstrapDocument, bootstrapDocumentSchema } from './bootstrap-document.js'
@@ -72,12 +72,12 @@ const corruptions: Record<string, (document: Loose) => void> = {
 }
 
 describe('a bootstrap document', () => {
-  it('survives a JSON round trip with any number of nodes and ranges', () => {
-    fc.assert(fc.property(documents, (document) => v.is(bootstrapDocumentSchema, copyOf(document))))
+  it('survives a JSON round trip with any number of nodes and ranges', async () => {
+    await fc.assert(fc.property(documents, (document) => v.is(bootstrapDocumentSchema, copyOf(document))))
   })
 
-  it.each(Object.entries(corruptions))('is invalid with %s', (_what, change) => {
-    fc.assert(
+  it.each(Object.entries(corruptions))('is invalid with %s', async (_what, change) => {
+    await fc.assert(
       fc.property(documents, (document) => {
         const corrupted = copyOf(document)
         change(corrupted)
@@ -87,7 +87,7 @@ describe('a bootstrap document', () => {
     )
   })
 
-  it('cannot be arbitrary JSON', () => {
-    fc.assert(fc.property(fc.jsonValue(), (value) => !v.is(bootstrapDocumentSchema, value)))
+  it('cannot be arbitrary JSON', async () => {
+    await fc.assert(fc.property(fc.jsonValue(), (value) => !v.is(bootstrapDocumentSchema, value)))
   })
 })

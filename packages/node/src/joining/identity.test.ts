@@ -1,7 +1,7 @@
 import { crc32 } from 'node:zlib'
 import { CordilleraError, ManualClock, SeededRandom } from '@cordillera/base'
 import { MemoryDisk } from '@cordillera/storage'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { bootstrapDocument } from './bootstrap-document.js'
 import { decodeIdentity, encodeIdentity, type Identity, readIdentity, writeIdentity } from './identity.js'
@@ -62,9 +62,9 @@ describe('the identity of a directory', () => {
     expect([...outcomes].sort()).toEqual(['founding false', 'founding true', 'joining false'])
   })
 
-  it('is rejected if any byte is corrupted', () => {
+  it('is rejected if any byte is corrupted', async () => {
     const bytes = encodeIdentity(bootstrapping)
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(bytes.length - 1), fc.integer({ min: 1, max: 255 }), (at, flip) => {
         const damaged = Uint8Array.from(bytes)
         damaged[at]! ^= flip

@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { bootstrapDocument } from './bootstrap-document.js'
 import { decodeJoinReply, decodeJoinRequest, encodeJoinMessage, type JoinReply } from './join-messages.js'
@@ -29,8 +29,8 @@ const answers: JoinReply[] = [
 ]
 
 describe('join messages', () => {
-  it('survive a round trip', () => {
-    fc.assert(
+  it('survive a round trip', async () => {
+    await fc.assert(
       fc.property(question, (asked) => {
         expect(decodeJoinRequest(encodeJoinMessage(asked))).toEqual(asked)
       }),
@@ -38,7 +38,7 @@ describe('join messages', () => {
     for (const answer of answers) expect(decodeJoinReply(encodeJoinMessage(answer))).toEqual(answer)
   })
 
-  it('are rejected with a coded error if malformed', () => {
+  it('are rejected with a coded error if malformed', async () => {
     const valid = fc.constantFrom(
       ...answers.map(encodeJoinMessage),
       encodeJoinMessage({
@@ -54,7 +54,7 @@ describe('join messages', () => {
       copy[at % copy.length] = byte
       return copy
     })
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.oneof(
           fc.uint8Array(),

@@ -1,7 +1,7 @@
 import { type Key, SeededRandom } from '@cordillera/base'
 import { WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeRequest } from '@cordillera/rpc'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { LoadSplitSampler, SAMPLES_PER_SEC } from './load-split-sampler.js'
 
@@ -64,8 +64,8 @@ function zipf(keys: number): (random: SeededRandom) => Key {
 describe('the split key', () => {
   const seeds = fc.integer({ min: 1, max: 2 ** 31 })
 
-  it('lies inside the span and leaves over a quarter of a uniform load on each side', () => {
-    fc.assert(
+  it('lies inside the span and leaves over a quarter of a uniform load on each side', async () => {
+    await fc.assert(
       fc.property(seeds, fc.integer({ min: 20, max: 5_000 }), fc.integer({ min: 1, max: 30 }), (seed, keys, stride) => {
         const draw = (random: SeededRandom): Key => user(random.below(keys))
         const load = stride * SAMPLES_PER_SEC
@@ -81,9 +81,9 @@ describe('the split key', () => {
     )
   })
 
-  it('is found for a skewed load whose hottest key gets a tenth of the requests', () => {
+  it('is found for a skewed load whose hottest key gets a tenth of the requests', async () => {
     const draw = zipf(5_000)
-    fc.assert(
+    await fc.assert(
       fc.property(seeds, (seed) => {
         const verdict = sample(600, (_, random) => read(draw(random)), seed).verdict(users)
         expect(verdict?.kind).toBe('key')
@@ -94,7 +94,7 @@ describe('the split key', () => {
     )
   })
 
-  it('agrees with a naive count over both halves of the samples', () => {
+  it('agrees with a naive count over both halves of the samples', async () => {
     const key = fc.integer({ min: 0, max: 12 }).map((i) => `b${String.fromCharCode(97 + i)}`)
     const request = fc.oneof(
       key.map((one) => [one, `${one}\x00`] as const),
@@ -103,7 +103,7 @@ describe('the split key', () => {
         .map(([one, other]) => [one < other ? one : other, `${one < other ? other : one}\x00`] as const),
     )
     const many = fc.array(request, { minLength: 512, maxLength: 560 })
-    fc.assert(
+    await fc.assert(
       fc.property(many, (requests) => {
         const verdict = sample(requests.length, (i) => scan(...requests[i]!)).verdict(all)
         const last = requests.slice(-512)

@@ -1,5 +1,5 @@
 import { assert, type NodeId, SeededRandom } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { PlacementSettings } from './cluster-state.js'
 import { explainRange } from './explain.js'
@@ -105,8 +105,8 @@ function expectEvenReplicas(cluster: ClusterModel): void {
   if (!isEven) expect(Math.max(...counts) - Math.min(...counts), `${counts}`).toBeLessThanOrEqual(2)
 }
 
-test('any cluster settles with even replicas after a bounded number of decisions', () => {
-  fc.assert(
+test('any cluster settles with even replicas after a bounded number of decisions', async () => {
+  await fc.assert(
     fc.property(shape, (drawn) => {
       const cluster = build({ ...drawn, racks: 1 })
       const decided = settle(cluster)
@@ -119,8 +119,8 @@ test('any cluster settles with even replicas after a bounded number of decisions
   )
 })
 
-test('a cluster with failure domains settles with maximum diversity', () => {
-  fc.assert(
+test('a cluster with failure domains settles with maximum diversity', async () => {
+  await fc.assert(
     fc.property(shape, (drawn) => {
       const cluster = build(drawn)
       settle(cluster)
@@ -148,9 +148,9 @@ function isInnerBalanced(cluster: ClusterModel): boolean {
   })
 }
 
-test('noise moves nothing in a balanced cluster, and little in one that cannot be balanced', () => {
+test('noise moves nothing in a balanced cluster, and little in one that cannot be balanced', async () => {
   let balanced = 0
-  fc.assert(
+  await fc.assert(
     fc.property(shape, fc.integer(), (drawn, seed) => {
       const cluster = build(drawn)
       settle(cluster)
@@ -188,8 +188,8 @@ test('a range that noise makes hot now and then sends no leadership back and for
   expect(moved).toEqual([...new Set(moved)])
 })
 
-test('each replica of a dead node is replaced exactly once', () => {
-  fc.assert(
+test('each replica of a dead node is replaced exactly once', async () => {
+  await fc.assert(
     fc.property(shape, fc.nat(), (drawn, pick) => {
       fc.pre(drawn.nodeCount >= 4 && drawn.setting === 3)
       const cluster = build({ ...drawn, racks: 1, loads: drawn.loads.map(() => 0) })
@@ -208,9 +208,9 @@ test('each replica of a dead node is replaced exactly once', () => {
   )
 })
 
-test('ranges keep a live quorum and settle as nodes join, fail, drain and leave', () => {
+test('ranges keep a live quorum and settle as nodes join, fail, drain and leave', async () => {
   const event = fc.record({ kind: fc.constantFrom('join', 'down', 'up', 'drain', 'leave', 'wait'), pick: fc.nat() })
-  fc.assert(
+  await fc.assert(
     fc.property(shape, fc.array(event, { maxLength: 12 }), (drawn, events) => {
       const cluster = build(drawn)
       for (const { kind, pick } of events) {
@@ -230,9 +230,9 @@ test('ranges keep a live quorum and settle as nodes join, fail, drain and leave'
   )
 })
 
-test('replicas never share a machine as siblings join, die and leave, and as ranges merge', () => {
+test('replicas never share a machine as siblings join, die and leave, and as ranges merge', async () => {
   const siblings = fc.array(fc.nat(), { minLength: 1, maxLength: 8 })
-  fc.assert(
+  await fc.assert(
     fc.property(shape, siblings, (drawn, picks) => {
       const cluster = build({ ...drawn, racks: 1 }, { mergeCooldownMs: 10_000 })
       const added = picks.map((pick) =>
@@ -265,8 +265,8 @@ test.each([[[1]], [[1, 2, 3]]])('sixteen processes on each of the machines %j sh
     expect(Math.abs(cluster.leadersOf(nodeId) - 6 / machines.length)).toBeLessThanOrEqual(1)
 })
 
-test('cold ranges merge as far as possible, moving replicas if needed', () => {
-  fc.assert(
+test('cold ranges merge as far as possible, moving replicas if needed', async () => {
+  await fc.assert(
     fc.property(shape, (drawn) => {
       const cluster = build({ ...drawn, racks: 1, loads: drawn.loads.map(() => 0) }, { mergeCooldownMs: 10_000 })
       // Merged ranges cool down before they merge again.

@@ -1,5 +1,5 @@
 import { SeededRandom } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { Decision } from './operator.js'
 import { ProjectedCluster } from './projected-cluster.js'
@@ -239,8 +239,8 @@ function drawCluster(
   return { cluster, random }
 }
 
-test('any mix of disks, racks, sizes and loads settles, and noise in the free space sheds little', () => {
-  fc.assert(
+test('any mix of disks, racks, sizes and loads settles, and noise in the free space sheds little', async () => {
+  await fc.assert(
     fc.property(shape, (drawn) => {
       const { cluster, random } = drawCluster(drawn, 200)
       settle(cluster)
@@ -253,8 +253,8 @@ test('any mix of disks, racks, sizes and loads settles, and noise in the free sp
   )
 })
 
-test('every cost is finite, and an empty node with room always receives', () => {
-  fc.assert(
+test('every cost is finite, and an empty node with room always receives', async () => {
+  await fc.assert(
     fc.property(shape, (drawn) => {
       const { cluster } = drawCluster({ ...drawn, racks: 1 }, 200)
       const added = cluster.addNode('rack=0')
@@ -271,8 +271,8 @@ test('every cost is finite, and an empty node with room always receives', () => 
   )
 })
 
-test('once the rules converge, no single move would relieve a disk that is too full', () => {
-  fc.assert(
+test('once the rules converge, no single move would relieve a disk that is too full', async () => {
+  await fc.assert(
     fc.property(shape, (drawn) => {
       const { cluster } = drawCluster({ ...drawn, racks: 1 }, 0)
       settle(cluster)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { effectiveReplicas, initialPlacement } from './initial-placement.js'
 import { rendezvousScore } from './rendezvous.js'
@@ -19,8 +19,8 @@ function expectEven(counts: number[]): void {
   expect(Math.max(...counts) - Math.min(...counts)).toBeLessThanOrEqual(1)
 }
 
-test('every range has its replicas on different nodes, and leaders are spread evenly', () => {
-  fc.assert(
+test('every range has its replicas on different nodes, and leaders are spread evenly', async () => {
+  await fc.assert(
     fc.property(request, ({ rangeIds, nodes, replicas }) => {
       const placement = initialPlacement({ rangeIds, nodes, replicas })
       expect([...placement.keys()]).toEqual([...rangeIds].sort((a, b) => a - b))
@@ -34,8 +34,8 @@ test('every range has its replicas on different nodes, and leaders are spread ev
   )
 })
 
-test('the order in which ranges and nodes are listed does not matter', () => {
-  fc.assert(
+test('the order in which ranges and nodes are listed does not matter', async () => {
+  await fc.assert(
     fc.property(request, ({ rangeIds, nodes, replicas }) => {
       const turned = { rangeIds: [...rangeIds].reverse(), nodes: [...nodes].reverse(), replicas }
       expect(initialPlacement(turned)).toEqual(initialPlacement({ rangeIds, nodes, replicas }))
@@ -43,8 +43,8 @@ test('the order in which ranges and nodes are listed does not matter', () => {
   )
 })
 
-test('the leaderships of a dead node spread evenly, and no others move', () => {
-  fc.assert(
+test('the leaderships of a dead node spread evenly, and no others move', async () => {
+  await fc.assert(
     fc.property(request, ({ rangeIds, nodes, replicas }) => {
       fc.pre(replicas > 1)
       const placement = initialPlacement({ rangeIds, nodes, replicas })

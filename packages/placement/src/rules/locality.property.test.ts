@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { LOCALITY_TIERS_MAX, type Locality, pairDiversity, parseLocality } from './locality.js'
 
@@ -43,9 +43,9 @@ function diversity(places: readonly Locality[]): number {
   return sum
 }
 
-test('one more pair in different outer tiers outweighs all inner tiers', () => {
+test('one more pair in different outer tiers outweighs all inner tiers', async () => {
   const places = fc.array(place, { minLength: 5, maxLength: 5 })
-  fc.assert(
+  await fc.assert(
     fc.property(places, places, (a, b) => {
       const [left, right] = [pairsApart(a), pairsApart(b)]
       const first = left.findIndex((pairs, tier) => pairs !== right[tier])

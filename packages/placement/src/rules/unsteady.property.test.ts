@@ -1,5 +1,5 @@
 import { SeededRandom } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ProjectedCluster } from './projected-cluster.js'
 import { RebalanceForecast } from './rebalance-forecast.js'
@@ -19,8 +19,8 @@ const EXAMPLES: [number, LoadPattern][] = [
   [1376738932, 'steady'],
 ]
 
-test('every forecast completes, whatever the mix of each range', () => {
-  fc.assert(
+test('every forecast completes, whatever the mix of each range', async () => {
+  await fc.assert(
     fc.property(seeds, (seed) => {
       const cluster = new RandomClusterModel(seed)
       cluster.model.addBottleneck(cluster.resource)
@@ -34,8 +34,8 @@ test('every forecast completes, whatever the mix of each range', () => {
   )
 })
 
-test('leaders end in the preferred zone, and no move ever takes one to a worse zone', () => {
-  fc.assert(
+test('leaders end in the preferred zone, and no move ever takes one to a worse zone', async () => {
+  await fc.assert(
     fc.property(seeds, patterns, (seed, pattern) => {
       const cluster = new RandomClusterModel(seed)
       const { model } = cluster
@@ -55,8 +55,8 @@ test('leaders end in the preferred zone, and no move ever takes one to a worse z
   )
 })
 
-test('a move for load names a giver that carries more than the receiver', () => {
-  fc.assert(
+test('a move for load names a giver that carries more than the receiver', async () => {
+  await fc.assert(
     fc.property(seeds, (seed) => {
       for (const { code, kind, detail } of new RandomClusterModel(seed).run(60)) {
         if (code !== 'load' || kind === 'split') continue
@@ -70,8 +70,8 @@ test('a move for load names a giver that carries more than the receiver', () => 
 
 test('ranges and operators stay bounded under any load pattern, and the rules converge after it', {
   tags: 'nightly',
-}, () => {
-  fc.assert(
+}, async () => {
+  await fc.assert(
     fc.property(seeds, patterns, (seed, pattern) => {
       const cluster = new RandomClusterModel(seed)
       expect(endure(cluster, seed, pattern).costly).toBeLessThanOrEqual(COSTLY_PER_NODE_HOUR_MAX[pattern])

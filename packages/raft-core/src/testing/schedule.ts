@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type ConfChangeStep, isJoint, peersOf } from '../configuration.js'
 import type { VirtualCluster } from './virtual-cluster.js'
 import type { VirtualReplica } from './virtual-replica.js'

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { hashedKey } from '../data/hashed-keyspace.js'
 import { keyspacePrefix, keyspaceSpan } from '../data/keyspace.js'
@@ -13,7 +13,7 @@ const request = fc.record({ ...where, start: key, end: fc.option(key) })
 const BYTES = ['', '\x00', '\x01', 'a', 'b', 'c', '\xff']
 const KEYS = BYTES.flatMap((first) => BYTES.map((second) => first + second))
 
-it('allows a span exactly if some grant covers each of its keys', () => {
+it('allows a span exactly if some grant covers each of its keys', async () => {
   const property = fc.property(grants, request, (given, { access, keyspace, start, end }) => {
     const covers = (asked: string): boolean =>
       given.some((g) => g.keyspace === keyspace && asked.startsWith(g.prefix) && [access, 'write'].includes(g.access))
@@ -27,7 +27,7 @@ it('allows a span exactly if some grant covers each of its keys', () => {
     expect(real.allows(access, whole.start + start, end === null ? whole.end : whole.start + end)).toBe(expected)
     expect(real.allows(access, whole.start + start, null)).toBe(false)
   })
-  fc.assert(property, { numRuns: 3_000 })
+  await fc.assert(property, { numRuns: 3_000 })
 })
 
 it('keeps even administrators out of the system range', () => {

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { ByteReader, ByteWriter, type Key, PROTOCOL_NEWEST, type Version } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { OUTCOME_ABORTED, OUTCOME_EXPIRED, OUTCOME_LOCKED } from '../commands/outcome.js'
 import type { Mutation, TransactionId, TransactionStep } from '../commands/transaction-command.js'
@@ -495,8 +495,8 @@ describe('transaction steps', () => {
     fc.constant({ step: 'recall' as const }),
   )
 
-  it('round-trip, and damaged bytes are rejected safely', () => {
-    fc.assert(
+  it('round-trip, and damaged bytes are rejected safely', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(key, step), { minLength: 1, maxLength: 4 }),
         number,

@@ -1,5 +1,5 @@
 import { SeededRandom, type Version } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { OUTCOME_EXPIRED, OUTCOME_FORGOTTEN } from '../commands/outcome.js'
 import { type DedupLimits, DedupTable } from './dedup-table.js'
@@ -141,8 +141,8 @@ class DedupFixture {
   }
 }
 
-it('eviction never runs an operation twice or locks a router out', () => {
-  fc.assert(
+it('eviction never runs an operation twice or locks a router out', async () => {
+  await fc.assert(
     fc.property(fc.nat(), (seed) => {
       const world = new DedupFixture(seed)
       for (let i = 0; i < 400; i++) world.step()

@@ -1,5 +1,5 @@
 import { CLIENT_IDS_FROM, CordilleraError, PROTOCOL_NEWEST } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { OUTCOME_EXPIRED, OUTCOME_FORGOTTEN } from '../commands/outcome.js'
 import { TIMESTAMPS_PER_MS } from '../data/expiry.js'
@@ -25,14 +25,14 @@ it('knows when it was last used, even by an evicted session', () => {
 })
 
 describe('the dedup table', () => {
-  it('matches a naive model and survives encoding, for any order of sequence numbers', () => {
+  it('matches a naive model and survives encoding, for any order of sequence numbers', async () => {
     const step = fc.record({
       nodeId: fc.integer({ min: 1, max: 3 }),
       lowest: fc.nat(30),
       sequence: fc.nat(40),
       outcome: fc.integer({ min: -50, max: 50 }),
     })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         let table = new DedupTable()
         const naive = new Map<number, { lowestOutstanding: number; outcomes: Map<number, number> }>()
@@ -115,11 +115,11 @@ describe('the dedup table', () => {
     }
   })
 
-  it('decodes damaged bytes to a valid table or throws CORRUPT', () => {
+  it('decodes damaged bytes to a valid table or throws CORRUPT', async () => {
     const table = new DedupTable()
     open(table, 1, 3).add(7, 70)
     const valid = new RangeMetadata(table).encode(PROTOCOL_NEWEST)
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(valid.length - 1), fc.nat(255), fc.option(fc.nat(valid.length)), (at, byte, length) => {
         const bytes = Buffer.from(valid)
         bytes[at] = byte

@@ -1,5 +1,5 @@
 import { keyFromBytes, keyFromText } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import murmurhash from 'murmurhash'
 import { describe, expect, it } from 'vitest'
 import { spanContains } from '../descriptors/descriptor.js'
@@ -49,8 +49,8 @@ describe('the hash of hashed keyspaces', () => {
     expect(murmurHash3(Buffer.from(hex, 'hex'), seed)).toBe(hash)
   })
 
-  it('matches the reference for any bytes', () => {
-    fc.assert(
+  it('matches the reference for any bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
         expect(murmurhash.v3(bytes, 0)).toBe(murmurHash3(bytes, 0))
         expect(bucketOf(keyFromBytes(bytes))).toBe((murmurHash3(bytes, 0) % 16).toString(16))
@@ -84,8 +84,8 @@ describe('a bucket', () => {
 })
 
 describe('a hashed keyspace', () => {
-  it('prefixes a key with its bucket, inside its own span', () => {
-    fc.assert(
+  it('prefixes a key with its bucket, inside its own span', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 12 }).map(keyFromBytes), (key) => {
         const stored = hashedKey(keyspacePrefix('orders', true), key)
         const bucket = bucketPrefixes('orders').filter((prefix) => stored.startsWith(prefix))

@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { spanContains } from '../descriptors/descriptor.js'
 import { keyspaceSpan } from './keyspace.js'
@@ -27,7 +27,7 @@ const narrowHolds = fc.array(
   { maxLength: 30, size: 'max' },
 )
 
-it('is exact for a few spans', () => {
+it('is exact for a few spans', async () => {
   const property = fc.property(holdsOn(SHORT_KEYS, HELD_BOUNDS_MAX / 2), holdsOn(SHORT_KEYS, 1), (holds, spans) => {
     const held = build(holds)
     expect(KEYS.map((key) => held.at(key))).toEqual(KEYS.map((key) => naive(holds, key)))
@@ -36,19 +36,19 @@ it('is exact for a few spans', () => {
       expect([held.lowestIn(span), held.highestIn(span)]).toEqual([Math.min(...versions), Math.max(0, ...versions)])
     }
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
-it('covers every hold with a bounded number of steps, and survives encoding', () => {
+it('covers every hold with a bounded number of steps, and survives encoding', async () => {
   const property = fc.property(fc.oneof(holdsOn(KEYS, 30), narrowHolds), (holds) => {
     const held = build(holds)
     expect(KEYS.filter((key) => held.at(key) > naive(holds, key))).toEqual([])
     expect(SafePoint.read(new ByteReader(held.write(new ByteWriter()).take()), HELD_BOUNDS_MAX)).toEqual(held)
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
-it('never goes back, never passes a hold, and keeps a bounded number of steps', () => {
+it('never goes back, never passes a hold, and keeps a bounded number of steps', async () => {
   const property = fc.property(fc.array(narrowHolds, { maxLength: 8 }), (rounds) => {
     let current = SafePoint.ZERO
     for (const [round, holds] of rounds.entries()) {
@@ -61,7 +61,7 @@ it('never goes back, never passes a hold, and keeps a bounded number of steps', 
     }
     expect(current.advancedTo(SafePoint.of(1_000))).toEqual(SafePoint.of(1_000))
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
 it('advances in other keyspaces, however many spans of two keyspaces are held', () => {

@@ -1,5 +1,5 @@
 import type { Key } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { spanContains } from '../descriptors/descriptor.js'
 import type { ScanBounds, ScanEntry } from './scan.js'
@@ -25,7 +25,7 @@ async function page(stored: ReadonlyMap<Key, ScanEntry>, asked: ScanBounds) {
 
 it('scanThrough matches a scan of a map with the changes applied', async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.uniqueArray(fc.tuple(key, value), { selector: ([one]) => one }),
       fc.uniqueArray(fc.tuple(key, fc.option(value)), { selector: ([one]) => one }),
       fc.record({

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { areInOrder, firstEndingAfter, type Span, spansOverlap } from './descriptor.js'
 
@@ -21,8 +21,8 @@ const span = fc
   .filter(([start, end]) => end === null || start < end)
   .map(([start, end]): Span => ({ start, end }))
 
-it('the first span that ends after a start overlaps if any span does', () => {
-  fc.assert(
+it('the first span that ends after a start overlaps if any span does', async () => {
+  await fc.assert(
     fc.property(spans, span, (ordered, one) => {
       expect(areInOrder(ordered)).toBe(true)
       expect(ordered.length < 2 || !areInOrder([...ordered].reverse())).toBe(true)

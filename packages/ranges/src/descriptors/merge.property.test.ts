@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { AdminCommand } from './admin-command.js'
 import type { Descriptor } from './descriptor.js'
@@ -166,10 +166,10 @@ class MergingRangePair {
 const action = fc.tuple(fc.nat(12), fc.nat(1_000))
 
 describe('a merge', () => {
-  it('has one outcome, however proposals are delayed or repeated', () => {
+  it('has one outcome, however proposals are delayed or repeated', async () => {
     let merges = 0
     let aborts = 0
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(action, { maxLength: 80, size: 'max' }), (actions) => {
         const pair = new MergingRangePair()
         for (const [kind, at] of actions) {

@@ -1,5 +1,5 @@
 import { keyFromText } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { chooseBound, splitBound } from './split-bound.js'
 
@@ -16,9 +16,9 @@ it.each([
   expect(splitBound(keyFromText(low), keyFromText(high))).toBe(keyFromText(bound))
 })
 
-it('a bound separates any two keys', () => {
+it('a bound separates any two keys', async () => {
   const bytes = fc.string({ unit: fc.constantFrom(...'\0\x01ab\x80\xc3\xff'), maxLength: 6 })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uniqueArray(bytes, { minLength: 2, maxLength: 2 }), (keys) => {
       const [low, high] = keys.sort() as [string, string]
       const bound = splitBound(low, high)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { DiskSpaceTracker, type SpaceMeasurement, type SpaceNeeds } from './disk-space-tracker.js'
 
@@ -71,8 +71,8 @@ test('accepted writes count before the next measurement, and flushed ones do not
   expect(space.onMeasured(free(400), NOTHING)).toBe('ample')
 })
 
-test('small changes in free space do not make the level flap', () => {
-  fc.assert(
+test('small changes in free space do not make the level flap', async () => {
+  await fc.assert(
     fc.property(
       fc.integer({ min: 0, max: 1_000 }),
       fc.array(fc.integer({ min: 0, max: 12 }), { maxLength: 50 }),

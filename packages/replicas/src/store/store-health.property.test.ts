@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { defaultStoreHealthLimits, StoreHealth } from './store-health.js'
 
@@ -26,7 +26,7 @@ function run(phases: readonly { readonly forMs: number; readonly syncMs: number 
   let beganMs = 0
   let wasHealthy = true
   for (const { forMs, syncMs } of phases) {
-    for (const untilMs = nowMs + forMs; nowMs < untilMs; ) {
+    for (const untilMs = nowMs + forMs; nowMs < untilMs;) {
       nowMs += 100
       while (nowMs - beganMs >= syncMs) {
         health.onSync(syncMs)
@@ -42,8 +42,8 @@ function run(phases: readonly { readonly forMs: number; readonly syncMs: number 
   return { turns, dead: false }
 }
 
-test('a store stays unhealthy for its hold period, which relapses lengthen', () => {
-  fc.assert(
+test('a store stays unhealthy for its hold period, which relapses lengthen', async () => {
+  await fc.assert(
     fc.property(fc.array(phase, { minLength: 1, maxLength: 60 }), (phases) => {
       const { holdMsMin, holdMsMax } = defaultStoreHealthLimits
       const { turns } = run(phases)
@@ -63,8 +63,8 @@ test('a store stays unhealthy for its hold period, which relapses lengthen', () 
   )
 })
 
-test('a store becomes unhealthy at most three times in 30 seconds', () => {
-  fc.assert(
+test('a store becomes unhealthy at most three times in 30 seconds', async () => {
+  await fc.assert(
     fc.property(fc.array(phase, { minLength: 1, maxLength: 100 }), (phases) => {
       const starts = run(phases).turns.filter(({ isHealthy }) => !isHealthy)
       for (const [i, { atMs }] of starts.entries()) {
@@ -76,8 +76,8 @@ test('a store becomes unhealthy at most three times in 30 seconds', () => {
   )
 })
 
-test('a store whose disk recovers eventually becomes healthy', () => {
-  fc.assert(
+test('a store whose disk recovers eventually becomes healthy', async () => {
+  await fc.assert(
     fc.property(fc.array(phase, { maxLength: 30 }), (phases) => {
       const before = run(phases)
       const { holdMsMax } = defaultStoreHealthLimits

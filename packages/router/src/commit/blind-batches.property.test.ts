@@ -1,6 +1,6 @@
 import { CordilleraError, type Key, ManualClock, SeededRandom, type Version } from '@cordillera/base'
 import type { Mutation } from '@cordillera/ranges'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { changeAt, InMemoryRanges } from '../testing/in-memory-ranges.js'
 
@@ -97,7 +97,7 @@ describe('unconditional batches', () => {
   it('are atomic, and all readers see them in the same order', { timeout: 120_000 }, async () => {
     const counts = { written: 0, unknown: 0 }
     await fc.assert(
-      fc.asyncProperty(fc.nat(), fc.integer({ min: 2, max: 5 }), async (seed, coordinators) => {
+      fc.property(fc.nat(), fc.integer({ min: 2, max: 5 }), async (seed, coordinators) => {
         const world = new TransactionFixture(seed)
         await world.play(coordinators, true)
         const { history } = world.ranges

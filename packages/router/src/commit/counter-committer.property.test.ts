@@ -1,5 +1,5 @@
 import { CordilleraError, ManualClock, SeededRandom, sleep } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { InMemoryRanges } from '../testing/in-memory-ranges.js'
 
@@ -54,7 +54,7 @@ async function play(seed: number) {
 it('a counter rises once for each event, at the version of that event', { timeout: 120_000 }, async () => {
   let acknowledgedCount = 0
   await fc.assert(
-    fc.asyncProperty(fc.nat(), async (seed) => {
+    fc.property(fc.nat(), async (seed) => {
       const { events, history } = await play(seed)
       const stored = events.flatMap((event) =>
         (history.get(event.key) ?? []).map(({ version }) => ({ version, event })),

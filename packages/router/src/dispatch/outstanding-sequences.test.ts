@@ -1,9 +1,9 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { OutstandingSequences } from './outstanding-sequences.js'
 
-test('the lowest outstanding number is correct for any order of answers', () => {
-  fc.assert(
+test('the lowest outstanding number is correct for any order of answers', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat(40), { maxLength: 300 }), fc.integer({ min: 1, max: 900 }), (choices, burst) => {
       const numbers = new OutstandingSequences()
       const open = new Set<number>()

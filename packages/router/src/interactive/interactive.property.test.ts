@@ -1,5 +1,5 @@
 import { CordilleraError, type Key, keyAfter, ManualClock, SeededRandom, type Version } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { TransactionCoordinator } from '../commit/transaction-coordinator.js'
 import { type Change, changeAt, InMemoryRanges } from '../testing/in-memory-ranges.js'
@@ -141,7 +141,7 @@ describe('interactive transactions', () => {
   }, async () => {
     const counts = { committed: 0, conflicts: 0, unknown: 0 }
     await fc.assert(
-      fc.asyncProperty(fc.nat(), fc.integer({ min: 2, max: 5 }), async (seed, clients) => {
+      fc.property(fc.nat(), fc.integer({ min: 2, max: 5 }), async (seed, clients) => {
         const world = new TransactionFixture(seed)
         await world.play(clients)
         const { history } = world.ranges

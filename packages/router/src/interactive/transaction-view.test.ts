@@ -1,6 +1,6 @@
 import { type Key, keyAfter } from '@cordillera/base'
 import { type ScanBounds, type ScanEntry, type ScanPage, type Span, spanContains } from '@cordillera/ranges'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { isUnchanged } from './read-set.js'
 import { SortedMap } from './sorted-map.js'
@@ -67,7 +67,7 @@ it('reads like a map that is copied for each snapshot, and records all that it d
   })
   const step = fc.record({ key, length: fc.option(fc.nat(3), { freq: 2 }), plan, age: fc.nat(3) })
   const steps = fc.array(step, { maxLength: 30, size: 'max' })
-  const matchesModel = fc.asyncProperty(fc.uniqueArray(key), steps, async (keys, drawn) => {
+  const matchesModel = fc.property(fc.uniqueArray(key), steps, async (keys, drawn) => {
     const { view, stored } = new TransactionFixture(keys)
     const model = new Map(stored.map((entry) => [entry.key, entry]))
     const snapshots = [{ written: view.written, entries: stored }]
@@ -98,7 +98,7 @@ it('counts its own puts, deletes and adds, and records each counted span as a re
   const key = fc.constantFrom(...'abcdefgh', 'c\0')
   const span = fc.record({ start: fc.oneof(fc.constant(''), key), end: fc.option(key, { freq: 2 }) })
   const step = fc.record({ key, change: fc.constantFrom(Buffer.from('1'), 1, undefined), span, age: fc.nat(3) })
-  const matchesModel = fc.asyncProperty(fc.uniqueArray(key), fc.array(step, { minLength: 1 }), async (keys, steps) => {
+  const matchesModel = fc.property(fc.uniqueArray(key), fc.array(step, { minLength: 1 }), async (keys, steps) => {
     const { view } = new TransactionFixture(keys)
     const within = (all: readonly Key[], span: Span) => all.filter((one) => spanContains(span, one)).length
     const snapshots = [{ written: view.written, present: keys }]

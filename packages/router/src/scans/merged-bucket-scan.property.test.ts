@@ -1,6 +1,6 @@
 import { CordilleraError, type Key, keyFromBytes, prefixEnd } from '@cordillera/base'
 import type { ScanEntry, ScanPlan, ScanResult } from '@cordillera/ranges'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { MergedBucketScan, type MergedBucketScanPlan } from './merged-bucket-scan.js'
 import { MultiRangeScan } from './multi-range-scan.js'
@@ -136,8 +136,8 @@ function expected({ entries }: Store, { start, end, reverse, limit, bytesMax }: 
 }
 
 describe('a merged scan', () => {
-  it('matches the scan of a sorted list', () => {
-    fc.assert(
+  it('matches the scan of a sorted list', async () => {
+    await fc.assert(
       fc.property(
         fc.array(entry, { maxLength: 60 }),
         fc.array(
@@ -145,7 +145,7 @@ describe('a merged scan', () => {
           { maxLength: 5 },
         ),
         plan,
-        fc.infiniteStream(fc.nat()),
+        fc.iterator(fc.nat()),
         (rows, borders, parts, picks) => {
           const store = storeOf(rows, borders)
           const chosen = { ...parts, prefixes: PREFIXES, at: 0 }
@@ -156,11 +156,11 @@ describe('a merged scan', () => {
     )
   })
 
-  it('matches it too while many small ranges split and merge', () => {
+  it('matches it too while many small ranges split and merge', async () => {
     const prefix = PREFIXES[0]!
     const borders = fc.array(suffix, { minLength: 20, maxLength: 60 }).map((all) => all.map((s) => prefix + s).sort())
-    fc.assert(
-      fc.property(fc.array(entry), borders, borders, plan, fc.infiniteStream(fc.nat()), (rows, a, b, parts, picks) => {
+    await fc.assert(
+      fc.property(fc.array(entry), borders, borders, plan, fc.iterator(fc.nat()), (rows, a, b, parts, picks) => {
         const store = storeOf(
           rows.map(([, key, size]) => [prefix, key, size]),
           a,

@@ -1,6 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import { type AppendRequest, sealEntry } from '@cordillera/raft-core'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { RangeReply, RangeRequest } from '../range-request.js'
 import { framesOf, RecordingSink, recordsOf } from '../testing/frames.js'
@@ -22,8 +22,8 @@ const atHighestVersion: { request: RangeRequest; reply: RangeReply } = {
 }
 
 describe('the codec', () => {
-  it('round-trips Raft messages in order', () => {
-    fc.assert(
+  it('round-trips Raft messages in order', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.tuple(fc.integer({ min: 1, max: 2 ** 40 }), messages), { maxLength: 20 }), (all) => {
         const frames = framesOf(({ out }) => {
           for (const [rangeId, message] of all) writeMessage(out, rangeId, message)
@@ -34,8 +34,8 @@ describe('the codec', () => {
     )
   })
 
-  it('round-trips requests and replies', () => {
-    fc.assert(
+  it('round-trips requests and replies', async () => {
+    await fc.assert(
       fc.property(fc.array(calls, { maxLength: 8 }), (all) => {
         const sink = new RecordingSink()
         const sent = framesOf((frames) => {
@@ -57,8 +57,8 @@ describe('the codec', () => {
     )
   })
 
-  it('round-trips snapshot messages', () => {
-    fc.assert(
+  it('round-trips snapshot messages', async () => {
+    await fc.assert(
       fc.property(fc.array(snapshotMessages, { maxLength: 10 }), (all) => {
         const frames = framesOf(({ out }) => {
           for (const message of all) writeSnapshotMessage(out, message)
@@ -81,8 +81,8 @@ describe('the codec', () => {
     expect(recordsOf(frames)).toEqual([...expected, { callId: 8, error }])
   })
 
-  it('rejects replies that do not match their request, and skips unexpected ones', () => {
-    fc.assert(
+  it('rejects replies that do not match their request, and skips unexpected ones', async () => {
+    await fc.assert(
       fc.property(calls, requests, ({ request, reply }, other) => {
         const frames = framesOf((target) => {
           writeReply(target, 1, reply)
@@ -233,8 +233,8 @@ describe('readFrame', () => {
     }
   }
 
-  it('throws only CORRUPT on random bytes', () => {
-    fc.assert(
+  it('throws only CORRUPT on random bytes', async () => {
+    await fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 200 }),
         fc.integer({ min: 1, max: 50 }),
@@ -251,9 +251,9 @@ describe('readFrame', () => {
     )
   })
 
-  it('throws only CORRUPT on mutated frames', () => {
+  it('throws only CORRUPT on mutated frames', async () => {
     const mutation = fc.record({ at: fc.nat(), byte: fc.nat(255), cut: fc.option(fc.nat()) })
-    fc.assert(
+    await fc.assert(
       fc.property(anyFrame, fc.array(mutation, { minLength: 1, maxLength: 4 }), (sample, mutations) => {
         let frame = Buffer.from(sample.frame)
         for (const { at, byte, cut } of mutations) {

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { frameBuffers } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { RecordingSink, recordsOf } from '../testing/frames.js'
 import { FrameSendBuffer } from './frame-send-buffer.js'
@@ -12,8 +12,8 @@ const step = fc.oneof(
   fc.constantFrom('echo', 'tick', 'flush'),
 )
 
-it('delivers every record once and in the order of its stream, however the echoes come', () => {
-  fc.assert(
+it('delivers every record once and in the order of its stream, however the echoes come', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), (steps) => {
       let nowMs = 0
       const marks: number[] = []

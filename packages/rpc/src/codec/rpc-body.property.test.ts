@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { BODY_DEPTH_MAX, decodeBody, encodeBody } from './rpc-body.js'
 
@@ -26,8 +26,8 @@ const { body } = fc.letrec((tie) => ({
 }))
 
 describe('the body codec', () => {
-  it('round-trips plain data', () => {
-    fc.assert(
+  it('round-trips plain data', async () => {
+    await fc.assert(
       fc.property(body, (value) => {
         expect(decodeBody(encodeBody(value))).toEqual(value)
         expect(decodeBody(encodeBody(value), 1_000_000)).toEqual(value)
@@ -53,7 +53,7 @@ describe('the body codec', () => {
     expect((decoded as { x?: number }).x).toBeUndefined()
   })
 
-  it('throws only CORRUPT on random and mutated bytes', () => {
+  it('throws only CORRUPT on random and mutated bytes', async () => {
     const decode = (bytes: Uint8Array): void => {
       try {
         decodeBody(bytes)
@@ -62,8 +62,8 @@ describe('the body codec', () => {
         expect((error as CordilleraError).code).toBe('CORRUPT')
       }
     }
-    fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), decode), { numRuns: 3000 })
-    fc.assert(
+    await fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), decode), { numRuns: 3000 })
+    await fc.assert(
       fc.property(body, fc.nat(), fc.nat(255), (value, at, byte) => {
         const bytes = Buffer.from(encodeBody(value))
         bytes[at % bytes.length] = byte

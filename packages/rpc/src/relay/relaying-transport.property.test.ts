@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { ManualClock, type NodeId, silentLogger } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { PeerLinks } from '../peer-links.js'
 import type { RangeReply, RangeRequest } from '../range-request.js'
@@ -106,7 +106,7 @@ class RelayFixture {
 
 it('calls arrive in order and at most once under link failures, and all pairs reconnect', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { minLength: 40, maxLength: 80 }), async (steps) => {
+    fc.property(fc.array(step, { minLength: 40, maxLength: 80 }), async (steps) => {
       const world = new RelayFixture()
       await world.start()
       world.cut(1, 2)

@@ -1,5 +1,5 @@
 import { type Descriptor, spanContains, spansOverlap } from '@cordillera/ranges'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { RangeDescriptorCache } from './range-descriptor-cache.js'
 
@@ -33,8 +33,8 @@ const descriptor: fc.Arbitrary<Descriptor> = fc
   })
   .filter(({ start, end }) => start !== end)
 
-test('learning and finding agree with a naive twin', () => {
-  fc.assert(
+test('learning and finding agree with a naive twin', async () => {
+  await fc.assert(
     fc.property(fc.array(descriptor, { maxLength: 30 }), fc.array(key), (learned, keys) => {
       const cache = new RangeDescriptorCache()
       const twin = new NaiveCache()

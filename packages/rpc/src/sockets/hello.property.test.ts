@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   decodeAnswer,
@@ -26,8 +26,8 @@ const hellos: fc.Arbitrary<Hello> = fc.record({
 })
 
 describe('the handshake codec', () => {
-  it('round-trips all messages within the size limit', () => {
-    fc.assert(
+  it('round-trips all messages within the size limit', async () => {
+    await fc.assert(
       fc.property(hellos, fc.string(), fc.string(), (hello, reason, detail) => {
         const bytes = encodeHello(hello)
         expect(decodeHello(bytes)).toEqual(hello)
@@ -49,7 +49,7 @@ describe('the handshake codec', () => {
     )
   })
 
-  it('throws only CORRUPT on random and mutated bytes', () => {
+  it('throws only CORRUPT on random and mutated bytes', async () => {
     const decoders: ((bytes: Uint8Array) => unknown)[] = [
       (bytes) => decodeHello(bytes),
       decodeConfirm,
@@ -66,8 +66,8 @@ describe('the handshake codec', () => {
         }
       }
     }
-    fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), decode), { numRuns: 1000 })
-    fc.assert(
+    await fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), decode), { numRuns: 1000 })
+    await fc.assert(
       fc.property(hellos, fc.nat(), fc.nat(255), (hello, at, byte) => {
         const bytes = encodeHello(hello)
         bytes[at % bytes.length] = byte

@@ -1,6 +1,6 @@
 import { EntryType, type Message, sealEntry } from '@cordillera/raft-core'
 import { type Descriptor, SafePoint } from '@cordillera/ranges'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type RangeReply, type RangeRequest, REFUSAL_REASONS } from '../range-request.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 

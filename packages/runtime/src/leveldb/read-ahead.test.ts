@@ -1,5 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ReadAheadIterator } from './read-ahead.js'
 
@@ -7,7 +7,7 @@ const KEYS = Array.from({ length: 1_500 }, (_, i) => `${i}`)
 
 test('returns each row once for any chunk sizes, and never overlaps two calls', async () => {
   const chunkSizes = fc.array(fc.integer({ min: 1, max: 400 }), { maxLength: 20, size: 'max' })
-  const property = fc.asyncProperty(chunkSizes, async (counts) => {
+  const property = fc.property(chunkSizes, async (counts) => {
     const [unread, expected] = [[...KEYS], [...KEYS]]
     let calls = 0
     const iterator = new ReadAheadIterator({

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { ignoreCoded } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { decompressSnappy } from './snappy.js'
 
@@ -14,8 +14,8 @@ it.each([
   expect(decompressSnappy(Buffer.from(hex.replaceAll(' ', ''), 'hex')).toString()).toBe(text)
 })
 
-it('throws only coded errors for arbitrary bytes', () => {
-  fc.assert(
+it('throws only coded errors for arbitrary bytes', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array(), (bytes) => {
       try {
         decompressSnappy(Buffer.from(bytes))

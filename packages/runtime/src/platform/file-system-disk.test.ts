@@ -1,7 +1,7 @@
 import { mkdtemp, readFile, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { type DiskHandle, FileSystemDisk, FileSystemDiskFile } from './file-system-disk.js'
 
@@ -115,9 +115,9 @@ describe('a file', () => {
   })
 
   it('continues after a short write', async () => {
-    const lengths = fc.infiniteStream(fc.integer({ min: 1, max: 9 }))
+    const lengths = fc.iterator(fc.integer({ min: 1, max: 9 }))
     await fc.assert(
-      fc.asyncProperty(fc.array(fc.uint8Array({ maxLength: 12 }), { maxLength: 6 }), lengths, async (chunks, taken) => {
+      fc.property(fc.array(fc.uint8Array({ maxLength: 12 }), { maxLength: 6 }), lengths, async (chunks, taken) => {
         const whole = Buffer.concat(chunks)
         const model = Buffer.alloc(100)
         const write = async (given: readonly Uint8Array[], position: number) => {
@@ -137,7 +137,7 @@ describe('a file', () => {
       { maxLength: 10 },
     )
     await fc.assert(
-      fc.asyncProperty(writes, async (list) => {
+      fc.property(writes, async (list) => {
         const file = await disk.open('p', { create: true })
         await file.truncate(0)
         const model = Buffer.alloc(1_000)

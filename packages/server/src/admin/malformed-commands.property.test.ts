@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { serveFake, type TestServer } from '../testing/http-client.js'
 
@@ -100,7 +100,7 @@ describe('a command', () => {
 
   it('never fails with 500 for any body', async () => {
     await fc.assert(
-      fc.asyncProperty(command, body, query, contentType, async ([method, path], content, search, type) => {
+      fc.property(command, body, query, contentType, async ([method, path], content, search, type) => {
         const bytes = Array.isArray(content) ? `{${content.join(',')}}` : content
         const answer = await served.send({
           method,
@@ -144,7 +144,7 @@ describe('a command', () => {
       fc.constantFrom('9'.repeat(16), '9'.repeat(17), '-1', '1e3', '0x1', '1.0', 'explain', 'recover', '%00'),
     )
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.constantFrom('GET', 'POST', 'PUT', 'DELETE', 'HEAD', 'OPTIONS', 'PATCH'),
         fc.array(part, { minLength: 1, maxLength: 4 }),
         async (method, parts) => {

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Clock, CordilleraError } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, describe, expect, it } from 'vitest'
 import { RawConnection, serveFake, type TestServer, testClock } from '../testing/http-client.js'
 
@@ -104,7 +104,7 @@ describe('plain requests', () => {
   it('get byte for byte the same answers as from node:http', async () => {
     served = await serveFake({}, unthrottled)
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(asked, { minLength: 1, maxLength: 12 }),
         fc.constantFrom(undefined, 'OVERLOADED', 'OUTCOME_UNKNOWN'),
         async (requests, code) => {
@@ -132,7 +132,7 @@ describe('plain requests', () => {
     const odd = fc.oneof({ weight: 4, arbitrary: fc.constant('X: 1') }, fc.constantFrom(...ODD_HEADERS))
     const warmUp = (header: string) => `GET /v1/kv/none HTTP/1.1\r\nHost: x\r\n${header}\r\n\r\n`.repeat(8)
     await fc.assert(
-      fc.asyncProperty(fc.array(fc.tuple(asked, odd), { minLength: 1 }), fc.nat(), async (requests, cut) => {
+      fc.property(fc.array(fc.tuple(asked, odd), { minLength: 1 }), fc.nat(), async (requests, cut) => {
         const bytes = Buffer.concat(requests.map(([request, header]) => bytesOf(request, header)))
         const runs = []
         for (const first of ['X: 1', 'Sec-Fetch-Site: none']) {

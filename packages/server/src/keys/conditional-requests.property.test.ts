@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { serveFake, type TestServer } from '../testing/http-client.js'
 
@@ -19,7 +19,7 @@ const step = fc.record({
 describe('conditional requests', () => {
   it('behave like a single versioned register', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 20 }), async (steps) => {
+      fc.property(fc.array(step, { maxLength: 20 }), async (steps) => {
         served.node.data.clear()
         let present: string | undefined
         for (const { method, header, field } of steps) {
@@ -53,7 +53,7 @@ describe('conditional requests', () => {
       field.map((text) => text.replaceAll('\x7f', '')),
     )
     await fc.assert(
-      fc.asyncProperty(method, headers, async (method, headers) => {
+      fc.property(method, headers, async (method, headers) => {
         const before = served.node.guards.length
         const answer = await served.send({ method, path: PATH, headers, ...(method === 'PUT' && { body: 'v' }) })
         expect([200, 204, 304, 400, 404, 412, 422]).toContain(answer.status)

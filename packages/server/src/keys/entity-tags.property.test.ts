@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { etagOf, isWeak, matchesStrongly, matchesWeakly, parseTagField, tryVersion } from './entity-tags.js'
 
@@ -15,7 +15,7 @@ const gap = fc.constantFrom(',', ', ', ' ,', ' ,\t', ',,', ', ,')
 const field = fc
   .tuple(
     fc.array(tag, { minLength: 1, maxLength: 5 }),
-    fc.infiniteStream(gap),
+    fc.iterator(gap),
     fc.constantFrom('', ' ', ','),
     fc.constantFrom('', ' ', ', '),
   )
@@ -25,8 +25,8 @@ const field = fc
   })
 
 describe('a list of entity tags', () => {
-  it('is parsed into its tags', () => {
-    fc.assert(
+  it('is parsed into its tags', async () => {
+    await fc.assert(
       fc.property(field, ({ tags, text }) => {
         expect(parseTagField('If-Match', text)).toEqual(tags)
       }),
@@ -34,8 +34,8 @@ describe('a list of entity tags', () => {
     expect(parseTagField('If-Match', '*')).toBe('*')
   })
 
-  it('follows the comparison rules of RFC 9110', () => {
-    fc.assert(
+  it('follows the comparison rules of RFC 9110', async () => {
+    await fc.assert(
       fc.property(field, version, ({ tags, text }, present) => {
         const parsed = parseTagField('If-None-Match', text)
         expect(matchesStrongly(parsed, present)).toBe(tags.some((one) => one === `"${present}"`))
@@ -45,12 +45,12 @@ describe('a list of entity tags', () => {
     expect(matchesStrongly('*', 1) && matchesWeakly('*', 1)).toBe(true)
   })
 
-  it('is either parsed without loss or refused', () => {
+  it('is either parsed without loss or refused', async () => {
     const anything = fc.oneof(
       fc.string(),
       fc.array(fc.constantFrom(...'W/"*17, \t\x7f\u0100w'), { maxLength: 12 }).map((chars) => chars.join('')),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(anything, (text) => {
         const parsed = tryParse(text)
         if (parsed === undefined || parsed === '*') return
@@ -72,8 +72,8 @@ describe('a list of entity tags', () => {
 })
 
 describe('the version of a tag', () => {
-  it('survives a round trip', () => {
-    fc.assert(
+  it('survives a round trip', async () => {
+    await fc.assert(
       fc.property(version, (present) => {
         expect(tryVersion(etagOf(present))).toBe(present)
         expect(isWeak(etagOf(present))).toBe(false)
@@ -83,8 +83,8 @@ describe('the version of a tag', () => {
     )
   })
 
-  it('has one canonical form', () => {
-    fc.assert(
+  it('has one canonical form', async () => {
+    await fc.assert(
       fc.property(tag, (one) => {
         const present = tryVersion(one)
         if (present !== undefined) expect(etagOf(present)).toBe(one)

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { CordilleraError, keyFromBytes } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { idempotencyOf, parseIdempotencyKey } from './idempotency.js'
 
@@ -10,8 +10,8 @@ const bare = visible.filter((key) => !key.startsWith('"'))
 const quote = (key: string) => `"${key.replaceAll(/["\\]/g, '\\$&')}"`
 
 describe('the Idempotency-Key header', () => {
-  it('may be bare or quoted', () => {
-    fc.assert(
+  it('may be bare or quoted', async () => {
+    await fc.assert(
       fc.property(visible, bare, (key, bareKey) => {
         expect(parseIdempotencyKey(quote(key))).toBe(key)
         expect(parseIdempotencyKey(bareKey)).toBe(bareKey)
@@ -19,8 +19,8 @@ describe('the Idempotency-Key header', () => {
     )
   })
 
-  it('is refused in any other form', () => {
-    fc.assert(
+  it('is refused in any other form', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.string(), fc.stringMatching(/^"[ -~]*"?$/), fc.stringMatching(/^[\\"a ]*$/)), (text) => {
         const key = tryParse(text)
         if (key === undefined) return
@@ -64,8 +64,8 @@ describe('idempotencyOf', () => {
   })
   const operation = fc.record({ key, idempotencyKey: fc.stringMatching(/^[\x21-\x7e]{1,3}$/), request })
 
-  it('identifies the operation in the first half and the request in the second', () => {
-    fc.assert(
+  it('identifies the operation in the first half and the request in the second', async () => {
+    await fc.assert(
       fc.property(operation, operation, (a, b) => {
         const [left, right] = [a, b].map((one) => idempotencyOf(one.key, one.idempotencyKey, one.request))
         expect(left).toHaveLength(32)

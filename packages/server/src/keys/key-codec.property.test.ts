@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, keyFromBytes, keyFromText } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { parseQuery, splitTarget } from '../connections/query.js'
 import { decodeKeyPath, decodePercent, encodeEntry } from './key-codec.js'
@@ -13,9 +13,9 @@ const rawText = fc
   .map((chars) => chars.join(''))
 
 describe('a key', () => {
-  it('decodes to the same UTF-8 whichever bytes are escaped', () => {
-    fc.assert(
-      fc.property(text, fc.infiniteStream(fc.boolean()), (original, choices) => {
+  it('decodes to the same UTF-8 whichever bytes are escaped', async () => {
+    await fc.assert(
+      fc.property(text, fc.iterator(fc.boolean()), (original, choices) => {
         const raw = [...Buffer.from(original)]
           .map((byte) => {
             const plain = byte !== 0x25 && choices.next().value === true
@@ -27,16 +27,16 @@ describe('a key', () => {
     )
   })
 
-  it('survives encodeURIComponent', () => {
-    fc.assert(
+  it('survives encodeURIComponent', async () => {
+    await fc.assert(
       fc.property(text, (original) => {
         expect(decodeKeyPath(encodeURIComponent(original), 'text')).toBe(keyFromText(original))
       }),
     )
   })
 
-  it.each(['hex', 'base64url'] as const)('can hold any bytes in %s', (encoding) => {
-    fc.assert(
+  it.each(['hex', 'base64url'] as const)('can hold any bytes in %s', async (encoding) => {
+    await fc.assert(
       fc.property(bytes, (original) => {
         const spelled = Buffer.from(original).toString(encoding)
         expect(decodeKeyPath(spelled, encoding)).toBe(keyFromBytes(original))
@@ -45,8 +45,8 @@ describe('a key', () => {
     )
   })
 
-  it('has one base64url form, except for padding', () => {
-    fc.assert(
+  it('has one base64url form, except for padding', async () => {
+    await fc.assert(
       fc.property(fc.stringMatching(/^[A-Za-z0-9_=+/-]{1,12}$/), (spelled) => {
         const key = tryDecode(() => decodeKeyPath(spelled, 'base64url'))
         if (key === undefined) return
@@ -55,8 +55,8 @@ describe('a key', () => {
     )
   })
 
-  it('survives JSON even if it is not text', () => {
-    fc.assert(
+  it('survives JSON even if it is not text', async () => {
+    await fc.assert(
       fc.property(bytes, bytes, (key, value) => {
         const entry = JSON.parse(JSON.stringify(encodeEntry(keyFromBytes(key), value, 'text')))
         expect([...Buffer.from(entry.key, entry.encoding ?? 'utf8')]).toEqual([...key])
@@ -67,8 +67,8 @@ describe('a key', () => {
 })
 
 describe('arbitrary text', () => {
-  it('decodes or is refused with a code', () => {
-    fc.assert(
+  it('decodes or is refused with a code', async () => {
+    await fc.assert(
       fc.property(rawText, fc.constantFrom('text', 'hex', 'base64url'), (raw, encoding) => {
         tryDecode(() => decodeKeyPath(raw, encoding as 'text'))
         tryDecode(() => parseQuery(raw))
@@ -77,8 +77,8 @@ describe('arbitrary text', () => {
     )
   })
 
-  it('decodes like decodeURIComponent for valid input', () => {
-    fc.assert(
+  it('decodes like decodeURIComponent for valid input', async () => {
+    await fc.assert(
       fc.property(rawText, (raw) => {
         const ascii = raw.replace(/[^\x20-\x7e]/g, '')
         let expected: string
@@ -92,8 +92,8 @@ describe('arbitrary text', () => {
     )
   })
 
-  it('survives URLSearchParams', () => {
-    fc.assert(
+  it('survives URLSearchParams', async () => {
+    await fc.assert(
       fc.property(fc.dictionary(text, text, { maxKeys: 5 }), (parameters) => {
         const parsed = parseQuery(new URLSearchParams(parameters).toString())
         const expected = Object.entries(parameters).map(([name, value]) => [keyFromText(name), keyFromText(value)])

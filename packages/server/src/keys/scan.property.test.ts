@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import type { ScanAnswer } from '@cordillera/api'
 import { CordilleraError, keyFromBytes } from '@cordillera/base'
 import { hashedKey, keyspacePrefix } from '@cordillera/ranges'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { FakeNode } from '../testing/fake-node.js'
 import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
@@ -22,15 +22,15 @@ const scanState: fc.Arbitrary<ScanState> = fc.record({
 })
 
 describe('a cursor', () => {
-  it('survives a round trip', () => {
-    fc.assert(
+  it('survives a round trip', async () => {
+    await fc.assert(
       fc.property(scanState, (state) => {
         expect(decodeCursor(encodeCursor(state))).toEqual(state)
       }),
     )
   })
 
-  it('is refused if it is random or damaged', () => {
+  it('is refused if it is random or damaged', async () => {
     const refused = (text: string) => {
       try {
         decodeCursor(text)
@@ -39,9 +39,9 @@ describe('a cursor', () => {
         return error instanceof CordilleraError && error.code === 'BAD_REQUEST'
       }
     }
-    fc.assert(fc.property(fc.string(), (text) => refused(text)))
-    fc.assert(fc.property(fc.uint8Array(), (bytes) => refused(Buffer.from(bytes).toString('base64url'))))
-    fc.assert(
+    await fc.assert(fc.property(fc.string(), (text) => refused(text)))
+    await fc.assert(fc.property(fc.uint8Array(), (bytes) => refused(Buffer.from(bytes).toString('base64url'))))
+    await fc.assert(
       fc.property(scanState, fc.nat(), fc.integer({ min: 1, max: 255 }), (state, at, change) => {
         const bytes = Buffer.from(encodeCursor(state), 'base64url')
         bytes[at % bytes.length]! ^= change
@@ -55,7 +55,7 @@ describe('pages', () => {
   it('cover the span exactly once, in order', async () => {
     const hex = (text: string) => Buffer.from(text, 'latin1').toString('hex')
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.uniqueArray(
           key.filter((k) => k !== ''),
           { maxLength: 30 },

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { ManualClock } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { MemoryDisk } from './memory-disk.js'
 import { OverlayDisk } from './overlay-disk.js'
@@ -14,7 +14,7 @@ const step = fc.record({
 })
 
 it('behaves like a copy of its base, and never changes the base', async () => {
-  const property = fc.asyncProperty(offset, fc.array(step), async (baseBytes, steps) => {
+  const property = fc.property(offset, fc.array(step), async (baseBytes, steps) => {
     const clock = new ManualClock()
     const base = new MemoryDisk({ clock })
     const original = Buffer.alloc(baseBytes, 'abcdefg')

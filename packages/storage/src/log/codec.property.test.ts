@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import { CordilleraError, SeededRandom } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   BatchKind,
@@ -43,8 +43,8 @@ function mutate(bytes: Buffer, seed: number): Buffer {
 }
 
 describe('batch headers', () => {
-  it('round-trip', () => {
-    fc.assert(
+  it('round-trip', async () => {
+    await fc.assert(
       fc.property(header, fc.nat(100), (written, at) => {
         const buffer = Buffer.alloc(at + written.headerBytes)
         writeBatchHeader(buffer, at, written)
@@ -53,8 +53,8 @@ describe('batch headers', () => {
     )
   })
 
-  it('reject flipped bits and random bytes without throwing', () => {
-    fc.assert(
+  it('reject flipped bits and random bytes without throwing', async () => {
+    await fc.assert(
       fc.property(header, fc.nat(), fc.uint8Array({ maxLength: 300 }), (written, bit, noise) => {
         const buffer = Buffer.alloc(written.headerBytes)
         writeBatchHeader(buffer, 0, written)
@@ -79,8 +79,8 @@ describe('bodies', () => {
 })
 
 describe('segment headers', () => {
-  it('survive the loss of one copy and reject random bytes', () => {
-    fc.assert(
+  it('survive the loss of one copy and reject random bytes', async () => {
+    await fc.assert(
       fc.property(u53, fc.nat(1), fc.uint8Array({ maxLength: 4096 }), (sequence, copy, noise) => {
         const bytes = encodeSegmentHeader(sequence)
         bytes.fill(0xff, copy * 2048, copy * 2048 + 24)
@@ -119,8 +119,8 @@ describe('records', () => {
       return buffer.subarray(0, at + RECORD_HEAD_BYTES)
     })
 
-  it('decode or throw CORRUPT for any input', () => {
-    fc.assert(
+  it('decode or throw CORRUPT for any input', async () => {
+    await fc.assert(
       fc.property(
         fc.oneof(
           body,
@@ -157,7 +157,7 @@ describe('a log with randomly damaged files', () => {
     await fixture.clock.run(fixture.log.close())
     let damaged = 0
     await fc.assert(
-      fc.asyncProperty(fc.nat(), fc.integer({ min: 1, max: 6 }), async (seed, count) => {
+      fc.property(fc.nat(), fc.integer({ min: 1, max: 6 }), async (seed, count) => {
         const random = new SeededRandom(seed)
         let isOneBit = count === 1
         const opened = await openCopy(fixture, (disk) => {

@@ -1,6 +1,6 @@
 import { SeededRandom } from '@cordillera/base'
 import type { Entry, HardState } from '@cordillera/raft-core'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { MultiRaftLog, type MultiRaftLogOptions } from './multi-raft-log.js'
 import { entry, type Fixture, openFixture, readAll, terms } from './testing/log-fixture.js'
@@ -317,7 +317,7 @@ it('recovers each group to its last flushed state or a later one after any crash
   const runs = fc.array(action, { minLength: 10, maxLength: 120 })
   const sizings = fc.array(sizing, { minLength: 1, maxLength: 3 })
   await fc.assert(
-    fc.asyncProperty(runs, sizings, async (actions, sizings) => {
+    fc.property(runs, sizings, async (actions, sizings) => {
       const fixture = await openFixture({
         segmentBytes: 32 << 10,
         cacheBytesMax: 8 << 10,

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { hasCode, SeededRandom } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { SECTOR_BYTES } from '../disk/disk.js'
 import type { MemoryDisk } from '../disk/memory-disk.js'
@@ -59,7 +59,7 @@ it('breaks no invariant when a damaged log is opened, read, written, cleaned and
   let damaged = 0
   let rewritten = 0
   await fc.assert(
-    fc.asyncProperty(fc.nat(), async (seed) => {
+    fc.property(fc.nat(), async (seed) => {
       const random = new SeededRandom(seed)
       let fixture: Fixture | undefined = await openFixture({ segmentBytes: 32 * 1024, cacheBytesMax: 8 * 1024 })
       for (let life = 0; life < 4 && fixture; life++) {

@@ -1,11 +1,11 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { EntryLocationTable } from './entry-location-table.js'
 import { newSegment, SegmentTable } from './segment-table.js'
 
-it('a rewritten run replaces only the indexes that it covers, and segments count their runs', () => {
+it('a rewritten run replaces only the indexes that it covers, and segments count their runs', async () => {
   const span = fc.record({ from: fc.integer({ min: 1, max: 20 }), count: fc.integer({ min: 1, max: 10 }) })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(span), (spans) => {
       const [table, segments] = [new EntryLocationTable(), new SegmentTable()]
       const segment = newSegment(1, 0, undefined as never, 0)

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { BackgroundTimeBudget, ManualClock } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { dataKey } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
@@ -29,7 +29,7 @@ function keyAt(i: number): string {
 describe('the middle of a span', () => {
   it('has about half of the bytes before it, and is never the first key', async () => {
     await fc.assert(
-      fc.asyncProperty(sizes, async (lengths) => {
+      fc.property(sizes, async (lengths) => {
         const middle = await middleOf(lengths)
         if (lengths.length < 2) {
           expect(middle).toBeUndefined()
@@ -53,7 +53,7 @@ it('estimates the middle of any keys from a few rows', async () => {
   const prefix = fc.constantFrom('', 'a', '\xff\x00', 'p'.repeat(300))
   const key = fc.tuple(prefix, fc.uint8Array({ maxLength: 3 })).map(([a, b]) => a + String.fromCharCode(...b))
   const rows = fc.uniqueArray(fc.tuple(key, fc.nat(2_000)), { selector: ([key]) => key, maxLength: 400, size: 'max' })
-  const property = fc.asyncProperty(rows, async (rows) => {
+  const property = fc.property(rows, async (rows) => {
     const clock = new ManualClock()
     const engine = new MemoryEngine({ clock })
     const batch = engine.batch()

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, PROTOCOL_NEWEST } from '@cordillera/base'
 import { SafePoint } from '@cordillera/ranges'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   decodeReplicaRecord,
@@ -40,8 +40,8 @@ const storeRecord = fc.record({
 const damage = fc.record({ at: fc.nat(), flip: fc.integer({ min: 1, max: 255 }) })
 
 describe('records', () => {
-  it('round-trip', () => {
-    fc.assert(
+  it('round-trip', async () => {
+    await fc.assert(
       fc.property(record, storeRecord, (replica, store) => {
         expect(decodeReplicaRecord(encodeReplicaRecord(replica, PROTOCOL_NEWEST))).toEqual(replica)
         expect(decodeStoreRecord(encodeStoreRecord(store, PROTOCOL_NEWEST))).toEqual(store)
@@ -49,8 +49,8 @@ describe('records', () => {
     )
   })
 
-  it('are rejected if altered or truncated', () => {
-    fc.assert(
+  it('are rejected if altered or truncated', async () => {
+    await fc.assert(
       fc.property(record, storeRecord, damage, (replica, store, { at, flip }) => {
         for (const [bytes, decode] of [
           [encodeReplicaRecord(replica, PROTOCOL_NEWEST), decodeReplicaRecord],
@@ -66,8 +66,8 @@ describe('records', () => {
     )
   })
 
-  it('throw only CORRUPT for random bytes', () => {
-    fc.assert(
+  it('throw only CORRUPT for random bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
         for (const decode of [decodeReplicaRecord, decodeStoreRecord]) {
           try {

@@ -11,7 +11,7 @@ import {
   TIMESTAMPS_PER_MS,
   type VersionedValue,
 } from '@cordillera/ranges'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { OverlayDisk } from '../disk/overlay-disk.js'
 import { HISTORY } from './engine/engine-keys.js'
@@ -550,7 +550,7 @@ describe('a store under random operations', () => {
   it('matches a naive model, before and after every crash', async () => {
     const history = fc.array(step, { maxLength: 120, size: 'max' })
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         history,
         fc.nat(4),
         fc.constantFrom(0, 600, 1 << 20),

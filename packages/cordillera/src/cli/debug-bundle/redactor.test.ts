@@ -1,13 +1,13 @@
 import { keyFromText } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Redactor } from './redactor.js'
 
 const redact = (document: unknown, withKeys = false): string => new Redactor({ withKeys }).json(document)
 
-test('no key survives in a field or in a message, even one that was cut short', () => {
+test('no key survives in a field or in a message, even one that was cut short', async () => {
   const pieces = fc.array(fc.constantFrom('"', '\\', '\n', '\x00', ' ', '\u2028', 'Received ', 'SECRET'))
-  fc.assert(
+  await fc.assert(
     fc.property(pieces, fc.nat(200), (parts, length) => {
       const key = parts.join('')
       const cause = `keys from ${JSON.stringify(key)} to ${JSON.stringify(key)}`.slice(0, length)

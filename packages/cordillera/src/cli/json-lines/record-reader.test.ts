@@ -1,5 +1,5 @@
 import { Readable } from 'node:stream'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { parseRecord } from './parse-record.js'
 import { RecordReader } from './record-reader.js'
@@ -25,7 +25,7 @@ const layouts: ((objects: string[][]) => string)[] = [
 ]
 
 it('reads the same documents from every layout, encoding and size of chunks', async () => {
-  const property = fc.asyncProperty(
+  const property = fc.property(
     fc.array(anyTokens, { minLength: 1 }),
     fc.constantFrom(...layouts),
     fc.constantFrom('utf8', 'utf16le'),

@@ -1,6 +1,6 @@
 import { decodedToJson, needsWholeParts, tryReadKey, tryShowTuple } from '@cordillera/base'
 import { decodeTuple, encodeTuple, MSGPACK } from '@cordillera/database'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import { FakeNode, json } from '../../testing/fake-node.js'
 
@@ -21,7 +21,7 @@ it.each([
   expect(tryShowTuple(key)).toBe(text)
 })
 
-it('the tools show and read the parts of every tuple that the library writes', () => {
+it('the tools show and read the parts of every tuple that the library writes', async () => {
   const text = fc.string({ unit: fc.constantFrom(...'\0\x01\x02!%a\xff\ufeff😀') })
   const bytes = fc.array(fc.constantFrom(0, 1, 2, 0x21, 0xff)).map((list) => Buffer.from(list))
   const part = fc.oneof(fc.constant(null), fc.boolean(), fc.double({ noNaN: true }), text, bytes)
@@ -35,10 +35,10 @@ it('the tools show and read the parts of every tuple that the library writes', (
     expect(tryReadKey(`!orders! ${json}`, 'tuple')).toBe(key)
     expect(needsWholeParts(key)).toBe(typeof parts.at(-1) === 'string' || Buffer.isBuffer(parts.at(-1)))
   })
-  fc.assert(property, { numRuns: 1_000 })
+  await fc.assert(property, { numRuns: 1_000 })
 })
 
-it('the tools take bytes for a tuple exactly if the library does', () => {
+it('the tools take bytes for a tuple exactly if the library does', async () => {
   const numbers = [TWO, '!\x7f\xff\xff\xff\xff\xff\xff\xff', '!\xff\xf8\0\0\0\0\0\0', '!\0']
   const pieces = fc.constantFrom(...'\0\x01\x02\x05\x14\x26\x27a\xff', '\xc3\xa9', '\xed\xa0\x80', ...numbers)
   const property = fc.property(fc.string({ unit: pieces, maxLength: 5 }), (key) => {
@@ -47,7 +47,7 @@ it('the tools take bytes for a tuple exactly if the library does', () => {
     if (shown === undefined) expect(decode).toThrow()
     else expect([shown, tryReadKey(shown, 'tuple')]).toEqual([decode(), key])
   })
-  fc.assert(property, { numRuns: 3_000 })
+  await fc.assert(property, { numRuns: 3_000 })
 })
 
 it('get decodes MessagePack, and refuses any other value', async () => {

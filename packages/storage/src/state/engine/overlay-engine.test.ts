@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { ManualClock } from '@cordillera/base'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { MemoryEngine } from './memory-engine.js'
 import { OverlayEngine } from './overlay-engine.js'
@@ -31,7 +31,7 @@ async function readAll(engine: StateEngine, reverse: boolean, count: number): Pr
 
 it('behaves like a copy of its base, and never changes the base', async () => {
   const counts = fc.integer({ min: 1, max: 4 })
-  const property = fc.asyncProperty(writes, writes, fc.boolean(), counts, async (before, after, reverse, count) => {
+  const property = fc.property(writes, writes, fc.boolean(), counts, async (before, after, reverse, count) => {
     const clock = new ManualClock()
     const read = (engine: StateEngine) => clock.run(readAll(engine, reverse, count))
     const base = new MemoryEngine({ clock })

@@ -1,14 +1,14 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { lowerBound, SortedRuns } from './sorted-runs.js'
 
 describe('sorted runs', () => {
-  it('hold every key once, in a logarithmic number of runs', () => {
+  it('hold every key once, in a logarithmic number of runs', async () => {
     const steps = fc.array(fc.oneof({ weight: 6, arbitrary: fc.string({ maxLength: 4 }) }, fc.constant(null)), {
       maxLength: 300,
       size: 'max',
     })
-    fc.assert(
+    await fc.assert(
       fc.property(steps, (list) => {
         const runs = new SortedRuns()
         const twin = new Set<string>()
@@ -36,8 +36,8 @@ describe('sorted runs', () => {
     expect(early).toEqual(['a', 'c'])
   })
 
-  it('give the same lower bound as a linear search', () => {
-    fc.assert(
+  it('give the same lower bound as a linear search', async () => {
+    await fc.assert(
       fc.property(fc.uniqueArray(fc.string()), fc.string(), (keys, key) => {
         const run = keys.sort()
         expect(lowerBound(run, key)).toBe(run.filter((other) => other < key).length)

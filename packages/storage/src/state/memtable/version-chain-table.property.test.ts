@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import type { Key } from '@cordillera/base'
 import { MvccWrite } from '@cordillera/ranges'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { hashOf, NO_SLOT, type Slot, VersionChainTable } from './version-chain-table.js'
 
@@ -95,9 +95,9 @@ function factsOf({ key, version, value, expiresAt }: MvccWrite): unknown {
 }
 
 describe('VersionChainTable', () => {
-  it('matches a map of lists, also after clear()', () => {
+  it('matches a map of lists, also after clear()', async () => {
     const steps = fc.array(step, { maxLength: 200, size: 'max' })
-    fc.assert(
+    await fc.assert(
       fc.property(steps, steps, fc.boolean(), (first, second, areAllAlike) => {
         const twins = new TableAndModel((key) => (areAllAlike ? 1 : hashOf(key, SEED)))
         for (const each of first) twins.take(each)
