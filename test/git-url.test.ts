@@ -17,8 +17,7 @@ const { exports, dependencies, peerDependencies } = JSON.parse(readFileSync(join
 const ENTRY_POINTS = Object.keys(exports)
   .filter((path) => path !== './package.json')
   .map((path) => `cordillera${path.slice(1)}`)
-/** Keyv 6 needs Node.js 22. */
-const PEERS = Object.keys(peerDependencies).map((name) => (name === 'keyv' ? 'keyv@5' : name))
+const PEERS = Object.keys(peerDependencies)
 
 const PROGRAM = `
   import { createRequire } from 'node:module'

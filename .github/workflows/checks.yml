@@ -24,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
-        with: { node-version: 'lts/*', check-latest: true, cache: npm }
+        with: { node-version: 26, check-latest: true, cache: npm }
       - run: bash .ci/run ${{ matrix.suite }}
 
   quick:
@@ -32,13 +32,12 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { os: ubuntu-latest, node: 20 }
-          - { os: ubuntu-latest, node: 22 }
-          - { os: ubuntu-latest, node: 24 }
+          # The oldest version that `engines` allows.
+          - { os: ubuntu-latest, node: '26.1' }
           - { os: ubuntu-latest, node: 26 }
           # Nothing has ever been run on these two systems, so they may fail.
-          - { os: macos-latest, node: 24 }
-          - { os: windows-latest, node: 24 }
+          - { os: macos-latest, node: 26 }
+          - { os: windows-latest, node: 26 }
     runs-on: ${{ matrix.os }}
     continue-on-error: ${{ matrix.os != 'ubuntu-latest' }}
     timeout-minutes: 20

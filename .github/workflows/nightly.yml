@@ -16,7 +16,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
-        with: { node-version: 'lts/*', check-latest: true, cache: npm }
+        with: { node-version: 26, check-latest: true, cache: npm }
       - run: npm ci
       - id: list
         run: echo "names=$(npm run --silent nightly -- --list)" >> "$GITHUB_OUTPUT"
@@ -35,7 +35,7 @@ jobs:
         with:
           fetch-depth: ${{ matrix.part == 'last-release' && '0' || '1' }}
       - uses: actions/setup-node@v4
-        with: { node-version: 'lts/*', check-latest: true, cache: npm }
+        with: { node-version: 26, check-latest: true, cache: npm }
       - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
       - if: matrix.part == 'binaries'
         run: |
@@ -97,7 +97,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
-        with: { node-version: 'lts/*', check-latest: true, cache: npm }
+        with: { node-version: 26, check-latest: true, cache: npm }
       - run: npm ci
       # PowerShell would swallow the two dashes.
       - run: npm run nightly -- laptops

@@ -17,7 +17,7 @@ jobs:
       - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
         with: { persist-credentials: false }
       - uses: actions/setup-node@49933ea5288caeca8642d1e84afbd3f7d6820020 # v4.4.0
-        with: { node-version: 'lts/*', check-latest: true }
+        with: { node-version: 26, check-latest: true }
       - name: Compare the tag with the version and the changelog
         run: |
           version=$(node -p "require('./packages/cordillera/package.json').version")
@@ -35,7 +35,7 @@ jobs:
       - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
         with: { persist-credentials: false }
       - uses: actions/setup-node@49933ea5288caeca8642d1e84afbd3f7d6820020 # v4.4.0
-        with: { node-version: 24.11.1 }
+        with: { node-version: 26.15.1 }
       - run: npm ci --ignore-scripts
       - run: npm pack --workspace cordillera
       - id: checksum
@@ -55,7 +55,7 @@ jobs:
       id-token: write
     steps:
       - uses: actions/setup-node@49933ea5288caeca8642d1e84afbd3f7d6820020 # v4.4.0
-        with: { node-version: 24.11.1 }
+        with: { node-version: 26.15.1 }
       # The job "test" could replace the artifact, or add an .npmrc to it. So the artifact gets its
       # own folder, and must match the checksum.
       - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0

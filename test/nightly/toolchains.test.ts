@@ -11,11 +11,11 @@ import { afterTest, scratchDirectory } from '../support/scratch.js'
 
 /** Uses the packed packages with the tools that applications are built and tested with. */
 const TOOLS = [
-  '@types/node@20.19.43',
+  '@types/node@26.6.13',
   'esbuild@0.28.2',
   'jest@30.5.2',
   'typescript@5.9.3',
-  'webpack@5.114.2',
+  'webpack@5.114.6',
   '@vercel/ncc@0.45.0',
   'next@16.5.3',
   'react@19.3.1',

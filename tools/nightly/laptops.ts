@@ -11,10 +11,10 @@ import { fetchNode, Wine } from './other-systems.js'
  * Runs `test/laptops/checks.ts` on the built package. On Linux, it uses Node.js for Windows under
  * Wine, unless `--native` is given. Other systems run the checks themselves.
  *
- * After a build: `node dist/tools/nightly/laptops.js [--native] [--node 20] [--only PATTERN]`
+ * After a build: `node dist/tools/nightly/laptops.js [--native] [--node 26] [--only PATTERN]`
  */
 const { values: flags } = parseArgs({
-  options: { native: { type: 'boolean' }, node: { type: 'string', default: '20' }, only: { type: 'string' } },
+  options: { native: { type: 'boolean' }, node: { type: 'string', default: '26' }, only: { type: 'string' } },
 })
 const root = fileURLToPath(ROOT)
 const filter = flags.only === undefined ? [] : [`--test-name-pattern=${flags.only}`]

@@ -1,13 +1,12 @@
 // Makes the same random calls on each adapter and on its framework's own store, in virtual time.
-import { exec } from 'node:child_process'
 import { createRequire } from 'node:module'
-import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { MemoryStore as MemoryLimits, type Options, type Store } from 'express-rate-limit'
 import type { Store as Sessions } from 'express-session'
 import * as fc from 'fast-check'
 import Keyv5 from 'keyv'
+import Keyv6 from 'keyv6'
 import { createStorage, type Storage } from 'unstorage'
 import fsDriver from 'unstorage/drivers/fs-lite'
 import { expect, it } from 'vitest'
@@ -18,18 +17,6 @@ import { KeyvCordillera } from '../keyv.js'
 import { simulate } from '../simulate.js'
 import { scratchPath } from '../testing/scratch-path.js'
 import { cordilleraDriver } from '../unstorage.js'
-
-/**
- * Keyv 6 asks for Node.js 22, so as a dependency it would make `npm ci` warn on 20. Needs npm's
- * cache or the registry. These tests call only methods that both versions have.
- */
-async function installKeyv6(): Promise<typeof Keyv5> {
-  const app = scratchPath('app')
-  const flags = `--prefix "${app}" --prefer-offline --ignore-scripts --no-audit --no-fund`
-  // On Windows, only a shell can start npm.
-  await promisify(exec)(`npm install ${flags} keyv@6.2.0 hookified@3.3.1`)
-  return createRequire(join(app, 'package.json'))('keyv').Keyv
-}
 
 /**
  * The module keeps the `setImmediate` that it finds when it loads. So it must load inside the
@@ -87,10 +74,10 @@ const lifeMs = fc.constantFrom(undefined, -PAUSE_MS, 0.5 * PAUSE_MS, 1.5 * PAUSE
 
 it.each([
   // Keyv 5 itself mistakes a key that begins with its namespace.
-  [5, async () => Keyv5, 'c'],
-  [6, installKeyv6, 'logins::a'],
-])('two caches of Keyv %i on one database behave like two with a Map each', async (_, load, thirdKey) => {
-  const Keyv = await load()
+  [5, Keyv5, 'c'],
+  // The test calls only methods that both versions have.
+  [6, Keyv6 as unknown as typeof Keyv5, 'logins::a'],
+])('two caches of Keyv %i on one database behave like two with a Map each', async (_, Keyv, thirdKey) => {
   await simulated(async (db) => {
     const key = fc.constantFrom('a', 'b', thirdKey)
     const keys = fc.uniqueArray(key, { maxLength: 3 })
