@@ -21,7 +21,7 @@ test('two processes act as one node, and lose nothing when they are killed', asy
   const agent = new Agent()
   const read = async (target: string) => String((await send(machine.url, target, { agent })).body)
   const values: string[] = []
-  for (let query = 'limit=4'; query !== ''; ) {
+  for (let query = 'limit=4'; query !== '';) {
     const { entries, cursor } = JSON.parse(await read(`/v1/kv?${query}`))
     values.push(...entries.map(({ value }: { value: string }) => value))
     for (const key of keys) await put(machine.url, key, 'new')

@@ -26,7 +26,7 @@ async function write(url: string, key: string): Promise<void> {
 
 async function scan(url: string, query: string, onPage = async () => {}): Promise<string[]> {
   const keys: string[] = []
-  for (let at = query; ; ) {
+  for (let at = query; ;) {
     const page = await json<{ entries: { key: string; value: string }[]; cursor?: string }>(`${url}/v1/kv?${at}`)
     for (const { key, value } of page.entries) {
       expect(value).toBe(`v ${key}`)

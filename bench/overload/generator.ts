@@ -10,9 +10,7 @@ export interface GeneratorOptions {
 }
 
 export type Command =
-  | ({ kind: 'open' } & GeneratorOptions)
-  | { kind: 'begin'; perSec: number | undefined }
-  | { kind: 'finish' }
+  ({ kind: 'open' } & GeneratorOptions) | { kind: 'begin'; perSec: number | undefined } | { kind: 'finish' }
 export type Reply = { kind: 'opened' } | { kind: 'finished'; figures: PhaseFigures[] }
 export type PhaseFigures = ReturnType<typeof figuresOf>
 

@@ -139,7 +139,7 @@ function watcher(
   let atSeconds = 0
   const pauseUntil = (seconds: number) => pause(Math.max(0, startMs + seconds * 1_000 - performance.now()))
   return async (seconds: number) => {
-    for (const endSeconds = atSeconds + seconds; atSeconds < endSeconds; ) {
+    for (const endSeconds = atSeconds + seconds; atSeconds < endSeconds;) {
       atSeconds += stepSeconds
       // The answer crosses a full link. A step does not wait for it, so that all steps are equal.
       await pauseUntil(atSeconds - stepSeconds / 2)

@@ -92,7 +92,7 @@ export class InvariantWorkload {
   async #scan(): Promise<void> {
     const before = [...this.#acknowledged]
     const seen = new Map<string, number>()
-    for (let query = 'limit=3'; ; ) {
+    for (let query = 'limit=3'; ;) {
       const { body } = await this.#untilAnswered(undefined, {}, [200], query)
       const page = JSON.parse(body.toString()) as ScanAnswer
       for (const { key, value } of page.entries) seen.set(key, Number(value))

@@ -35,7 +35,7 @@ const commands = {
   slowDisk: () => {
     const { writev } = fs
     const slowWritev = async (...args: Parameters<typeof writev>) => {
-      for (const untilMs = Date.now() + 30; Date.now() < untilMs; ) await stat('.')
+      for (const untilMs = Date.now() + 30; Date.now() < untilMs;) await stat('.')
       writev(...args)
     }
     Object.assign(fs, { writev: slowWritev })

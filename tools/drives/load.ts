@@ -35,8 +35,7 @@ export type Plan = ReturnType<typeof planOf>
 type Size = keyof typeof SIZES
 type WriteId = { lane: number; number: number }
 export type WriteEnding =
-  | { is: 'done'; isDurable: boolean; version?: number | undefined }
-  | { is: 'failed'; code: string }
+  { is: 'done'; isDurable: boolean; version?: number | undefined } | { is: 'failed'; code: string }
 
 type Note =
   | (WriteId & ({ is: 'begin'; size?: Size } | WriteEnding))

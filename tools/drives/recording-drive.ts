@@ -51,7 +51,7 @@ export class RecordingDrive {
   /** Returns the data, or the number of an error. */
   read(offset: number, bytes: number) {
     const data = Buffer.allocUnsafe(Math.max(0, Math.min(bytes, this.bytes - offset)))
-    for (let done = 0; done < data.length; ) {
+    for (let done = 0; done < data.length;) {
       const block = this.#blocks.get(Math.floor((offset + done) / BLOCK_BYTES)) ?? ZERO_BLOCK
       done += block.copy(data, done, (offset + done) % BLOCK_BYTES)
     }
@@ -116,7 +116,7 @@ export class RecordingDrive {
 }
 
 function store(blocks: Map<number, Buffer>, offset: number, data: Buffer) {
-  for (let done = 0; done < data.length; ) {
+  for (let done = 0; done < data.length;) {
     const number = Math.floor((offset + done) / BLOCK_BYTES)
     const start = (offset + done) % BLOCK_BYTES
     const piece = data.subarray(done, done + BLOCK_BYTES - start)

@@ -44,7 +44,7 @@ function findInLog(path: string, found: StoredRecords): void {
       for (const record of decodeRecords(bytes, step.at + headerBytes, step.at + byteLength)) {
         found.kinds.add(`log record: ${nameOf(LogRecordKind, record.kind)}`)
         if (!('count' in record)) continue
-        for (let at = record.start + RECORD_HEAD_BYTES; at < record.start + record.byteLength; ) {
+        for (let at = record.start + RECORD_HEAD_BYTES; at < record.start + record.byteLength;) {
           const entry = decodeEntry(bytes, at)
           findInEntry(entry, found)
           at += entry.bytes.length

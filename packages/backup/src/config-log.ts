@@ -99,7 +99,7 @@ export class ConfigChangeReader {
   /** The periods since the last read, oldest first. */
   async #readPeriods(now: Version): Promise<ConfigPeriod[]> {
     const periods: ConfigPeriod[] = []
-    for (let upTo = now, chars = 0; upTo > this.#readAt && chars < PERIODS_CHARS_MAX; ) {
+    for (let upTo = now, chars = 0; upTo > this.#readAt && chars < PERIODS_CHARS_MAX;) {
       const config = await this.#store.config.readConfig(upTo).catch((error) => {
         // No snapshot kept the versions from the time in which `follow` was down.
         if (upTo === now || !hasCode(error, 'SNAPSHOT_EXPIRED')) throw error

@@ -339,7 +339,7 @@ class BackupChunkWriter {
       await this.#job.throttle(page.bytes)
       while (buffered > FILE_BYTES && pages.length > 1) {
         const taken: Page[] = []
-        for (const before = buffered; before - buffered < CHUNK_BYTES && pages.length > 1; ) {
+        for (const before = buffered; before - buffered < CHUNK_BYTES && pages.length > 1;) {
           buffered -= pages[0]!.rows.length
           taken.push(pages.shift()!)
         }

@@ -67,8 +67,7 @@ export interface RestoreRequest extends CopyOptions {
 
 /** An open store is checked first. A function opens its store only after the files have passed. */
 export type RestoreTarget =
-  | BackupStore
-  | ((use: (store: BackupStore) => Promise<RestoreResult>) => Promise<RestoreResult>)
+  BackupStore | ((use: (store: BackupStore) => Promise<RestoreResult>) => Promise<RestoreResult>)
 
 /** How a restore divides its target into ranges. */
 interface RestoreLimits {

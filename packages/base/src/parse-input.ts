@@ -5,8 +5,7 @@
 export type Parse<T> = (text: string) => T
 
 export type ParsedField<T> =
-  | { readonly value: T; readonly problem?: undefined }
-  | { readonly value?: undefined; readonly problem: string }
+  { readonly value: T; readonly problem?: undefined } | { readonly value?: undefined; readonly problem: string }
 
 /** Returns the value, or a sentence that begins with `name` and says what to type instead. */
 export function readField<T>(name: string, text: string, parse: Parse<T>): ParsedField<T> {

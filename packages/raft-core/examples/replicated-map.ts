@@ -14,8 +14,7 @@ import {
 
 /** Raft's messages, and the two with which a leader confirms its term for a read. */
 export type MapMessage =
-  | Message
-  | { kind: 'read-request' | 'read-reply'; from: ReplicaId; to: ReplicaId; term: Term; readId: number }
+  Message | { kind: 'read-request' | 'read-reply'; from: ReplicaId; to: ReplicaId; term: Term; readId: number }
 
 type Caller = { resolve(): void; reject(error: Error): void }
 type PendingRead = Caller & { index: LogIndex; term: Term; confirmedBy: ReplicaId[] }

@@ -85,11 +85,4 @@ export interface SnapshotRequest extends MessageHeader {
 }
 
 export type Message =
-  | VoteRequest
-  | VoteReply
-  | AppendRequest
-  | AppendReply
-  | Heartbeat
-  | HeartbeatReply
-  | TimeoutNow
-  | SnapshotRequest
+  VoteRequest | VoteReply | AppendRequest | AppendReply | Heartbeat | HeartbeatReply | TimeoutNow | SnapshotRequest

@@ -7,7 +7,7 @@ async function stepsOver(keys: readonly string[], fraction: number): Promise<num
   const countOf = ({ start, end }: KeySpan): number => keys.filter((key) => start <= key && key < end).length
   const bytesOf = async (span: KeySpan) => countOf(span) * fraction * COMPACTION_STEP_BYTES
   const counts: number[] = []
-  for (let start = 'k\0'; start < 'k\x01'; ) {
+  for (let start = 'k\0'; start < 'k\x01';) {
     const end = await endOfCompactionStep({ start, end: 'k\x01' }, bytesOf)
     counts.push(countOf({ start, end }))
     start = end

@@ -17,7 +17,7 @@ export async function endOfCompactionStep(span: KeySpan, bytesOf: (span: KeySpan
   const { start } = span
   let { end } = span
   if ((await bytesOf(span)) <= COMPACTION_STEP_BYTES + TOLERANCE_BYTES) return end
-  for (let prefix = ''; prefix.length < PREFIXED_KEY_BYTES_MAX; ) {
+  for (let prefix = ''; prefix.length < PREFIXED_KEY_BYTES_MAX;) {
     let [low, high] = [-1, 256]
     while (high - low > 1) {
       const byte = (low + high) >> 1

@@ -81,7 +81,7 @@ export class ReplicaHasher {
   async #hashRest(request: HashRequest, progress: HashProgress): Promise<ReplicaHash> {
     const { hash } = progress
     const { start: first, end } = this.#replicaOf(request).descriptor
-    for (let start: Key | undefined = progress.start ?? first; start !== undefined; ) {
+    for (let start: Key | undefined = progress.start ?? first; start !== undefined;) {
       progress.deadlineMs = Math.min(progress.deadlineMs, this.#deps.clock.now() + PAGE_WAIT_MS)
       const { entries, more } = await this.#page(request, start, end)
       await this.#deps.stateStore.background.run('low', async () => hash.update(encode(entries)))

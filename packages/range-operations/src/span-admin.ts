@@ -182,7 +182,7 @@ export class SpanAdminClient {
   }
 
   async #compactOn(node: NodeId, { start, end }: KeySpan, cancellation: Cancellation | undefined): Promise<void> {
-    for (let from = start; from < end && !cancellation?.isAborted; ) {
+    for (let from = start; from < end && !cancellation?.isAborted;) {
       const next = await this.compactStep(node, { start: from, end }, from === start)
       from = typeof next === 'string' && next > from ? next : end
     }

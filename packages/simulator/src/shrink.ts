@@ -44,7 +44,7 @@ async function leaveOut(options: SeedOptions, faultsDrawn: number, attempt: Atte
     return { ...options, faults: { ...options.faults, leftOut } }
   }
   for (let size = Math.ceil(kept.length / 2); size >= 1; size = size === 1 ? 0 : Math.ceil(size / 2)) {
-    for (let from = 0; from < kept.length; ) {
+    for (let from = 0; from < kept.length;) {
       const out = new Set(kept.slice(from, from + size))
       if (await attempt(without(out))) kept = kept.filter((i) => !out.has(i))
       else from += size

@@ -799,7 +799,7 @@ describe('on a full disk', () => {
     for (let elapsedMs = 0; elapsedMs < 24 * 3_600_000; elapsedMs += 20_000) {
       expect(oracle.issue(requestFor(1, 1, Number.MAX_SAFE_INTEGER, false))).toBeDefined()
       expect(aheadMs()).toBeLessThanOrEqual(1 + Math.max(3_000, Math.min(elapsedMs / 10, 3_600_000)))
-      for (const untilMs = range.clock.now() + 20_000; range.clock.now() < untilMs; ) range.clock.step()
+      for (const untilMs = range.clock.now() + 20_000; range.clock.now() < untilMs;) range.clock.step()
     }
     expect(range.proposed).toBeLessThan(100)
     expect(aheadMs()).toBeGreaterThan(60_000)

@@ -36,7 +36,7 @@ const PROBE_KEYS = LETTERS.map((letter) => `${letter}/probe`)
 
 export default async function cluster(trial: DriveFaultTrial) {
   const ports = await freePorts(SYSTEMS.length)
-  for (let cuts = 0; cuts < trial.count; ) {
+  for (let cuts = 0; cuts < trial.count;) {
     const records = cuts / CUTS_PER_RECORD
     // The last node only joins, so each file system takes its turn at that.
     const drives = SYSTEMS.map((_, i) => trial.bay.format(SYSTEMS[(i + records) % SYSTEMS.length]!))

@@ -75,7 +75,7 @@ export function ScatterDialog() {
     const body = keys.length > 0 ? { keys: encoded } : { prefix: encoded[0] }
     const params = { keyspace: keyspace.value, encoding: 'base64url' }
     // The driver gives a scatter up unless it is asked for again.
-    for (let done = false; !done && dialog.get() === opened; )
+    for (let done = false; !done && dialog.get() === opened;)
       ({ done } = await sendJson<{ done: boolean }>('POST', '/v1/admin/ranges/scatter', body, params, LONG_TIMEOUT_MS))
     return { outcome: 'The ranges are scattered.' }
   }

@@ -73,7 +73,7 @@ export class BulkImporter {
   }
 
   async copyInWaves(): Promise<void> {
-    for (let start: Buffer | undefined = Buffer.alloc(0); start !== undefined; ) {
+    for (let start: Buffer | undefined = Buffer.alloc(0); start !== undefined;) {
       const { spans, boundaries }: Wave = await this.#planWave(start)
       await this.#target.presplit(boundaries, BYTES).catch((error) => {
         // The ranges will then split as they grow.

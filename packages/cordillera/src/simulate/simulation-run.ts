@@ -190,7 +190,7 @@ export class SimulationRun {
     this.#act('heal', '', () => faults.heal())
     // Wait for that turn, so that the polls follow the restarts.
     await nextTurn(clock)
-    for (const endMs = clock.now() + READY_MS; clock.now() < endMs; ) {
+    for (const endMs = clock.now() + READY_MS; clock.now() < endMs;) {
       await sleep(clock, READY_POLL_MS)
       // The cluster may refuse a wiped machine for good.
       const members = cluster.machines.filter(({ isWiped, status }) => !isWiped || status.kind !== 'failed')

@@ -34,8 +34,7 @@ export interface WholeSublevel extends Pick<SpanOptions<unknown>, 'signal'> {
 }
 
 export type SpanArguments<K> =
-  | [start: K, end: K, options?: SpanOptions<K> | undefined]
-  | [options: PrefixOptions<K> | WholeSublevel]
+  [start: K, end: K, options?: SpanOptions<K> | undefined] | [options: PrefixOptions<K> | WholeSublevel]
 
 type GivenOptions<K> = Partial<PrefixOptions<K>> | undefined
 

@@ -44,7 +44,7 @@ test('the pages of a list show one revision, and count the keys that remain', as
   const etcd = new TestGateway()
   const { revision } = (await etcd.run(...[...'abcdefg'].map((key) => put(key)))).header
   const pages: string[] = []
-  for (let [start, more] = ['a', true]; more; ) {
+  for (let [start, more] = ['a', true]; more;) {
     const page = await etcd.range(`${start}..`, { limit: 2, revision })
     const keys = page.kvs.map(({ key }) => text(key))
     pages.push(`${keys.join('')} of ${page.count}`)

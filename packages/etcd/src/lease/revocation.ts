@@ -60,7 +60,7 @@ export async function tryRevoke(
 async function deleteKeys(backend: EtcdBackend, id: bigint, deadlineMs: number): Promise<Version> {
   let { start } = attachedRows(id)
   let endedAt: Version | undefined
-  for (let limit = KEYS_MAX; backend.clock.now() < deadlineMs; ) {
+  for (let limit = KEYS_MAX; backend.clock.now() < deadlineMs;) {
     const [row, { entries, more }] = await backend.read(0, deadlineMs, (reader) => readLease(reader, id, limit, start))
     endedAt ??= row?.version
     // Another gateway has finished, and the id may belong to a new lease by now.

@@ -47,7 +47,7 @@ export class GrpcFrameReader {
 
   /** Throws an `EtcdError`, or the listener's error. The reader is useless after that. */
   push(chunk: Buffer): void {
-    for (let at = 0; at < chunk.length; ) {
+    for (let at = 0; at < chunk.length;) {
       if (this.#prefixBytes < PREFIX_BYTES) this.#readPrefix(chunk[at++]!)
       if (this.#prefixBytes < PREFIX_BYTES) continue
       const end = Math.min(this.#length, this.#receivedBytes + chunk.length - at)

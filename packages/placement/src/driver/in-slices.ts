@@ -9,7 +9,7 @@ const SLICE_MS = 4
  * caller has already begun the first slice.
  */
 export async function inSlices<T>(clock: Clock, steps: Generator<void, T>, startMs = clock.now()): Promise<T> {
-  for (let sliceStartMs = startMs; ; ) {
+  for (let sliceStartMs = startMs; ;) {
     const step = steps.next()
     if (step.done) return step.value
     const workedMs = clock.now() - sliceStartMs

@@ -448,7 +448,7 @@ it('a cluster is not balanced while large ranges split, unless they never do', a
   Object.assign(cluster.settings, { rangeSplitBytes: 16 * MIB })
   for (let i = 0; i < 3; i++, clock.advance(20_000)) {
     expect(codesOf(await rebalances.status())).toContain('splitting')
-    for (const count = cluster.ranges.length; cluster.ranges.length === count; ) cluster.step()
+    for (const count = cluster.ranges.length; cluster.ranges.length === count;) cluster.step()
   }
   await rebalances.status()
   clock.advance(30_000)

@@ -83,7 +83,7 @@ export function loadBand<Range extends RangeLoad>(
   let others = sizes
   const shareOfRest = (): number => loadOf(rest) / others.reduce((sum, size) => sum + size, 0)
   // A range that is set aside stays hot, even if the share then rises in another part of the usage.
-  for (let isStable = nodes === 0; !isStable; ) {
+  for (let isStable = nodes === 0; !isStable;) {
     const share = shareOfRest() * others[0]!
     const found = ranges.filter((range) => range.load > share && range.load >= loadMinPerSec && !hotRanges.has(range))
     for (const range of found) {

@@ -143,7 +143,7 @@ export class RecoveryDecisionApplier {
    */
   async #isReplaced({ start, end, epoch }: Descriptor, { from }: RangeRecovery): Promise<boolean> {
     const least = epoch.version > from ? recoveredVersion(epoch.version, []) : epoch.version + 1
-    for (let key: Key | null = start; key !== null && (end === null || key < end); ) {
+    for (let key: Key | null = start; key !== null && (end === null || key < end);) {
       const holder: Descriptor | undefined = await this.#deps.finder.findHolder(key)
       if (holder === undefined || holder.epoch.version < least) return false
       // Keep this replica: if the only copy of the system range is lost too, another recovery can

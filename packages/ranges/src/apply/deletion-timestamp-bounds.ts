@@ -80,7 +80,7 @@ export class DeletionTimestampBounds {
     // A `clear` deletes in ascending order.
     if (this.#spans.length > 0 && this.#spans[this.#spans.length - 1]!.last < head) return this.#spans.length
     let low = 0
-    for (let high = this.#spans.length; low < high; ) {
+    for (let high = this.#spans.length; low < high;) {
       const middle = (low + high) >>> 1
       if (this.#spans[middle]!.last < head) low = middle + 1
       else high = middle

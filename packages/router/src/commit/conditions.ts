@@ -19,7 +19,7 @@ export function withWriteFirst(mutations: readonly Mutation[]): readonly Mutatio
 /** Evaluates conditions at one snapshot, without locks. Resolves to the snapshot. */
 export async function checkAtSnapshot(checks: readonly Mutation[], scan: ScanFunction): Promise<Version> {
   let at = 0
-  for (let from = 0; from < checks.length; ) {
+  for (let from = 0; from < checks.length;) {
     // The first read opens the snapshot.
     const part = checks.slice(from, from + (at === 0 ? 1 : CONCURRENT_READS))
     const pages = await Promise.all(part.map(({ key }) => scan(pointScan(key, at))))

@@ -32,7 +32,7 @@ export class BufferedKeyCounter {
     const buffer = this.#buffer
     const keys = this.#keysWithin(span, written)
     let change = keys.filter((key) => buffer.get(key, written) !== undefined).length
-    for (let next = 0; next < keys.length; ) {
+    for (let next = 0; next < keys.length;) {
       const plan = { start: keys[next]!, end: keyAfter(keys.at(-1)!), ...PAGE }
       const page = await scanStored(plan)
       change -= page.entries.filter(({ key }) => buffer.has(key, written)).length

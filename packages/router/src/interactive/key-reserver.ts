@@ -62,7 +62,7 @@ export class KeyReserver {
     const ticket = ++this.#lastTicket
     const asked: Key[] = []
     // Like lock steps, reservations go in key order so that they cannot deadlock.
-    for (let rest = spans; rest.length > 0 && asked.length < RANGES_MAX; ) {
+    for (let rest = spans; rest.length > 0 && asked.length < RANGES_MAX;) {
       const { start } = rest[0]!
       const end = this.#endOfRange(start)
       if (end === undefined) break

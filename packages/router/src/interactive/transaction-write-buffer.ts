@@ -106,7 +106,7 @@ export class TransactionWriteBuffer {
       return true
     }
     let skipped = 0
-    for (let rest = written.hidden.trim(plan, reverse); rest !== undefined; ) {
+    for (let rest = written.hidden.trim(plan, reverse); rest !== undefined;) {
       const wanted = Math.max(limit - entries.length, Math.min(skipped >> 1, READ_AHEAD_MAX))
       const part = { ...plan, ...rest, limit: wanted, bytesMax: bytesMax - bytes }
       const page = await read(part)

@@ -115,7 +115,7 @@ export async function* operationsOf(body: Uint8Array, slicer: TimeSlicer): Async
     return
   }
   let count = 0
-  for (let isLast = false; !isLast; ) {
+  for (let isLast = false; !isLast;) {
     const end = endOfGroup(bytes, at)
     isLast = bytes[end] === CLOSING_BRACKET
     const ops = checkedGroup(bytes.subarray(at, end), count)

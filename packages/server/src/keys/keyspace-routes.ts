@@ -75,7 +75,7 @@ async function deletePrefix(
   let deleted = 0
   await memory.hold(PART_BYTES_MAX, clock.now() + timeoutMs)
   try {
-    for (let rest: typeof scan | undefined = scan; rest !== undefined; ) {
+    for (let rest: typeof scan | undefined = scan; rest !== undefined;) {
       const part = await scanPart(router, rest, clock.now() + timeoutMs)
       // A user who interrupts a mistaken command expects it to stop.
       requireConnected(raw)

@@ -138,7 +138,7 @@ export async function* linesOf(
 function* largeEntry(text: string, scan: EntryFormat, entry: ScanEntry): Generator<string, string> {
   const { key, value = '', ...rest } = answerEntry(scan, entry)
   let chunk = `${text}{"key":${JSON.stringify(key)},"value":"`
-  for (let at = 0; at < value.length; ) {
+  for (let at = 0; at < value.length;) {
     let end = at + SMALL_CALL_BYTES
     // Keep surrogate pairs together.
     if ((value.codePointAt(end - 1) ?? 0) > 0xffff) end++

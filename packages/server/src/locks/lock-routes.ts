@@ -171,7 +171,7 @@ async function takePlace(
   value: Uint8Array,
 ): Promise<LockEntry> {
   // A race with the same id costs one attempt. A value that is not an entry makes all of them fail.
-  for (let failedCreates = 0; failedCreates < CREATES_MAX; ) {
+  for (let failedCreates = 0; failedCreates < CREATES_MAX;) {
     const known = await readEntry(store, key)
     if (known?.isBroken) throw lockLost('was broken; use another id to wait for it again')
     if (token !== undefined && known?.token !== token) throw lockLost('has ended')

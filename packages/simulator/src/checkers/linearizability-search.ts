@@ -179,7 +179,7 @@ export class LinearizabilitySearch {
 
   #placeReads(): number[] {
     const reads: number[] = []
-    for (let again = true; again; ) {
+    for (let again = true; again;) {
       again = false
       for (const at of this.#open()) {
         const { isRead, value } = this.#known[at]!

@@ -53,7 +53,7 @@ export function installEverywhere({ machines }: VirtualCluster): void {
 export async function finishUpgrade(cluster: VirtualCluster): Promise<string[]> {
   const { clock } = cluster
   const isDone = (): boolean => cluster.nodes().every(({ protocol }) => protocol.current === NEXT_RELEASE.newest)
-  for (const endMs = clock.now() + FINISH_MS; !isDone() && clock.now() < endMs; ) {
+  for (const endMs = clock.now() + FINISH_MS; !isDone() && clock.now() < endMs;) {
     for (const { upgrades } of cluster.nodes()) void upgrades.finalize().catch(ignoreCoded)
     await clock.run(1_000)
   }

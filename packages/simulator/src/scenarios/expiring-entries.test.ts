@@ -75,7 +75,7 @@ test('entries expire on all nodes, but a slow cursor still sees its snapshot', a
     6_000,
   )
   const seen: string[] = []
-  for (let start = SPAN.start, more = true; more; ) {
+  for (let start = SPAN.start, more = true; more;) {
     const page = await scan(seen.length, at, 5, start)
     seen.push(...page.entries.map(({ key }) => key))
     more = page.more

@@ -31,7 +31,7 @@ export class MemoryFile {
 
   read(target: Uint8Array, position: number): number {
     const length = Math.max(0, Math.min(target.length, this.#size - position))
-    for (let done = 0; done < length; ) {
+    for (let done = 0; done < length;) {
       const at = position + done
       const within = at % PAGE_BYTES
       const count = Math.min(length - done, PAGE_BYTES - within)
@@ -170,7 +170,7 @@ export class MemoryFile {
 }
 
 function put(pages: Map<number, Buffer>, bytes: Uint8Array, position: number): void {
-  for (let done = 0; done < bytes.length; ) {
+  for (let done = 0; done < bytes.length;) {
     const at = position + done
     const number = Math.floor(at / PAGE_BYTES)
     const within = at % PAGE_BYTES

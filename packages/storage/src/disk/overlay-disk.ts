@@ -108,7 +108,7 @@ class OverlayFile implements DiskFile {
   async write(chunks: readonly Uint8Array[], position: number): Promise<void> {
     let at = position
     for (const chunk of chunks) {
-      for (let done = 0; done < chunk.length; ) {
+      for (let done = 0; done < chunk.length;) {
         const number = Math.floor(at / PAGE_BYTES)
         const part = chunk.subarray(done, done + PAGE_BYTES - (at % PAGE_BYTES))
         // The log fills its next segment with zeros, which need no memory.

@@ -117,7 +117,7 @@ export class EntryLoader {
   async #read(groupRuns: readonly GroupRun[], from: LogIndex, to: LogIndex, bytesMax: number): Promise<Entry[]> {
     const entries: Entry[] = []
     let bytes = 0
-    for (let start = 0; start < groupRuns.length; ) {
+    for (let start = 0; start < groupRuns.length;) {
       const end = neighboursEnd(groupRuns, start)
       const records = await this.readRecords(groupRuns.slice(start, end))
       if (records.length === 0) return entries
@@ -125,7 +125,7 @@ export class EntryLoader {
         const { run } = groupRuns[start + i]!
         const record = records[i]!
         if (record instanceof CordilleraError) throw record
-        for (let at = RECORD_HEAD_BYTES; at < record.length; ) {
+        for (let at = RECORD_HEAD_BYTES; at < record.length;) {
           const entry = decodeEntry(record, at)
           at += entry.bytes.length
           if (entry.index < from || entry.index < run.from) continue

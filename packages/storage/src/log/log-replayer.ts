@@ -62,7 +62,7 @@ export class LogReplayer {
         crcBefore,
         crcAfter: crc,
       })
-      for (let next = record.start + RECORD_HEAD_BYTES; this.#observer && next < recordEnd; ) {
+      for (let next = record.start + RECORD_HEAD_BYTES; this.#observer && next < recordEnd;) {
         const entry = decodeEntry(bytes, next)
         next += entry.bytes.length
         this.#observer(record.group, entry)

@@ -93,7 +93,7 @@ export class SegmentRewriter {
       for (const run of group.onDisk.runsIn(sequence)) groupRuns.push({ group, run })
     }
     groupRuns.sort((a, b) => a.run.offset - b.run.offset)
-    for (let start = 0; start < groupRuns.length; ) {
+    for (let start = 0; start < groupRuns.length;) {
       const end = neighboursEnd(groupRuns, start)
       const records = await this.#options.loader.readRecords(groupRuns.slice(start, end))
       for (let i = 0; i < records.length; i++) await this.#rewriteRecord(groupRuns[start + i]!, records[i]!)

@@ -101,7 +101,7 @@ export class ExpiryIndex {
   async #deleteStale(writer: EngineWriteQueue, rows: readonly ExpiryRow[]): Promise<void> {
     const batch = this.#engine.batch()
     const deleteIfStale = (row: ExpiryRow, isStale: boolean) => isStale && this.delete(batch, row.key, row.expiresAt)
-    for (let done = 0; done < rows.length; ) done += await this.#check(rows.slice(done), deleteIfStale)
+    for (let done = 0; done < rows.length;) done += await this.#check(rows.slice(done), deleteIfStale)
     await writer.write(batch)
   }
 

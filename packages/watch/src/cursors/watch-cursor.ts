@@ -152,7 +152,7 @@ export class WatchCursor implements Watch {
     this.#initialScan = initialScan
     this.#started.resolve(at)
     try {
-      for (let isLast = false; !isLast; ) {
+      for (let isLast = false; !isLast;) {
         await this.#untilAsked()
         const item = await initialScan.tryRead()
         this.#noteHeld(item === undefined ? OUTAGE : undefined)

@@ -122,7 +122,7 @@ export async function unpack(
 ): Promise<ChangeLists> {
   const whole = Buffer.allocUnsafeSlow(length)
   whole.set(bytes)
-  for (let offset = bytes.length; offset < length; ) {
+  for (let offset = bytes.length; offset < length;) {
     const chunk = await rpc.call(from, PAYLOAD_CHUNK, { ticket, offset })
     whole.set(chunk, offset)
     offset += chunk.length

@@ -106,7 +106,7 @@ export class DemoLoad {
     this.check = { state: 'running', checkedWrites, lostWrites: 0 }
     try {
       await retryRequest(signal, async () => {
-        for (let query: string | undefined = `keyspace=${KEYSPACE}`; query !== undefined && missing.size > 0; ) {
+        for (let query: string | undefined = `keyspace=${KEYSPACE}`; query !== undefined && missing.size > 0;) {
           const page: ScanAnswer = await this.#cluster.json(`/v1/kv?${query}`, { signal })
           for (const { key, value = '' } of page.entries) if (missing.get(key) === digest(value)) missing.delete(key)
           query = page.cursor && `cursor=${page.cursor}`

@@ -154,7 +154,7 @@ export class DemoTour {
     const live = nodes.filter(({ isSilent }) => !isSilent)
     await Promise.all(
       live.map(async ({ nodeId }) => {
-        for (let cursor: string | undefined = ''; cursor !== undefined; ) {
+        for (let cursor: string | undefined = ''; cursor !== undefined;) {
           const path = `/v1/admin/nodes/${nodeId}/compact?keyspace=${KEYSPACE}${cursor && `&cursor=${cursor}`}`
           const step: { cursor?: string } = await retryRequest(signal, () =>
             cluster.json(path, { method: 'POST', signal }),

@@ -46,7 +46,7 @@ export class JobProcesses {
     this.#command = undefined
     if (!HAS_PROC) while (this.#group !== undefined && trySignal(-this.#group, 0)) await delay(POLL_MS)
     // A scan misses the child of a process that forks and exits meanwhile, so two must be empty.
-    for (let emptyScans = 0; emptyScans < 2; ) {
+    for (let emptyScans = 0; emptyScans < 2;) {
       const [left] = this.#scan()
       emptyScans = left === undefined ? emptyScans + 1 : 0
       while (left !== undefined && liveProcess(left.pid)?.session === left.session) await delay(POLL_MS)

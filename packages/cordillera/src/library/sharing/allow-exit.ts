@@ -16,7 +16,7 @@ export async function allowExit(sockets: ReadonlySet<FrameSocket>, clock: Clock)
   for (const { socket } of sockets) socket.pause()
   const untilMs = clock.now() + PAUSE_MS_MAX
   // The event loop decides whether to exit between two turns.
-  for (let idleTurns = 0; idleTurns < 2 && clock.now() < untilMs; ) {
+  for (let idleTurns = 0; idleTurns < 2 && clock.now() < untilMs;) {
     await sleep(clock, 1)
     idleTurns = hasResource(PASSING) ? 0 : idleTurns + 1
   }

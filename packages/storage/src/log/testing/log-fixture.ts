@@ -50,7 +50,7 @@ function withRoom(payload: string): Buffer {
 export async function readAll(fixture: Fixture, replicaId: number): Promise<Entry[]> {
   const group = fixture.log.groups.get(replicaId)!
   const found: Entry[] = []
-  for (let index = group.compactedIndex + 1; index <= group.lastIndex; ) {
+  for (let index = group.compactedIndex + 1; index <= group.lastIndex;) {
     let some = group.entries(index, group.lastIndex, 4096)
     if (!some) {
       await fixture.clock.run(group.load(index, group.lastIndex, 16384))

@@ -335,7 +335,7 @@ export class MemtableFlusher implements FlushControl {
     if (expiries.earliest === Number.POSITIVE_INFINITY) return
     const unread = slots.flat().filter((slot) => !writes.isPermanent(slot))
     const window = new ReadBatchSizer(FETCHED_KEYS_MAX)
-    for (let done = 0; done < unread.length; ) {
+    for (let done = 0; done < unread.length;) {
       const keys = unread.slice(done, done + FETCHED_KEYS_MAX).map((slot) => writes.keyOf(slot))
       const values = await this.#readReplaced(keys, window)
       for (const [i, older] of values.entries())
@@ -414,7 +414,7 @@ export class MemtableFlusher implements FlushControl {
   #putHistory(part: PartBatch, writes: VersionChainTable, newest: Slot, key: Key, safePoint: Version): number {
     let bytes = 0
     let supersededAt = writes.versionOf(newest)
-    for (let slot = newest; slot !== NO_SLOT && supersededAt > safePoint; ) {
+    for (let slot = newest; slot !== NO_SLOT && supersededAt > safePoint;) {
       slot = writes.olderOf(slot)
       if (slot === NO_SLOT && spanContains(part.gap, key)) break
       const older = slot === NO_SLOT ? this.#flushedValue(part, key) : writes.writeOf(slot, key)

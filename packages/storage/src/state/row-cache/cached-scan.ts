@@ -54,7 +54,7 @@ function tryFill(page: ScanPageBuilder, cache: RowCache, memtables: MemtableList
     const { keys } = rows
     const from = start <= rows.start ? 0 : lowerBound(keys, start)
     const to = rows.end <= end ? keys.length : lowerBound(keys, end)
-    for (let row = reverse ? to - 1 : from; ; ) {
+    for (let row = reverse ? to - 1 : from; ;) {
       const key = from <= row && row < to ? keys[row] : undefined
       const { length } = page.entries
       if (

@@ -42,7 +42,7 @@ export class SnapshotFiles {
   async *chunks(replicaId: ReplicaId): AsyncGenerator<Uint8Array> {
     const { file } = await this.#run(() => this.#opened(replicaId, false))
     const size = await this.#run(() => file.size())
-    for (let at = 0, length = 0; at + length <= size; ) {
+    for (let at = 0, length = 0; at + length <= size;) {
       // Each read includes the length of the next chunk.
       const bytes = Buffer.alloc(length + LENGTH_BYTES)
       await this.#run(() => file.read(bytes, at))
