@@ -394,7 +394,7 @@ test.for(['keyspace=leases', 'keyspace=leases&hashed=true'])('HTTP reports expir
     expiresAt: i % 2 === 0 ? expiresAt : Math.ceil(version / 1_000) + 600_000,
   }))
   const events: { key: string }[] = []
-  while (events.length < keys.length) events.push(...JSON.parse((await lines.next()).value).events)
+  while (events.length < keys.length) events.push(...JSON.parse((await lines.next()).value!).events)
   expect(events.sort((a, b) => a.key.localeCompare(b.key))).toMatchObject(expected)
   for (const node of cluster.nodes) {
     expect(await (await node.fetch(`/v1/kv?${query}&values=false`)).json()).toMatchObject({ entries: expected })

@@ -60,7 +60,7 @@ async function watchJson(node: NodeProcess, key: string) {
   const sent = request(`${node.etcdUrl}/v3/watch`, { method: 'POST' })
   const [response] = await once(sent.end(JSON.stringify({ create_request: { key } })), 'response')
   const lines = createInterface(response)[Symbol.asyncIterator]()
-  return async () => JSON.parse((await lines.next()).value)
+  return async () => JSON.parse((await lines.next()).value!)
 }
 
 test('the JSON gateway answers as etcd does, and a stop ends all streams', async () => {

@@ -99,7 +99,7 @@ process.on('message', async (command: Command) => {
   if (command === 'close') {
     closing.abort()
     await db.close()
-    process.disconnect()
+    process.disconnect!()
   }
 })
 writing = write()

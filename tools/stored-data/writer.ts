@@ -97,7 +97,7 @@ if (mode === 'deaf') {
 } else if (mode === 'closed') {
   await writeEverything()
   await Promise.all(databases.map((one) => one.close()))
-  process.disconnect()
+  process.disconnect!()
 } else {
   await writeEverything()
   // The process ends before it can resolve the intents of this commit.

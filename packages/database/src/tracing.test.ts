@@ -4,7 +4,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { fakeDatabase } from './testing/fake-store.js'
 import type { TracedOperation } from './tracing.js'
 
-const channel = tracingChannel<string, TracedOperation>('cordillera')
+const channel = tracingChannel<TracedOperation, string>('cordillera')
 
 /** Collects each finished operation, with the operation in whose context it started. */
 function listen(): string[] {

@@ -15,7 +15,7 @@ export interface TracedOperation {
   readonly waitedMs?: number
 }
 
-const channel = tracingChannel<unknown, TracedOperation>('cordillera')
+const channel = tracingChannel<TracedOperation>('cordillera')
 
 /** Check this before `trace`, so that a call allocates nothing while nobody listens. */
 export function isTraced(): boolean {

@@ -52,7 +52,7 @@ async function proxyTo(target: RecordingTransport): Promise<Proxy> {
       sockets.add(one)
       one.on('error', () => {})
       one.on('close', () => other.destroy())
-      one.on('data', (chunk) => {
+      one.on('data', (chunk: Buffer) => {
         const isDamaged = proxy.damage && one === socket && chunk.length > 10_000
         if (isDamaged) {
           chunk[5_000]! ^= 1
