@@ -4,41 +4,37 @@ import { isUnconditionalAdd, type Mutation } from '@cordillera/ranges'
 import type { TransactionHost } from '@cordillera/router'
 import type { StoreTransactions } from '../store/database-store.js'
 
-const tracedWrites = new AsyncLocalStorage<{ readonly source: object; readonly written: Set<Key> }>()
-// All databases share these counters, which only decide when to trace, and never what was found.
-let tracedAttempts = 0
-let plainWrites = 0
-
-/** A transaction that keeps losing is traced this often, even without a plain write in sight. */
-const TRACE_EVERY_ATTEMPTS = 6
-
-/** Call this for every write outside a transaction, with the `source` of its store. */
-export function noteWrite(source: object, key: Key): void {
-  plainWrites++
-  if (tracedAttempts > 0) traceWrite(source, key)
+/** What one attempt of a transaction has read through `tx`, and written past it. */
+interface Trace {
+  readonly source: object
+  readonly written: Set<Key>
+  readonly read: { start: Key; end: Key | null }[]
+  /** A timer that the function has started keeps its context, and must not fill `written`. */
+  isRunning: boolean
 }
 
-/** The databases of one directory in a thread have one source, and keys include their keyspace. */
-function traceWrite(source: object, key: Key): void {
-  const trace = tracedWrites.getStore()
-  if (trace?.source === source) trace.written.add(key)
+const traces = new AsyncLocalStorage<Trace>()
+
+/**
+ * Call this for every write outside a transaction, with the `source` of its store. The databases
+ * of one directory in a thread have one source, and keys include their keyspace.
+ */
+export function noteWrite(source: object, key: Key): void {
+  const trace = traces.getStore()
+  if (trace?.isRunning && trace.source === source) trace.written.add(key)
 }
 
 /**
  * Ends the retries of a transaction whose function writes one of its keys through the database
  * instead of `tx`. Such a transaction conflicts with itself in every attempt.
  *
- * Only `AsyncLocalStorage` can tell the function's writes from concurrent ones, and on Node.js 20
- * it slows every promise. So it is on only for the first retry after a conflict that a plain write
- * of this thread may have caused.
+ * `AsyncLocalStorage` tells the function's writes from concurrent ones. Only retries are traced.
  */
 export class SelfConflictDetector {
   readonly host: TransactionHost
   readonly #source: object
   #attempts = 0
-  #plainWritesAtStart = 0
-  #wasTraced = false
-  #trace: { written: Set<Key>; read: { start: Key; end: Key | null }[] } | undefined
+  #trace: Trace | undefined
   #isFound = false
 
   constructor(host: StoreTransactions, source: object, checksReads: boolean) {
@@ -60,7 +56,7 @@ export class SelfConflictDetector {
       commit: (change) =>
         host.commit(change).then(
           (version) => {
-            if (tracedAttempts > 0) for (const { key } of change.mutations) traceWrite(source, key)
+            for (const { key } of change.mutations) noteWrite(source, key)
             return version
           },
           (error) => Promise.reject(this.#explain(error, change.mutations)),
@@ -70,15 +66,11 @@ export class SelfConflictDetector {
   }
 
   attempt<Result>(run: () => Promise<Result>): Promise<Result> {
-    const isSuspect = this.#attempts++ > 0 && !this.#wasTraced && plainWrites !== this.#plainWritesAtStart
-    this.#plainWritesAtStart = plainWrites
-    this.#trace = undefined
-    if (!isSuspect && this.#attempts % TRACE_EVERY_ATTEMPTS !== 0) return run()
-    this.#wasTraced = true
-    this.#trace = { written: new Set(), read: [] }
-    tracedAttempts++
-    return tracedWrites.run({ source: this.#source, written: this.#trace.written }, run).finally(() => {
-      if (--tracedAttempts === 0) tracedWrites.disable()
+    if (this.#attempts++ === 0) return run()
+    const trace: Trace = { source: this.#source, written: new Set(), read: [], isRunning: true }
+    this.#trace = trace
+    return traces.run(trace, run).finally(() => {
+      trace.isRunning = false
     })
   }
 

@@ -48,11 +48,13 @@ it('a transaction commits all the writes that it did not await, or none', async 
 })
 
 it('a transaction that conflicts with its own inner transaction ends with a hint', async () => {
+  let attempts = 0
   const outcome = db.transaction(async (tx) => {
-    await db.transaction((inner) => inner.put('k', 'inner'))
+    await db.transaction((inner) => inner.put('k', `${++attempts}`))
     await tx.put('k', 'outer')
   })
   await expect(outcome).rejects.toEqual(coded('TRANSACTION_CONFLICT', 'write through tx'))
+  expect(attempts).toBe(2)
 })
 
 it('a transaction that conflicts with its own write through db ends with a hint', async () => {
