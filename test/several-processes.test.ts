@@ -140,7 +140,7 @@ test('an owner that has read its files keeps them against a container without fl
 })
 
 test('a process that restarts with execve does not wait for itself', async ({ skip }) => {
-  if (!('execve' in process) || process.platform !== 'linux') skip('needs Linux and process.execve')
+  if (process.platform !== 'linux') skip('needs Linux')
   const program = `
     const [location, again] = process.argv.slice(1)
     const restart = () => process.execve(process.execPath, [process.execPath, ...process.execArgv, location, 'again'])

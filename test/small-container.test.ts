@@ -29,7 +29,7 @@ const ownerOf = ({ dataPath }: NodeProcess): number => JSON.parse(readFileSync(`
 const isTuned = (pid: number) => readFileSync(`/proc/${pid}/environ`, 'utf8').includes('MALLOC_MMAP_THRESHOLD_=')
 
 describe.runIf(header.glibcVersionRuntime)('a node with little memory', () => {
-  test('tunes the allocator, and keeps its process if Node.js has execve', async () => {
+  test('tunes the allocator, and keeps its process', async () => {
     const node = await smallNode()
     const flags = ['--data', node.dataPath, '--http', node.httpAddress, '--peer', node.peerAddress, '--init']
     // Unlike `node.start()`, this opens no IPC channel.
@@ -37,7 +37,7 @@ describe.runIf(header.glibcVersionRuntime)('a node with little memory', () => {
     afterTest(() => void child.kill('SIGKILL'))
     await eventually('the node is ready', () => node.isReady())
     expect(isTuned(ownerOf(node))).toBe(true)
-    expect(ownerOf(node) === child.pid).toBe('execve' in process)
+    expect(ownerOf(node)).toBe(child.pid)
     child.kill('SIGINT')
     expect(await once(child, 'exit')).toEqual([0, null])
   })

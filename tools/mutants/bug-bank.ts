@@ -121,7 +121,7 @@ function tryMutants<Failure extends { text: string }>(findFailure: (mutant: Muta
  * failure's message, which shows if the test merely ran out of time.
  */
 function runTests(paths: string[], titles: string[]) {
-  const pattern = titles.map((title) => `(?:${title.replace(/[^\w ]/g, '\\$&')})`).join('|')
+  const pattern = titles.map((title) => `(?:${RegExp.escape(title)})`).join('|')
   const args = [
     'run',
     '--config',

@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { assert, ByteReader, ByteWriter, getOrAdd, type Version } from '@cordillera/base'
+import { assert, ByteReader, ByteWriter, type Version } from '@cordillera/base'
 import type { BackupJobContext } from './backup-job-context.js'
 import { configPeriodIn } from './config-log.js'
 import { corrupt, FILE_BYTES, FILE_BYTES_MAX, pagesOf, ROWS_BYTES_MAX, type Row, writeRow } from './format.js'
@@ -48,7 +48,10 @@ export async function listLog(job: BackupJobContext, folder: string): Promise<Ba
   for (const name of await job.files.list(folder)) {
     const [, after, upTo, index, count, sha256] = FILE_NAME.exec(name) ?? []
     if (sha256 === undefined || Number(index) > Number(count) || !Number.isSafeInteger(Number(upTo))) continue
-    const group = getOrAdd(groups, `${after}-${upTo}-${count}`, () => ({ count: Number(count), files: new Map() }))
+    const group = groups.getOrInsertComputed(`${after}-${upTo}-${count}`, () => ({
+      count: Number(count),
+      files: new Map(),
+    }))
     const file = { path: `${folder}/${name}`, after: Number(after), upTo: Number(upTo), index: Number(index), sha256 }
     group.files.set(file.index, file)
   }

@@ -121,7 +121,7 @@ export function isOutOfDescriptors(error: unknown): boolean {
   return code === 'EMFILE' || code === 'ENFILE' || NO_DESCRIPTORS_TEXT.test(String(message))
 }
 
-/** EDQUOT on Linux, and on macOS and the BSDs. Node.js 20 has no name for it. */
+/** EDQUOT on Linux, and on macOS and the BSDs. Node.js has no name for it. */
 const QUOTA_ERRNOS: readonly unknown[] = [-122, -69]
 /** LevelDB reports only the system's message, whose wording depends on the C library. */
 const NO_SPACE_TEXT = /: (?:No space left on device|(?:Dis[kc] )?quota exceeded|There is not enough space on the disk)/i

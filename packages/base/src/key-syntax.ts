@@ -40,7 +40,7 @@ function tryEncodePart(part: unknown): Key | undefined {
   if (part === null) return '\x00'
   if (typeof part === 'boolean') return part ? '\x27' : '\x26'
   if (typeof part === 'number') return `\x21${encodeDouble(part)}`
-  if (typeof part === 'string') return /\p{Surrogate}/u.test(part) ? undefined : `\x02${terminate(utf8KeyOf(part))}`
+  if (typeof part === 'string') return part.isWellFormed() ? `\x02${terminate(utf8KeyOf(part))}` : undefined
   const { hex, ...others } = part as { hex?: unknown }
   if (typeof hex !== 'string' || !/^(?:[\da-f]{2})*$/i.test(hex) || Object.keys(others).length > 0) return undefined
   return `\x01${terminate(hex.replace(/../g, (pair) => String.fromCharCode(Number.parseInt(pair, 16))))}`

@@ -1,4 +1,4 @@
-import { assert, getOrAdd, type Key, keyAfter, nextTurn, prefixEnd, type Timer } from '@cordillera/base'
+import { assert, type Key, keyAfter, nextTurn, prefixEnd, type Timer } from '@cordillera/base'
 import type { CoordinationStore } from './coordination-store.js'
 import { WAITERS_MAX } from './limits.js'
 import { holderOf, type LockEntry, type LockQueue, readEntry, readQueue } from './lock-entry.js'
@@ -185,7 +185,7 @@ export class LockQueueWatcher {
 
   /** Callers share a scan only if it has not begun, so it sees their earlier writes. */
   #scan(prefix: Key): Promise<LockQueue> {
-    return getOrAdd(this.#nextScans, prefix, () =>
+    return this.#nextScans.getOrInsertComputed(prefix, () =>
       nextTurn(this.#store.clock).then(() => {
         this.#nextScans.delete(prefix)
         return readQueue(this.#store, prefix)

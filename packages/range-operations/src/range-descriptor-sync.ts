@@ -1,4 +1,4 @@
-import { countWhile, getOrAdd, type NodeId, sleep } from '@cordillera/base'
+import { countWhile, type NodeId, sleep } from '@cordillera/base'
 import { type Descriptor, encodeDescriptor } from '@cordillera/ranges'
 import { defineRpc, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -50,7 +50,10 @@ export class RangeDescriptorSync {
 
   /** Resolves once the router knows all that the node holds now, or the node has not answered. */
   fetch(node: NodeId): Promise<void> {
-    const source = getOrAdd(this.#sources, node, () => ({ cursor: { incarnation: 0, sequence: 0 }, dueMs: 0 }))
+    const source = this.#sources.getOrInsertComputed(node, () => ({
+      cursor: { incarnation: 0, sequence: 0 },
+      dueMs: 0,
+    }))
     source.next ??= this.#fetchNext(node, source)
     return source.next
   }

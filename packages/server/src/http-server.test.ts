@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { getDefaultHighWaterMark, setDefaultHighWaterMark } from 'node:stream'
+import { getDefaultHighWaterMark } from 'node:stream'
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { AcceptStarvationGuard } from './connections/accept-starvation-guard.js'
 import { TimeSlicer } from './load/time-slicer.js'
@@ -248,16 +248,10 @@ describe('a client that stops reading', () => {
 })
 
 it('releases the memory of values that fit into the buffer of a socket', async () => {
-  const former = getDefaultHighWaterMark(false)
-  // The default of Node.js 22.
-  setDefaultHighWaterMark(false, 64 * 1024)
-  try {
-    await start({ budgetBytes: 100_000 })
-    served.node.data.set('default\0large', { version: 1, value: new Uint8Array(30_000) })
-    for (let i = 0; i < 10; i++) expect((await served.get('/v1/kv/large')).status).toBe(200)
-  } finally {
-    setDefaultHighWaterMark(false, former)
-  }
+  expect(getDefaultHighWaterMark(false)).toBeGreaterThan(30_000)
+  await start({ budgetBytes: 100_000 })
+  served.node.data.set('default\0large', { version: 1, value: new Uint8Array(30_000) })
+  for (let i = 0; i < 10; i++) expect((await served.get('/v1/kv/large')).status).toBe(200)
 })
 
 describe('at the connection limit, the server', () => {

@@ -60,7 +60,7 @@ function itemOf(part: unknown, index: number): TupleItem {
   if (typeof part !== 'string')
     throw cannotStore(index, `is ${describe(part)}; use a string, a number, a boolean, a Buffer or null`)
   // UTF-8 would replace it, so different strings would become the same key.
-  if (/\p{Surrogate}/u.test(part)) throw cannotStore(index, 'has half of a surrogate pair; use toWellFormed()')
+  if (!part.isWellFormed()) throw cannotStore(index, 'has half of a surrogate pair; use toWellFormed()')
   return part
 }
 

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { assert, getOrAdd, hasCode, type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
+import { assert, hasCode, type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
 import {
   decodeEtcdValue,
   ETCD_SPAN,
@@ -256,7 +256,7 @@ export class EtcdTxnAttempt {
 
   /** Most transactions name one key several times. */
   #get(key: Key, reader = this.#deps.view): Promise<VersionedValue | undefined> {
-    return getOrAdd(this.#gets, key, () =>
+    return this.#gets.getOrInsertComputed(key, () =>
       reader.get(key).then((found) => {
         this.#deps.countBytes(found?.value.length ?? 0)
         return found

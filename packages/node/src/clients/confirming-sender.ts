@@ -1,4 +1,4 @@
-import { assert, type Clock, getOrAdd, type NodeId, type RangeId, type Timer } from '@cordillera/base'
+import { assert, type Clock, type NodeId, type RangeId, type Timer } from '@cordillera/base'
 import { type Descriptor, type ReplicaDescriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import {
   CLIENT_KEYS_MAX,
@@ -169,7 +169,7 @@ export class ConfirmingSender {
   /** The questions of a turn share one request per node. */
   #enqueue(question: Question): void {
     if (this.#unsent.size === 0) this.#deps.clock.defer(() => this.#flush())
-    getOrAdd(this.#unsent, question.follower.nodeId, () => []).push(question)
+    this.#unsent.getOrInsertComputed(question.follower.nodeId, () => []).push(question)
   }
 
   #flush(): void {

@@ -1,4 +1,4 @@
-import { type Clock, getOrAdd, type Incarnation, type Logger, type NodeId, waitAtMost } from '@cordillera/base'
+import { type Clock, type Incarnation, type Logger, type NodeId, waitAtMost } from '@cordillera/base'
 import type { RangeSender } from '@cordillera/rpc'
 import type { NodeAddress } from '../joining/join-messages.js'
 
@@ -206,6 +206,6 @@ export class RelayChooser {
   }
 
   #target(node: NodeId): TargetLinkState {
-    return getOrAdd(this.#targets, node, () => new TargetLinkState())
+    return this.#targets.getOrInsertComputed(node, () => new TargetLinkState())
   }
 }

@@ -1,4 +1,4 @@
-import { getOrAdd, type Incarnation, type NodeId } from '@cordillera/base'
+import type { Incarnation, NodeId } from '@cordillera/base'
 import { isSameHost, parseLocality } from '@cordillera/placement'
 import { defineRpc, type LinkSample, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -261,7 +261,7 @@ export class LinkMonitor {
   }
 
   #peer(node: NodeId): PeerLinkHistory {
-    return getOrAdd(this.#peers, node, () => new PeerLinkHistory())
+    return this.#peers.getOrInsertComputed(node, () => new PeerLinkHistory())
   }
 }
 

@@ -1,4 +1,4 @@
-import { type Clock, getOrAdd, type NodeId, type RangeId, SweepSchedule, waitAtMost } from '@cordillera/base'
+import { type Clock, type NodeId, type RangeId, SweepSchedule, waitAtMost } from '@cordillera/base'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { MultiRaftHost, Replica } from '@cordillera/replicas'
@@ -211,7 +211,7 @@ export class LeaderReachability {
       if (local === undefined && this.#canReachRemoteLeader(rangeId)) continue
       const up = replicas.filter(({ nodeId }) => links.isUp(nodeId))
       const node = up[this.#rounds % up.length]?.nodeId ?? 0
-      getOrAdd(lookups, node, () => []).push(rangeId)
+      lookups.getOrInsertComputed(node, () => []).push(rangeId)
     }
     return lookups
   }

@@ -1,5 +1,5 @@
 import type { RebalanceCopy } from '@cordillera/api'
-import { getOrAdd, isoTime, type NodeId, type RangeId } from '@cordillera/base'
+import { isoTime, type NodeId, type RangeId } from '@cordillera/base'
 import { schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { ActivePlacementDriver } from '../driver/active-placement-driver.js'
@@ -46,7 +46,7 @@ export class SnapshotProgressLookup {
     for (const range of active.reportedRanges()) {
       const copy = running.get(range.descriptor.rangeId)
       if (copy === undefined) continue
-      getOrAdd(byLeader, range.leader, () => []).push({ ...copy, bytes: copiedBytes(range), ...UNKNOWN })
+      byLeader.getOrInsertComputed(range.leader, () => []).push({ ...copy, bytes: copiedBytes(range), ...UNKNOWN })
     }
     const answers = await Promise.all([...byLeader].map(([leader, copies]) => this.#withProgress(leader, copies)))
     return answers.flat().sort((a, b) => a.operatorId - b.operatorId)

@@ -1,4 +1,4 @@
-import { getOrAdd, type NodeId } from '@cordillera/base'
+import type { NodeId } from '@cordillera/base'
 import type { ClusterState } from './cluster-state.js'
 import { bandAround, costOf, countBand, isOutside, type ToleranceBand } from './tolerance-band.js'
 
@@ -190,7 +190,7 @@ function roomsOf(state: ClusterState, nodes: readonly Holder[]): Map<Holder, Roo
   const isStaying = ({ isUp, isLeaving }: Holder): boolean => isUp && !isLeaving
   const machines = new Map<NodeId, { heldBytes: number; releasedBytes: number; siblings: number }>()
   for (const node of nodes) {
-    const machine = getOrAdd(machines, node.machine, () => ({ heldBytes: 0, releasedBytes: 0, siblings: 0 }))
+    const machine = machines.getOrInsertComputed(node.machine, () => ({ heldBytes: 0, releasedBytes: 0, siblings: 0 }))
     machine.releasedBytes += state.nodes[node.at]!.releasedBytes ?? 0
     machine.heldBytes += node.diskBytes
     if (isStaying(node)) machine.siblings++

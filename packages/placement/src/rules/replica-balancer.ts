@@ -1,4 +1,3 @@
-import { getOrAdd } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { BalanceTargets, SizedRange } from './balance-targets.js'
 import {
@@ -165,8 +164,8 @@ export class ReplicaBalancer {
    */
   #movableBetween(from: ProjectedNode, to: ProjectedNode): readonly ProjectedRange[] {
     const cluster = this.#cluster
-    const byLocality = getOrAdd(this.#movable, from, () => new Map())
-    return getOrAdd(byLocality, JSON.stringify(cluster.state.nodes[to.at]!.locality), () =>
+    const byLocality = this.#movable.getOrInsertComputed(from, () => new Map())
+    return byLocality.getOrInsertComputed(JSON.stringify(cluster.state.nodes[to.at]!.locality), () =>
       from.held.filter(
         (range) =>
           canSend(cluster, range) && cluster.diversityGain(range, from, to) >= 0 && range.voters.includes(from),

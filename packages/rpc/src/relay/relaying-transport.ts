@@ -1,13 +1,4 @@
-import {
-  ByteReader,
-  getOrAdd,
-  type Incarnation,
-  isClientId,
-  type Logger,
-  NO_BYTES,
-  NONE,
-  type NodeId,
-} from '@cordillera/base'
+import { ByteReader, type Incarnation, isClientId, type Logger, NO_BYTES, NONE, type NodeId } from '@cordillera/base'
 import { FRAME_HEAD_BYTES, malformed, RecordKind } from '../codec/record.js'
 import type { NodeIdentity, Transport, TransportHandlers } from '../transport.js'
 import { ConnectivityGraph } from './connectivity-graph.js'
@@ -380,7 +371,7 @@ export class RelayingTransport {
   }
 
   #peer(node: NodeId): PeerConnectionState {
-    return getOrAdd(this.#peers, node, () => new PeerConnectionState(node))
+    return this.#peers.getOrInsertComputed(node, () => new PeerConnectionState(node))
   }
 }
 

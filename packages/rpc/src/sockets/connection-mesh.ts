@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { Deferred, getOrAdd, isClientId, NONE, type NodeId, type Random, waitAtMost } from '@cordillera/base'
+import { Deferred, isClientId, NONE, type NodeId, type Random, waitAtMost } from '@cordillera/base'
 import type { NodeIdentity } from '../transport.js'
 import { tryParseAddress } from './address.js'
 import { clientPathTo, type NextHop } from './client-relay.js'
@@ -248,7 +248,7 @@ export class ConnectionMesh {
   }
 
   #peer(nodeId: NodeId): MeshPeer {
-    return getOrAdd(this.#peers, nodeId, () => new MeshPeer(nodeId))
+    return this.#peers.getOrInsertComputed(nodeId, () => new MeshPeer(nodeId))
   }
 }
 

@@ -2,7 +2,7 @@ import { availableParallelism } from 'node:os'
 import { performance } from 'node:perf_hooks'
 import { containerCores } from './control-groups.js'
 
-/** The cores that this process may use. Node.js 20 ignores the CPU limit of a container. */
+/** The cores that this process may use. Node.js misses CPU limits under version 1 of cgroups. */
 export function availableCores(): number {
   return Math.max(1, Math.floor(Math.min(availableParallelism(), containerCores())))
 }

@@ -1,7 +1,6 @@
 import { type StatsFs, statfsSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { blockBytesOf } from './block-size.js'
 
 export interface Volume {
   readonly sizeBytes: number
@@ -12,23 +11,24 @@ export interface Volume {
 const UNKNOWN: Volume = { sizeBytes: Number.POSITIVE_INFINITY, freeBytes: Number.POSITIVE_INFINITY }
 
 export async function measureVolume(path: string): Promise<Volume> {
-  return volumeOf(path, await statfs(path))
+  return volumeOf(await statfs(path))
 }
 
 /** Blocks, and never throws. A volume that cannot be measured counts as unlimited. */
 export function freeBytesAt(path: string): number {
   try {
-    return volumeOf(path, statfsSync(path)).freeBytes
+    return volumeOf(statfsSync(path)).freeBytes
   } catch {
     return UNKNOWN.freeBytes
   }
 }
 
 /** ramfs and some FUSE and network file systems report a size of 0. They count as unlimited. */
-function volumeOf(path: string, stats: StatsFs): Volume {
-  if (stats.blocks === 0) return UNKNOWN
-  const blockBytes = blockBytesOf(path, stats)
-  return { sizeBytes: stats.blocks * blockBytes, freeBytes: stats.bavail * blockBytes }
+function volumeOf({ blocks, bavail, bsize, frsize = bsize }: StatsFs): Volume {
+  if (blocks === 0) return UNKNOWN
+  // `bsize` is the best size of a transfer, which on virtiofs is 256 blocks. It stands in only
+  // because Bun 1.4 lacks `frsize`.
+  return { sizeBytes: blocks * frsize, freeBytes: bavail * frsize }
 }
 
 /** The size of the volume on which a directory is, or would be created. Never rejects. */

@@ -1,4 +1,4 @@
-import { getOrAdd, hasCode, type NodeId, Semaphore, SingleFlight, waitAtMost } from '@cordillera/base'
+import { hasCode, type NodeId, Semaphore, SingleFlight, waitAtMost } from '@cordillera/base'
 import {
   AlarmAction,
   EtcdError,
@@ -165,7 +165,7 @@ export class EtcdServices {
     const turnsByUser = new Map<string | undefined, Semaphore>()
     this.#unary(method, 'user', (request, call) => {
       if (!lists(request)) return handle(request, call)
-      const turns = getOrAdd(turnsByUser, call.login?.user, () => new Semaphore(LISTS_AT_ONCE))
+      const turns = turnsByUser.getOrInsertComputed(call.login?.user, () => new Semaphore(LISTS_AT_ONCE))
       return this.#inTurn(turns, call, () => handle(request, call))
     })
   }

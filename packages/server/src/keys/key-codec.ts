@@ -99,7 +99,6 @@ function decodeBytes(text: Key, encoding: Encoding): Key {
   }
 }
 
-const LONE_SURROGATE = /\p{Surrogate}/u
 const HEX = /^[0-9a-fA-F]*$/
 
 /** Returns -1 for other characters, and for the NaN that `charCodeAt` returns past the end. */
@@ -111,7 +110,7 @@ function hexDigit(code: number): number {
 
 /** JSON strings can hold lone surrogates, which `Buffer.from` would silently replace. */
 export function utf8Of(text: string): Buffer {
-  if (LONE_SURROGATE.test(text)) throw badEncoding('the text has a lone surrogate; send binary data as base64url')
+  if (!text.isWellFormed()) throw badEncoding('the text has a lone surrogate; send binary data as base64url')
   return Buffer.from(text, 'utf8')
 }
 

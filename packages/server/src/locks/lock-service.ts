@@ -1,7 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import {
   type Clock,
-  getOrAdd,
   hasCode,
   type Key,
   type MemoryBudget,
@@ -84,7 +83,7 @@ export class LockService {
 
   #queuesOf(user: string | undefined): LockQueueWatcher {
     const router = (): ServedRouter => this.#requestGate.unrestrictedRouter()
-    return getOrAdd(this.#queues, user, () => new LockQueueWatcher(this.#storeOver(router, user), LINGER_MS))
+    return this.#queues.getOrInsertComputed(user, () => new LockQueueWatcher(this.#storeOver(router, user), LINGER_MS))
   }
 
   #storeOver(router: () => ServedRouter, user: string | undefined): CoordinationStore {

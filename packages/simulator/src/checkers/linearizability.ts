@@ -1,4 +1,3 @@
-import { getOrAdd } from '@cordillera/base'
 import { LinearizabilitySearch } from './linearizability-search.js'
 import type { Operation } from './operation.js'
 
@@ -14,7 +13,7 @@ export type Verdict = { readonly ok: true } | { readonly ok: false; readonly key
  */
 export function checkLinearizable(history: readonly Operation[]): Verdict {
   const byKey = new Map<string, Operation[]>()
-  for (const operation of history) getOrAdd(byKey, operation.key, () => []).push(operation)
+  for (const operation of history) byKey.getOrInsertComputed(operation.key, () => []).push(operation)
   for (const [key, operations] of byKey) {
     const detail = new LinearizabilitySearch(operations).run()
     if (detail !== undefined) return { ok: false, key, detail }

@@ -1,13 +1,5 @@
 import { Buffer } from 'node:buffer'
-import {
-  getOrAdd,
-  keyFromBytes,
-  type LogIndex,
-  PROTOCOL_NEWEST,
-  type RangeId,
-  type ReplicaId,
-  type Term,
-} from '@cordillera/base'
+import { keyFromBytes, type LogIndex, PROTOCOL_NEWEST, type RangeId, type ReplicaId, type Term } from '@cordillera/base'
 import {
   type Configuration,
   type Entry,
@@ -403,7 +395,7 @@ export class RaftChecker {
   }
 
   #range({ descriptor }: Pick<CheckedReplica, 'descriptor'>): RangeHistory {
-    return getOrAdd(this.#ranges, historyOf(descriptor), emptyHistory)
+    return this.#ranges.getOrInsertComputed(historyOf(descriptor), emptyHistory)
   }
 
   #fail(what: string, { replicaId, descriptor, core }: CheckedReplica): void {

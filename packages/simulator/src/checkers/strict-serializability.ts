@@ -1,4 +1,4 @@
-import { getOrAdd, type Key, type Version } from '@cordillera/base'
+import type { Key, Version } from '@cordillera/base'
 
 /** A call of any kind, as its client observed it. Times are as in `Operation`. */
 export interface Call {
@@ -69,7 +69,7 @@ function changesOf(calls: readonly Call[]): Map<Key, Change[]> {
   const writers = calls.filter(({ writes }) => writes.size > 0).sort((a, b) => a.at! - b.at!)
   for (const { at, writes } of writers) {
     for (const [key, lasts] of writes) {
-      const history = getOrAdd(changes, key, () => [])
+      const history = changes.getOrInsertComputed(key, () => [])
       if (history.length > 0 && history.at(-1)!.from >= at!) history.pop()
       history.push({ from: at!, version: at! })
       if (Number.isFinite(lasts)) history.push({ from: at! + lasts, version: 0 })

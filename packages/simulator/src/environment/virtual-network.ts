@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { assert, type Clock, getOrAdd, type Random, requestSlab } from '@cordillera/base'
+import { assert, type Clock, type Random, requestSlab } from '@cordillera/base'
 import type { TraceHasher } from './trace-hasher.js'
 
 interface VirtualNetworkOptions {
@@ -98,7 +98,7 @@ export class VirtualNetwork {
 
   /** Returns the host at the address, creating it if needed. */
   host(address: string): VirtualHost {
-    return getOrAdd(this.#hosts, address, () => new VirtualHost(this, address))
+    return this.#hosts.getOrInsertComputed(address, () => new VirtualHost(this, address))
   }
 
   /** Holds back messages in one direction until {@link unblock}. */
@@ -186,7 +186,7 @@ export class VirtualNetwork {
 
   #link(from: string, to: string): Link {
     const name = `${from}>${to}`
-    return getOrAdd(this.#links, name, () => ({ name, from: this.host(from), to: this.host(to), ...HEALTHY }))
+    return this.#links.getOrInsertComputed(name, () => ({ name, from: this.host(from), to: this.host(to), ...HEALTHY }))
   }
 }
 

@@ -2,7 +2,6 @@ import {
   assert,
   type Clock,
   CordilleraError,
-  getOrAdd,
   type Incarnation,
   isClientId,
   type MemoryBudget,
@@ -202,7 +201,7 @@ export class VirtualTransport implements Transport {
   }
 
   #peer(nodeId: NodeId): Peer {
-    return getOrAdd(this.#peers, nodeId, () => ({ redialMs: REDIAL_MIN_MS }))
+    return this.#peers.getOrInsertComputed(nodeId, () => ({ redialMs: REDIAL_MIN_MS }))
   }
 
   #onAccepted(socket: VirtualSocket): void {

@@ -1,4 +1,4 @@
-import { getOrAdd, type NodeId, type RangeId, Semaphore, type Version, waitAtMost } from '@cordillera/base'
+import { type NodeId, type RangeId, Semaphore, type Version, waitAtMost } from '@cordillera/base'
 import { type IdleSpan, IdleSpanIndex } from '../feeds/idle-span-index.js'
 import { IDLE_RANGES, type ReplicaActivityReport } from '../messages/watch-rpcs.js'
 import type { WatchContext } from '../watch-context.js'
@@ -65,7 +65,7 @@ export class IdleRangePoller {
   }
 
   async #call(node: NodeId, through: Version): Promise<void> {
-    const copy = getOrAdd(this.#copies, node, () => new NodeReportCache())
+    const copy = this.#copies.getOrInsertComputed(node, () => new NodeReportCache())
     if (copy.isAsked) return
     copy.isAsked = true
     const lateAtMs = this.#context.clock.now() + ABSENT_MS

@@ -18,7 +18,6 @@ export interface Put {
   readonly json: string
 }
 
-const LONE_SURROGATE = /\p{Surrogate}/u
 /** A valid entry has seven members at most, and none is nested. */
 const ENTRY_MEMBERS_MAX = 16
 /** mongoexport writes an id as an object with one of these fields. */
@@ -170,7 +169,7 @@ function checkField(entry: Entry, name: 'key' | 'value', bytesMax: number): void
   const text = entry[name]
   const encoding = entry[`${name}Encoding`]
   if (encoding === undefined) {
-    if (LONE_SURROGATE.test(text)) throw badEncoding(`the ${name} has a lone surrogate, which UTF-8 cannot hold`)
+    if (!text.isWellFormed()) throw badEncoding(`the ${name} has a lone surrogate, which UTF-8 cannot hold`)
   } else {
     const digits = text.length % 4 === 0 ? text.replace(/={1,2}$/, '') : text
     if (Buffer.from(digits, 'base64url').toString('base64url') !== digits)

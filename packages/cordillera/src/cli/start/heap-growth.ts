@@ -28,8 +28,8 @@ const COLLECTING_FRACTION = 0.1
 const URGENT_MEMORY_FRACTION = 0.4
 const URGENT_COLLECTING_FRACTION = 0.5
 /**
- * From Node.js 22 on, V8 keeps the pages of a heap that has shrunk, and no statistic counts them.
- * This slower kind of collection returns them to the kernel. Node.js 20 does not need it.
+ * V8 keeps the pages of a heap that has shrunk, and no statistic counts them. This slower kind of
+ * collection returns them to the kernel.
  */
 const RELEASE_PAGES = { type: 'major', execution: 'sync', flavor: 'last-resort' }
 

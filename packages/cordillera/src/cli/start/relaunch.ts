@@ -29,9 +29,8 @@ export function allocatorVariables(processes = 1): Record<string, string> | unde
 export function relaunch(variables: Record<string, string>): void {
   const args = [...process.execArgv, ...process.argv.slice(1)]
   const envFor = (way: string) => ({ ...process.env, ...variables, [RELAUNCHED]: way })
-  // It exists from Node.js 22.15 on, and would close the IPC channel to a process manager.
-  const { execve } = process as { execve?: (file: string, args: string[], env: object) => never }
-  if (!process.connected) execve?.(process.execPath, [process.execPath, ...args], envFor('exec'))
+  // This would close the IPC channel to a process manager.
+  if (!process.connected) process.execve!(process.execPath, [process.execPath, ...args], envFor('exec'))
 
   const child = spawn(process.execPath, args, { env: envFor('child'), stdio: [0, 1, 2, 'ipc'] })
   // A message fails only if the child is about to exit.
