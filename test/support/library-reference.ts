@@ -44,7 +44,7 @@ export function libraryReference(): string {
       // Functions come first, then classes, then the other types.
       const rankOf = (name: string): number =>
         ['class', 'function'].findIndex((kind) => declarations.get(name)!.head.startsWith(kind))
-      const names = own.map(({ name }) => name).sort((a, b) => rankOf(b) - rankOf(a) || (a < b ? -1 : 1))
+      const names = [...new Set(own.map(({ name }) => name))].sort((a, b) => rankOf(b) - rankOf(a) || (a < b ? -1 : 1))
       const reexported = wrapped(foreign.map(({ name }) => `\`${name}\``))
       return paragraphs(
         `## Exports of \`cordillera${path.slice(1)}\``,
@@ -70,9 +70,19 @@ function parse(file: string) {
 
 function exportsOf(file: string): { name: string; local: string }[] {
   const nameOf = (node: object): string => (node as { name: string }).name
-  return parse(file)
-    .statements.flatMap((node) => (node.type === 'ExportNamedDeclaration' ? node.specifiers : []))
-    .map(({ exported, local }) => ({ name: nameOf(exported), local: nameOf(local) }))
+  return parse(file).statements.flatMap((node) => {
+    if (node.type !== 'ExportNamedDeclaration') return []
+    const name = node.declaration && declaredName(node.declaration)
+    if (name) return [{ name, local: name }]
+    return node.specifiers.map(({ exported, local }) => ({ name: nameOf(exported), local: nameOf(local) }))
+  })
+}
+
+function declaredName(node: ESTree.Directive | ESTree.Statement): string | undefined {
+  const hasMembers = node.type === 'ClassDeclaration' || node.type === 'TSInterfaceDeclaration'
+  const isNamed = hasMembers || node.type === 'TSDeclareFunction' || node.type === 'TSTypeAliasDeclaration'
+  const id = isNamed ? node.id : node.type === 'VariableDeclaration' ? node.declarations[0]!.id : undefined
+  return id?.type === 'Identifier' ? tidy(id.name) : undefined
 }
 
 function readDeclarations(file: string, declarations: Map<string, Declaration>): void {
@@ -82,12 +92,11 @@ function readDeclarations(file: string, declarations: Map<string, Declaration>):
     if (comment?.type !== 'Block' || text.slice(comment.end, start).trim() !== '') return ''
     return comment.value.replace(/^ *\* ?/gm, '').trim()
   }
-  for (const node of statements) {
+  for (const statement of statements) {
+    const node = (statement.type === 'ExportNamedDeclaration' && statement.declaration) || statement
+    const name = declaredName(node)
+    if (name === undefined) continue
     const hasMembers = node.type === 'ClassDeclaration' || node.type === 'TSInterfaceDeclaration'
-    const isNamed = hasMembers || node.type === 'TSDeclareFunction' || node.type === 'TSTypeAliasDeclaration'
-    const id = isNamed ? node.id : node.type === 'VariableDeclaration' ? node.declarations[0]!.id : undefined
-    if (id?.type !== 'Identifier') continue
-    const name = tidy(id.name)
     const head = tidy(text.slice(node.start, hasMembers ? node.body.start : node.end))
     const earlier = declarations.get(name)
     if (earlier !== undefined) {
@@ -102,7 +111,7 @@ function readDeclarations(file: string, declarations: Map<string, Declaration>):
       if (members.at(-1)?.name === name) members.at(-1)!.signatures.push(signature)
       else members.push({ name, signatures: [signature], doc: docOf(member) })
     }
-    declarations.set(name, { head, doc: docOf(node), members })
+    declarations.set(name, { head, doc: docOf(statement), members })
   }
 }
 

@@ -145,7 +145,7 @@ describe('a merged scan', () => {
           { maxLength: 5 },
         ),
         plan,
-        fc.iterator(fc.nat()),
+        fc.iterator(fc.nat(), { minLength: Infinity }),
         (rows, borders, parts, picks) => {
           const store = storeOf(rows, borders)
           const chosen = { ...parts, prefixes: PREFIXES, at: 0 }
@@ -160,18 +160,25 @@ describe('a merged scan', () => {
     const prefix = PREFIXES[0]!
     const borders = fc.array(suffix, { minLength: 20, maxLength: 60 }).map((all) => all.map((s) => prefix + s).sort())
     await fc.assert(
-      fc.property(fc.array(entry), borders, borders, plan, fc.iterator(fc.nat()), (rows, a, b, parts, picks) => {
-        const store = storeOf(
-          rows.map(([, key, size]) => [prefix, key, size]),
-          a,
-        )
-        const chosen = { ...parts, prefixes: [prefix], at: 0 }
-        const outcome = run(chosen, new FakePageSource(store), (n) => {
-          if (picks.next().value! % 10 === 3) store.borders = store.borders === b ? a : b
-          return picks.next().value! % n
-        })
-        expect(outcome).toEqual(expected(store, chosen))
-      }),
+      fc.property(
+        fc.array(entry),
+        borders,
+        borders,
+        plan,
+        fc.iterator(fc.nat(), { minLength: Infinity }),
+        (rows, a, b, parts, picks) => {
+          const store = storeOf(
+            rows.map(([, key, size]) => [prefix, key, size]),
+            a,
+          )
+          const chosen = { ...parts, prefixes: [prefix], at: 0 }
+          const outcome = run(chosen, new FakePageSource(store), (n) => {
+            if (picks.next().value! % 10 === 3) store.borders = store.borders === b ? a : b
+            return picks.next().value! % n
+          })
+          expect(outcome).toEqual(expected(store, chosen))
+        },
+      ),
     )
   })
 

@@ -115,7 +115,7 @@ describe('a file', () => {
   })
 
   it('continues after a short write', async () => {
-    const lengths = fc.iterator(fc.integer({ min: 1, max: 9 }))
+    const lengths = fc.iterator(fc.integer({ min: 1, max: 9 }), { minLength: Infinity })
     await fc.assert(
       fc.property(fc.array(fc.uint8Array({ maxLength: 12 }), { maxLength: 6 }), lengths, async (chunks, taken) => {
         const whole = Buffer.concat(chunks)

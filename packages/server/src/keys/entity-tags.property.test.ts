@@ -15,7 +15,7 @@ const gap = fc.constantFrom(',', ', ', ' ,', ' ,\t', ',,', ', ,')
 const field = fc
   .tuple(
     fc.array(tag, { minLength: 1, maxLength: 5 }),
-    fc.iterator(gap),
+    fc.iterator(gap, { minLength: Infinity }),
     fc.constantFrom('', ' ', ','),
     fc.constantFrom('', ' ', ', '),
   )

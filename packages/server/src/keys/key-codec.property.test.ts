@@ -15,7 +15,7 @@ const rawText = fc
 describe('a key', () => {
   it('decodes to the same UTF-8 whichever bytes are escaped', async () => {
     await fc.assert(
-      fc.property(text, fc.iterator(fc.boolean()), (original, choices) => {
+      fc.property(text, fc.iterator(fc.boolean(), { minLength: Infinity }), (original, choices) => {
         const raw = [...Buffer.from(original)]
           .map((byte) => {
             const plain = byte !== 0x25 && choices.next().value === true
