@@ -52,6 +52,14 @@ describe('a size', () => {
     expect(accepted(bytes, texts)).toEqual([])
   })
 
+  it.each([
+    ['5M', 'M is ambiguous, so write 5MB or 5MiB'],
+    ['2 g', 'g is ambiguous, so write 2GB or 2GiB'],
+    ['100Mb', 'Mb is ambiguous, so write 100MB or 100MiB'],
+  ])('says why it refuses "%s"', (text, reason) => {
+    for (const parse of [bytes, sizeInMiB(0, 4_096)]) expect(readField('it', text, parse).problem).toContain(reason)
+  })
+
   it('may be a rate, or count MiB', () => {
     expect(size({ isRate: true })('32 MiB/s')).toBe(32 * MIB)
     expect(['0', '256', '2GiB', '100 MB', '1kB'].map(sizeInMiB(0, 4_096))).toEqual([0, 256, 2_048, 96, 1])

@@ -124,6 +124,10 @@ function bytesOf(text: string, bareUnitBytes: number): number {
   if (unit === '') return amount * bareUnitBytes
   if (/^(?:b|bytes?)$/i.test(unit)) return amount
   const [, prefix, binary] = /^([kmgt])(?:b|(i)b?)$/i.exec(unit) ?? []
-  if (prefix === undefined || /^[KMGT]b$/.test(unit)) return Number.NaN
+  if (/^(?:[kmgtKMGT]|[KMGT]b)$/.test(unit)) {
+    const start = `${amount}${unit[0]!.toUpperCase()}`
+    throw new Error(`a size with a clear unit (${unit} is ambiguous, so write ${start}B or ${start}iB)`)
+  }
+  if (prefix === undefined) return Number.NaN
   return amount * (binary ? 1_024 : 1_000) ** (1 + 'kmgt'.indexOf(prefix.toLowerCase()))
 }

@@ -58,7 +58,7 @@ function parseEntry(text: string): Entry {
     throw badRequest('write a tuple inside a string, as in "key":"[\\"ada\\", 17]", with "keyEncoding":"tuple"')
   if (other !== undefined || typeof key !== 'string' || typeof value !== 'string') {
     const fault = other === undefined ? '"key" and "value" must be strings' : `unknown field ${quoted(other)}`
-    throw badRequest(`${fault}; to import plain documents, name their key with --key-field`)
+    throw badRequest(`${fault}; to import plain documents, name their key with --key-field${wrapperHint(others)}`)
   }
   // jq writes null for a field that its input lacks.
   if (encoding != null && (keyEncoding ?? valueEncoding) != null)
@@ -96,7 +96,9 @@ function keyOfDocument(text: string, field: string): string {
   const document = parseObject(text)
   if (!Object.hasOwn(document, field)) {
     const some = Object.keys(document).slice(0, 10).map(quoted).join(', ')
-    throw badRequest(`the document has no field ${quoted(field)}${some && `; its fields include ${some}`}`)
+    throw badRequest(
+      `the document has no field ${quoted(field)}${some && `; its fields include ${some}`}${wrapperHint(document)}`,
+    )
   }
   const key = unwrapMongoId(document[field])
   // The empty key is valid, but in a document it means that the id is missing.
@@ -107,6 +109,17 @@ function keyOfDocument(text: string, field: string): string {
   throw badRequest(
     `the field ${quoted(field)} must be a string, a number or {"$oid":"…"}; for other keys, write lines with "key" and "value", as --help shows`,
   )
+}
+
+/** Many APIs and tools wrap their list of documents, as in `{"users":[…]}`. */
+function wrapperHint(object: Record<string, unknown>): string {
+  const list = Object.entries(object).find(([, member]) => Array.isArray(member) && member[0]?.constructor === Object)
+  return list === undefined ? '' : `; if ${quoted(list[0])} holds the documents, import only that array`
+}
+
+/** True if one object directly follows another, which no single value can contain. */
+export function hasAdjacentObjects(json: string): boolean {
+  return !matchesOutsideStrings(json, /\\.|"|\}\s*\{/g).next().done
 }
 
 function unwrapMongoId(id: unknown): unknown {

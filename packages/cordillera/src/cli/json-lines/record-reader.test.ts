@@ -19,6 +19,8 @@ const layouts: ((objects: string[][]) => string)[] = [
   (objects) => objects.map((tokens) => tokens.join('')).join('\r'),
   (objects) => objects.map((tokens) => tokens.join('\n  ')).join('\n'),
   (objects) => objects.map((tokens) => tokens.join('\r  ')).join('\r'),
+  (objects) => objects.map((tokens) => tokens.join('')).join(''),
+  (objects) => objects.map((tokens) => tokens.join('')).join(' '),
   (objects) => `[${objects.map((tokens) => tokens.join(''))}]`,
   (objects) => `\n [\r\n${objects.map((tokens) => tokens.join(' \r\n\t'))}\r\n]\r\n`,
   (objects) => objects.map((tokens) => `[${tokens.join('')}]`).join(''),
@@ -76,4 +78,9 @@ it.each([
 
 it('refuses a huge document without parsing it as an entry', () => {
   expect(() => parseRecord(`{"rows":[${'{},'.repeat(5 << 20)}`, undefined)).toThrow('a document of over')
+})
+
+it.each([undefined, 'id'])('advises to import the array inside a wrapper (key field: %s)', (keyField) => {
+  expect(() => parseRecord('{"count":1,"users":[{"id":1}]}', keyField)).toThrow('"users" holds the documents')
+  expect(() => parseRecord('{"tags":["a"]}', keyField)).not.toThrow('that array')
 })

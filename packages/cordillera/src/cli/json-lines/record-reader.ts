@@ -2,6 +2,7 @@ import { badRequest, type CordilleraError } from '@cordillera/base'
 import { decodeTextStream } from '@cordillera/runtime'
 import { LineSplitter } from './line-splitter.js'
 import { ObjectSplitter } from './object-splitter.js'
+import { hasAdjacentObjects } from './parse-record.js'
 import type { JsonRecord, RecordSplitter } from './record-splitter.js'
 
 /** Enough to see a table's header below its title. */
@@ -66,7 +67,11 @@ export class RecordReader {
     if (!/^[[{]/.test(head)) throw notJson(head.slice(0, SAMPLE_LENGTH))
     const firstLine = head.split('\n', 1)[0]!.trimEnd()
     const isJsonLines =
-      head.startsWith('{') && firstLine.endsWith('}') && !firstLine.includes('\r') && firstLine.length <= this.#sizeMax
+      head.startsWith('{') &&
+      firstLine.endsWith('}') &&
+      !firstLine.includes('\r') &&
+      firstLine.length <= this.#sizeMax &&
+      !hasAdjacentObjects(firstLine)
     return new (isJsonLines ? LineSplitter : ObjectSplitter)(this.splitter.line, this.#sizeMax)
   }
 }
