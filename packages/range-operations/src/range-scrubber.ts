@@ -17,7 +17,7 @@ const HASH = defineRpc({
     isVerified: v.boolean(),
   }),
   reply: v.object({ appliedIndex: schema.count, hash: v.string() }),
-  // A node hashes one replica at a time, and 64 MiB take about ten seconds.
+  // A node hashes one replica at a time, and a full range takes many seconds.
   timeoutMs: 120_000,
 })
 

@@ -34,7 +34,7 @@ export function jsonBytesMin(data: unknown, ancestors: object[] = []): number {
     bytes += 2 * data.length
     for (let i = 0; i < data.length && bytes <= VALUE_BYTES_MAX; i++) bytes += jsonBytesMin(data[i], ancestors)
   } else {
-    // V8 makes this loop about twice as fast as one over `Object.values`.
+    // V8 makes this loop faster than one over `Object.values`.
     for (const name in data) {
       if (bytes <= VALUE_BYTES_MAX && isOwn.call(data, name))
         bytes += jsonBytesMin((data as Record<string, unknown>)[name], ancestors)

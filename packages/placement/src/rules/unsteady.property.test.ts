@@ -118,8 +118,7 @@ function endure(cluster: RandomClusterModel, seed: number, pattern: LoadPattern)
 }
 
 /**
- * Decision 0017 has the measured figures. A moving hot spot is the one load under which placement
- * never converges.
+ * A moving hot spot is the one load under which placement never converges. See decision 0017.
  */
 const COSTLY_PER_NODE_HOUR_MAX: Record<LoadPattern, number> = {
   steady: 120,

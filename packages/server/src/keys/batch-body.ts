@@ -195,5 +195,5 @@ function checkedGroup(text: Buffer, countBefore: number): readonly BatchOp[] {
   return ops as BatchOp[]
 }
 
-/** Created at the first batch, because it takes about 20 ms. */
+/** Created at the first batch, so that it does not delay the start. */
 let operationCheck: ReturnType<typeof Compile<typeof BatchOp>> | undefined

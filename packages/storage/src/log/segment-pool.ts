@@ -59,7 +59,7 @@ const ZERO_WRITE_BYTES = 64 << 10
  * A recycled file needs only a new header. A new file is zeroed in separately synced chunks, so a
  * commit waits for one chunk at most. If the log needs the file early, its syncs are merely slower.
  * Preparation waits for disk space and file descriptors. Other errors go to `onFailure`. Zeroing
- * halves the cost of later syncs, because the file's size needs no journaling.
+ * lowers the cost of later syncs, because the file's size needs no journaling.
  */
 export class SegmentPool {
   readonly #options: SegmentPoolOptions
