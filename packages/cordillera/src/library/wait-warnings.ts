@@ -8,7 +8,7 @@ export function warnOfWait(message: string): void {
 
 /** Without this, an application would never learn that its drive fails. */
 function warnOfBadSector(detail: string): void {
-  const next = 'Check the drive, and see "Unreadable sectors" in docs/operating.md'
+  const next = 'Check the drive, and see "Unreadable sectors" in docs/damaged-data.md'
   process.emitWarning(`A Cordillera database is damaged: ${detail}. ${next}`, { code: 'CORDILLERA_SECTOR_UNREADABLE' })
 }
 

@@ -165,7 +165,7 @@ export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraE
     case 'aborted':
       return conflict('the transaction was aborted; nothing was written')
     case 'unreadable': {
-      const detail = `the stored value is damaged, so its version is unknown; nothing was written. Try again. If it stays, see "Damaged data" in docs/operating.md`
+      const detail = `the stored value is damaged, so its version is unknown; nothing was written. Try again. If it stays, see docs/damaged-data.md`
       return new CordilleraError('STATE_DAMAGED', { detail, details: { rangeId } })
     }
     case 'too-late':
@@ -231,7 +231,7 @@ function unreadable({ reason }: RefusedReply, { route, node }: AnyBatch): Cordil
   const { rangeId } = route
   const details = { rangeId, node }
   if (reason === 'damaged') {
-    const detail = `data of range ${rangeId} is damaged on node ${node}, and there is no other replica. Try again, and then restart with "verifyTables", which may correct it. If it stays, see "Damaged data" in docs/operating.md`
+    const detail = `data of range ${rangeId} is damaged on node ${node}, and there is no other replica. Try again, and then restart with "verifyTables", which may correct it. If it stays, see docs/damaged-data.md`
     return new CordilleraError('STATE_DAMAGED', { detail, details })
   }
   const detail = `node ${node} cannot read its disk right now; it may have no file descriptors left. Try again later`

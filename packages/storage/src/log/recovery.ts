@@ -84,7 +84,7 @@ function emptyLog(files: readonly SegmentFile[], { acceptsLoss }: { readonly acc
     throw new CordilleraError('LOG_DAMAGED', {
       detail:
         `the Raft log is lost: none of its ${files.length} segments has a readable batch. If other nodes have ` +
-        'the data, decommission this one; otherwise see "Damaged data" in docs/operating.md',
+        'the data, decommission this one; otherwise see docs/damaged-data.md',
     })
   }
   return {
