@@ -16,7 +16,7 @@ import {
   encodeEtcdValue,
   type KeySpan,
   spanContains,
-  tryEtcdHeader,
+  tryValueHeader,
 } from '@cordillera/ranges'
 import { type BackupJobContext, freshVersion, scanSpan } from './backup-job-context.js'
 import type { Row } from './format.js'
@@ -89,5 +89,5 @@ function leaseOf(entry: Pick<Row, 'key' | 'value'> | undefined): bigint {
 }
 
 function headerOf({ key, value }: Pick<Row, 'key' | 'value'>) {
-  return value !== undefined && spanContains(ETCD_SPAN, key) ? tryEtcdHeader(value, 0) : undefined
+  return value !== undefined && spanContains(ETCD_SPAN, key) ? tryValueHeader(value, 0) : undefined
 }

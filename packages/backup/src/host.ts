@@ -15,7 +15,7 @@ export interface SourceStore extends Pick<DatabaseStore, 'openSnapshot' | 'scan'
 export interface BackupStore extends SourceStore, Pick<DatabaseStore, 'checkWritable' | 'watch'> {
   readonly spans: Pick<SpanAdminClient, 'approximateBytes' | 'presplit' | 'resetHistory'>
   readonly config: ClusterConfig
-  /** Writes a batch, even to the keyspaces of the etcd API. */
+  /** Writes a batch, even to the keyspaces of add-ons. */
   readonly restore: DatabaseStore['write']
 }
 

@@ -17,7 +17,7 @@ function stage(nodeId: number) {
     versionOf: () => 0,
     endOf: () => 0,
     modifiedOf: () => undefined,
-    etcdHeaderOf: () => undefined,
+    valueHeaderOf: () => undefined,
     idempotencyRecordOf: () => undefined,
   }
   let sequence = 0

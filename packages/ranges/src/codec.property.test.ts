@@ -198,7 +198,7 @@ describe('applying an entry', () => {
     versionOf: () => 0,
     endOf: () => 0,
     modifiedOf: () => undefined,
-    etcdHeaderOf: () => undefined,
+    valueHeaderOf: () => undefined,
     idempotencyRecordOf: () => undefined,
   })
 

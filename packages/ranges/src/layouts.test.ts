@@ -7,7 +7,7 @@ import { encodeIdempotencyRecord } from './commands/idempotency-record.js'
 import type { TransactionStep } from './commands/transaction-command.js'
 import { joinBlocks, WriteBlockBuilder } from './commands/write-block.js'
 import type { WriteGuard } from './commands/write-guard.js'
-import { encodeEtcdValue } from './data/etcd-value.js'
+import { encodeEtcdValue } from './data/add-on-keyspaces.js'
 import { encodeStoredValue } from './data/stored-value.js'
 import { type AdminCommand, decodeAdminCommand, encodeAdminCommand } from './descriptors/admin-command.js'
 import type { Descriptor } from './descriptors/descriptor.js'
@@ -109,7 +109,7 @@ function layouts(protocol: number): string[] {
     versionOf: () => 0,
     endOf: () => 0,
     modifiedOf: () => undefined,
-    etcdHeaderOf: () => undefined,
+    valueHeaderOf: () => undefined,
     idempotencyRecordOf: () => undefined,
   }
   let applied = 0

@@ -3,11 +3,11 @@ import {
   type ApplyView,
   type Descriptor,
   type EntryConditions,
-  type EtcdHeader,
   type IdempotencyRecord,
   spanContains,
-  tryEtcdHeader,
+  tryValueHeader,
   UNREADABLE,
+  type ValueHeader,
   type ValueToModify,
   type VersionedValue,
 } from '@cordillera/ranges'
@@ -29,7 +29,7 @@ export class ApplyStateView implements ApplyView {
   /** The expiries of the values that have one. */
   #ends: Map<Key, Version> | undefined
   #modified: Map<Key, ValueToModify> | undefined
-  #etcdHeaders: Map<Key, EtcdHeader> | undefined
+  #valueHeaders: Map<Key, ValueHeader> | undefined
   /** By id and key. */
   #records: Map<string, IdempotencyRecord | 'unreadable'> | undefined
 
@@ -77,8 +77,8 @@ export class ApplyStateView implements ApplyView {
     return this.#modified?.get(key)
   }
 
-  etcdHeaderOf(key: Key): EtcdHeader | undefined {
-    return this.#etcdHeaders?.get(key)
+  valueHeaderOf(key: Key): ValueHeader | undefined {
+    return this.#valueHeaders?.get(key)
   }
 
   idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | 'unreadable' | undefined {
@@ -115,7 +115,7 @@ export class ApplyStateView implements ApplyView {
 
   #setVersion(key: Key, found: VersionedValue | 'unreadable' | undefined): void {
     if (found !== undefined && this.#conditions!.modified?.has(key)) this.#keepValue(key, found)
-    if (typeof found === 'object') this.#keepEtcdHeader(key, found)
+    if (typeof found === 'object') this.#keepValueHeader(key, found)
     this.#versions ??= new Map()
     if (found === 'unreadable') this.#versions.set(key, UNREADABLE)
     else if (found?.expiresAt !== undefined) {
@@ -135,11 +135,11 @@ export class ApplyStateView implements ApplyView {
     }
   }
 
-  #keepEtcdHeader(key: Key, { value, version }: VersionedValue): void {
-    const header = tryEtcdHeader(value, version)
+  #keepValueHeader(key: Key, { value, version }: VersionedValue): void {
+    const header = tryValueHeader(value, version)
     if (header === undefined) return
-    this.#etcdHeaders ??= new Map()
-    this.#etcdHeaders.set(key, header)
+    this.#valueHeaders ??= new Map()
+    this.#valueHeaders.set(key, header)
   }
 
   #setRecord(name: string, found: IdempotencyRecord | 'unreadable' | undefined): void {

@@ -24,7 +24,7 @@ function setUp(entryBytesMax = 1 << 20) {
       versionOf: () => 0,
       endOf: () => 0,
       modifiedOf: () => undefined,
-      etcdHeaderOf: () => undefined,
+      valueHeaderOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     const { timestamp, commandCount } = applyEntry(view, payload)

@@ -9,7 +9,7 @@ import {
   type ScanPlan,
   spanContains,
   TIMESTAMPS_PER_MS,
-  tryEtcdHeader,
+  tryValueHeader,
   type VersionedValue,
   type WriteGuard,
 } from '@cordillera/ranges'
@@ -167,7 +167,7 @@ export class InMemoryCluster {
     if (mutation.kind !== 'put') return mutation.kind === 'delete' ? [{ type: 'del', key, value: NO_BYTES }] : []
     const value = Buffer.from(mutation.value)
     if (guard?.inherits) {
-      const header = old && tryEtcdHeader(old.value, version)
+      const header = old && tryValueHeader(old.value, version)
       if (!keepsLease(value, header)) throw new CordilleraError('VERSION_MISMATCH')
       if (header !== undefined) inheritHeader(value, header)
     }

@@ -57,7 +57,7 @@ class TestRange {
       versionOf: (key: string) => this.data.get(key)?.version ?? 0,
       endOf: () => 0,
       modifiedOf: (key: string) => this.data.get(key),
-      etcdHeaderOf: () => undefined,
+      valueHeaderOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     const { writes, results } = applyEntry(view, joinBlocks(0, at, [block]))

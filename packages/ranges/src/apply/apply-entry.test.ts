@@ -38,7 +38,7 @@ class TestRange {
 
   modifiedOf(): undefined {}
 
-  etcdHeaderOf(): undefined {}
+  valueHeaderOf(): undefined {}
 
   idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | undefined {
     return this.records.get(id + key)

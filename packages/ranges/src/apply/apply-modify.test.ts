@@ -6,7 +6,7 @@ import { counterOf, outcomeKind } from '../commands/outcome.js'
 import type { TransactionStep } from '../commands/transaction-command.js'
 import { checkWriteBlock, conditionsOf, holdsPut, joinBlocks, WriteBlockBuilder } from '../commands/write-block.js'
 import type { WriteGuard } from '../commands/write-guard.js'
-import { decodeEtcdValue, encodeEtcdValue, tryEtcdHeader } from '../data/etcd-value.js'
+import { decodeEtcdValue, encodeEtcdValue, tryValueHeader } from '../data/add-on-keyspaces.js'
 import { isExpired } from '../data/expiry.js'
 import { decodeStoredValue, encodeStoredValue, type VersionedValue } from '../data/stored-value.js'
 import { applyEntry } from './apply-entry.js'
@@ -48,7 +48,7 @@ class TestRange {
   versionOf = (_: Key, at: number) =>
     this.stored === undefined || isExpired(this.stored, at) ? 0 : this.stored.version
   endOf = () => 0
-  etcdHeaderOf = () => this.stored && tryEtcdHeader(this.stored.value, this.stored.version)
+  valueHeaderOf = () => this.stored && tryValueHeader(this.stored.value, this.stored.version)
   modifiedOf = () => this.stored
   idempotencyRecordOf = (key: Key, id: string) => this.records.get(id + key)
 

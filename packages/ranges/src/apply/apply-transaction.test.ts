@@ -77,7 +77,7 @@ class TestRange {
       versionOf: (key: Key) => this.versionOf(key),
       endOf: () => 0,
       modifiedOf: () => undefined,
-      etcdHeaderOf: () => undefined,
+      valueHeaderOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     const { writes, results } = applyEntry(view, entry)
@@ -552,7 +552,7 @@ describe('a forging client', () => {
       versionOf: () => 0,
       endOf: () => 0,
       modifiedOf: () => undefined,
-      etcdHeaderOf: () => undefined,
+      valueHeaderOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     applyEntry(view, joinBlocks(0, 100, [block]))

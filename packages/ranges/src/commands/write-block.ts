@@ -12,8 +12,8 @@ import {
   type Version,
 } from '@cordillera/base'
 import { malformed } from '../codec.js'
+import { mayExceedKeyLimit } from '../data/add-on-keyspaces.js'
 import { COUNTER_BYTES_MAX } from '../data/counter.js'
-import { ETCD_META_SPAN } from '../data/etcd-value.js'
 import { userKeyBytes } from '../data/keyspace.js'
 import {
   BLOCK_KEYS_MAX,
@@ -261,9 +261,9 @@ function checkStorable(key: Key | undefined): void {
   if (key !== undefined && !isStorableKey(key)) throw malformed('write block', 'a key is too long')
 }
 
-/** True if a value may be stored at the key. The index of etcd's leases has longer keys than users. */
+/** True if a value may be stored at the key. */
 export function isStorableKey(key: Key): boolean {
-  return key.length <= KEY_BYTES_MAX || userKeyBytes(key) <= KEY_BYTES_MAX || key.startsWith(ETCD_META_SPAN.start)
+  return key.length <= KEY_BYTES_MAX || userKeyBytes(key) <= KEY_BYTES_MAX || mayExceedKeyLimit(key)
 }
 
 /** The key of the command with index `at`, which must exist. */

@@ -24,9 +24,9 @@ export interface WriteGuard {
    */
   readonly before?: Version
   /**
-   * For puts of etcd values only. The value takes over the old one's create revision, and continues
-   * its write count. The condition is that both have the same lease. If the gateway read the old
-   * header instead, concurrent puts of one key would conflict.
+   * Only for puts of values with a `ValueHeader`. The value takes over the old one's create revision,
+   * and continues its write count. The condition is that both have the same lease. If the gateway
+   * read the old header instead, concurrent puts of one key would conflict.
    */
   readonly inherits?: true
 }

@@ -242,7 +242,7 @@ export class InMemoryRanges {
         const last = this.history.get(key)?.at(-1)
         return last?.value === undefined ? undefined : { version: last.version, value: Buffer.from(last.value) }
       },
-      etcdHeaderOf: () => undefined,
+      valueHeaderOf: () => undefined,
       idempotencyRecordOf,
     }
     const entry = joinBlocks(0, this.now(), [builder.take(lowest)])

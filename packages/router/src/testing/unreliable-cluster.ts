@@ -116,7 +116,7 @@ export class UnreliableCluster implements RangeSender {
       versionOf: (key: Key) => this.data.get(key)?.version ?? 0,
       endOf: () => 0,
       modifiedOf: () => undefined,
-      etcdHeaderOf: () => undefined,
+      valueHeaderOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     const payload = joinBlocks(0, this.#version + 1, [request.block])

@@ -8,7 +8,7 @@ import {
   type ScanEntry,
   type ScanResult,
   withExpiryMs,
-  withoutEtcdHeader,
+  withoutValueHeader,
 } from '@cordillera/ranges'
 import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
 import type { ServedRouter } from '../served-node.js'
@@ -174,7 +174,7 @@ function continued(query: ScanQuery, cursor: string): ScanState {
 }
 
 function answerEntry(scan: EntryFormat, entry: ScanEntry): EncodedEntry & { version: number } {
-  const shown = scan.values ? withoutEtcdHeader(entry.key, entry.value) : undefined
+  const shown = scan.values ? withoutValueHeader(entry.key, entry.value) : undefined
   const encoded = encodeEntry(userKey(scan, entry.key), shown, scan.encoding)
   const { key, value, encoding } = encoded
   const { version } = entry

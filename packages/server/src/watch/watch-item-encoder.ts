@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer, Slab } from '@cordillera/base'
-import { withExpiryMs, withoutEtcdHeader } from '@cordillera/ranges'
+import { withExpiryMs, withoutValueHeader } from '@cordillera/ranges'
 import type { WatchItem } from '@cordillera/router'
 import { type Encoding, encodeEntry, encodeKeyOf } from '../keys/key-codec.js'
 
@@ -100,7 +100,7 @@ function fragmentOf(item: WatchItem, format: StreamFormat, at: Position): Fragme
   while (event < item.events.length) {
     if (text.length >= CHUNK_BYTES) return { bytes: Buffer.from(text), next: { event, slice } }
     const { type, key, value: stored, expiresAt } = item.events[event]!
-    const value = withoutEtcdHeader(key, stored)
+    const value = withoutValueHeader(key, stored)
     if (slice === undefined) {
       const shown = type === 'put' && format.values ? value : undefined
       const isLarge = shown !== undefined && shown.length > SLICE_BYTES

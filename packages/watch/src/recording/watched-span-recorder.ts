@@ -1,8 +1,8 @@
 import { type Key, prefixEnd, type Version } from '@cordillera/base'
 import {
+  ALWAYS_RECORDED_SPANS,
   byStart,
   clipSpans,
-  ETCD_SPAN,
   joinSpans,
   type KeySpan,
   LOCKS_SPAN,
@@ -83,8 +83,7 @@ export class WatchedSpanRecorder {
       const { recording } = replica.state.metadata
       if (recording === undefined || !replica.isReadyLeader || this.#steps.has(replica)) continue
       const watched = widen(clipSpans(this.#watched, replica.descriptor), [])
-      // An etcd client may start its first watch at an old revision.
-      const dropped = subtractSpans(subtractSpans(recording.spans, watched), [ETCD_SPAN])
+      const dropped = subtractSpans(subtractSpans(recording.spans, watched), ALWAYS_RECORDED_SPANS)
       if (dropped.length === 0) continue
       if (this.#steps.size >= STEPS_MAX) return
       void this.#propose(replica, [], dropped)
