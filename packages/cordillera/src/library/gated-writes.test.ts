@@ -58,7 +58,7 @@ async function oldDirectory(options = {}): Promise<string> {
 }
 
 function protocolOf(location: string): number | undefined {
-  return decodeIdentity(readFileSync(join(location, IDENTITY_FILE))).mark?.protocol
+  return decodeIdentity(readFileSync(join(location, IDENTITY_FILE))).mark.protocol
 }
 
 async function expectRefusedAlone(db: Cordillera): Promise<void> {

@@ -4,7 +4,7 @@ import { MemoryDisk } from '@cordillera/storage'
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { bootstrapDocument } from './bootstrap-document.js'
-import { decodeIdentity, encodeIdentity, type Identity, readIdentity, writeIdentity } from './identity.js'
+import { decodeIdentity, encodeIdentity, readIdentity, type StoredIdentity, writeIdentity } from './identity.js'
 
 const node = { nodeId: 1, peerAddress: 'a:1', httpAddress: '', locality: '' }
 
@@ -13,10 +13,12 @@ function sealed(text: string, format = 1): Uint8Array {
   return new TextEncoder().encode(`cordillera-identity ${format} ${crc32(text)}\n${text}\n`)
 }
 
-const joining: Identity = { phase: 'joining', incarnation: 1, token: 'a'.repeat(32) }
-const bootstrapping: Identity = {
+const mark = { protocol: 1, release: '0.1.0' }
+const joining: StoredIdentity = { phase: 'joining', incarnation: 1, mark, token: 'a'.repeat(32) }
+const bootstrapping: StoredIdentity = {
   phase: 'founding',
   incarnation: 2,
+  mark,
   clusterId: 'c'.repeat(32),
   nodes: 3,
   ranges: 16,
@@ -82,7 +84,7 @@ describe('the identity of a directory', () => {
 
   it('is rejected if its checksum matches but its contents are invalid', () => {
     const document = bootstrapDocument('c'.repeat(32), [node], 2)
-    const member = { phase: 'founded', incarnation: 1, nodeId: 1, document, places: [], replicasCreated: true }
+    const member = { phase: 'founded', incarnation: 1, mark, nodeId: 1, document, places: [], replicasCreated: true }
     const decode = (text: string) => decodeIdentity(sealed(text))
     expect(decode(JSON.stringify(member))).toEqual(member)
     const joined = { ...member, nodeId: 2 }
@@ -96,6 +98,7 @@ describe('the identity of a directory', () => {
       JSON.stringify({ ...joining, phase: 'leaving' }),
       JSON.stringify({ ...joining, incarnation: 0 }),
       JSON.stringify({ ...joining, token: 'short' }),
+      JSON.stringify({ ...joining, mark: undefined }),
       JSON.stringify({ ...bootstrapping, places: [{ token: 'a'.repeat(32) }] }),
       JSON.stringify({ ...bootstrapping, nodes: '3' }),
       JSON.stringify({ ...member, nodeId: 2, replicasCreated: false }),

@@ -44,7 +44,8 @@ it('reports a broken state database as damage, unless the first start never fini
   const start = () => clock.run(openState({ identityDisk, openEngine, logger }, async () => ({}) as StateStore))
   await start()
   expect(logger.error).not.toHaveBeenCalled()
-  await clock.run(writeIdentity(identityDisk, { phase: 'joining', incarnation: 1, token: '0'.repeat(32) }))
+  const mark = { protocol: 1, release: '0.1.0' }
+  await clock.run(writeIdentity(identityDisk, { phase: 'joining', incarnation: 1, mark, token: '0'.repeat(32) }))
   await start()
   expect(logger.error).toHaveBeenCalledWith('state-damaged', expect.anything())
 })

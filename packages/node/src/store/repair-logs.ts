@@ -25,7 +25,7 @@ export async function repairLogs(
   const knownBatch = await restoreProgress(identityDisk)
   const identity = await readIdentity(identityDisk)
   const replicaList = await readExpectedReplicas(identityDisk, identity)
-  const protocol = { current: identity?.mark?.protocol ?? Protocol.first }
+  const protocol = { current: identity?.mark.protocol ?? Protocol.first }
   const stateStore = await StateStore.open({ engine, disk: logDisk, protocol, clock, logger })
   const salvaged = new SalvagedEntries(stateStore.replicas)
   let repair!: LogRepair

@@ -77,7 +77,7 @@ export async function repairState(
       replicas: [...whole.filter((replica) => isAlone(withPeers(replica, shared, added))), ...replicaList.replicas],
       removed: replicaList.removed,
       counters: rangeIds.includes(SYSTEM_RANGE_ID) ? counters : new Map(),
-      protocol: { current: identity?.mark?.protocol ?? Protocol.first },
+      protocol: { current: identity?.mark.protocol ?? Protocol.first },
       descriptorOf: (stored) => {
         const replica = withPeers(stored, shared, added)
         if (!isAlone(replica)) markDamaged(log, replica.replicaId)

@@ -47,7 +47,7 @@ export class UpgradeChecker {
   onEntries(address: string, entries: readonly Entry[], readIdentity: () => Uint8Array): void {
     const newest = entries.reduce((most, entry) => Math.max(most, entryProtocol(entry)), 0)
     if (newest <= this.#oldRelease.newest) return
-    const marked = decodeIdentity(readIdentity()).mark!.protocol
+    const marked = decodeIdentity(readIdentity()).mark.protocol
     if (newest > marked)
       this.violations.push(`${address} stores an entry of protocol ${newest} in a directory of protocol ${marked}`)
   }
