@@ -493,6 +493,7 @@ describe('settings', () => {
     ['replicas=', 'replicas must be a whole number from 1 to 9'],
     ['placementEnabled=2', 'true or false'],
     ['rangeSplitBytes=100', 'rangeSplitBytes must be a size from 64KiB to 16GiB, not "100"'],
+    ['rangeSplitBytes=5 MiB', 'put it in quotes'],
     ['replicas=3 replicas=5', 'twice'],
   ])('set %s is refused', async (pairs, word) => {
     const { status, err } = await node.run(['settings', 'set', ...pairs.split(' ')])

@@ -66,9 +66,14 @@ function boundsOf({ type, minimum, maximum }: SettingSchema): string {
 
 export function patchOf(pairs: readonly string[], schemas: SettingSchemas): Record<string, SettingValue> {
   const patch: Record<string, SettingValue> = {}
+  // The shell splits `x=5 MiB`, and the refusal of `x=5` would hide that.
+  const stray = pairs.find((pair) => !/^\w+=/.test(pair))
+  if (stray !== undefined) {
+    const advice = stray === pairs[0] ? '' : '; if a value has spaces, put it in quotes'
+    throw invalidConfig(`expected name=value, not "${stray}"${advice}`)
+  }
   for (const pair of pairs) {
-    const [, name = '', text = ''] = /^(\w+)=(.*)$/s.exec(pair) ?? []
-    if (name === '') throw invalidConfig(`expected name=value, not "${pair}"`)
+    const [, name = '', text = ''] = /^(\w+)=(.*)$/s.exec(pair)!
     checkName(name, schemas)
     if (Object.hasOwn(patch, name)) throw invalidConfig(`${name} is given twice`)
     patch[name] = parseValue(name, text, settingParser(name, schemas[name]!))
