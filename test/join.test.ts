@@ -1,5 +1,5 @@
 import type { RangeInfo } from '@cordillera/api'
-import { checkLinearizable } from '@cordillera/simulator'
+import { checkLinearizable } from '@cordillera/simulation-tests'
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'

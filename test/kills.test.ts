@@ -1,4 +1,4 @@
-import { checkLinearizable } from '@cordillera/simulator'
+import { checkLinearizable } from '@cordillera/simulation-tests'
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'

@@ -1,6 +1,6 @@
 import type { Info, OperatorAnswerSchema, OperatorsSchema, RangeInfo, RangesPage } from '@cordillera/api'
 import { keyAtFraction } from '@cordillera/ranges'
-import { checkLinearizable } from '@cordillera/simulator'
+import { checkLinearizable } from '@cordillera/simulation-tests'
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'

@@ -1,6 +1,9 @@
 import { parseArgs } from 'node:util'
-import { drawOptions, PROFILES, runSeed, type SeedOptions, type SeedReport, shrink } from '@cordillera/simulator'
-import { eventLoopTurns } from '#simulator/testing/event-loop-turns.js'
+import { PROFILES, turnsBy } from '@cordillera/simulator'
+import type { SeedOptions } from '#simulation-tests/read-options.js'
+import { runSeed, type SeedReport } from '#simulation-tests/run-seed.js'
+import { drawOptions } from '#simulation-tests/seed-options.js'
+import { shrink } from '#simulation-tests/shrink.js'
 
 /**
  * `npm run sim` runs simulator seeds. It prints one line per seed to stdout and progress to stderr.
@@ -53,7 +56,7 @@ async function parse() {
 
 /** Loads the validator lazily, because it is large and rarely needed. */
 async function read(options: string) {
-  const { readOptions } = await import('#simulator/read-options.js')
+  const { readOptions } = await import('#simulation-tests/read-options.js')
   return readOptions(options)
 }
 
@@ -89,7 +92,7 @@ async function main({
 
 async function runOnce(options: SeedOptions, events = false) {
   const onEvent = events ? { onEvent: (text: string) => console.error(text) } : {}
-  const ended = await runSeed({ options, runTurns: eventLoopTurns, ...onEvent })
+  const ended = await runSeed({ options, runTurns: turnsBy(setImmediate), ...onEvent })
   const rejections = unhandled.splice(0).map((error) => `unhandled rejection: ${error}`)
   return { ...ended, violations: [...ended.violations, ...rejections] }
 }

@@ -1,6 +1,6 @@
 import type { RangeInfo } from '@cordillera/api'
 import { keyAtFraction } from '@cordillera/ranges'
-import { checkLinearizable } from '@cordillera/simulator'
+import { checkLinearizable } from '@cordillera/simulation-tests'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../tools/local-cluster.js'
 import { eventually } from '../support/eventually.js'

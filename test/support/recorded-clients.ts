@@ -1,6 +1,6 @@
 import { Agent } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
-import type { Operation } from '@cordillera/simulator'
+import type { Operation } from '@cordillera/simulation-tests'
 import type { LocalCluster } from '../../tools/local-cluster.js'
 import { type Answer, NotSentError, send } from './http-client.js'
 import { prefixInRange } from './range-keys.js'

@@ -20,7 +20,8 @@ const buildsOn: Record<string, string[]> = {
   backup: ['database', 'etcd'],
   console: ['api'],
   runtime: ['node', 'server', 'console'],
-  simulator: ['node', 'backup', 'etcd'],
+  simulator: ['node'],
+  'simulation-tests': ['simulator', 'backup', 'etcd'],
   'consensus-lab': ['simulator'],
   cordillera: ['backup', 'runtime', 'simulator'],
 }

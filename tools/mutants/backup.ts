@@ -7,7 +7,7 @@ export const backupMutants: readonly Mutant[] = [
     file: 'packages/backup/src/restore.ts',
     find: 'if (!isDryRun) await this.#resetHistory()',
     put: '',
-    test: 'packages/simulator/src/scenarios/backups',
+    test: 'packages/simulation-tests/src/scenarios/backups',
   },
   {
     name: 'log-jumps-over-a-hole',
@@ -87,6 +87,6 @@ export const backupMutants: readonly Mutant[] = [
     file: 'packages/watch/src/feeds/change-feed.ts',
     find: 'this.#lostHistory.check(since)',
     put: '',
-    test: 'packages/simulator/src/scenarios/old-copies',
+    test: 'packages/simulation-tests/src/scenarios/old-copies',
   },
 ]

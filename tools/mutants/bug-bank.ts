@@ -94,7 +94,7 @@ function copyRepository() {
 }
 
 function build() {
-  execFileSync(join(root, 'node_modules/.bin/tsc'), ['-b', '--noCheck', 'packages/simulator'], {
+  execFileSync(join(root, 'node_modules/.bin/tsc'), ['-b', '--noCheck', 'packages/simulation-tests'], {
     cwd: copy,
     stdio: 'inherit',
   })

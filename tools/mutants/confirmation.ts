@@ -8,7 +8,7 @@ const waking = { row: 'rule: a read wakes no group', test }
 const unconfirmed = {
   file: 'packages/node/src/clients/confirming-sender.ts',
   find: 'if (confirmed.size === questions.size)',
-  test: 'packages/simulator/src/run-seed.test.ts',
+  test: 'packages/simulation-tests/src/run-seed.test.ts',
   title: 'clients read nothing stale',
   profile: 'swarm',
 }

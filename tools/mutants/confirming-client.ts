@@ -2,7 +2,7 @@ import type { Mutant } from './mutant.js'
 
 const file = 'packages/node/src/clients/confirming-sender.ts'
 const test = 'packages/node/src/clients/confirming-sender'
-const scenario = 'packages/simulator/src/scenarios/confirming-clients'
+const scenario = 'packages/simulation-tests/src/scenarios/confirming-clients'
 const stale = { row: '11: a deposed leader serves reads', file, test }
 const slow = { row: 'rule: a slow, dead or removed follower costs a client one short delay', file, test }
 const useless = { row: 'rule: a client asks a follower only if that saves time', file, test }

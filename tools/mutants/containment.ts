@@ -56,7 +56,7 @@ export const containmentMutants: readonly Mutant[] = [
     file: 'packages/replicas/src/store/store-monitor.ts',
     find: 'false) && this.#tryTakeRoom(entries)',
     put: 'false) && entries.length === 0',
-    test: 'packages/simulator/src/scenarios/full-disks.test.ts',
+    test: 'packages/simulation-tests/src/scenarios/full-disks.test.ts',
   },
   {
     name: 'full-follower-leaves-no-room-for-the-protocol',
@@ -64,7 +64,7 @@ export const containmentMutants: readonly Mutant[] = [
     file: 'packages/replicas/src/store/store-monitor.ts',
     find: 'if (neededBytes + PROTOCOL_ROOM_BYTES > log.roomBytes + freeBytes) return false',
     put: '',
-    test: 'packages/simulator/src/scenarios/full-disks.test.ts',
+    test: 'packages/simulation-tests/src/scenarios/full-disks.test.ts',
   },
   {
     name: 'stuck-leader-counts-as-ready',
@@ -72,6 +72,6 @@ export const containmentMutants: readonly Mutant[] = [
     file: 'packages/node/src/status/leader-reachability.ts',
     find: 'if (this.#stuck.has(descriptor.rangeId)) return false',
     put: '',
-    test: 'packages/simulator/src/scenarios/full-disks.test.ts',
+    test: 'packages/simulation-tests/src/scenarios/full-disks.test.ts',
   },
 ]

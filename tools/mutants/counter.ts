@@ -2,7 +2,7 @@ import type { Mutant } from './mutant.js'
 
 const ROUTER = 'packages/router/src/'
 const APPLY = 'packages/ranges/src/apply/apply-transaction.ts'
-const test = 'packages/simulator/src/scenarios/counters.test'
+const test = 'packages/simulation-tests/src/scenarios/counters.test'
 const profile = 'counters'
 
 const once = {
@@ -134,7 +134,7 @@ export const counterMutants: readonly Mutant[] = [
     file: `${ROUTER}commit/counter-committer.ts`,
     find: 'if (isContended && ',
     put: 'if (false && ',
-    test: 'packages/simulator/src/scenarios/busy-counters',
+    test: 'packages/simulation-tests/src/scenarios/busy-counters',
   },
   {
     name: 'lock-step-leaves-its-place-occupied',
@@ -151,7 +151,7 @@ export const counterMutants: readonly Mutant[] = [
     file: 'packages/ranges/src/commands/write-since.ts',
     find: 'add: addInBatches',
     put: 'add: first',
-    test: 'packages/simulator/src/scenarios/upgrades',
+    test: 'packages/simulation-tests/src/scenarios/upgrades',
     title: 'a batch may add',
   },
   {
@@ -160,7 +160,7 @@ export const counterMutants: readonly Mutant[] = [
     file: 'packages/node/src/cordillera-node.ts',
     find: 'mayLag: () => this.#mayLag',
     put: 'mayLag: () => false',
-    test: 'packages/simulator/src/scenarios/upgrades',
+    test: 'packages/simulation-tests/src/scenarios/upgrades',
     title: 'a node that has just joined',
   },
 ]

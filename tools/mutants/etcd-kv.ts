@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.js'
 
-const SCENARIOS = 'packages/simulator/src/scenarios/etcd-kv'
+const SCENARIOS = 'packages/simulation-tests/src/scenarios/etcd-kv'
 
 export const etcdKvMutants: readonly Mutant[] = [
   {
@@ -25,7 +25,7 @@ export const etcdKvMutants: readonly Mutant[] = [
     file: 'packages/etcd/src/kv/kv-service.ts',
     find: 'key: row, guard: { ifPresent: true }',
     put: 'key: row',
-    test: 'packages/simulator/src/scenarios/etcd-leases',
+    test: 'packages/simulation-tests/src/scenarios/etcd-leases',
     title: 'moved to another lease',
   },
   {
@@ -76,7 +76,7 @@ export const etcdKvMutants: readonly Mutant[] = [
     file: 'packages/etcd/src/revision-retention.ts',
     find: 'ADVANCE_MS = 30_000',
     put: 'ADVANCE_MS = 2_000',
-    test: 'packages/simulator/src/scenarios/etcd-leases',
+    test: 'packages/simulation-tests/src/scenarios/etcd-leases',
   },
   {
     name: 'lost-range-takes-the-room',
@@ -110,7 +110,7 @@ export const etcdKvMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/adaptive-queue-limit.ts',
     find: 'this.#sharedTimeoutMs(timeoutMs, nowMs)',
     put: 'timeoutMs',
-    test: 'packages/simulator/src/scenarios/overload',
+    test: 'packages/simulation-tests/src/scenarios/overload',
     title: 'does not starve',
   },
   {
@@ -119,7 +119,7 @@ export const etcdKvMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/admission-controller.ts',
     find: ' && !this.#isSpared(view, keys)',
     put: '',
-    test: 'packages/simulator/src/scenarios/overload',
+    test: 'packages/simulation-tests/src/scenarios/overload',
     title: 'a flood of scans',
   },
   {
@@ -128,7 +128,7 @@ export const etcdKvMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/admission-controller.ts',
     find: 'this.#smallOperations >= SMALL_FLOOD_FRACTION * this.#liveCalls',
     put: 'false',
-    test: 'packages/simulator/src/scenarios/overload',
+    test: 'packages/simulation-tests/src/scenarios/overload',
     title: 'a flood of puts',
   },
   {
@@ -163,7 +163,7 @@ export const etcdKvMutants: readonly Mutant[] = [
     file: 'packages/range-operations/src/abandoned-transaction-resolver.ts',
     find: ', ...cleanups.values()',
     put: '',
-    test: 'packages/simulator/src/scenarios/end-of-commit',
+    test: 'packages/simulation-tests/src/scenarios/end-of-commit',
     title: 'a slow cleanup',
   },
   {
@@ -181,7 +181,7 @@ export const etcdKvMutants: readonly Mutant[] = [
     file: 'packages/etcd/src/lease/lease-reaper.ts',
     find: 'router.stats.operationsLeaderless > 0',
     put: 'false',
-    test: 'packages/simulator/src/scenarios/etcd-leases',
+    test: 'packages/simulation-tests/src/scenarios/etcd-leases',
     title: 'wait for a lost range',
   },
 ]

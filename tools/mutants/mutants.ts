@@ -131,7 +131,7 @@ export const mutants: readonly Mutant[] = [
     file: 'packages/rpc/src/relay/relaying-transport.ts',
     find: 'if (route === undefined) return',
     put: 'if (route !== undefined) return',
-    test: 'packages/simulator/src/scenarios/cut-links.test.ts',
+    test: 'packages/simulation-tests/src/scenarios/cut-links.test.ts',
   },
   {
     name: 'unused-segment-file-recovered',
@@ -353,7 +353,7 @@ export const mutants: readonly Mutant[] = [
     file: 'packages/rpc/src/peer-request-server.ts',
     find: 'answer, memory, isUrgent)\n      memory?.close()',
     put: 'answer, memory, isUrgent)\n      memory?.release(memory.bytes - 1)',
-    test: 'packages/simulator/src/scenarios/small-budget',
+    test: 'packages/simulation-tests/src/scenarios/small-budget',
   },
   {
     name: 'old-image-taken-back',

@@ -16,7 +16,7 @@ export const placementMutants: readonly Mutant[] = [
     file: 'packages/range-operations/src/span-admin.ts',
     find: 'v.check((key) => key >= SYSTEM_SPAN.end)',
     put: 'v.check(() => true)',
-    test: 'packages/simulator/src/scenarios/clients.test',
+    test: 'packages/simulation-tests/src/scenarios/clients.test',
   },
   {
     name: 'merge-on-momentary-load',
@@ -48,7 +48,7 @@ export const placementMutants: readonly Mutant[] = [
     file: 'packages/placement/src/operators/drain-decommission-runner.ts',
     find: "return kind === 'decommission' && verdict === 'blocked' ? detail : undefined",
     put: "return kind === 'decommission' && verdict === 'done' ? detail : undefined",
-    test: 'packages/simulator/src/scenarios/placement.test',
+    test: 'packages/simulation-tests/src/scenarios/placement.test',
   },
   {
     name: 'operator-not-resumed',

@@ -146,7 +146,7 @@ export const rangeMutants: readonly Mutant[] = [
     file: 'packages/replicas/src/replica-quarantine.ts',
     find: '    replica.log.markDamaged()\n',
     put: '',
-    test: 'packages/simulator/src/scenarios/scrub.test.ts',
+    test: 'packages/simulation-tests/src/scenarios/scrub.test.ts',
   },
   {
     name: 'hash-without-values',
@@ -154,7 +154,7 @@ export const rangeMutants: readonly Mutant[] = [
     file: 'packages/range-operations/src/replica-hasher.ts',
     find: 'out.key(key).u53(version).bytes(value)',
     put: "out.key('').u53(0).bytes(value.subarray(0, 0))",
-    test: 'packages/simulator/src/scenarios/scrub.test.ts',
+    test: 'packages/simulation-tests/src/scenarios/scrub.test.ts',
   },
   {
     name: 'learner-remembers-its-leader',
@@ -195,7 +195,7 @@ export const rangeMutants: readonly Mutant[] = [
     file: 'packages/timestamps/src/timestamp-oracle.ts',
     find: ', Math.floor(state.clockTime + elapsed)',
     put: '',
-    test: 'packages/simulator/src/scenarios/idle-stores',
+    test: 'packages/simulation-tests/src/scenarios/idle-stores',
   },
   {
     name: 'slow-clock-holds-time-back',
@@ -203,7 +203,7 @@ export const rangeMutants: readonly Mutant[] = [
     file: 'packages/timestamps/src/timestamp-oracle.ts',
     find: 'agreed - time > LAG_MAX && ',
     put: 'false && ',
-    test: 'packages/simulator/src/scenarios/wrong-clocks',
+    test: 'packages/simulation-tests/src/scenarios/wrong-clocks',
   },
   {
     name: 'full-for-good',
@@ -315,7 +315,7 @@ export const rangeMutants: readonly Mutant[] = [
     file: 'packages/range-operations/src/range-merger.ts',
     find: 'return findLagging(right, flushed) ?? ',
     put: 'return ',
-    test: 'packages/simulator/src/scenarios/sick-followers',
+    test: 'packages/simulation-tests/src/scenarios/sick-followers',
   },
   {
     name: 'merge-counts-quarantined',

@@ -82,7 +82,7 @@ export const regressionMutants: readonly Mutant[] = [
     file: 'packages/range-operations/src/replica-changer.ts',
     find: 'return progress.recentlyActive && ',
     put: 'return ',
-    test: 'packages/simulator/src/scenarios/catching-up',
+    test: 'packages/simulation-tests/src/scenarios/catching-up',
     title: 'dies while its range is quiescent',
   },
   {
@@ -153,7 +153,7 @@ export const regressionMutants: readonly Mutant[] = [
     file: 'packages/node/src/cordillera-node.ts',
     find: 'log.failure ?? stateStore.failure',
     put: 'stateStore.failure',
-    test: 'packages/simulator/src/scenarios/unnoticed-damage.test.ts',
+    test: 'packages/simulation-tests/src/scenarios/unnoticed-damage.test.ts',
     title: 'a node without replicas stops',
   },
   {
@@ -162,7 +162,7 @@ export const regressionMutants: readonly Mutant[] = [
     file: 'packages/node/src/cordillera-node.ts',
     find: 'log.failure ?? stateStore.failure',
     put: 'log.failure',
-    test: 'packages/simulator/src/scenarios/unnoticed-damage.test.ts',
+    test: 'packages/simulation-tests/src/scenarios/unnoticed-damage.test.ts',
     title: 'a node without replicas stops',
   },
   {
@@ -195,10 +195,10 @@ export const regressionMutants: readonly Mutant[] = [
   {
     name: 'final-scan-gives-up-early',
     row: 'rule: the final check of transactions outlasts the intents of dead coordinators',
-    file: 'packages/simulator/src/run-seed.ts',
+    file: 'packages/simulation-tests/src/run-seed.ts',
     find: 'transactions.check(LIVENESS_MS)',
     put: 'transactions.check(5_000)',
-    test: 'packages/simulator/src/run-seed.test.ts',
+    test: 'packages/simulation-tests/src/run-seed.test.ts',
     title: 'the final check of transactions',
   },
   {
@@ -225,7 +225,7 @@ export const regressionMutants: readonly Mutant[] = [
     file: 'packages/node/src/store/open-state.ts',
     find: '!stateStore.replicaRecords.isEmpty && isOlderThanList(stateStore, replicaList)',
     put: 'false',
-    test: 'packages/simulator/src/scenarios/unnoticed-damage.test.ts',
+    test: 'packages/simulation-tests/src/scenarios/unnoticed-damage.test.ts',
     title: 'older than its first snapshot',
   },
   {
@@ -234,7 +234,7 @@ export const regressionMutants: readonly Mutant[] = [
     file: 'packages/node/src/store/open-state.ts',
     find: 'removed.some((replicaId) => replicaRecords.live.has(replicaId))',
     put: 'false',
-    test: 'packages/simulator/src/scenarios/unnoticed-damage.test.ts',
+    test: 'packages/simulation-tests/src/scenarios/unnoticed-damage.test.ts',
     title: 'does not revive a removed replica',
   },
   {

@@ -2,7 +2,7 @@ import type { Mutant } from './mutant.js'
 
 const row = 'rule: a stale read has every write from before its bound'
 const file = 'packages/replicas/src/reads/replica-read-handler.ts'
-const test = 'packages/simulator/src/scenarios/stale-reads'
+const test = 'packages/simulation-tests/src/scenarios/stale-reads'
 
 export const staleReadMutants: readonly Mutant[] = [
   {
@@ -11,7 +11,7 @@ export const staleReadMutants: readonly Mutant[] = [
     file,
     find: 'this.#completeAtMs < staleMs',
     put: 'this.#completeAtMs < 60_000 + staleMs',
-    test: 'packages/simulator/src/scenarios/stale-reads',
+    test: 'packages/simulation-tests/src/scenarios/stale-reads',
     title: 'until the bound has passed',
     profile: 'network',
   },

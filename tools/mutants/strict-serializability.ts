@@ -12,7 +12,7 @@ const piggybacked = {
 }
 const expiry = {
   row: 'rule: a transaction commits before the values in its conditions expire',
-  test: 'packages/simulator/src/scenarios/strict-serializability',
+  test: 'packages/simulation-tests/src/scenarios/strict-serializability',
 }
 const reads = 'packages/replicas/src/reads/replica-read-handler.ts'
 
@@ -66,7 +66,7 @@ export const strictSerializabilityMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/request-dispatcher.ts',
     find: 'if (this.#isPlainGet(route, key)) {',
     put: 'if (deadlineMs < 0) {',
-    test: 'packages/simulator/src/scenarios/round-trips',
+    test: 'packages/simulation-tests/src/scenarios/round-trips',
   },
   {
     name: 'piggybacked-write-ignores-gets',

@@ -153,7 +153,7 @@ export const transactionMutants: readonly Mutant[] = [
     file: 'packages/range-operations/src/abandoned-transaction-resolver.ts',
     find: 'if (!this.#deps.rpc.canReach(nodeId)) return isDecided ? 0 : ABANDONED_MS',
     put: '',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
     title: 'waits no longer for a disconnected coordinator',
   },
   {
@@ -234,7 +234,7 @@ export const transactionMutants: readonly Mutant[] = [
     file: 'packages/range-operations/src/abandoned-transaction-resolver.ts',
     find: "const isDecided = state === 'committed' || state === 'aborted'",
     put: "const isDecided = state !== 'pending'",
-    test: 'packages/simulator/src/scenarios/dead-coordinator',
+    test: 'packages/simulation-tests/src/scenarios/dead-coordinator',
   },
   {
     name: 'client-closes-without-draining',
@@ -242,7 +242,7 @@ export const transactionMutants: readonly Mutant[] = [
     file: 'packages/node/src/clients/cluster-client.ts',
     find: 'await waitAtMost(clock, 0.9 * RELEASE_MS, this.router.drain())',
     put: '',
-    test: 'packages/simulator/src/scenarios/end-of-commit',
+    test: 'packages/simulation-tests/src/scenarios/end-of-commit',
   },
   {
     name: 'close-waits-out-an-outage',
@@ -250,7 +250,7 @@ export const transactionMutants: readonly Mutant[] = [
     file: 'packages/node/src/clients/cluster-client.ts',
     find: 'waitAtMost(clock, 0.9 * RELEASE_MS, this.router.drain())',
     put: 'this.router.drain()',
-    test: 'packages/simulator/src/scenarios/end-of-commit',
+    test: 'packages/simulation-tests/src/scenarios/end-of-commit',
   },
   {
     name: 'drain-ends-between-cleanup-steps',
@@ -258,7 +258,7 @@ export const transactionMutants: readonly Mutant[] = [
     file: 'packages/router/src/router.ts',
     find: 'await Promise.all(cleanups.keys())',
     put: 'return',
-    test: 'packages/simulator/src/scenarios/end-of-commit',
+    test: 'packages/simulation-tests/src/scenarios/end-of-commit',
   },
   {
     name: 'decided-record-waits-for-the-dead',
@@ -266,7 +266,7 @@ export const transactionMutants: readonly Mutant[] = [
     file: 'packages/range-operations/src/abandoned-transaction-resolver.ts',
     find: 'isDecided ? 0 : ABANDONED_MS',
     put: 'ABANDONED_MS',
-    test: 'packages/simulator/src/scenarios/end-of-commit',
+    test: 'packages/simulation-tests/src/scenarios/end-of-commit',
   },
   {
     name: 'one-written-read-skips-validation',
@@ -282,7 +282,7 @@ export const transactionMutants: readonly Mutant[] = [
     file: 'packages/router/src/commit/transaction-coordinator.ts',
     find: 'requireFoundValues(writes, reads)',
     put: 'writes',
-    test: 'packages/simulator/src/scenarios/end-of-commit',
+    test: 'packages/simulation-tests/src/scenarios/end-of-commit',
   },
   {
     name: 'unknown-outcome-runs-again',
@@ -298,7 +298,7 @@ export const transactionMutants: readonly Mutant[] = [
     file: 'packages/router/src/interactive/run-transaction.ts',
     find: 'let limit = lockWaiter?.limitHold(expectedMs)',
     put: 'let limit = lockWaiter?.limitHold(expectedMs)\n  limit?.cancel()',
-    test: 'packages/simulator/src/scenarios/contended-transactions',
+    test: 'packages/simulation-tests/src/scenarios/contended-transactions',
     title: 'a holder may await a transaction on its own key',
   },
   {
@@ -307,7 +307,7 @@ export const transactionMutants: readonly Mutant[] = [
     file: 'packages/router/src/interactive/lock-wait-queues.ts',
     find: 'this.#dismiss(waitersOf(queue))',
     put: 'this.#dismiss([])',
-    test: 'packages/simulator/src/scenarios/contended-transactions',
+    test: 'packages/simulation-tests/src/scenarios/contended-transactions',
     title: 'in an outage, a queue ends after two deadlines',
   },
   {
@@ -316,7 +316,7 @@ export const transactionMutants: readonly Mutant[] = [
     file: 'packages/router/src/interactive/lock-wait-queues.ts',
     find: 'this.turns.forget(queue.lock)',
     put: 'void queue.lock',
-    test: 'packages/simulator/src/scenarios/span-turns',
+    test: 'packages/simulation-tests/src/scenarios/span-turns',
     title: 'and leave no queue',
   },
   {
@@ -325,7 +325,7 @@ export const transactionMutants: readonly Mutant[] = [
     file: 'packages/router/src/commit/two-phase-commit-attempt.ts',
     find: 'validations.add(at)',
     put: '',
-    test: 'packages/simulator/src/scenarios/contended-transactions',
+    test: 'packages/simulation-tests/src/scenarios/contended-transactions',
     title: 'that wait for its commit',
   },
   {

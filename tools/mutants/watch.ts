@@ -7,7 +7,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/watch/src/serving/change-query-handler.ts',
     find: 'Math.min(closedAt, oldestIntent(transactions, span))',
     put: 'closedAt',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
   },
   {
     name: 'watch-ignores-a-missing-part',
@@ -15,7 +15,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/watch/src/feeds/span-frontier.ts',
     find: '...subtractSpans(before, parts), ...answered',
     put: '...subtractSpans(before, parts).map((subspan) => ({ ...subspan, since: Math.max(subspan.since, parts[0]!.through) })), ...answered',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
   },
   {
     name: 'watch-repeats-its-position',
@@ -31,7 +31,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/watch/src/serving/idle-range-reporter.ts',
     find: 'report?.idle && this.#maxReadTimestamp',
     put: 'undefined',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
     title: 'whose timestamp is still on its way',
   },
   {
@@ -128,7 +128,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/replicas/src/ready-loop.ts',
     find: 'this.touched?.add(replica.descriptor.rangeId)',
     put: '',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
     title: 'waits for the disk',
   },
   {
@@ -145,7 +145,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/replicas/src/replica-lifecycle.ts',
     find: 'loop.touched?.add(replica.descriptor.rangeId)',
     put: '',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
     title: 'has lost its quorum',
   },
   {
@@ -154,7 +154,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/watch/src/polling/change-poller.ts',
     find: 'this.#wide.has(frontier.spans)',
     put: 'false',
-    test: 'packages/simulator/src/scenarios/watches',
+    test: 'packages/simulation-tests/src/scenarios/watches',
     title: 'does not visit them',
   },
   {
@@ -187,7 +187,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/replicas/src/reads/leadership-confirmer.ts',
     find: 'peer?.term === round.term',
     put: 'peer !== undefined',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
   },
   {
     name: 'any-caller-confirms-a-leader',
@@ -195,7 +195,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/watch/src/serving/closed-timestamp-tracker.ts',
     find: 'caller?.[2] ?? 0',
     put: 'core.term',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
   },
   {
     name: 'closed-without-a-max-read-timestamp',
@@ -203,7 +203,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/watch/src/serving/closed-timestamp-tracker.ts',
     find: 'replica.order.raiseMaxReadTimestamp(at)',
     put: '',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
   },
   {
     name: 'closed-before-applying',
@@ -211,7 +211,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/watch/src/serving/closed-timestamp-tracker.ts',
     find: 'state.appliedIndex < core.lastIndex',
     put: 'false',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
   },
   {
     name: 'new-replica-claims-history',
@@ -219,7 +219,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/storage/src/state/changes/change-log.ts',
     find: 'this.#manifest.gaps.push({ since, through: lastChange, ...span })',
     put: '',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
   },
   {
     name: 'watch-survives-a-recovery',
@@ -227,7 +227,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/replicas/src/entry-applier.ts',
     find: "command.kind === 'recover'",
     put: 'false',
-    test: 'packages/simulator/src/scenarios/watch-faults',
+    test: 'packages/simulation-tests/src/scenarios/watch-faults',
   },
   {
     name: 'closing-wakes-ranges',
@@ -235,7 +235,7 @@ export const watchMutants: readonly Mutant[] = [
     file: 'packages/watch/src/serving/closed-timestamp-tracker.ts',
     find: 'replica.order.raiseMaxReadTimestamp(at)',
     put: 'replica.order.raiseMaxReadTimestamp(at)\n    core.wake()',
-    test: 'packages/simulator/src/scenarios/watches',
+    test: 'packages/simulation-tests/src/scenarios/watches',
     title: 'without waking it',
   },
 ]

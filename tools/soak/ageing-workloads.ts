@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import type { RangesPage, ReplicasBody, TransferLeaderBody } from '@cordillera/api'
+import { oneOf } from '@cordillera/simulator'
 import type { TimeToLive } from 'cordillera'
-import { oneOf } from '#simulator/random-choice.js'
 import type { NodeProcess } from '../local-cluster.js'
 import { PREFIXES } from './ageing-checker.js'
 import { type OperatorAnswer, type SoakCluster, until } from './cluster.js'

@@ -13,8 +13,8 @@ import {
   type Method,
   type TxnResponse,
 } from '@cordillera/etcd'
+import { oneOf } from '@cordillera/simulator'
 import { Client, credentials, type ServiceError, status } from '@grpc/grpc-js'
-import { oneOf } from '#simulator/random-choice.js'
 import { tlsOptions } from '../local-cluster.js'
 import { type Code, type CodedError, codedError, until } from './cluster.js'
 import type { Workload, World } from './workloads.js'

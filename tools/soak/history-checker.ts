@@ -1,7 +1,7 @@
 import type { Changes, KeyedEntry } from 'cordillera'
-import { checkLinearizable } from '#simulator/checkers/linearizability.js'
-import { checkTransactions, type RecordedTransaction } from '#simulator/checkers/transaction-checker.js'
-import { checkWatches } from '#simulator/checkers/watch-checker.js'
+import { checkLinearizable } from '#simulation-tests/checkers/linearizability.js'
+import { checkTransactions, type RecordedTransaction } from '#simulation-tests/checkers/transaction-checker.js'
+import { checkWatches } from '#simulation-tests/checkers/watch-checker.js'
 import { AgeingChecker } from './ageing-checker.js'
 import type { CodedError } from './cluster.js'
 

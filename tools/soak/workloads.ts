@@ -1,9 +1,9 @@
 import { randomBytes, randomUUID } from 'node:crypto'
 import type { GrantedLock, MergeBody, RangeInfo, RangesPage, ReplicasBody, SplitBody } from '@cordillera/api'
 import type { Random } from '@cordillera/base'
+import { oneOf, sample } from '@cordillera/simulator'
 import type { Cordillera, Lock, TimeToLive, Transaction, WhileLocked } from 'cordillera'
 import type { DatabaseSnapshot } from '#database/iterators/database-snapshot.js'
-import { oneOf, sample } from '#simulator/random-choice.js'
 import type { NodeProcess } from '../local-cluster.js'
 import {
   type AskOptions,

@@ -12,9 +12,9 @@ const FIRST = [
   'test/extreme-requests.test.ts',
   'test/system-range.test.ts',
   'test/all-cores.test.ts',
-  'packages/simulator/src/run-seed.test.ts',
-  'packages/simulator/src/scenarios/load-splits.test.ts',
-  'packages/simulator/src/scenarios/full-links.test.ts',
+  'packages/simulation-tests/src/run-seed.test.ts',
+  'packages/simulation-tests/src/scenarios/load-splits.test.ts',
+  'packages/simulation-tests/src/scenarios/full-links.test.ts',
 ]
 
 /**

@@ -1,11 +1,18 @@
-import { CordilleraError, type LogFields, type Logger, MemoryBudget, type Random, SeededRandom } from '@cordillera/base'
+import {
+  CordilleraError,
+  type LogFields,
+  type Logger,
+  MemoryBudget,
+  type Random,
+  type Release,
+  SeededRandom,
+} from '@cordillera/base'
 import { type BootstrapConfig, CordilleraNode, IDENTITY_FILE, NodeHealth } from '@cordillera/node'
+import type { Entry } from '@cordillera/raft-core'
 import type { Descriptor } from '@cordillera/ranges'
 import type { MultiRaftLimits, Replica, ReplicaObserver } from '@cordillera/replicas'
 import { MemoryDisk, MemoryEngine, RowCacheBudget, type WrittenAt } from '@cordillera/storage'
 import { sha256 } from '@noble/hashes/sha2.js'
-import type { RaftChecker } from '../checkers/raft-checker.js'
-import type { UpgradeChecker } from '../checkers/upgrade-checker.js'
 import { MachineClock } from './machine-clock.js'
 import { THIS_RELEASE } from './releases.js'
 import { ProcessClock, type VirtualClock } from './virtual-clock.js'
@@ -50,9 +57,16 @@ interface SimulatedNodeOptions {
   readonly onEvent: (level: string, event: string, fields?: LogFields) => void
 }
 
+/** The hooks through which the tests of the engine follow every step of a node. */
 export interface NodeChecks {
-  readonly checker: RaftChecker
-  readonly upgradeChecker: UpgradeChecker
+  readonly checker: Required<ReplicaObserver> & {
+    checkSpans(descriptors: readonly Descriptor[], isWhole: boolean): void
+  }
+  readonly upgradeChecker: {
+    readonly isFinalizing: boolean
+    onEvent(address: string, release: Release, event: string, fields?: LogFields): void
+    onEntries(address: string, entries: readonly Entry[], readIdentity: () => Uint8Array): void
+  }
 }
 
 export interface DiskImage {

@@ -1,8 +1,7 @@
 import { expect, test } from 'vitest'
-import { eventLoopTurns } from '../testing/event-loop-turns.js'
-import { ProcessClock, VirtualClock } from './virtual-clock.js'
+import { ProcessClock, turnsBy, VirtualClock } from './virtual-clock.js'
 
-const clockAt = () => new VirtualClock({ runTurns: eventLoopTurns })
+const clockAt = () => new VirtualClock({ runTurns: turnsBy(setImmediate) })
 
 test('events run in order of time, then of registration', async () => {
   const clock = clockAt()

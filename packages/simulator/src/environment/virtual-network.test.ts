@@ -1,14 +1,13 @@
 import { SeededRandom } from '@cordillera/base'
 import { beforeEach, expect, test } from 'vitest'
-import { eventLoopTurns } from '../testing/event-loop-turns.js'
-import { VirtualClock } from './virtual-clock.js'
+import { turnsBy, VirtualClock } from './virtual-clock.js'
 import { VirtualNetwork, type VirtualSocket } from './virtual-network.js'
 
 let clock: VirtualClock
 let network: VirtualNetwork
 
 beforeEach(() => {
-  clock = new VirtualClock({ runTurns: eventLoopTurns })
+  clock = new VirtualClock({ runTurns: turnsBy(setImmediate) })
   const delays = { minMs: 0, maxMs: 0, rareEvery: 1, rareMs: 0 }
   network = new VirtualNetwork({ clock, random: new SeededRandom(1), trace: undefined, delays })
 })

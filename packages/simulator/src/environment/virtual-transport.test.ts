@@ -1,8 +1,7 @@
 import { CordilleraError, SeededRandom } from '@cordillera/base'
 import { beforeEach, expect, test } from 'vitest'
-import { eventLoopTurns } from '../testing/event-loop-turns.js'
 import { TraceHasher } from './trace-hasher.js'
-import { VirtualClock } from './virtual-clock.js'
+import { turnsBy, VirtualClock } from './virtual-clock.js'
 import { VirtualNetwork } from './virtual-network.js'
 import { VirtualTransport } from './virtual-transport.js'
 
@@ -11,7 +10,7 @@ let network: VirtualNetwork
 let events: string[]
 
 beforeEach(() => {
-  clock = new VirtualClock({ runTurns: eventLoopTurns })
+  clock = new VirtualClock({ runTurns: turnsBy(setImmediate) })
   network = new VirtualNetwork({ clock, random: new SeededRandom(1), trace: new TraceHasher() })
   events = []
 })

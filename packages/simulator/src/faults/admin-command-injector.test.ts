@@ -1,7 +1,7 @@
 import { CordilleraError, ManualClock, SeededRandom, sleep } from '@cordillera/base'
 import { expect, test, vi } from 'vitest'
-import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
+import type { VirtualCluster } from '../environment/virtual-cluster.js'
 import { AdminCommandInjector } from './admin-command-injector.js'
 
 test('a move that never finishes is abandoned, which frees its range for other commands', async () => {

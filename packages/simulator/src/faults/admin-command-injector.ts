@@ -1,8 +1,8 @@
 import { CordilleraError, type Key, type NodeId, type Random, type RangeId } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { type Descriptor, keyAtFraction, keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
+import type { VirtualCluster } from '../environment/virtual-cluster.js'
 import { oneOf } from '../random-choice.js'
 import type { COMMANDS } from './fault-kinds.js'
 

@@ -1,8 +1,8 @@
 import { type Random, sleep } from '@cordillera/base'
 import type { ClusterClient } from '@cordillera/node'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
+import type { VirtualCluster } from '../environment/virtual-cluster.js'
 import { oneOf, sample } from '../random-choice.js'
 
 /** Long enough for an election, unless other faults prevent it. */

@@ -1,8 +1,7 @@
 import { hasCode, type Random, SeededRandom } from '@cordillera/base'
-import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { Crash, DiskImage, SimulatedNode } from '../environment/simulated-node.js'
+import type { VirtualCluster } from '../environment/virtual-cluster.js'
 import { oneOf } from '../random-choice.js'
-import type { OptionsOf } from '../read-options.js'
 import { AdminCommandInjector, MOVE_MS_MAX } from './admin-command-injector.js'
 import { type CheckedKeys, deposeLeader, tryPickLeader } from './depose-leader.js'
 import {
@@ -28,6 +27,21 @@ const SICKNESSES = ['disk-full', 'state-stall', 'stall', 'slow-disk', 'narrow'] 
 /** Most merges begin within this time of their command. */
 const MERGE_WAIT_MS = 1_000
 
+/** Which faults a schedule injects, how often and for how long. */
+export interface FaultMix {
+  /** How often each kind of fault occurs, relative to the others. Omitted kinds never occur. */
+  readonly frequencies: Readonly<Partial<Record<FaultKind, number>>>
+  /** Longest time between the starts of two faults. */
+  readonly pauseMsMax: number
+  readonly durationMsMax: number
+  /** Zero-based positions of faults to skip. The others keep their times and random sources. */
+  readonly leftOut?: readonly number[]
+  /** During each merge, a follower gets a bad disk or a narrow link. */
+  readonly hasSickFollowers?: boolean
+  /** Where ranges split. By default, anywhere in the default keyspace. */
+  readonly splitKeys?: readonly string[]
+}
+
 /** `durationMs` is undefined for a fault that is not undone. */
 export type OnFault = (kind: FaultKind, where: string, durationMs: number | undefined) => void
 
@@ -41,7 +55,7 @@ export type OnFault = (kind: FaultKind, where: string, durationMs: number | unde
 export class FaultSchedule {
   readonly #cluster: VirtualCluster
   readonly #random: Random
-  readonly #mix: OptionsOf<'faults'>
+  readonly #mix: FaultMix
   readonly #deck: readonly FaultKind[]
   readonly #victim: SimulatedNode
   /** Number of faults drawn, including those left out. */
@@ -55,7 +69,7 @@ export class FaultSchedule {
   readonly #keys: CheckedKeys | undefined
 
   /** Only the fault `depose` needs `keys`. */
-  constructor(cluster: VirtualCluster, mix: OptionsOf<'faults'>, onFault?: OnFault, keys?: CheckedKeys) {
+  constructor(cluster: VirtualCluster, mix: FaultMix, onFault?: OnFault, keys?: CheckedKeys) {
     this.#keys = keys
     this.#onFault = onFault
     this.#cluster = cluster

@@ -1,7 +1,7 @@
 import { ignoreCoded, type Random, type Release } from '@cordillera/base'
 import { NEXT_RELEASE } from '../environment/releases.js'
-import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
+import type { VirtualCluster } from '../environment/virtual-cluster.js'
 import { oneOf } from '../random-choice.js'
 import type { UPGRADE_STEPS } from './fault-kinds.js'
 

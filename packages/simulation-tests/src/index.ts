@@ -1,0 +1,2 @@
+export { checkLinearizable } from './checkers/linearizability.js'
+export type { Operation } from './checkers/operation.js'

@@ -1,0 +1,153 @@
+import { Buffer } from 'node:buffer'
+import { CordilleraError, type Key, sleep } from '@cordillera/base'
+import type { CordilleraNode } from '@cordillera/node'
+import { expiryOf, type Mutation } from '@cordillera/ranges'
+import { type Isolation, runTransaction, type TransactionChange, type TransactionView } from '@cordillera/router'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { SimulatedCluster } from '../simulated-cluster.js'
+import { eventLoopTurns } from '../testing/event-loop-turns.js'
+import { FULL_SCAN, get, PREFIX, put, transactionHost } from '../workloads/requests.js'
+
+/** Each lies in a range of its own. */
+const [LEFT, MIDDLE, RIGHT] = ['1', 'e', 'u'].map((key) => PREFIX + key) as [Key, Key, Key]
+const TIMEOUT_MS = 10_000
+const IDEMPOTENCY = Buffer.alloc(32, 1)
+
+let cluster: SimulatedCluster
+let node: CordilleraNode
+
+beforeEach(async () => {
+  cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, ranges: 3 })
+  cluster.startAll()
+  expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
+  node = cluster.nodes()[0]!
+  await settle(Promise.all(cluster.nodes().map(({ router }) => router.scan(FULL_SCAN, deadlineMs()))))
+})
+
+afterEach(() => expect([...cluster.failures, ...cluster.checker.violations]).toEqual([]))
+
+const settle = <T>(promise: Promise<T>): Promise<T> => cluster.settle(promise, 2 * TIMEOUT_MS)
+const deadlineMs = (): number => cluster.clock.now() + TIMEOUT_MS
+const add = (key: Key, by = 1, ttlMs?: number): Mutation => ({ kind: 'add', key, by, ttlMs })
+const store = (key: Key, text: string): Mutation => ({ kind: 'put', key, value: Buffer.from(text) })
+const storeIfNew = (key: Key): Mutation => ({ ...store(key, 'event'), guard: { ifVersion: 0 } })
+const write = (mutations: Mutation[], idempotency?: Uint8Array): Promise<number> =>
+  settle(node.router.transactions.write(mutations, deadlineMs(), idempotency))
+const valuesOf = (...keys: Key[]) =>
+  settle(Promise.all(keys.map(async (key) => (await get(node, key, deadlineMs())).value)))
+const expiryAt = async (key: Key) =>
+  (await settle(node.router.scan(FULL_SCAN, deadlineMs()))).entries.find((entry) => entry.key === key)?.expiresAt
+
+/** Resolves to the number of attempts. */
+async function transact(isolation: Isolation, act: (view: TransactionView, attempt: number) => Promise<unknown>) {
+  const commit = (change: TransactionChange) => node.router.transactions.commit(change, deadlineMs())
+  let attempts = 0
+  const host = { ...transactionHost(node, cluster.clock, deadlineMs()), commit }
+  await runTransaction(host, isolation, (view) => act(view, ++attempts))
+  return attempts
+}
+
+describe.for([
+  { name: 'in one range', event: `${LEFT}event`, other: `${LEFT}other` },
+  { name: 'with its counters in one range', event: MIDDLE, other: `${LEFT}other` },
+  { name: 'with its counters in two ranges', event: MIDDLE, other: RIGHT },
+])('a batch $name', ({ event, other }) => {
+  it('builds on the sums of concurrent batches', async () => {
+    const writes = cluster
+      .nodes()
+      .map(({ router }, i) => router.transactions.write([storeIfNew(event + i), add(LEFT), add(other)], deadlineMs()))
+    expect(new Set(await settle(Promise.all(writes))).size).toBe(3)
+    expect(await valuesOf(LEFT, other)).toEqual(['3', '3'])
+  })
+
+  it('raises nothing for an event that exists', async () => {
+    const batch = [storeIfNew(event), add(LEFT), add(other)]
+    await write(batch)
+    await expect(write(batch)).rejects.toMatchObject({ code: 'VERSION_MISMATCH', details: { storedKey: event } })
+    expect(await valuesOf(LEFT, other)).toEqual(['1', '1'])
+  })
+
+  it('fails as a whole at a value that is no counter, and so does its repeat', async () => {
+    const batch = [storeIfNew(event), add(LEFT), add(other)]
+    for (const value of ['word', '5']) {
+      await write([store(other, value)])
+      const error = { code: 'NOT_AN_INTEGER', details: { storedKey: other } }
+      await expect(write(batch, IDEMPOTENCY)).rejects.toMatchObject(error)
+      expect(await valuesOf(event, LEFT, other)).toEqual([null, null, value])
+    }
+  })
+
+  it('keeps the expiry of a counter until it has passed', async () => {
+    const batch = [store(event, 'event'), add(LEFT), add(other, 1, 500)]
+    const first = await write(batch)
+    await write(batch)
+    expect([await valuesOf(other), await expiryAt(other)]).toEqual([['2'], expiryOf(first, 500)])
+    await cluster.clock.run(600)
+    const third = await write(batch)
+    expect([await valuesOf(LEFT, other), await expiryAt(other)]).toEqual([['3', '1'], expiryOf(third, 500)])
+  })
+
+  it('applies the operations on one key in order', async () => {
+    await write([store(event, '5'), add(LEFT, 1), add(other, 7), add(event, 2), add(LEFT, 2)])
+    expect(await valuesOf(event, LEFT, other)).toEqual(['7', '3', '7'])
+  })
+})
+
+it('a counter that expires between its lock step and the commit starts again', async () => {
+  await write([add(RIGHT, 5, 200)])
+  const { stepSender } = node.router.transactions
+  const send = stepSender.send.bind(stepSender)
+  let commits = 0
+  vi.spyOn(stepSender, 'send').mockImplementation(async (key, step, ...rest) => {
+    if (step.step === 'commit' && ++commits === 1) await sleep(cluster.clock, 300)
+    return send(key, step, ...rest)
+  })
+  await write([add(LEFT), add(RIGHT)])
+  expect([commits, await valuesOf(LEFT, RIGHT)]).toEqual([2, ['1', '1']])
+})
+
+it.for([[['lock']], [['lock', 'commit']]])('a counter rises once if the answers to %j are lost', async ([steps]) => {
+  const { stepSender } = node.router.transactions
+  const send = stepSender.send.bind(stepSender)
+  const toLose = new Set(steps)
+  vi.spyOn(stepSender, 'send').mockImplementation(async (key, step, ...rest) => {
+    const outcome = await send(key, step, ...rest)
+    if (key !== LEFT || !toLose.delete(step.step)) return outcome
+    return { kind: 'unknown', error: new CordilleraError('OUTCOME_UNKNOWN'), isForgotten: false }
+  })
+  await write([store(MIDDLE, 'event'), add(LEFT)])
+  expect([toLose.size, await valuesOf(MIDDLE, LEFT)]).toEqual([0, ['event', '1']])
+})
+
+describe.for(['snapshot', 'serializable'] as const)('a %s transaction', (isolation) => {
+  it('runs again if a counter that it has read changes', async () => {
+    const act = async (view: TransactionView, attempt: number): Promise<void> => {
+      view.write(LEFT, 1)
+      await view.get(LEFT)
+      if (attempt === 1) await put(node, LEFT, '10', deadlineMs(), {})
+    }
+    expect([await settle(transact(isolation, act)), await valuesOf(LEFT)]).toEqual([2, ['11']])
+  })
+
+  it('runs once if it only adds, whatever other writers do', async () => {
+    const act = async (view: TransactionView, attempt: number): Promise<void> => {
+      view.write(LEFT, 1)
+      if (attempt === 1) await put(node, `${LEFT}pause`, '', deadlineMs(), {})
+    }
+    await write([add(LEFT)])
+    const late = sleep(cluster.clock, 1).then(() => node.router.transactions.write([add(LEFT)], deadlineMs()))
+    const [attempts] = await settle(Promise.all([Promise.all([1, 2, 3].map(() => transact(isolation, act))), late]))
+    expect([attempts, await valuesOf(LEFT)]).toEqual([[1, 1, 1], ['5']])
+  })
+
+  it('waits for the reservation of a counter that it only adds to', async () => {
+    const plan = { change: { mutations: [add(LEFT)], reads: [] }, holdMs: 300 }
+    await settle(cluster.nodes()[1]!.router.reserver.reserve(plan))
+    const act = async (view: TransactionView): Promise<void> => {
+      await view.get(`${LEFT}read`)
+      view.write(`${LEFT}read`, 1)
+      view.write(LEFT, 1)
+    }
+    expect([await settle(transact(isolation, act)), await valuesOf(LEFT)]).toEqual([1, ['1']])
+  })
+})

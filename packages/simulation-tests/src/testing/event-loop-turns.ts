@@ -1,0 +1,3 @@
+import { turnsBy } from '@cordillera/simulator'
+
+export const eventLoopTurns = turnsBy(setImmediate)

@@ -1,0 +1,75 @@
+import { type Clock, type Key, promised, silentLogger, type Version } from '@cordillera/base'
+import { ClusterClient, type CordilleraNode } from '@cordillera/node'
+import { keyspacePrefix, type VersionedValue, type WriteGuard } from '@cordillera/ranges'
+import type { TransactionHost } from '@cordillera/router'
+import { ProcessClock, type VirtualCluster, VirtualTransport } from '@cordillera/simulator'
+
+/** A key's value as text. An absent key has version 0 and the value null. */
+export interface VersionedText {
+  readonly version: Version
+  readonly value: string | null
+}
+
+type Gateway = Pick<CordilleraNode, 'router'>
+
+/** The timeout of the real `connect()`. */
+const CONNECT_MS = 10_000
+export const PREFIX = keyspacePrefix('default')
+
+/** Scans the default keyspace at a fresh snapshot. */
+export const FULL_SCAN = {
+  start: PREFIX,
+  end: `${PREFIX}\xff`,
+  reverse: false,
+  limit: 1_000,
+  bytesMax: 1 << 20,
+  values: true,
+  at: 0,
+}
+
+/** Starts a `connect()` client on a host of its own. It dials `machines` first. */
+export function connect(cluster: VirtualCluster, host: string, machines = cluster.machines, hostClock?: Clock) {
+  const clock = new ProcessClock(hostClock ?? cluster.clock)
+  const transport = new VirtualTransport({ host: cluster.network.host(host), clock })
+  const addresses = machines.map(({ address }) => address)
+  const platform = { clock, transport, random: cluster.fork(), logger: silentLogger }
+  return ClusterClient.connect(addresses, CONNECT_MS, platform)
+}
+
+export function seenOf(found: VersionedValue | undefined): VersionedText {
+  return { version: found?.version ?? 0, value: found === undefined ? null : Buffer.from(found.value).toString() }
+}
+
+export function get({ router }: Gateway, key: Key, deadlineMs: number): Promise<VersionedText> {
+  return new Promise((resolve, reject) => {
+    router.get(key, deadlineMs, (error, found) => (error ? reject(error) : resolve(seenOf(found))))
+  })
+}
+
+export function put({ router }: Gateway, key: Key, value: string, deadlineMs: number, guard: WriteGuard) {
+  return promised<Version>((done) => router.put(key, Buffer.from(value), deadlineMs, done, { guard }))
+}
+
+/** The workload adds `commit`, because it records the outcome. */
+type Host = Omit<TransactionHost, 'commit'> & { count: NonNullable<TransactionHost['count']> }
+
+/** Runs transactions on a node or a client. */
+export function transactionHost(
+  { router, snapshots }: Pick<CordilleraNode, 'router' | 'snapshots'>,
+  clock: Clock,
+  deadlineMs: number,
+): Host {
+  return {
+    now: () => clock.now(),
+    backOff: async (tries, sinceMs) => clock.now() < deadlineMs && router.transactions.backOff(tries, sinceMs),
+    newLockWaiter: () => router.lockQueues.newLockWaiter({ deadlineMs }),
+    reserve: (plan) => router.reserver.reserve(plan, { deadlineMs }),
+    get: (key, at) => router.getAt(key, at, deadlineMs),
+    scan: (plan) => router.scan(plan, deadlineMs),
+    count: (plan) => router.count(plan, () => deadlineMs),
+    openSnapshot: async () => {
+      const version = await promised<Version>((done) => snapshots.openShared(deadlineMs, done))
+      return { version, close: () => snapshots.close(version, false) }
+    },
+  }
+}

@@ -1,3 +1,0 @@
-import { turnsBy } from '../environment/virtual-clock.js'
-
-export const eventLoopTurns = turnsBy(setImmediate)
