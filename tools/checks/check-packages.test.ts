@@ -53,6 +53,7 @@ describe('imports', () => {
     ['import-path', 'packages/rpc/src/index.ts', "import { a } from '/home/two.js'"],
     ['lazy-load', 'packages/rpc/src/index.ts', "const two = await import('./two.js')"],
     ['import-test', 'packages/rpc/src/index.ts', "import { a } from './testing/fake.js'"],
+    ['import-test', 'packages/rpc/src/index.ts', "import { a } from '@cordillera/base/testing'"],
   ]
   test.each(planted)('%s in %s: %s', async (rule, path, text) => {
     await append(path, `${text}\n`)

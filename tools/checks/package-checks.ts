@@ -74,13 +74,12 @@ function* checkReferences({ directory, manifest, tsconfig }: Package) {
 }
 
 function* checkImports({ directory, files }: Package) {
-  const allowed = mayImport[directory] ?? []
   for (const file of files) {
     for (const { specifier, line } of importsOf(file.text)) {
       const at = `packages/${directory}/${file.path}:${line}`
       if (specifier.startsWith('.')) yield* checkRelativeImport(file, specifier, at)
       else if (specifier.startsWith('/')) yield { rule: 'import-path', at, detail: `${specifier} is an absolute path` }
-      else yield* checkPackageImport(directory, allowed, specifier, at)
+      else yield* checkPackageImport(directory, file, specifier, at)
     }
   }
 }
@@ -115,15 +114,17 @@ function* checkRelativeImport(file: SourceFile, specifier: string, at: string) {
   }
 }
 
-function* checkPackageImport(directory: string, allowed: string[], specifier: string, at: string) {
+function* checkPackageImport(directory: string, file: SourceFile, specifier: string, at: string) {
   const target = tryPackageDirectory(packageOf(specifier))
   if (target === undefined) return
-  if (specifier !== packageName(target)) {
+  if (specifier === `${packageName(target)}/testing`) {
+    if (!file.isTest) yield { rule: 'import-test', at, detail: `${specifier} is for tests and does not ship` }
+  } else if (specifier !== packageName(target)) {
     yield { rule: 'import-deep', at, detail: `${specifier} reaches past the exports of ${packageName(target)}` }
   }
   if (target === directory) {
     yield { rule: 'import-table', at, detail: 'a package must import its own files by relative paths' }
-  } else if (!allowed.includes(target)) {
+  } else if (!mayImport[directory]?.includes(target)) {
     yield { rule: 'import-table', at, detail: `${directory} may not import ${target}` }
   }
 }

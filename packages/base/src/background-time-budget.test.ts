@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { type BackgroundPriority, BackgroundTimeBudget } from './background-time-budget.js'
 import { sleep } from './clock.js'
-import { ManualClock } from './manual-clock.js'
+import { ManualClock } from './testing/manual-clock.js'
 
 /** Runs the jobs together, with 100 steps each. Returns the seconds after which each was done. */
 async function secondsOf(jobs: readonly BackgroundPriority[], { hasUsers = true, lateMs = 0, stepMs = 2 } = {}) {

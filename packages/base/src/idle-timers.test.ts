@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { IDLE_INTERVAL_MS, IdleTimers } from './idle-timers.js'
-import { ManualClock } from './manual-clock.js'
+import { ManualClock } from './testing/manual-clock.js'
 
 const MINUTE_MS = 60_000
 

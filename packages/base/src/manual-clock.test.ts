@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { ManualClock } from './manual-clock.js'
+import { ManualClock } from './testing/manual-clock.js'
 
 it('run fails instead of hanging if a timer repeats and the promise never settles', async () => {
   const clock = new ManualClock()

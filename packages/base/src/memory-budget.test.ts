@@ -1,7 +1,7 @@
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { ManualClock } from './manual-clock.js'
 import { MemoryBudget, type MemoryPool, type MemoryReservation, SMALL_CALL_BYTES } from './memory-budget.js'
+import { ManualClock } from './testing/manual-clock.js'
 
 const MIB = 2 ** 20
 const NEVER = Number.POSITIVE_INFINITY

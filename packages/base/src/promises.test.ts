@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
 import { waitAtMost } from './clock.js'
 import { CordilleraError } from './errors.js'
-import { ManualClock } from './manual-clock.js'
 import { Deferred, promised, SingleFlight } from './promises.js'
+import { ManualClock } from './testing/manual-clock.js'
 
 it('turns a result, an error and an exception into a promise', async () => {
   const error = new CordilleraError('CLOSED')

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
 import { CordilleraError, type ErrorCode, errorKinds, isTransientOrUnknown } from './errors.js'
-import { ManualClock } from './manual-clock.js'
 import { SeededRandom } from './random.js'
 import { type RetryPlan, retry } from './retry.js'
+import { ManualClock } from './testing/manual-clock.js'
 
 /** Retries a call that fails until its 50th attempt. */
 async function run(error: Error, plan: Partial<RetryPlan> = {}, clock = new ManualClock()) {

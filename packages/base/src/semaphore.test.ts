@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { sleep } from './clock.js'
-import { ManualClock } from './manual-clock.js'
 import { mapLimited, Semaphore } from './semaphore.js'
+import { ManualClock } from './testing/manual-clock.js'
 
 /** A task takes `ms`, and fails if the number is negative. */
 function tasks() {

@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest'
-import { ManualClock } from './manual-clock.js'
 import { StallTimer } from './stall-timer.js'
+import { ManualClock } from './testing/manual-clock.js'
 
 it('waits for as long as bytes move, and only while the node needs the client', async () => {
   const clock = new ManualClock()

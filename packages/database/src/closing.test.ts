@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { fakeDatabase } from './testing/fake-store.js'
 

@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import type { PlacementContext } from './placement-context.js'
 import { SafeStopCheck } from './safe-stop-check.js'

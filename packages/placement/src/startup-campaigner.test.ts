@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { MultiRaftHost, ReplicaLinks } from '@cordillera/replicas'
 import { expect, it } from 'vitest'
 import { StartupCampaigner } from './startup-campaigner.js'

@@ -1,4 +1,5 @@
-import { CLIENT_IDS_FROM, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { CLIENT_IDS_FROM, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { applyEntry, joinBlocks, RangeMetadata, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { AbandonedTransactionResolver } from './abandoned-transaction-resolver.js'

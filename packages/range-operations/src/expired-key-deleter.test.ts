@@ -1,4 +1,5 @@
-import { BackgroundTimeBudget, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { BackgroundTimeBudget, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { ExpiredKeyDeleter } from './expired-key-deleter.js'
 import type { NodeContext } from './node-context.js'

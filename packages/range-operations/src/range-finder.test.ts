@@ -1,5 +1,5 @@
 import { setImmediate as turn } from 'node:timers/promises'
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { type Descriptor, decodeDescriptor } from '@cordillera/ranges'
 import { RangeDescriptorCache, RpcEndpoint } from '@cordillera/rpc'
 import { expect, it } from 'vitest'

@@ -1,4 +1,5 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { AdminCommand, Descriptor } from '@cordillera/ranges'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'

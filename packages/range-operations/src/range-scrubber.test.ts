@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
-import { BackgroundTimeBudget, CordilleraError, ManualClock, type RangeId, silentLogger, sleep } from '@cordillera/base'
+import { BackgroundTimeBudget, CordilleraError, type RangeId, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { describe, expect, it } from 'vitest'
 import type { OperationDeps } from './range-leader-rpcs.js'
 import { outliers, RangeScrubber, type VoterHash } from './range-scrubber.js'

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
-import { BackgroundTimeBudget, ManualClock, SeededRandom } from '@cordillera/base'
+import { BackgroundTimeBudget, SeededRandom } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import type { NodeContext } from './node-context.js'
 import { ReplicaHasher } from './replica-hasher.js'

@@ -1,12 +1,5 @@
-import {
-  Cancellation,
-  CLIENT_IDS_FROM,
-  CordilleraError,
-  type Key,
-  ManualClock,
-  type NodeId,
-  SeededRandom,
-} from '@cordillera/base'
+import { Cancellation, CLIENT_IDS_FROM, CordilleraError, type Key, type NodeId, SeededRandom } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { Span } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { RpcEndpoint } from '@cordillera/rpc'

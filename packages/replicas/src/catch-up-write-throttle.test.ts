@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, test } from 'vitest'
 import { CatchUpWriteThrottle } from './catch-up-write-throttle.js'
 

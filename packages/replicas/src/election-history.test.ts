@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { ELECTIONS_WINDOW_MS, ElectionHistory } from './election-history.js'
 

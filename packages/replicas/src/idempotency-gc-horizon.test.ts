@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { IDEMPOTENCY_MS } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import { IdempotencyGcHorizon } from './idempotency-gc-horizon.js'

@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { ENTRY_HEADER_BYTES } from '@cordillera/raft-core'
 import { applyEntry, RangeMetadata, WriteBlockBuilder } from '@cordillera/ranges'
 import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'

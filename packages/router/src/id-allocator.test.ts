@@ -1,4 +1,5 @@
-import { CordilleraError, type Key, ManualClock, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { WriteGuard } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { IdAllocator } from './id-allocator.js'

@@ -1,4 +1,5 @@
-import { CordilleraError, ManualClock, SeededRandom, silentLogger, type Version } from '@cordillera/base'
+import { CordilleraError, SeededRandom, silentLogger, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { Descriptor } from '@cordillera/ranges'
 import { RangeDirectory } from '@cordillera/rpc'
 import * as fc from 'fast-check'

@@ -1,12 +1,5 @@
-import {
-  ByteWriter,
-  CLIENT_IDS_FROM,
-  CordilleraError,
-  ManualClock,
-  MemoryBudget,
-  silentLogger,
-  sleep,
-} from '@cordillera/base'
+import { ByteWriter, CLIENT_IDS_FROM, CordilleraError, MemoryBudget, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { beforeEach, expect, it, vi } from 'vitest'
 import type { ClientHandlers } from './client-handlers.js'
 import { ClientMemoryBudget } from './client-memory-budget.js'

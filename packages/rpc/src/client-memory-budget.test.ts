@@ -1,4 +1,5 @@
-import { ManualClock, MemoryBudget, type MemoryReservation, sleep } from '@cordillera/base'
+import { MemoryBudget, type MemoryReservation, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, test } from 'vitest'
 import { ClientMemoryBudget } from './client-memory-budget.js'
 import { decodeBody, encodeBody } from './codec/rpc-body.js'

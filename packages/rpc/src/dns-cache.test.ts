@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { beforeEach, expect, test } from 'vitest'
 import { DnsCache, type LookUpResult } from './dns-cache.js'
 

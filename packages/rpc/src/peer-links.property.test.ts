@@ -1,4 +1,5 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { PeerHandlers } from './peer-handlers.js'

@@ -1,4 +1,5 @@
-import { CordilleraError, InvariantViolation, ManualClock, type NodeId, silentLogger, sleep } from '@cordillera/base'
+import { CordilleraError, InvariantViolation, type NodeId, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { ENTRY_HEADER_BYTES, type Message, sealEntry } from '@cordillera/raft-core'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { EMPTY_HEAD, FRAME_FLUSH_BYTES, RecordKind } from './codec/record.js'

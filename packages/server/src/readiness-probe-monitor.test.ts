@@ -1,4 +1,5 @@
-import { ManualClock, sleep } from '@cordillera/base'
+import { sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { ReadinessProbeMonitor } from './readiness-probe-monitor.js'
 

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import { ManualClock, PROTOCOLS, silentLogger } from '@cordillera/base'
+import { PROTOCOLS, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { EntryType, sealEntry } from '@cordillera/raft-core'
 import { type Descriptor, encodeStoredValue, SafePoint } from '@cordillera/ranges'
 import { expect, it } from 'vitest'

@@ -1,4 +1,5 @@
-import { CLIENT_IDS_FROM, ManualClock, type NodeId, SeededRandom, type Version } from '@cordillera/base'
+import { CLIENT_IDS_FROM, type NodeId, SeededRandom, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { type Descriptor, SafePoint, SYSTEM_SPAN } from '@cordillera/ranges'
 import {
   RangeDirectory,

@@ -1,4 +1,5 @@
-import { CLIENT_IDS_FROM, type Key, ManualClock, silentLogger, type Version } from '@cordillera/base'
+import { CLIENT_IDS_FROM, type Key, silentLogger, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { SafePoint, type VersionedValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { decodeOracleRecord, encodeOracleRecord } from './oracle-record.js'

@@ -1,15 +1,16 @@
 import { Buffer } from 'node:buffer'
 import { setImmediate } from 'node:timers/promises'
-import { CordilleraError, type Key, ManualClock, sleep, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, sleep, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { StoreWatch, WriteOperation } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
 import { isExpired, type ScanEntry, type ScanPlan } from '@cordillera/ranges'
 import type { WatchEvent, WatchItem, WatchPlan } from '@cordillera/router'
 import { type CreateOptions, createBackup } from '../create.js'
 import type { BackupStore } from '../host.js'
-import { MemoryBackupHost } from '../memory-backup-host.js'
 import { cutAt } from '../part.js'
 import { type RestoreRequest, restoreBackup } from '../restore.js'
+import { MemoryBackupHost } from './memory-backup-host.js'
 
 const EPOCH = 1_800_000_000_000_000
 export const LOCATION = '/backups'

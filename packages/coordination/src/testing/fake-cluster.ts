@@ -1,4 +1,5 @@
-import { CordilleraError, type Key, ManualClock, NO_BYTES, SeededRandom, sleep, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, NO_BYTES, SeededRandom, sleep, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expiryOf, type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { WatchEvent, WatchItem, WatchPlan } from '@cordillera/router'
 import { CoordinationClient, LeaseSession } from '../coordination-client.js'

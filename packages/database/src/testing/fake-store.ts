@@ -1,4 +1,5 @@
-import { CordilleraError, type Key, ManualClock, NO_BYTES, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, NO_BYTES, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import {
   isUnconditionalAdd,
   type KeySpan,

@@ -1,4 +1,5 @@
-import { CordilleraError, Deferred, ManualClock } from '@cordillera/base'
+import { CordilleraError, Deferred } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { TransactionView } from '@cordillera/router'
 import { beforeEach, expect, it, vi } from 'vitest'
 import { Cordillera } from '../database.js'

@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, test } from 'vitest'
 import { EtcdBackend } from '../etcd-backend.js'
 import { InMemoryCluster } from '../testing/in-memory-cluster.js'

@@ -1,4 +1,5 @@
-import { CordilleraError, type Key, ManualClock, NO_BYTES, SeededRandom, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, NO_BYTES, SeededRandom, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import {
   type Fence,
   inheritHeader,

@@ -1,4 +1,5 @@
-import { ManualClock, MemoryBudget, NO_BYTES } from '@cordillera/base'
+import { MemoryBudget, NO_BYTES } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { ETCD_SPAN, encodeEtcdValue } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { etcdBudgetOf } from '../call.js'

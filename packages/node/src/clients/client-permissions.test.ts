@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
-import { CLIENT_IDS_FROM, ManualClock, Protocol, silentLogger } from '@cordillera/base'
+import { CLIENT_IDS_FROM, Protocol, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { Authenticator, decodeWriteBlock, Login, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeRequest } from '@cordillera/rpc'
 import { expect, it } from 'vitest'

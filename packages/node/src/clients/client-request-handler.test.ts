@@ -1,4 +1,5 @@
-import { CLIENT_IDS_FROM, FIRST_PROTOCOL, ManualClock, PROTOCOL_REHEARSAL, type Version } from '@cordillera/base'
+import { CLIENT_IDS_FROM, FIRST_PROTOCOL, PROTOCOL_REHEARSAL, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { type DedupSessionId, type Descriptor, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import { type RangeReply, type RangeRequest, RpcEndpoint, type TimestampsRequest } from '@cordillera/rpc'
 import * as v from 'valibot'

@@ -1,4 +1,5 @@
-import { ManualClock, type NodeId, type RangeId } from '@cordillera/base'
+import type { NodeId, RangeId } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { type ReplicaDescriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import {
   CLIENT_KEYS_MAX,

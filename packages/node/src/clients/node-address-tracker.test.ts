@@ -1,4 +1,5 @@
-import { CordilleraError, ManualClock, SeededRandom, silentLogger, sleep } from '@cordillera/base'
+import { CordilleraError, SeededRandom, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { encodeWelcome } from './client-messages.js'

@@ -1,4 +1,5 @@
-import { ManualClock, type NodeId, silentLogger } from '@cordillera/base'
+import { type NodeId, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, test } from 'vitest'
 import type { DoctorInput } from '../doctor/doctor-input.js'
 import { checkNetwork } from '../doctor/network-checks.js'

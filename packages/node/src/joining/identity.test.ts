@@ -1,5 +1,6 @@
 import { crc32 } from 'node:zlib'
-import { CordilleraError, ManualClock, SeededRandom } from '@cordillera/base'
+import { CordilleraError, SeededRandom } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { MemoryDisk } from '@cordillera/storage'
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'

@@ -1,4 +1,5 @@
-import { CordilleraError, IdleTimers, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { CordilleraError, IdleTimers, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { systemKey } from '@cordillera/ranges'
 import { defaultMultiRaftLimits } from '@cordillera/replicas'
 import { type PeerLinks, RpcEndpoint } from '@cordillera/rpc'

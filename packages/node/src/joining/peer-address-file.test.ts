@@ -1,4 +1,5 @@
-import { ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { MemoryDisk } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { replaceSmallFile } from '../small-file.js'

@@ -1,4 +1,5 @@
-import { CordilleraError, ManualClock, SeededRandom, sleep } from '@cordillera/base'
+import { CordilleraError, SeededRandom, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, test, vi } from 'vitest'
 import type { Diagnostics } from '../config.js'

@@ -1,4 +1,5 @@
-import { ManualClock, sleep } from '@cordillera/base'
+import { sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it, vi } from 'vitest'
 import { LeaderReachability, type LeaderReachabilityDeps } from './leader-reachability.js'
 

@@ -1,5 +1,6 @@
 import { deflateSync } from 'node:zlib'
-import { ManualClock, SeededRandom, silentLogger } from '@cordillera/base'
+import { SeededRandom, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { MemoryDisk } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { Ballast, makeRoomToOpen } from './ballast.js'

@@ -1,4 +1,5 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { MemoryDisk, MultiRaftLog, type ReplicaState, type StateEngine, type StateStore } from '@cordillera/storage'
 import { expect, it, vi } from 'vitest'
 import { writeIdentity } from '../joining/identity.js'

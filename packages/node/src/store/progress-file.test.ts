@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { MemoryDisk } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { forgetProgress, trackProgress } from './progress-file.js'

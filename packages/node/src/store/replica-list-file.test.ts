@@ -1,4 +1,5 @@
-import { ManualClock, Protocol, silentLogger, sleep } from '@cordillera/base'
+import { Protocol, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { MemoryDisk, type ReplicaRecordStore } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { ReplicaListFile, readReplicaList } from './replica-list-file.js'

@@ -1,12 +1,5 @@
-import {
-  type Clock,
-  CordilleraError,
-  type Logger,
-  ManualClock,
-  PROTOCOL_NEWEST,
-  SeededRandom,
-  silentLogger,
-} from '@cordillera/base'
+import { type Clock, CordilleraError, type Logger, PROTOCOL_NEWEST, SeededRandom, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { Transport } from '@cordillera/rpc'
 import { type CrashRetention, MemoryDisk } from '@cordillera/storage'
 import type { BootstrapConfig } from '../config.js'

@@ -1,4 +1,5 @@
-import { conflict, ManualClock, type NodeId, unavailable } from '@cordillera/base'
+import { conflict, type NodeId, unavailable } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
 import { BY_COMMAND } from '../operators/operator-controller.js'

@@ -1,4 +1,5 @@
-import { ManualClock, type NodeId } from '@cordillera/base'
+import type { NodeId } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { NodeLivenessTracker, type NodeLivenessTrackerDeps } from './node-liveness-tracker.js'
 import { NodeOutageHistory } from './node-outage-history.js'

@@ -1,4 +1,5 @@
-import { type Key, ManualClock, silentLogger, sleep, unavailable } from '@cordillera/base'
+import { type Key, silentLogger, sleep, unavailable } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, systemKey } from '@cordillera/ranges'
 import type { SystemTable, TableRow } from '@cordillera/router'

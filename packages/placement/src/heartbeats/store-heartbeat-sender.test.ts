@@ -1,4 +1,5 @@
-import { ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { MultiRaftHost } from '@cordillera/replicas'
 import { RpcEndpoint } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'

@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { DrainDecommissionRunner, type DrainDecommissionRunnerDeps } from './drain-decommission-runner.js'
 

@@ -1,4 +1,5 @@
-import { CordilleraError, type ErrorCode, type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { CordilleraError, type ErrorCode, type Key, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { TableRow } from '@cordillera/router'
 import { describe, expect, it, vi } from 'vitest'
 import type { NodeTask, OperatorTask } from './operator.js'

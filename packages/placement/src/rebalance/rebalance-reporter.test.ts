@@ -1,4 +1,5 @@
-import { ManualClock, type NodeId, SeededRandom, sleep } from '@cordillera/base'
+import { type NodeId, SeededRandom, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { OnOperatorDone } from '../driver/active-placement-driver.js'

@@ -1,12 +1,5 @@
-import {
-  CordilleraError,
-  type Done,
-  type ErrorCode,
-  type Key,
-  keyToBytes,
-  ManualClock,
-  silentLogger,
-} from '@cordillera/base'
+import { CordilleraError, type Done, type ErrorCode, type Key, keyToBytes, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { type ScanPlan, type ScanResult, systemKey } from '@cordillera/ranges'
 import type { Router } from '@cordillera/router'
 import { describe, expect, it } from 'vitest'

@@ -1,4 +1,5 @@
-import { CordilleraError, ManualClock, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
+import { CordilleraError, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { type Descriptor, encodeDescriptor, type RangeRecovery } from '@cordillera/ranges'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'

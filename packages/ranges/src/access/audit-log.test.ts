@@ -1,4 +1,5 @@
-import { type LogFields, ManualClock, silentLogger } from '@cordillera/base'
+import { type LogFields, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { AuditLog } from './audit-log.js'
 

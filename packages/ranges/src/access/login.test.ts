@@ -1,4 +1,5 @@
-import { type CertificateName, ManualClock, silentLogger } from '@cordillera/base'
+import { type CertificateName, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { Authenticator } from './authenticator.js'
 import { Login } from './login.js'

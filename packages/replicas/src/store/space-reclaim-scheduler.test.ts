@@ -1,4 +1,5 @@
-import { BackgroundTimeBudget, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { BackgroundTimeBudget, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { StateStore } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { SpaceReclaimScheduler } from './space-reclaim-scheduler.js'

@@ -1,4 +1,5 @@
-import { type CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
+import { type CordilleraError, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordillera/raft-core'
 import { checkWriteBlock, type Descriptor, joinBlocks, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeRequest } from '@cordillera/rpc'

@@ -1,12 +1,5 @@
-import {
-  FIRST_PROTOCOL,
-  ManualClock,
-  type NodeId,
-  type RangeId,
-  SeededRandom,
-  silentLogger,
-  type Version,
-} from '@cordillera/base'
+import { FIRST_PROTOCOL, type NodeId, type RangeId, SeededRandom, silentLogger, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { Message } from '@cordillera/raft-core'
 import {
   type Descriptor,

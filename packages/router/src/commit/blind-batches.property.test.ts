@@ -1,4 +1,5 @@
-import { CordilleraError, type Key, ManualClock, SeededRandom, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, SeededRandom, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { Mutation } from '@cordillera/ranges'
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'

@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { keyspacePrefix, type Mutation } from '@cordillera/ranges'
 import { describe, expect, test } from 'vitest'
 import { checkBatch, checkLargeBatch } from './check-batch.js'

@@ -1,4 +1,5 @@
-import { CordilleraError, ManualClock, SeededRandom, sleep } from '@cordillera/base'
+import { CordilleraError, SeededRandom, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { InMemoryRanges } from '../testing/in-memory-ranges.js'

@@ -1,4 +1,5 @@
-import { type CordilleraError, type Key, ManualClock, SeededRandom, sleep, type Version } from '@cordillera/base'
+import { type CordilleraError, type Key, SeededRandom, sleep, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { Mutation } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { InMemoryRanges } from '../testing/in-memory-ranges.js'

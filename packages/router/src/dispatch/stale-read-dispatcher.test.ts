@@ -1,4 +1,5 @@
-import { ManualClock, SeededRandom, silentLogger } from '@cordillera/base'
+import { SeededRandom, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { RangeDirectory, type RangeReply, type ReadRequest } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { Router } from '../router.js'

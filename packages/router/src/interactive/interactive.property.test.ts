@@ -1,4 +1,5 @@
-import { CordilleraError, type Key, keyAfter, ManualClock, SeededRandom, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, keyAfter, SeededRandom, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { TransactionCoordinator } from '../commit/transaction-coordinator.js'

@@ -1,4 +1,5 @@
-import { Cancellation, type Key, ManualClock, SeededRandom } from '@cordillera/base'
+import { Cancellation, type Key, SeededRandom } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { beforeEach, expect, it } from 'vitest'
 import { CONFLICT_TIMEOUT_MS } from '../limits.js'
 import { type LockWaiter, type LockWaiterOptions, LockWaitQueues } from './lock-wait-queues.js'

@@ -3,12 +3,12 @@ import {
   CordilleraError,
   type Key,
   keyAfter,
-  type ManualClock,
   PROTOCOL_NEWEST,
   type Random,
   silentLogger,
   type Version,
 } from '@cordillera/base'
+import type { ManualClock } from '@cordillera/base/testing'
 import {
   applyEntry,
   type Command,

@@ -2,13 +2,13 @@ import {
   CordilleraError,
   type Key,
   keyFromText,
-  ManualClock,
   MemoryBudget,
   type NodeId,
   SeededRandom,
   silentLogger,
   type Version,
 } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { type Command, type Descriptor, decodeWriteBlock, type VersionedValue } from '@cordillera/ranges'
 import {
   RangeDirectory,

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { ManualClock, type NodeId, silentLogger } from '@cordillera/base'
+import { type NodeId, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { PeerLinks } from '../peer-links.js'

@@ -1,4 +1,5 @@
-import { ManualClock, type NodeId, silentLogger } from '@cordillera/base'
+import { type NodeId, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { PeerLinks } from '../peer-links.js'
 import type { RangeReply, RangeRequest } from '../range-request.js'

@@ -1,4 +1,5 @@
-import { ManualClock, type NodeId, SeededRandom } from '@cordillera/base'
+import { type NodeId, SeededRandom } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, test } from 'vitest'
 import { backoffMs, chooseTarget, type LeaderCandidates, LeaderTracker } from './leader-tracker.js'
 

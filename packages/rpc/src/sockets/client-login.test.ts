@@ -1,4 +1,5 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { Authenticator, Login } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import { clientIdOf, decideLogin, loginHeaders } from './client-login.js'

@@ -1,6 +1,7 @@
 import dns from 'node:dns'
 import { once } from 'node:events'
-import { CLIENT_IDS_FROM, ManualClock } from '@cordillera/base'
+import { CLIENT_IDS_FROM } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { WebSocket } from 'ws'
 import { clientPathTo, originOf } from './client-relay.js'

@@ -1,4 +1,5 @@
-import { CLIENT_IDS_FROM, ManualClock } from '@cordillera/base'
+import { CLIENT_IDS_FROM } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { Login } from '@cordillera/ranges'
 import { afterEach, describe, expect, it } from 'vitest'
 import { ClientMemoryBudget } from '../client-memory-budget.js'

@@ -1,4 +1,5 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it, vi } from 'vitest'
 import { ThrottledLogger } from './throttled-logger.js'
 

@@ -1,5 +1,6 @@
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
-import { CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
+import { CordilleraError, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { Authenticator } from '@cordillera/ranges'
 import { afterEach, describe, expect, it } from 'vitest'
 import { WebSocket } from 'ws'

@@ -2,7 +2,7 @@ import { mkdtempSync, readdirSync, readlinkSync, realpathSync, rmSync, writeFile
 import { statfs } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
 import { DeferredFileReclaimer, HELD_FILES_MAX, hasSpaceAndDescriptors } from './deferred-file-reclaimer.js'

@@ -1,5 +1,6 @@
 import type { NodeHistory } from '@cordillera/api'
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, test, vi } from 'vitest'
 import { DiagnosticsRecorder } from './diagnostics-recorder.js'
 

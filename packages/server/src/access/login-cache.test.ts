@@ -1,4 +1,5 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { Authenticator } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest'
 import { SerialHttpConnections } from '../connections/serial-http-connection.js'

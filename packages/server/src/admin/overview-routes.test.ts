@@ -1,5 +1,6 @@
 import { gunzipSync } from 'node:zlib'
-import { CordilleraError, ManualClock } from '@cordillera/base'
+import { CordilleraError } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { serveFake, type TestServer } from '../testing/http-client.js'
 

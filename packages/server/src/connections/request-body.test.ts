@@ -1,6 +1,7 @@
 import { IncomingMessage } from 'node:http'
 import { Socket } from 'node:net'
-import { ManualClock, MemoryBudget } from '@cordillera/base'
+import { MemoryBudget } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { collectBody } from './request-body.js'
 

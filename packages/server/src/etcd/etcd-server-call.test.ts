@@ -6,7 +6,8 @@ import { type AddressInfo, connect as connectTcp, createServer, type Socket } fr
 import type { Readable, Writable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { connect as connectTls, createServer as createTlsServer } from 'node:tls'
-import { Deferred, ManualClock, MemoryBudget, STALLED_CLIENT_MS, silentLogger } from '@cordillera/base'
+import { Deferred, MemoryBudget, STALLED_CLIENT_MS, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import {
   decode,
   encode,

@@ -1,4 +1,5 @@
-import { type Clock, ManualClock, silentLogger } from '@cordillera/base'
+import { type Clock, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { createServerDeps } from '../server-deps.js'
 import { FakeNode } from '../testing/fake-node.js'

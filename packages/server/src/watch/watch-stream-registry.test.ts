@@ -1,6 +1,7 @@
 import { Socket } from 'node:net'
 import { setImmediate as settled } from 'node:timers/promises'
-import { ManualClock, MemoryBudget } from '@cordillera/base'
+import { MemoryBudget } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { WatchItem } from '@cordillera/router'
 import { expect, test } from 'vitest'
 import { type OpenStream, WatchStreamRegistry } from './watch-stream-registry.js'

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { type BackupStore, createBackup, followChanges, MemoryBackupHost, restoreBackup } from '@cordillera/backup'
+import { type BackupStore, createBackup, followChanges, restoreBackup } from '@cordillera/backup'
+import { MemoryBackupHost } from '@cordillera/backup/testing'
 import { ignoreCoded, isTransientOrUnknown, sleep } from '@cordillera/base'
 import { hashedKey } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'

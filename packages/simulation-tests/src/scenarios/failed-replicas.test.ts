@@ -1,4 +1,5 @@
-import { followChanges, MemoryBackupHost } from '@cordillera/backup'
+import { followChanges } from '@cordillera/backup'
+import { MemoryBackupHost } from '@cordillera/backup/testing'
 import { BUG_ADVICE, type Finding, ignoreCoded } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { StateStore } from '@cordillera/storage'

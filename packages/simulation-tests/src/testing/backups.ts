@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { type BackupStore, MemoryBackupHost, restoreBackup } from '@cordillera/backup'
+import { type BackupStore, restoreBackup } from '@cordillera/backup'
+import { MemoryBackupHost } from '@cordillera/backup/testing'
 import type { Version } from '@cordillera/base'
 import type { ClusterClient } from '@cordillera/node'
 import { guardedBy, type Mutation } from '@cordillera/ranges'

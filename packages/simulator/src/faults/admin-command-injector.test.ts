@@ -1,4 +1,5 @@
-import { CordilleraError, ManualClock, SeededRandom, sleep } from '@cordillera/base'
+import { CordilleraError, SeededRandom, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, test, vi } from 'vitest'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import type { VirtualCluster } from '../environment/virtual-cluster.js'

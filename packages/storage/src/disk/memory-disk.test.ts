@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { ManualClock, SeededRandom } from '@cordillera/base'
+import { SeededRandom } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { beforeEach, describe, expect, it } from 'vitest'
 import type { DiskFile } from './disk.js'
 import { MemoryDisk } from './memory-disk.js'

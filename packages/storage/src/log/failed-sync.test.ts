@@ -1,4 +1,5 @@
-import { ManualClock, SeededRandom } from '@cordillera/base'
+import { SeededRandom } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it, vi } from 'vitest'
 import { type DiskFault, MemoryDisk } from '../disk/memory-disk.js'
 import { MultiRaftLog } from './multi-raft-log.js'

@@ -1,4 +1,5 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { MemoryDisk } from '../disk/memory-disk.js'
 import { DiskResourceWaiter } from './disk-resource-waiter.js'

@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { describe, expect, it, vi } from 'vitest'
 import { MemoryDisk } from '../disk/memory-disk.js'
 import { entries, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'

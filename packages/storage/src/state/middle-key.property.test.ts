@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import { BackgroundTimeBudget, ManualClock } from '@cordillera/base'
+import { BackgroundTimeBudget } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import * as fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { dataKey } from './engine/engine-keys.js'

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { isPromise, type Key, ManualClock, nextTurn, silentLogger, sleep } from '@cordillera/base'
+import { isPromise, type Key, nextTurn, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { type Descriptor, MvccWrite, SafePoint, type VersionedValue } from '@cordillera/ranges'
 import { describe, expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../disk/overlay-disk.js'

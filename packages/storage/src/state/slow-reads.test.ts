@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { type Key, ManualClock, MemoryBudget, silentLogger } from '@cordillera/base'
+import { type Key, MemoryBudget, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { type Descriptor, MvccWrite, SafePoint } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../disk/overlay-disk.js'

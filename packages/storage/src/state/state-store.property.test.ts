@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { isPromise, type Key, ManualClock, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
+import { isPromise, type Key, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import {
   type Descriptor,
   type IdempotencyRecord,

@@ -1,12 +1,5 @@
-import {
-  CLIENT_IDS_FROM,
-  ManualClock,
-  MemoryBudget,
-  NO_BYTES,
-  SeededRandom,
-  silentLogger,
-  sleep,
-} from '@cordillera/base'
+import { CLIENT_IDS_FROM, MemoryBudget, NO_BYTES, SeededRandom, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { Authenticator, Login } from '@cordillera/ranges'
 import { ClientMemoryBudget, RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'

@@ -1,4 +1,5 @@
-import { ManualClock, MemoryBudget } from '@cordillera/base'
+import { MemoryBudget } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { itemsOf } from '../messages/change-page.js'
 import { ChangeBufferBudget, RecentChangeBuffer } from './recent-change-buffer.js'

@@ -1,4 +1,5 @@
-import { CordilleraError, ManualClock, MemoryBudget, NO_BYTES, sleep, type Version } from '@cordillera/base'
+import { CordilleraError, MemoryBudget, NO_BYTES, sleep, type Version } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import type { Change } from '@cordillera/ranges'
 import { beforeEach, expect, it } from 'vitest'
 import type { ChangePage } from '../messages/change-page.js'

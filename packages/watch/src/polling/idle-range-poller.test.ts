@@ -1,4 +1,5 @@
-import { ManualClock, type NodeId, type RangeId, SeededRandom, sleep } from '@cordillera/base'
+import { type NodeId, type RangeId, SeededRandom, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { spanAt } from '@cordillera/ranges'
 import { beforeEach, expect, it } from 'vitest'
 import { IdleRangeReporter } from '../serving/idle-range-reporter.js'

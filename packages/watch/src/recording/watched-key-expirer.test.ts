@@ -1,4 +1,4 @@
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import type { ReplicaSpanIndex } from '../replica-span-index.js'

@@ -1,4 +1,5 @@
-import { keyAfter, LocalProtocolVersion, ManualClock } from '@cordillera/base'
+import { keyAfter, LocalProtocolVersion } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { byStart, decodeWriteBlock, type KeySpan, type SpanSince, spanAt, subtractSpans } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { expect, it } from 'vitest'

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordillera/raft-core'
 import { MemoryDisk } from '../../disk/memory-disk.js'
 import { MultiRaftLog, type MultiRaftLogOptions } from '../multi-raft-log.js'

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { type Key, ManualClock, nextTurn, silentLogger, sleep } from '@cordillera/base'
+import { type Key, nextTurn, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { type Descriptor, MvccWrite } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../../disk/overlay-disk.js'

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { describe, expect, it } from 'vitest'
 import { ChecksummedEngine } from './checksummed-engine.js'
 import { BATCHES, batchKey } from './engine-keys.js'

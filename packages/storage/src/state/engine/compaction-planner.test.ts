@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { type Key, ManualClock } from '@cordillera/base'
+import type { Key } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { ChecksummedEngine } from './checksummed-engine.js'
 import { GARBAGE_KEY } from './engine-keys.js'

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { ManualClock, sleep } from '@cordillera/base'
+import { sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { describe, expect, it } from 'vitest'
 import { MemoryEngine } from './memory-engine.js'
 

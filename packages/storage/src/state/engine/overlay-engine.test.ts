@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { MemoryEngine } from './memory-engine.js'

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { type Key, ManualClock, SeededRandom, silentLogger } from '@cordillera/base'
+import { type Key, SeededRandom, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import {
   type Descriptor,
   MvccWrite,

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import { type Key, ManualClock, PROTOCOL_NEWEST, silentLogger, sleep } from '@cordillera/base'
+import { type Key, PROTOCOL_NEWEST, silentLogger, sleep } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import {
   type Descriptor,
   MvccWrite,

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { ManualClock } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { expect, it } from 'vitest'
 import { MemoryDisk } from '../../disk/memory-disk.js'
 import { SnapshotFiles } from './snapshot-files.js'

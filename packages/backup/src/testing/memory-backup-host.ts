@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer'
 import { crc32, gunzipSync, gzipSync } from 'node:zlib'
 import { type Clock, CordilleraError, type Key, SeededRandom } from '@cordillera/base'
-import type { BackupCodec, BackupFiles, BackupHost, ScratchMap } from './host.js'
+import type { BackupCodec, BackupFiles, BackupHost, ScratchMap } from '../host.js'
 
-/** A host for tests and the simulator. Every call ends within the turn, unless `onCall` waits. */
+/** A host for tests. Every call ends within the turn, unless `onCall` waits. */
 export class MemoryBackupHost implements BackupHost {
   readonly clock: Clock
   /** Null is a folder. Linked files share their buffer. */

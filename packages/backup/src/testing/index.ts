@@ -1,0 +1,1 @@
+export { MemoryBackupHost } from './memory-backup-host.js'
