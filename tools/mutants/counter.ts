@@ -157,8 +157,8 @@ export const counterMutants: readonly Mutant[] = [
   {
     name: 'joiner-reports-a-pending-upgrade',
     row: 'rule: a node learns the protocol of its cluster before it refuses a feature',
-    file: 'packages/node/src/cordillera-node.ts',
-    find: 'mayLag: () => this.#mayLag',
+    file: 'packages/node/src/node-assembly.ts',
+    find: 'mayLag: () => this.mayLag',
     put: 'mayLag: () => false',
     test: 'packages/simulation-tests/src/scenarios/upgrades',
     title: 'a node that has just joined',

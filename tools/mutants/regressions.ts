@@ -150,7 +150,7 @@ export const regressionMutants: readonly Mutant[] = [
   {
     name: 'idle-log-failure-ignored',
     row: 'rule: a failed log stops its node, even if no writer waits',
-    file: 'packages/node/src/cordillera-node.ts',
+    file: 'packages/node/src/node-lifecycle.ts',
     find: 'log.failure ?? stateStore.failure',
     put: 'stateStore.failure',
     test: 'packages/simulation-tests/src/scenarios/unnoticed-damage.test.ts',
@@ -159,7 +159,7 @@ export const regressionMutants: readonly Mutant[] = [
   {
     name: 'idle-state-failure-ignored',
     row: 'rule: a failed state database stops its node, even if no writer waits',
-    file: 'packages/node/src/cordillera-node.ts',
+    file: 'packages/node/src/node-lifecycle.ts',
     find: 'log.failure ?? stateStore.failure',
     put: 'log.failure',
     test: 'packages/simulation-tests/src/scenarios/unnoticed-damage.test.ts',

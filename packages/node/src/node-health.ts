@@ -2,10 +2,13 @@ import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeList, Tra
 import {
   type Diagnosis,
   type Finding,
+  type IdleTimers,
+  type Incarnation,
   isInterruption,
   type NodeId,
   notFound,
   type RequestCounter,
+  type Timer,
   unavailable,
 } from '@cordillera/base'
 import {
@@ -105,6 +108,19 @@ export class NodeHealth {
     })
     this.#heat = new RangeLoadHistory({ identity, clock, rpc, members, replicas, router, healthStats })
     this.#traffic = new TrafficHistory({ clock, rpc, members, requests: () => platform.requests?.totals() })
+  }
+
+  startTimer(idleTimers: IdleTimers): Timer {
+    return this.stats.start(idleTimers)
+  }
+
+  onLinkUp(node: NodeId, incarnation: Incarnation): void {
+    this.stats.clockMonitor.onLinkUp(node)
+    this.stats.linkMonitor.onLinkUp(node, incarnation)
+  }
+
+  onLinkDown(node: NodeId, isAnnounced: boolean): void {
+    this.stats.onLinkDown(node, isAnnounced)
   }
 
   onSecond(): void {

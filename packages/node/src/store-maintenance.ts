@@ -51,12 +51,6 @@ export class StoreMaintenance {
     if (storeMonitor.isCramped && storeMonitor.canFlush) log.freeUnneeded()
   }
 
-  onLinkUp(node: NodeId): void {
-    this.#deps.replicas.storeMonitor.forgetPeer(node)
-    this.storeGossip.onLinkUp(node)
-    this.intentGossip.onLinkUp(node)
-  }
-
   close(): void {
     this.#deps.replicaList.close()
   }

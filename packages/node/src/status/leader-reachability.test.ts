@@ -57,6 +57,6 @@ it('counts a gap in the routing cache as an unreachable range, and looks for its
 it('trusts only its own replica once a peer is lost', async () => {
   const { reachability, isServingAfter } = await leaderlessFollower()
   await isServingAfter(2)
-  reachability.onPeerLost()
+  reachability.onLinkDown(2, false)
   expect([reachability.isServing(), await isServingAfter(2)]).toEqual([false, false])
 })

@@ -97,8 +97,9 @@ export class LeaderReachability {
     return this.#stuck.size > 0
   }
 
-  /** A peer has gone without announcing it, so it has handed nothing over. */
-  onPeerLost(): void {
+  /** A peer that has gone without announcing it has handed nothing over. */
+  onLinkDown(_node: NodeId, isAnnounced: boolean): void {
+    if (isAnnounced) return
     this.#handoverEndsMs = Number.NEGATIVE_INFINITY
     this.#partialHandoverEndsMs = Number.NEGATIVE_INFINITY
   }

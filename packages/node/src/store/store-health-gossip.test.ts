@@ -18,7 +18,7 @@ function gossipOf(): {
 } {
   const sent: string[] = []
   const failing = new Set<number>()
-  const state = { report: HEALTHY, onPeer: () => {} }
+  const state = { report: HEALTHY, onPeer: () => {}, forgetPeer: () => {} }
   const gossip = new StoreHealthGossip({
     nodes: () => [1, 2, 3],
     storeMonitor: state,

@@ -6,7 +6,7 @@ import * as v from 'valibot'
 export interface StoreHealthGossipDeps {
   readonly rpc: RpcEndpoint
   nodes(): readonly NodeId[]
-  readonly storeMonitor: Pick<MultiRaftHost['storeMonitor'], 'report' | 'onPeer'>
+  readonly storeMonitor: Pick<MultiRaftHost['storeMonitor'], 'report' | 'onPeer' | 'forgetPeer'>
 }
 
 export const storeReportSchema = v.object({
@@ -37,6 +37,7 @@ export class StoreHealthGossip {
   }
 
   onLinkUp(node: NodeId): void {
+    this.#deps.storeMonitor.forgetPeer(node)
     this.#known.delete(node)
     this.#send(node)
   }
