@@ -1,7 +1,8 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { badRequest, loadLazily, sleep, type TlsAcceptor } from '@cordillera/base'
+import { badRequest, sleep, type TlsAcceptor } from '@cordillera/base'
 import type { FastifyInstance } from 'fastify'
+import type { AddOn, AddOnPort } from './add-on.js'
 import { checkReadiness } from './admin/health-routes.js'
 import { HttpFastPath } from './connections/http-fast-path.js'
 import { createNodeServer, type HttpAddress, listen } from './connections/node-server.js'
@@ -10,7 +11,6 @@ import { discardBody } from './connections/request-body.js'
 import { headRefusal } from './connections/request-head.js'
 import { SerialHttpConnections } from './connections/serial-http-connection.js'
 import { ConsoleFileServer, isConsoleVisit } from './console-file-server.js'
-import type { EtcdServer } from './etcd/etcd-server.js'
 import { KV_PATH, KvHandler } from './keys/kv-handler.js'
 import { ServerMetrics } from './metrics/server-metrics.js'
 import { problemOf, sendProblem } from './problem.js'
@@ -21,12 +21,13 @@ import { createServerDeps, type HttpServerOptions, type ServerDeps } from './ser
 /**
  * The HTTP API of one node. It can listen before the node exists, so a port conflict shows up
  * before a cluster is bootstrapped. Requests reach the node after `requestGate.serve(node)`.
+ * `Node` is what its add-ons need of the node.
  */
-export class HttpServer {
+export class HttpServer<Node = never> {
   readonly requestGate: RequestGate
   readonly metrics: ServerMetrics
-  /** Only with `servesEtcd`. It closes together with this server. */
-  readonly etcd: EtcdServer | undefined
+  /** They close together with this server. */
+  readonly addOns: readonly AddOnPort<Node>[]
   readonly #deps: ServerDeps
   readonly #server: Server
   readonly #app: FastifyInstance
@@ -37,18 +38,20 @@ export class HttpServer {
   readonly #tls: TlsAcceptor<Socket> | undefined
   #connectionCount = 0
 
-  static async create(options: HttpServerOptions): Promise<HttpServer> {
-    const etcd = options.servesEtcd ? await loadLazily(() => import('./etcd/etcd-server.js')) : undefined
-    const server = new HttpServer(createServerDeps(options), etcd?.EtcdServer)
+  static async create<Node = never>(
+    options: HttpServerOptions,
+    addOns: readonly AddOn<Node>[] = [],
+  ): Promise<HttpServer<Node>> {
+    const server = new HttpServer(createServerDeps(options), addOns)
     await server.#app.ready()
     return server
   }
 
-  private constructor(deps: ServerDeps, Etcd: typeof EtcdServer | undefined) {
+  private constructor(deps: ServerDeps, addOns: readonly AddOn<Node>[]) {
     this.#deps = deps
     this.requestGate = deps.requestGate
-    this.etcd = Etcd && new Etcd(deps, (socket) => this.#admit(socket))
-    this.metrics = new ServerMetrics(deps, () => this.etcd?.metrics() ?? [])
+    this.addOns = addOns.map((create) => create(deps, (socket) => this.#admit(socket)))
+    this.metrics = new ServerMetrics(deps, () => this.addOns.flatMap((port) => port.metrics()))
     // A client may close its sending side and still wait for its answer.
     this.#server = Object.assign(createNodeServer(deps.limits), { httpAllowHalfOpen: true })
     this.#app = createApp(this.#server, deps)
@@ -103,7 +106,7 @@ export class HttpServer {
       this.#server.closeAllConnections()
     })
     this.#server.closeIdleConnections()
-    await Promise.all([closed, this.etcd?.close(graceMs)])
+    await Promise.all([closed, ...this.addOns.map((port) => port.close(graceMs))])
     timer.cancel()
     this.metrics.close()
     this.#deps.locks.close()
@@ -136,7 +139,7 @@ export class HttpServer {
 
   /** Tries the path with more connections first, so a flood on one path spares the others. */
   #dropIdle(among?: ReadonlySet<Socket>): boolean {
-    const paths = [this.#fastPath, this.#serial, ...(this.etcd ? [this.etcd] : [])]
+    const paths = [this.#fastPath, this.#serial, ...this.addOns]
     return paths.sort((a, b) => b.size - a.size).some((path) => path.dropIdle(among))
   }
 

@@ -43,8 +43,6 @@ export interface HttpServerOptions {
   readonly history?: () => string
   /** Loads the files of the web console. Without it, the server has none. */
   readonly loadConsole?: (() => Promise<BuiltConsole>) | undefined
-  /** Loads the code of the etcd port. */
-  readonly servesEtcd?: boolean
   /** Set if several processes share the address. */
   readonly machine?: MachineHealth | undefined
 }

@@ -60,8 +60,7 @@ export class SupervisorLink {
     if (this.#isListening) return
     for (let ms = 0; ms < READY_WAIT_MS && node.whyUnready() !== undefined; ms += POLL_MS) await pause(POLL_MS)
     if (this.server!.requestGate.endsConnections) return
-    const { http, etcd } = this.plan.config
-    await Promise.all([this.server!.listen(http), etcd && this.server!.etcd?.listen(etcd)])
+    await Promise.all([this.server!.listen(this.plan.config.http), ...this.server!.addOns.map((port) => port.listen())])
     this.#isListening = true
   }
 

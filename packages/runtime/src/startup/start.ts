@@ -9,7 +9,6 @@ import {
   loadWebSocketTransport,
   type TransportLimits,
 } from '@cordillera/rpc'
-import type { HttpServer } from '@cordillera/server'
 import { planDisk } from '../config/disk-plan.js'
 import { planMemory } from '../config/memory-plan.js'
 import { advertised, type StartConfig } from '../config/start-config.js'
@@ -28,6 +27,7 @@ import { startWithRepair } from './accept-damage.js'
 import { DataDirectory } from './data-directory.js'
 import { DiagnosticsRecorder } from './diagnostics-recorder.js'
 import { LastExitFile } from './last-exit.js'
+import { loadAddOns } from './load-add-ons.js'
 import { loadConsole } from './load-console.js'
 import { MemoryMonitor } from './memory-monitor.js'
 import { DRAIN_TIMEOUT_MS, type RunningNode, startInDirectory } from './start-in-directory.js'
@@ -76,6 +76,7 @@ async function startOnce(
 ): Promise<StartedNode> {
   // The server takes as long to load as everything else, and most library users never need it.
   const { HttpServer, hashToken } = await loadLazily(() => import('@cordillera/server'))
+  const addOns = await loadAddOns(config)
   const WebSocketTransport = await loadWebSocketTransport()
   const { memoryMiB, rowCacheMiB } = config
   logger.info('starting', { version, data: config.dataPath, node: process.version, memoryMiB, rowCacheMiB })
@@ -98,7 +99,7 @@ async function startOnce(
   )
   const { openFilesMax, httpConnectionsMax, peerConnectionsMax } = descriptorLimits()
   if (openFilesMax < OPEN_FILES_WANTED) logger.warn('few-descriptors', { openFilesMax, wanted: OPEN_FILES_WANTED })
-  const server = await HttpServer.create({
+  const options = {
     clock,
     logger,
     budget,
@@ -109,13 +110,13 @@ async function startOnce(
     nodeMetrics: NODE_METRICS,
     processMetrics,
     machine: supervisor,
-    servesEtcd: config.etcd !== undefined,
     history: () => recorder.history(),
     loadConsole,
     limits: {
       connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax),
     },
-  }).catch(async (error) => {
+  }
+  const server = await HttpServer.create(options, addOns).catch(async (error) => {
     await directory.close()
     throw error
   })
@@ -141,8 +142,11 @@ async function startOnce(
   const memoryMonitor = await MemoryMonitor.start(config.dataPath, clock, logger)
   try {
     const listensNow = supervisor === undefined || supervisor.plan.role === 'opening'
-    const httpAddress = listensNow ? await listen(server, 'http', config.http, logger) : config.http
-    if (listensNow && config.etcd !== undefined) await listen(server.etcd!, 'etcd', config.etcd, logger)
+    const httpAddress = listensNow
+      ? await reportListening(server.listen(config.http), 'http', config.http, logger)
+      : config.http
+    if (listensNow)
+      for (const port of server.addOns) await reportListening(port.listen(), port.name, port.address, logger)
     const { bootstrap, locality, isEmbedded = false } = config
     // Each store sees the same free space, and all of them may flush at once.
     const diskReserveBytes = disk.reserveBytes * processes
@@ -190,7 +194,7 @@ async function startOnce(
     )
     const { node, lossDetector } = running
     server.requestGate.serve(node)
-    server.etcd?.serve(node)
+    for (const port of server.addOns) port.serve(node)
     recorder.sample()
     void node.failed.then((error) => {
       server.requestGate.fail(error.message)
@@ -224,13 +228,13 @@ async function startOnce(
   }
 }
 
-async function listen(
-  server: Pick<HttpServer, 'listen'>,
-  api: 'http' | 'etcd',
+async function reportListening(
+  listening: Promise<Address>,
+  api: string,
   address: Address,
   logger: Logger,
 ): Promise<Address> {
-  const bound = await server.listen(address).catch((error) => {
+  const bound = await listening.catch((error) => {
     throw listenError(error, formatAddress(address), `--${api}`)
   })
   logger.info(`${api}-listening`, { address: formatAddress(bound) })

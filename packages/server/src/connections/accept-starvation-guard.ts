@@ -18,7 +18,7 @@ const HOLD_MS_MAX = 200
 /**
  * Lets new connections into a busy node. Node.js accepts one per turn, and a busy node may have
  * only thirty turns a second. So while the kernel's queue is starved, new requests are held back
- * for a moment, which makes the turns short. The HTTP port and the etcd port share one instance.
+ * for a moment, which makes the turns short. The HTTP port and those of add-ons share one instance.
  */
 export class AcceptStarvationGuard {
   readonly #clock: Clock

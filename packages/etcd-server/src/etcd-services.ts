@@ -17,8 +17,7 @@ import {
   type WatchSink,
 } from '@cordillera/etcd'
 import { ETCD_SPAN, type KeySpan, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { Audience } from '../access/login-cache.js'
-import { quoteInput } from '../problem.js'
+import { type Audience, quoteInput } from '@cordillera/server'
 import {
   CALL_TIMEOUT_MS,
   type EtcdDeps,

@@ -20,14 +20,14 @@ import {
   type RangeRequest,
   toJson,
 } from '@cordillera/etcd'
+import { createServerDeps } from '@cordillera/server'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { createServerDeps } from '../server-deps.js'
-import { testClock } from '../testing/http-client.js'
 import { EtcdCallMeter } from './etcd-call-meter.js'
 import { EtcdConnection, ResponseWriter } from './etcd-connection.js'
 import type { EtcdDeps, EtcdRoute, EtcdServerCall, StreamHandler } from './etcd-server-call.js'
 import { GrpcConnections } from './grpc-connections.js'
 import { serveJson } from './json-gateway.js'
+import { testClock } from './testing/test-clock.js'
 
 const MIB = 2 ** 20
 /** More than the buffers of the kernel hold. */

@@ -1,11 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { type IncomingMessage, type ServerResponse, STATUS_CODES } from 'node:http'
 import { EtcdError, KeyValue, malformed, parseRequests, Status, toJson } from '@cordillera/etcd'
-import { checkReadiness } from '../admin/health-routes.js'
-import { splitTarget } from '../connections/query.js'
-import { collectBody, discardBody } from '../connections/request-body.js'
-import { headRefusal } from '../connections/request-head.js'
-import { NO_STORE } from '../connections/response.js'
+import { checkReadiness, collectBody, discardBody, headRefusal, NO_STORE, splitTarget } from '@cordillera/server'
 import {
   type CallHead,
   type EtcdDeps,

@@ -21,8 +21,7 @@ import {
   Status,
   toEtcdError,
 } from '@cordillera/etcd'
-import type { Audience } from '../access/login-cache.js'
-import type { ServerDeps } from '../server-deps.js'
+import type { Audience, ServerDeps } from '@cordillera/server'
 import type { EtcdCallMeter } from './etcd-call-meter.js'
 import { type EtcdConnection, type ResponseOutput, ResponseWriter } from './etcd-connection.js'
 

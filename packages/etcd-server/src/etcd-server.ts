@@ -4,10 +4,16 @@ import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import type { TlsAcceptor } from '@cordillera/base'
 import { EtcdError, etcdBudgetOf, etcdError, Status } from '@cordillera/etcd'
-import { createNodeServer, type HttpAddress, listen } from '../connections/node-server.js'
-import { SerialHttpConnections } from '../connections/serial-http-connection.js'
-import type { Metric } from '../metrics/server-metrics.js'
-import type { ServerDeps } from '../server-deps.js'
+import {
+  type AddOn,
+  type AddOnPort,
+  createNodeServer,
+  type HttpAddress,
+  listen,
+  type Metric,
+  SerialHttpConnections,
+  type ServerDeps,
+} from '@cordillera/server'
 import { EtcdCallMeter } from './etcd-call-meter.js'
 import { EtcdConnection } from './etcd-connection.js'
 import type { EtcdDeps } from './etcd-server-call.js'
@@ -21,11 +27,14 @@ const KEEPALIVE_MS = 60_000
 const PROTOCOLS = ['http/1.1', 'h2']
 const HTTP2_PREFACE = 'PRI'
 
-/**
- * The etcd port, with gRPC over HTTP/2 and JSON over HTTP/1.1. It shares the logins, the memory
- * budget and the connection limit of the HTTP port.
- */
-export class EtcdServer {
+export function etcdAddOn(address: HttpAddress): AddOn<ServedEtcdNode> {
+  return (deps, admit) => new EtcdServer(address, deps, admit)
+}
+
+/** The etcd port, with gRPC over HTTP/2 and JSON over HTTP/1.1. */
+class EtcdServer implements AddOnPort<ServedEtcdNode> {
+  readonly name = 'etcd'
+  readonly address: HttpAddress
   readonly #deps: EtcdDeps
   readonly #server: Server
   readonly #json: SerialHttpConnections
@@ -36,8 +45,7 @@ export class EtcdServer {
   readonly #silent = new Set<Socket>()
   #services: EtcdServices | undefined
 
-  /** `admit` counts a connection, and returns false if there is no room for it. */
-  constructor(shared: ServerDeps, admit: (socket: Socket) => boolean) {
+  constructor(address: HttpAddress, shared: ServerDeps, admit: (socket: Socket) => boolean) {
     const { limits, requestGate } = shared
     const deps: EtcdDeps = {
       ...shared,
@@ -50,6 +58,7 @@ export class EtcdServer {
         return this.#services.findRoute(path)
       },
     }
+    this.address = address
     this.#deps = deps
     this.#server = createNodeServer(limits)
     this.#json = new SerialHttpConnections(this.#server, deps)
@@ -71,8 +80,8 @@ export class EtcdServer {
     })
   }
 
-  listen(address: HttpAddress): Promise<HttpAddress> {
-    return listen(this.#server, address, this.#deps)
+  listen(): Promise<HttpAddress> {
+    return listen(this.#server, this.address, this.#deps)
   }
 
   serve(node: ServedEtcdNode): void {

@@ -9,7 +9,7 @@ import {
 import type { Socket } from 'node:net'
 import { type Clock, SMALL_CALL_BYTES } from '@cordillera/base'
 import { decodeRequest, EtcdError, encode, encodeFrame, GrpcFrameReader, malformed, Status } from '@cordillera/etcd'
-import { ignore } from '../connections/request-body.js'
+import { ignore } from '@cordillera/server'
 import {
   type CallFraming,
   type CallHead,

@@ -1,0 +1,1 @@
+export { etcdAddOn } from './etcd-server.js'

@@ -1,0 +1,6 @@
+import { type Clock, ManualClock } from '@cordillera/base'
+
+/** Its time stands still, but deferred work runs, as real sockets need. */
+export const testClock: Clock = Object.assign(new ManualClock(), {
+  defer: (callback: () => void) => void setImmediate(callback),
+})
