@@ -51,6 +51,7 @@ describe('imports', () => {
     ['import-path', 'packages/rpc/src/index.ts', "import { a } from '../../base/src/index.js'"],
     ['import-path', 'packages/rpc/src/index.ts', "import { a } from './two'"],
     ['import-path', 'packages/rpc/src/index.ts', "import { a } from '/home/two.js'"],
+    ['add-on', 'packages/rpc/src/index.ts', "import { ETCD_SPAN } from '@cordillera/ranges'"],
     ['lazy-load', 'packages/rpc/src/index.ts', "const two = await import('./two.js')"],
     ['import-test', 'packages/rpc/src/index.ts', "import { a } from './testing/fake.js'"],
     ['import-test', 'packages/rpc/src/index.ts', "import { a } from '@cordillera/base/testing'"],

@@ -1,7 +1,16 @@
 import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { codeOnly, importsOf, linesWith, packageOf, withoutComments, withoutStrings } from '../build/source-text.mjs'
-import { bannedNames, IMPURE, mayImport, PUBLISHED, packageName, tryPackageDirectory, walls } from './package-table.js'
+import {
+  ADD_ON_FORMAT,
+  bannedNames,
+  IMPURE,
+  mayImport,
+  PUBLISHED,
+  packageName,
+  tryPackageDirectory,
+  walls,
+} from './package-table.js'
 import type { Manifest, Package, Repository, SourceFile } from './repository.js'
 
 interface Problem {
@@ -155,6 +164,7 @@ const FORBIDDEN_COMMENTS = [
   },
 ]
 const API_VALUES = /\b(?:import|export)\s+(?!type\b)[\w$*\s{},]+?from\s*'@cordillera\/api'/
+const ADD_ON_NAMES = /\b(?:ETCD_(?:META_)?(?:KEYSPACE|SPANS?)|(?:en|de)codeEtcdValue)\b/
 const VAGUE_TYPE = /\b(?:class|interface|type|enum)\s+\w*(?:Manager|Helper|Helpers|Util|Utils|Impl)\b/
 /** The packages that write into data directories. */
 const WRITES_DATA = /^packages\/(?:storage|node|runtime|cordillera)\/src\/(?!cli\/debug-bundle)/
@@ -182,6 +192,11 @@ function* checkText(file: SourceFile, path: string, directory: string | undefine
     yield { rule: 'name', at: path, detail: `"${part}" is too vague for a name` }
   }
   const code = codeOnly(file.text)
+  const isBelowAddOn = directory !== undefined && directory !== 'etcd' && !mayImport[directory]?.includes('etcd')
+  if (isBelowAddOn && !file.isTest && !ADD_ON_FORMAT.includes(path)) {
+    const detail = `the etcd API is an add-on; use a neutral rule from ${ADD_ON_FORMAT[0]}`
+    for (const line of linesWith(code, ADD_ON_NAMES)) yield { rule: 'add-on', at: `${path}:${line}`, detail }
+  }
   const mustBePure = directory !== undefined && !IMPURE.includes(directory) && !file.isTest
   for (const { pattern, detail } of mustBePure ? IMPURE_MEMBERS : []) {
     for (const line of linesWith(code, pattern)) yield { rule: 'impure', at: `${path}:${line}`, detail }

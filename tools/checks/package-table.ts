@@ -40,6 +40,12 @@ export const walls: Record<string, Record<string, string[]>> = {
   },
 }
 
+/**
+ * The engine holds the format of the etcd API's data in these files. Elsewhere, only a package that
+ * may import `etcd` uses their names with "etcd".
+ */
+export const ADD_ON_FORMAT = ['packages/ranges/src/data/add-on-keyspaces.ts', 'packages/ranges/src/index.ts']
+
 /** The only packages that touch real clocks and randomness. */
 export const IMPURE = ['console', 'runtime', 'cordillera']
 
