@@ -1,4 +1,5 @@
-import { CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
+import { CordilleraError, silentLogger } from '@cordillera/base'
+import { ManualClock } from '@cordillera/base/testing'
 import { etcdError, toEtcdError } from '@cordillera/etcd'
 import { createServerDeps } from '@cordillera/server'
 import { expect, test } from 'vitest'
