@@ -39,24 +39,49 @@ function table(header: readonly string[], rows: readonly (readonly unknown[])[])
 const code = (text: unknown): string => `\`${text}\``
 const wrap = (text: string): string => text.replace(/(.{1,100})(?: |$)/g, '$1\n').trim()
 
+/** A row is a name, any notes about it, and its meaning. */
+function list(rows: readonly string[][]): string {
+  const items = rows.map(([name, ...notes]) => {
+    const meaning = notes.pop()
+    return `- ${name}${notes.length === 0 ? '' : ` (${notes.join('; ')})`}${meaning ? `: ${meaning}` : ''}`
+  })
+  return items.join('\n')
+}
+
+/** Links to the sections of a page, with one line for each topic. */
+function contents(headings: readonly string[], topicOf: (heading: string) => string): string {
+  const anchorOf = (heading: string) =>
+    heading
+      .toLowerCase()
+      .replaceAll(' ', '-')
+      .replace(/[^\w-]/g, '')
+  const topics = [...Map.groupBy(headings, topicOf).values()]
+  return topics.map((topic) => `- ${topic.map((one) => `[${one}](#${anchorOf(one)})`).join(',\n  ')}`).join('\n')
+}
+
 /**
- * Moves the rows that occur seven times or more on a page into a section of their own.
- * `tableOf` leaves those rows out of a table, and names them after it.
+ * Moves the rows that occur three times or more on a page into a section of their own. If a name
+ * has several meanings, only the most common one moves, so that the name identifies its row.
+ * `render` leaves those rows out, and names them after the others. A required one always stays.
  */
-function shareRows(title: string, header: readonly string[], all: readonly string[][]) {
-  const isShared = (row: string[]) => all.filter((other) => `${other}` === `${row}`).length >= 7
-  const shared = new Map(all.filter(isShared).map((row) => [`${row}`, row]))
+function shareRows(title: string, format: (rows: string[][]) => string, all: readonly string[][]) {
+  const nameOf = ([name]: string[]) => name!.replace(/ <.*>/, '')
+  const optional = all.filter((row) => !/required[),]/.test(`${row}`))
+  const repeats = [...Map.groupBy(optional, String).values()].filter((rows) => rows.length >= 3)
+  // A later entry of a map replaces an earlier one.
+  const shared = new Map(repeats.toSorted((a, b) => a.length - b.length).map(([row]) => [nameOf(row!), row!]))
+  const isShared = (row: string[]) => `${shared.get(nameOf(row))}` === `${row}`
   const link = `[${title}](#${title.toLowerCase().replace(' ', '-')})`
   return {
     section: paragraphs(
       `## ${title}`,
       'These have the same meaning wherever a section below names them.',
-      table(header, [...shared.values()]),
+      format([...shared.values()].sort()),
     ),
-    tableOf(rows: string[][]): string {
+    render(rows: string[][]): string {
       const own = rows.filter((row) => !isShared(row))
-      const names = rows.filter(isShared).map(([name]) => name!.replace(/ <.*>/, ''))
-      return paragraphs(table(header, own), names.length === 0 ? '' : wrap(`${link}: ${names.join(', ')}`))
+      const names = rows.filter(isShared).map(nameOf)
+      return paragraphs(format(own), names.length === 0 ? '' : wrap(`${link}: ${names.join(', ')}`))
     },
   }
 }
@@ -67,7 +92,13 @@ as \`get\`, \`put\`, \`del\`, \`iterator\` and \`clear\`. [TypedLevel](#typedlev
 signatures. Cordillera adds options to them:
 [CallOptions](#calloptions), [KeyPrefix](#keyprefix), [Staleness](#staleness),
 [TimeToLive](#timetolive), [VersionListener](#versionlistener), [WhileLocked](#whilelocked) and
-[WriteCondition](#writecondition).`
+[WriteCondition](#writecondition).
+
+Two things are left out of the methods' signatures, because they would repeat throughout:
+
+- \`K\` and \`V\` default to the types of the database's keys and values, \`KDefault\` and \`VDefault\`.
+- A method that takes an encoding has another overload for options that [name one](#encoded). Such
+  a call may use other types, and infers them from its arguments.`
   await expectPage('library', 'Library', intro, libraryReference())
 })
 
@@ -78,7 +109,6 @@ test(`the reference has every command (${RECORD})`, async () => {
     command.commands.length === 0 ? [command] : command.commands.flatMap(leavesOf)
   const nameOf = (command: Command): string =>
     command.parent === program ? command.name() : `${nameOf(command.parent!)} ${command.name()}`
-  const header = ['flag', 'meaning']
   const flagRow = (option: Command['options'][number]): string[] => [
     code(option.flags),
     program.createHelp().optionDescription(option) + (option.mandatory ? ' (required)' : ''),
@@ -93,28 +123,24 @@ test(`the reference has every command (${RECORD})`, async () => {
     return { isClient, rows: own.map(flagRow) }
   }
   const commonRows = common.map(flagRow)
-  const otherRows = commands
-    .flatMap((command) => flagsOf(command).rows)
-    .filter(([flags]) => !commonRows.some(([other]) => other === flags))
-  const { section, tableOf } = shareRows('Shared flags', header, otherRows)
+  const otherRows = commands.flatMap((command) => flagsOf(command).rows)
+  const { section, render } = shareRows('Shared flags', list, otherRows)
   const sections = commands.map((command) => {
-    const { isClient, rows } = flagsOf(command)
     const described = command.registeredArguments.filter(({ description }) => description !== '')
     command.outputHelp()
     return paragraphs(
       `## ${nameOf(command)}`,
       // Without arguments, the usage line would only repeat the heading.
       command.usage() === '[options]' ? '' : `\`\`\`text\ncordillera ${nameOf(command)} ${command.usage()}\n\`\`\``,
-      command.description().replace(/^./, (letter) => letter.toUpperCase()) +
-        (isClient ? '. Takes the [common flags](#common-flags).' : '.'),
+      `${command.description().replace(/^./, (letter) => letter.toUpperCase())}.`,
       ...(command.aliases().length > 0 ? [`Also called ${command.aliases().map(code).join(' or ')}.`] : []),
       ...described.map((argument) => `${code(argument.name())}: ${program.createHelp().argumentDescription(argument)}`),
-      tableOf(rows),
+      render(flagsOf(command).rows),
       // The text that `--help` prints after the flags.
       output.splice(0).join('').slice(command.helpInformation().length).trim(),
     )
   })
-  const overview = commands.map((one) => [`[${nameOf(one)}](#${nameOf(one).replaceAll(' ', '-')})`, one.description()])
+  const others = commands.filter((command) => !flagsOf(command).isClient).map((command) => code(nameOf(command)))
   await expectPage(
     'commands',
     'Commands',
@@ -123,25 +149,31 @@ prints its [error code](errors.md) to standard error, and exits with 1. A value 
 default. Sizes and durations take [units](../operating.md#units). Many flags can also come from
 [the environment or a file](settings.md). A command takes arguments only if its section begins with a
 usage line.`,
-    table(['command', 'purpose'], overview),
+    contents(commands.map(nameOf), (name) => (name.includes(' ') ? name.split(' ')[0]! : '')),
     '## Common flags',
-    'The commands that ask a running node take these.',
-    table(header, commonRows),
+    wrap(`All commands take these flags, with which they ask a running node, except for ${others.join(', ')}.`),
+    list(commonRows),
     section,
     ...sections,
   )
 })
 
 test(`the reference has every setting (${RECORD})`, async () => {
-  const settingTable = (settings: SettingTable): string =>
-    table(
-      ['flag', 'variable', 'in the file', 'value', 'meaning'],
-      Object.entries(settings).map(([name, { argument, parse, description }]) => [
-        ...[flagOf(name), variableOf(name), name].map(code),
-        acceptedBy(parse) + (argument?.endsWith(',…') ? '; commas separate several' : ''),
-        description,
-      ]),
-    )
+  const rowsOf = (settings: SettingTable): string[][] =>
+    Object.entries(settings).map(([name, { argument, parse, description }]) => [
+      ...[flagOf(name), variableOf(name), name].map(code),
+      acceptedBy(parse) + (argument?.endsWith(',…') ? '; commas separate several' : ''),
+      description,
+    ])
+  const commands = {
+    start: startSettings,
+    demo: demoSettings,
+    import: importSettings,
+    backup: backupSettings,
+    'Commands that ask a node': clientSettings,
+  }
+  const format = (rows: string[][]) => table(['flag', 'variable', 'in the file', 'value', 'meaning'], rows)
+  const { section, render } = shareRows('Shared settings', format, Object.values(commands).flatMap(rowsOf))
   const clusterRows = Object.entries(CLUSTER_SETTINGS).map(([name, setting]) => [
     code(name),
     setting.default === '' ? 'empty' : setting.default,
@@ -164,13 +196,8 @@ the default of the running release until you set it, and again after \`cordiller
     `A flag overrides a variable, which overrides the JSON file that \`--config\` or \`CORDILLERA_CONFIG\`
 names. An unknown name is an error. A value in parentheses is the default. In the library, \`open()\`
 takes most settings of \`start\` as [options](library.md#memberoptions), with defaults of its own.`,
-    ...Object.entries({
-      start: startSettings,
-      demo: demoSettings,
-      import: importSettings,
-      backup: backupSettings,
-      'Commands that ask a node': clientSettings,
-    }).flatMap(([title, settings]) => [`### ${title}`, settingTable(settings)]),
+    `#${section}`,
+    ...Object.entries(commands).flatMap(([title, settings]) => [`### ${title}`, render(rowsOf(settings))]),
   )
 })
 
@@ -237,7 +264,7 @@ function typeOf(schema: Schema): string {
 }
 
 function fieldRow(name: string, place: string, schema: Schema, isRequired = false, meaning = schema.description) {
-  return [code(name), place, typeOf(schema) + (isRequired ? ' (required)' : ''), meaning ?? '']
+  return [code(name), place, typeOf(schema), ...(isRequired ? ['required'] : []), meaning ?? '']
 }
 
 function bodyRows({ properties = {}, required }: Schema = {}, prefix = ''): string[][] {
@@ -279,24 +306,19 @@ test(`the reference has every route (${RECORD})`, async () => {
       return [`${method.toUpperCase()} ${path}`, { ...operation, parameters }] as const
     }),
   )
-  const anchorOf = (route: string) =>
-    route
-      .toLowerCase()
-      .replace(' ', '-')
-      .replace(/[^\w-]/g, '')
-  const tables = routes.map(([, operation]) => routeRows(operation))
-  const { section, tableOf } = shareRows('Shared parameters', ['name', 'in', 'type', 'meaning'], tables.flat())
+  const fields = routes.map(([, operation]) => routeRows(operation))
+  const { section, render } = shareRows('Shared parameters', list, fields.flat())
   await expectPage(
     'routes',
     'HTTP routes',
     `[HTTP API](../http.md) and [Use the admin API](../admin-api.md) show these routes at work. Every node
 also serves them at \`GET /v1/openapi.json\`, together with the schemas of their answers.`,
-    table(
-      ['route', 'purpose'],
-      routes.map(([route, { summary }]) => [`[${route}](#${anchorOf(route)})`, summary]),
+    contents(
+      routes.map(([route]) => route),
+      (route) => /\/v1\/admin\/\w+|\/v1\/\w+|$/.exec(route)![0],
     ),
     section,
-    ...routes.map(([route, operation], i) => routeSection(route, operation, tableOf(tables[i]!))),
+    ...routes.map(([route, operation], i) => routeSection(route, operation, render(fields[i]!))),
   )
 })
 

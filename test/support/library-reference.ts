@@ -25,12 +25,14 @@ export function libraryReference(): string {
     const types = [...new Set(words)].filter((word) => word !== name && declarations.has(word))
     for (const type of types) mentioned.add(type)
     const items = members.map(({ signatures, doc }) => {
-      const lines = [...signatures.map((signature) => `\`${signature}\``), ...(doc === '' ? [] : [markdownOf(doc)])]
+      const lines = [...abridged(signatures).map((one) => `\`${one}\``), ...(doc === '' ? [] : [markdownOf(doc)])]
       return `- ${lines.join('\\\n').replace(/\n(?!\n)/g, '\n  ')}`
     })
     const list = items.length === 0 ? '' : paragraphs(head.startsWith('class') ? 'Members:' : '', items.join('\n'))
     const links = types.length === 0 ? '' : `See also ${linksTo(types)}.`
-    return paragraphs(`### ${name}`, `\`\`\`ts\n${head}\n\`\`\``, markdownOf(doc), list, links)
+    // The head of a plain interface would only repeat the heading.
+    const declaration = head === `interface ${name}` ? '' : `\`\`\`ts\n${head}\n\`\`\``
+    return paragraphs(`### ${name}`, declaration, markdownOf(doc), list, links)
   }
 
   const { exports } = JSON.parse(readFileSync(new URL('package.json', PACKAGE), 'utf8'))
@@ -59,6 +61,12 @@ export function libraryReference(): string {
   for (const name of mentioned) if (!shown.has(name)) supporting.set(name, sectionOf(name))
   const sorted = [...supporting.keys()].sort().map((name) => supporting.get(name)!)
   return paragraphs(...entries, '## Types that are not exported', ...sorted)
+}
+
+/** Leaves out what most methods have in common. The introduction of the page says it once. */
+function abridged(overloads: readonly string[]): string[] {
+  const plain = overloads.filter((overload) => !/ & (?:Key|Value)?Encoded\b/.test(overload))
+  return (plain.length > 0 ? plain : overloads).map((overload) => overload.replace(/\b([KV]) = \1Default\b/g, '$1'))
 }
 
 function parse(file: string) {
