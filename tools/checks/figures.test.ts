@@ -4,7 +4,6 @@ import { COMMANDS } from '../../bench/results/commands.js'
 import { figuresOf } from '../../bench/scale-out/figures.js'
 import { CHART_CASE, publicationOf, publishedRecords } from '../../bench/scale-out/publication.js'
 
-/** Decision records keep the figures of their time, so they are not checked. */
 const root = new URL('../../', import.meta.url)
 const GUIDES = 'packages/cordillera/docs/'
 const guides = readdirSync(new URL(GUIDES, root)).filter((name) => name.endsWith('.md'))
@@ -66,12 +65,17 @@ test("the README's table quotes the page of results", () => {
 
 test("the chart's caption has the conditions of its run", () => {
   const { valueBytes, linksMbit } = charted().plan
-  expect(unwrapped('README.md')).toContain(` ${linksMbit[0]} Mbit/s`)
-  expect(unwrapped('README.md')).toContain(` ${valueBytes / 1_024} KiB`)
+  const paragraphs = read(RESULTS).split('\n\n')
+  const chart = paragraphs.findIndex((text) => text.endsWith('](results/scale-out.svg)'))
+  expect(chart).toBeGreaterThan(0)
+  const caption = paragraphs[chart + 1]!.replace(/\s+/g, ' ')
+  expect(caption).toContain(` ${linksMbit[0]} Mbit/s`)
+  expect(caption).toContain(` ${valueBytes / 1_024} KiB`)
 })
 
-test('the guide to scaling quotes the gain in the chart', () => {
+test('the README and the guide to scaling quote the gain in the chart', () => {
   const { before, after } = figuresOf(charted())
   const gain = (after.perSec / before.perSec).toFixed(1)
-  expect(unwrapped(`${GUIDES}scaling.md`)).toContain(` ${gain} times the puts of three`)
+  for (const path of ['README.md', `${GUIDES}scaling.md`])
+    expect(unwrapped(path), path).toContain(` ${gain} times the puts of three`)
 })
