@@ -68,13 +68,14 @@ test('certificates and the CA are replaced under load without a failed request',
     return async (body: string): Promise<void> => {
       expect((await send(node.url, target, { agent, method: 'PUT', body })).status).toBe(204)
       expect(String((await send(node.url, target, { agent })).body)).toBe(body)
-      if (!keepAlive) await pause(300)
     }
   }
+  // Handshakes are expensive, so the requests that open a new connection take turns.
+  const reconnecting = nodes.map((node) => overHttp(node, `/v1/kv/${node.name}`, false))
   const stopLoad = startLoad([
     overHttp(first, '/v1/kv/fast', true),
     overHttp(nodes[1]!, '/v1/kv/paced?keyspace=default', true),
-    ...nodes.map((node) => overHttp(node, `/v1/kv/${node.name}`, false)),
+    (value) => reconnecting[Number(value) % nodes.length]!(value),
     async (value) => {
       await db.batch(['0', '5', '9', 'e'].map((key) => ({ type: 'put', key, value })))
       expect(await db.get('9')).toBe(value)

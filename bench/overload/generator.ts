@@ -24,6 +24,7 @@ interface Phase {
   failures: Record<string, number>
 }
 
+type Clock = { now(): number }
 type Connection = WriteConnection<{ phase: Phase; dueMs: number }>
 
 /**
@@ -34,7 +35,8 @@ type Connection = WriteConnection<{ phase: Phase; dueMs: number }>
  * in which it was due, except that `timely` counts it where it succeeded. A phase without a rate
  * runs as a closed loop.
  */
-class Generator {
+export class Generator {
+  #clock: Clock
   #nextRequest
   #idle: Connection[] = []
   #connections: Connection[]
@@ -44,7 +46,12 @@ class Generator {
   #dueMs = 0
   #busy = 0
 
-  constructor({ addresses, connections, keys, writes = 'put' }: GeneratorOptions, onConnected: () => void) {
+  constructor(
+    { addresses, connections, keys, writes = 'put' }: GeneratorOptions,
+    clock: Clock,
+    onConnected: () => void,
+  ) {
+    this.#clock = clock
     let missing = connections
     this.#nextRequest = WRITE_KINDS[writes](keys)
     this.#connections = Array.from({ length: connections }, (_, i) => {
@@ -59,7 +66,7 @@ class Generator {
 
   /** Starts a phase. Without `perSec`, it runs as a closed loop. */
   begin({ perSec }: { perSec: number | undefined }) {
-    const nowMs = performance.now()
+    const nowMs = this.#clock.now()
     const periodMs = perSec === undefined ? 0 : 1000 / perSec
     if (this.#phases.length > 0) this.#phases.at(-1)!.endMs = nowMs
     else this.#dueMs = nowMs
@@ -69,7 +76,7 @@ class Generator {
 
   /** Sends due writes on the idle connections. */
   pump() {
-    const nowMs = performance.now()
+    const nowMs = this.#clock.now()
     while (this.#idle.length > 0) {
       const phase = this.#phaseOfNext(nowMs)
       if (phase === undefined || this.#dueMs > nowMs) return
@@ -100,9 +107,9 @@ class Generator {
 
   /** Sends the backlog, waits for the responses, and returns the results of each phase. */
   async finish() {
-    const nowMs = performance.now()
+    const nowMs = this.#clock.now()
     this.#phases.at(-1)!.endMs = nowMs
-    while (performance.now() < nowMs + FINISH_MS && (this.#busy > 0 || this.#phaseOfNext(nowMs) !== undefined)) {
+    while (this.#clock.now() < nowMs + FINISH_MS && (this.#busy > 0 || this.#phaseOfNext(nowMs) !== undefined)) {
       await new Promise((done) => setTimeout(done, 10))
     }
     const idle = new Set(this.#idle)
@@ -117,7 +124,7 @@ class Generator {
 
   #onAnswer(connection: Connection, status: number, head: string | undefined) {
     const { phase, dueMs } = connection.tag!
-    const ms = performance.now() - dueMs
+    const ms = this.#clock.now() - dueMs
     this.#busy--
     this.#idle.push(connection)
     if (status === 204 || status === 200) {
@@ -158,20 +165,3 @@ function figuresOf({ beginMs, endMs, latencies, maxMs, timely, failures }: Phase
     failures,
   }
 }
-
-let generator: Generator
-
-process.on('message', async (message: Command) => {
-  switch (message.kind) {
-    case 'open':
-      generator = new Generator(message, () => process.send!({ kind: 'opened' } satisfies Reply))
-      setInterval(() => generator.pump(), 1)
-      break
-    case 'begin':
-      generator.begin(message)
-      break
-    case 'finish':
-      process.send!({ kind: 'finished', figures: await generator.finish() } satisfies Reply, () => process.exit(0))
-  }
-})
-process.on('disconnect', () => process.exit(0))

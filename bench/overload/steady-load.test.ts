@@ -1,7 +1,7 @@
 import { createServer, type IncomingMessage, type RequestListener, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { setTimeout as pause } from 'node:timers/promises'
 import { afterEach, expect, test } from 'vitest'
+import { Generator } from './generator.js'
 import { SteadyLoad } from './steady-load.js'
 
 let server: Server
@@ -13,15 +13,18 @@ afterEach(() => {
   server?.close()
 })
 
-async function open(onRequest: RequestListener, writes: 'put' | 'batch' = 'put') {
+async function listen(onRequest: RequestListener) {
   server = createServer((request, response) => {
     received++
     request.resume()
     request.on('end', () => onRequest(request, response))
   })
   await new Promise<void>((done) => server.listen(0, '127.0.0.1', done))
-  const addresses = [{ host: '127.0.0.1', port: (server.address() as AddressInfo).port }]
-  load = await SteadyLoad.open({ addresses, connections: 2, writes, keys: 100 })
+  return [{ host: '127.0.0.1', port: (server.address() as AddressInfo).port }]
+}
+
+async function open(onRequest: RequestListener, writes: 'put' | 'batch' = 'put') {
+  load = await SteadyLoad.open({ addresses: await listen(onRequest), connections: 2, writes, keys: 100 })
 }
 
 function untilMoreRequests(count: number) {
@@ -31,23 +34,34 @@ function untilMoreRequests(count: number) {
 
 const written = (response: ServerResponse) => response.writeHead(204, { etag: '"1"' }).end()
 
-test('latency counts from the time a write was due', async () => {
+/** A generator in this process, whose time the test sets. Its server answers only in `finish`. */
+async function openStalled() {
   const stalled: ServerResponse[] = []
   let answer = (response: ServerResponse): unknown => stalled.push(response)
-  await open((_request, response) => answer(response))
-  load.begin('stall', 200)
-  await expect.poll(() => stalled.length).toBe(2)
-  await pause(600)
-  // End the phase first, or the fast writes after the stall would lower its median.
-  load.begin('after', 200)
-  answer = written
-  for (const response of stalled) written(response)
-  const { writes, p50Ms, maxMs, failures } = (await load.finish()).get('stall')!
-  expect(failures).toEqual({})
-  expect(writes).toBeGreaterThanOrEqual(115)
+  const addresses = await listen((_request, response) => answer(response))
+  const clock = { ms: 0, now: () => clock.ms }
+  const connected = Promise.withResolvers<void>()
+  const generator = new Generator({ addresses, connections: 2, keys: ['a'] }, clock, connected.resolve)
+  await connected.promise
+  const finish = async () => {
+    await expect.poll(() => stalled.length, { timeout: 20_000 }).toBe(2)
+    answer = written
+    for (const response of stalled) written(response)
+    return generator.finish()
+  }
+  return { clock, generator, finish }
+}
+
+test('latency counts from the time a write was due', async () => {
+  const { clock, generator, finish } = await openStalled()
+  generator.begin({ perSec: 200 })
+  clock.ms = 600
+  generator.pump()
+  const [stall] = await finish()
+  expect(stall).toMatchObject({ writes: 120, maxMs: 600 })
+  expect(stall!.failures).toEqual({})
   // Only two writes were actually sent during the stall.
-  expect(p50Ms).toBeGreaterThan(200)
-  expect(maxMs).toBeGreaterThan(500)
+  expect(stall!.p50Ms).toBeCloseTo(300, -2)
 })
 
 test('writes belong to the phase in which they were due, and keep its rate', async () => {
@@ -67,22 +81,15 @@ test('writes belong to the phase in which they were due, and keep its rate', asy
 })
 
 test('a backlog is sent in the next phase but counts for the phase that stalled', async () => {
-  const stalled: ServerResponse[] = []
-  let answer = (response: ServerResponse): unknown => stalled.push(response)
-  await open((_request, response) => answer(response))
-  load.begin('stall', 100)
-  await pause(300)
-  load.begin('after', 400)
-  await pause(300)
-  answer = written
-  for (const response of stalled) written(response)
-  await untilMoreRequests(50)
-  const figures = await load.finish()
-  for (const [phase, perSec] of Object.entries({ stall: 100, after: 400 })) {
-    const { writes, seconds, failures } = figures.get(phase)!
-    expect(failures).toEqual({})
-    expect(Math.abs(writes - seconds * perSec)).toBeLessThanOrEqual(2)
-  }
+  const { clock, generator, finish } = await openStalled()
+  generator.begin({ perSec: 100 })
+  clock.ms = 300
+  generator.begin({ perSec: 400 })
+  clock.ms = 600
+  expect((await finish()).map(({ writes, seconds, failures }) => ({ writes, seconds, failures }))).toEqual([
+    { writes: 30, seconds: 0.3, failures: {} },
+    { writes: 120, seconds: 0.3, failures: {} },
+  ])
 })
 
 test('refusals and broken connections count as failures, and the load continues', async () => {

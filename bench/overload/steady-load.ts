@@ -6,9 +6,9 @@ import type { Command, GeneratorOptions, PhaseFigures, Reply } from './generator
 
 export type LoadOptions = Omit<GeneratorOptions, 'keys'> & { keys: number }
 
-/** Runs `generator.ts` in a child process. */
-const GENERATOR = fileURLToPath(compiled('bench/overload/generator.ts'))
+const GENERATOR = fileURLToPath(compiled('bench/overload/generator-process.ts'))
 
+/** Runs a `Generator` in a child process. */
 export class SteadyLoad {
   #child!: ChildProcess
   #phases: string[] = []

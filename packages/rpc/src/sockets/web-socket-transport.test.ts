@@ -1,3 +1,4 @@
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { CordilleraError, silentLogger } from '@cordillera/base'
 import { ManualClock } from '@cordillera/base/testing'
@@ -103,11 +104,17 @@ describe('a pair of nodes', () => {
   })
 
   it('keeps one stable connection in a mesh of five', async () => {
+    const dials: Socket[] = []
+    const onDial = (message: unknown) => dials.push((message as { socket: Socket }).socket)
+    subscribe('net.client.socket', onDial)
+    closers.push(() => unsubscribe('net.client.socket', onDial))
     const all = await Promise.all([1, 2, 3, 4, 5].map((id) => member(id)))
     for (const one of all) one.identify()
     for (const one of all) one.knows(...all)
     await until(() => all.every(({ up }) => up.size === 4), 'everyone is up')
-    await new Promise((resolve) => setTimeout(resolve, 300))
+    await until(() => dials.filter(({ closed }) => !closed).length === 10, 'one dial per pair is left')
+    for (const { transport, up } of all) for (const peer of up) transport.send(peer, frameOf('hello'))
+    await until(() => all.every(({ frames }) => frames.length === 4), 'each connection has carried frames both ways')
     for (const { events } of all) expect(events.filter((event) => event.startsWith('down'))).toEqual([])
   })
 
