@@ -4,7 +4,7 @@ const onNode = {
   file: 'packages/replicas/src/reads/multi-range-get-handler.ts',
   test: 'packages/replicas/src/reads/multi-range-get-handler',
 }
-const onReplica = { ...onNode, file: 'packages/replicas/src/replica.ts' }
+const onReplica = { ...onNode, file: 'packages/replicas/src/replica-request-handler.ts' }
 const inRouter = {
   file: 'packages/router/src/dispatch/node-get-queues.ts',
   test: 'packages/router/src/dispatch/node-get-queues',
@@ -37,8 +37,8 @@ export const multiRangeGetMutants: readonly Mutant[] = [
   {
     name: 'multi-range-get-outside-its-range',
     row: currentRange,
-    find: ' || !spanContains(descriptor, key)) return false',
-    put: ') return false',
+    find: ' || !spanContains(descriptor, key))',
+    put: ')',
     ...onReplica,
   },
   {

@@ -50,7 +50,7 @@ export class ReplicaChanger {
       (node === target || canReach(node)) && deps.replicas.storeMonitor.isHealthy(node)
     const conditionOf = (leader: Replica, { nodeId, replicaId }: ReplicaDescriptor): VoterCondition => {
       if (!deps.replicas.storeMonitor.isHealthy(nodeId)) return 'unhealthy'
-      return leader.isCaughtUp(replicaId) ? 'fit' : 'behind'
+      return leader.lag.isCaughtUp(replicaId) ? 'fit' : 'behind'
     }
     leaders.handle(ADD, (leader, { nodeId }) =>
       this.#step(leader, () =>
@@ -202,7 +202,7 @@ function isCaughtUp(leader: Replica, peer: ReplicaId): boolean {
   const progress = leader.core.progressOf(peer)
   if (progress?.state !== 'replicate') return false
   if (!progress.recentlyActive) leader.wake()
-  return progress.recentlyActive && leader.isCaughtUp(peer)
+  return progress.recentlyActive && leader.lag.isCaughtUp(peer)
 }
 
 function unhealthyTarget(rangeId: RangeId, nodeId: NodeId): CordilleraError {

@@ -18,7 +18,7 @@ function startStore(): {
     const core = { role, quiescent: false, hasReady: () => false, tick: () => ticks[role]++ }
     awake.replicas.add({
       core,
-      ageCommits() {},
+      lag: { ageCommits() {} },
       isIdle: false,
       requestsSinceTick: 0,
     } as unknown as Replica)
@@ -102,7 +102,7 @@ it('the restart of a follower costs one message per unchanged range', async () =
 
 it('a range quiesces without an absent follower, and reports it as behind until it returns', async () => {
   const { stores, on, awake, put } = await startQuiescent()
-  const caughtUp = () => on(1).map((leader) => leader.isCaughtUp(leader.replicaOn(3)))
+  const caughtUp = () => on(1).map((leader) => leader.lag.isCaughtUp(leader.replicaOn(3)))
   stores.isolate(3)
   await put()
   await stores.pass(300)
@@ -116,7 +116,7 @@ it('a range quiesces without an absent follower, and reports it as behind until 
 
 it('a returning node catches up a few hundred ranges at a time', async () => {
   const { stores, ranges, on, awake, put } = await startQuiescent(CAMPAIGNS_MAX + 40)
-  const behind = () => on(1).filter((leader) => !leader.isCaughtUp(leader.replicaOn(3))).length
+  const behind = () => on(1).filter((leader) => !leader.lag.isCaughtUp(leader.replicaOn(3))).length
   stores.isolate(3)
   for (const range of ranges) await put(range)
   await stores.pass(300)

@@ -44,7 +44,7 @@ export class AwakeGroupTicker {
       if (replica.requestsSinceTick === 0) this.#tryQuiesce(replica)
       replica.requestsSinceTick = 0
       if (mayCampaign || core.role === 'leader') core.tick()
-      replica.ageCommits()
+      replica.lag.ageCommits()
       if (core.hasReady()) replica.markDirty()
     }
     this.#wakeSome()

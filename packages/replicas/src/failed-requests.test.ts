@@ -6,8 +6,8 @@ it.each(['before', 'after'])('a replica that throws %s it has queued a request a
   const leader = await stores.untilLedBy(1)
   const range = stores.descriptors[1]!
   const replica = leader.replica(range.rangeId)!
-  const execute = replica.execute.bind(replica)
-  replica.execute = (request, reply) => {
+  const execute = replica.requests.execute.bind(replica.requests)
+  replica.requests.execute = (request, reply) => {
     if (when === 'after') execute(request, reply)
     throw new Error('a bug')
   }

@@ -68,8 +68,8 @@ export class LeadershipMover {
     if (running?.reason === reason && (running.to === to || reason === 'unhealthy')) return 'moving'
 
     // The transfer would block writes for an election timeout, and then fail.
-    if (target !== undefined && replica.isOverdue(to)) {
-      replica.awaitSuccessor(to)
+    if (target !== undefined && replica.lag.isOverdue(to)) {
+      replica.lag.awaitSuccessor(to)
       return 'paused'
     }
     if (target !== undefined && this.#shared.storeMonitor.wouldDecline(replica.descriptor, target)) return 'paused'
@@ -136,7 +136,7 @@ export class LeadershipMover {
         !this.drainingNodes.has(nodeId),
         isHealthy,
         replica.isResponsive(replicaId),
-        !replica.isOverdue(replicaId),
+        !replica.lag.isOverdue(replicaId),
         replicaId !== failed,
         replicaId === core.transferee,
       ]

@@ -127,7 +127,8 @@ describe('a frozen range', () => {
     const replies: RangeReply[] = []
     leader.proposeAdmin({ kind: 'freeze', version: 1, leftId: LEFT, attempt: ATTEMPT }, () => {})
     const next = { ...right, epoch: { version: 2, confVersion: 1 } }
-    for (const range of [right, next]) leader.execute(writeOf(range, 'y', 'too late'), (reply) => replies.push(reply))
+    for (const range of [right, next])
+      leader.requests.execute(writeOf(range, 'y', 'too late'), (reply) => replies.push(reply))
     await stores.until(() => replies.length === 2, 'answers')
     expect(replies).toMatchObject([{ reason: 'epoch-mismatch' }, { reason: 'epoch-mismatch' }])
     const held = stores.leaderOf(RIGHT)!.stateStore.get('y')

@@ -25,10 +25,11 @@ import { LeadershipConfirmer } from './reads/leadership-confirmer.js'
 import { MultiRangeGetHandler } from './reads/multi-range-get-handler.js'
 import { ReadyLoop } from './ready-loop.js'
 import { RecentGetTracker } from './recent-get-tracker.js'
-import type { Replica, ReplicaObserver, ReplicaRequest } from './replica.js'
+import type { Replica, ReplicaObserver } from './replica.js'
 import { ReplicaLifecycle } from './replica-lifecycle.js'
 import type { ReplicaQuarantine } from './replica-quarantine.js'
 import { ReplicaRegistry } from './replica-registry.js'
+import type { ReplicaRequest } from './replica-request-handler.js'
 import { SnapshotReceiver } from './snapshots/snapshot-receiver.js'
 import { REPAIR_BYTES_PER_SEC_MIN, SnapshotSender } from './snapshots/snapshot-sender.js'
 import { IntentBudget } from './store/intent-budget.js'
@@ -229,7 +230,7 @@ export class MultiRaftHost {
     else {
       abandonSilentLeader(replica)
       if (request.kind === 'write' && replica.core.role === 'leader') this.#write(replica, request, reply, user)
-      else replica.execute(request, reply)
+      else replica.requests.execute(request, reply)
     }
   }
 
@@ -256,7 +257,7 @@ export class MultiRaftHost {
     }
     this.#ticksUntilSessionCheck ||= SESSION_CHECK_TICKS
     const admitted = this.intents.admit(leader, request, reply, user)
-    if (admitted !== undefined) leader.execute(request, admitted)
+    if (admitted !== undefined) leader.requests.execute(request, admitted)
   }
 
   /** Caps the speed of outgoing snapshots. `voters` is the number that each range should have. */

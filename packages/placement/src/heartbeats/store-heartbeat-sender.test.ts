@@ -24,7 +24,7 @@ function startedHeartbeats(loads: Map<number, RequestRates>) {
     return {
       isClosed: false,
       isReadyLeader: true,
-      isCaughtUp: (): boolean => true,
+      lag: { isCaughtUp: (): boolean => true },
       descriptor: descriptorOf(rangeId),
       term: 1,
       replicaId: rangeId * 10,
@@ -106,7 +106,7 @@ it('notices a write to a range that has quiesced again, but does not measure it 
   await send()
   sizeOf.mockClear()
   replicas[0]!.core.appliedIndex += 1
-  replicas[0]!.isCaughtUp = () => false
+  replicas[0]!.lag.isCaughtUp = () => false
   replicas[1]!.core.appliedIndex += 100
   expect((await send()).ranges).toMatchObject([{ descriptor: { rangeId: 2 }, behind: [1] }])
   expect(sizeOf.mock.calls).toEqual([[replicas[1]!.descriptor]])

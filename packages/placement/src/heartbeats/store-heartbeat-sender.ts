@@ -257,7 +257,7 @@ export class StoreHeartbeatSender {
       ...(steady ?? NO_RATES),
       loadMaxPerSec: load.maxOf(descriptor.rangeId),
       unchangedMs: Math.max(0, clock.now() - versionSinceMs),
-      behind: descriptor.replicas.flatMap(({ replicaId, nodeId }) => (replica.isCaughtUp(replicaId) ? [] : nodeId)),
+      behind: descriptor.replicas.flatMap(({ replicaId, nodeId }) => (replica.lag.isCaughtUp(replicaId) ? [] : nodeId)),
       ...(loadSplit && { loadSplit }),
     }
   }

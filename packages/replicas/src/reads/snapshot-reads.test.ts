@@ -243,7 +243,7 @@ describe.each(KINDS)("a client's %s at a future snapshot", (kind) => {
     const { stores, oracle, range, lock, replica, requestOf, ask } = await open()
     if (isLocked) await stores.execute(lock)
     stores.lookUpOutcome = async (_, at) => {
-      replica().execute(
+      replica().requests.execute(
         { kind: 'outcome', rangeId: RANGE, epochVersion: 1, at, primaryKey: KEY, transaction },
         () => {},
       )

@@ -21,6 +21,6 @@ export function shrinkDedupTables(replicas: readonly Replica[], budget: IntentBu
     const step = { step: 'evict', bytesMax: Math.floor(partBytes / 2) } as const
     const block = new WriteBlockBuilder(epoch.version).transact(0, start, step).take()
     // If this fails, the next check tries again.
-    replica.execute({ kind: 'write', rangeId, count: 1, block }, () => {})
+    replica.requests.execute({ kind: 'write', rangeId, count: 1, block }, () => {})
   }
 }

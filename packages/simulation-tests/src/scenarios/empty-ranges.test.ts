@@ -45,7 +45,7 @@ test('a count asks again for a page that timed out while it was ahead', async ()
   const late = replicas.filter(({ descriptor }) => spanContains(descriptor, keyIn(100)))
   const { clock } = cluster
   // Each deadline is short until the range has been asked, and it ignores that request.
-  const spies = late.map((replica) => vi.spyOn(replica, 'execute').mockImplementation(() => {}))
+  const spies = late.map((replica) => vi.spyOn(replica.requests, 'execute').mockImplementation(() => {}))
   let wasAsked = false
   const nextDeadlineMs = (): number => {
     wasAsked ||= spies.some(({ mock }) => mock.calls.length > 0)
@@ -73,7 +73,7 @@ test('a count adds up the same span under each prefix', async () => {
 test('a silent range after the last key of a page does not delay it', async () => {
   const silent = cluster.machines
     .flatMap(({ replicas }) => replicas.filter(({ descriptor }) => descriptor.start > keyIn(75)))
-    .map((replica) => vi.spyOn(replica, 'execute').mockImplementation(() => {}))
+    .map((replica) => vi.spyOn(replica.requests, 'execute').mockImplementation(() => {}))
   expect((await scan({ limit: 1 })).entries).toHaveLength(1)
   expect(silent.some(({ mock }) => mock.calls.length > 0)).toBe(true)
   for (const spy of silent) spy.mockRestore()
