@@ -22,9 +22,9 @@ beforeEach(async () => {
     'rpc',
     {
       'src/index.ts':
-        "import { one } from '@cordillera/base'\nimport { pack } from 'msgpackr'\nexport * from './two.js'\n",
+        "import { one } from '@cordillera/base'\nimport { pack } from 'msgpackr'\nexport { two } from './two.js'\n",
       'src/two.ts': "// Math.random would be wrong here\nexport const two = 'Math.random() in words'\n",
-      'src/two.test.ts': "import { test } from 'vitest'\nimport { two } from './two.js'\n",
+      'src/two.test.ts': "import { test } from 'vitest'\nimport { two } from './index.js'\n",
     },
     { '@cordillera/base': '1.0.0', msgpackr: '^2' },
   )
@@ -175,6 +175,9 @@ describe('sources', () => {
     ['name', 'packages/rpc/src/string-utils.ts', ''],
     ['name', 'packages/rpc/src/common/text.ts', ''],
     ['name', 'tools/helpers.mjs', ''],
+    ['export-all', 'packages/rpc/src/index.ts', "export * from './two.js'"],
+    ['export-all', 'packages/rpc/src/index.ts', "export type * from './two.js'"],
+    ['export-unused', 'packages/rpc/src/index.ts', "export { two as three } from './two.js'"],
     ['name', 'packages/rpc/src/two.ts', 'export class FrameManager {}'],
   ]
   test.each(planted)('%s in %s: %s', async (rule, path, text) => {

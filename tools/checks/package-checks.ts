@@ -5,6 +5,7 @@ import {
   ADD_ON_FORMAT,
   bannedNames,
   IMPURE,
+  inferredExports,
   mayImport,
   PUBLISHED,
   packageName,
@@ -28,6 +29,7 @@ export function* checkRepository(repository: Repository): Generator<Problem> {
     yield* checkImports(one)
     yield* checkWalls(one)
     yield* checkUnusedDependencies(one)
+    yield* checkIndex(one, repository)
     for (const file of one.files) yield* checkText(file, `packages/${one.directory}/${file.path}`, one.directory)
   }
   for (const file of repository.otherFiles) yield* checkText(file, file.path, undefined)
@@ -147,6 +149,29 @@ function* checkUnusedDependencies({ directory, manifest, files }: Package) {
   const mustBeImported = directory === PUBLISHED ? declared.filter(tryPackageDirectory) : declared
   for (const name of mustBeImported.filter((one) => !shipped.has(one))) {
     yield { rule: 'dependency-unused', at, detail: `${name} is declared but no published file imports it` }
+  }
+}
+
+/** An index names its exports, so that a new one shows in review, and each must have a user. */
+function* checkIndex({ directory, files }: Package, repository: Repository) {
+  const index = withoutComments(files.find(({ path }) => path === 'src/index.ts')?.text ?? '')
+  const at = `packages/${directory}/src/index.ts`
+  for (const line of linesWith(index, /\bexport (?:type )?\* from\b/)) {
+    yield { rule: 'export-all', at: `${at}:${line}`, detail: 'name each export' }
+  }
+  if (directory === PUBLISHED) return
+  const mention = new RegExp(`${packageName(directory)}'|\\b${directory}/(?:src|dist)/index\\b`)
+  const users = [
+    ...[...repository.packages.flatMap((one) => one.files), ...repository.otherFiles].filter(({ text }) =>
+      mention.test(text),
+    ),
+    ...files.filter(({ text }) => /'\.[./]*\/index\.js'/.test(text)),
+  ]
+  const words = new Set([...inferredExports, ...users.flatMap(({ text }) => text.match(/\w+/g) ?? [])])
+  for (const [list] of index.matchAll(/(?<=\bexport (?:type )?\{)[^}]*\}/g)) {
+    for (const [name] of list.matchAll(/\w+(?=\s*[,}])/g).filter(([word]) => !words.has(word))) {
+      yield { rule: 'export-unused', at, detail: `no package, tool or test imports ${name} from here` }
+    }
   }
 }
 

@@ -63,3 +63,6 @@ export function tryPackageDirectory(name: string) {
 
 /** Words that are too vague for the name of a file or folder. */
 export const bannedNames = ['util', 'utils', 'helper', 'helpers', 'common', 'manager', 'shared']
+
+/** Types that no source imports, but that the compiler writes into other packages' declarations. */
+export const inferredExports = ['MergeState']

@@ -35,7 +35,9 @@ export function readRepository(root: string) {
     tsconfig: readJson<Tsconfig>(join(root, 'tsconfig.json')),
     readmes: listPages(root, '').map((path) => readPage(root, path)),
     packages: directories.map((directory) => readPackage(packagesDir, directory)),
-    otherFiles: ['tools', 'bench', 'test'].flatMap((name) => readSources(join(root, name), name)),
+    otherFiles: ['tools', 'bench', 'test', 'packages/raft-core/examples'].flatMap((name) =>
+      readSources(join(root, name), name),
+    ),
   }
 }
 

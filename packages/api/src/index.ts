@@ -1,14 +1,151 @@
-export * from './access.js'
-export * from './cluster.js'
-export * from './demo.js'
-export * from './doctor.js'
-export * from './history.js'
-export * from './keys.js'
-export * from './locks.js'
-export * from './operators.js'
-export * from './overview.js'
-export * from './parameters.js'
-export * from './problem.js'
-export * from './rebalance.js'
-export * from './settings.js'
-export * from './upgrade.js'
+export {
+  ACCESS_ACTIONS,
+  type AccessChanged,
+  AccessChangedSchema,
+  type AccessCommand,
+  AccessCommandSchema,
+  type AccessInfo,
+  AccessSchema,
+  type Whoami,
+  WhoamiSchema,
+} from './access.js'
+export {
+  type ClusterInfo,
+  ClusterSchema,
+  type DiskUse,
+  type NodeInfo,
+  NodeSchema,
+  type NodeState,
+  NodesSchema,
+  type RangeFilter,
+  type RangeInfo,
+  type RangeList,
+  type RangeReplicaInfo,
+  RangeSchema,
+  type RangesPage,
+  RangesQuery,
+  RangesSchema,
+  WeightBody,
+} from './cluster.js'
+export type { DemoState, TourState } from './demo.js'
+export { type Diagnosis, DiagnosisSchema, type Finding, type JoinStatus } from './doctor.js'
+export {
+  type Heat,
+  HeatSchema,
+  HistoryQuery,
+  type MetricHistory,
+  MetricHistorySchema,
+  MetricsQuery,
+  type NodeHistory,
+  type Traffic,
+  TrafficSchema,
+} from './history.js'
+export {
+  type CountAnswer,
+  CountQuery,
+  CountSchema,
+  EntrySchema,
+  GET_MANY_KEYS_MAX,
+  GetManyBody,
+  GetManyQuery,
+  GetManySchema,
+  type Keyspaces,
+  KeyspacesSchema,
+  type ScanAnswer,
+  ScanQuery,
+  ScanSchema,
+  WatchLineSchema,
+  WatchQuery,
+} from './keys.js'
+export {
+  AcquireQuery,
+  type BrokenLock,
+  BrokenLockSchema,
+  type GrantedLock,
+  GrantedLockSchema,
+  type LockInfo,
+  type LockList,
+  LockListQuery,
+  LockListSchema,
+  LockQuery,
+  LockSchema,
+  ReleaseQuery,
+} from './locks.js'
+export {
+  type ConfirmedRange,
+  DecommissionQuery,
+  ExplanationSchema,
+  ForceQuery,
+  HashesSchema,
+  HashQuery,
+  type LostRanges,
+  LostRangesQuery,
+  LostRangesSchema,
+  MergeBody,
+  NODE_COMMANDS,
+  type NodeCommand,
+  OperatorAnswerSchema,
+  type OperatorGoal,
+  type OperatorInfo,
+  type OperatorRequest,
+  OperatorSchema,
+  OperatorsSchema,
+  type RangeDecision,
+  type RangeExplanation,
+  type RangeHashes,
+  RecoverBody,
+  RecoveriesSchema,
+  RecoveryBody,
+  type RecoveryOutcome,
+  ReplicasBody,
+  ScatterBody,
+  ScatterQuery,
+  ScatterSchema,
+  type ScrubInfo,
+  ScrubSchema,
+  SplitBody,
+  SplitQuery,
+  TransferLeaderBody,
+  WaitQuery,
+} from './operators.js'
+export { type Overview, type OverviewNode, type OverviewRanges, OverviewSchema, type RangeState } from './overview.js'
+export {
+  type AdminEncoding,
+  Count,
+  CursorSchema,
+  EncodingSchema,
+  ExpiresAtSchema,
+  HashedSchema,
+  IncrementSchema,
+  type Info,
+  KeyspaceSchema,
+  PAGE_ENTRIES_MAX,
+  StrictObject,
+  TIMEOUT_MS_MAX,
+  TimeoutSchema,
+  TtlSchema,
+  WhileSchema,
+} from './parameters.js'
+export { type Problem, ProblemSchema } from './problem.js'
+export {
+  PauseRequestSchema,
+  type PauseState,
+  PauseStateSchema,
+  type RebalanceBlocker,
+  type RebalanceCopy,
+  type RebalanceNode,
+  type RebalancePlan,
+  type RebalancePlanRequest,
+  RebalancePlanRequestSchema,
+  RebalancePlanSchema,
+  type RebalanceStatus,
+  RebalanceStatusSchema,
+} from './rebalance.js'
+export {
+  ChosenSettingsSchema,
+  type ClusterSettings,
+  ClusterSettingsSchema,
+  type SettingsPatch,
+  SettingsPatchSchema,
+} from './settings.js'
+export { type UpgradeInfo, UpgradeSchema } from './upgrade.js'

@@ -1,7 +1,7 @@
 /** Backups, restores and change logs, without I/O. See the README. */
 
 export { BackupJobContext, type JobProgress } from './backup-job-context.js'
-export { type Backup, listBackups, noBackups, type PointInTime, periodsOf, verifyBackups } from './catalog.js'
+export { listBackups, noBackups, type PointInTime, periodsOf, verifyBackups } from './catalog.js'
 export { type CreatedBackup, createBackup } from './create.js'
 export { type CallEtcd, openEtcdSource } from './etcd-source.js'
 export { type FollowEvent, followChanges } from './follow.js'

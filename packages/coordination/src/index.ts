@@ -1,7 +1,7 @@
 /** Sessions, locks and elections. See the README. */
 export { CoordinationClient, LeaseSession } from './coordination-client.js'
 export { CoordinationStore, type LockMemory, mayRepeat } from './coordination-store.js'
-export * from './limits.js'
+export { LOCK_VALUE_BYTES_MAX, renewalMs, SESSION_TTL_MS, safeMs } from './limits.js'
 export {
   breakLock,
   byToken,

@@ -1,10 +1,47 @@
-export * from './call.js'
-export * from './errors.js'
+export { type Call, type Caller, type CountBytes, type EtcdBudget, etcdBudgetOf } from './call.js'
+export { EtcdError, etcdError, Status, toEtcdError } from './errors.js'
 export type { EtcdNode } from './etcd-backend.js'
 export { EtcdGateway } from './gateway.js'
 export type { ListResponse } from './kv/large-list.js'
-export * from './messages.js'
-export * from './rows.js'
+export {
+  AlarmAction,
+  Compare,
+  CompareResult,
+  CompareTarget,
+  Event,
+  EventType,
+  type KeyRange,
+  KeyValue,
+  LeaseRequest,
+  PutRequest,
+  RangeRequest,
+  RangeResponse,
+  RequestOp,
+  Response,
+  ResponseOp,
+  SortOrder,
+  SortTarget,
+  TxnRequest,
+  TxnResponse,
+  WatchCreateRequest,
+  WatchFilter,
+  WatchRequest,
+  WatchResponse,
+} from './messages.js'
+export {
+  attachedRow,
+  attachedRows,
+  BOOKMARK_ROWS,
+  COMPACTED_ROW,
+  clientKey,
+  ELECTED_ROW,
+  encodeNumber,
+  FIRST_ROW,
+  LEASE_ROWS,
+  leaseRow,
+  renewedRow,
+  storedKey,
+} from './rows.js'
 export type { WatchSink } from './watch/watch-response-sender.js'
 export type { WatchStream } from './watch/watch-stream.js'
 export { encodeFrame, GrpcFrameReader } from './wire/grpc-frames.js'

@@ -1,7 +1,7 @@
 export { isGreeting } from './clients/client-messages.js'
 export { ClusterClient } from './clients/cluster-client.js'
 export { loadClusterClient } from './clients/load-client.js'
-export * from './config.js'
+export type { BootstrapConfig, Diagnostics, NodeConfig, NodePlatform } from './config.js'
 export { CordilleraNode } from './cordillera-node.js'
 export { describeShortage, tryOutOfMemory } from './doctor/memory-checks.js'
 export { DamageHistory } from './health-stats/damage-history.js'
@@ -12,7 +12,7 @@ export type {
   MemoryReport,
   MemoryUse,
 } from './health-stats/health-stats-report.js'
-export { decodeIdentity, IDENTITY_FILE, readIdentity, readProtocol, writeIdentity } from './joining/identity.js'
+export { decodeIdentity, IDENTITY_FILE, readIdentity, readProtocol } from './joining/identity.js'
 export { BOOTSTRAP_LISTEN_MS, bootstrapConfigFromList } from './joining/join-list.js'
 export { NODE_METRICS } from './metrics/metric-list.js'
 export { NodeHealth } from './node-health.js'

@@ -1,13 +1,22 @@
-export { InvariantViolation, type LogIndex, NONE, type ReplicaId, SeededRandom, type Term } from '@cordillera/base'
+export { type LogIndex, type ReplicaId, SeededRandom, type Term } from '@cordillera/base'
 export type { ConfChangeRefusal } from './conf-change.js'
-export * from './configuration.js'
-export * from './entry.js'
-export * from './log-reader.js'
+export { type ConfChangeStep, type Configuration, changeConfiguration, isJoint, leaveJoint } from './configuration.js'
+export {
+  decodeEntry,
+  ENTRY_HEADER_BYTES,
+  type Entry,
+  EntryType,
+  entryPayload,
+  entryProtocol,
+  isConfChange,
+  matchesHeader,
+  sealEntry,
+  withHeaderRoom,
+} from './entry.js'
+export type { LogReader } from './log-reader.js'
 export { MemoryLog } from './memory-log.js'
-export * from './message.js'
-export { defaultRaftLimits, type RaftOptions } from './options.js'
-export type { ProgressStatus } from './progress.js'
+export type { AppendRequest, Message } from './message.js'
+export { defaultRaftLimits } from './options.js'
 export { isQuorum } from './quorum.js'
-export * from './raft-group.js'
-export * from './ready.js'
-export type { SnapshotMetadata } from './snapshot-restore.js'
+export { type ProposeResult, RaftGroup } from './raft-group.js'
+export type { HardState, Ready } from './ready.js'

@@ -1,5 +1,6 @@
 /** The parts that run a node on a real machine. See the README. */
-export { type Address, formatAddress, tryParseAddress } from '@cordillera/rpc'
+
+export { formatAddress, tryParseAddress } from '@cordillera/rpc'
 export {
   type CacheSizes,
   EMBEDDED_MEMORY_MIB,
