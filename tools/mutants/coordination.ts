@@ -43,7 +43,7 @@ export const coordinationMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/range-batch.ts',
     find: "last.step === 'add' ? 0",
     put: "last.step === 'touch' ? 0",
-    test: 'packages/router/src/router.test',
+    test: 'packages/router/src/router-outcomes.test',
   },
   {
     name: 'scan-grants-an-ended-entry',

@@ -32,7 +32,7 @@ export const dedupMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/range-batch.ts',
     find: '(outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)',
     put: '(outcome === OUTCOME_FORGOTTEN && this.attempts > 0)',
-    test: 'packages/router/src/router.test',
+    test: 'packages/router/src/router-outcomes.test',
   },
   {
     name: 'idempotency-record-removed-too-early',

@@ -180,7 +180,7 @@ export const mutants: readonly Mutant[] = [
     file: 'packages/storage/src/state/flush/memtable-flusher.ts',
     find: 'await catalog.write(batch, [...records, ...tombstones], writer)',
     put: 'await catalog.write(this.#deps.engine.batch(), [...records, ...tombstones], writer)\n      await batch.write()',
-    test: 'packages/storage/src/state/state-store.test',
+    test: 'packages/storage/src/state/state-store-flush.test',
     title: 'is atomic despite a power failure',
   },
   {
@@ -344,7 +344,7 @@ export const mutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/refusals.ts',
     find: "const isUnknown = batch.kind === 'write' && (batch.state === 'in-flight' || batch.mayBeProposed)",
     put: "const isUnknown = batch.kind === 'write' && batch.count === -1",
-    test: 'packages/router/src/router.test',
+    test: 'packages/router/src/router-outcomes.test',
     profile: 'swarm',
   },
   {

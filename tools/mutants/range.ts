@@ -8,7 +8,7 @@ export const rangeMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/route-decision.ts',
     find: "(outcome.reason === 'epoch-mismatch' && !isRouteStale)",
     put: '(isRouteStale && !isRouteStale)',
-    test: 'packages/router/src/router.test.ts',
+    test: 'packages/router/src/router-range-changes.test',
     title: 'an epoch mismatch without newer descriptors',
   },
   {
@@ -17,7 +17,7 @@ export const rangeMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/request-dispatcher.ts',
     find: 'descriptor?.start ?? cache.missingBelow(end)',
     put: "end ?? ''",
-    test: 'packages/router/src/router.test.ts',
+    test: 'packages/router/src/router-range-changes.test',
     title: 'a reverse scan looks up',
   },
   {

@@ -37,7 +37,7 @@ export const regressionMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/route-decision.ts',
     find: "return outcome.reason === 'no-range' || (",
     put: 'return (',
-    test: 'packages/router/src/router.test.ts',
+    test: 'packages/router/src/router-range-changes.test',
     title: 'is reported as lost',
   },
   {

@@ -48,7 +48,7 @@ export const slowReadMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/range-batch.ts',
     find: "readonly lane = 'bulk'",
     put: "readonly lane = 'point'",
-    test: 'packages/router/src/router.test',
+    test: 'packages/router/src/router-reads.test',
   },
   {
     name: 'recent-read-walks-history',
@@ -72,7 +72,7 @@ export const slowReadMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/request-dispatcher.ts',
     find: 'live > 0 && Number.isFinite(nowMs)',
     put: 'false',
-    test: 'packages/router/src/router.test',
+    test: 'packages/router/src/router-reads.test',
   },
   {
     name: 'timeouts-end-the-probe',
@@ -80,7 +80,7 @@ export const slowReadMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/request-dispatcher.ts',
     find: ' || route.leader.probedNode',
     put: '',
-    test: 'packages/router/src/router.test',
+    test: 'packages/router/src/router-outcomes.test',
     title: 'a probe whose callers',
   },
   {
@@ -89,7 +89,7 @@ export const slowReadMutants: readonly Mutant[] = [
     file: 'packages/router/src/dispatch/request-dispatcher.ts',
     find: '!this.#largeValueKeys.has(key)',
     put: 'true',
-    test: 'packages/router/src/router.test',
+    test: 'packages/router/src/router-reads.test',
   },
   {
     name: 'crowded-scans-queue-for-ever',
@@ -105,7 +105,7 @@ export const slowReadMutants: readonly Mutant[] = [
     file: 'packages/storage/src/state/flush/memtable-flusher.ts',
     find: 'pausedAtMs < this.#urgentSliceEndsMs',
     put: 'false',
-    test: 'packages/storage/src/state/state-store.test',
+    test: 'packages/storage/src/state/state-store-flush.test',
   },
   {
     name: 'flush-fetches-from-a-fast-engine',
@@ -113,6 +113,6 @@ export const slowReadMutants: readonly Mutant[] = [
     file: 'packages/storage/src/state/flush/memtable-flusher.ts',
     find: 'const { isSlow } = engine',
     put: 'const isSlow = true',
-    test: 'packages/storage/src/state/state-store.test',
+    test: 'packages/storage/src/state/state-store-expiry.test',
   },
 ]
