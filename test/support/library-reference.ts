@@ -15,6 +15,10 @@ interface Declaration {
 export function libraryReference(): string {
   const declarations = new Map<string, Declaration>()
   for (const file of readdirSync(TYPES).filter((name) => name.endsWith('.d.ts'))) readDeclarations(file, declarations)
+  // Readers look for these methods on the database, after its properties.
+  const { members } = declarations.get('Cordillera')!
+  const shared = declarations.get('SharedMethods')!.members.splice(0)
+  members.splice(members.findLastIndex(({ name }) => name.startsWith('get ')) + 1, 0, ...shared)
   const shown = new Set<string>()
   const mentioned = new Set<string>()
 

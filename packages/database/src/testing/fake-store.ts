@@ -11,8 +11,9 @@ import {
 } from '@cordillera/ranges'
 import type { CountPlan, WatchItem, WatchPlan } from '@cordillera/router'
 import { expect, onTestFinished } from 'vitest'
-import { type Cordillera, createDatabase, type DatabaseOptions } from '../database.js'
+import { type Cordillera, createDatabase } from '../database.js'
 import type { DatabaseDeps } from '../database-deps.js'
+import type { DatabaseOptions } from '../options/database-options.js'
 import type {
   BatchOptions,
   Call,
