@@ -35,10 +35,16 @@ export interface NodeGetQueuesDeps {
 }
 
 /**
- * Sends the gets of all ranges that a node leads as one request (decision 0010).
+ * Sends the gets of all ranges that a node leads as one request.
  *
  * It never fails a get, and never looks for a leader. It hands a get over to its range's own queue
  * if the node defers it, refuses the request or no longer leads, and when its deadline has passed.
+ * That is the lane of snapshot reads, which has the retries and the errors. A get starts there if
+ * its leader is unknown, its range is the system range, or its value was large before.
+ *
+ * A range with a lost or slow quorum can delay the gets of other ranges by about 10 ms, or 50 ms
+ * if the router is busy. With large replies it blocks the queue for up to two ticks, until the node
+ * defers its gets.
  */
 export class NodeGetQueues {
   /** The requests that wait or are in flight, oldest first. */

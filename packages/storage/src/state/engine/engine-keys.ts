@@ -21,7 +21,7 @@ import type { BoundedSpan } from './state-engine.js'
  * | `x` + expiry + key | empty; see `ExpiryIndex` |
  *
  * No column sorts before the data. Every batch has small rows, and with some on each side, each new
- * LevelDB table would overlap all others (decisions 0012 and 0014).
+ * LevelDB table would overlap all others (decision 0012).
  *
  * Data keys contain no replica id, so a split moves nothing. Escaping turns `\x00` into `\x00\xff`
  * and appends `\x00\x01`. This preserves order, and no escaped key is a prefix of another.
