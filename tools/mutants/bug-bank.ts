@@ -122,24 +122,23 @@ function tryMutants<Failure extends { text: string }>(findFailure: (mutant: Muta
  */
 function runTests(paths: string[], titles: string[]) {
   const pattern = titles.map((title) => `(?:${RegExp.escape(title)})`).join('|')
+  const reportFile = join(copy, 'report.json')
+  // If vitest crashes, the previous mutant's report must not be read.
+  rmSync(reportFile, { force: true })
   const args = [
     'run',
     '--config',
     'tools/vitest/unit.config.ts',
     '--reporter=json',
+    `--outputFile=${reportFile}`,
     '--bail=1',
     '-t',
     pattern,
     ...paths,
   ]
   const env = { ...process.env, CORDILLERA_SHRINK: 'false' }
-  const { stdout } = spawnSync(join(root, 'node_modules/.bin/vitest'), args, {
-    cwd: copy,
-    env,
-    encoding: 'utf8',
-    maxBuffer: 1 << 28,
-  })
-  const report: JsonTestResults = JSON.parse(stdout.slice(stdout.indexOf('{')))
+  spawnSync(join(root, 'node_modules/.bin/vitest'), args, { cwd: copy, env, stdio: 'ignore' })
+  const report: JsonTestResults = JSON.parse(readFileSync(reportFile, 'utf8'))
   return report.testResults.flatMap(({ name, assertionResults }) =>
     assertionResults.map(({ fullName: title, status, failureMessages, duration }) => {
       const path = relative(copy, name)
