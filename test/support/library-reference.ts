@@ -17,7 +17,7 @@ export function libraryReference(): string {
   for (const file of readdirSync(TYPES).filter((name) => name.endsWith('.d.ts'))) readDeclarations(file, declarations)
   // Readers look for these methods on the database, after its properties.
   const { members } = declarations.get('Cordillera')!
-  const shared = declarations.get('SharedMethods')!.members.splice(0)
+  const shared = declarations.get('KeyValueMethods')!.members.splice(0)
   members.splice(members.findLastIndex(({ name }) => name.startsWith('get ')) + 1, 0, ...shared)
   const shown = new Set<string>()
   const mentioned = new Set<string>()

@@ -12,7 +12,7 @@ import type { Mirror } from './watches/mirror.js'
 import type { DatabaseWatch } from './watches/watch.js'
 import type { MirrorOptions, WatchOptions } from './watches/watch-options.js'
 
-/** The methods of {@link SharedMethods} that `abstract-level` does not have. */
+/** The methods of {@link KeyValueMethods} that `abstract-level` does not have. */
 export const ADDED_METHODS = [
   'getEntry',
   'update',
@@ -27,7 +27,7 @@ export const ADDED_METHODS = [
 ] as const
 
 /** The methods that `Cordillera` and `Sublevel` have in common. See `Cordillera`. */
-export interface SharedMethods<KDefault, VDefault> extends TypedLevel<KDefault, VDefault> {
+export interface KeyValueMethods<KDefault, VDefault> extends TypedLevel<KDefault, VDefault> {
   /**
    * Like `get`, but also returns the version, for use as `ifVersion` in a later write. Returns
    * undefined for an absent key.
