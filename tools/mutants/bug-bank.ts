@@ -53,9 +53,9 @@ function catchByTests() {
   )
   const [paths, titles] = [catches.map(({ path }) => path), catches.map(({ title }) => title)]
   const results = catches.length === 0 ? [] : runTests(paths, titles)
-  const passed = results.filter(({ status }) => status === 'passed').map(({ title }) => title)
+  const passed = results.filter(({ status }) => status === 'passed').map(({ fullName }) => fullName)
   const failure =
-    results.find(({ status }) => status === 'failed') ?? catches.find(({ title }) => !passed.includes(title))
+    results.find(({ status }) => status === 'failed') ?? catches.find(({ fullName }) => !passed.includes(fullName))
   if (failure !== undefined) throw new Error(`A test does not pass even without a mutant: ${failure.text}`)
   return catches.length
 }
@@ -118,7 +118,8 @@ function tryMutants<Failure extends { text: string }>(findFailure: (mutant: Muta
 
 /**
  * Runs the tests whose names contain one of the titles, until one fails. A result's text has the
- * failure's message, which shows if the test merely ran out of time.
+ * failure's message, which shows if the test merely ran out of time. Its `fullName` is no title to
+ * search for, because the report and the filter of vitest join the names of suites differently.
  */
 function runTests(paths: string[], titles: string[]) {
   const pattern = titles.map((title) => `(?:${RegExp.escape(title)})`).join('|')
@@ -140,10 +141,16 @@ function runTests(paths: string[], titles: string[]) {
   spawnSync(join(root, 'node_modules/.bin/vitest'), args, { cwd: copy, env, stdio: 'ignore' })
   const report: JsonTestResults = JSON.parse(readFileSync(reportFile, 'utf8'))
   return report.testResults.flatMap(({ name, assertionResults }) =>
-    assertionResults.map(({ fullName: title, status, failureMessages, duration }) => {
+    assertionResults.map(({ title, fullName, status, failureMessages, duration }) => {
       const path = relative(copy, name)
       const message = failureMessages?.[0]?.split('\n')[0]?.slice(0, 100)
-      return { path, title, status, text: `${path}; ${title}; ${message} (${Math.round(duration ?? 0)} ms)` }
+      return {
+        path,
+        title,
+        fullName,
+        status,
+        text: `${path}; ${fullName}; ${message} (${Math.round(duration ?? 0)} ms)`,
+      }
     }),
   )
 }
