@@ -15,8 +15,8 @@ const TIMEOUT_MS = 180_000 * SCALE
 function compare(target: Target, runs: number): Promise<void> {
   const property = fc.property(programs, (program) => compareWithModel(target, program))
   // The time limit ends the shrinking of a failed program, so that the test can still print it.
-  const limit = { interruptAfterTimeLimit: TIMEOUT_MS * 0.8, markInterruptAsFailure: true }
-  return fc.assert(property, { numRuns: runs * SCALE, ...limit })
+  const limit = fc.interruptAfterTimeLimit(TIMEOUT_MS * 0.8, { failOnInterrupt: true })
+  return fc.assert(property, { numRuns: runs * SCALE, plugins: [limit] })
 }
 
 test('open() agrees with the model', { timeout: TIMEOUT_MS }, async () => {
