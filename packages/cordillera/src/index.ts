@@ -1,4 +1,8 @@
 /** The public API. `exports.test.ts` pins this list. The command starts in `cli/main.ts`. */
+import { checkNodeVersion } from './library/check-node-version.js'
+
+checkNodeVersion()
+
 export type { ErrorCode } from '@cordillera/base'
 export {
   type AddOperation,

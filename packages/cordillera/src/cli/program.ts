@@ -19,6 +19,7 @@ import {
   version,
 } from '@cordillera/runtime'
 import { Command, CommanderError, Option } from 'commander'
+import { checkNodeVersion } from '../library/check-node-version.js'
 import { addCertCommands } from './access/cert-commands.js'
 import { checkArguments } from './argument-checks.js'
 import { addBackupCommands } from './backup/backup-program.js'
@@ -45,6 +46,7 @@ export async function runProgram(args: readonly string[], rawIo: CommandIo): Pro
   const io = escapingIo(rawIo)
   const program = buildProgram(io)
   try {
+    checkNodeVersion()
     // This comes before parsing, which would stop at a flag of `kv import`.
     if (args[0] === 'import') refuseFileSource(args[1])
     showHelpOfBareGroup(program, args)
