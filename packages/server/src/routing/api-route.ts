@@ -1,3 +1,4 @@
+import { finished } from 'node:stream'
 import { StrictObject } from '@cordillera/api'
 import { badRequest, CordilleraError, type ErrorCode, type MemoryReservation } from '@cordillera/base'
 import { withoutTokens } from '@cordillera/ranges'
@@ -127,6 +128,10 @@ function addRoute(app: FastifyInstance, route: ApiRoute, { clock, memoryOf, logi
     handler: (request, reply) => {
       const memory = memoryOf(request.raw.socket, audience === 'user' ? 'http' : 'admin')
       reply.raw.once('close', () => memory.cancelWaits())
+      // A route that returns `reply` waits for it. Fastify's own `then` never settles once the client
+      // has left, so the route would keep its memory for good.
+      // biome-ignore lint/suspicious/noThenProperty: a reply is a thenable already
+      reply.then = (fulfilled) => (reply.sent ? fulfilled() : void finished(reply.raw, () => fulfilled()))
       // Work goes on if its client leaves, so it keeps its memory.
       return serve(request, reply, memory).finally(() => closingWith(reply.raw, memory))
     },
