@@ -48,7 +48,12 @@ async function destroyed(
       lifecycle: { destroy: async ({ replicaId }: { replicaId: number }) => void gone.push(replicaId) },
     },
     stateStore: { replicas: new Map([[103, state]]), replicaRecords: { mayCreate: (id: number) => id !== 103 } },
-    finder: { fetchDurable: async () => [], findHolder: async () => holder, refresh: async () => {} },
+    finder: {
+      fetchDurable: async () => [],
+      findHolder: async () => holder,
+      newestOrAbsent: async (id: number) => (id === holder.rangeId ? holder : undefined),
+      refresh: async () => {},
+    },
     router: { descriptorOf: () => undefined },
     logger: silentLogger,
     replicaChanger: { replace: async () => {} },

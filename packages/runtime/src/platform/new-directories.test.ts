@@ -12,7 +12,8 @@ import { FileSystemDisk, makeDirectory } from './file-system-disk.js'
 
 vi.mock('node:fs', { spy: true })
 vi.mock('node:fs/promises', { spy: true })
-const { open } = await vi.importActual<typeof files>('node:fs/promises')
+// The spy replaces the function in the module itself, so this must run first.
+const { open } = vi.hoisted(() => ({ ...process.getBuiltinModule('node:fs/promises') }))
 
 let root: string
 /** The entries that each directory had at its last sync, by its path from `root`. */

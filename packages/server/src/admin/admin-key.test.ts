@@ -41,8 +41,10 @@ it.each([
 ])('every route reads %s in the encoding %s', async (text, encoding, prefix) => {
   const key = `default\0${prefix}`
   const { calls } = await send(text, encoding)
-  expect(calls).toMatchObject([{ key }, { keys: [key] }, { span: { start: key } }, { key }, { prefix }, { prefix }])
-  expect((calls[4] as { wholeParts?: boolean }).wholeParts).toBe(encoding === 'tuple' || undefined)
+  const span = { start: key }
+  // A scatter of a prefix also lists its ranges, to see whether it holds anything.
+  expect(calls).toMatchObject([{ key }, { keys: [key] }, { span }, { span }, { key }, { prefix }, { prefix }])
+  expect((calls[5] as { wholeParts?: boolean }).wholeParts).toBe(encoding === 'tuple' || undefined)
 })
 
 it.each([

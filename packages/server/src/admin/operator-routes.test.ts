@@ -270,7 +270,7 @@ describe('bodies', () => {
     ['/ranges/2/replicas', '{}', 'the body must have at least one of add, remove'],
     ['/ranges/2/replicas', '{"add":1,"remove":1}', 'add and remove must be different nodes'],
     ['/ranges/2/split', '{"key":7}', 'key must be a string, not 7'],
-    ['/ranges/2/merge', '{"with":3}', 'unknown member "with"; allowed members: version'],
+    ['/ranges/2/merge', '{"with":3}', 'unknown member "with"; allowed members: version, rightVersion'],
     ['/nodes/2/drain', '0', 'the body must be a JSON object, not 0'],
     ['/ranges/2/recover', '{"acceptDataLoss":"yes"}', 'acceptDataLoss must be true or false, not "yes"'],
   ])('%s %s', async (path, body, detail) => {
