@@ -23,6 +23,7 @@ import { DemoBar } from './demo-bar.js'
 import { MENU_PAGES, menuPagesOf } from './menu-pages.js'
 import { SearchDialog } from './search.js'
 
+const SEARCH_SHORTCUT = navigator.userAgent.includes('Mac') ? '⌘ K' : 'Ctrl K'
 const openSearch = (): void => dialog.set(<SearchDialog cluster={queryClient.getQueryData(['overview'])} />)
 
 /** These pages show the whole finding of an outage. */
@@ -136,9 +137,14 @@ function Sidebar(props: { cluster: Cluster | undefined; page: string; problemCou
   return (
     <header className="sidebar">
       <Brand />
-      <Button icon={Search} aria-label="Search" aria-keyshortcuts="Control+K Meta+K" onClick={openSearch}>
+      <Button
+        icon={Search}
+        aria-label={`Search ${SEARCH_SHORTCUT}`}
+        aria-keyshortcuts="Control+K Meta+K"
+        onClick={openSearch}
+      >
         <span className="grow">Search</span>
-        <kbd aria-hidden>{navigator.userAgent.includes('Mac') ? '⌘ K' : 'Ctrl K'}</kbd>
+        <kbd aria-hidden>{SEARCH_SHORTCUT}</kbd>
       </Button>
       <nav className="nav" aria-label="Pages">
         {menuPagesOf(me).map(({ page, label, icon: Icon }) => (
