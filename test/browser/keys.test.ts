@@ -117,13 +117,16 @@ test('a key can be found, created and split at in any keyspace', async () => {
   expect(await page.getByRole('searchbox', { name: 'Prefix' }).inputValue()).toBe('eu/1')
 
   // After the first split, the only bound of range 2 lies in `tour`, but `default` comes first.
-  for (const key of ['m', 'k']) {
+  for (const [i, key] of ['m', 'k'].entries()) {
     await tab.visit('ranges/2', 'Commit index')
     await tab.press('Split')
     await dialog.getByLabel('First key on the right').fill(key)
     if (key === 'm') await dialog.getByRole('combobox').selectOption('tour')
     await tab.confirm('Split')
     await tab.sees(new RegExp(`^(\\w+ › )?${key}$`))
+    // The list of operators may show the key before the range has been read again.
+    const shown = () => page.getByRole('main').innerText()
+    await expect.poll(shown, { timeout: WAIT_MS }).toMatch(new RegExp(`Epoch: bounds\\s+${i + 2}\\b`))
     const href = await page.getByRole('main').getByRole('link', { name: 'Keys' }).getAttribute('href')
     expect(href).toBe('#/keys?keyspace=default')
   }
