@@ -23,7 +23,7 @@ export const ScanQuery = StrictObject({
   wholeParts: Type.Optional(WholePartsSchema),
   start: Type.Optional(Type.String({ description: 'First key, inclusive.' })),
   end: Type.Optional(
-    Type.String({ description: 'End of the span, exclusive. It must not be empty; by default there is none.' }),
+    Type.String({ description: 'End of the span, exclusive. It must not be empty. Omit it for no end.' }),
   ),
   limit: Type.Optional(LimitSchema),
   reverse: Type.Optional(Type.Boolean()),

@@ -15,7 +15,7 @@ import type { OpenedParts } from './opened-parts.js'
 import { ReplicaListFile } from './store/replica-list-file.js'
 import { StoreMaintenance } from './store-maintenance.js'
 
-/** What the parts know of the node's life cycle. */
+/** The view of the node's life cycle that its parts get. */
 export interface NodeState {
   readonly phase: 'running' | 'draining' | 'closed'
   /** Stops the node at once. It acknowledges nothing afterwards. */

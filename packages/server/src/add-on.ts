@@ -21,7 +21,7 @@ export interface AddOnPort<Node> {
   listen(): Promise<HttpAddress>
   /** Calls reach the node from now on. */
   serve(node: Node): void
-  /** Closes one connection without a call. Returns false if there is none. */
+  /** Closes one connection that has no call in progress. Returns false if it finds none to close. */
   dropIdle(among?: ReadonlySet<Socket>): boolean
   metrics(): Metric[]
   /** Gives running calls `graceMs` to finish. Idempotent. */

@@ -1,4 +1,4 @@
-// What an add-on builds its port from.
+// The parts from which an add-on builds its port.
 export type { Audience } from './access/login-cache.js'
 export { hashToken } from './access/token-secrets.js'
 export type { AddOn, AddOnPort } from './add-on.js'

@@ -4,7 +4,7 @@ import { isUnconditionalAdd, type Mutation } from '@cordillera/ranges'
 import type { TransactionHost } from '@cordillera/router'
 import type { StoreTransactions } from '../store/database-store.js'
 
-/** What one attempt of a transaction has read through `tx`, and written past it. */
+/** The keys that one attempt of a transaction has read through `tx`, and written without it. */
 interface Trace {
   readonly source: object
   readonly written: Set<Key>
