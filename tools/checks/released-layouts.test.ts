@@ -9,6 +9,7 @@ import { expect, it } from 'vitest'
  */
 const HASHES: Record<number, string> = {
   1: '218bdd1c5dbdfbb8d9c57e499bbec2f2',
+  2: 'e323753e4ae323492c3cf31e7aef0afc',
 }
 
 it.each(PROTOCOLS)('protocol %i is frozen, unless it is the newest and unreleased', (protocol) => {
