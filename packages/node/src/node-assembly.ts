@@ -67,6 +67,8 @@ export class NodeAssembly {
         this.watches.index.invalidate()
         replicaList.write(stateStore.replicaRecords)
       },
+      // Without peers, a forgotten vote does no harm.
+      afterListing: (then) => (isStandalone(config) ? then() : replicaList.afterNextWrite(then)),
       onStoreChanged: () => this.maintenance.storeGossip.broadcast(),
       onFatal: (error) => state.fail(error),
     })

@@ -18,7 +18,7 @@ import { KeyReservationTable } from './key-reservation-table.js'
 import { LeadershipMover } from './leadership-mover.js'
 import { MessageDispatcher } from './message-dispatcher.js'
 import { MultiRaftCounters, type MultiRaftOptions } from './multi-raft-options.js'
-import { isSoleVoter, removeOrphanedLogs } from './open-raft-group.js'
+import { isSoleVoter, orphanedLogs } from './open-raft-group.js'
 import type { ReplyTo } from './pending-proposals.js'
 import { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import { LeadershipConfirmer } from './reads/leadership-confirmer.js'
@@ -146,7 +146,7 @@ export class MultiRaftHost {
       retention: this.retention,
     })
 
-    removeOrphanedLogs(log, stateStore.replicaRecords)
+    for (const replicaId of orphanedLogs(log, stateStore.replicaRecords)) this.lifecycle.removeLog(replicaId)
     for (const replica of stateStore.replicas.values()) this.lifecycle.open(replica)
     // A short run never flushes until it closes. The only segment could not be freed anyway.
     if (log.stats.segments > 1) this.retention.compactFlushed()

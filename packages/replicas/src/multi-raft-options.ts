@@ -47,6 +47,8 @@ export interface MultiRaftOptions {
   readonly onDescriptors: (descriptors: readonly Descriptor[]) => void
   /** A leader has applied recorded changes. Without `changes`, it has just begun to lead. */
   readonly onRecorded?: (recording: ChangeRecording, changes?: readonly Change[]) => void
+  /** Calls `then` once the node has listed its current replicas outside the state database. */
+  readonly afterListing: (then: () => void) => void
   readonly onStoreChanged: (report: StoreReport) => void
   /** Called once, when the store has stopped itself. */
   readonly onFatal: (error: unknown) => void

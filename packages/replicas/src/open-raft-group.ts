@@ -110,11 +110,9 @@ export function beginSplitLog(log: MultiRaftLog, replicaId: ReplicaId): void {
 }
 
 /**
- * Removes the logs of destroyed replicas. Other logs without a state keep their votes and entries,
+ * The destroyed replicas that still have logs. Other logs without a state must stay as they are,
  * because a replayed split or a snapshot will bring their replica back.
  */
-export function removeOrphanedLogs(log: MultiRaftLog, records: ReplicaRecordStore): void {
-  for (const replicaId of [...log.groups.keys()]) {
-    if (!records.live.has(replicaId) && !records.mayCreate(replicaId)) log.removeGroup(replicaId)
-  }
+export function orphanedLogs(log: MultiRaftLog, records: ReplicaRecordStore): ReplicaId[] {
+  return [...log.groups.keys()].filter((replicaId) => !records.live.has(replicaId) && !records.mayCreate(replicaId))
 }

@@ -102,10 +102,25 @@ export class ReplicaLifecycle {
     // A snapshot may replace a quarantined or frozen replica at any moment.
     const isBackground = replica !== undefined && !isFrozen(descriptor) && !storeMonitor.isShort
     await store.replicaRecords.remove(state, { isBackground })
-    log.removeGroup(replicaId)
+    this.removeLog(replicaId)
     this.quarantine.forget(state)
     await log.flush()
     logger.info('replica-destroyed', { rangeId: descriptor.rangeId, replicaId })
+  }
+
+  /**
+   * Removes the log of a replica whose tombstone is durable. The log stays until the node has listed
+   * the removal, so that an older state database cannot bring the replica back without its votes.
+   */
+  removeLog(replicaId: ReplicaId): void {
+    const { log, afterListing, onFatal } = this.#shared
+    afterListing(() => {
+      try {
+        log.removeGroup(replicaId)
+      } catch (error) {
+        onFatal(error)
+      }
+    })
   }
 
   /**
@@ -135,7 +150,7 @@ export class ReplicaLifecycle {
     assert(former.appliedIndex === appliedIndex, "the new log begins where the survivor's state ends")
     const next = { replicaId: successor, descriptor: succeededDescriptor(descriptor, recovery) }
     const state = await store.replicaRecords.reassign(former, next)
-    log.removeGroup(replicaId)
+    this.removeLog(replicaId)
     this.quarantine.forget(former)
     logger.warn('range-recovered', { rangeId, replicaId, successor, version, entries })
     this.openCreated(state)?.campaign()
@@ -160,7 +175,7 @@ export class ReplicaLifecycle {
   }
 
   #onMerged(left: Replica, right: ReplicaState): void {
-    const { log, stateStore, logger, onDescriptors, onFatal } = this.#shared
+    const { stateStore, logger, onDescriptors, onFatal } = this.#shared
     const { rangeId } = left.descriptor
     this.#deps.observer?.onMerged(left, right)
     this.closeMerged(right, rangeId)
@@ -169,7 +184,7 @@ export class ReplicaLifecycle {
     // The log must outlive the state. After a crash in between, the next start removes it.
     stateStore
       .flush()
-      .then(() => log.removeGroup(right.replicaId))
+      .then(() => this.removeLog(right.replicaId))
       .catch(onFatal)
   }
 

@@ -43,6 +43,7 @@ export class ReplicaListFile {
   #isWriting = false
   /** Whether a call arrived during the running write. */
   #wasSkipped = false
+  readonly #waiting: (() => void)[] = []
 
   constructor(disk: Disk, logger: Logger, protocol: CurrentProtocol) {
     this.#protocol = protocol
@@ -62,7 +63,12 @@ export class ReplicaListFile {
    */
   write(records: ReplicaRecordStore): void {
     this.#wasSkipped = this.#isWriting
-    if (this.#isWriting || this.#entriesLeft <= 0 || this.#isCurrent(records)) return
+    if (this.#isWriting || this.#entriesLeft <= 0) return
+    const waiting = this.#waiting.splice(0)
+    if (this.#isCurrent(records)) {
+      for (const then of waiting) then()
+      return
+    }
     this.#entriesLeft -= records.live.size
     this.#isWriting = true
     const next = new Map<ReplicaId, ReplicaListEntry>()
@@ -75,13 +81,23 @@ export class ReplicaListFile {
         this.#written = next
         this.#removedCount = replicaList.removed.length
         this.#isWriting = false
+        for (const then of waiting) then()
         if (this.#wasSkipped) this.write(records)
       },
       (error) => {
         this.#isWriting = false
         this.#logger.debug('replica-list-not-written', { error: String(error) })
+        for (const then of waiting) then()
       },
     )
+  }
+
+  /**
+   * Calls `then` once the file has all changes so far, usually within a second. A failed write also
+   * ends the wait, because the caller frees space that a full disk needs.
+   */
+  afterNextWrite(then: () => void): void {
+    this.#waiting.push(then)
   }
 
   /** Starts no further write, because another process may soon own the directory. */

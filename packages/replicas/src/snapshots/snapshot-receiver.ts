@@ -311,14 +311,14 @@ export class SnapshotReceiver {
 
   /** The same write removes the neighbours that have merged into the range. */
   async #installAndMerge(staged: StagedSnapshot): Promise<ReplicaState> {
-    const { stateStore, log } = this.#shared
+    const { stateStore } = this.#shared
     const { descriptor } = staged.head!
     const merged = [...stateStore.replicas.values()].filter((one) => {
       return isFrozenFor(one, descriptor.rangeId) && spansOverlap(one.descriptor, descriptor)
     })
     for (const one of merged) this.#lifecycle.closeMerged(one, descriptor.rangeId)
     const installed = await stateStore.snapshots.install(staged, merged)
-    for (const { replicaId } of merged) log.removeGroup(replicaId)
+    for (const { replicaId } of merged) this.#lifecycle.removeLog(replicaId)
     return installed
   }
 

@@ -188,6 +188,7 @@ export class TestStoreCluster {
         },
         lookUpOutcome: (intent, at) => this.lookUpOutcome(intent, at),
         onDescriptors: () => {},
+        afterListing: (then) => then(),
         onStoreChanged: () => {},
         onFatal: (error) => fatal.push(error),
       })

@@ -62,29 +62,71 @@ test('a replica is replaced if the state database is older than its first snapsh
   expect([...world.cluster.failures, ...world.cluster.checker.violations]).toEqual([])
 })
 
-test('an older state database does not revive a removed replica, whose votes are gone with its log', async () => {
-  const world = await WatchFixture.start({ ranges: 1, limits: { stateFlushMs: 1e9 } })
-  const machine = world.cluster.machines[2]!
-  const left = world.rangeOf('a')
-  const split = world.node.placement.startOperator({ kind: 'split', rangeId: left, key: `${PREFIX}a` })
-  await world.until(() => world.replicaOf(machine, 'a')?.descriptor.rangeId !== left)
-  const { replicaId, descriptor, state, shared } = world.replicaOf(machine, 'a')!
-  // A right half that has applied nothing may start with a new log.
-  expect(isRightHalf(state)).toBe(true)
-  await world.settle(shared.stateStore.flush())
-  const older = machine.engine.clone()
-  await world.settle(split)
-  await world.put('a', 'kept')
-  await removeReplica(world, machine, descriptor.rangeId)
-  // The node updates its replica list file at least once a second.
-  await world.pass(3_000)
+test.for([
+  { copied: 'after', crash: 'later' },
+  { copied: 'after', crash: 'at once' },
+  { copied: 'before', crash: 'later' },
+  { copied: 'before', crash: 'at once' },
+] as const)(
+  'a state database from $copied a split does not revive a removed replica, if the node dies $crash',
+  async ({ copied, crash }) => {
+    const world = await WatchFixture.start({ ranges: 1, limits: { stateFlushMs: 1e9 } })
+    const machine = world.cluster.machines[2]!
+    const left = world.rangeOf('a')
+    await world.settle(machine.replicas[0]!.shared.stateStore.flush())
+    let older = machine.engine.clone()
+    const split = world.node.placement.startOperator({ kind: 'split', rangeId: left, key: `${PREFIX}a` })
+    await world.until(() => world.replicaOf(machine, 'a')?.descriptor.rangeId !== left)
+    const { replicaId, descriptor, state, shared } = world.replicaOf(machine, 'a')!
+    // A right half that has applied nothing may start with a new log.
+    expect(isRightHalf(state)).toBe(true)
+    if (copied === 'after') {
+      await world.settle(shared.stateStore.flush())
+      older = machine.engine.clone()
+    }
+    await world.settle(split)
+    await world.put('a', 'kept')
+    await removeReplica(world, machine, descriptor.rangeId)
+    // The node updates its replica list file at least once a second.
+    if (crash === 'later') await world.pass(3_000)
 
-  machine.crash('killed')
-  machine.hasBadDisk = true
-  machine.engine = older
-  machine.start()
-  await world.until(() => machine.status.kind === 'up')
-  expect(machine.replicas.map((replica) => replica.replicaId)).not.toContain(replicaId)
-  await world.until(() => machine.replicas.length > 0)
+    machine.crash('killed')
+    machine.hasBadDisk = true
+    machine.engine = older
+    machine.start()
+    const isRevived = () => machine.replicas.some((replica) => replica.replicaId === replicaId)
+    const isRemoved = () => machine.replicas[0]?.shared.stateStore.replicaRecords.removed.has(replicaId) === true
+    await world.until(() => isRevived() || isRemoved(), 120_000)
+    expect(isRevived()).toBe(false)
+    expect([...world.cluster.failures, ...world.cluster.checker.violations]).toEqual([])
+  },
+)
+
+test('nodes that die before they have flushed a merge keep their state databases', async () => {
+  const world = await WatchFixture.start({ ranges: 1 })
+  const { machines } = world.cluster
+  const left = world.rangeOf('a')
+  await world.operate({ kind: 'split', rangeId: left, key: `${PREFIX}a` })
+  const version = await world.put('a', 'kept')
+  for (const { engine, replicas } of machines) {
+    const { stateStore } = replicas[0]!.shared
+    const applyMerge = stateStore.applyMerge.bind(stateStore)
+    stateStore.applyMerge = (...args) => {
+      engine.stallWrites()
+      applyMerge(...args)
+    }
+  }
+  await world.settle(world.node.placement.startOperator({ kind: 'merge', rangeId: left }))
+  await world.until(() => machines.every((machine) => world.replicaOf(machine, 'a')?.descriptor.rangeId === left))
+  // Now the replica list files name the right replicas as removed, but the databases still have them.
+  await world.pass(100)
+
+  for (const machine of machines) machine.crash('power-lost')
+  const engines = machines.map(({ engine }) => engine)
+  world.cluster.startAll()
+  await world.until(() => machines.every(({ status }) => status.kind === 'up'))
+  expect(machines.map(({ engine }, i) => engine === engines[i])).toEqual([true, true, true])
+  await world.until(() => machines.every((machine) => world.replicaOf(machine, 'a')?.descriptor.rangeId === left))
+  expect(world.replicaOf(machines[0]!, 'a')!.shared.stateStore.get(`${PREFIX}a`)?.version).toBe(version)
   expect([...world.cluster.failures, ...world.cluster.checker.violations]).toEqual([])
 })
