@@ -179,6 +179,27 @@ describe('a batch', () => {
     expect([versions.size, await contentOf(db)]).toEqual([1, { a: '1', n: '2', p: '1' }])
   })
 
+  it.each([[[]], [['f', 'o']]])('takes effect once if a repeat is reordered, with ranges from %j', async (splits) => {
+    const db = opened()
+    await db.presplit(splits)
+    const once = { idempotencyKey: 'once' }
+    const [debit, credit, entry] = [add('n', -5), add('p', 5), put('a', '1')]
+    await db.batch([credit, entry, debit], once)
+    await db.batch([debit, credit, entry], once)
+    await db.batch([entry, credit, debit], once)
+    await expect(db.batch([add('p', 6), entry, debit], once)).rejects.toMatchObject(coded('IDEMPOTENCY_KEY_REUSED'))
+    expect(await contentOf(db)).toEqual({ a: '1', n: '-5', p: '5' })
+  })
+
+  it('keeps the order of the operations on one key, with an idempotencyKey', async () => {
+    const db = opened()
+    const once = { idempotencyKey: 'once' }
+    await db.batch([add('p'), put('n', '10'), put('p', '20'), add('n')], once)
+    const other = db.batch([put('p', '20'), put('n', '10'), add('p'), add('n')], once)
+    await expect(other).rejects.toMatchObject(coded('IDEMPOTENCY_KEY_REUSED'))
+    expect(await contentOf(db)).toEqual({ n: '11', p: '20' })
+  })
+
   it('waits for earlier reads and updates of its counter, unless it is aborted', async () => {
     const db = opened()
     await db.put('n', '1')
