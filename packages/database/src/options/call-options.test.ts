@@ -232,8 +232,14 @@ it.each(['watch', 'mirror'] as const)('%s does not take an unset key for all key
     await expect(async () => level[method as 'watch'](unset)).rejects.toEqual(coded('BAD_REQUEST', 'key is undefined'))
 })
 
+it.each(['prefix', 'sublevel', 'lt'])('clear warns that it deletes more without its unset %s', async (name) => {
+  for (const level of [db, db.sublevel('s')])
+    await expect(level.clear({ [name]: undefined })).rejects.toEqual(coded('BAD_REQUEST', 'could delete too much'))
+})
+
 it.each([
-  ...['transaction', 'transacting', 'tx', 'txn', 'trx', 'session'].map((name) => [name, 'as in tx.put(']),
+  ...['transaction', 'transacting', 'tx', 'txn', 'trx'].map((name) => [name, 'as in tx.put(']),
+  ['session', 'deleted when its session ends'],
   ['namespace', 'has no option "namespace"'],
   ['lifetime', 'has no option "lifetime"'],
 ])('no read or write ignores the option %s', async (name, text) => {

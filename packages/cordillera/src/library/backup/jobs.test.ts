@@ -85,6 +85,11 @@ it('takes no part that is undefined for everything', async () => {
     for (const existing of ['refuse', 'keep', 'replace'] as const)
       await expect(restore(backups, db, { ...part, existing })).rejects.toMatchObject(refusal)
   }
+  const warning = { code: 'BAD_REQUEST', message: expect.stringContaining('could delete too much') }
+  for (const part of parts) {
+    await expect(db.backup(backups, { ...part, keep: 1 })).rejects.toMatchObject(warning)
+    await expect(restore(backups, db, { ...part, existing: 'replace' })).rejects.toMatchObject(warning)
+  }
   expect([await db.has('deleted'), readdirSync(backups).length]).toEqual([false, 1])
 })
 

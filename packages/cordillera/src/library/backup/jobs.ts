@@ -18,6 +18,7 @@ import {
   type DatabaseStore,
   type PartOptions,
   type RestoreResult,
+  refuseUnset,
   requireValue,
   runJob,
   untilAborted,
@@ -53,6 +54,7 @@ export async function backUp(
   given: BackupOptions | null | undefined,
   { keyspace, closing }: { keyspace: string; closing: AbortSignal },
 ): Promise<BackupInfo> {
+  if (given?.keep !== undefined) refuseUnset('backup() with keep', ['keyspace', 'prefix'], given)
   const options = checkOnlyOptions('backup()', [...COPY_OPTIONS, 'keep'], given) ?? {}
   const { keep } = options
   if (keep !== undefined && !(Number.isSafeInteger(keep) && keep >= 1))
@@ -80,6 +82,7 @@ export async function restoreInto(
     throw badRequest('the target must be a path or a database, and not a sublevel')
   }
   if (typeof target === 'string') checkLocation(target)
+  if (given?.existing === 'replace') refuseUnset('restore() with replace', ['keyspace', 'prefix', 'toKeyspace'], given)
   const options = checkOnlyOptions('restore()', RESTORE_OPTIONS, given) ?? {}
   const request = {
     ...requestOf(options, typeof target === 'string' ? DEFAULT_KEYSPACE : target.keyspace),
