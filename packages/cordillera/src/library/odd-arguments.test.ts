@@ -16,6 +16,36 @@ async function opened(options: object = {}): Promise<Any> {
 const encodingOf = (encode: (data: Any) => unknown) => ({ format: 'buffer', encode, decode: String })
 const BAD_REQUEST = { code: 'BAD_REQUEST' }
 
+describe.each(['json', 'msgpack'])('a value in %s', (valueEncoding) => {
+  it.each<[string, (db: Any, value: object) => Promise<unknown>]>([
+    ['put', (db, value) => db.put('k', value)],
+    ['a batch', (db, value) => db.batch([{ type: 'put', key: 'k', value }])],
+    ['a chained batch', (db, value) => db.batch().put('k', value).write()],
+    ['a transaction', (db, value) => db.transaction((tx: Any) => tx.put('k', value))],
+    ['update', (db, value) => db.update('k', () => value)],
+  ])('has each getter and toJSON() called once by %s', async (_, write) => {
+    const db = await opened({ valueEncoding })
+    const calls = { getter: 0, toJSON: 0 }
+    const order = {
+      get id() {
+        return ++calls.getter
+      },
+      total: { toJSON: () => ++calls.toJSON },
+      notes: {},
+    }
+    await write(db, { orders: [order] })
+    expect(await db.get('k')).toEqual({ orders: [{ id: 1, total: 1, notes: {} }] })
+    expect(calls).toEqual({ getter: 1, toJSON: 1 })
+  })
+})
+
+it("an application's own encoding named json gets the value itself", async () => {
+  const encode = (data: Any) => `${data.members.length}`
+  const db = await opened({ valueEncoding: { name: 'json', format: 'utf8', encode, decode: Number } })
+  await db.put('k', { members: Array(2e8) })
+  expect(await db.get('k')).toBe(2e8)
+})
+
 describe('a reused buffer', () => {
   it('does not change a write that is queued', async () => {
     const db = await opened({ valueEncoding: 'buffer' })
@@ -235,7 +265,7 @@ describe('data that an encoding would lose', () => {
 
   it.each(['json', 'msgpack'])('is refused if it is a promise anywhere in a %s value', async (valueEncoding) => {
     const db = await opened({ valueEncoding })
-    for (const value of [promise, query, [promise], { user: { name: promise } }])
+    for (const value of [promise, query, [promise], { user: { name: promise } }, { toJSON: () => promise }])
       await expect(db.put('k', value)).rejects.toMatchObject({
         ...BAD_REQUEST,
         message: expect.stringMatching(/promise/i),

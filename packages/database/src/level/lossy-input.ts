@@ -12,17 +12,6 @@ export function refusePromise(data: unknown, encoding: string): void {
     throw badRequest(`the encoding "${encoding}" cannot store a promise; await it first`)
 }
 
-/** Throws `BAD_REQUEST` if `json`, which was made from `data`, has `{}` in place of a promise. */
-export function refusePromiseInJson(data: unknown, json: unknown): void {
-  if (typeof data === 'object' && typeof json === 'string' && json.includes('{}')) refuseInnerPromise(data)
-}
-
-function refuseInnerPromise(data: unknown): void {
-  if (typeof data !== 'object' || data === null || 'toJSON' in data) return
-  refusePromise(data, 'json')
-  for (const member of Array.isArray(data) ? data : Object.values(data)) refuseInnerPromise(member)
-}
-
 /**
  * Returns `String(data)`. Throws `BAD_REQUEST` if that would lose the data, so that different keys
  * would become one. Numbers, objects with a text such as a `URL`, and arrays of those pass.

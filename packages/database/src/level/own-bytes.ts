@@ -7,8 +7,9 @@ import { badRequest, dateOf } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { currentMeter, withMeter } from './batch-meter.js'
 import type { Encoding, Formatted } from './formats.js'
-import { refuseDroppedDigits, refusePromise, refusePromiseInJson, textOf } from './lossy-input.js'
-import { jsonBytesMin, refuseOversized } from './oversized-data.js'
+import { LEVEL_JSON, prepareJson } from './json.js'
+import { refuseDroppedDigits, refusePromise, textOf } from './lossy-input.js'
+import { refuseOversized } from './oversized-data.js'
 
 type Bytes = ArrayBufferView | ArrayBufferLike
 
@@ -51,10 +52,7 @@ function createStrict(encoding: Encoding): Encoding {
   }
   const encodeAnything = (data: unknown): Formatted => {
     refusePromise(data, commonName)
-    if (name === 'json') refuseOversized(jsonBytesMin(data))
-    const encoded = encoding.encode(data)
-    if (name === 'json') refusePromiseInJson(data, encoded)
-    return encoded
+    return encoding.encode(encoding === LEVEL_JSON ? prepareJson(data) : data)
   }
   const encodeChecked = TAKE_BUFFERS.includes(name) ? encodeTextOrBytes : encodeAnything
   const encode = (data: unknown): Formatted | undefined => {

@@ -1,0 +1,51 @@
+import { Buffer } from 'node:buffer'
+import * as fc from 'fast-check'
+import { expect, it } from 'vitest'
+import { prepareJson } from './json.js'
+
+class Point {
+  x = 1
+  get inherited() {
+    return 2
+  }
+}
+
+const { value } = fc.letrec((tie) => ({
+  value: fc.oneof(
+    { maxDepth: 4 },
+    fc.anything({
+      maxDepth: 1,
+      withBoxedValues: true,
+      withDate: true,
+      withMap: true,
+      withNullPrototype: true,
+      withSparseArray: true,
+      withBigInt: false,
+    }),
+    fc.constantFrom(
+      new Point(),
+      Buffer.of(1, 2),
+      Float32Array.of(0.5),
+      JSON.rawJSON('1e1000'),
+      new URL('a:b'),
+      Symbol(),
+      String,
+    ),
+    fc.array(tie('value'), { maxLength: 3 }),
+    fc.dictionary(fc.constantFrom('a', '2', '1', '__proto__', 'toJSON', 'length'), tie('value'), { maxKeys: 3 }),
+    tie('value').map((result) => ({ toJSON: () => result })),
+    tie('value').map((result) => ({ toJSON: (name: string) => [name, result] })),
+  ),
+}))
+
+it('a prepared value has the same JSON text', async () => {
+  const property = fc.property(value, (data) => {
+    expect(JSON.stringify(prepareJson(data))).toBe(JSON.stringify(data))
+  })
+  await fc.assert(property, { seed: 1, numRuns: 3_000 })
+})
+
+it('a value that is nested too deeply to check keeps its text', () => {
+  const deep = Array.from({ length: 1_000 }).reduce((inner) => [inner, { after: 1 }], 0)
+  expect(JSON.stringify(prepareJson(deep))).toBe(JSON.stringify(deep))
+})
