@@ -40,6 +40,35 @@ it('keep spares the backup of an interrupted restore for a day, and not that of 
   expect(await survivesKeep()).toBe(false)
 })
 
+it('the repetition of a restore does not take a backup of the half-restored target', async () => {
+  const { fixture, path, saved } = await afterMistake()
+  const { source } = fixture
+  const before = source.items.length
+  source.onCall = (name) => name === 'write' && source.items.length > before && Promise.reject(new Error('interrupted'))
+  await expect(fixture.restore(source)).rejects.toThrow('interrupted')
+  source.onCall = () => {}
+  await fixture.pass(HOUR_MS)
+  await fixture.backUp()
+  const refusal = { code: 'CONFLICT', message: expect.stringContaining(path) }
+  await expect(fixture.restore(source, { existing: 'replace' })).rejects.toMatchObject(refusal)
+  expect(await fixture.restored()).toEqual(source.dump())
+  await fixture.restore(source, { existing: 'replace' }, path)
+  expect(source.dump()).toEqual(saved)
+})
+
+it('an interrupted restore of an older backup does not prevent one of the newest', async () => {
+  const { fixture, path } = await afterMistake()
+  const { source } = fixture
+  await fixture.backUp()
+  await fixture.pass(HOUR_MS)
+  const before = source.items.length
+  source.onCall = (name) => name === 'write' && source.items.length > before && Promise.reject(new Error('interrupted'))
+  await expect(fixture.restore(source, {}, path)).rejects.toThrow('interrupted')
+  source.onCall = () => {}
+  await fixture.restore(source, { existing: 'replace' })
+  expect(source.dump()).toEqual([])
+})
+
 it('a restore from a read-only mount finishes although its backup is deleted', async () => {
   const { fixture, path, saved, survivesKeep, target } = await afterMistake()
   fixture.host.onCall = (name, file) =>

@@ -1,5 +1,7 @@
-import { every, type Timer, waitAtMost } from '@cordillera/base'
+import { conflict, every, type Timer, waitAtMost } from '@cordillera/base'
+import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { BackupJobContext } from './backup-job-context.js'
+import type { BackupChoice } from './catalog.js'
 import { deleteFolder, isProblem, tryFile } from './location.js'
 
 /** The time at which the pin was written, and a random number that tells restores apart. */
@@ -52,8 +54,29 @@ export class BackupPin {
 
 /** Resolves to false if a restore needs the backup. */
 export async function deleteUnlessPinned(job: BackupJobContext, location: string, name: string): Promise<boolean> {
-  const isLivePin = (file: string): boolean => job.host.clock.wallMs() - Number(PIN_NAME.exec(file)?.[1]) < PIN_MS
+  const isLivePin = (file: string): boolean => livePinMs(job, file) !== undefined
   if ((await job.files.list(`${location}/${name}`)).some(isLivePin)) return false
   await deleteFolder(job, location, name)
   return true
+}
+
+/**
+ * Throws `CONFLICT` if the newest backup was made after an unfinished restore had begun. It may hold
+ * the half-restored data, so a repetition of that restore would succeed and change nothing.
+ */
+export async function checkNoUnfinishedRestore(job: BackupJobContext, { backup, begun }: BackupChoice): Promise<void> {
+  const isEarlierPin = (file: string): boolean =>
+    (livePinMs(job, file) ?? Number.POSITIVE_INFINITY) * TIMESTAMPS_PER_MS < backup.first
+  for (const { path, summary } of begun) {
+    if (path === backup.path || summary === undefined || !(await job.files.list(path)).some(isEarlierPin)) continue
+    throw conflict(
+      `a restore of ${path} was interrupted or still runs, so the newer ${backup.path} may hold half-restored data. Give the folder that you want as the location`,
+    )
+  }
+}
+
+/** The time at which a pin was written. Undefined for an expired pin, and for any other file. */
+function livePinMs(job: BackupJobContext, file: string): number | undefined {
+  const writtenMs = Number(PIN_NAME.exec(file)?.[1])
+  return job.host.clock.wallMs() - writtenMs < PIN_MS ? writtenMs : undefined
 }

@@ -45,7 +45,7 @@ import {
 } from './location.js'
 import { readLogFile, unbrokenFrom } from './log.js'
 import { cutAt, describePart, emptyPart, isSamePart, isWithin, type KeyspacePart, spansOf } from './part.js'
-import { BackupPin } from './pin.js'
+import { BackupPin, checkNoUnfinishedRestore } from './pin.js'
 
 export interface RestoreRequest extends CopyOptions {
   readonly part: KeyspacePart
@@ -288,6 +288,8 @@ class RestoreWriter {
   async checkTarget(): Promise<number> {
     const [job, store, { part, backup, at }] = [this.#job, this.#store, this.#source.chosen]
     checkOrigin(this.#source.chosen, store.config.clusterId)
+    if (this.#request.moment === undefined && backup.summary?.clusterId === store.config.clusterId)
+      await checkNoUnfinishedRestore(job, this.#source.chosen)
     await this.#writeConfig(true)
     // A restore that could write, but not end the watches afterwards, must not begin.
     const etcdSpans = part?.keyspace === ETCD_KEYSPACE ? [ETCD_SPAN, ETCD_META_SPAN] : []

@@ -15,6 +15,13 @@ import { MemoryBackupHost } from './memory-backup-host.js'
 const EPOCH = 1_800_000_000_000_000
 export const LOCATION = '/backups'
 
+/** Its wall time agrees with the versions of the stores. */
+class EpochClock extends ManualClock {
+  override wallMs(): number {
+    return EPOCH / 1_000 + this.now()
+  }
+}
+
 /** A database that keeps every version. Each call takes a millisecond of the test's clock. */
 export class FakeMvccStore implements BackupStore {
   isStandalone = false
@@ -175,7 +182,7 @@ export class FakeMvccStore implements BackupStore {
 
 /** A source database and a machine with backups, on one clock. */
 export class BackupFixture {
-  readonly clock = new ManualClock()
+  readonly clock = new EpochClock()
   readonly host = new MemoryBackupHost(this.clock)
   readonly source = new FakeMvccStore(this.clock, 'a')
 
