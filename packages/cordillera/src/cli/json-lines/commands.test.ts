@@ -171,8 +171,9 @@ it('says that an export is incomplete instead of taking a second snapshot', asyn
 })
 
 it('points from each import command to the other', async () => {
+  // A whole command without the user's --keyspace would overwrite the keys of another keyspace.
   for (const rest of [['data.jsonl'], [fileURLToPath(import.meta.url)], ['data.jsonl', '--key-field', 'id']])
-    expect((await node.run(['import', ...rest])).err).toContain(`cordillera kv import ${rest[0]}`)
+    expect((await node.run(['import', ...rest])).err).toContain('write "kv import" instead of "import"')
   expect((await node.run(['kv', 'import', '.'])).err).toContain('cordillera import .')
 })
 

@@ -63,5 +63,5 @@ export function addJsonLinesCommands(add: AddCommand): void {
 /** Points a user who gives `cordillera import` a file to `kv import`. */
 export function refuseFileSource(source = ''): void {
   if (existsSync(source) ? statSync(source).isDirectory() : !/^-$|^[^-].*\.(jsonl?|ndjson)$/.test(source)) return
-  throw invalidConfig(`import takes a classic-level directory; for JSON Lines, run: cordillera kv import ${source}`)
+  throw invalidConfig('import takes a classic-level directory; for a JSON file, write "kv import" instead of "import"')
 }
