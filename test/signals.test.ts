@@ -2,11 +2,12 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { open } from 'cordillera'
 import { describe, expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../tools/local-cluster.js'
 import { eventually } from './support/eventually.js'
 import { get, put } from './support/http-client.js'
-import { afterTest, newNode, scratchDirectory } from './support/scratch.js'
+import { afterTest, closedAfterTest, newNode, scratchDirectory } from './support/scratch.js'
 
 /** A shell on a real terminal, which `script` provides. */
 class Terminal {
@@ -41,6 +42,10 @@ class Terminal {
   async statusOf(name: string): Promise<string> {
     await eventually(`${name} exits`, () => this.read(`${name}.status`) !== '')
     return this.read(`${name}.status`)
+  }
+
+  type(text: string): void {
+    this.#script.stdin!.write(text)
   }
 
   signalAll(signal: NodeJS.Signals): void {
@@ -113,6 +118,27 @@ describe.runIf(process.platform === 'linux')('when the terminal hangs up', () =>
   })
 })
 
+describe.runIf(process.platform === 'linux')('on a terminal that stays open', () => {
+  test.each([
+    ['yes', 'saved', /Restored/],
+    ['no', 'changed', /nothing was restored/],
+  ])('a command that asks acts on the answer "%s", and ends', async (answer, value, message) => {
+    const [data, backups] = [scratchDirectory(), scratchDirectory()]
+    const db = closedAfterTest(open(data))
+    await db.put('a', 'saved')
+    await db.backup(backups)
+    await db.put('a', 'changed')
+    const terminal = new Terminal({
+      restore: `${CORDILLERA} backup restore ${backups} --data ${data} --existing replace`,
+    })
+    await eventually('the question', () => terminal.output.includes('to go on'))
+    terminal.type(`${answer}\n`)
+    expect((await terminal.statusOf('restore')) === '0').toBe(answer === 'yes')
+    await eventually('the result', () => message.test(terminal.output))
+    expect(await db.get('a')).toBe(value)
+  })
+})
+
 test.skipIf(process.platform === 'win32')(
   'the signals of log rotation neither stop a node nor open its debugger',
   async () => {
@@ -134,7 +160,7 @@ test.skipIf(process.platform === 'win32')(
 test('the library leaves all signals to the application', async () => {
   const listened = (): unknown[] => process.eventNames().filter((name) => String(name).startsWith('SIG'))
   const before = listened().map((name) => [name, process.listenerCount(name as string)])
-  const db = (await import('cordillera')).open(scratchDirectory())
+  const db = open(scratchDirectory())
   afterTest(() => db.close())
   await db.put('a', '1')
   await db.backup(scratchDirectory())

@@ -86,7 +86,9 @@ export function parseWeight(name: string, text: string | boolean | undefined): n
 /** Prints the question, and reads one line. Standard input is closed afterwards. */
 export async function prompt(io: CommandIo, question: string, signal?: AbortSignal): Promise<string | undefined> {
   io.err(question)
-  const lines = createInterface({ input: Readable.from(io.stdin), signal })
+  // Closing standard input below fails the read that is waiting for more.
+  const input = Readable.from(io.stdin).on('error', () => {})
+  const lines = createInterface({ input, signal })
   const [answer] = await Promise.race([once(lines, 'line'), once(lines, 'close')])
   lines.close()
   // An open terminal would keep the process alive.
