@@ -26,7 +26,7 @@ export function withValue({ type, key, version, expiresAt }: Change, value: Uint
   return withExpiry({ type, key, version, value }, expiresAt)
 }
 
-export function byKey(a: Change, b: Change): number {
+export function byKey(a: { readonly key: Key }, b: { readonly key: Key }): number {
   return a.key < b.key ? -1 : Number(a.key > b.key)
 }
 

@@ -101,7 +101,14 @@ describe('a batch', () => {
     ])
   })
 
-  it('adds once per Idempotency-Key, which belongs to the first counter', async () => {
+  it('refuses a repeat of its Idempotency-Key with the counters in another order', async () => {
+    const statusOf = async (...ops: object[]) => (await send({ ops }, '', { 'idempotency-key': 'pay-7' })).status
+    expect(await statusOf(add('b', 5), add('a', -5))).toBe(200)
+    expect(await statusOf(add('a', -5), add('b', 5))).toBe(422)
+    expect(held()).toEqual({ 'default\0a': '-5', 'default\0b': '5' })
+  })
+
+  it('adds once per Idempotency-Key, which belongs to the lowest counter', async () => {
     const statusOf = async (...ops: object[]) => (await send({ ops }, '', { 'idempotency-key': 'event-7' })).status
     for (let i = 0; i < 2; i++) expect(await statusOf(put('event', ''), add('total', 3))).toBe(200)
     expect(await statusOf(put('event', ''), add('total', 4))).toBe(422)
