@@ -45,6 +45,9 @@ const KINDS = {
   "oracle's format": '1 2',
 }
 
+/** The records that 0.1.0 could not write. */
+const LATER_KINDS = { 'group step': 'add', 'lock step': 'add' }
+
 async function extract(release: string): Promise<{ directory: string; expected: Expected }> {
   const directory = scratchDirectory()
   await extractArchive(new URL(`${release}.tar.br`, ARCHIVES), directory)
@@ -79,8 +82,8 @@ async function addInBatch(tenant: Cordillera): Promise<void> {
   expect(await tenant.get('counter')).toBe('20')
 }
 
-test('the data of the first release is there', () => {
-  expect(RELEASES).toContain('0.1.0')
+test('the data of every release is there', () => {
+  expect(RELEASES).toEqual(expect.arrayContaining(['0.1.0', '0.2.0']))
 })
 
 describe.each(RELEASES)('release %s', (release) => {
@@ -151,7 +154,7 @@ describe.each(RELEASES)('release %s', (release) => {
   test("the files hold each kind of record, and the oracle's keep their meaning", async () => {
     const { directory, expected } = await extract(release)
     const { kinds, oracleRecords } = await findStoredRecords(directory)
-    const wanted = Object.entries(KINDS).flatMap(([group, names]) =>
+    const wanted = Object.entries({ ...KINDS, ...(release !== '0.1.0' && LATER_KINDS) }).flatMap(([group, names]) =>
       names.split(' ').map((name) => `${group}: ${name}`),
     )
     expect(wanted.filter((kind) => !kinds.has(kind))).toEqual([])

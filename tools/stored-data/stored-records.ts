@@ -62,6 +62,8 @@ function findInEntry(entry: Entry, found: StoredRecords): void {
   for (const command of decodeCommands(entry.bytes, ENTRY_HEADER_BYTES).commands) {
     kinds.add(`command: ${command.kind === 'transaction' ? command.step.step : command.kind}`)
     if (command.kind === 'put') findInPut(command.key, command.value, found)
+    if (command.kind === 'transaction' && 'mutations' in command.step)
+      for (const { kind } of command.step.mutations) kinds.add(`${command.step.step} step: ${kind}`)
   }
 }
 

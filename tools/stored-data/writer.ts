@@ -44,6 +44,7 @@ async function write(round: number): Promise<void> {
   await db.put(`expired/${round}`, '', { ttl: 1 })
   await tenant.add('counter', 5, { ttl: CENTURY_MS })
   await tenant.add('once', 1, { idempotencyKey: `once-${round}` })
+  await addInBatches(round)
   await db.transaction(
     async (tx) => {
       await tx.put('a/total', `${(await tx.keys({ prefix: 'row/' }).all()).length}`)
@@ -51,6 +52,16 @@ async function write(round: number): Promise<void> {
     },
     { isolation: 'serializable' },
   )
+}
+
+/** Adds to a counter beside a put in the same range, and in another range. */
+async function addInBatches(round: number): Promise<void> {
+  for (const side of ['a', 'z']) {
+    await db.batch([
+      { type: 'put', key: `${side}/event/${round}`, value: '', ifVersion: 0 },
+      { type: 'add', key: 'a/sum', by: round, ttl: CENTURY_MS },
+    ])
+  }
 }
 
 /** The two keys are in different ranges, so the write leaves intents. */
