@@ -12,7 +12,7 @@ export type KeySyntax = 'escaped' | 'tuple'
 export const KEY_SYNTAX_RULES: Readonly<Record<KeySyntax, string>> = {
   escaped: 'a backslash in a key must begin an escape such as \\x00; write a backslash as \\x5c',
   tuple:
-    'write a tuple as a JSON array after the prefix of its sublevel, as in !orders! ["ada", 17]; a part is a string, a number, a boolean, null or {"hex": "00ff"}',
+    'write a tuple as a JSON array after the prefix of its sublevel, as in !orders! ["ada", 17]; a part is a string, a number that needs no rounding, a boolean, null or {"hex": "00ff"}',
 }
 
 /** Returns undefined if the text breaks the rule of its syntax. The empty text is the empty key. */
@@ -27,12 +27,19 @@ function tryParseTuple(text: string): Key | undefined {
   const { sublevels, json = '' } = TUPLE.exec(text)?.groups ?? {}
   let parts: unknown[]
   try {
-    parts = JSON.parse(json)
+    parts = JSON.parse(json, refuseRounded)
   } catch {
     return undefined
   }
   const encoded = parts.map(tryEncodePart)
   return encoded.includes(undefined) ? undefined : sublevels + encoded.join('')
+}
+
+/** Rounding would give several 64-bit ids the same key. */
+function refuseRounded(_: string, value: unknown, context?: { source?: string }): unknown {
+  const text = context?.source ?? ''
+  if (/^-?\d{16,}$/.test(text) && String(value) !== text) throw new RangeError(text)
+  return value
 }
 
 /** Writes what the library's `encodeTuple` writes, whose own code needs Node.js. */
