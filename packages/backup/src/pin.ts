@@ -70,7 +70,7 @@ export async function checkNoUnfinishedRestore(job: BackupJobContext, { backup, 
   for (const { path, summary } of begun) {
     if (path === backup.path || summary === undefined || !(await job.files.list(path)).some(isEarlierPin)) continue
     throw conflict(
-      `a restore of ${path} was interrupted or still runs, so the newer ${backup.path} may hold half-restored data. Give the folder that you want as the location`,
+      `a restore of ${path} was interrupted or still runs. The newer ${backup.path} may hold half-restored data, unless that restore had another target or was repeated before it. Give the folder that you want as the location`,
     )
   }
 }
