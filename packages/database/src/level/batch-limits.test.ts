@@ -149,5 +149,5 @@ it('json takes what fits once it is converted, and still reports a cycle', async
   expect(await db.get('a')).toBe('[1,{},[null,null]]')
   const cycle = { text: TEXT, self: {} }
   cycle.self = cycle
-  await expect(db.put('a', cycle, json)).rejects.toThrow('circular')
+  await expect(db.put('a', cycle, json)).rejects.toEqual(coded('BAD_REQUEST', 'circular'))
 })

@@ -45,7 +45,8 @@ it('a prepared value has the same JSON text', async () => {
   await fc.assert(property, { seed: 1, numRuns: 3_000 })
 })
 
-it('a value that is nested too deeply to check keeps its text', () => {
-  const deep = Array.from({ length: 1_000 }).reduce((inner) => [inner, { after: 1 }], 0)
+it('takes 2,000 levels of nesting, and refuses more', () => {
+  const deep = Array.from({ length: 1_000 }).reduce((inner) => [{ inner }], 0)
   expect(JSON.stringify(prepareJson(deep))).toBe(JSON.stringify(deep))
+  expect(() => prepareJson([deep])).toThrow('levels of nesting')
 })

@@ -1,4 +1,5 @@
 import { types } from 'node:util'
+import { badRequest } from '@cordillera/base'
 import { AbstractLevel } from 'abstract-level'
 import { refusePromise } from './lossy-input.js'
 import { refuseOversized } from './oversized-data.js'
@@ -8,39 +9,38 @@ export const LEVEL_JSON: object = new AbstractLevel({ encodings: { utf8: true } 
 
 /** Unlike `Object.hasOwn`, V8 optimizes this away in a `for … in` loop. */
 const isOwn = Object.prototype.hasOwnProperty
-/** The levels of nesting that are checked. More could overflow the stack. */
-const DEPTH_MAX = 256
+/** The levels of nesting that a value may have. More could overflow the stack. */
+const DEPTH_MAX = 2_000
 
 /** The state of a pass over one value. */
 interface Walk {
   readonly ancestors: object[]
   /** The text has at least this size. */
   bytesMin: number
-  /** Set by a cycle or by deep nesting, which leave the rest of the value to `JSON.stringify`. */
-  hasStopped: boolean
 }
 
 /**
  * Returns a copy of `value` with the same JSON text. Throws `VALUE_TOO_LARGE` before that text can
- * fill the memory, and `BAD_REQUEST` for a promise, which would become `{}`. Because the copy holds
- * the result of each getter and `toJSON`, they run only once, and what is checked is what is stored.
+ * fill the memory. Throws `BAD_REQUEST` for a cycle, for deep nesting, and for a promise, which would
+ * become `{}`. The copy holds the result of each getter and `toJSON`, so that they run only once.
  */
 export function prepareJson(value: unknown): unknown {
-  return prepare(value, '', { ancestors: [], bytesMin: 0, hasStopped: false })
+  return prepare(value, '', { ancestors: [], bytesMin: 0 })
 }
 
 function prepare(member: unknown, name: string | number, walk: Walk): unknown {
   if (typeof member === 'string') count(walk, member.length)
-  if (typeof member !== 'object' || member === null || walk.hasStopped) return member
-  const { ancestors } = walk
-  walk.hasStopped = ancestors.length === DEPTH_MAX || ancestors.includes(member)
-  if (walk.hasStopped) return member
+  if (typeof member !== 'object' || member === null) return member
   // The `toJSON` of a `Buffer` would make an array of its bytes.
   if (ArrayBuffer.isView(member)) refuseOversized((member as Uint8Array).length)
   const { toJSON } = member as { toJSON?: unknown }
   const value: unknown = typeof toJSON === 'function' ? toJSON.call(member, String(name)) : member
   if (typeof value !== 'object' || value === null) return prepare(value, name, walk)
-  ancestors.push(member)
+  const { ancestors } = walk
+  // `JSON.stringify` notices a cycle only after so many rounds that their text can fill the memory.
+  if (ancestors.includes(value)) throw badRequest('json cannot store a circular structure; remove the cycle')
+  if (ancestors.length === DEPTH_MAX) throw badRequest(`json cannot store more than ${DEPTH_MAX} levels of nesting`)
+  ancestors.push(value)
   const copy = Array.isArray(value) ? prepareArray(value, walk) : prepareObject(value, walk)
   ancestors.pop()
   return copy
