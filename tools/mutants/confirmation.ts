@@ -25,6 +25,8 @@ export const confirmationMutants: readonly Mutant[] = [
     row: 'rule: a client uses timestamps only if a follower has confirmed the oracle',
     put: "if (confirmed.size === questions.size || request.kind === 'timestamps')",
     ...unconfirmed,
+    test: 'packages/simulation-tests/src/scenarios/confirming-clients.test.ts',
+    title: 'a deposed oracle',
   },
   {
     name: 'later-term-confirms',
