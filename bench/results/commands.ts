@@ -1,7 +1,7 @@
 /** The commands whose figures `RESULTS.md` has. A lead counts only if a second run shows it too. */
 export const COMMANDS = [
-  'ycsb --only A,C,F,transfer,hot-transfer --seconds 3',
-  'ycsb --only A,C --seconds 3',
+  'ycsb --only A,C,F,E,transfer,hot-transfer --seconds 2 --warmup-calls 50000 --warmup-limit 20',
+  'ycsb --only A,C,F --warmup-limit 20',
   'ycsb --metering',
   'etcd --via http --ranges 64',
   'etcd --via http --ranges 64',
@@ -11,10 +11,8 @@ export const COMMANDS = [
   'embedded --only indexed',
   'embedded --only indexed',
   'embedded --only start,memory,disk --entries 1000000',
-  'peers --only scan --seconds 0.7 --warmup 6 --rounds 5',
-  'peers --peers= --keys 640000 --text 1000 --only scan --callers 64 --seconds 0.7 --warmup 7 --rounds 7',
-  'ycsb --only E --warmup-limit 12',
-  'features',
+  'peers --seconds 0.7 --warmup 3',
+  'peers --keys 640000 --text 1000 --only scan,get --callers 64 --seconds 0.7 --warmup 3',
   'ranges --puts-only --ranges 1,32,2000,10000',
   'scale-out --cases put,get,new-keys',
   'failover --kills 10',
