@@ -37,7 +37,7 @@ function prepare(member: unknown, name: string | number, walk: Walk): unknown {
   const value: unknown = typeof toJSON === 'function' ? toJSON.call(member, String(name)) : member
   if (typeof value !== 'object' || value === null) return prepare(value, name, walk)
   const { ancestors } = walk
-  // `JSON.stringify` notices a cycle only after so many rounds that their text can fill the memory.
+  // `JSON.stringify` may repeat a cycle's text until the memory is full, before it notices the cycle.
   if (ancestors.includes(value)) throw badRequest('json cannot store a circular structure; remove the cycle')
   if (ancestors.length === DEPTH_MAX) throw badRequest(`json cannot store more than ${DEPTH_MAX} levels of nesting`)
   ancestors.push(value)
