@@ -26,7 +26,7 @@ export const confirmationMutants: readonly Mutant[] = [
     put: "if (confirmed.size === questions.size || request.kind === 'timestamps')",
     ...unconfirmed,
     test: 'packages/simulation-tests/src/scenarios/confirming-clients.test.ts',
-    title: 'a deposed oracle',
+    title: 'drops the replies of a deposed',
   },
   {
     name: 'later-term-confirms',
