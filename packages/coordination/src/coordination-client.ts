@@ -130,7 +130,10 @@ export class LeaseSession {
 
   async #close(): Promise<void> {
     for (const stop of this.#waits.keys()) stop.abort()
-    const released = [...this.#keys.values(), ...this.#locks].map((lease) => lease.release())
+    const released = [
+      ...Array.from(this.#keys.values(), (lease) => lease.release()),
+      ...Array.from(this.#locks, (lease) => lease.release('was released when its session or database closed')),
+    ]
     await Promise.allSettled([...this.#waits.values(), ...released])
   }
 

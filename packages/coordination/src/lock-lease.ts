@@ -112,8 +112,8 @@ export class LockLease extends Lease implements Fence {
     return write.finally(() => this.#writes.delete(write))
   }
 
-  release(): Promise<void> {
-    this.#releasing ??= this.#release().catch(ignoreCoded).finally(this.#onReleased)
+  release(reason = 'was released'): Promise<void> {
+    this.#releasing ??= this.#release(reason).catch(ignoreCoded).finally(this.#onReleased)
     return this.#releasing
   }
 
@@ -148,8 +148,8 @@ export class LockLease extends Lease implements Fence {
     }
   }
 
-  async #release(): Promise<void> {
-    this.#endWith('was released')
+  async #release(reason: string): Promise<void> {
+    this.#endWith(reason)
     // The entry is still renewed meanwhile, because a large batch can take long.
     await Promise.allSettled(this.#writes)
     this.stopRenewing()
