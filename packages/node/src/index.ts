@@ -20,5 +20,11 @@ export { readSmallFile, replaceSmallFile } from './small-file.js'
 export { makeRoomToOpen } from './store/ballast.js'
 export { restoreProgress, trackProgress } from './store/progress-file.js'
 export { repairLogs } from './store/repair-logs.js'
-export { findUnfinishedRepair, markStateRepair, type RepairedPart, takeRepairReport } from './store/repair-marks.js'
+export {
+  findUnfinishedRepair,
+  markStateRepair,
+  type RepairedPart,
+  takeLogRepairReport,
+  takeStateRepairReport,
+} from './store/repair-marks.js'
 export { repairState } from './store/repair-state.js'

@@ -2,7 +2,7 @@ import { rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type CordilleraError, dateOf, retry } from '@cordillera/base'
 import { checkOnlyOptions } from '@cordillera/database'
-import { takeRepairReport } from '@cordillera/node'
+import { takeLogRepairReport, takeStateRepairReport } from '@cordillera/node'
 import {
   claimDirectory,
   deleteOwnEntries,
@@ -70,8 +70,10 @@ async function deleteStores(path: string): Promise<void> {
   }
 }
 
-/** The losses from a repair of the Raft log. A repair of tables is not counted here. */
+/** What a repair has lost. If neither the tables nor the log were damaged, it has lost nothing. */
 export interface RepairResult {
+  /** If true, keys of any age may be missing or have older values, and deleted keys may be back. */
+  readonly wereTablesDamaged: boolean
   /** If true, the latest writes may be lost, even if no readable entry was dropped. */
   readonly wasLogDamaged: boolean
   /** The number of readable log entries that were dropped. Damaged ones cannot be counted. */
@@ -101,10 +103,12 @@ export async function repair(location: string, options?: unknown): Promise<Repai
   const { release } = await useNode(location, { createIfMissing: false, sharedWith: 'nobody', start })
   await release()
   // This comes last, so that the next call reports the loss if this process is killed earlier.
-  const report = await takeRepairReport(FileSystemDisk.forReading(join(directory, LOG)))
+  const logDisk = FileSystemDisk.forReading(join(directory, LOG))
+  const wereTablesDamaged = await takeStateRepairReport(logDisk)
+  const report = await takeLogRepairReport(logDisk)
   const { droppedEntries = 0, lastKeptWriteMs: keptMs } = report ?? {}
   const lastKeptWrite = keptMs === undefined ? undefined : dateOf(keptMs)
-  return { wasLogDamaged: report !== undefined, droppedEntries, lastKeptWrite }
+  return { wereTablesDamaged, wasLogDamaged: report !== undefined, droppedEntries, lastKeptWrite }
 }
 
 /** An ignored `keyspace` would cost all other keyspaces. A number is the index from `Array.map`. */

@@ -7,7 +7,7 @@ import type { NodeConfig, NodePlatform } from '../config.js'
 import { readIdentity } from '../joining/identity.js'
 import { hasLostLog, logsOfUnflushedHalves, markIfEndIsLost, readExpectedReplicas } from './open-state.js'
 import { forgetProgress, restoreProgress } from './progress-file.js'
-import { findUnfinishedRepair, type LogRepair, markLogRepair, readLogRepair, unmarkLogRepair } from './repair-marks.js'
+import { findUnfinishedRepair, type LogRepair, markLogRepair, readLogRepair, unmarkRepair } from './repair-marks.js'
 
 /**
  * Rebuilds the lost logs of replicas without peers, offline, once the user has accepted the loss.
@@ -65,7 +65,7 @@ export async function repairLogs(
     const { replicaIds, droppedEntries, lastKeptWriteMs: keptMs } = repair
     const lastKeptWrite = keptMs === undefined ? undefined : isoTime(keptMs)
     logger.warn('log-repaired', { replicas: replicaIds.length, droppedEntries, lastKeptWrite })
-    await unmarkLogRepair(logDisk)
+    await unmarkRepair(logDisk, 'log')
   } finally {
     await stateStore.close()
   }

@@ -1,7 +1,7 @@
 import { tryParseJson } from '@cordillera/router'
 import type { Disk } from '@cordillera/storage'
 import * as v from 'valibot'
-import { readSmallFile, removeSmallFile, replaceSmallFile } from '../small-file.js'
+import { readSmallFile, replaceSmallFile } from '../small-file.js'
 
 export type RepairedPart = 'state' | 'log'
 
@@ -10,8 +10,8 @@ export type RepairedPart = 'state' | 'log'
  * of these files beside the log. Until the file is gone, only another repair opens the store.
  */
 const MARKS = { state: 'repairing-state', log: 'repairing-log' } as const
-/** The mark of a finished repair of the log, until its loss has been reported. */
-const REPORT = 'repaired-log'
+/** The marks of finished repairs, until their loss has been reported. */
+const REPORTS = { state: 'repaired-state', log: 'repaired-log' } as const
 
 const logRepairSchema = v.object({
   /** The logs to rebuild. One that is half rebuilt does not look damaged. */
@@ -35,10 +35,6 @@ export function markStateRepair(logDisk: Disk): Promise<void> {
   return replaceSmallFile(logDisk, MARKS.state, new Uint8Array())
 }
 
-export function unmarkStateRepair(logDisk: Disk): Promise<void> {
-  return removeSmallFile(logDisk, MARKS.state)
-}
-
 export function markLogRepair(logDisk: Disk, repair: LogRepair): Promise<void> {
   return replaceSmallFile(logDisk, MARKS.log, new TextEncoder().encode(JSON.stringify(repair)))
 }
@@ -48,17 +44,24 @@ export function readLogRepair(logDisk: Disk): Promise<LogRepair | undefined> {
   return read(logDisk, MARKS.log)
 }
 
-/** Lets the store start again, and keeps the figures for {@link takeRepairReport}. */
-export async function unmarkLogRepair(logDisk: Disk): Promise<void> {
-  await logDisk.rename(MARKS.log, REPORT)
+/** Lets the store start again, and keeps the mark as a report. */
+export async function unmarkRepair(logDisk: Disk, part: RepairedPart): Promise<void> {
+  await logDisk.rename(MARKS[part], REPORTS[part])
   await logDisk.syncDirectory()
 }
 
 /** Returns the last finished repair of the log, once. Call it just before the loss is reported. */
-export async function takeRepairReport(logDisk: Disk): Promise<LogRepair | undefined> {
-  const report = await read(logDisk, REPORT)
-  if (report !== undefined) await logDisk.remove(REPORT)
+export async function takeLogRepairReport(logDisk: Disk): Promise<LogRepair | undefined> {
+  const report = await read(logDisk, REPORTS.log)
+  if (report !== undefined) await logDisk.remove(REPORTS.log)
   return report
+}
+
+/** Like {@link takeLogRepairReport}, but only says whether the state database was repaired. */
+export async function takeStateRepairReport(logDisk: Disk): Promise<boolean> {
+  const wasRepaired = (await logDisk.list()).includes(REPORTS.state)
+  if (wasRepaired) await logDisk.remove(REPORTS.state)
+  return wasRepaired
 }
 
 async function read(disk: Disk, name: string): Promise<LogRepair | undefined> {

@@ -8,7 +8,7 @@ import { initialReplicasOn } from '../joining/initial-replicas.js'
 import { PeerAddressFile } from '../joining/peer-address-file.js'
 import { markDamaged, markIfEndIsLost, readExpectedReplicas, stateDamaged } from './open-state.js'
 import { restoreProgress } from './progress-file.js'
-import { unmarkStateRepair } from './repair-marks.js'
+import { unmarkRepair } from './repair-marks.js'
 import { type ReplicaList, readReplicaList } from './replica-list-file.js'
 
 type Replica = ReplicaList['replicas'][number]
@@ -90,7 +90,7 @@ export async function repairState(
       },
     })
     await log.flush()
-    await unmarkStateRepair(logDisk)
+    await unmarkRepair(logDisk, 'state')
     return rows
   } finally {
     await log.close()

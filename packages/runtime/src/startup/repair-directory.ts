@@ -7,7 +7,8 @@ import {
   type RepairedPart,
   repairLogs,
   repairState,
-  takeRepairReport,
+  takeLogRepairReport,
+  takeStateRepairReport,
 } from '@cordillera/node'
 import { LOG } from '../directory/directory-contents.js'
 import type { OwnerAddresses } from '../directory/owner-file.js'
@@ -20,7 +21,7 @@ import { DataDirectory, type OpenEngine } from './data-directory.js'
 export interface RepairOptions extends Pick<NodeConfig, 'log'>, Pick<OwnerAddresses, 'supervisorPid'> {
   readonly path: string
   readonly acceptsDamage: boolean
-  /** The caller reports the loss in the log itself, with `takeRepairReport`. */
+  /** The caller takes the reports of the repairs, and passes their loss on. */
   readonly keepsReport?: boolean | undefined
 }
 
@@ -44,8 +45,11 @@ export async function repairDirectory(
     const platform = { ...directory, clock, logger }
     if (part === 'log') {
       await repairLogs(engine, { log }, platform)
-      if (!keepsReport) await takeRepairReport(directory.logDisk)
-    } else logger.warn('state-repaired', { ...(await repairState(engine, { log }, platform)) })
+      if (!keepsReport) await takeLogRepairReport(directory.logDisk)
+    } else {
+      logger.warn('state-repaired', { ...(await repairState(engine, { log }, platform)) })
+      if (!keepsReport) await takeStateRepairReport(directory.logDisk)
+    }
     await damage.save()
   } finally {
     await directory.close()
