@@ -9,6 +9,7 @@ it.each([
   ['#a#![b]! [null, true, {"hex": "00Ff"}]', '#a#![b]!\0\x27\x01\0\xff\xff\0'],
   ['!orders! []', '!orders!'],
   ['[-0]', '!\x80\0\0\0\0\0\0\0'],
+  ['[1152921504606846976]', '!\xc3\xb0\0\0\0\0\0\0'],
   ['', ''],
 ])('reads the tuple %s', (text, key) => {
   expect(tryReadKey(text, 'tuple')).toBe(key)
@@ -28,6 +29,7 @@ it.each([
   '[["ada"]]',
   '[{}]',
   '[1234567890123456789]',
+  '[9007199254740993.0]',
   '[{"hex": "0"}]',
   '[{"hex": "00", "more": 1}]',
 ])('refuses %s as a tuple', (text) => {

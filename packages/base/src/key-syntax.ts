@@ -37,9 +37,10 @@ function tryParseTuple(text: string): Key | undefined {
 
 /** Rounding would give several 64-bit ids the same key. */
 function refuseRounded(_: string, value: unknown, context?: { source?: string }): unknown {
-  const text = context?.source ?? ''
-  if (/^-?\d{16,}$/.test(text) && String(value) !== text) throw new RangeError(text)
-  return value
+  const digits = /^(-?\d{16,})(?:\.0+)?$/.exec(context?.source ?? '')?.[1]
+  // Keys are shown in the shortest form of their number, which must read back although it is not exact.
+  if (digits === undefined || String(value) === digits || BigInt(value as number) === BigInt(digits)) return value
+  throw new RangeError(digits)
 }
 
 /** Writes what the library's `encodeTuple` writes, whose own code needs Node.js. */
