@@ -87,7 +87,7 @@ export interface RepairResult {
 
 /**
  * Salvages a closed database that is damaged, like `ClassicLevel.repair`, or like opening it once
- * with `acceptDamage`. It loses data for good, so copy the directory first.
+ * with `acceptDamage` and `verifyTables`. It loses data for good, so copy the directory first.
  *
  * Rejects with `LEVEL_LOCKED` if the database is open, or with `LEVEL_MISSING` if it is absent.
  */
@@ -98,7 +98,7 @@ export async function repair(location: string, options?: unknown): Promise<Repai
   let directory = location
   const start = (path: string) => {
     directory = path
-    return startStandaloneNode(path, { acceptsDamage: true, keepsReport: true })
+    return startStandaloneNode(path, { acceptsDamage: true, verifiesTables: true, keepsReport: true })
   }
   const { release } = await useNode(location, { createIfMissing: false, sharedWith: 'nobody', start })
   await release()
