@@ -47,7 +47,10 @@ export async function repairDirectory(
       await repairLogs(engine, { log }, platform)
       if (!keepsReport) await takeLogRepairReport(directory.logDisk)
     } else {
-      logger.warn('state-repaired', { ...(await repairState(engine, { log }, platform)) })
+      const rows = await repairState(engine, { log }, platform)
+      // The counts leave out the keys of a lost block or table.
+      const detail = 'keys may be missing or have older values, and deleted keys may be back'
+      logger.warn('state-repaired', { detail, ...rows })
       if (!keepsReport) await takeStateRepairReport(directory.logDisk)
     }
     await damage.save()

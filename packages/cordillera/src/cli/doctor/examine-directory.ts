@@ -31,7 +31,7 @@ import type { ApiClient } from '../http/api-client.js'
 import { examineCluster } from './examine-cluster.js'
 
 const ACCEPT_DAMAGE =
-  'if other nodes have a majority of every range, replace this node. Otherwise restore a backup (see docs/backup.md). Only if you have no backup and accept the loss: start once with --accept-damage'
+  'if other nodes have a majority of every range, replace this node. Otherwise restore a backup to a new path (see docs/backup.md). Only if you have no backup and accept the loss: start once with --accept-damage'
 const RESTART = 'check the disk (dmesg), then start the node again. It repairs itself from other replicas if it can'
 const REPLACE = 'if the other nodes are healthy, move this directory aside and start an empty node with --join'
 const REMEDIES: Partial<Record<ErrorCode, string>> = {
@@ -181,7 +181,7 @@ function failed({ at, code, detail }: LastFailure, { event }: LastExit): Finding
 function notRunning({ at, startedAt }: LastExit, host: string | undefined): Finding {
   const common = { code: 'NODE_DOWN', title: 'The node is not running on this machine' } as const
   if (host === undefined || (at !== undefined && startedAt === undefined)) {
-    const cause = 'It shut down, and recorded no fault.'
+    const cause = 'It shut down, and recorded no fault. Only a start verifies its files.'
     // A start with a wrong flag or variable ends before it can write to the directory.
     const next =
       'start it with the same flags. If that fails, its log says why (journalctl -u cordillera, kubectl logs)'
