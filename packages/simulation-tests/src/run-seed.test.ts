@@ -38,6 +38,11 @@ test('a failed assertion fails the run, even if it is caught', async () => {
   expect((await report).violations).toEqual([expect.stringContaining('planted')])
 })
 
+test('the final check of spans waits for the removal of a replica that missed its merge', async ({ signal }) => {
+  // In this seed, a node restarts with an older state database in the middle of a merge.
+  expect((await runOf(drawOptions(10_111, 'counters'), signal)).violations).toEqual([])
+})
+
 test('the final check of transactions waits for keys that stay blocked for a while', async ({ signal }) => {
   const blockedMs = LIVENESS_MS / 2
   let waitedMs = 0

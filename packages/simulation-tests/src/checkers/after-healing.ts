@@ -88,14 +88,19 @@ export async function endBalancing(cluster: SimulatedCluster): Promise<void> {
  * Waits until the cluster has replaced damaged replicas, destroyed removed ones and finished its
  * merges. Returns the repairs that are overdue.
  */
-export async function repair({ clock, machines: all }: SimulatedCluster): Promise<string[]> {
+export async function repair({ clock, checker, machines: all }: SimulatedCluster): Promise<string[]> {
   const machines = all.filter(({ isOutdated }) => !isOutdated)
   const nodeIds = new Set(machines.flatMap(({ node }) => node?.identity.nodeId ?? []))
   const broken = (): string[] =>
     machines.flatMap(({ address, node, replicas }) => {
       // A stopped machine still lists the replicas of its last process.
       if (node === undefined) return []
-      return checkRepaired({ address, quarantined: node.metrics().replicas_quarantined, replicas }, nodeIds)
+      // A replica that missed its merge may not even be frozen, so it looks healthy by itself.
+      const merged = replicas.filter(({ descriptor }) => checker.isMerged(descriptor.rangeId))
+      return [
+        ...checkRepaired({ address, quarantined: node.metrics().replicas_quarantined, replicas }, nodeIds),
+        ...merged.map(({ descriptor }) => `repair: ${address} keeps the merged range ${descriptor.rangeId}`),
+      ]
     })
   const deadlineMs = clock.now() + REPAIR_MS
   while (broken().length > 0 && clock.now() < deadlineMs) await clock.run(200)

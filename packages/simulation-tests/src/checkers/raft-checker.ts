@@ -246,6 +246,11 @@ export class RaftChecker {
     }
   }
 
+  /** Whether any replica has merged the range into its neighbour. False after a forced recovery. */
+  isMerged(rangeId: RangeId): boolean {
+    return this.#tiling?.get(rangeId) === MERGED
+  }
+
   /** Checks that the ranges do not overlap. With `isWhole`, they must also cover all keys. */
   checkSpans(descriptors: readonly CheckedReplica['descriptor'][], isWhole: boolean): void {
     const sorted = [...descriptors].sort((a, b) => (a.start < b.start ? -1 : a.start > b.start ? 1 : 0))
