@@ -70,7 +70,7 @@ async function deleteStores(path: string): Promise<void> {
   }
 }
 
-/** The losses of a repair. There are none if neither the tables nor the log were damaged. */
+/** The losses of a repair. It has lost nothing unless the tables or the log were damaged. */
 export interface RepairResult {
   /** If true, keys of any age may be missing or have older values, and deleted keys may be back. */
   readonly wereTablesDamaged: boolean
