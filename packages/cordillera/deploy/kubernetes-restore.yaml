@@ -16,7 +16,7 @@ spec:
     seccompProfile: { type: RuntimeDefault }
   containers:
     - name: restore
-      image: cordillera:0.2.0
+      image: cordillera:0.3.0-dev
       command: [sleep, infinity]
       env:
         - { name: CORDILLERA_TLS_DIR, value: /etc/cordillera/tls }

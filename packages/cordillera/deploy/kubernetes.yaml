@@ -67,7 +67,7 @@ spec:
                 matchLabels: { app.kubernetes.io/name: cordillera }
       containers:
         - name: cordillera
-          image: cordillera:0.2.0
+          image: cordillera:0.3.0-dev
           args:
             - start
             - --data=/data/node
