@@ -9,7 +9,7 @@ export { ChangeLog } from './state/changes/change-log.js'
 export { MemoryEngine } from './state/engine/memory-engine.js'
 export { OverlayEngine } from './state/engine/overlay-engine.js'
 export { ReadBatchSizer } from './state/engine/read-batch-sizer.js'
-export { isReadFailure, readFailure } from './state/engine/read-failure.js'
+export { isInterruptedRead, isReadFailure, isTransient, readFailure } from './state/engine/read-failure.js'
 export { chunksOf } from './state/engine/read-rows.js'
 export type {
   BoundedSpan,

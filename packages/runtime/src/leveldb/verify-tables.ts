@@ -1,9 +1,9 @@
 import type { Buffer } from 'node:buffer'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { CordilleraError, hasCode, isOutOfDescriptors, quoteKey } from '@cordillera/base'
+import { CordilleraError, hasCode, quoteKey } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
-import type { LostKeys } from '@cordillera/storage'
+import { isTransient, type LostKeys } from '@cordillera/storage'
 import { setImmediate } from '../platform/host-timers.js'
 import { readBlocks, type TableFile, tryReadManifest } from './leveldb-files.js'
 import { type SalvagedFile, salvageFile } from './salvage-file.js'
@@ -95,10 +95,8 @@ async function tryReadFile(directory: string, name: string): Promise<Buffer | un
 }
 
 export function trySalvageFile(directory: string, name: string): Promise<SalvagedFile | undefined> {
-  // Running out of descriptors is not damage.
-  return salvageFile(join(directory, name)).catch((error) =>
-    isOutOfDescriptors(error) ? Promise.reject(error) : undefined,
-  )
+  // Neither a shortage nor an interrupted read is damage.
+  return salvageFile(join(directory, name)).catch((error) => (isTransient(error) ? Promise.reject(error) : undefined))
 }
 
 export function nameOf(number: number, type = 'ldb'): string {

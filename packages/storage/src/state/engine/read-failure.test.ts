@@ -8,6 +8,9 @@ it.each([
   // These two are the words of musl, the C library of Alpine Linux.
   ['No file descriptors available', 'UNAVAILABLE'],
   ['Out of memory', 'UNAVAILABLE'],
+  ['Interrupted system call', 'UNAVAILABLE'],
+  ['Stale file handle', 'UNAVAILABLE'],
+  ['Stale NFS file handle', 'UNAVAILABLE'],
   ['Input/output error', 'STATE_DAMAGED'],
 ])('a read that fails with "%s" reports %s', (text, code) => {
   expect(readFailure(new Error(`IO error: state/000005.ldb: ${text}`))).toMatchObject({ code })
