@@ -256,6 +256,15 @@ export const regressionMutants: readonly Mutant[] = [
     title: 'does not revive a removed replica',
   },
   {
+    name: 'log-removed-after-failed-listing',
+    row: 'rule: a removed replica keeps its vote while the replica list file cannot be written',
+    file: 'packages/node/src/store/replica-list-file.ts',
+    find: 'this.#waiting.push(...waiting)',
+    put: 'for (const then of waiting) then()',
+    test: 'packages/simulation-tests/src/scenarios/unnoticed-damage.test.ts',
+    title: 'while the replica list cannot be written',
+  },
+  {
     name: 'damaged-predecessor-awaited',
     row: 'rule: a replacement does not wait for the damaged predecessor of its voter',
     file: 'packages/range-operations/src/replica-change-steps.ts',

@@ -109,11 +109,18 @@ export class ReplicaLifecycle {
   }
 
   /**
-   * Removes the log of a replica whose tombstone is durable. The log stays until the node has listed
-   * the removal, so that an older state database cannot bring the replica back without its votes.
+   * Removes the log of a replica whose tombstone is durable. Its term, vote and last index stay until
+   * the node has listed the removal, so that an older state database cannot bring the replica back
+   * without them. Its entries go at once, because a full disk may need their space for that list.
    */
   removeLog(replicaId: ReplicaId): void {
     const { log, afterListing, onFatal } = this.#shared
+    try {
+      const group = log.groups.get(replicaId)
+      group?.compactTo(group.lastIndex)
+    } catch (error) {
+      onFatal(error)
+    }
     afterListing(() => {
       try {
         log.removeGroup(replicaId)

@@ -43,6 +43,8 @@ export class ReplicaListFile {
   #isWriting = false
   /** Whether a call arrived during the running write. */
   #wasSkipped = false
+  /** Whether the last write failed. Only the first of a series of failures is logged. */
+  #hasFailed = false
   readonly #waiting: (() => void)[] = []
 
   constructor(disk: Disk, logger: Logger, protocol: CurrentProtocol) {
@@ -81,21 +83,21 @@ export class ReplicaListFile {
         this.#written = next
         this.#removedCount = replicaList.removed.length
         this.#isWriting = false
+        if (this.#hasFailed) this.#logger.info('replica-list-written')
+        this.#hasFailed = false
         for (const then of waiting) then()
         if (this.#wasSkipped) this.write(records)
       },
       (error) => {
         this.#isWriting = false
-        this.#logger.debug('replica-list-not-written', { error: String(error) })
-        for (const then of waiting) then()
+        if (!this.#hasFailed) this.#logger.warn('replica-list-not-written', { error: String(error) })
+        this.#hasFailed = true
+        this.#waiting.push(...waiting)
       },
     )
   }
 
-  /**
-   * Calls `then` once the file has all changes so far, usually within a second. A failed write also
-   * ends the wait, because the caller frees space that a full disk needs.
-   */
+  /** Calls `then` once the file durably has all changes so far, usually within a second. */
   afterNextWrite(then: () => void): void {
     this.#waiting.push(then)
   }

@@ -102,6 +102,37 @@ test.for([
   },
 )
 
+test('a removed replica keeps its vote, but no entries, while the replica list cannot be written', async () => {
+  const world = await WatchFixture.start({ ranges: 1, limits: { stateFlushMs: 1e9 } })
+  const machine = world.cluster.machines[2]!
+  await world.settle(machine.replicas[0]!.shared.stateStore.flush())
+  const older = machine.engine.clone()
+  const left = world.rangeOf('a')
+  await world.operate({ kind: 'split', rangeId: left, key: `${PREFIX}a` })
+  await world.put('a', 'kept')
+  await world.until(() => world.replicaOf(machine, 'a')?.descriptor.rangeId !== left)
+  const { replicaId, descriptor, shared, log } = world.replicaOf(machine, 'a')!
+  machine.identityDisk.fail({ operation: 'write', code: 'ENOSPC', name: 'replicas.next', times: Infinity })
+  await world.settle(world.node.operations.replicaChanger.remove(descriptor.rangeId, replicaId, 1, 20_000))
+  await world.until(() => shared.stateStore.replicaRecords.removed.has(replicaId))
+  // The node tries to write the list once a second.
+  await world.pass(3_000)
+  await world.settle(shared.log.flush())
+  expect(shared.log.groups.get(replicaId)).toBe(log)
+  expect(log.compactedIndex).toBe(log.lastIndex)
+
+  machine.crash('killed')
+  machine.hasBadDisk = true
+  machine.identityDisk.clearFaults()
+  machine.engine = older
+  machine.start()
+  const isRevived = () => machine.replicas.some((replica) => replica.replicaId === replicaId)
+  const isGone = () => machine.replicas[0]?.shared.log.groups.has(replicaId) === false
+  await world.until(() => isRevived() || isGone(), 120_000)
+  expect(isRevived()).toBe(false)
+  expect([...world.cluster.failures, ...world.cluster.checker.violations]).toEqual([])
+})
+
 test('nodes that die before they have flushed a merge keep their state databases', async () => {
   const world = await WatchFixture.start({ ranges: 1 })
   const { machines } = world.cluster
