@@ -113,6 +113,15 @@ export const counterMutants: readonly Mutant[] = [
     put: 'true',
   },
   {
+    name: 'reservation-leaves-out-counters',
+    row: 'rule: a transaction takes all its keys in order',
+    file: `${ROUTER}interactive/run-transaction.ts`,
+    find: 'change: ended.whole',
+    put: 'change: ended.change',
+    test: 'packages/simulation-tests/src/scenarios/busy-counters.test',
+    title: 'reads one of its two counters',
+  },
+  {
     name: 'addition-loses-to-a-reservation',
     row: neverConflicts.row,
     file: `${ROUTER}dispatch/range-batch.ts`,
