@@ -21,7 +21,7 @@ import type {
   UpgradeInfo,
 } from '@cordillera/api'
 import type { Diagnosis, Done, Key, NodeId, Version } from '@cordillera/base'
-import type { AccessStore, Fence, KeySpan, Mutation, Span, VersionedValue } from '@cordillera/ranges'
+import type { AccessStore, BatchIdempotency, Fence, KeySpan, Mutation, Span, VersionedValue } from '@cordillera/ranges'
 import type { AdmissionController, Router, Watch, WatchPlan } from '@cordillera/router'
 
 /**
@@ -149,7 +149,12 @@ export interface ServedRouter
 
 export interface ServedTransactions {
   /** Applies all mutations or none. If a key occurs twice, the last mutation wins. */
-  write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array, fence?: Fence): Promise<Version>
+  write(
+    mutations: readonly Mutation[],
+    deadlineMs: number,
+    idempotency?: BatchIdempotency,
+    fence?: Fence,
+  ): Promise<Version>
 }
 
 export type ServedWatch = Pick<Watch, 'started' | 'next' | 'close'>

@@ -15,10 +15,11 @@ it('the fingerprints of writes never change', async () => {
   await db.add('k', -2, { ttl: 60_000, idempotencyKey: 'add-ttl' })
   await db.del('k', { idempotencyKey: 'del' })
   await db.batch().put('j', '1').add('k', 3, { ttl: 60_000 }).write({ idempotencyKey: 'batch' })
-  const results = [idempotency.idempotencyOfBatch, idempotency.idempotencyOfStep].flatMap(
-    (made) => vi.mocked(made).mock.results,
-  )
-  expect(results.map(({ value }) => Buffer.from(value).toString('hex'))).toEqual([
+  const made = [
+    ...vi.mocked(idempotency.idempotencyOfBatch).mock.results.map(({ value }) => value('default\0k')),
+    ...vi.mocked(idempotency.idempotencyOfStep).mock.results.map(({ value }) => value),
+  ]
+  expect(made.map((bytes) => Buffer.from(bytes).toString('hex'))).toEqual([
     '8ac8a2d0585805290a87f7b48e11a5ef3d8dcce3275b5534b2544626a83bc525',
     '29469c98f021f134e2a50b2d001d00824c878cede52eb7103c359be3298a99af',
     '383a8b44061a92503f641267783bbee97ad11e22e139a25d8362db9dcce46f6f',

@@ -45,6 +45,37 @@ describe('a repeat with the same idempotencyKey', () => {
     }
   })
 
+  it.each([[[]], [['b', 'c']]])('never applies a reordered batch again, with ranges from %j', async (splits) => {
+    const db = await opened()
+    await db.presplit(splits)
+    const orders = ['abc', 'acb', 'bac', 'bca', 'cab', 'cba']
+    for (const first of orders) {
+      const write = (order: string) =>
+        db.batch(
+          [...order].map((key) => put(key, 'open')),
+          { idempotencyKey: first },
+        )
+      await write(first)
+      await db.put('a', 'paid')
+      for (const order of orders)
+        expect(await codeOf(write(order))).toBe(order === first ? 'resolved' : 'IDEMPOTENCY_KEY_REUSED')
+      expect(await db.get('a')).toBe('paid')
+    }
+  })
+
+  it('applies only one of two orders that race', async () => {
+    const db = await opened()
+    const write = (...keys: string[]) =>
+      codeOf(
+        db.batch(
+          keys.map((key) => put(key)),
+          once,
+        ),
+      )
+    const codes = await Promise.all([write('b', 'a', 'c'), write('c', 'b', 'a')])
+    expect(codes.sort()).toEqual(['IDEMPOTENCY_KEY_REUSED', 'resolved'])
+  })
+
   it('gets the first failure of a condition, even if the condition holds by now', async () => {
     const db = await opened()
     await db.put('a', 'taken')

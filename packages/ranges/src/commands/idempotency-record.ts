@@ -47,6 +47,27 @@ export function makeIdempotency(
   return unpooledConcat([id.subarray(0, ID_BYTES), request.subarray(0, ID_BYTES)])
 }
 
+/** Returns what {@link makeIdempotency} returns for a batch, if its record is stored under `key`. */
+export type BatchIdempotency = (key: Key) => Uint8Array
+
+/**
+ * The keys that hold the records of a batch, which must write at least one key. Its outcome belongs
+ * to its first counter, or else to the first key that it writes. A repeat in another order would
+ * not look there, so the batch first *claims* its lowest key with a record that such a repeat meets.
+ * Batches with counters need no claim, because their callers sort them.
+ */
+export function recordKeysOf(batch: readonly { readonly kind: string; readonly key: Key }[]): {
+  readonly outcome: Key
+  readonly claim?: Key
+} {
+  const counter = batch.find(({ kind }) => kind === 'add')
+  if (counter !== undefined) return { outcome: counter.key }
+  const outcome = batch.find(({ kind }) => kind !== 'check')!.key
+  let claim = outcome
+  for (const { kind, key } of batch) if (key < claim && kind !== 'check') claim = key
+  return claim === outcome ? { outcome } : { outcome, claim }
+}
+
 /**
  * Gives each user their own operation ids, so that nobody gets or blocks another's answer.
  * `hexSha256` returns the digest of a text in hexadecimal.

@@ -29,7 +29,9 @@ async function play(seed: number) {
       const event = { kind: 'put', key, value: Buffer.from('event'), guard: { ifVersion: 0 } } as const
       const adds = counters.map((counter) => ({ kind: 'add', key: counter, by }) as const)
       try {
-        acknowledged.add(await coordinator.write([event, ...adds], clock.now() + 5_000, idempotency))
+        acknowledged.add(
+          await coordinator.write([event, ...adds], clock.now() + 5_000, idempotency && (() => idempotency)),
+        )
       } catch (error) {
         if (!(error instanceof CordilleraError) || error.code === 'CORRUPT') throw error
       }

@@ -27,7 +27,7 @@ class TransactionFixture {
     for (;;) {
       const gateway = this.ranges.coordinator(++this.#gateways)
       try {
-        return await gateway.write(mutations, this.clock.now() + 5_000, idempotency)
+        return await gateway.write(mutations, this.clock.now() + 5_000, idempotency && (() => idempotency))
       } catch (error) {
         const { code, details } = error as CordilleraError
         if (code === 'VERSION_MISMATCH') return details?.storedKey as Key

@@ -17,6 +17,8 @@ export interface TransactionWrite {
   readonly mutations: readonly Mutation[]
   /** Carries the idempotency key. */
   readonly guard?: WriteGuard | undefined
+  /** A second record of the idempotency key, which must be stored first. See `recordKeysOf`. */
+  readonly claim?: { readonly key: Key; readonly guard: WriteGuard } | undefined
   /** Goes with the step that fixes the version: `group`, `stage`, or else `commit`. */
   readonly fence?: Fence | undefined
   readonly ticket?: ReservationTicket | undefined

@@ -1,6 +1,7 @@
 import { type Key, prefixEnd, type Version } from '@cordillera/base'
 import {
   accessFor,
+  type BatchIdempotency,
   type Fence,
   type Login,
   type ModifyStep,
@@ -80,7 +81,7 @@ export class AuthorizingRouter implements ServedRouter, ServedTransactions {
   async write(
     mutations: readonly Mutation[],
     deadlineMs: number,
-    idempotency?: Uint8Array,
+    idempotency?: BatchIdempotency,
     fence?: Fence,
   ): Promise<Version> {
     for (const mutation of mutations) this.#login.requireAccess(accessFor(mutation), mutation.key)
@@ -88,7 +89,7 @@ export class AuthorizingRouter implements ServedRouter, ServedTransactions {
     return this.#router.transactions.write(
       mutations,
       deadlineMs,
-      idempotency && this.#login.ownIdempotency(idempotency),
+      idempotency && ((key) => this.#login.ownIdempotency(idempotency(key))),
       fence,
     )
   }

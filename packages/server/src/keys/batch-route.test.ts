@@ -86,7 +86,7 @@ describe('a batch', () => {
     const write = spyOnWrites()
     const ops = [{ op: 'check', key: 'c', ifVersion: 0 }, put('a', '1', { ttlMs: 5 }), { op: 'del', key: 'b' }]
     await send({ ops }, '?keyspace=orders', { 'idempotency-key': 'old' })
-    expect(Buffer.from(write.mock.calls[0]![2]!).toString('hex')).toBe(
+    expect(Buffer.from(write.mock.calls[0]![2]!('orders\0a')).toString('hex')).toBe(
       '3e4f05748af93664900809ffb2691a05bc2388fe2f540d08660e5b2e2316738a',
     )
   })

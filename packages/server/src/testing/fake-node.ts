@@ -8,6 +8,7 @@ import {
   type CallKind,
   keyspacePrefix,
   type Mutation,
+  recordKeysOf,
   type ScanPlan,
   type ScanResult,
   type VersionedValue,
@@ -136,7 +137,7 @@ export class FakeNode implements ServedNode {
       write: async (mutations, deadlineMs, idempotency) => {
         this.deadlines.push(deadlineMs)
         if (this.failure !== undefined) throw this.failure
-        const outcome = this.#once(() => this.#runAll(mutations), idempotency)
+        const outcome = this.#once(() => this.#runAll(mutations), idempotency?.(recordKeysOf(mutations).outcome))
         if (outcome instanceof Error) throw outcome
         return outcome
       },

@@ -32,7 +32,7 @@ const add = (key: Key, by = 1, ttlMs?: number): Mutation => ({ kind: 'add', key,
 const store = (key: Key, text: string): Mutation => ({ kind: 'put', key, value: Buffer.from(text) })
 const storeIfNew = (key: Key): Mutation => ({ ...store(key, 'event'), guard: { ifVersion: 0 } })
 const write = (mutations: Mutation[], idempotency?: Uint8Array): Promise<number> =>
-  settle(node.router.transactions.write(mutations, deadlineMs(), idempotency))
+  settle(node.router.transactions.write(mutations, deadlineMs(), idempotency && (() => idempotency)))
 const valuesOf = (...keys: Key[]) =>
   settle(Promise.all(keys.map(async (key) => (await get(node, key, deadlineMs())).value)))
 const expiryAt = async (key: Key) =>

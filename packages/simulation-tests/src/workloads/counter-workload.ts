@@ -212,7 +212,11 @@ export class CounterWorkload extends WatchingWorkload {
       mutations.splice(this.random.below(mutations.length + 1), 0, { kind: 'put', ...event })
     }
     return async ({ router }, deadlineMs, idempotency) => {
-      this.#noteWritten(call, router, await router.transactions.write(mutations, deadlineMs, idempotency))
+      this.#noteWritten(
+        call,
+        router,
+        await router.transactions.write(mutations, deadlineMs, idempotency && (() => idempotency)),
+      )
     }
   }
 

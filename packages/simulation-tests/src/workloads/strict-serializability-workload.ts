@@ -125,7 +125,7 @@ export class StrictSerializabilityWorkload extends Workload {
     const mutations = keys.map((key): Mutation => ({ kind: 'put', key, value, guard: guardOf(key) }))
     const answer = await this.#untilKnown((node, deadlineMs, idempotency) => {
       const guard = { idempotency, ...guardOf(last) }
-      if (kind === 'batch') return node.router.transactions.write(mutations, deadlineMs, idempotency)
+      if (kind === 'batch') return node.router.transactions.write(mutations, deadlineMs, () => idempotency)
       if (kind === 'put') return put(node, last, text, deadlineMs, guard)
       return promised<number>((done) => node.router.delete(last, deadlineMs, done, { guard }))
     })
