@@ -30,7 +30,7 @@ export const containmentMutants: readonly Mutant[] = [
     name: 'flush-fails-over-a-damaged-value',
     row: 'rule: a damaged value can be overwritten',
     file: 'packages/storage/src/state/flush/replaced-values.ts',
-    find: "if (isReadFailure(readFailure(error))) return 'unreadable'",
+    find: "if (hasCode(failure, 'STATE_DAMAGED')) return 'unreadable'",
     put: "if (error === undefined) return 'unreadable'",
     test: 'packages/replicas/src/damaged-values.test.ts',
   },

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, CordilleraError, type Key, keyAfter, type Version } from '@cordillera/base'
+import { asBuffer, CordilleraError, hasCode, type Key, keyAfter, type Version } from '@cordillera/base'
 import {
   decodeStoredValue,
   isExpired,
@@ -101,6 +101,7 @@ export class MvccHistory {
   /**
    * Marks a value that was unreadable when it was replaced, so that reads fail instead of finding
    * nothing. Its version is unknown, but higher than that of the key's other records.
+   * Throws `UNAVAILABLE` if it can be repeated later.
    */
   async putLost(batch: EngineBatch, key: Key, supersededAt: Version, safePoint: Version): Promise<void> {
     let from = Math.max(1, safePoint)
@@ -108,8 +109,9 @@ export class MvccHistory {
       const [newest] = await firstRows(this.#engine, historySpan({ start: key, end: keyAfter(key) }), 1)
       if (newest !== undefined) from = Math.max(from, readSupersededAt(newest[1]))
     } catch (error) {
-      // That record is damaged too, so reading it fails anyway.
-      if (!isReadFailure(readFailure(error))) throw error
+      // A damaged record fails its readers anyway.
+      const failure = readFailure(error)
+      if (!hasCode(failure, 'STATE_DAMAGED')) throw failure
     }
     const bytes = Buffer.allocUnsafe(SUPERSEDED_BYTES)
     writeSupersededAt(bytes, supersededAt)

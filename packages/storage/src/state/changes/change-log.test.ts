@@ -202,3 +202,16 @@ it('names each expired key once, without reading the values that are still alive
   expect(await log.clock.run(log.store.expiries.takeRecordedKeys(3_000_000))).toEqual([])
   expect(get).not.toHaveBeenCalled()
 })
+
+it('fails to open, and keeps its history, if it lacks a descriptor to read its manifest', async () => {
+  const log = await Fixture.start()
+  log.put('b', 1)
+  await log.flush()
+  const { clock, engine } = log
+  engine.failReads((key) => (key === CHANGE_MANIFEST_KEY ? new Error('IO error: Too many open files') : undefined))
+  const opening = StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger })
+  await expect(clock.run(opening)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+  engine.failReads(undefined)
+  await log.restart()
+  expect(await log.read()).toBe('b1 to 1000')
+})

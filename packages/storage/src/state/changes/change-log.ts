@@ -17,7 +17,7 @@ import {
 import type { ChecksummedEngine } from '../engine/checksummed-engine.js'
 import { CHANGE_MANIFEST_KEY, CHANGES } from '../engine/engine-keys.js'
 import type { EngineWriteQueue } from '../engine/engine-write-queue.js'
-import { isReadFailure, readFailure } from '../engine/read-failure.js'
+import { readFailure } from '../engine/read-failure.js'
 import type { EngineBatch } from '../engine/state-engine.js'
 import type { InFlightReadTracker } from '../in-flight-read-tracker.js'
 import type { MemtableList } from '../memtable/memtable-list.js'
@@ -404,7 +404,9 @@ export class ChangeLog implements RecordedChanges {
       const bytes = this.#deps.engine.get(CHANGE_MANIFEST_KEY)
       return bytes && decodeManifest(bytes)
     } catch (error) {
-      if (!isReadFailure(readFailure(error))) throw error
+      // After a mere shortage, the history is intact and must not be given up.
+      if (!hasCode(readFailure(error), 'STATE_DAMAGED')) throw readFailure(error)
+      this.#deps.logger.warn('watch-history-damaged', { error: String(error) })
       return undefined
     }
   }

@@ -2,10 +2,12 @@ import { Buffer } from 'node:buffer'
 import {
   type BackgroundTimeBudget,
   type Clock,
+  hasCode,
   type Key,
   type LogIndex,
   nextTurn,
   type ReplicaId,
+  sleep,
   type Timer,
   type Version,
 } from '@cordillera/base'
@@ -55,6 +57,8 @@ const FLUSH_SPEED_RATIO = 2
 const FETCHED_KEYS_MAX = 1_024
 /** Fewer keys of one range are not worth the search for a gap. */
 const GAP_KEYS_MIN = 4_096
+/** Nothing reports the end of a shortage of descriptors or memory, so a flush polls. */
+const SHORTAGE_POLL_MS = 100
 /**
  * How long a background flush waits for the safe point, so that it need not write old versions.
  * This covers two of the reports that move it, without holding up a move for long.
@@ -282,7 +286,7 @@ export class MemtableFlusher implements FlushControl {
       // Deletes take little room in the memtable, so it may hold thousands for large values.
       await this.#putUnreadHistory(part, part.unread.deleted, new ReadBatchSizer(), safePoint)
       for (const [key, supersededAt] of part.lost)
-        await history.putLost(batch, key, supersededAt, catalog.safePoint.at(key))
+        await this.#outlastShortage(() => history.putLost(batch, key, supersededAt, catalog.safePoint.at(key)))
       part.historyCount += part.lost.length
       if (part.historyCount > 0) history.onPut(version, part.historyCount, part.historyBytes)
       const ranges = hasAllRanges ? undefined : records.map(({ descriptor }) => descriptor.rangeId)
@@ -349,10 +353,30 @@ export class MemtableFlusher implements FlushControl {
   async #readReplaced(keys: readonly Key[], window: ReadBatchSizer): Promise<ReplacedValue[]> {
     const { engine } = this.#deps
     const { isSlow } = engine
-    const values = isSlow ? await fetchReplaced(engine, keys.slice(0, window.keys)) : getFirstReplaced(engine, keys)
+    const values = await this.#outlastShortage(() =>
+      isSlow ? fetchReplaced(engine, keys.slice(0, window.keys)) : getFirstReplaced(engine, keys),
+    )
     window.onRead(Math.max(...values.map((older) => (typeof older === 'object' ? older.value.length : 0))))
     if (!isSlow) await this.#endSlice()
     return values
+  }
+
+  /**
+   * Repeats a read that lacks descriptors or memory, because a snapshot may need the value that the
+   * flush is about to replace. A closing store gives up, and its next start replays the log.
+   */
+  async #outlastShortage<T>(read: () => T | Promise<T>): Promise<T> {
+    const { clock, engine, writer } = this.#deps
+    for (;;) {
+      try {
+        return await read()
+      } catch (error) {
+        if (!hasCode(error, 'UNAVAILABLE') || writer.refusal() !== undefined) throw error
+      }
+      await sleep(clock, SHORTAGE_POLL_MS)
+      // A file that was cut looks like an interrupted read, until the engine has checked it.
+      if (engine.failure !== undefined) throw engine.failure
+    }
   }
 
   /**
@@ -432,7 +456,14 @@ export class MemtableFlusher implements FlushControl {
     const { memtables, engine } = this.#deps
     const cached = memtables.flushed(key)
     if (cached !== undefined) return valueOfWrite(cached)
-    return engine.isSlow || part.historyBytes >= this.#partBytesMax ? 'unread' : getReplaced(engine, key)
+    if (engine.isSlow || part.historyBytes >= this.#partBytesMax) return 'unread'
+    try {
+      return getReplaced(engine, key)
+    } catch (error) {
+      // The later read can wait for the shortage to end.
+      if (hasCode(error, 'UNAVAILABLE')) return 'unread'
+      throw error
+    }
   }
 
   /**

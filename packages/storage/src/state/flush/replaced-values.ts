@@ -1,11 +1,14 @@
-import { type Key, keyAfter } from '@cordillera/base'
+import { hasCode, type Key, keyAfter } from '@cordillera/base'
 import { decodeStoredValue, type VersionedValue } from '@cordillera/ranges'
 import { dataKey, dataSpan, keyOfData } from '../engine/engine-keys.js'
 import { isReadFailure, readFailure } from '../engine/read-failure.js'
 import { edgeKey } from '../engine/read-rows.js'
 import type { BoundedSpan, StateEngine } from '../engine/state-engine.js'
 
-/** A value that a flush is about to overwrite. Damage must not fail the flush, which repairs it. */
+/**
+ * A value that a flush is about to overwrite. Damage must not fail the flush, which repairs it.
+ * A read that may succeed later throws `UNAVAILABLE` instead, because that value is still intact.
+ */
 export type ReplacedValue = VersionedValue | 'unreadable' | undefined
 
 export function getReplaced(engine: StateEngine, key: Key): ReplacedValue {
@@ -23,7 +26,8 @@ export async function fetchReplaced(engine: StateEngine, keys: readonly Key[]): 
   try {
     return (await snapshot.getMany(keys.map(dataKey))).map((stored) => stored && decodeStoredValue(stored))
   } catch (error) {
-    if (keys.length === 1) return [unreadable(error)]
+    const damaged = unreadable(error)
+    if (keys.length === 1) return [damaged]
     const half = keys.length >> 1
     return (await fetchReplaced(engine, keys.slice(0, half))).concat(await fetchReplaced(engine, keys.slice(half)))
   } finally {
@@ -50,14 +54,16 @@ export async function findGap(engine: StateEngine, first: Key, last: Key): Promi
     const stored = await edgeKey(engine, { reverse: true, ...dataSpan({ start: first, end }) })
     return { start: stored === undefined ? first : keyAfter(keyOfData(stored)), end }
   } catch (error) {
+    // Without a gap, the flush reads each value.
     if (isReadFailure(readFailure(error))) return NO_GAP
     throw error
   }
 }
 
 function unreadable(error: unknown): 'unreadable' {
-  if (isReadFailure(readFailure(error))) return 'unreadable'
-  throw error
+  const failure = readFailure(error)
+  if (hasCode(failure, 'STATE_DAMAGED')) return 'unreadable'
+  throw failure
 }
 
 /** Reads at least one key, and stops once the values are large or the engine has become slow. */
