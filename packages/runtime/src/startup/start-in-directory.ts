@@ -63,7 +63,7 @@ export async function startInDirectory(
     },
     Health,
   )
-  onProgress = await trackProgress(identityDisk, node, knownBatch)
+  onProgress = await trackProgress(identityDisk, node, knownBatch, platform.logger)
   const checkDirectory = (): void => {
     if (lossDetector.isGone()) node.fail(lossDetector.goneError())
   }
