@@ -5,6 +5,7 @@ import { expect, it } from 'vitest'
 import { BackupJobContext } from './backup-job-context.js'
 import { listBackups, periodsOf, verifyBackups } from './catalog.js'
 import { type FollowEvent, type FollowOptions, followChanges } from './follow.js'
+import { MANIFEST } from './format.js'
 import { BackupFixture, FakeMvccStore, LOCATION } from './testing/fake-mvcc-store.js'
 
 function follow(fixture: BackupFixture, options: Partial<FollowOptions> = {}) {
@@ -260,6 +261,19 @@ it('keeps every moment of its window, and deletes what is older', async () => {
   expect((await list(fixture)).map(({ path }) => path)).toContain(plain.path)
   expect((await verify(fixture)).problems).toEqual([])
   expect(fixture.source.recorded.at(-2)).toBeGreaterThan(versions.at(-24)!)
+})
+
+it('keeps the log of the base that starts its window, while that manifest cannot be read', async () => {
+  const fixture = new BackupFixture()
+  const following = follow(fixture, { baseEveryMs: 1_000, keepMs: 700 })
+  const at = (await count(fixture, 15)).at(-1)!
+  const manifest = `${(await list(fixture))[0]!.path}/${MANIFEST}`
+  await fixture.settle(fixture.host.files.rename(manifest, '/elsewhere'))
+  await count(fixture, 10)
+  await following.stop()
+  expect(following.count('base')).toBe(2)
+  await fixture.settle(fixture.host.files.rename('/elsewhere', manifest))
+  expect(await fixture.restored(at)).toEqual(fixture.source.dump(at))
 })
 
 it('keeps its window through jumps of the clock, and moves it on afterwards', async () => {

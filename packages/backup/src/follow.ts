@@ -300,11 +300,12 @@ class ContinuousBackup {
     const bases = inSeries(all, store.config.clusterId, part).filter(({ log }) => log !== undefined)
     const windowStart = startOfWindow(bases, options)
     const oldest = bases.findLastIndex(({ first, problems }) => first <= windowStart && problems.length === 0)
+    const coveredFrom = bases[oldest]?.first ?? 0
     for (const base of bases.splice(0, Math.max(0, oldest))) {
       if (!(await deleteUnlessPinned(job, location, base.name))) bases.push(base)
     }
-    // A manifest that cannot be read now may need any log.
-    if (all.some(({ summary, first }) => summary === undefined && first > windowStart)) return
+    // A manifest that cannot be read now may need any log, unless a later base covers the window.
+    if (all.some(({ summary, first }) => summary === undefined && first > coveredFrom)) return
     for (const name of await job.files.list(`${location}/log`)) {
       if (!LOG_NAME.test(name) || !name.startsWith(series)) continue
       const froms = bases.flatMap(({ summary }) => (summary!.log === name ? [summary!.from] : []))
