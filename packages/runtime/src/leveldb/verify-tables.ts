@@ -11,6 +11,8 @@ import type { TableSizes } from './table-sizes.js'
 
 /** The uncompressed size of a part. Each takes one turn of the event loop. */
 const PART_BYTES = 2 << 20
+/** A missing permission, or another program's lock. The file is intact, and must not be replaced. */
+const DENIED = ['EACCES', 'EPERM', 'EBUSY']
 
 /**
  * Verifies a table, and measures its compression on the way. Throws `STATE_DAMAGED` with the name
@@ -80,7 +82,7 @@ export function readTable(directory: string, { number }: TableFile): Promise<Buf
   return tryReadFile(directory, nameOf(number))
 }
 
-/** The first of LevelDB's logs that has a bad sector. */
+/** The first of LevelDB's logs that has a bad sector. LevelDB reports an unreadable directory. */
 export async function findUnreadableLog(directory: string): Promise<string | undefined> {
   for (const name of await readdir(directory).catch(() => [])) {
     if (name.endsWith('.log') && (await trySalvageFile(directory, name))?.hasBadSector) return name
@@ -96,7 +98,9 @@ async function tryReadFile(directory: string, name: string): Promise<Buffer | un
 
 export function trySalvageFile(directory: string, name: string): Promise<SalvagedFile | undefined> {
   // Neither a shortage nor an interrupted read is damage.
-  return salvageFile(join(directory, name)).catch((error) => (isTransient(error) ? Promise.reject(error) : undefined))
+  return salvageFile(join(directory, name)).catch((error) =>
+    isTransient(error) || DENIED.includes(error.code) ? Promise.reject(error) : undefined,
+  )
 }
 
 export function nameOf(number: number, type = 'ldb'): string {
