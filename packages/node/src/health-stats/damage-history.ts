@@ -36,7 +36,7 @@ export class DamageHistory {
   #isUnsaved = false
   #saving: Promise<void> | undefined
 
-  /** An unreadable file counts as an empty history. */
+  /** An unreadable file counts as an empty history, because a report is not worth a failed start. */
   static async open(disk: Disk, clock: Clock): Promise<DamageHistory> {
     const incidents = await readSmallFile(disk, FILE)
       .then((bytes) => (bytes === undefined ? [] : v.parse(fileSchema, JSON.parse(new TextDecoder().decode(bytes)))))

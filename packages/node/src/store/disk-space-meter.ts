@@ -52,6 +52,7 @@ export class DiskSpaceMeter {
     if (!this.#measuring.isFree) return
     this.#unmeasuredBytes = 0
     const { logger } = this.#deps
+    // The last figure stays. If it is too high, writes that find the disk full wait for space.
     this.#measuring.run(() => this.#read()).catch((error) => logger.debug('space-unmeasured', { error: String(error) }))
   }
 

@@ -218,6 +218,7 @@ export class SnapshotSender {
   }
 
   async #begin(stream: Stream): Promise<void> {
+    // The size is only an estimate. Reading the snapshot reports a failure that lasts.
     stream.bytes = await this.#shared.stateStore.sizes.uncompressedBytes(stream.replica.descriptor).catch(() => 0)
     if (!stream.isOver && !this.#offer(stream)) this.#end(stream)
   }

@@ -125,6 +125,7 @@ export class SpaceReclaimScheduler {
     if (!garbageCollector.compactions || !garbageCollector.holdsHistory || this.#isCoolingDown(this.#sweptAtMs))
       return undefined
     if (!this.#hasRoom) {
+      // The size is only an estimate, and is measured again later.
       this.#measureHistory().catch(() => {})
       return undefined
     }

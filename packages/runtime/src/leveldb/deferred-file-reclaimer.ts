@@ -62,6 +62,7 @@ export class DeferredFileReclaimer {
     })
   }
 
+  /** Ignores failures, because a file that is not held only makes its deletion slower. */
   async #scan(): Promise<void> {
     const isQuiet = (): boolean => this.#options.clock.now() - this.#changedAtMs > QUIET_MS
     await this.#holdOnly(isQuiet() ? [] : await this.#newestFiles().catch(() => []))

@@ -108,6 +108,7 @@ export class EntryLoader {
           : damageAt(groupRun, badPages.length > 0 ? new Error('the disk cannot read a sector (EIO)') : undefined)
       })
     } catch (error) {
+      // The file is already open, so this is no lack of descriptors. The caller gets the error.
       return groupRuns.map((groupRun) => damageAt(groupRun, error))
     } finally {
       if (--segment.readers === 0) segment.onIdle?.()

@@ -164,6 +164,7 @@ export class SegmentPool {
   async close(): Promise<void> {
     this.#closed = true
     this.#preparation?.wake?.()
+    // `onFailure` has already reported a failure.
     const segment = await this.#preparation?.done.catch(() => undefined)
     await this.#removals
     await segment?.file.close()
