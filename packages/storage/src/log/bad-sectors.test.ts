@@ -145,3 +145,11 @@ it('a bad sector in a spare stops the log at most once, and no entry vanishes un
   }
   expect(stops).toBeGreaterThan(0)
 })
+
+it('a read that fails for another reason than a bad sector damages no group', async () => {
+  const fixture = await openCopy(await writeLog())
+  fixture.disk.fail({ operation: 'read', code: 'EMFILE' })
+  await expect(readAll(fixture, 1)).rejects.toMatchObject({ code: 'DISK_FAILED' })
+  expect(damagedGroups(fixture)).toEqual([])
+  expect(await readAll(fixture, 1)).toHaveLength(ENTRIES)
+})

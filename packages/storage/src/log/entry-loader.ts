@@ -87,7 +87,8 @@ export class EntryLoader {
 
   /**
    * Reads neighbouring records (see {@link neighboursEnd}). A bad record yields an error and marks
-   * its group as damaged. Returns nothing if the segment has left the log.
+   * its group as damaged. Returns nothing if the segment has left the log. Throws the disk's error
+   * unless it is a bad sector, because a lack of memory or a stale handle proves no damage.
    */
   async readRecords(groupRuns: readonly GroupRun[]): Promise<(Buffer | CordilleraError)[]> {
     const first = groupRuns[0]!.run
@@ -107,9 +108,6 @@ export class EntryLoader {
           ? record
           : damageAt(groupRun, badPages.length > 0 ? new Error('the disk cannot read a sector (EIO)') : undefined)
       })
-    } catch (error) {
-      // The file is already open, so this is no lack of descriptors. The caller gets the error.
-      return groupRuns.map((groupRun) => damageAt(groupRun, error))
     } finally {
       if (--segment.readers === 0) segment.onIdle?.()
     }

@@ -36,7 +36,7 @@ export interface GroupLog extends LogReader {
   /**
    * Loads about `bytesMax` from disk, so that `entries(from, …)` succeeds at least until the next
    * turn. Does nothing if the entries are cached or the log changed meanwhile. If they are damaged,
-   * marks the group and rejects with `LOG_DAMAGED`.
+   * marks the group and rejects with `LOG_DAMAGED`. Other failed reads reject with `DISK_FAILED`.
    */
   load(from: LogIndex, to: LogIndex, bytesMax: number): Promise<void>
 }

@@ -396,7 +396,9 @@ export class MultiRaftLog {
 
   async #load(group: BufferedGroupLog, from: number, to: number, bytesMax: number): Promise<void> {
     this.#assertOpen()
-    await this.#loader.load(group, from, to, bytesMax)
+    await this.#loader.load(group, from, to, bytesMax).catch((error) => {
+      throw error instanceof CordilleraError ? error : logFailure('the Raft log could not be read', error)
+    })
   }
 
   #onSync(sample: SyncSample): void {
