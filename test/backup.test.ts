@@ -40,14 +40,17 @@ test('after all disks are lost, an old token reads its keys in a new cluster, an
   await expect(before.backup(own)).rejects.toMatchObject({ code: 'PERMISSION_DENIED' })
   await expect(before.backup(own, { prefix: 'bob/' })).rejects.toMatchObject({ code: 'PERMISSION_DENIED' })
   expect(await before.backup(own, { prefix: 'ada/' })).toMatchObject({ entries: 1 })
+  const { tokenId } = await changeAccess(lost, { action: 'create-token', user: 'ada' })
+  const { path } = JSON.parse(await cli('backup', 'create', backups, '--json', ...asAdmin(lost)))
+  await changeAccess(lost, { action: 'revoke-tokens', user: 'ada', tokenId: tokenId! })
   const { time } = JSON.parse(await cli('backup', 'create', backups, '--json', ...asAdmin(lost)))
   expect(await lost.json('/v1/admin/cluster')).toMatchObject({ lastBackupAt: time })
   expect((await lost.metrics()).get('cordillera_last_backup_timestamp_seconds')).toBe(Date.parse(time) / 1_000)
   await lost.kill()
 
   const { nodes } = await startCluster({ nodes: 3, initialRanges: 1, tls: true })
-  expect(await cli('backup', 'restore', backups, ...asAdmin(nodes[0]!))).toMatch(
-    /2 entries written.*\n.*settings, role own, user ada.*\nTokens/,
+  expect(await cli('backup', 'restore', path, ...asAdmin(nodes[0]!))).toMatch(
+    new RegExp(`2 entries written.*\n.*settings, role own, user ada.*\nLeft out token ${tokenId} .*\nTokens.*${time}`),
   )
   const after = asAda(nodes[1]!)
   expect(await after.get('ada/name')).toBe('Ada')

@@ -53,9 +53,17 @@ export const backupMutants: readonly Mutant[] = [
     name: 'keep-deletes-a-pinned-backup',
     row: 'rule: keep spares a backup that a restore needs',
     file: 'packages/backup/src/pin.ts',
-    find: '.some(isLivePin)',
+    find: '.some(isPinOrMark)',
     put: '.some(() => false)',
     test: 'packages/backup/src/pin',
+  },
+  {
+    name: 'restore-revives-tokens',
+    row: 'rule: a restore leaves out the tokens that are known to be revoked',
+    file: 'packages/backup/src/revocations.ts',
+    find: 'this.#dropTokens((hash) => !live.has(hash))',
+    put: '',
+    test: 'packages/backup/src/revocations',
   },
   {
     name: 'keep-trims-a-pinned-log',

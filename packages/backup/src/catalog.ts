@@ -69,6 +69,18 @@ export async function listBackups(job: BackupJobContext, location: string): Prom
   return backups.sort((a, b) => a.first - b.first)
 }
 
+/** The folder that holds a backup, its siblings and their logs. */
+export function rootOf({ path, name }: Backup): string {
+  return path.slice(0, -name.length - 1)
+}
+
+/** Lists a backup and those beside it. A folder that was copied alone may have any parent. */
+export async function listWithSiblings(job: BackupJobContext, backup: Backup): Promise<Backup[]> {
+  const found = await tryFile(job, rootOf(backup), (root) => listBackups(job, root))
+  const others = isProblem(found) ? [] : found.filter(({ path }) => path !== backup.path)
+  return [...others, backup].sort((a, b) => a.first - b.first)
+}
+
 function summarize({ chunks, config: _, ...rest }: Manifest): BackupSummary {
   return { ...rest, ...totalOf(chunks) }
 }

@@ -104,17 +104,17 @@ const chunk = v.object({
 
 export const LOG_NAME = /^[0-9a-f]{16}-\d{1,16}$/
 
+export const partSchema = v.object({
+  keyspace: v.pipe(v.string(), v.check(isKeyspaceName), v.notValue(LOCKS_KEYSPACE)),
+  prefix: bytesUpTo(KEY_BYTES_MAX),
+  wholeParts: v.optional(v.boolean()),
+})
+
 export type Manifest = Infer<typeof manifest>
 const manifest = v.pipe(
   v.object({
     clusterId: v.pipe(v.string(), v.regex(/^[0-9a-f]{32}$/)),
-    part: v.nullable(
-      v.object({
-        keyspace: v.pipe(v.string(), v.check(isKeyspaceName), v.notValue(LOCKS_KEYSPACE)),
-        prefix: bytesUpTo(KEY_BYTES_MAX),
-        wholeParts: v.optional(v.boolean()),
-      }),
-    ),
+    part: v.nullable(partSchema),
     /** The chunks were read at these versions or between them. Only a base has two. */
     from: schema.id,
     to: schema.id,

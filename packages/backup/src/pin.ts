@@ -1,12 +1,12 @@
-import { conflict, every, type Timer, waitAtMost } from '@cordillera/base'
-import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { every, type Timer, waitAtMost } from '@cordillera/base'
 import type { BackupJobContext } from './backup-job-context.js'
-import type { BackupChoice } from './catalog.js'
 import { deleteFolder, isProblem, tryFile } from './location.js'
 
 /** The time at which the pin was written, and a random number that tells restores apart. */
 const PIN_NAME = /^restoring-(\d{1,16})-\d+$/
-/** How long a pin lasts. It leaves time to repeat a restore that was interrupted. */
+/** The cluster id of the target, and the versions `begunAt` and `at` of an `UnfinishedRestore`. */
+export const MARK_NAME = /^unfinished-([0-9a-f]{32})-(\d{1,16})-(\d{1,16})$/
+/** How long a pin lasts. It leaves time to repeat a restore that has left no mark. */
 const PIN_MS = 86_400_000
 /** A running restore writes a new pin this often. */
 const RENEW_MS = 3_600_000
@@ -46,7 +46,7 @@ export class BackupPin {
 
   #write(): Promise<void> {
     const { files, host } = this.#job
-    const path = `${this.#folder}/restoring-${Math.floor(host.clock.wallMs())}-${host.random.u32()}`
+    const path = `${this.#folder}/restoring-${Math.floor(host.clock.wallMs())}-0${host.random.u32()}`
     this.#paths.push(path)
     return files.write(path, new Uint8Array())
   }
@@ -54,25 +54,18 @@ export class BackupPin {
 
 /** Resolves to false if a restore needs the backup. */
 export async function deleteUnlessPinned(job: BackupJobContext, location: string, name: string): Promise<boolean> {
-  const isLivePin = (file: string): boolean => livePinMs(job, file) !== undefined
-  if ((await job.files.list(`${location}/${name}`)).some(isLivePin)) return false
+  const isPinOrMark = (file: string): boolean => livePinMs(job, file) !== undefined || MARK_NAME.test(file)
+  if ((await job.files.list(`${location}/${name}`)).some(isPinOrMark)) return false
   await deleteFolder(job, location, name)
   return true
 }
 
 /**
- * Throws `CONFLICT` if the newest backup was made after an unfinished restore had begun. It may hold
- * the half-restored data, so a repetition of that restore would succeed and change nothing.
+ * Like {@link livePinMs}, but only for the pins of releases up to 0.2.0, which write no marks. Their
+ * random number has no leading zero.
  */
-export async function checkNoUnfinishedRestore(job: BackupJobContext, { backup, begun }: BackupChoice): Promise<void> {
-  const isEarlierPin = (file: string): boolean =>
-    (livePinMs(job, file) ?? Number.POSITIVE_INFINITY) * TIMESTAMPS_PER_MS < backup.first
-  for (const { path, summary } of begun) {
-    if (path === backup.path || summary === undefined || !(await job.files.list(path)).some(isEarlierPin)) continue
-    throw conflict(
-      `a restore of ${path} was interrupted or still runs. The newer ${backup.path} may hold half-restored data, unless that restore had another target or was repeated before it. Give the folder that you want as the location`,
-    )
-  }
+export function oldPinMs(job: BackupJobContext, file: string): number | undefined {
+  return /-0\d+$/.test(file) ? undefined : livePinMs(job, file)
 }
 
 /** The time at which a pin was written. Undefined for an expired pin, and for any other file. */

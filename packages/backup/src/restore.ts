@@ -28,7 +28,16 @@ import {
   TIMESTAMPS_PER_MS,
 } from '@cordillera/ranges'
 import { BackupJobContext, freshVersion, inBackground, type JobProgress, scanSpan } from './backup-job-context.js'
-import { type BackupChoice, checkOrigin, chooseBackup, listBackups, type PointInTime } from './catalog.js'
+import {
+  type Backup,
+  type BackupChoice,
+  checkOrigin,
+  chooseBackup,
+  listBackups,
+  listWithSiblings,
+  type PointInTime,
+  rootOf,
+} from './catalog.js'
 import { ConfigFinder } from './config-log.js'
 import { compactEtcd, ETCD_DERIVED, ETCD_LEASES, RestoreLeaseLookup, withCreateRevision } from './etcd-restore.js'
 import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, timeOf, writeRow } from './format.js'
@@ -45,7 +54,9 @@ import {
 } from './location.js'
 import { readLogFile, unbrokenFrom } from './log.js'
 import { cutAt, describePart, emptyPart, isSamePart, isWithin, type KeyspacePart, spansOf } from './part.js'
-import { BackupPin, checkNoUnfinishedRestore } from './pin.js'
+import { BackupPin } from './pin.js'
+import { RevocationFilter } from './revocations.js'
+import { checkNoUnfinishedRestore, clearMarks, tryMark, type UnfinishedRestore, unmark } from './unfinished-restores.js'
 
 export interface RestoreRequest extends CopyOptions {
   readonly part: KeyspacePart
@@ -66,8 +77,10 @@ export interface RestoreRequest extends CopyOptions {
 }
 
 /** An open store is checked first. A function opens its store only after the files have passed. */
-export type RestoreTarget =
-  BackupStore | ((use: (store: BackupStore) => Promise<RestoreResult>) => Promise<RestoreResult>)
+export type RestoreTarget = BackupStore | ((use: FillStore) => Promise<RestoreResult>)
+
+/** A staged store is discarded if the restore fails, so it is never left half-restored. */
+export type FillStore = (store: BackupStore, options?: { isStaged: boolean }) => Promise<RestoreResult>
 
 /** How a restore divides its target into ranges. */
 interface RestoreLimits {
@@ -118,9 +131,9 @@ export function restoreBackup(
       if (!mayBeEmpty && !isSamePart(chosen.part, manifest.part) && (await source.isEmpty())) {
         throw emptyPart(`the backup of ${timeOf(chosen.at)}`, chosen.part)
       }
-      const copy = (store: BackupStore): Promise<RestoreResult> => {
+      const copy: FillStore = (store, options) => {
         writer = new RestoreWriter(job, source, store, request)
-        return writer.run()
+        return writer.run(options?.isStaged === true)
       }
       return await (typeof target === 'function' ? target(copy) : copy(target))
     } catch (error) {
@@ -140,6 +153,8 @@ interface ChosenBackup extends BackupChoice {
 interface ChunkSpan extends KeySpan {
   readonly chunk: Chunk | undefined
 }
+
+type ConfigResult = Pick<RestoreResult, 'config' | 'configAt' | 'revoked' | 'revokedUpTo'>
 
 type Pages<T> = AsyncIterable<readonly T[]> | Iterable<readonly T[]>
 
@@ -290,7 +305,7 @@ class RestoreWriter {
     checkOrigin(this.#source.chosen, store.config.clusterId)
     if (this.#request.moment === undefined && backup.summary?.clusterId === store.config.clusterId)
       await checkNoUnfinishedRestore(job, this.#source.chosen)
-    await this.#writeConfig(true)
+    await this.#writeConfig(this.#source.configFinder.config, true)
     // A restore that could write, but not end the watches afterwards, must not begin.
     const etcdSpans = part?.keyspace === ETCD_KEYSPACE ? [ETCD_SPAN, ETCD_META_SPAN] : []
     for (const span of [...etcdSpans, ...this.#targetSpans()]) await job.retry(async () => store.checkWritable?.(span))
@@ -313,15 +328,26 @@ class RestoreWriter {
     throw new CordilleraError('CONFLICT', { detail, details: { remedy: 'the flag for that is --ignore-clock' } })
   }
 
-  async run(): Promise<RestoreResult> {
+  async run(isStaged: boolean): Promise<RestoreResult> {
     const [job, store, { isDryRun, limits = LIMITS }] = [this.#job, this.#store, this.#request]
     // A version from before the restore must never match a restored entry, or come after it.
     for (let behindMs = await this.checkTarget(); behindMs > 0 && !isDryRun; behindMs = await this.checkTarget()) {
       await job.sleep(behindMs)
     }
-    const { chunkSpans } = this.#source
+    const { chunkSpans, chosen } = this.#source
+    const { backup, part, at } = chosen
+    const siblings = await listWithSiblings(job, backup)
+    const restore: UnfinishedRestore = {
+      targetId: store.config.clusterId,
+      begunAt: this.#now,
+      at,
+      part: part && { ...part, keyspace: this.#request.toKeyspace ?? part.keyspace },
+    }
+    const needsMark = !isDryRun && !isStaged
+    let isMarked = false
     const ranges = store.isStandalone ? [chunkSpans] : groupIntoRanges(chunkSpans, limits.rangeBytes)
     try {
+      isMarked = needsMark && (await tryMark(job, backup, restore))
       await this.#fill(clipSpans(chunkSpans, ETCD_LEASES))
       for (let from = 0; from < ranges.length; from += limits.rangesPerWave) {
         const wave = ranges.slice(from, from + limits.rangesPerWave)
@@ -333,10 +359,11 @@ class RestoreWriter {
       }
       if (!isDryRun) await this.#resetHistory()
       if (this.#hasEtcdKeys && !isDryRun) await compactEtcd(job, store)
-      const config = await this.#writeConfig(isDryRun)
-      const configAt = config.length > 0 ? this.#source.configFinder.otherVersion : undefined
-      return { at: this.#source.chosen.at, ...this.#counts, config, ...(configAt !== undefined && { configAt }) }
+      const configResult = await this.#restoreConfig(siblings)
+      if (needsMark) await clearMarks(job, siblings, restore)
+      return { at, ...this.#counts, ...configResult }
     } catch (error) {
+      if (needsMark && !this.#hasWritten) await unmark(job, backup, restore)
       // The watches have seen a part of the restore. The caller needs the first error, not this
       // one.
       if (this.#hasWritten)
@@ -345,7 +372,7 @@ class RestoreWriter {
           LAST_RESET_MS,
           this.#resetHistoryOnce().catch(() => {}),
         )
-      throw this.#hasWritten && error instanceof CordilleraError ? this.#stopped(error) : error
+      throw this.#hasWritten && error instanceof CordilleraError ? this.#stopped(error, needsMark && !isMarked) : error
     }
   }
 
@@ -379,11 +406,13 @@ class RestoreWriter {
   }
 
   /** The error describes one batch, and may claim that nothing was written. */
-  #stopped(cause: CordilleraError): CordilleraError {
+  #stopped(cause: CordilleraError, lacksMark: boolean): CordilleraError {
     const { written } = this.#counts
     const again = this.#request.existing === 'keep' ? 'keep' : 'replace'
     const detail = `the restore stopped after ${written} entries: ${cause.message}`
-    const remedy = `remove the cause, then restore again with --existing ${again}`
+    // Without a mark, nothing keeps a repetition from taking a backup of the half-restored target.
+    const from = lacksMark ? ` from ${this.#source.chosen.backup.path}` : ''
+    const remedy = `remove the cause, then restore again${from} with --existing ${again}`
     return new CordilleraError(cause.code, { detail, details: { ...cause.details, written, remedy }, cause })
   }
 
@@ -479,10 +508,34 @@ class RestoreWriter {
     return missing.size === operations.length ? 'again' : this.#write([...missing.values()], leases)
   }
 
-  async #writeConfig(isDryRun: boolean): Promise<readonly string[]> {
-    const { manifest, part, backup } = this.#source.chosen
-    const { config: mode = part === null ? 'missing' : 'skip' } = this.#request
-    const { config } = this.#source.configFinder
+  get #configMode(): NonNullable<RestoreRequest['config']> {
+    return this.#request.config ?? (this.#source.chosen.part === null ? 'missing' : 'skip')
+  }
+
+  async #restoreConfig(siblings: readonly Backup[]): Promise<ConfigResult> {
+    const [store, mode, { chosen, configFinder }] = [this.#store, this.#configMode, this.#source]
+    if (mode === 'skip') return { config: [] }
+    const { clusterId } = chosen.manifest
+    const configAt = configFinder.otherVersion
+    // `checkTarget` has refused a backup without a configuration.
+    const saved = { config: configFinder.config!, upTo: configAt ?? chosen.at }
+    // `replace` is the way to undo a wrong change of rights.
+    const filter = new RevocationFilter(this.#job, saved, { tokensOnly: mode === 'replace' })
+    if ((await this.#writeConfig(saved.config, true)).some(isUserOrRole)) {
+      await filter.applyLocation(rootOf(chosen.backup), siblings, clusterId)
+      // A target of `missing` has no users. If it had any, they may have come from this backup.
+      if (mode === 'missing' || clusterId === store.config.clusterId) await filter.applyTarget(store)
+    }
+    const config = await this.#writeConfig(filter.config, this.#request.isDryRun)
+    return {
+      config,
+      ...(config.length > 0 && configAt !== undefined && { configAt }),
+      ...(config.some(isUserOrRole) && { revoked: filter.revoked, revokedUpTo: filter.upTo }),
+    }
+  }
+
+  async #writeConfig(config: string | null, isDryRun: boolean): Promise<readonly string[]> {
+    const [mode, { manifest, backup }] = [this.#configMode, this.#source.chosen]
     if (mode === 'skip') return []
     if (config === null) {
       throw notFound(`the backup holds ${describePart(manifest.part)}, and no users or settings`)
@@ -516,6 +569,10 @@ class RestoreWriter {
   #inTarget({ start, end }: KeySpan): KeySpan {
     return { start: this.#source.toTarget(start), end: this.#source.toTarget(end) }
   }
+}
+
+function isUserOrRole(written: string): boolean {
+  return /^(user|role) /.test(written)
 }
 
 function isSameEntry(a: Row, b: Row): boolean {

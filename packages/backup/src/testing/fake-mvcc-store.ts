@@ -3,7 +3,7 @@ import { setImmediate } from 'node:timers/promises'
 import { CordilleraError, type Key, sleep, type Version } from '@cordillera/base'
 import { ManualClock } from '@cordillera/base/testing'
 import type { StoreWatch, WriteOperation } from '@cordillera/database'
-import type { KeySpan } from '@cordillera/ranges'
+import type { AccessRecord, KeySpan } from '@cordillera/ranges'
 import { isExpired, type ScanEntry, type ScanPlan } from '@cordillera/ranges'
 import type { WatchEvent, WatchItem, WatchPlan } from '@cordillera/router'
 import { type CreateOptions, createBackup } from '../create.js'
@@ -48,7 +48,7 @@ export class FakeMvccStore implements BackupStore {
   readonly config: BackupStore['config']
   readonly #clock: ManualClock
   readonly #versions = new Map<Key, (WatchEvent & { version: Version })[]>()
-  readonly #users: { users: string; changedAt: Version }[] = []
+  readonly #users: { users?: string; access?: AccessRecord; changedAt: Version }[] = []
   #last = 0
 
   constructor(clock: ManualClock, id: string) {
@@ -63,7 +63,7 @@ export class FakeMvccStore implements BackupStore {
       },
       writeConfig: async ({ config, isDryRun }) => {
         if (!isDryRun) this.configWrites.push(config)
-        return ['settings']
+        return config.includes('"access"') ? ['settings', 'user ada'] : ['settings']
       },
       recordBackup: async (at) => this.recorded.push(at),
       recordFollow: async ({ keyspace, upTo }) => keyspace === null && this.recorded.push(upTo),
@@ -88,6 +88,12 @@ export class FakeMvccStore implements BackupStore {
   setUsers(users: string): Version {
     const changedAt = this.now()
     this.#users.push({ users, changedAt })
+    return changedAt
+  }
+
+  setAccess(access: AccessRecord): Version {
+    const changedAt = this.now()
+    this.#users.push({ access, changedAt })
     return changedAt
   }
 

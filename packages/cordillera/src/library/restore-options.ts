@@ -16,6 +16,7 @@ export interface RestoreOptions extends PartOptions, CopyOptions {
   /**
    * Settings, users and roles. `missing` writes the settings if the target never changed any, and
    * the users and roles if it has none. It is the default, except for a part, which has `skip`.
+   * Tokens that are known to be revoked never return, and revoked rights only with `replace`.
    */
   readonly config?: 'missing' | 'replace' | 'skip' | undefined
   /** Check the files and compare them with the target, but write nothing. Defaults to false. */

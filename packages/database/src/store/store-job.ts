@@ -67,6 +67,13 @@ export interface RestoreResult {
    * `backup follow` has not saved them for that moment.
    */
   readonly configAt?: number
+  /**
+   * Set if users or roles were written. It describes the tokens, roles of users and grants that were
+   * left out, because a later backup, the log or the target shows that they were revoked.
+   */
+  readonly revoked?: readonly string[]
+  /** Set with `revoked`. The restore could not know of revocations after this version. */
+  readonly revokedUpTo?: number
 }
 
 /** The work of `backup()`, which needs files. `keyspace` is the database's own. */

@@ -56,6 +56,11 @@ export class AccessGrants {
     return granted !== undefined && (end ?? NO_END) <= granted.end
   }
 
+  /** True if these grants allow everything that this one does. */
+  includes(grant: Grant): boolean {
+    return spansOf([grant]).every(({ start, end }) => this.allows(grant.access, start, end))
+  }
+
   /** True if at least one key of the span is granted. */
   allowsSome(access: Access, { start, end }: KeySpan): boolean {
     const spans = this.#spans[access]

@@ -6,6 +6,7 @@ import {
   type FollowEvent,
   followChanges,
   listBackups,
+  listMarks,
   noBackups,
   openEtcdSource,
   periodsOf,
@@ -113,9 +114,14 @@ function describeBackup({ entries, bytes, path, writtenBytes }: BackupInfo): str
 }
 
 async function list({ location, print }: Context): Promise<void> {
-  const found = await BackupJobContext.run(nodeHost(), {}, (job) => listBackups(job, realPath(resolve(location))))
+  const found = await BackupJobContext.run(nodeHost(), {}, async (job) =>
+    Array.fromAsync(await listBackups(job, realPath(resolve(location))), async (backup) => ({
+      ...backup,
+      unfinishedRestores: (await listMarks(job, backup)).map(({ path }) => path),
+    })),
+  )
   if (found.length === 0) throw noBackups(location)
-  const backups = found.map(({ path, name, summary, log, first, last, problems }) => ({
+  const backups = found.map(({ path, name, summary, log, first, last, problems, unfinishedRestores }) => ({
     path,
     name,
     kind: summary === undefined ? null : log === undefined ? 'backup' : 'base',
@@ -129,6 +135,7 @@ async function list({ location, print }: Context): Promise<void> {
     entries: summary?.entries ?? null,
     bytes: summary?.bytes ?? null,
     problems,
+    unfinishedRestores,
   }))
   const followed = periodsOf(found.filter(({ log }) => log !== undefined))
   const periods = followed.map(({ first, last }) => ({ from: timeOf(first), to: timeOf(last) }))
@@ -141,6 +148,11 @@ async function list({ location, print }: Context): Promise<void> {
   const notes = [
     ...gaps.map(({ from, to }) => `Gap in the log from ${from} to ${to}.`),
     ...new Set(found.flatMap(({ problems }) => problems.map(describeProblem))),
+    ...found.flatMap(({ name, unfinishedRestores }) =>
+      unfinishedRestores.map((path) =>
+        cellText(`A restore of ${name} is unfinished, so --keep spares it. Repeat the restore, or delete ${path}`),
+      ),
+    ),
   ]
   const table = formatTable(['FOLDER', 'KIND', 'RESTORES', 'CLUSTER', 'KEYS', 'ENTRIES', 'BYTES'], rows)
   print({ backups, periods, gaps }, table + notes.map((note) => `${note}\n`).join(''))
@@ -184,7 +196,7 @@ async function restore(context: Context): Promise<void> {
     restoreInto(location, target, options, progressLines(context, 'verifying'))
   const startedMs = performance.now()
   const result = await (path === undefined ? withClient(context, run) : run(path))
-  const { at, written, deleted, kept, config, configAt } = result
+  const { at, written, deleted, kept, config, configAt, revoked = [], revokedUpTo } = result
   const took = roughDuration(performance.now() - startedMs)
   const [did, wrote] = dryRun ? ['Would restore', 'Would write'] : ['Restored', 'Wrote']
   const lines = [
@@ -194,10 +206,9 @@ async function restore(context: Context): Promise<void> {
   if (configAt !== undefined) {
     lines.push(`The log lacks the users, roles and settings of that moment, so they are those of ${timeOf(configAt)}.`)
   }
-  if (config.some((name) => name.startsWith('user '))) {
-    lines.push(
-      `Tokens that were revoked after ${timeOf(configAt ?? at)} work again. Check them with cordillera user ls.`,
-    )
+  lines.push(...revoked.map((what) => `${dryRun ? 'Would leave' : 'Left'} out ${what}, which was revoked later.`))
+  if (revokedUpTo !== undefined) {
+    lines.push(`Tokens and grants are checked up to ${timeOf(revokedUpTo)}. Repeat any revocation since then.`)
   }
   context.print({ time: timeOf(at), ...result, dryRun }, lines.map((line) => `${cellText(line)}\n`).join(''))
 }

@@ -2,6 +2,7 @@ import { dirname, join, resolve } from 'node:path'
 import {
   type CreatedBackup,
   createBackup,
+  type FillStore,
   type KeyspacePart,
   type PointInTime,
   type RestoreRequest,
@@ -115,12 +116,8 @@ async function reached(store: DatabaseStore, signal: AbortSignal): Promise<Route
   return store as RouterBackedStore
 }
 
-async function withDirectory<T>(
-  path: string,
-  isDryRun: boolean,
-  use: (store: RouterBackedStore) => Promise<T>,
-): Promise<T> {
-  const fill = (staging: string) => withLocalStore(staging, 'nobody', use)
+async function withDirectory(path: string, isDryRun: boolean, use: FillStore): Promise<RestoreResult> {
+  const fill = (staging: string) => withLocalStore(staging, 'nobody', (store) => use(store, { isStaged: true }))
   if (isDryRun) {
     const folder = await makeTemporaryFolder()
     return fill(folder.path).finally(folder.remove)
