@@ -10,6 +10,14 @@ export const accessMutants: readonly Mutant[] = [
     test: 'packages/ranges/src/access/access-grants',
   },
   {
+    name: 'outdated-users-are-trusted',
+    row: 'rule: a node trusts its list of users for a bounded time',
+    file: 'packages/placement/src/access/access-control-table.ts',
+    find: 'authenticator.isOutdated = true',
+    put: '',
+    test: 'packages/simulation-tests/src/scenarios/outdated-users',
+  },
+  {
     name: 'batch-checked-by-its-first-key',
     row: 'rule: a node checks every key in a transaction step',
     file: 'packages/node/src/clients/client-permissions.ts',

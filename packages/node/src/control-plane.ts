@@ -99,7 +99,7 @@ export class ControlPlane {
     })
     const rows = new SystemRowRefresher({ rpc, logger, nodes })
     this.#rows = rows
-    this.access = new AccessControlTable({ table, rows, authenticator })
+    this.access = new AccessControlTable({ table, clock, rows, authenticator })
     this.backups = new ClusterConfigBackup({
       rpc,
       router,

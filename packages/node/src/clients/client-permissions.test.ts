@@ -165,3 +165,11 @@ it('checks the whole span of a scan, and trims the stray bound of a sublevel', (
   for (const end of [null, '', 'k\x00!r#', WRITABLE]) expect(deniedIn({ ...scan, end })).toEqual([0])
   expect(authorize(login, { ...scan, end: 'k\x00!r"\x00' })).toEqual({ ...scan, end: 'k\x00!r"' })
 })
+
+it('sends a client to another node while the list of users is outdated', ({ onTestFinished }) => {
+  authenticator.isOutdated = true
+  onTestFinished(() => {
+    authenticator.isOutdated = false
+  })
+  expect(authorize(login, { kind: 'terms' } as Parameters<typeof authorize>[1])).toMatchObject({ reason: 'not-ready' })
+})

@@ -3,7 +3,7 @@ export interface ReadinessState {
   readonly membership: string
   readonly members: { readonly isRegistered: boolean; readonly failedSearch?: string | undefined }
   readonly reachability: { isServing(): boolean; isServingSome(): boolean; readonly isAnyStuck?: boolean }
-  readonly authenticator?: { readonly isLoaded: boolean } | undefined
+  readonly authenticator?: { readonly whyNoTokens: string | undefined } | undefined
 }
 
 /**
@@ -22,8 +22,7 @@ export function whyUnready(
   if (!members.isRegistered) {
     return `the node has not been registered yet: ${members.failedSearch ?? 'it joins once a majority of the cluster is up'}`
   }
-  if (authenticator?.isLoaded === false) return 'the node has not read the list of users yet'
-  if (reachability.isServing() || (!needsAllRanges && reachability.isServingSome())) return undefined
+  if (reachability.isServing() || (!needsAllRanges && reachability.isServingSome())) return authenticator?.whyNoTokens
   return reachability.isAnyStuck
     ? 'a new leader cannot serve its range, because too many disks are full; run cordillera doctor'
     : 'a range has no leader that this node can reach; is a majority of the nodes up?'

@@ -1,4 +1,4 @@
-import { type NodeId, Semaphore, type Version } from '@cordillera/base'
+import { type Clock, type NodeId, Semaphore, type Version } from '@cordillera/base'
 import {
   type AccessChange,
   type AccessRecord,
@@ -15,12 +15,18 @@ import { changeAccess, checkAccess } from './access-rules.js'
 
 export interface AccessControlTableDeps {
   readonly table: SystemTable
+  readonly clock: Clock
   readonly rows: SystemRowRefresher
   readonly authenticator: Authenticator | undefined
 }
 
 export const ACCESS_KEY = systemKey('access')
 const TOPIC = 'access'
+/**
+ * How long a node trusts the record that it has read. It reads it every ten seconds, so this leaves
+ * time for several elections in the system range.
+ */
+const TRUSTED_MS = 30_000
 
 const token = v.object({ hash: v.string(), createdMs: v.number(), expiresMs: v.nullable(v.number()) })
 const grant = v.object({
@@ -38,6 +44,8 @@ const recordSchema = v.object({
 export class AccessControlTable implements AccessStore {
   readonly #deps: AccessControlTableDeps
   #loadedVersion: Version | undefined
+  /** When the last successful read began, by `upMs`, which counts pauses. Infinite before it. */
+  #readAtMs = Number.POSITIVE_INFINITY
   /** Changes through this node take turns, so that they do not use up each other's retries. */
   readonly #writes = new Semaphore(1)
 
@@ -72,11 +80,27 @@ export class AccessControlTable implements AccessStore {
     this.#deps.rows.refresh(TOPIC)
   }
 
+  /** A tick ends the trust, so that no request has to read the clock for it. */
+  onSecond(): void {
+    const { authenticator, rows } = this.#deps
+    if (authenticator === undefined || authenticator.isOutdated || this.#isTrusted()) return
+    authenticator.isOutdated = true
+    // After a pause of the process, the next poll may be seconds away.
+    rows.refresh(TOPIC)
+  }
+
+  #isTrusted(): boolean {
+    return this.#deps.clock.upMs() - this.#readAtMs < TRUSTED_MS
+  }
+
   async #load(authenticator: Authenticator): Promise<void> {
+    const beganMs = this.#deps.clock.upMs()
     const row = await this.#deps.table.get(ACCESS_KEY)
     const version = row?.version ?? 0
     if (version !== this.#loadedVersion) authenticator.load(recordIn(row))
     this.#loadedVersion = version
+    this.#readAtMs = beganMs
+    authenticator.isOutdated = !this.#isTrusted()
   }
 }
 

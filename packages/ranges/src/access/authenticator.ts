@@ -39,6 +39,8 @@ const CERTIFIED: Readonly<Record<CertificateName, Principal>> = {
 export class Authenticator {
   readonly audit: AuditLog
   readonly hashToken: AuthenticatorOptions['hashToken']
+  /** Set while the node may have missed a revocation. Only certificates get in then. */
+  isOutdated = false
   readonly #clock: Clock
   #tokens: ReadonlyMap<string, KnownToken> | undefined
   #roles: ReadonlyMap<string, readonly Grant[]> = new Map()
@@ -49,9 +51,10 @@ export class Authenticator {
     this.#clock = options.clock
   }
 
-  /** Until the record is loaded, only certificates get in. */
-  get isLoaded(): boolean {
-    return this.#tokens !== undefined
+  /** Explains why the node accepts no token at present, if that is so. */
+  get whyNoTokens(): string | undefined {
+    if (this.#tokens === undefined) return 'the node has not read the list of users yet'
+    return this.isOutdated ? 'the node cannot read the list of users, and its copy is too old' : undefined
   }
 
   /** Applies at once, also to open connections. */
@@ -63,7 +66,12 @@ export class Authenticator {
   }
 
   /** Even a bad token overrides a certificate, so that a proxy lends its rights to nobody. */
-  find({ tokenHash, certificate }: Credentials): Principal | undefined {
+  find(credentials: Credentials): Principal | undefined {
+    return this.isOutdated && credentials.tokenHash !== undefined ? undefined : this.findLastKnown(credentials)
+  }
+
+  /** Like {@link find}, but it trusts even an outdated record. */
+  findLastKnown({ tokenHash, certificate }: Credentials): Principal | undefined {
     if (tokenHash === undefined) return certificate && CERTIFIED[certificate]
     const known = this.#tokens?.get(tokenHash)
     if (known === undefined) return undefined
@@ -74,8 +82,9 @@ export class Authenticator {
 
   /** Audits and explains why {@link find} has failed. */
   refuse({ tokenHash, address }: Credentials): CordilleraError {
-    if (tokenHash !== undefined && !this.isLoaded) {
-      return unavailable('this node has not read the list of users yet; until then, only certificates can log in')
+    const { whyNoTokens } = this
+    if (tokenHash !== undefined && whyNoTokens !== undefined) {
+      return unavailable(`${whyNoTokens}; try another node, or use an admin certificate without a token`)
     }
     const user = this.#tokens?.get(tokenHash ?? '')?.user.name
     const fault = user === undefined ? 'is unknown or was revoked' : 'has expired'

@@ -33,7 +33,7 @@ const DENIED_KEY_BYTES_MAX = 256
  * the next check.
  *
  * The `require` methods audit their refusals. They throw UNAUTHENTICATED or PERMISSION_DENIED, or
- * UNAVAILABLE if the node does not know its users yet.
+ * UNAVAILABLE if the node does not know its present users.
  */
 export class Login {
   readonly #authenticator: Authenticator
@@ -64,6 +64,13 @@ export class Login {
   /** True if the user may write at least one key. */
   get isWriter(): boolean {
     return this.principal?.grants.canWrite === true
+  }
+
+  /** True if the node's list of users is outdated, and this user could see metrics according to it. */
+  get isOutdatedViewer(): boolean {
+    if (this.isValid) return false
+    const roles = this.#authenticator.findLastKnown(this.#credentials)?.roles ?? []
+    return roles.includes('viewer') || roles.includes('admin')
   }
 
   get hasToken(): boolean {
@@ -119,6 +126,7 @@ export class Login {
   }
 
   readableSpans(): Span[] {
+    this.requireUser()
     return this.principal?.grants.readable ?? []
   }
 

@@ -53,6 +53,18 @@ it('opens each route to its audience and to nobody else', async () => {
   }
 })
 
+it('serves tokens nothing but metrics while the list of users is outdated', async ({ onTestFinished }) => {
+  authenticator.isOutdated = true
+  onTestFinished(() => {
+    authenticator.isOutdated = false
+  })
+  for (const path of ['/v1/kv/eu%2Fa', '/v1/kv', '/v1/watch', '/v1/admin/ranges', '/v1/whoami']) {
+    expect((await as('admin', path)).status, path).toBe(503)
+  }
+  const answers = await Promise.all(['admin', 'viewer', 'eu', 'guess'].map((user) => as(user, '/metrics')))
+  expect(answers.map(({ status }) => status)).toEqual([200, 200, 503, 503])
+})
+
 it('tells each caller their own rights, and audits a wrong token', async () => {
   const nobody = {
     enforced: true,

@@ -87,6 +87,8 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
       ...health,
       path: '/metrics',
       audience: 'viewer',
+      // Alerts matter most in an outage.
+      acceptsOutdatedViewer: true,
       operationId: 'getMetrics',
       summary: 'Get Prometheus metrics',
       answers: { 200: { description: 'Metrics in the Prometheus text format.', mediaTypes: ['text/plain'] } },

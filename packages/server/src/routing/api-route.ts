@@ -25,6 +25,8 @@ export interface ApiRoute<Query extends TObject = TObject, Body extends TObject 
   readonly tag: 'keys' | 'locks' | 'cluster' | 'nodes' | 'ranges' | 'operators' | 'settings' | 'access' | 'health'
   /** The allowed callers, if clients must log in. Access to keys also needs a grant. */
   readonly audience: Audience
+  /** Also serves the viewers of an outdated list of users. The answer must hold no keys. */
+  readonly acceptsOutdatedViewer?: boolean
   readonly summary: string
   readonly description?: string
   /** By default, all query parameters are refused. */
@@ -122,7 +124,8 @@ function addRoute(app: FastifyInstance, route: ApiRoute, { clock, memoryOf, logi
     schema: { querystring: query, ...(PARAMETER.test(path) ? { params: IdParams } : {}), response },
     schemaErrorFormatter: ([error]) => refusalOfParameter(query, error),
     onRequest: async (request) => {
-      logins?.authorize(request.raw, audience, operation)
+      const isExempt = route.acceptsOutdatedViewer && logins?.of(request.raw).isOutdatedViewer
+      if (!isExempt) logins?.authorize(request.raw, audience, operation)
       request.query = parseQuery(splitTarget(request.raw.url ?? '').query)
     },
     handler: (request, reply) => {
