@@ -19,12 +19,13 @@ export { NodeHealth } from './node-health.js'
 export { readSmallFile, replaceSmallFile } from './small-file.js'
 export { makeRoomToOpen } from './store/ballast.js'
 export { restoreProgress, trackProgress } from './store/progress-file.js'
-export { repairLogs } from './store/repair-logs.js'
+export { dropUnreplayableWrites, repairLogs } from './store/repair-logs.js'
 export {
   findUnfinishedRepair,
+  forgetRepairReports,
+  hasRepairReports,
   markStateRepair,
   type RepairedPart,
-  takeLogRepairReport,
-  takeStateRepairReport,
+  readRepairReports,
 } from './store/repair-marks.js'
 export { repairState } from './store/repair-state.js'

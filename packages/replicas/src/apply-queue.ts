@@ -1,4 +1,12 @@
-import { assert, type CordilleraError, isPromise } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  hasCode,
+  isOutOfDescriptors,
+  isPromise,
+  type LogIndex,
+  type RangeId,
+} from '@cordillera/base'
 import type { Entry } from '@cordillera/raft-core'
 import type { ReplicaContext } from './context.js'
 import { EntryApplier } from './entry-applier.js'
@@ -16,9 +24,15 @@ const NO_ENTRIES: readonly Entry[] = []
  * flush, and blocks at one that needs an unreadable value.
  *
  * Other replicas may be able to read the value, so this one must not decide the entry's outcome. It
- * waits until the read succeeds or the replica is replaced. A sole voter has to decide, and fails
- * the condition. It makes that outcome durable before it continues, because after a restart the
- * value might be readable again.
+ * waits until the read succeeds or the replica is replaced.
+ *
+ * A replica that is alone waits out a shortage too, and lets the engine correct flipped bits. If
+ * the value stays unreadable, the outcome depends on who proposed the entry:
+ *
+ * - Nobody has been told about an entry of the replica's current leadership, so its condition
+ *   fails. That outcome is flushed before it is answered, so that no replay has to decide again.
+ * - Any other entry may have been acknowledged, with an outcome that is now unknown. The store
+ *   stops, and only a repair can drop the entry.
  */
 export class ApplyQueue {
   readonly #replica: ReplicaContext
@@ -28,6 +42,9 @@ export class ApplyQueue {
   /** In `waiting`, exactly one timer or promise will move it on to `ready`, or fail the replica. */
   #phase: 'free' | 'waiting' | 'ready' = 'free'
   #isBlocked = false
+  /** The last entry for which the engine was asked to correct the rows. */
+  #verifiedIndex: LogIndex = 0
+  #isVerifying = false
 
   constructor(replica: ReplicaContext) {
     this.#replica = replica
@@ -42,6 +59,11 @@ export class ApplyQueue {
   /** True from a failed read until entries apply again. */
   get isBlocked(): boolean {
     return this.#isBlocked
+  }
+
+  /** True while the engine verifies the rows that the next entry could not read. */
+  get isVerifying(): boolean {
+    return this.#isVerifying
   }
 
   apply(committed: readonly Entry[]): void {
@@ -82,17 +104,41 @@ export class ApplyQueue {
   }
 
   #block(failure: CordilleraError, entries: readonly Entry[]): void {
-    const { state } = this.#replica
-    const { stateStore: store, clock, onFatal } = this.#replica.shared
+    const { state, core, shared } = this.#replica
+    const entry = entries[0]!
     this.#phase = 'waiting'
     this.#waiting = entries
     this.#replica.onUnreadable(failure)
-    if (!isAlone(state)) {
-      this.#isBlocked = true
-      this.#applier.forgetReads()
-      clock.after(UNREADABLE_PAUSE_MS, () => this.#release())
-      return
+    if (!isAlone(state) || failure.code === 'UNAVAILABLE') this.#retryLater(failure)
+    else if (this.#verifiedIndex < entry.index) this.#retryAfterVerifying(entry)
+    else if (core.role === 'leader' && entry.term === core.term) this.#failConditions(entries)
+    else shared.onFatal(unreplayable(state.descriptor.rangeId, failure))
+  }
+
+  #retryLater({ cause }: CordilleraError): void {
+    const { clock, logger } = this.#replica.shared
+    if (!this.#isBlocked && isOutOfDescriptors(cause)) logger.warn('state-waiting', { lacking: 'descriptors' })
+    this.#isBlocked = true
+    this.#applier.forgetReads()
+    clock.after(UNREADABLE_PAUSE_MS, () => this.#release())
+  }
+
+  #retryAfterVerifying(entry: Entry): void {
+    this.#verifiedIndex = entry.index
+    this.#isVerifying = true
+    this.#applier.forgetReads()
+    const retry = (): void => {
+      this.#isVerifying = false
+      this.#release()
     }
+    // If the damage cannot be corrected, the next read fails again.
+    this.#applier
+      .verifyRowsOf(entry)
+      .then(retry, (error) => (hasCode(error, 'STATE_DAMAGED') ? retry() : this.#replica.onFailed(error)))
+  }
+
+  #failConditions(entries: readonly Entry[]): void {
+    const { stateStore: store, onFatal } = this.#replica.shared
     this.#waiting = entries.slice(1)
     const answer = this.#applier.applyUnreadable(entries[0]!)
     this.#onApplied(entries, 1)
@@ -115,4 +161,10 @@ export class ApplyQueue {
     this.#phase = 'ready'
     this.#replica.markDirty()
   }
+}
+
+function unreplayable(rangeId: RangeId, cause: CordilleraError): CordilleraError {
+  const detail = `a write in the log of range ${rangeId} may have been acknowledged, but depends on a damaged value (${cause.message}). There is no other replica: restore a backup to a new path (see docs/backup.md), or copy the directory and then drop that write and the later ones with "cordillera start --accept-damage", repair() or the option "acceptDamage"`
+  const details = { rangeIds: [rangeId], remedy: 'see docs/damaged-data.md in the cordillera package' }
+  return new CordilleraError('STATE_DAMAGED', { detail, details, cause })
 }

@@ -92,6 +92,12 @@ export class EntryApplier {
     return () => this.#answer(held, results)
   }
 
+  /** Lets the engine correct the rows that the entry reads. See `StateStore.verifyRows`. */
+  verifyRowsOf(entry: Entry): Promise<void> {
+    const { keys, requests } = conditionsOf(entry.bytes, ENTRY_HEADER_BYTES)!
+    return this.#store.verifyRows(keys, requests)
+  }
+
   /** Makes the next call of {@link apply} read afresh. */
   forgetReads(): void {
     this.#unfinished = undefined

@@ -10,6 +10,7 @@ export {
 export { isAlone, isOutdated, isPartialSplitLog, isRightHalf, isSoleVoter } from './open-raft-group.js'
 export { SyncLocalReader } from './reads/sync-local-reader.js'
 export type { FirstWrite, LogTail } from './recovery-log.js'
+export { ReplayChecker } from './replay-checker.js'
 export type { Replica, ReplicaObserver } from './replica.js'
 export type { QuarantinedReplica } from './replica-registry.js'
 export type { RequestSampler } from './replica-request-handler.js'

@@ -9,7 +9,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryPayload } from '@cordillera/raft-core'
-import { type AdminCommand, decodeAdminCommand, isFrozenBy, readTimestamps } from '@cordillera/ranges'
+import { type AdminCommand, decodeAdminCommand, isFrozenBy, readTimestamps, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { MultiRaftLog, ReplicaState } from '@cordillera/storage'
 import { isAlone, SPLIT_BASE } from './open-raft-group.js'
 import { type FirstWrite, type LogTail, sealWrite, writtenIn } from './recovery-log.js'
@@ -30,6 +30,8 @@ export interface SalvagedLog extends LogStart {
   readonly dropped: number
   /** The replica would fail at the next entry, a merge whose freeze the state database has lost. */
   readonly endsAtMerge: boolean
+  /** The next entry depends on a value that the state database cannot read. */
+  readonly endsAtDamagedValue: boolean
 }
 
 /**
@@ -54,11 +56,14 @@ export class SalvagedEntries {
     this.#found.set(replicaId, found.set(entry.index, { ...entry, bytes: Buffer.from(entry.bytes) }))
   }
 
-  /** The logs of the replicas that are alone, and of the right halves of the splits they keep. */
-  logs(): SalvagedLog[] {
+  /**
+   * The logs of the replicas that are alone, and of the right halves of the splits they keep. With
+   * `isReplayable`, which sees each range's entries in order, a log also ends where that is false.
+   */
+  logs(isReplayable: (entry: Entry) => boolean = () => true): SalvagedLog[] {
     const starts = [...this.#replicas.values()].filter(isAlone).map(startOf)
     const logs: SalvagedLog[] = []
-    for (const start of starts) logs.push(this.#salvage(start, (half) => starts.push(half)))
+    for (const start of starts) logs.push(this.#salvage(start, isReplayable, (half) => starts.push(half)))
     return logs
   }
 
@@ -87,18 +92,22 @@ export class SalvagedEntries {
     group.append([...entries, ...last], undefined)
   }
 
-  #salvage(start: LogStart, onSplit: (half: LogStart) => void): SalvagedLog {
+  #salvage(start: LogStart, isReplayable: (entry: Entry) => boolean, onSplit: (half: LogStart) => void): SalvagedLog {
     const { rangeId, replicaId, base } = start
     const found = this.#inOrder(replicaId)
     const entries: Entry[] = []
     let { lastWrite } = start
     let endsAtMerge = false
+    let endsAtDamagedValue = false
     for (const entry of found) {
       const last = entries.at(-1) ?? base
       if (entry.index !== last.index + 1 || entry.term < last.term) break
       const command = entry.type === EntryType.admin ? decodeAdminCommand(entryPayload(entry)) : undefined
       endsAtMerge = this.#isBrokenMerge(rangeId, command)
       if (endsAtMerge) break
+      // A repair of the state restores the counters of the system range by itself.
+      endsAtDamagedValue = rangeId !== SYSTEM_RANGE_ID && !isReplayable(entry)
+      if (endsAtDamagedValue) break
       entries.push(entry)
       lastWrite = timestampOf(entry) ?? lastWrite
       if (command?.kind !== 'split') continue
@@ -109,7 +118,7 @@ export class SalvagedEntries {
     }
     const { term } = entries.at(-1) ?? base
     const dropped = found.slice(entries.length).filter((entry) => entry.term >= term).length
-    return { ...start, lastWrite, entries, dropped, endsAtMerge }
+    return { ...start, lastWrite, entries, dropped, endsAtMerge, endsAtDamagedValue }
   }
 
   #inOrder(replicaId: ReplicaId): Entry[] {

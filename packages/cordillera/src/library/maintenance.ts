@@ -2,7 +2,7 @@ import { rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type CordilleraError, dateOf, retry } from '@cordillera/base'
 import { checkOnlyOptions } from '@cordillera/database'
-import { takeLogRepairReport, takeStateRepairReport } from '@cordillera/node'
+import { readRepairReports } from '@cordillera/node'
 import {
   claimDirectory,
   deleteOwnEntries,
@@ -74,7 +74,10 @@ async function deleteStores(path: string): Promise<void> {
 export interface RepairResult {
   /** If true, keys of any age may be missing or have older values, and deleted keys may be back. */
   readonly wereTablesDamaged: boolean
-  /** If true, the latest writes may be lost, even if no readable entry was dropped. */
+  /**
+   * If true, the latest writes may be lost, even if no readable entry was dropped. The log was
+   * damaged, or one of its writes depended on a damaged value.
+   */
   readonly wasLogDamaged: boolean
   /** The number of readable log entries that were dropped. Damaged ones cannot be counted. */
   readonly droppedEntries: number
@@ -88,6 +91,7 @@ export interface RepairResult {
 /**
  * Salvages a closed database that is damaged, like `ClassicLevel.repair`, or like opening it once
  * with `acceptDamage` and `verifyTables`. It loses data for good, so copy the directory first.
+ * A repeated call reports the same loss, until the database has been opened for writing.
  *
  * Rejects with `LEVEL_LOCKED` if the database is open, or with `LEVEL_MISSING` if it is absent.
  */
@@ -98,14 +102,12 @@ export async function repair(location: string, options?: unknown): Promise<Repai
   let directory = location
   const start = (path: string) => {
     directory = path
-    return startStandaloneNode(path, { acceptsDamage: true, verifiesTables: true, keepsReport: true })
+    return startStandaloneNode(path, { acceptsDamage: true, verifiesTables: true, keepsReports: true })
   }
   const { release } = await useNode(location, { createIfMissing: false, sharedWith: 'nobody', start })
   await release()
-  // This comes last, so that the next call reports the loss if this process is killed earlier.
   const logDisk = FileSystemDisk.forReading(join(directory, LOG))
-  const wereTablesDamaged = await takeStateRepairReport(logDisk)
-  const report = await takeLogRepairReport(logDisk)
+  const { wasStateRepaired: wereTablesDamaged, log: report } = await readRepairReports(logDisk)
   const { droppedEntries = 0, lastKeptWriteMs: keptMs } = report ?? {}
   const lastKeptWrite = keptMs === undefined ? undefined : dateOf(keptMs)
   return { wereTablesDamaged, wasLogDamaged: report !== undefined, droppedEntries, lastKeptWrite }

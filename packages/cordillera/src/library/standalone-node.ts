@@ -32,8 +32,8 @@ const CLEANING_WAIT_MS = 5_000
 
 export interface StandaloneOptions extends Partial<CacheSizes> {
   readonly acceptsDamage?: boolean | undefined
-  /** See `RepairOptions`. */
-  readonly keepsReport?: boolean
+  /** The caller reads the reports of the repairs afterwards. */
+  readonly keepsReports?: boolean
   readonly compression?: boolean
   readonly verifiesTables?: boolean
   readonly diskReserveBytes?: number | undefined
@@ -64,8 +64,16 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
       ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, logger, ...engine }),
     )
   const start = async (clock: SystemClock) =>
-    startOnce(await take(), clock, { path, memory, isShared, skipsSyncs, disk, logger })
-  const repair = { path, acceptsDamage, log: LOG, keepsReport: options.keepsReport }
+    startOnce(await take(), clock, {
+      path,
+      memory,
+      isShared,
+      skipsSyncs,
+      disk,
+      logger,
+      keepsReports: options.keepsReports,
+    })
+  const repair = { path, acceptsDamage, log: LOG }
   const backend = await embedStandalone(async (clock) =>
     cleaningAtStop(await startWithRepair(repair, logger, () => start(clock)), clock),
   )
@@ -110,9 +118,7 @@ export async function embedStandalone(
   start: (clock: SystemClock) => Promise<RunningNode>,
 ): Promise<Backend & Pick<RunningNode, 'node'>> {
   const backend = await embedNode(start)
-  const { syncReader } = backend.node
-  await keepingAlive(syncReader.awaitReplay())
-  return { isStandalone: true, syncReader, ...backend }
+  return { isStandalone: true, syncReader: backend.node.syncReader, ...backend }
 }
 
 interface StartPlan {
@@ -122,6 +128,7 @@ interface StartPlan {
   readonly skipsSyncs?: boolean
   readonly disk?: DiskPlan
   readonly logger?: Logger
+  readonly keepsReports?: boolean | undefined
 }
 
 /** Closes the directory if it fails. */
@@ -153,6 +160,8 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
         },
         log: { ...LOG, ...disk.log, cacheBytesMax: memory.logCacheBytes },
         state: memory.state,
+        awaitsReplay: true,
+        keepsReports: plan.keepsReports,
       },
       { clock, random: systemRandom(), transport, logger, observer: { onLogSync } },
     )

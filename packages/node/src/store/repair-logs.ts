@@ -1,13 +1,16 @@
 import { isoTime, Protocol, type ReplicaId } from '@cordillera/base'
 import { writeAfterLoss } from '@cordillera/range-operations'
-import { SYSTEM_RANGE_ID, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import { isSoleVoter, SalvagedEntries, type SalvagedLog } from '@cordillera/replicas'
-import { MultiRaftLog, type StateEngine, StateStore } from '@cordillera/storage'
+import { SYSTEM_RANGE_ID, spansOverlap, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { isAlone, isSoleVoter, ReplayChecker, SalvagedEntries, type SalvagedLog } from '@cordillera/replicas'
+import { MultiRaftLog, OverlayDisk, type StateEngine, StateStore } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from '../config.js'
 import { readIdentity } from '../joining/identity.js'
 import { hasLostLog, logsOfUnflushedHalves, markIfEndIsLost, readExpectedReplicas } from './open-state.js'
 import { forgetProgress, restoreProgress } from './progress-file.js'
 import { findUnfinishedRepair, type LogRepair, markLogRepair, readLogRepair, unmarkRepair } from './repair-marks.js'
+import type { ReplicaList } from './replica-list-file.js'
+
+type RepairPlatform = Pick<NodePlatform, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>
 
 /**
  * Rebuilds the lost logs of replicas without peers, offline, once the user has accepted the loss.
@@ -17,21 +20,49 @@ import { findUnfinishedRepair, type LogRepair, markLogRepair, readLogRepair, unm
  * It can be repeated after a crash. It stores its plan before the log changes, and the log keeps
  * all its old segments meanwhile, so the next attempt finds the same entries.
  */
-export async function repairLogs(
+export function repairLogs(
+  engine: StateEngine,
+  config: Pick<NodeConfig, 'log'>,
+  platform: RepairPlatform,
+): Promise<void> {
+  return rebuildLogs(engine, config, platform, { isStateDamaged: false })
+}
+
+/**
+ * Precedes a repair of the state. Like {@link repairLogs}, but a log also ends before the first
+ * write that depends on a damaged value, whose outcome no replay could repeat. Does nothing if there
+ * is no such write.
+ */
+export async function dropUnreplayableWrites(
+  engine: StateEngine,
+  config: Pick<NodeConfig, 'log'>,
+  platform: RepairPlatform,
+): Promise<void> {
+  // A half-repaired state no longer shows its damage, and this step has already run.
+  if ((await findUnfinishedRepair(platform.logDisk)) === 'state') return
+  await rebuildLogs(engine, config, platform, { isStateDamaged: true })
+}
+
+async function rebuildLogs(
   engine: StateEngine,
   { log: options }: Pick<NodeConfig, 'log'>,
-  { identityDisk, logDisk, clock, logger }: Pick<NodePlatform, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
+  { identityDisk, logDisk, clock, logger }: RepairPlatform,
+  { isStateDamaged }: { readonly isStateDamaged: boolean },
 ): Promise<void> {
   const knownBatch = await restoreProgress(identityDisk)
   const identity = await readIdentity(identityDisk)
   const replicaList = await readExpectedReplicas(identityDisk, identity)
   const protocol = { current: identity?.mark.protocol ?? Protocol.first }
-  const stateStore = await StateStore.open({ engine, disk: logDisk, protocol, clock, logger })
+  // The engine of a damaged state is a copy, so it must not use up the staged snapshots.
+  const disk = isStateDamaged ? await OverlayDisk.over(logDisk) : logDisk
+  const stateStore = await StateStore.open({ engine, disk, protocol, clock, logger })
   const salvaged = new SalvagedEntries(stateStore.replicas)
-  let repair!: LogRepair
+  const checker = isStateDamaged ? new ReplayChecker(stateStore) : undefined
+  let repair: LogRepair | undefined
   const onRecovered = async (log: MultiRaftLog): Promise<void> => {
     markIfEndIsLost(log, knownBatch, replicaList, stateStore.replicas.values())
-    const logs = salvaged.logs()
+    const logs = salvaged.logs(checker?.isReplayable.bind(checker))
+    if (isStateDamaged && !logs.some(({ endsAtDamagedValue }) => endsAtDamagedValue)) return
     const earlier = await readLogRepair(logDisk)
     // If the plan of an earlier attempt is unreadable, any log may be half rebuilt.
     const isPlanLost = earlier === undefined && (await findUnfinishedRepair(logDisk)) === 'log'
@@ -55,12 +86,14 @@ export async function repairLogs(
     for (const replicaId of orphans) log.removeGroup(replicaId)
   }
   try {
+    if (isStateDamaged && !hasOnlyCopy(stateStore, replicaList)) return
     const entryObserver = salvaged.add.bind(salvaged)
     // If all ranges have other voters, nothing here is needed, so an unreadable log stays an error.
     const acceptsLoss = [...stateStore.replicas.values()].some(isSoleVoter)
     const repairing = { entryObserver, acceptsLoss, onRecovered, keepsSegments: true }
     const log = await MultiRaftLog.open({ disk: logDisk, clock, logger, ...repairing, ...options })
     await log.close()
+    if (repair === undefined) return
     await forgetProgress(identityDisk)
     const { replicaIds, droppedEntries, lastKeptWriteMs: keptMs } = repair
     const lastKeptWrite = keptMs === undefined ? undefined : isoTime(keptMs)
@@ -71,9 +104,26 @@ export async function repairLogs(
   }
 }
 
-function isDamaged({ replicaId, endsAtMerge }: SalvagedLog, { replicas }: StateStore, log: MultiRaftLog): boolean {
+/**
+ * Whether some replicas are alone, and the list agrees about all of them. A damaged state may be
+ * from before they had peers.
+ */
+function hasOnlyCopy({ replicas }: StateStore, { replicas: listed }: ReplicaList): boolean {
+  const alone = [...replicas.values()].filter(isAlone)
+  const shared = listed.filter((one) => !isAlone(one))
+  return (
+    alone.length > 0 && !alone.some((one) => shared.some(({ descriptor }) => spansOverlap(descriptor, one.descriptor)))
+  )
+}
+
+function isDamaged(
+  { replicaId, endsAtMerge, endsAtDamagedValue }: SalvagedLog,
+  { replicas }: StateStore,
+  log: MultiRaftLog,
+): boolean {
   const state = replicas.get(replicaId)
-  return endsAtMerge || (state === undefined ? log.groups.get(replicaId)?.damaged === true : hasLostLog(state, log))
+  if (endsAtMerge || endsAtDamagedValue) return true
+  return state === undefined ? log.groups.get(replicaId)?.damaged === true : hasLostLog(state, log)
 }
 
 function describeRepair(

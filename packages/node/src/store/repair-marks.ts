@@ -1,7 +1,7 @@
 import { tryParseJson } from '@cordillera/router'
 import type { Disk } from '@cordillera/storage'
 import * as v from 'valibot'
-import { readSmallFile, replaceSmallFile } from '../small-file.js'
+import { readSmallFile, removeSmallFile, replaceSmallFile } from '../small-file.js'
 
 export type RepairedPart = 'state' | 'log'
 
@@ -10,7 +10,10 @@ export type RepairedPart = 'state' | 'log'
  * of these files beside the log. Until the file is gone, only another repair opens the store.
  */
 const MARKS = { state: 'repairing-state', log: 'repairing-log' } as const
-/** The marks of finished repairs, until their loss has been reported. */
+/**
+ * The marks of finished repairs. They stay until the store is next started for use, because the
+ * caller of a repair may be killed before it has passed the loss on.
+ */
 const REPORTS = { state: 'repaired-state', log: 'repaired-log' } as const
 
 const logRepairSchema = v.object({
@@ -50,18 +53,19 @@ export async function unmarkRepair(logDisk: Disk, part: RepairedPart): Promise<v
   await logDisk.syncDirectory()
 }
 
-/** Returns the last finished repair of the log, once. Call it just before the loss is reported. */
-export async function takeLogRepairReport(logDisk: Disk): Promise<LogRepair | undefined> {
-  const report = await read(logDisk, REPORTS.log)
-  if (report !== undefined) await logDisk.remove(REPORTS.log)
-  return report
+/** The losses of the repairs since the last call of {@link forgetRepairReports}. */
+export async function readRepairReports(
+  logDisk: Disk,
+): Promise<{ readonly wasStateRepaired: boolean; readonly log: LogRepair | undefined }> {
+  return { wasStateRepaired: (await logDisk.list()).includes(REPORTS.state), log: await read(logDisk, REPORTS.log) }
 }
 
-/** Like {@link takeLogRepairReport}, but only says whether the state database was repaired. */
-export async function takeStateRepairReport(logDisk: Disk): Promise<boolean> {
-  const wasRepaired = (await logDisk.list()).includes(REPORTS.state)
-  if (wasRepaired) await logDisk.remove(REPORTS.state)
-  return wasRepaired
+export async function hasRepairReports(logDisk: Disk): Promise<boolean> {
+  return (await logDisk.list()).some((name) => name === REPORTS.state || name === REPORTS.log)
+}
+
+export async function forgetRepairReports(logDisk: Disk): Promise<void> {
+  for (const name of Object.values(REPORTS)) await removeSmallFile(logDisk, name)
 }
 
 async function read(disk: Disk, name: string): Promise<LogRepair | undefined> {

@@ -1,7 +1,9 @@
-import { tooManyOpenFiles, waitAtMost } from '@cordillera/base'
+import { hasCode, tooManyOpenFiles, waitAtMost } from '@cordillera/base'
 import {
   CordilleraNode,
   findUnfinishedRepair,
+  forgetRepairReports,
+  hasRepairReports,
   type NodeConfig,
   type NodeHealth,
   type NodePlatform,
@@ -22,6 +24,13 @@ export interface RunningNode {
   stop(): Promise<void>
 }
 
+interface DirectoryConfig extends Omit<NodeConfig, 'scrubMs' | 'release'> {
+  /** Wait for the replicas without peers to replay their logs, and fail if they cannot. */
+  readonly awaitsReplay?: boolean
+  /** This start is part of a repair whose caller reads the reports afterwards. */
+  readonly keepsReports?: boolean | undefined
+}
+
 /** Damage at rest is rare, and each round reads all data of the node. */
 const SCRUB_MS = 24 * 3_600_000
 /** Writes to a deleted directory still succeed, so the node must notice soon and stop. */
@@ -35,12 +44,13 @@ const CLOSE_TIMEOUT_MS = 3_000
 /** The part of startup that servers and standalone nodes share. */
 export async function startInDirectory(
   directory: NodeDirectory,
-  config: Omit<NodeConfig, 'scrubMs' | 'release'>,
+  { awaitsReplay, keepsReports, ...config }: DirectoryConfig,
   platform: Omit<NodePlatform, 'busyMs' | 'sha256' | 'identityDisk' | 'logDisk' | 'openEngine'>,
   Health?: typeof NodeHealth,
 ): Promise<RunningNode> {
   const { identityDisk, logDisk, lossDetector } = directory
   const knownBatch = await restoreProgress(identityDisk)
+  const hasReports = await hasRepairReports(logDisk)
   let onProgress: ((batch: number) => void) | undefined
   const observer = { ...platform.observer, onEntriesDurable: (batch: number) => onProgress?.(batch) }
   const node = await CordilleraNode.start(
@@ -76,11 +86,19 @@ export async function startInDirectory(
     // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
     await node.close().finally(() => waitAtMost(platform.clock, CLOSE_TIMEOUT_MS, directory.close()))
   }
-  if (directory.waitForResources !== undefined && !hasSpareDescriptors()) {
+  try {
     // The node would accept writes, and then wait in its first flush.
+    if (directory.waitForResources !== undefined && !hasSpareDescriptors())
+      throw tooManyOpenFiles('the database cannot be opened')
+    directory.waitForResources?.(true)
+    if (awaitsReplay) {
+      await node.syncReader.awaitReplay()
+      if (hasCode(node.failure, 'STATE_DAMAGED')) throw node.failure
+    }
+    if (hasReports && !keepsReports) await forgetRepairReports(logDisk)
+  } catch (error) {
     await stop().catch(() => {})
-    throw tooManyOpenFiles('the database cannot be opened')
+    throw error
   }
-  directory.waitForResources?.(true)
   return { node, lossDetector, stop }
 }

@@ -177,6 +177,8 @@ async function startOnce(
         state: memory.state,
         router: { limits: memory.router, budget },
         backlogBytesMax: memory.backlogBytesMax,
+        // Only a start that fails leads to a repair.
+        awaitsReplay: config.acceptsDamage,
       },
       {
         clock,

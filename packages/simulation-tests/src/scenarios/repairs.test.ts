@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { SeededRandom, silentLogger } from '@cordillera/base'
-import { findUnfinishedRepair, markStateRepair, repairLogs, repairState, takeLogRepairReport } from '@cordillera/node'
+import { findUnfinishedRepair, markStateRepair, readRepairReports, repairLogs, repairState } from '@cordillera/node'
 import { keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { ProcessClock, type SimulatedNode, VirtualCluster } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
@@ -143,7 +143,7 @@ test.each(['a kill', 'a power failure'])('a repair of the log that %s interrupts
     if (isUnfinished || (await fixture.start()) !== undefined) await fixture.repair('log')
     expect(await fixture.start()).toBeUndefined()
     expect([step, await fixture.countKeys()]).toEqual([step, 35])
-    reports.push(await cluster.settle(takeLogRepairReport(first.logDisk), 1_000))
+    reports.push((await cluster.settle(readRepairReports(first.logDisk), 1_000)).log)
   }
   expect(reports.length).toBeGreaterThan(10)
   expect(reports.at(-1)).toMatchObject({ replicaIds: [1, 2], droppedEntries: 5 })

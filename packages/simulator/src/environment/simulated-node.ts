@@ -6,6 +6,7 @@ import {
   type Random,
   type Release,
   SeededRandom,
+  sleep,
 } from '@cordillera/base'
 import { type BootstrapConfig, CordilleraNode, IDENTITY_FILE, NodeHealth } from '@cordillera/node'
 import type { Entry } from '@cordillera/raft-core'
@@ -85,6 +86,8 @@ const ROW_CACHE_BYTES_MAX = 4 << 10
 const PREPARE_AFTER_MS = 2 ** 31
 /** Not zero, so that reads and crashes can happen while a write is under way. */
 const ENGINE_WRITE_MS = 3
+/** Longer than a replica pauses between two attempts to read. */
+const CORRECTION_MS = 3_000
 /** Enough for a transfer of leadership, which gives up after one election timeout. */
 const DRAIN_TIMEOUT_MS = 2_000
 
@@ -303,6 +306,22 @@ export class SimulatedNode {
     this.engine.failWrites(new Error('EIO: the state database cannot be written'))
   }
 
+  /**
+   * Fails the point reads of the state database's rows whose keys contain `text`, until it is
+   * reopened or healed. A `flipped bit` also ends when the node has it corrected.
+   */
+  failStateReads(cause: 'shortage' | 'flipped bit' | 'damage', text: string): void {
+    const { engine } = this
+    const error = new Error(cause === 'shortage' ? 'IO error: Too many open files' : 'Corruption: checksum mismatch')
+    this.hasBadDisk = true
+    engine.failReads((key) => (key.includes(text) ? error : undefined))
+    if (cause !== 'flipped bit') return
+    engine.verify = async () => {
+      await sleep(this.clock, CORRECTION_MS)
+      engine.failReads(undefined)
+    }
+  }
+
   releaseState(): void {
     this.clock.defer(() => this.engine.releaseWrites())
   }
@@ -453,6 +472,7 @@ export class SimulatedNode {
     this.identityDisk.clearFaults()
     this.releaseSyncs()
     this.engine.failWrites(undefined)
+    this.engine.failReads(undefined)
     this.releaseState()
   }
 

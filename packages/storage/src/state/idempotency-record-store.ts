@@ -34,6 +34,8 @@ type Found = IdempotencyRecord | undefined
 export interface StoredOutcomes {
   /** The caller must check whether the record has expired. */
   find(key: Key, id: string): Found | Promise<Found>
+  /** Like {@link find}, but only for flushed records, and it blocks while it waits for the disk. */
+  get(key: Key, id: string): Found
   /** A lower bound on the creation times of the records in the engine, or Infinity. */
   readonly earliest: Version
   /** Deletes a page of expired records. */
@@ -78,6 +80,15 @@ export class IdempotencyRecordStore implements StoredOutcomes {
     try {
       const row = this.#deps.engine.read(idempotencyKey(key, id))
       if (isPromise(row)) return this.#deps.reads.trackSlow(decodeWhenRead(key, id, row))
+      return row === undefined ? undefined : decodeIdempotencyRecord(key, id, row)
+    } catch (error) {
+      throw readFailure(error)
+    }
+  }
+
+  get(key: Key, id: string): Found {
+    try {
+      const row = this.#deps.engine.get(idempotencyKey(key, id))
       return row === undefined ? undefined : decodeIdempotencyRecord(key, id, row)
     } catch (error) {
       throw readFailure(error)

@@ -23,6 +23,8 @@ export class MemoryEngine implements StateEngine {
   readDelayMs: (keys: readonly Key[]) => number = () => 0
   /** How long a batch of this size waits for the disk, in addition to `writeDelayMs`. */
   queueMs: (bytes: number) => number = () => 0
+  /** Lets a simulation end a fault of {@link failReads}, as a corrected bit would. */
+  verify?: () => Promise<void>
   /** Counts the synchronous reads while the engine was slow. */
   blockingReads = 0
   readonly #clock: Clock
