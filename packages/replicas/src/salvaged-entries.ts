@@ -26,7 +26,7 @@ interface LogStart {
 /** The entries that a replica can still apply. `lastWrite` includes them. */
 export interface SalvagedLog extends LogStart {
   readonly entries: readonly Entry[]
-  /** The number of readable entries after them. */
+  /** The number of readable entries after them, without empty ones. */
   readonly dropped: number
   /** The replica would fail at the next entry, a merge whose freeze the state database has lost. */
   readonly endsAtMerge: boolean
@@ -117,7 +117,8 @@ export class SalvagedEntries {
       }
     }
     const { term } = entries.at(-1) ?? base
-    const dropped = found.slice(entries.length).filter((entry) => entry.term >= term).length
+    // A start that was refused may have added the empty entry of its election.
+    const dropped = found.slice(entries.length).filter((one) => one.term >= term && one.type !== EntryType.empty).length
     return { ...start, lastWrite, entries, dropped, endsAtMerge, endsAtDamagedValue }
   }
 
