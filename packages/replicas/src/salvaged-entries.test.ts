@@ -1,8 +1,10 @@
 import { Buffer } from 'node:buffer'
-import { type Entry, EntryType, sealEntry, withHeaderRoom } from '@cordillera/raft-core'
-import { RangeMetadata } from '@cordillera/ranges'
+import { Protocol } from '@cordillera/base'
+import type { Entry } from '@cordillera/raft-core'
+import { RangeMetadata, WriteBlockBuilder } from '@cordillera/ranges'
 import type { ReplicaState } from '@cordillera/storage'
 import { expect, it } from 'vitest'
+import { sealWrite } from './recovery-log.js'
 import { SalvagedEntries } from './salvaged-entries.js'
 
 const REPLICA = {
@@ -23,7 +25,8 @@ function salvage(readable: string): { kept: string; dropped: number } {
 
 function entryOf(name: string): Entry {
   const [index, term] = name.split('@').map(Number)
-  return sealEntry(term!, index!, EntryType.empty, withHeaderRoom(Buffer.alloc(0)))
+  const block = new WriteBlockBuilder(1).put(0, 'key', Buffer.from(name)).take()
+  return sealWrite(term!, index!, { timestamp: index!, block }, Protocol.first)
 }
 
 it('stops at the first missing entry, and counts those after it', () => {

@@ -83,7 +83,7 @@ export interface RepairResult {
   readonly droppedEntries: number
   /**
    * The time of the last write that was kept. With several damaged ranges, it is their earliest.
-   * It can be a few seconds late. It is undefined if the log was intact, or if it is unknown.
+   * It can be a few seconds late. It is undefined if no log was repaired, or if it is unknown.
    */
   readonly lastKeptWrite: Date | undefined
 }
