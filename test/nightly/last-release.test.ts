@@ -18,22 +18,7 @@ import { closedAfterTest, scratchDirectory, startCluster } from '../support/scra
  * with `UPGRADE_PENDING` and write nothing before finalizing, and succeed afterwards. Each call
  * gets an empty keyspace, and may check its own result with `expect`.
  */
-const GATED_CALLS: Record<string, (db: Cordillera) => Promise<unknown>> = {
-  'an add in a batch': async (db) => {
-    await db.batch([
-      { type: 'put', key: 'event', value: '3', ifVersion: 0 },
-      { type: 'add', key: 'total', by: 3 },
-    ])
-    expect(await db.getMany(['event', 'total'])).toEqual(['3', '3'])
-  },
-  'an add in a transaction': async (db) => {
-    await db.transaction(async (tx) => {
-      await tx.put('event', '3')
-      await tx.add('total', 3)
-    })
-    expect(await db.getMany(['event', 'total'])).toEqual(['3', '3'])
-  },
-}
+const GATED_CALLS: Record<string, (db: Cordillera) => Promise<unknown>> = {}
 
 const HAS_NEW_PROTOCOL = PROTOCOL_NEWEST > LAST_RELEASE.protocol
 

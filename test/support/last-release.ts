@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import { ROOT } from '../../tools/paths.js'
 
 /** The release that users upgrade from. */
-export const LAST_RELEASE = { version: '0.1.0', commit: 'd3cbf0a6', protocol: 1 }
+export const LAST_RELEASE = { version: '0.2.0', commit: '7592c430', protocol: 2 }
 
 export interface Build {
   readonly version: string
