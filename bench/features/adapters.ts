@@ -55,7 +55,7 @@ export const ADAPTERS = {
     n: 10,
     like: 'put',
     async prepare({ db, build }) {
-      const store = new (await importFrom(build, 'express-rate-limit')).RateLimitStore(db)
+      const store = new (await importFrom(build, 'express-rate-limit')).RateLimitStore(db, { sublevel: 'rate-limits' })
       store.init({ windowMs: 60_000 } as Options)
       return store
     },

@@ -1,19 +1,24 @@
+import { badRequest } from '@cordillera/base'
 import { type DatabaseEntry, finishBeforeClose, type Sublevel } from '@cordillera/database'
 import type { ClientRateLimitInfo, Options, Store } from 'express-rate-limit'
 import { type AdapterOptions, type AnyLevel, adapterLevel, keyTextOf } from './adapters/adapter-level.js'
-import { numberLimiter } from './adapters/limiter-numbers.js'
+import { type LimiterNumber, numberLimiter } from './adapters/limiter-numbers.js'
 
 /** A counter's key is the client's key, this character, and the id of its limiter. */
 const SEPARATOR = '\0'
 const DELETES_PER_BATCH = 1_000
+const NEEDS_NAME =
+  'several rate limiters with this window and limit were created after the first request, and cannot be told apart; ' +
+  'name each one, as in new RateLimitStore(db, { sublevel: "login-limits" })'
 
 /**
  * A store for `express-rate-limit`, in the sublevel `rate-limits`. Each limiter has its own
  * counters, which all processes share. A client's window starts with its first request.
  *
  * A limiter is known by its window, its limit and its `sublevel`. Equal ones without that option
- * are known by the order of their creation. A store that no limiter uses reads and resets the
- * counters of all limiters in its sublevel.
+ * are known by the order of their creation. After their first request you can create one more, and
+ * any further one fails its requests with `BAD_REQUEST`. A store that no limiter uses reads and
+ * resets the counters of all limiters in its sublevel.
  */
 export class RateLimitStore implements Store {
   /** The library uses this to tell limiters apart. */
@@ -24,7 +29,8 @@ export class RateLimitStore implements Store {
   #windowMs = 60_000
   /** Empty until a limiter uses this store. */
   #limiterId = ''
-  #onHit: (() => void) | undefined
+  /** Undefined for a named limiter. */
+  #numbered: LimiterNumber | undefined
 
   constructor(db: AnyLevel, options: AdapterOptions = {}) {
     this.#db = db
@@ -37,9 +43,8 @@ export class RateLimitStore implements Store {
     this.#windowMs = Math.ceil(windowMs)
     const { db, prefix } = this.#level()
     const rule = `${typeof limit === 'number' ? limit : 'any'}/${this.#windowMs}ms`
-    const numbered = this.#isNamed ? undefined : numberLimiter(db, prefix + rule)
-    this.#onHit = numbered?.onHit
-    this.#limiterId = `${rule}/${numbered?.number ?? 0}`
+    this.#numbered = this.#isNamed ? undefined : numberLimiter(db, prefix + rule)
+    this.#limiterId = `${rule}/${this.#numbered?.number ?? 0}`
     this.prefix = prefix + this.#limiterId + SEPARATOR
   }
 
@@ -55,7 +60,9 @@ export class RateLimitStore implements Store {
   }
 
   increment(key: string): Promise<ClientRateLimitInfo> {
-    this.#onHit?.()
+    // `init` cannot refuse the limiter, because the library only logs its errors.
+    if (this.#numbered?.isAmbiguous) return Promise.reject(badRequest(NEEDS_NAME))
+    this.#numbered?.onHit()
     return finishBeforeClose(this.#db, async () => {
       const counter = this.#counterOf(key)
       const totalHits = await this.#level().add(counter, 1, { ttl: this.#windowMs })

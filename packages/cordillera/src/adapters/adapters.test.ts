@@ -187,11 +187,24 @@ describe('rate limiters', () => {
     expect(new Set(first.map(({ prefix }) => prefix)).size).toBe(first.length)
   })
 
-  it('keep their counters when they are created again', async () => {
+  it('count apart if one is created after the first request, in any instance', async () => {
+    const path = scratchPath()
+    const [first, second] = [opened(path), opened(path)]
+    const early = limiter(first)
+    for (const count of [1, 2]) expect(await hit([early])).toEqual([count])
+    expect(await hit([early, limiter(first)])).toEqual([3, 1])
+    expect(await hit([limiter(second), limiter(second)])).toEqual([4, 2])
+  })
+
+  it('need a name if they are created again and again, and then keep their counters', async () => {
     const db = opened()
-    await hit(application(db))
-    expect(await hit(application(db))).toEqual([2, 2, 2, 2, 2, 2])
-    for (const count of [1, 2, 3]) expect(await hit([limiter(db, { limit: 9 })])).toEqual([count])
+    const stores = [limiter(db)]
+    await hit(stores)
+    stores.push(limiter(db))
+    const refusal = { code: 'BAD_REQUEST', message: expect.stringContaining('sublevel') }
+    for (const late of [limiter(db), limiter(db)]) await expect(hit([late])).rejects.toMatchObject(refusal)
+    expect(await hit(stores)).toEqual([2, 1])
+    for (const count of [1, 2, 3]) expect(await hit([limiter(db, {}, { sublevel: 'login' })])).toEqual([count])
   })
 
   it('with one sublevel count together only if their rules are equal', async () => {
