@@ -2,10 +2,17 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ScanAnswer } from '@cordillera/api'
 import { decodeOracleRecord } from '@cordillera/timestamps'
+import * as library from 'cordillera'
 import { type Cordillera, connect, open, restore } from 'cordillera'
+import { RateLimitStore } from 'cordillera/express-rate-limit'
+import { SessionStore } from 'cordillera/express-session'
+import { KeyvCordillera } from 'cordillera/keyv'
+import { cordilleraDriver } from 'cordillera/unstorage'
 import { describe, expect, test } from 'vitest'
-import { ARCHIVES, extractArchive } from '../tools/stored-data/archive.js'
+import { openAdapters } from '../tools/stored-data/adapters.js'
+import { ARCHIVES, extractArchive, FEATURE_ARCHIVES } from '../tools/stored-data/archive.js'
 import {
+  type ConfigMoment,
   type Entry,
   type Expected,
   HASHED,
@@ -25,7 +32,7 @@ import { closedAfterTest, newCluster, scratchDirectory, startCluster } from './s
  * Opens the data that each release has written; see `tools/stored-data/record.ts`. A failure means
  * that users would lose their data. Mend the code, and never record a release again.
  */
-const RELEASES = readdirSync(ARCHIVES).map((name) => name.replace(/\.tar\.br$/, ''))
+const RELEASES = readdirSync(ARCHIVES).flatMap((name) => /^.*(?=\.tar\.br$)/.exec(name) ?? [])
 
 /**
  * The records that each release's files must hold. `column` names the tags of `engine-keys.ts`. The
@@ -48,9 +55,12 @@ const KINDS = {
 /** The records that 0.1.0 could not write. */
 const LATER_KINDS = { 'group step': 'add', 'lock step': 'add' }
 
-async function extract(release: string): Promise<{ directory: string; expected: Expected }> {
+async function extract<Data = Expected>(
+  release: string,
+  folder = ARCHIVES,
+): Promise<{ directory: string; expected: Data }> {
   const directory = scratchDirectory()
-  await extractArchive(new URL(`${release}.tar.br`, ARCHIVES), directory)
+  await extractArchive(new URL(`${release}.tar.br`, folder), directory)
   return { directory, expected: JSON.parse(readFileSync(join(directory, 'expected.json'), 'utf8')) }
 }
 
@@ -161,6 +171,29 @@ describe.each(RELEASES)('release %s', (release) => {
     // A node would start even if it took one of these fields for another.
     for (const hex of oracleRecords) {
       expect(oracleFields(decodeOracleRecord(Buffer.from(hex, 'hex')))).toEqual(expected.oracleRecords[hex])
+    }
+  })
+})
+
+/** 0.1.0 kept no users in a change log, and has no archives of features. */
+describe.each(RELEASES.filter((release) => release !== '0.1.0'))('the features of release %s', (release) => {
+  test('every adapter finds its entries', async () => {
+    const { directory, expected } = await extract<unknown>(release, new URL('adapters/', FEATURE_ARCHIVES))
+    const build = { ...library, KeyvCordillera, cordilleraDriver, SessionStore, RateLimitStore }
+    const found = await closedAfterTest(openAdapters(build, join(directory, 'adapters'))).read()
+    expect(found).toEqual(expected)
+    expect(found).toMatchObject({ session: { user: 'ada' }, hits: [1, 2, 3, 4] })
+  })
+
+  test('a change log has the users of each moment', async () => {
+    const { directory, expected } = await extract<ConfigMoment[]>(release, new URL('users-log/', FEATURE_ARCHIVES))
+    expect(expected.map(({ config }) => config.filter((one) => one.startsWith('user ')).length)).toEqual([0, 1, 2, 3])
+    const node = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes[0]!
+    const db = closedAfterTest(connect(node.peerAddress))
+    for (const { at, config } of expected) {
+      const options = { at, config: 'replace', dryRun: true, ignoreClock: true } as const
+      const result = await restore(join(directory, 'users-log'), db, options)
+      expect([result.config, result.configAt]).toEqual([config, undefined])
     }
   })
 })

@@ -6,6 +6,8 @@ import { ROOT } from '../paths.js'
 
 /** Holds `VERSION.tar.br` for each release. Unlike gzip, Brotli leaves nothing of the logs' zeros. */
 export const ARCHIVES = new URL('test/testdata/', ROOT)
+/** Holds `FEATURE/VERSION.tar.br`, for data that those archives lack. */
+export const FEATURE_ARCHIVES = new URL('features/', ARCHIVES)
 
 /** The reserve is ballast, and the others describe the machine. No release needs them to open. */
 const LEFT_OUT = /\/(?:reserved-space|(?:run|owner-lock)\/.*|state\/LOG(?:\.old)?)$/

@@ -32,6 +32,12 @@ export interface Expected {
   readonly stoppedAtMs: number
 }
 
+/** What a restore of the version `at` has written of the configuration, such as `user ada`. */
+export interface ConfigMoment {
+  readonly at: number
+  readonly config: readonly string[]
+}
+
 export type OpenKeyspace = (keyspace: string) => Cordillera
 
 export const KEYSPACES = ['default', 'shop', 'tenant-2']
