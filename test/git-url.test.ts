@@ -6,7 +6,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { checkCommand, checkTypes } from './support/check-installed.js'
-import { install } from './support/install-packed.js'
+import { install, installPnpm, PNPM_FLAG } from './support/install-packed.js'
 import { scratchDirectory } from './support/scratch.js'
 
 /** Installs a git URL of the current files, committed or not. Needs npm's cache or the registry. */
@@ -113,20 +113,25 @@ test('in a checkout, the prepare script builds and changes nothing', async () =>
   expect(await git('status', '--porcelain', '--ignored')).toBe('')
 })
 
+test('devEngines names no version of npm, which pnpm would have to download and verify', () => {
+  const { devEngines } = JSON.parse(readFileSync(join(source, 'package.json'), 'utf8'))
+  expect(devEngines.packageManager).toEqual({ name: 'npm' })
+})
+
 test('pnpm asks for approval, and then installs the whole package', {
   tags: ['nightly'],
   timeout: 400_000,
 }, async () => {
-  const [tools, app] = [scratchDirectory(), scratchDirectory()]
-  await install(tools, ['pnpm@10'], [])
+  const pnpm = await installPnpm(scratchDirectory())
+  const app = scratchDirectory()
   writeFileSync(join(app, 'package.json'), '{ "private": true }')
   const options = { cwd: app, env: { ...process.env, NODE_ENV: 'production', npm_config_loglevel: 'warn' } }
   // The checked calls import its types, and pnpm shows an application only its own dependencies.
   const level = `abstract-level@${dependencies['abstract-level']}`
-  const add = () => run(join(tools, 'node_modules/.bin/pnpm'), ['add', url, level, ...PEERS], options)
+  const add = () => run(pnpm, ['add', url, level, ...PEERS, PNPM_FLAG], options)
   const key = `cordillera@${url}#${await git('rev-parse', 'HEAD')}`
-  await expect(add()).rejects.toMatchObject({ stdout: expect.stringContaining(key) })
-  writeFileSync(join(app, 'pnpm-workspace.yaml'), JSON.stringify({ onlyBuiltDependencies: [key] }))
+  await expect(add()).rejects.toMatchObject({ stderr: expect.stringContaining(key) })
+  writeFileSync(join(app, 'pnpm-workspace.yaml'), `allowBuilds:\n  "${key}": true\n`)
   await add()
   await checkInstalled(app)
 })

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePorts } from '../../tools/local-cluster.js'
-import { install, pack } from '../support/install-packed.js'
+import { install, installPnpm, PNPM_FLAG, pack } from '../support/install-packed.js'
 import { scratchDirectory } from '../support/scratch.js'
 
 /** Installs the packed file with pnpm, and runs it on every supported runtime. Needs Linux on x64. */
@@ -59,16 +59,17 @@ const ONLY_OURS_VERIFIES = 'undefined\nLEVEL_CORRUPTION\n'
 const run = promisify(execFile)
 const root = mkdtempSync(join(tmpdir(), 'cordillera-runtimes-'))
 const app = join(root, 'app')
-const pnpm = (...args: string[]) => run(join(root, 'pnpm/node_modules/.bin/pnpm'), args, { cwd: app })
+let pnpmCommand: string
+const pnpm = (...args: string[]) => run(pnpmCommand, args, { cwd: app })
 
 beforeAll(async () => {
-  await install(join(root, 'pnpm'), ['pnpm@10'], [])
+  pnpmCommand = await installPnpm(join(root, 'pnpm'))
   mkdirSync(app)
   writeFileSync(join(app, 'package.json'), '{ "private": true }')
   writeFileSync(join(app, 'main.mjs'), PROGRAM)
   writeFileSync(join(app, 'damaged-read.cjs'), DAMAGED_READ)
   const linked = ['--store-dir', join(root, 'store'), '--package-import-method', 'hardlink']
-  await pnpm('add', ...linked, await pack(app), 'classic-level@3')
+  await pnpm('add', ...linked, await pack(app), 'classic-level@3', PNPM_FLAG)
 }, 600_000)
 afterAll(() => rmSync(root, { recursive: true, force: true }))
 

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process'
-import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
@@ -12,6 +12,17 @@ export async function install(app: string, packages: readonly string[], flags: r
   mkdirSync(app, { recursive: true })
   writeFileSync(join(app, 'package.json'), '{ "private": true }')
   await run('npm', ['install', '--prefer-offline', '--no-audit', '--no-fund', ...flags, ...packages], { cwd: app })
+}
+
+/** The flag that the guide gives to `pnpm add`. */
+export const PNPM_FLAG = /^pnpm add \S+ (.+)$/m
+  .exec(readFileSync(join(repository, 'packages/cordillera/docs/README.md'), 'utf8'))![1]!
+  .replaceAll("'", '')
+
+/** Installs the latest pnpm in `folder`, and returns the path of its command. */
+export async function installPnpm(folder: string): Promise<string> {
+  await install(folder, ['pnpm@latest'], ['--prefer-offline=false'])
+  return join(folder, 'node_modules/.bin/pnpm')
 }
 
 /**
